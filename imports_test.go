@@ -24,6 +24,7 @@ var arrows = map[string]struct {
 	"internal/boltfile":    {nil, "what both users of bbolt need of it"},
 	"internal/nodetls":     {nil, "certificates and connections; knows no protocol above them"},
 	"internal/timing":      {nil, "measures on every path, so it knows nobody"},
+	"internal/watch":       {nil, "ways to wait; every package of the server may import it"},
 	"raftnode/wal":         {[]string{"internal/boltfile", "internal/timing"}, "a log knows of groups and entries, not of who uses it"},
 	"raftnode/wal/waltest": {[]string{"raftnode/wal"}, "one suite for every log"},
 	"raftnode/transport":   {[]string{"internal/nodetls"}, "carries bytes; can be lifted into other projects with raftnode"},
@@ -80,7 +81,8 @@ func TestArrows(t *testing.T) {
 		seen[pkg] = true
 		for _, imported := range importsOf(t, file) {
 			ours, isOurs := strings.CutPrefix(imported, module+"/")
-			if isOurs && !slices.Contains(rule.may, ours) {
+			common := ours == "internal/watch" && pkg != "api" && pkg != "client"
+			if isOurs && !common && !slices.Contains(rule.may, ours) {
 				t.Errorf("%s imports %s; %s may import %v: %s", file, ours, pkg, rule.may, rule.why)
 			}
 			if !isOurs && rule.may == nil && pkg == "api" && strings.Contains(imported, ".") {

@@ -1,0 +1,69 @@
+package watch
+
+import (
+	"context"
+	"errors"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+)
+
+func TestWaitReturnsWhenTheStateIsReached(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var s Signal
+		var state atomic.Int32
+		done := make(chan error, 1)
+		go func() { done <- s.Wait(t.Context(), func() bool { return state.Load() == 2 }) }()
+		for range 2 {
+			synctest.Wait()
+			if len(done) > 0 {
+				t.Fatalf("returned in state %d", state.Load())
+			}
+			state.Add(1)
+			s.Notify()
+		}
+		if err := <-done; err != nil {
+			t.Fatal(err)
+		}
+		ctx, cancel := context.WithCancel(t.Context())
+		cancel()
+		if err := s.Wait(ctx, func() bool { return false }); !errors.Is(err, context.Canceled) {
+			t.Errorf("with a cancelled context: %v", err)
+		}
+	})
+}
+
+func TestCallersShareTheRunThatBeginsAfterThem(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var r Round[int]
+		runs, release, results := 0, make(chan struct{}), make(chan int)
+		work := func() (int, error) {
+			<-release
+			runs++
+			return runs, nil
+		}
+		ask := func() {
+			n, _ := r.Await(t.Context(), work)
+			results <- n
+		}
+		go ask()
+		synctest.Wait()
+		ctx, cancel := context.WithCancel(t.Context())
+		cancel()
+		if _, err := r.Await(ctx, work); !errors.Is(err, context.Canceled) {
+			t.Errorf("with a cancelled context: %v", err)
+		}
+		for range 10 {
+			go ask()
+		}
+		synctest.Wait()
+		close(release)
+		got := map[int]int{}
+		for range 11 {
+			got[<-results]++
+		}
+		if got[1] != 1 || got[2] != 10 {
+			t.Errorf("callers by run: %v", got)
+		}
+	})
+}
