@@ -22,6 +22,8 @@ var arrows = map[string]struct {
 }{
 	"api":                  {nil, "clients in any program import it; it pulls in nothing"},
 	"internal/boltfile":    {nil, "what both users of bbolt need of it"},
+	"internal/disk":        {nil, "files that a crash leaves whole; every package of the server may import it"},
+	"internal/disktest":    {nil, "a folder in which tests cut the power"},
 	"internal/nodetls":     {nil, "certificates and connections; knows no protocol above them"},
 	"internal/timing":      {nil, "measures on every path, so it knows nobody"},
 	"internal/watch":       {nil, "ways to wait; every package of the server may import it"},
@@ -32,7 +34,7 @@ var arrows = map[string]struct {
 	"stores/fsm":           {[]string{"api", "internal/boltfile"}, "pure: no network, no clock, no Raft engine"},
 	"client":               {[]string{"api"}, "must not pull in the server"},
 	"stores":               {[]string{"stores/fsm", "raftnode", "raftnode/wal", "api", "internal/timing"}, "joins group and state machine; wal for the group's id, and for the log of a stopped node"},
-	"configsvc":            {[]string{"stores", "api", "raftnode"}, "a client of an ordinary store; raftnode for server ids, roles, and files that a crash leaves whole"},
+	"configsvc":            {[]string{"stores", "api", "raftnode"}, "a client of an ordinary store; raftnode for server ids and roles"},
 	"cluster":              {[]string{"configsvc", "raftnode", "api"}, "reaches peers through interfaces that natsbus provides"},
 	"overview":             {[]string{"api"}, "learns of stores, nodes and leaderships through functions"},
 	"natsbus":              {[]string{"stores", "configsvc", "cluster", "overview", "api", "raftnode", "internal/nodetls", "internal/timing"}, "raftnode for the type of a leadership only"},
@@ -81,7 +83,7 @@ func TestArrows(t *testing.T) {
 		seen[pkg] = true
 		for _, imported := range importsOf(t, file) {
 			ours, isOurs := strings.CutPrefix(imported, module+"/")
-			common := ours == "internal/watch" && pkg != "api" && pkg != "client"
+			common := (ours == "internal/watch" || ours == "internal/disk") && pkg != "api" && pkg != "client"
 			if isOurs && !common && !slices.Contains(rule.may, ours) {
 				t.Errorf("%s imports %s; %s may import %v: %s", file, ours, pkg, rule.may, rule.why)
 			}

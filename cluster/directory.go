@@ -16,6 +16,7 @@ import (
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/configsvc"
+	"github.com/quorate/quorate/internal/disk"
 	"github.com/quorate/quorate/raftnode"
 )
 
@@ -76,8 +77,8 @@ const (
 
 const clusterFile = "cluster.json"
 
-// disk is the content of cluster.json.
-type disk struct {
+// clusterState is the content of cluster.json.
+type clusterState struct {
 	Format int   `json:"format"`
 	State  State `json:"state"`
 	Plan   Plan  `json:"plan"`
@@ -98,7 +99,7 @@ type Directory struct {
 	looked  time.Time               // when recoveredLocked was first called; guarded by mu
 
 	mu     sync.Mutex // guards what follows
-	disk   disk
+	disk   clusterState
 	roster configsvc.Roster // the newest that is known; epoch 0: those of the plan
 	seen   map[string]seen  // by server id, others only
 	wait   string           // why formation waits
@@ -123,7 +124,7 @@ func Load(cfg Config) (*Directory, error) {
 	if cfg.Logger == nil {
 		cfg.Logger = slog.New(slog.DiscardHandler)
 	}
-	d := &Directory{cfg: cfg, seen: make(map[string]seen), formed: make(chan struct{}), reached: make(chan struct{}, 1), disk: disk{Format: 1, State: Blank}}
+	d := &Directory{cfg: cfg, seen: make(map[string]seen), formed: make(chan struct{}), reached: make(chan struct{}, 1), disk: clusterState{Format: 1, State: Blank}}
 	path := filepath.Join(cfg.Dir, clusterFile)
 	raw, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -352,8 +353,8 @@ func (d *Directory) decide() {
 		d.mu.Unlock()
 		return
 	}
-	to := disk{Format: 1, State: st.state, Plan: st.plan, Joined: !slices.Contains(st.plan.Members, d.cfg.ServerID)}
-	if err := raftnode.WriteJSON(filepath.Join(d.cfg.Dir, clusterFile), to); err != nil {
+	to := clusterState{Format: 1, State: st.state, Plan: st.plan, Joined: !slices.Contains(st.plan.Members, d.cfg.ServerID)}
+	if err := disk.WriteJSON(filepath.Join(d.cfg.Dir, clusterFile), to); err != nil {
 		d.cfg.Logger.Error("formation cannot be written down", "error", err)
 		return
 	}

@@ -277,7 +277,7 @@ func formedAt(t *testing.T, now *time.Time) (*station, *Directory) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	d.disk = disk{Format: 1, State: Formed, Plan: planOf(threeIDs)}
+	d.disk = clusterState{Format: 1, State: Formed, Plan: planOf(threeIDs)}
 	return s, d
 }
 

@@ -12,7 +12,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/quorate/quorate/raftnode"
+	"github.com/quorate/quorate/internal/disk"
 )
 
 // A disk can go back in time: an old snapshot of a machine, or a copy, is put in its place. It has
@@ -188,7 +188,7 @@ func (d *Directory) keepPast(now bool) {
 	}
 	write := func() {
 		defer d.keeping.Unlock()
-		if err := raftnode.WriteJSON(filepath.Join(d.cfg.Dir, pastFile), disks); err != nil {
+		if err := disk.WriteJSON(filepath.Join(d.cfg.Dir, pastFile), disks); err != nil {
 			d.cfg.Logger.Warn("where the logs of other nodes are is not written down", "error", err)
 		}
 	}

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/quorate/quorate/raftnode"
+	"github.com/quorate/quorate/internal/disk"
 )
 
 // Of disks that have gone back no more take part than are needed beside those that have not. Two of three could elect a leader that lacks what the third has.
@@ -160,7 +160,7 @@ func TestTwoProcessesWithOneDisk(t *testing.T) {
 	its.batch.Store(logs[2].batch.Load())
 	twin.cfg.Raft = "elsewhere:1"
 	twin.cfg.OnFatal = func(err error) { t.Error(err) }
-	if err := raftnode.WriteJSON(twin.cfg.Dir+"/"+clusterFile, disk{Format: 1, State: Formed, Plan: planOf(threeIDs)}); err != nil {
+	if err := disk.WriteJSON(twin.cfg.Dir+"/"+clusterFile, clusterState{Format: 1, State: Formed, Plan: planOf(threeIDs)}); err != nil {
 		t.Fatal(err)
 	}
 	its.start(t, twin, b)

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/quorate/quorate/internal/disk"
 	"github.com/quorate/quorate/raftnode"
 )
 
@@ -118,7 +119,7 @@ func (d *Directory) learnLocked(self *Hello, others []Hello) {
 	}
 	self.Plan.Recovery = others[i].Plan.Recovery
 	d.disk.Plan.Recovery = self.Plan.Recovery
-	if err := raftnode.WriteJSON(filepath.Join(d.cfg.Dir, clusterFile), d.disk); err != nil {
+	if err := disk.WriteJSON(filepath.Join(d.cfg.Dir, clusterFile), d.disk); err != nil {
 		d.cfg.Logger.Error("that this disk was declared lost is not written down", "error", err)
 	}
 }
@@ -185,7 +186,7 @@ func RecoverOnDisk(dir, serverID string, r Recovery) error {
 		return err
 	}
 	d.disk.Plan.Recovery = r
-	return raftnode.WriteJSON(filepath.Join(dir, clusterFile), d.disk)
+	return disk.WriteJSON(filepath.Join(dir, clusterFile), d.disk)
 }
 
 func loadFormed(dir, serverID string) (*Directory, error) {

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/quorate/quorate/raftnode"
+	"github.com/quorate/quorate/internal/disk"
 )
 
 // without returns the plan of a cluster that was recovered without some disks.
@@ -59,7 +59,7 @@ func TestRecoverOnDisk(t *testing.T) {
 	if _, err := PlanOnDisk(dir, "a~1"); err == nil || !strings.Contains(err.Error(), "belongs to no cluster yet") {
 		t.Errorf("a blank disk: %v", err)
 	}
-	if err := raftnode.WriteJSON(filepath.Join(dir, clusterFile), disk{Format: 1, State: Formed, Plan: p}); err != nil {
+	if err := disk.WriteJSON(filepath.Join(dir, clusterFile), clusterState{Format: 1, State: Formed, Plan: p}); err != nil {
 		t.Fatal(err)
 	}
 	if raw, err := os.ReadFile(filepath.Join(dir, clusterFile)); err != nil || strings.Contains(string(raw), "recovery") {

@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/api"
-	"github.com/quorate/quorate/raftnode"
+	"github.com/quorate/quorate/internal/disk"
 )
 
 // Submission is a change that this node has accepted, to write it when it can.
@@ -76,7 +76,7 @@ func OpenOutbox(dir string, now func() time.Time, log *slog.Logger) (*Outbox, er
 	if err := os.MkdirAll(dir, 0o750); err != nil {
 		return nil, err
 	}
-	if err := raftnode.SyncDir(filepath.Dir(dir)); err != nil {
+	if err := disk.SyncDir(filepath.Dir(dir)); err != nil {
 		return nil, err
 	}
 	files, err := os.ReadDir(dir) // in the order of their names
@@ -154,7 +154,7 @@ func (o *Outbox) Add(id string, c api.StoreChange) (Submission, *api.Error) {
 		return Submission{}, api.ErrOverloaded.With("%d submissions wait at this node, as many as it keeps; nothing was accepted; retry when the store config has a leader", waiting)
 	}
 	s := &Submission{ID: id, Accepted: o.now().UTC(), Change: c, n: n}
-	if err := raftnode.WriteJSON(o.path(n), s); err != nil {
+	if err := disk.WriteJSON(o.path(n), s); err != nil {
 		if rerr := os.Remove(o.path(n)); rerr != nil && !errors.Is(rerr, os.ErrNotExist) {
 			err = errors.Join(err, rerr)
 		}
@@ -278,7 +278,7 @@ func (o *Outbox) finish(s Submission, refused *api.Error) *api.Error {
 	defer o.disk.Unlock()
 	if refused != nil { // on the disk first: what was once said stays so
 		s.Refused, s.Decided = refused, o.now().UTC()
-		if err := raftnode.WriteJSON(o.path(s.n), &s); err != nil {
+		if err := disk.WriteJSON(o.path(s.n), &s); err != nil {
 			return api.ErrNotReady.With("the submission is refused (%s), and that cannot be kept on the disk: %v", refused.Name, err)
 		}
 	} else if err := os.Remove(o.path(s.n)); err != nil { // should it come back after a crash, the config store knows that it is done

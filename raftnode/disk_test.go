@@ -13,8 +13,8 @@ import (
 
 var errCut = errors.New("the power is gone")
 
-// disk is where a member's log keeps its segments: syncs can be held up, and what was not synced is lost when the power goes.
-type disk struct {
+// testDisk is where a member's log keeps its segments: syncs can be held up, and what was not synced is lost when the power goes.
+type testDisk struct {
 	mu    sync.Mutex // guards what follows, and the files
 	files map[string]*diskFile
 	held  chan struct{} // syncs wait until it is closed; nil: they do not
@@ -22,24 +22,24 @@ type disk struct {
 }
 
 type diskFile struct {
-	disk         *disk
+	disk         *testDisk
 	durable, now []byte
 	written      [][2]int64 // ranges of now that are not in durable
 }
 
-var _ wal.Folder = (*disk)(nil)
+var _ wal.Folder = (*testDisk)(nil)
 
-func newDisk() *disk { return &disk{files: make(map[string]*diskFile)} }
+func newDisk() *testDisk { return &testDisk{files: make(map[string]*diskFile)} }
 
 // hold makes syncs wait.
-func (d *disk) hold() {
+func (d *testDisk) hold() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.held = make(chan struct{})
 }
 
 // release lets them go on.
-func (d *disk) release() {
+func (d *testDisk) release() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.held != nil {
@@ -49,7 +49,7 @@ func (d *disk) release() {
 }
 
 // cutPower makes everything fail, syncs that are held up too.
-func (d *disk) cutPower() {
+func (d *testDisk) cutPower() {
 	d.mu.Lock()
 	d.cut = true
 	d.mu.Unlock()
@@ -57,7 +57,7 @@ func (d *disk) cutPower() {
 }
 
 // restart brings the power back, and what was synced.
-func (d *disk) restart() {
+func (d *testDisk) restart() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.cut = false
@@ -66,14 +66,14 @@ func (d *disk) restart() {
 	}
 }
 
-func (d *disk) err() error {
+func (d *testDisk) err() error {
 	if d.cut {
 		return errCut
 	}
 	return nil
 }
 
-func (d *disk) Create(name string, size int64) (wal.File, error) {
+func (d *testDisk) Create(name string, size int64) (wal.File, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	f := &diskFile{disk: d, durable: make([]byte, size), now: make([]byte, size)}
@@ -81,7 +81,7 @@ func (d *disk) Create(name string, size int64) (wal.File, error) {
 	return f, d.err()
 }
 
-func (d *disk) Open(name string) (wal.File, error) {
+func (d *testDisk) Open(name string) (wal.File, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if f := d.files[name]; f != nil {
@@ -90,7 +90,7 @@ func (d *disk) Open(name string) (wal.File, error) {
 	return nil, fs.ErrNotExist
 }
 
-func (d *disk) Remove(name string) error {
+func (d *testDisk) Remove(name string) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.cut {
@@ -100,7 +100,7 @@ func (d *disk) Remove(name string) error {
 	return nil
 }
 
-func (d *disk) Rename(from, to string) error {
+func (d *testDisk) Rename(from, to string) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.cut {
@@ -111,7 +111,7 @@ func (d *disk) Rename(from, to string) error {
 	return nil
 }
 
-func (d *disk) List() ([]string, error) {
+func (d *testDisk) List() ([]string, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return slices.Collect(maps.Keys(d.files)), d.err()

@@ -15,6 +15,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/quorate/quorate/internal/disk"
 	"github.com/quorate/quorate/raftnode"
 	"github.com/quorate/quorate/raftnode/wal"
 )
@@ -63,7 +64,7 @@ func (s *sum) ApplyBatch(entries []*raft.Log) []any {
 }
 
 func (s *sum) save() {
-	if err := raftnode.WriteJSON(s.path, s.state); err != nil {
+	if err := disk.WriteJSON(s.path, s.state); err != nil {
 		panic(err) // a replica that cannot apply must not go on
 	}
 	close(s.applied)

@@ -10,6 +10,8 @@ import (
 	"testing"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/quorate/quorate/internal/disk"
 )
 
 // single returns a stopped group of one member with some entries.
@@ -82,7 +84,7 @@ func TestDisksWhosePartsContradictEachOther(t *testing.T) {
 				t.Fatal(err)
 			}
 			mk.Index, mk.Machine = 2, 2
-			if err := WriteJSON(group(m, markerFile), mk); err != nil {
+			if err := disk.WriteJSON(group(m, markerFile), mk); err != nil {
 				t.Fatal(err)
 			}
 		}, "the log begins at entry"},

@@ -11,6 +11,8 @@ import (
 	"path/filepath"
 	"strings"
 	"time"
+
+	"github.com/quorate/quorate/internal/disk"
 )
 
 const (
@@ -81,9 +83,9 @@ func lockDir(dir string) (*os.File, error) {
 	if err != nil {
 		return nil, fmt.Errorf("data directory lock: %w", err)
 	}
-	if err := tryLock(f); err != nil {
+	if err := disk.TryLock(f); err != nil {
 		f.Close()
-		if errors.Is(err, errLocked) {
+		if errors.Is(err, disk.ErrLocked) {
 			return nil, fmt.Errorf("data directory %s is in use by another quorate process: stop it, or choose another --data", dir)
 		}
 		return nil, fmt.Errorf("lock data directory %s: %w", dir, err)
@@ -115,7 +117,7 @@ func drawIdentity(dir, name string, now time.Time) (*Identity, error) {
 		return nil, err
 	}
 	for _, e := range entries {
-		if e.Name() != lockFile && e.Name() != "lost+found" && !strings.HasSuffix(e.Name(), tmpSuffix) {
+		if e.Name() != lockFile && e.Name() != "lost+found" && !strings.HasSuffix(e.Name(), disk.TmpSuffix) {
 			return nil, fmt.Errorf("data directory %s holds %s but no %s: it is not a blank disk and not a node's; move it away or choose another --data", dir, e.Name(), identityFile)
 		}
 	}
@@ -124,5 +126,5 @@ func drawIdentity(dir, name string, now time.Time) (*Identity, error) {
 		return nil, err
 	}
 	id := &Identity{Format: identityFormat, Name: name, DiskID: hex.EncodeToString(raw[:]), Created: now.UTC()}
-	return id, WriteJSON(filepath.Join(dir, identityFile), id)
+	return id, disk.WriteJSON(filepath.Join(dir, identityFile), id)
 }

@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/quorate/quorate/internal/disk"
 )
 
 var epoch = time.Date(2026, 7, 1, 12, 0, 0, 0, time.UTC)
@@ -65,7 +67,7 @@ func TestIdentityRefusals(t *testing.T) {
 	}{
 		{"blank", nil, ""},
 		{"a new file system", map[string]string{"lost+found": ""}, ""},
-		{"the first start was cut off while writing", map[string]string{identityFile + tmpSuffix: `{"form`}, ""},
+		{"the first start was cut off while writing", map[string]string{identityFile + disk.TmpSuffix: `{"form`}, ""},
 		{"used before", map[string]string{identityFile: valid, "raft.db": "x"}, ""},
 		{"another node's", map[string]string{identityFile: strings.Replace(valid, "n1", "n2", 1)}, `belongs to node "n2", not "n1"`},
 		{"data without an identity", map[string]string{"raft.db": "x"}, "holds raft.db but no node.json"},
@@ -121,24 +123,4 @@ func TestADirectoryHasOneProcess(t *testing.T) {
 		t.Fatalf("after Close: %v", err)
 	}
 	id.Close()
-}
-
-func TestWriteJSONLeavesNoTemporaryFile(t *testing.T) {
-	dir := t.TempDir()
-	path := filepath.Join(dir, "f.json")
-	for _, v := range []int{1, 2} {
-		if err := WriteJSON(path, v); err != nil {
-			t.Fatal(err)
-		}
-	}
-	if raw, _ := os.ReadFile(path); string(raw) != "2\n" {
-		t.Fatalf("got %q", raw)
-	}
-	if err := WriteJSON(path, func() {}); err == nil {
-		t.Fatal("a function is JSON")
-	}
-	entries, _ := os.ReadDir(dir)
-	if len(entries) != 1 {
-		t.Fatalf("got %v, want only f.json", entries)
-	}
 }

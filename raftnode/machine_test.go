@@ -15,6 +15,8 @@ import (
 	"testing"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/quorate/quorate/internal/disk"
 )
 
 // lines is a Machine: the list of all commands. It lives in a file when it has a path, written at each batch.
@@ -68,7 +70,7 @@ func (m *lines) ApplyBatch(logs []*raft.Log) []any {
 
 func (m *lines) save() {
 	if m.path != "" {
-		if err := WriteJSON(m.path, m.state); err != nil {
+		if err := disk.WriteJSON(m.path, m.state); err != nil {
 			panic(err)
 		}
 	}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/quorate/quorate/internal/disk"
 	"github.com/quorate/quorate/raftnode/wal"
 )
 
@@ -123,7 +124,7 @@ func ReplayOnDisk(log wal.Log, id wal.GroupID, dir string, machine Machine) erro
 		return err
 	}
 	if m != nil && m.Incoming != "" {
-		f, err := (&snapshotStore{dir: osFolder(dir)}).openIncoming(m)
+		f, err := (&snapshotStore{dir: disk.Dir(dir)}).openIncoming(m)
 		if err != nil {
 			return err
 		}

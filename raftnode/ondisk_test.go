@@ -9,6 +9,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/quorate/quorate/internal/disk"
 	"github.com/quorate/quorate/raftnode/wal"
 )
 
@@ -209,7 +210,7 @@ func TestReadOnDiskAfterAForeignEnd(t *testing.T) {
 				t.Fatal(err)
 			}
 			dir := t.TempDir()
-			if err := WriteJSON(filepath.Join(dir, markerFile), marker{Format: 1, Index: row.marker.Index, Term: row.marker.Term, Configuration: members}); err != nil {
+			if err := disk.WriteJSON(filepath.Join(dir, markerFile), marker{Format: 1, Index: row.marker.Index, Term: row.marker.Term, Configuration: members}); err != nil {
 				t.Fatal(err)
 			}
 			r, err := ReadOnDisk(log, testGroup, dir, row.marker.Index)

@@ -6,7 +6,7 @@ import (
 )
 
 // pulse lets syncs that wait go on, and holds those that come after.
-func (d *disk) pulse() {
+func (d *testDisk) pulse() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.held != nil {

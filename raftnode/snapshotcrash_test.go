@@ -1,7 +1,6 @@
 package raftnode
 
 import (
-	"bytes"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -12,23 +11,26 @@ import (
 	"testing"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/quorate/quorate/internal/disk"
+	"github.com/quorate/quorate/internal/disktest"
 )
 
-// savedLines is a machine in a faultFolder that keeps to a Machine's contract and to no more: what it applies is in memory until a snapshot is persisted, and on the disk when
+// savedLines is a machine in a disktest.Folder that keeps to a Machine's contract and to no more: what it applies is in memory until a snapshot is persisted, and on the disk when
 // Restore returns.
 type savedLines struct {
 	*lines
-	dir *faultFolder
+	dir *disktest.Folder
 }
 
 const stateFile = "state"
 
-func openSaved(dir *faultFolder) (*savedLines, error) {
+func openSaved(dir *disktest.Folder) (*savedLines, error) {
 	m := &savedLines{&lines{changed: make(chan struct{})}, dir}
-	if err := dir.Remove(stateFile + tmpSuffix); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := dir.Remove(stateFile + disk.TmpSuffix); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}
-	raw, err := readFile(dir, stateFile)
+	raw, err := disk.ReadFile(dir, stateFile)
 	if errors.Is(err, fs.ErrNotExist) {
 		return m, nil
 	}
@@ -38,7 +40,7 @@ func openSaved(dir *faultFolder) (*savedLines, error) {
 	return m, err
 }
 
-func (m *savedLines) flush() error { return writeJSON(m.dir, stateFile, m.state) }
+func (m *savedLines) flush() error { return disk.WriteJSONIn(m.dir, stateFile, m.state) }
 
 func (m *savedLines) Snapshot() (raft.FSMSnapshot, error) { return savedSnapshot{m}, nil }
 
@@ -76,7 +78,7 @@ func upTo(n uint64) (text []string) {
 
 // life is what a process has of a group.
 type life struct {
-	dir       *faultFolder
+	dir       *disktest.Folder
 	machine   *savedLines
 	snapshots *snapshotStore
 	group     *groupMachine
@@ -85,7 +87,7 @@ type life struct {
 	tried     uint64 // the newest one that was begun
 }
 
-func begin(t testing.TB, dir *faultFolder, acked, tried uint64) (*life, error) {
+func begin(t testing.TB, dir *disktest.Folder, acked, tried uint64) (*life, error) {
 	m, err := openSaved(dir)
 	if err != nil {
 		return nil, fmt.Errorf("the machine's state: %w", err)
@@ -215,8 +217,8 @@ func (l *life) sound() error {
 }
 
 // again begins another life with what the folder was left with, and says what is wrong with it.
-func (l *life) again(f fate) (*life, error) {
-	next, err := begin(l.t, l.dir.restart(f), l.acked, l.tried)
+func (l *life) again(f disktest.Fate) (*life, error) {
+	next, err := begin(l.t, l.dir.Restart(f), l.acked, l.tried)
 	if err != nil {
 		return nil, err
 	}
@@ -225,20 +227,20 @@ func (l *life) again(f fate) (*life, error) {
 
 // survives says what is wrong with what comes after the life, which has ended: with the next one, with the one that follows when that is cut off while it begins, and with its work.
 func (l *life) survives(thrice bool) error {
-	for i, f := range l.dir.fates() {
+	for i, f := range l.dir.Fates() {
 		next, err := l.again(f)
 		if err != nil {
-			return fmt.Errorf("%s: %w", f.name, err)
+			return fmt.Errorf("%s: %w", f.Name, err)
 		}
-		for second := 0; thrice && i < simpleFates; second++ {
-			dir := l.dir.restart(f)
-			dir.at, dir.power = second, true
+		for second := 0; thrice && i < disktest.SimpleFates; second++ {
+			dir := l.dir.Restart(f)
+			dir.At, dir.Power = second, true
 			if _, err := begin(l.t, dir, l.acked, l.tried); err == nil {
 				break
 			}
-			for _, g := range dir.fates() {
+			for _, g := range dir.Fates() {
 				if _, err := (&life{dir: dir, t: l.t, acked: l.acked, tried: l.tried}).again(g); err != nil {
-					return fmt.Errorf("%s, and cut again at operation %d of the start, %s: %w", f.name, second, g.name, err)
+					return fmt.Errorf("%s, and cut again at operation %d of the start, %s: %w", f.Name, second, g.Name, err)
 				}
 			}
 		}
@@ -246,10 +248,10 @@ func (l *life) survives(thrice bool) error {
 			err = next.install(33)
 		}
 		if err == nil {
-			_, err = next.again(next.dir.fates()[0])
+			_, err = next.again(next.dir.Fates()[0])
 		}
 		if err != nil {
-			return fmt.Errorf("%s: afterwards: %w", f.name, err)
+			return fmt.Errorf("%s: afterwards: %w", f.Name, err)
 		}
 	}
 	return nil
@@ -257,15 +259,15 @@ func (l *life) survives(thrice bool) error {
 
 // cutAt goes through the scenario until the power goes at an operation, and says what is wrong with what is left. over is false when the scenario has fewer.
 func cutAt(t testing.TB, at int, thrice bool, deaf func(int) bool) (l *life, over bool, err error) {
-	dir := newFaultFolder()
-	dir.at, dir.power, dir.deaf = at, true, deaf
+	dir := disktest.New()
+	dir.At, dir.Power, dir.Deaf = at, true, deaf
 	l, err = begin(t, dir, 0, 0)
 	if err != nil {
 		return l, true, err
 	}
 	for _, step := range snapshotScenario {
 		if err := step(l); err != nil {
-			if !errors.Is(err, errPowerCut) {
+			if !errors.Is(err, disktest.ErrPowerCut) {
 				return l, true, err
 			}
 			return l, true, l.survives(thrice)
@@ -298,7 +300,7 @@ func TestNoSyncOfASnapshotCanBeLeftOut(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for left, first := range whole.dir.syncs {
+	for left, first := range whole.dir.Syncs {
 		harm := false
 		for at := first; !harm; at++ {
 			_, over, err := cutAt(t, at, false, func(sync int) bool { return sync == left })
@@ -307,10 +309,10 @@ func TestNoSyncOfASnapshotCanBeLeftOut(t *testing.T) {
 			}
 		}
 		if !harm {
-			t.Errorf("sync %d of %d was left out, and no power cut did harm", left, len(whole.dir.syncs))
+			t.Errorf("sync %d of %d was left out, and no power cut did harm", left, len(whole.dir.Syncs))
 		}
 	}
-	if n := len(whole.dir.syncs); n < 30 {
+	if n := len(whole.dir.Syncs); n < 30 {
 		t.Errorf("there are %d syncs: the test has seen too little", n)
 	}
 }
@@ -318,8 +320,8 @@ func TestNoSyncOfASnapshotCanBeLeftOut(t *testing.T) {
 // An operation fails, each in turn, and the process lives: what raft was told of stays, also when the process dies next, and what failed can be done once more.
 func TestEveryStepOfASnapshotMayFail(t *testing.T) {
 	for at := 0; ; at++ {
-		dir := newFaultFolder()
-		dir.at = at
+		dir := disktest.New()
+		dir.At = at
 		l, err := begin(t, dir, 0, 0)
 		if err != nil {
 			t.Fatal(err)
@@ -339,7 +341,7 @@ func TestEveryStepOfASnapshotMayFail(t *testing.T) {
 		if err := l.survives(false); err != nil {
 			t.Errorf("operation %d failed, and after all of the scenario: %v", at, err)
 		}
-		if !dir.over() {
+		if !dir.Over() {
 			return
 		}
 	}
@@ -347,7 +349,7 @@ func TestEveryStepOfASnapshotMayFail(t *testing.T) {
 
 // A snapshot of our own was begun before one was received, and is written after it. Were it the newest, it would end before the log begins, and raft would not start again.
 func TestAnOlderSnapshotDoesNotReplaceAReceivedOne(t *testing.T) {
-	l, err := begin(t, newFaultFolder(), 0, 0)
+	l, err := begin(t, disktest.New(), 0, 0)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -358,55 +360,7 @@ func TestAnOlderSnapshotDoesNotReplaceAReceivedOne(t *testing.T) {
 	if err := late.Close(); err == nil || !strings.Contains(err.Error(), "before the newest") {
 		t.Errorf("got %v, want a refusal: raft would take 7 for the newest snapshot", err)
 	}
-	if next, err := l.again(l.dir.fates()[0]); err != nil || next.snapshots.current().Index != 11 {
+	if next, err := l.again(l.dir.Fates()[0]); err != nil || next.snapshots.current().Index != 11 {
 		t.Errorf("after a restart: %v", err)
-	}
-}
-
-// The folder of the tests above behaves as the operating system's does, where nothing fails.
-func TestFolders(t *testing.T) {
-	for name, dir := range map[string]folder{"of the operating system": osFolder(t.TempDir()), "of the tests": newFaultFolder()} {
-		t.Run(name, func(t *testing.T) {
-			put := func(f file, err error, text string) string {
-				t.Helper()
-				if err != nil {
-					t.Fatal(err)
-				}
-				if _, err := f.Write([]byte(text)); err != nil {
-					t.Fatal(err)
-				}
-				info, err := f.Stat()
-				if err := errors.Join(err, f.Sync(), f.Close()); err != nil || info.Size() != int64(len(text)) {
-					t.Fatalf("size %v of %d, %v", info, len(text), err)
-				}
-				return f.Name()[strings.LastIndex(f.Name(), "/")+1:]
-			}
-			for _, text := range []string{"a long text", "short"} {
-				f, err := dir.Create("a")
-				put(f, err, text)
-			}
-			f, err := dir.CreateTemp("in-*.x")
-			first := put(f, err, "1")
-			f, err = dir.CreateTemp("in-*.x")
-			second := put(f, err, "2")
-			if first == second || !strings.HasPrefix(first, "in-") || !strings.HasSuffix(second, ".x") {
-				t.Errorf("got %s and %s", first, second)
-			}
-			if err := errors.Join(dir.Rename(first, "b"), dir.Rename("a", "b"), dir.Remove(second), dir.Sync()); err != nil {
-				t.Fatal(err)
-			}
-			if raw, err := readFile(dir, "b"); err != nil || !bytes.Equal(raw, []byte("short")) {
-				t.Errorf("got %q, %v", raw, err)
-			}
-			if names, err := dir.List(); err != nil || !slices.Equal(names, []string{"b"}) {
-				t.Errorf("got %v, %v", names, err)
-			}
-			_, openErr := dir.Open("a")
-			for what, err := range map[string]error{"open": openErr, "remove": dir.Remove("a"), "rename": dir.Rename("a", "c")} {
-				if !errors.Is(err, fs.ErrNotExist) {
-					t.Errorf("%s: got %v, want fs.ErrNotExist", what, err)
-				}
-			}
-		})
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/internal/disk"
 	"github.com/quorate/quorate/raftnode"
 )
 
@@ -125,13 +126,13 @@ func (m *Manager) openJoining(spec Spec) (*Store, error) {
 	dir := m.dir(spec)
 	err := os.MkdirAll(dir, 0o750)
 	if err == nil {
-		err = raftnode.WriteJSON(filepath.Join(dir, joinFile), struct {
+		err = disk.WriteJSON(filepath.Join(dir, joinFile), struct {
 			Format int    `json:"format"`
 			Store  string `json:"store"`
 		}{1, spec.Name})
 	}
 	if err == nil {
-		err = raftnode.SyncDir(filepath.Dir(dir))
+		err = disk.SyncDir(filepath.Dir(dir))
 	}
 	if err != nil {
 		return nil, err
@@ -153,7 +154,7 @@ func (m *Manager) arrived(s *Store) error {
 	if err := os.Remove(filepath.Join(s.dir, joinFile)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	if err := raftnode.SyncDir(s.dir); err != nil {
+	if err := disk.SyncDir(s.dir); err != nil {
 		return err
 	}
 	m.mu.Lock()

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/internal/disk"
 	"github.com/quorate/quorate/raftnode"
 	"github.com/quorate/quorate/raftnode/wal"
 	"github.com/quorate/quorate/stores/fsm"
@@ -374,10 +375,10 @@ func (m *Manager) setAside(folder string) error {
 	if err := os.Rename(from, to); err != nil {
 		return err
 	}
-	if err := raftnode.SyncDir(aside); err != nil {
+	if err := disk.SyncDir(aside); err != nil {
 		return err
 	}
-	return raftnode.SyncDir(filepath.Dir(from))
+	return disk.SyncDir(filepath.Dir(from))
 }
 
 // Close closes every store except config, which is closed by CloseConfig after the configuration

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/internal/disk"
 	"github.com/quorate/quorate/raftnode"
 	"github.com/quorate/quorate/raftnode/wal"
 	"github.com/quorate/quorate/stores/fsm"
@@ -79,7 +80,7 @@ func UnmarkOnDisk(dir string, id wal.GroupID) error {
 	if err != nil {
 		return err
 	}
-	return raftnode.SyncDir(folder)
+	return disk.SyncDir(folder)
 }
 
 // RecoverOnDisk is raftnode.RecoverOnDisk for a store.

@@ -5,6 +5,7 @@ import (
 	"os"
 	"path/filepath"
 
+	"github.com/quorate/quorate/internal/disk"
 	"github.com/quorate/quorate/raftnode"
 )
 
@@ -77,7 +78,7 @@ func (m *Manager) makeFolder(dir string) error {
 	}
 	err := os.MkdirAll(dir, 0o750)
 	if err == nil {
-		err = raftnode.SyncDir(filepath.Dir(dir))
+		err = disk.SyncDir(filepath.Dir(dir))
 	}
 	m.foldersSynced.Store(err == nil)
 	return err

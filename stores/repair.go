@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/quorate/quorate/internal/disk"
 	"github.com/quorate/quorate/raftnode"
 	"github.com/quorate/quorate/raftnode/wal"
 	"github.com/quorate/quorate/stores/fsm"
@@ -112,7 +113,7 @@ func (m *Manager) beginAnew(ctx context.Context, spec Spec, to string) error {
 	if err := os.WriteFile(filepath.Join(to, joinFile), []byte("{}\n"), 0o640); err != nil {
 		return err
 	}
-	if err := raftnode.SyncDir(to); err != nil {
+	if err := disk.SyncDir(to); err != nil {
 		return err
 	}
 	return m.cfg.Node.RemoveLog(spec.group())
@@ -133,7 +134,7 @@ func (m *Manager) putInPlace(f Failure) error {
 	if err := os.Rename(from, to); err != nil {
 		return err
 	}
-	return errors.Join(raftnode.SyncDir(filepath.Dir(to)), raftnode.SyncDir(filepath.Dir(from)))
+	return errors.Join(disk.SyncDir(filepath.Dir(to)), disk.SyncDir(filepath.Dir(from)))
 }
 
 // finishCopies ends what a crash has cut off between the two renames of putInPlace, and removes
@@ -151,7 +152,7 @@ func (m *Manager) finishCopies() error {
 		from, to := filepath.Join(dir, c.Name()), filepath.Join(m.cfg.Dir, "stores", c.Name())
 		whole := exists(filepath.Join(from, snapshotFile)) || exists(filepath.Join(from, joinFile))
 		if whole && !exists(to) {
-			err = errors.Join(err, os.Rename(from, to), raftnode.SyncDir(filepath.Dir(to)))
+			err = errors.Join(err, os.Rename(from, to), disk.SyncDir(filepath.Dir(to)))
 		} else {
 			err = errors.Join(err, os.RemoveAll(from))
 		}

@@ -43,20 +43,20 @@ func TestJudge(t *testing.T) {
 	}
 }
 
-// disk is a disk of which the test says how much is free.
-type disk struct{ free, total atomic.Uint64 }
+// testDisk is a disk of which the test says how much is free.
+type testDisk struct{ free, total atomic.Uint64 }
 
-func newDisk(free, total uint64) *disk {
-	d := new(disk)
+func newDisk(free, total uint64) *testDisk {
+	d := new(testDisk)
 	d.free.Store(free)
 	d.total.Store(total)
 	return d
 }
 
-func (d *disk) measure() (free, total uint64) { return d.free.Load(), d.total.Load() }
+func (d *testDisk) measure() (free, total uint64) { return d.free.Load(), d.total.Load() }
 
 // fill changes what is free, and has the manager look.
-func (d *disk) fill(m *Manager, free uint64) {
+func (d *testDisk) fill(m *Manager, free uint64) {
 	d.free.Store(free)
 	m.space.mu.Lock()
 	defer m.space.mu.Unlock()

@@ -13,8 +13,8 @@ import (
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/configsvc"
+	"github.com/quorate/quorate/internal/disk"
 	"github.com/quorate/quorate/natsbus"
-	"github.com/quorate/quorate/raftnode"
 )
 
 // guardFile is there while the cluster has users. A node that starts reads it before it listens, so
@@ -45,7 +45,7 @@ func (n *Node) loadGuard() error {
 	}
 	if len(n.cfg.Admins) > 0 && !n.directory.IsFormed() && n.cfg.Expect > 0 {
 		n.guard, n.forming = guard{Required: true, Formed: true, there: true}, true
-		if err := raftnode.WriteJSON(path, n.guard); err != nil {
+		if err := disk.WriteJSON(path, n.guard); err != nil {
 			return err
 		}
 	}
@@ -83,7 +83,7 @@ func (n *Node) usersChanged(u *configsvc.Users) {
 	path := filepath.Join(n.cfg.Data, guardFile)
 	var err error
 	if next.there {
-		err = raftnode.WriteJSON(path, next)
+		err = disk.WriteJSON(path, next)
 	} else {
 		err = os.Remove(path)
 	}

@@ -11,6 +11,8 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
+
+	"github.com/quorate/quorate/internal/disk"
 )
 
 // A segment file, all numbers big-endian:
@@ -70,7 +72,8 @@ type File interface {
 	Close() error
 }
 
-// Folder is the directory of the segments. Tests put one in its place that fails and forgets.
+// Folder is the directory of the segments. Unlike a disk.Folder it syncs each change of a name, and
+// its files are written in place. Tests put one in its place that fails and forgets.
 type Folder interface {
 	// Create makes a file of zeroes; file, name and size are durable on return.
 	Create(name string, size int64) (File, error)
@@ -113,7 +116,7 @@ func (d osFolder) Create(name string, size int64) (File, error) {
 		err = f.Sync()
 	}
 	if err == nil {
-		err = syncDir(string(d))
+		err = disk.SyncDir(string(d))
 	}
 	if err != nil {
 		f.Close()
@@ -135,23 +138,17 @@ func (d osFolder) Remove(name string) error {
 	if err := os.Remove(filepath.Join(string(d), name)); err != nil {
 		return err
 	}
-	return syncDir(string(d))
+	return disk.SyncDir(string(d))
 }
 
 func (d osFolder) Rename(from, to string) error {
 	if err := os.Rename(filepath.Join(string(d), from), filepath.Join(string(d), to)); err != nil {
 		return err
 	}
-	return syncDir(string(d))
+	return disk.SyncDir(string(d))
 }
 
-func (d osFolder) List() (names []string, err error) {
-	entries, err := os.ReadDir(string(d))
-	for _, e := range entries {
-		names = append(names, e.Name())
-	}
-	return names, err
-}
+func (d osFolder) List() ([]string, error) { return disk.Dir(d).List() }
 
 // spare is the file of a settled segment, for the next one. Its name has the settled one's number,
 // so no two are ever the same.

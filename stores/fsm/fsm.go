@@ -7,6 +7,7 @@ import (
 	"io"
 	"log/slog"
 	"os"
+	"path/filepath"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -14,6 +15,8 @@ import (
 
 	"github.com/hashicorp/raft"
 	bolt "go.etcd.io/bbolt"
+
+	fsys "github.com/quorate/quorate/internal/disk"
 )
 
 // Config is what an FSM needs.
@@ -82,7 +85,7 @@ type FSM struct {
 
 	sweep sweep // what scavenging and expiry know
 
-	folder   folder                  // of the state file, for restores
+	folder   fsys.Folder             // of the state file, for restores
 	bounds   bounds                  // of the work on runs that a flush does
 	hookStep func(step string) error // tests: called at the steps of a flush; its error is a crash there
 	hookView func()                  // tests: called while a view is held
@@ -109,7 +112,7 @@ func Open(cfg Config) (*FSM, error) {
 	if err := os.Remove(cfg.Path + restoreSuffix); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return nil, err
 	}
-	f := &FSM{cfg: cfg, folder: osFolder{}, bounds: usualBounds, changed: make(chan struct{}), moved: make(chan struct{}), streams: make(map[*snapshotStream]struct{})}
+	f := &FSM{cfg: cfg, folder: fsys.Dir(filepath.Dir(cfg.Path)), bounds: usualBounds, changed: make(chan struct{}), moved: make(chan struct{}), streams: make(map[*snapshotStream]struct{})}
 	f.room = sync.NewCond(&f.mu)
 	f.sweep.limit, f.sweep.least = sweepEvents, holesAt
 	cfg.Shared.place(cfg.Prior)

@@ -3,182 +3,46 @@ package fsm
 import (
 	"errors"
 	"fmt"
-	"io/fs"
-	"math/rand/v2"
 	"os"
 	"path/filepath"
-	"slices"
 	"testing"
+
+	fsys "github.com/quorate/quorate/internal/disk"
+	"github.com/quorate/quorate/internal/disktest"
 )
 
-var errPowerCut = errors.New("the power is gone")
-
-// cutFolder is a folder of real files in which the power goes, or which fails, at a chosen operation. It knows what a disk may then hold: of the received file
-// what was synced, and of what was written since any part; of the names those that were synced, and of what was done to them since any part.
-type cutFolder struct {
-	ops   int  // that were tried
-	at    int  // the operation that does not succeed; negative: all do
-	power bool // whether none after it does either
-	deaf  int  // the sync that does nothing; negative: none
-	syncs int
-
-	old     []byte   // the state file before
-	tmp     string   // where the received file is: under its first name, or under the state file's
-	synced  []byte   // of the received file
-	pending []string // what was done to names since they were synced: "create", "rename", "remove"
-	durable []string // what was done before
+// mirror is a folder to cut the power in, with a real copy of each finished file: bbolt maps it.
+type mirror struct {
+	*disktest.Folder
+	real string
 }
 
-// op counts an operation. At the cut it is done by half: tried says that the disk may have it.
-func (c *cutFolder) op() (tried bool, err error) {
-	n := c.ops
-	c.ops++
-	if c.at < 0 || n < c.at || n > c.at && !c.power {
-		return true, nil
-	}
-	return n == c.at && c.power, errPowerCut
+func (m mirror) Create(name string) (fsys.File, error) {
+	f, err := m.Folder.Create(name)
+	return mirrored{f, m}, err
 }
 
-// hears counts a sync and reports whether it reaches the disk.
-func (c *cutFolder) hears() bool {
-	c.syncs++
-	return c.syncs-1 != c.deaf
-}
-
-func (c *cutFolder) Create(path string) (receivedFile, error) {
-	tried, err := c.op()
-	if !tried {
-		return nil, err
-	}
-	file, oerr := osFolder{}.Create(path)
-	if oerr != nil {
-		return nil, oerr
-	}
-	c.tmp = path
-	c.pending = append(c.pending, "create")
-	if err != nil {
-		file.Close()
-		return nil, err
-	}
-	return &cutFile{file, c}, nil
-}
-
-func (c *cutFolder) Rename(from, to string) error {
-	tried, err := c.op()
-	if !tried {
+func (m mirror) Rename(from, to string) error {
+	if err := m.Folder.Rename(from, to); err != nil {
 		return err
 	}
-	if rerr := os.Rename(from, to); rerr != nil {
-		return rerr
-	}
-	c.tmp = to
-	c.pending = append(c.pending, "rename")
-	return err
+	return fsys.Dir(m.real).Rename(from, to)
 }
 
-func (c *cutFolder) Remove(path string) error {
-	if _, err := os.Stat(path); err != nil {
-		return err
-	}
-	tried, err := c.op()
-	if tried {
-		c.pending = append(c.pending, "remove")
-	}
-	return err // the file stays, so that its bytes can be looked at
+func (m mirror) copyOut(name string) error {
+	raw, err := fsys.ReadFile(m, name)
+	return errors.Join(err, os.WriteFile(filepath.Join(m.real, name), raw, 0o600))
 }
 
-func (c *cutFolder) Sync(dir string) error {
-	tried, err := c.op()
-	if tried && err == nil && c.hears() {
-		c.durable, c.pending = append(c.durable, c.pending...), nil
-	}
-	return err
+type mirrored struct {
+	fsys.File
+	in mirror
 }
 
-type cutFile struct {
-	receivedFile
-	folder *cutFolder
-}
-
-func (f *cutFile) Write(p []byte) (int, error) {
-	tried, err := f.folder.op()
-	if !tried {
-		return 0, err
-	}
-	n, werr := f.receivedFile.Write(p)
-	return n, errors.Join(err, werr)
-}
-
-func (f *cutFile) Truncate(size int64) error {
-	tried, err := f.folder.op()
-	if !tried {
-		return err
-	}
-	return errors.Join(err, f.receivedFile.Truncate(size))
-}
-
-func (f *cutFile) Sync() error {
-	tried, err := f.folder.op()
-	if !tried || err != nil || !f.folder.hears() {
-		return err
-	}
-	f.folder.synced, err = os.ReadFile(f.folder.tmp)
-	return err
-}
-
-// image is what a disk may hold after a cut.
-type image struct {
-	name  string
-	files map[string][]byte // by the name's end: "", restoreSuffix
-}
-
-// images are those that every cut is tried with: each part of the pending names with each fate of the bytes.
-func (c *cutFolder) images(t *testing.T) (all []image) {
-	now, err := os.ReadFile(c.tmp)
-	if c.tmp != "" && err != nil && !errors.Is(err, fs.ErrNotExist) {
-		t.Fatal(err)
-	}
-	contents := map[string][]byte{"bytes are lost": c.synced, "bytes are kept": now}
-	for seed := range uint64(3) {
-		rng := rand.New(rand.NewPCG(uint64(c.ops), seed))
-		torn := make([]byte, len(now))
-		copy(torn, c.synced)
-		const sector = 512
-		for at := 0; at < len(now); at += sector {
-			if rng.IntN(2) == 0 {
-				copy(torn[at:min(at+sector, len(now))], now[at:])
-			}
-		}
-		contents[fmt.Sprintf("bytes are torn, seed %d", seed)] = torn
-	}
-	for kept := range 1 << len(c.pending) {
-		names := slices.Clone(c.durable)
-		for i, what := range c.pending {
-			if kept&(1<<i) != 0 {
-				names = append(names, what)
-			}
-		}
-		for what, bytes := range contents {
-			im := image{fmt.Sprintf("%s; of names there are %v", what, names), map[string][]byte{"": c.old}}
-			for _, n := range names {
-				switch n {
-				case "create":
-					im.files[restoreSuffix] = bytes
-				case "rename": // the new name may reach the disk when the first one never did
-					im.files[""] = bytes
-					delete(im.files, restoreSuffix)
-				case "remove":
-					delete(im.files, restoreSuffix)
-				}
-			}
-			all = append(all, im)
-		}
-	}
-	return all
-}
+func (f mirrored) Close() error { return f.in.copyOut(f.Name()) }
 
 // restoreCut restores a state of twenty entries over one of five, in a folder in which the operation at fails, and the power goes with it or not. It returns what is wrong.
-func restoreCut(t *testing.T, snapshot []byte, at, deaf int, power bool) (c *cutFolder, tried int, wrong error) {
+func restoreCut(t *testing.T, snapshot []byte, at, deaf int, power bool) (c *disktest.Folder, tried int, wrong error) {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "state.db")
 	f := openAt(t, path)
@@ -190,8 +54,14 @@ func restoreCut(t *testing.T, snapshot []byte, at, deaf int, power bool) (c *cut
 	if err != nil {
 		t.Fatal(err)
 	}
-	c = &cutFolder{at: at, power: power, deaf: deaf, old: old}
-	f.folder = c
+	c = disktest.New()
+	file, _ := c.Create("state.db") // nothing fails yet
+	file.Write(old)
+	file.Sync()
+	c.Sync()
+	c.Ops, c.Syncs = 0, nil
+	c.At, c.Power, c.Deaf = at, power, func(sync int) bool { return sync == deaf }
+	f.folder = mirror{c, filepath.Dir(path)}
 	done := restore(f, snapshot)
 	if power {
 		crash(t, f)
@@ -204,25 +74,26 @@ func restoreCut(t *testing.T, snapshot []byte, at, deaf int, power bool) (c *cut
 			return c, 0, fmt.Errorf("the machine that lives: %w", err)
 		}
 	}
-	for _, im := range c.images(t) {
-		if err := im.check(snapshot, done == nil); err != nil {
-			return c, tried, fmt.Errorf("%s (restored: %v): %w", im.name, done, err)
+	for _, fate := range c.Fates() {
+		if err := checkImage(c.Restart(fate), snapshot, done == nil); err != nil {
+			return c, tried, fmt.Errorf("%s (restored: %v): %w", fate.Name, done, err)
 		}
 		tried++
 	}
 	return c, tried, nil
 }
 
-// check opens the image as the next process does: it must hold the old state or the new one, whole; the new one when the restore was acknowledged; and be able to be restored.
-func (im image) check(snapshot []byte, acknowledged bool) error {
+// checkImage opens the image as the next process does: it must hold the old state or the new one, whole; the new one when the restore was acknowledged; and be able to be restored.
+func checkImage(image *disktest.Folder, snapshot []byte, acknowledged bool) error {
 	dir, err := os.MkdirTemp("", "image")
 	if err != nil {
 		return err
 	}
 	defer os.RemoveAll(dir)
 	path := filepath.Join(dir, "state.db")
-	for end, bytes := range im.files {
-		if err := os.WriteFile(path+end, bytes, 0o600); err != nil {
+	names, _ := image.List()
+	for _, name := range names {
+		if err := (mirror{image, dir}).copyOut(name); err != nil {
 			return err
 		}
 	}
@@ -257,26 +128,26 @@ func TestPowerCutsInRestore(t *testing.T) {
 	}
 	images := 0
 	for _, power := range []bool{true, false} {
-		for at := range whole.ops {
+		for at := range whole.Ops {
 			_, n, err := restoreCut(t, snapshot, at, -1, power)
 			if err != nil {
-				t.Errorf("operation %d of %d fails, power goes: %v: %v", at+1, whole.ops, power, err)
+				t.Errorf("operation %d of %d fails, power goes: %v: %v", at+1, whole.Ops, power, err)
 			}
 			images += n
 		}
 	}
-	if whole.ops < 6 || images < 100 {
-		t.Errorf("%d operations, %d images: the test has seen too little", whole.ops, images)
+	if whole.Ops < 6 || images < 100 {
+		t.Errorf("%d operations, %d images: the test has seen too little", whole.Ops, images)
 	}
 	// The test must find a sync that is missing.
-	for deaf := range whole.syncs {
+	for deaf := range len(whole.Syncs) {
 		found := false
-		for at := -1; at < whole.ops && !found; at++ {
+		for at := -1; at < whole.Ops && !found; at++ {
 			_, _, err := restoreCut(t, snapshot, at, deaf, true)
 			found = err != nil
 		}
 		if !found {
-			t.Errorf("nothing tells that sync %d of %d does nothing", deaf+1, whole.syncs)
+			t.Errorf("nothing tells that sync %d of %d does nothing", deaf+1, len(whole.Syncs))
 		}
 	}
 }

@@ -12,6 +12,8 @@ import (
 	"path/filepath"
 	"sync"
 	"syscall"
+
+	fsys "github.com/quorate/quorate/internal/disk"
 )
 
 // A state on its way to another replica is the bbolt file as one read transaction sees it, and a
@@ -175,8 +177,8 @@ func (f *FSM) reopen(path string) error {
 	}
 	var rerr error
 	if path != f.cfg.Path {
-		if rerr = f.folder.Rename(path, f.cfg.Path); rerr == nil {
-			rerr = f.folder.Sync(filepath.Dir(path))
+		if rerr = f.folder.Rename(filepath.Base(path), filepath.Base(f.cfg.Path)); rerr == nil {
+			rerr = f.folder.Sync()
 		}
 	}
 	// Only machines with nothing to flush may rest for it: a flush that grows has a slot.
@@ -235,7 +237,7 @@ func (f *FSM) restore(take func(tmp string) error) error {
 		return fmt.Errorf("restore: %w", err)
 	}
 	tmp := f.cfg.Path + restoreSuffix
-	defer f.folder.Remove(tmp)
+	defer f.folder.Remove(filepath.Base(tmp))
 	if err := take(tmp); err != nil {
 		return fmt.Errorf("restore %s: %w", f.cfg.Path, err)
 	}
@@ -275,8 +277,8 @@ func (f *FSM) restore(take func(tmp string) error) error {
 }
 
 // receive writes the stream to path, synced, and checks it against its trailer.
-func receive(in folder, path string, r io.Reader) (err error) {
-	file, err := in.Create(path)
+func receive(in fsys.Folder, path string, r io.Reader) (err error) {
+	file, err := in.Create(filepath.Base(path))
 	if err != nil {
 		return err
 	}
@@ -323,7 +325,7 @@ type onlyReader struct{ io.Reader }
 
 // adopt gives a streamed state in a file another name. The trailer stays at its end, where bbolt
 // writes pages when the file grows. Where a file cannot have two names it is copied.
-func adopt(in folder, tmp, path string) error {
+func adopt(in fsys.Folder, tmp, path string) error {
 	file, err := os.Open(path)
 	if err != nil {
 		return err
