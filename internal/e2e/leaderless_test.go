@@ -54,12 +54,12 @@ func voices(t *testing.T, n *testcluster.Node, leaderless ...string) {
 	})
 }
 
-// TestWhatCannotBeWrittenHasNoLeader: nobody writes during the outage, and yet every voice of the
-// cluster tells of it, that of a node too which reaches no other. Afterwards the stores are led in
-// the same terms: to look costs no election.
+// TestWhatCannotBeWrittenHasNoLeader: no client writes during the outage, and yet every voice of
+// the cluster tells of it, that of a node too which reaches no other. Afterwards the stores are led
+// in the same terms: to look costs no election.
 func TestWhatCannotBeWrittenHasNoLeader(t *testing.T) {
 	c := testcluster.Start(t, 5)
-	cl := c.Client()
+	cl := client.New(c.Node("n1").Connect())
 	if _, err := cl.SetCluster(t.Context(), api.ClusterSetRequest{Thresholds: map[string]float64{api.AlertNoLeader: 1}, Balance: api.BalanceOff}); err != nil {
 		t.Fatal(err)
 	}
@@ -72,16 +72,17 @@ func TestWhatCannotBeWrittenHasNoLeader(t *testing.T) {
 			return err
 		})
 	}
-	before := c.Leader(cl, "some")
+	before := []api.StoreLeader{c.Leader(cl, "some"), c.Leader(cl, "all")}
 	c.Node("n2").Kill()
 	c.Node("n3").Kill()
 	voices(t, c.Node("n1"), "some")
 	c.Node("n4").Kill()
 	c.Node("n5").Kill()
 	voices(t, c.Node("n1"), "all", "config", "some")
-	for _, name := range []string{"n2", "n3", "n4", "n5"} {
-		c.Node(name).Start()
-	}
+	// A majority that comes back may elect a leader before it hears n1. These two are a majority of
+	// neither store without n1.
+	c.Node("n2").Start()
+	c.Node("n4").Start()
 	c.WaitReady()
 	testcluster.Eventually(t, "the alert is over", func() error {
 		alerts, err := cl.Alerts(t.Context())
@@ -90,7 +91,9 @@ func TestWhatCannotBeWrittenHasNoLeader(t *testing.T) {
 		}
 		return err
 	})
-	if now := c.Leader(cl, "some"); now.Leader != before.Leader || now.Term != before.Term {
-		t.Errorf("after the outage %+v, before it %+v", now, before)
+	for _, was := range before {
+		if now := c.Leader(cl, was.Store); now.Leader != was.Leader || now.Term != was.Term {
+			t.Errorf("after the outage %+v, before it %+v", now, was)
+		}
 	}
 }
