@@ -15,6 +15,7 @@ import (
 
 // TestAdvertise: browsers and servers of users are told where to go next, and not where the node listens.
 func TestAdvertise(t *testing.T) {
+	t.Parallel()
 	ports := testcluster.FreePorts(t, 4)
 	at := func(i int) string { return net.JoinHostPort("127.0.0.1", fmt.Sprint(ports[i])) }
 	c := testcluster.New(t, 2)

@@ -60,6 +60,7 @@ func serviceReplies(t *testing.T, c *testcluster.Cluster, nc *nats.Conn) {
 
 // TestListenerOfEverything: somebody who listens to everything is taken for nobody's leader: writes are answered while he does, also when there is none.
 func TestListenerOfEverything(t *testing.T) {
+	t.Parallel()
 	c := testcluster.Start(t, 3)
 	cl := c.Client()
 	leader := c.Node(c.CreateStore(cl, "orders").Leader)

@@ -103,6 +103,7 @@ func load(t *testing.T, c *testcluster.Cluster, store string, stop <-chan struct
 // TestBackup: a backup that is taken while the store is written to is its state at one position, with all that was acknowledged before it began; it can be restored under another name and into
 // another cluster, and what is not a whole backup is refused before anything is written.
 func TestBackup(t *testing.T) {
+	t.Parallel()
 	c := testcluster.Start(t, 3)
 	other := testcluster.Start(t, 1)
 	cl := c.Client()
@@ -330,6 +331,7 @@ func stillBeside(t *testing.T, nc *nats.Conn, store string) {
 
 // TestRestoreSurvivesItsLeader: the leader dies in the middle of a restore, which goes on with the next one. Meanwhile the store takes nothing else, and does not pass for a whole one.
 func TestRestoreSurvivesItsLeader(t *testing.T) {
+	t.Parallel()
 	c := testcluster.Start(t, 3)
 	cl := c.Client()
 	c.CreateStore(cl, "orders")

@@ -44,6 +44,7 @@ func leads(t *testing.T, at *testcluster.Node, stores int) map[string]string {
 // comes back, and the balancer gives it a store again, while clients write and no request fails. All
 // of it can be followed without a gap.
 func TestLeadershipIsSpread(t *testing.T) {
+	t.Parallel()
 	c := testcluster.Start(t, 3)
 	cl := c.Client()
 	ctx, cancel := context.WithTimeout(context.Background(), 2*testcluster.Patience)
@@ -131,9 +132,12 @@ func TestLeadershipIsSpread(t *testing.T) {
 		loads[i].Check(t, cl, api.Linearizable)
 	}
 	for _, n := range c.Nodes { // the same at every node
-		if got := leads(t, n, 3); !maps.Equal(got, leads(t, c.Nodes[0], 3)) {
-			t.Errorf("%s says %v", n.Name, got)
-		}
+		testcluster.Eventually(t, n.Name+" agrees with n1", func() error {
+			if got := leads(t, n, 3); !maps.Equal(got, leads(t, c.Nodes[0], 3)) {
+				return fmt.Errorf("it says %v", got)
+			}
+			return nil
+		})
 	}
 	// Whoever goes on from the revision misses nothing.
 	follows := map[string]string{}

@@ -17,10 +17,7 @@ func TestStaleReadsBite(t *testing.T) {
 	t.Setenv("TMPDIR", t.TempDir()) // for the judge's pictures
 	c := testcluster.New(t, 3)
 	c.Use(testcluster.BinaryWith(t, testcluster.Edit{File: "raftnode/readindex.go", Old: "err := g.confirm(ctx, view)", New: "err := error(nil)"}))
-	for _, n := range c.Nodes {
-		n.Start()
-	}
-	c.WaitReady()
+	c.StartAll()
 	cl := c.Client()
 	c.CreateStore(cl, "orders")
 	clients := testcluster.NewClients(c, "orders", 12, 4)

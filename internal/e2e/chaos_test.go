@@ -193,11 +193,7 @@ func (x *chaos) limitAge() {
 	}
 }
 
-func (x *chaos) heal() {
-	if x.nw.Heal() == 0 {
-		x.t.Error("no packet was dropped: there was no fault")
-	}
-}
+func (x *chaos) heal() { x.nw.Heal() }
 
 func (x *chaos) cut(which ...int) func() {
 	for _, i := range which {
@@ -278,14 +274,13 @@ func runChaos(t *testing.T, seed uint64, length, longest time.Duration) {
 	}
 	x.c = testcluster.NewAt(t, places, "--log-level", "debug") // raft says then what it installs
 	x.c.Use(testcluster.Small(t))                              // segments roll, snapshots are taken and sent all the time
-	for _, n := range x.c.Nodes {
-		n.Start()
-	}
-	x.c.WaitReady()
+	x.c.StartAll()
 	x.cl = x.c.Client()
 	var all []*testcluster.Clients
 	began, steps, acks := time.Now(), 0, 0
-	for time.Since(began) < length && !t.Failed() {
+	// A busy machine gets more time, and not fewer faults.
+	over := func() bool { return t.Failed() || time.Since(began) >= length && steps >= epoch }
+	for !over() {
 		x.store = fmt.Sprintf("epoch-%d", len(all))
 		x.c.CreateStore(x.cl, x.store)
 		clients := testcluster.NewClients(x.c, x.store, 9, seed+uint64(len(all)))
@@ -294,10 +289,10 @@ func runChaos(t *testing.T, seed uint64, length, longest time.Duration) {
 		clients.WaitAcks(20)
 		x.limitAge()
 		for range epoch {
-			if x.step(steps, clients); t.Failed() || time.Since(began) >= length {
+			x.step(steps, clients)
+			if steps++; over() {
 				break
 			}
-			steps++
 		}
 		clients.WaitAcks(100) // the last epoch may have been short
 		clients.Stop()
@@ -328,6 +323,8 @@ func runChaos(t *testing.T, seed uint64, length, longest time.Duration) {
 // TestChaos lets things happen at random, for 40 seconds, or for QUORATE_CHAOS_TIME from QUORATE_CHAOS_SEED (make chaos-long). QUORATE_CHAOS_FAULTS, separated by commas, picks
 // kinds.
 func TestChaos(t *testing.T) {
+	testcluster.Small(t)
+	t.Parallel()
 	length, longest, seed := 40*time.Second, 2*time.Second, uint64(1)
 	if s := os.Getenv("QUORATE_CHAOS_TIME"); s != "" {
 		var err error

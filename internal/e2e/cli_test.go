@@ -9,6 +9,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"sync"
 	"testing"
 
 	"github.com/nats-io/nats.go"
@@ -36,6 +37,7 @@ func quorate(t *testing.T, c *testcluster.Cluster, stdin string, args ...string)
 
 // TestCommandLine goes through the subcommands as a person and as a script would: what they print, where, and with which exit code.
 func TestCommandLine(t *testing.T) {
+	t.Parallel()
 	c := testcluster.Start(t, 1)
 	exported := filepath.Join(t.TempDir(), "orders.ndjson")
 	type row struct {
@@ -151,6 +153,7 @@ func TestCommandLine(t *testing.T) {
 
 // TestFromEnd: read --follow --from-end prints what comes, and nothing of what is there.
 func TestFromEnd(t *testing.T) {
+	t.Parallel()
 	c := testcluster.Start(t, 1)
 	quorate(t, c, "", "store", "create", "orders")
 	quorate(t, c, "", "append", "orders", "s", "Before")
@@ -177,25 +180,31 @@ func TestFromEnd(t *testing.T) {
 
 // TestNobodyAnswers: every command that asks a cluster gives up within --timeout, also those that go on for as long as there is something to do.
 func TestNobodyAnswers(t *testing.T) {
+	t.Parallel()
 	c := testcluster.Start(t, 1)
 	backup := filepath.Join(t.TempDir(), "orders.backup")
 	quorate(t, c, "", "store", "create", "orders")
 	if _, stderr, code := quorate(t, c, "", "backup", "orders", backup); code != 0 {
 		t.Fatal(stderr)
 	}
+	var commands sync.WaitGroup
+	defer commands.Wait()
 	for _, args := range [][]string{
 		{"read", "orders"}, {"read", "orders", "--consistency", "local"}, {"read", "orders", "--consistency", "local", "--follow"}, {"read", "orders", "--follow"}, {"stream", "list", "orders"},
 		{"export", "orders"}, {"import", "orders"}, {"append", "orders", "s", "--ndjson"}, {"backup", "orders", "-"}, {"restore", "copy", backup}, {"subscription", "info", "orders", "mail"},
 	} {
-		_, stderr, code := quorate(t, c, `{"stream":"s","type":"T"}`, append(args, "--prefix", "nosuch", "--timeout", "400ms")...)
-		if code != 1 || !strings.Contains(stderr, "the subjects of this cluster begin with es, not with nosuch: leave --prefix out") {
-			t.Errorf("%v: exit code %d, %s", args, code, stderr)
-		}
+		commands.Go(func() {
+			_, stderr, code := quorate(t, c, `{"stream":"s","type":"T"}`, append(args, "--prefix", "nosuch", "--timeout", "3s")...)
+			if code != 1 || !strings.Contains(stderr, "the subjects of this cluster begin with es, not with nosuch: leave --prefix out") {
+				t.Errorf("%v: exit code %d, %s", args, code, stderr)
+			}
+		})
 	}
 }
 
 // TestInterruptedImport: a signal ends a command that reads its standard input; what is said then tells how to go on.
 func TestInterruptedImport(t *testing.T) {
+	t.Parallel()
 	c := testcluster.Start(t, 1)
 	quorate(t, c, "", "store", "create", "orders")
 	for _, args := range [][]string{{"import", "orders"}, {"append", "orders", "-", "--ndjson"}} {
@@ -228,6 +237,7 @@ func TestInterruptedImport(t *testing.T) {
 
 // TestMachineOutput: --json prints the API's own objects.
 func TestMachineOutput(t *testing.T) {
+	t.Parallel()
 	c := testcluster.Start(t, 1)
 	quorate(t, c, "", "store", "create", "orders")
 	stdout, _, _ := quorate(t, c, "", "append", "orders", "s", "T", "1", "--json")
@@ -244,6 +254,7 @@ func TestMachineOutput(t *testing.T) {
 
 // TestAppendUnknown: who cannot know whether his event was written is told how to find out, and that writes it once.
 func TestAppendUnknown(t *testing.T) {
+	t.Parallel()
 	c := testcluster.Start(t, 1)
 	quorate(t, c, "", "store", "create", "orders")
 	nc := c.Connect()
@@ -262,7 +273,7 @@ func TestAppendUnknown(t *testing.T) {
 	if err := nc.Flush(); err != nil {
 		t.Fatal(err)
 	}
-	_, stderr, code := quorate(t, c, "", "append", "orders", "s", "T", "1", "--prefix", "lossy", "--timeout", "300ms")
+	_, stderr, code := quorate(t, c, "", "append", "orders", "s", "T", "1", "--prefix", "lossy", "--timeout", "2s")
 	_, hint, _ := strings.Cut(stderr, "run it again with ")
 	flag, _, _ := strings.Cut(hint, ",")
 	if code != 1 || !strings.HasPrefix(stderr, "outcome_unknown: ") || !strings.HasPrefix(flag, "--id ") {
@@ -273,7 +284,7 @@ func TestAppendUnknown(t *testing.T) {
 		t.Errorf("%q: %s%s", again, stdout, stderr)
 	}
 	lines := `{"type":"T","data":2}` + "\n" + `{"type":"T","id":"known","data":3}` + "\n"
-	if _, stderr, code := quorate(t, c, lines, "append", "orders", "s", "--ndjson", "--prefix", "lossy", "--timeout", "300ms"); code != 1 || !strings.Contains(stderr, "1 of these lines have no id") || !strings.Contains(stderr, "lines 1 to 2") {
+	if _, stderr, code := quorate(t, c, lines, "append", "orders", "s", "--ndjson", "--prefix", "lossy", "--timeout", "2s"); code != 1 || !strings.Contains(stderr, "1 of these lines have no id") || !strings.Contains(stderr, "lines 1 to 2") {
 		t.Errorf("lines: exit code %d: %s", code, stderr)
 	}
 }

@@ -14,6 +14,7 @@ import (
 // TestAnotherNode: a command that was given one address reaches the cluster through another node
 // when that one is dead, as soon as it was reached there once, and never another cluster.
 func TestAnotherNode(t *testing.T) {
+	t.Parallel()
 	c := testcluster.Start(t, 3)
 	cache := t.TempDir()
 	command := func(args ...string) (string, error) {

@@ -26,6 +26,7 @@ import (
 
 // TestCloudEventsSDK: events that CloudEvents' own SDK sends are stored and come back to it whole: structured over its NATS binding, binary as its headers, live and read.
 func TestCloudEventsSDK(t *testing.T) {
+	t.Parallel()
 	c := testcluster.Start(t, 3)
 	nc := c.Connect()
 	cl := client.New(nc)

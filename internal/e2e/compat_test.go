@@ -49,6 +49,7 @@ var changing = []string{
 // TestOpensEarlierData: the data directories of earlier versions open, and the cluster answers what
 // it answered then. A backup of theirs is restored.
 func TestOpensEarlierData(t *testing.T) {
+	t.Parallel()
 	archives, err := filepath.Glob("testdata/format-*.tar.zst")
 	if err != nil || len(archives) == 0 {
 		t.Fatalf("there are no data of earlier versions: %v", err)
@@ -70,10 +71,7 @@ func TestOpensEarlierData(t *testing.T) {
 				places = append(places, testcluster.Place{Data: filepath.Join(dir, name)})
 			}
 			c := testcluster.NewAt(t, places)
-			for _, node := range c.Nodes {
-				node.Start()
-			}
-			c.WaitReady()
+			c.StartAll()
 			var last *nats.Conn
 			for _, node := range c.Nodes {
 				last = node.Connect()

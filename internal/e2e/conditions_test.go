@@ -216,6 +216,7 @@ func queries(t *testing.T, c *testcluster.Cluster, nc *nats.Conn) {
 // TestBoundaryHolds: twenty clients race for user names that must be unique and for the places of courses, at all nodes, while the store's leader moves. What was decided by
 // a query holds when it is written, or nothing is written.
 func TestBoundaryHolds(t *testing.T) {
+	t.Parallel()
 	const racers, names, courses, places, rounds, enough = 20, 15, 3, 7, 12, 3
 	c := testcluster.Start(t, 3)
 	cl := c.Client()

@@ -38,6 +38,7 @@ func awaitSubmission(t *testing.T, cl *client.Client, id string) *api.Submission
 // they are delivered, and again behind their delivery, before it has noted that. They take effect in
 // their order, once.
 func TestSubmissions(t *testing.T) {
+	t.Parallel()
 	c := testcluster.Start(t, 3)
 	cl := c.Client()
 	c.CreateStore(cl, "old")
@@ -134,6 +135,7 @@ func TestSubmissions(t *testing.T) {
 
 // TestStoresChangeTogether: of a transaction all is written, or nothing, and each store follows.
 func TestStoresChangeTogether(t *testing.T) {
+	t.Parallel()
 	c := testcluster.Start(t, 3)
 	cl := c.Client()
 	for _, name := range []string{"a", "b", "c"} {
@@ -189,6 +191,7 @@ func TestStoresChangeTogether(t *testing.T) {
 // TestWatchingMissesNothing: while the leaders of the configuration are killed one after the other,
 // those who watch get every change once, and in order.
 func TestWatchingMissesNothing(t *testing.T) {
+	t.Parallel()
 	c := testcluster.Start(t, 3)
 	cl := c.Client()
 	c.CreateStore(cl, "first")

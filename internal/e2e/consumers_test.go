@@ -13,6 +13,7 @@ import (
 // TestConsumers: consumers of a durable subscription, in the client's loop, work every event in while leaders die; in its stream's order, since the subscription is ordered, and again
 // only what was not acknowledged when a leader died.
 func TestConsumers(t *testing.T) {
+	t.Parallel()
 	c := testcluster.Start(t, 3)
 	admin := c.Client()
 	c.CreateStore(admin, "orders")

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -19,16 +20,22 @@ import (
 )
 
 // TestContract tries the API as a client in any language meets it: plain requests, at every node of one cluster.
-func TestContract(t *testing.T) { contract(t, testcluster.Start(t, 3)) }
+func TestContract(t *testing.T) {
+	t.Parallel()
+	contract(t, testcluster.Start(t, 3))
+}
 
 // TestContractForUsers tries the same through the account of a user who may do everything. It leaves out what is different there: metadata name the user, events are pushed to es.<store>.push only, and an answer comes back to the user's own account under whatever subject; see TestTwoTenants.
 func TestContractForUsers(t *testing.T) {
+	t.Parallel()
 	contract(t, startGuarded(t, 3).Cluster, "append and read", "pushes", "reply subjects", "service replies", "impostors")
 }
 
 func contract(t *testing.T, c *testcluster.Cluster, without ...string) {
 	cl := c.Client()
 	c.CreateStore(cl, "orders")
+	var parts sync.WaitGroup
+	slots := make(chan struct{}, 2)
 	for name, test := range map[string]func(*testing.T, *testcluster.Cluster, *nats.Conn){
 		"bad input":        badInput,
 		"append and read":  appendAndRead,
@@ -58,12 +65,14 @@ func contract(t *testing.T, c *testcluster.Cluster, without ...string) {
 		if slices.Contains(without, name) {
 			continue
 		}
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			nc := c.Nodes[len(name)%3].Connect()
-			test(t, c, nc)
+		// With t.Parallel they would wait behind all other tests, while their cluster runs.
+		slots <- struct{}{}
+		parts.Go(func() {
+			defer func() { <-slots }()
+			t.Run(name, func(t *testing.T) { test(t, c, c.Nodes[len(name)%3].Connect()) })
 		})
 	}
+	parts.Wait()
 }
 
 func badInput(t *testing.T, c *testcluster.Cluster, nc *nats.Conn) {

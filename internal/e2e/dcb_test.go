@@ -17,6 +17,7 @@ import (
 
 // TestDCBScenarios runs the scenarios of the examples at dcb.events: given events, when a command is carried out, then there is one more event, or an error and none.
 func TestDCBScenarios(t *testing.T) {
+	t.Parallel()
 	c := testcluster.Start(t, 3)
 	cl := client.New(c.Connect())
 	ctx, cancel := context.WithTimeout(context.Background(), 2*testcluster.Patience)
@@ -159,6 +160,7 @@ func given(events ...api.NewEvent) []api.NewEvent { return events }
 
 // TestDCBRaces carries the commands out from all nodes at once, while the leader moves, and holds what was written against the rules.
 func TestDCBRaces(t *testing.T) {
+	t.Parallel()
 	c := testcluster.Start(t, 3)
 	admin := client.New(c.Connect())
 	ctx, cancel := context.WithTimeout(context.Background(), 2*testcluster.Patience)

@@ -10,7 +10,6 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
-	"runtime"
 	"slices"
 	"strings"
 	"testing"
@@ -54,6 +53,7 @@ var metricName = regexp.MustCompile(`\b(?:quorate|process|go)_[a-z0-9_]+`)
 
 // TestDeployNamesWhatExists: a node gives out every metric that an alert, a panel or the manual names, and the manual has every metric of ours.
 func TestDeployNamesWhatExists(t *testing.T) {
+	t.Parallel()
 	c := testcluster.Start(t, 1)
 	cl := c.Client()
 	c.CreateStore(cl, "orders")
@@ -101,6 +101,7 @@ func TestDeployNamesWhatExists(t *testing.T) {
 
 // TestGrafanaTakesTheDashboard holds the dashboard against Grafana's own schema.
 func TestGrafanaTakesTheDashboard(t *testing.T) {
+	t.Parallel()
 	runtime := cog.NewRuntime()
 	runtime.RegisterPanelcfgVariant(timeseries.VariantConfig())
 	runtime.RegisterPanelcfgVariant(stat.VariantConfig())
@@ -154,6 +155,7 @@ func run(t *testing.T, program string, args ...string) {
 
 // TestAlerts: Prometheus takes the rules and the scrape configuration, every alert is raised when it should be, and none for a sound cluster.
 func TestAlerts(t *testing.T) {
+	t.Parallel()
 	promtool := promtool(t)
 	run(t, promtool, "check", "rules", "../../deploy/prometheus/rules.yaml")
 	run(t, promtool, "check", "config", "../../deploy/prometheus/prometheus.yaml")
@@ -162,6 +164,7 @@ func TestAlerts(t *testing.T) {
 
 // TestPanelsAskWhatPrometheusUnderstands has promtool read the panels' questions as if they were rules.
 func TestPanelsAskWhatPrometheusUnderstands(t *testing.T) {
+	t.Parallel()
 	promtool := promtool(t)
 	var d struct {
 		Panels []struct{ Targets []struct{ Expr string } }
@@ -201,6 +204,7 @@ var alertRule = regexp.MustCompile(`(?s)- alert: (\w+)\n(.*?)(?:\n\n|$)`)
 
 // TestAlertsSayWhatToDo: each has a severity, a sentence, and a link to a part of the manual that exists; and each is tested.
 func TestAlertsSayWhatToDo(t *testing.T) {
+	t.Parallel()
 	rules, tests := string(deployed(t, "prometheus/rules.yaml")), string(deployed(t, "prometheus/rules_test.yaml"))
 	var headings []string
 	for _, line := range strings.Split(string(deployed(t, "../docs/metrics.md")), "\n") {

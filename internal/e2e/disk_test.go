@@ -20,13 +20,11 @@ import (
 
 // TestFullDisk: a node whose disk gets full stays up, and keeps what it has; the others go on, and take over what it leads; with room it has everything.
 func TestFullDisk(t *testing.T) {
+	t.Parallel()
 	c := testcluster.New(t, 3)
 	full := c.Nodes[2]
 	smallDisk(t, full, "48m")
-	for _, n := range c.Nodes {
-		n.Start()
-	}
-	c.WaitReady()
+	c.StartAll()
 	cl := c.Client()
 	c.CreateStore(cl, "orders")
 	load := testcluster.StartLoad([]*client.Client{client.New(c.Nodes[0].Connect()), client.New(c.Nodes[1].Connect())}, "orders", 2)
@@ -60,6 +58,7 @@ func TestFullDisk(t *testing.T) {
 // TestDamagedReplica: a replica whose file is damaged is set aside and named; the node's other stores and the other nodes go on, and no wrong event is
 // read.
 func TestDamagedReplica(t *testing.T) {
+	t.Parallel()
 	c := testcluster.Start(t, 3)
 	cl := c.Client()
 	first := c.CreateStore(cl, "orders")
@@ -173,6 +172,7 @@ func waitMended(t *testing.T, n *testcluster.Node, times int, when string) {
 // TestDamageMetWhileApplying: a replica that meets a flipped bit while it applies an entry is set aside and copied anew; its node's other stores and the
 // other replicas go on, and the append that met it is answered.
 func TestDamageMetWhileApplying(t *testing.T) {
+	t.Parallel()
 	c := testcluster.Start(t, 3)
 	cl := c.Client()
 	leader := c.CreateStore(cl, "orders").Leader
@@ -201,6 +201,7 @@ func TestDamageMetWhileApplying(t *testing.T) {
 
 // TestDamageMetByAReader: whoever reads an event of which a replica has a flipped bit is answered with what another node has. The replica takes the event from there, and has it when the others are gone.
 func TestDamageMetByAReader(t *testing.T) {
+	t.Parallel()
 	c := testcluster.Start(t, 3)
 	cl := c.Client()
 	n := flipABit(t, c, cl.Conn(), c.CreateStore(cl, "orders").Leader)
@@ -213,12 +214,7 @@ func TestDamageMetByAReader(t *testing.T) {
 		}
 	}
 	read("that meets it")
-	testcluster.Eventually(t, "the event is healed", func() error {
-		if !strings.Contains(n.Log(), "a damaged event was taken from another replica") {
-			return errors.New("the node does not say so")
-		}
-		return nil
-	})
+	n.WaitLog("a damaged event was taken from another replica")
 	for _, other := range c.Nodes {
 		if other != n {
 			other.Kill()

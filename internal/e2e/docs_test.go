@@ -32,6 +32,7 @@ func natsCLI(t *testing.T) string {
 // TestDocuments runs every example that is marked as such, as pasted, with the stock nats CLI, and
 // wants no error but those the text is about.
 func TestDocuments(t *testing.T) {
+	t.Parallel()
 	nats := natsCLI(t)
 	root, err := filepath.Abs("../..")
 	if err != nil {

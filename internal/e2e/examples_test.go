@@ -14,12 +14,13 @@ import (
 
 // TestExamples runs the programs of examples/ as their comments say, against three nodes.
 func TestExamples(t *testing.T) {
-	c := testcluster.Start(t, 3)
 	bin := t.TempDir()
-	out, err := exec.Command("go", "build", "-o", bin+"/", "github.com/quorate/quorate/examples/...").CombinedOutput()
+	out, err := testcluster.GoBuild("-o", bin+"/", "github.com/quorate/quorate/examples/...").CombinedOutput()
 	if err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
+	t.Parallel()
+	c := testcluster.Start(t, 3)
 	run := func(t *testing.T, env []string, name string, args ...string) string {
 		t.Helper()
 		ctx, cancel := context.WithTimeout(context.Background(), testcluster.Patience)

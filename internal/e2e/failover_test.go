@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"regexp"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -27,6 +28,7 @@ func clients(c *testcluster.Cluster, n int) []*client.Client {
 
 // TestKillLeaderUnderLoad is the promise: an acknowledged append is there, once, where it was said to be, however often its leader dies.
 func TestKillLeaderUnderLoad(t *testing.T) {
+	t.Parallel()
 	c := testcluster.Start(t, 3)
 	cl := c.Client()
 	c.CreateStore(cl, "orders")
@@ -57,6 +59,7 @@ func TestKillLeaderUnderLoad(t *testing.T) {
 
 // TestOnlyTheDeadNodesStoresMove is the analysis' second scenario: three stores over three nodes, one node dies, and the store it did not lead does not notice.
 func TestOnlyTheDeadNodesStoresMove(t *testing.T) {
+	t.Parallel()
 	c := testcluster.Start(t, 3)
 	cl := c.Client()
 	ctx, cancel := context.WithTimeout(context.Background(), testcluster.Patience)
@@ -140,6 +143,7 @@ func TestOnlyTheDeadNodesStoresMove(t *testing.T) {
 
 // TestPausedLeader: a process that hangs (SIGSTOP) loses its stores, and what it says afterwards harms nobody.
 func TestPausedLeader(t *testing.T) {
+	t.Parallel()
 	c := testcluster.Start(t, 3)
 	cl := c.Client()
 	c.CreateStore(cl, "orders")
@@ -167,6 +171,7 @@ func TestPausedLeader(t *testing.T) {
 
 // TestNoMajority: a store that has lost its majority refuses writes with a clear error, still answers local reads, and goes on when the majority is back.
 func TestNoMajority(t *testing.T) {
+	t.Parallel()
 	c := testcluster.Start(t, 3)
 	cl := c.Client()
 	c.CreateStore(cl, "orders")
@@ -213,6 +218,7 @@ func TestNoMajority(t *testing.T) {
 // TestTransferUnderLoad moves a store's leadership back and forth under plain requests with fresh ids, which a client that does not retry sends: none
 // may be answered twice, and none may take effect twice.
 func TestTransferUnderLoad(t *testing.T) {
+	t.Parallel()
 	c := testcluster.Start(t, 3)
 	cl := c.Client()
 	c.CreateStore(cl, "orders")
@@ -220,12 +226,13 @@ func TestTransferUnderLoad(t *testing.T) {
 	defer cancel()
 	type tally struct{ sent, acked, silent, refused int }
 	results := make(chan tally, 6)
+	var acks atomic.Int64
 	for i := range cap(results) {
 		nc := c.Nodes[i%3].Connect()
 		go func() { // ends with ctx
 			var sum tally
 			for ; ctx.Err() == nil; sum.sent++ {
-				m, err := nc.Request(fmt.Sprintf("es.orders.write.append.t-%d", i), []byte(`{"events":[{"type":"A"}]}`), 3*time.Second)
+				m, err := nc.Request(fmt.Sprintf("es.orders.write.append.t-%d", i), []byte(`{"events":[{"type":"A"}]}`), requestTimeout)
 				switch {
 				case err != nil:
 					sum.silent++
@@ -233,13 +240,20 @@ func TestTransferUnderLoad(t *testing.T) {
 					sum.refused++
 				default:
 					sum.acked++
+					acks.Add(1)
 				}
 			}
 			results <- sum
 		}()
 	}
 	const moves = 12
-	for range moves {
+	for i := range int64(moves) {
+		testcluster.Eventually(t, "20 appends are acknowledged for each move", func() error {
+			if n := acks.Load(); n < 20*(i+1) {
+				return fmt.Errorf("%d are", n)
+			}
+			return nil
+		})
 		move, stop := context.WithTimeout(ctx, testcluster.Patience)
 		if _, err := cl.Transfer(move, "orders", ""); err != nil {
 			t.Error(err)
@@ -256,9 +270,6 @@ func TestTransferUnderLoad(t *testing.T) {
 	info, failed := request[api.StoreInfoResponse](t, cl.Conn(), "es.orders.read.info", "")
 	if failed != nil {
 		t.Fatal(failed)
-	}
-	if sum.acked < 20*moves {
-		t.Fatalf("only %d appends were acknowledged: the test has seen too little", sum.acked)
 	}
 	if got := int(info.Events); got < sum.acked || got > sum.acked+sum.silent {
 		t.Errorf("%d events, %d acknowledged and %d unanswered: something was lost or doubled", got, sum.acked, sum.silent)

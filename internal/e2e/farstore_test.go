@@ -17,6 +17,7 @@ import (
 // TestANodeWithoutTheStoreStops: its clients write to a store that other nodes have. They notice
 // nothing of its end, nor of its start.
 func TestANodeWithoutTheStoreStops(t *testing.T) {
+	t.Parallel()
 	c := testcluster.Start(t, 4)
 	cl := c.Client()
 	ctx := t.Context()

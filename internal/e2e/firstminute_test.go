@@ -17,6 +17,7 @@ import (
 // TestFirstMinute: README works as pasted for who runs NATS already: port 4222 is in use, the nats CLI
 // has another system selected, with a password, and the shell has that system's address as well.
 func TestFirstMinute(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	put := func(name, text string) {
 		t.Helper()

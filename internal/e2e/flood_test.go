@@ -19,7 +19,7 @@ import (
 
 // TestFloodOfLargeAppends: a client that sends hundreds of appends of 1 MB without waiting gets an answer to each, and appends to another store do not notice.
 func TestFloodOfLargeAppends(t *testing.T) {
-	c := testcluster.Start(t, 3, "--log-level", "debug")
+	c := testcluster.StartOnDisk(t, 3, "--log-level", "debug")
 	cl := c.Client()
 	c.CreateStore(cl, "noisy")
 	c.CreateStore(cl, "quiet")

@@ -16,6 +16,7 @@ import (
 
 // TestFollow: followers get every event once and in order while the nodes they are connected to die and come back, one after the other, and leaders with them.
 func TestFollow(t *testing.T) {
+	t.Parallel()
 	c := testcluster.Start(t, 3)
 	admin := c.Client()
 	c.CreateStore(admin, "orders")

@@ -27,6 +27,7 @@ func clusterID(t *testing.T, nc *nats.Conn) string {
 
 // TestFormation: the cluster is formed once; restarts of some or all nodes, in any order, bring the same one back with its data.
 func TestFormation(t *testing.T) {
+	t.Parallel()
 	c := testcluster.New(t, 3)
 	// Two of three expected nodes do not form anything.
 	c.Nodes[0].Start()
@@ -81,6 +82,7 @@ func TestFormation(t *testing.T) {
 // TestWipedDisk: a node whose disk was emptied is a new member that nobody listed. It forms no cluster of its own, and it does not vote: with it and one
 // old member there is no majority, since the third may hold what the wiped one forgot.
 func TestWipedDisk(t *testing.T) {
+	t.Parallel()
 	c := testcluster.Start(t, 3)
 	cl := c.Client()
 	c.CreateStore(cl, "orders")
@@ -128,6 +130,7 @@ func TestWipedDisk(t *testing.T) {
 
 // TestDataDirectory: a directory is used by one process, and by one node.
 func TestDataDirectory(t *testing.T) {
+	t.Parallel()
 	c := testcluster.Start(t, 1)
 	n := c.Nodes[0]
 	try := func(args ...string) string {

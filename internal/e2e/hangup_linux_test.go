@@ -41,6 +41,7 @@ func terminal(t *testing.T) (window, inside *os.File) {
 // TestHangup: kill -HUP ends neither a node nor a command that follows a store. The node reads its
 // certificates again. A terminal that is closed ends the command, as Ctrl-C does.
 func TestHangup(t *testing.T) {
+	t.Parallel()
 	heard := make(chan os.Signal, 1) // what is handled here is the programs' own affair; where tests run under nohup they would ignore it too
 	signal.Notify(heard, syscall.SIGHUP)
 	defer signal.Stop(heard)

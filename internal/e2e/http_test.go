@@ -13,6 +13,7 @@ import (
 
 // TestHTTP looks at what a node serves to people, supervisors and Prometheus.
 func TestHTTP(t *testing.T) {
+	t.Parallel()
 	c := testcluster.Start(t, 3)
 	cl := c.Client()
 	c.CreateStore(cl, "orders")

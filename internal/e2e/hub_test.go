@@ -170,6 +170,7 @@ func (h *hub) through(c *testcluster.Cluster, account string) {
 // what is different there: any node may answer a read, and events are pushed to es.<store>.push
 // only, see TestEventsForAHub.
 func TestContractThroughAHub(t *testing.T) {
+	t.Parallel()
 	h := newHub(t, "app")
 	h.opts.MaxPayload = api.MaxPayload
 	second := h.second()
@@ -187,6 +188,7 @@ func TestContractThroughAHub(t *testing.T) {
 // TestNodesEndUnderAHub: what a hub's clients were told to be written is there, once, also when the
 // leader dies. When nodes are stopped one after the other, every request of any client is answered.
 func TestNodesEndUnderAHub(t *testing.T) {
+	t.Parallel()
 	h := newHub(t, "app").start()
 	c := testcluster.Start(t, 3, "--leaf-remote", h.remote(), "--leaf-creds", h.creds["app"])
 	direct := c.Client()
@@ -269,6 +271,7 @@ func TestNodesEndUnderAHub(t *testing.T) {
 // TestEventsForAHub: clients of a hub hear live events once, whichever node leads, and have those
 // of subscriptions pushed. What is too large for the hub does not cut the nodes off.
 func TestEventsForAHub(t *testing.T) {
+	t.Parallel()
 	h := newHub(t, "app").start()
 	c := testcluster.Start(t, 3, "--leaf-remote", h.remote(), "--leaf-creds", h.creds["app"])
 	direct := c.Client()

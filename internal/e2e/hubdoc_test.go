@@ -19,6 +19,7 @@ import (
 // TestHubDocument starts a hub with the configuration that docs/hub.md shows, and pastes the page's
 // commands into a shell.
 func TestHubDocument(t *testing.T) {
+	t.Parallel()
 	cli := natsCLI(t)
 	raw, err := os.ReadFile("../../docs/hub.md")
 	if err != nil {

@@ -21,6 +21,7 @@ import (
 // TestAccountsOfAHubAreUsers: the clients of each account of a hub have the rights of one user, as
 // it has them now, and whatever they publish is never an event of the cluster.
 func TestAccountsOfAHubAreUsers(t *testing.T) {
+	t.Parallel()
 	h := newHub(t, "web", "post").start()
 	g := startGuarded(t, 3, "--leaf-remote", h.remote(), "--leaf-creds", h.creds["web"], "--leaf-user", "shop", "--leaf-creds", h.creds["post"], "--leaf-user", "mailer")
 	h.serves("web", 3)
@@ -160,6 +161,7 @@ func TestAccountsOfAHubAreUsers(t *testing.T) {
 // TestAHubThatComesLater: a node starts without its hub, says so once, and serves the hub's clients
 // when it is there. The hub requires TLS, and the command lines go through it.
 func TestAHubThatComesLater(t *testing.T) {
+	t.Parallel()
 	ca := newAuthority(t, "hub's")
 	cert, key := ca.issue(t, "hub")
 	pair, err := tls.LoadX509KeyPair(cert, key)

@@ -11,6 +11,7 @@ import (
 
 // TestJetStreamPublisher: nats.go's publish call of JetStream takes the answer of an append, and what it promises its caller holds, or is refused.
 func TestJetStreamPublisher(t *testing.T) {
+	t.Parallel()
 	c := testcluster.Start(t, 1)
 	c.CreateStore(c.Client(), "orders")
 	js, err := c.Connect().JetStream()

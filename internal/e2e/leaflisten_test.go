@@ -19,6 +19,7 @@ import (
 
 // TestServersOfUsers: a NATS server that connects as a leaf with a user's credentials brings all its clients along, who have the rights of the user. One without credentials is turned away.
 func TestServersOfUsers(t *testing.T) {
+	t.Parallel()
 	boss := newIdentity(t)
 	c := testcluster.New(t, 3, "--admin", boss.key)
 	var remotes []*url.URL
@@ -49,6 +50,9 @@ func TestServersOfUsers(t *testing.T) {
 		}
 		srv.Start()
 		t.Cleanup(func() { srv.Shutdown(); srv.WaitForShutdown() })
+		if !srv.ReadyForConnections(testcluster.Patience) {
+			t.Fatalf("%s does not listen", name)
+		}
 		nc, err := nats.Connect(srv.ClientURL())
 		if err != nil {
 			t.Fatal(err)
@@ -58,13 +62,15 @@ func TestServersOfUsers(t *testing.T) {
 	}
 	nc := start("theirs-1", credsOf(t, team), routes[0], routes[1])
 	second := start("theirs-2", credsOf(t, team), routes[1], routes[0])
-	testcluster.Eventually(t, "clients of the team's server are served", func() error {
-		m, err := nc.Request("es.config.read.whoami", nil, testcluster.Patience)
-		if err == nil && !strings.Contains(string(m.Data), `"user":"team"`) {
-			t.Fatalf("they are %s", m.Data)
-		}
-		return err
-	})
+	for _, nc := range []*nats.Conn{nc, second} {
+		testcluster.Eventually(t, "clients of the team's server are served", func() error {
+			m, err := nc.Request("es.config.read.whoami", nil, testcluster.Patience)
+			if err == nil && !strings.Contains(string(m.Data), `"user":"team"`) {
+				t.Fatalf("they are %s", m.Data)
+			}
+			return err
+		})
+	}
 	live, err := nc.SubscribeSync("es.orders.event.>")
 	if err != nil {
 		t.Fatal(err)

@@ -34,6 +34,7 @@ func both(options ...nats.Option) nats.Option {
 
 // TestListeners: with a certificate, clients need TLS at every listener, and who they are may stand in a certificate of their own. What is shown over HTTP beyond the machine takes a token.
 func TestListeners(t *testing.T) {
+	t.Parallel()
 	ca, boss := newAuthority(t, "clients"), newIdentity(t)
 	cert, key := ca.issue(t, "node")
 	port := testcluster.FreePorts(t, 2)

@@ -18,6 +18,7 @@ import (
 // TestGrowAndShrink: 3 → 5 → 3 nodes while clients write, and nothing is lost, doubled or refused.
 // In the middle the node that drives the change is killed, and one that joins.
 func TestGrowAndShrink(t *testing.T) {
+	t.Parallel()
 	c := testcluster.Start(t, 3)
 	cl := c.Client()
 	for _, store := range []string{"orders", "bills", "parts"} {
@@ -80,6 +81,7 @@ func TestGrowAndShrink(t *testing.T) {
 // TestReplaceADisk: a node comes back with an empty disk. It waits, votes nowhere, and is let in by
 // one command while clients write.
 func TestReplaceADisk(t *testing.T) {
+	t.Parallel()
 	c := testcluster.Start(t, 3)
 	cl := c.Client()
 	for i := range 10 {
@@ -121,6 +123,7 @@ func TestReplaceADisk(t *testing.T) {
 // TestTwoDamagedReplicas: one bad place in the state files of two of three nodes. Both are copied
 // anew from the third one, and nothing is lost.
 func TestTwoDamagedReplicas(t *testing.T) {
+	t.Parallel()
 	c := testcluster.Start(t, 3)
 	cl := c.Client()
 	c.CreateStore(cl, "orders")
@@ -136,23 +139,19 @@ func TestTwoDamagedReplicas(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	for _, n := range c.Nodes {
-		n.Start()
-	}
-	c.WaitReady()
+	c.StartAll()
 	for _, n := range c.Nodes {
 		load.Check(t, client.New(n.Connect()), api.Linearizable)
 		load.Check(t, client.New(n.Connect()), api.Local)
 	}
 	for _, n := range c.Nodes[:2] {
-		if !strings.Contains(n.Log(), "was copied anew") {
-			t.Errorf("%s does not say that its replica was copied anew", n.Name)
-		}
+		n.WaitLog("was copied anew")
 	}
 }
 
 // TestAStoreOnThreeOfFive: a client notices nothing of it, at whichever node it is.
 func TestAStoreOnThreeOfFive(t *testing.T) {
+	t.Parallel()
 	c := testcluster.Start(t, 3)
 	cl := c.Client()
 	four, five := c.Add(), c.Add()
@@ -204,6 +203,7 @@ func TestAStoreOnThreeOfFive(t *testing.T) {
 // TestPlacesChangeQuickly: a store's record says elsewhere, and here again, before the replica has
 // left or come. What it says last is so in the end.
 func TestPlacesChangeQuickly(t *testing.T) {
+	t.Parallel()
 	c := testcluster.Start(t, 3)
 	cl := c.Client()
 	c.CreateStore(cl, "orders")
@@ -224,6 +224,7 @@ func TestPlacesChangeQuickly(t *testing.T) {
 
 // TestPlacesChangeTwiceMeanwhile: a store goes elsewhere and comes back while a node of its is down. That hears of both at once, and of nothing that is new.
 func TestPlacesChangeTwiceMeanwhile(t *testing.T) {
+	t.Parallel()
 	c := testcluster.Start(t, 3)
 	cl := client.New(c.Nodes[1].Connect())
 	c.CreateStore(cl, "orders")

@@ -15,6 +15,7 @@ import (
 
 // TestMetrics holds /metrics against Prometheus' rules ("Metric and label naming"), against the names that are in users' dashboards, and against what a client has done.
 func TestMetrics(t *testing.T) {
+	t.Parallel()
 	c := testcluster.Start(t, 1)
 	cl := c.Client()
 	c.CreateStore(cl, "orders")
@@ -29,15 +30,18 @@ func TestMetrics(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	body := scrape(t, c.Nodes[0])
+	var body []byte
 	for _, line := range []string{
 		`quorate_requests_total{kind="append"} 3`, `quorate_requests_total{kind="read"} 1`, `quorate_errors_total{name="wrong_expected_version"} 1`, `quorate_errors_total{name="internal"} 0`,
 		`quorate_append_duration_seconds_count 2`, `quorate_append_duration_seconds_bucket{le="+Inf"} 2`, `quorate_read_duration_seconds_count 1`,
 		`quorate_client_connections 1`, `quorate_cluster_nodes 1`, `quorate_cluster_nodes_up 1`, `quorate_serving 1`, `quorate_replicas{state="open"} 1`, `quorate_stores_led 2`, `quorate_alerts{kind="no_leader"} 0`,
 	} {
-		if !bytes.Contains(body, []byte("\n"+line+"\n")) {
-			t.Errorf("there is no line %s", line)
-		}
+		testcluster.Eventually(t, "the metrics have "+line, func() error {
+			if body = scrape(t, c.Nodes[0]); !bytes.Contains(body, []byte("\n"+line+"\n")) {
+				return errors.New("they have not")
+			}
+			return nil
+		})
 	}
 	problems, err := promlint.New(bytes.NewReader(body)).Lint()
 	if err != nil || len(problems) > 0 {

@@ -14,6 +14,7 @@ import (
 
 // TestReadsWhileTheLeaderMoves: the replica of a store's leader moves to another node, and readers at every node notice nothing.
 func TestReadsWhileTheLeaderMoves(t *testing.T) {
+	t.Parallel()
 	c := testcluster.Start(t, 4)
 	cl := c.Client()
 	place := func(nodes []string) {

@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"slices"
@@ -15,9 +16,9 @@ import (
 
 func copyDisk(t *testing.T, from, to string) {
 	t.Helper()
-	if err := os.CopyFS(to, os.DirFS(from)); err != nil {
-		t.Fatal(err)
-	}
+	testcluster.Eventually(t, "the disk is copied", func() error { // a running node renames files
+		return errors.Join(os.RemoveAll(to), os.CopyFS(to, os.DirFS(from)))
+	})
 }
 
 // says waits until the node's health says all that.
@@ -40,6 +41,7 @@ func says(t *testing.T, n *testcluster.Node, texts ...string) {
 // TestADiskPutBackInTime: a node comes back with an old copy of its disk. The node that it meets was away when
 // the last events were written, and they would be a majority that has forgotten them. All are down before, so only disks remember.
 func TestADiskPutBackInTime(t *testing.T) {
+	t.Parallel()
 	c := testcluster.Start(t, 3)
 	cl := c.Client()
 	c.CreateStore(cl, "orders")
@@ -80,6 +82,7 @@ func TestADiskPutBackInTime(t *testing.T) {
 	n3.Wipe()
 	n3.Start()
 	c.Nodes = append(c.Nodes, n3)
+	says(t, n3, "quorate cluster replace") // until then, replace may mean the disk that was there
 	c.Change(cl, "replace", "n3", api.MemberRequest{})
 	c.WaitReady()
 	c.WaitSame("orders")
@@ -100,6 +103,7 @@ func TestADiskPutBackInTime(t *testing.T) {
 // TestACopyOfARunningDisk: a copy of a node's disk is started beside it. Leaderships stay where they are, writes go on at all nodes, and each of the two says
 // where the other is.
 func TestACopyOfARunningDisk(t *testing.T) {
+	t.Parallel()
 	c := testcluster.Start(t, 3)
 	cl := c.Client()
 	ctx, cancel := context.WithTimeout(context.Background(), 2*testcluster.Patience)
@@ -126,7 +130,6 @@ func TestACopyOfARunningDisk(t *testing.T) {
 	copyDisk(t, n3.Data, twin.Data)
 	twin.Flags("--name", "n3")
 	c.Nodes = nodes
-	t.Cleanup(twin.Kill)
 	twin.Start()
 	says(t, twin, "runs twice", n3.Raft)
 	says(t, n3, "runs twice", twin.Raft)

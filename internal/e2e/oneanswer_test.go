@@ -20,6 +20,7 @@ import (
 
 // TestOneAnswerWhileAStoreIsDeleted: a request to a store that is being deleted is answered by one node. It was by two for two seconds, which could contradict each other.
 func TestOneAnswerWhileAStoreIsDeleted(t *testing.T) {
+	t.Parallel()
 	c := testcluster.Start(t, 3)
 	cl := c.Client()
 	nc := c.Nodes[0].Connect()
@@ -53,7 +54,11 @@ func TestOneAnswerWhileAStoreIsDeleted(t *testing.T) {
 		}
 		answers := map[string][]string{}
 		for { // until there was none for long enough: that nothing more comes is what this is about
-			m, err := sub.NextMsg(time.Second)
+			quiet := time.Second
+			if len(answers) < requests*9/10 {
+				quiet = testcluster.Patience
+			}
+			m, err := sub.NextMsg(quiet)
 			if err != nil {
 				break
 			}
@@ -79,6 +84,7 @@ func TestOneAnswerWhileAStoreIsDeleted(t *testing.T) {
 // TestARefusalIsTrue: what is answered "nothing was written" was not. A leader that loses both followers does not know what becomes of what it has under way, and when no other
 // leader comes it must say so.
 func TestARefusalIsTrue(t *testing.T) {
+	t.Parallel()
 	c := testcluster.Start(t, 3)
 	cl := c.Client()
 	c.CreateStore(cl, "orders")
@@ -162,12 +168,10 @@ func TestARefusalIsTrue(t *testing.T) {
 // TestALeaderThatOnlyRaftReaches: the cluster port of the leader's host is closed, and its Raft port is not, so it goes on to lead. What is asked at other nodes is answered all the
 // same, and they end when they are told to. They looked for the leader without a pause, and for ever.
 func TestALeaderThatOnlyRaftReaches(t *testing.T) {
+	t.Parallel()
 	nw := testcluster.NewNetwork(t, 3)
 	c := testcluster.NewAt(t, nw.Places())
-	for _, n := range c.Nodes {
-		n.Start()
-	}
-	c.WaitReady()
+	c.StartAll()
 	cl := c.Client()
 	c.CreateStore(cl, "orders")
 	leader := c.Leader(cl, "orders").Leader

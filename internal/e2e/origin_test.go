@@ -12,6 +12,7 @@ import (
 // TestTwoSensorsCountFromOne: CloudEvents of two sources with the same ids are all kept, each once,
 // with the time at which they happened, whichever node takes them and in whichever mode they come.
 func TestTwoSensorsCountFromOne(t *testing.T) {
+	t.Parallel()
 	c := testcluster.Start(t, 3)
 	c.CreateStore(c.Client(), "sensors")
 	const happened = "2020-01-02T03:04:05Z"

@@ -13,6 +13,7 @@ import (
 
 // TestAClientInAnotherLanguage connects a program in C with the credentials that the command line wrote.
 func TestAClientInAnotherLanguage(t *testing.T) {
+	t.Parallel()
 	if _, err := os.Stat("/usr/include/nats/nats.h"); err != nil {
 		t.Skip("NOT RUN: there is no NATS client for C; make e2e installs libnats-dev, as root on Debian")
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/client"
 	"github.com/quorate/quorate/internal/testcluster"
 )
 
@@ -18,25 +19,23 @@ import (
 // certain, whoever led the store. Afterwards the stores of which nobody wanted anything have the
 // leaders that they had, in the same term.
 func TestOutage(t *testing.T) {
+	t.Parallel()
 	c := testcluster.Start(t, 3)
 	cl := c.Client()
 	left := c.Nodes[2]
 	const stores = 9
 	terms, asked, idle := map[string]uint64{}, []string{}, []string{}
-	byLeader := map[string]int{}
 	for i := range stores {
 		name := fmt.Sprintf("store_%d", i)
 		c.CreateStore(cl, name)
-		leader := c.Leader(cl, name)
-		terms[name] = leader.Term
-		if byLeader[leader.Leader]++; byLeader[leader.Leader] == 1 {
+		leader := c.Nodes[i%3]
+		lead(t, c, cl, name, leader.Name)
+		terms[name] = c.Leader(client.New(leader.Connect()), name).Term
+		if i < 3 {
 			asked = append(asked, name) // one that each node leads
 		} else {
 			idle = append(idle, name)
 		}
-	}
-	if len(byLeader) != 3 {
-		t.Fatalf("the stores are led by %v: this run proves nothing", byLeader)
 	}
 	nc := left.Connect()
 	for _, n := range c.Nodes[:2] {
@@ -83,6 +82,7 @@ func TestOutage(t *testing.T) {
 // TestNoWriteGoesToANodeThatHangs: once a store has another leader, none of its writes waits for the
 // old one.
 func TestNoWriteGoesToANodeThatHangs(t *testing.T) {
+	t.Parallel()
 	c := testcluster.Start(t, 3)
 	cl := c.Client()
 	c.CreateStore(cl, "orders")
@@ -95,18 +95,18 @@ func TestNoWriteGoesToANodeThatHangs(t *testing.T) {
 	}
 	hung.Signal(syscall.SIGSTOP)
 	defer hung.Signal(syscall.SIGCONT)
-	write := func(nc *nats.Conn, i int) error {
-		m, err := nc.Request("es.orders.write.append.s", fmt.Appendf(nil, `{"events":[{"id":"e%d","type":"A"}]}`, i), time.Second)
+	write := func(nc *nats.Conn, i int, within time.Duration) error {
+		m, err := nc.Request("es.orders.write.append.s", fmt.Appendf(nil, `{"events":[{"id":"e%d","type":"A"}]}`, i), within)
 		if err == nil && m.Header.Get(api.HeaderErrorCode) != "" {
 			err = errors.New(m.Header.Get(api.HeaderError))
 		}
 		return err
 	}
 	for i, nc := range others {
-		testcluster.Eventually(t, "another node leads", func() error { return write(nc, i) })
+		testcluster.Eventually(t, "another node leads", func() error { return write(nc, i, time.Second) })
 	}
 	for i := range 200 {
-		if err := write(others[i%2], 100+i); err != nil {
+		if err := write(others[i%2], 100+i, requestTimeout); err != nil { // the old leader would never answer
 			t.Fatalf("write %d after that: %v", i, err)
 		}
 	}

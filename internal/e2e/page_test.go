@@ -44,7 +44,7 @@ func openTab(t *testing.T, browser string, width int64) *tab {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 4*testcluster.Patience)
 	t.Cleanup(cancel)
-	ctx, cancel = chromedp.NewExecAllocator(ctx, append(chromedp.DefaultExecAllocatorOptions[:], chromedp.ExecPath(browser),
+	ctx, cancel = chromedp.NewExecAllocator(ctx, append(chromedp.DefaultExecAllocatorOptions[:], chromedp.ExecPath(browser), chromedp.WSURLReadTimeout(2*testcluster.Patience),
 		chromedp.NoSandbox, // root has none
 		chromedp.Flag("no-proxy-server", true), chromedp.Flag("host-resolver-rules", "MAP * ~NOTFOUND, EXCLUDE 127.0.0.1"))...)
 	t.Cleanup(cancel)
@@ -116,6 +116,7 @@ func (b *tab) says(selector, words string) {
 
 // TestPageInABrowser: leaderships move on an open page when they move in the cluster, on a phone too, and by keyboard.
 func TestPageInABrowser(t *testing.T) {
+	t.Parallel()
 	browser := needBrowser(t)
 	c := testcluster.Start(t, 3)
 	b := openTab(t, browser, 360)

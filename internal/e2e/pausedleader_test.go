@@ -66,6 +66,7 @@ func (b *mailbox) answer(subject string, into any) (failed *api.Error, came bool
 // goes on. When it continues it sees them before it hears of that, and must not answer from what it
 // remembers.
 func TestPausedLeaderAnswersNothingOld(t *testing.T) {
+	t.Parallel()
 	c := testcluster.Start(t, 3)
 	for try := 1; ; try++ {
 		if answered := askPausedLeader(t, c, fmt.Sprint("orders", try)); answered >= 4 {
@@ -184,6 +185,7 @@ func askPausedLeader(t *testing.T, c *testcluster.Cluster, store string) (answer
 // TestPausedLeaderPublishesNothingOld: entries of a leader that stands still are committed by the
 // next one, which goes on. When it continues, its live events of them would come behind newer ones.
 func TestPausedLeaderPublishesNothingOld(t *testing.T) {
+	t.Parallel()
 	c := testcluster.Start(t, 3)
 	cl := c.Client()
 	c.CreateStore(cl, "orders")

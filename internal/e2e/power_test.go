@@ -50,18 +50,20 @@ func powerCut(t *testing.T, disks []*testcluster.Disk, nodes []*testcluster.Node
 
 // TestPowerLoss cuts the power of all three nodes at once, under load, again and again, and each time just after a store was created: whatever was acknowledged is
 // on their disks.
-func TestPowerLoss(t *testing.T) { losePower(t, testcluster.Binary(t)) }
+func TestPowerLoss(t *testing.T) {
+	losePower(t, testcluster.Binary(t))
+}
 
 // TestPowerLossSmall does the same to nodes whose log rolls and whose snapshots are taken all the time.
-func TestPowerLossSmall(t *testing.T) { losePower(t, testcluster.Small(t)) }
+func TestPowerLossSmall(t *testing.T) {
+	losePower(t, testcluster.Small(t))
+}
 
 func losePower(t *testing.T, binary string) {
+	t.Parallel()
 	disks, c := onDisks(t)
 	c.Use(binary)
-	for _, n := range c.Nodes {
-		n.Start()
-	}
-	c.WaitReady()
+	c.StartAll()
 	cl := c.Client()
 	c.CreateStore(cl, "orders")
 	clients := testcluster.NewClients(c, "orders", 6, 2)
@@ -107,10 +109,7 @@ func losePower(t *testing.T, binary string) {
 func TestPowerLossBites(t *testing.T) {
 	disks, c := onDisks(t)
 	t.Setenv("TMPDIR", t.TempDir()) // for the judge's pictures
-	for _, n := range c.Nodes {
-		n.Start()
-	}
-	c.WaitReady()
+	c.StartAll()
 	c.CreateStore(c.Client(), "orders")
 	clients := testcluster.NewClients(c, "orders", 6, 3)
 	clients.Start()
@@ -122,10 +121,7 @@ func TestPowerLossBites(t *testing.T) {
 		}
 	}
 	c.Use(testcluster.BinaryWith(t, testcluster.Edit{File: "raftnode/wal/segmentwriter.go", Old: "s.file.Sync()", New: "error(nil)"}))
-	for _, n := range c.Nodes {
-		n.Start()
-	}
-	c.WaitReady()
+	c.StartAll()
 	clients.Start()
 	clients.WaitAcks(60)
 	c.Use(testcluster.Binary(t))

@@ -10,6 +10,7 @@ import (
 // TestPrometheusWithTokenAndTLS: what the scrape configuration has as comments is what Prometheus
 // takes.
 func TestPrometheusWithTokenAndTLS(t *testing.T) {
+	t.Parallel()
 	promtool := promtool(t)
 	commented := regexp.MustCompile(`(?m)^    #(\w+: )`)
 	config := deployed(t, "prometheus/prometheus.yaml")

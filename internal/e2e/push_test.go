@@ -126,6 +126,7 @@ func pushes(t *testing.T, c *testcluster.Cluster, nc *nats.Conn) {
 
 // TestStockConsumers: the nats CLI is a consumer, with acknowledgements and without.
 func TestStockConsumers(t *testing.T) {
+	t.Parallel()
 	cli := natsCLI(t)
 	c := testcluster.Start(t, 3)
 	cl := c.Client()
@@ -180,6 +181,7 @@ func TestStockConsumers(t *testing.T) {
 
 // TestPushOverLeaders: whoever leads pushes; every event is pushed at least once, and acknowledgements find the leader.
 func TestPushOverLeaders(t *testing.T) {
+	t.Parallel()
 	c := testcluster.Start(t, 3)
 	cl := c.Client()
 	c.CreateStore(cl, "orders")

@@ -17,6 +17,7 @@ import (
 
 // TestRecover: three of five disks are gone. The two that are left go on with all that they have, writes and new stores too; a lost disk that comes back refuses to serve and harms nobody.
 func TestRecover(t *testing.T) {
+	t.Parallel()
 	c := testcluster.Start(t, 5)
 	cl := client.New(c.Nodes[0].Connect()) // not at a node whose disk will be lost
 	stores := []string{"orders", "letters", "bills"}

@@ -18,10 +18,7 @@ func TestRecreatedWhileNodesAreSlow(t *testing.T) {
 	c.Use(testcluster.BinaryWith(t, testcluster.Edit{
 		File: "configsvc/service.go", Old: "s.cfg.Manager.Reconcile(specs)", New: "time.Sleep(300 * time.Millisecond); s.cfg.Manager.Reconcile(specs)",
 	}))
-	for _, n := range c.Nodes {
-		n.Start()
-	}
-	c.WaitReady()
+	c.StartAll()
 	ctx, cancel := context.WithTimeout(context.Background(), testcluster.Patience)
 	defer cancel()
 	cl := c.Client()

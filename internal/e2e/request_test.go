@@ -10,6 +10,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/internal/testcluster"
 )
 
 const requestTimeout = 8 * time.Second
@@ -48,7 +49,7 @@ func requestMsg(t testing.TB, nc *nats.Conn, subject, payload string, headers ..
 	for i := 0; i+1 < len(headers); i += 2 {
 		m.Header.Add(headers[i], headers[i+1])
 	}
-	reply, err := nc.RequestMsg(m, requestTimeout)
+	reply, err := nc.RequestMsg(m, testcluster.Patience)
 	if err != nil {
 		t.Fatalf("%s: %v", subject, err)
 	}

@@ -28,7 +28,7 @@ func smallDisk(t *testing.T, n *testcluster.Node, size string) {
 	}
 	t.Cleanup(func() {
 		n.Kill()
-		exec.Command("umount", n.Data).Run()
+		exec.Command("umount", "-l", n.Data).Run()
 	})
 }
 
@@ -45,14 +45,12 @@ func bigAppend(t *testing.T, nc *nats.Conn, store string) *api.Error {
 
 // TestSmallDisksOfAllNodes: one store fills the disks of all nodes in the same moment. It is refused, no node ends, nor at a restart, and deleting what has filled the disks lets the others go on.
 func TestSmallDisksOfAllNodes(t *testing.T) {
+	t.Parallel()
 	c := testcluster.New(t, 3)
 	for _, n := range c.Nodes {
 		smallDisk(t, n, "48m")
 	}
-	for _, n := range c.Nodes {
-		n.Start()
-	}
-	c.WaitReady()
+	c.StartAll()
 	cl := c.Client()
 	c.CreateStore(cl, "good")
 	c.CreateStore(cl, "runaway")
@@ -102,6 +100,7 @@ func TestSmallDisksOfAllNodes(t *testing.T) {
 
 // TestAReplicaWithoutRoom: a node whose new disk is too small for a store gets the others, and says what it needs. With room the copy comes by itself.
 func TestAReplicaWithoutRoom(t *testing.T) {
+	t.Parallel()
 	c := testcluster.Start(t, 3)
 	cl := c.Client()
 	c.CreateStore(cl, "big")

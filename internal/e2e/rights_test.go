@@ -20,6 +20,7 @@ import (
 
 // TestRightsThatGrow: a user who gets another role keeps its connections, with the requests that are under way there, and hears more on them at once. Rights that shrink end them.
 func TestRightsThatGrow(t *testing.T) {
+	t.Parallel()
 	g := startGuarded(t, 1)
 	g.CreateStore(g.admin, "orders")
 	g.CreateStore(g.admin, "bills")
@@ -132,6 +133,7 @@ func ears(t *testing.T, connect func(...nats.Option) *nats.Conn, subject string,
 
 // TestListenersBeforeTheStore: who subscribes to a store's events before the store is there hears them, also behind a server that is a leaf of the cluster.
 func TestListenersBeforeTheStore(t *testing.T) {
+	t.Parallel()
 	boss, port := newIdentity(t), testcluster.FreePorts(t, 1)[0]
 	addr := net.JoinHostPort("127.0.0.1", fmt.Sprint(port))
 	c := testcluster.Start(t, 1, "--admin", boss.key, "--leaf-listen", addr)
@@ -171,6 +173,7 @@ func TestListenersBeforeTheStore(t *testing.T) {
 // TestListenerOfAllStores: a role for all stores is enough to hear them all with one subscription. It tells nothing of the configuration, and two tenants hear nothing of each other with the same
 // one, whatever roles they get later.
 func TestListenerOfAllStores(t *testing.T) {
+	t.Parallel()
 	g := startGuarded(t, 1)
 	for _, store := range []string{"alice-1", "bob-1"} {
 		g.CreateStore(g.admin, store)
@@ -221,6 +224,7 @@ func TestListenerOfAllStores(t *testing.T) {
 
 // TestCommandsOfAUser: commands that a user may give ask nothing that it may not. Else each would count as an attempt.
 func TestCommandsOfAUser(t *testing.T) {
+	t.Parallel()
 	g := startGuarded(t, 1)
 	g.CreateStore(g.admin, "orders")
 	creds := "--creds=" + credsOf(t, g.add("shop", api.Grant{Role: api.Writer, Stores: []string{"orders"}}))

@@ -35,6 +35,8 @@ func TestRollingRestart(t *testing.T) {
 	stores, rounds := 30, 1
 	if compat {
 		stores, rounds = 1000, 3
+	} else {
+		t.Parallel()
 	}
 	c := testcluster.Start(t, 3)
 	tr := startTraffic(t, c, stores, 12, 4)
@@ -55,6 +57,10 @@ func TestRollingRestart(t *testing.T) {
 // TestRollingUpgrade upgrades a cluster of each release node by node to the present build, and back while that is possible. Clients that try again notice nothing. Then the cluster gets users, one program after the other, and requires them.
 func TestRollingUpgrade(t *testing.T) {
 	for _, commit := range testcluster.Releases {
+		t.Run("build "+commit[:7], func(t *testing.T) { testcluster.Released(t, commit) })
+	}
+	t.Parallel()
+	for _, commit := range testcluster.Releases {
 		t.Run(commit[:7], func(t *testing.T) {
 			old := testcluster.Released(t, commit)
 			stores, rounds := 10, 1
@@ -63,10 +69,7 @@ func TestRollingUpgrade(t *testing.T) {
 			}
 			c := testcluster.New(t, 3)
 			c.Use(old)
-			for _, n := range c.Nodes {
-				n.Start()
-			}
-			c.WaitReady()
+			c.StartAll()
 			tr := startTraffic(t, c, stores, 12, 4)
 			tr.waitCalls(500)
 			c.CreateStore(c.Client(), "service")

@@ -17,6 +17,7 @@ import (
 
 // TestRollingRestartWithUsers: a rolling restart costs clients with a user nothing either.
 func TestRollingRestartWithUsers(t *testing.T) {
+	t.Parallel()
 	g := startGuarded(t, 3)
 	shop := g.add("shop", api.Grant{Role: api.Writer, Stores: []string{"store-*"}})
 	tr := startTrafficAs(t, g.Cluster, "store", 6, 12, 3, shop.login())
@@ -31,6 +32,7 @@ func TestRollingRestartWithUsers(t *testing.T) {
 
 // TestRequestsOfUsersOfANodeThatStops: however many requests of a user wait when a node is stopped, each is answered, once.
 func TestRequestsOfUsersOfANodeThatStops(t *testing.T) {
+	t.Parallel()
 	g := startGuarded(t, 3)
 	g.CreateStore(g.admin, "orders")
 	tr := &traffic{t: t, c: g.Cluster, login: []nats.Option{g.add("shop", api.Grant{Role: api.Writer, Stores: []string{"orders"}}).login()}}
@@ -75,6 +77,7 @@ func TestOrderOfUsersOfANodeThatStops(t *testing.T) {
 // TestRollingRestartThroughOthers: clients of another NATS system, of which the nodes are leaves or which is one of theirs, lose no request either. While its server has no node, or has just
 // chosen one that leaves, it tells them that there are no responders.
 func TestRollingRestartThroughOthers(t *testing.T) {
+	t.Parallel()
 	through := func(t *testing.T, c *testcluster.Cluster, login ...nats.Option) {
 		tr := startTrafficAs(t, c, "store", 6, 12, 3, login...)
 		tr.waitCalls(300)

@@ -18,7 +18,8 @@ import (
 // TestScavenging: the space of events that are gone comes back on every node while events are appended, also on one that was killed in the middle of it; all nodes answer the same,
 // and ids of what is gone are remembered.
 func TestScavenging(t *testing.T) {
-	c := testcluster.Start(t, 3)
+	t.Parallel()
+	c := testcluster.StartOnDisk(t, 3)
 	cl := c.Client()
 	c.CreateStore(cl, "orders")
 	s := cl.Store("orders")
@@ -124,8 +125,8 @@ func TestScavenging(t *testing.T) {
 			t.Errorf("%s has %d events, the last at version %d; want 20 up to %d, the same everywhere", n.Name, len(got), got[len(got)-1].Version, written.Load()-1)
 		}
 		// The one that was killed may find what it freed used again, and nothing worth giving back; that it takes little is seen above.
-		if n != victim && !strings.Contains(n.Log(), "was given back") {
-			t.Errorf("%s does not say that space was given back", n.Name)
+		if n != victim {
+			n.WaitLog("was given back")
 		}
 	}
 	if r, err := s.Append(ctx, "gone", []api.NewEvent{event("gone-7")}, client.Any); err != nil || !r.Duplicate || r.Version != 7 {

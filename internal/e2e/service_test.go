@@ -14,6 +14,7 @@ import (
 
 // TestServiceStats: `nats micro stats` counts requests, errors and the time until they are answered (NATS' ADR-32, "STATS").
 func TestServiceStats(t *testing.T) {
+	t.Parallel()
 	const wait = 200 * time.Millisecond
 	c := testcluster.Start(t, 1)
 	nc := c.Connect()

@@ -16,6 +16,7 @@ import (
 // replica copied anew, at every length. The node goes on and starts again, its other stores serve,
 // and reads of this one are answered by the others meanwhile.
 func TestShortStateFile(t *testing.T) {
+	t.Parallel()
 	c := testcluster.Start(t, 3)
 	cl := c.Client()
 	c.CreateStore(cl, "orders")

@@ -16,6 +16,7 @@ import (
 
 // TestUsersOfAnAccount: whoever has credentials that a known account key has signed is that user, as long as they hold, and unless they limit their owner.
 func TestUsersOfAnAccount(t *testing.T) {
+	t.Parallel()
 	g := startGuarded(t, 1)
 	g.CreateStore(g.admin, "orders")
 	signer, err := nkeys.CreateAccount()
@@ -64,7 +65,7 @@ func TestUsersOfAnAccount(t *testing.T) {
 		t.Errorf("signed by another account: got %v, want a refusal", err)
 	}
 	closed := make(chan struct{})
-	soon := signed(signer, func(c *jwt.UserClaims) { c.Expires = time.Now().Add(2 * time.Second).Unix() })
+	soon := signed(signer, func(c *jwt.UserClaims) { c.Expires = time.Now().Add(5 * time.Second).Unix() })
 	nc, err := nats.Connect(g.Nodes[0].URL(), append(soon, nats.ClosedHandler(func(*nats.Conn) { close(closed) }))...)
 	if err != nil {
 		t.Fatal(err)

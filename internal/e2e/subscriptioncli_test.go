@@ -18,6 +18,7 @@ import (
 
 // TestSubscriptionCommands goes through quorate subscription as a person and as a script would.
 func TestSubscriptionCommands(t *testing.T) {
+	t.Parallel()
 	c := testcluster.Start(t, 1)
 	quorate(t, c, "", "store", "create", "orders")
 	quorate(t, c, "", "append", "orders", "o-1", "Placed", "1")
@@ -68,6 +69,7 @@ func TestSubscriptionCommands(t *testing.T) {
 // TestSubscriptionUnknown: the leader dies after it has deleted a subscription, nobody can tell any more, and somebody creates one of that name. A second try would delete that one, so
 // it is not made, and the command says that the outcome is unknown, as of any write that was not answered.
 func TestSubscriptionUnknown(t *testing.T) {
+	t.Parallel()
 	c := testcluster.Start(t, 1)
 	quorate(t, c, "", "store", "create", "orders")
 	quorate(t, c, "", "subscription", "create", "orders", "mail")

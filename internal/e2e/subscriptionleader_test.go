@@ -18,6 +18,7 @@ import (
 
 // TestCatchUp: a reader that begins anywhere sees every position behind it once and in order, from history into what is written meanwhile, also while leaders die.
 func TestCatchUp(t *testing.T) {
+	t.Parallel()
 	c := testcluster.Start(t, 3)
 	cl := c.Client()
 	c.CreateStore(cl, "orders")
@@ -82,6 +83,7 @@ func TestCatchUp(t *testing.T) {
 
 // TestPausedLeaderDeliversNothingOld: a leader that was paused, and does not know yet that another one took over, must not deliver what was acknowledged there.
 func TestPausedLeaderDeliversNothingOld(t *testing.T) {
+	t.Parallel()
 	c := testcluster.Start(t, 3)
 	for try := 1; pauseLeader(t, c, fmt.Sprint("orders", try)) == 0; try++ {
 		if try == 3 {
@@ -171,6 +173,7 @@ func pauseLeader(t *testing.T, c *testcluster.Cluster, store string) (answered i
 // TestWaitingFetches: a fetch that waits is not lost when leadership moves, and does not keep a node from stopping. It is answered, or goes on waiting at the new
 // leader when a node that stood in for the old one has it; then the next event comes to it.
 func TestWaitingFetches(t *testing.T) {
+	t.Parallel()
 	c := testcluster.Start(t, 3)
 	cl := c.Client()
 	c.CreateStore(cl, "orders")

@@ -17,6 +17,7 @@ import (
 
 // TestTwoTenants has two users with a store each try what they can to hear or change something of the other's. Whatever a node refuses is answered, and what nobody answers is fenced by a request behind it.
 func TestTwoTenants(t *testing.T) {
+	t.Parallel()
 	g := startGuarded(t, 3)
 	g.CreateStore(g.admin, "orders")
 	g.CreateStore(g.admin, "acme")

@@ -96,6 +96,7 @@ func (a *authority) issue(t *testing.T, name string) (cert, key string) {
 // TestRaftTLS: three processes whose certificates one authority has signed are a cluster like any other, also when the leader is killed. Whoever has none of its certificates
 // is turned away: a stranger who connects, and a process that has even a member's disk, address and name. That process trusts the right authority, so it is the others who refuse it.
 func TestRaftTLS(t *testing.T) {
+	t.Parallel()
 	ours, theirs := newAuthority(t, "ours"), newAuthority(t, "theirs")
 	flags := func(a *authority, name string) []string {
 		cert, key := a.issue(t, name)

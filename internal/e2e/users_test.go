@@ -82,6 +82,7 @@ func may(v api.Verb, role api.Role, covered bool) bool {
 
 // TestEveryVerbAgainstEveryRole asks everything that can be asked as every role, of stores that it has and of others, at every node. A verb that is new is in it by itself.
 func TestEveryVerbAgainstEveryRole(t *testing.T) {
+	t.Parallel()
 	g := startGuarded(t, 3)
 	for _, store := range []string{"orders", "tenant-a", "acme"} {
 		g.CreateStore(g.admin, store)
@@ -152,6 +153,7 @@ func TestEveryVerbAgainstEveryRole(t *testing.T) {
 
 // TestEveryPublishedSubjectAgainstEveryRole subscribes to everything that is published as every role, and to what nobody may hear.
 func TestEveryPublishedSubjectAgainstEveryRole(t *testing.T) {
+	t.Parallel()
 	g := startGuarded(t, 1)
 	for _, store := range []string{"orders", "acme"} {
 		g.CreateStore(g.admin, store)

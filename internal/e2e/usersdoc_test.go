@@ -15,11 +15,13 @@ import (
 
 // TestUsersFromNothing pastes the commands of docs/users.md into a shell.
 func TestUsersFromNothing(t *testing.T) {
+	t.Parallel()
 	paste(t, "users", "user mailer is consumer of orders", "OrderPlaced", "shop, writer of orders", "msg=audit user=admin")
 }
 
 // TestTLSFromNothing does the same with those of docs/tls.md.
 func TestTLSFromNothing(t *testing.T) {
+	t.Parallel()
 	paste(t, "tls", "user shop is writer of orders", "OrderPlaced", "msg=audit user=admin")
 }
 

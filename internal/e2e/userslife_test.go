@@ -53,6 +53,7 @@ func quorateIn(t testing.TB, dir string, args ...string) string {
 
 // TestUsersComeToAClusterThatRuns turns authentication on while clients are connected, and off again. No node is restarted before it is on.
 func TestUsersComeToAClusterThatRuns(t *testing.T) {
+	t.Parallel()
 	c := testcluster.Start(t, 3)
 	ctx, cancel := context.WithTimeout(context.Background(), 4*testcluster.Patience)
 	defer cancel()
@@ -179,6 +180,7 @@ func TestUsersComeToAClusterThatRuns(t *testing.T) {
 
 // TestTokens has a client log in that knows users and passwords only.
 func TestTokens(t *testing.T) {
+	t.Parallel()
 	g := startGuarded(t, 1)
 	ctx, cancel := context.WithTimeout(context.Background(), testcluster.Patience)
 	defer cancel()
@@ -214,15 +216,13 @@ func sha256Of(text string) string {
 
 // TestANodeLearnsThatUsersAreRequired starts a node that nobody has told of an admin beside two that were. It hears of it from them, and lets nobody in without a user either.
 func TestANodeLearnsThatUsersAreRequired(t *testing.T) {
+	t.Parallel()
 	boss := newIdentity(t)
 	c := testcluster.New(t, 3)
 	for _, n := range c.Nodes[:2] {
 		n.Flags("--admin", boss.key)
 	}
-	for _, n := range c.Nodes {
-		n.Start()
-	}
-	c.WaitReady()
+	c.StartAll()
 	last := c.Nodes[2]
 	testcluster.Eventually(t, last.Name+" refuses clients without a user", func() error {
 		nc, err := nats.Connect(last.URL(), nats.NoReconnect())
@@ -267,6 +267,7 @@ func TestANodeLearnsThatUsersAreRequired(t *testing.T) {
 
 // TestAnAdminOfOneNodeShutsNobodyOut gives a new disk of a cluster without users an admin, as somebody does who prepares for users on one machine first. The clients of all nodes stay.
 func TestAnAdminOfOneNodeShutsNobodyOut(t *testing.T) {
+	t.Parallel()
 	c := testcluster.Start(t, 3)
 	ctx, cancel := context.WithTimeout(context.Background(), 2*testcluster.Patience)
 	defer cancel()

@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"sync"
 	"syscall"
 	"testing"
 	"unsafe"
@@ -26,7 +27,7 @@ const diskBytes = 400 << 20
 // with the test.
 func NewDisk(t testing.TB) *Disk {
 	t.Helper()
-	NeedRoot(t, "mounted file systems", "mkfs.ext4", "mount", "umount")
+	NeedRoot(t, "mounted file systems", "mkfs.ext4", "mount", "umount", "losetup")
 	sweepDisks()
 	root, err := os.MkdirTemp("", fmt.Sprintf("quorate-disk-%d-", os.Getpid()))
 	if err != nil {
@@ -34,7 +35,7 @@ func NewDisk(t testing.TB) *Disk {
 	}
 	d := &Disk{t: t, image: filepath.Join(root, "image"), Dir: filepath.Join(root, "mnt")}
 	t.Cleanup(func() {
-		d.unmount()
+		output("umount -l " + d.Dir) // it may not be mounted
 		os.RemoveAll(root)
 	})
 	if err := errors.Join(os.WriteFile(d.image, nil, 0o600), os.Truncate(d.image, diskBytes), os.Mkdir(d.Dir, 0o750)); err != nil {
@@ -59,9 +60,14 @@ func Disks(t testing.TB, n int) (disks []*Disk) {
 	return disks
 }
 
+// mounting lets one test at a time choose a free loop device.
+var mounting sync.Mutex
+
 // mount mounts it so that the file system writes nothing by itself for five minutes: only what is
 // synced is kept.
 func (d *Disk) mount() error {
+	mounting.Lock()
+	defer mounting.Unlock()
 	out, err := output(fmt.Sprintf("mount -o loop,commit=300 %s %s", d.image, d.Dir))
 	if err != nil {
 		return fmt.Errorf("%w: %s", err, out)
@@ -69,19 +75,26 @@ func (d *Disk) mount() error {
 	return nil
 }
 
-// unmount waits until those who used it have let it go.
-func (d *Disk) unmount() error {
-	var out string
-	err := errors.New("not tried")
-	for range 3 {
-		if out, err = output("umount " + d.Dir); err == nil {
-			return nil
+// unmount waits until the file system is gone from the kernel. Until then, mount would attach the
+// same one again, with its power cut. A process that is just being started may have one of its
+// files open, or a copy of the mount in a namespace of its own.
+func (d *Disk) unmount() {
+	d.t.Helper()
+	silent := func(command string) func() error {
+		return func() error {
+			out, err := output(command)
+			if out != "" {
+				return errors.New(out)
+			}
+			return err
 		}
 	}
-	if lazy, _ := output("umount -l " + d.Dir); lazy != "" {
-		out += "; " + lazy
+	Eventually(d.t, "the disk is unmounted", silent("umount "+d.Dir))
+	// Copies of a mount go with its directory.
+	if err := errors.Join(os.Remove(d.Dir), os.Mkdir(d.Dir, 0o750)); err != nil {
+		d.t.Fatal(err)
 	}
-	return fmt.Errorf("%w: %s", err, out)
+	Eventually(d.t, "no loop device has the disk", silent("losetup -j "+d.image))
 }
 
 // shutdown is FS_IOC_SHUTDOWN, and noFlush its flag not to write the journal first. xfs_io -x -c
@@ -108,7 +121,8 @@ func (d *Disk) Cut() error {
 // Restore mounts the disk again after a cut, as it then is. Who used it must have ended.
 func (d *Disk) Restore() {
 	d.t.Helper()
-	if err := errors.Join(d.unmount(), d.mount()); err != nil {
+	d.unmount()
+	if err := d.mount(); err != nil {
 		d.t.Fatal(err)
 	}
 }

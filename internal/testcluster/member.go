@@ -27,7 +27,7 @@ func (c *Cluster) Add(extra ...string) *Node {
 	for _, other := range c.Nodes {
 		n.args = append(n.args, "--join", other.Route)
 	}
-	c.Nodes = append(c.Nodes, n)
+	c.Nodes, c.all = append(c.Nodes, n), append(c.all, n)
 	return n
 }
 

@@ -7,7 +7,7 @@ import (
 	"os/exec"
 	"regexp"
 	"strings"
-	"sync/atomic"
+	"sync"
 	"testing"
 )
 
@@ -32,15 +32,22 @@ type Host struct {
 	ns  string
 }
 
-var networks atomic.Int64
+// networks is locked while one is made, so that no two choose the same subnet.
+var networks struct {
+	sync.Mutex
+	made int
+}
 
 // NewNetwork makes n hosts, or skips the test when that is not possible here. The network goes with
 // the test.
 func NewNetwork(t testing.TB, n int) *Network {
 	t.Helper()
 	NeedRoot(t, "network namespaces", "ip", "iptables", "nsenter")
+	networks.Lock()
+	defer networks.Unlock()
+	networks.made++
 	sweepNetworks()
-	nw := &Network{t: t, prefix: fmt.Sprintf("q%d-%d", os.Getpid(), networks.Add(1)), subnet: freeSubnet(t)}
+	nw := &Network{t: t, prefix: fmt.Sprintf("q%d-%d", os.Getpid(), networks.made), subnet: freeSubnet(t)}
 	t.Cleanup(nw.remove)
 	link := func(i int) string { return fmt.Sprintf("q%dv%d", os.Getpid(), i) } // at most 15 letters
 	sw := nw.prefix + "-sw"
@@ -59,7 +66,7 @@ func NewNetwork(t testing.TB, n int) *Network {
 		run("ip -n %s link set %s master bridge0", sw, link(i))
 		run("ip -n %s link set %s up", sw, link(i))
 	}
-	test := fmt.Sprintf("q%dt", os.Getpid())
+	test := nw.prefix // the name of the test's own link
 	run("ip link add %s type veth peer name %s netns %s", test, link(0), sw)
 	run("ip addr add %s.254/24 dev %s", nw.subnet, test)
 	run("ip link set %s up", test)
@@ -108,7 +115,7 @@ func freeSubnet(t testing.TB) string {
 	}
 	used := fmt.Sprint(addrs)
 	for i := range 250 {
-		s := fmt.Sprintf("10.213.%d", (os.Getpid()+i)%250)
+		s := fmt.Sprintf("10.213.%d", (os.Getpid()+networks.made+i)%250)
 		if !strings.Contains(used, s+".") {
 			return s
 		}
@@ -134,7 +141,7 @@ func (nw *Network) remove() {
 	for _, h := range nw.Hosts {
 		output("ip netns del " + h.ns)
 	}
-	output(fmt.Sprintf("ip link del q%dt", os.Getpid()))
+	output("ip link del " + nw.prefix)
 	output("ip netns del " + nw.prefix + "-sw")
 }
 
@@ -205,9 +212,8 @@ func (nw *Network) Lose(part float64) {
 	}
 }
 
-// Dropped returns how many packets have been lost since the last Heal: a fault that dropped none
-// was none.
-func (nw *Network) Dropped() (packets int) {
+// dropped returns how many packets have been lost since the last Heal.
+func (nw *Network) dropped() (packets int) {
 	nw.t.Helper()
 	for _, h := range nw.Hosts {
 		out, err := output(fmt.Sprintf("ip netns exec %s iptables -w -nvxL INPUT", h.ns))
@@ -225,10 +231,22 @@ func (nw *Network) Dropped() (packets int) {
 	return packets
 }
 
-// Heal ends all faults and returns how many packets they dropped.
+// WaitDropped waits until so many packets have been lost since the last Heal, and returns how many.
+func (nw *Network) WaitDropped(least int) (dropped int) {
+	nw.t.Helper()
+	Eventually(nw.t, fmt.Sprintf("%d packets are dropped", least), func() error {
+		if dropped = nw.dropped(); dropped < least {
+			return fmt.Errorf("%d are", dropped)
+		}
+		return nil
+	})
+	return dropped
+}
+
+// Heal ends all faults, once they have dropped a packet, and returns how many they dropped.
 func (nw *Network) Heal() (dropped int) {
 	nw.t.Helper()
-	dropped = nw.Dropped()
+	dropped = nw.WaitDropped(1)
 	for _, h := range nw.Hosts {
 		h.rule("-F INPUT")
 	}

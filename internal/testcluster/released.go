@@ -43,7 +43,7 @@ func Released(t testing.TB, commit string) string {
 		t.Fatalf("tar: %v\n%s", err, out)
 	}
 	building := binary + ".new"
-	build := exec.Command("go", "build", "-o", building, "./cmd/quorate")
+	build := GoBuild("-o", building, "./cmd/quorate")
 	build.Dir = sources
 	if out, err := build.CombinedOutput(); err != nil {
 		if bytes.Contains(out, []byte("GOTOOLCHAIN=local")) {

@@ -4,8 +4,8 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
-	"net"
 	"net/http"
 	"os"
 	"os/exec"
@@ -26,122 +26,6 @@ import (
 // Patience bounds every wait for a cluster. Reaching it is a failure.
 const Patience = 45 * time.Second
 
-var build struct {
-	once sync.Once
-	path string
-	err  error
-}
-
-// Binary builds cmd/quorate once a test process and returns its path.
-func Binary(t testing.TB) string {
-	t.Helper()
-	build.once.Do(func() {
-		dir, err := os.MkdirTemp("", "quorate-bin-")
-		if err != nil {
-			build.err = err
-			return
-		}
-		build.path = filepath.Join(dir, "quorate")
-		out, err := exec.Command("go", "build", "-o", build.path, "github.com/quorate/quorate/cmd/quorate").CombinedOutput()
-		if err != nil {
-			build.err = fmt.Errorf("go build: %w\n%s", err, out)
-		}
-	})
-	if build.err != nil {
-		t.Fatal(build.err)
-	}
-	return build.path
-}
-
-// Edit changes one place of a source file for a build: old, which must be there exactly once. The
-// file is named by its path in the module.
-type Edit struct{ File, Old, New string }
-
-// BinaryWith builds cmd/quorate with edits, to plant a bug or to make rare things frequent. The
-// sources stay as they are, and no switch in them could be left on.
-func BinaryWith(t testing.TB, edits ...Edit) string {
-	t.Helper()
-	out, err := exec.Command("go", "list", "-m", "-f", "{{.Dir}}").Output()
-	if err != nil {
-		t.Fatal(err)
-	}
-	root := strings.TrimSpace(string(out))
-	dir, err := os.MkdirTemp(filepath.Dir(Binary(t)), "edited-") // goes with it
-	if err != nil {
-		t.Fatal(err)
-	}
-	replace := make(map[string]string)
-	for i, e := range edits {
-		original := filepath.Join(root, e.File)
-		from := original
-		if changed, again := replace[original]; again {
-			from = changed
-		}
-		source, err := os.ReadFile(from)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if n := strings.Count(string(source), e.Old); n != 1 {
-			t.Fatalf("%s has %q %d times, wanted once: say anew what the build is to change", e.File, e.Old, n)
-		}
-		replace[original] = filepath.Join(dir, fmt.Sprintf("%d.go", i))
-		if err := os.WriteFile(replace[original], []byte(strings.Replace(string(source), e.Old, e.New, 1)), 0o600); err != nil {
-			t.Fatal(err)
-		}
-	}
-	overlay, binary := filepath.Join(dir, "overlay.json"), filepath.Join(dir, "quorate")
-	list, err := json.Marshal(map[string]map[string]string{"Replace": replace})
-	if err == nil {
-		err = os.WriteFile(overlay, list, 0o600)
-	}
-	if err != nil {
-		t.Fatal(err)
-	}
-	if out, err := exec.Command("go", "build", "-overlay", overlay, "-o", binary, "github.com/quorate/quorate/cmd/quorate").CombinedOutput(); err != nil {
-		t.Fatalf("go build: %v\n%s", err, out)
-	}
-	return binary
-}
-
-var small struct {
-	once sync.Once
-	path string
-}
-
-const wrongClock = "QUORATE_TEST_CLOCK"
-
-// Small returns a node, built once a test process, that does in seconds what takes others hours:
-// its log's segments hold a few hundred entries, and it takes a snapshot and cuts its log after a
-// few dozen, so that a follower that was away for a moment is sent the state. Its clock can be wrong, see
-// SetClock.
-func Small(t testing.TB) string {
-	t.Helper()
-	small.once.Do(func() {
-		small.path = BinaryWith(t,
-			Edit{"raftnode/wal/segments.go", "defaultSegmentSize = 8 << 20", "defaultSegmentSize = 128 << 10"},
-			Edit{"raftnode/opengroup.go", "trailingLogs      = 8192", "trailingLogs      = 16"},
-			Edit{"raftnode/opengroup.go", "snapshotThreshold = 1024", "snapshotThreshold = 32"},
-			Edit{"raftnode/opengroup.go", "snapshotInterval  = 30 * time.Second", "snapshotInterval  = 300 * time.Millisecond"},
-			Edit{"internal/node/node.go", "\ttuneGC()\n", `	if ahead, err := time.ParseDuration(os.Getenv("` + wrongClock + `")); err == nil && ahead != 0 {
-		cfg.Now = func() time.Time { return time.Now().Add(ahead) }
-	}
-	tuneGC()
-`},
-		)
-	})
-	if small.path == "" {
-		t.Fatal("the small node could not be built; an earlier test says why")
-	}
-	return small.path
-}
-
-// CleanUp removes the binary; call it at the end of TestMain.
-func CleanUp() {
-	if build.path != "" {
-		os.RemoveAll(filepath.Dir(build.path))
-	}
-}
-
 // logLines is how much of each node's log a failed test shows. All of it, with what every goroutine
 // waits for, goes to the directory that QUORATE_LOGS names.
 const logLines = 60
@@ -153,6 +37,7 @@ type Cluster struct {
 	Login nats.Option // what Connect says who it is, where the cluster requires that; nil: nobody
 	Via   string      // URL of another NATS system to which Connect goes; empty: to the nodes
 	bin   string
+	all   []*Node // with those that a test has taken out of Nodes
 }
 
 // Node is one node; its process may be running or not.
@@ -174,10 +59,7 @@ type Node struct {
 func Start(t testing.TB, n int, extra ...string) *Cluster {
 	t.Helper()
 	c := New(t, n, extra...)
-	for _, node := range c.Nodes {
-		node.Start()
-	}
-	c.WaitReady()
+	c.StartAll()
 	return c
 }
 
@@ -186,6 +68,33 @@ type Place struct {
 	Host string   // its address; empty: loopback, with ports that nobody uses
 	In   []string // what its command begins with, to run in a network namespace
 	Data string   // its directory; empty: one of the test's
+}
+
+// StartOnDisk is Start with data on the machine's disk, also where temporary files are in memory.
+func StartOnDisk(t testing.TB, n int, extra ...string) *Cluster {
+	t.Helper()
+	root, err := os.MkdirTemp("/var/tmp", "quorate-")
+	if err != nil {
+		t.Logf("the data are with other temporary files: %v", err)
+		root = t.TempDir()
+	}
+	t.Cleanup(func() { os.RemoveAll(root) })
+	places := make([]Place, n)
+	for i := range places {
+		places[i].Data = filepath.Join(root, fmt.Sprint("n", i+1))
+	}
+	c := NewAt(t, places, extra...)
+	c.StartAll()
+	return c
+}
+
+// StartAll starts all nodes and waits until they are ready.
+func (c *Cluster) StartAll() {
+	c.T.Helper()
+	for _, n := range c.Nodes {
+		n.Start()
+	}
+	c.WaitReady()
 }
 
 // New prepares n nodes without starting them.
@@ -227,8 +136,9 @@ func NewAt(t testing.TB, places []Place, extra ...string) *Cluster {
 			}
 		}
 	}
+	c.all = slices.Clone(c.Nodes)
 	t.Cleanup(func() {
-		for _, node := range c.Nodes {
+		for _, node := range c.all {
 			if t.Failed() && os.Getenv("QUORATE_LOGS") != "" && node.Running() {
 				node.Signal(syscall.SIGQUIT) // Go then prints what every goroutine waits for
 				node.WaitExit()
@@ -236,10 +146,11 @@ func NewAt(t testing.TB, places []Place, extra ...string) *Cluster {
 			node.Kill()
 		}
 		if t.Failed() {
-			for _, node := range c.Nodes {
+			for _, node := range c.all {
 				t.Logf("--- log of %s\n%s", node.Name, tail(node.log.String(), logLines))
 				if dir := os.Getenv("QUORATE_LOGS"); dir != "" {
-					if err := os.WriteFile(filepath.Join(dir, node.Name+".log"), []byte(node.log.String()), 0o600); err != nil {
+					file := strings.ReplaceAll(t.Name(), "/", "-") + "-" + node.Name + ".log"
+					if err := os.WriteFile(filepath.Join(dir, file), []byte(node.log.String()), 0o600); err != nil {
 						t.Error(err)
 					}
 				}
@@ -256,22 +167,6 @@ func tail(s string, lines int) string {
 
 // Use makes the cluster's nodes run another binary from their next start on.
 func (c *Cluster) Use(binary string) { c.bin = binary }
-
-// FreePorts returns ports that nobody uses now. They are all held at once, so that none is given
-// twice.
-func FreePorts(t testing.TB, n int) []int {
-	t.Helper()
-	var ports []int
-	for range n {
-		l, err := net.Listen("tcp", "127.0.0.1:0")
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer l.Close()
-		ports = append(ports, l.Addr().(*net.TCPAddr).Port)
-	}
-	return ports
-}
 
 // Start starts the node's process.
 func (n *Node) Start() {
@@ -357,6 +252,17 @@ func (n *Node) Wipe() {
 // Log returns what the process has printed so far.
 func (n *Node) Log() string { return n.log.String() }
 
+// WaitLog waits until the process has printed the text.
+func (n *Node) WaitLog(text string) {
+	n.cluster.T.Helper()
+	Eventually(n.cluster.T, fmt.Sprintf("%s logs %q", n.Name, text), func() error {
+		if !strings.Contains(n.Log(), text) {
+			return errors.New("it has not")
+		}
+		return nil
+	})
+}
+
 // URL returns the node's NATS URL.
 func (n *Node) URL() string { return "nats://" + n.NATS }
 
@@ -385,7 +291,7 @@ func (n *Node) Connect(more ...nats.Option) *nats.Conn {
 	if n.cluster.Via != "" {
 		url = n.cluster.Via
 	}
-	nc, err := nats.Connect(url, append(n.cluster.as(more), nats.MaxReconnects(-1), nats.ReconnectWait(50*time.Millisecond), nats.IgnoreDiscoveredServers())...)
+	nc, err := nats.Connect(url, append(n.cluster.as(more), nats.MaxReconnects(-1), nats.ReconnectWait(50*time.Millisecond), nats.IgnoreDiscoveredServers(), nats.Timeout(Patience/4))...)
 	if err != nil {
 		t.Fatal(err)
 	}
