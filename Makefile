@@ -8,6 +8,18 @@ BIN     := bin/quorate
 TOOLS   := $(CURDIR)/.tools
 GO      ?= go
 
+# The program, its tests, lint and the tools are built alike, so that each package is compiled once.
+export CGO_ENABLED := 0
+export GOFLAGS := $(shell $(GO) env GOFLAGS) -trimpath
+
+# Temporary files of tests are in memory, where 6 GB of it are free and programs may run there.
+IN_MEMORY = $(shell awk '/^MemAvailable:/ && $$2 > 6e6' /proc/meminfo 2>/dev/null | grep -q . && test -w /dev/shm && \
+  ! grep -q ' /dev/shm .*noexec' /proc/mounts && df -Pk /dev/shm | awk 'NR == 2 && $$4 > 6e6 { print "TMPDIR=/dev/shm" }')
+
+UNIT = $(filter-out %/internal/e2e,$(shell $(GO) list ./...))
+# These start no goroutine, and neither do their tests.
+NO_RACE := github.com/quorate/quorate %/api %/internal/boltfile
+
 # Tools are built from the Go module proxy, pinned, into .tools.
 STATICCHECK_VERSION := v0.8.2
 GOVULNCHECK_VERSION := v1.9.0
@@ -33,20 +45,20 @@ run: build ## Build, start three nodes in one process, print what to try. Ctrl-C
 	@exec $(BIN) dev --log-level warn
 
 build: ## Build the one binary, static, into bin/.
-	CGO_ENABLED=0 $(GO) build -trimpath -ldflags "-X main.commit=$$(git describe --tags --long --always --dirty 2>/dev/null)" -o $(BIN) ./cmd/quorate
+	$(GO) build -ldflags "-X main.commit=$$(git describe --tags --long --always --dirty 2>/dev/null)" -o $(BIN) ./cmd/quorate
 
-test: tools build lint race e2e vuln ## Run everything: lint, unit and property tests with -race, clusters of processes, the examples of the documents.
+test: tools build lint unit race e2e vuln ## Run everything: lint, unit and property tests, the race detector, clusters of processes, the examples of the documents.
 	@echo "make test: all of it passed"
 
-race: ## Unit, property and in-process tests with the race detector.
-	$(GO) test -race -timeout 15m $$($(GO) list ./... | grep -v internal/e2e)
-	cd bench && $(GO) test ./...
+unit: ## Unit, property and in-process tests of all packages, for a quick look.
+	$(IN_MEMORY) $(GO) test -vet=off -timeout 20m $(UNIT)
+	cd bench && $(GO) test -vet=off ./...
 
-unit: ## The same without the race detector, for a quick look.
-	$(GO) test $$($(GO) list ./... | grep -v internal/e2e)
+race: ## Those of them that have goroutines, with the race detector.
+	$(IN_MEMORY) CGO_ENABLED=1 $(GO) test -vet=off -race -timeout 20m $(filter-out $(NO_RACE),$(UNIT))
 
 e2e: $(NATSCLI) e2e-programs history ## Clusters of real processes: kill -9, partitions, power cuts, full disks, rolling restarts; and every marked example of the documents.
-	NATS_CLI=$(NATSCLI)/nats $(GO) test -count=1 -timeout 30m ./internal/e2e/
+	$(IN_MEMORY) NATS_CLI=$(NATSCLI)/nats $(GO) test -count=1 -timeout 30m ./internal/e2e/
 
 e2e-programs: # Without root, or without apt-get, the tests that need them say that they are not run.
 	@test "$$(id -u)" = 0 && command -v apt-get >/dev/null || exit 0; missing=; \
@@ -59,7 +71,7 @@ soak: $(NATSCLI) e2e-programs ## What takes too long for make test: more power c
 	$(GO) test -count=1 -timeout 60m ./raftnode/wal -rapid.checks=2000
 
 compat: history ## Rolling restarts, and rolling upgrades from the releases and back, under traffic: many rounds, up to 1,000 stores. Some minutes.
-	QUORATE_COMPAT=1 $(GO) test -count=1 -v -timeout 30m -run 'TestRolling' ./internal/e2e/
+	QUORATE_COMPAT=1 $(GO) test -count=1 -v -parallel 1 -timeout 30m -run 'TestRolling' ./internal/e2e/
 
 history: # Earlier builds are made from the git history.
 	@for c in $(RELEASES); do git cat-file -e $$c^{commit} 2>/dev/null || echo "NOT RUN: upgrades from earlier builds, since this clone has no commit $$c; git fetch --unshallow gets it"; done
@@ -73,9 +85,11 @@ lint: $(STATICCHECK) lint-systems ## gofmt, go vet, staticcheck; and whether it 
 	$(STATICCHECK)/staticcheck ./...
 	cd bench && $(GO) vet ./... && $(STATICCHECK)/staticcheck ./...
 
+UNOPTIMIZED := -gcflags='all=-N -l -dwarf=false'
+
 lint-systems: # The first time it compiles Go's library for each of them, which takes minutes. A node does not run on Windows, the other commands do.
-	GOOS=darwin GOARCH=arm64 CGO_ENABLED=0 $(GO) vet ./...
-	GOOS=windows GOARCH=amd64 CGO_ENABLED=0 $(GO) build ./api ./client ./cmd/quorate
+	GOOS=darwin GOARCH=arm64 $(GO) vet $(UNOPTIMIZED) ./...
+	GOOS=windows GOARCH=amd64 $(GO) build $(UNOPTIMIZED) ./api ./client ./cmd/quorate
 
 notice: ## Write NOTICE anew, after a change of what the program is made of.
 	$(GO) test -count=1 -run 'TestNotice$$' . -write-notice
