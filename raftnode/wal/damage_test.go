@@ -16,11 +16,53 @@ import (
 
 var testID = GroupID{Store: 7, Incarnation: 1}
 
-// fill makes a log of two groups and closes it.
+// smallConfig is of a log whose segments cost little to make.
+func smallConfig(t *testing.T) Config {
+	return Config{Path: filepath.Join(t.TempDir(), "raft.db"), NodeID: "disk", SegmentSize: 2 * segmentHead, OnFatal: func(error) {}}
+}
+
+// checkpointAll moves all that the closed log has in segments to the bbolt file.
+func checkpointAll(t *testing.T, cfg Config) {
+	t.Helper()
+	l, _ := openTest(t, cfg)
+	if err := errors.Join(l.checkpointNow(), l.Close()); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// checkpointNow does the checkpointer's work on a log that was just opened. The log must have so
+// few segments that they rest.
+func (l *SegmentLog) checkpointNow() error {
+	l.fullMu.Lock()
+	full := l.full
+	l.full = nil
+	l.fullMu.Unlock()
+	for _, s := range full {
+		if err := l.checkpoint(s); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func openTest(t *testing.T, cfg Config) (*SegmentLog, Store) {
+	t.Helper()
+	l, err := OpenSegments(cfg)
+	if err != nil {
+		t.Fatal(err)
+	}
+	s, err := l.Open(testID)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return l, s
+}
+
+// fill makes a log of two groups, all of it in the bbolt file, and closes it.
 func fill(t *testing.T) Config {
 	t.Helper()
-	cfg := Config{Path: filepath.Join(t.TempDir(), "raft.db"), NodeID: "disk-1"}
-	l, err := OpenBolt(cfg)
+	cfg := smallConfig(t)
+	l, err := OpenSegments(cfg)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -36,6 +78,7 @@ func fill(t *testing.T) Config {
 	if err := l.Close(); err != nil {
 		t.Fatal(err)
 	}
+	checkpointAll(t, cfg)
 	return cfg
 }
 
@@ -50,7 +93,8 @@ func testEntries(first uint64, n int) (logs []*raft.Log) {
 // readAll opens the log and reads everything of the test's group; it returns
 // the first error that is not one.
 func readAll(cfg Config) error {
-	l, err := OpenBolt(cfg)
+	cfg.ReadOnly, cfg.MustExist = true, true // the damage stays as it was made
+	l, err := OpenSegments(cfg)
 	if err != nil {
 		return err
 	}
@@ -210,44 +254,28 @@ func change(t *testing.T, cfg Config, f func(*bolt.Tx) error) {
 	}
 }
 
-// The log dies at every commit of a long DeleteRange; what is left has no hole,
-// and a failed log acknowledges nothing.
+// Each commit of a checkpoint that deletes entries fails in turn. The log then acknowledges
+// nothing, and the next start finds all that it has acknowledged.
 func TestFailedCommit(t *testing.T) {
-	const n = 3*deleteChunk + 10
 	boom := errors.New("disk on fire")
-	rows := []struct {
-		name   string
-		lo, hi uint64
-	}{
-		{"head", 1, n - 5},
-		{"tail", 6, n},
-		{"all", 1, n},
-	}
-	for _, row := range rows {
-		for dieAt := range 4 {
-			t.Run(fmt.Sprintf("%s, commit %d", row.name, dieAt), func(t *testing.T) {
-				told := make(chan error, 10)
-				cfg := Config{Path: filepath.Join(t.TempDir(), "raft.db"), NodeID: "d", OnFatal: func(err error) { told <- err }}
-				l, err := OpenBolt(cfg)
-				if err != nil {
+	for name, row := range map[string]struct{ lo, hi uint64 }{"head": {1, 5}, "tail": {6, 9}, "all": {1, 9}} {
+		for dieAt := range 3 { // an empty segment is done; the deletion; its segment is done
+			t.Run(fmt.Sprintf("%s, commit %d", name, dieAt), func(t *testing.T) {
+				cfg, told, commits := fill(t), 0, 0
+				cfg.OnFatal = func(error) { told++ }
+				l, s := openTest(t, cfg)
+				if err := errors.Join(s.DeleteRange(row.lo, row.hi), l.Close()); err != nil {
 					t.Fatal(err)
 				}
-				commits := -1
-				l.w.failpoint = func() error {
-					if commits++; commits > dieAt { // the first one stores
+				l, s = openTest(t, cfg)
+				l.file.failpoint = func() error {
+					if commits++; commits > dieAt {
 						return boom
 					}
 					return nil
 				}
-				s, err := l.Open(testID)
-				if err != nil {
-					t.Fatal(err)
-				}
-				if err := s.StoreLogs(testEntries(1, n)); err != nil {
-					t.Fatal(err)
-				}
-				if err := s.DeleteRange(row.lo, row.hi); !errors.Is(err, boom) {
-					t.Fatalf("failed delete: got %v", err)
+				if err := l.checkpointNow(); !errors.Is(err, boom) {
+					t.Fatalf("failed checkpoint: got %v", err)
 				}
 				_, lastErr := s.LastIndex()
 				_, getErr := s.Get([]byte("k"))
@@ -264,41 +292,27 @@ func TestFailedCommit(t *testing.T) {
 				if err := errors.Join(s.Close(), l.Close()); err != nil {
 					t.Fatal(err)
 				}
-				if len(told) != 1 {
-					t.Errorf("OnFatal was called %d times", len(told))
+				if told != 1 {
+					t.Errorf("OnFatal was called %d times", told)
 				}
-				wantWhole(t, cfg, n-dieAt*deleteChunk)
+				l, s = openTest(t, cfg)
+				defer l.Close()
+				for index := uint64(1); index <= 9; index++ {
+					var want error
+					if row.lo <= index && index <= row.hi {
+						want = raft.ErrLogNotFound
+					}
+					if err := s.GetLog(index, new(raft.Log)); err != want {
+						t.Errorf("entry %d after the crash: got %v, want %v", index, err, want)
+					}
+				}
 			})
 		}
 	}
 }
 
-// wantWhole reopens the log and wants so many entries without a hole.
-func wantWhole(t *testing.T, cfg Config, entries int) {
-	t.Helper()
-	l, err := OpenBolt(cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer l.Close()
-	s, err := l.Open(testID)
-	if err != nil {
-		t.Fatal(err)
-	}
-	h := s.(*boltStore).getHead()
-	if h.entries != uint64(entries) || !h.dense() {
-		t.Errorf("after the crash: got %+v, want %d entries without a hole", h, entries)
-	}
-	for index := h.first; index <= h.last; index++ {
-		var got raft.Log
-		if err := s.GetLog(index, &got); err != nil {
-			t.Fatal(err)
-		}
-	}
-}
-
 func FuzzDecodeEntry(f *testing.F) {
-	good, err := encodeEntry(testID, &raft.Log{Index: 9, Term: 3, Type: raft.LogNoop, Data: []byte("data"), Extensions: []byte("ext")})
+	good, err := appendEntry(nil, testID, &raft.Log{Index: 9, Term: 3, Type: raft.LogNoop, Data: []byte("data"), Extensions: []byte("ext")})
 	if err != nil {
 		f.Fatal(err)
 	}
@@ -320,7 +334,7 @@ func FuzzDecodeEntry(f *testing.F) {
 			}
 			return
 		}
-		again, err := encodeEntry(testID, &got)
+		again, err := appendEntry(nil, testID, &got)
 		if err != nil || string(again) != string(b) {
 			t.Fatalf("decoded and encoded again: %x, %v, was %x", again, err, b)
 		}
@@ -331,7 +345,7 @@ func TestTooLarge(t *testing.T) {
 	if testing.Short() {
 		t.Skip("allocates 1 GiB of address space")
 	}
-	_, err := encodeEntry(testID, &raft.Log{Index: 1, Data: make([]byte, maxRecord), Extensions: []byte{1}})
+	_, err := appendEntry(nil, testID, &raft.Log{Index: 1, Data: make([]byte, maxRecord), Extensions: []byte{1}})
 	if !errors.Is(err, ErrTooLarge) {
 		t.Errorf("got %v, want ErrTooLarge", err)
 	}

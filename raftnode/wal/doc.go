@@ -6,9 +6,8 @@
 // durable in one commit, and answers all callers. The next commit gathers meanwhile, and a lone
 // caller waits for no other.
 //
-// [OpenSegments] is what nodes use: an append-only log in front of a bbolt file. [OpenBolt] is the
-// bbolt file alone, the simple implementation with which the other is compared. Package waltest
-// has the tests for both. DESIGN.md has the reasons.
+// [OpenSegments] opens it: append-only segments, and a bbolt file for the records that outlive
+// their segment. DESIGN.md has the reasons.
 //
 // The invariant: what was acknowledged is read back as it was written, or as an error. There is
 // one exception: after a crash, damage at the very end of the log looks like what the crash left

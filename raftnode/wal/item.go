@@ -11,7 +11,7 @@ import (
 //
 //	0   1  kind
 //	1   16 group id
-//	17  .  entry:   index (8) · length (4) · sealed record (see encodeEntry)
+//	17  .  entry:   index (8) · length (4) · sealed record (see appendEntry)
 //	       stable:  length of key (2) · key · length (4) · sealed value (see encodeValue)
 //	       delete:  lo (8) · hi (8), inclusive
 //	       remove:  nothing

@@ -80,10 +80,7 @@ type Log interface {
 //
 // StoreLogs, StoreLog, Set, SetUint64 and DeleteRange are durable on return.
 // StoreLogs stores all of its entries or none; an entry whose index exists is
-// replaced, and gaps are allowed. DeleteRange deletes the range in pieces, so
-// that other groups get their turn in between; a crash in the middle leaves a
-// log without a hole: the lower end goes first unless it is the log's tail that
-// is cut off, then the upper end does.
+// replaced, and gaps are allowed. DeleteRange deletes all of its range or nothing.
 //
 // GetLog fills in copies that the caller owns. Empty Data and Extensions come
 // back as nil, times as UTC to the nanosecond. An index that is not stored is
@@ -97,8 +94,7 @@ type Store interface {
 	// does not wait for the disk: on return they can be read and are not
 	// durable. They become so in the order of the calls, before anything that is
 	// written later, and all together. What was begun before is waited for, so
-	// one call's entries at most are pending. An implementation may make them
-	// durable at once.
+	// one call's entries at most are pending.
 	Begin(logs []*raft.Log) error
 
 	// Pending returns the index of the first entry that is not durable; 0:
@@ -118,14 +114,14 @@ type Store interface {
 type Stats struct {
 	Syncs    uint64 // commits made durable; each served one batch
 	Batches  uint64 // batches written
-	Requests uint64 // writes served: StoreLogs, Set, Remove, and each piece of a DeleteRange
+	Requests uint64 // writes served: StoreLogs, Set, Remove, DeleteRange
 	Entries  uint64 // log entries written
 	Deleted  uint64 // log entries deleted
 	Bytes    uint64 // bytes of records and stable values written, before the store's own overhead
 	MaxBatch uint64 // most requests that shared one batch
 
 	// Where the log is. Both only grow, also over starts, and are on the disk: each start begins a
-	// segment. 0 in a log without segments.
+	// segment.
 	Segment uint64 // the one that is written
 	Next    uint64 // the number of the next batch
 }

@@ -11,9 +11,10 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// TestReadOnly: a log that was closed, or whose process was killed, is read with all that has been settled, and no file changes.
+// TestReadOnly: a log that was closed, or whose process was killed, is read with all that has been
+// checkpointed, and no file changes.
 func TestReadOnly(t *testing.T) {
-	const n = 600 // some segments of them are settled
+	const n = 600 // some segments of them are checkpointed
 	for name, clean := range map[string]bool{"closed": true, "killed": false} {
 		t.Run(name, func(t *testing.T) {
 			cfg := writtenIn(t, segmentHead+8<<10, n, clean)

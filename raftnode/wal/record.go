@@ -100,12 +100,7 @@ func itemName(domain byte, key []byte) string {
 
 func indexKey(index uint64) []byte { return binary.BigEndian.AppendUint64(nil, index) }
 
-// encodeEntry returns the sealed record of one entry, or [ErrTooLarge].
-func encodeEntry(id GroupID, l *raft.Log) ([]byte, error) {
-	return appendEntry(make([]byte, 0, sealSize+recordHeader+len(l.Data)+len(l.Extensions)), id, l)
-}
-
-// appendEntry is encodeEntry behind what is in b.
+// appendEntry appends the sealed record of one entry to b, or returns [ErrTooLarge].
 func appendEntry(b []byte, id GroupID, l *raft.Log) ([]byte, error) {
 	size := uint64(len(l.Data)) + uint64(len(l.Extensions))
 	if size > maxRecord {

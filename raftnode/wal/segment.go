@@ -150,8 +150,8 @@ func (d osFolder) Rename(from, to string) error {
 
 func (d osFolder) List() ([]string, error) { return disk.Dir(d).List() }
 
-// spare is the file of a settled segment, for the next one. Its name has the settled one's number,
-// so no two are ever the same.
+// spare is the file of a checkpointed segment, for the next one. Its name has the checkpointed
+// one's number, so no two are ever the same.
 type spare struct {
 	name string
 	file File
@@ -166,7 +166,7 @@ type segment struct {
 	first  uint64          // number of its first batch
 	size   int64           // of the file
 	end    int64           // where the next batch goes
-	groups map[*group]bool // that have records here; the writer's, then the settler's
+	groups map[*group]bool // that have records here; the writer's, then the checkpointer's
 }
 
 // mark makes a file that was another segment one that is not begun, which takes the same salt when

@@ -7,8 +7,9 @@ import (
 	"time"
 )
 
-// While segments fill, more of them rest than when it is calm; then they are settled, without anybody writing.
-func TestSegmentsAreSettledWhenItIsCalm(t *testing.T) {
+// While segments fill, more of them rest than when it is calm; then they are checkpointed, without
+// anybody writing.
+func TestSegmentsAreCheckpointedWhenItIsCalm(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l, err := OpenSegments(Config{Path: filepath.Join(t.TempDir(), "raft.db"), NodeID: "n", SegmentSize: segmentHead + 8<<10, Resting: 6, OnFatal: func(err error) { t.Error(err) }})
 		if err != nil {
@@ -24,14 +25,14 @@ func TestSegmentsAreSettledWhenItIsCalm(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		if left := l.settledTo(6); left != 6 {
+		if left := l.checkpointedTo(6); left != 6 {
 			t.Errorf("while segments fill, %d are left; 6 may rest", left)
 		}
 		time.Sleep(calmAfter - time.Millisecond)
-		if left := l.settledTo(6); left != 6 {
+		if left := l.checkpointedTo(6); left != 6 {
 			t.Errorf("shortly before it is calm, %d are left", left)
 		}
-		if left := l.settledTo(restingCalm); left != restingCalm {
+		if left := l.checkpointedTo(restingCalm); left != restingCalm {
 			t.Errorf("when it is calm, %d are left", left)
 		}
 		first, err := s.FirstIndex()

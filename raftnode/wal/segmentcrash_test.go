@@ -338,9 +338,10 @@ func same(a, b content) bool { return a.term == b.term && maps.Equal(a.entries, 
 // The power goes at every single operation on the segments, in turn. What was acknowledged is there afterwards, what was not is there whole or not at all, and
 // the log works on.
 func TestPowerCutAtEveryStep(t *testing.T) {
+	t.Parallel()
 	steps := crashScenario()
 	for _, lossy := range []bool{false, true} {
-		settled, cuts := 0, 0
+		checkpointed, cuts := 0, 0
 		for at := 0; ; at++ {
 			dir := &memFolder{left: at, files: map[string]*memFile{}}
 			cfg := Config{Path: filepath.Join(t.TempDir(), "raft.db"), NodeID: "disk", SegmentSize: segmentHead + 3000, Resting: 2, Segments: dir, OnFatal: func(error) {}}
@@ -348,7 +349,7 @@ func TestPowerCutAtEveryStep(t *testing.T) {
 			acked, torn, after := map[GroupID]content{}, GroupID{}, content{}
 			l, err := OpenSegments(cfg)
 			if err == nil {
-				l.settled.w.failpoint = func() error {
+				l.file.failpoint = func() error {
 					if dir.isCut() {
 						return errCut
 					}
@@ -398,11 +399,11 @@ func TestPowerCutAtEveryStep(t *testing.T) {
 			}
 			cuts++
 			if dir.files[segmentName(1)] == nil {
-				settled++
+				checkpointed++
 			}
 		}
-		if cuts < 150 || settled < 50 {
-			t.Errorf("%d cuts, %d of them after a segment was settled: the test has seen too little", cuts, settled)
+		if cuts < 150 || checkpointed < 50 {
+			t.Errorf("%d cuts, %d of them after a segment was checkpointed: the test has seen too little", cuts, checkpointed)
 		}
 	}
 }

@@ -30,8 +30,8 @@ func fatEntry(index uint64) *raft.Log {
 	return &raft.Log{Index: index, Term: 1, Data: fmt.Appendf(nil, "entry %d, %01000d", index, 0)}
 }
 
-// settledTo waits until no more than n full segments are left, and returns how many are.
-func (l *SegmentLog) settledTo(n int) int {
+// checkpointedTo waits until no more than n full segments are left, and returns how many are.
+func (l *SegmentLog) checkpointedTo(n int) int {
 	l.fullMu.Lock()
 	defer l.fullMu.Unlock()
 	for len(l.full) > n {

@@ -21,8 +21,9 @@ func (d *countingFolder) Create(name string, size int64) (File, error) {
 	return d.Folder.Create(name, size)
 }
 
-// The file of a settled segment is the next one's: while the log is busy no zeroes are written but for the first few. When it is calm no spare is kept.
-func TestFilesOfSettledSegmentsAreUsedAgain(t *testing.T) {
+// The file of a checkpointed segment is the next one's: while the log is busy no zeroes are written
+// but for the first few. When it is calm no spare is kept.
+func TestFilesOfCheckpointedSegmentsAreUsedAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		path := filepath.Join(t.TempDir(), "raft.db")
 		dir := &countingFolder{Folder: osFolder(filepath.Dir(path))}
@@ -45,7 +46,7 @@ func TestFilesOfSettledSegmentsAreUsedAgain(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			l.settledTo(cfg.Resting) // so that there is a spare when the next one is prepared
+			l.checkpointedTo(cfg.Resting) // so that there is a spare when the next one is prepared
 		}
 		if used := l.current.number; dir.made > 6 || used < 40 {
 			t.Errorf("%d files of zeroes for %d segments", dir.made, used)

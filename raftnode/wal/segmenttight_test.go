@@ -44,6 +44,6 @@ func TestSegmentsThatAreNeededRestWhenRoomIsShort(t *testing.T) {
 		if err := s.DeleteRange(1, index-2); err != nil {
 			t.Fatal(err)
 		}
-		l.settledTo(1)
+		l.checkpointedTo(1)
 	})
 }

@@ -3,7 +3,6 @@ package wal
 import (
 	"errors"
 	"os"
-	"path/filepath"
 	"strings"
 	"testing"
 
@@ -13,7 +12,7 @@ import (
 // A file that was cut short is refused with words that say what it means. All groups' votes are in
 // it.
 func TestAShortFileIsRefused(t *testing.T) {
-	cfg := Config{Path: filepath.Join(t.TempDir(), "raft.db"), NodeID: "d"}
+	cfg := smallConfig(t)
 	used := fillPages(t, cfg)
 	whole, err := os.ReadFile(cfg.Path)
 	if err != nil {
@@ -25,7 +24,7 @@ func TestAShortFileIsRefused(t *testing.T) {
 			t.Fatal(err)
 		}
 		for range 2 {
-			l, err := OpenBolt(cfg)
+			l, err := OpenSegments(cfg)
 			if err == nil {
 				l.Close()
 			}
@@ -40,22 +39,16 @@ func TestAShortFileIsRefused(t *testing.T) {
 // be closed.
 func TestAFileCutShortInUseEndsTheLog(t *testing.T) {
 	for _, n := range []int64{0, 3 * 4096} {
-		for what, use := range map[string]func(l *BoltLog, s Store) error{
-			"read":  func(_ *BoltLog, s Store) error { return s.GetLog(150, new(raft.Log)) },
-			"write": func(_ *BoltLog, s Store) error { return s.StoreLogs(testEntries(201, 300)) },
-			"open":  func(l *BoltLog, _ Store) error { _, err := l.Open(GroupID{9, 9}); return err },
+		for what, use := range map[string]func(l *SegmentLog, s Store) error{
+			"read":  func(_ *SegmentLog, s Store) error { return s.GetLog(150, new(raft.Log)) },
+			"write": func(l *SegmentLog, _ Store) error { return l.checkpointNow() },
+			"open":  func(l *SegmentLog, _ Store) error { _, err := l.Open(GroupID{9, 9}); return err },
 		} {
 			told := make(chan error, 10)
-			cfg := Config{Path: filepath.Join(t.TempDir(), "raft.db"), NodeID: "d", OnFatal: func(err error) { told <- err }}
+			cfg := smallConfig(t)
+			cfg.OnFatal = func(err error) { told <- err }
 			fillPages(t, cfg)
-			l, err := OpenBolt(cfg)
-			if err != nil {
-				t.Fatal(err)
-			}
-			s, err := l.Open(testID)
-			if err != nil {
-				t.Fatal(err)
-			}
+			l, s := openTest(t, cfg)
 			if err := os.Truncate(cfg.Path, n); err != nil {
 				t.Fatal(err)
 			}
@@ -81,22 +74,18 @@ func TestAFileCutShortInUseEndsTheLog(t *testing.T) {
 // fillPages writes a file of some hundred pages and returns how many bytes of it are in use.
 func fillPages(t *testing.T, cfg Config) (used int64) {
 	t.Helper()
-	l, err := OpenBolt(cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
-	s, err := l.Open(testID)
-	if err != nil {
-		t.Fatal(err)
-	}
+	l, s := openTest(t, cfg)
 	entries := testEntries(1, 200)
 	for _, e := range entries {
 		e.Data = make([]byte, 2000)
 	}
-	if err := s.StoreLogs(entries); err != nil {
+	if err := errors.Join(s.StoreLogs(entries), l.Close()); err != nil {
 		t.Fatal(err)
 	}
-	tx, err := l.db.Begin(false)
+	checkpointAll(t, cfg)
+	cfg.ReadOnly, cfg.MustExist = true, true
+	l, s = openTest(t, cfg)
+	tx, err := l.file.db.Begin(false)
 	if err != nil {
 		t.Fatal(err)
 	}

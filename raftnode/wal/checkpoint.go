@@ -7,19 +7,19 @@ import (
 	"time"
 )
 
-// settleBytes is how much one transaction of the bbolt file takes over.
-const settleBytes = 4 << 20
+// checkpointBytes is how much one transaction of the bbolt file takes over.
+const checkpointBytes = 4 << 20
 
-// settle moves what is still needed of full segments into the bbolt file, the oldest first, and
-// removes them.
+// runCheckpoints moves what is still needed of full segments into the bbolt file, the oldest first,
+// and removes them.
 //
 // We may die at any step. What is in the segments is replayed over the bbolt file in order, and
 // replaying says everything again that a segment said: a record that was moved already is found in
 // its segment first; what the bbolt file has too much was deleted by a record in the same or a
 // later segment, which is replayed as well. A segment goes after the bbolt file says, synced, that
-// it is settled.
-func (l *SegmentLog) settle() {
-	defer l.settler.Done()
+// it is checkpointed.
+func (l *SegmentLog) runCheckpoints() {
+	defer l.checkpointer.Done()
 	for {
 		l.fullMu.Lock()
 		for len(l.full) <= l.restingLocked() && !l.stop && (l.spare == nil || l.busyLocked()) {
@@ -50,9 +50,9 @@ func (l *SegmentLog) settle() {
 			l.fullMu.Unlock()
 			continue
 		}
-		if err := l.settleOne(s); err != nil {
+		if err := l.checkpoint(s); err != nil {
 			if !errors.Is(err, errLogClosed) {
-				l.fail(fmt.Errorf("settle %s: %w", s.name, err))
+				l.fail(fmt.Errorf("checkpoint %s: %w", s.name, err))
 			}
 			return
 		}
@@ -63,8 +63,9 @@ func (l *SegmentLog) settle() {
 	}
 }
 
-// costsRoom reports whether settling the segment would take room that the disk does not have to spare:
-// most of it is still needed, and the bbolt file may take twice that before the segment goes.
+// costsRoom reports whether checkpointing the segment would take room that the disk does not have
+// to spare: most of it is still needed, and the bbolt file may take twice that before the segment
+// goes.
 func (l *SegmentLog) costsRoom(s *segment) bool {
 	if l.cfg.Tight == nil || !l.cfg.Tight() {
 		return false
@@ -109,7 +110,7 @@ type move struct {
 	size    int64
 }
 
-func (l *SegmentLog) settleOne(s *segment) error {
+func (l *SegmentLog) checkpoint(s *segment) error {
 	var moves []*move
 	for g := range s.groups {
 		l.mu.Lock()
@@ -125,7 +126,7 @@ func (l *SegmentLog) settleOne(s *segment) error {
 	}
 	for len(moves) > 0 {
 		n, size := 0, int64(0)
-		for n < len(moves) && (n == 0 || size+moves[n].size <= settleBytes) {
+		for n < len(moves) && (n == 0 || size+moves[n].size <= checkpointBytes) {
 			size += moves[n].size
 			n++
 		}
@@ -134,14 +135,14 @@ func (l *SegmentLog) settleOne(s *segment) error {
 		if l.stopping() {
 			return errLogClosed
 		}
-		err := l.settled.w.do(&request{apply: func(b *batch) (bool, error) {
+		err := l.file.update(func(b *checkpointTx) error {
 			for _, m := range chunk {
 				if err := m.apply(b); err != nil {
-					return false, err
+					return err
 				}
 			}
-			return false, nil
-		}})
+			return nil
+		})
 		if err != nil {
 			return err
 		}
@@ -152,17 +153,17 @@ func (l *SegmentLog) settleOne(s *segment) error {
 			}
 		}
 	}
-	err := l.settled.w.do(&request{apply: func(b *batch) (bool, error) {
-		return false, putMeta(b.tx, settledKey, binary.BigEndian.AppendUint64(nil, s.number))
-	}})
+	err := l.file.update(func(b *checkpointTx) error {
+		return putMeta(b.tx, checkpointedKey, binary.BigEndian.AppendUint64(nil, s.number))
+	})
 	if err != nil {
 		return err
 	}
 	return l.retire(s)
 }
 
-// retire removes a settled segment, or keeps its file for the next one: its blocks are written, so
-// nobody has to write zeroes.
+// retire removes a checkpointed segment, or keeps its file for the next one: its blocks are
+// written, so nobody has to write zeroes.
 func (l *SegmentLog) retire(s *segment) error {
 	l.fullMu.Lock()
 	again := l.spare == nil && l.busyLocked() && s.size == l.cfg.SegmentSize
@@ -196,7 +197,6 @@ func (l *SegmentLog) forget(g *group) {
 		return
 	}
 	delete(l.groups, g.id)
-	g.settled.Close() // fails never: it only lets the group be opened again
 }
 
 func (l *SegmentLog) stopping() bool {
@@ -206,12 +206,12 @@ func (l *SegmentLog) stopping() bool {
 }
 
 // plan says what must be done so that the group does not need the segment. What is dead now stays
-// dead: only the settler makes entries of the bbolt file live.
+// dead: only the checkpointer makes entries of the bbolt file live.
 func (g *group) plan(s *segment) *move {
 	g.mu.RLock()
 	defer g.mu.RUnlock()
 	m := &move{group: g, drop: g.removed, removes: g.removes, stable: make(map[string][]byte)}
-	if h := g.settled.getHead(); h.entries > 0 && !g.removed {
+	if h := g.checkpointed.getHead(); h.entries > 0 && !g.removed {
 		m.dead = g.live.gaps(h.first, h.last)
 	}
 	for _, at := range g.recent {
@@ -233,27 +233,25 @@ func (g *group) plan(s *segment) *move {
 }
 
 // apply does it inside of a transaction.
-func (m *move) apply(b *batch) error {
+func (m *move) apply(b *checkpointTx) error {
 	g := m.group
 	if m.drop {
 		if err := b.remove(g.id); err != nil {
 			return err
 		}
 		delete(b.groups, g.id)
-		g.settled.setHead(head{})
+		g.checkpointed.setHead(head{})
 	}
 	if len(m.dead) == 0 && len(m.entries) == 0 && len(m.stable) == 0 {
 		return nil
 	}
-	gt, err := b.group(g.settled)
+	gt, err := b.group(g.checkpointed)
 	if err != nil {
 		return err
 	}
 	for _, p := range m.dead {
-		for more := true; more; {
-			if more, err = b.deleteSome(gt, p.lo, p.hi, deleteChunk); err != nil {
-				return err
-			}
+		if err := b.delete(gt, p.lo, p.hi); err != nil {
+			return err
 		}
 	}
 	for _, at := range m.entries {
@@ -279,7 +277,7 @@ func (m *move) apply(b *batch) error {
 }
 
 // done makes what was moved known. An entry that was deleted or replaced meanwhile is not live in
-// the bbolt file; a later settling deletes it there.
+// the bbolt file; a later checkpoint deletes it there.
 func (m *move) done(s *segment) {
 	g := m.group
 	g.mu.Lock()

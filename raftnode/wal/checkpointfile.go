@@ -5,112 +5,41 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"log/slog"
 	"os"
 	"path/filepath"
 	"sync"
+	"sync/atomic"
 	"time"
 
+	"github.com/hashicorp/raft"
 	bolt "go.etcd.io/bbolt"
 	bolterrors "go.etcd.io/bbolt/errors"
 
 	"github.com/quorate/quorate/internal/boltfile"
 	"github.com/quorate/quorate/internal/disk"
-	"github.com/quorate/quorate/internal/timing"
 )
 
 // fileFormat is the version of the file's layout.
 const fileFormat = 1
 
-// lockTimeout is how long OpenBolt waits for another process to let go of the file.
+// lockTimeout is how long OpenSegments waits for another process to let go of the file.
 const lockTimeout = time.Second
 
-// Config says how to open a log.
-type Config struct {
-	// Path of the file. Its folder must exist. Required.
-	Path string
-
-	// NodeID is the disk id. It is stored when the file is created; a file with
-	// another one is refused with [ErrWrongNode], for it came from another disk
-	// and its votes are not ours. Required.
-	NodeID string
-
-	// MustExist refuses to create the file. Set it for a disk that had a log:
-	// a node that lost its log must not vote again under its old id.
-	MustExist bool
-
-	// ReadOnly has OpenSegments change nothing on the disk, so that a stopped node's log can be looked
-	// at. Writes fail with [ErrReadOnly]. MustExist must be set.
-	ReadOnly bool
-
-	// SegmentSize is the size of a segment file in bytes, for OpenSegments; default 8 MiB. Larger
-	// ones let more entries be cut before their segment is settled, and take longer to read at
-	// start.
-	SegmentSize int64
-
-	// Resting is how many full segments OpenSegments leaves alone while others fill; default 14, at
-	// least 1. More let more entries be cut before their segment is settled, and take longer to
-	// read at start.
-	Resting int
-
-	// Tight reports whether the disk has little room; nil: it never has. Then segments of which much is
-	// needed rest: the bbolt file would take more for it.
-	Tight func() bool
-
-	// Segments is where OpenSegments keeps the segment files; default the folder of
-	// Path. It is for tests, with one that fails and forgets.
-	Segments Folder
-
-	// Writes counts how long OpenSegments' writes take, each with its fsync; nil: nobody wants to know.
-	Writes *timing.Histogram
-
-	// OnFatal is called once, when a write or fsync failed or the file cannot be
-	// read; after that no call succeeds. It is for ending the process and must not
-	// call the log. The default panics.
-	OnFatal func(error)
-
-	// Logger for what an operator should know. The default says nothing.
-	Logger *slog.Logger
+// checkpointFile is raft.db, the bbolt file that holds what has outlived its segment.
+type checkpointFile struct {
+	path      string
+	db        *bolt.DB
+	onFatal   func(error)
+	failed    atomic.Pointer[error] // set once: why the file is not touched any more
+	failpoint func() error          // tests: ends every transaction, which fails with its error
 }
 
-func (c *Config) validate() error {
-	if c.Path == "" {
-		return errors.New("raft log: Path is missing")
-	}
-	if c.NodeID == "" {
-		return errors.New("raft log: NodeID is missing")
-	}
-	if c.OnFatal == nil {
-		c.OnFatal = func(err error) { panic(err) }
-	}
-	if c.Logger == nil {
-		c.Logger = slog.New(slog.DiscardHandler)
-	}
-	return nil
-}
-
-// BoltLog is a [Log] in one bbolt file.
-type BoltLog struct {
-	path string
-	db   *bolt.DB
-	w    *writer
-
-	mu   sync.Mutex // guards what follows
-	open map[GroupID]*boltStore
-	busy map[GroupID]bool // being opened or removed
-}
-
-var _ Log = (*BoltLog)(nil)
-
-// OpenBolt opens the file, or creates it unless cfg.MustExist. The directory of
+// openCheckpointFile opens the file, or creates it unless cfg.MustExist. The directory of
 // groups is checked before it returns; their entries are checked when read.
 //
 // Errors: fs.ErrNotExist for a missing file that must exist, [ErrLocked],
 // [ErrWrongNode], [ErrCorrupt].
-func OpenBolt(cfg Config) (*BoltLog, error) {
-	if err := cfg.validate(); err != nil {
-		return nil, err
-	}
+func openCheckpointFile(cfg Config, onFatal func(error)) (*checkpointFile, error) {
 	db, err := openFile(cfg)
 	if err != nil {
 		return nil, fmt.Errorf("open raft log %s: %w", cfg.Path, err)
@@ -120,13 +49,7 @@ func OpenBolt(cfg Config) (*BoltLog, error) {
 		return nil, errors.Join(fmt.Errorf("open raft log %s: %w", cfg.Path, err), db.Close())
 	}
 	cfg.Logger.Info("raft log open", "path", cfg.Path, "groups", groups)
-	return &BoltLog{
-		path: cfg.Path,
-		db:   db,
-		w:    startWriter(db, cfg.OnFatal),
-		open: make(map[GroupID]*boltStore),
-		busy: make(map[GroupID]bool),
-	}, nil
+	return &checkpointFile{path: cfg.Path, db: db, onFatal: onFatal}, nil
 }
 
 func openFile(cfg Config) (db *bolt.DB, err error) {
@@ -237,30 +160,14 @@ func eachGroup(tx *bolt.Tx, f func(GroupID, head) error) error {
 	})
 }
 
-// Open implements [Log]. All stable values are checked, and the log's bounds.
-func (l *BoltLog) Open(id GroupID) (Store, error) {
-	if err := l.reserve(id); err != nil {
-		return nil, fmt.Errorf("open group %s: %w", id, err)
-	}
-	s := l.store(id)
-	err := l.view(func(tx *bolt.Tx) (err error) { s.head, err = checkGroup(tx, id); return err })
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	delete(l.busy, id)
+// group opens what the file has of a group. All stable values are checked, and the log's bounds.
+func (l *checkpointFile) group(id GroupID) (s *checkpointedGroup, err error) {
+	s = &checkpointedGroup{id: id, file: l}
+	err = l.view(func(tx *bolt.Tx) (err error) { s.head, err = checkGroup(tx, id); return err })
 	if err != nil {
-		return nil, fmt.Errorf("open group %s: %w", id, err)
+		err = fmt.Errorf("open group %s: %w", id, err)
 	}
-	l.open[id] = s
-	return s, nil
-}
-
-// store returns a store of the group that nothing was read for yet.
-func (l *BoltLog) store(id GroupID) *boltStore {
-	return &boltStore{log: l, handle: handle{id: id, refused: l.w.err, forget: func() {
-		l.mu.Lock()
-		defer l.mu.Unlock()
-		delete(l.open, id)
-	}}}
+	return s, err
 }
 
 // checkGroup returns a group's header after comparing it with what is there.
@@ -293,34 +200,8 @@ func checkGroup(tx *bolt.Tx, id GroupID) (head, error) {
 	return want, err
 }
 
-// Remove implements [Log].
-func (l *BoltLog) Remove(id GroupID) error {
-	if err := l.reserve(id); err != nil {
-		return fmt.Errorf("remove group %s: %w", id, err)
-	}
-	err := l.w.do(&request{apply: func(b *batch) (bool, error) { return false, b.remove(id) }})
-	l.mu.Lock()
-	delete(l.busy, id)
-	l.mu.Unlock()
-	if err != nil {
-		return fmt.Errorf("remove group %s: %w", id, err)
-	}
-	return nil
-}
-
-// reserve marks a closed group as busy.
-func (l *BoltLog) reserve(id GroupID) error {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.open[id] != nil || l.busy[id] {
-		return ErrOpen
-	}
-	l.busy[id] = true
-	return nil
-}
-
-// Groups implements [Log].
-func (l *BoltLog) Groups() (ids []GroupID, err error) {
+// ids lists the groups that the file has something of.
+func (l *checkpointFile) ids() (ids []GroupID, err error) {
 	err = l.view(func(tx *bolt.Tx) error {
 		return eachGroup(tx, func(id GroupID, h head) error {
 			if h.entries > 0 || h.stable > 0 {
@@ -338,14 +219,13 @@ func (l *BoltLog) Groups() (ids []GroupID, err error) {
 // view runs f in a read transaction unless the log is closed or failed. Damage
 // is its group's affair. A file that cannot be read at all, since it was cut short
 // or the disk fails, has all groups' votes in it, and ends the log.
-func (l *BoltLog) view(f func(*bolt.Tx) error) error {
-	if err := l.w.err(); err != nil {
+func (l *checkpointFile) view(f func(*bolt.Tx) error) error {
+	if err := l.err(); err != nil {
 		return err
 	}
 	err := guard(func() error { return l.db.View(f) })
 	if isUnreadable(err) {
-		l.w.fail(err, nil)
-		return l.w.err()
+		return l.fail(err)
 	}
 	if errors.Is(err, bolterrors.ErrDatabaseNotOpen) {
 		return ErrClosed
@@ -353,26 +233,145 @@ func (l *BoltLog) view(f func(*bolt.Tx) error) error {
 	return err
 }
 
+// update writes what fn does in one transaction. Durable on return. One goroutine at a time calls
+// it: the opener, then the checkpointer, then Close. The first failure ends the log.
+func (l *checkpointFile) update(fn func(b *checkpointTx) error) error {
+	if err := l.err(); err != nil {
+		return err
+	}
+	b := &checkpointTx{groups: make(map[GroupID]*groupTx)}
+	err := guard(func() error {
+		return l.db.Update(func(tx *bolt.Tx) error {
+			if info, err := os.Stat(l.db.Path()); err != nil || info.Size() < tx.Size() { // else it would be as long as before, with zeros where something was
+				return errors.Join(err, &CorruptError{Item: "file", Detail: boltfile.ErrShort.Error(), unreadable: true})
+			}
+			b.tx = tx
+			if err := fn(b); err != nil {
+				return err
+			}
+			if err := b.finish(); err != nil || l.failpoint == nil {
+				return err
+			}
+			return l.failpoint()
+		})
+	})
+	if err != nil {
+		return l.fail(err)
+	}
+	b.publish()
+	return nil
+}
+
+// fail ends the log, and returns the first failure: a reader and the writer may both meet one.
+func (l *checkpointFile) fail(err error) error {
+	err = fmt.Errorf("raft log: the file failed, nothing is acknowledged any more: %w", err)
+	if l.failed.CompareAndSwap(nil, &err) {
+		l.onFatal(err)
+	}
+	return l.err()
+}
+
+func (l *checkpointFile) err() error {
+	if err := l.failed.Load(); err != nil {
+		return *err
+	}
+	return nil
+}
+
 func isUnreadable(err error) bool {
 	var c *CorruptError
 	return errors.As(err, &c) && c.unreadable
 }
 
-// Stats implements [Log].
-func (l *BoltLog) Stats() Stats { return l.w.snapshot() }
-
-// Writing implements [Log]: a BoltLog does not know, and is no node's log but behind a
-// [SegmentLog].
-func (l *BoltLog) Writing() time.Duration { return 0 }
-
-// Close implements [Log].
-func (l *BoltLog) Close() error {
-	l.w.close()
-	if isUnreadable(l.w.err()) { // bbolt may hold its locks for ever; the process is about to end, and the file is closed with it
+func (l *checkpointFile) close() error {
+	if isUnreadable(l.err()) { // bbolt may hold its locks for ever; the process is about to end, and the file is closed with it
 		return nil
 	}
 	if err := l.db.Close(); err != nil {
 		return fmt.Errorf("close raft log %s: %w", l.path, err)
 	}
 	return nil
+}
+
+// checkpointedGroup is one group of the bbolt file.
+type checkpointedGroup struct {
+	id   GroupID
+	file *checkpointFile
+
+	// headMu guards head, the header as of the last commit. Only update changes it.
+	headMu sync.Mutex
+	head   head
+}
+
+func (s *checkpointedGroup) setHead(h head) {
+	s.headMu.Lock()
+	s.head = h
+	s.headMu.Unlock()
+}
+
+func (s *checkpointedGroup) getHead() head {
+	s.headMu.Lock()
+	defer s.headMu.Unlock()
+	return s.head
+}
+
+// get reads an entry: raft.ErrLogNotFound itself when there is none.
+func (s *checkpointedGroup) get(index uint64, out *raft.Log) error {
+	if !s.getHead().has(index) {
+		return raft.ErrLogNotFound
+	}
+	err := s.file.view(func(tx *bolt.Tx) error {
+		b := tx.Bucket(s.id.bytes())
+		if b == nil {
+			return &CorruptError{Group: s.id, Index: index, Item: "bucket", Detail: "wanted one, found none"}
+		}
+		if log := b.Bucket(logBucket); log != nil {
+			if v := log.Get(indexKey(index)); v != nil {
+				return decodeEntry(s.id, index, v, out)
+			}
+		}
+		// Not there: deleted since we looked at the header, in a gap, or lost.
+		h, err := decodeHead(s.id, b.Get(headKey))
+		if err != nil {
+			return err
+		}
+		if h.has(index) && h.dense() {
+			return &CorruptError{Group: s.id, Index: index, Item: itemName(domainLog, indexKey(index)), Detail: "wanted a record, found none"}
+		}
+		return raft.ErrLogNotFound
+	})
+	if err == raft.ErrLogNotFound {
+		return err // raft compares it with ==
+	}
+	return wrapGroup(s.id, err)
+}
+
+// value reads a stable value: [ErrKeyNotFound] itself when there is none.
+func (s *checkpointedGroup) value(key []byte) (val []byte, err error) {
+	err = s.file.view(func(tx *bolt.Tx) error {
+		b := tx.Bucket(s.id.bytes())
+		if b != nil {
+			b = b.Bucket(stableBucket)
+		}
+		if b == nil {
+			if s.getHead().stable > 0 {
+				return &CorruptError{Group: s.id, Item: "stable values", Detail: "wanted their bucket, found none"}
+			}
+			return ErrKeyNotFound
+		}
+		v := b.Get(key)
+		if v == nil {
+			return ErrKeyNotFound
+		}
+		p, err := unseal(domainStable, s.id, key, v)
+		if err != nil {
+			return err
+		}
+		val = append([]byte{}, p...)
+		return nil
+	})
+	if err == ErrKeyNotFound {
+		return nil, err // raft compares its text
+	}
+	return val, wrapGroup(s.id, err)
 }

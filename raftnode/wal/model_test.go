@@ -1,4 +1,4 @@
-package waltest
+package wal_test
 
 import (
 	"errors"
@@ -35,7 +35,7 @@ func (m *modelGroup) bounds() (first, last uint64) {
 
 // model drives a log and an in-memory picture of it side by side.
 type model struct {
-	open   Opener
+	open   opener
 	dir    string
 	log    wal.Log
 	stores []wal.Store
@@ -48,9 +48,9 @@ func modelID(g int) wal.GroupID {
 
 // testModel does random things to three groups, reopening now and then, and
 // compares everything that can be read after each.
-func testModel(t *testing.T, open Opener) {
+func testModel(t *testing.T, open opener) {
 	rapid.Check(t, func(t *rapid.T) {
-		dir, err := os.MkdirTemp("", "waltest")
+		dir, err := os.MkdirTemp("", "wal")
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -9,10 +9,6 @@ import (
 	"github.com/quorate/quorate/internal/boltfile"
 )
 
-// deleteChunk is how many entries one commit deletes for one DeleteRange. At
-// some 4,000 a commit stays in the milliseconds.
-const deleteChunk = 4096
-
 // The file:
 //
 //	meta/            format, node, groups (their number), each sealed
@@ -29,24 +25,23 @@ var (
 	groupsKey    = []byte("groups")
 )
 
-// batch is one transaction of the writer. Headers are read when a group is
+// checkpointTx is one transaction of the file. Headers are read when a group is
 // first touched, changed in memory, and written once in finish.
-type batch struct {
+type checkpointTx struct {
 	tx      *bolt.Tx
 	groups  map[GroupID]*groupTx
 	created int // group buckets made, less those removed
-	stats   Stats
 }
 
 // groupTx is a group inside of one transaction.
 type groupTx struct {
 	bucket, log, stable *bolt.Bucket
 	head                head
-	store               *boltStore // told the new head after the commit
+	store               *checkpointedGroup // told the new head after the commit
 }
 
 // group returns the group of a store, made if it is not there yet.
-func (b *batch) group(s *boltStore) (*groupTx, error) {
+func (b *checkpointTx) group(s *checkpointedGroup) (*groupTx, error) {
 	if g := b.groups[s.id]; g != nil {
 		return g, nil
 	}
@@ -72,7 +67,7 @@ func (b *batch) group(s *boltStore) (*groupTx, error) {
 }
 
 // finish writes the headers of all groups touched.
-func (b *batch) finish() error {
+func (b *checkpointTx) finish() error {
 	for id, g := range b.groups {
 		if err := g.bucket.Put(headKey, encodeHead(id, g.head)); err != nil {
 			return err
@@ -89,21 +84,19 @@ func (b *batch) finish() error {
 }
 
 // publish lets readers see the new headers. Called after the commit.
-func (b *batch) publish() {
+func (b *checkpointTx) publish() {
 	for _, g := range b.groups {
 		g.store.setHead(g.head)
 	}
 }
 
 // put stores a sealed entry.
-func (b *batch) put(g *groupTx, index uint64, record []byte) error {
+func (b *checkpointTx) put(g *groupTx, index uint64, record []byte) error {
 	key := indexKey(index)
 	isNew := !g.head.has(index) || g.log.Get(key) == nil
 	if err := g.log.Put(key, record); err != nil {
 		return err
 	}
-	b.stats.Entries++
-	b.stats.Bytes += uint64(len(record))
 	if !isNew {
 		return nil
 	}
@@ -117,55 +110,32 @@ func (b *batch) put(g *groupTx, index uint64, record []byte) error {
 }
 
 // putStable stores a sealed stable value.
-func (b *batch) putStable(g *groupTx, key, value []byte) error {
+func (b *checkpointTx) putStable(g *groupTx, key, value []byte) error {
 	if g.stable.Get(key) == nil {
 		g.head.stable++
 	}
-	b.stats.Bytes += uint64(len(value))
 	return g.stable.Put(key, value)
 }
 
-// deleteSome deletes up to limit entries from lo to hi, inclusive, and reports
-// whether any are left. Which end goes first is such that a log without holes
-// has none after it: we may die between two calls.
-func (b *batch) deleteSome(g *groupTx, lo, hi uint64, limit int) (more bool, err error) {
-	lo, hi = max(lo, g.head.first), min(hi, g.head.last)
-	if g.head.entries == 0 || lo > hi {
-		return false, nil
-	}
+// delete deletes the entries from lo to hi, inclusive.
+func (b *checkpointTx) delete(g *groupTx, lo, hi uint64) error {
 	var keys [][]byte
 	c := g.log.Cursor()
-	collect := func(k []byte) (stop bool) {
-		if i := binary.BigEndian.Uint64(k); i < lo || i > hi {
-			return true
-		}
-		if len(keys) == limit {
-			more = true
-			return true
-		}
+	for k, _ := c.Seek(indexKey(lo)); k != nil && binary.BigEndian.Uint64(k) <= hi; k, _ = c.Next() {
 		keys = append(keys, append([]byte(nil), k...)) // k is only valid until the next change
-		return false
-	}
-	if hi == g.head.last && lo > g.head.first {
-		for k, _ := c.Last(); k != nil && !collect(k); k, _ = c.Prev() {
-		}
-	} else {
-		for k, _ := c.Seek(indexKey(lo)); k != nil && !collect(k); k, _ = c.Next() {
-		}
 	}
 	for _, k := range keys {
 		if err := g.log.Delete(k); err != nil {
-			return false, err
+			return err
 		}
 	}
-	b.stats.Deleted += uint64(len(keys))
 	g.head.entries -= uint64(len(keys))
 	g.head.first, g.head.last = bounds(g.log)
-	return more, nil
+	return nil
 }
 
 // remove drops a group that no store has open.
-func (b *batch) remove(id GroupID) error {
+func (b *checkpointTx) remove(id GroupID) error {
 	if b.tx.Bucket(id.bytes()) == nil {
 		return nil
 	}

@@ -1,4 +1,4 @@
-package waltest
+package wal_test
 
 import (
 	"bytes"
@@ -12,12 +12,24 @@ import (
 	"github.com/quorate/quorate/raftnode/wal"
 )
 
-// Opener opens the log that lives in a folder, making it if it is not there.
+// opener opens the log that lives in a folder, making it if it is not there.
 // The suite closes what it opens and opens the same folder again.
-type Opener func(dir string) (wal.Log, error)
+type opener func(dir string) (wal.Log, error)
 
-// Run runs the whole suite.
-func Run(t *testing.T, open Opener) {
+// Segments that few tests fill. With the default size, each of some thousand logs would
+// write 8 MiB of zeroes.
+func TestSegmentLog(t *testing.T) { suite(t, 128<<10) }
+
+// Segments so small that every few writes one is checkpointed.
+func TestSmallSegments(t *testing.T) { suite(t, 8<<10) }
+
+func suite(t *testing.T, segmentSize int64) {
+	t.Parallel()
+	open := func(dir string) (wal.Log, error) {
+		cfg := config(dir)
+		cfg.SegmentSize, cfg.Resting = segmentSize, 2
+		return wal.OpenSegments(cfg)
+	}
 	t.Run("contract", func(t *testing.T) { testContract(t, open) })
 	t.Run("round trip", func(t *testing.T) { testRoundTrip(t, open) })
 	t.Run("delete range", func(t *testing.T) { testDeleteRange(t, open) })
@@ -32,7 +44,7 @@ var (
 	groupB = wal.GroupID{Store: 7, Incarnation: 2}
 )
 
-func mustOpen(t *testing.T, open Opener, dir string) wal.Log {
+func mustOpen(t *testing.T, open opener, dir string) wal.Log {
 	t.Helper()
 	l, err := open(dir)
 	if err != nil {
@@ -55,8 +67,8 @@ func mustStore(t *testing.T, l wal.Log, id wal.GroupID) wal.Store {
 	return s
 }
 
-// Entries returns n entries of one term, beginning at index first.
-func Entries(first uint64, n int, term uint64) []*raft.Log {
+// entriesOf returns n entries of one term, beginning at index first.
+func entriesOf(first uint64, n int, term uint64) []*raft.Log {
 	logs := make([]*raft.Log, n)
 	for i := range logs {
 		index := first + uint64(i)
@@ -83,7 +95,7 @@ func wantBounds(t *testing.T, s wal.Store, first, last uint64) {
 	}
 }
 
-func testContract(t *testing.T, open Opener) {
+func testContract(t *testing.T, open opener) {
 	s := mustStore(t, mustOpen(t, open, t.TempDir()), groupA)
 	wantBounds(t, s, 0, 0)
 	var l raft.Log
@@ -119,7 +131,7 @@ func testContract(t *testing.T, open Opener) {
 	wantBounds(t, s, 0, 0)
 }
 
-func testRoundTrip(t *testing.T, open Opener) {
+func testRoundTrip(t *testing.T, open opener) {
 	at := time.Date(2026, 2, 3, 4, 5, 6, 789, time.UTC)
 	rows := []struct {
 		name string
@@ -174,7 +186,7 @@ func differ(got, want *raft.Log) string {
 	return ""
 }
 
-func testDeleteRange(t *testing.T, open Opener) {
+func testDeleteRange(t *testing.T, open opener) {
 	rows := []struct {
 		name        string
 		lo, hi      uint64
@@ -196,7 +208,7 @@ func testDeleteRange(t *testing.T, open Opener) {
 	for i, row := range rows {
 		id := wal.GroupID{Store: uint64(i + 1), Incarnation: 1}
 		s := mustStore(t, l, id)
-		check(t, s.StoreLogs(Entries(10, 11, 1)))
+		check(t, s.StoreLogs(entriesOf(10, 11, 1)))
 		check(t, s.DeleteRange(row.lo, row.hi))
 	}
 	for _, when := range []string{"deleted", "reopened"} {
@@ -218,13 +230,13 @@ func testDeleteRange(t *testing.T, open Opener) {
 	}
 	// A log that was emptied goes on wherever it is told to.
 	s := mustStore(t, l, wal.GroupID{Store: 99, Incarnation: 1})
-	check(t, s.StoreLogs(Entries(1, 5, 1)))
+	check(t, s.StoreLogs(entriesOf(1, 5, 1)))
 	check(t, s.DeleteRange(1, 5))
-	check(t, s.StoreLogs(Entries(1000, 2, 2)))
+	check(t, s.StoreLogs(entriesOf(1000, 2, 2)))
 	wantBounds(t, s, 1000, 1001)
 }
 
-func testLifecycle(t *testing.T, open Opener) {
+func testLifecycle(t *testing.T, open opener) {
 	l := mustOpen(t, open, t.TempDir())
 	s := mustStore(t, l, groupA)
 	if _, err := l.Open(groupA); !errors.Is(err, wal.ErrOpen) {
@@ -233,10 +245,10 @@ func testLifecycle(t *testing.T, open Opener) {
 	if err := l.Remove(groupA); !errors.Is(err, wal.ErrOpen) {
 		t.Errorf("Remove of an open group: got %v, want ErrOpen", err)
 	}
-	check(t, s.StoreLogs(Entries(1, 3, 1)))
+	check(t, s.StoreLogs(entriesOf(1, 3, 1)))
 	check(t, s.Close())
 	check(t, s.Close())
-	if err := s.StoreLogs(Entries(4, 1, 1)); !errors.Is(err, wal.ErrClosed) {
+	if err := s.StoreLogs(entriesOf(4, 1, 1)); !errors.Is(err, wal.ErrClosed) {
 		t.Errorf("write to a closed store: got %v, want ErrClosed", err)
 	}
 	if _, err := s.LastIndex(); !errors.Is(err, wal.ErrClosed) {
@@ -261,7 +273,7 @@ func testLifecycle(t *testing.T, open Opener) {
 	check(t, s.Close())
 }
 
-func testRemove(t *testing.T, open Opener) {
+func testRemove(t *testing.T, open opener) {
 	dir := t.TempDir()
 	l := mustOpen(t, open, dir)
 	wantGroups := func(want ...wal.GroupID) {
@@ -274,8 +286,8 @@ func testRemove(t *testing.T, open Opener) {
 	}
 	a, b := mustStore(t, l, groupA), mustStore(t, l, groupB)
 	wantGroups()
-	check(t, b.StoreLogs(Entries(1, 3, 1)))
-	check(t, a.StoreLogs(Entries(1, 3, 1)))
+	check(t, b.StoreLogs(entriesOf(1, 3, 1)))
+	check(t, a.StoreLogs(entriesOf(1, 3, 1)))
 	check(t, a.SetUint64([]byte("CurrentTerm"), 9))
 	wantGroups(groupA, groupB)
 	check(t, a.Close())
@@ -295,7 +307,7 @@ func testRemove(t *testing.T, open Opener) {
 
 // testSharing has many groups write at once, each from two goroutines as raft
 // does: one appends and votes, one cuts off the head.
-func testSharing(t *testing.T, open Opener) {
+func testSharing(t *testing.T, open opener) {
 	const groups, writes = 32, 30
 	dir := t.TempDir()
 	l := mustOpen(t, open, dir)
@@ -307,7 +319,7 @@ func testSharing(t *testing.T, open Opener) {
 			defer close(cut)
 			for i := range writes {
 				index := uint64(1 + 3*i)
-				if err := s.StoreLogs(Entries(index, 3, 1)); err != nil {
+				if err := s.StoreLogs(entriesOf(index, 3, 1)); err != nil {
 					t.Error(err)
 					return
 				}

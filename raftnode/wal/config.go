@@ -1,0 +1,86 @@
+package wal
+
+import (
+	"errors"
+	"log/slog"
+	"path/filepath"
+
+	"github.com/quorate/quorate/internal/timing"
+)
+
+// Config says how to open a log.
+type Config struct {
+	// Path of the bbolt file. Its folder must exist. Required.
+	Path string
+
+	// NodeID is the disk id. It is stored when the file is created; a file with
+	// another one is refused with [ErrWrongNode], for it came from another disk
+	// and its votes are not ours. Required.
+	NodeID string
+
+	// MustExist refuses to create the file. Set it for a disk that had a log:
+	// a node that lost its log must not vote again under its old id.
+	MustExist bool
+
+	// ReadOnly has OpenSegments change nothing on the disk, so that a stopped node's log can be looked
+	// at. Writes fail with [ErrReadOnly]. MustExist must be set.
+	ReadOnly bool
+
+	// SegmentSize is the size of a segment file in bytes; default 8 MiB. Larger
+	// ones let more entries be cut before their segment is checkpointed, and take longer to read at
+	// start.
+	SegmentSize int64
+
+	// Resting is how many full segments OpenSegments leaves alone while others fill; default 14, at
+	// least 1. More let more entries be cut before their segment is checkpointed, and take longer
+	// to read at start.
+	Resting int
+
+	// Tight reports whether the disk has little room; nil: it never has. Then segments of which much is
+	// needed rest: the bbolt file would take more for it.
+	Tight func() bool
+
+	// Segments is where OpenSegments keeps the segment files; default the folder of
+	// Path. It is for tests, with one that fails and forgets.
+	Segments Folder
+
+	// Writes counts how long writes take, each with its fsync; nil: they are not counted.
+	Writes *timing.Histogram
+
+	// OnFatal is called once, when a write or fsync failed or the file cannot be
+	// read; after that no call succeeds. It is for ending the process and must not
+	// call the log. The default panics.
+	OnFatal func(error)
+
+	// Logger for what an operator should know. The default says nothing.
+	Logger *slog.Logger
+}
+
+// validate also fills in the defaults.
+func (c *Config) validate() error {
+	if c.Path == "" {
+		return errors.New("raft log: Path is missing")
+	}
+	if c.NodeID == "" {
+		return errors.New("raft log: NodeID is missing")
+	}
+	if c.OnFatal == nil {
+		c.OnFatal = func(err error) { panic(err) }
+	}
+	if c.Logger == nil {
+		c.Logger = slog.New(slog.DiscardHandler)
+	}
+	if c.SegmentSize <= 0 {
+		c.SegmentSize = defaultSegmentSize
+	}
+	if c.Resting == 0 {
+		c.Resting = restingBusy
+	}
+	if c.Segments == nil {
+		c.Segments = osFolder(filepath.Dir(c.Path))
+	}
+	if c.ReadOnly {
+		c.Segments = readFolder{c.Segments, filepath.Dir(c.Path)}
+	}
+	return nil
+}
