@@ -85,10 +85,15 @@ func TestDamagedReplica(t *testing.T) {
 	if err := os.WriteFile(file, raw, 0o640); err != nil {
 		t.Fatal(err)
 	}
+	// The node can make no folder for a new copy, so the replica stays damaged while it is looked at.
+	if err := os.Symlink("nowhere", filepath.Join(n.Data, "copies")); err != nil {
+		t.Fatal(err)
+	}
 	n.Start()
 	testcluster.Eventually(t, "the replica is named as damaged", func() error {
 		h, err := n.Health()
-		if err == nil && (h.Ready || len(h.Stores) == 0 || h.Stores[0].Store != "orders" || h.Stores[0].Status != "damaged") {
+		if err == nil && (h.Ready || len(h.Stores) == 0 || h.Stores[0].Store != "orders" || h.Stores[0].Status != "damaged" ||
+			!strings.Contains(h.Stores[0].Reason, "could not be copied anew")) {
 			return fmt.Errorf("%+v", h)
 		}
 		return err
