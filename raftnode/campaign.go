@@ -7,15 +7,15 @@ import (
 )
 
 type verdict struct {
-	leader string // a member that says it leads
-	stand  string // or the one that should stand; empty: too few have answered
-	queued bool   // that one has its turn, and will
-	busy   bool   // another one stands already
-	tied   bool   // this one stands and another one too, in the same term: most likely neither gets a majority
+	leader    string // a member that says it leads
+	candidate string // or the one that should campaign; empty: too few have answered
+	queued    bool   // that one has its turn, and will
+	busy      bool   // another one campaigns already
+	tied      bool   // this one campaigns and another one too, in the same term: most likely neither gets a majority
 }
 
 // choose decides for a group from the answers of its members, this one's own among them: with an
-// answer from a majority, and nobody leading, the replica with the best log stands, and among
+// answer from a majority, and nobody leading, the replica with the best log campaigns, and among
 // equals the members take turns by the store's number (see turns).
 func choose(members []string, store uint64, self string, answers []replicaStatus) verdict {
 	open, newest, leader := 0, uint64(0), replicaStatus{}
@@ -48,7 +48,7 @@ func choose(members []string, store uint64, self string, answers []replicaStatus
 			continue
 		}
 		if a.member != self {
-			v.busy = v.busy || a.stands
+			v.busy = v.busy || a.campaigns
 			v.tied = v.tied || a.candidate && own.candidate && a.term == own.term
 		}
 		if !slices.Contains(members, a.member) {
@@ -60,7 +60,7 @@ func choose(members []string, store uint64, self string, answers []replicaStatus
 		}
 	}
 	if best != nil { // else no member has answered, but strangers
-		v.stand, v.queued = best.member, best.queued
+		v.candidate, v.queued = best.member, best.queued
 	}
 	return v
 }
@@ -88,66 +88,66 @@ func rotate(list []string, n uint64) []string {
 
 // orphan is what is remembered of a group between two rounds.
 type orphan struct {
-	since   time.Time
-	asked   time.Time // when its members were asked last
-	stood   time.Time // when this replica stood last
-	tries   int       // how many elections it has begun; one that stands once more to break a tie goes on with the same
-	patient time.Time // until then another replica, the better one, is to stand
+	since      time.Time
+	asked      time.Time // when its members were asked last
+	campaigned time.Time // when this replica campaigned last
+	tries      int       // how many elections it has begun; one that campaigns once more to break a tie goes on with the same
+	patient    time.Time // until then another replica, the better one, is to campaign
 }
 
 const (
-	standAgain  = time.Second            // when the first election has not succeeded; each later one is given twice as long
-	moreTime    = 3                      // times: 8 s. A vote is waited for IOTimeout, behind four syncs of one's own: what takes longer cannot be won, and only keeps the next one waiting
-	tieBreak    = 150 * time.Millisecond // sooner, when another one stands in the same term: votes of others have come by then
-	betterFirst = 400 * time.Millisecond // for the better replica to stand, up to twice
-	queueAtMost = 3 * time.Second        // one that says that it is queued is waited for: its node has many elections, and gets on with them
+	campaignAgain = time.Second            // when the first election has not succeeded; each later one is given twice as long
+	moreTime      = 3                      // times: 8 s. A vote is waited for IOTimeout, behind four syncs of one's own: what takes longer cannot be won, and only keeps the next one waiting
+	tieBreak      = 150 * time.Millisecond // sooner, when another one campaigns in the same term: votes of others have come by then
+	betterFirst   = 400 * time.Millisecond // for the better replica to campaign, up to twice
+	queueAtMost   = 3 * time.Second        // one that says that it is queued is waited for: its node has many elections, and gets on with them
 )
 
 // given is how long the newest election of this replica has. One takes four to eight syncs of two
-// disks in a row, so where a sync takes 200 ms none ends within a second; to stand again ends the
-// earlier one (see stand), and who does so every second is never elected, though a majority lives
-// and writes. The first ones stay short, since most that fail have failed by then.
-func (o *orphan) given() time.Duration { return standAgain << min(max(o.tries-1, 0), moreTime) }
+// disks in a row, so where a sync takes 200 ms none ends within a second; to campaign again ends
+// the earlier one (see campaign), and who does so every second is never elected, though a majority
+// lives and writes. The first ones stay short, since most that fail have failed by then.
+func (o *orphan) given() time.Duration { return campaignAgain << min(max(o.tries-1, 0), moreTime) }
 
 // underWay reports whether an election of this replica has had no time to fail.
-func (o *orphan) underWay(now time.Time) bool { return now.Sub(o.stood) < o.given() }
+func (o *orphan) underWay(now time.Time) bool { return now.Sub(o.campaigned) < o.given() }
 
-// holdsPlace reports whether it counts among those that a node has under way. One that takes longer
+// hasSlot reports whether it counts among those that a node has under way. One that takes longer
 // waits for disks, and lets others have its place.
-func (o *orphan) holdsPlace(now time.Time) bool {
-	return o.underWay(now) && now.Sub(o.stood) < queueAtMost
+func (o *orphan) hasSlot(now time.Time) bool {
+	return o.underWay(now) && now.Sub(o.campaigned) < queueAtMost
 }
 
 // yields reports whether an election of another replica is to be left alone. That is seen as a
 // candidate long after it has failed, so the wait ends; like one's own it grows.
 func (o *orphan) yields(now time.Time) bool {
 	if o.tries > 1 {
-		return now.Sub(o.stood) < o.given()*3/2
+		return now.Sub(o.campaigned) < o.given()*3/2
 	}
-	return now.Sub(o.since) < standAgain
+	return now.Sub(o.since) < campaignAgain
 }
 
-// begin notes that this replica stands now, for the first time or once more.
+// begin notes that this replica campaigns now, for the first time or once more.
 func (o *orphan) begin(now time.Time) {
 	if !o.underWay(now) {
 		o.tries++
 	}
-	o.stood, o.patient = now, time.Time{}
+	o.campaigned, o.patient = now, time.Time{}
 }
 
-// turn reports whether this replica is to stand now. The better one stands at once; if it does not,
-// another one does after a while. When both do and split the votes, the better one stands once
-// more, and the other keeps still meanwhile.
+// turn reports whether this replica is to campaign now. The better one campaigns at once; if it
+// does not, another one does after a while. When both do and split the votes, the better one
+// campaigns once more, and the other keeps still meanwhile.
 func (o *orphan) turn(v verdict, self string, now time.Time) bool {
-	stand := v.stand == self
+	campaign := v.candidate == self
 	if o.underWay(now) {
-		return stand && v.tied && now.Sub(o.stood) >= tieBreak
+		return campaign && v.tied && now.Sub(o.campaigned) >= tieBreak
 	}
-	if v.stand != "" && !stand {
+	if v.candidate != "" && !campaign {
 		if o.patient.IsZero() || v.queued && now.Sub(o.since) < queueAtMost {
 			o.patient = now.Add(betterFirst + rand.N(betterFirst))
 		}
-		stand = now.After(o.patient)
+		campaign = now.After(o.patient)
 	}
-	return stand && !(v.busy && o.yields(now))
+	return campaign && !(v.busy && o.yields(now))
 }

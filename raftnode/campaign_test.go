@@ -20,26 +20,26 @@ func TestChoose(t *testing.T) {
 	}{
 		{"alone", 0, []replicaStatus{{member: "a", open: true}}, verdict{}},
 		{"a closed replica does not count", 0, []replicaStatus{{member: "a", open: true}, {member: "b"}}, verdict{}},
-		{"equals: the first", 0, []replicaStatus{{member: "a", open: true}, {member: "b", open: true}}, verdict{stand: "a"}},
-		{"equals: by the store's number", 1, []replicaStatus{{member: "a", open: true}, {member: "b", open: true}, {member: "c", open: true}}, verdict{stand: "b"}},
-		{"equals: the next one in turn", 2, []replicaStatus{{member: "a", open: true}, {member: "b", open: true}}, verdict{stand: "a"}},
-		{"equals: the next one in turn goes round too", 5, []replicaStatus{{member: "a", open: true}, {member: "b", open: true}}, verdict{stand: "b"}},
-		{"the longer log", 0, []replicaStatus{{member: "a", open: true, lastTerm: 2, lastIndex: 7}, {member: "b", open: true, lastTerm: 2, lastIndex: 8}}, verdict{stand: "b"}},
-		{"the newer log, though shorter", 0, []replicaStatus{{member: "a", open: true, lastTerm: 3, lastIndex: 7}, {member: "b", open: true, lastTerm: 2, lastIndex: 8}}, verdict{stand: "a"}},
+		{"equals: the first", 0, []replicaStatus{{member: "a", open: true}, {member: "b", open: true}}, verdict{candidate: "a"}},
+		{"equals: by the store's number", 1, []replicaStatus{{member: "a", open: true}, {member: "b", open: true}, {member: "c", open: true}}, verdict{candidate: "b"}},
+		{"equals: the next one in turn", 2, []replicaStatus{{member: "a", open: true}, {member: "b", open: true}}, verdict{candidate: "a"}},
+		{"equals: the next one in turn goes round too", 5, []replicaStatus{{member: "a", open: true}, {member: "b", open: true}}, verdict{candidate: "b"}},
+		{"the longer log", 0, []replicaStatus{{member: "a", open: true, lastTerm: 2, lastIndex: 7}, {member: "b", open: true, lastTerm: 2, lastIndex: 8}}, verdict{candidate: "b"}},
+		{"the newer log, though shorter", 0, []replicaStatus{{member: "a", open: true, lastTerm: 3, lastIndex: 7}, {member: "b", open: true, lastTerm: 2, lastIndex: 8}}, verdict{candidate: "a"}},
 		{"somebody leads", 0, []replicaStatus{{member: "a", open: true, term: 3}, {member: "b", open: true, term: 3, leads: true}}, verdict{leader: "b"}},
 		{"somebody leads, and no majority is needed to see it", 0, []replicaStatus{{member: "b", open: true, term: 3, leads: true}}, verdict{leader: "b"}},
-		{"it led in an older term", 0, []replicaStatus{{member: "a", open: true, term: 4}, {member: "b", open: true, term: 3, leads: true}}, verdict{stand: "a"}},
-		{"this one leads, says it: it does not", 0, []replicaStatus{{member: "a", open: true, term: 3, leads: true}, {member: "b", open: true}}, verdict{stand: "a"}},
-		{"another one stands", 0, []replicaStatus{{member: "a", open: true}, {member: "b", open: true, stands: true}}, verdict{stand: "a", busy: true}},
-		{"the better one has its turn, and too much to do", 0, []replicaStatus{{member: "a", open: true}, {member: "b", open: true, queued: true, lastTerm: 1}}, verdict{stand: "b", queued: true}},
-		{"a worse one thinks that it is its turn", 0, []replicaStatus{{member: "a", open: true}, {member: "b", open: true, queued: true}}, verdict{stand: "a"}},
-		{"both stand in one term", 0, []replicaStatus{{member: "a", open: true, term: 4, stands: true, candidate: true}, {member: "b", open: true, term: 4, stands: true, candidate: true}},
-			verdict{stand: "a", busy: true, tied: true}},
-		{"both stand, one in a newer term: the other will hear of it", 0, []replicaStatus{{member: "a", open: true, term: 4, stands: true, candidate: true}, {member: "b", open: true, term: 5, stands: true, candidate: true}},
-			verdict{stand: "a", busy: true}},
-		{"both stood, and one was elected", 0, []replicaStatus{{member: "a", open: true, term: 4, stands: true, candidate: true}, {member: "b", open: true, term: 4, stands: true}},
-			verdict{stand: "a", busy: true}},
-		{"a stranger's log does not matter", 0, []replicaStatus{{member: "a", open: true}, {member: "b", open: true}, {member: "x", open: true, lastTerm: 9}}, verdict{stand: "a"}},
+		{"it led in an older term", 0, []replicaStatus{{member: "a", open: true, term: 4}, {member: "b", open: true, term: 3, leads: true}}, verdict{candidate: "a"}},
+		{"this one leads, says it: it does not", 0, []replicaStatus{{member: "a", open: true, term: 3, leads: true}, {member: "b", open: true}}, verdict{candidate: "a"}},
+		{"another one stands", 0, []replicaStatus{{member: "a", open: true}, {member: "b", open: true, campaigns: true}}, verdict{candidate: "a", busy: true}},
+		{"the better one has its turn, and too much to do", 0, []replicaStatus{{member: "a", open: true}, {member: "b", open: true, queued: true, lastTerm: 1}}, verdict{candidate: "b", queued: true}},
+		{"a worse one thinks that it is its turn", 0, []replicaStatus{{member: "a", open: true}, {member: "b", open: true, queued: true}}, verdict{candidate: "a"}},
+		{"both stand in one term", 0, []replicaStatus{{member: "a", open: true, term: 4, campaigns: true, candidate: true}, {member: "b", open: true, term: 4, campaigns: true, candidate: true}},
+			verdict{candidate: "a", busy: true, tied: true}},
+		{"both stand, one in a newer term: the other will hear of it", 0, []replicaStatus{{member: "a", open: true, term: 4, campaigns: true, candidate: true}, {member: "b", open: true, term: 5, campaigns: true, candidate: true}},
+			verdict{candidate: "a", busy: true}},
+		{"both stood, and one was elected", 0, []replicaStatus{{member: "a", open: true, term: 4, campaigns: true, candidate: true}, {member: "b", open: true, term: 4, campaigns: true}},
+			verdict{candidate: "a", busy: true}},
+		{"a stranger's log does not matter", 0, []replicaStatus{{member: "a", open: true}, {member: "b", open: true}, {member: "x", open: true, lastTerm: 9}}, verdict{candidate: "a"}},
 	} {
 		if got := choose(members, row.store, "a", row.answers); got != row.want {
 			t.Errorf("%s: got %+v, want %+v", row.name, got, row.want)
@@ -85,23 +85,23 @@ func TestTurn(t *testing.T) {
 		want bool
 	}{
 		{"too few have answered", orphan{since: now}, verdict{}, false},
-		{"it is the best: at once", orphan{since: now}, verdict{stand: "a"}, true},
-		{"another one stands: it may succeed", orphan{since: ago(100 * ms)}, verdict{stand: "a", busy: true}, false},
-		{"another one has stood for long", orphan{since: ago(standAgain)}, verdict{stand: "a", busy: true}, true},
-		{"it stood a moment ago", orphan{since: ago(500 * ms), stood: ago(500 * ms)}, verdict{stand: "a"}, false},
-		{"it stood, in vain", orphan{since: ago(2 * standAgain), stood: ago(standAgain)}, verdict{stand: "a"}, true},
-		{"it stood twice: the second election is given two seconds", orphan{since: ago(3 * standAgain), stood: ago(2*standAgain - 1), tries: 2}, verdict{stand: "a"}, false},
-		{"it stood twice, in vain", orphan{since: ago(3 * standAgain), stood: ago(2 * standAgain), tries: 2}, verdict{stand: "a"}, true},
-		{"it stood twice, and now another one stands", orphan{since: ago(3 * standAgain), stood: ago(2 * standAgain), tries: 2}, verdict{stand: "a", busy: true}, false},
-		{"another one has stood for long, after it stood twice", orphan{since: ago(4 * standAgain), stood: ago(3 * standAgain), tries: 2}, verdict{stand: "a", busy: true}, true},
-		{"it stood often: there is an end to it", orphan{since: ago(time.Hour), stood: ago(standAgain << moreTime), tries: 40}, verdict{stand: "a"}, true},
-		{"both have just stood", orphan{since: ago(200 * ms), stood: ago(100 * ms)}, verdict{stand: "a", busy: true, tied: true}, false},
-		{"both stood and split the votes: the better one stands again", orphan{since: ago(200 * ms), stood: ago(tieBreak)}, verdict{stand: "a", busy: true, tied: true}, true},
-		{"both stood and split the votes: the worse one keeps still", orphan{since: ago(200 * ms), stood: ago(tieBreak)}, verdict{stand: "b", busy: true, tied: true}, false},
-		{"a better one is first", orphan{since: now}, verdict{stand: "b"}, false},
-		{"a better one has not come", orphan{since: ago(500 * ms), patient: ago(1)}, verdict{stand: "b"}, true},
-		{"a better one has not come, and has much to do", orphan{since: ago(900 * ms), patient: ago(1)}, verdict{stand: "b", queued: true}, false},
-		{"a better one says for too long that it has much to do", orphan{since: ago(queueAtMost), patient: ago(1)}, verdict{stand: "b", queued: true}, true},
+		{"it is the best: at once", orphan{since: now}, verdict{candidate: "a"}, true},
+		{"another one stands: it may succeed", orphan{since: ago(100 * ms)}, verdict{candidate: "a", busy: true}, false},
+		{"another one has stood for long", orphan{since: ago(campaignAgain)}, verdict{candidate: "a", busy: true}, true},
+		{"it stood a moment ago", orphan{since: ago(500 * ms), campaigned: ago(500 * ms)}, verdict{candidate: "a"}, false},
+		{"it stood, in vain", orphan{since: ago(2 * campaignAgain), campaigned: ago(campaignAgain)}, verdict{candidate: "a"}, true},
+		{"it stood twice: the second election is given two seconds", orphan{since: ago(3 * campaignAgain), campaigned: ago(2*campaignAgain - 1), tries: 2}, verdict{candidate: "a"}, false},
+		{"it stood twice, in vain", orphan{since: ago(3 * campaignAgain), campaigned: ago(2 * campaignAgain), tries: 2}, verdict{candidate: "a"}, true},
+		{"it stood twice, and now another one stands", orphan{since: ago(3 * campaignAgain), campaigned: ago(2 * campaignAgain), tries: 2}, verdict{candidate: "a", busy: true}, false},
+		{"another one has stood for long, after it stood twice", orphan{since: ago(4 * campaignAgain), campaigned: ago(3 * campaignAgain), tries: 2}, verdict{candidate: "a", busy: true}, true},
+		{"it stood often: there is an end to it", orphan{since: ago(time.Hour), campaigned: ago(campaignAgain << moreTime), tries: 40}, verdict{candidate: "a"}, true},
+		{"both have just stood", orphan{since: ago(200 * ms), campaigned: ago(100 * ms)}, verdict{candidate: "a", busy: true, tied: true}, false},
+		{"both stood and split the votes: the better one stands again", orphan{since: ago(200 * ms), campaigned: ago(tieBreak)}, verdict{candidate: "a", busy: true, tied: true}, true},
+		{"both stood and split the votes: the worse one keeps still", orphan{since: ago(200 * ms), campaigned: ago(tieBreak)}, verdict{candidate: "b", busy: true, tied: true}, false},
+		{"a better one is first", orphan{since: now}, verdict{candidate: "b"}, false},
+		{"a better one has not come", orphan{since: ago(500 * ms), patient: ago(1)}, verdict{candidate: "b"}, true},
+		{"a better one has not come, and has much to do", orphan{since: ago(900 * ms), patient: ago(1)}, verdict{candidate: "b", queued: true}, false},
+		{"a better one says for too long that it has much to do", orphan{since: ago(queueAtMost), patient: ago(1)}, verdict{candidate: "b", queued: true}, true},
 	} {
 		if got := row.o.turn(row.v, "a", now); got != row.want {
 			t.Errorf("%s: got %v", row.name, got)
@@ -124,7 +124,7 @@ func TestElectionsAreStaggered(t *testing.T) {
 	}
 	queued := func() (n int) {
 		for _, g := range asking {
-			if g.queued.Load() {
+			if g.election.queued.Load() {
 				n++
 			}
 		}
@@ -149,5 +149,5 @@ func TestElectionsAreStaggered(t *testing.T) {
 		e.found(g)
 	}
 	round(orphanRound, maxElections-20, 10)
-	round(standAgain, maxElections, 10) // nobody was elected: they are stood for again
+	round(campaignAgain, maxElections, 10) // nobody was elected: they are stood for again
 }

@@ -14,13 +14,13 @@ func TestACandidateTakesOver(t *testing.T) {
 	c.heard(t, a, a.mustWrite("first"))
 	term := a.group.raft.CurrentTerm()
 	c.silence(loser, true) // nobody hears that it asks for votes
-	if err := loser.group.stand(); err != nil {
+	if err := loser.group.campaign(); err != nil {
 		t.Fatal(err)
 	}
 	eventually(t, "the loser is a candidate", func() bool {
 		return loser.group.raft.State() == raft.Candidate && loser.group.raft.CurrentTerm() == term+1
 	})
-	if err := winner.group.stand(); err != nil {
+	if err := winner.group.campaign(); err != nil {
 		t.Fatal(err)
 	}
 	eventually(t, "the winner serves", func() bool { return winner.group.Leadership().Role == Serving })

@@ -128,7 +128,7 @@ func (c *changes) due(now time.Time) (due []*Group, next time.Duration) {
 func (c *changes) round(ctx context.Context, due []*Group) {
 	due = slices.DeleteFunc(due, func(g *Group) bool {
 		s := g.situation(nil)
-		done := g.Leadership().Role != Serving || s.wanted == nil || s.settled()
+		done := g.Leadership().Role != Serving || s.wanted == nil || s.converged()
 		if done {
 			c.drop(g)
 		}
@@ -178,7 +178,7 @@ func (c *changes) step(g *Group, answers []replicaStatus) {
 	s := g.situation(soundOf(g.node.ServerID(), view.Term, had, answers))
 	ch := next(s)
 	switch {
-	case ch.kind == noChange && s.settled():
+	case ch.kind == noChange && s.converged():
 		c.drop(g)
 	case ch.kind == noChange:
 		c.pause(g, 0)

@@ -45,6 +45,25 @@ type commit struct {
 	term, index, entryTerm uint64
 }
 
+// commits is what one replica knows to be committed.
+type commits struct {
+	mu           sync.Mutex // guards what follows
+	appliedIndex uint64     // of the last command that raft has applied
+	appliedTerm  uint64
+
+	// As leader.
+	barrierIndex uint64 // of the entry after which this replica began to serve in barrierTerm
+	barrierTerm  uint64
+	carried      map[string]uint64 // by peer: see carry
+
+	// As follower.
+	noticed      notice // the newest one that is not with raft yet
+	injecting    bool
+	missing      uint64 // committed, says the leader; this replica did not have it when it was told
+	missingSince time.Time
+	awaited      uint64 // a reader waits until this is applied
+}
+
 // noticeWindow lies between two messages, and gathers commits of many groups for the second. The
 // first after a pause goes at once. Followers are at most about so much behind.
 const noticeWindow = 8 * time.Millisecond
@@ -64,9 +83,9 @@ func (s *notices) committed(g *Group) {
 
 // remind puts the group on one peer's list, whatever entries have told it: they may have been lost.
 func (s *notices) remind(g *Group, peer string) {
-	g.commits.Lock()
-	delete(g.carried, peer)
-	g.commits.Unlock()
+	g.commits.mu.Lock()
+	delete(g.commits.carried, peer)
+	g.commits.mu.Unlock()
 	s.add(g, peer)
 }
 
@@ -220,14 +239,14 @@ func (g *Group) lastCommit() (commit, bool) {
 	if view.Role != Serving {
 		return commit{}, false
 	}
-	g.commits.Lock()
-	defer g.commits.Unlock()
+	g.commits.mu.Lock()
+	defer g.commits.mu.Unlock()
 	c := commit{key: g.key, term: view.Term, entryTerm: view.Term}
 	switch view.Term {
-	case g.appliedTerm:
-		c.index = g.appliedIndex
-	case g.barrierTerm:
-		c.index = g.barrierIndex
+	case g.commits.appliedTerm:
+		c.index = g.commits.appliedIndex
+	case g.commits.barrierTerm:
+		c.index = g.commits.barrierIndex
 	default:
 		return commit{}, false
 	}
@@ -240,36 +259,36 @@ func (g *Group) carry(peer string, index uint64) {
 	if index == 0 { // a heartbeat
 		return
 	}
-	g.commits.Lock()
-	defer g.commits.Unlock()
-	if g.carried == nil {
-		g.carried = make(map[string]uint64)
+	g.commits.mu.Lock()
+	defer g.commits.mu.Unlock()
+	if g.commits.carried == nil {
+		g.commits.carried = make(map[string]uint64)
 	}
-	g.carried[peer] = index
+	g.commits.carried[peer] = index
 }
 
 // carriedTo returns the newest index of carry.
 func (g *Group) carriedTo(peer string) uint64 {
-	g.commits.Lock()
-	defer g.commits.Unlock()
-	return g.carried[peer]
+	g.commits.mu.Lock()
+	defer g.commits.mu.Unlock()
+	return g.commits.carried[peer]
 }
 
 // serves notes the barrier with which this replica began to serve, and tells followers: it commits
 // what earlier leaders left.
 func (g *Group) serves(term, barrier uint64) {
-	g.commits.Lock()
-	g.barrierTerm, g.barrierIndex = term, barrier
-	g.commits.Unlock()
+	g.commits.mu.Lock()
+	g.commits.barrierTerm, g.commits.barrierIndex = term, barrier
+	g.commits.mu.Unlock()
 	g.node.notices.committed(g)
 }
 
 // applied is called by raft's goroutine after entries were applied.
 func (g *Group) applied(last *raft.Log) {
-	g.commits.Lock()
-	g.appliedIndex, g.appliedTerm = last.Index, last.Term
-	g.commits.Unlock()
-	if last.Index >= g.snapshotDue.Load() {
+	g.commits.mu.Lock()
+	g.commits.appliedIndex, g.commits.appliedTerm = last.Index, last.Term
+	g.commits.mu.Unlock()
+	if last.Index >= g.growth.snapshotDue.Load() {
 		g.grown()
 	}
 	if view := g.Leadership(); view.Role == Serving && view.Term == last.Term {
@@ -279,19 +298,19 @@ func (g *Group) applied(last *raft.Log) {
 
 // onCommit hands the newest notice to raft, one at a time: raft may be busy with its disk.
 func (g *Group) onCommit(from string, c commit) {
-	g.commits.Lock()
-	defer g.commits.Unlock()
-	if c.index > 0 && c.index <= g.appliedIndex && g.Leadership().Leader == from {
+	g.commits.mu.Lock()
+	defer g.commits.mu.Unlock()
+	if c.index > 0 && c.index <= g.commits.appliedIndex && g.Leadership().Leader == from {
 		return // it is known
 	}
-	if n := g.noticed; n.from != "" && (n.c.term > c.term || n.c.term == c.term && n.c.index > c.index) {
+	if n := g.commits.noticed; n.from != "" && (n.c.term > c.term || n.c.term == c.term && n.c.index > c.index) {
 		return
 	}
-	g.noticed = notice{from: from, c: c}
-	if g.injecting || !g.enter() {
+	g.commits.noticed = notice{from: from, c: c}
+	if g.commits.injecting || !g.enter() {
 		return
 	}
-	g.injecting = true
+	g.commits.injecting = true
 	go g.inject() // ends when no notice is left
 }
 
@@ -313,20 +332,20 @@ func (g *Group) inject() {
 	defer g.inflight.Done()
 	pause := firstRetry
 	for {
-		g.commits.Lock()
-		n := g.noticed
-		g.commits.Unlock()
+		g.commits.mu.Lock()
+		n := g.commits.noticed
+		g.commits.mu.Unlock()
 		done := g.tell(n)
-		g.commits.Lock()
-		switch newer := g.noticed != n; {
+		g.commits.mu.Lock()
+		switch newer := g.commits.noticed != n; {
 		case newer:
 			pause = firstRetry
 		case done || pause > lastRetry:
-			g.noticed, g.injecting = notice{}, false
-			g.commits.Unlock()
+			g.commits.noticed, g.commits.injecting = notice{}, false
+			g.commits.mu.Unlock()
 			return
 		}
-		g.commits.Unlock()
+		g.commits.mu.Unlock()
 		if done {
 			continue
 		}
@@ -357,54 +376,54 @@ func (g *Group) tell(n notice) (done bool) {
 	if err == nil && (res.Success || res.Term != n.c.term) {
 		return true
 	}
-	g.commits.Lock()
-	defer g.commits.Unlock()
-	if n.c.index > g.missing {
-		if g.missing == 0 || g.raft.CommitIndex() >= g.missing {
-			g.missingSince = time.Now()
+	g.commits.mu.Lock()
+	defer g.commits.mu.Unlock()
+	if n.c.index > g.commits.missing {
+		if g.commits.missing == 0 || g.raft.CommitIndex() >= g.commits.missing {
+			g.commits.missingSince = time.Now()
 		}
-		g.missing = n.c.index
+		g.commits.missing = n.c.index
 	}
 	g.node.elections.lookAgain()
 	return false
 }
 
-// isBehind reports whether an entry that the leader has committed is missing here, and whether it
-// has been for a while, or somebody waits for it.
-func (g *Group) isBehind(now time.Time) (misses, ask bool) {
-	g.commits.Lock()
-	defer g.commits.Unlock()
-	if g.awaited == 0 && g.missing == 0 {
+// lagging reports whether an entry that the leader has committed is missing here, and whether it
+// has been for a while, or a reader waits for it.
+func (g *Group) lagging(now time.Time) (misses, ask bool) {
+	g.commits.mu.Lock()
+	defer g.commits.mu.Unlock()
+	if g.commits.awaited == 0 && g.commits.missing == 0 {
 		return false, false
 	}
-	if applied, _ := g.machine.Applied(); applied >= g.awaited {
-		g.awaited = 0
+	if applied, _ := g.machine.Applied(); applied >= g.commits.awaited {
+		g.commits.awaited = 0
 	}
-	if g.awaited > 0 {
+	if g.commits.awaited > 0 {
 		return true, true
 	}
 	misses = g.missesLocked()
-	return misses, misses && now.Sub(g.missingSince) > behindFor
+	return misses, misses && now.Sub(g.commits.missingSince) > laggingFor
 }
 
 // missesLocked reports whether an entry is missing still. To have it is not enough: that it is
-// committed was said when it was not here yet. commits is held.
+// committed was said when it was not here yet. commits.mu is held.
 func (g *Group) missesLocked() bool {
-	if g.missing != 0 && g.raft.CommitIndex() >= g.missing {
-		g.missing = 0
+	if g.commits.missing != 0 && g.raft.CommitIndex() >= g.commits.missing {
+		g.commits.missing = 0
 	}
-	return g.missing != 0
+	return g.commits.missing != 0
 }
 
 // MissesSince returns since when this replica lacks an entry of which its leader has told that it is
 // committed; zero: it lacks none.
 func (g *Group) MissesSince() time.Time {
-	g.commits.Lock()
-	defer g.commits.Unlock()
+	g.commits.mu.Lock()
+	defer g.commits.mu.Unlock()
 	if !g.missesLocked() { // a replica that leads by now is not looked at by elections
 		return time.Time{}
 	}
-	return g.missingSince
+	return g.commits.missingSince
 }
 
 // miss says that a reader waits for an entry that the leader has applied.
@@ -412,8 +431,8 @@ func (g *Group) miss(index uint64) {
 	if applied, _ := g.machine.Applied(); applied >= index {
 		return
 	}
-	g.commits.Lock()
-	defer g.commits.Unlock()
-	g.awaited = max(g.awaited, index)
+	g.commits.mu.Lock()
+	defer g.commits.mu.Unlock()
+	g.commits.awaited = max(g.commits.awaited, index)
 	g.node.elections.lookAgain()
 }

@@ -66,9 +66,9 @@ func TestALeaderIsNotBehind(t *testing.T) {
 	c := newCluster(t, 1).start()
 	leader := c.leader(t).group
 	index := c.leader(t).mustWrite("x")
-	leader.commits.Lock()
-	leader.missing, leader.missingSince = index, time.Now().Add(-time.Hour)
-	leader.commits.Unlock()
+	leader.commits.mu.Lock()
+	leader.commits.missing, leader.commits.missingSince = index, time.Now().Add(-time.Hour)
+	leader.commits.mu.Unlock()
 	if since := leader.MissesSince(); !since.IsZero() {
 		t.Errorf("it misses an entry since %v", since)
 	}

@@ -5,6 +5,7 @@ import (
 	"math"
 	"math/rand/v2"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -28,6 +29,9 @@ const (
 
 // growth is what a replica has applied since its log was last cut.
 type growth struct {
+	snapshotDue atomic.Uint64 // the entry whose application makes a snapshot due; never: one is planned
+	rested      atomic.Uint64 // where the log ended when Rest took a snapshot, or tried to
+
 	mu      sync.Mutex // guards what follows
 	entries uint64
 	bytes   int64
@@ -104,8 +108,8 @@ func (w *growth) cut(keep int64) {
 	w.limit, w.cutting = keep/2, false
 }
 
-// keep returns how many bytes of log to keep behind a state of so many bytes.
-func keep(state int64) int64 { return min(max(state/keepShare, keepAtLeast), keepAtMost) }
+// retainedBytes returns how many bytes of log to keep behind a state of so many bytes.
+func retainedBytes(state int64) int64 { return min(max(state/keepShare, keepAtLeast), keepAtMost) }
 
 // grew is told of entries that were applied.
 func (g *Group) grew(logs []*raft.Log) {
@@ -128,7 +132,7 @@ func (g *Group) compact() {
 	if err != nil {
 		g.log.Debug("the size of the state is not known; the least of the log is kept", "error", err)
 	}
-	kept := keep(state)
+	kept := retainedBytes(state)
 	defer g.growth.cut(kept)
 	conf := g.raft.ReloadableConfig()
 	conf.TrailingLogs = uint64(min(max(kept/g.growth.average(), keepEntries), trailingLogs))
@@ -136,7 +140,7 @@ func (g *Group) compact() {
 		g.log.Error("the log is kept longer than it should be", "error", err)
 		return
 	}
-	if err := g.takeSnapshot(); err != nil && g.ctx.Err() == nil {
+	if err := g.snapshotNow(); err != nil && g.ctx.Err() == nil {
 		g.log.Warn("no snapshot was taken; the log is cut later", "error", err)
 	}
 }
@@ -150,14 +154,14 @@ const lookAtLog = 24 * time.Hour
 // never is an index that no entry has.
 const never = math.MaxUint64
 
-// awaitGrowth has the next snapshot planned when the log has grown by snapshotThreshold entries
+// armSnapshot has the next snapshot planned when the log has grown by snapshotThreshold entries
 // since the newest one; at once when it has already.
-func (g *Group) awaitGrowth() {
+func (g *Group) armSnapshot() {
 	due := uint64(snapshotThreshold)
 	if m := g.snapshots.current(); m != nil {
 		due += m.Index
 	}
-	g.snapshotDue.Store(due)
+	g.growth.snapshotDue.Store(due)
 	if g.raft.LastIndex() >= due {
 		g.grown()
 	}
@@ -167,7 +171,7 @@ func (g *Group) awaitGrowth() {
 // that a busy group takes no more than one in that time, and that many that grow together do not
 // take theirs together.
 func (g *Group) grown() {
-	if g.snapshotDue.Swap(never) == never {
+	if g.growth.snapshotDue.Swap(never) == never {
 		return
 	}
 	g.planSnapshot()
@@ -189,7 +193,7 @@ func (g *Group) snapshot() {
 	}
 	defer g.inflight.Done()
 	if m := g.snapshots.current(); m == nil || g.raft.LastIndex() >= m.Index+snapshotThreshold {
-		if err := g.takeSnapshot(); err != nil {
+		if err := g.snapshotNow(); err != nil {
 			if g.ctx.Err() == nil {
 				g.log.Warn("no snapshot was taken; it is tried again", "error", err)
 				g.planSnapshot()
@@ -197,11 +201,11 @@ func (g *Group) snapshot() {
 			return
 		}
 	}
-	g.awaitGrowth()
+	g.armSnapshot()
 }
 
-// takeSnapshot has raft take a snapshot and cut its log. That there is nothing new is no error.
-func (g *Group) takeSnapshot() error {
+// snapshotNow has raft take a snapshot and cut its log. That there is nothing new is no error.
+func (g *Group) snapshotNow() error {
 	err := g.raft.Snapshot().Error()
 	if errors.Is(err, raft.ErrNothingNewToSnapshot) {
 		return nil

@@ -18,7 +18,7 @@ func TestHowMuchLogIsKept(t *testing.T) {
 		{"of a state of some size", 400 << 20, 25 << 20},
 		{"of a large state", 10 << 30, 64 << 20},
 	} {
-		if got := keep(c.state); got != c.want {
+		if got := retainedBytes(c.state); got != c.want {
 			t.Errorf("%s: got %d bytes, want %d", c.name, got, c.want)
 		}
 	}
@@ -115,7 +115,7 @@ func TestASnapshotIsTakenWhenTheLogHasGrown(t *testing.T) {
 	plan.Reset(0)
 	eventually(t, "the snapshot is taken, and the next is due when the log has grown again", func() bool {
 		marker := m.group.snapshots.current()
-		return marker != nil && marker.Index >= snapshotThreshold && m.group.snapshotDue.Load() == marker.Index+snapshotThreshold
+		return marker != nil && marker.Index >= snapshotThreshold && m.group.growth.snapshotDue.Load() == marker.Index+snapshotThreshold
 	})
 
 	write(snapshotThreshold - 1)

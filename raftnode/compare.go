@@ -418,7 +418,7 @@ func (c *compared) note(from, to uint64) uint64 {
 // none. What is applied is committed, and whoever leads has it (Raft §5.4.3), unless a disk has lost
 // what it had acknowledged.
 func (l *parallelLog) contradicts(entries []*raft.Log) uint64 {
-	applied, _ := l.machine.Applied()
+	applied, _ := l.group.machine.Applied()
 	for _, e := range entries {
 		if e.Index > applied { // nearly always the first one
 			return 0

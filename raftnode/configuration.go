@@ -19,6 +19,9 @@ type configurations struct {
 
 	mu      sync.Mutex // held while newest is replaced; guards what follows
 	earlier *configuration
+
+	watching sync.Mutex // guards watched
+	watched  []string   // the servers that were given to the detector
 }
 
 // configuration is who is in a group, by server id.
@@ -28,8 +31,8 @@ type configuration struct {
 	voters []string
 }
 
-// nobody is the configuration of a replica that waits to be let in.
-var nobody = &configuration{}
+// noMembers is the configuration of a replica that waits to be let in.
+var noMembers = &configuration{}
 
 func newConfiguration(index uint64, c raft.Configuration) *configuration {
 	n := &configuration{index: index}
@@ -49,7 +52,7 @@ func (c *configurations) current() *configuration {
 	if n := c.newest.Load(); n != nil {
 		return n
 	}
-	return nobody
+	return noMembers
 }
 
 // asOf returns the newest configuration that is not behind the entry; false when it is not known any
@@ -140,14 +143,14 @@ func (g *Group) restored(m *marker) {
 
 // watch has the detector watch the replicas that there are now.
 func (g *Group) watch() {
-	g.watching.Lock()
-	defer g.watching.Unlock()
+	g.members.watching.Lock()
+	defer g.members.watching.Unlock()
 	now := g.Replicas()
-	if g.ctx.Err() != nil || len(now) == len(g.watched) && (len(now) == 0 || &now[0] == &g.watched[0]) {
+	if g.ctx.Err() != nil || len(now) == len(g.members.watched) && (len(now) == 0 || &now[0] == &g.members.watched[0]) {
 		return
 	}
-	before := g.watched
-	g.watched = now
+	before := g.members.watched
+	g.members.watched = now
 	g.node.detector.watch(now)
 	g.node.detector.unwatch(before)
 }

@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/quorate/quorate/internal/watch"
 	"github.com/quorate/quorate/raftnode/transport"
 )
 
@@ -22,13 +23,15 @@ import (
 //
 // Probes carry the sender's view of the other nodes. One node's silence may be that node's own
 // trouble. So a leader is replaced only when a majority of its group's members agrees that it is
-// gone (see agreed). A node whose disk hangs, and neither writes nor fails, reports itself as gone.
+// gone (see peerView.agreed). A node whose disk hangs, and neither writes nor fails, reports itself
+// as gone.
 type detector struct {
 	node *Node
 	// The number of this process: a peer that restarts leads nothing any more, however fast it was.
 	process uint64
-	changed func()      // called after every change of a peer's state; must not block
-	missing atomic.Bool // some peer is gone
+	changed func()       // called after every change of a peer's state; must not block
+	missing atomic.Bool  // some peer is gone
+	back    watch.Signal // a peer answers again
 	poke    chan struct{}
 
 	mu    sync.Mutex // guards what follows, and what peers point to
@@ -219,13 +222,6 @@ func (d *detector) lookAtDiskLocked() (changed bool) {
 	return changed
 }
 
-// hung reports whether this node's disk hangs.
-func (d *detector) hung() bool {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	return d.hangs
-}
-
 func (d *detector) probeLocked(ctx context.Context, id string, p *peerState) {
 	p.probing++
 	if p.asked.IsZero() {
@@ -293,7 +289,7 @@ func (d *detector) probed(id string, p *peerState, sent time.Time, raw []byte, e
 	}
 	if healed {
 		d.node.notices.remindAll(id)
-		d.node.returns.came(id)
+		d.back.Notify()
 	}
 }
 
@@ -327,7 +323,7 @@ func (d *detector) answer(from string, body []byte) ([]byte, error) {
 	changed := false
 	if p := d.peers[from]; p != nil {
 		changed = d.viewedLocked(p, view)
-		if p.process != process { // nobody has heard this one, so nobody misses it yet
+		if p.process != process { // a new process is not missed before it had the time to answer
 			p.process, p.since, changed = process, time.Now(), true
 		}
 		hangs := slices.Contains(view, from) // such a one is gone though it answers; two would probe each other without a pause
@@ -392,94 +388,6 @@ func (d *detector) reachable(id string) bool {
 	return p != nil && !p.gone
 }
 
-// calm reports whether no peer is missed, neither by this node nor, by their last probes, by other
-// nodes. Then no node is isolated or agreed to be gone.
-func (d *detector) calm() bool {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	for _, p := range d.peers {
-		if len(p.view) > 0 || d.missedLocked(p) {
-			return false
-		}
-	}
-	return !d.hangs
-}
-
-// quiet reports whether no node is gone, neither for this node nor, by their last probes, for other
-// nodes. Until changed is called, that stays so.
-func (d *detector) quiet() bool {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	for _, p := range d.peers {
-		if p.gone || len(p.view) > 0 {
-			return false
-		}
-	}
-	return !d.hangs
-}
-
-// agreed reports whether a majority of the members thinks that the node is gone.
-func (d *detector) agreed(id string, members []string) bool {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	count, fresh := 0, time.Now().Add(-d.node.cfg.Timing.Silence)
-	for _, m := range members {
-		switch p := d.peers[m]; {
-		case m == id:
-		case m == d.node.ServerID():
-			if about := d.peers[id]; about != nil && d.missedLocked(about) {
-				count++
-			}
-		case p != nil && p.viewed.After(fresh) && slices.Contains(p.view, id):
-			count++
-		}
-	}
-	return count >= majority(len(members))
-}
-
-// isolated reports whether this node misses so many members that it reaches no majority.
-func (d *detector) isolated(members []string) bool {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	missed := 0
-	for _, id := range members {
-		if p := d.peers[id]; p != nil && d.missedLocked(p) {
-			missed++
-		}
-	}
-	return len(members)-missed < majority(len(members))
-}
-
-// alone reports whether this node reaches no other of the members, of which there are some, and had
-// the time to.
-func (d *detector) alone(members []string) bool {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	others := 0
-	for _, id := range members {
-		if p := d.peers[id]; p != nil {
-			if !d.missedLocked(p) {
-				return false
-			}
-			others++
-		}
-	}
-	return others > 0
-}
-
-// replaceable reports whether this node reaches a majority of the members without counting itself.
-func (d *detector) replaceable(members []string) bool {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	reached := 0
-	for _, id := range members {
-		if p := d.peers[id]; p != nil && !p.gone {
-			reached++
-		}
-	}
-	return reached >= majority(len(members))
-}
-
 // missedLocked reports whether the peer should answer and does not. A process that this node has
 // never heard is not missed before it had the time to answer.
 func (d *detector) missedLocked(p *peerState) bool {
@@ -496,5 +404,3 @@ func (d *detector) processOf(id string) uint64 {
 	}
 	return 0
 }
-
-func majority(members int) int { return members/2 + 1 }

@@ -140,10 +140,10 @@ func TestAgreement(t *testing.T) {
 			}
 			d.peers[id] = p
 		}
-		if got := d.agreed("e", list); got != row.agreed {
+		if got := d.view().agreed("e", list); got != row.agreed {
 			t.Errorf("%s: agreed is %v", row.name, got)
 		}
-		if got := d.isolated(list); got != row.isolated {
+		if got := d.view().isolated(list); got != row.isolated {
 			t.Errorf("%s: isolated is %v", row.name, got)
 		}
 	}
@@ -198,7 +198,7 @@ func TestAMemberThatIsBackCanLead(t *testing.T) {
 	}
 	back.start()
 	for _, m := range []*member{leader, other} {
-		eventually(t, m.name+" hears "+back.name+", and that nobody misses it", m.node.detector.quiet)
+		eventually(t, m.name+" hears "+back.name+", and that nobody misses it", func() bool { return m.node.detector.view().quiet() })
 	}
 	c.moveTo(t, back)
 	term := back.group.Leadership().Term
@@ -246,7 +246,7 @@ func TestWhoIsHeardIsProbed(t *testing.T) {
 		back.node.Heard(m.node.ServerID())
 	}
 	for _, m := range c.members {
-		eventually(t, m.name+" misses nobody", m.node.detector.quiet)
+		eventually(t, m.name+" misses nobody", func() bool { return m.node.detector.view().quiet() })
 	}
 }
 
@@ -340,11 +340,11 @@ func TestAnEntryThatComesLateIsCommittedToo(t *testing.T) {
 	eventually(t, "the follower has an entry and does not know that it is committed", func() bool {
 		index = leader.mustWrite("x")
 		eventually(t, "the follower has the entry", func() bool { return late.raft.LastIndex() >= index })
-		late.commits.Lock()
-		late.missing, late.missingSince = index, time.Now().Add(-2*behindFor)
-		late.commits.Unlock()
+		late.commits.mu.Lock()
+		late.commits.missing, late.commits.missingSince = index, time.Now().Add(-2*laggingFor)
+		late.commits.mu.Unlock()
 		late.node.elections.lookAgain()
-		_, behind := late.isBehind(time.Now())
+		_, behind := late.lagging(time.Now())
 		if late.raft.CommitIndex() >= index { // raft told by itself, with a message that was due anyway: once more
 			return false
 		}
@@ -434,13 +434,13 @@ func TestALeaderIsBelievedSoon(t *testing.T) {
 	leader := c.allTake(t, "a")
 	g := c.followers(leader)[0].group
 	e := newElections(g.node)
-	answers := []replicaStatus{{member: g.node.ServerID(), open: true, term: 1}, {member: leader.node.ServerID(), open: true, leads: true, stands: true, term: g.raft.CurrentTerm()}}
+	answers := []replicaStatus{{member: g.node.ServerID(), open: true, term: 1}, {member: leader.node.ServerID(), open: true, leads: true, campaigns: true, term: g.raft.CurrentTerm()}}
 	for _, tries := range []int{1, 3, 6} {
 		now := time.Now()
-		e.orphans[g] = &orphan{since: now.Add(-time.Minute), stood: now.Add(-standAgain), tries: tries}
-		g.followed.Store(resigned)
+		e.orphans[g] = &orphan{since: now.Add(-time.Minute), campaigned: now.Add(-campaignAgain), tries: tries}
+		g.election.followed.Store(resigned)
 		e.decide(now, []*Group{g}, map[*Group][]replicaStatus{g: answers})
-		if g.followed.Load() == resigned {
+		if g.election.followed.Load() == resigned {
 			t.Errorf("tries %d: the leader is still taken for lost", tries)
 		}
 	}

@@ -152,7 +152,7 @@ func TestALeaderThatIsElectedAgainDuringATransferServes(t *testing.T) {
 	leader.group.stepDown("transfer") // what Group.Transfer does after transferWait
 	eventually(t, "it leads again", func() bool {
 		if leader.group.raft.State() == raft.Follower {
-			leader.group.stand() // what elections does when it is this replica's turn
+			leader.group.campaign() // what elections does when it is this replica's turn
 		}
 		return leader.group.raft.State() == raft.Leader && leader.group.raft.CurrentTerm() > was
 	})

@@ -26,13 +26,13 @@ func (l *parallelLog) arrives(req any) (answer any, err error) {
 			return nil, err
 		}
 		if at := l.contradicts(req.Entries); at > 0 {
-			l.doubt(Place{Entry: true, At: at})
+			l.group.doubt(Place{Entry: true, At: at})
 			return nil, fmt.Errorf("%w: entry %d, which this replica has applied, is to be another one", errForeign, at)
 		}
 		if err := l.skipKnown(req); err != nil {
 			return nil, err
 		}
-		return nil, l.hasRoom(req)
+		return nil, l.group.hasRoom(req)
 	case *raft.RequestVoteRequest:
 		return nil, l.judgeByLog(req)
 	case *raft.InstallSnapshotRequest:
@@ -43,7 +43,7 @@ func (l *parallelLog) arrives(req any) (answer any, err error) {
 	case *raft.TimeoutNowRequest:
 		if r := l.raft.Load(); r != nil {
 			if _, leader := r.LeaderWithID(); leader != "" && string(leader) == string(req.ID) { // others ask when there is no leader
-				l.handedOver.Store(r.CurrentTerm())
+				l.group.leadership.handedOver.Store(r.CurrentTerm())
 			}
 		}
 	}
@@ -114,7 +114,7 @@ func (l *parallelLog) judgeByLog(req *raft.RequestVoteRequest) error {
 		return err
 	}
 	term := uint64(0)
-	switch m := l.snapshots.current(); {
+	switch m := l.group.snapshots.current(); {
 	case last > 0 && (m == nil || last >= m.Index):
 		var e raft.Log
 		if l.Store.GetLog(last, &e) != nil {
@@ -139,7 +139,7 @@ func (l *parallelLog) judgeByLog(req *raft.RequestVoteRequest) error {
 // §5.4.3, leader completeness), and the rest of the request is one that a leader sends to who has
 // them. That the log changes meanwhile does no harm: what is left is judged by raft, as ever.
 func (l *parallelLog) skipKnown(req *raft.AppendEntriesRequest) error {
-	r, m := l.raft.Load(), l.snapshots.current()
+	r, m := l.raft.Load(), l.group.snapshots.current()
 	if r == nil || m == nil || m.Incoming != "" || req.PrevLogEntry > m.Index { // nearly always
 		return nil
 	}
@@ -195,7 +195,7 @@ const knownAgain = time.Second
 // it: it is contained there, as in skipKnown, and the store would refuse it when all of it has
 // come.
 func (l *parallelLog) knownSnapshot(req *raft.InstallSnapshotRequest) (answer any, err error) {
-	r, m := l.raft.Load(), l.snapshots.current()
+	r, m := l.raft.Load(), l.group.snapshots.current()
 	if r == nil || m == nil || m.Incoming != "" || req.LastLogIndex >= m.Index || req.Term < r.CurrentTerm() {
 		return nil, nil
 	}

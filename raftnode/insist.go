@@ -2,7 +2,6 @@ package raftnode
 
 import (
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -27,7 +26,7 @@ const (
 func (t *boundedTransport) insist(peer string, term uint64, err error, send func() error) error {
 	g, pause := t.group, insistFirst
 	for err != nil {
-		back := g.node.returns.next(peer)
+		back := g.node.detector.back.Next()
 		wait := pause
 		if g.node.detector.reachable(peer) {
 			pause = min(2*pause, insistLast)
@@ -53,32 +52,4 @@ func (t *boundedTransport) insist(peer string, term uint64, err error, send func
 // owes reports whether this replica leads in the term, and the peer is to have its entries.
 func (g *Group) owes(r *raft.Raft, peer string, term uint64) bool {
 	return r != nil && r.State() == raft.Leader && r.CurrentTerm() == term && slices.Contains(g.Replicas(), peer)
-}
-
-// returns wakes those who wait for a peer to be back.
-type returns struct {
-	mu   sync.Mutex // guards back
-	back map[string]chan struct{}
-}
-
-// next is closed when the peer is back.
-func (r *returns) next(peer string) <-chan struct{} {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.back == nil {
-		r.back = make(map[string]chan struct{})
-	}
-	if r.back[peer] == nil {
-		r.back[peer] = make(chan struct{})
-	}
-	return r.back[peer]
-}
-
-func (r *returns) came(peer string) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if back := r.back[peer]; back != nil {
-		close(back)
-		delete(r.back, peer)
-	}
 }

@@ -60,7 +60,7 @@ func (c *logCache) GetLog(index uint64, into *raft.Log) error {
 	err := c.LogStore.GetLog(index, into)
 	if err == nil && c.reading.Load() {
 		e := *into
-		c.keep(&e)
+		c.add(&e)
 	}
 	return err
 }
@@ -87,7 +87,7 @@ func (c *logCache) StoreLogs(logs []*raft.Log) error {
 	defer c.mu.Unlock()
 	c.written = true
 	for _, e := range logs {
-		c.keep(e)
+		c.add(e)
 	}
 	if len(logs) > 0 && c.low > logs[0].Index && (c.leads == nil || !c.leads()) {
 		for i := max(c.low, logs[0].Index); i <= c.high; i++ {
@@ -99,8 +99,8 @@ func (c *logCache) StoreLogs(logs []*raft.Log) error {
 	return nil
 }
 
-// keep adds an entry behind the others. mu is held.
-func (c *logCache) keep(e *raft.Log) {
+// add adds an entry behind the others. mu is held.
+func (c *logCache) add(e *raft.Log) {
 	if e.Index != c.high+1 { // the first one, or what follows a snapshot, or takes the place of others
 		c.drop(c.low, c.high)
 		c.low = e.Index
@@ -155,7 +155,7 @@ func (c *logCache) forget() {
 		e := *c.entries[c.high%cachedEntries]
 		c.drop(c.low, c.high)
 		if e.Data, e.Extensions = bytes.Clone(e.Data), bytes.Clone(e.Extensions); entryBytes(&e) <= restingBytes {
-			c.keep(&e)
+			c.add(&e)
 		}
 	}
 	c.written = false

@@ -43,7 +43,7 @@ type Config struct {
 type Timing struct {
 	Probe         time.Duration // between two probes of a peer whose connection holds
 	Silence       time.Duration // a peer that has not answered for so long is gone; a leader that reaches no majority for so long steps down, if it is asked for something
-	Heartbeat     time.Duration // a follower stands for election after this much silence of its leader, up to twice; a leader speaks ten times as often
+	Heartbeat     time.Duration // a follower campaigns after this much silence of its leader, up to twice; a leader speaks ten times as often
 	Election      time.Duration // a candidate tries again after this, up to twice; at least Heartbeat
 	Lease         time.Duration // a leader that has not heard from a majority of the group for so long steps down; at most Heartbeat, and more than two of its tenths
 	Commit        time.Duration // longest time until raft itself tells followers of a commit, or sends again what was lost; notices do the one within milliseconds, resends the other within a second
@@ -72,7 +72,6 @@ type Node struct {
 	detector  *detector
 	elections *elections
 	notices   *notices
-	returns   returns
 	resends   *resends
 	terms     *termChecks
 	changes   *changes

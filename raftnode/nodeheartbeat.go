@@ -74,7 +74,7 @@ func (n *Node) onNodeHeartbeat(from string, body []byte) error {
 	for _, c := range list {
 		named[c.key] = true
 		if g := n.group(c.key); g != nil {
-			g.unnamed.Store(0)
+			g.election.unnamed.Store(0)
 			g.onCommit(from, c)
 		}
 	}
@@ -99,9 +99,9 @@ func (g *Group) follows(id string) bool {
 // ago and not serve yet.
 func (g *Group) notNamed() (lost bool) {
 	term := g.raft.CurrentTerm()
-	if g.unnamed.Swap(term) != term {
+	if g.election.unnamed.Swap(term) != term {
 		return false
 	}
-	g.followed.Store(resigned)
+	g.election.followed.Store(resigned)
 	return true
 }

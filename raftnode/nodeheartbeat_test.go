@@ -10,7 +10,7 @@ func TestALeaderThatNoLongerNamesItsGroupIsReplaced(t *testing.T) {
 	c := newCluster(t, 3).start()
 	leader := c.leader(t)
 	leader.mustWrite("x")
-	leader.group.watched = nil // nobody is told
+	leader.group.members.watched = nil // nobody is told
 	if err := leader.group.Close(); err != nil {
 		t.Fatal(err)
 	}
@@ -44,7 +44,7 @@ func TestALeaderThatForgetsToNameItsGroupStays(t *testing.T) {
 		m.node.handleMessage(leader.node.ServerID(), methodNodeHeartbeat, append([]byte{1, 0}, encodeCommits(nil)...))
 	}
 	eventually(t, "the follower has asked, and follows as before", func() bool {
-		return m.group.followed.Load() == m.node.detector.processOf(leader.node.ServerID()) && m.group.Leadership().Leader == leader.node.ServerID()
+		return m.group.election.followed.Load() == m.node.detector.processOf(leader.node.ServerID()) && m.group.Leadership().Leader == leader.node.ServerID()
 	})
 	leader.mustWrite("y")
 	if got := leader.group.Leadership(); got.Role != Serving || got.Term != term {
@@ -86,7 +86,7 @@ func TestANodeHeartbeatInParts(t *testing.T) {
 			m.node.handleMessage(leader.node.ServerID(), methodNodeHeartbeat, append([]byte{parts, byte(part)}, encodeCommits(nil)...))
 		}
 	}
-	if got := m.group.unnamed.Load(); got != 0 {
+	if got := m.group.election.unnamed.Load(); got != 0 {
 		t.Errorf("the group was missed in a part that is not about it: term %d", got)
 	}
 }

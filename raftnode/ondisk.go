@@ -72,7 +72,7 @@ func ReadOnDisk(log wal.Log, id wal.GroupID, dir string, applied uint64) (*Repli
 	if err != nil {
 		return nil, err
 	}
-	if err := (&Group{store: store, machine: appliedOnDisk{index: applied}}).checkDisk(&snapshotStore{last: m}); err != nil {
+	if err := (&Group{store: store, machine: appliedOnDisk{index: applied}, snapshots: &snapshotStore{last: m}}).checkDisk(); err != nil {
 		return nil, err
 	}
 	r := new(ReplicaOnDisk)

@@ -18,14 +18,7 @@ import (
 // It refuses (ErrDamaged) a disk whose parts contradict each other, since guessing could lose
 // acknowledged entries.
 func (n *Node) OpenGroup(cfg GroupConfig) (*Group, error) {
-	g := &Group{
-		node:    n,
-		cfg:     cfg,
-		key:     cfg.ID.String(),
-		machine: cfg.Machine,
-		log:     n.cfg.Logger.With("store", cfg.Name),
-	}
-	g.ctx, g.cancel = context.WithCancel(context.Background())
+	g := newGroup(n, cfg)
 	if err := n.register(g); err != nil {
 		return nil, fmt.Errorf("open group %s: %w", cfg.Name, err)
 	}
@@ -39,65 +32,77 @@ func (n *Node) OpenGroup(cfg GroupConfig) (*Group, error) {
 	return g, nil
 }
 
+// newGroup makes all parts that need no disk. raft calls them as soon as it exists.
+func newGroup(n *Node, cfg GroupConfig) *Group {
+	g := &Group{node: n, cfg: cfg, key: cfg.ID.String(), machine: cfg.Machine, log: n.cfg.Logger.With("store", cfg.Name)}
+	g.ctx, g.cancel = context.WithCancel(context.Background())
+	g.leadership = newLeadership(g)
+	g.wishes.all = make(map[string]wished)
+	g.retention.written, g.retention.log = g.growth.all, g.log
+	g.reads.group, g.reads.ask = g, g.askLeader
+	g.answers.group, g.answers.ask = g, g.confirmedIndex
+	g.growth.snapshotDue.Store(never) // until raft runs
+	return g
+}
+
 func (g *Group) open() (err error) {
-	defer func() {
-		if err != nil && g.store != nil {
-			g.store.Close()
-		}
-	}()
 	if g.store, err = g.node.log.Open(g.cfg.ID); err != nil {
 		return err
 	}
-	snapshots, err := openSnapshots(g.cfg.Dir, g.machine)
+	if err = g.readDisk(); err == nil {
+		err = g.startRaft()
+	}
 	if err != nil {
+		if g.trans != nil {
+			g.trans.Close()
+		}
+		g.store.Close()
 		return err
 	}
-	g.snapshots = snapshots
-	if err := g.checkDisk(snapshots); err != nil {
+	g.armSnapshot()
+	g.growth.start()
+	g.wg.Add(1)
+	go g.leadership.run() // ends when the group closes
+	return nil
+}
+
+// readDisk reads and checks what the group has beside its entries.
+func (g *Group) readDisk() (err error) {
+	if g.snapshots, err = openSnapshots(g.cfg.Dir, g.machine); err != nil {
 		return err
 	}
-	g.compared.load(g.store)
-	g.wishes.all = make(map[string]wished)
-	g.retention.written, g.retention.log = g.growth.all, g.log
-	if m := snapshots.current(); m != nil {
+	if m := g.snapshots.current(); m != nil {
 		g.members.snapshot(m)
 	}
-	logs := &parallelLog{Store: g.store, dispatched: g.dispatched, members: &g.members, reconfigured: g.reconfigured, retention: &g.retention, snapshots: snapshots, log: g.log, handedOver: &g.handedOver,
-		machine: g.machine, doubt: g.doubt, hasRoom: g.hasRoom}
-	trans, err := g.node.transport.InspectedGroup(g.key, logs.arrives)
-	if err != nil {
-		return err
-	}
-	g.trans = trans
-	trans.Acknowledged = g.retention.acknowledged
+	g.compared.load(g.store)
+	return g.checkDisk()
+}
+
+// startRaft puts the layers that raft sees around log, transport and machine, and starts raft.
+func (g *Group) startRaft() (err error) {
+	logs := &parallelLog{Store: g.store, group: g}
 	g.logs = newLogCache(logs)
 	g.logs.leads = logs.leads
 	g.logs.reading.Store(true)
-	if err := discardForeign(g.logs, snapshots.current()); err != nil { // we died between a restore and this
+	if err := discardForeign(g.logs, g.snapshots.current()); err != nil { // we died between a restore and this
 		return err
+	}
+	if g.trans, err = g.node.transport.InspectedGroup(g.key, logs.arrives); err != nil {
+		return err
+	}
+	g.trans.Acknowledged = g.retention.acknowledged
+	g.sender = &boundedTransport{Group: g.trans, group: g, logs: logs}
+	g.applying = &groupMachine{
+		Machine: g.machine, log: g.store, logs: g.logs, snapshots: g.snapshots,
+		restored: g.restored, applied: g.applied, grew: g.grew, closing: g.ctx.Done(),
 	}
 	conf := g.raftConfig()
-	notify := make(chan bool, 16)
-	conf.NotifyCh = notify
-	g.snapshotDue.Store(never)              // until raft runs
-	g.leadership = newLeadership(g, notify) // before raft, which may apply entries at once: applied looks at it
-	if err = g.bootstrap(conf, snapshots, trans); err == nil {
-		g.applying = &groupMachine{Machine: g.machine, log: g.store, logs: g.logs, snapshots: snapshots, restored: g.restored, applied: g.applied, grew: g.grew, closing: g.ctx.Done()}
-		g.sender = &boundedTransport{Group: trans, group: g, logs: logs, log: g.store, carry: g.carry, retention: &g.retention}
-		g.raft, err = newRaft(conf, g.applying, g.logs, &votes{StableStore: g.store}, snapshots, g.sender)
-	}
-	if err != nil {
-		trans.Close()
+	if err := g.bootstrap(conf); err != nil {
 		return err
 	}
+	g.raft, err = newRaft(conf, g.applying, g.logs, &votes{StableStore: g.store}, g.snapshots, g.sender)
 	logs.raft.Store(g.raft)
-	g.awaitGrowth()
-	g.growth.start()
-	g.reads.group, g.reads.ask = g, g.askLeader
-	g.answers.group, g.answers.ask = g, g.confirmedIndex
-	g.wg.Add(1)
-	go g.leadership.run() // ends when closed is closed and raft has shut down
-	return nil
+	return err
 }
 
 // maxAppendEntries is what one request takes of the log. Entries are batches, and raft keeps
@@ -121,6 +126,7 @@ func (g *Group) raftConfig() *raft.Config {
 	conf.ElectionTimeout = t.Election
 	conf.LeaderLeaseTimeout = t.Lease
 	conf.CommitTimeout = t.Commit
+	conf.NotifyCh = g.leadership.notify
 	conf.BatchApplyCh = true
 	conf.MaxAppendEntries = maxAppendEntries
 	conf.TrailingLogs = trailingLogs
@@ -134,13 +140,13 @@ func (g *Group) raftConfig() *raft.Config {
 
 // checkDisk compares the log, the snapshot marker and the machine. Each can be lost alone (a
 // deleted file, a restored backup of one of them); the others then tell.
-func (g *Group) checkDisk(snapshots *snapshotStore) error {
+func (g *Group) checkDisk() error {
 	first, err := g.store.FirstIndex()
 	if err != nil {
 		return err
 	}
 	applied, _ := g.machine.Applied()
-	marker := snapshots.current()
+	marker := g.snapshots.current()
 	term, err := g.store.GetUint64([]byte("CurrentTerm")) // raft writes it before the first entry
 	if err != nil && err.Error() != "not found" {
 		return err
@@ -161,16 +167,16 @@ func (g *Group) checkDisk(snapshots *snapshotStore) error {
 }
 
 // bootstrap writes the first members, when there is nothing of the group yet. raft writes the term
-// before the entry, each with a sync of its own: whoever died between the two has a term, maybe by
-// now of an election that it voted in, and no entry, and would never know of any member.
-func (g *Group) bootstrap(conf *raft.Config, snapshots *snapshotStore, trans raft.Transport) error {
-	has, err := raft.HasExistingState(g.store, g.store, snapshots)
+// before the entry, each with a sync of its own: a node that died between the two has a term, maybe
+// by now of an election that it voted in, and no entry, and would never know of any member.
+func (g *Group) bootstrap(conf *raft.Config) error {
+	has, err := raft.HasExistingState(g.store, g.store, g.snapshots)
 	if err != nil {
 		return err
 	}
 	if has {
 		last, err := g.store.LastIndex()
-		if err != nil || last > 0 || snapshots.current() != nil { // checkDisk knows that nothing was applied
+		if err != nil || last > 0 || g.snapshots.current() != nil { // checkDisk knows that nothing was applied
 			return err
 		}
 	}
@@ -189,7 +195,7 @@ func (g *Group) bootstrap(conf *raft.Config, snapshots *snapshotStore, trans raf
 	if has {
 		return g.store.StoreLog(&raft.Log{Index: 1, Term: 1, Type: raft.LogConfiguration, Data: raft.EncodeConfiguration(members)})
 	}
-	return raft.BootstrapCluster(conf, g.store, g.store, snapshots, trans, members)
+	return raft.BootstrapCluster(conf, g.store, g.store, g.snapshots, g.trans, members)
 }
 
 // newRaft is raft.NewRaft, which panics over an entry that cannot be read, is missing, or holds a

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"io"
-	"log/slog"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -24,23 +23,14 @@ import (
 //   - [boundedTransport] tells followers of no commit beyond what is on this disk;
 //   - [groupMachine] applies no entry that is not on this disk.
 
-// parallelLog is the log as raft sees it.
+// parallelLog is the log as raft sees it. raft and peers call it while the group opens, so it reads
+// its own field raft, never the group's.
 type parallelLog struct {
 	wal.Store
+	group      *Group
 	raft       atomic.Pointer[raft.Raft] // nil until it runs
-	dispatched func(index uint64)        // is told up to where a leader's entries are stored or begun
-	members    *configurations
-	// reconfigured is told that another configuration is the newest, once raft runs.
-	reconfigured func()
-	retention    *logRetention
-	snapshots    *snapshotStore
-	log          *slog.Logger
-	hasRoom      func(*raft.AppendEntriesRequest) error
-	handedOver   *atomic.Uint64 // the last term whose leader has asked this replica to follow it
-	machine      Machine
-	doubt        func(Place)  // is told of an entry that a leader has otherwise, see contradicts
-	damageSaid   atomic.Int64 // when a damaged entry was last told of, in Unix nanoseconds; 0: never
-	knownSaid    atomic.Int64 // when a state was last called known, or would have been; also in Unix nanoseconds
+	damageSaid atomic.Int64              // when a damaged entry was last told of, in Unix nanoseconds; 0: never
+	knownSaid  atomic.Int64              // when a state was last called known, or would have been; the same
 }
 
 // leads reports whether this replica leads, and is not just being opened.
@@ -63,8 +53,8 @@ func (l *parallelLog) StoreLogs(logs []*raft.Log) error {
 		return err
 	}
 	for _, e := range logs {
-		if e.Type == raft.LogConfiguration && l.members.found(e.Index, raft.DecodeConfiguration(e.Data)) {
-			l.reconfigured()
+		if e.Type == raft.LogConfiguration && l.group.members.found(e.Index, raft.DecodeConfiguration(e.Data)) {
+			l.group.reconfigured()
 		}
 	}
 	return nil
@@ -81,7 +71,7 @@ func (l *parallelLog) storeLogs(logs []*raft.Log) error {
 	}
 	err := store(logs)
 	if err == nil {
-		l.dispatched(logs[len(logs)-1].Index)
+		l.group.dispatched(logs[len(logs)-1].Index)
 	}
 	return err
 }
@@ -96,18 +86,18 @@ func (l *parallelLog) StoreLog(e *raft.Log) error { return l.StoreLogs([]*raft.L
 func (l *parallelLog) GetLog(index uint64, out *raft.Log) error {
 	err := l.Store.GetLog(index, out)
 	if err == nil && out.Type == raft.LogConfiguration && l.raft.Load() == nil { // raft reads the log before it runs
-		l.members.found(out.Index, raft.DecodeConfiguration(out.Data))
+		l.group.members.found(out.Index, raft.DecodeConfiguration(out.Data))
 	}
 	if !errors.Is(err, wal.ErrCorrupt) {
 		return err
 	}
-	r, m := l.raft.Load(), l.snapshots.current()
+	r, m := l.raft.Load(), l.group.snapshots.current()
 	if r == nil || r.State() != raft.Leader || m == nil || index > m.Index {
 		return err
 	}
 	now := time.Now().UnixNano()
 	if said := l.damageSaid.Load(); (said == 0 || now-said >= int64(damageAgain)) && l.damageSaid.CompareAndSwap(said, now) {
-		l.log.Warn("an entry of the log is damaged; followers that miss it are sent the state, which contains it", "index", index, "error", err)
+		l.group.log.Warn("an entry of the log is damaged; followers that miss it are sent the state, which contains it", "index", index, "error", err)
 	}
 	return raft.ErrLogNotFound
 }
@@ -130,13 +120,13 @@ func (l *parallelLog) DeleteRange(first, last uint64) error {
 		if err != nil {
 			return err
 		}
-		if m := l.snapshots.current(); m != nil {
+		if m := l.group.snapshots.current(); m != nil {
 			last = min(last, m.Index-1)
 		}
-		if last = l.retention.cut(last, end, time.Now()); last < first {
+		if last = l.group.retention.cut(last, end, time.Now()); last < first {
 			return nil
 		}
-	} else if m := l.snapshots.current(); m != nil && first <= m.Index && m.Index <= last {
+	} else if m := l.group.snapshots.current(); m != nil && first <= m.Index && m.Index <= last {
 		end, err := l.LastIndex()
 		if err != nil {
 			return err
@@ -156,10 +146,10 @@ func (l *parallelLog) DeleteRange(first, last uint64) error {
 		return err
 	}
 	if last >= end {
-		if m := l.snapshots.current(); m != nil {
+		if m := l.group.snapshots.current(); m != nil {
 			first = max(first, m.Index+1)
 		}
-		l.members.cutOff(first)
+		l.group.members.cutOff(first)
 	}
 	return nil
 }
@@ -167,18 +157,15 @@ func (l *parallelLog) DeleteRange(first, last uint64) error {
 // boundedTransport is the transport as raft sees it.
 type boundedTransport struct {
 	*transport.Group
-	group     *Group
-	logs      *parallelLog
-	retention *logRetention
-	log       wal.Store
-	carry     func(peer string, index uint64) // is told what a request says of commits
+	group *Group
+	logs  *parallelLog
 }
 
 // bound takes from a request what it says of commits that rest on this disk too early. Below the
 // first pending entry is at least the one with which this term began, so what is left is what a
 // leader may say (Raft §5.4.2).
 func (t *boundedTransport) bound(to raft.ServerAddress, req *raft.AppendEntriesRequest) {
-	if first := t.log.Pending(); first > 0 && req.LeaderCommitIndex >= first {
+	if first := t.group.store.Pending(); first > 0 && req.LeaderCommitIndex >= first {
 		req.LeaderCommitIndex = first - 1
 	}
 	// Nor of one beyond what the request shows that the follower has: raft 1.8.0 commits up to the
@@ -187,7 +174,7 @@ func (t *boundedTransport) bound(to raft.ServerAddress, req *raft.AppendEntriesR
 	if shown := req.PrevLogEntry + uint64(len(req.Entries)); req.LeaderCommitIndex > shown {
 		req.LeaderCommitIndex = shown
 	}
-	t.carry(string(to), req.LeaderCommitIndex)
+	t.group.carry(string(to), req.LeaderCommitIndex)
 }
 
 // AppendEntries implements raft.Transport.
@@ -203,12 +190,12 @@ func (t *boundedTransport) AppendEntries(id raft.ServerID, to raft.ServerAddress
 
 // InstallSnapshot implements raft.Transport.
 func (t *boundedTransport) InstallSnapshot(id raft.ServerID, to raft.ServerAddress, req *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader) error {
-	h := t.retention.begin(string(to), req.LastLogIndex, req.Size)
+	h := t.group.retention.begin(string(to), req.LastLogIndex, req.Size)
 	err := t.Group.InstallSnapshot(id, to, req, resp, data)
 	if err == nil && resp.Success {
-		t.retention.arrived(h)
+		t.group.retention.arrived(h)
 	} else {
-		t.retention.failed(string(to), h)
+		t.group.retention.failed(string(to), h)
 	}
 	return err
 }

@@ -198,10 +198,9 @@ func TestWhatARequestSaysOfCommits(t *testing.T) {
 		{"beyond the one that the follower must have", 0, raft.AppendEntriesRequest{PrevLogEntry: 100, LeaderCommitIndex: 101}, 100},
 		{"a heartbeat", 5, raft.AppendEntriesRequest{}, 0},
 	} {
-		carried := uint64(0)
-		b := &boundedTransport{log: pendingLog{first: row.pending}, carry: func(_ string, index uint64) { carried = index }}
+		b := &boundedTransport{group: &Group{store: pendingLog{first: row.pending}}}
 		b.bound("b", &row.req)
-		if row.req.LeaderCommitIndex != row.want || carried != row.want {
+		if carried := b.group.carriedTo("b"); row.req.LeaderCommitIndex != row.want || carried != row.want {
 			t.Errorf("%s: it says %d, and %d is noted; want %d", row.name, row.req.LeaderCommitIndex, carried, row.want)
 		}
 	}

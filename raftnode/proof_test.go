@@ -55,7 +55,7 @@ func TestADeposedLeaderProvesNothing(t *testing.T) {
 	term := old.group.Leadership().Term
 	old.mustWrite("first")
 	c.isolate(old, true)
-	if err := next.group.stand(); err != nil {
+	if err := next.group.campaign(); err != nil {
 		t.Fatal(err)
 	}
 	c.leader(t, old).mustWrite("newer")

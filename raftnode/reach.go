@@ -17,39 +17,11 @@ type Reach struct {
 
 // Reach returns what is known of a member of the groups that are open here. Config.OnReach tells
 // when it may have changed.
-func (n *Node) Reach(serverID string) Reach { return n.detector.reach(serverID) }
-
-func (d *detector) reach(id string) (r Reach) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	about := d.peers[id]
-	if about == nil || about.gone && !d.missedLocked(about) {
-		return Reach{}
-	}
-	fresh := time.Now().Add(-2 * d.node.cfg.Timing.Silence)
-	r.Known, r.Last = true, about.heard
-	r.Hangs = about.viewed.After(fresh) && slices.Contains(about.view, id)
-	sort := func(by string, misses bool) {
-		if misses {
-			r.Missed = append(r.Missed, by)
-		} else {
-			r.Heard = append(r.Heard, by)
-		}
-	}
-	sort(d.node.ServerID(), about.gone)
-	for peer, p := range d.peers {
-		if peer != id && !p.gone && p.viewed.After(fresh) {
-			sort(peer, slices.Contains(p.view, id))
-		}
-	}
-	slices.Sort(r.Missed)
-	slices.Sort(r.Heard)
-	return r
-}
+func (n *Node) Reach(serverID string) Reach { return n.detector.view().reach(serverID) }
 
 // CutOff reports whether this node reaches no majority of the servers.
 func (n *Node) CutOff(servers []string) bool {
-	return n.detector.missing.Load() && n.detector.isolated(servers)
+	return n.detector.missing.Load() && n.detector.view().isolated(servers)
 }
 
 // Missed returns the server ids of those whom this node should hear and does not, in order.
@@ -58,11 +30,9 @@ func (n *Node) Missed() (ids []string) {
 	if !d.missing.Load() {
 		return nil
 	}
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	for id, p := range d.peers {
-		if d.missedLocked(p) {
-			ids = append(ids, id)
+	for _, p := range d.view().peers {
+		if p.missed {
+			ids = append(ids, p.id)
 		}
 	}
 	slices.Sort(ids)
@@ -76,8 +46,9 @@ func (n *Node) Replaced(servers []string) (gone map[string]time.Time) {
 	if !d.missing.Load() {
 		return nil
 	}
+	v := d.view()
 	for _, id := range servers {
-		if r := d.reach(id); d.agreed(id, servers) && !r.Hangs {
+		if r := v.reach(id); v.agreed(id, servers) && !r.Hangs {
 			if gone == nil {
 				gone = make(map[string]time.Time)
 			}
@@ -87,44 +58,26 @@ func (n *Node) Replaced(servers []string) (gone map[string]time.Time) {
 	return gone
 }
 
-// Seen is Leadership for those who only look: nobody leads while this node reaches no majority of
+// Seen is Leadership for display: there is no leader while this node reaches no majority of
 // the members, since nothing can be written. Unlike CutOff it leaves the group as it is.
 func (g *Group) Seen() Leadership {
 	view := g.Leadership()
 	if members := g.Members(); view.Leader != "" && g.node.CutOff(members) {
 		view.Role, view.Leader, view.Previous = Follower, "", view.Leader
-		view.Reason, view.Since = "silence", g.node.detector.isolatedSince(members, view.Since)
+		view.Reason, view.Since = "silence", g.node.detector.view().isolatedSince(members, view.Since)
 	}
 	return view
 }
 
-// isolatedSince returns when this node heard the last one of those members that it needs for a
-// majority; began if it has heard none of them since then.
-func (d *detector) isolatedSince(members []string, began time.Time) time.Time {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	var heard []time.Time
-	for _, id := range members {
-		if p := d.peers[id]; p != nil && d.missedLocked(p) {
-			heard = append(heard, p.heard)
-		}
-	}
-	slices.SortFunc(heard, time.Time.Compare)
-	if spare := len(members) - majority(len(members)); len(heard) > spare && heard[spare].After(began) {
-		return heard[spare]
-	}
-	return began
-}
-
 // CutOff reports whether this node reaches no majority of the members, so that nothing gets to the
-// group's leader, or a leader here gets nothing done. It is for those who want something of the
-// leader. Without them the group is left as it is: of thousands, most are asked for nothing during an
+// group's leader, or a leader here gets nothing done. Call it before you wait for the leader.
+// Without that call the group is left as it is: of thousands, most are asked for nothing during an
 // outage, and after it the same replica leads, unless others have elected one.
 func (g *Group) CutOff() bool {
 	if !g.node.CutOff(g.Members()) {
 		return false
 	}
-	if g.needed.CompareAndSwap(false, true) {
+	if g.election.needed.CompareAndSwap(false, true) {
 		g.node.elections.lookAt(g)
 	}
 	return true
@@ -133,5 +86,5 @@ func (g *Group) CutOff() bool {
 // spared reports whether the group is left as it is while this node reaches no majority of its
 // members.
 func (g *Group) spared() bool {
-	return !g.needed.Load() && !g.cfg.Prompt && g.proposed.Load() == 0
+	return !g.election.needed.Load() && !g.cfg.Prompt && g.election.proposed.Load() == 0
 }

@@ -43,7 +43,7 @@ func TestReach(t *testing.T) {
 				}
 				return ids
 			}
-			got := d.reach("b")
+			got := d.view().reach("b")
 			if got.Known != row.want.Known || got.Hangs != row.want.Hangs || !slices.Equal(trim(got.Missed), row.want.Missed) || !slices.Equal(trim(got.Heard), row.want.Heard) {
 				t.Errorf("got %+v, want %+v", got, row.want)
 			}

@@ -6,8 +6,9 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"sync"
 	"time"
+
+	"github.com/quorate/quorate/internal/watch"
 )
 
 // readRoundTimeout bounds one round of the read index. A round that takes longer has no majority.
@@ -28,16 +29,7 @@ const readRoundTimeout = 3 * time.Second
 type readIndex struct {
 	group *Group
 	ask   func(context.Context) (uint64, error) // carries out one round
-
-	mu      sync.Mutex // guards what follows
-	next    *readRound // collects readers; nil when there are none
-	running bool
-}
-
-type readRound struct {
-	done  chan struct{}
-	index uint64
-	err   error
+	round watch.Round[uint64]
 }
 
 // ReadIndex returns an index that the Machine must have applied before it is read. Any member can
@@ -80,55 +72,22 @@ const noticeLost = 200 * time.Millisecond
 
 // await returns the result of a round that begins after the call.
 func (r *readIndex) await(ctx context.Context) (uint64, error) {
-	round, ok := r.join()
-	if !ok {
+	index, err := r.round.Await(ctx, r.run)
+	if err != nil && r.group.ctx.Err() != nil {
 		return 0, ErrClosed
 	}
-	select {
-	case <-round.done:
-		return round.index, round.err
-	case <-ctx.Done():
-		return 0, ctx.Err()
-	case <-r.group.ctx.Done():
+	return index, err
+}
+
+// run is one round. It ends at once when the group closes.
+func (r *readIndex) run() (uint64, error) {
+	if !r.group.enter() {
 		return 0, ErrClosed
 	}
-}
-
-// join returns the round that begins next, or false when the group is closing.
-func (r *readIndex) join() (*readRound, bool) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if !r.running && !r.group.enter() {
-		return nil, false
-	}
-	if r.next == nil {
-		r.next = &readRound{done: make(chan struct{})}
-	}
-	round := r.next
-	if !r.running {
-		r.running = true
-		go r.run() // ends when no read waits
-	}
-	return round, true
-}
-
-func (r *readIndex) run() {
 	defer r.group.inflight.Done()
-	for {
-		r.mu.Lock()
-		round := r.next
-		r.next = nil
-		if round == nil {
-			r.running = false
-			r.mu.Unlock()
-			return
-		}
-		r.mu.Unlock()
-		ctx, cancel := context.WithTimeout(r.group.ctx, readRoundTimeout)
-		round.index, round.err = r.ask(ctx)
-		cancel()
-		close(round.done)
-	}
+	ctx, cancel := context.WithTimeout(r.group.ctx, readRoundTimeout)
+	defer cancel()
+	return r.ask(ctx)
 }
 
 // askLeader carries out one round: here when this node serves, or else by a call to the leader.

@@ -20,7 +20,7 @@ import (
 const (
 	flagOpen      = 1 << 0
 	flagLeads     = 1 << 1
-	flagStands    = 1 << 2
+	flagCampaigns = 1 << 2
 	flagQueued    = 1 << 3
 	flagCandidate = 1 << 4
 )
@@ -39,8 +39,8 @@ func appendStatus(b []byte, key string, s replicaStatus) []byte {
 	if s.leads {
 		flags |= flagLeads
 	}
-	if s.stands {
-		flags |= flagStands
+	if s.campaigns {
+		flags |= flagCampaigns
 	}
 	if s.queued {
 		flags |= flagQueued
@@ -70,7 +70,7 @@ func decodeStatuses(raw []byte) ([]keyedStatus, error) {
 		var k keyedStatus
 		k.key = s.text()
 		flags := s.number()
-		k.s = replicaStatus{open: flags&flagOpen != 0, leads: flags&flagLeads != 0, stands: flags&flagStands != 0, queued: flags&flagQueued != 0, candidate: flags&flagCandidate != 0,
+		k.s = replicaStatus{open: flags&flagOpen != 0, leads: flags&flagLeads != 0, campaigns: flags&flagCampaigns != 0, queued: flags&flagQueued != 0, candidate: flags&flagCandidate != 0,
 			term: s.number(), lastTerm: s.number(), lastIndex: s.number()}
 		out = append(out, k)
 	}
@@ -95,10 +95,10 @@ func (n *Node) answerStatus(from string, body []byte) ([]byte, error) {
 				g.remind(from, g.misses(q.s.lastIndex, s.lastIndex))
 			case leader == "":
 				orphans = append(orphans, g)
-			case string(leader) == from && !q.s.leads && !q.s.stands && q.s.term >= g.raft.CurrentTerm():
+			case string(leader) == from && !q.s.leads && !q.s.campaigns && q.s.term >= g.raft.CurrentTerm():
 				// Whom this replica takes for the leader looks for one. With an earlier term, it asked
 				// before it was elected.
-				g.followed.Store(resigned)
+				g.election.followed.Store(resigned)
 				orphans = append(orphans, g)
 			}
 		}
@@ -128,8 +128,8 @@ func (g *Group) remind(follower string, missing uint64) {
 		return
 	}
 	now := time.Now()
-	last := g.nudged.Load()
-	if now.UnixNano()-last >= int64(behindFor) && g.nudged.CompareAndSwap(last, now.UnixNano()) {
+	last := g.resend.nudged.Load()
+	if now.UnixNano()-last >= int64(laggingFor) && g.resend.nudged.CompareAndSwap(last, now.UnixNano()) {
 		g.nudge(min(1+missing/maxAppendEntries, maxNudges))
 	}
 }
@@ -139,9 +139,9 @@ type replicaStatus struct {
 	member    string
 	open      bool
 	leads     bool   // was elected, whether it serves yet or not
-	stands    bool   // is a candidate, or was elected
+	campaigns bool   // is a candidate, or was elected
 	candidate bool   // is a candidate
-	queued    bool   // it is its turn to stand, and it does as soon as fewer elections are under way
+	queued    bool   // it is its turn to campaign, and it does as soon as fewer elections are under way
 	term      uint64 // the newest it knows
 	lastTerm  uint64 // of its last entry
 	lastIndex uint64
@@ -152,7 +152,7 @@ func (g *Group) status() replicaStatus {
 	view := g.Leadership()
 	state := g.raft.State()
 	s := replicaStatus{member: g.node.ServerID(), open: true, leads: view.Role != Follower,
-		stands: state == raft.Candidate || state == raft.Leader, candidate: state == raft.Candidate, queued: g.queued.Load(), term: g.raft.CurrentTerm(), lastIndex: g.raft.LastIndex()}
+		campaigns: state == raft.Candidate || state == raft.Leader, candidate: state == raft.Candidate, queued: g.election.queued.Load(), term: g.raft.CurrentTerm(), lastIndex: g.raft.LastIndex()}
 	if s.leads {
 		s.term = view.Term
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"maps"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -29,6 +30,14 @@ const (
 	resendLook  = 500 * time.Millisecond // between two looks; an entry that two of them find without a majority may be lost
 	resendPause = 8                      // looks between two nudges at most
 )
+
+// resendMarks is what resends knows of one replica.
+type resendMarks struct {
+	newest  atomic.Uint64 // the last entry that this replica has stored as leader
+	watched atomic.Bool   // resends watches the group, or is about to
+	nudging atomic.Bool   // a nudge of many is under way
+	nudged  atomic.Int64  // when a follower's question last made one, in Unix nanoseconds
+}
 
 func newResends(n *Node) *resends {
 	return &resends{node: n, wake: make(chan struct{}, 1)}
@@ -77,23 +86,23 @@ func (s *resends) run(ctx context.Context) {
 // dispatched is called by raft's goroutine when this replica, as leader, has stored entries up to
 // the index: raft sends them next.
 func (g *Group) dispatched(index uint64) {
-	g.newest.Store(index)
-	if g.unsettled.CompareAndSwap(false, true) {
+	g.resend.newest.Store(index)
+	if g.resend.watched.CompareAndSwap(false, true) {
 		g.node.resends.join(g)
 	}
 }
 
-// settled reports whether no entry of this replica waits for a majority, as far as this replica has
-// a say in it.
-func (g *Group) settled() bool {
-	return g.ctx.Err() != nil || g.raft.State() != raft.Leader || g.raft.CommitIndex() >= g.newest.Load()
+// allCommitted reports whether no entry of this replica waits for a majority, as far as this
+// replica has a say in it.
+func (g *Group) allCommitted() bool {
+	return g.ctx.Err() != nil || g.raft.State() != raft.Leader || g.raft.CommitIndex() >= g.resend.newest.Load()
 }
 
 // lookForStall nudges raft if it is time to. false: the group need not be watched.
 func (g *Group) lookForStall(st *stall) (watch bool) {
-	if g.settled() {
-		g.unsettled.Store(false)
-		return !g.settled() && g.unsettled.CompareAndSwap(false, true) // an entry may have come, and not joined, in between
+	if g.allCommitted() {
+		g.resend.watched.Store(false)
+		return !g.allCommitted() && g.resend.watched.CompareAndSwap(false, true) // an entry may have come, and not joined, in between
 	}
 	members := g.Members()
 	reached := 0
@@ -103,7 +112,7 @@ func (g *Group) lookForStall(st *stall) (watch bool) {
 		}
 	}
 	now := progress{
-		committed: g.raft.CommitIndex(), newest: g.newest.Load(), reached: reached,
+		committed: g.raft.CommitIndex(), newest: g.resend.newest.Load(), reached: reached,
 		hopeless: reached < majority(len(members)) || g.store.Pending() > 0,
 	}
 	if st.look(now) {
@@ -123,11 +132,11 @@ func (g *Group) nudge(times uint64) {
 	if !g.enter() {
 		return
 	}
-	many := times > 1 && g.nudging.CompareAndSwap(false, true)
+	many := times > 1 && g.resend.nudging.CompareAndSwap(false, true)
 	go func() { // ends when raft has taken the last one: each at the latest after applyEnqueue, and the next when a majority has it, or this replica leads no longer
 		defer g.inflight.Done()
 		if many {
-			defer g.nudging.Store(false)
+			defer g.resend.nudging.Store(false)
 		}
 		for ; many && times > 1; times-- {
 			if g.raft.Barrier(applyEnqueue).Error() != nil {

@@ -84,7 +84,7 @@ func (c *testCluster) awaitPipelines(t *testing.T, leader *member) {
 // idle waits until the member watches no group: nothing runs then.
 func (m *member) idle(t *testing.T) {
 	t.Helper()
-	eventually(t, m.name+" watches nothing", func() bool { return !m.group.unsettled.Load() })
+	eventually(t, m.name+" watches nothing", func() bool { return !m.group.resend.watched.Load() })
 }
 
 // One member of three is down, and the connection over which the leader sends its entries to the other one breaks with an entry on it. It is there again at once, and the entry is sent again, though no
@@ -254,7 +254,7 @@ func TestALeaderWhoseDiskIsLateIsNotNudged(t *testing.T) {
 	leader.disk.hold()
 	g := leader.group
 	answer := leader.begin("y")
-	eventually(t, "the entry is begun", func() bool { return !g.settled() })
+	eventually(t, "the entry is begun", func() bool { return !g.allCommitted() })
 	last := g.raft.LastIndex()
 	st := newStall()
 	for range 9 {
@@ -327,11 +327,11 @@ func TestAFollowerThatAsksIsSentAllThatItMisses(t *testing.T) {
 	leader.idle(t)
 	last := leader.group.raft.LastIndex()
 	const requests = 20
-	leader.group.nudged.Store(0)
+	leader.group.resend.nudged.Store(0)
 	leader.group.remind(asks.node.ServerID(), requests*maxAppendEntries)
 	eventually(t, "raft looks at its followers for each request", func() bool { return leader.group.raft.LastIndex() == last+requests+1 })
 	leader.group.remind(asks.node.ServerID(), requests*maxAppendEntries) // a moment ago it was nudged
-	leader.group.nudged.Store(0)
+	leader.group.resend.nudged.Store(0)
 	leader.group.remind(asks.node.ServerID(), 0)
 	leader.group.remind(asks.node.ServerID(), 1)
 	leader.idle(t)

@@ -9,7 +9,7 @@ const restEntries = 16
 // are only a few entries, or none that it has not tried before.
 func (g *Group) Rest() (tried bool) {
 	last := g.raft.LastIndex()
-	behind := g.rested.Load()
+	behind := g.growth.rested.Load()
 	if m := g.snapshots.current(); m != nil {
 		behind = max(behind, m.Index)
 	}
@@ -17,8 +17,8 @@ func (g *Group) Rest() (tried bool) {
 		return false
 	}
 	defer g.inflight.Done()
-	g.rested.Store(last) // entries of the elections alone need no snapshot, and get none
-	if err := g.takeSnapshot(); err != nil && g.ctx.Err() == nil {
+	g.growth.rested.Store(last) // entries of the elections alone need no snapshot, and get none
+	if err := g.snapshotNow(); err != nil && g.ctx.Err() == nil {
 		g.log.Debug("no snapshot was taken of a group that rests", "error", err)
 	}
 	return true

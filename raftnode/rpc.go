@@ -72,7 +72,7 @@ func (n *Node) handleMessage(from string, method byte, body []byte) {
 	case methodResigned:
 		if g := n.group(string(body)); g != nil {
 			if _, id := g.raft.LeaderWithID(); string(id) == from {
-				g.followed.Store(resigned)
+				g.election.followed.Store(resigned)
 				n.elections.lookAt(g)
 			}
 		}

@@ -54,8 +54,8 @@ func TestSomebodyIsElectedOnSlowDisks(t *testing.T) {
 func TestALongElectionEnds(t *testing.T) {
 	members := []string{"a", "b"}
 	for _, row := range []struct{ election, within time.Duration }{
-		{100 * time.Millisecond, standAgain},
-		{900 * time.Millisecond, standAgain},
+		{100 * time.Millisecond, campaignAgain},
+		{900 * time.Millisecond, campaignAgain},
 		{2 * time.Second, 15 * time.Second},
 		{4 * time.Second, 30 * time.Second},
 	} {
@@ -69,7 +69,7 @@ func TestALongElectionEnds(t *testing.T) {
 				break
 			}
 			for i, self := range members {
-				answers := []replicaStatus{{member: "a", open: true, term: term, stands: stands[0], candidate: stands[0]}, {member: "b", open: true, term: term, stands: stands[1], candidate: stands[1]}}
+				answers := []replicaStatus{{member: "a", open: true, term: term, campaigns: stands[0], candidate: stands[0]}, {member: "b", open: true, term: term, campaigns: stands[1], candidate: stands[1]}}
 				o := replicas[i]
 				if !o.turn(choose(members, 0, self, answers), self, now) {
 					continue

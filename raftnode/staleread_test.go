@@ -54,7 +54,7 @@ func TestADeposedLeaderAnswersNoStaleRead(t *testing.T) {
 	asked := time.Now()
 	earlier := old.group.raft.VerifyLeader() // an earlier read; it makes the heartbeat
 	eventually(t, "the follower has answered a heartbeat", func() bool { return held.group.raft.LastContact().After(asked) })
-	if err := held.group.stand(); err != nil {
+	if err := held.group.campaign(); err != nil {
 		t.Fatal(err)
 	}
 	leader := c.leader(t, old)

@@ -101,7 +101,7 @@ func (r *stateReceiver) run(ctx context.Context, trans *transport.Group) {
 			case r.begun <- struct{}{}:
 			default:
 			}
-			err := r.take(req, rpc.Reader)
+			err := r.receive(req, rpc.Reader)
 			rpc.Respond(&raft.InstallSnapshotResponse{Term: req.Term, Success: err == nil}, err)
 			select {
 			case r.ended <- err:
@@ -116,7 +116,7 @@ func (r *stateReceiver) run(ctx context.Context, trans *transport.Group) {
 	}
 }
 
-func (r *stateReceiver) take(req *raft.InstallSnapshotRequest, data io.Reader) error {
+func (r *stateReceiver) receive(req *raft.InstallSnapshotRequest, data io.Reader) error {
 	if req.LastLogIndex < r.atLeast {
 		return fmt.Errorf("the state ends with entry %d; this replica needs entry %d", req.LastLogIndex, r.atLeast)
 	}

@@ -59,7 +59,7 @@ func (g *Group) Transfer(to string) error {
 }
 
 // renew has this leader elected once more, in the next term. A member that lost the election of
-// this term to it may be a candidate still: raft 1.8.0 keeps one that was told to stand in that
+// this term to it may be a candidate still: raft 1.8.0 keeps one that was told to campaign in that
 // state until it hears of a later term or Timing.Election is over. It takes the leader's entries
 // meanwhile, but ignores that it should take over.
 func (g *Group) renew() error {

@@ -72,7 +72,7 @@ func Decide(surveys []*Survey, lost []string) (*Decision, error) {
 		return nil, err
 	}
 	for _, v := range verdicts {
-		d.take(v)
+		d.record(v)
 	}
 	return &d.Decision, d.count()
 }
@@ -264,7 +264,7 @@ func (d *decider) refuse(verdicts []verdict) error {
 	return nil
 }
 
-func (d *decider) take(v verdict) {
+func (d *decider) record(v verdict) {
 	switch {
 	case v.gone:
 		d.Gone = append(d.Gone, v.name)

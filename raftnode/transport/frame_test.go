@@ -38,7 +38,7 @@ func drain(t testing.TB, o *outbox) *sink {
 	var batch []slice
 	for {
 		var err error
-		if batch, err = o.take(batch[:0]); err != nil {
+		if batch, err = o.nextWrite(batch[:0]); err != nil {
 			t.Fatal(err)
 		}
 		if len(batch) == 0 {
@@ -246,9 +246,9 @@ func TestPatientMessages(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	take := func(o *outbox, want int) {
+	nextWrite := func(o *outbox, want int) {
 		t.Helper()
-		out, err := o.take(nil)
+		out, err := o.nextWrite(nil)
 		if err != nil || len(out) != want {
 			t.Fatalf("take: %d messages, %v; want %d", len(out), err, want)
 		}
@@ -263,8 +263,8 @@ func TestPatientMessages(t *testing.T) {
 	if !woken(o) {
 		t.Fatal("the writer was not woken")
 	}
-	take(o, 3)
-	take(o, 0)
+	nextWrite(o, 3)
+	nextWrite(o, 0)
 	put(o, patientLane)
 	o.drained()
 	if !woken(o) {
@@ -279,8 +279,8 @@ func TestPatientMessages(t *testing.T) {
 		if waited := time.Since(began); waited < patience {
 			t.Errorf("woken after %v, want %v", waited, patience)
 		}
-		take(o, 1)
-		take(o, 0)
+		nextWrite(o, 1)
+		nextWrite(o, 0)
 	}
 
 	o = newOutbox(new(counters), 0)

@@ -88,9 +88,9 @@ func (g *Group) EncodePeer(_ raft.ServerID, addr raft.ServerAddress) []byte { re
 func (g *Group) DecodePeer(b []byte) raft.ServerAddress { return raft.ServerAddress(b) }
 
 // SetHeartbeatHandler is told raft's fast path for heartbeats and does not use it: it runs beside
-// raft's own goroutine, and a heartbeat between two statements of a replica that is told to stand
-// (raft 1.8.0, timeoutNow) makes it a follower again. The leader that told it then waits, refusing
-// writes, for an election time-out. Heartbeats take raft's main loop, in their turn.
+// raft's own goroutine, and a heartbeat between two statements of a replica that is told to
+// campaign (raft 1.8.0, timeoutNow) makes it a follower again. The leader that told it then waits,
+// refusing writes, for an election time-out. Heartbeats take raft's main loop, in their turn.
 func (g *Group) SetHeartbeatHandler(func(raft.RPC)) {}
 
 // isHeartbeat knows a request that only says that the leader is there.
@@ -98,8 +98,8 @@ func isHeartbeat(m *raft.AppendEntriesRequest) bool {
 	return m.Term != 0 && len(m.Entries) == 0 && m.PrevLogEntry == 0 && m.PrevLogTerm == 0 && m.LeaderCommitIndex == 0
 }
 
-// take queues a peer's request for raft; its errors are inbox.reserve's.
-func (g *Group) take(r request, size int) error {
+// admit queues a peer's request for raft; its errors are inbox.reserve's.
+func (g *Group) admit(r request, size int) error {
 	box := g.votes
 	if m, ok := r.cmd.(*raft.AppendEntriesRequest); ok {
 		if box = g.log; isHeartbeat(m) {
@@ -205,7 +205,7 @@ func (g *Group) RequestPreVote(_ raft.ServerID, to raft.ServerAddress, req *raft
 	return g.ask(string(to), kindControl, urgentLane, req, resp)
 }
 
-// TimeoutNow tells the server, which may be this one, to stand for election at once.
+// TimeoutNow tells the server, which may be this one, to campaign at once.
 func (g *Group) TimeoutNow(_ raft.ServerID, to raft.ServerAddress, req *raft.TimeoutNowRequest, resp *raft.TimeoutNowResponse) error {
 	return g.ask(string(to), kindControl, urgentLane, req, resp)
 }

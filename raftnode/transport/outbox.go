@@ -177,8 +177,8 @@ type slice struct {
 	from, to int
 }
 
-// take appends what the next write shall carry; nothing: nothing waits.
-func (o *outbox) take(out []slice) ([]slice, error) {
+// nextWrite appends what the next write shall carry; nothing: nothing waits.
+func (o *outbox) nextWrite(out []slice) ([]slice, error) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if o.err != nil {
@@ -276,7 +276,7 @@ func (o *outbox) run(conn net.Conn, timeout time.Duration) error {
 		for {
 			runtime.Gosched() // those who are about to put something come first, at no cost when there are none
 			var err error
-			if batch, err = o.take(batch[:0]); err != nil {
+			if batch, err = o.nextWrite(batch[:0]); err != nil {
 				return err
 			}
 			if len(batch) == 0 {

@@ -165,7 +165,7 @@ func (s *served) question(in incoming) {
 	} else if cmd, err = d.request(op); err != nil {
 		t.cfg.Logger.Warn("raft message", "from", s.from, "error", err)
 	} else {
-		err = g.take(request{cmd: cmd, at: time.Now(), conn: s, id: in.exchange}, len(in.payload))
+		err = g.admit(request{cmd: cmd, at: time.Now(), conn: s, id: in.exchange}, len(in.payload))
 	}
 	if err != nil {
 		t.counts.noRoom(err)

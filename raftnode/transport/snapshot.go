@@ -190,7 +190,7 @@ func (t *Transport) serveSnapshot(nc net.Conn, r *bufio.Reader, from string) {
 		defer close(stopped)
 		t.pings(nc, stop)
 	}()
-	resp, err := t.takeSnapshot(nc, &in, m.payload, from)
+	resp, err := t.installSnapshot(nc, &in, m.payload, from)
 	close(stop)
 	<-stopped
 	nc.SetWriteDeadline(time.Now().Add(t.cfg.IOTimeout))
@@ -218,7 +218,7 @@ func (t *Transport) pings(nc net.Conn, stop <-chan struct{}) {
 	}
 }
 
-func (t *Transport) takeSnapshot(nc net.Conn, in *frames, question []byte, from string) (any, error) {
+func (t *Transport) installSnapshot(nc net.Conn, in *frames, question []byte, from string) (any, error) {
 	d := decoder{b: question, sender: []byte(from)}
 	op, key := d.address()
 	g := t.group(key)

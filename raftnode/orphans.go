@@ -1,0 +1,173 @@
+package raftnode
+
+import (
+	"maps"
+	"time"
+
+	"github.com/hashicorp/raft"
+)
+
+// groupFacts is what a round of elections knows of one replica.
+type groupFacts struct {
+	leads  bool // for its owner
+	gaveUp bool // its raft leads, and its owner was told otherwise, see giveUp
+	leader leaderFact
+
+	isolated    bool // this node reaches no majority, and the group is not spared
+	alone       bool // this node reaches no other member
+	hangs       bool // this node's disk
+	replaceable bool // the other members that this node reaches are a majority
+}
+
+// leaderFact says which leader raft knows.
+type leaderFact int
+
+const (
+	leaderNone leaderFact = iota
+	leaderSelf            // elected a moment ago
+	leaderOther
+	leaderGone // a majority misses it, it has resigned, or its process was started anew
+)
+
+// duty is what a round does about one replica.
+type duty string
+
+const (
+	dutyLead         duty = "lead on"
+	dutyStepDown     duty = "step down without a majority"
+	dutyGiveUp       duty = "give up for the owner"
+	dutyAwaitDisk    duty = "await the disk"
+	dutyStepDownLate duty = "step down after giving up"
+	dutyFollow       duty = "follow"
+	dutyAwaitChange  duty = "await the disk or a peer"
+	dutyElect        duty = "ask the members, and elect"
+)
+
+// lost reports whether the leader that raft knows is of no use to this replica.
+func (f groupFacts) lost() bool {
+	return f.leader == leaderGone || f.leader == leaderOther && f.isolated
+}
+
+// duty is the whole rule. The first case that holds decides.
+func (f groupFacts) duty() duty {
+	switch {
+	case f.leads && f.isolated:
+		return dutyStepDown
+	case f.leads && f.hangs && f.replaceable: // raft may wait for the disk, and hear nothing
+		return dutyGiveUp
+	case f.leads:
+		return dutyLead
+	case f.gaveUp && f.hangs:
+		return dutyAwaitDisk
+	case f.gaveUp: // no other node leads yet, or raft has not heard of it
+		return dutyStepDownLate
+	case f.leader != leaderNone && !f.lost():
+		return dutyFollow
+	case f.hangs || f.alone: // it could not write its vote, or get another; both end with an event
+		return dutyAwaitChange
+	}
+	return dutyElect
+}
+
+func (g *Group) facts(peers peerView, members []string) groupFacts {
+	f := groupFacts{
+		leads:       g.Leadership().Role != Follower,
+		gaveUp:      g.leadership.gaveUp.Load() && g.raft.State() == raft.Leader,
+		isolated:    peers.isolated(members) && !g.spared(),
+		alone:       peers.alone(members),
+		hangs:       peers.hangs,
+		replaceable: peers.replaceable(members),
+	}
+	switch _, id := g.raft.LeaderWithID(); {
+	case id == "":
+	case string(id) == peers.self:
+		f.leader = leaderSelf
+	case peers.agreed(string(id), members) || g.leaderRestarted(string(id)):
+		f.leader = leaderGone
+	default:
+		f.leader = leaderOther
+	}
+	return f
+}
+
+// findOrphans carries out each group's duty, and lists the groups whose members must be asked.
+func (e *elections) findOrphans(now time.Time, groups []*Group) (asking []*Group) {
+	peers := e.node.detector.view()
+	for _, g := range groups {
+		members := g.Members()
+		if len(members) == 0 { // it waits to be let in
+			continue
+		}
+		// The outage may have begun since the view was copied.
+		if g.election.needed.Load() && !e.node.CutOff(members) {
+			g.election.needed.Store(false)
+		}
+		if e.carryOut(now, g, g.facts(peers, members)) {
+			asking = append(asking, g)
+		}
+	}
+	// Closed groups are forgotten.
+	maps.DeleteFunc(e.orphans, func(g *Group, _ *orphan) bool { return g.ctx.Err() != nil })
+	return asking
+}
+
+// carryOut does the group's duty, and reports whether its members must be asked.
+func (e *elections) carryOut(now time.Time, g *Group, f groupFacts) (ask bool) {
+	if !f.leads && !f.gaveUp {
+		g.leadership.loseLeader(f.lost())
+	}
+	switch f.duty() {
+	case dutyElect:
+		return e.orphaned(now, g, f.leader == leaderNone)
+	case dutyStepDown:
+		g.aside(func() { g.stepDown("isolated") })
+	case dutyGiveUp:
+		g.leadership.giveUp()
+	case dutyStepDownLate:
+		g.aside(func() { g.stepDown(diskHangs) })
+		fallthrough
+	case dutyAwaitDisk:
+		e.lagging = true // looked at again soon
+	case dutyFollow:
+		misses, long := g.lagging(now)
+		e.lagging = e.lagging || misses
+		ask = long && !g.lacksRoom(now)
+	}
+	e.found(g)
+	return ask
+}
+
+// found forgets a group that is no orphan.
+func (e *elections) found(g *Group) {
+	delete(e.orphans, g)
+	g.election.queued.Store(false)
+}
+
+// orphaned lists the group as an orphan, and reports whether it is time to ask its members.
+func (e *elections) orphaned(now time.Time, g *Group, leaderless bool) (ask bool) {
+	if e.orphans[g] == nil {
+		e.orphans[g] = &orphan{since: now}
+		if leaderless && g.raft.State() == raft.Candidate { // it was told to campaign, and has just begun
+			e.orphans[g].begin(now)
+		}
+	}
+	view := g.Leadership()
+	return !leaderless || view.Changes == 0 || now.Sub(view.Since) >= electionGrace
+}
+
+// resigned, as the value of followed, means that the process which raft takes for the leader's
+// leads this group no longer.
+const resigned = 1 << 1 // a process is an odd number
+
+// leaderRestarted reports whether the leader's process was started anew since this replica began to
+// follow it.
+func (g *Group) leaderRestarted(leader string) bool {
+	now := g.node.detector.processOf(leader)
+	if g.election.followed.Load() == resigned {
+		return true
+	}
+	if now == 0 || g.election.followed.CompareAndSwap(0, now) {
+		return false
+	}
+	return g.election.followed.Load() != now
+}

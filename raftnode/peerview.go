@@ -1,0 +1,126 @@
+package raftnode
+
+import (
+	"slices"
+	"time"
+)
+
+// peerView is a copy of what the detector knows at one moment. Its questions are pure, so their
+// answers fit one another.
+type peerView struct {
+	self    string
+	hangs   bool          // this node's own disk
+	silence time.Duration // Timing.Silence: what a peer has said counts for so long
+	peers   []peerFacts
+}
+
+type peerFacts struct {
+	id      string
+	reached bool          // it answers this node
+	missed  bool          // it does not, and had the time to
+	heard   time.Time     // when the last answered probe was sent
+	misses  []string      // the nodes that it thinks gone; itself if its disk hangs
+	age     time.Duration // of misses
+}
+
+func (d *detector) view() peerView {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	v := peerView{d.node.ServerID(), d.hangs, d.node.cfg.Timing.Silence, make([]peerFacts, 0, len(d.peers))}
+	for id, p := range d.peers {
+		v.peers = append(v.peers, peerFacts{id, !p.gone, d.missedLocked(p), p.heard, p.view, time.Since(p.viewed)})
+	}
+	return v
+}
+
+// of returns the zero value for a server that is not watched.
+func (v peerView) of(id string) peerFacts {
+	for _, p := range v.peers {
+		if p.id == id {
+			return p
+		}
+	}
+	return peerFacts{}
+}
+
+// count returns how many of the peers among the members ok accepts.
+func (v peerView) count(members []string, ok func(peerFacts) bool) (n int) {
+	for _, p := range v.peers {
+		if ok(p) && slices.Contains(members, p.id) {
+			n++
+		}
+	}
+	return n
+}
+
+func majority(members int) int { return members/2 + 1 }
+
+// quiet reports whether no node is gone, for this node or for any peer.
+func (v peerView) quiet() bool {
+	return !v.hangs && !slices.ContainsFunc(v.peers, func(p peerFacts) bool { return !p.reached || len(p.misses) > 0 })
+}
+
+// agreed reports whether a majority of the members thinks that the node is gone.
+func (v peerView) agreed(id string, members []string) bool {
+	n := v.count(members, func(p peerFacts) bool { return p.id != id && p.age < v.silence && slices.Contains(p.misses, id) })
+	if v.of(id).missed && slices.Contains(members, v.self) {
+		n++
+	}
+	return n >= majority(len(members))
+}
+
+// isolated reports whether this node misses so many members that it reaches no majority.
+func (v peerView) isolated(members []string) bool {
+	return len(members)-v.count(members, func(p peerFacts) bool { return p.missed }) < majority(len(members))
+}
+
+// alone reports whether there are other members, and this node misses them all.
+func (v peerView) alone(members []string) bool {
+	missed := v.count(members, func(p peerFacts) bool { return p.missed })
+	return missed > 0 && missed == v.count(members, func(peerFacts) bool { return true })
+}
+
+// replaceable reports whether this node reaches a majority of the members without counting itself.
+func (v peerView) replaceable(members []string) bool {
+	return v.count(members, func(p peerFacts) bool { return p.reached }) >= majority(len(members))
+}
+
+// isolatedSince returns when this node last heard a majority of the members, or began if that is
+// later.
+func (v peerView) isolatedSince(members []string, began time.Time) time.Time {
+	var heard []time.Time
+	for _, id := range members {
+		if p := v.of(id); p.missed {
+			heard = append(heard, p.heard)
+		}
+	}
+	slices.SortFunc(heard, time.Time.Compare)
+	if spare := len(members) - majority(len(members)); len(heard) > spare && heard[spare].After(began) {
+		return heard[spare]
+	}
+	return began
+}
+
+func (v peerView) reach(id string) Reach {
+	about, fresh := v.of(id), 2*v.silence
+	if !about.reached && !about.missed {
+		return Reach{}
+	}
+	r := Reach{Known: true, Last: about.heard, Hangs: about.age < fresh && slices.Contains(about.misses, id)}
+	add := func(by string, misses bool) {
+		if misses {
+			r.Missed = append(r.Missed, by)
+		} else {
+			r.Heard = append(r.Heard, by)
+		}
+	}
+	add(v.self, about.missed)
+	for _, p := range v.peers {
+		if p.id != id && p.reached && p.age < fresh {
+			add(p.id, slices.Contains(p.misses, id))
+		}
+	}
+	slices.Sort(r.Missed)
+	slices.Sort(r.Heard)
+	return r
+}
