@@ -1,79 +1,75 @@
 package node
 
 import (
-	"math"
 	"os"
 	"runtime"
 	"runtime/debug"
 	"runtime/metrics"
 	"sync"
+	"time"
 )
-
-// headroom is how much garbage may gather before it is collected, in a process where little lives.
-// Go's default collects whenever as much was allocated as lives: a node with one busy store keeps
-// 15 MB and would collect some times a second. Where more than headroom lives, the default holds.
-const headroom = 64 << 20
 
 const (
-	leastPercent = 100 // Go's default
-	mostPercent  = 1600
+	// headroom is how much garbage may gather where little lives. By Go's default a node with one
+	// busy store would collect several times a second. No fixed percentage does it: 400 would let a
+	// node with thousands of stores take five times what lives.
+	headroom                  = 64 << 20
+	leastPercent, mostPercent = 100, 1600
+
+	quietAfter  = 20 * time.Second // without a collection; then unused memory goes back to the system
+	worthGiving = 16 << 20         // bytes
 )
 
-var tuneOnce sync.Once
-
-// tuneGC keeps the process's GOGC at what headroom wants, after every collection anew, and has what
-// is not used given back while the process is quiet. It does nothing when the environment sets
-// GOGC. Nodes of one process share it.
-func tuneGC() {
-	tuneOnce.Do(func() {
-		if os.Getenv("GOGC") == "" {
-			debug.SetGCPercent(mostPercent)
-			retuneGC(mostPercent)
-			go giveBack() // ends with the process
+// tuneGC tunes the collector of the process, unless the environment sets GOGC.
+var tuneGC = sync.OnceFunc(func() {
+	if os.Getenv("GOGC") != "" {
+		return
+	}
+	quiet := time.NewTicker(quietAfter)
+	debug.SetGCPercent(mostPercent)
+	retuneGC(mostPercent, quiet)
+	go func() { // ends with the process
+		for range quiet.C {
+			if unusedBytes() >= worthGiving {
+				debug.FreeOSMemory()
+			}
 		}
-	})
+	}()
+})
+
+// retuneGC sets the percentage and restarts quiet after every collection. A timer would be too late
+// for a heap that grows fast.
+func retuneGC(percent int, quiet *time.Ticker) {
+	runtime.AddCleanup(new(*byte), func(percent int) { // the next collection frees the object
+		quiet.Reset(quietAfter)
+		if next := gcPercent(scannedBytes()); max(next-percent, percent-next) > percent/8 {
+			debug.SetGCPercent(next) // stops the world for a moment
+			percent = next
+		}
+		retuneGC(percent, quiet)
+	}, percent)
 }
 
-// collected is an object that nothing holds: its cleanup tells of a collection.
-type collected struct{ _ *collected }
-
-// retuneGC sets the percentage after the next collection, and so on. It holds no goroutine.
-func retuneGC(now int) {
-	runtime.AddCleanup(new(collected), func(int) {
-		next := gcPercent(scanned())
-		if math.Abs(float64(next-now)) > float64(now)/8 { // setting it stops the world for a moment
-			debug.SetGCPercent(next)
-			now = next
-		}
-		retuneGC(now)
-	}, 0)
-}
-
-// gcPercent is what lets headroom gather on top of what lives.
-func gcPercent(lives uint64) int {
+// gcPercent lets headroom gather on top of what lives, or as much as lives where that is more.
+func gcPercent(lives int64) int {
 	return int(max(leastPercent, min(mostPercent, headroom*100/max(lives, 1))))
 }
 
-// scanned is what GOGC is a percentage of: what the last collection found alive, and what it looked
-// through besides.
-func scanned() (sum uint64) {
-	for _, v := range readMetrics("/gc/heap/live:bytes", "/gc/scan/stack:bytes", "/gc/scan/globals:bytes") {
-		sum += v
-	}
-	return sum
+// scannedBytes is what GOGC is a percentage of.
+func scannedBytes() int64 {
+	return bytesOf("/gc/heap/live") + bytesOf("/gc/scan/stack") + bytesOf("/gc/scan/globals")
 }
 
-// readMetrics returns what the runtime says; 0 for what it does not know.
-func readMetrics(names ...string) []uint64 {
-	s, values := make([]metrics.Sample, len(names)), make([]uint64, len(names))
-	for i, name := range names {
-		s[i].Name = name
+// unusedBytes is the garbage, and what the runtime retains for objects to come.
+func unusedBytes() int64 {
+	return bytesOf("/memory/classes/heap/free") + bytesOf("/memory/classes/heap/objects") - bytesOf("/gc/heap/live")
+}
+
+// bytesOf returns a metric of the runtime; 0 if it is unknown.
+func bytesOf(metric string) int64 {
+	s := []metrics.Sample{{Name: metric + ":bytes"}}
+	if metrics.Read(s); s[0].Value.Kind() != metrics.KindUint64 {
+		return 0
 	}
-	metrics.Read(s)
-	for i := range s {
-		if s[i].Value.Kind() == metrics.KindUint64 {
-			values[i] = s[i].Value.Uint64()
-		}
-	}
-	return values
+	return int64(s[0].Value.Uint64())
 }

@@ -9,14 +9,14 @@ import (
 
 func TestGCPercent(t *testing.T) {
 	for _, row := range []struct {
-		lives uint64
+		lives int64
 		want  int
 	}{{0, mostPercent}, {1 << 20, mostPercent}, {16 << 20, 400}, {32 << 20, 200}, {64 << 20, 100}, {1 << 30, 100}} {
 		if got := gcPercent(row.lives); got != row.want {
 			t.Errorf("with %d bytes alive: %d, want %d", row.lives, got, row.want)
 		}
 	}
-	if scanned() == 0 {
+	if scannedBytes() == 0 {
 		t.Error("the runtime does not say what lives: its metrics have other names now")
 	}
 }
@@ -25,7 +25,7 @@ func TestGCPercent(t *testing.T) {
 func TestGCPercentFollows(t *testing.T) {
 	before := debug.SetGCPercent(mostPercent)
 	defer debug.SetGCPercent(before)
-	retuneGC(mostPercent)
+	retuneGC(mostPercent, time.NewTicker(quietAfter))
 	kept := make([]byte, 2*headroom)
 	deadline := time.Now().Add(20 * time.Second)
 	for {
@@ -40,4 +40,17 @@ func TestGCPercentFollows(t *testing.T) {
 		}
 	}
 	runtime.KeepAlive(kept)
+}
+
+// Garbage counts as unused until it is given back.
+func TestUnusedBytes(t *testing.T) {
+	defer debug.SetGCPercent(debug.SetGCPercent(-1)) // the garbage stays until it is given back
+	for range 2 * worthGiving >> 20 {
+		runtime.KeepAlive(make([]byte, 1<<20))
+	}
+	before := unusedBytes()
+	debug.FreeOSMemory()
+	if after := unusedBytes(); before < worthGiving || after >= worthGiving {
+		t.Errorf("%d bytes are unused, and %d once they are given back", before, after)
+	}
 }
