@@ -16,6 +16,7 @@ import (
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/internal/disk"
+	"github.com/quorate/quorate/internal/watch"
 )
 
 // Submission is a change that this node has accepted, to write it when it can.
@@ -53,7 +54,7 @@ type Outbox struct {
 	mu      sync.Mutex // guards what follows
 	next    uint64
 	kept    []*Submission // in their order
-	decided chan struct{} // closed and replaced when one of them is
+	decided watch.Signal  // a submission is written or refused
 }
 
 // Bounds of an outbox, and times.
@@ -72,7 +73,7 @@ const (
 
 // OpenOutbox reads what the directory has; it is made if it is not there.
 func OpenOutbox(dir string, now func() time.Time, log *slog.Logger) (*Outbox, error) {
-	o := &Outbox{dir: dir, log: log, now: now, came: make(chan struct{}, 1), decided: make(chan struct{})}
+	o := &Outbox{dir: dir, log: log, now: now, came: make(chan struct{}, 1)}
 	if err := os.MkdirAll(dir, 0o750); err != nil {
 		return nil, err
 	}
@@ -237,19 +238,10 @@ func isFinal(err *api.Error) bool { return err.Code >= 400 && err.Code < 500 && 
 
 // Flush returns when no submission waits, or ctx is done. Run must be under way.
 func (o *Outbox) Flush(ctx context.Context) {
-	for {
-		o.mu.Lock()
-		decided := o.decided
-		o.mu.Unlock()
-		if _, waits := o.first(); !waits {
-			return
-		}
-		select {
-		case <-decided:
-		case <-ctx.Done():
-			return
-		}
-	}
+	o.decided.Wait(ctx, func() bool {
+		_, waits := o.first()
+		return !waits
+	})
 }
 
 func (o *Outbox) first() (Submission, bool) {
@@ -291,8 +283,7 @@ func (o *Outbox) finish(s Submission, refused *api.Error) *api.Error {
 	} else {
 		o.kept = slices.Delete(o.kept, i, i+1)
 	}
-	close(o.decided)
-	o.decided = make(chan struct{})
+	o.decided.Notify()
 	o.mu.Unlock()
 	o.forget()
 	return nil

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/internal/watch"
 	"github.com/quorate/quorate/stores"
 )
 
@@ -62,9 +63,9 @@ type Service struct {
 
 	mu      sync.Mutex // guards what follows
 	view    *projection
-	parted  []api.Event   // the beginning of a transaction whose end has not been read yet
-	changed chan struct{} // closed and replaced when view changes
-	opened  uint64        // position whose stores have been reconciled
+	parted  []api.Event  // the beginning of a transaction whose end has not been read yet
+	changed watch.Signal // view changes
+	opened  uint64       // position whose stores have been reconciled
 	// What has changed since the stores were reconciled last: these names, or who is in the cluster,
 	// and with it all.
 	touched map[string]bool
@@ -85,7 +86,7 @@ func Start(cfg Config) (*Service, error) {
 		cfg.OnUsers = func(*Users) {}
 	}
 	s := &Service{
-		cfg: cfg, ctx: ctx, cancel: cancel, view: newProjection(cfg.Founders), changed: make(chan struct{}), look: make(chan struct{}, 1),
+		cfg: cfg, ctx: ctx, cancel: cancel, view: newProjection(cfg.Founders), look: make(chan struct{}, 1),
 		touched: make(map[string]bool), roster: true,
 	}
 	s.view.members.auth.Required = cfg.RequireUsers
@@ -195,7 +196,7 @@ func (s *Service) apply(events []api.Event) error {
 	if s.users.Load() != nil { // else they are told once the local state is read
 		s.announceUsers(stores)
 	}
-	s.announceLocked()
+	s.changed.Notify()
 	return nil
 }
 
@@ -232,13 +233,8 @@ func (s *Service) reconcile() {
 	}
 	s.mu.Lock()
 	s.opened = position
-	s.announceLocked()
+	s.changed.Notify()
 	s.mu.Unlock()
-}
-
-func (s *Service) announceLocked() {
-	close(s.changed)
-	s.changed = make(chan struct{})
 }
 
 // Close stops following. The stores stay as they are; the manager closes them.
@@ -288,7 +284,7 @@ func (s *Service) Settled(ctx context.Context, position uint64) *api.Error {
 func (s *Service) waitFor(ctx context.Context, ok func() bool) *api.Error {
 	for {
 		s.mu.Lock()
-		done, changed := ok(), s.changed
+		done, changed := ok(), s.changed.Next()
 		s.mu.Unlock()
 		if done {
 			return nil

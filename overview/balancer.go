@@ -18,7 +18,7 @@ const (
 )
 
 // balancer moves leaderships, one after the other, as long as this node watches.
-func (s *Service) balancer(ctx context.Context, w *watch) {
+func (s *Service) balancer(ctx context.Context, w *watcher) {
 	for ctx.Err() == nil {
 		pause(ctx, lookEvery)
 		if !w.whole() || s.cfg.Settings().Balance == api.BalanceOff && !w.asked() {
@@ -65,7 +65,7 @@ func (s *Service) move(ctx context.Context, moves []api.Move) bool {
 	return true
 }
 
-func (w *watch) asked() bool {
+func (w *watcher) asked() bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.now
@@ -73,7 +73,7 @@ func (w *watch) asked() bool {
 
 // plan says which leaderships are to move. reason says why none may now. at leaves out the waiting
 // times, as somebody asks for it.
-func (s *Service) plan(w *watch, at bool) (moves []api.Move, reason string) {
+func (s *Service) plan(w *watcher, at bool) (moves []api.Move, reason string) {
 	now, settings := s.cfg.Now(), s.cfg.Settings()
 	after := settings.BalanceAfter()
 	prefer := make(map[string][]string)

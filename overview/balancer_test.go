@@ -10,7 +10,7 @@ import (
 
 // Who asks for the balance gets it at once, however seldom it is looked at otherwise.
 func TestBalanceIsNotWaitedFor(t *testing.T) {
-	w := &watch{wish: make(chan struct{}, 1)}
+	w := &watcher{wish: make(chan struct{}, 1)}
 	w.settled.Store(true)
 	s := New()
 	s.watch = w

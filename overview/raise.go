@@ -15,8 +15,7 @@ func (s *Service) raise(at *Situation, spread func(), publish bool) {
 	raised, cleared := s.alarms.look(at)
 	if len(raised)+len(cleared) > 0 {
 		s.alarms.Version++
-		close(s.other)
-		s.other = make(chan struct{})
+		s.other.Notify()
 	}
 	s.mu.Unlock()
 	if len(raised)+len(cleared) == 0 {
@@ -40,7 +39,7 @@ func (s *Service) announce(state string, alerts []api.Alert, publish bool) {
 
 // spread returns when every node that follows has the newest alerts, or has had the time to take
 // them.
-func (s *Service) spread(ctx context.Context, w *watch) {
+func (s *Service) spread(ctx context.Context, w *watcher) {
 	ctx, cancel := context.WithTimeout(ctx, spreadWithin)
 	defer cancel()
 	s.mu.Lock()

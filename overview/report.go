@@ -5,6 +5,8 @@ import (
 	"math/rand/v2"
 	"sync"
 	"time"
+
+	"github.com/quorate/quorate/internal/watch"
 )
 
 // Claim is what a node says of a store that it leads.
@@ -64,7 +66,7 @@ type ledger struct {
 	mu      sync.Mutex // guards what follows
 	seq     uint64
 	entries map[string]ledgerEntry // by store; those that are over stay until the store is forgotten
-	changed chan struct{}          // closed and replaced when seq grows
+	changed watch.Signal           // seq grows
 }
 
 type ledgerEntry struct {
@@ -73,7 +75,7 @@ type ledgerEntry struct {
 }
 
 func newLedger() *ledger {
-	return &ledger{process: rand.Uint64() | 1, entries: make(map[string]ledgerEntry), changed: make(chan struct{})}
+	return &ledger{process: rand.Uint64() | 1, entries: make(map[string]ledgerEntry)}
 }
 
 // note takes a change of what this node leads.
@@ -86,8 +88,7 @@ func (l *ledger) note(c Claim) {
 	}
 	l.seq++
 	l.entries[c.Store] = ledgerEntry{l.seq, c}
-	close(l.changed)
-	l.changed = make(chan struct{})
+	l.changed.Notify()
 }
 
 // report waits for a change after what was asked for, until ctx is done, and returns it.
@@ -95,7 +96,7 @@ func (l *ledger) report(ctx context.Context, q reportQuestion) Report {
 	for {
 		l.mu.Lock()
 		if q.Process == l.process && q.Seq == l.seq {
-			changed := l.changed
+			changed := l.changed.Next()
 			l.mu.Unlock()
 			select {
 			case <-changed:

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/internal/watch"
 )
 
 // Config is what a Service needs of its node.
@@ -58,17 +59,17 @@ type Service struct {
 
 	mu     sync.Mutex // guards what follows
 	alarms alarms
-	heard  time.Time     // when the copy was known to be new last
-	by     string        // the node that watches
-	watch  *watch        // nil unless this node does
-	other  chan struct{} // closed and replaced when other alerts are raised
-	spoke  bool          // it has published alerts then; run's own, too
-	looked time.Time     // when the node looked for itself last, as none watches; run's own
+	heard  time.Time    // when the copy was known to be new last
+	by     string       // the node that watches
+	watch  *watcher     // nil unless this node does
+	other  watch.Signal // other alerts are raised
+	spoke  bool         // it has published alerts then; run's own, too
+	looked time.Time    // when the node looked for itself last, as none watches; run's own
 }
 
 // New returns a service that Start starts. Leads may be called before.
 func New() *Service {
-	return &Service{ledger: newLedger(), view: newView(), other: make(chan struct{})}
+	return &Service{ledger: newLedger(), view: newView()}
 }
 
 // Start begins to watch or to follow, until Close.
@@ -203,7 +204,7 @@ func (s *Service) Answer(ctx context.Context, what string, question []byte) (any
 	if s.watch != nil && q.Told != nil {
 		s.alarms.add(q.Told)
 	}
-	w, other, now := s.watch, s.other, s.alarms.Version
+	w, other, now := s.watch, s.other.Next(), s.alarms.Version
 	s.mu.Unlock()
 	if w == nil {
 		return nil, errNotWatching

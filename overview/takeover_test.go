@@ -178,9 +178,7 @@ func TestNobodyWatches(t *testing.T) {
 	for _, name := range []string{"n4", "n5"} {
 		for {
 			node := c.all[name]
-			node.mu.Lock()
-			other := node.other
-			node.mu.Unlock()
+			other := node.other.Next()
 			if now := node.Alerts(); now.By == "" && len(now.Alerts) == 2 {
 				break
 			}
@@ -231,7 +229,7 @@ func TestAStoreMadeAnewHasNotMoved(t *testing.T) {
 		anew, dropped bool
 		moves         int
 	}{"one store": {false, false, 7}, "another one each time": {true, false, 1}, "dropped in between": {true, true, 0}} {
-		s, w := New(), newWatch()
+		s, w := New(), newWatcher()
 		s.cfg = Config{Now: time.Now, Nodes: func() []api.NodeInfo { return nodes }, Publish: func([]string, any) {}}
 		s.view.begin(1)
 		w.nodes["n1"], w.nodes["n2"] = &watched{heard: true}, &watched{heard: true}

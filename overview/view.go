@@ -8,6 +8,7 @@ import (
 	"sync"
 
 	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/internal/watch"
 )
 
 // view is who leads what, with a number for each change.
@@ -21,7 +22,7 @@ type view struct {
 	order    []viewChange      // the changes that made the stores as they are, oldest first, and some that are over
 	// Of the stores that were dropped up to this change nothing is remembered.
 	forgotten uint64
-	changed   chan struct{} // closed and replaced at each change
+	changed   watch.Signal
 }
 
 type viewChange struct {
@@ -38,7 +39,7 @@ type viewEntry struct {
 const remembered = 1000
 
 func newView() *view {
-	return &view{stores: make(map[string]viewEntry), leads: make(map[string]int), changed: make(chan struct{})}
+	return &view{stores: make(map[string]viewEntry), leads: make(map[string]int)}
 }
 
 // put takes a store in, by the newest change; mu is held, as for what follows.
@@ -101,8 +102,7 @@ func (v *view) begin(term uint64) {
 
 func (v *view) announce() {
 	v.listed = nil
-	close(v.changed)
-	v.changed = make(chan struct{})
+	v.changed.Notify()
 }
 
 // set notes how a store is. It returns the change's revision, or false when nothing has changed.
@@ -203,7 +203,7 @@ func (v *view) listLocked() []api.StoreLeader {
 func (v *view) wait(ctx context.Context, after *api.Revision) *api.LeadersResponse {
 	for {
 		v.mu.Lock()
-		now, changed := v.revision, v.changed
+		now, changed := v.revision, v.changed.Next()
 		v.mu.Unlock()
 		// Who was at another node may have seen more than this one has.
 		if after == nil || after.Term < now.Term || after.Term == now.Term && after.N < now.N {

@@ -29,8 +29,8 @@ const (
 	spreadWithin = time.Second
 )
 
-// watch is what the node that watches knows beyond the view.
-type watch struct {
+// watcher is what the node that watches knows beyond the view.
+type watcher struct {
 	began   time.Time
 	settled atomic.Bool // each node that is up has reported once
 
@@ -54,7 +54,7 @@ type moves struct {
 }
 
 // has notes which alerts a node has.
-func (w *watch) has(node string, version uint64) {
+func (w *watcher) has(node string, version uint64) {
 	w.mu.Lock()
 	w.alarms[node] = version
 	w.mu.Unlock()
@@ -73,10 +73,10 @@ type watched struct {
 }
 
 // whole reports whether the first reports are there, or were waited for long enough.
-func (w *watch) whole() bool { return w.settled.Load() || time.Since(w.began) > settleFor }
+func (w *watcher) whole() bool { return w.settled.Load() || time.Since(w.began) > settleFor }
 
-func newWatch() *watch {
-	return &watch{
+func newWatcher() *watcher {
+	return &watcher{
 		began: time.Now(), nodes: make(map[string]*watched), dirty: make(map[string]bool),
 		moved: make(map[string]moves), alarms: make(map[string]uint64), told: make(chan struct{}, 1), starts: make(map[string][]time.Time),
 		kick: make(chan struct{}, 1), wish: make(chan struct{}, 1),
@@ -89,7 +89,7 @@ func (s *Service) lead(ctx context.Context, term uint64) {
 	defer cancel()
 	s.view.begin(term)
 	s.spoke = false
-	w := newWatch()
+	w := newWatcher()
 	s.mu.Lock()
 	s.watch, s.by = w, s.cfg.Self
 	s.mu.Unlock()
@@ -140,7 +140,7 @@ func (s *Service) lead(ctx context.Context, term uint64) {
 }
 
 // pull asks a node for its reports, one after the other.
-func (s *Service) pull(ctx context.Context, w *watch, name, serverID string) {
+func (s *Service) pull(ctx context.Context, w *watcher, name, serverID string) {
 	var q reportQuestion
 	for ctx.Err() == nil {
 		r, err := s.report(ctx, serverID, q)
@@ -175,7 +175,7 @@ func (s *Service) report(ctx context.Context, serverID string, q reportQuestion)
 	return r, json.Unmarshal(raw, &r)
 }
 
-func (w *watch) take(name string, r Report, now time.Time) {
+func (w *watcher) take(name string, r Report, now time.Time) {
 	w.mu.Lock()
 	n := w.nodes[name]
 	if n != nil && r.Whole { // what it led before it was started anew
@@ -211,7 +211,7 @@ func within(times []time.Time, now time.Time, d time.Duration) []time.Time {
 }
 
 // news returns the records of the stores of which nodes have said something new.
-func (s *Service) news(w *watch) (records []api.StoreRecord) {
+func (s *Service) news(w *watcher) (records []api.StoreRecord) {
 	w.mu.Lock()
 	dirty := w.dirty
 	w.dirty = make(map[string]bool)
@@ -226,7 +226,7 @@ func (s *Service) news(w *watch) (records []api.StoreRecord) {
 
 // merge brings the view of these stores up to date: a store is led by the node that is up and says so
 // of the newest term. all says that there are no others.
-func (s *Service) merge(w *watch, records []api.StoreRecord, all bool) {
+func (s *Service) merge(w *watcher, records []api.StoreRecord, all bool) {
 	now := s.cfg.Now()
 	up := make(map[string]bool)
 	for _, n := range s.cfg.Nodes() {
@@ -279,7 +279,7 @@ func (s *Service) merge(w *watch, records []api.StoreRecord, all bool) {
 }
 
 // tell puts a store into the view, and publishes it when that is a change. w.mu is held.
-func (s *Service) tell(w *watch, l api.StoreLeader, incarnation uint64, now time.Time) {
+func (s *Service) tell(w *watcher, l api.StoreLeader, incarnation uint64, now time.Time) {
 	old, known := s.view.leaderOf(l.Store)
 	l, revision, changed := s.view.set(l)
 	if !changed {
@@ -299,7 +299,7 @@ func (s *Service) tell(w *watch, l api.StoreLeader, incarnation uint64, now time
 }
 
 // alert raises and clears alerts.
-func (s *Service) alert(ctx context.Context, w *watch) {
+func (s *Service) alert(ctx context.Context, w *watcher) {
 	if !w.whole() {
 		return
 	}

@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/quorate/quorate/internal/watch"
 	"github.com/quorate/quorate/raftnode"
 	"github.com/quorate/quorate/raftnode/wal"
 )
@@ -26,7 +27,7 @@ type errands struct {
 	mu      sync.Mutex // guards what follows
 	all     map[wal.GroupID]*errand
 	running int
-	wake    chan struct{} // closed and replaced when an errand is added
+	wake    watch.Signal // an errand is added or done
 }
 
 // step does a part of an errand. It returns what comes next, or reports that it is to be repeated
@@ -46,7 +47,7 @@ type errand struct {
 }
 
 func newErrands() *errands {
-	return &errands{all: make(map[wal.GroupID]*errand), wake: make(chan struct{})}
+	return &errands{all: make(map[wal.GroupID]*errand)}
 }
 
 // begin has an errand carried out in the background. While one about the same replica is under way,
@@ -63,8 +64,7 @@ func (m *Manager) begin(spec Spec, first step) {
 		return
 	}
 	e.all[id] = &errand{spec: spec, step: first}
-	close(e.wake)
-	e.wake = make(chan struct{})
+	e.wake.Notify()
 	if e.running < errandsAtOnce {
 		e.running++
 		m.wg.Go(m.runErrands) // ends when there are none, or with Close
@@ -76,7 +76,7 @@ func (m *Manager) forgo(id wal.GroupID) {
 	for {
 		e := m.errands
 		e.mu.Lock()
-		t, wake := e.all[id], e.wake
+		t, wake := e.all[id], e.wake.Next()
 		if t == nil {
 			e.mu.Unlock()
 			return
@@ -163,7 +163,7 @@ func (e *errands) next(now time.Time) (t *errand, wait time.Duration, wake <-cha
 		e.running--
 		return nil, 0, nil
 	}
-	return nil, wait, e.wake
+	return nil, wait, e.wake.Next()
 }
 
 // ended notes what a step has said. When the errand is done, rest decides whether more is left.
@@ -176,8 +176,7 @@ func (e *errands) ended(t *errand, next step, again bool, rest step) {
 	}
 	if t.over || next == nil && !again {
 		delete(e.all, t.spec.group())
-		close(e.wake)
-		e.wake = make(chan struct{})
+		e.wake.Notify()
 		return
 	}
 	if next != nil {

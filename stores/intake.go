@@ -285,19 +285,12 @@ func (m *Manager) OpenOrCopy(ctx context.Context, spec Spec) (*Store, error) {
 	} else if f, ok := m.failure(spec); !ok || !f.isDamage() || m.irreparable(spec) != "" {
 		return nil, err
 	}
-	for {
-		m.mu.Lock()
-		s, changed := m.stores[spec.Name], m.changed
-		m.mu.Unlock()
-		if s != nil {
-			return s, nil
-		}
-		select {
-		case <-changed:
-		case <-ctx.Done():
-			return nil, ctx.Err()
-		}
-	}
+	var whole *Store
+	ended := m.changed.Wait(ctx, func() (open bool) {
+		whole, open = m.Get(spec.Name)
+		return open
+	})
+	return whole, ended
 }
 
 // Behind names the stores whose replicas here have missed entries for a while.

@@ -15,6 +15,7 @@ import (
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/internal/disk"
+	"github.com/quorate/quorate/internal/watch"
 	"github.com/quorate/quorate/raftnode"
 	"github.com/quorate/quorate/raftnode/wal"
 	"github.com/quorate/quorate/stores/fsm"
@@ -92,7 +93,7 @@ type Manager struct {
 	claimed  uint64                 // the sum
 	known    map[string]Spec        // all data stores, as Reconcile was told last; nil: it was not called
 	wanted   int                    // how many of them are to be open here
-	changed  chan struct{}          // closed and replaced when stores or failed change
+	changed  watch.Signal           // stores or failed change
 	closed   bool
 }
 
@@ -113,7 +114,7 @@ func NewManager(cfg Config) *Manager {
 	if cfg.Space == nil {
 		cfg.Space = func() (free, total uint64) { return diskBytes(cfg.Dir) }
 	}
-	m := &Manager{cfg: cfg, stores: make(map[string]*Store), failed: make(map[string]Failure), arriving: make(map[string]arrival), doubts: make(map[string]*doubt), claims: make(map[wal.GroupID]uint64), changed: make(chan struct{}), stop: make(chan struct{}),
+	m := &Manager{cfg: cfg, stores: make(map[string]*Store), failed: make(map[string]Failure), arriving: make(map[string]arrival), doubts: make(map[string]*doubt), claims: make(map[wal.GroupID]uint64), stop: make(chan struct{}),
 		errands: newErrands(), started: cfg.Now(),
 		shared: fsm.NewShared(fsm.Bounds{Flushes: flushSlots, Files: openFiles(descriptorLimit()), Unflushed: unflushed})}
 	m.space.measure, m.space.reserve, m.space.owed = cfg.Space, cfg.Reserve, m.shared.Unflushed
@@ -127,8 +128,7 @@ func NewManager(cfg Config) *Manager {
 }
 
 func (m *Manager) announceLocked() {
-	close(m.changed)
-	m.changed = make(chan struct{})
+	m.changed.Notify()
 	m.listed = nil
 }
 
@@ -149,7 +149,7 @@ func (m *Manager) Get(name string) (*Store, bool) {
 func (m *Manager) Wait(ctx context.Context, name string, incarnation uint64) (*Store, error) {
 	for {
 		m.mu.Lock()
-		s, failure, changed := m.stores[name], m.failed[name], m.changed
+		s, failure, changed := m.stores[name], m.failed[name], m.changed.Next()
 		spec, known := m.known[name]
 		_, arriving := m.arriving[name]
 		elsewhere := arriving || known && !m.here(spec)

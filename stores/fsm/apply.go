@@ -66,14 +66,14 @@ func (f *FSM) ApplyBatch(logs []*raft.Log) []any {
 // applyBatch returns no results when the FSM has failed, before or now; then nothing of the batch
 // is left.
 func (f *FSM) applyBatch(logs []*raft.Log) (results []any, appended []span, dirtied bool, err error) {
-	leave, err := f.enter()
+	release, err := f.acquire()
 	if err != nil {
 		if errors.Is(err, berrors.ErrDatabaseNotOpen) {
 			err = nil // closed; as after a failure, nothing is left of the batch
 		}
 		return nil, nil, false, err
 	}
-	defer leave()
+	defer release()
 	f.applying.Lock()
 	defer f.applying.Unlock()
 	f.mu.Lock()

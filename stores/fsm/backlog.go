@@ -14,7 +14,7 @@ func (f *FSM) Backlogs() (list []Backlog, last uint64, err error) {
 		return nil, f.LastPosition(), nil
 	}
 	f.file.RLock()
-	defer f.leave()
+	defer f.release()
 	if f.db == nil { // nothing was applied since it went to rest
 		return f.rested.backlogs, f.LastPosition(), nil
 	}

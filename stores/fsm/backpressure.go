@@ -21,36 +21,18 @@ func (s *Shared) count(more int64) {
 	}
 	s.unflushed.Add(more)
 	if more < 0 {
-		s.tell()
+		s.notifyRoom()
 	}
 }
 
 // Unflushed returns how many bytes all machines have applied that are not in their files yet.
 func (s *Shared) Unflushed() int64 { return s.unflushed.Load() }
 
-// tell has those who wait for room look again.
-func (s *Shared) tell() {
-	if s == nil || !s.crowded.Load() {
-		return
+// notifyRoom has waitRoom look again.
+func (s *Shared) notifyRoom() {
+	if s != nil {
+		s.room.Notify()
 	}
-	s.roomMu.Lock()
-	defer s.roomMu.Unlock()
-	if s.room != nil {
-		close(s.room)
-		s.room = nil
-		s.crowded.Store(false)
-	}
-}
-
-// told returns a channel that is closed by the next tell.
-func (s *Shared) told() <-chan struct{} {
-	s.roomMu.Lock()
-	defer s.roomMu.Unlock()
-	if s.room == nil {
-		s.room = make(chan struct{})
-		s.crowded.Store(true)
-	}
-	return s.room
 }
 
 // pressure is Pressure of all machines together.
@@ -65,12 +47,12 @@ func (s *Shared) pressure() float64 {
 // who apply, so it ends.
 func (s *Shared) waitRoom(f *FSM) {
 	for s.pressure() > 1 {
-		told := s.told() // before we look again: what becomes less afterwards tells us
+		room := s.room.Next()
 		s.relieve()
 		if s.pressure() <= 1 || f.ended() {
 			return
 		}
-		<-told
+		<-room
 	}
 }
 

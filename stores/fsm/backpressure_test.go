@@ -126,7 +126,7 @@ func TestPressureOfTheNode(t *testing.T) {
 	}
 	applied := make(chan bool, 1)
 	go func() { applied <- applyBytes(machines[2], 10) }() // ends when there is room
-	waitFor(t, "applying waits", shared.crowded.Load)
+	waitFor(t, "applying waits", blockedIn("(*Shared).waitRoom"))
 	if !applyBytes(prior, 10) || prior.unsynced() != 0 {
 		t.Error("the machine that all wait for waits")
 	}
@@ -150,7 +150,7 @@ func TestFailureEndsTheWaitForTheNodesRoom(t *testing.T) {
 	}
 	applied := make(chan bool, 1)
 	go func() { applied <- applyBytes(f, 10) }() // ends with the failure
-	waitFor(t, "applying waits", shared.crowded.Load)
+	waitFor(t, "applying waits", blockedIn("(*Shared).waitRoom"))
 	f.fail(errCrash)
 	if <-applied {
 		t.Error("a machine that failed applies")

@@ -77,13 +77,13 @@ func TestNothingIsWrittenAfterAFailedStep(t *testing.T) {
 		}
 		return nil
 	}
-	leave, err := f.enter()
+	release, err := f.acquire()
 	if err != nil {
 		t.Fatal(err)
 	}
 	_, err = f.sweepStep()
 	ended = f.failure()
-	leave()
+	release()
 	if !errors.Is(err, broken) || !errors.Is(ended, broken) {
 		t.Errorf("the step failed with %v, and then the machine has ended with %v", err, ended)
 	}
@@ -91,11 +91,11 @@ func TestNothingIsWrittenAfterAFailedStep(t *testing.T) {
 		t.Errorf("step %q after the failure", step)
 		return nil
 	}
-	leave, err = f.enter()
+	release, err = f.acquire()
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer leave()
+	defer release()
 	f.sweep.renewed.Store(true)
 	if n, more, err := f.punchStep(); n != 0 || more || err != nil {
 		t.Errorf("GiveBack: %d, %v, %v", n, more, err)

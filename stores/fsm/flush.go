@@ -43,18 +43,18 @@ func (f *FSM) flushInTurn() error {
 		return err
 	}
 	defer f.slot()()
-	leave := f.enterOpen()
-	if leave != nil && f.mapShort() {
-		leave()
+	release := f.acquireOpen()
+	if release != nil && f.mapShort() {
+		release()
 		if err := f.grow(); err != nil {
 			return err
 		}
-		leave = f.enterOpen()
+		release = f.acquireOpen()
 	}
-	if leave == nil {
+	if release == nil {
 		return nil
 	}
-	defer leave()
+	defer release()
 	return f.flush()
 }
 

@@ -17,6 +17,7 @@ import (
 	bolt "go.etcd.io/bbolt"
 
 	fsys "github.com/quorate/quorate/internal/disk"
+	"github.com/quorate/quorate/internal/watch"
 )
 
 // Config is what an FSM needs.
@@ -48,7 +49,7 @@ type FSM struct {
 	waking sync.Mutex // held by the one who opens the file of a machine that rests
 
 	file     sync.RWMutex // guards db, rested, reserved and streams' coming and going: Restore, grow, Rest and Close replace the file while nobody is in it
-	db       *bolt.DB     // nil while the machine rests and after Close; see enter
+	db       *bolt.DB     // nil while the machine rests and after Close; see acquire
 	rested   idleInfo     // from when it went to rest
 	reserved int64        // address space that the file's map has
 
@@ -62,13 +63,13 @@ type FSM struct {
 	mu      sync.RWMutex // guards what follows
 	room    *sync.Cond   // on mu: a flush ended
 	state   state
-	active  *memtable     // what is applied since the last flush began; nil: nothing
-	frozen  *memtable     // what is being flushed
-	dirty   bool          // there is something that no flush has begun to write
-	kicked  bool          // a flush runs in the background
-	changed chan struct{} // closed and replaced when events were appended or the state was restored
-	moved   chan struct{} // closed and replaced when applied moves
-	failed  error         // ends the replica; the first one
+	active  *memtable    // what is applied since the last flush began; nil: nothing
+	frozen  *memtable    // what is being flushed
+	dirty   bool         // there is something that no flush has begun to write
+	kicked  bool         // a flush runs in the background
+	changed watch.Signal // events were appended or the state was restored
+	moved   watch.Signal // applied moves
+	failed  error        // ends the replica; the first one
 	closed  bool
 	// replacing counts those who wait for the file to be theirs; meanwhile no snapshot stream is
 	// opened.
@@ -77,7 +78,7 @@ type FSM struct {
 
 	background sync.WaitGroup // flushes in the background
 	told       atomic.Bool    // OnFatal was called
-	uses       atomic.Uint64  // calls of enter
+	uses       atomic.Uint64  // calls of acquire
 	lastUse    atomic.Uint64  // Shared.opens at the last of them
 	pending    atomic.Uint64  // bytes in the active memtable
 	held       atomic.Uint64  // bytes in the frozen one
@@ -112,17 +113,17 @@ func Open(cfg Config) (*FSM, error) {
 	if err := os.Remove(cfg.Path + restoreSuffix); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return nil, err
 	}
-	f := &FSM{cfg: cfg, folder: fsys.Dir(filepath.Dir(cfg.Path)), bounds: usualBounds, changed: make(chan struct{}), moved: make(chan struct{}), streams: make(map[*snapshotStream]struct{})}
+	f := &FSM{cfg: cfg, folder: fsys.Dir(filepath.Dir(cfg.Path)), bounds: usualBounds, streams: make(map[*snapshotStream]struct{})}
 	f.room = sync.NewCond(&f.mu)
 	f.sweep.limit, f.sweep.least = sweepEvents, holesAt
-	cfg.Shared.place(cfg.Prior)
+	defer f.acquirePlace()()
 	file, err := openSparing(cfg.Path, cfg, cfg.Shared.spare)
 	if err != nil {
-		cfg.Shared.giveUp()
 		return nil, err
 	}
+	f.file.Lock() // other machines look whether this one can rest
+	defer f.file.Unlock()
 	f.db, f.state, f.reserved = file.db, file.st, file.reserved
-	cfg.Shared.opened(f) // from now on others may make it rest
 	return f, nil
 }
 
@@ -206,7 +207,7 @@ func (f *FSM) close(more uint64) error {
 	f.mu.Lock()
 	f.closed = true
 	f.mu.Unlock()
-	f.cfg.Shared.tell()
+	f.cfg.Shared.notifyRoom()
 	f.background.Wait()
 	defer f.lockFile()()
 	f.applying.Lock()
@@ -220,7 +221,7 @@ func (f *FSM) close(more uint64) error {
 	}
 	db := f.db
 	f.db = nil
-	defer f.cfg.Shared.closed(f)
+	defer f.cfg.Shared.setPlace(f, false)
 	return errors.Join(err, db.Close())
 }
 
@@ -258,7 +259,7 @@ func (f *FSM) end(err error) {
 		f.room.Broadcast()
 	}
 	f.mu.Unlock()
-	f.cfg.Shared.tell()
+	f.cfg.Shared.notifyRoom()
 }
 
 // failure is why the replica has ended; nil: it has not.
@@ -289,11 +290,7 @@ func (f *FSM) Kinds() int {
 }
 
 // Changed returns a channel that is closed when events are appended after the call.
-func (f *FSM) Changed() <-chan struct{} {
-	f.mu.RLock()
-	defer f.mu.RUnlock()
-	return f.changed
-}
+func (f *FSM) Changed() <-chan struct{} { return f.changed.Next() }
 
 // WaitApplied returns nil once the entry with the index is applied, or ctx's error.
 func (f *FSM) WaitApplied(ctx context.Context, index uint64) error {
@@ -306,30 +303,20 @@ func (f *FSM) WaitPosition(ctx context.Context, position uint64) error {
 }
 
 func (f *FSM) wait(ctx context.Context, ok func(state) bool) error {
-	for {
+	return f.moved.Wait(ctx, func() bool {
 		f.mu.RLock()
-		st, moved := f.state, f.moved
-		f.mu.RUnlock()
-		if ok(st) {
-			return nil
-		}
-		select {
-		case <-moved:
-		case <-ctx.Done():
-			return ctx.Err()
-		}
-	}
+		defer f.mu.RUnlock()
+		return ok(f.state)
+	})
 }
 
 // announce makes a new state the one that is seen. mu is held.
 func (f *FSM) announce(st state) {
 	if st.position != f.state.position {
-		close(f.changed)
-		f.changed = make(chan struct{})
+		f.changed.Notify()
 	}
 	f.state = st
-	close(f.moved)
-	f.moved = make(chan struct{})
+	f.moved.Notify()
 }
 
 // Snapshot returns a marker that says, once it is persisted, that the state is synced: raft may

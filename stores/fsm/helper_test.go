@@ -4,6 +4,8 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
+	"regexp"
+	"runtime"
 	"testing"
 
 	"github.com/hashicorp/raft"
@@ -164,4 +166,10 @@ func crash(t testing.TB, f *FSM) {
 	if err := f.db.Close(); err != nil {
 		t.Fatal(err)
 	}
+}
+
+// blockedIn tells whether a goroutine waits for a channel in the method. Do not use it in parallel tests.
+func blockedIn(method string) func() bool {
+	waits, stacks := regexp.MustCompile(`\[chan receive.*\n.*`+regexp.QuoteMeta(method)), make([]byte, 4<<20)
+	return func() bool { return waits.Match(stacks[:runtime.Stack(stacks, true)]) }
 }

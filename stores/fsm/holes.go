@@ -33,14 +33,14 @@ func (f *FSM) GiveBack() (bytes int64, more bool, err error) {
 	if f.sweep.settled && !f.sweep.renewed.Load() || f.nothingGone() || f.streaming() {
 		return 0, false, nil
 	}
-	leave, err := f.enter()
+	release, err := f.acquire()
 	if errors.Is(err, berrors.ErrDatabaseNotOpen) {
 		return 0, false, nil
 	}
 	if err != nil {
 		return 0, false, err
 	}
-	defer leave()
+	defer release()
 	err = guard(func() error {
 		bytes, more, err = f.punchStep()
 		return err

@@ -22,14 +22,14 @@ type idleInfo struct {
 	backlogs  []Backlog
 }
 
-// enter takes the file for a reader or an applier, and opens it when the machine rests. Unless it
-// fails, leave ends the use. After Close it is ErrClosed.
-func (f *FSM) enter() (leave func(), err error) {
+// acquire locks the file for a reader or an applier, and opens it when the machine rests. Unless it
+// fails, release ends the use. After Close it is ErrClosed.
+func (f *FSM) acquire() (release func(), err error) {
 	f.use()
 	for {
 		f.file.RLock()
 		if f.db != nil {
-			return f.leave, nil
+			return f.release, nil
 		}
 		f.file.RUnlock()
 		if err := f.wake(); err != nil {
@@ -38,16 +38,16 @@ func (f *FSM) enter() (leave func(), err error) {
 	}
 }
 
-// enterOpen is enter for a flush. It returns nil when the file is closed: then everything that was
+// acquireOpen is acquire for a flush. It returns nil when the file is closed: then everything that was
 // applied before is in it, for neither Rest nor Close closes it otherwise.
-func (f *FSM) enterOpen() (leave func()) {
+func (f *FSM) acquireOpen() (release func()) {
 	f.use()
 	f.file.RLock()
 	if f.db == nil {
 		f.file.RUnlock()
 		return nil
 	}
-	return f.leave
+	return f.release
 }
 
 // use notes that the file is needed.
@@ -58,26 +58,21 @@ func (f *FSM) use() {
 	}
 }
 
-// leave ends a use.
-func (f *FSM) leave() {
+// release ends a use.
+func (f *FSM) release() {
 	f.file.RUnlock()
-	f.cfg.Shared.leave()
+	f.cfg.Shared.notifyUnused()
 }
 
 // wake opens the file of a machine that rests. Where too many files are open, others rest first.
 func (f *FSM) wake() error {
-	f.waking.Lock() // so whoever comes here finds it closed, or leaves at once: with the file open, a snapshot stream may hold it for long
+	f.waking.Lock() // so only a closed file is locked: a snapshot stream may hold an open one for long
 	defer f.waking.Unlock()
 	if !f.Resting() {
 		return nil
 	}
-	shared := f.cfg.Shared
-	shared.place(f.cfg.Prior)
-	err := sparing(shared.spare, f.openAgain)
-	if err != nil {
-		shared.giveUp()
-	}
-	return err
+	defer f.acquirePlace()()
+	return sparing(f.cfg.Shared.spare, f.openAgain)
 }
 
 // openAgain opens the file that Rest closed.
@@ -100,7 +95,6 @@ func (f *FSM) openAgain() error {
 			st.applied, st.position, file.st.applied, file.st.position)
 	}
 	f.db, f.reserved = file.db, file.reserved
-	f.cfg.Shared.opened(f)
 	return nil
 }
 
@@ -111,7 +105,7 @@ func (f *FSM) Uses() uint64 { return f.uses.Load() }
 // Resting reports whether the file is closed.
 func (f *FSM) Resting() bool {
 	f.file.RLock()
-	defer f.leave() // for whoever wants it to rest it was in use
+	defer f.release() // acquirePlace may have found the machine in use
 	return f.db == nil
 }
 
@@ -144,7 +138,7 @@ func (f *FSM) rest() (rests, closed bool, err error) {
 	}
 	db := f.db
 	f.db = nil
-	defer f.cfg.Shared.closed(f)
+	defer f.cfg.Shared.setPlace(f, false)
 	if err := guard(db.Close); err != nil {
 		return true, true, fmt.Errorf("close the state file %s: %w", f.cfg.Path, err)
 	}

@@ -42,11 +42,11 @@ func (m *keysMachine) open(t *rapid.T) {
 
 // batch runs fn as a batch, which is published or undone.
 func (m *keysMachine) batch(t *rapid.T, publish bool, fn func(a *applier) error) {
-	leave, err := m.f.enter()
+	release, err := m.f.acquire()
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer leave()
+	defer release()
 	m.f.applying.Lock()
 	defer m.f.applying.Unlock()
 	m.f.mu.Lock()

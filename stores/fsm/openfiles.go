@@ -3,96 +3,78 @@ package fsm
 import (
 	"cmp"
 	"errors"
-	"maps"
 	"slices"
 	"sync"
 	"sync/atomic"
 	"syscall"
 )
 
-// A machine whose file is open has a place, and there are Bounds.Files of them. Whoever opens a
-// file when none is left first makes a machine rest that was used the least recently, and only when
-// all are in use waits for one. A place is asked for before anything of the machine's is locked,
-// and with no slot held: making room may need a flush.
+// A machine whose file is open, or about to be, has a place, and there are Bounds.Files of them.
 
 // restAtOnce is the part of all places that is freed when one is needed: to look for them costs a
 // look at all machines.
 const restAtOnce = 128
 
-// place waits for a place. Prior takes one that there should not be.
-func (s *Shared) place(prior bool) {
-	if s == nil || prior && s.take(prior) {
-		return
+// acquirePlace gives the machine a place, unless it has one. If none is left, the least recently used
+// machines rest; it waits only while all are in use. Prior gets a place beyond the bound. Call opened
+// after the attempt to open the file: it releases the place if the file is closed.
+//
+// The caller holds no slot, and no lock of the machine but waking: making room may need a flush.
+func (f *FSM) acquirePlace() (opened func()) {
+	s := f.cfg.Shared
+	if s == nil {
+		return func() {}
 	}
-	s.granting.Lock()
-	defer s.granting.Unlock()
-	defer s.waiting.Store(false)
-	for !s.take(false) {
-		s.waiting.Store(true) // before we look: who leaves after we have looked tells us
-		if n := max(1, s.bounds.Files/restAtOnce); s.rest(n) > 0 || s.flushAndRest(n) > 0 {
-			continue
+	if !f.cfg.Prior {
+		s.granting.Lock()
+		for n := max(1, s.bounds.Files/restAtOnce); s.fullWithout(f); {
+			if unused := s.unused.Next(); !s.makeRoom(n) && s.fullWithout(f) {
+				<-unused
+			}
 		}
-		<-s.left
-	}
-}
-
-// take takes a place when there is one.
-func (s *Shared) take(prior bool) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if !prior && s.taken >= s.bounds.Files {
-		return false
-	}
-	s.taken++
-	return true
-}
-
-// giveUp gives back a place whose file is not open.
-func (s *Shared) giveUp() {
-	if s == nil {
-		return
-	}
-	s.mu.Lock()
-	s.taken--
-	s.mu.Unlock()
-	s.leave()
-}
-
-// opened notes that the machine uses the place that was taken for it.
-func (s *Shared) opened(f *FSM) {
-	if s == nil {
-		return
+		defer s.granting.Unlock()
 	}
 	f.lastUse.Store(s.opens.Add(1))
-	s.mu.Lock()
-	s.open[f] = struct{}{}
-	s.mu.Unlock()
-	s.leave() // whoever waits can have it rest now
+	s.setPlace(f, true)
+	return func() {
+		f.file.RLock()
+		defer f.release()
+		s.setPlace(f, f.db != nil)
+	}
 }
 
-// closed gives the machine's place back.
-func (s *Shared) closed(f *FSM) {
+// fullWithout reports whether other machines have all places.
+func (s *Shared) fullWithout(f *FSM) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return !s.open[f] && len(s.open) >= s.bounds.Files
+}
+
+// setPlace notes whether the machine has a place.
+func (s *Shared) setPlace(f *FSM, has bool) {
 	if s == nil {
 		return
 	}
 	s.mu.Lock()
-	delete(s.open, f)
+	if s.open[f] = true; !has {
+		delete(s.open, f)
+	}
 	s.mu.Unlock()
-	s.giveUp()
+	s.unused.Notify()
 }
 
-// leave tells whoever waits for a machine that one is left by somebody. It costs a look at what is
-// hardly ever written.
-func (s *Shared) leave() {
-	if s != nil && s.waiting.Load() {
-		select {
-		case s.left <- struct{}{}:
-		default: // the one who waits has been told
-		}
+// notifyUnused tells acquirePlace that a use of some machine has ended.
+func (s *Shared) notifyUnused() {
+	if s != nil {
+		s.unused.Notify()
 	}
 }
 
-// byUse returns the machines whose files are open, those that were used the least recently first.
+// makeRoom makes up to n machines rest, and reports whether one did. The caller has no slot, and no
+// file is locked.
+func (s *Shared) makeRoom(n int) bool { return s.rest(n) > 0 || s.flushAndRest(n) > 0 }
+
+// byUse returns the machines that have a place, those that were used the least recently first.
 func (s *Shared) byUse() []*FSM {
 	type use struct {
 		f    *FSM
@@ -100,7 +82,7 @@ func (s *Shared) byUse() []*FSM {
 	}
 	s.mu.Lock()
 	all := make([]use, 0, len(s.open))
-	for f := range maps.Keys(s.open) {
+	for f := range s.open {
 		all = append(all, use{f, f.lastUse.Load()})
 	}
 	s.mu.Unlock()
@@ -154,7 +136,7 @@ func (s *Shared) flushAndRest(n int) (rested int) {
 	return rested
 }
 
-// restNow reports whether it closed the machine's file. It waits for nobody.
+// restNow reports whether it closed the machine's file. It does not wait.
 func (f *FSM) restNow() bool {
 	_, closed, err := f.rest()
 	if err != nil {
@@ -178,6 +160,5 @@ func noDescriptor(err error) bool {
 	return errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE)
 }
 
-// spare makes a machine rest, so that a file can be opened, and reports whether one did. The caller
-// has no slot, and no file is locked.
-func (s *Shared) spare() bool { return s.rest(1) > 0 || s.flushAndRest(1) > 0 }
+// spare frees a descriptor, and reports whether it could.
+func (s *Shared) spare() bool { return s.makeRoom(1) }

@@ -170,7 +170,7 @@ func TestWakeWaitsForAMachineThatIsLeft(t *testing.T) {
 	go read(machines[1]) // ends when told to proceed
 	<-reading
 	go read(machines[0]) // ends after it
-	waitFor(t, "somebody waits", shared.waiting.Load)
+	waitFor(t, "the reader waits", blockedIn("(*FSM).acquirePlace"))
 	if open := openStateFiles(t, dir); len(open) != 1 {
 		t.Errorf("open are %v, want 1", open)
 	}
@@ -203,8 +203,8 @@ func TestOpeningDoesNotWaitForUse(t *testing.T) {
 			})
 		}
 		wg.Wait()
-		if shared.taken != 1 {
-			t.Fatalf("%d places are taken, want 1", shared.taken)
+		if len(shared.open) != 1 {
+			t.Fatalf("%d places are taken, want 1", len(shared.open))
 		}
 	}
 }
@@ -228,8 +228,8 @@ func TestPlacesAreGivenBack(t *testing.T) {
 	f := openShared(t, shared)
 	taken := func(want int) {
 		t.Helper()
-		if shared.taken != want || len(shared.open) != want {
-			t.Fatalf("%d places are taken, %d machines are open, want %d", shared.taken, len(shared.open), want)
+		if len(shared.open) != want {
+			t.Fatalf("%d places are taken, want %d", len(shared.open), want)
 		}
 	}
 	taken(1)
@@ -271,11 +271,7 @@ func TestPlacesAreGivenBack(t *testing.T) {
 		if err != nil || len(read.Events) != 1 {
 			t.Fatalf("%d events, %v", len(read.Events), err)
 		}
-		if source.Resting() { // it did for the received file, when the target's own was open
-			taken(1)
-		} else {
-			taken(2)
-		}
+		taken(2)
 		apply(t, source, cmd("s", -2, fmt.Sprint(rest)))
 		first = stream()
 	}

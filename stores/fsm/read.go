@@ -372,7 +372,7 @@ type Info struct {
 // the file, and does not open that of a machine that rests.
 func (f *FSM) Info() (info Info, err error) {
 	f.file.RLock()
-	defer f.leave()
+	defer f.release()
 	f.mu.RLock()
 	st := f.state
 	f.mu.RUnlock()

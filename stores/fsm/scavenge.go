@@ -82,13 +82,13 @@ func (f *FSM) Scavenge() (did Scavenged, err error) {
 			return did, err
 		}
 	}
-	leave, err := f.enter()
+	release, err := f.acquire()
 	if err == nil && f.mapShort() {
-		leave()
+		release()
 		if err := f.grow(); err != nil {
 			return did, err
 		}
-		leave, err = f.enter()
+		release, err = f.acquire()
 	}
 	if errors.Is(err, berrors.ErrDatabaseNotOpen) {
 		return did, nil
@@ -98,7 +98,7 @@ func (f *FSM) Scavenge() (did Scavenged, err error) {
 			did, err = f.sweepStep()
 			return err
 		})
-		leave()
+		release()
 	}
 	if err != nil {
 		f.fail(err)

@@ -3,6 +3,8 @@ package fsm
 import (
 	"sync"
 	"sync/atomic"
+
+	"github.com/quorate/quorate/internal/watch"
 )
 
 // Shared is what the machines of a node have together, so that what a node does at once, and what
@@ -11,20 +13,16 @@ type Shared struct {
 	bounds Bounds
 	slots  chan struct{} // holds one for each flush that is under way
 
-	granting sync.Mutex    // held by the one who waits for a place; the others wait for it, in their order
-	waiting  atomic.Bool   // somebody waits until a machine is not in use
-	left     chan struct{} // somebody left a machine while that was so
+	granting sync.Mutex    // held while room is made for one machine; the others wait here
+	unused   watch.Signal  // a use of a machine has ended, or a place is free
 	opens    atomic.Uint64 // counts machines that opened their file: the time by which they are used more and less recently
 
 	unflushed atomic.Int64  // bytes in the memtables of all machines
 	relief    chan struct{} // holds one for each machine that is flushed because that is too much
-	crowded   atomic.Bool   // somebody waits for unflushed to become less
-	roomMu    sync.Mutex    // guards room
-	room      chan struct{} // closed when it became less; nil: nobody waits
+	room      watch.Signal  // unflushed has become less, or a machine has ended
 
-	mu    sync.Mutex        // guards what follows
-	taken int               // places: of open files, and of those about to be opened
-	open  map[*FSM]struct{} // machines whose file is open
+	mu   sync.Mutex    // guards open
+	open map[*FSM]bool // machines that have a place
 }
 
 // Bounds of a node.
@@ -41,12 +39,12 @@ type Bounds struct {
 func NewShared(bounds Bounds) *Shared {
 	return &Shared{
 		bounds: bounds, slots: make(chan struct{}, bounds.Flushes), relief: make(chan struct{}, bounds.Flushes),
-		left: make(chan struct{}, 1), open: make(map[*FSM]struct{}),
+		open: make(map[*FSM]bool),
 	}
 }
 
 // Slot waits for a slot as a flush does, in the order of the calls, and returns what gives it back.
-// Whoever has one must not wait for a flush.
+// Its owner must not wait for a flush.
 func (s *Shared) Slot() (done func()) {
 	s.slots <- struct{}{}
 	return func() { <-s.slots }

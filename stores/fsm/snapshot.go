@@ -36,13 +36,13 @@ func (f *FSM) OpenSnapshot() (index, term uint64, size int64, rc io.ReadCloser, 
 	if err := f.Flush(); err != nil {
 		return 0, 0, 0, nil, err
 	}
-	leave, err := f.enter()
+	release, err := f.acquire()
 	if err != nil {
 		return 0, 0, 0, nil, err
 	}
 	tx, err := begin(f.db, false)
 	if err != nil {
-		leave()
+		release()
 		return 0, 0, 0, nil, err
 	}
 	var st state
@@ -54,13 +54,13 @@ func (f *FSM) OpenSnapshot() (index, term uint64, size int64, rc io.ReadCloser, 
 	}
 	if err != nil {
 		err = errors.Join(err, tx.Rollback())
-		leave()
+		release()
 		return 0, 0, 0, nil, err
 	}
 	s.done.Add(1)
 	go func() { // ends when everything is read, the reader is closed, or the stream is aborted
 		defer s.done.Done()
-		defer leave()
+		defer release()
 		defer tx.Rollback()
 		crc := crc32.New(castagnoli)
 		n, err := tx.WriteTo(io.MultiWriter(pw, crc))
@@ -119,7 +119,7 @@ func (f *FSM) lockFile() (unlock func()) {
 		f.replacing--
 		f.mu.Unlock()
 		f.file.Unlock()
-		f.cfg.Shared.leave()
+		f.cfg.Shared.notifyUnused()
 	}
 }
 
@@ -241,16 +241,10 @@ func (f *FSM) restore(take func(tmp string) error) error {
 	if err := take(tmp); err != nil {
 		return fmt.Errorf("restore %s: %w", f.cfg.Path, err)
 	}
-	f.waking.Lock() // before a place: whoever wakes the machine has this, and waits for one
+	f.waking.Lock() // before a place, as in wake
 	defer f.waking.Unlock()
-	shared, ours := f.cfg.Shared, false
-	shared.place(f.cfg.Prior) // for the received file, and then for the machine's own if it rests
-	defer func() {
-		if !ours {
-			shared.giveUp()
-		}
-	}()
-	received, err := openSparing(tmp, f.cfg, shared.spare)
+	defer f.acquirePlace()()
+	received, err := openSparing(tmp, f.cfg, f.cfg.Shared.spare)
 	if err != nil {
 		return fmt.Errorf("restore: %w", err)
 	}
@@ -265,12 +259,7 @@ func (f *FSM) restore(take func(tmp string) error) error {
 		return err
 	}
 	defer f.lockFile()()
-	rests := f.db == nil
-	err = f.reopen(tmp)
-	if ours = rests && f.db != nil; ours {
-		shared.opened(f)
-	}
-	if err != nil {
+	if err := f.reopen(tmp); err != nil {
 		return fmt.Errorf("restore: %w", err)
 	}
 	return f.hook("restored")

@@ -58,11 +58,11 @@ func (f *FSM) Heal(position uint64, item []byte) error {
 	if _, err := decodeRecord(position, item); err != nil {
 		return fmt.Errorf("another replica's record: %w", err)
 	}
-	leave, err := f.enter()
+	release, err := f.acquire()
 	if err != nil {
 		return err
 	}
-	defer leave()
+	defer release()
 	err = within(f.db, false, func(tx *bolt.Tx) error {
 		d, err := openDisk(tx)
 		if err != nil {

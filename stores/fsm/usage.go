@@ -8,11 +8,11 @@ import bolt "go.etcd.io/bbolt"
 // Bytes returns what the state takes: the pages of the file that are in use, and what is to be
 // written yet.
 func (f *FSM) Bytes() (n int64, err error) {
-	leave, err := f.enter()
+	release, err := f.acquire()
 	if err != nil {
 		return 0, err
 	}
-	defer leave()
+	defer release()
 	tx, err := begin(f.db, false)
 	if err != nil {
 		return 0, err
@@ -70,11 +70,11 @@ func (f *FSM) LastPosition() uint64 {
 // HasEvent reports whether the event was written before. It takes turns with the entries that are
 // applied: it is for rare questions.
 func (f *FSM) HasEvent(e *EventRecord) (has bool, err error) {
-	leave, err := f.enter()
+	release, err := f.acquire()
 	if err != nil {
 		return false, err
 	}
-	defer leave()
+	defer release()
 	f.applying.Lock()
 	defer f.applying.Unlock()
 	f.mu.RLock()

@@ -116,11 +116,11 @@ func (f *FSM) viewStreams(prefix, after string, fn func(v *view, o overlaid) err
 // viewWith takes a consistent state; grab is called with mu held, to copy what fn needs of the
 // memtables' heads.
 func (f *FSM) viewWith(grab func(overlaid), fn func(*view, overlaid) error) error {
-	leave, err := f.enter()
+	release, err := f.acquire()
 	if err != nil {
 		return err
 	}
-	defer leave()
+	defer release()
 	return f.viewOpen(grab, fn)
 }
 
