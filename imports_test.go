@@ -30,7 +30,8 @@ var arrows = map[string]struct {
 	"raftnode/wal":         {[]string{"internal/boltfile", "internal/timing"}, "a log knows of groups and entries, not of who uses it"},
 	"raftnode/transport":   {[]string{"internal/nodetls"}, "carries bytes; can be lifted into other projects with raftnode"},
 	"raftnode":             {[]string{"raftnode/wal", "raftnode/transport", "internal/nodetls", "internal/timing"}, "the engine knows no events, no NATS"},
-	"stores/fsm":           {[]string{"api", "internal/boltfile"}, "pure: no network, no clock, no Raft engine"},
+	"stores/fsm/runs":      {nil, "sorted entries in bbolt; knows no command"},
+	"stores/fsm":           {[]string{"stores/fsm/runs", "api", "internal/boltfile"}, "pure: no network, no clock, no Raft engine"},
 	"client":               {[]string{"api"}, "must not pull in the server"},
 	"stores":               {[]string{"stores/fsm", "raftnode", "raftnode/wal", "api", "internal/timing"}, "joins group and state machine; wal for the group's id, and for the log of a stopped node"},
 	"configsvc":            {[]string{"stores", "api", "raftnode"}, "a client of an ordinary store; raftnode for server ids and roles"},
@@ -48,7 +49,7 @@ var arrows = map[string]struct {
 var outside = map[string][]string{
 	"github.com/nats-io/nats.go":          {"natsbus", "client", "cmd/quorate", "internal/testcluster"},
 	"github.com/nats-io/nats-server/v2":   {"natsbus"},
-	"go.etcd.io/bbolt":                    {"stores/fsm", "raftnode/wal"},
+	"go.etcd.io/bbolt":                    {"stores/fsm", "stores/fsm/runs", "raftnode/wal"},
 	"github.com/hashicorp/raft":           {"raftnode", "raftnode/wal", "raftnode/transport", "stores/fsm"},
 	"github.com/prometheus/client_golang": {"dashboard"},
 	"github.com/alecthomas/kong":          {"cmd/quorate"},

@@ -14,13 +14,14 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/stores/fsm/runs"
 )
 
 // Readers see whole, consistent states while entries are applied and flushed: no event is missing, none is there twice, and streams and store agree.
 func TestReadersUnderAppliesAndFlushes(t *testing.T) {
 	f := openLazy(t, filepath.Join(t.TempDir(), "state.db"))
 	defer f.Close()
-	f.bounds = bounds{mergeBase: 50, mergeRate: 2, dropBase: 2}
+	f.bounds = runs.Bounds{MergeBase: 50, MergeRate: 2, DropBase: 2}
 	const enough = 20 // reads of each reader
 	stop := make(chan struct{})
 	var readers sync.WaitGroup

@@ -14,6 +14,7 @@ import (
 	bolt "go.etcd.io/bbolt"
 
 	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/stores/fsm/runs"
 )
 
 // damaged returns an FSM with a: a1 x1 a2 b1 (positions 1 to 4; x1 in another stream) that was altered by fn behind its back.
@@ -126,17 +127,18 @@ func putState(change func(*state)) func(*bolt.Tx) error {
 // putRun replaces what the runs of a tree hold by one run of these entries, in key order.
 func putRun(tree uint8, entries ...[2][]byte) func(*bolt.Tx) error {
 	return func(tx *bolt.Tx) error {
-		cat, err := readManifest(tx)
+		d, err := openDisk(tx)
 		if err != nil {
 			return err
 		}
-		for i := len(cat.runs) - 1; i >= 0; i-- {
-			if cat.runs[i].tree == tree {
-				cat.drops = append(cat.drops, cat.runs[i].id)
-				cat.runs = append(cat.runs[:i], cat.runs[i+1:]...)
+		cat := &d.runs.Manifest
+		for i := len(cat.Runs) - 1; i >= 0; i-- {
+			if cat.Runs[i].Tree == tree {
+				cat.Drops = append(cat.Drops, cat.Runs[i].ID)
+				cat.Runs = append(cat.Runs[:i], cat.Runs[i+1:]...)
 			}
 		}
-		err = writeRun(tx, &cat, tree, 4, func(add func(k, v []byte) error) (int, error) {
+		err = cat.Add(tx, tree, 4, func(add func(k, v []byte) error) (int, error) {
 			for _, e := range entries {
 				if add == nil {
 					break
@@ -147,7 +149,7 @@ func putRun(tree uint8, entries ...[2][]byte) func(*bolt.Tx) error {
 			}
 			return len(entries), nil
 		})
-		return errors.Join(err, cat.write(tx))
+		return errors.Join(err, writeManifest(tx, cat))
 	}
 }
 
@@ -183,7 +185,7 @@ func listOf(numbers map[string]uint64) (entries [][2][]byte) {
 func goodHeads(change func(map[string]head)) func(*bolt.Tx) error {
 	heads := map[string]head{"a": {1, 2, []uint64{3, 1}}, "x": {2, 1, []uint64{2}}, "b": {3, 1, []uint64{4}}}
 	change(heads)
-	return putRun(treeHeads, headsOf(heads)...)
+	return putRun(runs.Heads, headsOf(heads)...)
 }
 
 // goodTerms are the postings of what damaged builds.
@@ -196,7 +198,7 @@ func goodTerms(change func(map[uint64][]uint64)) func(*bolt.Tx) error {
 		entries = append(entries, [2][]byte{c.key(), c.encode()})
 	}
 	slices.SortFunc(entries, func(a, b [2][]byte) int { return bytes.Compare(a[0], b[0]) })
-	return putRun(treeTags, entries...)
+	return putRun(runs.Tags, entries...)
 }
 
 // Verify finds what contradicts itself beside the events.
@@ -211,18 +213,18 @@ func TestVerify(t *testing.T) {
 		name string
 		fn   func(*bolt.Tx) error
 	}{
-		{"id missing", putRun(treeIDs, IDsOf(map[string]uint64{"a1": 1, "x1": 2, "b1": 4})...)},
-		{"id at another position", putRun(treeIDs, IDsOf(map[string]uint64{"a1": 1, "x1": 2, "a2": 1, "b1": 4})...)},
-		{"id too much", putRun(treeIDs, IDsOf(map[string]uint64{"a1": 1, "x1": 2, "a2": 3, "b1": 4, "never": 99})...)},
+		{"id missing", putRun(runs.IDs, IDsOf(map[string]uint64{"a1": 1, "x1": 2, "b1": 4})...)},
+		{"id at another position", putRun(runs.IDs, IDsOf(map[string]uint64{"a1": 1, "x1": 2, "a2": 1, "b1": 4})...)},
+		{"id too much", putRun(runs.IDs, IDsOf(map[string]uint64{"a1": 1, "x1": 2, "a2": 3, "b1": 4, "never": 99})...)},
 		{"head missing", goodHeads(func(m map[string]head) { delete(m, "a") })},
 		{"head with too many events", goodHeads(func(m map[string]head) { m["a"] = head{1, 3, []uint64{3, 1}} })},
 		{"head with too few events", goodHeads(func(m map[string]head) { m["a"] = head{1, 1, []uint64{1}} })},
 		{"head leads elsewhere", goodHeads(func(m map[string]head) { m["a"] = head{1, 2, []uint64{4, 1}} })},
 		{"head with another's number", goodHeads(func(m map[string]head) { m["a"] = head{2, 2, []uint64{3, 1}} })},
 		{"head too much", goodHeads(func(m map[string]head) { m["never"] = head{9, 1, []uint64{9}} })},
-		{"stream is not listed", putRun(treeList, listOf(map[string]uint64{"a": 1, "x": 2})...)},
-		{"stream is listed as another", putRun(treeList, listOf(map[string]uint64{"a": 1, "x": 2, "b": 2})...)},
-		{"stream is listed that is not there", putRun(treeList, listOf(map[string]uint64{"a": 1, "x": 2, "b": 3, "never": 9})...)},
+		{"stream is not listed", putRun(runs.List, listOf(map[string]uint64{"a": 1, "x": 2})...)},
+		{"stream is listed as another", putRun(runs.List, listOf(map[string]uint64{"a": 1, "x": 2, "b": 2})...)},
+		{"stream is listed that is not there", putRun(runs.List, listOf(map[string]uint64{"a": 1, "x": 2, "b": 3, "never": 9})...)},
 		{"name missing", del(bucketNames, u64(1))},
 		{"name of another stream", put(bucketNames, u64(1), seal(u64(1), []byte("x")))},
 		{"name too much", put(bucketNames, u64(9), seal(u64(9), []byte("never")))},
@@ -235,10 +237,10 @@ func TestVerify(t *testing.T) {
 			p[hashTag(kindType, "t")], p[hashTag(kindTag, "t")] = []uint64{1, 2, 4}, []uint64{3}
 		})},
 		{"posting behind the run", goodTerms(func(p map[uint64][]uint64) { p[hashTag(kindType, "t")] = []uint64{1, 2, 3, 5} })},
-		{"type is not listed", putRun(treeTypes, [2][]byte{[]byte("u"), nil})},
-		{"type is listed that is not there", putRun(treeTypes, [2][]byte{[]byte("t"), nil}, [2][]byte{[]byte("u"), nil})},
-		{"block of no run", put(bucketRuns, append(u64(999), 1), []byte("x"))},
-		{"filter of no run", put(bucketFilters, filterKey(999, 0), []byte("x"))},
+		{"type is not listed", putRun(runs.Types, [2][]byte{[]byte("u"), nil})},
+		{"type is listed that is not there", putRun(runs.Types, [2][]byte{[]byte("t"), nil}, [2][]byte{[]byte("u"), nil})},
+		{"block of no run", put(runs.BucketBlocks, append(u64(999), 1), []byte("x"))},
+		{"filter of no run", put(runs.BucketFilters, append(u64(999), u64(0)...), []byte("x"))},
 	} {
 		t.Run(c.name, func(t *testing.T) { wantDamaged(t, "Verify", damaged(t, c.fn).Verify()) })
 	}
@@ -254,7 +256,7 @@ func TestFlippedBytesBesideTheEvents(t *testing.T) {
 	f := build()
 	var places []at
 	if err := f.db.View(func(tx *bolt.Tx) error {
-		for _, name := range [][]byte{bucketMeta, bucketNames, bucketRuns, bucketFilters} {
+		for _, name := range [][]byte{bucketMeta, bucketNames, runs.BucketBlocks, runs.BucketFilters} {
 			err := tx.Bucket(name).ForEach(func(k, v []byte) error {
 				if string(k) != string(keyFormat) && string(k) != string(keyStore) && string(k) != string(keyIncarnation) {
 					places = append(places, at{name, bytes.Clone(k), len(v)})
@@ -339,7 +341,7 @@ func TestFlippedBytesBesideTheEvents(t *testing.T) {
 
 // A block that is missing, or that bbolt does not find, is not an empty one.
 func TestMissingBlock(t *testing.T) {
-	for _, bucket := range [][]byte{bucketRuns, bucketFilters} {
+	for _, bucket := range [][]byte{runs.BucketBlocks, runs.BucketFilters} {
 		f := damaged(t, func(tx *bolt.Tx) error {
 			k, _ := tx.Bucket(bucket).Cursor().First()
 			return tx.Bucket(bucket).Delete(k)
@@ -400,7 +402,7 @@ func TestOpenRefuses(t *testing.T) {
 			return testConfig(path)
 		}},
 		{"bucket missing", func(t *testing.T, path string) Config {
-			alterFile(t, path, func(tx *bolt.Tx) error { return tx.DeleteBucket(bucketRuns) })
+			alterFile(t, path, func(tx *bolt.Tx) error { return tx.DeleteBucket(runs.BucketBlocks) })
 			return testConfig(path)
 		}},
 		{"no bbolt file", func(t *testing.T, path string) Config {
@@ -458,7 +460,7 @@ func TestFileInUseIsNotDamage(t *testing.T) {
 
 // A duplicate is looked up by its id; when ids leads to another event, the append must not be answered with that.
 func TestIDThatLeadsElsewhere(t *testing.T) {
-	f := damaged(t, putRun(treeIDs, IDsOf(map[string]uint64{"a1": 1, "x1": 2, "a2": 2, "b1": 4})...))
+	f := damaged(t, putRun(runs.IDs, IDsOf(map[string]uint64{"a1": 1, "x1": 2, "a2": 2, "b1": 4})...))
 	var fatal error
 	f.cfg.OnFatal = func(err error) { fatal = err }
 	f.Apply(entry(2, cmd("a", api.ExpectAny, "a2")))

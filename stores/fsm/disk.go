@@ -7,157 +7,40 @@ import (
 	"fmt"
 
 	bolt "go.etcd.io/bbolt"
+
+	"github.com/quorate/quorate/stores/fsm/runs"
 )
 
 // disk is the flushed part of the state in one read transaction. It belongs to one goroutine.
 type disk struct {
-	tx                           *bolt.Tx
-	events, names, runs, filters *bolt.Bucket
-	keys                         *bolt.Bucket
-	st                           state
-	cat                          manifest
-	order                        [trees][]*run // newest first
+	tx                  *bolt.Tx
+	events, names, keys *bolt.Bucket
+	st                  state
+	runs                runs.Set
 }
 
 func openDisk(tx *bolt.Tx) (*disk, error) {
-	d := &disk{
-		tx: tx, events: tx.Bucket(bucketEvents), names: tx.Bucket(bucketNames), runs: tx.Bucket(bucketRuns), filters: tx.Bucket(bucketFilters),
-		keys: tx.Bucket(bucketKeys),
-	}
-	var err error
-	if err = d.st.read(tx); err != nil {
+	d := &disk{tx: tx, events: tx.Bucket(bucketEvents), names: tx.Bucket(bucketNames), keys: tx.Bucket(bucketKeys)}
+	if err := d.st.read(tx); err != nil {
 		return nil, err
 	}
-	if d.cat, err = readManifest(tx); err != nil {
+	manifest, err := unseal(keyManifest, tx.Bucket(bucketMeta).Get(keyManifest))
+	if err != nil {
 		return nil, err
 	}
-	for tree := range d.order {
-		d.order[tree] = d.cat.newest(uint8(tree))
+	if d.runs, err = runs.Open(tx, manifest); err != nil {
+		return nil, err
 	}
 	return d, nil
+}
+
+func writeManifest(tx *bolt.Tx, m *runs.Manifest) error {
+	return tx.Bucket(bucketMeta).Put(keyManifest, seal(keyManifest, m.Encode()))
 }
 
 func hash64(s string) uint64 {
 	sum := sha256.Sum256([]byte(s))
 	return binary.BigEndian.Uint64(sum[:])
-}
-
-// scan calls fn for the entries of a run whose keys begin with the hash, in key order, until fn
-// returns false.
-func (d *disk) scan(r *run, hash uint64, fn func(key, value []byte) (more bool, err error)) error {
-	if ok, err := d.mayHold(r, hash); !ok || err != nil {
-		return err
-	}
-	var prefix [8]byte
-	binary.BigEndian.PutUint64(prefix[:], hash)
-	it, err := d.iterate(r, prefix[:])
-	if err != nil {
-		return err
-	}
-	for it.ok && bytes.HasPrefix(it.key, prefix[:]) {
-		more, err := fn(it.key, it.value)
-		if err != nil || !more {
-			return err
-		}
-		if err := it.next(); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// iterator walks a run's entries in key order, either way.
-type iterator struct {
-	run        *run
-	cursor     *bolt.Cursor
-	block      block
-	fence      []byte // the block's
-	i          int
-	ok         bool // there is an entry
-	key, value []byte
-}
-
-// iterate begins at the first entry whose key is not below from. When there is none, prev leads to
-// the run's last entry.
-func (d *disk) iterate(r *run, from []byte) (*iterator, error) {
-	it := &iterator{run: r, cursor: d.runs.Cursor()}
-	want := append(u64(r.id), from...)
-	k, v := it.cursor.Seek(want)
-	if !bytes.Equal(k, want) { // the block that holds from begins before it
-		if k == nil {
-			k, v = it.cursor.Last()
-		} else {
-			k, v = it.cursor.Prev()
-		}
-	}
-	if err := it.open(k, v); err != nil {
-		return nil, err
-	}
-	if !it.ok {
-		return nil, fmt.Errorf("%w: run %d has no block for the key %x", ErrDamaged, r.id, from)
-	}
-	if it.block.end != nil && bytes.Compare(from, it.block.end) >= 0 {
-		return nil, fmt.Errorf("%w: run %d: the block for the key %x ends before it", ErrDamaged, r.id, from)
-	}
-	it.i = it.block.find(from)
-	return it, it.settle()
-}
-
-func (it *iterator) open(k, v []byte) (err error) {
-	it.ok = len(k) >= 8 && binary.BigEndian.Uint64(k) == it.run.id
-	if it.ok {
-		it.block, err = openBlock(k, v)
-		it.fence, it.i = k[8:], 0
-	}
-	return err
-}
-
-// settle makes key and value the entry at i, or the first of the next block.
-func (it *iterator) settle() error {
-	for it.i >= it.block.n {
-		end := it.block.end
-		if end == nil {
-			it.ok = false
-			return nil
-		}
-		k, v := it.cursor.Next()
-		if err := it.open(k, v); err != nil {
-			return err
-		}
-		if !it.ok || !bytes.Equal(k[8:], end) {
-			return fmt.Errorf("%w: run %d: the block that begins with %x is missing", ErrDamaged, it.run.id, end)
-		}
-	}
-	it.key, it.value = it.block.entry(it.i)
-	return nil
-}
-
-func (it *iterator) next() error {
-	it.i++
-	return it.settle()
-}
-
-// prev goes one entry back.
-func (it *iterator) prev() error {
-	it.i--
-	for it.i < 0 {
-		fence := it.fence
-		if len(fence) == 0 {
-			it.ok = false
-			return nil
-		}
-		k, v := it.cursor.Prev()
-		if err := it.open(k, v); err != nil {
-			return err
-		}
-		if !it.ok || !bytes.Equal(it.block.end, fence) {
-			return fmt.Errorf("%w: run %d: the block before %x is missing", ErrDamaged, it.run.id, fence)
-		}
-		it.i = it.block.n - 1
-	}
-	it.ok = true
-	it.key, it.value = it.block.entry(it.i)
-	return nil
 }
 
 // record returns the record of the event at the position.
@@ -194,8 +77,8 @@ func (d *disk) rawName(number uint64) ([]byte, error) {
 // head returns the head of the stream with the name; its count is 0 when there is none.
 func (d *disk) head(name string) (h head, err error) {
 	hash := hash64(name)
-	for _, r := range d.order[treeHeads] {
-		err := d.scan(r, hash, func(key, value []byte) (bool, error) {
+	for _, r := range d.runs.Of(runs.Heads) {
+		err := d.runs.Scan(r, hash, func(key, value []byte) (bool, error) {
 			number := binary.BigEndian.Uint64(key[8:])
 			is, err := d.rawName(number)
 			if err != nil || string(is) != name {
@@ -213,9 +96,9 @@ func (d *disk) head(name string) (h head, err error) {
 
 // candidates calls fn with the positions of events whose ids have the hash, until it returns false.
 func (d *disk) candidates(hash uint64, fn func(position uint64) (more bool, err error)) error {
-	for _, r := range d.order[treeIDs] {
+	for _, r := range d.runs.Of(runs.IDs) {
 		more := true
-		err := d.scan(r, hash, func(key, _ []byte) (bool, error) {
+		err := d.runs.Scan(r, hash, func(key, _ []byte) (bool, error) {
 			var err error
 			more, err = fn(parsePosition(key[8:]))
 			return more, err

@@ -14,15 +14,15 @@
 //	meta     format, store, …      numbers, 8 bytes big-endian; state and manifest (meta.go)
 //	events   position (8)          an event, with pointers to earlier ones of its stream (record.go)
 //	names    number (8)            a stream's name
-//	runs     run (8) · fence       sorted entries: ids, streams, types and tags (block.go)
+//	runs     run (8) · fence       sorted entries: ids, streams, types and tags (runs/block.go)
 //	keys     key                   states of streams, snapshots, subscriptions (keys.go)
 //	swept    stream                how far its events were scavenged (scavenge.go)
 //	times    stretch (8)           how late the latest of its events happened (timeindex.go)
-//	filters  run (8) · chunk (8)   lines of a Bloom filter (bloom.go)
+//	filters  run (8) · chunk (8)   lines of a Bloom filter (runs/bloom.go)
 //
 // What could be taken for an answer when it is damaged has a CRC32C, because bbolt does not
-// checksum its data pages. A mismatch is [ErrDamaged]. This is format 5; a file of another format
-// is refused with [ErrFormat]. DESIGN.md has the reasons.
+// checksum its data pages. A mismatch is [ErrDamaged]. A file of another format is refused with
+// [ErrFormat]. DESIGN.md has the reasons.
 //
 // The invariant: positions have no gaps from 1, versions none from 0 in each stream, and an event
 // id stands for one event for ever.

@@ -8,6 +8,8 @@ import (
 	"slices"
 
 	bolt "go.etcd.io/bbolt"
+
+	"github.com/quorate/quorate/stores/fsm/runs"
 )
 
 const (
@@ -141,17 +143,16 @@ func (f *FSM) commit(m *memtable, st state) (err error) {
 	if d.st.position != m.base.position || d.st.streams != m.base.streams {
 		return fmt.Errorf("%w: the file ends at event %d of %d streams, what is to follow begins behind %d of %d", ErrDamaged, d.st.position, d.st.streams, m.base.position, m.base.streams)
 	}
-	cat := d.cat
-	if err := cat.compact(tx, d, len(m.events), f.bounds, f.hook); err != nil {
+	if err := d.runs.Compact(tx, len(m.events), f.bounds, f.hook); err != nil {
 		return err
 	}
-	if err := m.write(tx, &cat); err != nil {
+	if err := m.write(tx, &d.runs.Manifest); err != nil {
 		return err
 	}
 	if err := f.hook("written"); err != nil {
 		return err
 	}
-	if err := cat.write(tx); err != nil {
+	if err := writeManifest(tx, &d.runs.Manifest); err != nil {
 		return err
 	}
 	if err := st.write(tx); err != nil {
@@ -165,7 +166,7 @@ func (f *FSM) commit(m *memtable, st state) (err error) {
 
 // write puts the memtable into the transaction: events and names at the ends of their buckets, and
 // one run a tree.
-func (m *memtable) write(tx *bolt.Tx, cat *manifest) error {
+func (m *memtable) write(tx *bolt.Tx, manifest *runs.Manifest) error {
 	events, names := tx.Bucket(bucketEvents), tx.Bucket(bucketNames)
 	events.FillPercent, names.FillPercent = 1, 1 // keys only grow
 	var key [8]byte
@@ -181,8 +182,8 @@ func (m *memtable) write(tx *bolt.Tx, cat *manifest) error {
 			return err
 		}
 	}
-	for tree, entries := range [trees]func(add func(key, value []byte) error) (int, error){m.writeIDs, m.writeHeads, m.writeList, m.writeTags, m.writeTypes} {
-		if err := writeRun(tx, cat, uint8(tree), m.base.position+uint64(len(m.events)), entries); err != nil {
+	for tree, entries := range [runs.Trees]func(add func(key, value []byte) error) (int, error){m.writeIDs, m.writeHeads, m.writeList, m.writeTags, m.writeTypes} {
+		if err := manifest.Add(tx, uint8(tree), m.base.position+uint64(len(m.events)), entries); err != nil {
 			return err
 		}
 	}
@@ -190,29 +191,6 @@ func (m *memtable) write(tx *bolt.Tx, cat *manifest) error {
 		return err
 	}
 	return m.writeKeys(tx)
-}
-
-// writeRun writes one run of tier 0; last is the last position it is about. entries counts when it
-// is called without add.
-func writeRun(tx *bolt.Tx, cat *manifest, tree uint8, last uint64, entries func(add func(key, value []byte) error) (int, error)) error {
-	n, err := entries(nil)
-	if n == 0 || err != nil {
-		return err
-	}
-	cat.next++
-	r := run{id: cat.next, tree: tree, last: last}
-	if hashed(tree) {
-		r.lines = linesFor(uint64(n))
-	}
-	w := newRunWriter(tx, &r, nil)
-	if _, err := entries(w.add); err != nil {
-		return err
-	}
-	if err := w.finish(); err != nil {
-		return err
-	}
-	cat.runs = append(cat.runs, r)
-	return nil
 }
 
 func (m *memtable) writeIDs(add func(key, value []byte) error) (int, error) {

@@ -13,12 +13,13 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/stores/fsm/runs"
 )
 
 var errCrash = errors.New("crash")
 
 // tight makes merges of a few entries take many flushes.
-var tight = bounds{mergeBase: 2, mergeRate: 1, dropBase: 1}
+var tight = runs.Bounds{MergeBase: 2, MergeRate: 1, DropBase: 1}
 
 // TestFlushAndCrash: whenever the state is synced, and whenever the power is cut, the machine together with its log is the one that syncs every
 // batch; what was not synced yet is read as if it were; and a snapshot never lets the log forget what the file does not have.

@@ -18,6 +18,7 @@ import (
 
 	fsys "github.com/quorate/quorate/internal/disk"
 	"github.com/quorate/quorate/internal/watch"
+	"github.com/quorate/quorate/stores/fsm/runs"
 )
 
 // Config is what an FSM needs.
@@ -87,7 +88,7 @@ type FSM struct {
 	sweep sweep // what scavenging and expiry know
 
 	folder   fsys.Folder             // of the state file, for restores
-	bounds   bounds                  // of the work on runs that a flush does
+	bounds   runs.Bounds             // of the work on runs that a flush does
 	hookStep func(step string) error // tests: called at the steps of a flush; its error is a crash there
 	hookView func()                  // tests: called while a view is held
 	hookFull func()                  // tests: called with mu held by an apply that is about to wait for room
@@ -113,7 +114,7 @@ func Open(cfg Config) (*FSM, error) {
 	if err := os.Remove(cfg.Path + restoreSuffix); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return nil, err
 	}
-	f := &FSM{cfg: cfg, folder: fsys.Dir(filepath.Dir(cfg.Path)), bounds: usualBounds, streams: make(map[*snapshotStream]struct{})}
+	f := &FSM{cfg: cfg, folder: fsys.Dir(filepath.Dir(cfg.Path)), bounds: runs.UsualBounds, streams: make(map[*snapshotStream]struct{})}
 	f.room = sync.NewCond(&f.mu)
 	f.sweep.limit, f.sweep.least = sweepEvents, holesAt
 	defer f.acquirePlace()()

@@ -6,16 +6,16 @@ import (
 	"hash/crc32"
 
 	bolt "go.etcd.io/bbolt"
+
+	"github.com/quorate/quorate/stores/fsm/runs"
 )
 
 var (
-	bucketMeta    = []byte("meta")
-	bucketEvents  = []byte("events")
-	bucketNames   = []byte("names")
-	bucketRuns    = []byte("runs")
-	bucketFilters = []byte("filters")
+	bucketMeta   = []byte("meta")
+	bucketEvents = []byte("events")
+	bucketNames  = []byte("names")
 
-	buckets = [][]byte{bucketMeta, bucketEvents, bucketNames, bucketRuns, bucketFilters, bucketKeys, bucketSwept}
+	buckets = [][]byte{bucketMeta, bucketEvents, bucketNames, runs.BucketBlocks, runs.BucketFilters, bucketKeys, bucketSwept}
 )
 
 // diskFormat is raised when a file that this program writes could be read wrongly by one that knows
@@ -103,7 +103,7 @@ func create(tx *bolt.Tx, store, incarnation uint64) error {
 			return err
 		}
 	}
-	if err := (&manifest{}).write(tx); err != nil {
+	if err := writeManifest(tx, &runs.Manifest{}); err != nil {
 		return err
 	}
 	return (&state{}).write(tx)

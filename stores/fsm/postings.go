@@ -7,6 +7,8 @@ import (
 	"slices"
 	"sort"
 	"strings"
+
+	"github.com/quorate/quorate/stores/fsm/runs"
 )
 
 // path is the positions that a search goes over, from low to high or back. Its steps are numbered
@@ -120,18 +122,18 @@ type postings struct {
 	work *work
 	hash uint64
 
-	runs  []*run // that are still to be looked at, in the order of travel
-	it    *iterator
+	runs  []*runs.Run // that are still to be looked at, in the order of travel
+	it    *runs.Iterator
 	chunk []uint64 // the positions at hand, ascending; not in any order beyond what was asked for
 	room  []uint64
 }
 
 func (v *view) postings(p *path, w *work, hash uint64) *postings {
-	runs := slices.Clone(v.disk.order[treeTags]) // newest first
+	order := slices.Clone(v.disk.runs.Of(runs.Tags)) // newest first
 	if !p.back {
-		slices.Reverse(runs)
+		slices.Reverse(order)
 	}
-	return &postings{v: v, path: p, work: w, hash: hash, runs: runs}
+	return &postings{v: v, path: p, work: w, hash: hash, runs: order}
 }
 
 func (s *postings) seek(step uint64) (uint64, error) {
@@ -173,7 +175,7 @@ func (s *postings) forward(position uint64) (uint64, error) {
 	end := s.v.diskEnd()
 	for position <= end && len(s.runs) > 0 {
 		r := s.runs[0]
-		if r.last < position {
+		if r.Last < position {
 			s.runs, s.it = s.runs[1:], nil
 			continue
 		}
@@ -203,9 +205,9 @@ func (s *postings) forward(position uint64) (uint64, error) {
 }
 
 // take makes the chunk at hand the first one of the run that ends at or behind the position.
-func (s *postings) take(r *run, position uint64) (bool, error) {
+func (s *postings) take(r *runs.Run, position uint64) (bool, error) {
 	if s.it != nil { // mostly it is the next one
-		if err := s.it.next(); err != nil {
+		if err := s.it.Next(); err != nil {
 			return false, err
 		}
 		if found, err := s.decode(); err != nil || !found {
@@ -223,24 +225,24 @@ func (s *postings) take(r *run, position uint64) (bool, error) {
 
 // open places the iterator at the first chunk of the run that ends at or behind the position. It is
 // nil when the run surely has nothing of the hash.
-func (s *postings) open(r *run, position uint64) (err error) {
+func (s *postings) open(r *runs.Run, position uint64) (err error) {
 	s.it = nil
-	ok, err := s.v.disk.mayHold(r, s.hash)
+	ok, err := s.v.disk.runs.MayHold(r, s.hash)
 	if !ok || err != nil {
 		return err
 	}
-	s.it, err = s.v.disk.iterate(r, postingKey(s.hash, position))
+	s.it, err = s.v.disk.runs.Iterate(r, postingKey(s.hash, position))
 	return err
 }
 
 // decode makes the iterator's entry the chunk at hand, if it is one of the hash.
 func (s *postings) decode() (found bool, err error) {
 	s.chunk = nil
-	if !s.it.ok || binary.BigEndian.Uint64(s.it.key) != s.hash {
+	if !s.it.OK || binary.BigEndian.Uint64(s.it.Key) != s.hash {
 		return false, nil
 	}
 	s.work.chunks++
-	_, s.room, err = decodeChunk(s.it.key, s.it.value, s.room)
+	_, s.room, err = decodeChunk(s.it.Key, s.it.Value, s.room)
 	s.chunk = s.room
 	return err == nil, err
 }
@@ -259,10 +261,10 @@ func (s *postings) backward(position uint64) (uint64, error) {
 	}
 	position = min(position, s.v.diskEnd())
 	for ; len(s.runs) > 0; s.runs, s.it = s.runs[1:], nil {
-		if s.runs[0].last < s.path.low {
+		if s.runs[0].Last < s.path.low {
 			return 0, nil
 		}
-		if len(s.runs) > 1 && s.runs[1].last >= position { // all of this run lies behind
+		if len(s.runs) > 1 && s.runs[1].Last >= position { // all of this run lies behind
 			continue
 		}
 		if s.it == nil {
@@ -283,7 +285,7 @@ func (s *postings) backward(position uint64) (uint64, error) {
 			}
 		}
 		for { // the chunk at hand lies behind the position, and so may some before it when the search leaps
-			if err := s.it.prev(); err != nil {
+			if err := s.it.Prev(); err != nil {
 				return 0, err
 			}
 			found, err := s.decode()
@@ -316,10 +318,10 @@ func (s *postings) backward(position uint64) (uint64, error) {
 // typesWith returns the types that begin with the prefix. more: there are more than limit.
 func (v *view) typesWith(prefix string, limit int) (types []string, more bool, err error) {
 	known := make(map[string]bool)
-	for _, r := range v.disk.order[treeTypes] {
-		it, err := v.disk.iterate(r, []byte(prefix))
-		for ; err == nil && it.ok && bytes.HasPrefix(it.key, []byte(prefix)); err = it.next() {
-			if known[string(it.key)] = true; len(known) > limit {
+	for _, r := range v.disk.runs.Of(runs.Types) {
+		it, err := v.disk.runs.Iterate(r, []byte(prefix))
+		for ; err == nil && it.OK && bytes.HasPrefix(it.Key, []byte(prefix)); err = it.Next() {
+			if known[string(it.Key)] = true; len(known) > limit {
 				return nil, true, nil
 			}
 		}

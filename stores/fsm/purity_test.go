@@ -34,6 +34,8 @@ func TestPurity(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	below, _ := fs.Glob(os.DirFS("."), "runs/*.go")
+	entries = append(entries, below...)
 	files := 0
 	for _, name := range entries {
 		if strings.HasSuffix(name, "_test.go") {

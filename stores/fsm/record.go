@@ -3,17 +3,17 @@ package fsm
 import (
 	"bytes"
 	"encoding/binary"
-	"errors"
 	"fmt"
 	"hash/crc32"
 	"time"
 
 	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/stores/fsm/runs"
 )
 
 // ErrDamaged means that what the disk holds is not what was written. The replica must be set aside
 // and copied anew; it is never repaired by guessing.
-var ErrDamaged = errors.New("damaged")
+var ErrDamaged = runs.ErrDamaged
 
 // DamagedEvent is the ErrDamaged of one event's record. Another replica's can take its place, see
 // Heal.

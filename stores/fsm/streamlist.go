@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/stores/fsm/runs"
 )
 
 // Stream describes one stream.
@@ -93,12 +94,12 @@ func (f *FSM) Streams(prefix, after string, limit int) (page []api.StreamInfo, n
 }
 
 // lister walks the streams on disk in name order, over all runs of the list.
-type lister struct{ runs []*iterator }
+type lister struct{ runs []*runs.Iterator }
 
 func (d *disk) list(from string) (*lister, error) {
 	l := &lister{}
-	for _, r := range d.order[treeList] {
-		it, err := d.iterate(r, []byte(from))
+	for _, r := range d.runs.Of(runs.List) {
+		it, err := d.runs.Iterate(r, []byte(from))
 		if err != nil {
 			return nil, err
 		}
@@ -110,16 +111,16 @@ func (d *disk) list(from string) (*lister, error) {
 // peek returns the first name that was not taken.
 func (l *lister) peek() (name string, ok bool) {
 	if it := l.first(); it != nil {
-		return string(it.key), true
+		return string(it.Key), true
 	}
 	return "", false
 }
 
-func (l *lister) next() error { return l.first().next() }
+func (l *lister) next() error { return l.first().Next() }
 
-func (l *lister) first() (first *iterator) {
+func (l *lister) first() (first *runs.Iterator) {
 	for _, it := range l.runs {
-		if it.ok && (first == nil || bytes.Compare(it.key, first.key) < 0) {
+		if it.OK && (first == nil || bytes.Compare(it.Key, first.Key) < 0) {
 			first = it
 		}
 	}

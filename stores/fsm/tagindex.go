@@ -14,10 +14,10 @@ import (
 // The index of types and tags. In this file a type is a tag of its own kind. The positions of the
 // events that have a tag are its postings. They are kept in chunks, in two trees of the state file:
 //
-//	treeTags    hash of the tag (8) · length (1) · last position of the chunk, big-endian without
+//	runs.Tags    hash of the tag (8) · length (1) · last position of the chunk, big-endian without
 //	            leading zeros → how far each earlier position lies before the next one (uvarint
 //	            each), from the last to the first
-//	treeTypes   a type → nothing: which types there are, for prefixes of types
+//	runs.Types   a type → nothing: which types there are, for prefixes of types
 //
 // The chunks of a run cover one stretch of positions. Runs of a tree never overlap in it: what is
 // flushed later lies behind. So the postings of a tag are those of the runs, the oldest run first,

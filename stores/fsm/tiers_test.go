@@ -10,11 +10,12 @@ import (
 	bolt "go.etcd.io/bbolt"
 
 	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/stores/fsm/runs"
 )
 
 // TestRetriesInEveryTier: whatever merges are done, half done or waiting, an id is recognised and a stream is found.
 func TestRetriesInEveryTier(t *testing.T) {
-	for name, b := range map[string]bounds{"usual": usualBounds, "tight": {mergeBase: 100, mergeRate: 2, dropBase: 2}} {
+	for name, b := range map[string]runs.Bounds{"usual": runs.UsualBounds, "tight": {MergeBase: 100, MergeRate: 2, DropBase: 2}} {
 		t.Run(name, func(t *testing.T) {
 			rnd := rand.New(rand.NewPCG(5, 5))
 			path := filepath.Join(t.TempDir(), "state.db")
@@ -54,11 +55,11 @@ func TestRetriesInEveryTier(t *testing.T) {
 					}
 				}
 				if err := f.view(func(v *view) error {
-					for _, r := range v.disk.cat.runs {
-						tiers[r.tier], blocks = true, max(blocks, r.blocks)
+					for _, r := range v.disk.runs.Runs {
+						tiers[r.Tier], blocks = true, max(blocks, r.Blocks)
 					}
-					for _, j := range v.disk.cat.jobs {
-						if len(j.cursor) > 0 {
+					for _, j := range v.disk.runs.Merges {
+						if len(j.Cursor) > 0 {
 							partial++
 						}
 					}
@@ -177,7 +178,7 @@ func TestFlushingDoesNotMatter(t *testing.T) {
 // Two ids with one hash cannot be had; entries of the same hash can.
 func TestHashesThatMeet(t *testing.T) {
 	f := damaged(t, func(tx *bolt.Tx) error {
-		return putRun(treeIDs, append([][2][]byte{{idEntry{0, 1}.key(), nil}, {idEntry{0, 2}.key(), nil}, {idEntry{0, 300}.key(), nil}}, IDsOf(map[string]uint64{"a1": 1})...)...)(tx)
+		return putRun(runs.IDs, append([][2][]byte{{idEntry{0, 1}.key(), nil}, {idEntry{0, 2}.key(), nil}, {idEntry{0, 300}.key(), nil}}, IDsOf(map[string]uint64{"a1": 1})...)...)(tx)
 	})
 	var got []uint64
 	err := f.view(func(v *view) error {

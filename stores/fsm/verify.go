@@ -1,14 +1,13 @@
 package fsm
 
 import (
-	"bytes"
 	"crypto/sha256"
 	"encoding/binary"
 	"fmt"
 	"hash"
 	"slices"
 
-	bolt "go.etcd.io/bbolt"
+	"github.com/quorate/quorate/stores/fsm/runs"
 )
 
 // Hash returns a digest of the logical state: the entry it is at, every event and every stream's
@@ -151,11 +150,11 @@ func (d *disk) verifyStreams(heads []head) error {
 	}
 	for it := l.first(); it != nil; it = l.first() {
 		listed++
-		number, _ := binary.Uvarint(it.value)
-		if name, err := d.name(number); err != nil || name != string(it.key) {
-			return fmt.Errorf("%w: list: %q has number %d, which is %q: %w", ErrDamaged, it.key, number, name, err)
+		number, _ := binary.Uvarint(it.Value)
+		if name, err := d.name(number); err != nil || name != string(it.Key) {
+			return fmt.Errorf("%w: list: %q has number %d, which is %q: %w", ErrDamaged, it.Key, number, name, err)
 		}
-		if err := it.next(); err != nil {
+		if err := it.Next(); err != nil {
 			return err
 		}
 	}
@@ -167,57 +166,23 @@ func (d *disk) verifyStreams(heads []head) error {
 
 // verifyRuns checks that runs hold what the manifest says and nothing that leads nowhere.
 func (d *disk) verifyRuns(heads []head) error {
-	known := make(map[uint64]bool)
 	var ids uint64
-	for tree := range d.order {
-		for _, r := range d.order[tree] {
-			known[r.id] = true
-			var entries uint64
-			it, err := d.iterate(r, nil)
-			for ; err == nil && it.ok; err = it.next() {
-				entries++
-				if tree != treeHeads {
-					continue
-				}
-				number := binary.BigEndian.Uint64(it.key[8:])
-				h, err := decodeHead(number, it.value)
-				if err != nil {
-					return err
-				}
-				if number == 0 || number >= uint64(len(heads)) || h.count > heads[number].count {
-					return fmt.Errorf("%w: run %d: head of stream number %d with %d events", ErrDamaged, r.id, number, h.count)
-				}
-			}
-			if err != nil {
-				return err
-			}
-			if entries != r.entries {
-				return fmt.Errorf("%w: run %d: wanted %d entries, found %d", ErrDamaged, r.id, r.entries, entries)
-			}
-			if tree == treeIDs {
-				ids += entries
-			}
+	err := d.runs.Verify(func(r *runs.Run, key, value []byte) error {
+		if r.Tree == runs.IDs {
+			ids++
 		}
-	}
-	if ids != d.st.position {
-		return fmt.Errorf("%w: ids: wanted %d, found %d", ErrDamaged, d.st.position, ids)
-	}
-	for _, j := range d.cat.jobs {
-		known[j.out.id] = true
-	}
-	for _, id := range d.cat.drops {
-		known[id] = true
-	}
-	for _, b := range []*bolt.Bucket{d.runs, d.filters} {
-		err := b.ForEach(func(k, _ []byte) error {
-			if len(k) < 8 || !known[parseU64(bytes.Clone(k[:8]))] {
-				return fmt.Errorf("%w: %x belongs to no run", ErrDamaged, k)
-			}
+		if r.Tree != runs.Heads {
 			return nil
-		})
-		if err != nil {
-			return err
 		}
+		number := binary.BigEndian.Uint64(key[8:])
+		h, err := decodeHead(number, value)
+		if err == nil && (number == 0 || number >= uint64(len(heads)) || h.count > heads[number].count) {
+			err = fmt.Errorf("%w: run %d: head of stream number %d with %d events", ErrDamaged, r.ID, number, h.count)
+		}
+		return err
+	})
+	if err == nil && ids != d.st.position {
+		err = fmt.Errorf("%w: ids: wanted %d, found %d", ErrDamaged, d.st.position, ids)
 	}
-	return nil
+	return err
 }

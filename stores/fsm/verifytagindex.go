@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+
+	"github.com/quorate/quorate/stores/fsm/runs"
 )
 
 // postingSum is a count and a sum over postings that does not depend on their order, so that two
@@ -49,42 +51,42 @@ func (d *disk) verifyTerms() error {
 		}
 	}
 	after := uint64(0)
-	for _, r := range slices.Backward(d.order[treeTags]) { // the oldest first
-		if r.last <= after || r.last > d.st.position {
-			return fmt.Errorf("%w: terms: run %d ends at position %d; the one before it ends at %d, the last event is %d", ErrDamaged, r.id, r.last, after, d.st.position)
+	for _, r := range slices.Backward(d.runs.Of(runs.Tags)) { // the oldest first
+		if r.Last <= after || r.Last > d.st.position {
+			return fmt.Errorf("%w: terms: run %d ends at position %d; the one before it ends at %d, the last event is %d", ErrDamaged, r.ID, r.Last, after, d.st.position)
 		}
-		it, err := d.iterate(r, nil)
+		it, err := d.runs.Iterate(r, nil)
 		var positions []uint64
-		for ; err == nil && it.ok; err = it.next() {
+		for ; err == nil && it.OK; err = it.Next() {
 			var hash uint64
-			if hash, positions, err = decodeChunk(it.key, it.value, positions); err != nil {
+			if hash, positions, err = decodeChunk(it.Key, it.Value, positions); err != nil {
 				return err
 			}
 			for i, p := range positions {
-				if p <= after || p > r.last || i > 0 && p <= positions[i-1] {
-					return fmt.Errorf("%w: terms: run %d is about positions %d to %d and holds %d", ErrDamaged, r.id, after+1, r.last, p)
+				if p <= after || p > r.Last || i > 0 && p <= positions[i-1] {
+					return fmt.Errorf("%w: terms: run %d is about positions %d to %d and holds %d", ErrDamaged, r.ID, after+1, r.Last, p)
 				}
 				if !stub(p) {
 					got.add(hash, p)
 				}
 			}
-			if ok, err := d.mayHold(r, hash); err != nil || !ok {
-				return fmt.Errorf("%w: terms: the filter of run %d hides the hash %x: %w", ErrDamaged, r.id, hash, err)
+			if ok, err := d.runs.MayHold(r, hash); err != nil || !ok {
+				return fmt.Errorf("%w: terms: the filter of run %d hides the hash %x: %w", ErrDamaged, r.ID, hash, err)
 			}
 		}
 		if err != nil {
 			return err
 		}
-		after = r.last
+		after = r.Last
 	}
 	if want != got {
 		return fmt.Errorf("%w: terms: wanted %d postings (%x), found %d (%x)", ErrDamaged, want.n, want.sum, got.n, got.sum)
 	}
 	listed := make(map[string]bool)
-	for _, r := range d.order[treeTypes] {
-		it, err := d.iterate(r, nil)
-		for ; err == nil && it.ok; err = it.next() {
-			listed[string(it.key)] = true
+	for _, r := range d.runs.Of(runs.Types) {
+		it, err := d.runs.Iterate(r, nil)
+		for ; err == nil && it.OK; err = it.Next() {
+			listed[string(it.Key)] = true
 		}
 		if err != nil {
 			return err

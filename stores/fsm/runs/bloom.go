@@ -1,4 +1,4 @@
-package fsm
+package runs
 
 import (
 	"encoding/binary"
@@ -46,8 +46,8 @@ func lineChecksum(run, line uint64, bits []byte) uint32 {
 	return crc32.Checksum(bits, castagnoli) ^ uint32((run*0x9E3779B97F4A7C15+line*0xC2B2AE3D27D4EB4F)>>32)
 }
 
-// mayHold reports whether the hash may be in the run; false is certain.
-func (d *disk) mayHold(r *run, hash uint64) (bool, error) {
+// MayHold reports whether the hash may be in the run; false is certain.
+func (s *Set) MayHold(r *Run, hash uint64) (bool, error) {
 	line := lineOf(hash, r.lines)
 	chunk := line / filterLines
 	if r.chunks == nil {
@@ -55,18 +55,18 @@ func (d *disk) mayHold(r *run, hash uint64) (bool, error) {
 	}
 	c := r.chunks[chunk]
 	if c == nil {
-		if c = d.filters.Get(filterKey(r.id, chunk)); c == nil {
-			return false, fmt.Errorf("%w: filter of run %d: chunk %d is missing", ErrDamaged, r.id, chunk)
+		if c = s.filters.Get(filterKey(r.ID, chunk)); c == nil {
+			return false, fmt.Errorf("%w: filter of run %d: chunk %d is missing", ErrDamaged, r.ID, chunk)
 		}
 		r.chunks[chunk] = c
 	}
 	at := line % filterLines * lineSize
 	if uint64(len(c)) < at+lineSize {
-		return false, fmt.Errorf("%w: filter of run %d: chunk %d has %d bytes", ErrDamaged, r.id, chunk, len(c))
+		return false, fmt.Errorf("%w: filter of run %d: chunk %d has %d bytes", ErrDamaged, r.ID, chunk, len(c))
 	}
 	l := c[at : at+lineSize]
-	if want, got := binary.BigEndian.Uint32(l[lineSize-4:]), lineChecksum(r.id, line, l[:lineSize-4]); want != got {
-		return false, fmt.Errorf("%w: filter of run %d: line %d: checksum wanted %08x, found %08x", ErrDamaged, r.id, line, want, got)
+	if want, got := binary.BigEndian.Uint32(l[lineSize-4:]), lineChecksum(r.ID, line, l[:lineSize-4]); want != got {
+		return false, fmt.Errorf("%w: filter of run %d: line %d: checksum wanted %08x, found %08x", ErrDamaged, r.ID, line, want, got)
 	}
 	for i := range uint32(lineProbes) {
 		if bit := probe(hash, i); l[bit/8]&(1<<(bit%8)) == 0 {
@@ -82,7 +82,7 @@ func filterKey(run, chunk uint64) []byte { return binary.BigEndian.AppendUint64(
 // leaves half done is taken up again by the next step.
 type filterWriter struct {
 	bucket *bolt.Bucket
-	run    *run
+	run    *Run
 	chunk  uint64
 	data   []byte // of the chunk; nil: none is open
 }
@@ -125,7 +125,7 @@ func (w *filterWriter) open(chunk uint64) error {
 func (w *filterWriter) load(chunk uint64) {
 	size := min(filterLines, w.run.lines-chunk*filterLines) * lineSize
 	w.chunk, w.data = chunk, make([]byte, size)
-	copy(w.data, w.bucket.Get(filterKey(w.run.id, chunk)))
+	copy(w.data, w.bucket.Get(filterKey(w.run.ID, chunk)))
 }
 
 // close writes the open chunk.
@@ -135,9 +135,9 @@ func (w *filterWriter) close() error {
 	}
 	for i := 0; i < len(w.data); i += lineSize {
 		l := w.data[i : i+lineSize]
-		binary.BigEndian.PutUint32(l[lineSize-4:], lineChecksum(w.run.id, w.chunk*filterLines+uint64(i/lineSize), l[:lineSize-4]))
+		binary.BigEndian.PutUint32(l[lineSize-4:], lineChecksum(w.run.ID, w.chunk*filterLines+uint64(i/lineSize), l[:lineSize-4]))
 	}
-	err := w.bucket.Put(filterKey(w.run.id, w.chunk), w.data)
+	err := w.bucket.Put(filterKey(w.run.ID, w.chunk), w.data)
 	w.data, w.run.chunksDone = nil, w.chunk
 	return err
 }

@@ -1,0 +1,202 @@
+package runs
+
+import (
+	"cmp"
+	"encoding/binary"
+	"fmt"
+	"slices"
+)
+
+// The trees: each is a set of immutable sorted runs, of which newer ones go before older ones.
+const (
+	IDs   = iota // hash of an event id (8) · position, big-endian without leading zeros → nothing
+	Heads        // hash of a stream's name (8) · number (8) → head, see stores/fsm/backpointers.go; the newest counts
+	List         // stream's name → number (uvarint); only for listing streams in name order
+	Tags         // types and tags → positions of their events, see stores/fsm/tagindex.go
+	Types        // a type → nothing, see stores/fsm/tagindex.go
+	Trees
+)
+
+// hashed says whether the keys of a tree begin with a hash; its runs then have filters.
+func hashed(tree uint8) bool { return tree != List && tree != Types }
+
+// Run is one immutable sorted run.
+type Run struct {
+	ID         uint64 // unique in the file
+	Tree, Tier uint8
+	Entries    uint64
+	Blocks     uint64
+	lines      uint64 // of its filter; 0: it has none
+	chunksDone uint64 // of its filter while it is being written: the last chunk on disk
+	Last       uint64 // position of the last event that is flushed with it, or with one of the runs it is merged from
+
+	chunks [][]byte // filter chunks that were read, in the memory of one transaction
+}
+
+// Merge is a merge under way: inputs, runs of one tier, become out, a run of the next. Until it is
+// done its inputs are what is read.
+type Merge struct {
+	inputs []uint64
+	out    Run
+	Cursor []byte // the next key to be taken
+}
+
+// Manifest says which runs there are. It is written in the same transaction as the runs' blocks, so
+// a crash finds both as they were after some flush.
+type Manifest struct {
+	next   uint64 // the last run id given out
+	Runs   []Run  // visible
+	Merges []Merge
+	Drops  []uint64 // merged runs whose blocks are still to be deleted
+}
+
+// Encode returns what Open takes.
+func (m *Manifest) Encode() []byte {
+	b := binary.AppendUvarint(nil, m.next)
+	b = binary.AppendUvarint(b, uint64(len(m.Runs)))
+	for i := range m.Runs {
+		b = m.Runs[i].encode(b)
+	}
+	b = binary.AppendUvarint(b, uint64(len(m.Merges)))
+	for i := range m.Merges {
+		j := &m.Merges[i]
+		b = binary.AppendUvarint(b, uint64(len(j.inputs)))
+		for _, id := range j.inputs {
+			b = binary.AppendUvarint(b, id)
+		}
+		b = j.out.encode(b)
+		b = appendBytes(b, j.Cursor)
+	}
+	b = binary.AppendUvarint(b, uint64(len(m.Drops)))
+	for _, id := range m.Drops {
+		b = binary.AppendUvarint(b, id)
+	}
+	return b
+}
+
+func (r *Run) encode(b []byte) []byte {
+	for _, v := range []uint64{r.ID, uint64(r.Tree), uint64(r.Tier), r.Entries, r.Blocks, r.lines, r.chunksDone, r.Last} {
+		b = binary.AppendUvarint(b, v)
+	}
+	return b
+}
+
+func (r *reader) run() Run {
+	return Run{
+		ID: r.uvarint(), Tree: uint8(r.uvarint()), Tier: uint8(r.uvarint()), Entries: r.uvarint(), Blocks: r.uvarint(), lines: r.uvarint(), chunksDone: r.uvarint(), Last: r.uvarint(),
+	}
+}
+
+// reader reads a manifest. After a fault it returns zeros.
+type reader struct {
+	rest []byte
+	bad  bool
+}
+
+func (r *reader) uvarint() uint64 {
+	v, n := binary.Uvarint(r.rest)
+	if n <= 0 {
+		*r = reader{bad: true}
+		return 0
+	}
+	r.rest = r.rest[n:]
+	return v
+}
+
+// count reads how many items follow, each of size bytes or more.
+func (r *reader) count(size int) int {
+	n := r.uvarint()
+	if n > uint64(len(r.rest)/size) {
+		*r = reader{bad: true}
+		return 0
+	}
+	return int(n)
+}
+
+func decodeManifest(body []byte) (Manifest, error) {
+	r := reader{rest: body}
+	m := Manifest{next: r.uvarint(), Runs: make([]Run, r.count(8))}
+	for i := range m.Runs {
+		m.Runs[i] = r.run()
+	}
+	m.Merges = make([]Merge, r.count(10))
+	for i := range m.Merges {
+		j := &m.Merges[i]
+		j.inputs = make([]uint64, r.count(1))
+		for k := range j.inputs {
+			j.inputs[k] = r.uvarint()
+		}
+		j.out = r.run()
+		n := r.count(1)
+		j.Cursor, r.rest = r.rest[:n:n], r.rest[n:]
+	}
+	m.Drops = make([]uint64, r.count(1))
+	for i := range m.Drops {
+		m.Drops[i] = r.uvarint()
+	}
+	if r.bad || len(r.rest) > 0 {
+		return Manifest{}, fmt.Errorf("%w: the catalog of runs is malformed", ErrDamaged)
+	}
+	return m, nil
+}
+
+// newest returns the visible runs of a tree, newest first: a tier's runs are newer than those of
+// the next, and in a tier a higher id is newer.
+func (m *Manifest) newest(tree uint8) []*Run {
+	var of []*Run
+	for i := range m.Runs {
+		if m.Runs[i].Tree == tree {
+			of = append(of, &m.Runs[i])
+		}
+	}
+	slices.SortFunc(of, func(a, b *Run) int { return cmp.Or(cmp.Compare(a.Tier, b.Tier), cmp.Compare(b.ID, a.ID)) })
+	return of
+}
+
+// plan begins the merges that are due: when a tier has fanout runs that no merge has taken, the
+// oldest of them become one run of the next tier. One merge a tier at a time, so that the results
+// of a tier's merges are in order of age too.
+func (m *Manifest) plan() {
+	for tree := range uint8(Trees) {
+		byTier := make(map[uint8][]*Run)
+		of := m.newest(tree)
+		slices.Reverse(of)
+		for _, r := range of {
+			byTier[r.Tier] = append(byTier[r.Tier], r)
+		}
+		for tier := uint8(0); len(byTier) > 0; tier++ {
+			same := byTier[tier]
+			delete(byTier, tier)
+			if len(same) < fanout || slices.ContainsFunc(m.Merges, func(j Merge) bool { return j.out.Tree == tree && j.out.Tier == tier+1 }) {
+				continue
+			}
+			j := Merge{out: Run{Tree: tree, Tier: tier + 1}}
+			var entries uint64
+			for _, r := range same[:min(len(same), 2*fanout)] {
+				j.inputs, entries = append(j.inputs, r.ID), entries+r.Entries
+				j.out.Last = r.Last // the oldest come first
+			}
+			m.next++
+			j.out.ID = m.next
+			if hashed(tree) {
+				j.out.lines = linesFor(entries)
+			}
+			m.Merges = append(m.Merges, j)
+		}
+	}
+	slices.SortFunc(m.Merges, func(a, b Merge) int {
+		return cmp.Or(cmp.Compare(a.out.Tree, b.out.Tree), cmp.Compare(a.out.Tier, b.out.Tier))
+	})
+}
+
+// install makes the result of a merge visible in place of its inputs.
+func (m *Manifest) install(j *Merge) {
+	m.Runs = slices.DeleteFunc(m.Runs, func(r Run) bool { return slices.Contains(j.inputs, r.ID) })
+	m.Runs = append(m.Runs, j.out)
+	m.Drops = append(m.Drops, j.inputs...)
+}
+
+// fanout is how many runs of a tier become one of the next. With four, ten million events in
+// flushes of 12,000 make six tiers: an entry is rewritten five times, and a lookup asks about a
+// dozen filters.
+const fanout = 4
