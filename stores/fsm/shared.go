@@ -57,3 +57,100 @@ func (f *FSM) slot() (done func()) {
 	}
 	return f.cfg.Shared.Slot()
 }
+
+// What was applied and is not on disk is memory, and work to be done again after a crash. Each
+// machine bounds its own (maxMemtable), and the node that of all together: beyond Bounds.Unflushed
+// the largest memtables are flushed without being asked.
+
+// waitAt times Bounds.Unflushed is where applying waits, so Pressure is 1 there.
+const waitAt = 4
+
+// account notes how much the memtables hold. mu is held.
+func (f *FSM) account(pending, held uint64) {
+	before := f.unsynced()
+	f.pending.Store(pending)
+	f.held.Store(held)
+	f.cfg.Shared.count(int64(pending+held) - int64(before))
+}
+
+func (s *Shared) count(more int64) {
+	if s == nil || more == 0 {
+		return
+	}
+	s.unflushed.Add(more)
+	if more < 0 {
+		s.notifyRoom()
+	}
+}
+
+// Unflushed returns how many bytes all machines have applied that are not in their files yet.
+func (s *Shared) Unflushed() int64 { return s.unflushed.Load() }
+
+// notifyRoom has waitRoom look again.
+func (s *Shared) notifyRoom() {
+	if s != nil {
+		s.room.Notify()
+	}
+}
+
+// pressure is Pressure of all machines together.
+func (s *Shared) pressure() float64 {
+	if s == nil {
+		return 0
+	}
+	return float64(s.unflushed.Load()) / float64(waitAt*s.bounds.Unflushed)
+}
+
+// waitRoom waits while the memtables of all machines hold too much. Flushes do not wait for those
+// who apply, so it ends.
+func (s *Shared) waitRoom(f *FSM) {
+	for s.pressure() > 1 {
+		room := s.room.Next()
+		s.relieve()
+		if s.pressure() <= 1 || f.ended() {
+			return
+		}
+		<-room
+	}
+}
+
+// ended reports whether nothing is applied any more.
+func (f *FSM) ended() bool {
+	f.mu.RLock()
+	defer f.mu.RUnlock()
+	return f.failed != nil || f.closed
+}
+
+// relieve flushes the largest memtables while all together hold too much, one machine for each
+// slot.
+func (s *Shared) relieve() {
+	for s != nil && s.unflushed.Load() > s.bounds.Unflushed {
+		select {
+		case s.relief <- struct{}{}:
+		default:
+			return // it is going on
+		}
+		f := s.largest()
+		if f == nil || !f.kick(func() { <-s.relief; s.relieve() }) {
+			<-s.relief
+			return
+		}
+	}
+}
+
+// largest returns the machine that holds most and is not being flushed in the background; nil:
+// there is none.
+func (s *Shared) largest() (most *FSM) {
+	for _, f := range s.byUse() { // a machine that rests holds nothing
+		if n := f.unsynced(); n > 0 && (most == nil || n > most.unsynced()) && f.kickable() {
+			most = f
+		}
+	}
+	return most
+}
+
+func (f *FSM) kickable() bool {
+	f.mu.RLock()
+	defer f.mu.RUnlock()
+	return !f.kicked && !f.closed && f.failed == nil
+}
