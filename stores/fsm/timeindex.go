@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"cmp"
 	"encoding/binary"
 	"fmt"
 	"slices"
@@ -112,7 +113,8 @@ func happenedAt(position uint64, value []byte) (int64, error) {
 	return at, nil
 }
 
-// times is what a view knows of when its events happened.
+// times is what a view knows of when its events happened. Positions below from were written without
+// notes, and are found by halving. Those above to are in memory, and are all looked at.
 type times struct {
 	v        *view
 	since    int64        // the time that is asked for, Unix microseconds
@@ -144,63 +146,49 @@ func (t *times) late(stretch uint64) (bool, error) {
 	return latest >= t.since, err
 }
 
+// skip passes over noted stretches, from the position on, while late says the same of them. It returns
+// the first position of another kind, or the first that is not noted.
+func (t *times) skip(position uint64, backward, late bool) (uint64, error) {
+	for t.from <= position && position <= t.to {
+		stretch := (position - 1) / timesStretch
+		if is, err := t.late(stretch); is != late || err != nil {
+			return position, err
+		}
+		if backward {
+			position = max(stretch*timesStretch, t.from-1)
+		} else {
+			position = min((stretch+1)*timesStretch, t.to) + 1
+		}
+	}
+	return position, nil
+}
+
 // next returns the first positions behind after among which to look; low is beyond the last event
 // when there are none.
 func (t *times) next(after uint64) (low, high uint64, err error) {
-	low = after + 1
-	if low < t.from {
+	if low = after + 1; low < t.from {
 		if low, err = t.v.sinceLeaders(t.since-clocksInStep, low, t.from); low < t.from || err != nil {
 			return low, t.from - 1, err
 		}
 	}
-	for ; low <= t.to; low = high + 1 {
-		stretch := (low - 1) / timesStretch
-		high = min((stretch+1)*timesStretch, t.to)
-		late, err := t.late(stretch)
-		if err != nil {
-			return 0, 0, err
-		}
-		for more := late; more && high < t.to; {
-			if more, err = t.late(high / timesStretch); err != nil {
-				return 0, 0, err
-			}
-			if more {
-				high = min(high+timesStretch, t.to)
-			}
-		}
-		if late {
-			return low, high, nil
-		}
+	if low, err = t.skip(low, false, false); low > t.to || err != nil {
+		return low, t.v.st.position, err
 	}
-	return low, t.v.st.position, nil
+	behind, err := t.skip(low, false, true)
+	return low, behind - 1, err
 }
 
 // before returns the last positions below end among which to look; high is 0 when there are none.
 func (t *times) before(end uint64) (low, high uint64, err error) {
-	if high = end - 1; high > t.to {
+	if high = max(end, 1) - 1; high > t.to {
 		return t.to + 1, high, nil
 	}
-	for ; high >= t.from && high > 0; high = low - 1 {
-		stretch := (high - 1) / timesStretch
-		low = max(stretch*timesStretch+1, t.from)
-		late, err := t.late(stretch)
-		if err != nil {
-			return 0, 0, err
-		}
-		for more := late; more && low > t.from; {
-			if more, err = t.late((low - 2) / timesStretch); err != nil {
-				return 0, 0, err
-			}
-			if more {
-				low = max(low-timesStretch, t.from)
-			}
-		}
-		if late {
-			return low, high, nil
-		}
+	if high, err = t.skip(high, true, false); err != nil {
+		return 0, 0, err
 	}
-	if high == 0 {
-		return 0, 0, nil
+	if high >= t.from {
+		below, err := t.skip(high, true, true)
+		return below + 1, high, err
 	}
 	if low, err = t.v.sinceLeaders(t.since-clocksInStep, 1, high+1); low > high {
 		return 0, 0, err
@@ -208,67 +196,63 @@ func (t *times) before(end uint64) (low, high uint64, err error) {
 	return low, high, err
 }
 
+// pieceAfter narrows q to the next piece of a forward read. If there is none, it ends the page.
+func (t *times) pieceAfter(q AllQuery, page *AllPage) (piece AllQuery, found bool, err error) {
+	end := min(page.LastPosition, cmp.Or(q.UpTo, page.LastPosition))
+	if page.Next < end {
+		if low, high, err := t.next(page.Next); low <= end || err != nil {
+			q.After, q.UpTo = low-1, min(high, end)
+			return q, true, err
+		}
+	}
+	page.Next, page.End = max(page.Next, end), end == page.LastPosition
+	return q, false, nil
+}
+
+// pieceBefore is pieceAfter for a backward read.
+func (t *times) pieceBefore(q AllQuery, page *AllPage) (piece AllQuery, found bool, err error) {
+	if low, high, err := t.before(page.Next); high > 0 || err != nil {
+		q.After, q.UpTo, q.low, q.FromEnd = high+1, 0, low, false
+		return q, true, err
+	}
+	page.Next, page.End = min(page.Next, 1), true
+	return q, false, nil
+}
+
 // sincePieces is how many pieces of the store a page looks at.
 const sincePieces = 64
 
 // readSince reads a page of events that happened at q.Since or later: piece by piece, where such
-// events may be.
+// events may be. q's Limit and MaxBytes count down to what the page still takes.
 func (v *view) readSince(q AllQuery) (page AllPage, err error) {
 	t, err := v.times(*q.Since)
 	if err != nil {
 		return page, err
 	}
-	st := v.st
-	page = AllPage{LastPosition: st.position, Applied: st.applied, Next: q.After}
-	if q.Backward && (q.FromEnd || q.After > st.position) {
-		page.Next, q.FromEnd = st.position+1, false
+	page = AllPage{LastPosition: v.st.position, Applied: v.st.applied, Next: q.After}
+	nextPiece := t.pieceAfter
+	if q.Backward {
+		nextPiece = t.pieceBefore
+		if q.FromEnd || q.After > v.st.position {
+			page.Next = v.st.position + 1
+		}
 	}
-	end := st.position
-	if q.UpTo > 0 {
-		end = min(end, q.UpTo)
-	}
-	limit, bytes := q.Limit, q.MaxBytes
 	for pieces := 0; ; pieces++ {
-		var low, high uint64
-		if q.Backward {
-			if page.Next > 1 {
-				low, high, err = t.before(page.Next)
-			}
-			if high == 0 && err == nil {
-				page.Next, page.End = min(page.Next, 1), true
-				return page, nil
-			}
-		} else {
-			low = page.Next
-			if page.Next < end {
-				low, high, err = t.next(page.Next)
-				high = min(high, end)
-			}
-			if (page.Next >= end || low > end) && err == nil {
-				page.Next, page.End = max(page.Next, end), end == st.position
-				return page, nil
-			}
-		}
-		if err != nil {
+		piece, found, err := nextPiece(q, &page)
+		full := pieces == sincePieces || q.Limit == 0 || len(page.Events) > 0 && q.MaxBytes <= 0
+		if err != nil || !found || full {
 			return page, err
-		}
-		if pieces == sincePieces || len(page.Events) == limit || len(page.Events) > 0 && bytes <= 0 {
-			return page, nil
-		}
-		piece := q
-		piece.Limit, piece.MaxBytes = limit-len(page.Events), bytes
-		if piece.After, piece.UpTo = low-1, high; q.Backward {
-			piece.After, piece.UpTo, piece.low = high+1, 0, low
 		}
 		part, err := v.readAll(&piece)
 		if err != nil {
 			return page, err
 		}
-		for i := range part.Events {
-			bytes -= len(part.Events[i].Data) + len(part.Events[i].DataBase64) + len(part.Events[i].Metadata) + 100
+		q.Limit -= len(part.Events)
+		for _, e := range part.Events {
+			q.MaxBytes -= len(e.Data) + len(e.DataBase64) + len(e.Metadata) + 100
 		}
 		page.Events, page.Next = append(page.Events, part.Events...), part.Next
-		if q.Backward && part.Next > low || !q.Backward && part.Next < high {
+		if q.Backward && part.Next > piece.low || !q.Backward && part.Next < piece.UpTo { // the page ends inside the piece
 			return page, nil
 		}
 	}
