@@ -144,112 +144,22 @@ func (s *Store) read(ctx context.Context, o ReadOptions, ask pageRequest) iter.S
 
 // fetchPages gives page after page to send until there are no more, one is an error, or send
 // returns false. It reports whether it got to the end.
-//
-// The first page is as consistent as the caller wants it. Later pages do not ask the leader: it is
-// enough that the node has all that the first page knew of (min_position). So a catch-up read sees
-// every write that was acknowledged before it began, and costs the leader one question. A node that
-// does not get that far is not asked for ever; the page is then read linearizably. With Follow,
-// later pages need no min_position, because the read goes on at the end.
 func (s *Store) fetchPages(ctx context.Context, o ReadOptions, ask pageRequest, send func(page) bool) (complete bool) {
-	ro := api.ReadOptions{Consistency: o.Consistency, MinPosition: o.MinPosition}
-	next := &o.From
-	of := o.Incarnation // that is read; 0: no page has said
-	switch {
-	case o.FromEnd && o.Backward:
-		next = nil
-	case o.FromEnd && o.Follow:
-		begin, incarnation, err := s.behindTheEnd(ctx, ro, ask)
+	c, err := s.newCursor(ctx, o, ask)
+	if err != nil {
+		return send(page{err: err})
+	}
+	for !c.done {
+		res, err := c.fetch(ctx)
 		if err != nil {
 			return send(page{err: err})
 		}
-		next, of = &begin, incarnation
-	}
-	size := o.PageSize
-	if size <= 0 {
-		size = defaultPageSize
-	}
-	wait := 0
-	if o.Follow {
-		wait = int(followWait / time.Millisecond)
-	}
-	remembered := o.From > 0 && o.From < theEnd && !o.Backward && !o.FromEnd // until it is known that the store got there
-	now := remembered                                                        // the first page tells at once whether it did
-	told := uint64(0)
-	for left := o.Limit; ; {
-		if o.Limit > 0 {
-			size = min(size, left)
-		}
-		r := ask(ro, 0, next, size, wait)
-		if now {
-			r, now = ask(ro, 0, next, size, 0), false
-		}
-		if of > 0 {
-			r.final = api.ErrPositionAhead
-		}
-		res, err := call[api.ReadResponse](ctx, s.client, r)
-		if of > 0 && errors.Is(err, api.ErrPositionAhead) { // a node that is behind; or another store, which may never get there: this page tells of which it is
-			res, err = call[api.ReadResponse](ctx, s.client, ask(api.ReadOptions{}, 0, next, size, wait))
-		}
-		if err == nil && of > 0 && res.Incarnation > 0 && res.Incarnation != of { // 0: a node of an older version does not say
-			res, err = s.continued(ctx, of, res.Incarnation, ro.Consistency != api.Local, ask(api.ReadOptions{}, of, next, size, 0))
-		}
-		if err == nil && remembered {
-			err = beyond(res, *next)
-			switch {
-			case err == nil:
-				remembered = false
-			case ro.Consistency == api.Local && o.Follow: // the node may be behind
-				ro.Consistency, now = api.Linearizable, true
-				continue
-			case ro.Consistency == api.Local:
-				err = nil
-			}
-		}
-		if errors.Is(err, api.ErrPositionUnknown) {
-			err = notThisStore{err}
-		}
-		if err != nil {
-			if o.Follow && errors.Is(err, api.ErrStreamNotFound) && ctx.Err() == nil {
-				continue // the node waited for it, and will again
-			}
-			return send(page{err: err})
-		}
-		if o.OnPage != nil {
-			o.OnPage()
-		}
-		if res.Incarnation > 0 && res.Incarnation != told && o.OnIncarnation != nil {
-			o.OnIncarnation(res.Incarnation)
-		}
-		of, told = max(of, res.Incarnation), res.Incarnation
+		c.advance(res)
 		if len(res.Events) > 0 && !send(page{events: res.Events}) {
 			return false
 		}
-		ro.Consistency, ro.MinPosition = api.Local, max(ro.MinPosition, res.LastPosition)
-		if o.Follow {
-			ro.MinPosition = 0
-		}
-		left -= len(res.Events)
-		if res.End && !o.Follow || o.Limit > 0 && left <= 0 {
-			return true
-		}
-		next = &res.Next
 	}
-}
-
-// behindTheEnd returns where a follower begins that wants nothing of what is there already, and of
-// which incarnation that is.
-func (s *Store) behindTheEnd(ctx context.Context, ro api.ReadOptions, ask pageRequest) (begin, incarnation uint64, err error) {
-	last := uint64(theEnd)
-	res, err := call[api.ReadResponse](ctx, s.client, ask(ro, 0, &last, 1, 0))
-	switch {
-	case errors.Is(err, api.ErrStreamNotFound):
-		return 0, 0, nil
-	case err != nil:
-		return 0, 0, err
-	case res.LastVersion != nil: // a stream: from is inclusive
-		return uint64(*res.LastVersion + 1), res.Incarnation, nil
-	}
-	return res.LastPosition, res.Incarnation, nil
+	return true
 }
 
 // Streams yields the store's streams whose names begin with prefix, in name order.

@@ -1,0 +1,182 @@
+package client
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/quorate/quorate/api"
+)
+
+// cursor is how far a read is.
+//
+// The first page is as consistent as the caller wants it. Later pages do not ask the leader: it is
+// enough that the node has all that the first page knew of (min_position). So a catch-up read sees
+// every write that was acknowledged before it began, and costs the leader one question. With Follow,
+// later pages need no min_position, because the read goes on at the end.
+type cursor struct {
+	store *Store
+	o     ReadOptions // Limit counts down
+	ask   pageRequest
+
+	demand      api.ReadOptions // of the next page
+	next        *uint64         // where it begins; nil: at the end
+	incarnation uint64          // that is read; 0: not known
+	told        uint64          // the incarnation of the last page
+	remembered  bool            // next is the caller's, and the store is not known to have got there
+	atOnce      bool            // the next request does not wait for events
+	done        bool
+}
+
+func (s *Store) newCursor(ctx context.Context, o ReadOptions, ask pageRequest) (*cursor, error) {
+	c := &cursor{store: s, o: o, ask: ask, next: &o.From, incarnation: o.Incarnation}
+	c.demand = api.ReadOptions{Consistency: o.Consistency, MinPosition: o.MinPosition}
+	switch {
+	case o.FromEnd && o.Backward:
+		c.next = nil
+	case o.FromEnd && o.Follow:
+		return c, c.seekEnd(ctx)
+	case !o.FromEnd && !o.Backward && o.From > 0 && o.From < theEnd:
+		c.remembered, c.atOnce = true, true
+	}
+	return c, nil
+}
+
+// seekEnd moves behind all that is there already.
+func (c *cursor) seekEnd(ctx context.Context) error {
+	last := uint64(theEnd)
+	res, err := call[api.ReadResponse](ctx, c.store.client, c.ask(c.demand, 0, &last, 1, 0))
+	switch {
+	case errors.Is(err, api.ErrStreamNotFound):
+		*c.next, c.incarnation = 0, 0
+	case err != nil:
+		return err
+	case res.LastVersion != nil: // a stream: from is inclusive
+		*c.next, c.incarnation = uint64(*res.LastVersion+1), res.Incarnation
+	default:
+		*c.next, c.incarnation = res.LastPosition, res.Incarnation
+	}
+	return nil
+}
+
+// request is the one for the next page. With wait, a follower's request waits for events.
+func (c *cursor) request(demand api.ReadOptions, of uint64, wait bool) request {
+	size, waitMS := cmp.Or(max(c.o.PageSize, 0), defaultPageSize), 0
+	if c.o.Limit > 0 {
+		size = min(size, c.o.Limit)
+	}
+	if wait && c.o.Follow {
+		waitMS = int(followWait / time.Millisecond)
+	}
+	return c.ask(demand, of, c.next, size, waitMS)
+}
+
+// fetch returns the next page. It refuses a remembered position that the store never got to.
+func (c *cursor) fetch(ctx context.Context) (*api.ReadResponse, error) {
+	for {
+		res, err := c.fetchOnce(ctx)
+		if err == nil && c.remembered {
+			switch unknown := beyond(res, *c.next); {
+			case unknown == nil:
+				c.remembered = false
+			case c.demand.Consistency != api.Local:
+				err = unknown
+			case c.o.Follow: // the node may be lagging
+				c.demand.Consistency, c.atOnce = api.Linearizable, true
+				continue
+			}
+		}
+		switch {
+		case errors.Is(err, api.ErrPositionUnknown):
+			return nil, notThisStore{err}
+		case c.o.Follow && errors.Is(err, api.ErrStreamNotFound) && ctx.Err() == nil: // the node waited for it, and will again
+		default:
+			return res, err
+		}
+	}
+}
+
+// fetchOnce returns a page of the incarnation that is read, or of one that continues it.
+func (c *cursor) fetchOnce(ctx context.Context) (*api.ReadResponse, error) {
+	r := c.request(c.demand, 0, !c.atOnce)
+	c.atOnce = false
+	if c.incarnation == 0 {
+		return call[api.ReadResponse](ctx, c.store.client, r)
+	}
+	r.final = api.ErrPositionAhead
+	res, err := call[api.ReadResponse](ctx, c.store.client, r)
+	if errors.Is(err, api.ErrPositionAhead) { // a lagging node, or another store that may never get there: a linearizable page tells which
+		res, err = call[api.ReadResponse](ctx, c.store.client, c.request(api.ReadOptions{}, 0, true))
+	}
+	if err != nil || res.Incarnation == c.incarnation || res.Incarnation == 0 { // 0: a node of an older version does not say
+		return res, err
+	}
+	return c.store.continued(ctx, c.incarnation, res.Incarnation, c.demand.Consistency != api.Local, c.request(api.ReadOptions{}, c.incarnation, false))
+}
+
+// advance moves behind the page, and tells the caller's hooks of it.
+func (c *cursor) advance(res *api.ReadResponse) {
+	if c.o.OnPage != nil {
+		c.o.OnPage()
+	}
+	if res.Incarnation > 0 && res.Incarnation != c.told && c.o.OnIncarnation != nil {
+		c.o.OnIncarnation(res.Incarnation)
+	}
+	c.next, c.incarnation, c.told = &res.Next, max(c.incarnation, res.Incarnation), res.Incarnation
+	c.demand = api.ReadOptions{Consistency: api.Local, MinPosition: max(c.demand.MinPosition, res.LastPosition)}
+	if c.o.Follow {
+		c.demand.MinPosition = 0
+	}
+	c.done = res.End && !c.o.Follow || c.o.Limit > 0 && len(res.Events) >= c.o.Limit
+	c.o.Limit = max(c.o.Limit-len(res.Events), 0)
+}
+
+// notThisStore is the error of a read that was to go on at a position of another store.
+type notThisStore struct{ error }
+
+func (n notThisStore) Is(target error) bool { return target == ErrStoreRecreated }
+func (n notThisStore) Unwrap() error        { return n.error }
+
+// continued asks for the page r once more, when one was answered by another incarnation, now, than
+// of, which was read so far: the node says whether what was read is in this store too. proven says
+// that now is what the leader knows. If it is not, and is older, a node has come back and not heard
+// yet that the store was dropped, since incarnations only grow: it is asked again.
+func (s *Store) continued(ctx context.Context, of, now uint64, proven bool, r request) (*api.ReadResponse, error) {
+	for {
+		res, err := call[api.ReadResponse](ctx, s.client, r)
+		switch {
+		case err == nil && (res.Incarnation == of || res.Continues == of):
+			return res, nil
+		case err == nil:
+			now = res.Incarnation
+		case !errors.Is(err, api.ErrBadRequest) || !strings.Contains(err.Error(), `unknown field "incarnation"`): // else the node is of an older version
+			return nil, err
+		}
+		if now > of || proven {
+			return nil, fmt.Errorf("%s: %w", r.subject, recreated(now, of))
+		}
+		timer := time.NewTimer(staleAgain)
+		select {
+		case <-timer.C:
+		case <-ctx.Done():
+			timer.Stop()
+			return nil, ctx.Err()
+		}
+	}
+}
+
+// beyond is the error for who wants to go on at next, when the store never got there: the page says
+// where it ends. It is nil for all others.
+func beyond(page *api.ReadResponse, next uint64) error {
+	switch {
+	case len(page.Events) > 0 || !page.End:
+	case page.LastVersion != nil && int64(next) > *page.LastVersion+1:
+		return api.ErrPositionUnknown.With("version %d was to be the next, and the last event of stream %s has version %d; if the store was made anew or restored since, read anew, or go on behind what you know to be there", next, page.Stream, *page.LastVersion)
+	case page.LastVersion == nil && next > page.LastPosition:
+		return api.ErrPositionUnknown.With("position %d lies behind the end of store %s, whose last event has position %d; if the store was made anew or restored since it was remembered, read anew, or go on behind what you know to be there", next, page.Store, page.LastPosition)
+	}
+	return nil
+}
