@@ -41,8 +41,10 @@ var arrows = map[string]struct {
 	"dashboard":            {[]string{"cluster", "overview", "stores", "api", "raftnode", "internal/timing"}, "reads; raftnode for the type of a leadership only"},
 	"internal/node":        {[]string{"api", "cluster", "configsvc", "dashboard", "internal/nodetls", "natsbus", "overview", "raftnode", "stores"}, "the start order: it alone knows all parts"},
 	"recovery":             {[]string{"api", "cluster", "configsvc", "raftnode", "raftnode/wal", "stores"}, "reads and writes a stopped node's disk; nothing that runs knows it"},
-	"cmd/quorate":          {[]string{"api", "client", "internal/node", "internal/nodetls", "recovery"}, "a node, or a client of one; and the disk of a stopped one"},
+	"cmd/quorate":          {[]string{"cmd/quorate/internal/shell", "api", "client", "internal/node", "internal/nodetls", "recovery"}, "a node, or a client of one; and the disk of a stopped one"},
 	"internal/testcluster": {[]string{"api", "client"}, "tests clusters from outside"},
+
+	"cmd/quorate/internal/shell": {[]string{"api"}, "knows no command and no cluster"},
 }
 
 // outside says where a library may be imported.

@@ -9,6 +9,7 @@ import (
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/client"
+	"github.com/quorate/quorate/cmd/quorate/internal/shell"
 )
 
 type appendCmd struct {
@@ -140,13 +141,13 @@ func (c *appendCmd) appendLines(e *env) error {
 		}
 	}
 	if err != nil {
-		return remarkf(err, "%s appended before", were(l.events(), "event"))
+		return remarkf(err, "%s appended before", shell.Were(l.events(), "event"))
 	}
 	summary := l.summary()
 	summary["events"], summary["streams"], summary["position"] = l.events(), len(l.streams), max(l.Position, l.position)
 	return c.print(e, summary, func(w *tabwriter.Writer) {
-		fmt.Fprintf(w, "%s in %s appended to %s%s; the last has position %d\n", count(l.events()-l.Deleted, "event"), count(len(l.streams), "stream"), c.Store,
-			already(l.Duplicates-l.Deleted-l.Undeleted, l.events()-l.Deleted), max(l.Position, l.position))
+		fmt.Fprintf(w, "%s in %s appended to %s%s; the last has position %d\n", shell.Count(l.events()-l.Deleted, "event"), shell.Count(len(l.streams), "stream"), c.Store,
+			shell.Already(l.Duplicates-l.Deleted-l.Undeleted, l.events()-l.Deleted), max(l.Position, l.position))
 		l.explainDeleted(w)
 	})
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/client"
+	"github.com/quorate/quorate/cmd/quorate/internal/shell"
 	"github.com/quorate/quorate/internal/nodetls"
 )
 
@@ -242,7 +243,7 @@ func (c *authRotateCmd) Run(e *env) error {
 		put := api.UserPutRequest{ExpectedVersion: &version}
 		if c.DropOld {
 			if len(user.Keys) < 2 {
-				return fmt.Errorf("user %s has %s, and no old one; quorate auth rotate %[1]s makes another", c.Name, count(len(user.Keys), "key"))
+				return fmt.Errorf("user %s has %s, and no old one; quorate auth rotate %[1]s makes another", c.Name, shell.Count(len(user.Keys), "key"))
 			}
 			put.Keys = user.Keys[len(user.Keys)-1:]
 			res, err := cl.PutUser(ctx, c.Name, put)
@@ -383,7 +384,7 @@ func userNamed(ctx context.Context, cl *client.Client, name string) (*api.UserRe
 		}
 		names = append(names, res.Users[i].User)
 	}
-	return nil, fmt.Errorf("there is no user %s%s", name, didYouMean(name, names))
+	return nil, fmt.Errorf("there is no user %s%s", name, shell.DidYouMean(name, names))
 }
 
 // inGrants says what a user may do.

@@ -15,6 +15,7 @@ import (
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/client"
+	"github.com/quorate/quorate/cmd/quorate/internal/shell"
 )
 
 type backupCmd struct {
@@ -49,11 +50,11 @@ func (c *backupCmd) Run(e *env) error {
 		return err
 	}
 	if c.File == "-" {
-		fmt.Fprintf(e.stderr, "%s is backed up: %s, %s\n", c.Store, count(sum.Events, "event"), count(sum.Keys, "key"))
+		fmt.Fprintf(e.stderr, "%s is backed up: %s, %s\n", c.Store, shell.Count(sum.Events, "event"), shell.Count(sum.Keys, "key"))
 		return nil
 	}
 	return c.print(e, sum, func(w *tabwriter.Writer) {
-		fmt.Fprintf(w, "%s is backed up to %s at position %d: %s, %s beside them\n", c.Store, c.File, sum.Position, count(sum.Events, "event"), count(sum.Keys, "key"))
+		fmt.Fprintf(w, "%s is backed up to %s at position %d: %s, %s beside them\n", c.Store, c.File, sum.Position, shell.Count(sum.Events, "event"), shell.Count(sum.Keys, "key"))
 	})
 }
 
@@ -154,7 +155,7 @@ func (c *restoreCmd) Run(e *env) error {
 	}
 	what := map[string]any{"header": backup.Header, "summary": backup.Summary, "sha256": backup.SHA256}
 	h, sum := backup.Header, backup.Summary
-	from := fmt.Sprintf("store %s of cluster %s at position %d, of %s: %s, %s beside them", h.Store, h.Cluster, sum.Position, h.Time.Format(time.RFC3339), count(sum.Events, "event"), count(sum.Keys, "key"))
+	from := fmt.Sprintf("store %s of cluster %s at position %d, of %s: %s, %s beside them", h.Store, h.Cluster, sum.Position, h.Time.Format(time.RFC3339), shell.Count(sum.Events, "event"), shell.Count(sum.Keys, "key"))
 	if c.Check {
 		return c.print(e, what, func(w *tabwriter.Writer) { fmt.Fprintf(w, "%s is whole: %s\n", c.File, from) })
 	}
@@ -216,13 +217,13 @@ func (c *restoreCmd) open(e *env) (*os.File, error) {
 		}
 		head := make([]byte, 16)
 		n, _ := file.ReadAt(head, 0)
-		if packerOf(head[:n]) == "" {
+		if shell.PackerOf(head[:n]) == "" {
 			return file, nil
 		}
 		defer file.Close()
 		in = &interruptible{ctx: e.ctx, from: file}
 	}
-	plain, _, err := unpack(in)
+	plain, _, err := shell.Unpack(in)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", c.File, err)
 	}

@@ -8,6 +8,8 @@ import (
 	"strings"
 
 	"github.com/alecthomas/kong"
+
+	"github.com/quorate/quorate/cmd/quorate/internal/shell"
 )
 
 // commonGroup is the group of the flags of clientFlags.
@@ -80,7 +82,7 @@ func emptyLeftOut(w io.Writer, app *kong.Node, args []string) (kept []string) {
 		if n == 2 {
 			value, given = args[1], true
 		}
-		if f != nil && isCommon(f) && f.Target.Kind() == reflect.String && given && unquoted(value) == "" {
+		if f != nil && isCommon(f) && f.Target.Kind() == reflect.String && given && shell.Unquoted(value) == "" {
 			fmt.Fprintf(w, "quorate: --%s is empty, and counts as left out\n", f.Name)
 		} else {
 			kept = append(kept, args[:n]...)
@@ -108,7 +110,7 @@ func tellOrigins(w io.Writer, ctx *kong.Context) {
 			fmt.Fprintf(w, "quorate: --%s %v applies; it comes from %s\n", flag.Name, shownValue(flag), from)
 		}
 		if path, ok := flag.Target.Interface().(string); ok && flag.Tag.Type == "path" && strings.HasPrefix(path, "~") {
-			meant, _ := expandPath(path)
+			meant, _ := shell.ExpandPath(path)
 			fmt.Fprintf(w, "quorate: --%s is the directory named %q here, as for earlier versions; move it to %s, which the name stands for\n", flag.Name, path, meant)
 		}
 	}
@@ -129,7 +131,7 @@ func tellMistyped(w io.Writer, ctx *kong.Context, environ []string) {
 	for _, variable := range environ {
 		name, _, _ := strings.Cut(variable, "=")
 		if typed, ours := strings.CutPrefix(name, prefix); ours && !slices.Contains(known, name) {
-			if meant := closest(name, known, len(typed)/4); meant != "" {
+			if meant := shell.Closest(name, known, len(typed)/4); meant != "" {
 				fmt.Fprintf(w, "quorate: the variable %s says nothing; did you mean %s?\n", name, meant)
 			}
 		}

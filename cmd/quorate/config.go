@@ -11,6 +11,8 @@ import (
 
 	"github.com/alecthomas/kong"
 	"go.yaml.in/yaml/v3"
+
+	"github.com/quorate/quorate/cmd/quorate/internal/shell"
 )
 
 // fileConfig is a YAML file whose keys are the names of the server's flags:
@@ -76,7 +78,7 @@ func emptyIsUnset(k *kong.Kong) error {
 				}
 			}
 			if !f.Tag.Has("emptyisvalue") && !f.Tag.Has("protects") {
-				f.Envs = slices.DeleteFunc(f.Envs, func(name string) bool { v, set := os.LookupEnv(name); return set && unquoted(v) == "" })
+				f.Envs = slices.DeleteFunc(f.Envs, func(name string) bool { v, set := os.LookupEnv(name); return set && shell.Unquoted(v) == "" })
 			}
 			f.Tag.Envs = f.Envs
 		}
@@ -102,7 +104,7 @@ func (c fileConfig) Validate(app *kong.Application) error {
 	})
 	for _, name := range slices.Sorted(maps.Keys(c.keys)) {
 		if !known[name] {
-			return fmt.Errorf("%s has the key %q, which no flag has%s; see quorate server --help", c.file, c.keys[name], didYouMean(name, slices.Collect(maps.Keys(known))))
+			return fmt.Errorf("%s has the key %q, which no flag has%s; see quorate server --help", c.file, c.keys[name], shell.DidYouMean(name, slices.Collect(maps.Keys(known))))
 		}
 	}
 	return nil

@@ -11,6 +11,7 @@ import (
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/client"
+	"github.com/quorate/quorate/cmd/quorate/internal/shell"
 )
 
 type configCmd struct {
@@ -26,7 +27,7 @@ type configApplyCmd struct {
 }
 
 func (c *configApplyCmd) Run(e *env) error {
-	changes, err := textOrFile(c.Changes)
+	changes, err := shell.TextOrFile(c.Changes)
 	if err != nil {
 		return err
 	}
@@ -184,7 +185,7 @@ func (c *configSubmissionCmd) Run(e *env) error {
 			case res.Version != nil:
 				fmt.Fprintf(w, "done: store %s is at version %d\n", res.Store, *res.Version)
 			default:
-				fmt.Fprintf(w, "done: %s are changed\n", count(len(res.Changes), "store"))
+				fmt.Fprintf(w, "done: %s are changed\n", shell.Count(len(res.Changes), "store"))
 			}
 		})
 	})

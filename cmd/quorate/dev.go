@@ -8,6 +8,7 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/quorate/quorate/cmd/quorate/internal/shell"
 	"github.com/quorate/quorate/internal/node"
 )
 
@@ -132,5 +133,5 @@ and try:
 
 or with this program: quorate store list · quorate append · quorate read · quorate cluster leaders
 Ctrl-C stops all nodes.
-`, are(len(nodes), "node"), c.Data, strings.Join(pages, "  "), strings.Join(urls, ","), file)
+`, shell.Are(len(nodes), "node"), c.Data, strings.Join(pages, "  "), strings.Join(urls, ","), file)
 }

@@ -15,10 +15,9 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/quorate/quorate/client"
+	"github.com/quorate/quorate/cmd/quorate/internal/shell"
 	"github.com/quorate/quorate/internal/nodetls"
 )
-
-const defaultURL = "nats://127.0.0.1:4222"
 
 const (
 	connectTimeout = 5 * time.Second
@@ -104,7 +103,7 @@ func (f *clientFlags) target(e *env) (*target, error) {
 		t.opts = append(t.opts, opts...)
 	}
 	if servers == "" {
-		servers, t.def = defaultURL, true
+		servers, t.def = shell.DefaultURL, true
 	}
 	t.urls = strings.Split(servers, ",")
 	if f.Creds != "" {

@@ -11,6 +11,8 @@ import (
 	"testing"
 
 	"github.com/alecthomas/kong"
+
+	"github.com/quorate/quorate/cmd/quorate/internal/shell"
 )
 
 // TestExamplesOfHelp: what --help shows can be typed.
@@ -61,13 +63,13 @@ func TestHelp(t *testing.T) {
 func TestWhatPeopleType(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "changes.json")
 	write(t, file, "\ufeff[{\"store\":\"a\",\"put\":{}}]\r\n")
-	if got, err := textOrFile(file); err != nil || !strings.HasPrefix(got, "[{") {
+	if got, err := shell.TextOrFile(file); err != nil || !strings.HasPrefix(got, "[{") {
 		t.Errorf("a file is read as %q, %v", got, err)
 	}
-	if got, err := textOrFile("[]"); err != nil || got != "[]" {
+	if got, err := shell.TextOrFile("[]"); err != nil || got != "[]" {
 		t.Errorf("a text is read as %q, %v", got, err)
 	}
-	if got, err := textOrFile(filepath.Dir(file)); err == nil {
+	if got, err := shell.TextOrFile(filepath.Dir(file)); err == nil {
 		t.Errorf("a directory is read as %q", got)
 	}
 	out, in, err := os.Pipe() // as <(command) has it
@@ -77,7 +79,7 @@ func TestWhatPeopleType(t *testing.T) {
 	defer out.Close()
 	in.WriteString("[{}]")
 	in.Close()
-	if got, err := textOrFile(fmt.Sprintf("/dev/fd/%d", out.Fd())); err != nil || got != "[{}]" {
+	if got, err := shell.TextOrFile(fmt.Sprintf("/dev/fd/%d", out.Fd())); err != nil || got != "[{}]" {
 		t.Errorf("a pipe is read as %q, %v", got, err)
 	}
 	var c cli

@@ -14,6 +14,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/cmd/quorate/internal/shell"
 )
 
 // explained is an error of the cluster in the words of the command line.
@@ -184,7 +185,7 @@ func inWords(text, store, name string, flags []*kong.Flag) string {
 		if strings.HasSuffix(field, "_ms") { // milliseconds there, lengths of time here
 			text = numbers.ReplaceAllStringFunc(text, func(ms string) string {
 				n, _ := strconv.Atoi(ms)
-				return days(time.Duration(n) * time.Millisecond)
+				return shell.Days(time.Duration(n) * time.Millisecond)
 			})
 		}
 		text = asFlag(field) + text[len(field):]

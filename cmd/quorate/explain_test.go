@@ -7,6 +7,7 @@ import (
 	"github.com/alecthomas/kong"
 
 	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/cmd/quorate/internal/shell"
 )
 
 // TestInWords: what the cluster says to programs is said in commands and flags to who typed one.
@@ -65,7 +66,7 @@ func TestWhatIsMissing(t *testing.T) {
 
 func TestHowMany(t *testing.T) {
 	for n, want := range map[int]string{0: "0 stores, 0 stores are, 0 stores were", 1: "1 store, 1 store is, 1 store was, which was there already", 2: "2 stores, 2 stores are, 2 stores were, 2 of them were there already"} {
-		if got := count(n, "store") + ", " + are(n, "store") + ", " + were(n, "store") + already(n, n); got != want {
+		if got := shell.Count(n, "store") + ", " + shell.Are(n, "store") + ", " + shell.Were(n, "store") + shell.Already(n, n); got != want {
 			t.Errorf("%d: %s", n, got)
 		}
 	}

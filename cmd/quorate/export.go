@@ -12,6 +12,7 @@ import (
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/client"
+	"github.com/quorate/quorate/cmd/quorate/internal/shell"
 )
 
 type exportCmd struct {
@@ -72,7 +73,7 @@ func (c *exportCmd) Run(e *env) (err error) {
 			return c.unwritten(err)
 		}
 		return c.print(e, map[string]any{"store": c.Store, "events": n, "position": position}, func(w *tabwriter.Writer) {
-			fmt.Fprintf(w, "%s of %s written to %s, up to position %d\n", count(n, "event"), c.Store, c.File, position)
+			fmt.Fprintf(w, "%s of %s written to %s, up to position %d\n", shell.Count(n, "event"), c.Store, c.File, position)
 		})
 	}
 	return nil
@@ -92,9 +93,9 @@ func (c *exportCmd) unwritten(err error) error {
 func (c *exportCmd) cutOff(err error, n int, position uint64) error {
 	switch {
 	case n > 0 && c.File != "-":
-		return remarkf(err, "%s written; go on with: quorate export %s --after %d >> %s", were(n, "event"), c.Store, position, c.File)
+		return remarkf(err, "%s written; go on with: quorate export %s --after %d >> %s", shell.Were(n, "event"), c.Store, position, c.File)
 	case n > 0:
-		return remarkf(err, "%s written; go on with --after %d", were(n, "event"), position)
+		return remarkf(err, "%s written; go on with --after %d", shell.Were(n, "event"), position)
 	case c.File != "-":
 		os.Remove(c.File)
 	}

@@ -14,6 +14,7 @@ import (
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/client"
+	"github.com/quorate/quorate/cmd/quorate/internal/shell"
 )
 
 // importFlags are what commands take that append the events of a text.
@@ -62,7 +63,7 @@ func (c *importCmd) Run(e *env) error {
 			if size > 0 {
 				part = fmt.Sprintf(", %d %% of %s read", 100*from.n/size, c.File)
 			}
-			return fmt.Sprintf("%s imported, %.0f/s%s", count(im.Events, "event"), show.rate(uint64(im.Events)), part)
+			return fmt.Sprintf("%s imported, %.0f/s%s", shell.Count(im.Events, "event"), show.rate(uint64(im.Events)), part)
 		})
 	}
 	err = eachObject(from, func(line int, raw []byte) error { return im.add(e.ctx, line, raw) })
@@ -71,14 +72,14 @@ func (c *importCmd) Run(e *env) error {
 	}
 	show.end()
 	if err != nil {
-		return remarkf(err, "%s in the store; import again to go on", are(im.Events, "event"))
+		return remarkf(err, "%s in the store; import again to go on", shell.Are(im.Events, "event"))
 	}
 	return c.print(e, im.summary(), func(w *tabwriter.Writer) {
 		if im.Events == 0 {
 			fmt.Fprintf(w, "no event came, and nothing was written to %s\n", c.Store)
 			return
 		}
-		fmt.Fprintf(w, "%s in %s%s; the last has position %d\n", are(im.Events-im.Deleted, "event"), c.Store, im.already(), im.Position)
+		fmt.Fprintf(w, "%s in %s%s; the last has position %d\n", shell.Are(im.Events-im.Deleted, "event"), c.Store, im.already(), im.Position)
 		im.explainDeleted(w)
 	})
 }
@@ -182,18 +183,18 @@ func (im *ingest) summary() map[string]any {
 }
 
 func (im *ingest) already() string {
-	return already(im.Duplicates-im.Deleted-im.Undeleted, im.Events-im.Deleted)
+	return shell.Already(im.Duplicates-im.Deleted-im.Undeleted, im.Events-im.Deleted)
 }
 
 // explainDeleted says what became of events that were deleted.
 func (im *ingest) explainDeleted(w io.Writer) {
 	if im.Undeleted > 0 {
-		fmt.Fprintf(w, "%s back that had been deleted, under new ids\n", are(im.Undeleted, "event"))
+		fmt.Fprintf(w, "%s back that had been deleted, under new ids\n", shell.Are(im.Undeleted, "event"))
 	}
 	if im.Deleted == 0 {
 		return
 	}
-	fmt.Fprintf(w, "%s NOT back: written before, and deleted or cut off since; a store remembers the ids of deleted events, so that no retry brings them back\n", are(im.Deleted, "event"))
+	fmt.Fprintf(w, "%s NOT back: written before, and deleted or cut off since; a store remembers the ids of deleted events, so that no retry brings them back\n", shell.Are(im.Deleted, "event"))
 	if !im.flags.Undelete {
 		fmt.Fprintln(w, "to have the events of deleted streams again, under new ids, repeat the command with --undelete")
 		return

@@ -13,6 +13,8 @@ import (
 	"unicode/utf16"
 
 	"github.com/klauspost/compress/zstd"
+
+	"github.com/quorate/quorate/cmd/quorate/internal/shell"
 )
 
 func utf16Text(order binary.AppendByteOrder, mark bool, text string) string {
@@ -151,7 +153,7 @@ func FuzzEachObject(f *testing.F) {
 			return nil
 		})
 		rest := bytes.Trim(raw, " \t\r\n,[]\x00\x1a\x1e\xef\xbb\xbf\xff\xfe")
-		if err == nil && taken == 0 && len(rest) > 0 && packerOf(raw) == "" {
+		if err == nil && taken == 0 && len(rest) > 0 && shell.PackerOf(raw) == "" {
 			t.Fatalf("%q was taken for nothing", raw)
 		}
 	})
@@ -159,8 +161,8 @@ func FuzzEachObject(f *testing.F) {
 
 func TestCounts(t *testing.T) {
 	for want, got := range map[string]string{
-		"0 events": count(0, "event"), "1 event": count(1, "event"), "2 events are": are(2, "event"), "1 stream is": are(1, "stream"), "1 event was": were(1, "event"),
-		"3 keys were": were(uint64(3), "key"), "": already(0, 3), ", which was there already": already(1, 1), ", 1 of them was there already": already(1, 3), ", 2 of them were there already": already(2, 2),
+		"0 events": shell.Count(0, "event"), "1 event": shell.Count(1, "event"), "2 events are": shell.Are(2, "event"), "1 stream is": shell.Are(1, "stream"), "1 event was": shell.Were(1, "event"),
+		"3 keys were": shell.Were(uint64(3), "key"), "": shell.Already(0, 3), ", which was there already": shell.Already(1, 1), ", 1 of them was there already": shell.Already(1, 3), ", 2 of them were there already": shell.Already(2, 2),
 	} {
 		if got != want {
 			t.Errorf("%q, want %q", got, want)

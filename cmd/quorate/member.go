@@ -9,6 +9,7 @@ import (
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/client"
+	"github.com/quorate/quorate/cmd/quorate/internal/shell"
 )
 
 // memberFlags are those of the commands that change which nodes are in the cluster.
@@ -160,7 +161,7 @@ func nothingCopied(ctx context.Context, cl *client.Client) (string, error) {
 	if err != nil || missing == 0 {
 		return "", err
 	}
-	return count(missing, "replica") + " on the way" + waitsFor(info.Nodes), nil
+	return shell.Count(missing, "replica") + " on the way" + waitsFor(info.Nodes), nil
 }
 
 func isThere(ctx context.Context, cl *client.Client, node string) (string, error) {
@@ -179,7 +180,7 @@ func isThere(ctx context.Context, cl *client.Client, node string) (string, error
 	if err != nil || missing == 0 {
 		return "", err
 	}
-	return fmt.Sprintf("%d of %s copied to node %s", has, count(has+missing, "replica"), node) + waitsFor(info.Nodes[i:i+1]), nil
+	return fmt.Sprintf("%d of %s copied to node %s", has, shell.Count(has+missing, "replica"), node) + waitsFor(info.Nodes[i:i+1]), nil
 }
 
 // waitsFor says what the first of the nodes waits for that gets replicas and has something to say.
@@ -205,7 +206,7 @@ func isAway(ctx context.Context, cl *client.Client, node string) (string, error)
 		case n.State != api.NodeLeaving:
 			return "", fmt.Errorf("node %s stays in the cluster: its removal was taken back", node)
 		default:
-			return fmt.Sprintf("node %s still has %s", node, count(n.Replicas, "replica")), nil
+			return fmt.Sprintf("node %s still has %s", node, shell.Count(n.Replicas, "replica")), nil
 		}
 	}
 	return nothingCopied(ctx, cl) // a lost node's replicas are made on others
@@ -254,5 +255,5 @@ func leadsNothing(ctx context.Context, cl *client.Client, node string) (string, 
 	if leads == 0 {
 		return "", nil
 	}
-	return fmt.Sprintf("node %s still leads %s", node, count(leads, "store")), nil
+	return fmt.Sprintf("node %s still leads %s", node, shell.Count(leads, "store")), nil
 }

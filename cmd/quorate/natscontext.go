@@ -22,6 +22,7 @@ import (
 	"github.com/nats-io/nkeys"
 	"golang.org/x/net/proxy"
 
+	"github.com/quorate/quorate/cmd/quorate/internal/shell"
 	"github.com/quorate/quorate/internal/nodetls"
 )
 
@@ -100,7 +101,7 @@ func loadContext(name string) (*natsContext, error) {
 	}
 	raw, err := os.ReadFile(c.path)
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("the nats CLI has no context %s%s (%s is not there)", name, didYouMean(name, knownContexts()), c.path)
+		return nil, fmt.Errorf("the nats CLI has no context %s%s (%s is not there)", name, shell.DidYouMean(name, knownContexts()), c.path)
 	}
 	if err != nil {
 		return nil, err
@@ -154,10 +155,10 @@ func (c *natsContext) servers(ctx context.Context) (urls, remark string, err err
 		return "", "", fmt.Errorf("it names no server, and says %s, which this program does not know; say the server with --server beside --context", strings.Join(c.unknown, ", "))
 	}
 	if urls == "" {
-		return defaultURL, fmt.Sprintf("the context %s names no server; as for the nats CLI that is %s", c.name, defaultURL), nil
+		return shell.DefaultURL, fmt.Sprintf("the context %s names no server; as for the nats CLI that is %s", c.name, shell.DefaultURL), nil
 	}
 	for i, text := range strings.FieldsFunc(urls, separates) {
-		server, err := serverURL(text)
+		server, err := shell.ServerURL(text)
 		if err != nil {
 			return "", "", err
 		}
@@ -267,7 +268,7 @@ func (c *natsContext) tls() (opts []nats.Option, err error) {
 			err = fmt.Errorf("%s: %s:// is for secrets; this is a file", field, scheme)
 			return ""
 		}
-		if path, err = existingFile(os.ExpandEnv(path)); err != nil {
+		if path, err = shell.ExistingFile(os.ExpandEnv(path)); err != nil {
 			err = fmt.Errorf("%s: %w", field, err)
 		}
 		return path
@@ -309,7 +310,7 @@ func resolve(ctx context.Context, reference string) ([]byte, error) {
 	rest := strings.TrimPrefix(reference[len(scheme)+1:], "//")
 	switch scheme {
 	case "file":
-		path, err := parsePath(os.ExpandEnv(rest))
+		path, err := shell.ParsePath(os.ExpandEnv(rest))
 		if err != nil {
 			return nil, err
 		}

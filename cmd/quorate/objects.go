@@ -9,6 +9,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/cmd/quorate/internal/shell"
 )
 
 // maxObject bounds a JSON object of an import, which holds one event.
@@ -19,7 +20,7 @@ const maxObject = 2 * api.MaxEventData
 // other; commas, white space and what editors leave at a file's end may be between them. It keeps
 // no more than one.
 func eachObject(in io.Reader, do func(line int, raw []byte) error) error {
-	text, err := openText(in)
+	text, err := shell.OpenText(in)
 	if err != nil {
 		return err
 	}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/client"
+	"github.com/quorate/quorate/cmd/quorate/internal/shell"
 )
 
 // showEvery is how often progress is said.
@@ -81,6 +82,6 @@ func (s *backupShown) progress(p client.BackupProgress) {
 		if p.Check {
 			verb = "read again"
 		}
-		return fmt.Sprintf("%d of %s %s, %.0f/s", p.Events, count(p.Target, "event"), verb, s.rate(p.Events))
+		return fmt.Sprintf("%d of %s %s, %.0f/s", p.Events, shell.Count(p.Target, "event"), verb, s.rate(p.Events))
 	})
 }

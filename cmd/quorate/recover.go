@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/quorate/quorate/cmd/quorate/internal/shell"
 	"github.com/quorate/quorate/recovery"
 )
 
@@ -73,7 +74,7 @@ func readSurvey(file string) (*recovery.Survey, error) {
 		return nil, err
 	}
 	defer f.Close()
-	text, err := openText(f) // some shells write UTF-16
+	text, err := shell.OpenText(f) // some shells write UTF-16
 	if err != nil {
 		return nil, err
 	}
@@ -114,10 +115,10 @@ func tellLoss(w io.Writer, d *recovery.Decision) {
 				where = append(where, fmt.Sprintf("%d on %s", n, nodeNames([]string{id})))
 			}
 		}
-		fmt.Fprintf(w, "%s without a majority. Each goes on with the newest log that is left: %s.\n", are(len(d.Changes), "store"), strings.Join(where, ", "))
+		fmt.Fprintf(w, "%s without a majority. Each goes on with the newest log that is left: %s.\n", shell.Are(len(d.Changes), "store"), strings.Join(where, ", "))
 	}
 	if d.Kept > 0 {
-		fmt.Fprintf(w, "%s left as they are, with their majority.\n", are(d.Kept, "store"))
+		fmt.Fprintf(w, "%s left as they are, with their majority.\n", shell.Are(d.Kept, "store"))
 	}
 }
 

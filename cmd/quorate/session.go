@@ -12,6 +12,7 @@ import (
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/client"
+	"github.com/quorate/quorate/cmd/quorate/internal/shell"
 )
 
 // session is a command's connection, which lives until the command has ended and everything was
@@ -139,7 +140,7 @@ func (e *env) suggest(list func(ctx context.Context) ([]string, error), typed st
 	if err != nil {
 		return ""
 	}
-	return didYouMean(typed, names)
+	return shell.DidYouMean(typed, names)
 }
 
 func (e *env) stores(ctx context.Context) ([]string, error) {

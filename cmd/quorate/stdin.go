@@ -10,6 +10,7 @@ import (
 	"sync"
 
 	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/cmd/quorate/internal/shell"
 )
 
 // interruptible is a reader that ends with ctx, as standard input has to: nobody else ends a read
@@ -96,7 +97,7 @@ func nothingPiped(e *env) error {
 		at, err := file.Seek(0, io.SeekCurrent)
 		some = err == nil && at == 0 && info.Size() > 0
 	case mode&(fs.ModeNamedPipe|fs.ModeSocket) != 0:
-		some, open = lookForInput(file)
+		some, open = shell.LookForInput(file)
 	}
 	if some {
 		return usagef("there is something on standard input, and DATA is missing: give - as DATA to append it, or '' for an event without data")

@@ -11,6 +11,7 @@ import (
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/client"
+	"github.com/quorate/quorate/cmd/quorate/internal/shell"
 )
 
 type storeCmd struct {
@@ -125,7 +126,7 @@ func (c *storeInfoCmd) Run(e *env) error {
 			fmt.Fprintf(w, "streams\t%d%s\n", info.Streams, ofLimit(l.MaxStreams))
 			fmt.Fprintf(w, "events\t%d\n", info.Events)
 			fmt.Fprintf(w, "in use\t%d%s bytes on %s\n", info.Bytes, ofLimit(l.MaxBytes), info.Node)
-			fmt.Fprintf(w, "disk\t%s on %s\n", count(info.DiskBytes, "byte"), info.Node)
+			fmt.Fprintf(w, "disk\t%s on %s\n", shell.Count(info.DiskBytes, "byte"), info.Node)
 			printLimits(w, &l)
 		})
 	})

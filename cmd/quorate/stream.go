@@ -9,6 +9,7 @@ import (
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/client"
+	"github.com/quorate/quorate/cmd/quorate/internal/shell"
 )
 
 type streamCmd struct {
@@ -49,7 +50,7 @@ func (c *streamListCmd) Run(e *env) error {
 		if c.JSON {
 			err = printJSON(e, s)
 		} else {
-			_, err = fmt.Fprintf(e.stdout, "%s  %s, version %d\n", s.Name, count(s.Events, "event"), s.Version)
+			_, err = fmt.Fprintf(e.stdout, "%s  %s, version %d\n", s.Name, shell.Count(s.Events, "event"), s.Version)
 		}
 		if n++; err != nil || n == c.Limit {
 			return err
@@ -99,7 +100,7 @@ func printStream(w *tabwriter.Writer, s *api.StreamState) {
 		age := time.Duration(min(s.MaxAge, api.MaxMaxAge/2)) * time.Second
 		fmt.Fprintf(w, "max age\t%s\n", age)
 		if age >= 24*time.Hour {
-			fmt.Fprintf(w, "\tthat is %s\n", days(age))
+			fmt.Fprintf(w, "\tthat is %s\n", shell.Days(age))
 		}
 	}
 	if s.MaxCount > 0 {

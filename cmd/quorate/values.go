@@ -3,7 +3,6 @@ package main
 import (
 	"errors"
 	"fmt"
-	"math/big"
 	"os"
 	"reflect"
 	"regexp"
@@ -12,6 +11,8 @@ import (
 	"time"
 
 	"github.com/alecthomas/kong"
+
+	"github.com/quorate/quorate/cmd/quorate/internal/shell"
 )
 
 // meant gives every flag and argument a meaning: what its text stands for, however it was said, as
@@ -109,7 +110,7 @@ func (m meaning) set(v *kong.Value, texts []string, target reflect.Value) error 
 		for _, text := range texts {
 			items := []string{text}
 			if v.Tag.Sep != -1 {
-				items = strings.FieldsFunc(unquoted(text), separates)
+				items = strings.FieldsFunc(shell.Unquoted(text), separates)
 			}
 			for _, text := range items {
 				item := reflect.New(target.Type().Elem()).Elem()
@@ -132,9 +133,9 @@ func separates(r rune) bool { return r == ',' || r == ' ' || r == '\t' || r == '
 
 // understand sets target to what the text means.
 func understand(v *kong.Value, text string, target reflect.Value) error {
-	plain := unquoted(text)
+	plain := shell.Unquoted(text)
 	if target.Type() == reflect.TypeFor[time.Duration]() {
-		d, err := parseDuration(plain)
+		d, err := shell.ParseDuration(plain)
 		if err != nil && v.Name == "since" && aDay.MatchString(plain) {
 			err = fmt.Errorf("%q is a point in time, which --from-time takes; --since takes how long ago", plain)
 		}
@@ -143,22 +144,22 @@ func understand(v *kong.Value, text string, target reflect.Value) error {
 	}
 	switch target.Kind() {
 	case reflect.Bool:
-		yes, err := parseBool(plain)
+		yes, err := shell.ParseBool(plain)
 		target.SetBool(yes)
 		return err
 	case reflect.Int, reflect.Int64, reflect.Uint64:
-		units, forms := countUnits, countForms
+		parse := shell.ParseCount
 		if v.Tag.Type == "size" {
-			units, forms = byteUnits, sizeForms
+			parse = shell.ParseSize
 		}
 		if v.Name == "expected-version" && strings.EqualFold(plain, "none") { // as the error of the cluster may say
 			plain = "-1"
 		}
-		n, err := parseNumber(plain, units, forms)
+		n, err := parse(plain)
 		if err != nil {
 			return err
 		}
-		return setNumber(n, target)
+		return shell.SetNumber(n, target)
 	case reflect.String:
 		text, err := textFor(v, text)
 		target.SetString(text)
@@ -170,19 +171,6 @@ func understand(v *kong.Value, text string, target reflect.Value) error {
 // aDay begins a point in time.
 var aDay = regexp.MustCompile(`^\d{4}-\d\d-\d\d`)
 
-func setNumber(n *big.Int, target reflect.Value) error {
-	signed := target.CanInt()
-	if err := fits(n, target.Type().Bits(), signed); err != nil {
-		return err
-	}
-	if signed {
-		target.SetInt(n.Int64())
-	} else {
-		target.SetUint(n.Uint64())
-	}
-	return nil
-}
-
 // named are the arguments that are names in all commands.
 var named = []string{"store", "stream", "name"}
 
@@ -191,7 +179,7 @@ func textFor(v *kong.Value, text string) (string, error) {
 	if v.Flag == nil && slices.Contains(named, v.Name) {
 		kind = "name"
 	}
-	plain := unquoted(text)
+	plain := shell.Unquoted(text)
 	if v.Enum != "" {
 		for _, possible := range v.EnumSlice() {
 			if strings.EqualFold(possible, plain) {
@@ -207,9 +195,9 @@ func textFor(v *kong.Value, text string) (string, error) {
 	case "name":
 		return plain, nil
 	case "path":
-		return parsePath(text)
+		return shell.ParsePath(text)
 	case "existingfile":
-		return existingFile(text)
+		return shell.ExistingFile(text)
 	case "address":
 		if v.Tag.Has("emptyisvalue") && slices.Contains([]string{"none", "off", "no", "false"}, strings.ToLower(plain)) {
 			return "", nil
@@ -218,12 +206,12 @@ func textFor(v *kong.Value, text string) (string, error) {
 		if port := v.Tag.Get("port"); port != "" {
 			usual = ":" + port
 		}
-		return parseAddress(plain, usual, "nats", "nats-route", "tcp", "http")
+		return shell.ParseAddress(plain, usual, "nats", "nats-route", "tcp", "http")
 	case "servers":
 		urls := strings.FieldsFunc(plain, separates)
 		for i := range urls {
 			var err error
-			if urls[i], err = serverURL(unquoted(urls[i])); err != nil {
+			if urls[i], err = shell.ServerURL(shell.Unquoted(urls[i])); err != nil {
 				return "", err
 			}
 		}
@@ -233,16 +221,6 @@ func textFor(v *kong.Value, text string) (string, error) {
 		return strings.TrimSuffix(text, "\r"), nil // of a file of variables with Windows' line ends
 	}
 	return text, nil
-}
-
-// unquoted returns the text without white space around it, and without the quotes that files of
-// variables leave where a shell takes them off. "$(cat FILE)" also has the file's byte-order mark.
-func unquoted(text string) string {
-	text = strings.TrimSpace(strings.TrimPrefix(text, "\ufeff"))
-	if n := len(text); n >= 2 && (text[0] == '"' || text[0] == '\'') && text[n-1] == text[0] {
-		return strings.TrimSpace(text[1 : n-1])
-	}
-	return text
 }
 
 // ofVariable finds where kong says that a value came from a variable.
@@ -275,4 +253,62 @@ func origin(ctx *kong.Context, flag *kong.Flag) string {
 		}
 	}
 	return ""
+}
+
+// refuseUnprotected refuses an empty text for a flag with the tag protects, however it was said: it
+// is what a missing file, or a variable that is not set, leaves of "$(cat admin.pub)", and without
+// the flag the node would be open. The file of --config may have such flags.
+func refuseUnprotected(v *kong.Value, texts []string) error {
+	isEmpty := func(text string) bool { return strings.TrimFunc(shell.Unquoted(text), separates) == "" }
+	if !v.Tag.Has("protects") && v.Name != "config" || len(texts) > 0 && !slices.ContainsFunc(texts, isEmpty) {
+		return nil
+	}
+	return errors.New("is empty, which does not switch it off: is a file missing, or a variable not set? Leave it out altogether if you mean none")
+}
+
+// refuseEmpty refuses an argument or flag that is given and empty, as "$STREAM" is when nobody has
+// set it: most commands would take it as left out, and read, change or reach something else than
+// was meant. For nodes empty means left out, since their flags come from compose files and unit
+// files, but where it would take away what protects.
+func refuseEmpty(ctx *kong.Context) error {
+	for _, p := range ctx.Path {
+		if p.Command != nil && slices.Contains([]string{"server", "dev", "health"}, p.Command.Name) {
+			return nil
+		}
+	}
+	for _, p := range ctx.Path {
+		value, name := p.Positional, ""
+		switch {
+		case value != nil:
+			name = strings.ToUpper(value.Name)
+		case p.Flag != nil && !p.Resolved:
+			value, name = p.Flag.Value, "--"+p.Flag.Name
+		default:
+			continue
+		}
+		if value.Tag.Has("emptyisvalue") || value.Name == "description" || !hasEmpty(value.Target) {
+			continue
+		}
+		if value.Required {
+			return fmt.Errorf("%s is empty; is a variable of the shell not set?", name)
+		}
+		return fmt.Errorf("%s is empty; is a variable of the shell not set? Leave %s out if you mean none", name, name)
+	}
+	return nil
+}
+
+// hasEmpty reports whether v is an empty text or a list with one.
+func hasEmpty(v reflect.Value) bool {
+	switch v.Kind() {
+	case reflect.Pointer:
+		return !v.IsNil() && hasEmpty(v.Elem())
+	case reflect.Slice:
+		for i := range v.Len() {
+			if hasEmpty(v.Index(i)) {
+				return true
+			}
+		}
+		return false
+	}
+	return v.Kind() == reflect.String && v.Len() == 0
 }

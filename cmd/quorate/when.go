@@ -8,6 +8,7 @@ import (
 	_ "time/tzdata" // images may have no files of zones
 
 	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/cmd/quorate/internal/shell"
 )
 
 // whenFlags say from which time on events are wanted.
@@ -22,7 +23,7 @@ func (w *whenFlags) from(now time.Time) (time.Time, error) {
 	case w.Since != nil && w.FromTime != "":
 		return time.Time{}, usagef("--since and --from-time do not go together")
 	case w.Since != nil && *w.Since <= 0:
-		return time.Time{}, usagef("--since %v: %s", *w.Since, durationForms)
+		return time.Time{}, usagef("--since %v: %s", *w.Since, shell.DurationForms)
 	case w.Since != nil:
 		return now.Add(-*w.Since), nil
 	case w.FromTime == "":

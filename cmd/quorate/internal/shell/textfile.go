@@ -1,4 +1,4 @@
-package main
+package shell
 
 import (
 	"bufio"
@@ -26,10 +26,10 @@ var foreignFiles = []struct{ begin, words string }{
 	{"\xff\xfe\x00\x00", "text in UTF-32; save it as UTF-8"},
 }
 
-// openText returns the text of a file in UTF-8, whatever a person's programs made of it: packed
+// OpenText returns the text of a file in UTF-8, whatever a person's programs made of it: packed
 // with gzip, zstd or bzip2, in UTF-16, with a byte-order mark. It reads as it is read from.
-func openText(in io.Reader) (io.Reader, error) {
-	b, head, err := unpack(in)
+func OpenText(in io.Reader) (io.Reader, error) {
+	b, head, err := Unpack(in)
 	if err != nil {
 		return nil, err
 	}
@@ -41,8 +41,8 @@ func openText(in io.Reader) (io.Reader, error) {
 	return decodeText(b, head), nil
 }
 
-// textOrFile returns what the file or pipe of that name has, if there is one, or the text itself.
-func textOrFile(text string) (string, error) {
+// TextOrFile returns what the file or pipe of that name has, if there is one, or the text itself.
+func TextOrFile(text string) (string, error) {
 	if _, err := os.Stat(text); err != nil || text == "-" {
 		return text, nil
 	}
@@ -51,7 +51,7 @@ func textOrFile(text string) (string, error) {
 		return "", err
 	}
 	defer f.Close()
-	in, err := openText(f)
+	in, err := OpenText(f)
 	if err != nil {
 		return "", err
 	}
@@ -59,8 +59,8 @@ func textOrFile(text string) (string, error) {
 	return string(raw), err
 }
 
-// packerOf names the program that packed a file which begins so; empty: none that is known.
-func packerOf(head []byte) string {
+// PackerOf names the program that packed a file which begins so; empty: none that is known.
+func PackerOf(head []byte) string {
 	for packer, begin := range map[string]string{"gzip": "\x1f\x8b", "zstd": "\x28\xb5\x2f\xfd", "bzip2": "BZh"} {
 		if bytes.HasPrefix(head, []byte(begin)) {
 			return packer
@@ -69,15 +69,15 @@ func packerOf(head []byte) string {
 	return ""
 }
 
-// unpack returns what is in a packed file, also when it was packed more than once, or the file as
+// Unpack returns what is in a packed file, also when it was packed more than once, or the file as
 // it is; and how it begins.
-func unpack(in io.Reader) (plain *bufio.Reader, head []byte, err error) {
+func Unpack(in io.Reader) (plain *bufio.Reader, head []byte, err error) {
 	for {
 		plain = bufio.NewReaderSize(in, 64<<10)
 		if head, err = plain.Peek(16); err != nil && !errors.Is(err, io.EOF) {
 			return nil, nil, err
 		}
-		packer := packerOf(head)
+		packer := PackerOf(head)
 		switch packer {
 		case "":
 			return plain, head, nil

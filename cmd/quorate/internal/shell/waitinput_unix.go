@@ -1,6 +1,6 @@
 //go:build unix
 
-package main
+package shell
 
 import (
 	"errors"
@@ -9,9 +9,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// lookForInput reports whether there is something to read from a pipe or socket now, and else whether
+// LookForInput reports whether there is something to read from a pipe or socket now, and else whether
 // it is still open. It neither waits nor reads.
-func lookForInput(f *os.File) (some, open bool) {
+func LookForInput(f *os.File) (some, open bool) {
 	fds := []unix.PollFd{{Fd: int32(f.Fd()), Events: unix.POLLIN}}
 	n, err := unix.Poll(fds, 0)
 	for errors.Is(err, unix.EINTR) {

@@ -1,9 +1,9 @@
-package main
+package shell
 
 import "strings"
 
-// didYouMean returns a question with the name that was probably meant, or nothing.
-func didYouMean(typed string, names []string) string {
+// DidYouMean returns a question with the name that was probably meant, or nothing.
+func DidYouMean(typed string, names []string) string {
 	if name := similar(typed, names); name != "" {
 		return "; did you mean " + name + "?"
 	}
@@ -13,7 +13,7 @@ func didYouMean(typed string, names []string) string {
 // similar returns the name that differs least from what was typed, by no more than a third of it,
 // or that continues it.
 func similar(typed string, names []string) string {
-	if name := closest(typed, names, max(len(typed)/3, 1)); name != "" || len(typed) < 3 {
+	if name := Closest(typed, names, max(len(typed)/3, 1)); name != "" || len(typed) < 3 {
 		return name
 	}
 	best := ""
@@ -25,8 +25,8 @@ func similar(typed string, names []string) string {
 	return best
 }
 
-// closest returns the name that differs least from what was typed, by no more than so many letters.
-func closest(typed string, names []string, most int) string {
+// Closest returns the name that differs least from what was typed, by no more than so many letters.
+func Closest(typed string, names []string, most int) string {
 	best, least := "", most+1
 	for _, name := range names {
 		d := distance(strings.ToLower(typed), strings.ToLower(name))

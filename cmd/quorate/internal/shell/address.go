@@ -1,4 +1,4 @@
-package main
+package shell
 
 import (
 	"fmt"
@@ -10,14 +10,17 @@ import (
 	"strings"
 )
 
+// DefaultURL is where commands look for a node unless they are told.
+const DefaultURL = "nats://127.0.0.1:4222"
+
 const addressForms = "write HOST:PORT, such as 10.0.0.1:4222, n1:4222 or [::1]:4222; :4222 is every address of this machine"
 
 var hostName = regexp.MustCompile(`^[\pL\pN._-]+$`)
 
-// parseAddress returns host:port of what people write for it. usual is an address whose parts stand
+// ParseAddress returns host:port of what people write for it. usual is an address whose parts stand
 // for those that are left out: the host where only a port is said, the port where there is only a
 // host; without a usual port a host stays alone. One of the schemes may stand in front.
-func parseAddress(text, usual string, schemes ...string) (string, error) {
+func ParseAddress(text, usual string, schemes ...string) (string, error) {
 	rest := text
 	if scheme, after, found := strings.Cut(text, "://"); found {
 		known := false
@@ -86,8 +89,8 @@ func splitAddress(text string) (host, port string, err error) {
 	return "", "", fmt.Errorf("is not an address")
 }
 
-// serverURL returns the URL of a node for clients.
-func serverURL(text string) (string, error) {
+// ServerURL returns the URL of a node for clients.
+func ServerURL(text string) (string, error) {
 	scheme, rest, found := strings.Cut(text, "://")
 	if !found {
 		scheme, rest = "nats", text
@@ -97,15 +100,15 @@ func serverURL(text string) (string, error) {
 	case "ws", "wss": // have ports and paths of their own
 		return text, nil
 	case "http", "https":
-		return "", fmt.Errorf("%q is a web page's address; a node's begins with nats://, such as %s", text, defaultURL)
+		return "", fmt.Errorf("%q is a web page's address; a node's begins with nats://, such as %s", text, DefaultURL)
 	default:
-		return "", fmt.Errorf("%q: a node's address begins with nats://, such as %s", text, defaultURL)
+		return "", fmt.Errorf("%q: a node's address begins with nats://, such as %s", text, DefaultURL)
 	}
 	user := ""
 	if at := strings.LastIndexByte(rest, '@'); at >= 0 {
 		user, rest = rest[:at+1], rest[at+1:]
 	}
-	address, err := parseAddress(strings.TrimRight(rest, "/"), strings.TrimPrefix(defaultURL, "nats://"))
+	address, err := ParseAddress(strings.TrimRight(rest, "/"), strings.TrimPrefix(DefaultURL, "nats://"))
 	if err != nil {
 		return "", err
 	}

@@ -1,9 +1,10 @@
-package main
+package shell
 
 import (
 	"fmt"
 	"math"
 	"math/big"
+	"reflect"
 	"regexp"
 	"strconv"
 	"strings"
@@ -46,10 +47,11 @@ func units(spelled map[string]int64) map[string]int64 {
 // amounts finds a number and the unit behind it, which may stand apart.
 var amounts = regexp.MustCompile(`^([0-9][0-9_]*(?:\.[0-9]+)?|\.[0-9]+)\s*([a-zA-Zµμ]*)(?:\s*,\s*|\s+and\s+|\s*)`)
 
-const durationForms = "write a number with its unit, such as 500ms, 90s, 15m, 1h30m, 30d or 2w"
+// DurationForms says how a length of time is written.
+const DurationForms = "write a number with its unit, such as 500ms, 90s, 15m, 1h30m, 30d or 2w"
 
-// parseDuration understands what time.ParseDuration does, and days, weeks, years and whole words.
-func parseDuration(text string) (time.Duration, error) {
+// ParseDuration understands what time.ParseDuration does, and days, weeks, years and whole words.
+func ParseDuration(text string) (time.Duration, error) {
 	if d, err := time.ParseDuration(text); err == nil {
 		return d, nil
 	}
@@ -60,16 +62,16 @@ func parseDuration(text string) (time.Duration, error) {
 	for first := true; first || rest != ""; first = false {
 		m := amounts.FindStringSubmatch(rest)
 		if m == nil {
-			return 0, fmt.Errorf("%q is not a length of time; %s", text, durationForms)
+			return 0, fmt.Errorf("%q is not a length of time; %s", text, DurationForms)
 		}
 		unit, known := timeUnits[strings.ToLower(m[2])]
 		switch {
 		case m[2] == "":
-			return 0, fmt.Errorf("%q does not say seconds, hours or days; %s", text, durationForms)
+			return 0, fmt.Errorf("%q does not say seconds, hours or days; %s", text, DurationForms)
 		case m[2] == "M" || !known && strings.HasPrefix(strings.ToLower(m[2]), "mo"):
 			return 0, fmt.Errorf("%q: months differ in length; write days, such as 30d, or m for minutes", text)
 		case !known:
-			return 0, fmt.Errorf("%q: there is no unit %s; %s", text, m[2], durationForms)
+			return 0, fmt.Errorf("%q: there is no unit %s; %s", text, m[2], DurationForms)
 		}
 		sum.Add(sum, times(m[1], unit))
 		rest = rest[len(m[0]):]
@@ -140,8 +142,8 @@ func fits(n *big.Int, bits int, signed bool) error {
 	return nil
 }
 
-// parseBool understands what people write for yes and no in files and variables.
-func parseBool(text string) (bool, error) {
+// ParseBool understands what people write for yes and no in files and variables.
+func ParseBool(text string) (bool, error) {
 	switch strings.ToLower(text) {
 	case "1", "t", "true", "y", "yes", "on":
 		return true, nil
@@ -151,8 +153,8 @@ func parseBool(text string) (bool, error) {
 	return false, fmt.Errorf("%q is neither yes nor no; write true, yes, on or 1, or false, no, off or 0", text)
 }
 
-// days returns the duration as people say it: time.Duration has no days.
-func days(d time.Duration) string {
+// Days returns the duration as people say it: time.Duration has no days.
+func Days(d time.Duration) string {
 	const day = 24 * time.Hour
 	if d < day || d > math.MaxInt64-day {
 		return d.String()
@@ -163,3 +165,23 @@ func days(d time.Duration) string {
 	}
 	return text
 }
+
+// SetNumber sets target, a field of an integer type, if the number fits.
+func SetNumber(n *big.Int, target reflect.Value) error {
+	signed := target.CanInt()
+	if err := fits(n, target.Type().Bits(), signed); err != nil {
+		return err
+	}
+	if signed {
+		target.SetInt(n.Int64())
+	} else {
+		target.SetUint(n.Uint64())
+	}
+	return nil
+}
+
+// ParseCount returns a whole number, such as 10k.
+func ParseCount(text string) (*big.Int, error) { return parseNumber(text, countUnits, countForms) }
+
+// ParseSize returns a number of bytes, such as 10MiB.
+func ParseSize(text string) (*big.Int, error) { return parseNumber(text, byteUnits, sizeForms) }

@@ -1,15 +1,15 @@
 //go:build !unix
 
-package main
+package shell
 
 import (
 	"os"
 	"time"
 )
 
-// lookForInput reports whether there is something to read from a pipe now, and else whether it is
+// LookForInput reports whether there is something to read from a pipe now, and else whether it is
 // still open. What it reads is lost: who finds something refuses it.
-func lookForInput(f *os.File) (some, open bool) {
+func LookForInput(f *os.File) (some, open bool) {
 	read := make(chan bool, 1)
 	go func() { // ends with the pipe, or the process
 		n, _ := f.Read(make([]byte, 1))

@@ -1,4 +1,4 @@
-package main
+package shell
 
 import (
 	"errors"
@@ -13,11 +13,11 @@ import (
 
 var leadingVariable = regexp.MustCompile(`^\$(?:(\w+)|\{(\w+)\})`)
 
-// parsePath returns the path with what a shell would have made of its beginning, which it does not
+// ParsePath returns the path with what a shell would have made of its beginning, which it does not
 // in a file, in quotes and behind --data=: ~, ~user, $VARIABLE. Where something has the name as it
 // stands and nothing the meant one, that is it: earlier versions took ~ for a name.
-func parsePath(text string) (string, error) {
-	path, err := expandPath(unquoted(text))
+func ParsePath(text string) (string, error) {
+	path, err := ExpandPath(Unquoted(text))
 	if err != nil || path == text {
 		return path, err
 	}
@@ -29,7 +29,7 @@ func parsePath(text string) (string, error) {
 	return path, nil
 }
 
-func expandPath(text string) (string, error) {
+func ExpandPath(text string) (string, error) {
 	if m := leadingVariable.FindStringSubmatch(text); m != nil {
 		value := os.Getenv(m[1] + m[2])
 		if value == "" {
@@ -57,9 +57,9 @@ func expandPath(text string) (string, error) {
 	return filepath.Join(home, rest), nil
 }
 
-// existingFile returns the path of a file that can be read.
-func existingFile(text string) (string, error) {
-	path, err := parsePath(text)
+// ExistingFile returns the path of a file that can be read.
+func ExistingFile(text string) (string, error) {
+	path, err := ParsePath(text)
 	if err != nil {
 		return "", err
 	}
@@ -71,4 +71,14 @@ func existingFile(text string) (string, error) {
 		return "", fmt.Errorf("%s is a directory; a file is needed", path)
 	}
 	return path, nil
+}
+
+// Unquoted returns the text without white space around it, and without the quotes that files of
+// variables leave where a shell takes them off. "$(cat FILE)" also has the file's byte-order mark.
+func Unquoted(text string) string {
+	text = strings.TrimSpace(strings.TrimPrefix(text, "\ufeff"))
+	if n := len(text); n >= 2 && (text[0] == '"' || text[0] == '\'') && text[n-1] == text[0] {
+		return strings.TrimSpace(text[1 : n-1])
+	}
+	return text
 }
