@@ -34,7 +34,7 @@ func (x explained) As(target any) bool {
 	return ok
 }
 
-// explain returns the error with what helps somebody who typed a command: the cluster's errors
+// explain returns the error with what helps a person who typed a command: the cluster's errors
 // speak of subjects and fields, as programs need it.
 func (e *env) explain(ctx *kong.Context, err error) error {
 	var known *api.Error
@@ -45,7 +45,7 @@ func (e *env) explain(ctx *kong.Context, err error) error {
 	if store == "" && strings.HasPrefix(commandOf(ctx), "store ") {
 		store = name
 	}
-	words := inWords(known.Description, store, name, ctx.Flags())
+	words := inWords(known, store, name, ctx.Flags())
 	if errors.Is(known, api.ErrForbidden) {
 		words = whatIsMissing(known.Description)
 	}
@@ -99,7 +99,7 @@ func checkStore(ctx *kong.Context) error {
 	if name == "" && strings.HasPrefix(commandOf(ctx), "store ") {
 		name = argument(ctx, "name")
 	}
-	if name == "" || name == api.ConfigStore || name == api.ClusterStore { // whoever is asked says what those are
+	if name == "" || name == api.ConfigStore || name == api.ClusterStore { // the cluster says what those are
 		return nil
 	}
 	if err := api.CheckStoreName(name); err != nil {
@@ -141,54 +141,70 @@ func argument(ctx *kong.Context, name string) string {
 	return ""
 }
 
-// What the cluster says, and what does the same here. $1 is the name behind the verb, STORE the
-// store that the command is about.
-var inCommands = []struct {
-	subject *regexp.Regexp
-	command string
+// advice has the command line's own sentence for errors whose last clause recommends a subject. A row
+// depends on the error's code and the subject, so the cluster's wording may change. NAME is the name
+// behind the verb, and STORE the store of the command.
+var advice = []struct {
+	err               *api.Error
+	subject, sentence string
 }{
-	{regexp.MustCompile(`; put it behind the verb, as in [\w.-]+`), ""},
-	{regexp.MustCompile(`, or name one stream behind the verb, as in [\w.-]+`), ""},
-	{regexp.MustCompile(`(?:nats req |a request to )?(?:[\w-]+\.)?config\.write\.put\.([^\s;,)]+)(?: '')?`), "quorate store create $1"},
-	{regexp.MustCompile(`(?:[\w-]+\.(?:[\w-]+|<store>)\.)?write\.subscription\.create\.([^\s;,)]+)`), "quorate subscription create STORE $1"},
-	{regexp.MustCompile(`(?:[\w-]+\.(?:[\w-]+|<store>)\.)?write\.snapshot\.([^\s;,)]+)`), "quorate snapshot put STORE $1"},
-	{regexp.MustCompile(`(?:[\w-]+\.)?cluster\.read\.leaders`), "quorate cluster leaders"},
-	{regexp.MustCompile(`(?:^|\b)ask read\.info\b`), "ask quorate store info STORE"},
+	{api.ErrStoreNotFound, "config.write.put.", "; create it: quorate store create NAME"},
+	{api.ErrConfigNotFound, "config.write.put.", "; create it with quorate store create NAME"},
+	{api.ErrSubscriptionNotFound, "write.subscription.create.", "; create it with quorate subscription create STORE NAME"},
+	{api.ErrSnapshotNotFound, "write.snapshot.", "; keep one with quorate snapshot put STORE NAME"},
+	{api.ErrRestoring, "read.info", "; ask quorate store info STORE how far it is, or delete the store if it was given up"},
+	{api.ErrOutcomeUnknown, "cluster.read.leaders", "; look at quorate cluster leaders before you transfer again"},
+	{api.ErrNotLeader, "cluster.read.leaders", "; look at quorate cluster leaders and try again"},
+	{api.ErrBadName, "write.append.", "; give every event its stream"},
+	{api.ErrBadName, "write.subscription.fetch.", ""},
 }
 
 var (
 	documents = regexp.MustCompile(`\b(?:subjects|README|ARCHITECTURE|CHANGELOG|docs/[a-z]+)\.md\b`)
-	goTypes   = regexp.MustCompile(`"(?:[A-Z]\w*\.)+([a-z]\w*(?:\.\w+)*)"`) // field "NewEvent.id"
-	leading   = regexp.MustCompile(`^[a-z]+(?:_[a-z]+)+\b`)                 // ack_wait_ms 5 is out of range
 	numbers   = regexp.MustCompile(`\b\d+\b`)
-	ofRecords = regexp.MustCompile(`\b(?:options\.limits|options|config)\.([a-z_]+)`) // options.limits.max_bytes
+	// fieldNames are ack_wait_ms at the beginning of a text, and options.limits.max_bytes anywhere.
+	fieldNames = regexp.MustCompile(`^[a-z]+(?:_[a-z]+)+\b|\b(?:options\.limits|options|config)\.[a-z_]+`)
+	// Compat 0.1.0: its nodes say field "NewEvent.id". goTypes can go.
+	goTypes = regexp.MustCompile(`"(?:[A-Z]\w*\.)+([a-z]\w*(?:\.\w+)*)"`)
 )
 
-// inWords has a sentence of the cluster name commands, flags and places to read instead of
+// inWords describes an error of the cluster with commands, flags and places to read instead of
 // subjects, fields and files.
-func inWords(text, store, name string, flags []*kong.Flag) string {
-	for _, c := range inCommands {
-		text = c.subject.ReplaceAllString(text, strings.ReplaceAll(c.command, "STORE", strings.ReplaceAll(store, "$", "$$")))
-	}
-	text = strings.ReplaceAll(strings.ReplaceAll(text, "<store>", store), "<name>", name)
-	text = goTypes.ReplaceAllString(text, `"$1"`)
-	text = strings.TrimPrefix(text, "events[0]: ")
-	asFlag := func(field string) string {
-		name := strings.TrimSuffix(strings.ReplaceAll(field[strings.LastIndexByte(field, '.')+1:], "_", "-"), "-ms")
-		if slices.ContainsFunc(flags, func(f *kong.Flag) bool { return f.Name == name }) {
-			return "--" + name
+func inWords(err *api.Error, store, name string, flags []*kong.Flag) string {
+	text := strings.NewReplacer("<store>", store, "<name>", name).Replace(withAdvice(err, store))
+	text = strings.TrimPrefix(goTypes.ReplaceAllString(text, `"$1"`), "events[0]: ")
+	return documents.ReplaceAllStringFunc(withFlags(text, flags), documentURL)
+}
+
+// withAdvice returns the description with our advice in place of the cluster's.
+func withAdvice(err *api.Error, store string) string {
+	last := strings.LastIndex(err.Description, "; ")
+	for _, a := range advice {
+		if _, behind, found := strings.Cut(err.Description[last+1:], a.subject); found && last > 0 && errors.Is(err, a.err) {
+			name, _, _ := strings.Cut(behind, " ")
+			return err.Description[:last] + strings.NewReplacer("STORE", store, "NAME", name).Replace(a.sentence)
 		}
-		return field
 	}
-	text = ofRecords.ReplaceAllStringFunc(text, asFlag)
-	if field := leading.FindString(text); field != "" && asFlag(field) != field {
-		if strings.HasSuffix(field, "_ms") { // milliseconds there, lengths of time here
-			text = numbers.ReplaceAllStringFunc(text, func(ms string) string {
-				n, _ := strconv.Atoi(ms)
-				return shell.Days(time.Duration(n) * time.Millisecond)
-			})
+	return err.Description
+}
+
+// withFlags names the command's flags instead of the fields that they set. In a text that begins with
+// a field of milliseconds, numbers become lengths of time.
+func withFlags(text string, flags []*kong.Flag) string {
+	millis := false
+	named := fieldNames.ReplaceAllStringFunc(text, func(field string) string {
+		name, ms := strings.CutSuffix(strings.ReplaceAll(field[strings.LastIndexByte(field, '.')+1:], "_", "-"), "-ms")
+		if !slices.ContainsFunc(flags, func(f *kong.Flag) bool { return f.Name == name }) {
+			return field
 		}
-		text = asFlag(field) + text[len(field):]
+		millis = millis || ms && !strings.Contains(field, ".")
+		return "--" + name
+	})
+	if !millis {
+		return named
 	}
-	return documents.ReplaceAllStringFunc(text, documentURL)
+	return numbers.ReplaceAllStringFunc(named, func(ms string) string {
+		n, _ := strconv.Atoi(ms)
+		return shell.Days(time.Duration(n) * time.Millisecond)
+	})
 }

@@ -16,20 +16,25 @@ func TestInWords(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, row := range []struct{ command, text, want string }{
-		{"append shop s T", `there is no store "shop"; create it: nats req es.config.write.put.shop ''`, `there is no store "shop"; create it: quorate store create shop`},
-		{"read shop", api.ErrStoreNotFound.Description, "no such store; create it with quorate store create shop"},
-		{"read shop", "create it with x.config.write.put.shop", "create it with quorate store create shop"},
-		{"subscription info shop mail", api.ErrSubscriptionNotFound.Description, "the store has no subscription of that name; create it with quorate subscription create shop mail"},
-		{"subscription info shop mail", "store shop has no subscription mail; create it with write.subscription.create.mail", "store shop has no subscription mail; create it with quorate subscription create shop mail"},
-		{"snapshot get shop s", "stream s has no snapshot; keep one with write.snapshot.s", "stream s has no snapshot; keep one with quorate snapshot put shop s"},
-		{"store create shop", "options.limits.max_bytes is 1; 0 or 1048576 and more", "--max-bytes is 1; 0 or 1048576 and more"},
-		{"subscription create shop mail", "ack_wait_ms 3456000000 is out of range; 1 to 86400000, or leave it out for 30000", "--ack-wait 40d is out of range; 1ms to 1d, or leave it out for 30s"},
-		{"subscription create shop mail", "max_in_flight 7 is out of range", "--max-in-flight 7 is out of range"},
-		{"append shop s T", `field "NewEvent.id" cannot be a JSON number; it needs a text`, `field "id" cannot be a JSON number; it needs a text`},
-		{"append shop s T", "events[0]: event id has 300 bytes; it needs 1 to 256", "event id has 300 bytes; it needs 1 to 256"},
-		{"append shop s T", "unknown field; subjects.md lists the fields", "unknown field; https://github.com/quorate/quorate/blob/main/subjects.md lists the fields"},
-		{"read shop notes.md", "stream notes.md has no events", "stream notes.md has no events"},
+	for _, row := range []struct {
+		err                 *api.Error
+		command, text, want string
+	}{
+		{api.ErrStoreNotFound, "append shop s T", `there is no store "shop"; create it: nats req es.config.write.put.shop ''`, `there is no store "shop"; create it: quorate store create shop`},
+		{api.ErrStoreNotFound, "read shop", api.ErrStoreNotFound.Description, "no such store; create it: quorate store create shop"},
+		{api.ErrStoreNotFound, "read shop", "it is gone; in other words, ask x.config.write.put.shop for it", "it is gone; create it: quorate store create shop"},
+		{api.ErrSubscriptionNotFound, "subscription info shop mail", api.ErrSubscriptionNotFound.Description, "the store has no subscription of that name; create it with quorate subscription create shop mail"},
+		{api.ErrSubscriptionNotFound, "subscription info shop mail", "store shop has no subscription mail; create it with write.subscription.create.mail", "store shop has no subscription mail; create it with quorate subscription create shop mail"},
+		{api.ErrSnapshotNotFound, "snapshot get shop s", "stream s has no snapshot; keep one with write.snapshot.s", "stream s has no snapshot; keep one with quorate snapshot put shop s"},
+		{api.ErrBadRequest, "store create shop", "options.limits.max_bytes is 1; 0 or 1048576 and more", "--max-bytes is 1; 0 or 1048576 and more"},
+		{api.ErrBadRequest, "subscription create shop mail", "ack_wait_ms 3456000000 is out of range; 1 to 86400000, or leave it out for 30000", "--ack-wait 40d is out of range; 1ms to 1d, or leave it out for 30s"},
+		{api.ErrBadRequest, "subscription create shop mail", "max_in_flight 7 is out of range", "--max-in-flight 7 is out of range"},
+		{api.ErrBadRequest, "append shop s T", `field "NewEvent.id" cannot be a JSON number; it needs a text`, `field "id" cannot be a JSON number; it needs a text`},
+		{api.ErrBadRequest, "append shop s T", "events[0]: event id has 300 bytes; it needs 1 to 256", "event id has 300 bytes; it needs 1 to 256"},
+		{api.ErrBadRequest, "append shop s T", "unknown field; subjects.md lists the fields", "unknown field; https://github.com/quorate/quorate/blob/main/subjects.md lists the fields"},
+		{api.ErrSnapshotNotFound, "snapshot get shop s", "stream write.snapshot.s has none at version 3", "stream write.snapshot.s has none at version 3"},
+		{api.ErrBadName, "import shop -", api.CheckStreamName("").Description, "the stream name is missing; give every event its stream"},
+		{api.ErrStreamNotFound, "read shop notes.md", "stream notes.md has no events", "stream notes.md has no events"},
 	} {
 		ctx, err := parser.Parse(strings.Fields(row.command))
 		if err != nil {
@@ -39,7 +44,7 @@ func TestInWords(t *testing.T) {
 		if store == "" {
 			store = name
 		}
-		if got := inWords(row.text, store, name, ctx.Flags()); got != row.want {
+		if got := inWords(row.err.With("%s", row.text), store, name, ctx.Flags()); got != row.want {
 			t.Errorf("%s\n got %s\nwant %s", row.command, got, row.want)
 		}
 	}
