@@ -55,10 +55,11 @@ func TestGrowthAsksOnceUntilTheLogIsCut(t *testing.T) {
 
 // Entries are far fewer than raft would keep, and fat.
 func TestALogOfFatEntriesIsCut(t *testing.T) {
+	t.Parallel()
 	const size = keepAtLeast / keepEntries
 	m := newCluster(t, 1).start().leader(t)
 	for range 2 * keepEntries {
-		m.mustWrite(strings.Repeat("x", size))
+		m.mustWrite(strings.Repeat(" ", size))
 	}
 	eventually(t, "the log is cut", func() bool {
 		first, err := m.group.store.FirstIndex()
@@ -84,6 +85,7 @@ func planned(g *Group) *time.Timer {
 }
 
 func TestASnapshotIsTakenWhenTheLogHasGrown(t *testing.T) {
+	t.Parallel()
 	c := newCluster(t, 1).start()
 	m := c.leader(t)
 	write := func(entries int) { // as many at once as raft takes

@@ -23,6 +23,7 @@ func hanging(t *testing.T, hang time.Duration) (c *testCluster, leader *member) 
 // The leader's disk takes nothing any more and returns no error either, as network storage does that has lost its other end. The others, which are a majority and well, elect another one, and this one's owner
 // hears that it leads no longer, though raft's main loop waits for the disk. When the disk goes on it follows.
 func TestALeaderWhoseDiskHangsIsReplaced(t *testing.T) {
+	t.Parallel()
 	c, leader := hanging(t, 300*time.Millisecond)
 	leader.disk.hold()
 	answers := []chan error{leader.begin("second"), leader.begin("third")}
@@ -51,6 +52,7 @@ func TestALeaderWhoseDiskHangsIsReplaced(t *testing.T) {
 
 // A leader whose disk hangs goes on leading while the others are no majority without it: nobody would take its place.
 func TestALeaderWhoseDiskHangsStaysWhenNobodyCanFollowIt(t *testing.T) {
+	t.Parallel()
 	c, leader := hanging(t, 100*time.Millisecond)
 	c.members[2].stop()
 	eventually(t, "the third is missed", func() bool { return !leader.node.detector.reachable(c.ids[2]) })
@@ -69,6 +71,7 @@ func TestALeaderWhoseDiskHangsStaysWhenNobodyCanFollowIt(t *testing.T) {
 
 // The disk goes on before anybody else is elected: raft, which still leads, steps down, so that somebody leads for the owner too.
 func TestALeaderThatGaveUpForNothing(t *testing.T) {
+	t.Parallel()
 	c := newCluster(t, 3).start()
 	leader := c.mustTake(t, "first")
 	term := leader.group.Leadership().Term

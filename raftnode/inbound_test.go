@@ -65,6 +65,7 @@ func TestWhatIsKnownIsSkipped(t *testing.T) {
 // A follower takes entries, and its answers are lost. It cuts its log as ever, behind what the leader believes it has. Then the third member goes. The two that are left have everything, and take writes: once
 // the state was sent and refused again and again.
 func TestAFollowerThatHasCutOffWhatTheLeaderNames(t *testing.T) {
+	t.Parallel()
 	for _, row := range []struct {
 		name      string
 		leaderCut bool // has cut off its log there too, and its snapshot ends before the follower's
@@ -95,7 +96,7 @@ func TestAFollowerThatHasCutOffWhatTheLeaderNames(t *testing.T) {
 			}
 			third.stop()
 			c.link(leader, f).muteAnswers(false)
-			c.link(leader, f).setCut(false) // the connection breaks
+			c.link(leader, f).dropEntries(false) // the connection breaks
 			mustAnswer(t, leader.begin("last"))
 		})
 	}
@@ -103,6 +104,7 @@ func TestAFollowerThatHasCutOffWhatTheLeaderNames(t *testing.T) {
 
 // A state that this replica's own contains is called known once a second, however often it is sent meanwhile.
 func TestAKnownStateIsCalledKnownNowAndThen(t *testing.T) {
+	t.Parallel()
 	c := newCluster(t, 3).start()
 	leader := c.allTake(t, "0")
 	f := c.followers(leader)[0]
@@ -121,6 +123,6 @@ func TestAKnownStateIsCalledKnownNowAndThen(t *testing.T) {
 			t.Errorf("%v after it was said, it is noted anew: %t", ago, again)
 		}
 	}
-	ask(knownAgain/2, false)
+	ask(-patience, false) // within the second, however late this runs
 	ask(knownAgain, true)
 }

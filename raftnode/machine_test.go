@@ -11,6 +11,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 
@@ -61,7 +62,7 @@ func (m *lines) ApplyBatch(logs []*raft.Log) []any {
 			continue
 		}
 		m.state.Index, m.state.Term = l.Index, l.Term
-		m.state.Lines = append(m.state.Lines, string(l.Data))
+		m.state.Lines = append(m.state.Lines, strings.TrimRight(string(l.Data), " ")) // padding costs log only
 		out[i] = len(m.state.Lines)
 	}
 	m.save()

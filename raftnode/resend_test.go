@@ -90,6 +90,7 @@ func (m *member) idle(t *testing.T) {
 // One member of three is down, and the connection over which the leader sends its entries to the other one breaks with an entry on it. It is there again at once, and the entry is sent again, though no
 // other one follows.
 func TestAnEntryThatABrokenConnectionLostIsSentAgain(t *testing.T) {
+	t.Parallel()
 	c := newCluster(t, 3).start()
 	leader, other, down := c.members[0], c.members[1], c.members[2]
 	c.moveTo(t, leader)
@@ -98,10 +99,10 @@ func TestAnEntryThatABrokenConnectionLostIsSentAgain(t *testing.T) {
 	leader.mustWrite("second")
 
 	way := c.link(leader, other)
-	way.setCut(true)
+	way.dropEntries(true)
 	answer := leader.begin("third")
 	eventually(t, "the entry is lost", func() bool { return way.swallowed("third") })
-	way.setCut(false)
+	way.dropEntries(false)
 	mustAnswer(t, answer)
 	leader.idle(t)
 }
@@ -109,6 +110,7 @@ func TestAnEntryThatABrokenConnectionLostIsSentAgain(t *testing.T) {
 // All members are up, and the followers' disks stand still until the leader has given their answers up, as on a storage that hiccups. Both have the entry then, and the leader
 // does not know it.
 func TestAnEntryThatWasAnsweredLateIsSentAgain(t *testing.T) {
+	t.Parallel()
 	c := newCluster(t, 3)
 	for _, m := range c.members {
 		m.disk, m.ioTimeout = newDisk(), 200*time.Millisecond
@@ -136,6 +138,7 @@ func TestAnEntryThatWasAnsweredLateIsSentAgain(t *testing.T) {
 // One member of three is down, and the new leader does not get the answers to its first entries; who has them knows its leader, and so asks nobody. When answers get through, the entries are sent again, and the leader
 // serves.
 func TestALeaderWhoseFirstEntriesWereAnsweredLateServes(t *testing.T) {
+	t.Parallel()
 	c := newCluster(t, 3)
 	for _, m := range c.members {
 		m.said, m.ioTimeout = new(sayings), 200*time.Millisecond
@@ -174,6 +177,7 @@ func sentAgain(to *member) string {
 
 // Raft counts a follower's failures and waits the longer before it asks again. It is told of none, so that a follower that is back gets its entries at once.
 func TestRaftDoesNotWaitForAFollowerThatWasAway(t *testing.T) {
+	t.Parallel()
 	c := newCluster(t, 3)
 	leader, away := c.members[0], c.members[1]
 	leader.said = new(sayings)
@@ -195,6 +199,7 @@ func TestRaftDoesNotWaitForAFollowerThatWasAway(t *testing.T) {
 
 // Raft sends 64 entries of what it has stored together, and looks again when the next one comes. The last one of 65 waits then, though nothing has failed.
 func TestTheLastEntryOfABurstIsSent(t *testing.T) {
+	t.Parallel()
 	c := newCluster(t, 3)
 	for _, m := range c.members {
 		m.disk = newDisk()
@@ -237,6 +242,7 @@ func TestTheLastEntryOfABurstIsSent(t *testing.T) {
 
 // While the leader's own disk is what is late, an entry more helps nobody: it would have raft wait for that disk and do nothing else.
 func TestALeaderWhoseDiskIsLateIsNotNudged(t *testing.T) {
+	t.Parallel()
 	c := newCluster(t, 3)
 	leader := c.members[0]
 	leader.disk, leader.ioTimeout = newDisk(), 200*time.Millisecond
@@ -320,6 +326,7 @@ func TestWhenAStallIsEnded(t *testing.T) {
 // A follower that asks is sent all that it misses, though raft sends only a request's worth for each new entry and nobody writes to the group any more: a replica whose node came back under load, which
 // then ended, took minutes to catch up, half a second for 64 entries.
 func TestAFollowerThatAsksIsSentAllThatItMisses(t *testing.T) {
+	t.Parallel()
 	c := newCluster(t, 3).start()
 	leader, asks := c.members[0], c.members[1]
 	c.moveTo(t, leader)
@@ -334,6 +341,7 @@ func TestAFollowerThatAsksIsSentAllThatItMisses(t *testing.T) {
 	leader.group.resend.nudged.Store(0)
 	leader.group.remind(asks.node.ServerID(), 0)
 	leader.group.remind(asks.node.ServerID(), 1)
+	eventually(t, "raft has the nudge", func() bool { return leader.group.raft.LastIndex() > last+requests+1 })
 	leader.idle(t)
 	if got := leader.group.raft.LastIndex(); got != last+requests+2 {
 		t.Errorf("the log ends at %d, want %d and one entry", got, last+requests+1)

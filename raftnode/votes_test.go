@@ -73,6 +73,7 @@ func TestAVoteThatIsCutOff(t *testing.T) {
 
 // The real raft's votes are on the disk when an election is over: raft writes the term and then the candidate, which votes goes by.
 func TestVotesAreWritten(t *testing.T) {
+	t.Parallel()
 	c := newCluster(t, 3).start()
 	for _, m := range c.members {
 		c.moveTo(t, m)
@@ -111,7 +112,7 @@ func damagedAtTheStart(t *testing.T, which func(last uint64) uint64) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	busy, err := log.Open(wal.GroupID{Store: 99, Incarnation: 1}) // another store is written to, so this one's entries are settled
+	busy, err := log.Open(wal.GroupID{Store: 99, Incarnation: 1}) // another store is written to, so this one's entries are checkpointed
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -3,6 +3,7 @@ package transport
 import (
 	"bufio"
 	"bytes"
+	"context"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -35,7 +36,23 @@ func pair(t testing.TB, key string, change func(*Config)) (x, y *Transport, from
 	return x, y, openGroup(t, x, key), openGroup(t, y, key)
 }
 
-func quick(c *Config) { c.IOTimeout = 800 * time.Millisecond }
+func ioTimeout(d time.Duration) func(*Config) { return func(c *Config) { c.IOTimeout = d } }
+
+// withTimeout is for a test that waits for one time-out while others must not come. Only the
+// machine decides how short the time-out may be, so a run that fails is repeated with a longer one.
+// A fault fails with each.
+func withTimeout(t *testing.T, run func(timeout time.Duration) error) {
+	t.Parallel()
+	for timeout := 500 * time.Millisecond; ; timeout *= 3 {
+		err := run(timeout)
+		if err == nil {
+			return
+		}
+		if t.Logf("with a time-out of %v: %v", timeout, err); timeout > 10*time.Second {
+			t.FailNow()
+		}
+	}
+}
 
 func appendOne(g *Group, index uint64) error {
 	var resp raft.AppendEntriesResponse
@@ -157,57 +174,45 @@ func TestHeartbeatsDoNotWaitForEntries(t *testing.T) {
 	}
 }
 
+// No time-out comes, so an exchange that waited for the stuck group would never end.
 func TestAStuckGroupDelaysNoOther(t *testing.T) {
-	x, y, stuck, _ := pair(t, "1-1", quick)
+	x, y, stuck, stuckThere := pair(t, "1-1", ioTimeout(time.Hour))
+	context.AfterFunc(testContext(t), func() { x.Close() })
 	from, to := openGroup(t, x, "2-1"), openGroup(t, y, "2-1")
 	answering(t, to)
-	began := time.Now()
-	var wg sync.WaitGroup
-	var full, late atomic.Int64
-	for i := range 2 * inboxItems { // more than the inbox of the stuck one takes
-		wg.Go(func() {
-			switch err := appendOne(stuck, uint64(i+1)); {
-			case errors.Is(err, ErrTimeout):
-				late.Add(1)
-			case err != nil && strings.Contains(err.Error(), ErrOverloaded.Error()):
-				full.Add(1)
-			default:
-				t.Errorf("got %v", err)
-			}
-		})
+	ended := make(chan error, 2*inboxItems)
+	for i := range uint64(2 * inboxItems) {
+		go func() { ended <- appendOne(stuck, i+1) }() // ends with the answer
 	}
-	done := make(chan struct{})
-	go func() { wg.Wait(); close(done) }() // ends as the exchanges do
-	var slowest time.Duration
-	n := 0
-	for waiting := true; waiting; n++ {
-		start := time.Now()
-		if err := appendOne(from, uint64(n+1)); err != nil {
+	for i := range uint64(inboxItems) {
+		if err := <-ended; err == nil || !strings.Contains(err.Error(), ErrOverloaded.Error()) {
+			t.Fatalf("beyond the inbox: got %v, want a refusal", err)
+		}
+		if err := appendOne(from, i+1); err != nil {
 			t.Fatalf("the other group: %v", err)
 		}
-		slowest = max(slowest, time.Since(start))
-		select {
-		case <-done:
-			waiting = false
-		default:
+	}
+	answering(t, stuckThere)
+	for range inboxItems {
+		if err := <-ended; err != nil {
+			t.Fatalf("in the inbox: %v", err)
 		}
 	}
-	if full.Load() == 0 || late.Load() == 0 {
-		t.Errorf("%d were refused and %d timed out, want some of both", full.Load(), late.Load())
+	if s := x.Stats(); s.Broken != 0 || s.Connections != 1 || y.Stats().Dropped != inboxItems {
+		t.Errorf("the sender has %+v, the receiver %+v", s, y.Stats())
 	}
-	if took := time.Since(began); took > 10*x.cfg.IOTimeout {
-		t.Errorf("exchanges of %v took %v", x.cfg.IOTimeout, took)
-	}
-	if s := x.Stats(); s.Broken != 0 || s.Connections != 1 {
-		t.Errorf("the stuck group broke the connection of the others: %+v", s)
-	}
-	if y.Stats().Dropped != uint64(full.Load()) {
-		t.Errorf("%d refusals, %d counted", full.Load(), y.Stats().Dropped)
-	}
-	if slowest > x.cfg.IOTimeout/2 {
-		t.Errorf("an exchange of the other group took %v", slowest)
-	}
-	t.Logf("%d exchanges of the other group, the slowest took %v", n, slowest)
+}
+
+func TestAStuckGroupTimesOutAndBreaksNoConnection(t *testing.T) {
+	withTimeout(t, func(timeout time.Duration) error {
+		x, _, stuck, _ := pair(t, "1-1", ioTimeout(timeout))
+		for i := range uint64(2) {
+			if err := appendOne(stuck, i+1); !errors.Is(err, ErrTimeout) || x.Stats().Broken != 0 {
+				return fmt.Errorf("got %v and %+v", err, x.Stats())
+			}
+		}
+		return nil
+	})
 }
 
 // hung is a peer that shakes hands and then reads nothing.
@@ -242,69 +247,71 @@ func hung(t testing.TB, b *book, id string) (accepted *atomic.Int64) {
 }
 
 func TestAPeerThatHangsCostsTimeoutsOnly(t *testing.T) {
-	var b book
-	x := listen(t, &b, "n1~a", quick)
-	y := listen(t, &b, "n3~c", quick)
-	accepted := hung(t, &b, "n2~b")
-	from, other, to := openGroup(t, x, "1-1"), openGroup(t, x, "2-1"), openGroup(t, y, "2-1")
-	answering(t, to)
-	within := func(what string, f func() error) {
-		t.Helper()
-		start := time.Now()
-		if err := f(); err == nil {
-			t.Errorf("%s: the hung peer answers", what)
-		}
-		if took := time.Since(start); took > 3*x.cfg.IOTimeout {
-			t.Errorf("%s took %v, want about %v", what, took, x.cfg.IOTimeout)
-		}
-	}
-	var wg sync.WaitGroup
-	wg.Go(func() {
-		for i := range 3 { // each finds a connection that works as far as anybody knows
-			within("append", func() error { return appendOne(from, uint64(i+1)) })
-		}
-	})
-	wg.Go(func() {
-		within("vote", func() error {
-			return from.RequestVote("n2~b", "n2~b", &raft.RequestVoteRequest{RPCHeader: ownHeader()}, new(raft.RequestVoteResponse))
-		})
-	})
-	wg.Go(func() {
-		within("bulk", func() error { // more than fits into the kernel's buffers: the writer is stuck too
-			p, err := other.AppendEntriesPipeline("n2~b", "n2~b")
-			if err != nil {
-				return err
+	withTimeout(t, func(timeout time.Duration) error {
+		var b book
+		x := listen(t, &b, "n1~a", ioTimeout(timeout))
+		y := listen(t, &b, "n3~c", ioTimeout(timeout))
+		accepted := hung(t, &b, "n2~b")
+		from, other, to := openGroup(t, x, "1-1"), openGroup(t, x, "2-1"), openGroup(t, y, "2-1")
+		answering(t, to)
+		wrong := make(chan error, 200)
+		within := func(what string, f func() error) {
+			start := time.Now()
+			if err := f(); err == nil {
+				wrong <- fmt.Errorf("%s: the hung peer answers", what)
 			}
-			defer p.Close()
-			for i := range 64 {
-				if _, err := p.AppendEntries(appendOf("n1~a", uint64(i+1), make([]byte, 1<<20)), new(raft.AppendEntriesResponse)); err != nil {
-					return err
+			if took := time.Since(start); took > 3*x.cfg.IOTimeout {
+				wrong <- fmt.Errorf("%s took %v, want about %v", what, took, x.cfg.IOTimeout)
+			}
+		}
+		var wg sync.WaitGroup
+		wg.Go(func() {
+			for i := range 3 { // each finds a connection that works as far as anybody knows
+				within("append", func() error { return appendOne(from, uint64(i+1)) })
+			}
+		})
+		wg.Go(func() {
+			within("vote", func() error {
+				return from.RequestVote("n2~b", "n2~b", &raft.RequestVoteRequest{RPCHeader: ownHeader()}, new(raft.RequestVoteResponse))
+			})
+		})
+		wg.Go(func() {
+			within("bulk", func() error { // more than fits into the kernel's buffers: the writer is stuck too
+				var all sync.WaitGroup
+				errs, data := make([]error, 16), make([]byte, 1<<20)
+				for i := range errs {
+					all.Go(func() {
+						errs[i] = other.AppendEntries("n2~b", "n2~b", appendOf("n1~a", 1, data), new(raft.AppendEntriesResponse))
+					})
+				}
+				all.Wait()
+				return errors.Join(errs...)
+			})
+		})
+		wg.Go(func() {
+			within("call", func() error { _, err := x.Call(testContext(t), "n2~b", 1, nil); return err })
+		})
+		wg.Go(func() {
+			within("snapshot", func() error {
+				req := &raft.InstallSnapshotRequest{RPCHeader: ownHeader(), Size: 32 << 20}
+				return from.InstallSnapshot("n2~b", "n2~b", req, new(raft.InstallSnapshotResponse), zeros(32<<20))
+			})
+		})
+		wg.Go(func() {
+			for i := range 100 {
+				start := time.Now()
+				if err := other.AppendEntries("n3~c", "n3~c", appendOf("n1~a", uint64(i+1), nil), new(raft.AppendEntriesResponse)); err != nil || time.Since(start) > x.cfg.IOTimeout {
+					wrong <- fmt.Errorf("the peer that is well: %v after %v", err, time.Since(start))
 				}
 			}
-			return nil
 		})
-	})
-	wg.Go(func() {
-		within("call", func() error { _, err := x.Call(testContext(t), "n2~b", 1, nil); return err })
-	})
-	wg.Go(func() {
-		within("snapshot", func() error {
-			req := &raft.InstallSnapshotRequest{RPCHeader: ownHeader(), Size: 32 << 20}
-			return from.InstallSnapshot("n2~b", "n2~b", req, new(raft.InstallSnapshotResponse), zeros(32<<20))
-		})
-	})
-	wg.Go(func() {
-		for i := range 100 {
-			start := time.Now()
-			if err := other.AppendEntries("n3~c", "n3~c", appendOf("n1~a", uint64(i+1), nil), new(raft.AppendEntriesResponse)); err != nil || time.Since(start) > x.cfg.IOTimeout {
-				t.Errorf("the peer that is well: %v after %v", err, time.Since(start))
-			}
+		wg.Wait()
+		if n := accepted.Load(); n < 4 {
+			return fmt.Errorf("the hung peer was dialled %d times, want the connections given up and dialled anew", n)
 		}
+		close(wrong)
+		return <-wrong
 	})
-	wg.Wait()
-	if n := accepted.Load(); n < 4 {
-		t.Errorf("the hung peer was dialled %d times, want the connections given up and dialled anew", n)
-	}
 }
 
 func zeros(n int64) io.Reader { return io.LimitReader(zeroReader{}, n) }

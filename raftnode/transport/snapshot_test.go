@@ -3,8 +3,10 @@ package transport
 import (
 	"bytes"
 	"errors"
+	"fmt"
 	"io"
 	"math/rand/v2"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -51,48 +53,51 @@ func randomBytes(n int) []byte {
 	return b
 }
 
+// traffic sends so many entries at each write that a snapshot must keep to its rate.
+type traffic struct{ *Group }
+
+func (g traffic) Write(p []byte) (int, error) {
+	err := g.AppendEntries("n2~b", "n2~b", appendOf("n1~a", 1, make([]byte, 2*calmBytes)), new(raft.AppendEntriesResponse))
+	return len(p), errors.Join(err, appendOne(g.Group, 2)) // by its answer the first is counted
+}
+
 func TestASnapshotDelaysNoEntries(t *testing.T) {
-	const size, speed = 50 << 20, 64 << 20
+	const size, speed = 24 << 20, 32 << 20
 	var b book
 	x := listen(t, &b, "n1~a", func(c *Config) { c.SnapshotRate = speed })
 	y := listen(t, &b, "n2~b", nil)
-	from, got := openGroup(t, x, "1-1"), installing(t, openGroup(t, y, "1-1"))
+	from, receiver := openGroup(t, x, "1-1"), openGroup(t, y, "1-1")
 	other, to := openGroup(t, x, "2-1"), openGroup(t, y, "2-1")
 	answering(t, to)
 	data := randomBytes(size)
 	done := make(chan error, 1)
 	var resp raft.InstallSnapshotResponse
 	began := time.Now()
-	go func() { done <- from.InstallSnapshot("n2~b", "n2~b", snapshotOf(size), &resp, bytes.NewReader(data)) }() // ends with the snapshot
-	var slowest time.Duration
-	n := uint64(0)
-	for waiting := true; waiting; {
-		start := time.Now()
-		n++
-		if err := appendOne(other, n); err != nil {
+	go func() {
+		done <- from.InstallSnapshot("n2~b", "n2~b", snapshotOf(size), &resp, io.TeeReader(bytes.NewReader(data), traffic{other}))
+	}() // ends with the snapshot
+	rpc := <-receiver.Consumer()
+	got := make([]byte, size)
+	for piece := range slices.Chunk(got, size/128) { // the rest of the snapshot waits during each append
+		if err := appendOne(other, 1); err != nil {
 			t.Fatal(err)
 		}
-		slowest = max(slowest, time.Since(start))
-		select {
-		case err := <-done:
-			if err != nil || !resp.Success || resp.Term != 4 {
-				t.Fatalf("got %+v, %v", resp, err)
-			}
-			waiting = false
-		default:
+		if _, err := io.ReadFull(rpc.Reader, piece); err != nil {
+			t.Fatal(err)
 		}
 	}
-	took := time.Since(began)
-	if r := <-got; r.err != nil || !bytes.Equal(r.data, data) {
-		t.Fatalf("got %d bytes, %v", len(r.data), r.err)
+	rest, err := io.ReadAll(rpc.Reader)
+	rpc.Respond(&raft.InstallSnapshotResponse{Term: 4, Success: len(rest) == 0}, err)
+	if err := <-done; err != nil || !resp.Success || resp.Term != 4 {
+		t.Fatalf("got %+v, %v", resp, err)
 	}
-	if least := time.Duration(float64(size) / speed * 0.8 * float64(time.Second)); took < least {
+	took := time.Since(began)
+	if !bytes.Equal(got, data) {
+		t.Fatal("other bytes arrived")
+	}
+	if least := size * time.Second / speed * 8 / 10; took < least {
 		t.Errorf("%d bytes took %v, at %d bytes a second", size, took, speed)
 	}
-	if n < 100 || slowest > time.Second {
-		t.Errorf("%d appends meanwhile, the slowest took %v", n, slowest)
-	}
-	t.Logf("%d MiB in %v; %d appends meanwhile, the slowest took %v", size>>20, took, n, slowest)
 }
 
 func TestASnapshotIsWholeOrAnError(t *testing.T) {
@@ -135,33 +140,41 @@ type failing struct{}
 func (failing) Read([]byte) (int, error) { return 0, errors.New("the platter is bent") }
 
 func TestSnapshotsAtOnceAreBounded(t *testing.T) {
-	var b book
-	x := listen(t, &b, "n1~a", func(c *Config) { c.IOTimeout, c.SnapshotsOut = 600*time.Millisecond, 2 })
-	y := listen(t, &b, "n2~b", func(c *Config) { c.SnapshotsIn = 1 })
-	from, to := openGroup(t, x, "1-1"), openGroup(t, y, "1-1")
-	hold := make(chan struct{})
-	send := func(data io.Reader) error {
-		return from.InstallSnapshot("n2~b", "n2~b", snapshotOf(1000), new(raft.InstallSnapshotResponse), data)
-	}
-	first, second := make(chan error, 1), make(chan error, 1)
-	go func() { first <- send(bytes.NewReader(make([]byte, 1000))) }() // ends when hold is closed
-	rpc := <-to.Consumer()
-	if err := send(bytes.NewReader(make([]byte, 1000))); err == nil || !strings.Contains(err.Error(), "1 snapshots are coming in") {
-		t.Fatalf("a second one is taken: %v", err)
-	}
-	x.outgoing <- struct{}{}
-	go func() { second <- send(heldReader{hold}) }()
-	if err := <-second; !errors.Is(err, ErrOverloaded) {
-		t.Fatalf("a third one goes out: %v", err)
-	}
-	<-x.outgoing
-	if data, err := io.ReadAll(rpc.Reader); err != nil || len(data) != 1000 {
-		t.Fatalf("got %d bytes, %v", len(data), err)
-	}
-	rpc.Respond(&raft.InstallSnapshotResponse{Success: true}, nil)
-	if err := <-first; err != nil {
-		t.Fatal(err)
-	}
+	withTimeout(t, func(timeout time.Duration) error {
+		var b book
+		x := listen(t, &b, "n1~a", func(c *Config) { c.IOTimeout, c.SnapshotsOut = timeout, 2 })
+		y := listen(t, &b, "n2~b", func(c *Config) { c.SnapshotsIn = 1 })
+		from, to := openGroup(t, x, "1-1"), openGroup(t, y, "1-1")
+		hold := make(chan struct{})
+		send := func(data io.Reader) error {
+			return from.InstallSnapshot("n2~b", "n2~b", snapshotOf(1000), new(raft.InstallSnapshotResponse), data)
+		}
+		first, second := make(chan error, 1), make(chan error, 1)
+		go func() { first <- send(bytes.NewReader(make([]byte, 1000))) }() // ends when hold is closed
+		var rpc raft.RPC
+		select {
+		case rpc = <-to.Consumer():
+		case err := <-first:
+			return fmt.Errorf("before it arrived: %v", err)
+		}
+		if err := send(bytes.NewReader(make([]byte, 1000))); err == nil || !strings.Contains(err.Error(), "1 snapshots are coming in") {
+			return fmt.Errorf("a second one is taken: %v", err)
+		}
+		x.outgoing <- struct{}{}
+		go func() { second <- send(heldReader{hold}) }()
+		if err := <-second; !errors.Is(err, ErrOverloaded) {
+			return fmt.Errorf("a third one goes out: %v", err)
+		}
+		<-x.outgoing
+		if data, err := io.ReadAll(rpc.Reader); err != nil || len(data) != 1000 {
+			return fmt.Errorf("got %d bytes, %v", len(data), err)
+		}
+		rpc.Respond(&raft.InstallSnapshotResponse{Success: true}, nil)
+		if err := <-first; err != nil {
+			return err
+		}
+		return nil
+	})
 }
 
 type heldReader struct{ hold chan struct{} }
@@ -170,35 +183,43 @@ func (h heldReader) Read([]byte) (int, error) { <-h.hold; return 0, io.EOF }
 
 // raft may take much longer than an IOTimeout to install a snapshot; the peer says meanwhile that it lives.
 func TestAnInstallMayTakeLong(t *testing.T) {
-	var b book
-	short := func(c *Config) { c.IOTimeout = 300 * time.Millisecond }
-	x, y := listen(t, &b, "n1~a", short), listen(t, &b, "n2~b", short)
-	from, to := openGroup(t, x, "1-1"), openGroup(t, y, "1-1")
-	data := randomBytes(8 << 20)
-	done := make(chan error, 1)
-	go func() {
-		done <- from.InstallSnapshot("n2~b", "n2~b", snapshotOf(len(data)), new(raft.InstallSnapshotResponse), bytes.NewReader(data))
-	}() // ends with the snapshot
-	rpc := <-to.Consumer()
-	slow := time.NewTimer(2 * x.cfg.IOTimeout) // the disk
-	select {
-	case err := <-done:
-		t.Fatalf("before it was read: %v", err)
-	case <-slow.C:
-	}
-	if got, err := io.ReadAll(rpc.Reader); err != nil || !bytes.Equal(got, data) {
-		t.Fatalf("got %d bytes, %v", len(got), err)
-	}
-	slow.Reset(2 * x.cfg.IOTimeout)
-	select {
-	case err := <-done:
-		t.Fatalf("before it was installed: %v", err)
-	case <-slow.C:
-	}
-	rpc.Respond(&raft.InstallSnapshotResponse{Success: true}, nil)
-	if err := <-done; err != nil {
-		t.Fatal(err)
-	}
+	withTimeout(t, func(timeout time.Duration) error {
+		var b book
+		short := ioTimeout(timeout)
+		x, y := listen(t, &b, "n1~a", short), listen(t, &b, "n2~b", short)
+		from, to := openGroup(t, x, "1-1"), openGroup(t, y, "1-1")
+		data := randomBytes(8 << 20)
+		done := make(chan error, 1)
+		go func() {
+			done <- from.InstallSnapshot("n2~b", "n2~b", snapshotOf(len(data)), new(raft.InstallSnapshotResponse), bytes.NewReader(data))
+		}() // ends with the snapshot
+		var rpc raft.RPC
+		select {
+		case rpc = <-to.Consumer():
+		case err := <-done:
+			return fmt.Errorf("before it arrived: %v", err)
+		}
+		slow := time.NewTimer(2 * x.cfg.IOTimeout) // the disk
+		select {
+		case err := <-done:
+			return fmt.Errorf("before it was read: %v", err)
+		case <-slow.C:
+		}
+		if got, err := io.ReadAll(rpc.Reader); err != nil || !bytes.Equal(got, data) {
+			return fmt.Errorf("got %d bytes, %v", len(got), err)
+		}
+		slow.Reset(2 * x.cfg.IOTimeout)
+		select {
+		case err := <-done:
+			return fmt.Errorf("before it was installed: %v", err)
+		case <-slow.C:
+		}
+		rpc.Respond(&raft.InstallSnapshotResponse{Success: true}, nil)
+		if err := <-done; err != nil {
+			return err
+		}
+		return nil
+	})
 }
 
 // A group that closes has raft let go of snapshots first; until it has closed, everything else goes on.

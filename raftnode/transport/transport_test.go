@@ -17,7 +17,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-const patience = 20 * time.Second // of waits that end much sooner when all is well
+const patience = time.Minute // of waits that end much sooner when all is well
 
 func testContext(t testing.TB) context.Context {
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
@@ -69,7 +69,7 @@ func listen(t testing.TB, b *book, id string, change func(*Config)) *Transport {
 	t.Helper()
 	cfg := Config{
 		Listen: "127.0.0.1:0", ClusterID: func() string { return "c1" }, LocalID: id, Resolve: b.resolve, Handler: echo,
-		DialTimeout: 5 * time.Second, IOTimeout: 5 * time.Second,
+		DialTimeout: patience / 2, IOTimeout: patience / 2,
 	}
 	if change != nil {
 		change(&cfg)
