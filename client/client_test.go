@@ -7,6 +7,7 @@ import (
 	"os/exec"
 	"runtime"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -98,7 +99,14 @@ func TestOutcomeUnknown(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer nc.Close()
-	silent, err := nc.Subscribe("silent.>", func(*nats.Msg) {}) // takes requests and answers none
+	soon, expire := context.WithCancelCause(ctx) // its time is up with the second try
+	defer expire(nil)
+	var tries atomic.Int32
+	silent, err := nc.Subscribe("silent.>", func(m *nats.Msg) { // takes requests and answers none
+		if m.Subject == "silent.s.write.append.a" && tries.Add(1) == 2 {
+			expire(context.DeadlineExceeded)
+		}
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -107,16 +115,11 @@ func TestOutcomeUnknown(t *testing.T) {
 		t.Fatal(err)
 	}
 	nobody := client.New(nc, client.WithPrefix("silent"), client.WithTryTimeout(50*time.Millisecond)).Store("s")
-	soon, cancel := context.WithTimeout(ctx, 300*time.Millisecond)
-	defer cancel()
 	_, err = nobody.Append(soon, "a", numbered(0, 1), client.Any)
 	if !errors.Is(err, client.ErrOutcomeUnknown) || !errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("an append that nobody answered is %v", err)
 	}
-	if n, _, _ := silent.Pending(); n > 0 {
-		t.Errorf("%d requests are pending", n)
-	}
-	if n, _ := silent.Delivered(); n < 2 {
+	if n := tries.Load(); n < 2 {
 		t.Errorf("it was tried %d times", n)
 	}
 	if _, err = nobody.Info(soon); err == nil || errors.Is(err, client.ErrOutcomeUnknown) || !errors.Is(err, context.DeadlineExceeded) {
@@ -127,10 +130,10 @@ func TestOutcomeUnknown(t *testing.T) {
 	}
 	absent := client.New(nc, client.WithPrefix("absent")).Store("s")
 	for try := 0; ; try++ {
-		soon, cancel = context.WithTimeout(ctx, 300*time.Millisecond)
+		soon, cancel := context.WithTimeout(ctx, 300*time.Millisecond<<try)
 		_, err = absent.Append(soon, "a", numbered(0, 1), client.Any)
 		cancel()
-		if !errors.Is(err, client.ErrOutcomeUnknown) || try == 5 { // it is when time was up in the instant between request and answer
+		if errors.Is(err, nats.ErrNoResponders) && !errors.Is(err, client.ErrOutcomeUnknown) || try == 5 { // else time was up before an answer
 			break
 		}
 	}

@@ -26,6 +26,7 @@ func TestASlowRefusalIsHeard(t *testing.T) {
 		{"written", reply(t, &api.AppendResponse{Reply: api.Reply{Type: api.TypeAppend}, Position: 7}), nil},
 	} {
 		t.Run(r.name, func(t *testing.T) {
+			t.Parallel()
 			var tries atomic.Int32
 			again := make(chan struct{})
 			cl := answered(t, "slow-"+r.name, func(nc *nats.Conn, m *nats.Msg) []byte {
@@ -43,6 +44,10 @@ func TestASlowRefusalIsHeard(t *testing.T) {
 							t.Error(err)
 						}
 					}
+				case 5: // no try is under way when the time is up
+					later := *refused
+					later.RetryAfterMS = time.Hour.Milliseconds()
+					return refusal(t, &later)
 				}
 				return refusal(t, refused)
 			})

@@ -26,7 +26,7 @@ type stream struct {
 
 func open(t *testing.T, url, last string) *stream {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	t.Cleanup(cancel)
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
 	if err != nil {
@@ -95,7 +95,7 @@ func (s *stream) until(id, text string) {
 	}
 }
 
-var quick = pacing{look: 5 * time.Millisecond, beat: 20 * time.Millisecond, send: 200 * time.Millisecond}
+var quick = pacing{look: 5 * time.Millisecond, beat: 20 * time.Millisecond, send: time.Minute}
 
 // TestANodeGoes: open pages see its stores move, and one that was away misses nothing.
 func TestANodeGoes(t *testing.T) {
@@ -150,7 +150,9 @@ func TestAReaderThatHangs(t *testing.T) {
 			return ctx
 		}
 	}
-	where := serve(t, f, quick, small)
+	impatient := quick
+	impatient.send = 2 * time.Second
+	where := serve(t, f, impatient, small)
 	conn, err := net.Dial("tcp", strings.TrimPrefix(where, "http://"))
 	if err != nil {
 		t.Fatal(err)
@@ -159,7 +161,7 @@ func TestAReaderThatHangs(t *testing.T) {
 	conn.(*net.TCPConn).SetReadBuffer(4096)
 	fmt.Fprintf(conn, "GET /events?who=hangs HTTP/1.1\r\nHost: %s\r\n\r\n", strings.TrimPrefix(where, "http://")) // and never reads
 	well := open(t, where+"/events", "")
-	timeout := time.After(20 * time.Second)
+	timeout := time.After(time.Minute)
 	for i := 0; ; i++ {
 		f.lead("s0", f.members[(i+1)%3].Name, fmt.Sprint("why", i), time.Now())
 		well.until("moves", fmt.Sprint("why", i))

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/quorate/quorate/api"
@@ -33,6 +34,7 @@ func newCompany(t *testing.T, names ...string) *company {
 		c.nodes = append(c.nodes, api.NodeInfo{Name: name, ServerID: name, Up: true})
 		c.all[name] = New()
 	}
+	yesterday := time.Now().Add(-24 * time.Hour)
 	for name, s := range c.all {
 		s.Start(Config{
 			Self: name, Server: name, Nodes: c.members, Records: func() []api.StoreRecord { return nil }, Record: func(string) (api.StoreRecord, bool) { return api.StoreRecord{}, false },
@@ -41,7 +43,7 @@ func newCompany(t *testing.T, names ...string) *company {
 			},
 			Facts: func() Facts { c.mu.Lock(); defer c.mu.Unlock(); return c.facts[name] },
 			Survey: func(context.Context) []api.StoreLeader {
-				return []api.StoreLeader{{Store: api.ConfigStore, Since: noon}}
+				return []api.StoreLeader{{Store: api.ConfigStore, Since: yesterday}}
 			},
 			Publish: func(_ []string, event any) { c.publish(name, event) }, Move: func(context.Context, string, string) error { return nil },
 			Settings: func() api.ClusterSettings {
@@ -153,72 +155,78 @@ func (c *company) await(state, kind string) api.AlertEvent {
 // TestTheOneThatWatchesDies: it dies in the moment in which clients hear of an alert. The next one
 // does not raise that again, and clears it when it is over.
 func TestTheOneThatWatchesDies(t *testing.T) {
-	c := newCompany(t, "n1", "n2", "n3")
-	c.onEvent = func(api.AlertEvent) { c.kill("n1", "n2") }
-	c.tell("n3", Facts{Full: true})
-	raised := c.await("raised", api.AlertFull)
-	c.tell("n3", Facts{Damaged: nil, Copying: 1})
-	if cleared := c.await("cleared", api.AlertFull); cleared.By != "n2" || !cleared.Since.Equal(raised.Since) {
-		t.Errorf("raised %+v, cleared %+v", raised, cleared)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		c := newCompany(t, "n1", "n2", "n3")
+		c.onEvent = func(api.AlertEvent) { c.kill("n1", "n2") }
+		c.tell("n3", Facts{Full: true})
+		raised := c.await("raised", api.AlertFull)
+		c.tell("n3", Facts{Damaged: nil, Copying: 1})
+		if cleared := c.await("cleared", api.AlertFull); cleared.By != "n2" || !cleared.Since.Equal(raised.Since) {
+			t.Errorf("raised %+v, cleared %+v", raised, cleared)
+		}
+	})
 }
 
 // TestNobodyWatches: without a leader of config each node finds out by itself, and one of them
 // tells.
 func TestNobodyWatches(t *testing.T) {
-	c := newCompany(t, "n1", "n2", "n3", "n4", "n5")
-	c.tell("n5", Facts{Full: true})
-	c.await("raised", api.AlertFull)
-	for _, name := range []string{"n1", "n2", "n3"} {
-		c.kill(name, "")
-	}
-	if e := c.await("raised", api.AlertNoLeader); e.By != "n4" || e.Subject != api.ConfigStore {
-		t.Errorf("raised %+v", e)
-	}
-	for _, name := range []string{"n4", "n5"} {
-		for {
-			node := c.all[name]
-			other := node.other.Next()
-			if now := node.Alerts(); now.By == "" && len(now.Alerts) == 2 {
-				break
-			}
-			if await(t.Context(), other, time.Minute); t.Context().Err() != nil {
-				t.Fatalf("%s has %+v", name, node.Alerts())
+	synctest.Test(t, func(t *testing.T) {
+		c := newCompany(t, "n1", "n2", "n3", "n4", "n5")
+		c.tell("n5", Facts{Full: true})
+		c.await("raised", api.AlertFull)
+		for _, name := range []string{"n1", "n2", "n3"} {
+			c.kill(name, "")
+		}
+		if e := c.await("raised", api.AlertNoLeader); e.By != "n4" || e.Subject != api.ConfigStore {
+			t.Errorf("raised %+v", e)
+		}
+		for _, name := range []string{"n4", "n5"} {
+			for {
+				node := c.all[name]
+				other := node.other.Next()
+				if now := node.Alerts(); now.By == "" && len(now.Alerts) == 2 {
+					break
+				}
+				if await(t.Context(), other, time.Minute); t.Context().Err() != nil {
+					t.Fatalf("%s has %+v", name, node.Alerts())
+				}
 			}
 		}
-	}
-	c.all["n5"].Leads(Claim{Store: api.ConfigStore, Term: 100})
-	c.kill("", "n5") // nobody dies, and it leads
-	if e := c.await("cleared", api.AlertNoLeader); e.By != "n5" {
-		t.Errorf("cleared %+v", e)
-	}
-	c.tell("n5", Facts{})
-	c.await("cleared", api.AlertFull)
+		c.all["n5"].Leads(Claim{Store: api.ConfigStore, Term: 100})
+		c.kill("", "n5") // nobody dies, and it leads
+		if e := c.await("cleared", api.AlertNoLeader); e.By != "n5" {
+			t.Errorf("cleared %+v", e)
+		}
+		c.tell("n5", Facts{})
+		c.await("cleared", api.AlertFull)
+	})
 }
 
 // TestWhatWasToldAloneGoesOn: the node that watches after an outage was started a moment ago. It
 // neither forgets what another one has told meanwhile, nor tells it again.
 func TestWhatWasToldAloneGoesOn(t *testing.T) {
-	c := newCompany(t, "n1", "n2", "n3")
-	c.kill("n1", "")
-	c.kill("n3", "")
-	c.await("raised", api.AlertNoLeader)
-	c.tell("n2", Facts{Full: true})
-	raised := c.await("raised", api.AlertFull)
-	anew := c.all["n3"]
-	c.mu.Lock()
-	c.nodes[2].Up = true
-	c.mu.Unlock()
-	anew.Leads(Claim{Store: api.ConfigStore, Term: 100})
-	anew.mu.Lock()
-	anew.alarms = alarms{}
-	c.kill("", "n3") // nobody dies, and it leads
-	anew.mu.Unlock()
-	c.await("cleared", api.AlertNoLeader)
-	c.tell("n2", Facts{Copying: 1})
-	if e := c.await("cleared", api.AlertFull); e.By != "n3" || !e.Since.Equal(raised.Since) {
-		t.Errorf("raised %+v, cleared %+v", raised, e)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		c := newCompany(t, "n1", "n2", "n3")
+		c.kill("n1", "")
+		c.kill("n3", "")
+		c.await("raised", api.AlertNoLeader)
+		c.tell("n2", Facts{Full: true})
+		raised := c.await("raised", api.AlertFull)
+		anew := c.all["n3"]
+		c.mu.Lock()
+		c.nodes[2].Up = true
+		c.mu.Unlock()
+		anew.Leads(Claim{Store: api.ConfigStore, Term: 100})
+		anew.mu.Lock()
+		anew.alarms = alarms{}
+		c.kill("", "n3") // nobody dies, and it leads
+		anew.mu.Unlock()
+		c.await("cleared", api.AlertNoLeader)
+		c.tell("n2", Facts{Copying: 1})
+		if e := c.await("cleared", api.AlertFull); e.By != "n3" || !e.Since.Equal(raised.Since) {
+			t.Errorf("raised %+v, cleared %+v", raised, e)
+		}
+	})
 }
 
 // TestAStoreMadeAnewHasNotMoved: who drops stores and makes them again in a loop has leaders that

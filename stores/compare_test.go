@@ -52,6 +52,7 @@ func copiedAnew(t *testing.T, m *Manager, old *Store) {
 // Two of three replicas may each differ in an event that the two others have. They are copied anew one after the other: if both began anew at once, no majority would be left that could let them in again. It may be one of
 // them that leads.
 func TestTwoReplicasThatDiffer(t *testing.T) {
+	t.Parallel()
 	for _, oddLeads := range []bool{false, true} {
 		t.Run(fmt.Sprint("one of them leads: ", oddLeads), func(t *testing.T) {
 			managers, replicas, leads := openThree(t)

@@ -141,6 +141,7 @@ func mended(t *testing.T, m *Manager) *Store {
 
 // A damaged event is taken from another replica, whoever meets the damage: a reader, or the leader when it compares. Nothing is closed for that, and no majority needed: two of three may each have a damaged event.
 func TestADamagedEventIsHealed(t *testing.T) {
+	t.Parallel()
 	t.Run("a reader meets it", func(t *testing.T) {
 		managers, replicas, leads := openThree(t)
 		s := replicas[(leads+1)%3]
@@ -176,6 +177,7 @@ func TestADamagedEventIsHealed(t *testing.T) {
 
 // A replica that has another event than the two others is set aside, and copied anew, log and all. Its log need not contradict theirs: here it has applied something else under the same number.
 func TestAReplicaThatDiffersIsCopiedAnew(t *testing.T) {
+	t.Parallel()
 	managers, replicas, leads := openThree(t)
 	leader, odd := replicas[leads], (leads+1)%3
 	s := replicas[odd]

@@ -14,6 +14,7 @@ import (
 
 // TestDeliveryModel does random things to a subscription and holds what is delivered against what must hold whatever happens.
 func TestDeliveryModel(t *testing.T) {
+	t.Parallel()
 	dir, runs := t.TempDir(), 0
 	rapid.Check(t, func(rt *rapid.T) {
 		runs++

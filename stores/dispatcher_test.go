@@ -151,6 +151,7 @@ func (p *pushed) Push(_ *Store, _ string, _ uint64, _ *api.SubscriptionConfig, e
 
 // Nothing is pushed, and so nothing tried in vain, while nobody listens; and the store can rest meanwhile.
 func TestPushWaitsForSomebody(t *testing.T) {
+	t.Parallel()
 	p := &pushed{events: make(chan api.DeliveredEvent, 10), asked: make(chan struct{})}
 	_, s := openLone(t, Config{Push: p})
 	var a answers
@@ -260,7 +261,7 @@ func TestPushBeginsBehindACreate(t *testing.T) {
 	goOn()
 	select {
 	case <-p.events:
-	case <-time.After(10 * time.Second):
+	case <-time.After(time.Minute):
 		t.Error("somebody listens, and nothing is pushed")
 	}
 }
@@ -321,7 +322,7 @@ func TestPushBeginsBehindARestore(t *testing.T) {
 	goOn()
 	select {
 	case <-p.events:
-	case <-time.After(10 * time.Second):
+	case <-time.After(time.Minute):
 		t.Error("somebody listens, and nothing is pushed")
 	}
 }

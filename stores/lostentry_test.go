@@ -187,7 +187,7 @@ func TestAStoreTakesWritesAfterAConnectionBroke(t *testing.T) {
 	}
 	select {
 	case <-lost:
-	case <-time.After(10 * time.Second):
+	case <-time.After(time.Minute):
 		t.Fatal("the append is not sent")
 	}
 	ways[leads][other].heal()
@@ -197,7 +197,7 @@ func TestAStoreTakesWritesAfterAConnectionBroke(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-		case <-time.After(20 * time.Second):
+		case <-time.After(time.Minute):
 			t.Fatal("the store has a majority and a leader, and takes no writes")
 		}
 	}

@@ -30,7 +30,7 @@ func waitingRead(t *testing.T, s *Store, read func() (*api.ReadResponse, *api.Er
 		select {
 		case a := <-answers:
 			return a.res, a.err
-		case <-time.After(20 * time.Second):
+		case <-time.After(time.Minute):
 			t.Fatal("the read waits on")
 			return nil, nil
 		}

@@ -32,8 +32,9 @@ func TestTimes(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, want := range []int{4, 0} { // the second one waits in vain
+		wait := time.Millisecond + time.Duration(want)*time.Minute
 		page, err := ask[api.SubscriptionFetchResponse](&a, func(done Done) *api.Error {
-			return s.FetchSubscription("mail", api.SubscriptionFetchRequest{Limit: 10}, time.Now().Add(time.Millisecond), nil, done)
+			return s.FetchSubscription("mail", api.SubscriptionFetchRequest{Limit: 10}, time.Now().Add(wait), nil, done)
 		})
 		if err != nil || len(page.Events) != want {
 			t.Fatalf("%d events, %v; want %d", len(page.Events), err, want)

@@ -13,6 +13,7 @@ import (
 
 // TestAgeGoesByTheSlowestClock: a node whose clock is two hours ahead leads a store, answers its reads, and stamps its events. What is young stays, at every node, and what is old for all clocks goes.
 func TestAgeGoesByTheSlowestClock(t *testing.T) {
+	t.Parallel()
 	c := start(t, 3, func(cfg *node.Config) {
 		if cfg.Name == "n3" {
 			cfg.Now = func() time.Time { return time.Now().Add(2 * time.Hour) }

@@ -9,6 +9,7 @@ import (
 
 // Where all machines share their settings, the first one joins itself. When its disk is lost it forms no cluster beside the one that it was in, but waits for others to dial it, and to let it in.
 func TestTheLostDiskOfTheNodeThatAllJoin(t *testing.T) {
+	t.Parallel()
 	c := start(t, 3)
 	c.kill(0)
 	cfg := &c.cfgs[0]

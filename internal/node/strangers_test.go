@@ -5,6 +5,8 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
+	"log/slog"
 	"strings"
 	"testing"
 
@@ -37,6 +39,18 @@ func TestTwoClustersThatAreConnected(t *testing.T) {
 	stray.Join = []string{a.cfgs[0].ClusterListen}
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
+	// A cluster of one serves as soon as its stores are open. Its log holds them back until it has heard
+	// the other cluster.
+	heard, hear := context.WithCancel(ctx)
+	defer hear()
+	stray.Logger = slog.New(slog.NewTextHandler(io.Discard, &slog.HandlerOptions{ReplaceAttr: func(_ []string, a slog.Attr) slog.Attr {
+		if a.Key == "store" {
+			<-heard.Done()
+		} else if a.Key == "reason" && strings.Contains(a.Value.String(), "node n1") {
+			hear()
+		}
+		return a
+	}}))
 	ended := make(chan error)
 	go func() { // ends with ctx
 		n, err := node.Start(ctx, stray)
@@ -59,6 +73,12 @@ func TestTwoClustersThatAreConnected(t *testing.T) {
 	if err := json.Unmarshal([]byte(ask(t, nc, "es.orders.read.all", "")), &page); err != nil || len(page.Events) != 21 {
 		t.Errorf("%v, %d events, want 21", err, len(page.Events))
 	}
+	testcluster.Eventually(t, "the other node has heard", func() error {
+		if heard.Err() == nil {
+			return errors.New("its log says nothing")
+		}
+		return nil
+	})
 	cancel()
 	if err := <-ended; err == nil || !strings.Contains(err.Error(), "node n1") || !strings.Contains(err.Error(), "--join") {
 		t.Errorf("the other node says %v", err)

@@ -1,7 +1,10 @@
 package fsm
 
 import (
+	"errors"
 	"fmt"
+	"io"
+	"path/filepath"
 	"testing"
 
 	"github.com/hashicorp/raft"
@@ -156,3 +159,46 @@ func TestFailureEndsTheWaitForTheNodesRoom(t *testing.T) {
 		t.Error("a machine that failed applies")
 	}
 }
+
+// TestFlushIsDue: OnDirty is told once for each time there is something new to sync, and much of it is synced without being asked.
+func TestFlushIsDue(t *testing.T) {
+	told := 0
+	f, err := Open(Config{Path: filepath.Join(t.TempDir(), "state.db"), Store: 1, Incarnation: 1, OnDirty: func() { told++ }})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer f.Close()
+	index := uint64(0)
+	appendBytes := func(n int) {
+		index++
+		f.Apply(&raft.Log{Index: index, Type: raft.LogCommand, Data: Encode(Append{Stream: "s", Expected: api.ExpectAny, Events: []EventRecord{{ID: fmt.Sprint(index), Type: "T", Data: make([]byte, n)}}})})
+	}
+	appendBytes(10)
+	appendBytes(10)
+	if told != 1 || f.Pressure() == 0 {
+		t.Errorf("told %d times, want once", told)
+	}
+	if err := f.Flush(); err != nil || f.Pressure() != 0 {
+		t.Errorf("after a flush: %v, pressure %v", err, f.Pressure())
+	}
+	appendBytes(10)
+	if told != 2 {
+		t.Errorf("told %d times, want twice", told)
+	}
+	for range maxPending/api.MaxEventData + 1 {
+		appendBytes(api.MaxEventData)
+	}
+	f.background.Wait()
+	if n := f.unsynced(); n > maxPending {
+		t.Errorf("%d bytes are kept back, at most %d may be", n, maxPending)
+	}
+}
+
+var errCrash = errors.New("crash")
+
+// discarded is a snapshot's marker that nobody keeps.
+type discarded struct{ io.Writer }
+
+func (discarded) ID() string    { return "discarded" }
+func (discarded) Cancel() error { return nil }
+func (discarded) Close() error  { return nil }

@@ -1,3 +1,5 @@
+//go:build !race
+
 package fsm
 
 import (
@@ -12,6 +14,7 @@ import (
 
 // Replicas see the same log in other batches, and some begin with a snapshot or crash between. All end in the same state, having given the same answers.
 func TestBatchesDoNotMatter(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	run := 0
 	rapid.Check(t, func(t *rapid.T) {

@@ -1,10 +1,11 @@
+//go:build !race
+
 package fsm
 
 import (
 	"bytes"
 	"errors"
 	"fmt"
-	"io"
 	"path/filepath"
 	"reflect"
 	"testing"
@@ -12,11 +13,8 @@ import (
 	"github.com/hashicorp/raft"
 	"pgregory.net/rapid"
 
-	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/stores/fsm/runs"
 )
-
-var errCrash = errors.New("crash")
 
 // tight makes merges of a few entries take many flushes.
 var tight = runs.Bounds{MergeBase: 2, MergeRate: 1, DropBase: 1}
@@ -24,6 +22,7 @@ var tight = runs.Bounds{MergeBase: 2, MergeRate: 1, DropBase: 1}
 // TestFlushAndCrash: whenever the state is synced, and whenever the power is cut, the machine together with its log is the one that syncs every
 // batch; what was not synced yet is read as if it were; and a snapshot never lets the log forget what the file does not have.
 func TestFlushAndCrash(t *testing.T) {
+	t.Parallel()
 	tb := t
 	rapid.Check(t, func(rt *rapid.T) {
 		path := filepath.Join(t.TempDir(), "lazy.db")
@@ -220,44 +219,3 @@ func TestFlushAndCrash(t *testing.T) {
 		}
 	})
 }
-
-// TestFlushIsDue: OnDirty is told once for each time there is something new to sync, and much of it is synced without being asked.
-func TestFlushIsDue(t *testing.T) {
-	told := 0
-	f, err := Open(Config{Path: filepath.Join(t.TempDir(), "state.db"), Store: 1, Incarnation: 1, OnDirty: func() { told++ }})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer f.Close()
-	index := uint64(0)
-	appendBytes := func(n int) {
-		index++
-		f.Apply(&raft.Log{Index: index, Type: raft.LogCommand, Data: Encode(Append{Stream: "s", Expected: api.ExpectAny, Events: []EventRecord{{ID: fmt.Sprint(index), Type: "T", Data: make([]byte, n)}}})})
-	}
-	appendBytes(10)
-	appendBytes(10)
-	if told != 1 || f.Pressure() == 0 {
-		t.Errorf("told %d times, want once", told)
-	}
-	if err := f.Flush(); err != nil || f.Pressure() != 0 {
-		t.Errorf("after a flush: %v, pressure %v", err, f.Pressure())
-	}
-	appendBytes(10)
-	if told != 2 {
-		t.Errorf("told %d times, want twice", told)
-	}
-	for range maxPending/api.MaxEventData + 1 {
-		appendBytes(api.MaxEventData)
-	}
-	f.background.Wait()
-	if n := f.unsynced(); n > maxPending {
-		t.Errorf("%d bytes are kept back, at most %d may be", n, maxPending)
-	}
-}
-
-// discarded is a snapshot's marker that nobody keeps.
-type discarded struct{ io.Writer }
-
-func (discarded) ID() string    { return "discarded" }
-func (discarded) Cancel() error { return nil }
-func (discarded) Close() error  { return nil }

@@ -173,3 +173,15 @@ func blockedIn(method string) func() bool {
 	waits, stacks := regexp.MustCompile(`\[chan receive.*\n.*`+regexp.QuoteMeta(method)), make([]byte, 4<<20)
 	return func() bool { return waits.Match(stacks[:runtime.Stack(stacks, true)]) }
 }
+
+// take carries out a step as the next entry.
+func take(t *testing.T, f *FSM, c Change) (RestoreResult, *api.Error) {
+	t.Helper()
+	applied, _ := f.Applied()
+	res, ok := f.Apply(&raft.Log{Index: applied + 1, Term: 1, Type: raft.LogCommand, Data: EncodeBodies([]Body{ChangeBody(c)})}).(Result)
+	if !ok {
+		t.Fatalf("entry %d has no result", applied+1)
+	}
+	r, _ := res.Append[0].Value.(RestoreResult)
+	return r, res.Append[0].Err
+}

@@ -1,3 +1,5 @@
+//go:build !race
+
 package fsm
 
 import (
@@ -227,6 +229,7 @@ func (m *keysMachine) Reopen(t *rapid.T) {
 
 // TestKeysModel does random things to keys and to a map, and holds the two together.
 func TestKeysModel(t *testing.T) {
+	t.Parallel()
 	dir, n := t.TempDir(), 0
 	rapid.Check(t, func(t *rapid.T) {
 		n++

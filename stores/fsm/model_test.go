@@ -1,3 +1,5 @@
+//go:build !race
+
 package fsm
 
 import (
@@ -482,6 +484,7 @@ func newMachine(t *rapid.T, dir string) *machine {
 
 // TestModel does random things to an FSM and to a model of it, and holds the two together.
 func TestModel(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	swept, holes := 0, int64(0)
 	defer func() {

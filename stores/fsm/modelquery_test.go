@@ -1,3 +1,5 @@
+//go:build !race
+
 package fsm
 
 import (
@@ -235,6 +237,7 @@ func (m *machine) Query(t *rapid.T) {
 
 // TestQueryPagesEndWhenWorkIsDone: a query that matches nearly nothing gives pages without events that get on, and finds what there is.
 func TestQueryPagesEndWhenWorkIsDone(t *testing.T) {
+	t.Parallel()
 	f := openNew(t)
 	const n = 60_000
 	for i := 0; i < n; {

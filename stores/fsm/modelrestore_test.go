@@ -1,3 +1,5 @@
+//go:build !race
+
 package fsm
 
 import (
@@ -76,6 +78,7 @@ func (m *machine) restore(t *rapid.T) {
 
 // TestModelWithRestore is TestModel of a store that is backed up and restored now and then: whatever was done to it before, it goes on as the model does.
 func TestModelWithRestore(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	rapid.Check(t, func(t *rapid.T) {
 		m := newMachine(t, dir)

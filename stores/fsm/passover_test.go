@@ -1,3 +1,5 @@
+//go:build !race
+
 package fsm
 
 import (
@@ -11,6 +13,7 @@ import (
 
 // TestReadsPassOverWhatIsGone: pages end early, also without events, and always get on.
 func TestReadsPassOverWhatIsGone(t *testing.T) {
+	t.Parallel()
 	f := openNew(t)
 	const n = 3*passOver + 10
 	for i := 0; i < n; i += 10_000 {

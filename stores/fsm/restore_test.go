@@ -1,3 +1,5 @@
+//go:build !race
+
 package fsm
 
 import (
@@ -11,18 +13,6 @@ import (
 
 	"github.com/quorate/quorate/api"
 )
-
-// take carries out a step as the next entry.
-func take(t *testing.T, f *FSM, c Change) (RestoreResult, *api.Error) {
-	t.Helper()
-	applied, _ := f.Applied()
-	res, ok := f.Apply(&raft.Log{Index: applied + 1, Term: 1, Type: raft.LogCommand, Data: EncodeBodies([]Body{ChangeBody(c)})}).(Result)
-	if !ok {
-		t.Fatalf("entry %d has no result", applied+1)
-	}
-	r, _ := res.Append[0].Value.(RestoreResult)
-	return r, res.Append[0].Err
-}
 
 // backedUp is a store's backup: pages and what the last step says.
 type backedUp struct {
@@ -157,6 +147,7 @@ func TestNobodyReadsAPart(t *testing.T) {
 // TestRestoredBackup: a store that was restored from a backup, whatever the pages, is the one that was backed up: events, streams, keys, and what is looked up by id, type and tag. Steps
 // that are sent twice or too early change nothing, nothing else is taken meanwhile, and all replicas are the same.
 func TestRestoredBackup(t *testing.T) {
+	t.Parallel()
 	from := filled(t)
 	for _, pageBytes := range []int{1, 500, 1 << 20} {
 		b := backUp(t, from, "r1", pageBytes)

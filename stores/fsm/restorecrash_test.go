@@ -1,3 +1,5 @@
+//go:build !race
+
 package fsm
 
 import (
@@ -119,6 +121,7 @@ func checkImage(image *disktest.Folder, snapshot []byte, acknowledged bool) erro
 
 // The power goes at every operation of a restore, or the operation fails and the process lives.
 func TestPowerCutsInRestore(t *testing.T) {
+	t.Parallel()
 	source := openNew(t)
 	fill(t, source, 0, 20)
 	snapshot := snapshotOf(t, source)

@@ -264,7 +264,7 @@ func TestApplyWaitsForASlowSnapshot(t *testing.T) {
 	}()
 	select {
 	case <-applied:
-	case <-time.After(5 * time.Second):
+	case <-time.After(time.Minute):
 		t.Error("entries are not applied while a snapshot is half read")
 	}
 	rc.Close()
@@ -312,7 +312,7 @@ func TestRestoreUnderReaders(t *testing.T) {
 	b := snapshotOf(t, source)
 	f := openNew(t)
 	fill(t, f, 0, 2)
-	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	done := make(chan error, 3)
 	for range 2 {

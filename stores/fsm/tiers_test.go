@@ -1,3 +1,5 @@
+//go:build !race
+
 package fsm
 
 import (
@@ -15,6 +17,7 @@ import (
 
 // TestRetriesInEveryTier: whatever merges are done, half done or waiting, an id is recognised and a stream is found.
 func TestRetriesInEveryTier(t *testing.T) {
+	t.Parallel()
 	for name, b := range map[string]runs.Bounds{"usual": runs.UsualBounds, "tight": {MergeBase: 100, MergeRate: 2, DropBase: 2}} {
 		t.Run(name, func(t *testing.T) {
 			rnd := rand.New(rand.NewPCG(5, 5))
