@@ -61,25 +61,25 @@ func (s *scanner) appendField(name []byte, got *AppendRequest) bool {
 
 // fields takes an object; field takes the value behind a name.
 func (s *scanner) fields(field func(name []byte) bool) bool {
-	if !s.take('{') {
+	if !s.consume('{') {
 		return false
 	}
-	if s.take('}') {
+	if s.consume('}') {
 		return true
 	}
 	for {
 		name, ok := s.plain()
-		if !ok || !s.take(':') {
+		if !ok || !s.consume(':') {
 			return false
 		}
 		s.space()
 		if !field(name) {
 			return false
 		}
-		if s.take('}') {
+		if s.consume('}') {
 			return true
 		}
-		if !s.take(',') {
+		if !s.consume(',') {
 			return false
 		}
 		s.space()
@@ -88,10 +88,10 @@ func (s *scanner) fields(field func(name []byte) bool) bool {
 
 // items takes an array; item takes one of its values.
 func (s *scanner) items(item func() bool) bool {
-	if !s.take('[') {
+	if !s.consume('[') {
 		return false
 	}
-	if s.take(']') {
+	if s.consume(']') {
 		return true
 	}
 	for {
@@ -99,10 +99,10 @@ func (s *scanner) items(item func() bool) bool {
 		if !item() {
 			return false
 		}
-		if s.take(']') {
+		if s.consume(']') {
 			return true
 		}
-		if !s.take(',') {
+		if !s.consume(',') {
 			return false
 		}
 	}

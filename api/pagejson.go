@@ -142,17 +142,17 @@ func UnmarshalReply(data []byte, v any) error {
 func readPage(data []byte, rest any, events func(*pageScanner) bool) bool {
 	s := pageScanner{data: data}
 	others := append(make([]byte, 0, 256), '{') // the members but the events
-	if !s.take('{') {
+	if !s.consume('{') {
 		return false
 	}
 	found := false
-	for first := true; !s.take('}'); first = false {
-		if !first && !s.take(',') {
+	for first := true; !s.consume('}'); first = false {
+		if !first && !s.consume(',') {
 			return false
 		}
 		start := s.at
 		name, ok := s.plain()
-		if !ok || !s.take(':') {
+		if !ok || !s.consume(':') {
 			return false
 		}
 		if string(name) == "events" {
@@ -180,7 +180,7 @@ type pageScanner struct {
 	at   int
 }
 
-func (s *pageScanner) take(c byte) bool {
+func (s *pageScanner) consume(c byte) bool {
 	if s.at < len(s.data) && s.data[s.at] == c {
 		s.at++
 		return true
@@ -190,11 +190,11 @@ func (s *pageScanner) take(c byte) bool {
 
 // readEvents reads an array of events with read, which gets the event before too.
 func readEvents[E any](s *pageScanner, read func(s *pageScanner, e, before *E) bool) ([]E, bool) {
-	if !s.take('[') {
+	if !s.consume('[') {
 		return nil, false
 	}
 	events := []E{}
-	if s.take(']') {
+	if s.consume(']') {
 		return events, true
 	}
 	var before E
@@ -209,10 +209,10 @@ func readEvents[E any](s *pageScanner, read func(s *pageScanner, e, before *E) b
 			return nil, false
 		}
 		before = *e
-		if s.take(']') {
+		if s.consume(']') {
 			return events, true
 		}
-		if !s.take(',') {
+		if !s.consume(',') {
 			return nil, false
 		}
 	}
@@ -227,16 +227,16 @@ func (s *pageScanner) readDelivered(e, before *DeliveredEvent) bool {
 // event decodes one event. Its texts are shared with those of the event before, where they are the
 // same. attempt is nil when the event has none.
 func (s *pageScanner) event(e, before *Event, attempt *int) bool {
-	if !s.take('{') {
+	if !s.consume('{') {
 		return false
 	}
 	seen := 0
-	for first := true; !s.take('}'); first = false {
-		if !first && !s.take(',') {
+	for first := true; !s.consume('}'); first = false {
+		if !first && !s.consume(',') {
 			return false
 		}
 		name, ok := s.plain()
-		if !ok || !s.take(':') {
+		if !ok || !s.consume(':') {
 			return false
 		}
 		bit := 0
@@ -296,7 +296,7 @@ func (s *pageScanner) event(e, before *Event, attempt *int) bool {
 
 // plain reads a string without escapes and returns what is between the quotes.
 func (s *pageScanner) plain() ([]byte, bool) {
-	if !s.take('"') {
+	if !s.consume('"') {
 		return nil, false
 	}
 	start, high := s.at, false
@@ -331,12 +331,12 @@ func (s *pageScanner) text(into *string, before string) bool {
 }
 
 func (s *pageScanner) texts(into *[]string, before []string) bool {
-	if !s.take('[') {
+	if !s.consume('[') {
 		return false
 	}
 	*into = []string{}
-	for first := true; !s.take(']'); first = false {
-		if !first && !s.take(',') {
+	for first := true; !s.consume(']'); first = false {
+		if !first && !s.consume(',') {
 			return false
 		}
 		var text, same string

@@ -67,8 +67,8 @@ func (s *scanner) space() {
 	}
 }
 
-// take takes white space and then the byte.
-func (s *scanner) take(c byte) bool {
+// consume takes white space and then the byte.
+func (s *scanner) consume(c byte) bool {
 	s.space()
 	if s.peek() != c || s.at == len(s.text) {
 		return false
@@ -104,12 +104,12 @@ func (s *scanner) list(open byte, depth int) bool {
 		end = '}'
 	}
 	s.at++
-	if s.take(end) {
+	if s.consume(end) {
 		return true
 	}
 	for {
 		if open == '{' {
-			if !s.string() || !s.take(':') {
+			if !s.string() || !s.consume(':') {
 				return false
 			}
 			s.space()
@@ -117,10 +117,10 @@ func (s *scanner) list(open byte, depth int) bool {
 		if !s.value(depth) {
 			return false
 		}
-		if s.take(end) {
+		if s.consume(end) {
 			return true
 		}
-		if !s.take(',') {
+		if !s.consume(',') {
 			return false
 		}
 		s.space()

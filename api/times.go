@@ -152,9 +152,9 @@ func (s *pageScanner) copy(b []byte, c *clocks) (_ []byte, ok bool) {
 	}
 	s.at++
 	b = append(b, open)
-	for first := true; !s.take(end); first = false {
+	for first := true; !s.consume(end); first = false {
 		if !first {
-			if !s.take(',') {
+			if !s.consume(',') {
 				return b, false
 			}
 			b = append(b, ',')
@@ -162,7 +162,7 @@ func (s *pageScanner) copy(b []byte, c *clocks) (_ []byte, ok bool) {
 		of := c.each
 		if open == '{' {
 			at := s.at
-			if !s.skip() || s.at < at+2 || !s.take(':') {
+			if !s.skip() || s.at < at+2 || !s.consume(':') {
 				return b, false
 			}
 			if c.members != nil {

@@ -192,7 +192,7 @@ func (g *gatherer) publish() {
 			g.mu.Unlock()
 			return
 		}
-		group := g.take()
+		group := g.nextBatch()
 		g.out++
 		g.shared += shared(group)
 		turn := g.turn
@@ -220,8 +220,8 @@ func shared(group []*gathered) int {
 	return 0
 }
 
-// take returns what goes into the next request.
-func (g *gatherer) take() []*gathered {
+// nextBatch returns what goes into the next request.
+func (g *gatherer) nextBatch() []*gathered {
 	n, size, most := 0, 0, fullBytes
 	if limit := g.client.nc.MaxPayload(); limit > 0 {
 		most = min(most, int(limit)-len(`{"appends":[]}`)-fullNumber) // and a comma for each

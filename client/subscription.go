@@ -66,28 +66,28 @@ func (p *Subscription) Fetch(ctx context.Context, limit int, wait time.Duration)
 // Ack says that events were processed. Done in the reply is how many of them were in flight until
 // now: one that was acknowledged before, or is delivered again already, is not.
 func (p *Subscription) Ack(ctx context.Context, positions ...uint64) (*api.SubscriptionAckResponse, error) {
-	return p.settle(ctx, "ack", safe, api.SubscriptionAckRequest{Positions: positions})
+	return p.report(ctx, "ack", safe, api.SubscriptionAckRequest{Positions: positions})
 }
 
 // AckUpTo says that every event in flight up to the position was processed.
 func (p *Subscription) AckUpTo(ctx context.Context, position uint64) (*api.SubscriptionAckResponse, error) {
-	return p.settle(ctx, "ack", safe, api.SubscriptionAckRequest{UpTo: position})
+	return p.report(ctx, "ack", safe, api.SubscriptionAckRequest{UpTo: position})
 }
 
 // Nack says that events were not processed: they are delivered again, later, or parked. Without
 // r.Attempts it is not retried after a time-out, which is ErrOutcomeUnknown: somebody else may have
 // the event by then.
 func (p *Subscription) Nack(ctx context.Context, r api.SubscriptionNackRequest) (*api.SubscriptionAckResponse, error) {
-	return p.settle(ctx, "nack", unless(r.Repeatable()), r)
+	return p.report(ctx, "nack", unless(r.Repeatable()), r)
 }
 
 // Replay has parked events delivered again, all of them without positions. Then it is not retried
 // after a time-out, which is ErrOutcomeUnknown: others may have been parked since.
 func (p *Subscription) Replay(ctx context.Context, positions ...uint64) (*api.SubscriptionAckResponse, error) {
-	return p.settle(ctx, "replay", unless(len(positions) > 0), api.SubscriptionReplayRequest{Positions: positions})
+	return p.report(ctx, "replay", unless(len(positions) > 0), api.SubscriptionReplayRequest{Positions: positions})
 }
 
-func (p *Subscription) settle(ctx context.Context, verb string, twice effect, body any) (*api.SubscriptionAckResponse, error) {
+func (p *Subscription) report(ctx context.Context, verb string, twice effect, body any) (*api.SubscriptionAckResponse, error) {
 	return call[api.SubscriptionAckResponse](ctx, p.store.client, p.write(verb, twice, body))
 }
 

@@ -209,7 +209,7 @@ func (d *Directory) Close() {
 	h := d.hello()
 	h.Leaving = true
 	d.send(h)
-	d.keepPast(true)
+	d.savePast(true)
 }
 
 func (d *Directory) run(ctx context.Context, heard <-chan struct{}) {
@@ -220,7 +220,7 @@ func (d *Directory) run(ctx context.Context, heard <-chan struct{}) {
 		d.send(d.hello())
 		d.age()
 		d.look()
-		d.keepPast(false)
+		d.savePast(false)
 		pace := d.pace()
 		if time.Now().Before(first) {
 			pace = helloForming
@@ -288,7 +288,7 @@ func (d *Directory) hear(h Hello) bool {
 	}
 	d.seen[h.ServerID] = seen{hello: h, at: now, up: old.up, told: old.told, ahead: compared(old.ahead, h, now)}
 	if h.State == Formed && h.Roster != nil && h.Plan.Cluster == d.disk.Plan.Cluster {
-		d.takeLocked(*h.Roster)
+		d.adoptLocked(*h.Roster)
 	}
 	d.mu.Unlock()
 	if d.cfg.OnHeard != nil && (!known || !old.up || another || old.hello.Apart && !h.Apart || old.hello.Raft != h.Raft) {
@@ -361,7 +361,7 @@ func (d *Directory) decide() {
 	d.mu.Lock()
 	d.disk, d.wait = to, ""
 	if st.roster != nil {
-		d.takeLocked(*st.roster)
+		d.adoptLocked(*st.roster)
 	}
 	d.mu.Unlock()
 	if st.state == Formed {

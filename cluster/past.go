@@ -43,23 +43,23 @@ const (
 	// So long a node that hears nobody waits for others before it serves.
 	aloneTime = 500 * time.Millisecond
 
-	pastFile = "peers.json"
-	keepTime = time.Minute // between two writes of pastFile when no node was started
+	pastFile  = "peers.json"
+	saveEvery = time.Minute // between two writes of pastFile when no node was started
 )
 
-// standing is whether a node may take part.
-type standing struct {
+// verdict is whether a node may take part.
+type verdict struct {
 	joins bool
 	past  string // who remembers more of its disk than is there; empty: nobody
 }
 
-// standingOf is a pure function of where the node's log was when it was started, the members whose
+// verdictOf is a pure function of where the node's log was when it was started, the members whose
 // disks are not lost, the fresh hellos, and for how long some other member has been heard.
 //
 // A disk that has gone back stays apart while the others are a majority without it. When they are not,
 // as after the snapshots of all machines were put back, nobody could go on if it did. Then as many take
 // part as are needed, the first by name: more could elect a leader without those who forgot nothing.
-func standingOf(self string, began LogEnd, members []string, others []Hello, heard time.Duration) (s standing) {
+func verdictOf(self string, began LogEnd, members []string, others []Hello, heard time.Duration) (s verdict) {
 	missing, sound := 0, 0
 	for _, id := range members {
 		if id == self {
@@ -162,8 +162,8 @@ func (d *Directory) rememberLocked(h Hello) {
 	}
 }
 
-// keepPast writes down what is remembered, when a node was started since, or after some time.
-func (d *Directory) keepPast(now bool) {
+// savePast writes down what is remembered, when a node was started since, or after some time.
+func (d *Directory) savePast(now bool) {
 	if now {
 		d.keeping.Lock()
 	} else if !d.keeping.TryLock() { // the disk is slow, and hellos go on
@@ -177,7 +177,7 @@ func (d *Directory) keepPast(now bool) {
 	for id, end := range disks {
 		started = started || end.Process != d.past.kept[id].Process
 	}
-	due := !maps.Equal(disks, d.past.kept) && (now || started || d.cfg.Now().Sub(d.past.keptAt) > keepTime)
+	due := !maps.Equal(disks, d.past.kept) && (now || started || d.cfg.Now().Sub(d.past.keptAt) > saveEvery)
 	if due {
 		d.past.kept, d.past.keptAt = disks, d.cfg.Now()
 	}
@@ -213,7 +213,7 @@ func (d *Directory) joinLocked(self Hello, others []Hello) bool {
 	if !p.heard.IsZero() {
 		heard = d.cfg.Now().Sub(p.heard)
 	}
-	s := standingOf(self.ServerID, p.began, members, others, heard)
+	s := verdictOf(self.ServerID, p.began, members, others, heard)
 	if s.past != "" && (s.joins || !p.apart && d.twinLocked() == nil) {
 		p.warning = fmt.Sprintf("the disk of this node, %s, went back in time before the node was started, as %s remembers: what was acknowledged since may be lost. An old copy or snapshot of a data directory must not be started", self.ServerID, s.past)
 	}

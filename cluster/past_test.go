@@ -22,7 +22,7 @@ func TestNoMoreGoOnThanAreNeeded(t *testing.T) {
 					others = append(others, h)
 				}
 			}
-			if standingOf(self, LogEnd{2, 5, 50}, threeIDs, others, time.Hour).joins {
+			if verdictOf(self, LogEnd{2, 5, 50}, threeIDs, others, time.Hour).joins {
 				joined++
 			}
 		}
@@ -74,10 +74,10 @@ func TestStandingOf(t *testing.T) {
 	}
 	for _, r := range rows {
 		t.Run(r.name, func(t *testing.T) {
-			if got := standingOf("a~1", began, r.members, r.others, r.heard); got != (standing{r.joins, r.past}) {
-				t.Fatalf("got %+v, want %+v", got, standing{r.joins, r.past})
+			if got := verdictOf("a~1", began, r.members, r.others, r.heard); got != (verdict{r.joins, r.past}) {
+				t.Fatalf("got %+v, want %+v", got, verdict{r.joins, r.past})
 			}
-			if got := standingOf("a~1", LogEnd{Process: 2}, r.members, r.others, time.Hour); got.past != "" {
+			if got := verdictOf("a~1", LogEnd{Process: 2}, r.members, r.others, time.Hour); got.past != "" {
 				t.Errorf("of a log that says nothing, %s knows better", got.past)
 			}
 		})

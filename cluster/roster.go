@@ -29,7 +29,7 @@ func epochOf(h Hello) uint64 {
 // SetRoster says who is in the cluster, as the configuration of this node has it.
 func (d *Directory) SetRoster(r configsvc.Roster) {
 	d.mu.Lock()
-	news := d.takeLocked(r)
+	news := d.adoptLocked(r)
 	d.mu.Unlock()
 	if news {
 		d.look()
@@ -37,9 +37,9 @@ func (d *Directory) SetRoster(r configsvc.Roster) {
 	}
 }
 
-// takeLocked keeps the newer of two rosters. Nodes tell each other theirs, so that one whose own
+// adoptLocked keeps the newer of two rosters. Nodes tell each other theirs, so that one whose own
 // configuration does not go on any more, since it was taken out, hears of it.
-func (d *Directory) takeLocked(r configsvc.Roster) (news bool) {
+func (d *Directory) adoptLocked(r configsvc.Roster) (news bool) {
 	if r.Epoch <= d.roster.Epoch {
 		return false
 	}

@@ -108,7 +108,7 @@ func (f *fake) change(fn func()) {
 func serve(t *testing.T, f *fake, pace pacing, set ...func(*httptest.Server)) string {
 	t.Helper()
 	mux, led := http.NewServeMux(), &leaderships{}
-	led.take(f.Leaders(t.Context(), api.LeadersRequest{}))
+	led.update(f.Leaders(t.Context(), api.LeadersRequest{}))
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan struct{})
 	go func() { // ends with the test

@@ -32,7 +32,7 @@ func (l *leaderships) follow(ctx context.Context, ask func(context.Context, api.
 	for ctx.Err() == nil {
 		res := ask(ctx, api.LeadersRequest{After: after, WaitMS: api.MaxWait})
 		pause := followPause
-		if err := l.take(res); err != nil {
+		if err := l.update(res); err != nil {
 			pause = followRetry
 		} else {
 			after = &res.Revision
@@ -44,8 +44,8 @@ func (l *leaderships) follow(ctx context.Context, ask func(context.Context, api.
 	}
 }
 
-// take brings the view up to date with an answer.
-func (l *leaderships) take(res *api.LeadersResponse) error {
+// update brings the view up to date with an answer.
+func (l *leaderships) update(res *api.LeadersResponse) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if res.Error != nil {

@@ -14,7 +14,7 @@ func TestMoves(t *testing.T) {
 	l := &leaderships{}
 	take := func(whole bool, stores ...api.StoreLeader) {
 		t.Helper()
-		if err := l.take(&api.LeadersResponse{Stores: stores, Changes: !whole}); err != nil {
+		if err := l.update(&api.LeadersResponse{Stores: stores, Changes: !whole}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -60,7 +60,7 @@ func TestMoves(t *testing.T) {
 	before := l.changed()
 	refused := &api.LeadersResponse{Reply: api.Reply{Error: api.ErrNotReady.With("wait")}}
 	for range 2 {
-		if l.take(refused) == nil {
+		if l.update(refused) == nil {
 			t.Error("a refusal is no error")
 		}
 	}

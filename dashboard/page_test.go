@@ -62,10 +62,10 @@ func TestAlertsStandWithWhatTheyAreAbout(t *testing.T) {
 // TestAnElectionIsNoProblem: a store that has just lost its leader stays where it was, until it has another or is without one for long.
 func TestAnElectionIsNoProblem(t *testing.T) {
 	f, led := newFake(3, 6), &leaderships{}
-	led.take(f.Leaders(t.Context(), api.LeadersRequest{}))
+	led.update(f.Leaders(t.Context(), api.LeadersRequest{}))
 	now := began.Add(time.Minute)
 	s := &screen{reader: f, led: led, now: func() time.Time { return now }}
-	led.take(&api.LeadersResponse{Changes: true, Stores: []api.StoreLeader{{Store: "s1", Since: now}}})
+	led.update(&api.LeadersResponse{Changes: true, Stores: []api.StoreLeader{{Store: "s1", Since: now}}})
 	look := func() string {
 		t.Helper()
 		parts, _, err := s.look()

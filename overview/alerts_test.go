@@ -146,11 +146,11 @@ func TestView(t *testing.T) {
 			if last.N > 0 && !res.Changes {
 				t.Fatalf("after %+v all is told", last)
 			}
-			copied.take(res)
+			copied.copyFrom(res)
 			last = res.Revision
 		}
 	}
-	copied.take(v.get(&last))
+	copied.copyFrom(v.get(&last))
 	want, got := v.get(nil), copied.get(nil)
 	if !slices.EqualFunc(want.Stores, got.Stores, func(a, b api.StoreLeader) bool { return same(a, b) && a.Elections == b.Elections }) || want.Revision != got.Revision {
 		t.Errorf("the copy has %+v\nwanted      %+v", got, want)

@@ -170,7 +170,7 @@ func (s *Service) follow(ctx context.Context, leader string) {
 			err = json.Unmarshal(raw, &a)
 		}
 		if err == nil && a.Leaders != nil {
-			s.view.take(a.Leaders)
+			s.view.copyFrom(a.Leaders)
 			s.mu.Lock()
 			s.alarms, s.heard, s.by = a.Alarms, s.cfg.Now(), a.By
 			s.mu.Unlock()

@@ -217,8 +217,8 @@ func (v *view) wait(ctx context.Context, after *api.Revision) *api.LeadersRespon
 	}
 }
 
-// take makes this view the copy of another node's.
-func (v *view) take(res *api.LeadersResponse) {
+// copyFrom makes this view the copy of another node's.
+func (v *view) copyFrom(res *api.LeadersResponse) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	if res.Revision == v.revision {

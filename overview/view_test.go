@@ -28,10 +28,10 @@ func TestViewKeepsCount(t *testing.T) {
 			}
 			v.set(l)
 			if r.IntN(10) == 0 {
-				copied.take(v.get(&copied.revision))
+				copied.copyFrom(v.get(&copied.revision))
 			}
 		}
-		copied.take(v.get(&copied.revision))
+		copied.copyFrom(v.get(&copied.revision))
 		leads, there := map[string]int{}, 0
 		for _, e := range v.stores {
 			if !e.Dropped {

@@ -149,7 +149,7 @@ func (s *Service) pull(ctx context.Context, w *watcher, name, serverID string) {
 			continue
 		}
 		q = reportQuestion{Process: r.Process, Seq: r.Seq}
-		w.take(name, r, s.cfg.Now())
+		w.noteReport(name, r, s.cfg.Now())
 	}
 }
 
@@ -175,7 +175,7 @@ func (s *Service) report(ctx context.Context, serverID string, q reportQuestion)
 	return r, json.Unmarshal(raw, &r)
 }
 
-func (w *watcher) take(name string, r Report, now time.Time) {
+func (w *watcher) noteReport(name string, r Report, now time.Time) {
 	w.mu.Lock()
 	n := w.nodes[name]
 	if n != nil && r.Whole { // what it led before it was started anew

@@ -264,7 +264,7 @@ func (s *Store) command(a *Append) fsm.Append {
 	}
 	// Otherwise the command is what members that know no origins understand.
 	if cmd.NamesOrigins() && s.checkSupported(fsm.KindOrigin) == nil {
-		cmd.TakeOrigins()
+		cmd.SetOrigins()
 	}
 	return cmd
 }

@@ -120,7 +120,7 @@ func (s *Store) newKeySet() (res *api.BackupKeysResponse, err error) {
 	}
 	if len(set.ends) > 0 {
 		set.head.Set = nuid.Next()
-		s.keySets.keep(set)
+		s.keySets.retain(set)
 	}
 	head := set.head
 	head.Page = first
@@ -189,7 +189,7 @@ type keySets struct {
 	closed bool
 }
 
-func (s *keySets) keep(set *keySet) {
+func (s *keySets) retain(set *keySet) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.closed {

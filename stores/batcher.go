@@ -240,7 +240,7 @@ func (b *batcher) answer(took *stages, result any, err error) {
 	}
 	for i, p := range batch {
 		if ok {
-			took.take(p)
+			took.record(p)
 		}
 		switch {
 		case err != nil:

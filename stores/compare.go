@@ -86,7 +86,7 @@ func (m *Manager) doubt(s *Store, p raftnode.Place) {
 				delete(m.doubts, s.Name())
 			}
 		}()
-		for !m.settle(d) {
+		for !m.resolve(d) {
 			select {
 			case <-time.After(doubtAgain):
 			case <-s.waits.gone:
@@ -98,8 +98,8 @@ func (m *Manager) doubt(s *Store, p raftnode.Place) {
 	})
 }
 
-// settle reports whether it is known who is right.
-func (m *Manager) settle(d *doubt) bool {
+// resolve reports whether it is known who is right.
+func (m *Manager) resolve(d *doubt) bool {
 	ctx, cancel := context.WithTimeout(context.Background(), doubtWait)
 	defer cancel()
 	go func() { // ends with this call

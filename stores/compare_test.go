@@ -98,7 +98,7 @@ func TestWhatCannotBeReadNowIsNotDamaged(t *testing.T) {
 	if _, err := s.machine.Sums(0, 1); err == nil || errors.Is(err, fsm.ErrDamaged) {
 		t.Fatalf("a closed state says %v", err)
 	}
-	if !m.settle(&doubt{store: s, place: raftnode.Place{At: 1}}) {
+	if !m.resolve(&doubt{store: s, place: raftnode.Place{At: 1}}) {
 		t.Error("it is asked again")
 	}
 	if f := m.Failures(); len(f) > 0 {

@@ -206,7 +206,7 @@ func (d *delivery) see(e *api.Event) {
 	it := &item{position: e.Position, stream: e.Stream, tries: d.attempts[e.Position]}
 	delete(d.attempts, e.Position)
 	d.order = append(d.order, it)
-	d.keep(it, e)
+	d.cache(it, e)
 	d.add(it)
 }
 
@@ -229,11 +229,11 @@ func (d *delivery) again(s *fsm.Subscription) error {
 		}
 		d.items[position] = it
 		if e == nil { // it is gone from the store
-			d.settle(it)
+			d.markDone(it)
 			continue
 		}
 		it.stream = e.Stream
-		d.keep(it, e)
+		d.cache(it, e)
 		d.add(it)
 	}
 	return nil
@@ -248,8 +248,8 @@ func (d *delivery) one(position uint64, q *api.Query) (*api.Event, error) {
 	return &page.Events[0], nil
 }
 
-// keep keeps the event for its delivery, when there is room.
-func (d *delivery) keep(it *item, e *api.Event) {
+// cache keeps the event for its delivery, when there is room.
+func (d *delivery) cache(it *item, e *api.Event) {
 	if size := eventBytes(e); d.cached+size <= prefetchBytes {
 		it.event, it.size = e, size
 		d.cached += size
@@ -322,8 +322,8 @@ func (d *delivery) pushable() bool { return d.pushing && d.capacity() > 0 && d.f
 // waits reports whether there may be an event to deliver, whoever wants it.
 func (d *delivery) waits() bool { return d.first() != nil || !d.end }
 
-// take delivers up to limit events, and a page's bytes, at least one event if there is one.
-func (d *delivery) take(now time.Time, limit int) ([]api.DeliveredEvent, error) {
+// deliverPage delivers up to limit events, and a page's bytes, at least one event if there is one.
+func (d *delivery) deliverPage(now time.Time, limit int) ([]api.DeliveredEvent, error) {
 	var events []api.DeliveredEvent
 	size := 0
 	for limit = min(limit, d.capacity()); len(events) < limit; {
@@ -340,7 +340,7 @@ func (d *delivery) take(now time.Time, limit int) ([]api.DeliveredEvent, error) 
 		}
 		if e == nil { // gone from the store
 			d.ready.remove(it)
-			d.settle(it)
+			d.markDone(it)
 			continue
 		}
 		if size += eventBytes(e); size > api.MaxPageBytes && len(events) > 0 {
@@ -358,7 +358,7 @@ func (d *delivery) fly(it *item, now time.Time) {
 	d.flying++
 	if d.cfg.Ack == api.AckNone {
 		it.counts = true
-		d.settle(it)
+		d.markDone(it)
 		return
 	}
 	it.state, it.at = itemFlies, now.Add(time.Duration(d.cfg.AckWaitMS)*time.Millisecond)
@@ -392,9 +392,9 @@ func (d *delivery) land(it *item) {
 	d.ready.remove(it)
 }
 
-// settle has the next change say that the item is done: acknowledged, or parked when it has a
+// markDone has the next change say that the item is done: acknowledged, or parked when it has a
 // reason.
-func (d *delivery) settle(it *item) {
+func (d *delivery) markDone(it *item) {
 	d.land(it)
 	d.drop(it)
 	it.state = itemSettles
@@ -419,7 +419,7 @@ func (d *delivery) failed(it *item, now time.Time, delay time.Duration, park boo
 		if it.reason = reason; reason == "" {
 			it.reason = "not acknowledged"
 		}
-		d.settle(it)
+		d.markDone(it)
 		return
 	}
 	d.land(it)

@@ -29,7 +29,7 @@ func (d *delivery) ack(r *api.SubscriptionAckRequest, done func(n int, cursor ui
 		it := d.items[position]
 		switch {
 		case it != nil && it.state != itemSettles:
-			d.settle(it)
+			d.markDone(it)
 			n++
 		case it == nil && d.early(position):
 			e, err := d.one(position, d.cfg.Query)
@@ -46,7 +46,7 @@ func (d *delivery) ack(r *api.SubscriptionAckRequest, done func(n int, cursor ui
 	}
 	if r.UpTo > 0 {
 		for _, it := range d.inFlight(r.UpTo) {
-			d.settle(it)
+			d.markDone(it)
 			n++
 		}
 	}

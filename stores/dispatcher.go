@@ -136,7 +136,7 @@ func (x *dispatcher) tell(name string, m message) *api.Error {
 	if x.term == 0 {
 		return x.store.notLeader(x.store.group.Leadership())
 	}
-	if w := x.workers[name]; w != nil && w.take(m) {
+	if w := x.workers[name]; w != nil && w.enqueue(m) {
 		return nil
 	}
 	w := &subscriptionWorker{in: x, name: name, term: x.term, ctx: x.ctx, kick: make(chan struct{}, 1), inbox: []message{m}}
@@ -150,7 +150,7 @@ func (x *dispatcher) endWaits() {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	for _, w := range x.workers {
-		w.take(message{do: func(d *delivery, now time.Time) *api.Error {
+		w.enqueue(message{do: func(d *delivery, now time.Time) *api.Error {
 			for _, f := range d.fetches {
 				f.until = now.Add(-lookGrace)
 			}
@@ -166,7 +166,7 @@ func (x *dispatcher) find(name string) (w *subscriptionWorker, serving bool) {
 	return x.workers[name], x.term != 0
 }
 
-func (w *subscriptionWorker) take(m message) bool {
+func (w *subscriptionWorker) enqueue(m message) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.ended {
@@ -411,7 +411,7 @@ func (w *subscriptionWorker) turn(d *delivery) (failed *api.Error, idle bool) {
 
 // push publishes one page of events, so that other work can come between pages.
 func (w *subscriptionWorker) push(d *delivery) error {
-	events, err := d.take(w.in.store.now(), prefetch)
+	events, err := d.deliverPage(w.in.store.now(), prefetch)
 	last := proof{w.term, time.Now()} // turn has it
 	for i := range events {
 		if !last.holds(w.term) { // this process stood still: another leader may have gone on
@@ -471,7 +471,7 @@ func (w *subscriptionWorker) propose(d *delivery, p *fsm.SubscriptionProgress) {
 			},
 			fail: func(*api.Error) { over() },
 		}
-		if !w.take(m) {
+		if !w.enqueue(m) {
 			over()
 		}
 	}})

@@ -31,7 +31,7 @@ func (d *delivery) serve(now time.Time) error {
 			f.done(nil, d.lag(), nil)
 			continue
 		}
-		events, err := d.take(now, f.limit)
+		events, err := d.deliverPage(now, f.limit)
 		if err != nil {
 			return err
 		}

@@ -293,18 +293,18 @@ func (m *Manager) OpenOrCopy(ctx context.Context, spec Spec) (*Store, error) {
 	return whole, ended
 }
 
-// Behind names the stores whose replicas here have missed entries for a while.
-func (m *Manager) Behind() (names []string) {
+// Lagging names the stores whose replicas here have missed entries for a while.
+func (m *Manager) Lagging() (names []string) {
 	for _, s := range m.All() {
-		if since := s.group.MissesSince(); !since.IsZero() && time.Since(since) > behindFor {
+		if since := s.group.MissesSince(); !since.IsZero() && time.Since(since) > laggingAfter {
 			names = append(names, s.Name())
 		}
 	}
 	return names
 }
 
-// behindFor is how long a replica may take to get an entry that its leader has committed.
-const behindFor = 5 * time.Second
+// laggingAfter is how long a replica may take to get an entry that its leader has committed.
+const laggingAfter = 5 * time.Second
 
 // Space returns how many bytes are free on the data disk, and how many there are; 0 and 0 where that
 // is not known.

@@ -118,7 +118,7 @@ func NewManager(cfg Config) *Manager {
 		errands: newErrands(), started: cfg.Now(),
 		shared: fsm.NewShared(fsm.Bounds{Flushes: flushSlots, Files: openFiles(descriptorLimit()), Unflushed: unflushed})}
 	m.space.measure, m.space.reserve, m.space.owed = cfg.Space, cfg.Reserve, m.shared.Unflushed
-	cfg.Node.SetRoom(raftnode.Room{Tight: m.tight, Entry: m.takes, State: m.receives})
+	cfg.Node.SetRoom(raftnode.Room{Tight: m.tight, Entry: m.admitEntry, State: m.admitState})
 	if err := m.finishCopies(); err != nil {
 		cfg.Logger.Error("copies of replicas stay where they are", "error", err)
 	}

@@ -13,10 +13,10 @@ import (
 // What other nodes send is taken only if there is room for it: entries of stores that are here, and
 // states of replicas that come or have missed much.
 
-// takes refuses an entry of another node that makes a store larger when this node has no room for it,
+// admitEntry refuses an entry of another node that makes a store larger when this node has no room for it,
 // and for what is taken together with it. The store goes on with other replicas, and this one gets the
 // entry when there is room. A replica that is on its way here has to leave the whole reserve.
-func (m *Manager) takes(id wal.GroupID, entry []byte, behind int) error {
+func (m *Manager) admitEntry(id wal.GroupID, entry []byte, behind int) error {
 	if id.Store == 0 {
 		return nil
 	}
@@ -34,9 +34,9 @@ func (m *Manager) takes(id wal.GroupID, entry []byte, behind int) error {
 	return fmt.Errorf("no room for an entry of %d bytes: %s", len(entry), d.says(m.node()))
 }
 
-// receives refuses a state of another node for which there is no room, also with others that are on
+// admitState refuses a state of another node for which there is no room, also with others that are on
 // their way. It is sent again.
-func (m *Manager) receives(id wal.GroupID, bytes int64) (done func(), err error) {
+func (m *Manager) admitState(id wal.GroupID, bytes int64) (done func(), err error) {
 	if id.Store == 0 {
 		return func() {}, nil
 	}

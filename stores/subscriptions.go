@@ -121,7 +121,7 @@ func (s *Store) ReplaySubscription(name string, r api.SubscriptionReplayRequest,
 // tellWorker tells the subscription's worker, if there is one, of a committed change.
 func (s *Store) tellWorker(name string, do func(*delivery) *api.Error) {
 	if w, _ := s.subscriptions.find(name); w != nil {
-		w.take(message{do: func(d *delivery, _ time.Time) *api.Error { return do(d) }, fail: func(*api.Error) {}})
+		w.enqueue(message{do: func(d *delivery, _ time.Time) *api.Error { return do(d) }, fail: func(*api.Error) {}})
 	}
 }
 

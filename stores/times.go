@@ -39,8 +39,8 @@ type stages struct {
 	queued, batch timing.Tally
 }
 
-// take counts an append that is about to be answered.
-func (s *stages) take(p *pending) {
+// record counts an append that is about to be answered.
+func (s *stages) record(p *pending) {
 	if p.came == 0 {
 		return
 	}

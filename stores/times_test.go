@@ -87,7 +87,7 @@ func BenchmarkStages(b *testing.B) {
 				e := entry{proposed: batch[n-1].since}
 				s := stages{entry: &e, taken: timing.Now()}
 				for i := range batch {
-					s.take(&batch[i])
+					s.record(&batch[i])
 				}
 				s.answered(times)
 			}

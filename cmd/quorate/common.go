@@ -41,8 +41,8 @@ func flagAt(any *kong.Node, words []string) (f *kong.Flag, n int) {
 	return f, 1
 }
 
-// takeCommon parts the common flags, with their values, from the other words.
-func takeCommon(app *kong.Node, args []string) (common, rest []string) {
+// splitCommon parts the common flags, with their values, from the other words.
+func splitCommon(app *kong.Node, args []string) (common, rest []string) {
 	any := anyCommon(app)
 	for len(args) > 0 && args[0] != "--" {
 		f, n := flagAt(any, args)
@@ -67,7 +67,7 @@ func commonBehind(app *kong.Node, args []string) []string {
 		}
 		end += n
 	}
-	common, words := takeCommon(app, args[:end])
+	common, words := splitCommon(app, args[:end])
 	return slices.Concat(words, common, args[end:])
 }
 

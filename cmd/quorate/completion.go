@@ -151,7 +151,7 @@ func splitLine(line string) []string {
 // propose returns what may stand for the last word, which may be empty, behind those before it.
 func propose(e *env, app *kong.Node, words []string) []proposal {
 	last := words[len(words)-1]
-	common, rest := takeCommon(app, words[:len(words)-1])
+	common, rest := splitCommon(app, words[:len(words)-1])
 	node, arguments := app, []string{}
 	var open *kong.Flag // waits for its value
 	for _, word := range rest {

@@ -19,12 +19,12 @@ const portStep = 10
 // choosePorts finds ports that nobody uses, since whoever tries this may run NATS. Those that were
 // asked for are taken or refused.
 func (c *devCmd) choosePorts(e *env) error {
-	taken := c.taken(c.PortOffset)
+	taken := c.busyPort(c.PortOffset)
 	if taken == 0 {
 		return nil
 	}
 	free := c.PortOffset + portStep
-	for c.taken(free) != 0 {
+	for c.busyPort(free) != 0 {
 		if free += portStep; free > 50_000 {
 			return fmt.Errorf("port %d is in use, and there are no free ones", taken)
 		}
@@ -37,8 +37,8 @@ func (c *devCmd) choosePorts(e *env) error {
 	return nil
 }
 
-// taken returns a port that is in use, or 0.
-func (c *devCmd) taken(offset int) int {
+// busyPort returns a port that is in use, or 0.
+func (c *devCmd) busyPort(offset int) int {
 	for _, first := range devPorts {
 		for i := range c.Nodes {
 			port := first + offset + i

@@ -19,7 +19,7 @@ type hangups struct {
 	terminal bool // the process was started from one, and not with nohup
 }
 
-func takeHangups() hangups {
+func catchHangups() hangups {
 	h := hangups{signals: make(chan os.Signal, 1), terminal: !signal.Ignored(syscall.SIGHUP) && hasTerminal()}
 	signal.Notify(h.signals, syscall.SIGHUP)
 	return h

@@ -131,7 +131,7 @@ func (im *ingest) addEvent(ctx context.Context, line textLine, event api.NewEven
 	if err := checkEvent(&event); err != nil {
 		return remarkf(err, "line %d", line.number)
 	}
-	if err := im.settled(im.Add(ctx, event)); err != nil {
+	if err := im.forgetAppended(im.Add(ctx, event)); err != nil {
 		return err
 	}
 	im.waiting = append(im.waiting, line)
@@ -139,10 +139,10 @@ func (im *ingest) addEvent(ctx context.Context, line textLine, event api.NewEven
 	return nil
 }
 
-func (im *ingest) flush(ctx context.Context) error { return im.settled(im.Flush(ctx)) }
+func (im *ingest) flush(ctx context.Context) error { return im.forgetAppended(im.Flush(ctx)) }
 
-// settled forgets the lines that are appended, and says of an error which ones it is about.
-func (im *ingest) settled(err error) error {
+// forgetAppended forgets the lines that are appended, and says of an error which ones it is about.
+func (im *ingest) forgetAppended(err error) error {
 	im.waiting = im.waiting[im.Events-im.counted:]
 	im.counted = im.Events
 	if err == nil || len(im.waiting) == 0 {

@@ -122,7 +122,7 @@ func (s *objects) object() ([]byte, error) {
 				escaped = c == '\\'
 				text = c != '"'
 				if c == '\n' {
-					return s.take(i + 1), nil
+					return s.consume(i + 1), nil
 				}
 			case c == '"':
 				text = true
@@ -130,17 +130,17 @@ func (s *objects) object() ([]byte, error) {
 				depth++
 			case c == '}', c == ']':
 				if depth--; depth == 0 {
-					return s.take(i + 1), nil
+					return s.consume(i + 1), nil
 				}
 			}
 		}
 		_, err := s.in.Peek(len(buf) + 1)
 		switch {
 		case errors.Is(err, io.EOF):
-			return s.take(len(buf)), nil
+			return s.consume(len(buf)), nil
 		case errors.Is(err, bufio.ErrBufferFull):
 			if value, flaw := api.ReadJSON(buf); value == nil && !strings.HasPrefix(flaw, "it ends") { // what was not closed has taken all that follows
-				return s.take(len(buf)), nil
+				return s.consume(len(buf)), nil
 			}
 			return nil, api.ErrTooLarge.With("an object has more than %d bytes; it is to hold one event", maxObject)
 		case err != nil: // what was read of the object is not all of it
@@ -149,7 +149,7 @@ func (s *objects) object() ([]byte, error) {
 	}
 }
 
-func (s *objects) take(n int) []byte {
+func (s *objects) consume(n int) []byte {
 	raw := make([]byte, n)
 	io.ReadFull(s.in, raw) // it is in the buffer
 	return raw

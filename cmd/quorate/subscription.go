@@ -201,7 +201,7 @@ func (c *subscriptionAckCmd) Run(e *env) error {
 	if len(c.Positions) == 0 && c.UpTo == 0 {
 		return usagef("name positions, or --up-to")
 	}
-	return c.settle(e, "acknowledged", func(ctx context.Context, p *client.Subscription) (*api.SubscriptionAckResponse, error) {
+	return c.report(e, "acknowledged", func(ctx context.Context, p *client.Subscription) (*api.SubscriptionAckResponse, error) {
 		before := 0
 		if c.UpTo > 0 {
 			res, err := p.AckUpTo(ctx, c.UpTo)
@@ -219,8 +219,8 @@ func (c *subscriptionAckCmd) Run(e *env) error {
 	})
 }
 
-// settle carries out an ack, nack or replay, and says where the cursor is since.
-func (c *subscriptionFlags) settle(e *env, did string, send func(ctx context.Context, p *client.Subscription) (*api.SubscriptionAckResponse, error)) error {
+// report carries out an ack, nack or replay, and says where the cursor is since.
+func (c *subscriptionFlags) report(e *env, did string, send func(ctx context.Context, p *client.Subscription) (*api.SubscriptionAckResponse, error)) error {
 	return c.on(e, func(ctx context.Context, p *client.Subscription) error {
 		res, err := send(ctx, p)
 		if err != nil {
@@ -240,7 +240,7 @@ type subscriptionNackCmd struct {
 
 func (c *subscriptionNackCmd) Run(e *env) error {
 	request := api.SubscriptionNackRequest{Positions: c.Positions, DelayMS: int(c.Delay.Milliseconds()), Park: c.Park, Reason: c.Reason}
-	return c.settle(e, "not processed", func(ctx context.Context, p *client.Subscription) (*api.SubscriptionAckResponse, error) {
+	return c.report(e, "not processed", func(ctx context.Context, p *client.Subscription) (*api.SubscriptionAckResponse, error) {
 		return p.Nack(ctx, request)
 	})
 }
@@ -275,7 +275,7 @@ type subscriptionReplayCmd struct {
 }
 
 func (c *subscriptionReplayCmd) Run(e *env) error {
-	return c.settle(e, "are delivered again", func(ctx context.Context, p *client.Subscription) (*api.SubscriptionAckResponse, error) {
+	return c.report(e, "are delivered again", func(ctx context.Context, p *client.Subscription) (*api.SubscriptionAckResponse, error) {
 		return p.Replay(ctx, c.Positions...)
 	})
 }

@@ -74,11 +74,11 @@ func decodeSnapshotChange(r *reader) *SnapshotChange {
 		r.fail()
 	}
 	c.Keep = int(keep)
-	c.takeBody(r)
+	c.decodeBody(r)
 	return c
 }
 
-func (c *SnapshotChange) takeBody(r *reader) {
+func (c *SnapshotChange) decodeBody(r *reader) {
 	flags := r.byte()
 	if flags&^flagJSON != 0 {
 		r.fail()
@@ -211,7 +211,7 @@ func decodeSnapshot(key string, sealed []byte) (*api.Snapshot, error) {
 	r := reader{rest: bytes.Clone(value)}
 	at := r.varint()
 	var c SnapshotChange
-	c.takeBody(&r)
+	c.decodeBody(&r)
 	if err := r.end(); err != nil {
 		return nil, fmt.Errorf("%w: a snapshot: %w", ErrDamaged, err)
 	}

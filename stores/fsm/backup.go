@@ -58,7 +58,7 @@ func backupEvent(position uint64, value []byte) (e api.BackupEvent, stream uint6
 		return e, 0, err
 	}
 	r := reader{rest: value[4:]}
-	f := r.takeFront(position)
+	f := r.readFront(position)
 	e = api.BackupEvent{Position: position, Version: f.version, Time: r.varint(), Body: r.rest}
 	return e, f.stream, r.err
 }

@@ -53,7 +53,7 @@ func (f *FSM) Expirable(now int64, limit int) (streams []string, more bool, err 
 			if err != nil {
 				return err
 			}
-			taken, err := v.taken(position, rec.time, now)
+			taken, err := v.arrivedBy(position, rec.time, now)
 			if err != nil {
 				return err
 			}
@@ -111,9 +111,9 @@ const (
 	misdatedFar = 1000           // events that are looked at for a better one
 )
 
-// taken returns when the event at the position was taken, at the latest. Where its time is in the
+// arrivedBy returns when the event at the position was taken, at the latest. Where its time is in the
 // future, a clock was wrong, and one of the events behind it knows better: they came later.
-func (v *view) taken(position uint64, time, now int64) (int64, error) {
+func (v *view) arrivedBy(position uint64, time, now int64) (int64, error) {
 	for end := min(position+misdatedFar, v.st.position); time > now+misdatedBy; position++ {
 		if position >= end {
 			return now, nil
@@ -152,7 +152,7 @@ func (f *FSM) Misdated(stream string, now int64) (before uint64, err error) {
 		if err != nil || rec.time <= now+misdatedBy {
 			return err
 		}
-		taken, err := v.taken(position, rec.time, now)
+		taken, err := v.arrivedBy(position, rec.time, now)
 		if err == nil && taken < s.oldest(now) {
 			before = s.first + 1
 		}

@@ -65,10 +65,10 @@ func (a *Append) NamesOrigins() bool {
 	return false
 }
 
-// TakeOrigins has events identified by the source that their metadata name, and keep the time that
+// SetOrigins has events identified by the source that their metadata name, and keep the time that
 // these say, unless they have one already. It is for a store whose members all know KindOrigin.
 // What is no time at which an event can have happened is no more than metadata.
-func (a *Append) TakeOrigins() {
+func (a *Append) SetOrigins() {
 	for i := range a.Events {
 		e := &a.Events[i]
 		e.Sourced = e.Source() != ""
@@ -180,7 +180,7 @@ func plainBody(body []byte) bool {
 		return r.byte()&(flagSourced|flagTimed) == 0
 	}
 	var rec record
-	rec.takeStub(&r)
+	rec.readStub(&r)
 	return !rec.event.Sourced
 }
 

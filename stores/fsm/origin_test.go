@@ -18,7 +18,7 @@ func cloudEvent(id, source, data string, sourced bool) Append {
 	e := EventRecord{ID: id, Type: "Reading", JSON: true, Data: []byte(data), Metadata: []byte(fmt.Sprintf(`{"ce-source":%q}`, source))}
 	c := Append{Time: testTime, Stream: "readings", Expected: api.ExpectAny, Events: []EventRecord{e}}
 	if sourced {
-		c.TakeOrigins()
+		c.SetOrigins()
 	}
 	return c
 }
@@ -92,7 +92,7 @@ func TestSourcesAreTold(t *testing.T) {
 	later := cloudEvent("1", "/c", `20`, false)
 	later.Time += 3 * clocksDiffer
 	later.Events[0].Metadata = []byte(fmt.Sprintf(`{"ce-source":"/c","ce-time":%q}`, api.FormatTime(time.UnixMicro(testTime+2*clocksDiffer))))
-	later.TakeOrigins()
+	later.SetOrigins()
 	is("the same, and it happened when the old one was there already", later, 7, false)
 	is("a third source that says something else", cloudEvent("1", "/d", `22`, true), 8, false)
 }
@@ -110,7 +110,7 @@ func TestTimesOfTheirOwn(t *testing.T) {
 		happened("1970-01-01T00:00:00Z"), happened("2015-01-02T03:04:05.123456789+01:00"),
 		happened("yesterday"), happened("2999-01-01T00:00:00Z"), happened("0000-01-01T00:00:00Z"), {ID: "none", Type: "t"},
 	}}
-	c.TakeOrigins()
+	c.SetOrigins()
 	mustApply(t, f, c)
 	arrived := time.UnixMicro(testTime).UTC()
 	want := []time.Time{arrived.Add(-24 * 365 * time.Hour), time.Unix(0, 0).UTC(), time.Date(2015, 1, 2, 2, 4, 5, 123_456_000, time.UTC), arrived, arrived, arrived, arrived}
@@ -167,7 +167,7 @@ func TestOriginCostsNothingElsewhere(t *testing.T) {
 	e.Metadata = []byte(`{"ce-source":"/a","ce-time":"2001-01-01T00:00:00Z"}`)
 	without := len(e.encode(nil))
 	c := Append{Time: testTime, Events: []EventRecord{plain, e}}
-	c.TakeOrigins()
+	c.SetOrigins()
 	if n := len(c.Events[0].encode(nil)); !c.Events[0].plain() || n != len(plain.encode(nil)) {
 		t.Errorf("an event without an origin takes %d bytes, before %d", n, len(plain.encode(nil)))
 	}

@@ -179,7 +179,7 @@ func (s *postings) forward(position uint64) (uint64, error) {
 			s.runs, s.it = s.runs[1:], nil
 			continue
 		}
-		found, err := s.take(r, position)
+		found, err := s.loadChunk(r, position)
 		if err != nil {
 			return 0, err
 		}
@@ -204,8 +204,8 @@ func (s *postings) forward(position uint64) (uint64, error) {
 	return s.chunk[0], nil
 }
 
-// take makes the chunk at hand the first one of the run that ends at or behind the position.
-func (s *postings) take(r *runs.Run, position uint64) (bool, error) {
+// loadChunk makes the chunk at hand the first one of the run that ends at or behind the position.
+func (s *postings) loadChunk(r *runs.Run, position uint64) (bool, error) {
 	if s.it != nil { // mostly it is the next one
 		if err := s.it.Next(); err != nil {
 			return false, err

@@ -138,7 +138,7 @@ func (a *applier) expect(c *Append) (refused *api.Error, err error) {
 	for i := range c.Conditions {
 		cond := &c.Conditions[i]
 		if cond.Query == nil {
-			last, ok, err := a.stands(cond.Stream, *cond.Version)
+			last, ok, err := a.checkVersion(cond.Stream, *cond.Version)
 			if err != nil {
 				return nil, err
 			}
@@ -187,7 +187,7 @@ func describeFailed(failed []api.FailedCondition) string {
 	if f.After != nil {
 		what = fmt.Sprintf("conditions[%d] does not hold: event %d matches and lies after position %d", f.Index, f.Position, *f.After)
 	} else {
-		what = fmt.Sprintf("conditions[%d] does not hold: stream %s %s; wanted was %s", f.Index, f.Stream, standing(*f.ActualVersion), wanted(*f.ExpectedVersion))
+		what = fmt.Sprintf("conditions[%d] does not hold: stream %s %s; wanted was %s", f.Index, f.Stream, describeVersion(*f.ActualVersion), wanted(*f.ExpectedVersion))
 	}
 	if n := len(failed) - 1; n > 0 {
 		what += fmt.Sprintf("; %d more do not hold either, see failed", n)
@@ -207,7 +207,7 @@ func meets(expected, last int64) bool {
 	return expected == last
 }
 
-func standing(last int64) string {
+func describeVersion(last int64) string {
 	if last < 0 {
 		return "does not exist"
 	}
@@ -224,9 +224,9 @@ func wanted(expected int64) string {
 	return fmt.Sprintf("version %d", expected)
 }
 
-// stands returns the stream's last version, -1 when it does not exist, and whether that is as
+// checkVersion returns the stream's last version, -1 when it does not exist, and whether that is as
 // expected.
-func (a *applier) stands(stream string, expected int64) (last int64, ok bool, err error) {
+func (a *applier) checkVersion(stream string, expected int64) (last int64, ok bool, err error) {
 	h, err := a.head(stream)
 	if err != nil {
 		return 0, false, err
@@ -239,11 +239,11 @@ func (a *applier) expectVersion(c *Append) (*api.Error, error) {
 	if c.Expected == api.ExpectAny {
 		return nil, nil
 	}
-	last, ok, err := a.stands(c.Stream, c.Expected)
+	last, ok, err := a.checkVersion(c.Stream, c.Expected)
 	if ok || err != nil {
 		return nil, err
 	}
-	e := api.ErrWrongVersion.With("stream %s %s; the append expected %s; read the stream again and decide anew", c.Stream, standing(last), wanted(c.Expected))
+	e := api.ErrWrongVersion.With("stream %s %s; the append expected %s; read the stream again and decide anew", c.Stream, describeVersion(last), wanted(c.Expected))
 	e.ActualVersion = &last
 	return e, nil
 }

@@ -101,8 +101,8 @@ func checksum(position uint64, body []byte) uint32 {
 	return crc32.Update(crc32.Checksum(key[:], castagnoli), castagnoli, body)
 }
 
-// takeFront takes the front off the reader.
-func (r *reader) takeFront(position uint64) (f front) {
+// readFront takes the front off the reader.
+func (r *reader) readFront(position uint64) (f front) {
 	f.stream, f.version = r.uvarint(), r.uvarint()
 	f.n = pointers(f.version)
 	for l := range f.n {
@@ -123,7 +123,7 @@ func decodeFront(position uint64, value []byte) (front, error) {
 		return front{}, fmt.Errorf("%w: event %d has %d bytes", ErrDamaged, position, len(value))
 	}
 	r := reader{rest: value[4:]}
-	f := r.takeFront(position)
+	f := r.readFront(position)
 	if r.err != nil {
 		return front{}, fmt.Errorf("%w: event %d: %w", ErrDamaged, position, r.err)
 	}
@@ -147,10 +147,10 @@ func decodeChecked(position uint64, value []byte, share bool) (record, front, er
 		return record{}, front{}, err
 	}
 	r := reader{rest: value[4:], share: share, origins: true}
-	f := r.takeFront(position)
+	f := r.readFront(position)
 	rec := record{stream: f.stream, version: f.version, time: r.varint()}
 	if len(r.rest) > 0 && r.rest[0] == flagStub {
-		rec.takeStub(&r)
+		rec.readStub(&r)
 	} else {
 		rec.event = r.event()
 	}
@@ -247,13 +247,13 @@ func appendStub(b []byte, position uint64, value []byte) ([]byte, error) {
 // what it says is a guess until the record is decoded.
 func looksLikeStub(position uint64, value []byte) bool {
 	r := reader{rest: value[min(4, len(value)):]}
-	r.takeFront(position)
+	r.readFront(position)
 	r.varint()
 	return len(r.rest) > 0 && r.rest[0] == flagStub
 }
 
-// takeStub takes what stands behind a stub's time off the reader.
-func (rec *record) takeStub(r *reader) {
+// readStub takes what stands behind a stub's time off the reader.
+func (rec *record) readStub(r *reader) {
 	r.byte()
 	rec.stub = true
 	rec.event.ID = r.text()

@@ -529,7 +529,7 @@ func sound(key string, value []byte) bool {
 		}
 		at := r.varint()
 		var c SnapshotChange
-		c.takeBody(&r)
+		c.decodeBody(&r)
 		return r.end() == nil && writable(at) && (!c.JSON || json.Valid(c.Data)) && (len(c.Metadata) == 0 || json.Valid(c.Metadata))
 	case key[0] == keyStream:
 		s, err := decodeStream(value)

@@ -158,8 +158,8 @@ func (s *streamState) meets(expected int64, count uint64) bool {
 	return s.deleted && !s.tombstoned && expected >= 0 && expected == int64(count)-1
 }
 
-// keep moves first so that only the newest maxCount of so many events stay.
-func (s *streamState) keep(count uint64) {
+// retain moves first so that only the newest maxCount of so many events stay.
+func (s *streamState) retain(count uint64) {
 	if s.maxCount > 0 && count > s.maxCount {
 		s.first = max(s.first, count-s.maxCount)
 	}
@@ -220,7 +220,7 @@ func (a *applier) written(stream string, h *head) error {
 	}
 	s := old
 	s.deleted = false
-	s.keep(h.count)
+	s.retain(h.count)
 	if s.deleted == old.deleted && s.first == old.first {
 		return nil
 	}
@@ -293,7 +293,7 @@ func (c *StreamChange) apply(a *applier) (any, *api.Error, error) {
 	if changed {
 		if !old.meets(c.Expected, h.count) {
 			last := old.last(h.count)
-			e := api.ErrWrongVersion.With("stream %s %s; expected was %s; nothing was changed; look at the stream again and decide anew", c.Stream, standing(last), wanted(c.Expected))
+			e := api.ErrWrongVersion.With("stream %s %s; expected was %s; nothing was changed; look at the stream again and decide anew", c.Stream, describeVersion(last), wanted(c.Expected))
 			e.ActualVersion = &last
 			return nil, e, nil
 		}
@@ -321,7 +321,7 @@ func (c *StreamChange) change(a *applier, h *head, s streamState) (streamState, 
 			return s, tombstoned(c.Stream), nil
 		}
 		s.maxAge, s.maxCount, s.custom = c.MaxAge, c.MaxCount, c.Custom
-		s.keep(h.count)
+		s.retain(h.count)
 	case StreamTombstone:
 		if h.count == 0 {
 			return s, missing(c.Stream, &s, 0), nil

@@ -102,7 +102,7 @@ func latestOf(b *bolt.Bucket, stretch uint64) (latest int64, known bool, err err
 // happenedAt returns the time that readers see of the event, without a look at the checksum.
 func happenedAt(position uint64, value []byte) (int64, error) {
 	r := reader{rest: value[min(4, len(value)):]}
-	r.takeFront(position)
+	r.readFront(position)
 	at := r.varint()
 	if flags := r.byte(); flags != flagStub && flags&flagTimed != 0 {
 		at = r.varint()
