@@ -311,7 +311,8 @@ func (g *gatherer) share(group []*gathered, data []byte) {
 		}
 		return
 	}
-	if errors.Is(all.Error, api.ErrUnknownVerb) { // the store has a leader of an older version by now
+	// Compat 0.1.0: such a node has become the leader. This branch can go; mayGather stays.
+	if errors.Is(all.Error, api.ErrUnknownVerb) {
 		g.mu.Lock()
 		g.takes, g.again = false, time.Now().Add(takesAgain)
 		g.mu.Unlock()

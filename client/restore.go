@@ -109,7 +109,7 @@ func (c *Client) sameAs(ctx context.Context, store string, b *Backup) ([]api.Sam
 		return same, err
 	}
 	before, err := c.StoreHistory(ctx, store, api.ConfigHistoryRequest{Backward: true, Limit: 1})
-	if errors.Is(err, api.ErrConfigNotFound) || errors.Is(err, api.ErrBadRequest) { // 0.1.0 knows no history
+	if errors.Is(err, api.ErrConfigNotFound) || errors.Is(err, api.ErrBadRequest) { // Compat 0.1.0: it knows no history. ErrBadRequest can go here.
 		return same, nil
 	}
 	if err != nil {

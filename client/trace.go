@@ -73,6 +73,8 @@ func traceHeader(ctx context.Context) nats.Header { return TraceFrom(ctx).header
 
 // sound leaves out what of the W3C trace context cannot go on: clusters of version 0.1.0 refuse an
 // append for it.
+//
+// Compat 0.1.0: sound can go, and so can the check of the correlation in CausedBy.
 func (t Trace) sound() Trace {
 	if api.CheckTraceHeader(api.HeaderTraceparent, t.Parent) != nil {
 		if t.Parent != "" {

@@ -148,6 +148,8 @@ func leave(r *configsvc.Roster, member *configsvc.RosterNode, lost bool, self He
 // change if they cannot do what any change needs.
 func raise(r *configsvc.Roster, except string, self Hello, heard map[string]seen) *api.Error {
 	level := Level
+	// Compat 0.1.0: old, silent and both refusals can go. Rosters of level 0 stay on disks, and
+	// must still be raised.
 	var old, silent []string
 	for _, n := range r.Nodes {
 		if n.ServerID == self.ServerID || n.Name == except || slices.Contains(self.Plan.Recovery.Lost, n.ServerID) {

@@ -84,7 +84,7 @@ func (s *Service) raise(ctx context.Context, able, now time.Time) time.Time {
 func (s *Service) placeStores(ctx context.Context) (all bool) {
 	s.mu.Lock()
 	var moves []move
-	if s.view.roster.Level > 0 { // else every node is in all records
+	if s.view.roster.Level > 0 { // Compat 0.1.0: else every node is in all records. The check goes with the one below.
 		moves = s.view.moves(len(s.cfg.Founders), s.down())
 	}
 	s.mu.Unlock()
@@ -163,7 +163,9 @@ func (s *Service) place(c *change, exists bool, load map[string]int) *api.Error 
 	if n := c.Options.Replicas; n > len(r.Nodes) {
 		return api.ErrBadRequest.With("options.replicas: %d replicas need as many nodes, and the cluster has %d", n, len(r.Nodes))
 	}
-	if r.Level == 0 { // nodes of earlier builds take every member for one that has a replica
+	// Compat 0.1.0: its nodes take every member for one that has a replica. This branch can go
+	// once a roster of level 0 is raised at the start.
+	if r.Level == 0 {
 		if !exists {
 			c.Members = r.ServerIDs()
 		}

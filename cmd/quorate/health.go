@@ -49,7 +49,7 @@ func (c *healthCmd) Run(e *env) error {
 	}
 	summary := h.Summary
 	if summary == "" {
-		summary = h.Reason // all that a node of an earlier build says
+		summary = h.Reason // Compat 0.1.0: its nodes give no summary. This branch can go.
 	}
 	switch {
 	case res.StatusCode != http.StatusOK && known:
