@@ -91,7 +91,7 @@ func (m *Manager) doubt(s *Store, p raftnode.Place) {
 			case <-time.After(doubtAgain):
 			case <-s.waits.gone:
 				return
-			case <-m.stop:
+			case <-m.ctx.Done():
 				return
 			}
 		}
@@ -100,15 +100,8 @@ func (m *Manager) doubt(s *Store, p raftnode.Place) {
 
 // resolve reports whether it is known who is right.
 func (m *Manager) resolve(d *doubt) bool {
-	ctx, cancel := context.WithTimeout(context.Background(), doubtWait)
+	ctx, cancel := context.WithTimeout(m.ctx, doubtWait) // Close waits for this
 	defer cancel()
-	go func() { // ends with this call
-		select {
-		case <-m.stop: // Close waits for this
-			cancel()
-		case <-ctx.Done():
-		}
-	}()
 	s := d.store
 	verdict, damage := s.group.Judge(ctx, d.place)
 	switch {

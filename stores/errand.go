@@ -56,7 +56,7 @@ func (m *Manager) begin(spec Spec, first step) {
 	e, id := m.errands, spec.group()
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if isClosed(m.stop) {
+	if m.ctx.Err() != nil {
 		return
 	}
 	if t := e.all[id]; t != nil {
@@ -92,7 +92,7 @@ func (m *Manager) forgo(id wal.GroupID) {
 		e.mu.Unlock()
 		select {
 		case <-wake:
-		case <-m.stop:
+		case <-m.ctx.Done():
 			return
 		}
 	}
@@ -100,20 +100,9 @@ func (m *Manager) forgo(id wal.GroupID) {
 
 func (m *Manager) runErrands() {
 	e := m.errands
-	ctx, cancel := context.WithCancel(context.Background())
-	defer cancel()
-	stopped := make(chan struct{})
-	defer close(stopped)
-	go func() { // ends with this call
-		select {
-		case <-m.stop:
-			cancel()
-		case <-stopped:
-		}
-	}()
 	for {
 		t, wait, wake := e.next(time.Now())
-		if t == nil && wait == 0 || ctx.Err() != nil {
+		if t == nil && wait == 0 || m.ctx.Err() != nil {
 			return
 		}
 		if t == nil {
@@ -121,12 +110,12 @@ func (m *Manager) runErrands() {
 			select {
 			case <-timer.C:
 			case <-wake:
-			case <-m.stop:
+			case <-m.ctx.Done():
 			}
 			timer.Stop()
 			continue
 		}
-		step, end := context.WithCancel(ctx)
+		step, end := context.WithCancel(m.ctx)
 		e.mu.Lock()
 		t.end = end
 		e.mu.Unlock()

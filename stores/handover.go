@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -22,8 +21,7 @@ func (m *Manager) HandOver(ctx context.Context, fit func(serverID string) bool) 
 		return 0
 	}
 	var moved atomic.Int64
-	var wg sync.WaitGroup
-	slots := make(chan struct{}, openParallel)
+	wg := newPool()
 	for _, s := range m.List() {
 		if s.Leadership().Role == raftnode.Follower || s.Lone() {
 			continue
@@ -36,17 +34,14 @@ func (m *Manager) HandOver(ctx context.Context, fit func(serverID string) bool) 
 			}
 			to = s.Members()[i]
 		}
-		wg.Add(1)
-		slots <- struct{}{}
-		go func() { // ends with the hand-over, or with ctx
-			defer func() { <-slots; wg.Done() }()
+		wg.Go(func() { // ends with the hand-over, or with ctx
 			switch err := s.handOver(ctx, to); {
 			case err == nil:
 				moved.Add(1)
 			case !errors.Is(err, raftnode.ErrAllStop):
 				m.cfg.Logger.Warn("leadership was not handed over", "store", s.Name(), "error", err)
 			}
-		}()
+		})
 	}
 	wg.Wait()
 	return int(moved.Load())

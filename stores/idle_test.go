@@ -14,7 +14,7 @@ import (
 
 // restingManager has so many stores with open files, and no Raft groups.
 func restingManager(t *testing.T, n int) (*Manager, []*Store) {
-	m := &Manager{stores: make(map[string]*Store), stop: make(chan struct{})}
+	m := &Manager{stores: make(map[string]*Store), ctx: t.Context()}
 	list := make([]*Store, n)
 	for i := range list {
 		f, err := fsm.Open(fsm.Config{Path: filepath.Join(t.TempDir(), "store.db"), Store: 1, Incarnation: 1})

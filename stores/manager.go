@@ -70,7 +70,8 @@ type Manager struct {
 	times   Times
 	shared  *fsm.Shared
 	space   space
-	stop    chan struct{}  // closed by Close
+	ctx     context.Context // ends with Close
+	cancel  context.CancelFunc
 	wg      sync.WaitGroup // those who rest idle stores and tend streams, close damaged replicas, and run errands
 	errands *errands
 	started time.Time
@@ -114,16 +115,17 @@ func NewManager(cfg Config) *Manager {
 	if cfg.Space == nil {
 		cfg.Space = func() (free, total uint64) { return diskBytes(cfg.Dir) }
 	}
-	m := &Manager{cfg: cfg, stores: make(map[string]*Store), failed: make(map[string]Failure), arriving: make(map[string]arrival), doubts: make(map[string]*doubt), claims: make(map[wal.GroupID]uint64), stop: make(chan struct{}),
+	m := &Manager{cfg: cfg, stores: make(map[string]*Store), failed: make(map[string]Failure), arriving: make(map[string]arrival), doubts: make(map[string]*doubt), claims: make(map[wal.GroupID]uint64),
 		errands: newErrands(), started: cfg.Now(),
 		shared: fsm.NewShared(fsm.Bounds{Flushes: flushSlots, Files: openFiles(descriptorLimit()), Unflushed: unflushed})}
+	m.ctx, m.cancel = context.WithCancel(context.Background())
 	m.space.measure, m.space.reserve, m.space.owed = cfg.Space, cfg.Reserve, m.shared.Unflushed
 	cfg.Node.SetRoom(raftnode.Room{Tight: m.tight, Entry: m.admitEntry, State: m.admitState})
 	if err := m.finishCopies(); err != nil {
 		cfg.Logger.Error("copies of replicas stay where they are", "error", err)
 	}
-	m.wg.Go(func() { m.restIdle(m.stop) }) // ends with Close
-	m.wg.Go(func() { m.maintain(m.stop) }) // ends with Close
+	m.wg.Go(func() { m.restIdle(m.ctx.Done()) }) // ends with Close
+	m.wg.Go(func() { m.maintain(m.ctx.Done()) }) // ends with Close
 	return m
 }
 
@@ -385,24 +387,19 @@ func (m *Manager) setAside(folder string) error {
 // service.
 func (m *Manager) Close() error {
 	m.mu.Lock()
-	if !m.closed {
-		m.closed = true
-		close(m.stop)
-	}
+	m.closed = true
+	m.cancel()
 	m.mu.Unlock()
 	m.wg.Wait()
 	var errs []error
 	var mu sync.Mutex // guards errs
-	var wg sync.WaitGroup
-	slots := make(chan struct{}, openParallel)
+	wg := newPool()
 	began := time.Now()
 	for _, s := range append(m.List(), m.arrivingStores()...) {
 		if s.Name() == api.ConfigStore {
 			continue
 		}
-		slots <- struct{}{}
 		wg.Go(func() { // ends with closeStore
-			defer func() { <-slots }()
 			closeMachine := (*fsm.FSM).Close
 			if time.Since(began) > flushAtClose {
 				closeMachine = (*fsm.FSM).CloseLogged

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"sync"
 
 	"github.com/quorate/quorate/internal/disk"
 	"github.com/quorate/quorate/raftnode"
@@ -114,4 +115,21 @@ func (m *Manager) list(spec Spec, s *Store, err error) (*Store, error) {
 		return nil, errors.Join(raftnode.ErrClosed, s.close())
 	}
 	return s, nil
+}
+
+// pool works on openParallel stores at once.
+type pool struct {
+	sync.WaitGroup
+	slots chan struct{}
+}
+
+func newPool() *pool { return &pool{slots: make(chan struct{}, openParallel)} }
+
+// Go waits for a slot, and runs do in the background.
+func (p *pool) Go(do func()) {
+	p.slots <- struct{}{}
+	p.WaitGroup.Go(func() { // ends with do
+		defer func() { <-p.slots }()
+		do()
+	})
 }

@@ -3,7 +3,6 @@ package stores
 import (
 	"maps"
 	"slices"
-	"sync"
 
 	"github.com/quorate/quorate/api"
 )
@@ -44,14 +43,9 @@ func (m *Manager) Follow(changed []Spec, gone []string) {
 // follow needs opening. With strays, replicas that are on the disk are opened also where none is to
 // be: they may have a vote.
 func (m *Manager) follow(changed []Spec, gone []string, strays bool) {
-	var wg sync.WaitGroup
-	slots := make(chan struct{}, openParallel)
+	wg := newPool()
 	drop := func(s *Store) {
-		slots <- struct{}{}
-		wg.Go(func() { // ends when the store is closed
-			defer func() { <-slots }()
-			m.Remove(s)
-		})
+		wg.Go(func() { m.Remove(s) }) // ends when the store is closed
 	}
 	m.mu.Lock() // first, see catchUp
 	for _, name := range gone {
@@ -154,19 +148,15 @@ func (m *Manager) catchUp(s *Store) {
 
 // openAll opens those of the stores that are not open, a bounded number at once.
 func (m *Manager) openAll(specs []Spec) {
-	var wg sync.WaitGroup
-	slots := make(chan struct{}, openParallel)
+	wg := newPool()
 	for _, spec := range specs {
 		if m.opened(spec) != nil {
 			continue
 		}
-		if isClosed(m.stop) { // nobody wants them any more
+		if m.ctx.Err() != nil { // the manager closes
 			break
 		}
-		wg.Add(1)
-		slots <- struct{}{}
-		go func() { // ends when the store is open or has failed
-			defer func() { <-slots; wg.Done() }()
+		wg.Go(func() { // ends when the store is open or has failed
 			if m.joins(spec) {
 				m.join(spec)
 				return
@@ -178,7 +168,7 @@ func (m *Manager) openAll(specs []Spec) {
 			default:
 				m.leave(s)
 			}
-		}()
+		})
 	}
 	wg.Wait()
 }
