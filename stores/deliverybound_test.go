@@ -34,7 +34,7 @@ func (w *world) take(limit int) (got []api.DeliveredEvent) {
 // takeAll fetches until there is nothing more, and returns the positions.
 func (w *world) takeAll() (positions []uint64) {
 	w.t.Helper()
-	for got := w.take(1000); len(got) > 0; got = w.enqueue(1000) {
+	for got := w.take(1000); len(got) > 0; got = w.take(1000) {
 		for i := range got {
 			positions = append(positions, got[i].Position)
 		}
@@ -45,7 +45,7 @@ func (w *world) takeAll() (positions []uint64) {
 // work fetches and acknowledges until there is nothing more, all but the stuck ones, which stay in flight.
 func (w *world) work(stuck ...uint64) {
 	w.t.Helper()
-	for got := w.take(1000); len(got) > 0; got = w.enqueue(1000) {
+	for got := w.take(1000); len(got) > 0; got = w.take(1000) {
 		var r api.SubscriptionAckRequest
 		for i := range got {
 			if !slices.Contains(stuck, got[i].Position) {

@@ -55,7 +55,7 @@ func ackUnderWay(t *testing.T) (s *Store, answer, told <-chan *api.Error, goOn f
 	x.mu.Unlock()
 	old, _ := x.find("mail")
 	ended := make(chan struct{})
-	old.take(message{do: func(*delivery, time.Time) *api.Error { return old.gone() }, fail: func(*api.Error) { close(ended) }})
+	old.enqueue(message{do: func(*delivery, time.Time) *api.Error { return old.gone() }, fail: func(*api.Error) { close(ended) }})
 	<-ended
 	tell := message{do: func(d *delivery, _ time.Time) *api.Error { next <- nil; return nil }, fail: func(err *api.Error) { next <- err }}
 	if err := x.tell("mail", tell); err != nil { // anybody who needs the subscription: another ack, or one that pushes and begins anew
