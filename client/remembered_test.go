@@ -50,6 +50,9 @@ func TestReadersOfARestoredStore(t *testing.T) {
 	if err := cl.Restore(ctx, st.Name(), backup, client.RestoreOptions{}); err != nil {
 		t.Fatal(err)
 	}
+	if n, err := first(ctx, st, client.ReadOptions{}); n != 1 || err != nil { // from here on, local reads see the whole restore too
+		t.Fatalf("the restored store begins with %d, %v", n, err)
+	}
 	before, follow := client.ReadOptions{From: 5, Incarnation: 1}, client.ReadOptions{From: 5, Follow: true}
 	for what, o := range map[string]client.ReadOptions{"a reader": {From: 5}, "a follower": follow, "a local follower": {From: 5, Follow: true, Consistency: api.Local}, "one that knows the store": before} {
 		if n, err := first(ctx, st, o); !errors.Is(err, client.ErrStoreRecreated) {

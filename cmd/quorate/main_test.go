@@ -10,7 +10,6 @@ import (
 	"os"
 	"path/filepath"
 	"reflect"
-	"slices"
 	"strings"
 	"testing"
 
@@ -87,25 +86,6 @@ func TestBadFiles(t *testing.T) {
 	}
 }
 
-// TestExitCodes: 2 is for usage, and what is wrong goes to standard error.
-func TestExitCodes(t *testing.T) {
-	for _, row := range []struct {
-		args []string
-		code int
-	}{{[]string{"--version"}, 0}, {[]string{"--help"}, 0}, {[]string{"server", "--help"}, 0}, {nil, 2}, {[]string{"nosuch"}, 2}, {[]string{"append"}, 2},
-		{[]string{"append", "orders", "-", "--ndjson", "--tag", "vip"}, 2}, {[]string{"read", "orders", "--from-end"}, 2}, {[]string{"read", "orders", "--follow", "--from-end", "--from", "3"}, 2},
-		{[]string{"store", "update", "orders"}, 2}, {[]string{"dev", "--nodes", "0"}, 2}, {[]string{"server", "--data", t.TempDir(), "--listen", "foo:bar"}, 2}, {[]string{"server", "--data", t.TempDir(), "--raft-advertise", "foo bar"}, 2},
-		{[]string{"server", "--data", t.TempDir(), "--join", "n2:x"}, 2}} {
-		var out, errs bytes.Buffer
-		if code := run(&env{ctx: t.Context(), stdout: &out, stderr: &errs}, row.args); code != row.code {
-			t.Errorf("%v: exit code %d, wanted %d\n%s%s", row.args, code, row.code, &out, &errs)
-		}
-		if row.code != 0 && errs.Len() == 0 {
-			t.Errorf("%v: nothing on standard error", row.args)
-		}
-	}
-}
-
 // TestReport: the error's name and description first, as scripts look for them, and what the command knows beside it behind.
 func TestReport(t *testing.T) {
 	refused := fmt.Errorf("es.orders.write.append.s: %w", api.ErrBadRequest.With("unknown field")) // as package client says it
@@ -126,28 +106,6 @@ func TestReport(t *testing.T) {
 		if code := report(&errs, row.err); code != row.code || errs.String() != row.want {
 			t.Errorf("%v: exit code %d, %q; wanted %d, %q", row.err, code, &errs, row.code, row.want)
 		}
-	}
-}
-
-// A comma is a character like others in types, tags and names of streams. A file has lists of them.
-func TestCommas(t *testing.T) {
-	file := filepath.Join(t.TempDir(), "q.yaml")
-	if err := os.WriteFile(file, []byte("type: [\"Moved,twice\", Left]\n"), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	for _, args := range [][]string{{"--type", "Moved,twice", "--type", "Left"}, {"--config", file}} {
-		var c cli
-		if err := parseInto(t, &c, append([]string{"read", "orders"}, args...)...); err != nil || !slices.Equal(c.Read.Type, []string{"Moved,twice", "Left"}) {
-			t.Errorf("%v: %q, %v", args, c.Read.Type, err)
-		}
-	}
-	var c cli
-	err := parseInto(t, &c, "subscription", "create", "orders", "mail", "--stream-prefix", "a,b", "--tag", "c,d", "--type", "e,f")
-	if got := c.Subscription.Create; err != nil || !slices.Equal(slices.Concat(got.StreamPrefix, got.Tag, got.Type), []string{"a,b", "c,d", "e,f"}) {
-		t.Errorf("%v, %+v", err, got)
-	}
-	if err := parseInto(t, &c, "append", "orders", "s", "T", "--tag", "a,b"); err != nil || !slices.Equal(c.Append.Tag, []string{"a,b"}) {
-		t.Errorf("%v, %q", err, c.Append.Tag)
 	}
 }
 

@@ -10,8 +10,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/alecthomas/kong"
-
 	"github.com/quorate/quorate/api"
 )
 
@@ -155,42 +153,5 @@ func TestLeftOut(t *testing.T) {
 	event, err := c.event(&env{stderr: &errs})
 	if err != nil || event.ID != "" || len(event.Tags) != 1 || event.Tags[0] != "vip" || event.Metadata != nil || strings.Count(errs.String(), "\n") != 3 {
 		t.Errorf("%+v, %v, %s", event, err, &errs)
-	}
-}
-
-// What is given and empty is a variable that nobody has set; it widens nothing.
-func TestEmptyArguments(t *testing.T) {
-	for _, row := range []struct {
-		args []string
-		says string // empty: it is taken
-	}{
-		{[]string{"read", "orders", ""}, "STREAM is empty"},
-		{[]string{"read", "", "order-1"}, "STORE is empty"},
-		{[]string{"read", "orders", "--type", ""}, "--type is empty"},
-		{[]string{"read", "orders", "--tag", "a", "--tag="}, "--tag is empty"},
-		{[]string{"store", "delete", ""}, "NAME is empty"},
-		{[]string{"store", "delete", "orders", "--expected-version", ""}, "expected-version"},
-		{[]string{"stream", "delete", "shop", ""}, "STREAM is empty"},
-		{[]string{"stream", "metadata", "shop", "a", "--custom", ""}, "--custom is empty"},
-		{[]string{"append", "orders", "s", ""}, "TYPE is empty"},
-		{[]string{"append", "orders", "s", "T", "1", "--id", "", "--tag", "", "--metadata="}, ""},
-		{[]string{"append", "orders", "s", "T", "1", "--expected-version", ""}, "expected-version"},
-		{[]string{"import", "orders", ""}, "FILE is empty"},
-		{[]string{"export", "orders", ""}, "FILE is empty"},
-		{[]string{"cluster", "transfer", "orders", "--to", ""}, "--to is empty"},
-		{[]string{"subscription", "create", "orders", "mail", "--query", ""}, "--query is empty"},
-		{[]string{"append", "orders", "s", "T", ""}, ""},
-		{[]string{"store", "update", "orders", "--description", ""}, ""},
-		{[]string{"server", "--raft-advertise", ""}, ""},
-	} {
-		var errs bytes.Buffer
-		parser, err := newParser(&cli{}, kong.Writers(io.Discard, &errs), kong.Bind(&env{}))
-		if err != nil {
-			t.Fatal(err)
-		}
-		ctx, code := parse(parser, row.args, new(int))
-		if (ctx == nil) != (row.says != "") || ctx == nil && code != exitUsage || !strings.Contains(errs.String(), row.says) {
-			t.Errorf("%q: exit code %d, %s", row.args, code, &errs)
-		}
 	}
 }

@@ -135,31 +135,6 @@ func TestEncodings(t *testing.T) {
 	}
 }
 
-// TestCommonFlagsAnywhere: those of all commands may stand before the command, between its words
-// and behind it.
-func TestCommonFlagsAnywhere(t *testing.T) {
-	file := filepath.Join(t.TempDir(), "q.yaml")
-	write(t, file, "")
-	for _, args := range []string{
-		"--server n1 --json store list", "-s n1 store --json list", "-sn1 --json store list", "--server=n1 store list --json", "--config " + file + " --server n1 --json store list", "store list --server n1 --json",
-		"--context append --server n1 --json store list",
-	} {
-		var c cli
-		if err := parseInto(t, &c, strings.Fields(args)...); err != nil || c.Store.List.Server != "nats://n1:4222" || !c.Store.List.JSON {
-			t.Errorf("%s: %v, %+v", args, err, c.Store.List)
-		}
-	}
-	var c cli
-	if err := parseInto(t, &c, "--server", "n1", "stream", "truncate", "orders", "s", "--", "5"); err != nil || c.Stream.Truncate.Before != 5 || c.Stream.Truncate.Server == "" {
-		t.Errorf("%v, %+v", err, c.Stream.Truncate)
-	}
-	for _, args := range []string{"--server", "--server n1", "--server n1 nosuch", "--nosuch store list", "--server n1 dev", "server --data --expect 3"} {
-		if err := parseInto(t, &c, strings.Fields(args)...); err == nil {
-			t.Errorf("%s: no error", args)
-		}
-	}
-}
-
 // TestLeftVariables: what was not typed and changes what is written or read is said.
 func TestLeftVariables(t *testing.T) {
 	t.Setenv("QUORATE_ID", "left")

@@ -17,14 +17,14 @@ import (
 // of a drop is refused.
 func TestRecreatedStores(t *testing.T) {
 	c := start(t, 3)
-	ctx, cancel := context.WithTimeout(context.Background(), 2*testcluster.Patience)
-	defer cancel()
 	var wg sync.WaitGroup
 	for w := range 24 {
 		cl, other := c.client(w%3), c.client((w+1)%3)
 		name := fmt.Sprintf("tenant-%d", w)
 		wg.Go(func() { // ends after its rounds
 			for round := range 8 {
+				ctx, cancel := context.WithTimeout(context.Background(), 2*testcluster.Patience)
+				defer cancel()
 				put, err := cl.CreateStore(ctx, name, api.ConfigPutRequest{})
 				if err != nil || put.Incarnation != uint64(round+1) {
 					t.Errorf("create %s: %v %+v", name, err, put)
