@@ -67,3 +67,25 @@ func TestCallersShareTheRunThatBeginsAfterThem(t *testing.T) {
 		}
 	})
 }
+
+func TestDrainAwaitsEarlierTasksAndWaitAll(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var tasks Tasks
+		first, second := tasks.Add(), tasks.Add()
+		drained, waited := make(chan error, 1), make(chan error, 1)
+		go func() { drained <- tasks.Drain(t.Context()) }()
+		go func() { waited <- tasks.Wait(t.Context()) }()
+		synctest.Wait()
+		later, last := tasks.Add(), tasks.Add()
+		for _, step := range []struct {
+			task            uint64
+			drained, waited int
+		}{{later, 0, 0}, {second, 0, 0}, {first, 1, 0}, {last, 1, 1}} {
+			tasks.Done(step.task)
+			synctest.Wait()
+			if len(drained) != step.drained || len(waited) != step.waited {
+				t.Errorf("after task %d: %d drained, %d waited", step.task, len(drained), len(waited))
+			}
+		}
+	})
+}

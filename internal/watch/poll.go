@@ -1,0 +1,27 @@
+package watch
+
+import (
+	"context"
+	"time"
+)
+
+// Poll returns when ok holds, or with the error of ctx. It is for short waits on a state that tells
+// of no change, such as the subscriptions that a NATS server knows.
+func Poll(ctx context.Context, every time.Duration, ok func() bool) error {
+	for !ok() {
+		if err := Pause(ctx, every); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// Pause returns after d, or with the error of ctx.
+func Pause(ctx context.Context, d time.Duration) error {
+	select {
+	case <-time.After(d):
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}

@@ -1,0 +1,90 @@
+package watch
+
+import (
+	"context"
+	"slices"
+	"sync"
+)
+
+// Tasks counts work that is under way. Unlike a sync.WaitGroup it may grow while it is awaited. The
+// zero value is ready for use.
+type Tasks struct {
+	mu     sync.Mutex
+	last   uint64 // number of the newest task
+	open   int
+	drains []*drain
+}
+
+type drain struct {
+	last uint64 // waits for the tasks up to this one
+	open int
+	done chan struct{}
+}
+
+// Add begins a task, and returns its number for Done. Numbers ascend.
+func (t *Tasks) Add() uint64 {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.open++
+	t.last++
+	return t.last
+}
+
+// Done ends a task.
+func (t *Tasks) Done(task uint64) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.open--
+	t.drains = slices.DeleteFunc(t.drains, func(d *drain) bool {
+		if task <= d.last {
+			if d.open--; d.open == 0 {
+				close(d.done)
+			}
+		}
+		return d.open == 0
+	})
+}
+
+// Go runs fn as a task, in the background.
+func (t *Tasks) Go(fn func()) {
+	task := t.Add()
+	go func() {
+		defer t.Done(task)
+		fn()
+	}()
+}
+
+// Idle reports whether no task is under way.
+func (t *Tasks) Idle() bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.open == 0
+}
+
+// Drain returns when the tasks that began before the call are done, or with the error of ctx.
+func (t *Tasks) Drain(ctx context.Context) error {
+	t.mu.Lock()
+	if t.open == 0 {
+		t.mu.Unlock()
+		return nil
+	}
+	d := &drain{t.last, t.open, make(chan struct{})}
+	t.drains = append(t.drains, d)
+	t.mu.Unlock()
+	select {
+	case <-d.done:
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+// Wait returns when no task is under way, or with the error of ctx.
+func (t *Tasks) Wait(ctx context.Context) error {
+	for !t.Idle() {
+		if err := t.Drain(ctx); err != nil {
+			return err
+		}
+	}
+	return nil
+}
