@@ -37,9 +37,15 @@ var arrows = map[string]struct {
 	"configsvc":            {[]string{"stores", "api", "raftnode"}, "a client of an ordinary store; raftnode for server ids and roles"},
 	"cluster":              {[]string{"configsvc", "raftnode", "api"}, "reaches peers through interfaces that natsbus provides"},
 	"overview":             {[]string{"api"}, "learns of stores, nodes and leaderships through functions"},
-	"natsbus":              {[]string{"stores", "configsvc", "cluster", "overview", "api", "raftnode", "internal/nodetls", "internal/timing"}, "raftnode for the type of a leadership only"},
+	"natsbus":              {[]string{"natsbus/server", "natsbus/peer", "natsbus/route", "natsbus/form", "natsbus/hub", "natsbus/farewell", "stores", "configsvc", "cluster", "overview", "api", "raftnode", "internal/timing"}, "joins its parts, of which none refers back; raftnode for the type of a leadership"},
+	"natsbus/server":       {[]string{"api", "configsvc", "internal/nodetls"}, "knows no store; configsvc for the type of users"},
+	"natsbus/peer":         {[]string{"natsbus/server"}, "carries questions, and knows none"},
+	"natsbus/form":         {[]string{"api", "stores", "internal/timing"}, "decodes and encodes; sends nothing"},
+	"natsbus/route":        {[]string{"natsbus/server", "natsbus/peer", "natsbus/form", "api", "raftnode"}, "knows no verb, and a replica by an interface"},
+	"natsbus/hub":          {[]string{"natsbus/server", "natsbus/form", "api", "configsvc"}, "asks the cluster as any user does"},
+	"natsbus/farewell":     {[]string{"natsbus/server", "natsbus/form", "api"}, "knows connections, and writes by an interface"},
 	"dashboard":            {[]string{"cluster", "overview", "stores", "api", "raftnode", "internal/timing"}, "reads; raftnode for the type of a leadership only"},
-	"internal/node":        {[]string{"api", "cluster", "configsvc", "dashboard", "internal/nodetls", "natsbus", "overview", "raftnode", "stores"}, "the start order: it alone knows all parts"},
+	"internal/node":        {[]string{"api", "cluster", "configsvc", "dashboard", "internal/nodetls", "natsbus", "natsbus/server", "overview", "raftnode", "stores"}, "the start order: it alone knows all parts"},
 	"recovery":             {[]string{"api", "cluster", "configsvc", "raftnode", "raftnode/wal", "stores"}, "reads and writes a stopped node's disk; nothing that runs knows it"},
 	"cmd/quorate":          {[]string{"cmd/quorate/internal/shell", "api", "client", "internal/node", "internal/nodetls", "recovery"}, "a node, or a client of one; and the disk of a stopped one"},
 	"internal/testcluster": {[]string{"api", "client"}, "tests clusters from outside"},
@@ -49,14 +55,14 @@ var arrows = map[string]struct {
 
 // outside says where a library may be imported.
 var outside = map[string][]string{
-	"github.com/nats-io/nats.go":          {"natsbus", "client", "cmd/quorate", "internal/testcluster"},
-	"github.com/nats-io/nats-server/v2":   {"natsbus"},
+	"github.com/nats-io/nats.go":          {"natsbus", "natsbus/server", "natsbus/peer", "natsbus/route", "natsbus/form", "natsbus/hub", "natsbus/farewell", "client", "cmd/quorate", "internal/testcluster"},
+	"github.com/nats-io/nats-server/v2":   {"natsbus/server", "natsbus/hub", "natsbus/farewell"},
 	"go.etcd.io/bbolt":                    {"stores/fsm", "stores/fsm/runs", "raftnode/wal"},
 	"github.com/hashicorp/raft":           {"raftnode", "raftnode/wal", "raftnode/transport", "stores/fsm"},
 	"github.com/prometheus/client_golang": {"dashboard"},
 	"github.com/alecthomas/kong":          {"cmd/quorate"},
-	"github.com/nats-io/nkeys":            {"cmd/quorate", "natsbus"},
-	"github.com/nats-io/jwt/v2":           {"cmd/quorate", "natsbus"},
+	"github.com/nats-io/nkeys":            {"cmd/quorate", "natsbus", "natsbus/server"},
+	"github.com/nats-io/jwt/v2":           {"cmd/quorate", "natsbus/server"},
 	"github.com/cloudevents/sdk-go":       nil, // tests only
 }
 

@@ -35,7 +35,7 @@ var parts = []struct {
 	{"transport between nodes", regexp.MustCompile(`quorate/raftnode/transport\.`)},
 	{"hashicorp/raft", regexp.MustCompile(`hashicorp/raft\.`)},
 	{"raftnode: notices, leadership", regexp.MustCompile(`quorate/raftnode\.`)},
-	{"requests: decode, gather, answer", regexp.MustCompile(`quorate/(natsbus|stores|api)\.`)},
+	{"requests: decode, gather, answer", regexp.MustCompile(`quorate/(natsbus(/\w+)?|stores|api)\.`)},
 	{"nats.go in the nodes", regexp.MustCompile(`nats-io/nats(\.go|%2ego)`)},
 	{"nats-server", regexp.MustCompile(`nats-io/nats-server/`)},
 	{"Go's scheduler", regexp.MustCompile(`runtime\.(schedule|findRunnable|park_m|mcall|mstart|goexit0|sysmon|gosched)`)},

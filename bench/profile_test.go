@@ -14,7 +14,7 @@ func TestWhoseTimeASampleIs(t *testing.T) {
 		{"syscall.Fdatasync github.com/quorate/quorate/raftnode/wal.(*SegmentLog).writeBatch github.com/hashicorp/raft.(*Raft).run", "log: pwrite and fdatasync"},
 		{"x github.com/quorate/quorate/stores/fsm.(*applier).append github.com/quorate/quorate/raftnode.(*groupMachine).ApplyBatch github.com/hashicorp/raft.(*Raft).runFSM", "state machine: apply"},
 		{"x go.etcd.io/bbolt.(*Tx).Commit github.com/quorate/quorate/stores/fsm.(*FSM).commit", "state files: flush to bbolt"},
-		{"x github.com/quorate/quorate/natsbus.(*writeSub).receive github.com/nats-io/nats.go.(*Conn).waitForMsgs", "requests: decode, gather, answer"},
+		{"x github.com/quorate/quorate/natsbus/route.(*subscription).receive github.com/nats-io/nats.go.(*Conn).waitForMsgs", "requests: decode, gather, answer"},
 		{"runtime.futex runtime.schedule runtime.mcall", "Go's scheduler"},
 		{"main.main", otherPart},
 	} {

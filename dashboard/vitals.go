@@ -23,7 +23,7 @@ type Vitals struct {
 
 	DiskFree, DiskSize uint64 // of the disk with the data directory
 
-	// See natsbus.Traffic.
+	// See Traffic in natsbus/server.
 	Clients, Routes, WaitingRequests int
 	Users                            map[string]int // connections of clients, by user
 	ClientBytes, WaitingBytes        int64

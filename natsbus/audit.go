@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/natsbus/server"
 )
 
 // auditEvery is how often a line says the same of a user: a backup takes thousands of requests, and
@@ -20,11 +21,10 @@ type audit struct {
 	forbidden map[string]uint64    // by user
 }
 
-// Forbidden returns how often each user was refused what it may not do, since the bus was started.
-func (b *Bus) Forbidden() map[string]uint64 {
-	b.audit.mu.Lock()
-	defer b.audit.mu.Unlock()
-	return maps.Clone(b.audit.forbidden)
+func (a *audit) refusals() map[string]uint64 {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return maps.Clone(a.forbidden)
 }
 
 // isAudited reports whether a line is written of each request: only admins may make it, or it has
@@ -35,23 +35,23 @@ func isAudited(v api.Verb) bool {
 
 // note writes down the outcome of a user's request at the node that the user has asked.
 func (a *audit) note(r *request, failed *api.Error) {
-	if r.asker == nil || r.asker == nobody {
+	if r.asker == server.NoUser {
 		return
 	}
 	forbidden := errors.Is(failed, api.ErrForbidden)
 	if v, known := api.FindVerb(r.subject); !forbidden && (!known || !isAudited(v)) {
 		return
 	}
-	key := r.asker.name + " " + r.subject.Class + " " + r.subject.Verb
+	key := r.asker.Name + " " + r.subject.Class + " " + r.subject.Verb
 	if forbidden {
-		key = r.asker.name
+		key = r.asker.Name
 	}
 	a.mu.Lock()
 	if forbidden {
 		if a.forbidden == nil {
 			a.forbidden = make(map[string]uint64)
 		}
-		a.forbidden[r.asker.name]++
+		a.forbidden[r.asker.Name]++
 	}
 	now := time.Now()
 	quiet := (forbidden || r.subject.Class == api.ClassRead) && now.Sub(a.said[key]) < auditEvery
@@ -69,7 +69,7 @@ func (a *audit) note(r *request, failed *api.Error) {
 	if failed != nil {
 		outcome = failed.Name
 	}
-	r.bus.log.Info("audit", "user", r.asker.name, "asks", r.subject.Store+"."+r.subject.Class+"."+r.subject.Verb, "name", r.subject.Name, "outcome", outcome)
+	r.at.log.Info("audit", "user", r.asker.Name, "asks", r.subject.Store+"."+r.subject.Class+"."+r.subject.Verb, "name", r.subject.Name, "outcome", outcome)
 }
 
 // maxSaid bounds what is remembered of lines.

@@ -1,21 +1,23 @@
 package natsbus
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"log/slog"
-	"strings"
-	"sync"
 	"sync/atomic"
 	"time"
-
-	"github.com/nats-io/nats-server/v2/server"
-	"github.com/nats-io/nats.go"
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/cluster"
 	"github.com/quorate/quorate/configsvc"
+	"github.com/quorate/quorate/internal/watch"
+	"github.com/quorate/quorate/natsbus/farewell"
+	"github.com/quorate/quorate/natsbus/hub"
+	"github.com/quorate/quorate/natsbus/peer"
+	"github.com/quorate/quorate/natsbus/route"
+	"github.com/quorate/quorate/natsbus/server"
 	"github.com/quorate/quorate/overview"
 	"github.com/quorate/quorate/raftnode"
 	"github.com/quorate/quorate/stores"
@@ -23,14 +25,12 @@ import (
 
 // Config is what a Bus needs.
 type Config struct {
-	Server   ServerConfig
-	ServerID string   // this member
-	Inboxes  []string // prefixes that reply subjects may begin with, beyond _INBOX; with or without a dot at the end
+	Server   server.Config
+	ServerID string // this member
 	// What Raft's probes say: whether this node reaches no majority of the cluster, and which nodes a
-	// majority misses, by server id, and since when. nil: nobody is missed.
+	// majority misses, by server id, and since when. nil: no node is missed.
 	CutOff   func() bool
 	Replaced func() map[string]time.Time
-	Now      func() time.Time
 	Logger   *slog.Logger
 }
 
@@ -44,332 +44,217 @@ type Backend struct {
 	Outbox *configsvc.Outbox
 }
 
-// Bus is a node's NATS side. Start gives a server and peers; Serve begins to answer clients.
-type Bus struct {
+// node is what the handlers of all requests share.
+type node struct {
 	cfg      Config
-	subjects api.Subjects
 	name     string
+	subjects api.Subjects
 	log      *slog.Logger
+	ctx      context.Context         // done when Close begins
+	polls    context.Context         // done when the node stops; ends waiting for news
+	work     watch.Tasks             // the node does not stop before they are done
+	backend  atomic.Pointer[Backend] // nil until Serve
 
-	embedded *embedded
-	clients  *nats.Conn // in the clients' account
-	answers  *nats.Conn // there too, with the right to publish to inboxes only: micro answers whatever reply subject a PING or INFO names
-	peers    *nats.Conn // in the account between nodes
-
-	leaves []*leaf // one for each account of the hub
-
-	backend atomic.Pointer[Backend] // nil until Serve
-	service *service
-	inboxes []string
-
-	// Whatever was sent to the server on the connection of this name before is with it.
-	clientsFlushed, peersFlushed rounds
-	// Every message that the server has given this node is handled.
-	handled rounds
-
-	together together
-
-	calls     *peerCalls
-	moves     chan struct{} // slots of write subscriptions that move here
-	lastFence atomic.Uint64
-	asked     sync.Map // questions of Ask that wait: what ends one, and its subject
-	fences    sync.Map // by number: channels that are closed when the fence has come, see gate.go
-
-	mu        sync.Mutex           // guards write subscriptions
-	writeSubs map[string]*writeSub // by store name
-	far       map[string]*writeSub // gates of stores that other nodes have
-
-	ctx       context.Context // done when Close begins; ends work in the background
-	cancel    context.CancelFunc
-	polls     context.Context // done when the node has nothing new to tell any more; ends waiting for it
-	endPolls  context.CancelFunc
-	work      work
-	farewell  farewell      // of the clients, when the node stops
-	renewals  renewals      // of connections of users
-	cohorts   cohorts       // of writes under way
-	allWrites allWrites     // whether clients' writes go by way of this node
-	slots     *shares       // bounds requests that wait on this node, beyond writes at a leader
-	memory    *shares       // bounds the bytes of writes that wait on this node
-	stopping  atomic.Bool   // subscriptions are being withdrawn
-	cutOff    atomic.Bool   // this node reaches no majority, see cutoff.go
-	drained   atomic.Bool   // requests that still come are refused
-	refused   atomic.Uint64 // requests whose reply subject is not an inbox
-
-	audit audit
-
-	// Of the service's endpoints; what write subscriptions answer is in writes.
-	reads, nearReads, writes, submits, nearSubmits tally
-
-	stopDelivery atomic.Pointer[context.CancelFunc] // of submissions; nil before Serve
-	stopWatching atomic.Pointer[context.CancelFunc] // of other nodes; the same
-	meter        meter
+	server   *server.Server
+	peers    *peer.Peers
+	routes   *route.Router
+	hub      *hub.Hub
+	farewell *farewell.Farewell
+	requests *requests
 }
 
-// Queue groups that requests are handed to. NATS makes one group of all queue subscriptions of a
-// name, whatever their subjects, so these are names that no client may use.
-const (
-	groupPrefix = "$QUORATE."
-	nodesGroup  = groupPrefix + "nodes" // of what any node can answer
-	writeGroup  = groupPrefix + "post." // and the store's name: of its write subscriptions
-)
+// Bus starts and stops a node's NATS side. Start gives a server and peers; Serve begins to reply to
+// clients.
+type Bus struct {
+	Server      *server.Server
+	Peers       *peer.Peers
+	Hub         *hub.Hub
+	Publisher   *Publisher
+	Leaderships *Leaderships
 
-// maxWaiting bounds requests that are being answered at once on a node, beyond the writes in flight
-// at leaders. One store gets half of it at most, see shares.
-const maxWaiting = 8192
-
-// maxWaitingBytes bounds the bytes of writes that are under way on a node, as they arrived. They
-// are in memory more than once while they are. Divided as the slots are.
-const maxWaitingBytes = 128 << 20
+	node        *node
+	reads       *reads
+	writes      *writes
+	config      *configurator
+	submissions *submissions
+	service     atomic.Pointer[service] // nil until Serve
+	cancel      context.CancelFunc
+	endPolls    context.CancelFunc
+}
 
 // Start starts the NATS server and connects to it.
-func Start(cfg Config) (*Bus, error) {
-	if cfg.Logger == nil {
-		cfg.Logger = slog.New(slog.DiscardHandler)
-	}
+func Start(cfg Config) (_ *Bus, err error) {
+	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
+	cfg.Server.Logger = cmp.Or(cfg.Server.Logger, cfg.Logger)
 	if cfg.CutOff == nil {
 		cfg.CutOff = func() bool { return false }
 	}
 	if cfg.Replaced == nil {
 		cfg.Replaced = func() map[string]time.Time { return nil }
 	}
-	if cfg.Now == nil {
-		cfg.Now = time.Now
-	}
-	if cfg.Server.Logger == nil {
-		cfg.Server.Logger = cfg.Logger
-	}
-	b := &Bus{
-		cfg: cfg, subjects: api.Subjects{Prefix: cfg.Server.Prefix}, name: cfg.Server.Name, log: cfg.Logger,
-		writeSubs: make(map[string]*writeSub), far: make(map[string]*writeSub), slots: newShares(maxWaiting), memory: newShares(maxWaitingBytes), moves: make(chan struct{}, moving),
-	}
-	b.ctx, b.cancel = context.WithCancel(context.Background())
-	b.polls, b.endPolls = context.WithCancel(b.ctx)
-	b.clientsFlushed = rounds{ctx: b.ctx, do: func(ctx context.Context) error { return b.clients.FlushWithContext(ctx) }}
-	b.peersFlushed = rounds{ctx: b.ctx, do: func(ctx context.Context) error { return b.peers.FlushWithContext(ctx) }}
-	b.renewals = renewals{bus: b, waiting: make(map[string][]*server.ConnInfo)}
-	b.together = together{bus: b, queues: make(map[string]*togetherQueue)}
-	b.handled = rounds{ctx: context.Background(), do: b.handle} // also while the node stops
-	var err error
-	if b.inboxes, err = inboxes(cfg.Inboxes, cfg.Server.Prefix); err != nil {
+	n := &node{cfg: cfg, name: cfg.Server.Name, subjects: api.Subjects{Prefix: cfg.Server.Prefix}, log: cfg.Logger}
+	if n.server, err = server.Start(cfg.Server); err != nil {
 		return nil, err
 	}
-	b.inboxes = append(b.inboxes, importedInbox)
-	cfg.Server.inboxes = b.inboxes
-	if b.embedded, err = startServer(cfg.Server); err != nil {
-		return nil, err
-	}
-	b.embedded.login.renew = b.renewals.add
-	if b.clients, err = b.embedded.connect(serviceUser, "quorate "+b.name, b.log, nats.DisconnectErrHandler(b.onLost), nats.ReconnectHandler(b.onFound)); err == nil {
-		b.answers, err = b.embedded.connect(answerUser, "quorate answers "+b.name, b.log)
-	}
-	if err == nil {
-		b.peers, err = b.embedded.connect(peerUser, "quorate peer "+b.name, b.log)
-	}
-	if err == nil {
-		b.calls, err = newPeerCalls(b.ctx, b.peers)
-	}
-	if err == nil {
-		err = b.serveGates()
-	}
-	if err == nil {
-		err = b.connectLeaves(&cfg.Server.Leaf)
+	b := &Bus{Server: n.server, node: n, Publisher: &Publisher{n}, Leaderships: &Leaderships{n}, config: &configurator{n}}
+	n.ctx, b.cancel = context.WithCancel(context.Background())
+	n.polls, b.endPolls = context.WithCancel(n.ctx)
+	if n.peers, err = peer.New(n.ctx, n.server, cfg.ServerID, &n.work); err == nil {
+		n.hub, err = hub.Connect(n.ctx, n.server, cfg.Server)
 	}
 	if err != nil {
 		b.Close()
-		return nil, fmt.Errorf("connect to the embedded server: %w", err)
+		return nil, err
 	}
+	b.Peers, b.Hub = n.peers, n.hub
+	n.requests = &requests{node: n, slots: route.NewShares(maxWaiting), memory: route.NewShares(maxWaitingBytes)}
+	b.submissions = newSubmissions(n, b.config)
+	b.reads = &reads{n, b.Leaderships, b.submissions}
+	b.writes = &writes{n, b.config, b.Leaderships, b.Publisher}
+	n.routes = route.New(n.ctx, route.Config{
+		Self: cfg.ServerID, Server: n.server, Peers: n.peers, Handler: b.writes, Slots: n.requests.slots, Work: &n.work, Log: n.log,
+		CutOff: cfg.CutOff, Replaced: cfg.Replaced,
+	})
+	n.farewell = farewell.New(n.ctx, n.server, n.routes, &n.work, n.log)
 	return b, nil
 }
 
-// onLost is told that the server has cut the connection on which writes come. What was on its way
-// there is lost. The write subscriptions' markers go at once: who sees a marker sees the write
-// subscription.
-func (b *Bus) onLost(_ *nats.Conn, err error) {
-	if b.ctx.Err() != nil || b.drained.Load() {
-		return
-	}
-	b.log.Error("the node's own connection to its NATS server was cut; requests that were on their way are not answered", "error", err)
-	for _, ws := range b.allWriteSubs() {
-		ws.hide()
-	}
-}
+// Questions between nodes, beyond those of package route. The texts are part of the wire.
+const (
+	askRead       = "read"       // a read that the asking node cannot answer itself
+	askReaches    = "routes"     // do your clients' writes reach the store's leader?
+	askConverged  = "settled"    // are your stores those of the configuration at a position?
+	askTransfer   = "transfer"   // transfer the leadership of a store
+	askLeaders    = "leaders"    // who leads the stores of which you have a replica?
+	askDeliver    = "deliver"    // write a submission of the asking node
+	askSubmission = "submission" // what do you know of a submission?
+)
 
-// onFound is told that the connection is back, with its subscriptions.
-func (b *Bus) onFound(*nats.Conn) {
-	for _, ws := range b.allWriteSubs() {
-		if ws.isSubscribed() {
-			ws.stand()
-		}
-	}
-}
-
-// ClientURL returns where clients connect.
-func (b *Bus) ClientURL() string { return b.embedded.server.ClientURL() }
-
-// RouteAddr returns the address of the route listener, with the port that was chosen.
-func (b *Bus) RouteAddr() string { return b.embedded.server.ClusterAddr().String() }
-
-// Serve begins to answer requests. Leaderships that were told before get their write subscriptions
-// now.
+// Serve begins to reply to requests.
 func (b *Bus) Serve(backend Backend) error {
-	b.backend.Store(&backend)
-	if err := b.servePeers(); err != nil {
+	n := b.node
+	n.backend.Store(&backend)
+	err := errors.Join(
+		n.peers.Handle(askRead, b.reads.onForwarded),
+		peer.OnConfirm(n.peers, askReaches, laterAfter, orLater(b.config.onReaches)),
+		peer.OnConfirm(n.peers, askConverged, laterAfter, orLater(b.config.onConverged)),
+		n.peers.Answer(askTransfer, b.Leaderships.onTransfer),
+		n.peers.Answer(askLeaders, func([]byte) (any, error) { return b.Leaderships.ownLeaders(), nil }),
+		n.peers.Answer(askDeliver, b.submissions.onDeliver),
+		n.peers.Answer(askSubmission, b.submissions.onSubmission),
+		n.routes.Serve(backend.Directory, backend.Config),
+	)
+	if err != nil {
 		return fmt.Errorf("serve peers: %w", err)
 	}
-	b.lookForMissing()
 	for _, s := range backend.Stores.List() {
-		b.lead(s, s.Leadership) // asked while nobody tells the write subscription of a newer one
+		b.OnArrived(s)
 	}
-	service, err := b.startService(backend.Directory.ClusterID())
+	service, err := startService(n, backend.Directory.ClusterID(), b.reads.onRead, b.writes.onCopy, b.submissions.onSubmit)
 	if err != nil {
 		return err
 	}
-	b.service = service
-	b.work.start(b.watchReach) // ends when the bus drains or closes
-	watching, end := context.WithCancel(b.ctx)
-	b.stopWatching.Store(&end)
-	b.work.start(func() { b.watchNodes(watching) }) // the same
-	delivering, stop := context.WithCancel(b.ctx)
-	b.stopDelivery.Store(&stop)
-	b.work.start(func() { backend.Outbox.Run(delivering, b.deliver) }) // ends when the bus drains or closes
-	if err := errors.Join(b.clients.FlushTimeout(startTimeout), b.answers.FlushTimeout(startTimeout)); err != nil {
-		return err
-	}
-	if err := b.serveNear(); err != nil { // the server knows the subscription by now
-		return err
-	}
-	return b.serveLeaves()
+	b.service.Store(service)
+	n.work.Go(b.submissions.run)
+	return n.hub.Serve(n.ctx, len(backend.Directory.Members()))
 }
 
-// spawn runs fn in the background unless too much is under way already; the request is then
-// answered overloaded.
-func (b *Bus) spawn(r *request, fn func()) {
-	store := b.shareOf(r)
-	if used, ok := b.slots.take(store, 1); !ok {
-		r.giveUp(b.noSlot(r.subject.Store, used))
-		return
-	}
-	b.work.start(func() { // ends with the request, which its own time limit bounds
-		defer b.slots.give(store, 1)
-		fn()
+func storeOf(s *stores.Store) route.Store {
+	return route.Store{Name: s.Name(), Incarnation: s.Spec().Incarnation}
+}
+
+// OnLeadership is told of every change of a store's leadership on this node. Before Serve it does
+// nothing; Serve catches up.
+func (b *Bus) OnLeadership(s *stores.Store, view raftnode.Leadership) {
+	b.node.routes.Lead(storeOf(s), s, func() raftnode.Leadership { return view })
+}
+
+// OnArrived is told of a store whose replica was copied to this node and answers from now on.
+func (b *Bus) OnArrived(s *stores.Store) { b.node.routes.Lead(storeOf(s), s, s.Leadership) }
+
+// OnClosing is told that the store is about to be closed here.
+func (b *Bus) OnClosing(s *stores.Store, dropped bool) { b.node.routes.Closing(s.Name(), s, dropped) }
+
+var errStopping = errors.New("the node is stopping")
+
+// OnQuestion has this node answer a question of others. An answer may wait for news until ctx is
+// done, and is then dropped: the node stops, and must not be asked again at once.
+func (b *Bus) OnQuestion(what string, answer func(ctx context.Context, question []byte) (any, error)) error {
+	return b.Peers.Answer(what, func(question []byte) (any, error) {
+		v, err := answer(b.node.polls, question)
+		if b.node.polls.Err() != nil {
+			err = errStopping
+		}
+		return v, err
 	})
 }
 
-// noSlot refuses a request of a store that has as many waiting as it may.
-func (b *Bus) noSlot(store string, used int) *api.Error {
-	return api.ErrOverloaded.With("node %s has %d requests of store %s under way, as many as there is room for all other stores; retry, or reach another node", b.name, used, store)
+// Ask asks another node what it answers by OnQuestion.
+func (b *Bus) Ask(ctx context.Context, serverID, what string, question []byte) ([]byte, error) {
+	return b.Peers.Ask(ctx, serverID, what, question)
 }
 
-// Publish sends v as JSON to all clients who listen.
-func (b *Bus) Publish(subject string, v any) {
-	raw, err := api.Marshal(v)
-	if err == nil {
-		err = b.clients.Publish(subject, raw)
-		b.tellHubs(&nats.Msg{Subject: subject, Data: raw})
+// ClientURL returns where clients connect.
+func (b *Bus) ClientURL() string { return b.Server.NATS.ClientURL() }
+
+// RequireUsers has the cluster write down that clients need a user, unless it has decided about that.
+// It returns once there is a decision, or ctx is done.
+func (b *Bus) RequireUsers(ctx context.Context) error { return b.config.requireUsers(ctx) }
+
+// Meters returns what the node has replied to clients.
+func (b *Bus) Meters() Meters { return b.node.requests.meter.snapshot() }
+
+// Forbidden returns how often each user was refused what it may not do.
+func (b *Bus) Forbidden() map[string]uint64 { return b.node.requests.audit.refusals() }
+
+// Traffic returns what waits in the server. It may be called once Serve has returned.
+func (b *Bus) Traffic() server.Traffic {
+	subs := b.node.routes.Subscriptions()
+	for _, e := range b.service.Load().endpoints {
+		subs = append(subs, e.sub)
 	}
-	if err != nil {
-		b.log.Warn("publish", "subject", subject, "error", err)
-	}
+	return b.Server.Traffic(subs)
 }
 
-// StopServing withdraws every subscription of clients' requests and waits until those that arrived
-// are answered, or ctx is done. Leaderships should have been handed over: what comes meanwhile is
-// then forwarded.
+// StopServing sends the clients to other nodes, withdraws every subscription to requests, and waits
+// until those that have arrived are replied to, or ctx is done. Transfer the leaderships first.
 func (b *Bus) StopServing(ctx context.Context) error {
-	b.leaveHub(ctx)
-	b.awaitMoved(ctx)
-	b.part(ctx)
-	b.stopping.Store(true)
-	if end := b.stopWatching.Load(); end != nil {
-		(*end)()
-	}
-	b.stopNear() // first: what is asked from here on goes to other nodes
+	n := b.node
+	n.hub.Withdraw(ctx)
+	n.routes.AwaitRelieved(ctx)
 	var errs []error
-	if b.service != nil {
-		errs = append(errs, b.service.stop())
-		b.endDelivery(ctx)
+	if service := b.service.Load(); service != nil {
+		defer n.routes.AwaitSent(ctx)
+		n.farewell.Part(ctx, b.endWaits)
+		errs = append(errs, service.stop())
+		b.submissions.stop(ctx)
 	}
-	for _, ws := range b.allWriteSubs() {
-		ws.close()
-	}
-	errs = append(errs, b.flush(ctx)) // from here on the server sends us no more requests
+	n.routes.Stop()
+	errs = append(errs, n.server.Flush(ctx)) // from here on the server sends us no more requests
 	b.endWaits()
-	if err := b.work.wait(ctx); err != nil {
+	if err := n.work.Wait(ctx); err != nil {
 		errs = append(errs, fmt.Errorf("requests are still under way: %w", err))
 	}
-	b.drained.Store(true)
-	errs = append(errs, b.flush(ctx)) // the answers are with the server
-	errs = append(errs, b.answerHub(ctx))
-	return errors.Join(errs...)
+	n.requests.drained.Store(true)
+	return errors.Join(append(errs, n.server.Flush(ctx), n.hub.Flush(ctx))...)
 }
 
 // endWaits ends waiting for events, and for news of the cluster, before its time.
 func (b *Bus) endWaits() {
 	b.endPolls()
-	if be := b.backend.Load(); be != nil {
+	if be := b.node.backend.Load(); be != nil {
 		for _, s := range be.Stores.List() {
 			s.EndWaits()
 		}
 	}
 }
 
-func (b *Bus) allWriteSubs() []*writeSub {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	posts := make([]*writeSub, 0, len(b.writeSubs))
-	for _, ws := range b.writeSubs {
-		posts = append(posts, ws)
-	}
-	return posts
-}
-
 // Close ends connections and server. It waits for what runs in the background.
 func (b *Bus) Close() {
-	b.drained.Store(true)
+	if b.node.requests != nil {
+		b.node.requests.drained.Store(true)
+	}
 	b.cancel()
-	b.work.wait(context.Background())
-	for _, nc := range b.ownConns() {
-		if nc != nil {
-			nc.Close()
-		}
-	}
-	b.embedded.shutdown()
-}
-
-// leading names the stores this node serves as leader.
-func (b *Bus) leading() []string {
-	led := []string{}
-	if be := b.backend.Load(); be != nil {
-		for _, s := range be.Stores.List() {
-			if s.Leadership().Role == raftnode.Serving {
-				led = append(led, s.Name())
-			}
-		}
-	}
-	return led
-}
-
-// inboxes returns what reply subjects may begin with: whole tokens, with the dot behind them.
-func inboxes(more []string, prefix string) ([]string, error) {
-	all := []string{"_INBOX."}
-	for _, inbox := range more {
-		inbox = strings.TrimSuffix(inbox, ".") + "."
-		if strings.HasPrefix(inbox, ".") || strings.Contains(inbox, "..") || strings.ContainsAny(inbox, "*> \t\r\n") || strings.HasPrefix(inbox, "$") ||
-			strings.HasPrefix(inbox, prefix+".") || strings.HasPrefix(prefix+".", inbox) { // above it is as bad as below: a reply to acme.es.orders.event.a would be taken for an event
-			return nil, fmt.Errorf("--inbox-prefix %q is no prefix for replies; give what your clients' inboxes begin with, as in _INBOX_acme: tokens without wildcards, neither under %s nor above it, and not beginning with $", strings.TrimSuffix(inbox, "."), prefix)
-		}
-		all = append(all, inbox)
-	}
-	return all, nil
-}
-
-// isInbox reports whether a reply may be sent to the subject. The service may publish anywhere; its
-// callers may not, so it must not write where a caller tells it to.
-func (b *Bus) isInbox(reply string) bool {
-	for _, prefix := range b.inboxes {
-		if rest, ok := strings.CutPrefix(reply, prefix); ok && rest != "" && !strings.ContainsAny(rest, "*> \t\r\n") {
-			return true
-		}
-	}
-	return false
+	b.node.work.Wait(context.Background())
+	b.Server.Close()
 }

@@ -8,36 +8,36 @@ import (
 )
 
 // configReads are the verbs of reads of the configuration, and how each is answered.
-var configReads = map[string]func(*Bus, *request){
+var configReads = map[string]func(*reads, *request){
 	"get": configRead((*configsvc.Service).Get, nil),
-	"list": func(b *Bus, r *request) {
+	"list": func(rs *reads, r *request) {
 		configRead(nameless(func(s *configsvc.Service, ctx context.Context, q api.ConfigListRequest) (*api.ConfigListResponse, *api.Error) {
 			if err := checkPage(q.Limit); err != nil {
 				return nil, err
 			}
 			v, err := s.List(ctx, q.ReadOptions)
 			if err == nil {
-				v.Stores, v.Next = pageOf(r.asker.seen(v.Stores), nameOfRecord, q.After, q.Limit)
+				v.Stores, v.Next = pageOf(r.asker.Seen(v.Stores), nameOfRecord, q.After, q.Limit)
 			}
 			return v, err
-		}), nil)(b, r)
+		}), nil)(rs, r)
 	},
 	"history": configRead((*configsvc.Service).History, nil),
 	"changes": configRead(nameless((*configsvc.Service).Changes), func(q *api.ConfigChangesRequest) int { return q.WaitMS }),
-	"submission": func(b *Bus, r *request) {
+	"submission": func(rs *reads, r *request) {
 		configRead(func(_ *configsvc.Service, ctx context.Context, id string, _ struct{}) (*api.SubmissionResponse, *api.Error) {
-			return b.submission(ctx, id)
-		}, nil)(b, r)
+			return rs.submissions.submission(ctx, id)
+		}, nil)(rs, r)
 	},
 	"users": configRead(nameless(users), nil),
-	"whoami": func(b *Bus, r *request) {
+	"whoami": func(rs *reads, r *request) {
 		if r.decode(new(struct{})) && r.noName() {
-			r.answer(r.whoami(), nil)
+			r.reply(r.whoami(), nil)
 		}
 	},
 }
 
-func (b *Bus) readConfig(r *request) {
+func (rs *reads) readConfig(r *request) {
 	read, ok := configReads[r.subject.Verb]
 	if !ok {
 		r.fail(api.UnknownVerb(r.subject))
@@ -46,13 +46,13 @@ func (b *Bus) readConfig(r *request) {
 	if verb, _ := api.FindVerb(r.subject); verb.Name == "" && !r.noName() {
 		return
 	}
-	read(b, r)
+	read(rs, r)
 }
 
 // configRead answers a verb. waitMS is how long the request asks to wait; it is nil for a verb that
 // cannot wait.
-func configRead[Q, V any](read func(*configsvc.Service, context.Context, string, Q) (V, *api.Error), waitMS func(*Q) int) func(*Bus, *request) {
-	return func(b *Bus, r *request) {
+func configRead[Q, V any](read func(*configsvc.Service, context.Context, string, Q) (V, *api.Error), waitMS func(*Q) int) func(*reads, *request) {
+	return func(rs *reads, r *request) {
 		var q Q
 		if !r.decode(&q) {
 			return
@@ -61,10 +61,10 @@ func configRead[Q, V any](read func(*configsvc.Service, context.Context, string,
 		if waitMS != nil {
 			wait = func() int { return waitMS(&q) }
 		}
-		ctx, cancel := context.WithTimeout(b.ctx, readLimit(wait))
+		ctx, cancel := context.WithTimeout(rs.ctx, readLimit(wait))
 		defer cancel()
-		v, err := read(b.backend.Load().Config, ctx, r.subject.Name, q)
-		r.answer(v, err)
+		v, err := read(rs.backend.Load().Config, ctx, r.subject.Name, q)
+		r.reply(v, err)
 	}
 }
 

@@ -2,16 +2,16 @@ package natsbus
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
 	"sync"
 	"time"
 
-	"github.com/nats-io/nats.go"
-
+	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/configsvc"
+	"github.com/quorate/quorate/natsbus/peer"
+	"github.com/quorate/quorate/natsbus/route"
 	"github.com/quorate/quorate/raftnode"
 	"github.com/quorate/quorate/stores"
 )
@@ -22,129 +22,75 @@ import (
 // and until a majority has closed the old store that one goes on: it acknowledges what is gone a
 // moment later. A node closes the old store before it opens the new one, so as soon as the new one
 // has a leader, or a majority says that it is where the drop is, nothing is acknowledged by the old
-// one any more, whoever else still has it. The rest are asked so that requests that come by them
+// one any more, even where it is still open. The rest are asked so that requests that come by them
 // are answered well.
 
 // Time limits of these questions.
 const (
 	laterAfter = 1 * time.Second // a node that is asked says by then that it takes longer
-	silentFor  = 2 * time.Second // who has said nothing by then hangs, and is left out
-	slowFor    = 4 * time.Second // who has only said that it takes longer is left out then; a client gives up after five
+	silentFor  = 2 * time.Second // a node that has said nothing by then hangs, and is left out
+	slowFor    = 4 * time.Second // any node is left out then; a client gives up after five
 )
 
-// Answers to them. Any other says why the node will not get there.
-const (
-	answerYes   = "yes"
-	answerLater = "later"
-)
-
-// storeQuestion is about a store since an incarnation of its name: what came before is another
-// store.
-type storeQuestion struct {
-	Store       string `json:"store"`
-	Incarnation uint64 `json:"incarnation"`
-}
-
-func about(s replicaView) storeQuestion { return storeQuestion{s.Name(), s.Spec().Incarnation} }
-
-// settledQuestion asks whether the node has opened and closed its stores as the configuration says
+// convergedQuestion asks whether the node has opened and closed its stores as the configuration says
 // at a position.
-type settledQuestion struct {
+type convergedQuestion struct {
 	Position uint64 `json:"position"`
 }
 
-// answering makes a handler of fn, which returns once the answer is yes, or why it will not be.
-func answering[Q any](b *Bus, fn func(ctx context.Context, q Q) error) func(*nats.Msg) {
-	return func(m *nats.Msg) {
-		ctx, cancel := context.WithTimeout(b.ctx, laterAfter)
-		defer cancel()
-		var q Q
-		err := json.Unmarshal(m.Data, &q)
-		if err == nil {
-			err = fn(ctx, q)
+// errLater answers that it takes longer. Any other refusal says why the node will not get there.
+const errLater = peer.Refusal("later")
+
+// orLater answers errLater when await has not returned in time.
+func orLater[Q any](await func(context.Context, Q) error) func(context.Context, Q) error {
+	return func(ctx context.Context, q Q) error {
+		err := await(ctx, q)
+		if err != nil && ctx.Err() != nil {
+			return errLater
 		}
-		answer := answerYes
-		switch {
-		case err != nil && ctx.Err() != nil:
-			answer = answerLater
-		case err != nil:
-			answer = err.Error()
-		}
-		m.Respond([]byte(answer))
+		return err
 	}
 }
 
-// askOthers asks the other members that are up, side by side, until each has said yes or is left
-// out: it cannot be reached, is silent for silentFor, needs longer than slowFor, or says why it
-// cannot. It returns the server ids of those that have said yes.
-func (b *Bus) askOthers(ctx context.Context, what string, question any) (yes []string) {
-	raw, err := json.Marshal(question)
-	if err != nil {
-		b.log.Error("a question to the other nodes", "error", err)
-		return nil
-	}
-	ctx, cancel := context.WithTimeout(ctx, slowFor)
-	defer cancel()
-	var (
-		wg sync.WaitGroup
-		mu sync.Mutex // guards yes
-	)
-	members, _ := b.backend.Load().Directory.Nodes()
-	for _, member := range members {
-		if !member.Up || member.ServerID == b.cfg.ServerID {
-			continue
+// awaitNodes asks the nodes until each has said yes or is left out: it is gone, is silent for
+// silentFor, needs longer than slowFor, or says why it cannot. It returns those that have said yes.
+func (co *configurator) awaitNodes(ctx context.Context, nodes []string, what string, question any) []string {
+	return peer.Each(ctx, nodes, slowFor, func(ctx context.Context, id string) (err error) {
+		for err = errLater; err == errLater; {
+			try, cancel := context.WithTimeout(ctx, silentFor)
+			err = co.peers.Confirm(try, id, what, question)
+			cancel()
 		}
-		wg.Go(func() { // ends with ctx at the latest
-			if err := b.askUntil(ctx, nodeSubject(member.ServerID, what), raw); err != nil {
-				b.log.Info("a node is not waited for", "node", member.Name, "question", what, "error", err)
-				return
-			}
-			mu.Lock()
-			yes = append(yes, member.ServerID)
-			mu.Unlock()
-		})
-	}
-	wg.Wait()
-	return yes
+		if err != nil {
+			co.log.Info("a node is not waited for", "node", raftnode.ServerName(id), "question", what, "error", err)
+		}
+		return err
+	})
 }
 
-// askUntil asks until the answer is not "later".
-func (b *Bus) askUntil(ctx context.Context, subject string, question []byte) error {
-	for {
-		try, cancel := context.WithTimeout(ctx, silentFor)
-		m, err := b.peers.RequestWithContext(try, subject, question)
-		cancel()
-		switch {
-		case err != nil:
-			return err
-		case string(m.Data) == answerYes:
-			return nil
-		case string(m.Data) != answerLater:
-			return errors.New(string(m.Data))
-		}
+// awaitServing returns the leader of the store, once writes of this node's clients reach it.
+func (co *configurator) awaitServing(ctx context.Context, store route.Store) (leader string, err error) {
+	s, err := co.backend.Load().Stores.Wait(ctx, store.Name, store.Incarnation)
+	if err == nil {
+		s.WaitLeadership(ctx, func(l raftnode.Leadership) bool { return l.Leader != "" })
+	} else if !errors.Is(err, stores.ErrElsewhere) {
+		return "", err
 	}
+	return co.routes.AwaitOwner(ctx, store)
 }
 
 // carriedOut returns the ids of the nodes that have done what the configuration says at the position.
 // Nodes that are slow are left out.
-func (b *Bus) carriedOut(ctx context.Context, position uint64) []string {
-	own, cancel := context.WithTimeout(ctx, slowFor)
-	defer cancel()
-	others := make(chan []string, 1)
-	go func() { others <- b.askOthers(own, subjectSettled, settledQuestion{position}) }() // ends with own
-	var done []string
-	if b.backend.Load().Config.Settled(own, position) == nil {
-		done = append(done, b.cfg.ServerID)
-	}
-	return append(done, <-others...)
+func (co *configurator) carriedOut(ctx context.Context, position uint64) []string {
+	return co.awaitNodes(ctx, append(co.others(), co.cfg.ServerID), askConverged, convergedQuestion{position})
 }
 
-// settled returns once the nodes have opened and closed their stores as the configuration says at the
+// awaitDropped returns once the nodes have opened and closed their stores as the configuration says at the
 // position, unless they are left out, but a majority of those that had a replica of each store that
 // was deleted. It returns the place of a store of which a majority has not.
-func (b *Bus) settled(ctx context.Context, res *configsvc.Result) (late int, _ error) {
-	done := b.carriedOut(ctx, res.Position)
-	roster := b.backend.Load().Config.Roster()
+func (co *configurator) awaitDropped(ctx context.Context, res *configsvc.Result) (late int, _ error) {
+	done := co.carriedOut(ctx, res.Position)
+	roster := co.backend.Load().Config.Roster()
 	for i, c := range res.Changes {
 		if c.Kind != configsvc.Deleted {
 			continue
@@ -162,119 +108,70 @@ func (b *Bus) settled(ctx context.Context, res *configsvc.Result) (late int, _ e
 	return 0, nil
 }
 
-func (b *Bus) onSettled(ctx context.Context, q settledQuestion) error {
-	if err := b.backend.Load().Config.Settled(ctx, q.Position); err != nil { // returned as it is, nil would be an error: it has a type
+func (co *configurator) onConverged(ctx context.Context, q convergedQuestion) error {
+	if err := co.backend.Load().Config.Settled(ctx, q.Position); err != nil { // returned as it is, nil would be an error: it has a type
 		return err
 	}
 	return nil
 }
 
-// onRoutes answers once this node's server knows the write subscription of the store's leader.
-func (b *Bus) onRoutes(ctx context.Context, q storeQuestion) error {
-	_, err := b.awaitServing(ctx, q)
+// onReaches answers once this node's server knows the write subscription of the store's leader.
+func (co *configurator) onReaches(ctx context.Context, q route.Store) error {
+	_, err := co.awaitServing(ctx, q)
 	return err
 }
 
-// awaitServing returns the leader of the store, once it serves and this node can route requests to
-// it.
-func (b *Bus) awaitServing(ctx context.Context, q storeQuestion) (leader string, err error) {
-	for {
-		s, err := b.backend.Load().Stores.Wait(ctx, q.Store, q.Incarnation)
-		if errors.Is(err, stores.ErrElsewhere) {
-			if ws := b.writeSub(q.Store); ws != nil && ws.store.Spec().Incarnation < q.Incarnation {
-				b.forget(ws) // that of a dropped store lingers, and must take nothing for this one
-			}
-			if leader := b.servingElsewhere(ctx, q); leader != "" {
-				return leader, nil
-			}
-			if err := waitTick(ctx); err != nil {
-				return "", err
-			}
+// followAtOnce bounds the stores of one transaction that are waited for side by side.
+const followAtOnce = 16
+
+// followed returns once the stores that were changed are as the configuration says: those that are
+// deleted acknowledge nothing any more, the others have a leader, whose name it returns. late says
+// which of them is not there yet.
+func (co *configurator) followed(ctx context.Context, res *configsvc.Result) (leaders []string, late *api.Error) {
+	leaders = make([]string, len(res.Changes))
+	drops := false
+	var wg sync.WaitGroup
+	var mu sync.Mutex // guards late
+	slots := make(chan struct{}, followAtOnce)
+	for i, c := range res.Changes {
+		if c.Kind == configsvc.Deleted {
+			drops = true
 			continue
 		}
-		if err != nil {
-			return "", err
-		}
-		view, err := s.WaitLeadership(ctx, func(l raftnode.Leadership) bool { return l.Leader != "" })
-		if err != nil && !s.IsClosing() { // else another one may come
-			return "", err
-		}
-		// The store's write subscription has replaced that of an older store here, and there is
-		// none but the leader's: a node that stood in has left. The leader is asked last. What it
-		// has subscribed to before it says yes, this node's server knows when the answer is here.
-		ws := b.writeSub(q.Store)
-		if err == nil && ws != nil && ws.store == s && b.reaches(q.Store) &&
-			(view.Leader == b.cfg.ServerID || !ws.isSubscribed()) && b.leaderServesAlone(ctx, view, q) {
-			return view.Leader, nil
-		}
-		if err := waitTick(ctx); err != nil {
-			return "", err
-		}
+		slots <- struct{}{}
+		wg.Go(func() { // ends with ctx at the latest
+			defer func() { <-slots }()
+			leader, err := co.opened(ctx, c)
+			leaders[i] = leader
+			if err != nil {
+				mu.Lock()
+				defer mu.Unlock()
+				late = err
+			}
+		})
 	}
-}
-
-// waitTick waits for a moment: the server does not tell when interest arrives.
-func waitTick(ctx context.Context) error {
-	timer := time.NewTimer(10 * time.Millisecond)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
-}
-
-// servingElsewhere returns the leader of a store of which this node has no replica, once it serves
-// and this node can route requests to it; else "".
-func (b *Bus) servingElsewhere(ctx context.Context, q storeQuestion) (leader string) {
-	if !b.reaches(q.Store) {
-		return ""
-	}
-	for _, id := range b.storeNodes(q.Store) {
-		if id != b.cfg.ServerID && b.embedded.peers.Interest(nodeSubject(id, subjectHolds)) > 0 && b.askServesAlone(ctx, id, q) {
-			return id
+	if drops {
+		if i, err := co.awaitDropped(ctx, res); err != nil {
+			c := res.Changes[i]
+			mu.Lock()
+			late = api.ErrTimeout.With("store %s is dropped (version %d), but %v; until a majority has, it may take writes, which are gone with it", c.Store, c.Version, err)
+			mu.Unlock()
 		}
 	}
-	return ""
+	wg.Wait()
+	return leaders, late
 }
 
-func (b *Bus) leaderServesAlone(ctx context.Context, view raftnode.Leadership, q storeQuestion) bool {
-	if view.Leader == b.cfg.ServerID {
-		return b.servesAlone(q)
-	}
-	return b.askServesAlone(ctx, view.Leader, q)
-}
-
-// servesAlone reports whether this node serves the store and has its only write subscription.
-func (b *Bus) servesAlone(q storeQuestion) bool {
-	ws := b.writeSub(q.Store)
-	return ws != nil && ws.store.Spec().Incarnation >= q.Incarnation && ws.isAlone()
-}
-
-func (b *Bus) onHolds(m *nats.Msg) {
-	var q storeQuestion
-	answer := "no"
-	if json.Unmarshal(m.Data, &q) == nil && b.servesAlone(q) {
-		answer = answerYes
-	}
-	m.Respond([]byte(answer))
-}
-
-// askServesAlone reports whether the node says that it serves the store and has its write
-// subscription.
-func (b *Bus) askServesAlone(ctx context.Context, serverID string, q storeQuestion) bool {
-	if b.knowsMany(serverID) {
-		ctx, cancel := context.WithTimeout(ctx, askTimeout)
-		defer cancel()
-		return b.together.ask(ctx, serverID, subjectHolds, moveQuestion{storeQuestion: q}) == nil
-	}
-	raw, err := json.Marshal(q)
+// opened returns the name of the leader of a store that was created or changed, once it serves. A
+// created one can be reached from every node then.
+func (co *configurator) opened(ctx context.Context, c api.ChangedStore) (leader string, late *api.Error) {
+	q := route.Store{Name: c.Store, Incarnation: c.Incarnation}
+	id, err := co.awaitServing(ctx, q) // of an older store too: an earlier try of this request may have created it, and its answer was lost
 	if err != nil {
-		return false
+		return "", api.ErrTimeout.With("the record of store %s is written (version %d), but no leader serves the store yet: %v; it will be there shortly", c.Store, c.Version, err)
 	}
-	ctx, cancel := context.WithTimeout(ctx, askTimeout)
-	defer cancel()
-	m, err := b.peers.RequestWithContext(ctx, nodeSubject(serverID, subjectHolds), raw)
-	return err == nil && string(m.Data) == answerYes
+	if c.Kind == configsvc.Created {
+		co.awaitNodes(ctx, co.others(), askReaches, q)
+	}
+	return raftnode.ServerName(id), nil
 }

@@ -1,17 +1,20 @@
-// Package natsbus is the NATS side of a node: the embedded server, the subjects that the node
-// answers, and the events that it publishes. A [Bus] holds all of it.
+// Package natsbus is the NATS side of a node. This package knows what requests mean, and who
+// carries them out. Its parts know nothing of it:
 //
-// Writes find a store's leader because the leader subscribes to the store's write subjects. Reads
-// go to any node.
+//	server     the embedded NATS server, and who may connect
+//	peer       one node asks another
+//	route      the way that a store's writes take to its leader
+//	form       the forms of an append
+//	hub        clients of another NATS system
+//	farewell   ends clients' connections without a loss, as when the node stops
 //
-//	es.orders.write.append.x ─► writesub.go ─► append.go ─► writequeue.go ─► stores.Store ─► reply
-//	                                                            └─ another node leads ─► forward.go
-//	es.orders.read.…         ─► read.go, on the node that the client is connected to
-//	es.nosuch.write.…        ─► noresponder.go, on any node: there is no such store, or no leader
+// [Bus] starts and stops them. A request goes through them like this:
 //
-// When the leadership moves, handover.go moves the subscription, and gate.go keeps each client's
-// writes in their order meanwhile. DESIGN.md has the reasons.
+//	es.orders.write.…    server ─► route ─► write.go ─► form ─► route's queue ─► stores.Store
+//	es.orders.read.…     server ─► service.go ─► read.go, at the client's own node
+//	es.config.write.…    as a write, to configwrite.go or userwrite.go
+//	es.cluster.write.…   server ─► service.go ─► clusterwrite.go, at any node
+//	es.nosuch.write.…    server ─► service.go ─► unclaimed.go, at any node
 //
-// The invariant: every request is answered once, by the node that decided it, and only to an
-// inbox.
+// The promise: every request is admitted and replied to once (request.go), and only to an inbox.
 package natsbus

@@ -8,33 +8,31 @@ import (
 	"sync"
 	"time"
 
-	"github.com/nats-io/nats.go"
-
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/cluster"
+	"github.com/quorate/quorate/internal/watch"
+	"github.com/quorate/quorate/natsbus/peer"
 	"github.com/quorate/quorate/stores"
 )
 
+// Leaderships tells who leads what, and transfers leaderships.
+type Leaderships struct{ *node }
+
 // Leaders says who leads what, as the overview has it. While that has no new copy here, nodes are
 // asked.
-func (b *Bus) Leaders(ctx context.Context, r api.LeadersRequest) *api.LeadersResponse {
-	if o := b.backend.Load().Overview; o != nil {
+func (ls *Leaderships) Leaders(ctx context.Context, r api.LeadersRequest) *api.LeadersResponse {
+	if o := ls.backend.Load().Overview; o != nil {
 		poll, cancel := context.WithCancel(ctx)
 		defer cancel()
-		defer context.AfterFunc(b.polls, cancel)()
+		defer context.AfterFunc(ls.polls, cancel)()
 		if res, fresh := o.Leaders(poll, r); fresh {
 			return res
 		}
 	}
 	if r.WaitMS > 0 && r.After != nil { // who follows asks again and again
-		pause := time.NewTimer(surveyEvery)
-		defer pause.Stop()
-		select {
-		case <-pause.C:
-		case <-ctx.Done():
-		}
+		watch.Pause(ctx, surveyEvery)
 	}
-	return b.backend.Load().Directory.Leaders(b.Survey(ctx))
+	return ls.backend.Load().Directory.Leaders(ls.Survey(ctx))
 }
 
 // surveyEvery lies between two answers to one who follows who leads what, while no node watches the
@@ -43,9 +41,9 @@ const surveyEvery = time.Second
 
 // Survey says who leads what without the overview. This node knows it of the stores that it has a
 // replica of; for the others it asks the nodes that have one, and takes the newest term.
-func (b *Bus) Survey(ctx context.Context) []api.StoreLeader {
-	be := b.backend.Load()
-	own := b.ownLeaders()
+func (ls *Leaderships) Survey(ctx context.Context) []api.StoreLeader {
+	be := ls.backend.Load()
+	own := ls.ownLeaders()
 	known := make(map[string]*api.StoreLeader, len(own))
 	for i := range own {
 		known[own[i].Store] = &own[i]
@@ -57,7 +55,7 @@ func (b *Bus) Survey(ctx context.Context) []api.StoreLeader {
 		}
 	}
 	if len(missing) > 0 {
-		for _, l := range b.askLeaders(ctx) {
+		for _, l := range ls.askLeaders(ctx) {
 			if have := known[l.Store]; have == nil || l.Term > have.Term {
 				known[l.Store] = &l
 			}
@@ -77,8 +75,8 @@ func (b *Bus) Survey(ctx context.Context) []api.StoreLeader {
 }
 
 // ownLeaders is what this node knows.
-func (b *Bus) ownLeaders() []api.StoreLeader {
-	open := b.backend.Load().Stores.List()
+func (ls *Leaderships) ownLeaders() []api.StoreLeader {
+	open := ls.backend.Load().Stores.List()
 	list := make([]api.StoreLeader, len(open))
 	for i, s := range open {
 		list[i] = cluster.LeaderOf(s)
@@ -86,37 +84,22 @@ func (b *Bus) ownLeaders() []api.StoreLeader {
 	return list
 }
 
-func (b *Bus) askLeaders(ctx context.Context) (all []api.StoreLeader) {
-	ctx, cancel := context.WithTimeout(ctx, askTimeout)
-	defer cancel()
-	var (
-		wg sync.WaitGroup
-		mu sync.Mutex // guards all
-	)
-	members, _ := b.backend.Load().Directory.Nodes()
-	for _, m := range members {
-		if m.ServerID == b.cfg.ServerID || !m.Up {
-			continue
-		}
-		wg.Go(func() { // ends with ctx
-			answer, err := b.peers.RequestWithContext(ctx, nodeSubject(m.ServerID, subjectLeaders), nil)
-			var list []api.StoreLeader
-			if err != nil || json.Unmarshal(answer.Data, &list) != nil {
-				return
-			}
+// surveyWait is how long other nodes have to say who leads their stores.
+const surveyWait = 500 * time.Millisecond
+
+func (ls *Leaderships) askLeaders(ctx context.Context) (all []api.StoreLeader) {
+	var mu sync.Mutex // guards all
+	peer.Each(ctx, ls.others(), surveyWait, func(ctx context.Context, id string) error {
+		raw, err := ls.peers.Ask(ctx, id, askLeaders, nil)
+		var list []api.StoreLeader
+		if err == nil && json.Unmarshal(raw, &list) == nil {
 			mu.Lock()
 			defer mu.Unlock()
 			all = append(all, list...)
-		})
-	}
-	wg.Wait()
+		}
+		return err
+	})
 	return all
-}
-
-func (b *Bus) onLeaders(m *nats.Msg) {
-	if raw, err := json.Marshal(b.ownLeaders()); err == nil {
-		m.Respond(raw)
-	}
 }
 
 func names(ids []string) []string {

@@ -73,9 +73,9 @@ func kindOf(s api.Subject) kind {
 func (m *meter) count(r *request, took time.Duration, failed *api.Error) {
 	k := kindOf(r.subject)
 	if several := r.results; several != nil && failed == nil {
-		m.requests[k].Add(uint64(len(several.raw)))
-		m.appends.ObserveMany(took, len(several.raw)-len(several.failed))
-		for _, err := range several.failed {
+		m.requests[k].Add(uint64(len(several.Raw)))
+		m.appends.ObserveMany(took, len(several.Raw)-len(several.Failed))
+		for _, err := range several.Failed {
 			m.fail(err.Name)
 		}
 		return
@@ -106,16 +106,15 @@ type Meters struct {
 	Appends, Reads timing.Snapshot   // see meter
 }
 
-// Meters returns the counters.
-func (b *Bus) Meters() Meters {
-	out := Meters{Requests: make(map[string]uint64), Errors: make(map[string]uint64), Appends: b.meter.appends.Snapshot(), Reads: b.meter.reads.Snapshot()}
+func (m *meter) snapshot() Meters {
+	out := Meters{Requests: make(map[string]uint64), Errors: make(map[string]uint64), Appends: m.appends.Snapshot(), Reads: m.reads.Snapshot()}
 	for k, name := range kinds {
-		out.Requests[name] = b.meter.requests[k].Load()
+		out.Requests[name] = m.requests[k].Load()
 	}
 	for _, e := range api.Errors() {
 		out.Errors[e.Name] = 0
 	}
-	b.meter.errors.Range(func(name, n any) bool { // a newer node may have answered with one that is not in our table
+	m.errors.Range(func(name, n any) bool { // a newer node may have answered with one that is not in our table
 		out.Errors[name.(string)] = n.(*atomic.Uint64).Load()
 		return true
 	})

@@ -25,8 +25,8 @@ func TestMeter(t *testing.T) {
 			t.Errorf("no request is of the kind %s", name)
 		}
 	}
-	var b Bus
-	r := &request{bus: &b, subject: api.Subject{Store: "orders", Class: api.ClassWrite, Verb: "append"}, tally: &b.writes}
+	var b requests
+	r := &request{at: &b, subject: api.Subject{Store: "orders", Class: api.ClassWrite, Verb: "append"}, tally: &b.writes}
 	r.count(nil)
 	r.count(api.ErrNoLeader)
 	r.count(&api.Error{Name: "of_a_newer_node"})
@@ -34,7 +34,7 @@ func TestMeter(t *testing.T) {
 	r.count(nil)
 	r.tally = nil // another node counts it
 	r.count(api.ErrNoLeader)
-	m := b.Meters()
+	m := b.meter.snapshot()
 	if m.Requests["append"] != 3 || m.Requests["read"] != 1 || m.Appends.Count != 1 || m.Reads.Count != 0 {
 		t.Errorf("%+v", m)
 	}
@@ -45,8 +45,8 @@ func TestMeter(t *testing.T) {
 
 // BenchmarkCount is what it costs an append to be counted when it is answered.
 func BenchmarkCount(b *testing.B) {
-	var bus Bus
-	r := &request{bus: &bus, subject: api.Subject{Store: "orders", Class: api.ClassWrite, Verb: "append"}, tally: &bus.writes}
+	var bus requests
+	r := &request{at: &bus, subject: api.Subject{Store: "orders", Class: api.ClassWrite, Verb: "append"}, tally: &bus.writes}
 	for b.Loop() {
 		r.count(nil)
 	}

@@ -5,33 +5,46 @@ import (
 	"errors"
 	"time"
 
+	"github.com/nats-io/nats.go"
+
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/stores"
 )
 
+// reads replies to reads: of stores, of the configuration, of the cluster.
+type reads struct {
+	*node
+	leaderships *Leaderships
+	submissions *submissions
+}
+
+func (rs *reads) onForwarded(m *nats.Msg) {
+	if r := rs.requests.admit(m, nil); r != nil {
+		r.spawn(func() { rs.readStore(r) })
+	}
+}
+
 // onRead serves every read subject. Any node can do that.
-func (b *Bus) onRead(m natsMessage) {
-	r := b.accept(m)
+func (rs *reads) onRead(m *nats.Msg, counted *tally) {
+	r := rs.requests.admit(m, counted)
 	if r == nil {
 		return
 	}
-	if b.farewell.on.Load() {
-		b.farewell.asked.Store(time.Now().UnixNano())
-	}
-	b.spawn(r, func() {
+	rs.farewell.Asked()
+	r.spawn(func() {
 		switch r.subject.Store {
 		case api.ConfigStore:
-			b.readConfig(r)
+			rs.readConfig(r)
 		case api.ClusterStore:
-			b.readCluster(r)
+			rs.readCluster(r)
 		default:
-			b.readStore(r)
+			rs.readStore(r)
 		}
 	})
 }
 
 // storeReads are the verbs of reads of a store, and how each is answered.
-var storeReads = map[string]func(*Bus, *request){
+var storeReads = map[string]func(*reads, *request){
 	"stream":        namedRead((*stores.Store).ReadStream, func(q *api.ReadStreamRequest) int { return q.WaitMS }),
 	"all":           plainRead((*stores.Store).ReadAll, func(q *api.ReadAllRequest) int { return q.WaitMS }),
 	"query":         plainRead((*stores.Store).ReadAll, func(q *api.ReadAllRequest) int { return q.WaitMS }),
@@ -46,18 +59,18 @@ var storeReads = map[string]func(*Bus, *request){
 	"backup_keys":   plainRead((*stores.Store).BackupKeys, nil),
 }
 
-func (b *Bus) readStore(r *request) {
+func (rs *reads) readStore(r *request) {
 	switch read, ok := storeReads[r.subject.Verb]; {
 	case ok:
-		read(b, r)
+		read(rs, r)
 	case r.subject.Verb == "info": // it says which node has answered
 		plainRead(func(s *stores.Store, ctx context.Context, q api.InfoRequest) (*api.StoreInfoResponse, *api.Error) {
 			v, err := s.Info(ctx, q)
 			if err == nil {
-				v.Node = b.name
+				v.Node = rs.name
 			}
 			return v, err
-		}, nil)(b, r)
+		}, nil)(rs, r)
 	default:
 		r.fail(api.UnknownVerb(r.subject))
 	}
@@ -65,37 +78,37 @@ func (b *Bus) readStore(r *request) {
 
 // plainRead answers a verb that takes no name. waitMS is how long the request asks to wait; it is
 // nil for a verb that cannot wait.
-func plainRead[Q, V any](read func(*stores.Store, context.Context, Q) (V, *api.Error), waitMS func(*Q) int) func(*Bus, *request) {
+func plainRead[Q, V any](read func(*stores.Store, context.Context, Q) (V, *api.Error), waitMS func(*Q) int) func(*reads, *request) {
 	return namedRead(func(s *stores.Store, ctx context.Context, _ string, q Q) (V, *api.Error) { return read(s, ctx, q) }, waitMS)
 }
 
 // namedRead answers a verb with a name behind it.
-func namedRead[Q, V any](read func(*stores.Store, context.Context, string, Q) (V, *api.Error), waitMS func(*Q) int) func(*Bus, *request) {
-	return func(b *Bus, r *request) {
+func namedRead[Q, V any](read func(*stores.Store, context.Context, string, Q) (V, *api.Error), waitMS func(*Q) int) func(*reads, *request) {
+	return func(rs *reads, r *request) {
 		var q Q
 		wait := func() int { return 0 }
 		if waitMS != nil {
 			wait = func() int { return waitMS(&q) }
 		}
-		if s, ctx, cancel := b.openRead(r, &q, wait); s != nil {
+		if s, ctx, cancel := rs.openRead(r, &q, wait); s != nil {
 			defer cancel()
 			v, err := read(s, ctx, r.subject.Name, q)
 			switch {
 			case errors.Is(err, api.ErrStoreNotFound) && s.IsClosing():
-				err = b.whileClosing(ctx, r.subject.Store, err)
-			case errors.Is(err, api.ErrShuttingDown) && b.elsewhere(r, wait): // the replica moves to another node
+				err = rs.whileClosing(ctx, r.subject.Store, err)
+			case errors.Is(err, api.ErrShuttingDown) && rs.forwardRead(r, readLimit(wait)): // the replica moves to another node
 				return
 			case errors.Is(err, api.ErrReplicaDamaged) && !r.forwarded:
 				// The others are asked once. If the request is at fault, each of them fails over
 				// it.
-				if b.askStoreNodes(r, subjectRead, readLimit(wait)) {
-					if b.soundWithout(r, s, readLimit(wait)) {
+				if rs.forwardToMembers(r, askRead, readLimit(wait)) {
+					if rs.soundWithout(r, s, readLimit(wait)) {
 						s.SetAside()
 					}
 					return
 				}
 			}
-			r.answer(v, err)
+			r.reply(v, err)
 		}
 	}
 }
@@ -103,20 +116,20 @@ func namedRead[Q, V any](read func(*stores.Store, context.Context, string, Q) (V
 // whileClosing returns the error for a read whose store was dropped while the read waited. A node
 // that comes back opens the stores that it knows, and may hear only then that a name was dropped
 // and created again. In that case the store exists.
-func (b *Bus) whileClosing(ctx context.Context, store string, gone *api.Error) *api.Error {
-	known, err := b.knows(ctx, store)
+func (rs *reads) whileClosing(ctx context.Context, store string, gone *api.Error) *api.Error {
+	known, err := rs.knows(ctx, store)
 	switch {
 	case err != nil:
 		return err
 	case known:
-		return api.ErrNotReady.With("store %s was dropped and created again, and node %s is about to open the new one; retry shortly", store, b.name)
+		return api.ErrNotReady.With("store %s was dropped and created again, and node %s is about to open the new one; retry shortly", store, rs.name)
 	}
 	return gone
 }
 
 // openRead decodes the request and finds its store. When it returns no store, it has answered the
 // request.
-func (b *Bus) openRead(r *request, into any, waitMS func() int) (*stores.Store, context.Context, context.CancelFunc) {
+func (rs *reads) openRead(r *request, into any, waitMS func() int) (*stores.Store, context.Context, context.CancelFunc) {
 	if !r.nameFits() {
 		return nil, nil, nil
 	}
@@ -124,11 +137,11 @@ func (b *Bus) openRead(r *request, into any, waitMS func() int) (*stores.Store, 
 		return nil, nil, nil
 	}
 	r.waits = waitMS() > 0
-	ctx, cancel := context.WithTimeout(b.ctx, readLimit(waitMS))
-	s, err := b.store(ctx, r.subject.Store)
+	ctx, cancel := context.WithTimeout(rs.ctx, readLimit(waitMS))
+	s, err := rs.store(ctx, r.subject.Store)
 	if err != nil {
 		cancel()
-		if !errors.Is(err, api.ErrReplicaDamaged) || !b.elsewhere(r, waitMS) {
+		if !errors.Is(err, api.ErrReplicaDamaged) || !rs.forwardRead(r, readLimit(waitMS)) {
 			r.fail(err)
 		}
 		return nil, nil, nil
@@ -139,13 +152,6 @@ func (b *Bus) openRead(r *request, into any, waitMS func() int) (*stores.Store, 
 // readLimit is how long a read may take, with the time that it asks to wait.
 func readLimit(waitMS func() int) time.Duration {
 	return readTimeout + time.Duration(min(max(waitMS(), 0), api.MaxWait))*time.Millisecond
-}
-
-// elsewhere forwards a read that this node's replica cannot answer to another member, and reports
-// whether one answered. A forwarded read is not forwarded again: the node that sent it asks the
-// next member.
-func (b *Bus) elsewhere(r *request, waitMS func() int) bool {
-	return !r.forwarded && b.forwardRead(r, readLimit(waitMS))
 }
 
 // nameFits refuses a name behind a verb that takes none, and a name that is not a stream's where
@@ -173,29 +179,4 @@ func (r *request) noName() bool {
 	}
 	r.fail(api.ErrBadSubject.With("%s.%s takes no name; leave %q out", r.subject.Class, r.subject.Verb, r.subject.Name))
 	return false
-}
-
-// store returns the open store. It waits for one that was created a moment ago.
-func (b *Bus) store(ctx context.Context, name string) (*stores.Store, *api.Error) {
-	be := b.backend.Load()
-	if s, ok := be.Stores.Get(name); ok {
-		return s, nil
-	}
-	known, aerr := b.knows(ctx, name)
-	if aerr != nil {
-		return nil, aerr
-	}
-	if !known {
-		return nil, b.storeNotFound(name)
-	}
-	s, err := be.Stores.Wait(ctx, name, 0)
-	switch {
-	case err == nil:
-		return s, nil
-	case errors.Is(err, stores.ErrElsewhere):
-		return nil, api.ErrReplicaDamaged.With("node %s has no replica of store %s; ask again to reach another node", b.name, name)
-	case errors.Is(err, context.DeadlineExceeded):
-		return nil, api.ErrNotReady.With("store %s is not open on node %s yet; retry shortly", name, b.name)
-	}
-	return nil, api.ErrReplicaDamaged.With("node %s cannot open its replica of store %s (%v); ask again to reach another node", b.name, name, err)
 }

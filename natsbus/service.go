@@ -13,14 +13,16 @@ import (
 	"github.com/nats-io/nuid"
 
 	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/natsbus/server"
+	"github.com/quorate/quorate/raftnode"
 )
 
 // service is this node's instance of the micro service quorate: NATS' ADR-32, as package micro of
 // nats.go carries it out. That package measures how long a handler runs and looks for an error when
-// it returns. Requests are answered later here, by whoever has the answer, and most writes come to
+// it returns. Requests are answered later here, from other goroutines, and most writes come to
 // a store's write subscription, so this one counts when they are answered.
 type service struct {
-	bus       *Bus
+	*node
 	identity  micro.ServiceIdentity
 	started   time.Time
 	endpoints []*endpoint
@@ -55,29 +57,26 @@ func (t *tally) add(took time.Duration, failed *api.Error) {
 }
 
 // startService begins to answer requests that any node can answer, and those about the service.
-func (b *Bus) startService(cluster string) (*service, error) {
+func startService(n *node, cluster string, onRead, onWrite, onSubmit func(*nats.Msg, *tally)) (*service, error) {
 	s := &service{
-		bus: b, started: time.Now().UTC(),
+		node: n, started: time.Now().UTC(),
 		identity: micro.ServiceIdentity{
 			Name: api.ServiceName, ID: nuid.Next(), Version: api.Version,
-			Metadata: map[string]string{"node": b.name, "server_id": b.cfg.ServerID, "cluster": cluster, "prefix": b.cfg.Server.Prefix},
+			Metadata: map[string]string{"node": n.name, "server_id": n.cfg.ServerID, "cluster": cluster, "prefix": n.cfg.Server.Prefix},
 		},
 	}
 	for _, e := range []struct {
 		name, subject string
-		handle        func(natsMessage)
+		handle        func(*nats.Msg, *tally)
 		tally         *tally
 	}{
-		{"read", b.subjects.Of("*", api.ClassRead, ">"), b.onRead, &b.reads},
-		{"read-near", nearPrefix + b.name + "." + b.subjects.Of("*", api.ClassRead, ">"), b.onRead, &b.nearReads},
-		{"write", b.subjects.Of("*", api.ClassWrite, ">"), b.onWrite, &b.writes},
-		{"submit", b.subjects.Of("*", api.ClassSubmit, ">"), b.onSubmit, &b.submits},
-		{"submit-near", nearPrefix + b.name + "." + b.subjects.Of("*", api.ClassSubmit, ">"), b.onSubmit, &b.nearSubmits},
+		{"read", n.subjects.Of("*", api.ClassRead, ">"), onRead, new(tally)},
+		{"read-near", n.server.Diverted(api.ClassRead, n.subjects.Of("*", api.ClassRead, ">")), onRead, new(tally)},
+		{"write", n.subjects.Of("*", api.ClassWrite, ">"), onWrite, &n.requests.writes},
+		{"submit", n.subjects.Of("*", api.ClassSubmit, ">"), onSubmit, new(tally)},
+		{"submit-near", n.server.Diverted(api.ClassSubmit, n.subjects.Of("*", api.ClassSubmit, ">")), onSubmit, new(tally)},
 	} {
-		sub, err := b.answers.QueueSubscribe(e.subject, nodesGroup, func(m *nats.Msg) { e.handle(natsMessage{rawMessage{m}, e.tally}) })
-		if err == nil {
-			err = sub.SetPendingLimits(pendingMessages, pendingBytes)
-		}
+		sub, err := n.server.Replies.Listen(e.subject, server.NodesGroup, func(m *nats.Msg) { e.handle(m, e.tally) })
 		if err != nil {
 			return nil, fmt.Errorf("endpoint %s: %w", e.name, err)
 		}
@@ -92,7 +91,9 @@ func (b *Bus) startService(cluster string) (*service, error) {
 			return nil, fmt.Errorf("%s of the micro service: %w", verb, err)
 		}
 	}
-	return s, nil
+	// NATS prefers no near member of a queue group. A local read is about the node that the client
+	// chose, any other read saves a hop there, and one node has to order a client's submissions.
+	return s, errors.Join(n.server.Flush(n.ctx), n.server.Divert(server.AllStores, api.ClassRead), n.server.Divert(server.AllStores, api.ClassSubmit))
 }
 
 // answer subscribes to a verb: of all services, of those of our name, and of this instance.
@@ -102,8 +103,8 @@ func (s *service) answer(verb micro.Verb, answer func() any) error {
 		if err != nil {
 			return err
 		}
-		sub, err := s.bus.answers.Subscribe(subject, func(m *nats.Msg) {
-			if !s.bus.isInbox(m.Reply) || !s.bus.maySeeServices(m.Header) { // the answer may go nowhere else
+		sub, err := s.server.Replies.Subscribe(subject, func(m *nats.Msg) {
+			if !s.server.IsInbox(m.Reply) || !s.server.MaySeeServices(m.Header) { // the answer may go nowhere else
 				return
 			}
 			raw, err := json.Marshal(answer())
@@ -111,7 +112,7 @@ func (s *service) answer(verb micro.Verb, answer func() any) error {
 				err = m.Respond(raw)
 			}
 			if err != nil {
-				s.bus.log.Warn("a question about the service was not answered", "subject", m.Subject, "error", err)
+				s.log.Warn("a question about the service was not answered", "subject", m.Subject, "error", err)
 			}
 		})
 		if err != nil {
@@ -134,9 +135,9 @@ func (s *service) info() micro.Info {
 }
 
 func (s *service) stats() micro.Stats {
-	data, err := json.Marshal(map[string]any{"node": s.bus.name, "leads": s.bus.leading(), "refused_reply_subjects": s.bus.refused.Load()})
+	data, err := json.Marshal(map[string]any{"node": s.name, "leads": s.leading(), "refused_reply_subjects": s.server.RefusedReplies()})
 	if err != nil {
-		s.bus.log.Warn("statistics of the service", "error", err)
+		s.log.Warn("statistics of the service", "error", err)
 	}
 	all := micro.Stats{ServiceIdentity: s.identity, Type: micro.StatsResponseType, Started: s.started}
 	for _, e := range s.endpoints {
@@ -165,6 +166,8 @@ func (e *endpoint) stats(data json.RawMessage) *micro.EndpointStats {
 
 // stop withdraws all subscriptions. What has arrived is still handled.
 func (s *service) stop() error {
+	s.server.Undivert(server.AllStores, api.ClassRead) // first: later requests go to other nodes
+	s.server.Undivert(server.AllStores, api.ClassSubmit)
 	var errs []error
 	for _, e := range s.endpoints {
 		errs = append(errs, e.sub.Drain())
@@ -173,4 +176,17 @@ func (s *service) stop() error {
 		errs = append(errs, sub.Drain())
 	}
 	return errors.Join(errs...)
+}
+
+// leading names the stores this node serves as leader.
+func (s *service) leading() []string {
+	led := []string{}
+	if be := s.backend.Load(); be != nil {
+		for _, store := range be.Stores.List() {
+			if store.Leadership().Role == raftnode.Serving {
+				led = append(led, store.Name())
+			}
+		}
+	}
+	return led
 }

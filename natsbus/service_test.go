@@ -37,25 +37,22 @@ func shape(v any, at string, into map[string]string) {
 // The service answers what one of nats.go's package micro does: NATS' ADR-32, "Discovery and Status".
 func TestServiceAnswersAsMicroDoes(t *testing.T) {
 	b := alone(t)
-	own, err := b.startService("c")
-	if err == nil {
-		err = b.answers.Flush() // the questions go by another connection
-	}
+	own, err := startService(b.node, "c", nil, nil, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
-	theirs, err := micro.AddService(b.clients, micro.Config{Name: "theirs", Version: api.Version, StatsHandler: func(*micro.Endpoint) any { return map[string]any{} }}) // it checks the version, too
+	theirs, err := micro.AddService(b.Server.Clients.Conn, micro.Config{Name: "theirs", Version: api.Version, StatsHandler: func(*micro.Endpoint) any { return map[string]any{} }}) // it checks the version, too
 	if err == nil {
 		err = theirs.AddEndpoint("read", micro.HandlerFunc(func(micro.Request) {}), micro.WithEndpointMetadata(map[string]string{}))
 	}
 	if err != nil {
 		t.Fatal(err)
 	}
-	b.reads.add(3*time.Millisecond, nil)
-	b.reads.add(time.Millisecond, api.ErrStreamNotFound)
+	own.endpoints[0].tally.add(3*time.Millisecond, nil)
+	own.endpoints[0].tally.add(time.Millisecond, api.ErrStreamNotFound)
 	for _, verb := range []string{"PING", "INFO", "STATS"} {
 		ask := func(of string) map[string]string {
-			m, err := b.clients.Request("$SRV."+verb+of, nil, 5*time.Second)
+			m, err := b.Server.Clients.Request("$SRV."+verb+of, nil, 5*time.Second)
 			if err != nil {
 				t.Fatalf("%s%s: %v", verb, of, err)
 			}

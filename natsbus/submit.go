@@ -14,15 +14,34 @@ import (
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/configsvc"
+	"github.com/quorate/quorate/natsbus/form"
+	"github.com/quorate/quorate/natsbus/peer"
+	"github.com/quorate/quorate/natsbus/route"
 	"github.com/quorate/quorate/raftnode"
 )
 
-// onSubmit accepts changes of the configuration that are written later. It handles one after the
+// submissions are changes of the configuration that this node writes later.
+type submissions struct {
+	*node
+	config     *configurator
+	delivering context.Context
+	end        context.CancelFunc
+}
+
+func newSubmissions(n *node, config *configurator) *submissions {
+	s := &submissions{node: n, config: config}
+	s.delivering, s.end = context.WithCancel(n.ctx)
+	return s
+}
+
+// run delivers until stop.
+func (ss *submissions) run() { ss.backend.Load().Outbox.Run(ss.delivering, ss.deliver) }
+
+// onSubmit admits changes of the configuration that are written later. It handles one after the
 // other, so those of a client are delivered in the order in which they were sent.
-func (b *Bus) onSubmit(m natsMessage) {
-	b.work.add() // until it is answered
-	defer b.work.done()
-	r := b.accept(m)
+func (ss *submissions) onSubmit(m *nats.Msg, counted *tally) {
+	defer ss.work.Done(ss.work.Add())
+	r := ss.requests.admit(m, counted)
 	if r == nil {
 		return
 	}
@@ -31,17 +50,17 @@ func (b *Bus) onSubmit(m natsMessage) {
 		r.fail(err)
 		return
 	}
-	be := b.backend.Load()
-	if be.Directory.IsGone(b.cfg.ServerID) {
-		r.fail(api.ErrShuttingDown.With("node %s was taken out of the cluster; nothing was accepted; retry to reach another node", b.name))
+	be := ss.backend.Load()
+	if be.Directory.IsGone(ss.cfg.ServerID) {
+		r.fail(api.ErrShuttingDown.With("node %s was taken out of the cluster; nothing was accepted; retry to reach another node", ss.name))
 		return
 	}
-	if done, ok, err := be.Config.Repeated(b.ctx, id, change); ok {
-		r.answer(doneSubmission(id, &done), err)
+	if done, ok, err := be.Config.Repeated(ss.ctx, id, change); ok {
+		r.reply(doneSubmission(id, &done), err)
 		return
 	}
 	s, err := be.Outbox.Add(id, change)
-	r.answer(b.keptSubmission(&s), err)
+	r.reply(ss.pendingSubmission(&s), err)
 }
 
 // submitted decodes a request of the class submit.
@@ -58,11 +77,11 @@ func submitted(r *request) (id string, change api.StoreChange, err *api.Error) {
 	change.Store = r.subject.Name
 	if r.subject.Verb == "put" {
 		var q api.ConfigSubmitPutRequest
-		err = api.Unmarshal(r.message.Data(), &q)
+		err = api.Unmarshal(r.msg.Data, &q)
 		id, change.Put, change.ExpectedVersion = q.RequestID, &api.StorePut{Options: q.Options, SameAs: q.SameAs}, q.ExpectedVersion
 	} else {
 		var q api.ConfigSubmitDeleteRequest
-		err = api.Unmarshal(r.message.Data(), &q)
+		err = api.Unmarshal(r.msg.Data, &q)
 		id, change.Delete, change.ExpectedVersion = q.RequestID, true, q.ExpectedVersion
 	}
 	if err == nil {
@@ -76,13 +95,13 @@ func submitted(r *request) (id string, change api.StoreChange, err *api.Error) {
 	return id, change, err
 }
 
-func (b *Bus) keptSubmission(s *configsvc.Submission) *api.SubmissionResponse {
+func (ss *submissions) pendingSubmission(s *configsvc.Submission) *api.SubmissionResponse {
 	state := api.SubmissionWaiting
 	if s.Refused != nil {
 		state = api.SubmissionRefused
 	}
 	return &api.SubmissionResponse{
-		Reply: api.Reply{Type: api.TypeSubmission}, Submission: s.ID, State: state, Store: s.Change.Store, Node: b.name, Accepted: s.Accepted, Reason: s.Reason(),
+		Reply: api.Reply{Type: api.TypeSubmission}, Submission: s.ID, State: state, Store: s.Change.Store, Node: ss.name, Accepted: s.Accepted, Reason: s.Reason(),
 	}
 }
 
@@ -99,24 +118,22 @@ func doneSubmission(id string, done *configsvc.Result) *api.SubmissionResponse {
 
 // deliver has the leader of the store config write a submission of this node. A try whose answer is
 // lost may be repeated: the leader finds what it has done.
-func (b *Bus) deliver(ctx context.Context, s configsvc.Submission) *api.Error {
-	be := b.backend.Load()
+func (ss *submissions) deliver(ctx context.Context, s configsvc.Submission) *api.Error {
+	be := ss.backend.Load()
 	store, ok := be.Stores.Get(api.ConfigStore)
 	if !ok {
-		return api.ErrNotReady.With("node %s has the configuration not open", b.name)
+		return api.ErrNotReady.With("node %s has the configuration not open", ss.name)
 	}
-	hold, stop := context.WithTimeout(ctx, holdAtMost)
-	view, err := store.WaitLeadership(hold, func(l raftnode.Leadership) bool {
-		return l.Role == raftnode.Serving || l.Role == raftnode.Follower && l.Leader != ""
-	})
+	hold, stop := context.WithTimeout(ctx, route.LeaderWait)
+	view, err := store.WaitLeadership(hold, route.Known)
 	stop()
 	if err != nil {
 		return api.ErrNoLeader.With("the store config has no leader that a majority follows; this is delivered when it has one")
 	}
-	try, cancel := context.WithTimeout(ctx, forwardTimeout)
+	try, cancel := context.WithTimeout(ctx, route.ForwardWait)
 	defer cancel()
-	refused := b.deliverTo(try, view, s)
-	if refused == nil { // whoever asks here finds it in one place or the other
+	refused := ss.deliverTo(try, view, s)
+	if refused == nil { // a client that asks here finds it in one place or the other
 		refused = be.Config.AwaitRequest(try, s.ID)
 	}
 	return refused
@@ -126,73 +143,63 @@ func (b *Bus) deliver(ctx context.Context, s configsvc.Submission) *api.Error {
 // delivered after its next start.
 const lastDelivery = time.Second
 
-func (b *Bus) endDelivery(ctx context.Context) {
-	stop := b.stopDelivery.Load()
-	if stop == nil {
-		return
-	}
+func (ss *submissions) stop(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, lastDelivery)
 	defer cancel()
-	b.backend.Load().Outbox.Flush(ctx)
-	(*stop)()
+	ss.backend.Load().Outbox.Flush(ctx)
+	ss.end()
 }
 
-func (b *Bus) deliverTo(ctx context.Context, view raftnode.Leadership, s configsvc.Submission) *api.Error {
+func (ss *submissions) deliverTo(ctx context.Context, view raftnode.Leadership, s configsvc.Submission) *api.Error {
 	if view.Role == raftnode.Serving {
-		_, err := b.writeConfig(ctx, s.ID, []api.StoreChange{s.Change})
+		_, err := ss.config.writeConfig(ctx, s.ID, []api.StoreChange{s.Change})
 		return err
 	}
 	leader := raftnode.ServerName(view.Leader)
-	raw, err := json.Marshal(&s)
-	if err != nil {
-		return api.AsError(err)
-	}
-	m, err := b.peers.RequestWithContext(ctx, nodeSubject(view.Leader, subjectDeliver), raw)
+	raw, err := ss.peers.Ask(ctx, view.Leader, askDeliver, &s)
 	switch {
 	case errors.Is(err, nats.ErrNoResponders):
 		return api.ErrNotReady.With("node %s, which leads the store config, cannot be reached, or runs a version that takes no submissions", leader)
 	case err != nil:
 		return api.ErrTimeout.With("node %s, which leads the store config, did not answer: %v", leader, err)
 	}
-	return replyError(m.Data)
+	return form.ErrorOf(raw)
 }
 
 // onDeliver writes a submission of another node.
-func (b *Bus) onDeliver(m *nats.Msg) {
-	ctx, cancel := context.WithTimeout(b.ctx, forwardTimeout)
+func (ss *submissions) onDeliver(raw []byte) (any, error) {
+	ctx, cancel := context.WithTimeout(ss.ctx, route.ForwardWait)
 	defer cancel()
 	var s configsvc.Submission
 	reply := api.Reply{Type: api.TypeSubmission}
-	if err := json.Unmarshal(m.Data, &s); err != nil {
+	if err := json.Unmarshal(raw, &s); err != nil {
 		reply.Error = api.ErrInternal.With("a submission of another node is not understood: %v", err)
 	} else {
-		_, reply.Error = b.writeConfig(ctx, s.ID, []api.StoreChange{s.Change})
+		_, reply.Error = ss.config.writeConfig(ctx, s.ID, []api.StoreChange{s.Change})
 	}
-	if raw, err := api.Marshal(reply); err == nil {
-		m.Respond(raw)
-	}
+	return api.Marshal(reply)
 }
 
 // submission says how far the submission or transaction is. What is written, every node knows. The
 // rest only the node that has accepted it, so all are asked.
-func (b *Bus) submission(ctx context.Context, id string) (*api.SubmissionResponse, *api.Error) {
+func (ss *submissions) submission(ctx context.Context, id string) (*api.SubmissionResponse, *api.Error) {
 	if id == "" {
-		return nil, api.ErrBadName.With("the submission's id is missing; put it behind the verb: %s.<id>", b.subjects.Read(api.ConfigStore, "submission", ""))
+		return nil, api.ErrBadName.With("the submission's id is missing; put it behind the verb: %s.<id>", ss.subjects.Read(api.ConfigStore, "submission", ""))
 	}
 	if err := api.CheckRequestID(id); err != nil {
 		return nil, err
 	}
-	if found := b.submissionHere(id); found != nil {
+	if found := ss.submissionHere(id); found != nil {
 		return found, nil
 	}
-	found, silent := b.askSubmission(ctx, id)
+	found, silent := ss.askSubmission(ctx, id)
 	if found != nil {
 		return found, nil
 	}
-	if err := b.backend.Load().Config.Catchup(ctx, api.ReadOptions{}); err != nil {
+	if err := ss.backend.Load().Config.Catchup(ctx, api.ReadOptions{}); err != nil {
 		return nil, err.With("no node that answers has submission %s, and whether it is written cannot be told now: %s", id, err.Description)
 	}
-	if found := b.submissionHere(id); found != nil { // it was delivered while we asked
+	if found := ss.submissionHere(id); found != nil { // it was delivered while we asked
 		return found, nil
 	}
 	if len(silent) > 0 {
@@ -202,56 +209,48 @@ func (b *Bus) submission(ctx context.Context, id string) (*api.SubmissionRespons
 }
 
 // submissionHere returns what this node knows of it; nil: nothing.
-func (b *Bus) submissionHere(id string) *api.SubmissionResponse {
-	be := b.backend.Load()
+func (ss *submissions) submissionHere(id string) *api.SubmissionResponse {
+	be := ss.backend.Load()
 	s, kept := be.Outbox.Get(id) // asked first: it leaves the outbox when it is written
 	if done, ok := be.Config.Request(id); ok {
 		return doneSubmission(id, &done)
 	}
 	if kept {
-		return b.keptSubmission(&s)
+		return ss.pendingSubmission(&s)
 	}
 	return nil
 }
 
 // askSubmission asks the other nodes. It returns the names of those that may know more and did not
 // answer.
-func (b *Bus) askSubmission(ctx context.Context, id string) (found *api.SubmissionResponse, silent []string) {
-	var wg sync.WaitGroup
+func (ss *submissions) askSubmission(ctx context.Context, id string) (found *api.SubmissionResponse, silent []string) {
 	var mu sync.Mutex // guards found and silent
-	ctx, cancel := context.WithTimeout(ctx, silentFor)
+	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	members, _ := b.backend.Load().Directory.Nodes()
-	for _, member := range members {
-		if member.ServerID == b.cfg.ServerID {
-			continue
+	up := ss.others()
+	peer.Each(ctx, ss.backend.Load().Directory.Members(), silentFor, func(ctx context.Context, member string) error {
+		raw, err := ss.peers.Ask(ctx, member, askSubmission, []byte(id))
+		mu.Lock()
+		defer mu.Unlock()
+		var res api.SubmissionResponse
+		switch {
+		case errors.Is(err, nats.ErrNoResponders) && slices.Contains(up, member): // Compat 0.1.0: such a node has none.
+		case err != nil:
+			silent = append(silent, raftnode.ServerName(member))
+		case json.Unmarshal(raw, &res) == nil && res.State != "":
+			found = &res
+			cancel()
 		}
-		wg.Go(func() { // ends with ctx at the latest
-			m, err := b.peers.RequestWithContext(ctx, nodeSubject(member.ServerID, subjectSubmission), []byte(id))
-			mu.Lock()
-			defer mu.Unlock()
-			var res api.SubmissionResponse
-			switch {
-			case errors.Is(err, nats.ErrNoResponders) && member.Up: // it runs a version that takes none
-			case err != nil:
-				silent = append(silent, member.Name)
-			case json.Unmarshal(m.Data, &res) == nil && res.State != "":
-				found = &res
-				cancel()
-			}
-		})
-	}
-	wg.Wait()
+		return err
+	})
 	slices.Sort(silent)
 	return found, silent
 }
 
-func (b *Bus) onSubmission(m *nats.Msg) {
-	res := b.submissionHere(string(m.Data))
+func (ss *submissions) onSubmission(raw []byte) (any, error) {
+	res := ss.submissionHere(string(raw))
 	if res == nil {
 		res = &api.SubmissionResponse{}
 	}
-	if raw, err := api.Marshal(res); err == nil {
-		m.Respond(raw)
-	}
+	return api.Marshal(res)
 }

@@ -5,108 +5,78 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/natsbus/route"
 	"github.com/quorate/quorate/stores"
 )
 
 // newSubscriptionChange decodes a request of a subscription's verb.
-func newSubscriptionChange(r *request, s *stores.Store) (write, *api.Error) {
+func newSubscriptionChange(r *request) (*write, *api.Error) {
 	verb, _ := strings.CutPrefix(r.subject.Verb, "subscription.")
 	if verb == "ack" && strings.Contains(r.subject.Name, ".") {
-		return newPushAck(r, s)
+		return newPushAck(r)
 	}
-	name, raw := r.subject.Name, r.message.Data()
+	name, raw := r.subject.Name, r.msg.Data
 	if _, known := api.FindVerb(r.subject); !known {
 		return nil, api.UnknownVerb(r.subject)
 	}
 	if err := api.CheckSubscriptionName(name); err != nil {
 		return nil, err
 	}
-	w := &change{raw: raw, unbounded: verb == "ack" || verb == "nack"}
+	w := change(raw)
+	if verb == "ack" || verb == "nack" {
+		w.Weight = 0 // they come in crowds, which the subscription itself bounds
+	}
 	var err *api.Error
 	switch verb {
 	case "create":
 		var q api.SubscriptionConfig
 		if err = api.Unmarshal(raw, &q); err == nil {
-			err = q.Complete(r.bus.cfg.Server.Prefix)
+			err = q.Complete(r.at.cfg.Server.Prefix)
 		}
 		if err == nil && q.DeliverSubject != "" {
 			err = r.mayHavePushed(q.DeliverSubject)
 		}
-		w.start = func(done stores.Done) *api.Error { return s.CreateSubscription(name, q, done) }
+		w.begins(func(s *stores.Store, done stores.Done) *api.Error { return s.CreateSubscription(name, q, done) })
 	case "fetch":
-		f := &fetchWrite{store: s, name: name, gone: r.askerGone()}
-		if err = api.Unmarshal(raw, &f.fetch); err == nil {
-			err = f.fetch.Check()
-		}
-		f.until = time.Now().Add(time.Duration(f.fetch.WaitMS) * time.Millisecond)
-		return f, err
+		return newFetch(r)
 	case "ack":
 		var q api.SubscriptionAckRequest
 		err = api.Unmarshal(raw, &q)
-		w.start = func(done stores.Done) *api.Error { return s.AckSubscription(name, q, done) }
+		w.begins(func(s *stores.Store, done stores.Done) *api.Error { return s.AckSubscription(name, q, done) })
 	case "nack":
 		var q api.SubscriptionNackRequest
 		err = api.Unmarshal(raw, &q)
-		w.once = !q.Repeatable()
-		w.start = func(done stores.Done) *api.Error { return s.NackSubscription(name, q, done) }
+		w.only(!q.Repeatable())
+		w.begins(func(s *stores.Store, done stores.Done) *api.Error { return s.NackSubscription(name, q, done) })
 	case "replay":
 		var q api.SubscriptionReplayRequest
 		err = api.Unmarshal(raw, &q)
-		w.once = len(q.Positions) == 0
-		w.start = func(done stores.Done) *api.Error { return s.ReplaySubscription(name, q, done) }
+		w.only(len(q.Positions) == 0)
+		w.begins(func(s *stores.Store, done stores.Done) *api.Error { return s.ReplaySubscription(name, q, done) })
 	case "delete":
 		err = api.Unmarshal(raw, &struct{}{})
-		w.once = true
-		w.start = func(done stores.Done) *api.Error { return s.DeleteSubscription(name, done) }
+		w.only(true)
+		w.begins(func(s *stores.Store, done stores.Done) *api.Error { return s.DeleteSubscription(name, done) })
 	}
 	return w, err
 }
 
-// fetchWrite is a fetch of a subscription. It goes to the leader as writes do and may wait there
-// for long, so it does not count among the writes under way.
-type fetchWrite struct {
-	store *stores.Store
-	name  string
-	fetch api.SubscriptionFetchRequest
-	until time.Time
-	gone  func() bool
-}
-
-func (w *fetchWrite) begin(done func(any, *api.Error)) *api.Error {
-	return w.store.FetchSubscription(w.name, w.fetch, w.until, w.gone, done)
-}
-
-// payload waits less long than forward does.
-func (w *fetchWrite) payload() ([]byte, error) {
-	q := w.fetch
-	q.WaitMS = int(max(min(time.Until(w.until), forwardTimeout/2), 0) / time.Millisecond)
-	return api.Marshal(q)
-}
-
-func (w *fetchWrite) repeatable() bool { return true }
-
-func (w *fetchWrite) provesNotWritten(refusal *api.Error) bool { return !refusal.Retryable() }
-
-// counts reports whether the write counts among those under way at the leader, whose number is
-// bounded. Fetches wait for something else than the leader's work, and acknowledgements come in
-// crowds, as many as there are events in flight; the subscription itself bounds both.
-func counts(w write) bool {
-	switch w := w.(type) {
-	case *fetchWrite:
-		return false
-	case *change:
-		return !w.unbounded
+// newFetch decodes a fetch. It goes to the leader as writes do, and may wait there for long. So it has
+// no place in the order, and no weight.
+func newFetch(r *request) (*write, *api.Error) {
+	var q api.SubscriptionFetchRequest
+	err := api.Unmarshal(r.msg.Data, &q)
+	if err == nil {
+		err = q.Check()
 	}
-	return true
-}
-
-// weightOf is what the write adds to the number of those under way.
-func weightOf(w write) int64 {
-	if several, ok := w.(*appendsWrite); ok {
-		return int64(len(several.appends))
+	until := time.Now().Add(time.Duration(q.WaitMS) * time.Millisecond)
+	w := &write{Write: route.Write{Repeatable: true, Slow: route.ForwardWait}}
+	w.Payload = func() ([]byte, error) {
+		shorter := q // than the node that forwards it waits
+		shorter.WaitMS = int(max(min(time.Until(until), route.ForwardWait/2), 0) / time.Millisecond)
+		return api.Marshal(shorter)
 	}
-	if counts(w) {
-		return 1
-	}
-	return 0
+	return w.begins(func(s *stores.Store, done stores.Done) *api.Error {
+		return s.FetchSubscription(r.subject.Name, q, until, r.askerGone(), done)
+	}), err
 }

@@ -3,16 +3,21 @@ package natsbus
 import (
 	"context"
 	"encoding/json"
+	"errors"
+	"time"
 
 	"github.com/nats-io/nkeys"
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/configsvc"
+	"github.com/quorate/quorate/internal/watch"
+	"github.com/quorate/quorate/natsbus/server"
+	"github.com/quorate/quorate/raftnode"
 )
 
 // userWrite changes who may use the cluster. The node that leads the store config carries it out.
 type userWrite struct {
-	bus  *Bus
+	*configurator
 	verb string
 	name string
 	userOrder
@@ -31,49 +36,49 @@ func isUserVerb(verb string) bool {
 	return verb == "user_put" || verb == "user_delete" || verb == "auth"
 }
 
-func newUserWrite(r *request) (*userWrite, *api.Error) {
-	w := &userWrite{bus: r.bus, verb: r.subject.Verb, name: r.subject.Name, userOrder: userOrder{Request: r.message.Data(), By: r.asker.name}}
+// userWrite decodes a change of users.
+func (co *configurator) userWrite(r *request) (*write, *api.Error) {
+	u := &userWrite{configurator: co, verb: r.subject.Verb, name: r.subject.Name, userOrder: userOrder{Request: r.msg.Data, By: r.asker.Name}}
+	w := co.slowWrite(nil, u.carryOut).only(true)
+	w.Payload = func() ([]byte, error) { return json.Marshal(u.userOrder) }
+	return w, u.decode(r)
+}
+
+func (w *userWrite) decode(r *request) *api.Error {
 	if r.forwarded {
-		if err := json.Unmarshal(r.message.Data(), &w.userOrder); err != nil {
-			return nil, api.ErrBadRequest.With("a request about users as another node forwards it: %v", err)
+		if err := json.Unmarshal(r.msg.Data, &w.userOrder); err != nil {
+			return api.ErrBadRequest.With("a request about users as another node forwards it: %v", err)
 		}
 	}
 	if w.verb == "auth" {
 		if w.name != "" {
-			return nil, api.ErrBadSubject.With("%s.%s takes no name; leave %q out", r.subject.Class, r.subject.Verb, w.name)
+			return api.ErrBadSubject.With("%s.%s takes no name; leave %q out", r.subject.Class, r.subject.Verb, w.name)
 		}
-		return w, api.Unmarshal(w.Request, &w.auth)
+		return api.Unmarshal(w.Request, &w.auth)
 	}
 	if w.name == "" {
-		return nil, api.ErrBadName.With("the user's name is missing; put it behind the verb: %s.<user>", r.message.Subject())
+		return api.ErrBadName.With("the user's name is missing; put it behind the verb: %s.<user>", r.asked)
 	}
 	if err := api.CheckUserName(w.name); err != nil {
-		return nil, err
+		return err
 	}
 	if w.verb == "user_delete" {
-		return w, api.Unmarshal(w.Request, &w.drop)
+		return api.Unmarshal(w.Request, &w.drop)
 	}
 	if err := api.Unmarshal(w.Request, &w.put); err != nil {
-		return nil, err
+		return err
 	}
 	for _, key := range w.put.Keys {
 		if !nkeys.IsValidPublicUserKey(key) && !nkeys.IsValidPublicAccountKey(key) {
-			return nil, api.ErrBadRequest.With("%.80q is no public key of a NATS user or account; such a key begins with U or A, and the secret one never leaves its owner", key)
+			return api.ErrBadRequest.With("%.80q is no public key of a NATS user or account; such a key begins with U or A, and the secret one never leaves its owner", key)
 		}
 	}
-	return w, w.put.Check()
+	return w.put.Check()
 }
 
-func (w *userWrite) begin(done func(any, *api.Error)) *api.Error {
-	w.bus.work.start(func() { done(w.carryOut()) }) // ends with the write, after writeTimeout at the latest
-	return nil
-}
-
-func (w *userWrite) carryOut() (any, *api.Error) {
-	ctx, cancel := context.WithTimeout(w.bus.ctx, writeTimeout)
-	defer cancel()
-	be := w.bus.backend.Load()
-	if be.Config.Roster().Level == 0 { // a node of 0.1.0 would not understand the record, and end
+func (w *userWrite) carryOut(ctx context.Context) (any, *api.Error) {
+	be := w.backend.Load()
+	if be.Config.Roster().Level == 0 { // Compat 0.1.0: the record would end such a node.
 		if _, err := be.Config.ChangeRoster(ctx, "level", "", be.Directory.Raise); err != nil {
 			return nil, err
 		}
@@ -93,17 +98,11 @@ func (w *userWrite) carryOut() (any, *api.Error) {
 		return nil, err
 	}
 	nodes := be.Config.Roster().ServerIDs()
-	if done := w.bus.carriedOut(ctx, position); len(done) <= len(nodes)/2 {
+	if done := w.carriedOut(ctx, position); len(done) <= len(nodes)/2 {
 		return nil, api.ErrTimeout.With("it is written, and every node will follow, but %d of the %d nodes have; until a node has, it lets clients in as before", len(done), len(nodes))
 	}
 	return res, nil
 }
-
-func (w *userWrite) payload() ([]byte, error) { return json.Marshal(w.userOrder) }
-
-func (w *userWrite) repeatable() bool { return false }
-
-func (w *userWrite) provesNotWritten(refusal *api.Error) bool { return !refusal.Retryable() }
 
 // users lists who may use the cluster.
 func users(s *configsvc.Service, ctx context.Context, o api.ReadOptions) (*api.UsersResponse, *api.Error) {
@@ -116,10 +115,26 @@ func users(s *configsvc.Service, ctx context.Context, o api.ReadOptions) (*api.U
 
 // whoami says who has asked.
 func (r *request) whoami() *api.WhoamiResponse {
-	be := r.bus.backend.Load()
-	who := &api.WhoamiResponse{Reply: api.Reply{Type: api.TypeWhoami}, User: r.asker.name, Grants: []api.Grant{}, Required: be.Config.Users().Required, Cluster: be.Directory.ClusterID()}
-	if r.asker != nobody {
-		who.Grants = append(who.Grants, r.asker.grants...)
+	be := r.at.backend.Load()
+	who := &api.WhoamiResponse{Reply: api.Reply{Type: api.TypeWhoami}, User: r.asker.Name, Grants: []api.Grant{}, Required: be.Config.Users().Required, Cluster: be.Directory.ClusterID()}
+	if r.asker != server.NoUser {
+		who.Grants = append(who.Grants, r.asker.Grants...)
 	}
 	return who
+}
+
+// requireUsers is Bus.RequireUsers.
+func (co *configurator) requireUsers(ctx context.Context) error {
+	be, required := co.backend.Load(), true
+	w := &userWrite{configurator: co, verb: "auth", userOrder: userOrder{By: api.AdminUser}, auth: api.AuthRequest{Required: &required}}
+	return watch.Poll(ctx, 250*time.Millisecond, func() bool {
+		if s, open := be.Stores.Get(api.ConfigStore); open && s.Leadership().Role == raftnode.Serving && !be.Config.Users().Decided {
+			try, cancel := context.WithTimeout(ctx, writeTimeout)
+			defer cancel()
+			if _, err := w.carryOut(try); err != nil && !errors.Is(err, api.ErrTimeout) {
+				co.log.Debug("it is not written down yet that clients need a user", "error", err)
+			}
+		}
+		return be.Config.Users().Decided
+	})
 }

@@ -1,157 +1,172 @@
 package natsbus
 
 import (
-	"context"
 	"time"
 
+	"github.com/nats-io/nats.go"
+
 	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/cluster"
+	"github.com/quorate/quorate/natsbus/form"
+	"github.com/quorate/quorate/natsbus/route"
+	"github.com/quorate/quorate/natsbus/server"
 	"github.com/quorate/quorate/raftnode"
 	"github.com/quorate/quorate/stores"
 )
 
-// maxInflight bounds the writes under way at one store's leader.
-const maxInflight = 2048
+// writes decodes write requests, and enters them into their routes.
+type writes struct {
+	*node
+	config      *configurator
+	leaderships *Leaderships
+	publisher   *Publisher
+}
 
-// Times for which a request is kept while nobody leads its store.
-const (
-	holdAtMost = 2500 * time.Millisecond // a failover takes less, most of the time
-	holdUntil  = 4 * time.Second         // a store without a leader for so long is refused at once
-)
+var _ route.Handler = (*writes)(nil)
 
 // write is a decoded write request.
-type write interface {
-	// begin hands the write to the local leader. It is called in the order in which requests came.
-	// Unless it returns an error, done is called once with the result, from another goroutine.
-	begin(done func(any, *api.Error)) *api.Error
-	// payload is the request as it is forwarded. Every event has its id by then, so it is the same
-	// write on whichever node it is tried.
-	payload() ([]byte, error)
-	// repeatable reports whether another attempt, after an unknown outcome, yields the first
-	// outcome.
-	repeatable() bool
-	// provesNotWritten reports whether this refusal proves that an earlier attempt, whose outcome
-	// is unknown, wrote nothing. A retryable refusal proves nothing: it came before the state was
-	// checked.
-	provesNotWritten(refusal *api.Error) bool
+type write struct {
+	route.Write
+	added int // bytes that it has beyond those that arrived
+	// proves reports whether a refusal that is not retryable proves that an earlier try, whose
+	// outcome is unknown, wrote nothing. nil: each does, as the state looks for the earlier try first.
+	proves func(refusal *api.Error) bool
 }
 
-// newWrite decodes a request that came to a store's write subscription.
-func newWrite(r *request, ws *writeSub) (write, *api.Error) {
-	s := ws.replica() // nil where the write is only passed on
-	limit := api.MaxAppendRequest
-	if r.forwarded {
-		limit = api.MaxPayload // bytes that are not JSON grow on the way between nodes
-	}
-	if n := len(r.message.Data()); n > limit {
-		return nil, tooLarge(n)
-	}
-	if ws.store.Name() == api.ConfigStore && isUserVerb(r.subject.Verb) {
-		return newUserWrite(r)
-	}
-	if ws.store.Name() == api.ConfigStore {
-		return newConfigWrite(r)
-	}
-	switch r.subject.Verb {
-	case "append":
-		return newAppend(r, s, ws.limits())
-	case "appends":
-		return newAppends(r, s, ws.limits())
-	}
-	return newChange(r, s)
+// begin starts a write at the store's leader, see route.Write.Begin.
+type begin = func(s *stores.Store, done stores.Done) *api.Error
+
+func (w *write) begins(fn begin) *write {
+	w.Begin = func(leader route.Replica, done stores.Done) *api.Error { return fn(leader.(*stores.Store), done) }
+	return w
 }
 
-// begin hands w to the store's leader, here or on another node. Most writes go through the store's
-// queue. Those that may take long do not.
-func (b *Bus) begin(ws *writeSub, r *request, w write) {
-	if used, ok := r.keep(); !ok {
-		r.fail(api.ErrOverloaded.With("node %s has writes to store %s with %d bytes under way, as many as there is room for all other stores; slow down and retry", b.name, ws.store.Name(), used))
-		return
+// newWrite returns a repeatable write that is forwarded as raw.
+func newWrite(raw []byte) *write {
+	return &write{Write: route.Write{Repeatable: true, Weight: 1, Payload: func() ([]byte, error) { return raw, nil }}}
+}
+
+func provesNothing(*api.Error) bool { return false }
+
+func (ws *writes) admit(m *nats.Msg, forwarded bool) *request {
+	if forwarded {
+		return ws.requests.admit(m, nil)
 	}
-	switch w.(type) {
-	case *fetchWrite, *configWrite, *memberWrite, *userWrite:
+	return ws.requests.admit(m, &ws.requests.writes)
+}
+
+// Write implements route.Handler.
+func (ws *writes) Write(m *nats.Msg, forwarded bool, to *route.Route) {
+	switch r := ws.admit(m, forwarded); {
+	case r == nil:
+	case r.subject.Store == api.ClusterStore:
+		ws.writeCluster(r)
+	case to == nil && forwarded:
+		r.fail(api.ErrNotLeader.With("node %s has store %s not open; nothing was written; retry", ws.name, r.subject.Store))
+	case to == nil:
+		ws.ifExists(r, ws.writeNew)
+	case to.Dropped():
+		ws.ifExists(r, ws.refuseDropped)
 	default:
-		ws.queue.enter(r, w)
-		return
-	}
-	if !ws.serves() {
-		b.spawn(r, func() { b.standIn(ws, r, w) })
-		return
-	}
-	weight := weightOf(w)
-	if ws.inflight.Add(weight) > maxInflight && weight > 0 {
-		ws.inflight.Add(-weight)
-		r.fail(ws.crowded())
-		return
-	}
-	b.work.add() // until it is answered
-	done := func(v any, err *api.Error) {
-		defer b.work.done()
-		ws.inflight.Add(-weight)
-		if !r.forwarded && tryElsewhere(err, w) {
-			r.doubt(err)
-			b.spawn(r, func() { b.standIn(ws, r, w) })
-			return
-		}
-		r.answer(v, err)
-	}
-	if err := w.begin(done); err != nil {
-		done(nil, err)
+		ws.write(r, to)
 	}
 }
 
-// crowded refuses a write at a leader that has as many as it takes.
-func (ws *writeSub) crowded() *api.Error {
-	return api.ErrOverloaded.With("store %s has %d writes under way; slow down and retry", ws.store.Name(), maxInflight)
+// Refuse implements route.Handler.
+func (ws *writes) Refuse(m *nats.Msg, forwarded bool, why *api.Error) {
+	if r := ws.admit(m, forwarded); r != nil {
+		r.fail(why)
+	}
 }
 
-// notLeader says who leads the store.
-func (ws *writeSub) notLeader(view raftnode.Leadership) *api.Error {
-	e := api.ErrNotLeader.With("store %s is led by %s; nothing was written; retry to reach it", ws.store.Name(), raftnode.ServerName(view.Leader))
-	e.Leader = raftnode.ServerName(view.Leader)
-	return e
+// Intercept implements route.Handler.
+func (ws *writes) Intercept(m *nats.Msg) bool { return ws.farewell.HoldFetch(m) }
+
+// Announce implements route.Handler.
+func (ws *writes) Announce(kind, store string, view raftnode.Leadership) {
+	ws.publisher.Publish(ws.subjects.LeaderEvent(store), cluster.NewLeaderEvent(kind, store, ws.name, view, time.Now()))
+	if kind == api.LeaderElected {
+		ws.log.Info("this node leads the store", "store", store, "term", view.Term, "reason", view.Reason)
+	}
 }
 
-// standIn keeps the request until a node serves the store. Then it carries the request out here, or
-// forwards it once. A request that another node has forwarded is not forwarded again: it is
-// answered not_leader.
-func (b *Bus) standIn(ws *writeSub, r *request, w write) {
-	hold := min(holdAtMost, holdUntil-ws.leaderless())
-	ctx, cancel := context.WithTimeout(b.ctx, max(hold, 0))
-	defer cancel()
-	last := api.ErrNoLeader.With("store %s has no leader that a majority follows; nothing was written; retry shortly", ws.store.Name())
-	for {
-		view, err := ws.waitLeader(ctx)
-		if err != nil {
-			r.giveUp(last)
-			return
+// write decodes the request, and enters it into the route.
+func (ws *writes) write(r *request, to *route.Route) {
+	w, err := ws.decode(r, to)
+	if err != nil {
+		r.fail(err)
+		return
+	}
+	size := len(r.msg.Data) + w.added + 1
+	if used, ok := ws.requests.memory.Acquire(r.subject.Store, size); !ok {
+		r.fail(api.ErrOverloaded.With("node %s has writes to store %s with %d bytes under way, as many as there is room for all other stores; slow down and retry", ws.name, r.subject.Store, used))
+		return
+	}
+	r.acquired = size
+	w.Msg, w.Forwarded, w.Reply = r.msg, r.forwarded, func(o route.Outcome) { r.conclude(w, o) }
+	to.Enter(&w.Write)
+}
+
+func (ws *writes) decode(r *request, to *route.Route) (*write, *api.Error) {
+	switch size := len(r.msg.Data); {
+	case size > api.MaxAppendRequest && !r.forwarded: // bytes that are not JSON grow on the way between nodes
+		return nil, tooLarge(size)
+	case r.subject.Store == api.ClusterStore:
+		return ws.config.memberWrite(r)
+	case r.subject.Store == api.ConfigStore && isUserVerb(r.subject.Verb):
+		return ws.config.userWrite(r)
+	case r.subject.Store == api.ConfigStore:
+		return ws.config.storeWrite(r)
+	case r.subject.Verb != "append" && r.subject.Verb != "appends":
+		return newChange(r)
+	}
+	if s, here := to.Replica().(*stores.Store); here {
+		return newAppend(r, s.Limits())
+	}
+	record, _ := ws.backend.Load().Config.Record(r.subject.Store)
+	return newAppend(r, record.Options.Limits)
+}
+
+// newAppend decodes one append, or several.
+func newAppend(r *request, limits api.Limits) (*write, *api.Error) {
+	q := form.Request{Msg: r.msg, Asked: r.asked, Subject: r.subject, Limits: limits, Came: r.began, Forwarded: r.forwarded}
+	if users := r.at.server.Users(); r.asker != server.NoUser && users.Required && users.NameUsers {
+		q.User, q.Imports = r.asker.Name, r.asker.MayAdmin(r.subject.Store)
+	}
+	w := &write{Write: route.Write{Repeatable: true, Weight: 1}}
+	if r.subject.Verb == "append" {
+		a, err := q.Append()
+		w.added, w.Payload = q.Added, func() ([]byte, error) { return form.Payload(a) }
+		w.Begin = func(leader route.Replica, done stores.Done) *api.Error { return leader.(*stores.Store).Begin(a, done) }
+		return w, err
+	}
+	all, err := q.Appends()
+	if err != nil {
+		return nil, err
+	}
+	// The request as a whole is refused before the state is asked for any append.
+	w.added, w.Payload, w.Weight, w.proves = q.Added, all.Payload, int64(all.Len()), provesNothing
+	return w.begins(all.Begin), nil
+}
+
+// conclude replies with the outcome of the write's last try. No reply says that nothing was written
+// where an earlier try may have taken effect.
+func (r *request) conclude(w *write, o route.Outcome) {
+	r.results, _ = o.Value.(*form.Results)
+	if o.Remote != nil && o.Err == nil && r.subject.Verb == "appends" {
+		r.results = form.ResultsOf(o.Remote.Data)
+	}
+	switch {
+	case o.Doubt != nil && o.Err != nil && (o.Err.Retryable() || w.proves != nil && !w.proves(o.Err)):
+		r.fail(o.Doubt)
+	case r.results != nil:
+		if o.Doubt != nil {
+			r.results.Doubt(o.Doubt)
 		}
-		var result *api.Error
-		switch {
-		case view.Role == raftnode.Serving:
-			v, err := stores.Await(w.begin)
-			if !tryElsewhere(err, w) {
-				r.settle(w, v, err)
-				return
-			}
-			r.doubt(err)
-			result = err
-		case r.forwarded:
-			r.giveUp(ws.notLeader(view))
-			return
-		default:
-			var done bool
-			if done, result = b.forward(r, w, view.Leader); done {
-				return
-			}
-		}
-		last = result
-		// That leader did not take it. Wait until we know of another, or ask again in a moment.
-		again, stop := context.WithTimeout(ctx, askAgain)
-		ws.store.WaitLeadership(again, func(l raftnode.Leadership) bool { return l.Leader != view.Leader || l.Role != view.Role })
-		stop()
-		if ctx.Err() != nil { // waitLeader does not look at it while a leader is known, be it out of reach
-			r.giveUp(last)
-			return
-		}
+		r.reply(r.results.Response(), nil)
+	case o.Remote != nil:
+		r.send(o.Remote.Data, o.Remote.Header, o.Err)
+	default:
+		r.reply(o.Value, o.Err)
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/internal/watch"
 	"github.com/quorate/quorate/raftnode"
 	"github.com/quorate/quorate/stores/fsm"
 )
@@ -62,6 +63,7 @@ type liveFeed struct {
 	store      *Store
 	publish    func(*Store, []api.Event)
 	listens    func(s *Store, stream string) bool // nil: somebody always does
+	awaitTurn  func(*Store, uint64)               // see Config.AwaitTurn
 	mayPublish func(term uint64) bool             // asks a majority
 	begunAt    func() time.Time                   // when the entry that is applied was begun
 
@@ -148,6 +150,9 @@ func (f *liveFeed) run() {
 		}
 		todo := f.spans[0]
 		f.mu.Unlock()
+		if f.awaitTurn != nil {
+			f.awaitTurn(f.store, todo.term)
+		}
 		page, err := f.store.machine.ReadAll(fsm.AllQuery{
 			After: todo.next - 1, Limit: int(min(todo.last-todo.next+1, feedPage)), MaxBytes: api.MaxPageBytes, Gone: true,
 		})
@@ -195,6 +200,29 @@ func (s *Store) mayPublish(term uint64) bool {
 	}
 	since, handedOver := s.group.HandedOver(term)
 	return handedOver && since < tailLasts
+}
+
+// AwaitPublished returns when a replica that has just transferred its leadership has published the
+// live events of its term, or ctx is done. It returns at once for any other.
+func (s *Store) AwaitPublished(ctx context.Context) {
+	f := s.feed
+	f.mu.Lock()
+	term, heard := f.term, f.proof.term == f.term
+	f.mu.Unlock()
+	since, handedOver := s.group.HandedOver(term)
+	if !heard || !handedOver {
+		return
+	}
+	if left := tailLasts + proofLasts - since; left > 0 { // what it applies later, it does not publish
+		tail, cancel := context.WithTimeout(ctx, left)
+		defer cancel()
+		s.Catchup(tail, api.ReadOptions{})
+	}
+	watch.Poll(ctx, time.Millisecond, func() bool {
+		f.mu.Lock()
+		defer f.mu.Unlock()
+		return !f.running || f.term != term
+	})
 }
 
 // upTo returns the events up to the position: a page has others behind them in the place of those

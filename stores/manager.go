@@ -30,6 +30,9 @@ type Config struct {
 	// OnCommitted is given the events appended while this node leads, in position order for each
 	// store.
 	OnCommitted func(*Store, []api.Event)
+	// AwaitTurn returns when events of the term cannot overtake those that the last leader publishes;
+	// nil: at once.
+	AwaitTurn func(s *Store, term uint64)
 	// Listens reports whether OnCommitted has a use for the stream's events at the moment; nil:
 	// always. It must not block.
 	Listens func(s *Store, stream string) bool

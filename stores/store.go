@@ -125,6 +125,7 @@ func openStore(m *Manager, spec Spec, dir string) (*Store, error) {
 	}
 	s.machine = machine
 	s.feed = newLiveFeed(s, m.cfg.OnCommitted, m.cfg.Listens)
+	s.feed.awaitTurn = m.cfg.AwaitTurn
 	machine.OnAppend(s.feed.appended)
 	opened := make(chan struct{}) // closed when s.group is there for those who are told of leaderships
 	defer close(opened)

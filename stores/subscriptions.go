@@ -168,8 +168,11 @@ func (s *Store) FetchSubscription(name string, r api.SubscriptionFetchRequest, u
 // all: the node stops.
 func (s *Store) EndWaits() {
 	s.waits.end()
-	s.subscriptions.endWaits()
+	s.EndFetches()
 }
+
+// EndFetches replies to the fetches that wait, as if their time were over.
+func (s *Store) EndFetches() { s.subscriptions.endWaits() }
 
 // AckSubscription acknowledges events. When that is committed, the result is an
 // *api.SubscriptionAckResponse.

@@ -239,6 +239,9 @@ func (x *chaos) step(number int, clients *testcluster.Clients) {
 		if f.name == "new disk" || f.name == "old disk" {
 			without = i // two replicas would not survive the loss of one
 		}
+		if f.name == "wrong clock" && without == i {
+			without = (i + 1) % 3 // the node is to lead
+		}
 		x.place([]string{"n2,n3", "n1,n3", "n1,n2"}[without])
 	}
 	end := f.begin(x, i)

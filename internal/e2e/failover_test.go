@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"regexp"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"syscall"
@@ -27,6 +28,7 @@ func clients(c *testcluster.Cluster, n int) []*client.Client {
 }
 
 // TestKillLeaderUnderLoad is the promise: an acknowledged append is there, once, where it was said to be, however often its leader dies.
+// Appends that clients of the other nodes send without waiting stay in their order.
 func TestKillLeaderUnderLoad(t *testing.T) {
 	t.Parallel()
 	c := testcluster.Start(t, 3)
@@ -38,8 +40,10 @@ func TestKillLeaderUnderLoad(t *testing.T) {
 	for range kills {
 		leader := c.Leader(cl, "orders")
 		n := c.Node(leader.Leader)
-		n.Kill()
-		load.WaitAcks(t, 100) // the others have taken over
+		inOrder(t, slices.DeleteFunc(slices.Clone(c.Nodes), func(o *testcluster.Node) bool { return o == n }), "orders", func() {
+			n.Kill()
+			load.WaitAcks(t, 100) // the others have taken over
+		})
 		n.Start()
 		c.WaitReady()
 		load.WaitAcks(t, 50)

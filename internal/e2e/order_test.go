@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"math"
 	"slices"
 	"strconv"
 	"strings"
@@ -12,8 +13,10 @@ import (
 	"time"
 
 	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nuid"
 
 	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/client"
 	"github.com/quorate/quorate/internal/testcluster"
 )
 
@@ -203,4 +206,44 @@ func flow(t *testing.T, what, store string, conns []*nats.Conn, during func()) {
 	for _, ch := range chains {
 		ch.judge(what)
 	}
+}
+
+// inOrder has a client of each node send numbered appends without waiting, while a leader dies. Those
+// that were on their way to it may be missing. All others are stored in the order of their numbers.
+func inOrder(t *testing.T, nodes []*testcluster.Node, store string, during func()) {
+	t.Helper()
+	ctx, stop := context.WithCancel(t.Context())
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	defer stop()
+	for _, nc := range connections(nodes) {
+		stream := testcluster.BesideLoad + nuid.Next()
+		wg.Go(func() { // ends after ctx
+			pace := time.NewTicker(5 * time.Millisecond)
+			defer pace.Stop()
+			for sent := 0; ctx.Err() == nil; <-pace.C {
+				for range 3 {
+					sent++
+					nc.Publish("es."+store+".write.append."+stream, fmt.Appendf(nil, `{"events":[{"type":"T","data":%d}]}`, sent))
+				}
+			}
+			s := client.New(nc).Store(store)
+			if _, err := s.Append(t.Context(), stream, []api.NewEvent{client.Event("T", math.MaxInt32)}, client.Any); err != nil {
+				t.Error(err)
+			}
+			last, stored := 0, 0
+			for e, err := range s.ReadStream(t.Context(), stream, client.ReadOptions{}) {
+				n, _ := strconv.Atoi(string(e.Data))
+				if err != nil || n <= last {
+					t.Errorf("append %d is stored behind append %d (%v)", n, last, err)
+					return
+				}
+				last, stored = n, stored+1
+			}
+			if stored < 2 {
+				t.Error("no numbered append is stored")
+			}
+		})
+	}
+	during()
 }

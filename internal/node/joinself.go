@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/quorate/quorate/natsbus"
+	"github.com/quorate/quorate/natsbus/server"
 )
 
 // lookupTime is how long the names in --join may take to be found.
@@ -40,7 +40,7 @@ func ownAddrs() (own []netip.Addr) {
 // joinsItself reports whether all that --join names is the node's own listener of routes. Then nobody
 // else could let the node in, as where all machines share their settings and this one is the first.
 func (c *Config) joinsItself(ctx context.Context, find lookup, own []netip.Addr) bool {
-	host, port, err := natsbus.SplitAddr(c.ClusterListen)
+	host, port, err := server.SplitAddr(c.ClusterListen)
 	if err != nil || len(c.Join) == 0 {
 		return false
 	}

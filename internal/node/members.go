@@ -28,7 +28,7 @@ func (n *Node) memberSeen(c cluster.Change) {
 	}
 	now := time.Now()
 	subject := api.Subjects{Prefix: n.cfg.Prefix}.MemberEvent(c.Name)
-	n.bus.Publish(subject, cluster.NewMemberEvent(c.Name, n.cfg.Name, c.Up, now))
+	n.bus.Publisher.Publish(subject, cluster.NewMemberEvent(c.Name, n.cfg.Name, c.Up, now))
 	go n.logMember(c, now) // ends within movesWithin, and soon when the node stops
 }
 

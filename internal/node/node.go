@@ -22,6 +22,7 @@ import (
 	"github.com/quorate/quorate/dashboard"
 	"github.com/quorate/quorate/internal/nodetls"
 	"github.com/quorate/quorate/natsbus"
+	"github.com/quorate/quorate/natsbus/server"
 	"github.com/quorate/quorate/overview"
 	"github.com/quorate/quorate/raftnode"
 	"github.com/quorate/quorate/stores"
@@ -66,7 +67,7 @@ type Config struct {
 	OnFatal     func(error) // a disk failed: the node must end; default: log and exit 3
 	Logger      *slog.Logger
 
-	Leaf natsbus.LeafConfig // another NATS system, whose clients the node serves; default: none
+	Leaf server.LeafConfig // another NATS system, whose clients the node serves; default: none
 
 	Certificates *nodetls.Files // those of all its connections that end one day; nil: none
 }
@@ -135,7 +136,7 @@ func (c *Config) validateAddresses() error {
 		if addr == "" { // there is no such listener; the others have a default
 			continue
 		}
-		if _, _, err := natsbus.SplitAddr(addr); err != nil {
+		if _, _, err := server.SplitAddr(addr); err != nil {
 			return fmt.Errorf("%s: %w", flag, err)
 		}
 	}
@@ -143,7 +144,7 @@ func (c *Config) validateAddresses() error {
 		if _, rest, isURL := strings.Cut(addr, "://"); isURL {
 			addr = rest[strings.LastIndex(rest, "@")+1:]
 		}
-		if _, _, err := natsbus.SplitAddr(addr); err != nil {
+		if _, _, err := server.SplitAddr(addr); err != nil {
 			return fmt.Errorf("--join: %w", err)
 		}
 	}
@@ -243,7 +244,7 @@ func (n *Node) listen() (err error) {
 	n.directory, err = cluster.Load(cluster.Config{
 		Dir: cfg.Data, Name: cfg.Name, ServerID: n.identity.ServerID(), Prefix: cfg.Prefix, Admins: cluster.AdminsMark(cfg.Admins), Expect: cfg.Expect, Commands: stores.Commands, Logger: cfg.Logger,
 		OnMember: n.memberSeen, Reach: func(serverID string) raftnode.Reach { return n.raft.Reach(serverID) }, Holds: n.holds, Disk: n.shortDisk, Now: cfg.Now,
-		OnHeard: func(serverID string) { n.raft.Heard(serverID) }, Guarded: n.tellsGuarded, OnGuarded: func() { n.bus.Guard() }, OnFatal: cfg.OnFatal,
+		OnHeard: func(serverID string) { n.raft.Heard(serverID) }, Guarded: n.tellsGuarded, OnGuarded: func() { n.bus.Server.Guard() }, OnFatal: cfg.OnFatal,
 		Log: func() (segment, batch uint64) { s := n.raft.LogStats(); return s.Segment, s.Next },
 	})
 	if err != nil {
@@ -277,13 +278,13 @@ func (n *Node) listen() (err error) {
 		}
 	}
 	n.bus, err = natsbus.Start(natsbus.Config{
-		Server: natsbus.ServerConfig{
+		Server: server.Config{
 			Name: cfg.Name, ClusterName: cfg.ClusterName, Listen: cfg.Listen, ClusterListen: cfg.ClusterListen,
 			ClientAdvertise: cfg.ClientAdvertise, ClusterAdvertise: routeAdvertise, Routes: cfg.Join, Prefix: cfg.Prefix,
-			Admins: cfg.Admins, Guarded: n.isGuarded(), Exposed: cfg.exposed(), Leaf: cfg.Leaf,
-			Secure: natsbus.Secure{Nodes: cfg.Nodes, Clients: cfg.ClientTLS, PlainClients: cfg.PlainClients, Websocket: cfg.Websocket, LeafListen: cfg.LeafListen, Origins: cfg.Origins, WebsocketAdvertise: cfg.WebsocketAdvertise, LeafAdvertise: cfg.LeafAdvertise},
+			Admins: cfg.Admins, Guarded: n.isGuarded(), Exposed: cfg.exposed(), Leaf: cfg.Leaf, Inboxes: cfg.Inboxes,
+			Secure: server.Secure{Nodes: cfg.Nodes, Clients: cfg.ClientTLS, PlainClients: cfg.PlainClients, Websocket: cfg.Websocket, LeafListen: cfg.LeafListen, Origins: cfg.Origins, WebsocketAdvertise: cfg.WebsocketAdvertise, LeafAdvertise: cfg.LeafAdvertise},
 		},
-		ServerID: n.identity.ServerID(), Inboxes: cfg.Inboxes, Logger: cfg.Logger,
+		ServerID: n.identity.ServerID(), Logger: cfg.Logger,
 		CutOff:   func() bool { return n.raft.CutOff(n.directory.Members()) },
 		Replaced: func() map[string]time.Time { return n.raft.Replaced(n.directory.Members()) },
 	})
@@ -293,14 +294,14 @@ func (n *Node) listen() (err error) {
 	if err := n.serveHTTP(); err != nil {
 		return err
 	}
-	return n.directory.Start(n.bus)
+	return n.directory.Start(n.bus.Peers)
 }
 
 func (n *Node) openStores(ctx context.Context) error {
 	cfg := &n.cfg
 	clock := &agreedClock{now: cfg.Now, others: n.directory.Clocks}
 	n.stores = stores.NewManager(stores.Config{
-		Node: n.raft, Dir: cfg.Data, OnLeadership: func(s *stores.Store, l raftnode.Leadership) { n.bus.OnLeadership(s, l); n.leads(s, l) }, OnCommitted: n.bus.Committed, Listens: n.bus.Listens, Push: n.bus, OnClosing: n.bus.OnClosing,
+		Node: n.raft, Dir: cfg.Data, OnLeadership: func(s *stores.Store, l raftnode.Leadership) { n.bus.OnLeadership(s, l); n.leads(s, l) }, OnCommitted: n.bus.Publisher.Committed, Listens: n.bus.Publisher.Listens, AwaitTurn: n.bus.Publisher.AwaitTurn, Push: n.bus.Publisher, OnClosing: n.bus.OnClosing,
 		Commands: n.directory.Commands, Peers: n.directory.Members, OnArrived: func(s *stores.Store) { n.bus.OnArrived(s); n.leads(s, s.Leadership()) }, OnFatal: cfg.OnFatal, Logger: cfg.Logger,
 		Reserve: cfg.DiskReserve, Disk: n.diskOf, Now: cfg.Now, Clock: n.directory.SlowestClock, Stamp: clock.Now,
 	})

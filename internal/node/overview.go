@@ -41,7 +41,7 @@ func (n *Node) startOverview() error {
 		Facts: func() overview.Facts {
 			reach.look()
 			f := overview.Facts{Started: started, Behind: n.stores.Lagging(), Trouble: n.directory.Trouble(), Differing: n.stores.Differing(), Full: n.stores.Full()}
-			f.Hub, f.HubSince = n.bus.Hub()
+			f.Hub, f.HubSince = n.bus.Hub.Lost()
 			f.Free, f.Total = n.stores.Space()
 			_, f.Copying = n.stores.Replicas()
 			for _, failed := range n.stores.Failures() {
@@ -51,12 +51,12 @@ func (n *Node) startOverview() error {
 			}
 			return f
 		},
-		Own: n.own, Survey: n.bus.Survey, Clocks: n.directory.Clocks, Certificates: n.certificates,
+		Own: n.own, Survey: n.bus.Leaderships.Survey, Clocks: n.directory.Clocks, Certificates: n.certificates,
 		Ask: n.bus.Ask,
 		Publish: func(tokens []string, event any) {
-			n.bus.Publish(api.Subjects{Prefix: n.cfg.Prefix}.Of(tokens...), event)
+			n.bus.Publisher.Publish(api.Subjects{Prefix: n.cfg.Prefix}.Of(tokens...), event)
 		},
-		Move:     n.bus.Move,
+		Move:     n.bus.Leaderships.Move,
 		Settings: func() api.ClusterSettings { return n.config.Load().Roster().Settings },
 		Logger:   n.cfg.Logger,
 	})
@@ -188,7 +188,7 @@ func (n *Node) Leaders(ctx context.Context, r api.LeadersRequest) *api.LeadersRe
 	if !n.serving.Load() {
 		return &api.LeadersResponse{Reply: api.Reply{Type: api.TypeLeaders}, Stores: []api.StoreLeader{}, Nodes: []api.NodeLeads{}}
 	}
-	return n.bus.Leaders(ctx, r)
+	return n.bus.Leaderships.Leaders(ctx, r)
 }
 
 // Alerts returns what a person should look at.

@@ -14,7 +14,7 @@ import (
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/configsvc"
 	"github.com/quorate/quorate/internal/disk"
-	"github.com/quorate/quorate/natsbus"
+	"github.com/quorate/quorate/natsbus/server"
 )
 
 // guardFile is there while the cluster has users. A node that starts reads it before it listens, so
@@ -70,7 +70,7 @@ func (n *Node) tellsGuarded() bool {
 func (n *Node) usersChanged(u *configsvc.Users) {
 	n.usersTurn.Lock()
 	defer n.usersTurn.Unlock()
-	n.bus.SetUsers(u)
+	n.bus.Server.SetUsers(u)
 	n.agreed.Store(u.Required)
 	if !n.upToDate && n.guard.Required && !u.Required {
 		return
@@ -108,7 +108,7 @@ func (n *Node) awaitUsers() (stop func()) {
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	if !n.required.Load() && n.formed {
-		n.bus.LetIn()
+		n.bus.Server.LetIn()
 	}
 	known := make(chan struct{})
 	go func() { // ends when the newest users are known, or with ctx
@@ -128,7 +128,7 @@ func (n *Node) awaitUsers() (stop func()) {
 			n.upToDate = true
 			n.usersTurn.Unlock()
 			n.usersChanged(n.config.Load().Users())
-			n.bus.LetIn()
+			n.bus.Server.LetIn()
 			return
 		}
 	}()
@@ -151,7 +151,7 @@ func wait(ctx context.Context, d time.Duration) {
 
 // beyondLoopback reports whether clients of other machines can reach the address.
 func beyondLoopback(listen string) bool {
-	host, _, err := natsbus.SplitAddr(listen)
+	host, _, err := server.SplitAddr(listen)
 	if err != nil || host == "localhost" {
 		return false
 	}

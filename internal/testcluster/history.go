@@ -3,6 +3,7 @@ package testcluster
 import (
 	"context"
 	"fmt"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -144,7 +145,7 @@ func (l *Load) Check(t testing.TB, cl *client.Client, consistency string) {
 		}
 	}
 	for id, e := range byID {
-		if !tried[id] {
+		if !tried[id] && !strings.HasPrefix(e.Stream, BesideLoad) {
 			t.Errorf("event %s in %s was never tried", id, e.Stream)
 		}
 	}
@@ -170,3 +171,6 @@ func (c *Cluster) WaitSame(store string) {
 		})
 	}
 }
+
+// BesideLoad begins the names of streams that a test writes and checks itself, in the store of a Load.
+const BesideLoad = "beside-"

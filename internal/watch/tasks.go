@@ -61,21 +61,26 @@ func (t *Tasks) Idle() bool {
 	return t.open == 0
 }
 
+
 // Drain returns when the tasks that began before the call are done, or with the error of ctx.
-func (t *Tasks) Drain(ctx context.Context) error {
+func (t *Tasks) Drain(ctx context.Context) error { return t.Mark()(ctx) }
+
+// Mark returns a Drain for the tasks that are under way at this moment.
+func (t *Tasks) Mark() func(context.Context) error {
 	t.mu.Lock()
+	defer t.mu.Unlock()
 	if t.open == 0 {
-		t.mu.Unlock()
-		return nil
+		return func(context.Context) error { return nil }
 	}
 	d := &drain{t.last, t.open, make(chan struct{})}
 	t.drains = append(t.drains, d)
-	t.mu.Unlock()
-	select {
-	case <-d.done:
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
+	return func(ctx context.Context) error {
+		select {
+		case <-d.done:
+			return nil
+		case <-ctx.Done():
+			return ctx.Err()
+		}
 	}
 }
 

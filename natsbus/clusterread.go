@@ -1,0 +1,44 @@
+package natsbus
+
+import "github.com/quorate/quorate/api"
+
+// readCluster replies to es.cluster.read.….
+func (rs *reads) readCluster(r *request) {
+	be := rs.backend.Load()
+	var none struct{}
+	var since api.LeadersRequest
+	into := any(&none)
+	if r.subject.Verb == "leaders" {
+		into = &since
+	}
+	if !r.noName() || !r.decode(into) {
+		return
+	}
+	switch r.subject.Verb {
+	case "info":
+		members, unlisted := be.Directory.Nodes()
+		required := be.Config.Users().Required
+		r.reply(&api.ClusterInfoResponse{
+			AuthRequired: required, Exposed: rs.cfg.Server.Exposed && !required,
+			Reply: api.Reply{Type: api.TypeClusterInfo}, Cluster: be.Directory.ClusterID(), Node: rs.name, Version: api.Version,
+			Prefix: rs.cfg.Server.Prefix, Nodes: members, Unlisted: unlisted, Stores: len(be.Config.Records()),
+		}, nil)
+	case "leaders":
+		if err := checkPage(since.Limit); err != nil {
+			r.fail(err)
+			return
+		}
+		v := *rs.leaderships.Leaders(rs.ctx, since)
+		if !v.Changes {
+			v.Stores, v.Next = pageOf(v.Stores, nameOfLeader, since.AfterStore, since.Limit)
+		}
+		r.reply(&v, nil)
+	case "alerts":
+		r.reply(be.Overview.Alerts(), nil)
+	case "health":
+		at := be.Overview.Situation()
+		r.reply(at.Health(), nil)
+	default:
+		r.fail(api.UnknownVerb(r.subject))
+	}
+}

@@ -1,0 +1,217 @@
+package natsbus
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/configsvc"
+	"github.com/quorate/quorate/overview"
+)
+
+// writeCluster is where es.cluster.write.… enters: quorate cluster add, remove, drain, transfer and
+// so on. All but a transfer take the route of the store config.
+func (ws *writes) writeCluster(r *request) {
+	if r.subject.Verb == "transfer" {
+		r.spawn(func() { ws.leaderships.replyTransfer(r) })
+	} else if to := ws.routes.Get(api.ConfigStore); to != nil {
+		ws.write(r, to)
+	} else {
+		r.fail(api.ErrNotReady.With("node %s has the configuration not open yet; retry shortly", ws.name))
+	}
+}
+
+// memberWrite decodes a change of the cluster. It is repeatable: it says what is to be, and does
+// nothing when it is so.
+func (co *configurator) memberWrite(r *request) (*write, *api.Error) {
+	m := &memberWrite{configurator: co, verb: r.subject.Verb, name: r.subject.Name, raw: r.msg.Data}
+	w := co.slowWrite(m.raw, m.carryOut)
+	w.proves = provesNothing
+	return w, m.decode(r)
+}
+
+// memberWrite changes which nodes are in the cluster, and what holds for all stores. The node that
+// leads the store config carries it out.
+type memberWrite struct {
+	*configurator
+	verb   string
+	name   string
+	raw    []byte
+	member api.MemberRequest
+	set    api.ClusterSetRequest
+	spread api.BalanceRequest
+}
+
+// rosterChanges names what each verb does, as events say it.
+var rosterChanges = map[string]string{"add": "added", "replace": "replaced", "remove": "leaving", "drain": "drained", "undrain": "undrained", "set": "set", "balance": "balance"}
+
+func (w *memberWrite) decode(r *request) *api.Error {
+	switch {
+	case rosterChanges[w.verb] == "":
+		return api.UnknownVerb(r.subject)
+	case w.verb == "set" || w.verb == "balance":
+		if w.name != "" {
+			return api.ErrBadSubject.With("%s.%s takes no name; leave %q out", r.subject.Class, r.subject.Verb, w.name)
+		}
+		if w.verb == "balance" {
+			return api.Unmarshal(w.raw, &w.spread)
+		}
+		if err := api.Unmarshal(w.raw, &w.set); err != nil {
+			return err
+		}
+		return checkSettings(&w.set)
+	case w.name == "":
+		return api.ErrBadName.With("the node's name is missing; put it behind the verb: %s.<node>", r.asked)
+	}
+	if err := api.Unmarshal(w.raw, &w.member); err != nil {
+		return err
+	}
+	if w.member.Lost && w.verb != "remove" {
+		return api.ErrBadRequest.With("lost is about a node that is removed; leave it out")
+	}
+	return api.CheckNodeName(w.name)
+}
+
+func (w *memberWrite) carryOut(ctx context.Context) (any, *api.Error) {
+	be := w.backend.Load()
+	if w.verb == "balance" {
+		res, err := be.Overview.Balance(w.spread.Plan)
+		if err != nil {
+			return nil, err
+		}
+		return res, nil
+	}
+	plan := w.member.Plan || w.set.Plan
+	var copies int
+	var before configsvc.Roster
+	decide := func(r *configsvc.Roster) (err *api.Error) {
+		before = r.Clone()
+		if w.verb == "set" {
+			applySettings(r, &w.set)
+			err = be.Directory.Raise(r)
+			if err == nil && w.set.Replicas > len(r.Nodes) {
+				err = api.ErrBadRequest.With("%d replicas need as many nodes, and the cluster has %d", w.set.Replicas, len(r.Nodes))
+			}
+		} else {
+			err = be.Directory.Decide(r, w.verb, w.name, w.member)
+			if now := r.Find(w.name); err == nil && w.verb == "remove" && now != nil && now.Leaving && !before.Find(w.name).Leaving {
+				err = be.Config.CanLeave(*r, w.name)
+			}
+		}
+		if err == nil {
+			copies = be.Config.Copies(*r)
+		}
+		return err
+	}
+	after := configsvc.Roster{}
+	var err *api.Error
+	if plan {
+		if err = be.Config.Catchup(ctx, api.ReadOptions{}); err == nil {
+			after = be.Config.Roster().Clone()
+			err = decide(&after)
+		}
+	} else {
+		change := rosterChanges[w.verb]
+		if w.member.Lost {
+			change = "removed"
+		}
+		after, err = be.Config.ChangeRoster(ctx, change, w.name, decide)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return &api.MemberResponse{
+		Reply: api.Reply{Type: api.TypeMember}, Node: w.name, Planned: plan, Replicas: copies, Steps: w.steps(&before, &after, copies),
+	}, nil
+}
+
+// steps says for people what the change brings about.
+func (w *memberWrite) steps(before, after *configsvc.Roster, copies int) (steps []string) {
+	say := func(format string, args ...any) { steps = append(steps, fmt.Sprintf(format, args...)) }
+	old, now := before.Find(w.name), after.Find(w.name)
+	switch {
+	case w.verb == "set":
+		if w.set.Replicas > 0 {
+			say("stores that set no number of their own get %d replicas", w.set.Replicas)
+		}
+		if w.set.Balance != "" || w.set.BalanceAfterMS > 0 {
+			say("leaderships are spread by themselves: %s; a node gets some when it has been up for %v", cmp.Or(after.Settings.Balance, api.BalanceOn), after.Settings.BalanceAfter())
+		}
+		for _, kind := range slices.Sorted(maps.Keys(w.set.Thresholds)) {
+			say("the alert %s is raised from %g on", kind, w.set.Thresholds[kind])
+		}
+	case w.verb == "replace" && old.ServerID == now.ServerID:
+		say("node %s has its new disk (%s) already; if that one is lost too, start the node with an empty --data before", w.name, now.ServerID)
+	case w.verb == "remove" && old == nil:
+		say("node %s has left the cluster already", w.name)
+	case w.verb == "remove" && old.Leaving && !w.member.Lost:
+		say("node %s leaves the cluster already, as soon as other nodes have its replicas; to keep it: quorate cluster add %s", w.name, w.name)
+	case w.verb == "add" && old != nil:
+		say("%s is a node of the cluster already", w.name)
+	case w.verb == "add":
+		say("node %s (%s) becomes a member; the cluster then has %d nodes", w.name, now.ServerID, len(after.Nodes))
+	case w.verb == "replace":
+		say("the disk %s of node %s is refused from now on, and %s takes its place", old.ServerID, w.name, now.ServerID)
+	case w.verb == "drain":
+		say("node %s hands over what it leads, and gets no new replicas; it keeps those that it has", w.name)
+	case w.verb == "undrain":
+		say("node %s may lead stores and get replicas again", w.name)
+	case w.member.Lost:
+		say("node %s and its disk leave the cluster for ever", w.name)
+	default:
+		say("node %s leaves the cluster as soon as other nodes have its replicas", w.name)
+	}
+	switch {
+	case copies == 1:
+		say("one replica of a store is copied between nodes, while writes go on")
+	case copies > 1:
+		say("%d replicas of stores are copied between nodes, while writes go on", copies)
+	}
+	return steps
+}
+
+// checkSettings refuses what cannot be meant.
+func checkSettings(q *api.ClusterSetRequest) *api.Error {
+	switch {
+	case q.Replicas == 0 && q.Balance == "" && q.BalanceAfterMS == 0 && len(q.Thresholds) == 0:
+		return api.ErrBadRequest.With("nothing is to be set; give replicas, balance, balance_after_ms or thresholds")
+	case q.Replicas < 0 || q.Replicas > api.MaxNodes:
+		return api.ErrBadRequest.With("replicas is %d; stores can have 1 to %d", q.Replicas, api.MaxNodes)
+	case q.Balance != "" && q.Balance != api.BalanceOn && q.Balance != api.BalanceOff:
+		return api.ErrBadRequest.With("balance is %q; it can be %s or %s", q.Balance, api.BalanceOn, api.BalanceOff)
+	case q.BalanceAfterMS < 0 || q.BalanceAfterMS > 86_400_000:
+		return api.ErrBadRequest.With("balance_after_ms is %d; it can be 1 to a day", q.BalanceAfterMS)
+	}
+	for kind, value := range q.Thresholds {
+		if _, known := overview.Thresholds[kind]; !known {
+			return api.ErrBadRequest.With("thresholds: there is no alert %q; there are %s", kind, strings.Join(slices.Sorted(maps.Keys(overview.Thresholds)), ", "))
+		}
+		if !(value > 0) {
+			return api.ErrBadRequest.With("thresholds: %s is %g; give a number above 0", kind, value)
+		}
+	}
+	return nil
+}
+
+// applySettings puts the settings that are given into the roster.
+func applySettings(r *configsvc.Roster, q *api.ClusterSetRequest) {
+	if q.Replicas > 0 {
+		r.Replicas = q.Replicas
+	}
+	if q.Balance != "" {
+		r.Settings.Balance = q.Balance
+	}
+	if q.BalanceAfterMS > 0 {
+		r.Settings.BalanceAfterMS = q.BalanceAfterMS
+	}
+	for kind, value := range q.Thresholds {
+		if r.Settings.Thresholds == nil {
+			r.Settings.Thresholds = make(map[string]float64)
+		}
+		r.Settings.Thresholds[kind] = value
+	}
+}

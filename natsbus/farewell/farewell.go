@@ -1,0 +1,201 @@
+package farewell
+
+import (
+	"context"
+	"log/slog"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	natsd "github.com/nats-io/nats-server/v2/server"
+	"github.com/nats-io/nats.go"
+
+	"github.com/quorate/quorate/internal/watch"
+	"github.com/quorate/quorate/natsbus/server"
+)
+
+const (
+	hushFor     = 40 * time.Millisecond   // without a request: the clients wait for replies
+	hushAtMost  = 500 * time.Millisecond  // clients that do not wait for replies are not waited for
+	drainAtMost = 2 * time.Second         // for their writes to be done
+	returnWait  = 2500 * time.Millisecond // for a client to listen at another node
+	fetchWait   = 250 * time.Millisecond  // the same for a fetch, which the client repeats without harm
+	askWait     = 500 * time.Millisecond  // for the server, and for a fetch in a user's name
+	pollEvery   = time.Millisecond
+)
+
+const verbFetch = "subscription.fetch"
+
+// Writes is the way that writes take at this node.
+type Writes interface {
+	// DivertAll has all writes of this node's clients come to this node, until undo is called.
+	DivertAll(ctx context.Context) (undo func())
+	// Drain returns when the writes that came before the call are replied to.
+	Drain(ctx context.Context) error
+	// Send makes a write in the node's own name, and returns the reply.
+	Send(ctx context.Context, subject string, data []byte) ([]byte, error)
+}
+
+// Farewell parts with a node's clients.
+type Farewell struct {
+	ctx    context.Context // done when the node closes
+	server *server.Server
+	writes Writes
+	work   *watch.Tasks // the node does not stop before they are done
+	log    *slog.Logger
+
+	serving context.Context // done when Part begins
+	part    context.CancelFunc
+	holding atomic.Bool  // replies and fetches are held
+	asked   atomic.Int64 // when a client asked last, in Unix nanoseconds
+
+	mu       sync.Mutex // guards what follows
+	over     bool       // nothing is held any more: the node closes
+	held     []held
+	renewals map[string][]*natsd.ConnInfo // connections that wait to be renewed, by account
+}
+
+// held is sent when its client has arrived at another node.
+type held struct {
+	task  uint64
+	reply string        // the request's reply subject
+	limit time.Duration // how long the client is waited for, once the connections are closed
+	since time.Time
+	send  func(*way)
+	lost  func() // is called if the client was not there in time; may be nil
+}
+
+// New returns a Farewell that works until ctx is done.
+func New(ctx context.Context, srv *server.Server, writes Writes, work *watch.Tasks, log *slog.Logger) *Farewell {
+	f := &Farewell{ctx: ctx, server: srv, writes: writes, work: work, log: log, renewals: make(map[string][]*natsd.ConnInfo)}
+	f.serving, f.part = context.WithCancel(ctx)
+	srv.OnRenew(f.Renew)
+	return f
+}
+
+// Part has the node's clients go to other nodes. It calls endWaits as soon as replies are held, to
+// end the requests that wait for news.
+func (f *Farewell) Part(ctx context.Context, endWaits func()) {
+	defer f.part()
+	if f.server.NATS.NumRoutes() == 0 {
+		return // they have nowhere to go
+	}
+	f.server.RefuseClients() // first, or a user could come whose inboxes are not held
+	users := f.holdWays()
+	f.server.LameDuck()
+	f.part()
+	f.holding.Store(true)
+	f.Asked()
+	endWaits()
+	undo := f.writes.DivertAll(ctx)
+	f.awaitHush(ctx)
+	f.server.Flush(ctx) // replies that were not held
+	f.server.DisconnectAll(ctx)
+	f.server.Clients.AwaitHandled(ctx)
+	undo()
+	ways, _ := f.noteWays(ctx, users)
+	go f.release(ways) // ends when the node closes
+}
+
+// Asked notes that a client of this node has sent a request.
+func (f *Farewell) Asked() {
+	if f.holding.Load() {
+		f.asked.Store(time.Now().UnixNano())
+	}
+}
+
+// awaitHush returns when the node's clients wait for replies, and all their writes are done. No
+// later write can then overtake one by way of another node.
+func (f *Farewell) awaitHush(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, drainAtMost)
+	defer cancel()
+	hush, end := context.WithTimeout(ctx, hushAtMost)
+	defer end()
+	quiet := func() bool { return time.Since(time.Unix(0, f.asked.Load())) >= hushFor }
+	watch.Poll(hush, pollEvery, func() bool { return quiet() && f.writes.Drain(ctx) == nil && quiet() })
+}
+
+// HoldFetch is shown each diverted write. While the node parts, it holds a fetch until its client
+// is back, so that no events go to a client that has given up. It reports whether it has.
+func (f *Farewell) HoldFetch(m *nats.Msg) bool {
+	if !f.holding.Load() {
+		return false
+	}
+	f.Asked()
+	asked := server.Asked(m.Subject)
+	if subject, err := f.server.Subjects.Parse(asked); err != nil || subject.Verb != verbFetch || !f.server.IsInbox(m.Reply) {
+		return false
+	}
+	return f.hold(m.Reply, fetchWait, nil, func(to *way) {
+		again := &nats.Msg{Subject: asked, Reply: m.Reply, Header: m.Header, Data: m.Data}
+		if to != nil {
+			f.fetchFor(to, again)
+		} else if err := f.server.Clients.PublishMsg(again); err != nil {
+			f.log.Warn("a fetch was not sent on", "subject", asked, "error", err)
+		}
+	})
+}
+
+// Reply sends the reply to a request of the verb. While the node parts, it holds the replies to the
+// node's own clients.
+func (f *Farewell) Reply(request *nats.Msg, verb string, data []byte, header nats.Header) {
+	if f.holding.Load() && server.Asked(request.Subject) != request.Subject {
+		limit, lost := returnWait, func() {}
+		if verb == verbFetch {
+			limit, lost = fetchWait, func() { f.giveBack(data) }
+		}
+		if f.hold(request.Reply, limit, lost, func(to *way) { f.send(request, to, data, header) }) {
+			return
+		}
+	}
+	f.send(request, nil, data, header)
+}
+
+// send replies on the way to a user, or as usual if there is none.
+func (f *Farewell) send(request *nats.Msg, to *way, data []byte, header nats.Header) {
+	var err error
+	if to == nil {
+		err = request.RespondMsg(&nats.Msg{Data: data, Header: header})
+	} else {
+		err = to.PublishMsg(&nats.Msg{Subject: to.inbox, Data: data, Header: header})
+	}
+	if err != nil {
+		f.log.Warn("a reply was not sent", "subject", request.Subject, "error", err)
+	}
+}
+
+// hold reports false when the node closes.
+func (f *Farewell) hold(reply string, limit time.Duration, lost func(), send func(*way)) bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if !f.over {
+		f.held = append(f.held, held{f.work.Add(), reply, limit, time.Now(), send, lost})
+	}
+	return !f.over
+}
+
+// release sends what is held to each client that listens at another node.
+func (f *Farewell) release(ways map[string]*way) {
+	var waiting []held
+	closed := time.Now()
+	for over := false; !over; {
+		over = watch.Pause(f.ctx, pollEvery) != nil
+		f.mu.Lock()
+		waiting, f.held, f.over = append(waiting, f.held...), nil, over
+		f.mu.Unlock()
+		alone := over || f.server.NATS.NumRoutes() == 0
+		waiting = slices.DeleteFunc(waiting, func(h held) bool {
+			switch to := ways[h.reply]; {
+			case to != nil && to.isThere(), to == nil && f.server.Clients.Interest(h.reply) > 0:
+				h.send(to)
+			case !alone && min(time.Since(h.since), time.Since(closed)) < h.limit:
+				return false
+			case h.lost != nil && !over:
+				f.work.Go(h.lost) // ends after returnWait at the latest
+			}
+			f.work.Done(h.task)
+			return true
+		})
+	}
+}

@@ -1,0 +1,51 @@
+package farewell
+
+import (
+	"context"
+	"encoding/json"
+
+	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/natsbus/form"
+)
+
+// fetched is what the answer to a fetch says.
+type fetched struct {
+	Store        string `json:"store"`
+	Subscription string `json:"subscription"`
+	ID           uint64 `json:"id"`
+	Events       []struct {
+		Position uint64 `json:"position"`
+		Attempt  int    `json:"attempt"`
+	} `json:"events"`
+}
+
+// isFetched reports whether an answer is one to a fetch.
+func isFetched(answer []byte) bool {
+	var head api.Reply
+	return json.Unmarshal(answer, &head) == nil && head.Type == api.TypeSubscriptionFetch
+}
+
+// giveBack gives the events back that the answer to a fetch has, when no client can have received it.
+// They would be in flight until their time is over, and come as a second attempt then.
+func (f *Farewell) giveBack(answer []byte) {
+	var res fetched
+	if !isFetched(answer) || json.Unmarshal(answer, &res) != nil || len(res.Events) == 0 {
+		return
+	}
+	nack := api.SubscriptionNackRequest{ID: res.ID, Unseen: true}
+	for _, e := range res.Events {
+		nack.Positions, nack.Attempts = append(nack.Positions, e.Position), append(nack.Attempts, e.Attempt)
+	}
+	ctx, cancel := context.WithTimeout(f.ctx, returnWait)
+	defer cancel()
+	raw, err := api.Marshal(nack)
+	if err == nil {
+		raw, err = f.writes.Send(ctx, f.server.Subjects.Write(res.Store, "subscription.nack", res.Subscription), raw)
+	}
+	if failed := form.ErrorOf(raw); err == nil && failed != nil {
+		err = failed
+	}
+	if err != nil {
+		f.log.Info("events that nobody has received come again when their time is over", "store", res.Store, "subscription", res.Subscription, "events", len(res.Events), "error", err)
+	}
+}

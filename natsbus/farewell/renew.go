@@ -1,0 +1,114 @@
+package farewell
+
+import (
+	"context"
+	"math/rand/v2"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	natsd "github.com/nats-io/nats-server/v2/server"
+	"github.com/nats-io/nats.go"
+
+	"github.com/quorate/quorate/internal/watch"
+)
+
+// Renew has a user's client connect again, so that it may hear what has come. No answer is lost
+// on the way: as when a node stops, the client notices the end of its connection after the node has
+// all that it has sent, and the node holds the replies until their inboxes have a subscriber again.
+//
+// Nodes take turns with an account: while one listens to its inboxes, answers that another one sends
+// there seem to have arrived.
+//
+// Those of an account go together, and the next ones only when these are back. So a server of a user,
+// whose clients are not served for a moment, is not kept busy when many stores come.
+func (f *Farewell) Renew(c *natsd.ConnInfo) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	waiting, runs := f.renewals[c.Account]
+	f.renewals[c.Account] = append(waiting, c)
+	if !runs {
+		f.work.Go(func() { f.renewAll(c.Account) }) // ends when none waits, or the bus closes
+	}
+}
+
+func (f *Farewell) renewAll(account string) {
+	for {
+		f.mu.Lock()
+		conns := f.renewals[account]
+		if len(conns) == 0 || f.serving.Err() != nil {
+			delete(f.renewals, account)
+			f.mu.Unlock()
+			return
+		}
+		f.renewals[account] = nil
+		f.mu.Unlock()
+		f.renew(account, conns)
+	}
+}
+
+func (f *Farewell) renew(account string, conns []*natsd.ConnInfo) {
+	var ending atomic.Pointer[[]*natsd.ConnInfo]
+	held, release := context.WithCancel(f.ctx)
+	defer release()
+	u, err := f.holdInTurn(account, func(u *userConn, m *nats.Msg) {
+		if conns := ending.Load(); conns != nil && f.isMissed(*conns, u, m.Subject) {
+			f.work.Go(func() { // ends after returnWait at the latest
+				<-held.Done()
+				f.sendLate(&way{u, m.Subject}, m)
+			})
+		}
+	})
+	if err != nil {
+		f.log.Warn("answers to a user can be lost while it connects again", "account", account, "error", err)
+	} else {
+		defer u.Close()
+	}
+	conns = slices.DeleteFunc(f.server.ClientConns(natsd.ConnzOptions{Account: account, Subscriptions: true}), func(c *natsd.ConnInfo) bool {
+		return !slices.ContainsFunc(conns, func(x *natsd.ConnInfo) bool { return x.Cid == c.Cid })
+	})
+	ending.Store(&conns)
+	if f.server.Disconnect(f.serving, conns); f.serving.Err() != nil { // the node parts with all its clients
+		return
+	}
+	if u != nil {
+		ctx, cancel := context.WithTimeout(f.ctx, askWait)
+		defer cancel()
+		if _, late := f.noteWays(ctx, map[string]*userConn{account: u}); late != nil {
+			defer late.Unsubscribe()
+		}
+	}
+	release()
+	watch.Pause(f.serving, returnWait)
+}
+
+// isMissed reports whether an answer came when the connection was ending on which its asker listens,
+// and no other connection has heard it.
+func (f *Farewell) isMissed(conns []*natsd.ConnInfo, u *userConn, inbox string) bool {
+	return slices.ContainsFunc(conns, func(c *natsd.ConnInfo) bool {
+		listens := slices.ContainsFunc(c.Subs, func(to string) bool { return natsd.SubjectMatchesFilter(inbox, to) })
+		return listens && (f.server.IsOpen(c) || u.Interest(inbox) < 2)
+	})
+}
+
+const (
+	turnSeen   = 100 * time.Millisecond // until other nodes know that this one has begun
+	turnAtMost = 30 * time.Second       // for this node's turn to come
+)
+
+// holdInTurn is holdInboxes once no other node does so.
+func (f *Farewell) holdInTurn(account string, heard func(*userConn, *nats.Msg)) (u *userConn, err error) {
+	for until := time.Now().Add(turnAtMost); ; watch.Pause(f.serving, rand.N(4*turnSeen)) {
+		late := time.Now().After(until) || f.serving.Err() != nil
+		if a, err := f.server.NATS.LookupAccount(account); err == nil && a.Interest(heldMark) > 0 && !late {
+			continue
+		}
+		if u, err = f.holdInboxes(account, heard); err != nil || late {
+			return u, err
+		}
+		if watch.Pause(f.serving, turnSeen); u.Interest(heldMark) == 1 {
+			return u, nil
+		}
+		u.Close() // another one has begun at the same time
+	}
+}

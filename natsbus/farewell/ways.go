@@ -1,0 +1,172 @@
+package farewell
+
+import (
+	"context"
+	"errors"
+	"strings"
+
+	natsd "github.com/nats-io/nats-server/v2/server"
+	"github.com/nats-io/nats.go"
+
+	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/internal/watch"
+	"github.com/quorate/quorate/natsbus/server"
+)
+
+// The ways on which answers go to users.
+//
+// A user's request comes with a reply subject that the server has made up, since the user's inbox is
+// in another account. The server sends what comes there on to the inbox, and forgets the way as soon
+// as the inbox has no subscriber: when the connection ends. So a node that ends connections listens to
+// the inboxes itself until it has noted the ways. Then it sends the answers in the users' accounts,
+// once it sees who listens at other nodes.
+
+// userConn is a connection of this node in the account of a user who is connected here.
+type userConn struct {
+	*server.Conn
+	held []*nats.Subscription // to all inboxes
+}
+
+// way leads to a user who has asked.
+type way struct {
+	*userConn
+	inbox string
+}
+
+// heldMark is a subject in a user's account to which those nodes listen that hold its inboxes, or wait
+// for its clients to come back. No user may.
+const heldMark = "QUORATE_HELD"
+
+func (w *way) isThere() bool { return w.Interest(w.inbox) > 0 }
+
+// holdWays has the server keep the ways of requests while clients leave.
+func (f *Farewell) holdWays() map[string]*userConn {
+	held := make(map[string]*userConn)
+	for _, c := range f.server.ClientConns(natsd.ConnzOptions{}) {
+		if c.Account == server.ClientAccount || held[c.Account] != nil {
+			continue
+		}
+		u, err := f.holdInboxes(c.Account, func(*userConn, *nats.Msg) {}) // this node holds its replies
+		if err != nil {
+			f.log.Warn("answers to a user can be lost while this node stops", "account", c.Account, "error", err)
+			continue
+		}
+		held[c.Account] = u
+	}
+	return held
+}
+
+// holdInboxes listens to all inboxes of an account, until noteWays.
+func (f *Farewell) holdInboxes(account string, heard func(*userConn, *nats.Msg)) (*userConn, error) {
+	nc, err := f.server.Connect(account, "quorate farewell")
+	if err != nil {
+		return nil, err
+	}
+	u := &userConn{Conn: nc}
+	_, err = nc.Subscribe(heldMark, func(*nats.Msg) {}) // as long as there is the connection
+	for _, prefix := range f.server.Inboxes() {
+		if prefix != server.ImportedInbox && err == nil {
+			var sub *nats.Subscription
+			sub, err = nc.Subscribe(prefix+">", func(m *nats.Msg) { heard(u, m) })
+			u.held = append(u.held, sub)
+		}
+	}
+	if err = errors.Join(err, nc.Flush(f.ctx)); err != nil {
+		nc.Close()
+	}
+	return u, err
+}
+
+// noteWays returns the ways of all requests of those accounts that are not answered yet, by the reply
+// subjects that the server has made up. The clients that leave are gone by then. What other nodes
+// answer to them is sent on, as long as there is the subscription late.
+func (f *Farewell) noteWays(ctx context.Context, held map[string]*userConn) (ways map[string]*way, late *nats.Subscription) {
+	if len(held) == 0 {
+		return nil, nil
+	}
+	z, err := f.server.NATS.Accountz(&natsd.AccountzOptions{Account: server.ClientAccount})
+	if err != nil {
+		f.log.Warn("answers to users are lost: this node does not know where they go", "error", err)
+		return nil, nil
+	}
+	ways = make(map[string]*way)
+	prefix := "" // with which the server begins all of them
+	for reply, to := range z.Account.Responses {
+		if u := held[to.Account]; u != nil {
+			ways[reply] = &way{u, string(to.Subject)}
+			prefix = reply[:strings.LastIndexByte(reply, '.')+1]
+		}
+	}
+	away := make(map[string]*way) // to which the server does not send any more
+	if prefix != "" {
+		ready := make(chan struct{})
+		defer close(ready)
+		late, err = f.server.Clients.Subscribe(prefix+">", func(m *nats.Msg) {
+			<-ready
+			if to := away[m.Subject]; to != nil {
+				f.work.Go(func() { f.sendLate(to, m) }) // ends after returnWait at the latest
+			}
+		})
+		if err = errors.Join(err, f.server.Clients.Flush(ctx)); err != nil {
+			f.log.Warn("answers of other nodes to users can be lost", "error", err)
+		}
+	}
+	for _, u := range held {
+		for _, sub := range u.held {
+			sub.Drain()
+		}
+		u.Flush(ctx)
+	}
+	for reply, to := range ways {
+		if !to.isThere() {
+			away[reply] = to
+		}
+	}
+	return ways, late
+}
+
+// sendLate sends an answer when its asker is back. Events of a subscription are given back when that
+// takes longer than the asker waits.
+func (f *Farewell) sendLate(to *way, m *nats.Msg) {
+	limit := returnWait
+	if isFetched(m.Data) {
+		limit = fetchWait
+	}
+	ctx, cancel := context.WithTimeout(f.ctx, limit)
+	defer cancel()
+	if watch.Poll(ctx, pollEvery, to.isThere) != nil {
+		f.giveBack(m.Data)
+		return
+	}
+	to.PublishMsg(&nats.Msg{Subject: to.inbox, Header: m.Header, Data: m.Data})
+}
+
+// fetchFor fetches for a user who has gone to another node, and hands the events over there. The
+// user's own request would be answered by way of this node, which ends soon; so this one does not
+// wait for events that are still to come.
+func (f *Farewell) fetchFor(to *way, m *nats.Msg) {
+	var q api.SubscriptionFetchRequest
+	if api.Unmarshal(m.Data, &q) == nil {
+		q.WaitMS = 0
+		if data, err := api.Marshal(q); err == nil {
+			m.Data = data
+		}
+	}
+	m.Reply = ""
+	delete(m.Header, server.HeaderInfo)
+	f.work.Go(func() { // ends with the answer
+		ctx, cancel := context.WithTimeout(f.ctx, askWait)
+		defer cancel()
+		answer, err := to.RequestMsgWithContext(ctx, m)
+		if err == nil && !to.isThere() {
+			f.giveBack(answer.Data)
+			return
+		}
+		if err == nil {
+			err = to.PublishMsg(&nats.Msg{Subject: to.inbox, Header: answer.Header, Data: answer.Data})
+		}
+		if err != nil {
+			f.log.Debug("a fetch was not answered", "subject", m.Subject, "error", err)
+		}
+	})
+}

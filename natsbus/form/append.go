@@ -1,0 +1,154 @@
+package form
+
+import (
+	"strings"
+	"time"
+
+	"github.com/nats-io/nats.go"
+
+	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/internal/timing"
+	"github.com/quorate/quorate/stores"
+)
+
+// Request is an append, or several, as it arrived.
+type Request struct {
+	Msg       *nats.Msg
+	Asked     string      // the subject that the client used
+	Subject   api.Subject // the same, parsed
+	Limits    api.Limits  // of the store; trace headers do not exceed them
+	Came      time.Time
+	Forwarded bool // by another node
+
+	User    string // is named in each event; empty: no user is
+	Imports bool   // the user may send events that name another user
+
+	Added int // set by decoding: the bytes that traces and the user's name add to the events
+}
+
+// Append decodes and checks a request of one append.
+func (r *Request) Append() (*stores.Append, *api.Error) {
+	a, traced, err := r.readAppend()
+	if err != nil {
+		return nil, err
+	}
+	return a, r.complete(a, traced)
+}
+
+// complete names the user in a decoded append, and checks it.
+func (r *Request) complete(a *stores.Append, traced int) *api.Error {
+	named, err := r.nameUser(a.Events)
+	if err != nil {
+		return err
+	}
+	r.Added += traced + named
+	a.Came = timing.At(r.Came)
+	return a.Check()
+}
+
+// Payload returns the append as it is forwarded.
+func Payload(a *stores.Append) ([]byte, error) { return api.Marshal(requestOf(a)) }
+
+// requestOf is the append as nodes send it to one another: every event has its id.
+func requestOf(a *stores.Append) api.AppendRequest {
+	stores.StampIDs(a)
+	r := api.AppendRequest{Events: a.Events, Conditions: a.Conditions}
+	if a.Stream != "" {
+		r.ExpectedVersion = &a.Expected
+	}
+	return r
+}
+
+// readAppend decodes an append in any of its forms: our JSON, a CloudEvent in binary mode
+// (attributes in ce-* headers, any body), or CloudEvents in structured or batched mode. See
+// CloudEvents 1.0.2 with its JSON format, and the NATS binding 1.0.3, the first one with a binary
+// mode.
+//
+// If the subject names no stream, every event names its own. added is the number of bytes that
+// trace headers add to the events.
+func (r *Request) readAppend() (a *stores.Append, added int, _ *api.Error) {
+	m, to, limits := r.Msg, r.Subject, r.Limits
+	if err := Readable(m); err != nil {
+		return nil, 0, err
+	}
+	stream := to.Name
+	h := Lower(m.Header)
+	expected, err := expectedVersion(valuesOf(m.Header, "expected-version"))
+	if err != nil {
+		return nil, 0, err
+	}
+	if expected, err = forJetStream(h, to, expected); err != nil {
+		return nil, 0, err
+	}
+	mediaType, _, _ := strings.Cut(h["content-type"], ";") // whatever the parameters are
+	mediaType = strings.ToLower(strings.TrimSpace(mediaType))
+	a = &stores.Append{Stream: stream, Expected: api.ExpectAny}
+	if expected != nil {
+		if stream == "" {
+			return nil, 0, errNoStreamToExpect
+		}
+		a.Expected = *expected
+	}
+	structured := mediaType == StructuredMode || !hasAttributes(h) && (mediaType == anyFormat || mediaType == "" && isStructured(m.Data))
+	formatted := structured || strings.HasPrefix(mediaType, anyFormat) && !hasAttributes(h)
+	isCloudEvent := formatted || hasAttributes(h)
+	switch {
+	case isCloudEvent && stream == "":
+		return nil, 0, api.ErrBadName.With("the stream name is missing; a CloudEvent goes to the one stream that the subject names: append to %s.<stream>", r.Asked)
+	case structured:
+		e, err := structuredEvent(m.Data)
+		if err != nil {
+			return nil, 0, err
+		}
+		a.Events = []api.NewEvent{*e}
+	case hasAttributes(h):
+		e, err := binaryEvent(h, m.Data)
+		if err != nil {
+			return nil, 0, err
+		}
+		a.Events = []api.NewEvent{*e}
+	case mediaType == batchedMode:
+		if a.Events, err = batchedEvents(m.Data); err != nil {
+			return nil, 0, err
+		}
+	case formatted:
+		return nil, 0, api.ErrBadRequest.With("content-type is %s; of the formats of CloudEvents, JSON is known: send %s or %s, or the attributes in ce- headers", mediaType, StructuredMode, batchedMode)
+	default:
+		var r api.AppendRequest
+		if err := api.Unmarshal(m.Data, &r); err != nil {
+			return nil, 0, err
+		}
+		if expected != nil && r.ExpectedVersion != nil && *expected != *r.ExpectedVersion {
+			return nil, 0, api.ErrBadRequest.With("expected_version is %d in the payload and %d in the header; send one", *r.ExpectedVersion, *expected)
+		}
+		if err := fill(a, &r); err != nil {
+			return nil, 0, err
+		}
+	}
+	added = addTraces(a.Events, traceOf(h), len(m.Data), limits)
+	if id := h["nats-msg-id"]; id != "" {
+		identify(a.Events, id)
+	}
+	return a, added, nil
+}
+
+// fill takes what the request says over into an append that knows its stream.
+func fill(a *stores.Append, r *api.AppendRequest) *api.Error {
+	a.Events, a.Conditions = r.Events, r.Conditions
+	if r.ExpectedVersion != nil {
+		if a.Stream == "" {
+			return errNoStreamToExpect
+		}
+		a.Expected = *r.ExpectedVersion
+	}
+	for i := range a.Events {
+		if string(a.Events[i].Metadata) == "null" {
+			a.Events[i].Metadata = nil
+		}
+	}
+	return nil
+}
+
+// errNoStreamToExpect refuses an expected version without a stream. It refuses -2 (any) too: a
+// client that sends it means a stream.
+var errNoStreamToExpect = api.ErrBadRequest.With(`expected_version is about one stream, and the subject names none; use conditions: [{"stream":…,"version":…}]`)

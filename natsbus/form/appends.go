@@ -1,0 +1,269 @@
+package form
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"strings"
+	"sync/atomic"
+
+	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/stores"
+)
+
+// Appends are the appends of one request. Each is written or refused by itself, but all move
+// together when the leadership does: when one finds no leader, the request is tried again as a
+// whole. The event ids tell then what was written before.
+type Appends struct {
+	appends []*stores.Append // nil in the place of one that was refused when it was read
+	refused []*api.Error     // in the same places
+}
+
+// Appends decodes a request of several appends.
+func (r *Request) Appends() (*Appends, *api.Error) {
+	if r.Subject.Name != "" {
+		return nil, api.ErrBadSubject.With("write.appends takes no name behind it: each of appends names its stream; leave %q out", r.Subject.Name)
+	}
+	trace, err := headersOfAppends(r)
+	if err != nil {
+		return nil, err
+	}
+	var q api.AppendsRequest
+	if err := api.Unmarshal(r.Msg.Data, &q); err != nil {
+		return nil, err
+	}
+	if n := len(q.Appends); n > api.MaxAppends {
+		return nil, api.ErrTooLarge.With("%d appends; at most %d go into one request; split it; nothing was written", n, api.MaxAppends)
+	}
+	w := &Appends{appends: make([]*stores.Append, len(q.Appends)), refused: make([]*api.Error, len(q.Appends))}
+	answer := 0
+	for i, raw := range q.Appends {
+		if w.refused[i] = refusedBefore(r, raw); w.refused[i] == nil {
+			w.appends[i], w.refused[i] = readOne(r, raw, trace)
+		}
+		if w.refused[i] != nil {
+			w.appends[i] = nil
+		}
+		answer += answerSize(w.appends[i])
+	}
+	if answer > api.MaxPayload {
+		return nil, api.ErrTooLarge.With("the answer may have %d bytes, and a message has at most %d; split the request; nothing was written", answer, api.MaxPayload)
+	}
+	return w, nil
+}
+
+// headersOfAppends returns what the request's headers say about the cause of its appends. Other
+// headers that an append may have are about one append.
+func headersOfAppends(r *Request) (map[string]string, *api.Error) {
+	if err := Readable(r.Msg); err != nil {
+		return nil, err
+	}
+	h := Lower(r.Msg.Header)
+	if _, err := forJetStream(h, r.Subject, nil); err != nil {
+		return nil, err
+	}
+	for name := range h {
+		if name == "expected-version" || name == "nats-msg-id" || name == "tags" || strings.HasPrefix(name, "ce-") {
+			return nil, api.ErrBadRequest.With("header %s is about one append, and write.appends carries several; say it in each of appends, or use write.append; nothing was written", name)
+		}
+	}
+	return traceOf(h), nil
+}
+
+// readOne decodes an append among others, and checks it.
+func readOne(r *Request, raw json.RawMessage, trace map[string]string) (*stores.Append, *api.Error) {
+	var one api.OneAppend
+	if err := api.Unmarshal(raw, &one); err != nil {
+		return nil, err
+	}
+	a := &stores.Append{Stream: one.Stream, Expected: api.ExpectAny}
+	if err := fill(a, &one.AppendRequest); err != nil {
+		return nil, err
+	}
+	if t := one.Trace; t != nil {
+		trace = traceOf(map[string]string{
+			api.HeaderTraceparent: t.Parent, api.HeaderTracestate: t.State, api.HeaderCorrelation: t.Correlation, api.HeaderCausation: t.Causation,
+		})
+	}
+	return a, r.complete(a, addTraces(a.Events, trace, len(r.Msg.Data)+r.Added, r.Limits))
+}
+
+// refusal stands for an append that was refused by the node that forwards the others.
+type refusal struct {
+	Refused *api.Error `json:"refused"`
+}
+
+// refusedBefore returns why another node has refused the append.
+func refusedBefore(r *Request, raw json.RawMessage) *api.Error {
+	var before refusal
+	if !r.Forwarded || !bytes.HasPrefix(raw, []byte(`{"refused":`)) || json.Unmarshal(raw, &before) != nil {
+		return nil
+	}
+	return before.Refused
+}
+
+// Sizes of results, in bytes of JSON.
+const (
+	resultSize    = 512 // without names and descriptions
+	resultOfParts = 256 // of a stream or a condition, without its name
+	resultText    = 512 // of an error's description
+)
+
+// answerSize is how many bytes the result of an append has at most; a is nil for one that is
+// refused. Some characters of names have two bytes there.
+func answerSize(a *stores.Append) int {
+	n := resultSize + 2*resultText
+	if a == nil {
+		return n
+	}
+	n += 2 * len(a.Stream)
+	if a.Stream == "" {
+		for i := range a.Events {
+			n += resultOfParts + 2*len(a.Events[i].Stream)
+		}
+	}
+	for i := range a.Conditions {
+		n += resultOfParts + 2*len(a.Conditions[i].Stream)
+	}
+	return n
+}
+
+// Len returns how many appends the request has.
+func (w *Appends) Len() int { return len(w.appends) }
+
+// Begin hands the appends to the store. Unless it returns an error, done is called once, from
+// another goroutine, with the *Results or with the reason to try all again.
+func (w *Appends) Begin(s *stores.Store, done stores.Done) *api.Error {
+	all := make([]outcome, len(w.appends))
+	var sound []*stores.Append
+	var places []int
+	for i, a := range w.appends {
+		if a == nil {
+			all[i].err = w.refused[i]
+			continue
+		}
+		sound, places = append(sound, a), append(places, i)
+	}
+	var left atomic.Int64
+	left.Store(int64(len(sound)) + 1)
+	err := s.BeginAll(sound, func(i int, reply any, err *api.Error) {
+		all[places[i]] = outcome{reply, err}
+		if left.Add(-1) == 0 {
+			done(w.together(all))
+		}
+	})
+	if err != nil {
+		return err
+	}
+	if left.Add(-1) == 0 { // none is under way
+		go done(w.together(all)) // ends with the call
+	}
+	return nil
+}
+
+// outcome is what became of an append.
+type outcome struct {
+	reply any
+	err   *api.Error
+}
+
+// together returns the answer to the request, or why it is to be tried again.
+func (w *Appends) together(all []outcome) (any, *api.Error) {
+	var unknown, moved *api.Error
+	written := false
+	for _, o := range all {
+		switch {
+		case o.err == nil:
+			written = true
+		case errors.Is(o.err, api.ErrOutcomeUnknown):
+			unknown = o.err
+		case errors.Is(o.err, api.ErrNotLeader), errors.Is(o.err, api.ErrNoLeader), errors.Is(o.err, api.ErrShuttingDown):
+			moved = o.err
+		}
+	}
+	switch {
+	case unknown != nil:
+		return nil, unknown
+	case moved != nil && written:
+		return nil, api.ErrOutcomeUnknown.With("the leadership of the store moved when some of the appends were written; send them again with the same event ids to find out")
+	case moved != nil:
+		return nil, moved
+	}
+	r := &Results{Raw: make([]json.RawMessage, len(all)), Failed: make(map[int]*api.Error)}
+	for i, o := range all {
+		if o.err != nil {
+			r.refuse(i, o.err)
+		} else if raw, err := api.Marshal(o.reply); err != nil {
+			r.refuse(i, api.ErrInternal.With("encode the result: %v", err))
+		} else {
+			r.Raw[i] = raw
+		}
+	}
+	return r, nil
+}
+
+// Payload has the appends that are sound. The others are refused already, by what this node knows
+// about who asks.
+func (w *Appends) Payload() ([]byte, error) {
+	q := api.AppendsRequest{Appends: make([]json.RawMessage, len(w.appends))}
+	for i, a := range w.appends {
+		var one any = refusal{w.refused[i]}
+		if a != nil {
+			one = api.OneAppend{Stream: a.Stream, AppendRequest: requestOf(a)}
+		}
+		raw, err := api.Marshal(one)
+		if err != nil {
+			return nil, err
+		}
+		q.Appends[i] = raw
+	}
+	return api.Marshal(&q)
+}
+
+// Results are the answer to a request of several appends.
+type Results struct {
+	Raw    []json.RawMessage
+	Failed map[int]*api.Error // by their place
+}
+
+// ResultsOf reads another node's answer. It returns nil when that is none.
+func ResultsOf(data []byte) *Results {
+	var answer api.AppendsResponse
+	if api.UnmarshalReply(data, &answer) != nil || answer.Error != nil {
+		return nil
+	}
+	r := &Results{Raw: answer.Results, Failed: make(map[int]*api.Error)}
+	for i, raw := range r.Raw {
+		if !bytes.HasPrefix(raw, []byte(`{"type":"`+api.TypeAppend+`","error":`)) {
+			continue
+		}
+		if err := ErrorOf(raw); err != nil {
+			r.Failed[i] = err
+		}
+	}
+	return r
+}
+
+// refuse makes the error the result of the append at the place.
+func (r *Results) refuse(i int, err *api.Error) {
+	if len(err.Description) > resultText {
+		err = err.With("%s…", strings.ToValidUTF8(err.Description[:resultText-len("…")], ""))
+	}
+	r.Failed[i] = err
+	r.Raw[i], _ = api.Marshal(api.Reply{Type: api.TypeAppend, Error: err}) // which always becomes JSON
+}
+
+// Doubt takes back that nothing was written, where an earlier try may have written it. A refusal
+// that is not retryable stays: the store has looked for the event ids first.
+func (r *Results) Doubt(unsure *api.Error) {
+	for i, err := range r.Failed {
+		if err.Retryable() {
+			r.refuse(i, unsure)
+		}
+	}
+}
+
+// Response returns the reply.
+func (r *Results) Response() *api.AppendsResponse {
+	return &api.AppendsResponse{Reply: api.Reply{Type: api.TypeAppends}, Results: r.Raw}
+}

@@ -1,0 +1,253 @@
+package form
+
+import (
+	"bytes"
+	"encoding/base64"
+	"encoding/json"
+	"mime"
+	"strings"
+	"unicode/utf8"
+
+	"github.com/quorate/quorate/api"
+)
+
+// Media types of CloudEvents that are JSON themselves, one of them and several, and how those of
+// all formats begin. Alone, the beginning stands for JSON (NATS binding 1.0.3, 3).
+const (
+	StructuredMode = "application/cloudevents+json"
+	batchedMode    = "application/cloudevents-batch+json"
+	anyFormat      = "application/cloudevents"
+)
+
+func hasAttributes(h map[string]string) bool {
+	for k := range h {
+		if strings.HasPrefix(k, "ce-") {
+			return true
+		}
+	}
+	return false
+}
+
+// binaryEvent makes an event of headers and body. Attributes that have no field of their own are
+// kept as metadata under their header's name.
+func binaryEvent(h map[string]string, body []byte) (*api.NewEvent, *api.Error) {
+	if v, ok := h["ce-specversion"]; ok && v != "1.0" {
+		return nil, api.ErrBadRequest.With("header ce-specversion is %q; 1.0 is known", v)
+	}
+	if h["ce-type"] == "" {
+		return nil, api.ErrBadRequest.With("header ce-type is missing; a CloudEvent in binary mode needs it")
+	}
+	e := &api.NewEvent{ID: h["ce-id"], Type: h["ce-type"]}
+	metadata := map[string]string{}
+	for k, v := range h {
+		switch {
+		case k == "ce-id", k == "ce-type", k == "ce-specversion", k == "ce-tags", k == "ce-datacontenttype", isTrace(k):
+		case strings.HasPrefix(k, "ce-"):
+			metadata[k] = v
+		}
+	}
+	e.Tags = tagsOf(h["tags"])
+	if e.Tags == nil {
+		e.Tags = tagsOf(h["ce-tags"])
+	}
+	contentType := h["content-type"]
+	if contentType == "" { // the binding's name is content-type; an attribute like the others is what some expect
+		contentType = h["ce-datacontenttype"]
+	}
+	if err := setBody(e, mediaTypeOf(contentType), body); err != nil {
+		return nil, err
+	}
+	if needsType(e, contentType) {
+		metadata["content-type"] = contentType
+	}
+	return e, setMetadata(e, metadata)
+}
+
+func tagsOf(list string) []string {
+	if list == "" {
+		return nil
+	}
+	tags := strings.Split(list, ",")
+	for i := range tags {
+		tags[i] = strings.TrimSpace(tags[i])
+	}
+	return tags
+}
+
+// isStructured reports whether a payload that came without a content type is a CloudEvent in
+// structured mode all the same: CloudEvents' own Go SDK sends it so over NATS. Our append request
+// has no specversion.
+func isStructured(payload []byte) bool {
+	if !bytes.Contains(payload, []byte(`"specversion"`)) { // most payloads need no more than this look
+		return false
+	}
+	var probe struct {
+		SpecVersion *string         `json:"specversion"`
+		Events      json.RawMessage `json:"events"`
+	}
+	return json.Unmarshal(bytes.TrimPrefix(payload, []byte("\xef\xbb\xbf")), &probe) == nil && probe.SpecVersion != nil && probe.Events == nil
+}
+
+// setBody keeps a body that is JSON as JSON. A body whose content type says that it is JSON, or
+// which came without one and was plainly meant as JSON, and is not, is refused: nothing can mend an
+// event that everyone who reads it takes for JSON and cannot parse. Any other body is kept as
+// bytes, as is whatever a content type such as application/octet-stream or text/plain says to be
+// none.
+func setBody(e *api.NewEvent, mediaType string, body []byte) *api.Error {
+	if len(body) == 0 {
+		return nil
+	}
+	if isJSON(mediaType) {
+		value, flaw := api.ReadJSON(body)
+		switch {
+		case flaw == "":
+			e.Data = value
+			return nil
+		case mediaType != "":
+			return api.ErrBadRequest.With("the body is not JSON, and its content type %s says that it is: %s; send bytes with a content type of their own, such as application/octet-stream", mediaType, flaw)
+		case api.MeantAsJSON(body):
+			return api.ErrBadRequest.With("the body looks like JSON and is not valid: %s; if bytes are meant, send them with a content type such as application/octet-stream or text/plain", flaw)
+		}
+	}
+	e.DataBase64 = body
+	return nil
+}
+
+// needsType reports whether the content type says more than the form in which the event keeps its
+// data.
+func needsType(e *api.NewEvent, contentType string) bool {
+	return contentType != "" && (contentType != "application/json" || e.DataBase64 != nil)
+}
+
+// mediaTypeOf returns a content type without its parameters.
+func mediaTypeOf(contentType string) string {
+	if contentType == "" {
+		return ""
+	}
+	if t, _, err := mime.ParseMediaType(contentType); err == nil {
+		return t
+	}
+	return contentType
+}
+
+func isJSON(mediaType string) bool {
+	return mediaType == "" || mediaType == "application/json" || strings.HasSuffix(mediaType, "+json")
+}
+
+// declaresJSON reports whether the data of a structured event is a JSON value, and no text that
+// JSON only carries (CloudEvents' JSON format 1.0.2, 3.1.1).
+func declaresJSON(mediaType string) bool {
+	return isJSON(mediaType) || strings.HasSuffix(mediaType, "/json")
+}
+
+func setMetadata(e *api.NewEvent, metadata map[string]string) *api.Error {
+	if len(metadata) == 0 {
+		return nil
+	}
+	raw, err := api.Marshal(metadata)
+	if err != nil {
+		return api.AsError(err)
+	}
+	e.Metadata = raw
+	return nil
+}
+
+// structuredEvent reads a CloudEvent that is JSON itself.
+func structuredEvent(payload []byte) (*api.NewEvent, *api.Error) {
+	payload, flaw := api.ReadJSON(payload)
+	if flaw != "" {
+		return nil, api.ErrBadRequest.With("the payload is not a CloudEvent as JSON: %s", flaw)
+	}
+	var attributes map[string]json.RawMessage
+	if err := json.Unmarshal(payload, &attributes); err != nil {
+		return nil, api.ErrBadRequest.With("the payload is not a CloudEvent as JSON: %v", err)
+	}
+	e := &api.NewEvent{}
+	metadata, trace := map[string]string{}, map[string]string{}
+	var data json.RawMessage
+	var encoded []byte
+	contentType := ""
+	for name, raw := range attributes {
+		if name == "data" {
+			data = raw
+			continue
+		}
+		if string(raw) == "null" { // as if it were not there (CloudEvents' JSON format 1.0.2, 2.1)
+			continue
+		}
+		var text string
+		if json.Unmarshal(raw, &text) != nil {
+			text = string(raw) // CloudEvents attributes may also be numbers or booleans
+		}
+		switch name {
+		case "id":
+			e.ID = text
+		case "type":
+			e.Type = text
+		case "specversion":
+			if text != "1.0" {
+				return nil, api.ErrBadRequest.With("specversion is %q; 1.0 is known", text)
+			}
+		case "data_base64":
+			bytes, err := base64.StdEncoding.DecodeString(text)
+			if err != nil {
+				return nil, api.ErrBadRequest.With("data_base64 is not base64: %v", err)
+			}
+			encoded = bytes
+		case "datacontenttype":
+			contentType = text
+		case "tags":
+			e.Tags = tagsOf(text)
+		default:
+			if header := "ce-" + name; isTrace(header) {
+				trace[header] = text
+			} else {
+				metadata[header] = text
+			}
+		}
+	}
+	if data != nil && encoded != nil {
+		return nil, api.ErrBadRequest.With("the CloudEvent has data and data_base64; send one of them")
+	}
+	var text string
+	switch {
+	case data != nil && !declaresJSON(mediaTypeOf(contentType)) && json.Unmarshal(data, &text) == nil:
+		e.DataBase64 = []byte(text) // the text itself, which JSON only carried
+	case data != nil:
+		e.Data = data
+	case contentType == "" && !(api.ValidJSON(encoded) && utf8.Valid(encoded) && bytes.Equal(api.CompactJSON(encoded), encoded)):
+		e.DataBase64 = encoded // data_base64 says that it is bytes: they may be JSON only if none of them changes
+	default:
+		if err := setBody(e, mediaTypeOf(contentType), encoded); err != nil {
+			return nil, err
+		}
+	}
+	if needsType(e, contentType) {
+		metadata["content-type"] = contentType
+	}
+	if e.Type == "" {
+		return nil, api.ErrBadRequest.With("the CloudEvent has no type")
+	}
+	if err := setMetadata(e, metadata); err != nil {
+		return nil, err
+	}
+	addTrace(e, traceOf(trace))
+	return e, nil
+}
+
+// batchedEvents reads a JSON array of CloudEvents (JSON format 1.0.2, 4).
+func batchedEvents(payload []byte) ([]api.NewEvent, *api.Error) {
+	var batch []json.RawMessage
+	if err := json.Unmarshal(payload, &batch); err != nil {
+		return nil, api.ErrBadRequest.With("the payload is not a JSON array of CloudEvents, which %s says it is: %v", batchedMode, err)
+	}
+	events := make([]api.NewEvent, 0, len(batch))
+	for i, raw := range batch {
+		e, err := structuredEvent(raw)
+		if err != nil {
+			return nil, err.With("[%d]: %s", i, err.Description)
+		}
+		events = append(events, *e)
+	}
+	return events, nil
+}

@@ -1,0 +1,80 @@
+package form
+
+import (
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/nats-io/nats.go"
+
+	"github.com/quorate/quorate/api"
+)
+
+// Headers are read as NATS' ADR-4 has them: a name may repeat, and the space around a value is not
+// part of it. Names are taken in any case.
+
+// Lower returns the headers under names in lower case: the first value of each, but all of those
+// that are lists, which may be a header each (RFC 9110, 5.3). Of names that differ in case only,
+// the one that sorts first comes first.
+func Lower(h nats.Header) map[string]string {
+	out := make(map[string]string, len(h))
+	for _, name := range slices.Sorted(maps.Keys(h)) {
+		for _, value := range h[name] {
+			value = strings.Trim(value, " \t")
+			key := strings.ToLower(name)
+			old, has := out[key]
+			switch {
+			case !has:
+				out[key] = value
+			case isList(key):
+				out[key] = old + "," + value
+			case key == api.HeaderTraceparent && value != old:
+				out[key] = severalParents
+			}
+		}
+	}
+	return out
+}
+
+func isList(key string) bool {
+	return key == "tags" || key == "ce-tags" || key == api.HeaderTracestate
+}
+
+// valuesOf returns all values of a header, whose name is given in lower case.
+func valuesOf(h nats.Header, key string) []string {
+	var all []string
+	for name, values := range h {
+		if strings.ToLower(name) == key {
+			all = append(all, values...)
+		}
+	}
+	return all
+}
+
+// Readable refuses a message whose headers the NATS client could not read. It hands the message
+// over without them, and they may say what must hold for the write.
+func Readable(m *nats.Msg) *api.Error {
+	if m.Header != nil || m.Size() <= len(m.Subject)+len(m.Reply)+len(m.Data) {
+		return nil
+	}
+	return api.ErrBadRequest.With("the headers cannot be read, and nothing was written; each is a line of a name, a colon and a value")
+}
+
+func expectedVersion(values []string) (*int64, *api.Error) {
+	if len(values) == 0 {
+		return nil, nil
+	}
+	var version int64
+	for i, text := range values {
+		v, err := strconv.ParseInt(strings.TrimSpace(text), 10, 64)
+		if err != nil {
+			return nil, api.ErrBadRequest.With("header Expected-Version %q is not a whole number; use n, -1 (must not exist), -2 (any) or -4 (must exist)", text)
+		}
+		if i > 0 && v != version {
+			return nil, api.ErrBadRequest.With("header Expected-Version is given as %d and as %d; send one", version, v)
+		}
+		version = v
+	}
+	return &version, nil
+}

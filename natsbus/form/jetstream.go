@@ -1,0 +1,90 @@
+package form
+
+import (
+	"crypto/sha256"
+	"encoding/hex"
+	"strconv"
+	"strings"
+
+	"github.com/quorate/quorate/api"
+)
+
+// Headers in which a publisher tells JetStream under which condition, and how, a message is to be
+// stored. An append does what they say, or is refused: who sends them relies on them. Those that
+// JetStream puts on messages it hands out, such as Nats-Sequence, mean nothing here.
+const (
+	headerExpectedStream  = "nats-expected-stream"
+	headerExpectedSubject = "nats-expected-last-subject-sequence"
+	headerTTL             = "nats-ttl"
+	headerSchedule        = "nats-schedule" // others that begin so are marks of messages that were due
+
+	headerSequence = "nats-sequence"
+)
+
+// instead says what to send for the headers that have no equivalent, by how their names begin.
+var instead = []struct{ prefix, hint string }{
+	{headerExpectedSubject, "versions count inside a stream here: send Expected-Version with the version that the last append or read answered"},
+	{"nats-expected-last-", "send Expected-Version, or conditions"},
+	{headerTTL, "set max_age with write.metadata.<stream>"},
+	{"nats-rollup", "cut off what is older with write.truncate.<stream>, or keep a snapshot"},
+	{"nats-incr", "append an event that says by how much, and add up when you read"},
+	{"nats-batch-", "send all events in one append: it writes all of them or none"},
+	{headerSchedule, "send the event when it is due"},
+}
+
+// forJetStream does what headers for JetStream ask of an append, or refuses it. expected is what
+// Expected-Version says; the result is what is expected altogether.
+func forJetStream(h map[string]string, to api.Subject, expected *int64) (*int64, *api.Error) {
+	if h[headerSequence] != "" { // JetStream has stored it, as they say, and hands it on
+		return expected, nil
+	}
+	for name, value := range h {
+		if !strings.HasPrefix(name, "nats-") || value == "" {
+			continue
+		}
+		switch name {
+		case headerExpectedStream: // JetStream's streams are stores here, but who thinks of ours means the same
+			if value != to.Store && value != to.Name {
+				return nil, api.ErrBadRequest.With("header Nats-Expected-Stream is %q, and the append goes to store %s; nothing was written", value, to.Store)
+			}
+			continue
+		case headerExpectedSubject:
+			if n, err := strconv.ParseUint(value, 10, 64); err == nil && n == 0 && to.Name != "" && h[headerExpectedSubject+"-subject"] == "" {
+				none := api.ExpectNoStream
+				if expected != nil && *expected != none {
+					return nil, api.ErrBadRequest.With("header Expected-Version is %d, and Nats-Expected-Last-Subject-Sequence 0 says that the stream must not exist; send one", *expected)
+				}
+				expected = &none
+				continue
+			}
+		case headerTTL:
+			if strings.EqualFold(value, "never") {
+				continue
+			}
+		}
+		for _, i := range instead {
+			if strings.HasPrefix(name, i.prefix) && (i.prefix != headerSchedule || name == headerSchedule) {
+				return nil, api.ErrBadRequest.With("header %s is for JetStream, and an append cannot do what it says; nothing was written; %s", name, i.hint)
+			}
+		}
+	}
+	return expected, nil
+}
+
+// identify gives the id of a message, Nats-Msg-Id, to the events that have none: one event has it
+// as it is, several with their place behind it. So a message that is sent again is recognized.
+func identify(events []api.NewEvent, id string) {
+	if len(events) > 1 && api.CheckEventID(id+"#9999") != nil { // it fits one event at most, or none
+		sum := sha256.Sum256([]byte(id))
+		id = hex.EncodeToString(sum[:])
+	}
+	for i := range events {
+		if events[i].ID != "" {
+			continue
+		}
+		events[i].ID = id
+		if len(events) > 1 {
+			events[i].ID += "#" + strconv.Itoa(i)
+		}
+	}
+}

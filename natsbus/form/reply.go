@@ -1,0 +1,71 @@
+package form
+
+import (
+	"encoding/json"
+	"fmt"
+	"strconv"
+	"strings"
+	"unicode"
+
+	"github.com/nats-io/nats.go"
+
+	"github.com/quorate/quorate/api"
+)
+
+// maxDescription is how long an error's description may be, in bytes: many repeat what was sent,
+// and the answer carries them twice.
+const maxDescription = 4096
+
+// Failure returns the reply that refuses a request: as JSON, and in the headers of NATS micro.
+func Failure(asked api.Subject, err *api.Error) ([]byte, nats.Header) {
+	if len(err.Description) > maxDescription {
+		err = err.With("%s…", strings.ToValidUTF8(err.Description[:maxDescription], ""))
+	}
+	typ := api.TypeError
+	if v, ok := api.FindVerb(asked); ok {
+		typ = v.Reply
+	}
+	raw, merr := api.Marshal(api.Reply{Type: typ, Error: err})
+	if merr != nil {
+		raw = fmt.Appendf(nil, `{"type":%q}`, api.TypeError)
+	}
+	return raw, nats.Header{api.HeaderError: {headerText(err.Error())}, api.HeaderErrorCode: {strconv.Itoa(err.Code)}}
+}
+
+// headerText returns text as a header may hold it, and a terminal that shows it: one line of UTF-8
+// without control characters.
+func headerText(text string) string {
+	return strings.Map(func(r rune) rune {
+		if unicode.IsControl(r) {
+			return ' '
+		}
+		return r
+	}, strings.ToValidUTF8(text, "\uFFFD"))
+}
+
+// ErrorOf returns the refusal in a reply, or nil.
+func ErrorOf(data []byte) *api.Error {
+	var reply api.Reply
+	if json.Unmarshal(data, &reply) != nil {
+		return nil
+	}
+	return reply.Error
+}
+
+// EventHeaders describes an event in CloudEvents' binary mode, and says in the headers of W3C
+// Trace Context, too, what caused it. The data's media type is in ce-datacontenttype, as the NATS
+// binding 1.0.3 has it (3.1.3.1), and in content-type, where HTTP and CloudEvents' Go SDK have it.
+func EventHeaders(subjects api.Subjects, store string, e *api.Event) nats.Header {
+	attributes := e.CloudAttributes(subjects.Source(store))
+	h := make(nats.Header, len(attributes)+len(api.TraceHeaders))
+	for name, value := range attributes {
+		h["ce-"+name] = []string{value}
+	}
+	h["content-type"] = h["ce-datacontenttype"]
+	for _, name := range api.TraceHeaders {
+		if value, ok := attributes[api.ExtensionOf(name)]; ok {
+			h[name] = []string{value}
+		}
+	}
+	return h
+}

@@ -1,0 +1,176 @@
+package hub
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"slices"
+	"strconv"
+	"strings"
+	"sync/atomic"
+
+	"github.com/nats-io/nats.go"
+
+	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/natsbus/form"
+	"github.com/quorate/quorate/natsbus/server"
+)
+
+// leaf serves one account of the hub.
+//
+// All nodes receive requests in one queue group, so the hub hands each to one of them. A service
+// import, as users' accounts have, would not do: to the hub it is a subscription of each node, and
+// every node would carry every request out.
+type leaf struct {
+	server    *server.Server
+	log       *slog.Logger
+	node      string
+	user      string               // whose rights the hub's clients have; empty: those of a client without a user
+	account   string               // where the hub's clients are
+	hub       *server.Conn         // there
+	ask       *server.Conn         // as the user
+	inbox     string               // begins the subjects of answers; what follows is where the hub's client waits
+	most      int                  // bytes that the hub takes in one message
+	subs      []*nats.Subscription // which the hub knows
+	weights   []*nats.Subscription // the same subjects again, see weight
+	refused   atomic.Uint64        // messages that are too large for the hub
+	withdrawn atomic.Bool          // onLate is subscribed, to all that is published here
+	passed    chan struct{}        // has room for one; filled when lastReply has come
+}
+
+// headerTrace would have the server tell where a message goes, on a subject that its sender
+// chooses.
+const headerTrace = "Nats-Trace-Dest"
+
+// subscribe subscribes to requests of the hub's clients.
+func (l *leaf) subscribe(subs *[]*nats.Subscription, subjects ...string) error {
+	for _, subject := range subjects {
+		sub, err := l.hub.QueueSubscribe(subject, server.LeafGroup, l.onRequest)
+		if err == nil {
+			*subs = append(*subs, sub)
+			err = sub.SetPendingLimits(server.PendingMessages/weight, server.PendingBytes/weight)
+		}
+		if err != nil {
+			return fmt.Errorf("%s: %w", subject, err)
+		}
+	}
+	return nil
+}
+
+func (l *leaf) withdraw(ctx context.Context, subs []*nats.Subscription) {
+	for _, sub := range subs {
+		if err := l.hub.Withdraw(sub, func() {}); err != nil {
+			l.log.Warn("requests of the hub's clients still come", "subject", sub.Subject, "error", err)
+		}
+	}
+	l.hub.Flush(ctx)
+}
+
+// onLate takes a request that the hub has sent before it knew that this node takes none any more.
+func (l *leaf) onLate(m *nats.Msg) {
+	if s, err := l.server.Subjects.Parse(m.Subject); err != nil || !slices.Contains(server.Served(l.server.Subjects), l.server.Subjects.Of("*", s.Class, ">")) {
+		return // what the cluster publishes is heard here too
+	}
+	l.onRequest(m)
+}
+
+// onRequest asks the cluster what a client of the hub asks, as the user whose rights it has.
+func (l *leaf) onRequest(m *nats.Msg) {
+	if !l.server.MayReply(m.Subject, m.Reply) {
+		return
+	}
+	isService := strings.HasPrefix(m.Subject, "$SRV.")
+	err := l.refusal()
+	if err == nil {
+		err = form.Readable(m)
+	}
+	if err != nil {
+		if !isService { // others may answer there
+			l.fail(m.Subject, m.Reply, err)
+		}
+		return
+	}
+	question := &nats.Msg{Subject: m.Subject, Header: m.Header, Data: m.Data}
+	delete(question.Header, server.HeaderInfo) // the hub's word for who asks; ours is another
+	delete(question.Header, headerTrace)
+	if m.Reply != "" {
+		question.Reply = l.inbox + m.Reply
+		if s, err := l.server.Subjects.Parse(m.Subject); err == nil && s.Class == api.ClassRead {
+			if question.Header == nil {
+				question.Header = nats.Header{}
+			}
+			question.Header[HeaderMost] = []string{strconv.Itoa(l.most)}
+		}
+	}
+	if err := l.ask.PublishMsg(question); err != nil {
+		l.fail(m.Subject, m.Reply, api.ErrNotReady.With("node %s could not pass the request on, and nothing was written: %v; retry", l.node, err))
+	}
+}
+
+// refusal says why the hub's clients may ask nothing at all now.
+func (l *leaf) refusal() *api.Error {
+	users := l.server.Users()
+	switch {
+	case users == nil || !l.server.KnowsUsers():
+		return api.ErrNotReady.With("node %s does not know yet who may use the cluster; nothing was written; retry shortly", l.node)
+	case l.user == "" && users.Required:
+		return api.ErrForbidden.With("this cluster requires a user, and clients of this NATS system have none; start the nodes with --leaf-user NAME, the user whose rights they are to have")
+	case l.user != "" && users.Named(l.user) == nil:
+		return api.ErrForbidden.With("clients of this NATS system are to have the rights of user %s, who does not exist; a cluster admin can make it: quorate auth add %s", l.user, l.user)
+	}
+	return nil
+}
+
+// onReply passes an answer on to the hub's client who waits for it.
+func (l *leaf) onReply(m *nats.Msg) {
+	to := strings.TrimPrefix(m.Subject, l.inbox)
+	if to == lastReply {
+		select {
+		case l.passed <- struct{}{}:
+		default:
+		}
+		return
+	}
+	if !l.server.IsInbox(to) { // of no request that came from the hub
+		return
+	}
+	if n := sizeOf(m); n > l.most {
+		l.fail("", to, api.ErrTooLarge.With("the answer has %d bytes, and the NATS system that you are connected to takes %d; ask for less with limit, or ask a node of the cluster", n, l.most))
+		return
+	}
+	l.send(&nats.Msg{Subject: to, Header: m.Header, Data: m.Data})
+}
+
+// fail answers an error.
+func (l *leaf) fail(asked, reply string, err *api.Error) {
+	if reply == "" {
+		return
+	}
+	subject, _ := l.server.Subjects.Parse(asked) // names the type of the reply
+	data, header := form.Failure(subject, err)
+	l.send(&nats.Msg{Subject: reply, Header: header, Data: data})
+}
+
+func (l *leaf) send(m *nats.Msg) {
+	if err := l.hub.PublishMsg(m); err != nil {
+		l.log.Warn("a message was not sent to the hub", "subject", m.Subject, "error", err)
+	}
+}
+
+// sizeOf returns the bytes that servers count: those of headers and data.
+func sizeOf(m *nats.Msg) int {
+	n := len(m.Data)
+	if len(m.Header) > 0 {
+		n += len("NATS/1.0\r\n\r\n")
+	}
+	for name, values := range m.Header {
+		for _, value := range values {
+			n += len(name) + len(": \r\n") + len(value)
+		}
+	}
+	return n
+}
+
+// HeaderMost says how many bytes the answer to a read may have, where that is less than what the
+// node's own clients take: the answer is to go to a hub.
+const HeaderMost = "Quorate-Answer-Bytes"

@@ -1,0 +1,97 @@
+package natsbus
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+
+	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/stores"
+)
+
+// knows reports whether the store exists. When this node's view does not have it, the view is
+// brought up to date first.
+func (n *node) knows(ctx context.Context, store string) (bool, *api.Error) {
+	be := n.backend.Load()
+	if store == api.ConfigStore || be.Config.Has(store) {
+		return true, nil
+	}
+	if err := be.Config.Catchup(ctx, api.ReadOptions{}); err != nil {
+		return false, err.With("whether store %s exists cannot be told now: %s", store, err.Description)
+	}
+	return be.Config.Has(store), nil
+}
+
+func (n *node) storeNotFound(store string) *api.Error {
+	return api.ErrStoreNotFound.With("there is no store %q; create it: nats req %s ''", store, n.subjects.Write(api.ConfigStore, "put", store))
+}
+
+// store returns the open store. It waits for one that was created a moment ago.
+func (n *node) store(ctx context.Context, name string) (*stores.Store, *api.Error) {
+	be := n.backend.Load()
+	if s, ok := be.Stores.Get(name); ok {
+		return s, nil
+	}
+	known, aerr := n.knows(ctx, name)
+	if aerr != nil {
+		return nil, aerr
+	}
+	if !known {
+		return nil, n.storeNotFound(name)
+	}
+	s, err := be.Stores.Wait(ctx, name, 0)
+	switch {
+	case err == nil:
+		return s, nil
+	case errors.Is(err, stores.ErrElsewhere):
+		return nil, api.ErrReplicaDamaged.With("node %s has no replica of store %s; ask again to reach another node", n.name, name)
+	case errors.Is(err, context.DeadlineExceeded):
+		return nil, api.ErrNotReady.With("store %s is not open on node %s yet; retry shortly", name, n.name)
+	}
+	return nil, api.ErrReplicaDamaged.With("node %s cannot open its replica of store %s (%v); ask again to reach another node", n.name, name, err)
+}
+
+// storeNodes returns the server ids of the nodes that have the store, as far as this node knows.
+func (n *node) storeNodes(store string) []string {
+	if r, ok := n.backend.Load().Config.Record(store); ok {
+		return r.Members
+	}
+	return n.backend.Load().Directory.Members()
+}
+
+// others returns the server ids of the other members that are up.
+func (n *node) others() (up []string) {
+	members, _ := n.backend.Load().Directory.Nodes()
+	for _, m := range members {
+		if m.Up && m.ServerID != n.cfg.ServerID {
+			up = append(up, m.ServerID)
+		}
+	}
+	return up
+}
+
+// foreign says why no request may be carried out here: another cluster is connected to this one, and
+// the next request of the same client would go there.
+func (n *node) foreign() string {
+	if be := n.backend.Load(); be != nil && be.Directory != nil {
+		return be.Directory.Foreign()
+	}
+	return ""
+}
+
+// mayPush refuses a subject to which the service may publish and those who create subscriptions may
+// not. It is asked again before events are pushed: a subscription may have come with a backup, of a
+// cluster with another prefix or from an unknown source.
+func (n *node) mayPush(store, subject string) *api.Error {
+	if slices.ContainsFunc(n.server.Inboxes(), func(prefix string) bool { return strings.HasPrefix(subject, prefix) }) {
+		return api.ErrBadRequest.With("deliver_subject %q is an inbox, where only the one who asked may be answered; choose another", subject)
+	}
+	if err := api.CheckDeliverSubject(subject, n.cfg.Server.Prefix); err != nil {
+		return err
+	}
+	if own := n.subjects.Push(store, ""); strings.HasPrefix(subject, n.subjects.Of("")) && !strings.HasPrefix(subject, own) {
+		return api.ErrBadRequest.With("deliver_subject %q is another store's; choose one under %s", subject, own)
+	}
+	return nil
+}

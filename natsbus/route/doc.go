@@ -1,0 +1,23 @@
+// Package route is the way that a store's writes take to its leader. It knows no verb.
+//
+// A [Router] has a [Route] for each store that this node has a replica of, or has to help with.
+//
+//	any client         ─► write subscription ─► lane ─┐
+//	this node's client ─► gate (diverted)    ─► lane ─┼─► queue ─► the local leader
+//	another node       ─► forwarded          ─► lane ─┘      └───► forwarded to the leader
+//
+//	state.go          the states of a route, and the pure function that chooses its next step
+//	route.go          carries those steps out
+//	subscription.go   only a leader subscribes, and the last leader until it is relieved
+//	gate.go           where the writes of this node's clients to one store go
+//	divert.go         receives diverted writes; diverts those of all stores at once
+//	lane.go           holds requests that have to stay behind others
+//	queue.go          a write waits here while no leader is known
+//	handover.go       moves the subscription to a new leader, and opens gates
+//	owner.go          finds the node that has the subscription
+//	stop.go           what a node needs to stop without a loss
+//	reach.go          notices lost routes, nodes that hang, and a lost majority
+//
+// The promise: every write is replied to once, and the writes of one connection reach the leader in
+// the order in which they were sent. DESIGN.md has the argument, and its limits.
+package route

@@ -1,0 +1,98 @@
+package route
+
+import (
+	"errors"
+	"math"
+	"time"
+
+	"github.com/quorate/quorate/api"
+)
+
+// gate decides where the writes go that this node's own clients send to one store. Unless it is
+// open, the server has a subject mapping for the store.
+type gate struct {
+	state   gateState
+	missing bool // it was diverted for want of a subscription, and counts in gates.missing
+
+	// The leader that has closed it last, in which term, and when.
+	closer string
+	term   uint64
+	since  time.Time
+
+	wrote time.Time // when the last diverted write came
+}
+
+// heldAtMost is how long a leader may hold writes at a gate: for the rounds close and relieve.
+const heldAtMost = 2 * roundWait
+
+// anyTerm opens a gate whichever leader has closed it.
+const anyTerm = math.MaxUint64
+
+var errLaterLeader = errors.New("a later leader moves the write subscription")
+
+// setGateLocked is the only place where a gate changes.
+func (r *Route) setGateLocked(to gateState) error {
+	g, srv := &r.gate, r.router.cfg.Server
+	switch {
+	case to != open && (r.closed.Load() || r.Dropped()):
+		return errors.New("the store is closing here")
+	case to == held:
+		r.diverted.hold()
+	default:
+		r.diverted.release(r.outlet(&r.diverted))
+	}
+	if g.state == open && to != open {
+		if err := srv.Divert(r.store.Name, api.ClassWrite); err != nil {
+			r.diverted.release(r.outlet(&r.diverted))
+			return err
+		}
+	}
+	if g.state != open && to == open {
+		srv.Undivert(r.store.Name, api.ClassWrite)
+		if g.missing {
+			g.missing = false
+			r.router.gates.missing.Add(-1)
+		}
+	}
+	g.state = to
+	r.wakeLocked()
+	return nil
+}
+
+// closeGate holds the writes of this node's clients for the leader that asks.
+func (r *Route) closeGate(q question) error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if q.Term < r.gate.term {
+		return errLaterLeader
+	}
+	r.gate.closer, r.gate.term, r.gate.since = q.Leader, q.Term, time.Now()
+	return r.setGateLocked(held)
+}
+
+// releaseGate lets held writes go on. They stay diverted.
+func (r *Route) releaseGate() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.gate.state == held {
+		r.setGateLocked(diverted)
+	}
+}
+
+// openGate sends later writes straight to the subscription, unless a leader of a later term has
+// closed the gate. The earlier ones are still under way when it returns.
+func (r *Route) openGate(term uint64) error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if term < r.gate.term {
+		return errLaterLeader
+	}
+	return r.setGateLocked(open)
+}
+
+// divertIf diverts an open gate if the condition holds, which may look at the gate.
+func (r *Route) divertIf(condition func() bool) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.gate.state == open && condition() && r.setGateLocked(diverted) == nil
+}

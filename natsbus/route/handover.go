@@ -1,0 +1,274 @@
+package route
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/internal/watch"
+	"github.com/quorate/quorate/natsbus/peer"
+	"github.com/quorate/quorate/raftnode"
+)
+
+// NATS hands each message to any member of a queue group. While two nodes subscribe, two writes of
+// one client may take different ways. So the last leader stays the only subscriber, as a relay, and
+// the new leader relieves it in three rounds of questions to all nodes:
+//
+//	close     Every node holds its own clients' writes. The new leader subscribes.
+//	relieve   Every other node unsubscribes, once all that was on its way there is replied to.
+//	open      Every node releases what it has held, and says when that is replied to. Writes that
+//	          reach the new subscription meanwhile are later ones, and the leader holds them.
+//
+// A round ends when every node has answered or is gone. Each request is handled once, by the node
+// that it reaches, whatever becomes of the rounds: only the order depends on them.
+
+// Questions between nodes. The texts are part of the wire.
+const (
+	AskWrite      = "write" // a forwarded write
+	askClose      = "close"
+	askRelieve    = "leave"
+	askOpen       = "open"
+	askClaim      = "claim"    // to the owner: open my gate, and relieve me
+	askOwns       = "holds"    // are you the owner?
+	askSubscribed = "keeps"    // do you have a write subscription?
+	askReplied    = "answered" // have you replied to every write that came before this question?
+)
+
+const (
+	// roundWait ends a round with a node that is in reach and does not answer. A node that hangs is
+	// out of reach much sooner, see reach.go.
+	roundWait   = 3 * time.Second
+	askWait     = 500 * time.Millisecond // for an answer that takes no work, and is asked for again
+	movesAtOnce = 8                      // hand-overs to one node; each costs every server a mapping
+)
+
+// question is about a store's write subscription.
+type question struct {
+	Store
+	Term   uint64 `json:"term"`             // in which Leader leads
+	Leader string `json:"leader,omitempty"` // a server id, like From
+	From   string `json:"from,omitempty"`   // the node that claims
+}
+
+var errNo = errors.New("no")
+
+// answerLeaders subscribes to the questions. askSubscribed comes last, since it tells other nodes
+// that this one knows them all.
+func (rr *Router) answerLeaders() error {
+	// Without a route of this very store, nothing here is in a leader's way.
+	on := func(what string, find func(string) *Route, without error, do func(*Route, context.Context, question) error) error {
+		return peer.OnConfirm(rr.cfg.Peers, what, roundWait, func(ctx context.Context, q question) error {
+			if r := find(q.Name); r != nil && r.store == q.Store {
+				return do(r, ctx, q)
+			}
+			return without
+		})
+	}
+	return errors.Join(
+		peer.OnConfirm(rr.cfg.Peers, askReplied, repliedWait, rr.onReplied),
+		on(askClaim, rr.Get, errNo, (*Route).onClaim),
+		peer.OnConfirm(rr.cfg.Peers, askOwns, askWait, func(ctx context.Context, s Store) error { return yesIf(rr.Owns(ctx, rr.cfg.Self, s)) }),
+		on(askClose, rr.Find, nil, func(r *Route, _ context.Context, q question) error { return r.closeGate(q) }),
+		on(askRelieve, rr.Get, nil, (*Route).onRelieve),
+		on(askOpen, rr.Get, nil, (*Route).onOpen),
+		on(askSubscribed, rr.Get, errNo, func(r *Route, _ context.Context, _ question) error { return yesIf(r.sub.exists()) }),
+	)
+}
+
+func yesIf(ok bool) error {
+	if ok {
+		return nil
+	}
+	return errNo
+}
+
+// nodes returns the server ids of the nodes that take part in rounds, without the given ones. A node
+// that is down has no clients.
+func (rr *Router) nodes(without ...string) (up []string) {
+	members, _ := rr.members.Nodes()
+	for _, m := range members {
+		if m.Up && !slices.Contains(without, m.ServerID) && rr.cfg.Peers.Knows(m.ServerID, askSubscribed) {
+			up = append(up, m.ServerID)
+		}
+	}
+	return up
+}
+
+// round asks the nodes side by side, and returns those that have said yes.
+func (rr *Router) round(nodes []string, what string, q question) []string {
+	return peer.Each(rr.ctx, nodes, roundWait, func(ctx context.Context, node string) error {
+		err := rr.cfg.Peers.Confirm(ctx, node, what, q)
+		if errors.Is(err, context.DeadlineExceeded) {
+			rr.cfg.Log.Info("a node does not answer in a hand-over; writes of its clients may change their order", "store", q.Name, "node", raftnode.ServerName(node), "question", what)
+		}
+		return err
+	})
+}
+
+// catchUp returns when this node's server has all that the other nodes have sent it so far. Their
+// answers do not matter: they come behind the rest. The leader's question came behind its own.
+func (rr *Router) catchUp(ctx context.Context, q question) {
+	peer.Each(ctx, rr.nodes(rr.cfg.Self, q.Leader), roundWait/2, func(ctx context.Context, node string) error {
+		return rr.cfg.Peers.ConfirmBatched(ctx, node, askSubscribed, q)
+	})
+}
+
+// handOver makes this node the owner, and opens the gate of a claimant, if there is one. ctx ends
+// only the wait for a slot. A node that the rounds do not get through with claims afterwards.
+func (r *Route) handOver(ctx context.Context, view raftnode.Leadership, claimant string) {
+	rr := r.router
+	relieves := r.sub.others() > 0
+	if relieves {
+		select {
+		case rr.moves <- struct{}{}:
+			defer func() { <-rr.moves }()
+		case <-ctx.Done():
+			return
+		}
+	}
+	r.turn.Lock()
+	defer r.turn.Unlock()
+	q := question{Store: r.store, Term: view.Term, Leader: rr.cfg.Self}
+	var nodes []string
+	if claimant != "" {
+		nodes = append(nodes, claimant)
+	}
+	if relieves {
+		nodes = rr.round(append(nodes, rr.nodes(claimant)...), askClose, q)
+	}
+	subscribed := r.leadsIn(view.Term) && r.sub.subscribe()
+	if subscribed {
+		r.announce(view)
+	}
+	if subscribed && relieves {
+		rr.round(nodes, askRelieve, q)
+	}
+	if !subscribed || !r.leadsIn(view.Term) && r.sub.others() > 0 { // the gates are left to the next leader
+		// Compat 0.2.0: such nodes cannot claim.
+		rr.round(slices.DeleteFunc(nodes, func(node string) bool { return rr.cfg.Peers.Knows(node, askClaim) }), askOpen, q)
+		return
+	}
+	if len(nodes) > 0 {
+		r.sub.awaitReceived(rr.ctx) // sent before the gates were diverted
+		r.direct.hold()
+		rr.round(nodes, askOpen, q)
+		r.direct.release(r.outlet(&r.direct))
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.owned = max(r.owned, view.Term)
+	r.wakeLocked()
+}
+
+// announce publishes that this node leads, once a term.
+func (r *Route) announce(view raftnode.Leadership) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.announced != view.Term && r.view.Term == view.Term && r.view.Role == raftnode.Serving {
+		r.announced = view.Term
+		r.router.cfg.Handler.Announce(api.LeaderElected, r.store.Name, r.view)
+	}
+}
+
+// onRelieve unsubscribes this node, unless it leads or a later leader is at work.
+func (r *Route) onRelieve(ctx context.Context, q question) error {
+	outdated := func() bool {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		return q.Term < r.gate.term || r.view.Role != raftnode.Follower && r.view.Term >= q.Term
+	}
+	if q.Leader == r.router.cfg.Self || outdated() {
+		return nil
+	}
+	r.turn.Lock() // behind a hand-over to this node that is not over
+	defer r.turn.Unlock()
+	if !r.sub.exists() || outdated() {
+		return nil
+	}
+	defer r.follow(q.Leader)()
+	r.router.catchUp(ctx, q) // writes on their way here were sent before their node closed its gate
+	r.sub.unsubscribe()
+	err := r.drain(ctx, &r.direct)
+	if replica := r.Replica(); replica != nil {
+		replica.AwaitPublished(ctx)
+	}
+	return cmp.Or(err, r.router.cfg.Server.Clients.Flush(ctx))
+}
+
+// onOpen opens the gate, and returns when the diverted writes are replied to.
+func (r *Route) onOpen(ctx context.Context, q question) error {
+	// The leader may have heard sooner that the relay is gone. Until this node's server knows it
+	// too, it would send writes there.
+	r.router.catchUp(ctx, q)
+	if err := r.openGate(q.Term); err != nil {
+		return err
+	}
+	defer r.follow(q.Leader)()
+	// Twice: the server may have mapped a write just before the gate opened, and deliver it late.
+	for range 2 {
+		r.router.gates.fence(ctx)
+		r.diverted.drain(ctx, false)
+		r.queue.writes.Drain(ctx)
+	}
+	return ctx.Err()
+}
+
+// follow sends writes to the leader that asks, where Raft names none. With a replica here that
+// lasts until undo is called: only Raft notices in time that the leader is gone.
+func (r *Route) follow(leader string) (undo func()) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.hearLocked(leader)
+	return func() {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		if r.Replica() != nil {
+			r.hearLocked("")
+		}
+	}
+}
+
+// claim has the owner open this node's gate, and relieve it if it is a relay.
+func (r *Route) claim(ctx context.Context) {
+	rr := r.router
+	switch owner := rr.Owner(ctx, r.store); {
+	case owner == "":
+	case rr.cfg.Peers.Knows(owner, askClaim):
+		ctx, cancel := context.WithTimeout(ctx, roundWait)
+		defer cancel()
+		rr.cfg.Peers.Confirm(ctx, owner, askClaim, question{Store: r.store, From: rr.cfg.Self})
+	default:
+		r.retire(ctx)
+	}
+}
+
+func (r *Route) onClaim(ctx context.Context, q question) error {
+	view, owns := r.owns()
+	if owns {
+		r.handOver(ctx, view, q.From)
+	}
+	return yesIf(owns)
+}
+
+// retire opens the gate and unsubscribes without the owner's help, in a quiet moment if there is
+// one. Writes on their way to the subscription would be lost.
+//
+// Compat 0.1.0: its leaders relieve no relay. Compat 0.2.0: its leaders know no claims.
+func (r *Route) retire(ctx context.Context) {
+	const quietFor = 250 * time.Millisecond
+	patience, cancel := context.WithTimeout(ctx, roundWait)
+	defer cancel()
+	seen := int64(-1)
+	watch.Poll(patience, quietFor, func() bool {
+		before := seen
+		seen = r.sub.handled.Load()
+		return seen == before || !r.sub.exists()
+	})
+	if r.queue.writes.Drain(patience); ctx.Err() == nil {
+		r.sub.unsubscribe()
+		r.openGate(anyTerm)
+	}
+}

@@ -1,0 +1,100 @@
+package route
+
+import (
+	"cmp"
+	"context"
+	"time"
+
+	"github.com/quorate/quorate/natsbus/peer"
+	"github.com/quorate/quorate/raftnode"
+)
+
+// owns returns the view, and whether this node is the owner.
+func (r *Route) owns() (raftnode.Leadership, bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.view, r.subStateLocked() == owner && !r.Dropped()
+}
+
+// Owns reports whether the node leads the store, or a later one of its name, and has the only write
+// subscription. If so, this node's server knows that subscription: the answer came behind it.
+func (rr *Router) Owns(ctx context.Context, node string, store Store) (owns bool) {
+	if node != rr.cfg.Self {
+		ctx, cancel := context.WithTimeout(ctx, askWait)
+		defer cancel()
+		return rr.cfg.Peers.Knows(node, askOwns) && rr.cfg.Peers.ConfirmBatched(ctx, node, askOwns, store) == nil
+	}
+	if r := rr.Get(store.Name); r != nil && r.store.Incarnation >= store.Incarnation {
+		_, owns = r.owns()
+	}
+	return owns
+}
+
+// Owner returns the server id of the store's owner, or nothing. It asks the leader that the replica
+// names, and otherwise all nodes.
+func (rr *Router) Owner(ctx context.Context, store Store) string {
+	if !rr.Reaches(store.Name) {
+		return ""
+	}
+	var candidates []string
+	if r := rr.Get(store.Name); r != nil && r.store == store {
+		r.mu.Lock()
+		if r.view.Leader != "" {
+			candidates = []string{r.view.Leader}
+		}
+		r.mu.Unlock()
+	}
+	if candidates == nil {
+		candidates = rr.memberIDs()
+	}
+	ctx, found := context.WithCancel(ctx)
+	defer found()
+	return cmp.Or(peer.Each(ctx, candidates, askWait, func(ctx context.Context, node string) error {
+		if !rr.Owns(ctx, node, store) {
+			return errNo
+		}
+		found()
+		return nil
+	})...)
+}
+
+// seek asks who leads a store that has no replica here.
+func (r *Route) seek(ctx context.Context) {
+	if owner := r.router.Owner(ctx, r.store); owner != "" {
+		r.follow(owner)()
+	}
+}
+
+// AwaitOwner returns the store's owner once writes of this node's clients reach it, and no
+// subscription here is in their way.
+func (rr *Router) AwaitOwner(ctx context.Context, store Store) (owner string, err error) {
+	for {
+		var changed <-chan struct{}
+		r := rr.Find(store.Name) // closes the route that lingers for an earlier store of the name
+		if r != nil && r.store.Incarnation >= store.Incarnation {
+			changed = r.changed.Next()
+			if owner = rr.Owner(ctx, store); owner == rr.cfg.Self || owner != "" && !r.sub.exists() {
+				return owner, nil
+			}
+		}
+		select {
+		case <-changed:
+		case <-time.After(10 * time.Millisecond): // the server does not tell when a subscription arrives
+		case <-ctx.Done():
+			return "", ctx.Err()
+		}
+	}
+}
+
+// AwaitHandOver returns when this node has become the owner in the term, or leads no more. The live
+// events of the last leader have reached every node by then.
+func (rr *Router) AwaitHandOver(store string, term uint64) {
+	if r := rr.Get(store); r != nil {
+		r.changed.Wait(rr.ctx, func() bool {
+			r.mu.Lock()
+			owned := r.owned
+			r.mu.Unlock()
+			return owned >= term || !r.leadsIn(term)
+		})
+	}
+}

@@ -1,0 +1,265 @@
+package route
+
+import (
+	"cmp"
+	"errors"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/nats-io/nuid"
+
+	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/internal/watch"
+	"github.com/quorate/quorate/raftnode"
+)
+
+const (
+	// LeaderWait is how long a write waits for a leader. A failover takes less, as a rule.
+	LeaderWait = 2500 * time.Millisecond
+	// A store that has had no leader for refuseAfter refuses at once.
+	refuseAfter = 4 * time.Second
+	retryAfter  = 100 * time.Millisecond // until a leader that has refused a write is asked again
+
+	maxInflight = 2048    // writes under way at one store's leader
+	awayBytes   = 4 << 20 // under way to another node, beyond one write: what a few round trips carry
+	refusedRuns = 16      // that a queue remembers; a node begins a new run when it hears of the refusal
+)
+
+// queue hands a store's writes to its leader, here or at another node, in the order in which they
+// have entered. While no leader is known they wait here, for LeaderWait at most.
+//
+// A write goes out without waiting for the outcome of earlier ones. When the leadership moves, a
+// leader may refuse one, and must then refuse the later ones of the same run too. So after a refusal
+// nothing goes out until all outcomes are known. Then a new run begins with the refused writes.
+type queue struct {
+	route  *Route
+	writes watch.Tasks  // that have entered, until they are replied to
+	out    atomic.Int64 // writes whose try has no outcome yet
+	waits  atomic.Bool  // writes wait, so an outcome has to pump
+
+	mu       sync.Mutex // guards what follows
+	waiting  []*Write   // by their place
+	to       target     // has the writes that are out
+	away     int        // bytes that are out at another node
+	failed   time.Time  // when the target has last refused a write; zero if it has not
+	watching bool       // watch runs
+	refused  []string   // the last runs of other nodes of which a write was refused here
+}
+
+// target is the leader to which a run of writes goes.
+type target struct {
+	view    raftnode.Leadership
+	replica Replica
+	run     string
+}
+
+func (t *target) is(view raftnode.Leadership) bool {
+	return t.view.Role == view.Role && t.view.Leader == view.Leader && t.view.Term == view.Term
+}
+
+func (q *queue) enter(w *Write) {
+	w.task = q.route.router.cfg.Work.Add()
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	w.place = q.writes.Add()
+	view, replica := q.route.leader()
+	switch {
+	case len(q.waiting) > 0 || view.Role != raftnode.Serving || q.out.Load() > 0 && (!q.failed.IsZero() || !q.to.is(view)):
+		q.insert(w)
+		q.pump()
+	case w.Weight > 0 && q.route.inflight.Load() >= maxInflight:
+		q.reply(w, Outcome{Err: api.ErrOverloaded.With("store %s has %d writes under way; slow down and retry", q.route.store.Name, maxInflight)})
+	default: // the usual way
+		q.to, q.failed = target{view: view, replica: replica}, time.Time{}
+		if q.try(w); len(q.waiting) > 0 {
+			q.pump()
+		}
+	}
+}
+
+// insert has the write wait in its place, or refuses it if the node has no slot. mu is held, here
+// and in the methods below, unless they lock it.
+func (q *queue) insert(w *Write) {
+	if !w.slot {
+		rr, store := q.route.router, q.route.store.Name
+		if used, ok := rr.cfg.Slots.Acquire(store, 1); !ok {
+			q.giveUp(w, NoSlot(raftnode.ServerName(rr.cfg.Self), store, used))
+			return
+		}
+		w.slot, w.until = true, time.Now().Add(min(LeaderWait, max(refuseAfter-q.route.leaderless(), 0)))
+	}
+	at, _ := slices.BinarySearchFunc(q.waiting, w.place, func(w *Write, place uint64) int { return cmp.Compare(w.place, place) })
+	q.waiting = slices.Insert(q.waiting, at, w)
+	q.waits.Store(true) // before pump reads out: done changes out first, so one sees the other
+}
+
+func (q *queue) kick() {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.pump()
+}
+
+// pump gives up the writes whose time is over, and tries all that can go.
+func (q *queue) pump() {
+	for len(q.waiting) > 0 {
+		w := q.waiting[0]
+		late := q.route.router.ctx.Err() != nil || !time.Now().Before(w.until)
+		if !late && !q.mayTry() {
+			if !q.watching {
+				q.watching = true
+				go q.watch()
+			}
+			return
+		}
+		if q.waiting = q.waiting[1:]; late {
+			q.giveUp(w, q.whyLate(w))
+		} else {
+			q.try(w)
+		}
+	}
+	q.waiting = nil
+	q.waits.Store(false)
+}
+
+// watch pumps when the leader changes and as time passes, until no write waits.
+func (q *queue) watch() {
+	r := q.route
+	r.seeking.Add(1)
+	defer r.seeking.Add(-1)
+	if r.Replica() == nil {
+		r.Wake()
+	}
+	for {
+		changed := r.changed.Next()
+		q.mu.Lock()
+		q.pump()
+		waits := len(q.waiting) > 0
+		q.watching = waits
+		q.mu.Unlock()
+		if !waits {
+			return
+		}
+		select {
+		case <-changed:
+		case <-time.After(retryAfter):
+		}
+	}
+}
+
+// mayTry reports whether the first waiting write can go out. It begins a run if none is under way.
+func (q *queue) mayTry() bool {
+	view, replica := q.route.leader()
+	if out := q.out.Load(); out > 0 {
+		return q.to.is(view) && q.failed.IsZero() && out < maxInflight && q.away < awayBytes
+	}
+	if !Known(view) || q.to.is(view) && time.Since(q.failed) < retryAfter {
+		return false
+	}
+	q.to, q.failed = target{view, replica, nuid.Next()}, time.Time{}
+	return true
+}
+
+// Known reports whether the view names a leader that can be asked.
+func Known(view raftnode.Leadership) bool { return view.Leader != "" && view.Role != raftnode.Elected }
+
+func (q *queue) whyLate(w *Write) *api.Error {
+	store := q.route.store.Name
+	if w.last != nil {
+		return w.last
+	}
+	if view, _ := q.route.leader(); q.out.Load() > 0 && q.to.is(view) {
+		return api.ErrOverloaded.With("store %s has had too many writes under way for %v; nothing was written; slow down and retry", store, LeaderWait)
+	}
+	return api.ErrNoLeader.With("store %s has no leader that a majority follows; nothing was written; retry shortly", store)
+}
+
+// try hands the write to the target.
+func (q *queue) try(w *Write) {
+	r := q.route
+	q.out.Add(1)
+	var err *api.Error
+	switch {
+	case slices.Contains(q.refused, w.run()):
+		err = api.ErrNotLeader.With("a write before this one was not taken; nothing was written; retry")
+	case q.to.view.Role == raftnode.Serving:
+		r.inflight.Add(w.Weight)
+		if err = w.Begin(q.to.replica, func(v any, err *api.Error) { q.done(w, Outcome{Value: v, Err: err}) }); err != nil {
+			r.inflight.Add(-w.Weight)
+		}
+	case w.Forwarded:
+		leader := raftnode.ServerName(q.to.view.Leader)
+		err = api.ErrNotLeader.With("store %s is led by %s; nothing was written; retry to reach it", r.store.Name, leader)
+		err.Leader = leader
+	default:
+		if err = r.forward(w, q.to.view.Leader, q.to.run, func(o Outcome) { q.forwarded(w, o) }); err == nil {
+			q.away += len(w.Msg.Data)
+		}
+	}
+	if err != nil {
+		q.conclude(w, Outcome{Err: err})
+	}
+}
+
+// done is told the outcome of a try at the local leader. As a rule it needs no lock.
+func (q *queue) done(w *Write, o Outcome) {
+	q.route.inflight.Add(-w.Weight)
+	if !w.mayRetry(o) {
+		if q.conclude(w, o); q.waits.Load() {
+			q.kick()
+		}
+		return
+	}
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.conclude(w, o)
+	go q.kick() // not from here: the replica has not finished with its last outcome
+}
+
+// forwarded is told the outcome of a try at another node.
+func (q *queue) forwarded(w *Write, o Outcome) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.away -= len(w.Msg.Data)
+	q.conclude(w, o)
+	q.pump()
+}
+
+// conclude ends a try. The node that has forwarded a write is the one to retry it.
+func (q *queue) conclude(w *Write, o Outcome) {
+	defer q.out.Add(-1)
+	switch {
+	case !w.mayRetry(o):
+		q.reply(w, o)
+	case w.Forwarded:
+		q.giveUp(w, o.Err)
+	default:
+		if errors.Is(o.Err, api.ErrOutcomeUnknown) {
+			w.doubt = o.Err
+		}
+		w.last, q.failed = o.Err, time.Now()
+		q.insert(w)
+	}
+}
+
+// giveUp refuses the write, and the rest of its run.
+func (q *queue) giveUp(w *Write, why *api.Error) {
+	if run := w.run(); run != "" && !slices.Contains(q.refused, run) {
+		if q.refused = append(q.refused, run); len(q.refused) > refusedRuns {
+			q.refused = q.refused[1:]
+		}
+	}
+	q.reply(w, Outcome{Err: cmp.Or(w.doubt, why)})
+}
+
+func (q *queue) reply(w *Write, o Outcome) {
+	cfg := &q.route.router.cfg
+	o.Doubt = w.doubt
+	w.Reply(o)
+	if w.slot {
+		cfg.Slots.Release(q.route.store.Name, 1)
+	}
+	q.writes.Done(w.place)
+	cfg.Work.Done(w.task)
+}

@@ -1,0 +1,163 @@
+package route
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/quorate/quorate/natsbus/peer"
+	"github.com/quorate/quorate/raftnode"
+)
+
+const (
+	// lookEvery lies between two looks at all stores while subscriptions come and go, and between
+	// two looks at silent nodes. A lost route is looked into at once.
+	lookEvery   = time.Second
+	lookAtLeast = 15 * time.Second // when nothing has happened
+	// silentAtMost is how long a route may bring nothing while this node runs, until it is cut.
+	silentAtMost = 15 * time.Second
+)
+
+// reach is what watchReach remembers between two looks. Routes are those between NATS servers here.
+type reach struct {
+	*Router
+	links, subs int       // routes and subscriptions that the server had at the last look at all stores
+	scanned     time.Time // when that was
+	relinked    time.Time // when the number of routes has last changed
+
+	cut    map[string]bool      // nodes whose routes were cut, by server id
+	looked time.Time            // when the silent nodes were looked at last
+	silent map[string]time.Time // since when they have been silent while this node was running
+
+	asked   time.Time // when the other nodes were last asked over the routes
+	reached chan bool // gets whether a majority has answered; nil while none is being asked
+}
+
+// watchReach is the one loop that looks at routes, subscriptions and Raft's probes. It never waits
+// for another node.
+func (rr *Router) watchReach() {
+	w := reach{Router: rr, cut: make(map[string]bool), silent: make(map[string]time.Time)}
+	for rr.serving.Load() {
+		tick := rr.cfg.Server.Tick()
+		w.cutHanging()
+		w.cutSilent()
+		w.askMajority()
+		w.scan()
+		select {
+		case <-tick:
+		case reached := <-w.reached:
+			w.reached = nil
+			w.setCutOff(!reached && rr.cfg.CutOff())
+		case <-rr.ctx.Done():
+			return
+		}
+	}
+}
+
+// scan looks for stores without a subscription in reach, if that may have changed.
+func (w *reach) scan() {
+	links, subs, since := w.cfg.Server.NATS.NumRoutes(), w.cfg.Server.Peers.KnownSubs(), time.Since(w.scanned)
+	if links != w.links {
+		w.relinked = time.Now()
+	}
+	// The server forgets the subscriptions of a lost route a moment after the route.
+	urgent := links != w.links || subs < w.subs && time.Since(w.relinked) < lookEvery
+	due := since >= lookAtLeast || since >= lookEvery && (subs != w.subs || w.gates.all.Load() == becauseMissing)
+	if !urgent && !due {
+		return
+	}
+	w.links, w.subs, w.scanned = links, subs, time.Now()
+	if !w.cutOff.Load() {
+		w.gates.divertMissing()
+	}
+	w.sweep(time.Now().Add(-lookAtLeast))
+}
+
+// cutHanging cuts the routes of nodes that a majority misses. Others lead their stores, and the
+// server would go on to send them some of the writes. It does so once: if only a node's Raft port
+// is silent, the route comes back and stays.
+func (w *reach) cutHanging() {
+	gone := w.cfg.Replaced()
+	for id, since := range gone {
+		if !w.cut[id] {
+			w.cut[id] = true
+			w.cutRoute(id, since)
+		}
+	}
+	maps.DeleteFunc(w.cut, func(id string, _ bool) bool { return gone[id].IsZero() })
+}
+
+// cutSilent cuts routes that bring nothing, unless this node is cut off or has stood still.
+func (w *reach) cutSilent() {
+	now := time.Now()
+	pause := now.Sub(w.looked)
+	if pause < lookEvery {
+		return
+	}
+	w.looked = now
+	if pause > 2*lookEvery || w.cutOff.Load() {
+		clear(w.silent)
+		return
+	}
+	silent := w.members.Silent()
+	for _, id := range silent {
+		if since, known := w.silent[id]; !known {
+			w.silent[id] = now
+		} else if now.Sub(since) >= silentAtMost {
+			w.cutRoute(id, since)
+			w.silent[id] = now
+		}
+	}
+	maps.DeleteFunc(w.silent, func(id string, _ time.Time) bool { return !slices.Contains(silent, id) })
+}
+
+func (w *reach) cutRoute(id string, then time.Time) {
+	if err := w.cfg.Server.CutRoute(raftnode.ServerName(id), then); err != nil {
+		w.cfg.Log.Info("a route is not cut; the server notices later that it is silent", "node", raftnode.ServerName(id), "error", err)
+	}
+}
+
+// askMajority asks over the routes when Raft reaches no majority. Where only Raft's port is silent,
+// writes go on to the leaders.
+func (w *reach) askMajority() {
+	if !w.cfg.CutOff() {
+		w.setCutOff(false)
+		return
+	}
+	if w.reached != nil || time.Since(w.asked) < lookEvery {
+		return
+	}
+	reached, members := make(chan bool, 1), w.memberIDs()
+	w.asked, w.reached = time.Now(), reached
+	go func() { // ends after askWait
+		answered := peer.Each(w.ctx, members, askWait, func(ctx context.Context, node string) error {
+			_, err := w.cfg.Peers.Ask(ctx, node, askOwns, Store{}) // any answer does
+			return err
+		})
+		reached <- len(answered) > len(members)/2
+	}()
+}
+
+// setCutOff diverts all writes while the node reaches no majority. In their queues they get a leader
+// or a refusal that is certain. On a route they might reach a node that hangs.
+func (w *reach) setCutOff(cutOff bool) {
+	switch {
+	case cutOff == w.cutOff.Swap(cutOff):
+	case cutOff:
+		w.gates.divertAll(becauseCutOff)
+		w.cfg.Log.Warn("this node reaches no majority of the cluster; it keeps writes for a moment, and then refuses them")
+	default:
+		w.gates.divertMissing()
+		w.gates.undivertAll(becauseCutOff)
+		w.cfg.Log.Info("this node reaches a majority of the cluster again")
+	}
+}
+
+func (rr *Router) memberIDs() (ids []string) {
+	members, _ := rr.members.Nodes()
+	for _, m := range members {
+		ids = append(ids, m.ServerID)
+	}
+	return ids
+}

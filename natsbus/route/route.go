@@ -1,0 +1,272 @@
+package route
+
+import (
+	"cmp"
+	"context"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/internal/watch"
+	"github.com/quorate/quorate/raftnode"
+)
+
+// A route that waits for other nodes pauses between its looks. The pause doubles: thousands of
+// relays may wait for a leader that has more to do than it can.
+const (
+	pauseFirst  = 25 * time.Millisecond
+	pauseGate   = 250 * time.Millisecond // at most, while writes of this node's clients are concerned
+	pauseAtMost = 2 * time.Second
+)
+
+// lingerFor is how long the write subscription of a dropped store stays. Nodes hear of the drop one
+// after the other, and requests that come meanwhile need a reply.
+const lingerFor = 2 * time.Second
+
+// Route is the way of one store's writes at this node. It has a goroutine only while next has a step
+// for it.
+type Route struct {
+	router *Router
+	store  Store
+	used   time.Time // when it was last looked up by its record; guarded by the router's mu
+
+	sub                         subscription
+	direct, diverted, forwarded lane
+	queue                       queue
+	inflight                    atomic.Int64 // weight of the writes under way at the local leader
+	fetches                     watch.Tasks  // slow writes without weight
+	seeking                     atomic.Int32 // queues whose writes wait for a leader
+
+	replica atomic.Pointer[Replica] // nil while only other nodes have one
+	dropped atomic.Bool
+	closed  atomic.Bool
+	changed watch.Signal // of any fact that the route is told of
+	turn    sync.Mutex   // held during a hand-over to this node, and while it opens a gate
+
+	mu        sync.Mutex          // guards what follows
+	view      raftnode.Leadership // as the replica has told it
+	heard     raftnode.Leadership // as other nodes have told it
+	vacant    time.Time           // since when the replica knows no leader; zero while it knows one
+	announced uint64              // the term in which this node has said that it leads
+	owned     uint64              // the term in which it has become the owner
+	gate      gate
+	running   bool
+}
+
+func newRoute(rr *Router, store Store) *Route {
+	r := &Route{router: rr, store: store}
+	r.sub.route, r.queue.route = r, r
+	return r
+}
+
+// Replica returns this node's replica of the store, or nil.
+func (r *Route) Replica() Replica {
+	if p := r.replica.Load(); p != nil {
+		return *p
+	}
+	return nil
+}
+
+// Dropped reports whether the store is gone.
+func (r *Route) Dropped() bool { return r.dropped.Load() }
+
+// lead notes the replica, which is nil once it closes, and its view.
+func (r *Route) lead(replica Replica, now func() raftnode.Leadership) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.closed.Load() || replica != nil && replica != r.Replica() && replica.IsClosing() {
+		return
+	}
+	r.replica.Store(&replica)
+	r.setViewLocked(now())
+	if r.heard = (raftnode.Leadership{}); r.view.Leader != "" || replica == nil {
+		r.vacant = time.Time{}
+	} else if r.vacant.IsZero() {
+		r.vacant = time.Now()
+	}
+	r.wakeLocked()
+}
+
+func (r *Route) setViewLocked(view raftnode.Leadership) {
+	if r.view.Role != raftnode.Follower && view.Role == raftnode.Follower && r.announced == r.view.Term {
+		r.router.cfg.Handler.Announce(api.LeaderLost, r.store.Name, raftnode.Leadership{Term: r.view.Term, Reason: view.Reason})
+	}
+	r.view = view
+}
+
+// hearLocked notes who leads by the word of another node.
+func (r *Route) hearLocked(leader string) {
+	if leader != r.router.cfg.Self && leader != r.heard.Leader {
+		r.heard = raftnode.Leadership{Role: raftnode.Follower, Leader: leader}
+		r.wakeLocked()
+	}
+}
+
+// leader returns who leads, as far as this node can send writes there, and the replica.
+func (r *Route) leader() (raftnode.Leadership, Replica) {
+	replica := r.Replica()
+	if replica != nil && !replica.CutOff() {
+		if view := replica.Leadership(); view.Leader != "" {
+			return view, replica
+		}
+	}
+	if r.router.cutOff.Load() {
+		return raftnode.Leadership{}, replica
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.heard, replica
+}
+
+// leaderless returns for how long no leader has been known.
+func (r *Route) leaderless() time.Duration {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.vacant.IsZero() {
+		return 0
+	}
+	return time.Since(r.vacant)
+}
+
+// leadsIn reports whether this node leads in the term.
+func (r *Route) leadsIn(term uint64) bool {
+	replica := r.Replica()
+	if replica == nil || r.closed.Load() {
+		return false
+	}
+	view := replica.Leadership()
+	return view.Role != raftnode.Follower && view.Term == term
+}
+
+// Wake has the route look at its facts.
+func (r *Route) Wake() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.wakeLocked()
+}
+
+func (r *Route) wakeLocked() {
+	r.changed.Notify()
+	if !r.running {
+		r.running = true
+		r.router.cfg.Work.Go(r.run)
+	}
+}
+
+func (r *Route) subStateLocked() subState {
+	switch {
+	case !r.sub.exists():
+		return unsubscribed
+	case !r.sub.marked.Load():
+		return unmarked
+	case r.view.Role == raftnode.Serving && r.owned == r.view.Term:
+		return owner
+	}
+	return relay
+}
+
+func (r *Route) facts() (facts, raftnode.Leadership) {
+	rr := r.router
+	f := facts{over: r.closed.Load() || r.Dropped() || rr.ctx.Err() != nil, elsewhere: r.sub.others() > 0, allDiverted: rr.gates.all.Load() != 0}
+	if r.Replica() == nil {
+		record, known := rr.records.Record(r.store.Name)
+		f.vanished = r.store.Name != api.ConfigStore && (!known || record.Incarnation > r.store.Incarnation)
+		f.seeking = r.seeking.Load() > 0
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	f.gate, f.sub, f.leads = r.gate.state, r.subStateLocked(), r.view.Role == raftnode.Serving
+	f.lapsed = f.gate == held && (time.Since(r.gate.since) > heldAtMost || rr.cutOff.Load() || !rr.cfg.Peers.Knows(r.gate.closer, askOpen))
+	return f, r.view
+}
+
+// run does step after step, until there is none.
+func (r *Route) run() {
+	for pause := pauseFirst; ; {
+		changed := r.changed.Next()
+		f, view := r.facts()
+		if f.gate != open || f.seeking {
+			pause = min(pause, pauseGate)
+		}
+		step := next(f)
+		if step != rest {
+			r.do(step, view, changed, pause)
+		}
+		r.mu.Lock()
+		select {
+		case <-changed:
+			pause = pauseFirst
+		default:
+			pause, r.running = min(2*pause, pauseAtMost), step != rest
+		}
+		running := r.running
+		r.mu.Unlock()
+		if !running {
+			return
+		}
+	}
+}
+
+// do carries a step out, and pauses. A change ends the pause, and any question to other nodes.
+func (r *Route) do(step step, view raftnode.Leadership, changed <-chan struct{}, pause time.Duration) {
+	ctx, cancel := context.WithCancel(r.router.ctx)
+	defer cancel()
+	go func() { // ends with ctx
+		select {
+		case <-changed:
+			cancel()
+		case <-ctx.Done():
+		}
+	}()
+	switch step {
+	case drop:
+		r.drop()
+	case mark:
+		r.sub.mark()
+	case handOver:
+		r.handOver(ctx, view, "")
+	case release:
+		r.releaseGate()
+	case divert:
+		r.router.gates.divert(r)
+	case seek:
+		r.seek(ctx)
+	}
+	// A claim comes after the pause: as a rule a hand-over has made it needless by then.
+	if watch.Pause(ctx, pause) == nil && step == claim {
+		r.claim(ctx)
+	}
+}
+
+// drain returns when the requests that are in the lane or in the queue are replied to.
+func (r *Route) drain(ctx context.Context, l *lane) error {
+	return cmp.Or(l.drain(ctx, true), r.queue.writes.Drain(ctx))
+}
+
+// idle reports whether the node can do without the route.
+func (r *Route) idle() bool {
+	if r.Replica() != nil {
+		return false
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return !r.running && r.gate.state == open && !r.sub.exists() && r.queue.writes.Idle()
+}
+
+// drop ends the route of a store that is gone, after lingerFor.
+func (r *Route) drop() {
+	if !r.dropped.Swap(true) {
+		r.openGate(anyTerm)
+		time.AfterFunc(lingerFor, func() { r.router.remove(r) })
+	}
+}
+
+func (r *Route) close() {
+	r.mu.Lock()
+	r.closed.Store(true)
+	r.setViewLocked(raftnode.Leadership{Reason: "shutdown"})
+	r.mu.Unlock()
+	r.openGate(anyTerm)
+	r.sub.unsubscribe()
+}

@@ -1,0 +1,336 @@
+package route
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/nats-io/nats.go"
+
+	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/internal/watch"
+	"github.com/quorate/quorate/natsbus/form"
+	"github.com/quorate/quorate/natsbus/peer"
+	"github.com/quorate/quorate/natsbus/server"
+	"github.com/quorate/quorate/raftnode"
+)
+
+// world is a cluster of real NATS servers and routers around one store. The test says who leads.
+type world struct {
+	t   *testing.T
+	all []*member
+
+	mu      sync.Mutex // guards what follows
+	leader  string
+	term    uint64
+	written []string   // payloads, in the order in which a leader has taken them
+	refusal *api.Error // what the next try is told, once
+}
+
+// member is a node of the world: its handler, and its replica. The last node has no replica.
+type member struct {
+	*world
+	*Router
+	id   string
+	kill func()
+	turn sync.RWMutex // is locked while the node is too busy to decode
+}
+
+var orders = Store{"orders", 1}
+
+func newWorld(t *testing.T) *world {
+	w := &world{t: t}
+	var routes []string
+	for _, id := range []string{"a", "b", "c"} {
+		log, work := slog.New(slog.DiscardHandler), new(watch.Tasks)
+		srv, err := server.Start(server.Config{Name: id, ClusterName: "c", Listen: "127.0.0.1:-1", ClusterListen: "127.0.0.1:-1", Prefix: "es", Routes: routes, Logger: log})
+		w.must(err)
+		routes = append(routes, srv.NATS.ClusterAddr().String())
+		ctx, cancel := context.WithCancel(t.Context())
+		m := &member{world: w, id: id, kill: func() { cancel(); srv.Close() }}
+		t.Cleanup(m.kill)
+		peers, err := peer.New(ctx, srv, id, work)
+		w.must(err)
+		m.Router = New(ctx, Config{
+			Self: id, Server: srv, Peers: peers, Handler: m, Slots: NewShares(8192), Work: work, Log: log,
+			CutOff: func() bool { return false }, Replaced: func() map[string]time.Time { return nil },
+		})
+		w.all = append(w.all, m)
+	}
+	for _, m := range w.all {
+		w.must(m.Serve(w, w))
+	}
+	for _, m := range w.all {
+		w.await("the nodes know one another", func() bool { return len(m.nodes()) == 3 })
+	}
+	w.elect("a")
+	w.awaitDirect(w.all...)
+	return w
+}
+
+func (w *world) must(err error) {
+	w.t.Helper()
+	if err != nil {
+		w.t.Fatal(err)
+	}
+}
+
+func (w *world) await(what string, ok func() bool) {
+	w.t.Helper()
+	ctx, cancel := context.WithTimeout(w.t.Context(), time.Minute)
+	defer cancel()
+	if watch.Poll(ctx, time.Millisecond, ok) != nil {
+		w.t.Fatalf("waited in vain until %s", what)
+	}
+}
+
+// awaitDirect waits until only the leader is subscribed, and the routes of the nodes rest.
+func (w *world) awaitDirect(nodes ...*member) {
+	w.t.Helper()
+	for _, m := range nodes {
+		w.await("writes at "+m.id+" go straight to the leader", func() bool {
+			f, _ := m.Find(orders.Name).facts()
+			return next(f) == rest && f.gate == open && f.elsewhere != f.leads
+		})
+	}
+}
+
+func (m *member) awaitGate(state gateState) {
+	m.t.Helper()
+	m.await("the gate at "+m.id+" changes", func() bool {
+		f, _ := m.Find(orders.Name).facts()
+		return f.gate == state
+	})
+}
+
+func (w *world) elect(id string) {
+	w.mu.Lock()
+	w.leader = id
+	w.term++
+	w.mu.Unlock()
+	for _, m := range w.all[:2] {
+		m.Lead(orders, m, m.Leadership)
+	}
+}
+
+func (w *world) Nodes() (members, _ []api.NodeInfo) {
+	for _, m := range w.all {
+		members = append(members, api.NodeInfo{ServerID: m.id, Up: true})
+	}
+	return members, nil
+}
+
+func (w *world) Silent() []string { return nil }
+func (w *world) Records() []api.StoreRecord {
+	return []api.StoreRecord{{Store: orders.Name, Incarnation: 1}}
+}
+func (w *world) Record(name string) (api.StoreRecord, bool) {
+	return w.Records()[0], name == orders.Name
+}
+
+func (m *member) CutOff() bool                                 { return false }
+func (m *member) EndFetches()                                  {}
+func (m *member) IsClosing() bool                              { return false }
+func (m *member) AwaitPublished(context.Context)               {}
+func (m *member) Intercept(*nats.Msg) bool                     { return false }
+func (m *member) Announce(string, string, raftnode.Leadership) {}
+
+func (m *member) Leadership() raftnode.Leadership {
+	m.world.mu.Lock()
+	defer m.world.mu.Unlock()
+	view := raftnode.Leadership{Leader: m.leader, Term: m.term}
+	if m.leader == m.id {
+		view.Role = raftnode.Serving
+	}
+	return view
+}
+
+func (m *member) Refuse(msg *nats.Msg, _ bool, why *api.Error) {
+	data, _ := form.Failure(api.Subject{}, why)
+	msg.Respond(data)
+}
+
+func (m *member) Write(msg *nats.Msg, forwarded bool, to *Route) {
+	m.turn.RLock()
+	defer m.turn.RUnlock()
+	to.Enter(m.write(msg, forwarded, func(o Outcome) {
+		if o.Err != nil {
+			m.Refuse(msg, forwarded, o.Err)
+			return
+		}
+		msg.Respond([]byte("{}"))
+	}))
+}
+
+func (m *member) write(msg *nats.Msg, forwarded bool, reply func(Outcome)) *Write {
+	return &Write{
+		Msg: msg, Forwarded: forwarded, Reply: reply, Payload: func() ([]byte, error) { return msg.Data, nil },
+		Begin: func(_ Replica, done func(any, *api.Error)) (err *api.Error) {
+			m.world.mu.Lock()
+			defer m.world.mu.Unlock()
+			if m.leader != m.id {
+				return api.ErrNotLeader
+			}
+			if err, m.refusal = m.refusal, nil; err == nil {
+				m.written = append(m.written, string(msg.Data))
+			}
+			go done(nil, err)
+			return nil
+		},
+	}
+}
+
+// writer is a client that sends numbered writes without waiting for their replies.
+type writer struct {
+	at      *member
+	conn    *nats.Conn
+	replies *nats.Subscription
+	sent    int
+}
+
+func (m *member) connect() *writer {
+	nc, err := nats.Connect("", nats.InProcessServer(m.cfg.Server.NATS))
+	m.must(err)
+	m.t.Cleanup(nc.Close)
+	replies, err := nc.SubscribeSync(nats.NewInbox())
+	m.must(err)
+	return &writer{at: m, conn: nc, replies: replies}
+}
+
+func (c *writer) send() {
+	for range 20 {
+		c.at.must(c.conn.PublishRequest("es.orders.write.x", c.replies.Subject, fmt.Append(nil, c.at.id, c.sent)))
+		c.sent++
+	}
+	c.at.must(c.conn.Flush())
+}
+
+// check demands that each write is acknowledged, and was written once and in its place.
+func (c *writer) check() {
+	w := c.at.world
+	w.t.Helper()
+	var want []string
+	for i := range c.sent {
+		m, err := c.replies.NextMsg(time.Minute)
+		if w.must(err); string(m.Data) != "{}" {
+			w.t.Fatalf("a client of %s was told %s", c.at.id, m.Data)
+		}
+		want = append(want, fmt.Sprint(c.at.id, i))
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if got := slices.DeleteFunc(slices.Clone(w.written), func(s string) bool { return s[:1] != c.at.id }); !slices.Equal(got, want) {
+		w.t.Errorf("written: %v", got)
+	}
+}
+
+// Writes are stuck at the last leader, then at the client's node. Later ones overtake neither.
+func TestAHandOverWaitsForSlowNodes(t *testing.T) {
+	w := newWorld(t)
+	a, b, c := w.all[0], w.all[1], w.all[2]
+	client := c.connect()
+	a.turn.Lock()
+	c.turn.Lock()
+	client.send()
+	w.elect("b")
+	c.awaitGate(held)
+	client.send()
+	a.turn.Unlock()
+	c.awaitGate(open)
+	client.send()
+	w.await("the new leader has the last writes", func() bool { return b.Get(orders.Name).sub.handled.Load() == 20 })
+	c.turn.Unlock()
+	client.check()
+	w.awaitDirect(w.all...)
+}
+
+// No node subscribes in a dead leader's place. Writes wait at their clients' nodes.
+func TestWritesWaitForTheNextLeader(t *testing.T) {
+	w := newWorld(t)
+	b, c := w.all[1], w.all[2]
+	near, far := b.connect(), c.connect()
+	w.all[0].kill()
+	w.elect("")
+	b.awaitGate(diverted)
+	c.awaitGate(diverted)
+	if c.Reaches(orders.Name) {
+		t.Error("a node that does not lead has subscribed")
+	}
+	c.turn.Lock()
+	near.send()
+	far.send()
+	w.elect("b")
+	c.awaitGate(open)
+	far.send()
+	w.await("the new leader has the last writes", func() bool { return b.Get(orders.Name).sub.handled.Load() == 20 })
+	c.turn.Unlock()
+	near.check()
+	far.check()
+	w.awaitDirect(b, c)
+}
+
+func TestOrderWhileAllStoresAreDiverted(t *testing.T) {
+	w := newWorld(t)
+	a, c := w.all[0], w.all[2]
+	client := c.connect()
+	a.turn.Lock()
+	client.send()
+	c.gates.divertAll(becauseCutOff)
+	client.send()
+	w.await("the later writes are forwarded", func() bool { return !a.Get(orders.Name).forwarded.free() })
+	c.gates.undivertAll(becauseCutOff)
+	client.send()
+	a.turn.Unlock()
+	client.check()
+	w.awaitDirect(w.all...)
+	w.await("the route of a store of other nodes is forgotten", func() bool {
+		c.sweep(time.Now())
+		return c.Get(orders.Name) == nil
+	})
+}
+
+// A leader closes a gate, and never opens it.
+func TestAGateThatIsLeftClosed(t *testing.T) {
+	w := newWorld(t)
+	c := w.all[2]
+	client := c.connect()
+	w.must(c.Find(orders.Name).closeGate(question{Store: orders, Term: 1, Leader: "b"}))
+	client.send()
+	client.check()
+	w.awaitDirect(w.all...)
+}
+
+func TestWhatIsTriedAgain(t *testing.T) {
+	w := newWorld(t)
+	try := func(m *member, data []byte, repeatable bool) Outcome {
+		got := make(chan Outcome, 1)
+		write := m.write(&nats.Msg{Subject: "es.orders.write.x", Data: data}, false, func(o Outcome) { got <- o })
+		write.Repeatable = repeatable
+		m.Find(orders.Name).Enter(write)
+		return <-got
+	}
+	for _, m := range w.all {
+		for _, row := range []struct {
+			first                     *api.Error
+			repeatable, again, doubts bool
+		}{
+			{api.ErrNotLeader, false, true, false}, {api.ErrOutcomeUnknown, true, true, true},
+			{api.ErrOutcomeUnknown, false, false, false}, {api.ErrWrongVersion, true, false, false},
+		} {
+			w.mu.Lock()
+			w.refusal = row.first
+			w.mu.Unlock()
+			if o := try(m, []byte("x"), row.repeatable); (o.Err == nil) != row.again || (o.Doubt != nil) != row.doubts || !row.again && !errors.Is(o.Err, row.first) {
+				t.Errorf("at %s, %+v: %+v", m.id, row, o)
+			}
+		}
+	}
+	if o := try(w.all[1], make([]byte, api.MaxPayload), true); !errors.Is(o.Err, api.ErrTooLarge) {
+		t.Errorf("a write that is too large to be forwarded: %v", o.Err)
+	}
+}

@@ -1,0 +1,75 @@
+package route
+
+// gateState says where the writes of this node's own clients go.
+type gateState int
+
+const (
+	open     gateState = iota // straight to the write subscription, wherever it is
+	diverted                  // to this node's queue, and from there to the leader
+	held                      // to this node, where they wait for the end of a hand-over
+)
+
+// subState says whether this node has the store's write subscription.
+type subState int
+
+const (
+	unsubscribed subState = iota
+	owner                 // it leads, and has relieved the others in this term
+	relay                 // it led, and forwards what comes until it is relieved
+	unmarked              // the server has not confirmed the subscription, or has cut the connection
+)
+
+// facts are all that decides a route's next step.
+type facts struct {
+	gate gateState
+	sub  subState
+
+	over        bool // the route is closed, or lingers after its store was dropped
+	vanished    bool // the store has no replica here, and no record
+	leads       bool // this node leads, and has applied an entry of its own term
+	elsewhere   bool // another node's write subscription is in reach
+	allDiverted bool // the node diverts the writes to all stores
+	lapsed      bool // the leader that has closed the gate is gone, or has taken too long
+	seeking     bool // writes wait for a leader, and no replica here can name one
+}
+
+// step is what a route does next.
+type step int
+
+const (
+	rest     step = iota // nothing, until a fact changes
+	wait                 // look again after a pause
+	drop                 // end the route
+	mark                 // have the server confirm the subscription
+	handOver             // subscribe, and relieve the others
+	release              // let held writes go on to the queue
+	divert               // receive the writes of this node's clients
+	claim                // have the owner open this node's gate, and relieve it
+	seek                 // ask who leads
+)
+
+// next chooses the step. The first case that applies wins.
+func next(f facts) step {
+	reach := f.elsewhere || f.sub != unsubscribed
+	switch {
+	case f.over:
+		return rest
+	case f.vanished:
+		return drop
+	case f.sub == unmarked:
+		return mark
+	case f.leads && f.sub != owner:
+		return handOver
+	case f.gate == held && f.lapsed:
+		return release
+	case f.gate == open && !reach && !f.allDiverted:
+		return divert
+	case f.seeking:
+		return seek
+	case f.sub != relay && (f.gate == open || f.gate == diverted && f.allDiverted):
+		return rest
+	case f.elsewhere || f.sub == owner:
+		return claim
+	}
+	return wait
+}

@@ -1,0 +1,83 @@
+package route
+
+import (
+	"cmp"
+	"context"
+	"time"
+
+	"github.com/quorate/quorate/natsbus/peer"
+	"github.com/quorate/quorate/raftnode"
+)
+
+// repliedWait is how long other nodes have to reply to the writes that went to them directly.
+const repliedWait = 1500 * time.Millisecond
+
+// AwaitRelieved waits for a moment until the new leaders no longer need this node for hand-overs.
+func (rr *Router) AwaitRelieved(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, roundWait)
+	defer cancel()
+	for _, r := range rr.list() {
+		r.changed.Wait(ctx, func() bool {
+			r.mu.Lock()
+			defer r.mu.Unlock()
+			return !r.sub.exists() && r.gate.state != held || r.view.Role != raftnode.Follower || r.view.Leader == ""
+		})
+	}
+}
+
+// DivertAll has all writes of this node's clients come to this node, until undo is called. It holds
+// them until the other nodes have replied to the writes that went to them directly.
+func (rr *Router) DivertAll(ctx context.Context) (undo func()) {
+	g := &rr.gates
+	g.lane.hold()
+	g.divertAll(becauseParting)
+	peer.Each(ctx, rr.nodes(rr.cfg.Self), repliedWait, func(ctx context.Context, node string) error {
+		return rr.cfg.Peers.Confirm(ctx, node, askReplied, struct{}{})
+	})
+	g.lane.release(outlet{rr.cfg.Work, g.pass})
+	g.lane.drain(ctx, false)
+	return func() { g.undivertAll(becauseParting) }
+}
+
+// onReplied confirms that this node has replied to the direct writes that came before the question.
+// Fetches that wait end early: events sent later might meet a connection that is being closed.
+func (rr *Router) onReplied(ctx context.Context, _ struct{}) error {
+	err := rr.cfg.Server.Clients.AwaitHandled(ctx)
+	var drains []func(context.Context) error
+	for _, r := range rr.list() {
+		err = cmp.Or(err, r.direct.drain(ctx, true))
+		drains = append(drains, r.queue.writes.Mark())
+		if replica := r.Replica(); replica != nil && !r.fetches.Idle() && replica.Leadership().Role == raftnode.Serving {
+			drains = append(drains, r.fetches.Mark())
+			replica.EndFetches()
+		}
+	}
+	for _, drain := range drains {
+		err = cmp.Or(err, drain(ctx))
+	}
+	return cmp.Or(err, rr.cfg.Server.Flush(ctx))
+}
+
+// Drain returns when the writes that came before the call are replied to, slow ones excepted.
+func (rr *Router) Drain(ctx context.Context) error {
+	for _, r := range rr.list() {
+		if err := r.drain(ctx, &r.diverted); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// Stop closes all routes. The writes that they have are still replied to.
+func (rr *Router) Stop() {
+	rr.mu.Lock()
+	rr.serving.Store(false)
+	rr.mu.Unlock()
+	for _, r := range rr.list() {
+		rr.remove(r)
+	}
+}
+
+// AwaitSent returns when the other nodes have all that this node's server has for them. A server that
+// is closed sooner may lose the last replies.
+func (rr *Router) AwaitSent(ctx context.Context) { rr.catchUp(ctx, question{}) }

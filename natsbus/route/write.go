@@ -1,0 +1,147 @@
+package route
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"time"
+
+	"github.com/nats-io/nats.go"
+
+	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/internal/watch"
+	"github.com/quorate/quorate/natsbus/form"
+	"github.com/quorate/quorate/natsbus/peer"
+	"github.com/quorate/quorate/natsbus/server"
+	"github.com/quorate/quorate/raftnode"
+)
+
+// Write is a decoded request on its way to the leader.
+type Write struct {
+	Msg       *nats.Msg // as it came
+	Forwarded bool      // by another node; it is not forwarded again
+
+	// Begin hands the write to the local leader. Unless it returns an error, done is called once,
+	// from another goroutine.
+	Begin func(leader Replica, done func(any, *api.Error)) *api.Error
+	// Payload returns the request as it is forwarded. It is the same write at whichever node it is
+	// tried.
+	Payload func() ([]byte, error)
+	// Reply is called once.
+	Reply func(Outcome)
+
+	// Repeatable: a second try after an unknown outcome yields the outcome of the first.
+	Repeatable bool
+	// Weight is what it adds to the writes under way at the leader, which maxInflight bounds.
+	Weight int64
+	// Slow is how long a write may take that has no place in the order. It is zero for all others.
+	Slow time.Duration
+
+	place, task uint64     // among the writes of its queue, and in the node's work
+	until       time.Time  // it is given up then; zero until it has to wait
+	slot        bool       // it has one of the node's slots
+	last        *api.Error // why the last try has failed
+	doubt       *api.Error // see Outcome
+}
+
+// Outcome is what has become of a write.
+type Outcome struct {
+	Value  any       // the local leader's result
+	Remote *nats.Msg // or the reply of another node, which may be the refusal Err
+	Err    *api.Error
+	// Doubt is set if an earlier try may have taken effect. It is the reply in place of any refusal
+	// that does not prove the opposite.
+	Doubt *api.Error
+}
+
+// ForwardWait is how long a leader has to reply to a forwarded write that is not slow.
+const ForwardWait = 3 * time.Second
+
+// headerRun names the forwarded writes that must not overtake one another, see queue.
+const headerRun = "Quorate-Run"
+
+// Enter gives the write its place behind those that have entered before. A slow write gets a queue
+// of its own.
+func (r *Route) Enter(w *Write) {
+	if w.Slow == 0 {
+		r.queue.enter(w)
+		return
+	}
+	if w.Weight == 0 {
+		task, reply := r.fetches.Add(), w.Reply
+		w.Reply = func(o Outcome) {
+			reply(o)
+			r.fetches.Done(task)
+		}
+	}
+	(&queue{route: r}).enter(w)
+}
+
+// run returns the run in which another node has forwarded the write.
+func (w *Write) run() string {
+	if !w.Forwarded {
+		return ""
+	}
+	return w.Msg.Header.Get(headerRun)
+}
+
+// mayRetry reports whether the write can safely be tried again: it had no effect, or it is
+// repeatable.
+func (w *Write) mayRetry(o Outcome) bool {
+	if o.Err == nil {
+		return false
+	}
+	return errors.Is(o.Err, api.ErrNotLeader) || errors.Is(o.Err, api.ErrNoLeader) || errors.Is(o.Err, api.ErrShuttingDown) ||
+		errors.Is(o.Err, api.ErrNotReady) && o.Remote != nil || errors.Is(o.Err, api.ErrOutcomeUnknown) && w.Repeatable
+}
+
+// forward sends the write to the leader without waiting. Writes arrive in the order of the calls.
+// Unless it returns an error, done is called once, from another goroutine.
+func (r *Route) forward(w *Write, leader, run string, done func(Outcome)) *api.Error {
+	data, err := w.Payload()
+	if err != nil {
+		return cmp.Or(w.doubt, api.ErrInternal.With("encode the request: %v", err))
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), cmp.Or(w.Slow, ForwardWait))
+	header := nats.Header{peer.HeaderSubject: {server.Asked(w.Msg.Subject)}, headerRun: {run}}
+	r.router.cfg.Peers.Send(ctx, leader, AskWrite, data, header, func(m *nats.Msg, err error) {
+		cancel()
+		switch name := raftnode.ServerName(leader); {
+		case err == nil:
+			done(Outcome{Remote: m, Err: form.ErrorOf(m.Data)})
+		case errors.Is(err, nats.ErrNoResponders):
+			e := api.ErrNoLeader.With("store %s is led by %s, which cannot be reached; nothing was written; retry shortly", r.store.Name, name)
+			e.Leader = name
+			done(Outcome{Err: e})
+		case errors.Is(err, nats.ErrMaxPayload):
+			done(Outcome{Err: cmp.Or(w.doubt, api.ErrTooLarge.With("the request has more bytes as nodes send it to one another than the %d that are allowed; nothing was written; split it", api.MaxPayload))})
+		default:
+			done(Outcome{Err: api.ErrOutcomeUnknown.With("the request was forwarded to %s, which leads store %s, and no answer came (%v); retry with the same event ids to find out", name, r.store.Name, err)})
+		}
+	})
+	return nil
+}
+
+// onForwarded receives the forwarded writes of all stores, so it must not wait for any.
+func (rr *Router) onForwarded(m *nats.Msg) {
+	r := rr.Get(rr.cfg.Server.StoreOf(m.Header.Get(peer.HeaderSubject)))
+	if r == nil || r.Replica() == nil && !r.Dropped() {
+		rr.cfg.Handler.Write(m, true, nil)
+		return
+	}
+	r.put(&r.forwarded, m)
+}
+
+// Send makes a write in the node's own name, and returns the reply. It works after Stop too.
+func (rr *Router) Send(ctx context.Context, subject string, data []byte) ([]byte, error) {
+	var owner string
+	watch.Poll(ctx, retryAfter, func() bool {
+		owner = rr.Owner(ctx, Store{Name: rr.cfg.Server.StoreOf(subject)})
+		return owner != ""
+	})
+	m, err := rr.cfg.Peers.AskMsg(ctx, owner, AskWrite, data, nats.Header{peer.HeaderSubject: {subject}})
+	if err != nil {
+		return nil, err
+	}
+	return m.Data, nil
+}

@@ -1,0 +1,153 @@
+package server
+
+import (
+	"encoding/json"
+	"slices"
+	"strings"
+
+	"github.com/nats-io/nats.go"
+
+	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/configsvc"
+)
+
+// HeaderInfo is where the server says whose request one is, when it comes from a user's account. The
+// server replaces what a client has sent under this name; in other letters it is any header.
+const HeaderInfo = "Nats-Request-Info"
+
+// Asker is who has sent a request.
+type Asker struct {
+	Name   string
+	Grants []api.Grant
+}
+
+// NoUser is a client without credentials, which may do everything while it is let in.
+var NoUser = &Asker{Grants: adminGrants}
+
+// Identify returns the user who has sent a request with the header, and whether the request comes
+// from a hub's client without a user. It removes the server's description from the header. The
+// asker is never nil.
+func (s *Server) Identify(header nats.Header) (_ *Asker, fromHub bool, _ *api.Error) {
+	info, users := header[HeaderInfo], s.Users()
+	fromHub = len(s.cfg.Leaf.Remotes) > 0 && len(info) == 1 && accountOf(info[0]) == anyLeafAccount
+	if users == nil || users.Empty() && !users.Required && len(s.login.admins) == 0 {
+		return NoUser, fromHub, nil
+	}
+	delete(header, HeaderInfo)
+	if len(info) == 0 {
+		if users.Required {
+			return NoUser, false, api.ErrForbidden.With("this cluster requires a user, and nobody knows who asks; connect with credentials")
+		}
+		return NoUser, false, nil
+	}
+	if a := askerOf(info, users); a != nil {
+		return a, fromHub, nil
+	}
+	if _, isUser := userOf(accountOf(info[0])); isUser && len(info) == 1 { // added or removed a moment ago
+		return NoUser, false, api.ErrNotReady.With("node %s does not know the user who asks yet, or not any more; nothing was written; retry shortly", s.cfg.Name)
+	}
+	return NoUser, false, api.ErrForbidden.With("nobody knows who asks") // a reply that was sent where requests go
+}
+
+// Authorize refuses a request that the asker's roles do not allow. It does not look whether the
+// store exists, so a user cannot try out the names of other users' stores.
+func (a *Asker) Authorize(s api.Subject) *api.Error {
+	if a == NoUser || api.May(a.Grants, s) {
+		return nil
+	}
+	if _, known := api.FindVerb(s); !known {
+		return api.UnknownVerb(s)
+	}
+	return api.ErrForbidden.With("user %s may not %s; a cluster admin can allow it: quorate auth grant", a.Name, wish(s))
+}
+
+// MaySeeServices reports whether the asker about the micro service may look at the cluster.
+func (s *Server) MaySeeServices(header nats.Header) bool {
+	info, users := header[HeaderInfo], s.Users()
+	if len(info) == 0 || users == nil {
+		return users == nil || !users.Required
+	}
+	a := askerOf(info, users)
+	return a != nil && slices.ContainsFunc(a.Grants, func(g api.Grant) bool { return !g.Role.OfStores() })
+}
+
+// askerOf returns the user whose account the header names, or nil.
+func askerOf(info []string, users *configsvc.Users) *Asker {
+	account := ""
+	if len(info) == 1 {
+		account = accountOf(info[0])
+	}
+	if account == adminAccount {
+		return &Asker{api.AdminUser, adminGrants}
+	}
+	if account == anyLeafAccount && !users.Required {
+		return NoUser
+	}
+	name, isUser := userOf(account)
+	if u := users.Named(name); isUser && u != nil {
+		return &Asker{u.Name, u.Grants}
+	}
+	return nil
+}
+
+// userOf returns the user in whose account a request was made: the user's own, or that of the
+// clients of a hub who have the user's rights.
+func userOf(account string) (name string, isUser bool) {
+	if name, isUser = strings.CutPrefix(account, userAccount); !isUser {
+		name, isUser = strings.CutPrefix(account, leafAccount)
+	}
+	return name, isUser
+}
+
+// accountOf returns the account that the server's description of a client names. It comes first
+// there, and names of accounts need no escapes; anything else is read as the JSON that it is.
+func accountOf(info string) string {
+	if rest, ok := strings.CutPrefix(info, `{"acc":"`); ok {
+		if account, _, ok := strings.Cut(rest, `"`); ok && !strings.Contains(account, `\`) {
+			return account
+		}
+	}
+	var client struct {
+		Account string `json:"acc"`
+	}
+	if json.Unmarshal([]byte(info), &client) != nil {
+		return ""
+	}
+	return client.Account
+}
+
+// wish says what a request is about.
+func wish(s api.Subject) string {
+	verb := s.Class + "." + s.Verb
+	switch {
+	case s.Store == api.ConfigStore && s.Name != "":
+		return "ask " + s.Store + "." + verb + " about " + s.Name
+	case s.Store == api.ConfigStore || s.Store == api.ClusterStore:
+		return "ask " + s.Store + "." + verb
+	}
+	return "ask " + verb + " of store " + s.Store
+}
+
+// sees reports whether the asker has a role that is about the store.
+func (a *Asker) sees(store string) bool {
+	return slices.ContainsFunc(a.Grants, func(g api.Grant) bool { return !g.Role.OfStores() || g.Covers(store) })
+}
+
+// Seen returns those of the records that the asker may see. The list that is given stays as it
+// is: others read it.
+func (a *Asker) Seen(records []api.StoreRecord) []api.StoreRecord {
+	seen := make([]api.StoreRecord, 0, len(records))
+	for _, r := range records {
+		if a.sees(r.Store) {
+			seen = append(seen, r)
+		}
+	}
+	return seen
+}
+
+// MayAdmin reports whether the asker may do with the store whatever can be done with one.
+func (a *Asker) MayAdmin(store string) bool {
+	return slices.ContainsFunc(a.Grants, func(g api.Grant) bool {
+		return g.Role == api.ClusterAdmin || g.Role == api.Admin && g.Covers(store)
+	})
+}

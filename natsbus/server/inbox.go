@@ -1,0 +1,54 @@
+package server
+
+import (
+	"fmt"
+	"strings"
+)
+
+// ImportedInbox begins the reply subjects of requests that come from users' accounts. The server
+// makes them up, and sends what comes there to the account that has asked.
+const ImportedInbox = "_R_."
+
+// inboxes returns what reply subjects may begin with: whole tokens, with the dot behind them.
+func inboxes(more []string, prefix string) ([]string, error) {
+	all := []string{"_INBOX."}
+	for _, inbox := range more {
+		inbox = strings.TrimSuffix(inbox, ".") + "."
+		if strings.HasPrefix(inbox, ".") || strings.Contains(inbox, "..") || strings.ContainsAny(inbox, "*> \t\r\n") || strings.HasPrefix(inbox, "$") ||
+			strings.HasPrefix(inbox, prefix+".") || strings.HasPrefix(prefix+".", inbox) { // above it is as bad as below: a reply to acme.es.orders.event.a would be taken for an event
+			return nil, fmt.Errorf("--inbox-prefix %q is no prefix for replies; give what your clients' inboxes begin with, as in _INBOX_acme: tokens without wildcards, neither under %s nor above it, and not beginning with $", strings.TrimSuffix(inbox, "."), prefix)
+		}
+		all = append(all, inbox)
+	}
+	return all, nil
+}
+
+// IsInbox reports whether a reply may be sent to the subject. The service may publish anywhere; its
+// callers may not, so it must not write where a caller tells it to.
+func (s *Server) IsInbox(reply string) bool {
+	for _, prefix := range s.cfg.inboxes {
+		if rest, ok := strings.CutPrefix(reply, prefix); ok && rest != "" && !strings.ContainsAny(rest, "*> \t\r\n") {
+			return true
+		}
+	}
+	return false
+}
+
+// MayReply reports whether a request's reply subject is an inbox, if it has one. Any other
+// request cannot even be refused with a reply, so it is counted and logged.
+func (s *Server) MayReply(subject, reply string) bool {
+	if reply == "" || s.IsInbox(reply) {
+		return true
+	}
+	if n := s.refused.Add(1); n == 1 || n%1000 == 0 {
+		s.cfg.Logger.Warn("a request was refused: its reply subject is not an inbox", "subject", subject, "reply", reply, "refused", n,
+			"hint", "use your client's request call, or start the server with --inbox-prefix")
+	}
+	return false
+}
+
+// RefusedReplies counts the requests whose reply subject was no inbox.
+func (s *Server) RefusedReplies() uint64 { return s.refused.Load() }
+
+// Inboxes returns what reply subjects may begin with. Do not change the list.
+func (s *Server) Inboxes() []string { return s.cfg.inboxes }

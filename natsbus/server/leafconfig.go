@@ -1,0 +1,183 @@
+package server
+
+import (
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"net/url"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/nats-io/jwt/v2"
+	natsd "github.com/nats-io/nats-server/v2/server"
+	"github.com/nats-io/nkeys"
+
+	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/internal/nodetls"
+)
+
+// LeafConfig says of which NATS system the node is a leaf. Clients of that system, the hub, use the
+// cluster where they are; see package hub.
+type LeafConfig struct {
+	Remotes []string // where the hub's servers listen for leaf nodes; none: the node is no leaf
+	Creds   []string // credentials files, one for each of the hub's accounts; none: Remotes say all
+	Users   []string // whose rights the clients of the accounts have, in the order of Creds; none: those of a client without a user
+	CA      string   // file of the authority that signed the hub's certificate; empty: one that this machine trusts
+
+	// MaxPayload is how many bytes the hub takes in one message. It cuts off who sends more. 0: as
+	// many as stock servers take.
+	MaxPayload int
+}
+
+// hubPing lies between pings. A server of the hub that vanishes is noticed after three of them, and
+// the node goes to another. The server has one interval for leaf connections and clients; its own
+// choice would be two minutes.
+const hubPing = 10 * time.Second
+
+// What a hub takes unless its configuration says something else.
+const (
+	HubPayload = 1 << 20
+	hubPort    = "7422"
+)
+
+// Check says what is wrong with the configuration, and what to do about it.
+func (c *LeafConfig) Check() error {
+	_, err := c.remotes()
+	return err
+}
+
+// Accounts returns to how many accounts of the hub the node connects.
+func (c *LeafConfig) Accounts() int {
+	if len(c.Remotes) == 0 {
+		return 0
+	}
+	return max(len(c.Creds), 1)
+}
+
+// remotes returns the server's options for each account of the hub.
+func (c *LeafConfig) remotes() ([]*natsd.RemoteLeafOpts, error) {
+	if len(c.Remotes) == 0 {
+		if len(c.Creds)+len(c.Users) > 0 || c.CA != "" || c.MaxPayload != 0 {
+			return nil, errors.New("--leaf-creds, --leaf-user, --leaf-ca and --leaf-max-payload are about a hub; say with --leaf-remote where it is")
+		}
+		return nil, nil
+	}
+	if len(c.Users) != 0 && len(c.Users) != c.Accounts() {
+		return nil, fmt.Errorf("--leaf-user is there %d times and --leaf-creds %d times; give one user for each credentials file, in the same order, or none", len(c.Users), len(c.Creds))
+	}
+	if c.MaxPayload < 0 {
+		return nil, fmt.Errorf("--leaf-max-payload %d: give the max_payload of the hub's servers, in bytes", c.MaxPayload)
+	}
+	var urls []*url.URL
+	for _, remote := range c.Remotes {
+		u, err := hubURL(remote)
+		if err != nil {
+			return nil, err
+		}
+		urls = append(urls, u)
+	}
+	secured := slices.ContainsFunc(urls, func(u *url.URL) bool { return u.Scheme == "tls" })
+	authority, err := c.authority()
+	if err != nil {
+		return nil, err
+	}
+	var remotes []*natsd.RemoteLeafOpts
+	for i := range c.Accounts() {
+		r := &natsd.RemoteLeafOpts{URLs: urls, TLS: secured, TLSConfig: authority}
+		if i < len(c.Creds) {
+			if err := checkCreds(c.Creds[i]); err != nil {
+				return nil, fmt.Errorf("--leaf-creds %s: %w", c.Creds[i], err)
+			}
+			if slices.Contains(c.Creds[:i], c.Creds[i]) {
+				return nil, fmt.Errorf("--leaf-creds %s is there twice; the clients of one account of the hub act as one user", c.Creds[i])
+			}
+			r.Credentials = c.Creds[i]
+		}
+		remotes = append(remotes, r)
+	}
+	return remotes, nil
+}
+
+// hubURL reads where a server of the hub is. What the text says of a user is never repeated.
+func hubURL(text string) (*url.URL, error) {
+	const forms = "write nats-leaf://HOST:7422, or tls://HOST:7422 where the hub requires TLS"
+	if !strings.Contains(text, "://") {
+		text = "nats-leaf://" + text
+	}
+	u, err := url.Parse(text)
+	if err != nil {
+		return nil, errors.New("--leaf-remote is no URL; what is special in a user's name or password is written as %XX; " + forms)
+	}
+	switch {
+	case u.Scheme != "nats-leaf" && u.Scheme != "nats" && u.Scheme != "tls":
+		return nil, fmt.Errorf("--leaf-remote %s: %s:// is for something else; %s", u.Redacted(), u.Scheme, forms)
+	case u.Hostname() == "" || u.Path != "" && u.Path != "/" || u.RawQuery != "":
+		return nil, fmt.Errorf("--leaf-remote %s is no address of a server; %s", u.Redacted(), forms)
+	}
+	if u.Path = ""; u.Port() == "" {
+		u.Host += ":" + hubPort
+	}
+	return u, nil
+}
+
+// checkCreds reads a credentials file as the server will.
+func checkCreds(file string) error {
+	const hint = "it must have a user's token and seed, as nsc generate creds writes them"
+	raw, err := os.ReadFile(file)
+	if err != nil {
+		return err
+	}
+	token, err := nkeys.ParseDecoratedJWT(raw)
+	if err == nil {
+		_, err = jwt.DecodeUserClaims(token)
+	}
+	if err != nil {
+		return fmt.Errorf("there is no user's token in it (%w); %s", err, hint)
+	}
+	pair, err := nkeys.ParseDecoratedUserNKey(raw)
+	if err != nil {
+		return fmt.Errorf("there is no user's seed in it (%w); %s", err, hint)
+	}
+	pair.Wipe()
+	return nil
+}
+
+// authority returns how the hub's certificate is checked; nil: as this machine checks others.
+func (c *LeafConfig) authority() (*tls.Config, error) {
+	if c.CA == "" {
+		return nil, nil
+	}
+	pool, err := nodetls.ReadAuthorities(c.CA)
+	if err != nil {
+		return nil, fmt.Errorf("--leaf-ca: %w", err)
+	}
+	return &tls.Config{RootCAs: pool, MinVersion: tls.VersionTLS12}, nil
+}
+
+// join has the server be a leaf of the hub.
+func (c *LeafConfig) join(opts *natsd.Options, subjects api.Subjects) error {
+	remotes, err := c.remotes()
+	if err != nil {
+		return err
+	}
+	for i, r := range remotes {
+		r.LocalAccount = HubAccount(i, opts.ServerName)
+		opts.Accounts = append(opts.Accounts, natsd.NewAccount(r.LocalAccount))
+		r.DenyImports = []string{deniedImport(subjects)}
+	}
+	if opts.LeafNode.Remotes = remotes; len(remotes) > 0 {
+		opts.PingInterval = hubPing
+	}
+	return nil
+}
+
+// The server tells a hub of every subscription, and has no option to hide one. But it does not tell
+// of a subscription whose subject, taken as text, matches a denied import. es.* matches the text
+// es.>, and no request, since requests have more tokens.
+func deniedImport(s api.Subjects) string { return s.Of("*") }
+
+// HiddenFromHub returns a subject that covers all requests. A hub is not told of a subscription to
+// it. TestASubscriptionHiddenFromTheHub checks that against the server's version.
+func (s *Server) HiddenFromHub() string { return s.Subjects.Of(">") }

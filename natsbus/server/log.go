@@ -1,0 +1,140 @@
+package server
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"regexp"
+	"strings"
+	"sync"
+	"time"
+
+	"golang.org/x/time/rate"
+)
+
+// serverLogger passes the server's log on, and reports each line to Server.tick.
+// The server's notices about routes and start are debug here; the
+// node says what matters itself.
+type serverLogger struct {
+	log  *slog.Logger
+	said chan<- struct{}
+	// fatal has room for one; it gets what ends the server. The server itself goes on, and does
+	// nothing.
+	fatal chan<- string
+	// routes lets one refused node a minute be told: each tries again every second.
+	routes  *rate.Limiter
+	trouble *hubTrouble // takes what is about the hub
+
+	refusals *refusals // takes what is about subscriptions that were refused
+}
+
+func (l *serverLogger) pass(level slog.Level, f string, v []any) {
+	line := fmt.Sprintf(f, v...)
+	l.refusals.note(line)
+	if l.trouble.note(line, level >= slog.LevelWarn) {
+		l.log.Debug("nats: " + line)
+		return
+	}
+	l.log.Log(context.Background(), level, "nats: "+line)
+	select {
+	case l.said <- struct{}{}:
+	default:
+	}
+}
+
+func (l *serverLogger) Noticef(f string, v ...any) { l.pass(slog.LevelDebug, f, v) }
+
+func (l *serverLogger) Warnf(f string, v ...any) { l.pass(slog.LevelDebug, f, v) }
+
+func (l *serverLogger) Errorf(f string, v ...any) {
+	level := slog.LevelWarn
+	if strings.HasPrefix(f, "Error trying to connect to route") { // every second, for every node that is down
+		level = slog.LevelDebug
+	}
+	if strings.Contains(f, "handshake error") && len(v) > 0 && v[0] == "route" && !l.routes.Allow() { // the same
+		level = slog.LevelDebug
+	}
+	if strings.Contains(f, "Unknown account") { // of a user who is connected to another node, and not to this one
+		return
+	}
+	l.pass(level, f, v)
+}
+
+func (l *serverLogger) Fatalf(f string, v ...any) {
+	l.pass(slog.LevelError, f, v)
+	select {
+	case l.fatal <- fmt.Sprintf(f, v...):
+	default:
+	}
+}
+
+func (l *serverLogger) Debugf(string, ...any) {}
+
+func (l *serverLogger) Tracef(string, ...any) {}
+
+// hubTrouble remembers why the last try to connect to the hub has failed.
+type hubTrouble struct {
+	mu  sync.Mutex
+	why string
+}
+
+// varying is what is another one at each try: who says it, and how often it was tried.
+var varying = regexp.MustCompile(`^.*lid:\d+(/\S+)? - | \(attempt \d+\)|:\d+->`)
+
+// note remembers a line of the server's log that is about a leaf connection, and reports whether it
+// is.
+func (t *hubTrouble) note(line string, isError bool) bool {
+	if !strings.Contains(line, "lid:") && !strings.Contains(strings.ToLower(line), "leafnode") {
+		return false
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if strings.Contains(line, "connection created") {
+		t.why = ""
+	}
+	if isError || t.why == "" && strings.Contains(line, "connection closed") { // of some ends there is no other word
+		t.why = varying.ReplaceAllString(line, "")
+	}
+	return true
+}
+
+// reason returns why the last try has failed; nothing while one is under way.
+func (t *hubTrouble) reason() string {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.why
+}
+
+// HubTrouble returns why the last try to connect to the hub has failed; nothing during a try.
+func (s *Server) HubTrouble() string { return s.trouble.reason() }
+
+// The server does not report a lost route, but it writes a line to its log at once. So each line
+// makes it tick fast for a while.
+const (
+	tickFast = 25 * time.Millisecond
+	fastFor  = time.Second
+	tickCalm = 250 * time.Millisecond
+)
+
+// Tick returns a channel that is closed when routes and subscriptions are worth another look:
+// within tickFast of a lost route, and every tickCalm.
+func (s *Server) Tick() <-chan struct{} { return s.ticks.Next() }
+
+// tick ends with the server.
+func (s *Server) tick() {
+	var said time.Time
+	for {
+		pause := tickCalm
+		if time.Since(said) < fastFor {
+			pause = tickFast
+		}
+		select {
+		case <-s.said:
+			said = time.Now()
+		case <-time.After(pause):
+		case <-s.closed:
+			return
+		}
+		s.ticks.Notify()
+	}
+}

@@ -1,0 +1,298 @@
+package server
+
+import (
+	"crypto/subtle"
+	"encoding/base64"
+	"log/slog"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/nats-io/jwt/v2"
+	natsd "github.com/nats-io/nats-server/v2/server"
+	"github.com/nats-io/nkeys"
+
+	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/configsvc"
+)
+
+// loginWait is how long a client waits while this node does not know who may use the cluster. The
+// server's first PING comes after 2 s, and clients do not expect it before they are in.
+const loginWait = 1500 * time.Millisecond
+
+// login decides who a connection is. The embedded server asks it for every client.
+type login struct {
+	prefix   string
+	password string   // of the node's own connections
+	inboxes  []string // prefixes of subjects that may be answered
+	admins   []string // public keys of cluster admins, whatever the records say
+	log      *slog.Logger
+
+	server *natsd.Server
+	users  atomic.Pointer[configsvc.Users]
+	// known is closed when the users are known. Before that nobody is let in who could have no right
+	// to be, see Config.Guarded.
+	known  chan struct{}
+	letIn  sync.Once  // closes known
+	turn   sync.Mutex // held while users change
+	making sync.Mutex // held while an account is made
+	trying sync.Mutex // held while keys are tried, see keyOf
+	ours   sync.Map   // ids of the node's own connections since its start
+
+	parting atomic.Bool // the node stops, and takes no more clients
+
+	refusals refusals
+	renew    func(*natsd.ConnInfo) // has a client connect again
+}
+
+var _ natsd.Authentication = (*login)(nil)
+
+// newLogin makes the login of a server that is about to be made, and fills in the options that are
+// about it.
+//
+// As long as there are no users, the options are those of a server that knows a user for clients
+// without credentials. Clients are then told that they need none, and may even leave CONNECT out.
+func newLogin(cfg Config, opts *natsd.Options, password string) (*login, error) {
+	l := &login{prefix: cfg.Prefix, password: password, inboxes: cfg.inboxes, admins: cfg.Admins, log: cfg.Logger, known: make(chan struct{})}
+	opts.AlwaysEnableNonce = true
+	if !cfg.Guarded {
+		l.letIn.Do(func() { close(l.known) })
+		opts.Users, opts.NoAuthUser = []*natsd.User{{Username: clientUser, Account: opts.Accounts[0], Permissions: clientPermissions(cfg.Prefix)}}, clientUser
+		return l, nil
+	}
+	// The server drops the tokens of credentials files unless it trusts an operator. This one signs
+	// nothing: its seed is gone at once.
+	operator, err := nkeys.CreateOperator()
+	if err != nil {
+		return nil, err
+	}
+	defer operator.Wipe()
+	trusted, err := operator.PublicKey()
+	if err != nil {
+		return nil, err
+	}
+	system := natsd.NewAccount(natsd.DEFAULT_SYSTEM_ACCOUNT)
+	system.Issuer = trusted // or the server does not take it
+	// Each request of a user has a reply subject in two accounts, and none of them comes again. A cache
+	// of them costs more than looking them up.
+	opts.NoSublistCache = true
+	opts.TrustedKeys, opts.SystemAccount, opts.Accounts = []string{trusted}, system.Name, append(opts.Accounts, system)
+	return l, nil
+}
+
+// attach has the server, which does not listen yet, ask the login. The server keeps the options that
+// it was made with; had it known the login then, it would not have kept its user for clients without
+// credentials.
+func (l *login) attach(srv *natsd.Server, opts *natsd.Options) error {
+	l.server = srv
+	opts.CustomClientAuthentication = l
+	return l.export()
+}
+
+// Check implements natsd.Authentication.
+func (l *login) Check(c natsd.ClientAuthentication) bool {
+	o := c.GetOpts()
+	if c.RemoteAddress().Network() == "pipe" { // a connection of this process
+		if user := l.own(o); user != nil {
+			l.ours.Store(c.GetID(), true)
+			c.RegisterUser(user)
+			return true
+		}
+	}
+	if key := l.keyOf(c, o, l.users.Load()); key != "" && slices.Contains(l.admins, key) { // who repairs a cluster cannot wait for it
+		c.RegisterUser(l.as(adminAccount, api.AdminUser, adminGrants, nil))
+		return l.stays(c)
+	}
+	select {
+	case <-l.known:
+	case <-time.After(loginWait):
+		l.server.DisconnectClientByID(c.GetID()) // a broken connection, and no refusal, after which clients would give up
+		return false
+	}
+	for {
+		users := l.users.Load()
+		user, ok := l.whois(c, o, users)
+		if !ok {
+			return false
+		}
+		c.RegisterUser(user)
+		if !l.stays(c) {
+			return false
+		}
+		if l.users.Load() == users { // else the user may have changed, and who closes its connections may not have seen this one
+			return true
+		}
+	}
+}
+
+// stays reports whether the node keeps a client that is let in. Otherwise it closes the connection as if
+// it were broken.
+func (l *login) stays(c natsd.ClientAuthentication) bool {
+	if l.parting.Load() {
+		l.server.DisconnectClientByID(c.GetID())
+		return false
+	}
+	return true
+}
+
+// own returns the user of one of the node's own connections.
+func (l *login) own(o *natsd.ClientOpts) *natsd.User {
+	if subtle.ConstantTimeCompare([]byte(o.Password), []byte(l.password)) != 1 {
+		return nil
+	}
+	user := &natsd.User{Username: o.Username}
+	account := ClientAccount
+	switch o.Username {
+	case serviceUser:
+	case answerUser:
+		user.Permissions = answerPermissions(l.inboxes)
+	case peerUser:
+		account = peerAccount
+	default:
+		if user.Account = l.accountNamed(o.Username); user.Account == nil {
+			return nil
+		}
+		return user
+	}
+	var err error
+	if user.Account, err = l.server.LookupAccount(account); err != nil {
+		return nil
+	}
+	return user
+}
+
+// whois returns who connects, with the rights that this user has now.
+func (l *login) whois(c natsd.ClientAuthentication, o *natsd.ClientOpts, users *configsvc.Users) (*natsd.User, bool) {
+	if users == nil {
+		users = &configsvc.Users{}
+	}
+	if u, until := l.identify(c, o, users); u != nil {
+		user := l.as(userAccount+u.Name, u.Name, u.Grants, users.Stores())
+		user.ConnectionDeadline = until
+		return user, true
+	}
+	if c.Kind() == natsd.LEAF { // which would be a server in the account of the cluster itself
+		return nil, false
+	}
+	if users.Required || o.Token != "" || o.Password != "" || o.Username != "" && o.Username != clientUser {
+		return nil, false
+	}
+	account, err := l.server.LookupAccount(ClientAccount)
+	return &natsd.User{Username: clientUser, Account: account, Permissions: clientPermissions(l.prefix)}, err == nil
+}
+
+// identify returns the user who the client proves to be, or nil, and when the proof ends, if it does.
+func (l *login) identify(c natsd.ClientAuthentication, o *natsd.ClientOpts, users *configsvc.Users) (u *configsvc.User, until time.Time) {
+	if key := l.keyOf(c, o, users); key != "" {
+		if u = users.WithKey(key); u == nil {
+			u, until = l.signer(c, o, key, users)
+		}
+	}
+	if u == nil {
+		u = users.WithCertificate(certified(c))
+	}
+	if secret := o.Password + o.Token; u == nil && secret != "" && (o.Password == "" || o.Token == "") {
+		u = users.WithToken(o.Username, secret)
+	}
+	return u, until
+}
+
+// adminGrants are what the owner of a key has that the nodes were started with.
+var adminGrants = []api.Grant{{Role: api.ClusterAdmin}}
+
+// keyOf returns the public key that the client has proved to have, or nothing.
+func (l *login) keyOf(c natsd.ClientAuthentication, o *natsd.ClientOpts, users *configsvc.Users) string {
+	if o.Sig == "" {
+		return ""
+	}
+	sig, err := base64.RawURLEncoding.DecodeString(o.Sig)
+	if err != nil {
+		if sig, err = base64.StdEncoding.DecodeString(o.Sig); err != nil {
+			return ""
+		}
+	}
+	key := o.Nkey
+	if key == "" && o.JWT != "" {
+		claims, err := jwt.DecodeUserClaims(o.JWT)
+		if err != nil {
+			return ""
+		}
+		key = claims.Subject
+	}
+	if key != "" {
+		if signed(key, c.GetNonce(), sig) {
+			return key
+		}
+		return ""
+	}
+	// Credentials from a file, and the server has dropped the token that names the key: it was
+	// started before there were users. One client at a time, so that strangers cannot keep the
+	// node busy.
+	l.trying.Lock()
+	defer l.trying.Unlock()
+	keys := slices.Clone(l.admins)
+	if users != nil {
+		keys = append(keys, users.Keys()...)
+	}
+	for _, key := range keys {
+		if signed(key, c.GetNonce(), sig) {
+			return key
+		}
+	}
+	return ""
+}
+
+// certified returns the names in the certificate that the client has shown, if an authority of
+// --tls-client-ca has signed it: the common name, host names, mail addresses and URIs.
+func certified(c natsd.ClientAuthentication) []string {
+	state := c.GetTLSConnectionState()
+	if state == nil || len(state.VerifiedChains) == 0 {
+		return nil
+	}
+	cert := state.PeerCertificates[0]
+	names := append(append([]string{cert.Subject.CommonName}, cert.DNSNames...), cert.EmailAddresses...)
+	for _, u := range cert.URIs {
+		names = append(names, u.String())
+	}
+	return names
+}
+
+func signed(key string, nonce, sig []byte) bool {
+	pub, err := nkeys.FromPublicKey(key)
+	return err == nil && nkeys.IsValidPublicUserKey(key) && pub.Verify(nonce, sig) == nil
+}
+
+// as returns the server's user for one of ours.
+func (l *login) as(account, name string, grants []api.Grant, stores []string) *natsd.User {
+	user := &natsd.User{Username: name, Account: l.account(account), Permissions: l.permissions(grants, stores)}
+	if len(user.Permissions.Subscribe.Allow) > maxHeard {
+		l.log.Warn("a user cannot listen to all stores that its role covers", "user", name, "subjects", maxHeard,
+			"hint", "give it a role for all stores (--store '*'), or several users a part each")
+	}
+	return user
+}
+
+// maxHeard bounds the subjects that are written out for a user with patterns.
+const maxHeard = 3000
+
+// permissions are what the NATS server judges: where a user may listen. What may be asked is judged
+// where a request is admitted, since only there the asker can be told; see Asker.Authorize.
+//
+// Where a user publishes needs no permission: only requests leave its account. The server looks at
+// such permissions without a lock, so a request that came while they change could be lost.
+func (l *login) permissions(grants []api.Grant, stores []string) *natsd.Permissions {
+	subjects := api.Subjects{Prefix: l.prefix}
+	p := &natsd.Permissions{Subscribe: &natsd.SubjectPermission{}}
+	for _, prefix := range l.inboxes {
+		if prefix != ImportedInbox {
+			p.Subscribe.Allow = append(p.Subscribe.Allow, prefix+">")
+		}
+	}
+	heard, deny := subjects.Listens(grants, stores)
+	p.Subscribe.Allow, p.Subscribe.Deny = append(p.Subscribe.Allow, heard[:min(len(heard), maxHeard)]...), deny
+	// What is denied stays so. But a server of a user asks for es.> only if a part of that is allowed by
+	// name, and not by a pattern.
+	p.Subscribe.Allow = append(p.Subscribe.Allow, deny...)
+	return p
+}

@@ -1,0 +1,58 @@
+package server
+
+import (
+	"strings"
+
+	"github.com/quorate/quorate/api"
+)
+
+// A subject mapping diverts what this server's own clients publish to this node, from one message
+// to the next. The node receives it as <prefix><node>.<the subject that the client used>.
+const (
+	readPrefix  = "_QUORATE_READ." // of reads and submissions
+	writePrefix = "_QUORATE_WRITE."
+)
+
+// AllStores stands for the name of every store in Divert and Undivert.
+const AllStores = "*"
+
+// Diverted returns the subject on which this node receives a diverted request of the class.
+func (s *Server) Diverted(class, subject string) string {
+	if class == api.ClassWrite {
+		return writePrefix + s.cfg.Name + "." + subject
+	}
+	return readPrefix + s.cfg.Name + "." + subject
+}
+
+// Divert has this node receive the requests of a class that its own clients send to the store. The
+// server compares every message with every mapping, so there must be few.
+func (s *Server) Divert(store, class string) error {
+	to := store
+	if store == AllStores {
+		to = "{{wildcard(1)}}"
+	}
+	return s.Clients.account.AddMapping(s.Subjects.Of(store, class, ">"), s.Diverted(class, s.Subjects.Of(to, class, ">")))
+}
+
+// Undivert ends a Divert with the same arguments.
+func (s *Server) Undivert(store, class string) {
+	s.Clients.account.RemoveMapping(s.Subjects.Of(store, class, ">"))
+}
+
+// Asked returns the subject that the client used, whether the request was diverted or not.
+func Asked(subject string) string {
+	for _, prefix := range []string{readPrefix, writePrefix} {
+		if rest, ok := strings.CutPrefix(subject, prefix); ok {
+			if _, asked, ok := strings.Cut(rest, "."); ok {
+				return asked
+			}
+		}
+	}
+	return subject
+}
+
+// StoreOf cuts the store's name out of a subject, and checks nothing else.
+func (s *Server) StoreOf(subject string) string {
+	store, _, _ := strings.Cut(strings.TrimPrefix(subject, s.Subjects.Of("")), ".")
+	return store
+}

@@ -1,0 +1,275 @@
+package server
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"net/netip"
+	"net/url"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	natsd "github.com/nats-io/nats-server/v2/server"
+	"github.com/nats-io/nats.go"
+	"golang.org/x/time/rate"
+
+	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/internal/watch"
+)
+
+// Config says where the embedded NATS server listens and whom it joins.
+type Config struct {
+	Name          string   // the node's name; unique in the cluster
+	ClusterName   string   // NATS servers of another cluster name are refused
+	Listen        string   // host:port for clients; port -1 chooses one
+	ClusterListen string   // host:port for routes between nodes; port -1 chooses one
+	Routes        []string // host:port of other nodes' route listeners
+	Prefix        string   // of all subjects
+	Logger        *slog.Logger
+
+	// Admins are the public keys of cluster admins, whatever the records of users say.
+	Admins []string
+	// Guarded: there were users when this node ran last, or there are to be some from the cluster's
+	// beginning. Clients are let in once it is known who may use the cluster.
+	Guarded bool
+
+	// Exposed: clients beyond this machine reach the node, and no setting allows them to do so
+	// without a user.
+	Exposed bool
+
+	Secure // how its listeners are secured
+
+	Leaf LeafConfig // the NATS system of which the node is a leaf
+
+	Inboxes []string // prefixes that reply subjects may begin with, beyond _INBOX
+	inboxes []string // all of them, each with a dot at the end
+
+	// Where clients, and other nodes, reach the two listeners, if elsewhere: host:port, port 0 for
+	// that of the listener.
+	ClientAdvertise, ClusterAdvertise string
+}
+
+// The server cuts a route whose pings are not answered. That costs news of all subscriptions, which a
+// node that is short of processor time cannot afford again and again. So it is the safety net:
+// natsbus/route/reach.go finds a node that hangs sooner.
+const (
+	routePing     = 1 * time.Second
+	routePingsOut = 60
+	startTimeout  = 10 * time.Second
+	listenLook    = 50 * time.Millisecond // between looks whether the server has given up
+)
+
+// maxPending is how far a client may be behind before the server cuts it; three quarters of it are
+// where the server slows down who sends. The node's own connections need some room, since what a
+// flood brings at once counts until all of it is written. More would keep the pings between servers
+// waiting behind it for too long.
+const maxPending = 128 << 20
+
+// Server is the running NATS server, with the node's own connections to it.
+type Server struct {
+	NATS     *natsd.Server
+	Subjects api.Subjects
+
+	Clients *Conn // in the clients' account
+	Replies *Conn // in the same account, with the right to publish to inboxes only
+	Peers   *Conn // in the account between nodes
+
+	cfg     Config
+	login   *login
+	front   *routeFront   // or nil
+	conns   sync.Map      // the node's own open connections: *Conn by *nats.Conn
+	refused atomic.Uint64 // requests whose reply subject is no inbox
+	ports   []int         // where clients connect
+	trouble *hubTrouble
+	said    chan struct{} // has room for one; filled when the server writes to its log
+	ticks   watch.Signal
+	closing sync.Once
+	closed  chan struct{}
+}
+
+// Start returns once the server listens.
+func Start(cfg Config) (_ *Server, err error) {
+	if cfg.inboxes, err = inboxes(cfg.Inboxes, cfg.Prefix); err != nil {
+		return nil, err
+	}
+	cfg.inboxes = append(cfg.inboxes, ImportedInbox)
+	host, port, err := SplitAddr(cfg.Listen)
+	if err != nil {
+		return nil, fmt.Errorf("--listen: %w", err)
+	}
+	clusterHost, clusterPort, err := SplitAddr(cfg.ClusterListen)
+	if err != nil {
+		return nil, fmt.Errorf("--cluster-listen: %w", err)
+	}
+	routes, err := routeURLs(cfg.Routes)
+	if err != nil {
+		return nil, fmt.Errorf("--join: %w", err)
+	}
+	var secret [16]byte
+	if _, err := rand.Read(secret[:]); err != nil {
+		return nil, err
+	}
+	password := hex.EncodeToString(secret[:])
+	clients, peers := natsd.NewAccount(ClientAccount), natsd.NewAccount(peerAccount)
+	opts := &natsd.Options{
+		ServerName: cfg.Name, Host: host, Port: port, NoSigs: true, MaxPayload: api.MaxPayload, MaxPending: maxPending,
+		Accounts: []*natsd.Account{clients, peers},
+		// The node closes clients' connections itself when it stops, see package farewell.
+		LameDuckGracePeriod: time.Hour, LameDuckDuration: 2 * time.Hour,
+		Routes: routes,
+		Cluster: natsd.ClusterOpts{
+			Name: cfg.ClusterName, Host: clusterHost, Port: clusterPort, PingInterval: routePing, MaxPingsOut: routePingsOut,
+			PoolSize: -1, // one connection for all accounts: what was subscribed first in one is known first elsewhere, also when the other is in another; see MarkerPrefix
+		},
+	}
+	opts.ClientAdvertise, opts.Cluster.Advertise = cfg.ClientAdvertise, cfg.ClusterAdvertise
+	front, err := cfg.apply(opts, cfg.Logger)
+	if err != nil {
+		return nil, err
+	}
+	defer func() {
+		if err != nil {
+			front.close()
+		}
+	}()
+	l, err := newLogin(cfg, opts, password)
+	if err == nil {
+		err = cfg.Leaf.join(opts, api.Subjects{Prefix: cfg.Prefix})
+	}
+	if err != nil {
+		return nil, err
+	}
+	srv, err := natsd.NewServer(opts)
+	if err != nil {
+		return nil, fmt.Errorf("nats server: %w", err)
+	}
+	if err := l.attach(srv, opts); err != nil {
+		return nil, fmt.Errorf("nats server: %w", err)
+	}
+	said, fatal, trouble := make(chan struct{}, 1), make(chan string, 1), &hubTrouble{}
+	srv.SetLoggerV2(&serverLogger{cfg.Logger, said, fatal, rate.NewLimiter(rate.Every(time.Minute), 1), trouble, &l.refusals}, false, false, false)
+	srv.Start()
+	if err := awaitListening(srv, fatal); err != nil {
+		srv.Shutdown()
+		srv.WaitForShutdown()
+		return nil, fmt.Errorf("nats server does not listen on %s and %s: %w; is another process using a port?", cfg.Listen, cfg.ClusterListen, err)
+	}
+	s := &Server{NATS: srv, Subjects: api.Subjects{Prefix: cfg.Prefix}, cfg: cfg, front: front, login: l, said: said, trouble: trouble, closed: make(chan struct{})}
+	front.serve(srv.ClusterAddr())
+	s.ports = s.clientPorts()
+	go s.tick()
+	if s.Clients, err = s.Connect(serviceUser, "quorate"); err == nil {
+		s.Replies, err = s.Connect(answerUser, "quorate answers")
+	}
+	if err == nil {
+		s.Peers, err = s.Connect(peerUser, "quorate peer")
+	}
+	if err != nil {
+		s.Close()
+		return nil, err
+	}
+	return s, nil
+}
+
+// Flush returns when the server has all that the node has published.
+func (s *Server) Flush(ctx context.Context) (err error) {
+	for _, c := range s.conns.Range {
+		if failed := c.(*Conn).Flush(ctx); !errors.Is(failed, nats.ErrConnectionClosed) {
+			err = cmp.Or(err, failed)
+		}
+	}
+	return err
+}
+
+// Close ends the node's own connections, and the server.
+func (s *Server) Close() {
+	s.closing.Do(func() { close(s.closed) })
+	for nc := range s.conns.Range {
+		nc.(*nats.Conn).Close()
+	}
+	s.front.close()
+	s.NATS.Shutdown()
+	s.NATS.WaitForShutdown()
+}
+
+// awaitListening returns once the server listens, or says why it will not.
+func awaitListening(srv *natsd.Server, fatal <-chan string) error {
+	for until := time.Now().Add(startTimeout); time.Now().Before(until); {
+		if srv.ReadyForConnections(listenLook) {
+			return nil
+		}
+		select {
+		case why := <-fatal:
+			return errors.New(why)
+		default:
+		}
+	}
+	return fmt.Errorf("it is not ready after %v", startTimeout)
+}
+
+// CutRoute ends the route to the node, if it was there then. A newer one is that of a process that was
+// started meanwhile. The server tries to connect again.
+func (s *Server) CutRoute(node string, then time.Time) error {
+	routes, err := s.NATS.Routez(nil)
+	if err != nil {
+		return err
+	}
+	for _, r := range routes.Routes {
+		if r.RemoteName != node || r.Start.After(then) {
+			continue
+		}
+		ip, err := netip.ParseAddr(r.IP)
+		if err != nil {
+			return err
+		}
+		if err := endConnection(netip.AddrPortFrom(ip.Unmap(), uint16(r.Port))); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// SplitAddr takes host:port apart; port 0 becomes -1, which the server takes for "choose one".
+func SplitAddr(addr string) (host string, port int, err error) {
+	host, p, err := net.SplitHostPort(addr)
+	if err != nil {
+		return "", 0, fmt.Errorf("%q is not host:port: %w", addr, err)
+	}
+	port, err = strconv.Atoi(p)
+	if err != nil || port < -1 || port > 65535 {
+		return "", 0, fmt.Errorf("%q has no valid port", addr)
+	}
+	if port == 0 {
+		port = -1
+	}
+	if host == "" {
+		host = "0.0.0.0"
+	}
+	return host, port, nil
+}
+
+func routeURLs(routes []string) ([]*url.URL, error) {
+	var urls []*url.URL
+	for _, r := range routes {
+		if !strings.Contains(r, "://") {
+			r = "nats-route://" + r
+		}
+		u, err := url.Parse(r)
+		if err != nil {
+			return nil, err
+		}
+		if u.Port() == "" {
+			return nil, errors.New(r + " has no port")
+		}
+		urls = append(urls, u)
+	}
+	return urls, nil
+}

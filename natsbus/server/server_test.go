@@ -1,0 +1,113 @@
+package server
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"fmt"
+	"log/slog"
+	"net"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	natsd "github.com/nats-io/nats-server/v2/server"
+	"github.com/nats-io/nats.go"
+
+	"github.com/quorate/quorate/internal/watch"
+)
+
+func start(t *testing.T, cfg Config) *Server {
+	t.Helper()
+	cfg.ClusterName, cfg.Listen, cfg.ClusterListen, cfg.Prefix = "c", "127.0.0.1:-1", "127.0.0.1:-1", "es"
+	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
+	s, err := Start(cfg)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(s.Close)
+	return s
+}
+
+func await(t *testing.T, what string, ok func() bool) {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	if watch.Poll(ctx, time.Millisecond, ok) != nil {
+		t.Fatalf("waited in vain until %s", what)
+	}
+}
+
+// closedRoutes counts the lines of a log that tell of a lost route.
+type closedRoutes struct{ atomic.Int64 }
+
+func (c *closedRoutes) Write(line []byte) (int, error) {
+	c.Add(int64(bytes.Count(line, []byte("Router connection closed"))))
+	return len(line), nil
+}
+
+// The server writes to its log when a route is lost: that is what makes it tick fast.
+func TestTheServerSaysThatARouteIsLost(t *testing.T) {
+	var said closedRoutes
+	a := start(t, Config{Name: "a", Logger: slog.New(slog.NewTextHandler(&said, &slog.HandlerOptions{Level: slog.LevelDebug}))})
+	b := start(t, Config{Name: "b", Routes: []string{a.NATS.ClusterAddr().String()}})
+	await(t, "there is a route", func() bool { return a.NATS.NumRoutes() == 1 })
+	before, tick := said.Load(), a.Tick()
+	b.Close()
+	await(t, "the server says so", func() bool { return said.Load() > before })
+	<-tick
+}
+
+// HiddenFromHub rests on the inside of nats-server, so a new version of it may end this.
+func TestASubscriptionHiddenFromTheHub(t *testing.T) {
+	opts := &natsd.Options{Host: "127.0.0.1", Port: -1, NoSigs: true, NoLog: true, LeafNode: natsd.LeafNodeOpts{Host: "127.0.0.1", Port: -1}}
+	other, err := natsd.NewServer(opts)
+	if err != nil {
+		t.Fatal(err)
+	}
+	other.Start()
+	defer other.Shutdown()
+	if !other.ReadyForConnections(time.Minute) {
+		t.Fatal("the hub does not listen")
+	}
+	s := start(t, Config{Name: "a", Leaf: LeafConfig{Remotes: []string{fmt.Sprint("127.0.0.1:", opts.LeafNode.Port)}}})
+	c, err := s.Connect(HubAccount(0, "a"), "test")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, subject := range []string{"first", s.HiddenFromHub(), "es.last.read.all"} {
+		if _, err := c.Listen(subject, LeafGroup, func(*nats.Msg) {}); err != nil {
+			t.Fatal(err)
+		}
+		if subject != s.HiddenFromHub() {
+			await(t, "the hub knows "+subject, func() bool { return other.GlobalAccount().Interest(subject) > 0 })
+		}
+	}
+	const request = "es.orders.write.append.a"
+	if here, there := c.Interest(request), other.GlobalAccount().Interest(request); here != 1 || there != 0 {
+		t.Errorf("the node knows %d subscriptions, the hub %d", here, there)
+	}
+}
+
+// A port that is in use is said at once, and which it is.
+func TestAPortInUse(t *testing.T) {
+	taken, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer taken.Close()
+	const free = "127.0.0.1:-1"
+	for _, row := range []struct{ listen, cluster string }{{taken.Addr().String(), free}, {free, taken.Addr().String()}} {
+		began := time.Now()
+		e, err := Start(Config{
+			Name: "a", ClusterName: "c", Listen: row.listen, ClusterListen: row.cluster, Prefix: "es", Logger: slog.New(slog.DiscardHandler),
+		})
+		if err == nil {
+			e.Close()
+		}
+		if took := time.Since(began); err == nil || !strings.Contains(err.Error(), "in use") || took > startTimeout/2 {
+			t.Errorf("%+v: %v after %v", row, err, took)
+		}
+	}
+}

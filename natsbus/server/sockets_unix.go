@@ -1,0 +1,64 @@
+//go:build unix
+
+package server
+
+import (
+	"net/netip"
+	"os"
+	"strconv"
+	"syscall"
+)
+
+// endStreams ends the sending on every connection that is selected. The peer reads the end of the
+// stream and closes the connection, and what it has sent until then still comes.
+//
+// nats-server closes both directions at once and does not give its connections away, so they are
+// looked for among what the process has open.
+func endStreams(selected func(local, remote netip.AddrPort) bool) error {
+	return eachSocket(func(fd int, local, remote netip.AddrPort) {
+		if selected(local, remote) {
+			syscall.Shutdown(fd, syscall.SHUT_WR) // an error means that the peer was faster
+		}
+	})
+}
+
+// endConnection ends the connection with the remote address, in both directions.
+func endConnection(to netip.AddrPort) error {
+	return eachSocket(func(fd int, _, remote netip.AddrPort) {
+		if remote == to {
+			syscall.Shutdown(fd, syscall.SHUT_RDWR)
+		}
+	})
+}
+
+// eachSocket calls do with every connection of the process that is open.
+func eachSocket(do func(fd int, local, remote netip.AddrPort)) error {
+	open, err := os.ReadDir("/dev/fd")
+	if err != nil {
+		return err
+	}
+	for _, entry := range open {
+		fd, err := strconv.Atoi(entry.Name())
+		if err != nil {
+			continue
+		}
+		local, err := syscall.Getsockname(fd)
+		if err != nil {
+			continue // most are no sockets
+		}
+		if remote, err := syscall.Getpeername(fd); err == nil {
+			do(fd, addrOf(local), addrOf(remote))
+		}
+	}
+	return nil
+}
+
+func addrOf(a syscall.Sockaddr) netip.AddrPort {
+	switch a := a.(type) {
+	case *syscall.SockaddrInet4:
+		return netip.AddrPortFrom(netip.AddrFrom4(a.Addr), uint16(a.Port))
+	case *syscall.SockaddrInet6:
+		return netip.AddrPortFrom(netip.AddrFrom16(a.Addr).Unmap(), uint16(a.Port))
+	}
+	return netip.AddrPort{}
+}

@@ -1,0 +1,154 @@
+package natsbus
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"slices"
+
+	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/natsbus/form"
+	"github.com/quorate/quorate/natsbus/route"
+	"github.com/quorate/quorate/raftnode"
+	"github.com/quorate/quorate/stores"
+)
+
+func (ls *Leaderships) replyTransfer(r *request) {
+	var t api.TransferRequest
+	if !r.decode(&t) {
+		return
+	}
+	v, err := ls.transferTo(ls.ctx, r.subject.Name, t.To, false)
+	if errors.Is(err, api.ErrReplicaDamaged) && !r.forwarded && ls.forwardToMembers(r, route.AskWrite, writeTimeout) {
+		return
+	}
+	r.reply(v, err)
+}
+
+// transferMessage is a transfer on its way to the node that leads.
+type transferMessage struct {
+	Store string `json:"store"`
+	To    string `json:"to"` // server id; empty: the best follower
+	// Near refuses a follower that would hold the store's writes up, as it has to catch up first.
+	Near bool `json:"near,omitempty"`
+}
+
+// Move has another node lead a store, to spread leaderships: only one that is close behind.
+func (ls *Leaderships) Move(ctx context.Context, store, to string) error {
+	if _, err := ls.transferTo(ctx, store, to, true); err != nil {
+		return err
+	}
+	return nil
+}
+
+// transferTo moves a leadership, and returns once the new leader owns the write subscription.
+func (ls *Leaderships) transferTo(ctx context.Context, store, to string, near bool) (*api.TransferResponse, *api.Error) {
+	ctx, cancel := context.WithTimeout(ctx, writeTimeout)
+	defer cancel()
+	if store == "" {
+		return nil, api.ErrBadName.With("the store name is missing; put it behind the verb: %s.<store>", ls.subjects.Write(api.ClusterStore, "transfer", ""))
+	}
+	if store != api.ConfigStore {
+		if err := api.CheckStoreName(store); err != nil {
+			return nil, err
+		}
+	}
+	s, aerr := ls.store(ctx, store)
+	if aerr != nil {
+		return nil, aerr
+	}
+	target := ""
+	if to != "" {
+		i := slices.IndexFunc(s.Members(), func(id string) bool { return raftnode.ServerName(id) == to })
+		if i < 0 {
+			return nil, api.ErrUnknownNode.With("node %q is not a member of store %s; its members are %v", to, store, names(s.Members()))
+		}
+		target = s.Members()[i]
+	}
+	hold, stop := context.WithTimeout(ctx, route.LeaderWait) // no longer than a write waits
+	defer stop()
+	view, err := s.WaitLeadership(hold, route.Known)
+	for err == nil && view.Leader == target && !stillLeads(hold, s, view) { // there seems to be nothing to move
+		if err = hold.Err(); err == nil {
+			view, err = s.WaitLeadership(hold, route.Known)
+		}
+	}
+	if err != nil {
+		return nil, api.ErrNoLeader.With("store %s has no leader to move; retry shortly", store)
+	}
+	from := view.Leader
+	if target != from {
+		if aerr := ls.transferFrom(ctx, s, view, transferMessage{Store: store, To: target, Near: near}); aerr != nil {
+			return nil, aerr
+		}
+	}
+	for {
+		view, err = s.WaitLeadership(ctx, func(l raftnode.Leadership) bool { return l.Leader != "" && (l.Leader != from || target == from) })
+		if err != nil {
+			return nil, api.ErrOutcomeUnknown.With("%s gave up store %s, but no new leader is known yet; it will be shortly; look at cluster.read.leaders before you transfer again", raftnode.ServerName(from), store)
+		}
+		if ls.routes.Owns(ctx, view.Leader, storeOf(s)) && stillLeads(ctx, s, view) {
+			break
+		}
+		again, stop := context.WithTimeout(ctx, askAgain)
+		s.WaitLeadership(again, func(l raftnode.Leadership) bool { return l != view })
+		stop()
+		if ctx.Err() != nil {
+			return nil, api.ErrOutcomeUnknown.With("store %s is led by %s now, which does not take its requests yet; look at cluster.read.leaders before you transfer again", store, raftnode.ServerName(view.Leader))
+		}
+	}
+	return &api.TransferResponse{
+		Reply: api.Reply{Type: api.TypeTransfer}, Store: store, From: raftnode.ServerName(from), Leader: raftnode.ServerName(view.Leader), Term: view.Term,
+	}, nil
+}
+
+// stillLeads makes sure of the view: a leader that stood still says that it serves until it hears
+// of the next one.
+func stillLeads(ctx context.Context, s *stores.Store, view raftnode.Leadership) bool {
+	if s.Catchup(ctx, api.ReadOptions{}) != nil {
+		return false
+	}
+	now := s.Leadership()
+	return now.Leader == view.Leader && now.Term == view.Term
+}
+
+// transferFrom has the leader transfer: this node, or another that is asked.
+func (ls *Leaderships) transferFrom(ctx context.Context, s *stores.Store, view raftnode.Leadership, t transferMessage) *api.Error {
+	if view.Leader == ls.cfg.ServerID {
+		return transferHere(s, t)
+	}
+	raw, err := ls.peers.Ask(ctx, view.Leader, askTransfer, t)
+	if err != nil {
+		return api.ErrTransferFailed.With("%s, which leads store %s, did not answer: %v", raftnode.ServerName(view.Leader), t.Store, err)
+	}
+	return form.ErrorOf(raw)
+}
+
+func transferHere(s *stores.Store, t transferMessage) *api.Error {
+	if t.Near {
+		if err := s.Near(t.To); err != nil {
+			return api.ErrTransferFailed.With("store %s stays where it is: %v", t.Store, err)
+		}
+	}
+	err := s.Transfer(t.To)
+	switch {
+	case err == nil:
+		return nil
+	case errors.Is(err, raftnode.ErrNotLeader):
+		return api.ErrNotLeader.With("leadership of store %s moved by itself meanwhile; look at cluster.read.leaders and try again", t.Store)
+	}
+	return api.ErrTransferFailed.With("store %s stays where it is: %v; is the new leader up and in touch?", t.Store, err)
+}
+
+func (ls *Leaderships) onTransfer(raw []byte) (any, error) {
+	var t transferMessage
+	reply := api.Reply{Type: api.TypeTransfer}
+	if err := json.Unmarshal(raw, &t); err != nil {
+		reply.Error = api.ErrBadRequest.With("%v", err)
+	} else if s, ok := ls.backend.Load().Stores.Get(t.Store); !ok {
+		reply.Error = api.ErrNotLeader.With("node %s has store %s not open", ls.name, t.Store)
+	} else {
+		reply.Error = transferHere(s, t)
+	}
+	return api.Marshal(reply)
+}

@@ -1,0 +1,152 @@
+package natsbus
+
+import (
+	"errors"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/nats-io/nats.go"
+
+	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/natsbus/form"
+	"github.com/quorate/quorate/natsbus/route"
+	"github.com/quorate/quorate/raftnode"
+	"github.com/quorate/quorate/stores"
+)
+
+// A store that is dropped, or closed for another reason, leaves nothing behind at the bus, and its last changes of leadership bring nothing back.
+func TestAClosedStoreIsForgotten(t *testing.T) {
+	b, m, open := lone(t)
+	known := func(name string) bool { return b.node.routes.Get(name) != nil }
+	dropped, closed := open("dropped", 1), open("closed", 2)
+	if err := m.Remove(dropped); err != nil {
+		t.Fatal(err)
+	}
+	if !known("dropped") {
+		t.Error("the route of a dropped store goes before other nodes know")
+	}
+	await(t, func() bool { return !known("dropped") }, "the route of a dropped store stays for ever")
+	again := open("dropped", 3)
+	if err := m.Close(); err != nil {
+		t.Fatal(err)
+	}
+	await(t, func() bool { return !known("closed") && !known("dropped") }, "the routes of closed stores stay")
+	for _, s := range []*stores.Store{dropped, closed, again} { // told late
+		b.OnLeadership(s, raftnode.Leadership{Role: raftnode.Follower})
+		if known(s.Name()) {
+			t.Errorf("store %s is back", s.Name())
+		}
+	}
+}
+
+// A request came when no write subscription was in reach, and one is while it is looked into: of a store that was created a moment ago. It is answered.
+func TestAWriteSubscriptionThatAppearsMeanwhile(t *testing.T) {
+	b, _, open := lone(t)
+	open(api.ConfigStore, 1)
+	await(t, func() bool { return b.node.routes.Reaches(api.ConfigStore) }, "the route is not in reach")
+	r, reply := asked(t, b, "es.config.write.put.orders", "")
+	b.writes.refuseUnclaimed(r)
+	if got := reply().Data; !errors.Is(form.ErrorOf(got), api.ErrOutcomeUnknown) {
+		t.Errorf("replied %s", got)
+	}
+}
+
+// A fetch gets no event once nobody listens to its reply subject, as when its process has ended: the next consumer gets it, and at its first attempt.
+func TestFetchOfWhoHasGone(t *testing.T) {
+	b, _, open := lone(t)
+	open("orders", 1)
+	nc, err := nats.Connect("", nats.InProcessServer(b.Server.NATS))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer nc.Close()
+	request := func(verb, payload string) string {
+		t.Helper()
+		m, err := nc.Request(b.node.subjects.Write("orders", verb, "w"), []byte(payload), 10*time.Second)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return string(m.Data)
+	}
+	request("subscription.create", ``)
+	inbox, err := nc.SubscribeSync(nc.NewInbox())
+	if err == nil {
+		err = nc.PublishRequest(b.node.subjects.Write("orders", "subscription.fetch", "w"), inbox.Subject, []byte(`{"wait_ms":60000}`))
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	request("subscription.ack", `{"positions":[7]}`) // comes to the subscription behind the fetch, which therefore waits
+	if m, err := inbox.NextMsg(time.Millisecond); err == nil {
+		t.Fatalf("the fetch does not wait: %s", m.Data)
+	}
+	if err := inbox.Unsubscribe(); err != nil {
+		t.Fatal(err)
+	}
+	request("append", `{"events":[{"type":"T"}]}`)
+	if got := request("subscription.fetch", `{"wait_ms":5000}`); !strings.Contains(got, `"attempt":1`) {
+		t.Errorf("the next consumer gets %s", got)
+	}
+}
+
+// A write whose first try has an unknown outcome is not refused as never written by a later try,
+// unless the leader has looked for the first.
+func TestAnUnknownOutcomeIsRemembered(t *testing.T) {
+	b := alone(t)
+	unknown := api.ErrOutcomeUnknown.With("the first try")
+	first, _ := asked(t, b, "es.orders.write.append.a", `{"events":[{"type":"T"}]}`)
+	appends, err := newAppend(first, api.Limits{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for i, row := range []struct {
+		refusal *api.Error
+		w       *write
+		passes  bool // it tells what became of the first try
+	}{
+		{api.ErrOverloaded, appends, false}, {api.ErrRateLimited, appends, false}, {api.ErrDiskBehind, appends, false}, {api.ErrFeature, appends, false},
+		{api.ErrWrongVersion, appends, true}, {api.ErrEventIDConflict, appends, true}, {api.ErrStoreFull, appends, true}, // its ids were looked for first
+		{api.ErrOverloaded, change(nil), false}, {api.ErrStreamNotFound, change(nil), true},
+		{api.ErrWrongVersion, change(nil), false}, // a delete that took effect, and an append since
+		{api.ErrStoreFull, change(nil), false},    // a snapshot that was stored, and filled the store
+	} {
+		raw, _ := form.Failure(first.subject, row.refusal)
+		for _, o := range []route.Outcome{{}, {Doubt: unknown}, {Remote: &nats.Msg{Data: raw}}, {Remote: &nats.Msg{Data: raw}, Doubt: unknown}} {
+			want := row.refusal
+			if o.Err = want; o.Doubt != nil && !row.passes {
+				want = unknown
+			}
+			r, reply := asked(t, b, first.asked, "")
+			r.conclude(row.w, o)
+			if got := reply().Data; !errors.Is(form.ErrorOf(got), want) {
+				t.Errorf("row %d, %+v: replied %s, want %s", i, o, got, want.Name)
+			}
+		}
+	}
+}
+
+// The same holds for each of several appends, and each is counted.
+func TestAppendsInDoubt(t *testing.T) {
+	var all api.AppendsResponse
+	for _, failed := range []*api.Error{nil, api.ErrRateLimited, api.ErrWrongVersion} {
+		raw, _ := api.Marshal(api.Reply{Type: api.TypeAppend, Error: failed})
+		all.Results = append(all.Results, raw)
+	}
+	raw, _ := api.Marshal(&all)
+	for doubt, limited := range map[*api.Error]*api.Error{nil: api.ErrRateLimited, api.ErrOutcomeUnknown: api.ErrOutcomeUnknown} {
+		for where, o := range map[string]route.Outcome{"here": {Value: form.ResultsOf(raw)}, "there": {Remote: &nats.Msg{Data: raw}}} {
+			b := alone(t)
+			r, reply := asked(t, b, "es.orders.write.appends", "")
+			o.Doubt = doubt
+			r.conclude(&write{}, o)
+			got := form.ResultsOf(reply().Data)
+			if got == nil || len(got.Raw) != 3 || len(got.Failed) != 2 || !errors.Is(got.Failed[1], limited) || !errors.Is(got.Failed[2], api.ErrWrongVersion) {
+				t.Errorf("%s, after %v: %+v", where, doubt, got)
+			}
+			if m := b.Meters(); m.Requests["append"] != 3 || m.Appends.Count != 1 || m.Errors[limited.Name] != 1 {
+				t.Errorf("%s: counted as %v, %v", where, m.Requests, m.Errors)
+			}
+		}
+	}
+}
