@@ -120,7 +120,7 @@ func TestPowerLossBites(t *testing.T) {
 			t.Fatalf("%s: exit code %d", n.Name, code)
 		}
 	}
-	c.Use(testcluster.BinaryWith(t, testcluster.Edit{File: "raftnode/wal/segmentwriter.go", Old: "s.file.Sync()", New: "error(nil)"}))
+	c.Use(testcluster.BinaryWith(t, testcluster.Edit{File: "raftnode/wal/writer.go", Old: "s.file.Sync()", New: "error(nil)"}))
 	c.StartAll()
 	clients.Start()
 	clients.WaitAcks(60)
