@@ -357,7 +357,9 @@ func (g *Group) Close() error {
 		close(g.done)
 		g.EndSnapshots()
 		for _, box := range []*inbox[request]{g.beats, g.votes, g.log} {
-			box.close()
+			for _, r := range box.close() {
+				r.reply(nil, ErrClosed)
+			}
 		}
 		for _, p := range open {
 			p.Close()

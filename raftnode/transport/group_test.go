@@ -203,6 +203,23 @@ func TestAStuckGroupDelaysNoOther(t *testing.T) {
 	}
 }
 
+func TestAGroupThatClosesRefusesWhatWaits(t *testing.T) {
+	x, y, from, to := pair(t, "1-1", ioTimeout(time.Hour))
+	context.AfterFunc(testContext(t), func() { x.Close() })
+	ended := make(chan error, 3)
+	for i := range uint64(3) {
+		go func() { ended <- appendOne(from, i+1) }() // ends with the answer
+	}
+	eventually(t, "all have arrived", func() bool { return y.Stats().FramesIn == 3 })
+	to.Close()
+	for range 3 {
+		var refusal *RemoteError
+		if err := <-ended; !errors.As(err, &refusal) {
+			t.Errorf("got %v, want a refusal", err)
+		}
+	}
+}
+
 func TestAStuckGroupTimesOutAndBreaksNoConnection(t *testing.T) {
 	withTimeout(t, func(timeout time.Duration) error {
 		x, _, stuck, _ := pair(t, "1-1", ioTimeout(timeout))

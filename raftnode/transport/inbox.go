@@ -115,8 +115,8 @@ func (b *inbox[T]) work() {
 	}
 }
 
-// close throws away what waits and takes no more. What is being handled goes on.
-func (b *inbox[T]) close() {
+// close returns what waits and admits no more. What is being handled goes on.
+func (b *inbox[T]) close() (waiting []T) {
 	b.mu.Lock()
 	b.closed = true
 	var dropped int
@@ -128,9 +128,11 @@ func (b *inbox[T]) close() {
 		b.items--
 		b.bytes -= next.size
 		dropped += next.size
+		waiting = append(waiting, next.item)
 	}
 	b.mu.Unlock()
 	b.all.Add(int64(-dropped))
+	return waiting
 }
 
 // fifo is a queue that reuses its memory.
