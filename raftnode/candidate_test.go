@@ -8,7 +8,7 @@ import (
 
 // Two stand in the same term and one wins. The other takes its entries and remains a candidate, which raft lets nobody tell to take over: it can take over all the same.
 func TestACandidateTakesOver(t *testing.T) {
-	t.Parallel()
+	sideBySide(t)
 	c := newCluster(t, 3).start()
 	a, loser, winner := c.members[0], c.members[1], c.members[2]
 	c.moveTo(t, a)

@@ -136,7 +136,7 @@ func (l *load) holds(t testing.TB, m *member) {
 // TestGrowAndShrink: 3 → 5 → 3 while lines are written. The three that are left are not the first
 // three, and the leader has to go as well.
 func TestGrowAndShrink(t *testing.T) {
-	t.Parallel()
+	sideBySide(t)
 	c := newCluster(t, 3).start()
 	first := slices.Clone(c.members)
 	c.leader(t)
@@ -174,7 +174,7 @@ func TestGrowAndShrink(t *testing.T) {
 // TestReplaceADisk: a disk is lost and another one takes its place, while lines are written. Then
 // the new one is needed for a majority.
 func TestReplaceADisk(t *testing.T) {
-	t.Parallel()
+	sideBySide(t)
 	c := newCluster(t, 3)
 	var lost sync.Map
 	c.gone = func(id string) bool { _, is := lost.Load(id); return is }
@@ -212,7 +212,7 @@ func TestReplaceADisk(t *testing.T) {
 // TestAReadAfterGrowth: a leader that is in the minority of the members that there are now answers
 // no linearizable read.
 func TestAReadAfterGrowth(t *testing.T) {
-	t.Parallel()
+	sideBySide(t)
 	c := newCluster(t, 3).start()
 	four, five := c.blank(t, "n4"), c.blank(t, "n5")
 	c.want(t, c.members...)
@@ -239,7 +239,7 @@ func TestAReadAfterGrowth(t *testing.T) {
 
 // TestAPromotedMemberIsElected by one that has not heard of its promotion: three of four are there.
 func TestAPromotedMemberIsElected(t *testing.T) {
-	t.Parallel()
+	sideBySide(t)
 	c := newCluster(t, 3).start()
 	leader := c.leader(t)
 	leader.mustWrite("first")
@@ -278,7 +278,7 @@ func TestAPromotedMemberIsElected(t *testing.T) {
 // TestCopyTheState: two of three replicas have lost their state and not their logs. Both take that
 // of the third, though nothing can be committed meanwhile, and nothing is lost.
 func TestCopyTheState(t *testing.T) {
-	t.Parallel()
+	sideBySide(t)
 	c := newCluster(t, 3).start()
 	leader := c.leader(t)
 	for i := range 20 {
@@ -317,7 +317,7 @@ func TestCopyTheState(t *testing.T) {
 
 // TestAForgottenVote: a replica whose log is gone may not take a state and vote on.
 func TestAForgottenVote(t *testing.T) {
-	t.Parallel()
+	sideBySide(t)
 	c := newCluster(t, 3).start()
 	leader := c.leader(t)
 	leader.mustWrite("line")
@@ -344,7 +344,7 @@ func TestAForgottenVote(t *testing.T) {
 // TestAVoteIsKeptUntilItsLossIsCommitted: a server may forget its replica when it has no vote. While
 // that is only in the leader's log, another leader may still count on it.
 func TestAVoteIsKeptUntilItsLossIsCommitted(t *testing.T) {
-	t.Parallel()
+	sideBySide(t)
 	c := newCluster(t, 3).start()
 	leader := c.leader(t)
 	leader.mustWrite("line")

@@ -7,7 +7,7 @@ import (
 
 // What is committed comes with the answer about what to wait for, so a reader at a follower need not wait for a notice, which may be lost.
 func TestAReadIndexTellsOfCommits(t *testing.T) {
-	t.Parallel()
+	sideBySide(t)
 	c := newCluster(t, 3).start()
 	leader := c.leader(t)
 	told, heal := leader.loseNotices()
@@ -26,7 +26,7 @@ func TestAReadIndexTellsOfCommits(t *testing.T) {
 
 // The next entry says that the one before is committed; no notice does so again, but the echo, in case that entry was lost.
 func TestWhatAnEntryToldIsNotNoticed(t *testing.T) {
-	t.Parallel()
+	sideBySide(t)
 	c := newCluster(t, 3).start()
 	leader := c.leader(t)
 	group, peer := leader.group, c.followers(leader)[0].node.ServerID()
@@ -65,7 +65,7 @@ func TestWhatAnEntryToldIsNotNoticed(t *testing.T) {
 // A replica that missed an entry, and was elected with it, misses nothing: no round looks at a
 // leader.
 func TestALeaderIsNotBehind(t *testing.T) {
-	t.Parallel()
+	sideBySide(t)
 	c := newCluster(t, 1).start()
 	leader := c.leader(t).group
 	index := c.leader(t).mustWrite("x")

@@ -55,7 +55,7 @@ func TestGrowthAsksOnceUntilTheLogIsCut(t *testing.T) {
 
 // Entries are far fewer than raft would keep, and fat.
 func TestALogOfFatEntriesIsCut(t *testing.T) {
-	t.Parallel()
+	sideBySide(t)
 	const size = keepAtLeast / keepEntries
 	m := newCluster(t, 1).start().leader(t)
 	for range 2 * keepEntries {
@@ -85,7 +85,7 @@ func planned(g *Group) *time.Timer {
 }
 
 func TestASnapshotIsTakenWhenTheLogHasGrown(t *testing.T) {
-	t.Parallel()
+	sideBySide(t)
 	c := newCluster(t, 1).start()
 	m := c.leader(t)
 	write := func(entries int) { // as many at once as raft takes

@@ -47,7 +47,7 @@ func (m *member) damage(text string) {
 
 // An old entry of the leader's log is damaged. A follower that misses it is sent the state, which contains it; raft would send it nothing, for good.
 func TestAFollowerGetsTheStateForADamagedEntry(t *testing.T) {
-	t.Parallel()
+	sideBySide(t)
 	c := newCluster(t, 3)
 	leader, away := c.members[0], c.members[2]
 	leader.said = new(sayings)

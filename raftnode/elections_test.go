@@ -151,7 +151,7 @@ func TestAgreement(t *testing.T) {
 
 // A follower that misses what was committed while it was cut off gets it without a new write, and a linearizable read there sees it.
 func TestAFollowerThatMissedEntriesIsSentThem(t *testing.T) {
-	t.Parallel()
+	sideBySide(t)
 	c := newCluster(t, 3).start()
 	leader := c.leader(t)
 	leader.mustWrite("before")
@@ -170,7 +170,7 @@ func TestAFollowerThatMissedEntriesIsSentThem(t *testing.T) {
 
 // A leader whose process was started anew so fast that nobody missed it leads nothing, and the others see that.
 func TestALeaderThatRestartsAtOnceIsReplaced(t *testing.T) {
-	t.Parallel()
+	sideBySide(t)
 	c := newCluster(t, 3)
 	for _, m := range c.members {
 		m.timing.Silence = time.Hour // nobody misses it
@@ -186,7 +186,7 @@ func TestALeaderThatRestartsAtOnceIsReplaced(t *testing.T) {
 // Who has missed a member does not take it for gone when it is back, however long it is until the
 // next probe. Else it would be replaced as soon as it is given the lead.
 func TestAMemberThatIsBackCanLead(t *testing.T) {
-	t.Parallel()
+	sideBySide(t)
 	c := newCluster(t, 3)
 	for _, m := range c.members {
 		m.timing.Probe = time.Hour
@@ -218,7 +218,7 @@ func TestAMemberThatIsBackCanLead(t *testing.T) {
 // A node that is started hears only later where the others are. They are probed then, and so hear it,
 // however long it is until the next probe.
 func TestWhoIsHeardIsProbed(t *testing.T) {
-	t.Parallel()
+	sideBySide(t)
 	c := newCluster(t, 3)
 	for _, m := range c.members {
 		m.timing.Probe = time.Hour
@@ -256,7 +256,7 @@ func TestWhoIsHeardIsProbed(t *testing.T) {
 
 // A leader whose replica alone is closed, as one that met damage is, is replaced, though its node goes on.
 func TestALeaderThatClosesIsReplaced(t *testing.T) {
-	t.Parallel()
+	sideBySide(t)
 	c := newCluster(t, 3).start()
 	leader := c.leader(t)
 	leader.mustWrite("a")
@@ -269,7 +269,7 @@ func TestALeaderThatClosesIsReplaced(t *testing.T) {
 
 // Followers apply what is acknowledged soon after, though raft's own word of it would take an hour.
 func TestCommitNotices(t *testing.T) {
-	t.Parallel()
+	sideBySide(t)
 	c := newCluster(t, 3).start()
 	leader := c.leader(t)
 	for range 20 {
@@ -322,7 +322,7 @@ func (m *member) loseNotices() (told func(index uint64), heal func() (more bool)
 
 // A notice that is lost is said again, also when no entry follows it.
 func TestALostCommitNoticeIsRepeated(t *testing.T) {
-	t.Parallel()
+	sideBySide(t)
 	c := newCluster(t, 3).start()
 	leader := c.leader(t)
 	for rounds := 0; rounds < 4; { // raft may tell by itself, with a message that was due anyway: not every time
@@ -339,7 +339,7 @@ func TestALostCommitNoticeIsRepeated(t *testing.T) {
 
 // A follower was told of a commit before it had the entry, gave up telling its raft, and got the entry then: it is behind until it knows the commit too.
 func TestAnEntryThatComesLateIsCommittedToo(t *testing.T) {
-	t.Parallel()
+	sideBySide(t)
 	c := newCluster(t, 3).start()
 	leader := c.leader(t)
 	late := c.followers(leader)[0].group
@@ -367,7 +367,7 @@ func TestAnEntryThatComesLateIsCommittedToo(t *testing.T) {
 
 // A leader whose followers closed their replicas closes too, though a write is under way that no majority will ever take.
 func TestALeaderWithoutFollowersCloses(t *testing.T) {
-	t.Parallel()
+	sideBySide(t)
 	c := newCluster(t, 3)
 	for _, m := range c.members {
 		m.timing.Silence = time.Hour // the nodes go on, so nobody is missed
@@ -426,7 +426,7 @@ func FuzzControlMessages(f *testing.F) {
 
 // A transfer to a member that does not stand costs three seconds, not Timing.Election: an hour here.
 func TestATransferThatIsNotTakenEnds(t *testing.T) {
-	t.Parallel()
+	sideBySide(t)
 	c := newCluster(t, 3).start()
 	leader := c.leader(t)
 	leader.mustWrite("a")
@@ -440,7 +440,7 @@ func TestATransferThatIsNotTakenEnds(t *testing.T) {
 
 // A replica has stood several times, and another one leads and says so: that one is believed, whatever time this replica's own election still has.
 func TestALeaderIsBelievedSoon(t *testing.T) {
-	t.Parallel()
+	sideBySide(t)
 	c := newCluster(t, 3).start()
 	leader := c.allTake(t, "a")
 	g := c.followers(leader)[0].group

@@ -13,7 +13,7 @@ import (
 // F has an entry that was never committed, then receives a snapshot that covers it. raft would keep F's old log below the snapshot, and F, once it leads, would send it to a member that is
 // far behind, with a commit index beyond it: that member would apply the entry, and nothing would ever mend it.
 func TestWhatASnapshotCoversIsNotSentToOthers(t *testing.T) {
-	t.Parallel()
+	sideBySide(t)
 	c := newCluster(t, 5).start()
 	f := c.allTake(t, "a")
 	g := c.followers(f)[3]
@@ -103,7 +103,7 @@ func TestDiscardForeign(t *testing.T) {
 
 // The process dies between the two writes of raft.BootstrapCluster: the term is on the disk, and maybe a vote in a later one, and entry 1 is not.
 func TestBootstrapThatWasCutOff(t *testing.T) {
-	t.Parallel()
+	sideBySide(t)
 	for _, term := range []uint64{1, 4} {
 		c := newCluster(t, 3)
 		for _, m := range c.members[1:] { // a majority
@@ -127,7 +127,7 @@ func TestBootstrapThatWasCutOff(t *testing.T) {
 
 // What a replica is told to do as leader, when it leads no longer, costs nobody a term.
 func TestOnlyALeaderStepsDown(t *testing.T) {
-	t.Parallel()
+	sideBySide(t)
 	c := newCluster(t, 3).start()
 	leader := c.allTake(t, "a")
 	f := c.followers(leader)[0]
@@ -142,7 +142,7 @@ func TestOnlyALeaderStepsDown(t *testing.T) {
 // A leader hands over to a member that hangs, steps down meanwhile, and is elected again while raft still waits for that member and refuses everything else. It asks for its barrier
 // until it gets it.
 func TestALeaderThatIsElectedAgainDuringATransferServes(t *testing.T) {
-	t.Parallel()
+	sideBySide(t)
 	c := newCluster(t, 3).start()
 	leader := c.allTake(t, "a")
 	to := c.followers(leader)[0]

@@ -15,7 +15,7 @@ import (
 )
 
 func TestThreeMembersElectReplicateAndRead(t *testing.T) {
-	t.Parallel()
+	sideBySide(t)
 	c := newCluster(t, 3).start()
 	ctx := testContext(t)
 	leader := c.leader(t)
@@ -46,7 +46,7 @@ func TestThreeMembersElectReplicateAndRead(t *testing.T) {
 }
 
 func TestLeadershipChangesInOrder(t *testing.T) {
-	t.Parallel()
+	sideBySide(t)
 	c := newCluster(t, 3).start()
 	c.leader(t)
 	for _, m := range c.members {
@@ -86,7 +86,7 @@ func TestLeadershipChangesInOrder(t *testing.T) {
 
 // A new leader has the acknowledged entries of the old one in its log, but perhaps not in its state yet: it serves only when it has.
 func TestANewLeaderServesWithEverythingAcknowledged(t *testing.T) {
-	t.Parallel()
+	sideBySide(t)
 	c := newCluster(t, 3).start()
 	for round := range 4 {
 		leader := c.leader(t)
@@ -104,7 +104,7 @@ func TestANewLeaderServesWithEverythingAcknowledged(t *testing.T) {
 }
 
 func TestTransfer(t *testing.T) {
-	t.Parallel()
+	sideBySide(t)
 	c := newCluster(t, 3).start()
 	ctx := testContext(t)
 	old := c.leader(t)
@@ -138,7 +138,7 @@ func TestTransfer(t *testing.T) {
 }
 
 func TestTheOthersElectWhenTheLeaderCloses(t *testing.T) {
-	t.Parallel()
+	sideBySide(t)
 	c := newCluster(t, 3).start()
 	old := c.leader(t)
 	oldID := old.node.ServerID()
@@ -176,7 +176,7 @@ func TestTheOthersElectWhenTheLeaderCloses(t *testing.T) {
 }
 
 func TestEverythingAcknowledgedSurvivesARestartOfAll(t *testing.T) {
-	t.Parallel()
+	sideBySide(t)
 	c := newCluster(t, 3).start()
 	leader := c.leader(t)
 	for i := range 10 {
@@ -202,7 +202,7 @@ func TestEverythingAcknowledgedSurvivesARestartOfAll(t *testing.T) {
 // The leader is cut off and does not know it: its lease is long. The others have elected another and acknowledged a write. A read at the old leader that began
 // after that must not be answered from its old state.
 func TestAStaleLeaderDoesNotAnswerReads(t *testing.T) {
-	t.Parallel()
+	sideBySide(t)
 	c := newCluster(t, 3)
 	stale := c.members[0]
 	stale.timing.Silence = time.Hour
@@ -248,7 +248,7 @@ func TestAStaleLeaderDoesNotAnswerReads(t *testing.T) {
 }
 
 func TestReadsWithoutAMajorityEnd(t *testing.T) {
-	t.Parallel()
+	sideBySide(t)
 	c := newCluster(t, 3).start()
 	leader := c.leader(t)
 	for _, f := range c.followers(leader) {
@@ -270,7 +270,7 @@ func TestReadsWithoutAMajorityEnd(t *testing.T) {
 
 // A write whose fate was open when the majority was lost is not called refused.
 func TestAWriteWithoutAMajorityIsUnknown(t *testing.T) {
-	t.Parallel()
+	sideBySide(t)
 	c := newCluster(t, 3).start()
 	leader := c.leader(t)
 	leader.mustWrite("a")
@@ -284,7 +284,7 @@ func TestAWriteWithoutAMajorityIsUnknown(t *testing.T) {
 // Reads at followers follow leadership as it moves. FAILS when two members wait for each other: a leader that is asked answers through its own readers' rounds, and
 // these ask the next leader when leadership is lost, whose round is the one that asked.
 func TestReadsGoOnWhileLeadershipMoves(t *testing.T) {
-	t.Parallel()
+	sideBySide(t)
 	c := newCluster(t, 3).start()
 	ctx, cancel := context.WithCancel(testContext(t))
 	defer cancel()
@@ -338,7 +338,7 @@ func TestReadsGoOnWhileLeadershipMoves(t *testing.T) {
 }
 
 func TestAWipedDiskHasNoVoteOfTheOldOne(t *testing.T) {
-	t.Parallel()
+	sideBySide(t)
 	c := newCluster(t, 3).start()
 	leader := c.leader(t)
 	leader.mustWrite("a")
@@ -364,7 +364,7 @@ func TestAWipedDiskHasNoVoteOfTheOldOne(t *testing.T) {
 		return errors.Is(err, transport.ErrRefused) && strings.Contains(err.Error(), newID)
 	})
 	awaitCutOff(t, leader)
-	ctx, cancel := context.WithTimeout(context.Background(), 4*testTiming.Silence)
+	ctx, cancel := context.WithTimeout(context.Background(), testTiming.Silence+campaignAgain)
 	defer cancel()
 	if v, err := leader.group.WaitLeadership(ctx, func(l Leadership) bool { return l.Role != Follower }); err == nil {
 		t.Fatalf("one of three disks and a wiped one elect: %+v", v)
@@ -374,7 +374,7 @@ func TestAWipedDiskHasNoVoteOfTheOldOne(t *testing.T) {
 }
 
 func TestAGroupIsOpenOnce(t *testing.T) {
-	t.Parallel()
+	sideBySide(t)
 	c := newCluster(t, 1).start()
 	m := c.leader(t)
 	_, err := m.node.OpenGroup(GroupConfig{ID: testGroup, Name: "orders", Dir: t.TempDir(), Machine: openLines(t, ""), Bootstrap: c.ids})
@@ -388,7 +388,7 @@ func TestAGroupIsOpenOnce(t *testing.T) {
 
 // A follower that was away while the log was compacted gets the state, keeps it over a restart, and goes on from there.
 func TestAFollowerThatWasAwayGetsASnapshot(t *testing.T) {
-	t.Parallel()
+	sideBySide(t)
 	c := newCluster(t, 3).start()
 	leader := c.leader(t)
 	leader.mustWrite("first")
@@ -434,7 +434,7 @@ func TestAFollowerThatWasAwayGetsASnapshot(t *testing.T) {
 
 // A node that is about to stop takes nothing over, and when all others are, nobody waits for them.
 func TestNobodyHandsOverToWhoStops(t *testing.T) {
-	t.Parallel()
+	sideBySide(t)
 	c := newCluster(t, 3).start()
 	leader := c.leader(t)
 	leader.mustWrite("a")

@@ -6,10 +6,10 @@ import (
 )
 
 // hanging is a cluster whose members call a disk hung after so long, and whose first one leads.
-func hanging(t *testing.T, hang time.Duration) (c *testCluster, leader *member) {
+func hanging(t *testing.T) (c *testCluster, leader *member) {
 	c = newCluster(t, 3)
 	for _, m := range c.members {
-		m.disk, m.timing.Hang = newDisk(), hang
+		m.disk, m.timing.Hang = newDisk(), time.Second
 		t.Cleanup(m.disk.release)
 	}
 	c.start()
@@ -23,8 +23,8 @@ func hanging(t *testing.T, hang time.Duration) (c *testCluster, leader *member) 
 // The leader's disk takes nothing any more and returns no error either, as network storage does that has lost its other end. The others, which are a majority and well, elect another one, and this one's owner
 // hears that it leads no longer, though raft's main loop waits for the disk. When the disk goes on it follows.
 func TestALeaderWhoseDiskHangsIsReplaced(t *testing.T) {
-	t.Parallel()
-	c, leader := hanging(t, 300*time.Millisecond)
+	sideBySide(t)
+	c, leader := hanging(t)
 	leader.disk.hold()
 	answers := []chan error{leader.begin("second"), leader.begin("third")}
 	eventually(t, "it gives up", func() bool { return leader.group.Leadership().Role == Follower })
@@ -52,8 +52,8 @@ func TestALeaderWhoseDiskHangsIsReplaced(t *testing.T) {
 
 // A leader whose disk hangs goes on leading while the others are no majority without it: nobody would take its place.
 func TestALeaderWhoseDiskHangsStaysWhenNobodyCanFollowIt(t *testing.T) {
-	t.Parallel()
-	c, leader := hanging(t, 100*time.Millisecond)
+	sideBySide(t)
+	c, leader := hanging(t)
 	c.members[2].stop()
 	eventually(t, "the third is missed", func() bool { return !leader.node.detector.reachable(c.ids[2]) })
 	leader.disk.hold()
@@ -71,7 +71,7 @@ func TestALeaderWhoseDiskHangsStaysWhenNobodyCanFollowIt(t *testing.T) {
 
 // The disk goes on before anybody else is elected: raft, which still leads, steps down, so that somebody leads for the owner too.
 func TestALeaderThatGaveUpForNothing(t *testing.T) {
-	t.Parallel()
+	sideBySide(t)
 	c := newCluster(t, 3).start()
 	leader := c.mustTake(t, "first")
 	term := leader.group.Leadership().Term

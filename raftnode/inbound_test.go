@@ -65,7 +65,7 @@ func TestWhatIsKnownIsSkipped(t *testing.T) {
 // A follower takes entries, and its answers are lost. It cuts its log as ever, behind what the leader believes it has. Then the third member goes. The two that are left have everything, and take writes: once
 // the state was sent and refused again and again.
 func TestAFollowerThatHasCutOffWhatTheLeaderNames(t *testing.T) {
-	t.Parallel()
+	sideBySide(t)
 	for _, row := range []struct {
 		name      string
 		leaderCut bool // has cut off its log there too, and its snapshot ends before the follower's
@@ -104,7 +104,7 @@ func TestAFollowerThatHasCutOffWhatTheLeaderNames(t *testing.T) {
 
 // A state that this replica's own contains is called known once a second, however often it is sent meanwhile.
 func TestAKnownStateIsCalledKnownNowAndThen(t *testing.T) {
-	t.Parallel()
+	sideBySide(t)
 	c := newCluster(t, 3).start()
 	leader := c.allTake(t, "0")
 	f := c.followers(leader)[0]

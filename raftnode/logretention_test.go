@@ -38,7 +38,7 @@ func (m *gated) OpenSnapshot() (index, term uint64, size int64, rc io.ReadCloser
 
 // What is written while a replica is sent the state, it is sent afterwards, though the log is cut meanwhile.
 func TestAReplicaOfABusyGroupCatchesUp(t *testing.T) {
-	t.Parallel()
+	sideBySide(t)
 	c := newCluster(t, 3)
 	var opened atomic.Int64
 	gate := make(chan struct{})
@@ -52,6 +52,7 @@ func TestAReplicaOfABusyGroupCatchesUp(t *testing.T) {
 	t.Cleanup(open)
 	for _, m := range c.members {
 		m.around = func(l *lines) Machine { return &gated{l, &opened, gate} }
+		m.ioTimeout = patience // the state waits at the gate
 	}
 	c.start()
 	leader := c.leader(t)
@@ -110,7 +111,7 @@ func TestAReplicaOfABusyGroupCatchesUp(t *testing.T) {
 
 // Else a state whose snapshot took so long that as many entries were written as a cut leaves could not be followed up from.
 func TestALeaderKeepsItsSnapshotsLastEntry(t *testing.T) {
-	t.Parallel()
+	sideBySide(t)
 	m := newCluster(t, 1).start().leader(t)
 	for i := range 5 {
 		m.mustWrite(fmt.Sprint(i))
@@ -124,7 +125,7 @@ func TestALeaderKeepsItsSnapshotsLastEntry(t *testing.T) {
 
 // A follower too: its leader may name an older one.
 func TestAFollowerKeepsItsSnapshotsLastEntry(t *testing.T) {
-	t.Parallel()
+	sideBySide(t)
 	c := newCluster(t, 3).start()
 	leader := c.allTake(t, "0")
 	f := c.followers(leader)[0]
@@ -219,7 +220,7 @@ func TestAnOldTransferEndsNoNewHold(t *testing.T) {
 
 // Nobody writes any more, and so has the log cut, once the peer is gone.
 func TestALogThatWasHeldIsCutLate(t *testing.T) {
-	t.Parallel()
+	sideBySide(t)
 	m := newCluster(t, 1).start().leader(t)
 	for i := range 3 * keepEntries {
 		m.mustWrite(fmt.Sprint(i))

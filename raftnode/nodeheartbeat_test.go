@@ -7,7 +7,7 @@ import (
 
 // A leader's replica was closed, and the peers were not told: its process lives, so nobody misses it.
 func TestALeaderThatNoLongerNamesItsGroupIsReplaced(t *testing.T) {
-	t.Parallel()
+	sideBySide(t)
 	c := newCluster(t, 3).start()
 	leader := c.leader(t)
 	leader.mustWrite("x")
@@ -36,7 +36,7 @@ func TestALeaderThatNoLongerNamesItsGroupIsReplaced(t *testing.T) {
 }
 
 func TestALeaderThatForgetsToNameItsGroupStays(t *testing.T) {
-	t.Parallel()
+	sideBySide(t)
 	c := newCluster(t, 3).start()
 	leader := c.leader(t)
 	leader.mustWrite("x")
@@ -56,7 +56,7 @@ func TestALeaderThatForgetsToNameItsGroupStays(t *testing.T) {
 
 // All notices are lost, and so are their echoes: the heartbeat tells.
 func TestTheNodeHeartbeatTellsOfCommits(t *testing.T) {
-	t.Parallel()
+	sideBySide(t)
 	c := newCluster(t, 3).start()
 	leader := c.leader(t)
 	eventually(t, "the leader reaches everybody", func() bool { // a message to one that it has not reached yet is lost, and a heartbeat is not repeated for minutes
@@ -76,7 +76,7 @@ func TestTheNodeHeartbeatTellsOfCommits(t *testing.T) {
 }
 
 func TestANodeHeartbeatInParts(t *testing.T) {
-	t.Parallel()
+	sideBySide(t)
 	c := newCluster(t, 3).start()
 	leader := c.leader(t)
 	leader.mustWrite("x")
@@ -96,7 +96,7 @@ func TestANodeHeartbeatInParts(t *testing.T) {
 }
 
 func TestANodeHeartbeatThatIsCutOffIsRefused(t *testing.T) {
-	t.Parallel()
+	sideBySide(t)
 	c := newCluster(t, 1).start()
 	m := c.leader(t)
 	body := binary.AppendUvarint(binary.AppendUvarint(nil, 2), 1)

@@ -90,7 +90,7 @@ func (s dyingStore) SetUint64(key []byte, val uint64) error {
 
 // TestRecoverOnDisk: of five members one or two are left. The one with the better log gets a configuration of them, and dies at every write on the way. Then they serve with all that it has.
 func TestRecoverOnDisk(t *testing.T) {
-	t.Parallel()
+	sideBySide(t)
 	for name, row := range map[string]struct {
 		left int
 		cut  bool // the logs: they begin behind a snapshot

@@ -75,7 +75,7 @@ func (c *testCluster) writeHeldUp(t *testing.T, leader, near, far *member, line 
 // The leader loses its power when a follower has the entry and its own disk has not. Nobody has applied the entry, nobody was told of it, and the others
 // may decide without it.
 func TestALeaderLosesWhatItsDiskHasNot(t *testing.T) {
-	t.Parallel()
+	sideBySide(t)
 	c, leader, near, far := overlapCluster(t)
 	index, answer := c.writeHeldUp(t, leader, near, far, "lost")
 	leader.disk.cutPower()
@@ -106,7 +106,7 @@ func TestALeaderLosesWhatItsDiskHasNot(t *testing.T) {
 
 // The disk catches up: the write is answered, everybody hears of it, and it survives what comes then.
 func TestAnAcknowledgedWriteSurvivesThePowerCut(t *testing.T) {
-	t.Parallel()
+	sideBySide(t)
 	c, leader, near, far := overlapCluster(t)
 	index, answer := c.writeHeldUp(t, leader, near, far, "kept")
 	leader.disk.release()
@@ -127,7 +127,7 @@ func TestAnAcknowledgedWriteSurvivesThePowerCut(t *testing.T) {
 
 // One member alone: what it acknowledges is on its disk.
 func TestASingleMemberWaitsForItsDisk(t *testing.T) {
-	t.Parallel()
+	sideBySide(t)
 	c := newCluster(t, 1)
 	m := c.members[0]
 	m.disk = newDisk()
@@ -153,7 +153,7 @@ func TestASingleMemberWaitsForItsDisk(t *testing.T) {
 
 // A leader whose disk is behind that hears of a newer term has its entries on the disk before it acts in that term.
 func TestANewTermFindsTheOldOnesEntriesOnTheDisk(t *testing.T) {
-	t.Parallel()
+	sideBySide(t)
 	c, leader, near, far := overlapCluster(t)
 	index, answer := c.writeHeldUp(t, leader, near, far, "a later term")
 	stepped := make(chan struct{})

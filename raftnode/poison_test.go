@@ -42,7 +42,7 @@ func TestEntriesThatNoLeaderSendsAreRefused(t *testing.T) {
 
 // A member that has gone mad sends another one what no leader sends. It is refused before raft sees it, and nothing is stored.
 func TestAPeerThatSendsWhatNoLeaderSends(t *testing.T) {
-	t.Parallel()
+	sideBySide(t)
 	c := newCluster(t, 3).start()
 	leader := c.allTake(t, "a")
 	mad, victim := leader.group, c.followers(leader)[0]
@@ -79,7 +79,7 @@ func TestAPeerThatSendsWhatNoLeaderSends(t *testing.T) {
 
 // A log that holds such entries all the same damages its replica, and not the process.
 func TestEntriesOverWhichRaftPanicsDamageTheReplica(t *testing.T) {
-	t.Parallel()
+	sideBySide(t)
 	m := newCluster(t, 1).start().leader(t)
 	m.mustWrite("a")
 	last := m.group.raft.LastIndex()

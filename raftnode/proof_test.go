@@ -8,7 +8,7 @@ import (
 )
 
 func TestProveLeadership(t *testing.T) {
-	t.Parallel()
+	sideBySide(t)
 	c := newCluster(t, 3).start()
 	old := c.leader(t)
 	ctx := testContext(t)
@@ -46,7 +46,7 @@ func TestProveLeadership(t *testing.T) {
 
 // A leader from which the others have gone on, and which has not heard of it, proves nothing.
 func TestADeposedLeaderProvesNothing(t *testing.T) {
-	t.Parallel()
+	sideBySide(t)
 	c := newCluster(t, 3)
 	for _, m := range c.members {
 		m.timing.Silence = time.Hour // it does not notice by itself
@@ -81,7 +81,7 @@ func TestADeposedLeaderProvesNothing(t *testing.T) {
 // A round that took so long that the process may have stood still, with the answers on their way,
 // is made again.
 func TestASlowProofIsMadeAgain(t *testing.T) {
-	t.Parallel()
+	sideBySide(t)
 	c := newCluster(t, 1).start()
 	g := c.leader(t).group
 	rounds := 0

@@ -53,7 +53,7 @@ func TestReach(t *testing.T) {
 
 // TestReachIsTold: whoever asks OnReach need not look again and again.
 func TestReachIsTold(t *testing.T) {
-	t.Parallel()
+	sideBySide(t)
 	c := newCluster(t, 3)
 	var told atomic.Int64
 	c.members[0].onReach = func() { told.Add(1) }
@@ -82,7 +82,7 @@ func awaitCutOff(t *testing.T, m *member) {
 // A leader of whom nobody wants anything goes on in its term when an outage is over. One that is
 // asked meanwhile leads no longer.
 func TestAnOutageCostsAnIdleGroupNothing(t *testing.T) {
-	t.Parallel()
+	sideBySide(t)
 	c := newCluster(t, 3).start()
 	leader := c.leader(t)
 	leader.mustWrite("before")

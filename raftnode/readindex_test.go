@@ -10,7 +10,7 @@ import (
 // Found by a test: askLeader looked at its context only while it waited for a leader. With a leader in view that does not answer it asks again and again without a pause
 // once the context is done, and Close waits for it for ever.
 func TestAReadRoundEndsWithItsContext(t *testing.T) {
-	t.Parallel()
+	sideBySide(t)
 	c := newCluster(t, 3).start()
 	leader := c.leader(t)
 	f := c.followers(leader)[0]
@@ -38,7 +38,7 @@ func TestAReadRoundEndsWithItsContext(t *testing.T) {
 
 // The leader hangs while a follower asks it for a read index. The read goes on with the next leader; once it ended with the round, after three seconds, though another one served long before.
 func TestAReadWhoseLeaderHangsAsksTheNextOne(t *testing.T) {
-	t.Parallel()
+	sideBySide(t)
 	c := newCluster(t, 3)
 	for _, m := range c.members {
 		m.ioTimeout = time.Hour // only the new leader ends the question to the old one

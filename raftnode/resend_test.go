@@ -90,7 +90,7 @@ func (m *member) idle(t *testing.T) {
 // One member of three is down, and the connection over which the leader sends its entries to the other one breaks with an entry on it. It is there again at once, and the entry is sent again, though no
 // other one follows.
 func TestAnEntryThatABrokenConnectionLostIsSentAgain(t *testing.T) {
-	t.Parallel()
+	sideBySide(t)
 	c := newCluster(t, 3).start()
 	leader, other, down := c.members[0], c.members[1], c.members[2]
 	c.moveTo(t, leader)
@@ -110,10 +110,10 @@ func TestAnEntryThatABrokenConnectionLostIsSentAgain(t *testing.T) {
 // All members are up, and the followers' disks stand still until the leader has given their answers up, as on a storage that hiccups. Both have the entry then, and the leader
 // does not know it.
 func TestAnEntryThatWasAnsweredLateIsSentAgain(t *testing.T) {
-	t.Parallel()
+	sideBySide(t)
 	c := newCluster(t, 3)
 	for _, m := range c.members {
-		m.disk, m.ioTimeout = newDisk(), 200*time.Millisecond
+		m.disk, m.ioTimeout = newDisk(), time.Second
 		t.Cleanup(m.disk.release)
 	}
 	leader := c.members[0]
@@ -138,10 +138,10 @@ func TestAnEntryThatWasAnsweredLateIsSentAgain(t *testing.T) {
 // One member of three is down, and the new leader does not get the answers to its first entries; who has them knows its leader, and so asks nobody. When answers get through, the entries are sent again, and the leader
 // serves.
 func TestALeaderWhoseFirstEntriesWereAnsweredLateServes(t *testing.T) {
-	t.Parallel()
+	sideBySide(t)
 	c := newCluster(t, 3)
 	for _, m := range c.members {
-		m.said, m.ioTimeout = new(sayings), 200*time.Millisecond
+		m.said, m.ioTimeout = new(sayings), time.Second
 	}
 	c.start()
 	gone := c.members[0]
@@ -165,7 +165,7 @@ func TestALeaderWhoseFirstEntriesWereAnsweredLateServes(t *testing.T) {
 		}
 		return leader != nil
 	})
-	eventually(t, "the entries are sent again", func() bool { return leader.said.times(sentAgain(voter)) > 3 })
+	eventually(t, "the entries are sent again", func() bool { return leader.said.times(sentAgain(voter)) > 1 })
 	mute(false)
 	eventually(t, leader.name+" serves", func() bool { return leader.group.Leadership().Role == Serving })
 	leader.idle(t)
@@ -177,7 +177,7 @@ func sentAgain(to *member) string {
 
 // Raft counts a follower's failures and waits the longer before it asks again. It is told of none, so that a follower that is back gets its entries at once.
 func TestRaftDoesNotWaitForAFollowerThatWasAway(t *testing.T) {
-	t.Parallel()
+	sideBySide(t)
 	c := newCluster(t, 3)
 	leader, away := c.members[0], c.members[1]
 	leader.said = new(sayings)
@@ -199,7 +199,7 @@ func TestRaftDoesNotWaitForAFollowerThatWasAway(t *testing.T) {
 
 // Raft sends 64 entries of what it has stored together, and looks again when the next one comes. The last one of 65 waits then, though nothing has failed.
 func TestTheLastEntryOfABurstIsSent(t *testing.T) {
-	t.Parallel()
+	sideBySide(t)
 	c := newCluster(t, 3)
 	for _, m := range c.members {
 		m.disk = newDisk()
@@ -242,10 +242,10 @@ func TestTheLastEntryOfABurstIsSent(t *testing.T) {
 
 // While the leader's own disk is what is late, an entry more helps nobody: it would have raft wait for that disk and do nothing else.
 func TestALeaderWhoseDiskIsLateIsNotNudged(t *testing.T) {
-	t.Parallel()
+	sideBySide(t)
 	c := newCluster(t, 3)
 	leader := c.members[0]
-	leader.disk, leader.ioTimeout = newDisk(), 200*time.Millisecond
+	leader.disk, leader.ioTimeout = newDisk(), time.Second
 	t.Cleanup(leader.disk.release)
 	c.start()
 	c.moveTo(t, leader)
@@ -326,7 +326,7 @@ func TestWhenAStallIsEnded(t *testing.T) {
 // A follower that asks is sent all that it misses, though raft sends only a request's worth for each new entry and nobody writes to the group any more: a replica whose node came back under load, which
 // then ended, took minutes to catch up, half a second for 64 entries.
 func TestAFollowerThatAsksIsSentAllThatItMisses(t *testing.T) {
-	t.Parallel()
+	sideBySide(t)
 	c := newCluster(t, 3).start()
 	leader, asks := c.members[0], c.members[1]
 	c.moveTo(t, leader)

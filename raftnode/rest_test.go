@@ -5,7 +5,7 @@ import "testing"
 // A group that rests has a snapshot, so that a start reads few entries. It takes none for a few
 // entries, and no other one for the same.
 func TestAGroupThatRestsTakesASnapshot(t *testing.T) {
-	t.Parallel()
+	sideBySide(t)
 	c := newCluster(t, 1).start()
 	m := c.leader(t)
 	m.mustWrite("first")

@@ -17,7 +17,7 @@ func (d *testDisk) pulse() {
 
 // A majority lives, writes and reaches each other, and every sync of a disk takes 200 ms. Once each replica ended its own election after a second, and nobody was ever elected.
 func TestSomebodyIsElectedOnSlowDisks(t *testing.T) {
-	t.Parallel()
+	sideBySide(t)
 	c := newCluster(t, 3)
 	for _, m := range c.members {
 		m.disk = newDisk()

@@ -32,7 +32,7 @@ func (f readerFunc) Read(p []byte) (int, error) { return f(p) }
 
 // Who drops a store, or stops a node, does not wait for a snapshot, and what has arrived of it is gone.
 func TestCloseWaitsForNoSnapshot(t *testing.T) {
-	t.Parallel()
+	sideBySide(t)
 	for _, who := range []string{"the sender", "the receiver"} {
 		t.Run(who+" closes", func(t *testing.T) {
 			c := newCluster(t, 3)

@@ -20,7 +20,7 @@ import (
 // Both halves are here so that the test shows that it bites: when VerifyLeader does not fall for it, the situation did not come about. With VerifyLeader planted in place of
 // confirm (readindex.go) the test fails.
 func TestADeposedLeaderAnswersNoStaleRead(t *testing.T) {
-	t.Parallel()
+	sideBySide(t)
 	c := newCluster(t, 3)
 	for _, m := range c.members {
 		m.timing.Silence = time.Hour // nobody is missed: the old leader is in the second before it would notice

@@ -73,7 +73,7 @@ func TestAVoteThatIsCutOff(t *testing.T) {
 
 // The real raft's votes are on the disk when an election is over: raft writes the term and then the candidate, which votes goes by.
 func TestVotesAreWritten(t *testing.T) {
-	t.Parallel()
+	sideBySide(t)
 	c := newCluster(t, 3).start()
 	for _, m := range c.members {
 		c.moveTo(t, m)
