@@ -16,7 +16,6 @@ func hanging(t *testing.T) (c *testCluster, leader *member) {
 	leader = c.members[0]
 	c.moveTo(t, leader)
 	c.heard(t, leader, leader.mustWrite("first"))
-	leader.idle(t)
 	return c, leader
 }
 

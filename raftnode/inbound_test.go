@@ -73,15 +73,12 @@ func TestAFollowerThatHasCutOffWhatTheLeaderNames(t *testing.T) {
 		t.Run(row.name, func(t *testing.T) {
 			c := newCluster(t, 3)
 			leader, f, third := c.members[0], c.members[1], c.members[2]
-			leader.said = new(sayings)
 			c.start()
 			c.moveTo(t, leader)
-			c.awaitPipelines(t, leader)
 			index := leader.mustWrite("first")
 			c.heard(t, leader, index)
-			leader.idle(t)
 
-			c.link(leader, f).muteAnswers(true)
+			c.link(leader, f).dropEntries(true)
 			var last uint64
 			for i := range 20 {
 				last = leader.mustWrite(fmt.Sprint("unanswered ", i))
@@ -89,13 +86,26 @@ func TestAFollowerThatHasCutOffWhatTheLeaderNames(t *testing.T) {
 					compact(t, leader, 0)
 				}
 			}
+			// The follower gets them all in a request of which the leader knows no answer.
+			eventually(t, "the third has all", func() bool { return third.group.raft.LastIndex() >= last })
+			term := leader.group.Term()
+			req := &raft.AppendEntriesRequest{RPCHeader: leader.group.header(), Term: term, PrevLogEntry: index, PrevLogTerm: term, LeaderCommitIndex: last}
+			for i := index + 1; i <= last; i++ {
+				e := new(raft.Log)
+				if err := third.group.store.GetLog(i, e); err != nil {
+					t.Fatal(err)
+				}
+				req.Entries = append(req.Entries, e)
+			}
+			if err := f.group.trans.AppendEntries("", f.group.trans.LocalAddr(), req, new(raft.AppendEntriesResponse)); err != nil {
+				t.Fatal(err)
+			}
 			c.heard(t, leader, last)
 			compact(t, f, 2)
 			if first, err := f.group.store.FirstIndex(); err != nil || first <= index+1 {
 				t.Fatalf("the follower's log begins at %d, %v", first, err)
 			}
 			third.stop()
-			c.link(leader, f).muteAnswers(false)
 			c.link(leader, f).dropEntries(false) // the connection breaks
 			mustAnswer(t, leader.begin("last"))
 		})

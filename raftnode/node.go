@@ -46,7 +46,7 @@ type Timing struct {
 	Heartbeat     time.Duration // a follower campaigns after this much silence of its leader, up to twice; a leader speaks ten times as often
 	Election      time.Duration // a candidate tries again after this, up to twice; at least Heartbeat
 	Lease         time.Duration // a leader that has not heard from a majority of the group for so long steps down; at most Heartbeat, and more than two of its tenths
-	Commit        time.Duration // longest time until raft itself tells followers of a commit, or sends again what was lost; notices do the one within milliseconds, resends the other within a second
+	Commit        time.Duration // longest time until raft itself tells followers of a commit, or sends again what was lost; notices do the one within milliseconds, resend.go the other within a second
 	NodeHeartbeat time.Duration // between two messages to a peer about all groups that this node leads, up to twice; 0: DefaultTiming's. It does for followers what Heartbeat and Commit do
 	Hang          time.Duration // when a write to the log takes longer, the node's disk hangs, and others lead what it leads, if they can; 0: DefaultTiming's
 }
@@ -72,7 +72,6 @@ type Node struct {
 	detector  *detector
 	elections *elections
 	notices   *notices
-	resends   *resends
 	terms     *termChecks
 	changes   *changes
 	logWrites *timing.Histogram
@@ -129,7 +128,7 @@ func Open(cfg Config) (*Node, error) {
 	sinkMetrics()
 	n := &Node{cfg: cfg, log: log, logWrites: logWrites, room: room, groups: make(map[string]*Group)}
 	n.ctx, n.cancel = context.WithCancel(context.Background())
-	n.elections, n.notices, n.resends, n.terms = newElections(n), newNotices(n), newResends(n), newTermChecks(n)
+	n.elections, n.notices, n.terms = newElections(n), newNotices(n), newTermChecks(n)
 	n.changes = newChanges(n)
 	n.detector = newDetector(n, func() {
 		n.elections.look()
@@ -165,7 +164,6 @@ func Open(cfg Config) (*Node, error) {
 		func() { n.detector.run(n.ctx) },
 		func() { n.elections.run(n.ctx) },
 		func() { n.notices.run() },
-		func() { n.resends.run(n.ctx) },
 		func() { n.changes.run(n.ctx) },
 	} {
 		n.wg.Add(1)

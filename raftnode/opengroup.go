@@ -100,7 +100,7 @@ func (g *Group) startRaft() (err error) {
 	if err := g.bootstrap(conf); err != nil {
 		return err
 	}
-	g.raft, err = newRaft(conf, g.applying, g.logs, &votes{StableStore: g.store}, g.snapshots, g.sender)
+	g.raft, err = newRaft(conf, g.applying, g.logs, &votes{StableStore: g.store}, sentSnapshots{g.snapshots, g.sender}, g.sender)
 	logs.raft.Store(g.raft)
 	return err
 }

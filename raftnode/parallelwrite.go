@@ -65,15 +65,10 @@ func (l *parallelLog) storeLogs(logs []*raft.Log) error {
 	if r == nil || r.State() != raft.Leader || len(logs) == 0 {
 		return l.Store.StoreLogs(logs)
 	}
-	store := l.Store.Begin
 	if r.AppliedIndex()+1 < logs[0].Index || slices.ContainsFunc(logs, func(e *raft.Log) bool { return e.Type != raft.LogCommand }) {
-		store = l.Store.StoreLogs
+		return l.Store.StoreLogs(logs)
 	}
-	err := store(logs)
-	if err == nil {
-		l.group.dispatched(logs[len(logs)-1].Index)
-	}
-	return err
+	return l.Store.Begin(logs)
 }
 
 // StoreLog implements raft.LogStore.
@@ -159,6 +154,9 @@ type boundedTransport struct {
 	*transport.Group
 	group *Group
 	logs  *parallelLog
+
+	stalled atomic.Uint64 // resendState goes on until this entry is committed; 0: it does not run
+	nudged  atomic.Int64  // when a follower's question last made a barrier, in Unix nanoseconds
 }
 
 // bound takes from a request what it says of commits that rest on this disk too early. Below the
@@ -185,7 +183,10 @@ func (t *boundedTransport) AppendEntries(id raft.ServerID, to raft.ServerAddress
 	if len(req.Entries) == 0 && req.PrevLogEntry == 0 { // a heartbeat
 		return err
 	}
-	return t.insist(string(to), req.Term, err, send)
+	if err = t.insist(string(to), req.Term, err, send); err == nil && resp.Success {
+		t.sendRemoval(id, to, req)
+	}
+	return err
 }
 
 // InstallSnapshot implements raft.Transport.
@@ -196,28 +197,9 @@ func (t *boundedTransport) InstallSnapshot(id raft.ServerID, to raft.ServerAddre
 		t.group.retention.arrived(h)
 	} else {
 		t.group.retention.failed(string(to), h)
+		t.resendState()
 	}
 	return err
-}
-
-// AppendEntriesPipeline implements raft.Transport.
-func (t *boundedTransport) AppendEntriesPipeline(id raft.ServerID, to raft.ServerAddress) (raft.AppendPipeline, error) {
-	p, err := t.Group.AppendEntriesPipeline(id, to)
-	if err != nil {
-		return nil, err
-	}
-	return &boundedPipeline{AppendPipeline: p, transport: t, to: to}, nil
-}
-
-type boundedPipeline struct {
-	raft.AppendPipeline
-	transport *boundedTransport
-	to        raft.ServerAddress
-}
-
-func (p *boundedPipeline) AppendEntries(req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) (raft.AppendFuture, error) {
-	p.transport.bound(p.to, req)
-	return p.AppendPipeline.AppendEntries(req, resp)
 }
 
 // notDurable is what entries are answered with that will never be known to be on this disk. See

@@ -92,7 +92,7 @@ func (n *Node) answerStatus(from string, body []byte) ([]byte, error) {
 			s = g.status()
 			switch _, leader := g.raft.LeaderWithID(); {
 			case s.leads:
-				g.remind(from, g.misses(q.s.lastIndex, s.lastIndex))
+				g.remind(from, q.s.lastIndex < s.lastIndex)
 			case leader == "":
 				orphans = append(orphans, g)
 			case string(leader) == from && !q.s.leads && !q.s.campaigns && q.s.term >= g.raft.CurrentTerm():
@@ -106,32 +106,6 @@ func (n *Node) answerStatus(from string, body []byte) ([]byte, error) {
 	}
 	n.elections.lookAt(orphans...) // they are ready; so are we
 	return b, nil
-}
-
-// misses returns how many of this replica's entries, up to last, a follower misses that has those
-// up to has: one at most when it needs the state, which entries do not bring.
-func (g *Group) misses(has, last uint64) uint64 {
-	n := last - min(has, last)
-	if first, err := g.store.FirstIndex(); err != nil || has+1 < first {
-		n = min(n, 1)
-	}
-	return n
-}
-
-// remind tells a follower that this replica leads, and has raft send the entries that it misses:
-// raft's own next try may be Timing.Commit away, and a new entry is what makes it look at all
-// followers now. It then sends maxAppendEntries of what they miss and waits for the next one, so a
-// follower that is far behind, in a store that nobody writes to any more, takes as many.
-func (g *Group) remind(follower string, missing uint64) {
-	g.node.notices.remind(g, follower)
-	if missing == 0 {
-		return
-	}
-	now := time.Now()
-	last := g.resend.nudged.Load()
-	if now.UnixNano()-last >= int64(laggingFor) && g.resend.nudged.CompareAndSwap(last, now.UnixNano()) {
-		g.nudge(min(1+missing/maxAppendEntries, maxNudges))
-	}
 }
 
 // replicaStatus is what a member says of its replica of a group.

@@ -1,196 +1,143 @@
 package raftnode
 
 import (
-	"context"
-	"maps"
-	"sync"
-	"sync/atomic"
+	"io"
+	"slices"
 	"time"
 
 	"github.com/hashicorp/raft"
 )
 
-// resends has leaders send again what waits too long for a majority. hashicorp/raft does not by
-// itself: when a request fails, or is answered too late, what it carried is sent with the next
-// entry, or after Timing.Commit, which is long; and who waits for an answer before it writes again
-// makes no next entry. So a leader whose commit index stands still below its newest entry is
-// nudged: a barrier is an entry, and has raft look at all followers.
+// raft 1.8.0 sends to a follower until that follower has all entries, or something fails
+// (replicateTo). Then it waits for the next entry, or for Timing.Commit, which is long. This file
+// sends what raft leaves unsent; DESIGN.md has a table of the cases.
+
+// After each request that a follower does not answer, raft 1.8.0 waits twice as long, up to ten
+// seconds, and nothing wakes it. So a follower that is back would get no entries for as long as it
+// was away. If another member went down meanwhile, as when nodes are restarted one after the other,
+// the group would take no writes.
 //
-// A group is watched from when its leader has stored an entry until a look finds everything
-// committed. All that are watched are looked at together, and nothing runs while none is.
-type resends struct {
-	node *Node
-	wake chan struct{} // somebody joined; the value says nothing
-
-	mu     sync.Mutex // guards joined
-	joined []*Group   // since the last look
-}
-
+// So a leader's request that fails is sent again here, while it leads and the follower is a member:
+// soon while the node answers, and at once when it is back. raft waits for one request meanwhile,
+// and does not count failures.
 const (
-	resendLook  = 500 * time.Millisecond // between two looks; an entry that two of them find without a majority may be lost
-	resendPause = 8                      // looks between two nudges at most
+	insistFirst = 10 * time.Millisecond
+	insistLast  = 250 * time.Millisecond // a node that is back opens its groups one after the other
+	insistGone  = time.Second            // a node that does not answer
 )
 
-// resendMarks is what resends knows of one replica.
-type resendMarks struct {
-	newest  atomic.Uint64 // the last entry that this replica has stored as leader
-	watched atomic.Bool   // resends watches the group, or is about to
-	nudging atomic.Bool   // a nudge of many is under way
-	nudged  atomic.Int64  // when a follower's question last made one, in Unix nanoseconds
-}
-
-func newResends(n *Node) *resends {
-	return &resends{node: n, wake: make(chan struct{}, 1)}
-}
-
-func (s *resends) join(g *Group) {
-	s.mu.Lock()
-	s.joined = append(s.joined, g)
-	s.mu.Unlock()
-	select {
-	case s.wake <- struct{}{}:
-	default:
-	}
-}
-
-// run ends with ctx.
-func (s *resends) run(ctx context.Context) {
-	watched := make(map[*Group]*stall)
-	timer := time.NewTimer(resendLook)
-	defer timer.Stop()
-	for {
-		if len(watched) == 0 {
-			select {
-			case <-s.wake:
-			case <-ctx.Done():
-				return
-			}
-			timer.Reset(resendLook)
+// insist has a request to the peer sent again until it is answered, or the leader of the term need
+// not send it any more. Then it returns the last error.
+func (t *boundedTransport) insist(peer string, term uint64, err error, send func() error) error {
+	g, pause := t.group, insistFirst
+	for err != nil {
+		back := g.node.detector.back.Next()
+		wait := pause
+		if g.node.detector.reachable(peer) {
+			pause = min(2*pause, insistLast)
+		} else {
+			wait, pause = insistGone, insistFirst
 		}
+		timer := time.NewTimer(wait)
 		select {
 		case <-timer.C:
-			timer.Reset(resendLook)
-		case <-ctx.Done():
-			return
+		case <-back:
+		case <-g.ctx.Done():
 		}
-		s.mu.Lock()
-		for _, g := range s.joined {
-			watched[g] = newStall()
+		timer.Stop()
+		if g.ctx.Err() != nil || !g.owes(t.logs.raft.Load(), peer, term) {
+			return err
 		}
-		s.joined = nil
-		s.mu.Unlock()
-		maps.DeleteFunc(watched, func(g *Group, st *stall) bool { return !g.lookForStall(st) })
+		g.log.Debug("a request to a follower is sent again", "peer", peer, "error", err)
+		err = send()
 	}
+	return nil
 }
 
-// dispatched is called by raft's goroutine when this replica, as leader, has stored entries up to
-// the index: raft sends them next.
-func (g *Group) dispatched(index uint64) {
-	g.resend.newest.Store(index)
-	if g.resend.watched.CompareAndSwap(false, true) {
-		g.node.resends.join(g)
-	}
+// owes reports whether this replica leads in the term, and the peer is to have its entries.
+func (g *Group) owes(r *raft.Raft, peer string, term uint64) bool {
+	return r != nil && r.State() == raft.Leader && r.CurrentTerm() == term && slices.Contains(g.Replicas(), peer)
 }
 
-// allCommitted reports whether no entry of this replica waits for a majority, as far as this
-// replica has a say in it.
-func (g *Group) allCommitted() bool {
-	return g.ctx.Err() != nil || g.raft.State() != raft.Leader || g.raft.CommitIndex() >= g.resend.newest.Load()
-}
+// stateAgain is the pause before a state that did not arrive is sent again.
+const stateAgain = time.Second
 
-// lookForStall nudges raft if it is time to. false: the group need not be watched.
-func (g *Group) lookForStall(st *stall) (watch bool) {
-	if g.allCommitted() {
-		g.resend.watched.Store(false)
-		return !g.allCommitted() && g.resend.watched.CompareAndSwap(false, true) // an entry may have come, and not joined, in between
-	}
-	members := g.Members()
-	reached := 0
-	for _, id := range members {
-		if g.node.detector.reachable(id) {
-			reached++
-		}
-	}
-	now := progress{
-		committed: g.raft.CommitIndex(), newest: g.resend.newest.Load(), reached: reached,
-		hopeless: reached < majority(len(members)) || g.store.Pending() > 0,
-	}
-	if st.look(now) {
-		g.log.Debug("entries wait for a majority; they are sent again", "committed", now.committed, "newest", now.newest)
-		g.nudge(1)
-	}
-	return true
-}
-
-// maxNudges bounds the entries that a follower's question makes; it asks again when it is not
-// enough.
-const maxNudges = 256
-
-// nudge has raft look at all followers now, by a new entry, so many times; once while many times
-// are under way.
-func (g *Group) nudge(times uint64) {
-	if !g.enter() {
+// resendState is called when a state could not be sent. Its stream cannot be read twice, so
+// barriers make raft try again, until the entries that wait at this moment have a majority.
+func (t *boundedTransport) resendState() {
+	g, r := t.group, t.logs.raft.Load()
+	if r == nil || r.State() != raft.Leader || t.stalled.Swap(r.LastIndex()) != 0 || !g.enter() {
 		return
 	}
-	many := times > 1 && g.resend.nudging.CompareAndSwap(false, true)
-	go func() { // ends when raft has taken the last one: each at the latest after applyEnqueue, and the next when a majority has it, or this replica leads no longer
+	go func() { // ends with the commit, the leadership or the group
 		defer g.inflight.Done()
-		if many {
-			defer g.resend.nudging.Store(false)
-		}
-		for ; many && times > 1; times-- {
-			if g.raft.Barrier(applyEnqueue).Error() != nil {
+		for tick := time.Tick(stateAgain); ; {
+			select {
+			case <-tick:
+			case <-g.ctx.Done():
 				return
 			}
+			switch until := t.stalled.Load(); {
+			case r.State() != raft.Leader || r.CommitIndex() >= until:
+				if t.stalled.CompareAndSwap(until, 0) {
+					return
+				}
+			case !g.node.CutOff(g.Members()) && g.store.Pending() == 0: // raft would wait for a late disk
+				r.Barrier(applyEnqueue)
+			}
 		}
-		g.raft.Barrier(applyEnqueue) // nobody waits for what becomes of it
 	}()
 }
 
-// progress is what a look finds at a leader whose newest entry is not committed.
-type progress struct {
-	committed, newest uint64
-	reached           int  // members, this one included
-	hopeless          bool // too few to commit anything, or this replica's own disk is what is late
+// sentSnapshots is the snapshot store as raft sees it.
+type sentSnapshots struct {
+	*snapshotStore
+	sender *boundedTransport
 }
 
-// stall decides when a group that is watched is nudged: at the second look at the same commit
-// index, and then after a second, two, and every four. It starts anew when the commit index moves
-// or a member is back.
-//
-// A nudge that has not become an entry is in raft's queue, since its main goroutine waits (for the
-// disk, most likely), or was refused, since leadership is being handed over. Then the pauses double
-// without end, so that few pile up.
-type stall struct {
-	progress
-	left, pause int // looks until the next nudge, and between it and the one after that
-	nudged      uint64
+// Open implements raft.SnapshotStore.
+func (s sentSnapshots) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
+	meta, state, err := s.snapshotStore.Open(id)
+	if err != nil {
+		s.sender.resendState()
+	}
+	return meta, state, err
 }
 
-func newStall() *stall { return &stall{progress: progress{committed: never}} }
+// remind tells a follower that this replica leads. For a lagging one it also proposes a barrier: a
+// new entry makes raft send each follower all that it misses.
+func (g *Group) remind(follower string, lagging bool) {
+	g.node.notices.remind(g, follower)
+	now, last := time.Now().UnixNano(), g.sender.nudged.Load()
+	if !lagging || now-last < int64(laggingFor) || !g.sender.nudged.CompareAndSwap(last, now) || !g.enter() {
+		return
+	}
+	go func() { // ends when raft has queued it, at the latest after applyEnqueue
+		defer g.inflight.Done()
+		g.raft.Barrier(applyEnqueue)
+	}()
+}
 
-// look reports whether raft is to be nudged.
-func (s *stall) look(now progress) bool {
-	if now.committed != s.committed {
-		*s = stall{progress: now, pause: 2}
-		return false
+// sendRemoval follows a request that a server has accepted. If the server was removed from the
+// group meanwhile, raft sends it nothing more, and reads there would wait for entries. So the
+// request is sent once more, extended up to the entry that removes the server.
+func (t *boundedTransport) sendRemoval(id raft.ServerID, to raft.ServerAddress, sent *raft.AppendEntriesRequest) {
+	members, has := t.group.members.current(), sent.PrevLogEntry+uint64(len(sent.Entries))
+	if members.index <= has || members.index > has+maxAppendEntries || slices.Contains(members.all, string(id)) {
+		return
 	}
-	if now.reached > s.reached {
-		s.left, s.pause = 0, 2
+	req := *sent
+	req.Entries = slices.Clone(sent.Entries)
+	for index := has + 1; index <= members.index; index++ {
+		e := new(raft.Log)
+		if t.logs.GetLog(index, e) != nil {
+			return
+		}
+		req.Entries = append(req.Entries, e)
 	}
-	s.progress = now
-	if s.left > 0 {
-		s.left--
-		return false
+	// Only the leader of a later term replaces entries, so in the same term these are this
+	// leader's.
+	if r := t.logs.raft.Load(); r != nil && r.CurrentTerm() == req.Term {
+		t.Group.AppendEntries(id, to, &req, new(raft.AppendEntriesResponse)) // if it is lost, the server's owner asks (Leave)
 	}
-	if now.hopeless {
-		return false
-	}
-	s.left = s.pause - 1
-	s.pause *= 2
-	if now.newest > s.nudged {
-		s.pause = min(s.pause, resendPause)
-	}
-	s.nudged = now.newest
-	return true
 }

@@ -2,10 +2,12 @@ package raftnode
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"io"
 	"log/slog"
-	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 )
@@ -69,24 +71,6 @@ func mustAnswer(t *testing.T, answer chan error) {
 	}
 }
 
-// pipelines is how many raft sends entries through.
-func (m *member) pipelines() int {
-	return m.said.times("raft: pipelining replication") - m.said.times("raft: aborting pipeline replication")
-}
-
-// awaitPipelines has raft send the next entries through pipelines to everybody, as it does when all is well.
-func (c *testCluster) awaitPipelines(t *testing.T, leader *member) {
-	t.Helper()
-	c.heard(t, leader, leader.mustWrite("x"))
-	eventually(t, "entries go through pipelines", func() bool { return leader.pipelines() == len(c.followers(leader)) })
-}
-
-// idle waits until the member watches no group: nothing runs then.
-func (m *member) idle(t *testing.T) {
-	t.Helper()
-	eventually(t, m.name+" watches nothing", func() bool { return !m.group.resend.watched.Load() })
-}
-
 // One member of three is down, and the connection over which the leader sends its entries to the other one breaks with an entry on it. It is there again at once, and the entry is sent again, though no
 // other one follows.
 func TestAnEntryThatABrokenConnectionLostIsSentAgain(t *testing.T) {
@@ -104,7 +88,6 @@ func TestAnEntryThatABrokenConnectionLostIsSentAgain(t *testing.T) {
 	eventually(t, "the entry is lost", func() bool { return way.swallowed("third") })
 	way.dropEntries(false)
 	mustAnswer(t, answer)
-	leader.idle(t)
 }
 
 // All members are up, and the followers' disks stand still until the leader has given their answers up, as on a storage that hiccups. Both have the entry then, and the leader
@@ -120,19 +103,21 @@ func TestAnEntryThatWasAnsweredLateIsSentAgain(t *testing.T) {
 	leader.said = new(sayings)
 	c.start()
 	c.moveTo(t, leader)
-	c.awaitPipelines(t, leader)
+	c.heard(t, leader, leader.mustWrite("x"))
 	followers := c.followers(leader)
 
 	for _, f := range followers {
 		f.disk.hold()
 	}
 	answer := leader.begin("late")
-	eventually(t, "nobody waits for answers any more", func() bool { return leader.pipelines() == 0 })
+	for _, f := range followers {
+		before := leader.said.times(sentAgain(f))
+		eventually(t, "the answer is given up", func() bool { return leader.said.times(sentAgain(f)) > before })
+	}
 	for _, f := range followers {
 		f.disk.release()
 	}
 	mustAnswer(t, answer)
-	leader.idle(t)
 }
 
 // One member of three is down, and the new leader does not get the answers to its first entries; who has them knows its leader, and so asks nobody. When answers get through, the entries are sent again, and the leader
@@ -168,7 +153,6 @@ func TestALeaderWhoseFirstEntriesWereAnsweredLateServes(t *testing.T) {
 	eventually(t, "the entries are sent again", func() bool { return leader.said.times(sentAgain(voter)) > 1 })
 	mute(false)
 	eventually(t, leader.name+" serves", func() bool { return leader.group.Leadership().Role == Serving })
-	leader.idle(t)
 }
 
 func sentAgain(to *member) string {
@@ -183,7 +167,7 @@ func TestRaftDoesNotWaitForAFollowerThatWasAway(t *testing.T) {
 	leader.said = new(sayings)
 	c.start()
 	c.moveTo(t, leader)
-	c.awaitPipelines(t, leader)
+	c.heard(t, leader, leader.mustWrite("x"))
 	again := sentAgain(away)
 	away.stop()
 	eventually(t, "entries are sent again", func() bool {
@@ -197,7 +181,8 @@ func TestRaftDoesNotWaitForAFollowerThatWasAway(t *testing.T) {
 	}
 }
 
-// Raft sends 64 entries of what it has stored together, and looks again when the next one comes. The last one of 65 waits then, though nothing has failed.
+// Raft sends 64 entries of what it has stored together in one request. The 65th follows, though no
+// entry comes after it.
 func TestTheLastEntryOfABurstIsSent(t *testing.T) {
 	sideBySide(t)
 	c := newCluster(t, 3)
@@ -209,7 +194,7 @@ func TestTheLastEntryOfABurstIsSent(t *testing.T) {
 	leader.said = new(sayings)
 	c.start()
 	c.moveTo(t, leader)
-	c.awaitPipelines(t, leader)
+	c.heard(t, leader, leader.mustWrite("x"))
 
 	for _, m := range c.members {
 		m.disk.hold()
@@ -240,121 +225,95 @@ func TestTheLastEntryOfABurstIsSent(t *testing.T) {
 	}
 }
 
-// While the leader's own disk is what is late, an entry more helps nobody: it would have raft wait for that disk and do nothing else.
-func TestALeaderWhoseDiskIsLateIsNotNudged(t *testing.T) {
-	sideBySide(t)
-	c := newCluster(t, 3)
-	leader := c.members[0]
-	leader.disk, leader.ioTimeout = newDisk(), time.Second
-	t.Cleanup(leader.disk.release)
-	c.start()
-	c.moveTo(t, leader)
-	c.heard(t, leader, leader.mustWrite("x"))
-	leader.idle(t)
-	mute := func(mute bool) {
-		for _, f := range c.followers(leader) {
-			c.link(leader, f).muteAnswers(mute)
-		}
-	}
-	mute(true)
-	leader.disk.hold()
-	g := leader.group
-	answer := leader.begin("y")
-	eventually(t, "the entry is begun", func() bool { return !g.allCommitted() })
-	last := g.raft.LastIndex()
-	st := newStall()
-	for range 9 {
-		if watch := g.lookForStall(st); !watch {
-			t.Fatal("a group whose entry waits is not watched")
-		}
-	}
-	if g.store.Pending() != last || st.nudged != 0 {
-		t.Fatalf("the log ends at %d, entries from %d are not on the disk, and raft was nudged at %d", last, g.store.Pending(), st.nudged)
-	}
-	leader.disk.release()
-	eventually(t, "the entry is on the disk", func() bool { return g.store.Pending() == 0 })
-	g.lookForStall(st)
-	eventually(t, "raft is nudged", func() bool { return g.raft.LastIndex() > last })
-	mute(false)
-	mustAnswer(t, answer)
-}
-
-func TestWhenAStallIsEnded(t *testing.T) {
-	const (
-		hopeless = 1 << iota // at that look
-		taken                // the nudge before has become an entry
-		moved                // so has the commit index
-		back                 // one member more is reached than before
-	)
-	repeat := func(what, n int) (looks []int) { return slices.Repeat([]int{what}, n) }
-	for _, row := range []struct {
-		name  string
-		looks []int
-		want  []int // the looks after which raft is nudged
-	}{
-		{"pauses double up to four seconds", repeat(taken, 34), []int{1, 3, 7, 15, 23, 31}},
-		{"entries are committed", repeat(moved, 10), nil},
-		{"entries are committed late", []int{0, moved, 0, taken | moved, 0, taken, taken}, []int{2, 4, 6}},
-		{"nobody can help, then somebody", append(repeat(hopeless, 5), taken, taken, taken), []int{5, 7}},
-		{"a member is back", []int{0, taken, taken, taken, taken, taken | back, taken, taken}, []int{1, 3, 5, 7}},
-		{"a member is back, and there is no majority yet", []int{hopeless, hopeless | back, hopeless, back}, []int{3}},
-		{"raft takes no entries", repeat(0, 70), []int{1, 3, 7, 15, 31, 63}},
-	} {
-		st, now := newStall(), progress{newest: 100, reached: 1}
-		var got []int
-		for i, look := range row.looks {
-			now.hopeless = look&hopeless != 0
-			if look&taken != 0 {
-				now.newest++
-			}
-			if look&moved != 0 {
-				now.committed++
-			}
-			if look&back != 0 {
-				now.reached++
-			}
-			if st.look(now) {
-				got = append(got, i)
-			}
-		}
-		if !slices.Equal(got, row.want) {
-			t.Errorf("%s: nudged after looks %v, want %v", row.name, got, row.want)
-		}
-	}
-}
-
-// A follower that asks is sent all that it misses, though raft sends only a request's worth for each new entry and nobody writes to the group any more: a replica whose node came back under load, which
-// then ended, took minutes to catch up, half a second for 64 entries.
-func TestAFollowerThatAsksIsSentAllThatItMisses(t *testing.T) {
+// A follower gets all that it misses, in many requests, though no entry follows.
+func TestAFollowerIsSentAllThatItMisses(t *testing.T) {
 	sideBySide(t)
 	c := newCluster(t, 3).start()
-	leader, asks := c.members[0], c.members[1]
+	leader := c.allTake(t, "first")
+	leader.loseNotices() // so the follower asks for nothing
+	f := c.followers(leader)[0]
+	c.link(leader, f).dropEntries(true)
+	var last uint64
+	for range 3 * maxAppendEntries {
+		last = leader.mustWrite("x")
+	}
+	c.link(leader, f).dropEntries(false)
+	eventually(t, "the follower has all", func() bool { return f.group.raft.LastIndex() >= last })
+}
+
+// unsendable is a machine whose state cannot be sent, so many times.
+type unsendable struct {
+	*lines
+	opens bool // and then breaks off
+	times atomic.Int64
+}
+
+func (m *unsendable) OpenSnapshot() (index, term uint64, size int64, rc io.ReadCloser, err error) {
+	index, term, size, rc, err = m.lines.OpenSnapshot()
+	switch {
+	case m.times.Add(-1) < 0:
+	case m.opens:
+		size++
+	default:
+		err = errors.New("too many open files")
+	}
+	return index, term, size, rc, err
+}
+
+// A state does not arrive, and no entry follows. It is sent again when the follower asks, or when
+// an entry needs that follower for its majority.
+func TestAStateThatDidNotArriveIsSentAgain(t *testing.T) {
+	t.Parallel()
+	for name, row := range map[string]struct{ opens, asks bool }{"not opened": {}, "broken off": {opens: true}, "asked for": {asks: true}} {
+		t.Run(name, func(t *testing.T) {
+			sideBySide(t)
+			c := newCluster(t, 3)
+			leader, f, third := c.members[0], c.members[1], c.members[2]
+			state := &unsendable{opens: row.opens}
+			state.times.Store(3)
+			leader.around = func(l *lines) Machine { state.lines = l; return state }
+			c.start()
+			c.moveTo(t, leader)
+			c.heard(t, leader, leader.mustWrite("first"))
+			if !row.asks {
+				leader.loseNotices()
+			}
+			c.link(leader, f).dropEntries(true)
+			leader.mustWrite("under way")
+			eventually(t, "a request is lost", func() bool { return c.link(leader, f).swallowed(testGroup.String()) })
+			for range 5 {
+				leader.mustWrite("cut off")
+			}
+			compact(t, leader, 0)
+			if !row.asks {
+				third.stop()
+			}
+			answer := leader.begin("last")
+			c.link(leader, f).dropEntries(false)
+			mustAnswer(t, answer)
+			eventually(t, "the follower has the state", func() bool { return f.machine.restored() > 0 })
+			eventually(t, "the leader tries no more", func() bool { return leader.group.sender.stalled.Load() == 0 })
+		})
+	}
+}
+
+// A replica is removed while a request to it is under way, as in every busy group. It hears of
+// that, so its reads end.
+func TestAReplicaHearsThatItIsRemoved(t *testing.T) {
+	sideBySide(t)
+	c := newCluster(t, 3)
+	leader, out := c.members[0], c.members[2]
+	out.disk, leader.ioTimeout = newDisk(), patience
+	t.Cleanup(out.disk.release)
+	c.start()
 	c.moveTo(t, leader)
 	c.heard(t, leader, leader.mustWrite("first"))
-	leader.idle(t)
-	last := leader.group.raft.LastIndex()
-	const requests = 20
-	leader.group.resend.nudged.Store(0)
-	leader.group.remind(asks.node.ServerID(), requests*maxAppendEntries)
-	eventually(t, "raft looks at its followers for each request", func() bool { return leader.group.raft.LastIndex() == last+requests+1 })
-	leader.group.remind(asks.node.ServerID(), requests*maxAppendEntries) // a moment ago it was nudged
-	leader.group.resend.nudged.Store(0)
-	leader.group.remind(asks.node.ServerID(), 0)
-	leader.group.remind(asks.node.ServerID(), 1)
-	eventually(t, "raft has the nudge", func() bool { return leader.group.raft.LastIndex() > last+requests+1 })
-	leader.idle(t)
-	if got := leader.group.raft.LastIndex(); got != last+requests+2 {
-		t.Errorf("the log ends at %d, want %d and one entry", got, last+requests+1)
+	out.disk.hold()
+	leader.mustWrite("under way")
+	eventually(t, "the request has arrived", func() bool { return out.node.log.Writing() > 0 })
+	if err := leader.group.carryOut(change{remove, out.node.ServerID()}); err != nil {
+		t.Fatal(err)
 	}
-	last = leader.group.raft.LastIndex()
-	compact(t, leader, 4)
-	first, err := leader.group.store.FirstIndex()
-	if err != nil || first < 2 {
-		t.Fatalf("the log begins at %d, %v", first, err)
-	}
-	for has, want := range map[uint64]uint64{0: 1, first - 2: 1, first - 1: last - first + 1, last: 0, last + 3: 0} { // entries do not help whoever needs the state
-		if got := leader.group.misses(has, last); got != want {
-			t.Errorf("who has entries up to %d of %d to %d misses %d, want %d", has, first, last, got, want)
-		}
-	}
+	out.disk.release()
+	eventually(t, "it knows", func() bool { return !out.group.isMember() })
 }

@@ -150,7 +150,7 @@ func (n *Node) answerWish(ctx context.Context, from string, body []byte) ([]byte
 	now := g.members.current()
 	member, votes := slices.Contains(now.all, from), slices.Contains(now.voters, from)
 	if wish == Join && member {
-		g.remind(from, g.misses(has, g.raft.LastIndex())) // its first request may be lost
+		g.remind(from, has < g.raft.LastIndex()) // its first request may be lost
 	}
 	if !votes && wish != Join {
 		votes = !g.surelyVoteless(ctx, view, now)

@@ -41,13 +41,13 @@ func appendOf(from string, index uint64, data []byte) *raft.AppendEntriesRequest
 	}
 }
 
-// One operation is an append of one entry of 256 bytes in one of 64 groups, pipelined, and its answer.
+// One operation is an append of one entry of 256 bytes in one of 64 groups, and its answer.
 func BenchmarkAppendsOf64Groups(b *testing.B) {
 	const groups = 64
 	var bk book
 	x, y := listen(b, &bk, "n1~a", nil), listen(b, &bk, "n2~b", nil)
 	data := make([]byte, 256)
-	pipes := make([]raft.AppendPipeline, groups)
+	leaders := make([]*Group, groups)
 	for i := range groups {
 		key := fmt.Sprintf("%d-1", i)
 		from, err := x.Group(key)
@@ -59,33 +59,23 @@ func BenchmarkAppendsOf64Groups(b *testing.B) {
 			b.Fatal(err)
 		}
 		answering(b, to)
-		if pipes[i], err = from.AppendEntriesPipeline("n2~b", "n2~b"); err != nil {
-			b.Fatal(err)
-		}
+		leaders[i] = from
 		b.Cleanup(func() { from.Close(); to.Close() })
 	}
 	b.ReportAllocs()
 	before := x.Stats()
 	b.ResetTimer()
 	var wg sync.WaitGroup
-	for i, p := range pipes {
+	for i, from := range leaders {
 		n := b.N / groups
 		if i < b.N%groups {
 			n++
 		}
 		wg.Go(func() {
 			for k := range n {
-				if _, err := p.AppendEntries(appendOf("n1~a", uint64(k+1), data), new(raft.AppendEntriesResponse)); err != nil {
+				if err := from.AppendEntries("n2~b", "n2~b", appendOf("n1~a", uint64(k+1), data), new(raft.AppendEntriesResponse)); err != nil {
 					b.Error(err)
 					return
-				}
-			}
-		})
-		wg.Go(func() {
-			for range n {
-				f := <-p.Consumer()
-				if err := f.Error(); err != nil {
-					b.Error(err)
 				}
 			}
 		})
@@ -94,9 +84,6 @@ func BenchmarkAppendsOf64Groups(b *testing.B) {
 	b.StopTimer()
 	s := x.Stats()
 	b.ReportMetric(float64(s.Frames-before.Frames)/float64(s.Writes-before.Writes), "frames/write")
-	for _, p := range pipes {
-		p.Close()
-	}
 }
 
 // One operation is an append of one entry and its answer in one group, one at a time: the latency of a lone writer.

@@ -22,7 +22,6 @@ type exchange struct {
 	resp     any       // where the answer goes
 	deadline time.Time // zero: the one who waits sees to it
 	pooled   bool
-	future   *appendFuture // whose exchange it is, in a pipeline; nil: nobody's
 
 	// done tells that err and resp are final: by one value when pooled, else by being closed.
 	done chan struct{}
@@ -33,9 +32,7 @@ var exchanges = sync.Pool{New: func() any { return &exchange{pooled: true, done:
 
 func (e *exchange) finish(err error) {
 	e.err = err
-	if e.future != nil {
-		e.future.pipe.finished(e.future)
-	} else if e.pooled {
+	if e.pooled {
 		e.done <- struct{}{}
 	} else {
 		close(e.done)

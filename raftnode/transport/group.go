@@ -5,8 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"maps"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -32,8 +30,8 @@ type Inspect func(req any) (answer any, err error)
 // behind entries, and each is fed to raft one at a time, in order.
 type Group struct {
 	// Acknowledged, unless it is nil, is told that a peer has accepted a request, and which is the
-	// last entry that the request shows the peer to have. It is called in the order of a pipeline's
-	// requests, must not block, and is set before the first request.
+	// last entry that the request shows the peer to have. It must not block, and is set before the
+	// first request.
 	Acknowledged func(peer string, index uint64)
 
 	inspect     Inspect      // nil: nobody does
@@ -45,14 +43,13 @@ type Group struct {
 	votes       *inbox[request]
 	log         *inbox[request]
 	done        chan struct{}  // closed by Close
-	wg          sync.WaitGroup // the inboxes' workers and the pipelines
+	wg          sync.WaitGroup // the inboxes' workers
 
 	transfers    context.Context // of the snapshots under way, in both directions; done: there are none any more
 	endTransfers context.CancelFunc
 
-	mu        sync.Mutex // guards what follows
-	closed    bool
-	pipelines map[*pipeline]bool // open ones
+	mu     sync.Mutex // guards what follows
+	closed bool
 }
 
 var (
@@ -62,7 +59,7 @@ var (
 )
 
 func newGroup(t *Transport, key string) *Group {
-	g := &Group{transport: t, key: key, consumer: make(chan raft.RPC), done: make(chan struct{}), pipelines: make(map[*pipeline]bool)}
+	g := &Group{transport: t, key: key, consumer: make(chan raft.RPC), done: make(chan struct{})}
 	g.transfers, g.endTransfers = context.WithCancel(t.ctx)
 	box := func() *inbox[request] {
 		answer := make(chan raft.RPCResponse, 1)
@@ -170,6 +167,12 @@ func (g *Group) AppendEntries(_ raft.ServerID, to raft.ServerAddress, req *raft.
 			return nil
 		}
 	}
+}
+
+// AppendEntriesPipeline refuses, so raft has one request under way to each follower. Peers may send
+// several: the inbox keeps their order.
+func (g *Group) AppendEntriesPipeline(raft.ServerID, raft.ServerAddress) (raft.AppendPipeline, error) {
+	return nil, raft.ErrPipelineReplicationNotSupported
 }
 
 func (g *Group) acknowledged(peer string, req *raft.AppendEntriesRequest) {
@@ -345,7 +348,6 @@ func (g *Group) Close() error {
 	g.mu.Lock()
 	first := !g.closed
 	g.closed = true
-	open := slices.Collect(maps.Keys(g.pipelines))
 	g.mu.Unlock()
 	if first {
 		t := g.transport
@@ -360,9 +362,6 @@ func (g *Group) Close() error {
 			for _, r := range box.close() {
 				r.reply(nil, ErrClosed)
 			}
-		}
-		for _, p := range open {
-			p.Close()
 		}
 	}
 	g.wg.Wait()

@@ -339,74 +339,55 @@ func (zeroReader) Read(p []byte) (int, error) { clear(p); return len(p), nil }
 
 // A leader may send far more than one message holds: 256 entries of 16 MiB.
 func TestManyLargeEntriesGoAsSeveralRequests(t *testing.T) {
-	for _, how := range []string{"single", "pipeline"} {
-		t.Run(how, func(t *testing.T) {
-			_, _, from, to := pair(t, "1-1", nil)
-			var mu sync.Mutex
-			var got []*raft.Log
-			prev := uint64(10)
-			done := make(chan struct{})
-			var wg sync.WaitGroup
-			wg.Go(func() { // ends with the test
-				for {
-					select {
-					case rpc := <-to.Consumer():
-						m := rpc.Command.(*raft.AppendEntriesRequest)
-						mu.Lock()
-						ok := m.PrevLogEntry == prev && m.PrevLogTerm == 2
-						if ok {
-							got = append(got, m.Entries...)
-							prev = m.Entries[len(m.Entries)-1].Index
-						}
-						rpc.Respond(&raft.AppendEntriesResponse{Success: ok, LastLog: prev}, nil)
-						mu.Unlock()
-					case <-done:
-						return
-					}
+	_, _, from, to := pair(t, "1-1", nil)
+	var mu sync.Mutex
+	var got []*raft.Log
+	prev := uint64(10)
+	done := make(chan struct{})
+	var wg sync.WaitGroup
+	wg.Go(func() { // ends with the test
+		for {
+			select {
+			case rpc := <-to.Consumer():
+				m := rpc.Command.(*raft.AppendEntriesRequest)
+				mu.Lock()
+				ok := m.PrevLogEntry == prev && m.PrevLogTerm == 2
+				if ok {
+					got = append(got, m.Entries...)
+					prev = m.Entries[len(m.Entries)-1].Index
 				}
-			})
-			defer func() { close(done); wg.Wait() }()
-			req := appendOf("n1~a", 11, nil)
-			req.Entries = nil
-			for i := range uint64(12) {
-				size := 3 << 20
-				if i == 5 {
-					size = 16 << 20
-				}
-				data := make([]byte, size)
-				for k := 0; k+8 <= size; k += 8 {
-					binary.LittleEndian.PutUint64(data[k:], uint64(k)^i<<32)
-				}
-				req.Entries = append(req.Entries, &raft.Log{Index: 11 + i, Term: 2, Data: data})
+				rpc.Respond(&raft.AppendEntriesResponse{Success: ok, LastLog: prev}, nil)
+				mu.Unlock()
+			case <-done:
+				return
 			}
-			var resp raft.AppendEntriesResponse
-			if how == "single" {
-				if err := from.AppendEntries("n2~b", "n2~b", req, &resp); err != nil {
-					t.Fatal(err)
-				}
-			} else {
-				p, err := from.AppendEntriesPipeline("n2~b", "n2~b")
-				if err != nil {
-					t.Fatal(err)
-				}
-				defer p.Close()
-				if _, err := p.AppendEntries(req, &resp); err != nil {
-					t.Fatal(err)
-				}
-				f := <-p.Consumer()
-				if err := f.Error(); err != nil || len(f.Request().Entries) != 12 {
-					t.Fatalf("got %v", err)
-				}
-			}
-			if !resp.Success || resp.LastLog != 22 || len(got) != 12 {
-				t.Fatalf("got %+v and %d entries", resp, len(got))
-			}
-			for i, e := range got {
-				if want := req.Entries[i]; e.Index != want.Index || e.Term != want.Term || !bytes.Equal(e.Data, want.Data) {
-					t.Fatalf("entry %d of %d bytes came as entry %d of %d bytes", want.Index, len(want.Data), e.Index, len(e.Data))
-				}
-			}
-		})
+		}
+	})
+	defer func() { close(done); wg.Wait() }()
+	req := appendOf("n1~a", 11, nil)
+	req.Entries = nil
+	for i := range uint64(12) {
+		size := 3 << 20
+		if i == 5 {
+			size = 16 << 20
+		}
+		data := make([]byte, size)
+		for k := 0; k+8 <= size; k += 8 {
+			binary.LittleEndian.PutUint64(data[k:], uint64(k)^i<<32)
+		}
+		req.Entries = append(req.Entries, &raft.Log{Index: 11 + i, Term: 2, Data: data})
+	}
+	var resp raft.AppendEntriesResponse
+	if err := from.AppendEntries("n2~b", "n2~b", req, &resp); err != nil {
+		t.Fatal(err)
+	}
+	if !resp.Success || resp.LastLog != 22 || len(got) != 12 {
+		t.Fatalf("got %+v and %d entries", resp, len(got))
+	}
+	for i, e := range got {
+		if want := req.Entries[i]; e.Index != want.Index || e.Term != want.Term || !bytes.Equal(e.Data, want.Data) {
+			t.Fatalf("entry %d of %d bytes came as entry %d of %d bytes", want.Index, len(want.Data), e.Index, len(e.Data))
+		}
 	}
 }
 

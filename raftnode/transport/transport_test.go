@@ -403,13 +403,8 @@ func TestCloseLeavesNoGoroutine(t *testing.T) {
 	ts := []*Transport{listen(t, &b, "n1~a", nil), listen(t, &b, "n2~b", nil), listen(t, &b, "n3~c", nil)}
 	replicate(t, ts, "1-1", 10)
 	left, hold := openGroup(t, ts[0], "2-1"), openGroup(t, ts[1], "2-1") // not closed by anybody, with something in flight
-	p, err := left.AppendEntriesPipeline("n2~b", "n2~b")
-	if err != nil {
-		t.Fatal(err)
-	}
-	if _, err := p.AppendEntries(appendOf("n1~a", 1, nil), new(raft.AppendEntriesResponse)); err != nil {
-		t.Fatal(err)
-	}
+	go appendOne(left, 1)                                                // ends with the transport
+	eventually(t, "it has arrived", func() bool { return ts[1].Stats().Inbound > 0 })
 	sent := make(chan error, 1)
 	go func() { // ends with the transport
 		sent <- left.InstallSnapshot("n2~b", "n2~b", &raft.InstallSnapshotRequest{RPCHeader: ownHeader(), Size: 1 << 30}, new(raft.InstallSnapshotResponse), zeros(1<<30))
