@@ -71,8 +71,14 @@ func TestAPeerThatSendsWhatNoLeaderSends(t *testing.T) {
 		s.RPCHeader, s.Term, s.LastLogIndex, s.LastLogTerm = mad.header(), term, last+5, term
 		refused(what, mad.trans.InstallSnapshot(raft.ServerID(id), raft.ServerAddress(id), &s, new(raft.InstallSnapshotResponse), bytes.NewReader(make([]byte, s.Size))))
 	}
-	if got := victim.group.raft.LastIndex(); got != last || victim.group.snapshots.current() != nil {
-		t.Errorf("the last entry is %d and was %d; the marker is %v", got, last, victim.group.snapshots.current())
+	for index := last + 1; index <= victim.group.raft.LastIndex(); index++ { // a lagging member may have asked for a barrier
+		var e raft.Log
+		if err := victim.group.store.GetLog(index, &e); err != nil || e.Type != raft.LogBarrier {
+			t.Errorf("entry %d was stored: %+v, %v", index, e, err)
+		}
+	}
+	if m := victim.group.snapshots.current(); m != nil {
+		t.Errorf("a state was stored: %v", m)
 	}
 	c.heard(t, leader, leader.mustWrite("b"))
 }
