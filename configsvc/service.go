@@ -271,12 +271,12 @@ func (s *Service) Catchup(ctx context.Context, o api.ReadOptions) *api.Error {
 	if err != nil {
 		return err
 	}
-	return s.Settled(ctx, info.LastPosition)
+	return s.AwaitConverged(ctx, info.LastPosition)
 }
 
-// Settled returns once this node has opened and closed its stores as the configuration says at the
+// AwaitConverged returns once this node has opened and closed its stores as the configuration says at the
 // position, or later; or ctx's error.
-func (s *Service) Settled(ctx context.Context, position uint64) *api.Error {
+func (s *Service) AwaitConverged(ctx context.Context, position uint64) *api.Error {
 	return s.waitFor(ctx, func() bool { return s.opened >= position })
 }
 

@@ -109,7 +109,7 @@ func (co *configurator) awaitDropped(ctx context.Context, res *configsvc.Result)
 }
 
 func (co *configurator) onConverged(ctx context.Context, q convergedQuestion) error {
-	if err := co.backend.Load().Config.Settled(ctx, q.Position); err != nil { // returned as it is, nil would be an error: it has a type
+	if err := co.backend.Load().Config.AwaitConverged(ctx, q.Position); err != nil { // returned as it is, nil would be an error: it has a type
 		return err
 	}
 	return nil

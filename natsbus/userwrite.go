@@ -1,6 +1,7 @@
 package natsbus
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
@@ -40,7 +41,13 @@ func isUserVerb(verb string) bool {
 func (co *configurator) userWrite(r *request) (*write, *api.Error) {
 	u := &userWrite{configurator: co, verb: r.subject.Verb, name: r.subject.Name, userOrder: userOrder{Request: r.msg.Data, By: r.asker.Name}}
 	w := co.slowWrite(nil, u.carryOut).only(true)
-	w.Payload = func() ([]byte, error) { return json.Marshal(u.userOrder) }
+	w.Payload = func() ([]byte, error) {
+		raw := bytes.TrimSpace(bytes.TrimPrefix(u.Request, []byte("\ufeff"))) // it becomes a JSON value
+		if len(raw) == 0 {
+			raw = []byte("{}")
+		}
+		return json.Marshal(userOrder{Request: raw, By: u.By})
+	}
 	return w, u.decode(r)
 }
 

@@ -150,3 +150,18 @@ func TestAppendsInDoubt(t *testing.T) {
 		}
 	}
 }
+
+// Whatever body a node takes for a change of users, it can forward.
+func TestAChangeOfUsersIsForwarded(t *testing.T) {
+	b := alone(t)
+	for _, body := range []string{"", " \r\n", "\ufeff{}", "{}"} {
+		r, _ := asked(t, b, "es.config.write.user_delete.bob", body)
+		w, refused := b.config.userWrite(r)
+		if refused != nil {
+			t.Fatalf("%q: %v", body, refused)
+		}
+		if raw, err := w.Payload(); err != nil || string(raw) != `{"request":{}}` {
+			t.Errorf("%q is forwarded as %s, %v", body, raw, err)
+		}
+	}
+}

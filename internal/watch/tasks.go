@@ -61,7 +61,6 @@ func (t *Tasks) Idle() bool {
 	return t.open == 0
 }
 
-
 // Drain returns when the tasks that began before the call are done, or with the error of ctx.
 func (t *Tasks) Drain(ctx context.Context) error { return t.Mark()(ctx) }
 

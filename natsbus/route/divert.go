@@ -91,7 +91,8 @@ func (g *gates) fence(ctx context.Context) {
 
 // divert diverts the writes to a store that has no subscription in reach.
 func (g *gates) divert(r *Route) {
-	if g.missing.Load() >= manyMissing {
+	if g.missing.Add(1) > manyMissing {
+		g.missing.Add(-1)
 		g.divertAll(becauseMissing)
 		return
 	}
@@ -99,7 +100,8 @@ func (g *gates) divert(r *Route) {
 	defer r.mu.Unlock()
 	if r.gate.state == open && r.setGateLocked(diverted) == nil {
 		r.gate.missing = true
-		g.missing.Add(1)
+	} else {
+		g.missing.Add(-1)
 	}
 }
 
@@ -134,6 +136,9 @@ func (g *gates) divertMissing() {
 func (g *gates) divertAll(why reason) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
+	if !g.router.serving.Load() {
+		return
+	}
 	if g.all.Load() == 0 {
 		if err := g.router.cfg.Server.Divert(server.AllStores, api.ClassWrite); err != nil {
 			g.router.cfg.Log.Warn("clients' writes do not go by way of this node", "error", err)
@@ -143,11 +148,11 @@ func (g *gates) divertAll(why reason) {
 	g.all.Or(why)
 }
 
-// undivertAll takes a reason back, and removes the mapping with the last one.
+// undivertAll takes reasons back, and removes the mapping with the last one.
 func (g *gates) undivertAll(why reason) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if g.all.Load() != why {
+	if all := g.all.Load(); all == 0 || all&^why != 0 {
 		g.all.And(^why)
 		return
 	}
@@ -156,7 +161,7 @@ func (g *gates) undivertAll(why reason) {
 		inUse := func() bool {
 			return !r.gate.wrote.IsZero() && (time.Since(r.gate.wrote) < busyFor || !r.queue.writes.Idle())
 		}
-		if why != becauseParting && busy < busyAtMost && r.divertIf(inUse) {
+		if why&becauseParting == 0 && busy < busyAtMost && r.divertIf(inUse) {
 			busy++
 		}
 	}

@@ -6,6 +6,7 @@
 //	this node's client ─► gate (diverted)    ─► lane ─┼─► queue ─► the local leader
 //	another node       ─► forwarded          ─► lane ─┘      └───► forwarded to the leader
 //
+//	router.go         makes, finds and forgets routes
 //	state.go          the states of a route, and the pure function that chooses its next step
 //	route.go          carries those steps out
 //	subscription.go   only a leader subscribes, and the last leader until it is relieved
@@ -13,6 +14,8 @@
 //	divert.go         receives diverted writes; diverts those of all stores at once
 //	lane.go           holds requests that have to stay behind others
 //	queue.go          a write waits here while no leader is known
+//	write.go          what a write is, and how it is forwarded
+//	shares.go         how much of a node one store may use
 //	handover.go       moves the subscription to a new leader, and opens gates
 //	owner.go          finds the node that has the subscription
 //	stop.go           what a node needs to stop without a loss

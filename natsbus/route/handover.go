@@ -22,8 +22,8 @@ import (
 //	open      Every node releases what it has held, and says when that is replied to. Writes that
 //	          reach the new subscription meanwhile are later ones, and the leader holds them.
 //
-// A round ends when every node has answered or is gone. Each request is handled once, by the node
-// that it reaches, whatever becomes of the rounds: only the order depends on them.
+// A round ends when every node has answered or is gone, or after roundWait. No request is handled
+// twice, whatever becomes of the rounds.
 
 // Questions between nodes. The texts are part of the wire.
 const (
@@ -51,6 +51,10 @@ type question struct {
 	Term   uint64 `json:"term"`             // in which Leader leads
 	Leader string `json:"leader,omitempty"` // a server id, like From
 	From   string `json:"from,omitempty"`   // the node that claims
+	// Leads lets askOwns be confirmed by a leader that is not the owner yet.
+	Leads bool `json:"leads,omitempty"`
+	// Pass makes askOpen release the gate only. Compat 0.2.0: its leaders divert a flood so.
+	Pass bool `json:"pass,omitempty"`
 }
 
 var errNo = errors.New("no")
@@ -70,7 +74,7 @@ func (rr *Router) answerLeaders() error {
 	return errors.Join(
 		peer.OnConfirm(rr.cfg.Peers, askReplied, repliedWait, rr.onReplied),
 		on(askClaim, rr.Get, errNo, (*Route).onClaim),
-		peer.OnConfirm(rr.cfg.Peers, askOwns, askWait, func(ctx context.Context, s Store) error { return yesIf(rr.Owns(ctx, rr.cfg.Self, s)) }),
+		peer.OnConfirm(rr.cfg.Peers, askOwns, askWait, func(ctx context.Context, q question) error { return yesIf(rr.confirms(ctx, rr.cfg.Self, q)) }),
 		on(askClose, rr.Find, nil, func(r *Route, _ context.Context, q question) error { return r.closeGate(q) }),
 		on(askRelieve, rr.Get, nil, (*Route).onRelieve),
 		on(askOpen, rr.Get, nil, (*Route).onOpen),
@@ -136,7 +140,7 @@ func (r *Route) handOver(ctx context.Context, view raftnode.Leadership, claimant
 	if claimant != "" {
 		nodes = append(nodes, claimant)
 	}
-	if relieves {
+	if relieves = relieves && r.sub.others() > 0; relieves { // the relay may have gone meanwhile
 		nodes = rr.round(append(nodes, rr.nodes(claimant)...), askClose, q)
 	}
 	subscribed := r.leadsIn(view.Term) && r.sub.subscribe()
@@ -200,6 +204,10 @@ func (r *Route) onRelieve(ctx context.Context, q question) error {
 
 // onOpen opens the gate, and returns when the diverted writes are replied to.
 func (r *Route) onOpen(ctx context.Context, q question) error {
+	if q.Pass {
+		defer r.releaseGate()
+		return r.closeGate(q)
+	}
 	// The leader may have heard sooner that the relay is gone. Until this node's server knows it
 	// too, it would send writes there.
 	r.router.catchUp(ctx, q)
@@ -241,23 +249,31 @@ func (r *Route) claim(ctx context.Context) {
 		defer cancel()
 		rr.cfg.Peers.Confirm(ctx, owner, askClaim, question{Store: r.store, From: rr.cfg.Self})
 	default:
-		r.retire(ctx)
+		r.retire(ctx, owner)
 	}
 }
 
 func (r *Route) onClaim(ctx context.Context, q question) error {
 	view, owns := r.owns()
-	if owns {
-		r.handOver(ctx, view, q.From)
+	if !owns || !r.turn.TryLock() { // a hand-over that is under way may open that gate
+		return errNo
 	}
-	return yesIf(owns)
+	r.turn.Unlock()
+	r.handOver(ctx, view, q.From)
+	return nil
 }
 
 // retire opens the gate and unsubscribes without the owner's help, in a quiet moment if there is
 // one. Writes on their way to the subscription would be lost.
 //
 // Compat 0.1.0: its leaders relieve no relay. Compat 0.2.0: its leaders know no claims.
-func (r *Route) retire(ctx context.Context) {
+func (r *Route) retire(ctx context.Context, owner string) {
+	r.mu.Lock()
+	busy := r.gate.closer == owner && time.Since(r.gate.since) < roundWait
+	r.mu.Unlock()
+	if busy {
+		return // the owner is going to open the gate
+	}
 	const quietFor = 250 * time.Millisecond
 	patience, cancel := context.WithTimeout(ctx, roundWait)
 	defer cancel()

@@ -16,28 +16,38 @@ func (r *Route) owns() (raftnode.Leadership, bool) {
 	return r.view, r.subStateLocked() == owner && !r.Dropped()
 }
 
-// Owns reports whether the node leads the store, or a later one of its name, and has the only write
-// subscription. If so, this node's server knows that subscription: the answer came behind it.
-func (rr *Router) Owns(ctx context.Context, node string, store Store) (owns bool) {
+// Owns reports whether the node is the owner of the store, or of a later one of its name. If so,
+// this node's server knows its subscription: the answer came behind it.
+func (rr *Router) Owns(ctx context.Context, node string, store Store) bool {
+	return rr.confirms(ctx, node, question{Store: store})
+}
+
+func (rr *Router) confirms(ctx context.Context, node string, q question) bool {
 	if node != rr.cfg.Self {
 		ctx, cancel := context.WithTimeout(ctx, askWait)
 		defer cancel()
-		return rr.cfg.Peers.Knows(node, askOwns) && rr.cfg.Peers.ConfirmBatched(ctx, node, askOwns, store) == nil
+		return rr.cfg.Peers.Knows(node, askOwns) && rr.cfg.Peers.ConfirmBatched(ctx, node, askOwns, q) == nil
 	}
-	if r := rr.Get(store.Name); r != nil && r.store.Incarnation >= store.Incarnation {
-		_, owns = r.owns()
+	r := rr.Get(q.Name)
+	if r == nil || r.store.Incarnation < q.Incarnation {
+		return false
 	}
-	return owns
+	view, owns := r.owns()
+	return owns || q.Leads && view.Role == raftnode.Serving
 }
 
 // Owner returns the server id of the store's owner, or nothing. It asks the leader that the replica
 // names, and otherwise all nodes.
 func (rr *Router) Owner(ctx context.Context, store Store) string {
-	if !rr.Reaches(store.Name) {
+	return rr.whoConfirms(ctx, question{Store: store})
+}
+
+func (rr *Router) whoConfirms(ctx context.Context, q question) string {
+	if !rr.Reaches(q.Name) {
 		return ""
 	}
 	var candidates []string
-	if r := rr.Get(store.Name); r != nil && r.store == store {
+	if r := rr.Get(q.Name); r != nil && r.store == q.Store {
 		r.mu.Lock()
 		if r.view.Leader != "" {
 			candidates = []string{r.view.Leader}
@@ -50,7 +60,7 @@ func (rr *Router) Owner(ctx context.Context, store Store) string {
 	ctx, found := context.WithCancel(ctx)
 	defer found()
 	return cmp.Or(peer.Each(ctx, candidates, askWait, func(ctx context.Context, node string) error {
-		if !rr.Owns(ctx, node, store) {
+		if !rr.confirms(ctx, node, q) {
 			return errNo
 		}
 		found()
@@ -60,8 +70,8 @@ func (rr *Router) Owner(ctx context.Context, store Store) string {
 
 // seek asks who leads a store that has no replica here.
 func (r *Route) seek(ctx context.Context) {
-	if owner := r.router.Owner(ctx, r.store); owner != "" {
-		r.follow(owner)()
+	if leader := r.router.whoConfirms(ctx, question{Store: r.store, Leads: true}); leader != "" {
+		r.follow(leader)()
 	}
 }
 

@@ -88,7 +88,7 @@ func (q *queue) insert(w *Write) {
 			q.giveUp(w, NoSlot(raftnode.ServerName(rr.cfg.Self), store, used))
 			return
 		}
-		w.slot, w.until = true, time.Now().Add(min(LeaderWait, max(refuseAfter-q.route.leaderless(), 0)))
+		w.slot, w.until = true, time.Now().Add(min(LeaderWait, refuseAfter-q.route.leaderless()))
 	}
 	at, _ := slices.BinarySearchFunc(q.waiting, w.place, func(w *Write, place uint64) int { return cmp.Compare(w.place, place) })
 	q.waiting = slices.Insert(q.waiting, at, w)

@@ -68,6 +68,13 @@ func (r *Route) Replica() Replica {
 	return nil
 }
 
+// has reports whether the replica is the route's, also if lead is just making it so.
+func (r *Route) has(replica Replica) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.Replica() == replica
+}
+
 // Dropped reports whether the store is gone.
 func (r *Route) Dropped() bool { return r.dropped.Load() }
 
@@ -123,7 +130,7 @@ func (r *Route) leader() (raftnode.Leadership, Replica) {
 func (r *Route) leaderless() time.Duration {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.vacant.IsZero() {
+	if r.vacant.IsZero() || r.heard.Leader != "" {
 		return 0
 	}
 	return time.Since(r.vacant)
@@ -177,7 +184,12 @@ func (r *Route) facts() (facts, raftnode.Leadership) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	f.gate, f.sub, f.leads = r.gate.state, r.subStateLocked(), r.view.Role == raftnode.Serving
-	f.lapsed = f.gate == held && (time.Since(r.gate.since) > heldAtMost || rr.cutOff.Load() || !rr.cfg.Peers.Knows(r.gate.closer, askOpen))
+	if f.gate == held {
+		// While a relay is left it may have earlier writes, and the next leader opens the gate behind them.
+		orphaned := !f.elsewhere && f.sub == unsubscribed && !rr.cfg.Peers.Knows(r.gate.closer, askOpen)
+		hopeless := rr.cutOff.Load() || !r.vacant.IsZero() && time.Since(r.vacant) > LeaderWait
+		f.lapsed = orphaned || hopeless || time.Since(r.gate.since) > heldAtMost
+	}
 	return f, r.view
 }
 
@@ -251,7 +263,7 @@ func (r *Route) idle() bool {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return !r.running && r.gate.state == open && !r.sub.exists() && r.queue.writes.Idle()
+	return !r.running && r.gate.state == open && !r.sub.exists() && r.queue.writes.Idle() && r.fetches.Idle()
 }
 
 // drop ends the route of a store that is gone, after lingerFor.

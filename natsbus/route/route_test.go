@@ -334,3 +334,38 @@ func TestWhatIsTriedAgain(t *testing.T) {
 		t.Errorf("a write that is too large to be forwarded: %v", o.Err)
 	}
 }
+
+// The relay may have earlier writes, so gates stay held for the leader after the next.
+func TestTheNewLeaderDiesInAHandOver(t *testing.T) {
+	w := newWorld(t)
+	a, b, c := w.all[0], w.all[1], w.all[2]
+	client := c.connect()
+	w.elect("")
+	client.send()
+	w.must(c.Find(orders.Name).closeGate(question{Store: orders, Term: 2, Leader: "b"}))
+	client.send()
+	b.kill()
+	w.await("the leader is gone", func() bool { return !c.cfg.Peers.Knows("b", askOpen) })
+	if f, _ := c.Find(orders.Name).facts(); f.gate != held || f.lapsed {
+		t.Errorf("the gate lets writes go: %+v", f)
+	}
+	w.elect("a")
+	client.check()
+	w.awaitDirect(a, c)
+}
+
+// The replica of the last leader goes while the next leader has no slot for the hand-over.
+func TestARelayWithoutAReplica(t *testing.T) {
+	w := newWorld(t)
+	a, b := w.all[0], w.all[1]
+	for range movesAtOnce {
+		b.moves <- struct{}{}
+	}
+	w.elect("b")
+	a.Closing(orders.Name, a, false)
+	client := w.all[2].connect()
+	client.send()
+	client.check()
+	<-b.moves
+	w.awaitDirect(w.all...)
+}

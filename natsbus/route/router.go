@@ -136,7 +136,7 @@ func (rr *Router) Lead(store Store, replica Replica, view func() raftnode.Leader
 // Closing is told that a replica is about to be closed. Its route stays, since the store may live
 // on at other nodes.
 func (rr *Router) Closing(store string, replica Replica, dropped bool) {
-	if r := rr.Get(store); r != nil && r.Replica() == replica {
+	if r := rr.Get(store); r != nil && r.has(replica) {
 		if dropped {
 			r.drop()
 		}
@@ -203,6 +203,7 @@ func (rr *Router) sweep(unusedSince time.Time) {
 		if r.idle() {
 			rr.mu.Lock()
 			if r.used.Before(unusedSince) && rr.routes[r.store.Name] == r {
+				r.closed.Store(true)
 				delete(rr.routes, r.store.Name)
 			}
 			rr.mu.Unlock()

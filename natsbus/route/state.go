@@ -14,7 +14,7 @@ type subState int
 
 const (
 	unsubscribed subState = iota
-	owner                 // it leads, and has relieved the others in this term
+	owner                 // it leads, and has completed the hand-over of this term
 	relay                 // it led, and forwards what comes until it is relieved
 	unmarked              // the server has not confirmed the subscription, or has cut the connection
 )
@@ -29,7 +29,7 @@ type facts struct {
 	leads       bool // this node leads, and has applied an entry of its own term
 	elsewhere   bool // another node's write subscription is in reach
 	allDiverted bool // the node diverts the writes to all stores
-	lapsed      bool // the leader that has closed the gate is gone, or has taken too long
+	lapsed      bool // no leader is going to open the held gate in time
 	seeking     bool // writes wait for a leader, and no replica here can name one
 }
 

@@ -73,6 +73,7 @@ func (rr *Router) Stop() {
 	rr.mu.Lock()
 	rr.serving.Store(false)
 	rr.mu.Unlock()
+	rr.gates.undivertAll(becauseCutOff | becauseMissing | becauseParting)
 	for _, r := range rr.list() {
 		rr.remove(r)
 	}

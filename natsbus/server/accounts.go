@@ -24,7 +24,7 @@ const (
 )
 
 // Accounts of users. Each user is alone in one, which imports what the cluster serves and publishes.
-// So nobody hears requests or answers of others, and the server says for each request whose it is.
+// So no user hears requests or answers of others, and the server says for each request whose it is.
 // Names of accounts have no dots, since the server puts them into subjects.
 const (
 	userAccount  = "USER_"         // and the user's name

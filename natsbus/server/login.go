@@ -31,7 +31,7 @@ type login struct {
 
 	server *natsd.Server
 	users  atomic.Pointer[configsvc.Users]
-	// known is closed when the users are known. Before that nobody is let in who could have no right
+	// known is closed when the users are known. Before that no client is let in that could have no right
 	// to be, see Config.Guarded.
 	known  chan struct{}
 	letIn  sync.Once  // closes known
