@@ -8,7 +8,6 @@ import (
 	"io/fs"
 	"maps"
 	"math/rand/v2"
-	"path/filepath"
 	"slices"
 	"sync"
 	"testing"
@@ -334,76 +333,3 @@ func holds(t *testing.T, l *SegmentLog, id GroupID) content {
 }
 
 func same(a, b content) bool { return a.term == b.term && maps.Equal(a.entries, b.entries) }
-
-// The power goes at every single operation on the segments, in turn. What was acknowledged is there afterwards, what was not is there whole or not at all, and
-// the log works on.
-func TestPowerCutAtEveryStep(t *testing.T) {
-	t.Parallel()
-	steps := crashScenario()
-	for _, lossy := range []bool{false, true} {
-		checkpointed, cuts := 0, 0
-		for at := 0; ; at++ {
-			dir := &memFolder{left: at, files: map[string]*memFile{}}
-			cfg := Config{Path: filepath.Join(t.TempDir(), "raft.db"), NodeID: "disk", SegmentSize: segmentHead + 3000, Resting: 2, Segments: dir, OnFatal: func(error) {}}
-			rng := rand.New(rand.NewPCG(uint64(at), 7))
-			acked, torn, after := map[GroupID]content{}, GroupID{}, content{}
-			l, err := OpenSegments(cfg)
-			if err == nil {
-				l.file.failpoint = func() error {
-					if dir.isCut() {
-						return errCut
-					}
-					return nil
-				}
-				acked, torn, after = runCrash(t, l, steps)
-				l.Close()
-			}
-			cut := dir.isCut()
-			if lossy {
-				dir.restart(rng)
-			} else {
-				dir.restart(nil)
-			}
-			l, err = OpenSegments(cfg)
-			if err != nil {
-				t.Fatalf("power cut at operation %d (lossy: %v): it does not open again: %v", at, lossy, err)
-			}
-			for id, want := range acked {
-				got := holds(t, l, id)
-				if !same(got, want) && !(id == torn && same(got, after)) {
-					t.Fatalf("power cut at operation %d (lossy: %v): group %s has %v, wanted %v", at, lossy, id, got, want)
-				}
-			}
-			s, err := l.Open(GroupID{9, 9})
-			if err == nil {
-				err = s.StoreLog(&raft.Log{Index: 1, Data: []byte("works on")})
-			}
-			if err != nil {
-				t.Fatalf("power cut at operation %d: it does not work on: %v", at, err)
-			}
-			if l.Close() != nil {
-				t.Fatal(err)
-			}
-			// And once more, from what the second life has left.
-			if l, err = OpenSegments(cfg); err != nil {
-				t.Fatalf("power cut at operation %d: after the next close: %v", at, err)
-			}
-			for id, want := range acked {
-				if got := holds(t, l, id); !same(got, want) && !(id == torn && same(got, after)) {
-					t.Fatalf("power cut at operation %d, second opening: group %s has %v, wanted %v", at, id, got, want)
-				}
-			}
-			l.Close()
-			if !cut {
-				break
-			}
-			cuts++
-			if dir.files[segmentName(1)] == nil {
-				checkpointed++
-			}
-		}
-		if cuts < 150 || checkpointed < 50 {
-			t.Errorf("%d cuts, %d of them after a segment was checkpointed: the test has seen too little", cuts, checkpointed)
-		}
-	}
-}

@@ -1,0 +1,142 @@
+//go:build !race
+
+package wal
+
+import (
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"slices"
+	"testing"
+
+	"github.com/hashicorp/raft"
+)
+
+// The power goes at every single operation on the segments, in turn. What was acknowledged is there afterwards, what was not is there whole or not at all, and
+// the log works on.
+func TestPowerCutAtEveryStep(t *testing.T) {
+	t.Parallel()
+	steps := crashScenario()
+	for _, lossy := range []bool{false, true} {
+		checkpointed, cuts := 0, 0
+		for at := 0; ; at++ {
+			dir := &memFolder{left: at, files: map[string]*memFile{}}
+			cfg := Config{Path: filepath.Join(t.TempDir(), "raft.db"), NodeID: "disk", SegmentSize: segmentHead + 3000, Resting: 2, Segments: dir, OnFatal: func(error) {}}
+			rng := rand.New(rand.NewPCG(uint64(at), 7))
+			acked, torn, after := map[GroupID]content{}, GroupID{}, content{}
+			l, err := OpenSegments(cfg)
+			if err == nil {
+				l.file.failpoint = func() error {
+					if dir.isCut() {
+						return errCut
+					}
+					return nil
+				}
+				acked, torn, after = runCrash(t, l, steps)
+				l.Close()
+			}
+			cut := dir.isCut()
+			if lossy {
+				dir.restart(rng)
+			} else {
+				dir.restart(nil)
+			}
+			l, err = OpenSegments(cfg)
+			if err != nil {
+				t.Fatalf("power cut at operation %d (lossy: %v): it does not open again: %v", at, lossy, err)
+			}
+			for id, want := range acked {
+				got := holds(t, l, id)
+				if !same(got, want) && !(id == torn && same(got, after)) {
+					t.Fatalf("power cut at operation %d (lossy: %v): group %s has %v, wanted %v", at, lossy, id, got, want)
+				}
+			}
+			s, err := l.Open(GroupID{9, 9})
+			if err == nil {
+				err = s.StoreLog(&raft.Log{Index: 1, Data: []byte("works on")})
+			}
+			if err != nil {
+				t.Fatalf("power cut at operation %d: it does not work on: %v", at, err)
+			}
+			if l.Close() != nil {
+				t.Fatal(err)
+			}
+			// And once more, from what the second life has left.
+			if l, err = OpenSegments(cfg); err != nil {
+				t.Fatalf("power cut at operation %d: after the next close: %v", at, err)
+			}
+			for id, want := range acked {
+				if got := holds(t, l, id); !same(got, want) && !(id == torn && same(got, after)) {
+					t.Fatalf("power cut at operation %d, second opening: group %s has %v, wanted %v", at, id, got, want)
+				}
+			}
+			l.Close()
+			if !cut {
+				break
+			}
+			cuts++
+			if dir.files[segmentName(1)] == nil {
+				checkpointed++
+			}
+		}
+		if cuts < 150 || checkpointed < 50 {
+			t.Errorf("%d cuts, %d of them after a segment was checkpointed: the test has seen too little", cuts, checkpointed)
+		}
+	}
+}
+
+// Every single bit of the written part is flipped, one at a time (every byte, one bit of it). After a clean close nothing may be missing without an error; after a
+// crash the last batch may, since it looks like one that was never finished; TestWhatACrashHides has more.
+func TestFlippedBits(t *testing.T) {
+	t.Parallel()
+	const n = 6
+	for _, clean := range []bool{true, false} {
+		cfg := written(t, n, clean)
+		file := segmentFile(cfg, 1)
+		original, err := os.ReadFile(file)
+		if err != nil {
+			t.Fatal(err)
+		}
+		meta, err := os.ReadFile(cfg.Path)
+		if err != nil {
+			t.Fatal(err)
+		}
+		last := len(original)
+		for last > 0 && original[last-1] == 0 {
+			last--
+		}
+		refused, short := 0, 0
+		for at := 0; at < last; at++ {
+			if at == 64 { // the rest of the head is zeroes that nobody reads
+				at = segmentHead
+			}
+			damaged := slices.Clone(original)
+			damaged[at] ^= 1 << (at % 8)
+			dir := t.TempDir()
+			again := cfg
+			again.Path = filepath.Join(dir, "raft.db")
+			if err := errors.Join(os.WriteFile(segmentFile(again, 1), damaged, 0o600), os.WriteFile(again.Path, meta, 0o600)); err != nil {
+				t.Fatal(err)
+			}
+			what := fmt.Sprintf("bit of byte %d flipped (clean: %v)", at, clean)
+			got, err := survey(t, again, what)
+			switch {
+			case err != nil && (errors.Is(err, ErrCorrupt) || errors.Is(err, ErrWrongNode)):
+				refused++
+			case err != nil && at < 8: // magic and format
+				refused++
+			case err != nil:
+				t.Fatalf("%s: %v", what, err)
+			case clean && got != n, got < n-1:
+				t.Fatalf("%s: %d of %d entries are there, without an error", what, got, n)
+			case got == n-1:
+				short++
+			}
+		}
+		if refused < 100 || !clean && short < 20 {
+			t.Errorf("clean: %v: %d refused, %d short: the test has seen too little", clean, refused, short)
+		}
+	}
+}
