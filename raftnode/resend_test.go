@@ -85,7 +85,7 @@ func TestAnEntryThatABrokenConnectionLostIsSentAgain(t *testing.T) {
 	way := c.link(leader, other)
 	way.dropEntries(true)
 	answer := leader.begin("third")
-	eventually(t, "the entry is lost", func() bool { return way.swallowed("third") })
+	eventually(t, "the entry is lost", way.swallowed)
 	way.dropEntries(false)
 	mustAnswer(t, answer)
 }
@@ -280,7 +280,7 @@ func TestAStateThatDidNotArriveIsSentAgain(t *testing.T) {
 			}
 			c.link(leader, f).dropEntries(true)
 			leader.mustWrite("under way")
-			eventually(t, "a request is lost", func() bool { return c.link(leader, f).swallowed(testGroup.String()) })
+			eventually(t, "a request is lost", c.link(leader, f).swallowed)
 			for range 5 {
 				leader.mustWrite("cut off")
 			}
