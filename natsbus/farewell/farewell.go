@@ -21,7 +21,7 @@ const (
 	drainAtMost = 2 * time.Second         // for their writes to be done
 	returnWait  = 2500 * time.Millisecond // for a client to listen at another node
 	fetchWait   = 250 * time.Millisecond  // the same for a fetch, which the client repeats without harm
-	askWait     = 500 * time.Millisecond  // for the server, and for a fetch in a user's name
+	askWait     = 500 * time.Millisecond  // for a fetch in a user's name
 	pollEvery   = time.Millisecond
 )
 

@@ -28,7 +28,7 @@ func (f *Farewell) Renew(c *natsd.ConnInfo) {
 	waiting, runs := f.renewals[c.Account]
 	f.renewals[c.Account] = append(waiting, c)
 	if !runs {
-		f.work.Go(func() { f.renewAll(c.Account) }) // ends when none waits, or the bus closes
+		f.work.Go(func() { f.renewAll(c.Account) }) // ends when none waits, or the node stops
 	}
 }
 
@@ -52,7 +52,7 @@ func (f *Farewell) renew(account string, conns []*natsd.ConnInfo) {
 	held, release := context.WithCancel(f.ctx)
 	defer release()
 	u, err := f.holdInTurn(account, func(u *userConn, m *nats.Msg) {
-		if conns := ending.Load(); conns != nil && f.isMissed(*conns, u, m.Subject) {
+		if conns := ending.Load(); conns != nil && listens(*conns, m.Subject) {
 			f.work.Go(func() { // ends after returnWait at the latest
 				<-held.Done()
 				f.sendLate(&way{u, m.Subject}, m)
@@ -72,9 +72,7 @@ func (f *Farewell) renew(account string, conns []*natsd.ConnInfo) {
 		return
 	}
 	if u != nil {
-		ctx, cancel := context.WithTimeout(f.ctx, askWait)
-		defer cancel()
-		if _, late := f.noteWays(ctx, map[string]*userConn{account: u}); late != nil {
+		if _, late := f.noteWays(f.ctx, map[string]*userConn{account: u}); late != nil {
 			defer late.Unsubscribe()
 		}
 	}
@@ -82,12 +80,12 @@ func (f *Farewell) renew(account string, conns []*natsd.ConnInfo) {
 	watch.Pause(f.serving, returnWait)
 }
 
-// isMissed reports whether an answer came when the connection was ending on which its asker listens,
-// and no other connection has heard it.
-func (f *Farewell) isMissed(conns []*natsd.ConnInfo, u *userConn, inbox string) bool {
+
+// listens reports whether one of the connections was subscribed to the inbox. Whether it has still
+// received a reply cannot be told, so a reply of that moment may come twice rather than never.
+func listens(conns []*natsd.ConnInfo, inbox string) bool {
 	return slices.ContainsFunc(conns, func(c *natsd.ConnInfo) bool {
-		listens := slices.ContainsFunc(c.Subs, func(to string) bool { return natsd.SubjectMatchesFilter(inbox, to) })
-		return listens && (f.server.IsOpen(c) || u.Interest(inbox) < 2)
+		return slices.ContainsFunc(c.Subs, func(to string) bool { return natsd.SubjectMatchesFilter(inbox, to) })
 	})
 }
 

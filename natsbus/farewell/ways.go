@@ -111,6 +111,11 @@ func (f *Farewell) noteWays(ctx context.Context, held map[string]*userConn) (way
 			f.log.Warn("answers of other nodes to users can be lost", "error", err)
 		}
 	}
+	for reply, to := range ways {
+		if to.Interest(to.inbox) < 2 { // the client may be back just after the server has forgotten the way
+			away[reply] = to
+		}
+	}
 	for _, u := range held {
 		for _, sub := range u.held {
 			sub.Drain()
