@@ -16,7 +16,7 @@ const (
 	headroom                  = 64 << 20
 	leastPercent, mostPercent = 100, 1600
 
-	quietAfter  = 20 * time.Second // without a collection; then unused memory goes back to the system
+	quietFor    = 10 * time.Second // with few allocations; then unused memory goes back to the system
 	worthGiving = 16 << 20         // bytes
 )
 
@@ -25,29 +25,34 @@ var tuneGC = sync.OnceFunc(func() {
 	if os.Getenv("GOGC") != "" {
 		return
 	}
-	quiet := time.NewTicker(quietAfter)
 	debug.SetGCPercent(mostPercent)
-	retuneGC(mostPercent, quiet)
+	retuneGC(mostPercent)
 	go func() { // ends with the process
-		for range quiet.C {
-			if unusedBytes() >= worthGiving {
+		allocated := int64(0)
+		for range time.Tick(quietFor) {
+			before := allocated
+			if allocated = bytesOf("/gc/heap/allocs"); givesBack(allocated-before, scannedBytes(), unusedBytes()) {
 				debug.FreeOSMemory()
 			}
 		}
 	}()
 })
 
-// retuneGC sets the percentage and restarts quiet after every collection. A timer would be too late
+// retuneGC sets the percentage after every collection. A timer would be too late
 // for a heap that grows fast.
-func retuneGC(percent int, quiet *time.Ticker) {
+func retuneGC(percent int) {
 	runtime.AddCleanup(new(*byte), func(percent int) { // the next collection frees the object
-		quiet.Reset(quietAfter)
 		if next := gcPercent(scannedBytes()); max(next-percent, percent-next) > percent/8 {
 			debug.SetGCPercent(next) // stops the world for a moment
 			percent = next
 		}
-		retuneGC(percent, quiet)
+		retuneGC(percent)
 	}, percent)
+}
+
+// givesBack reports whether a collection is worth its time. A node that works needs the memory again.
+func givesBack(allocated, lives, unused int64) bool {
+	return allocated < max(4<<20, lives/32) && unused >= worthGiving
 }
 
 // gcPercent lets headroom gather on top of what lives, or as much as lives where that is more.

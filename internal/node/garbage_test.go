@@ -25,7 +25,7 @@ func TestGCPercent(t *testing.T) {
 func TestGCPercentFollows(t *testing.T) {
 	before := debug.SetGCPercent(mostPercent)
 	defer debug.SetGCPercent(before)
-	retuneGC(mostPercent, time.NewTicker(quietAfter))
+	retuneGC(mostPercent)
 	kept := make([]byte, 2*headroom)
 	deadline := time.Now().Add(20 * time.Second)
 	for {
@@ -52,5 +52,19 @@ func TestUnusedBytes(t *testing.T) {
 	debug.FreeOSMemory()
 	if after := unusedBytes(); before < worthGiving || after >= worthGiving {
 		t.Errorf("%d bytes are unused, and %d once they are given back", before, after)
+	}
+}
+
+func TestMemoryIsGivenBackWhenTheProcessIsQuiet(t *testing.T) {
+	for _, row := range []struct {
+		allocated, lives, unused int64 // MiB
+		want                     bool
+	}{{1, 10, 50, true}, {1, 10, 5, false}, {8, 10, 50, false}, {8, 1000, 500, true}, {100, 1000, 500, false}} {
+		if got := givesBack(row.allocated<<20, row.lives<<20, row.unused<<20); got != row.want {
+			t.Errorf("%+v: %v", row, got)
+		}
+	}
+	if bytesOf("/gc/heap/allocs") == 0 {
+		t.Error("the runtime does not say what was allocated")
 	}
 }
