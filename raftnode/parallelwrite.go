@@ -83,6 +83,9 @@ func (l *parallelLog) GetLog(index uint64, out *raft.Log) error {
 	if err == nil && out.Type == raft.LogConfiguration && l.raft.Load() == nil { // raft reads the log before it runs
 		l.group.members.found(out.Index, raft.DecodeConfiguration(out.Data))
 	}
+	if err != nil && !errors.Is(err, raft.ErrLogNotFound) && l.leads() {
+		l.group.sender.resendState()
+	}
 	if !errors.Is(err, wal.ErrCorrupt) {
 		return err
 	}

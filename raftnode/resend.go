@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/quorate/quorate/internal/watch"
 )
 
 // raft 1.8.0 sends to a follower until that follower has all entries, or something fails
@@ -59,11 +61,11 @@ func (g *Group) owes(r *raft.Raft, peer string, term uint64) bool {
 	return r != nil && r.State() == raft.Leader && r.CurrentTerm() == term && slices.Contains(g.Replicas(), peer)
 }
 
-// stateAgain is the pause before a state that did not arrive is sent again.
+// stateAgain is the pause before a state that did not arrive is sent again. It doubles twice.
 const stateAgain = time.Second
 
-// resendState is called when a state could not be sent. Its stream cannot be read twice, so
-// barriers make raft try again, until the entries that wait at this moment have a majority.
+// resendState is called when a state could not be sent, or an entry not be read. Barriers then
+// make raft try again, until the entries that wait at this moment have a majority.
 func (t *boundedTransport) resendState() {
 	g, r := t.group, t.logs.raft.Load()
 	if r == nil || r.State() != raft.Leader || t.stalled.Swap(r.LastIndex()) != 0 || !g.enter() {
@@ -71,23 +73,21 @@ func (t *boundedTransport) resendState() {
 	}
 	go func() { // ends with the commit, the leadership or the group
 		defer g.inflight.Done()
-		for tick := time.Tick(stateAgain); ; {
-			select {
-			case <-tick:
-			case <-g.ctx.Done():
-				return
-			}
+		for pause := stateAgain; watch.Pause(g.ctx, pause) == nil; pause = min(2*pause, 4*stateAgain) {
 			switch until := t.stalled.Load(); {
 			case r.State() != raft.Leader || r.CommitIndex() >= until:
 				if t.stalled.CompareAndSwap(until, 0) {
 					return
 				}
-			case !g.node.CutOff(g.Members()) && g.store.Pending() == 0: // raft would wait for a late disk
+			case g.mayNudge():
 				r.Barrier(applyEnqueue)
 			}
 		}
 	}()
 }
+
+// mayNudge reports whether a barrier can help. With a late disk raft would wait for it, and votes too.
+func (g *Group) mayNudge() bool { return !g.node.CutOff(g.Members()) && g.store.Pending() == 0 }
 
 // sentSnapshots is the snapshot store as raft sees it.
 type sentSnapshots struct {

@@ -10,6 +10,10 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/quorate/quorate/raftnode/wal"
 )
 
 // sayings counts what a member logs.
@@ -316,4 +320,42 @@ func TestAReplicaHearsThatItIsRemoved(t *testing.T) {
 	}
 	out.disk.release()
 	eventually(t, "it knows", func() bool { return !out.group.isMember() })
+}
+
+// failingReads is a log whose disk returns an error for every read.
+type failingReads struct{ wal.Store }
+
+func (failingReads) GetLog(uint64, *raft.Log) error { return errors.New("input/output error") }
+
+// raft stops sending when it cannot read an entry. It is made to try again, unless its disk is late.
+func TestAnEntryThatCouldNotBeReadIsSentAgain(t *testing.T) {
+	sideBySide(t)
+	c := newCluster(t, 3)
+	leader := c.members[0]
+	leader.disk = newDisk()
+	t.Cleanup(leader.disk.release)
+	c.start()
+	c.moveTo(t, leader)
+	c.heard(t, leader, leader.mustWrite("first"))
+	g := leader.group
+	drop := func(drop bool) {
+		for _, f := range c.followers(leader) {
+			c.link(leader, f).dropEntries(drop)
+		}
+	}
+	drop(true)
+	before := g.raft.LastIndex()
+	leader.disk.hold()
+	answer := leader.begin("second")
+	eventually(t, "the entry is begun", func() bool { return g.store.Pending() != 0 && g.raft.LastIndex() > before })
+	if g.mayNudge() {
+		t.Error("a barrier may be proposed while the disk is late")
+	}
+	leader.disk.release()
+	last, logs := g.raft.LastIndex(), &parallelLog{Store: failingReads{}, group: g}
+	logs.raft.Store(g.raft)
+	logs.GetLog(last, new(raft.Log))
+	eventually(t, "raft is made to send again", func() bool { return g.raft.LastIndex() > last })
+	drop(false)
+	mustAnswer(t, answer)
 }
