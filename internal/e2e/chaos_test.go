@@ -84,7 +84,7 @@ var faults = []fault{
 		n.Kill()
 		old := n.Data + "-old"
 		copyDisk(x.t, n.Data, old)
-		n.Start()
+		startRemembered(x.t, x.c, n)
 		return func() {
 			n.Kill()
 			n.Wipe()

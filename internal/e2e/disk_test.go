@@ -172,6 +172,7 @@ func waitMended(t *testing.T, n *testcluster.Node, times int, when string) {
 		}
 		return err
 	})
+	held(t, n) // the copy is opened a moment after the damage is no longer listed
 }
 
 // TestDamageMetWhileApplying: a replica that meets a flipped bit while it applies an entry is set aside and copied anew; its node's other stores and the

@@ -2,12 +2,15 @@ package e2e
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/client"
@@ -19,6 +22,32 @@ func copyDisk(t *testing.T, from, to string) {
 	testcluster.Eventually(t, "the disk is copied", func() error { // a running node renames files
 		return errors.Join(os.RemoveAll(to), os.CopyFS(to, os.DirFS(from)))
 	})
+}
+
+// startRemembered starts the node, and waits until the others have noted this start on their disks.
+// From then on they know an earlier copy of its disk to be old.
+func startRemembered(t *testing.T, c *testcluster.Cluster, n *testcluster.Node) {
+	t.Helper()
+	began := time.Now().UnixNano()
+	n.Start()
+	for _, other := range c.Nodes {
+		if other == n {
+			continue
+		}
+		testcluster.Eventually(t, other.Name+" remembers the start of "+n.Name, func() error {
+			var peers map[string]struct{ Process int64 }
+			raw, err := os.ReadFile(filepath.Join(other.Data, "peers.json"))
+			if err := errors.Join(err, json.Unmarshal(raw, &peers)); err != nil {
+				return err
+			}
+			for id, peer := range peers {
+				if strings.HasPrefix(id, n.Name+"~") && peer.Process > began {
+					return nil
+				}
+			}
+			return fmt.Errorf("it has %s", raw)
+		})
+	}
 }
 
 // says waits until the node's health says all that.
@@ -60,7 +89,7 @@ func TestADiskPutBackInTime(t *testing.T) {
 	n3.Stop()
 	old := t.TempDir() + "/old"
 	copyDisk(t, n3.Data, old)
-	n3.Start()
+	startRemembered(t, c, n3)
 	c.WaitReady()
 	n2.Stop()
 	write(3)

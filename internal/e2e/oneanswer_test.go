@@ -3,6 +3,7 @@ package e2e
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"net"
 	"strings"
@@ -184,18 +185,21 @@ func TestALeaderThatOnlyRaftReaches(t *testing.T) {
 		t.Fatal(err)
 	}
 	nc := other.Connect()
+	echo := "echo" // has a responder for as long as the route is there
+	at := c.Node(leader).Connect()
+	if _, err := at.Subscribe(echo, func(m *nats.Msg) { m.Respond(nil) }); err != nil {
+		t.Fatal(err)
+	}
+	ping := func() error {
+		_, err := nc.Request(echo, nil, time.Second)
+		return err
+	}
+	testcluster.Eventually(t, "the route carries requests", ping)
 	hostOf(nw, c, leader).Close(port)
+	// Until the route is cut, a request may be lost in it.
 	testcluster.Eventually(t, "the route is lost", func() error {
-		m, err := nc.Request("es.orders.write.append.a", []byte(`{"events":[{"type":"A"}]}`), requestTimeout)
-		if err != nil { // the request was on its way through the route
-			return err
-		}
-		var reply api.AppendResponse
-		if err := json.Unmarshal(m.Data, &reply); err != nil {
-			return err
-		}
-		if reply.Error == nil {
-			return fmt.Errorf("it is still taken: %s", m.Data)
+		if err := ping(); !errors.Is(err, nats.ErrNoResponders) {
+			return fmt.Errorf("a request through it ends with %v", err)
 		}
 		return nil
 	})
@@ -204,7 +208,7 @@ func TestALeaderThatOnlyRaftReaches(t *testing.T) {
 			t.Error("an append reached the leader")
 		}
 	}
-	m, err := nc.Request("es.cluster.write.transfer.orders", fmt.Appendf(nil, `{"to":%q}`, leader), 2*requestTimeout) // it is tried for ten seconds
+	m, err := nc.Request("es.cluster.write.transfer.orders", fmt.Appendf(nil, `{"to":%q}`, leader), testcluster.Patience) // it is tried for ten seconds
 	if err != nil {
 		t.Fatal(err)
 	}
