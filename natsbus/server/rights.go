@@ -158,7 +158,10 @@ func (l *login) setUsers(next *configsvc.Users) {
 			}
 		case isUser:
 			before, now := old.Named(name), next.Named(name)
-			if before == nil || now == nil || !retainsRights(before, now) {
+			if before == nil && now != nil { // it has logged in since the swap above
+				continue
+			}
+			if now == nil || !retainsRights(before, now) {
 				l.server.DisconnectClientByID(c.Cid) // who is still a user comes back at once
 				continue
 			}
