@@ -32,9 +32,11 @@ func startAs(t *testing.T, serverID string) *Bus {
 }
 
 // nothing is a cluster without other members, and without records.
-type nothing struct{}
+type nothing struct{ self string }
 
-func (nothing) Nodes() (_, _ []api.NodeInfo)              { return }
+func (n nothing) Nodes() (_, _ []api.NodeInfo) {
+	return []api.NodeInfo{{ServerID: n.self, Up: true}}, nil
+}
 func (nothing) Silent() []string                          { return nil }
 func (nothing) Record(string) (_ api.StoreRecord, _ bool) { return }
 func (nothing) Records() []api.StoreRecord                { return nil }
@@ -81,7 +83,7 @@ func lone(t *testing.T) (b *Bus, m *stores.Manager, open func(name string, id ui
 	m = stores.NewManager(stores.Config{Node: node, Dir: dir, OnLeadership: b.OnLeadership, OnClosing: b.OnClosing, OnFatal: func(err error) { t.Error(err) }})
 	t.Cleanup(func() { m.Close(); m.CloseConfig() })
 	b.node.backend.Store(&Backend{Stores: m})
-	if err := b.node.routes.Serve(nothing{}, nothing{}); err != nil {
+	if err := b.node.routes.Serve(nothing{identity.ServerID()}, nothing{}); err != nil {
 		t.Fatal(err)
 	}
 	return b, m, func(name string, id uint64) *stores.Store {

@@ -165,6 +165,9 @@ func (r *request) conclude(w *write, o route.Outcome) {
 		}
 		r.reply(r.results.Response(), nil)
 	case o.Remote != nil:
+		if r.subject.Verb == "subscription.fetch" {
+			r.at.farewell.Fetched(r.msg, o.Remote.Data)
+		}
 		r.send(o.Remote.Data, o.Remote.Header, o.Err)
 	default:
 		r.reply(o.Value, o.Err)

@@ -1,6 +1,7 @@
 package natsbus
 
 import (
+	"bytes"
 	"errors"
 	"strings"
 	"testing"
@@ -163,5 +164,27 @@ func TestAChangeOfUsersIsForwarded(t *testing.T) {
 		if raw, err := w.Payload(); err != nil || string(raw) != `{"request":{}}` {
 			t.Errorf("%q is forwarded as %s, %v", body, raw, err)
 		}
+	}
+}
+
+// The events of a forwarded fetch are given back when its client has gone.
+func TestForwardedFetchOfWhoHasGone(t *testing.T) {
+	b, _, open := lone(t)
+	open("orders", 1)
+	request := func(verb, payload string) *nats.Msg {
+		t.Helper()
+		m, err := b.Server.Clients.Request("es.orders.write."+verb+".w", []byte(payload), time.Minute)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return m
+	}
+	request("subscription.create", ``)
+	request("append", `{"events":[{"type":"T"}]}`)
+	r, _ := asked(t, b, "es.orders.write.subscription.fetch.w", "")
+	r.msg.Reply = nats.NewInbox() // without a subscriber
+	r.conclude(&write{}, route.Outcome{Remote: request("subscription.fetch", `{"wait_ms":20000}`)})
+	if got := request("subscription.fetch", `{"wait_ms":20000}`).Data; !bytes.Contains(got, []byte(`"attempt":1`)) {
+		t.Errorf("the next consumer gets %s", got)
 	}
 }

@@ -4,6 +4,8 @@ import (
 	"context"
 	"encoding/json"
 
+	"github.com/nats-io/nats.go"
+
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/natsbus/form"
 )
@@ -23,6 +25,14 @@ type fetched struct {
 func isFetched(answer []byte) bool {
 	var head api.Reply
 	return json.Unmarshal(answer, &head) == nil && head.Type == api.TypeSubscriptionFetch
+}
+
+// Fetched is shown the reply to a fetch that this node has forwarded. The leader could not see whether
+// the client is still there, so the events are given back if it is not.
+func (f *Farewell) Fetched(request *nats.Msg, reply []byte) {
+	if request.Reply != "" && !f.holding.Load() && f.server.Clients.Interest(request.Reply) == 0 {
+		f.work.Go(func() { f.giveBack(reply) }) // ends after returnWait at the latest
+	}
 }
 
 // giveBack gives the events back that the answer to a fetch has, when no client can have received it.

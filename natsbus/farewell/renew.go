@@ -80,7 +80,6 @@ func (f *Farewell) renew(account string, conns []*natsd.ConnInfo) {
 	watch.Pause(f.serving, returnWait)
 }
 
-
 // listens reports whether one of the connections was subscribed to the inbox. Whether it has still
 // received a reply cannot be told, so a reply of that moment may come twice rather than never.
 func listens(conns []*natsd.ConnInfo, inbox string) bool {

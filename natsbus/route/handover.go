@@ -255,12 +255,15 @@ func (r *Route) claim(ctx context.Context) {
 
 func (r *Route) onClaim(ctx context.Context, q question) error {
 	view, owns := r.owns()
-	if !owns || !r.turn.TryLock() { // a hand-over that is under way may open that gate
+	if r.turn.TryLock() {
+		r.turn.Unlock()
+	} else if r.sub.others() > 0 { // the rounds that are under way have closed that gate, and open it
 		return errNo
 	}
-	r.turn.Unlock()
-	r.handOver(ctx, view, q.From)
-	return nil
+	if owns {
+		r.handOver(ctx, view, q.From)
+	}
+	return yesIf(owns)
 }
 
 // retire opens the gate and unsubscribes without the owner's help, in a quiet moment if there is

@@ -75,16 +75,19 @@ func (r *Route) seek(ctx context.Context) {
 	}
 }
 
-// AwaitOwner returns the store's owner once writes of this node's clients reach it, and no
-// subscription here is in their way.
+// AwaitOwner returns the store's owner once writes of this node's clients go straight to it, or
+// are diverted with those of all stores.
 func (rr *Router) AwaitOwner(ctx context.Context, store Store) (owner string, err error) {
 	for {
 		var changed <-chan struct{}
 		r := rr.Find(store.Name) // closes the route that lingers for an earlier store of the name
 		if r != nil && r.store.Incarnation >= store.Incarnation {
 			changed = r.changed.Next()
-			if owner = rr.Owner(ctx, store); owner == rr.cfg.Self || owner != "" && !r.sub.exists() {
-				return owner, nil
+			if owner = rr.Owner(ctx, store); owner != "" {
+				if f, _ := r.facts(); next(f) != claim {
+					return owner, nil
+				}
+				r.claim(ctx) // without the route's pause
 			}
 		}
 		select {

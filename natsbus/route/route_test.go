@@ -369,3 +369,14 @@ func TestARelayWithoutAReplica(t *testing.T) {
 	<-b.moves
 	w.awaitDirect(w.all...)
 }
+
+// A store that is said to serve is written to directly: a forwarded fetch would not wait as long.
+func TestAwaitOwnerOpensTheGate(t *testing.T) {
+	c := newWorld(t).all[2]
+	r := c.Find(orders.Name)
+	r.divertIf(func() bool { return true })
+	leader, err := c.AwaitOwner(t.Context(), orders)
+	if f, _ := r.facts(); err != nil || leader != "a" || f.gate != open {
+		t.Errorf("led by %q, %v, %+v", leader, err, f)
+	}
+}
