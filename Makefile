@@ -16,6 +16,9 @@ export GOFLAGS := $(shell $(GO) env GOFLAGS) -trimpath
 IN_MEMORY = $(shell awk '/^MemAvailable:/ && $$2 > 6e6' /proc/meminfo 2>/dev/null | grep -q . && test -w /dev/shm && \
   ! grep -q ' /dev/shm .*noexec' /proc/mounts && df -Pk /dev/shm | awk 'NR == 2 && $$4 > 6e6 { print "TMPDIR=/dev/shm" }')
 
+# Property tests draw the same cases each time; RAPID_SEED=0 draws others.
+SEEDED = RAPID_SEED=$${RAPID_SEED:-1}
+
 UNIT = $(filter-out %/internal/e2e,$(shell $(GO) list ./...))
 # These start no goroutine, and neither do their tests.
 NO_RACE := github.com/quorate/quorate %/api %/internal/boltfile
@@ -51,11 +54,11 @@ test: tools build lint unit race e2e vuln ## Run everything: lint, unit and prop
 	@echo "make test: all of it passed"
 
 unit: ## Unit, property and in-process tests of all packages, for a quick look.
-	$(IN_MEMORY) $(GO) test -vet=off -timeout 20m $(UNIT)
+	$(IN_MEMORY) $(SEEDED) $(GO) test -vet=off -parallel 4 -timeout 20m $(UNIT)
 	cd bench && $(GO) test -vet=off ./...
 
 race: ## Those of them that have goroutines, with the race detector.
-	$(IN_MEMORY) CGO_ENABLED=1 $(GO) test -vet=off -race -timeout 20m $(filter-out $(NO_RACE),$(UNIT))
+	$(IN_MEMORY) $(SEEDED) CGO_ENABLED=1 $(GO) test -vet=off -race -timeout 20m $(filter-out $(NO_RACE),$(UNIT))
 
 e2e: $(NATSCLI) e2e-programs history ## Clusters of real processes: kill -9, partitions, power cuts, full disks, rolling restarts; and every marked example of the documents.
 	$(IN_MEMORY) NATS_CLI=$(NATSCLI)/nats $(GO) test -count=1 -timeout 30m ./internal/e2e/

@@ -203,6 +203,10 @@ func TestALeaderThatOnlyRaftReaches(t *testing.T) {
 		}
 		return nil
 	})
+	testcluster.Eventually(t, "the node has noticed", func() error {
+		_, err := nc.Request("es.orders.write.append.a", []byte(`no append`), time.Second)
+		return err
+	})
 	for range 3 {
 		if _, refused := request[api.AppendResponse](t, nc, "es.orders.write.append.a", `{"events":[{"type":"A"}]}`); refused == nil {
 			t.Error("an append reached the leader")
