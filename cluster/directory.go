@@ -215,7 +215,13 @@ func (d *Directory) Close() {
 func (d *Directory) run(ctx context.Context, heard <-chan struct{}) {
 	defer close(d.done)
 	first := time.Now().Add(helloFirst)
+	joined := d.past.joined // others remember this start from the first hello after that
 	for {
+		select {
+		case <-joined:
+			joined = nil
+		default:
+		}
 		d.decide()
 		d.send(d.hello())
 		d.age()
@@ -225,19 +231,21 @@ func (d *Directory) run(ctx context.Context, heard <-chan struct{}) {
 		if time.Now().Before(first) {
 			pace = helloForming
 		}
-		if !d.waitHello(ctx, heard, pace) {
+		if !d.waitHello(ctx, heard, joined, pace) {
 			return
 		}
 	}
 }
 
 // waitHello returns when the next hello is due, and false when ctx is done.
-func (d *Directory) waitHello(ctx context.Context, heard <-chan struct{}, pace time.Duration) bool {
+func (d *Directory) waitHello(ctx context.Context, heard, joined <-chan struct{}, pace time.Duration) bool {
 	pause := time.NewTimer(pace)
 	defer pause.Stop()
 	for {
 		select {
 		case <-heard:
+			return true
+		case <-joined:
 			return true
 		case <-pause.C:
 			return true
