@@ -367,3 +367,46 @@ func TestAVoteIsKeptUntilItsLossIsCommitted(t *testing.T) {
 	c.link(cut, leader).setCut(false)
 	demoted.Error() // committed, or taken back by another leader
 }
+
+// TestCopyTheStateOfAnIdleGroup: the damaged replica's log begins among barriers, which no machine
+// applies. The other members have them in their logs, or have cut them off too.
+func TestCopyTheStateOfAnIdleGroup(t *testing.T) {
+	t.Parallel()
+	for name, allCut := range map[string]bool{"in their logs": false, "in their snapshots": true} {
+		t.Run(name, func(t *testing.T) {
+			sideBySide(t)
+			c := newCluster(t, 3).start()
+			leader := c.leader(t)
+			end := leader.mustWrite("line")
+			for range 10 {
+				if err := leader.group.raft.Barrier(0).Error(); err != nil {
+					t.Fatal(err)
+				}
+			}
+			damaged := c.followers(leader)[0]
+			for _, m := range c.members {
+				eventually(t, m.name+" has cut its log among the barriers", func() bool {
+					if m != damaged && !allCut {
+						return true
+					}
+					leader.group.raft.Barrier(0).Error() // tells the followers what is committed
+					if len(m.machine.all()) > 0 {
+						compact(t, m, 2)
+					}
+					first, err := m.group.store.FirstIndex()
+					return err == nil && first > end+2
+				})
+			}
+			dir := filepath.Join(damaged.dir, "group")
+			err := errors.Join(damaged.group.Close(), os.RemoveAll(dir), os.Mkdir(dir, 0o750))
+			if damaged.group = nil; err == nil {
+				err = errors.Join(damaged.node.FetchState(testContext(t), testGroup, dir, c.ids), damaged.open())
+			}
+			if err != nil {
+				t.Fatal(err)
+			}
+			c.leader(t).mustWrite("after")
+			eventually(t, "it has all", func() bool { return slices.Equal(damaged.machine.all(), []string{"line", "after"}) })
+		})
+	}
+}

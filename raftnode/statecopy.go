@@ -242,7 +242,9 @@ func (n *Node) answerState(from string, body []byte) ([]byte, error) {
 	if g == nil {
 		return nil, fmt.Errorf("group %q is not open here", key)
 	}
-	if applied, _ := g.machine.Applied(); applied < atLeast {
+	snapshot := g.snapshots.current()
+	applied, _ := g.machine.Applied()
+	if applied, _ = g.stateReaches(snapshot, applied, 0, atLeast); applied < atLeast {
 		return nil, fmt.Errorf("%s has applied entry %d, and entry %d is needed", ServerName(n.ServerID()), applied, atLeast)
 	}
 	if !g.enter() {
@@ -257,14 +259,33 @@ func (n *Node) answerState(from string, body []byte) ([]byte, error) {
 	return nil, nil
 }
 
+// stateReaches returns the entry up to which a state is complete that has applied the given one. It
+// looks no further than needed. The machine sees no barriers and no-ops, and the log of an idle
+// store may be cut among them. The snapshot must be older than the state; it may be nil.
+func (g *Group) stateReaches(snapshot *marker, index, term, needed uint64) (uint64, uint64) {
+	if index < needed && snapshot != nil && snapshot.Incoming == "" && snapshot.Index > index {
+		index, term = snapshot.Index, snapshot.Term
+	}
+	for last := min(needed, g.raft.CommitIndex()); index < last; {
+		var e raft.Log
+		if g.store.GetLog(index+1, &e) != nil || e.Type != raft.LogBarrier && e.Type != raft.LogNoop {
+			break
+		}
+		index, term = e.Index, e.Term
+	}
+	return index, term
+}
+
 // sendState sends this replica's present state as a snapshot, as a leader's raft does. The state may
 // contain more than raft knows to be committed, when there is no leader: it was committed once.
 func (g *Group) sendState(to string, atLeast uint64) error {
+	snapshot := g.snapshots.current()
 	index, term, size, data, err := g.machine.OpenSnapshot()
 	if err != nil {
 		return err
 	}
 	defer data.Close()
+	index, term = g.stateReaches(snapshot, index, term, atLeast)
 	members, known := g.members.asOf(index)
 	if index < atLeast || !known {
 		return fmt.Errorf("the state reaches to entry %d, and entry %d is needed", index, atLeast)
