@@ -390,8 +390,11 @@ func TestCopyTheStateOfAnIdleGroup(t *testing.T) {
 						return true
 					}
 					leader.group.raft.Barrier(0).Error() // tells the followers what is committed
+					eventually(t, "no member needs a state from the leader", func() bool {
+						return !slices.ContainsFunc(c.members, func(o *member) bool { return o.group.raft.LastIndex() < leader.group.raft.LastIndex() })
+					})
 					if len(m.machine.all()) > 0 {
-						compact(t, m, 2)
+						compact(t, m, 5)
 					}
 					first, err := m.group.store.FirstIndex()
 					return err == nil && first > end+2

@@ -193,10 +193,11 @@ const knownAgain = time.Second
 
 // knownSnapshot says yes to a state that ends before this replica's own snapshot, without taking
 // it: it is contained there, as in skipKnown, and the store would refuse it when all of it has
-// come.
+// come. The same goes for one that ends before what is committed here, such as a second copy for a
+// damaged replica: raft would take the machine back, and apply nothing until the next commit.
 func (l *parallelLog) knownSnapshot(req *raft.InstallSnapshotRequest) (answer any, err error) {
 	r, m := l.raft.Load(), l.group.snapshots.current()
-	if r == nil || m == nil || m.Incoming != "" || req.LastLogIndex >= m.Index || req.Term < r.CurrentTerm() {
+	if r == nil || m == nil || m.Incoming != "" || req.LastLogIndex >= max(m.Index, r.CommitIndex()) || req.Term < r.CurrentTerm() {
 		return nil, nil
 	}
 	last, err := l.LastIndex()

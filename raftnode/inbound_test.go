@@ -135,4 +135,7 @@ func TestAKnownStateIsCalledKnownNowAndThen(t *testing.T) {
 	}
 	ask(-patience, false) // within the second, however late this runs
 	ask(knownAgain, true)
+	req.LastLogIndex++ // as this replica's snapshot, and behind what it then commits
+	c.heard(t, leader, leader.mustWrite("1"))
+	ask(knownAgain, true)
 }

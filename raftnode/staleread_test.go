@@ -21,6 +21,16 @@ import (
 // confirm (readindex.go) the test fails.
 func TestADeposedLeaderAnswersNoStaleRead(t *testing.T) {
 	sideBySide(t)
+	for range 10 { // raft may hear of the new term before it has counted the old answer
+		if deposedLeaderIsDeceived(t) {
+			return
+		}
+	}
+	t.Fatal("VerifyLeader was to be deceived, or this test shows nothing")
+}
+
+// deposedLeaderIsDeceived reports whether the situation came about.
+func deposedLeaderIsDeceived(t *testing.T) bool {
 	c := newCluster(t, 3)
 	for _, m := range c.members {
 		m.timing.Silence = time.Hour // nobody is missed: the old leader is in the second before it would notice
@@ -72,11 +82,8 @@ func TestADeposedLeaderAnswersNoStaleRead(t *testing.T) {
 		index <- err
 	}()
 	answers.release()
-	if err := earlier.Error(); err != nil {
-		t.Fatalf("the earlier read was to be confirmed by the answer that was held: %v", err)
-	}
-	if err := verified.Error(); err != nil {
-		t.Fatalf("VerifyLeader was to be deceived, or this test shows nothing: %v", err)
+	if earlier.Error() != nil || verified.Error() != nil {
+		return false
 	}
 	if got := old.machine.all(); slices.Contains(got, "newer") {
 		t.Fatalf("the old leader has the newer write, so no read there can be stale: %q", got)
@@ -94,6 +101,7 @@ func TestADeposedLeaderAnswersNoStaleRead(t *testing.T) {
 	if got := old.machine.all(); !slices.Contains(got, "newer") {
 		t.Errorf("the read index says that these are all acknowledged writes: %q", got)
 	}
+	return true
 }
 
 // mainLoop returns when raft's main loop has taken what was put into its queues before. It takes from queues that are ready at random, so it is made to go round many
