@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -14,6 +15,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/internal/watch"
 	"github.com/quorate/quorate/raftnode"
 	"github.com/quorate/quorate/stores/fsm"
 )
@@ -58,17 +60,28 @@ func openThree(t *testing.T) (managers [3]*Manager, replicas [3]*Store, leads in
 			t.Fatal(err)
 		}
 	}
-	view, err := replicas[0].WaitLeadership(t.Context(), func(l raftnode.Leadership) bool { return l.Leader != "" })
+	return managers, replicas, awaitElections(t, replicas[:]...)
+}
+
+// awaitElections returns which of the replicas serves, once all have followed it for many looks.
+// Members that start one after the other may each campaign, and the later one deposes the first.
+func awaitElections(t *testing.T, replicas ...*Store) (leads int) {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	var last raftnode.Leadership
+	looks := 0
+	err := watch.Poll(ctx, 5*time.Millisecond, func() bool {
+		leads = slices.IndexFunc(replicas, func(s *Store) bool { return s.Leadership().Role == raftnode.Serving })
+		if looks++; leads < 0 || slices.ContainsFunc(replicas, func(s *Store) bool { return s.Leadership().Leader != last.Leader || s.Leadership().Term != last.Term }) {
+			looks, last = 0, replicas[0].Leadership()
+		}
+		return looks == 40
+	})
 	if err != nil {
-		t.Fatal(err)
+		t.Fatalf("the replicas do not agree on a leader: %v", err)
 	}
-	for ids[leads] != view.Leader {
-		leads++
-	}
-	if _, err := replicas[leads].WaitLeadership(t.Context(), func(l raftnode.Leadership) bool { return l.Role == raftnode.Serving }); err != nil {
-		t.Fatal(err)
-	}
-	return managers, replicas, leads
+	return leads
 }
 
 // marked is the data of the second of the three events that damageEvent appends.
@@ -251,18 +264,9 @@ func TestDamageThatAReaderMeets(t *testing.T) {
 			if _, err := m.Open(s.spec); !errors.Is(err, fsm.ErrDamaged) {
 				t.Errorf("opened again: %v", err)
 			}
-			other := replicas[(leads+1)%3]
-			view, err := other.WaitLeadership(t.Context(), func(l raftnode.Leadership) bool { return l.Leader != "" && l.Leader != s.spec.Members[leads] })
-			if err != nil {
-				t.Fatal(err)
-			}
+			others := []*Store{replicas[(leads+1)%3], replicas[(leads+2)%3]}
+			other := others[awaitElections(t, others...)]
 			close(led)
-			if view.Leader == s.spec.Members[(leads+2)%3] {
-				other = replicas[(leads+2)%3]
-			}
-			if _, err := other.WaitLeadership(t.Context(), func(l raftnode.Leadership) bool { return l.Role == raftnode.Serving }); err != nil {
-				t.Fatal(err)
-			}
 			if page, err := other.ReadAll(t.Context(), api.ReadAllRequest{}); err != nil || len(page.Events) != 3 || !bytes.Equal(page.Events[1].DataBase64, marked) {
 				t.Errorf("at another node: %+v, %v", page, err)
 			}

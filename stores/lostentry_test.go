@@ -157,19 +157,9 @@ func TestAStoreTakesWritesAfterAConnectionBroke(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	view, err := open[0].WaitLeadership(t.Context(), func(l raftnode.Leadership) bool { return l.Leader != "" })
-	if err != nil {
-		t.Fatal(err)
-	}
-	leads := 0
-	for ids[leads] != view.Leader {
-		leads++
-	}
+	leads := awaitElections(t, open[:]...)
 	other, down := (leads+1)%n, (leads+2)%n
 	s := open[leads]
-	if _, err := s.WaitLeadership(t.Context(), func(l raftnode.Leadership) bool { return l.Role == raftnode.Serving }); err != nil {
-		t.Fatal(err)
-	}
 	event := func(id string) *Append {
 		return &Append{Stream: "s", Expected: api.ExpectAny, Events: []api.NewEvent{{Type: "T", ID: id}}}
 	}
