@@ -14,7 +14,8 @@ import (
 // so may a program that asks again and again for what it may not have.
 const auditEvery = time.Second
 
-// audit writes down what users do beyond the daily work of an application, and what they are refused.
+// audit writes down what users do beyond the daily work of an application, and what they are
+// refused.
 type audit struct {
 	mu        sync.Mutex           // guards what follows
 	said      map[string]time.Time // by user and verb: when a line was written last

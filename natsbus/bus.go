@@ -27,8 +27,8 @@ import (
 type Config struct {
 	Server   server.Config
 	ServerID string // this member
-	// What Raft's probes say: whether this node reaches no majority of the cluster, and which nodes a
-	// majority misses, by server id, and since when. nil: no node is missed.
+	// What Raft's probes say: whether this node reaches no majority of the cluster, and which nodes
+	// a majority misses, by server id, and since when. nil: no node is missed.
 	CutOff   func() bool
 	Replaced func() map[string]time.Time
 	Logger   *slog.Logger
@@ -197,8 +197,8 @@ func (b *Bus) Ask(ctx context.Context, serverID, what string, question []byte) (
 // ClientURL returns where clients connect.
 func (b *Bus) ClientURL() string { return b.Server.NATS.ClientURL() }
 
-// RequireUsers has the cluster write down that clients need a user, unless it has decided about that.
-// It returns once there is a decision, or ctx is done.
+// RequireUsers has the cluster write down that clients need a user, unless it has decided about
+// that. It returns once there is a decision, or ctx is done.
 func (b *Bus) RequireUsers(ctx context.Context) error { return b.config.requireUsers(ctx) }
 
 // Meters returns what the node has replied to clients.

@@ -29,8 +29,8 @@ func (co *configurator) slowWrite(raw []byte, carryOut func(context.Context) (an
 	})
 }
 
-// storeWrite decodes a change of stores. A transaction is repeatable: by its id the next leader finds
-// what an earlier try has done.
+// storeWrite decodes a change of stores. A transaction is repeatable: by its id the next leader
+// finds what an earlier try has done.
 func (co *configurator) storeWrite(r *request) (*write, *api.Error) {
 	w := &configWrite{configurator: co, verb: r.subject.Verb, raw: r.msg.Data}
 	err := w.decode(r)

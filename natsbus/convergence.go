@@ -32,8 +32,8 @@ const (
 	slowFor    = 4 * time.Second // any node is left out then; a client gives up after five
 )
 
-// convergedQuestion asks whether the node has opened and closed its stores as the configuration says
-// at a position.
+// convergedQuestion asks whether the node has opened and closed its stores as the configuration
+// says at a position.
 type convergedQuestion struct {
 	Position uint64 `json:"position"`
 }
@@ -79,15 +79,15 @@ func (co *configurator) awaitServing(ctx context.Context, store route.Store) (le
 	return co.routes.AwaitOwner(ctx, store)
 }
 
-// carriedOut returns the ids of the nodes that have done what the configuration says at the position.
-// Nodes that are slow are left out.
+// carriedOut returns the ids of the nodes that have done what the configuration says at the
+// position. Nodes that are slow are left out.
 func (co *configurator) carriedOut(ctx context.Context, position uint64) []string {
 	return co.awaitNodes(ctx, append(co.others(), co.cfg.ServerID), askConverged, convergedQuestion{position})
 }
 
-// awaitDropped returns once the nodes have opened and closed their stores as the configuration says at the
-// position, unless they are left out, but a majority of those that had a replica of each store that
-// was deleted. It returns the place of a store of which a majority has not.
+// awaitDropped returns once the nodes have opened and closed their stores as the configuration says
+// at the position, unless they are left out, but a majority of those that had a replica of each
+// store that was deleted. It returns the place of a store of which a majority has not.
 func (co *configurator) awaitDropped(ctx context.Context, res *configsvc.Result) (late int, _ error) {
 	done := co.carriedOut(ctx, res.Position)
 	roster := co.backend.Load().Config.Roster()

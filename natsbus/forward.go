@@ -17,16 +17,16 @@ import (
 )
 
 // forwardRead has another member reply to a read that this node's replica cannot serve, and reports
-// whether one did. A node that has just started may not know the others yet, so it asks for a moment.
-// A forwarded read is not forwarded again: the node that sent it asks the next member.
+// whether one did. A node that has just started may not know the others yet, so it asks for a
+// moment. A forwarded read is not forwarded again: the node that sent it asks the next member.
 func (n *node) forwardRead(r *request, limit time.Duration) bool {
 	ctx, cancel := context.WithTimeout(n.ctx, route.ForwardWait)
 	defer cancel()
 	return !r.forwarded && watch.Poll(ctx, askAgain, func() bool { return n.forwardToMembers(r, askRead, limit) }) == nil
 }
 
-// forwardToMembers asks the nodes one after the other, first those that have the store and are up, and
-// passes an answer on. It is for requests that may be asked twice.
+// forwardToMembers asks the nodes one after the other, first those that have the store and are up,
+// and passes an answer on. It is for requests that may be asked twice.
 func (n *node) forwardToMembers(r *request, what string, limit time.Duration) (answered bool) {
 	store := r.subject.Store
 	if store == api.ClusterStore {

@@ -71,8 +71,8 @@ func (n *node) others() (up []string) {
 	return up
 }
 
-// foreign says why no request may be carried out here: another cluster is connected to this one, and
-// the next request of the same client would go there.
+// foreign says why no request may be carried out here: another cluster is connected to this one,
+// and the next request of the same client would go there.
 func (n *node) foreign() string {
 	if be := n.backend.Load(); be != nil && be.Directory != nil {
 		return be.Directory.Foreign()

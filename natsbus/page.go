@@ -21,8 +21,8 @@ func checkPage(limit int) *api.Error {
 	return nil
 }
 
-// pageOf returns those of a list in name order that come after the name, limit of them, and the name
-// to go on from, if more follow. The list stays as it is.
+// pageOf returns those of a list in name order that come after the name, limit of them, and the
+// name to go on from, if more follow. The list stays as it is.
 func pageOf[T any](list []T, name func(*T) string, after string, limit int) (page []T, next string) {
 	if after != "" {
 		i, found := slices.BinarySearchFunc(list, after, func(v T, after string) int { return cmp.Compare(name(&v), after) })
@@ -36,8 +36,8 @@ func pageOf[T any](list []T, name func(*T) string, after string, limit int) (pag
 	return list[:limit], name(&list[limit-1])
 }
 
-// fitList is fit for a list of stores. with returns the answer with a part of the list, and the name
-// to go on from.
+// fitList is fit for a list of stores. with returns the answer with a part of the list, and the
+// name to go on from.
 func fitList[T any](list []T, name func(*T) string, raw []byte, most int, with func(part []T, next string) any) []byte {
 	for n := len(list); len(raw) > most && n > 1; {
 		n = min(n-1, max(1, n*most/len(raw))) // about as many as fit, if all are of one size
@@ -61,8 +61,8 @@ func (r *request) most() int {
 }
 
 // fit returns a page of events or a list of stores, encoded, with as many of them as fit into most
-// bytes, one at least. The asker goes on with next. raw is the whole page, encoded; any other answer
-// stays as it is.
+// bytes, one at least. The asker goes on with next. raw is the whole page, encoded; any other
+// answer stays as it is.
 func fit(verb string, answer any, raw []byte, most int) []byte {
 	var page *api.ReadResponse
 	switch v := answer.(type) {

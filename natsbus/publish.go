@@ -15,7 +15,8 @@ type Publisher struct{ *node }
 // AwaitTurn returns when live events of the term cannot overtake those of the last leader.
 func (p *Publisher) AwaitTurn(s *stores.Store, term uint64) { p.routes.AwaitHandOver(s.Name(), term) }
 
-// Listens reports whether the stream's live events have a subscriber. Most of the time they have none.
+// Listens reports whether the stream's live events have a subscriber. Most of the time they have
+// none.
 func (p *Publisher) Listens(s *stores.Store, stream string) bool {
 	return s.Name() == api.ConfigStore || p.wanted(p.subjects.Event(s.Name(), stream)) || p.wanted(p.subjects.CloudEvent(s.Name(), stream))
 }

@@ -16,8 +16,8 @@ import (
 )
 
 // Events of a subscription with a deliver_subject are published there as live events are, with a
-// reply subject that acknowledges: a client that responds has processed the event. "+ACK" does so too.
-// The words for anything else are JetStream's.
+// reply subject that acknowledges: a client that responds has processed the event. "+ACK" does so
+// too. The words for anything else are JetStream's.
 const (
 	wordNak      = "-NAK"  // not processed; may be followed by {"delay_ms":…,"reason":…}, or as JetStream has it {"delay":…} in nanoseconds
 	wordTerm     = "+TERM" // give it up: it is parked; what follows is the reason
@@ -118,9 +118,9 @@ func newPushAck(r *request) (*write, *api.Error) {
 	return w, nil
 }
 
-// mayHavePushed refuses a deliver_subject that the asker must not choose. Users, and
-// clients of a hub, have events pushed where only users of the store hear them: they may send nothing
-// to other clients.
+// mayHavePushed refuses a deliver_subject that the asker must not choose. Users, and clients of a
+// hub, have events pushed where only users of the store hear them: they may send nothing to other
+// clients.
 func (r *request) mayHavePushed(subject string) *api.Error {
 	err := r.at.mayPush(r.subject.Store, subject)
 	own := r.at.subjects.Push(r.subject.Store, "")

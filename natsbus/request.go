@@ -56,8 +56,9 @@ type request struct {
 	results *form.Results // of several appends
 }
 
-// admit checks reply subject, subject and the asker's rights. It returns nil when it has refused the
-// request. A request without a tally was forwarded: the client's node has authorized it, and counts it.
+// admit checks reply subject, subject and the asker's rights. It returns nil when it has refused
+// the request. A request without a tally was forwarded: the client's node has authorized it, and
+// counts it.
 func (q *requests) admit(m *nats.Msg, counted *tally) *request {
 	r := &request{at: q, msg: m, asked: server.Asked(m.Subject), asker: server.NoUser, forwarded: counted == nil, began: time.Now(), tally: counted}
 	if r.forwarded {

@@ -61,8 +61,8 @@ func newSubscriptionChange(r *request) (*write, *api.Error) {
 	return w, err
 }
 
-// newFetch decodes a fetch. It goes to the leader as writes do, and may wait there for long. So it has
-// no place in the order, and no weight.
+// newFetch decodes a fetch. It goes to the leader as writes do, and may wait there for long. So it
+// has no place in the order, and no weight.
 func newFetch(r *request) (*write, *api.Error) {
 	var q api.SubscriptionFetchRequest
 	err := api.Unmarshal(r.msg.Data, &q)

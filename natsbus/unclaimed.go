@@ -8,9 +8,9 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// onCopy gets a copy of write requests: each goes to one node, which NATS picks. Most have reached a
-// write subscription too. The rest would be lost: those for the cluster itself, for a store that does
-// not exist, or for a store whose leader has just died.
+// onCopy gets a copy of write requests: each goes to one node, which NATS picks. Most have reached
+// a write subscription too. The rest would be lost: those for the cluster itself, for a store that
+// does not exist, or for a store whose leader has just died.
 func (ws *writes) onCopy(m *nats.Msg, counted *tally) {
 	if store := ws.server.StoreOf(m.Subject); store != "" && store != api.ClusterStore && ws.routes.Reaches(store) {
 		return // two replies would contradict each other
@@ -54,8 +54,8 @@ func (ws *writes) refuseUnclaimed(r *request) {
 	r.fail(api.ErrOutcomeUnknown.With("no leader of store %s is in reach; if it died holding this request, the request may still take effect; retry with the same event ids", store))
 }
 
-// refuseDropped refuses a write that came to a dropped store, whose name exists again. It is not for
-// the new store: the node that got its copy may have replied that there is none.
+// refuseDropped refuses a write that came to a dropped store, whose name exists again. It is not
+// for the new store: the node that got its copy may have replied that there is none.
 func (ws *writes) refuseDropped(r *request) {
 	r.fail(api.ErrNotReady.With("store %s was dropped when this request came, and is created again by now; nothing was written; retry shortly", r.subject.Store))
 }

@@ -29,7 +29,8 @@ type write struct {
 	route.Write
 	added int // bytes that it has beyond those that arrived
 	// proves reports whether a refusal that is not retryable proves that an earlier try, whose
-	// outcome is unknown, wrote nothing. nil: each does, as the state looks for the earlier try first.
+	// outcome is unknown, wrote nothing. nil: each does, as the state looks for the earlier try
+	// first.
 	proves func(refusal *api.Error) bool
 }
 

@@ -15,7 +15,7 @@ type verdict struct {
 }
 
 // choose decides for a group from the answers of its members, this one's own among them: with an
-// answer from a majority, and nobody leading, the replica with the best log campaigns, and among
+// answer from a majority, and no leader, the replica with the best log campaigns, and among
 // equals the members take turns by the store's number (see turns).
 func choose(members []string, store uint64, self string, answers []replicaStatus) verdict {
 	open, newest, leader := 0, uint64(0), replicaStatus{}

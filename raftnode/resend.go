@@ -86,7 +86,8 @@ func (t *boundedTransport) resendState() {
 	}()
 }
 
-// mayNudge reports whether a barrier can help. With a late disk raft would wait for it, and votes too.
+// mayNudge reports whether a barrier can help. With a late disk raft would wait for it, and votes
+// too.
 func (g *Group) mayNudge() bool { return !g.node.CutOff(g.Members()) && g.store.Pending() == 0 }
 
 // sentSnapshots is the snapshot store as raft sees it.

@@ -266,7 +266,7 @@ func refuseUnprotected(v *kong.Value, texts []string) error {
 	return errors.New("is empty, which does not switch it off: is a file missing, or a variable not set? Leave it out altogether if you mean none")
 }
 
-// refuseEmpty refuses an argument or flag that is given and empty, as "$STREAM" is when nobody has
+// refuseEmpty refuses an argument or flag that is given and empty, as "$STREAM" is when no script has
 // set it: most commands would take it as left out, and read, change or reach something else than
 // was meant. For nodes empty means left out, since their flags come from compose files and unit
 // files, but where it would take away what protects.

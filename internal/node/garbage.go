@@ -50,7 +50,8 @@ func retuneGC(percent int) {
 	}, percent)
 }
 
-// givesBack reports whether a collection is worth its time. A node that works needs the memory again.
+// givesBack reports whether a collection is worth its time. A node that works needs the memory
+// again.
 func givesBack(allocated, lives, unused int64) bool {
 	return allocated < max(4<<20, lives/32) && unused >= worthGiving
 }

@@ -27,16 +27,16 @@ func isFetched(answer []byte) bool {
 	return json.Unmarshal(answer, &head) == nil && head.Type == api.TypeSubscriptionFetch
 }
 
-// Fetched is shown the reply to a fetch that this node has forwarded. The leader could not see whether
-// the client is still there, so the events are given back if it is not.
+// Fetched is shown the reply to a fetch that this node has forwarded. The leader could not see
+// whether the client is still there, so the events are given back if it is not.
 func (f *Farewell) Fetched(request *nats.Msg, reply []byte) {
 	if request.Reply != "" && !f.holding.Load() && f.server.Clients.Interest(request.Reply) == 0 {
 		f.work.Go(func() { f.giveBack(reply) }) // ends after returnWait at the latest
 	}
 }
 
-// giveBack gives the events back that the answer to a fetch has, when no client can have received it.
-// They would be in flight until their time is over, and come as a second attempt then.
+// giveBack gives the events back that the answer to a fetch has, when no client can have received
+// it. They would be in flight until their time is over, and come as a second attempt then.
 func (f *Farewell) giveBack(answer []byte) {
 	var res fetched
 	if !isFetched(answer) || json.Unmarshal(answer, &res) != nil || len(res.Events) == 0 {

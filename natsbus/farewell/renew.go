@@ -17,11 +17,11 @@ import (
 // on the way: as when a node stops, the client notices the end of its connection after the node has
 // all that it has sent, and the node holds the replies until their inboxes have a subscriber again.
 //
-// Nodes take turns with an account: while one listens to its inboxes, answers that another one sends
-// there seem to have arrived.
+// Nodes take turns with an account: while one listens to its inboxes, answers that another one
+// sends there seem to have arrived.
 //
-// Those of an account go together, and the next ones only when these are back. So a server of a user,
-// whose clients are not served for a moment, is not kept busy when many stores come.
+// Those of an account go together, and the next ones only when these are back. So a server of a
+// user, whose clients are not served for a moment, is not kept busy when many stores come.
 func (f *Farewell) Renew(c *natsd.ConnInfo) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

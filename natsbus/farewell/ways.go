@@ -15,11 +15,11 @@ import (
 
 // The ways on which answers go to users.
 //
-// A user's request comes with a reply subject that the server has made up, since the user's inbox is
-// in another account. The server sends what comes there on to the inbox, and forgets the way as soon
-// as the inbox has no subscriber: when the connection ends. So a node that ends connections listens to
-// the inboxes itself until it has noted the ways. Then it sends the answers in the users' accounts,
-// once it sees who listens at other nodes.
+// A user's request comes with a reply subject that the server has made up, since the user's inbox
+// is in another account. The server sends what comes there on to the inbox, and forgets the way as
+// soon as the inbox has no subscriber: when the connection ends. So a node that ends connections
+// listens to the inboxes itself until it has noted the ways. Then it sends the answers in the
+// users' accounts, once it sees who listens at other nodes.
 
 // userConn is a connection of this node in the account of a user who is connected here.
 type userConn struct {
@@ -33,8 +33,8 @@ type way struct {
 	inbox string
 }
 
-// heldMark is a subject in a user's account to which those nodes listen that hold its inboxes, or wait
-// for its clients to come back. No user may.
+// heldMark is a subject in a user's account to which those nodes listen that hold its inboxes, or
+// wait for its clients to come back. No user may.
 const heldMark = "QUORATE_HELD"
 
 func (w *way) isThere() bool { return w.Interest(w.inbox) > 0 }
@@ -77,9 +77,9 @@ func (f *Farewell) holdInboxes(account string, heard func(*userConn, *nats.Msg))
 	return u, err
 }
 
-// noteWays returns the ways of all requests of those accounts that are not answered yet, by the reply
-// subjects that the server has made up. The clients that leave are gone by then. What other nodes
-// answer to them is sent on, as long as there is the subscription late.
+// noteWays returns the ways of all requests of those accounts that are not answered yet, by the
+// reply subjects that the server has made up. The clients that leave are gone by then. What other
+// nodes answer to them is sent on, as long as there is the subscription late.
 func (f *Farewell) noteWays(ctx context.Context, held map[string]*userConn) (ways map[string]*way, late *nats.Subscription) {
 	if len(held) == 0 {
 		return nil, nil
@@ -130,8 +130,8 @@ func (f *Farewell) noteWays(ctx context.Context, held map[string]*userConn) (way
 	return ways, late
 }
 
-// sendLate sends an answer when its asker is back. Events of a subscription are given back when that
-// takes longer than the asker waits.
+// sendLate sends an answer when its asker is back. Events of a subscription are given back when
+// that takes longer than the asker waits.
 func (f *Farewell) sendLate(to *way, m *nats.Msg) {
 	limit := returnWait
 	if isFetched(m.Data) {

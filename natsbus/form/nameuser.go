@@ -7,7 +7,8 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// nameUser writes the user into the metadata of the events, and returns how many bytes it has added.
+// nameUser writes the user into the metadata of the events, and returns how many bytes it has
+// added.
 func (r *Request) nameUser(events []api.NewEvent) (added int, _ *api.Error) {
 	if r.User == "" {
 		return 0, nil

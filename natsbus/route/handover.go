@@ -89,8 +89,8 @@ func yesIf(ok bool) error {
 	return errNo
 }
 
-// nodes returns the server ids of the nodes that take part in rounds, without the given ones. A node
-// that is down has no clients.
+// nodes returns the server ids of the nodes that take part in rounds, without the given ones. A
+// node that is down has no clients.
 func (rr *Router) nodes(without ...string) (up []string) {
 	members, _ := rr.members.Nodes()
 	for _, m := range members {

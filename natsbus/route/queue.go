@@ -31,8 +31,9 @@ const (
 // have entered. While no leader is known they wait here, for LeaderWait at most.
 //
 // A write goes out without waiting for the outcome of earlier ones. When the leadership moves, a
-// leader may refuse one, and must then refuse the later ones of the same run too. So after a refusal
-// nothing goes out until all outcomes are known. Then a new run begins with the refused writes.
+// leader may refuse one, and must then refuse the later ones of the same run too. So after a
+// refusal nothing goes out until all outcomes are known. Then a new run begins with the refused
+// writes.
 type queue struct {
 	route  *Route
 	writes watch.Tasks  // that have entered, until they are replied to

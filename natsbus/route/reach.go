@@ -139,8 +139,8 @@ func (w *reach) askMajority() {
 	}()
 }
 
-// setCutOff diverts all writes while the node reaches no majority. In their queues they get a leader
-// or a refusal that is certain. On a route they might reach a node that hangs.
+// setCutOff diverts all writes while the node reaches no majority. In their queues they get a
+// leader or a refusal that is certain. On a route they might reach a node that hangs.
 func (w *reach) setCutOff(cutOff bool) {
 	switch {
 	case cutOff == w.cutOff.Swap(cutOff):

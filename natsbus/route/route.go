@@ -24,8 +24,8 @@ const (
 // after the other, and requests that come meanwhile need a reply.
 const lingerFor = 2 * time.Second
 
-// Route is the way of one store's writes at this node. It has a goroutine only while next has a step
-// for it.
+// Route is the way of one store's writes at this node. It has a goroutine only while next has a
+// step for it.
 type Route struct {
 	router *Router
 	store  Store
@@ -185,7 +185,8 @@ func (r *Route) facts() (facts, raftnode.Leadership) {
 	defer r.mu.Unlock()
 	f.gate, f.sub, f.leads = r.gate.state, r.subStateLocked(), r.view.Role == raftnode.Serving
 	if f.gate == held {
-		// While a relay is left it may have earlier writes, and the next leader opens the gate behind them.
+		// While a relay is left it may have earlier writes, and the next leader opens the gate
+		// behind them.
 		orphaned := !f.elsewhere && f.sub == unsubscribed && !rr.cfg.Peers.Knows(r.gate.closer, askOpen)
 		hopeless := rr.cutOff.Load() || !r.vacant.IsZero() && time.Since(r.vacant) > LeaderWait
 		f.lapsed = orphaned || hopeless || time.Since(r.gate.since) > heldAtMost

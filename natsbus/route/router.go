@@ -165,7 +165,8 @@ func (rr *Router) Find(store string) *Route {
 
 // ensure returns the store's route, and makes it if there is none. The route of an earlier store of
 // the name is closed first, so the node never receives writes for both. opens says that a replica
-// proves the store to exist. It returns nil if a later store has the name, or the node does not serve.
+// proves the store to exist. It returns nil if a later store has the name, or the node does not
+// serve.
 func (rr *Router) ensure(store Store, opens bool) *Route {
 	for {
 		rr.mu.Lock()
@@ -197,7 +198,8 @@ func (rr *Router) remove(r *Route) {
 	}
 }
 
-// sweep forgets the idle routes of stores without a replica here, unless they were used after the time.
+// sweep forgets the idle routes of stores without a replica here, unless they were used after the
+// time.
 func (rr *Router) sweep(unusedSince time.Time) {
 	for _, r := range rr.list() {
 		if r.idle() {

@@ -79,6 +79,6 @@ func (rr *Router) Stop() {
 	}
 }
 
-// AwaitSent returns when the other nodes have all that this node's server has for them. A server that
-// is closed sooner may lose the last replies.
+// AwaitSent returns when the other nodes have all that this node's server has for them. A server
+// that is closed sooner may lose the last replies.
 func (rr *Router) AwaitSent(ctx context.Context) { rr.catchUp(ctx, question{}) }

@@ -132,8 +132,8 @@ func (s *subscription) unsubscribe() {
 	r.Wake()
 }
 
-// receive is the usual way of a write. A refusal costs next to nothing, so a flooded node catches up
-// before NATS drops requests.
+// receive is the usual way of a write. A refusal costs next to nothing, so a flooded node catches
+// up before NATS drops requests.
 func (s *subscription) receive(m *nats.Msg) {
 	defer s.handled.Add(1)
 	r := s.route

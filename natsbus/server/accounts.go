@@ -11,9 +11,9 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// Accounts and users inside the embedded server. Clients without credentials act as clientUser, as long
-// as they may; the node's own connections have passwords drawn at start that never leave the process.
-// See login.go for all others.
+// Accounts and users inside the embedded server. Clients without credentials act as clientUser, as
+// long as they may; the node's own connections have passwords drawn at start that never leave the
+// process. See login.go for all others.
 const (
 	ClientAccount = "QUORATE"
 	peerAccount   = "QUORATE_PEERS"
@@ -23,9 +23,9 @@ const (
 	peerUser      = "peer"
 )
 
-// Accounts of users. Each user is alone in one, which imports what the cluster serves and publishes.
-// So no user hears requests or answers of others, and the server says for each request whose it is.
-// Names of accounts have no dots, since the server puts them into subjects.
+// Accounts of users. Each user is alone in one, which imports what the cluster serves and
+// publishes. So no user hears requests or answers of others, and the server says for each request
+// whose it is. Names of accounts have no dots, since the server puts them into subjects.
 const (
 	userAccount  = "USER_"         // and the user's name
 	adminAccount = "QUORATE_ADMIN" // who has a key that the nodes were started with
@@ -43,8 +43,8 @@ const (
 // that none takes what another one publishes there for a listener at the hub.
 func HubAccount(i int, node string) string { return hubAccountPrefix + strconv.Itoa(i+1) + "_" + node }
 
-// accountNamed returns the account of one of the connections that leaves make, and a node that stops;
-// nil when the name is of something else.
+// accountNamed returns the account of one of the connections that leaves make, and a node that
+// stops; nil when the name is of something else.
 func (l *login) accountNamed(name string) *natsd.Account {
 	switch {
 	case strings.HasPrefix(name, hubAccountPrefix):

@@ -11,8 +11,8 @@ import (
 	"github.com/quorate/quorate/configsvc"
 )
 
-// HeaderInfo is where the server says whose request one is, when it comes from a user's account. The
-// server replaces what a client has sent under this name; in other letters it is any header.
+// HeaderInfo is where the server says whose request one is, when it comes from a user's account.
+// The server replaces what a client has sent under this name; in other letters it is any header.
 const HeaderInfo = "Nats-Request-Info"
 
 // Asker is who has sent a request.

@@ -58,8 +58,8 @@ func (s *Server) IsOpen(c *natsd.ConnInfo) bool {
 // RefuseClients lets no more clients log in.
 func (s *Server) RefuseClients() { s.login.parting.Store(true) }
 
-// LameDuck accepts no more connections, not even the node's own. Other nodes stop naming this one to
-// their clients.
+// LameDuck accepts no more connections, not even the node's own. Other nodes stop naming this one
+// to their clients.
 func (s *Server) LameDuck() {
 	go s.NATS.LameDuckShutdown() // returns when the server is closed, long before its own time is over
 }

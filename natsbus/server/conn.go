@@ -88,9 +88,9 @@ func (c *Conn) AwaitHandled(ctx context.Context) error {
 
 // Withdraw ends a subscription, and calls done when all that has come for it is handled.
 //
-// While nats.go connects again it does not tell the server of that, and subscribes once more to what
-// is still being drained. The server would go on to send messages there, or to the only member of a
-// queue group, where they are lost. So a connection that broke meanwhile is made once more.
+// While nats.go connects again it does not tell the server of that, and subscribes once more to
+// what is still being drained. The server would go on to send messages there, or to the only member
+// of a queue group, where they are lost. So a connection that broke meanwhile is made once more.
 func (c *Conn) Withdraw(sub *nats.Subscription, done func()) error {
 	before := c.Stats().Reconnects
 	sub.SetClosedHandler(func(string) {

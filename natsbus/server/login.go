@@ -31,8 +31,8 @@ type login struct {
 
 	server *natsd.Server
 	users  atomic.Pointer[configsvc.Users]
-	// known is closed when the users are known. Before that no client is let in that could have no right
-	// to be, see Config.Guarded.
+	// known is closed when the users are known. Before that no client is let in that could have no
+	// right to be, see Config.Guarded.
 	known  chan struct{}
 	letIn  sync.Once  // closes known
 	turn   sync.Mutex // held while users change
@@ -74,16 +74,16 @@ func newLogin(cfg Config, opts *natsd.Options, password string) (*login, error) 
 	}
 	system := natsd.NewAccount(natsd.DEFAULT_SYSTEM_ACCOUNT)
 	system.Issuer = trusted // or the server does not take it
-	// Each request of a user has a reply subject in two accounts, and none of them comes again. A cache
-	// of them costs more than looking them up.
+	// Each request of a user has a reply subject in two accounts, and none of them comes again. A
+	// cache of them costs more than looking them up.
 	opts.NoSublistCache = true
 	opts.TrustedKeys, opts.SystemAccount, opts.Accounts = []string{trusted}, system.Name, append(opts.Accounts, system)
 	return l, nil
 }
 
-// attach has the server, which does not listen yet, ask the login. The server keeps the options that
-// it was made with; had it known the login then, it would not have kept its user for clients without
-// credentials.
+// attach has the server, which does not listen yet, ask the login. The server keeps the options
+// that it was made with; had it known the login then, it would not have kept its user for clients
+// without credentials.
 func (l *login) attach(srv *natsd.Server, opts *natsd.Options) error {
 	l.server = srv
 	opts.CustomClientAuthentication = l
@@ -126,8 +126,8 @@ func (l *login) Check(c natsd.ClientAuthentication) bool {
 	}
 }
 
-// stays reports whether the node keeps a client that is let in. Otherwise it closes the connection as if
-// it were broken.
+// stays reports whether the node keeps a client that is let in. Otherwise it closes the connection
+// as if it were broken.
 func (l *login) stays(c natsd.ClientAuthentication) bool {
 	if l.parting.Load() {
 		l.server.DisconnectClientByID(c.GetID())
@@ -182,7 +182,8 @@ func (l *login) whois(c natsd.ClientAuthentication, o *natsd.ClientOpts, users *
 	return &natsd.User{Username: clientUser, Account: account, Permissions: clientPermissions(l.prefix)}, err == nil
 }
 
-// identify returns the user who the client proves to be, or nil, and when the proof ends, if it does.
+// identify returns the user who the client proves to be, or nil, and when the proof ends, if it
+// does.
 func (l *login) identify(c natsd.ClientAuthentication, o *natsd.ClientOpts, users *configsvc.Users) (u *configsvc.User, until time.Time) {
 	if key := l.keyOf(c, o, users); key != "" {
 		if u = users.WithKey(key); u == nil {
@@ -291,8 +292,8 @@ func (l *login) permissions(grants []api.Grant, stores []string) *natsd.Permissi
 	}
 	heard, deny := subjects.Listens(grants, stores)
 	p.Subscribe.Allow, p.Subscribe.Deny = append(p.Subscribe.Allow, heard[:min(len(heard), maxHeard)]...), deny
-	// What is denied stays so. But a server of a user asks for es.> only if a part of that is allowed by
-	// name, and not by a pattern.
+	// What is denied stays so. But a server of a user asks for es.> only if a part of that is
+	// allowed by name, and not by a pattern.
 	p.Subscribe.Allow = append(p.Subscribe.Allow, deny...)
 	return p
 }

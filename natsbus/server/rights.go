@@ -15,10 +15,11 @@ import (
 
 // What becomes of a user's open connections when its rights change, or stores come.
 //
-// What it may ask is judged at each request. So a connection stays as long as nothing is taken away,
-// and only where it may listen is told to the server. That does not do for all: see listen.
+// What it may ask is judged at each request. So a connection stays as long as nothing is taken
+// away, and only where it may listen is told to the server. That does not do for all: see listen.
 
-// retainsRights reports whether the user may still do whatever it could, and proves who it is as it did.
+// retainsRights reports whether the user may still do whatever it could, and proves who it is as it
+// did.
 func retainsRights(before, now *configsvc.User) bool {
 	if before.Version == now.Version {
 		return true
@@ -37,9 +38,9 @@ func includes(all, some []string) bool {
 	return !slices.ContainsFunc(some, func(s string) bool { return !slices.Contains(all, s) })
 }
 
-// mayHearMore returns what says whether a user may hear more than before: its record is another one,
-// or a store has come that it has a role for. There may be thousands of users, and each store that is
-// made is looked at for all of them.
+// mayHearMore returns what says whether a user may hear more than before: its record is another
+// one, or a store has come that it has a role for. There may be thousands of users, and each store
+// that is made is looked at for all of them.
 func mayHearMore(old, next []string) func(before, now *configsvc.User) bool {
 	var come []string
 	for _, name := range next {
@@ -193,8 +194,8 @@ func (l *login) guard() {
 	l.setUsers(&guarded)
 }
 
-// SetUsers says who may use the cluster. When it returns, no client of this node has rights any more
-// that it should not have.
+// SetUsers says who may use the cluster. When it returns, no client of this node has rights any
+// more that it should not have.
 func (s *Server) SetUsers(u *configsvc.Users) {
 	s.login.turn.Lock()
 	defer s.login.turn.Unlock()

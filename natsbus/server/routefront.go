@@ -12,8 +12,8 @@ import (
 	"github.com/quorate/quorate/internal/nodetls"
 )
 
-// routeFront takes routes of nodes with TLS and of nodes without, and hands them to the server's own
-// listener, which is on loopback. It stands there while a cluster changes over. The nodes that
+// routeFront takes routes of nodes with TLS and of nodes without, and hands them to the server's
+// own listener, which is on loopback. It stands there while a cluster changes over. The nodes that
 // require TLS connect to this one, since it connects to others without.
 type routeFront struct {
 	listener net.Listener

@@ -21,7 +21,8 @@ type Secure struct {
 
 	Websocket string // host:port for clients in browsers; empty: there is none
 
-	// Where these reach the two listeners, if elsewhere: host:port, port 0 for that of the listener.
+	// Where these reach the two listeners, if elsewhere: host:port, port 0 for that of the
+	// listener.
 	LeafAdvertise, WebsocketAdvertise string
 
 	Origins []string // of web pages that may use it, as https://shop.example; pages of its own host may always

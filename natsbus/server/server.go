@@ -57,8 +57,8 @@ type Config struct {
 	ClientAdvertise, ClusterAdvertise string
 }
 
-// The server cuts a route whose pings are not answered. That costs news of all subscriptions, which a
-// node that is short of processor time cannot afford again and again. So it is the safety net:
+// The server cuts a route whose pings are not answered. That costs news of all subscriptions, which
+// a node that is short of processor time cannot afford again and again. So it is the safety net:
 // natsbus/route/reach.go finds a node that hangs sooner.
 const (
 	routePing     = 1 * time.Second
@@ -215,8 +215,8 @@ func awaitListening(srv *natsd.Server, fatal <-chan string) error {
 	return fmt.Errorf("it is not ready after %v", startTimeout)
 }
 
-// CutRoute ends the route to the node, if it was there then. A newer one is that of a process that was
-// started meanwhile. The server tries to connect again.
+// CutRoute ends the route to the node, if it was there then. A newer one is that of a process that
+// was started meanwhile. The server tries to connect again.
 func (s *Server) CutRoute(node string, then time.Time) error {
 	routes, err := s.NATS.Routez(nil)
 	if err != nil {

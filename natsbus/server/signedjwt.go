@@ -14,8 +14,8 @@ import (
 // signer returns the user whose account key has signed the client's JWT, as nsc does, and when that
 // JWT ends. The client has proved to have key.
 //
-// A JWT that limits its owner is refused: this server does not keep to such limits, and would let the
-// owner do more than the one who signed it meant.
+// A JWT that limits its owner is refused: this server does not keep to such limits, and would let
+// the owner do more than the one who signed it meant.
 func (l *login) signer(c natsd.ClientAuthentication, o *natsd.ClientOpts, key string, users *configsvc.Users) (*configsvc.User, time.Time) {
 	if o.JWT == "" {
 		return nil, time.Time{}

@@ -163,7 +163,7 @@ func (l *SegmentLog) checkpoint(s *segment) error {
 }
 
 // retire removes a checkpointed segment, or keeps its file for the next one: its blocks are
-// written, so nobody has to write zeroes.
+// written, so it needs no zeroes.
 func (l *SegmentLog) retire(s *segment) error {
 	l.fullMu.Lock()
 	again := l.spare == nil && l.busyLocked() && s.size == l.cfg.SegmentSize

@@ -22,8 +22,8 @@ type Config struct {
 	// a node that lost its log must not vote again under its old id.
 	MustExist bool
 
-	// ReadOnly has OpenSegments change nothing on the disk, so that a stopped node's log can be looked
-	// at. Writes fail with [ErrReadOnly]. MustExist must be set.
+	// ReadOnly has OpenSegments change nothing on the disk, so that a stopped node's log can be
+	// looked at. Writes fail with [ErrReadOnly]. MustExist must be set.
 	ReadOnly bool
 
 	// SegmentSize is the size of a segment file in bytes; default 8 MiB. Larger
@@ -36,8 +36,8 @@ type Config struct {
 	// to read at start.
 	Resting int
 
-	// Tight reports whether the disk has little room; nil: it never has. Then segments of which much is
-	// needed rest: the bbolt file would take more for it.
+	// Tight reports whether the disk has little room; nil: it never has. Then segments of which
+	// much is needed rest: the bbolt file would take more for it.
 	Tight func() bool
 
 	// Segments is where OpenSegments keeps the segment files; default the folder of

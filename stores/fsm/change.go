@@ -93,7 +93,7 @@ const fewBytes = 4 << 10
 
 // Grows reports whether an entry makes a store larger: with events, or with other large things. What
 // frees space does not, nor does what subscriptions remember. Of an entry that cannot be read the
-// answer is no: whoever applies it says what is wrong.
+// answer is no: applying it says what is wrong.
 func Grows(entry []byte) bool {
 	r := reader{rest: entry, share: true}
 	if r.byte() != formatVersion {

@@ -133,7 +133,7 @@ func check(tx *bolt.Tx, store, incarnation uint64) error {
 	return nil
 }
 
-// AppliedOnDisk returns the last entry whose effects are in a state file that nobody has open; 0
+// AppliedOnDisk returns the last entry whose effects are in a state file that is not open; 0
 // when there is no file. It changes nothing. The errors are those of Open.
 func AppliedOnDisk(path string, store, incarnation uint64) (applied uint64, err error) {
 	info, err := os.Stat(path)

@@ -466,7 +466,7 @@ func unreadable(key []byte) *api.Error {
 const maxSubscriptionID = 1 << 62
 
 // Check sets Origins, and refuses a page of a backup that was made up in a way that apply lets
-// pass: with keys that end every replica when somebody needs them, or with what makes pages that
+// pass: with keys that end every replica when they are needed, or with what makes pages that
 // cannot be read. The leader asks before it proposes the step. It is not in apply, where older
 // members of a cluster would go on with what newer ones refuse; and it looks at nothing but the
 // page, so nothing can change until the step is applied. What is not a page at all is left to
