@@ -42,7 +42,8 @@ type gates struct {
 	missing atomic.Int64  // gates that were diverted for want of a subscription
 	all     atomic.Uint32 // the reasons to divert all stores; changes under mu
 	mu      sync.Mutex
-	fences  sync.Map // by subject: what ends the wait for it
+	opening sync.RWMutex // is read-locked while a gate opens: its last writes must not be held in lane
+	fences  sync.Map     // by subject: what ends the wait for it
 }
 
 func (g *gates) receive(m *nats.Msg) {

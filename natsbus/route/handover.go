@@ -211,6 +211,8 @@ func (r *Route) onOpen(ctx context.Context, q question) error {
 	// The leader may have heard sooner that the relay is gone. Until this node's server knows it
 	// too, it would send writes there.
 	r.router.catchUp(ctx, q)
+	r.router.gates.opening.RLock()
+	defer r.router.gates.opening.RUnlock()
 	if err := r.openGate(q.Term); err != nil {
 		return err
 	}

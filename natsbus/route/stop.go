@@ -29,8 +29,10 @@ func (rr *Router) AwaitRelieved(ctx context.Context) {
 // them until the other nodes have replied to the writes that went to them directly.
 func (rr *Router) DivertAll(ctx context.Context) (undo func()) {
 	g := &rr.gates
+	g.opening.Lock()
 	g.lane.hold()
 	g.divertAll(becauseParting)
+	g.opening.Unlock()
 	peer.Each(ctx, rr.nodes(rr.cfg.Self), repliedWait, func(ctx context.Context, node string) error {
 		return rr.cfg.Peers.Confirm(ctx, node, askReplied, struct{}{})
 	})
