@@ -142,6 +142,9 @@ func (r *Route) handOver(ctx context.Context, view raftnode.Leadership, claimant
 	}
 	if relieves = relieves && r.sub.others() > 0; relieves { // the relay may have gone meanwhile
 		nodes = rr.round(append(nodes, rr.nodes(claimant)...), askClose, q)
+		// A server may have let a write pass just before its gate closed, and deliver it here late.
+		// Its place is behind the relay's writes, and before the held ones.
+		r.direct.hold()
 	}
 	subscribed := r.leadsIn(view.Term) && r.sub.subscribe()
 	if subscribed {
@@ -150,6 +153,7 @@ func (r *Route) handOver(ctx context.Context, view raftnode.Leadership, claimant
 	if subscribed && relieves {
 		rr.round(nodes, askRelieve, q)
 	}
+	r.direct.release(r.outlet(&r.direct))
 	if !subscribed || !r.leadsIn(view.Term) && r.sub.others() > 0 { // the gates are left to the next leader
 		// Compat 0.2.0: such nodes cannot claim.
 		rr.round(slices.DeleteFunc(nodes, func(node string) bool { return rr.cfg.Peers.Knows(node, askClaim) }), askOpen, q)

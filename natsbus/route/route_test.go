@@ -380,3 +380,20 @@ func TestAwaitOwnerOpensTheGate(t *testing.T) {
 		t.Errorf("led by %q, %v, %+v", leader, err, f)
 	}
 }
+
+// A write passes the gate just before it closes, and its server delivers it to the new subscription.
+func TestALateWriteStaysBehindTheRelay(t *testing.T) {
+	w := newWorld(t)
+	a, b, c := w.all[0], w.all[1], w.all[2]
+	client := c.connect()
+	a.turn.Lock()
+	client.send()
+	w.elect("b")
+	sub := &b.Get(orders.Name).sub
+	w.await("the new leader subscribes", sub.exists)
+	sub.receive(&nats.Msg{Sub: sub.writes.Load(), Reply: client.replies.Subject, Data: fmt.Append(nil, c.id, client.sent)})
+	client.sent++
+	client.send()
+	a.turn.Unlock()
+	client.check()
+}
