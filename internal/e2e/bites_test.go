@@ -10,13 +10,13 @@ import (
 	"github.com/quorate/quorate/internal/testcluster"
 )
 
-// TestStaleReadsBite plants a leader that answers reads without asking whether it still leads, and pauses leaders under load. Requests that were sent to one meanwhile wait in
-// its sockets, and it answers them before it hears of its successor. The judge must find no order that explains that.
+// TestStaleReadsBite plants nodes that answer reads without a read index, and pauses leaders under load. Requests that were sent to one meanwhile wait in
+// its sockets, and it answers them before it has what its successor has written. The judge must find no order that explains that.
 func TestStaleReadsBite(t *testing.T) {
 	soak(t)
-	t.Setenv("TMPDIR", t.TempDir()) // for the judge's pictures
 	c := testcluster.New(t, 3)
-	c.Use(testcluster.BinaryWith(t, testcluster.Edit{File: "raftnode/readindex.go", Old: "err := g.confirm(ctx, view)", New: "err := error(nil)"}))
+	c.Use(testcluster.BinaryWith(t, testcluster.Edit{File: "raftnode/readindex.go", Old: "index, err := g.ReadIndex(ctx)", New: "index, err := uint64(0), error(nil)"}))
+	t.Setenv("TMPDIR", t.TempDir()) // for the judge's pictures; the programs outlive the test
 	c.StartAll()
 	cl := c.Client()
 	c.CreateStore(cl, "orders")

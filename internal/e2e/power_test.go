@@ -108,6 +108,7 @@ func losePower(t *testing.T, binary string) {
 // TestPowerLossBites plants the bug that TestPowerLoss is for: nodes that acknowledge without having synced their log. Then a node must notice that its disk has lost something, or the judge miss what was acknowledged.
 func TestPowerLossBites(t *testing.T) {
 	disks, c := onDisks(t)
+	testcluster.Binary(t)           // outlives the test
 	t.Setenv("TMPDIR", t.TempDir()) // for the judge's pictures
 	c.StartAll()
 	c.CreateStore(c.Client(), "orders")
