@@ -27,6 +27,7 @@ type reach struct {
 	relinked    time.Time // when the number of routes has last changed
 
 	cut    map[string]bool      // nodes whose routes were cut, by server id
+	apart  time.Time            // when this node was last seen to be cut off
 	looked time.Time            // when the silent nodes were looked at last
 	silent map[string]time.Time // since when they have been silent while this node was running
 
@@ -88,7 +89,8 @@ func (w *reach) cutHanging() {
 	maps.DeleteFunc(w.cut, func(id string, _ bool) bool { return gone[id].IsZero() })
 }
 
-// cutSilent cuts routes that bring nothing, unless this node is cut off or has stood still.
+// cutSilent cuts routes that bring nothing, unless this node is cut off or has stood still. The
+// time of an outage counts once it is over: TCP would take about as long again to try the route.
 func (w *reach) cutSilent() {
 	now := time.Now()
 	pause := now.Sub(w.looked)
@@ -96,15 +98,18 @@ func (w *reach) cutSilent() {
 		return
 	}
 	w.looked = now
-	if pause > 2*lookEvery || w.cutOff.Load() {
+	if pause > 2*lookEvery {
 		clear(w.silent)
 		return
+	}
+	if w.cutOff.Load() {
+		w.apart = now
 	}
 	silent := w.members.Silent()
 	for _, id := range silent {
 		if since, known := w.silent[id]; !known {
 			w.silent[id] = now
-		} else if now.Sub(since) >= silentAtMost {
+		} else if now.Sub(since) >= silentAtMost && now.Sub(w.apart) >= 2*lookEvery {
 			w.cutRoute(id, since)
 			w.silent[id] = now
 		}
