@@ -91,6 +91,7 @@ type orphan struct {
 	since      time.Time
 	asked      time.Time // when its members were asked last
 	campaigned time.Time // when this replica campaigned last
+	partial    time.Time // when a majority has first answered without all members
 	tries      int       // how many elections it has begun; one that campaigns once more to break a tie goes on with the same
 	patient    time.Time // until then another replica, the better one, is to campaign
 }
@@ -125,6 +126,18 @@ func (o *orphan) yields(now time.Time) bool {
 		return now.Sub(o.campaigned) < o.given()*3/2
 	}
 	return now.Sub(o.since) < campaignAgain
+}
+
+// awaitsRest reports whether a replica that was just started still waits for the members that have
+// not answered. Its node reaches them one after the other, and the last one may be the leader.
+func (o *orphan) awaitsRest(v verdict, answered, members int, now time.Time) bool {
+	if v.candidate == "" || answered >= members {
+		return false
+	}
+	if o.partial.IsZero() {
+		o.partial = now
+	}
+	return now.Sub(o.partial) < askStatusWithin
 }
 
 // begin notes that this replica campaigns now, for the first time or once more.

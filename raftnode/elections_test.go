@@ -456,3 +456,25 @@ func TestALeaderIsBelievedSoon(t *testing.T) {
 		}
 	}
 }
+
+// A node that starts does not depose a leader which it reaches a moment after the other member.
+func TestARestartedReplicaAwaitsAllMembers(t *testing.T) {
+	var o orphan
+	began, chosen := time.Now(), verdict{candidate: "a"}
+	for _, step := range []struct {
+		after    time.Duration
+		v        verdict
+		answered int
+		waits    bool
+	}{
+		{0, verdict{}, 1, false}, // no majority: that time does not count
+		{time.Minute, chosen, 2, true},
+		{time.Minute + askStatusWithin/2, chosen, 3, false},
+		{time.Minute + askStatusWithin/2, chosen, 2, true},
+		{time.Minute + askStatusWithin, chosen, 2, false},
+	} {
+		if got := o.awaitsRest(step.v, step.answered, 3, began.Add(step.after)); got != step.waits {
+			t.Errorf("%+v: %v", step, got)
+		}
+	}
+}
