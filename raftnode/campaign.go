@@ -91,6 +91,7 @@ type orphan struct {
 	since      time.Time
 	asked      time.Time // when its members were asked last
 	campaigned time.Time // when this replica campaigned last
+	restarted  bool      // it has known no leader since it was opened, and the group is not new
 	partial    time.Time // when a majority has first answered without all members
 	tries      int       // how many elections it has begun; one that campaigns once more to break a tie goes on with the same
 	patient    time.Time // until then another replica, the better one, is to campaign
