@@ -35,6 +35,8 @@ ETCD        := $(TOOLS)/etcd-$(shell awk '/etcd\/server\/v3/{print $$NF}' bench/
 
 # End-to-end tests make networks and disks of their own with these, look at the page, and check alert rules. A client in C is tested too.
 E2E_PROGRAMS := ip:iproute2 iptables:iptables nsenter:util-linux mkfs.ext4:e2fsprogs promtool:prometheus chromium:chromium
+# Views are kept in PostgreSQL, whose server Debian keeps off the PATH.
+E2E_PROGRAMS += /usr/lib/postgresql/*/bin/initdb:postgresql
 
 # The commits of the releases; see internal/testcluster/released.go.
 RELEASES := 623023c f78ee51
