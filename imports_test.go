@@ -5,6 +5,7 @@ import (
 	"go/token"
 	"io/fs"
 	"os"
+	"os/exec"
 	"path"
 	"path/filepath"
 	"slices"
@@ -48,14 +49,16 @@ var arrows = map[string]struct {
 	"internal/node":        {[]string{"api", "cluster", "configsvc", "dashboard", "internal/nodetls", "natsbus", "natsbus/server", "overview", "raftnode", "stores"}, "the start order: it alone knows all parts"},
 	"recovery":             {[]string{"api", "cluster", "configsvc", "raftnode", "raftnode/wal", "stores"}, "reads and writes a stopped node's disk; nothing that runs knows it"},
 	"cmd/quorate":          {[]string{"cmd/quorate/internal/shell", "api", "client", "internal/node", "internal/nodetls", "recovery"}, "a node, or a client of one; and the disk of a stopped one"},
-	"internal/testcluster": {[]string{"api", "client"}, "tests clusters from outside"},
+	"internal/testcluster": {[]string{"api", "client", "internal/testports"}, "tests clusters from outside"},
+	"internal/testports":   {nil, "users' tests get it with quoratetest, so it pulls in nothing"},
+	"quoratetest":          {[]string{"api", "client", "internal/node", "internal/testports"}, "nodes in a user's test; it shows no type of the server"},
 
 	"cmd/quorate/internal/shell": {[]string{"api"}, "knows no command and no cluster"},
 }
 
 // outside says where a library may be imported.
 var outside = map[string][]string{
-	"github.com/nats-io/nats.go":          {"natsbus", "natsbus/server", "natsbus/peer", "natsbus/route", "natsbus/form", "natsbus/hub", "natsbus/farewell", "client", "cmd/quorate", "internal/testcluster"},
+	"github.com/nats-io/nats.go":          {"natsbus", "natsbus/server", "natsbus/peer", "natsbus/route", "natsbus/form", "natsbus/hub", "natsbus/farewell", "client", "quoratetest", "cmd/quorate", "internal/testcluster"},
 	"github.com/nats-io/nats-server/v2":   {"natsbus/server", "natsbus/hub", "natsbus/farewell"},
 	"go.etcd.io/bbolt":                    {"stores/fsm", "stores/fsm/runs", "raftnode/wal"},
 	"github.com/hashicorp/raft":           {"raftnode", "raftnode/wal", "raftnode/transport", "stores/fsm"},
@@ -116,6 +119,21 @@ func TestArrows(t *testing.T) {
 	}
 	if len(seen) < 10 {
 		t.Errorf("only %d packages were looked at", len(seen))
+	}
+}
+
+// TestClientBringsNoServer: a program that imports package client gets none of the server's modules.
+// The client's own tests count, since go mod tidy downloads what they import: they take
+// internal/testcluster, and not quoratetest.
+func TestClientBringsNoServer(t *testing.T) {
+	out, err := exec.Command("go", "list", "-deps", "-test", "-f", "{{with .Module}}{{.Path}}{{end}}", "./api", "./client").Output()
+	if err != nil || !strings.Contains(string(out), "nats-io/nats.go") {
+		t.Fatalf("go list: %v\n%s", err, out)
+	}
+	for _, server := range []string{"nats-io/nats-server", "hashicorp/", "etcd.io/bbolt", "prometheus/", "alecthomas/kong"} {
+		if strings.Contains(string(out), server) {
+			t.Errorf("api, client or their tests import %s, which every user's go mod tidy would download", server)
+		}
 	}
 }
 

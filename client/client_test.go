@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os/exec"
 	"runtime"
 	"strings"
 	"sync/atomic"
@@ -17,29 +16,6 @@ import (
 	"github.com/quorate/quorate/client"
 	"github.com/quorate/quorate/internal/testcluster"
 )
-
-// TestDependencies keeps the server out of programs that use the client.
-func TestDependencies(t *testing.T) {
-	out, err := exec.Command("go", "list", "-deps", "github.com/quorate/quorate/client").Output()
-	if err != nil {
-		t.Fatal(err)
-	}
-	deps := strings.Fields(string(out))
-	for _, dep := range deps {
-		ours := strings.HasPrefix(dep, "github.com/quorate/quorate/")
-		if ours && dep != "github.com/quorate/quorate/client" && dep != "github.com/quorate/quorate/api" {
-			t.Errorf("client pulls in %s", dep)
-		}
-		for _, server := range []string{"github.com/nats-io/nats-server", "github.com/hashicorp/", "go.etcd.io/", "github.com/prometheus/"} {
-			if strings.HasPrefix(dep, server) {
-				t.Errorf("client pulls in %s", dep)
-			}
-		}
-	}
-	if len(deps) < 20 {
-		t.Errorf("go list names only %v", deps)
-	}
-}
 
 func ctxFor(t *testing.T) context.Context {
 	t.Helper()

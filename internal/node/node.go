@@ -63,6 +63,7 @@ type Config struct {
 	Now         func() time.Time // this machine's clock; default: time.Now
 	Timing      raftnode.Timing
 	Pprof       bool
+	Embedded    bool        // the process is another program's, whose garbage collector is left alone
 	Revision    string      // of the source that the program was built from, for metrics
 	OnFatal     func(error) // a disk failed: the node must end; default: log and exit 3
 	Logger      *slog.Logger
@@ -191,7 +192,9 @@ func Start(ctx context.Context, cfg Config) (_ *Node, err error) {
 	if err := cfg.validate(); err != nil {
 		return nil, ConfigError{err}
 	}
-	tuneGC()
+	if !cfg.Embedded {
+		tuneGC()
+	}
 	n := &Node{cfg: cfg, overview: overview.New()}
 	defer func() {
 		if err != nil {

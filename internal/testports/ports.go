@@ -1,0 +1,54 @@
+// Package testports gives tests ports that no other test takes, also while nothing listens at them.
+package testports
+
+import (
+	"math/rand/v2"
+	"net"
+	"sync/atomic"
+	"syscall"
+	"testing"
+)
+
+// Ports of tests lie above the product's defaults, and below those that systems give to outgoing
+// connections. So a node that was killed finds its ports free when it starts again.
+const firstPort, portCount = 12000, 20000
+
+var (
+	portOffset = rand.IntN(portCount) // test processes begin at different places
+	portsTried atomic.Int64
+)
+
+// Free returns TCP ports of loopback that belong to the test until it ends. The UDP port of
+// the same number is the lock: it excludes tests of other processes too.
+func Free(t testing.TB, n int) (ports []int) {
+	t.Helper()
+	for tries := 0; len(ports) < n; tries++ {
+		port := firstPort + (portOffset+int(portsTried.Add(1)))%portCount
+		lock, err := net.ListenUDP("udp4", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1), Port: port})
+		if err == nil {
+			t.Cleanup(func() { lock.Close() })
+			err = tryBind(port)
+		}
+		if err == nil {
+			ports = append(ports, port)
+		} else if tries > portCount {
+			t.Fatalf("no port is free: %v", err)
+		}
+	}
+	return ports
+}
+
+// tryBind fails if a program listens at the TCP port. It does not listen itself: a process that
+// another test is just starting would share the listener for a moment, and block the port.
+func tryBind(port int) error {
+	fd, err := syscall.Socket(syscall.AF_INET, syscall.SOCK_STREAM, 0)
+	if err != nil {
+		return err
+	}
+	defer syscall.Close(fd)
+	syscall.CloseOnExec(fd)
+	if err := syscall.SetsockoptInt(fd, syscall.SOL_SOCKET, syscall.SO_REUSEADDR, 1); err != nil {
+		return err
+	}
+	return syscall.Bind(fd, &syscall.SockaddrInet4{Port: port, Addr: [4]byte{127, 0, 0, 1}})
+}

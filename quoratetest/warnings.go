@@ -1,0 +1,36 @@
+package quoratetest
+
+import (
+	"log/slog"
+	"strings"
+	"sync"
+)
+
+const keptWarnings = 50
+
+// warnings keeps the last warnings and errors that nodes have logged.
+type warnings struct {
+	mu    sync.Mutex // guards lines
+	lines []string
+}
+
+// of returns the logger of a node.
+func (w *warnings) of(node string) *slog.Logger {
+	return slog.New(slog.NewTextHandler(w, &slog.HandlerOptions{Level: slog.LevelWarn})).With("at", node)
+}
+
+// Write takes one line of a log.
+func (w *warnings) Write(line []byte) (int, error) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.lines = append(w.lines, string(line)); len(w.lines) > keptWarnings {
+		w.lines = w.lines[1:]
+	}
+	return len(line), nil
+}
+
+func (w *warnings) String() string {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return strings.Join(w.lines, "")
+}
