@@ -45,6 +45,9 @@ type Aggregate[S any] struct {
 	Stream  string
 	State   S
 	Version int64 // of the last event in State; NoStream: there is none
+	// Position is what to give View.WaitFor, so that a read model has the events in State. It is
+	// that of the last one, or a later one if State is a snapshot alone.
+	Position uint64
 }
 
 // loadAttempts bounds how often Load begins anew because the stream was cut meanwhile.
@@ -119,7 +122,7 @@ func (a *Aggregates[S]) firstPage(ctx context.Context, stream string) (*Aggregat
 		version := int64(res.Snapshot.Version)
 		state, err := a.decode(res.Snapshot)
 		if err == nil && begins(res) == res.Snapshot.Version+1 {
-			g.State, g.Version = state, version
+			g.State, g.Version, g.Position = state, version, res.LastPosition
 			return g, res, nil
 		}
 		if err == nil && version != unfit && attempt < loadAttempts {
@@ -161,7 +164,7 @@ func (a *Aggregates[S]) evolve(g *Aggregate[S], events []api.Event) error {
 		if err != nil {
 			return fmt.Errorf("aggregate %s, version %d, %s: %w", g.Stream, e.Version, e.Type, err)
 		}
-		g.State, g.Version = state, int64(e.Version)
+		g.State, g.Version, g.Position = state, int64(e.Version), e.Position
 	}
 	return nil
 }

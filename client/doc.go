@@ -8,9 +8,9 @@
 //	for event, err := range orders.ReadStream(ctx, "order-42", client.ReadOptions{}) { … }
 //
 // A [Client] creates and lists stores. A [Store] appends, reads, follows and keeps snapshots. A
-// [Subscription] shares events among several programs and remembers which are done. Two helpers
-// build on them: [Aggregates] for a state that is made of one stream, and [Decide] for decisions
-// that depend on events of any stream.
+// [Subscription] shares events among several programs and remembers which are done. Three helpers
+// build on them: [Aggregates] for a state that is made of one stream, [Decide] for decisions
+// that depend on events of any stream, and [View] for read models.
 //
 // A call tries again until it has a definite answer or its context is done: through changes of
 // leader, nodes that die, and lost connections. So give it a context that ends.

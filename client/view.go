@@ -1,0 +1,159 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/quorate/quorate/api"
+)
+
+// View keeps a read model in step with a store: a map in memory, tables of a database, an index.
+// It gives the events to Apply in batches, in position order. If Apply keeps the batch's checkpoint
+// in the same transaction as its rows, each event counts exactly once.
+//
+// Set the fields, and call Run in a goroutine. Load, Apply and Reset are called by that goroutine.
+// WaitFor, WaitCaughtUp and Status may be called by any. A View must not be copied.
+type View struct {
+	// Store has the events.
+	Store *Store
+	// Query selects the events. Nil: all.
+	Query *api.Query
+	// BatchSize bounds the events of a batch. Default: 1,000. No batch waits to become full.
+	BatchSize int
+	// Load returns the checkpoint that Apply kept last, or the zero value to begin at the first
+	// event. To rebuild a model whose code has changed, empty it and return the zero value.
+	// Nil: the model is in memory, and so is the checkpoint.
+	Load func(ctx context.Context) (Checkpoint, error)
+	// Apply changes the model by the batch's events and keeps the checkpoint To, both or neither.
+	// Its error ends Run.
+	Apply func(ctx context.Context, b Batch) error
+	// Reset empties the model and forgets its checkpoint. It is called when the store was made
+	// anew, or restored from a backup that is older than the checkpoint. The model is then rebuilt
+	// from the first event. Nil: Run ends with ErrStoreRecreated instead.
+	Reset func(ctx context.Context) error
+
+	state viewState
+}
+
+// Checkpoint is how far a read model is. The zero value lies before the first event.
+type Checkpoint struct {
+	Incarnation uint64 `json:"incarnation"` // of the store
+	Position    uint64 `json:"position"`    // all up to here is applied, or not selected
+}
+
+// Batch is what lies between two checkpoints.
+type Batch struct {
+	// Events may be none: the checkpoint also moves over events that are not selected.
+	Events []api.Event
+	// From is the checkpoint before the events. Where several processes share a model, Apply
+	// compares it with the one that is kept, and fails if they differ.
+	From Checkpoint
+	// To is the checkpoint to keep.
+	To Checkpoint
+}
+
+// Run applies what the store has, and then what comes. It goes on through changes of leader and
+// lost connections. If the store that it has read is deleted, it waits for the next of that name.
+//
+// It returns when ctx is done, or with the first error that waiting does not mend. It may then be
+// called again.
+func (v *View) Run(ctx context.Context) error { return v.run(ctx, true) }
+
+// CatchUp is Run that returns nil once all is applied that was acknowledged before it began.
+func (v *View) CatchUp(ctx context.Context) error { return v.run(ctx, false) }
+
+func (v *View) run(ctx context.Context, follow bool) (err error) {
+	if v.Store == nil || v.Apply == nil {
+		err = errors.New("a client.View needs a Store and an Apply")
+		v.state.end(err)
+		return err
+	}
+	if !v.state.begin() {
+		return errors.New("the view runs already")
+	}
+	defer func() { v.state.end(err) }()
+	if v.Load != nil {
+		at, err := v.Load(ctx)
+		if err != nil {
+			return fmt.Errorf("load the checkpoint: %w", err)
+		}
+		v.state.moveTo(at)
+	}
+	for {
+		unread, err := v.applyPages(ctx, follow)
+		if unread == nil {
+			return err
+		}
+		if err := v.recover(ctx, unread); err != nil {
+			return err
+		}
+	}
+}
+
+// applyPages works from the checkpoint on, until the store cannot be read or Apply fails.
+func (v *View) applyPages(ctx context.Context, follow bool) (unread, err error) {
+	at := v.Status().Checkpoint
+	for page, unread := range v.pages(ctx, at) {
+		if unread != nil {
+			return unread, nil
+		}
+		v.state.heard(page.LastPosition)
+		to := Checkpoint{Incarnation: max(page.Incarnation, at.Incarnation), Position: max(page.Next, at.Position)}
+		if to != at {
+			if err := v.Apply(ctx, Batch{Events: page.Events, From: at, To: to}); err != nil {
+				return nil, err
+			}
+		}
+		at = to
+		if caughtUp := v.state.applied(at, len(page.Events)); caughtUp && !follow {
+			break
+		}
+	}
+	return nil, nil
+}
+
+// recover returns nil if reading is to be tried again after the error.
+func (v *View) recover(ctx context.Context, unread error) error {
+	if ctx.Err() != nil {
+		return context.Cause(ctx)
+	}
+	v.state.interrupted(unread)
+	at := v.Status().Checkpoint
+	if errors.Is(unread, ErrStoreRecreated) && v.Store.willContinue(ctx, at) {
+		unread = api.ErrRestoring
+		v.state.interrupted(unread)
+	}
+	switch {
+	case errors.Is(unread, ErrStoreRecreated) && v.Reset != nil:
+		if err := v.Reset(ctx); err != nil {
+			return fmt.Errorf("reset the read model: %w", err)
+		}
+		v.state.moveTo(Checkpoint{})
+		return nil
+	case errors.Is(unread, api.ErrRestoring), errors.Is(unread, api.ErrStoreNotFound) && at != Checkpoint{}:
+		select {
+		case <-time.After(staleAgain):
+			return nil
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		}
+	}
+	return unread
+}
+
+// willContinue reports whether the store was created for a backup that reaches the checkpoint.
+// Until the restore begins, such a store is empty, and looks like one that was made anew.
+func (s *Store) willContinue(ctx context.Context, at Checkpoint) bool {
+	record, err := s.client.StoreRecord(ctx, s.name)
+	if err != nil {
+		return false
+	}
+	for _, same := range record.SameAs {
+		if same.Incarnation == at.Incarnation && same.Position >= at.Position {
+			return true
+		}
+	}
+	return false
+}

@@ -1,0 +1,118 @@
+package client
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"time"
+)
+
+// ViewStatus is how far a View is.
+type ViewStatus struct {
+	Checkpoint
+	LastPosition uint64    // of the store, when it last answered
+	Heard        time.Time // when that was. A quiet store answers every 10 s
+	Events       uint64    // that this View has applied
+	CaughtUp     bool      // it has all that the store had when Run began, or when the store came back
+	Err          error     // why Run waits for the store, or has ended
+}
+
+// Lag counts the positions between the checkpoint and the store's last.
+func (s ViewStatus) Lag() uint64 { return s.LastPosition - min(s.Position, s.LastPosition) }
+
+// Status says how far the view is. It asks no node.
+func (v *View) Status() ViewStatus {
+	v.state.mu.Lock()
+	defer v.state.mu.Unlock()
+	return v.state.ViewStatus
+}
+
+// WaitFor returns nil once the read model has all events up to the position, which an append or an
+// Aggregate tells. So a caller reads its own write. The view need not select the event there.
+// WaitFor fails when ctx is done, or when Run has ended short of the position.
+func (v *View) WaitFor(ctx context.Context, position uint64) error {
+	return v.state.await(ctx, func(s *viewState) bool { return s.confirmed && s.Position >= position })
+}
+
+// WaitCaughtUp returns nil once the read model has all that was acknowledged before Run began. A
+// service calls it before it takes requests. It fails as WaitFor does.
+func (v *View) WaitCaughtUp(ctx context.Context) error {
+	return v.state.await(ctx, func(s *viewState) bool { return s.CaughtUp })
+}
+
+// viewState is what Run tells other goroutines.
+type viewState struct {
+	mu sync.Mutex // guards what is below
+	ViewStatus
+	running   bool
+	confirmed bool          // the store has taken the checkpoint for one of its own
+	target    uint64        // the store's last position at that time
+	changed   chan struct{} // closed at the next change; nil: no goroutine waits
+}
+
+func (s *viewState) change(do func()) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	do()
+	if s.changed != nil {
+		close(s.changed)
+		s.changed = nil
+	}
+}
+
+func (s *viewState) begin() (ok bool) {
+	s.change(func() {
+		if ok = !s.running; ok {
+			s.running, s.confirmed, s.CaughtUp, s.Err = true, false, false, nil
+		}
+	})
+	return ok
+}
+
+func (s *viewState) end(err error) { s.change(func() { s.running, s.Err = false, err }) }
+
+func (s *viewState) moveTo(at Checkpoint) { s.change(func() { s.Checkpoint = at }) }
+
+func (s *viewState) interrupted(why error) {
+	s.change(func() { s.confirmed, s.CaughtUp, s.Err = false, false, why })
+}
+
+func (s *viewState) heard(last uint64) {
+	s.change(func() {
+		if !s.confirmed {
+			s.confirmed, s.target, s.LastPosition, s.Err = true, last, last, nil
+		}
+		s.LastPosition, s.Heard = max(s.LastPosition, last), time.Now()
+	})
+}
+
+func (s *viewState) applied(at Checkpoint, events int) (caughtUp bool) {
+	s.change(func() {
+		caughtUp = at.Position >= s.target
+		s.Checkpoint, s.CaughtUp = at, caughtUp
+		s.Events += uint64(events)
+	})
+	return caughtUp
+}
+
+func (s *viewState) await(ctx context.Context, reached func(*viewState) bool) error {
+	for {
+		s.mu.Lock()
+		if s.changed == nil {
+			s.changed = make(chan struct{})
+		}
+		done, running, status, changed := reached(s), s.running, s.ViewStatus, s.changed
+		s.mu.Unlock()
+		switch {
+		case done:
+			return nil
+		case !running && status.Err != nil:
+			return fmt.Errorf("the view has stopped at position %d: %w", status.Position, status.Err)
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return fmt.Errorf("the view is at position %d: %w", status.Position, context.Cause(ctx))
+		}
+	}
+}
