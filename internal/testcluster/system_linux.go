@@ -2,7 +2,11 @@ package testcluster
 
 import (
 	"os"
+	"os/exec"
+	"runtime"
 	"syscall"
+
+	"golang.org/x/sys/unix"
 )
 
 // withTest makes a process end with the test that started it, however that ends.
@@ -10,3 +14,33 @@ func withTest() *syscall.SysProcAttr { return &syscall.SysProcAttr{Pdeathsig: sy
 
 // reserve takes room on the disk for a part of the file.
 func reserve(f *os.File, at, size int64) error { return syscall.Fallocate(int(f.Fd()), 0, at, size) }
+
+// Start starts a command in the host's network. The command ends with the test, also if it has another
+// user or root directory.
+func (h *Host) Start(cmd *exec.Cmd) error {
+	ns, err := os.Open("/run/netns/" + h.ns)
+	if err != nil {
+		return err
+	}
+	defer ns.Close()
+	if cmd.SysProcAttr == nil {
+		cmd.SysProcAttr = new(syscall.SysProcAttr)
+	}
+	cmd.SysProcAttr.Pdeathsig = syscall.SIGKILL
+	runtime.LockOSThread()
+	defer runtime.UnlockOSThread()
+	own, err := os.Open("/proc/thread-self/ns/net")
+	if err != nil {
+		return err
+	}
+	defer own.Close()
+	if err := unix.Setns(int(ns.Fd()), unix.CLONE_NEWNET); err != nil {
+		return err
+	}
+	err = cmd.Start()
+	// The thread must live on: its end would kill the nodes that other tests have started from it.
+	if err := unix.Setns(int(own.Fd()), unix.CLONE_NEWNET); err != nil {
+		panic(err)
+	}
+	return err
+}

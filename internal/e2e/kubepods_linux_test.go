@@ -1,0 +1,235 @@
+package e2e
+
+import (
+	"fmt"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/quorate/quorate/internal/testcluster"
+)
+
+// kube stands in for Kubernetes. Each pod is a process with a root directory and a network of its
+// own, and with an address that no pod had before.
+type kube struct {
+	*kubeManifest
+	t       *testing.T
+	dir     string                       // has images, the pods' roots, and claims that no pod uses
+	hosts   []*testcluster.Host          // not used yet
+	images  map[string]string            // the file of each one's program
+	secrets map[string]map[string][]byte // by name and key
+	deleted map[string]bool              // claims that go when their pod does
+	pods    map[string]*kubePod
+}
+
+type kubePod struct {
+	name, image, root string
+	host              *testcluster.Host
+	claims            map[string]string // where each is mounted
+	cmd               *exec.Cmd
+}
+
+// newKube takes the program of each image.
+func newKube(t *testing.T, images map[string]string) *kube {
+	k := &kube{
+		t: t, dir: t.TempDir(), hosts: testcluster.NewNetwork(t, 9).Hosts, images: map[string]string{},
+		secrets: map[string]map[string][]byte{}, deleted: map[string]bool{}, pods: map[string]*kubePod{},
+	}
+	for image, program := range images {
+		k.images[image] = filepath.Join(k.dir, filepath.Base(image))
+		// A file that this process writes can be busy for as long as another test forks.
+		k.check(exec.Command("install", "-m", "755", program, k.images[image]).Run())
+	}
+	return k
+}
+
+func (k *kube) check(err error) {
+	k.t.Helper()
+	if err != nil {
+		k.t.Fatal(err)
+	}
+}
+
+func (k *kube) podName(i int) string { return fmt.Sprintf("%s-%d", k.name, i) }
+
+// converge starts and stops pods until they are as many as the set says.
+func (k *kube) converge() {
+	for len(k.pods) > k.set.Replicas {
+		k.stop(k.podName(len(k.pods) - 1))
+	}
+	for i := range k.set.Replicas {
+		if k.pods[k.podName(i)] == nil {
+			k.start(k.podName(i))
+		}
+	}
+}
+
+// rollOut replaces the pods that have another image: the last one first, each when all are ready.
+func (k *kube) rollOut() {
+	k.awaitReady()
+	for i := k.set.Replicas - 1; i >= 0; i-- {
+		if p := k.pods[k.podName(i)]; p.image != k.container().Image {
+			k.stop(p.name)
+			k.start(p.name)
+			k.awaitReady()
+		}
+	}
+}
+
+func (k *kube) start(name string) {
+	c, user := k.container(), k.set.Template.Spec.SecurityContext
+	p := &kubePod{name: name, image: c.Image, host: k.hosts[0], root: filepath.Join(k.dir, k.hosts[0].IP), claims: map[string]string{}}
+	k.hosts, k.pods[name] = k.hosts[1:], p
+	k.mkdir(p.root, 0o755)
+	k.mkdir(p.root+"/etc", 0o755)
+	k.check(os.Link(k.images[c.Image], p.root+"/quorate"))
+	for _, m := range c.VolumeMounts {
+		k.mount(p, m.Name, p.root+m.MountPath)
+	}
+	k.publishNames()
+	log, err := os.Create(p.root + ".log")
+	k.check(err)
+	defer log.Close()
+	p.cmd = k.command(p)
+	p.cmd.Stdout, p.cmd.Stderr = log, log
+	p.cmd.SysProcAttr = &syscall.SysProcAttr{
+		Chroot: p.root, Credential: &syscall.Credential{Uid: user.RunAsUser, Gid: user.RunAsGroup, Groups: []uint32{user.FSGroup}},
+	}
+	k.check(p.host.Start(p.cmd))
+	k.t.Cleanup(func() {
+		p.cmd.Process.Kill()
+		p.cmd.Wait()
+		if said, _ := os.ReadFile(log.Name()); k.t.Failed() {
+			k.t.Logf("%s at %s:\n%s", name, p.host.IP, said[max(0, len(said)-4000):])
+		}
+	})
+	// The first pod is alone at this point, and new ones wait: Kubernetes must not end those.
+	k.await(p, c.StartupProbe)
+	k.await(p, c.LivenessProbe)
+}
+
+// command returns the image's entry point with the container's arguments and variables.
+func (k *kube) command(p *kubePod) *exec.Cmd {
+	cmd := &exec.Cmd{Path: "/quorate", Dir: "/", Args: []string{"/quorate"}}
+	var references []string
+	for _, v := range k.container().Env {
+		if field := v.ValueFrom.FieldRef; field != nil {
+			v.Value = map[string]string{"metadata.name": p.name, "status.podIP": p.host.IP}[field.FieldPath]
+		} else if secret := v.ValueFrom.SecretKeyRef; secret != nil {
+			v.Value = string(k.secrets[secret.Name][secret.Key])
+		}
+		if v.Value == "" {
+			k.t.Fatalf("the variable %s has no value", v.Name)
+		}
+		cmd.Env, references = append(cmd.Env, v.Name+"="+v.Value), append(references, "$("+v.Name+")", v.Value)
+	}
+	for _, arg := range k.container().Args {
+		cmd.Args = append(cmd.Args, strings.NewReplacer(references...).Replace(arg))
+	}
+	return cmd
+}
+
+func (k *kube) mount(p *kubePod, volume, at string) {
+	for _, template := range k.set.VolumeClaimTemplates {
+		if template.Metadata.Name == volume {
+			claim := volume + "-" + p.name
+			p.claims[claim] = at
+			if os.Rename(filepath.Join(k.dir, claim), at) != nil {
+				k.mkdir(at, 0o775|os.ModeSetgid)
+				k.mkdir(at+"/lost+found", 0o700)
+			}
+			return
+		}
+	}
+	for _, v := range k.set.Template.Spec.Volumes {
+		if v.Name == volume {
+			k.mkdir(at, 0o775|os.ModeSetgid)
+			for key, content := range k.secrets[v.Secret.SecretName] {
+				k.write(at+"/"+key, content, v.Secret.DefaultMode)
+			}
+			return
+		}
+	}
+	k.t.Fatalf("there is no volume %s", volume)
+}
+
+// mkdir makes a directory that belongs to root and to the group of the pod's volumes.
+func (k *kube) mkdir(dir string, mode os.FileMode) {
+	k.check(os.Mkdir(dir, 0o700))
+	k.check(os.Chown(dir, 0, int(k.set.Template.Spec.SecurityContext.FSGroup)))
+	k.check(os.Chmod(dir, mode))
+}
+
+func (k *kube) write(file string, content []byte, mode os.FileMode) {
+	k.check(os.WriteFile(file+".new", content, 0o600))
+	k.check(os.Chmod(file+".new", mode))
+	k.check(os.Rename(file+".new", file))
+}
+
+// publishNames is the DNS. Go reads the file again after 5 s, so names are stale for a while here
+// too.
+func (k *kube) publishNames() {
+	var names []byte
+	for _, p := range k.pods {
+		names = fmt.Appendf(names, "%s %s.%s\n", p.host.IP, p.name, k.set.ServiceName)
+	}
+	for _, p := range k.pods {
+		k.write(p.root+"/etc/hosts", names, 0o644)
+	}
+}
+
+func (k *kube) stop(name string) {
+	p := k.pods[name]
+	k.check(p.cmd.Process.Signal(syscall.SIGTERM))
+	if err := p.cmd.Wait(); err != nil {
+		k.t.Fatalf("%s stops: %v", name, err)
+	}
+	delete(k.pods, name)
+	for claim, at := range p.claims {
+		if !k.deleted[claim] {
+			k.check(os.Rename(at, filepath.Join(k.dir, claim)))
+		}
+		delete(k.deleted, claim)
+	}
+}
+
+func (k *kube) deleteClaim(claim string) {
+	for _, p := range k.pods {
+		if p.claims[claim] != "" {
+			k.deleted[claim] = true
+			return
+		}
+	}
+	_, err := os.Stat(filepath.Join(k.dir, claim))
+	k.check(err)
+	k.check(os.RemoveAll(filepath.Join(k.dir, claim)))
+}
+
+func (k *kube) address(p *kubePod, port string) string {
+	return fmt.Sprintf("%s:%d", p.host.IP, k.port(port))
+}
+
+func (k *kube) awaitReady() {
+	for _, p := range k.pods {
+		k.await(p, k.container().ReadinessProbe)
+	}
+}
+
+func (k *kube) await(p *kubePod, probe kubeProbe) {
+	direct := http.Client{Transport: &http.Transport{DisableKeepAlives: true}, Timeout: testcluster.Patience}
+	testcluster.Eventually(k.t, p.name+" passes "+probe.HTTPGet.Path, func() error {
+		res, err := direct.Get("http://" + k.address(p, probe.HTTPGet.Port) + probe.HTTPGet.Path)
+		if err != nil {
+			return err
+		}
+		defer res.Body.Close()
+		if res.StatusCode != http.StatusOK {
+			return fmt.Errorf("it says %s", res.Status)
+		}
+		return nil
+	})
+}
