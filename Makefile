@@ -41,10 +41,10 @@ E2E_PROGRAMS += /usr/lib/postgresql/*/bin/initdb:postgresql
 # The commits of the releases; see internal/testcluster/released.go.
 RELEASES := 623023c f78ee51
 
-.PHONY: help run build test unit race e2e e2e-programs soak compat history chaos-long lint lint-systems notice vuln fmt bench bench-quick fuzz docker tools clean
+.PHONY: help run build test unit race e2e e2e-programs soak compat history chaos-long lint lint-systems notice vuln fmt bench bench-quick fuzz docker release release-test tools clean
 
 help: ## Print what there is to make.
-	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "  %-11s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
+	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "  %-12s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
 run: build ## Build, start three nodes in one process, print what to try. Ctrl-C stops them.
 	@exec $(BIN) dev --log-level warn
@@ -58,6 +58,7 @@ test: tools build lint unit race e2e vuln ## Run everything: lint, unit and prop
 unit: ## Unit, property and in-process tests of all packages, for a quick look.
 	$(IN_MEMORY) $(SEEDED) $(GO) test -vet=off -parallel 4 -timeout 20m $(UNIT)
 	cd bench && $(GO) test -vet=off ./...
+	cd release && $(GO) test -vet=off ./...
 
 race: ## Those of them that have goroutines, with the race detector.
 	$(IN_MEMORY) $(SEEDED) CGO_ENABLED=1 $(GO) test -vet=off -race -timeout 20m $(filter-out $(NO_RACE),$(UNIT))
@@ -72,7 +73,7 @@ e2e-programs: # Without root, or without apt-get, the tests that need them say t
 	test -z "$$missing" || { apt-get update -qq && DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends $$missing; } || echo "could not install$$missing: tests that need them are not run"
 
 soak: $(NATSCLI) e2e-programs ## What takes too long for make test: more power cuts, long partitions, more random histories of the log. Some ten minutes.
-	QUORATE_SOAK=1 NATS_CLI=$(NATSCLI)/nats $(GO) test -count=1 -v -timeout 60m -run 'TestPowerLoss|Partition|TestPacketLoss|Bite|TestOrderOnSlowNodes' ./internal/e2e/
+	QUORATE_SOAK=1 NATS_CLI=$(NATSCLI)/nats $(GO) test -count=1 -v -timeout 60m -run 'TestPowerLoss|Partition|TestPacketLoss|Bite|TestOrderOnSlowNodes|TestKubernetes' ./internal/e2e/
 	$(GO) test -count=1 -timeout 60m ./raftnode/wal -rapid.checks=2000
 
 compat: history ## Rolling restarts, and rolling upgrades from the releases and back, under traffic: many rounds, up to 1,000 stores. Some minutes.
@@ -89,6 +90,7 @@ lint: $(STATICCHECK) lint-systems ## gofmt, go vet, staticcheck; and whether it 
 	$(GO) vet ./...
 	$(STATICCHECK)/staticcheck ./...
 	cd bench && $(GO) vet ./... && $(STATICCHECK)/staticcheck ./...
+	cd release && $(GO) vet ./... && $(STATICCHECK)/staticcheck ./...
 
 UNOPTIMIZED := -gcflags='all=-N -l -dwarf=false'
 
@@ -124,6 +126,12 @@ fuzz: ## Fuzz every decoder for a while each (FUZZTIME=30s).
 docker: ## Build the container image quorate:dev from scratch.
 	docker/build.sh
 
+release: ## Make archives, packages and images of this commit in dist/, as its tag or VERSION=1.2.3 says.
+	@cd release && $(GO) run . -version "$${VERSION:-}"
+
+release-test: ## Make a release twice and compare; install, upgrade and remove it in containers. Some minutes.
+	cd release && QUORATE_RELEASE_TEST=1 $(GO) test -count=1 -v -timeout 60m -run 'TestRelease$$' .
+
 tools: $(STATICCHECK) $(GOVULNCHECK) $(NATSCLI) ## Build the pinned tools that the tests need.
 
 $(STATICCHECK):
@@ -142,4 +150,4 @@ $(ETCD):
 	cd bench/etcd && $(GO) build -o $@/etcd .
 
 clean: ## Remove what was built; data directories stay.
-	rm -rf bin .tools
+	rm -rf bin dist .tools

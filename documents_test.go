@@ -54,7 +54,7 @@ func readRepository(root string) (*repository, error) {
 			return err
 		}
 		rel = filepath.ToSlash(rel)
-		if d.IsDir() && rel != "." && strings.HasPrefix(d.Name(), ".") {
+		if d.IsDir() && (rel == "dist" || rel != "." && strings.HasPrefix(d.Name(), ".")) {
 			return fs.SkipDir
 		}
 		r.files[rel] = true
@@ -127,6 +127,7 @@ var fileName = regexp.MustCompile(`[\w.*<>{}$:/-]*\w\.(?:go|md)\b`)
 // foreign are names that look like files of this repository and are not.
 var foreign = []string{
 	"nats.go", "jsm.go", // libraries
+	"release-notes.md", // make release writes it
 }
 
 // testName finds names of functions that go test runs.
