@@ -48,10 +48,13 @@ var arrows = map[string]struct {
 	"dashboard":            {[]string{"cluster", "overview", "stores", "api", "raftnode", "internal/timing"}, "reads; raftnode for the type of a leadership only"},
 	"internal/node":        {[]string{"api", "cluster", "configsvc", "dashboard", "internal/nodetls", "natsbus", "natsbus/server", "overview", "raftnode", "stores"}, "the start order: it alone knows all parts"},
 	"recovery":             {[]string{"api", "cluster", "configsvc", "raftnode", "raftnode/wal", "stores"}, "reads and writes a stopped node's disk; nothing that runs knows it"},
-	"cmd/quorate":          {[]string{"cmd/quorate/internal/shell", "api", "client", "internal/node", "internal/nodetls", "recovery"}, "a node, or a client of one; and the disk of a stopped one"},
+	"cmd/quorate":          {[]string{"cmd/quorate/internal/shell", "cmd/quorate/internal/sqlview", "cmd/quorate/internal/worker", "api", "client", "internal/node", "internal/nodetls", "recovery"}, "a node, or a client of one; and the disk of a stopped one"},
 	"internal/testcluster": {[]string{"api", "client", "internal/testports"}, "tests clusters from outside"},
 	"internal/testports":   {nil, "users' tests get it with quoratetest, so it pulls in nothing"},
 	"quoratetest":          {[]string{"api", "client", "internal/node", "internal/testports"}, "nodes in a user's test; it shows no type of the server"},
+
+	"cmd/quorate/internal/worker":  {[]string{"client"}, "knows how far a command is, and not where its events go"},
+	"cmd/quorate/internal/sqlview": {[]string{"api", "client", "cmd/quorate/internal/shell", "cmd/quorate/internal/worker"}, "a client; no node knows a database"},
 
 	"cmd/quorate/internal/shell": {[]string{"api"}, "knows no command and no cluster"},
 }
@@ -62,7 +65,8 @@ var outside = map[string][]string{
 	"github.com/nats-io/nats-server/v2":   {"natsbus/server", "natsbus/hub", "natsbus/farewell"},
 	"go.etcd.io/bbolt":                    {"stores/fsm", "stores/fsm/runs", "raftnode/wal"},
 	"github.com/hashicorp/raft":           {"raftnode", "raftnode/wal", "raftnode/transport", "stores/fsm"},
-	"github.com/prometheus/client_golang": {"dashboard"},
+	"github.com/prometheus/client_golang": {"dashboard", "cmd/quorate/internal/worker"},
+	"github.com/jackc/pgx/v5":             {"cmd/quorate/internal/sqlview"},
 	"github.com/alecthomas/kong":          {"cmd/quorate"},
 	"github.com/nats-io/nkeys":            {"cmd/quorate", "natsbus", "natsbus/server"},
 	"github.com/nats-io/jwt/v2":           {"cmd/quorate", "natsbus/server"},

@@ -139,5 +139,8 @@ func tellMistyped(w io.Writer, ctx *kong.Context, environ []string) {
 }
 
 func shownValue(flag *kong.Flag) any {
+	if flag.Tag.Has("secret") {
+		return "…"
+	}
 	return reflect.Indirect(flag.Target).Interface()
 }

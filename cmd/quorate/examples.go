@@ -26,6 +26,8 @@ var examples = map[string]string{
 	"read":                `read orders order-42; read orders --type OrderPlaced --since 1d --follow`,
 	"snapshot put":        `snapshot put orders order-42 7 '{"total":12}'`,
 	"subscription create": `subscription create orders mail --type OrderPlaced`,
+	"view run":            `view run shop orders.sql --database postgres://app@127.0.0.1/shop`,
+	"view rebuild":        `view rebuild shop orders.sql --database postgres://app@127.0.0.1/shop`,
 	"backup":              `backup orders orders.backup`,
 	"restore":             `restore orders-again orders.backup`,
 	"export":              `export orders orders.ndjson`,

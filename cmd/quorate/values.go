@@ -21,7 +21,7 @@ import (
 //
 //	name                 without spaces and quotes around it; also the arguments STORE, STREAM and NAME
 //	path, DIR, FILE      with ~, ~user and $VARIABLE; an existingfile must be there, too
-//	address, HOST:PORT   the default, or the tag port, stands for what is left out
+//	address, HOST:PORT   the default, or the tags host and port, stand for what is left out
 //	servers              URLs of nodes, separated by commas or spaces
 //	size                 of numbers: bytes
 //	none                 as it is: types, tags, data and descriptions are the user's own
@@ -204,7 +204,7 @@ func textFor(v *kong.Value, text string) (string, error) {
 		}
 		usual := v.Default
 		if port := v.Tag.Get("port"); port != "" {
-			usual = ":" + port
+			usual = v.Tag.Get("host") + ":" + port
 		}
 		return shell.ParseAddress(plain, usual, "nats", "nats-route", "tcp", "http")
 	case "servers":

@@ -1,0 +1,84 @@
+package sqlview
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/client"
+	"github.com/quorate/quorate/cmd/quorate/internal/worker"
+)
+
+// Pauses between a job's connections to the database.
+const firstPause, longestPause = 50 * time.Millisecond, 3 * time.Second
+
+// Job runs or rebuilds one view, once.
+type Job struct {
+	Store    *client.Store
+	Database *Database
+	Name     string
+	File     *File
+	Schema   string        // of the tables; empty: where they are, or the user's first
+	Park     bool          // an event that is refused is set aside, and does not stop the view
+	Timeout  time.Duration // how long the first connection to the database is tried
+	Monitor  *worker.Monitor
+
+	rebuilds bool
+	known    int64 // the id of the record that it has worked on; 0: none yet
+}
+
+// persist calls work with one session after the other, until it ends with no temporary error.
+func (j *Job) persist(ctx context.Context, work func(*session) error) error {
+	j.tellUnknownTypes(ctx)
+	began, reached := time.Now(), false
+	for pause := firstPause; ; pause = min(2*pause, longestPause) {
+		tried := time.Now()
+		err := j.Database.with(ctx, func(db *pgx.Conn) error {
+			reached = true
+			s, err := j.open(ctx, db)
+			if err != nil {
+				return err
+			}
+			return work(s)
+		})
+		switch {
+		case err != nil && ctx.Err() != nil:
+			return context.Cause(ctx)
+		case !errors.As(err, new(temporary)), !reached && time.Since(began) >= j.Timeout:
+			return err
+		case errors.Is(err, errMoved):
+			pause = firstPause
+			continue
+		case time.Since(tried) > longestPause:
+			pause = firstPause
+		}
+		j.Monitor.Failed(err)
+		if err := sleep(ctx, pause); err != nil {
+			return err
+		}
+	}
+}
+
+// tellUnknownTypes warns of headings that select nothing so far, since a typing error looks so.
+func (j *Job) tellUnknownTypes(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, j.Timeout)
+	defer cancel()
+	var unknown []string
+	types, _ := j.File.selected()
+	for _, typ := range types {
+		query, none := client.Select(api.QueryItem{Types: []string{typ}}), true
+		for range j.Store.ReadAll(ctx, client.ReadOptions{Query: &query, Limit: 1}) { // an error is met again later
+			none = false
+		}
+		if none {
+			unknown = append(unknown, typ)
+		}
+	}
+	if len(unknown) > 0 {
+		j.Monitor.Log.Warn("the store has no events of these types so far; are they spelled right?", "types", strings.Join(unknown, ", "))
+	}
+}

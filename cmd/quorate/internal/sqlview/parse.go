@@ -1,0 +1,180 @@
+package sqlview
+
+import (
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+	"unicode/utf8"
+
+	"github.com/quorate/quorate/api"
+)
+
+var (
+	heading     = regexp.MustCompile(`(?i)^--+[\s\pZ]*on(?:[:\s\pZ]+|$)`)
+	headingType = regexp.MustCompile(`^(?:"([^"]+)"|'([^']+)'|([^\s\pZ,"']+))[\s\pZ]*(?:,[\s\pZ]*|$)`)
+	parameter   = regexp.MustCompile(`^\$\d+$`)
+	lineEnds    = strings.NewReplacer("\r\n", "\n", "\r", "\n")
+)
+
+// parser cuts a file into headings and statements.
+type parser struct {
+	*File
+	at, line   int
+	open       *statement // that is being read
+	begin, end int        // of its text
+	depth      int        // of parentheses, CASE and BEGIN ATOMIC, in which no statement ends
+	blocks     int        // of those, the ones that END closes
+	count      int
+}
+
+func parse(path, source string) (*File, error) {
+	p := &parser{File: &File{path: path, source: lineEnds.Replace(source)}, line: 1}
+	if err := p.read(); err != nil {
+		return nil, fmt.Errorf("%s:%d: %w", path, p.line, err)
+	}
+	if len(p.handlers) == 0 {
+		return nil, fmt.Errorf("%s has no heading; put a line such as \"-- on OrderPlaced\" above the statements for events of that type", path)
+	}
+	for _, h := range p.handlers {
+		if len(h.statements) == 0 {
+			return nil, fmt.Errorf("%s:%d: no statement follows the heading; types that share statements stand in one line, as in \"-- on A, B\"", path, h.line)
+		}
+	}
+	return p.File, nil
+}
+
+func (p *parser) read() error {
+	for p.at < len(p.source) {
+		token, err := nextToken(p.source[p.at:])
+		switch {
+		case err != nil:
+		case !utf8.ValidString(token) || strings.Contains(token, "\x00"):
+			err = errors.New("this is not text in UTF-8; save the file as UTF-8")
+		case strings.HasPrefix(token, "--"):
+			err = p.comment(token)
+		case strings.HasPrefix(token, "/*"), strings.IndexByte(blanks, token[0]) >= 0:
+		case token == ";" && p.depth <= 0:
+			err = p.endStatement()
+		default:
+			p.word(token)
+		}
+		if err != nil {
+			return err
+		}
+		p.at, p.line = p.at+len(token), p.line+strings.Count(token, "\n")
+	}
+	return p.endStatement()
+}
+
+// comment begins a handler if the comment is a heading. It does not guess: a heading that is taken
+// for a comment would give its statements to other events.
+func (p *parser) comment(text string) error {
+	on, before := heading.FindString(text), strings.TrimRight(p.source[:p.at], " \t")
+	if on == "" || before != "" && !strings.HasSuffix(before, "\n") {
+		return nil
+	}
+	const otherwise = `if this line is a comment, begin it with another word than "on"`
+	if p.open != nil {
+		return fmt.Errorf("the statement of line %d has not ended before this heading: a semicolon or a parenthesis is missing; %s", p.open.line, otherwise)
+	}
+	list, _, _ := strings.Cut(text[len(on):], " --")
+	selects, err := parseTypes(strings.TrimRight(strings.TrimSpace(list), ":;"))
+	if err != nil {
+		return fmt.Errorf("%v; %s", err, otherwise)
+	}
+	p.handlers = append(p.handlers, &handler{line: p.line, selects: selects})
+	return nil
+}
+
+func parseTypes(list string) (selects api.QueryItem, _ error) {
+	for more := true; more; {
+		m := headingType.FindStringSubmatch(list)
+		if m == nil {
+			return selects, errors.New(`a heading names types of events with commas between them, as in: -- on OrderPaid, Refund*, "Order closed"`)
+		}
+		typ := m[1] + m[2] + m[3]
+		if err := api.CheckEventType(typ); err != nil {
+			return selects, errors.New(err.Description)
+		}
+		switch prefix, isPrefix := strings.CutSuffix(m[3], "*"); {
+		case strings.Contains(prefix, "*"):
+			return selects, fmt.Errorf("%s: a * may stand at the end of a type only", typ)
+		case isPrefix:
+			selects.TypePrefixes = append(selects.TypePrefixes, prefix)
+		default:
+			selects.Types = append(selects.Types, typ)
+		}
+		list, more = list[len(m[0]):], strings.HasSuffix(strings.TrimSpace(m[0]), ",")
+	}
+	return selects, nil
+}
+
+func (p *parser) word(token string) {
+	if p.open == nil {
+		p.open, p.begin, p.depth, p.blocks = &statement{line: p.line}, p.at, 0, 0
+	}
+	p.end = p.at + len(token)
+	if !strings.ContainsAny(token, `'"$`) {
+		token = strings.ToLower(token)
+	}
+	switch words := p.open.words; {
+	case token == "(":
+		p.depth++
+	case token == ")":
+		p.depth--
+	case token == "atomic" && p.open.begins("create") && words[len(words)-1] == "begin", token == "case" && p.blocks > 0:
+		p.depth, p.blocks = p.depth+1, p.blocks+1
+	case token == "end" && p.blocks > 0:
+		p.depth, p.blocks = p.depth-1, p.blocks-1
+	}
+	p.open.words = append(p.open.words, token)
+}
+
+func (p *parser) endStatement() error {
+	s := p.open
+	if s == nil {
+		return nil
+	}
+	s.text, p.open = p.source[p.begin:p.end], nil
+	setup := len(p.handlers) == 0
+	if setup && s.begins("drop") && s.has("if", "exists") { // it could only find the tables that are in use
+		return nil
+	}
+	if err := s.check(setup); err != nil {
+		p.line = s.line
+		return err
+	}
+	if setup {
+		p.setup = append(p.setup, s)
+		return nil
+	}
+	h := p.handlers[len(p.handlers)-1]
+	if n := len(h.statements); n == 0 || h.statements[n-1].prepared != "" && !h.statements[n-1].begins("create") {
+		p.count++ // behind a CREATE, statements may name what is not there yet
+		s.prepared = fmt.Sprint("quorate_", p.count)
+	}
+	h.statements = append(h.statements, s)
+	return nil
+}
+
+// check refuses what would part the rows from the position, or reach the tables that are in use.
+func (s *statement) check(setup bool) error {
+	first := s.words[0]
+	switch {
+	case slices.Contains([]string{"begin", "start", "commit", "end", "rollback", "abort"}, first), s.begins("prepare", "transaction"):
+		return fmt.Errorf("leave %s out: the view begins and ends its transactions itself", strings.ToUpper(first))
+	case first == "copy" && s.has("from", "stdin"):
+		return errors.New("COPY has no standard input here; use INSERT")
+	case first != "create" && first != "prepare" && slices.ContainsFunc(s.words, parameter.MatchString):
+		return errors.New("a statement has no parameters such as $1; it reads the row event, as in: select data->>'total' from event")
+	case first == `\`:
+		return errors.New("commands with a backslash belong to psql; a view has SQL only")
+	case (first == "set" || first == "reset") && slices.Contains(s.words, "search_path"), s.begins("set", "schema"), s.begins("reset", "all"), setup && s.begins("create", "schema"):
+		return errors.New("leave schemas out of the file; --schema says where the tables go")
+	case setup && first == "drop":
+		return errors.New("leave DROP out: a view begins with nothing, and a rebuild drops the old tables")
+	}
+	return nil
+}

@@ -1,0 +1,67 @@
+-- What quorate view keeps in a database, beside the tables of the views.
+
+create table quorate.views (
+  id bigint generated always as identity primary key, -- a rebuild has a new one
+  store text not null,
+  name text not null,
+  rebuilding boolean not null,
+  schema text not null,
+  incarnation bigint not null default 0,
+  position bigint not null default 0,
+  event_position bigint not null default 0, -- of the last event that was selected
+  event_id text not null default '',
+  updated timestamptz not null default now(),
+  error text not null default '', -- why it has stopped
+  source text not null,
+  objects jsonb not null default '[]', -- what the file has created
+  unique (store, name, rebuilding)
+);
+
+create table quorate.parked (
+  view bigint not null references quorate.views on delete cascade,
+  position bigint not null,
+  stream text not null,
+  type text not null,
+  error text not null,
+  parked timestamptz not null default now(),
+  primary key (view, position)
+);
+
+-- The fields are those of appendEvent in apply.go. With "offset 0", a statement parses the JSON
+-- once, and only if it uses it.
+create view quorate.event as
+select split_part(e, E'\x01', 1) as store,
+  split_part(e, E'\x01', 2)::bigint as position,
+  split_part(e, E'\x01', 3) as stream,
+  split_part(e, E'\x01', 4)::bigint as version,
+  split_part(e, E'\x01', 5) as id,
+  split_part(e, E'\x01', 6) as type,
+  split_part(e, E'\x01', 7)::timestamptz as time,
+  split_part(e, E'\x01', 8)::timestamptz as taken,
+  string_to_array(split_part(e, E'\x01', 9), ',') as tags,
+  nullif(split_part(e, E'\x01', 10), '')::jsonb as metadata,
+  nullif(split_part(e, E'\x01', 11), '')::jsonb as data,
+  decode(nullif(split_part(e, E'\x01', 12), ''), 'base64') as bytes
+from (select current_setting('quorate.event', true) as e) setting
+where e <> ''
+offset 0;
+
+create function quorate.wait_for(store text, view text, "position" bigint, timeout interval default '5s')
+returns void language plpgsql as $$
+declare
+  deadline timestamptz := clock_timestamp() + timeout;
+  reached bigint;
+begin
+  loop
+    select v.position into reached from quorate.views v
+    where v.store = wait_for.store and v.name = wait_for.view and not v.rebuilding;
+    if not found then
+      raise 'store % has no view % in this database', store, view;
+    end if;
+    exit when reached >= "position";
+    if clock_timestamp() >= deadline then
+      raise 'view % is at position %, and has not reached % within %', view, reached, "position", timeout;
+    end if;
+    perform pg_sleep(0.005);
+  end loop;
+end $$;

@@ -1,0 +1,83 @@
+package sqlview
+
+import (
+	"errors"
+	"strings"
+)
+
+const blanks = " \t\n\f\v"
+
+// nextToken returns what the SQL begins with: blanks, a comment, a word, something in quotes, or one
+// other character. That is enough to find where statements end.
+func nextToken(sql string) (string, error) {
+	switch c := sql[0]; {
+	case strings.IndexByte(blanks, c) >= 0:
+		return sql[:len(sql)-len(strings.TrimLeft(sql, blanks))], nil
+	case strings.HasPrefix(sql, "--"):
+		line, _, _ := strings.Cut(sql, "\n")
+		return line, nil
+	case strings.HasPrefix(sql, "/*"):
+		return blockComment(sql)
+	case c == '\'' || c == '"':
+		return quoted(sql, 0)
+	case (c == 'e' || c == 'E') && strings.HasPrefix(sql[1:], "'"):
+		return quoted(sql, 1)
+	case c == '$':
+		return dollarQuoted(sql)
+	case inWord(c):
+		end := 1
+		for end < len(sql) && (inWord(sql[end]) || sql[end] == '$') {
+			end++
+		}
+		return sql[:end], nil
+	}
+	return sql[:1], nil
+}
+
+func inWord(c byte) bool {
+	return c == '_' || c >= 0x80 || '0' <= c && c <= '9' || 'a' <= c|0x20 && c|0x20 <= 'z'
+}
+
+func blockComment(sql string) (string, error) {
+	for i, depth := 0, 0; i+1 < len(sql); i++ {
+		switch sql[i : i+2] {
+		case "/*":
+			depth, i = depth+1, i+1
+		case "*/":
+			if depth, i = depth-1, i+1; depth == 0 {
+				return sql[:i+1], nil
+			}
+		}
+	}
+	return "", errors.New("the comment that begins with /* has no end")
+}
+
+// quoted reads the text whose quote is at the index open. Behind an E, backslashes escape.
+func quoted(sql string, open int) (string, error) {
+	quote := sql[open]
+	for i := open + 1; i < len(sql); i++ {
+		switch {
+		case sql[i] == '\\' && open > 0, sql[i] == quote && i+1 < len(sql) && sql[i+1] == quote:
+			i++
+		case sql[i] == quote:
+			return sql[:i+1], nil
+		}
+	}
+	return "", errors.New("the text that begins with " + string(quote) + " has no end")
+}
+
+func dollarQuoted(sql string) (string, error) {
+	n := 1
+	for n < len(sql) && inWord(sql[n]) {
+		n++
+	}
+	if n == len(sql) || sql[n] != '$' { // a parameter
+		return sql[:n], nil
+	}
+	tag := sql[:n+1]
+	body, _, closed := strings.Cut(sql[len(tag):], tag)
+	if !closed {
+		return "", errors.New("the text that begins with " + tag + " has no end")
+	}
+	return sql[:len(body)+2*len(tag)], nil
+}

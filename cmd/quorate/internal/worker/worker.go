@@ -1,0 +1,165 @@
+// Package worker is what commands share that follow a store for as long as they run: they log
+// their progress and their troubles, and serve health and metrics. A [Monitor] does all of that.
+package worker
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"sync"
+	"time"
+
+	"github.com/quorate/quorate/client"
+)
+
+// The states of a worker.
+const (
+	Starting   = "starting"
+	Standby    = "standby" // another process does the work
+	CatchingUp = "catching_up"
+	Following  = "following"
+	Waiting    = "waiting" // for the store, or for where the events go
+)
+
+const (
+	lookEvery     = 100 * time.Millisecond
+	progressEvery = 2 * time.Second
+	remindEvery   = time.Minute
+)
+
+// Monitor knows how a worker is. Its methods may be called concurrently.
+type Monitor struct {
+	Kind        string // "view" gives the metrics quorate_view_…, with the label view
+	Store, Name string
+	Log         *slog.Logger
+
+	mu               sync.Mutex // guards what is below
+	standby          bool
+	source           func() client.ViewStatus // nil: the worker does not read
+	trouble          error
+	events, failures uint64
+	parked           uint64
+}
+
+// Status is how a worker is, and what /readyz answers.
+type Status struct {
+	Store    string `json:"store"`
+	Name     string `json:"name"`
+	Ready    bool   `json:"ready"`
+	State    string `json:"state"`
+	Reason   string `json:"reason,omitempty"` // why it waits
+	Position uint64 `json:"position"`
+	Lag      uint64 `json:"lag"`
+	// These count since the process has started.
+	Events   uint64 `json:"events"`
+	Parked   uint64 `json:"parked"`
+	Failures uint64 `json:"failures"`
+}
+
+// StandsBy says that another process does the work.
+func (m *Monitor) StandsBy() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.standby, m.source, m.trouble = true, nil, nil
+}
+
+// Works says that this process does the work, and who knows how far it is.
+func (m *Monitor) Works(source func() client.ViewStatus) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.standby, m.source, m.trouble = false, source, nil
+}
+
+// Failed says why the worker has to try again. That holds until it works or stands by.
+func (m *Monitor) Failed(why error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.trouble == nil || m.trouble.Error() != why.Error() {
+		m.Log.Warn("trying again", "reason", why)
+	}
+	m.trouble = why
+	m.failures++
+}
+
+// Count adds events that are done, and events that are parked.
+func (m *Monitor) Count(done, parked int) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.events += uint64(done)
+	m.parked += uint64(parked)
+}
+
+// Status says how the worker is. It is ready when it has caught up, or stands by.
+func (m *Monitor) Status() Status {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	var read client.ViewStatus
+	if m.source != nil {
+		read = m.source()
+	}
+	s := Status{
+		Store: m.Store, Name: m.Name, State: Starting, Position: read.Position, Lag: read.Lag(),
+		Events: m.events, Parked: m.parked, Failures: m.failures,
+	}
+	switch {
+	case m.trouble != nil:
+		s.State, s.Reason = Waiting, m.trouble.Error()
+	case m.standby:
+		s.State, s.Ready = Standby, true
+	case read.Err != nil:
+		s.State, s.Reason = Waiting, read.Err.Error()
+	case read.CaughtUp:
+		s.State, s.Ready = Following, true
+	case !read.Heard.IsZero():
+		s.State = CatchingUp
+	}
+	return s
+}
+
+// Run calls work. Meanwhile it logs changes and progress, and serves HTTP if there is an address.
+func (m *Monitor) Run(ctx context.Context, address string, work func(context.Context) error) error {
+	if address != "" {
+		stop, err := m.serve(address)
+		if err != nil {
+			return fmt.Errorf("--http: %w; give each process an address of its own", err)
+		}
+		defer stop()
+	}
+	done := make(chan error, 1)
+	go func() { done <- work(ctx) }()
+	tick := time.NewTicker(lookEvery)
+	defer tick.Stop()
+	for told, at := (Status{State: Starting}), time.Now(); ; {
+		select {
+		case err := <-done:
+			return err
+		case <-tick.C:
+			if s := m.Status(); ctx.Err() == nil && m.tell(told, s, time.Since(at)) {
+				told, at = s, time.Now()
+			}
+		}
+	}
+}
+
+// tell logs what is new since the status that was told last, and reports whether there was any.
+func (m *Monitor) tell(told, s Status, since time.Duration) bool {
+	changed := s.State != told.State
+	switch {
+	case s.State == Standby && changed:
+		m.Log.Info("standing by: another process does the work")
+	case s.State == Following && changed:
+		m.Log.Info("caught up", "position", s.Position)
+	case s.State == CatchingUp && changed:
+		m.Log.Info("catching up", "position", s.Position, "of", s.Position+s.Lag)
+	case s.State == CatchingUp && since >= progressEvery && s.Position > told.Position:
+		rate := float64(s.Position-told.Position) / since.Seconds()
+		left := time.Duration(float64(s.Lag)/rate+1) * time.Second
+		m.Log.Info("catching up", "position", s.Position, "of", s.Position+s.Lag, "per_second", int(rate), "left", left.String())
+	case s.State == Waiting && changed && s.Failures > told.Failures: // Failed has said it
+	case s.State == Waiting && (changed || since >= remindEvery):
+		m.Log.Warn("waiting", "reason", s.Reason)
+	default:
+		return false
+	}
+	return true
+}

@@ -1,0 +1,175 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"path/filepath"
+	"strings"
+	"text/tabwriter"
+	"time"
+
+	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/client"
+	"github.com/quorate/quorate/cmd/quorate/internal/shell"
+	"github.com/quorate/quorate/cmd/quorate/internal/sqlview"
+	"github.com/quorate/quorate/cmd/quorate/internal/worker"
+)
+
+type viewCmd struct {
+	Run     viewRunCmd     `cmd:"" help:"Create the tables of a file of SQL, and keep them in step with a store. A second process stands by."`
+	Rebuild viewRebuildCmd `cmd:"" help:"Build the tables anew beside those in use, and replace these in one transaction."`
+	Status  viewStatusCmd  `cmd:"" help:"List the views of a store: position, lag, parked events, why one has stopped."`
+	Delete  viewDeleteCmd  `cmd:"" help:"Drop the tables of a view."`
+}
+
+// workerFlags are those of a command that follows a store for as long as it runs.
+type workerFlags struct {
+	logFlags
+	HTTP string `name:"http" help:"Serve /healthz, /readyz and /metrics there." env:"QUORATE_WORKER_HTTP" host:"127.0.0.1" port:"8230" placeholder:"HOST:PORT"`
+}
+
+// viewFlags name a store and a database.
+type viewFlags struct {
+	clientFlags
+	Store    string `arg:""`
+	Database string `required:"" secret:"" type:"name" help:"PostgreSQL, as postgres://user@host/database. PGPASSWORD and ~/.pgpass apply." placeholder:"URL"`
+}
+
+func (f *viewFlags) database() (*sqlview.Database, error) {
+	db, err := sqlview.ParseDatabase(f.Database)
+	if err != nil {
+		return nil, usagef("--database: %v", err)
+	}
+	return db, nil
+}
+
+type viewJobFlags struct {
+	viewFlags
+	SQL     string `arg:"" name:"file" type:"path" help:"What creates the tables, and under each line \"-- on TYPE\" what an event does to them; see docs/views.md."`
+	Name    string `type:"name" help:"Of the view. Default: that of the file, without its ending." env:"QUORATE_VIEW_NAME" placeholder:"NAME"`
+	Schema  string `type:"name" help:"Where the tables go. Default: where they are, at first the user's own schema or public." placeholder:"NAME"`
+	OnError string `enum:"stop,park" default:"stop" help:"When the database refuses an event: stop, or park it in the table quorate.parked and go on."`
+	workerFlags
+}
+
+func (f *viewJobFlags) job(e *env) (j *sqlview.Job, err error) {
+	name := cmp.Or(f.Name, strings.TrimSuffix(filepath.Base(f.SQL), filepath.Ext(f.SQL)))
+	j = &sqlview.Job{Name: name, Schema: f.Schema, Park: f.OnError == "park", Timeout: f.Timeout}
+	if j.File, err = sqlview.ReadFile(f.SQL); err != nil {
+		return nil, err
+	}
+	if api.CheckSubscriptionName(name) != nil {
+		return nil, usagef("%q cannot be the name of a view; give --name with 1 to %d of A-Z a-z 0-9 _ -", name, api.MaxStoreName)
+	}
+	if err := sqlview.CheckSchema(f.Schema); err != nil {
+		return nil, usagef("--schema: %v", err)
+	}
+	if j.Database, err = f.database(); err != nil {
+		return nil, err
+	}
+	cl, _, err := f.connect(e)
+	if err != nil {
+		return nil, err
+	}
+	j.Store = cl.Store(f.Store)
+	j.Monitor = &worker.Monitor{Kind: "view", Store: f.Store, Name: name, Log: f.logger(e).With("store", f.Store, "view", name)}
+	return j, f.answers(e, j.Store)
+}
+
+type viewRunCmd struct{ viewJobFlags }
+
+func (c *viewRunCmd) Run(e *env) error {
+	j, err := c.job(e)
+	if err == nil {
+		err = j.Monitor.Run(e.ctx, c.HTTP, j.Run)
+	}
+	if e.ctx.Err() != nil {
+		return nil
+	}
+	return err
+}
+
+type viewRebuildCmd struct{ viewJobFlags }
+
+func (c *viewRebuildCmd) Run(e *env) error {
+	j, err := c.job(e)
+	if err != nil {
+		return err
+	}
+	var built sqlview.Status
+	err = j.Monitor.Run(e.ctx, c.HTTP, func(ctx context.Context) (err error) {
+		built, err = j.Rebuild(ctx)
+		return err
+	})
+	if err != nil && e.ctx.Err() != nil {
+		return remarkf(context.Canceled, "the same command goes on from there")
+	}
+	if err != nil {
+		return err
+	}
+	return c.print(e, built, func(w *tabwriter.Writer) {
+		fmt.Fprintf(w, "view %s is rebuilt up to position %d, and its tables are in use\n", built.Name, built.Position)
+		showViewTroubles(w, built)
+	})
+}
+
+type viewStatusCmd struct{ viewFlags }
+
+func (c *viewStatusCmd) Run(e *env) error {
+	db, err := c.database()
+	if err != nil {
+		return err
+	}
+	return c.with(e, func(ctx context.Context, cl *client.Client) error {
+		list, err := db.Views(ctx, cl.Store(c.Store))
+		if err != nil {
+			return err
+		}
+		return c.print(e, list, func(w *tabwriter.Writer) {
+			fmt.Fprintln(w, "VIEW\tSTATE\tPOSITION\tLAG\tPARKED\tSCHEMA\tUPDATED")
+			for _, s := range list {
+				if s.Rebuild {
+					s.Name += " (rebuild)"
+				}
+				fmt.Fprintf(w, "%s\t%s\t%d\t%d\t%d\t%s\t%s\n", s.Name, s.State, s.Position, s.Lag, s.Parked, s.Schema, s.Updated.Format(time.DateTime))
+			}
+			showViewTroubles(w, list...)
+		})
+	})
+}
+
+func showViewTroubles(w *tabwriter.Writer, list ...sqlview.Status) {
+	for _, s := range list {
+		if s.Parked > 0 {
+			fmt.Fprintf(w, "%s: %s parked; the table quorate.parked says why\n", s.Name, shell.Are(s.Parked, "event"))
+		}
+		if s.Error != "" {
+			fmt.Fprintf(w, "%s: %s\n", s.Name, s.Error)
+		}
+	}
+}
+
+type viewDeleteCmd struct {
+	viewFlags
+	Name string `arg:"" help:"Of the view."`
+}
+
+func (c *viewDeleteCmd) Run(e *env) error {
+	db, err := c.database()
+	if err != nil {
+		return err
+	}
+	return c.with(e, func(ctx context.Context, cl *client.Client) error {
+		deleted, err := db.Delete(ctx, c.Store, c.Name)
+		if err != nil {
+			return err
+		}
+		if !deleted {
+			return fmt.Errorf("this database has no view %s of store %s; quorate view status lists those that it has", c.Name, c.Store)
+		}
+		return c.print(e, map[string]any{"store": c.Store, "view": c.Name, "deleted": true}, func(w *tabwriter.Writer) {
+			fmt.Fprintf(w, "view %s is deleted, with its tables\n", c.Name)
+		})
+	})
+}
