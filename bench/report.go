@@ -78,6 +78,7 @@ func atMost(figure float64) goal               { return goal{AtMost: figure} }
 const (
 	topicAppends  = "appends"
 	topicRead     = "read"
+	topicOut      = "out"
 	topicStores   = "stores"
 	topicFailover = "failover"
 	topicBig      = "big"
@@ -86,6 +87,7 @@ const (
 var topics = []struct{ id, title string }{
 	{topicAppends, "Appends"},
 	{topicRead, "Reading, and bytes on disk"},
+	{topicOut, "Events into other systems"},
 	{topicStores, "Many stores"},
 	{topicFailover, "A node dies, a node comes back"},
 	{topicBig, "A big store"},
