@@ -4,7 +4,7 @@
 //	login.go, signedjwt.go                who may connect, and as which user
 //	asker.go                              which user has sent a request, and may that user ask it
 //	accounts.go, rights.go, inbox.go      where a connection may listen, and where replies may go
-//	conn.go, readahead.go                 the node's own connections
+//	conn.go, pending.go                   the node's own connections
 //	mapping.go                            diverts requests of this server's clients to this node
 //	clients.go, sockets_unix.go           lists and ends clients' connections
 //

@@ -96,6 +96,7 @@ func (l *login) Check(c natsd.ClientAuthentication) bool {
 	if c.RemoteAddress().Network() == "pipe" { // a connection of this process
 		if user := l.own(o); user != nil {
 			l.ours.Store(c.GetID(), true)
+			setMaxPending(c, ownMaxPending)
 			c.RegisterUser(user)
 			return true
 		}

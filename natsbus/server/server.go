@@ -67,12 +67,6 @@ const (
 	listenLook    = 50 * time.Millisecond // between looks whether the server has given up
 )
 
-// maxPending is how far a client may be behind before the server cuts it; three quarters of it are
-// where the server slows down who sends. The node's own connections need some room, since what a
-// flood brings at once counts until all of it is written. More would keep the pings between servers
-// waiting behind it for too long.
-const maxPending = 128 << 20
-
 // Server is the running NATS server, with the node's own connections to it.
 type Server struct {
 	NATS     *natsd.Server
