@@ -91,7 +91,7 @@ var (
 	ErrRestoreRefused       = def(409, 20435, "restore_refused", "a step of a restore does not fit what is there; the description says why")
 	ErrBackupSetGone        = def(404, 20436, "backup_set_gone", "the node does not keep this set of keys any more; begin anew")
 	ErrSubscriptionNotFound = def(404, 20440, "subscription_not_found", "the store has no subscription of that name; create it with es.<store>.write.subscription.create.<name>")
-	ErrSubscriptionExists   = def(409, 20441, "subscription_exists", "there is a subscription of that name with another config; choose another name, or delete it first")
+	ErrSubscriptionExists   = def(409, 20441, "subscription_exists", "there is a subscription of that name with another config; choose another name, or change it with subscription.update")
 	ErrSubmissionNotFound   = def(404, 20450, "submission_not_found", "no node knows a submission or transaction of that id")
 	ErrInternal             = def(500, 20500, "internal", "the node failed to carry out the request; its log says why")
 	ErrReplicaDamaged       = def(503, 20501, "replica_damaged", "this node's replica of the store is damaged, set aside or cannot be opened; ask again to reach another node")

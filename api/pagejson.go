@@ -37,7 +37,11 @@ func appendFetch(r *SubscriptionFetchResponse) ([]byte, error) {
 	at := 0
 	return spliceEvents(&rest, len(r.Events), func(i int) *Event { at = i; return &r.Events[i].Event }, func(b []byte, e *Event) []byte {
 		b = appendEvent(b, e)
-		return append(strconv.AppendInt(append(b[:len(b)-1], `,"attempt":`...), int64(r.Events[at].Attempt), 10), '}')
+		b = strconv.AppendInt(append(b[:len(b)-1], `,"attempt":`...), int64(r.Events[at].Attempt), 10)
+		if due := r.Events[at].Due; !due.IsZero() { // such a page is read by encoding/json
+			b = append(appendTime(append(b, `,"due":"`...), due), '"')
+		}
+		return append(b, '}')
 	})
 }
 

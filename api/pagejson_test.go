@@ -55,7 +55,12 @@ func TestPages(t *testing.T) {
 		}
 	}
 	// What a subscription delivers, the same.
-	for _, events := range [][]DeliveredEvent{{}, {{somePage().Events[0], 1}}, {{somePage().Events[0], 1}, {somePage().Events[1], 12}, {somePage().Events[2], 0}}} {
+	for _, events := range [][]DeliveredEvent{
+		{},
+		{{Event: somePage().Events[0], Attempt: 1, Due: somePage().Events[0].Time}},
+		{{Event: somePage().Events[0], Attempt: 1}},
+		{{Event: somePage().Events[0], Attempt: 1}, {Event: somePage().Events[1], Attempt: 12}, {Event: somePage().Events[2], Attempt: 0}},
+	} {
 		fetch := &SubscriptionFetchResponse{Reply: Reply{Type: TypeRead}, Store: "orders", Subscription: `"events":[]`, Events: events, Lag: 4}
 		got, err := Marshal(fetch)
 		want, werr := marshalAny(fetch)
@@ -75,8 +80,8 @@ func TestPages(t *testing.T) {
 		t.Errorf("got %s (%v)", raw, err)
 	}
 	// A field that is added to Event has to be added to appendEvent and event.
-	if n, d := reflect.TypeOf(Event{}).NumField(), reflect.TypeOf(DeliveredEvent{}).NumField(); n != 11 || d != 2 {
-		t.Errorf("Event has %d fields and DeliveredEvent %d, pagejson.go knows 11 and 2", n, d)
+	if n, d := reflect.TypeOf(Event{}).NumField(), reflect.TypeOf(DeliveredEvent{}).NumField(); n != 11 || d != 3 {
+		t.Errorf("Event has %d fields and DeliveredEvent %d, pagejson.go knows 11 and 3", n, d)
 	}
 }
 

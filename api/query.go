@@ -5,10 +5,11 @@ import (
 	"strings"
 )
 
-// Query selects events: those that at least one of its items matches. The same language is spoken
-// by reads and by conditions.
+// Query selects events: those that at least one of its items matches, or all. The same language is
+// spoken by reads and by conditions.
 type Query struct {
-	Items []QueryItem `json:"items"` // 1 to MaxQueryItems
+	Items []QueryItem `json:"items,omitempty"` // 1 to MaxQueryItems
+	All   bool        `json:"all,omitempty"`   // every event, instead of items
 }
 
 // QueryItem matches an event that is of one of the types (or of a type that begins with one of
@@ -35,8 +36,11 @@ type Condition struct {
 
 // Check reports the first thing that is wrong with the query; at is what the request calls it.
 func (q *Query) Check(at string) *Error {
-	if len(q.Items) == 0 {
-		return ErrBadRequest.With("%s.items is empty; it needs at least one item of types, type_prefixes, tags or stream_prefixes", at)
+	if q.All && len(q.Items) > 0 {
+		return ErrBadRequest.With("%s has all and items; leave one of them out", at)
+	}
+	if !q.All && len(q.Items) == 0 {
+		return ErrBadRequest.With(`%s.items is empty; it needs at least one item of types, type_prefixes, tags or stream_prefixes; {"all":true} selects every event`, at)
 	}
 	if len(q.Items) > MaxQueryItems {
 		return ErrTooLarge.With("%s has %d items; at most %d are allowed", at, len(q.Items), MaxQueryItems)
@@ -103,7 +107,7 @@ func (q *Query) Matches(typ string, tags []string, stream string) bool {
 			return true
 		}
 	}
-	return false
+	return q.All
 }
 
 // Matches reports whether the item matches an event of the type, with the tags, in the stream.

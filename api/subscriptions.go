@@ -1,12 +1,15 @@
 package api
 
 import (
+	"bytes"
+	"encoding/json"
+	"slices"
 	"strings"
 	"time"
 )
 
-// SubscriptionConfig is what a durable subscription is created with. It never changes; delete the
-// subscription and create it anew.
+// SubscriptionConfig is what a durable subscription is created with. All but where it begins can be
+// changed, see SubscriptionUpdateRequest.
 type SubscriptionConfig struct {
 	After          uint64 `json:"after,omitempty"`           // begins behind this position; 0: at the store's first event
 	FromEnd        bool   `json:"from_end,omitempty"`        // begins behind the last event there is when it is created
@@ -24,6 +27,10 @@ type SubscriptionConfig struct {
 	// FromTimeOnly is set by the store. Subscriptions that were made with 0.2.0 do not have it, and also
 	// get what happened before FromTime and came later.
 	FromTimeOnly bool `json:"from_time_only,omitempty"`
+	// BackoffMS is the pause after an event's first delivery in vain. It doubles with each further
+	// one, up to MaxBackoffMS, or an hour. Default: no pause.
+	BackoffMS    int `json:"backoff_ms,omitempty"`
+	MaxBackoffMS int `json:"max_backoff_ms,omitempty"`
 }
 
 // Ways to acknowledge.
@@ -38,10 +45,13 @@ type SubscriptionInfo struct {
 	ID      uint64             `json:"id,omitempty"` // no other of the store ever has it, whatever its name
 	Config  SubscriptionConfig `json:"config"`
 	Created time.Time          `json:"created"`
-	Cursor  uint64             `json:"cursor"` // everything up to this position is acknowledged, parked or not selected
+	Cursor  uint64             `json:"cursor"` // everything up to this position is acknowledged, parked, postponed or not selected
 	Lag     uint64             `json:"lag"`    // positions between the cursor and the store's last
 	Parked  uint64             `json:"parked"` // events that were given up; see replay
 	Acked   uint64             `json:"acked"`  // events acknowledged since it was created
+
+	Postponed uint64    `json:"postponed,omitempty"` // events that were put off, and are not done
+	NextDue   time.Time `json:"next_due,omitzero"`   // of the first of them
 
 	// What only the leader knows; left out by other nodes.
 	InFlight *int `json:"in_flight,omitempty"` // delivered and not acknowledged
@@ -67,6 +77,8 @@ type SubscriptionFetchRequest struct {
 type DeliveredEvent struct {
 	Event
 	Attempt int `json:"attempt"` // 1 the first time
+	// Due is the time to which the event was postponed; zero if it was not.
+	Due time.Time `json:"due,omitzero"`
 }
 
 // SubscriptionFetchResponse is what a fetch got; events may be empty.
@@ -102,6 +114,20 @@ type SubscriptionNackRequest struct {
 	Attempts []int `json:"attempts,omitempty"`
 	// Unseen says that nobody has looked at the events: the delivery does not count as an attempt.
 	Unseen bool `json:"unseen,omitempty"`
+	// LaterMS postpones the events for so long, 0 to MaxLater: one delay for all, or one for each.
+	// Unlike DelayMS that is durable, counts as no attempt, and holds up no other event.
+	LaterMS Delays `json:"later_ms,omitempty"`
+}
+
+// Delays are milliseconds. In JSON a single one needs no brackets.
+type Delays []int64
+
+// UnmarshalJSON reads a number, or an array of them.
+func (d *Delays) UnmarshalJSON(raw []byte) error {
+	if !bytes.HasPrefix(raw, []byte("[")) && string(raw) != "null" {
+		raw = slices.Concat([]byte("["), raw, []byte("]"))
+	}
+	return json.Unmarshal(raw, (*[]int64)(d))
 }
 
 // Repeatable reports whether the request has no other effect when it is carried out twice.
@@ -174,6 +200,7 @@ type ParkedResponse struct {
 // Types of the replies about subscriptions.
 const (
 	TypeSubscriptionCreate = "io.quorate.v1.subscription_create_response"
+	TypeSubscriptionUpdate = "io.quorate.v1.subscription_update_response"
 	TypeSubscriptionFetch  = "io.quorate.v1.subscription_fetch_response"
 	TypeSubscriptionAck    = "io.quorate.v1.subscription_ack_response"
 	TypeSubscriptionDelete = "io.quorate.v1.subscription_delete_response"
@@ -193,6 +220,20 @@ const (
 // Complete fills the defaults in and reports the first thing that is wrong with the config. prefix
 // begins the cluster's own subjects.
 func (c *SubscriptionConfig) Complete(prefix string) *Error {
+	c.fillDefaults()
+	if c.FromTime != nil && (c.FromEnd || c.After != 0) { // not in Check: what is kept has both
+		return ErrBadRequest.With("from_time is given with after or from_end; a subscription begins at one place")
+	}
+	if err := c.Check(); err != nil {
+		return err
+	}
+	if c.DeliverSubject != "" {
+		return CheckDeliverSubject(c.DeliverSubject, prefix)
+	}
+	return nil
+}
+
+func (c *SubscriptionConfig) fillDefaults() {
 	fill := func(field *int, value int) {
 		if *field == 0 {
 			*field = value
@@ -204,16 +245,9 @@ func (c *SubscriptionConfig) Complete(prefix string) *Error {
 	if c.Ack == "" {
 		c.Ack = AckExplicit
 	}
-	if c.FromTime != nil && (c.FromEnd || c.After != 0) { // not in Check: what is kept has both
-		return ErrBadRequest.With("from_time is given with after or from_end; a subscription begins at one place")
+	if c.Query != nil && c.Query.All && len(c.Query.Items) == 0 {
+		c.Query = nil
 	}
-	if err := c.Check(); err != nil {
-		return err
-	}
-	if c.DeliverSubject != "" {
-		return CheckDeliverSubject(c.DeliverSubject, prefix)
-	}
-	return nil
 }
 
 // Check reports the first thing that is wrong with a completed config, but for its deliver_subject,
@@ -228,6 +262,10 @@ func (c *SubscriptionConfig) Check() *Error {
 		return ErrBadRequest.With("max_in_flight %d is out of range; 1 to %d, or leave it out for %d", c.MaxInFlight, MaxInFlight, defaultMaxInFlight)
 	case c.MaxAttempts < -1 || c.MaxAttempts > 1<<20:
 		return ErrBadRequest.With("max_attempts %d is out of range; 1 to %d, -1 for any number, or leave it out for %d", c.MaxAttempts, 1<<20, defaultMaxAttempts)
+	case c.BackoffMS < 0 || c.BackoffMS > MaxBackoff:
+		return ErrBadRequest.With("backoff_ms %d is out of range; 1 to %d, or leave it out for no pause", c.BackoffMS, MaxBackoff)
+	case c.MaxBackoffMS != 0 && (c.MaxBackoffMS < c.BackoffMS || c.MaxBackoffMS > MaxBackoff):
+		return ErrBadRequest.With("max_backoff_ms %d is out of range; backoff_ms (%d) to %d, or leave it out for an hour", c.MaxBackoffMS, c.BackoffMS, MaxBackoff)
 	case c.Ack != AckExplicit && c.Ack != AckNone:
 		return ErrBadRequest.With("ack %q is not known; use %q (default) or %q", c.Ack, AckExplicit, AckNone)
 	case len(c.Description) > MaxReason:
@@ -292,7 +330,7 @@ func (r *SubscriptionNackRequest) Check() *Error {
 	case len(r.Positions) == 0:
 		return ErrBadRequest.With("positions is empty; name the events that were not processed")
 	case r.DelayMS < 0 || r.DelayMS > MaxNackDelay:
-		return ErrBadRequest.With("delay_ms %d is out of range; 0 to %d", r.DelayMS, MaxNackDelay)
+		return ErrBadRequest.With("delay_ms %d is out of range; 0 to %d; later_ms postpones events for longer", r.DelayMS, MaxNackDelay)
 	case r.Park && r.DelayMS != 0:
 		return ErrBadRequest.With("park and delay_ms do not go together: a parked event is not delivered again before it is replayed")
 	case len(r.Attempts) != 0 && len(r.Attempts) != len(r.Positions):
@@ -301,6 +339,15 @@ func (r *SubscriptionNackRequest) Check() *Error {
 		return ErrBadRequest.With("unseen goes with no park, delay_ms or reason: it says that nothing was tried")
 	case len(r.Reason) > MaxReason:
 		return ErrTooLarge.With("reason has %d bytes; at most %d are allowed", len(r.Reason), MaxReason)
+	case len(r.LaterMS) > 0 && (r.Park || r.Unseen || r.DelayMS != 0 || r.Reason != ""):
+		return ErrBadRequest.With("later_ms goes with no park, unseen, delay_ms or reason: it says that it is too early for the events")
+	case len(r.LaterMS) > 1 && len(r.LaterMS) != len(r.Positions):
+		return ErrBadRequest.With("later_ms has %d delays for %d positions; one for each, or one for all", len(r.LaterMS), len(r.Positions))
+	}
+	for _, ms := range r.LaterMS {
+		if ms < 0 || ms > MaxLater {
+			return ErrBadRequest.With("later_ms %d is out of range; 0 to %d, which is 90 days; an event can be postponed again when it is due", ms, int64(MaxLater))
+		}
 	}
 	return checkPositions(r.Positions)
 }

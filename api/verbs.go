@@ -42,6 +42,7 @@ var Verbs = []Verb{
 	{ScopeStore, ClassRead, "streams", "", TypeStreams, "RWA"},
 	{ScopeStore, ClassRead, "info", "", TypeStoreInfo, "RWCA"},
 	{ScopeStore, ClassWrite, "subscription.create", "<name>", TypeSubscriptionCreate, "WA"},
+	{ScopeStore, ClassWrite, "subscription.update", "<name>", TypeSubscriptionUpdate, "WA"},
 	{ScopeStore, ClassWrite, "subscription.fetch", "<name>", TypeSubscriptionFetch, "WCA"},
 	{ScopeStore, ClassWrite, "subscription.ack", "<name>", TypeSubscriptionAck, "WCA"},
 	{ScopeStore, ClassWrite, "subscription.nack", "<name>", TypeSubscriptionAck, "WCA"},

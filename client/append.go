@@ -72,5 +72,8 @@ func NothingNew(query api.Query, after uint64) api.Condition {
 	return api.Condition{Query: &query, After: after}
 }
 
+// SelectAll makes the query that selects every event.
+func SelectAll() api.Query { return api.Query{All: true} }
+
 // Select makes a query of items, of which an event has to match one.
 func Select(items ...api.QueryItem) api.Query { return api.Query{Items: items} }

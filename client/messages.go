@@ -28,8 +28,8 @@ const (
 	lastWords       = 5 * time.Second // for what is to be said when the loop has ended
 )
 
-// ErrConsumerEnded is returned by a message's Ack, Nack and Park when the loop over Messages has
-// ended. The event will be delivered again; Subscription.Ack still takes it.
+// ErrConsumerEnded is returned by a message's methods when the loop over Messages has ended.
+// The event will be delivered again; Subscription.Ack still takes it.
 var ErrConsumerEnded = errors.New("the loop over Messages has ended")
 
 // Message is an event that was delivered, to be acknowledged. Its methods may be called from any
@@ -46,8 +46,20 @@ type Message struct {
 func (m *Message) Ack() error { return m.consumer.queue(verdict{from: m.from, position: m.Position}) }
 
 // Nack says that it was not: it is delivered again, after the delay, which is an hour at most.
+// Without a delay the subscription's backoff holds.
 func (m *Message) Nack(delay time.Duration) error {
 	return m.nack(api.SubscriptionNackRequest{DelayMS: int(delay / time.Millisecond)})
+}
+
+// Later postpones the event for up to 90 days; then it is delivered again, with Due set. That is
+// durable, counts as no attempt, and holds up no other event. Call it instead of Ack, which would
+// finish the event. A delay below zero counts as zero.
+func (m *Message) Later(delay time.Duration) error {
+	ms := max(delay, 0).Milliseconds()
+	if delay%time.Millisecond > 0 { // never too early
+		ms++
+	}
+	return m.nack(api.SubscriptionNackRequest{LaterMS: api.Delays{ms}})
 }
 
 // Park gives the event up: it is set aside with the reason, of 256 bytes at most, and the others go
@@ -72,6 +84,13 @@ type verdict struct {
 	attempt  int
 	nack     bool
 	how      api.SubscriptionNackRequest // without positions
+}
+
+// goesWith reports whether one request can say both verdicts.
+func (v *verdict) goesWith(o *verdict) bool {
+	a, b := &v.how, &o.how
+	return v.from == o.from && v.nack == o.nack && a.DelayMS == b.DelayMS && a.Park == b.Park &&
+		a.Reason == b.Reason && a.Unseen == b.Unseen && len(a.LaterMS) == len(b.LaterMS)
 }
 
 // consumer fetches batches and sends what is said of their events.
@@ -247,17 +266,19 @@ func (c *consumer) flush(ctx context.Context, said []verdict) (left []verdict, f
 		how, nack, from := said[0].how, said[0].nack, said[0].from
 		var positions []uint64
 		var attempts []int
+		var later api.Delays
 		var others []verdict
 		for _, v := range said {
-			if v.from == from && v.nack == nack && v.how.DelayMS == how.DelayMS && v.how.Park == how.Park && v.how.Reason == how.Reason && v.how.Unseen == how.Unseen && len(positions) < api.MaxFetch {
+			if v.goesWith(&said[0]) && len(positions) < api.MaxFetch {
 				positions, attempts = append(positions, v.position), append(attempts, v.attempt)
+				later = append(later, v.how.LaterMS...)
 			} else {
 				others = append(others, v)
 			}
 		}
 		var err error
 		if nack {
-			how.Positions, how.Attempts, how.ID = positions, attempts, from
+			how.Positions, how.Attempts, how.LaterMS, how.ID = positions, attempts, later, from
 			_, err = c.sub.Nack(ctx, how)
 		} else {
 			_, err = c.sub.report(ctx, "ack", safe, api.SubscriptionAckRequest{Positions: positions, ID: from})

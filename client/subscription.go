@@ -44,6 +44,12 @@ func (p *Subscription) Create(ctx context.Context, config api.SubscriptionConfig
 	return call[api.SubscriptionCreateResponse](ctx, p.store.client, p.write("create", safe, config))
 }
 
+// Update changes the filter and the settings that the request names. The subscription stays at its
+// place, and consumers go on.
+func (p *Subscription) Update(ctx context.Context, r api.SubscriptionUpdateRequest) (*api.SubscriptionUpdateResponse, error) {
+	return call[api.SubscriptionUpdateResponse](ctx, p.store.client, p.write("update", safe, r))
+}
+
 // Info describes the subscription.
 func (p *Subscription) Info(ctx context.Context) (*api.SubscriptionResponse, error) {
 	return call[api.SubscriptionResponse](ctx, p.store.client, p.read("subscription", api.ReadOptions{}))

@@ -41,9 +41,10 @@ var (
 	descAllParked     = describe("subscriptions_parked_events", "Parked events of the subscriptions of the stores that this node leads.")
 	descAllInFlight   = describe("subscriptions_in_flight_events", "Events that consumers have and have not acknowledged, of the stores that this node leads.")
 
-	descLag      = describe("subscription_lag_events", "Events between the subscription and the end of its store, on the node that leads the store.", "store", "subscription")
-	descParked   = describe("subscription_parked_events", "Events that the subscription has given up, on the node that leads the store.", "store", "subscription")
-	descInFlight = describe("subscription_in_flight_events", "Events that consumers have and have not acknowledged, on the node that leads the store.", "store", "subscription")
+	descLag       = describe("subscription_lag_events", "Events between the subscription and the end of its store, on the node that leads the store.", "store", "subscription")
+	descParked    = describe("subscription_parked_events", "Events that the subscription has given up, on the node that leads the store.", "store", "subscription")
+	descPostponed = describe("subscription_postponed_events", "Events that the subscription has postponed, on the node that leads the store.", "store", "subscription")
+	descInFlight  = describe("subscription_in_flight_events", "Events that consumers have and have not acknowledged, on the node that leads the store.", "store", "subscription")
 )
 
 // storeView is what a scrape knows of a store.
@@ -124,6 +125,7 @@ func collectBacklogs(out sink, list []backlog) {
 	for _, b := range worstFirst(list, maxSubscriptions, compareBacklogs) {
 		out.gauge(descLag, float64(b.Lag), b.store, b.Subscription)
 		out.gauge(descParked, float64(b.Parked), b.store, b.Subscription)
+		out.gauge(descPostponed, float64(b.Postponed), b.store, b.Subscription)
 		out.gauge(descInFlight, float64(b.InFlight), b.store, b.Subscription)
 	}
 }

@@ -31,7 +31,7 @@ func (a *audit) refusals() map[string]uint64 {
 // isAudited reports whether a line is written of each request: only admins may make it, or it has
 // effects outside the store.
 func isAudited(v api.Verb) bool {
-	return !v.Roles.Has(api.Writer) && !v.Roles.Has(api.Monitor) || v.Verb == "subscription.create"
+	return !v.Roles.Has(api.Writer) && !v.Roles.Has(api.Monitor) || v.Verb == "subscription.create" || v.Verb == "subscription.update"
 }
 
 // note writes down the outcome of a user's request at the node that the user has asked.

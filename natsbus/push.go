@@ -19,11 +19,12 @@ import (
 // reply subject that acknowledges: a client that responds has processed the event. "+ACK" does so
 // too. The words for anything else are JetStream's.
 const (
-	wordNak      = "-NAK"  // not processed; may be followed by {"delay_ms":…,"reason":…}, or as JetStream has it {"delay":…} in nanoseconds
+	wordNak      = "-NAK"  // not processed; may be followed by {"delay_ms":…,"reason":…} or {"later_ms":…}, or as JetStream has it {"delay":…} in nanoseconds
 	wordTerm     = "+TERM" // give it up: it is parked; what follows is the reason
 	wordProgress = "+WPI"  // still at work: the time to acknowledge begins anew
 
 	headerAttempt = "Quorate-Attempt"
+	headerDue     = "Quorate-Due"
 )
 
 var _ stores.Pusher = (*Publisher)(nil)
@@ -40,6 +41,9 @@ func (p *Publisher) Wanted(store, subject string) bool {
 func (p *Publisher) Push(s *stores.Store, subscription string, id uint64, config *api.SubscriptionConfig, e *api.DeliveredEvent) error {
 	m := &nats.Msg{Subject: config.DeliverSubject, Data: e.Body(), Header: form.EventHeaders(p.subjects, s.Name(), &e.Event)}
 	m.Header[headerAttempt] = []string{strconv.Itoa(e.Attempt)}
+	if !e.Due.IsZero() {
+		m.Header[headerDue] = []string{api.FormatTime(e.Due)}
+	}
 	if config.Ack != api.AckNone {
 		m.Reply = p.subjects.Write(s.Name(), "subscription.ack", fmt.Sprintf("%s.%d.%d.%d", subscription, e.Position, id, e.Attempt))
 	}
@@ -84,12 +88,13 @@ func newPushAck(r *request) (*write, *api.Error) {
 		var q struct {
 			DelayMS int           `json:"delay_ms"`
 			Delay   time.Duration `json:"delay"`
+			LaterMS api.Delays    `json:"later_ms"`
 			Reason  string        `json:"reason"`
 		}
 		if err := api.Unmarshal(body[len(wordNak):], &q); err != nil {
 			return nil, err
 		}
-		nack.DelayMS, nack.Reason = max(q.DelayMS, int(q.Delay.Milliseconds())), q.Reason
+		nack.DelayMS, nack.LaterMS, nack.Reason = max(q.DelayMS, int(q.Delay.Milliseconds())), q.LaterMS, q.Reason
 	case bytes.HasPrefix(body, []byte(wordTerm)):
 		nack.Park, nack.Reason = true, string(bytes.TrimSpace(body[len(wordTerm):]))
 	case bytes.HasPrefix(body, []byte(wordProgress)):
@@ -106,7 +111,7 @@ func newPushAck(r *request) (*write, *api.Error) {
 		return w, nil
 	}
 	nack.Reason = strings.ToValidUTF8(nack.Reason[:min(len(nack.Reason), api.MaxReason)], "")
-	if !nack.Park { // a request that is forwarded has no headers
+	if !nack.Park && len(nack.LaterMS) == 0 { // a request that is forwarded has no headers
 		details, err := api.Marshal(map[string]any{"delay_ms": nack.DelayMS, "reason": nack.Reason})
 		if err != nil {
 			return nil, api.ErrInternal.With("encode the request: %v", err)

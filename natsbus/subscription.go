@@ -1,6 +1,7 @@
 package natsbus
 
 import (
+	"cmp"
 	"strings"
 	"time"
 
@@ -37,6 +38,13 @@ func newSubscriptionChange(r *request) (*write, *api.Error) {
 			err = r.mayHavePushed(q.DeliverSubject)
 		}
 		w.begins(func(s *stores.Store, done stores.Done) *api.Error { return s.CreateSubscription(name, q, done) })
+	case "update":
+		var q api.SubscriptionUpdateRequest
+		err = api.Unmarshal(raw, &q)
+		if to := q.DeliverSubject; err == nil && to != nil && *to != "" {
+			err = cmp.Or(api.CheckDeliverSubject(*to, r.at.cfg.Server.Prefix), r.mayHavePushed(*to))
+		}
+		w.begins(func(s *stores.Store, done stores.Done) *api.Error { return s.UpdateSubscription(name, q, done) })
 	case "fetch":
 		return newFetch(r)
 	case "ack":

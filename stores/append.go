@@ -169,7 +169,8 @@ func (s *Store) prepare(view raftnode.Leadership, a *Append, done Done) (*pendin
 		return nil, err
 	}
 	cmd := s.command(a)
-	if err := s.checkSupported(cmd.Kind()); err != nil {
+	body := cmd.Body()
+	if err := s.checkSupported(body.Kind); err != nil {
 		return nil, err
 	}
 	bytes := int64(0)
@@ -183,7 +184,7 @@ func (s *Store) prepare(view raftnode.Leadership, a *Append, done Done) (*pendin
 		return nil, s.refuse(view, err, done)
 	}
 	done = after(func() { s.space.ongoing.Add(-bytes) }, after(release, done))
-	return &pending{body: cmd.Body(), stream: cmd.Stream, lists: a.Stream == "", done: done, came: a.Came}, nil
+	return &pending{body: body, stream: cmd.Stream, lists: a.Stream == "", done: done, came: a.Came}, nil
 }
 
 // writable returns an error when this replica takes no writes now: it does not lead, or its disk is
@@ -212,10 +213,11 @@ func (s *Store) change(c fsm.Change, answer func(value any) any, done Done) *api
 	if err := s.writable(); err != nil {
 		return err
 	}
-	if err := s.checkSupported(c.Kind()); err != nil {
+	body := fsm.ChangeBody(c)
+	if err := s.checkSupported(body.Kind); err != nil {
 		return err
 	}
-	s.batcher.add(&pending{body: fsm.ChangeBody(c), answer: answer, done: done})
+	s.batcher.add(&pending{body: body, answer: answer, done: done})
 	return nil
 }
 
@@ -225,13 +227,13 @@ const Commands = fsm.Kinds
 
 // checkSupported refuses a kind of command that a member of the store may not be able to apply.
 // That member would skip the command, and its state would differ from then on. Once the store has
-// applied a command of the kind, all members support it, and no member is asked again.
+// applied a command of the kind, a member that has not been heard counts as one that can.
 func (s *Store) checkSupported(kind int) *api.Error {
-	if kind <= 1 || s.commands == nil || kind <= s.machine.Kinds() {
+	if kind <= 1 || s.commands == nil || kind < Commands && kind <= s.machine.Kinds() {
 		return nil
 	}
 	for _, member := range s.Members() {
-		if can, heard := s.commands(member); can < kind {
+		if can, heard := s.commands(member); can < kind && (heard || kind > s.machine.Kinds()) {
 			name := raftnode.ServerName(member)
 			if !heard {
 				return api.ErrFeature.With("node %s has not said yet whether it can carry out %s; start it, or retry in a moment; nothing was written", name, fsm.Feature(kind))

@@ -2,7 +2,6 @@ package stores
 
 import (
 	"cmp"
-	"maps"
 	"slices"
 	"time"
 
@@ -23,6 +22,10 @@ type delivery struct {
 	id     uint64
 	cfg    api.SubscriptionConfig
 	events source
+
+	encoded   []byte // cfg, as the state has it
+	outdated  bool   // query or order have changed; see followConfig
+	postponed postponed
 
 	floor   uint64 // committed: everything up to here is done or not selected
 	scanned uint64 // everything up to here was looked at
@@ -52,18 +55,24 @@ type source interface {
 	// page reads what the query selects behind the position after and, unless that is 0, up to the
 	// position upTo: up to limit events. next is how far it looked.
 	page(after, upTo uint64, limit int, q *api.Query) (fsm.AllPage, error)
-	// last returns the position of the last event there is. It reads nothing.
-	last() uint64
+	// replica returns the state machine.
+	replica() *fsm.FSM
+	// stamp returns the time by which events are due, in Unix microseconds.
+	stamp() int64
 }
 
 // change is what a change says, and who waits for it.
 type change struct {
-	acked  []uint64
-	parked []*item
-	items  []*item // that are done when it is committed
-	waits  []func(cursor uint64, err *api.Error)
-	lazy   bool // also what is only good to know
+	acked     []uint64
+	parked    []*item
+	postponed []fsm.Postponed
+	items     []*item // that are done when it is committed
+	waits     []func(cursor uint64, err *api.Error)
+	lazy      bool // also what is only good to know
 }
+
+// size is how many events the change finishes or sets aside.
+func (c *change) size() int { return len(c.acked) + len(c.parked) + len(c.postponed) }
 
 // answer tells those who wait what came of the change.
 func (c *change) answer(cursor uint64, err *api.Error) {
@@ -91,7 +100,7 @@ const (
 	lazyAfter     = 2 * time.Second        // until attempts and a floor that moved over events that are not selected are written
 )
 
-// fullDelay is when an event that should be parked is tried again, while no more can be parked.
+// fullDelay is when an event that should be parked or postponed comes again, while no more can be.
 const fullDelay = time.Minute
 
 const timedOut = "not acknowledged in time"
@@ -99,6 +108,7 @@ const timedOut = "not acknowledged in time"
 func newDelivery(s *fsm.Subscription, events source) *delivery {
 	d := &delivery{
 		name: s.Name, id: s.ID, cfg: s.Config, events: events, floor: s.Floor, scanned: s.Floor, parked: s.Parked,
+		encoded: s.Encoded, postponed: postponed{count: int(s.Postponed), next: fsm.Postponed{Due: s.NextDue}},
 		items: make(map[uint64]*item), skip: make(map[uint64]bool), attempts: make(map[uint64]int), lanes: make(map[string]*lane), tried: make(map[uint64]int),
 		ready:  itemHeap{slot: 0, less: func(a, b *item) bool { return a.position < b.position }},
 		timers: itemHeap{slot: 1, less: func(a, b *item) bool { return a.at.Before(b.at) }},
@@ -113,162 +123,16 @@ func newDelivery(s *fsm.Subscription, events source) *delivery {
 }
 
 // capacity is how many more events may be in flight.
-func (d *delivery) capacity() int { return max(d.cfg.MaxInFlight-d.flying, 0) }
+func (d *delivery) capacity() int {
+	if d.outdated {
+		return 0
+	}
+	return max(d.cfg.MaxInFlight-d.flying, 0)
+}
 
 func (d *delivery) lag() uint64 {
-	last := d.events.last()
+	last := d.events.replica().LastPosition()
 	return last - min(d.floor, last)
-}
-
-// room is how many more events may be looked at while the first one that is not done holds the
-// floor. What is done above scanned does not take room: an earlier leader came so far from the same
-// floor and with the same room, so it is among the events that this one may look at too, and they
-// must be looked at for what lies between and is not done.
-func (d *delivery) room() int {
-	if len(d.order) == 0 {
-		return api.MaxReadLimit
-	}
-	return d.cfg.MaxInFlight + lookAhead - len(d.order)
-}
-
-// hungry reports whether more events should be read.
-func (d *delivery) hungry() bool {
-	if d.room() <= 0 {
-		return false
-	}
-	wanted := 0
-	for _, f := range d.fetches {
-		wanted += f.limit
-	}
-	if d.pushing {
-		wanted += prefetch
-	}
-	return d.ready.Len() < min(wanted, d.capacity())
-}
-
-// read looks at one more page.
-func (d *delivery) read() error {
-	limit := prefetch
-	if len(d.fetches) > 0 {
-		limit = max(limit, d.fetches[0].limit)
-	}
-	page, err := d.events.page(d.scanned, 0, min(limit, d.room()), d.cfg.Query)
-	if err != nil {
-		return err
-	}
-	for i := range page.Events {
-		e := &page.Events[i]
-		// History may be imported behind newer events. What the store timed itself is new, also by a slow clock.
-		if from := d.cfg.FromTime; !d.cfg.FromTimeOnly || e.Taken.IsZero() || !e.Time.Before(*from) {
-			d.see(e)
-		}
-	}
-	d.scanned, d.end = page.Next, page.End
-	d.miss()
-	return nil
-}
-
-// miss takes what was looked at and not seen: events that are gone from the store. Those that are
-// done are so in the replicated state too, until the floor is above them, and count there.
-func (d *delivery) miss() {
-	seen := len(d.order)
-	for position := range d.skip {
-		if position <= d.scanned {
-			delete(d.skip, position)
-			d.order = append(d.order, &item{position: position, state: itemDone})
-		}
-	}
-	maps.DeleteFunc(d.attempts, func(position uint64, _ int) bool { return position <= d.scanned })
-	if len(d.order) > seen {
-		slices.SortFunc(d.order, func(a, b *item) int { return cmp.Compare(a.position, b.position) })
-		d.trim()
-	}
-}
-
-// trim takes out what is done and has nothing before it that is not.
-func (d *delivery) trim() {
-	n := 0
-	for n < len(d.order) && d.order[n].state == itemDone {
-		n++
-	}
-	d.order = slices.Delete(d.order, 0, n)
-}
-
-// see takes an event that was looked at for the first time.
-func (d *delivery) see(e *api.Event) {
-	if d.skip[e.Position] {
-		delete(d.skip, e.Position)
-		if len(d.order) > 0 { // it counts, as long as something before it is not done
-			d.order = append(d.order, &item{position: e.Position, state: itemDone})
-		}
-		return
-	}
-	it := &item{position: e.Position, stream: e.Stream, tries: d.attempts[e.Position]}
-	delete(d.attempts, e.Position)
-	d.order = append(d.order, it)
-	d.cache(it, e)
-	d.add(it)
-}
-
-// again takes the events that were parked and are to be delivered again.
-func (d *delivery) again(s *fsm.Subscription) error {
-	d.parked = s.Parked
-	for _, position := range s.Again {
-		if d.items[position] != nil {
-			continue
-		}
-		it := &item{position: position}
-		for _, a := range s.Attempts {
-			if a.Position == position {
-				it.tries = a.N
-			}
-		}
-		e, err := d.one(position, nil)
-		if err != nil {
-			return err
-		}
-		d.items[position] = it
-		if e == nil { // it is gone from the store
-			d.markDone(it)
-			continue
-		}
-		it.stream = e.Stream
-		d.cache(it, e)
-		d.add(it)
-	}
-	return nil
-}
-
-// one reads the event at the position; nil: there is none, or the query does not select it.
-func (d *delivery) one(position uint64, q *api.Query) (*api.Event, error) {
-	page, err := d.events.page(position-1, position, 1, q)
-	if err != nil || len(page.Events) == 0 || page.Events[0].Position != position {
-		return nil, err
-	}
-	return &page.Events[0], nil
-}
-
-// cache keeps the event for its delivery, when there is room.
-func (d *delivery) cache(it *item, e *api.Event) {
-	if size := eventBytes(e); d.cached+size <= prefetchBytes {
-		it.event, it.size = e, size
-		d.cached += size
-	}
-}
-
-func (d *delivery) drop(it *item) {
-	d.cached -= it.size
-	it.event, it.size = nil, 0
-}
-
-// eventBytes is about what an event takes, on a page too: there its texts may have twice the bytes,
-// since names, ids, types and tags hold no control characters, and base64 a third more.
-func eventBytes(e *api.Event) int {
-	n := len(e.Data) + len(e.DataBase64) + len(e.Metadata) + len(e.Stream) + len(e.ID) + len(e.Type) + 256
-	for _, tag := range e.Tags {
-		n += len(tag) + 4 // with its quotes and comma
-	}
-	return n
 }
 
 // add begins with an item that waits.
@@ -320,7 +184,7 @@ func (d *delivery) servable() bool { return len(d.fetches) > 0 && d.capacity() >
 func (d *delivery) pushable() bool { return d.pushing && d.capacity() > 0 && d.first() != nil }
 
 // waits reports whether there may be an event to deliver, whoever wants it.
-func (d *delivery) waits() bool { return d.first() != nil || !d.end }
+func (d *delivery) waits() bool { return d.first() != nil || !d.end || d.overdue() }
 
 // deliverPage delivers up to limit events, and a page's bytes, at least one event if there is one.
 func (d *delivery) deliverPage(now time.Time, limit int) ([]api.DeliveredEvent, error) {
@@ -349,7 +213,7 @@ func (d *delivery) deliverPage(now time.Time, limit int) ([]api.DeliveredEvent, 
 		d.ready.remove(it)
 		d.drop(it)
 		d.fly(it, now)
-		events = append(events, api.DeliveredEvent{Event: *e, Attempt: it.tries + 1})
+		events = append(events, api.DeliveredEvent{Event: *e, Attempt: it.tries + 1, Due: dueTime(it.due)})
 	}
 	return events, nil
 }
@@ -393,23 +257,26 @@ func (d *delivery) land(it *item) {
 }
 
 // markDone has the next change say that the item is done: acknowledged, or parked when it has a
-// reason.
+// reason, or postponed when it has a time for that.
 func (d *delivery) markDone(it *item) {
 	d.land(it)
 	d.drop(it)
 	it.state = itemSettles
 	d.pending.items = append(d.pending.items, it)
-	if it.reason != "" {
+	switch {
+	case it.reason != "":
 		d.pending.parked = append(d.pending.parked, it)
-	} else {
+	case it.until != 0:
+		d.pending.postponed = append(d.pending.postponed, fsm.Postponed{Attempt: fsm.Attempt{Position: it.position, N: it.tries}, Due: it.until})
+	default:
 		d.pending.acked = append(d.pending.acked, it.position)
 	}
 	delete(d.tried, it.position)
 	d.offer(it.stream, it)
 }
 
-// failed ends a delivery in vain: the event is delivered again after the delay, or parked when that
-// was the last attempt.
+// failed ends a delivery in vain: the event is delivered again after the delay or the backoff, or
+// parked when that was the last attempt.
 func (d *delivery) failed(it *item, now time.Time, delay time.Duration, park bool, reason string) {
 	it.tries++
 	if park = park || d.cfg.MaxAttempts > 0 && it.tries >= d.cfg.MaxAttempts; park && d.full() {
@@ -422,21 +289,19 @@ func (d *delivery) failed(it *item, now time.Time, delay time.Duration, park boo
 		d.markDone(it)
 		return
 	}
-	d.land(it)
 	d.tried[it.position] = it.tries
+	d.redeliver(it, now, cmp.Or(delay, d.backoff(it.tries)))
+}
+
+// redeliver ends the flight of an event, which is delivered again after the delay.
+func (d *delivery) redeliver(it *item, now time.Time, delay time.Duration) {
+	d.land(it)
 	if delay > 0 {
 		it.state, it.at = itemDelayed, now.Add(delay)
 		d.timers.add(it)
 	} else {
 		it.state = itemWaits
 	}
-	d.offer(it.stream, it)
-}
-
-// unseen ends a delivery that was none: the event is delivered again as if it had not been.
-func (d *delivery) unseen(it *item) {
-	d.land(it)
-	it.state = itemWaits
 	d.offer(it.stream, it)
 }
 

@@ -75,7 +75,8 @@ func (w *world) page(after, upTo uint64, limit int, q *api.Query) (fsm.AllPage, 
 	return w.machine.ReadAll(fsm.AllQuery{After: after, UpTo: upTo, Limit: limit, MaxBytes: 1 << 20, Query: q})
 }
 
-func (w *world) last() uint64 { return w.machine.LastPosition() }
+func (w *world) replica() *fsm.FSM { return w.machine }
+func (w *world) stamp() int64      { return w.now.UnixMicro() }
 
 func (w *world) apply(b fsm.Body) any {
 	w.t.Helper()
@@ -100,8 +101,11 @@ func (w *world) append(streams ...string) {
 // turn does what a consumer does when it has something to do.
 func (w *world) turn() {
 	w.t.Helper()
+	if err := w.d.renew(); err != nil {
+		w.t.Fatalf("%v", err)
+	}
 	w.d.tick(w.now)
-	for w.d.hungry() && !w.d.end {
+	for w.d.readable() {
 		if err := w.d.read(); err != nil {
 			w.t.Fatalf("%v", err)
 		}
@@ -396,7 +400,7 @@ func TestAckNoneCountsUntilCommitted(t *testing.T) {
 	w := newWorld(t, api.SubscriptionConfig{Ack: api.AckNone, MaxInFlight: 2})
 	w.append("a", "a", "a")
 	w.wait(9, 0)
-	for w.d.hungry() && !w.d.end {
+	for w.d.readable() {
 		if err := w.d.read(); err != nil {
 			t.Fatal(err)
 		}

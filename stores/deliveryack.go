@@ -9,9 +9,9 @@ import (
 	"github.com/quorate/quorate/stores/fsm"
 )
 
-// ack acknowledges events: those in flight, those that were and have to be delivered again, and
-// those that this leader has not come to yet, which an earlier one delivered. done is called when
-// that is committed.
+// ack acknowledges events: those in flight, those that were and have to be delivered again or are
+// postponed, and those that this leader has not come to yet, which an earlier one delivered. done
+// is called when that is committed.
 func (d *delivery) ack(r *api.SubscriptionAckRequest, done func(n int, cursor uint64, err *api.Error)) error {
 	early := 0
 	for _, position := range r.Positions {
@@ -42,6 +42,14 @@ func (d *delivery) ack(r *api.SubscriptionAckRequest, done func(n int, cursor ui
 				d.pending.acked = append(d.pending.acked, position)
 				n++
 			}
+		default:
+			was, err := d.ackPostponed(position)
+			if err != nil {
+				return err
+			}
+			if was {
+				n++
+			}
 		}
 	}
 	if r.UpTo > 0 {
@@ -68,21 +76,28 @@ func (d *delivery) inFlight(upTo uint64) []*item {
 	return list
 }
 
-// nack ends flights in vain. done is called when that is committed.
+// nack ends flights in vain, or postpones their events. done is called when that is committed.
 func (d *delivery) nack(now time.Time, r *api.SubscriptionNackRequest, done func(n int, cursor uint64, err *api.Error)) {
-	n := 0
+	n, refused := 0, 0
 	for i, position := range r.Positions {
 		it := d.items[position]
 		if it == nil || it.state != itemFlies || len(r.Attempts) > 0 && r.Attempts[i] != it.tries+1 {
 			continue
 		}
-		if n++; r.Unseen {
-			d.unseen(it)
-			continue
+		switch n++; {
+		case r.Unseen:
+			d.redeliver(it, now, 0)
+		case len(r.LaterMS) == 0:
+			d.failed(it, now, time.Duration(r.DelayMS)*time.Millisecond, r.Park, r.Reason)
+		case !d.postpone(it, now, r.LaterMS[i%len(r.LaterMS)]):
+			refused++
 		}
-		d.failed(it, now, time.Duration(r.DelayMS)*time.Millisecond, r.Park, r.Reason)
 	}
-	d.await(func(cursor uint64, err *api.Error) { done(n, cursor, err) })
+	var full *api.Error
+	if refused > 0 {
+		full = api.ErrTooLarge.With("subscription %s has %d postponed events, and no more are possible; %d of this request are delivered again in a minute; divide the events among several subscriptions", d.name, api.MaxPostponed, refused)
+	}
+	d.await(func(cursor uint64, err *api.Error) { done(n, cursor, cmp.Or(err, full)) })
 }
 
 // await calls fn when all that was said until now is committed.
@@ -97,22 +112,23 @@ func (d *delivery) next() *fsm.SubscriptionProgress {
 		return nil
 	}
 	c := &d.pending
-	if len(c.acked)+len(c.parked) == 0 && len(d.tried) == 0 && !c.lazy {
+	if c.size() == 0 && len(d.tried) == 0 && !c.lazy {
 		c.unwritten(d) // all before is committed
 		return nil
 	}
-	if len(c.acked)+len(c.parked)+len(c.waits) == 0 && !c.lazy { // attempts that nobody waits for
+	if c.size()+len(c.waits) == 0 && !c.lazy { // attempts that nobody waits for
 		return nil
 	}
-	p := &fsm.SubscriptionProgress{Name: d.name, ID: d.id, Floor: d.scanned, Acked: c.acked}
+	p := &fsm.SubscriptionProgress{Name: d.name, ID: d.id, Floor: d.scanned, Acked: c.acked, Postponed: c.postponed}
 	if i := slices.IndexFunc(d.order, func(it *item) bool { return it.state != itemSettles && it.state != itemDone }); i >= 0 {
 		p.Floor = d.order[i].position - 1
 	}
-	if c.lazy && p.Floor <= d.floor && len(c.acked)+len(c.parked)+len(c.waits)+len(d.tried) == 0 { // another change said it already
+	if c.lazy && p.Floor <= d.floor && c.size()+len(c.waits)+len(d.tried) == 0 { // another change said it already
 		c.lazy, d.lazyAt = false, time.Time{}
 		return nil
 	}
 	slices.Sort(p.Acked)
+	slices.SortFunc(p.Postponed, func(a, b fsm.Postponed) int { return cmp.Compare(a.Position, b.Position) })
 	for position, n := range d.tried {
 		p.Attempts = append(p.Attempts, fsm.Attempt{Position: position, N: n})
 	}
@@ -134,7 +150,10 @@ func (d *delivery) committed(floor uint64) {
 	d.parked += uint64(len(c.parked))
 	for _, it := range c.items {
 		it.state = itemDone
-		delete(d.items, it.position)
+		d.postponed.committed(it)
+		if d.items[it.position] == it { // see ackPostponed
+			delete(d.items, it.position)
+		}
 		if it.counts {
 			d.flying--
 		}

@@ -19,6 +19,8 @@ type item struct {
 	size     int
 	index    [2]int // places in ready and timers, from 1; 0: not there
 	reason   string // of one that is to be parked
+	due      int64  // to which the state has it postponed; 0: it has not
+	until    int64  // of one that is to be postponed
 	counts   bool   // with AckNone: it counts as in flight until the change is committed
 }
 

@@ -2,6 +2,7 @@ package stores
 
 import (
 	"fmt"
+	"maps"
 	"path/filepath"
 	"slices"
 	"testing"
@@ -29,7 +30,7 @@ func TestDeliveryModel(t *testing.T) {
 			config.Query = &api.Query{Items: []api.QueryItem{{StreamPrefixes: []string{"a", "b"}}}}
 		}
 		w.subscribe(config)
-		m := &deliveryModel{world: w, config: config, flying: map[uint64]time.Time{}, done: map[uint64]bool{}, stream: map[uint64]string{}}
+		m := &deliveryModel{world: w, config: config, flying: map[uint64]time.Time{}, done: map[uint64]bool{}, stream: map[uint64]string{}, due: map[uint64]time.Time{}}
 		for range rapid.IntRange(5, 60).Draw(rt, "steps") {
 			m.step(rt)
 			m.check(rt)
@@ -62,6 +63,7 @@ type deliveryModel struct {
 	flying map[uint64]time.Time // until when; of this leader
 	done   map[uint64]bool      // acknowledged
 	parked map[uint64]bool
+	due    map[uint64]time.Time // postponed
 	floor  uint64
 }
 
@@ -70,7 +72,7 @@ func (m *deliveryModel) selected(stream string) bool {
 }
 
 func (m *deliveryModel) step(t *rapid.T) {
-	switch rapid.SampledFrom([]string{"append", "append", "fetch", "fetch", "ack", "ack", "nack", "pass", "fail", "replay", "late"}).Draw(t, "step") {
+	switch rapid.SampledFrom([]string{"append", "append", "fetch", "fetch", "ack", "ack", "nack", "pass", "fail", "replay", "late", "postpone", "postpone", "reorder"}).Draw(t, "step") {
 	case "append":
 		stream := rapid.SampledFrom([]string{"a", "b", "c"}).Draw(t, "stream")
 		m.append(stream)
@@ -86,6 +88,17 @@ func (m *deliveryModel) step(t *rapid.T) {
 			delete(m.flying, position) // it may be in flight again when this returns
 			m.nack(api.SubscriptionNackRequest{Positions: []uint64{position}, DelayMS: rapid.SampledFrom([]int{0, 300}).Draw(t, "delay"), Park: rapid.Bool().Draw(t, "park")})
 		}
+	case "postpone":
+		if position := m.draw(t); position > 0 {
+			delay := rapid.SampledFrom([]time.Duration{0, 300 * time.Millisecond, 5 * time.Second}).Draw(t, "delay")
+			delete(m.flying, position)
+			m.due[position] = m.now.Add(delay)
+			m.later(delay, position)
+		}
+	case "reorder":
+		m.config.Ordered = !m.config.Ordered
+		m.update(api.SubscriptionUpdateRequest{Ordered: &m.config.Ordered})
+		clear(m.flying)
 	case "late": // of any event that was ever there: an earlier leader may have delivered it
 		if m.events > 0 {
 			m.ack(rapid.Uint64Range(1, uint64(m.events)).Draw(t, "position"))
@@ -124,8 +137,8 @@ func (m *deliveryModel) ack(position uint64) {
 	if n < 0 {
 		m.t.Fatalf("the ack of %d was not answered", position)
 	}
-	if flies && n != 1 {
-		m.t.Fatalf("the ack of %d, which is in flight, did nothing", position)
+	if (flies || !m.due[position].IsZero()) && n != 1 {
+		m.t.Fatalf("the ack of %d, which is in flight or postponed, did nothing", position)
 	}
 	if n == 1 && before {
 		m.t.Fatalf("event %d was acknowledged twice", position)
@@ -157,6 +170,8 @@ func (m *deliveryModel) fetch(t *rapid.T, limit int) {
 				t.Fatalf("event %d is delivered again: it was acknowledged", e.Position)
 			case m.parked[e.Position]:
 				t.Fatalf("event %d is delivered again: it is parked", e.Position)
+			case !e.Due.Equal(m.due[e.Position]) || e.Due.After(m.now):
+				t.Fatalf("event %d is due at %v, and delivered at %v as due at %v", e.Position, m.due[e.Position], m.now, e.Due)
 			case flies:
 				t.Fatalf("event %d is in flight twice", e.Position)
 			case !m.selected(e.Stream):
@@ -182,7 +197,7 @@ func (m *deliveryModel) inOrder(t *rapid.T, position uint64) {
 		if stream != m.stream[position] {
 			continue
 		}
-		if _, flies := m.flying[other]; flies || other < position && !m.done[other] && !m.parked[other] {
+		if _, flies := m.flying[other]; flies || other < position && !m.done[other] && !m.parked[other] && m.due[other].IsZero() {
 			t.Fatalf("event %d is delivered while event %d of the same stream is not done", position, other)
 		}
 	}
@@ -198,6 +213,7 @@ func (m *deliveryModel) look() {
 	for _, p := range list {
 		m.parked[p.Position] = true
 	}
+	maps.DeleteFunc(m.due, func(position uint64, _ time.Time) bool { return m.done[position] || m.parked[position] })
 }
 
 // check holds the replicated state against what the consumers know.
@@ -209,7 +225,7 @@ func (m *deliveryModel) check(t *rapid.T) {
 	}
 	m.floor = s.Floor
 	for position := uint64(1); position <= s.Floor; position++ {
-		if m.selected(m.stream[position]) && !m.done[position] && !m.parked[position] && !slices.Contains(s.Again, position) {
+		if m.selected(m.stream[position]) && !m.done[position] && !m.parked[position] && m.due[position].IsZero() && !slices.Contains(s.Again, position) {
 			t.Fatalf("the floor is %d and event %d is not done", s.Floor, position)
 		}
 	}
@@ -219,6 +235,9 @@ func (m *deliveryModel) check(t *rapid.T) {
 	}
 	if int(s.Parked) != len(m.parked) {
 		t.Fatalf("%d are parked, the state says %d", len(m.parked), s.Parked)
+	}
+	if n := len(m.due); int(s.Postponed) != n || m.d.postponed.count != n || m.d.postponed.resumed > n {
+		t.Fatalf("%d are postponed, the state says %d, the delivery %+v", n, s.Postponed, m.d.postponed)
 	}
 	if m.d.flying != len(m.flying) {
 		t.Fatalf("%d are in flight, the delivery says %d", len(m.flying), m.d.flying)

@@ -1,6 +1,7 @@
 package stores
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -9,6 +10,9 @@ import (
 
 // tick does what is due: flights and delays that end.
 func (d *delivery) tick(now time.Time) {
+	if p := &d.postponed; p.next.Due != 0 {
+		p.stamp, p.ticked = d.events.stamp(), now
+	}
 	for d.timers.Len() > 0 && !d.timers.items[0].at.After(now) {
 		it := d.timers.items[0]
 		if it.state == itemDelayed {
@@ -18,17 +22,24 @@ func (d *delivery) tick(now time.Time) {
 			continue
 		}
 		d.failed(it, now, 0, false, timedOut)
-		d.later(now)
+		d.writeSoon(now)
 	}
 	if !d.lazyAt.IsZero() && !d.lazyAt.After(now) {
 		d.pending.lazy = true
 	}
 }
 
+// backoff returns the pause after so many deliveries in vain.
+func (d *delivery) backoff(tries int) time.Duration {
+	first := int64(d.cfg.BackoffMS)
+	longest := cmp.Or(int64(d.cfg.MaxBackoffMS), max(first, time.Hour.Milliseconds()))
+	return time.Duration(min(first<<min(tries-1, 32), longest)) * time.Millisecond
+}
+
 // expire answers fetches that have waited long enough. It comes after serve: one that does not want
 // to wait gets what is there.
 func (d *delivery) expire(now time.Time) {
-	looking := d.hungry() && !d.end // there may be events; most of the time it is soon known
+	looking := d.readable() || d.outdated // there may be events; most of the time it is soon known
 	d.fetches = slices.DeleteFunc(d.fetches, func(f *fetch) bool {
 		over := !f.until.After(now) && (!looking || now.Sub(f.until) >= lookGrace)
 		if over {
@@ -41,12 +52,12 @@ func (d *delivery) expire(now time.Time) {
 		// The filter selects nothing of it, and what comes behind need not be known for that: who
 		// asks seldom, and does not wait long, gets to an event that is rare only if the next look
 		// begins where this one ended. While a catch-up goes on it is written once in lazyAfter.
-		d.later(now)
+		d.writeSoon(now)
 	}
 }
 
-// later has what is only good to know written in a while.
-func (d *delivery) later(now time.Time) {
+// writeSoon has what is only good to know written in a while.
+func (d *delivery) writeSoon(now time.Time) {
 	if d.lazyAt.IsZero() {
 		d.lazyAt = now.Add(lazyAfter)
 	}
@@ -64,6 +75,9 @@ func (d *delivery) wake() (at time.Time) {
 	}
 	for _, f := range d.fetches {
 		sooner(f.until)
+	}
+	if p := &d.postponed; p.next.Due > p.stamp {
+		sooner(p.ticked.Add(dueTime(p.next.Due).Sub(dueTime(p.stamp))))
 	}
 	if !d.lazyAt.IsZero() && d.underway == nil {
 		sooner(d.lazyAt)

@@ -12,7 +12,7 @@ type slowly struct{ *world }
 
 func (s slowly) page(after, _ uint64, limit int, q *api.Query) (fsm.AllPage, error) {
 	page, err := s.world.page(after, after+1, limit, q)
-	page.Next, page.End = after+1, after+1 >= s.last()
+	page.Next, page.End = after+1, after+1 >= s.machine.LastPosition()
 	return page, err
 }
 

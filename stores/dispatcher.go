@@ -260,10 +260,10 @@ func (w *subscriptionWorker) run() {
 		}
 		wait := workerIdle
 		if at := d.wake(); !at.IsZero() {
-			wait = max(at.Sub(now), 0)
+			wait = min(max(at.Sub(now), 0), wait)
 		}
 		switch {
-		case d.hungry() && !d.end || d.pushable():
+		case d.readable() || d.pushable() || d.outdated && d.underway == nil:
 			wait = 0
 		case push && !d.pushing && d.waits():
 			wait = min(wait, interestEvery)
@@ -370,11 +370,13 @@ func (w *subscriptionWorker) turn(d *delivery) (failed *api.Error, idle bool) {
 			return err, false
 		}
 	}
-	d.tick(s.now())
-	if subject := d.cfg.DeliverSubject; subject != "" && w.in.pusher != nil {
-		d.pushing = d.waits() && w.in.pusher.Wanted(s.Name(), subject)
+	if err := d.renew(); err != nil {
+		return s.leaderError(err), false
 	}
-	if d.hungry() && !d.end {
+	d.tick(s.now())
+	subject := d.cfg.DeliverSubject
+	d.pushing = subject != "" && w.in.pusher != nil && d.waits() && w.in.pusher.Wanted(s.Name(), subject)
+	if d.readable() {
 		if err := d.read(); err != nil {
 			return s.leaderError(err), false
 		}

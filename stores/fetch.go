@@ -46,7 +46,7 @@ func (d *delivery) serve(now time.Time) error {
 // noteWaiting notes which fetches are still there when all that can be delivered is: they wait for an event,
 // or for acknowledgements. The time that this takes is not the node's.
 func (d *delivery) noteWaiting() {
-	if d.hungry() && !d.end {
+	if d.readable() {
 		return
 	}
 	for i := len(d.fetches) - 1; i >= 0 && !d.fetches[i].waited; i-- {

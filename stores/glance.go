@@ -8,6 +8,7 @@ type Backlog struct {
 	Subscription string
 	Lag          uint64 // events behind its floor, selected or not
 	Parked       uint64
+	Postponed    uint64
 	InFlight     int
 }
 
@@ -22,7 +23,7 @@ func (s *Store) Backlogs() ([]Backlog, error) {
 	}
 	list := make([]Backlog, len(found))
 	for i, b := range found {
-		list[i] = Backlog{Subscription: b.Name, Lag: last - min(b.Floor, last), Parked: b.Parked}
+		list[i] = Backlog{Subscription: b.Name, Lag: last - min(b.Floor, last), Parked: b.Parked, Postponed: b.Postponed}
 		if w, _ := s.subscriptions.find(b.Name); w != nil {
 			list[i].InFlight = int(w.inFlight.Load())
 		}
@@ -40,7 +41,3 @@ func (s *Store) Size() (lastPosition uint64, diskBytes int64, err error) {
 // Uses counts how often the replica's state was needed. Compared with what it was some time ago, it
 // tells how busy the store is.
 func (s *Store) Uses() uint64 { return s.machine.Uses() }
-
-// DiskSpace returns how much room the disk under the directory has, and how large it is; 0 and 0
-// where that is not known.
-func DiskSpace(dir string) (free, total uint64) { return diskBytes(dir) }

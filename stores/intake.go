@@ -308,4 +308,4 @@ const laggingAfter = 5 * time.Second
 
 // Space returns how many bytes are free on the data disk, and how many there are; 0 and 0 where that
 // is not known.
-func (m *Manager) Space() (free, total uint64) { return diskBytes(m.cfg.Dir) }
+func (m *Manager) Space() (free, total uint64) { return disk.Space(m.cfg.Dir) }

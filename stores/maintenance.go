@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/internal/disk"
 	"github.com/quorate/quorate/raftnode"
 	"github.com/quorate/quorate/stores/fsm"
 )
@@ -123,7 +124,7 @@ func (s *Store) giveBack() (more bool) {
 	n, more, err := s.machine.GiveBack()
 	s.givenBack.Add(uint64(n))
 	switch {
-	case errors.Is(err, fsm.ErrNoHoles):
+	case errors.Is(err, disk.ErrNoHoles):
 		if !s.noHoles.Swap(true) { // once; what is free is used for new events all the same
 			s.log.Warn("space of events that are gone is used again, but not given back", "error", err)
 		}

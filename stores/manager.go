@@ -116,7 +116,7 @@ func NewManager(cfg Config) *Manager {
 		cfg.Logger = slog.New(slog.DiscardHandler)
 	}
 	if cfg.Space == nil {
-		cfg.Space = func() (free, total uint64) { return diskBytes(cfg.Dir) }
+		cfg.Space = func() (free, total uint64) { return disk.Space(cfg.Dir) }
 	}
 	m := &Manager{cfg: cfg, stores: make(map[string]*Store), failed: make(map[string]Failure), arriving: make(map[string]arrival), doubts: make(map[string]*doubt), claims: make(map[wal.GroupID]uint64),
 		errands: newErrands(), started: cfg.Now(),

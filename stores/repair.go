@@ -172,7 +172,7 @@ func (m *Manager) irreparable(spec Spec) string {
 	if repairs >= repairsAtMost {
 		return fmt.Sprintf("that was done %d times in a day; look at the disk, then restart the node", repairs)
 	}
-	if free, total := diskBytes(m.cfg.Dir); total > 0 {
+	if free, total := disk.Space(m.cfg.Dir); total > 0 {
 		if info, err := os.Stat(filepath.Join(m.dir(spec), stateFile)); err == nil && free < repairRoom*uint64(info.Size()) {
 			return fmt.Sprintf("the disk has %d MB free, and it takes %d MB; make room (removed/ holds what was set aside)", free>>20, repairRoom*info.Size()>>20)
 		}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/internal/disk"
 	"github.com/quorate/quorate/raftnode"
 )
 
@@ -30,7 +31,7 @@ const (
 
 // SegmentSize returns how large segments of the log are to be on the disk under the directory.
 func SegmentSize(dir string) int64 {
-	_, total := diskBytes(dir)
+	_, total := disk.Space(dir)
 	if total == 0 {
 		return maxSegment
 	}

@@ -17,12 +17,12 @@ func (s *Store) CreateSubscription(name string, config api.SubscriptionConfig, d
 	if err := s.beginAt(name, &config); err != nil {
 		return err
 	}
-	raw, err := api.Marshal(config)
-	if err != nil {
-		return api.ErrInternal.With("encode the config: %v", err)
+	raw, err := fsm.EncodeConfig(config)
+	if err == nil && config.BackoffMS > 0 { // Compat 0.2.0: such a leader would make no pauses.
+		err = s.checkSupported(fsm.KindExtended)
 	}
-	if len(raw) > api.MaxSubscriptionConfig {
-		return api.ErrTooLarge.With("the config has %d bytes; at most %d are allowed; use a shorter query, with prefixes for instance", len(raw), api.MaxSubscriptionConfig)
+	if err != nil {
+		return err
 	}
 	view := s.Leadership()
 	if err := s.admitBytes(); err != nil {
@@ -74,7 +74,31 @@ func (s *Store) beginAt(name string, c *api.SubscriptionConfig) *api.Error {
 	return s.apiError(err)
 }
 
-// DeleteSubscription deletes a subscription and its parked events. The result is an
+// UpdateSubscription changes a subscription's config. The result is an
+// *api.SubscriptionUpdateResponse.
+func (s *Store) UpdateSubscription(name string, r api.SubscriptionUpdateRequest, done Done) *api.Error {
+	raw, err := fsm.EncodeConfig(r)
+	if err != nil {
+		return err
+	}
+	return s.change(&fsm.SubscriptionUpdate{Name: name, Changes: raw}, func(value any) any {
+		v := value.(fsm.SubscriptionUpdated)
+		s.tellWorker(name, func(d *delivery) *api.Error {
+			if err := d.followConfig(); err != nil {
+				return s.apiError(err)
+			}
+			return nil
+		})
+		if v.Config.DeliverSubject != "" {
+			s.subscriptions.start(name)
+		}
+		return &api.SubscriptionUpdateResponse{
+			Reply: api.Reply{Type: api.TypeSubscriptionUpdate}, Store: s.Name(), Changed: v.Changed, SubscriptionInfo: s.subscriptionInfo(&v.Subscription),
+		}
+	}, done)
+}
+
+// DeleteSubscription deletes a subscription and what it has set aside. The result is an
 // *api.SubscriptionDeleteResponse.
 func (s *Store) DeleteSubscription(name string, done Done) *api.Error {
 	return s.change(&fsm.SubscriptionDelete{Name: name}, func(value any) any {
@@ -189,6 +213,11 @@ func (s *Store) NackSubscription(name string, r api.SubscriptionNackRequest, don
 	if err := r.Check(); err != nil {
 		return err
 	}
+	if len(r.LaterMS) > 0 {
+		if err := s.checkSupported(fsm.KindExtended); err != nil {
+			return err
+		}
+	}
 	return s.tellAck(name, r.ID, done, func(d *delivery, now time.Time, done func(int, uint64, *api.Error)) error {
 		d.nack(now, &r, done)
 		return nil
@@ -254,6 +283,7 @@ func (s *Store) ackResponse(name string, n int, cursor uint64) *api.Subscription
 func (s *Store) subscriptionInfo(sub *fsm.Subscription) api.SubscriptionInfo {
 	info := api.SubscriptionInfo{
 		Name: sub.Name, ID: sub.ID, Config: sub.Config, Created: sub.Created, Cursor: sub.Floor, Lag: sub.LastPosition - min(sub.Floor, sub.LastPosition), Parked: sub.Parked, Acked: sub.Acked,
+		Postponed: sub.Postponed, NextDue: dueTime(sub.NextDue),
 	}
 	if w, serving := s.subscriptions.find(sub.Name); serving {
 		info.InFlight, info.Waiting = new(int), new(int)
@@ -334,8 +364,8 @@ func (s *Store) Parked(ctx context.Context, name string, r api.ParkedRequest) (*
 	return res, nil
 }
 
-// last implements source.
-func (s *Store) last() uint64 { return s.machine.LastPosition() }
+// replica implements source.
+func (s *Store) replica() *fsm.FSM { return s.machine }
 
 // page implements source.
 func (s *Store) page(after, upTo uint64, limit int, q *api.Query) (fsm.AllPage, error) {

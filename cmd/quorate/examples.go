@@ -25,6 +25,7 @@ var examples = map[string]string{
 	"append":              `append orders order-42 OrderPlaced '{"total":12}' --expected-version none`,
 	"read":                `read orders order-42; read orders --type OrderPlaced --since 1d --follow`,
 	"snapshot put":        `snapshot put orders order-42 7 '{"total":12}'`,
+	"subscription update": `subscription update orders mail --backoff 1s --max-attempts 20`,
 	"subscription create": `subscription create orders mail --type OrderPlaced`,
 	"view run":            `view run shop orders.sql --database postgres://app@127.0.0.1/shop`,
 	"view rebuild":        `view rebuild shop orders.sql --database postgres://app@127.0.0.1/shop`,

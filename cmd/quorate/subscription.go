@@ -12,6 +12,7 @@ import (
 
 type subscriptionCmd struct {
 	Create subscriptionCreateCmd `cmd:"" help:"Create a durable subscription."`
+	Update subscriptionUpdateCmd `cmd:"" help:"Change the filter or settings of a subscription, which stays at its place."`
 	List   subscriptionListCmd   `cmd:"" help:"List the subscriptions of a store."`
 	Info   subscriptionInfoCmd   `cmd:"" help:"Describe a subscription: cursor, lag, parked."`
 	Fetch  subscriptionFetchCmd  `cmd:"" help:"Get events; they come again unless they are acknowledged."`
@@ -36,18 +37,43 @@ func (c *subscriptionFlags) on(e *env, fn func(ctx context.Context, p *client.Su
 	})
 }
 
+// filterFlags select events.
+type filterFlags struct {
+	Type         []string `help:"Only events of this type; repeat for more." sep:"none" placeholder:"T"`
+	Tag          []string `help:"Only events with this tag; repeated: with all of them." sep:"none" placeholder:"T"`
+	StreamPrefix []string `help:"Only events of streams that begin so; repeat for more." sep:"none" placeholder:"P"`
+	Query        string   `help:"Only what this query selects, as JSON; instead of the three flags above." placeholder:"JSON"`
+}
+
+// query returns what the flags select, or nil if none is given.
+func (c *filterFlags) query() (*api.Query, error) {
+	filtered := len(c.Type)+len(c.Tag)+len(c.StreamPrefix) > 0
+	switch {
+	case filtered && c.Query != "":
+		return nil, usagef("--query says it all; leave out --type, --tag and --stream-prefix")
+	case filtered:
+		return &api.Query{Items: []api.QueryItem{{Types: c.Type, Tags: c.Tag, StreamPrefixes: c.StreamPrefix}}}, nil
+	case c.Query == "":
+		return nil, nil
+	}
+	var q api.Query
+	if err := api.Unmarshal([]byte(c.Query), &q); err != nil {
+		return nil, usagef("--query: %s", err.Description)
+	}
+	return &q, nil
+}
+
 type subscriptionCreateCmd struct {
 	subscriptionFlags
 	After   uint64 `help:"Begin behind this position." placeholder:"N"`
 	FromEnd bool   `help:"Begin behind the last event there is now."`
 	whenFlags
-	Type           []string      `help:"Only events of this type; repeat for more." sep:"none" placeholder:"T"`
-	Tag            []string      `help:"Only events with this tag; repeated: with all of them." sep:"none" placeholder:"T"`
-	StreamPrefix   []string      `help:"Only events of streams that begin so; repeat for more." sep:"none" placeholder:"P"`
-	Query          string        `help:"Only what this query selects, as JSON; instead of the three flags above." placeholder:"JSON"`
+	filterFlags
 	AckWait        time.Duration `help:"An event that is not acknowledged so long is delivered again." default:"30s"`
 	MaxInFlight    int           `help:"Events delivered and not acknowledged, at most." default:"1000"`
 	MaxAttempts    int           `help:"An event that was delivered so often in vain is parked; -1: never." default:"10"`
+	Backoff        time.Duration `help:"Pause after a first delivery in vain; it doubles with each further one." placeholder:"DURATION"`
+	MaxBackoff     time.Duration `help:"The longest such pause; left out: an hour." placeholder:"DURATION"`
 	Ordered        bool          `help:"An event waits until those before it in its stream are acknowledged or parked."`
 	DeliverSubject string        `type:"name" help:"Push: publish events there while somebody is subscribed." placeholder:"SUBJECT"`
 	NoAck          bool          `help:"Delivered is acknowledged."`
@@ -62,6 +88,7 @@ func (c *subscriptionCreateCmd) Run(e *env) error {
 	config := api.SubscriptionConfig{
 		After: c.After, FromEnd: c.FromEnd, AckWaitMS: int(c.AckWait.Milliseconds()), MaxInFlight: c.MaxInFlight, MaxAttempts: c.MaxAttempts,
 		Ordered: c.Ordered, DeliverSubject: c.DeliverSubject, Description: c.Description,
+		BackoffMS: int(c.Backoff.Milliseconds()), MaxBackoffMS: int(c.MaxBackoff.Milliseconds()),
 	}
 	if !from.IsZero() {
 		config.FromTime = &from
@@ -69,17 +96,8 @@ func (c *subscriptionCreateCmd) Run(e *env) error {
 	if c.NoAck {
 		config.Ack = api.AckNone
 	}
-	filtered := len(c.Type)+len(c.Tag)+len(c.StreamPrefix) > 0
-	switch {
-	case filtered && c.Query != "":
-		return usagef("--query says it all; leave out --type, --tag and --stream-prefix")
-	case filtered:
-		config.Query = &api.Query{Items: []api.QueryItem{{Types: c.Type, Tags: c.Tag, StreamPrefixes: c.StreamPrefix}}}
-	case c.Query != "":
-		config.Query = new(api.Query)
-		if err := api.Unmarshal([]byte(c.Query), config.Query); err != nil {
-			return usagef("--query: %s", err.Description)
-		}
+	if config.Query, err = c.query(); err != nil {
+		return err
 	}
 	return c.on(e, func(ctx context.Context, p *client.Subscription) error {
 		res, err := p.Create(ctx, config)
@@ -96,6 +114,70 @@ func (c *subscriptionCreateCmd) Run(e *env) error {
 				follow = "follows"
 			}
 			fmt.Fprintf(w, "subscription %s %s; it begins behind position %d, and %d %s\n", res.Name, did, res.Cursor, res.Lag, follow)
+		})
+	})
+}
+
+type subscriptionUpdateCmd struct {
+	subscriptionFlags
+	filterFlags
+	All            bool           `help:"Every event: no filter any more."`
+	AckWait        *time.Duration `help:"An event that is not acknowledged so long is delivered again." placeholder:"DURATION"`
+	MaxInFlight    *int           `help:"Events delivered and not acknowledged, at most." placeholder:"N"`
+	MaxAttempts    *int           `help:"An event that was delivered so often in vain is parked; -1: never." placeholder:"N"`
+	Backoff        *time.Duration `help:"Pause after a first delivery in vain; it doubles with each further one. 0: none." placeholder:"DURATION"`
+	MaxBackoff     *time.Duration `help:"The longest such pause." placeholder:"DURATION"`
+	Ordered        *bool          `help:"An event waits for those before it in its stream; --ordered=no: it does not."`
+	DeliverSubject *string        `type:"name" emptyisvalue:"" help:"Push events there; empty: push no more." placeholder:"SUBJECT"`
+	NoAck          *bool          `help:"Delivered is acknowledged; --no-ack=no: consumers acknowledge."`
+	Description    *string        `emptyisvalue:"" help:"Free text."`
+}
+
+func (c *subscriptionUpdateCmd) request() (r api.SubscriptionUpdateRequest, err error) {
+	ms := func(d *time.Duration) *int {
+		if d == nil {
+			return nil
+		}
+		return new(int(d.Milliseconds()))
+	}
+	r = api.SubscriptionUpdateRequest{
+		AckWaitMS: ms(c.AckWait), BackoffMS: ms(c.Backoff), MaxBackoffMS: ms(c.MaxBackoff),
+		MaxInFlight: c.MaxInFlight, MaxAttempts: c.MaxAttempts, Ordered: c.Ordered, DeliverSubject: c.DeliverSubject, Description: c.Description,
+	}
+	if c.NoAck != nil {
+		if r.Ack = new(api.AckExplicit); *c.NoAck {
+			r.Ack = new(api.AckNone)
+		}
+	}
+	switch r.Query, err = c.query(); {
+	case err != nil:
+	case c.All && r.Query != nil:
+		err = usagef("--all selects every event; leave the other filters out")
+	case c.All:
+		r.Query = new(client.SelectAll())
+	case r == api.SubscriptionUpdateRequest{}:
+		err = usagef("say what is to change, such as --type OrderPaid or --max-attempts 20")
+	}
+	return r, err
+}
+
+func (c *subscriptionUpdateCmd) Run(e *env) error {
+	request, err := c.request()
+	if err != nil {
+		return err
+	}
+	return c.on(e, func(ctx context.Context, p *client.Subscription) error {
+		res, err := p.Update(ctx, request)
+		if err != nil {
+			return err
+		}
+		return c.print(e, res, func(w *tabwriter.Writer) {
+			did := "is changed"
+			if !res.Changed {
+				did = "was so already"
+			}
+			config, _ := api.Marshal(res.Config)
+			fmt.Fprintf(w, "subscription %s %s; the cursor is at %d\n%s\n", res.Name, did, res.Cursor, config)
 		})
 	})
 }
@@ -139,6 +221,9 @@ func showSubscription(w *tabwriter.Writer, res *api.SubscriptionResponse) {
 	fmt.Fprintf(w, "lag\t%d\n", res.Lag)
 	fmt.Fprintf(w, "acknowledged\t%d\n", res.Acked)
 	fmt.Fprintf(w, "parked\t%d\n", res.Parked)
+	if res.Postponed > 0 {
+		fmt.Fprintf(w, "postponed\t%d; the first is due at %s UTC\n", res.Postponed, res.NextDue.Format(time.DateTime))
+	}
 	if res.InFlight != nil {
 		fmt.Fprintf(w, "in flight\t%d of %d\n", *res.InFlight, res.Config.MaxInFlight)
 		fmt.Fprintf(w, "fetches waiting\t%d\n", *res.Waiting)
@@ -182,6 +267,9 @@ func (c *subscriptionFetchCmd) Run(e *env) error {
 func (c *subscriptionFetchCmd) show(e *env, event *api.DeliveredEvent) error {
 	if c.JSON {
 		return printJSON(e, event)
+	}
+	if !event.Due.IsZero() {
+		fmt.Fprintf(e.stdout, "due since %s UTC:\n", event.Due.Format(time.DateTime))
 	}
 	if event.Attempt > 1 {
 		if _, err := fmt.Fprintf(e.stdout, "attempt %d:\n", event.Attempt); err != nil {
@@ -232,15 +320,20 @@ func (c *subscriptionFlags) report(e *env, did string, send func(ctx context.Con
 
 type subscriptionNackCmd struct {
 	subscriptionFlags
-	Positions []uint64      `arg:"" help:"Of the events that were not processed."`
-	Delay     time.Duration `help:"Not again before so long."`
-	Park      bool          `help:"Give them up at once."`
-	Reason    string        `help:"Kept with parked events."`
+	Positions []uint64       `arg:"" help:"Of the events that were not processed."`
+	Delay     time.Duration  `help:"Not again before so long."`
+	Postpone  *time.Duration `help:"Postpone them for up to 90d. That is durable, counts as no attempt, and holds up no other event." placeholder:"DURATION"`
+	Park      bool           `help:"Give them up at once."`
+	Reason    string         `help:"Kept with parked events."`
 }
 
 func (c *subscriptionNackCmd) Run(e *env) error {
 	request := api.SubscriptionNackRequest{Positions: c.Positions, DelayMS: int(c.Delay.Milliseconds()), Park: c.Park, Reason: c.Reason}
-	return c.report(e, "not processed", func(ctx context.Context, p *client.Subscription) (*api.SubscriptionAckResponse, error) {
+	did := "not processed"
+	if c.Postpone != nil {
+		did, request.LaterMS = "postponed", api.Delays{c.Postpone.Milliseconds()}
+	}
+	return c.report(e, did, func(ctx context.Context, p *client.Subscription) (*api.SubscriptionAckResponse, error) {
 		return p.Nack(ctx, request)
 	})
 }

@@ -2,11 +2,15 @@ package disk
 
 import (
 	"encoding/json"
+	"errors"
 	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
 )
+
+// ErrNoHoles says that the file system does not know holes.
+var ErrNoHoles = errors.New("the file system cannot punch holes")
 
 // TmpSuffix ends the name of a file that WriteJSON has not finished. A crash may leave one.
 const TmpSuffix = ".tmp"

@@ -2,6 +2,7 @@ package node
 
 import (
 	"github.com/quorate/quorate/dashboard"
+	"github.com/quorate/quorate/internal/disk"
 	"github.com/quorate/quorate/stores"
 )
 
@@ -12,7 +13,7 @@ func (n *Node) Vitals() dashboard.Vitals {
 		Serving: n.serving.Load() && !n.stopping.Load(), Revision: n.cfg.Revision,
 		Requests: meters.Requests, Errors: meters.Errors, Appends: meters.Appends, Reads: meters.Reads, LogWrites: n.raft.LogWrites().Snapshot(),
 	}
-	v.DiskFree, v.DiskSize = stores.DiskSpace(n.cfg.Data)
+	v.DiskFree, v.DiskSize = disk.Space(n.cfg.Data)
 	m, times := n.opening.Load(), new(stores.Times) // zeros at first: a counter that comes later has no past
 	if m != nil {
 		times = m.Times()

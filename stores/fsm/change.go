@@ -15,6 +15,11 @@ const (
 
 	// KindOrigin is that of commands with events that say where they come from, see origin.go.
 	KindOrigin = 7
+
+	// KindExtended is an envelope for a command of another kind that says what 0.2.0 does not know:
+	//
+	//	extended  kind (1) · body
+	KindExtended = 8
 )
 
 // Feature names what a kind of command is for, in words that go into an error.
@@ -28,6 +33,8 @@ func Feature(kind int) string {
 		return "restoring a backup"
 	case KindOrigin:
 		return "appends of events that say when they happened, or restoring events that say where they come from"
+	case KindExtended:
+		return "this request, which needs release 0.3.0"
 	case kindSubscription:
 		return "durable subscriptions"
 	}
@@ -62,7 +69,26 @@ func decodeChange(kind byte, r *reader) (Change, error) {
 }
 
 // ChangeBody encodes a change.
-func ChangeBody(c Change) Body { return Body{Kind: c.Kind(), Data: c.encode(nil)} }
+func ChangeBody(c Change) Body { return Body{Kind: c.Kind(), Data: c.encode(nil)}.enveloped(c) }
+
+// extension is a command that may need the envelope KindExtended.
+type extension interface{ extended() bool }
+
+// enveloped puts the body of the command into the envelope, if it needs that.
+func (b Body) enveloped(command any) Body {
+	if e, ok := command.(extension); ok && e.extended() {
+		return Body{Kind: KindExtended, Data: append([]byte{byte(b.Kind)}, b.Data...)}
+	}
+	return b
+}
+
+// unwrap takes a command out of its envelope, if it has one.
+func unwrap(kind byte, body []byte) (byte, []byte) {
+	if kind == KindExtended && len(body) > 0 {
+		return body[0], body[1:]
+	}
+	return kind, body
+}
 
 func (d *decoder) change(kind byte, body []byte) error {
 	r := reader{rest: body, share: d.share}
@@ -100,8 +126,7 @@ func Grows(entry []byte) bool {
 		return false
 	}
 	for range r.count(2) {
-		kind := r.byte()
-		body := r.bytes()
+		kind, body := unwrap(r.byte(), r.bytes())
 		if r.err != nil {
 			return false
 		}

@@ -35,7 +35,7 @@ const (
 // Kinds is the highest kind of command that this program can apply. A leader must not propose a
 // kind that a member of the store cannot apply: that member would leave the command out, and differ
 // from then on.
-const Kinds = KindOrigin
+const Kinds = KindExtended
 
 // Append is the command to append events to one stream or several, atomically.
 type Append struct {
@@ -121,7 +121,7 @@ func (a *Append) Body() Body {
 		b = append(make([]byte, 0, a.size()), byte(a.form()))
 	}
 	if a.form() == kindSeveral {
-		return Body{kind, a.encodeSeveral(b)}
+		return Body{kind, a.encodeSeveral(b)}.enveloped(a)
 	}
 	return Body{kind, a.encode(b)}
 }
@@ -225,6 +225,7 @@ func (d *decoder) entry(data []byte) error {
 			return r.err
 		}
 		d.highest = max(d.highest, kind)
+		kind, body = unwrap(kind, body)
 		var err error
 		switch kind {
 		case kindAppend:

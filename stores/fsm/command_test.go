@@ -41,7 +41,7 @@ var minusOne = int64(-1)
 
 var someConditions = []api.Condition{
 	{Stream: "x", Version: &minusOne},
-	{Query: &api.Query{Items: []api.QueryItem{}}},
+	{Query: &api.Query{Items: []api.QueryItem{}, All: true}},
 	{Query: &api.Query{Items: []api.QueryItem{{Types: []string{"t", ""}}, {TypePrefixes: []string{"p"}, Tags: []string{"a", "b"}, StreamPrefixes: []string{"s"}}, {}}}, After: math.MaxUint64},
 }
 

@@ -394,7 +394,7 @@ func TestOpenRefuses(t *testing.T) {
 			return Config{Path: path, Store: testStore, Incarnation: testIncarnation + 1}
 		}},
 		{"newer disk format", func(t *testing.T, path string) Config {
-			alterFile(t, path, put(bucketMeta, keyFormat, u64(diskFormat+1)))
+			alterFile(t, path, put(bucketMeta, keyFormat, u64(extendedFormat+1)))
 			return testConfig(path)
 		}},
 		{"older disk format", func(t *testing.T, path string) Config {

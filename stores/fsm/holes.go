@@ -7,6 +7,8 @@ import (
 
 	bolt "go.etcd.io/bbolt"
 	berrors "go.etcd.io/bbolt/errors"
+
+	fsys "github.com/quorate/quorate/internal/disk"
 )
 
 // bbolt uses pages that were freed again, and never makes its file smaller. What scavenging freed
@@ -21,9 +23,6 @@ const (
 	holesAt    = 1 << 20 // bytes that must be free before holes are punched; up to 16 times that, when more than that is used
 	holesPages = 16_384  // pages looked at in a step; so long a flush waits
 )
-
-// ErrNoHoles says that the file system does not know holes.
-var ErrNoHoles = errors.New("the file system cannot punch holes")
 
 // GiveBack makes a step of giving free pages to the file system. While it says that there is more,
 // the next step should follow.
@@ -101,7 +100,7 @@ func (f *FSM) worthHoles(file *os.File) (worth, pending bool, err error) {
 		return false, false, err
 	}
 	used := size - int64(stats.FreePageN)*int64(f.db.Info().PageSize)
-	return allocated(fi)-used > max(f.sweep.least, min(used/16, 16*f.sweep.least)), false, nil
+	return fsys.Allocated(fi)-used > max(f.sweep.least, min(used/16, 16*f.sweep.least)), false, nil
 }
 
 // puncher looks for free pages that have blocks.
@@ -118,7 +117,7 @@ type puncher struct {
 func (p *puncher) run(from int64) (next int64, err error) {
 	left := holesPages
 	for left > 0 {
-		begin, end, err := data(p.file, from)
+		begin, end, err := fsys.NextData(p.file, from)
 		if err != nil || begin < 0 {
 			return 0, err
 		}
@@ -161,7 +160,7 @@ func (p *puncher) punch(begin, end int64) error {
 	if err := p.f.hook("punch"); err != nil {
 		return err
 	}
-	if err := punchHole(p.file, begin, end-begin); err != nil {
+	if err := fsys.PunchHole(p.file, begin, end-begin); err != nil {
 		return fmt.Errorf("give %d bytes of %s to the file system: %w", end-begin, p.f.cfg.Path, err)
 	}
 	p.bytes += end - begin

@@ -17,6 +17,7 @@ import (
 //	s stream                        what there is of a stream beside its events (stream.go)
 //	z                          how far the restore of a backup is (restore.go)
 //	u, w and p                 durable subscriptions (subscription.go)
+//	l                          events that subscriptions have postponed (postponed.go)
 //
 // A key is at most maxKey bytes. Values are sealed with a checksum when they are put, and stay
 // sealed in memory and on disk. In a memtable a nil value says that the key is gone. There are few

@@ -25,6 +25,10 @@ var (
 // aside and copied anew from its peers.
 const diskFormat = 5
 
+// extendedFormat is the same layout, from the first command of KindExtended on. It keeps 0.2.0 from
+// opening the file: that would skip such commands, and lose postponed events.
+const extendedFormat = 6
+
 // ErrFormat is the ErrDamaged of a file that is whole, but of a format that this program does not
 // know.
 var ErrFormat = fmt.Errorf("%w: unknown disk format", ErrDamaged)
@@ -65,6 +69,11 @@ func (s *state) read(tx *bolt.Tx) error {
 }
 
 func (s *state) write(tx *bolt.Tx) error {
+	if s.kinds >= KindExtended {
+		if err := tx.Bucket(bucketMeta).Put(keyFormat, u64(extendedFormat)); err != nil {
+			return err
+		}
+	}
 	b := make([]byte, 0, stateSize)
 	for _, v := range []uint64{s.applied, s.term, s.position, s.streams, s.kinds, s.keys, s.trimmed} {
 		b = binary.BigEndian.AppendUint64(b, v)
@@ -114,8 +123,8 @@ func create(tx *bolt.Tx, store, incarnation uint64) error {
 // check refuses a file that is not this store's, or of another format.
 func check(tx *bolt.Tx, store, incarnation uint64) error {
 	meta := tx.Bucket(bucketMeta)
-	if got := parseU64(meta.Get(keyFormat)); got != diskFormat {
-		return fmt.Errorf("%w: the file has format %d, this program reads and writes format %d only; move the file away, and the replica is copied anew", ErrFormat, got, diskFormat)
+	if got := parseU64(meta.Get(keyFormat)); got != diskFormat && got != extendedFormat {
+		return fmt.Errorf("%w: the file has format %d, this program reads and writes formats %d and %d only; move the file away, and the replica is copied anew", ErrFormat, got, diskFormat, extendedFormat)
 	}
 	for _, name := range buckets {
 		if tx.Bucket(name) == nil {

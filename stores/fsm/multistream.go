@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"encoding/binary"
+	"slices"
 	"strings"
 
 	"github.com/quorate/quorate/api"
@@ -12,7 +13,7 @@ import (
 //	several    time (varint, Unix µs) · expected (varint) · streams (uvarint) · stream (text)… · events (uvarint) · numbered… · conditions (uvarint) · condition…
 //	numbered   stream (uvarint: its place in the list, from 0) · event as in command.go
 //	condition  1 · stream (text) · version (varint)
-//	           2 · after (uvarint) · items (uvarint) · item…
+//	           2 · after (uvarint) · items (uvarint) · item…; no items: every event
 //	item       types · type prefixes · tags · stream prefixes, each a count (uvarint) and so many texts
 //
 // Streams are listed in the order in which events first name them, so one append has one encoding.
@@ -42,6 +43,10 @@ func (a *Append) encodeSeveral(b []byte) []byte {
 		b = encodeCondition(b, &a.Conditions[i])
 	}
 	return b
+}
+
+func (a *Append) extended() bool {
+	return slices.ContainsFunc(a.Conditions, func(c api.Condition) bool { return c.Query != nil && c.Query.All })
 }
 
 func encodeCondition(b []byte, c *api.Condition) []byte {
@@ -160,6 +165,7 @@ func (r *reader) condition() (c api.Condition) {
 	case conditionQuery:
 		c.After = r.uvarint()
 		c.Query = &api.Query{Items: make([]api.QueryItem, r.count(4))}
+		c.Query.All = len(c.Query.Items) == 0
 		for i := range c.Query.Items {
 			it := &c.Query.Items[i]
 			it.Types, it.TypePrefixes, it.Tags, it.StreamPrefixes = r.texts(), r.texts(), r.texts(), r.texts()

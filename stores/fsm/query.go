@@ -206,14 +206,22 @@ func (v *view) query(q *AllQuery) (page AllPage, err error) {
 	return page, err
 }
 
+// itemsOf returns what is searched for. An empty item matches every event.
+func itemsOf(q *api.Query) []api.QueryItem {
+	if q.All {
+		return []api.QueryItem{{}}
+	}
+	return q.Items
+}
+
 // match adds matches to the pager, and returns how many steps of the path are done with.
 func (v *view) match(all *AllQuery, way *path, p *pager) (done uint64, err error) {
 	types, name := maxTypes, v.names()
-	see, q := v.visibility(all.Now, name), all.Query
+	see, items := v.visibility(all.Now, name), itemsOf(all.Query)
 	see.since = all.Since
-	searches := make([]*search, len(q.Items))
-	for i := range q.Items {
-		s, err := v.search(&q.Items[i], way, &work{left: pageWork/len(q.Items) + leastWork}, &types, see, true)
+	searches := make([]*search, len(items))
+	for i := range items {
+		s, err := v.search(&items[i], way, &work{left: pageWork/len(items) + leastWork}, &types, see, true)
 		if err == nil {
 			err = s.next(1, way.n+1)
 		}
@@ -264,9 +272,9 @@ func (v *view) last(q *api.Query, after uint64, now int64, w *work, types *int) 
 		return 0, nil
 	}
 	way := newPath(after+1, v.st.position, true)
-	best, see := way.n+1, v.visibility(now, v.names())
-	for i := range q.Items {
-		s, err := v.search(&q.Items[i], &way, w, types, see, false)
+	best, see, items := way.n+1, v.visibility(now, v.names()), itemsOf(q)
+	for i := range items {
+		s, err := v.search(&items[i], &way, w, types, see, false)
 		if err == nil {
 			err = s.next(1, best)
 		}

@@ -5,6 +5,7 @@ import (
 	"os"
 
 	"github.com/quorate/quorate/api"
+	fsys "github.com/quorate/quorate/internal/disk"
 )
 
 // StreamQuery asks for a page of one stream.
@@ -386,7 +387,7 @@ func (f *FSM) Info() (info Info, err error) {
 	}
 	info.Streams, info.Events, info.LastPosition, info.Applied, info.Term = st.streams, st.position, st.position, st.applied, st.term
 	if fi, serr := os.Stat(f.cfg.Path); serr == nil {
-		info.DiskBytes = allocated(fi)
+		info.DiskBytes = fsys.Allocated(fi)
 	}
 	return info, err
 }

@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"bytes"
 	"encoding/binary"
 	"encoding/json"
 	"fmt"
@@ -36,6 +37,7 @@ const (
 // RestoreChange is a step of a restore.
 type RestoreChange struct {
 	Origins      bool // a page of events has some that say where they come from, see origin.go
+	Extended     bool // the page has what 0.2.0 does not know; see KindExtended
 	Op           byte
 	Restore      string
 	Page         []byte
@@ -57,6 +59,8 @@ func (c *RestoreChange) Kind() int {
 	}
 	return kindRestore
 }
+
+func (c *RestoreChange) extended() bool { return c.Extended }
 
 func (c *RestoreChange) encode(b []byte) []byte {
 	if b == nil {
@@ -447,6 +451,8 @@ func (a *applier) checkRestoredKeys() (refused *api.Error, err error) {
 			}
 		case keyParked:
 			fits = len(key) > 1+1+8 && key[len(key)-9] == 0
+		case keyPostponed: // outside an envelope, older members may have got it too, and refuse it
+			fits = a.st.kinds >= KindExtended && v.postponedFits(key)
 		default:
 			fits = false
 		}
@@ -465,7 +471,9 @@ func unreadable(key []byte) *api.Error {
 // maxSubscriptionID is beyond what a store can have come to.
 const maxSubscriptionID = 1 << 62
 
-// Check sets Origins, and refuses a page of a backup that was made up in a way that apply lets
+// Check sets Origins and Extended.
+//
+// It refuses a page of a backup that was made up in a way that apply lets
 // pass: with keys that end every replica when they are needed, or with what makes pages that
 // cannot be read. The leader asks before it proposes the step. It is not in apply, where older
 // members of a cluster would go on with what newer ones refuse; and it looks at nothing but the
@@ -490,6 +498,7 @@ func (c *RestoreChange) Check() *api.Error {
 			return nil
 		}
 		for i := range page {
+			c.Extended = c.Extended || bytes.HasPrefix(page[i].Key, []byte{keyPostponed})
 			if !sound(string(page[i].Key), page[i].Value) {
 				return unreadable(page[i].Key)
 			}

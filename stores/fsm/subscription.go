@@ -2,11 +2,9 @@ package fsm
 
 import (
 	"bytes"
-	"cmp"
 	"encoding/binary"
 	"encoding/json"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/quorate/quorate/api"
@@ -20,6 +18,8 @@ import (
 //	delete    name                                                                                                       op 2
 //	progress  name · id (uvarint) · time · floor (uvarint) · acked (positions) · attempts (uvarint) · attempt… · parked (uvarint) · park…     op 3
 //	replay    name · time · positions (none: all)                                                                        op 4
+//	postpone  as progress, and then: postponed (uvarint) · (attempt · due (varint))…     op 5
+//	update    name · changes (bytes, JSON of the request)                                op 6
 //	attempt   distance from the one before (uvarint) · how often it was delivered in vain (uvarint)
 //	park      attempt · reason (text)
 //
@@ -41,6 +41,8 @@ const (
 	opDelete   = 2
 	opProgress = 3
 	opReplay   = 4
+	opPostpone = 5
+	opUpdate   = 6
 )
 
 // MaxDone bounds the events above the floor that are acknowledged, and those that are delivered
@@ -53,12 +55,15 @@ type Subscription struct {
 	ID      uint64
 	Created time.Time
 	Config  api.SubscriptionConfig
+	Encoded []byte // Config, as the state has it
 	Progress
+	Postponed    uint64 // how many events are
+	NextDue      int64  // of the first of them, in Unix microseconds
 	LastPosition uint64 // of the store
 }
 
 // Progress is how far a subscription has come. Of what the filter selects, everything is done that
-// lies at the floor or below, or in Done, but what is in Again.
+// lies at the floor or below, or in Done, but what is in Again or postponed.
 type Progress struct {
 	Floor    uint64
 	Acked    uint64 // how many events were acknowledged
@@ -93,19 +98,32 @@ type SubscriptionCreated struct {
 	Subscription
 }
 
-// SubscriptionDelete deletes a subscription and what it parked. It answers whether it was there.
+// SubscriptionUpdate changes a subscription's config. It answers a SubscriptionUpdated.
+type SubscriptionUpdate struct {
+	Name    string
+	Changes []byte // an api.SubscriptionUpdateRequest
+}
+
+// SubscriptionUpdated is the subscription, and whether the command changed it.
+type SubscriptionUpdated struct {
+	Changed bool
+	Subscription
+}
+
+// SubscriptionDelete deletes a subscription and what it set aside. It answers whether it was there.
 type SubscriptionDelete struct{ Name string }
 
 // SubscriptionProgress says what became of events. Doing it twice changes nothing. It answers the
 // floor.
 type SubscriptionProgress struct {
-	Name     string
-	ID       uint64
-	Time     int64
-	Floor    uint64 // everything up to here is done, or the filter does not select it
-	Acked    []uint64
-	Attempts []Attempt
-	Parked   []Park
+	Name      string
+	ID        uint64
+	Time      int64
+	Floor     uint64 // everything up to here is done, or the filter does not select it
+	Acked     []uint64
+	Attempts  []Attempt
+	Parked    []Park
+	Postponed []Postponed
 }
 
 // SubscriptionReplay has parked events delivered again. It answers their positions: as many as may
@@ -120,6 +138,14 @@ func (c *SubscriptionCreate) Kind() int   { return kindSubscription }
 func (c *SubscriptionDelete) Kind() int   { return kindSubscription }
 func (c *SubscriptionProgress) Kind() int { return kindSubscription }
 func (c *SubscriptionReplay) Kind() int   { return kindSubscription }
+func (c *SubscriptionUpdate) Kind() int   { return kindSubscription }
+
+func (c *SubscriptionUpdate) extended() bool   { return true }
+func (c *SubscriptionProgress) extended() bool { return len(c.Postponed) > 0 }
+
+func (c *SubscriptionUpdate) encode(b []byte) []byte {
+	return appendBytes(appendBytes(append(b, opUpdate), c.Name), c.Changes)
+}
 
 func (c *SubscriptionCreate) encode(b []byte) []byte {
 	b = appendBytes(append(b, opCreate), c.Name)
@@ -130,7 +156,11 @@ func (c *SubscriptionCreate) encode(b []byte) []byte {
 func (c *SubscriptionDelete) encode(b []byte) []byte { return appendBytes(append(b, opDelete), c.Name) }
 
 func (c *SubscriptionProgress) encode(b []byte) []byte {
-	b = appendBytes(append(b, opProgress), c.Name)
+	op := byte(opProgress)
+	if c.extended() {
+		op = opPostpone
+	}
+	b = appendBytes(append(b, op), c.Name)
 	b = binary.AppendUvarint(b, c.ID)
 	b = binary.AppendVarint(b, c.Time)
 	b = binary.AppendUvarint(b, c.Floor)
@@ -142,6 +172,9 @@ func (c *SubscriptionProgress) encode(b []byte) []byte {
 		b = p.encode(b, before)
 		b = appendBytes(b, p.Reason)
 		before = p.Position
+	}
+	if op == opPostpone {
+		b = encodePostponed(b, c.Postponed)
 	}
 	return b
 }
@@ -192,12 +225,17 @@ func decodeSubscriptionChange(r *reader) Change {
 		return &SubscriptionCreate{Name: name, Time: r.varint(), Config: r.bytes()}
 	case opDelete:
 		return &SubscriptionDelete{Name: name}
-	case opProgress:
+	case opUpdate:
+		return &SubscriptionUpdate{Name: name, Changes: r.bytes()}
+	case opProgress, opPostpone:
 		c := &SubscriptionProgress{Name: name, ID: r.uvarint(), Time: r.varint(), Floor: r.uvarint(), Acked: r.positions(), Attempts: r.attempts()}
 		before := uint64(0)
 		for range r.count(3) {
 			p := Park{Attempt: r.attempt(before), Reason: r.text()}
 			c.Parked, before = append(c.Parked, p), p.Position
+		}
+		if op == opPostpone {
+			c.Postponed = r.postponed()
 		}
 		return c
 	case opReplay:
@@ -232,10 +270,10 @@ func (c *SubscriptionCreate) apply(a *applier) (any, *api.Error, error) {
 		return nil, nil, err
 	}
 	if there != nil {
-		if !bytes.Equal(there.config, c.Config) {
-			return nil, api.ErrSubscriptionExists.With("there is a subscription %s with another config, and a config never changes; choose another name, or delete it first", c.Name), nil
+		if !bytes.Equal(there.Encoded, c.Config) {
+			return nil, api.ErrSubscriptionExists.With("there is a subscription %s with another config; choose another name, or change it with subscription.update", c.Name), nil
 		}
-		return SubscriptionCreated{Subscription: there.Subscription}, nil, nil
+		return SubscriptionCreated{Subscription: *there}, nil, nil
 	}
 	floor := config.After
 	if config.FromEnd {
@@ -261,13 +299,55 @@ func (c *SubscriptionCreate) apply(a *applier) (any, *api.Error, error) {
 	if err != nil {
 		return nil, nil, err
 	}
-	value := binary.AppendUvarint(nil, id)
-	value = binary.AppendVarint(value, c.Time)
-	if err := a.putKey(subscriptionKey(c.Name), appendBytes(value, c.Config)); err != nil {
+	if err := a.putSubscription(c.Name, id, c.Time, c.Config); err != nil {
 		return nil, nil, err
 	}
-	s := Subscription{Name: string([]byte(c.Name)), ID: id, Created: time.UnixMicro(c.Time).UTC(), Config: config, Progress: Progress{Floor: floor}, LastPosition: a.st.position}
+	s := Subscription{Name: string([]byte(c.Name)), ID: id, Created: time.UnixMicro(c.Time).UTC(), Config: config, Encoded: bytes.Clone(c.Config), Progress: Progress{Floor: floor}, LastPosition: a.st.position}
 	return SubscriptionCreated{Created: true, Subscription: s}, nil, a.putProgress(c.Name, id, &s.Progress)
+}
+
+func (a *applier) putSubscription(name string, id uint64, created int64, config []byte) error {
+	value := binary.AppendVarint(binary.AppendUvarint(nil, id), created)
+	return a.putKey(subscriptionKey(name), appendBytes(value, config))
+}
+
+// EncodeConfig encodes a subscription's config, or changes to it, and refuses what is too large.
+func EncodeConfig(config any) ([]byte, *api.Error) {
+	raw, err := api.Marshal(config)
+	if err != nil {
+		return nil, api.ErrInternal.With("encode the config: %v", err)
+	}
+	if len(raw) > api.MaxSubscriptionConfig {
+		return nil, api.ErrTooLarge.With("the config has %d bytes; at most %d are allowed; use a shorter query, with prefixes for instance", len(raw), api.MaxSubscriptionConfig)
+	}
+	return raw, nil
+}
+
+// apply merges the changes, so that updates which are under way together all take effect.
+func (c *SubscriptionUpdate) apply(a *applier) (any, *api.Error, error) {
+	var changes api.SubscriptionUpdateRequest
+	if err := json.Unmarshal(c.Changes, &changes); err != nil {
+		return nil, api.ErrBadRequest.With("the changes to subscription %s cannot be read: %v", c.Name, err), nil
+	}
+	v, err := a.view(true)
+	if err != nil {
+		return nil, nil, err
+	}
+	s, err := v.subscription(c.Name)
+	if s == nil || err != nil {
+		return nil, noSubscription(c.Name), err
+	}
+	var refused *api.Error
+	if s.Config, refused = changes.Apply(s.Config); refused != nil {
+		return nil, refused, nil
+	}
+	raw, refused := EncodeConfig(s.Config)
+	if refused != nil {
+		return nil, refused, nil
+	}
+	updated := SubscriptionUpdated{Changed: !bytes.Equal(raw, s.Encoded), Subscription: *s}
+	updated.Encoded = raw
+	return updated, nil, a.putSubscription(c.Name, s.ID, s.Created.UnixMicro(), raw)
 }
 
 // nextSubscription returns an id that none had before.
@@ -297,244 +377,9 @@ func (c *SubscriptionDelete) apply(a *applier) (any, *api.Error, error) {
 	if _, err := a.dropKey(progressKey(c.Name)); err != nil {
 		return false, nil, err
 	}
+	if _, err := a.dropKeys(postponedPrefix(c.Name), "", 0); err != nil {
+		return false, nil, err
+	}
 	_, err = a.dropKeys(parkedPrefix(c.Name), "", 0)
 	return true, nil, err
-}
-
-func (c *SubscriptionProgress) apply(a *applier) (any, *api.Error, error) {
-	id, p, refused, err := a.progress(c.Name)
-	if refused != nil || err != nil {
-		return nil, refused, err
-	}
-	if id != c.ID {
-		return nil, api.ErrSubscriptionNotFound.With("subscription %s was deleted and created again", c.Name), nil
-	}
-	if n := len(p.Done) + len(p.Attempts) + len(c.Acked) + len(c.Parked) + len(c.Attempts); n > 2*MaxDone {
-		return nil, api.ErrTooLarge.With("subscription %s has %d events above its floor; at most %d are possible", c.Name, n, 2*MaxDone), nil
-	}
-	acked := p.open(c.Acked, a.st.position)
-	p.Acked += uint64(len(acked))
-	p.finish(acked)
-	var parked positions
-	for _, k := range c.Parked {
-		if len(p.open([]uint64{k.Position}, a.st.position)) == 0 {
-			continue
-		}
-		value := binary.AppendUvarint(nil, uint64(k.N))
-		value = binary.AppendVarint(value, c.Time)
-		key := parkedKey(c.Name, k.Position)
-		was, err := a.key(key)
-		if err != nil {
-			return nil, nil, err
-		}
-		if was == nil {
-			p.Parked++
-		}
-		if err := a.putKey(key, appendBytes(value, k.Reason)); err != nil {
-			return nil, nil, err
-		}
-		parked = append(parked, k.Position)
-	}
-	p.finish(parked)
-	p.tried(c.Attempts, a.st.position)
-	p.rise(min(c.Floor, a.st.position))
-	return p.Floor, nil, a.putProgress(c.Name, id, p)
-}
-
-// open returns those of the positions, which are ascending, that wait to be done.
-func (p *Progress) open(of []uint64, last uint64) positions {
-	var open positions
-	for _, position := range of {
-		if positions(p.Again).has(position) || position > p.Floor && position <= last && !positions(p.Done).has(position) {
-			open = append(open, position)
-		}
-	}
-	return open
-}
-
-// finish marks positions as done.
-func (p *Progress) finish(of positions) {
-	if len(of) == 0 {
-		return
-	}
-	p.Done = positions(p.Done).with(of.above(p.Floor))
-	p.Again = positions(p.Again).without(of)
-	p.Attempts = slices.DeleteFunc(p.Attempts, func(a Attempt) bool { return of.has(a.Position) })
-}
-
-// tried notes how often events were delivered in vain.
-func (p *Progress) tried(attempts []Attempt, last uint64) {
-	for _, a := range attempts {
-		if len(p.open([]uint64{a.Position}, last)) == 0 {
-			continue
-		}
-		i, found := slices.BinarySearchFunc(p.Attempts, a.Position, func(a Attempt, position uint64) int { return cmp.Compare(a.Position, position) })
-		if found {
-			p.Attempts[i].N = a.N
-		} else {
-			p.Attempts = slices.Insert(p.Attempts, i, a)
-		}
-	}
-}
-
-// rise moves the floor up.
-func (p *Progress) rise(floor uint64) {
-	if floor <= p.Floor {
-		return
-	}
-	p.Floor = floor
-	p.Done = positions(p.Done).above(floor)
-	p.Attempts = slices.DeleteFunc(p.Attempts, func(a Attempt) bool { return a.Position <= floor && !positions(p.Again).has(a.Position) })
-}
-
-func (c *SubscriptionReplay) apply(a *applier) (any, *api.Error, error) {
-	id, p, refused, err := a.progress(c.Name)
-	if refused != nil || err != nil {
-		return nil, refused, err
-	}
-	var moved positions
-	take := func(position uint64) bool {
-		moved = append(moved, position)
-		return len(p.Again)+len(moved) < api.MaxFetch
-	}
-	if len(p.Again) < api.MaxFetch {
-		if c.Positions == nil {
-			err = a.scanKeys(parkedPrefix(c.Name), "", func(key string, _ []byte) (bool, error) { return take(parkedPosition(key)), nil })
-		} else {
-			err = a.parkedAmong(c, take)
-		}
-	}
-	for _, position := range moved {
-		if err != nil {
-			return nil, nil, err
-		}
-		_, err = a.dropKey(parkedKey(c.Name, position))
-	}
-	if err != nil {
-		return nil, nil, err
-	}
-	p.Parked -= min(p.Parked, uint64(len(moved)))
-	p.Again = positions(p.Again).with(moved)
-	return []uint64(moved), nil, a.putProgress(c.Name, id, p)
-}
-
-// parkedAmong calls take with those of the positions that are parked, until it returns false.
-func (a *applier) parkedAmong(c *SubscriptionReplay, take func(uint64) bool) error {
-	for _, position := range c.Positions {
-		value, err := a.key(parkedKey(c.Name, position))
-		if err != nil {
-			return err
-		}
-		if value != nil && !take(position) {
-			return nil
-		}
-	}
-	return nil
-}
-
-func parkedPosition(key string) uint64 { return binary.BigEndian.Uint64([]byte(key[len(key)-8:])) }
-
-func (a *applier) progress(name string) (id uint64, p *Progress, refused *api.Error, err error) {
-	value, err := a.key(progressKey(name))
-	if err != nil {
-		return 0, nil, nil, err
-	}
-	if value == nil {
-		return 0, nil, noSubscription(name), nil
-	}
-	p = new(Progress)
-	id, err = p.decode(name, value)
-	return id, p, nil, err
-}
-
-func noSubscription(name string) *api.Error {
-	return api.ErrSubscriptionNotFound.With("there is no subscription %s; create it with write.subscription.create.%s", name, name)
-}
-
-func (a *applier) putProgress(name string, id uint64, p *Progress) error {
-	b := binary.AppendUvarint(nil, id)
-	b = binary.AppendUvarint(b, p.Floor)
-	b = binary.AppendUvarint(b, p.Acked)
-	b = binary.AppendUvarint(b, p.Parked)
-	b = positions(p.Done).encode(b)
-	b = positions(p.Again).encode(b)
-	return a.putKey(progressKey(name), encodeAttempts(b, p.Attempts))
-}
-
-// decode copies what it keeps.
-func (p *Progress) decode(name string, value []byte) (id uint64, err error) {
-	r := reader{rest: value}
-	id, p.Floor, p.Acked, p.Parked = r.uvarint(), r.uvarint(), r.uvarint(), r.uvarint()
-	p.Done, p.Again, p.Attempts = r.positions(), r.positions(), r.attempts()
-	if err := r.end(); err != nil {
-		return 0, fmt.Errorf("%w: progress of subscription %s: %w", ErrDamaged, name, err)
-	}
-	return id, nil
-}
-
-// positions is a set of positions, ascending. In an entry and under a key it is a count and the
-// distance of each from the one before (uvarint each).
-type positions []uint64
-
-func (p positions) has(position uint64) bool {
-	_, found := slices.BinarySearch(p, position)
-	return found
-}
-
-// with returns the union with others, which are ascending too.
-func (p positions) with(others positions) positions {
-	if len(others) == 0 {
-		return p
-	}
-	all := slices.Concat(p, others)
-	slices.Sort(all)
-	return slices.Compact(all)
-}
-
-// without returns what is not in others.
-func (p positions) without(others positions) positions {
-	return slices.DeleteFunc(slices.Clone(p), others.has)
-}
-
-// above returns those that are above the floor.
-func (p positions) above(floor uint64) positions {
-	i, found := slices.BinarySearch(p, floor)
-	if found {
-		i++
-	}
-	return p[i:]
-}
-
-func (p positions) encode(b []byte) []byte {
-	b = binary.AppendUvarint(b, uint64(len(p)))
-	before := uint64(0)
-	for _, position := range p {
-		b = binary.AppendUvarint(b, position-before)
-		before = position
-	}
-	return b
-}
-
-// positions reads a set. One that is not ascending is refused.
-func (r *reader) positions() positions {
-	n := r.count(1)
-	if n == 0 {
-		return nil
-	}
-	p := make(positions, n)
-	before := uint64(0)
-	for i := range p {
-		before = r.after(before)
-		p[i] = before
-	}
-	return p
-}
-
-// after reads a distance and returns the position that lies so far behind before.
-func (r *reader) after(before uint64) uint64 {
-	d := r.uvarint()
-	if d == 0 || before+d < before {
-		r.fail()
-	}
-	return before + d
 }

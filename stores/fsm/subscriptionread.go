@@ -8,24 +8,18 @@ import (
 	"time"
 )
 
-// stored is a subscription with its config as it was encoded.
-type stored struct {
-	Subscription
-	config []byte
-}
-
 // subscription returns nil when there is none of the name.
-func (v *view) subscription(name string) (*stored, error) {
+func (v *view) subscription(name string) (*Subscription, error) {
 	value, err := v.key(subscriptionKey(name))
 	if err != nil || value == nil || name == "" {
 		return nil, err
 	}
 	r := reader{rest: bytes.Clone(value)}
-	s := &stored{Subscription: Subscription{Name: string([]byte(name)), ID: r.uvarint(), Created: time.UnixMicro(r.varint()).UTC(), LastPosition: v.st.position}}
-	s.config = r.bytes()
+	s := &Subscription{Name: string([]byte(name)), ID: r.uvarint(), Created: time.UnixMicro(r.varint()).UTC(), LastPosition: v.st.position}
+	s.Encoded = r.bytes()
 	err = r.end()
 	if err == nil {
-		err = json.Unmarshal(s.config, &s.Config)
+		err = json.Unmarshal(s.Encoded, &s.Config)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("%w: subscription %s: %w", ErrDamaged, name, err)
@@ -38,7 +32,20 @@ func (v *view) subscription(name string) (*stored, error) {
 	if err == nil && id != s.ID {
 		err = fmt.Errorf("%w: subscription %s has id %d, and its progress %d", ErrDamaged, name, s.ID, id)
 	}
-	return s, err
+	if err != nil {
+		return nil, err
+	}
+	return s, v.describePostponed(s)
+}
+
+// HasConfig reports whether the subscription exists with the encoded config. It decodes nothing.
+func (f *FSM) HasConfig(name string, encoded []byte) (has bool, err error) {
+	err = f.view(func(v *view) error {
+		value, err := v.key(subscriptionKey(name))
+		has = bytes.HasSuffix(value, encoded)
+		return err
+	})
+	return has, err
 }
 
 // MayHaveSubscriptions is false when there is no subscription for sure. It does not need the file.
@@ -52,10 +59,7 @@ func (f *FSM) Subscription(name string) (s *Subscription, applied uint64, err er
 			return err
 		}
 		applied = v.st.applied
-		found, err := v.subscription(name)
-		if found != nil {
-			s = &found.Subscription
-		}
+		s, err = v.subscription(name)
 		return err
 	})
 	return s, applied, err
@@ -71,7 +75,7 @@ func (f *FSM) Subscriptions() (list []Subscription, applied uint64, err error) {
 		return v.scan(subscriptionKey(""), "", func(key string, _ []byte) (bool, error) {
 			found, err := v.subscription(key[1:])
 			if found != nil {
-				list = append(list, found.Subscription)
+				list = append(list, *found)
 			}
 			return true, err
 		})
@@ -136,9 +140,10 @@ func decodeParked(key string, value []byte) (ParkedEvent, error) {
 
 // Backlog is how far a subscription is behind.
 type Backlog struct {
-	Name   string
-	Floor  uint64 // see Progress
-	Parked uint64
+	Name      string
+	Floor     uint64 // see Progress
+	Parked    uint64
+	Postponed uint64
 }
 
 // Backlogs lists the subscriptions in name order. Like Info it is for those who look at every
@@ -162,7 +167,7 @@ func (f *FSM) backlogs() (list []Backlog, last uint64, err error) {
 		return v.scan(subscriptionKey(""), "", func(key string, _ []byte) (bool, error) {
 			found, err := v.subscription(key[1:])
 			if found != nil {
-				list = append(list, Backlog{found.Name, found.Floor, found.Parked})
+				list = append(list, Backlog{found.Name, found.Floor, found.Parked, found.Postponed})
 			}
 			return true, err
 		})

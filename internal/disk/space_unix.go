@@ -1,12 +1,12 @@
 //go:build unix
 
-package stores
+package disk
 
 import "syscall"
 
-// diskBytes returns how much room the disk under the directory has, and how large it is; 0 and 0
+// Space returns how much room the disk under the directory has, and how large it is; 0 and 0
 // where that is not known.
-func diskBytes(dir string) (free, total uint64) {
+func Space(dir string) (free, total uint64) {
 	var s syscall.Statfs_t
 	if syscall.Statfs(dir, &s) != nil {
 		return 0, 0

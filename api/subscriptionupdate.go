@@ -1,0 +1,49 @@
+package api
+
+// SubscriptionUpdateRequest changes the config of a subscription, which stays at its place. What is
+// nil stays as it is, and a zero value stands for the default. The fields are those of
+// SubscriptionConfig.
+type SubscriptionUpdateRequest struct {
+	Query          *Query  `json:"query,omitempty"` // for events behind the cursor; All: no filter
+	AckWaitMS      *int    `json:"ack_wait_ms,omitempty"`
+	MaxInFlight    *int    `json:"max_in_flight,omitempty"`
+	MaxAttempts    *int    `json:"max_attempts,omitempty"`
+	BackoffMS      *int    `json:"backoff_ms,omitempty"`
+	MaxBackoffMS   *int    `json:"max_backoff_ms,omitempty"`
+	Ordered        *bool   `json:"ordered,omitempty"`
+	DeliverSubject *string `json:"deliver_subject,omitempty"`
+	Ack            *string `json:"ack,omitempty"`
+	Description    *string `json:"description,omitempty"`
+}
+
+// SubscriptionUpdateResponse is the subscription after an update.
+type SubscriptionUpdateResponse struct {
+	Reply
+	Store   string `json:"store,omitempty"`
+	Changed bool   `json:"changed"` // false: the config was so already
+	SubscriptionInfo
+}
+
+// Apply returns the config with the request's changes, and the first thing that is wrong with it.
+func (r *SubscriptionUpdateRequest) Apply(c SubscriptionConfig) (SubscriptionConfig, *Error) {
+	if r.Query != nil {
+		c.Query = r.Query
+	}
+	setGiven(&c.AckWaitMS, r.AckWaitMS)
+	setGiven(&c.MaxInFlight, r.MaxInFlight)
+	setGiven(&c.MaxAttempts, r.MaxAttempts)
+	setGiven(&c.BackoffMS, r.BackoffMS)
+	setGiven(&c.MaxBackoffMS, r.MaxBackoffMS)
+	setGiven(&c.Ordered, r.Ordered)
+	setGiven(&c.DeliverSubject, r.DeliverSubject)
+	setGiven(&c.Ack, r.Ack)
+	setGiven(&c.Description, r.Description)
+	c.fillDefaults()
+	return c, c.Check()
+}
+
+func setGiven[T any](field, value *T) {
+	if value != nil {
+		*field = *value
+	}
+}

@@ -1,0 +1,12 @@
+//go:build !linux
+
+package disk
+
+import "os"
+
+func PunchHole(*os.File, int64, int64) error { return ErrNoHoles }
+
+func NextData(*os.File, int64) (begin, end int64, err error) { return -1, -1, ErrNoHoles }
+
+// Allocated returns the length of the file: how much of the disk it takes is not asked here.
+func Allocated(fi os.FileInfo) int64 { return fi.Size() }

@@ -1,0 +1,142 @@
+package e2e
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"os"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/client"
+	"github.com/quorate/quorate/internal/testcluster"
+)
+
+// TestDeadlines postpones more events than a cursor lets pass, each for a time of its own. They
+// outlive all nodes and a backup, and those that are due come.
+func TestDeadlines(t *testing.T) {
+	t.Parallel()
+	events := uint64(10_000)
+	if os.Getenv("QUORATE_SOAK") != "" {
+		events = api.MaxPostponed
+	}
+	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
+	defer cancel()
+	check := func(_ any, err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	c := testcluster.Start(t, 3)
+	cl := c.Client()
+	c.CreateStore(cl, "shop")
+	for range events / 1000 {
+		var batch []api.NewEvent
+		for i := range 1000 {
+			batch = append(batch, api.NewEvent{Stream: fmt.Sprint("order-", i), Type: "OrderPlaced"})
+		}
+		check(cl.Store("shop").AppendSeveral(ctx, batch))
+	}
+	sub := cl.Store("shop").Subscription("unpaid")
+	check(sub.Create(ctx, api.SubscriptionConfig{Ordered: true, MaxAttempts: 1, AckWaitMS: api.MaxAckWait}))
+	seen := map[uint64]bool{}
+	for m, err := range sub.Messages(ctx, client.ConsumeOptions{Batch: 500}) {
+		check(nil, err)
+		delay := 90*24*time.Hour - time.Duration(m.Position)*time.Second
+		if m.Position%1000 == 0 {
+			delay = 200 * time.Millisecond
+		}
+		check(nil, m.Later(delay))
+		if seen[m.Position] = true; uint64(len(seen)) == events {
+			break
+		}
+	}
+	testcluster.Eventually(t, "all are postponed", func() error {
+		if info, err := sub.Info(ctx); err != nil || info.Postponed != events || info.Lag != 0 {
+			return fmt.Errorf("%+v, %v", info, err)
+		}
+		return nil
+	})
+	var file bytes.Buffer
+	check(cl.Store("shop").Backup(ctx, &file, client.BackupOptions{}))
+	backup, err := client.OpenBackup(bytes.NewReader(file.Bytes()), int64(file.Len()))
+	check(nil, err)
+	check(nil, cl.Restore(ctx, "copy", backup, client.RestoreOptions{}))
+	for _, n := range c.Nodes {
+		n.Kill()
+	}
+	c.StartAll()
+	for _, store := range []string{"shop", "copy"} {
+		sub, nc := c.Client().Store(store).Subscription("unpaid"), c.Connect()
+		pushed, err := nc.SubscribeSync("due." + store)
+		check(nil, err)
+		check(sub.Update(ctx, api.SubscriptionUpdateRequest{DeliverSubject: &pushed.Subject}))
+		answer := `-NAK {"later_ms":1}` // the first once more
+		for left := events; left > events-events/1000; answer = "+ACK" {
+			m, err := pushed.NextMsgWithContext(ctx)
+			check(nil, err)
+			due, err := time.Parse(time.RFC3339, m.Header.Get("Quorate-Due"))
+			if err != nil || time.Until(due) > time.Second || m.Header.Get("Quorate-Attempt") != "1" {
+				t.Fatalf("%s pushes %v", store, m.Header)
+			}
+			check(nc.RequestWithContext(ctx, m.Reply, []byte(answer)))
+			info, err := sub.Info(ctx)
+			check(nil, err)
+			left = info.Postponed
+		}
+		if info, err := sub.Info(ctx); err != nil || info.Acked != events/1000 || time.Until(info.NextDue) < 80*24*time.Hour {
+			t.Errorf("%s: %+v, %v", store, info, err)
+		}
+		check(sub.Delete(ctx))
+		if res, err := sub.Create(ctx, api.SubscriptionConfig{}); err != nil {
+			t.Fatal(err)
+		} else if info, err := sub.Info(ctx); err != nil || info.Postponed != 0 {
+			t.Errorf("subscription %d inherits %+v, %v", res.ID, info, err)
+		}
+	}
+}
+
+// TestWhatAnOlderMemberWouldSkipIsRefused until that member is upgraded.
+func TestWhatAnOlderMemberWouldSkipIsRefused(t *testing.T) {
+	old := testcluster.Released(t, testcluster.Releases[1])
+	t.Parallel()
+	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
+	defer cancel()
+	c := testcluster.New(t, 3)
+	c.Nodes[0].Start()
+	c.Nodes[1].Start()
+	c.Use(old)
+	c.Nodes[2].Start()
+	c.WaitReady()
+	cl := client.New(c.Nodes[0].Connect())
+	c.CreateStore(cl, "shop")
+	sub := cl.Store("shop").Subscription("mail")
+	if _, err := sub.Create(ctx, api.SubscriptionConfig{}); err != nil {
+		t.Fatal(err)
+	}
+	c.Nodes[2].Stop() // so it does not lead
+	nc := c.Nodes[0].Connect()
+	expect := func(want string) {
+		for verb, request := range map[string]string{
+			"subscription.update.mail": `{"ordered":true}`,
+			"subscription.nack.mail":   `{"positions":[1],"later_ms":1}`,
+			"subscription.create.slow": `{"backoff_ms":1}`,
+			"append.a":                 `{"events":[{"type":"T"}],"conditions":[{"query":{"all":true},"after":9}]}`,
+		} {
+			testcluster.Eventually(t, verb+" answers with "+want, func() error {
+				m, err := nc.Request("es.shop.write."+verb, []byte(request), requestTimeout)
+				if err != nil || !strings.Contains(data(m), want) {
+					return fmt.Errorf("%s, %v", data(m), err)
+				}
+				return nil
+			})
+		}
+	}
+	expect(api.ErrFeature.Name)
+	c.Use(testcluster.Binary(t))
+	c.Nodes[2].Start()
+	expect(`"store":"shop"`)
+}
