@@ -34,7 +34,8 @@ var arrows = map[string]struct {
 	"stores/fsm/runs":      {nil, "sorted entries in bbolt; knows no command"},
 	"stores/fsm":           {[]string{"stores/fsm/runs", "api", "internal/boltfile"}, "pure: no network, no clock, no Raft engine"},
 	"client":               {[]string{"api"}, "must not pull in the server"},
-	"stores":               {[]string{"stores/fsm", "raftnode", "raftnode/wal", "api", "internal/timing"}, "joins group and state machine; wal for the group's id, and for the log of a stopped node"},
+	"stores/scrub":         {[]string{"stores/fsm", "raftnode", "raftnode/wal", "api"}, "learns of the node's stores through an interface"},
+	"stores":               {[]string{"stores/scrub", "stores/fsm", "raftnode", "raftnode/wal", "api", "internal/timing"}, "joins group and state machine; wal for the group's id, and for the log of a stopped node"},
 	"configsvc":            {[]string{"stores", "api", "raftnode"}, "a client of an ordinary store; raftnode for server ids and roles"},
 	"cluster":              {[]string{"configsvc", "raftnode", "api"}, "reaches peers through interfaces that natsbus provides"},
 	"overview":             {[]string{"api"}, "learns of stores, nodes and leaderships through functions"},
@@ -63,7 +64,7 @@ var arrows = map[string]struct {
 var outside = map[string][]string{
 	"github.com/nats-io/nats.go":          {"natsbus", "natsbus/server", "natsbus/peer", "natsbus/route", "natsbus/form", "natsbus/hub", "natsbus/farewell", "client", "quoratetest", "cmd/quorate", "internal/testcluster"},
 	"github.com/nats-io/nats-server/v2":   {"natsbus/server", "natsbus/hub", "natsbus/farewell"},
-	"go.etcd.io/bbolt":                    {"stores/fsm", "stores/fsm/runs", "raftnode/wal"},
+	"go.etcd.io/bbolt":                    {"stores/fsm", "stores/fsm/runs", "raftnode/wal", "internal/boltfile"},
 	"github.com/hashicorp/raft":           {"raftnode", "raftnode/wal", "raftnode/transport", "stores/fsm"},
 	"github.com/prometheus/client_golang": {"dashboard", "cmd/quorate/internal/worker"},
 	"github.com/jackc/pgx/v5":             {"cmd/quorate/internal/sqlview"},

@@ -145,6 +145,7 @@ type ReadResponse struct {
 	Scanned      *uint64   `json:"scanned,omitempty"`       // of a query: everything up to this position was looked at; backward: down to it
 	LastVersion  *int64    `json:"last_version,omitempty"`  // of the stream, when one was read
 	LastPosition uint64    `json:"last_position,omitempty"` // of the store
+	Erasures     uint64    `json:"erasures,omitempty"`      // of all and query: how many streams of the store were erased
 	Applied      uint64    `json:"applied"`                 // Raft index the serving node had applied
 }
 

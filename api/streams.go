@@ -30,10 +30,11 @@ type StreamMetadataRequest struct {
 // StreamState is what there is of a stream beside its events.
 type StreamState struct {
 	Stream       string          `json:"stream"`
-	FirstVersion uint64          `json:"first_version"` // of the first event that is not gone; version+1 when all are
-	Version      int64           `json:"version"`       // of the last event that was ever written; -1: none was
-	Deleted      bool            `json:"deleted"`       // by delete; the next append brings the stream back, at version+1
-	Tombstoned   bool            `json:"tombstoned"`    // by a hard delete; appends are refused for ever
+	FirstVersion uint64          `json:"first_version"`    // of the first event that is not gone; version+1 when all are
+	Version      int64           `json:"version"`          // of the last event that was ever written; -1: none was
+	Deleted      bool            `json:"deleted"`          // by delete; the next append brings the stream back, at version+1
+	Tombstoned   bool            `json:"tombstoned"`       // by a hard delete; appends are refused for ever
+	Erased       bool            `json:"erased,omitempty"` // and so tombstoned too
 	MaxAge       uint64          `json:"max_age,omitempty"`
 	MaxCount     uint64          `json:"max_count,omitempty"`
 	Custom       json.RawMessage `json:"custom,omitempty"`

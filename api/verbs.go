@@ -31,6 +31,8 @@ var Verbs = []Verb{
 	{ScopeStore, ClassRead, "backup", "", TypeBackup, "A"},
 	{ScopeStore, ClassRead, "backup_keys", "", TypeBackupKeys, "A"},
 	{ScopeStore, ClassWrite, "delete", "<stream>", TypeStreamState, "A"},
+	{ScopeStore, ClassWrite, "erase", "<stream>", TypeErase, "A"},
+	{ScopeStore, ClassRead, "erased", "", TypeErased, "RWCA"},
 	{ScopeStore, ClassWrite, "truncate", "<stream>", TypeStreamState, "A"},
 	{ScopeStore, ClassWrite, "metadata", "<stream>", TypeStreamState, "A"},
 	{ScopeStore, ClassRead, "stream", "<stream>", TypeRead, "RWA"},

@@ -50,6 +50,9 @@ func newChange(r *request) (*write, *api.Error) {
 		var q api.DeleteStreamRequest
 		w, err := streamChange(r, &q, func(s *stores.Store, done stores.Done) *api.Error { return s.DeleteStream(name, q, done) })
 		return w.only(q.ExpectedVersion == nil), err
+	case "erase":
+		var q api.EraseRequest
+		return streamChange(r, &q, func(s *stores.Store, done stores.Done) *api.Error { return s.EraseStream(name, q, done) })
 	case "truncate":
 		var q api.TruncateStreamRequest
 		return streamChange(r, &q, func(s *stores.Store, done stores.Done) *api.Error { return s.TruncateStream(name, q, done) })

@@ -1,9 +1,11 @@
 package raftnode
 
 import (
+	"context"
 	"errors"
 	"math"
 	"math/rand/v2"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -209,6 +211,50 @@ func (g *Group) snapshotNow() error {
 	err := g.raft.Snapshot().Error()
 	if errors.Is(err, raft.ErrNothingNewToSnapshot) {
 		return nil
+	}
+	return err
+}
+
+// Logs reports whether the log has the entry, or one before it, or cannot tell.
+func (g *Group) Logs(index uint64) bool {
+	first, err := g.store.FirstIndex()
+	return err != nil || first != 0 && first <= index
+}
+
+// Behind names the replicas that do not say that they have the entry.
+func (g *Group) Behind(ctx context.Context, index uint64) (names []string) {
+	all, _ := g.node.askStatusOf(ctx, []*Group{g}, (*Group).Replicas, askStatusWithin)
+	for _, id := range g.Replicas() {
+		if !slices.ContainsFunc(all[g], func(s replicaStatus) bool { return s.member == id && s.lastIndex >= index }) {
+			names = append(names, ServerName(id))
+		}
+	}
+	return names
+}
+
+// CutLog cuts off the entries up to the index, however short the log is. A later one must be applied.
+// A member that misses them is sent the state. It returns nil when they are cut off, durably.
+//
+// These are the steps of raft's own cut: a snapshot, and then the deletion of what it covers.
+func (g *Group) CutLog(upTo uint64) error {
+	if !g.enter() {
+		return ErrClosed
+	}
+	defer g.inflight.Done()
+	if m := g.snapshots.current(); m == nil || m.Index <= upTo && m.Incoming == "" {
+		if err := g.snapshotNow(); err != nil {
+			return err
+		}
+	}
+	if m := g.snapshots.current(); m == nil || m.Index <= upTo || m.Incoming != "" {
+		return errors.New("no snapshot covers its log yet")
+	}
+	first, err := g.store.FirstIndex()
+	if err == nil && first != 0 && first <= upTo {
+		err = g.logs.DeleteRange(first, upTo)
+	}
+	if err == nil && g.Logs(upTo) {
+		err = errors.New("its log is kept for a member that is being sent the state")
 	}
 	return err
 }

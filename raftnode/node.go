@@ -82,6 +82,7 @@ type Node struct {
 
 	stops atomic.Bool // it takes no leadership over, see Retire
 	room  *atomic.Pointer[Room]
+	owner atomic.Pointer[func([]byte) ([]byte, error)] // see OnOwnerCall
 
 	mu     sync.Mutex // guards groups and closed
 	groups map[string]*Group
@@ -194,6 +195,12 @@ func (n *Node) TransportStats() transport.Stats { return n.transport.Stats() }
 
 // RemoveLog forgets everything the log holds of a group that is closed here. Durable on return.
 func (n *Node) RemoveLog(id wal.GroupID) error { return n.log.Remove(id) }
+
+// ScrubLog takes every byte of what was cut off or removed out of the log's files.
+func (n *Node) ScrubLog() error { return n.log.Scrub() }
+
+// LogTraces reports whether a file of the log may have something of the group.
+func (n *Node) LogTraces(id wal.GroupID) bool { return n.log.Traces(id) }
 
 // LoggedGroups lists the groups the log has records of.
 func (n *Node) LoggedGroups() ([]wal.GroupID, error) { return n.log.Groups() }

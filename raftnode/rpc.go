@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"strings"
 )
 
 // Methods of control calls and messages between nodes. Texts are a length (uvarint) and so many
@@ -22,7 +23,26 @@ const (
 	methodState         byte = 10 // call: see statecopy.go
 	methodSums          byte = 11 // call: see compare.go
 	methodBytes         byte = 12 // call: a group's key; answers how large its state is, a number
+	methodOwner         byte = 13 // call: see CallOwner
 )
+
+// ErrNoOwnerCalls means that the node is of a release that does not know CallOwner.
+var ErrNoOwnerCalls = errors.New("the node is of an earlier release")
+
+// OnOwnerCall sets what answers CallOwner. It is called concurrently.
+func (n *Node) OnOwnerCall(answer func(body []byte) ([]byte, error)) { n.owner.Store(&answer) }
+
+// CallOwner asks the owner of the groups on a server, which may be this one.
+func (n *Node) CallOwner(ctx context.Context, server string, body []byte) ([]byte, error) {
+	if server == n.ServerID() {
+		return n.handleCall(ctx, server, methodOwner, body)
+	}
+	raw, err := n.transport.Call(ctx, server, methodOwner, body)
+	if err != nil && strings.Contains(err.Error(), "is not open here") { // Compat 0.2.0: it takes the body for a group's key.
+		err = ErrNoOwnerCalls
+	}
+	return raw, err
+}
 
 func (n *Node) handleCall(ctx context.Context, from string, method byte, body []byte) ([]byte, error) {
 	switch method {
@@ -38,6 +58,11 @@ func (n *Node) handleCall(ctx context.Context, from string, method byte, body []
 		return n.answerState(from, body)
 	case methodSums:
 		return n.answerSums(body)
+	case methodOwner:
+		if answer := n.owner.Load(); answer != nil {
+			return (*answer)(body)
+		}
+		return nil, errors.New("the node is starting")
 	}
 	g := n.group(string(body))
 	if g == nil {

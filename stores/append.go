@@ -169,6 +169,9 @@ func (s *Store) prepare(view raftnode.Leadership, a *Append, done Done) (*pendin
 		return nil, err
 	}
 	cmd := s.command(a)
+	if err := s.refuseErased(&cmd); err != nil {
+		return nil, err
+	}
 	body := cmd.Body()
 	if err := s.checkSupported(body.Kind); err != nil {
 		return nil, err
@@ -210,6 +213,14 @@ type Done = func(reply any, err *api.Error)
 // change hands a change to the store's leader, in the order of the calls, as Begin does an append.
 // answer makes the reply from the state machine's result.
 func (s *Store) change(c fsm.Change, answer func(value any) any, done Done) *api.Error {
+	if err := s.refuseErased(c); err != nil {
+		return err
+	}
+	return s.propose(c, answer, done)
+}
+
+// propose is change that lets an erased stream be named.
+func (s *Store) propose(c fsm.Change, answer func(value any) any, done Done) *api.Error {
 	if err := s.writable(); err != nil {
 		return err
 	}

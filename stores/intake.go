@@ -169,6 +169,7 @@ func (m *Manager) arrived(s *Store) error {
 	m.announceLocked()
 	m.mu.Unlock()
 	m.cfg.Logger.Info("a replica has come to this node", "store", s.Name())
+	m.scrubIfDue(s)
 	if m.cfg.OnArrived != nil {
 		m.cfg.OnArrived(s)
 	}

@@ -19,6 +19,7 @@ import (
 	"github.com/quorate/quorate/raftnode"
 	"github.com/quorate/quorate/raftnode/wal"
 	"github.com/quorate/quorate/stores/fsm"
+	"github.com/quorate/quorate/stores/scrub"
 )
 
 // Config is what a Manager needs.
@@ -68,16 +69,17 @@ type Config struct {
 
 // Manager opens, closes and sets aside the stores of one node.
 type Manager struct {
-	cfg     Config
-	flushes flushes
-	times   Times
-	shared  *fsm.Shared
-	space   space
-	ctx     context.Context // ends with Close
-	cancel  context.CancelFunc
-	wg      sync.WaitGroup // those who rest idle stores and tend streams, close damaged replicas, and run errands
-	errands *errands
-	started time.Time
+	cfg      Config
+	flushes  flushes
+	times    Times
+	shared   *fsm.Shared
+	space    space
+	ctx      context.Context // ends with Close
+	cancel   context.CancelFunc
+	wg       sync.WaitGroup // those who rest idle stores and tend streams, close damaged replicas, and run errands
+	errands  *errands
+	scrubber *scrub.Scrubber
+	started  time.Time
 
 	// opening is held by those who open several stores or move folders, so that none is moved while
 	// it is being opened. It is taken before mu, and by no store's goroutine.
@@ -127,6 +129,8 @@ func NewManager(cfg Config) *Manager {
 	if err := m.finishCopies(); err != nil {
 		cfg.Logger.Error("copies of replicas stay where they are", "error", err)
 	}
+	m.scrubber = scrub.New(scrub.Config{Host: scrubHost{m}, Node: cfg.Node, Dir: cfg.Dir, Now: cfg.Now, Logger: cfg.Logger})
+	m.wg.Go(func() { m.scrubber.Run(m.ctx) })    // ends with Close
 	m.wg.Go(func() { m.restIdle(m.ctx.Done()) }) // ends with Close
 	m.wg.Go(func() { m.maintain(m.ctx.Done()) }) // ends with Close
 	return m

@@ -114,6 +114,7 @@ func (m *Manager) list(spec Spec, s *Store, err error) (*Store, error) {
 		m.closing(s, false)
 		return nil, errors.Join(raftnode.ErrClosed, s.close())
 	}
+	m.scrubIfDue(s)
 	return s, nil
 }
 

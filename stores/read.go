@@ -108,7 +108,7 @@ func micros(t *time.Time) *int64 {
 
 // ReadAll reads a page of the store in position order. With a query, it reads the events that the
 // query selects. With WaitMS it waits for a first event, or until a query has looked as far as one
-// page does.
+// page does. An erasure ends the wait too.
 func (s *Store) ReadAll(ctx context.Context, r api.ReadAllRequest) (*api.ReadResponse, *api.Error) {
 	limit, err := checkPage(r.Limit, r.WaitMS, r.Backward)
 	if err == nil && r.Query != nil {
@@ -131,13 +131,14 @@ func (s *Store) ReadAll(ctx context.Context, r api.ReadAllRequest) (*api.ReadRes
 		return nil, err
 	}
 	var page fsm.AllPage
+	erasures := s.machine.Gone().Erasures
 	err = s.poll(ctx, r.WaitMS, func() (bool, error) {
 		var err error
 		page, err = s.machine.ReadAll(q)
 		if err == nil && r.WaitMS > 0 {
 			q.After = page.Next // what was looked at is not looked at again
 		}
-		return len(page.Events) > 0 || !page.End, err
+		return len(page.Events) > 0 || !page.End || page.Erasures > erasures, err
 	})
 	if err == nil && r.WaitMS > 0 && len(page.Events) == 0 { // in vain, and so would be the next wait
 		err = s.Beyond(ctx, after)
@@ -147,7 +148,7 @@ func (s *Store) ReadAll(ctx context.Context, r api.ReadAllRequest) (*api.ReadRes
 	}
 	res := &api.ReadResponse{
 		Reply: api.Reply{Type: api.TypeRead}, Store: s.Name(), Incarnation: s.spec.Incarnation, Continues: other, Events: notNil(page.Events),
-		Next: page.Next, End: page.End, LastPosition: page.LastPosition, Applied: page.Applied,
+		Next: page.Next, End: page.End, LastPosition: page.LastPosition, Erasures: page.Erasures, Applied: page.Applied,
 	}
 	if r.Query != nil {
 		res.Scanned = &page.Next

@@ -31,6 +31,9 @@ func (m *Manager) Reconcile(want []Spec) {
 	}
 	delete(gone, api.ConfigStore)
 	m.follow(want, slices.Sorted(maps.Keys(gone)), first)
+	if first { // streams may have been erased while this node was down
+		m.scrubber.LookAside()
+	}
 }
 
 // Follow is Reconcile when these stores are all that have changed since, and these names are gone.

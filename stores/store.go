@@ -119,6 +119,7 @@ func openStore(m *Manager, spec Spec, dir string) (*Store, error) {
 			m.cfg.OnFatal(err)
 		},
 		OnDirty: onDirty, Shared: m.shared, Prior: prior,
+		Disk: s.self, OnErasure: func() { m.scrubber.Look(s.spec.scrubbed()) },
 	})
 	if err != nil {
 		return nil, fmt.Errorf("open store %s: %w", spec.Name, err)

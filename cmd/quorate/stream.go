@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"iter"
@@ -9,6 +10,7 @@ import (
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/client"
+	"github.com/quorate/quorate/cmd/quorate/internal/erasure"
 	"github.com/quorate/quorate/cmd/quorate/internal/shell"
 )
 
@@ -16,6 +18,8 @@ type streamCmd struct {
 	List     streamListCmd     `cmd:"" help:"List streams in name order."`
 	Info     streamInfoCmd     `cmd:"" help:"What there is of a stream beside its events: first and last version, limits, metadata."`
 	Delete   streamDeleteCmd   `cmd:"" help:"Delete a stream; an append brings it back at the next version. --hard: for ever."`
+	Erase    streamEraseCmd    `cmd:"" help:"Delete a stream for ever, and take it out of every file of every node."`
+	Erased   streamErasedCmd   `cmd:"" help:"List erasures, and how far each node is with them."`
 	Truncate streamTruncateCmd `cmd:"" help:"Cut off the events below a version."`
 	Metadata streamMetadataCmd `cmd:"" help:"Replace a stream's limits and metadata; what is left out is no limit."`
 }
@@ -85,6 +89,8 @@ func (f *streamFlags) change(e *env, send func(ctx context.Context, s *client.St
 func printStream(w *tabwriter.Writer, s *api.StreamState) {
 	state := "there"
 	switch {
+	case s.Erased:
+		state = "erased"
 	case s.Tombstoned:
 		state = "deleted for ever"
 	case s.Deleted:
@@ -132,6 +138,77 @@ type streamDeleteCmd struct {
 func (c *streamDeleteCmd) Run(e *env) error {
 	return c.change(e, func(ctx context.Context, s *client.Store) (*api.StreamStateResponse, error) {
 		return s.DeleteStream(ctx, c.Stream, api.DeleteStreamRequest{Hard: c.Hard, ExpectedVersion: c.ExpectedVersion})
+	})
+}
+
+type streamEraseCmd struct {
+	streamFlags
+	ExpectedVersion *int64        `help:"Erase only when this is the last version."`
+	Wait            time.Duration `help:"How long to wait for the nodes; 0: do not ask them." default:"1m"`
+}
+
+func (c *streamEraseCmd) Run(e *env) error {
+	if c.Wait < 0 {
+		return usagef("--wait %s: it cannot be negative", c.Wait)
+	}
+	return c.with(e, func(ctx context.Context, cl *client.Client) error {
+		s := cl.Store(c.Store)
+		erased, err := s.EraseStream(ctx, c.Stream, api.EraseRequest{ExpectedVersion: c.ExpectedVersion})
+		if err != nil {
+			return err
+		}
+		if !c.JSON {
+			fmt.Fprintf(e.stdout, "%s is deleted for ever.\n", c.Stream)
+		}
+		subs, _ := s.Subscriptions(ctx) // a hint only
+		for _, sub := range subs {
+			if erasure.Mentions(sub, c.Stream) {
+				fmt.Fprintf(e.stderr, "quorate: the subscription %s has the stream's name in its own name or config, which stay\n", sub.Name)
+			}
+		}
+		if c.Wait == 0 {
+			return c.print(e, erased, func(w *tabwriter.Writer) { erasure.PrintBackups(w, erased.Erasure) })
+		}
+		res, err := erasure.Await(e.ctx, s, c.Stream, c.Wait, c.Timeout)
+		if err != nil {
+			return err
+		}
+		return cmp.Or(c.print(e, res, func(w *tabwriter.Writer) {
+			erasure.PrintNodes(w, res.Nodes, time.Now())
+			erasure.PrintBackups(w, erased.Erasure)
+		}), erasure.Unfinished(res, c.Stream))
+	})
+}
+
+type streamErasedCmd struct {
+	clientFlags
+	Store  string        `arg:""`
+	Stream string        `arg:"" optional:"" help:"Left out: all erasures."`
+	Wait   time.Duration `help:"Wait so long for the nodes, and fail unless all are done." placeholder:"DURATION"`
+}
+
+func (c *streamErasedCmd) Run(e *env) error {
+	return c.with(e, func(_ context.Context, cl *client.Client) error {
+		res, err := erasure.Await(e.ctx, cl.Store(c.Store), c.Stream, c.Wait, c.Timeout)
+		if err != nil {
+			return err
+		}
+		err = c.print(e, res, func(w *tabwriter.Writer) {
+			if len(res.Erasures) == 0 {
+				fmt.Fprintf(w, "no stream of %s was erased\n", c.Store)
+				return
+			}
+			fmt.Fprintln(w, "NUMBER\tERASED\tSHA-256 OF THE NAME")
+			for _, x := range res.Erasures {
+				fmt.Fprintf(w, "%d\t%s\t%x\n", x.Number, x.Time.Local().Format(time.DateTime), x.Hash)
+			}
+			fmt.Fprintln(w)
+			erasure.PrintNodes(w, res.Nodes, time.Now())
+		})
+		if err != nil || c.Wait == 0 {
+			return err
+		}
+		return erasure.Unfinished(res, c.Stream)
 	})
 }
 

@@ -61,6 +61,15 @@ func check(f *os.File) error {
 	if err != nil {
 		return err
 	}
+	last := lastMeta(f)
+	if need := last.pages * last.pageSize; info.Size() < need {
+		return fmt.Errorf("%w: it has %d bytes, and its last commit %d", ErrShort, info.Size(), need)
+	}
+	return nil
+}
+
+// lastMeta returns the last commit that is whole, or nothing.
+func lastMeta(f io.ReaderAt) meta {
 	first, ok := readMeta(f, 0)
 	at := int64(os.Getpagesize())
 	if ok {
@@ -68,17 +77,15 @@ func check(f *os.File) error {
 	}
 	last, second := readMeta(f, at)
 	if !second || ok && first.txid > last.txid {
-		last = first
+		return first
 	}
-	if need := last.pages * last.pageSize; info.Size() < need {
-		return fmt.Errorf("%w: it has %d bytes, and its last commit %d", ErrShort, info.Size(), need)
-	}
-	return nil
+	return last
 }
 
-// meta is what check needs of one of the two pages that say what was committed last.
+// meta is what is needed of one of the two pages that say what was committed last.
 type meta struct {
 	pageSize, pages int64
+	freeList        int64
 	txid            uint64
 }
 
@@ -104,5 +111,5 @@ func readMeta(f io.ReaderAt, at int64) (m meta, ok bool) {
 	if order.Uint32(b[16:]) != metaMagic || order.Uint64(b[metaSum:]) != sum.Sum64() {
 		return meta{}, false
 	}
-	return meta{pageSize: int64(order.Uint32(b[24:])), pages: int64(order.Uint64(b[56:])), txid: order.Uint64(b[64:])}, true
+	return meta{pageSize: int64(order.Uint32(b[24:])), freeList: int64(order.Uint64(b[48:])), pages: int64(order.Uint64(b[56:])), txid: order.Uint64(b[64:])}, true
 }

@@ -1,4 +1,4 @@
-// Package boltfile keeps a damaged bbolt file from ending the process.
+// Package boltfile keeps a damaged bbolt file from ending the process, and wipes its free pages.
 //
 // bbolt maps its file into memory, and panics over a page that makes no sense. Where the file ends
 // too early, or the disk fails, the processor faults instead. Go ends the process for that, unless

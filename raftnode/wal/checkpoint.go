@@ -22,28 +22,31 @@ func (l *SegmentLog) runCheckpoints() {
 	defer l.checkpointer.Done()
 	for {
 		l.fullMu.Lock()
-		for len(l.full) <= l.restingLocked() && !l.stop && (l.spare == nil || l.busyLocked()) {
+		for len(l.full) <= l.restingLocked() && !l.stop && !l.scrubsLocked() && (l.spare == nil || l.busyLocked()) {
 			l.drained.Wait()
 		}
 		if l.stop {
 			l.fullMu.Unlock()
 			return
 		}
-		if len(l.full) <= l.restingLocked() { // it is calm, and nothing needs a spare soon
-			spare := l.spare
-			l.spare = nil
+		scrubs := l.scrubsLocked()
+		if scrub := l.scrub; scrubs && (len(l.full) == 0 || l.full[0].number > scrub.upTo) {
 			l.fullMu.Unlock()
-			if err := errors.Join(spare.file.Close(), l.dir.Remove(spare.name)); err != nil {
-				l.fail(fmt.Errorf("remove %s: %w", spare.name, err))
+			l.finishScrub(scrub)
+			continue
+		}
+		if !scrubs && len(l.full) <= l.restingLocked() { // it is calm, and nothing needs a spare soon
+			l.fullMu.Unlock()
+			if l.dropSpare() != nil {
 				return
 			}
 			continue
 		}
 		s, many := l.full[0], len(l.full) > l.cfg.Resting
 		l.fullMu.Unlock()
-		if !many && l.costsRoom(s) {
+		if !many && !scrubs && l.costsRoom(s) {
 			l.fullMu.Lock()
-			if !l.stop {
+			if !l.stop && !l.scrubsLocked() {
 				l.calm.Reset(calmAfter)
 				l.drained.Wait()
 			}
@@ -166,7 +169,7 @@ func (l *SegmentLog) checkpoint(s *segment) error {
 // written, so it needs no zeroes.
 func (l *SegmentLog) retire(s *segment) error {
 	l.fullMu.Lock()
-	again := l.spare == nil && l.busyLocked() && s.size == l.cfg.SegmentSize
+	again := l.spare == nil && l.scrub == nil && l.busyLocked() && s.size == l.cfg.SegmentSize
 	l.fullMu.Unlock()
 	if !again {
 		return errors.Join(s.file.Close(), l.dir.Remove(s.name))
@@ -197,6 +200,7 @@ func (l *SegmentLog) forget(g *group) {
 		return
 	}
 	delete(l.groups, g.id)
+	l.wiped = false
 }
 
 func (l *SegmentLog) stopping() bool {

@@ -30,6 +30,7 @@ type checkpointFile struct {
 	path      string
 	db        *bolt.DB
 	onFatal   func(error)
+	viewing   sync.RWMutex          // held for reading by every read transaction; see wipe
 	failed    atomic.Pointer[error] // set once: why the file is not touched any more
 	failpoint func() error          // tests: ends every transaction, which fails with its error
 }
@@ -223,7 +224,9 @@ func (l *checkpointFile) view(f func(*bolt.Tx) error) error {
 	if err := l.err(); err != nil {
 		return err
 	}
+	l.viewing.RLock()
 	err := guard(func() error { return l.db.View(f) })
+	l.viewing.RUnlock()
 	if isUnreadable(err) {
 		return l.fail(err)
 	}

@@ -63,6 +63,14 @@ type Log interface {
 	// incarnation.
 	Groups() ([]GroupID, error)
 
+	// Scrub returns when no file has a byte of the entries and groups that were
+	// deleted before the call. Writers go on meanwhile.
+	Scrub() error
+
+	// Traces reports whether a file may have something of the group. It is
+	// false for a removed one from the next Scrub on.
+	Traces(id GroupID) bool
+
 	// Stats returns counters since the log was opened.
 	Stats() Stats
 

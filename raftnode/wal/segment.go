@@ -166,6 +166,7 @@ type segment struct {
 	first  uint64          // number of its first batch
 	size   int64           // of the file
 	end    int64           // where the next batch goes
+	reused bool            // the file was another segment, and has its bytes behind end
 	groups map[*group]bool // that have records here; the writer's, then the checkpointer's
 }
 

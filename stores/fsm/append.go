@@ -5,6 +5,9 @@ import (
 )
 
 func (a *applier) append(c *Append, raws [][]byte) (AppendResult, error) {
+	if refused, err := a.refuseErased(c); refused != nil || err != nil {
+		return AppendResult{Err: refused}, err
+	}
 	a.ids = a.ids[:0]
 	for i := range c.Events {
 		a.ids = append(a.ids, c.Events[i].identity())
@@ -158,6 +161,7 @@ func (a *applier) head(name string) (*head, error) {
 		a.heads = make(map[string]*staged)
 	}
 	a.heads[name] = h
+	a.noteAlias(name)
 	return &h.head, nil
 }
 
@@ -180,7 +184,7 @@ func (a *applier) lookup(want *identity, hash uint64) (position uint64, rec reco
 			return false, err
 		}
 		has := found.identity()
-		if has == *want {
+		if has == *want || isAlias(has.id) && has == want.alias() {
 			position, rec = p, found
 			return false, nil
 		}

@@ -96,7 +96,7 @@ func (f *FSM) applyBatch(logs []*raft.Log) (results []any, appended []span, dirt
 			if l.Index <= a.st.applied {
 				continue
 			}
-			a.term = l.Term
+			a.index, a.term = l.Index, l.Term
 			if l.Type == raft.LogCommand {
 				r, err := a.entry(l.Data)
 				if err != nil {
@@ -145,12 +145,13 @@ type applier struct {
 	decoder decoder
 	heads   map[string]*staged // of streams that this batch looked at; the keys lie in the entries' memory
 	spare   []*staged
-	ids     []identity // of the events of the append at hand
-	hashes  []uint64   // of these
+	aliases map[string]string // see nameInMemory; nil until it is needed
+	ids     []identity        // of the events of the append at hand
+	hashes  []uint64          // of these
 
-	term     uint64 // of the entry at hand
-	cut      bool   // the batch changed a stream's state
-	appended []span // by this batch; nobody is told when OnAppend was not called
+	index, term uint64 // of the entry at hand
+	cut         bool   // the batch changed a stream's state
+	appended    []span // by this batch; nobody is told when OnAppend was not called
 }
 
 // keepHeads is how many heads an applier keeps for the next batch, and how many events a decoder
@@ -168,6 +169,7 @@ func (a *applier) reset() {
 		a.heads = nil
 	}
 	clear(a.heads)
+	a.aliases = nil
 	a.decoder = decoder{cmds: a.decoder.cmds, raws: a.decoder.raws, kinds: a.decoder.kinds}
 	if cap(a.decoder.raws) > keepHeads || cap(a.decoder.cmds) > keepHeads {
 		a.decoder = decoder{}

@@ -42,6 +42,9 @@ func (f *FSM) BackupEvents(after, upTo uint64, maxBytes int) (page BackupPage, e
 			}
 			e.Stream, err = names(&record{stream: number})
 			if err == nil {
+				err = v.hideErased(&e, value)
+			}
+			if err == nil {
 				b.Add(&e)
 			}
 			return true, err
@@ -72,7 +75,7 @@ func (f *FSM) BackupKeys(fn func(key, value []byte) error) (position, applied ui
 		}
 		position, applied = v.st.position, v.st.applied
 		return v.scan("", "", func(key string, sealed []byte) (bool, error) {
-			if key[0] == keyRestore {
+			if key[0] == keyRestore || key[0] == keyStream && isAlias(key[1:]) { // its erasure says all
 				return true, nil
 			}
 			value, err := unseal([]byte(key), sealed)

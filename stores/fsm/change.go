@@ -104,6 +104,9 @@ func (d *decoder) change(kind byte, body []byte) error {
 }
 
 func (a *applier) change(c Change) (AppendResult, error) {
+	if refused, err := a.refuseErased(c); refused != nil || err != nil {
+		return AppendResult{Err: refused}, err
+	}
 	if _, restore := c.(*RestoreChange); !restore {
 		if refused, err := a.refuseRestoring(); refused != nil || err != nil {
 			return AppendResult{Err: refused}, err

@@ -39,6 +39,9 @@ func writeManifest(tx *bolt.Tx, m *runs.Manifest) error {
 }
 
 func hash64(s string) uint64 {
+	if isAlias(s) {
+		return binary.BigEndian.Uint64([]byte(s[1:9]))
+	}
 	sum := sha256.Sum256([]byte(s))
 	return binary.BigEndian.Uint64(sum[:])
 }
@@ -74,14 +77,14 @@ func (d *disk) rawName(number uint64) ([]byte, error) {
 	return name, nil
 }
 
-// head returns the head of the stream with the name; its count is 0 when there is none.
+// head returns the head of the stream with the name or alias; its count is 0 when there is none.
 func (d *disk) head(name string) (h head, err error) {
 	hash := hash64(name)
 	for _, r := range d.runs.Of(runs.Heads) {
 		err := d.runs.Scan(r, hash, func(key, value []byte) (bool, error) {
 			number := binary.BigEndian.Uint64(key[8:])
 			is, err := d.rawName(number)
-			if err != nil || string(is) != name {
+			if err != nil || string(is) != name && aliasOf(string(is)) != aliasOf(name) {
 				return true, err
 			}
 			h, err = decodeHead(number, value)

@@ -230,16 +230,18 @@ func (m *memtable) writeHeads(add func(key, value []byte) error) (int, error) {
 }
 
 func (m *memtable) writeList(add func(key, value []byte) error) (int, error) {
-	if add == nil {
-		return len(m.names), nil
-	}
 	type entry struct {
 		name   string
 		number uint64
 	}
-	all := make([]entry, len(m.names))
+	all := make([]entry, 0, len(m.names))
 	for i, name := range m.names {
-		all[i] = entry{name, m.base.streams + 1 + uint64(i)}
+		if !isAlias(name) { // else it came with a backup, erased
+			all = append(all, entry{name, m.base.streams + 1 + uint64(i)})
+		}
+	}
+	if add == nil {
+		return len(all), nil
 	}
 	return len(all), addSorted(all, add, func(a, b entry) int { return cmp.Compare(a.name, b.name) },
 		func(e entry) (key, value []byte) { return []byte(e.name), binary.AppendUvarint(nil, e.number) })

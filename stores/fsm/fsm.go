@@ -25,12 +25,16 @@ import (
 type Config struct {
 	Path               string // of the bbolt file
 	Store, Incarnation uint64 // written at creation, checked at open
+	Disk               string // tells this replica's disk from all others; see Scrubbed
 	Logger             *slog.Logger
 	OnFatal            func(error) // a failed commit; called once, and nothing is applied afterwards; default: panic
 	// OnDirty is called when something was applied that is not synced yet, and nothing was before.
 	// Flush must be called within a moment: what it keeps back is memory, and work to be done again
 	// after a crash. It must not block. Default: every batch is synced at once.
 	OnDirty func()
+	// OnErasure is called when Gone().Urgent() has moved, or the file was replaced. It must not block,
+	// nor call the machine.
+	OnErasure func()
 	// Shared is what the node's machines have together: its flushes take turns with theirs.
 	// Default: the machine stands alone, and waits for no other.
 	Shared *Shared
@@ -61,17 +65,19 @@ type FSM struct {
 	applier  applier
 	reader   *disk // what the applier looks up, in a transaction from the last flush to the next; nil until it is needed
 
-	mu      sync.RWMutex // guards what follows
-	room    *sync.Cond   // on mu: a flush ended
-	state   state
-	active  *memtable    // what is applied since the last flush began; nil: nothing
-	frozen  *memtable    // what is being flushed
-	dirty   bool         // there is something that no flush has begun to write
-	kicked  bool         // a flush runs in the background
-	changed watch.Signal // events were appended or the state was restored
-	moved   watch.Signal // applied moves
-	failed  error        // ends the replica; the first one
-	closed  bool
+	mu       sync.RWMutex // guards what follows
+	room     *sync.Cond   // on mu: a flush ended
+	state    state
+	active   *memtable    // what is applied since the last flush began; nil: nothing
+	frozen   *memtable    // what is being flushed
+	dirty    bool         // there is something that no flush has begun to write
+	kicked   bool         // a flush runs in the background
+	changed  watch.Signal // events were appended or the state was restored
+	moved    watch.Signal // applied moves
+	failed   error        // ends the replica; the first one
+	closed   bool
+	files    uint64 // how often the file was replaced by another replica's
+	scrubbed Scrubbed
 	// replacing counts those who wait for the file to be theirs; meanwhile no snapshot stream is
 	// opened.
 	replacing int
@@ -110,6 +116,9 @@ func Open(cfg Config) (*FSM, error) {
 	if cfg.OnFatal == nil {
 		cfg.OnFatal = func(err error) { panic(err) }
 	}
+	if cfg.OnErasure == nil {
+		cfg.OnErasure = func() {}
+	}
 	// A restore that was cut off leaves its half behind; the state file is still the old one.
 	if err := os.Remove(cfg.Path + restoreSuffix); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return nil, err
@@ -124,7 +133,7 @@ func Open(cfg Config) (*FSM, error) {
 	}
 	f.file.Lock() // other machines look whether this one can rest
 	defer f.file.Unlock()
-	f.db, f.state, f.reserved = file.db, file.st, file.reserved
+	f.db, f.state, f.reserved, f.scrubbed = file.db, file.st, file.reserved, file.scrubbed
 	return f, nil
 }
 
@@ -133,6 +142,7 @@ type stateFile struct {
 	db       *bolt.DB
 	st       state
 	reserved int64
+	scrubbed Scrubbed
 }
 
 // openSparing is openFile that makes others rest when there is no descriptor left, as long as spare
@@ -169,7 +179,7 @@ func openFile(path string, cfg Config) (file stateFile, err error) {
 		}
 		d, err := openDisk(tx)
 		if err == nil {
-			st = d.st
+			st, file.scrubbed = d.st, readScrubbed(tx.Bucket(bucketMeta), cfg.Disk)
 		}
 		return err
 	})
@@ -290,7 +300,7 @@ func (f *FSM) Kinds() int {
 	return int(f.state.kinds)
 }
 
-// Changed returns a channel that is closed when events are appended after the call.
+// Changed returns a channel that is closed when events are appended or erased after the call.
 func (f *FSM) Changed() <-chan struct{} { return f.changed.Next() }
 
 // WaitApplied returns nil once the entry with the index is applied, or ctx's error.
@@ -313,7 +323,10 @@ func (f *FSM) wait(ctx context.Context, ok func(state) bool) error {
 
 // announce makes a new state the one that is seen. mu is held.
 func (f *FSM) announce(st state) {
-	if st.position != f.state.position {
+	if st.gone.Urgent() != f.state.gone.Urgent() {
+		f.cfg.OnErasure()
+	}
+	if st.position != f.state.position || st.gone.Erasures != f.state.gone.Erasures {
 		f.changed.Notify()
 	}
 	f.state = st

@@ -51,6 +51,7 @@ type state struct {
 	kinds         uint64 // the highest kind of command that was in an entry
 	keys          uint64 // how many there are, see keys.go
 	trimmed       uint64 // how many streams have a state beside their events, see stream.go; 0: nothing is hidden anywhere
+	gone          Gone   // under a key of its own, see scrub.go
 }
 
 const stateSize = 7*8 + 4
@@ -65,7 +66,7 @@ func (s *state) read(tx *bolt.Tx) error {
 	s.position, s.streams = binary.BigEndian.Uint64(body[16:]), binary.BigEndian.Uint64(body[24:])
 	s.kinds, s.keys = binary.BigEndian.Uint64(body[32:]), binary.BigEndian.Uint64(body[40:])
 	s.trimmed = binary.BigEndian.Uint64(body[48:])
-	return nil
+	return s.readGone(tx.Bucket(bucketMeta))
 }
 
 func (s *state) write(tx *bolt.Tx) error {
@@ -73,6 +74,9 @@ func (s *state) write(tx *bolt.Tx) error {
 		if err := tx.Bucket(bucketMeta).Put(keyFormat, u64(extendedFormat)); err != nil {
 			return err
 		}
+	}
+	if err := s.writeGone(tx.Bucket(bucketMeta)); err != nil {
+		return err
 	}
 	b := make([]byte, 0, stateSize)
 	for _, v := range []uint64{s.applied, s.term, s.position, s.streams, s.kinds, s.keys, s.trimmed} {

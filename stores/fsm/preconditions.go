@@ -93,6 +93,9 @@ func (a *applier) duplicate(c *Append) (dup *AppendResult, refused *api.Error, e
 		}
 		want := c.streamName(c.streamOf(i))
 		switch {
+		case s.erasure > 0: // some replicas know its name no more
+			a.st.gone.NamedAt = a.index
+			return nil, api.ErrEventIDConflict.With("%s is that of an erased event; nothing was written; give new events new ids", e.called()), nil
 		case known != i+1:
 			return nil, conflict(e, stream, rec.version, "but others of this append are new"), nil
 		case stream != want:

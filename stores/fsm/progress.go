@@ -33,8 +33,6 @@ func (c *SubscriptionProgress) apply(a *applier) (any, *api.Error, error) {
 		if len(p.open([]uint64{k.Position}, a.st.position)) == 0 {
 			continue
 		}
-		value := binary.AppendUvarint(nil, uint64(k.N))
-		value = binary.AppendVarint(value, c.Time)
 		key := parkedKey(c.Name, k.Position)
 		was, err := a.key(key)
 		if err != nil {
@@ -43,7 +41,7 @@ func (c *SubscriptionProgress) apply(a *applier) (any, *api.Error, error) {
 		if was == nil {
 			p.Parked++
 		}
-		if err := a.putKey(key, appendBytes(value, k.Reason)); err != nil {
+		if err := a.putKey(key, encodeParked(k.N, c.Time, k.Reason)); err != nil {
 			return nil, nil, err
 		}
 		parked = append(parked, k.Position)

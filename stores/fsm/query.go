@@ -178,7 +178,7 @@ func peekRecord(position uint64, value []byte) (record, error) {
 // query reads what the query selects. Forward it looks at what is behind after, backward at what is
 // before it.
 func (v *view) query(q *AllQuery) (page AllPage, err error) {
-	page = AllPage{LastPosition: v.st.position, Applied: v.st.applied}
+	page = AllPage{LastPosition: v.st.position, Erasures: v.st.gone.Erasures, Applied: v.st.applied}
 	low, high := uint64(1), v.st.position
 	begin := q.After // what is said to be scanned when nothing was
 	if q.UpTo > 0 && !q.Backward {

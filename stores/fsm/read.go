@@ -55,6 +55,7 @@ type StreamPage struct {
 
 // AllPage is a page of the store, of one consistent state.
 type AllPage struct {
+	Erasures     uint64 // of the store
 	Events       []api.Event
 	Next         uint64 // After of the page that follows; of a query also how far it has looked
 	End          bool
@@ -249,7 +250,7 @@ func (v *view) readAll(q *AllQuery) (page AllPage, err error) {
 		return v.query(q)
 	}
 	st := v.st
-	page = AllPage{LastPosition: st.position, Applied: st.applied}
+	page = AllPage{LastPosition: st.position, Erasures: st.gone.Erasures, Applied: st.applied}
 	p := pager{limit: q.Limit, maxBytes: q.MaxBytes}
 	name := v.names()
 	see := v.visibility(q.Now, name)

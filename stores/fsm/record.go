@@ -225,6 +225,14 @@ func appendStub(b []byte, position uint64, value []byte) ([]byte, error) {
 	if rec.stub {
 		return append(b, value...), nil
 	}
+	return rec.appendStub(b, position, &f, rec.identity()), nil
+}
+
+func (rec *record) appendStub(b []byte, position uint64, f *front, is identity) []byte {
+	sum := rec.sum
+	if !rec.stub {
+		sum = rec.event.sum()
+	}
 	start := len(b)
 	b = append(b, 0, 0, 0, 0)
 	b = binary.AppendUvarint(b, f.stream)
@@ -234,13 +242,13 @@ func appendStub(b []byte, position uint64, value []byte) ([]byte, error) {
 	}
 	b = binary.AppendVarint(b, rec.time)
 	b = append(b, flagStub)
-	b = appendBytes(b, rec.event.ID)
-	b = binary.BigEndian.AppendUint64(b, rec.event.sum())
-	if is := rec.identity(); is.sourced {
+	b = appendBytes(b, is.id)
+	b = binary.BigEndian.AppendUint64(b, sum)
+	if is.sourced {
 		b = append(b, is.source[:]...)
 	}
 	binary.BigEndian.PutUint32(b[start:], checksum(position, b[start+4:]))
-	return b, nil
+	return b
 }
 
 // looksLikeStub is for readers to which most records are none: it does not look at the checksum, so

@@ -32,6 +32,7 @@ const (
 	RestoreEvents = 2
 	RestoreKeys   = 3
 	RestoreEnd    = 4
+	RestoreErased = 5 // see erasebackup.go
 )
 
 // RestoreChange is a step of a restore.
@@ -60,7 +61,7 @@ func (c *RestoreChange) Kind() int {
 	return kindRestore
 }
 
-func (c *RestoreChange) extended() bool { return c.Extended }
+func (c *RestoreChange) extended() bool { return c.Extended || c.Op == RestoreErased }
 
 func (c *RestoreChange) encode(b []byte) []byte {
 	if b == nil {
@@ -82,7 +83,7 @@ func decodeRestoreChange(r *reader) *RestoreChange {
 	c := &RestoreChange{Op: r.byte(), Restore: r.text(), Page: r.bytes(), Events: r.uvarint(), Keys: r.uvarint()}
 	r.digest(&c.EventsDigest)
 	r.digest(&c.KeysDigest)
-	if c.Op < RestoreBegin || c.Op > RestoreEnd {
+	if c.Op < RestoreBegin || c.Op > RestoreErased {
 		r.fail()
 	}
 	return c
@@ -209,6 +210,8 @@ func (c *RestoreChange) apply(a *applier) (any, *api.Error, error) {
 		refused, err = c.events(a, p)
 	case c.Op == RestoreKeys:
 		refused, err = c.keys(a, p)
+	case c.Op == RestoreErased:
+		refused, err = c.erased(a)
 	case c.Op == RestoreEnd:
 		refused, err = c.end(a, p)
 	}
@@ -284,6 +287,7 @@ func (c *RestoreChange) events(a *applier, p *restoreState) (*api.Error, error) 
 // checkRestored holds every event of the page against its stream before anything is written.
 func (a *applier) checkRestored(page []api.BackupEvent, origins bool) (writes []restored, refused *api.Error, err error) {
 	counts := make(map[string]uint64)
+	names := restoredNames{a, counts, make(map[string]int64)}
 	writes = make([]restored, len(page))
 	size := 0
 	for i := range page {
@@ -292,12 +296,13 @@ func (a *applier) checkRestored(page []api.BackupEvent, origins bool) (writes []
 	trial := make([]byte, 0, size) // bodies are tried as records, so that whatever a record may hold is known here
 	for i := range page {
 		e := &page[i]
-		count, known := counts[e.Stream]
+		name, refused, err := names.of(e)
+		if refused != nil || err != nil {
+			return nil, refused, err
+		}
+		count, known := counts[name]
 		if !known {
-			if err := api.CheckStreamName(e.Stream); err != nil {
-				return nil, err, nil
-			}
-			h, err := a.head(e.Stream)
+			h, err := a.head(name)
 			if err != nil {
 				return nil, nil, err
 			}
@@ -306,7 +311,7 @@ func (a *applier) checkRestored(page []api.BackupEvent, origins bool) (writes []
 		if e.Version != count {
 			return nil, api.ErrRestoreRefused.With("event %d is version %d of stream %s, which has %d events before it", e.Position, e.Version, e.Stream, count), nil
 		}
-		counts[e.Stream] = count + 1
+		counts[name] = count + 1
 		start := len(trial)
 		trial = appendRecord(trial, e.Position, &head{number: 1}, e.Time, e.Body)
 		rec, _, err := decodeChecked(e.Position, trial[start:], true)
@@ -316,17 +321,17 @@ func (a *applier) checkRestored(page []api.BackupEvent, origins bool) (writes []
 		if err != nil {
 			return nil, api.ErrRestoreRefused.With("event %d cannot be read: %v", e.Position, err), nil
 		}
-		if err := rec.checkRestored(); err != nil {
+		if err := rec.checkRestored(); err != nil && !isAlias(e.Stream) {
 			return nil, api.ErrRestoreRefused.With("event %d is none that this cluster takes: %s", e.Position, err.Description), nil
 		}
-		writes[i] = restored{BackupEvent: e, record: rec, name: e.Stream}
+		writes[i] = restored{BackupEvent: e, record: rec, name: name}
 	}
 	for i := range writes { // all are looked at by now, so this looks up nothing
 		if writes[i].head, err = a.head(writes[i].name); err != nil {
 			return nil, nil, err
 		}
 	}
-	return writes, nil, nil
+	return writes, nil, names.note()
 }
 
 // checkRestored refuses an event that nobody could have appended: a page may be made up, and what
@@ -373,7 +378,7 @@ func (c *RestoreChange) keys(a *applier, p *restoreState) (*api.Error, error) {
 	var digests api.Digester
 	for i := range page {
 		p.keysDigest = digests.Key(p.keysDigest, &page[i])
-		if err := a.putKey(string(page[i].Key), page[i].Value); err != nil {
+		if err := a.putKey(a.restoredKey(page[i]), page[i].Value); err != nil {
 			return nil, err
 		}
 	}
@@ -382,13 +387,16 @@ func (c *RestoreChange) keys(a *applier, p *restoreState) (*api.Error, error) {
 }
 
 func (c *RestoreChange) end(a *applier, p *restoreState) (*api.Error, error) {
+	notes, err := a.erasureNotes()
 	switch {
+	case err != nil:
+		return nil, err
 	case c.Events != a.st.position:
 		return api.ErrRestoreRefused.With("the store has %d events, the backup has %d; go on at position %d", a.st.position, c.Events, a.st.position+1), nil
 	case c.Keys != p.keys:
 		return api.ErrRestoreRefused.With("the store has %d keys, the backup has %d; go on with key %d", p.keys, c.Keys, p.keys), nil
-	case c.Keys != a.st.keys-1:
-		return api.ErrRestoreRefused.With("the backup has keys twice: the store has %d of %d; the backup is not one, delete the store", a.st.keys-1, c.Keys), nil
+	case c.Keys != a.st.keys-1-notes.extra:
+		return api.ErrRestoreRefused.With("the backup has keys twice: the store has %d of %d; the backup is not one, delete the store", a.st.keys-1-notes.extra, c.Keys), nil
 	case c.EventsDigest != p.eventsDigest:
 		return api.ErrRestoreRefused.With("the events have the digest %x, the backup's are %x; this is not what was backed up, delete the store", p.eventsDigest, c.EventsDigest), nil
 	case c.KeysDigest != p.keysDigest:
@@ -396,6 +404,12 @@ func (c *RestoreChange) end(a *applier, p *restoreState) (*api.Error, error) {
 	}
 	if refused, err := a.checkRestoredKeys(); refused != nil || err != nil {
 		return refused, err
+	}
+	if err := notes.carryOut(a); err != nil {
+		return nil, err
+	}
+	if a.st.trimmed > 0 { // a backup has events that were gone and not scavenged yet
+		a.st.gone.CutAt = a.index
 	}
 	p.done = true
 	a.f.restoring.Store(restoringUnknown)
@@ -410,10 +424,10 @@ func (a *applier) checkRestoredStream(k *api.BackupKey) (*api.Error, error) {
 	}
 	name := string(k.Key[1:])
 	s, err := decodeStream(k.Value)
-	if err != nil {
+	if err != nil || s.erasure > 0 {
 		return unreadable(k.Key), nil
 	}
-	h, err := a.head(name)
+	h, err := a.restoredHead(name)
 	if err != nil {
 		return nil, err
 	}
@@ -488,6 +502,7 @@ func (c *RestoreChange) Check() *api.Error {
 		}
 		for i := range page {
 			c.Origins = c.Origins || !plainBody(page[i].Body)
+			c.Extended = c.Extended || isAlias(page[i].Stream)
 			if !writable(page[i].Time) {
 				return api.ErrRestoreRefused.With("event %d has a time that no clock of a cluster shows: %d µs from 1970 on; this is no backup of one store", page[i].Position, page[i].Time)
 			}
@@ -498,7 +513,7 @@ func (c *RestoreChange) Check() *api.Error {
 			return nil
 		}
 		for i := range page {
-			c.Extended = c.Extended || bytes.HasPrefix(page[i].Key, []byte{keyPostponed})
+			c.Extended = c.Extended || bytes.HasPrefix(page[i].Key, []byte{keyPostponed}) || bytes.HasPrefix(page[i].Key, []byte{keyErasure})
 			if !sound(string(page[i].Key), page[i].Value) {
 				return unreadable(page[i].Key)
 			}

@@ -32,10 +32,11 @@ const (
 // sweep is what scavenging and expiry know between their steps. It is lost with a restart, and
 // costs a look at the streams that have a state.
 type sweep struct {
-	cuts    atomic.Uint64 // counts batches that changed a stream's state
-	renewed atomic.Bool   // the file is another one than that which GiveBack knows
-	limit   int           // records of a step; set before the first one
-	least   int64         // as holesAt
+	cuts     atomic.Uint64 // counts batches that changed a stream's state
+	thorough atomic.Uint64 // until a round is done that began at this count or later, all is worth it
+	renewed  atomic.Bool   // the file is another one than that which GiveBack knows
+	limit    int           // records of a step; set before the first one
+	least    int64         // as holesAt
 
 	mu    sync.Mutex // held for a step of scavenging or expiry; guards what follows. Taken before file
 	after string     // the stream that the last step came to; empty: from the first one
@@ -82,14 +83,7 @@ func (f *FSM) Scavenge() (did Scavenged, err error) {
 			return did, err
 		}
 	}
-	release, err := f.acquire()
-	if err == nil && f.mapShort() {
-		release()
-		if err := f.grow(); err != nil {
-			return did, err
-		}
-		release, err = f.acquire()
-	}
+	release, err := f.acquireRoomy()
 	if errors.Is(err, berrors.ErrDatabaseNotOpen) {
 		return did, nil
 	}
@@ -153,6 +147,8 @@ func (f *FSM) findCuts(did *Scavenged) (cuts []cut, swept map[string]uint64, aft
 	v := view{st: d.st, disk: d} // what is flushed, and nothing above it
 	swept = make(map[string]uint64)
 	last, looked := "", 0
+	until := f.sweep.thorough.Load()
+	thorough := until > 0 && f.sweep.done <= until
 	err = v.scan(streamKey(""), streamKey(f.sweep.after), func(key string, sealed []byte) (bool, error) {
 		name := key[len(streamKey("")):]
 		if looked++; looked > sweepKeys {
@@ -168,7 +164,7 @@ func (f *FSM) findCuts(did *Scavenged) (cuts []cut, swept map[string]uint64, aft
 			return false, err
 		}
 		from, err := d.swept(name)
-		if err != nil || !s.worth(from) {
+		if err != nil || !s.worth(from, thorough) {
 			last = name
 			return true, err
 		}
@@ -192,9 +188,9 @@ func (f *FSM) findCuts(did *Scavenged) (cuts []cut, swept map[string]uint64, aft
 // worth reports whether versions from swept up to first are enough to be replaced. Where a limit
 // cuts a little with every append, little would be replaced often, and each time pages be written
 // for it.
-func (s *streamState) worth(swept uint64) bool {
+func (s *streamState) worth(swept uint64, thorough bool) bool {
 	n := s.first - min(swept, s.first)
-	if s.deleted || s.tombstoned || s.maxCount == 0 {
+	if thorough || s.deleted || s.tombstoned || s.maxCount == 0 {
 		return n > 0
 	}
 	return n >= min(64, s.maxCount)
@@ -228,13 +224,16 @@ func (v *view) cuts(name string, from, first uint64, limit int, cuts []cut, did 
 				return cuts, to, misled(&h, to, position, front.stream, front.version)
 			}
 			stub, err := appendStub(nil, position, value) // checks the record too
+			if isAlias(name) {
+				stub, err = erasedStub(position, value)
+			}
 			if err != nil {
 				return cuts, to, err
 			}
 			cuts = append(cuts, cut{position, stub})
 			to++
 			did.Events++
-			did.Bytes += len(value) - len(stub)
+			did.Bytes += max(0, len(value)-len(stub))
 		}
 	}
 	return cuts, to, nil
@@ -328,6 +327,11 @@ func (v *view) verifyGone(heads []head) error {
 		if swept[number], err = v.disk.swept(name); err != nil {
 			return err
 		}
+		again, err := v.disk.swept(aliasOf(name)) // an erased stream is swept once more
+		if err != nil {
+			return err
+		}
+		swept[number] = max(swept[number], again)
 		s, count := &states[number], heads[number].count
 		if s.first > count || (s.deleted || s.tombstoned) && s.first != count || swept[number] > s.first {
 			return fmt.Errorf("%w: stream %q has %d events, its state is %+v, and it is swept up to version %d", ErrDamaged, name, count, *s, swept[number])

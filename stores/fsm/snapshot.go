@@ -155,6 +155,18 @@ func (f *FSM) mapShort() (short bool) {
 	return tx.Size()+2*int64(f.unsynced())+min(reserveSlack, f.reserved/4) > f.reserved
 }
 
+// acquireRoomy is acquire for a writer that is no flush.
+func (f *FSM) acquireRoomy() (release func(), err error) {
+	if release, err = f.acquire(); err != nil || !f.mapShort() {
+		return release, err
+	}
+	release()
+	if err := f.grow(); err != nil {
+		return nil, err
+	}
+	return f.acquire()
+}
+
 // grow opens the file anew with more address space.
 func (f *FSM) grow() error {
 	defer f.lockFile()()
@@ -193,7 +205,9 @@ func (f *FSM) reopen(path string) error {
 		f.active, f.frozen, f.dirty = nil, nil, false
 		f.account(0, 0)
 		f.restoring.Store(restoringUnknown) // before anybody sees the state
+		f.files, f.scrubbed = f.files+1, file.scrubbed
 		f.announce(file.st)
+		f.cfg.OnErasure()
 		f.sweep.cuts.Add(1)
 		f.sweep.renewed.Store(true)
 		f.mu.Unlock()

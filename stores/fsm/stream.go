@@ -14,7 +14,7 @@ import (
 //	stream  op (1) · stream (text) · expected (varint) · time (varint, Unix µs) · before (uvarint) · max age (uvarint, s) · max count (uvarint) · custom (bytes)
 //
 // and the value under the stream's key: flags (1: 1 = deleted, 2 = tombstoned) · first (uvarint) ·
-// max age · max count · custom, encoded the same.
+// max age · max count · custom, encoded the same · with flag 4: its erasure (uvarint).
 //
 // Versions below first are gone for good: first never moves back, and what is gone by a maximal
 // count or by a delete lies below it. Events may also be too old, which depends on the time of
@@ -29,6 +29,7 @@ const (
 	StreamTruncate  = 3 // of versions below Before
 	StreamMetadata  = 4 // is replaced
 	StreamExpire    = 5 // of events that are too old at Time, expireStep of them at most
+	StreamErase     = 6 // see erase.go
 )
 
 // expireStep is how many events one StreamExpire cuts at most: it reads them while it is applied.
@@ -72,7 +73,7 @@ func decodeStreamChange(r *reader) *StreamChange {
 	if c.Custom = r.bytes(); len(c.Custom) == 0 {
 		c.Custom = nil
 	}
-	if c.Op < StreamDelete || c.Op > StreamExpire {
+	if c.Op < StreamDelete || c.Op > StreamErase {
 		r.fail()
 	}
 	return c
@@ -84,11 +85,13 @@ type streamState struct {
 	deleted, tombstoned bool   // then first lies behind the last version
 	maxAge, maxCount    uint64
 	custom              []byte
+	erasure             uint64 // its number; 0: the stream is not erased
 }
 
 const (
 	flagDeleted    = 1
 	flagTombstoned = 2
+	flagErased     = 4
 )
 
 func streamKey(stream string) string { return string(rune(keyStream)) + stream }
@@ -101,11 +104,17 @@ func (s *streamState) encode(b []byte) []byte {
 	if s.tombstoned {
 		flags |= flagTombstoned
 	}
+	if s.erasure > 0 {
+		flags |= flagErased
+	}
 	b = append(b, flags)
 	b = binary.AppendUvarint(b, s.first)
 	b = binary.AppendUvarint(b, s.maxAge)
 	b = binary.AppendUvarint(b, s.maxCount)
-	return appendBytes(b, s.custom)
+	if b = appendBytes(b, s.custom); s.erasure > 0 {
+		b = binary.AppendUvarint(b, s.erasure)
+	}
+	return b
 }
 
 // decodeStream shares value's memory. A nil value is the zero state.
@@ -122,7 +131,10 @@ func decodeStream(value []byte) (s streamState, err error) {
 	if len(s.custom) == 0 {
 		s.custom = nil
 	}
-	if flags&^(flagDeleted|flagTombstoned) != 0 {
+	if flags&flagErased != 0 {
+		s.erasure = r.uvarint()
+	}
+	if flags&^(flagDeleted|flagTombstoned|flagErased) != 0 || flags&flagErased != 0 && s.erasure == 0 {
 		r.fail()
 	}
 	if err := r.end(); err != nil {
@@ -172,9 +184,12 @@ func (s *streamState) oldest(now int64) int64 {
 
 // api copies: custom may lie in bbolt's memory.
 func (s *streamState) api(stream string, count uint64) api.StreamState {
+	if s.erasure > 0 { // a memtable does not find the head of an alias by the name
+		count = s.first
+	}
 	return api.StreamState{
 		Stream: strings.Clone(stream), FirstVersion: s.first, Version: int64(count) - 1, Deleted: s.deleted, Tombstoned: s.tombstoned,
-		MaxAge: s.maxAge, MaxCount: s.maxCount, Custom: bytes.Clone(s.custom),
+		Erased: s.erasure > 0, MaxAge: s.maxAge, MaxCount: s.maxCount, Custom: bytes.Clone(s.custom),
 	}
 }
 
@@ -184,6 +199,9 @@ func (v *view) streamState(stream string) (streamState, error) {
 		return streamState{}, nil
 	}
 	value, err := v.key(streamKey(stream))
+	if value == nil && err == nil && v.st.gone.Erasures > 0 {
+		value, err = v.key(streamKey(aliasOf(stream)))
+	}
 	if err != nil {
 		return streamState{}, err
 	}
@@ -204,6 +222,9 @@ func (a *applier) streamState(stream string) (streamState, error) {
 
 // putStream sets the stream's state.
 func (a *applier) putStream(stream string, s *streamState) error {
+	if s.first > 0 {
+		a.st.gone.CutAt = a.index
+	}
 	if s.zero() {
 		_, err := a.dropKey(streamKey(stream))
 		return err
@@ -251,6 +272,8 @@ func tombstoned(stream string) *api.Error {
 // missing says that the stream is not there for readers, and why; nil: it is.
 func missing(stream string, s *streamState, count uint64) *api.Error {
 	switch {
+	case s.erasure > 0:
+		return api.ErrStreamNotFound.With("stream %s was erased", stream)
 	case s.tombstoned:
 		return api.ErrStreamNotFound.With("stream %s was deleted for ever by a hard delete", stream)
 	case count == 0:
@@ -274,6 +297,9 @@ func (c *StreamChange) check() *api.Error {
 // apply implements Change. What is so already is answered as such, whatever version is expected: so
 // a retry is safe, as it is for appends.
 func (c *StreamChange) apply(a *applier) (any, *api.Error, error) {
+	if c.Op == StreamErase {
+		return c.erase(a)
+	}
 	if err := c.check(); err != nil {
 		return nil, err, nil
 	}
@@ -292,10 +318,7 @@ func (c *StreamChange) apply(a *applier) (any, *api.Error, error) {
 	changed := !s.equal(&old)
 	if changed {
 		if !old.meets(c.Expected, h.count) {
-			last := old.last(h.count)
-			e := api.ErrWrongVersion.With("stream %s %s; expected was %s; nothing was changed; look at the stream again and decide anew", c.Stream, describeVersion(last), wanted(c.Expected))
-			e.ActualVersion = &last
-			return nil, e, nil
+			return nil, c.unexpected(&old, h.count), nil
 		}
 		if s.deleted || s.tombstoned { // what they are made of is gone, and a stream that comes back begins anew
 			if _, err := a.dropKeys(snapshotPrefix(c.Stream), "", 0); err != nil {
@@ -307,6 +330,14 @@ func (c *StreamChange) apply(a *applier) (any, *api.Error, error) {
 		}
 	}
 	return StreamResult{State: s.api(c.Stream, h.count), Changed: changed}, nil, nil
+}
+
+// unexpected says that a stream of so many events is not at the expected version.
+func (c *StreamChange) unexpected(s *streamState, count uint64) *api.Error {
+	last := s.last(count)
+	e := api.ErrWrongVersion.With("stream %s %s; expected was %s; nothing was changed; look at the stream again and decide anew", c.Stream, describeVersion(last), wanted(c.Expected))
+	e.ActualVersion = &last
+	return e
 }
 
 func (s *streamState) equal(o *streamState) bool {

@@ -26,12 +26,23 @@ func (f *FSM) Hash() ([]byte, error) {
 			if gone && err == nil { // whether it is scavenged yet is each replica's affair
 				value, err = appendStub(nil, position, value)
 			}
+			if gone && err == nil {
+				if gone, err = v.erasedAt(position); gone {
+					value, err = erasedStub(position, value)
+				}
+			}
 			write(h, value)
 			return true, err
 		})
 		for number := uint64(1); number <= v.st.streams && err == nil; number++ {
 			var name string
-			name, err = v.name(number)
+			var erased bool
+			if name, err = v.name(number); err == nil {
+				erased, err = v.erased(name)
+			}
+			if erased {
+				name = aliasOf(name)
+			}
 			write(h, []byte(name))
 		}
 		if err == nil {
@@ -128,10 +139,14 @@ func (d *disk) verifyEvents() ([]head, error) {
 
 // verifyStreams checks that names lead to heads as the events make them, and that all are listed.
 func (d *disk) verifyStreams(heads []head) error {
+	listed := 0 // or erased
 	for _, want := range heads[1:] {
 		name, err := d.name(want.number)
 		if err != nil {
 			return err
+		}
+		if isAlias(name) {
+			listed++
 		}
 		got, err := d.head(name)
 		if err != nil {
@@ -144,7 +159,6 @@ func (d *disk) verifyStreams(heads []head) error {
 	if n := d.names.Stats().KeyN; n != len(heads)-1 {
 		return fmt.Errorf("%w: names: wanted %d, found %d", ErrDamaged, len(heads)-1, n)
 	}
-	listed := 0
 	l, err := d.list("")
 	if err != nil {
 		return err

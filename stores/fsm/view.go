@@ -105,7 +105,7 @@ func (f *FSM) viewStreams(prefix, after string, fn func(v *view, o overlaid) err
 				continue
 			}
 			for name := range l.heads {
-				if _, known := o[name]; !known && strings.HasPrefix(name, prefix) && (after == "" || name > after) {
+				if _, known := o[name]; !known && !isAlias(name) && strings.HasPrefix(name, prefix) && (after == "" || name > after) {
 					o.add(name, l)
 				}
 			}

@@ -1,0 +1,104 @@
+package api
+
+import (
+	"crypto/sha256"
+	"encoding/binary"
+	"time"
+)
+
+// Types of replies about erasures.
+const (
+	TypeErase  = "io.quorate.v1.erase_response"
+	TypeErased = "io.quorate.v1.erased_response"
+)
+
+// Erasure is the record that a stream was erased. The store has forgotten its name.
+type Erasure struct {
+	Number   uint64    `json:"number"` // from 1, in one incarnation of a store
+	Hash     Digest    `json:"hash"`   // see StreamHash
+	Time     time.Time `json:"time"`
+	Position uint64    `json:"position"` // of the store then: no event of the stream lies behind it
+}
+
+// StreamHash returns what stands for the name of an erased stream: its SHA-256.
+func StreamHash(stream string) Digest { return sha256.Sum256([]byte(stream)) }
+
+// EraseRequest deletes a stream for ever, and has every node take it out of its files.
+type EraseRequest struct {
+	ExpectedVersion *int64 `json:"expected_version,omitempty"` // the stream's last version, or ExpectExists
+}
+
+// Check reports the first thing that is wrong with the request.
+func (r *EraseRequest) Check() *Error { return checkWritten(r.ExpectedVersion) }
+
+// EraseResponse says that the stream is gone for readers. An ErasedResponse tells of the files.
+type EraseResponse struct {
+	Reply
+	Store   string  `json:"store,omitempty"`
+	Erasure Erasure `json:"erasure"`
+	Changed bool    `json:"changed"` // false: it was erased before
+}
+
+// ErasedRequest lists erasures in their order, and asks every node how far it is with them.
+type ErasedRequest struct {
+	ReadOptions
+	Stream   string `json:"stream,omitempty"`    // only the erasure of this stream
+	After    uint64 `json:"after,omitempty"`     // exclusive number to go on from
+	Limit    int    `json:"limit,omitempty"`     // 1 to 10,000; default 100; a page has MaxErasures at most
+	ListOnly bool   `json:"list_only,omitempty"` // the nodes are not asked
+	// Deleted names the incarnation of a deleted store of this name. Its erasures are listed, as far
+	// as the nodes find them in removed/.
+	Deleted uint64 `json:"deleted,omitempty"`
+}
+
+// MaxErasures is how many erasures a page or a step of a restore has at most.
+const MaxErasures = 1000
+
+// ErasedResponse is a page of erasures.
+type ErasedResponse struct {
+	Reply
+	Store       string        `json:"store,omitempty"`
+	Incarnation uint64        `json:"incarnation"`
+	Erasures    []Erasure     `json:"erasures"`
+	Last        uint64        `json:"last"`            // the number of the store's last erasure
+	Gone        bool          `json:"gone"`            // every node says ErasureGone
+	Nodes       []ErasureNode `json:"nodes,omitempty"` // about the page's erasures, and all before them
+}
+
+// States of an ErasureNode.
+const (
+	ErasureGone    = "gone"    // from every file of the node
+	ErasurePending = "pending" // the node is at it, or has not answered
+	ErasureKept    = "kept"    // a folder may have it that only an operator deletes
+	ErasureDown    = "down"    // the node erases when it is back
+)
+
+// ErasureNode is how far a node is with erasures.
+type ErasureNode struct {
+	Name   string    `json:"name"`
+	State  string    `json:"state"`
+	Since  time.Time `json:"since,omitzero"`   // gone: by then at the latest; down: when it was heard last
+	Reason string    `json:"reason,omitempty"` // of pending and kept
+}
+
+// In a backup an erasure is a key, and the stream's events are stubs whose stream and id are a zero
+// byte and a hash:
+//
+//	e number (8)  hash (32) · time (varint, Unix µs) · position (uvarint)
+const erasureKey = 'e'
+
+// Key returns the erasure as a store and a backup keep it.
+func (e *Erasure) Key() BackupKey {
+	value := binary.AppendVarint(append([]byte(nil), e.Hash[:]...), e.Time.UnixMicro())
+	return BackupKey{binary.BigEndian.AppendUint64([]byte{erasureKey}, e.Number), binary.AppendUvarint(value, e.Position)}
+}
+
+// Erasure returns the erasure that the key holds, if it is one.
+func (k BackupKey) Erasure() (e Erasure, ok bool) {
+	if len(k.Key) != 9 || k.Key[0] != erasureKey || len(k.Value) < len(e.Hash) {
+		return e, false
+	}
+	r := pageReader{rest: k.Value[len(e.Hash):]}
+	e = Erasure{Number: binary.BigEndian.Uint64(k.Key[1:]), Hash: Digest(k.Value), Time: time.UnixMicro(r.varint()).UTC(), Position: r.uvarint()}
+	return e, r.end() == nil && e.Time.Year() >= 0 && e.Time.Year() <= 9999
+}

@@ -1,0 +1,51 @@
+package client
+
+import (
+	"context"
+	"iter"
+
+	"github.com/quorate/quorate/api"
+)
+
+// EraseStream deletes the stream for ever, and has every node take its data, metadata, tags, ids and
+// name out of all files. It returns when the stream is gone for readers; Erased tells of the files.
+// It may be called again.
+func (s *Store) EraseStream(ctx context.Context, stream string, r api.EraseRequest) (*api.EraseResponse, error) {
+	return call[api.EraseResponse](ctx, s.client, request{subject: s.client.subjects.Write(s.name, "erase", stream), effect: safe, body: r})
+}
+
+// Erased returns a page of the store's erasures, and how far each node is with them.
+func (s *Store) Erased(ctx context.Context, r api.ErasedRequest) (*api.ErasedResponse, error) {
+	return call[api.ErasedResponse](ctx, s.client, request{subject: s.client.subjects.Read(s.name, "erased", ""), body: r})
+}
+
+// Erasures yields the store's erasures behind the one with the number, in their order.
+func (s *Store) Erasures(ctx context.Context, after uint64) iter.Seq2[api.Erasure, error] {
+	return s.erasures(ctx, api.ErasedRequest{After: after}, 0)
+}
+
+// erasures fails unless all pages are of the incarnation; 0: of that of the first.
+func (s *Store) erasures(ctx context.Context, from api.ErasedRequest, incarnation uint64) iter.Seq2[api.Erasure, error] {
+	return func(yield func(api.Erasure, error) bool) {
+		r, of := from, incarnation
+		r.ListOnly, r.Limit = true, api.MaxErasures
+		for {
+			page, err := s.Erased(ctx, r)
+			if err == nil && of != 0 && page.Incarnation != of {
+				err = recreated(page.Incarnation, of)
+			}
+			if err != nil {
+				yield(api.Erasure{}, err)
+				return
+			}
+			for _, e := range page.Erasures {
+				if r.After = e.Number; !yield(e, nil) {
+					return
+				}
+			}
+			if of = page.Incarnation; r.After >= page.Last {
+				return
+			}
+		}
+	}
+}

@@ -1,0 +1,100 @@
+// Package erasure waits for the nodes to scrub an erased stream, and says in words how far they are.
+package erasure
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/client"
+	"github.com/quorate/quorate/internal/watch"
+)
+
+const askAgain = 250 * time.Millisecond
+
+// Await asks until no node is at work any more, or wait has passed. Each request has timeout. Without
+// a stream it is about all erasures of the store.
+func Await(ctx context.Context, s *client.Store, stream string, wait, timeout time.Duration) (*api.ErasedResponse, error) {
+	ask := func(r api.ErasedRequest) (*api.ErasedResponse, error) {
+		ctx, cancel := context.WithTimeout(ctx, timeout)
+		defer cancel()
+		return s.Erased(ctx, r)
+	}
+	var before []api.Erasure
+	r := api.ErasedRequest{Stream: stream, Limit: api.MaxErasures}
+	for end := time.Now().Add(wait); ; {
+		res, err := ask(r)
+		if err != nil {
+			return nil, err
+		}
+		if n := uint64(len(res.Erasures)); stream == "" && r.After+n < res.Last {
+			before, r.After = append(before, res.Erasures...), r.After+n
+			continue
+		}
+		working := slices.ContainsFunc(res.Nodes, func(n api.ErasureNode) bool { return n.State == api.ErasurePending })
+		if !working || time.Now().After(end) || watch.Pause(ctx, askAgain) != nil {
+			res.Erasures = slices.Insert(res.Erasures, 0, before...)
+			return res, nil
+		}
+	}
+}
+
+// PrintNodes writes a line for each node, with a tab behind its name.
+func PrintNodes(w io.Writer, nodes []api.ErasureNode, now time.Time) {
+	for _, n := range nodes {
+		says := "not yet: " + n.Reason
+		switch n.State {
+		case api.ErasureGone:
+			says = "gone from every file"
+		case api.ErasureDown:
+			says = "down" + since(n.Since.In(now.Location()), now) + "; it erases when it is back"
+		}
+		fmt.Fprintf(w, "%s\t%s\n", n.Name, says)
+	}
+}
+
+const toMinute = "2006-01-02 15:04"
+
+func since(t, now time.Time) string {
+	switch {
+	case t.IsZero():
+		return ""
+	case t.Format(time.DateOnly) == now.Format(time.DateOnly):
+		return " since " + t.Format("15:04")
+	}
+	return " since " + t.Format(toMinute)
+}
+
+// PrintBackups says which backups have the stream. The time is rounded up.
+func PrintBackups(w io.Writer, e api.Erasure) {
+	fmt.Fprintf(w, "Backups that were made before %s still have it.\n", e.Time.Add(time.Minute).Local().Format(toMinute))
+}
+
+// Unfinished returns an error unless every node is done.
+func Unfinished(res *api.ErasedResponse, stream string) error {
+	var names []string
+	for _, n := range res.Nodes {
+		if n.State != api.ErasureGone {
+			names = append(names, n.Name)
+		}
+	}
+	if len(names) == 0 {
+		return nil
+	}
+	return fmt.Errorf("not gone yet from the files of %s; look again with: quorate stream erased %s", strings.Join(names, ", "), strings.TrimSpace(res.Store+" "+stream))
+}
+
+// Mentions reports whether a subscription's name or config has the stream's name in it.
+func Mentions(sub api.SubscriptionInfo, stream string) bool {
+	config, _ := json.Marshal(sub.Config)
+	name, _ := json.Marshal(stream)
+	text := regexp.QuoteMeta(string(name[1 : len(name)-1]))
+	// Neither a part of a longer word, nor the name of a field.
+	return regexp.MustCompile(`[^\pL\pN_]` + text + `([^\pL\pN_"]|"[^:])`).MatchString(" " + sub.Name + " " + string(config))
+}

@@ -1,0 +1,128 @@
+package wal
+
+import (
+	"errors"
+	"fmt"
+
+	"github.com/quorate/quorate/internal/boltfile"
+)
+
+// scrub is a call of Scrub that is under way. Meanwhile no file is used again. fullMu guards it.
+type scrub struct {
+	upTo uint64 // the segment that it has ended; 0: none yet
+	done bool
+	err  error
+}
+
+// Scrub implements [Log]. The current segment ends early. It and all before it are checkpointed and
+// removed, and so are the files that were to be used again. Then the bbolt file is wiped.
+//
+// A busy log does all but the last step all the time, so a crash leaves nothing new.
+func (l *SegmentLog) Scrub() error {
+	l.scrubbing.Lock()
+	defer l.scrubbing.Unlock()
+	s := &scrub{}
+	l.fullMu.Lock()
+	l.scrub = s
+	l.fullMu.Unlock()
+	r := &segmentRequest{ends: true}
+	err := l.do(r)
+	l.fullMu.Lock()
+	defer l.fullMu.Unlock()
+	defer func() { l.scrub = nil }()
+	if err != nil {
+		return err
+	}
+	s.upTo = r.ended
+	l.drained.Broadcast()
+	for !s.done {
+		if err := l.err(); err != nil {
+			return err
+		}
+		l.drained.Wait()
+	}
+	return s.err
+}
+
+// Traces implements [Log].
+func (l *SegmentLog) Traces(id GroupID) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.groups[id] != nil || !l.wiped
+}
+
+// endsEarly reports whether one of the requests ends the current segment. The next one must then be
+// in a file that has never been another's.
+func (l *SegmentLog) endsEarly(reqs []*segmentRequest) (ends bool, err error) {
+	for _, r := range reqs {
+		if r.ends {
+			r.ended, ends = l.current.number, true
+		}
+	}
+	p := l.prepared
+	if !ends || p == nil {
+		return ends, nil
+	}
+	if <-p.done; p.err != nil || !p.seg.reused {
+		return true, nil
+	}
+	l.prepared = nil
+	return true, errors.Join(p.seg.file.Close(), l.dir.Remove(p.seg.name))
+}
+
+// scrubsLocked reports whether a scrub waits for the checkpointer.
+func (l *SegmentLog) scrubsLocked() bool { return l.scrub != nil && l.scrub.upTo > 0 && !l.scrub.done }
+
+// finishScrub is the checkpointer's last step of a scrub, whose segments are gone.
+func (l *SegmentLog) finishScrub(s *scrub) {
+	err := l.dropSpare()
+	if err == nil {
+		err = l.file.wipe()
+	}
+	l.mu.Lock()
+	l.wiped = err == nil
+	l.mu.Unlock()
+	l.fullMu.Lock()
+	s.done, s.err = true, err
+	l.fullMu.Unlock()
+	l.drained.Broadcast()
+}
+
+// dropSpare removes the spare, if there is one. A failure ends the log.
+func (l *SegmentLog) dropSpare() error {
+	l.fullMu.Lock()
+	spare := l.spare
+	l.spare = nil
+	l.fullMu.Unlock()
+	if spare == nil {
+		return nil
+	}
+	err := errors.Join(spare.file.Close(), l.dir.Remove(spare.name))
+	if err != nil {
+		l.fail(fmt.Errorf("remove %s: %w", spare.name, err))
+	}
+	return err
+}
+
+// wipe makes zeroes of the file's free pages. Only the checkpointer calls it, so nothing is committed
+// meanwhile.
+func (l *checkpointFile) wipe() error {
+	l.viewing.Lock() // waits for those that read an earlier commit
+	err := l.err()
+	l.viewing.Unlock()
+	if err != nil {
+		return err
+	}
+	err = guard(func() error {
+		tx, err := l.db.Begin(true)
+		if err != nil {
+			return err
+		}
+		defer tx.Rollback()
+		return boltfile.Wipe(tx)
+	})
+	if isUnreadable(err) {
+		return l.fail(err)
+	}
+	return err
+}

@@ -1,0 +1,330 @@
+package fsm
+
+import (
+	"encoding/binary"
+	"fmt"
+	"slices"
+	"time"
+
+	bolt "go.etcd.io/bbolt"
+
+	"github.com/quorate/quorate/api"
+)
+
+// An erasure is a hard delete after which the state knows the stream by an alias only. Its tombstone
+// lies under the alias at once. Each replica replaces the name and the ids when it scrubs
+// (scrub.go), so whatever compares them takes both forms. See DESIGN.md, "Erasures".
+//
+// Erasures are numbered, and listed under keys that api.Erasure.Key draws.
+const keyErasure = 'e'
+
+// aliasOf returns what is left of a name or an id: a zero byte, which none has, and its SHA-256. The
+// hash that leads to it in the indexes is the beginning of that.
+func aliasOf(text string) string {
+	if isAlias(text) {
+		return text
+	}
+	return aliasFor(api.StreamHash(text))
+}
+
+func aliasFor(hash api.Digest) string { return "\x00" + string(hash[:]) }
+
+func aliasHash(alias string) api.Digest { return api.Digest([]byte(alias[1:])) }
+
+func isAlias(text string) bool { return len(text) == 1+len(api.Digest{}) && text[0] == 0 }
+
+// alias returns the identity as it is left of an erased event. It has the same hash.
+func (i identity) alias() identity {
+	if i.sourced {
+		return identity{id: aliasFor(api.StreamHash(string(i.source[:]) + i.id))}
+	}
+	return identity{id: aliasOf(i.id)}
+}
+
+// erasedStub returns the stub of an erased event, of its record or of any stub.
+func erasedStub(position uint64, value []byte) ([]byte, error) {
+	rec, f, err := decodeChecked(position, value, true)
+	if err != nil {
+		return nil, err
+	}
+	return rec.appendStub(nil, position, &f, rec.identity().alias()), nil
+}
+
+// Erase returns the command that erases the stream. That of a stream that is erased already has the
+// alias, so that a retry does not bring the name back into the log.
+func (f *FSM) Erase(stream string, expected int64) (*StreamChange, error) {
+	c := &StreamChange{Op: StreamErase, Stream: stream, Expected: expected}
+	refused, err := f.RefuseErased(c)
+	if refused != nil {
+		c.Stream = aliasOf(stream)
+	}
+	return c, err
+}
+
+// EraseResult is what a StreamErase answers.
+type EraseResult struct {
+	Erasure api.Erasure
+	Changed bool
+}
+
+func (c *StreamChange) extended() bool { return c.Op == StreamErase }
+
+func (c *StreamChange) erase(a *applier) (any, *api.Error, error) {
+	v, err := a.view(true)
+	if err != nil {
+		return nil, nil, err
+	}
+	old, err := v.streamState(c.Stream)
+	if err != nil {
+		return nil, nil, err
+	}
+	if old.erasure > 0 {
+		e, err := v.erasure(old.erasure)
+		return EraseResult{Erasure: e}, nil, err
+	}
+	if refused := c.check(); refused != nil {
+		return nil, refused, nil
+	}
+	h, err := a.head(c.Stream)
+	switch {
+	case err != nil:
+		return nil, nil, err
+	case h.count == 0 && old.zero():
+		return nil, api.ErrStreamNotFound.With("stream %s has neither events nor metadata; nothing was erased; check the name", c.Stream), nil
+	case !old.meets(c.Expected, h.count) && c.Expected != int64(h.count)-1: // the second: after a hard delete
+		return nil, c.unexpected(&old, h.count), nil
+	}
+	e := api.Erasure{Hash: api.StreamHash(c.Stream), Time: time.UnixMicro(c.Time).UTC(), Position: a.st.position}
+	if err := a.erase(c.Stream, h.count, &e); err != nil {
+		return nil, nil, err
+	}
+	return EraseResult{Erasure: e, Changed: true}, nil, a.dropReasons(map[uint64]bool{h.number: true})
+}
+
+// erase replaces the keys of a stream of so many events by a tombstone, and numbers the erasure.
+func (a *applier) erase(stream string, count uint64, e *api.Erasure) error {
+	if _, err := a.dropKeys(snapshotPrefix(stream), "", 0); err != nil {
+		return err
+	}
+	if _, err := a.dropKey(streamKey(stream)); err != nil {
+		return err
+	}
+	a.st.gone.Erasures++
+	a.st.gone.ErasedAt, e.Number = a.index, a.st.gone.Erasures
+	k := e.Key()
+	if err := a.putKey(string(k.Key), k.Value); err != nil {
+		return err
+	}
+	return a.putStream(aliasFor(e.Hash), &streamState{first: count, tombstoned: true, erasure: e.Number})
+}
+
+// dropReasons forgets why events of the streams with the numbers were parked: that is free text.
+func (a *applier) dropReasons(streams map[uint64]bool) error {
+	v, err := a.view(true)
+	if err != nil {
+		return err
+	}
+	var changed []api.BackupKey
+	err = v.scan(string(rune(keyParked)), "", func(key string, sealed []byte) (bool, error) {
+		value, err := unseal([]byte(key), sealed)
+		if err != nil {
+			return false, err
+		}
+		p, err := decodeParked(key, value)
+		if err != nil || p.Reason == "" {
+			return true, err
+		}
+		stream, err := v.streamAt(p.Position)
+		if stream > 0 && streams[stream] {
+			changed = append(changed, api.BackupKey{Key: []byte(key), Value: encodeParked(p.N, p.Time.UnixMicro(), "")})
+		}
+		return true, err
+	})
+	for i := 0; i < len(changed) && err == nil; i++ {
+		err = a.putKey(string(changed[i].Key), changed[i].Value)
+	}
+	return err
+}
+
+func encodeParked(attempts int, time int64, reason string) []byte {
+	return appendBytes(binary.AppendVarint(binary.AppendUvarint(nil, uint64(attempts)), time), reason)
+}
+
+// streamAt returns the number of the event's stream, or 0 if there is no such event.
+func (v *view) streamAt(position uint64) (uint64, error) {
+	if position == 0 || position > v.st.position {
+		return 0, nil
+	}
+	value, err := v.record(position)
+	if err != nil {
+		return 0, err
+	}
+	rec, err := peekRecord(position, value)
+	return rec.stream, err
+}
+
+// erasedAt reports whether the event is one of an erased stream.
+func (v *view) erasedAt(position uint64) (bool, error) {
+	if v.st.gone.Erasures == 0 {
+		return false, nil
+	}
+	number, err := v.streamAt(position)
+	if number == 0 || err != nil {
+		return false, err
+	}
+	name, err := v.name(number)
+	if err != nil {
+		return false, err
+	}
+	return v.erased(name)
+}
+
+func (v *view) erased(stream string) (bool, error) {
+	if v.st.gone.Erasures == 0 {
+		return false, nil
+	}
+	s, err := v.streamState(stream)
+	return s.erasure > 0, err
+}
+
+// streamsOf returns the streams that an append or a change names.
+func streamsOf(command any) (streams []string) {
+	switch c := command.(type) {
+	case *Append:
+		streams = append([]string{c.Stream}, c.Others...)
+		for i := range c.Conditions {
+			if c.Conditions[i].Query == nil {
+				streams = append(streams, c.Conditions[i].Stream)
+			}
+		}
+	case *StreamChange:
+		streams = []string{c.Stream}
+	case *SnapshotChange:
+		streams = []string{c.Stream}
+	}
+	return slices.DeleteFunc(streams, isAlias)
+}
+
+func (v *view) refuseErased(streams []string) (*api.Error, error) {
+	for _, stream := range streams {
+		if erased, err := v.erased(stream); err != nil {
+			return nil, err
+		} else if erased {
+			return api.ErrStreamDeleted.With("stream %s was erased, and no write may name it; nothing was written; use another name", stream), nil
+		}
+	}
+	return nil, nil
+}
+
+// RefuseErased refuses an *Append or a Change that names an erased stream. The leader asks before it
+// proposes: what is refused when it is applied is in every log, with all its data.
+func (f *FSM) RefuseErased(command any) (refused *api.Error, err error) {
+	if f.Gone().Erasures == 0 {
+		return nil, nil
+	}
+	if streams := streamsOf(command); len(streams) > 0 {
+		err = f.view(func(v *view) (err error) {
+			refused, err = v.refuseErased(streams)
+			return err
+		})
+	}
+	return refused, err
+}
+
+// refuseErased is RefuseErased for a command that was under way together with the erasure. It notes
+// what brings something of an erased stream back into the log, which must then be scrubbed again.
+func (a *applier) refuseErased(command any) (*api.Error, error) {
+	if a.st.gone.Erasures == 0 {
+		return nil, nil
+	}
+	v, err := a.view(true)
+	if err != nil {
+		return nil, err
+	}
+	refused, err := v.refuseErased(streamsOf(command))
+	named := refused != nil
+	switch c := command.(type) {
+	case *StreamChange:
+		if c.Op == StreamErase { // a retry
+			refused = nil
+		}
+	case *RestoreChange: // a page that was sent twice
+		named = len(c.Page) > 0
+	case *SubscriptionProgress:
+		for i := 0; i < len(c.Parked) && err == nil; i++ {
+			var erased bool
+			if erased, err = v.erasedAt(c.Parked[i].Position); erased && c.Parked[i].Reason != "" {
+				c.Parked[i].Reason, named = "", true
+			}
+		}
+	}
+	if named {
+		a.st.gone.NamedAt = a.index
+	}
+	return refused, err
+}
+
+func (v *view) erasure(number uint64) (api.Erasure, error) {
+	key := append([]byte{keyErasure}, u64(number)...)
+	value, err := v.key(string(key))
+	e, ok := api.BackupKey{Key: key, Value: value}.Erasure()
+	if err == nil && !ok {
+		err = fmt.Errorf("%w: erasure %d is missing", ErrDamaged, number)
+	}
+	return e, err
+}
+
+// ErasureQuery selects erasures: that of Stream if it is set, or else Limit of those behind After.
+type ErasureQuery struct {
+	Stream string
+	After  uint64
+	Limit  int
+}
+
+func (v *view) erasures(q ErasureQuery) (list []api.Erasure, err error) {
+	if q.Stream != "" {
+		s, err := v.streamState(q.Stream)
+		if s.erasure == 0 || err != nil {
+			return nil, err
+		}
+		q.After, q.Limit = s.erasure-1, 1
+	}
+	for n := q.After; n < v.st.gone.Erasures && len(list) < q.Limit; n++ {
+		e, err := v.erasure(n + 1)
+		if err != nil {
+			return nil, err
+		}
+		list = append(list, e)
+	}
+	return list, nil
+}
+
+// Erasures returns the erasures that q selects, and the number of the last one.
+func (f *FSM) Erasures(q ErasureQuery) (list []api.Erasure, last uint64, err error) {
+	err = f.view(func(v *view) (err error) {
+		if err = v.whole(); err == nil {
+			list, err = v.erasures(q)
+		}
+		last = v.st.gone.Erasures
+		return err
+	})
+	return list, last, err
+}
+
+// ErasuresOnDisk is Erasures of a state file that is not open. It changes nothing.
+func ErasuresOnDisk(path string, q ErasureQuery) (list []api.Erasure, last uint64, err error) {
+	db, err := openBolt(path, &bolt.Options{ReadOnly: true})
+	if err != nil {
+		return nil, 0, err
+	}
+	defer db.Close()
+	err = within(db, false, func(tx *bolt.Tx) error {
+		d, err := openDisk(tx)
+		if err == nil {
+			last = d.st.gone.Erasures
+			list, err = (&view{st: d.st, disk: d}).erasures(q)
+		}
+		return err
+	})
+	return list, last, err
+}

@@ -1,0 +1,246 @@
+package fsm
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/quorate/quorate/api"
+)
+
+// Where erasures and backups meet. A backup has the erasures, and the events of erased streams as a
+// scrubbed replica has them. If a stream was erased while the backup was made or continued, its
+// first events have the name and its later ones the alias.
+//
+// A restore notes what is to be erased, and carries that out in its last step, before anything can
+// be read. The notes are keys:
+//
+//	z e number  an erasure among the backup's keys
+//	z x hash    one that the step RestoreErased has brought
+//	z y hash    a stream of which an event had the alias
+//
+// Each has the value of an erasure's key.
+const (
+	noteKey   = string(rune(keyRestore)) + string(rune(keyErasure))
+	noteStep  = string(rune(keyRestore)) + "x"
+	noteEvent = string(rune(keyRestore)) + "y"
+)
+
+// hideErased makes an event of an erased stream what it is on a replica that has scrubbed.
+func (v *view) hideErased(e *api.BackupEvent, value []byte) error {
+	if v.st.kinds < KindExtended {
+		return nil
+	}
+	erased, err := v.erased(e.Stream)
+	if err != nil || !erased && !erasedBody(e.Body) { // the second: while it is restored
+		return err
+	}
+	if value, err = erasedStub(e.Position, value); err != nil {
+		return err
+	}
+	stub, _, err := backupEvent(e.Position, value)
+	e.Stream, e.Body = aliasOf(e.Stream), stub.Body
+	return err
+}
+
+// erasedBody reports whether a backup's event is the stub of an erased one.
+func erasedBody(body []byte) bool {
+	if len(body) == 0 || body[0] != flagStub {
+		return false
+	}
+	var rec record
+	rec.readStub(&reader{rest: body, share: true})
+	return isAlias(rec.event.ID) && !rec.event.Sourced
+}
+
+// restoredNames tells for the events of a page which stream each goes to.
+type restoredNames struct {
+	a       *applier
+	counts  map[string]uint64 // events of the streams, with those of the page so far
+	aliased map[string]int64  // the aliases on the page so far, and the time of an event of each
+}
+
+func (n *restoredNames) of(e *api.BackupEvent) (name string, refused *api.Error, err error) {
+	a := n.a
+	if a.st.kinds < KindExtended { // older members may have got the page too, and know no alias
+		return e.Stream, n.check(e.Stream), nil
+	}
+	alias := aliasOf(e.Stream)
+	if e.Stream == alias && erasedBody(e.Body) {
+		n.aliased[alias] = e.Time
+		if name := a.nameInMemory(alias); n.counts[name] > 0 {
+			return name, nil, nil
+		}
+		name, _, err = a.resolve(alias)
+		return name, nil, err
+	}
+	noted, err := a.key(noteEvent + alias[1:])
+	if _, here := n.aliased[alias]; here || noted != nil || erasedBody(e.Body) {
+		return "", api.ErrRestoreRefused.With("event %d is of an erased stream, and is not erased; this is no backup of one store", e.Position), err
+	}
+	return e.Stream, n.check(e.Stream), err
+}
+
+func (n *restoredNames) check(stream string) *api.Error {
+	if n.counts[stream] > 0 {
+		return nil
+	}
+	return api.CheckStreamName(stream)
+}
+
+// note is called when the page is accepted. Where no erasure comes for such a stream, the time of its
+// last event is the best that is known.
+func (n *restoredNames) note() error {
+	for _, alias := range slices.Sorted(maps.Keys(n.aliased)) {
+		e := api.Erasure{Hash: aliasHash(alias), Time: time.UnixMicro(n.aliased[alias])}
+		if err := n.a.putKey(noteEvent+alias[1:], e.Key().Value); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// nameInMemory returns the name with the alias among those that the batch and the memtables have
+// heads under; empty: there is none.
+func (a *applier) nameInMemory(alias string) string {
+	if a.aliases == nil {
+		a.aliases = make(map[string]string)
+		names := slices.AppendSeq(slices.Collect(maps.Keys(a.heads)), maps.Keys(a.o.heads))
+		if a.frozen != nil {
+			names = slices.AppendSeq(names, maps.Keys(a.frozen.heads))
+		}
+		for _, name := range names {
+			a.noteAlias(name)
+		}
+	}
+	return a.aliases[alias]
+}
+
+func (a *applier) noteAlias(name string) {
+	if a.aliases != nil && !isAlias(name) {
+		a.aliases[aliasOf(name)] = name
+	}
+}
+
+// resolve returns the name under which a store that is being restored has the stream with the alias,
+// and its head. It is the alias if no event has brought the name. Neither depends on what is flushed.
+func (a *applier) resolve(alias string) (name string, h *head, err error) {
+	if h, err = a.head(cmp.Or(a.nameInMemory(alias), alias)); err == nil && h.count == 0 {
+		h, err = a.head(alias)
+	}
+	if err != nil || h.count == 0 {
+		return alias, h, err
+	}
+	if name, err = a.name(h.number); err == nil {
+		h, err = a.head(name)
+	}
+	return name, h, err
+}
+
+// restoredHead returns the head of a stream that a backup's key names.
+func (a *applier) restoredHead(name string) (h *head, err error) {
+	if a.st.kinds < KindExtended {
+		return a.head(name)
+	}
+	_, h, err = a.resolve(aliasOf(name))
+	return h, err
+}
+
+// restoredKey returns the key under which a backup's key is put.
+func (a *applier) restoredKey(k api.BackupKey) string {
+	if _, ok := k.Erasure(); ok && a.st.kinds >= KindExtended {
+		return string(rune(keyRestore)) + string(k.Key)
+	}
+	return string(k.Key)
+}
+
+// erased notes erasures that are younger than the backup. Its page is one of keys.
+func (c *RestoreChange) erased(a *applier) (*api.Error, error) {
+	_, page, err := api.DecodeBackupKeys(c.Page)
+	if err != nil || slices.ContainsFunc(page, func(k api.BackupKey) bool { _, ok := k.Erasure(); return !ok }) {
+		return api.ErrBadRequest.With("the step needs erasures, as read.erased lists them"), nil
+	}
+	for _, k := range page {
+		e, _ := k.Erasure()
+		if err := a.putKey(noteStep+string(e.Hash[:]), k.Value); err != nil {
+			return nil, err
+		}
+	}
+	return nil, nil
+}
+
+// erasureNotes is what a restore has noted.
+type erasureNotes struct {
+	keys     []string
+	extra    uint64        // how many of them are none of the backup's
+	erasures []api.Erasure // one a stream: those of the backup in their order, and then the others
+}
+
+func (a *applier) erasureNotes() (n erasureNotes, err error) {
+	seen, own := make(map[api.Digest]bool), 0
+	err = a.scanKeys(string(rune(keyRestore)), noteKey, func(key string, sealed []byte) (bool, error) {
+		value, err := unseal([]byte(key), sealed)
+		e, _ := api.BackupKey{Key: append([]byte{keyErasure}, u64(0)...), Value: value}.Erasure()
+		if n.keys = append(n.keys, key); !seen[e.Hash] {
+			n.erasures, seen[e.Hash] = append(n.erasures, e), true
+		}
+		if strings.HasPrefix(key, noteKey) {
+			own = len(n.erasures)
+		} else {
+			n.extra++
+		}
+		return true, err
+	})
+	slices.SortStableFunc(n.erasures[own:], func(a, b api.Erasure) int { return a.Time.Compare(b.Time) })
+	return n, err
+}
+
+// carryOut erases what is noted. A stream that the backup does not have gets its tombstone too.
+func (n *erasureNotes) carryOut(a *applier) error {
+	if len(n.keys) == 0 {
+		return nil
+	}
+	for _, key := range n.keys {
+		if _, err := a.dropKey(key); err != nil {
+			return err
+		}
+	}
+	keyed, err := n.namesInKeys(a)
+	if err != nil {
+		return err
+	}
+	streams, reached := make(map[uint64]bool), uint64(0)
+	for _, e := range n.erasures {
+		name, h, err := a.resolve(aliasFor(e.Hash))
+		if err != nil {
+			return err
+		}
+		if reached = max(reached, min(e.Position, a.st.position)); h.count > 0 {
+			reached = max(reached, h.path[0])
+		}
+		streams[h.number], e.Position = true, reached
+		if err := a.erase(cmp.Or(keyed[e.Hash], name), h.count, &e); err != nil {
+			return err
+		}
+	}
+	return a.dropReasons(streams)
+}
+
+// namesInKeys finds the noted streams' names in their states and snapshots: no event may have them.
+func (n *erasureNotes) namesInKeys(a *applier) (map[api.Digest]string, error) {
+	names := make(map[api.Digest]string, len(n.erasures))
+	for _, e := range n.erasures {
+		names[e.Hash] = ""
+	}
+	look := func(key string, _ []byte) (bool, error) {
+		name, _, _ := strings.Cut(key[1:], "\x00")
+		hash := api.StreamHash(name)
+		if _, noted := names[hash]; noted {
+			names[hash] = name
+		}
+		return true, nil
+	}
+	return names, cmp.Or(a.scanKeys(streamKey(""), "", look), a.scanKeys(string(rune(keySnapshot)), "", look))
+}

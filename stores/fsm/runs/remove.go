@@ -1,0 +1,95 @@
+package runs
+
+import (
+	"bytes"
+	"fmt"
+	"math"
+	"slices"
+
+	bolt "go.etcd.io/bbolt"
+)
+
+// Unlist takes names out of the tree List, so that no block, fence or cursor has them. It is the one
+// change that a run ever sees, and writes only the blocks around them. names are sorted. tx is newer
+// than the transaction of s. Afterwards only the Manifest of s is valid.
+func (s *Set) Unlist(tx *bolt.Tx, names []string) error {
+	for _, r := range s.order[List] {
+		var from []byte // blocks before this key are done
+		for _, name := range names {
+			if name < string(from) {
+				continue
+			}
+			it, err := s.Iterate(r, []byte(name))
+			if err != nil {
+				return err
+			}
+			if !it.OK || string(it.Key) != name {
+				continue
+			}
+			s.abandonMerges(r, it.Key)
+			if from, err = s.rewrite(tx, it, names); err != nil {
+				return err
+			}
+			if from == nil {
+				break
+			}
+		}
+	}
+	return s.drop(tx, math.MaxInt) // runs that were merged have the names too
+}
+
+// abandonMerges gives up a merge that has come to the run's key. It is planned anew.
+func (s *Set) abandonMerges(r *Run, key []byte) {
+	s.Merges = slices.DeleteFunc(s.Merges, func(j Merge) bool {
+		has := slices.Contains(j.inputs, r.ID) && bytes.Compare(j.Cursor, key) >= 0
+		if has {
+			s.Drops = append(s.Drops, j.out.ID)
+		}
+		return has
+	})
+}
+
+// rewrite writes the iterator's block anew without the names, together with each neighbour from
+// which one of the names parts it. It returns the end of the last of these blocks.
+func (s *Set) rewrite(tx *bolt.Tx, it *Iterator, names []string) (end []byte, err error) {
+	goes := func(key []byte) bool {
+		_, found := slices.BinarySearch(names, string(key))
+		return found
+	}
+	r, fence, blocks := it.run, it.fence, tx.Bucket(BucketBlocks)
+	if goes(fence) { // the one before is none of the names, or it had been done together with this
+		if err := it.open(it.cursor.Prev()); err != nil {
+			return nil, err
+		}
+		if !it.OK || !bytes.Equal(it.block.end, fence) {
+			return nil, missingBlock(r)
+		}
+	}
+	w := newRunWriter(tx, r, it.fence)
+	for {
+		if err := blocks.Delete(append(u64(r.ID), it.fence...)); err != nil {
+			return nil, err
+		}
+		r.Blocks, r.Entries = r.Blocks-1, r.Entries-uint64(it.block.n)
+		for i := range it.block.n {
+			if key, value := it.block.entry(i); !goes(key) {
+				if err := w.add(key, value); err != nil {
+					return nil, err
+				}
+			}
+		}
+		if end = it.block.end; !goes(end) {
+			return end, w.put(end)
+		}
+		if err := it.open(it.cursor.Next()); err != nil {
+			return nil, err
+		}
+		if !it.OK || !bytes.Equal(it.fence, end) {
+			return nil, missingBlock(r)
+		}
+	}
+}
+
+func missingBlock(r *Run) error {
+	return fmt.Errorf("%w: run %d: a block is missing", ErrDamaged, r.ID)
+}

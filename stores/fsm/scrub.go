@@ -1,0 +1,314 @@
+package fsm
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	bolt "go.etcd.io/bbolt"
+
+	"github.com/quorate/quorate/internal/boltfile"
+)
+
+// Scrubbing takes every byte of what is gone out of the file. Two keys of the bucket meta say
+// whether that is due. They are no part of the logical state, and 0.2.0 passes over them:
+//
+//	gone      applied · erasures · cut at · erased at · named at (uvarint each) · CRC32C
+//	scrubbed  disk (text) · entry · erasures (uvarint each) · time (varint, Unix µs) · CRC32C
+var (
+	keyGone     = []byte("gone")
+	keyScrubbed = []byte("scrubbed")
+)
+
+// Gone says by which entries something last went; 0: never.
+type Gone struct {
+	Erasures uint64 // how many there are
+	CutAt    uint64 // events were deleted, truncated or expired
+	ErasedAt uint64 // a stream was erased
+	NamedAt  uint64 // the entry has something of a stream that was erased before
+}
+
+// Last returns the last of these entries.
+func (g Gone) Last() uint64 { return max(g.CutAt, g.Urgent()) }
+
+// Urgent returns the last one that is about an erasure.
+func (g Gone) Urgent() uint64 { return max(g.ErasedAt, g.NamedAt) }
+
+// Scrubbed says that neither the file nor the node's log has what went up to an entry.
+type Scrubbed struct {
+	Entry, Erasures uint64
+	Time            time.Time
+}
+
+// Gone returns what has gone so far. It does not need the file.
+func (f *FSM) Gone() Gone {
+	f.mu.RLock()
+	defer f.mu.RUnlock()
+	return f.state.gone
+}
+
+// Scrubbed returns what the last Scrub.Finish on this disk has said of the present file. It does not
+// need the file.
+func (f *FSM) Scrubbed() Scrubbed {
+	f.mu.RLock()
+	defer f.mu.RUnlock()
+	return f.scrubbed
+}
+
+func (s *state) writeGone(meta *bolt.Bucket) error {
+	if s.trimmed == 0 && s.gone == (Gone{}) {
+		return nil
+	}
+	var b []byte
+	for _, n := range []uint64{s.applied, s.gone.Erasures, s.gone.CutAt, s.gone.ErasedAt, s.gone.NamedAt} {
+		b = binary.AppendUvarint(b, n)
+	}
+	return meta.Put(keyGone, seal(keyGone, b))
+}
+
+func (s *state) readGone(meta *bolt.Bucket) error {
+	applied := uint64(0)
+	if sealed := meta.Get(keyGone); sealed != nil {
+		value, err := unseal(keyGone, sealed)
+		if err != nil {
+			return err
+		}
+		r := reader{rest: value}
+		applied, s.gone = r.uvarint(), Gone{r.uvarint(), r.uvarint(), r.uvarint(), r.uvarint()}
+	}
+	switch {
+	case s.trimmed == 0 || applied == s.applied:
+	case meta.Tx().Bucket(bucketKeys).Get(append([]byte{keyErasure}, u64(1)...)) != nil:
+		return fmt.Errorf("%w: meta: what is gone is noted for entry %d, wanted %d", ErrDamaged, applied, s.applied)
+	default: // Compat 0.2.0: it does not note its cuts. A log always keeps its last entry.
+		s.gone.CutAt = s.applied - 1
+	}
+	return nil
+}
+
+// readScrubbed returns nothing of a file that another disk has scrubbed: this node's log was not.
+func readScrubbed(meta *bolt.Bucket, disk string) Scrubbed {
+	value, err := unseal(keyScrubbed, meta.Get(keyScrubbed))
+	if r := (reader{rest: value}); err == nil && r.text() == disk {
+		return Scrubbed{r.uvarint(), r.uvarint(), time.UnixMicro(r.varint()).UTC()}
+	}
+	return Scrubbed{}
+}
+
+// Why a Scrub does not get on.
+var (
+	ErrBeingSent = errors.New("the state is being sent to another node") // it goes on afterwards
+	ErrReplaced  = errors.New("the state file was replaced")             // another Scrub is needed
+)
+
+// unnameStep is how many names go in one transaction.
+const unnameStep = 1000
+
+// Scrub takes out of the file what was gone when it began. It belongs to one goroutine. We may die
+// anywhere: each step is one transaction or touches only free pages, and the next Scrub repeats it.
+type Scrub struct {
+	Gone
+	f       *FSM
+	file    uint64 // FSM.files at the beginning
+	round   uint64 // a round of scavenging that began at this count of cuts or later finds all
+	unnamed uint64 // erasures whose names are gone
+	wiped   bool
+}
+
+// Scrub begins one.
+func (f *FSM) Scrub() *Scrub {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.sweep.thorough.Store(f.sweep.cuts.Load() + 1)
+	return &Scrub{Gone: f.state.gone, f: f, file: f.files, round: f.sweep.cuts.Add(1), unnamed: f.scrubbed.Erasures}
+}
+
+// Step does a bounded part of the work. While it says that there is more, the next should follow.
+func (s *Scrub) Step() (did Scavenged, err error) {
+	f := s.f
+	f.sweep.mu.Lock()
+	swept := f.sweep.done > s.round
+	f.sweep.mu.Unlock()
+	switch err = s.hindered(); {
+	case err != nil || s.wiped:
+	case f.streaming():
+		err = ErrBeingSent
+	case !swept && !f.nothingGone():
+		did, err = f.Scavenge()
+	case s.unnamed < s.Erasures:
+		err = s.unname()
+	default:
+		err = s.wipe()
+	}
+	did.More = !s.wiped
+	return did, err
+}
+
+func (s *Scrub) hindered() error {
+	s.f.mu.RLock()
+	defer s.f.mu.RUnlock()
+	switch {
+	case s.f.closed:
+		return ErrClosed
+	case s.f.files != s.file:
+		return ErrReplaced
+	}
+	return s.f.failed
+}
+
+// Finish notes, durably, that the file is scrubbed. The caller has scrubbed the log up to s.Last().
+func (s *Scrub) Finish(now time.Time) error {
+	if !s.wiped {
+		return errors.New("the state file is not scrubbed yet")
+	}
+	f, done := s.f, Scrubbed{s.Last(), s.Erasures, now.UTC().Truncate(time.Microsecond)}
+	b := binary.AppendUvarint(appendBytes(nil, f.cfg.Disk), done.Entry)
+	b = binary.AppendVarint(binary.AppendUvarint(b, done.Erasures), now.UnixMicro())
+	err := s.update("scrubbed", func(_ *disk, tx *bolt.Tx) error {
+		return tx.Bucket(bucketMeta).Put(keyScrubbed, seal(keyScrubbed, b))
+	})
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if err == nil && f.files == s.file {
+		f.scrubbed = done
+	}
+	return err
+}
+
+// update commits what fn writes. fn reads in d, which is what was flushed. A failure ends the replica.
+func (s *Scrub) update(step string, fn func(d *disk, tx *bolt.Tx) error) error {
+	f := s.f
+	f.sweep.mu.Lock()
+	defer f.sweep.mu.Unlock()
+	release, err := f.acquireRoomy()
+	if err != nil {
+		return err
+	}
+	defer release()
+	f.flushing.Lock()
+	defer f.flushing.Unlock()
+	if err := s.hindered(); err != nil {
+		return err
+	}
+	err = within(f.db, false, func(old *bolt.Tx) error {
+		d, err := openDisk(old)
+		if err = errors.Join(err, checkLength(f.cfg.Path, old)); err != nil {
+			return err
+		}
+		return within(f.db, true, func(tx *bolt.Tx) error { return errors.Join(fn(d, tx), f.hook(step)) })
+	})
+	if err != nil {
+		f.fail(err)
+	}
+	return err
+}
+
+// unname replaces the names of the next erased streams by their aliases.
+func (s *Scrub) unname() error {
+	q := ErasureQuery{After: s.unnamed, Limit: int(min(unnameStep, s.Erasures-s.unnamed))}
+	err := s.update("unnamed", func(d *disk, tx *bolt.Tx) error {
+		erasures, err := (&view{st: d.st, disk: d}).erasures(q)
+		if err != nil {
+			return err
+		}
+		var names []string
+		for _, e := range erasures {
+			name, err := d.unname(tx, aliasFor(e.Hash))
+			if err != nil {
+				return err
+			}
+			if !isAlias(name) {
+				names = append(names, name)
+			}
+		}
+		slices.Sort(names)
+		if err := d.runs.Unlist(tx, names); err != nil {
+			return err
+		}
+		return writeManifest(tx, &d.runs.Manifest)
+	})
+	if err == nil {
+		s.unnamed += uint64(q.Limit)
+	}
+	return err
+}
+
+// unname returns the name that the stream had, or the alias if it had none.
+func (d *disk) unname(tx *bolt.Tx, alias string) (string, error) {
+	h, err := d.head(alias)
+	if h.count == 0 || err != nil {
+		return alias, err
+	}
+	name, err := d.name(h.number)
+	if name == alias || err != nil {
+		return alias, err
+	}
+	key := u64(h.number)
+	return name, errors.Join(tx.Bucket(bucketNames).Put(key, seal(key, []byte(alias))), tx.Bucket(bucketSwept).Delete([]byte(name)))
+}
+
+// wipe makes zeroes of all free pages. Flushes wait for it.
+func (s *Scrub) wipe() error {
+	f := s.f
+	f.sweep.mu.Lock()
+	defer f.sweep.mu.Unlock()
+	if err := f.wake(); err != nil {
+		return err
+	}
+	f.turn.Lock()
+	defer f.turn.Unlock()
+	if err := s.wipeUnread(); s.wiped || err != nil {
+		return err
+	}
+	// In a busy store one read overlaps the next, and bbolt never sees that no old page is in use.
+	unlock := f.lockFile()
+	var err error
+	if f.db != nil {
+		_, err = f.pagesPending()
+	}
+	if unlock(); err != nil {
+		return err
+	}
+	return s.wipeUnread()
+}
+
+// wipeUnread wipes unless a reader may see a page that is free by now.
+func (s *Scrub) wipeUnread() error {
+	f := s.f
+	release := f.acquireOpen()
+	if release == nil { // it rests again
+		return nil
+	}
+	defer release()
+	f.flushing.Lock()
+	defer f.flushing.Unlock()
+	if err := s.hindered(); err != nil {
+		return err
+	}
+	if pending, err := f.pagesPending(); pending || err != nil {
+		return err
+	}
+	tx, err := begin(f.db, true)
+	if err != nil {
+		return err
+	}
+	defer tx.Rollback()
+	err = guard(func() error { return errors.Join(boltfile.Wipe(tx), f.hook("wiped")) })
+	s.wiped = err == nil
+	return err
+}
+
+// pagesPending has bbolt let go of the pages that no reader needs, and reports whether others are
+// left. The caller keeps commits away.
+func (f *FSM) pagesPending() (bool, error) {
+	f.applying.Lock()
+	f.dropReader()
+	f.applying.Unlock()
+	tx, err := begin(f.db, true)
+	if err == nil {
+		err = tx.Rollback()
+	}
+	return f.db.Stats().PendingPageN > 0, err
+}

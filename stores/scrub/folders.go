@@ -1,0 +1,183 @@
+package scrub
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/quorate/quorate/internal/disk"
+	"github.com/quorate/quorate/raftnode/wal"
+)
+
+// Names in the data directory; see ARCHITECTURE.md, "Files on disk".
+const (
+	storesDir   = "stores"
+	copiesDir   = "copies"
+	removedDir  = "removed"
+	stateFile   = "store.db"
+	damagedFile = "damaged.txt"
+)
+
+// list returns what a folder of the data directory has; nothing if there is no such folder.
+func (s *Scrubber) list(path ...string) ([]fs.DirEntry, error) {
+	entries, err := os.ReadDir(filepath.Join(s.Dir, filepath.Join(path...)))
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	}
+	return entries, err
+}
+
+// aside returns the folders in removed/ that have a byte of the groups that wanted accepts, as paths
+// within the data directory.
+func (s *Scrubber) aside(wanted func(wal.GroupID) bool) (map[wal.GroupID][]string, error) {
+	all, err := s.list(removedDir)
+	folders := make(map[wal.GroupID][]string)
+	for _, e := range all {
+		var id wal.GroupID
+		name := e.Name() // group, "-", time
+		if id.UnmarshalText([]byte(name[:max(0, strings.LastIndexByte(name, '-'))])) != nil || !e.IsDir() || !wanted(id) {
+			continue
+		}
+		files, err := s.list(removedDir, name)
+		if err != nil {
+			return nil, err
+		}
+		if slices.ContainsFunc(files, hasBytes) {
+			folders[id] = append(folders[id], filepath.Join(removedDir, name))
+		}
+	}
+	return folders, err
+}
+
+func hasBytes(e fs.DirEntry) bool {
+	info, err := e.Info()
+	return err != nil || info.IsDir() || info.Size() > 0
+}
+
+// asideOf returns the group's folders in removed/: those that may be emptied, and those that may have
+// events that no replica has.
+func (s *Scrubber) asideOf(group wal.GroupID) (spare, differed []string, err error) {
+	folders, err := s.aside(func(id wal.GroupID) bool { return id == group })
+	for _, folder := range folders[group] {
+		if s.Host.Differed(filepath.Join(s.Dir, folder)) {
+			differed = append(differed, folder)
+		} else {
+			spare = append(spare, folder)
+		}
+	}
+	return spare, differed, err
+}
+
+// LookAside has the replicas in removed/ scrubbed whose stores live, and have lost something.
+func (s *Scrubber) LookAside() {
+	folders, err := s.aside(func(wal.GroupID) bool { return true })
+	if err != nil {
+		s.Logger.Error("replicas that were set aside are not scrubbed", "error", err)
+	}
+	if len(folders) == 0 {
+		return
+	}
+	for _, store := range s.Host.Stores() {
+		if slices.ContainsFunc(folders[store.Group], func(f string) bool { return !s.Host.Differed(filepath.Join(s.Dir, f)) }) {
+			s.look(store, routine)
+		}
+	}
+}
+
+// emptyAside deletes the store's replicas in removed/. Durable on return.
+func (s *Scrubber) emptyAside(store Store) error {
+	folders, _, err := s.asideOf(store.Group)
+	for _, folder := range folders {
+		s.Logger.Info("a replica that was set aside is deleted: it may have what is gone from its store", "store", store.Name, "folder", folder)
+		err = errors.Join(err, empty(filepath.Join(s.Dir, folder)))
+	}
+	// A recovery keeps why a replica was damaged, and that may name a stream.
+	own := filepath.Join(s.Dir, storesDir, store.Group.String())
+	if rerr := os.Remove(filepath.Join(own, "was-"+damagedFile)); !errors.Is(rerr, fs.ErrNotExist) {
+		err = errors.Join(err, rerr, disk.SyncDir(own))
+	}
+	return err
+}
+
+// empty removes a folder. A damaged replica leaves an empty damagedFile, by which repairs are counted.
+func empty(dir string) error {
+	mark := filepath.Join(dir, damagedFile)
+	_, sound := os.Stat(mark)
+	err := os.RemoveAll(dir)
+	if sound == nil && err == nil {
+		err = errors.Join(os.Mkdir(dir, 0o750), os.WriteFile(mark, nil, 0o640))
+	}
+	return errors.Join(err, disk.SyncDir(filepath.Dir(dir)))
+}
+
+// arriving returns an error while another node's state lies beside the replica, or is on its way.
+func (s *Scrubber) arriving(store Store) error {
+	copied, err := s.list(copiesDir, store.Group.String())
+	own, oerr := s.list(storesDir, store.Group.String())
+	if len(copied) > 0 || slices.ContainsFunc(own, func(e fs.DirEntry) bool {
+		return strings.HasSuffix(e.Name(), ".snap") || strings.HasSuffix(e.Name(), ".restore")
+	}) {
+		return errors.New("it is being sent a copy of the store")
+	}
+	return errors.Join(err, oerr)
+}
+
+var errAtWork = errors.New("it is scrubbing its files")
+
+// leftOfReplica returns nil if nothing is left to scrub of what went up to the entry.
+func (s *Scrubber) leftOfReplica(store Store, r *Replica, entry uint64) error {
+	if err := s.arriving(store); err != nil { // first: what has arrived becomes the state
+		return err
+	}
+	if r.Machine.Scrubbed().Entry < entry || r.Group.Logs(entry) {
+		return errAtWork
+	}
+	return s.leftAside(store)
+}
+
+// leftOfFormer returns nil if nothing is left to scrub of a store that is not open here.
+func (s *Scrubber) leftOfFormer(store Store) error {
+	switch {
+	case !s.Host.Elsewhere(store):
+		return errors.New("its replica is not open: it is being opened or copied, or is damaged")
+	case s.Node.LogTraces(store.Group):
+		return errAtWork
+	}
+	return errors.Join(s.arriving(store), s.leftAside(store))
+}
+
+func (s *Scrubber) leftAside(store Store) error {
+	folders, _, err := s.asideOf(store.Group)
+	if len(folders) > 0 {
+		return fmt.Errorf("it has yet to delete %s", folders[0])
+	}
+	return err
+}
+
+// kept returns the folders that only an operator deletes: replicas that differed, and the deleted
+// stores of the same name.
+func (s *Scrubber) kept(q Question) ([]string, error) {
+	for _, id := range q.Earlier {
+		own, err := s.list(storesDir, id.String())
+		copied, cerr := s.list(copiesDir, id.String())
+		if len(own)+len(copied) > 0 || err != nil || cerr != nil {
+			return nil, errors.New("it has yet to set aside a deleted store of this name")
+		}
+		if s.Node.LogTraces(id) {
+			s.mu.Lock()
+			s.logDue = true
+			s.mu.Unlock()
+			return nil, errAtWork
+		}
+	}
+	_, kept, err := s.asideOf(q.Group)
+	earlier, eerr := s.aside(func(id wal.GroupID) bool { return slices.Contains(q.Earlier, id) })
+	for _, id := range q.Earlier {
+		kept = append(kept, earlier[id]...)
+	}
+	return kept, errors.Join(err, eerr)
+}

@@ -1,0 +1,142 @@
+package scrub
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/quorate/quorate/raftnode"
+	"github.com/quorate/quorate/stores/fsm"
+)
+
+// present is the work for a store of which this node has a replica.
+type present struct {
+	*Scrubber
+	*Replica
+	store Store
+	tells bool // nodes without a replica, which may have had one
+	scrub *fsm.Scrub
+}
+
+func (p *present) closed() bool {
+	r := p.Host.Replica(p.store)
+	return r == nil || r.Machine != p.Machine
+}
+
+func (p *present) prepare(ctx context.Context, impatient bool) error {
+	if p.closed() {
+		return errOver
+	}
+	if err := p.arriving(p.store); err != nil {
+		return err
+	}
+	if p.scrub == nil {
+		if err := p.begin(ctx); err != nil {
+			return err
+		}
+	}
+	if err := errors.Join(p.addEntry(), p.scrubState(ctx)); errors.Is(err, errMore) {
+		return errMore
+	} else if err != nil {
+		return err
+	}
+	if !p.EndBackups(p.scrub.Last(), impatient) {
+		return errors.New("it waits a moment for a backup that is being made")
+	}
+	if applied, _ := p.Machine.Applied(); applied <= p.scrub.Last() {
+		return errors.New("it waits for the store's leader")
+	}
+	if !impatient && p.Group.Logs(p.scrub.Last()) {
+		if behind := p.Group.Behind(ctx, p.scrub.Last()+1); len(behind) > 0 {
+			return fmt.Errorf("it waits a moment for %s to catch up", strings.Join(behind, " and "))
+		}
+	}
+	return p.Group.CutLog(p.scrub.Last())
+}
+
+// begin makes sure that a majority has the store, and this replica all of it. Then the replicas that
+// were set aside are not needed.
+func (p *present) begin(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, askWithin)
+	defer cancel()
+	if p.Group.Seen().Leader == "" || p.Group.LinearizableRead(ctx) != nil {
+		return errors.New("it waits for a majority of the store's replicas")
+	}
+	if p.scrub = p.Machine.Scrub(); p.tells {
+		others := slices.DeleteFunc(slices.Clone(p.Host.Peers()), func(id string) bool { return slices.Contains(p.Group.Replicas(), id) })
+		p.askAll(ctx, others, Question{Store: p.store, Erasures: p.scrub.Erasures})
+	}
+	return nil
+}
+
+// addEntry has the leader append an entry without commands if need be: a log keeps its last one.
+func (p *present) addEntry() error {
+	if applied, _ := p.Machine.Applied(); applied > p.scrub.Last() || p.Group.Seen().Role != raftnode.Serving {
+		return nil
+	}
+	proposal, err := p.Group.Propose(fsm.EncodeBodies(nil))
+	if err == nil {
+		_, err = proposal.Wait()
+	}
+	return err
+}
+
+func (p *present) scrubState(ctx context.Context) error {
+	for began := time.Now(); time.Since(began) < roundTime && ctx.Err() == nil; {
+		did, err := p.scrub.Step()
+		if p.Scavenged.Add(uint64(did.Events)); err != nil || !did.More {
+			return err
+		}
+	}
+	return errMore
+}
+
+func (p *present) finish() error {
+	if p.closed() {
+		return errOver
+	}
+	if err := p.emptyAside(p.store); err != nil {
+		return err
+	}
+	err := p.scrub.Finish(p.Now())
+	if err == nil && p.tells {
+		p.Logger.Info("erased streams are scrubbed from the replica and the log", "store", p.store.Name, "erasures", p.scrub.Erasures)
+	}
+	return err
+}
+
+// former is the work for a store of which this node may have had a replica.
+type former struct {
+	*Scrubber
+	store Store
+	sure  bool // that something has gone from the store
+}
+
+func (f *former) prepare(ctx context.Context, _ bool) error {
+	if !f.Host.Elsewhere(f.store) {
+		return errOver
+	}
+	ctx, cancel := context.WithTimeout(ctx, 2*askWithin)
+	defer cancel()
+	if !f.sure {
+		answers := f.askAll(ctx, f.Host.Peers(), Question{Store: f.store})
+		if !slices.ContainsFunc(answers, func(a answer) bool { return a.Open }) {
+			return errors.New("no node with a replica of the store answers")
+		}
+		if f.sure = slices.ContainsFunc(answers, func(a answer) bool { return a.Cut }); !f.sure {
+			return errOver
+		}
+	}
+	return f.Host.Leave(ctx, f.store)
+}
+
+// finish comes last, since after a crash only the folder tells that something is to be done.
+func (f *former) finish() error {
+	if !f.Host.Elsewhere(f.store) {
+		return errOver
+	}
+	return f.emptyAside(f.store)
+}
