@@ -48,7 +48,7 @@ var arrows = map[string]struct {
 	"dashboard":            {[]string{"cluster", "overview", "stores", "api", "raftnode", "internal/timing"}, "reads; raftnode for the type of a leadership only"},
 	"internal/node":        {[]string{"api", "cluster", "configsvc", "dashboard", "internal/nodetls", "natsbus", "natsbus/server", "overview", "raftnode", "stores"}, "the start order: it alone knows all parts"},
 	"recovery":             {[]string{"api", "cluster", "configsvc", "raftnode", "raftnode/wal", "stores"}, "reads and writes a stopped node's disk; nothing that runs knows it"},
-	"cmd/quorate":          {[]string{"cmd/quorate/internal/shell", "cmd/quorate/internal/sqlview", "cmd/quorate/internal/worker", "api", "client", "internal/node", "internal/nodetls", "recovery"}, "a node, or a client of one; and the disk of a stopped one"},
+	"cmd/quorate":          {[]string{"cmd/quorate/internal/shell", "cmd/quorate/internal/eventline", "cmd/quorate/internal/sqlview", "cmd/quorate/internal/worker", "api", "client", "internal/node", "internal/nodetls", "recovery"}, "a node, or a client of one; and the disk of a stopped one"},
 	"internal/testcluster": {[]string{"api", "client", "internal/testports"}, "tests clusters from outside"},
 	"internal/testports":   {nil, "users' tests get it with quoratetest, so it pulls in nothing"},
 	"quoratetest":          {[]string{"api", "client", "internal/node", "internal/testports"}, "nodes in a user's test; it shows no type of the server"},
@@ -57,6 +57,8 @@ var arrows = map[string]struct {
 	"cmd/quorate/internal/sqlview": {[]string{"api", "client", "cmd/quorate/internal/shell", "cmd/quorate/internal/worker"}, "a client; no node knows a database"},
 
 	"cmd/quorate/internal/shell": {[]string{"api"}, "knows no command and no cluster"},
+
+	"cmd/quorate/internal/eventline": {[]string{"api", "natsbus/form"}, "reads a CloudEvent as a node does"},
 }
 
 // outside says where a library may be imported.

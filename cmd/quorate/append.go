@@ -176,7 +176,7 @@ const (
 func (l *expecting) events() int { return l.Events + l.appended }
 
 func (l *expecting) line(ctx context.Context, line int, raw []byte) error {
-	event, err := readEvent(line, raw, l.cmd.NoTimes)
+	event, err := l.flags.readEvent(line, raw, l.cmd.Stream)
 	if err != nil {
 		return remarkf(err, "line %d", line)
 	}

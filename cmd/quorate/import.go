@@ -1,19 +1,17 @@
 package main
 
 import (
-	"bytes"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"os"
 	"strings"
 	"text/tabwriter"
-	"unicode/utf8"
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/client"
+	"github.com/quorate/quorate/cmd/quorate/internal/eventline"
 	"github.com/quorate/quorate/cmd/quorate/internal/shell"
 )
 
@@ -21,13 +19,24 @@ import (
 type importFlags struct {
 	Undelete bool `help:"Write events again whose stream was deleted since they were written, under new ids. Without it they stay away: a store remembers the ids of deleted events, so that no retry brings them back."`
 	NoTimes  bool `help:"Do not keep when events happened: they get the time at which the store takes them."`
+
+	StreamAttribute string `help:"The attribute of a CloudEvent that names its stream. Default: subject." placeholder:"NAME"`
+}
+
+// readEvent decodes the object that begins in the line. stream is the command's, or - for none.
+func (f *importFlags) readEvent(line int, raw []byte, stream string) (api.NewEvent, error) {
+	o := eventline.Options{NoTimes: f.NoTimes, StreamAttribute: f.StreamAttribute}
+	if stream != "-" {
+		o.Stream = stream
+	}
+	return eventline.Read(line, raw, o)
 }
 
 type importCmd struct {
 	clientFlags
 	importFlags
 	Store string `arg:"" help:"The store."`
-	File  string `arg:"" optional:"" default:"-" help:"What quorate export writes, or JSON objects like {\"stream\":…,\"type\":…,\"data\":…,\"id\":…,\"time\":…,\"tags\":…,\"metadata\":…}, a line each or in an array; also packed with gzip or zstd. Left out or - for standard input."`
+	File  string `arg:"" optional:"" default:"-" help:"What quorate export writes, CloudEvents, or JSON objects like {\"stream\":…,\"type\":…,\"data\":…,\"id\":…,\"time\":…,\"tags\":…,\"metadata\":…}, a line each or in an array; also packed with gzip or zstd. Left out or - for standard input."`
 	Quiet bool   `help:"Do not say how far it is." short:"q"`
 }
 
@@ -120,7 +129,7 @@ func newIngest(store *client.Store, flags importFlags) *ingest {
 
 // add takes the event that stands in the line.
 func (im *ingest) add(ctx context.Context, line int, raw []byte) error {
-	event, err := readEvent(line, raw, im.flags.NoTimes)
+	event, err := im.flags.readEvent(line, raw, "-")
 	if err != nil {
 		return remarkf(err, "line %d", line)
 	}
@@ -200,49 +209,6 @@ func (im *ingest) explainDeleted(w io.Writer) {
 		return
 	}
 	fmt.Fprintln(w, "their streams are deleted for ever, or still there without their beginning; another store takes them")
-}
-
-// eventLine is an event as quorate export writes it, or somebody else. What stands first is not
-// kept.
-type eventLine struct {
-	Position json.RawMessage `json:"position,omitempty"`
-	Version  json.RawMessage `json:"version,omitempty"`
-	Taken    json.RawMessage `json:"taken,omitempty"`
-	api.NewEvent
-}
-
-// untimedLine takes anything for a time, and does not keep it.
-type untimedLine struct {
-	Time json.RawMessage `json:"time,omitempty"`
-	*eventLine
-}
-
-// readEvent decodes the object that begins in the line.
-func readEvent(line int, raw []byte, noTimes bool) (api.NewEvent, error) {
-	if !api.ValidJSON(raw) || !utf8.Valid(raw) {
-		_, flaw := api.ReadJSON(append(bytes.Repeat([]byte("\n"), line-1), raw...)) // so that it counts lines as the file has them
-		return api.NewEvent{}, api.ErrBadRequest.With("this is not valid JSON: %s", flaw)
-	}
-	var l eventLine
-	into := any(&l)
-	if noTimes {
-		into = &untimedLine{eventLine: &l}
-	}
-	if err := api.Unmarshal(raw, into); err != nil {
-		if field, unknown := strings.CutPrefix(err.Description, "unknown field "); unknown {
-			var page struct{ Events []json.RawMessage }
-			if json.Unmarshal(raw, &page); len(page.Events) > 0 {
-				return api.NewEvent{}, err.With("this is an answer or a request with events inside, not an event; take them out first: jq -c '.events[]'")
-			}
-			field, _, _ = strings.Cut(field, ";")
-			err = err.With("unknown field %s; an event has stream, type, data or data_base64, id, time, tags and metadata: give what is called otherwise these names, with jq for instance, and put the rest into data or metadata", field)
-		}
-		return api.NewEvent{}, err
-	}
-	if string(l.Metadata) == "null" { // as if it were not there, as in an append's request
-		l.Metadata = nil
-	}
-	return l.NewEvent, nil
 }
 
 // checkEvent refuses what no store takes. The sentences of package api are about an append of

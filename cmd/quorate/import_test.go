@@ -14,6 +14,7 @@ import (
 
 	"github.com/klauspost/compress/zstd"
 
+	"github.com/quorate/quorate/cmd/quorate/internal/eventline"
 	"github.com/quorate/quorate/cmd/quorate/internal/shell"
 )
 
@@ -108,7 +109,7 @@ func TestFilesOfPeople(t *testing.T) {
 			for _, in := range []io.Reader{strings.NewReader(row.in), iotest.OneByteReader(strings.NewReader(row.in))} {
 				var got []string
 				err := eachObject(in, func(line int, raw []byte) error {
-					e, err := readEvent(line, raw, false)
+					e, err := eventline.Read(line, raw, eventline.Options{})
 					if err == nil {
 						err = checkEvent(&e)
 					}
@@ -173,10 +174,10 @@ func TestCounts(t *testing.T) {
 // TestImportWithoutTimes: --no-times is for files whose times nobody understands, too.
 func TestImportWithoutTimes(t *testing.T) {
 	const line = `{"position":1,"stream":"s","type":"T","time":"yesterday","data":1}`
-	if _, err := readEvent(1, []byte(line), false); err == nil {
+	if _, err := eventline.Read(1, []byte(line), eventline.Options{}); err == nil {
 		t.Error("yesterday is a time")
 	}
-	if e, err := readEvent(1, []byte(line), true); err != nil || e.Time != nil || e.Stream != "s" || string(e.Data) != "1" {
+	if e, err := eventline.Read(1, []byte(line), eventline.Options{NoTimes: true}); err != nil || e.Time != nil || e.Stream != "s" || string(e.Data) != "1" {
 		t.Errorf("%+v, %v", e, err)
 	}
 }

@@ -96,7 +96,7 @@ func (r *Request) readAppend() (a *stores.Append, added int, _ *api.Error) {
 	case isCloudEvent && stream == "":
 		return nil, 0, api.ErrBadName.With("the stream name is missing; a CloudEvent goes to the one stream that the subject names: append to %s.<stream>", r.Asked)
 	case structured:
-		e, err := structuredEvent(m.Data)
+		e, err := StructuredEvent(m.Data)
 		if err != nil {
 			return nil, 0, err
 		}

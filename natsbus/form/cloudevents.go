@@ -152,8 +152,8 @@ func setMetadata(e *api.NewEvent, metadata map[string]string) *api.Error {
 	return nil
 }
 
-// structuredEvent reads a CloudEvent that is JSON itself.
-func structuredEvent(payload []byte) (*api.NewEvent, *api.Error) {
+// StructuredEvent reads a CloudEvent that is JSON itself.
+func StructuredEvent(payload []byte) (*api.NewEvent, *api.Error) {
 	payload, flaw := api.ReadJSON(payload)
 	if flaw != "" {
 		return nil, api.ErrBadRequest.With("the payload is not a CloudEvent as JSON: %s", flaw)
@@ -243,7 +243,7 @@ func batchedEvents(payload []byte) ([]api.NewEvent, *api.Error) {
 	}
 	events := make([]api.NewEvent, 0, len(batch))
 	for i, raw := range batch {
-		e, err := structuredEvent(raw)
+		e, err := StructuredEvent(raw)
 		if err != nil {
 			return nil, err.With("[%d]: %s", i, err.Description)
 		}
