@@ -19,7 +19,8 @@ IN_MEMORY = $(shell awk '/^MemAvailable:/ && $$2 > 6e6' /proc/meminfo 2>/dev/nul
 # Property tests draw the same cases each time; RAPID_SEED=0 draws others.
 SEEDED = RAPID_SEED=$${RAPID_SEED:-1}
 
-UNIT = $(filter-out %/internal/e2e,$(shell $(GO) list ./...))
+# The tutorial's tests are run by the end-to-end test that follows it.
+UNIT = $(filter-out %/internal/e2e %/examples/tutorial,$(shell $(GO) list ./...))
 # These start no goroutine, and neither do their tests.
 NO_RACE := github.com/quorate/quorate %/api %/internal/boltfile
 
@@ -35,6 +36,8 @@ ETCD        := $(TOOLS)/etcd-$(shell awk '/etcd\/server\/v3/{print $$NF}' bench/
 
 # End-to-end tests make networks and disks of their own with these, look at the page, and check alert rules. A client in C is tested too.
 E2E_PROGRAMS := ip:iproute2 iptables:iptables nsenter:util-linux mkfs.ext4:e2fsprogs promtool:prometheus chromium:chromium
+# The manual's tutorial, recipes and examples use these.
+E2E_PROGRAMS += jq:jq curl:curl openssl:openssl node:nodejs
 # Views are kept in PostgreSQL, whose server Debian keeps off the PATH.
 E2E_PROGRAMS += /usr/lib/postgresql/*/bin/initdb:postgresql
 

@@ -54,7 +54,7 @@ func readRepository(root string) (*repository, error) {
 			return err
 		}
 		rel = filepath.ToSlash(rel)
-		if d.IsDir() && (rel == "dist" || rel != "." && strings.HasPrefix(d.Name(), ".")) {
+		if d.IsDir() && (rel == "dist" || d.Name() == "node_modules" || rel != "." && strings.HasPrefix(d.Name(), ".")) {
 			return fs.SkipDir
 		}
 		r.files[rel] = true

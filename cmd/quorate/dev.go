@@ -124,14 +124,16 @@ In another terminal, have the nats CLI and quorate ask these nodes:
 
 and try:
 
-  nats req es.config.write.put.orders ''
-  nats req es.orders.write.append.order-42 '{"events":[{"type":"OrderPlaced","data":{"total":12}}],"expected_version":-1}'
-  nats req es.orders.read.stream.order-42 ''
-  nats sub 'es.cluster.event.leader.>'
-  nats sub 'es.orders.event.>'
-  nats req es.cluster.read.leaders ''
+  quorate store create orders
+  quorate append orders order-42 OrderPlaced '{"total":12}'
+  quorate read orders
 
-or with this program: quorate store list · quorate append · quorate read · quorate cluster leaders
+or any NATS client:
+
+  nats req es.orders.write.append.order-42 '{"events":[{"type":"OrderPaid"}]}'
+  nats req es.orders.read.stream.order-42 ''
+  nats sub 'es.orders.event.>'
+
 Ctrl-C stops all nodes.
 `, shell.Are(len(nodes), "node"), c.Data, strings.Join(pages, "  "), strings.Join(urls, ","), file)
 }

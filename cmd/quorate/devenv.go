@@ -79,11 +79,22 @@ func writeDevEnv(dir, urls string) (string, error) {
 		"QUORATE_SERVER", "QUORATE_CONTEXT", "QUORATE_CREDS", "QUORATE_USER", "QUORATE_PASSWORD", "QUORATE_TLSCA", "QUORATE_TLSCERT", "QUORATE_TLSKEY", "QUORATE_PREFIX", "QUORATE_SUBJECT_PREFIX",
 		"NATS_CREDS", "NATS_NKEY", "NATS_JWT", "NATS_SEED", "NATS_USER", "NATS_PASSWORD", "NATS_TOKEN", "NATS_CA", "NATS_CERT", "NATS_KEY", "NATS_SOCKS_PROXY",
 	}, " "))
+	text += pathToProgram()
 	file := filepath.Join(dir, devEnv)
 	if !strings.ContainsRune(file, filepath.Separator) { // else a shell looks for it elsewhere
 		file = "." + string(filepath.Separator) + file
 	}
 	return file, errors.Join(os.WriteFile(context, raw, 0o644), os.WriteFile(file, []byte(text), 0o644))
+}
+
+// pathToProgram returns a line that lets a shell find this program unless it has a quorate, as
+// after make run. The folder comes last, so that it hides no other command.
+func pathToProgram() string {
+	program, err := os.Executable()
+	if err != nil {
+		return ""
+	}
+	return fmt.Sprintf("command -v quorate >/dev/null || export PATH=\"$PATH\":%s\n", quoted(filepath.Dir(program)))
 }
 
 func removeDevEnv(dir string) {

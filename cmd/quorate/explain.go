@@ -160,7 +160,7 @@ var advice = []struct {
 }
 
 var (
-	documents = regexp.MustCompile(`\b(?:subjects|README|ARCHITECTURE|CHANGELOG|docs/[a-z]+)\.md\b`)
+	documents = regexp.MustCompile(`\b(?:subjects|README|ARCHITECTURE|CHANGELOG|docs/[a-z-]+)\.md\b`)
 	numbers   = regexp.MustCompile(`\b\d+\b`)
 	// fieldNames are ack_wait_ms at the beginning of a text, and options.limits.max_bytes anywhere.
 	fieldNames = regexp.MustCompile(`^[a-z]+(?:_[a-z]+)+\b|\b(?:options\.limits|options|config)\.[a-z_]+`)

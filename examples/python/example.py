@@ -1,11 +1,13 @@
 """Quorate from Python, with the stock NATS library and nothing else: pip install nats-py
 
-    make run                             # in another terminal
+Quorate's tests run this file only where that library is installed. Elsewhere they check its syntax.
+
+    quorate dev                          # in another terminal
     python3 examples/python/example.py   # or with NATS_URL=nats://host:4222
 
-It creates a store, appends with an expected version, meets a conflict, reads the stream, follows the store with no gap between what there was and what comes, and consumes a
-durable subscription, for which the cluster remembers what was acknowledged. Live events come on es.<store>.event.<stream>, at most once.
-Every request and reply is JSON; subjects.md has them all.
+It creates a store, appends with an expected version, meets a conflict, reads the stream, hears a
+live event, follows the store, and consumes a durable subscription. Every request and reply is JSON;
+subjects.md has them all.
 """
 
 import asyncio
@@ -58,7 +60,7 @@ async def follow(nc, store, after=0):
 
 
 async def main():
-    nc = await nats.connect(os.environ.get("NATS_URL", "nats://127.0.0.1:4222"), max_reconnect_attempts=-1)
+    nc = await nats.connect(os.environ.get("NATS_URL", "nats://127.0.0.1:4222").split(","), max_reconnect_attempts=-1)
     try:
         await ask(nc, "es.config.write.put.pyshop", timeout=12)
         order = f"order-{uuid.uuid4().hex[:8]}"

@@ -67,6 +67,25 @@ func TestExamples(t *testing.T) {
 			t.Errorf("got %v, want 1 to 20", numbers)
 		}
 	})
+	t.Run("javascript", func(t *testing.T) {
+		needs(t, "node")
+		const script = "../../examples/javascript/example.mjs"
+		run(t, nil, "node", "--check", script)
+		probe := exec.Command("node", "-e", `require.resolve("@nats-io/transport-node")`)
+		if probe.Dir = filepath.Dir(script); probe.Run() != nil {
+			t.Skip("NOT RUN, only parsed: node has no NATS library; npm install --prefix examples/javascript")
+		}
+		const want = `version 0
+duplicate true
+refused wrong_expected_version actual version 0
+followed 0 OrderPlaced { total: 12 }
+followed 1 OrderPaid { method: 'card' }
+acknowledged 1
+`
+		if got := run(t, nil, "node", script); got != want {
+			t.Errorf("got\n%s", got)
+		}
+	})
 	t.Run("python", func(t *testing.T) {
 		python, err := exec.LookPath("python3")
 		if err != nil {

@@ -34,8 +34,9 @@ func TestFirstMinute(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	put("bin/.keep", "")
-	for name, target := range map[string]string{"bin/nats": natsCLI(t), "bin/quorate": testcluster.Binary(t), "examples": filepath.Join(root, "examples")} {
+	put("bin/.keep", "") // not on the PATH, as after make run
+	put("tools/.keep", "")
+	for name, target := range map[string]string{"tools/nats": natsCLI(t), "bin/quorate": testcluster.Binary(t)} {
 		if err := os.Symlink(target, filepath.Join(dir, name)); err != nil {
 			t.Fatal(err)
 		}
@@ -62,9 +63,9 @@ func TestFirstMinute(t *testing.T) {
 	url := "nats://" + company.Addr().String()
 	put("config/nats/context.txt", "company")
 	put("config/nats/context/company.json", `{"url":"`+url+`","user":"me","password":"secret"}`)
-	env := append(os.Environ(), "HOME="+dir, "XDG_CONFIG_HOME="+dir+"/config", "XDG_CACHE_HOME="+dir+"/cache", "NATS_URL="+url, "NATS_USER=me", "NATS_PASSWORD=secret")
+	env := append(os.Environ(), "PATH="+dir+"/tools:"+os.Getenv("PATH"), "HOME="+dir, "XDG_CONFIG_HOME="+dir+"/config", "XDG_CACHE_HOME="+dir+"/cache", "NATS_URL="+url, "NATS_USER=me", "NATS_PASSWORD=secret")
 
-	nodes := exec.Command(filepath.Join(dir, "bin/quorate"), "dev", "--log-level", "warn") // as make run
+	nodes := exec.Command(filepath.Join(dir, "bin/quorate"), "dev")
 	var said strings.Builder
 	nodes.Dir, nodes.Env, nodes.Stderr = dir, env, &said
 	if err := nodes.Start(); err != nil {
@@ -93,7 +94,7 @@ func TestFirstMinute(t *testing.T) {
 	paste := exec.CommandContext(ctx, "bash", "-e", "-c", script)
 	paste.Dir, paste.Env = dir, env
 	out, err := paste.CombinedOutput()
-	if err != nil || strings.Contains(string(out), `"error":`) || !strings.Contains(string(out), `"duplicate":true`) || !strings.Contains(string(out), "RefundIssued") {
+	if err != nil || strings.Contains(string(out), `"error":`) || !strings.Contains(string(out), `"duplicate":true`) || !strings.Contains(string(out), "order-42@0") {
 		t.Errorf("%s\n%v\n%s", script, err, out)
 	}
 	if n := asked.Load(); n > 0 {

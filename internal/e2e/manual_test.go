@@ -31,7 +31,7 @@ func TestManual(t *testing.T) {
 	}
 	c := testcluster.Start(t, 3)
 	pages := []string{"README.md"}
-	for _, row := range regexp.MustCompile(`(?m)^\| \[[^]]+\]\(((?:docs/)?\w+\.md)\)`).FindAllStringSubmatch(string(readme), -1) {
+	for _, row := range regexp.MustCompile(`(?m)^\| \[[^]]+\]\(((?:docs/)?[\w-]+\.md)\)`).FindAllStringSubmatch(string(readme), -1) {
 		pages = append(pages, row[1])
 	}
 	if len(pages) < 20 {

@@ -18,24 +18,44 @@ var (
 	portsTried atomic.Int64
 )
 
-// Free returns TCP ports of loopback that belong to the test until it ends. The UDP port of
-// the same number is the lock: it excludes tests of other processes too.
+// Free returns TCP ports of loopback that belong to the test until it ends.
 func Free(t testing.TB, n int) (ports []int) {
 	t.Helper()
-	for tries := 0; len(ports) < n; tries++ {
-		port := firstPort + (portOffset+int(portsTried.Add(1)))%portCount
-		lock, err := net.ListenUDP("udp4", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1), Port: port})
-		if err == nil {
-			t.Cleanup(func() { lock.Close() })
-			err = tryBind(port)
+	for range n {
+		ports = append(ports, FreeOffset(t, 0))
+	}
+	return ports
+}
+
+// FreeOffset returns what to add to each of the ports, which are in ascending order, so that all
+// belong to the test until it ends.
+func FreeOffset(t testing.TB, ports ...int) int {
+	t.Helper()
+	room := portCount - (ports[len(ports)-1] - ports[0])
+	for tries := 0; ; tries++ {
+		offset := firstPort + (portOffset+int(portsTried.Add(1)))%room - ports[0]
+		var err error
+		for i := 0; err == nil && i < len(ports); i++ {
+			err = acquire(t, ports[i]+offset)
 		}
 		if err == nil {
-			ports = append(ports, port)
-		} else if tries > portCount {
+			return offset
+		}
+		if tries > portCount {
 			t.Fatalf("no port is free: %v", err)
 		}
 	}
-	return ports
+}
+
+// acquire takes a TCP port for the test. The UDP port of the same number is the lock: it excludes
+// tests of other processes too.
+func acquire(t testing.TB, port int) error {
+	lock, err := net.ListenUDP("udp4", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1), Port: port})
+	if err != nil {
+		return err
+	}
+	t.Cleanup(func() { lock.Close() })
+	return tryBind(port)
 }
 
 // tryBind fails if a program listens at the TCP port. It does not listen itself: a process that
