@@ -25,6 +25,7 @@ func TestViews(t *testing.T) {
 		test func(*viewShop)
 	}{
 		{"manual", viewOfTheManual}, {"forms", viewForms}, {"refused", viewRefusedEvents}, {"rebuild", viewRebuild},
+		{"busy", viewRebuildUnderBusyReaders},
 		{"resume", viewRebuildGoesOn}, {"guards", viewGuards}, {"restored", viewOfAnotherStore}, {"away", viewDatabaseAway},
 	} {
 		t.Run(row.name, func(t *testing.T) { row.test(newViewShop(t, c, pg, row.name)) })
@@ -153,7 +154,7 @@ func viewRebuild(s *viewShop) {
 	s.view("run", file).Ends(1, "counts.sql has changed", "quorate view rebuild")
 
 	long := s.connect("begin; table counts")
-	rebuild := s.view("rebuild", file).Says("a long transaction uses the old tables")
+	rebuild := s.view("rebuild", file).Says("readers hold the old tables")
 	s.await("counts") // the old view goes on meanwhile
 	s.view("status").Ends(0, "counts (rebuild)  running")
 	long.Close(s.Context())
@@ -164,6 +165,21 @@ func viewRebuild(s *viewShop) {
 	s.await("counts")
 	stopReads()
 	s.has("select n - (select count(*) from streams) from counts where type = 'OrderPlaced'", "0")
+}
+
+// viewRebuildUnderBusyReaders: at any time a reader holds one table and is about to need the other.
+func viewRebuildUnderBusyReaders(s *viewShop) {
+	file := s.file("counts", "create table later ();\n"+countsSQL)
+	s.view("rebuild", file).Ends(0)
+	s.url = s.pg.URLOf("postgres", s.name)
+	for range 3 {
+		reader := s.connect("set deadlock_timeout = '1min'") // the machine may be slow
+		s.repeat(time.Millisecond, func(int) error {
+			_, err := reader.Exec(s.Context(), "table later; select pg_sleep(0.03); table counts")
+			return err
+		})
+	}
+	s.view("rebuild", file, "--database", s.pg.URLOf(s.name, s.name)).Ends(0)
 }
 
 func viewRebuildGoesOn(s *viewShop) {
@@ -195,6 +211,7 @@ func viewGuards(s *viewShop) {
 		s.view("rebuild", s.file("counts", sql)).Ends(1, words)
 	}
 	file := s.file("counts", countsSQL)
+	s.view("rebuild", file, "--database", s.pg.URLOf("postgres", s.name)).Ends(1, "belong to user guards")
 	s.sql("create view report as table counts; create user guest")
 	s.view("rebuild", file).Ends(1, "not in its file: view report")
 	s.has("select n, (select count(n) from audit) from report", "1|0")

@@ -28,6 +28,7 @@ type Job struct {
 	Monitor  *worker.Monitor
 
 	rebuilds bool
+	order    lockOrder
 	known    int64 // the id of the record that it has worked on; 0: none yet
 }
 

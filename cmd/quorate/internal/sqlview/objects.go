@@ -93,17 +93,19 @@ func (r *record) checkDependents(ctx context.Context, db *pgx.Conn) error {
 	return fmt.Errorf("the tables of view %s stay as they are, since this depends on them and is not in its file: %s; drop that, and create it in the file if you need it", r.Name, strings.Join(others, ", "))
 }
 
-// lockTables gets the view's tables for this transaction alone, or fails soon. Readers queue behind
-// a request for a lock, so it must not wait for a long query. It also gives up before PostgreSQL
-// looks for deadlocks, so that no reader is ended for one.
-func (r *record) lockTables(ctx context.Context, db *pgx.Conn) error {
-	return execAll(ctx, db, `select format('set local lock_timeout = 300; set local statement_timeout = 300; lock table %s; set local statement_timeout = 0',
-		string_agg(identity, ', ')) from (`+owned+`) o where type = 'table' having count(*) > 0`, r.ID)
+// checkOwner fails if the view's tables are another user's, who would have no right to new ones.
+func (r *record) checkOwner(ctx context.Context, db *pgx.Conn) error {
+	owners, err := texts(ctx, db, `select pg_get_userbyid(c.relowner) from (`+owned+`) o join pg_class c on c.oid = o.objid
+		where type = 'table' and pg_get_userbyid(c.relowner) <> current_user`, r.ID)
+	if err != nil || len(owners) == 0 {
+		return err
+	}
+	return fmt.Errorf("the tables of view %s belong to user %s; rebuild it as that user", r.Name, owners[0])
 }
 
 // drop removes the record and its objects, within a transaction.
-func (r *record) drop(ctx context.Context, db *pgx.Conn) error {
-	if err := r.lockTables(ctx, db); err != nil {
+func (r *record) drop(ctx context.Context, db *pgx.Conn, order *lockOrder) error {
+	if err := order.lock(ctx, db, r); err != nil {
 		return err
 	}
 	if err := r.checkDependents(ctx, db); err != nil {
@@ -120,9 +122,6 @@ func (r *record) drop(ctx context.Context, db *pgx.Conn) error {
 	}
 	return exec(ctx, db, `delete from quorate.views where id = $1`, r.ID)
 }
-
-// inUse reports whether drop has failed because of a reader.
-func inUse(err error) bool { return hasCode(err, "55P03", "57014", "40P01") }
 
 // checkContained fails if this transaction has created or written a table outside the workshop.
 func (r *record) checkContained(ctx context.Context, db *pgx.Conn) error {

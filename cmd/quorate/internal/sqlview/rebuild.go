@@ -64,7 +64,7 @@ func (s *session) resume(ctx context.Context, used *record) (err error) {
 	schema := cmp.Or(s.Schema, s.defaultSchema)
 	if used != nil {
 		schema = cmp.Or(s.Schema, used.Schema)
-		if err := used.checkDependents(ctx, s.db); err != nil { // before the work, and again after it
+		if err := cmp.Or(used.checkOwner(ctx, s.db), used.checkDependents(ctx, s.db)); err != nil {
 			return err
 		}
 	}
@@ -87,7 +87,7 @@ func (s *session) resume(ctx context.Context, used *record) (err error) {
 }
 
 func (s *session) discard(ctx context.Context) error {
-	return transact(ctx, s.db, func() error { return s.record.drop(ctx, s.db) })
+	return transact(ctx, s.db, func() error { return s.record.drop(ctx, s.db, &s.order) })
 }
 
 func (s *session) fillAndReplace(ctx context.Context, v *client.View) error {
@@ -104,7 +104,7 @@ func (s *session) fillAndReplace(ctx context.Context, v *client.View) error {
 			return err
 		}
 		if tries%60 == 0 {
-			s.Monitor.Log.Warn("a long transaction uses the old tables; waiting for its end")
+			s.Monitor.Log.Warn("readers hold the old tables; trying again until their transactions end")
 		}
 		err = sleep(ctx, readersTurn)
 	}
@@ -134,7 +134,7 @@ func (s *session) replace(ctx context.Context, v *client.View) error {
 			if used == nil {
 				return err
 			}
-			return used.drop(ctx, s.db)
+			return used.drop(ctx, s.db, &s.order)
 		},
 		func() error { return s.record.moveIn(ctx, s.db) },
 	)

@@ -53,7 +53,7 @@ func (s *session) newView(ctx context.Context) (*client.View, error) {
 		return nil, err
 	}
 	if err := s.prepare(ctx); err != nil {
-		return nil, err
+		return nil, s.stopped(ctx, err)
 	}
 	s.parked.Store(s.record.Parked)
 	v := &client.View{Store: s.Store, Query: s.File.query(), Load: s.load}

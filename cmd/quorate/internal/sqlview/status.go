@@ -70,10 +70,10 @@ func (d *Database) Delete(ctx context.Context, store, name string) (deleted bool
 		}
 		records, err := recordsOf(ctx, db, store, name)
 		for i := 0; err == nil && i < len(records); i++ {
-			deleted, err = true, transact(ctx, db, func() error { return records[i].drop(ctx, db) })
+			deleted, err = true, transact(ctx, db, func() error { return records[i].drop(ctx, db, new(lockOrder)) })
 		}
 		if inUse(err) {
-			return fmt.Errorf("a long transaction uses the tables of view %s; try again after its end", name)
+			return fmt.Errorf("readers hold the tables of view %s; try again when their transactions have ended", name)
 		}
 		return err
 	})
