@@ -31,6 +31,8 @@ type SubscriptionConfig struct {
 	// one, up to MaxBackoffMS, or an hour. Default: no pause.
 	BackoffMS    int `json:"backoff_ms,omitempty"`
 	MaxBackoffMS int `json:"max_backoff_ms,omitempty"`
+	// View is set by the store, of an entry that delivers nothing; see ViewRequest.
+	View bool `json:"view,omitempty"`
 }
 
 // Ways to acknowledge.
@@ -221,6 +223,9 @@ const (
 // begins the cluster's own subjects.
 func (c *SubscriptionConfig) Complete(prefix string) *Error {
 	c.fillDefaults()
+	if c.View {
+		return ErrBadRequest.With("view is set by the store; leave it out, or tell how far a view is with write.view")
+	}
 	if c.FromTime != nil && (c.FromEnd || c.After != 0) { // not in Check: what is kept has both
 		return ErrBadRequest.With("from_time is given with after or from_end; a subscription begins at one place")
 	}

@@ -48,6 +48,7 @@ var Verbs = []Verb{
 	{ScopeStore, ClassWrite, "subscription.nack", "<name>", TypeSubscriptionAck, "WCA"},
 	{ScopeStore, ClassWrite, "subscription.replay", "<name>", TypeSubscriptionAck, "WA"},
 	{ScopeStore, ClassWrite, "subscription.delete", "<name>", TypeSubscriptionDelete, "A"},
+	{ScopeStore, ClassWrite, "view", "<name>", TypeView, "WCA"},
 	{ScopeStore, ClassRead, "subscriptions", "", TypeSubscriptions, "RWA"},
 	{ScopeStore, ClassRead, "subscription", "<name>", TypeSubscription, "RWCA"},
 	{ScopeStore, ClassRead, "parked", "<name>", TypeParked, "RWCA"},

@@ -33,6 +33,12 @@ type View struct {
 	// anew, or restored from a backup that is older than the checkpoint. The model is then rebuilt
 	// from the first event. Nil: Run ends with ErrStoreRecreated instead.
 	Reset func(ctx context.Context) error
+	// Name has the view tell the store how far it is, so that its lag stands beside that of
+	// subscriptions: in their list, in metrics and in alerts. Empty: the store knows nothing of it.
+	Name string
+	// Parked returns how many events the model has given up, which the store is told too. Another
+	// goroutine calls it. Nil: none.
+	Parked func() uint64
 
 	state viewState
 }
@@ -80,6 +86,9 @@ func (v *View) run(ctx context.Context, follow bool) (err error) {
 			return fmt.Errorf("load the checkpoint: %w", err)
 		}
 		v.state.moveTo(at)
+	}
+	if v.Name != "" {
+		defer v.report(ctx)()
 	}
 	for {
 		unread, err := v.applyPages(ctx, follow)

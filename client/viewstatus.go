@@ -15,6 +15,7 @@ type ViewStatus struct {
 	Events       uint64    // that this View has applied
 	CaughtUp     bool      // it has all that the store had when Run began, or when the store came back
 	Err          error     // why Run waits for the store, or has ended
+	ReportErr    error     // why the store was not told how far the view is; Run goes on all the same
 }
 
 // Lag counts the positions between the checkpoint and the store's last.
@@ -48,6 +49,12 @@ type viewState struct {
 	confirmed bool          // the store has taken the checkpoint for one of its own
 	target    uint64        // the store's last position at that time
 	changed   chan struct{} // closed at the next change; nil: no goroutine waits
+}
+
+func (s *viewState) checkpoint() (at Checkpoint, confirmed bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.Checkpoint, s.confirmed
 }
 
 func (s *viewState) change(do func()) {

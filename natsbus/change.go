@@ -46,6 +46,10 @@ func newChange(r *request) (*write, *api.Error) {
 		}
 		err := api.Unmarshal(r.msg.Data, &q)
 		return change(r.msg.Data).begins(func(s *stores.Store, done stores.Done) *api.Error { return s.Restore(q, done) }), err
+	case "view":
+		var q api.ViewRequest
+		err := api.Unmarshal(r.msg.Data, &q)
+		return change(r.msg.Data).begins(func(s *stores.Store, done stores.Done) *api.Error { return s.ReportView(name, q, done) }), err
 	case "delete":
 		var q api.DeleteStreamRequest
 		w, err := streamChange(r, &q, func(s *stores.Store, done stores.Done) *api.Error { return s.DeleteStream(name, q, done) })

@@ -310,6 +310,9 @@ func (w *subscriptionWorker) awaitChange() bool {
 // look returns the subscription, or nil when there is none.
 func (w *subscriptionWorker) look() (*fsm.Subscription, error) {
 	sub, _, err := w.in.store.machine.Subscription(w.name)
+	if refused := sub.RefuseView(); refused != nil {
+		return nil, refused
+	}
 	return sub, err
 }
 

@@ -118,6 +118,9 @@ func (s *Store) ReplaySubscription(name string, r api.SubscriptionReplayRequest,
 	if err := r.Check(); err != nil {
 		return err
 	}
+	if sub, _, _ := s.machine.Subscription(name); sub.RefuseView() != nil {
+		return sub.RefuseView()
+	}
 	slices.Sort(r.Positions)
 	c := &fsm.SubscriptionReplay{Name: name, Positions: slices.Compact(r.Positions)}
 	if len(c.Positions) > 0 && c.Positions[0] == 0 {

@@ -215,6 +215,10 @@ func (c *subscriptionInfoCmd) Run(e *env) error {
 }
 
 func showSubscription(w *tabwriter.Writer, res *api.SubscriptionResponse) {
+	if res.Config.View {
+		fmt.Fprintf(w, "view\t%s of %s\ncursor\t%d\nlag\t%d\nparked\t%d\n", res.Name, res.Store, res.Cursor, res.Lag, res.Parked)
+		return
+	}
 	fmt.Fprintf(w, "subscription\t%s of %s\n", res.Name, res.Store)
 	fmt.Fprintf(w, "created\t%s\n", res.Created.Format(time.DateTime))
 	fmt.Fprintf(w, "cursor\t%d\n", res.Cursor)

@@ -3,6 +3,7 @@ package main
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"path/filepath"
 	"strings"
@@ -20,7 +21,7 @@ type viewCmd struct {
 	Run     viewRunCmd     `cmd:"" help:"Create the tables of a file of SQL, and keep them in step with a store. A second process stands by."`
 	Rebuild viewRebuildCmd `cmd:"" help:"Build the tables anew beside those in use, and replace these in one transaction."`
 	Status  viewStatusCmd  `cmd:"" help:"List the views of a store: position, lag, parked events, why one has stopped."`
-	Delete  viewDeleteCmd  `cmd:"" help:"Drop the tables of a view."`
+	Delete  viewDeleteCmd  `cmd:"" help:"Drop the tables of a view, and take it off the store's list of subscriptions."`
 }
 
 // workerFlags are those of a command that follows a store for as long as it runs.
@@ -46,16 +47,17 @@ func (f *viewFlags) database() (*sqlview.Database, error) {
 
 type viewJobFlags struct {
 	viewFlags
-	SQL     string `arg:"" name:"file" type:"path" help:"What creates the tables, and under each line \"-- on TYPE\" what an event does to them; see docs/views.md."`
-	Name    string `type:"name" help:"Of the view. Default: that of the file, without its ending." env:"QUORATE_VIEW_NAME" placeholder:"NAME"`
-	Schema  string `type:"name" help:"Where the tables go. Default: where they are, at first the user's own schema or public." placeholder:"NAME"`
-	OnError string `enum:"stop,park" default:"stop" help:"When the database refuses an event: stop, or park it in the table quorate.parked and go on."`
+	SQL      string `arg:"" name:"file" type:"path" help:"What creates the tables, and under each line \"-- on TYPE\" what an event does to them; see docs/views.md."`
+	Name     string `type:"name" help:"Of the view. Default: that of the file, without its ending." env:"QUORATE_VIEW_NAME" placeholder:"NAME"`
+	Schema   string `type:"name" help:"Where the tables go. Default: where they are, at first the user's own schema or public." placeholder:"NAME"`
+	OnError  string `enum:"stop,park" default:"stop" help:"When the database refuses an event: stop, or park it in the table quorate.parked and go on."`
+	NoReport bool   `help:"Do not tell the store how far the view is, as for a trial on your own machine."`
 	workerFlags
 }
 
 func (f *viewJobFlags) job(e *env) (j *sqlview.Job, err error) {
 	name := cmp.Or(f.Name, strings.TrimSuffix(filepath.Base(f.SQL), filepath.Ext(f.SQL)))
-	j = &sqlview.Job{Name: name, Schema: f.Schema, Park: f.OnError == "park", Timeout: f.Timeout}
+	j = &sqlview.Job{Name: name, Schema: f.Schema, Park: f.OnError == "park", Report: !f.NoReport, Timeout: f.Timeout}
 	if j.File, err = sqlview.ReadFile(f.SQL); err != nil {
 		return nil, err
 	}
@@ -168,8 +170,23 @@ func (c *viewDeleteCmd) Run(e *env) error {
 		if !deleted {
 			return fmt.Errorf("this database has no view %s of store %s; quorate view status lists those that it has", c.Name, c.Store)
 		}
+		if err := unlistView(ctx, cl.Store(c.Store).Subscription(c.Name)); err != nil {
+			return remarkf(err, "the tables are dropped; the store lists the view until: quorate subscription delete %s %s", c.Store, c.Name)
+		}
 		return c.print(e, map[string]any{"store": c.Store, "view": c.Name, "deleted": true}, func(w *tabwriter.Writer) {
 			fmt.Fprintf(w, "view %s is deleted, with its tables\n", c.Name)
 		})
 	})
+}
+
+// unlistView removes a view from its store's list. A subscription of that name stays.
+func unlistView(ctx context.Context, entry *client.Subscription) error {
+	info, err := entry.Info(ctx)
+	if err == nil && info.Config.View {
+		_, err = entry.Delete(ctx)
+	}
+	if errors.Is(err, api.ErrSubscriptionNotFound) || errors.Is(err, api.ErrStoreNotFound) {
+		return nil
+	}
+	return err
 }

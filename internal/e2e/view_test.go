@@ -56,8 +56,9 @@ func viewOfTheManual(s *viewShop) {
 		s.Errorf("waiting for a view that does not run: %v", err)
 	}
 	s.view("run", file, "--name", "copy").Ends(1, `"orders" already exists`, "--schema")
-	s.view("rebuild", file, "--name", "copy", "--schema", `My "own"; one`).Ends(0)
+	s.view("rebuild", file, "--name", "copy", "--schema", `My "own"; one`, "--no-report").Ends(0)
 	s.view("delete", "orders").Ends(0)
+	s.c.StartCommand(s.T, nil, "subscription", "list", s.name, "--json").Ends(0, "[]")
 	s.has(`select state, to_regclass('orders') from "My ""own""; one".orders`, "paid|")
 }
 
@@ -123,6 +124,7 @@ func viewRefusedEvents(s *viewShop) {
 	s.has(countedSQL, "4|7")
 	s.has("select position from quorate.parked order by 1", "3, 5, 6")
 	s.view("status").Ends(0, "running", "3 events are parked")
+	s.listed("counts", 7, 3)
 	s.sql("revoke insert on numbers from refused")
 	s.add("a A 8")
 	run.Ends(1, "position 8", "permission denied for table numbers", "lacks a right")
@@ -131,6 +133,7 @@ func viewRefusedEvents(s *viewShop) {
 	s.has(countedSQL, "4|7")
 	s.view("rebuild", s.file("counts", countsSQL)).Ends(0)
 	s.has(countedSQL, "8|8")
+	s.listed("counts", 8, 0)
 	s.has("select count(*), to_regclass('numbers'), (select count(*) from pg_namespace where nspname ~ 'build') from quorate.parked", "0||0")
 }
 
@@ -199,7 +202,8 @@ func viewRebuildGoesOn(s *viewShop) {
 func viewGuards(s *viewShop) {
 	s.add("a A 1")
 	s.view("run", s.file("counts", countsSQL+"select\n  nope from event")).Ends(1, "counts.sql:5:", `column "nope" does not exist`)
-	s.view("run", s.file("counts", countsSQL)).Says("caught up")
+	s.c.StartCommand(s.T, nil, "subscription", "create", s.name, "counts").Ends(0)
+	s.view("run", s.file("counts", countsSQL)).Says("caught up", "give the view another name")
 	s.sql("create table audit (n int)")
 	for sql, words := range map[string]string{
 		countsSQL + "insert into audit values (1)":      "changes public.audit",
@@ -229,6 +233,7 @@ func viewOfAnotherStore(s *viewShop) {
 		s.must(err)
 	}
 	s.add("a A 1", "a A 2")
+	s.view("rebuild", file).Ends(0) // the backup lists the view
 	s.c.StartCommand(s.T, nil, "backup", s.name, backup).Ends(0)
 	run := s.view("run", file).Says("caught up")
 	drop()
@@ -240,6 +245,7 @@ func viewOfAnotherStore(s *viewShop) {
 	s.c.StartCommand(s.T, nil, "restore", s.name, backup).Ends(0)
 	run.Ends(1, "restored from an older backup", "quorate view rebuild")
 	s.has(countedSQL, "3|3")
+	s.listed("counts", 2, 0)
 	s.view("rebuild", file).Ends(0)
 	s.has(countedSQL, "2|2")
 

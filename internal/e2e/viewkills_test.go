@@ -32,7 +32,7 @@ func TestViewsThroughKills(t *testing.T) {
 	k.files = [2]string{k.file("orders", k.manualSQL()), k.file("counts", countsSQL+fmt.Sprintf(
 		"-- on OrderPlaced\nselect pg_sleep(%f) from event where time > clock_timestamp() - interval '0.1 s';", pace.Seconds()/2))}
 	for i := range k.workers {
-		k.workers[i] = k.view("run", k.files[i%2])
+		k.workers[i] = k.view("run", k.files[i%2], "--timeout", "1m")
 	}
 	stop := k.writeOrders(pace)
 	k.check()

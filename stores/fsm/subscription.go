@@ -20,6 +20,7 @@ import (
 //	replay    name · time · positions (none: all)                                                                        op 4
 //	postpone  as progress, and then: postponed (uvarint) · (attempt · due (varint))…     op 5
 //	update    name · changes (bytes, JSON of the request)                                op 6
+//	view      name · time · position (uvarint) · parked (uvarint)                        op 8
 //	attempt   distance from the one before (uvarint) · how often it was delivered in vain (uvarint)
 //	park      attempt · reason (text)
 //
@@ -43,6 +44,7 @@ const (
 	opReplay   = 4
 	opPostpone = 5
 	opUpdate   = 6
+	opView     = 8
 )
 
 // MaxDone bounds the events above the floor that are acknowledged, and those that are delivered
@@ -225,6 +227,8 @@ func decodeSubscriptionChange(r *reader) Change {
 		return &SubscriptionCreate{Name: name, Time: r.varint(), Config: r.bytes()}
 	case opDelete:
 		return &SubscriptionDelete{Name: name}
+	case opView:
+		return &ViewReport{Name: name, Time: r.varint(), Position: r.uvarint(), Parked: r.uvarint()}
 	case opUpdate:
 		return &SubscriptionUpdate{Name: name, Changes: r.bytes()}
 	case opProgress, opPostpone:
@@ -270,6 +274,9 @@ func (c *SubscriptionCreate) apply(a *applier) (any, *api.Error, error) {
 		return nil, nil, err
 	}
 	if there != nil {
+		if there.Config.View && !config.View {
+			return nil, api.ErrSubscriptionExists.With("there is a view %s; choose another name", c.Name), nil
+		}
 		if !bytes.Equal(there.Encoded, c.Config) {
 			return nil, api.ErrSubscriptionExists.With("there is a subscription %s with another config; choose another name, or change it with subscription.update", c.Name), nil
 		}
@@ -337,7 +344,10 @@ func (c *SubscriptionUpdate) apply(a *applier) (any, *api.Error, error) {
 	if s == nil || err != nil {
 		return nil, noSubscription(c.Name), err
 	}
-	var refused *api.Error
+	refused := s.RefuseView()
+	if refused != nil {
+		return nil, refused, nil
+	}
 	if s.Config, refused = changes.Apply(s.Config); refused != nil {
 		return nil, refused, nil
 	}

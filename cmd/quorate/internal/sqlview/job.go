@@ -24,6 +24,7 @@ type Job struct {
 	File     *File
 	Schema   string        // of the tables; empty: where they are, or the user's first
 	Park     bool          // an event that is refused is set aside, and does not stop the view
+	Report   bool          // the store is told how far the view is
 	Timeout  time.Duration // how long the first connection to the database is tried
 	Monitor  *worker.Monitor
 

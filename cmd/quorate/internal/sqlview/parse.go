@@ -55,6 +55,8 @@ func (p *parser) read() error {
 		case strings.HasPrefix(token, "--"):
 			err = p.comment(token)
 		case strings.HasPrefix(token, "/*"), strings.IndexByte(blanks, token[0]) >= 0:
+		case !strings.ContainsAny(token, `'"$`) && strings.Contains(token, "\u00a0"):
+			err = errors.New("here is a no-break space, as in text from a web page; replace it with an ordinary one")
 		case token == ";" && p.depth <= 0:
 			err = p.endStatement()
 		default:

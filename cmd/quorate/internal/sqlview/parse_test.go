@@ -72,6 +72,7 @@ func TestMistakesInAFile(t *testing.T) {
 		"-- on A\nselect 1; Commit":            ":2: leave COMMIT out",
 		"-- on A\nselect $1":                   "no parameters",
 		"-- on A\nselect '\xe4'":               ":2: this is not text in UTF-8",
+		"select\u00a01":                        "no-break space",
 		"copy t from stdin;":                   "use INSERT",
 		"\\c shop":                             "psql",
 		"drop table orders;":                   "leave DROP out",

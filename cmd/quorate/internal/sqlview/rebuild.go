@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/client"
 )
 
@@ -32,6 +33,12 @@ func (j *Job) Rebuild(ctx context.Context) (built Status, err error) {
 		}
 		return err
 	})
+	if err == nil && j.Report {
+		ctx, cancel := context.WithTimeout(ctx, j.Timeout)
+		defer cancel()
+		_, refused := j.Store.ReportView(ctx, j.Name, api.ViewRequest{Position: built.Position, Incarnation: built.Incarnation, Parked: built.Parked})
+		j.Monitor.Reported(refused)
+	}
 	return built, err
 }
 

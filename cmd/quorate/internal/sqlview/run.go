@@ -38,6 +38,9 @@ func (s *session) run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	if s.Report {
+		v.Name, v.Parked = s.Name, s.parked.Load
+	}
 	if err = s.read(ctx, v, v.Run); errors.Is(err, client.ErrStoreRecreated) {
 		err = s.record.errOutdated(s.Store.Name())
 	}

@@ -37,6 +37,7 @@ type Monitor struct {
 	standby          bool
 	source           func() client.ViewStatus // nil: the worker does not read
 	trouble          error
+	unlisted         bool // the last report to the store has failed
 	events, failures uint64
 	parked           uint64
 }
@@ -54,6 +55,8 @@ type Status struct {
 	Events   uint64 `json:"events"`
 	Parked   uint64 `json:"parked"`
 	Failures uint64 `json:"failures"`
+
+	reportErr error
 }
 
 // StandsBy says that another process does the work.
@@ -81,6 +84,16 @@ func (m *Monitor) Failed(why error) {
 	m.failures++
 }
 
+// Reported takes the result of telling the store how far the worker is, and warns of a failure once.
+func (m *Monitor) Reported(err error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if err != nil && !m.unlisted {
+		m.Log.Warn("the work goes on, but the store cannot show its lag; that takes nodes of 0.3.0, and the role consumer or writer", "reason", err)
+	}
+	m.unlisted = err != nil
+}
+
 // Count adds events that are done, and events that are parked.
 func (m *Monitor) Count(done, parked int) {
 	m.mu.Lock()
@@ -99,7 +112,7 @@ func (m *Monitor) Status() Status {
 	}
 	s := Status{
 		Store: m.Store, Name: m.Name, State: Starting, Position: read.Position, Lag: read.Lag(),
-		Events: m.events, Parked: m.parked, Failures: m.failures,
+		Events: m.events, Parked: m.parked, Failures: m.failures, reportErr: read.ReportErr,
 	}
 	switch {
 	case m.trouble != nil:
@@ -134,7 +147,9 @@ func (m *Monitor) Run(ctx context.Context, address string, work func(context.Con
 		case err := <-done:
 			return err
 		case <-tick.C:
-			if s := m.Status(); ctx.Err() == nil && m.tell(told, s, time.Since(at)) {
+			s := m.Status()
+			m.Reported(s.reportErr)
+			if ctx.Err() == nil && m.tell(told, s, time.Since(at)) {
 				told, at = s, time.Now()
 			}
 		}

@@ -1,0 +1,51 @@
+package fsm
+
+import (
+	"encoding/binary"
+
+	"github.com/quorate/quorate/api"
+)
+
+// viewConfig makes a subscription a view's. It is a text, since replicas of all later releases must
+// write the same bytes.
+const viewConfig = `{"ack_wait_ms":30000,"max_in_flight":1000,"max_attempts":10,"ack":"explicit","description":"a view","view":true}`
+
+// ViewReport notes how far a client's view is, as a subscription that delivers nothing. The first
+// one creates that. It answers the lag.
+type ViewReport struct {
+	Name             string
+	Time             int64 // Unix microseconds at the leader
+	Position, Parked uint64
+}
+
+// Kind implements Change.
+func (c *ViewReport) Kind() int { return kindSubscription }
+
+func (c *ViewReport) extended() bool { return true }
+
+func (c *ViewReport) encode(b []byte) []byte {
+	b = binary.AppendVarint(appendBytes(append(b, opView), c.Name), c.Time)
+	return binary.AppendUvarint(binary.AppendUvarint(b, c.Position), c.Parked)
+}
+
+func (c *ViewReport) apply(a *applier) (any, *api.Error, error) {
+	if c.Position > a.st.position {
+		return nil, api.ErrPositionUnknown.With("position is %d, and the store's last event has position %d; if the store was made anew or restored, rebuild the view", c.Position, a.st.position), nil
+	}
+	created, refused, err := (&SubscriptionCreate{Name: c.Name, Time: c.Time, Config: []byte(viewConfig)}).apply(a)
+	if refused.Is(api.ErrSubscriptionExists) {
+		refused = refused.With("there is a subscription %s; give the view another name", c.Name)
+	}
+	if refused != nil || err != nil {
+		return nil, refused, err
+	}
+	return a.st.position - c.Position, nil, a.putProgress(c.Name, created.(SubscriptionCreated).ID, &Progress{Floor: c.Position, Parked: c.Parked})
+}
+
+// RefuseView is the error for what only a subscription that delivers can do, if s is a view's.
+func (s *Subscription) RefuseView() *api.Error {
+	if s == nil || !s.Config.View {
+		return nil
+	}
+	return api.ErrBadRequest.With("%s is a view, which keeps its position and its parked events itself; here it can only be looked at and deleted", s.Name)
+}
