@@ -25,6 +25,7 @@ func TestViews(t *testing.T) {
 		test func(*viewShop)
 	}{
 		{"manual", viewOfTheManual}, {"forms", viewForms}, {"refused", viewRefusedEvents}, {"rebuild", viewRebuild},
+		{"busy", viewRebuildUnderBusyReaders},
 		{"resume", viewRebuildGoesOn}, {"guards", viewGuards}, {"restored", viewOfAnotherStore}, {"away", viewDatabaseAway},
 	} {
 		t.Run(row.name, func(t *testing.T) { row.test(newViewShop(t, c, pg, row.name)) })
@@ -55,8 +56,9 @@ func viewOfTheManual(s *viewShop) {
 		s.Errorf("waiting for a view that does not run: %v", err)
 	}
 	s.view("run", file, "--name", "copy").Ends(1, `"orders" already exists`, "--schema")
-	s.view("rebuild", file, "--name", "copy", "--schema", `My "own"; one`).Ends(0)
+	s.view("rebuild", file, "--name", "copy", "--schema", `My "own"; one`, "--no-report").Ends(0)
 	s.view("delete", "orders").Ends(0)
+	s.c.StartCommand(s.T, nil, "subscription", "list", s.name, "--json").Ends(0, "[]")
 	s.has(`select state, to_regclass('orders') from "My ""own""; one".orders`, "paid|")
 }
 
@@ -122,6 +124,7 @@ func viewRefusedEvents(s *viewShop) {
 	s.has(countedSQL, "4|7")
 	s.has("select position from quorate.parked order by 1", "3, 5, 6")
 	s.view("status").Ends(0, "running", "3 events are parked")
+	s.listed("counts", 7, 3)
 	s.sql("revoke insert on numbers from refused")
 	s.add("a A 8")
 	run.Ends(1, "position 8", "permission denied for table numbers", "lacks a right")
@@ -130,6 +133,7 @@ func viewRefusedEvents(s *viewShop) {
 	s.has(countedSQL, "4|7")
 	s.view("rebuild", s.file("counts", countsSQL)).Ends(0)
 	s.has(countedSQL, "8|8")
+	s.listed("counts", 8, 0)
 	s.has("select count(*), to_regclass('numbers'), (select count(*) from pg_namespace where nspname ~ 'build') from quorate.parked", "0||0")
 }
 
@@ -153,7 +157,7 @@ func viewRebuild(s *viewShop) {
 	s.view("run", file).Ends(1, "counts.sql has changed", "quorate view rebuild")
 
 	long := s.connect("begin; table counts")
-	rebuild := s.view("rebuild", file).Says("a long transaction uses the old tables")
+	rebuild := s.view("rebuild", file).Says("readers hold the old tables")
 	s.await("counts") // the old view goes on meanwhile
 	s.view("status").Ends(0, "counts (rebuild)  running")
 	long.Close(s.Context())
@@ -164,6 +168,21 @@ func viewRebuild(s *viewShop) {
 	s.await("counts")
 	stopReads()
 	s.has("select n - (select count(*) from streams) from counts where type = 'OrderPlaced'", "0")
+}
+
+// viewRebuildUnderBusyReaders: at any time a reader holds one table and is about to need the other.
+func viewRebuildUnderBusyReaders(s *viewShop) {
+	file := s.file("counts", "create table later ();\n"+countsSQL)
+	s.view("rebuild", file).Ends(0)
+	s.url = s.pg.URLOf("postgres", s.name)
+	for range 3 {
+		reader := s.connect("set deadlock_timeout = '1min'") // the machine may be slow
+		s.repeat(time.Millisecond, func(int) error {
+			_, err := reader.Exec(s.Context(), "table later; select pg_sleep(0.03); table counts")
+			return err
+		})
+	}
+	s.view("rebuild", file, "--database", s.pg.URLOf(s.name, s.name)).Ends(0)
 }
 
 func viewRebuildGoesOn(s *viewShop) {
@@ -183,7 +202,8 @@ func viewRebuildGoesOn(s *viewShop) {
 func viewGuards(s *viewShop) {
 	s.add("a A 1")
 	s.view("run", s.file("counts", countsSQL+"select\n  nope from event")).Ends(1, "counts.sql:5:", `column "nope" does not exist`)
-	s.view("run", s.file("counts", countsSQL)).Says("caught up")
+	s.c.StartCommand(s.T, nil, "subscription", "create", s.name, "counts").Ends(0)
+	s.view("run", s.file("counts", countsSQL)).Says("caught up", "give the view another name")
 	s.sql("create table audit (n int)")
 	for sql, words := range map[string]string{
 		countsSQL + "insert into audit values (1)":      "changes public.audit",
@@ -195,6 +215,7 @@ func viewGuards(s *viewShop) {
 		s.view("rebuild", s.file("counts", sql)).Ends(1, words)
 	}
 	file := s.file("counts", countsSQL)
+	s.view("rebuild", file, "--database", s.pg.URLOf("postgres", s.name)).Ends(1, "belong to user guards")
 	s.sql("create view report as table counts; create user guest")
 	s.view("rebuild", file).Ends(1, "not in its file: view report")
 	s.has("select n, (select count(n) from audit) from report", "1|0")
@@ -212,6 +233,7 @@ func viewOfAnotherStore(s *viewShop) {
 		s.must(err)
 	}
 	s.add("a A 1", "a A 2")
+	s.view("rebuild", file).Ends(0) // the backup lists the view
 	s.c.StartCommand(s.T, nil, "backup", s.name, backup).Ends(0)
 	run := s.view("run", file).Says("caught up")
 	drop()
@@ -223,6 +245,7 @@ func viewOfAnotherStore(s *viewShop) {
 	s.c.StartCommand(s.T, nil, "restore", s.name, backup).Ends(0)
 	run.Ends(1, "restored from an older backup", "quorate view rebuild")
 	s.has(countedSQL, "3|3")
+	s.listed("counts", 2, 0)
 	s.view("rebuild", file).Ends(0)
 	s.has(countedSQL, "2|2")
 

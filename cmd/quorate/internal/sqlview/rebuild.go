@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/client"
 )
 
@@ -32,6 +33,12 @@ func (j *Job) Rebuild(ctx context.Context) (built Status, err error) {
 		}
 		return err
 	})
+	if err == nil && j.Report {
+		ctx, cancel := context.WithTimeout(ctx, j.Timeout)
+		defer cancel()
+		_, refused := j.Store.ReportView(ctx, j.Name, api.ViewRequest{Position: built.Position, Incarnation: built.Incarnation, Parked: built.Parked})
+		j.Monitor.Reported(refused)
+	}
 	return built, err
 }
 
@@ -64,7 +71,7 @@ func (s *session) resume(ctx context.Context, used *record) (err error) {
 	schema := cmp.Or(s.Schema, s.defaultSchema)
 	if used != nil {
 		schema = cmp.Or(s.Schema, used.Schema)
-		if err := used.checkDependents(ctx, s.db); err != nil { // before the work, and again after it
+		if err := cmp.Or(used.checkOwner(ctx, s.db), used.checkDependents(ctx, s.db)); err != nil {
 			return err
 		}
 	}
@@ -87,7 +94,7 @@ func (s *session) resume(ctx context.Context, used *record) (err error) {
 }
 
 func (s *session) discard(ctx context.Context) error {
-	return transact(ctx, s.db, func() error { return s.record.drop(ctx, s.db) })
+	return transact(ctx, s.db, func() error { return s.record.drop(ctx, s.db, &s.order) })
 }
 
 func (s *session) fillAndReplace(ctx context.Context, v *client.View) error {
@@ -104,7 +111,7 @@ func (s *session) fillAndReplace(ctx context.Context, v *client.View) error {
 			return err
 		}
 		if tries%60 == 0 {
-			s.Monitor.Log.Warn("a long transaction uses the old tables; waiting for its end")
+			s.Monitor.Log.Warn("readers hold the old tables; trying again until their transactions end")
 		}
 		err = sleep(ctx, readersTurn)
 	}
@@ -134,7 +141,7 @@ func (s *session) replace(ctx context.Context, v *client.View) error {
 			if used == nil {
 				return err
 			}
-			return used.drop(ctx, s.db)
+			return used.drop(ctx, s.db, &s.order)
 		},
 		func() error { return s.record.moveIn(ctx, s.db) },
 	)
