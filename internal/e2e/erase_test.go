@@ -1,0 +1,310 @@
+package e2e
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/client"
+	"github.com/quorate/quorate/internal/testcluster"
+)
+
+// eraser works on a cluster with the command line, and searches its disks.
+type eraser struct {
+	*testcluster.Cluster
+	t   *testing.T
+	ctx context.Context
+	cl  *client.Client
+}
+
+func newEraser(t *testing.T, c *testcluster.Cluster) *eraser {
+	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
+	t.Cleanup(cancel)
+	return &eraser{c, t, ctx, c.Client()}
+}
+
+// run wants the exit code and the texts of a command, whose words have no spaces.
+func (x *eraser) run(code int, command string, texts ...string) string {
+	x.t.Helper()
+	return x.StartCommand(x.t, []string{"QUORATE_TIMEOUT=1m"}, strings.Fields(command)...).Ends(code, texts...).Output()
+}
+
+func (x *eraser) must(_ any, err error) {
+	x.t.Helper()
+	if err != nil {
+		x.t.Fatal(err)
+	}
+}
+
+// person writes the stream WHO_name_, with WHO in all that a stream has.
+func (x *eraser) person(store, who string) {
+	x.t.Helper()
+	s, name := x.cl.Store(store), who+"_name_"
+	object := func(what string) []byte { return fmt.Appendf(nil, `{"a":"%s_%s_"}`, who, what) }
+	x.must(s.Append(x.ctx, name, []api.NewEvent{{ID: who + "_id_", Type: "Joined", Tags: []string{who + "_tag_"}, Data: object("data"), Metadata: object("meta")}}, client.Any))
+	x.must(s.SetStreamMetadata(x.ctx, name, api.StreamMetadataRequest{Custom: object("custom")}))
+	x.must(s.PutSnapshot(x.ctx, name, api.SnapshotPutRequest{Data: object("snapshot")}))
+}
+
+// search reads every byte of the nodes' directories, and returns each file and what it has of who.
+func (x *eraser) search(who string, nodes ...*testcluster.Node) (found []string) {
+	mark := regexp.MustCompile(who + `_[a-z]+_`)
+	for _, n := range nodes {
+		x.must(nil, filepath.WalkDir(n.Data, func(path string, d fs.DirEntry, err error) error {
+			var b []byte
+			if err == nil && !d.IsDir() {
+				b, err = os.ReadFile(path)
+			}
+			for _, m := range mark.FindAll(b, -1) {
+				found = append(found, fmt.Sprintf("%s%s %s", n.Name, strings.TrimPrefix(path, n.Data), m))
+			}
+			if errors.Is(err, fs.ErrNotExist) {
+				return nil
+			}
+			return err
+		}))
+	}
+	slices.Sort(found)
+	return slices.Compact(found)
+}
+
+// finds waits until the node has all seven parts of the person in files of each kind.
+func (x *eraser) finds(who string, n *testcluster.Node, kinds ...string) {
+	x.t.Helper()
+	for _, kind := range kinds {
+		testcluster.Eventually(x.t, who+" is in "+kind, func() error {
+			if found := strings.Join(x.search(who, n), "\n"); strings.Count(found, kind) < 7 {
+				return fmt.Errorf("found:\n%s", found)
+			}
+			return nil
+		})
+	}
+}
+
+func (x *eraser) findsNothing(who string, nodes ...*testcluster.Node) {
+	x.t.Helper()
+	if found := x.search(who, nodes...); len(found) > 0 {
+		x.t.Fatalf("it is not gone:\n%s", strings.Join(found, "\n"))
+	}
+}
+
+// awaitGone searches each node the moment that it says "gone".
+func (x *eraser) awaitGone(store, who string) {
+	x.t.Helper()
+	searched := map[string]bool{}
+	testcluster.Eventually(x.t, who+" is gone", func() error {
+		res, err := x.cl.Store(store).Erased(x.ctx, api.ErasedRequest{Stream: who + "_name_"})
+		x.must(nil, err)
+		for _, n := range res.Nodes {
+			if n.State == api.ErasureGone && !searched[n.Name] {
+				searched[n.Name] = true
+				x.findsNothing(who, x.Node(n.Name))
+			}
+		}
+		if !res.Gone || len(searched) != len(x.Nodes) {
+			return fmt.Errorf("%+v", res.Nodes)
+		}
+		return nil
+	})
+}
+
+// awaitNothing asks no node, which might only then begin.
+func (x *eraser) awaitNothing(who string, nodes ...*testcluster.Node) {
+	x.t.Helper()
+	testcluster.Eventually(x.t, "no file has "+who, func() error {
+		if found := x.search(who, nodes...); len(found) > 0 {
+			time.Sleep(200 * time.Millisecond) // a search takes the processor from the nodes
+			return fmt.Errorf("%v", found)
+		}
+		return nil
+	})
+}
+
+func TestErase(t *testing.T) {
+	t.Parallel()
+	x := newEraser(t, testcluster.Start(t, 3))
+	for _, store := range []string{"people", "others"} {
+		x.CreateStore(x.cl, store)
+	}
+	for _, who := range []string{"ANNA", "BERT", "CARL"} {
+		x.person("people", who)
+	}
+	x.person("others", "DORA")
+	for _, n := range x.Nodes {
+		x.finds("ANNA", n, ".wal", "store.db")
+	}
+	x.run(0, "stream erase others DORA_name_") // which moves what the log has of other stores
+	for _, n := range x.Nodes {
+		x.finds("ANNA", n, "raft.db")
+	}
+	x.run(0, "subscription create people mail")
+	x.run(0, "subscription fetch people mail")
+	x.run(0, "subscription nack people mail 1 --park --reason ANNA_reason_")
+	x.run(1, "stream erase people mistyped", "nothing was erased")
+	x.run(1, "stream erase people ANNA_name_ --expected-version 4", "is at version 0")
+	x.run(1, "stream erased people ANNA_name_", "was not erased")
+	x.run(0, "stream erase people ANNA_name_", "ANNA_name_ is deleted for ever.\nn1  gone from every file\nn2  gone from every file\nn3  gone from every file\nBackups that were made before 20")
+	x.findsNothing("ANNA", x.Nodes...)
+
+	// What comes late reaches no file.
+	x.run(1, `append people ANNA_name_ Joined "ANNA_late_"`, "was erased")
+	x.run(1, `snapshot put people ANNA_name_ 0 "ANNA_late_"`, "was erased")
+	x.run(0, "stream erase people ANNA_name_ --wait 0s --json", `"changed":false`)
+	x.findsNothing("ANNA", x.Nodes...)
+
+	// A node is down.
+	n3 := x.Nodes[2]
+	n3.Stop()
+	x.run(1, "stream erase people BERT_name_", "n2  gone from every file\nn3  down since ", "it erases when it is back")
+	x.findsNothing("BERT", x.Nodes[:2]...)
+	x.finds("BERT", n3, "store.db")
+	n3.Start()
+	x.awaitGone("people", "BERT")
+	x.run(0, "stream erased people", fmt.Sprintf("%x", api.StreamHash("BERT_name_")))
+	x.WaitSame("people")
+	x.run(0, "read people CARL_name_", "CARL_data_")
+
+	// A replica is damaged, and goes to removed/.
+	n3.Stop()
+	record, err := x.cl.StoreRecord(x.ctx, "people")
+	x.must(nil, err)
+	x.must(nil, os.WriteFile(filepath.Join(n3.Data, "stores", fmt.Sprint(record.ID, "-1"), "damaged.txt"), []byte("in CARL_name_"), 0o600))
+	n3.Start()
+	x.run(0, "stream erase people CARL_name_ --wait 0s")
+	x.awaitGone("people", "CARL")
+	for _, n := range x.Nodes {
+		if bad := regexp.MustCompile(`.*(ANNA|BERT|differs).*`).FindString(n.Log()); bad != "" {
+			t.Errorf("%s has logged: %s", n.Name, bad)
+		}
+	}
+}
+
+// Nodes that had a replica erase without being asked, also one that is down at the time.
+func TestEraseWhereReplicasWere(t *testing.T) {
+	t.Parallel()
+	x := newEraser(t, testcluster.Start(t, 3))
+	x.CreateStore(x.cl, "people")
+	x.person("people", "ANNA")
+	x.WaitSame("people")
+	x.run(0, "store update people --nodes n1")
+	for _, n := range x.Nodes[1:] {
+		x.finds("ANNA", n, "removed/", ".wal")
+	}
+	x.Nodes[2].Kill()
+	x.run(0, "stream erase people ANNA_name_ --wait 0s")
+	x.awaitNothing("ANNA", x.Nodes[:2]...)
+	x.Nodes[2].Start()
+	x.awaitNothing("ANNA", x.Nodes[2])
+	x.awaitGone("people", "ANNA")
+}
+
+// The power of all nodes goes at some point of a scrub, under load, and again when they have said
+// "gone": nothing acknowledged is lost, and nothing erased comes back.
+func TestEraseThroughPowerCuts(t *testing.T) {
+	t.Parallel()
+	disks, c := onDisks(t)
+	c.StartAll()
+	x := newEraser(t, c)
+	c.CreateStore(x.cl, "orders")
+	clients := testcluster.NewClients(c, "orders", 3, 2)
+	c.CreateStore(x.cl, "people")
+	rounds := 1
+	if soaking {
+		rounds = 12
+	}
+	for round := range rounds {
+		who := fmt.Sprintf("ANNA%02d", round)
+		x.person("people", who)
+		x.must(x.cl.Store("people").Append(x.ctx, "stays", []api.NewEvent{{Type: "T"}}, int64(round-1)))
+		clients.Start()
+		x.must(x.cl.Store("people").EraseStream(x.ctx, who+"_name_", api.EraseRequest{}))
+		clients.WaitAcks(5 + 8*round)
+		powerCut(t, disks, c.Nodes)
+		clients.Stop()
+		c.WaitReady()
+		x.awaitGone("people", who)
+		powerCut(t, disks, c.Nodes)
+		x.findsNothing(who, c.Nodes...)
+		c.WaitReady()
+		clients.Check()
+		x.run(0, "stream list people", fmt.Sprint("version ", round))
+	}
+}
+
+func TestEraseAmongAThousandStores(t *testing.T) {
+	soak(t)
+	x := newEraser(t, testcluster.StartOnDisk(t, 3))
+	for i := range 1000 {
+		x.CreateStore(x.cl, fmt.Sprint("s", i))
+		x.person(fmt.Sprint("s", i), "BERT")
+	}
+	x.person("s7", "ANNA")
+	x.finds("ANNA", x.Nodes[0], ".wal", "store.db")
+	began := time.Now()
+	x.run(0, "stream erase s7 ANNA_name_") // it fails after a minute
+	t.Logf("one stream: %v", time.Since(began))
+	x.findsNothing("ANNA", x.Nodes...)
+	began = time.Now()
+	for i := range 1000 {
+		x.must(x.cl.Store(fmt.Sprint("s", i)).EraseStream(x.ctx, "BERT_name_", api.EraseRequest{}))
+	}
+	for i := range 1000 {
+		testcluster.Eventually(t, "it is gone", func() error {
+			if res, err := x.cl.Store(fmt.Sprint("s", i)).Erased(x.ctx, api.ErasedRequest{}); err != nil || !res.Gone {
+				return fmt.Errorf("%+v, %v", res, err)
+			}
+			return nil
+		})
+	}
+	t.Logf("one stream in each store: %v", time.Since(began))
+	x.findsNothing("BERT", x.Nodes...)
+}
+
+// With passes every two seconds, beside a node of 0.2.0: that one follows, and the way back is open.
+func TestErasePassesBesideAnEarlierRelease(t *testing.T) {
+	soak(t)
+	old := testcluster.Released(t, testcluster.Releases[1])
+	hasty := testcluster.BinaryWith(t, testcluster.Edit{File: "stores/scrub/scrub.go", Old: "15 * time.Minute", New: "2 * time.Second"})
+	c := testcluster.New(t, 3)
+	c.Use(hasty)
+	c.StartAll()
+	x := newEraser(t, c)
+	restart := func(binary string, nodes ...*testcluster.Node) {
+		for _, n := range nodes {
+			c.Use(binary)
+			n.Stop()
+			n.Start()
+			c.WaitReady()
+		}
+	}
+	restart(old, c.Nodes[2])
+	c.CreateStore(x.cl, "people")
+	x.must(x.cl.Transfer(x.ctx, "people", "n1"))
+	x.run(0, `append people a T "ANNA_data_"`)
+	x.run(0, `append people b T "BERT_data_"`)
+	if _, failed := request[api.EraseResponse](t, c.Nodes[0].Connect(), "es.people.write.erase.a", ""); !errors.Is(failed, api.ErrFeature) {
+		t.Errorf("an erasure beside 0.2.0: %v", failed)
+	}
+	x.run(0, "stream delete people a")
+	x.awaitNothing("ANNA", c.Nodes[:2]...)
+	c.WaitSame("people")
+	restart(old, c.Nodes[:2]...)
+	x.run(0, "read people b", "BERT_data_")
+	x.run(0, "stream delete people b")
+	restart(hasty, c.Nodes...)
+	x.awaitNothing("(ANNA|BERT)", c.Nodes...)
+	for _, n := range c.Nodes {
+		if strings.Contains(n.Log(), "damaged") {
+			t.Errorf("%s has met damage", n.Name)
+		}
+	}
+}

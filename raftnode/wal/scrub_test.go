@@ -1,0 +1,120 @@
+package wal
+
+import (
+	"bytes"
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/hashicorp/raft"
+)
+
+func succeed(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// The power goes at every operation on the segments, in a log that is scrubbed again and again.
+func TestPowerCutInScrub(t *testing.T) {
+	t.Parallel()
+	var steps []crashStep
+	for i, s := range crashScenario()[:48] {
+		if steps = append(steps, s); i%12 == 11 {
+			steps = append(steps, crashStep{s.group, func(l *SegmentLog, _ Store) error { return l.Scrub() }, func(*content) {}})
+		}
+	}
+	at := 0
+	for cut := true; cut; at++ {
+		dir := &memFolder{left: at, files: map[string]*memFile{}}
+		cfg := Config{Path: filepath.Join(t.TempDir(), "raft.db"), NodeID: "disk", SegmentSize: segmentHead + 3000, Resting: 1, Segments: dir, OnFatal: func(error) {}}
+		acked, torn, after := map[GroupID]content{}, GroupID{}, content{}
+		if l, err := OpenSegments(cfg); err == nil {
+			l.file.failpoint = func() error {
+				if dir.isCut() {
+					return errCut
+				}
+				return nil
+			}
+			acked, torn, after = runCrash(t, l, steps)
+			l.Close()
+		}
+		cut = dir.isCut()
+		dir.restart(rand.New(rand.NewPCG(uint64(at), 7)))
+		for life := range 2 {
+			l, err := OpenSegments(cfg)
+			if err != nil {
+				t.Fatalf("power cut at operation %d, life %d: %v", at, life, err)
+			}
+			for id, want := range acked {
+				if got := holds(t, l, id); !same(got, want) && !(id == torn && same(got, after)) {
+					t.Fatalf("power cut at operation %d, life %d: group %s has %v, wanted %v", at, life, id, got, want)
+				}
+			}
+			succeed(t, l.Scrub())
+			succeed(t, l.Close())
+		}
+	}
+	if at < 100 {
+		t.Errorf("%d cuts: the test has seen too little", at)
+	}
+}
+
+// kindsWith notes the endings of the files that have the text.
+func kindsWith(dir, text string, kinds map[string]bool) map[string]bool {
+	paths, _ := filepath.Glob(filepath.Join(dir, "*"))
+	for _, path := range paths {
+		if b, _ := os.ReadFile(path); bytes.Contains(b, []byte(text)) {
+			kinds[filepath.Ext(path)] = true
+		}
+	}
+	return kinds
+}
+
+// The rounds end at different points of a segment, so the next file is a spare, prepared, or neither.
+func TestScrubLeavesNothing(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	l, err := OpenSegments(Config{Path: filepath.Join(dir, "raft.db"), NodeID: "n", SegmentSize: segmentHead + 8<<10, Resting: 1, OnFatal: func(err error) { t.Error(err) }})
+	succeed(t, err)
+	defer l.Close()
+	other, err := l.Open(GroupID{99, 1})
+	succeed(t, err)
+	want, seen := content{entries: map[uint64]string{}}, map[string]bool{}
+	for round := range uint64(8) {
+		id := GroupID{round + 1, 1}
+		secret, err := l.Open(id)
+		succeed(t, err)
+		for i := range 40 + round {
+			succeed(t, secret.StoreLog(&raft.Log{Index: i + 1, Term: 1, Data: bytes.Repeat([]byte("SECRET"), 150)}))
+			next := uint64(len(want.entries) + 1)
+			want.entries[next] = fmt.Sprint("other-", next)
+			succeed(t, other.StoreLog(&raft.Log{Index: next, Term: 1, Data: []byte(want.entries[next])}))
+			l.checkpointedTo(1)
+		}
+		removed := round%2 == 0
+		if removed {
+			succeed(t, secret.Close())
+			succeed(t, l.Remove(id))
+		} else {
+			succeed(t, secret.DeleteRange(1, 100))
+		}
+		if kindsWith(dir, "SECRET", seen); !l.Traces(id) {
+			t.Errorf("round %d: it says that there is no trace before the scrub", round)
+		}
+		succeed(t, l.Scrub())
+		if left := kindsWith(dir, "SECRET", map[string]bool{}); len(left) > 0 || removed && l.Traces(id) {
+			t.Fatalf("round %d: it is left in %v; traces: %v", round, left, l.Traces(id))
+		}
+	}
+	if !seen[".db"] || !seen[segmentSuffix] || !seen[spareSuffix] {
+		t.Errorf("before the scrubs it was only in %v", seen)
+	}
+	succeed(t, other.Close())
+	if got := holds(t, l, GroupID{99, 1}); !same(got, want) {
+		t.Errorf("another group has %v, wanted %v", got, want)
+	}
+}
