@@ -12,6 +12,7 @@
 //	cluster      which nodes exist
 //	client       the Go client
 //	dashboard    web page, health checks, metrics
+//	console      web pages that look into stores
 //	cmd/quorate  the program: server and command line
 //
 // Tests here hold the whole together: imports_test.go says which package may import which,

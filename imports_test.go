@@ -22,6 +22,8 @@ var arrows = map[string]struct {
 	why string
 }{
 	"api":                  {nil, "clients in any program import it; it pulls in nothing"},
+	"internal/activity":    {[]string{"api", "internal/timing"}, "counts; is told the time, and knows no node"},
+	"internal/secrets":     {nil, "a table in memory"},
 	"internal/boltfile":    {nil, "what both users of bbolt need of it"},
 	"internal/disk":        {nil, "files that a crash leaves whole; every package of the server may import it"},
 	"internal/disktest":    {nil, "a folder in which tests cut the power"},
@@ -38,17 +40,18 @@ var arrows = map[string]struct {
 	"configsvc":            {[]string{"stores", "api", "raftnode"}, "a client of an ordinary store; raftnode for server ids and roles"},
 	"cluster":              {[]string{"configsvc", "raftnode", "api"}, "reaches peers through interfaces that natsbus provides"},
 	"overview":             {[]string{"api"}, "learns of stores, nodes and leaderships through functions"},
-	"natsbus":              {[]string{"natsbus/server", "natsbus/peer", "natsbus/route", "natsbus/form", "natsbus/hub", "natsbus/farewell", "stores", "configsvc", "cluster", "overview", "api", "raftnode", "internal/timing"}, "joins its parts, of which none refers back; raftnode for the type of a leadership"},
+	"natsbus":              {[]string{"natsbus/server", "natsbus/peer", "natsbus/route", "natsbus/form", "natsbus/hub", "natsbus/farewell", "stores", "configsvc", "cluster", "overview", "api", "raftnode", "internal/timing", "internal/activity", "internal/secrets"}, "joins its parts, of which none refers back; raftnode for the type of a leadership"},
 	"natsbus/server":       {[]string{"api", "configsvc", "internal/nodetls"}, "knows no store; configsvc for the type of users"},
 	"natsbus/peer":         {[]string{"natsbus/server"}, "carries questions, and knows none"},
 	"natsbus/form":         {[]string{"api", "stores", "internal/timing"}, "decodes and encodes; sends nothing"},
 	"natsbus/route":        {[]string{"natsbus/server", "natsbus/peer", "natsbus/form", "api", "raftnode"}, "knows no verb, and a replica by an interface"},
 	"natsbus/hub":          {[]string{"natsbus/server", "natsbus/form", "api", "configsvc"}, "asks the cluster as any user does"},
 	"natsbus/farewell":     {[]string{"natsbus/server", "natsbus/form", "api"}, "knows connections, and writes by an interface"},
-	"dashboard":            {[]string{"cluster", "overview", "stores", "api", "raftnode", "internal/timing"}, "reads; raftnode for the type of a leadership only"},
-	"internal/node":        {[]string{"api", "cluster", "configsvc", "dashboard", "internal/nodetls", "natsbus", "natsbus/server", "overview", "raftnode", "stores"}, "the start order: it alone knows all parts"},
+	"console":              {[]string{"api", "client", "internal/secrets"}, "a client with its visitor's rights, so it cannot show more than these allow"},
+	"dashboard":            {[]string{"cluster", "overview", "stores", "api", "raftnode", "internal/timing", "console"}, "reads; console for links to its actions; raftnode for the type of a leadership only"},
+	"internal/node":        {[]string{"api", "cluster", "configsvc", "console", "dashboard", "internal/nodetls", "natsbus", "natsbus/server", "overview", "raftnode", "stores"}, "the start order: it alone knows all parts"},
 	"recovery":             {[]string{"api", "cluster", "configsvc", "raftnode", "raftnode/wal", "stores"}, "reads and writes a stopped node's disk; nothing that runs knows it"},
-	"cmd/quorate":          {[]string{"cmd/quorate/internal/shell", "cmd/quorate/internal/eventline", "cmd/quorate/internal/sqlview", "cmd/quorate/internal/worker", "api", "client", "internal/node", "internal/nodetls", "recovery"}, "a node, or a client of one; and the disk of a stopped one"},
+	"cmd/quorate":          {[]string{"cmd/quorate/internal/shell", "cmd/quorate/internal/eventline", "cmd/quorate/internal/sqlview", "cmd/quorate/internal/worker", "api", "client", "console", "internal/node", "internal/nodetls", "recovery"}, "a node, or a client of one; and the disk of a stopped one"},
 	"internal/testcluster": {[]string{"api", "client", "internal/testports"}, "tests clusters from outside"},
 	"internal/testports":   {nil, "users' tests get it with quoratetest, so it pulls in nothing"},
 	"quoratetest":          {[]string{"api", "client", "internal/node", "internal/testports"}, "nodes in a user's test; it shows no type of the server"},
@@ -63,7 +66,7 @@ var arrows = map[string]struct {
 
 // outside says where a library may be imported.
 var outside = map[string][]string{
-	"github.com/nats-io/nats.go":          {"natsbus", "natsbus/server", "natsbus/peer", "natsbus/route", "natsbus/form", "natsbus/hub", "natsbus/farewell", "client", "quoratetest", "cmd/quorate", "internal/testcluster"},
+	"github.com/nats-io/nats.go":          {"natsbus", "natsbus/server", "natsbus/peer", "natsbus/route", "natsbus/form", "natsbus/hub", "natsbus/farewell", "client", "console", "internal/node", "quoratetest", "cmd/quorate", "internal/testcluster"},
 	"github.com/nats-io/nats-server/v2":   {"natsbus/server", "natsbus/hub", "natsbus/farewell"},
 	"go.etcd.io/bbolt":                    {"stores/fsm", "stores/fsm/runs", "raftnode/wal"},
 	"github.com/hashicorp/raft":           {"raftnode", "raftnode/wal", "raftnode/transport", "stores/fsm"},

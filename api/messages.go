@@ -289,6 +289,8 @@ type ConfigListRequest struct {
 	ReadOptions
 	After string `json:"after,omitempty"` // exclusive name to go on from
 	Limit int    `json:"limit,omitempty"` // 0: as many as a message holds
+	// Contains leaves out the stores that do not have it in their names, in letters of either case.
+	Contains string `json:"contains,omitempty"`
 }
 
 // ConfigListResponse is all records, in name order, or a page of them.

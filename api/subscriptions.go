@@ -55,7 +55,8 @@ type SubscriptionInfo struct {
 	Postponed uint64    `json:"postponed,omitempty"` // events that were put off, and are not done
 	NextDue   time.Time `json:"next_due,omitzero"`   // of the first of them
 
-	// What only the leader knows; left out by other nodes.
+	// What only the leader knows; left out of a local read at another node, or if it does not
+	// answer.
 	InFlight *int `json:"in_flight,omitempty"` // delivered and not acknowledged
 	Waiting  *int `json:"waiting,omitempty"`   // fetch requests that wait
 }

@@ -153,3 +153,18 @@ func (r *UserPutRequest) Check() *Error {
 	}
 	return nil
 }
+
+// TypeTicket is the type of a TicketResponse.
+const TypeTicket = "io.quorate.v1.ticket_response"
+
+// TicketResponse says where the console of the answering node is, and lets the asker in.
+type TicketResponse struct {
+	Reply
+	Node string `json:"node"`
+	URL  string `json:"url,omitempty"` // of the node's --http; empty: it has none
+	User string `json:"user,omitempty"`
+	// Ticket signs the user in once, at any node. It is a secret. A client without a user gets
+	// none.
+	Ticket  string `json:"ticket,omitempty"`
+	ValidMS int64  `json:"valid_ms,omitempty"`
+}

@@ -88,7 +88,7 @@ func (c *Client) StoreRecord(ctx context.Context, name string) (*api.StoreRecord
 func (c *Client) Stores(ctx context.Context) ([]api.StoreRecord, error) {
 	all := []api.StoreRecord{}
 	for after := ""; ; {
-		res, err := call[api.ConfigListResponse](ctx, c, request{subject: c.subjects.Read(api.ConfigStore, "list", ""), body: api.ConfigListRequest{After: after}})
+		res, err := c.StoresPage(ctx, api.ConfigListRequest{After: after})
 		if err != nil {
 			return nil, err
 		}
@@ -123,6 +123,11 @@ func (c *Client) SetCluster(ctx context.Context, r api.ClusterSetRequest) (*api.
 // Alerts returns what a person should look at.
 func (c *Client) Alerts(ctx context.Context) (*api.AlertsResponse, error) {
 	return call[api.AlertsResponse](ctx, c, request{subject: c.subjects.Read(api.ClusterStore, "alerts", ""), body: struct{}{}})
+}
+
+// Activity says which stores are busy just now, and how the last hour was.
+func (c *Client) Activity(ctx context.Context, r api.ActivityRequest) (*api.ActivityResponse, error) {
+	return call[api.ActivityResponse](ctx, c, request{subject: c.subjects.Read(api.ClusterStore, "activity", ""), body: r})
 }
 
 // Balance spreads leaderships over the nodes now, or says which would move.

@@ -166,9 +166,7 @@ func (s *Store) fetchPages(ctx context.Context, o ReadOptions, ask pageRequest, 
 func (s *Store) Streams(ctx context.Context, prefix string) iter.Seq2[api.StreamInfo, error] {
 	return func(yield func(api.StreamInfo, error) bool) {
 		for after := ""; ; {
-			res, err := call[api.StreamsResponse](ctx, s.client, request{
-				subject: s.client.subjects.Read(s.name, "streams", ""), body: api.StreamsRequest{After: after, Prefix: prefix, Limit: 1000},
-			})
+			res, err := s.StreamsPage(ctx, api.StreamsRequest{After: after, Prefix: prefix, Limit: 1000})
 			if err != nil {
 				yield(api.StreamInfo{}, err)
 				return

@@ -31,6 +31,11 @@ func (c *Client) Whoami(ctx context.Context) (*api.WhoamiResponse, error) {
 	return call[api.WhoamiResponse](ctx, c, request{subject: c.subjects.Read(api.ConfigStore, "whoami", ""), body: api.ReadOptions{}})
 }
 
+// Ticket says where the console is, and returns a secret that signs the user in there once.
+func (c *Client) Ticket(ctx context.Context) (*api.TicketResponse, error) {
+	return call[api.TicketResponse](ctx, c, request{subject: c.subjects.Read(api.ConfigStore, "ticket", ""), body: struct{}{}})
+}
+
 // clusterID returns which cluster this is. Whoever may back up a store may ask whoami, and not always
 // for more; nodes of 0.2.0 do not say it there.
 func (c *Client) clusterID(ctx context.Context) (string, error) {

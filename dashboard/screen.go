@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/console"
 	"github.com/quorate/quorate/overview"
 )
 
@@ -24,7 +25,7 @@ const (
 var pageText string
 
 var page = template.Must(template.New("page").Funcs(template.FuncMap{
-	"n": overview.Number, "plural": overview.Plural, "sentence": sentence, "words": func(code string) string { return strings.ReplaceAll(code, "_", " ") },
+	"n": overview.Number, "plural": overview.Plural, "sentence": sentence, "remedies": remedies, "words": func(code string) string { return strings.ReplaceAll(code, "_", " ") },
 	"about": func(p overview.Told, now time.Time) any {
 		return struct {
 			P   overview.Told
@@ -172,6 +173,16 @@ func (s *screen) view(now time.Time) view {
 		}
 	}
 	return v
+}
+
+// remedies are the actions of the console that help with the problems.
+func remedies(t overview.Told) (all []console.Remedy) {
+	for _, node := range t.Nodes {
+		if r := console.RemedyOf(t.Kind, node); r != nil && !slices.Contains(all, *r) {
+			all = append(all, *r)
+		}
+	}
+	return all
 }
 
 // sentence makes one of what stands behind a colon elsewhere.

@@ -1,8 +1,10 @@
 package natsbus
 
 import (
+	"encoding/json"
 	"errors"
 	"maps"
+	"slices"
 	"sync"
 	"time"
 
@@ -31,7 +33,8 @@ func (a *audit) refusals() map[string]uint64 {
 // isAudited reports whether a line is written of each request: only admins may make it, or it has
 // effects outside the store.
 func isAudited(v api.Verb) bool {
-	return !v.Roles.Has(api.Writer) && !v.Roles.Has(api.Monitor) || v.Verb == "subscription.create" || v.Verb == "subscription.update"
+	return !v.Roles.Has(api.Writer) && !v.Roles.Has(api.Monitor) ||
+		slices.Contains([]string{"subscription.create", "subscription.update", "subscription.replay", "ticket"}, v.Verb)
 }
 
 // note writes down the outcome of a user's request at the node that the user has asked.
@@ -69,6 +72,8 @@ func (a *audit) note(r *request, failed *api.Error) {
 	outcome := "done"
 	if failed != nil {
 		outcome = failed.Name
+	} else if asked := (struct{ Plan bool }{}); r.subject.Store == api.ClusterStore && json.Unmarshal(r.msg.Data, &asked) == nil && asked.Plan {
+		outcome = "planned" // the console asks so before each action
 	}
 	r.at.log.Info("audit", "user", r.asker.Name, "asks", r.subject.Store+"."+r.subject.Class+"."+r.subject.Verb, "name", r.subject.Name, "outcome", outcome)
 }

@@ -12,6 +12,8 @@ import (
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/cluster"
 	"github.com/quorate/quorate/configsvc"
+	"github.com/quorate/quorate/internal/activity"
+	"github.com/quorate/quorate/internal/secrets"
 	"github.com/quorate/quorate/internal/watch"
 	"github.com/quorate/quorate/natsbus/farewell"
 	"github.com/quorate/quorate/natsbus/hub"
@@ -42,6 +44,7 @@ type Backend struct {
 	Overview  *overview.Service
 	// Outbox has the changes of the configuration that this node has accepted.
 	Outbox *configsvc.Outbox
+	URL    string // of the node's pages; empty: it has none
 }
 
 // node is what the handlers of all requests share.
@@ -61,6 +64,7 @@ type node struct {
 	hub      *hub.Hub
 	farewell *farewell.Farewell
 	requests *requests
+	tickets  *secrets.Table[*server.Pass]
 }
 
 // Bus starts and stops a node's NATS side. Start gives a server and peers; Serve begins to reply to
@@ -108,6 +112,8 @@ func Start(cfg Config) (_ *Bus, err error) {
 	}
 	b.Peers, b.Hub = n.peers, n.hub
 	n.requests = &requests{node: n, slots: route.NewShares(maxWaiting), memory: route.NewShares(maxWaitingBytes)}
+	n.requests.activity = activity.NewRing(time.Now(), n.diskBytes)
+	n.tickets = secrets.NewTable[*server.Pass](ticketLife, ticketsPerUser)
 	b.submissions = newSubmissions(n, b.config)
 	b.reads = &reads{n, b.Leaderships, b.submissions}
 	b.writes = &writes{n, b.config, b.Leaderships, b.Publisher}
@@ -128,6 +134,8 @@ const (
 	askLeaders    = "leaders"    // who leads the stores of which you have a replica?
 	askDeliver    = "deliver"    // write a submission of the asking node
 	askSubmission = "submission" // what do you know of a submission?
+	askActivity   = "activity"   // how busy were you?
+	askTicket     = "ticket"     // whose ticket is this? Forget it
 )
 
 // Serve begins to reply to requests.
@@ -142,6 +150,8 @@ func (b *Bus) Serve(backend Backend) error {
 		n.peers.Answer(askLeaders, func([]byte) (any, error) { return b.Leaderships.ownLeaders(), nil }),
 		n.peers.Answer(askDeliver, b.submissions.onDeliver),
 		n.peers.Answer(askSubmission, b.submissions.onSubmission),
+		n.peers.Answer(askActivity, n.onActivity),
+		n.peers.Answer(askTicket, n.onTicket),
 		n.routes.Serve(backend.Directory, backend.Config),
 	)
 	if err != nil {
@@ -156,6 +166,7 @@ func (b *Bus) Serve(backend Backend) error {
 	}
 	b.service.Store(service)
 	n.work.Go(b.submissions.run)
+	go n.turnActivity() // ends when the node closes
 	return n.hub.Serve(n.ctx, len(backend.Directory.Members()))
 }
 

@@ -7,9 +7,13 @@ func (rs *reads) readCluster(r *request) {
 	be := rs.backend.Load()
 	var none struct{}
 	var since api.LeadersRequest
+	var busy api.ActivityRequest
 	into := any(&none)
-	if r.subject.Verb == "leaders" {
+	switch r.subject.Verb {
+	case "leaders":
 		into = &since
+	case "activity":
+		into = &busy
 	}
 	if !r.noName() || !r.decode(into) {
 		return
@@ -33,6 +37,8 @@ func (rs *reads) readCluster(r *request) {
 			v.Stores, v.Next = pageOf(v.Stores, nameOfLeader, since.AfterStore, since.Limit)
 		}
 		r.reply(&v, nil)
+	case "activity":
+		rs.readActivity(r, busy)
 	case "alerts":
 		r.reply(be.Overview.Alerts(), nil)
 	case "health":

@@ -2,6 +2,8 @@ package natsbus
 
 import (
 	"context"
+	"slices"
+	"strings"
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/configsvc"
@@ -17,7 +19,9 @@ var configReads = map[string]func(*reads, *request){
 			}
 			v, err := s.List(ctx, q.ReadOptions)
 			if err == nil {
-				v.Stores, v.Next = pageOf(r.asker.Seen(v.Stores), nameOfRecord, q.After, q.Limit)
+				part := strings.ToLower(q.Contains)
+				seen := slices.DeleteFunc(r.asker.Seen(v.Stores), func(r api.StoreRecord) bool { return !strings.Contains(strings.ToLower(r.Store), part) })
+				v.Stores, v.Next = pageOf(seen, nameOfRecord, q.After, q.Limit)
 			}
 			return v, err
 		}), nil)(rs, r)
@@ -29,7 +33,8 @@ var configReads = map[string]func(*reads, *request){
 			return rs.submissions.submission(ctx, id)
 		}, nil)(rs, r)
 	},
-	"users": configRead(nameless(users), nil),
+	"ticket": (*reads).issueTicket,
+	"users":  configRead(nameless(users), nil),
 	"whoami": func(rs *reads, r *request) {
 		if r.decode(new(struct{})) && r.noName() {
 			r.reply(r.whoami(), nil)

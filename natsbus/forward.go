@@ -2,6 +2,7 @@ package natsbus
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"slices"
 	"time"
@@ -66,6 +67,36 @@ func (n *node) forwardTo(r *request, serverID, what string, limit time.Duration)
 		failed = form.ErrorOf(answer.Data)
 	}
 	return answer, failed, err
+}
+
+// leaderReads tell what is in flight, which only the leader knows.
+var leaderReads = []string{"subscription", "subscriptions", "deliveries", "outcomes"}
+
+const (
+	headerLast = "Quorate-Last" // marks a read that goes to no further node
+	leaderWait = time.Second    // after it, this node replies with what it knows
+)
+
+// forwardToLeader has the store's leader reply to one of leaderReads, and reports whether it did. A
+// local read stays here.
+func (n *node) forwardToLeader(r *request, s *stores.Store) bool {
+	if !slices.Contains(leaderReads, r.subject.Verb) || r.msg.Header.Get(headerLast) != "" {
+		return false
+	}
+	var o api.ReadOptions
+	json.Unmarshal(r.msg.Data, &o) // it is checked already, and may be empty
+	leader := s.Seen().Leader
+	if o.Consistency == api.Local || leader == "" || leader == n.cfg.ServerID {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(n.ctx, leaderWait)
+	defer cancel()
+	answer, err := n.peers.AskMsg(ctx, leader, askRead, r.msg.Data, nats.Header{peer.HeaderSubject: {r.asked}, headerLast: {"yes"}})
+	if err != nil || answer.Header.Get(api.HeaderError) != "" {
+		return false
+	}
+	r.send(answer.Data, answer.Header, nil)
+	return true
 }
 
 // soundWithout reports whether a majority of the store's members, without this node, can answer the

@@ -48,6 +48,9 @@ var storeReads = map[string]func(*reads, *request){
 	"stream":        namedRead((*stores.Store).ReadStream, func(q *api.ReadStreamRequest) int { return q.WaitMS }),
 	"all":           plainRead((*stores.Store).ReadAll, func(q *api.ReadAllRequest) int { return q.WaitMS }),
 	"query":         plainRead((*stores.Store).ReadAll, func(q *api.ReadAllRequest) int { return q.WaitMS }),
+	"event":         plainRead((*stores.Store).Event, nil),
+	"search":        plainRead((*stores.Store).Search, nil),
+	"types":         plainRead((*stores.Store).Types, nil),
 	"streams":       plainRead((*stores.Store).Streams, nil),
 	"metadata":      namedRead((*stores.Store).StreamState, nil),
 	"snapshot":      namedRead((*stores.Store).Snapshot, nil),
@@ -55,6 +58,8 @@ var storeReads = map[string]func(*reads, *request){
 	"subscription":  namedRead((*stores.Store).Subscription, nil),
 	"subscriptions": plainRead((*stores.Store).Subscriptions, nil),
 	"parked":        namedRead((*stores.Store).Parked, nil),
+	"deliveries":    namedRead((*stores.Store).Deliveries, nil),
+	"outcomes":      plainRead((*stores.Store).Outcomes, nil),
 	"backup":        plainRead((*stores.Store).BackupEvents, nil),
 	"backup_keys":   plainRead((*stores.Store).BackupKeys, nil),
 }
@@ -92,6 +97,9 @@ func namedRead[Q, V any](read func(*stores.Store, context.Context, string, Q) (V
 		}
 		if s, ctx, cancel := rs.openRead(r, &q, wait); s != nil {
 			defer cancel()
+			if rs.forwardToLeader(r, s) {
+				return
+			}
 			v, err := read(s, ctx, r.subject.Name, q)
 			switch {
 			case errors.Is(err, api.ErrStoreNotFound) && s.IsClosing():

@@ -7,6 +7,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/internal/activity"
 	"github.com/quorate/quorate/natsbus/form"
 	"github.com/quorate/quorate/natsbus/peer"
 	"github.com/quorate/quorate/natsbus/route"
@@ -31,12 +32,13 @@ const maxWaitingBytes = 128 << 20
 // requests admits a node's requests, bounds them, and counts their replies.
 type requests struct {
 	*node
-	slots   *route.Shares // see maxWaiting
-	memory  *route.Shares // see maxWaitingBytes
-	drained atomic.Bool   // requests that still come are refused
-	meter   meter
-	audit   audit
-	writes  tally // whichever way they came
+	slots    *route.Shares // see maxWaiting
+	memory   *route.Shares // see maxWaitingBytes
+	drained  atomic.Bool   // requests that still come are refused
+	meter    meter
+	activity *activity.Ring
+	audit    audit
+	writes   tally // whichever way they came
 }
 
 // request is a message that was admitted.
@@ -180,6 +182,9 @@ func (r *request) count(failed *api.Error) {
 		took := time.Since(r.began)
 		r.tally.add(took, failed)
 		r.at.meter.count(r, took, failed)
+		if r.at.activity != nil {
+			r.at.activity.Count(r.activityOf(took, failed))
+		}
 	}
 }
 

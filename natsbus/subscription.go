@@ -61,6 +61,11 @@ func newSubscriptionChange(r *request) (*write, *api.Error) {
 		err = api.Unmarshal(raw, &q)
 		w.only(len(q.Positions) == 0)
 		w.begins(func(s *stores.Store, done stores.Done) *api.Error { return s.ReplaySubscription(name, q, done) })
+	case "drop":
+		var q api.SubscriptionDropRequest
+		err = api.Unmarshal(raw, &q)
+		w.only(q.All)
+		w.begins(func(s *stores.Store, done stores.Done) *api.Error { return s.DropParked(name, q, done) })
 	case "delete":
 		err = api.Unmarshal(raw, &struct{}{})
 		w.only(true)

@@ -53,8 +53,9 @@ func rank(kind string) int {
 // Told is problems of one kind, as people are told of them.
 type Told struct {
 	Kind, Title string
-	Do          string // what it means and what to do; empty: the details say it
-	Run         string // the command for it, if there is one
+	Do          string   // what it means and what to do; empty: the details say it
+	Run         string   // the command for it, if there is one
+	Nodes       []string // that it is about
 	Details     []Detail
 	More        int // details that are not shown
 }
@@ -106,6 +107,7 @@ func together(problems []Problem, nodes int) Told {
 		}
 		t.Details = append(t.Details, details...)
 	}
+	t.Nodes = names
 	t.More = max(len(t.Details), stores) - NamedStores
 	t.Details, t.More = t.Details[:min(len(t.Details), NamedStores)], max(t.More, 0)
 	t.Title = strings.ReplaceAll(first.Kind, "_", " ")

@@ -225,6 +225,7 @@ func (d *delivery) fly(it *item, now time.Time) {
 		d.markDone(it)
 		return
 	}
+	it.since = now
 	it.state, it.at = itemFlies, now.Add(time.Duration(d.cfg.AckWaitMS)*time.Millisecond)
 	d.timers.add(it)
 	if d.cfg.Ordered {

@@ -1,6 +1,7 @@
 package stores
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -285,4 +286,108 @@ func (s *Store) Hash() ([]byte, error) { return s.machine.Hash() }
 func (s *Store) Applied() uint64 {
 	index, _ := s.machine.Applied()
 	return index
+}
+
+// Event reads one event, by position or by id.
+func (s *Store) Event(ctx context.Context, r api.EventRequest) (*api.ReadResponse, *api.Error) {
+	if err := r.Check(); err != nil {
+		return nil, err
+	}
+	if err := s.Catchup(ctx, r.ReadOptions); err != nil {
+		return nil, err
+	}
+	var err error
+	if r.Source != "" {
+		r.Position, err = s.machine.PositionOf(r.ID, r.Source)
+	}
+	if r.Position == 0 && err == nil {
+		r.Position, err = s.machine.PositionOf(r.ID, "")
+	}
+	var page fsm.AllPage
+	if r.Position > 0 && err == nil {
+		page, err = s.page(r.Position-1, r.Position, 1, nil)
+	}
+	if err != nil {
+		return nil, s.apiError(err)
+	}
+	return &api.ReadResponse{
+		Reply: api.Reply{Type: api.TypeRead}, Store: s.Name(), Incarnation: s.spec.Incarnation, Events: notNil(page.Events),
+		Next: r.Position, End: true, LastPosition: s.machine.LastPosition(), Applied: s.Applied(),
+	}, nil
+}
+
+// Types lists the types of the events that the store has had.
+func (s *Store) Types(ctx context.Context, r api.TypesRequest) (*api.TypesResponse, *api.Error) {
+	if err := s.Catchup(ctx, r.ReadOptions); err != nil {
+		return nil, err
+	}
+	types, more, err := s.machine.Types(r.Prefix, api.MaxListedTypes)
+	if err != nil {
+		return nil, s.apiError(err)
+	}
+	if more || types == nil {
+		types = []string{}
+	}
+	return &api.TypesResponse{Reply: api.Reply{Type: api.TypeTypes}, Store: s.Name(), Types: types, TooMany: more}, nil
+}
+
+// searchStretch is how many events a search reads at a time, once its first page was not enough.
+const searchStretch = 1000
+
+// Search reads a page of summaries. Indexes select by stream, type, tag and time. Prefixes of
+// streams and texts are looked for in what they select, up to api.MaxSearchEvents and
+// api.MaxSearchBytes.
+func (s *Store) Search(ctx context.Context, r api.SearchRequest) (*api.SearchResponse, *api.Error) {
+	if err := r.Check(); err != nil {
+		return nil, err
+	}
+	if err := s.Catchup(ctx, r.ReadOptions); err != nil {
+		return nil, err
+	}
+	res := &api.SearchResponse{Reply: api.Reply{Type: api.TypeSearch}, Store: s.Name(), Events: []api.EventSummary{}}
+	limit, contains := cmp.Or(r.Limit, api.MaxSearchLimit), api.Containing(r.Contains)
+	events, bytes := api.MaxSearchEvents, api.MaxSearchBytes // that may still be looked at
+	for n := limit; ; n = min(searchStretch, events) {
+		page, err := s.candidates(&r, n, bytes)
+		if err != nil {
+			return nil, s.apiError(err)
+		}
+		res.Next, res.End, res.LastPosition = page.Next, page.End, cmp.Or(res.LastPosition, page.LastPosition)
+		for i := range page.Events {
+			e := &page.Events[i]
+			if len(res.Events) == limit {
+				if res.Next, res.End = page.Events[i-1].Position, false; r.Stream != "" {
+					res.Next = e.Version
+				}
+				break
+			}
+			events, bytes = events-1, bytes-eventBytes(e)
+			if r.Matches(e.Type, e.Tags, e.Stream) && contains(e) {
+				res.Events = append(res.Events, e.Summary())
+			}
+		}
+		// A short page has used up the work that one read may do.
+		if page.End || len(res.Events) == limit || len(page.Events) < n || events == 0 || bytes <= 0 {
+			return res, nil
+		}
+		r.From = &page.Next
+	}
+}
+
+// candidates reads a page of what the indexes select for a search.
+func (s *Store) candidates(r *api.SearchRequest, limit, maxBytes int) (fsm.AllPage, error) {
+	q := fsm.AllQuery{Limit: limit, MaxBytes: maxBytes, Backward: r.Backward, FromEnd: r.Backward && r.From == nil, Now: s.agedBy(), Since: micros(r.FromTime)}
+	if r.From != nil {
+		q.After = *r.From
+	}
+	if len(r.Types)+len(r.TypePrefixes)+len(r.Tags) > 0 {
+		q.Query = &api.Query{Items: []api.QueryItem{{Types: r.Types, TypePrefixes: r.TypePrefixes, Tags: r.Tags}}}
+	}
+	if r.Stream == "" {
+		return s.machine.ReadAll(q)
+	}
+	page, err := s.machine.ReadStream(r.Stream, fsm.StreamQuery{
+		From: q.After, FromEnd: q.FromEnd, Limit: limit, MaxBytes: maxBytes, Backward: q.Backward, Now: q.Now, Since: q.Since, Query: q.Query,
+	})
+	return fsm.AllPage{Events: page.Events, Next: page.Next, End: page.End, LastPosition: page.LastPosition}, err
 }

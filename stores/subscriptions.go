@@ -118,11 +118,23 @@ func (s *Store) ReplaySubscription(name string, r api.SubscriptionReplayRequest,
 	if err := r.Check(); err != nil {
 		return err
 	}
+	return s.unpark(name, r.Positions, false, done)
+}
+
+// DropParked forgets parked events. The result is an *api.SubscriptionAckResponse.
+func (s *Store) DropParked(name string, r api.SubscriptionDropRequest, done Done) *api.Error {
+	if err := r.Check(); err != nil {
+		return err
+	}
+	return s.unpark(name, r.Positions, true, done)
+}
+
+func (s *Store) unpark(name string, positions []uint64, drop bool, done Done) *api.Error {
 	if sub, _, _ := s.machine.Subscription(name); sub.RefuseView() != nil {
 		return sub.RefuseView()
 	}
-	slices.Sort(r.Positions)
-	c := &fsm.SubscriptionReplay{Name: name, Positions: slices.Compact(r.Positions)}
+	slices.Sort(positions)
+	c := &fsm.SubscriptionReplay{Name: name, Positions: slices.Compact(positions), Drop: drop}
 	if len(c.Positions) > 0 && c.Positions[0] == 0 {
 		return api.ErrBadRequest.With("positions begin at 1")
 	}

@@ -116,6 +116,7 @@ func (c *devCmd) welcome(e *env, nodes []*node.Node, urls []string, file string)
 	fmt.Fprintf(e.stdout, `
 %s up; data is in %s, every append is fsynced on a majority.
 
+  console    %s/console/
   dashboard  %s
 
 In another terminal, have the nats CLI and quorate ask these nodes:
@@ -135,5 +136,5 @@ or any NATS client:
   nats sub 'es.orders.event.>'
 
 Ctrl-C stops all nodes.
-`, shell.Are(len(nodes), "node"), c.Data, strings.Join(pages, "  "), strings.Join(urls, ","), file)
+`, shell.Are(len(nodes), "node"), c.Data, pages[0], strings.Join(pages, "  "), strings.Join(urls, ","), file)
 }

@@ -29,6 +29,7 @@ var examples = map[string]string{
 	"subscription create": `subscription create orders mail --type OrderPlaced`,
 	"view run":            `view run shop orders.sql --database postgres://app@127.0.0.1/shop`,
 	"view rebuild":        `view rebuild shop orders.sql --database postgres://app@127.0.0.1/shop`,
+	"console":             `console --creds admin.creds; console --at localhost:8222`,
 	"backup":              `backup orders orders.backup`,
 	"restore":             `restore orders-again orders.backup`,
 	"export":              `export orders orders.ndjson`,

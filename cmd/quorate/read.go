@@ -1,18 +1,23 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"iter"
+	"os"
+	"slices"
 	"strings"
 	"time"
+	_ "time/tzdata" // images may have no files of zones
 	"unicode"
 	"unicode/utf8"
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/client"
+	"github.com/quorate/quorate/cmd/quorate/internal/shell"
 )
 
 type readCmd struct {
@@ -29,6 +34,10 @@ type readCmd struct {
 	Tag          []string `help:"Only events with this tag; repeated: with all of them." sep:"none" placeholder:"T"`
 	TypePrefix   []string `help:"Only events whose type begins so; repeat for more." sep:"none" placeholder:"P"`
 	StreamPrefix []string `help:"Of the whole store: only events of streams whose names begin so; repeat for more." sep:"none" placeholder:"P"`
+	Contains     []string `help:"Only events with this text in stream, id, type, tags, data or metadata; A to Z equal a to z. Repeated: with all of them. No index helps." sep:"none" placeholder:"TEXT"`
+	Position     *uint64  `help:"Only the event at this position." env:"-" placeholder:"N"`
+	EventID      *string  `help:"Only the event with this id." env:"-" placeholder:"ID"`
+	EventSource  string   `help:"With --event-id: the source of a CloudEvent." env:"-" placeholder:"URI"`
 	Follow       bool     `help:"Print what is there and go on with events as they come." short:"f"`
 	Consistency  string   `help:"linearizable or local." enum:"linearizable,local" default:"linearizable"`
 }
@@ -40,6 +49,9 @@ type incarnationFlag struct {
 
 // Run prints events, one a line.
 func (c *readCmd) Run(e *env) error {
+	if c.Position != nil || c.EventID != nil || c.EventSource != "" {
+		return c.one(e)
+	}
 	if c.Follow && c.Backward {
 		return usagef("--follow and --backward do not go together")
 	}
@@ -86,8 +98,35 @@ func (c *readCmd) Run(e *env) error {
 	return err
 }
 
+// one prints the event that --position or --event-id names.
+func (c *readCmd) one(e *env) error {
+	if c.Stream != "" || c.From != nil || c.Follow || c.Incarnation != 0 || c.whenFlags != (whenFlags{}) || len(slices.Concat(c.Type, c.Tag, c.TypePrefix, c.StreamPrefix, c.Contains)) > 0 {
+		return usagef("--position and --event-id name one event of the store; leave out STREAM and all else that selects")
+	}
+	r := api.EventRequest{ReadOptions: api.ReadOptions{Consistency: c.Consistency}, Position: *cmp.Or(c.Position, new(uint64)), ID: *cmp.Or(c.EventID, new(string)), Source: c.EventSource}
+	if err := r.Check(); err != nil {
+		return usagef("%s", err.Description)
+	}
+	return c.with(e, func(ctx context.Context, cl *client.Client) error {
+		event, found, err := cl.Store(c.Store).Event(ctx, r)
+		switch {
+		case err != nil:
+			return err
+		case found:
+			return c.show(e, &event)
+		case r.ID != "":
+			return fmt.Errorf("store %s has no event with the id %q; that of a CloudEvent needs its --event-source, or --contains", c.Store, r.ID)
+		}
+		return fmt.Errorf("store %s has no event at position %d", c.Store, r.Position)
+	})
+}
+
 // events prints what is read; wanted, unless it is nil, chooses among it.
 func (c *readCmd) events(e *env, st *client.Store, o client.ReadOptions, wanted func(*api.Event) bool) error {
+	contains := api.Containing(c.Contains)
+	if len(c.Contains) > 0 {
+		o.Limit = 0 // counted here
+	}
 	read := func(ctx context.Context, answered func()) iter.Seq2[api.Event, error] {
 		o.OnPage = answered
 		if c.Stream != "" {
@@ -107,7 +146,7 @@ func (c *readCmd) events(e *env, st *client.Store, o client.ReadOptions, wanted 
 			}
 			return err
 		}
-		if wanted != nil && !wanted(&event) {
+		if wanted != nil && !wanted(&event) || !contains(&event) {
 			continue
 		}
 		if err := c.show(e, &event); err != nil {
@@ -160,4 +199,41 @@ func readable(data []byte) (text string, ok bool) {
 		}
 	}
 	return strings.NewReplacer("\r\n", `\n`, "\n", `\n`, "\r", `\r`).Replace(text), true
+}
+
+// whenFlags say from which time on events are wanted.
+type whenFlags struct {
+	Since    *time.Duration `help:"Only events of the last hours or days, such as 1h or 30d." placeholder:"DURATION"`
+	FromTime string         `help:"Only events from this time on: 2026-03-04, 2026-03-04 05:06, 2026-03-04T05:06:07Z. Without a zone it is this machine's time." placeholder:"TIME"`
+}
+
+// from returns the time; zero when none is given.
+func (w *whenFlags) from(now time.Time) (time.Time, error) {
+	switch {
+	case w.Since != nil && w.FromTime != "":
+		return time.Time{}, usagef("--since and --from-time do not go together")
+	case w.Since != nil && *w.Since <= 0:
+		return time.Time{}, usagef("--since %v: %s", *w.Since, shell.DurationForms)
+	case w.Since != nil:
+		return now.Add(-*w.Since), nil
+	case w.FromTime == "":
+		return time.Time{}, nil
+	}
+	t, ok := api.ParseTime(w.FromTime, now.Location())
+	if !ok {
+		return t, usagef("--from-time %q is no time; write it as %s", w.FromTime, fmt.Sprintf("2026-03-04, %q or 2026-03-04T05:06:07Z", "2026-03-04 05:06"))
+	}
+	if _, zoned := api.ParseTime(w.FromTime, nil); !zoned {
+		if tz := os.Getenv("TZ"); unknownZone(tz, now.Location()) {
+			return t, usagef("--from-time %q names no zone, and the one of this machine, TZ=%s, is none that is known here; write a zone behind the time, such as 2026-03-04T05:06:07+01:00, or name one in TZ, such as Europe/Paris", w.FromTime, tz)
+		}
+	}
+	return t, nil
+}
+
+// unknownZone reports whether the variable TZ says another zone than here, which is UTC when Go does
+// not know the zone: TZ may have a form of POSIX, such as CET-1CEST.
+func unknownZone(tz string, here *time.Location) bool {
+	tz = strings.TrimPrefix(tz, ":")
+	return tz != "" && tz != "UTC" && tz != "UTC0" && here.String() == "UTC"
 }

@@ -42,7 +42,8 @@ type serverCmd struct {
 	ClusterListen string   `help:"Where other nodes connect their NATS routes." default:"127.0.0.1:6222" placeholder:"HOST:PORT"`
 	RaftListen    string   `help:"Where other nodes connect for Raft." default:"127.0.0.1:7222" placeholder:"HOST:PORT"`
 	RaftAdvertise string   `help:"Where other nodes reach --raft-listen, if elsewhere." placeholder:"HOST[:PORT]"`
-	HTTP          string   `name:"http" help:"Dashboard, /healthz, /readyz and /metrics; empty or none: there is none." default:"127.0.0.1:8222" emptyisvalue:"" placeholder:"HOST:PORT"`
+	HTTP          string   `name:"http" help:"Dashboard, console, /healthz, /readyz and /metrics; empty or none: there is none." default:"127.0.0.1:8222" emptyisvalue:"" placeholder:"HOST:PORT"`
+	ConsoleHost   []string `type:"name" help:"Without users, the console answers on this machine only. Under this host name it answers all who reach --http, and shows them every event. Repeat for more." placeholder:"HOST"`
 	Join          []string `port:"6222" help:"--cluster-listen of another node; repeat for more, or separate them by commas." placeholder:"HOST:PORT"`
 	Expect        int      `help:"How many nodes form the cluster. Matters until it is formed. Default: 1; with --join the node waits until quorate cluster add lets it in." placeholder:"N"`
 	ClusterName   string   `type:"name" help:"Nodes of another cluster name are refused." default:"quorate"`
@@ -83,7 +84,7 @@ type advertiseFlags struct {
 func (c *serverCmd) config(log *slog.Logger) node.Config {
 	return node.Config{
 		Revision: revision(), Name: c.Name, Data: c.Data, Listen: c.Listen, ClusterListen: c.ClusterListen, RaftListen: c.RaftListen, RaftAdvertise: c.RaftAdvertise,
-		HTTP: c.HTTP, Join: c.Join, Expect: c.Expect, ClusterName: c.ClusterName, Prefix: c.Prefix, Inboxes: c.InboxPrefix, Pprof: c.Pprof, Logger: log,
+		HTTP: c.HTTP, ConsoleHosts: c.ConsoleHost, Join: c.Join, Expect: c.Expect, ClusterName: c.ClusterName, Prefix: c.Prefix, Inboxes: c.InboxPrefix, Pprof: c.Pprof, Logger: log,
 		Admins: c.Admin, Insecure: c.Insecure, DiskReserve: c.reserve(), ClientAdvertise: c.ClientAdvertise, ClusterAdvertise: c.ClusterAdvertise,
 	}
 }

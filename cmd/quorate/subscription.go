@@ -20,6 +20,7 @@ type subscriptionCmd struct {
 	Nack   subscriptionNackCmd   `cmd:"" help:"Say that events were not processed: again, later, or park them."`
 	Parked subscriptionParkedCmd `cmd:"" help:"List the events that were given up."`
 	Replay subscriptionReplayCmd `cmd:"" help:"Have parked events delivered again."`
+	Drop   subscriptionDropCmd   `cmd:"" help:"Forget parked events for good. They stay in the store."`
 	Delete subscriptionDeleteCmd `cmd:"" help:"Delete a subscription and what it parked."`
 }
 
@@ -374,6 +375,21 @@ type subscriptionReplayCmd struct {
 func (c *subscriptionReplayCmd) Run(e *env) error {
 	return c.report(e, "are delivered again", func(ctx context.Context, p *client.Subscription) (*api.SubscriptionAckResponse, error) {
 		return p.Replay(ctx, c.Positions...)
+	})
+}
+
+type subscriptionDropCmd struct {
+	subscriptionFlags
+	Positions []uint64 `arg:"" optional:"" help:"Of the events."`
+	All       bool     `help:"All that are parked." env:"-"`
+}
+
+func (c *subscriptionDropCmd) Run(e *env) error {
+	if c.All == (len(c.Positions) > 0) {
+		return usagef("name positions, or --all")
+	}
+	return c.report(e, "dropped", func(ctx context.Context, p *client.Subscription) (*api.SubscriptionAckResponse, error) {
+		return p.Drop(ctx, api.SubscriptionDropRequest{Positions: c.Positions, All: c.All})
 	})
 }
 

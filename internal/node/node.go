@@ -19,6 +19,7 @@ import (
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/cluster"
 	"github.com/quorate/quorate/configsvc"
+	"github.com/quorate/quorate/console"
 	"github.com/quorate/quorate/dashboard"
 	"github.com/quorate/quorate/internal/nodetls"
 	"github.com/quorate/quorate/natsbus"
@@ -67,6 +68,8 @@ type Config struct {
 	Revision    string      // of the source that the program was built from, for metrics
 	OnFatal     func(error) // a disk failed: the node must end; default: log and exit 3
 	Logger      *slog.Logger
+
+	ConsoleHosts []string // under which the console answers without users; default: loopback only
 
 	Leaf server.LeafConfig // another NATS system, whose clients the node serves; default: none
 
@@ -124,6 +127,11 @@ func (c *Config) validate() error {
 }
 
 func (c *Config) validateAddresses() error {
+	for _, host := range c.ConsoleHosts {
+		if err := console.CheckHost(host); err != nil {
+			return fmt.Errorf("--console-host: %w", err)
+		}
+	}
 	for flag, addr := range map[string]*string{"--client-advertise": &c.ClientAdvertise, "--cluster-advertise": &c.ClusterAdvertise, "--raft-advertise": &c.RaftAdvertise, "--websocket-advertise": &c.WebsocketAdvertise, "--leaf-advertise": &c.LeafAdvertise} {
 		var err error
 		if *addr, err = advertisedAs(*addr); err == nil && flag != "--raft-advertise" { // which may be of nodes on one machine
@@ -225,7 +233,7 @@ func Start(ctx context.Context, cfg Config) (_ *Node, err error) {
 	if err != nil {
 		return nil, fmt.Errorf("submissions: %w", err)
 	}
-	err = n.bus.Serve(natsbus.Backend{Stores: n.stores, Config: n.config.Load(), Directory: n.directory, Overview: n.overview, Outbox: outbox})
+	err = n.bus.Serve(natsbus.Backend{Stores: n.stores, Config: n.config.Load(), Directory: n.directory, Overview: n.overview, Outbox: outbox, URL: n.httpURL()})
 	if err != nil {
 		return nil, err
 	}
@@ -339,7 +347,7 @@ func (n *Node) serveHTTP() error {
 		l = nodetls.Listen(l, n.cfg.ClientTLS, n.cfg.PlainClients)
 	}
 	n.dashboard = dashboard.New(n, n.cfg.Pprof)
-	n.http = &http.Server{Handler: n.dashboard, ReadHeaderTimeout: 5 * time.Second}
+	n.http = n.newHTTP()
 	go n.http.Serve(l) // ends when http is shut down
 	return nil
 }

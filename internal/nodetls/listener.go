@@ -44,6 +44,14 @@ type either struct {
 	err   error
 }
 
+// Secured reports whether a connection that was read from is one of Listen, and has TLS.
+func Secured(c net.Conn) (secured bool) {
+	if e, ok := c.(*either); ok && e.above.Load() != nil {
+		_, secured = (*e.above.Load()).(*tls.Conn)
+	}
+	return secured
+}
+
 // refusal is the answer to a browser or a program that does not begin with TLS.
 const refusal = "HTTP/1.0 400 Bad Request\r\nContent-Type: text/plain\r\nConnection: close\r\n\r\nthis address speaks TLS: use https://\n"
 

@@ -50,10 +50,31 @@ type Tally struct {
 }
 
 // Observe counts a duration.
-func (t *Tally) Observe(d time.Duration) {
+func (t *Tally) Observe(d time.Duration) { t.ObserveMany(d, 1) }
+
+// ObserveMany counts a duration n times.
+func (t *Tally) ObserveMany(d time.Duration, n int) {
 	d = max(d, 0)
-	t.buckets[bucketOf(d)]++
-	t.sum += d
+	t.buckets[bucketOf(d)] += uint32(n)
+	t.sum += d * time.Duration(n)
+}
+
+// Quantile estimates the duration that the share q of all did not exceed, as if those of a bucket
+// were spread evenly. It is 0 when nothing was counted, and the last bound at most.
+func (t *Tally) Quantile(q float64) time.Duration {
+	var rank float64
+	for _, n := range t.buckets {
+		rank += q * float64(n)
+	}
+	var low time.Duration
+	for i := 0; i < len(Bounds) && rank > 0; i++ {
+		n := float64(t.buckets[i])
+		if rank <= n {
+			return low + time.Duration(float64(Bounds[i]-low)*rank/n)
+		}
+		low, rank = Bounds[i], rank-n
+	}
+	return low
 }
 
 // Add counts what the Tally has counted.

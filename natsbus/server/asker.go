@@ -128,8 +128,8 @@ func wish(s api.Subject) string {
 	return "ask " + verb + " of store " + s.Store
 }
 
-// sees reports whether the asker has a role that is about the store.
-func (a *Asker) sees(store string) bool {
+// Sees reports whether the asker has a role that is about the store.
+func (a *Asker) Sees(store string) bool {
 	return slices.ContainsFunc(a.Grants, func(g api.Grant) bool { return !g.Role.OfStores() || g.Covers(store) })
 }
 
@@ -138,7 +138,7 @@ func (a *Asker) sees(store string) bool {
 func (a *Asker) Seen(records []api.StoreRecord) []api.StoreRecord {
 	seen := make([]api.StoreRecord, 0, len(records))
 	for _, r := range records {
-		if a.sees(r.Store) {
+		if a.Sees(r.Store) {
 			seen = append(seen, r)
 		}
 	}

@@ -39,6 +39,7 @@ type login struct {
 	making sync.Mutex // held while an account is made
 	trying sync.Mutex // held while keys are tried, see keyOf
 	ours   sync.Map   // ids of the node's own connections since its start
+	visits sync.Map   // by a password for one login: the *Pass of a connection that Visit is making
 
 	parting atomic.Bool // the node stops, and takes no more clients
 
@@ -101,7 +102,7 @@ func (l *login) Check(c natsd.ClientAuthentication) bool {
 			return true
 		}
 	}
-	if key := l.keyOf(c, o, l.users.Load()); key != "" && slices.Contains(l.admins, key) { // who repairs a cluster cannot wait for it
+	if key := l.keyOf(c, o, l.users.Load()); key != "" && slices.Contains(l.admins, key) || l.passOf(c).isAdmin(l.admins) { // who repairs a cluster cannot wait for it
 		c.RegisterUser(l.as(adminAccount, api.AdminUser, adminGrants, nil))
 		return l.stays(c)
 	}
@@ -186,6 +187,9 @@ func (l *login) whois(c natsd.ClientAuthentication, o *natsd.ClientOpts, users *
 // identify returns the user who the client proves to be, or nil, and when the proof ends, if it
 // does.
 func (l *login) identify(c natsd.ClientAuthentication, o *natsd.ClientOpts, users *configsvc.Users) (u *configsvc.User, until time.Time) {
+	if p := l.passOf(c); p != nil {
+		return p.holder(users), until
+	}
 	if key := l.keyOf(c, o, users); key != "" {
 		if u = users.WithKey(key); u == nil {
 			u, until = l.signer(c, o, key, users)

@@ -4,7 +4,8 @@ import "strings"
 
 // memtable is what was applied above some state and is not on disk yet. The one that is active
 // belongs to the goroutine that applies; readers see of it what was published: shown and heads,
-// under the FSM's mu, and tags, see tagIndex. Once it is frozen nothing in it changes any more.
+// under the FSM's mu, and tags, see tagIndex, whose lock also guards ids and twins. Once it is
+// frozen nothing in it changes any more.
 type memtable struct {
 	layer          // with what is being applied
 	shown    layer // with what was published
@@ -110,9 +111,20 @@ func (m *memtable) candidates(hash uint64, fn func(position uint64) (more bool, 
 	return more, err
 }
 
+// sharedCandidates is candidates for a goroutine that does not apply. m may be nil.
+func (m *memtable) sharedCandidates(hash uint64, fn func(position uint64) (more bool, err error)) (bool, error) {
+	if m == nil {
+		return true, nil
+	}
+	m.tags.mu.RLock()
+	defer m.tags.mu.RUnlock()
+	return m.candidates(hash, fn)
+}
+
 // undo takes back everything above what was published.
 func (m *memtable) undo() {
 	last := m.shown.base.position + uint64(len(m.shown.events))
+	m.tags.mu.Lock()
 	for hash, p := range m.ids {
 		if p > last {
 			delete(m.ids, hash)
@@ -121,6 +133,7 @@ func (m *memtable) undo() {
 	for n := len(m.twins); n > 0 && m.twins[n-1].position > last; n-- {
 		m.twins = m.twins[:n-1]
 	}
+	m.tags.mu.Unlock()
 	m.tags.undo(last)
 	m.undoKeys()
 	m.layer = m.shown

@@ -220,3 +220,39 @@ func (a *applier) find(e *EventRecord, is *identity, hash uint64) (position uint
 	}
 	return position, rec, nil
 }
+
+// PositionOf returns the position of the event with the id, or 0. source is that of a CloudEvent,
+// or empty. The event may be gone from its stream.
+func (f *FSM) PositionOf(id, source string) (position uint64, err error) {
+	want := identity{id: id}
+	if source != "" {
+		want.source, want.sourced = sumSource(source), true
+	}
+	var tables []*memtable
+	err = f.viewWith(func(overlaid) { tables = []*memtable{f.active, f.frozen} }, func(v *view, _ overlaid) error {
+		if err := v.whole(); err != nil {
+			return err
+		}
+		is := func(p uint64) (more bool, err error) {
+			if p > v.st.position { // not published
+				return true, nil
+			}
+			value, err := v.record(p)
+			if err != nil {
+				return false, err
+			}
+			rec, err := peekRecord(p, value)
+			if err == nil && rec.identity() == want {
+				position = p
+			}
+			return position == 0, err
+		}
+		for _, m := range tables {
+			if more, err := m.sharedCandidates(want.hash(), is); !more || err != nil {
+				return err
+			}
+		}
+		return v.disk.candidates(want.hash(), is)
+	})
+	return position, err
+}

@@ -108,9 +108,9 @@ func (c *SubscriptionReplay) apply(a *applier) (any, *api.Error, error) {
 	var moved positions
 	take := func(position uint64) bool {
 		moved = append(moved, position)
-		return len(p.Again)+len(moved) < api.MaxFetch
+		return c.Drop || len(p.Again)+len(moved) < api.MaxFetch
 	}
-	if len(p.Again) < api.MaxFetch {
+	if c.Drop || len(p.Again) < api.MaxFetch {
 		if c.Positions == nil {
 			err = a.scanKeys(parkedPrefix(c.Name), "", func(key string, _ []byte) (bool, error) { return take(parkedPosition(key)), nil })
 		} else {
@@ -127,7 +127,9 @@ func (c *SubscriptionReplay) apply(a *applier) (any, *api.Error, error) {
 		return nil, nil, err
 	}
 	p.Parked -= min(p.Parked, uint64(len(moved)))
-	p.Again = positions(p.Again).with(moved)
+	if !c.Drop {
+		p.Again = positions(p.Again).with(moved)
+	}
 	return []uint64(moved), nil, a.putProgress(c.Name, id, p)
 }
 

@@ -291,3 +291,14 @@ func (v *view) last(q *api.Query, after uint64, now int64, w *work, types *int) 
 	}
 	return way.position(best), nil
 }
+
+// Types lists the types that begin with the prefix. more: there are more than limit.
+func (f *FSM) Types(prefix string, limit int) (types []string, more bool, err error) {
+	err = f.view(func(v *view) error {
+		if err = v.whole(); err == nil {
+			types, more, err = v.typesWith(prefix, limit)
+		}
+		return err
+	})
+	return types, more, err
+}

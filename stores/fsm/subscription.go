@@ -20,6 +20,7 @@ import (
 //	replay    name · time · positions (none: all)                                                                        op 4
 //	postpone  as progress, and then: postponed (uvarint) · (attempt · due (varint))…     op 5
 //	update    name · changes (bytes, JSON of the request)                                op 6
+//	drop      as replay                                                                  op 7
 //	view      name · time · position (uvarint) · parked (uvarint)                        op 8
 //	attempt   distance from the one before (uvarint) · how often it was delivered in vain (uvarint)
 //	park      attempt · reason (text)
@@ -44,6 +45,7 @@ const (
 	opReplay   = 4
 	opPostpone = 5
 	opUpdate   = 6
+	opDrop     = 7
 	opView     = 8
 )
 
@@ -133,6 +135,7 @@ type SubscriptionProgress struct {
 type SubscriptionReplay struct {
 	Name      string
 	Positions []uint64 // nil: all
+	Drop      bool     // they are forgotten instead, however many
 }
 
 // Kind implements Change.
@@ -143,6 +146,7 @@ func (c *SubscriptionReplay) Kind() int   { return kindSubscription }
 func (c *SubscriptionUpdate) Kind() int   { return kindSubscription }
 
 func (c *SubscriptionUpdate) extended() bool   { return true }
+func (c *SubscriptionReplay) extended() bool   { return c.Drop }
 func (c *SubscriptionProgress) extended() bool { return len(c.Postponed) > 0 }
 
 func (c *SubscriptionUpdate) encode(b []byte) []byte {
@@ -182,7 +186,11 @@ func (c *SubscriptionProgress) encode(b []byte) []byte {
 }
 
 func (c *SubscriptionReplay) encode(b []byte) []byte {
-	return positions(c.Positions).encode(appendBytes(append(b, opReplay), c.Name))
+	op := byte(opReplay)
+	if c.Drop {
+		op = opDrop
+	}
+	return positions(c.Positions).encode(appendBytes(append(b, op), c.Name))
 }
 
 func (a *Attempt) encode(b []byte, before uint64) []byte {
@@ -242,8 +250,8 @@ func decodeSubscriptionChange(r *reader) Change {
 			c.Postponed = r.postponed()
 		}
 		return c
-	case opReplay:
-		return &SubscriptionReplay{Name: name, Positions: r.positions()}
+	case opReplay, opDrop:
+		return &SubscriptionReplay{Name: name, Positions: r.positions(), Drop: op == opDrop}
 	}
 	r.fail()
 	return &SubscriptionDelete{}

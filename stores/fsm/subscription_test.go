@@ -29,7 +29,7 @@ func drawSubscriptionChange(t *rapid.T) Change {
 	case "delete":
 		return &SubscriptionDelete{Name: name}
 	case "replay":
-		return &SubscriptionReplay{Name: name, Positions: drawPositions(t, "positions")}
+		return &SubscriptionReplay{Name: name, Positions: drawPositions(t, "positions"), Drop: rapid.Bool().Draw(t, "drop")}
 	}
 	c := &SubscriptionProgress{
 		Name: name, ID: rapid.Uint64Range(1, 4).Draw(t, "id"), Time: testTime, Floor: rapid.Uint64Range(0, 12).Draw(t, "floor"), Acked: drawPositions(t, "acked"),

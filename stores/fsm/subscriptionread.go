@@ -2,10 +2,14 @@ package fsm
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"math"
+	"slices"
 	"time"
+
+	"github.com/quorate/quorate/api"
 )
 
 // subscription returns nil when there is none of the name.
@@ -173,4 +177,58 @@ func (f *FSM) backlogs() (list []Backlog, last uint64, err error) {
 		})
 	})
 	return list, last, err
+}
+
+// Outcomes says what the state knows of the event at each subscription. What is in flight is
+// waiting.
+func (f *FSM) Outcomes(e *api.Event) (list []api.Delivery, err error) {
+	err = f.view(func(v *view) error {
+		return v.scan(subscriptionKey(""), "", func(key string, _ []byte) (bool, error) {
+			s, err := v.subscription(key[1:])
+			if s == nil || err != nil {
+				return true, err
+			}
+			d, err := v.outcome(s, e)
+			list = append(list, d)
+			return true, err
+		})
+	})
+	return list, err
+}
+
+func (v *view) outcome(s *Subscription, e *api.Event) (api.Delivery, error) {
+	d := api.Delivery{Subscription: s.Name, Position: e.Position, Stream: e.Stream, State: s.stateOf(e), View: s.Config.View}
+	if i := slices.IndexFunc(s.Attempts, func(a Attempt) bool { return a.Position == e.Position }); i >= 0 {
+		d.Attempts = s.Attempts[i].N
+	}
+	if due, err := v.counter(postponedKey(s.Name, e.Position)); due != 0 || err != nil {
+		d.State, d.Until = api.DeliveryPostponed, time.UnixMicro(int64(due))
+		return d, err
+	}
+	key := parkedKey(s.Name, e.Position)
+	value, err := v.key(key)
+	if value == nil || err != nil {
+		return d, err
+	}
+	p, err := decodeParked(key, bytes.Clone(value))
+	d.State, d.Attempts, d.Since, d.Reason = api.DeliveryParked, p.N, p.Time, p.Reason
+	return d, err
+}
+
+// stateOf is the state of an event that is neither parked nor postponed. Where a subscription from
+// the end began is not kept, so there the times tell.
+func (s *Subscription) stateOf(e *api.Event) string {
+	c, open := &s.Config, len(s.open([]uint64{e.Position}, s.LastPosition)) > 0
+	switch {
+	case positions(s.Again).has(e.Position):
+		return api.DeliveryWaiting
+	case c.Query != nil && !c.Query.Matches(e.Type, e.Tags, e.Stream):
+		return api.DeliveryNotSelected
+	case e.Position <= c.After, c.FromEnd && !open && !cmp.Or(e.Taken, e.Time).After(s.Created),
+		c.FromTimeOnly && c.FromTime != nil && !e.Taken.IsZero() && e.Time.Before(*c.FromTime):
+		return api.DeliveryBeforeStart
+	case open:
+		return api.DeliveryWaiting
+	}
+	return api.DeliveryDone
 }

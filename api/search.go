@@ -1,0 +1,165 @@
+package api
+
+import (
+	"bytes"
+	"time"
+)
+
+// Types of the replies to read.search and read.types.
+const (
+	TypeSearch = "io.quorate.v1.search_response"
+	TypeTypes  = "io.quorate.v1.types_response"
+)
+
+// Limits of a search.
+const (
+	MaxSearchLimit  = 100      // events on a page
+	MaxSearchEvents = 20_000   // events that one request looks at
+	MaxSearchBytes  = 16 << 20 // and their bytes
+	MaxSearchTexts  = 8        // texts of Contains
+	MaxSearchText   = 512      // bytes of each
+	MaxPreview      = 240      // bytes of an event's data in its summary
+	MaxListedTypes  = 1000     // types that read.types lists
+)
+
+// EventRequest asks for one event, by position or by id. The reply is a ReadResponse with that
+// event or none.
+type EventRequest struct {
+	ReadOptions
+	Position uint64 `json:"position,omitempty"`
+	ID       string `json:"id,omitempty"`
+	// Source is that of a CloudEvent, whose id is unique in its source only. If the source has no
+	// event of the id, one without a source is looked for.
+	Source string `json:"source,omitempty"`
+}
+
+// Check reports the first thing that is wrong with the request.
+func (r *EventRequest) Check() *Error {
+	switch {
+	case (r.Position == 0) == (r.ID == ""):
+		return ErrBadRequest.With("name the event by position (from 1) or by id, and not by both")
+	case r.ID != "":
+		return CheckEventID(r.ID)
+	case r.Source != "":
+		return ErrBadRequest.With("source goes with id; leave it out")
+	}
+	return nil
+}
+
+// SearchRequest asks for summaries of the events that match all of its fields.
+type SearchRequest struct {
+	ReadOptions
+	QueryItem
+	Stream   string     `json:"stream,omitempty"`
+	Contains []string   `json:"contains,omitempty"` // see Containing
+	FromTime *time.Time `json:"from_time,omitempty"`
+	Backward bool       `json:"backward,omitempty"`
+	From     *uint64    `json:"from,omitempty"`  // Next of the page before
+	Limit    int        `json:"limit,omitempty"` // 1 to MaxSearchLimit, which is the default
+}
+
+// Check reports the first thing that is wrong with the request.
+func (r *SearchRequest) Check() *Error {
+	switch {
+	case r.Limit < 0 || r.Limit > MaxSearchLimit:
+		return ErrBadRequest.With("limit %d is out of range; 1 to %d", r.Limit, MaxSearchLimit)
+	case len(r.Contains) > MaxSearchTexts:
+		return ErrTooLarge.With("contains has %d texts; at most %d are allowed", len(r.Contains), MaxSearchTexts)
+	case r.Stream != "" && len(r.StreamPrefixes) > 0:
+		return ErrBadRequest.With("a stream and a prefix of streams are both given; leave one of them out")
+	}
+	for _, text := range r.Contains {
+		if text == "" || len(text) > MaxSearchText {
+			return ErrBadRequest.With("a text to look for has %d bytes; it needs 1 to %d", len(text), MaxSearchText)
+		}
+	}
+	if err := CheckStreamName(r.Stream); r.Stream != "" && err != nil {
+		return err
+	}
+	if r.terms() == 0 {
+		return nil
+	}
+	return r.check()
+}
+
+// SearchResponse is a page of a search.
+type SearchResponse struct {
+	Reply
+	Store  string         `json:"store,omitempty"`
+	Events []EventSummary `json:"events"`
+	// Next is the last position that was looked at. In a stream it is the next version to look at.
+	Next         uint64 `json:"next"`
+	End          bool   `json:"end"` // nothing is left to look at
+	LastPosition uint64 `json:"last_position"`
+}
+
+// EventSummary is an event without its metadata, and with the beginning of its data.
+type EventSummary struct {
+	Position uint64    `json:"position"`
+	Stream   string    `json:"stream"`
+	Version  uint64    `json:"version"`
+	ID       string    `json:"id"`
+	Type     string    `json:"type"`
+	Time     time.Time `json:"time"`
+	Tags     []string  `json:"tags,omitempty"`
+	Bytes    int       `json:"bytes"`                    // of the data
+	Preview  []byte    `json:"preview_base64,omitempty"` // the first MaxPreview of them
+}
+
+// Summary shares the event's memory.
+func (e *Event) Summary() EventSummary {
+	body := e.Body()
+	return EventSummary{e.Position, e.Stream, e.Version, e.ID, e.Type, e.Time, e.Tags, len(body), body[:min(len(body), MaxPreview)]}
+}
+
+// Containing returns a test whether each of the texts stands somewhere in an event: in its stream,
+// id, type, tags, data or metadata. A to Z equal a to z. The test is for one goroutine.
+func Containing(texts []string) func(*Event) bool {
+	wanted := make([][]byte, len(texts))
+	for i, text := range texts {
+		wanted[i] = lowerASCII([]byte(text))
+	}
+	var all []byte
+	return func(e *Event) bool {
+		if len(wanted) == 0 {
+			return true
+		}
+		all = append(append(append(all[:0], e.Body()...), 0), e.Metadata...)
+		for _, names := range [][]string{{e.Stream, e.ID, e.Type}, e.Tags} {
+			for _, name := range names {
+				all = append(append(all, 0), name...)
+			}
+		}
+		lowerASCII(all)
+		for _, text := range wanted {
+			if !bytes.Contains(all, text) {
+				return false
+			}
+		}
+		return true
+	}
+}
+
+// lowerASCII changes the bytes in place. They need not be text.
+func lowerASCII(b []byte) []byte {
+	for i, c := range b {
+		if c-'A' <= 'Z'-'A' {
+			b[i] = c + 'a' - 'A'
+		}
+	}
+	return b
+}
+
+// TypesRequest asks which types of events a store has had.
+type TypesRequest struct {
+	ReadOptions
+	Prefix string `json:"prefix,omitempty"`
+}
+
+// TypesResponse lists them in order.
+type TypesResponse struct {
+	Reply
+	Store   string   `json:"store,omitempty"`
+	Types   []string `json:"types"`
+	TooMany bool     `json:"too_many,omitempty"` // more than MaxListedTypes: none is listed
+}

@@ -1,0 +1,23 @@
+package client
+
+import (
+	"context"
+
+	"github.com/quorate/quorate/api"
+)
+
+// Deliveries lists up to limit of the events that are in flight or delayed, the longest first.
+func (p *Subscription) Deliveries(ctx context.Context, limit int) (*api.DeliveriesResponse, error) {
+	return call[api.DeliveriesResponse](ctx, p.store.client, p.read("deliveries", api.DeliveriesRequest{Limit: limit}))
+}
+
+// Drop has the subscription forget parked events for good. After a time-out, a request for all is
+// not retried, and is ErrOutcomeUnknown: others may have been parked since.
+func (p *Subscription) Drop(ctx context.Context, r api.SubscriptionDropRequest) (*api.SubscriptionAckResponse, error) {
+	return p.report(ctx, "drop", unless(!r.All), r)
+}
+
+// Outcomes says what has become of an event at each subscription of the store.
+func (s *Store) Outcomes(ctx context.Context, r api.OutcomesRequest) (*api.DeliveriesResponse, error) {
+	return call[api.DeliveriesResponse](ctx, s.client, request{subject: s.client.subjects.Read(s.name, "outcomes", ""), body: r})
+}

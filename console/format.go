@@ -1,0 +1,131 @@
+package console
+
+import (
+	"fmt"
+	"html/template"
+	"strconv"
+	"strings"
+	"time"
+	"unicode"
+)
+
+func plain(v any) string { return fmt.Sprint(v) }
+
+// number writes the thousands of a whole number apart.
+func number(n any) string {
+	if p, ok := n.(*int); ok {
+		if p == nil {
+			return "?"
+		}
+		n = *p
+	}
+	digits := plain(n)
+	for i := len(digits) - 3; i > 0; i -= 3 {
+		digits = digits[:i] + "," + digits[i:]
+	}
+	return digits
+}
+
+func count(n any, thing string) string {
+	if number(n) != "1" {
+		thing += "s"
+	}
+	return number(n) + " " + thing
+}
+
+// rate writes a number with as many digits as are worth reading.
+func rate(n float32) string {
+	if n >= 10 {
+		return number(int64(n + .5))
+	}
+	return strconv.FormatFloat(float64(n), 'g', 2, 32)
+}
+
+func millis(ms float32) string {
+	switch {
+	case ms == 0:
+		return "–"
+	case ms >= 1000:
+		return rate(ms/1000) + " s"
+	}
+	return rate(ms) + " ms"
+}
+
+// size writes a number of bytes, of any type.
+func size(bytes any) string {
+	n, _ := strconv.ParseFloat(plain(bytes), 64)
+	units := []string{"B", "KiB", "MiB", "GiB", "TiB"}
+	for ; n >= 1024 && len(units) > 1; units = units[1:] {
+		n /= 1024
+	}
+	return rate(float32(n)) + " " + units[0]
+}
+
+// span writes a setting in milliseconds exactly.
+func span(ms int) string {
+	return strings.NewReplacer("h0m0s", "h", "m0s", "m").Replace((time.Duration(ms) * time.Millisecond).String())
+}
+
+// Time writes a time of today without its day.
+func (v *visit) Time(t time.Time) template.HTML {
+	t, form := t.UTC(), time.DateTime
+	if t.Format(time.DateOnly) == v.Now.Format(time.DateOnly) {
+		form = time.TimeOnly
+	}
+	return template.HTML(fmt.Sprintf(`<time datetime="%s">%s</time>`, t.Format(time.RFC3339), t.Format(form)))
+}
+
+// Ago says about how far a time is from now.
+func (v *visit) Ago(t time.Time) string {
+	d := v.Now.Sub(t).Abs()
+	var text string
+	switch {
+	case d < 2*time.Second:
+		return "just now"
+	case d < 2*time.Minute:
+		text = fmt.Sprintf("%d s", d/time.Second)
+	case d < 2*time.Hour:
+		text = fmt.Sprintf("%d min", d/time.Minute)
+	case d < 48*time.Hour:
+		text = fmt.Sprintf("%d h", d/time.Hour)
+	default:
+		text = count(max(v.Now.Unix()-t.Unix(), t.Unix()-v.Now.Unix())/86400, "day")
+	}
+	if t.After(v.Now) {
+		return "in " + text
+	}
+	return text + " ago"
+}
+
+// sentence makes one of the cluster's words.
+func sentence(text string) string {
+	if text != "" && text[0] >= 'a' && text[0] <= 'z' {
+		text = strings.ToUpper(text[:1]) + text[1:]
+	}
+	return text
+}
+
+// hidden reports whether a character shows nothing, or turns other text around. Joiners are a part
+// of scripts and emoji.
+func hidden(r rune) bool {
+	if r < 0x7f {
+		return r < ' ' && r != '\n' && r != '\t' && r != '\r'
+	}
+	return r != '\u200c' && r != '\u200d' && unicode.In(r, unicode.Cc, unicode.Cf, unicode.Zl, unicode.Zp)
+}
+
+// visible writes hidden characters as escapes.
+func visible(text string) string {
+	if !strings.ContainsFunc(text, hidden) {
+		return text
+	}
+	var out strings.Builder
+	for _, r := range text {
+		if hidden(r) {
+			out.WriteString(strings.Trim(strconv.QuoteRuneToASCII(r), "'"))
+		} else {
+			out.WriteRune(r)
+		}
+	}
+	return out.String()
+}

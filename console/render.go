@@ -1,0 +1,90 @@
+package console
+
+import (
+	"bytes"
+	"context"
+	"crypto/sha256"
+	"embed"
+	"encoding/base64"
+	"errors"
+	"html/template"
+	"io"
+	"net/http"
+	"strings"
+	"sync"
+
+	"github.com/quorate/quorate/api"
+)
+
+var (
+	//go:embed pages/*.html
+	files embed.FS
+	//go:embed pages/console.css
+	style string
+	//go:embed pages/console.js
+	script string
+
+	// policy allows the style and the program above by their hashes, and nothing else.
+	policy = "default-src 'none'; style-src " + hashOf(style) + "; script-src " + hashOf(script) +
+		"; connect-src 'self'; img-src data:; form-action 'self'; base-uri 'none'; frame-ancestors 'none'"
+)
+
+// templates are parsed for the first visitor, and not at the start of each command.
+var templates = sync.OnceValue(func() *template.Template {
+	return template.Must(template.New("").Funcs(template.FuncMap{
+		"n": number, "count": count, "size": size, "rate": rate, "ms": millis, "span": span, "preview": preview,
+		"address": address, "term": term, "join": strings.Join, "sentence": sentence, "words": strings.NewReplacer("_", " ").Replace,
+		"style":  func() template.HTML { return template.HTML("<style>" + style + "</style>") },
+		"script": func() template.HTML { return template.HTML("<script>" + script + "</script>") },
+	}).ParseFS(files, "pages/*.html"))
+})
+
+func hashOf(text string) string {
+	sum := sha256.Sum256([]byte(text))
+	return "'sha256-" + base64.StdEncoding.EncodeToString(sum[:]) + "'"
+}
+
+// protect tells the browser what may not happen with an answer.
+func protect(h http.Header) {
+	h.Set("Content-Security-Policy", policy)
+	h.Set("X-Content-Type-Options", "nosniff")
+	h.Set("Cross-Origin-Resource-Policy", "same-origin")
+	h.Set("Referrer-Policy", "same-origin") // with no-referrer, our own forms would name no origin
+	h.Set("Cache-Control", "no-store")
+}
+
+// render answers with a template. Hidden characters are made visible in the whole page, so no
+// template can forget it.
+func (v *visit) render(status int, name string) {
+	var out bytes.Buffer
+	for _, part := range []string{"top", name, "bottom"} {
+		if err := templates().ExecuteTemplate(&out, part, v); err != nil {
+			http.Error(v.w, err.Error(), http.StatusInternalServerError)
+			return
+		}
+	}
+	v.w.Header().Set("Content-Type", "text/html; charset=utf-8")
+	v.w.WriteHeader(status)
+	io.WriteString(v.w, visible(out.String()))
+}
+
+// fail answers with a page that says why there is no other.
+func (v *visit) fail(err error) {
+	e := api.AsError(err)
+	if !errors.As(err, &e) && errors.Is(err, context.DeadlineExceeded) {
+		e = api.ErrTimeout
+	}
+	if errors.Is(e, api.ErrUnknownVerb) { // Compat 0.2.0: a node without a replica has asked one of that release.
+		e = api.ErrFeature.With("the nodes that have this store run a release without the console; upgrade them")
+	}
+	v.Title, v.Data, v.Every = "That did not work", e, 0
+	switch e.Code {
+	case http.StatusForbidden:
+		v.Title = "Your role does not allow this"
+	case http.StatusNotFound, http.StatusGone:
+		v.Title = "Not found"
+	case http.StatusGatewayTimeout:
+		v.Title = "No answer in time"
+	}
+	v.render(e.Code, "failure")
+}

@@ -1,0 +1,87 @@
+package natsbus
+
+import (
+	"context"
+	"encoding/json"
+	"slices"
+	"time"
+
+	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/internal/activity"
+	"github.com/quorate/quorate/internal/watch"
+	"github.com/quorate/quorate/natsbus/peer"
+)
+
+// activityWait is how long another node may take to say how busy it is.
+const activityWait = time.Second
+
+// eventReads are the reads that count as activity. Looking at a store in the console does not.
+var eventReads = []string{"stream", "all", "query", "snapshot"}
+
+// activityOf says how an answered request counts.
+func (r *request) activityOf(took time.Duration, failed *api.Error) activity.Requests {
+	q := activity.Requests{Store: r.subject.Store, Took: took, Waited: r.waits}
+	switch k := kindOf(r.subject); {
+	case failed != nil:
+		q.Errors = 1
+		if be := r.at.backend.Load(); be == nil || !be.Config.Has(q.Store) { // a client can make up any number of names
+			q.Store = ""
+		}
+	case r.results != nil:
+		q.Errors = len(r.results.Failed)
+		q.Appends = len(r.results.Raw) - q.Errors
+	case k == kindAppend:
+		q.Appends = 1
+	case k == kindRead && slices.Contains(eventReads, r.subject.Verb):
+		q.Reads = 1
+	}
+	return q
+}
+
+// turnActivity ends step after step, until the node closes.
+func (n *node) turnActivity() {
+	for watch.Pause(n.ctx, time.Until(time.Now().Truncate(activity.Step).Add(activity.Step+10*time.Millisecond))) == nil {
+		n.requests.activity.Turn(time.Now())
+	}
+}
+
+// diskBytes returns the size of this node's replica of the store, and for "" what is free of the
+// disk.
+func (n *node) diskBytes(store string) (bytes int64) {
+	stores := n.backend.Load().Stores
+	if store == "" {
+		free, _ := stores.Space()
+		return max(int64(free), 1) // a full disk is known
+	}
+	if s, open := stores.Get(store); open {
+		_, bytes, _ = s.Size() // 0 stands for a size that is not known
+	}
+	return bytes
+}
+
+func (n *node) onActivity(question []byte) (any, error) {
+	var q api.ActivityRequest
+	if err := json.Unmarshal(question, &q); err != nil {
+		return nil, err
+	}
+	return n.requests.activity.Report(n.name, time.Now(), q), nil
+}
+
+// readActivity replies with what all nodes have counted.
+func (rs *reads) readActivity(r *request, q api.ActivityRequest) {
+	if q.Nodes && !r.asker.Sees(api.ClusterStore) || q.Store != "" && !r.asker.Sees(q.Store) {
+		r.fail(api.ErrForbidden.With("user %s may ask for the activity of its own stores only; a cluster admin can allow more: quorate auth grant", r.asker.Name))
+		return
+	}
+	others := rs.others()
+	reports := make([]*api.ActivityResponse, max(len(rs.backend.Load().Directory.Members()), len(others)+1))
+	reports[0] = rs.requests.activity.Report(rs.name, time.Now(), q)
+	peer.Each(rs.ctx, others, activityWait, func(ctx context.Context, node string) error {
+		raw, err := rs.peers.Ask(ctx, node, askActivity, q)
+		if err != nil {
+			return err
+		}
+		return json.Unmarshal(raw, &reports[1+slices.Index(others, node)])
+	})
+	r.reply(activity.Merge(reports, r.asker.Sees), nil)
+}

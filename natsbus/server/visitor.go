@@ -1,0 +1,87 @@
+package server
+
+import (
+	"crypto/rand"
+	"crypto/sha256"
+	"fmt"
+
+	natsd "github.com/nats-io/nats-server/v2/server"
+	"github.com/nats-io/nats.go"
+
+	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/configsvc"
+)
+
+// Pass says which user a visitor of the console has proved to be. It holds while the user has all
+// of these proofs. It has no secret, and no rights: those are the user's at each connection.
+type Pass struct {
+	User         string   `json:"user"`
+	Keys         []string `json:"keys,omitempty"`
+	Tokens       []string `json:"tokens,omitempty"` // hashes
+	Certificates []string `json:"certificates,omitempty"`
+}
+
+// PassOf returns the pass of a user who has sent a request, or nil. It is not known with which of
+// its proofs the user has connected, so the pass rests on all.
+func (s *Server) PassOf(a *Asker) *Pass {
+	if a.Name == api.AdminUser {
+		return &Pass{User: a.Name, Keys: s.login.admins}
+	}
+	if users := s.Users(); users != nil {
+		if u := users.Named(a.Name); u != nil {
+			return &Pass{u.Name, u.Keys, u.Tokens, u.Certificates}
+		}
+	}
+	return nil
+}
+
+// PassWith returns the pass of the user who has the token, or nil.
+func (s *Server) PassWith(token string) *Pass {
+	if users := s.Users(); users != nil && token != "" {
+		if u := users.WithToken("", token); u != nil {
+			return &Pass{User: u.Name, Tokens: []string{fmt.Sprintf("%x", sha256.Sum256([]byte(token)))}}
+		}
+	}
+	return nil
+}
+
+// Visit makes a connection in this process that is a client like any other: the user of the pass,
+// or with nil a client without credentials. The error is nats.ErrAuthorization if the pass does not
+// hold.
+func (s *Server) Visit(p *Pass) (*nats.Conn, error) {
+	options := []nats.Option{nats.InProcessServer(s.NATS), nats.Name("console"), nats.NoReconnect(), nats.Timeout(startTimeout)}
+	if p != nil {
+		if !p.isAdmin(s.login.admins) && p.holder(s.Users()) == nil { // the login would just close the pipe
+			return nil, nats.ErrAuthorization
+		}
+		once := rand.Text()
+		s.login.visits.Store(once, p)
+		defer s.login.visits.Delete(once)
+		options = append(options, nats.UserInfo(p.User, once))
+	}
+	return nats.Connect("", options...)
+}
+
+// passOf returns the pass of a connection that Visit makes, or nil.
+func (l *login) passOf(c natsd.ClientAuthentication) *Pass {
+	if p, ok := l.visits.Load(c.GetOpts().Password); ok && c.RemoteAddress().Network() == "pipe" {
+		return p.(*Pass)
+	}
+	return nil
+}
+
+// isAdmin reports whether the pass is that of a key that this node was started with.
+func (p *Pass) isAdmin(keys []string) bool {
+	return p != nil && p.User == api.AdminUser && len(p.Keys) > 0 && includes(keys, p.Keys)
+}
+
+// holder returns the user of the pass, or nil when it does not hold any more.
+func (p *Pass) holder(users *configsvc.Users) *configsvc.User {
+	if users == nil {
+		return nil
+	}
+	if u := users.Named(p.User); u != nil && includes(u.Keys, p.Keys) && includes(u.Tokens, p.Tokens) && includes(u.Certificates, p.Certificates) {
+		return u
+	}
+	return nil
+}
