@@ -121,7 +121,7 @@ func (r *trial) readme(t *testing.T) {
 	m.sh("useradd --create-home reader; chown reader .; echo 'reader ALL=NOPASSWD: ALL' > /etc/sudoers.d/reader")
 	script := ""
 	for _, block := range regexp.MustCompile("(?s)```sh\n(.*?)```").FindAllStringSubmatch(sh(t, r.clone, "cat README.md"), -1) {
-		if !strings.Contains(script, "quorate append") {
+		if forAClone := strings.HasPrefix(block[1], "make "); !forAClone && !strings.Contains(script, "quorate append") {
 			script += strings.ReplaceAll(block[1], "amd64", host.arch)
 		}
 	}
