@@ -78,6 +78,8 @@ func (r *trial) packEarlier(t *testing.T) {
 	}
 }
 
+var denied = regexp.MustCompile(`permission denied|not permitted|not supported|no such file|read-only|Failed with`)
+
 func (r *trial) lifeOfAPackage(t *testing.T, with manager) {
 	m := r.boot(t)
 	says(t, m.sh("cd earlier; "+with.install), "Nothing was started", "systemctl enable --now quorate")
@@ -99,6 +101,9 @@ func (r *trial) lifeOfAPackage(t *testing.T, with manager) {
 	m.sh("systemctl reload quorate; quorate append orders order-1 Paid '{}'")
 
 	says(t, m.sh(with.purge), "data is kept", "/var/lib/quorate")
+	if log := m.sh("journalctl --sync; journalctl -u quorate"); denied.MatchString(log) {
+		t.Errorf("the unit keeps the node from something:\n%s", log)
+	}
 	says(t, m.unit("ActiveState,LoadState"), "=inactive", "=not-found")
 	m.sh(`test ! -e /usr/bin/quorate; test ! -e /etc/quorate.yaml; test -z "$(find /etc/systemd -name 'quorate*')"`)
 

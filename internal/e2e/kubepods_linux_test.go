@@ -84,12 +84,7 @@ func (k *kube) start(name string) {
 	c, user := k.container(), k.set.Template.Spec.SecurityContext
 	p := &kubePod{name: name, image: c.Image, host: k.hosts[0], root: filepath.Join(k.dir, k.hosts[0].IP), claims: map[string]string{}}
 	k.hosts, k.pods[name] = k.hosts[1:], p
-	k.mkdir(p.root, 0o755)
-	k.mkdir(p.root+"/etc", 0o755)
-	k.check(os.Link(k.images[c.Image], p.root+"/quorate"))
-	for _, m := range c.VolumeMounts {
-		k.mount(p, m.Name, p.root+m.MountPath)
-	}
+	k.makeRoot(p)
 	k.publishNames()
 	log, err := os.Create(p.root + ".log")
 	k.check(err)
@@ -110,6 +105,22 @@ func (k *kube) start(name string) {
 	// The first pod is alone at this point, and new ones wait: Kubernetes must not end those.
 	k.await(p, c.StartupProbe)
 	k.await(p, c.LivenessProbe)
+}
+
+// makeRoot makes all that the pod sees. Its user can write to the volumes only.
+func (k *kube) makeRoot(p *kubePod) {
+	for _, dir := range []string{"", "/etc", "/dev", "/dev/fd"} {
+		k.mkdir(p.root+dir, 0o755)
+	}
+	// A node that stops looks for its sockets among these numbers. A mounted /proc would outlive a
+	// test that is killed.
+	for fd := range 256 {
+		k.check(os.WriteFile(fmt.Sprint(p.root, "/dev/fd/", fd), nil, 0o600))
+	}
+	k.check(os.Link(k.images[p.image], p.root+"/quorate"))
+	for _, m := range k.container().VolumeMounts {
+		k.mount(p, m.Name, p.root+m.MountPath)
+	}
 }
 
 // command returns the image's entry point with the container's arguments and variables.

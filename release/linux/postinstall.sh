@@ -20,6 +20,7 @@ Quorate is installed. Nothing was restarted: a node that runs still has the earl
 On one node after the other:
   sudo systemctl restart quorate
   until quorate health; do sleep 1; done
+If no node runs here: edit /etc/quorate.yaml, then: sudo systemctl enable --now quorate
 END
   ;;
 esac
