@@ -62,8 +62,7 @@ func (m meaning) IsBool() bool { return m.isBool }
 func (m meaning) Decode(ctx *kong.DecodeContext, target reflect.Value) error {
 	v := ctx.Value
 	if m.isBool && ctx.Scan.Peek().Type != kong.FlagValueToken { // --flag says yes, and what follows is something else
-		target.SetBool(true)
-		return nil
+		return m.set(v, []string{"true"}, target)
 	}
 	if next := ctx.Scan.Peek(); v.Tag.Has("alone") && (next.IsEOL() || next.Type == kong.UntypedToken && strings.HasPrefix(next.String(), "--")) {
 		return m.set(v, []string{v.Tag.Get("alone")}, target)
