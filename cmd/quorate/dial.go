@@ -37,6 +37,9 @@ func (t *target) String() string {
 	for i, text := range t.urls {
 		shown[i] = text
 		if u, err := url.Parse(text); err == nil {
+			if _, has := u.User.Password(); u.User != nil && !has { // a token
+				u.User = url.User("xxxxx")
+			}
 			shown[i] = u.Redacted()
 		}
 	}
