@@ -51,13 +51,14 @@ var arrows = map[string]struct {
 	"dashboard":            {[]string{"cluster", "overview", "stores", "api", "raftnode", "internal/timing", "console"}, "reads; console for links to its actions; raftnode for the type of a leadership only"},
 	"internal/node":        {[]string{"api", "cluster", "configsvc", "console", "dashboard", "internal/nodetls", "natsbus", "natsbus/server", "overview", "raftnode", "stores"}, "the start order: it alone knows all parts"},
 	"recovery":             {[]string{"api", "cluster", "configsvc", "raftnode", "raftnode/wal", "stores"}, "reads and writes a stopped node's disk; nothing that runs knows it"},
-	"cmd/quorate":          {[]string{"cmd/quorate/internal/shell", "cmd/quorate/internal/eventline", "cmd/quorate/internal/sqlview", "cmd/quorate/internal/worker", "api", "client", "console", "internal/node", "internal/nodetls", "recovery"}, "a node, or a client of one; and the disk of a stopped one"},
+	"cmd/quorate":          {[]string{"cmd/quorate/internal/feed", "cmd/quorate/internal/shell", "cmd/quorate/internal/eventline", "cmd/quorate/internal/sqlview", "cmd/quorate/internal/worker", "api", "client", "console", "internal/node", "internal/nodetls", "recovery"}, "a node, or a client of one; and the disk of a stopped one"},
 	"internal/testcluster": {[]string{"api", "client", "internal/testports"}, "tests clusters from outside"},
 	"internal/testports":   {nil, "users' tests get it with quoratetest, so it pulls in nothing"},
 	"quoratetest":          {[]string{"api", "client", "internal/node", "internal/testports"}, "nodes in a user's test; it shows no type of the server"},
 
 	"cmd/quorate/internal/worker":  {[]string{"client"}, "knows how far a command is, and not where its events go"},
 	"cmd/quorate/internal/sqlview": {[]string{"api", "client", "cmd/quorate/internal/shell", "cmd/quorate/internal/worker"}, "a client; no node knows a database"},
+	"cmd/quorate/internal/feed":    {[]string{"api", "client", "cmd/quorate/internal/shell", "cmd/quorate/internal/worker", "natsbus/form"}, "a client; form for the headers of live events"},
 
 	"cmd/quorate/internal/shell": {[]string{"api"}, "knows no command and no cluster"},
 
@@ -66,7 +67,7 @@ var arrows = map[string]struct {
 
 // outside says where a library may be imported.
 var outside = map[string][]string{
-	"github.com/nats-io/nats.go":          {"natsbus", "natsbus/server", "natsbus/peer", "natsbus/route", "natsbus/form", "natsbus/hub", "natsbus/farewell", "client", "console", "internal/node", "quoratetest", "cmd/quorate", "internal/testcluster"},
+	"github.com/nats-io/nats.go":          {"natsbus", "natsbus/server", "natsbus/peer", "natsbus/route", "natsbus/form", "natsbus/hub", "natsbus/farewell", "client", "console", "internal/node", "quoratetest", "cmd/quorate", "cmd/quorate/internal/feed", "internal/testcluster"},
 	"github.com/nats-io/nats-server/v2":   {"natsbus/server", "natsbus/hub", "natsbus/farewell"},
 	"go.etcd.io/bbolt":                    {"stores/fsm", "stores/fsm/runs", "raftnode/wal"},
 	"github.com/hashicorp/raft":           {"raftnode", "raftnode/wal", "raftnode/transport", "stores/fsm"},

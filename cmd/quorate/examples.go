@@ -30,6 +30,7 @@ var examples = map[string]string{
 	"view run":            `view run shop orders.sql --database postgres://app@127.0.0.1/shop`,
 	"view rebuild":        `view rebuild shop orders.sql --database postgres://app@127.0.0.1/shop`,
 	"console":             `console --creds admin.creds; console --at localhost:8222`,
+	"feed":                `feed shop --to nats://hub --stream SHOP; feed shop --to https://example.com/hooks --secret-file webhook.secret`,
 	"backup":              `backup orders orders.backup`,
 	"restore":             `restore orders-again orders.backup`,
 	"export":              `export orders orders.ndjson`,

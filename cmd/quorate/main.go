@@ -54,6 +54,7 @@ type cli struct {
 	Subscription subscriptionCmd `cmd:"" help:"Durable subscriptions: create, list, describe, fetch, acknowledge, replay, delete."`
 	View         viewCmd         `cmd:"" help:"Keep tables of PostgreSQL in step with a store, from a file of SQL."`
 	Console      consoleCmd      `cmd:"" help:"Print the address of the console, a web page to find events. For a user it signs in once."`
+	Feed         feedCmd         `cmd:"" help:"Send a store's events into a stream of JetStream, or to a URL as webhooks."`
 	Backup       backupCmd       `cmd:"" help:"Write a whole store to a file while it is in use."`
 	Restore      restoreCmd      `cmd:"" help:"Restore a backup into a new store, of any name, in any cluster."`
 	Export       exportCmd       `cmd:"" help:"Write a store's events as NDJSON, for people and other programs."`

@@ -51,14 +51,16 @@ type natsContext struct {
 	TLSFirst    bool   `json:"tls_first"`
 	InboxPrefix string `json:"inbox_prefix"`
 
+	// For quorate feed.
+	JetStreamDomain string `json:"jetstream_domain"`
+	JetStreamAPI    string `json:"jetstream_api_prefix"`
+
 	WindowsCertStore string `json:"windows_cert_store"` // refused
 
 	// Without a meaning here.
 	Name              any `json:"name"`
 	Description       any `json:"description"`
 	ColorScheme       any `json:"color_scheme"`
-	JetStreamDomain   any `json:"jetstream_domain"`
-	JetStreamAPI      any `json:"jetstream_api_prefix"`
 	JetStreamEvents   any `json:"jetstream_event_prefix"`
 	WindowsMatchBy    any `json:"windows_cert_match_by"`
 	WindowsMatch      any `json:"windows_cert_match"`

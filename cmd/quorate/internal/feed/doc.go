@@ -1,0 +1,15 @@
+// Package feed brings a store's events to other systems: into a stream of [JetStream], exactly once
+// and in order, or to a [Webhook], at least once.
+//
+// In JetStream, the event at position p has the sequence p, and is published on the condition that
+// the stream ends at p-1. A stream knows its last sequence also when it has no messages left, so
+// that is the checkpoint. All processes have the same event for a sequence, so they need no lock,
+// and one that wakes late does no harm. Two things would disturb the count:
+//
+//   - An event is deleted before it is fed. A filler takes its sequence, and is purged. To leave it
+//     out, processes would have to agree on what was deleted when.
+//   - Another program publishes to the stream. Its messages are counted in the stream's metadata,
+//     and later sequences are ahead of positions by so many.
+//
+// Nats-Msg-Id is of no use here, since JetStream forgets ids after some minutes.
+package feed

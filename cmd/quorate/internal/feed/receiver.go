@@ -1,0 +1,160 @@
+package feed
+
+import (
+	"bytes"
+	"context"
+	"crypto/sha256"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/url"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/quorate/quorate/api"
+)
+
+const (
+	// MaxConcurrency bounds the requests that a process has under way.
+	MaxConcurrency = 256
+	maxAnswer      = 64 << 10 // bytes that are read of an answer's headers, and of its body
+	maxRetryAfter  = api.MaxNackDelay * time.Millisecond
+)
+
+// Receiver is the one address that webhooks go to.
+type Receiver struct {
+	url     *url.URL
+	secrets Secrets
+	timeout time.Duration
+	// A transport, unlike a client, follows no redirect, and has no URL in its errors.
+	transport *http.Transport
+}
+
+// NewReceiver takes an address that begins with http:// or https://. The timeout is a request's.
+func NewReceiver(address string, secrets Secrets, secure *tls.Config, timeout time.Duration) (*Receiver, error) {
+	u, err := url.Parse(address)
+	if err != nil || u.Hostname() == "" || number(u.Port()) > 65535 || strings.Contains(u.RawQuery, " ") {
+		return nil, errors.New("that is no URL like https://example.com/hooks; write special characters as %XX")
+	}
+	return &Receiver{url: u, secrets: secrets, timeout: timeout, transport: &http.Transport{
+		DialContext: (&net.Dialer{Timeout: timeout}).DialContext, TLSHandshakeTimeout: timeout,
+		TLSClientConfig: secure, DisableCompression: true, MaxResponseHeaderBytes: maxAnswer,
+		MaxIdleConnsPerHost: MaxConcurrency, IdleConnTimeout: time.Minute,
+	}}, nil
+}
+
+// String leaves out what may be secret: user, path and query.
+func (r *Receiver) String() string { return r.url.Scheme + "://" + r.url.Host }
+
+// exposed reports whether requests leave the machine unencrypted.
+func (r *Receiver) exposed() bool {
+	host := r.url.Hostname()
+	return r.url.Scheme == "http" && host != "localhost" && !net.ParseIP(host).IsLoopback()
+}
+
+// payload is the body of a webhook. The specification has type, timestamp and data.
+type payload struct {
+	Type       string          `json:"type"`
+	Timestamp  string          `json:"timestamp"`
+	Data       json.RawMessage `json:"data"`
+	DataBase64 []byte          `json:"data_base64,omitempty"`
+	Store      string          `json:"store"`
+	Stream     string          `json:"stream"`
+	Version    uint64          `json:"version"`
+	Position   uint64          `json:"position"`
+	ID         string          `json:"id"`
+	Tags       []string        `json:"tags,omitempty"`
+	Metadata   json.RawMessage `json:"metadata,omitempty"`
+}
+
+func (r *Receiver) request(ctx context.Context, store string, e *api.Event) (*http.Request, error) {
+	body, err := api.Marshal(payload{
+		Type: e.Type, Timestamp: api.FormatTime(e.Time), Data: e.Data, DataBase64: e.DataBase64, Store: store,
+		Stream: e.Stream, Version: e.Version, Position: e.Position, ID: e.ID, Tags: e.Tags, Metadata: e.Metadata,
+	})
+	if err != nil {
+		return nil, err
+	}
+	req, err := http.NewRequestWithContext(ctx, http.MethodPost, r.url.String(), bytes.NewReader(body))
+	if err != nil {
+		return nil, err
+	}
+	// The event's own id will not do: it is unique in one store only, and may have dots, which
+	// separate what is signed.
+	sum := sha256.Sum256(fmt.Appendf(nil, "%s %d %d %s", store, e.Position, e.Time.UnixMicro(), e.ID))
+	id, now := fmt.Sprintf("msg_%x", sum[:16]), strconv.FormatInt(time.Now().Unix(), 10)
+	req.Header = http.Header{
+		"Content-Type": {"application/json"}, "User-Agent": {"quorate/" + api.Version},
+		"webhook-id": {id}, "webhook-timestamp": {now}, "webhook-signature": {r.secrets.sign(id, now, body)},
+		"Idempotency-Key": nil, // is not sent; has net/http try again if an idle connection was closed
+	}
+	if user := r.url.User; user != nil {
+		password, _ := user.Password()
+		req.SetBasicAuth(user.Username(), password)
+	}
+	return req, nil
+}
+
+// failure is a request in vain.
+type failure struct {
+	reason     string
+	gone       bool // the receiver wants no more
+	busy       bool // other events would fare no better
+	retryAfter time.Duration
+}
+
+func (f *failure) Error() string { return f.reason }
+
+// post sends the event once, and returns nil if the receiver has taken it.
+func (r *Receiver) post(ctx context.Context, store string, e *api.Event) *failure {
+	ctx, cancel := context.WithTimeout(ctx, r.timeout)
+	defer cancel()
+	req, err := r.request(ctx, store, e)
+	if err != nil {
+		return &failure{reason: err.Error()}
+	}
+	res, err := r.transport.RoundTrip(req)
+	switch {
+	case err == nil:
+	case ctx.Err() != nil:
+		return &failure{reason: fmt.Sprintf("%s does not answer within %v", r, r.timeout)}
+	case errors.As(err, new(x509.UnknownAuthorityError)):
+		return &failure{reason: fmt.Sprintf("%s: %v; --to-tlsca names the CA to trust", r, err), busy: true}
+	default:
+		return &failure{reason: fmt.Sprintf("%s: %v", r, err), busy: true}
+	}
+	defer res.Body.Close()
+	io.CopyN(io.Discard, res.Body, maxAnswer) // so that the connection is used again
+	return r.judge(res)
+}
+
+func (r *Receiver) judge(res *http.Response) *failure {
+	code := res.StatusCode
+	if code/100 == 2 {
+		return nil
+	}
+	f := &failure{
+		reason:     strings.TrimSpace(fmt.Sprintf("%s answers %d %s", r, code, http.StatusText(code))),
+		gone:       code == http.StatusGone,
+		busy:       code == http.StatusTooManyRequests || code >= http.StatusBadGateway && code <= http.StatusGatewayTimeout,
+		retryAfter: retryAfter(res.Header.Get("Retry-After"), time.Now()),
+	}
+	if code/100 == 3 {
+		f.reason += "; no redirect is followed, so give --to the final address"
+	}
+	return f
+}
+
+// retryAfter reads seconds, or a date (RFC 9110, 10.2.3).
+func retryAfter(header string, now time.Time) time.Duration {
+	if at, err := http.ParseTime(header); err == nil {
+		return min(max(at.Sub(now), 0), maxRetryAfter)
+	}
+	return time.Duration(min(number(header), uint64(maxRetryAfter.Seconds()))) * time.Second
+}
