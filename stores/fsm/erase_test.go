@@ -91,7 +91,7 @@ func withPerson(t *testing.T) *FSM {
 	mustApply(t, f, cmd("other", api.ExpectAny, "o"), personEvents(1), personEvents(2))
 	carry(t, f, &StreamChange{Op: StreamMetadata, Stream: person, Expected: api.ExpectAny, Custom: []byte(`{"c":"SECRET_custom_"}`)},
 		&SnapshotChange{Op: SnapshotPut, Stream: person, Version: 3, Data: []byte("SECRET_snapshot_")},
-		&SubscriptionCreate{Name: "mail", Config: []byte("{}")},
+		&SubscriptionCreate{Name: "mail", Config: []byte(`{"ack_wait_ms":30000,"max_in_flight":9,"max_attempts":9,"ack":"explicit"}`)},
 		&SubscriptionProgress{Name: "mail", ID: 1, Parked: []Park{{Attempt{1, 1}, "stays"}, {Attempt{3, 1}, "SECRET_reason_"}}, Postponed: []Postponed{{Attempt{5, 1}, testTime}}})
 	truncate(t, f, person, 1)
 	scavenge(t, f)
