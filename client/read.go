@@ -188,3 +188,9 @@ func (s *Store) Streams(ctx context.Context, prefix string) iter.Seq2[api.Stream
 func (s *Store) Info(ctx context.Context) (*api.StoreInfoResponse, error) {
 	return call[api.StoreInfoResponse](ctx, s.client, request{subject: s.client.subjects.Read(s.name, "info", ""), body: api.InfoRequest{}})
 }
+
+// LocalInfo describes the store as one replica has it. It works without a leader, and may be
+// behind.
+func (s *Store) LocalInfo(ctx context.Context) (*api.StoreInfoResponse, error) {
+	return call[api.StoreInfoResponse](ctx, s.client, request{subject: s.client.subjects.Read(s.name, "info", ""), body: api.ReadOptions{Consistency: api.Local}})
+}

@@ -1,6 +1,7 @@
 package console
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"net/http"
@@ -45,7 +46,7 @@ const (
 	pageSize   = 50
 	maxRequest = 16 << 10 // bytes of an address's query, and of a form
 	maxVisits  = 32       // pages that are made at once; others wait
-	pageWait   = 15 * time.Second
+	pageWait   = 30 * time.Second
 )
 
 type console struct {
@@ -148,8 +149,24 @@ func (v *visit) load(p page) error {
 	return err
 }
 
-// leaderWait is how long a page waits for a store's leader before it shows what the node has.
-const leaderWait = 3 * time.Second
+// electionWait is how long a page waits for a store without a leader, before it shows what a
+// replica has. A leader that is only slow gets half of the page's time.
+const electionWait = 2 * time.Second
+
+func (v *visit) awaitInfo() (*api.StoreInfoResponse, error) {
+	ctx, cancel := context.WithTimeout(v.ctx, electionWait)
+	defer cancel()
+	info, err := v.store.Info(ctx)
+	if !errors.Is(err, context.DeadlineExceeded) {
+		return info, err
+	}
+	if own, failed := v.store.LocalInfo(v.ctx); failed != nil || own.Leader == "" {
+		return nil, cmp.Or(failed, err)
+	}
+	ctx, cancel = context.WithTimeout(v.ctx, pageWait/2)
+	defer cancel()
+	return v.store.Info(ctx)
+}
 
 // openStore begins a page about the store that the address names.
 func (v *visit) openStore() error {
@@ -161,9 +178,7 @@ func (v *visit) openStore() error {
 	if !v.May(name, "read.info") { // the page's own request is refused, or needs another role
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(v.ctx, leaderWait)
-	defer cancel()
-	info, err := v.store.Info(ctx)
+	info, err := v.awaitInfo()
 	switch {
 	case err == nil:
 		v.Info, v.options.MinPosition = info, info.LastPosition

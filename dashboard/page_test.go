@@ -56,6 +56,7 @@ func TestAlertsStandWithWhatTheyAreAbout(t *testing.T) {
 		"<span>replica damaged</span> · <span>not ready</span> · <span>not open</span>": 1, "no problems": 0, "<h2>n1 is not ready</h2>\n<p>The disk is slow.</p>": 1,
 		"<h2>Damaged replicas on n1, n3</h2>": 1, "bad sum": 1, "<h2>Replicas that are not open on n1</h2>": 1,
 		"<h2>Disk nearly full on n3, n1</h2>": 1, "Make room on": 2, "disk nearly full": 2, "<h2>of a later build</h2>\n<p>Look.</p>": 1, "<b>s0</b>": 1,
+		`"console/action?do=drain&amp;node=n3">Drain n3`: 1, "Drain n2": 0,
 	})
 }
 

@@ -24,7 +24,7 @@ func (r *request) activityOf(took time.Duration, failed *api.Error) activity.Req
 	switch k := kindOf(r.subject); {
 	case failed != nil:
 		q.Errors = 1
-		if be := r.at.backend.Load(); be == nil || !be.Config.Has(q.Store) { // a client can make up any number of names
+		if failed.Is(api.ErrStoreNotFound) || failed.Is(api.ErrForbidden) { // it has not reached the store
 			q.Store = ""
 		}
 	case r.results != nil:
@@ -83,5 +83,6 @@ func (rs *reads) readActivity(r *request, q api.ActivityRequest) {
 		}
 		return json.Unmarshal(raw, &reports[1+slices.Index(others, node)])
 	})
-	r.reply(activity.Merge(reports, r.asker.Sees), nil)
+	config := rs.backend.Load().Config
+	r.reply(activity.Merge(reports, func(store string) bool { return r.asker.Sees(store) && config.Has(store) }), nil)
 }

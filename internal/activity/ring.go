@@ -16,6 +16,8 @@ const (
 	Step      = 15 * time.Second
 	MaxStores = 100 // of a step
 	maxSteps  = int(time.Hour / Step)
+	// With so many stores in a step, a refusal adds no other: a client can make up any name.
+	maxRefused = 10_000
 )
 
 // Requests are requests that were answered together.
@@ -67,6 +69,9 @@ func (r *Ring) Count(q Requests) {
 	}
 	c := r.stores[q.Store]
 	if c == nil {
+		if q.Appends+q.Reads == 0 && len(r.stores) >= maxRefused {
+			return
+		}
 		c = new(counts)
 		r.stores[strings.Clone(q.Store)] = c
 	}

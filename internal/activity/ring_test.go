@@ -54,6 +54,16 @@ func TestARingKeepsAnHourOfTheBusiest(t *testing.T) {
 	}
 }
 
+func TestMadeUpNamesAreBounded(t *testing.T) {
+	r := NewRing(time.Now(), nil)
+	for i := range 2 * maxRefused {
+		r.Count(Requests{Store: fmt.Sprint(i), Errors: 1})
+	}
+	if len(r.stores) != maxRefused || r.node.errors != 2*maxRefused {
+		t.Errorf("%d stores, %d errors", len(r.stores), r.node.errors)
+	}
+}
+
 func BenchmarkCount(b *testing.B) {
 	r := NewRing(time.Now(), nil)
 	for b.Loop() {

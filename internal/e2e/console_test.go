@@ -117,7 +117,7 @@ func TestConsoleActions(t *testing.T) {
 	runShown(t, c, v.sees(drop))
 	v.sees("subscription?store=shop&name=mailer", "Parked 0", "Nothing is parked")
 
-	v.ask("POST", "action?do=transfer&store=shop&node="+node.Name, "", 200, "led by "+node.Name)
+	v.ask("POST", "action?do=transfer&store=shop&node="+node.Name, "", 200, node.Name+" leads shop", "led by "+node.Name)
 	for _, do := range []string{"balance", "drain", "undrain"} {
 		v.sees("action?node=n3&do="+do, "quorate cluster "+do)
 		v.ask("POST", "action?node=n3&do="+do, "", 200, "Appends a second")
