@@ -17,7 +17,7 @@ import (
 
 type consoleCmd struct {
 	clientFlags
-	At string `type:"name" help:"Where your browser reaches --http of any node, through a tunnel or a proxy. Default: at the node that answers." placeholder:"URL"`
+	Page string `type:"name" help:"Where your browser reaches --http of any node, through a tunnel or a proxy. Default: at the node that answers." placeholder:"URL"`
 }
 
 func (c *consoleCmd) Run(e *env) error {
@@ -26,7 +26,7 @@ func (c *consoleCmd) Run(e *env) error {
 		if err != nil {
 			return err
 		}
-		if res.URL, err = consoleURL(c.At, res, cl.Conn().ConnectedUrlRedacted()); err != nil {
+		if res.URL, err = consoleURL(c.Page, res, cl.Conn().ConnectedUrlRedacted()); err != nil {
 			return err
 		}
 		if res.Ticket != "" {
@@ -41,14 +41,14 @@ func (c *consoleCmd) Run(e *env) error {
 func consoleURL(at string, t *api.TicketResponse, connected string) (string, error) {
 	base := cmp.Or(at, t.URL)
 	if base == "" {
-		return "", fmt.Errorf("node %s was started without --http; name that of another node with --at", t.Node)
+		return "", fmt.Errorf("node %s was started without --http; name that of another node with --page", t.Node)
 	}
 	if scheme, _, _ := strings.Cut(t.URL, "://"); !strings.Contains(base, "://") {
 		base = cmp.Or(scheme, "http") + "://" + base
 	}
 	u, err := url.Parse(base)
 	if err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" {
-		return "", usagef("--at is no address of a web page; write it as localhost:8222 or https://quorate.internal/")
+		return "", usagef("--page is no address of a web page; write it as localhost:8222 or https://quorate.internal/")
 	}
 	if node, err := url.Parse(connected); err == nil && (u.Hostname() == "" || net.ParseIP(u.Hostname()).IsUnspecified()) {
 		u.Host = net.JoinHostPort(node.Hostname(), u.Port())

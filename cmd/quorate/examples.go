@@ -29,7 +29,7 @@ var examples = map[string]string{
 	"subscription create": `subscription create orders mail --type OrderPlaced`,
 	"view run":            `view run shop orders.sql --database postgres://app@127.0.0.1/shop`,
 	"view rebuild":        `view rebuild shop orders.sql --database postgres://app@127.0.0.1/shop`,
-	"console":             `console --creds admin.creds; console --at localhost:8222`,
+	"console":             `console; console --page localhost:8222`,
 	"feed":                `feed shop --to nats://hub --stream SHOP; feed shop --to https://example.com/hooks --secret-file webhook.secret`,
 	"backup":              `backup orders orders.backup`,
 	"restore":             `restore orders-again orders.backup`,

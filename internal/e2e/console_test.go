@@ -190,7 +190,7 @@ func TestConsoleSessions(t *testing.T) {
 	// A ticket of one node signs in at another, once.
 	creds := filepath.Join(t.TempDir(), "boss.creds")
 	quorate(t, g.Cluster, "", "auth", "add", "boss", "--role", "cluster-admin", "--out", creds, "--user", "cluster-admin", "--password", g.addWithToken(t, api.ClusterAdmin))
-	out, errs, _ := quorate(t, g.Cluster, "", "console", "--creds", creds, "--at", g.Nodes[1].HTTP)
+	out, errs, _ := quorate(t, g.Cluster, "", "console", "--creds", creds, "--page", g.Nodes[1].HTTP)
 	ticket, printed := strings.CutPrefix(strings.TrimSpace(out), v.at+"sign-in?ticket=")
 	if !printed {
 		t.Fatalf("quorate console prints %q, %q", out, errs)
