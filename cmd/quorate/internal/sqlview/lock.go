@@ -54,7 +54,7 @@ func (l lock) acquire(ctx context.Context, db *pgx.Conn, waits func() error) err
 }
 
 // await pauses between two tries. It ends the connection of a holder that is silent: its machine
-// has died, or it stands still. No time limit of PostgreSQL covers a client in the middle of a batch.
+// has died, or it stands still. No time limit of PostgreSQL covers a client within a batch.
 func (l lock) await(ctx context.Context, db *pgx.Conn, pause time.Duration) error {
 	err := exec(ctx, db, `select pg_terminate_backend(pid) from pg_stat_activity
 		where pid in (`+holders+`) and usename = current_user

@@ -8,7 +8,7 @@ import (
 	"github.com/jackc/pgx/v5"
 )
 
-// holdUp bounds how long the tables' locks are waited for. Readers queue behind such a wait. It also
+// holdUp bounds how long the tables' locks are waited for. Readers queue behind that wait. It also
 // ends before PostgreSQL looks for deadlocks, so that no reader is ended for one.
 const holdUp = 300 * time.Millisecond
 

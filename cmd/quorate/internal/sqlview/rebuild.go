@@ -128,8 +128,8 @@ func (s *session) comeClose(ctx context.Context, v *client.View) error {
 	return nil
 }
 
-// replace runs while the old tables stand still. It catches up once more, so that no reader sees the
-// view go back.
+// replace runs while the old tables stand still. It catches up once more, so that no reader sees
+// the view go back.
 func (s *session) replace(ctx context.Context, v *client.View) error {
 	if err := s.read(ctx, v, v.CatchUp); err != nil {
 		return err
@@ -144,5 +144,7 @@ func (s *session) replace(ctx context.Context, v *client.View) error {
 			return used.drop(ctx, s.db, &s.order)
 		},
 		func() error { return s.record.moveIn(ctx, s.db) },
+		func() error { return exec(ctx, s.db, `set local lock_timeout = 0`) },
+		func() error { return s.prepare(ctx) }, // a statement may need what only the old file has created
 	)
 }

@@ -57,9 +57,9 @@ func (r *record) builtFrom(f *File) bool {
 	return err == nil && built.same(f)
 }
 
-// checkStore fails with client.ErrStoreRecreated if the store has another event where the view's last
-// one was. The incarnation alone does not tell: in a new cluster it is 1 again. Errors of the read
-// are left to the reader that follows.
+// checkStore fails with client.ErrStoreRecreated if the store has another event where the view's
+// last one was. The incarnation alone does not tell: in a new cluster it is 1 again. Errors of the
+// read are left to the reader that follows.
 func (r *record) checkStore(ctx context.Context, store *client.Store) error {
 	if r.EventPosition == 0 {
 		return nil

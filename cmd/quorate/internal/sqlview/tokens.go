@@ -7,8 +7,8 @@ import (
 
 const blanks = " \t\n\f\v"
 
-// nextToken returns what the SQL begins with: blanks, a comment, a word, something in quotes, or one
-// other character. That is enough to find where statements end.
+// nextToken returns what the SQL begins with: blanks, a comment, a word, something in quotes, or
+// one other character. That is enough to find where statements end.
 func nextToken(sql string) (string, error) {
 	switch c := sql[0]; {
 	case strings.IndexByte(blanks, c) >= 0:

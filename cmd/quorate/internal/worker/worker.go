@@ -84,7 +84,7 @@ func (m *Monitor) Failed(why error) {
 	m.failures++
 }
 
-// Reported takes the result of telling the store how far the worker is, and warns of a failure once.
+// Reported takes the result of telling the store how far the worker is. It warns once.
 func (m *Monitor) Reported(err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
