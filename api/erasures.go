@@ -8,8 +8,9 @@ import (
 
 // Types of replies about erasures.
 const (
-	TypeErase  = "io.quorate.v1.erase_response"
-	TypeErased = "io.quorate.v1.erased_response"
+	TypeErase     = "io.quorate.v1.erase_response"
+	TypeErased    = "io.quorate.v1.erased_response"
+	TypeErasedAck = "io.quorate.v1.erased_ack_response"
 )
 
 // Erasure is the record that a stream was erased. The store has forgotten its name.
@@ -46,6 +47,8 @@ type ErasedRequest struct {
 	After    uint64 `json:"after,omitempty"`     // exclusive number to go on from
 	Limit    int    `json:"limit,omitempty"`     // 1 to 10,000; default 100; a page has MaxErasures at most
 	ListOnly bool   `json:"list_only,omitempty"` // the nodes are not asked
+	// Subscription leaves out the erasures that this subscription has acknowledged.
+	Subscription string `json:"subscription,omitempty"`
 	// Deleted names the incarnation of a deleted store of this name. Its erasures are listed, as far
 	// as the nodes find them in removed/.
 	Deleted uint64 `json:"deleted,omitempty"`
@@ -63,6 +66,19 @@ type ErasedResponse struct {
 	Last        uint64        `json:"last"`            // the number of the store's last erasure
 	Gone        bool          `json:"gone"`            // every node says ErasureGone
 	Nodes       []ErasureNode `json:"nodes,omitempty"` // about the page's erasures, and all before them
+}
+
+// ErasedAckRequest says that a subscription's consumers have followed erasures.
+type ErasedAckRequest struct {
+	UpTo        uint64 `json:"up_to"`                 // the number of the last one
+	Incarnation uint64 `json:"incarnation,omitempty"` // of the store that has listed it
+}
+
+// ErasedAckResponse says how far they have followed. It never moves back.
+type ErasedAckResponse struct {
+	Reply
+	Store string `json:"store,omitempty"`
+	UpTo  uint64 `json:"up_to"`
 }
 
 // States of an ErasureNode.

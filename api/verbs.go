@@ -32,6 +32,7 @@ var Verbs = []Verb{
 	{ScopeStore, ClassRead, "backup_keys", "", TypeBackupKeys, "A"},
 	{ScopeStore, ClassWrite, "delete", "<stream>", TypeStreamState, "A"},
 	{ScopeStore, ClassWrite, "erase", "<stream>", TypeErase, "A"},
+	{ScopeStore, ClassWrite, "erased_ack", "<name>", TypeErasedAck, "WCA"},
 	{ScopeStore, ClassRead, "erased", "", TypeErased, "RWCA"},
 	{ScopeStore, ClassWrite, "truncate", "<stream>", TypeStreamState, "A"},
 	{ScopeStore, ClassWrite, "metadata", "<stream>", TypeStreamState, "A"},

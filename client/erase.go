@@ -19,6 +19,12 @@ func (s *Store) Erased(ctx context.Context, r api.ErasedRequest) (*api.ErasedRes
 	return call[api.ErasedResponse](ctx, s.client, request{subject: s.client.subjects.Read(s.name, "erased", ""), body: r})
 }
 
+// AckErased notes that the subscription's consumers have followed the erasures up to a number. Erased
+// leaves them out when it is given the subscription.
+func (s *Store) AckErased(ctx context.Context, subscription string, r api.ErasedAckRequest) (*api.ErasedAckResponse, error) {
+	return call[api.ErasedAckResponse](ctx, s.client, request{subject: s.client.subjects.Write(s.name, "erased_ack", subscription), effect: safe, body: r})
+}
+
 // Erasures yields the store's erasures behind the one with the number, in their order.
 func (s *Store) Erasures(ctx context.Context, after uint64) iter.Seq2[api.Erasure, error] {
 	return s.erasures(ctx, api.ErasedRequest{After: after}, 0)

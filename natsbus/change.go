@@ -57,6 +57,10 @@ func newChange(r *request) (*write, *api.Error) {
 	case "erase":
 		var q api.EraseRequest
 		return streamChange(r, &q, func(s *stores.Store, done stores.Done) *api.Error { return s.EraseStream(name, q, done) })
+	case "erased_ack":
+		var q api.ErasedAckRequest
+		err := api.Unmarshal(r.msg.Data, &q)
+		return change(r.msg.Data).begins(func(s *stores.Store, done stores.Done) *api.Error { return s.AckErased(name, q, done) }), err
 	case "truncate":
 		var q api.TruncateStreamRequest
 		return streamChange(r, &q, func(s *stores.Store, done stores.Done) *api.Error { return s.TruncateStream(name, q, done) })

@@ -117,6 +117,21 @@ func (s *Store) EraseStream(stream string, r api.EraseRequest, done Done) *api.E
 	}, done)
 }
 
+// AckErased notes how far a subscription has followed erasures. The result is an
+// *api.ErasedAckResponse.
+func (s *Store) AckErased(name string, r api.ErasedAckRequest, done Done) *api.Error {
+	if err := api.CheckSubscriptionName(name); err != nil {
+		return err
+	}
+	view := s.Leadership()
+	if last := s.machine.Gone().Erasures; r.UpTo == 0 || r.UpTo > last || r.Incarnation != 0 && r.Incarnation != s.spec.Incarnation {
+		return s.refuse(view, api.ErrBadRequest.With("store %s is incarnation %d and has %d erasures; give up_to the number of one that read.erased lists", s.Name(), s.spec.Incarnation, last), done)
+	}
+	return s.change(&fsm.ErasedAck{Name: name, UpTo: r.UpTo}, func(upTo any) any {
+		return &api.ErasedAckResponse{Reply: api.Reply{Type: api.TypeErasedAck}, Store: s.Name(), UpTo: upTo.(uint64)}
+	}, done)
+}
+
 // refuseErased keeps a command out of the log that names an erased stream. That lasts for ever, so
 // the refusal needs no proof of leadership.
 func (s *Store) refuseErased(command any) *api.Error {
@@ -161,13 +176,16 @@ func (m *Manager) listErased(ctx context.Context, s *Store, r api.ErasedRequest,
 	if refused == nil && r.Stream != "" {
 		refused = api.CheckStreamName(r.Stream)
 	}
+	if refused == nil && r.Subscription != "" {
+		refused = api.CheckSubscriptionName(r.Subscription)
+	}
 	if refused == nil {
 		refused = s.Catchup(ctx, r.ReadOptions)
 	}
 	if refused != nil {
 		return nil, refused
 	}
-	q := fsm.ErasureQuery{Stream: r.Stream, After: r.After, Limit: min(limit, api.MaxErasures)}
+	q := fsm.ErasureQuery{Subscription: r.Subscription, Stream: r.Stream, After: r.After, Limit: min(limit, api.MaxErasures)}
 	res := &api.ErasedResponse{Reply: api.Reply{Type: api.TypeErased}, Store: s.Name(), Incarnation: cmp.Or(r.Deleted, s.spec.Incarnation)}
 	var err error
 	found := r.Deleted == 0

@@ -75,7 +75,7 @@ func (f *FSM) BackupKeys(fn func(key, value []byte) error) (position, applied ui
 		}
 		position, applied = v.st.position, v.st.applied
 		return v.scan("", "", func(key string, sealed []byte) (bool, error) {
-			if key[0] == keyRestore || key[0] == keyStream && isAlias(key[1:]) { // its erasure says all
+			if key[0] == keyRestore || key[0] == keyFollowed || key[0] == keyStream && isAlias(key[1:]) { // see erase.go
 				return true, nil
 			}
 			value, err := unseal([]byte(key), sealed)

@@ -15,8 +15,16 @@ import (
 // lies under the alias at once. Each replica replaces the name and the ids when it scrubs
 // (scrub.go), so whatever compares them takes both forms. See DESIGN.md, "Erasures".
 //
-// Erasures are numbered, and listed under keys that api.Erasure.Key draws.
-const keyErasure = 'e'
+// Erasures are numbered, and listed under keys that api.Erasure.Key draws. A restore may number them
+// anew, so no backup has how far subscriptions have followed them:
+//
+//	f name  the last erasure that the subscription has acknowledged (uvarint)
+const (
+	keyErasure  = 'e'
+	keyFollowed = 'f'
+)
+
+func followedKey(subscription string) string { return string(rune(keyFollowed)) + subscription }
 
 // aliasOf returns what is left of a name or an id: a zero byte, which none has, and its SHA-256. The
 // hash that leads to it in the indexes is the beginning of that.
@@ -276,12 +284,23 @@ func (v *view) erasure(number uint64) (api.Erasure, error) {
 
 // ErasureQuery selects erasures: that of Stream if it is set, or else Limit of those behind After.
 type ErasureQuery struct {
-	Stream string
-	After  uint64
-	Limit  int
+	Subscription string // After is at least what this one has acknowledged
+	Stream       string
+	After        uint64
+	Limit        int
 }
 
 func (v *view) erasures(q ErasureQuery) (list []api.Erasure, err error) {
+	if q.Subscription != "" {
+		if v.sealed(subscriptionKey(q.Subscription)) == nil {
+			return nil, noSubscription(q.Subscription)
+		}
+		followed, err := v.counter(followedKey(q.Subscription))
+		if err != nil {
+			return nil, err
+		}
+		q.After = max(q.After, followed)
+	}
 	if q.Stream != "" {
 		s, err := v.streamState(q.Stream)
 		if s.erasure == 0 || err != nil {
@@ -327,4 +346,33 @@ func ErasuresOnDisk(path string, q ErasureQuery) (list []api.Erasure, last uint6
 		return err
 	})
 	return list, last, err
+}
+
+// ErasedAck notes that a subscription's consumers have followed the erasures up to a number. It
+// answers how far they are.
+type ErasedAck struct {
+	Name string
+	UpTo uint64
+}
+
+// Kind implements Change.
+func (c *ErasedAck) Kind() int { return kindSubscription }
+
+func (c *ErasedAck) extended() bool { return true }
+
+func (c *ErasedAck) encode(b []byte) []byte {
+	return binary.AppendUvarint(appendBytes(append(b, opErased), c.Name), c.UpTo)
+}
+
+func (c *ErasedAck) apply(a *applier) (any, *api.Error, error) {
+	if _, _, refused, err := a.progress(c.Name); refused != nil || err != nil {
+		return nil, refused, err
+	}
+	value, err := a.key(followedKey(c.Name))
+	if err != nil {
+		return nil, nil, err
+	}
+	upTo, _ := binary.Uvarint(value)
+	upTo = max(upTo, min(c.UpTo, a.st.gone.Erasures))
+	return upTo, nil, a.putKey(followedKey(c.Name), binary.AppendUvarint(nil, upTo))
 }

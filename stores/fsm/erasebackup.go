@@ -102,6 +102,12 @@ func (n *restoredNames) note() error {
 	return nil
 }
 
+// awaitsErasure reports whether a restore has had the stream's alias. It is not scavenged under its
+// name then: that would stay in swept, where a scrub may not know to look for it.
+func (v *view) awaitsErasure(stream string) bool {
+	return v.st.kinds >= KindExtended && v.sealed(noteEvent+aliasOf(stream)[1:]) != nil
+}
+
 // nameInMemory returns the name with the alias among those that the batch and the memtables have
 // heads under; empty: there is none.
 func (a *applier) nameInMemory(alias string) string {

@@ -15,7 +15,7 @@ import (
 //
 //	n stream 00 ^version (8)   a snapshot of an aggregate; ^version, so that the newest comes first (aggregatesnapshot.go)
 //	s stream                        what there is of a stream beside its events (stream.go)
-//	e number (8)               an erasure (erase.go)
+//	e and f                    erasures (erase.go)
 //	z                          how far the restore of a backup is (restore.go)
 //	u, w and p                 durable subscriptions (subscription.go)
 //	l                          events that subscriptions have postponed (postponed.go)

@@ -164,7 +164,7 @@ func (f *FSM) findCuts(did *Scavenged) (cuts []cut, swept map[string]uint64, aft
 			return false, err
 		}
 		from, err := d.swept(name)
-		if err != nil || !s.worth(from, thorough) {
+		if err != nil || !s.worth(from, thorough) || v.awaitsErasure(name) {
 			last = name
 			return true, err
 		}

@@ -22,6 +22,7 @@ import (
 //	update    name · changes (bytes, JSON of the request)                                op 6
 //	drop      as replay                                                                  op 7
 //	view      name · time · position (uvarint) · parked (uvarint)                        op 8
+//	erased    name · up to (uvarint)                                                     op 8
 //	attempt   distance from the one before (uvarint) · how often it was delivered in vain (uvarint)
 //	park      attempt · reason (text)
 //
@@ -47,6 +48,7 @@ const (
 	opUpdate   = 6
 	opDrop     = 7
 	opView     = 8
+	opErased   = 8
 )
 
 // MaxDone bounds the events above the floor that are acknowledged, and those that are delivered
@@ -390,6 +392,9 @@ func (c *SubscriptionDelete) apply(a *applier) (any, *api.Error, error) {
 	}
 	was, err := a.dropKey(subscriptionKey(c.Name))
 	if err != nil || !was {
+		return false, nil, err
+	}
+	if _, err := a.dropKey(followedKey(c.Name)); err != nil {
 		return false, nil, err
 	}
 	if _, err := a.dropKey(progressKey(c.Name)); err != nil {
