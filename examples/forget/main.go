@@ -39,7 +39,7 @@ func main() {
 	address := must(keys.seal(ctx, person, "1 Example Street"))
 	must(parcels.Append(ctx, person, []api.NewEvent{{Type: "Shipped", DataBase64: address}}, client.Any))
 	show := func(where string, s *client.Store) {
-		for e, err := range s.Read(ctx, person, client.ReadOptions{}) {
+		for e, err := range s.ReadStream(ctx, person, client.ReadOptions{}) {
 			fmt.Printf("%s: shipped to %s\n", where, must(keys.open(ctx, person, must(e, err).DataBase64)))
 		}
 	}
@@ -92,7 +92,7 @@ func (k keyring) open(ctx context.Context, person string, sealed []byte) (string
 }
 
 func (k keyring) cipher(ctx context.Context, person string) (cipher.AEAD, error) {
-	for e, err := range k.Read(ctx, person, client.ReadOptions{Limit: 1}) {
+	for e, err := range k.ReadStream(ctx, person, client.ReadOptions{Limit: 1}) {
 		if err != nil {
 			return nil, err
 		}

@@ -56,6 +56,12 @@ func TestExamples(t *testing.T) {
 			}
 		}
 	})
+	t.Run("forget", func(t *testing.T) {
+		const want = "the store: shipped to 1 Example Street\nafter the erasure: shipped to (forgotten)\nthe old backup: shipped to (forgotten)\n"
+		if got := run(t, nil, bin+"/forget"); got != want {
+			t.Errorf("got:\n%s", got)
+		}
+	})
 	t.Run("invoices", func(t *testing.T) {
 		numbers := map[string]bool{}
 		for range 2 {

@@ -22,7 +22,7 @@ import (
 //	update    name · changes (bytes, JSON of the request)                                op 6
 //	drop      as replay                                                                  op 7
 //	view      name · time · position (uvarint) · parked (uvarint)                        op 8
-//	erased    name · up to (uvarint)                                                     op 8
+//	erased    name · up to (uvarint)                                                     op 9
 //	attempt   distance from the one before (uvarint) · how often it was delivered in vain (uvarint)
 //	park      attempt · reason (text)
 //
@@ -48,7 +48,7 @@ const (
 	opUpdate   = 6
 	opDrop     = 7
 	opView     = 8
-	opErased   = 8
+	opErased   = 9
 )
 
 // MaxDone bounds the events above the floor that are acknowledged, and those that are delivered
@@ -235,6 +235,8 @@ func decodeSubscriptionChange(r *reader) Change {
 	switch op {
 	case opCreate:
 		return &SubscriptionCreate{Name: name, Time: r.varint(), Config: r.bytes()}
+	case opErased:
+		return &ErasedAck{Name: name, UpTo: r.uvarint()}
 	case opDelete:
 		return &SubscriptionDelete{Name: name}
 	case opView:
