@@ -101,7 +101,8 @@ func addresses(t testing.TB, n int) (all []string) {
 func (c *Cluster) connect(prefix string) {
 	c.t.Helper()
 	nc, err := nats.Connect(c.URL(), nats.Name("quoratetest"), nats.Timeout(patience),
-		nats.MaxReconnects(-1), nats.ReconnectWait(20*time.Millisecond), nats.ReconnectJitter(0, 0))
+		nats.MaxReconnects(-1), nats.ReconnectWait(20*time.Millisecond), nats.ReconnectJitter(0, 0),
+		nats.ErrorHandler(func(_ *nats.Conn, _ *nats.Subscription, err error) { c.log.of("client").Warn(err.Error()) }))
 	if err != nil {
 		c.t.Fatalf("quoratetest: connect: %v", err)
 	}

@@ -25,14 +25,15 @@ func (s *service) consumer(name, eventType string, react reaction) func(context.
 	return func(ctx context.Context) error {
 		sub := s.store.Subscription(name)
 		query := client.Select(api.QueryItem{Types: []string{eventType}})
-		if _, err := sub.Create(ctx, api.SubscriptionConfig{Query: &query}); err != nil {
+		config := api.SubscriptionConfig{Query: &query, AckWaitMS: 5000} // or the event comes again
+		if _, err := sub.Create(ctx, config); err != nil {
 			return err
 		}
 		for m, err := range sub.Messages(ctx, client.ConsumeOptions{}) {
 			if err != nil {
 				return err
 			}
-			if err := react(client.CausedBy(ctx, m.Event), m); err != nil {
+			if err := react(client.CausedBy(ctx, m.Event), m); err != nil && ctx.Err() == nil {
 				log.Printf("%s, event %d: %v", name, m.Position, err)
 				m.Nack(5 * time.Second)
 			}
