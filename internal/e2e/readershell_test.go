@@ -46,7 +46,7 @@ func newReaderShell(t *testing.T, env ...string) *readerShell {
 	s := &readerShell{t: t, dir: t.TempDir(), bin: t.TempDir(), patience: testcluster.Patience}
 	home := t.TempDir()
 	s.env = append(os.Environ(), "PATH="+s.bin+":"+os.Getenv("PATH"),
-		"HOME="+home, "XDG_CONFIG_HOME="+home, "XDG_CACHE_HOME="+home)
+		"HOME="+home, "XDG_CONFIG_HOME="+home+"/.config", "XDG_CACHE_HOME="+home+"/.cache")
 	s.env = append(s.env, env...)
 	s.install("quorate", testcluster.Binary(t))
 	return s
