@@ -96,6 +96,7 @@ func (f *JetStream) work(ctx context.Context) error {
 
 // standBy returns nil when the store has events that no process publishes.
 func (f *JetStream) standBy(ctx context.Context) error {
+	f.Monitor.StandsBy()
 	for stalled, last, atRest := false, uint64(0), 0; ; atRest++ {
 		s, err := f.open(ctx)
 		if err != nil || stalled && s.position == last {
@@ -104,7 +105,6 @@ func (f *JetStream) standBy(ctx context.Context) error {
 		if s.strangers > 0 { // and so it was no other feed
 			return nil
 		}
-		f.Monitor.StandsBy()
 		if s.position != last {
 			atRest = 0
 		}
