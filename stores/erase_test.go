@@ -120,3 +120,29 @@ func TestANodeSaysGoneOnlyWhileItIs(t *testing.T) {
 	}
 	gone()
 }
+
+func TestSubscriptionsDeliverNothingThatWentAfterTheyReadAhead(t *testing.T) {
+	t.Parallel()
+	_, s := openLone(t, Config{})
+	for _, stream := range []string{"first", "erased", "second"} {
+		appendTexts(t, s, stream, "x")
+	}
+	createSubscription(t, s, api.SubscriptionConfig{})
+	next := func(want string) {
+		t.Helper()
+		res, err := Await(func(done Done) *api.Error {
+			return s.FetchSubscription("mail", api.SubscriptionFetchRequest{Limit: 1}, time.Now().Add(time.Minute), nil, done)
+		})
+		if got, _ := res.(*api.SubscriptionFetchResponse); err != nil || len(got.Events) != 1 || got.Events[0].Stream != want {
+			t.Fatalf("got %+v, %v; want %s", got, err, want)
+		}
+	}
+	next("first")
+	mustChange(t, func(done Done) *api.Error { return s.EraseStream("erased", api.EraseRequest{}, done) })
+	next("second")
+	appendTexts(t, s, "cut", "x", "x")
+	appendTexts(t, s, "third", "x")
+	next("cut")
+	mustChange(t, func(done Done) *api.Error { return s.DeleteStream("cut", api.DeleteStreamRequest{}, done) })
+	next("third")
+}
