@@ -37,7 +37,7 @@ ETCD        := $(TOOLS)/etcd-$(shell awk '/etcd\/server\/v3/{print $$NF}' bench/
 # End-to-end tests make networks and disks of their own with these, look at the page, and check alert rules. A client in C is tested too.
 E2E_PROGRAMS := ip:iproute2 iptables:iptables nsenter:util-linux mkfs.ext4:e2fsprogs promtool:prometheus chromium:chromium
 # The manual's tutorial, recipes and examples use these.
-E2E_PROGRAMS += jq:jq curl:curl openssl:openssl node:nodejs
+E2E_PROGRAMS += jq:jq curl:curl openssl:openssl node:nodejs rclone:rclone
 # Views are kept in PostgreSQL, whose server Debian keeps off the PATH.
 E2E_PROGRAMS += /usr/lib/postgresql/*/bin/initdb:postgresql
 

@@ -51,7 +51,7 @@ var arrows = map[string]struct {
 	"dashboard":            {[]string{"cluster", "overview", "stores", "api", "raftnode", "internal/timing", "console"}, "reads; console for links to its actions; raftnode for the type of a leadership only"},
 	"internal/node":        {[]string{"api", "cluster", "configsvc", "console", "dashboard", "internal/nodetls", "natsbus", "natsbus/server", "overview", "raftnode", "stores"}, "the start order: it alone knows all parts"},
 	"recovery":             {[]string{"api", "cluster", "configsvc", "raftnode", "raftnode/wal", "stores"}, "reads and writes a stopped node's disk; nothing that runs knows it"},
-	"cmd/quorate":          {[]string{"cmd/quorate/internal/feed", "cmd/quorate/internal/shell", "cmd/quorate/internal/eventline", "cmd/quorate/internal/sqlview", "cmd/quorate/internal/worker", "api", "client", "console", "internal/node", "internal/nodetls", "recovery"}, "a node, or a client of one; and the disk of a stopped one"},
+	"cmd/quorate":          {[]string{"cmd/quorate/internal/feed", "cmd/quorate/internal/shell", "cmd/quorate/internal/eventline", "cmd/quorate/internal/backups", "cmd/quorate/internal/rewind", "cmd/quorate/internal/sqlview", "cmd/quorate/internal/worker", "api", "client", "console", "internal/node", "internal/nodetls", "recovery"}, "a node, or a client of one; and the disk of a stopped one"},
 	"internal/testcluster": {[]string{"api", "client", "internal/testports"}, "tests clusters from outside"},
 	"internal/testports":   {nil, "users' tests get it with quoratetest, so it pulls in nothing"},
 	"quoratetest":          {[]string{"api", "client", "internal/node", "internal/testports"}, "nodes in a user's test; it shows no type of the server"},
@@ -63,6 +63,9 @@ var arrows = map[string]struct {
 	"cmd/quorate/internal/shell": {[]string{"api"}, "knows no command and no cluster"},
 
 	"cmd/quorate/internal/eventline": {[]string{"api", "natsbus/form"}, "reads a CloudEvent as a node does"},
+
+	"cmd/quorate/internal/backups": {[]string{"api", "client", "cmd/quorate/internal/rewind", "cmd/quorate/internal/shell"}, "names and folders; client knows what is in the files"},
+	"cmd/quorate/internal/rewind":  {[]string{"api", "client", "stores/fsm", "cmd/quorate/internal/shell"}, "needs no cluster; stores/fsm, which client must not import, reads the keys"},
 }
 
 // outside says where a library may be imported.

@@ -1,5 +1,7 @@
 package api
 
+import "time"
+
 // Types of replies about backups.
 const (
 	TypeBackup     = "io.quorate.v1.backup_response"
@@ -38,14 +40,15 @@ type BackupKeysRequest struct {
 // that was asked for.
 type BackupKeysResponse struct {
 	Reply
-	Store       string `json:"store,omitempty"`
-	Incarnation uint64 `json:"incarnation"`
-	Set         string `json:"set,omitempty"` // left out: there are no more pages
-	Pages       int    `json:"pages"`
-	Page        []byte `json:"page,omitempty"` // see DecodeBackupKeys
-	Keys        uint64 `json:"keys"`           // of all pages
-	Position    uint64 `json:"position"`       // the last event's at that moment: events up to here and these keys are one state
-	Applied     uint64 `json:"applied"`
+	Store       string    `json:"store,omitempty"`
+	Incarnation uint64    `json:"incarnation"`
+	Set         string    `json:"set,omitempty"` // left out: there are no more pages
+	Pages       int       `json:"pages"`
+	Page        []byte    `json:"page,omitempty"` // see DecodeBackupKeys
+	Keys        uint64    `json:"keys"`           // of all pages
+	Position    uint64    `json:"position"`       // the last event's at that moment: events up to here and these keys are one state
+	Time        time.Time `json:"time,omitzero"`  // right after that moment, by the clock that stamps events
+	Applied     uint64    `json:"applied"`
 }
 
 // Steps of a restore.

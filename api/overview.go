@@ -48,13 +48,14 @@ const (
 	AlertTrouble         = "not_serving"     // something keeps a node from serving, such as another one with its disk
 	AlertClocks          = "clock_wrong"
 	AlertCertificate     = "certificate_ends"
-	AlertHub             = "hub_lost" // a node has no connection to the hub whose clients it is to serve
+	AlertHub             = "hub_lost"    // a node has no connection to the hub whose clients it is to serve
+	AlertBackup          = "backup_late" // a store lacks a backup that is expected
 )
 
 // AlertKinds are all kinds, the worst first.
 var AlertKinds = []string{
 	AlertNoLeader, AlertFull, AlertDiffering, AlertDamaged, AlertDisk, AlertNodeLost, AlertTrouble, AlertUnderReplicated, AlertBehind, AlertClocks, AlertCertificate, AlertHub,
-	AlertMigration, AlertConcentration, AlertVersions,
+	AlertBackup, AlertMigration, AlertConcentration, AlertVersions,
 }
 
 // Alert is something that a person should look at.

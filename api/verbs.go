@@ -68,6 +68,8 @@ var Verbs = []Verb{
 	{ConfigStore, ClassRead, "history", "<store>", TypeConfigHistory, "RWCAM"},
 	{ConfigStore, ClassRead, "changes", "", TypeConfigChanges, "M"},
 	{ConfigStore, ClassRead, "submission", "<id>", TypeSubmission, "M"},
+	{ConfigStore, ClassWrite, "backup", "<store>", TypeBackupStatus, "A"},
+	{ConfigStore, ClassRead, "backup", "<store>", TypeBackupStatus, "RWCAM"},
 	{ConfigStore, ClassWrite, "user_put", "<user>", TypeUser, ""},
 	{ConfigStore, ClassWrite, "user_delete", "<user>", TypeUser, ""},
 	{ConfigStore, ClassWrite, "auth", "", TypeAuth, ""},

@@ -22,6 +22,10 @@ type BackupProgress struct {
 // BackupOptions say how to back up.
 type BackupOptions struct {
 	Progress func(BackupProgress) // called after every page; it should not block for long
+
+	// Continue is a full backup and its parts so far. What is written is the next part, with the
+	// events since and the keys that have changed. Of these files only the keys are read.
+	Continue BackupChain
 }
 
 // askPatience is how long one request of a backup or restore is repeated before it is given up.
@@ -41,32 +45,80 @@ func ask[T any, P interface {
 // position the summary has, with every write that was acknowledged before the backup began.
 // OpenBackup reads what it writes.
 func (s *Store) Backup(ctx context.Context, w io.Writer, o BackupOptions) (*BackupSummary, error) {
-	first, cancel := context.WithTimeout(ctx, askPatience)
+	h, err := s.backupHeader(ctx, o.Continue)
+	if err != nil {
+		return nil, err
+	}
+	b, err := newBackupWriter(w, o.Continue)
+	if err == nil {
+		err = s.hasLast(ctx, &b.summary)
+	}
+	if err == nil {
+		err = b.header(h)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return s.backUp(ctx, b, h, o)
+}
+
+// ErrBackupDiverged says that a backup cannot be continued: the store is another one, or has lost
+// events that the backup has.
+var ErrBackupDiverged = errors.New("the backup cannot be continued")
+
+// backupHeader returns the header of the file that follows the chain, which may be empty.
+func (s *Store) backupHeader(ctx context.Context, before BackupChain) (*BackupHeader, error) {
+	ctx, cancel := context.WithTimeout(ctx, askPatience)
 	defer cancel()
-	record, err := s.client.StoreRecord(first, s.name)
+	record, err := s.client.StoreRecord(ctx, s.name)
 	if err != nil {
 		return nil, err
 	}
-	cluster, err := s.client.clusterID(first)
+	cluster, err := s.client.clusterID(ctx)
 	if err != nil {
 		return nil, err
 	}
-	b, err := newBackupWriter(w, &BackupHeader{
+	h := &BackupHeader{
 		Format: backupFormat, Store: s.name, Incarnation: record.Incarnation, Cluster: cluster, Version: api.Version, Time: time.Now().UTC(), Options: record.Options, SameAs: record.SameAs,
-	})
-	if err != nil {
-		return nil, err
 	}
-	job := &backupJob{store: s, out: b, incarnation: record.Incarnation, progress: o.Progress}
+	if len(before) == 0 {
+		return h, nil
+	}
+	if was := &before.Last().Header; !was.SameStore(h) {
+		return nil, fmt.Errorf("%w: it is of %s, and this is %s; make a full backup", ErrBackupDiverged, was.store(), h.store())
+	}
+	h.Format, h.Continues = partFormat, before.Last().SHA256
+	return h, before.linked()
+}
+
+// hasLast returns ErrBackupDiverged unless the store has the event with which a backup ends so far.
+func (s *Store) hasLast(ctx context.Context, t *backupTrailer) error {
+	if t.Position == 0 {
+		return nil
+	}
+	return s.backupPages(ctx, t.Position-1, t.Position, func(res *api.BackupResponse) error {
+		if events, err := api.DecodeBackupEvents(res.Page); err != nil || markOf(&events[0]) != t.Last {
+			return fmt.Errorf("%w: store %s does not have its event %d any more, as after a recovery; keep it, and make a full backup", ErrBackupDiverged, s.name, t.Position)
+		}
+		return nil
+	})
+}
+
+// backUp writes what the file lacks.
+func (s *Store) backUp(ctx context.Context, b *backupWriter, h *BackupHeader, o BackupOptions) (*BackupSummary, error) {
+	if len(o.Continue) > 0 {
+		b.changes = newKeyChanges(b, o.Continue)
+		defer b.changes.old.stop()
+	}
+	job := &backupJob{store: s, out: b, incarnation: h.Incarnation, progress: o.Progress}
 	if err := job.run(ctx); err != nil {
-		b.frames.Close()
 		return nil, fmt.Errorf("back up %s: %w", s.name, err)
 	}
-	b.summary.Time = time.Now().UTC()
 	if err := b.finish(); err != nil {
 		return nil, err
 	}
-	return &b.summary, nil
+	summary := b.summary.BackupSummary
+	return &summary, nil
 }
 
 type backupJob struct {
@@ -142,6 +194,7 @@ func (j *backupJob) set(ctx context.Context) error {
 	if j.scavenged > keys.Applied {
 		return errSetOld
 	}
+	j.out.summary.Moment, j.out.summary.KeysAt = keys.Time, j.out.written
 	err = j.keys(ctx, keys)
 	switch {
 	case err == nil && j.out.summary.Keys != keys.Keys:

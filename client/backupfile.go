@@ -1,16 +1,14 @@
 package client
 
 import (
-	"bufio"
-	"bytes"
 	"crypto/sha256"
 	"encoding/binary"
 	"encoding/hex"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"hash"
 	"io"
+	"iter"
 	"time"
 
 	"github.com/klauspost/compress/zstd"
@@ -21,20 +19,31 @@ import (
 // A backup file:
 //
 //	QUORATE-BACKUP {header as JSON}\n
-//	frames, compressed with zstd:  kind (1: E or K) · length (4, big-endian) · page, see api.BackupEvents and api.BackupKeys
+//	frames, compressed with zstd:  kind (1: E, K or C) · length (4, big-endian) · page
 //	{trailer as JSON}\n
-//	QUORATE-END <length of the trailer's line, 8 digits> <SHA-256 of all bytes before this line, 64 digits>\n
+//	QUORATE-END <length of the trailer's line, 8 digits> <SHA-256 of all before, 64 digits>\n
 //
-// Pages of events come first, in position order, then pages of keys.
+// Pages of events (api.BackupEvents) come first, in position order, then pages of keys
+// (api.BackupKeys). Each frame is compressed by itself, with a checksum, so a writer can go on
+// behind any of them, and a reader can begin at the keys.
+//
+// A full backup has format 1, which every release reads. A part has format 2, and continues the file
+// that its header names. It has the events since, and in frames of kind C the keys that have
+// changed: a value is keyPut and the new one, or empty for a key that is gone. Its summary is that
+// of all files up to it.
 const (
 	backupMagic   = "QUORATE-BACKUP "
 	backupEnd     = "QUORATE-END "
 	backupEndSize = len(backupEnd) + 8 + 1 + 2*sha256.Size + 1
 	backupFormat  = 1
+	partFormat    = 2
 
-	frameEvents = 'E'
-	frameKeys   = 'K'
+	frameEvents  = 'E'
+	frameKeys    = 'K'
+	frameChanges = 'C'
+	keyPut       = 1
 
+	pageSize  = 640 << 10 // as the nodes make pages
 	maxHeader = 64 << 10
 	maxFrame  = 2 * api.MaxPayload
 )
@@ -48,7 +57,15 @@ type BackupHeader struct {
 	Version     string           `json:"version"` // of the program
 	Time        time.Time        `json:"time"`    // when the backup began
 	Options     api.StoreOptions `json:"options"`
-	SameAs      []api.SameAs     `json:"same_as,omitempty"` // of a store that was restored itself
+	SameAs      []api.SameAs     `json:"same_as,omitempty"`   // of a store that was restored itself
+	Continues   string           `json:"continues,omitempty"` // of a part: the SHA-256 of the file before
+}
+
+// SameStore reports whether both are of one incarnation of one store in one cluster.
+func (h *BackupHeader) SameStore(other *BackupHeader) bool { return h.store() == other.store() }
+
+func (h *BackupHeader) store() string {
+	return fmt.Sprintf("store %s, incarnation %d, of cluster %s", h.Store, h.Incarnation, h.Cluster)
 }
 
 // BackupSummary says what a backup holds.
@@ -61,14 +78,34 @@ type BackupSummary struct {
 	Time         time.Time  `json:"time"` // when it was finished
 }
 
+// backupTrailer ends a file. Compat 0.2.0: its files have the summary only.
+type backupTrailer struct {
+	BackupSummary
+	Moment time.Time `json:"moment,omitzero"` // see BackupFile
+	Last   eventMark `json:"last,omitzero"`
+	KeysAt int64     `json:"keys_at,omitempty"` // where in the file the events end
+	At     int64     `json:"at,omitempty"`      // where in the file this trailer begins
+}
+
+// eventMark tells an event from another one that has got its position, as after a recovery. It is
+// the same when the event is gone.
+type eventMark struct {
+	Version uint64 `json:"version"`
+	Time    int64  `json:"time_us"`
+}
+
+func markOf(e *api.BackupEvent) eventMark { return eventMark{e.Version, e.Time} }
+
 // backupWriter writes a backup file and keeps its sums.
 type backupWriter struct {
-	out     io.Writer
-	sum     hash.Hash
-	written int64
-	frames  *zstd.Encoder
-	digests api.Digester
-	summary BackupSummary
+	out           io.Writer
+	sum           hash.Hash
+	written       int64
+	frames        *zstd.Encoder
+	plain, packed []byte // of the last frame
+	digests       api.Digester
+	summary       backupTrailer
+	changes       *keyChanges // of a part
 }
 
 // Write implements io.Writer for the file's bytes.
@@ -79,17 +116,25 @@ func (b *backupWriter) Write(p []byte) (int, error) {
 	return n, err
 }
 
-func newBackupWriter(w io.Writer, h *BackupHeader) (*backupWriter, error) {
-	b := &backupWriter{out: w, sum: sha256.New()}
-	raw, err := api.Marshal(h)
-	if err != nil {
-		return nil, err
+// newBackupWriter returns a writer of the file that follows the chain, which may be empty.
+func newBackupWriter(w io.Writer, before BackupChain) (b *backupWriter, err error) {
+	b = &backupWriter{out: w, sum: sha256.New()}
+	if len(before) > 0 {
+		b.summary.BackupSummary = before.Last().Summary.ofEvents()
+		if b.summary.Last, err = before.Last().lastEvent(); err != nil {
+			return nil, err
+		}
 	}
-	if _, err := fmt.Fprintf(b, "%s%s\n", backupMagic, raw); err != nil {
-		return nil, err
-	}
-	b.frames, err = zstd.NewWriter(b, zstd.WithEncoderConcurrency(1), zstd.WithEncoderCRC(true))
+	b.frames, err = zstd.NewWriter(nil, zstd.WithEncoderConcurrency(1), zstd.WithEncoderCRC(true), zstd.WithWindowSize(1<<20))
 	return b, err
+}
+
+func (b *backupWriter) header(h *BackupHeader) error {
+	raw, err := api.Marshal(h)
+	if err == nil {
+		_, err = fmt.Fprintf(b, "%s%s\n", backupMagic, raw)
+	}
+	return err
 }
 
 // events adds a page, which must follow the one before, and reports whether any of its events was
@@ -102,32 +147,37 @@ func (b *backupWriter) events(page []byte) (scavenged bool, err error) {
 	for i := range events {
 		scavenged = scavenged || events[i].Scavenged()
 	}
+	b.summary.Last = markOf(&events[len(events)-1])
 	return scavenged, b.frame(frameEvents, page)
 }
 
+// keys adds a page of keys, or to a part what has changed of them.
 func (b *backupWriter) keys(page []byte) error {
-	if err := b.summary.addKeys(&b.digests, page); err != nil {
+	keys, err := b.summary.addKeys(&b.digests, page)
+	if err != nil {
 		return err
+	}
+	if b.changes != nil {
+		return b.changes.add(keys)
 	}
 	return b.frame(frameKeys, page)
 }
 
 func (b *backupWriter) frame(kind byte, page []byte) error {
-	var head [5]byte
-	head[0] = kind
-	binary.BigEndian.PutUint32(head[1:], uint32(len(page)))
-	if _, err := b.frames.Write(head[:]); err != nil {
-		return err
-	}
-	_, err := b.frames.Write(page)
+	b.plain = append(binary.BigEndian.AppendUint32(append(b.plain[:0], kind), uint32(len(page))), page...)
+	b.packed = b.frames.EncodeAll(b.plain, b.packed[:0])
+	_, err := b.Write(b.packed)
 	return err
 }
 
 // finish writes trailer and end.
 func (b *backupWriter) finish() error {
-	if err := b.frames.Close(); err != nil {
-		return err
+	if b.changes != nil {
+		if err := b.changes.finish(); err != nil {
+			return err
+		}
 	}
+	b.summary.Time, b.summary.At = time.Now().UTC(), b.written
 	trailer, err := api.Marshal(b.summary)
 	if err != nil {
 		return err
@@ -162,176 +212,40 @@ func (s *BackupSummary) addEvents(h *api.Digester, page []byte) ([]api.BackupEve
 	return events, nil
 }
 
-func (s *BackupSummary) addKeys(h *api.Digester, page []byte) error {
+func (s *BackupSummary) addKeys(h *api.Digester, page []byte) ([]api.BackupKey, error) {
 	first, keys, err := api.DecodeBackupKeys(page)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	if first != s.Keys {
-		return fmt.Errorf("key %d stands behind %d keys", first, s.Keys)
+		return nil, fmt.Errorf("key %d stands behind %d keys", first, s.Keys)
 	}
 	for i := range keys {
 		s.KeysDigest = h.Key(s.KeysDigest, &keys[i])
 	}
 	s.Keys += uint64(len(keys))
-	return nil
+	return keys, nil
 }
 
-// ErrNotBackup is matched by the error of OpenBackup for what is no whole backup: another file, a
-// damaged or a truncated one.
-var ErrNotBackup = errors.New("not a whole backup")
-
-// Backup is a backup file that was read from end to end and found whole.
-type Backup struct {
-	Header  BackupHeader
-	Summary BackupSummary
-	SHA256  string // of all the file but its last line, which says it
-
-	file        io.ReaderAt
-	start, stop int64 // of the compressed frames
-}
-
-// OpenBackup reads the file from end to end, holds it against its checksums and counts, and returns
-// it. Whatever is not right in it, nothing was sent anywhere yet.
-func OpenBackup(file io.ReaderAt, size int64) (*Backup, error) {
-	b := &Backup{file: file}
-	if err := b.check(size); err != nil {
-		return nil, fmt.Errorf("%w: %w", ErrNotBackup, err)
-	}
-	return b, nil
-}
-
-func (b *Backup) check(size int64) error {
-	head := make([]byte, min(size, maxHeader))
-	if _, err := b.file.ReadAt(head, 0); err != nil && !errors.Is(err, io.EOF) {
-		return err
-	}
-	rest, ok := bytes.CutPrefix(head, []byte(backupMagic))
-	line, _, whole := bytes.Cut(rest, []byte("\n"))
-	if !ok || !whole {
-		return fmt.Errorf("it does not begin with %q; is it a file of quorate backup?", backupMagic)
-	}
-	if err := json.Unmarshal(line, &b.Header); err != nil {
-		return fmt.Errorf("its header cannot be read: %w", err)
-	}
-	if b.Header.Format != backupFormat {
-		return fmt.Errorf("it has format %d, this version knows %d; use the version that wrote it (%s)", b.Header.Format, backupFormat, b.Header.Version)
-	}
-	b.start = int64(len(backupMagic) + len(line) + 1)
-	trailer, err := b.readEnd(size)
-	if err != nil {
-		return err
-	}
-	want := BackupSummary{}
-	if err := json.Unmarshal(trailer, &want); err != nil {
-		return fmt.Errorf("its trailer cannot be read: %w", err)
-	}
+// addPages adds what the pages hold, but for changes of keys.
+func (s *BackupSummary) addPages(pages iter.Seq2[backupPage, error]) error {
 	var digests api.Digester
-	for page, err := range b.pages() {
+	for page, err := range pages {
 		switch {
 		case err != nil:
-			return err
 		case page.kind == frameEvents:
-			_, err = b.Summary.addEvents(&digests, page.data)
-		default:
-			err = b.Summary.addKeys(&digests, page.data)
+			_, err = s.addEvents(&digests, page.data)
+		case page.kind == frameKeys:
+			_, err = s.addKeys(&digests, page.data)
 		}
 		if err != nil {
 			return err
 		}
-	}
-	b.Summary.Time = want.Time
-	if b.Summary != want {
-		return fmt.Errorf("it holds %d events and %d keys with digests %x and %x, and its trailer says %d, %d, %x and %x", b.Summary.Events, b.Summary.Keys, b.Summary.EventsDigest, b.Summary.KeysDigest,
-			want.Events, want.Keys, want.EventsDigest, want.KeysDigest)
 	}
 	return nil
 }
 
-// readEnd checks the sum over the whole file and returns the trailer.
-func (b *Backup) readEnd(size int64) (trailer []byte, err error) {
-	errCut := errors.New("its end is missing: it is truncated, or something was added to it")
-	end := make([]byte, backupEndSize)
-	if size < b.start+int64(backupEndSize) {
-		return nil, errCut
-	}
-	if _, err := b.file.ReadAt(end, size-int64(backupEndSize)); err != nil && !errors.Is(err, io.EOF) {
-		return nil, err
-	}
-	var length int64
-	var sum string
-	if _, err := fmt.Sscanf(string(end), backupEnd+"%08d %64s\n", &length, &sum); err != nil || string(end) != endOf(length, sum) { // Sscanf takes more than was written
-		return nil, errCut
-	}
-	b.stop = size - int64(backupEndSize) - length
-	if length <= 0 || b.stop < b.start {
-		return nil, errCut
-	}
-	h := sha256.New()
-	if _, err := io.Copy(h, io.NewSectionReader(b.file, 0, size-int64(backupEndSize))); err != nil {
-		return nil, err
-	}
-	if b.SHA256 = hex.EncodeToString(h.Sum(nil)); b.SHA256 != sum {
-		return nil, fmt.Errorf("it is damaged: its SHA-256 is %s, and it was written with %s", b.SHA256, sum)
-	}
-	trailer = make([]byte, length)
-	_, err = b.file.ReadAt(trailer, b.stop)
-	return trailer, err
-}
-
-// backupPage is a page with what it holds.
-type backupPage struct {
-	kind byte
-	data []byte
-	last uint64 // position of its last event, or how many keys there are with it
-}
-
-// pages yields the pages in the file's order. It ends with the first error.
-func (b *Backup) pages() func(yield func(backupPage, error) bool) {
-	return func(yield func(backupPage, error) bool) {
-		frames, err := zstd.NewReader(bufio.NewReaderSize(io.NewSectionReader(b.file, b.start, b.stop-b.start), 1<<20), zstd.WithDecoderConcurrency(1))
-		if err != nil {
-			yield(backupPage{}, err)
-			return
-		}
-		defer frames.Close()
-		for {
-			page, err := readFrame(frames)
-			if errors.Is(err, io.EOF) {
-				return
-			}
-			if err != nil {
-				yield(page, fmt.Errorf("its pages cannot be read: %w", err))
-				return
-			}
-			if !yield(page, nil) {
-				return
-			}
-		}
-	}
-}
-
-func readFrame(r io.Reader) (p backupPage, err error) {
-	var head [5]byte
-	if _, err := io.ReadFull(r, head[:]); err != nil {
-		return p, err // io.EOF: there is no more
-	}
-	n := binary.BigEndian.Uint32(head[1:])
-	if n > maxFrame || head[0] != frameEvents && head[0] != frameKeys {
-		return p, fmt.Errorf("a page of kind %q with %d bytes", head[0], n)
-	}
-	p = backupPage{kind: head[0], data: make([]byte, n)}
-	if _, err := io.ReadFull(r, p.data); err != nil {
-		return p, io.ErrUnexpectedEOF
-	}
-	if p.kind == frameKeys {
-		first, keys, err := api.DecodeBackupKeys(p.data)
-		p.last = first + uint64(len(keys))
-		return p, err
-	}
-	events, err := api.DecodeBackupEvents(p.data)
-	if err == nil {
-		p.last = events[len(events)-1].Position
-	}
-	return p, err
+// ofEvents returns what the summary says of events.
+func (s *BackupSummary) ofEvents() BackupSummary {
+	return BackupSummary{Position: s.Position, Events: s.Events, EventsDigest: s.EventsDigest}
 }

@@ -98,3 +98,13 @@ func (c *Client) WatchStores(ctx context.Context, after uint64) iter.Seq2[api.Co
 		}
 	}
 }
+
+// ReportBackup tells the cluster of a good backup of the store, or how often one is expected.
+func (c *Client) ReportBackup(ctx context.Context, store string, r api.BackupReportRequest) (*api.BackupStatusResponse, error) {
+	return call[api.BackupStatusResponse](ctx, c, request{subject: c.subjects.Write(api.ConfigStore, "backup", store), effect: safe, body: r})
+}
+
+// BackupStatus returns what the cluster was told of the store's backups.
+func (c *Client) BackupStatus(ctx context.Context, store string, o api.ReadOptions) (*api.BackupStatusResponse, error) {
+	return call[api.BackupStatusResponse](ctx, c, request{subject: c.subjects.Read(api.ConfigStore, "backup", store), body: o})
+}

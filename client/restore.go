@@ -133,7 +133,7 @@ func (s *Store) restore(ctx context.Context, b *Backup, o RestoreOptions) error 
 		return nil
 	}
 	r.at = *at
-	next, stop := iter.Pull2(b.pages())
+	next, stop := iter.Pull2(b.pages)
 	defer stop()
 	r.next = next
 	if err := r.send(ctx, frameEvents); err != nil {

@@ -61,6 +61,8 @@ type Service struct {
 	userTurn sync.Mutex            // held while users change
 	users    atomic.Pointer[Users] // stored with mu held
 
+	backups backupList
+
 	mu      sync.Mutex // guards what follows
 	view    *projection
 	parted  []api.Event  // the beginning of a transaction whose end has not been read yet

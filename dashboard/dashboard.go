@@ -35,6 +35,7 @@ type Source interface {
 	// a change.
 	Leaders(ctx context.Context, r api.LeadersRequest) *api.LeadersResponse
 	Alerts() *api.AlertsResponse
+	Backups() []api.BackupStatus
 }
 
 // sourceReader is a Source as the page reads it.

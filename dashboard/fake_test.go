@@ -153,3 +153,5 @@ func countAll(t *testing.T, text string, want map[string]int) {
 		}
 	}
 }
+
+func (f *fake) Backups() []api.BackupStatus { return nil }

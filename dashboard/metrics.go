@@ -78,6 +78,7 @@ func (c *collector) Collect(ch chan<- prometheus.Metric) {
 	out.gauge(descReady, flag(at.Health().Ready))
 	c.collectStores(out, c.source.OpenStores())
 	collectFacts(out, &at)
+	collectBackups(out, c.source.Backups(), at.Now)
 	up := 0.0
 	for _, m := range at.Nodes {
 		out.gauge(descUp, flag(m.Up), m.Name)

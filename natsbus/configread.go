@@ -27,6 +27,7 @@ var configReads = map[string]func(*reads, *request){
 		}), nil)(rs, r)
 	},
 	"history": configRead((*configsvc.Service).History, nil),
+	"backup":  configRead((*configsvc.Service).BackupStatus, nil),
 	"changes": configRead(nameless((*configsvc.Service).Changes), func(q *api.ConfigChangesRequest) int { return q.WaitMS }),
 	"submission": func(rs *reads, r *request) {
 		configRead(func(_ *configsvc.Service, ctx context.Context, id string, _ struct{}) (*api.SubmissionResponse, *api.Error) {

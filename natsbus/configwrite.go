@@ -1,6 +1,7 @@
 package natsbus
 
 import (
+	"cmp"
 	"context"
 	"errors"
 
@@ -35,6 +36,19 @@ func (co *configurator) storeWrite(r *request) (*write, *api.Error) {
 	w := &configWrite{configurator: co, verb: r.subject.Verb, raw: r.msg.Data}
 	err := w.decode(r)
 	return co.slowWrite(w.raw, w.carryOut).only(w.txn.RequestID == ""), err
+}
+
+// backupWrite decodes a report of a store's backups.
+func (co *configurator) backupWrite(r *request) (*write, *api.Error) {
+	var q api.BackupReportRequest
+	store := r.subject.Name
+	return co.slowWrite(r.msg.Data, func(ctx context.Context) (any, *api.Error) {
+		be := co.backend.Load()
+		if id := be.Directory.ClusterID(); q.Cluster != "" && q.Cluster != id {
+			return nil, api.ErrBadRequest.With("the backup is of cluster %.80q, and this is %s; tell that one", q.Cluster, id)
+		}
+		return be.Config.ReportBackup(ctx, store, q)
+	}), cmp.Or(checkNamed(r), api.Unmarshal(r.msg.Data, &q), q.Check())
 }
 
 // configWrite creates, changes or drops a store, or several.

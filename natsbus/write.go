@@ -116,6 +116,8 @@ func (ws *writes) decode(r *request, to *route.Route) (*write, *api.Error) {
 		return ws.config.memberWrite(r)
 	case r.subject.Store == api.ConfigStore && isUserVerb(r.subject.Verb):
 		return ws.config.userWrite(r)
+	case r.subject.Store == api.ConfigStore && r.subject.Verb == "backup":
+		return ws.config.backupWrite(r)
 	case r.subject.Store == api.ConfigStore:
 		return ws.config.storeWrite(r)
 	case r.subject.Verb != "append" && r.subject.Verb != "appends":

@@ -48,6 +48,13 @@ func TestAlerts(t *testing.T) {
 		api.AlertTrouble:         {func(s *Situation) { s.Facts["n2"] = Facts{Trouble: "it runs twice"} }, 30 * time.Second, "it runs twice"},
 		api.AlertHub:             {func(s *Situation) { s.Facts["n2"] = Facts{Hub: "refused"} }, time.Minute, "refused"},
 		api.AlertClocks:          {func(s *Situation) { s.Clocks = map[string]time.Duration{"n2": time.Second, "n3": -2 * time.Hour} }, 0, "2h0m0s behind"},
+		api.AlertBackup: {func(s *Situation) {
+			const day = 86400_000
+			s.Watched.Backups = []api.BackupStatus{
+				{Store: "once", Since: noon.AddDate(-1, 0, 0)}, {Store: "orders", EveryMS: day, Since: noon.Add(-37 * time.Hour)},
+				{Store: "weekly", EveryMS: 7 * day, Since: noon.AddDate(0, 0, -8)},
+			}
+		}, 0, "store orders has had no good backup"},
 		api.AlertCertificate: {func(s *Situation) {
 			s.Facts["n2"] = Facts{Certificates: []Certificate{{"ca.pem", noon.AddDate(1, 0, 0)}, {"server.pem", noon.AddDate(0, 0, 13)}}}
 		}, 0, "server.pem ends"},

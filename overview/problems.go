@@ -40,6 +40,8 @@ type Own struct {
 type Watched struct {
 	Wanted map[string]int // replicas that a store is to have
 	Moved  map[string]int // leaders that a store has had within migrationWithin, of those with more than one
+
+	Backups []api.BackupStatus
 }
 
 // Problem is something that is wrong. It is an alert when it has lasted.
@@ -93,6 +95,7 @@ func (s *Situation) Problems() (all []Problem) {
 	}
 	if s.Watched != nil {
 		s.watched(add, measured)
+		s.backups(add, measured)
 	}
 	for _, a := range s.Raised {
 		if !slices.ContainsFunc(all, func(p Problem) bool { return sameThing(p.Alert, a) }) {
@@ -279,6 +282,24 @@ func (s *Situation) watched(add adder, measured func(*Problem, float64)) {
 			p := add(api.AlertConcentration, n.Name, nil, fmt.Sprintf("it leads %d of %d stores. What would move, and what is in the way, says:", leads[n.Name], len(s.Leaders)), "quorate cluster balance --plan")
 			p.Value, p.lasts = more/share, concentrationFor
 		}
+	}
+}
+
+// backups finds the stores whose last good backup is older than is expected.
+func (s *Situation) backups(add adder, measured func(*Problem, float64)) {
+	var late []string
+	var worst api.BackupStatus
+	for _, b := range s.Watched.Backups {
+		if n := b.Intervals(s.Now); n >= s.Limits[api.AlertBackup] {
+			if late = append(late, b.Store); n > worst.Intervals(s.Now) {
+				worst = b
+			}
+		}
+	}
+	if len(late) > 0 {
+		text := fmt.Sprintf("store %s has had no good backup since %s UTC, and one is expected every %s: look at the job that makes them, see docs/backup-schedule.md",
+			worst.Store, worst.Since.UTC().Format(time.DateTime), worst.Every())
+		measured(add(api.AlertBackup, "", late, text, ""), worst.Intervals(s.Now))
 	}
 }
 

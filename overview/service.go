@@ -27,6 +27,7 @@ type Config struct {
 	Survey       func(ctx context.Context) []api.StoreLeader
 	Clocks       func() map[string]time.Duration // by member: how far its clock is ahead of this node's; nil: not known
 	Certificates func() []Certificate            // that this node shows others, or trusts; nil: none
+	Backups      func() []api.BackupStatus       // of the stores that have one; nil: none
 	Ask          func(ctx context.Context, serverID, what string, question []byte) ([]byte, error)
 	Publish      func(subject []string, event any)                 // tokens behind the prefix
 	Move         func(ctx context.Context, store, to string) error // a leadership, if the node is close behind

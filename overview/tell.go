@@ -32,6 +32,7 @@ var titles = []struct{ kind, text string }{
 	{api.AlertClocks, "Wrong clock on %"},
 	{api.AlertCertificate, "A certificate ends soon on %"},
 	{api.AlertHub, "No connection to the hub from %"},
+	{api.AlertBackup, "* whose backup is late"},
 	{api.AlertMigration, "* whose leaderships move often"},
 	{api.AlertConcentration, "Too many leaderships on %"},
 	{api.AlertVersions, "Nodes of different versions"},

@@ -322,6 +322,9 @@ func (s *Service) alert(ctx context.Context, w *watcher) {
 
 func (s *Service) watched() *Watched {
 	w := &Watched{Wanted: make(map[string]int), Moved: make(map[string]int)}
+	if s.cfg.Backups != nil {
+		w.Backups = s.cfg.Backups()
+	}
 	for _, r := range s.cfg.Records() {
 		w.Wanted[r.Store] = len(r.Members)
 	}

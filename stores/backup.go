@@ -87,6 +87,7 @@ func (s *Store) newKeySet() (res *api.BackupKeysResponse, err error) {
 	var first, page []byte
 	var b api.BackupKeys
 	var keys uint64
+	moment := sync.OnceValue(s.agreed) // as soon as the state is fixed
 	flush := func() error {
 		if page = b.Encode(); first == nil {
 			first = page
@@ -103,6 +104,7 @@ func (s *Store) newKeySet() (res *api.BackupKeysResponse, err error) {
 				return err
 			}
 		}
+		moment()
 		keys++
 		b.Add(key, value)
 		return nil
@@ -117,6 +119,7 @@ func (s *Store) newKeySet() (res *api.BackupKeysResponse, err error) {
 	}
 	set.head = api.BackupKeysResponse{
 		Reply: api.Reply{Type: api.TypeBackupKeys}, Store: s.Name(), Incarnation: s.spec.Incarnation, Pages: max(len(set.ends), min(len(first), 1)), Keys: keys, Position: position, Applied: applied,
+		Time: moment().UTC().Truncate(time.Microsecond),
 	}
 	if len(set.ends) > 0 {
 		set.head.Set = nuid.Next()

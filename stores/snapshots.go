@@ -131,3 +131,9 @@ func atMost(version *uint64) uint64 {
 	}
 	return *version
 }
+
+// LocalSnapshots returns the data of the newest snapshots that this replica has, by stream: of the
+// one that is named, or of all.
+func (s *Store) LocalSnapshots(stream string) (map[string][]byte, error) {
+	return s.machine.NewestSnapshots(stream)
+}

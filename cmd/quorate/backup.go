@@ -1,190 +1,282 @@
 package main
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
-	"io"
-	"io/fs"
 	"os"
-	"path/filepath"
-	"runtime"
 	"text/tabwriter"
 	"time"
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/client"
+	"github.com/quorate/quorate/cmd/quorate/internal/backups"
+	"github.com/quorate/quorate/cmd/quorate/internal/rewind"
 	"github.com/quorate/quorate/cmd/quorate/internal/shell"
 )
 
 type backupCmd struct {
 	clientFlags
-	Store string `arg:"" help:"The store."`
-	File  string `arg:"" help:"Where to; - for standard output. A file that is there is not replaced."`
-	Force bool   `help:"Replace the file when it is there. Only a regular file is ever replaced."`
-	Quiet bool   `help:"Do not say how far it is." short:"q"`
+	Store       string         `arg:"" optional:"" help:"The store."`
+	File        string         `arg:"" optional:"" help:"Where to; - for standard output. A file that is there is not replaced."`
+	Continue    string         `help:"Write what came since the backup in FILE to a new part beside it. Alone, behind --all DIR: for every store." placeholder:"FILE" alone:"-" env:"-"`
+	All         string         `help:"Back up all stores into the folder. A run that was interrupted goes on." placeholder:"DIR" env:"-"`
+	Keep        *int           `help:"With --all: when a store has a new full backup, keep its newest N with their parts, and delete older ones." placeholder:"N" env:"-"`
+	ExpectEvery *time.Duration `help:"Have the cluster expect a good backup so often from now on, such as 24h, and raise an alert when it is late; 0 ends that." placeholder:"DURATION"`
+	Force       bool           `help:"Replace the file when it is there. Only a regular file is ever replaced."`
+	Quiet       bool           `help:"Do not say how far it is." short:"q"`
 }
 
-// Run writes the backup beside the file first, so that FILE is a whole backup or not there.
+// Run writes backups, and tells the cluster of those that it has read back.
 func (c *backupCmd) Run(e *env) error {
 	if err := c.check(); err != nil {
-		return err
+		return asUsage(err)
 	}
 	cl, done, err := c.connect(e)
 	if err != nil {
 		return err
 	}
 	defer done()
-	if err := c.answers(e, cl.Store(c.Store)); err != nil {
+	show := newBackupShown(e, c.Quiet, "backed up")
+	w := &backups.Writer{Client: cl, Timeout: c.Timeout, Progress: show.progress, Warn: func(format string, args ...any) {
+		show.end()
+		fmt.Fprintf(e.stderr, "quorate: "+format+"\n", args...)
+	}}
+	reports := &backups.Reporter{Client: cl, Timeout: c.Timeout, Every: c.ExpectEvery}
+	err = c.write(e, w, func(store string, written *backups.Written, err error) {
+		if show.end(); err != nil {
+			w.Warn("store %s: %v", store, err)
+		}
+		if written == nil {
+			reports.Report(e.ctx, store, nil)
+			return
+		}
+		c.tell(e, written)
+		reports.Report(e.ctx, store, written.Backup)
+	})
+	show.end()
+	switch unnoted := reports.Err(); {
+	case err == nil && c.ExpectEvery != nil:
+		return unnoted
+	case unnoted != nil && !errors.Is(unnoted, backups.ErrOldCluster):
+		w.Warn("%v", unnoted)
+	}
+	return asUsage(err)
+}
+
+func (c *backupCmd) check() error {
+	const forms = "quorate backup STORE FILE, quorate backup --continue FILE, or quorate backup --all DIR [--continue]"
+	one := c.All == "" && c.Continue == ""
+	switch {
+	case c.Keep != nil && (c.All == "" || *c.Keep < 1):
+		return usagef("--keep goes with --all DIR, and is 1 or more")
+	case c.ExpectEvery != nil && *c.ExpectEvery != 0 && (*c.ExpectEvery < time.Second || *c.ExpectEvery > api.MaxBackupEvery):
+		return usagef("--expect-every is 0, or from 1s to %s", shell.Days(api.MaxBackupEvery))
+	case one && (c.Store == "" || c.File == "" && c.ExpectEvery == nil), !one && c.Store != "", c.All == "-",
+		c.Continue != "" && (c.Continue == "-") != (c.All != ""):
+		return usagef("expected %s", forms)
+	case isFolder(c.Continue):
+		return usagef("%s is a folder; expected %s", c.Continue, forms)
+	case c.File == "" || c.File == "-":
+		return nil
+	}
+	return backups.Target{Path: c.File, Force: c.Force}.Check()
+}
+
+// write carries out the command's form, and calls done for each store.
+func (c *backupCmd) write(e *env, w *backups.Writer, done func(string, *backups.Written, error)) (err error) {
+	var written *backups.Written
+	switch {
+	case c.All != "":
+		run := backups.Run{Dir: c.All, Continue: c.Continue != "", Done: done}
+		if c.Keep != nil {
+			run.Keep = *c.Keep
+		}
+		return w.All(e.ctx, run)
+	case c.File == "-":
+		return c.pipe(e, w, func() { done(c.Store, nil, nil) })
+	case c.Continue != "":
+		written, err = w.Continue(e.ctx, c.Continue)
+	case c.File != "":
+		written, err = w.Full(e.ctx, c.Store, backups.Target{Path: c.File, Force: c.Force})
+	default:
+		return c.expect(e, w.Client)
+	}
+	if err == nil {
+		done(written.Store, written, nil)
+	}
+	return err
+}
+
+// pipe writes to standard output. What becomes of that is not known, so it is no good backup yet.
+func (c *backupCmd) pipe(e *env, w *backups.Writer, done func()) error {
+	store := w.Client.Store(c.Store)
+	if err := c.answers(e, store); err != nil {
 		return err
 	}
-	out, finish, err := c.open(e)
+	sum, err := store.Backup(e.ctx, e.stdout, client.BackupOptions{Progress: w.Progress})
+	if done(); err == nil {
+		fmt.Fprintf(e.stderr, "%s is backed up: %s, %s\n", c.Store, shell.Count(sum.Events, "event"), shell.Count(sum.Keys, "key"))
+	}
+	return err
+}
+
+// expect only says how often a backup is expected.
+func (c *backupCmd) expect(e *env, cl *client.Client) error {
+	ctx, cancel := context.WithTimeout(e.ctx, c.Timeout)
+	defer cancel()
+	ms := c.ExpectEvery.Milliseconds()
+	res, err := cl.ReportBackup(ctx, c.Store, api.BackupReportRequest{EveryMS: &ms})
 	if err != nil {
 		return err
 	}
-	show := newBackupShown(e, c.Quiet, "backed up")
-	sum, err := cl.Store(c.Store).Backup(e.ctx, out, client.BackupOptions{Progress: show.progress})
-	show.end()
-	if err = finish(err); err != nil {
-		return err
-	}
-	if c.File == "-" {
-		fmt.Fprintf(e.stderr, "%s is backed up: %s, %s\n", c.Store, shell.Count(sum.Events, "event"), shell.Count(sum.Keys, "key"))
-		return nil
-	}
-	return c.print(e, sum, func(w *tabwriter.Writer) {
-		fmt.Fprintf(w, "%s is backed up to %s at position %d: %s, %s beside them\n", c.Store, c.File, sum.Position, shell.Count(sum.Events, "event"), shell.Count(sum.Keys, "key"))
+	return c.print(e, res, func(w *tabwriter.Writer) {
+		fmt.Fprintf(w, "no backup was made; the last one of %s: %s\n", c.Store, backupStatus(&res.BackupStatus))
 	})
 }
 
-// check refuses a FILE that is not to be replaced, or cannot be: what is put in its place is a
-// regular file, which neither a device, a pipe nor a link would be any more.
-func (c *backupCmd) check() error {
-	info, err := os.Lstat(c.File)
-	switch {
-	case c.File == "-" || errors.Is(err, fs.ErrNotExist):
-		return nil
-	case err != nil:
-		return err
-	case !info.Mode().IsRegular():
-		return usagef("%s is not a regular file; give another name, or - and send standard output there", c.File)
-	case !c.Force:
-		return usagef("%s is there already; give another name, or --force", c.File)
+func backupStatus(s *api.BackupStatus) string {
+	last, expected := "none is known", "no alert"
+	if s.Last != nil {
+		last = fmt.Sprintf("%s, at position %d", rewind.Stamp(s.Last.Time.Truncate(time.Second)), s.Last.Position)
 	}
-	return nil
+	if s.EveryMS > 0 {
+		expected = "expected every " + shell.Days(s.Every())
+	}
+	return last + "; " + expected
 }
 
-// open returns where to write, and what is to be called with the result.
-func (c *backupCmd) open(e *env) (io.Writer, func(error) error, error) {
-	if c.File == "-" {
-		return e.stdout, func(err error) error { return err }, nil
-	}
-	tmp, err := os.CreateTemp(filepath.Dir(c.File), "."+filepath.Base(c.File)+".*")
-	if err != nil {
-		return nil, nil, err
-	}
-	return tmp, func(err error) error {
-		if err == nil {
-			err = tmp.Sync()
+// tell prints what was written. Standard output remembers its errors, so other stores go on.
+func (c *backupCmd) tell(e *env, b *backups.Written) {
+	c.print(e, b, func(w *tabwriter.Writer) {
+		holds := shell.Count(b.Events, "event") + ", " + shell.Count(b.Keys, "key") + " beside them"
+		if b.Part > 0 {
+			holds = shell.Count(b.NewEvents, "new event")
 		}
-		if err = errors.Join(err, tmp.Close()); err != nil {
-			os.Remove(tmp.Name())
-			return err
+		fmt.Fprintf(w, "%s is backed up to %s at position %d: %s\n", b.Store, b.File, b.Position, holds)
+		for _, path := range b.Deleted {
+			fmt.Fprintf(w, "deleted %s\n", path)
 		}
-		if err := c.place(tmp.Name()); err != nil {
-			return remarkf(err, "the backup is whole; it is in %s", tmp.Name())
-		}
-		return syncFolder(c.File)
-	}, nil
+	})
 }
 
-// place gives the finished backup its name. It may have taken long: what FILE is by now counts.
-func (c *backupCmd) place(tmp string) error {
-	if !c.Force { // a link is refused where a rename would replace what somebody made meanwhile
-		err := os.Link(tmp, c.File)
-		if err == nil {
-			return os.Remove(tmp)
-		}
-		if errors.Is(err, fs.ErrExist) {
-			return fmt.Errorf("%s was made meanwhile, by somebody else; give another name, or --force", c.File)
-		}
-		// The file system has no links.
+func asUsage(err error) error {
+	if errors.As(err, new(backups.UsageError)) {
+		return usageError{err}
 	}
-	if err := c.check(); err != nil {
-		return err
-	}
-	return os.Rename(tmp, c.File)
+	return err
 }
 
-// syncFolder has a new name of a file survive a power cut.
-func syncFolder(file string) error {
-	if runtime.GOOS == "windows" { // which syncs names with files, and cannot open a folder for it
-		return nil
-	}
-	folder, err := os.Open(filepath.Dir(file))
-	if err != nil {
-		return err
-	}
-	return errors.Join(folder.Sync(), folder.Close())
+func isFolder(path string) bool {
+	info, err := os.Stat(path)
+	return path != "-" && err == nil && info.IsDir()
 }
 
 type restoreCmd struct {
 	clientFlags
-	Store    string `arg:"" help:"The store; created unless it is there, and then it must be empty."`
-	File     string `arg:"" help:"The backup, a regular file; - for standard input."`
-	Check    bool   `help:"Only say whether the backup is whole, and what is in it. STORE is not touched."`
-	NoVerify bool   `help:"Do not read the restored events again."`
-	Quiet    bool   `help:"Do not say how far it is." short:"q"`
+	Store    string   `arg:"" help:"The store; created unless it is there, and then it must be empty."`
+	File     []string `arg:"" sep:"none" help:"The backup, whose parts are found beside it; or a folder of backup --all; or - for standard input. For --up-to, the backups before and behind that point."`
+	UpTo     string   `help:"Restore the store as it was at a time, such as '2026-03-04 14:00', or right behind the event at a position. Without a zone it is this machine's time." placeholder:"TIME|POSITION" env:"-"`
+	Check    bool     `help:"Only say whether the backup is whole, and what would be restored. It needs no cluster, and STORE is not touched."`
+	Report   bool     `help:"With --check: tell the cluster that STORE has this good backup. For backups that went through a pipe." env:"-"`
+	NoVerify bool     `help:"Do not read the restored events again."`
+	Quiet    bool     `help:"Do not say how far it is." short:"q"`
 }
 
 // Run reads the whole backup before it sends anything.
 func (c *restoreCmd) Run(e *env) error {
-	file, err := c.open(e)
+	if c.Report && (!c.Check || c.UpTo != "") {
+		return usagef("--report goes with --check, and without --up-to")
+	}
+	files := &backups.Reader{Stdin: e.stdin}
+	defer files.Close()
+	backup, rewound, err := c.open(e, files)
+	if err != nil {
+		return asUsage(err)
+	}
+	what := map[string]any{"header": backup.Header, "summary": backup.Summary, "sha256": backup.SHA256, "files": backup.Files}
+	if rewound != nil {
+		what["up_to"] = rewound
+	}
+	verdict, before := c.File[0]+" is whole:", false
+	if !c.Check {
+		before, err = c.restore(e, backup)
+		verdict, what["restored_before"] = c.Store+" is restored from", before
+	} else if c.Report {
+		err = c.report(e, backup.Files.Last())
+	}
 	if err != nil {
 		return err
 	}
-	defer file.Close()
-	info, err := file.Stat()
-	if err != nil {
-		return err
-	}
-	backup, err := client.OpenBackup(file, info.Size())
-	if err != nil {
-		return fmt.Errorf("%s: %w%s", c.File, err, notBackup(file))
-	}
-	what := map[string]any{"header": backup.Header, "summary": backup.Summary, "sha256": backup.SHA256}
-	h, sum := backup.Header, backup.Summary
-	from := fmt.Sprintf("store %s of cluster %s at position %d, of %s: %s, %s beside them", h.Store, h.Cluster, sum.Position, h.Time.Format(time.RFC3339), shell.Count(sum.Events, "event"), shell.Count(sum.Keys, "key"))
-	if c.Check {
-		return c.print(e, what, func(w *tabwriter.Writer) { fmt.Fprintf(w, "%s is whole: %s\n", c.File, from) })
-	}
-	cl, done, err := c.connect(e)
-	if err != nil {
-		return err
-	}
-	defer done()
-	if err := c.reaches(e, cl); err != nil {
-		return err
-	}
-	show := newBackupShown(e, c.Quiet, "restored")
-	before := false
-	err = cl.Restore(e.ctx, c.Store, backup, client.RestoreOptions{Progress: show.progress, NoVerify: c.NoVerify, RestoredBefore: func() { before = true }})
-	show.end()
-	if err != nil {
-		if p := show.progressed; p.Events > 0 && !p.Check {
-			err = remarkf(err, "the restore is at position %d of %d; start it again to go on", p.Events, p.Target)
-		}
-		return err
-	}
-	what["restored_before"] = before
 	return c.print(e, what, func(w *tabwriter.Writer) {
 		if before {
 			fmt.Fprintf(w, "%s was restored from this backup before, and nothing was done now: what was written, deleted or truncated there since stays so; to have the backup's state, restore into another store\n", c.Store)
 			return
 		}
-		fmt.Fprintf(w, "%s is restored from %s\n", c.Store, from)
+		c.tell(w, verdict, backup, rewound)
 	})
+}
+
+func (c *restoreCmd) tell(w *tabwriter.Writer, verdict string, b *client.Backup, rewound *rewind.Report) {
+	h, sum, of := b.Header, b.Summary, ""
+	if rewound == nil {
+		of = ", of " + b.Files.Last().Moment.Format(time.RFC3339)
+	}
+	fmt.Fprintf(w, "%s store %s of cluster %s at position %d%s: %s, %s beside them\n", verdict, h.Store, h.Cluster, sum.Position, of, shell.Count(sum.Events, "event"), shell.Count(sum.Keys, "key"))
+	switch {
+	case rewound != nil:
+		rewound.Print(w)
+	case c.Check && (len(b.Files) > 1 || isFolder(c.File[0])):
+		for _, f := range b.Files {
+			fmt.Fprintf(w, "  %s\t%s\tposition %d\n", f.Name, rewind.Stamp(f.Moment), f.Summary.Position)
+		}
+	}
+}
+
+// open finds the files, checks them, and returns the state that is asked for.
+func (c *restoreCmd) open(e *env, files *backups.Reader) (*client.Backup, *rewind.Report, error) {
+	var point *rewind.Point
+	if c.UpTo != "" {
+		p, err := rewind.ParsePoint(c.UpTo, time.Local)
+		if err != nil {
+			return nil, nil, usagef("--up-to %v", err)
+		}
+		point = &p
+	}
+	var chain client.BackupChain
+	var err error
+	if len(c.File) == 1 && isFolder(c.File[0]) {
+		chain, err = files.InFolder(e.ctx, c.File[0], c.Store, point)
+	} else {
+		chain, err = files.Named(e.ctx, c.File...)
+	}
+	if err != nil {
+		return nil, nil, err
+	}
+	backup, err := chain.Open()
+	if err != nil || point == nil {
+		return backup, nil, err
+	}
+	return rewind.To(backup, *point)
+}
+
+// restore sends the backup. before says that the store had it already.
+func (c *restoreCmd) restore(e *env, backup *client.Backup) (before bool, err error) {
+	cl, done, err := c.connect(e)
+	if err != nil {
+		return false, err
+	}
+	defer done()
+	if err := c.reaches(e, cl); err != nil {
+		return false, err
+	}
+	show := newBackupShown(e, c.Quiet, "restored")
+	err = cl.Restore(e.ctx, c.Store, backup, client.RestoreOptions{Progress: show.progress, NoVerify: c.NoVerify, RestoredBefore: func() { before = true }})
+	show.end()
+	if p := show.progressed; err != nil && p.Events > 0 && !p.Check {
+		err = remarkf(err, "the restore is at position %d of %d; start it again to go on", p.Events, p.Target)
+	}
+	return before, err
 }
 
 // reaches reports, within the time limit, why nothing can be restored there. The store may be
@@ -199,61 +291,13 @@ func (c *restoreCmd) reaches(e *env, cl *client.Client) error {
 	return err
 }
 
-// open returns the file. Standard input, and a file that was packed, are kept in a temporary one:
-// nothing is sent before all of it was checked.
-func (c *restoreCmd) open(e *env) (*os.File, error) {
-	in := e.stdin
-	if c.File != "-" {
-		info, err := os.Stat(c.File) // before it is opened: a pipe would wait for its writer
-		if err != nil {
-			return nil, err
-		}
-		if !info.Mode().IsRegular() {
-			return nil, usagef("%s is not a regular file; a backup is read more than once: give a file, or - and send it to standard input", c.File)
-		}
-		file, err := os.Open(c.File)
-		if err != nil {
-			return nil, err
-		}
-		head := make([]byte, 16)
-		n, _ := file.ReadAt(head, 0)
-		if shell.PackerOf(head[:n]) == "" {
-			return file, nil
-		}
-		defer file.Close()
-		in = &interruptible{ctx: e.ctx, from: file}
+func (c *restoreCmd) report(e *env, f *client.BackupFile) error {
+	if f.Header.Store != c.Store {
+		return fmt.Errorf("%s is a backup of store %s, not of %s", f.Name, f.Header.Store, c.Store)
 	}
-	plain, _, err := shell.Unpack(in)
-	if err != nil {
-		return nil, fmt.Errorf("%s: %w", c.File, err)
-	}
-	tmp, err := os.CreateTemp("", "quorate-restore-*")
-	if err != nil {
-		return nil, err
-	}
-	os.Remove(tmp.Name()) // it lives as long as it is open
-	if _, err := io.Copy(tmp, plain); err != nil {
-		tmp.Close()
-		if c.File == "-" {
-			return nil, fmt.Errorf("standard input: %w", err)
-		}
-		return nil, fmt.Errorf("%s: %w", c.File, err)
-	}
-	return tmp, nil
-}
-
-// notBackup says what a file is that is no backup, as far as its beginning tells.
-func notBackup(file io.ReaderAt) string {
-	head := make([]byte, 64)
-	n, _ := file.ReadAt(head, 0)
-	head = head[:n]
-	text := bytes.ReplaceAll(head, []byte{0}, nil) // of UTF-16
-	json := bytes.TrimLeft(bytes.TrimPrefix(bytes.Trim(text, "\xff\xfe"), []byte("\xef\xbb\xbf")), " \t\r\n")
-	switch {
-	case len(text) < len(head) && bytes.Contains(text, []byte("QUORATE-BACKUP")):
-		return "; a shell has rewritten it as text, as Windows PowerShell does with > and |: give quorate backup the FILE"
-	case bytes.HasPrefix(json, []byte("{")), bytes.HasPrefix(json, []byte("[")):
-		return "; it looks like JSON, which quorate import reads"
-	}
-	return ""
+	return c.with(e, func(ctx context.Context, cl *client.Client) error {
+		reports := &backups.Reporter{Client: cl, Timeout: c.Timeout}
+		reports.Report(ctx, c.Store, f)
+		return reports.Err()
+	})
 }

@@ -7,11 +7,13 @@ import (
 	"fmt"
 	"iter"
 	"os"
+	"path/filepath"
 	"text/tabwriter"
 	"time"
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/client"
+	"github.com/quorate/quorate/cmd/quorate/internal/backups"
 	"github.com/quorate/quorate/cmd/quorate/internal/shell"
 )
 
@@ -69,7 +71,7 @@ func (c *exportCmd) Run(e *env) (err error) {
 		return c.unwritten(err)
 	}
 	if file, ok := out.(*os.File); ok && c.File != "-" {
-		if err := errors.Join(file.Sync(), syncFolder(c.File)); err != nil {
+		if err := errors.Join(file.Sync(), backups.SyncFolder(filepath.Dir(c.File))); err != nil {
 			return c.unwritten(err)
 		}
 		return c.print(e, map[string]any{"store": c.Store, "events": n, "position": position}, func(w *tabwriter.Writer) {

@@ -55,8 +55,8 @@ type cli struct {
 	View         viewCmd         `cmd:"" help:"Keep tables of PostgreSQL in step with a store, from a file of SQL."`
 	Console      consoleCmd      `cmd:"" help:"Print the address of the console, a web page to find events. For a user it signs in once."`
 	Feed         feedCmd         `cmd:"" help:"Send a store's events into a stream of JetStream, or to a URL as webhooks."`
-	Backup       backupCmd       `cmd:"" help:"Write a whole store to a file while it is in use."`
-	Restore      restoreCmd      `cmd:"" help:"Restore a backup into a new store, of any name, in any cluster."`
+	Backup       backupCmd       `cmd:"" help:"Write a store, or all, to files while they are in use; or what came since."`
+	Restore      restoreCmd      `cmd:"" help:"Restore a backup into a new store, of any name, in any cluster, up to any time."`
 	Export       exportCmd       `cmd:"" help:"Write a store's events as NDJSON, for people and other programs."`
 	Import       importCmd       `cmd:"" help:"Append the events of NDJSON in their order; what is there already is not written twice."`
 	Recover      recoverCmd      `cmd:"" help:"Bring a cluster back that has lost most of its disks for good. For stopped nodes."`

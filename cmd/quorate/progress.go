@@ -57,6 +57,7 @@ func (s *shown) end() {
 	if s.width > 0 {
 		fmt.Fprintln(s.out)
 	}
+	s.width, s.began = 0, time.Now() // for what is shown next
 }
 
 // backupShown shows a backup or restore.

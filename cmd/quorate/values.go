@@ -64,7 +64,7 @@ func (m meaning) Decode(ctx *kong.DecodeContext, target reflect.Value) error {
 	if m.isBool && ctx.Scan.Peek().Type != kong.FlagValueToken { // --flag says yes, and what follows is something else
 		return m.set(v, []string{"true"}, target)
 	}
-	if next := ctx.Scan.Peek(); v.Tag.Has("alone") && (next.IsEOL() || next.Type == kong.UntypedToken && strings.HasPrefix(next.String(), "--")) {
+	if next := ctx.Scan.Peek(); v.Tag.Has("alone") && (next.IsEOL() || next.Type == kong.UntypedToken && strings.HasPrefix(next.String(), "-") && next.String() != "-") {
 		return m.set(v, []string{v.Tag.Get("alone")}, target)
 	}
 	tokens := []kong.Token{}

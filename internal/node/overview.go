@@ -22,6 +22,7 @@ func (n *Node) startOverview() error {
 		Self: n.cfg.Name, Server: n.identity.ServerID(),
 		Nodes:   func() []api.NodeInfo { members, _ := n.directory.Nodes(); return members },
 		Records: n.config.Load().Records, Record: n.config.Load().Record, Version: n.config.Load().Version,
+		Backups: n.config.Load().Backups,
 		Config: func() (string, uint64) {
 			s, ok := n.stores.Get(api.ConfigStore)
 			if !ok {
@@ -197,4 +198,12 @@ func (n *Node) Alerts() *api.AlertsResponse {
 		return &api.AlertsResponse{Reply: api.Reply{Type: api.TypeAlerts}, Alerts: []api.Alert{}}
 	}
 	return n.overview.Alerts()
+}
+
+// Backups returns the stores that have a good backup, or are expected to.
+func (n *Node) Backups() []api.BackupStatus {
+	if !n.serving.Load() {
+		return nil
+	}
+	return n.config.Load().Backups()
 }

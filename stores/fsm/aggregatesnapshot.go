@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/binary"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/quorate/quorate/api"
@@ -240,4 +241,23 @@ func (f *FSM) AggregateSnapshots(stream string) (list []api.SnapshotInfo, applie
 		})
 	})
 	return list, applied, err
+}
+
+// NewestSnapshots returns the data of the newest snapshot by stream: of the one that is named, or of
+// all.
+func (f *FSM) NewestSnapshots(stream string) (map[string][]byte, error) {
+	newest, prefix := make(map[string][]byte), string(rune(keySnapshot))
+	if stream != "" {
+		prefix = snapshotPrefix(stream)
+	}
+	return newest, f.view(func(v *view) error {
+		return v.scan(prefix, "", func(key string, sealed []byte) (bool, error) {
+			name, _, _ := strings.Cut(key[1:], "\x00")
+			s, err := decodeSnapshot(key, sealed)
+			if _, has := newest[name]; err == nil && !has {
+				newest[strings.Clone(name)] = s.Body()
+			}
+			return true, err
+		})
+	})
 }

@@ -1,7 +1,10 @@
 package fsm
 
 import (
+	"encoding/binary"
 	"fmt"
+	"slices"
+	"strings"
 
 	"github.com/quorate/quorate/api"
 )
@@ -83,4 +86,90 @@ func (f *FSM) BackupKeys(fn func(key, value []byte) error) (position, applied ui
 		})
 	})
 	return position, applied, err
+}
+
+// KeyOwner is what a key of a backup belongs to.
+type KeyOwner int
+
+// The owners of keys.
+const (
+	OfStore KeyOwner = iota
+	OfStream
+	OfSnapshot
+	OfSubscription
+)
+
+// KeyFacts is what a restore to a point in time needs to know of a backup's key.
+type KeyFacts struct {
+	Owner   KeyOwner
+	Name    string          // of the stream or the subscription
+	State   api.StreamState // of a stream, without its version
+	Version uint64          // of a snapshot
+	Time    int64           // when a snapshot was put, or a subscription created: one of its keys says so
+
+	Position          uint64 // of the event that a subscription has set aside
+	Parked, Postponed bool   // each such event has one key that says so
+}
+
+// DescribeKey reads a key of a backup.
+func DescribeKey(k api.BackupKey) (f KeyFacts, _ error) {
+	key, r := string(k.Key), reader{rest: k.Value}
+	if !sound(key, k.Value) {
+		return f, unreadable(k.Key)
+	}
+	if len(key) < 2 {
+		return f, nil
+	}
+	name, rest, _ := strings.Cut(key[1:], "\x00")
+	f = KeyFacts{Owner: OfSubscription, Name: name}
+	switch key[0] {
+	case keyStream:
+		s, err := decodeStream(k.Value)
+		return KeyFacts{Owner: OfStream, Name: name, State: s.api(name, 0)}, err
+	case keySnapshot:
+		return KeyFacts{Owner: OfSnapshot, Name: name, Version: ^parseU64([]byte(rest)), Time: r.varint()}, nil
+	case keySubscription:
+		r.uvarint()
+		f.Time = r.varint()
+	case keyProgress:
+	case keyParked, keyPostponed:
+		if len(rest) >= 8 {
+			f.Position = parkedPosition(key)
+			f.Parked, f.Postponed = key[0] == keyParked, key == postponedKey(name, f.Position)
+		}
+	default:
+		return KeyFacts{}, nil
+	}
+	return f, nil
+}
+
+// StreamKey returns the key that has a stream's state; false: such a state needs none.
+func StreamKey(state api.StreamState) (api.BackupKey, bool) {
+	s := streamState{
+		first: state.FirstVersion, deleted: state.Deleted, tombstoned: state.Tombstoned, maxAge: state.MaxAge, maxCount: state.MaxCount, custom: state.Custom,
+	}
+	return api.BackupKey{Key: []byte(streamKey(state.Stream)), Value: s.encode(nil)}, !s.zero()
+}
+
+// SubscriptionEnd is where a subscription's store ends, and how many events up to there the
+// subscription has set aside.
+type SubscriptionEnd struct{ Position, Parked, Postponed uint64 }
+
+// Cut returns a key of the subscription without what it says of later events; false: nothing is left.
+func (e SubscriptionEnd) Cut(k api.BackupKey, f KeyFacts) (api.BackupKey, bool, error) {
+	switch string(k.Key) {
+	case postponedCountKey(f.Name):
+		k.Value = binary.AppendUvarint(nil, e.Postponed)
+		return k, e.Postponed > 0, nil
+	case progressKey(f.Name):
+		var p Progress
+		id, err := p.decode(f.Name, k.Value)
+		later := func(position uint64) bool { return position > e.Position }
+		p.Floor, p.Acked, p.Parked = min(p.Floor, e.Position), min(p.Acked, e.Position), e.Parked
+		p.Done, p.Again = slices.DeleteFunc(p.Done, later), slices.DeleteFunc(p.Again, later)
+		p.Attempts = slices.DeleteFunc(p.Attempts, func(a Attempt) bool { return later(a.Position) })
+		k.Value = p.encode(id)
+		return k, true, err
+	}
+	return k, f.Position <= e.Position, nil
 }

@@ -167,13 +167,17 @@ func noSubscription(name string) *api.Error {
 }
 
 func (a *applier) putProgress(name string, id uint64, p *Progress) error {
+	return a.putKey(progressKey(name), p.encode(id))
+}
+
+func (p *Progress) encode(id uint64) []byte {
 	b := binary.AppendUvarint(nil, id)
 	b = binary.AppendUvarint(b, p.Floor)
 	b = binary.AppendUvarint(b, p.Acked)
 	b = binary.AppendUvarint(b, p.Parked)
 	b = positions(p.Done).encode(b)
 	b = positions(p.Again).encode(b)
-	return a.putKey(progressKey(name), encodeAttempts(b, p.Attempts))
+	return encodeAttempts(b, p.Attempts)
 }
 
 // decode copies what it keeps.

@@ -312,8 +312,8 @@ func (d *disk) swept(stream string) (uint64, error) {
 }
 
 // verifyGone checks the states of streams against their heads, and that stubs stand where it was
-// swept and nowhere else. Those that came with a backup stand above that, until it is swept again,
-// but only for what is gone.
+// swept and nowhere else. Those that came with a backup stand anywhere: a restore to a point in
+// time may undo a delete without having all of its events.
 func (v *view) verifyGone(heads []head) error {
 	states, swept := make([]streamState, len(heads)), make([]uint64, len(heads))
 	n := uint64(0)
@@ -351,7 +351,7 @@ func (v *view) verifyGone(heads []head) error {
 		rec, err := peekRecord(position, value)
 		below := swept[rec.stream]
 		if restored != nil && rec.stub {
-			below = states[rec.stream].first
+			return true, err
 		}
 		if err == nil && rec.stub != (rec.version < below) {
 			err = fmt.Errorf("%w: event %d, version %d of stream number %d: stub %v, and it is swept up to version %d", ErrDamaged, position, rec.version, rec.stream, rec.stub, swept[rec.stream])

@@ -1,0 +1,227 @@
+package client
+
+import (
+	"bufio"
+	"bytes"
+	"cmp"
+	"crypto/sha256"
+	"encoding/binary"
+	"encoding/hex"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"iter"
+	"slices"
+	"time"
+
+	"github.com/klauspost/compress/zstd"
+
+	"github.com/quorate/quorate/api"
+)
+
+// ErrNotBackup is matched by the error of OpenBackup for what is no whole backup: another file, a
+// damaged or a truncated one.
+var ErrNotBackup = errors.New("not a whole backup")
+
+// BackupFile is a full backup or a part, as its two ends describe it.
+type BackupFile struct {
+	Name    string        `json:"name"` // for errors
+	Header  BackupHeader  `json:"header"`
+	Summary BackupSummary `json:"summary"` // of a part: with the files before it
+	SHA256  string        `json:"sha256"`  // of all the file but its last line, which says it
+	// Moment is when the store was in this state, by the clock that stamps its events. Where an
+	// older release was at work, it is when the file was finished.
+	Moment time.Time `json:"moment"`
+
+	file                *io.SectionReader
+	start, keysAt, stop int64 // of the compressed frames
+	last                eventMark
+}
+
+// IsPart reports whether the file continues another one.
+func (f *BackupFile) IsPart() bool { return f.Header.Continues != "" }
+
+// ReadBackupFiles reads header and trailer of a file, or of several that stand one behind the other.
+// What lies between them is not looked at; see BackupChain.Check.
+func ReadBackupFiles(name string, file io.ReaderAt, size int64) (BackupChain, error) {
+	var chain BackupChain
+	for {
+		f := &BackupFile{Name: name, file: io.NewSectionReader(file, 0, size)}
+		if err := f.readEnds(); err != nil {
+			return nil, f.notWhole(err)
+		}
+		chain = append(chain, f)
+		if size -= f.file.Size(); size == 0 {
+			slices.Reverse(chain)
+			return chain, nil
+		}
+	}
+}
+
+func (f *BackupFile) notWhole(err error) error {
+	if f.Name == "" {
+		return fmt.Errorf("%w: %w", ErrNotBackup, err)
+	}
+	return fmt.Errorf("%s: %w: %w", f.Name, ErrNotBackup, err)
+}
+
+// readEnds narrows f.file to the last file in it, and reads that one's ends.
+func (f *BackupFile) readEnds() error {
+	if err := f.readHeader(); err != nil {
+		return err
+	}
+	t, err := f.readTrailer()
+	if err != nil {
+		return err
+	}
+	if before := f.stop - t.At; t.At > 0 && before > 0 {
+		f.file, f.stop = io.NewSectionReader(f.file, before, f.file.Size()-before), t.At
+		if f.readHeader() != nil {
+			return errors.New("it is damaged: it is longer than it was written")
+		}
+	}
+	f.Summary, f.Moment, f.last, f.keysAt = t.BackupSummary, cmp.Or(t.Moment, t.Time), t.Last, max(t.KeysAt, f.start)
+	return nil
+}
+
+func (f *BackupFile) readHeader() error {
+	line, err := bufio.NewReader(io.NewSectionReader(f.file, 0, maxHeader)).ReadBytes('\n')
+	if err != nil && !errors.Is(err, io.EOF) {
+		return err
+	}
+	raw, ok := bytes.CutPrefix(line, []byte(backupMagic))
+	if !ok || err != nil {
+		return fmt.Errorf("it does not begin with %q; is it a file of quorate backup?", backupMagic)
+	}
+	f.Header, f.start = BackupHeader{}, int64(len(line))
+	err = json.Unmarshal(raw, &f.Header)
+	switch h := &f.Header; {
+	case h.Format > partFormat:
+		return fmt.Errorf("it has format %d, and is newer than this version, which knows those up to %d; use the version that wrote it (%s)", h.Format, partFormat, h.Version)
+	case err != nil:
+		return fmt.Errorf("its header cannot be read: %w", err)
+	case h.Format < backupFormat || f.IsPart() != (h.Format == partFormat):
+		return fmt.Errorf("it is damaged: its header is none of format %d", h.Format)
+	}
+	return nil
+}
+
+func (f *BackupFile) readTrailer() (t backupTrailer, err error) {
+	errCut := errors.New("its end is missing: it is truncated, or something was added to it")
+	end, endAt := make([]byte, backupEndSize), f.file.Size()-int64(backupEndSize)
+	if endAt < f.start {
+		return t, errCut
+	}
+	if _, err := f.file.ReadAt(end, endAt); err != nil && !errors.Is(err, io.EOF) {
+		return t, err
+	}
+	var length int64
+	if _, err := fmt.Sscanf(string(end), backupEnd+"%08d %64s\n", &length, &f.SHA256); err != nil || string(end) != endOf(length, f.SHA256) { // Sscanf takes more than was written
+		return t, errCut
+	}
+	if f.stop = endAt - length; length <= 0 || f.stop < f.start {
+		return t, errCut
+	}
+	if err := json.NewDecoder(io.NewSectionReader(f.file, f.stop, length)).Decode(&t); err != nil {
+		return t, fmt.Errorf("it is damaged: its trailer cannot be read: %w", err)
+	}
+	return t, nil
+}
+
+// check holds the file against its checksum and its trailer. got is what a part continues.
+func (f *BackupFile) check(got BackupSummary) error {
+	h := sha256.New()
+	if _, err := io.Copy(h, io.NewSectionReader(f.file, 0, f.file.Size()-int64(backupEndSize))); err != nil {
+		return err
+	}
+	if sum := hex.EncodeToString(h.Sum(nil)); sum != f.SHA256 {
+		return fmt.Errorf("it is damaged: its SHA-256 is %s, and it was written with %s", sum, f.SHA256)
+	}
+	if err := got.addPages(f.pages(f.start)); err != nil {
+		return err
+	}
+	want := f.Summary
+	if f.IsPart() { // its keys take the files before, too
+		want = want.ofEvents()
+	}
+	if got.Time = want.Time; got != want {
+		return fmt.Errorf("it holds %d events and %d keys with digests %x and %x, and its trailer says %d, %d, %x and %x", got.Events, got.Keys, got.EventsDigest, got.KeysDigest,
+			want.Events, want.Keys, want.EventsDigest, want.KeysDigest)
+	}
+	return nil
+}
+
+// lastEvent returns the mark of the event at the file's position.
+func (f *BackupFile) lastEvent() (eventMark, error) {
+	last := f.last
+	if last == (eventMark{}) && !f.IsPart() { // Compat 0.2.0: its trailer does not say it
+		for e, err := range (BackupChain{f}).Events() {
+			if err != nil {
+				return last, err
+			}
+			last = markOf(e)
+		}
+	}
+	return last, nil
+}
+
+// backupPage is a page with what it holds.
+type backupPage struct {
+	kind byte
+	data []byte
+	last uint64 // position of its last event, or how many keys there are with it
+
+	events []api.BackupEvent // of a page that was read, in its memory
+	keys   []api.BackupKey
+}
+
+// pages yields the pages from a place in the file on. It ends with the first error.
+func (f *BackupFile) pages(from int64) iter.Seq2[backupPage, error] {
+	return func(yield func(backupPage, error) bool) {
+		frames, err := zstd.NewReader(bufio.NewReader(io.NewSectionReader(f.file, from, max(0, f.stop-from))), zstd.WithDecoderConcurrency(1))
+		if err != nil {
+			yield(backupPage{}, err)
+			return
+		}
+		defer frames.Close()
+		for {
+			page, err := readFrame(frames)
+			if errors.Is(err, io.EOF) {
+				return
+			}
+			if err != nil {
+				yield(page, fmt.Errorf("its pages cannot be read: %w", err))
+				return
+			}
+			if !yield(page, nil) {
+				return
+			}
+		}
+	}
+}
+
+func readFrame(r io.Reader) (p backupPage, err error) {
+	var head [5]byte
+	if _, err := io.ReadFull(r, head[:]); err != nil {
+		return p, err // io.EOF: there is no more
+	}
+	n := binary.BigEndian.Uint32(head[1:])
+	if n > maxFrame || head[0] != frameEvents && head[0] != frameKeys && head[0] != frameChanges {
+		return p, fmt.Errorf("a page of kind %q with %d bytes", head[0], n)
+	}
+	p = backupPage{kind: head[0], data: make([]byte, n)}
+	if _, err := io.ReadFull(r, p.data); err != nil {
+		return p, io.ErrUnexpectedEOF
+	}
+	if p.kind != frameEvents {
+		first, keys, err := api.DecodeBackupKeys(p.data)
+		p.keys, p.last = keys, first+uint64(len(keys))
+		return p, err
+	}
+	events, err := api.DecodeBackupEvents(p.data)
+	if err == nil {
+		p.events, p.last = events, events[len(events)-1].Position
+	}
+	return p, err
+}

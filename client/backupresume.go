@@ -1,0 +1,87 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"io"
+	"math"
+	"os"
+
+	"github.com/klauspost/compress/zstd"
+)
+
+// ResumeBackup is Backup into a file that may hold the beginning of the same backup, from a call
+// that was interrupted. The events that are whole there are not fetched again. Whatever else the
+// file holds is overwritten.
+func (s *Store) ResumeBackup(ctx context.Context, file *os.File, o BackupOptions) (*BackupSummary, error) {
+	h, err := s.backupHeader(ctx, o.Continue)
+	if err != nil {
+		return nil, err
+	}
+	b, err := s.resumed(ctx, file, h, o.Continue)
+	if err != nil {
+		return nil, err
+	}
+	kept := int64(0)
+	if b != nil {
+		kept = b.written
+	}
+	if err := file.Truncate(kept); err != nil {
+		return nil, err
+	}
+	if _, err := file.Seek(kept, io.SeekStart); err != nil {
+		return nil, err
+	}
+	if b == nil {
+		return s.Backup(ctx, file, o)
+	}
+	return s.backUp(ctx, b, h, o)
+}
+
+// resumed returns a writer that stands behind the file's last whole page of events; nil: the file
+// has nothing that is of use.
+func (s *Store) resumed(ctx context.Context, file *os.File, h *BackupHeader, before BackupChain) (*backupWriter, error) {
+	f := &BackupFile{file: io.NewSectionReader(file, 0, math.MaxInt64)}
+	if was := &f.Header; f.readHeader() != nil || !was.SameStore(h) || was.Continues != h.Continues || was.Version != h.Version || was.Options != h.Options {
+		return nil, nil
+	}
+	b, err := newBackupWriter(file, before)
+	if err == nil {
+		err = b.adopt(f)
+	}
+	if err == nil {
+		err = s.hasLast(ctx, &b.summary)
+	}
+	if errors.Is(err, ErrBackupDiverged) {
+		return nil, nil
+	}
+	return b, err
+}
+
+// adopt counts the file's header and its whole pages of events as written. A decoder without
+// concurrency reads no further than it must, so the file's offset tells where a page ends.
+func (b *backupWriter) adopt(f *BackupFile) (err error) {
+	if b.written, err = f.file.Seek(f.start, io.SeekStart); err != nil {
+		return err
+	}
+	frames, err := zstd.NewReader(f.file, zstd.WithDecoderConcurrency(1))
+	if err != nil {
+		return err
+	}
+	defer frames.Close()
+	for {
+		page, err := readFrame(frames)
+		if err != nil || page.kind != frameEvents {
+			break
+		}
+		if _, err := b.summary.addEvents(&b.digests, page.data); err != nil {
+			break
+		}
+		b.summary.Last = markOf(&page.events[len(page.events)-1])
+		if b.written, err = f.file.Seek(0, io.SeekCurrent); err != nil {
+			return err
+		}
+	}
+	_, err = io.Copy(b.sum, io.NewSectionReader(f.file, 0, b.written))
+	return err
+}

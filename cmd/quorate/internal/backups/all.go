@@ -1,0 +1,201 @@
+package backups
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/client"
+	"github.com/quorate/quorate/cmd/quorate/internal/shell"
+)
+
+// Files in the folder for all stores.
+const (
+	lockFile = ".quorate-lock"
+	// runFile has a line for each store that has got its full backup, until the run has tried all.
+	runFile = ".quorate-run"
+)
+
+// Run is a backup of all stores into a folder.
+type Run struct {
+	Dir      string
+	Continue bool // a store gets a part, if it has a backup that can be continued
+	Keep     int  // full backups of a store; 0: all
+	// Done is told what has become of each store. Both may be set: old backups are deleted last.
+	Done func(store string, written *Written, err error)
+}
+
+// All backs up every store, whether or not others fail. After a run that was interrupted it begins
+// with the stores that were left. The others get a part, since that run may be long ago.
+func (w *Writer) All(ctx context.Context, run Run) error {
+	stores, err := w.stores(ctx)
+	if err == nil {
+		err = makeFolder(run.Dir)
+	}
+	if err != nil {
+		return err
+	}
+	release, err := w.acquire(ctx, filepath.Join(run.Dir, lockFile), os.O_RDWR|os.O_CREATE)
+	if err != nil {
+		return err
+	}
+	defer release()
+	j, err := openJournal(run)
+	if err != nil {
+		return err
+	}
+	defer j.file.Close()
+	if len(j.done) > 0 {
+		w.Warn("going on with a run that was interrupted after %s", shell.Count(len(j.done), "store"))
+	}
+	failed := 0
+	for _, store := range j.leftFirst(stores) {
+		written, err := w.one(ctx, run, store, j)
+		if err != nil {
+			if lost := w.exists(ctx, store); errors.Is(lost, api.ErrConfigNotFound) { // deleted meanwhile
+				continue
+			} else if lost != nil { // every other store would take its time to fail, too
+				return lost
+			}
+			failed++
+		}
+		run.Done(store, written, err)
+	}
+	if err := j.end(); err != nil || failed == 0 {
+		return err
+	}
+	return fmt.Errorf("%d of %s failed", failed, shell.Count(len(stores), "store"))
+}
+
+func (w *Writer) stores(ctx context.Context) (names []string, err error) {
+	ctx, cancel := context.WithTimeout(ctx, w.Timeout)
+	defer cancel()
+	records, err := w.Client.Stores(ctx)
+	for _, r := range records {
+		if err := api.CheckStoreName(r.Store); err != nil { // it becomes part of a path
+			return nil, err
+		}
+		names = append(names, r.Store)
+	}
+	if err == nil && len(names) == 0 {
+		w.Warn("there is no store, or none that this user may see")
+	}
+	return names, err
+}
+
+func (w *Writer) exists(ctx context.Context, store string) error {
+	if ctx.Err() != nil {
+		return ctx.Err()
+	}
+	ctx, cancel := context.WithTimeout(ctx, w.Timeout)
+	defer cancel()
+	_, err := w.Client.StoreRecord(ctx, store)
+	return err
+}
+
+// one backs a store up into its folder.
+func (w *Writer) one(ctx context.Context, run Run, store string, j *journal) (*Written, error) {
+	dir := filepath.Join(run.Dir, store)
+	if err := makeFolder(dir); err != nil {
+		return nil, err
+	}
+	if run.Continue || j.done[store] {
+		if written, err := w.continueNewest(ctx, dir, store); written != nil || err != nil {
+			return written, err
+		}
+	}
+	tmp := filepath.Join(dir, unfinished)
+	written, err := w.resume(ctx, store, tmp, nil)
+	if err != nil {
+		return nil, err
+	}
+	written.File = filepath.Join(dir, fullName(written.Backup))
+	if err := (Target{Path: written.File}).place(tmp); err != nil {
+		return nil, err
+	}
+	if run.Keep > 0 {
+		err = w.prune(written, run.Keep)
+	}
+	return written, errors.Join(err, j.add(store))
+}
+
+// continueNewest writes a part. It returns neither that nor an error if a full backup is needed.
+func (w *Writer) continueNewest(ctx context.Context, dir, store string) (*Written, error) {
+	fulls, err := fullsIn(dir)
+	if err != nil || len(fulls) == 0 {
+		return nil, err
+	}
+	if f := peek(fulls[0]); f != nil && f.Header.Store != store { // as where names ignore case
+		return nil, nil
+	}
+	written, err := w.Continue(ctx, fulls[0])
+	switch {
+	case errors.Is(err, client.ErrBackupDiverged) || errors.Is(err, client.ErrNotBackup) || errors.Is(err, errManyParts):
+		w.Warn("%s gets a full backup: %v", store, err)
+		return nil, nil
+	case err != nil:
+		return nil, err
+	}
+	return written, nil
+}
+
+func makeFolder(dir string) error {
+	if info, err := os.Stat(dir); err == nil && info.IsDir() {
+		return nil
+	}
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return err
+	}
+	return SyncFolder(filepath.Dir(filepath.Clean(dir)))
+}
+
+// journal is the runFile; a run of parts has none. It is not synced: a line that is lost costs a full
+// backup in place of a part.
+type journal struct {
+	file *os.File
+	done map[string]bool // by the run that was interrupted
+}
+
+func openJournal(run Run) (*journal, error) {
+	j, path := &journal{done: make(map[string]bool)}, filepath.Join(run.Dir, runFile)
+	if run.Continue {
+		return j, nil
+	}
+	lines, err := os.ReadFile(path)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil, err
+	}
+	for _, store := range strings.Fields(string(lines)) {
+		j.done[store] = true
+	}
+	j.file, err = os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o600)
+	return j, err
+}
+
+func (j *journal) leftFirst(stores []string) []string {
+	byDone := make(map[bool][]string)
+	for _, store := range stores {
+		byDone[j.done[store]] = append(byDone[j.done[store]], store)
+	}
+	return slices.Concat(byDone[false], byDone[true])
+}
+
+func (j *journal) add(store string) (err error) {
+	if j.file != nil {
+		_, err = fmt.Fprintln(j.file, store)
+	}
+	return err
+}
+
+func (j *journal) end() error {
+	if j.file == nil {
+		return nil
+	}
+	return errors.Join(j.file.Close(), os.Remove(j.file.Name()))
+}

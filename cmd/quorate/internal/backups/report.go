@@ -1,0 +1,58 @@
+package backups
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/client"
+)
+
+// Reporter tells the cluster of good backups, and how often they are expected.
+type Reporter struct {
+	Client  *client.Client
+	Timeout time.Duration
+	Every   *time.Duration // nil: as the cluster has it
+
+	err    error // the first
+	silent int   // reports in a row that ran out of time
+}
+
+// maxSilent bounds the time that reports take from backups, when the cluster does not answer them.
+const maxSilent = 3
+
+// Report tells of a backup that was read whole. Without one, only Every is told.
+func (r *Reporter) Report(ctx context.Context, store string, f *client.BackupFile) {
+	if f == nil && r.Every == nil || r.silent >= maxSilent {
+		return
+	}
+	var q api.BackupReportRequest
+	if f != nil {
+		q.Cluster = f.Header.Cluster
+		q.Last = &api.GoodBackup{Time: f.Moment, Incarnation: f.Header.Incarnation, Position: f.Summary.Position}
+	}
+	if r.Every != nil {
+		ms := r.Every.Milliseconds()
+		q.EveryMS = &ms
+	}
+	ctx, cancel := context.WithTimeout(ctx, r.Timeout)
+	defer cancel()
+	_, err := r.Client.ReportBackup(ctx, store, q)
+	if r.silent++; ctx.Err() == nil {
+		r.silent = 0
+	}
+	if errors.Is(err, api.ErrUnknownVerb) { // Compat 0.2.0
+		err = ErrOldCluster
+	}
+	if r.err == nil && err != nil {
+		r.err = fmt.Errorf("the cluster has not noted the backup of %s: %w", store, err)
+	}
+}
+
+// ErrOldCluster says that the nodes keep no record of backups.
+var ErrOldCluster = errors.New("that needs nodes of release 0.3.0")
+
+// Err returns why the first report has failed that did.
+func (r *Reporter) Err() error { return r.err }

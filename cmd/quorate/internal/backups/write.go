@@ -1,0 +1,252 @@
+package backups
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"runtime"
+	"slices"
+	"time"
+
+	"github.com/quorate/quorate/client"
+	"github.com/quorate/quorate/internal/disk"
+)
+
+// Writer makes backups of a cluster's stores.
+type Writer struct {
+	Client   *client.Client
+	Timeout  time.Duration // within which a store must answer, before its backup begins
+	Progress func(client.BackupProgress)
+	Warn     func(format string, args ...any)
+}
+
+// Written is a file that was written, and read back whole.
+type Written struct {
+	client.BackupSummary
+	Store     string   `json:"store"`
+	File      string   `json:"file"`
+	Part      int      `json:"part,omitempty"`
+	NewEvents uint64   `json:"new_events"`        // in this file
+	Deleted   []string `json:"deleted,omitempty"` // older files that were not to be kept
+
+	Backup *client.BackupFile `json:"-"`
+}
+
+// MaxParts bounds the parts of a backup, since all are open while the next one is written.
+const MaxParts = 999
+
+var errManyParts = fmt.Errorf("a backup has %d parts at most; make a full backup", MaxParts)
+
+// Full writes a full backup to the target.
+func (w *Writer) Full(ctx context.Context, store string, to Target) (*Written, error) {
+	if err := w.answers(ctx, store); err != nil {
+		return nil, err
+	}
+	tmp, err := os.CreateTemp(filepath.Dir(to.Path), "."+filepath.Base(to.Path)+".*")
+	if err != nil {
+		return nil, err
+	}
+	done, err := w.write(ctx, store, tmp, nil)
+	if err != nil {
+		os.Remove(tmp.Name())
+		return nil, err
+	}
+	done.File = to.Path
+	return done, to.place(tmp.Name())
+}
+
+// Continue writes the next part of the backup that the file belongs to.
+func (w *Writer) Continue(ctx context.Context, path string) (*Written, error) {
+	var r Reader
+	defer r.Close()
+	chain, err := r.Named(ctx, path)
+	if err == nil {
+		err = chain[:1].Check(1) // it begins with a full backup
+	}
+	if err != nil {
+		return nil, err
+	}
+	path = chain[0].Name
+	release, err := w.acquire(ctx, path, os.O_RDONLY)
+	if err != nil {
+		return nil, err
+	}
+	defer release()
+	if chain, err = r.Named(ctx, path); err != nil { // with what came before the lock
+		return nil, err
+	}
+	if len(chain) > MaxParts {
+		return nil, errManyParts
+	}
+	done, err := w.resume(ctx, chain[0].Header.Store, unfinishedPart(path), chain)
+	if err != nil {
+		return nil, err
+	}
+	done.File = partName(path, done.Part)
+	return done, Target{Path: done.File}.place(unfinishedPart(path))
+}
+
+// unfinishedPart is where the next part of a full backup is written.
+func unfinishedPart(full string) string {
+	return filepath.Join(filepath.Dir(full), "."+filepath.Base(full)+unfinished)
+}
+
+// unfinished ends the name of a file that is being written, or whose writer was interrupted.
+const unfinished = ".quorate-unfinished"
+
+// resume writes to a file that stays when it is interrupted. The caller has a lock that covers it.
+func (w *Writer) resume(ctx context.Context, store, path string, before client.BackupChain) (*Written, error) {
+	if err := w.answers(ctx, store); err != nil {
+		return nil, err
+	}
+	if err := dropIfFinished(path); err != nil {
+		return nil, err
+	}
+	file, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE, 0o600)
+	if err != nil {
+		return nil, err
+	}
+	done, err := w.write(ctx, store, file, before)
+	var ofDisk *fs.PathError // such as a full one, which other stores need too
+	if errors.Is(err, client.ErrNotBackup) || errors.Is(err, client.ErrBackupDiverged) || errors.As(err, &ofDisk) {
+		os.Remove(path)
+	}
+	return done, err
+}
+
+// dropIfFinished takes the name from a file that must not be written to. A finished one may have its
+// final name too, if its writer died in Target.place.
+func dropIfFinished(path string) error {
+	info, err := os.Lstat(path)
+	if err != nil {
+		return nil
+	}
+	if !info.Mode().IsRegular() {
+		return fmt.Errorf("%s is not a regular file; move it away", path)
+	}
+	if peek(path) == nil {
+		return nil
+	}
+	return os.Remove(path)
+}
+
+// write fills the file, makes it durable, reads it back and closes it.
+func (w *Writer) write(ctx context.Context, store string, file *os.File, before client.BackupChain) (*Written, error) {
+	_, err := w.Client.Store(store).ResumeBackup(ctx, file, client.BackupOptions{Progress: w.Progress, Continue: before})
+	if err == nil {
+		err = file.Sync()
+	}
+	if err = errors.Join(err, file.Close()); err != nil {
+		return nil, err
+	}
+	var r Reader
+	defer r.Close()
+	written, err := r.read(ctx, file.Name())
+	if err != nil {
+		return nil, err
+	}
+	f := written[0]
+	done := &Written{BackupSummary: f.Summary, Store: store, Part: len(before), NewEvents: f.Summary.Events, Backup: f}
+	if f.IsPart() {
+		done.NewEvents -= before.Last().Summary.Events
+	}
+	return done, slices.Concat(before, written).Check(len(before))
+}
+
+func (w *Writer) answers(ctx context.Context, store string) error {
+	ctx, cancel := context.WithTimeout(ctx, w.Timeout)
+	defer cancel()
+	_, err := w.Client.Store(store).Info(ctx)
+	return err
+}
+
+// lockRetry lies between tries to get a lock.
+const lockRetry = 100 * time.Millisecond
+
+// acquire awaits the file's lock. Where there are no locks it goes on without: what two writers spoil
+// is found when it is read back.
+func (w *Writer) acquire(ctx context.Context, path string, flags int) (release func() error, err error) {
+	file, err := os.OpenFile(path, flags, 0o600)
+	if err != nil {
+		return nil, err
+	}
+	for try := 0; errors.Is(disk.TryLock(file), disk.ErrLocked); try++ {
+		if try == 0 {
+			w.Warn("waiting for another backup, which holds %s", path)
+		}
+		select {
+		case <-time.After(lockRetry):
+		case <-ctx.Done():
+			file.Close()
+			return nil, ctx.Err()
+		}
+	}
+	return file.Close, nil
+}
+
+// Target is the name that a file is to get.
+type Target struct {
+	Path  string
+	Force bool // a file of that name is replaced
+}
+
+// Check refuses the name for a full backup, if it is taken or other files depend on it.
+func (t Target) Check() error {
+	if parts, _ := Parts(t.Path); len(parts) > 0 {
+		return UsageError{fmt.Errorf("%s continues a backup of that name, and would not fit a new one; give another name, or delete the parts", parts[0])}
+	}
+	return t.free()
+}
+
+// free refuses a file that is not to be replaced, or cannot be: what is put in its place is a regular
+// file, which neither a device, a pipe nor a link would be any more.
+func (t Target) free() error {
+	info, err := os.Lstat(t.Path)
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		return nil
+	case err != nil:
+		return err
+	case !info.Mode().IsRegular():
+		return UsageError{fmt.Errorf("%s is not a regular file; give another name, or - and send standard output there", t.Path)}
+	case !t.Force:
+		return UsageError{fmt.Errorf("%s is there already; give another name, or --force", t.Path)}
+	}
+	return nil
+}
+
+// place gives the finished backup its name. It may have taken long: what is there by now counts.
+func (t Target) place(tmp string) error {
+	if err := t.rename(tmp); err != nil {
+		return fmt.Errorf("%w (the backup is whole; it is in %s)", err, tmp)
+	}
+	return SyncFolder(filepath.Dir(t.Path))
+}
+
+func (t Target) rename(tmp string) error {
+	if !t.Force { // a link is refused where a rename would replace what was made meanwhile
+		err := os.Link(tmp, t.Path)
+		if err == nil {
+			return os.Remove(tmp)
+		}
+		if errors.Is(err, fs.ErrExist) {
+			return fmt.Errorf("%s was made meanwhile, by another program; give another name, or --force", t.Path)
+		}
+		// The file system has no links.
+	}
+	if err := t.free(); err != nil {
+		return err
+	}
+	return os.Rename(tmp, t.Path)
+}
+
+// SyncFolder has new names survive a power cut.
+func SyncFolder(dir string) error {
+	if runtime.GOOS == "windows" { // which syncs names with files, and cannot open a folder for it
+		return nil
+	}
+	return disk.SyncDir(dir)
+}

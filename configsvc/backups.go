@@ -1,0 +1,136 @@
+package configsvc
+
+import (
+	"context"
+	"encoding/json"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/quorate/quorate/api"
+)
+
+// What is known of a store's backups is the one snapshot of its stream in the config store. So every
+// node has it, the store itself is not touched, and a report replaces the last one, where events
+// would pile up for ever. Nodes of earlier releases keep such a snapshot without looking at it.
+//
+// The stream outlives the store, and so a store that is restored under its name is still expected to
+// be backed up.
+
+// backupList is the status of all stores that have one.
+type backupList struct {
+	turn sync.Mutex // held while a status changes
+
+	mu      sync.Mutex // guards what follows
+	list    []api.BackupStatus
+	applied uint64    // of the config store, when list was read
+	records uint64    // the position of the view then
+	next    time.Time // before which it is not read again
+}
+
+// rereadAfter is how long a list is used at least, for each store on it. While all stores are backed
+// up it changes all the time.
+const rereadAfter = 100 * time.Microsecond
+
+// ReportBackup notes what a client says of a store's backups. Only the config store's leader can.
+func (s *Service) ReportBackup(ctx context.Context, store string, r api.BackupReportRequest) (*api.BackupStatusResponse, *api.Error) {
+	s.backups.turn.Lock()
+	defer s.backups.turn.Unlock()
+	res, err := s.BackupStatus(ctx, store, api.ReadOptions{})
+	if err != nil {
+		return nil, err
+	}
+	if r.EveryMS != nil {
+		res.EveryMS = *r.EveryMS
+	}
+	if last := r.Last; last != nil {
+		if record, _ := s.Record(store); last.Incarnation != record.Incarnation {
+			return nil, api.ErrBadRequest.With("the backup is of incarnation %d of store %s, which is incarnation %d; make a new one", last.Incarnation, store, record.Incarnation)
+		}
+		now := time.Now().UTC()
+		if last.Time.After(now) { // it would keep the alert off
+			last.Time = now
+		}
+		if res.Last == nil || last.Time.After(res.Last.Time) || res.Last.Time.After(now) {
+			res.Last, res.Since = last, last.Time
+		}
+	}
+	return res, s.putBackupStatus(store, api.BackupStatus{Last: res.Last, EveryMS: res.EveryMS})
+}
+
+func (s *Service) putBackupStatus(store string, status api.BackupStatus) *api.Error {
+	data, err := json.Marshal(status)
+	if err != nil {
+		return api.AsError(err)
+	}
+	done := make(chan *api.Error, 1)
+	if err := s.cfg.Store.PutSnapshot(store, api.SnapshotPutRequest{Data: data}, func(_ any, err *api.Error) { done <- err }); err != nil {
+		return err
+	}
+	return <-done
+}
+
+// BackupStatus returns what is known of a store's backups.
+func (s *Service) BackupStatus(ctx context.Context, store string, o api.ReadOptions) (*api.BackupStatusResponse, *api.Error) {
+	record, refused := s.Get(ctx, store, o)
+	if refused != nil {
+		return nil, refused
+	}
+	noted, err := s.cfg.Store.LocalSnapshots(store)
+	if err != nil {
+		return nil, api.AsError(err)
+	}
+	status, err := backupStatus(record.StoreRecord, noted[store])
+	return &api.BackupStatusResponse{Reply: api.Reply{Type: api.TypeBackupStatus}, BackupStatus: status}, api.AsError(err)
+}
+
+// Backups returns this node's view of the stores that have a good backup or are expected to, in name
+// order. The list is not the caller's to change.
+func (s *Service) Backups() []api.BackupStatus {
+	b := &s.backups
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	s.mu.Lock()
+	records := s.view.position
+	s.mu.Unlock()
+	if applied := s.cfg.Store.Applied(); (applied != b.applied || records != b.records) && !time.Now().Before(b.next) {
+		list, err := s.readBackups()
+		if err != nil {
+			s.cfg.Logger.Warn("the ages of backups cannot be read", "error", err)
+			list = b.list
+		}
+		b.list, b.applied, b.records, b.next = list, applied, records, time.Now().Add(time.Duration(len(list))*rereadAfter)
+	}
+	return b.list
+}
+
+func (s *Service) readBackups() (list []api.BackupStatus, err error) {
+	noted, err := s.cfg.Store.LocalSnapshots("")
+	if err != nil {
+		return nil, err
+	}
+	for _, store := range slices.Sorted(maps.Keys(noted)) {
+		record, exists := s.Record(store)
+		status, err := backupStatus(&record, noted[store])
+		if err != nil {
+			return nil, err
+		}
+		if exists && (status.Last != nil || status.EveryMS > 0) {
+			list = append(list, status)
+		}
+	}
+	return list, nil
+}
+
+func backupStatus(record *api.StoreRecord, noted []byte) (status api.BackupStatus, err error) {
+	if noted != nil {
+		err = json.Unmarshal(noted, &status)
+	}
+	if status.Store = record.Store; status.Last != nil && status.Last.Incarnation == record.Incarnation {
+		status.Since = status.Last.Time
+	} else {
+		status.Last, status.Since = nil, record.Created
+	}
+	return status, err
+}
