@@ -117,7 +117,7 @@ func TestConsoleActions(t *testing.T) {
 	runShown(t, c, v.sees(drop))
 	v.sees("subscription?store=shop&name=mailer", "Parked 0", "Nothing is parked")
 
-	v.ask("POST", "action?do=transfer&store=shop&node="+node.Name, "", 200, "led by "+node.Name)
+	v.ask("POST", "action?do=transfer&store=shop&node="+node.Name, "", 200, node.Name+" leads shop", "led by "+node.Name)
 	for _, do := range []string{"balance", "drain", "undrain"} {
 		v.sees("action?node=n3&do="+do, "quorate cluster "+do)
 		v.ask("POST", "action?node=n3&do="+do, "", 200, "Appends a second")
@@ -190,7 +190,7 @@ func TestConsoleSessions(t *testing.T) {
 	// A ticket of one node signs in at another, once.
 	creds := filepath.Join(t.TempDir(), "boss.creds")
 	quorate(t, g.Cluster, "", "auth", "add", "boss", "--role", "cluster-admin", "--out", creds, "--user", "cluster-admin", "--password", g.addWithToken(t, api.ClusterAdmin))
-	out, errs, _ := quorate(t, g.Cluster, "", "console", "--creds", creds, "--at", g.Nodes[1].HTTP)
+	out, errs, _ := quorate(t, g.Cluster, "", "console", "--creds", creds, "--page", g.Nodes[1].HTTP)
 	ticket, printed := strings.CutPrefix(strings.TrimSpace(out), v.at+"sign-in?ticket=")
 	if !printed {
 		t.Fatalf("quorate console prints %q, %q", out, errs)
