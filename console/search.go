@@ -32,6 +32,9 @@ func (s *search) understand(typed string) error {
 	s.alone = len(words) == 1
 	for _, w := range words {
 		if w.kind == "" {
+			if part := strings.Trim(w.text, "*"); w.text[0] == '*' && part != "" && !w.quoted {
+				w.text = part // parts of names are found without stars
+			}
 			if w.kind, err = s.guess(w); err != nil {
 				return err
 			}
@@ -55,6 +58,9 @@ func (s *search) guess(w word) (kind string, err error) {
 		first, err := s.firstStream(prefix)
 		if first == "" && slices.ContainsFunc(s.types.Types, func(t string) bool { return strings.HasPrefix(t, prefix) }) {
 			return "type", err
+		}
+		if first == "" && strings.Contains(prefix, ":") { // no index has the beginnings of tags
+			return "text", err
 		}
 		return "stream", err
 	}
@@ -137,6 +143,8 @@ func (s *search) add(w word) error {
 		r.TypePrefixes = append(r.TypePrefixes, prefix)
 	case pattern && w.kind == "stream":
 		r.StreamPrefixes = append(r.StreamPrefixes, prefix)
+	case pattern:
+		return s.add(word{"text", prefix, true})
 	case w.kind == "type":
 		s.addType(w)
 		w.text = strings.Join(r.Types, " or ")

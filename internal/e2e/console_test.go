@@ -45,7 +45,7 @@ func TestConsoleSearch(t *testing.T) {
 	for typed, want := range map[string]string{
 		"customer:7 cancelled since yesterday": "2", "OrderCancelled since:1h": "4 2", "Order*": "4 3 2 1", "order-* customer:7": "3 2 1",
 		"order-1 placed": "1", "mail-1200": "5", "3": "3", "the-first": "1", "id:cloud": "6 4", `"green sencha"`: "1", "customer:": "",
-		markup: "7", markup + "><b>": "7", "nowhere": "", "order cancelled tag customer:7": "3 2", "placed cancelled": "4 3 2 1",
+		markup: "7", markup + "><b>": "7", "customer:7* *cancel*": "4 3 2", "order cancelled tag customer:7": "3 2", "placed cancelled": "4 3 2 1",
 	} {
 		page := v.sees("events?store=shop&q=" + url.QueryEscape(typed))
 		shown, printed := captures(shownRows, page), captures(`(?m)^ +(\d+)  `, runShown(t, c, page))
