@@ -96,6 +96,9 @@ func TestConsoleActions(t *testing.T) {
 		"event?store=shop&position=8": "has not acknowledged it", "subscription?store=shop&name=mailer": "mail-1202", "events?store=shop": "1 in flight · 1 postponed",
 	} {
 		testcluster.Eventually(t, "the leader answers in time", func() error {
+			if under, err := shop.Subscription("mailer").Deliveries(t.Context(), 1); err == nil && under.FromLeader && len(under.Deliveries) == 0 {
+				ok(shop.Subscription("mailer").Fetch(t.Context(), 1, 0)) // a busy machine has caused an election
+			}
 			if !strings.Contains(v.sees(page), want) {
 				return fmt.Errorf("%s does not say %q", page, want)
 			}

@@ -21,7 +21,7 @@ func subscriptions(t *testing.T, c *testcluster.Cluster, nc *nats.Conn) {
 	}{
 		{"no name", "es.orders.write.subscription.create", `{}`, api.ErrBadName},
 		{"name with a dot", "es.orders.write.subscription.create.a.b", `{}`, api.ErrBadName},
-		{"unknown verb", "es.orders.write.subscription.drop.a", `{}`, api.ErrUnknownVerb},
+		{"unknown verb", "es.orders.write.subscription.pause.a", `{}`, api.ErrUnknownVerb},
 		{"half a verb", "es.orders.write.subscription", `{}`, api.ErrUnknownVerb},
 		{"unknown field", "es.orders.write.subscription.create.a", `{"limit":1}`, api.ErrBadRequest},
 		{"begins twice", "es.orders.write.subscription.create.a", `{"after":1,"from_end":true}`, api.ErrBadRequest},
