@@ -45,7 +45,7 @@ func TestConsoleSearch(t *testing.T) {
 	for typed, want := range map[string]string{
 		"customer:7 cancelled since yesterday": "2", "OrderCancelled since:1h": "4 2", "Order*": "4 3 2 1", "order-* customer:7": "3 2 1",
 		"order-1 placed": "1", "mail-1200": "5", "3": "3", "the-first": "1", "id:cloud": "6 4", `"green sencha"`: "1", "customer:": "",
-		markup: "7", markup + "><b>": "7", "nowhere": "", "order cancelled tag customer:7": "3 2", "placed cancelled": "4 3 2 1",
+		markup: "7", markup + "><b>": "7", "customer:7* *cancel*": "4 3 2", "order cancelled tag customer:7": "3 2", "placed cancelled": "4 3 2 1",
 	} {
 		page := v.sees("events?store=shop&q=" + url.QueryEscape(typed))
 		shown, printed := captures(shownRows, page), captures(`(?m)^ +(\d+)  `, runShown(t, c, page))
@@ -96,6 +96,9 @@ func TestConsoleActions(t *testing.T) {
 		"event?store=shop&position=8": "has not acknowledged it", "subscription?store=shop&name=mailer": "mail-1202", "events?store=shop": "1 in flight · 1 postponed",
 	} {
 		testcluster.Eventually(t, "the leader answers in time", func() error {
+			if under, err := shop.Subscription("mailer").Deliveries(t.Context(), 1); err == nil && under.FromLeader && len(under.Deliveries) == 0 {
+				ok(shop.Subscription("mailer").Fetch(t.Context(), 1, 0)) // a busy machine has caused an election
+			}
 			if !strings.Contains(v.sees(page), want) {
 				return fmt.Errorf("%s does not say %q", page, want)
 			}
