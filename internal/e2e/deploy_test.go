@@ -60,6 +60,7 @@ func TestDeployNamesWhatExists(t *testing.T) {
 	if _, err := cl.Store("orders").Subscription("mail").Create(t.Context(), api.SubscriptionConfig{}); err != nil {
 		t.Fatal(err)
 	}
+	newReaderShell(t, "NATS_URL="+c.Nodes[0].URL()).paste("quorate backup orders --expect-every 24h")
 	clerk := newIdentity(t)
 	if _, err := cl.PutUser(t.Context(), "clerk", api.UserPutRequest{Keys: []string{clerk.key}}); err != nil {
 		t.Fatal(err)
