@@ -173,26 +173,19 @@ func timePages(t *testing.T, g *guarded) {
 	}
 	v := newVisitor(t, g.Nodes[0])
 	v.ask("POST", "sign-in", "token="+g.addWithToken(t, api.ClusterAdmin), 200)
-	metrics := newVisitor(t, g.Nodes[0])
-	metrics.at = "http://" + g.Nodes[0].HTTP
-	used := func() time.Duration { // by the node, whatever else the machine does
-		d, err := time.ParseDuration(captures(`\nprocess_cpu_seconds_total (\S+)`, metrics.sees("/metrics"))[0] + "s")
-		ok(nil, err)
-		return d
-	}
 	for _, page := range []string{
 		"", "?q=999", "nodes", "activity?store=shop", "events?store=shop", "events?store=shop&q=the-first", "events?store=shop&q=customer:7+cancelled+since:yesterday",
 		"events?store=shop&q=sencha", "events?store=shop&q=order-*", "event?store=shop&position=5", "streams?store=shop", "stream?store=shop&name=cart-7",
 		"subscriptions?store=shop", "subscription?store=shop&name=mailer", "events?store=clicks", "events?store=clicks&q=sencha",
 		"event?store=clicks&position=" + captures(shownRows, v.sees("events?store=clicks"))[0],
 	} {
-		took, before := make([]time.Duration, 21), used()
+		took := make([]time.Duration, 21)
 		for i := range took {
 			began := time.Now()
 			v.sees(page)
 			took[i] = time.Since(began).Round(100 * time.Microsecond)
 		}
 		slices.Sort(took)
-		t.Logf("median %8v, %8v to %8v, processor %5v: /console/%s", took[10], took[0], took[20], ((used() - before) / 21).Round(time.Millisecond), page)
+		t.Logf("median %8v, %8v to %8v: /console/%s", took[10], took[0], took[20], page)
 	}
 }

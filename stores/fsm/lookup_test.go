@@ -16,7 +16,10 @@ func TestPositionOf(t *testing.T) {
 			t.Errorf("%q of %q is at %d, %v; want %d", id, source, got, err, want)
 		}
 	}
-	mustApply(t, f, cloudEvent("2", "/till", "{}", true))
+	sourced := cmd("b", api.ExpectAny, "2")
+	sourced.Events[0].Metadata = []byte(`{"ce-source":"/till"}`)
+	sourced.SetOrigins()
+	mustApply(t, f, sourced)
 	var readers sync.WaitGroup
 	for p := uint64(2); p < 100; p++ {
 		mustApply(t, f, cmd("a", api.ExpectAny, fmt.Sprint(p)))
