@@ -56,19 +56,21 @@ const (
 	RestoreBegin  = "begin"  // the store must be empty
 	RestoreEvents = "events" // a page, which must follow what is there
 	RestoreKeys   = "keys"   // a page, which must follow what is there
+	RestoreErased = "erased" // erasures that the end is to carry out
 	RestoreEnd    = "end"    // counts and digests must be right; the store takes appends again
 )
 
 // RestoreRequest carries out a step of a restore. Each may be sent again: what is there already is
 // not written twice.
 type RestoreRequest struct {
-	Restore      string `json:"restore"` // 1 to 64 of A-Z a-z 0-9 _ -; the same in all steps; another restore has another one
-	Step         string `json:"step"`
-	Page         []byte `json:"page,omitempty"`         // of events and keys
-	Events       uint64 `json:"events,omitempty"`       // end: how many there are, which is the last position too
-	Keys         uint64 `json:"keys,omitempty"`         // end: how many there are
-	EventsDigest Digest `json:"events_digest,omitzero"` // end
-	KeysDigest   Digest `json:"keys_digest,omitzero"`   // end
+	Restore      string    `json:"restore"` // 1 to 64 of A-Z a-z 0-9 _ -; the same in all steps; another restore has another one
+	Step         string    `json:"step"`
+	Page         []byte    `json:"page,omitempty"`         // of events and keys
+	Events       uint64    `json:"events,omitempty"`       // end: how many there are, which is the last position too
+	Keys         uint64    `json:"keys,omitempty"`         // end: how many there are
+	Erased       []Erasure `json:"erased,omitempty"`       // of that step: 1 to MaxErasures
+	EventsDigest Digest    `json:"events_digest,omitzero"` // end
+	KeysDigest   Digest    `json:"keys_digest,omitzero"`   // end
 }
 
 // RestoreResponse says how far the restore is. A page that does not follow what is there changes

@@ -82,7 +82,7 @@ func (s *Store) backupHeader(ctx context.Context, before BackupChain) (*BackupHe
 		Format: backupFormat, Store: s.name, Incarnation: record.Incarnation, Cluster: cluster, Version: api.Version, Time: time.Now().UTC(), Options: record.Options, SameAs: record.SameAs,
 	}
 	if len(before) == 0 {
-		return h, nil
+		return h, s.markErasures(ctx, h)
 	}
 	if was := &before.Last().Header; !was.SameStore(h) {
 		return nil, fmt.Errorf("%w: it is of %s, and this is %s; make a full backup", ErrBackupDiverged, was.store(), h.store())

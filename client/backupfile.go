@@ -27,7 +27,8 @@ import (
 // (api.BackupKeys). Each frame is compressed by itself, with a checksum, so a writer can go on
 // behind any of them, and a reader can begin at the keys.
 //
-// A full backup has format 1, which every release reads. A part has format 2, and continues the file
+// A full backup has format 1, which every release reads, or 2 if its store has erasures.
+// A part has format 2, and continues the file
 // that its header names. It has the events since, and in frames of kind C the keys that have
 // changed: a value is keyPut and the new one, or empty for a key that is gone. Its summary is that
 // of all files up to it.

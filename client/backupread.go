@@ -101,7 +101,7 @@ func (f *BackupFile) readHeader() error {
 		return fmt.Errorf("it has format %d, and is newer than this version, which knows those up to %d; use the version that wrote it (%s)", h.Format, partFormat, h.Version)
 	case err != nil:
 		return fmt.Errorf("its header cannot be read: %w", err)
-	case h.Format < backupFormat || f.IsPart() != (h.Format == partFormat):
+	case h.Format < backupFormat || f.IsPart() && h.Format != partFormat:
 		return fmt.Errorf("it is damaged: its header is none of format %d", h.Format)
 	}
 	return nil

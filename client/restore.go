@@ -25,6 +25,11 @@ type RestoreOptions struct {
 	// SHA-256. Then nothing is done, whatever became of the store since, and Restore returns nil,
 	// so that a restore may be repeated when its end was not heard.
 	RestoredBefore func()
+
+	// Erased are erasures to carry out beside those that the backup and the cluster know of.
+	Erased []api.Erasure
+	// LeftOut is told of them all, right before the restore ends.
+	LeftOut func(LeftOut)
 }
 
 // Restore restores the backup into the store, which must be empty, or is created with the options
@@ -32,7 +37,8 @@ type RestoreOptions struct {
 // was. Before it ends the events are read again and held against the backup; until then the store
 // takes nothing else and says so to whoever reads it.
 //
-// Events keep positions, versions, ids and times. Nothing is published as a live event.
+// Events keep positions, versions, ids and times. Nothing is published as a live event. Streams that
+// were erased since the backup are erased again, as far as the cluster knows of them.
 func (c *Client) Restore(ctx context.Context, store string, b *Backup, o RestoreOptions) error {
 	first, cancel := context.WithTimeout(ctx, askPatience)
 	defer cancel()
@@ -46,7 +52,7 @@ func (c *Client) Restore(ctx context.Context, store string, b *Backup, o Restore
 		return err
 	}
 	if err := c.Store(store).restore(ctx, b, o); err != nil {
-		return fmt.Errorf("restore into %s: %w", store, err)
+		return fmt.Errorf("restore into %s: %w", store, tooNew(b, err))
 	}
 	return nil
 }
@@ -147,6 +153,9 @@ func (s *Store) restore(ctx context.Context, b *Backup, o RestoreOptions) error 
 		}
 	}
 	if err := r.send(ctx, frameKeys); err != nil {
+		return err
+	}
+	if err := r.leaveOut(ctx); err != nil {
 		return err
 	}
 	sum := &b.Summary

@@ -21,10 +21,23 @@ func (s *Store) Restore(r api.RestoreRequest, done Done) *api.Error {
 		c.Op = fsm.RestoreEvents
 	case api.RestoreKeys:
 		c.Op = fsm.RestoreKeys
+	case api.RestoreErased:
+		if n := len(r.Erased); n == 0 || n > api.MaxErasures {
+			return api.ErrBadRequest.With("erased has %d erasures; a step takes 1 to %d", n, api.MaxErasures)
+		}
+		var page api.BackupKeys
+		for i, e := range r.Erased {
+			if e.Hash == (api.Digest{}) {
+				return api.ErrBadRequest.With("erased[%d] has no hash; send erasures as read.erased lists them", i)
+			}
+			k := e.Key()
+			page.Add(k.Key, k.Value)
+		}
+		c.Op, c.Page = fsm.RestoreErased, page.Encode()
 	case api.RestoreEnd:
 		c.Op = fsm.RestoreEnd
 	default:
-		return api.ErrBadRequest.With("step %q is not known; there are %s", r.Step, strings.Join([]string{api.RestoreBegin, api.RestoreEvents, api.RestoreKeys, api.RestoreEnd}, ", "))
+		return api.ErrBadRequest.With("step %q is not known; there are %s", r.Step, strings.Join([]string{api.RestoreBegin, api.RestoreEvents, api.RestoreKeys, api.RestoreErased, api.RestoreEnd}, ", "))
 	}
 	if err := c.Check(); err != nil {
 		return err

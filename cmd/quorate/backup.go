@@ -11,6 +11,7 @@ import (
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/client"
 	"github.com/quorate/quorate/cmd/quorate/internal/backups"
+	"github.com/quorate/quorate/cmd/quorate/internal/erasure"
 	"github.com/quorate/quorate/cmd/quorate/internal/rewind"
 	"github.com/quorate/quorate/cmd/quorate/internal/shell"
 )
@@ -179,6 +180,7 @@ type restoreCmd struct {
 	UpTo     string   `help:"Restore the store as it was at a time, such as '2026-03-04 14:00', or right behind the event at a position. Without a zone it is this machine's time." placeholder:"TIME|POSITION" env:"-"`
 	Check    bool     `help:"Only say whether the backup is whole, and what would be restored. It needs no cluster, and STORE is not touched."`
 	Report   bool     `help:"With --check: tell the cluster that STORE has this good backup. For backups that went through a pipe." env:"-"`
+	Erased   string   `type:"existingfile" help:"Leave these erased streams out too: what quorate stream erased --json has printed." placeholder:"FILE"`
 	NoVerify bool     `help:"Do not read the restored events again."`
 	Quiet    bool     `help:"Do not say how far it is." short:"q"`
 }
@@ -198,9 +200,14 @@ func (c *restoreCmd) Run(e *env) error {
 	if rewound != nil {
 		what["up_to"] = rewound
 	}
+	var leftOut client.LeftOut
+	o := client.RestoreOptions{LeftOut: func(l client.LeftOut) { leftOut, what["left_out"] = l, l }}
+	if o.Erased, err = c.erased(e, files, &backup.Header); err != nil {
+		return err
+	}
 	verdict, before := c.File[0]+" is whole:", false
 	if !c.Check {
-		before, err = c.restore(e, backup)
+		before, err = c.restore(e, backup, o)
 		verdict, what["restored_before"] = c.Store+" is restored from", before
 	} else if c.Report {
 		err = c.report(e, backup.Files.Last())
@@ -214,6 +221,7 @@ func (c *restoreCmd) Run(e *env) error {
 			return
 		}
 		c.tell(w, verdict, backup, rewound)
+		erasure.PrintLeftOut(w, &leftOut, backup.Files.Last().Moment)
 	})
 }
 
@@ -260,8 +268,29 @@ func (c *restoreCmd) open(e *env, files *backups.Reader) (*client.Backup, *rewin
 	return rewind.To(backup, *point)
 }
 
+// erased returns the erasures of --erased, and of a folder's newest backup.
+func (c *restoreCmd) erased(e *env, files *backups.Reader, h *client.BackupHeader) (all []api.Erasure, err error) {
+	if c.Erased != "" {
+		if all, err = erasure.ReadFile(c.Erased, h.Store, c.Store); err != nil {
+			return nil, usagef("--erased: %w", err)
+		}
+	}
+	if c.UpTo == "" || !isFolder(c.File[0]) {
+		return all, nil
+	}
+	var later []api.Erasure
+	newest, err := files.InFolder(e.ctx, c.File[0], c.Store, nil)
+	if err == nil {
+		later, err = newest.Erasures()
+	}
+	if err != nil {
+		fmt.Fprintf(e.stderr, "quorate: the erasures of the newest backup cannot be read: %v\n", err)
+	}
+	return append(all, later...), nil
+}
+
 // restore sends the backup. before says that the store had it already.
-func (c *restoreCmd) restore(e *env, backup *client.Backup) (before bool, err error) {
+func (c *restoreCmd) restore(e *env, backup *client.Backup, o client.RestoreOptions) (before bool, err error) {
 	cl, done, err := c.connect(e)
 	if err != nil {
 		return false, err
@@ -271,7 +300,8 @@ func (c *restoreCmd) restore(e *env, backup *client.Backup) (before bool, err er
 		return false, err
 	}
 	show := newBackupShown(e, c.Quiet, "restored")
-	err = cl.Restore(e.ctx, c.Store, backup, client.RestoreOptions{Progress: show.progress, NoVerify: c.NoVerify, RestoredBefore: func() { before = true }})
+	o.Progress, o.NoVerify, o.RestoredBefore = show.progress, c.NoVerify, func() { before = true }
+	err = cl.Restore(e.ctx, c.Store, backup, o)
 	show.end()
 	if p := show.progressed; err != nil && p.Events > 0 && !p.Check {
 		err = remarkf(err, "the restore is at position %d of %d; start it again to go on", p.Events, p.Target)

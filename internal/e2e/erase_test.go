@@ -308,3 +308,47 @@ func TestErasePassesBesideAnEarlierRelease(t *testing.T) {
 		}
 	}
 }
+
+func TestEraseAndRestore(t *testing.T) {
+	t.Parallel()
+	x, dir := newEraser(t, testcluster.Start(t, 1)), t.TempDir()
+	old, chain, full, record := dir+"/old.qbk", dir+"/chain.qbk", dir+"/full.qbk", dir+"/erased.json"
+	x.CreateStore(x.cl, "people")
+	for _, who := range []string{"ANNA", "BERT", "CARL"} {
+		x.person("people", who)
+	}
+	x.run(0, "backup people "+old)
+	x.run(0, "backup people "+chain)
+	x.run(0, `append people ANNA_name_ Moved "ANNA_data_"`)
+	x.run(0, `append people CARL_name_ Moved 1`)
+	x.run(0, "stream erase people ANNA_name_ --wait 0s")
+	x.run(0, "backup --continue "+chain)
+	x.run(0, "backup people "+full)
+	x.run(0, "restore people --check --json "+full, `"format":2`)
+	x.run(0, "stream erase people BERT_name_ --wait 0s")
+	x.must(nil, os.WriteFile(record, []byte("\ufeff"+x.run(0, "stream erased people --json")), 0o600))
+	restores := func(x *eraser, store, from, want string, unsure bool) {
+		t.Helper()
+		said := x.run(0, "restore "+store+" "+from, "Left out: ")
+		got := regexp.MustCompile(`[A-Z]{4}`).FindAllString(x.run(0, "stream list "+store), -1)
+		if strings.Join(got, " ") != want || strings.Contains(said, "may be back") != unsure || strings.Contains(said, "ANNA") {
+			t.Errorf("%s has %v, want %s; the restore has said:\n%s", store, got, want, said)
+		}
+	}
+	restores(x, "beside", old, "CARL", false)
+	x.run(0, "stream erased people --wait 1m")
+	x.awaitGone("beside", "ANNA")
+	x.must(x.cl.DeleteStore(x.ctx, "people", api.ConfigDeleteRequest{}))
+	restores(x, "people", old, "CARL", false)
+	x.run(1, "stream erase people CARL_name_", "not yet: removed/", "delete that by hand")
+
+	y := newEraser(t, testcluster.Start(t, 1))
+	restores(y, "full", full, "BERT CARL", true)
+	y.findsNothing("ANNA", y.Nodes...)
+	restores(y, "chain", chain, "BERT CARL", true)
+	restores(y, "early", chain+" --up-to 2", "BERT", true)
+	restores(y, "between", chain+" --up-to 4", "BERT CARL", true)
+	restores(y, "recorded", old+" --erased "+record, "CARL", true)
+	y.run(2, "restore bad "+old+" --erased "+old, "--erased")
+	y.awaitNothing("ANNA", y.Nodes...)
+}

@@ -58,7 +58,7 @@ func To(b *client.Backup, p Point) (*client.Backup, *Report, error) {
 		return r.asOf(b, b.Files[:next])
 	}
 	r.before, r.after = b.Files[:next], b.Files[:next+1]
-	for _, step := range []func() error{r.readStreams, r.readEvents, r.readSubscriptions} {
+	for _, step := range []func() error{r.readStreams, r.dropErased, r.readEvents, r.readSubscriptions} {
 		if err := step(); err != nil {
 			return nil, nil, err
 		}

@@ -1,0 +1,138 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/quorate/quorate/api"
+)
+
+// LeftOut says which erased streams a restore has left out, and what it could not find out.
+type LeftOut struct {
+	InBackup int      `json:"in_backup"`         // erasures that the backup's files know of
+	Since    int      `json:"since"`             // further ones
+	Unknown  []string `json:"unknown,omitempty"` // why there may be more, whose streams are back
+}
+
+// Erasures returns those that the newest file knows of.
+func (c BackupChain) Erasures() (list []api.Erasure, _ error) {
+	for k, err := range c.Keys() {
+		if err != nil {
+			return nil, err
+		}
+		if e, ok := k.Erasure(); ok {
+			list = append(list, e)
+		}
+	}
+	return list, nil
+}
+
+// markErasures gives the backup of a store with erasures a format that 0.2.0 calls newer.
+func (s *Store) markErasures(ctx context.Context, h *BackupHeader) error {
+	res, err := s.Erased(ctx, api.ErasedRequest{ListOnly: true, Limit: 1})
+	if errors.Is(err, api.ErrUnknownVerb) || errors.Is(err, api.ErrForbidden) { // Compat 0.2.0
+		return nil
+	}
+	if err == nil && res.Last > 0 {
+		h.Format = partFormat
+	}
+	return err
+}
+
+// leaveOut tells the store of all erasures that can be found. It comes right before the restore's
+// end, which carries them out.
+func (r *restorer) leaveOut(ctx context.Context) error {
+	all, err := r.backup.Files.Erasures() // the keys that were sent may be those of an earlier file
+	if err != nil {
+		return err
+	}
+	found, unknown := r.erasedSince(ctx)
+	own, seen := len(all), make(map[api.Digest]bool)
+	all = slices.DeleteFunc(slices.Concat(all, found, r.options.Erased), func(e api.Erasure) (twice bool) {
+		twice, seen[e.Hash] = seen[e.Hash], true
+		return twice
+	})
+	for some := range slices.Chunk(all, api.MaxErasures) {
+		if _, err := r.step(ctx, api.RestoreRequest{Step: api.RestoreErased, Erased: some}); err != nil {
+			return fmt.Errorf("leave erased streams out, which needs release 0.3.0 on all nodes: %w", err)
+		}
+	}
+	if r.options.LeftOut != nil {
+		r.options.LeftOut(LeftOut{InBackup: own, Since: len(all) - own, Unknown: unknown})
+	}
+	return nil
+}
+
+// erasedSince asks for the erasures of the store that was backed up, and of all that have had its
+// name since.
+func (r *restorer) erasedSince(ctx context.Context) (found []api.Erasure, unknown []string) {
+	h := &r.backup.Header
+	deleted, lives, err := r.store.client.heirsOf(ctx, h)
+	if err != nil {
+		return nil, []string{err.Error()}
+	}
+	list := func(q api.ErasedRequest) error {
+		ctx, cancel := context.WithTimeout(ctx, askPatience)
+		defer cancel()
+		for e, err := range r.store.client.Store(h.Store).erasures(ctx, q, 0) {
+			if err != nil {
+				return err
+			}
+			found = append(found, e)
+		}
+		return nil
+	}
+	local := api.ReadOptions{Consistency: api.Local}
+	for _, incarnation := range deleted {
+		if err := list(api.ErasedRequest{ReadOptions: local, Deleted: incarnation}); err != nil && lives {
+			unknown = append(unknown, fmt.Sprintf("store %s was deleted, and what the nodes have kept of incarnation %d cannot be read", h.Store, incarnation))
+		} else if err != nil {
+			return found, []string{fmt.Sprintf("store %s was deleted, and the nodes tell of its erasures only while a store has its name", h.Store)}
+		}
+	}
+	if lives && h.Store != r.store.name {
+		if err := list(api.ErasedRequest{}); err != nil {
+			unknown = append(unknown, fmt.Sprintf("store %s does not tell its latest erasures (%v)", h.Store, err))
+			_ = list(api.ErasedRequest{ReadOptions: local}) // one replica may know some
+		}
+	}
+	return found, unknown
+}
+
+// heirsOf returns the deleted incarnations of a backup's store from its own on, and whether a store
+// has the name now.
+func (c *Client) heirsOf(ctx context.Context, h *BackupHeader) (deleted []uint64, lives bool, _ error) {
+	ctx, cancel := context.WithTimeout(ctx, askPatience)
+	defer cancel()
+	if cluster, err := c.clusterID(ctx); err != nil {
+		return nil, false, err
+	} else if cluster != h.Cluster {
+		return nil, false, errors.New("the backup is of another cluster")
+	}
+	for q := (api.ConfigHistoryRequest{}); ; {
+		page, err := c.StoreHistory(ctx, h.Store, q)
+		if err != nil {
+			return nil, false, fmt.Errorf("the history of store %s cannot be read (%w)", h.Store, err)
+		}
+		for _, change := range page.Changes {
+			if lives = change.Kind != "deleted"; !lives && change.Incarnation >= h.Incarnation {
+				deleted = append(deleted, change.Incarnation)
+			}
+		}
+		if q.From = &page.Next; page.End {
+			return deleted, lives, nil
+		}
+	}
+}
+
+// tooNew explains why a node of 0.2.0 has refused a page: it takes an erased stream for a bad name.
+func tooNew(b *Backup, err error) error {
+	if errors.Is(err, api.ErrBadName) {
+		if erased, _ := b.Files.Erasures(); len(erased) > 0 {
+			return api.ErrFeature.With("the backup has erased streams, which need release 0.3.0; upgrade the cluster, and restore again")
+		}
+	}
+	return err
+}
