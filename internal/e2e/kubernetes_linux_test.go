@@ -25,12 +25,13 @@ import (
 // first image has the last release.
 func TestKubernetes(t *testing.T) {
 	const first, next = "registry.example/quorate:1", "registry.example/quorate:2"
-	images := map[string]string{first: testcluster.Binary(t), next: testcluster.Binary(t)}
+	program := staticBinary(t)
+	images := map[string]string{first: program, next: program}
 	if os.Getenv("QUORATE_SOAK") != "" {
 		images[first] = testcluster.Released(t, testcluster.Releases[len(testcluster.Releases)-1])
 	}
 	t.Parallel()
-	k := &kubeOperator{kube: newKube(t, images), home: t.TempDir()}
+	k := &kubeOperator{kube: newKube(t, images), home: t.TempDir(), bin: filepath.Dir(program)}
 	k.check(exec.Command("cp", "../../deploy/kubernetes.yaml", k.home).Run())
 
 	k.do("export IMAGE=" + first)
@@ -60,10 +61,24 @@ func TestKubernetes(t *testing.T) {
 	k.checkEvents(stopWriting())
 }
 
+// staticBinary returns a program that runs without libraries, as the image's does.
+func staticBinary(t *testing.T) string {
+	if os.Getenv("CGO_ENABLED") == "0" { // as under make
+		return testcluster.Binary(t)
+	}
+	program := filepath.Join(t.TempDir(), "quorate")
+	build := testcluster.GoBuild("-o", program, "github.com/quorate/quorate/cmd/quorate")
+	build.Env = append(os.Environ(), "CGO_ENABLED=0")
+	if out, err := build.CombinedOutput(); err != nil {
+		t.Fatalf("go build: %v\n%s", err, out)
+	}
+	return program
+}
+
 // kubeOperator types the commands of the page.
 type kubeOperator struct {
 	*kube
-	home      string
+	home, bin string
 	exports   string // the lines so far that set variables
 	forwarded string // the pod that 127.0.0.1 leads to
 }
@@ -101,7 +116,7 @@ func (k *kubeOperator) shell(line string) string {
 	var out strings.Builder
 	cmd := exec.CommandContext(ctx, "bash", "-euc", k.exports+line)
 	cmd.Dir, cmd.Stdout, cmd.Stderr, cmd.WaitDelay = k.home, &out, &out, testcluster.Patience
-	cmd.Env = []string{"HOME=" + k.home, "PATH=" + filepath.Dir(testcluster.Binary(k.t)) + ":" + os.Getenv("PATH")}
+	cmd.Env = []string{"HOME=" + k.home, "PATH=" + k.bin + ":" + os.Getenv("PATH")}
 	if p := k.pods[k.forwarded]; p != nil {
 		k.check(p.host.Start(cmd))
 	} else {
