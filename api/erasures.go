@@ -3,6 +3,7 @@ package api
 import (
 	"crypto/sha256"
 	"encoding/binary"
+	"encoding/hex"
 	"time"
 )
 
@@ -117,4 +118,14 @@ func (k BackupKey) Erasure() (e Erasure, ok bool) {
 	r := pageReader{rest: k.Value[len(e.Hash):]}
 	e = Erasure{Number: binary.BigEndian.Uint64(k.Key[1:]), Hash: Digest(k.Value), Time: time.UnixMicro(r.varint()).UTC(), Position: r.uvarint()}
 	return e, r.end() == nil && e.Time.Year() >= 0 && e.Time.Year() <= 9999
+}
+
+// ErasedType is the type under which views and webhooks get an erasure.
+const ErasedType = "$erased"
+
+// Event returns the erasure as views and webhooks get it. Its stream and id are the hash in
+// hexadecimal. Its position is 0, which no event of a store has.
+func (e *Erasure) Event() Event {
+	hash := hex.EncodeToString(e.Hash[:])
+	return Event{Type: ErasedType, Stream: hash, ID: hash, Time: e.Time}
 }

@@ -13,7 +13,7 @@ import (
 // It gives the events to Apply in batches, in position order. If Apply keeps the batch's checkpoint
 // in the same transaction as its rows, each event counts exactly once.
 //
-// Set the fields, and call Run in a goroutine. Load, Apply and Reset are called by that goroutine.
+// Set the fields, and call Run in a goroutine. That one calls Load, Apply, Erase and Reset.
 // WaitFor, WaitCaughtUp and Status may be called by any. A View must not be copied.
 type View struct {
 	// Store has the events.
@@ -33,6 +33,13 @@ type View struct {
 	// anew, or restored from a backup that is older than the checkpoint. The model is then rebuilt
 	// from the first event. Nil: Run ends with ErrStoreRecreated instead.
 	Reset func(ctx context.Context) error
+	// Erase takes erased streams out of the model; api.StreamHash tells which they are. No event of
+	// theirs comes afterwards. An erasure may come again, or be of a stream that the model never
+	// had. Its error ends Run. Nil: the model keeps what it has.
+	Erase func(ctx context.Context, erased []api.Erasure, to ErasureMark) error
+	// Erased is the last mark that Erase has got; Run moves it. If you keep it, set it before Run or in
+	// Load. Otherwise all erasures come again in a new process.
+	Erased ErasureMark
 	// Name has the view tell the store how far it is, so that its lag stands beside that of
 	// subscriptions: in their list, in metrics and in alerts. Empty: the store knows nothing of it.
 	Name string
@@ -104,6 +111,7 @@ func (v *View) run(ctx context.Context, follow bool) (err error) {
 // applyPages works from the checkpoint on, until the store cannot be read or Apply fails.
 func (v *View) applyPages(ctx context.Context, follow bool) (unread, err error) {
 	at := v.Status().Checkpoint
+	erasures := viewEraser{View: v}
 	for page, unread := range v.pages(ctx, at) {
 		if unread != nil {
 			return unread, nil
@@ -116,6 +124,10 @@ func (v *View) applyPages(ctx context.Context, follow bool) (unread, err error) 
 			}
 		}
 		at = to
+		if unread, err := erasures.follow(ctx, at, page.Erasures); unread != nil || err != nil {
+			v.state.moveTo(at)
+			return unread, err
+		}
 		if caughtUp := v.state.applied(at, len(page.Events)); caughtUp && !follow {
 			break
 		}
@@ -140,6 +152,7 @@ func (v *View) recover(ctx context.Context, unread error) error {
 			return fmt.Errorf("reset the read model: %w", err)
 		}
 		v.state.moveTo(Checkpoint{})
+		v.Erased = ErasureMark{}
 		return nil
 	case errors.Is(unread, api.ErrRestoring), errors.Is(unread, api.ErrStoreNotFound) && at != Checkpoint{}:
 		select {

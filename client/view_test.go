@@ -178,3 +178,36 @@ func TestAggregateHasThePositionToWaitFor(t *testing.T) {
 		}
 	}
 }
+
+func TestViewFollowsErasures(t *testing.T) {
+	ctx, st := ctxFor(t), newStore(t, "viewerased")
+	for _, stream := range []string{"a", "b", "c", "a"} {
+		_, err := st.Append(ctx, stream, []api.NewEvent{{Type: "T"}}, client.Any)
+		noError(t, err)
+	}
+	erase := func(stream string) error { _, err := st.EraseStream(ctx, stream, api.EraseRequest{}); return err }
+	model, heard, fails := map[api.Digest]int{}, 0, errModel
+	v := &client.View{Store: st, BatchSize: 1}
+	v.Apply = func(_ context.Context, b client.Batch) error {
+		for _, e := range b.Events {
+			model[api.StreamHash(e.Stream)]++
+		}
+		return erase("a")
+	}
+	v.Erase = func(_ context.Context, erased []api.Erasure, _ client.ErasureMark) (err error) {
+		if err, fails = fails, nil; err == nil {
+			for _, e := range erased {
+				heard++
+				delete(model, e.Hash)
+			}
+		}
+		return err
+	}
+	if err := v.Run(ctx); !errors.Is(err, errModel) || v.Status().Position != 4 {
+		t.Fatalf("got %v at %+v", err, v.Status())
+	}
+	noError(t, v.CatchUp(ctx), erase("b"), v.CatchUp(ctx), v.CatchUp(ctx))
+	if len(model) != 1 || model[api.StreamHash("c")] != 1 || heard != 2 {
+		t.Errorf("the model is %x after %d erasures", model, heard)
+	}
+}

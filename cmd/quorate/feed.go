@@ -49,6 +49,7 @@ type webhookFlags struct {
 	Secret     string `secret:"" help:"Signs the requests: whsec_…, or several with spaces between them." env:"QUORATE_WEBHOOK_SECRET" placeholder:"SECRET"`
 	SecretFile string `help:"The same in a file." env:"QUORATE_WEBHOOK_SECRET_FILE" placeholder:"FILE"`
 	FromEnd    bool   `help:"A new subscription begins behind the last event there is."`
+	Erasures   bool   `help:"Also send a webhook of the type $$erased for each stream that is erased from the store."`
 	filterFlags
 	Ordered        *bool          `help:"An event waits for those before it in its stream."`
 	Backoff        *time.Duration `help:"Pause after a first request in vain; it doubles with each further one. At first: 5s." placeholder:"DURATION"`
@@ -206,7 +207,7 @@ func (c *feedCmd) toWebhook(e *env, secure *tls.Config) error {
 	if err != nil {
 		return err
 	}
-	w := &feed.Webhook{Name: c.Name, FromEnd: c.FromEnd, Concurrency: c.Concurrency, Timeout: c.Timeout}
+	w := &feed.Webhook{Name: c.Name, FromEnd: c.FromEnd, Erasures: c.Erasures, Concurrency: c.Concurrency, Timeout: c.Timeout}
 	if w.To, err = feed.NewReceiver(c.To, secrets, secure, c.RequestTimeout); err != nil {
 		return usagef("--to: %w", err)
 	}

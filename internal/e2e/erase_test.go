@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -15,6 +16,7 @@ import (
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/client"
+	"github.com/quorate/quorate/internal/disk"
 	"github.com/quorate/quorate/internal/testcluster"
 )
 
@@ -62,7 +64,7 @@ func (x *eraser) search(who string, nodes ...*testcluster.Node) (found []string)
 		x.must(nil, filepath.WalkDir(n.Data, func(path string, d fs.DirEntry, err error) error {
 			var b []byte
 			if err == nil && !d.IsDir() {
-				b, err = os.ReadFile(path)
+				b, err = withoutHoles(path)
 			}
 			for _, m := range mark.FindAll(b, -1) {
 				found = append(found, fmt.Sprintf("%s%s %s", n.Name, strings.TrimPrefix(path, n.Data), m))
@@ -75,6 +77,29 @@ func (x *eraser) search(who string, nodes ...*testcluster.Node) (found []string)
 	}
 	slices.Sort(found)
 	return slices.Compact(found)
+}
+
+// withoutHoles reads all of a file that has blocks. A small state file ends in a hole of 16 MiB.
+func withoutHoles(path string) (all []byte, _ error) {
+	file, err := os.Open(path)
+	if err != nil {
+		return nil, err
+	}
+	defer file.Close()
+	for at := int64(0); ; {
+		begin, end, err := disk.NextData(file, at)
+		if err != nil {
+			return os.ReadFile(path)
+		}
+		if begin < 0 {
+			return all, nil
+		}
+		part := make([]byte, end-begin)
+		if _, err := file.ReadAt(part, begin); err != nil && err != io.EOF {
+			return nil, err
+		}
+		all, at = append(all, part...), end
+	}
 }
 
 // finds waits until the node has all seven parts of the person in files of each kind.

@@ -27,6 +27,7 @@ func TestFeeds(t *testing.T) {
 	}{
 		{"headers", feedHeaders}, {"gone", feedOfWhatIsGone}, {"stranger", feedBesideAStranger}, {"restored", feedOfAnotherStore},
 		{"limits", feedAtLimits}, {"secure", feedWithCredentials}, {"guards", feedGuards},
+		{"erased", feedOfErasures},
 		{"request", webhookRequest}, {"failures", webhookFailures}, {"ordered", webhooksInOrder},
 	} {
 		t.Run(row.name, func(t *testing.T) { row.test(newFeedShop(t, c, row.name).use(h.url())) })

@@ -26,6 +26,7 @@ func TestViews(t *testing.T) {
 	}{
 		{"manual", viewOfTheManual}, {"forms", viewForms}, {"refused", viewRefusedEvents}, {"rebuild", viewRebuild},
 		{"busy", viewRebuildUnderBusyReaders},
+		{"erased", viewOfErasures},
 		{"resume", viewRebuildGoesOn}, {"guards", viewGuards}, {"restored", viewOfAnotherStore}, {"away", viewDatabaseAway},
 	} {
 		t.Run(row.name, func(t *testing.T) { row.test(newViewShop(t, c, pg, row.name)) })

@@ -38,7 +38,8 @@ type JetStream struct {
 	Timeout  time.Duration // how long JetStream is tried at first
 	Monitor  *worker.Monitor
 
-	reached bool // the stream was there, and is not created again
+	erased  client.ErasureMark // how far this process has followed
+	reached bool               // the stream was there, and is not created again
 }
 
 // Run publishes the store's events until ctx is done. While another process does that, it stands
@@ -85,7 +86,7 @@ func (f *JetStream) work(ctx context.Context) error {
 	defer f.To.CleanupPublisher()
 	from := s.checkpoint()
 	v := &client.View{
-		Store: f.Store, Name: f.ReportAs, BatchSize: window, Apply: s.apply,
+		Store: f.Store, Name: f.ReportAs, BatchSize: window, Apply: s.apply, Erase: s.erase, Erased: f.erased,
 		Load: func(context.Context) (client.Checkpoint, error) { return from, nil },
 	}
 	f.Monitor.Works(v.Status)
@@ -113,7 +114,7 @@ func (f *JetStream) standBy(ctx context.Context) error {
 			f.Store.ReportView(asking, f.ReportAs, api.ViewRequest{Position: s.position, Incarnation: s.incarnation})
 			cancel()
 		}
-		stalled, last = s.position < s.store.LastPosition || s.incarnation != s.store.Incarnation, s.position
+		stalled, last = s.position < s.store.LastPosition || s.incarnation != s.store.Incarnation || f.missesErasures(ctx), s.position
 		if err := sleep(ctx, lookEvery); err != nil {
 			return err
 		}

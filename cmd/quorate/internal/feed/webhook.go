@@ -25,6 +25,7 @@ type Webhook struct {
 	Name        string                        // of the subscription; empty: DefaultName, if that has no other receiver
 	Settings    api.SubscriptionUpdateRequest // what the user has said
 	FromEnd     bool                          // where a new subscription begins
+	Erasures    bool                          // are posted too
 	Concurrency int
 	Timeout     time.Duration // of a request to the cluster
 	Monitor     *worker.Monitor
@@ -48,6 +49,9 @@ func (w *Webhook) Run(ctx context.Context) error {
 	w.seen.Store(progressOf(info, info.Cursor+info.Lag))
 	w.Monitor.Works(w.status)
 	go w.watch(ctx, info.Cursor+info.Lag) // ends with ctx
+	if w.Erasures {
+		go w.tellErasures(ctx) // ends with ctx
+	}
 	for {
 		err, pause := w.consume(ctx), busyPause
 		switch f, failed := errors.AsType[*failure](err); {

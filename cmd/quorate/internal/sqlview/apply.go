@@ -172,7 +172,7 @@ func (s *session) batchOf(events []api.Event) (batch *pgconn.Batch, steps []step
 	batch = new(pgconn.Batch)
 	row := make([][]byte, 1)
 	for i := range events {
-		for n, st := range s.File.statementsFor(events[i].Type) {
+		for n, st := range s.File.statementsOf(&events[i]) {
 			if n == 0 {
 				row[0] = appendEvent(row[0][:0], s.Store.Name(), &events[i])
 				batch.ExecPrepared(setEvent, row, nil, nil)

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"time"
 )
 
 // CheckSchema refuses a name that cannot be the schema of a view's tables.
@@ -19,7 +20,7 @@ func CheckSchema(name string) error {
 // build makes a record and its empty tables in the workshop, and runs the further steps in the same
 // transaction. It tries the statements for events too, so a file with a mistake leaves no table.
 func (s *session) build(ctx context.Context, schema string, further ...func() error) error {
-	s.record = &record{Name: s.Name, Rebuilding: true, Schema: cmp.Or(schema, s.defaultSchema), Source: s.File.source}
+	s.record = &record{Name: s.Name, Rebuilding: true, Created: time.Now(), Schema: cmp.Or(schema, s.defaultSchema), Source: s.File.source}
 	if err := s.createShared(ctx); err != nil {
 		return err
 	}

@@ -72,6 +72,9 @@ func (j *Job) tellUnknownTypes(ctx context.Context) {
 	var unknown []string
 	types, _ := j.File.selected()
 	for _, typ := range types {
+		if typ == api.ErasedType {
+			continue
+		}
 		query, none := client.Select(api.QueryItem{Types: []string{typ}}), true
 		for range j.Store.ReadAll(ctx, client.ReadOptions{Query: &query, Limit: 1}) { // an error is met again later
 			none = false

@@ -17,22 +17,24 @@ var schemaSQL string
 
 // record is a row of quorate.views: a view, or its rebuild.
 type record struct {
-	ID            int64
-	Name          string
-	Rebuilding    bool
-	Schema        string
-	Incarnation   uint64
-	Position      uint64
-	EventPosition uint64
-	EventID       string
-	Updated       time.Time
-	Error         string
-	Source        string
-	Parked        uint64
+	ID                        int64
+	Name                      string
+	Rebuilding                bool
+	Schema                    string
+	Incarnation               uint64
+	Position                  uint64
+	EventPosition             uint64
+	EventID                   string
+	ErasedIncarnation, Erased uint64
+	Created                   time.Time
+	Updated                   time.Time
+	Error                     string
+	Source                    string
+	Parked                    uint64
 }
 
 const selectRecords = `select id, name, rebuilding, schema, incarnation, position, event_position, event_id,
-	updated, error, source, (select count(*) from quorate.parked where view = id)
+	erased_incarnation, erased, created, updated, error, source, (select count(*) from quorate.parked where view = id)
 	from quorate.views where store = $1 `
 
 // findRecord returns nil if there is none.

@@ -10,6 +10,9 @@ create table quorate.views (
   position bigint not null default 0,
   event_position bigint not null default 0, -- of the last event that was selected
   event_id text not null default '',
+  erased_incarnation bigint not null default 0,
+  erased bigint not null default 0, -- the last erasure that was followed
+  created timestamptz not null default now(),
   updated timestamptz not null default now(),
   error text not null default '', -- why it has stopped
   source text not null,
@@ -45,6 +48,10 @@ select split_part(e, E'\x01', 1) as store,
 from (select current_setting('quorate.event', true) as e) setting
 where e <> ''
 offset 0;
+
+-- What stands for the name of an erased stream. It may be used in an index.
+create function quorate.hash(stream text) returns text language sql immutable strict parallel safe
+as $$ select encode(sha256(convert_to(stream, 'UTF8')), 'hex') $$;
 
 create function quorate.wait_for(store text, view text, "position" bigint, timeout interval default '5s')
 returns void language plpgsql as $$

@@ -56,7 +56,8 @@ func (s *session) newView(ctx context.Context) (*client.View, error) {
 		return nil, s.stopped(ctx, err)
 	}
 	s.parked.Store(s.record.Parked)
-	v := &client.View{Store: s.Store, Query: s.File.query(), Load: s.load}
+	v := &client.View{Store: s.Store, Query: s.File.query(), Load: s.load, Erase: s.erase}
+	v.Erased = client.ErasureMark{Incarnation: s.record.ErasedIncarnation, Number: s.record.Erased}
 	var checked time.Time
 	v.Apply = func(ctx context.Context, b client.Batch) error {
 		if time.Since(checked) > beatEvery { // the connection may have come back to a new cluster
