@@ -257,6 +257,9 @@ func (s *Store) Info(ctx context.Context, r api.InfoRequest) (*api.StoreInfoResp
 		return nil, s.apiError(err)
 	}
 	l := s.Leadership()
+	if r.Consistency == api.Local { // no majority has confirmed it
+		l = s.Seen()
+	}
 	res := &api.StoreInfoResponse{
 		Reply: api.Reply{Type: api.TypeStoreInfo}, Store: s.Name(), Incarnation: s.spec.Incarnation,
 		Leader: raftnode.ServerName(l.Leader), Term: l.Term,
