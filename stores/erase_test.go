@@ -13,6 +13,7 @@ import (
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/internal/watch"
+	"github.com/quorate/quorate/stores/scrub"
 )
 
 func filesWith(m *Manager, text string) (paths []string) {
@@ -101,6 +102,10 @@ func TestANodeSaysGoneOnlyWhileItIs(t *testing.T) {
 		return nil
 	})
 	gone()
+	other := scrub.Question{Store: s.spec.scrubbed(), Erasures: 1, Hash: api.StreamHash("another")}
+	if got := m.scrubber.Ask(t.Context(), []api.NodeInfo{{ServerID: s.self}}, other); got[0].State != api.ErasurePending {
+		t.Errorf("of an erasure that it has not had it says %+v", got)
+	}
 	for file, want := range map[string]string{
 		"stores/1-1/incoming-1.snap": api.ErasurePending,
 		"copies/1-1/incoming-1.snap": api.ErasurePending,

@@ -172,7 +172,7 @@ func (m *Manager) Erased(ctx context.Context, s *Store, r api.ErasedRequest, nod
 	}
 	q := scrub.Question{Store: s.spec.scrubbed(), Erasures: res.Last, NamedAt: s.machine.Gone().NamedAt}
 	if n := len(res.Erasures); n > 0 {
-		q.Erasures = res.Erasures[n-1].Number
+		q.Erasures, q.Hash = res.Erasures[n-1].Number, res.Erasures[n-1].Hash
 	} else if r.Stream != "" {
 		return nil, api.ErrStreamNotFound.With("stream %s was not erased from store %s; check the name, or erase it", r.Stream, s.Name())
 	}

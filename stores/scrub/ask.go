@@ -21,6 +21,7 @@ import (
 type Question struct {
 	Store
 	Erasures uint64        `json:"erasures,omitempty"` // up to this number; 0: only Open and Cut are asked
+	Hash     api.Digest    `json:"hash,omitzero"`      // of that erasure
 	NamedAt  uint64        `json:"named_at,omitempty"` // see fsm.Gone
 	Earlier  []wal.GroupID `json:"earlier,omitempty"`  // deleted stores of the name
 	// List asks instead for the erasures that the group's folders in removed/ have.
@@ -148,6 +149,11 @@ func (s *Scrubber) goneSince(q Question, r *Replica) (time.Time, error) {
 		return done.Time, errors.New("its replica is catching up")
 	case done.Erasures < q.Erasures || done.Entry < max(q.NamedAt, gone.NamedAt):
 		return done.Time, errAtWork
+	}
+	// A replica that has skipped an erasure, under an earlier release, numbers the later ones otherwise.
+	own, _, err := r.Machine.Erasures(fsm.ErasureQuery{After: q.Erasures - 1, Limit: 1})
+	if len(own) == 0 || q.Hash != (api.Digest{}) && own[0].Hash != q.Hash {
+		return done.Time, cmp.Or(err, errors.New("its replica has other erasures than the one that asks"))
 	}
 	return done.Time, s.leftOfReplica(q.Store, r, done.Entry)
 }

@@ -81,7 +81,7 @@ type pace struct {
 
 var (
 	urgent  = pace{10 * time.Second, time.Second}
-	routine = pace{30 * time.Minute, 30 * time.Second}
+	routine = pace{20 * time.Minute, 30 * time.Second}
 )
 
 // Scrubber scrubs the files of one node. It has nothing of a store for which nothing is due.
