@@ -2,6 +2,7 @@ package client_test
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"strings"
 	"sync"
@@ -136,5 +137,46 @@ func TestBackupIsOneState(t *testing.T) {
 				t.Error(err)
 			}
 		})
+	}
+}
+
+// TestBackupAfterLostEvents: a recovery may give a position to another event of the same store.
+func TestBackupAfterLostEvents(t *testing.T) {
+	n := &backedUp{t: t}
+	n.sets = append(n.sets, func() (string, uint64, uint64) { return "", uint64(len(n.events)), n.at })
+	st := answered(t, "lost-events", n.answer).Store("s")
+	backUp := func(before client.BackupChain, times ...int64) (client.BackupChain, error) {
+		n.mu.Lock()
+		n.events = nil
+		for i, at := range times {
+			n.append("\x00")
+			n.events[i].Time = at
+		}
+		n.mu.Unlock()
+		var file bytes.Buffer
+		if _, err := st.Backup(ctxFor(t), &file, client.BackupOptions{Continue: before}); err != nil {
+			return nil, err
+		}
+		return client.ReadBackupFiles("f", bytes.NewReader(file.Bytes()), int64(file.Len()))
+	}
+	first, err := backUp(nil, 1, 2)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, times := range [][]int64{{1}, {1, 3, 4}} {
+		if _, err := backUp(first, times...); !errors.Is(err, client.ErrBackupDiverged) {
+			t.Errorf("a part behind events of %v: %v", times, err)
+		}
+		later, err := backUp(nil, times...)
+		if err != nil {
+			t.Fatal(err)
+		}
+		b, err := append(first, later...).Open()
+		if err == nil {
+			_, err = b.Cut(3, later.Keys())
+		}
+		if !strings.Contains(fmt.Sprint(err), "does not have event 2") {
+			t.Errorf("a full backup with events of %v: %v", times, err)
+		}
 	}
 }

@@ -29,3 +29,18 @@ func TestBackupOfNoFile(t *testing.T) {
 		}
 	}
 }
+
+func TestBackupUsage(t *testing.T) {
+	for line, want := range map[string]string{
+		"backup": "STORE FILE", "backup orders": "STORE FILE", "backup --continue -q": "STORE FILE", "backup orders --all d": "STORE FILE",
+		"backup --all d --continue f": "STORE FILE", "backup --continue .": "is a folder", "backup --all d --keep 0": "1 or more",
+		"backup orders f --keep 2": "goes with --all", "backup orders --expect-every -1h": "from 1s",
+		"restore orders f --up-to 0": "neither", "restore orders f --up-to 03/04/2026": "neither", "restore orders f --report": "goes with --check",
+	} {
+		var errs bytes.Buffer
+		args := append(strings.Fields(line), "--server", "127.0.0.1:1")
+		if code := run(&env{ctx: t.Context(), stdout: io.Discard, stderr: &errs}, args); code != exitUsage || !strings.Contains(errs.String(), want) {
+			t.Errorf("%s: exit code %d, %s", line, code, &errs)
+		}
+	}
+}

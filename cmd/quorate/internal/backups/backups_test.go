@@ -1,0 +1,264 @@
+package backups
+
+import (
+	"bytes"
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/client"
+	"github.com/quorate/quorate/cmd/quorate/internal/rewind"
+	"github.com/quorate/quorate/quoratetest"
+)
+
+func check(err error) {
+	if err != nil {
+		panic(err)
+	}
+}
+
+func must[T any](v T, err error) T {
+	check(err)
+	return v
+}
+
+// site is a cluster, and a folder for its backups.
+type site struct {
+	Writer
+	t   *testing.T
+	dir string
+}
+
+func newSite(t *testing.T, stores ...string) *site {
+	return &site{Writer{Client: quoratetest.Start(t, quoratetest.WithStores(stores...)), Timeout: time.Minute, Warn: t.Logf}, t, t.TempDir()}
+}
+
+func noise(size int) []byte {
+	b := make([]byte, size)
+	rand.Read(b)
+	return b
+}
+
+// pageful is the size of an event that has a page for itself.
+const pageful = 330 << 10
+
+func (s *site) add(store string, n, size int) {
+	for range n {
+		must(s.Client.Store(store).Append(s.t.Context(), "x", []api.NewEvent{{Type: "T", DataBase64: noise(size)}}, client.Any))
+	}
+}
+
+func (s *site) all(ctx context.Context, run Run) (all []*Written, err error) {
+	run.Dir, run.Done = s.dir, func(_ string, w *Written, _ error) {
+		if w != nil {
+			all = append(all, w)
+		}
+	}
+	err = s.All(ctx, run)
+	return all, err
+}
+
+func (s *site) open(paths ...string) (*client.Backup, error) {
+	var r Reader
+	s.t.Cleanup(r.Close)
+	chain, err := r.Named(s.t.Context(), paths...)
+	if err != nil {
+		return nil, err
+	}
+	return chain.Open()
+}
+
+// wantHeld compares a summary with that of a new full backup.
+func (s *site) wantHeld(store string, got client.BackupSummary) {
+	s.t.Helper()
+	want := *must(s.Client.Store(store).Backup(s.t.Context(), new(bytes.Buffer), client.BackupOptions{}))
+	if want.Time = got.Time; got != want {
+		s.t.Errorf("the files hold %+v, and store %s has %+v", got, store, want)
+	}
+}
+
+func TestParts(t *testing.T) {
+	s, ctx := newSite(t, "a"), t.Context()
+	file, a := filepath.Join(s.dir, "a [1].backup"), s.Client.Store("a")
+	s.add("a", 8, 2000)
+	for version := range uint64(3) {
+		must(a.PutSnapshot(ctx, "x", api.SnapshotPutRequest{Version: 2 * version, DataBase64: noise(pageful)}))
+	}
+	part := must(s.Full(ctx, "a", Target{Path: file}))
+	for i, version := range []uint64{1, 2, 7, 0} { // keys come, change and go at both ends and between
+		s.add("a", i, 10)
+		must(a.PutSnapshot(ctx, "x", api.SnapshotPutRequest{Version: version, DataBase64: noise(10)}))
+		must(a.DeleteSnapshots(ctx, "x", api.SnapshotDeleteRequest{Version: &[]uint64{5, 0, 1, 7}[i]}))
+		part = must(s.Continue(ctx, part.File))
+		if size := must(os.Stat(part.File)).Size(); size > 2000 || part.Part != i+1 || part.NewEvents != uint64(i) {
+			t.Errorf("%+v has %d bytes", part, size)
+		}
+	}
+	b := must(s.open(partName(file, 2), file))
+	check(s.Client.Restore(ctx, "copy", b, client.RestoreOptions{}))
+	s.wantHeld("a", b.Summary)
+	s.wantHeld("copy", b.Summary)
+	if err := (Target{file, true}).Check(); err == nil {
+		t.Error("a backup with parts may be replaced")
+	}
+
+	check(os.Remove(partName(file, 3)))
+	_, restoring := s.open(file)
+	if _, continuing := s.Continue(ctx, file); !errors.Is(restoring, client.ErrNotBackup) || !errors.Is(continuing, client.ErrNotBackup) {
+		t.Errorf("with a part missing: %v, and %v", restoring, continuing)
+	}
+	if got := must(s.open(partName(file, 2))).Summary.Position; got != 9 {
+		t.Errorf("the parts before the gap end at %d", got)
+	}
+	check(os.Remove(partName(file, 4)))
+	must(s.Client.DeleteStore(ctx, "a", api.ConfigDeleteRequest{}))
+	must(s.Client.CreateStore(ctx, "a", api.ConfigPutRequest{}))
+	if _, err := s.Continue(ctx, file); !errors.Is(err, client.ErrBackupDiverged) {
+		t.Errorf("with a store that was made anew: %v", err)
+	}
+}
+
+func TestDamagedPart(t *testing.T) {
+	s := newSite(t, "a")
+	full := must(os.ReadFile(must(s.all(t.Context(), Run{}))[0].File))
+	s.add("a", 1, 10)
+	raw := append(full, must(os.ReadFile(must(s.all(t.Context(), Run{Continue: true}))[0].File))...)
+	open := func(raw []byte) error {
+		_, err := client.OpenBackup(bytes.NewReader(raw), int64(len(raw)))
+		return err
+	}
+	check(open(raw))
+	for i := len(full) + 1; i < len(raw); i++ {
+		if raw[i] ^= 1; open(raw) == nil || open(raw[:i]) == nil {
+			t.Errorf("it opens with byte %d changed, or cut there", i)
+		}
+		raw[i] ^= 1
+	}
+	if err := open(bytes.Replace(full, []byte(`"format":1`), []byte(`"format":3`), 1)); !strings.Contains(fmt.Sprint(err), "newer") {
+		t.Errorf("a later format: %v", err)
+	}
+}
+
+func TestInterrupted(t *testing.T) {
+	s := newSite(t, "a", "b", "c")
+	s.add("b", 4, pageful)
+	tmp := filepath.Join(s.dir, "b", unfinished)
+	ctx, interrupt := context.WithCancel(t.Context())
+	defer interrupt()
+	var left []byte
+	s.Progress = func(p client.BackupProgress) {
+		if p.Events == 3 {
+			left = must(os.ReadFile(tmp))
+			interrupt()
+		}
+	}
+	if _, err := s.all(ctx, Run{}); !errors.Is(err, context.Canceled) {
+		t.Fatal(err)
+	}
+	must(os.Stat(tmp))
+	flipped := slices.Clone(left)
+	flipped[len(left)-100] ^= 1
+	for _, row := range []struct {
+		name string
+		left []byte
+		want string // the events that are fetched, and the stores with their parts
+	}{
+		{"whole pages", left, "4 b0 c0 a1 "},
+		{"the checksum is cut", left[:len(left)-1], "3 4 a0 b0 c0 "},
+		{"a page is damaged", flipped, "3 4 a0 b0 c0 "},
+		{"half a header", left[:20], "1 2 3 4 a0 b0 c0 "},
+	} {
+		check(os.WriteFile(tmp, row.left, 0o600))
+		got := ""
+		s.Progress = func(p client.BackupProgress) { got += fmt.Sprint(p.Events, " ") }
+		for _, w := range must(s.all(t.Context(), Run{})) {
+			got += fmt.Sprint(w.Store, w.Part, " ")
+			s.wantHeld(w.Store, w.BackupSummary)
+		}
+		if got != row.want {
+			t.Errorf("%s: got %q, want %q", row.name, got, row.want)
+		}
+	}
+}
+
+func TestKeep(t *testing.T) {
+	s, ctx := newSite(t, "a", "b"), t.Context()
+	elsewhere := newSite(t, "a")
+	elsewhere.dir = s.dir
+	stay, goes := []string{must(elsewhere.all(ctx, Run{}))[0].File}, []string(nil)
+	var last []*Written
+	for i := range 4 {
+		last = must(s.all(ctx, Run{}))
+		files := []string{last[0].File, must(s.all(ctx, Run{Continue: true}))[0].File}
+		if i == 1 || i == 2 {
+			goes = append(goes, files...)
+		} else {
+			stay = append(stay, files...)
+		}
+	}
+	ours := must(os.ReadFile(goes[0]))
+	for name, content := range map[string][]byte{
+		"notes.txt": nil, "20010101T000000.000Z.backup": []byte("no backup"), "20020101T000000.000Z.backup": ours, "copy.backup": ours,
+		filepath.Base(goes[0]) + ".gz": ours, filepath.Base(last[1].File): must(os.ReadFile(last[1].File)), filepath.Base(partName(stay[1], 2)): nil,
+	} {
+		if path := filepath.Join(s.dir, "a", name); path != last[0].File {
+			stay = append(stay, path)
+			check(os.WriteFile(path, content, 0o600))
+		}
+	}
+	check(os.Link(last[0].File, filepath.Join(s.dir, "a", unfinished))) // its writer died before it took this name away
+	check(os.Mkdir(filepath.Join(s.dir, "b", unfinished), 0o700))       // so b fails
+	written, err := s.all(ctx, Run{Keep: 2})
+	if len(written) != 1 || fmt.Sprint(err) != "1 of 2 stores failed" || len(must(fullsIn(filepath.Join(s.dir, "b")))) != 4 {
+		t.Fatalf("%+v, %v", written, err)
+	}
+	slices.Reverse(goes)
+	want := slices.Sorted(slices.Values(append(stay, written[0].File)))
+	if got := must(filepath.Glob(filepath.Join(s.dir, "a", "*"))); !slices.Equal(got, want) || !slices.Equal(written[0].Deleted, goes) {
+		t.Errorf("there are\n%q, want\n%q; deleted %q", got, want, written[0].Deleted)
+	}
+	must(s.open(last[0].File))
+}
+
+func TestInFolder(t *testing.T) {
+	s := newSite(t, "a")
+	for i := range 6 { // full backups at 2, 6 and 10, each with a part
+		s.add("a", 2, 1)
+		must(s.all(t.Context(), Run{Continue: i%2 == 1}))
+	}
+	for point, want := range map[*rewind.Point][]uint64{nil: {10, 12}, {Position: 1}: {2}, {Position: 3}: {2, 4}, {Position: 5}: {2, 4, 6}, {Position: 11}: {10, 12}} {
+		var r Reader
+		var got []uint64
+		for _, f := range must(r.InFolder(t.Context(), s.dir, "a", point)) {
+			got = append(got, f.Summary.Position)
+		}
+		if r.Close(); !slices.Equal(got, want) {
+			t.Errorf("%+v: files that end at %v, want %v", point, got, want)
+		}
+	}
+}
+
+// TestTarget: only Force replaces a file, also one that was made meanwhile, and no work is lost.
+func TestTarget(t *testing.T) {
+	for _, row := range []struct{ there, force bool }{{false, false}, {true, false}, {true, true}} {
+		tmp := filepath.Join(t.TempDir(), "tmp")
+		to, refused := Target{tmp + ".backup", row.force}, row.there && !row.force
+		if check(os.WriteFile(tmp, []byte("backup"), 0o600)); row.there {
+			check(os.WriteFile(to.Path, []byte("other"), 0o600))
+		}
+		before, meanwhile := to.Check(), to.place(tmp)
+		_, gone := os.Stat(tmp)
+		got := []bool{before != nil, meanwhile != nil, strings.Contains(fmt.Sprint(meanwhile), "it is in "+tmp), gone == nil, string(must(os.ReadFile(to.Path))) == "other"}
+		if slices.Contains(got, !refused) {
+			t.Errorf("%+v: %v, %v, %v", row, before, meanwhile, got)
+		}
+	}
+}
