@@ -36,7 +36,8 @@ var arrows = map[string]struct {
 	"stores/fsm/runs":      {nil, "sorted entries in bbolt; knows no command"},
 	"stores/fsm":           {[]string{"stores/fsm/runs", "api", "internal/boltfile"}, "pure: no network, no clock, no Raft engine"},
 	"client":               {[]string{"api"}, "must not pull in the server"},
-	"stores":               {[]string{"stores/fsm", "raftnode", "raftnode/wal", "api", "internal/timing"}, "joins group and state machine; wal for the group's id, and for the log of a stopped node"},
+	"stores/scrub":         {[]string{"stores/fsm", "raftnode", "raftnode/wal", "api"}, "learns of the node's stores through an interface"},
+	"stores":               {[]string{"stores/scrub", "stores/fsm", "raftnode", "raftnode/wal", "api", "internal/timing"}, "joins group and state machine; wal for the group's id, and for the log of a stopped node"},
 	"configsvc":            {[]string{"stores", "api", "raftnode"}, "a client of an ordinary store; raftnode for server ids and roles"},
 	"cluster":              {[]string{"configsvc", "raftnode", "api"}, "reaches peers through interfaces that natsbus provides"},
 	"overview":             {[]string{"api"}, "learns of stores, nodes and leaderships through functions"},
@@ -51,7 +52,7 @@ var arrows = map[string]struct {
 	"dashboard":            {[]string{"cluster", "overview", "stores", "api", "raftnode", "internal/timing", "console"}, "reads; console for links to its actions; raftnode for the type of a leadership only"},
 	"internal/node":        {[]string{"api", "cluster", "configsvc", "console", "dashboard", "internal/nodetls", "natsbus", "natsbus/server", "overview", "raftnode", "stores"}, "the start order: it alone knows all parts"},
 	"recovery":             {[]string{"api", "cluster", "configsvc", "raftnode", "raftnode/wal", "stores"}, "reads and writes a stopped node's disk; nothing that runs knows it"},
-	"cmd/quorate":          {[]string{"cmd/quorate/internal/feed", "cmd/quorate/internal/shell", "cmd/quorate/internal/eventline", "cmd/quorate/internal/sqlview", "cmd/quorate/internal/worker", "api", "client", "console", "internal/node", "internal/nodetls", "recovery"}, "a node, or a client of one; and the disk of a stopped one"},
+	"cmd/quorate":          {[]string{"cmd/quorate/internal/feed", "cmd/quorate/internal/erasure", "cmd/quorate/internal/shell", "cmd/quorate/internal/eventline", "cmd/quorate/internal/sqlview", "cmd/quorate/internal/worker", "api", "client", "console", "internal/node", "internal/nodetls", "recovery"}, "a node, or a client of one; and the disk of a stopped one"},
 	"internal/testcluster": {[]string{"api", "client", "internal/testports"}, "tests clusters from outside"},
 	"internal/testports":   {nil, "users' tests get it with quoratetest, so it pulls in nothing"},
 	"quoratetest":          {[]string{"api", "client", "internal/node", "internal/testports"}, "nodes in a user's test; it shows no type of the server"},
@@ -62,6 +63,8 @@ var arrows = map[string]struct {
 
 	"cmd/quorate/internal/shell": {[]string{"api"}, "knows no command and no cluster"},
 
+	"cmd/quorate/internal/erasure": {[]string{"api", "client", "cmd/quorate/internal/shell"}, "a client"},
+
 	"cmd/quorate/internal/eventline": {[]string{"api", "natsbus/form"}, "reads a CloudEvent as a node does"},
 }
 
@@ -69,7 +72,7 @@ var arrows = map[string]struct {
 var outside = map[string][]string{
 	"github.com/nats-io/nats.go":          {"natsbus", "natsbus/server", "natsbus/peer", "natsbus/route", "natsbus/form", "natsbus/hub", "natsbus/farewell", "client", "console", "internal/node", "quoratetest", "cmd/quorate", "cmd/quorate/internal/feed", "internal/testcluster"},
 	"github.com/nats-io/nats-server/v2":   {"natsbus/server", "natsbus/hub", "natsbus/farewell"},
-	"go.etcd.io/bbolt":                    {"stores/fsm", "stores/fsm/runs", "raftnode/wal"},
+	"go.etcd.io/bbolt":                    {"stores/fsm", "stores/fsm/runs", "raftnode/wal", "internal/boltfile"},
 	"github.com/hashicorp/raft":           {"raftnode", "raftnode/wal", "raftnode/transport", "stores/fsm"},
 	"github.com/prometheus/client_golang": {"dashboard", "cmd/quorate/internal/worker"},
 	"github.com/jackc/pgx/v5":             {"cmd/quorate/internal/sqlview"},

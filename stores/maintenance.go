@@ -1,13 +1,20 @@
 package stores
 
 import (
+	"context"
 	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/internal/disk"
 	"github.com/quorate/quorate/raftnode"
 	"github.com/quorate/quorate/stores/fsm"
+	"github.com/quorate/quorate/stores/scrub"
 )
 
 // Streams are tended in the background, one store after the other: the leader proposes expiries of
@@ -139,3 +146,76 @@ func (s *Store) giveBack() (more bool) {
 // Scavenged returns how many events this replica has scavenged since it was opened, and how many
 // bytes it has given back to the file system.
 func (s *Store) Scavenged() (events, bytes uint64) { return s.scavenged.Load(), s.givenBack.Load() }
+
+func (s Spec) scrubbed() scrub.Store { return scrub.Store{Name: s.Name, Group: s.group()} }
+
+// scrubIfDue is called when a replica was listed: it may have an erasure from before.
+func (m *Manager) scrubIfDue(s *Store) {
+	if s.machine.Gone().Urgent() > s.machine.Scrubbed().Entry {
+		m.scrubber.Look(s.spec.scrubbed())
+	}
+}
+
+// endBefore implements scrub.Replica.EndBackups.
+func (s *keySets) endBefore(entry uint64, force bool) (none bool) {
+	s.mu.Lock()
+	old := slices.DeleteFunc(slices.Clone(s.sets), func(set *keySet) bool { return set.head.Applied >= entry })
+	s.mu.Unlock()
+	if force {
+		for _, set := range old {
+			s.drop(set)
+		}
+	}
+	return force || len(old) == 0
+}
+
+// scrubHost is the manager as its scrubber sees it.
+type scrubHost struct{ *Manager }
+
+var _ scrub.Host = scrubHost{}
+
+func (m scrubHost) Stores() (all []scrub.Store) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, spec := range m.known {
+		all = append(all, spec.scrubbed())
+	}
+	return all
+}
+
+func (m scrubHost) Replica(store scrub.Store) *scrub.Replica {
+	s, ok := m.Get(store.Name)
+	if !ok || s.spec.group() != store.Group {
+		return nil
+	}
+	return &scrub.Replica{Group: s.group, Machine: s.machine, Scavenged: &s.scavenged, EndBackups: s.keySets.endBefore}
+}
+
+func (m scrubHost) spec(store scrub.Store) Spec {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.known[store.Name]
+}
+
+func (m scrubHost) Elsewhere(store scrub.Store) bool {
+	spec := m.spec(store)
+	_, err := os.Lstat(m.dir(spec))
+	return spec.group() == store.Group && !m.here(spec) && errors.Is(err, fs.ErrNotExist)
+}
+
+func (m scrubHost) Leave(ctx context.Context, store scrub.Store) error {
+	if spec := m.spec(store); spec.group() == store.Group {
+		defer m.alone(spec)() // no replica is opened between the answer and the removal
+		if st, err := m.ask(ctx, spec, raftnode.Leave); err == nil && !st.Member && !st.Votes && m.Elsewhere(store) {
+			return m.cfg.Node.RemoveLog(store.Group)
+		}
+	}
+	return errors.New("the store's leader has yet to confirm that it needs nothing of this node")
+}
+
+func (m scrubHost) Peers() []string { return m.peers(Spec{Members: []string{m.cfg.Node.ServerID()}}) }
+
+func (m scrubHost) Differed(folder string) bool {
+	why, err := os.ReadFile(filepath.Join(folder, damagedFile))
+	return strings.Contains(string(why), errDiffers.Error()) || err != nil && !errors.Is(err, fs.ErrNotExist)
+}
