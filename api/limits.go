@@ -1,6 +1,9 @@
 package api
 
-import "slices"
+import (
+	"cmp"
+	"slices"
+)
 
 // Limits are what one store may take, set in its record. 0, or left out, is the cluster-wide limit
 // where there is one, and else no limit. The store's leader enforces them, before anything is
@@ -46,19 +49,26 @@ func (o *StoreOptions) Check() *Error {
 		return ErrBadRequest.With("options.replicas is %d; a store has 1 to %d replicas, and 0 leaves it to the cluster", o.Replicas, MaxNodes)
 	}
 	nodes := o.Nodes.List()
+	if err := cmp.Or(checkNodes("nodes", nodes), checkNodes("readers", o.Readers.List())); err != nil {
+		return err
+	}
+	if len(nodes) > 0 && o.Replicas > 0 && o.Replicas != len(nodes) {
+		return ErrBadRequest.With("options.replicas is %d, and options.nodes names another number of nodes, %d; leave one of the two out", o.Replicas, len(nodes))
+	}
+	return o.Limits.Check()
+}
+
+func checkNodes(field string, nodes []string) *Error {
 	if len(nodes) > MaxNodes {
-		return ErrBadRequest.With("options.nodes names %d nodes; a cluster has at most %d", len(nodes), MaxNodes)
+		return ErrBadRequest.With("options.%s names %d nodes; a cluster has at most %d", field, len(nodes), MaxNodes)
 	}
 	for i, name := range nodes {
 		if err := CheckNodeName(name); err != nil {
 			return err
 		}
 		if slices.Contains(nodes[:i], name) {
-			return ErrBadRequest.With("options.nodes names %s twice; a node has one replica of a store", name)
+			return ErrBadRequest.With("options.%s names %s twice; a node has one replica of a store", field, name)
 		}
 	}
-	if len(nodes) > 0 && o.Replicas > 0 && o.Replicas != len(nodes) {
-		return ErrBadRequest.With("options.replicas is %d, and options.nodes names another number of nodes, %d; leave one of the two out", o.Replicas, len(nodes))
-	}
-	return o.Limits.Check()
+	return nil
 }

@@ -186,6 +186,7 @@ type StoreInfoResponse struct {
 	Term         uint64   `json:"term"`
 	Node         string   `json:"node"` // the node that answered
 	Members      []string `json:"members"`
+	Readers      []string `json:"readers,omitempty"` // nodes whose replicas never vote
 	Streams      uint64   `json:"streams"`
 	Events       uint64   `json:"events"`
 	LastPosition uint64   `json:"last_position"`
@@ -206,6 +207,8 @@ type StoreOptions struct {
 	Nodes NodeNames `json:"nodes,omitempty"`
 	// Leaders names the nodes that are to lead the store, the first one first, when they can.
 	Leaders NodeNames `json:"leaders,omitempty"`
+	// Readers names the nodes that have a further replica, which never votes.
+	Readers NodeNames `json:"readers,omitempty"`
 }
 
 // NodeNames are names of nodes, joined by commas; in JSON they are an array. So options can be
@@ -273,7 +276,8 @@ type StoreRecord struct {
 	Incarnation uint64       `json:"incarnation"`
 	SameAs      []SameAs     `json:"same_as,omitempty"` // of a store that was created to restore a backup into it
 	Options     StoreOptions `json:"options"`
-	Members     []string     `json:"members"` // server ids: name~disk
+	Members     []string     `json:"members"`           // server ids: name~disk
+	Readers     []string     `json:"readers,omitempty"` // the same of replicas that never vote
 	Created     time.Time    `json:"created"`
 	Updated     time.Time    `json:"updated"`
 }
@@ -340,6 +344,9 @@ type NodeInfo struct {
 	// way to it. Nodes of 0.1.0 do not say it.
 	Replicas int `json:"replicas,omitempty"`
 	Copying  int `json:"copying,omitempty"`
+	// Reader says that the node never votes. LagMS is the age of the oldest write that it lacks.
+	Reader bool  `json:"reader,omitempty"`
+	LagMS  int64 `json:"lag_ms,omitempty"`
 }
 
 // ClusterInfoResponse says who is here.
@@ -424,6 +431,9 @@ const (
 type MemberRequest struct {
 	Plan bool `json:"plan,omitempty"` // say what would be done, and do nothing
 	Lost bool `json:"lost,omitempty"` // of remove: the node's disk is gone for ever
+	// Reader is of add: whether the node never votes. Left out, a new node votes, and a member stays
+	// as it is.
+	Reader *bool `json:"reader,omitempty"`
 }
 
 // MemberResponse says what is done. It goes on after the reply: cluster.read.info tells how far it

@@ -141,3 +141,15 @@ func (s ClusterSettings) BalanceAfter() time.Duration {
 	}
 	return time.Duration(s.BalanceAfterMS) * time.Millisecond
 }
+
+// LagText says for people how far a reader is behind.
+func (n NodeInfo) LagText() string {
+	lag := time.Duration(n.LagMS) * time.Millisecond
+	switch {
+	case lag == 0:
+		return "no lag"
+	case lag > 10*time.Second:
+		lag = lag.Round(time.Second)
+	}
+	return lag.String() + " behind"
+}

@@ -41,6 +41,8 @@ type Config struct {
 	// Holds returns how many replicas of stores this node has, and how many are on their way to it;
 	// nil: none.
 	Holds func() (replicas, copying int)
+	// Lags returns what Hello.Lags says; nil: nothing.
+	Lags func() map[string]time.Duration
 	// Log returns where the log of this disk is: the numbers of the segment that is written, and of the
 	// next batch. nil: it is not known, and nobody can tell whether the disk has gone back in time.
 	Log func() (segment, batch uint64)
@@ -295,7 +297,8 @@ func (d *Directory) hear(h Hello) bool {
 		old.ahead = nil
 	}
 	d.seen[h.ServerID] = seen{hello: h, at: now, up: old.up, told: old.told, ahead: compared(old.ahead, h, now)}
-	if h.State == Formed && h.Roster != nil && h.Plan.Cluster == d.disk.Plan.Cluster {
+	// Compat 0.2.0: its nodes pass a roster on without saying who is a reader.
+	if h.State == Formed && h.Roster != nil && h.Plan.Cluster == d.disk.Plan.Cluster && h.Roster.Level <= max(h.Level, usualLevel) {
 		d.adoptLocked(*h.Roster)
 	}
 	d.mu.Unlock()
@@ -399,6 +402,9 @@ func (d *Directory) hello() Hello {
 	}
 	if d.cfg.Holds != nil {
 		h.Replicas, h.Copying = d.cfg.Holds()
+	}
+	if d.cfg.Lags != nil && d.roster.Level >= configsvc.ReadersLevel {
+		h.Lags = d.cfg.Lags()
 	}
 	h.Short, h.NoRoom = short, noRoom
 	return h

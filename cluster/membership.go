@@ -15,7 +15,15 @@ func (d *Directory) Decide(r *configsvc.Roster, verb, name string, q api.MemberR
 	if err := api.CheckNodeName(name); err != nil {
 		return err
 	}
-	return decide(r, verb, name, q.Lost, d.hello(), d.heard())
+	self, heard := d.hello(), d.heard()
+	if err := decide(r, verb, name, q.Lost, self, heard); err != nil || verb != "add" || q.Reader == nil {
+		return err
+	}
+	if *q.Reader {
+		return makeReader(r, name, self, heard)
+	}
+	r.Find(name).Reader = false
+	return nil
 }
 
 // heard returns what was heard of the other nodes, and whether they are up now.
@@ -59,14 +67,15 @@ func decide(r *configsvc.Roster, verb, name string, lost bool, self Hello, heard
 		if err != nil {
 			return err
 		}
-		drained := member.Drained
+		drained, reader := member.Drained, member.Reader
 		r.Remove(name)
 		r.Add(name, fresh)
 		r.Find(name).Drained = drained // it is still being looked after
+		r.Find(name).Reader = reader
 	case "remove":
 		return leave(r, member, lost, self, heard)
 	case "drain":
-		if !member.Drained && !slices.ContainsFunc(r.Nodes, func(n configsvc.RosterNode) bool { return n.Name != name && !n.Drained && !n.Leaving }) {
+		if !member.Drained && !slices.ContainsFunc(r.Nodes, func(n configsvc.RosterNode) bool { return n.Name != name && !n.Drained && !n.Leaving && !n.Reader }) {
 			return api.ErrBadRequest.With("no other node could lead the stores of node %s; undrain one first, or add one", name)
 		}
 		member.Drained = true
@@ -128,6 +137,9 @@ func blank(name string, r *configsvc.Roster, self Hello, heard map[string]seen) 
 
 func leave(r *configsvc.Roster, member *configsvc.RosterNode, lost bool, self Hello, heard map[string]seen) *api.Error {
 	name, up := member.Name, heard[member.ServerID].up || member.ServerID == self.ServerID
+	if err := keepsAVoter(r, name, self); err != nil && len(r.Readers()) > 0 {
+		return err
+	}
 	switch {
 	case len(r.Nodes) == 1:
 		return api.ErrBadRequest.With("%s is the only node", name)
@@ -144,10 +156,10 @@ func leave(r *configsvc.Roster, member *configsvc.RosterNode, lost bool, self He
 	return nil
 }
 
-// raise brings the roster to this program's level, if all its nodes can do that, and refuses the
+// raise brings the roster to usualLevel, if all its nodes can do that, and refuses the
 // change if they cannot do what any change needs.
 func raise(r *configsvc.Roster, except string, self Hello, heard map[string]seen) *api.Error {
-	level := Level
+	level := usualLevel
 	// Compat 0.1.0: old, silent and both refusals can go. Rosters of level 0 stay on disks, and
 	// must still be raised.
 	var old, silent []string
@@ -175,7 +187,7 @@ func raise(r *configsvc.Roster, except string, self Hello, heard map[string]seen
 	return api.ErrFeature.With("%s was not heard since node %s was started, so it is not known whether it runs a version that lets members change; start it, or retry in a moment", strings.Join(silent, ", "), self.Name)
 }
 
-// Raise brings a roster to this program's level when all its nodes are up and can do that.
+// Raise brings a roster to the usual level when all its nodes are up and can do that.
 func (d *Directory) Raise(r *configsvc.Roster) *api.Error {
 	return raise(r, "", d.hello(), d.heard())
 }

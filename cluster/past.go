@@ -205,7 +205,7 @@ func (d *Directory) joinLocked(self Hello, others []Hello) bool {
 	if self.State != Formed || p.copied || !p.apart && p.warning != "" {
 		return false
 	}
-	members := d.disk.Plan.Recovery.left(d.membersLocked())
+	members := d.votersLocked()
 	if p.heard.IsZero() && slices.ContainsFunc(others, func(h Hello) bool { return slices.Contains(members, h.ServerID) }) {
 		p.heard = d.cfg.Now()
 	}

@@ -53,7 +53,8 @@ func (d *Directory) presence(id string, s seen) (up bool, last time.Time, note s
 	if last = s.at; r.Last.After(last) {
 		last = r.Last
 	}
-	up, note = presenceOf(s.up, r, d.cfg.ServerID, len(d.membersLocked()))
+	r.Missed = slices.DeleteFunc(slices.Clone(r.Missed), func(by string) bool { return by != d.cfg.ServerID && d.isReaderLocked(by) })
+	up, note = presenceOf(s.up, r, d.cfg.ServerID, len(d.membersLocked())-len(d.roster.Readers()))
 	return up, last, note
 }
 
@@ -131,6 +132,9 @@ func (d *Directory) Nodes() (members, unlisted []api.NodeInfo) {
 			info.Seen, info.Note = info.Seen.UTC(), cmp.Or(info.Note, s.hello.NoRoom)
 		} else {
 			info.Note = d.disk.Plan.Recovery.note(id, "not heard since "+self.Name+" was started")
+		}
+		if info.Reader = d.isReaderLocked(id); info.Reader {
+			info.LagMS = d.lagLocked(id, self).Milliseconds()
 		}
 		members = append(members, info)
 	}

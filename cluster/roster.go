@@ -13,11 +13,15 @@ import (
 //
 //	0   as 0.1.0: members never change
 //	1   rosters, replicas on some nodes, learners
-const Level = 1
+//	2   readers
+const Level = configsvc.ReadersLevel
+
+// usualLevel is as far as a cluster is raised that has no readers: it can go back to 0.2.0.
+const usualLevel = 1
 
 // levelCommands is the highest kind of command in a store's log that every node of a level can
 // apply.
-var levelCommands = [Level + 1]int{0, 7}
+var levelCommands = [Level + 1]int{0, 7, 8}
 
 func epochOf(h Hello) uint64 {
 	if h.Roster == nil {

@@ -52,15 +52,18 @@ func troubleOf(self Hello, others []Hello) trouble {
 		}
 	}
 	agree := 1
+	if self.Roster != nil && slices.Contains(self.Roster.Readers(), self.ServerID) {
+		agree = 0
+	}
 	for _, h := range others {
-		if slices.Contains(self.members(), h.ServerID) && !otherPrefix(self, h) {
+		if slices.Contains(self.voters(), h.ServerID) && !otherPrefix(self, h) {
 			agree++
 		}
 	}
 	for _, h := range others {
 		if slices.Contains(self.members(), h.ServerID) && otherPrefix(self, h) {
 			what := fmt.Sprintf("node %s uses --prefix %s and this node, %s, uses %s: writes to stores that the other leads get no answer; restart the one that is wrong with the same --prefix as the others", h.Name, h.Prefix, self.Name, self.Prefix)
-			if agree <= len(self.members())/2 {
+			if agree <= len(self.voters())/2 {
 				return trouble{warning: t.warning, reason: what, admins: t.admins}
 			}
 			if t.warning == "" { // the other one is the odd one, and says so: it is not ready
@@ -75,7 +78,7 @@ func troubleOf(self Hello, others []Hello) trouble {
 // the members is there, whether any of them served before they were connected, how many are there, and
 // how many there should be. All nodes of both hear the same.
 func strength(of Hello, heard []Hello) []int {
-	members, up, majority, serves := of.Plan.Recovery.left(of.members()), 0, 0, 0
+	members, up, majority, serves := of.Plan.Recovery.left(of.voters()), 0, 0, 0
 	all := append([]Hello{of}, heard...)
 	for _, id := range members {
 		i := slices.IndexFunc(all, func(h Hello) bool { return h.ServerID == id && h.Plan.Cluster == of.Plan.Cluster })

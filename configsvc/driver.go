@@ -47,6 +47,7 @@ func (s *Service) drive(ctx context.Context) {
 			able, placed = time.Time{}, 0
 			continue
 		}
+		s.promoteSurvivors(ctx)
 		s.mu.Lock()
 		position := s.view.position
 		s.mu.Unlock()
@@ -160,8 +161,11 @@ func (s *Service) place(c *change, exists bool, load map[string]int) *api.Error 
 		left.Nodes = slices.DeleteFunc(left.Nodes, func(n RosterNode) bool { return s.cfg.Lost(n.ServerID) })
 		r = &left
 	}
-	if n := c.Options.Replicas; n > len(r.Nodes) {
-		return api.ErrBadRequest.With("options.replicas: %d replicas need as many nodes, and the cluster has %d", n, len(r.Nodes))
+	if n := c.Options.Replicas; n > len(r.Voters()) {
+		return api.ErrBadRequest.With("options.replicas: %d replicas need as many nodes, and the cluster has %d", n, len(r.Voters()))
+	}
+	if len(r.Readers()) > 0 && len(r.Voters()) == 0 { // see promoteSurvivors
+		return api.ErrNotReady.With("the cluster was recovered from a reader, which is about to become a voter; retry shortly")
 	}
 	// Compat 0.1.0: its nodes take every member for one that has a replica. This branch can go
 	// once a roster of level 0 is raised at the start.

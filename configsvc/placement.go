@@ -33,11 +33,12 @@ func (r *Roster) replicas(o api.StoreOptions, founders int) int {
 // A node that is drained keeps its replicas and gets no new ones. One that leaves loses them, as
 // soon as there is another node for each: a store never has fewer replicas for it. Nodes that the
 // store's options name come first; for those that leave or have left there are others.
+// These replicas vote, so a reader is like a node that leaves.
 func place(r *Roster, o api.StoreOptions, founders int, on []string, load map[string]int, down func(name string) bool) []string {
 	want := r.replicas(o, founders)
 	named := slices.DeleteFunc(o.Nodes.List(), func(name string) bool {
 		n := r.Find(name)
-		return n == nil || n.Leaving
+		return n == nil || n.Leaving || n.Reader
 	})
 	if len(named) == want && want > 0 {
 		slices.Sort(named)
@@ -46,9 +47,9 @@ func place(r *Roster, o api.StoreOptions, founders int, on []string, load map[st
 	var stay, leaving, spare []string
 	for _, n := range r.Nodes {
 		switch has := slices.Contains(on, n.Name); {
-		case n.Leaving && has:
+		case (n.Leaving || n.Reader) && has:
 			leaving = append(leaving, n.Name)
-		case n.Leaving:
+		case n.Leaving, n.Reader:
 		case has, slices.Contains(named, n.Name):
 			stay = append(stay, n.Name)
 		case !n.Drained:

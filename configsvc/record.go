@@ -43,11 +43,12 @@ type change struct {
 // entry is what the projection knows of a name: its record, or that it is gone. A name that was
 // deleted keeps its stream, so versions and incarnations go on.
 type entry struct {
-	record  api.StoreRecord // without Members, which follow from the rest
-	deleted bool
-	first   []string // server ids of the first replicas
-	on      []string // names of the nodes that are to have a replica
-	moved   bool     // on has changed since the store was created
+	record     api.StoreRecord // without Members, which follow from the rest
+	deleted    bool
+	first      []string // server ids of the first replicas
+	on         []string // names of the nodes that are to have a replica
+	moved      bool     // on has changed since the store was created
+	hadReaders bool
 }
 
 // projection is all entries at one position of the config store.
@@ -105,6 +106,7 @@ func (p *projection) apply(e api.Event) error {
 		return fmt.Errorf("config event %d of %s has the unknown type %q: this node needs a newer version", e.Position, e.Stream, e.Type)
 	}
 	now.record, now.deleted = r, e.Type == eventDeleted
+	now.hadReaders = now.hadReaders || r.Options.Readers != ""
 	p.count(p.entries[e.Stream], -1)
 	p.count(now, 1)
 	p.entries[e.Stream] = now
@@ -183,7 +185,7 @@ func kindOf(typ string) string {
 // get returns the record of a store that exists.
 func (p *projection) get(name string) (api.StoreRecord, bool) {
 	e, ok := p.entries[name]
-	e.record.Members = p.roster.IDsOf(e.on)
+	e.record.Members, e.record.Readers = p.roster.IDsOf(e.on), p.roster.readersOf(e.record.Options, e.on)
 	return e.record, ok && !e.deleted
 }
 
@@ -222,5 +224,6 @@ func (p *projection) spec(name string) (stores.Spec, bool) {
 	e := p.entries[name]
 	return stores.Spec{
 		Name: r.Store, ID: r.ID, Incarnation: r.Incarnation, SameAs: r.SameAs, Members: e.first, Wanted: r.Members, Moved: e.moved, Limits: r.Options.Limits,
+		Readers: r.Readers, HadReaders: e.hadReaders,
 	}, true
 }

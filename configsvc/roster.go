@@ -19,7 +19,7 @@ import (
 // name.
 const rosterStream = api.ClusterStore
 
-// eventCluster is the one type of its events. Each holds the whole roster, so a later build may make
+// eventCluster is the type of its events. Each holds the whole roster, so a later build may make
 // changes of new kinds.
 const eventCluster = "ClusterChanged"
 
@@ -43,6 +43,7 @@ type RosterNode struct {
 	ServerID string `json:"server_id"`
 	Drained  bool   `json:"drained,omitempty"` // it leads nothing and gets no new replicas
 	Leaving  bool   `json:"leaving,omitempty"` // it is removed as soon as no store needs it
+	Reader   bool   `json:"reader,omitempty"`  // it never votes, and has only the stores that name it
 }
 
 // rosterChange is the data of an event.
@@ -119,7 +120,7 @@ func (r *Roster) IDsOf(names []string) []string {
 
 // applyRoster is the projection's step for an event of the roster's stream.
 func (p *projection) applyRoster(e api.Event) error {
-	if e.Type != eventCluster {
+	if e.Type != eventCluster && e.Type != eventReaders {
 		return fmt.Errorf("config event %d has the unknown type %q: this node needs a newer version", e.Position, e.Type)
 	}
 	var c rosterChange
@@ -158,7 +159,7 @@ func (s *Service) ChangeRoster(ctx context.Context, change, node string, decide 
 		if err != nil {
 			return now, api.AsError(err)
 		}
-		res, aerr := s.cfg.Store.Append(&stores.Append{Stream: rosterStream, Expected: int64(now.Epoch) - 1, Events: []api.NewEvent{{Type: eventCluster, Data: data}}})
+		res, aerr := s.cfg.Store.Append(&stores.Append{Stream: rosterStream, Expected: int64(now.Epoch) - 1, Events: []api.NewEvent{{Type: next.eventType(), Data: data}}})
 		switch {
 		case aerr == nil:
 			err := s.waitFor(ctx, func() bool { return s.view.roster.Epoch > res.Version })
@@ -215,8 +216,8 @@ func (s *Service) Copies(next Roster) (copies int) {
 		if !moved {
 			on = e.on
 		}
-		has := s.view.roster.IDsOf(e.on)
-		for _, id := range next.IDsOf(on) {
+		has := append(s.view.roster.IDsOf(e.on), s.view.roster.readersOf(e.record.Options, e.on)...)
+		for _, id := range append(next.IDsOf(on), next.readersOf(e.record.Options, on)...) {
 			if !slices.Contains(has, id) {
 				copies++
 			}

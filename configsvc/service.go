@@ -225,7 +225,7 @@ func (s *Service) reconcile() {
 	s.mu.Unlock()
 	if all {
 		s.cfg.OnRoster(roster)
-		s.cfg.Store.Want(roster.ServerIDs())
+		s.cfg.Store.Want(roster.Voters(), roster.Readers())
 		s.cfg.Manager.Reconcile(specs)
 		s.Look()
 	} else {

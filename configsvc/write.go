@@ -96,10 +96,17 @@ func (s *Service) checkNames(options *api.StoreOptions, old entry, exists bool) 
 	for _, o := range []struct {
 		field       string
 		given, kept api.NodeNames
-	}{{"nodes", options.Nodes, has.Nodes}, {"leaders", options.Leaders, has.Leaders}} {
+	}{{"nodes", options.Nodes, has.Nodes}, {"leaders", options.Leaders, has.Leaders}, {"readers", options.Readers, has.Readers}} {
 		for _, name := range o.given.List() {
-			if r.Find(name) == nil && !slices.Contains(o.kept.List(), name) {
+			if slices.Contains(o.kept.List(), name) {
+				continue
+			}
+			n := r.Find(name)
+			if n == nil {
 				return api.ErrUnknownNode.With("options.%s: %q is not a node of this cluster; its nodes are %s", o.field, name, strings.Join(r.Names(), ", "))
+			}
+			if err := n.checkRole(o.field); err != nil {
+				return err
 			}
 		}
 	}

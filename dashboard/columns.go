@@ -18,6 +18,7 @@ const (
 type column struct {
 	Name, State, Version string
 	Up                   bool
+	Lag                  string   // of a reader; empty: it is none
 	Notes                []string // what else there is to say; empty: nothing is wrong with it
 	Leads, Of            int      // of all stores
 	Replicas             int
@@ -42,6 +43,9 @@ func columns(members []api.NodeInfo, problems []overview.Problem, stores map[str
 	for _, m := range members {
 		c := &nodes[add(m.Name)]
 		c.State, c.Version, c.Up, c.Replicas = m.State, m.Version, m.Up, m.Replicas
+		if m.Reader {
+			c.Lag = m.LagText()
+		}
 		if m.Note != "" {
 			c.Notes = append(c.Notes, m.Note)
 		}

@@ -13,8 +13,9 @@ import (
 // Metrics of a node. Everything is read when it is scraped.
 var (
 	descReady     = describe("ready", "1 when the node is ready, else 0.")
-	descNodes     = describe("cluster_nodes", "Members of the cluster.")
-	descNodesUp   = describe("cluster_nodes_up", "Members of the cluster that this node hears, itself among them.")
+	descNodes     = describe("cluster_nodes", "Members of the cluster, without readers.")
+	descNodesUp   = describe("cluster_nodes_up", "Members of the cluster that this node hears, itself among them, without readers.")
+	descReaderLag = describe("reader_lag_seconds", "Age of the oldest write that the reader lacks, in any of its stores.", "member")
 	descUp        = describe("member_up", "1 when this node hears the member, else 0.", "member")
 	descAlerts    = describe("alerts", "Alerts that the cluster raises now, by kind, as this node knows them. All nodes say the same.", "kind")
 	descFull      = describe("disk_full", "1 when the disk with the data directory is below its reserve, else 0. Stores refuse appends once most of their disks are.")
@@ -81,9 +82,13 @@ func (c *collector) Collect(ch chan<- prometheus.Metric) {
 	up := 0.0
 	for _, m := range at.Nodes {
 		out.gauge(descUp, flag(m.Up), m.Name)
-		up += flag(m.Up)
+		if m.Reader {
+			out.gauge(descReaderLag, float64(m.LagMS)/1000, m.Name)
+		} else {
+			up += flag(m.Up)
+		}
 	}
-	out.gauge(descNodes, float64(len(at.Nodes)))
+	out.gauge(descNodes, float64(len(overview.Voters(at.Nodes))))
 	out.gauge(descNodesUp, up)
 	raised := make(map[string]int)
 	for _, a := range c.source.Alerts().Alerts {

@@ -33,6 +33,7 @@ var (
 	descElections = describe("store_elections_total", "Leaders of the store this node has seen since it started.", "store")
 	descPosition  = describe("store_last_position", "Position of the last event in this node's replica.", "store")
 	descDisk      = describe("store_disk_bytes", "Size of this node's replica on disk, without the shared log.", "store")
+	descReaderAt  = describe("store_reader_lag_seconds", "Age of the oldest write that the reader lacks, on the node that leads the store.", "store", "member")
 	descScavenged = describe("store_scavenged_events_total", "Events that are gone and whose records this replica has replaced by stubs, since start.", "store")
 	descGivenBack = describe("store_given_back_bytes_total", "Bytes of the state file that were given back to the file system, since start.", "store")
 
@@ -105,6 +106,11 @@ func (v *storeView) collect(out sink) {
 	events, bytes := v.store.Scavenged()
 	out.counter(descScavenged, float64(events), name)
 	out.counter(descGivenBack, float64(bytes), name)
+	if v.leadership.Role == raftnode.Serving {
+		for _, id := range v.store.Readers() {
+			out.gauge(descReaderAt, v.store.ReaderLag(id).Seconds(), name, raftnode.ServerName(id))
+		}
+	}
 	if v.known {
 		out.gauge(descPosition, float64(v.position), name)
 		out.gauge(descDisk, float64(v.disk), name)

@@ -33,6 +33,7 @@ type Config struct {
 	// a majority misses, by server id, and since when. nil: no node is missed.
 	CutOff   func() bool
 	Replaced func() map[string]time.Time
+	IsReader func() bool // this node never votes; nil: it does
 	Logger   *slog.Logger
 }
 
@@ -119,7 +120,7 @@ func Start(cfg Config) (_ *Bus, err error) {
 	b.writes = &writes{n, b.config, b.Leaderships, b.Publisher}
 	n.routes = route.New(n.ctx, route.Config{
 		Self: cfg.ServerID, Server: n.server, Peers: n.peers, Handler: b.writes, Slots: n.requests.slots, Work: &n.work, Log: n.log,
-		CutOff: cfg.CutOff, Replaced: cfg.Replaced,
+		CutOff: cfg.CutOff, Replaced: cfg.Replaced, IsReader: cfg.IsReader,
 	})
 	n.farewell = farewell.New(n.ctx, n.server, n.routes, &n.work, n.log)
 	return b, nil

@@ -73,6 +73,9 @@ func (w *memberWrite) decode(r *request) *api.Error {
 	if w.member.Lost && w.verb != "remove" {
 		return api.ErrBadRequest.With("lost is about a node that is removed; leave it out")
 	}
+	if w.member.Reader != nil && w.verb != "add" {
+		return api.ErrBadRequest.With("reader is about a node that is added; leave it out")
+	}
 	return api.CheckNodeName(w.name)
 }
 
@@ -93,12 +96,12 @@ func (w *memberWrite) carryOut(ctx context.Context) (any, *api.Error) {
 		if w.verb == "set" {
 			applySettings(r, &w.set)
 			err = be.Directory.Raise(r)
-			if err == nil && w.set.Replicas > len(r.Nodes) {
-				err = api.ErrBadRequest.With("%d replicas need as many nodes, and the cluster has %d", w.set.Replicas, len(r.Nodes))
+			if err == nil && w.set.Replicas > len(r.Voters()) {
+				err = api.ErrBadRequest.With("%d replicas need as many nodes, and the cluster has %d", w.set.Replicas, len(r.Voters()))
 			}
 		} else {
 			err = be.Directory.Decide(r, w.verb, w.name, w.member)
-			if now := r.Find(w.name); err == nil && w.verb == "remove" && now != nil && now.Leaving && !before.Find(w.name).Leaving {
+			if old, now := before.Find(w.name), r.Find(w.name); err == nil && old != nil && now != nil && (now.Leaving && !old.Leaving || now.Reader && !old.Reader) {
 				err = be.Config.CanLeave(*r, w.name)
 			}
 		}
@@ -150,6 +153,11 @@ func (w *memberWrite) steps(before, after *configsvc.Roster, copies int) (steps 
 		say("node %s has left the cluster already", w.name)
 	case w.verb == "remove" && old.Leaving && !w.member.Lost:
 		say("node %s leaves the cluster already, as soon as other nodes have its replicas; to keep it: quorate cluster add %s", w.name, w.name)
+	case w.verb == "add" && now.Reader && (old == nil || !old.Reader):
+		say("node %s (%s) becomes a reader, which never votes", w.name, now.ServerID)
+		say("to give it a store: quorate store update STORE --readers %s", w.name)
+	case w.verb == "add" && old != nil && old.Reader && !now.Reader:
+		say("node %s gets a vote, and replicas as any other node", w.name)
 	case w.verb == "add" && old != nil:
 		say("%s is a node of the cluster already", w.name)
 	case w.verb == "add":
@@ -162,6 +170,8 @@ func (w *memberWrite) steps(before, after *configsvc.Roster, copies int) (steps 
 		say("node %s may lead stores and get replicas again", w.name)
 	case w.member.Lost:
 		say("node %s and its disk leave the cluster for ever", w.name)
+	case old.Reader:
+		say("the reader %s gives its replicas up, and leaves the cluster", w.name)
 	default:
 		say("node %s leaves the cluster as soon as other nodes have its replicas", w.name)
 	}

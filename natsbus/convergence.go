@@ -79,17 +79,17 @@ func (co *configurator) awaitServing(ctx context.Context, store route.Store) (le
 	return co.routes.AwaitOwner(ctx, store)
 }
 
-// carriedOut returns the ids of the nodes that have done what the configuration says at the
+// carriedOut returns which of this node and the others have done what the configuration says at the
 // position. Nodes that are slow are left out.
-func (co *configurator) carriedOut(ctx context.Context, position uint64) []string {
-	return co.awaitNodes(ctx, append(co.others(), co.cfg.ServerID), askConverged, convergedQuestion{position})
+func (co *configurator) carriedOut(ctx context.Context, others []string, position uint64) []string {
+	return co.awaitNodes(ctx, append(others, co.cfg.ServerID), askConverged, convergedQuestion{position})
 }
 
 // awaitDropped returns once the nodes have opened and closed their stores as the configuration says
 // at the position, unless they are left out, but a majority of those that had a replica of each
 // store that was deleted. It returns the place of a store of which a majority has not.
 func (co *configurator) awaitDropped(ctx context.Context, res *configsvc.Result) (late int, _ error) {
-	done := co.carriedOut(ctx, res.Position)
+	done := co.carriedOut(ctx, co.otherVoters(), res.Position)
 	roster := co.backend.Load().Config.Roster()
 	for i, c := range res.Changes {
 		if c.Kind != configsvc.Deleted {
@@ -171,7 +171,7 @@ func (co *configurator) opened(ctx context.Context, c api.ChangedStore) (leader 
 		return "", api.ErrTimeout.With("the record of store %s is written (version %d), but no leader serves the store yet: %v; it will be there shortly", c.Store, c.Version, err)
 	}
 	if c.Kind == configsvc.Created {
-		co.awaitNodes(ctx, co.others(), askReaches, q)
+		co.awaitNodes(ctx, co.otherVoters(), askReaches, q) // a reader looks for the store when it is asked for it
 	}
 	return raftnode.ServerName(id), nil
 }

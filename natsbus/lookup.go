@@ -57,7 +57,7 @@ func (n *node) storeNodes(store string) []string {
 	if r, ok := n.backend.Load().Config.Record(store); ok {
 		return r.Members
 	}
-	return n.backend.Load().Directory.Members()
+	return n.backend.Load().Directory.Voters()
 }
 
 // others returns the server ids of the other members that are up.
@@ -69,6 +69,12 @@ func (n *node) others() (up []string) {
 		}
 	}
 	return up
+}
+
+// otherVoters is others without the readers, which may be far away.
+func (n *node) otherVoters() []string {
+	readers := n.backend.Load().Directory.Readers()
+	return slices.DeleteFunc(n.others(), func(id string) bool { return slices.Contains(readers, id) })
 }
 
 // foreign says why no request may be carried out here: another cluster is connected to this one,

@@ -88,6 +88,8 @@ func (s *Service) plan(w *watcher, at bool) (moves []api.Move, reason string) {
 		st := nodeState{name: n.Name}
 		r := w.nodes[n.Name]
 		switch {
+		case n.Reader:
+			st.unfit = "it is a reader"
 		case !n.Up || r == nil:
 			st.unfit = "it is down"
 			missed = append(missed, n.Name)
@@ -102,7 +104,7 @@ func (s *Service) plan(w *watcher, at bool) (moves []api.Move, reason string) {
 		case r.facts.Full:
 			st.unfit = "its disk is short"
 		}
-		if r != nil {
+		if r != nil && !n.Reader {
 			copying += r.facts.Copying
 		}
 		nodes = append(nodes, st)

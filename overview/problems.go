@@ -115,14 +115,27 @@ func (s *Situation) up() map[string]bool {
 	return up
 }
 
+// Voters returns the nodes that are no readers.
+func Voters(nodes []api.NodeInfo) []api.NodeInfo {
+	return slices.DeleteFunc(slices.Clone(nodes), func(n api.NodeInfo) bool { return n.Reader })
+}
+
+func (s *Situation) votersUp() int {
+	return len(slices.DeleteFunc(Voters(s.Nodes), func(n api.NodeInfo) bool { return !n.Up }))
+}
+
+// readerBehind is the lag from which on a reader is far behind.
+const readerBehind = 5 * time.Second
+
 func (s *Situation) down(add adder) {
-	up := s.up()
 	for _, n := range s.Nodes {
 		if n.Up {
 			continue
 		}
 		text, run := "the node is down: start it again. Other nodes lead its stores meanwhile. If its disk is lost, start it with an empty one, and then:", "quorate cluster replace "+n.Name
-		if len(up) <= len(s.Nodes)/2 {
+		if n.Reader {
+			text = "the reader is down or cut off: start it again, or look at its network. No write waits for it. If its disk is lost, start it with an empty one, and then:"
+		} else if s.votersUp() <= len(Voters(s.Nodes))/2 {
 			text, run = "the node is down, as most are: start them again, in any order. Stores without a majority of their replicas take no writes. If the disks are lost, see docs/recovering.md", ""
 		}
 		p := add(api.AlertNodeLost, n.Name, nil, text, run)
@@ -244,7 +257,7 @@ func (s *Situation) watched(add adder, measured func(*Problem, float64)) {
 	up, versions, leads := s.up(), make(map[string]bool), make(map[string]int)
 	for _, n := range s.Nodes {
 		versions[n.Version] = true
-		if behind := s.Facts[n.Name].Behind; n.Up && len(behind) > 0 {
+		if behind := s.Facts[n.Name].Behind; n.Up && (len(behind) > 0 || n.LagMS > readerBehind.Milliseconds()) {
 			add(api.AlertBehind, n.Name, behind, "replicas there are far behind their leaders: look at its disk and network", "")
 		}
 	}
@@ -273,9 +286,9 @@ func (s *Situation) watched(add adder, measured func(*Problem, float64)) {
 	if len(moving) > 0 {
 		measured(add(api.AlertMigration, "", moving, "their leaderships move again and again: look for a node that is slow, restarts, or has a bad network", ""), 0)
 	}
-	share := float64(len(s.Leaders)) / float64(max(len(up), 1))
+	share := float64(len(s.Leaders)) / float64(max(s.votersUp(), 1))
 	for _, n := range s.Nodes {
-		if more := float64(leads[n.Name]); len(up) > 1 && more >= s.Limits[api.AlertConcentration]*share && more >= share+concentrationLeast {
+		if more := float64(leads[n.Name]); s.votersUp() > 1 && more >= s.Limits[api.AlertConcentration]*share && more >= share+concentrationLeast {
 			p := add(api.AlertConcentration, n.Name, nil, fmt.Sprintf("it leads %d of %d stores. What would move, and what is in the way, says:", leads[n.Name], len(s.Leaders)), "quorate cluster balance --plan")
 			p.Value, p.lasts = more/share, concentrationFor
 		}

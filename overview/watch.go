@@ -232,7 +232,7 @@ func (s *Service) merge(w *watcher, records []api.StoreRecord, all bool) {
 	for _, n := range s.cfg.Nodes() {
 		up[n.Name] = n.Up
 	}
-	records = append(records, api.StoreRecord{Store: api.ConfigStore, Members: serverIDs(s.cfg.Nodes())})
+	records = append(records, api.StoreRecord{Store: api.ConfigStore, Members: serverIDs(Voters(s.cfg.Nodes()))})
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	silent := false

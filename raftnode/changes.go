@@ -46,10 +46,11 @@ func newChanges(n *Node) *changes {
 
 // Want says which servers are to have a replica of the group. Its leader, here or elsewhere, makes
 // it so, once those that come ask (Node.Ask). Every member is to be told, since any may lead.
-func (g *Group) Want(servers []string) {
+// Readers get a replica too, and no vote.
+func (g *Group) Want(servers []string, readers ...string) {
 	g.wishes.mu.Lock()
-	same := slices.Equal(g.wishes.wanted, servers)
-	g.wishes.wanted = servers
+	same := slices.Equal(g.wishes.wanted, servers) && slices.Equal(g.wishes.readers, readers)
+	g.wishes.wanted, g.wishes.readers = servers, readers
 	g.wishes.mu.Unlock()
 	if !same {
 		g.node.changes.look(g)
@@ -204,14 +205,18 @@ func (g *Group) situation(sound func(string) bool) situation {
 		resigns: func(id string) bool { return g.wishes.has(id, Resign) },
 		asks:    func(id string) bool { return g.wishes.has(id, Join) },
 	}
+	g.wishes.mu.Lock()
+	s.wanted, s.readers = g.wishes.wanted, g.wishes.readers
+	g.wishes.mu.Unlock()
 	for _, id := range now.all {
-		if !slices.Contains(now.voters, id) {
+		switch {
+		case slices.Contains(now.voters, id):
+		case slices.Contains(s.readers, id):
+			s.reading = append(s.reading, id)
+		default:
 			s.learners = append(s.learners, id)
 		}
 	}
-	g.wishes.mu.Lock()
-	s.wanted = g.wishes.wanted
-	g.wishes.mu.Unlock()
 	return s
 }
 

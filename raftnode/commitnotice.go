@@ -61,6 +61,7 @@ type commits struct {
 	injecting    bool
 	missing      uint64 // committed, says the leader; this replica did not have it when it was told
 	missingSince time.Time
+	missedAt     uint64 // what was committed here then
 	awaited      uint64 // a reader waits until this is applied
 }
 
@@ -280,6 +281,7 @@ func (g *Group) serves(term, barrier uint64) {
 	g.commits.mu.Lock()
 	g.commits.barrierTerm, g.commits.barrierIndex = term, barrier
 	g.commits.mu.Unlock()
+	g.node.lags.committed(g, term, barrier)
 	g.node.notices.committed(g)
 }
 
@@ -292,6 +294,7 @@ func (g *Group) applied(last *raft.Log) {
 		g.grown()
 	}
 	if view := g.Leadership(); view.Role == Serving && view.Term == last.Term {
+		g.node.lags.committed(g, last.Term, last.Index)
 		g.node.notices.committed(g)
 	}
 }
@@ -379,8 +382,10 @@ func (g *Group) tell(n notice) (done bool) {
 	g.commits.mu.Lock()
 	defer g.commits.mu.Unlock()
 	if n.c.index > g.commits.missing {
-		if g.commits.missing == 0 || g.raft.CommitIndex() >= g.commits.missing {
-			g.commits.missingSince = time.Now()
+		// A far reader of a busy store always lacks an entry. It needs no help while it gets on.
+		has := g.raft.CommitIndex()
+		if g.commits.missing == 0 || has >= g.commits.missing || has > g.commits.missedAt && g.isReader(string(id)) {
+			g.commits.missingSince, g.commits.missedAt = time.Now(), has
 		}
 		g.commits.missing = n.c.index
 	}

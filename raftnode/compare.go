@@ -234,9 +234,9 @@ func (g *Group) Uncompared() bool {
 	return ok && m.LastPosition() > g.compared.upTo() && len(g.Replicas()) > 1
 }
 
-// Complete reports whether this node reaches all members.
+// Complete reports whether this node reaches all members that a comparison needs.
 func (g *Group) Complete() bool {
-	return !slices.ContainsFunc(g.Replicas(), func(id string) bool { return !g.node.detector.reachable(id) })
+	return !slices.ContainsFunc(g.comparedWith(), func(id string) bool { return !g.node.detector.reachable(id) })
 }
 
 // Compare holds the next items, limit at most, against those of all other members. It returns the
@@ -256,7 +256,7 @@ func (g *Group) Compare(ctx context.Context, limit int) (differs *Place, more bo
 		return nil, false, err
 	}
 	same := len(own)
-	for _, a := range g.askSums(ctx, g.others(g.Replicas()), sumsQuestion{after: after, limit: uint64(len(own)), from: from, to: after}) {
+	for _, a := range g.askSums(ctx, g.comparedWith(), sumsQuestion{after: after, limit: uint64(len(own)), from: from, to: after}) {
 		if a.err != nil {
 			return nil, false, fmt.Errorf("compare with %s: %w", ServerName(a.id), a.err)
 		}

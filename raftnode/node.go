@@ -74,6 +74,7 @@ type Node struct {
 	notices   *notices
 	terms     *termChecks
 	changes   *changes
+	lags      readerLags
 	logWrites *timing.Histogram
 
 	ctx    context.Context // done when Close begins

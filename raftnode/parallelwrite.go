@@ -180,6 +180,7 @@ func (t *boundedTransport) bound(to raft.ServerAddress, req *raft.AppendEntriesR
 
 // AppendEntries implements raft.Transport.
 func (t *boundedTransport) AppendEntries(id raft.ServerID, to raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
+	t.extend(string(to), req)
 	t.bound(to, req)
 	send := func() error { return t.Group.AppendEntries(id, to, req, resp) }
 	err := send()
@@ -187,6 +188,7 @@ func (t *boundedTransport) AppendEntries(id raft.ServerID, to raft.ServerAddress
 		return err
 	}
 	if err = t.insist(string(to), req.Term, err, send); err == nil && resp.Success {
+		t.group.node.lags.acknowledged(t.group, string(to), req.Term, req.PrevLogEntry+uint64(len(req.Entries)))
 		t.sendRemoval(id, to, req)
 	}
 	return err
@@ -198,6 +200,7 @@ func (t *boundedTransport) InstallSnapshot(id raft.ServerID, to raft.ServerAddre
 	err := t.Group.InstallSnapshot(id, to, req, resp, data)
 	if err == nil && resp.Success {
 		t.group.retention.arrived(h)
+		t.group.node.lags.acknowledged(t.group, string(to), req.Term, req.LastLogIndex)
 	} else {
 		t.group.retention.failed(string(to), h)
 		t.resendState()

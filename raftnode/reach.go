@@ -41,13 +41,14 @@ func (n *Node) Missed() (ids []string) {
 
 // Replaced returns those of the servers that a majority of them misses, so that others lead what they
 // led, and when each of them answered last. One whose disk hangs is not among them: it answers.
-func (n *Node) Replaced(servers []string) (gone map[string]time.Time) {
+// Readers can be missed too, and do not count for the majority.
+func (n *Node) Replaced(servers []string, readers ...string) (gone map[string]time.Time) {
 	d := n.detector
 	if !d.missing.Load() {
 		return nil
 	}
 	v := d.view()
-	for _, id := range servers {
+	for _, id := range slices.Concat(servers, readers) {
 		if r := v.reach(id); v.agreed(id, servers) && !r.Hangs {
 			if gone == nil {
 				gone = make(map[string]time.Time)

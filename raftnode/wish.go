@@ -34,9 +34,10 @@ const wishFor = 15 * time.Second
 
 // wishes is what the owner and other servers want of a group's members.
 type wishes struct {
-	mu     sync.Mutex // guards what follows
-	wanted []string   // server ids, see Group.Want; nil: nothing is known
-	all    map[string]wished
+	mu      sync.Mutex // guards what follows
+	wanted  []string   // server ids, see Group.Want; nil: nothing is known
+	readers []string
+	all     map[string]wished
 }
 
 type wished struct {

@@ -243,7 +243,7 @@ func (s *Store) checkSupported(kind int) *api.Error {
 	if kind <= 1 || s.commands == nil || kind < Commands && kind <= s.machine.Kinds() {
 		return nil
 	}
-	for _, member := range s.Members() {
+	for _, member := range append(s.Readers(), s.Members()...) {
 		if can, heard := s.commands(member); can < kind && (heard || kind > s.machine.Kinds()) {
 			name := raftnode.ServerName(member)
 			if !heard {

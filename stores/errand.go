@@ -184,7 +184,8 @@ func (m *Manager) peers(spec Spec) []string {
 		all = append(all, m.cfg.Peers()...)
 	}
 	slices.Sort(all)
-	return slices.Compact(all)
+	all = slices.DeleteFunc(slices.Compact(all), func(id string) bool { return slices.Contains(spec.Readers, id) })
+	return append(all, spec.Readers...) // they may be far away
 }
 
 // ask tells the store's leader what this node wants.

@@ -27,7 +27,7 @@ var ErrElsewhere = errors.New("other nodes have the store's replicas")
 
 // here reports whether this node is to have a replica. All nodes have one of the config store.
 func (m *Manager) here(spec Spec) bool {
-	return spec.Name == api.ConfigStore || slices.Contains(spec.wanted(), m.cfg.Node.ServerID())
+	return spec.Name == api.ConfigStore || slices.Contains(spec.holders(), m.cfg.Node.ServerID())
 }
 
 // joins reports whether the replica comes from other nodes, if there is none yet: only the store's

@@ -263,6 +263,9 @@ func (s *Store) Info(ctx context.Context, r api.InfoRequest) (*api.StoreInfoResp
 		Leader: raftnode.ServerName(l.Leader), Term: l.Term,
 		Streams: info.Streams, Events: info.Events, LastPosition: info.LastPosition, DiskBytes: info.DiskBytes, Bytes: info.Bytes, Limits: s.Limits(), Restoring: info.Restoring, Applied: info.Applied,
 	}
+	for _, id := range s.Readers() {
+		res.Readers = append(res.Readers, raftnode.ServerName(id))
+	}
 	for _, id := range s.Members() {
 		res.Members = append(res.Members, raftnode.ServerName(id))
 	}

@@ -125,12 +125,12 @@ func (m *Manager) forgetUnless(name string, spec *Spec) {
 
 // place has a replica that is here follow its store's record.
 func (m *Manager) place(s *Store, spec Spec) {
-	same := slices.Equal(s.placed().wanted(), spec.wanted())
+	same := s.placed().samePlaces(spec)
 	s.Place(spec)
 	switch {
 	case !m.here(spec):
 		m.leave(s)
-	case !same || spec.Moved: // the places may have changed twice since this node heard of them last
+	case !same || spec.mayHaveLeft(s.self): // the places may have changed twice since this node heard of them last
 		m.stay(s)
 	}
 }
@@ -142,7 +142,7 @@ func (m *Manager) catchUp(s *Store) {
 		m.mu.Lock()
 		record, known := m.known[s.Name()]
 		m.mu.Unlock()
-		if !known || record.group() != s.spec.group() || slices.Equal(record.wanted(), s.placed().wanted()) {
+		if !known || record.group() != s.spec.group() || record.samePlaces(s.placed()) {
 			return
 		}
 		s.Place(record)
@@ -165,7 +165,7 @@ func (m *Manager) openAll(specs []Spec) {
 				return
 			}
 			switch s, err := m.Open(spec); {
-			case err != nil || !spec.Moved:
+			case err != nil || !spec.mayHaveLeft(s.self):
 			case m.here(spec):
 				m.stay(s) // the replicas may have been elsewhere while the node was stopped
 			default:

@@ -162,7 +162,7 @@ func (m *Manager) finishCopies() error {
 
 // irreparable says why a damaged replica is left as it is; empty: it can be copied.
 func (m *Manager) irreparable(spec Spec) string {
-	if len(spec.wanted()) < 2 {
+	if len(spec.holders()) < 2 {
 		return "the store has no other replica; restore a backup under another name"
 	}
 	repairs, err := m.repairs(spec.group())

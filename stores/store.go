@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -24,6 +25,8 @@ type Spec struct {
 	Incarnation uint64   // how often the name was created
 	Members     []string // server ids of the first replicas
 	Wanted      []string // server ids that are to have a replica; nil: Members
+	Readers     []string // server ids that are to have one more, which never votes
+	HadReaders  bool     // now or earlier
 	// Moved says that the replicas were elsewhere once: whoever has none gets one from the others.
 	Moved  bool
 	SameAs []api.SameAs // what it has in common with the stores that its backup comes from
@@ -37,6 +40,18 @@ func (s Spec) wanted() []string {
 		return s.Members
 	}
 	return s.Wanted
+}
+
+// holders returns the server ids of all that are to have a replica.
+func (s Spec) holders() []string { return append(slices.Clip(s.wanted()), s.Readers...) }
+
+func (s Spec) samePlaces(o Spec) bool {
+	return slices.Equal(s.wanted(), o.wanted()) && slices.Equal(s.Readers, o.Readers)
+}
+
+// mayHaveLeft reports whether the store's leader may have taken the server's replica out.
+func (s Spec) mayHaveLeft(serverID string) bool {
+	return s.Moved || s.HadReaders && !slices.Contains(s.Members, serverID)
 }
 
 // Store is one event store's replica on this node. Its methods may be called concurrently.
@@ -153,7 +168,7 @@ func openStore(m *Manager, spec Spec, dir string) (*Store, error) {
 	}
 	s.place.Store(&spec)
 	if spec.Name != api.ConfigStore { // of that one nobody knows it yet: it says so itself
-		s.group.Want(spec.wanted())
+		s.group.Want(spec.wanted(), spec.Readers...)
 	}
 	return s, nil
 }
@@ -161,13 +176,13 @@ func openStore(m *Manager, spec Spec, dir string) (*Store, error) {
 // Place says where the store's replicas are to be. The store's leader makes it so.
 func (s *Store) Place(spec Spec) {
 	s.place.Store(&spec)
-	s.group.Want(spec.wanted())
+	s.group.Want(spec.wanted(), spec.Readers...)
 }
 
 // Want is Place for a store without a record.
-func (s *Store) Want(servers []string) {
+func (s *Store) Want(servers, readers []string) {
 	spec := s.spec
-	spec.Wanted = servers
+	spec.Wanted, spec.Readers = servers, readers
 	s.Place(spec)
 }
 
@@ -198,8 +213,14 @@ func (s *Store) WaitLeadership(ctx context.Context, ok func(raftnode.Leadership)
 // Members returns the server ids of the store's replicas.
 func (s *Store) Members() []string { return s.group.Members() }
 
-// Lone reports whether the store has no other replica.
-func (s *Store) Lone() bool { return len(s.Members()) < 2 }
+// Readers returns the server ids of the replicas that never vote. They are not among Members.
+func (s *Store) Readers() []string { return s.group.Readers() }
+
+// ReaderLag returns the age of the oldest write that the reader lacks, if this node leads.
+func (s *Store) ReaderLag(serverID string) time.Duration { return s.group.ReaderLag(serverID) }
+
+// Lone reports whether no other replica of the store votes.
+func (s *Store) Lone() bool { return len(s.Members()) < 2 && !slices.Contains(s.Readers(), s.self) }
 
 // Transfer hands the store's leadership to the member with the server id, or to the best follower
 // when it is empty.

@@ -50,6 +50,10 @@ func (c *clusterInfoCmd) Run(e *env) error {
 				if n.State != "" {
 					state = ", " + n.State
 				}
+				if n.Reader {
+					state += ", reader"
+					replicas += ", " + n.LagText()
+				}
 				fmt.Fprintf(w, "%s\t%v\t%s\t%s\t%s%s\t%s\n", n.Name, n.Up, n.Version, n.Raft, n.ServerID, state, replicas)
 			}
 			for _, n := range info.Unlisted {

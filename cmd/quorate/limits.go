@@ -33,6 +33,7 @@ type placeFlags struct {
 	Replicas *int    `help:"How many nodes have a replica; 0: as many as the cluster's other stores." placeholder:"N"`
 	Nodes    *string `help:"The nodes that have a replica, separated by commas. To have the cluster choose again, give --replicas." placeholder:"NODE,…" env:"-"`
 	Leaders  *string `help:"The nodes that are to lead the store, the first one first, separated by commas; \"\": any." placeholder:"NODE,…"`
+	Readers  *string `help:"The readers that have a further replica, which never votes, separated by commas; \"\": none." placeholder:"NODE,…" env:"-"`
 }
 
 func (f *placeFlags) change(o *api.StoreOptions) {
@@ -43,6 +44,9 @@ func (f *placeFlags) change(o *api.StoreOptions) {
 		if o.Nodes = typedNodes(*f.Nodes); f.Replicas == nil {
 			o.Replicas = 0
 		}
+	}
+	if f.Readers != nil {
+		o.Readers = typedNodes(*f.Readers)
 	}
 	if f.Leaders != nil {
 		o.Leaders = typedNodes(*f.Leaders)

@@ -21,10 +21,18 @@ type memberFlags struct {
 
 type clusterAddCmd struct {
 	memberFlags
-	Node string `arg:"" help:"The name of a node that was started with --join and waits."`
+	Node   string `arg:"" help:"The name of a node that was started with --join and waits."`
+	Reader bool   `help:"The node never votes, and has only the stores that name it with --readers. Also for a node that is a member." xor:"role" env:"-"`
+	Voter  bool   `help:"Give a reader a vote." xor:"role" env:"-"`
 }
 
-func (c *clusterAddCmd) Run(e *env) error { return c.change(e, "add", c.Node, api.MemberRequest{}) }
+func (c *clusterAddCmd) Run(e *env) error {
+	var r api.MemberRequest
+	if c.Reader || c.Voter {
+		r.Reader = &c.Reader
+	}
+	return c.change(e, "add", c.Node, r)
+}
 
 type clusterReplaceCmd struct {
 	memberFlags
@@ -229,7 +237,7 @@ func replicasOf(ctx context.Context, cl *client.Client, nodes []api.NodeInfo) (h
 	for _, n := range nodes {
 		wanted := 0
 		for _, s := range stores {
-			if slices.Contains(s.Members, n.ServerID) {
+			if slices.Contains(s.Members, n.ServerID) || slices.Contains(s.Readers, n.ServerID) {
 				wanted++
 			}
 		}

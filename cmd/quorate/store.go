@@ -122,6 +122,9 @@ func (c *storeInfoCmd) Run(e *env) error {
 			fmt.Fprintf(w, "incarnation\t%d\n", info.Incarnation)
 			fmt.Fprintf(w, "leader\t%s (term %d)\n", info.Leader, info.Term)
 			fmt.Fprintf(w, "members\t%s\n", strings.Join(slices.Sorted(slices.Values(info.Members)), ", "))
+			if len(info.Readers) > 0 {
+				fmt.Fprintf(w, "readers\t%s\n", strings.Join(info.Readers, ", "))
+			}
 			l := info.Limits
 			fmt.Fprintf(w, "streams\t%d%s\n", info.Streams, ofLimit(l.MaxStreams))
 			fmt.Fprintf(w, "events\t%d\n", info.Events)
@@ -144,7 +147,7 @@ type storeUpdateCmd struct {
 
 func (c *storeUpdateCmd) Run(e *env) error {
 	if c.Description == nil && c.limitFlags == (limitFlags{}) && c.placeFlags == (placeFlags{}) {
-		return usagef("nothing is to be changed; give --description, --replicas, --nodes or a limit")
+		return usagef("nothing is to be changed; give --description, --replicas, --nodes, --readers or a limit")
 	}
 	return c.with(e, func(ctx context.Context, cl *client.Client) error {
 		read := cl.StoreRecord

@@ -256,7 +256,8 @@ func (n *Node) listen() (err error) {
 		Dir: cfg.Data, Name: cfg.Name, ServerID: n.identity.ServerID(), Prefix: cfg.Prefix, Admins: cluster.AdminsMark(cfg.Admins), Expect: cfg.Expect, Commands: stores.Commands, Logger: cfg.Logger,
 		OnMember: n.memberSeen, Reach: func(serverID string) raftnode.Reach { return n.raft.Reach(serverID) }, Holds: n.holds, Disk: n.shortDisk, Now: cfg.Now,
 		OnHeard: func(serverID string) { n.raft.Heard(serverID) }, Guarded: n.tellsGuarded, OnGuarded: func() { n.bus.Server.Guard() }, OnFatal: cfg.OnFatal,
-		Log: func() (segment, batch uint64) { s := n.raft.LogStats(); return s.Segment, s.Next },
+		Lags: func() map[string]time.Duration { return n.raft.ReaderLags() },
+		Log:  func() (segment, batch uint64) { s := n.raft.LogStats(); return s.Segment, s.Next },
 	})
 	if err != nil {
 		return err
@@ -296,8 +297,9 @@ func (n *Node) listen() (err error) {
 			Secure: server.Secure{Nodes: cfg.Nodes, Clients: cfg.ClientTLS, PlainClients: cfg.PlainClients, Websocket: cfg.Websocket, LeafListen: cfg.LeafListen, Origins: cfg.Origins, WebsocketAdvertise: cfg.WebsocketAdvertise, LeafAdvertise: cfg.LeafAdvertise},
 		},
 		ServerID: n.identity.ServerID(), Logger: cfg.Logger,
-		CutOff:   func() bool { return n.raft.CutOff(n.directory.Members()) },
-		Replaced: func() map[string]time.Time { return n.raft.Replaced(n.directory.Members()) },
+		CutOff:   func() bool { return n.raft.CutOff(n.directory.Voters()) },
+		Replaced: func() map[string]time.Time { return n.raft.Replaced(n.directory.Voters(), n.directory.Readers()...) },
+		IsReader: func() bool { return slices.Contains(n.directory.Readers(), n.identity.ServerID()) },
 	})
 	if err != nil {
 		return err

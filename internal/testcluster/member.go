@@ -1,6 +1,7 @@
 package testcluster
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"path/filepath"
@@ -12,14 +13,17 @@ import (
 )
 
 // Add prepares one more node, which waits to be let in when it is started.
-func (c *Cluster) Add(extra ...string) *Node {
+func (c *Cluster) Add(extra ...string) *Node { return c.AddAt(Place{}, extra...) }
+
+// AddAt is Add at a place.
+func (c *Cluster) AddAt(p Place, extra ...string) *Node {
 	t := c.T
 	t.Helper()
 	name := fmt.Sprintf("n%d", len(c.Nodes)+1)
 	ports := FreePorts(t, 4)
-	addr := func(k int) string { return fmt.Sprintf("127.0.0.1:%d", ports[k]) }
+	addr := func(k int) string { return fmt.Sprintf("%s:%d", cmp.Or(p.Host, "127.0.0.1"), ports[k]) }
 	n := &Node{
-		Name: name, Data: filepath.Join(t.TempDir(), name), NATS: addr(0), Route: addr(1), Raft: addr(2), HTTP: addr(3), cluster: c, log: &lockedBuffer{},
+		Name: name, Data: cmp.Or(p.Data, filepath.Join(t.TempDir(), name)), in: p.In, NATS: addr(0), Route: addr(1), Raft: addr(2), HTTP: addr(3), cluster: c, log: &lockedBuffer{},
 	}
 	n.args = append([]string{
 		"server", "--name", name, "--data", n.Data, "--listen", n.NATS, "--cluster-listen", n.Route, "--raft-listen", n.Raft, "--http", n.HTTP,

@@ -49,7 +49,6 @@ func NewNetwork(t testing.TB, n int) *Network {
 	sweepNetworks()
 	nw := &Network{t: t, prefix: fmt.Sprintf("q%d-%d", os.Getpid(), networks.made), subnet: freeSubnet(t)}
 	t.Cleanup(nw.remove)
-	link := func(i int) string { return fmt.Sprintf("q%dv%d", os.Getpid(), i) } // at most 15 letters
 	sw := nw.prefix + "-sw"
 	run := func(command string, args ...any) {
 		t.Helper()
@@ -83,6 +82,9 @@ func NewNetwork(t testing.TB, n int) *Network {
 	}
 	return nw
 }
+
+// link names a port of the bridge, in at most 15 letters.
+func link(i int) string { return fmt.Sprintf("q%dv%d", os.Getpid(), i) }
 
 // NeedRoot skips the test, and says so, unless it is run by root and the programs are there.
 func NeedRoot(t testing.TB, what string, programs ...string) {

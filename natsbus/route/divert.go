@@ -21,6 +21,7 @@ const (
 	becauseCutOff  reason = 1 << iota // it reaches no majority
 	becauseMissing                    // many stores have no write subscription in reach
 	becauseParting                    // it parts with its clients
+	becauseReader                     // it is a reader, and takes no part in hand-overs
 )
 
 const (
@@ -109,6 +110,9 @@ func (g *gates) divert(r *Route) {
 // divertMissing diverts the writes to all stores that have no subscription in reach. It also ends
 // the mapping for all stores that was made for them, when few are left.
 func (g *gates) divertMissing() {
+	if g.all.Load()&becauseReader != 0 {
+		return
+	}
 	most := manyMissing
 	if g.all.Load()&becauseMissing != 0 {
 		most /= 2
@@ -132,6 +136,18 @@ func (g *gates) divertMissing() {
 		}
 	}
 	g.undivertAll(becauseMissing)
+}
+
+// divertAtReader diverts all writes for as long as this node is a reader.
+func (g *gates) divertAtReader() {
+	is := g.router.cfg.IsReader != nil && g.router.cfg.IsReader()
+	switch was := g.all.Load()&becauseReader != 0; {
+	case is && !was:
+		g.divertAll(becauseReader)
+	case was && !is:
+		g.divertAll(becauseMissing) // until it is known which stores are in reach
+		g.undivertAll(becauseReader)
+	}
 }
 
 func (g *gates) divertAll(why reason) {

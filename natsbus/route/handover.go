@@ -115,7 +115,11 @@ func (rr *Router) round(nodes []string, what string, q question) []string {
 // catchUp returns when this node's server has all that the other nodes have sent it so far. Their
 // answers do not matter: they come behind the rest. The leader's question came behind its own.
 func (rr *Router) catchUp(ctx context.Context, q question) {
-	peer.Each(ctx, rr.nodes(rr.cfg.Self, q.Leader), roundWait/2, func(ctx context.Context, node string) error {
+	rr.hearFrom(ctx, rr.withoutReaders(rr.nodes(rr.cfg.Self, q.Leader)), q)
+}
+
+func (rr *Router) hearFrom(ctx context.Context, nodes []string, q question) {
+	peer.Each(ctx, nodes, roundWait/2, func(ctx context.Context, node string) error {
 		return rr.cfg.Peers.ConfirmBatched(ctx, node, askSubscribed, q)
 	})
 }
@@ -141,7 +145,8 @@ func (r *Route) handOver(ctx context.Context, view raftnode.Leadership, claimant
 		nodes = append(nodes, claimant)
 	}
 	if relieves = relieves && r.sub.others() > 0; relieves { // the relay may have gone meanwhile
-		nodes = rr.round(append(nodes, rr.nodes(claimant)...), askClose, q)
+		// Readers send nothing to a subscription. But the relay may just have become one.
+		nodes = rr.round(append(nodes, rr.withoutReaders(rr.nodes(claimant), view.Previous)...), askClose, q)
 		// A server may have let a write pass just before its gate closed, and deliver it here late.
 		// Its place is behind the relay's writes, and before the held ones.
 		r.direct.hold()

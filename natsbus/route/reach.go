@@ -41,6 +41,7 @@ func (rr *Router) watchReach() {
 	w := reach{Router: rr, cut: make(map[string]bool), silent: make(map[string]time.Time)}
 	for rr.serving.Load() {
 		tick := rr.cfg.Server.Tick()
+		w.gates.divertAtReader()
 		w.cutHanging()
 		w.cutSilent()
 		w.askMajority()
@@ -133,7 +134,7 @@ func (w *reach) askMajority() {
 	if w.reached != nil || time.Since(w.asked) < lookEvery {
 		return
 	}
-	reached, members := make(chan bool, 1), w.memberIDs()
+	reached, members := make(chan bool, 1), w.withoutReaders(w.memberIDs())
 	w.asked, w.reached = time.Now(), reached
 	go func() { // ends after askWait
 		answered := peer.Each(w.ctx, members, askWait, func(ctx context.Context, node string) error {
@@ -163,6 +164,17 @@ func (rr *Router) memberIDs() (ids []string) {
 	members, _ := rr.members.Nodes()
 	for _, m := range members {
 		ids = append(ids, m.ServerID)
+	}
+	return ids
+}
+
+// withoutReaders takes the readers out of the server ids, but for those to keep.
+func (rr *Router) withoutReaders(ids []string, keep ...string) []string {
+	members, _ := rr.members.Nodes()
+	for _, m := range members {
+		if m.Reader && !slices.Contains(keep, m.ServerID) {
+			ids = slices.DeleteFunc(ids, func(id string) bool { return id == m.ServerID })
+		}
 	}
 	return ids
 }

@@ -73,6 +73,8 @@ type Config struct {
 	// a majority misses, by server id, and since when.
 	CutOff   func() bool
 	Replaced func() map[string]time.Time
+
+	IsReader func() bool // this node never votes; nil: it does
 }
 
 // Store names a store. A name that was dropped and created again has a higher incarnation.
@@ -112,6 +114,7 @@ func (rr *Router) Serve(members Members, records Records) error {
 	_, err := srv.Clients.Listen(srv.Diverted(api.ClassWrite, ">"), "", rr.gates.receive)
 	err = errors.Join(err, srv.Clients.Flush(rr.ctx), rr.cfg.Peers.Handle(AskWrite, rr.onForwarded), rr.answerLeaders(), srv.Peers.Flush(rr.ctx))
 	if err == nil {
+		rr.gates.divertAtReader()
 		rr.gates.divertMissing()
 		go rr.watchReach() // ends with Stop, or when the node closes
 	}

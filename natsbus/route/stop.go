@@ -75,7 +75,7 @@ func (rr *Router) Stop() {
 	rr.mu.Lock()
 	rr.serving.Store(false)
 	rr.mu.Unlock()
-	rr.gates.undivertAll(becauseCutOff | becauseMissing | becauseParting)
+	rr.gates.undivertAll(becauseCutOff | becauseMissing | becauseParting | becauseReader)
 	for _, r := range rr.list() {
 		rr.remove(r)
 	}
@@ -83,4 +83,4 @@ func (rr *Router) Stop() {
 
 // AwaitSent returns when the other nodes have all that this node's server has for them. A server
 // that is closed sooner may lose the last replies.
-func (rr *Router) AwaitSent(ctx context.Context) { rr.catchUp(ctx, question{}) }
+func (rr *Router) AwaitSent(ctx context.Context) { rr.hearFrom(ctx, rr.nodes(rr.cfg.Self), question{}) }

@@ -1,0 +1,90 @@
+package cluster
+
+import (
+	"slices"
+	"time"
+
+	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/configsvc"
+)
+
+// Voters is Members without the readers: the nodes that count for a majority.
+func (d *Directory) Voters() []string {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.votersLocked()
+}
+
+func (d *Directory) votersLocked() []string {
+	members := d.disk.Plan.Recovery.left(d.membersLocked())
+	if voters := slices.DeleteFunc(slices.Clone(members), d.isReaderLocked); len(voters) > 0 {
+		return voters
+	}
+	return members // the cluster was just recovered from its readers
+}
+
+// Readers returns the server ids of the members that never vote.
+func (d *Directory) Readers() []string {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.roster.Readers()
+}
+
+func (d *Directory) isReaderLocked(serverID string) bool {
+	return slices.Contains(d.roster.Readers(), serverID)
+}
+
+// voters is members without the readers.
+func (h *Hello) voters() []string {
+	if h.Roster != nil {
+		return h.Roster.Voters()
+	}
+	return h.Plan.Members
+}
+
+// lagLocked returns the longest lag that any leader tells of the reader. A reader that hears no voter
+// may lack all that was written since it last did.
+func (d *Directory) lagLocked(reader string, self Hello) time.Duration {
+	lag, alone, last := self.Lags[reader], d.isReaderLocked(self.ServerID), d.looked
+	for _, id := range d.votersLocked() {
+		s := d.seen[id]
+		if s.up {
+			lag, alone = max(lag, s.hello.Lags[reader]), false
+		}
+		if s.at.After(last) {
+			last = s.at
+		}
+	}
+	if alone && !last.IsZero() {
+		return d.cfg.Now().Sub(last)
+	}
+	return lag
+}
+
+// makeReader takes a member's vote, or says why not.
+func makeReader(r *configsvc.Roster, name string, self Hello, heard map[string]seen) *api.Error {
+	if err := keepsAVoter(r, name, self); err != nil {
+		return err
+	}
+	for _, n := range r.Nodes {
+		switch s, known := heard[n.ServerID]; {
+		case r.Level >= configsvc.ReadersLevel, n.ServerID == self.ServerID, slices.Contains(self.Plan.Recovery.Lost, n.ServerID):
+		case !known:
+			return api.ErrFeature.With("node %s was not heard since node %s was started, so it is not known whether its version knows readers; start it, or retry in a moment", n.Name, self.Name)
+		case s.hello.Level < configsvc.ReadersLevel:
+			return api.ErrFeature.With("a cluster can have readers once all nodes run this version; upgrade %s", n.Name)
+		}
+	}
+	r.Level, r.Find(name).Reader = max(r.Level, configsvc.ReadersLevel), true
+	return nil
+}
+
+// keepsAVoter refuses to go on without the node's vote, if no other node has one.
+func keepsAVoter(r *configsvc.Roster, name string, self Hello) *api.Error {
+	for _, n := range r.Nodes {
+		if n.Name != name && !n.Reader && !n.Leaving && !slices.Contains(self.Plan.Recovery.Lost, n.ServerID) {
+			return nil
+		}
+	}
+	return api.ErrBadRequest.With("without %s no node would vote; let another one in first, or give a reader a vote: quorate cluster add NODE --voter", name)
+}
