@@ -59,6 +59,11 @@ func (c *Client) createFor(ctx context.Context, store string, b *Backup, options
 		return err
 	}
 	_, err = c.CreateStore(ctx, store, api.ConfigPutRequest{Options: options, SameAs: same})
+	if err != nil && options.Readers != "" && strings.Contains(err.Error(), "options.readers") { // they were another cluster's
+		without := *options
+		without.Readers = ""
+		return c.createFor(ctx, store, b, &without)
+	}
 	if errors.Is(err, api.ErrBadRequest) && strings.Contains(err.Error(), `unknown field "same_as"`) { // the node that leads config is of an older version
 		_, err = c.CreateStore(ctx, store, api.ConfigPutRequest{Options: options})
 	}

@@ -32,8 +32,8 @@ func (f *limitFlags) change(l *api.Limits) {
 type placeFlags struct {
 	Replicas *int    `help:"How many nodes have a replica; 0: as many as the cluster's other stores." placeholder:"N"`
 	Nodes    *string `help:"The nodes that have a replica, separated by commas. To have the cluster choose again, give --replicas." placeholder:"NODE,…" env:"-"`
-	Leaders  *string `help:"The nodes that are to lead the store, the first one first, separated by commas; \"\": any." placeholder:"NODE,…"`
-	Readers  *string `help:"The readers that have a further replica, which never votes, separated by commas; \"\": none." placeholder:"NODE,…" env:"-"`
+	Leaders  *string `emptyisvalue:"" help:"The nodes that are to lead the store, the first one first, separated by commas; \"\": any." placeholder:"NODE,…"`
+	Readers  *string `emptyisvalue:"" help:"The readers that have a further replica, which never votes, separated by commas; \"\": none." placeholder:"NODE,…" env:"-"`
 }
 
 func (f *placeFlags) change(o *api.StoreOptions) {

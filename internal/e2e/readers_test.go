@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strconv"
@@ -156,12 +157,16 @@ func TestAReaderNeverVotes(t *testing.T) {
 	r.awaitCopy(position)
 	r.awaitMetric(r.Nodes[0], lag, none)
 
-	r.says(0, "is at version", "store update orders --readers", "")
+	r.says(0, "is at version", "store update orders --readers", "", "--leaders", "")
 	r.awaitMetric(r.far, `quorate_replicas{state="open"}`, none)
 	r.says(0, "is at version", "store update orders --readers n4")
 	r.awaitCopy(r.append())
 	r.Change(r.cl, "remove", "n4", api.MemberRequest{})
 	r.WaitMembers(r.cl, "n1", "n2", "n3")
+
+	file := filepath.Join(t.TempDir(), "orders.backup") // it names a reader that is gone
+	r.says(0, "", "backup orders", file)
+	r.says(0, "", "restore again", file)
 }
 
 // TestRecoverFromAReader: it answers while it is alone, the cluster goes on from its disk, and in the

@@ -60,6 +60,7 @@ func TestAFarReader(t *testing.T) {
 	}
 	ask(with, "es.config.write.put.fresh", `{"options":{"readers":["n4"]}}`) // the reader has not heard of it yet
 	ask(far, "es.fresh.write.append.s", `{"events":[{"type":"T"}]}`)
+	r.says(0, "n4  gone from every file", "stream erase orders chain")
 
 	away.Isolate()
 	asFast("cut off: a create", 31, with, without, create)
