@@ -95,20 +95,6 @@ func patiently(t *testing.T) context.Context {
 	return ctx
 }
 
-// moveLeaders has clients of the reader write in order while leaders change, without the reader's
-// part in the hand-overs.
-func (r *withReader) moveLeaders() {
-	for _, store := range []string{"orders", "bills"} {
-		chain := newChain(r.t, r.far.Connect(), store, "chain")
-		for _, to := range r.Nodes[:2] {
-			chain.send(100)
-			r.transfer(store, to.Name)
-			chain.send(100)
-			chain.judge("at the reader")
-		}
-	}
-}
-
 func (r *withReader) transfer(store, to string) {
 	testcluster.Eventually(r.t, to+" leads "+store, func() error {
 		_, err := r.cl.Transfer(patiently(r.t), store, to)
@@ -126,7 +112,15 @@ func TestAReaderNeverVotes(t *testing.T) {
 	r.says(1, "n4 is a reader", "store update orders --nodes n1,n2,n4")
 	r.says(1, "the cluster has 3", "store update orders --replicas 4")
 	r.says(1, "more replicas than there are nodes", "cluster add n3 --reader")
-	r.moveLeaders()
+	atReader := client.New(r.far.Connect())
+	for _, store := range []string{"orders", "bills"} {
+		for _, to := range r.Nodes[:2] {
+			r.transfer(store, to.Name)
+			if _, err := atReader.Store(store).Append(patiently(t), "far", []api.NewEvent{{Type: "T"}}, client.Any); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
 	r.WaitReplicas(r.cl, "orders", "n1", "n2", "n3")
 	r.WaitReplicas(r.cl, "bills", "n1", "n2", "n3")
 

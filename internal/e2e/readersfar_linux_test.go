@@ -77,6 +77,20 @@ func TestAFarReader(t *testing.T) {
 	}
 }
 
+// moveLeaders has clients of the reader write in order while leaders change, without the reader's
+// part in the hand-overs.
+func (r *withReader) moveLeaders() {
+	for _, store := range []string{"orders", "bills"} {
+		chain := newChain(r.t, r.far.Connect(), store, "chain")
+		for _, to := range r.Nodes[:2] {
+			chain.send(100)
+			r.transfer(store, to.Name)
+			chain.send(100)
+			chain.judge("at the reader")
+		}
+	}
+}
+
 // mediansInTurns times do on two connections in turns, so that a busy machine slows both alike.
 func mediansInTurns(times int, a, b *nats.Conn, do func(*nats.Conn, int)) (ofA, ofB time.Duration) {
 	var took [2][]time.Duration
