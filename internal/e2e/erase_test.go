@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -15,6 +16,7 @@ import (
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/client"
+	"github.com/quorate/quorate/internal/disk"
 	"github.com/quorate/quorate/internal/testcluster"
 )
 
@@ -62,7 +64,7 @@ func (x *eraser) search(who string, nodes ...*testcluster.Node) (found []string)
 		x.must(nil, filepath.WalkDir(n.Data, func(path string, d fs.DirEntry, err error) error {
 			var b []byte
 			if err == nil && !d.IsDir() {
-				b, err = os.ReadFile(path)
+				b, err = withoutHoles(path)
 			}
 			for _, m := range mark.FindAll(b, -1) {
 				found = append(found, fmt.Sprintf("%s%s %s", n.Name, strings.TrimPrefix(path, n.Data), m))
@@ -75,6 +77,29 @@ func (x *eraser) search(who string, nodes ...*testcluster.Node) (found []string)
 	}
 	slices.Sort(found)
 	return slices.Compact(found)
+}
+
+// withoutHoles reads all of a file that has blocks. A small state file ends in a hole of 16 MiB.
+func withoutHoles(path string) (all []byte, _ error) {
+	file, err := os.Open(path)
+	if err != nil {
+		return nil, err
+	}
+	defer file.Close()
+	for at := int64(0); ; {
+		begin, end, err := disk.NextData(file, at)
+		if err != nil {
+			return os.ReadFile(path)
+		}
+		if begin < 0 {
+			return all, nil
+		}
+		part := make([]byte, end-begin)
+		if _, err := file.ReadAt(part, begin); err != nil && err != io.EOF {
+			return nil, err
+		}
+		all, at = append(all, part...), end
+	}
 }
 
 // finds waits until the node has all seven parts of the person in files of each kind.
@@ -307,4 +332,48 @@ func TestErasePassesBesideAnEarlierRelease(t *testing.T) {
 			t.Errorf("%s has met damage", n.Name)
 		}
 	}
+}
+
+func TestEraseAndRestore(t *testing.T) {
+	t.Parallel()
+	x, dir := newEraser(t, testcluster.Start(t, 1)), t.TempDir()
+	old, chain, full, record := dir+"/old.qbk", dir+"/chain.qbk", dir+"/full.qbk", dir+"/erased.json"
+	x.CreateStore(x.cl, "people")
+	for _, who := range []string{"ANNA", "BERT", "CARL"} {
+		x.person("people", who)
+	}
+	x.run(0, "backup people "+old)
+	x.run(0, "backup people "+chain)
+	x.run(0, `append people ANNA_name_ Moved "ANNA_data_"`)
+	x.run(0, `append people CARL_name_ Moved 1`)
+	x.run(0, "stream erase people ANNA_name_ --wait 0s")
+	x.run(0, "backup --continue "+chain)
+	x.run(0, "backup people "+full)
+	x.run(0, "restore people --check --json "+full, `"format":2`)
+	x.run(0, "stream erase people BERT_name_ --wait 0s")
+	x.must(nil, os.WriteFile(record, []byte("\ufeff"+x.run(0, "stream erased people --json")), 0o600))
+	restores := func(x *eraser, store, from, want string, unsure bool) {
+		t.Helper()
+		said := x.run(0, "restore "+store+" "+from, "Left out: ")
+		got := regexp.MustCompile(`[A-Z]{4}`).FindAllString(x.run(0, "stream list "+store), -1)
+		if strings.Join(got, " ") != want || strings.Contains(said, "may be back") != unsure || strings.Contains(said, "ANNA") {
+			t.Errorf("%s has %v, want %s; the restore has said:\n%s", store, got, want, said)
+		}
+	}
+	restores(x, "beside", old, "CARL", false)
+	x.run(0, "stream erased people --wait 1m")
+	x.awaitGone("beside", "ANNA")
+	x.must(x.cl.DeleteStore(x.ctx, "people", api.ConfigDeleteRequest{}))
+	restores(x, "people", old, "CARL", false)
+	x.run(1, "stream erase people CARL_name_", "not yet: removed/", "delete that by hand")
+
+	y := newEraser(t, testcluster.Start(t, 1))
+	restores(y, "full", full, "BERT CARL", true)
+	y.findsNothing("ANNA", y.Nodes...)
+	restores(y, "chain", chain, "BERT CARL", true)
+	restores(y, "early", chain+" --up-to 2", "BERT", true)
+	restores(y, "between", chain+" --up-to 4", "BERT CARL", true)
+	restores(y, "recorded", old+" --erased "+record, "CARL", true)
+	y.run(2, "restore bad "+old+" --erased "+old, "--erased")
+	y.awaitNothing("ANNA", y.Nodes...)
 }
