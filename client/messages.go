@@ -290,7 +290,7 @@ func (c *consumer) flush(ctx context.Context, said []verdict) (left []verdict, f
 			if first == nil {
 				first = err
 			}
-			if again, maybe := retryable(err); again || maybe { // ctx is done, or the connection closed
+			if again, maybe := retryable(err); (again || maybe) && !errors.Is(err, api.ErrFeature) { // ctx is done, or the connection closed
 				return said, first
 			}
 		}

@@ -84,7 +84,9 @@ func (p *Subscription) AckUpTo(ctx context.Context, position uint64) (*api.Subsc
 // r.Attempts it is not retried after a time-out, which is ErrOutcomeUnknown: somebody else may have
 // the event by then.
 func (p *Subscription) Nack(ctx context.Context, r api.SubscriptionNackRequest) (*api.SubscriptionAckResponse, error) {
-	return p.report(ctx, "nack", unless(r.Repeatable()), r)
+	nack := p.write("nack", unless(r.Repeatable()), r)
+	nack.final = api.ErrFeature // an upgrade takes longer than events stay in flight
+	return call[api.SubscriptionAckResponse](ctx, p.store.client, nack)
 }
 
 // Replay has parked events delivered again, all of them without positions. Then it is not retried

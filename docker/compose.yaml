@@ -16,6 +16,7 @@ x-node: &node
     QUORATE_CLUSTER_LISTEN: 0.0.0.0:6222
     QUORATE_RAFT_LISTEN: 0.0.0.0:7222
     QUORATE_HTTP: 0.0.0.0:8222
+    QUORATE_CONSOLE_HOST: localhost,127.0.0.1
     QUORATE_INSECURE: "true" # only this machine reaches the ports
   command: [server]
 services:

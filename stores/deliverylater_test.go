@@ -3,6 +3,7 @@ package stores
 import (
 	"errors"
 	"fmt"
+	"path/filepath"
 	"testing"
 	"time"
 
@@ -143,4 +144,12 @@ func TestAnOldFilterSkipsNothingBehindTheUpdate(t *testing.T) {
 	w.turn()
 	w.turn()
 	want(t, "fetch", *waits, "1/1 2/1 ")
+}
+
+func TestAViewLeavesAnEmptyStoreFitForARestore(t *testing.T) {
+	w := openWorld(t, filepath.Join(t.TempDir(), "store.db"))
+	defer w.machine.Close()
+	w.t = t
+	w.apply(fsm.ChangeBody(&fsm.ViewReport{Name: "totals"}))
+	w.apply(fsm.ChangeBody(&fsm.RestoreChange{Op: fsm.RestoreBegin, Restore: "r"})) // fails if it is refused
 }

@@ -74,7 +74,11 @@ func (d *delivery) wake() (at time.Time) {
 		sooner(d.timers.items[0].at)
 	}
 	for _, f := range d.fetches {
-		sooner(f.until)
+		if d.outdated { // see expire
+			sooner(f.until.Add(lookGrace))
+		} else {
+			sooner(f.until)
+		}
 	}
 	if p := &d.postponed; p.next.Due > p.stamp {
 		sooner(p.ticked.Add(dueTime(p.next.Due).Sub(dueTime(p.stamp))))

@@ -3,9 +3,10 @@ package e2e
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
-	"os"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -19,10 +20,10 @@ import (
 func TestDeadlines(t *testing.T) {
 	t.Parallel()
 	events := uint64(10_000)
-	if os.Getenv("QUORATE_SOAK") != "" {
+	if soaking {
 		events = api.MaxPostponed
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()
 	check := func(_ any, err error) {
 		t.Helper()
@@ -42,24 +43,28 @@ func TestDeadlines(t *testing.T) {
 	}
 	sub := cl.Store("shop").Subscription("unpaid")
 	check(sub.Create(ctx, api.SubscriptionConfig{Ordered: true, MaxAttempts: 1, AckWaitMS: api.MaxAckWait}))
-	seen := map[uint64]bool{}
-	for m, err := range sub.Messages(ctx, client.ConsumeOptions{Batch: 500}) {
-		check(nil, err)
-		delay := 90*24*time.Hour - time.Duration(m.Position)*time.Second
-		if m.Position%1000 == 0 {
-			delay = 200 * time.Millisecond
+	consuming, stop := context.WithCancel(ctx)
+	var consumer sync.WaitGroup
+	defer stop()
+	consumer.Go(func() {
+		for m, err := range sub.Messages(consuming, client.ConsumeOptions{Batch: 500}) {
+			switch {
+			case err != nil:
+			case m.Position%1000 == 0:
+				m.Later(200 * time.Millisecond)
+			default:
+				m.Later(90*24*time.Hour - time.Duration(m.Position)*time.Second)
+			}
 		}
-		check(nil, m.Later(delay))
-		if seen[m.Position] = true; uint64(len(seen)) == events {
-			break
-		}
-	}
+	})
 	testcluster.Eventually(t, "all are postponed", func() error {
 		if info, err := sub.Info(ctx); err != nil || info.Postponed != events || info.Lag != 0 {
 			return fmt.Errorf("%+v, %v", info, err)
 		}
 		return nil
 	})
+	stop()
+	consumer.Wait()
 	var file bytes.Buffer
 	check(cl.Store("shop").Backup(ctx, &file, client.BackupOptions{}))
 	backup, err := client.OpenBackup(bytes.NewReader(file.Bytes()), int64(file.Len()))
@@ -103,7 +108,7 @@ func TestDeadlines(t *testing.T) {
 func TestWhatAnOlderMemberWouldSkipIsRefused(t *testing.T) {
 	old := testcluster.Released(t, testcluster.Releases[1])
 	t.Parallel()
-	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()
 	c := testcluster.New(t, 3)
 	c.Nodes[0].Start()
@@ -136,6 +141,16 @@ func TestWhatAnOlderMemberWouldSkipIsRefused(t *testing.T) {
 		}
 	}
 	expect(api.ErrFeature.Name)
+	if _, err := cl.Store("shop").Append(ctx, "b", []api.NewEvent{{Type: "T"}}, client.Any); err != nil {
+		t.Fatal(err)
+	}
+	for m, err := range sub.Messages(ctx, client.ConsumeOptions{}) {
+		if err == nil {
+			m.Later(time.Hour)
+		} else if !errors.Is(err, api.ErrFeature) || ctx.Err() != nil {
+			t.Errorf("a consumer that postpones ends with %v", err)
+		}
+	}
 	c.Use(testcluster.Binary(t))
 	c.Nodes[2].Start()
 	expect(`"store":"shop"`)

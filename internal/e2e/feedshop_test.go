@@ -41,11 +41,11 @@ func newJetStream(t *testing.T) *hub {
 }
 
 func (s *feedShop) use(url string, options ...nats.Option) *feedShop {
-	nc, err := nats.Connect(url, append(options, nats.MaxReconnects(-1), nats.ReconnectWait(20*time.Millisecond))...)
+	nc, err := nats.Connect(url, append(options, nats.Timeout(testcluster.Patience), nats.MaxReconnects(-1), nats.ReconnectWait(20*time.Millisecond))...)
 	s.must(err)
 	s.Cleanup(nc.Close)
 	s.url = url
-	s.js, err = jetstream.New(nc)
+	s.js, err = jetstream.New(nc, jetstream.WithDefaultTimeout(testcluster.Patience))
 	s.must(err)
 	return s
 }

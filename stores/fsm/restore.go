@@ -1,7 +1,6 @@
 package fsm
 
 import (
-	"bytes"
 	"encoding/binary"
 	"encoding/json"
 	"fmt"
@@ -498,7 +497,7 @@ func (c *RestoreChange) Check() *api.Error {
 			return nil
 		}
 		for i := range page {
-			c.Extended = c.Extended || bytes.HasPrefix(page[i].Key, []byte{keyPostponed})
+			c.Extended = c.Extended || extendsSubscriptions(page[i].Key, page[i].Value)
 			if !sound(string(page[i].Key), page[i].Value) {
 				return unreadable(page[i].Key)
 			}

@@ -368,6 +368,18 @@ func (c *SubscriptionUpdate) apply(a *applier) (any, *api.Error, error) {
 	return updated, nil, a.putSubscription(c.Name, s.ID, s.Created.UnixMicro(), raw)
 }
 
+// extendsSubscriptions reports whether a key of a backup says of a subscription what 0.2.0 does not
+// know.
+func extendsSubscriptions(key, value []byte) bool {
+	if !bytes.HasPrefix(key, []byte{keySubscription}) {
+		return bytes.HasPrefix(key, []byte{keyPostponed})
+	}
+	r := reader{rest: value}
+	_, _ = r.uvarint(), r.varint() // id and time
+	var config api.SubscriptionConfig
+	return json.Unmarshal(r.bytes(), &config) == nil && (config.View || config.BackoffMS > 0)
+}
+
 // nextSubscription returns an id that none had before.
 func (a *applier) nextSubscription() (uint64, error) {
 	value, err := a.key(subscriptionKey(""))

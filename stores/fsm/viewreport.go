@@ -32,6 +32,9 @@ func (c *ViewReport) apply(a *applier) (any, *api.Error, error) {
 	if c.Position > a.st.position {
 		return nil, api.ErrPositionUnknown.With("position is %d, and the store's last event has position %d; if the store was made anew or restored, rebuild the view", c.Position, a.st.position), nil
 	}
+	if a.st.position == 0 { // the store stays empty, as a restore needs it
+		return uint64(0), nil, nil
+	}
 	created, refused, err := (&SubscriptionCreate{Name: c.Name, Time: c.Time, Config: []byte(viewConfig)}).apply(a)
 	if refused.Is(api.ErrSubscriptionExists) {
 		refused = refused.With("there is a subscription %s; give the view another name", c.Name)

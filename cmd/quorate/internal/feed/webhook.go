@@ -57,7 +57,7 @@ func (w *Webhook) Run(ctx context.Context) error {
 			pause = max(min(pause, w.backoff(1)), f.retryAfter)
 		case errors.Is(err, api.ErrSubscriptionNotFound):
 			return fmt.Errorf("subscription %s is gone: it was deleted, or store %s was made anew; start the feed again to have it created", w.sub.Name(), w.Store.Name())
-		case errors.Is(err, api.ErrRestoring), errors.Is(err, api.ErrStoreNotFound), errors.Is(err, api.ErrTooLarge):
+		case errors.Is(err, api.ErrRestoring), errors.Is(err, api.ErrStoreNotFound), errors.Is(err, api.ErrTooLarge), errors.Is(err, api.ErrFeature):
 			w.Monitor.Failed(err)
 		default:
 			return err
