@@ -23,6 +23,7 @@ SEEDED = RAPID_SEED=$${RAPID_SEED:-1}
 UNIT = $(filter-out %/internal/e2e %/examples/tutorial,$(shell $(GO) list ./...))
 # These start no goroutine, and neither do their tests.
 NO_RACE := github.com/quorate/quorate %/api %/internal/boltfile
+# These work in one goroutine. Their tests start whole nodes, which other packages check.
 NO_RACE += %/internal/backups %/internal/rewind
 
 # Tools are built from the Go module proxy, pinned, into .tools.

@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"bytes"
 	"encoding/binary"
 	"encoding/json"
 	"fmt"
@@ -512,11 +513,7 @@ func (c *RestoreChange) Check() *api.Error {
 			return nil
 		}
 		for i := range page {
-<<<<<<< HEAD
-			c.Extended = c.Extended || bytes.HasPrefix(page[i].Key, []byte{keyPostponed}) || bytes.HasPrefix(page[i].Key, []byte{keyErasure})
-=======
-			c.Extended = c.Extended || extendsSubscriptions(page[i].Key, page[i].Value)
->>>>>>> next
+			c.Extended = c.Extended || extendsSubscriptions(page[i].Key, page[i].Value) || bytes.HasPrefix(page[i].Key, []byte{keyErasure})
 			if !sound(string(page[i].Key), page[i].Value) {
 				return unreadable(page[i].Key)
 			}
