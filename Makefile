@@ -23,6 +23,8 @@ SEEDED = RAPID_SEED=$${RAPID_SEED:-1}
 UNIT = $(filter-out %/internal/e2e %/examples/tutorial,$(shell $(GO) list ./...))
 # These start no goroutine, and neither do their tests.
 NO_RACE := github.com/quorate/quorate %/api %/internal/boltfile
+# These work in one goroutine. Their tests start whole nodes, which other packages check.
+NO_RACE += %/internal/backups %/internal/rewind
 
 # Tools are built from the Go module proxy, pinned, into .tools.
 STATICCHECK_VERSION := v0.8.2
@@ -76,7 +78,7 @@ e2e-programs: # Without root, or without apt-get, the tests that need them say t
 	test -z "$$missing" || { apt-get update -qq && DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends $$missing; } || echo "could not install$$missing: tests that need them are not run"
 
 soak: $(NATSCLI) e2e-programs ## What takes too long for make test: more power cuts, long partitions, more random histories of the log. Some ten minutes.
-	QUORATE_SOAK=1 NATS_CLI=$(NATSCLI)/nats $(GO) test -count=1 -v -timeout 60m -run 'TestConsoleInABrowser|TestDeadlines|TestPowerLoss|TestErase|Partition|TestPacketLoss|Bite|TestOrderOnSlowNodes|TestViewThatStandsStill|TestFeedsThroughKillsAtLength|TestKubernetes' ./internal/e2e/
+	QUORATE_SOAK=1 NATS_CLI=$(NATSCLI)/nats $(GO) test -count=1 -v -timeout 60m -run 'TestConsoleInABrowser|TestAFarReader|TestDeadlines|TestPowerLoss|TestErase|Partition|TestPacketLoss|Bite|TestOrderOnSlowNodes|TestViewThatStandsStill|TestFeedsThroughKillsAtLength|TestKubernetes' ./internal/e2e/
 	$(GO) test -count=1 -timeout 60m ./raftnode/wal -rapid.checks=2000
 
 compat: history ## Rolling restarts, and rolling upgrades from the releases and back, under traffic: many rounds, up to 1,000 stores. Some minutes.
