@@ -33,6 +33,8 @@ func (n *backedUp) answer(_ *nats.Conn, m *nats.Msg) []byte {
 		return reply(n.t, &api.ConfigGetResponse{StoreRecord: &api.StoreRecord{Store: "s", Incarnation: 1}})
 	case "whoami":
 		return reply(n.t, &api.WhoamiResponse{Cluster: "c"})
+	case "erased":
+		return reply(n.t, &api.ErasedResponse{Incarnation: 1})
 	case "backup":
 		var r api.BackupRequest
 		if err := api.Unmarshal(m.Data, &r); err != nil {
