@@ -108,7 +108,8 @@ func (c *cursor) fetchOnce(ctx context.Context) (*api.ReadResponse, error) {
 	}
 	r.final = api.ErrPositionAhead
 	res, err := call[api.ReadResponse](ctx, c.store.client, r)
-	if errors.Is(err, api.ErrPositionAhead) { // a lagging node, or another store that may never get there: a linearizable page tells which
+	// A lagging node, or another store that is not so far: a linearizable page tells which.
+	if errors.Is(err, api.ErrPositionAhead) || errors.Is(err, api.ErrRestoring) && c.demand.Consistency == api.Local {
 		res, err = call[api.ReadResponse](ctx, c.store.client, c.request(api.ReadOptions{}, 0, true))
 	}
 	if err != nil || res.Incarnation == c.incarnation || res.Incarnation == 0 { // 0: a node of an older version does not say
