@@ -76,7 +76,7 @@ e2e-programs: # Without root, or without apt-get, the tests that need them say t
 	test -z "$$missing" || { apt-get update -qq && DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends $$missing; } || echo "could not install$$missing: tests that need them are not run"
 
 soak: $(NATSCLI) e2e-programs ## What takes too long for make test: more power cuts, long partitions, more random histories of the log. Some ten minutes.
-	QUORATE_SOAK=1 NATS_CLI=$(NATSCLI)/nats $(GO) test -count=1 -v -timeout 60m -run 'TestConsoleInABrowser|TestAFarReader|TestDeadlines|TestPowerLoss|TestErase|Partition|TestPacketLoss|Bite|TestOrderOnSlowNodes|TestViewThatStandsStill|TestFeedsThroughKillsAtLength|TestKubernetes' ./internal/e2e/
+	QUORATE_SOAK=1 NATS_CLI=$(NATSCLI)/nats $(GO) test -count=1 -v -timeout 60m -run 'TestConsoleInABrowser|TestAFarReader|TestAReaderOutlivesDisks|TestDeadlines|TestPowerLoss|TestErase|Partition|TestPacketLoss|Bite|TestOrderOnSlowNodes|TestViewThatStandsStill|TestFeedsThroughKillsAtLength|TestKubernetes' ./internal/e2e/
 	$(GO) test -count=1 -timeout 60m ./raftnode/wal -rapid.checks=2000
 
 compat: history ## Rolling restarts, and rolling upgrades from the releases and back, under traffic: many rounds, up to 1,000 stores. Some minutes.

@@ -223,3 +223,54 @@ func TestReadersNeedThisRelease(t *testing.T) {
 		t.Errorf("0.2.0 ends with exit code %d on a reader's data", code)
 	}
 }
+
+// TestAReaderOutlivesDisks: it misses more than the log keeps, loses its disk, and then is the only
+// one that is left. All goes as docs/readers.md says.
+func TestAReaderOutlivesDisks(t *testing.T) {
+	soak(t)
+	r := addReader(t, testcluster.Start(t, 3), testcluster.Place{})
+	r.says(0, "is deleted", "store delete bills")
+	r.far.Kill()
+	for range 12_000 {
+		r.append()
+	}
+	position := r.append()
+	r.far.Start()
+	r.WaitReady()
+	r.awaitCopy(position)
+	r.awaitMetric(r.Nodes[0], `quorate_reader_lag_seconds{member="n4"}`, func(v float64) bool { return v == 0 })
+
+	replace := func(n *testcluster.Node) {
+		n.Kill()
+		n.Wipe()
+		n.Start()
+		r.Change(r.cl, "replace", n.Name, api.MemberRequest{})
+		r.WaitReady()
+	}
+	replace(r.far)
+	r.awaitCopy(position)
+
+	for _, n := range r.Nodes {
+		n.Kill()
+	}
+	r.says(0, "n4 is recovered", "recover --lost n1,n2,n3 --accept-loss --data", r.far.Data)
+	r.far.Start()
+	r.WaitReady()
+	r.cl = client.New(r.far.Connect())
+	r.CreateStore(r.cl, "parts")
+	for _, n := range r.Nodes[:3] {
+		replace(n)
+	}
+	r.says(0, "becomes a reader", "cluster add n4 --reader")
+	r.WaitReplicas(r.cl, "orders", "n1", "n2", "n3")
+	r.WaitReplicas(r.cl, "parts", "n1", "n2", "n3")
+	if got := r.append(); got != position+1 {
+		t.Fatalf("the store goes on at position %d, want %d", got, position+1)
+	}
+	r.awaitCopy(position + 1)
+
+	r.says(0, "gets a vote", "cluster add n4 --voter")
+	r.says(0, "is at version", "store update orders --nodes n2,n3,n4")
+	r.WaitReplicas(r.cl, "orders", "n2", "n3", "n4")
+	r.append()
+}
