@@ -59,7 +59,13 @@ type verdict struct {
 // A disk that has gone back stays apart while the others are a majority without it. When they are not,
 // as after the snapshots of all machines were put back, nobody could go on if it did. Then as many take
 // part as are needed, the first by name: more could elect a leader without those who forgot nothing.
-func verdictOf(self string, began LogEnd, members []string, others []Hello, heard time.Duration) (s verdict) {
+func verdictOf(self string, began LogEnd, members []string, others []Hello, heard time.Duration, readers ...string) (s verdict) {
+	for _, id := range slices.Concat(members, readers) { // a reader is a witness too
+		i := slices.IndexFunc(others, func(h Hello) bool { return h.ServerID == id })
+		if s.past == "" && id != self && i >= 0 && began.lacks(others[i].Remembers[self]) {
+			s.past = others[i].Name
+		}
+	}
 	missing, sound := 0, 0
 	for _, id := range members {
 		if id == self {
@@ -73,9 +79,6 @@ func verdictOf(self string, began LogEnd, members []string, others []Hello, hear
 		}
 		if !others[i].Back || id < self {
 			sound++
-		}
-		if s.past == "" && began.lacks(others[i].Remembers[self]) {
-			s.past = others[i].Name
 		}
 	}
 	switch {
@@ -213,7 +216,7 @@ func (d *Directory) joinLocked(self Hello, others []Hello) bool {
 	if !p.heard.IsZero() {
 		heard = d.cfg.Now().Sub(p.heard)
 	}
-	s := verdictOf(self.ServerID, p.began, members, others, heard)
+	s := verdictOf(self.ServerID, p.began, members, others, heard, d.roster.Readers()...)
 	if s.past != "" && (s.joins || !p.apart && d.twinLocked() == nil) {
 		p.warning = fmt.Sprintf("the disk of this node, %s, went back in time before the node was started, as %s remembers: what was acknowledged since may be lost. An old copy or snapshot of a data directory must not be started", self.ServerID, s.past)
 	}

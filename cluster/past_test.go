@@ -198,3 +198,12 @@ func TestLastWordsThatAreLate(t *testing.T) {
 	}
 	eventually(t, "it takes part", func() bool { return c.HandshakeID() == c.ClusterID() })
 }
+
+func TestAReaderIsAWitness(t *testing.T) {
+	self, reader := threeIDs[0], hello(threeIDs[1])
+	reader.Remembers = map[string]LogEnd{self: {1, 9, 90}}
+	got := verdictOf(self, LogEnd{2, 5, 50}, []string{self}, []Hello{reader}, 0, reader.ServerID)
+	if want := (verdict{joins: true, past: reader.Name}); got != want {
+		t.Errorf("got %+v, want %+v", got, want)
+	}
+}

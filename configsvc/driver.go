@@ -182,6 +182,9 @@ func (s *Service) place(c *change, exists bool, load map[string]int) *api.Error 
 	for _, name := range c.On {
 		load[name]++
 	}
+	if !exists && len(c.On) == 0 {
+		return api.ErrBadRequest.With("every node that votes is drained or leaves, so the store has no place; quorate cluster undrain NODE")
+	}
 	if !exists {
 		c.Members = r.IDsOf(c.On)
 	}

@@ -60,7 +60,7 @@ func TestADeposedLeaderProvesNothing(t *testing.T) {
 	if err := next.group.campaign(); err != nil {
 		t.Fatal(err)
 	}
-	c.leader(t, old).mustWrite("newer")
+	c.mustTake(t, "newer", old)
 	if l := old.group.Leadership(); l.Role != Serving || l.Term != term {
 		t.Fatalf("it was to take itself for the leader: %+v", l)
 	}

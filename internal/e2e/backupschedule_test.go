@@ -157,7 +157,9 @@ func TestBackupsBesideAnEarlierRelease(t *testing.T) {
 		c.WaitReady()
 	}
 	restart(testcluster.Binary(t))
-	sh.pasteSaying("! quorate backup --continue f --expect-every 1h", "needs nodes of release 0.3.0")
+	testcluster.Eventually(t, "a report to an old node is refused", func() error {
+		return sh.command(t.Context(), "quorate cluster transfer config --to n2; ! quorate backup --continue f --expect-every 1h").Run()
+	})
 	testcluster.Eventually(t, "a report to the new node", func() error {
 		return sh.command(t.Context(), "quorate cluster transfer config --to n1; quorate backup --continue f --expect-every 1h").Run()
 	})

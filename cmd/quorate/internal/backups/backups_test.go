@@ -262,3 +262,23 @@ func TestTarget(t *testing.T) {
 		}
 	}
 }
+
+func TestANameThatIsUsedAgain(t *testing.T) {
+	s, ctx := newSite(t, "a"), t.Context()
+	s.add("a", 1, 1)
+	earlier := must(s.all(ctx, Run{Keep: 1}))[0]
+	must(s.Client.DeleteStore(ctx, "a", api.ConfigDeleteRequest{}))
+	between := time.Now()
+	must(s.Client.CreateStore(ctx, "a", api.ConfigPutRequest{}))
+	s.add("a", 1, 1)
+	must(s.all(ctx, Run{Keep: 1}))
+	later := must(s.all(ctx, Run{Keep: 1}))[0]
+	if got := must(fullsIn(filepath.Join(s.dir, "a"))); !slices.Equal(got, []string{later.File, earlier.File}) {
+		t.Errorf("there are %q", got)
+	}
+	var r Reader
+	defer r.Close()
+	if _, err := r.InFolder(ctx, s.dir, "a", &rewind.Point{Time: between}); !errors.As(err, new(UsageError)) {
+		t.Errorf("a time between the two stores: %v", err)
+	}
+}

@@ -123,10 +123,13 @@ func (r *Reader) around(ctx context.Context, fulls []string, point *rewind.Point
 			continue
 		}
 		chain, err := r.Named(ctx, path)
-		if err == nil && later != nil && point.Follows(chain.Last()) && later.Header.SameStore(&chain[0].Header) {
-			chain = append(chain, later)
+		if err != nil || later == nil || !point.Follows(chain.Last()) {
+			return chain, err
 		}
-		return chain, err
+		if !later.Header.SameStore(&chain[0].Header) {
+			return nil, UsageError{fmt.Errorf("the store was made anew or restored around that time; name %s for the store before, or %s for the one after", path, later.Name)}
+		}
+		return append(chain, later), nil
 	}
 	return client.BackupChain{later}, nil
 }
