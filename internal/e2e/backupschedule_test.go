@@ -137,6 +137,7 @@ func TestRecipesForSchedules(t *testing.T) {
 
 // TestBackupsBesideAnEarlierRelease: files of both go together, and the way back stays open.
 func TestBackupsBesideAnEarlierRelease(t *testing.T) {
+	soak(t)
 	old := testcluster.Released(t, testcluster.Releases[1])
 	t.Parallel()
 	c := testcluster.New(t, 3)
