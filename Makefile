@@ -78,8 +78,9 @@ e2e-programs: # Without root, or without apt-get, the tests that need them say t
 	test -z "$$missing" || { apt-get update -qq && DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends $$missing; } || echo "could not install$$missing: tests that need them are not run"
 
 soak: $(NATSCLI) e2e-programs ## What takes too long for make test: more power cuts, long partitions, more random histories of the log. Some ten minutes.
-	QUORATE_SOAK=1 NATS_CLI=$(NATSCLI)/nats $(GO) test -count=1 -v -timeout 60m -run 'TestConsoleInABrowser|TestAFarReader|TestAReaderOutlivesDisks|TestDeadlines|TestPowerLoss|TestErase|Partition|TestPacketLoss|Bite|TestOrderOnSlowNodes|TestViewThatStandsStill|TestFeedsThroughKillsAtLength|TestKubernetes' ./internal/e2e/
+	QUORATE_SOAK=1 NATS_CLI=$(NATSCLI)/nats $(GO) test -count=1 -v -timeout 60m -run 'TestConsoleInABrowser|TestAFarReader|TestAReaderOutlivesDisks|TestDeadlines|TestPowerLoss|TestErase|Partition|TestPacketLoss|Bite|TestOrderOnSlowNodes|TestViewThatStandsStill|TestFeedsThroughKillsAtLength|TestKubernetes|TestBackupsBeside' ./internal/e2e/
 	$(GO) test -count=1 -timeout 60m ./raftnode/wal -rapid.checks=2000
+	QUORATE_SOAK=1 $(GO) test -count=1 ./cmd/quorate/internal/rewind
 
 compat: history ## Rolling restarts, and rolling upgrades from the releases and back, under traffic: many rounds, up to 1,000 stores. Some minutes.
 	QUORATE_COMPAT=1 $(GO) test -count=1 -v -parallel 1 -timeout 30m -run 'TestRolling' ./internal/e2e/
