@@ -217,5 +217,6 @@ func (m scrubHost) Peers() []string { return m.peers(Spec{Members: []string{m.cf
 
 func (m scrubHost) Differed(folder string) bool {
 	why, err := os.ReadFile(filepath.Join(folder, damagedFile))
-	return strings.Contains(string(why), errDiffers.Error()) || err != nil && !errors.Is(err, fs.ErrNotExist)
+	unknown := len(why) == 0 && !errors.Is(err, fs.ErrNotExist) // a power cut or a full disk leaves it empty
+	return unknown || strings.Contains(string(why), errDiffers.Error())
 }

@@ -111,7 +111,7 @@ func prepare(t *testing.T, c *testcluster.Cluster, steps string) {
 		case "store":
 			c.CreateStore(cl, name)
 		case "start":
-			waits(c.Add(), "add")
+			waits(c.AddNamed(name, testcluster.Place{}), "add")
 		case "wipe":
 			node := c.Node(name)
 			testcluster.Eventually(t, name+" has told how many replicas it has", func() error {

@@ -17,9 +17,13 @@ func (c *Cluster) Add(extra ...string) *Node { return c.AddAt(Place{}, extra...)
 
 // AddAt is Add at a place.
 func (c *Cluster) AddAt(p Place, extra ...string) *Node {
+	return c.AddNamed(fmt.Sprintf("n%d", len(c.Nodes)+1), p, extra...)
+}
+
+// AddNamed is AddAt under a name.
+func (c *Cluster) AddNamed(name string, p Place, extra ...string) *Node {
 	t := c.T
 	t.Helper()
-	name := fmt.Sprintf("n%d", len(c.Nodes)+1)
 	ports := FreePorts(t, 4)
 	addr := func(k int) string { return fmt.Sprintf("%s:%d", cmp.Or(p.Host, "127.0.0.1"), ports[k]) }
 	n := &Node{

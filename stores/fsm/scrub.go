@@ -262,6 +262,9 @@ func (s *Scrub) wipe() error {
 	if err := s.wipeUnread(); s.wiped || err != nil {
 		return err
 	}
+	if f.streaming() { // the lock would end that
+		return ErrBeingSent
+	}
 	// In a busy store one read overlaps the next, and bbolt never sees that no old page is in use.
 	unlock := f.lockFile()
 	var err error

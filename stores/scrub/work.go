@@ -54,6 +54,7 @@ func (p *present) prepare(ctx context.Context, impatient bool) error {
 			return fmt.Errorf("it waits a moment for %s to catch up", strings.Join(behind, " and "))
 		}
 	}
+	p.tell(ctx) // once more, for those that have missed it
 	return p.Group.CutLog(p.scrub.Last())
 }
 
@@ -65,16 +66,26 @@ func (p *present) begin(ctx context.Context) error {
 	if p.Group.Seen().Leader == "" || p.Group.LinearizableRead(ctx) != nil {
 		return errors.New("it waits for a majority of the store's replicas")
 	}
-	if p.scrub = p.Machine.Scrub(); p.tells {
-		others := slices.DeleteFunc(slices.Clone(p.Host.Peers()), func(id string) bool { return slices.Contains(p.Group.Replicas(), id) })
-		p.askAll(ctx, others, Question{Store: p.store, Erasures: p.scrub.Erasures})
-	}
+	p.scrub = p.Machine.Scrub()
+	p.tell(ctx)
 	return nil
 }
 
+// tell tells nodes without a replica of an erasure.
+func (p *present) tell(ctx context.Context) {
+	if p.tells {
+		ctx, cancel := context.WithTimeout(ctx, askWithin)
+		defer cancel()
+		others := slices.DeleteFunc(slices.Clone(p.Host.Peers()), func(id string) bool { return slices.Contains(p.Group.Replicas(), id) })
+		p.askAll(ctx, others, Question{Store: p.store, Erasures: p.scrub.Erasures})
+	}
+}
+
 // addEntry has the leader append an entry without commands if need be: a log keeps its last one.
+//
+// Compat 0.2.0: a leader that had to guess its last cut may be one entry short of its followers.
 func (p *present) addEntry() error {
-	if applied, _ := p.Machine.Applied(); applied > p.scrub.Last() || p.Group.Seen().Role != raftnode.Serving {
+	if applied, _ := p.Machine.Applied(); applied > p.scrub.Last()+1 || p.Group.Seen().Role != raftnode.Serving {
 		return nil
 	}
 	proposal, err := p.Group.Propose(fsm.EncodeBodies(nil))
@@ -115,8 +126,8 @@ type former struct {
 	sure  bool // that something has gone from the store
 }
 
-func (f *former) prepare(ctx context.Context, _ bool) error {
-	if !f.Host.Elsewhere(f.store) {
+func (f *former) prepare(ctx context.Context, impatient bool) error {
+	if !f.Host.Elsewhere(f.store) || impatient && !f.sure { // the next pass asks again
 		return errOver
 	}
 	ctx, cancel := context.WithTimeout(ctx, 2*askWithin)
