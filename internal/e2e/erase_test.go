@@ -377,3 +377,17 @@ func TestEraseAndRestore(t *testing.T) {
 	y.run(2, "restore bad "+old+" --erased "+old, "--erased")
 	y.awaitNothing("ANNA", y.Nodes...)
 }
+
+func TestEraseAtAReader(t *testing.T) {
+	soak(t)
+	x := newEraser(t, testcluster.Start(t, 3))
+	far := x.Add()
+	far.Start()
+	x.Change(x.cl, "add", far.Name, api.MemberRequest{Reader: new(true)})
+	x.CreateStore(x.cl, "people")
+	x.person("people", "ANNA")
+	x.run(0, "store update people --readers "+far.Name)
+	x.finds("ANNA", far, "store.db")
+	x.run(0, "stream erase people ANNA_name_ --wait 0s")
+	x.awaitGone("people", "ANNA")
+}
