@@ -77,8 +77,8 @@ e2e-programs: # Without root, or without apt-get, the tests that need them say t
 	test -e /usr/include/nats/nats.h || missing="$$missing gcc libc6-dev libnats-dev"; \
 	test -z "$$missing" || { apt-get update -qq && DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends $$missing; } || echo "could not install$$missing: tests that need them are not run"
 
-soak: $(NATSCLI) e2e-programs ## What takes too long for make test: more power cuts, long partitions, more random histories of the log. Some ten minutes.
-	QUORATE_SOAK=1 NATS_CLI=$(NATSCLI)/nats $(GO) test -count=1 -v -timeout 60m -run 'TestConsoleInABrowser|TestAFarReader|TestAReaderOutlivesDisks|TestDeadlines|TestPowerLoss|TestErase|Partition|TestPacketLoss|Bite|TestOrderOnSlowNodes|TestViewThatStandsStill|TestFeedsThroughKillsAtLength|TestKubernetes|TestBackupsBeside' ./internal/e2e/
+soak: $(NATSCLI) e2e-programs ## All end-to-end tests, with those that take too long for make test: floods, chaos, more power cuts, long partitions, large stores. Half an hour.
+	QUORATE_SOAK=1 NATS_CLI=$(NATSCLI)/nats $(GO) test -count=1 -v -timeout 90m ./internal/e2e/
 	$(GO) test -count=1 -timeout 60m ./raftnode/wal -rapid.checks=2000
 	QUORATE_SOAK=1 $(GO) test -count=1 ./cmd/quorate/internal/rewind
 
@@ -89,7 +89,7 @@ history: # Earlier builds are made from the git history.
 	@for c in $(RELEASES); do git cat-file -e $$c^{commit} 2>/dev/null || echo "NOT RUN: upgrades from earlier builds, since this clone has no commit $$c; git fetch --unshallow gets it"; done
 
 chaos-long: e2e-programs ## Things happen at random (kills, pauses, partitions, power cuts, full disks, transfers) and histories are judged: CHAOS_TIME=30m, and SEED=… to replay.
-	QUORATE_CHAOS_TIME=$${CHAOS_TIME:-30m} QUORATE_CHAOS_SEED=$${SEED:-} $(GO) test -count=1 -v -timeout 0 -run 'TestChaos$$' ./internal/e2e/
+	QUORATE_SOAK=1 QUORATE_CHAOS_TIME=$${CHAOS_TIME:-30m} QUORATE_CHAOS_SEED=$${SEED:-} $(GO) test -count=1 -v -timeout 0 -run 'TestChaos$$' ./internal/e2e/
 
 lint: $(STATICCHECK) lint-systems ## gofmt, go vet, staticcheck; and whether it builds for the other systems that people sit at.
 	@unformatted=$$(gofmt -l $$(git ls-files '*.go')); test -z "$$unformatted" || { echo "gofmt would change:"; echo "$$unformatted"; exit 1; }

@@ -326,6 +326,7 @@ func runChaos(t *testing.T, seed uint64, length, longest time.Duration) {
 // TestChaos lets things happen at random, for 40 seconds, or for QUORATE_CHAOS_TIME from QUORATE_CHAOS_SEED (make chaos-long). QUORATE_CHAOS_FAULTS, separated by commas, picks
 // kinds.
 func TestChaos(t *testing.T) {
+	soak(t)
 	testcluster.Small(t)
 	t.Parallel()
 	length, longest, seed := 40*time.Second, 2*time.Second, uint64(1)

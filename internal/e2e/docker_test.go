@@ -20,6 +20,7 @@ import (
 
 // TestDocker builds the image and runs the compose file: three containers form a cluster, one is killed, and the others go on.
 func TestDocker(t *testing.T) {
+	soak(t)
 	t.Parallel()
 	root, err := filepath.Abs("../..")
 	if err != nil {

@@ -19,6 +19,7 @@ import (
 
 // TestFloodOfLargeAppends: a client that sends hundreds of appends of 1 MB without waiting gets an answer to each, and appends to another store do not notice.
 func TestFloodOfLargeAppends(t *testing.T) {
+	soak(t)
 	c := testcluster.StartOnDisk(t, 3, "--log-level", "debug")
 	cl := c.Client()
 	c.CreateStore(cl, "noisy")

@@ -12,6 +12,7 @@ import (
 // TestManual reads the whole manual on one cluster, in the order of README's list, as somebody does
 // who has begun with README and goes on.
 func TestManual(t *testing.T) {
+	soak(t)
 	t.Parallel()
 	root, err := filepath.Abs("../..")
 	if err != nil {

@@ -104,6 +104,7 @@ func leadsElsewhere(at map[string]*client.Client, not string) error {
 
 // TestPacketLoss loses three of ten packets between all nodes for a while. What is acknowledged meanwhile is kept, and when the network is well again so is the store.
 func TestPacketLoss(t *testing.T) {
+	soak(t)
 	t.Parallel()
 	nw, c, clients := onHosts(t)
 	nw.Lose(0.3)

@@ -169,6 +169,7 @@ func TestARefusalIsTrue(t *testing.T) {
 // TestALeaderThatOnlyRaftReaches: the cluster port of the leader's host is closed, and its Raft port is not, so it goes on to lead. What is asked at other nodes is answered all the
 // same, and they end when they are told to. They looked for the leader without a pause, and for ever.
 func TestALeaderThatOnlyRaftReaches(t *testing.T) {
+	soak(t)
 	t.Parallel()
 	nw := testcluster.NewNetwork(t, 3)
 	c := testcluster.NewAt(t, nw.Places())

@@ -56,6 +56,7 @@ func TestPowerLoss(t *testing.T) {
 
 // TestPowerLossSmall does the same to nodes whose log rolls and whose snapshots are taken all the time.
 func TestPowerLossSmall(t *testing.T) {
+	soak(t)
 	losePower(t, testcluster.Small(t))
 }
 
@@ -107,6 +108,7 @@ func losePower(t *testing.T, binary string) {
 
 // TestPowerLossBites plants the bug that TestPowerLoss is for: nodes that acknowledge without having synced their log. Then a node must notice that its disk has lost something, or the judge miss what was acknowledged.
 func TestPowerLossBites(t *testing.T) {
+	soak(t)
 	disks, c := onDisks(t)
 	testcluster.Binary(t)           // outlives the test
 	t.Setenv("TMPDIR", t.TempDir()) // for the judge's pictures

@@ -79,6 +79,7 @@ func TestRightsThatGrow(t *testing.T) {
 // TestStoresComeWhileUsersWork: whose connections end because a store has come that the user may hear has an answer to each request, at whichever nodes they are. One in many thousands may be on its way in the very moment in which a
 // connection ends.
 func TestStoresComeWhileUsersWork(t *testing.T) {
+	soak(t)
 	g := startGuarded(t, 3)
 	g.CreateStore(g.admin, "orders")
 	shop := g.add("shop", api.Grant{Role: api.Reader, Stores: []string{"*"}}, api.Grant{Role: api.Writer, Stores: []string{"orders", "tenant-*"}})

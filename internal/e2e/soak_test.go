@@ -12,6 +12,6 @@ var soaking = os.Getenv("QUORATE_SOAK") != ""
 func soak(t *testing.T) {
 	t.Helper()
 	if !soaking {
-		t.Skip("NOT RUN: it takes minutes; make soak runs it")
+		t.Skip("NOT RUN: it takes long; make soak runs it")
 	}
 }

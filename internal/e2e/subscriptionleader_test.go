@@ -194,7 +194,7 @@ func TestWaitingFetches(t *testing.T) {
 		var at *testcluster.Node // the leader: only it knows of fetches, and what other nodes believe to be the leader may be a moment old
 		testcluster.Eventually(t, "the fetch waits", func() error {
 			for _, node := range c.Nodes {
-				info, failed := request[api.SubscriptionResponse](t, node.Connect(), "es.orders.read.subscription."+sub.name, ``)
+				info, failed := request[api.SubscriptionResponse](t, node.Connect(), "es.orders.read.subscription."+sub.name, `{"consistency":"local"}`)
 				if failed == nil && info.Waiting != nil && *info.Waiting == 1 {
 					at = node
 					return nil

@@ -20,6 +20,7 @@ import (
 // TestThousandStores creates 1,000 stores, uses them, kills a node that leads its share of them, uses them on, kills all nodes and starts them again: every
 // store has all that was acknowledged, every store is writable, and readiness says meanwhile how far it is. Then a node gets a new disk.
 func TestThousandStores(t *testing.T) {
+	soak(t)
 	const n = 1000
 	c := testcluster.Start(t, 3)
 	cl := c.Client()
