@@ -3,6 +3,7 @@ package api
 import (
 	"bytes"
 	"encoding/json"
+	"errors"
 	"slices"
 	"strings"
 	"time"
@@ -130,7 +131,10 @@ func (d *Delays) UnmarshalJSON(raw []byte) error {
 	if !bytes.HasPrefix(raw, []byte("[")) && string(raw) != "null" {
 		raw = slices.Concat([]byte("["), raw, []byte("]"))
 	}
-	return json.Unmarshal(raw, (*[]int64)(d))
+	if json.Unmarshal(raw, (*[]int64)(d)) != nil || *d != nil && len(*d) == 0 {
+		return errors.New("later_ms needs a whole number of milliseconds, or an array with one for each position")
+	}
+	return nil
 }
 
 // Repeatable reports whether the request has no other effect when it is carried out twice.

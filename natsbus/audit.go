@@ -3,6 +3,7 @@ package natsbus
 import (
 	"encoding/json"
 	"errors"
+	"fmt"
 	"maps"
 	"slices"
 	"sync"
@@ -75,7 +76,15 @@ func (a *audit) note(r *request, failed *api.Error) {
 	} else if asked := (struct{ Plan bool }{}); r.subject.Store == api.ClusterStore && json.Unmarshal(r.msg.Data, &asked) == nil && asked.Plan {
 		outcome = "planned" // the console asks so before each action
 	}
-	r.at.log.Info("audit", "user", r.asker.Name, "asks", r.subject.Store+"."+r.subject.Class+"."+r.subject.Verb, "name", r.subject.Name, "outcome", outcome)
+	r.at.log.Info("audit", "user", r.asker.Name, "asks", r.subject.Store+"."+r.subject.Class+"."+r.subject.Verb, "name", auditedName(r.subject), "outcome", outcome)
+}
+
+// auditedName is what the log says of the name in a subject: of a stream that is erased, its hash.
+func auditedName(s api.Subject) string {
+	if s.Verb == "erase" || s.Verb == "erased" && s.Name != "" {
+		return fmt.Sprintf("%x", api.StreamHash(s.Name))
+	}
+	return s.Name
 }
 
 // maxSaid bounds what is remembered of lines.

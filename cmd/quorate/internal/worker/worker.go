@@ -4,6 +4,7 @@ package worker
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"sync"
@@ -119,6 +120,8 @@ func (m *Monitor) Status() Status {
 		s.State, s.Reason = Waiting, m.trouble.Error()
 	case m.standby:
 		s.State, s.Ready = Standby, true
+	case errors.Is(read.Err, context.Canceled): // the worker has ended it, and begins anew
+		s.State = Starting
 	case read.Err != nil:
 		s.State, s.Reason = Waiting, read.Err.Error()
 	case read.CaughtUp:
