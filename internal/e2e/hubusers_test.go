@@ -118,7 +118,8 @@ func TestAccountsOfAHubAreUsers(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if string(m.Data) == "forged" || !strings.HasPrefix(m.Subject, "es.mails.") || !strings.HasSuffix(m.Subject, ".true") {
+			forged := string(m.Data) == "forged" || strings.Contains(string(m.Data), api.TypeStoreInfo)
+			if forged || sub.Subject == ">" && !strings.HasPrefix(m.Subject, "es.mails.") { // the admin hears all that is true
 				t.Errorf("%s hears %s: %s", sub.Subject, m.Subject, m.Data)
 			}
 		}

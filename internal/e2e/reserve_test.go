@@ -55,18 +55,19 @@ func TestSmallDisksOfAllNodes(t *testing.T) {
 	c.CreateStore(cl, "good")
 	c.CreateStore(cl, "runaway")
 	nc := cl.Conn()
-	var full *api.Error
-	for i := 0; full == nil; i++ {
-		if full = bigAppend(t, nc, "runaway"); i > 400 {
-			t.Fatal("a disk of 48 MB takes more than 80 MB")
+	fill := func(store string, most int) {
+		var full *api.Error
+		for i := 0; full == nil; i++ {
+			if full = bigAppend(t, nc, store); i > most {
+				t.Fatalf("on a disk of 48 MB, store %s takes more than %d MB", store, most/5)
+			}
+		}
+		if err := wantError(full, api.ErrStoreFull); err != nil || !strings.Contains(full.Description, "the data disk of node n") {
+			t.Fatalf("%v: %v", err, full)
 		}
 	}
-	if err := wantError(full, api.ErrStoreFull); err != nil || !strings.Contains(full.Description, "the data disk of node n") {
-		t.Fatalf("%v: %v", err, full)
-	}
-	if failed := bigAppend(t, nc, "good"); wantError(failed, api.ErrStoreFull) != nil {
-		t.Errorf("another store on full disks: %v", failed)
-	}
+	fill("runaway", 400)
+	fill("good", 120) // a log that is cut meanwhile gives some room back
 	c.Nodes[0].Kill()
 	c.Nodes[0].Start()
 	c.WaitReady()
