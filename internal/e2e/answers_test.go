@@ -31,7 +31,7 @@ func serviceNames(t *testing.T, c *testcluster.Cluster, nc *nats.Conn) {
 
 // micro answers PING, INFO and STATS wherever the asker says: what it says must not reach a subject to which the asker may not publish, nor be carried out as a request.
 func serviceReplies(t *testing.T, c *testcluster.Cluster, nc *nats.Conn) {
-	if _, failed := request[api.AppendResponse](t, nc, "es.orders.write.append.srv", `{"events":[{"type":"A"}]}`); failed != nil {
+	if _, failed := request[api.AppendResponse](t, nc, "es.orders.write.append.srv", `{"events":[{"id":"srv-first","type":"A"}]}`); failed != nil {
 		t.Fatal(failed)
 	}
 	events, err := nc.SubscribeSync("es.orders.event.srv")
@@ -53,6 +53,9 @@ func serviceReplies(t *testing.T, c *testcluster.Cluster, nc *nats.Conn) {
 		t.Errorf("the append after them: %v %+v", failed, res)
 	}
 	m, err := events.NextMsg(testcluster.Patience)
+	if err == nil && m.Header.Get("ce-id") == "srv-first" { // published a moment after its answer
+		m, err = events.NextMsg(testcluster.Patience)
+	}
 	if err != nil || m.Header.Get("ce-id") != "last" {
 		t.Errorf("the first live event: %v %v %s", err, m.Header, m.Data)
 	}

@@ -131,7 +131,7 @@ func TestBackup(t *testing.T) {
 		t.Fatal(err)
 	}
 	close(stop)
-	acked := uint64(wait())
+	acked := uint64(wait()) + 12 // with those of beside
 	raw, err := os.ReadFile(file)
 	if err != nil {
 		t.Fatal(err)

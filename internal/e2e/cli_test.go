@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
+	"fmt"
 	"io"
 	"os"
 	"os/exec"
@@ -245,11 +246,14 @@ func TestMachineOutput(t *testing.T) {
 	if err := json.Unmarshal([]byte(stdout), &res); err != nil || res.Position != 1 || res.Type != api.TypeAppend {
 		t.Errorf("append --json: %v, %s", err, stdout)
 	}
-	stdout, _, _ = quorate(t, c, "", "cluster", "leaders", "--json")
-	var leaders api.LeadersResponse
-	if err := json.Unmarshal([]byte(stdout), &leaders); err != nil || len(leaders.Stores) != 2 || leaders.Nodes[0].Leads != 2 {
-		t.Errorf("cluster leaders --json: %v, %s", err, stdout)
-	}
+	testcluster.Eventually(t, "the view has the new store", func() error {
+		stdout, _, _ = quorate(t, c, "", "cluster", "leaders", "--json")
+		var leaders api.LeadersResponse
+		if err := json.Unmarshal([]byte(stdout), &leaders); err != nil || len(leaders.Stores) != 2 || leaders.Nodes[0].Leads != 2 {
+			return fmt.Errorf("cluster leaders --json: %v, %s", err, stdout)
+		}
+		return nil
+	})
 }
 
 // TestAppendUnknown: who cannot know whether his event was written is told how to find out, and that writes it once.
@@ -263,7 +267,7 @@ func TestAppendUnknown(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := nc.Subscribe("lossy.orders.write.>", func(m *nats.Msg) { // carries it out, and the answer is lost
-		if _, err := nc.Request("es."+strings.TrimPrefix(m.Subject, "lossy."), m.Data, requestTimeout); err != nil {
+		if _, err := nc.Request("es."+strings.TrimPrefix(m.Subject, "lossy."), m.Data, requestTimeout); err != nil && !nc.IsClosed() { // the last one may outlast the test
 			t.Error(err)
 		}
 		m.Respond(unknown)

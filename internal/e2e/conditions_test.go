@@ -188,10 +188,13 @@ func queries(t *testing.T, c *testcluster.Cluster, nc *nats.Conn) {
 		t.Errorf("page after page: %s", got)
 	}
 	// A query without a query is everything.
-	_, all := ids(nc, "all", `{"limit":1}`) // which need not be position 1: other tests of this cluster delete streams
-	if _, res := ids(nc, "query", `{"limit":1}`); len(res.Events) != 1 || len(all.Events) != 1 || res.Events[0].Position != all.Events[0].Position {
-		t.Errorf("everything: %+v, of %+v", res, all)
-	}
+	testcluster.Eventually(t, "both begin with the same event", func() error {
+		_, all := ids(nc, "all", `{"limit":1}`) // which need not be position 1: other tests of this cluster delete streams
+		if _, res := ids(nc, "query", `{"limit":1}`); len(res.Events) != 1 || len(all.Events) != 1 || res.Events[0].Position != all.Events[0].Position {
+			return fmt.Errorf("everything: %+v, of %+v", res, all)
+		}
+		return nil
+	})
 	// It waits for a match, and other events do not end the wait.
 	answer := make(chan string, 1)
 	wait := c.Nodes[2].Connect()

@@ -56,9 +56,12 @@ func TestKillLeaderUnderLoad(t *testing.T) {
 	for _, n := range c.Nodes {
 		load.Check(t, client.New(n.Connect()), api.Local)
 	}
-	if got := c.Leader(cl, "orders"); got.Term < 2+kills {
-		t.Errorf("term is %d after %d kills: were they leaders?", got.Term, kills)
-	}
+	testcluster.Eventually(t, "the view has the last election", func() error {
+		if got := c.Leader(cl, "orders"); got.Term < 2+kills {
+			return fmt.Errorf("term is %d after %d kills: were they leaders?", got.Term, kills)
+		}
+		return nil
+	})
 }
 
 // TestOnlyTheDeadNodesStoresMove is the analysis' second scenario: three stores over three nodes, one node dies, and the store it did not lead does not notice.
@@ -81,6 +84,14 @@ func TestOnlyTheDeadNodesStoresMove(t *testing.T) {
 			t.Fatalf("store %s is led by %s, wanted %s", store, res.Leader, node)
 		}
 	}
+	testcluster.Eventually(t, "the view has the transfers", func() error {
+		for store, node := range place {
+			if l := c.Leader(cl, store); l.Leader != node {
+				return fmt.Errorf("%+v", l)
+			}
+		}
+		return nil
+	})
 	before := c.Leader(cl, "store_c")
 	// The writer of store_c is at n3: it meets neither the dead node nor a new leader.
 	load := testcluster.StartLoad([]*client.Client{client.New(c.Node("n3").Connect())}, "store_c", 4)
@@ -119,6 +130,7 @@ func TestOnlyTheDeadNodesStoresMove(t *testing.T) {
 		json.Unmarshal(m.Data, &leader)
 		json.Unmarshal(m.Data, &member)
 		switch {
+		case leader.Store == api.ConfigStore, leader.Store == "store_c" && leader.Term <= before.Term: // late, of the transfers
 		case leader.Kind == api.LeaderElected && leader.Previous == "n1":
 			told[leader.Store] = true
 		case member.Kind == "down" && member.Node == "n1":
@@ -190,7 +202,11 @@ func TestNoMajority(t *testing.T) {
 	nc := c.Nodes[2].Connect()
 	unknown := false // a first try may meet the leader before it notices; the entry is then in its log, for the majority that comes back
 	testcluster.Eventually(t, "the write is refused with no_leader", func() error {
-		_, failed := request[api.AppendResponse](t, nc, "es.orders.write.append.s", `{"events":[{"id":"b","type":"B"}]}`)
+		var failed *api.Error
+		err := call(nc, "es.orders.write.append.s", `{"events":[{"id":"b","type":"B"}]}`, new(api.AppendResponse))
+		if err != nil && !errors.As(err, &failed) {
+			return err // it was handed to a dead node
+		}
 		unknown = unknown || failed != nil && errors.Is(failed, api.ErrOutcomeUnknown)
 		return wantError(failed, api.ErrNoLeader)
 	})

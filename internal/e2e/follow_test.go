@@ -61,14 +61,17 @@ func TestFollow(t *testing.T) {
 	for range 3 {
 		load.WaitAcks(t, 50)
 		var victim *testcluster.Node // the one that the first follower is connected to
-		for _, n := range c.Nodes {
-			if strings.HasSuffix(first.ConnectedAddr(), n.NATS[strings.LastIndex(n.NATS, ":"):]) {
-				victim = n
+		testcluster.Eventually(t, "the first follower is connected", func() error {
+			for _, n := range c.Nodes {
+				if strings.HasSuffix(first.ConnectedAddr(), n.NATS[strings.LastIndex(n.NATS, ":"):]) {
+					victim = n
+				}
 			}
-		}
-		if victim == nil {
-			t.Fatalf("connected to %q", first.ConnectedAddr())
-		}
+			if victim == nil {
+				return fmt.Errorf("connected to %q", first.ConnectedAddr())
+			}
+			return nil
+		})
 		victim.Kill()
 		load.WaitAcks(t, 50)
 		victim.Start()

@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"context"
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -115,10 +116,13 @@ func TestWipedDisk(t *testing.T) {
 	if err := wantError(failed, api.ErrNoLeader); err != nil {
 		t.Errorf("with a wiped disk and one member: %v", err)
 	}
-	info, failed := request[api.ClusterInfoResponse](t, old.Connect(), "es.cluster.read.info", "")
-	if failed != nil || info.Cluster != id || len(info.Nodes) != 3 || len(info.Unlisted) != 1 || info.Unlisted[0].Name != wiped.Name {
-		t.Errorf("cluster info: %v %+v", failed, info)
-	}
+	testcluster.Eventually(t, "the old member has seen the wiped one", func() error {
+		info, failed := request[api.ClusterInfoResponse](t, nc, "es.cluster.read.info", "")
+		if failed != nil || info.Cluster != id || len(info.Nodes) != 3 || len(info.Unlisted) != 1 || info.Unlisted[0].Name != wiped.Name {
+			return fmt.Errorf("cluster info: %v %+v", failed, info)
+		}
+		return nil
+	})
 	away.Start()
 	c.Nodes = c.Nodes[1:]
 	c.WaitReady()
