@@ -151,7 +151,7 @@ func (h *hub) serves(account string, nodes int) {
 // connect connects a client of the account to the hub.
 func (h *hub) connect(account string, more ...nats.Option) *nats.Conn {
 	h.t.Helper()
-	nc, err := nats.Connect(h.url(), append(more, nats.UserCredentials(h.creds[account]))...)
+	nc, err := nats.Connect(h.url(), append(more, nats.UserCredentials(h.creds[account]), nats.Timeout(testcluster.Patience))...)
 	if err != nil {
 		h.t.Fatal(err)
 	}
@@ -403,17 +403,17 @@ func hear(t testing.TB, c *testcluster.Cluster, cl *client.Client, store string,
 	}
 }
 
-// lead has a node lead the store.
-func lead(t testing.TB, c *testcluster.Cluster, cl *client.Client, store, node string) {
+// lead has a node lead the store, and returns its term. The list of leaders follows a moment later.
+func lead(t testing.TB, c *testcluster.Cluster, cl *client.Client, store, node string) (term uint64) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), testcluster.Patience)
 	defer cancel()
-	if c.Leader(cl, store).Leader == node {
-		return
-	}
-	if _, err := cl.Transfer(ctx, store, node); err != nil {
+	c.Leader(cl, store)
+	moved, err := cl.Transfer(ctx, store, node) // nothing moves if it leads already
+	if err != nil {
 		t.Fatal(err)
 	}
+	return moved.Term
 }
 
 // skip takes events until one of the stream has come.

@@ -14,7 +14,7 @@ func TestJetStreamPublisher(t *testing.T) {
 	t.Parallel()
 	c := testcluster.Start(t, 1)
 	c.CreateStore(c.Client(), "orders")
-	js, err := c.Connect().JetStream()
+	js, err := c.Connect().JetStream(nats.MaxWait(testcluster.Patience))
 	if err != nil {
 		t.Fatal(err)
 	}

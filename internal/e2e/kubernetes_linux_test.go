@@ -37,7 +37,7 @@ func TestKubernetes(t *testing.T) {
 	k.do("export IMAGE=" + first)
 	k.follow("install")
 	formed := k.awaitMembers(3)
-	if nc, err := nats.Connect(k.address(k.pods["quorate-0"], "nats")); !errors.Is(err, nats.ErrAuthorization) {
+	if nc, err := nats.Connect(k.address(k.pods["quorate-0"], "nats"), nats.Timeout(testcluster.Patience)); !errors.Is(err, nats.ErrAuthorization) {
 		nc.Close()
 		t.Errorf("a client without a user: %v", err)
 	}

@@ -64,16 +64,19 @@ func TestWhatCannotBeWrittenHasNoLeader(t *testing.T) {
 	if _, err := cl.SetCluster(t.Context(), api.ClusterSetRequest{Thresholds: map[string]float64{api.AlertNoLeader: 1}, Balance: api.BalanceOff}); err != nil {
 		t.Fatal(err)
 	}
+	var before []api.StoreLeader
 	for name, on := range map[string]api.NodeNames{"some": "n1,n2,n3", "all": "n1,n2,n3,n4,n5"} {
 		if _, err := cl.CreateStore(t.Context(), name, api.ConfigPutRequest{Options: &api.StoreOptions{Nodes: on}}); err != nil {
 			t.Fatal(err)
 		}
 		testcluster.Eventually(t, name+" is led by n1", func() error {
-			_, err := cl.Transfer(t.Context(), name, "n1")
+			moved, err := cl.Transfer(t.Context(), name, "n1")
+			if err == nil {
+				before = append(before, leaderSince(c, cl, name, moved.Term))
+			}
 			return err
 		})
 	}
-	before := []api.StoreLeader{c.Leader(cl, "some"), c.Leader(cl, "all")}
 	c.Node("n2").Kill()
 	c.Node("n3").Kill()
 	voices(t, c.Node("n1"), "some")

@@ -53,7 +53,7 @@ func TestServersOfUsers(t *testing.T) {
 		if !srv.ReadyForConnections(testcluster.Patience) {
 			t.Fatalf("%s does not listen", name)
 		}
-		nc, err := nats.Connect(srv.ClientURL())
+		nc, err := nats.Connect(srv.ClientURL(), nats.Timeout(testcluster.Patience))
 		if err != nil {
 			t.Fatal(err)
 		}

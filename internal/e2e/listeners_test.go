@@ -52,7 +52,7 @@ func TestListeners(t *testing.T) {
 	shop := g.add("shop", api.Grant{Role: api.Writer, Stores: []string{"orders"}})
 	whois := func(name, url string, options ...nats.Option) {
 		t.Helper()
-		nc, err := nats.Connect(url, options...)
+		nc, err := nats.Connect(url, both(options...), nats.Timeout(testcluster.Patience))
 		if err != nil {
 			t.Errorf("%s: %v", name, err)
 			return

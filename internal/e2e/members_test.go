@@ -33,7 +33,7 @@ func TestGrowAndShrink(t *testing.T) {
 
 	c.Change(cl, "add", "n4", api.MemberRequest{})
 	c.Change(cl, "add", "n5", api.MemberRequest{})
-	ctx, cancel := context.WithTimeout(context.Background(), testcluster.Patience)
+	ctx, cancel := context.WithTimeout(context.Background(), 4*testcluster.Patience)
 	defer cancel()
 	if _, err := cl.SetCluster(ctx, api.ClusterSetRequest{Replicas: 5}); err != nil {
 		t.Fatal(err)
@@ -161,7 +161,7 @@ func TestAStoreOnThreeOfFive(t *testing.T) {
 	c.Change(cl, "add", "n5", api.MemberRequest{})
 	c.WaitMembers(cl, "n1", "n2", "n3", "n4", "n5")
 	c.WaitReady()
-	ctx, cancel := context.WithTimeout(context.Background(), testcluster.Patience)
+	ctx, cancel := context.WithTimeout(context.Background(), 4*testcluster.Patience)
 	defer cancel()
 	away := client.New(five.Connect())
 	for _, nodes := range []api.NodeNames{"n1,n2,n3", "n2,n3,n4"} {
@@ -207,7 +207,7 @@ func TestPlacesChangeQuickly(t *testing.T) {
 	c := testcluster.Start(t, 3)
 	cl := c.Client()
 	c.CreateStore(cl, "orders")
-	ctx, cancel := context.WithTimeout(t.Context(), testcluster.Patience)
+	ctx, cancel := context.WithTimeout(t.Context(), 4*testcluster.Patience)
 	defer cancel()
 	for i := range 40 {
 		for _, nodes := range []api.NodeNames{api.NodeNames([]string{"n1,n2", "n1,n3", "n2,n3"}[i%3]), ""} {

@@ -17,7 +17,7 @@ import (
 func TestMetrics(t *testing.T) {
 	t.Parallel()
 	c := testcluster.Start(t, 1)
-	cl := c.Client()
+	cl := client.New(c.Connect(), client.WithTryTimeout(testcluster.Patience)) // a second try would be counted
 	c.CreateStore(cl, "orders")
 	orders := cl.Store("orders")
 	for _, expected := range []int64{api.ExpectNoStream, api.ExpectNoStream, 0} { // the second one is refused

@@ -28,9 +28,7 @@ func TestOutage(t *testing.T) {
 	for i := range stores {
 		name := fmt.Sprintf("store_%d", i)
 		c.CreateStore(cl, name)
-		leader := c.Nodes[i%3]
-		lead(t, c, cl, name, leader.Name)
-		terms[name] = c.Leader(client.New(leader.Connect()), name).Term
+		terms[name] = lead(t, c, cl, name, c.Nodes[i%3].Name)
 		if i < 3 {
 			asked = append(asked, name) // one that each node leads
 		} else {
@@ -73,10 +71,22 @@ func TestOutage(t *testing.T) {
 		}
 	}
 	for _, name := range idle {
-		if now := c.Leader(cl, name); now.Term != terms[name] {
+		if now := leaderSince(c, cl, name, terms[name]); now.Term != terms[name] {
 			t.Errorf("%s was left alone, and is led in term %d instead of %d", name, now.Term, terms[name])
 		}
 	}
+}
+
+// leaderSince returns the store's leader, once the list of leaders has the term or a later one.
+func leaderSince(c *testcluster.Cluster, cl *client.Client, store string, term uint64) (now api.StoreLeader) {
+	c.T.Helper()
+	testcluster.Eventually(c.T, fmt.Sprintf("term %d of %s is listed", term, store), func() error {
+		if now = c.Leader(cl, store); now.Term < term {
+			return fmt.Errorf("the list has %+v", now)
+		}
+		return nil
+	})
+	return now
 }
 
 // TestNoWriteGoesToANodeThatHangs: once a store has another leader, none of its writes waits for the
