@@ -169,15 +169,19 @@ func TestRecover(t *testing.T) {
 		}
 	}
 	check("beside the lost ones, written to", 22)
-	info, failed := request[api.ClusterInfoResponse](t, left[0].Connect(), "es.cluster.read.info", `{}`)
-	if failed != nil {
-		t.Fatal(failed)
-	}
-	for _, m := range info.Nodes {
-		if m.Up != slices.Contains([]string{"n1", "n2"}, m.Name) {
-			t.Errorf("in cluster info: %+v", m)
+	nc := left[0].Connect()
+	testcluster.Eventually(t, "only n1 and n2 are up", func() error {
+		info, failed := request[api.ClusterInfoResponse](t, nc, "es.cluster.read.info", `{}`)
+		if failed != nil {
+			return failed
 		}
-	}
+		for _, m := range info.Nodes {
+			if m.Up != slices.Contains([]string{"n1", "n2"}, m.Name) {
+				return fmt.Errorf("in cluster info: %+v", m)
+			}
+		}
+		return nil
+	})
 	lost[0].Kill()
 	lost[0].Start()
 	refuses(lost[0])

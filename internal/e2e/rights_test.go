@@ -145,7 +145,7 @@ func TestListenersBeforeTheStore(t *testing.T) {
 		i := g.add(user, api.Grant{Role: api.Reader, Stores: []string{stores}})
 		team := startLeaf(t, credsOf(t, i), []*url.URL{{Scheme: "nats-leaf", Host: addr}})
 		through := func(options ...nats.Option) *nats.Conn {
-			nc, err := nats.Connect(team.ClientURL(), options...)
+			nc, err := nats.Connect(team.ClientURL(), append(options, nats.Timeout(testcluster.Patience))...)
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -44,7 +44,7 @@ func TestUsersOfAnAccount(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		return []nats.Option{nats.UserJWT(func() (string, error) { return token, nil }, user.pair.Sign), nats.NoReconnect()}
+		return []nats.Option{nats.UserJWT(func() (string, error) { return token, nil }, user.pair.Sign), nats.NoReconnect(), nats.Timeout(requestTimeout)}
 	}
 	for name, change := range map[string]func(*jwt.UserClaims){
 		"expired":       func(c *jwt.UserClaims) { c.Expires = time.Now().Add(-time.Minute).Unix() },

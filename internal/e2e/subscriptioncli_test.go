@@ -3,6 +3,7 @@ package e2e
 import (
 	"bytes"
 	"encoding/json"
+	"fmt"
 	"os"
 	"os/exec"
 	"strings"
@@ -54,7 +55,15 @@ func TestSubscriptionCommands(t *testing.T) {
 		{args: []string{"delete", "orders", "mail"}, stdout: "subscription mail is deleted"},
 		{args: []string{"delete", "orders", "mail"}, stdout: "was not there"},
 	} {
-		stdout, stderr, code := quorate(t, c, "", append([]string{"subscription"}, r.args...)...)
+		var stdout, stderr string
+		var code int
+		testcluster.Eventually(t, "the command says "+r.stdout, func() error {
+			stdout, stderr, code = quorate(t, c, "", append([]string{"subscription"}, r.args...)...)
+			if r.args[0] == "info" && code == 0 && !strings.Contains(stdout, r.stdout) { // a fetch is answered before it is counted
+				return fmt.Errorf("it says %q", stdout)
+			}
+			return nil
+		})
 		if code != r.code || !strings.Contains(stdout, r.stdout) || !strings.Contains(stderr, r.stderr) {
 			t.Errorf("quorate subscription %s: exit code %d, wanted %d\nstdout %q\n  wanted %q\nstderr %q\n  wanted %q", strings.Join(r.args, " "), code, r.code, stdout, r.stdout, stderr, r.stderr)
 		}

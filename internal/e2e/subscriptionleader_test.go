@@ -64,7 +64,7 @@ func TestCatchUp(t *testing.T) {
 	c.WaitReady()
 	load.WaitAcks(t, 100)
 	load.Stop(t)
-	if info, err = cl.Store("orders").Info(ctx); err != nil {
+	if info, err = cl.Store("orders").Info(patiently(t)); err != nil {
 		t.Fatal(err)
 	}
 	testcluster.Eventually(t, "all readers are at the end", func() error {
@@ -122,6 +122,10 @@ func pauseLeader(t *testing.T, c *testcluster.Cluster, store string) (answered i
 		var page api.SubscriptionFetchResponse
 		k := &consumers{}
 		if !k.ask(rest, sub.subject("fetch"), `{"limit":100}`, &page) || len(page.Events) == 0 {
+			var info api.SubscriptionResponse // the last ack may have been carried out without an answer
+			if k.refused == 0 && k.ask(rest, "es."+store+".read.subscription."+sub.name, ``, &info) && info.Cursor >= events {
+				return nil
+			}
 			return fmt.Errorf("%d are acknowledged", acked)
 		}
 		var r api.SubscriptionAckRequest

@@ -97,11 +97,12 @@ func startTrafficAs(t *testing.T, c *testcluster.Cluster, name string, stores, w
 	var creating sync.WaitGroup
 	slots := make(chan struct{}, 16)
 	for i := range stores {
-		tr.stores = append(tr.stores, fmt.Sprintf("%s-%04d", name, i))
+		store := fmt.Sprintf("%s-%04d", name, i)
+		tr.stores = append(tr.stores, store)
 		slots <- struct{}{}
 		creating.Go(func() {
 			defer func() { <-slots }()
-			if _, err := admin.CreateStore(ctx, tr.stores[i], api.ConfigPutRequest{}); err != nil {
+			if _, err := admin.CreateStore(ctx, store, api.ConfigPutRequest{}); err != nil {
 				t.Error(err)
 			}
 		})
