@@ -2,7 +2,6 @@ package stores
 
 import (
 	"cmp"
-	"slices"
 	"time"
 
 	"github.com/quorate/quorate/api"
@@ -144,8 +143,7 @@ func (d *delivery) add(it *item) {
 			l = &lane{}
 			d.lanes[it.stream] = l
 		}
-		i, _ := slices.BinarySearchFunc(l.items, it.position, func(it *item, position uint64) int { return cmp.Compare(it.position, position) })
-		l.items = slices.Insert(l.items, i, it)
+		l.insert(it)
 	}
 	d.offer(it.stream, it)
 }

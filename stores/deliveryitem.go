@@ -37,11 +37,24 @@ const (
 	itemDone
 )
 
-// lane is the items of one stream, in position order: the first is delivered while no other is in
-// flight.
+// lane is the items of one stream: the first is delivered while no other is in flight.
 type lane struct {
 	items  []*item
 	flying int
+}
+
+// insert puts the item before those with higher positions. One that was postponed goes to the end,
+// or events that come due again and again would hold up their stream for ever.
+func (l *lane) insert(it *item) {
+	at := len(l.items)
+	for i := at - 1; i >= 0 && it.due == 0; i-- {
+		if other := l.items[i]; other.position > it.position {
+			at = i
+		} else if other.due == 0 {
+			break
+		}
+	}
+	l.items = slices.Insert(l.items, at, it)
 }
 
 // drop takes the item out. Most of the time it is the first.

@@ -91,6 +91,17 @@ func TestEventsThatAreDueLetNewOnesPass(t *testing.T) {
 	want(t, "second", w.fetch(2), "1/1 3/1 ")
 }
 
+func TestEventsThatAreDueLetTheirStreamGoOn(t *testing.T) {
+	w := newWorld(t, api.SubscriptionConfig{Ordered: true})
+	w.append("a", "a")
+	w.fetch(10)
+	w.later(0, 1)
+	want(t, "what has waited", w.fetch(10), "2/1 ")
+	w.append("a")
+	w.ack(2)
+	want(t, "what is due", w.fetch(10), "1/1 ")
+}
+
 func TestNoMoreCanBePostponed(t *testing.T) {
 	w := newWorld(t, api.SubscriptionConfig{})
 	w.append("a", "b")

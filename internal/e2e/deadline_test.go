@@ -19,6 +19,7 @@ import (
 // outlive all nodes and a backup, and those that are due come.
 func TestDeadlines(t *testing.T) {
 	t.Parallel()
+	const soonEvery = 999 // these lie in different streams
 	events := uint64(10_000)
 	if soaking {
 		events = api.MaxPostponed
@@ -50,7 +51,7 @@ func TestDeadlines(t *testing.T) {
 		for m, err := range sub.Messages(consuming, client.ConsumeOptions{Batch: 500}) {
 			switch {
 			case err != nil:
-			case m.Position%1000 == 0:
+			case m.Position%soonEvery == 0:
 				m.Later(200 * time.Millisecond)
 			default:
 				m.Later(90*24*time.Hour - time.Duration(m.Position)*time.Second)
@@ -80,7 +81,7 @@ func TestDeadlines(t *testing.T) {
 		check(nil, err)
 		check(sub.Update(ctx, api.SubscriptionUpdateRequest{DeliverSubject: &pushed.Subject}))
 		answer := `-NAK {"later_ms":1}` // the first once more
-		for left := events; left > events-events/1000; answer = "+ACK" {
+		for left := events; left > events-events/soonEvery; answer = "+ACK" {
 			m, err := pushed.NextMsgWithContext(ctx)
 			check(nil, err)
 			due, err := time.Parse(time.RFC3339, m.Header.Get("Quorate-Due"))
@@ -92,7 +93,7 @@ func TestDeadlines(t *testing.T) {
 			check(nil, err)
 			left = info.Postponed
 		}
-		if info, err := sub.Info(ctx); err != nil || info.Acked != events/1000 || time.Until(info.NextDue) < 80*24*time.Hour {
+		if info, err := sub.Info(ctx); err != nil || info.Acked != events/soonEvery || time.Until(info.NextDue) < 80*24*time.Hour {
 			t.Errorf("%s: %+v, %v", store, info, err)
 		}
 		check(sub.Delete(ctx))
