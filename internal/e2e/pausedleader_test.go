@@ -82,8 +82,12 @@ func askPausedLeader(t *testing.T, c *testcluster.Cluster, store string) (answer
 	if _, failed := request[api.ConfigPutResponse](t, cl.Conn(), "es.config.write.put."+store, `{"options":{"limits":{"max_streams":2}}}`); failed != nil {
 		t.Fatal(failed)
 	}
-	led := c.Leader(cl, store)
-	old := c.Node(led.Leader)
+	old := c.Node(c.Leader(cl, store).Leader)
+	// Another store is transferred back. As its true leader, the node may go by old limits until it
+	// has caught up with the configuration.
+	other := store + "-moved"
+	c.CreateStore(cl, other)
+	term := lead(t, c, cl, other, old.Name)
 	ctx, cancel := context.WithTimeout(t.Context(), testcluster.Patience)
 	defer cancel()
 	if _, err := cl.Transfer(ctx, api.ConfigStore, old.Name); err != nil {
@@ -122,6 +126,7 @@ func askPausedLeader(t *testing.T, c *testcluster.Cluster, store string) (answer
 		})
 	}
 	done(write+"append.a", `{"events":[{"type":"T","id":"third"}]}`)
+	done("es."+other+".write.append.a", `{"events":[{"type":"T"}]}`)
 	done("es.config.write.put."+store, `{"options":{"limits":{"max_streams":3}}}`)
 	later := subscription{t: t, nc: rest, store: store, name: "later"}
 	done(later.subject("create"), `{}`)
@@ -145,7 +150,7 @@ func askPausedLeader(t *testing.T, c *testcluster.Cluster, store string) (answer
 	box.ask(nack, `{"positions":[1]}`)
 	box.ask(room, `{"events":[{"type":"T"}]}`)
 	box.ask(drop, ``)
-	transfer := "es.cluster.write.transfer." + store
+	transfer := "es.cluster.write.transfer." + other
 	box.ask(transfer, fmt.Sprintf(`{"to":%q}`, old.Name))
 	if err := box.nc.FlushTimeout(10 * time.Millisecond); err == nil {
 		t.Fatal("the node answers a ping, though it stands still")
@@ -174,8 +179,8 @@ func askPausedLeader(t *testing.T, c *testcluster.Cluster, store string) (answer
 	var moved api.TransferResponse
 	if failed, came := box.answer(transfer, &moved); came {
 		answered++
-		if failed != nil && !failed.Retryable() || failed == nil && (moved.Leader != old.Name || moved.Term <= led.Term) {
-			t.Errorf("the transfer to the old leader, which led in term %d: %v %+v", led.Term, failed, moved)
+		if failed != nil && !failed.Retryable() || failed == nil && (moved.Leader != old.Name || moved.Term <= term) {
+			t.Errorf("the transfer to the old leader, which led in term %d: %v %+v", term, failed, moved)
 		}
 	}
 	c.WaitReady()
