@@ -83,7 +83,7 @@ soak: $(NATSCLI) e2e-programs ## All end-to-end tests, with those that take too 
 	QUORATE_SOAK=1 $(GO) test -count=1 ./cmd/quorate/internal/rewind
 
 compat: history ## Rolling restarts, and rolling upgrades from the releases and back, under traffic: many rounds, up to 1,000 stores. Some minutes.
-	QUORATE_COMPAT=1 $(GO) test -count=1 -v -parallel 1 -timeout 30m -run 'TestRolling' ./internal/e2e/
+	QUORATE_SOAK=1 QUORATE_COMPAT=1 $(GO) test -count=1 -v -parallel 1 -timeout 30m -run 'TestRolling' ./internal/e2e/
 
 history: # Earlier builds are made from the git history.
 	@for c in $(RELEASES); do git cat-file -e $$c^{commit} 2>/dev/null || echo "NOT RUN: upgrades from earlier builds, since this clone has no commit $$c; git fetch --unshallow gets it"; done

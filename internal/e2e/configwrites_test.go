@@ -191,6 +191,7 @@ func TestStoresChangeTogether(t *testing.T) {
 // TestWatchingMissesNothing: while the leaders of the configuration are killed one after the other,
 // those who watch get every change once, and in order.
 func TestWatchingMissesNothing(t *testing.T) {
+	soak(t)
 	t.Parallel()
 	c := testcluster.Start(t, 3)
 	cl := c.Client()

@@ -156,6 +156,7 @@ func run(t *testing.T, program string, args ...string) {
 
 // TestAlerts: Prometheus takes the rules and the scrape configuration, every alert is raised when it should be, and none for a sound cluster.
 func TestAlerts(t *testing.T) {
+	soak(t)
 	t.Parallel()
 	promtool := promtool(t)
 	run(t, promtool, "check", "rules", "../../deploy/prometheus/rules.yaml")

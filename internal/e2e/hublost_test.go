@@ -13,6 +13,7 @@ import (
 // TestAHubThatIsAwayIsTold: /readyz, metrics and alerts say that a node has no connection to its
 // hub, for as long as that is so.
 func TestAHubThatIsAwayIsTold(t *testing.T) {
+	soak(t)
 	t.Parallel()
 	h := newHub(t, "app")
 	c := testcluster.Start(t, 1, "--leaf-remote", h.remote(), "--leaf-creds", h.creds["app"])

@@ -58,6 +58,7 @@ func voices(t *testing.T, n *testcluster.Node, leaderless ...string) {
 // the cluster tells of it, that of a node too which reaches no other. Afterwards the stores are led
 // in the same terms: to look costs no election.
 func TestWhatCannotBeWrittenHasNoLeader(t *testing.T) {
+	soak(t)
 	t.Parallel()
 	c := testcluster.Start(t, 5)
 	cl := client.New(c.Node("n1").Connect())

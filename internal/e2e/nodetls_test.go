@@ -17,6 +17,7 @@ import (
 
 // TestTLSBetweenNodesWithoutAnOutage switches it on in two rolling restarts while clients write. No request is lost or refused. Its long form then changes the secret in two more.
 func TestTLSBetweenNodesWithoutAnOutage(t *testing.T) {
+	soak(t)
 	t.Parallel()
 	file := filepath.Join(t.TempDir(), "cluster.secret")
 	var secrets []string

@@ -17,6 +17,7 @@ import (
 
 // TestRollingRestartWithUsers: a rolling restart costs clients with a user nothing either.
 func TestRollingRestartWithUsers(t *testing.T) {
+	soak(t)
 	t.Parallel()
 	g := startGuarded(t, 3)
 	shop := g.add("shop", api.Grant{Role: api.Writer, Stores: []string{"store-*"}})
@@ -77,6 +78,7 @@ func TestOrderOfUsersOfANodeThatStops(t *testing.T) {
 // TestRollingRestartThroughOthers: clients of another NATS system, of which the nodes are leaves or which is one of theirs, lose no request either. While its server has no node, or has just
 // chosen one that leaves, it tells them that there are no responders.
 func TestRollingRestartThroughOthers(t *testing.T) {
+	soak(t)
 	t.Parallel()
 	through := func(t *testing.T, c *testcluster.Cluster, login ...nats.Option) {
 		tr := startTrafficAs(t, c, "store", 6, 12, 3, login...)

@@ -326,6 +326,7 @@ func (k *consumers) ackedSoFar() int {
 // TestKillLeaderUnderConsumers: however often the leader dies, every event is processed at least once, nothing is delivered again whose ack was answered, and the cursor
 // neither goes back nor runs ahead of the acks. An ordered subscription beside it delivers no version before those below it are acknowledged.
 func TestKillLeaderUnderConsumers(t *testing.T) {
+	soak(t)
 	t.Parallel()
 	c := testcluster.Start(t, 3)
 	cl := c.Client()
