@@ -54,7 +54,11 @@ func (n *Node) loadGuard() error {
 }
 
 // isGuarded reports whether the cluster has users, or is to have some.
-func (n *Node) isGuarded() bool { return n.guard.there || len(n.cfg.Admins) > 0 }
+func (n *Node) isGuarded() bool {
+	n.usersTurn.Lock()
+	defer n.usersTurn.Unlock()
+	return n.guard.there || len(n.cfg.Admins) > 0
+}
 
 // tellsGuarded reports whether other nodes are told that clients need a user. While the configuration
 // is not open, this node speaks for no cluster but one that is about to form.
