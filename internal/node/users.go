@@ -108,6 +108,7 @@ const nextTry = 250 * time.Millisecond
 // not wait. It returns after firstTry at the latest; what is left to do goes on until stop is called.
 func (n *Node) awaitUsers() (stop func()) {
 	if !n.isGuarded() {
+		n.bus.Server.LetIn() // it may have been guarded until the configuration was read
 		return func() {}
 	}
 	ctx, cancel := context.WithCancel(context.Background())
