@@ -2,6 +2,7 @@ package api
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"slices"
@@ -34,6 +35,13 @@ type SubscriptionConfig struct {
 	MaxBackoffMS int `json:"max_backoff_ms,omitempty"`
 	// View is set by the store, of an entry that delivers nothing; see ViewRequest.
 	View bool `json:"view,omitempty"`
+}
+
+// Backoff returns the pause after so many deliveries in vain, of which there is at least one.
+func (c *SubscriptionConfig) Backoff(attempts int) time.Duration {
+	first := int64(c.BackoffMS)
+	longest := cmp.Or(int64(c.MaxBackoffMS), max(first, time.Hour.Milliseconds()))
+	return time.Duration(min(first<<min(max(attempts-1, 0), 32), longest)) * time.Millisecond
 }
 
 // Ways to acknowledge.

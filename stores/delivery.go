@@ -289,7 +289,7 @@ func (d *delivery) failed(it *item, now time.Time, delay time.Duration, park boo
 		return
 	}
 	d.tried[it.position] = it.tries
-	d.redeliver(it, now, cmp.Or(delay, d.backoff(it.tries)))
+	d.redeliver(it, now, cmp.Or(delay, d.cfg.Backoff(it.tries)))
 }
 
 // redeliver ends the flight of an event, which is delivered again after the delay.

@@ -130,7 +130,7 @@ func TestBackoff(t *testing.T) {
 		want(t, "after it", w.fetch(1), fmt.Sprintf("1/%d ", i+2))
 	}
 	w.update(api.SubscriptionUpdateRequest{MaxBackoffMS: new(0)})
-	want(t, "the longest by default", w.d.backoff(1<<20), time.Hour)
+	want(t, "the longest by default", w.d.cfg.Backoff(1<<20), time.Hour)
 }
 
 func TestAnUpdateRetainsThePlace(t *testing.T) {

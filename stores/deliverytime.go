@@ -1,7 +1,6 @@
 package stores
 
 import (
-	"cmp"
 	"slices"
 	"time"
 
@@ -27,13 +26,6 @@ func (d *delivery) tick(now time.Time) {
 	if !d.lazyAt.IsZero() && !d.lazyAt.After(now) {
 		d.pending.lazy = true
 	}
-}
-
-// backoff returns the pause after so many deliveries in vain.
-func (d *delivery) backoff(tries int) time.Duration {
-	first := int64(d.cfg.BackoffMS)
-	longest := cmp.Or(int64(d.cfg.MaxBackoffMS), max(first, time.Hour.Milliseconds()))
-	return time.Duration(min(first<<min(tries-1, 32), longest)) * time.Millisecond
 }
 
 // expire answers fetches that have waited long enough. It comes after serve: one that does not want

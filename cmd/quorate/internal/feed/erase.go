@@ -59,7 +59,7 @@ func (w *Webhook) tellErasures(ctx context.Context) {
 		switch {
 		case err != nil && ctx.Err() == nil:
 			failures++
-			pause = max(lookEvery, w.backoff(failures))
+			pause = max(lookEvery, w.seen.Load().config.Backoff(failures))
 			if f, ok := errors.AsType[*failure](err); ok {
 				pause = max(pause, f.retryAfter)
 			}

@@ -1,7 +1,6 @@
 package feed
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -58,7 +57,7 @@ func (w *Webhook) Run(ctx context.Context) error {
 		case failed && f.gone:
 			return fmt.Errorf("%w, and so wants no more webhooks; subscription %s keeps its place", f, w.sub.Name())
 		case failed:
-			pause = max(min(pause, w.backoff(1)), f.retryAfter)
+			pause = max(min(pause, w.seen.Load().config.Backoff(1)), f.retryAfter)
 		case errors.Is(err, api.ErrSubscriptionNotFound):
 			return fmt.Errorf("subscription %s is gone: it was deleted, or store %s was made anew; start the feed again to have it created", w.sub.Name(), w.Store.Name())
 		case errors.Is(err, api.ErrRestoring), errors.Is(err, api.ErrStoreNotFound), errors.Is(err, api.ErrTooLarge), errors.Is(err, api.ErrFeature):
@@ -122,7 +121,7 @@ func (w *Webhook) deliver(ctx context.Context, m *client.Message, stop context.C
 	}
 	w.Monitor.Failed(f)
 	how := api.SubscriptionNackRequest{Reason: strings.ToValidUTF8(f.reason[:min(len(f.reason), api.MaxReason)], "")}
-	if f.retryAfter > w.backoff(m.Attempt) {
+	if f.retryAfter > w.seen.Load().config.Backoff(m.Attempt) {
 		how.DelayMS = int(f.retryAfter.Milliseconds())
 	}
 	if most := w.seen.Load().config.MaxAttempts; w.nack(ctx, m, how) && most > 0 && m.Attempt >= most {
@@ -139,11 +138,4 @@ func (w *Webhook) nack(ctx context.Context, m *client.Message, how api.Subscript
 	how.Positions, how.Attempts = []uint64{m.Position}, []int{m.Attempt}
 	res, err := w.sub.Nack(ctx, how)
 	return err == nil && res.Done > 0
-}
-
-// backoff is the pause that the subscription makes after the attempt.
-func (w *Webhook) backoff(attempt int) time.Duration {
-	c := w.seen.Load().config
-	longest := cmp.Or(c.MaxBackoffMS, max(c.BackoffMS, api.MaxNackDelay))
-	return time.Duration(min(int64(c.BackoffMS)<<min(attempt-1, 32), int64(longest))) * time.Millisecond
 }
