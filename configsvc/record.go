@@ -59,6 +59,8 @@ type projection struct {
 	roster   Roster
 	members  members
 	position uint64
+	stores   int // how many exist
+	recent   recent
 	// requests has what became of each submission and transaction. None is ever left out, like the
 	// names of dropped stores: a node that was away for a year may deliver again what it had
 	// delivered.
@@ -75,6 +77,7 @@ func newProjection(founders []string) *projection {
 // apply is a pure function of projection and event.
 func (p *projection) apply(e api.Event) error {
 	p.listed = nil
+	p.recent.add(&e)
 	if e.Stream == rosterStream {
 		return p.applyRoster(e)
 	}
@@ -122,9 +125,10 @@ func (p *projection) apply(e api.Event) error {
 
 // count adds the replicas of a record to those of the nodes, so many times.
 func (p *projection) count(e entry, times int) {
-	if e.deleted {
+	if e.deleted || e.record.Store == "" {
 		return
 	}
+	p.stores += times
 	for _, name := range e.on {
 		p.replicas[name] += times
 	}

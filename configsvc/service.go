@@ -253,6 +253,13 @@ func (s *Service) Has(name string) bool {
 	return ok
 }
 
+// Count returns how many stores this node's view has.
+func (s *Service) Count() int {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.view.stores
+}
+
 // Records returns this node's view of all records, in name order.
 func (s *Service) Records() []api.StoreRecord {
 	s.mu.Lock()

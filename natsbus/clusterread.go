@@ -25,7 +25,7 @@ func (rs *reads) readCluster(r *request) {
 		r.reply(&api.ClusterInfoResponse{
 			AuthRequired: required, Exposed: rs.cfg.Server.Exposed && !required,
 			Reply: api.Reply{Type: api.TypeClusterInfo}, Cluster: be.Directory.ClusterID(), Node: rs.name, Version: api.Version,
-			Prefix: rs.cfg.Server.Prefix, Nodes: members, Unlisted: unlisted, Stores: len(be.Config.Records()),
+			Prefix: rs.cfg.Server.Prefix, Nodes: members, Unlisted: unlisted, Stores: be.Config.Count(),
 		}, nil)
 	case "leaders":
 		if err := checkPage(since.Limit); err != nil {

@@ -54,6 +54,10 @@ type Log interface {
 	// if what the group must hold is not there.
 	Open(id GroupID) (Store, error)
 
+	// Value reads a stable value of a group, open or closed, and leaves nothing
+	// in memory: [ErrKeyNotFound] itself if there is none.
+	Value(id GroupID, key []byte) ([]byte, error)
+
 	// Remove forgets all log records and votes of a group; it is durable on
 	// return. The group must be closed, else [ErrOpen]. Removing a group that
 	// has nothing is not an error.

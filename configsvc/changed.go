@@ -1,0 +1,46 @@
+package configsvc
+
+import (
+	"slices"
+
+	"github.com/quorate/quorate/api"
+)
+
+// recentChanges is how many changes are remembered at least, and half of how many at most.
+const recentChanges = 4096
+
+// recent says what the newest events of the config store were about.
+type recent struct {
+	after   uint64   // the position before the first
+	streams []string // one for each position
+}
+
+func (r *recent) add(e *api.Event) {
+	if e.Stream == rosterStream || e.Position != r.after+uint64(len(r.streams))+1 {
+		*r = recent{after: e.Position}
+		return
+	}
+	if len(r.streams) == 2*recentChanges {
+		r.after, r.streams = r.after+recentChanges, slices.Delete(r.streams, 0, recentChanges)
+	}
+	r.streams = append(r.streams, e.Stream)
+}
+
+func (r *recent) stores(after uint64) (names []string, ok bool) {
+	if after < r.after || after-r.after > uint64(len(r.streams)) {
+		return nil, false
+	}
+	names = slices.DeleteFunc(slices.Clone(r.streams[after-r.after:]), AboutUsers)
+	slices.Sort(names)
+	return slices.Compact(names), true
+}
+
+// Changed returns the stores that were created, changed or dropped after a position, in name order,
+// and the position of the view. Without ok, that is too long ago or the roster has changed, and any
+// record may be another.
+func (s *Service) Changed(after uint64) (names []string, position uint64, ok bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	names, ok = s.view.recent.stores(after)
+	return names, s.view.position, ok
+}
