@@ -101,7 +101,7 @@ func TestDiskBehind(t *testing.T) {
 // TestDiskBehindOfTheNode: the same when no store holds much, but all together do. config goes on.
 func TestDiskBehindOfTheNode(t *testing.T) {
 	m, first := openLoneWith(t, Config{}, func(m *Manager) {
-		m.shared = fsm.NewShared(fsm.Bounds{Flushes: flushSlots, Files: 100, Unflushed: 1 << 20})
+		m.shared = fsm.NewShared(fsm.Bounds{Flushes: flushSlots, Unflushed: 1 << 20})
 	})
 	open := func(name string, id uint64) *Store {
 		s, err := m.Open(Spec{Name: name, ID: id, Incarnation: 1, Members: first.Spec().Members})

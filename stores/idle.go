@@ -1,17 +1,13 @@
 package stores
 
 import (
-	"slices"
 	"time"
 )
 
-// Stores that nobody uses have their state files closed (fsm.FSM.Rest): a node's memory and open
-// files go with the stores in use, not with all there are. However many are in use, no more than
-// openFiles are open: there a store rests whenever another one wakes (fsm.Shared).
+// Stores that nobody uses have a snapshot taken.
 const (
 	restSweep = 5 * time.Second // how often the manager looks
 	restAfter = 3               // sweeps without a use before a store rests …
-	restOpen  = 512             // … or one, while more files than this are open: those in use may be more
 	restMarks = 250             // snapshots of idle stores in a sweep at most: each is two syncs
 )
 
@@ -39,11 +35,9 @@ func (m *Manager) restIdle(stop <-chan struct{}) {
 	}
 }
 
-// sweep rests stores that were idle for long enough, those that were idle the longest first when
-// too many are open, and returns what to remember.
+// sweep counts for how long each store has been idle.
 func (m *Manager) sweep(before map[*Store]idleness) map[*Store]idleness {
 	now := make(map[*Store]idleness, len(before))
-	var open []*Store
 	for _, s := range m.All() {
 		uses := s.machine.Uses()
 		i := before[s]
@@ -51,19 +45,6 @@ func (m *Manager) sweep(before map[*Store]idleness) map[*Store]idleness {
 			i = idleness{uses: uses}
 		}
 		now[s] = i
-		if !s.machine.Resting() {
-			open = append(open, s)
-		}
-	}
-	slices.SortFunc(open, func(a, b *Store) int { return now[b].sweeps - now[a].sweeps })
-	tooMany := len(open) - restOpen
-	for n, s := range open {
-		if i := now[s]; i.sweeps < restAfter && (i.sweeps < 1 || n >= tooMany) {
-			continue
-		}
-		if _, err := s.machine.Rest(); err != nil {
-			s.log.Error("an idle store's file was not closed cleanly", "error", err)
-		}
 	}
 	return now
 }

@@ -122,7 +122,7 @@ func NewManager(cfg Config) *Manager {
 	}
 	m := &Manager{cfg: cfg, stores: make(map[string]*Store), failed: make(map[string]Failure), arriving: make(map[string]arrival), doubts: make(map[string]*doubt), claims: make(map[wal.GroupID]uint64),
 		errands: newErrands(), started: cfg.Now(),
-		shared: fsm.NewShared(fsm.Bounds{Flushes: flushSlots, Files: openFiles(descriptorLimit()), Unflushed: unflushed})}
+		shared: fsm.NewShared(fsm.Bounds{Flushes: flushSlots, Unflushed: unflushed})}
 	m.ctx, m.cancel = context.WithCancel(context.Background())
 	m.space.measure, m.space.reserve, m.space.owed = cfg.Space, cfg.Reserve, m.shared.Unflushed
 	cfg.Node.SetRoom(raftnode.Room{Tight: m.tight, Entry: m.admitEntry, State: m.admitState})

@@ -7,8 +7,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// A machine that rests says how far its subscriptions are, and is not woken by the question.
-func TestBacklogsAtRest(t *testing.T) {
+// A machine says how far its subscriptions are, and the question is no use of it.
+func TestBacklogs(t *testing.T) {
 	f := openNew(t)
 	f.cfg.OnDirty = func() {}
 	if list, _, err := f.Backlogs(); err != nil || list != nil {
@@ -19,22 +19,12 @@ func TestBacklogsAtRest(t *testing.T) {
 		{Index: 3, Term: 1, Type: raft.LogCommand, Data: EncodeBodies([]Body{ChangeBody(&SubscriptionCreate{Name: "mail", Time: testTime, Config: []byte(`{"after":1}`)})})},
 	})
 	want := []Backlog{{Name: "mail", Floor: 1}}
-	for _, rests := range []bool{false, true} {
-		if err := f.Flush(); err != nil {
-			t.Fatal(err)
-		}
-		if rests {
-			if ok, err := f.Rest(); err != nil || !ok {
-				t.Fatalf("it does not rest: %v", err)
-			}
-		}
-		uses := f.Uses()
-		list, last, err := f.Backlogs()
-		if err != nil || last != 2 || !slices.Equal(list, want) {
-			t.Errorf("resting %v: %v behind %d, %v; want %v behind 2", rests, list, last, err, want)
-		}
-		if f.Uses() != uses || f.Resting() != rests {
-			t.Errorf("the question was a use, or woke it: resting %v", f.Resting())
-		}
+	uses := f.Uses()
+	list, last, err := f.Backlogs()
+	if err != nil || last != 2 || !slices.Equal(list, want) {
+		t.Errorf("%v behind %d, %v; want %v behind 2", list, last, err, want)
+	}
+	if f.Uses() != uses {
+		t.Error("the question was a use")
 	}
 }

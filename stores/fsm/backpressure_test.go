@@ -25,7 +25,7 @@ func applyBytes(f *FSM, n int) bool {
 
 // The account is the sum of what the machines hold, whatever becomes of it, and nothing when they are closed.
 func TestAccountOfUnflushed(t *testing.T) {
-	shared := NewShared(Bounds{Flushes: 2, Files: 10, Unflushed: 1 << 30})
+	shared := NewShared(Bounds{Flushes: 2, Unflushed: 1 << 30})
 	machines, _ := openMany(t, shared, 3)
 	same := func(what string) {
 		t.Helper()
@@ -84,7 +84,7 @@ func TestAccountOfUnflushed(t *testing.T) {
 
 // When the machines together hold too much, the one that holds most is flushed, without being asked and before others.
 func TestTheLargestMemtableIsFlushed(t *testing.T) {
-	shared := NewShared(Bounds{Flushes: 1, Files: 10, Unflushed: 64 << 10})
+	shared := NewShared(Bounds{Flushes: 1, Unflushed: 64 << 10})
 	machines, _ := openMany(t, shared, 3)
 	for i, kib := range []int{10, 30, 20} {
 		applyBytes(machines[i], kib<<10)
@@ -111,7 +111,7 @@ func TestTheLargestMemtableIsFlushed(t *testing.T) {
 // Where flushing is held up, what all machines hold is a pressure for each, and at last applying waits, until a flush goes on. The machine that all others
 // wait for has its own pressure only.
 func TestPressureOfTheNode(t *testing.T) {
-	shared := NewShared(Bounds{Flushes: 1, Files: 10, Unflushed: 64 << 10})
+	shared := NewShared(Bounds{Flushes: 1, Unflushed: 64 << 10})
 	machines, _ := openMany(t, shared, 3)
 	prior := openShared(t, shared, func(cfg *Config) { cfg.Prior, cfg.OnDirty = true, nil })
 	done := shared.Slot()
@@ -144,7 +144,7 @@ func TestPressureOfTheNode(t *testing.T) {
 
 // Whoever waits for room and fails meanwhile does not wait on.
 func TestFailureEndsTheWaitForTheNodesRoom(t *testing.T) {
-	shared := NewShared(Bounds{Flushes: 1, Files: 10, Unflushed: 16 << 10})
+	shared := NewShared(Bounds{Flushes: 1, Unflushed: 16 << 10})
 	f := openShared(t, shared, func(cfg *Config) { cfg.OnFatal = func(error) {} })
 	done := shared.Slot()
 	defer done()
@@ -202,3 +202,13 @@ type discarded struct{ io.Writer }
 func (discarded) ID() string    { return "discarded" }
 func (discarded) Cancel() error { return nil }
 func (discarded) Close() error  { return nil }
+
+// openMany opens machines in one folder.
+func openMany(t *testing.T, shared *Shared, n int) (machines []*FSM, dir string) {
+	t.Helper()
+	dir = t.TempDir()
+	for i := range n {
+		machines = append(machines, openShared(t, shared, func(cfg *Config) { cfg.Path = filepath.Join(dir, fmt.Sprintf("%d.db", i)) }))
+	}
+	return machines, dir
+}

@@ -28,7 +28,8 @@ func (f *FSM) Expirable(now int64, limit int) (streams []string, more bool, err 
 	if f.nothingGone() || s.aged == "" && s.agedDone == s.agedRound+1 && now < s.due {
 		return nil, false, nil
 	}
-	some, err := f.agedStreams(limit)
+	some, next, err := f.agedStreams(s.aged, limit)
+	s.aged = next
 	if errors.Is(err, berrors.ErrDatabaseNotOpen) { // closed meanwhile
 		return nil, false, nil
 	}
@@ -36,34 +37,14 @@ func (f *FSM) Expirable(now int64, limit int) (streams []string, more bool, err 
 		return nil, false, err
 	}
 	for _, a := range some {
-		due := now + (now - a.state.oldest(now)) // of an event that is appended from now on
-		err := f.viewStream(a.name, func(v *view, h head) error {
-			if a.state.first >= h.count {
-				return nil
-			}
-			position, err := v.seek(&h, a.state.first)
-			if err != nil {
-				return err
-			}
-			value, err := v.record(position)
-			if err != nil {
-				return err
-			}
-			rec, err := peekRecord(position, value)
-			if err != nil {
-				return err
-			}
-			taken, err := v.arrivedBy(position, rec.time, now)
-			if err != nil {
-				return err
-			}
-			if due = taken + (now - a.state.oldest(now)) + 1; due <= now {
-				streams = append(streams, a.name)
-			}
-			return nil
-		})
-		if err != nil {
+		due, err := f.expiry(a, now)
+		switch {
+		case err != nil:
 			return nil, false, err
+		case due == 0:
+			due = now + (now - a.state.oldest(now)) // of an event that is appended from now on
+		case due <= now:
+			streams = append(streams, a.name)
 		}
 		s.agedNext = min(s.agedNext, due)
 	}
@@ -73,18 +54,77 @@ func (f *FSM) Expirable(now int64, limit int) (streams []string, more bool, err 
 	return streams, s.aged != "", nil
 }
 
+// NextExpiry returns when the first of the events that are there becomes too old, in Unix
+// microseconds: now or earlier if one is, and 0 if none ever does. It looks at the first event of
+// each stream that has a maximal age.
+func (f *FSM) NextExpiry(now int64) (due int64, err error) {
+	round := f.sweep.cuts.Load() + 1
+	f.mu.RLock()
+	trimmed := f.state.trimmed
+	f.mu.RUnlock()
+	if trimmed == 0 || f.sweep.ageless.Load() == round {
+		return 0, nil
+	}
+	ageless := true
+	for from, more := "", true; more; more = from != "" {
+		var some []aged
+		if some, from, err = f.agedStreams(from, expireKeys); err != nil {
+			return 0, err
+		}
+		for _, a := range some {
+			ageless = false
+			at, err := f.expiry(a, now)
+			if err != nil {
+				return 0, err
+			}
+			if at != 0 && (due == 0 || at < due) {
+				due = at
+			}
+		}
+	}
+	if ageless {
+		f.sweep.ageless.Store(round)
+	}
+	return due, nil
+}
+
+// expiry returns when the stream's first event becomes too old; 0: it has none.
+func (f *FSM) expiry(a aged, now int64) (due int64, err error) {
+	err = f.viewStream(a.name, func(v *view, h head) error {
+		if a.state.first >= h.count {
+			return nil
+		}
+		position, err := v.seek(&h, a.state.first)
+		if err != nil {
+			return err
+		}
+		value, err := v.record(position)
+		if err != nil {
+			return err
+		}
+		rec, err := peekRecord(position, value)
+		if err != nil {
+			return err
+		}
+		taken, err := v.arrivedBy(position, rec.time, now)
+		due = max(1, taken+(now-a.state.oldest(now))+1)
+		return err
+	})
+	return due, err
+}
+
 // aged is a stream with a maximal age.
 type aged struct {
 	name  string
 	state streamState
 }
 
-// agedStreams returns the next streams that have a maximal age and are not deleted. It moves the
-// place where expiry goes on.
-func (f *FSM) agedStreams(limit int) (some []aged, err error) {
-	next, looked := "", 0
+// agedStreams returns streams that have a maximal age and are not deleted, from a name on. next is
+// where to go on; empty: that was all.
+func (f *FSM) agedStreams(from string, limit int) (some []aged, next string, err error) {
+	looked := 0
 	err = f.view(func(v *view) error {
-		return v.scan(streamKey(""), streamKey(f.sweep.aged), func(key string, sealed []byte) (bool, error) {
+		return v.scan(streamKey(""), streamKey(from), func(key string, sealed []byte) (bool, error) {
 			name := key[len(streamKey("")):]
 			if looked++; looked > expireKeys || len(some) == limit {
 				next = name
@@ -102,8 +142,7 @@ func (f *FSM) agedStreams(limit int) (some []aged, err error) {
 			return true, err
 		})
 	})
-	f.sweep.aged = next
-	return some, err
+	return some, next, err
 }
 
 const (

@@ -36,8 +36,8 @@ func (f *FSM) Flush() error {
 
 // flushInTurn lets the machine's flushes through one by one, so that a machine has one slot at
 // most, and those that find nothing left to do take none. While a slot is held, nothing is waited
-// for that may itself wait for a slot: a flush does not wake a machine, and those who hold file,
-// flushing or applying never begin a flush.
+// for that may itself wait for a slot: those who hold file, flushing or applying never begin a
+// flush.
 func (f *FSM) flushInTurn() error {
 	f.turn.Lock() // what another flush is writing must be on disk when we say so
 	defer f.turn.Unlock()
@@ -45,16 +45,12 @@ func (f *FSM) flushInTurn() error {
 		return err
 	}
 	defer f.slot()()
-	release := f.acquireOpen()
-	if release != nil && f.mapShort() {
-		release()
-		if err := f.grow(); err != nil {
-			return err
-		}
-		release = f.acquireOpen()
-	}
-	if release == nil {
+	release, err := f.acquireRoomy()
+	if errors.Is(err, ErrClosed) { // Close has written what was to be written
 		return nil
+	}
+	if err != nil {
+		return err
 	}
 	defer release()
 	return f.flush()

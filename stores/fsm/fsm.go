@@ -15,6 +15,7 @@ import (
 
 	"github.com/hashicorp/raft"
 	bolt "go.etcd.io/bbolt"
+	berrors "go.etcd.io/bbolt/errors"
 
 	fsys "github.com/quorate/quorate/internal/disk"
 	"github.com/quorate/quorate/internal/watch"
@@ -45,17 +46,13 @@ type Config struct {
 // FSM is the state machine of one store. Apply and Restore are called by one goroutine, raft's;
 // everything else may be called concurrently.
 //
-// Locks are taken in the order sweep.mu, waking, a place of Shared, turn, a slot of Shared, file,
-// flushing, applying, mu.
+// Locks are taken in the order sweep.mu, turn, a slot of Shared, file, flushing, applying, mu.
 type FSM struct {
 	cfg      Config
 	onAppend func(term uint64, stream string, first, last uint64)
 
-	waking sync.Mutex // held by the one who opens the file of a machine that rests
-
-	file     sync.RWMutex // guards db, rested, reserved and streams' coming and going: Restore, grow, Rest and Close replace the file while nobody is in it
-	db       *bolt.DB     // nil while the machine rests and after Close; see acquire
-	rested   idleInfo     // from when it went to rest
+	file     sync.RWMutex // guards db, reserved and streams' coming and going: Restore, grow and Close replace the file while nobody is in it
+	db       *bolt.DB     // nil after Close; see acquire
 	reserved int64        // address space that the file's map has
 
 	turn     sync.Mutex // held by the one flush that runs or waits for a slot
@@ -86,7 +83,6 @@ type FSM struct {
 	background sync.WaitGroup // flushes in the background
 	told       atomic.Bool    // OnFatal was called
 	uses       atomic.Uint64  // calls of acquire
-	lastUse    atomic.Uint64  // Shared.opens at the last of them
 	pending    atomic.Uint64  // bytes in the active memtable
 	held       atomic.Uint64  // bytes in the frozen one
 	restoring  atomic.Int32   // whether a restore is under way, where it is known, see restore.go
@@ -126,16 +122,37 @@ func Open(cfg Config) (*FSM, error) {
 	f := &FSM{cfg: cfg, folder: fsys.Dir(filepath.Dir(cfg.Path)), bounds: runs.UsualBounds, streams: make(map[*snapshotStream]struct{})}
 	f.room = sync.NewCond(&f.mu)
 	f.sweep.limit, f.sweep.least = sweepEvents, holesAt
-	defer f.acquirePlace()()
-	file, err := openSparing(cfg.Path, cfg, cfg.Shared.spare)
+	file, err := openFile(cfg.Path, cfg)
 	if err != nil {
 		return nil, err
 	}
-	f.file.Lock() // other machines look whether this one can rest
-	defer f.file.Unlock()
 	f.db, f.state, f.reserved, f.scrubbed = file.db, file.st, file.reserved, file.scrubbed
+	cfg.Shared.add(f)
 	return f, nil
 }
+
+// ErrClosed is what a machine answers after Close.
+var ErrClosed = berrors.ErrDatabaseNotOpen
+
+// acquire locks the file for a reader or a writer. Unless it fails, release ends the use. After
+// Close it is ErrClosed.
+func (f *FSM) acquire() (release func(), err error) {
+	f.uses.Add(1)
+	return f.acquireUncounted()
+}
+
+// acquireUncounted is acquire that leaves Uses as it is.
+func (f *FSM) acquireUncounted() (release func(), err error) {
+	f.file.RLock()
+	if f.db == nil {
+		f.file.RUnlock()
+		return nil, fmt.Errorf("state machine %s: %w", f.cfg.Path, ErrClosed)
+	}
+	return f.file.RUnlock, nil
+}
+
+// Uses counts how often the file was needed. While it stays the same, so do Info and Backlogs.
+func (f *FSM) Uses() uint64 { return f.uses.Load() }
 
 // stateFile is an open file.
 type stateFile struct {
@@ -143,16 +160,6 @@ type stateFile struct {
 	st       state
 	reserved int64
 	scrubbed Scrubbed
-}
-
-// openSparing is openFile that makes others rest when there is no descriptor left, as long as spare
-// finds one.
-func openSparing(path string, cfg Config, spare func() bool) (file stateFile, err error) {
-	err = sparing(spare, func() (err error) {
-		file, err = openFile(path, cfg)
-		return err
-	})
-	return file, err
 }
 
 func openFile(path string, cfg Config) (file stateFile, err error) {
@@ -232,7 +239,7 @@ func (f *FSM) close(more uint64) error {
 	}
 	db := f.db
 	f.db = nil
-	defer f.cfg.Shared.setPlace(f, false)
+	f.cfg.Shared.remove(f)
 	return errors.Join(err, db.Close())
 }
 

@@ -76,7 +76,7 @@ func (f *FSM) punchStep() (bytes int64, more bool, err error) {
 	defer tx.Rollback()
 	p := puncher{f: f, tx: tx, file: file, page: int64(f.db.Info().PageSize)}
 	f.sweep.holes, err = p.run(f.sweep.holes)
-	f.sweep.settled = err == nil && f.sweep.holes == 0
+	f.sweep.settled = err == nil && f.sweep.holes == 0 || errors.Is(err, fsys.ErrNoHoles)
 	return p.bytes, err == nil && f.sweep.holes > 0, err
 }
 

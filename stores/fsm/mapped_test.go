@@ -103,7 +103,6 @@ func TestAFileCutShortInUse(t *testing.T) {
 		"BackupKeys": func(f *FSM) error { _, _, err := f.BackupKeys(func(_, _ []byte) error { return nil }); return err },
 		"Scavenge":   func(f *FSM) error { _, err := f.Scavenge(); return err },
 		"GiveBack":   func(f *FSM) error { _, _, err := f.GiveBack(); return err },
-		"Rest":       func(f *FSM) error { _, err := f.Rest(); return err },
 		"OpenSnapshot": func(f *FSM) error {
 			_, _, _, rc, err := f.OpenSnapshot()
 			if err != nil {

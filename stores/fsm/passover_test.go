@@ -78,8 +78,8 @@ func TestReadsPassOverWhatIsGone(t *testing.T) {
 	}
 }
 
-// TestTendingLetsMachinesRest: a machine with nothing to scavenge, to give back or to expire is not touched, so it may rest; what is cut later is found.
-func TestTendingLetsMachinesRest(t *testing.T) {
+// A machine with nothing to scavenge, to give back or to expire is not touched; what is cut later is found.
+func TestTendingNothingIsFree(t *testing.T) {
 	f := openNew(t)
 	mustApply(t, f, bigEvents("a", 0, 100, 4000), bigEvents("old", 0, 1, 10))
 	truncate(t, f, "a", 90)
@@ -96,16 +96,13 @@ func TestTendingLetsMachinesRest(t *testing.T) {
 	if events, old := tend(0); events != 90 || len(old) != 0 {
 		t.Fatalf("%d records were scavenged, %q are too old", events, old)
 	}
-	if _, err := f.Rest(); err != nil {
-		t.Fatal(err)
-	}
 	uses := f.Uses()
 	for now := range uint64(100) {
 		if events, old := tend(now); events != 0 || len(old) != 0 {
 			t.Fatalf("%d records were scavenged, %q are too old", events, old)
 		}
 	}
-	if !f.Resting() || f.Uses() != uses {
+	if f.Uses() != uses {
 		t.Errorf("it was used %d times", f.Uses()-uses)
 	}
 	if _, old := tend(101); len(old) != 1 || old[0] != "old" {

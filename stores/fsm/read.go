@@ -371,21 +371,17 @@ type Info struct {
 }
 
 // Info describes the state. It is for those who look at every machine now and then: it is no use of
-// the file, and does not open that of a machine that rests.
+// the file.
 func (f *FSM) Info() (info Info, err error) {
-	f.file.RLock()
-	defer f.release()
+	release, err := f.acquireUncounted()
+	if err != nil {
+		return info, err
+	}
+	defer release()
 	f.mu.RLock()
 	st := f.state
 	f.mu.RUnlock()
-	if known := f.rested; f.db == nil {
-		if f.closing() {
-			return info, fmt.Errorf("state machine %s: %w", f.cfg.Path, ErrClosed)
-		}
-		info.Bytes, info.Restoring, err = known.bytes, known.restoring, known.err
-	} else {
-		info.Bytes, info.Restoring, err = f.measure()
-	}
+	info.Bytes, info.Restoring, err = f.measure()
 	info.Streams, info.Events, info.LastPosition, info.Applied, info.Term = st.streams, st.position, st.position, st.applied, st.term
 	if fi, serr := os.Stat(f.cfg.Path); serr == nil {
 		info.DiskBytes = fsys.Allocated(fi)

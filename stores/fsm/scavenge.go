@@ -34,6 +34,7 @@ const (
 type sweep struct {
 	cuts     atomic.Uint64 // counts batches that changed a stream's state
 	thorough atomic.Uint64 // until a round is done that began at this count or later, all is worth it
+	ageless  atomic.Uint64 // cuts + 1 when no stream was found to have a maximal age
 	renewed  atomic.Bool   // the file is another one than that which GiveBack knows
 	limit    int           // records of a step; set before the first one
 	least    int64         // as holesAt
@@ -98,6 +99,20 @@ func (f *FSM) Scavenge() (did Scavenged, err error) {
 		f.fail(err)
 	}
 	return did, err
+}
+
+// Tidy reports whether Scavenge and GiveBack have nothing left to do. It reads no file, and does
+// not wait: during a step of theirs, or of Expirable, it says no.
+func (f *FSM) Tidy() bool {
+	if f.nothingGone() {
+		return true
+	}
+	s := &f.sweep
+	if !s.mu.TryLock() {
+		return false
+	}
+	defer s.mu.Unlock()
+	return s.done == s.cuts.Load()+1 && s.settled && !s.renewed.Load()
 }
 
 // nothingGone reports whether no stream has a state, or nothing can be written any more.

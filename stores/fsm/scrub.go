@@ -254,9 +254,6 @@ func (s *Scrub) wipe() error {
 	f := s.f
 	f.sweep.mu.Lock()
 	defer f.sweep.mu.Unlock()
-	if err := f.wake(); err != nil {
-		return err
-	}
 	f.turn.Lock()
 	defer f.turn.Unlock()
 	if err := s.wipeUnread(); s.wiped || err != nil {
@@ -280,9 +277,9 @@ func (s *Scrub) wipe() error {
 // wipeUnread wipes unless a reader may see a page that is free by now.
 func (s *Scrub) wipeUnread() error {
 	f := s.f
-	release := f.acquireOpen()
-	if release == nil { // it rests again
-		return nil
+	release, err := f.acquire()
+	if err != nil {
+		return err
 	}
 	defer release()
 	f.flushing.Lock()

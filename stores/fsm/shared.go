@@ -1,34 +1,31 @@
 package fsm
 
 import (
+	"maps"
+	"slices"
 	"sync"
 	"sync/atomic"
 
 	"github.com/quorate/quorate/internal/watch"
 )
 
-// Shared is what the machines of a node have together, so that what a node does at once, and what
-// it has open, does not grow with how many machines it has. A nil Shared bounds nothing.
+// Shared is what the machines of a node have together, so that what a node does at once does not
+// grow with how many machines it has. A nil Shared bounds nothing.
 type Shared struct {
 	bounds Bounds
 	slots  chan struct{} // holds one for each flush that is under way
-
-	granting sync.Mutex    // held while room is made for one machine; the others wait here
-	unused   watch.Signal  // a use of a machine has ended, or a place is free
-	opens    atomic.Uint64 // counts machines that opened their file: the time by which they are used more and less recently
 
 	unflushed atomic.Int64  // bytes in the memtables of all machines
 	relief    chan struct{} // holds one for each machine that is flushed because that is too much
 	room      watch.Signal  // unflushed has become less, or a machine has ended
 
 	mu   sync.Mutex    // guards open
-	open map[*FSM]bool // machines that have a place
+	open map[*FSM]bool // machines that are open
 }
 
 // Bounds of a node.
 type Bounds struct {
 	Flushes int // under way at once; at least 1
-	Files   int // state files that are open; at least 1
 	// Unflushed is how many bytes that are not on disk all memtables together hold before the
 	// largest are flushed at once. At twice as much appends are to be refused (see Pressure), and
 	// at four times applying waits. Above 0.
@@ -40,6 +37,24 @@ func NewShared(bounds Bounds) *Shared {
 	return &Shared{
 		bounds: bounds, slots: make(chan struct{}, bounds.Flushes), relief: make(chan struct{}, bounds.Flushes),
 		open: make(map[*FSM]bool),
+	}
+}
+
+// add notes a machine that was opened.
+func (s *Shared) add(f *FSM) {
+	if s != nil {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.open[f] = true
+	}
+}
+
+// remove forgets a machine that is closed.
+func (s *Shared) remove(f *FSM) {
+	if s != nil {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		delete(s.open, f)
 	}
 }
 
@@ -141,7 +156,10 @@ func (s *Shared) relieve() {
 // largest returns the machine that holds most and is not being flushed in the background; nil:
 // there is none.
 func (s *Shared) largest() (most *FSM) {
-	for _, f := range s.byUse() { // a machine that rests holds nothing
+	s.mu.Lock()
+	open := slices.Collect(maps.Keys(s.open))
+	s.mu.Unlock()
+	for _, f := range open {
 		if n := f.unsynced(); n > 0 && (most == nil || n > most.unsynced()) && f.kickable() {
 			most = f
 		}

@@ -119,7 +119,6 @@ func (f *FSM) lockFile() (unlock func()) {
 		f.replacing--
 		f.mu.Unlock()
 		f.file.Unlock()
-		f.cfg.Shared.notifyUnused()
 	}
 }
 
@@ -155,7 +154,7 @@ func (f *FSM) mapShort() (short bool) {
 	return tx.Size()+2*int64(f.unsynced())+min(reserveSlack, f.reserved/4) > f.reserved
 }
 
-// acquireRoomy is acquire for a writer that is no flush.
+// acquireRoomy is acquire for a writer.
 func (f *FSM) acquireRoomy() (release func(), err error) {
 	if release, err = f.acquire(); err != nil || !f.mapShort() {
 		return release, err
@@ -182,10 +181,11 @@ func (f *FSM) reopen(path string) error {
 	f.applying.Lock()
 	defer f.applying.Unlock()
 	f.dropReader()
-	if f.db != nil {
-		if err := f.db.Close(); err != nil {
-			return fmt.Errorf("close the state file: %w", err)
-		}
+	if f.db == nil {
+		return ErrClosed
+	}
+	if err := f.db.Close(); err != nil {
+		return fmt.Errorf("close the state file: %w", err)
 	}
 	var rerr error
 	if path != f.cfg.Path {
@@ -193,8 +193,7 @@ func (f *FSM) reopen(path string) error {
 			rerr = f.folder.Sync()
 		}
 	}
-	// Only machines with nothing to flush may rest for it: a flush that grows has a slot.
-	file, err := openSparing(f.cfg.Path, f.cfg, func() bool { return f.cfg.Shared.rest(1) > 0 })
+	file, err := openFile(f.cfg.Path, f.cfg)
 	if err != nil {
 		f.fail(fmt.Errorf("reopen %s: %w", f.cfg.Path, err))
 		return err
@@ -213,12 +212,6 @@ func (f *FSM) reopen(path string) error {
 		f.mu.Unlock()
 	}
 	return rerr
-}
-
-func (f *FSM) closing() bool {
-	f.mu.RLock()
-	defer f.mu.RUnlock()
-	return f.closed
 }
 
 func trailer(length int64, crc hash.Hash32) []byte {
@@ -255,10 +248,7 @@ func (f *FSM) restore(take func(tmp string) error) error {
 	if err := take(tmp); err != nil {
 		return fmt.Errorf("restore %s: %w", f.cfg.Path, err)
 	}
-	f.waking.Lock() // before a place, as in wake
-	defer f.waking.Unlock()
-	defer f.acquirePlace()()
-	received, err := openSparing(tmp, f.cfg, f.cfg.Shared.spare)
+	received, err := openFile(tmp, f.cfg)
 	if err != nil {
 		return fmt.Errorf("restore: %w", err)
 	}

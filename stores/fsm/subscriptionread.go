@@ -156,16 +156,11 @@ func (f *FSM) Backlogs() (list []Backlog, last uint64, err error) {
 	if !f.MayHaveSubscriptions() {
 		return nil, f.LastPosition(), nil
 	}
-	f.file.RLock()
-	defer f.release()
-	if f.db == nil { // nothing was applied since it went to rest
-		return f.rested.backlogs, f.LastPosition(), nil
+	release, err := f.acquireUncounted()
+	if err != nil {
+		return nil, 0, err
 	}
-	return f.backlogs()
-}
-
-// backlogs is Backlogs of a file that is open and held.
-func (f *FSM) backlogs() (list []Backlog, last uint64, err error) {
+	defer release()
 	err = f.viewOpen(nil, func(v *view, _ overlaid) error {
 		last = v.st.position
 		return v.scan(subscriptionKey(""), "", func(key string, _ []byte) (bool, error) {
