@@ -29,15 +29,16 @@ const (
 	sweepKeys   = 10_000 // streams looked at
 )
 
-// sweep is what scavenging and expiry know between their steps. It is lost with a restart, and
+// sweep is what scavenging and expiry know between their steps. It is lost with Close, which
 // costs a look at the streams that have a state.
 type sweep struct {
 	cuts     atomic.Uint64 // counts batches that changed a stream's state
 	thorough atomic.Uint64 // until a round is done that began at this count or later, all is worth it
-	ageless  atomic.Uint64 // cuts + 1 when no stream was found to have a maximal age
 	renewed  atomic.Bool   // the file is another one than that which GiveBack knows
 	limit    int           // records of a step; set before the first one
 	least    int64         // as holesAt
+
+	found atomic.Pointer[expiry] // by the last look at all streams; it does not change any more
 
 	mu    sync.Mutex // held for a step of scavenging or expiry; guards what follows. Taken before file
 	after string     // the stream that the last step came to; empty: from the first one
@@ -49,7 +50,8 @@ type sweep struct {
 
 	aged                string // the stream with which expiry goes on; round and done as above
 	agedRound, agedDone uint64
-	due, agedNext       int64 // when a stream can have an event that is too old: as the last round found, and as this one does so far
+	due, agedNext       int64   // when a stream can have an event that is too old: as the last round found, and as this one does so far
+	finding             *expiry // by this round
 }
 
 // Scavenged is what a step did.

@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"errors"
+	"fmt"
 	"testing"
 
 	"github.com/quorate/quorate/api"
@@ -50,6 +51,20 @@ func TestNextExpiry(t *testing.T) {
 	late.Time = later(500)
 	mustApply(t, f, late)
 	expect("an append to an empty one", later(500), later(600)+1)
+	setMaxAge(t, f, "a", 0)
+	if _, more, err := f.Expirable(later(500), 10); more || err != nil {
+		t.Fatal(more, err)
+	}
+	mustApply(t, f, cmd("c", -2, "c0"))
+	if expect("after Expirable", later(500), later(600)+1) > 0 {
+		t.Error("the file was read for what Expirable has found")
+	}
+	for i := range expiryPage + 1 { // the last one is the earliest
+		name := fmt.Sprintf("s%04d", i)
+		mustApply(t, f, cmd(name, -2, name))
+		setMaxAge(t, f, name, uint64(expiryPage+1-i))
+	}
+	expect("more than a page", testTime, later(1)+1)
 }
 
 func TestTidy(t *testing.T) {
