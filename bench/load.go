@@ -35,6 +35,9 @@ type delay struct{ Median, Most float64 }
 // load runs clients and returns acknowledged appends a second. What else it measures, and errors, go
 // into the row.
 func load(ctx context.Context, s system, row *result, w workload, length time.Duration) (float64, error) {
+	if err := wake(ctx, s, w.first, w.stores); err != nil {
+		return 0, err
+	}
 	conns, err := w.connect(s)
 	defer func() {
 		for i, conn := range conns {

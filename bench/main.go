@@ -5,7 +5,7 @@
 //
 //	make bench-quick    the essential rows about appends, reads and disk, in less than five minutes
 //	make bench          all rows: also a thousand stores (throughput, idle cost, failover, restart),
-//	                    ten thousand, and a store of ten million events
+//	                    ten thousand that sleep, and a store of ten million events
 //
 // Every append that is counted was acknowledged. JetStream acknowledges before its fsync unless
 // sync_interval is always; both are measured. A row that fails for a system says so, and the run
@@ -61,7 +61,7 @@ func main() {
 	flag.DurationVar(&c.slice, "slice", 2*time.Second, "length of one measurement")
 	flag.IntVar(&c.events, "events", 300_000, "events in the rows about reading and disk")
 	flag.IntVar(&c.stores, "stores", 1000, "stores in the rows about many stores")
-	flag.IntVar(&c.most, "most", tenThousand, "stores in the rows of which only Quorate is measured, at least so many; 0: none")
+	flag.IntVar(&c.most, "most", 10_000, "stores in the rows about sleeping stores, of which only Quorate is measured; 0: none")
 	flag.DurationVar(&c.rest, "rest", 30*time.Second, "how long many stores are left alone before their idle cost is measured")
 	flag.DurationVar(&c.idle, "idle", 20*time.Second, "how long their idle cost is measured")
 	flag.IntVar(&c.big, "big", 10_000_000, "events in the rows about a big store; 0: none. Needs about 1.5 GB of disk a million")
@@ -116,7 +116,7 @@ func run(ctx context.Context, c config) error {
 		b.feed(ctx)
 		b.profile(ctx)
 		b.many(ctx, b.stores)
-		b.many(ctx, b.most)
+		b.sleeping(ctx, b.most)
 		b.big(ctx)
 	}
 	if ctx.Err() != nil {

@@ -19,9 +19,6 @@ type manyRows struct {
 	ready, caughtUp, whole     *result
 }
 
-// tenThousand is from when on other goals hold, and only Quorate is measured.
-const tenThousand = 10_000
-
 func newManyRows(stores int) manyRows {
 	n := thousands(stores) + " stores"
 	killed, back := n+", kill -9 of the node that leads most: ", n+", that node starts again: "
@@ -29,7 +26,7 @@ func newManyRows(stores int) manyRows {
 	m := manyRows{
 		stores: stores,
 		create: newResult(topicStores, n+": making them, 16 at once", "stores/s"),
-		idle:   newResult(topicStores, n+", idle: all three nodes", "cores").lower().note("after one append to each"),
+		idle:   newResult(topicStores, n+", idle: all three nodes", "cores").lower().note("after one append to each; Quorate's fall asleep"),
 		memory: newResult(topicStores, n+", idle: resident memory of each node", "MB").lower().note("the median of the three nodes"),
 		load:   appendRow(topicAppends, 64, stores, 256).note("each client goes round the stores; unlike the other rows measured while no other system runs"),
 		half:   newResult(topicFailover, killed+"half accept writes", "s").lower(),
@@ -41,14 +38,6 @@ func newManyRows(stores int) manyRows {
 			note("Quorate: every store was read there, linearizably. JetStream: /healthz is well. etcd: a linearizable read"),
 		whole: newResult(topicFailover, n+", all nodes are killed and start again: all are ready", "s").lower(),
 	}
-	if stores >= tenThousand {
-		m.create.goal(atLeast(100, ""))
-		m.idle.goal(atMost(0.1))
-		m.memory.goal(atMost(600))
-		m.most.goal(atMost(3))
-		m.whole.goal(atMost(20))
-		return m
-	}
 	m.idle.goal(atMost(0.05))
 	m.memory.goal(goal{AtMost: 150, Every: true})
 	m.most.goal(atMost(1.5), faster(nameAlways), faster(nameDefault))
@@ -56,24 +45,17 @@ func newManyRows(stores int) manyRows {
 }
 
 func (m manyRows) all() []*result {
-	rows := []*result{m.create, m.idle, m.memory, m.half, m.most, m.last, m.ready, m.caughtUp, m.whole}
-	if m.stores >= tenThousand { // without m.load
-		return rows
-	}
-	return append([]*result{m.load}, rows...)
+	return []*result{m.load, m.create, m.idle, m.memory, m.half, m.most, m.last, m.ready, m.caughtUp, m.whole}
 }
 
 // many measures what so many stores cost and how they fail over, one system at a time, alone on the
 // machine.
 func (b *bench) many(ctx context.Context, stores int) {
-	m, systems := newManyRows(stores), b.systems
+	m := newManyRows(stores)
 	if stores == 0 || ctx.Err() != nil || !b.wanted(m.all()...) || b.late(m.all()...) {
 		return
 	}
-	if stores >= tenThousand {
-		systems = b.quorates(func(q *quorate) system { return q })
-	}
-	for _, s := range systems {
+	for _, s := range b.systems {
 		if ctx.Err() != nil {
 			return
 		}
@@ -104,14 +86,12 @@ func (b *bench) manyOf(ctx context.Context, s system, m manyRows) {
 		b.progress("%s: idle", s.name())
 		s.nodes().settled(ctx)
 		wait(ctx, b.rest)
-		cpu, began := s.nodes().cpu(), time.Now()
-		wait(ctx, b.idle)
-		m.idle.took(ctx, s, (s.nodes().cpu()-cpu).Seconds()/time.Since(began).Seconds(), nil)
-		for _, mb := range s.nodes().memory() {
+		m.idle.took(ctx, s, s.nodes().cores(ctx, b.idle), nil)
+		for _, mb := range s.nodes().memory(resident) {
 			m.memory.took(ctx, s, mb, nil)
 		}
 	}
-	if b.wanted(m.load) && m.stores < tenThousand {
+	if b.wanted(m.load) {
 		b.progress("%s: %s", s.name(), m.load.Name)
 		for range b.config.rounds {
 			v, err := load(ctx, s, m.load, workload{clients: 64, stores: m.stores, size: 256}, b.slice)
@@ -122,11 +102,7 @@ func (b *bench) manyOf(ctx context.Context, s system, m manyRows) {
 		}
 	}
 	rows := []*result{m.half, m.most, m.last, m.ready, m.caughtUp}
-	kills := min(failovers, b.config.rounds)
-	if m.stores >= tenThousand {
-		kills = 1 // each needs minutes before it
-	}
-	for range kills {
+	for range min(failovers, b.config.rounds) {
 		if !b.wanted(rows...) {
 			break
 		}
@@ -138,13 +114,17 @@ func (b *bench) manyOf(ctx context.Context, s system, m manyRows) {
 	}
 	if b.wanted(m.whole) {
 		b.progress("%s: killing all nodes", s.name())
-		took, err := allRestarted(ctx, s)
+		took, err := allRestarted(ctx, s, m.stores)
 		m.whole.took(ctx, s, took, err)
 	}
 }
 
 // allRestarted kills all nodes and starts them, and returns after how many seconds all are ready.
-func allRestarted(ctx context.Context, s system) (float64, error) {
+// The first stores are in use until then.
+func allRestarted(ctx context.Context, s system, inUse int) (float64, error) {
+	if err := wake(ctx, s, 0, inUse); err != nil {
+		return 0, err
+	}
 	up := s.nodes().up()
 	for _, i := range up {
 		s.nodes().kill(i)
@@ -165,19 +145,13 @@ func allRestarted(ctx context.Context, s system) (float64, error) {
 
 // failover kills the node that leads most and starts it again.
 func (b *bench) failover(ctx context.Context, s system, m manyRows) error {
-	victim, share, err := s.leaderOfMost(ctx)
+	victim, took, err := b.leaderKilled(ctx, s, m.stores)
 	if err != nil {
 		return err
 	}
-	b.progress("%s: killing n%d, which leads %.0f %%", s.name(), victim+1, 100*share)
-	took, err := recovered(ctx, s, m.stores, &victim)
-	if err != nil {
-		return err
-	}
-	at := func(percent int) float64 { return took[(len(took)*percent+99)/100-1] }
-	m.half.took(ctx, s, at(50), nil)
-	m.most.took(ctx, s, at(99), nil)
-	m.last.took(ctx, s, at(100), nil)
+	m.half.took(ctx, s, percentile(took, 50), nil)
+	m.most.took(ctx, s, percentile(took, 99), nil)
+	m.last.took(ctx, s, percentile(took, 100), nil)
 	ready, caughtUp, err := restarted(ctx, s, victim, m.stores)
 	if err != nil {
 		return err
@@ -185,6 +159,26 @@ func (b *bench) failover(ctx context.Context, s system, m manyRows) error {
 	m.ready.took(ctx, s, ready, nil)
 	m.caughtUp.took(ctx, s, caughtUp, nil)
 	return nil
+}
+
+// leaderKilled kills the node that leads most while the first stores are in use, and returns what
+// recovered does.
+func (b *bench) leaderKilled(ctx context.Context, s system, inUse int) (victim int, took []float64, err error) {
+	if err := wake(ctx, s, 0, inUse); err != nil {
+		return 0, nil, err
+	}
+	victim, share, err := s.leaderOfMost(ctx)
+	if err != nil {
+		return 0, nil, err
+	}
+	b.progress("%s: killing n%d, which leads %.0f %%", s.name(), victim+1, 100*share)
+	took, err = recovered(ctx, s, inUse, &victim)
+	return victim, took, err
+}
+
+// percentile is what so many percent of the values do not exceed.
+func percentile(sorted []float64, percent int) float64 {
+	return sorted[(len(sorted)*percent+99)/100-1]
 }
 
 // restarted starts a node that was killed, and returns after how many seconds it said that it was

@@ -125,11 +125,24 @@ func ownCPU() time.Duration {
 	return time.Duration(u.Utime.Nano() + u.Stime.Nano())
 }
 
-// memory is the resident memory of each node, in MB.
-func (p *processes) memory() (mb []float64) {
+// cores is how many cores all nodes use together, over a while.
+func (p *processes) cores(ctx context.Context, while time.Duration) float64 {
+	cpu, began := p.cpu(), time.Now()
+	wait(ctx, while)
+	return (p.cpu() - cpu).Seconds() / time.Since(began).Seconds()
+}
+
+// Kinds of memory, as Linux names them.
+const (
+	resident  = "VmRSS:"
+	anonymous = "RssAnon:" // resident, without pages of files
+)
+
+// memory is each node's memory of a kind, in MB.
+func (p *processes) memory(kind string) (mb []float64) {
 	for _, i := range p.up() {
 		raw, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", p.cmds[i].Process.Pid))
-		if _, after, ok := strings.Cut(string(raw), "VmRSS:"); ok {
+		if _, after, ok := strings.Cut(string(raw), kind); ok {
 			var kb float64
 			fmt.Sscan(after, &kb)
 			mb = append(mb, kb*1024/1e6)

@@ -324,7 +324,7 @@ func countEvents(events iter.Seq2[api.Event, error]) (n int, err error) {
 	return n, nil
 }
 
-// leaders returns the nodes that lead stores, by the store's name.
+// leaders returns the nodes that lead stores, by the store's name. It is for a few stores.
 func (q *quorate) leaders(ctx context.Context) (map[string]int, error) {
 	var res struct {
 		Stores []struct{ Store, Leader string } `json:"stores"`
@@ -358,15 +358,34 @@ func (q *quorate) leaderOf(ctx context.Context, store int) (int, error) {
 }
 
 func (q *quorate) leaderOfMost(ctx context.Context) (int, float64, error) {
-	nodes, err := q.leaders(ctx)
+	led, err := q.gauge(ctx, "quorate_stores_led")
 	if err != nil {
 		return 0, 0, err
 	}
-	led := make([]int, 3)
-	for _, node := range nodes {
-		led[node]++
-	}
 	return most(led)
+}
+
+// gauge returns a metric without labels, of each node.
+func (q *quorate) gauge(ctx context.Context, name string) ([]int, error) {
+	ctx, cancel := context.WithTimeout(ctx, time.Minute)
+	defer cancel()
+	values := make([]int, 3)
+	for _, i := range q.up() {
+		page, err := get(ctx, "http://"+q.addr(i, 3)+"/metrics")
+		if err != nil {
+			return nil, err
+		}
+		_, after, ok := strings.Cut(string(page), "\n"+name+" ")
+		if !ok {
+			return nil, leftOut("it has no metric " + name)
+		}
+		var v float64
+		if _, err := fmt.Sscan(after, &v); err != nil {
+			return nil, fmt.Errorf("metric %s: %w", name, err)
+		}
+		values[i] = int(v)
+	}
+	return values, nil
 }
 
 // isLog: the segments, and what outlived its segment.

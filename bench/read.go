@@ -51,9 +51,15 @@ func (b *bench) reading(ctx context.Context, r readRows) {
 	}
 	b.add(ctx, r.disk, r.state)
 	b.measure(ctx, b.systems, r.stream, func(s system) (float64, error) {
+		if err := wakeToRead(ctx, s, busy); err != nil {
+			return 0, err
+		}
 		return timed(r.inStream, func() (int, error) { return s.readStream(ctx, busy, 0) })
 	})
 	b.measure(ctx, b.systems, r.whole, func(s system) (float64, error) {
+		if err := wakeToRead(ctx, s, busy); err != nil {
+			return 0, err
+		}
 		return timed(b.events, func() (int, error) { return s.readAll(ctx, busy, 0, 0) })
 	})
 }
