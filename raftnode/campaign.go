@@ -1,6 +1,7 @@
 package raftnode
 
 import (
+	"cmp"
 	"math/rand/v2"
 	"slices"
 	"time"
@@ -16,7 +17,7 @@ type verdict struct {
 
 // choose decides for a group from the answers of its members, this one's own among them: with an
 // answer from a majority, and no leader, the replica with the best log campaigns, and among
-// equals the members take turns by the store's number (see turns).
+// equals the most willing. Otherwise the members take turns by the store's number (see turns).
 func choose(members []string, store uint64, self string, answers []replicaStatus) verdict {
 	open, newest, leader := 0, uint64(0), replicaStatus{}
 	var own replicaStatus
@@ -54,8 +55,8 @@ func choose(members []string, store uint64, self string, answers []replicaStatus
 		if !slices.Contains(members, a.member) {
 			continue
 		}
-		if best == nil || a.lastTerm > best.lastTerm || a.lastTerm == best.lastTerm && (a.lastIndex > best.lastIndex ||
-			a.lastIndex == best.lastIndex && slices.Index(order, a.member) < slices.Index(order, best.member)) {
+		if best == nil || cmp.Or(cmp.Compare(a.lastTerm, best.lastTerm), cmp.Compare(a.lastIndex, best.lastIndex),
+			a.will-best.will, slices.Index(order, best.member)-slices.Index(order, a.member)) > 0 {
 			best = a
 		}
 	}
@@ -129,10 +130,9 @@ func (o *orphan) yields(now time.Time) bool {
 	return now.Sub(o.since) < campaignAgain
 }
 
-// awaitsRest reports whether a replica that was just started still waits for the members that have
-// not answered. Its node reaches them one after the other, and the last one may be the leader.
-func (o *orphan) awaitsRest(v verdict, answered, members int, now time.Time) bool {
-	if v.candidate == "" || answered >= members {
+// awaitsRest reports whether the members that have not answered are still waited for.
+func (o *orphan) awaitsRest(v verdict, now time.Time) bool {
+	if v.candidate == "" {
 		return false
 	}
 	if o.partial.IsZero() {

@@ -73,6 +73,9 @@ const noticeWindow = 8 * time.Millisecond
 // entry follows nothing else would tell for minutes.
 const echoAfter = time.Second
 
+// maxCommits is how many groups one message names.
+const maxCommits = 4096
+
 func newNotices(n *Node) *notices {
 	return &notices{node: n, wake: make(chan struct{}, 1), dirty: make(groupsOf)}
 }
@@ -123,7 +126,7 @@ func (s *notices) run() {
 	var last time.Time // when notices were sent
 	echo := time.NewTimer(echoAfter)
 	defer echo.Stop()
-	roll := time.NewTimer(s.nextNodeHeartbeat())
+	roll := time.NewTimer(s.nextCheck())
 	defer roll.Stop()
 	said := make(groupsOf) // since the last echo; echo runs while there are any
 	for {
@@ -136,12 +139,12 @@ func (s *notices) run() {
 			said = make(groupsOf)
 			continue
 		case <-roll.C:
-			s.sendNodeHeartbeats()
+			s.node.wg.Go(s.node.askLeaders) // ends with the answers
 			for _, g := range s.node.openGroups() {
 				g.logs.forget() // what nobody wrote for as long as that need not be at hand
 				g.cutLate()
 			}
-			roll.Reset(s.nextNodeHeartbeat())
+			roll.Reset(s.nextCheck())
 			continue
 		case <-ctx.Done():
 			return
@@ -169,9 +172,9 @@ func (s *notices) run() {
 	}
 }
 
-// nextNodeHeartbeat spreads the heartbeats of nodes that were started together.
-func (s *notices) nextNodeHeartbeat() time.Duration {
-	every := s.node.cfg.Timing.NodeHeartbeat
+// nextCheck spreads the questions of nodes that were started together.
+func (s *notices) nextCheck() time.Duration {
+	every := s.node.cfg.Timing.Check
 	return every + rand.N(every)
 }
 
@@ -190,7 +193,7 @@ func (s *notices) send(peer string, groups map[*Group]bool, echo bool) {
 	if hook := s.hookSend.Load(); hook != nil && (*hook)(peer, list) {
 		return
 	}
-	for part := range slices.Chunk(list, heartbeatPart) { // a message holds 1 MiB
+	for part := range slices.Chunk(list, maxCommits) { // a message holds 1 MiB
 		s.node.send(peer, methodCommits, encodeCommits(part))
 	}
 }
@@ -225,7 +228,7 @@ func (n *Node) onCommits(from string, body []byte) error {
 		return err
 	}
 	for _, c := range list {
-		if g := n.group(c.key); g != nil {
+		if g := n.group(c.key); g != nil && !g.Dozes() {
 			g.onCommit(from, c)
 		}
 	}

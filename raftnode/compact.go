@@ -32,7 +32,6 @@ const (
 // growth is what a replica has applied since its log was last cut.
 type growth struct {
 	snapshotDue atomic.Uint64 // the entry whose application makes a snapshot due; never: one is planned
-	rested      atomic.Uint64 // where the log ended when Rest took a snapshot, or tried to
 
 	mu      sync.Mutex // guards what follows
 	entries uint64

@@ -17,6 +17,9 @@ var errForeign = errors.New("no leader sends this")
 
 // arrives checks a peer's request. It may change the request, or answer it in raft's place.
 func (l *parallelLog) arrives(req any) (answer any, err error) {
+	if g := l.group; g.Dozes() {
+		g.node.wake(g.key)
+	}
 	switch req := req.(type) {
 	case *raft.AppendEntriesRequest:
 		if len(req.Entries) == 0 {

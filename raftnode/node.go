@@ -41,27 +41,27 @@ type Config struct {
 // Nodes watch each other (see detector), so groups need not: their own timers are the safety net,
 // and long, since each costs messages for every group.
 type Timing struct {
-	Probe         time.Duration // between two probes of a peer whose connection holds
-	Silence       time.Duration // a peer that has not answered for so long is gone; a leader that reaches no majority for so long steps down, if it is asked for something
-	Heartbeat     time.Duration // a follower campaigns after this much silence of its leader, up to twice; a leader speaks ten times as often
-	Election      time.Duration // a candidate tries again after this, up to twice; at least Heartbeat
-	Lease         time.Duration // a leader that has not heard from a majority of the group for so long steps down; at most Heartbeat, and more than two of its tenths
-	Commit        time.Duration // longest time until raft itself tells followers of a commit, or sends again what was lost; notices do the one within milliseconds, resend.go the other within a second
-	NodeHeartbeat time.Duration // between two messages to a peer about all groups that this node leads, up to twice; 0: DefaultTiming's. It does for followers what Heartbeat and Commit do
-	Hang          time.Duration // when a write to the log takes longer, the node's disk hangs, and others lead what it leads, if they can; 0: DefaultTiming's
+	Probe     time.Duration // between two probes of a peer whose connection holds
+	Silence   time.Duration // a peer that has not answered for so long is gone; a leader that reaches no majority for so long steps down, if it is asked for something
+	Heartbeat time.Duration // a follower campaigns after this much silence of its leader, up to twice; a leader speaks ten times as often
+	Election  time.Duration // a candidate tries again after this, up to twice; at least Heartbeat
+	Lease     time.Duration // a leader that has not heard from a majority of the group for so long steps down; at most Heartbeat, and more than two of its tenths
+	Commit    time.Duration // longest time until raft itself tells followers of a commit, or sends again what was lost; notices do the one within milliseconds, resend.go the other within a second
+	Check     time.Duration // between two questions to the leaders of groups that are open and quiet, up to twice; 0: DefaultTiming's. It does for followers what Heartbeat and Commit do
+	Hang      time.Duration // when a write to the log takes longer, the node's disk hangs, and others lead what it leads, if they can; 0: DefaultTiming's
 }
 
 // DefaultTiming replaces a leader that was killed in less than half a second and one that hangs in
 // less than two, and survives most of a second of stall.
 var DefaultTiming = Timing{
-	Probe:         250 * time.Millisecond,
-	Silence:       time.Second,
-	Heartbeat:     time.Hour,
-	Election:      time.Hour,
-	Lease:         24 * time.Minute,
-	Commit:        time.Hour,
-	NodeHeartbeat: 2 * time.Minute,
-	Hang:          10 * time.Second, // far above the seconds that busy disks, snapshots of volumes and a controller's resets take, after which a leader had better go on; below the 30 s after which kernels give up
+	Probe:     250 * time.Millisecond,
+	Silence:   time.Second,
+	Heartbeat: time.Hour,
+	Election:  time.Hour,
+	Lease:     24 * time.Minute,
+	Commit:    time.Hour,
+	Check:     2 * time.Minute,
+	Hang:      10 * time.Second, // far above the seconds that busy disks, snapshots of volumes and a controller's resets take, after which a leader had better go on; below the 30 s after which kernels give up
 }
 
 // Node owns what the groups of this machine share.
@@ -81,9 +81,10 @@ type Node struct {
 	cancel context.CancelFunc
 	wg     sync.WaitGroup // everything the node has started
 
-	stops atomic.Bool // it takes no leadership over, see Retire
-	room  *atomic.Pointer[Room]
-	owner atomic.Pointer[func([]byte) ([]byte, error)] // see OnOwnerCall
+	stops   atomic.Bool // it takes no leadership over, see Retire
+	room    *atomic.Pointer[Room]
+	owner   atomic.Pointer[func([]byte) ([]byte, error)] // see OnOwnerCall
+	sleeper atomic.Pointer[Sleeper]
 
 	mu     sync.Mutex // guards groups and closed
 	groups map[string]*Group
@@ -98,8 +99,8 @@ func Open(cfg Config) (*Node, error) {
 	if cfg.Timing == (Timing{}) {
 		cfg.Timing = DefaultTiming
 	}
-	if cfg.Timing.NodeHeartbeat == 0 {
-		cfg.Timing.NodeHeartbeat = DefaultTiming.NodeHeartbeat
+	if cfg.Timing.Check == 0 {
+		cfg.Timing.Check = DefaultTiming.Check
 	}
 	if cfg.Timing.Hang == 0 {
 		cfg.Timing.Hang = DefaultTiming.Hang
@@ -127,7 +128,6 @@ func Open(cfg Config) (*Node, error) {
 	if err != nil {
 		return nil, fmt.Errorf("raft log: %w", err)
 	}
-	sinkMetrics()
 	n := &Node{cfg: cfg, log: log, logWrites: logWrites, room: room, groups: make(map[string]*Group)}
 	n.ctx, n.cancel = context.WithCancel(context.Background())
 	n.elections, n.notices, n.terms = newElections(n), newNotices(n), newTermChecks(n)
@@ -145,11 +145,12 @@ func Open(cfg Config) (*Node, error) {
 		Resolve:   cfg.Resolve,
 		Handler:   n.handleCall,
 		Waits: func(method byte) bool {
-			return method == methodReadIndex || method == methodWish || method == methodSums
+			return method == methodReadIndex || method == methodWish || method == methodSums || method == methodReady || method == methodAsleep
 		}, // for members' terms, or a disk
 		OnMessage: n.handleMessage,
 		OnBroken:  func(string) { n.detector.probeAll() },
 		Receives:  n.receives,
+		OnClosed:  func(key string) { n.wake(key) },
 		Link:      cfg.Link,
 		Named:     ServerName,
 		// Probes are written that often anyway, and take heartbeats along.

@@ -75,6 +75,10 @@ func (g *Group) readDisk() (err error) {
 		g.members.snapshot(m)
 	}
 	g.compared.load(g.store)
+	if g.sleep.last = g.node.Note(g.cfg.ID); g.sleep.last != nil && g.cfg.Doze {
+		applied, _ := g.machine.Applied()
+		g.sleep.dozes.Store(applied == g.sleep.last.Applied)
+	}
 	return g.checkDisk()
 }
 

@@ -2,6 +2,7 @@ package raftnode
 
 import (
 	"maps"
+	"slices"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -95,7 +96,7 @@ func (e *elections) findOrphans(now time.Time, groups []*Group) (asking []*Group
 	peers := e.node.detector.view()
 	for _, g := range groups {
 		members := g.Members()
-		if len(members) == 0 { // it waits to be let in
+		if len(members) == 0 || g.Dozes() { // it waits to be let in, or to be woken
 			continue
 		}
 		// The outage may have begun since the view was copied.
@@ -160,14 +161,42 @@ func (e *elections) orphaned(now time.Time, g *Group, leaderless bool) (ask bool
 const resigned = 1 << 1 // a process is an odd number
 
 // leaderRestarted reports whether the leader's process was started anew since this replica began to
-// follow it.
+// follow it, or the leader has closed.
 func (g *Group) leaderRestarted(leader string) bool {
 	now := g.node.detector.processOf(leader)
-	if g.election.followed.Load() == resigned {
+	if g.election.followed.Load() == resigned || g.sleep.last != nil && g.sleep.last.Term == g.raft.CurrentTerm() {
 		return true
 	}
 	if now == 0 || g.election.followed.CompareAndSwap(0, now) {
 		return false
 	}
 	return g.election.followed.Load() != now
+}
+
+// leaderResigned notes that the server does not lead, if raft takes it for the leader.
+func (g *Group) leaderResigned(server string) {
+	if _, id := g.raft.LeaderWithID(); string(id) == server {
+		g.election.followed.Store(resigned)
+		g.node.elections.lookAt(g)
+	}
+}
+
+// askLeaders is the safety net for lost messages. Followers that have had no entry since the last
+// time ask their leader. If it leads, it says again what is committed. If it sleeps, it wakes.
+func (n *Node) askLeaders() {
+	asked := make(map[*Group]Leadership)
+	for _, g := range n.openGroups() {
+		view, last := g.Leadership(), g.raft.LastIndex()
+		if g.election.checked.Swap(last) == last && view.Role == Follower && view.Leader != "" {
+			asked[g] = view
+		}
+	}
+	answers, _ := n.askStatusOf(n.ctx, slices.Collect(maps.Keys(asked)), func(g *Group) []string { return []string{asked[g].Leader} }, askAtMost)
+	for g, all := range answers {
+		for _, a := range all {
+			if !a.leads && g.Leadership() == asked[g] {
+				g.leaderResigned(a.member)
+			}
+		}
+	}
 }

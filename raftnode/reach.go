@@ -19,6 +19,9 @@ type Reach struct {
 // when it may have changed.
 func (n *Node) Reach(serverID string) Reach { return n.detector.view().reach(serverID) }
 
+// Reaches reports whether the member answers this node.
+func (n *Node) Reaches(serverID string) bool { return n.detector.reachable(serverID) }
+
 // CutOff reports whether this node reaches no majority of the servers.
 func (n *Node) CutOff(servers []string) bool {
 	return n.detector.missing.Load() && n.detector.view().isolated(servers)

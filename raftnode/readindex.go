@@ -53,7 +53,7 @@ func (g *Group) LinearizableRead(ctx context.Context) error {
 		if err == nil || ctx.Err() != nil || !errors.Is(err, context.DeadlineExceeded) {
 			return err
 		}
-		if !g.isMember() { // it gets no more entries, and is about to be closed
+		if !g.isMember() || g.ctx.Err() != nil { // it gets no more entries
 			return ErrClosed
 		}
 		// The leader has applied the entry, but this replica has not heard that it is committed: the
@@ -91,8 +91,16 @@ func (r *readIndex) run() (uint64, error) {
 }
 
 // askLeader carries out one round: here when this node serves, or else by a call to the leader.
-// When leadership moves, it asks the new leader.
+// When leadership moves, it asks the new leader. A group that sleeps needs none.
 func (g *Group) askLeader(ctx context.Context) (uint64, error) {
+	if g.Dozes() {
+		if g.node.StillAsleep(ctx, g.cfg.ID, g.sleep.last) {
+			return g.sleep.last.Applied, nil
+		}
+		if g.ctx.Err() == nil {
+			g.node.wake(g.key)
+		}
+	}
 	var last error
 	for {
 		view, err := g.WaitLeadership(ctx, func(l Leadership) bool {

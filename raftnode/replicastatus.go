@@ -23,6 +23,8 @@ const (
 	flagCampaigns = 1 << 2
 	flagQueued    = 1 << 3
 	flagCandidate = 1 << 4
+	flagEager     = 1 << 5 // with flagOpen; without, the replica is waking
+	flagShy       = 1 << 6
 )
 
 type keyedStatus struct {
@@ -48,6 +50,12 @@ func appendStatus(b []byte, key string, s replicaStatus) []byte {
 	if s.candidate {
 		flags |= flagCandidate
 	}
+	if s.will > 0 || s.waking {
+		flags |= flagEager
+	}
+	if s.will < 0 {
+		flags |= flagShy
+	}
 	b = append(b, flags)
 	b = binary.AppendUvarint(b, s.term)
 	b = binary.AppendUvarint(b, s.lastTerm)
@@ -72,13 +80,21 @@ func decodeStatuses(raw []byte) ([]keyedStatus, error) {
 		flags := s.number()
 		k.s = replicaStatus{open: flags&flagOpen != 0, leads: flags&flagLeads != 0, campaigns: flags&flagCampaigns != 0, queued: flags&flagQueued != 0, candidate: flags&flagCandidate != 0,
 			term: s.number(), lastTerm: s.number(), lastIndex: s.number()}
+		switch {
+		case !k.s.open:
+			k.s.waking = flags&flagEager != 0
+		case flags&flagEager != 0:
+			k.s.will = 1
+		case flags&flagShy != 0:
+			k.s.will = -1
+		}
 		out = append(out, k)
 	}
 	return out, s.end()
 }
 
 // answerStatus is the handler of methodStatus. A leader that is asked sends the asker what it
-// misses: who asks does not know it, or is behind.
+// misses: who asks does not know it, or is behind. A replica that sleeps wakes.
 func (n *Node) answerStatus(from string, body []byte) ([]byte, error) {
 	asked, err := decodeStatuses(body)
 	if err != nil {
@@ -87,8 +103,10 @@ func (n *Node) answerStatus(from string, body []byte) ([]byte, error) {
 	b := binary.AppendUvarint(nil, uint64(len(asked)))
 	var orphans []*Group
 	for _, q := range asked {
-		var s replicaStatus
-		if g := n.group(q.key); g != nil {
+		g, waking := n.wanted(q.key)
+		s := replicaStatus{waking: waking}
+		if g != nil {
+			g.sleep.ready.Store(false)
 			s = g.status()
 			switch _, leader := g.raft.LeaderWithID(); {
 			case s.leads:
@@ -112,6 +130,8 @@ func (n *Node) answerStatus(from string, body []byte) ([]byte, error) {
 type replicaStatus struct {
 	member    string
 	open      bool
+	waking    bool   // is about to be open
+	will      int    // to lead after a wake: 1 if it led last, -1 if its node should not
 	leads     bool   // was elected, whether it serves yet or not
 	campaigns bool   // is a candidate, or was elected
 	candidate bool   // is a candidate
@@ -129,6 +149,13 @@ func (g *Group) status() replicaStatus {
 		campaigns: state == raft.Candidate || state == raft.Leader, candidate: state == raft.Candidate, queued: g.election.queued.Load(), term: g.raft.CurrentTerm(), lastIndex: g.raft.LastIndex()}
 	if s.leads {
 		s.term = view.Term
+	}
+	if owner := g.node.sleeper.Load(); owner != nil && g.wakes() {
+		if g.node.stops.Load() || !(*owner).MayLead() {
+			s.will = -1
+		} else if g.sleep.last.Leader == s.member {
+			s.will = 1
+		}
 	}
 	var last raft.Log
 	if err := g.logs.GetLog(s.lastIndex, &last); err == nil {

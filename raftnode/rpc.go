@@ -18,12 +18,15 @@ const (
 	methodTerms         byte = 5  // call: see termcheck.go
 	methodCommits       byte = 6  // message: see commitnotice.go
 	methodResigned      byte = 7  // message: a group's key; its sender led it and has closed it
-	methodNodeHeartbeat byte = 8  // message: see nodeheartbeat.go
+	methodNodeHeartbeat byte = 8  // Compat 0.2.0: a message that is not needed
 	methodWish          byte = 9  // call: see wish.go
 	methodState         byte = 10 // call: see statecopy.go
 	methodSums          byte = 11 // call: see compare.go
 	methodBytes         byte = 12 // call: a group's key; answers how large its state is, a number
 	methodOwner         byte = 13 // call: see CallOwner
+	methodReady         byte = 14 // call: see sleep.go
+	methodAsleep        byte = 15 // call: the same
+	methodTire          byte = 16 // message: a group's key; see Group.Tire
 )
 
 // ErrNoOwnerCalls means that the node is of a release that does not know CallOwner.
@@ -58,13 +61,15 @@ func (n *Node) handleCall(ctx context.Context, from string, method byte, body []
 		return n.answerState(from, body)
 	case methodSums:
 		return n.answerSums(body)
+	case methodReady, methodAsleep:
+		return nil, n.answerSleep(from, method, body)
 	case methodOwner:
 		if answer := n.owner.Load(); answer != nil {
 			return (*answer)(body)
 		}
 		return nil, errors.New("the node is starting")
 	}
-	g := n.group(string(body))
+	g, _ := n.wanted(string(body))
 	if g == nil {
 		return nil, fmt.Errorf("group %q is not open here", body)
 	}
@@ -86,20 +91,18 @@ func (n *Node) handleCall(ctx context.Context, from string, method byte, body []
 // handleMessage takes what a peer sends without waiting for an answer.
 func (n *Node) handleMessage(from string, method byte, body []byte) {
 	switch method {
-	case methodCommits, methodNodeHeartbeat:
-		take := n.onCommits
-		if method == methodNodeHeartbeat {
-			take = n.onNodeHeartbeat
-		}
-		if err := take(from, body); err != nil {
+	case methodNodeHeartbeat:
+	case methodCommits:
+		if err := n.onCommits(from, body); err != nil {
 			n.cfg.Logger.Warn("a message of a peer is not understood", "peer", from, "error", err)
 		}
 	case methodResigned:
 		if g := n.group(string(body)); g != nil {
-			if _, id := g.raft.LeaderWithID(); string(id) == from {
-				g.election.followed.Store(resigned)
-				n.elections.lookAt(g)
-			}
+			g.leaderResigned(from)
+		}
+	case methodTire:
+		if g, owner := n.group(string(body)), n.sleeper.Load(); g != nil && owner != nil {
+			(*owner).Tire(g.cfg.ID)
 		}
 	default:
 		n.cfg.Logger.Warn("unknown message from a peer: it is of another version", "peer", from, "method", method)

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/quorate/quorate/raftnode/wal"
 )
 
 // termChecks asks peers whether they are still in the term in which a replica here leads, for all
@@ -117,9 +119,7 @@ func (n *Node) answerTerms(body []byte) ([]byte, error) {
 	for range count {
 		key, term := s.text(), s.number()
 		yes := byte(0)
-		// A replica that was not open yet when it voted has written its term down: raft has read it
-		// when the group is open.
-		if g := n.group(key); g != nil && g.raft.CurrentTerm() == term {
+		if n.termOf(key) == term {
 			yes = 1
 		}
 		out = append(out, yes)
@@ -127,26 +127,52 @@ func (n *Node) answerTerms(body []byte) ([]byte, error) {
 	return out, s.end()
 }
 
+// termOf returns the term of a replica that is open or sleeps, and otherwise 0. A term is on the
+// disk before the replica votes or takes entries in it.
+func (n *Node) termOf(key string) uint64 {
+	if g := n.group(key); g != nil {
+		return g.raft.CurrentTerm()
+	}
+	var id wal.GroupID
+	if id.UnmarshalText([]byte(key)) == nil {
+		if note := n.Note(id); note != nil {
+			return note.Term
+		}
+	}
+	n.wake(key) // after a start, a leader elsewhere may need it before it has had its turn
+	return 0
+}
+
 // confirm returns nil when this replica, which serves in the view's term, was still its group's
 // leader at some time after the call.
 func (g *Group) confirm(ctx context.Context, view Leadership) error {
-	members := g.Members()
-	need := majority(len(members)) - 1
-	answers := make(chan error, len(members))
-	asked := 0
-	for _, id := range members {
-		if id == g.node.ServerID() {
-			continue
-		}
-		asked++
-		g.node.terms.ask(id, &termCheck{key: g.key, term: view.Term, answer: func(yes bool, err error) {
-			if err == nil && !yes {
-				err = fmt.Errorf("%w: a member is not in term %d", ErrNotLeader, view.Term)
-			}
-			answers <- err
-		}})
+	if err := g.node.terms.confirm(ctx, g.key, view.Term, g.Members()); err != nil {
+		return err
 	}
-	var last error
+	if g.raft.State() != raft.Leader || g.raft.CurrentTerm() != view.Term {
+		return ErrNotLeader
+	}
+	return nil
+}
+
+// confirm returns nil when a majority of the members was in the term at some time after the call.
+func (t *termChecks) confirm(ctx context.Context, key string, term uint64, members []string) error {
+	need, asked := majority(len(members)), len(members)
+	answers := make(chan error, asked)
+	answer := func(yes bool, err error) {
+		if err == nil && !yes {
+			err = fmt.Errorf("%w: a member is not in term %d", ErrNotLeader, term)
+		}
+		answers <- err
+	}
+	for _, id := range members {
+		if id == t.node.ServerID() {
+			answer(t.node.termOf(key) == term, nil)
+		} else {
+			t.ask(id, &termCheck{key: key, term: term, answer: answer})
+		}
+	}
+	last := ErrNotLeader
 	for i := 0; need > 0; i++ {
 		if i == asked {
 			return last
@@ -161,9 +187,6 @@ func (g *Group) confirm(ctx context.Context, view Leadership) error {
 		case <-ctx.Done():
 			return ctx.Err()
 		}
-	}
-	if g.raft.State() != raft.Leader || g.raft.CurrentTerm() != view.Term {
-		return ErrNotLeader
 	}
 	return nil
 }

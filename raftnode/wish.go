@@ -133,7 +133,7 @@ func (n *Node) answerWish(ctx context.Context, from string, body []byte) ([]byte
 	if err := s.end(); err != nil {
 		return nil, err
 	}
-	g := n.group(key)
+	g, _ := n.wanted(key)
 	if g == nil {
 		return nil, fmt.Errorf("group %q is not open here", key)
 	}
@@ -145,6 +145,7 @@ func (n *Node) answerWish(ctx context.Context, from string, body []byte) ([]byte
 		}
 		return appendText([]byte{0}, leader), nil
 	}
+	g.sleep.ready.Store(false)
 	g.wishes.note(from, wish)
 	n.changes.look(g)
 	committed := g.raft.CommitIndex()

@@ -114,6 +114,9 @@ func (s *served) box(d *decoder) (op byte, g *Group, box room, err error) {
 		return op, nil, nil, d.err
 	}
 	if g = s.transport.group(key); g == nil {
+		if tell := s.transport.cfg.OnClosed; tell != nil {
+			tell(string(key))
+		}
 		return op, nil, nil, fmt.Errorf("group %s is not open here", key)
 	}
 	return op, g, g.votes, nil

@@ -41,6 +41,10 @@ type Config struct {
 	// block.
 	OnBroken func(to string)
 
+	// OnClosed is told of a request for a group that is not open. The request is refused. It may be
+	// nil, and must not block.
+	OnClosed func(key string)
+
 	// Receives is asked before a snapshot of so many bytes is taken. With an error it is refused, and
 	// comes again; done is called when it has been taken, or has failed. Nil: all are taken.
 	Receives func(key string, bytes int64) (done func(), err error)

@@ -1,0 +1,91 @@
+package raftnode
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"time"
+
+	"github.com/quorate/quorate/raftnode/wal"
+)
+
+// Note is what a replica writes beside its votes when its group falls asleep. It says that the
+// leader of Term has closed, and that all of its log was committed. So nothing is written until
+// there is a later term, and the note counts for as long as the replica knows none.
+type Note struct {
+	Term    uint64
+	Index   uint64 // of the last entry
+	Applied uint64 // what the Machine says once it has all entries
+	Since   time.Time
+	Leader  string // a server id, like those below
+	Voters  []string
+	Absent  []string // were down, and may lack entries
+	Owner   []byte   // what the owner wants to know without opening the replica
+}
+
+var noteKey = []byte("Asleep")
+
+// A note, on the disk and on the wire. One that cannot be read counts as none.
+//
+//	term · index · applied · since, in Unix seconds (numbers) · leader (text) ·
+//	voters · absent (each a number, and so many texts) · the owner's part (text)
+func (n *Note) append(b []byte) []byte {
+	for _, v := range []uint64{n.Term, n.Index, n.Applied, uint64(n.Since.Unix())} {
+		b = binary.AppendUvarint(b, v)
+	}
+	b = appendText(b, n.Leader)
+	for _, ids := range [][]string{n.Voters, n.Absent} {
+		b = binary.AppendUvarint(b, uint64(len(ids)))
+		for _, id := range ids {
+			b = appendText(b, id)
+		}
+	}
+	return appendText(b, string(n.Owner))
+}
+
+func (s *scanner) note() *Note {
+	texts := func() []string {
+		list := make([]string, s.count())
+		for i := range list {
+			list[i] = s.text()
+		}
+		return list
+	}
+	return &Note{
+		Term: s.number(), Index: s.number(), Applied: s.number(), Since: time.Unix(int64(s.number()), 0),
+		Leader: s.text(), Voters: texts(), Absent: texts(), Owner: []byte(s.text()),
+	}
+}
+
+// Note returns the group's note, or nil if it has none that counts. The group need not be open.
+func (n *Node) Note(id wal.GroupID) *Note {
+	raw, err := n.log.Value(id, noteKey)
+	s := scanner{rest: raw}
+	note := s.note()
+	if err != nil || s.end() != nil {
+		return nil
+	}
+	term, err := n.log.Value(id, []byte(currentTerm))
+	if err != nil || len(term) != 8 || binary.BigEndian.Uint64(term) != note.Term {
+		return nil
+	}
+	return note
+}
+
+// ForgetNote deletes the note of a group that is closed.
+func (n *Node) ForgetNote(id wal.GroupID) error {
+	if n.Note(id) == nil {
+		return nil
+	}
+	store, err := n.log.Open(id)
+	if err != nil {
+		return err
+	}
+	return errors.Join(store.Set(noteKey, []byte{0}), store.Close())
+}
+
+// StillAsleep reports whether the note's entry was the group's last committed one at some time
+// after the call. It wakes no replica.
+func (n *Node) StillAsleep(ctx context.Context, id wal.GroupID, note *Note) bool {
+	return n.terms.confirm(ctx, id.String(), note.Term, note.Voters) == nil
+}

@@ -1,0 +1,220 @@
+package raftnode
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/quorate/quorate/raftnode/wal"
+)
+
+// A group falls asleep in two rounds, which its leader's owner begins. DESIGN.md has the argument.
+//
+//	AskSleep           every replica that is up has all entries, and its owner agrees
+//	FallAsleep, Close  the leader closes and writes its note. Then the others do
+
+// Sleeper is the owner of a node's groups, as far as they sleep.
+type Sleeper interface {
+	// Wake has a replica opened if it is closed, and Group.Wake called. It does not wait, and
+	// reports whether there is such a replica.
+	Wake(id wal.GroupID) bool
+	// Ready returns nil if the replica could be closed now, and was unused for about so long.
+	Ready(id wal.GroupID, unused time.Duration) error
+	// Sleep closes the replica if Group.FallAsleep agrees.
+	Sleep(id wal.GroupID, note *Note)
+	// Tire is told that another member wants the group to sleep soon.
+	Tire(id wal.GroupID)
+	// MayLead reports whether this node should lead groups that wake.
+	MayLead() bool
+}
+
+// SetSleeper names the owner. Without one no group sleeps.
+func (n *Node) SetSleeper(s Sleeper) { n.sleeper.Store(&s) }
+
+// sleep is how far a replica is with sleeping and waking.
+type sleep struct {
+	last    *Note                // that counted when the replica was opened, or nil
+	dozes   atomic.Bool          // see GroupConfig.Doze
+	ready   atomic.Bool          // it has agreed to sleep, and no member has looked for a leader since
+	falling atomic.Pointer[Note] // Close writes it
+}
+
+const (
+	sleepWait = 5 * time.Second // for a member's answer, which may take a flush
+	// markEntries is how many entries a replica may sleep with behind its marker. A wake reads them.
+	markEntries = 16
+)
+
+var errBusy = errors.New("entries or a change of members are under way")
+
+// wake has the owner wake a group, and reports whether this node has a replica of it.
+func (n *Node) wake(key string) bool {
+	var id wal.GroupID
+	owner := n.sleeper.Load()
+	return owner != nil && id.UnmarshalText([]byte(key)) == nil && (*owner).Wake(id)
+}
+
+// wanted returns the group that a peer asks for, awake. If it is closed, waking says that it is
+// being opened.
+func (n *Node) wanted(key string) (g *Group, waking bool) {
+	if g = n.group(key); g != nil && g.Dozes() {
+		n.wake(key)
+	}
+	if g == nil || g.Dozes() || g.sleep.falling.Load() != nil {
+		return nil, n.wake(key)
+	}
+	return g, false
+}
+
+// Dozes reports whether the replica is open for reads only, while its group sleeps.
+func (g *Group) Dozes() bool { return g.sleep.dozes.Load() }
+
+// Wake has a replica that dozes look for a leader, which wakes the others. It does not wait, and
+// reports whether the replica dozed.
+func (g *Group) Wake() bool {
+	if !g.sleep.dozes.Swap(false) {
+		return false
+	}
+	g.leadership.mu.Lock()
+	g.leadership.view.Since = time.Now()
+	g.leadership.mu.Unlock()
+	g.node.elections.lookAt(g)
+	return true
+}
+
+// wakes reports whether the replica is in the term in which it fell asleep, or in the next one
+// without having known a leader.
+func (g *Group) wakes() bool {
+	return g.sleep.last != nil && g.raft.CurrentTerm() <= g.sleep.last.Term+1 && g.Leadership().Changes == 0
+}
+
+// Tire asks the group's leader to let it sleep soon.
+func (g *Group) Tire() {
+	if view := g.Leadership(); view.Role == Follower && view.Leader != "" {
+		g.node.send(view.Leader, methodTire, []byte(g.key))
+	}
+}
+
+// AskSleep asks the other replicas whether the group may sleep. Those on nodes that are down are
+// left out, if a majority remains. The caller fills in the note's Owner.
+func (g *Group) AskSleep(ctx context.Context, unused time.Duration) (*Note, error) {
+	view, s := g.Leadership(), g.situation(nil)
+	note := &Note{Term: view.Term, Index: g.raft.LastIndex(), Since: time.Now(), Leader: s.self, Voters: s.voters}
+	note.Applied, _ = g.machine.Applied()
+	switch {
+	case view.Role != Serving:
+		return nil, ErrNotLeader
+	case g.raft.CommitIndex() != note.Index || !s.converged():
+		return nil, errBusy
+	}
+	peers := g.node.detector.view()
+	if peers.isolated(s.voters) {
+		return nil, ErrNoLeader
+	}
+	var present []string
+	for _, id := range slices.Compact(slices.Sorted(slices.Values(g.others(slices.Concat(g.Replicas(), s.wanted, s.readers))))) {
+		if peers.of(id).missed {
+			note.Absent = append(note.Absent, id)
+		} else {
+			present = append(present, id)
+		}
+	}
+	g.sleep.ready.Store(true)
+	if err := g.callAll(ctx, present, methodReady, note, unused); err != nil {
+		return nil, err
+	}
+	return note, g.mark()
+}
+
+// callAll asks the servers side by side: key (text) · milliseconds unused (number) · note.
+func (g *Group) callAll(ctx context.Context, servers []string, method byte, note *Note, unused time.Duration) error {
+	ctx, cancel := context.WithTimeout(ctx, sleepWait)
+	defer cancel()
+	body := note.append(binary.AppendUvarint(appendText(nil, g.key), uint64(unused.Milliseconds())))
+	errs := make([]error, len(servers))
+	var wg sync.WaitGroup
+	for i, id := range servers {
+		wg.Go(func() { _, errs[i] = g.node.transport.Call(ctx, id, method, body) }) // ends with ctx
+	}
+	wg.Wait()
+	return errors.Join(errs...)
+}
+
+// answerSleep is the handler of methodReady and methodAsleep.
+func (n *Node) answerSleep(from string, method byte, body []byte) error {
+	s := scanner{rest: body}
+	key, unused, note := s.text(), time.Duration(s.number())*time.Millisecond, s.note()
+	if err := s.end(); err != nil {
+		return err
+	}
+	g, _ := n.wanted(key)
+	owner := n.sleeper.Load()
+	switch {
+	case g == nil || owner == nil:
+		return fmt.Errorf("group %q is not open here", key)
+	case method == methodAsleep:
+		if (*owner).Sleep(g.cfg.ID, note); g.ctx.Err() == nil && g.raft.CurrentTerm() == note.Term {
+			g.leaderResigned(from) // it stays awake, and wakes the others
+		}
+		return nil
+	case !g.isAt(note):
+		g.onCommit(from, commit{key, note.Term, note.Index, note.Term}) // it asks for what it lacks
+		return errors.New("this replica is behind")
+	}
+	g.sleep.ready.Store(true)
+	if err := (*owner).Ready(g.cfg.ID, unused); err != nil {
+		return err
+	}
+	return g.mark()
+}
+
+// isAt reports whether this replica has the note's entries, applied, and no others.
+func (g *Group) isAt(note *Note) bool {
+	s := g.status()
+	applied, _ := g.machine.Applied()
+	return g.raft.CurrentTerm() == note.Term && s.lastTerm == note.Term && s.lastIndex == note.Index && applied == note.Applied
+}
+
+// mark takes a snapshot, unless the newest one is nearly as far as the log.
+func (g *Group) mark() error {
+	marked := uint64(0)
+	if m := g.snapshots.current(); m != nil {
+		marked = m.Index
+	}
+	if g.raft.LastIndex() < marked+markEntries || !g.enter() {
+		return nil
+	}
+	defer g.inflight.Done()
+	return g.snapshotNow()
+}
+
+// FallAsleep reports whether nothing has happened since the replica agreed to sleep. If so, the
+// caller must call Close. The group sleeps if Node.Note says so afterwards.
+func (g *Group) FallAsleep(note *Note) bool {
+	if g.election.proposed.Load() > 0 || !g.isAt(note) || !g.sleep.ready.Load() {
+		return false
+	}
+	g.sleep.falling.Store(note)
+	return true
+}
+
+// noteSleep is called when raft has shut down, so its log cannot grow any more. It reports whether
+// the replica sleeps. A leader then has the others close.
+func (g *Group) noteSleep() bool {
+	note := g.sleep.falling.Load()
+	if note == nil || !g.isAt(note) || g.store.Set(noteKey, note.append(nil)) != nil {
+		return false
+	}
+	if note.Leader == g.node.ServerID() {
+		present := slices.DeleteFunc(g.others(g.Replicas()), func(id string) bool { return slices.Contains(note.Absent, id) })
+		ctx, cancel := context.WithTimeout(g.node.ctx, askStatusWithin) // a wake may wait for this
+		defer cancel()
+		g.callAll(ctx, present, methodAsleep, note, 0) // who misses it wakes the group, see askLeaders
+	}
+	return true
+}
