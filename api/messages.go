@@ -184,7 +184,8 @@ type StoreInfoResponse struct {
 	Incarnation  uint64   `json:"incarnation"`
 	Leader       string   `json:"leader"` // node name; empty while there is none
 	Term         uint64   `json:"term"`
-	Node         string   `json:"node"` // the node that answered
+	Asleep       bool     `json:"asleep,omitempty"` // nobody uses the store, so it has no leader; a write wakes it
+	Node         string   `json:"node"`             // the node that answered
 	Members      []string `json:"members"`
 	Readers      []string `json:"readers,omitempty"` // nodes whose replicas never vote
 	Streams      uint64   `json:"streams"`

@@ -65,6 +65,7 @@ type node struct {
 	hub      *hub.Hub
 	farewell *farewell.Farewell
 	requests *requests
+	fetches  fetches
 	tickets  *secrets.Table[*server.Pass]
 }
 
@@ -118,10 +119,14 @@ func Start(cfg Config) (_ *Bus, err error) {
 	b.submissions = newSubmissions(n, b.config)
 	b.reads = &reads{n, b.Leaderships, b.submissions}
 	b.writes = &writes{n, b.config, b.Leaderships, b.Publisher}
-	n.routes = route.New(n.ctx, route.Config{
+	n.routes, err = route.New(n.ctx, route.Config{
 		Self: cfg.ServerID, Server: n.server, Peers: n.peers, Handler: b.writes, Slots: n.requests.slots, Work: &n.work, Log: n.log,
 		CutOff: cfg.CutOff, Replaced: cfg.Replaced, IsReader: cfg.IsReader,
 	})
+	if err != nil {
+		b.Close()
+		return nil, err
+	}
 	n.farewell = farewell.New(n.ctx, n.server, n.routes, &n.work, n.log)
 	return b, nil
 }
@@ -136,6 +141,7 @@ const (
 	askDeliver    = "deliver"    // write a submission of the asking node
 	askSubmission = "submission" // what do you know of a submission?
 	askActivity   = "activity"   // how busy were you?
+	askDrained    = "drained"    // wait while the store sleeps, and has nothing for a fetch
 	askTicket     = "ticket"     // whose ticket is this? Forget it
 )
 
@@ -153,6 +159,7 @@ func (b *Bus) Serve(backend Backend) error {
 		n.peers.Answer(askSubmission, b.submissions.onSubmission),
 		n.peers.Answer(askActivity, n.onActivity),
 		n.peers.Answer(askTicket, n.onTicket),
+		b.OnQuestion(askDrained, n.onDrained),
 		n.routes.Serve(backend.Directory, backend.Config),
 	)
 	if err != nil {
@@ -161,7 +168,7 @@ func (b *Bus) Serve(backend Backend) error {
 	for _, s := range backend.Stores.List() {
 		b.OnArrived(s)
 	}
-	service, err := startService(n, backend.Directory.ClusterID(), b.reads.onRead, b.writes.onCopy, b.submissions.onSubmit)
+	service, err := startService(n, backend.Directory.ClusterID(), b.reads.onRead, b.submissions.onSubmit)
 	if err != nil {
 		return err
 	}
@@ -181,11 +188,19 @@ func (b *Bus) OnLeadership(s *stores.Store, view raftnode.Leadership) {
 	b.node.routes.Lead(storeOf(s), s, func() raftnode.Leadership { return view })
 }
 
-// OnArrived is told of a store whose replica was copied to this node and answers from now on.
+// OnArrived is told of a replica that was copied to this node or dozed, and takes part from now on.
 func (b *Bus) OnArrived(s *stores.Store) { b.node.routes.Lead(storeOf(s), s, s.Leadership) }
 
 // OnClosing is told that the store is about to be closed here.
 func (b *Bus) OnClosing(s *stores.Store, dropped bool) { b.node.routes.Closing(s.Name(), s, dropped) }
+
+// Withdraw is called before a store falls asleep, see route.Router.Withdraw.
+func (b *Bus) Withdraw(s *stores.Store) (undo func(), err error) {
+	return b.node.routes.Withdraw(storeOf(s))
+}
+
+// MaySleep reports whether every node would wake a store for a write.
+func (b *Bus) MaySleep() bool { return b.node.routes.MaySleep() }
 
 var errStopping = errors.New("the node is stopping")
 
@@ -255,9 +270,7 @@ func (b *Bus) StopServing(ctx context.Context) error {
 func (b *Bus) endWaits() {
 	b.endPolls()
 	if be := b.node.backend.Load(); be != nil {
-		for _, s := range be.Stores.List() {
-			s.EndWaits()
-		}
+		be.Stores.EndWaits()
 	}
 }
 

@@ -67,7 +67,7 @@ func configRead[Q, V any](read func(*configsvc.Service, context.Context, string,
 		if waitMS != nil {
 			wait = func() int { return waitMS(&q) }
 		}
-		ctx, cancel := context.WithTimeout(rs.ctx, readLimit(wait))
+		ctx, cancel := context.WithTimeout(rs.ctx, readLimit(wait()))
 		defer cancel()
 		v, err := read(rs.backend.Load().Config, ctx, r.subject.Name, q)
 		r.reply(v, err)

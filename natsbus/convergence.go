@@ -70,13 +70,15 @@ func (co *configurator) awaitNodes(ctx context.Context, nodes []string, what str
 
 // awaitServing returns the leader of the store, once writes of this node's clients reach it.
 func (co *configurator) awaitServing(ctx context.Context, store route.Store) (leader string, err error) {
-	s, err := co.backend.Load().Stores.Wait(ctx, store.Name, store.Incarnation)
+	m := co.backend.Load().Stores
+	s, err := m.Wait(ctx, store.Name, store.Incarnation)
 	if err == nil {
+		m.Wake(ctx, store.Name)
 		s.WaitLeadership(ctx, func(l raftnode.Leadership) bool { return l.Leader != "" })
 	} else if !errors.Is(err, stores.ErrElsewhere) {
 		return "", err
 	}
-	return co.routes.AwaitOwner(ctx, store)
+	return co.routes.AwaitLeader(ctx, store)
 }
 
 // carriedOut returns which of this node and the others have done what the configuration says at the
@@ -115,7 +117,7 @@ func (co *configurator) onConverged(ctx context.Context, q convergedQuestion) er
 	return nil
 }
 
-// onReaches answers once this node's server knows the write subscription of the store's leader.
+// onReaches answers once writes of this node's clients reach the store's leader.
 func (co *configurator) onReaches(ctx context.Context, q route.Store) error {
 	_, err := co.awaitServing(ctx, q)
 	return err

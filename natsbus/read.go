@@ -3,6 +3,7 @@ package natsbus
 import (
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/nats-io/nats.go"
@@ -45,9 +46,9 @@ func (rs *reads) onRead(m *nats.Msg, counted *tally) {
 
 // storeReads are the verbs of reads of a store, and how each is answered.
 var storeReads = map[string]func(*reads, *request){
-	"stream":        namedRead((*stores.Store).ReadStream, func(q *api.ReadStreamRequest) int { return q.WaitMS }),
-	"all":           plainRead((*stores.Store).ReadAll, func(q *api.ReadAllRequest) int { return q.WaitMS }),
-	"query":         plainRead((*stores.Store).ReadAll, func(q *api.ReadAllRequest) int { return q.WaitMS }),
+	"stream":        namedRead((*stores.Store).ReadStream, func(q *api.ReadStreamRequest) *int { return &q.WaitMS }),
+	"all":           plainRead((*stores.Store).ReadAll, func(q *api.ReadAllRequest) *int { return &q.WaitMS }),
+	"query":         plainRead((*stores.Store).ReadAll, func(q *api.ReadAllRequest) *int { return &q.WaitMS }),
 	"event":         plainRead((*stores.Store).Event, nil),
 	"search":        plainRead((*stores.Store).Search, nil),
 	"types":         plainRead((*stores.Store).Types, nil),
@@ -85,42 +86,83 @@ func (rs *reads) readStore(r *request) {
 
 // plainRead answers a verb that takes no name. waitMS is how long the request asks to wait; it is
 // nil for a verb that cannot wait.
-func plainRead[Q, V any](read func(*stores.Store, context.Context, Q) (V, *api.Error), waitMS func(*Q) int) func(*reads, *request) {
+func plainRead[Q, V any](read func(*stores.Store, context.Context, Q) (V, *api.Error), waitMS func(*Q) *int) func(*reads, *request) {
 	return namedRead(func(s *stores.Store, ctx context.Context, _ string, q Q) (V, *api.Error) { return read(s, ctx, q) }, waitMS)
 }
 
 // namedRead answers a verb with a name behind it.
-func namedRead[Q, V any](read func(*stores.Store, context.Context, string, Q) (V, *api.Error), waitMS func(*Q) int) func(*reads, *request) {
+func namedRead[Q, V any](read func(*stores.Store, context.Context, string, Q) (V, *api.Error), waitMS func(*Q) *int) func(*reads, *request) {
 	return func(rs *reads, r *request) {
 		var q Q
-		wait := func() int { return 0 }
-		if waitMS != nil {
-			wait = func() int { return waitMS(&q) }
+		if !r.nameFits() || !r.decode(&q) {
+			return
 		}
-		if s, ctx, cancel := rs.openRead(r, &q, wait); s != nil {
+		asked := new(int)
+		if waitMS != nil {
+			asked = waitMS(&q)
+		}
+		r.waits = *asked > 0
+		limit, m := readLimit(*asked), rs.backend.Load().Stores
+		ctx, cancel := context.WithTimeout(rs.ctx, limit)
+		defer cancel()
+		until := time.Now().Add(limit - readTimeout)
+		// aside waits without the store, and leaves the rest of the time to the next try.
+		aside := func(wait func(context.Context)) {
+			ctx, cancel := context.WithDeadline(rs.polls, until)
 			defer cancel()
-			if rs.forwardToLeader(r, s) {
-				return
+			if wait(ctx); rs.polls.Err() != nil {
+				until = time.Now()
 			}
-			v, err := read(s, ctx, r.subject.Name, q)
-			switch {
-			case errors.Is(err, api.ErrStoreNotFound) && s.IsClosing():
-				err = rs.whileClosing(ctx, r.subject.Store, err)
-			case errors.Is(err, api.ErrShuttingDown) && rs.forwardRead(r, readLimit(wait)): // the replica moves to another node
-				return
-			case errors.Is(err, api.ErrReplicaDamaged) && !r.forwarded:
-				// The others are asked once. If the request is at fault, each of them fails over
-				// it.
-				if rs.forwardToMembers(r, askRead, readLimit(wait)) {
-					if rs.soundWithout(r, s, readLimit(wait)) {
-						s.SetAside()
-					}
+			if r.waits && *asked <= api.MaxWait {
+				*asked = int(max(time.Until(until), 0)/time.Millisecond) + 1
+			}
+		}
+		for {
+			if all, ok := any(&q).(*api.ReadAllRequest); ok && m.Sleeps(r.subject.Store) {
+				var res *api.ReadResponse
+				if aside(func(wait context.Context) { res = m.ReadAtEnd(ctx, wait, r.subject.Store, all) }); res != nil {
+					r.reply(res, nil)
 					return
 				}
 			}
-			r.reply(v, err)
+			s := rs.openRead(ctx, r, limit)
+			if s == nil {
+				return
+			}
+			v, err := read(s, ctx, r.subject.Name, q)
+			switch applied := s.Applied(); {
+			case stores.FellAsleep(err):
+				aside(func(wait context.Context) { m.AwaitWake(wait, r.subject.Store, applied) })
+			case errors.Is(err, api.ErrShuttingDown) && s.Slept() && ctx.Err() == nil:
+				aside(func(context.Context) {})
+			case err != nil:
+				rs.failRead(ctx, r, s, err, limit)
+				return
+			default:
+				r.reply(v, nil)
+				return
+			}
 		}
 	}
+}
+
+// failRead has another node reply where this replica is at fault, and otherwise refuses the read.
+func (rs *reads) failRead(ctx context.Context, r *request, s *stores.Store, err *api.Error, limit time.Duration) {
+	switch {
+	case errors.Is(err, api.ErrStoreNotFound) && s.IsClosing() && !s.Slept():
+		err = rs.whileClosing(ctx, r.subject.Store, err)
+	case errors.Is(err, api.ErrShuttingDown) && rs.forwardRead(r, limit): // the replica moves to another node
+		return
+	case errors.Is(err, api.ErrReplicaDamaged) && !r.forwarded:
+		// The others are asked once. If the request is at fault, each of them fails over it.
+		if rs.forwardToMembers(r, askRead, limit) {
+			if rs.soundWithout(r, s, limit) {
+				s.SetAside()
+			}
+			return
+		}
+	}
+	r.fail(err)
 }
 
 // whileClosing returns the error for a read whose store was dropped while the read waited. A node
@@ -137,31 +179,30 @@ func (rs *reads) whileClosing(ctx context.Context, store string, gone *api.Error
 	return gone
 }
 
-// openRead decodes the request and finds its store. When it returns no store, it has answered the
-// request.
-func (rs *reads) openRead(r *request, into any, waitMS func() int) (*stores.Store, context.Context, context.CancelFunc) {
-	if !r.nameFits() {
-		return nil, nil, nil
-	}
-	if !r.decode(into) {
-		return nil, nil, nil
-	}
-	r.waits = waitMS() > 0
-	ctx, cancel := context.WithTimeout(rs.ctx, readLimit(waitMS))
+// openRead finds the request's store. When it returns none, the request is answered.
+func (rs *reads) openRead(ctx context.Context, r *request, limit time.Duration) *stores.Store {
 	s, err := rs.store(ctx, r.subject.Store)
 	if err != nil {
-		cancel()
-		if !errors.Is(err, api.ErrReplicaDamaged) || !rs.forwardRead(r, readLimit(waitMS)) {
+		if !errors.Is(err, api.ErrReplicaDamaged) || !rs.forwardRead(r, limit) {
 			r.fail(err)
 		}
-		return nil, nil, nil
+		return nil
 	}
-	return s, ctx, cancel
+	if s.Asleep() || !r.waits && !slices.Contains(glances, r.subject.Verb) {
+		s.Use()
+	}
+	if rs.forwardToLeader(r, s) {
+		return nil
+	}
+	return s
 }
 
+// glances are what monitoring asks again and again. Like reads that wait, they keep no store awake.
+var glances = []string{"info", "subscription", "subscriptions", "erased"}
+
 // readLimit is how long a read may take, with the time that it asks to wait.
-func readLimit(waitMS func() int) time.Duration {
-	return readTimeout + time.Duration(min(max(waitMS(), 0), api.MaxWait))*time.Millisecond
+func readLimit(waitMS int) time.Duration {
+	return readTimeout + time.Duration(min(max(waitMS, 0), api.MaxWait))*time.Millisecond
 }
 
 // nameFits refuses a name behind a verb that takes none, and a name that is not a stream's where

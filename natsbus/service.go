@@ -29,11 +29,11 @@ type service struct {
 	verbs     []*nats.Subscription
 }
 
-// endpoint is a subscription in the queue group of all nodes.
+// endpoint is a class of requests.
 type endpoint struct {
-	name  string
-	sub   *nats.Subscription
-	tally *tally
+	name, subject, group string
+	sub                  *nats.Subscription // nil for writes
+	tally                *tally
 }
 
 // tally counts the requests of an endpoint that this node has answered.
@@ -57,7 +57,7 @@ func (t *tally) add(took time.Duration, failed *api.Error) {
 }
 
 // startService begins to answer requests that any node can answer, and those about the service.
-func startService(n *node, cluster string, onRead, onWrite, onSubmit func(*nats.Msg, *tally)) (*service, error) {
+func startService(n *node, cluster string, onRead, onSubmit func(*nats.Msg, *tally)) (*service, error) {
 	s := &service{
 		node: n, started: time.Now().UTC(),
 		identity: micro.ServiceIdentity{
@@ -72,15 +72,19 @@ func startService(n *node, cluster string, onRead, onWrite, onSubmit func(*nats.
 	}{
 		{"read", n.subjects.Of("*", api.ClassRead, ">"), onRead, new(tally)},
 		{"read-near", n.server.Diverted(api.ClassRead, n.subjects.Of("*", api.ClassRead, ">")), onRead, new(tally)},
-		{"write", n.subjects.Of("*", api.ClassWrite, ">"), onWrite, &n.requests.writes},
+		{"write", n.subjects.Of("*", api.ClassWrite, ">"), nil, &n.requests.writes},
 		{"submit", n.subjects.Of("*", api.ClassSubmit, ">"), onSubmit, new(tally)},
 		{"submit-near", n.server.Diverted(api.ClassSubmit, n.subjects.Of("*", api.ClassSubmit, ">")), onSubmit, new(tally)},
 	} {
+		if e.handle == nil { // package route receives them
+			s.endpoints = append(s.endpoints, &endpoint{e.name, e.subject, server.OwnGroup + n.name, nil, e.tally})
+			continue
+		}
 		sub, err := n.server.Replies.Listen(e.subject, server.NodesGroup, func(m *nats.Msg) { e.handle(m, e.tally) })
 		if err != nil {
 			return nil, fmt.Errorf("endpoint %s: %w", e.name, err)
 		}
-		s.endpoints = append(s.endpoints, &endpoint{e.name, sub, e.tally})
+		s.endpoints = append(s.endpoints, &endpoint{e.name, e.subject, server.NodesGroup, sub, e.tally})
 	}
 	for verb, answer := range map[micro.Verb]func() any{
 		micro.PingVerb:  func() any { return micro.Ping{ServiceIdentity: s.identity, Type: micro.PingResponseType} },
@@ -129,7 +133,7 @@ func (s *service) info() micro.Info {
 		Description: "event stores; one instance a node; https://github.com/quorate/quorate",
 	}
 	for _, e := range s.endpoints {
-		i.Endpoints = append(i.Endpoints, micro.EndpointInfo{Name: e.name, Subject: e.sub.Subject, QueueGroup: e.sub.Queue, Metadata: map[string]string{}})
+		i.Endpoints = append(i.Endpoints, micro.EndpointInfo{Name: e.name, Subject: e.subject, QueueGroup: e.group, Metadata: map[string]string{}})
 	}
 	return i
 }
@@ -151,7 +155,7 @@ func (e *endpoint) stats(data json.RawMessage) *micro.EndpointStats {
 	defer e.tally.mu.Unlock()
 	t := e.tally
 	stats := &micro.EndpointStats{
-		Name: e.name, Subject: e.sub.Subject, QueueGroup: e.sub.Queue,
+		Name: e.name, Subject: e.subject, QueueGroup: e.group,
 		NumRequests: t.requests, NumErrors: t.errors, LastError: t.last, ProcessingTime: t.took, Data: data,
 	}
 	if dropped, err := e.sub.Dropped(); err == nil && dropped > 0 { // more waited than may wait
@@ -170,7 +174,9 @@ func (s *service) stop() error {
 	s.server.Undivert(server.AllStores, api.ClassSubmit)
 	var errs []error
 	for _, e := range s.endpoints {
-		errs = append(errs, e.sub.Drain())
+		if e.sub != nil {
+			errs = append(errs, e.sub.Drain())
+		}
 	}
 	for _, sub := range s.verbs {
 		errs = append(errs, sub.Drain())

@@ -3,10 +3,8 @@ package natsbus
 import (
 	"cmp"
 	"strings"
-	"time"
 
 	"github.com/quorate/quorate/api"
-	"github.com/quorate/quorate/natsbus/route"
 	"github.com/quorate/quorate/stores"
 )
 
@@ -72,24 +70,4 @@ func newSubscriptionChange(r *request) (*write, *api.Error) {
 		w.begins(func(s *stores.Store, done stores.Done) *api.Error { return s.DeleteSubscription(name, done) })
 	}
 	return w, err
-}
-
-// newFetch decodes a fetch. It goes to the leader as writes do, and may wait there for long. So it
-// has no place in the order, and no weight.
-func newFetch(r *request) (*write, *api.Error) {
-	var q api.SubscriptionFetchRequest
-	err := api.Unmarshal(r.msg.Data, &q)
-	if err == nil {
-		err = q.Check()
-	}
-	until := time.Now().Add(time.Duration(q.WaitMS) * time.Millisecond)
-	w := &write{Write: route.Write{Repeatable: true, Slow: route.ForwardWait}}
-	w.Payload = func() ([]byte, error) {
-		shorter := q // than the node that forwards it waits
-		shorter.WaitMS = int(max(min(time.Until(until), route.ForwardWait/2), 0) / time.Millisecond)
-		return api.Marshal(shorter)
-	}
-	return w.begins(func(s *stores.Store, done stores.Done) *api.Error {
-		return s.FetchSubscription(r.subject.Name, q, until, r.askerGone(), done)
-	}), err
 }

@@ -53,9 +53,16 @@ func (ls *Leaderships) transferTo(ctx context.Context, store, to string, near bo
 			return nil, err
 		}
 	}
+	m := ls.backend.Load().Stores
+	if !near {
+		m.Wake(ctx, store)
+	}
 	s, aerr := ls.store(ctx, store)
 	if aerr != nil {
 		return nil, aerr
+	}
+	if near && s.Asleep() {
+		return nil, api.ErrTransferFailed.With("store %s has fallen asleep", store)
 	}
 	target := ""
 	if to != "" {

@@ -1,6 +1,7 @@
 package natsbus
 
 import (
+	"context"
 	"time"
 
 	"github.com/nats-io/nats.go"
@@ -27,7 +28,8 @@ var _ route.Handler = (*writes)(nil)
 // write is a decoded write request.
 type write struct {
 	route.Write
-	added int // bytes that it has beyond those that arrived
+	enter func(*route.Route) // in place of Route.Enter; may be nil
+	added int                // bytes that it has beyond those that arrived
 	// proves reports whether a refusal that is not retryable proves that an earlier try, whose
 	// outcome is unknown, wrote nothing. nil: each does, as the state looks for the earlier try
 	// first.
@@ -60,9 +62,12 @@ func (ws *writes) admit(m *nats.Msg, forwarded bool) *request {
 func (ws *writes) Write(m *nats.Msg, forwarded bool, to *route.Route) {
 	switch r := ws.admit(m, forwarded); {
 	case r == nil:
+	case ws.backend.Load() == nil:
+		r.fail(api.ErrNotReady.With("node %s is starting; nothing was written; retry shortly", ws.name))
 	case r.subject.Store == api.ClusterStore:
 		ws.writeCluster(r)
 	case to == nil && forwarded:
+		ws.backend.Load().Stores.Rouse(r.subject.Store) // the other node has not heard that it sleeps
 		r.fail(api.ErrNotLeader.With("node %s has store %s not open; nothing was written; retry", ws.name, r.subject.Store))
 	case to == nil:
 		ws.ifExists(r, ws.writeNew)
@@ -81,12 +86,19 @@ func (ws *writes) Refuse(m *nats.Msg, forwarded bool, why *api.Error) {
 }
 
 // Intercept implements route.Handler.
-func (ws *writes) Intercept(m *nats.Msg) bool { return ws.farewell.HoldFetch(m) }
+func (ws *writes) Intercept(m *nats.Msg) bool {
+	return ws.backend.Load() != nil && ws.farewell.HoldFetch(m)
+}
+
+// Wake implements route.Handler.
+func (ws *writes) Wake(ctx context.Context, store string) (bool, error) {
+	return ws.backend.Load().Stores.Wake(ctx, store)
+}
 
 // Announce implements route.Handler.
 func (ws *writes) Announce(kind, store string, view raftnode.Leadership) {
 	ws.publisher.Publish(ws.subjects.LeaderEvent(store), cluster.NewLeaderEvent(kind, store, ws.name, view, time.Now()))
-	if kind == api.LeaderElected {
+	if kind == api.LeaderElected && view.Reason != raftnode.ReasonWake {
 		ws.log.Info("this node leads the store", "store", store, "term", view.Term, "reason", view.Reason)
 	}
 }
@@ -105,7 +117,11 @@ func (ws *writes) write(r *request, to *route.Route) {
 	}
 	r.acquired = size
 	w.Msg, w.Forwarded, w.Reply = r.msg, r.forwarded, func(o route.Outcome) { r.conclude(w, o) }
-	to.Enter(&w.Write)
+	if w.enter != nil {
+		w.enter(to)
+	} else {
+		to.Enter(&w.Write)
+	}
 }
 
 func (ws *writes) decode(r *request, to *route.Route) (*write, *api.Error) {

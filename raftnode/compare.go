@@ -115,7 +115,7 @@ func (n *Node) answerSums(body []byte) ([]byte, error) {
 	if err := s.end(); err != nil {
 		return nil, err
 	}
-	g := n.group(q.key)
+	g, _ := n.wanted(q.key)
 	if g == nil {
 		return nil, fmt.Errorf("group %q is not open here", q.key)
 	}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/quorate/quorate/raftnode"
@@ -22,23 +23,27 @@ const (
 // errDiffers means that a majority of the store's replicas has something else than this one.
 var errDiffers = fmt.Errorf("%w: the replica differs from the others", fsm.ErrDamaged)
 
-// comparing is how far the store is with that. Only maintain uses it.
+// comparing is how far the store is with that.
 type comparing struct {
-	last time.Time // when all was compared last; zero: a member has been away since
+	mu   sync.Mutex // held for a step
+	last time.Time  // when all was compared last; zero: a member has been away since
 	busy bool
 }
 
-// compare makes a step of comparing the replicas, if this one leads.
-func (s *Store) compare() (more bool) {
+// compare makes a step of comparing the replicas, if this one leads and the last comparison is so
+// long ago.
+func (s *Store) compare(every time.Duration) (more bool) {
 	c := &s.comparing
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	if !c.busy && !s.group.Uncompared() { // nearly always
 		return false
 	}
 	if s.Leadership().Role != raftnode.Serving || !s.group.Complete() {
-		*c = comparing{}
+		c.last, c.busy = time.Time{}, false
 		return false
 	}
-	if !c.busy && time.Since(c.last) < compareEvery {
+	if !c.busy && time.Since(c.last) < every {
 		return false
 	}
 	differs, more, err := s.group.Compare(context.Background(), compareEvents)
@@ -50,6 +55,17 @@ func (s *Store) compare() (more bool) {
 	}
 	c.last, c.busy = time.Now(), more
 	return more
+}
+
+// compareRest compares what is left before the store sleeps. If that is much, it reports false, and
+// maintain goes on with it.
+func (s *Store) compareRest() bool {
+	for range 4 {
+		if !s.compare(0) {
+			return true
+		}
+	}
+	return false
 }
 
 // doubt is that a replica here may differ from the others.

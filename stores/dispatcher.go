@@ -54,6 +54,7 @@ type subscriptionWorker struct {
 
 	inFlight, waiting atomic.Int64 // for Subscription, which reports them
 	acks              atomic.Int64 // acknowledgements that are not answered
+	quiet             atomic.Bool  // nothing but waiting fetches would be lost with it
 
 	mu    sync.Mutex // guards what follows
 	inbox []message
@@ -157,6 +158,18 @@ func (x *dispatcher) endWaits() {
 			return nil
 		}, fail: func(*api.Error) {}})
 	}
+}
+
+// quiet reports whether no event is in flight, and nothing is left to write. Fetches may wait.
+func (x *dispatcher) quiet() bool {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	for _, w := range x.workers {
+		if !w.quiet.Load() {
+			return false
+		}
+	}
+	return true
 }
 
 // find returns the subscription's worker, or nil. serving reports whether this replica serves.
@@ -385,6 +398,7 @@ func (w *subscriptionWorker) turn(d *delivery) (failed *api.Error, idle bool) {
 		}
 	}
 	if d.servable() || d.pushable() {
+		s.Use()
 		if err := w.confirm(); err != nil {
 			return err, false
 		}
@@ -409,9 +423,10 @@ func (w *subscriptionWorker) turn(d *delivery) (failed *api.Error, idle bool) {
 		d.answer(nil)
 	}
 	d.noteWaiting()
+	w.quiet.Store(d.idle() && !d.readable())
 	w.inFlight.Store(int64(d.flying))
 	w.waiting.Store(int64(len(d.fetches)))
-	return nil, len(messages) == 0 && d.idle()
+	return nil, len(messages)+len(d.fetches) == 0 && d.idle()
 }
 
 // push publishes one page of events, so that other work can come between pages.

@@ -194,3 +194,16 @@ func (m *Manager) ask(ctx context.Context, spec Spec, wish raftnode.Wish) (raftn
 	defer cancel()
 	return m.cfg.Node.Ask(ctx, spec.group(), m.peers(spec), wish)
 }
+
+// has reports whether there is an errand about the replica.
+func (e *errands) has(id wal.GroupID) bool {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return e.all[id] != nil
+}
+
+func (e *errands) count() int {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return len(e.all)
+}

@@ -1,6 +1,7 @@
 package stores
 
 import (
+	"slices"
 	"sync"
 	"time"
 )
@@ -12,10 +13,13 @@ func (s *Store) flushSoon() {
 	if s.flushDue.Swap(true) {
 		return
 	}
-	time.AfterFunc(s.flushes.after(time.Now()), func() { // ends with the flush; a machine that is closed by then has flushed
-		s.flushDue.Store(false) // what comes from here on may miss this one
-		s.machine.Flush()       // an error ends the replica through OnFatal
-	})
+	f := s.flushes
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.queue = append(f.queue, dueFlush{s, time.Now().Add(flushEvery)})
+	if len(f.queue) == 1 {
+		time.AfterFunc(flushEvery, f.flushNext) // ends with the flush
+	}
 }
 
 // flushes spreads the syncs of a node's state files. Each costs a sync of a file that may have
@@ -23,8 +27,13 @@ func (s *Store) flushSoon() {
 // for a flush, since the log has what is not flushed. It says when a flush is due; how many are
 // under way at once, on a disk that is slower than that, is bounded by flushSlots.
 type flushes struct {
-	mu   sync.Mutex // guards next
-	next time.Time  // no flush before
+	mu    sync.Mutex // guards queue
+	queue []dueFlush // a timer runs unless it is empty
+}
+
+type dueFlush struct {
+	store *Store
+	at    time.Time // at the earliest
 }
 
 const (
@@ -42,14 +51,16 @@ const (
 	unflushed = 256 << 20
 )
 
-// after reserves the next place and returns how long it is until then.
-func (f *flushes) after(now time.Time) time.Duration {
+// flushNext flushes the first store of the queue. Those that are closed have flushed, and take no
+// turn.
+func (f *flushes) flushNext() {
 	f.mu.Lock()
-	defer f.mu.Unlock()
-	at := now.Add(flushEvery)
-	if at.Before(f.next) {
-		at = f.next
+	s := f.queue[0].store
+	f.queue = slices.DeleteFunc(f.queue, func(d dueFlush) bool { return d.store == s || d.store.IsClosing() })
+	if len(f.queue) > 0 {
+		time.AfterFunc(max(flushGap, time.Until(f.queue[0].at)), f.flushNext)
 	}
-	f.next = at.Add(flushGap)
-	return at.Sub(now)
+	f.mu.Unlock()
+	s.flushDue.Store(false) // what comes from here on may miss this one
+	s.machine.Flush()       // an error ends the replica through OnFatal
 }

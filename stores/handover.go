@@ -21,7 +21,7 @@ func (m *Manager) HandOver(ctx context.Context, fit func(serverID string) bool) 
 		return 0
 	}
 	var moved atomic.Int64
-	wg := newPool()
+	wg := newPool(openParallel)
 	for _, s := range m.List() {
 		if s.Leadership().Role == raftnode.Follower || s.Lone() {
 			continue

@@ -59,14 +59,19 @@ type arrival struct {
 
 // join has the store's leader let this node in, and lists the replica once it has all.
 func (m *Manager) join(spec Spec) {
+	m.expect(spec)
+	m.begin(spec, m.joining(spec, nil))
+}
+
+// expect notes that a replica is to come.
+func (m *Manager) expect(spec Spec) {
 	m.mu.Lock()
+	defer m.mu.Unlock()
 	if a, ok := m.arriving[spec.Name]; !ok || a.spec.group() != spec.group() {
 		m.forgetArrivalLocked(spec.Name)
 		m.arriving[spec.Name] = arrival{spec: spec}
-		m.announceLocked()
+		m.endSleepLocked(spec)
 	}
-	m.mu.Unlock()
-	m.begin(spec, m.joining(spec, nil))
 }
 
 func (m *Manager) joining(spec Spec, s *Store) step {
@@ -137,7 +142,7 @@ func (m *Manager) openJoining(spec Spec) (*Store, error) {
 	if err != nil {
 		return nil, err
 	}
-	s, err := openStore(m, spec, dir)
+	s, err := openStore(m, spec, dir, false)
 	if err != nil {
 		return nil, err
 	}
@@ -166,6 +171,7 @@ func (m *Manager) arrived(s *Store) error {
 	delete(m.failed, s.Name())
 	m.stores[s.Name()] = s
 	s.silent.Store(false)
+	s.Use()
 	m.announceLocked()
 	m.mu.Unlock()
 	m.cfg.Logger.Info("a replica has come to this node", "store", s.Name())
@@ -234,6 +240,7 @@ func (m *Manager) goingOn(spec Spec) step {
 			return m.leaving(s), false
 		case failed && f.Spec.group() == id && f.isDamage():
 			return m.repairing(f.Spec), false
+		case m.dormant[spec.ID]: // it has fallen asleep; its note says whether it is in its place
 		case !failed && known && record.group() == id && m.here(record): // it has just left
 			m.arriving[spec.Name] = arrival{spec: record}
 			m.announceLocked()
@@ -267,7 +274,7 @@ func (m *Manager) Copying() []string {
 func (m *Manager) Replicas() (here, copying int) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	here, copying = len(m.stores)+len(m.failed), len(m.arriving)
+	here, copying = len(m.stores)+len(m.dormant)+len(m.failed), len(m.arriving)
 	if _, ok := m.stores[api.ConfigStore]; ok {
 		here--
 	}

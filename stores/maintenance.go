@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"io/fs"
+	"math"
 	"os"
 	"path/filepath"
 	"slices"
@@ -13,6 +14,7 @@ import (
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/internal/disk"
 	"github.com/quorate/quorate/raftnode"
+	"github.com/quorate/quorate/raftnode/wal"
 	"github.com/quorate/quorate/stores/fsm"
 	"github.com/quorate/quorate/stores/scrub"
 )
@@ -34,6 +36,7 @@ func (m *Manager) maintain(stop <-chan struct{}) {
 	for {
 		select {
 		case <-tick.C:
+			m.wg.Go(m.reopen) // ends when they are open
 			for _, s := range m.All() {
 				s.maintain(stop)
 			}
@@ -66,7 +69,7 @@ func (s *Store) maintain(stop <-chan struct{}) {
 	})
 	steps(s.scavenge)
 	steps(s.giveBack)
-	steps(s.compare)
+	steps(func() bool { return s.compare(compareEvery) })
 }
 
 // expire makes events that are too old gone for good. cut are the streams of which the last step
@@ -156,6 +159,29 @@ func (m *Manager) scrubIfDue(s *Store) {
 	}
 }
 
+// scrubDue returns when what is gone from the replica has to be scrubbed, in Unix microseconds; 0:
+// nothing is gone. The scrubber's passes do not see a store that sleeps.
+func (s *Store) scrubDue() int64 {
+	if s.machine.Gone().Last() <= s.machine.Scrubbed().Entry {
+		s.scrubBy.Store(0)
+	} else {
+		s.scrubBy.CompareAndSwap(0, s.agreed().Add(scrub.PassEvery).UnixMicro())
+	}
+	return s.scrubBy.Load()
+}
+
+// scrubs reports whether the replica is being scrubbed, and has that begun if it is due.
+func (m *Manager) scrubs(s *Store) bool {
+	if due := s.scrubDue(); due != 0 && due <= s.agreed().Add(wakeAhead).UnixMicro() {
+		s.scrubBy.Store(0)
+		m.scrubber.Routine(s.spec.scrubbed())
+	}
+	return m.scrubber.Busy(s.spec.scrubbed())
+}
+
+// any reports whether a backup is under way.
+func (s *keySets) any() bool { return !s.endBefore(math.MaxUint64, false) }
+
 // endBefore implements scrub.Replica.EndBackups.
 func (s *keySets) endBefore(entry uint64, force bool) (none bool) {
 	s.mu.Lock()
@@ -174,21 +200,33 @@ type scrubHost struct{ *Manager }
 
 var _ scrub.Host = scrubHost{}
 
-func (m scrubHost) Stores() (all []scrub.Store) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	for _, spec := range m.known {
-		all = append(all, spec.scrubbed())
+func (m scrubHost) Awake() (all []scrub.Store) {
+	for _, s := range m.All() {
+		if s.Name() != api.ConfigStore {
+			all = append(all, s.spec.scrubbed())
+		}
 	}
 	return all
 }
 
+func (m scrubHost) Store(id wal.GroupID) (scrub.Store, bool) {
+	name := sleeper(m).name(id)
+	return scrub.Store{Name: name, Group: id}, name != ""
+}
+
 func (m scrubHost) Replica(store scrub.Store) *scrub.Replica {
+	spec := m.spec(store)
+	if _, open := m.Get(store.Name); !open && spec.group() == store.Group && !m.Elsewhere(store) {
+		m.openDormant(spec, true)
+	}
 	s, ok := m.Get(store.Name)
 	if !ok || s.spec.group() != store.Group {
 		return nil
 	}
-	return &scrub.Replica{Group: s.group, Machine: s.machine, Scavenged: &s.scavenged, EndBackups: s.keySets.endBefore}
+	if s.Asleep() {
+		s.Use()
+	}
+	return &scrub.Replica{Group: s.group, Machine: s.machine, Scavenged: &s.scavenged, EndBackups: s.keySets.endBefore, Wake: func() { m.wakeOpen(s) }}
 }
 
 func (m scrubHost) spec(store scrub.Store) Spec {

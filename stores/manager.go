@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io/fs"
 	"log/slog"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -15,6 +16,7 @@ import (
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/internal/disk"
+	"github.com/quorate/quorate/internal/timing"
 	"github.com/quorate/quorate/internal/watch"
 	"github.com/quorate/quorate/raftnode"
 	"github.com/quorate/quorate/raftnode/wal"
@@ -49,9 +51,18 @@ type Config struct {
 	// Peers returns the server ids of all nodes, which may lead what this one asks about; nil: those
 	// of the spec.
 	Peers func() []string
-	// OnArrived is told of a store whose replica was copied to this node and is open now. Its
-	// leaderships are told from then on.
+	// OnArrived is told of a replica that was open already, and takes part from now on: it was being
+	// copied to this node, or dozed. Its leaderships are told from then on.
 	OnArrived func(*Store)
+	// SleepAfter is how long a store is unused before it sleeps; 0: by the number of stores, below
+	// 0: none does.
+	SleepAfter time.Duration
+	// MaySleep reports whether all nodes can wake a store, and MayLead whether this one should lead
+	// it then; nil: yes.
+	MaySleep, MayLead func() bool
+	// Withdraw is called before a store that this node leads falls asleep. With an error it does not.
+	// undo is called in any case, after the replica was closed or has stayed awake.
+	Withdraw func(*Store) (undo func(), err error)
 	// Reserve is how many bytes of the data disk are to stay free; 0: by the disk's size, below 0:
 	// none.
 	Reserve int64
@@ -76,8 +87,12 @@ type Manager struct {
 	space    space
 	ctx      context.Context // ends with Close
 	cancel   context.CancelFunc
-	wg       sync.WaitGroup // those who rest idle stores and tend streams, close damaged replicas, and run errands
+	wg       sync.WaitGroup // those who put stores to sleep, wake them, tend streams, close damaged replicas, and run errands
 	errands  *errands
+	alarms   *alarms
+	files    int           // that the process may have open
+	wakes    chan struct{} // slots, see wakesAtOnce
+	opens    chan struct{} // slots, see openParallel
 	scrubber *scrub.Scrubber
 	started  time.Time
 
@@ -86,11 +101,11 @@ type Manager struct {
 	opening sync.Mutex
 
 	foldersSynced atomic.Bool // every store's folder that there is will be there after a power cut
-	opens         sync.Map    // by group: channels that are closed when the store was opened, see alone
+	busy          sync.Map    // by group: channels that are closed when the store was opened or closed, see alone
 
 	mu     sync.Mutex // guards what follows
 	stores map[string]*Store
-	listed []*Store // the same in name order; nil: as nobody has asked since they changed
+	listed []*Store // those that are awake, in name order; nil: as nobody has asked since they changed
 	failed map[string]Failure
 	// arriving are replicas that are to come to this node, or are on their way. They answer nobody.
 	arriving map[string]arrival
@@ -98,8 +113,12 @@ type Manager struct {
 	claims   map[wal.GroupID]uint64 // bytes that are set aside for them
 	claimed  uint64                 // the sum
 	known    map[string]Spec        // all data stores, as Reconcile was told last; nil: it was not called
-	wanted   int                    // how many of them are to be open here
-	changed  watch.Signal           // stores or failed change
+	names    map[uint64]string      // of the same, by Spec.ID
+	dormant  map[uint64]bool        // by Spec.ID: replicas that are closed, and are opened when they are needed
+	rousing  map[uint64]bool        // those of them that Rouse is opening
+	waiters  map[string]*waiters
+	stats    SleepStats   // its counters
+	changed  watch.Signal // stores or failed change
 	closed   bool
 }
 
@@ -121,7 +140,9 @@ func NewManager(cfg Config) *Manager {
 		cfg.Space = func() (free, total uint64) { return disk.Space(cfg.Dir) }
 	}
 	m := &Manager{cfg: cfg, stores: make(map[string]*Store), failed: make(map[string]Failure), arriving: make(map[string]arrival), doubts: make(map[string]*doubt), claims: make(map[wal.GroupID]uint64),
-		errands: newErrands(), started: cfg.Now(),
+		errands: newErrands(), started: cfg.Now(), alarms: newAlarms(), files: int(min(descriptorLimit(), mostFiles)),
+		wakes: make(chan struct{}, wakesAtOnce), opens: make(chan struct{}, openParallel), stats: SleepStats{WakeTimes: new(timing.Histogram)},
+		names: make(map[uint64]string), dormant: make(map[uint64]bool), rousing: make(map[uint64]bool), waiters: make(map[string]*waiters),
 		shared: fsm.NewShared(fsm.Bounds{Flushes: flushSlots, Unflushed: unflushed})}
 	m.ctx, m.cancel = context.WithCancel(context.Background())
 	m.space.measure, m.space.reserve, m.space.owed = cfg.Space, cfg.Reserve, m.shared.Unflushed
@@ -131,8 +152,10 @@ func NewManager(cfg Config) *Manager {
 	}
 	m.scrubber = scrub.New(scrub.Config{Host: scrubHost{m}, Node: cfg.Node, Dir: cfg.Dir, Now: cfg.Now, Logger: cfg.Logger})
 	m.wg.Go(func() { m.scrubber.Run(m.ctx) })    // ends with Close
-	m.wg.Go(func() { m.restIdle(m.ctx.Done()) }) // ends with Close
+	m.wg.Go(m.sweepAll)                          // ends with Close
+	m.wg.Go(m.runChores)                         // ends with Close
 	m.wg.Go(func() { m.maintain(m.ctx.Done()) }) // ends with Close
+	cfg.Node.SetSleeper(sleeper{m})
 	return m
 }
 
@@ -145,7 +168,7 @@ func (m *Manager) dir(spec Spec) string {
 	return filepath.Join(m.cfg.Dir, "stores", spec.group().String())
 }
 
-// Get returns an open store.
+// Get returns a replica that is open. It may doze, see Store.Asleep.
 func (m *Manager) Get(name string) (*Store, bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -155,13 +178,14 @@ func (m *Manager) Get(name string) (*Store, bool) {
 
 // Wait returns the store once it is open in that incarnation of its name or a later one, why it
 // failed to open, or ctx's error. ErrElsewhere: this node has no replica, or none that is whole.
+// A store that sleeps is opened for reads, and not woken.
 func (m *Manager) Wait(ctx context.Context, name string, incarnation uint64) (*Store, error) {
 	for {
 		m.mu.Lock()
 		s, failure, changed := m.stores[name], m.failed[name], m.changed.Next()
 		spec, known := m.known[name]
 		_, arriving := m.arriving[name]
-		elsewhere := arriving || known && !m.here(spec)
+		elsewhere, dormant := arriving || known && !m.here(spec), known && m.dormant[spec.ID] && !m.closed
 		m.mu.Unlock()
 		switch {
 		case s != nil && s.spec.Incarnation >= incarnation:
@@ -170,6 +194,9 @@ func (m *Manager) Wait(ctx context.Context, name string, incarnation uint64) (*S
 			return nil, failure.Err
 		case elsewhere && name != api.ConfigStore && spec.Incarnation >= incarnation:
 			return nil, ErrElsewhere
+		case dormant && spec.Incarnation >= incarnation && m.hasFile():
+			m.openDormant(spec, true)
+			continue
 		}
 		select {
 		case <-changed:
@@ -179,7 +206,7 @@ func (m *Manager) Wait(ctx context.Context, name string, incarnation uint64) (*S
 	}
 }
 
-// List returns the open stores in name order. The list is not the caller's to change.
+// List returns the stores that are awake, in name order. The list is not the caller's to change.
 func (m *Manager) List() []*Store {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -190,7 +217,7 @@ func (m *Manager) List() []*Store {
 	return m.listed
 }
 
-// All returns the open stores in any order, which costs less while stores come and go.
+// All is List in any order, which costs less while stores come and go.
 func (m *Manager) All() []*Store {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -201,11 +228,27 @@ func (m *Manager) All() []*Store {
 }
 
 func (m *Manager) allLocked() []*Store {
-	list := make([]*Store, 0, len(m.stores)) // with no room: who appends gets a list of their own
+	list := make([]*Store, 0, len(m.stores))
 	for _, s := range m.stores {
-		list = append(list, s)
+		if !s.Asleep() {
+			list = append(list, s)
+		}
 	}
-	return list
+	return slices.Clip(list) // who appends gets a list of their own
+}
+
+// open returns the replicas that are awake or doze.
+func (m *Manager) open() []*Store {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return slices.Collect(maps.Values(m.stores))
+}
+
+// EndWaits is Store.EndWaits of all that are open.
+func (m *Manager) EndWaits() {
+	for _, s := range m.open() {
+		s.EndWaits()
+	}
 }
 
 // failure returns why the store, of the same incarnation, is not open here.
@@ -228,18 +271,6 @@ func (m *Manager) Failures() []Failure {
 	return list
 }
 
-// Progress says how many data stores there should be here, and how many of them are open or set
-// aside.
-func (m *Manager) Progress() (done, wanted int) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	done = len(m.stores) + len(m.failed)
-	if _, ok := m.stores[api.ConfigStore]; ok {
-		done--
-	}
-	return min(done, m.wanted), m.wanted
-}
-
 // Remove closes a store that was dropped and moves its files aside; the log forgets the group.
 // Nothing is deleted: the state file holds every event.
 func (m *Manager) Remove(s *Store) error {
@@ -255,7 +286,7 @@ func (m *Manager) remove(s *Store, dropped bool) error {
 	if m.arriving[s.Name()].store == s {
 		m.forgetArrivalLocked(s.Name())
 	}
-	m.announceLocked()
+	m.endSleepLocked(s.spec)
 	m.mu.Unlock()
 	m.closing(s, dropped)
 	err := s.close()
@@ -290,7 +321,7 @@ func (m *Manager) damaged(s *Store, dir string, reason error) {
 	delete(m.stores, s.Name())
 	m.forgetArrivalLocked(s.Name())
 	m.failed[s.Name()] = Failure{Spec: s.spec, Err: reason, closed: closed}
-	m.announceLocked()
+	m.endSleepLocked(s.spec)
 	m.wg.Go(func() { // ends when the replica is closed
 		defer close(closed)
 		m.closing(s, false)
@@ -306,13 +337,13 @@ func (m *Manager) damaged(s *Store, dir string, reason error) {
 	})
 }
 
-// forget is Remove of a store that is not open: it was set aside, or could not be opened.
+// forget is Remove of a store that is not open: it sleeps, was set aside, or could not be opened.
 func (m *Manager) forget(f Failure) {
 	m.forgo(f.Spec.group())
 	m.mu.Lock()
 	delete(m.failed, f.Spec.Name)
 	m.forgetArrivalLocked(f.Spec.Name)
-	m.announceLocked()
+	m.endSleepLocked(f.Spec)
 	m.mu.Unlock()
 	if f.closed != nil {
 		<-f.closed
@@ -335,7 +366,7 @@ func (m *Manager) SetAsideUnknown(known []Spec) error {
 	for _, spec := range known {
 		keep[spec.group().String()] = true
 	}
-	for _, s := range m.List() {
+	for _, s := range m.open() {
 		keep[s.spec.group().String()] = true
 	}
 	entries, err := os.ReadDir(filepath.Join(m.cfg.Dir, "stores"))
@@ -398,11 +429,14 @@ func (m *Manager) Close() error {
 	m.cancel()
 	m.mu.Unlock()
 	m.wg.Wait()
+	for _, done := range m.busy.Range { // for a request or another node
+		<-done.(chan struct{})
+	}
 	var errs []error
 	var mu sync.Mutex // guards errs
-	wg := newPool()
+	wg := newPool(openParallel)
 	began := time.Now()
-	for _, s := range append(m.List(), m.arrivingStores()...) {
+	for _, s := range append(m.open(), m.arrivingStores()...) {
 		if s.Name() == api.ConfigStore {
 			continue
 		}
@@ -447,6 +481,7 @@ func (m *Manager) closeStore(s *Store, closeMachine func(*fsm.FSM) error) error 
 func (m *Manager) closing(s *Store, dropped bool) {
 	s.dropped.Store(dropped)
 	s.waits.leave()
+	m.alarms.endChore(s)
 	if m.cfg.OnClosing != nil {
 		m.cfg.OnClosing(s, dropped)
 	}

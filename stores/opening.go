@@ -14,6 +14,11 @@ import (
 // is tried again, unless that is of no use.
 func (m *Manager) Open(spec Spec) (*Store, error) {
 	defer m.alone(spec)()
+	return m.openAlone(spec, false)
+}
+
+// openAlone needs alone. With doze it does not wake a store that sleeps.
+func (m *Manager) openAlone(spec Spec, doze bool) (*Store, error) {
 	if s := m.opened(spec); s != nil {
 		return s, nil
 	}
@@ -27,7 +32,7 @@ func (m *Manager) Open(spec Spec) (*Store, error) {
 	err := m.makeFolder(dir)
 	var s *Store
 	if err == nil {
-		s, err = openStore(m, spec, dir)
+		s, err = openStore(m, spec, dir, doze)
 	}
 	return m.list(spec, s, err)
 }
@@ -55,15 +60,15 @@ func (m *Manager) isComing(spec Spec) bool {
 	return a.store != nil && a.spec.group() == spec.group()
 }
 
-// alone returns when nobody else opens the store, and keeps others from it until done is called: one
-// that was copied anew is opened by who copied it, and may be by Reconcile at the same time.
+// alone returns when nobody else opens the store or puts it to sleep, and keeps others from it until
+// done is called.
 func (m *Manager) alone(spec Spec) (done func()) {
 	for {
 		mine := make(chan struct{})
-		other, busy := m.opens.LoadOrStore(spec.group(), mine)
+		other, busy := m.busy.LoadOrStore(spec.group(), mine)
 		if !busy {
 			return func() {
-				m.opens.Delete(spec.group())
+				m.busy.Delete(spec.group())
 				close(mine)
 			}
 		}
@@ -98,6 +103,12 @@ func (m *Manager) list(spec Spec, s *Store, err error) (*Store, error) {
 	case !closed:
 		delete(m.failed, spec.Name)
 		m.stores[spec.Name] = s
+		if s.woke && !s.Asleep() {
+			m.stats.Wakes++
+		}
+	}
+	if delete(m.dormant, spec.ID); err != nil || !s.Asleep() {
+		m.endSleepLocked(spec)
 	}
 	m.announceLocked()
 	m.mu.Unlock()
@@ -118,13 +129,13 @@ func (m *Manager) list(spec Spec, s *Store, err error) (*Store, error) {
 	return s, nil
 }
 
-// pool works on openParallel stores at once.
+// pool works on a number of stores at once.
 type pool struct {
 	sync.WaitGroup
 	slots chan struct{}
 }
 
-func newPool() *pool { return &pool{slots: make(chan struct{}, openParallel)} }
+func newPool(size int) *pool { return &pool{slots: make(chan struct{}, size)} }
 
 // Go waits for a slot, and runs do in the background.
 func (p *pool) Go(do func()) {

@@ -27,8 +27,19 @@ func (s *Store) Catchup(ctx context.Context, o api.ReadOptions) *api.Error {
 	default:
 		return api.ErrBadRequest.With("consistency %q is not known; use %q (default) or %q", o.Consistency, api.Linearizable, api.Local)
 	}
-	if o.MinPosition > 0 {
-		if err := s.machine.WaitPosition(ctx, o.MinPosition); err != nil {
+	if o.MinPosition > 0 && o.MinPosition > s.machine.LastPosition() {
+		ctx, cancel := context.WithCancel(ctx)
+		defer cancel()
+		go func() { // ends with the wait
+			select {
+			case <-s.waits.gone:
+				cancel()
+			case <-ctx.Done():
+			}
+		}()
+		if err := s.machine.WaitPosition(ctx, o.MinPosition); err != nil && s.IsClosing() {
+			return s.closed()
+		} else if err != nil {
 			return api.ErrPositionAhead.With("store %s has not reached position %d on this node; retry, or ask for a lower min_position", s.Name(), o.MinPosition)
 		}
 	}
@@ -176,6 +187,9 @@ func (s *Store) poll(ctx context.Context, waitMS int, read func() (found bool, e
 		case <-s.waits.over:
 			cancel()
 		case <-s.waits.gone:
+			if s.usage.slept.Load() && !isClosed(changed) {
+				return ErrFellAsleep
+			}
 			return s.closed()
 		case <-wait.Done():
 		}
@@ -263,8 +277,11 @@ func (s *Store) Info(ctx context.Context, r api.InfoRequest) (*api.StoreInfoResp
 	}
 	res := &api.StoreInfoResponse{
 		Reply: api.Reply{Type: api.TypeStoreInfo}, Store: s.Name(), Incarnation: s.spec.Incarnation,
-		Leader: raftnode.ServerName(l.Leader), Term: l.Term,
+		Leader: raftnode.ServerName(l.Leader), Term: l.Term, Asleep: s.Asleep(),
 		Streams: info.Streams, Events: info.Events, LastPosition: info.LastPosition, DiskBytes: info.DiskBytes, Bytes: info.Bytes, Limits: s.Limits(), Restoring: info.Restoring, Applied: info.Applied,
+	}
+	if res.Asleep {
+		res.Term = s.group.Term()
 	}
 	for _, id := range s.Readers() {
 		res.Readers = append(res.Readers, raftnode.ServerName(id))

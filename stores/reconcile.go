@@ -2,14 +2,16 @@ package stores
 
 import (
 	"maps"
+	"os"
+	"path/filepath"
 	"slices"
 
 	"github.com/quorate/quorate/api"
 )
 
 // Reconcile has the node keep its part of all data stores: what is no longer named, or is named with
-// another incarnation, is closed and its files are moved aside; then what is missing here is opened,
-// or comes from other nodes; a bounded number at once. A replica that other nodes are to have goes
+// another incarnation, is closed and its files are moved aside; then what is missing here is opened
+// unless it sleeps, or comes from other nodes. A replica that other nodes are to have goes
 // when they have it. The config store is left alone.
 func (m *Manager) Reconcile(want []Spec) {
 	m.opening.Lock()
@@ -46,58 +48,109 @@ func (m *Manager) Follow(changed []Spec, gone []string) {
 // follow needs opening. With strays, replicas that are on the disk are opened also where none is to
 // be: they may have a vote.
 func (m *Manager) follow(changed []Spec, gone []string, strays bool) {
-	wg := newPool()
-	drop := func(s *Store) {
-		wg.Go(func() { m.Remove(s) }) // ends when the store is closed
-	}
+	var dropped []Spec
 	m.mu.Lock() // first, see catchUp
 	for _, name := range gone {
-		m.knowLocked(name, nil)
+		dropped = m.knowLocked(dropped, name, nil)
 	}
-	for _, spec := range changed {
-		m.knowLocked(spec.Name, &spec)
+	var moved []*Spec // or new, or not asleep
+	for i := range changed {
+		spec := &changed[i]
+		if !m.dormant[spec.ID] || !m.known[spec.Name].samePlaces(*spec) {
+			moved = append(moved, spec)
+		}
+		dropped = m.knowLocked(dropped, spec.Name, spec)
 	}
 	m.announceLocked()
 	m.mu.Unlock()
-	for _, name := range gone {
-		if s := m.any(name); s != nil {
-			drop(s)
-		}
-	}
-	for _, spec := range changed {
-		s := m.any(spec.Name)
-		switch {
-		case s == nil:
-		case spec.group() != s.spec.group():
-			drop(s)
-		default:
-			s.SetLimits(spec.Limits)
-			m.place(s, spec)
-		}
+
+	wg := newPool(openParallel)
+	for _, spec := range dropped {
+		wg.Go(func() { m.drop(spec) }) // ends when the store is closed
 	}
 	wg.Wait() // a store is closed before another one of its name opens, so that no majority has both
-	for _, name := range gone {
-		m.forgetUnless(name, nil)
-	}
-	for _, spec := range changed {
-		m.forgetUnless(spec.Name, &spec)
-	}
-	here := slices.DeleteFunc(slices.Clone(changed), func(spec Spec) bool { return !m.here(spec) && !(strays && exists(m.dir(spec))) })
-	m.openAll(here)
-}
 
-// knowLocked notes a store's spec, or that there is none any more.
-func (m *Manager) knowLocked(name string, spec *Spec) {
-	if old, known := m.known[name]; known && m.here(old) {
-		m.wanted--
+	onDisk := func(spec Spec) bool { return exists(m.dir(spec)) }
+	if strays {
+		onDisk = m.listFolders()
 	}
-	delete(m.known, name)
-	if spec != nil {
-		m.known[name] = *spec
-		if m.here(*spec) {
-			m.wanted++
+	var open []Spec
+	for _, spec := range moved {
+		if s := m.any(spec.Name); s != nil {
+			s.SetLimits(spec.Limits)
+			m.place(s, *spec)
+		} else if (m.here(*spec) || onDisk(*spec)) && !m.sleepsOn(*spec, strays && onDisk(*spec)) && (m.here(*spec) || strays) {
+			open = append(open, *spec)
 		}
 	}
+	m.openAll(open)
+}
+
+// listFolders returns what tells whether a store has a folder, at the cost of one look at the disk.
+func (m *Manager) listFolders() func(Spec) bool {
+	folders := make(map[string]bool)
+	dir, err := os.Open(filepath.Join(m.cfg.Dir, "stores"))
+	if err == nil {
+		defer dir.Close()
+		var names []string
+		names, err = dir.Readdirnames(0)
+		for _, name := range names {
+			folders[name] = true
+		}
+	}
+	return func(spec Spec) bool { return folders[spec.group().String()] || err != nil && exists(m.dir(spec)) }
+}
+
+// sleepsOn sets the alarms of a replica that is dormant, or that a start has found with a note. It
+// reports false for any other.
+func (m *Manager) sleepsOn(spec Spec, found bool) bool {
+	n := m.readNote(spec)
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if found && n != nil && m.here(spec) && m.cfg.SleepAfter >= 0 {
+		m.dormant[spec.ID] = true
+	}
+	if m.dormant[spec.ID] {
+		m.alarms.set(spec.Name, n)
+	}
+	return m.dormant[spec.ID]
+}
+
+// drop takes what this node has of a store away.
+func (m *Manager) drop(spec Spec) {
+	m.alone(spec)() // it is not known any more, so from here on it is neither woken nor put to sleep
+	m.forgo(spec.group())
+	if s := m.any(spec.Name); s != nil {
+		m.Remove(s)
+	}
+	m.mu.Lock()
+	f, failed := m.failed[spec.Name]
+	_, arrives := m.arriving[spec.Name]
+	left := failed || arrives || m.dormant[spec.ID]
+	m.mu.Unlock()
+	if f.Spec = spec; left {
+		m.forget(f)
+	}
+}
+
+// knowLocked notes a store's spec, or that there is none any more. It appends the store that had the
+// name to dropped, if that is another one.
+func (m *Manager) knowLocked(dropped []Spec, name string, spec *Spec) []Spec {
+	old, had := m.known[name]
+	if s := m.stores[name]; s != nil {
+		old, had = s.spec, true
+	} else if f, failed := m.failed[name]; failed {
+		old, had = f.Spec, true
+	}
+	if had && (spec == nil || spec.group() != old.group()) {
+		dropped = append(dropped, old)
+		delete(m.known, name)
+		delete(m.names, old.ID)
+	}
+	if spec != nil {
+		m.known[name], m.names[spec.ID] = *spec, name
+	}
+	return dropped
 }
 
 // any returns the replica of a store that is open here, or on its way.
@@ -110,24 +163,14 @@ func (m *Manager) any(name string) *Store {
 	return m.arriving[name].store
 }
 
-// forgetUnless forgets a replica that is not open, unless it is the spec's.
-func (m *Manager) forgetUnless(name string, spec *Spec) {
-	m.mu.Lock()
-	f, failed := m.failed[name]
-	if a, ok := m.arriving[name]; !failed && ok && a.store == nil {
-		f, failed = Failure{Spec: a.spec}, true
-	}
-	m.mu.Unlock()
-	if failed && (spec == nil || spec.group() != f.Spec.group()) {
-		m.forget(f)
-	}
-}
-
 // place has a replica that is here follow its store's record.
 func (m *Manager) place(s *Store, spec Spec) {
 	same := s.placed().samePlaces(spec)
 	s.Place(spec)
 	switch {
+	case same && s.Asleep():
+	case s.Asleep():
+		m.Rouse(spec.Name)
 	case !m.here(spec):
 		m.leave(s)
 	case !same || spec.mayHaveLeft(s.self): // the places may have changed twice since this node heard of them last
@@ -135,43 +178,76 @@ func (m *Manager) place(s *Store, spec Spec) {
 	}
 }
 
-// catchUp gives a replica that was opened in the background the newest place. Its store's record may
-// have changed before the replica was listed.
+// catchUp gives a replica that was opened in the background the newest place and limits. Its store's
+// record may have changed before the replica was listed.
 func (m *Manager) catchUp(s *Store) {
 	for {
 		m.mu.Lock()
 		record, known := m.known[s.Name()]
 		m.mu.Unlock()
-		if !known || record.group() != s.spec.group() || record.samePlaces(s.placed()) {
+		if !known || record.group() != s.spec.group() || record.samePlaces(s.placed()) && record.Limits == s.Limits() {
 			return
 		}
+		s.SetLimits(record.Limits)
 		s.Place(record)
 	}
 }
 
-// openAll opens those of the stores that are not open, a bounded number at once.
+// openAtOnce is how many replicas openAll waits for. The others are opened in the background, or when
+// they are needed.
+const openAtOnce = 64
+
+// openAll has replicas opened that do not sleep, or brought from other nodes.
 func (m *Manager) openAll(specs []Spec) {
-	wg := newPool()
-	for _, spec := range specs {
-		if m.opened(spec) != nil {
-			continue
-		}
+	wg := newPool(openParallel)
+	for i, spec := range specs {
 		if m.ctx.Err() != nil { // the manager closes
 			break
 		}
-		wg.Go(func() { // ends when the store is open or has failed
-			if m.joins(spec) {
-				m.join(spec)
-				return
-			}
-			switch s, err := m.Open(spec); {
-			case err != nil || !spec.mayHaveLeft(s.self):
-			case m.here(spec):
-				m.stay(s) // the replicas may have been elsewhere while the node was stopped
-			default:
-				m.leave(s)
-			}
-		})
+		switch now := i < openAtOnce && m.hasFile() && len(specs)+m.chores() <= maxChores; {
+		case !m.prepare(spec):
+		case now:
+			wg.Go(func() { // ends when the store is open or has failed
+				if _, err := m.openDormant(spec, false); err != nil {
+					m.Rouse(spec.Name) // a replica that has yet to come
+				}
+			})
+		default:
+			m.alarms.set(spec.Name, nil)
+		}
 	}
 	wg.Wait()
+}
+
+// prepare makes a replica dormant, or expects it from other nodes. It reports false for one that is
+// open, or stays closed.
+func (m *Manager) prepare(spec Spec) bool {
+	defer m.alone(spec)()
+	if f, failed := m.failure(spec); m.opened(spec) != nil || failed && f.Lasts() {
+		return false
+	}
+	if m.errands.has(spec.group()) { // it may be leaving
+		m.begin(spec, m.goingOn(spec))
+		return false
+	}
+	if m.joins(spec) {
+		m.expect(spec)
+		return true
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.dormant[spec.ID] = true
+	m.announceLocked()
+	return true
+}
+
+// checkMember has a replica that was closed find out whether its store has moved meanwhile.
+func (m *Manager) checkMember(s *Store) {
+	switch spec := s.placed(); {
+	case !spec.mayHaveLeft(s.self):
+	case m.here(spec):
+		m.stay(s)
+	default:
+		m.leave(s)
+	}
 }

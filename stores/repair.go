@@ -64,6 +64,9 @@ func (m *Manager) repairing(spec Spec) step {
 				return nil, false
 			}
 		}
+		if err := m.cfg.Node.ForgetNote(spec.group()); err != nil { // so that each start meets the damage
+			m.cfg.Logger.Debug("the note of a damaged replica stays", "store", spec.Name, "error", err)
+		}
 		if why := m.irreparable(f.Spec); why != "" {
 			m.note(spec, "it is not copied anew: "+why)
 			return nil, false // looked at again in a while

@@ -84,6 +84,9 @@ type Store struct {
 	flushDue atomic.Bool // a timed flush is to come
 	dropped  atomic.Bool // about to be closed because it was dropped; set before waits.gone is closed
 	waits    waits
+	usage    usage
+	woke     bool         // it was opened with a note
+	scrubBy  atomic.Int64 // see scrubDue
 
 	comparing comparing
 	doubt     func(raftnode.Place) // has the manager find out whether this replica differs from the others
@@ -104,7 +107,7 @@ const (
 	damagedFile = "damaged.txt"
 )
 
-func openStore(m *Manager, spec Spec, dir string) (*Store, error) {
+func openStore(m *Manager, spec Spec, dir string, doze bool) (*Store, error) {
 	log := m.cfg.Logger.With("store", spec.Name)
 	if reason, err := os.ReadFile(filepath.Join(dir, damagedFile)); err == nil {
 		return nil, fmt.Errorf("open store %s: %w: %s", spec.Name, fsm.ErrDamaged, reason)
@@ -140,6 +143,12 @@ func openStore(m *Manager, spec Spec, dir string) (*Store, error) {
 		return nil, fmt.Errorf("open store %s: %w", spec.Name, err)
 	}
 	s.machine = machine
+	s.usage.applied, s.usage.closed = s.Applied(), make(chan struct{})
+	s.Use()
+	if n := m.readNote(spec); n != nil {
+		s.woke = true
+		s.scrubBy.Store(n.Scrub)
+	}
 	s.feed = newLiveFeed(s, m.cfg.OnCommitted, m.cfg.Listens)
 	s.feed.awaitTurn = m.cfg.AwaitTurn
 	machine.OnAppend(s.feed.appended)
@@ -148,8 +157,8 @@ func openStore(m *Manager, spec Spec, dir string) (*Store, error) {
 	s.silent.Store(exists(filepath.Join(dir, joinFile)))
 	s.group, err = m.cfg.Node.OpenGroup(raftnode.GroupConfig{
 		ID: spec.group(), Name: spec.Name, Dir: dir, Machine: machine, Bootstrap: spec.Members, Join: s.silent.Load(), Quiesce: s.batcher.pause,
-		OnDoubt: s.doubt,
-		Prompt:  spec.Name == api.ConfigStore, // the node is ready, or not, by who leads it
+		OnDoubt: s.doubt, Doze: doze && s.woke,
+		Prompt: spec.Name == api.ConfigStore, // the node is ready, or not, by who leads it
 		OnLeadership: func(l raftnode.Leadership) {
 			<-opened
 			if s.group == nil {
@@ -157,7 +166,7 @@ func openStore(m *Manager, spec Spec, dir string) (*Store, error) {
 			}
 			s.feed.leads(l)
 			s.subscriptions.leads(l)
-			if m.cfg.OnLeadership != nil && !s.silent.Load() {
+			if m.cfg.OnLeadership != nil && !s.silent.Load() && !s.group.Dozes() {
 				m.cfg.OnLeadership(s, l)
 			}
 		},

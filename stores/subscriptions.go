@@ -175,12 +175,22 @@ func (s *Store) FetchSubscription(name string, r api.SubscriptionFetchRequest, u
 	if w, _ := s.subscriptions.find(name); w != nil && w.waiting.Load() >= maxWaiting {
 		return api.ErrOverloaded.With("%d fetches wait at subscription %s; slow down and retry", maxWaiting, name)
 	}
+	fail := func(err *api.Error) {
+		if !s.usage.slept.Load() {
+			done(nil, err)
+			return
+		}
+		go func() { // ends when the replica is closed
+			<-s.usage.closed
+			done(nil, ErrFellAsleep)
+		}()
+	}
 	id := uint64(0)
 	f := &fetch{limit: r.Limit, until: until, gone: gone, came: timing.Now()}
 	f.done = func(events []api.DeliveredEvent, lag uint64, err *api.Error) {
 		defer s.times.fetched(f, len(events))
 		if err != nil {
-			done(nil, err)
+			fail(err)
 			return
 		}
 		if events == nil {
@@ -199,7 +209,7 @@ func (s *Store) FetchSubscription(name string, r api.SubscriptionFetchRequest, u
 			d.fetch(f)
 			return nil
 		},
-		fail: func(err *api.Error) { done(nil, err) },
+		fail: fail,
 	})
 }
 

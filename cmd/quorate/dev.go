@@ -17,6 +17,7 @@ type devCmd struct {
 	Data       string `help:"Directory for all nodes' data." default:"dev-data" placeholder:"DIR"`
 	PortOffset int    `help:"Added to all ports: 4222…, 6222…, 7222…, 8222… Default: 0, or the first with which all are free." placeholder:"N"`
 	diskFlags
+	sleepFlags
 	logFlags
 }
 
@@ -39,7 +40,7 @@ func (c *devCmd) Run(e *env) error {
 	for i := range nodes {
 		cfg := node.Config{
 			Name: fmt.Sprintf("n%d", i+1), Data: filepath.Join(c.Data, fmt.Sprintf("n%d", i+1)),
-			Listen: addr(4222, i), ClusterListen: addr(6222, i), RaftListen: addr(7222, i), HTTP: addr(8222, i), Expect: c.Nodes, Revision: revision(), Logger: log, DiskReserve: c.reserve(),
+			Listen: addr(4222, i), ClusterListen: addr(6222, i), RaftListen: addr(7222, i), HTTP: addr(8222, i), Expect: c.Nodes, Revision: revision(), Logger: log, DiskReserve: c.reserve(), SleepAfter: c.sleepAfter(),
 		}
 		for j := range nodes {
 			if j != i {

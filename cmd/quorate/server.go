@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -56,6 +57,7 @@ type serverCmd struct {
 	tlsFlags
 	leafFlags
 	diskFlags
+	sleepFlags
 	logFlags
 }
 
@@ -74,6 +76,18 @@ func (f *diskFlags) reserve() int64 {
 	return *f.DiskReserve
 }
 
+type sleepFlags struct {
+	SleepAfter *time.Duration `help:"A store that nobody has used for so long is closed, until a request wakes it; 0: never. Default: 1m, or 10s with more than 100 stores." placeholder:"TIME"`
+}
+
+// sleepAfter returns what node.Config.SleepAfter takes.
+func (f *sleepFlags) sleepAfter() time.Duration {
+	if f.SleepAfter == nil {
+		return 0
+	}
+	return cmp.Or(*f.SleepAfter, -1)
+}
+
 // advertiseFlags say where others reach the listeners whose own addresses they cannot use: behind
 // port mapping, a proxy or NAT.
 type advertiseFlags struct {
@@ -85,7 +99,7 @@ func (c *serverCmd) config(log *slog.Logger) node.Config {
 	return node.Config{
 		Revision: revision(), Name: c.Name, Data: c.Data, Listen: c.Listen, ClusterListen: c.ClusterListen, RaftListen: c.RaftListen, RaftAdvertise: c.RaftAdvertise,
 		HTTP: c.HTTP, ConsoleHosts: c.ConsoleHost, Join: c.Join, Expect: c.Expect, ClusterName: c.ClusterName, Prefix: c.Prefix, Inboxes: c.InboxPrefix, Pprof: c.Pprof, Logger: log,
-		Admins: c.Admin, Insecure: c.Insecure, DiskReserve: c.reserve(), ClientAdvertise: c.ClientAdvertise, ClusterAdvertise: c.ClusterAdvertise,
+		Admins: c.Admin, Insecure: c.Insecure, DiskReserve: c.reserve(), SleepAfter: c.sleepAfter(), ClientAdvertise: c.ClientAdvertise, ClusterAdvertise: c.ClusterAdvertise,
 	}
 }
 

@@ -61,6 +61,7 @@ type Config struct {
 	Admins      []string         // public keys of NATS users who may do everything; a cluster that is formed with one requires users
 	Insecure    bool             // it is meant that clients beyond this machine need no user: nothing is said about it
 	DiskReserve int64            // bytes of the data disk that are to stay free; default: by its size; -1: none
+	SleepAfter  time.Duration    // a store that is unused for so long sleeps; default: by their number; below 0: none does
 	Now         func() time.Time // this machine's clock; default: time.Now
 	Timing      raftnode.Timing
 	Pprof       bool
@@ -244,7 +245,7 @@ func Start(ctx context.Context, cfg Config) (_ *Node, err error) {
 	if n.required.Load() && !n.config.Load().Users().Decided {
 		go n.bus.RequireUsers(draining) // ends when it is written down, or the node stops
 	}
-	cfg.Logger.Info("the node serves", "node", cfg.Name, "nats", n.bus.ClientURL(), "cluster", n.directory.ClusterID(), "stores", len(n.stores.List())-1)
+	cfg.Logger.Info("the node serves", "node", cfg.Name, "nats", n.bus.ClientURL(), "cluster", n.directory.ClusterID(), "stores", n.config.Load().Count())
 	n.warnOpen()
 	return n, nil
 }
@@ -316,6 +317,7 @@ func (n *Node) openStores(ctx context.Context) error {
 	n.stores = stores.NewManager(stores.Config{
 		Node: n.raft, Dir: cfg.Data, OnLeadership: func(s *stores.Store, l raftnode.Leadership) { n.bus.OnLeadership(s, l); n.leads(s, l) }, OnCommitted: n.bus.Publisher.Committed, Listens: n.bus.Publisher.Listens, AwaitTurn: n.bus.Publisher.AwaitTurn, Push: n.bus.Publisher, OnClosing: n.bus.OnClosing,
 		Commands: n.directory.Commands, Peers: n.directory.Members, OnArrived: func(s *stores.Store) { n.bus.OnArrived(s); n.leads(s, s.Leadership()) }, OnFatal: cfg.OnFatal, Logger: cfg.Logger,
+		SleepAfter: cfg.SleepAfter, MaySleep: n.bus.MaySleep, Withdraw: n.bus.Withdraw, MayLead: n.fit,
 		Reserve: cfg.DiskReserve, Disk: n.diskOf, Now: cfg.Now, Clock: n.directory.SlowestClock, Stamp: clock.Now,
 	})
 	n.opening.Store(n.stores)

@@ -147,11 +147,6 @@ func (n *Node) waits() string {
 		if why := n.directory.Trouble(); why != "" && n.apart.Load() {
 			return why
 		}
-		if m := n.opening.Load(); m != nil {
-			if done, wanted := m.Progress(); wanted > 0 {
-				return fmt.Sprintf("the node is opening its stores: %d of %d are done", done, wanted)
-			}
-		}
 		return "the node is opening its stores"
 	}
 	if _, copying := n.stores.Replicas(); copying == 0 {

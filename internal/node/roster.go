@@ -50,6 +50,12 @@ func (n *Node) mayLead(serverID string) bool {
 	return up && short == nil && !n.directory.IsDrained(serverID)
 }
 
+// fit reports whether this node is to lead stores: it is not drained, and has room.
+func (n *Node) fit() bool {
+	m := n.opening.Load()
+	return m != nil && !m.Full() && !n.directory.IsDrained(n.identity.ServerID())
+}
+
 // retire has other nodes answer what this one's clients ask, since its disk was taken out of the
 // cluster. Its NATS server goes on, so clients notice nothing until the node is stopped.
 func (n *Node) retire(ctx context.Context) {
@@ -75,7 +81,7 @@ func (n *Node) drain(ctx context.Context) {
 			n.retire(ctx)
 			return
 		}
-		if n.directory.IsDrained(n.identity.ServerID()) || n.stores.Full() {
+		if !n.fit() {
 			over, cancel := context.WithTimeout(ctx, handOverTime)
 			n.stores.HandOver(over, n.mayLead)
 			cancel()

@@ -195,7 +195,13 @@ func (p *Peers) Handle(what string, handle func(*nats.Msg)) error {
 // Answer answers questions of the kind side by side. answer must bound its own time. A result that
 // is no []byte is sent as JSON, and an error is returned by the other node's Ask.
 func (p *Peers) Answer(what string, answer func(question []byte) (any, error)) error {
-	return p.Handle(what, func(m *nats.Msg) {
+	_, err := p.AnswerAs(p.self, what, answer)
+	return err
+}
+
+// AnswerAs is Answer for questions that name this node otherwise than by its server id.
+func (p *Peers) AnswerAs(node, what string, answer func(question []byte) (any, error)) (*nats.Subscription, error) {
+	return p.conn.Listen(subjectOf(node, what), "", func(m *nats.Msg) {
 		p.work.Go(func() {
 			reply := new(nats.Msg)
 			v, err := answer(m.Data)

@@ -1,7 +1,9 @@
 package route
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -18,52 +20,149 @@ import (
 type reason = uint32
 
 const (
-	becauseCutOff  reason = 1 << iota // it reaches no majority
-	becauseMissing                    // many stores have no write subscription in reach
-	becauseParting                    // it parts with its clients
-	becauseReader                     // it is a reader, and takes no part in hand-overs
+	becauseCutOff   reason = 1 << iota // it reaches no majority
+	becauseStarting                    // its host may still have writes
+	becauseParting                     // it parts with its clients
+	becauseReader                      // it is a reader, and takes no part in hand-overs
+	becauseMixed                       // Compat 0.2.0: copies may be those of other nodes
 )
 
 const (
-	// manyMissing is how many stores without a subscription get a mapping each. One mapping for all
-	// stores serves beyond that, until half as many are left.
-	manyMissing = 64
-	// When that mapping goes, up to busyAtMost stores that had a write within busyFor get one of
-	// their own. Their owners then open these gates without a change of order.
+	// When the mapping for all stores goes, up to busyAtMost stores that had a write within busyFor
+	// get one of their own. Their owners then open these gates without a change of order.
 	busyAtMost = 1024
 	busyFor    = time.Second
 
 	fenceToken = "fence."
 )
 
-// gates receives the diverted writes of all stores.
+// gates receives the writes of this node's own clients, to all stores: those that are diverted, and a
+// copy of each other one.
 type gates struct {
-	router  *Router
-	lane    lane
-	missing atomic.Int64  // gates that were diverted for want of a subscription
-	all     atomic.Uint32 // the reasons to divert all stores; changes under mu
-	mu      sync.Mutex
+	router *Router
+	in     chan *nats.Msg // has both, so that they stay in their order
+	lane   lane
+	all    atomic.Uint32 // the reasons to divert all stores; changes under mu
+
+	mu     sync.Mutex
+	copies *nats.Subscription
+	hosts  *nats.Subscription // askHost
+	host   string             // the node that gets the writes while this one does not serve
+
 	opening sync.RWMutex // is read-locked while a gate opens: its last writes must not be held in lane
 	fences  sync.Map     // by subject: what ends the wait for it
 }
 
-func (g *gates) receive(m *nats.Msg) {
-	rr := g.router
-	if passed, isFence := g.fences.Load(m.Subject); isFence {
-		passed.(context.CancelFunc)()
+// listen receives what is diverted to this node, until the node closes.
+func (g *gates) listen() error {
+	rr, srv := g.router, g.router.cfg.Server
+	g.in = make(chan *nats.Msg, server.PendingMessages)
+	go func() { // ends when the node closes
+		for {
+			select {
+			case m := <-g.in:
+				g.receive(m)
+			case <-rr.ctx.Done():
+				return
+			}
+		}
+	}()
+	_, err := srv.Clients.ChanSubscribe(srv.Diverted(api.ClassWrite, ">"), g.in)
+	return err
+}
+
+// serve has this node take the writes of its clients, behind those that its host has.
+func (g *gates) serve() error {
+	rr, srv := g.router, g.router.cfg.Server
+	g.lane.hold()
+	g.divertAll(becauseStarting)
+	defer g.undivertAll(becauseStarting)
+	defer g.lane.release(outlet{rr.cfg.Work, g.pass})
+	g.divertByRole()
+
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.host != "" {
+		ctx, cancel := context.WithTimeout(rr.ctx, repliedWait)
+		defer cancel()
+		rr.cfg.Peers.Ask(ctx, g.host, askHost, nil)
+		g.host = ""
+	}
+	var errs [2]error
+	g.copies, errs[0] = srv.Clients.ChanQueueSubscribe(srv.Subjects.Of("*", api.ClassWrite, ">"), server.OwnGroup+srv.Name(), g.in)
+	g.hosts, errs[1] = rr.cfg.Peers.AnswerAs(srv.Name(), askHost, func([]byte) (any, error) {
+		ctx, cancel := context.WithTimeout(rr.ctx, repliedWait)
+		defer cancel()
+		return true, cmp.Or(g.fence(ctx), rr.Drain(ctx))
+	})
+	return errors.Join(errs[0], errs[1], srv.Clients.Flush(rr.ctx))
+}
+
+// stop is called when the node serves no more.
+func (g *gates) stop() {
+	g.mu.Lock()
+	copies, hosts := g.copies, g.hosts
+	g.all.Store(0)
+	g.host = g.router.cfg.Server.Name()
+	g.mu.Unlock()
+	hosts.Unsubscribe()
+	g.chooseHost()
+	g.fence(g.router.ctx)
+	copies.Unsubscribe()
+}
+
+// chooseHost has a node that does not serve send its clients' writes to one that does. Otherwise a
+// write to a store without a subscription would find nobody.
+func (g *gates) chooseHost() {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	rr, srv := g.router, g.router.cfg.Server
+	if rr.serving.Load() || g.host != "" && g.host != srv.Name() && rr.cfg.Peers.Knows(g.host, askHost) {
 		return
 	}
+	for _, link := range srv.Links() {
+		if g.host = link.Node; rr.cfg.Peers.Knows(g.host, askHost) && srv.DivertWrites(g.host) == nil {
+			return
+		}
+	}
+	g.host = ""
+	srv.Undivert(server.AllStores, api.ClassWrite)
+}
+
+func (g *gates) receive(m *nats.Msg) {
+	rr := g.router
+	asked := server.Asked(m.Subject)
+	store := rr.cfg.Server.StoreOf(asked)
 	switch {
-	case strings.HasPrefix(m.Subject, rr.cfg.Server.Diverted(api.ClassWrite, fenceToken)) && m.Reply == "" && len(m.Data) == 0: // a late fence
+	case len(asked) == len(m.Subject) && !g.takesCopy(m, store):
+	case strings.HasPrefix(asked, fenceToken) && m.Reply == "" && len(m.Data) == 0 && strings.Count(asked, ".") == 1:
+		if passed, waits := g.fences.Load(m.Subject); waits {
+			passed.(context.CancelFunc)()
+		}
 	case rr.cfg.Handler.Intercept(m):
 	case g.lane.free():
 		g.pass([]*nats.Msg{m})
 	case !g.lane.put(m, outlet{rr.cfg.Work, g.pass}):
-		rr.refuseFlood(m, false, rr.cfg.Server.StoreOf(server.Asked(m.Subject)))
+		rr.refuseFlood(m, false, store)
 	}
 }
 
-// pass hands diverted writes to their routes.
+// takesCopy reports whether no write subscription has received the request, so that it is this
+// node's to carry out. DESIGN.md has the argument.
+func (g *gates) takesCopy(m *nats.Msg, store string) bool {
+	rr := g.router
+	if rr.Reaches(store) {
+		return false
+	}
+	t := rr.links.vet(store)
+	if t == doubtful && store != api.ClusterStore {
+		rr.cfg.Handler.Doubt(m)
+		return false
+	}
+	return t != foreign
+}
+
+// pass hands writes to their routes.
 func (g *gates) pass(batch []*nats.Msg) {
 	for _, m := range batch {
 		r := g.router.Find(g.router.cfg.Server.StoreOf(server.Asked(m.Subject)))
@@ -78,75 +177,37 @@ func (g *gates) pass(batch []*nats.Msg) {
 	}
 }
 
-// fence returns when every write that the server has diverted so far is in a lane.
-func (g *gates) fence(ctx context.Context) {
+// fence returns nil when every write that the server has given this node so far is in a lane, or is
+// a copy that was left alone.
+func (g *gates) fence(ctx context.Context) error {
 	srv := g.router.cfg.Server
-	ctx, passed := context.WithCancel(ctx)
+	ctx, cancel := context.WithTimeout(ctx, roundWait)
+	defer cancel()
+	wait, passed := context.WithCancel(ctx)
 	defer passed()
 	subject := srv.Diverted(api.ClassWrite, fenceToken+nuid.Next())
 	g.fences.Store(subject, passed)
 	defer g.fences.Delete(subject)
-	if srv.Clients.Publish(subject, nil) == nil {
-		<-ctx.Done()
+	if err := srv.Clients.Publish(subject, nil); err != nil {
+		return err
 	}
+	<-wait.Done()
+	return ctx.Err()
 }
 
-// divert diverts the writes to a store that has no subscription in reach.
-func (g *gates) divert(r *Route) {
-	if g.missing.Add(1) > manyMissing {
-		g.missing.Add(-1)
-		g.divertAll(becauseMissing)
-		return
-	}
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.gate.state == open && r.setGateLocked(diverted) == nil {
-		r.gate.missing = true
-	} else {
-		g.missing.Add(-1)
-	}
+// divertByRole diverts all writes while this node is a reader, or has neighbours of an earlier build.
+func (g *gates) divertByRole() {
+	rr := g.router
+	g.divertWhile(becauseReader, rr.cfg.IsReader != nil && rr.cfg.IsReader())
+	g.divertWhile(becauseMixed, rr.links.mixed())
 }
 
-// divertMissing diverts the writes to all stores that have no subscription in reach. It also ends
-// the mapping for all stores that was made for them, when few are left.
-func (g *gates) divertMissing() {
-	if g.all.Load()&becauseReader != 0 {
-		return
-	}
-	most := manyMissing
-	if g.all.Load()&becauseMissing != 0 {
-		most /= 2
-	}
-	var missing []string
-	if !g.router.Reaches(api.ConfigStore) {
-		missing = append(missing, api.ConfigStore)
-	}
-	for _, record := range g.router.records.Records() {
-		if g.router.Reaches(record.Store) {
-			continue
-		}
-		if missing = append(missing, record.Store); len(missing) > most { // a busy node cannot look at thousands
-			g.divertAll(becauseMissing)
-			return
-		}
-	}
-	for _, name := range missing {
-		if r := g.router.Find(name); r != nil {
-			r.divertIf(func() bool { return !g.router.Reaches(name) })
-		}
-	}
-	g.undivertAll(becauseMissing)
-}
-
-// divertAtReader diverts all writes for as long as this node is a reader.
-func (g *gates) divertAtReader() {
-	is := g.router.cfg.IsReader != nil && g.router.cfg.IsReader()
-	switch was := g.all.Load()&becauseReader != 0; {
-	case is && !was:
-		g.divertAll(becauseReader)
-	case was && !is:
-		g.divertAll(becauseMissing) // until it is known which stores are in reach
-		g.undivertAll(becauseReader)
+func (g *gates) divertWhile(why reason, holds bool) {
+	switch was := g.all.Load()&why != 0; {
+	case holds && !was:
+		g.divertAll(why)
+	case was && !holds:
+		g.undivertAll(why)
 	}
 }
 
@@ -165,8 +226,10 @@ func (g *gates) divertAll(why reason) {
 	g.all.Or(why)
 }
 
-// undivertAll takes reasons back, and removes the mapping with the last one.
+// undivertAll takes a reason back, and removes the mapping with the last one.
 func (g *gates) undivertAll(why reason) {
+	g.fence(g.router.ctx)
+	g.lane.drain(g.router.ctx, false)
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if all := g.all.Load(); all == 0 || all&^why != 0 {
@@ -175,10 +238,7 @@ func (g *gates) undivertAll(why reason) {
 	}
 	busy := 0
 	for _, r := range g.router.list() {
-		inUse := func() bool {
-			return !r.gate.wrote.IsZero() && (time.Since(r.gate.wrote) < busyFor || !r.queue.writes.Idle())
-		}
-		if why&becauseParting == 0 && busy < busyAtMost && r.divertIf(inUse) {
+		if why != becauseParting && busy < busyAtMost && r.divertIfBusy() {
 			busy++
 		}
 	}
@@ -187,7 +247,7 @@ func (g *gates) undivertAll(why reason) {
 	for _, r := range g.router.list() {
 		r.mu.Lock()
 		if r.gate.state != open {
-			r.wakeLocked()
+			r.lookLocked()
 		}
 		r.mu.Unlock()
 	}

@@ -11,8 +11,7 @@ import (
 // gate decides where the writes go that this node's own clients send to one store. Unless it is
 // open, the server has a subject mapping for the store.
 type gate struct {
-	state   gateState
-	missing bool // it was diverted for want of a subscription, and counts in gates.missing
+	state gateState
 
 	// The leader that has closed it last, in which term, and when.
 	closer string
@@ -49,25 +48,21 @@ func (r *Route) setGateLocked(to gateState) error {
 	}
 	if g.state != open && to == open {
 		srv.Undivert(r.store.Name, api.ClassWrite)
-		if g.missing {
-			g.missing = false
-			r.router.gates.missing.Add(-1)
-		}
 	}
 	g.state = to
-	r.wakeLocked()
+	r.lookLocked()
 	return nil
 }
 
-// closeGate holds the writes of this node's clients for the leader that asks.
-func (r *Route) closeGate(q question) error {
+// closeGate holds or diverts the writes of this node's clients for the leader that asks.
+func (r *Route) closeGate(q question, to gateState) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if q.Term < r.gate.term {
 		return errLaterLeader
 	}
 	r.gate.closer, r.gate.term, r.gate.since = q.Leader, q.Term, time.Now()
-	return r.setGateLocked(held)
+	return r.setGateLocked(to)
 }
 
 // releaseGate lets held writes go on. They stay diverted.
@@ -90,9 +85,19 @@ func (r *Route) openGate(term uint64) error {
 	return r.setGateLocked(open)
 }
 
-// divertIf diverts an open gate if the condition holds, which may look at the gate.
-func (r *Route) divertIf(condition func() bool) bool {
+// reopenGate opens a gate that no leader is going to open, since none has subscribed.
+func (r *Route) reopenGate() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.gate.state == open && condition() && r.setGateLocked(diverted) == nil
+	if r.gate.state == diverted && time.Since(r.gate.since) > heldAtMost {
+		r.setGateLocked(open)
+	}
+}
+
+// divertIfBusy diverts an open gate if later writes could overtake diverted ones.
+func (r *Route) divertIfBusy() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	busy := !r.gate.wrote.IsZero() && (time.Since(r.gate.wrote) < busyFor || !r.queue.writes.Idle())
+	return r.gate.state == open && busy && r.router.Reaches(r.store.Name) && r.setGateLocked(diverted) == nil
 }

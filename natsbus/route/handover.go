@@ -31,6 +31,9 @@ const (
 	askClose      = "close"
 	askRelieve    = "leave"
 	askOpen       = "open"
+	askDivert     = "divert"   // the first subscription comes, or the last one goes
+	askUndivert   = "undivert" // it is gone
+	askWake       = "wake"
 	askClaim      = "claim"    // to the owner: open my gate, and relieve me
 	askOwns       = "holds"    // are you the owner?
 	askSubscribed = "keeps"    // do you have a write subscription?
@@ -53,6 +56,8 @@ type question struct {
 	From   string `json:"from,omitempty"`   // the node that claims
 	// Leads lets askOwns be confirmed by a leader that is not the owner yet.
 	Leads bool `json:"leads,omitempty"`
+	// First says that the subscription relieves no other.
+	First bool `json:"first,omitempty"`
 	// Pass makes askOpen release the gate only. Compat 0.2.0: its leaders divert a flood so.
 	Pass bool `json:"pass,omitempty"`
 }
@@ -64,7 +69,11 @@ var errNo = errors.New("no")
 func (rr *Router) answerLeaders() error {
 	// Without a route of this very store, nothing here is in a leader's way.
 	on := func(what string, find func(string) *Route, without error, do func(*Route, context.Context, question) error) error {
-		return peer.OnConfirm(rr.cfg.Peers, what, roundWait, func(ctx context.Context, q question) error {
+		limit := roundWait
+		if what == askWake {
+			limit = wakeWait
+		}
+		return peer.OnConfirm(rr.cfg.Peers, what, limit, func(ctx context.Context, q question) error {
 			if r := find(q.Name); r != nil && r.store == q.Store {
 				return do(r, ctx, q)
 			}
@@ -75,7 +84,10 @@ func (rr *Router) answerLeaders() error {
 		peer.OnConfirm(rr.cfg.Peers, askReplied, repliedWait, rr.onReplied),
 		on(askClaim, rr.Get, errNo, (*Route).onClaim),
 		peer.OnConfirm(rr.cfg.Peers, askOwns, askWait, func(ctx context.Context, q question) error { return yesIf(rr.confirms(ctx, rr.cfg.Self, q)) }),
-		on(askClose, rr.Find, nil, func(r *Route, _ context.Context, q question) error { return r.closeGate(q) }),
+		on(askClose, rr.Find, nil, func(r *Route, ctx context.Context, q question) error { return r.onClose(ctx, q, held) }),
+		on(askDivert, rr.Find, nil, func(r *Route, ctx context.Context, q question) error { return r.onClose(ctx, q, diverted) }),
+		on(askUndivert, rr.Get, nil, (*Route).onUndivert),
+		on(askWake, rr.Find, errNo, (*Route).onWake),
 		on(askRelieve, rr.Get, nil, (*Route).onRelieve),
 		on(askOpen, rr.Get, nil, (*Route).onOpen),
 		on(askSubscribed, rr.Get, errNo, func(r *Route, _ context.Context, _ question) error { return yesIf(r.sub.exists()) }),
@@ -128,32 +140,44 @@ func (rr *Router) hearFrom(ctx context.Context, nodes []string, q question) {
 // only the wait for a slot. A node that the rounds do not get through with claims afterwards.
 func (r *Route) handOver(ctx context.Context, view raftnode.Leadership, claimant string) {
 	rr := r.router
-	relieves := r.sub.others() > 0
-	if relieves {
+	slots := rr.moves
+	if !rr.Reaches(r.store.Name) { // writes come by way of their clients' nodes, and do not wait
+		slots = rr.diverts
+		r.announce(view, view.Reason != "transfer")
+	}
+	if r.sub.others() > 0 || !r.sub.exists() {
 		select {
-		case rr.moves <- struct{}{}:
-			defer func() { <-rr.moves }()
+		case slots <- struct{}{}:
+			defer func() { <-slots }()
 		case <-ctx.Done():
 			return
 		}
 	}
 	r.turn.Lock()
 	defer r.turn.Unlock()
-	q := question{Store: r.store, Term: view.Term, Leader: rr.cfg.Self}
+	if f, _ := r.facts(); !f.leads {
+		return
+	}
+	q := question{Store: r.store, Term: view.Term, Leader: rr.cfg.Self, First: !rr.Reaches(r.store.Name)}
 	var nodes []string
 	if claimant != "" {
 		nodes = append(nodes, claimant)
 	}
-	if relieves = relieves && r.sub.others() > 0; relieves { // the relay may have gone meanwhile
+	if q.First {
+		nodes, _ = r.divertEverywhere(q)
+	}
+	relieves := r.sub.others() > 0
+	if relieves {
+		q.First = false
 		// Readers send nothing to a subscription. But the relay may just have become one.
-		nodes = rr.round(append(nodes, rr.withoutReaders(rr.nodes(claimant), view.Previous)...), askClose, q)
+		nodes = rr.round(append(nodes, rr.withoutReaders(rr.nodes(nodes...), view.Previous)...), askClose, q)
 		// A server may have let a write pass just before its gate closed, and deliver it here late.
 		// Its place is behind the relay's writes, and before the held ones.
 		r.direct.hold()
 	}
 	subscribed := r.leadsIn(view.Term) && r.sub.subscribe()
 	if subscribed {
-		r.announce(view)
+		r.announce(view, false)
 	}
 	if subscribed && relieves {
 		rr.round(nodes, askRelieve, q)
@@ -172,18 +196,31 @@ func (r *Route) handOver(ctx context.Context, view raftnode.Leadership, claimant
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.owned = max(r.owned, view.Term)
-	r.wakeLocked()
+	r.owned, r.publishes = max(r.owned, view.Term), max(r.publishes, view.Term)
+	r.lookLocked()
 }
 
-// announce publishes that this node leads, once a term.
-func (r *Route) announce(view raftnode.Leadership) {
+// announce publishes that this node leads, once a term. alone says that no other node publishes live
+// events.
+func (r *Route) announce(view raftnode.Leadership, alone bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.announced != view.Term && r.view.Term == view.Term && r.view.Role == raftnode.Serving {
 		r.announced = view.Term
 		r.router.cfg.Handler.Announce(api.LeaderElected, r.store.Name, r.view)
+		if alone {
+			r.publishes = view.Term
+			r.lookLocked()
+		}
 	}
+}
+
+// onClose closes the gate, and returns when the copies from before are looked at.
+func (r *Route) onClose(ctx context.Context, q question, to gateState) error {
+	if err := r.closeGate(q, to); err != nil {
+		return err
+	}
+	return r.router.gates.fence(ctx)
 }
 
 // onRelieve unsubscribes this node, unless it leads or a later leader is at work.
@@ -214,12 +251,13 @@ func (r *Route) onRelieve(ctx context.Context, q question) error {
 // onOpen opens the gate, and returns when the diverted writes are replied to.
 func (r *Route) onOpen(ctx context.Context, q question) error {
 	if q.Pass {
-		defer r.releaseGate()
-		return r.closeGate(q)
+		return r.closeGate(q, diverted)
 	}
 	// The leader may have heard sooner that the relay is gone. Until this node's server knows it
 	// too, it would send writes there.
-	r.router.catchUp(ctx, q)
+	if !q.First {
+		r.router.catchUp(ctx, q)
+	}
 	r.router.gates.opening.RLock()
 	defer r.router.gates.opening.RUnlock()
 	if err := r.openGate(q.Term); err != nil {

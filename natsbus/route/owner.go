@@ -42,8 +42,13 @@ func (rr *Router) Owner(ctx context.Context, store Store) string {
 	return rr.whoConfirms(ctx, question{Store: store})
 }
 
+// Leader is Owner for a leader that need not have the subscription yet.
+func (rr *Router) Leader(ctx context.Context, store Store) string {
+	return rr.whoConfirms(ctx, question{Store: store, Leads: true})
+}
+
 func (rr *Router) whoConfirms(ctx context.Context, q question) string {
-	if !rr.Reaches(q.Name) {
+	if !q.Leads && !rr.Reaches(q.Name) {
 		return ""
 	}
 	var candidates []string
@@ -68,46 +73,42 @@ func (rr *Router) whoConfirms(ctx context.Context, q question) string {
 	})...)
 }
 
-// seek asks who leads a store that has no replica here.
-func (r *Route) seek(ctx context.Context) {
-	if leader := r.router.whoConfirms(ctx, question{Store: r.store, Leads: true}); leader != "" {
-		r.follow(leader)()
+// AwaitLeader wakes the store, and returns its leader once writes of this node's clients reach it.
+func (rr *Router) AwaitLeader(ctx context.Context, store Store) (leader string, err error) {
+	find := rr.Leader
+	if !rr.MaySleep() { // Compat 0.2.0: its nodes need the subscription.
+		find = rr.Owner
 	}
-}
-
-// AwaitOwner returns the store's owner once writes of this node's clients go straight to it, or
-// are diverted with those of all stores.
-func (rr *Router) AwaitOwner(ctx context.Context, store Store) (owner string, err error) {
 	for {
 		var changed <-chan struct{}
 		r := rr.Find(store.Name) // closes the route that lingers for an earlier store of the name
 		if r != nil && r.store.Incarnation >= store.Incarnation {
 			changed = r.changed.Next()
-			if owner = rr.Owner(ctx, store); owner != "" {
-				if f, _ := r.facts(); next(f) != claim {
-					return owner, nil
-				}
-				r.claim(ctx) // without the route's pause
+			if leader = find(ctx, store); leader != "" {
+				return leader, nil
+			}
+			if r.Replica() == nil {
+				r.wakeElsewhere(ctx)
 			}
 		}
 		select {
 		case <-changed:
-		case <-time.After(10 * time.Millisecond): // the server does not tell when a subscription arrives
+		case <-time.After(10 * time.Millisecond): // nothing tells when another node begins to serve
 		case <-ctx.Done():
 			return "", ctx.Err()
 		}
 	}
 }
 
-// AwaitHandOver returns when this node has become the owner in the term, or leads no more. The live
-// events of the last leader have reached every node by then.
+// AwaitHandOver returns when the live events of the last leader have reached every node, or this
+// node does not lead in the term any more.
 func (rr *Router) AwaitHandOver(store string, term uint64) {
 	if r := rr.Get(store); r != nil {
 		r.changed.Wait(rr.ctx, func() bool {
 			r.mu.Lock()
-			owned := r.owned
+			publishes := r.publishes
 			r.mu.Unlock()
-			return owned >= term || !r.leadsIn(term)
+			return publishes >= term || !r.leadsIn(term)
 		})
 	}
 }

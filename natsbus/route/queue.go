@@ -106,7 +106,7 @@ func (q *queue) kick() {
 func (q *queue) pump() {
 	for len(q.waiting) > 0 {
 		w := q.waiting[0]
-		late := q.route.router.ctx.Err() != nil || !time.Now().Before(w.until)
+		late := q.route.router.ctx.Err() != nil || !time.Now().Before(w.until) && !q.route.patient()
 		if !late && !q.mayTry() {
 			if !q.watching {
 				q.watching = true
@@ -130,7 +130,7 @@ func (q *queue) watch() {
 	r.seeking.Add(1)
 	defer r.seeking.Add(-1)
 	if r.Replica() == nil {
-		r.Wake()
+		r.look()
 	}
 	for {
 		changed := r.changed.Next()

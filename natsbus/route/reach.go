@@ -11,10 +11,8 @@ import (
 )
 
 const (
-	// lookEvery lies between two looks at all stores while subscriptions come and go, and between
-	// two looks at silent nodes. A lost route is looked into at once.
-	lookEvery   = time.Second
-	lookAtLeast = 15 * time.Second // when nothing has happened
+	lookEvery  = time.Second     // at silent nodes
+	sweepEvery = 5 * time.Second // routes that are not needed are forgotten
 	// silentAtMost is how long a route may bring nothing while this node runs, until it is cut.
 	silentAtMost = 15 * time.Second
 )
@@ -22,9 +20,7 @@ const (
 // reach is what watchReach remembers between two looks. Routes are those between NATS servers here.
 type reach struct {
 	*Router
-	links, subs int       // routes and subscriptions that the server had at the last look at all stores
-	scanned     time.Time // when that was
-	relinked    time.Time // when the number of routes has last changed
+	swept time.Time
 
 	cut    map[string]bool      // nodes whose routes were cut, by server id
 	apart  time.Time            // when this node was last seen to be cut off
@@ -35,17 +31,15 @@ type reach struct {
 	reached chan bool // gets whether a majority has answered; nil while none is being asked
 }
 
-// watchReach is the one loop that looks at routes, subscriptions and Raft's probes. It never waits
+// watchReach is the one loop that looks at routes and Raft's probes. It never waits
 // for another node.
 func (rr *Router) watchReach() {
 	w := reach{Router: rr, cut: make(map[string]bool), silent: make(map[string]time.Time)}
-	for rr.serving.Load() {
+	for {
 		tick := rr.cfg.Server.Tick()
-		w.gates.divertAtReader()
-		w.cutHanging()
-		w.cutSilent()
-		w.askMajority()
-		w.scan()
+		if rr.gates.chooseHost(); rr.serving.Load() {
+			w.look()
+		}
 		select {
 		case <-tick:
 		case reached := <-w.reached:
@@ -57,23 +51,15 @@ func (rr *Router) watchReach() {
 	}
 }
 
-// scan looks for stores without a subscription in reach, if that may have changed.
-func (w *reach) scan() {
-	links, subs, since := w.cfg.Server.NATS.NumRoutes(), w.cfg.Server.Peers.KnownSubs(), time.Since(w.scanned)
-	if links != w.links {
-		w.relinked = time.Now()
+func (w *reach) look() {
+	w.gates.divertByRole()
+	w.cutHanging()
+	w.cutSilent()
+	w.askMajority()
+	if last := w.swept; time.Since(last) >= sweepEvery {
+		w.swept = time.Now()
+		w.sweep(last)
 	}
-	// The server forgets the subscriptions of a lost route a moment after the route.
-	urgent := links != w.links || subs < w.subs && time.Since(w.relinked) < lookEvery
-	due := since >= lookAtLeast || since >= lookEvery && (subs != w.subs || w.gates.all.Load() == becauseMissing)
-	if !urgent && !due {
-		return
-	}
-	w.links, w.subs, w.scanned = links, subs, time.Now()
-	if !w.cutOff.Load() {
-		w.gates.divertMissing()
-	}
-	w.sweep(time.Now().Add(-lookAtLeast))
 }
 
 // cutHanging cuts the routes of nodes that a majority misses. Others lead their stores, and the
@@ -154,7 +140,6 @@ func (w *reach) setCutOff(cutOff bool) {
 		w.gates.divertAll(becauseCutOff)
 		w.cfg.Log.Warn("this node reaches no majority of the cluster; it keeps writes for a moment, and then refuses them")
 	default:
-		w.gates.divertMissing()
 		w.gates.undivertAll(becauseCutOff)
 		w.cfg.Log.Info("this node reaches a majority of the cluster again")
 	}

@@ -37,8 +37,10 @@ type Route struct {
 	inflight                    atomic.Int64 // weight of the writes under way at the local leader
 	fetches                     watch.Tasks  // slow writes without weight
 	seeking                     atomic.Int32 // queues whose writes wait for a leader
+	waking                      atomic.Bool  // the store waits for its turn to wake
+	woken                       atomic.Int64 // when it had it, in Unix nanoseconds
 
-	replica atomic.Pointer[Replica] // nil while only other nodes have one
+	replica atomic.Pointer[Replica] // nil while the store sleeps, or only other nodes have one
 	dropped atomic.Bool
 	closed  atomic.Bool
 	changed watch.Signal // of any fact that the route is told of
@@ -50,6 +52,8 @@ type Route struct {
 	vacant    time.Time           // since when the replica knows no leader; zero while it knows one
 	announced uint64              // the term in which this node has said that it leads
 	owned     uint64              // the term in which it has become the owner
+	publishes uint64              // the term in which no earlier leader publishes live events any more
+	withdrawn bool                // see Router.Withdraw
 	gate      gate
 	running   bool
 }
@@ -92,7 +96,7 @@ func (r *Route) lead(replica Replica, now func() raftnode.Leadership) {
 	} else if r.vacant.IsZero() {
 		r.vacant = time.Now()
 	}
-	r.wakeLocked()
+	r.lookLocked()
 }
 
 func (r *Route) setViewLocked(view raftnode.Leadership) {
@@ -102,11 +106,20 @@ func (r *Route) setViewLocked(view raftnode.Leadership) {
 	r.view = view
 }
 
+// setWithdrawn returns the view.
+func (r *Route) setWithdrawn(withdrawn bool) raftnode.Leadership {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.withdrawn = withdrawn
+	r.lookLocked()
+	return r.view
+}
+
 // hearLocked notes who leads by the word of another node.
 func (r *Route) hearLocked(leader string) {
 	if leader != r.router.cfg.Self && leader != r.heard.Leader {
 		r.heard = raftnode.Leadership{Role: raftnode.Follower, Leader: leader}
-		r.wakeLocked()
+		r.lookLocked()
 	}
 }
 
@@ -146,14 +159,14 @@ func (r *Route) leadsIn(term uint64) bool {
 	return view.Role != raftnode.Follower && view.Term == term
 }
 
-// Wake has the route look at its facts.
-func (r *Route) Wake() {
+// look has the route look at its facts.
+func (r *Route) look() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.wakeLocked()
+	r.lookLocked()
 }
 
-func (r *Route) wakeLocked() {
+func (r *Route) lookLocked() {
 	r.changed.Notify()
 	if !r.running {
 		r.running = true
@@ -165,9 +178,7 @@ func (r *Route) subStateLocked() subState {
 	switch {
 	case !r.sub.exists():
 		return unsubscribed
-	case !r.sub.marked.Load():
-		return unmarked
-	case r.view.Role == raftnode.Serving && r.owned == r.view.Term:
+	case r.view.Role == raftnode.Serving && r.owned == r.view.Term && !r.withdrawn:
 		return owner
 	}
 	return relay
@@ -183,13 +194,13 @@ func (r *Route) facts() (facts, raftnode.Leadership) {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	f.gate, f.sub, f.leads = r.gate.state, r.subStateLocked(), r.view.Role == raftnode.Serving
-	if f.gate == held {
+	f.gate, f.sub, f.leads = r.gate.state, r.subStateLocked(), r.view.Role == raftnode.Serving && !r.withdrawn
+	if f.lapsed = time.Since(r.gate.since) > heldAtMost; f.gate == held {
 		// While a relay is left it may have earlier writes, and the next leader opens the gate
 		// behind them.
 		orphaned := !f.elsewhere && f.sub == unsubscribed && !rr.cfg.Peers.Knows(r.gate.closer, askOpen)
 		hopeless := rr.cutOff.Load() || !r.vacant.IsZero() && time.Since(r.vacant) > LeaderWait
-		f.lapsed = orphaned || hopeless || time.Since(r.gate.since) > heldAtMost
+		f.lapsed = f.lapsed || orphaned || hopeless
 	}
 	return f, r.view
 }
@@ -235,14 +246,12 @@ func (r *Route) do(step step, view raftnode.Leadership, changed <-chan struct{},
 	switch step {
 	case drop:
 		r.drop()
-	case mark:
-		r.sub.mark()
 	case handOver:
 		r.handOver(ctx, view, "")
 	case release:
 		r.releaseGate()
-	case divert:
-		r.router.gates.divert(r)
+	case reopen:
+		r.reopenGate()
 	case seek:
 		r.seek(ctx)
 	}
@@ -275,11 +284,12 @@ func (r *Route) drop() {
 	}
 }
 
+// close ends the route. Its marker stays.
 func (r *Route) close() {
 	r.mu.Lock()
 	r.closed.Store(true)
 	r.setViewLocked(raftnode.Leadership{Reason: "shutdown"})
 	r.mu.Unlock()
 	r.openGate(anyTerm)
-	r.sub.unsubscribe()
+	r.sub.withdraw()
 }

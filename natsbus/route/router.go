@@ -26,6 +26,7 @@ type Replica interface {
 	// CutOff reports whether this node reaches no majority of the store's members.
 	CutOff() bool
 	IsClosing() bool
+	Asleep() bool
 	// EndFetches ends the slow writes without weight: they wait for events.
 	EndFetches()
 	// AwaitPublished returns when a former leader has published its last live events.
@@ -42,7 +43,6 @@ type Members interface {
 // Records are the stores that exist, without the store config.
 type Records interface {
 	Record(store string) (api.StoreRecord, bool)
-	Records() []api.StoreRecord
 }
 
 // Handler knows what requests mean. A request that another node has forwarded has its subject in
@@ -55,6 +55,13 @@ type Handler interface {
 	Write(m *nats.Msg, forwarded bool, to *Route)
 	// Refuse replies with the error.
 	Refuse(m *nats.Msg, forwarded bool, why *api.Error)
+	// Doubt replies to a request that a leader may have received too.
+	Doubt(m *nats.Msg)
+	// Wake returns when this node's replica of the store is awake, and reports whether it slept. It
+	// fails if there is none.
+	Wake(ctx context.Context, store string) (slept bool, err error)
+	// EndFetches replies to the fetches that wait at this node while their stores sleep.
+	EndFetches(ctx context.Context) error
 	// Announce publishes that this node has gained or lost a leadership.
 	Announce(kind, store string, view raftnode.Leadership)
 }
@@ -90,6 +97,8 @@ type Router struct {
 	members Members         // set by Serve, like records
 	records Records
 	gates   gates
+	links   links
+	diverts chan struct{} // slots, see divertsAtOnce
 	moves   chan struct{} // slots of hand-overs to this node
 	cutOff  atomic.Bool   // this node reaches no majority
 	serving atomic.Bool   // between Serve and Stop
@@ -99,26 +108,24 @@ type Router struct {
 }
 
 // New returns a Router that works until ctx is done. It has no routes before Serve.
-func New(ctx context.Context, cfg Config) *Router {
-	rr := &Router{cfg: cfg, ctx: ctx, moves: make(chan struct{}, movesAtOnce), routes: make(map[string]*Route)}
+func New(ctx context.Context, cfg Config) (*Router, error) {
+	rr := &Router{cfg: cfg, ctx: ctx, moves: make(chan struct{}, movesAtOnce), diverts: make(chan struct{}, divertsAtOnce), routes: make(map[string]*Route)}
 	rr.gates.router = rr
-	return rr
+	rr.links = links{router: rr, known: make(map[server.Link]*link), earlier: make(map[string]bool)}
+	cfg.Server.Clients.SetDisconnectErrHandler(rr.onCut)
+	if err := rr.gates.listen(); err != nil {
+		return nil, err
+	}
+	_, err := cfg.Peers.AnswerAs(cfg.Server.Name(), askLinked, rr.links.onLinked)
+	go rr.watchReach() // ends when the node closes
+	return rr, err
 }
 
 // Serve begins to route writes. Call Lead for the open replicas afterwards.
 func (rr *Router) Serve(members Members, records Records) error {
 	rr.members, rr.records = members, records
 	rr.serving.Store(true)
-	srv := rr.cfg.Server
-	srv.Clients.SetDisconnectErrHandler(rr.onCut)
-	_, err := srv.Clients.Listen(srv.Diverted(api.ClassWrite, ">"), "", rr.gates.receive)
-	err = errors.Join(err, srv.Clients.Flush(rr.ctx), rr.cfg.Peers.Handle(AskWrite, rr.onForwarded), rr.answerLeaders(), srv.Peers.Flush(rr.ctx))
-	if err == nil {
-		rr.gates.divertAtReader()
-		rr.gates.divertMissing()
-		go rr.watchReach() // ends with Stop, or when the node closes
-	}
-	return err
+	return errors.Join(rr.cfg.Peers.Handle(AskWrite, rr.onForwarded), rr.answerLeaders(), rr.cfg.Server.Peers.Flush(rr.ctx), rr.gates.serve())
 }
 
 // Lead is told of a replica that has opened, and of each change of its leadership. view is called
@@ -143,7 +150,11 @@ func (rr *Router) Closing(store string, replica Replica, dropped bool) {
 		if dropped {
 			r.drop()
 		}
-		r.lead(nil, func() raftnode.Leadership { return raftnode.Leadership{Reason: "shutdown"} })
+		view := raftnode.Leadership{Reason: "shutdown"}
+		if replica.Asleep() {
+			view.Reason = raftnode.ReasonAsleep
+		}
+		r.lead(nil, func() raftnode.Leadership { return view })
 	}
 }
 
@@ -166,33 +177,37 @@ func (rr *Router) Find(store string) *Route {
 	return r
 }
 
-// ensure returns the store's route, and makes it if there is none. The route of an earlier store of
-// the name is closed first, so the node never receives writes for both. opens says that a replica
-// proves the store to exist. It returns nil if a later store has the name, or the node does not
-// serve.
+// ensure returns the store's route, and makes it if there is none. opens says that a replica proves
+// the store to exist. It returns nil if a later store has the name, or the node does not serve.
 func (rr *Router) ensure(store Store, opens bool) *Route {
-	for {
-		rr.mu.Lock()
-		r := rr.routes[store.Name]
-		if r == nil && rr.serving.Load() {
-			r = newRoute(rr, store)
-			rr.routes[store.Name] = r
-		}
-		if r != nil {
-			r.used = time.Now()
-		}
+	rr.mu.Lock()
+	old := rr.routes[store.Name]
+	r := old
+	switch {
+	case !rr.serving.Load() || old != nil && old.store.Incarnation > store.Incarnation:
 		rr.mu.Unlock()
-		switch {
-		case r == nil || r.store.Incarnation > store.Incarnation:
-			return nil
-		case r.store == store && !(opens && r.Dropped()):
-			return r
-		}
-		rr.remove(r)
+		return nil
+	case old == nil || old.store != store || opens && old.Dropped():
+		r = newRoute(rr, store)
+		rr.routes[store.Name] = r
 	}
+	r.used = time.Now()
+	rr.mu.Unlock()
+	if old != nil && old != r {
+		if old.drop(); old.sub.exists() { // the node goes on as a relay, so that the marker never goes
+			r.sub.subscribe()
+			defer r.look()
+		}
+		rr.remove(old)
+	}
+	return r
 }
 
+// remove ends the route of a store that is gone. Its marker goes first: whoever gets a request or its
+// copy says the same.
 func (rr *Router) remove(r *Route) {
+	r.closed.Store(true)
+	r.sub.unmark()
 	r.close()
 	rr.mu.Lock()
 	defer rr.mu.Unlock()

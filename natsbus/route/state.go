@@ -4,7 +4,7 @@ package route
 type gateState int
 
 const (
-	open     gateState = iota // straight to the write subscription, wherever it is
+	open     gateState = iota // straight to the write subscription; without one, their copies are taken
 	diverted                  // to this node's queue, and from there to the leader
 	held                      // to this node, where they wait for the end of a hand-over
 )
@@ -16,7 +16,6 @@ const (
 	unsubscribed subState = iota
 	owner                 // it leads, and has completed the hand-over of this term
 	relay                 // it led, and forwards what comes until it is relieved
-	unmarked              // the server has not confirmed the subscription, or has cut the connection
 )
 
 // facts are all that decides a route's next step.
@@ -26,10 +25,10 @@ type facts struct {
 
 	over        bool // the route is closed, or lingers after its store was dropped
 	vanished    bool // the store has no replica here, and no record
-	leads       bool // this node leads, and has applied an entry of its own term
+	leads       bool // this node serves as leader, and the store is not about to sleep
 	elsewhere   bool // another node's write subscription is in reach
 	allDiverted bool // the node diverts the writes to all stores
-	lapsed      bool // no leader is going to open the held gate in time
+	lapsed      bool // no leader is going to open the gate in time
 	seeking     bool // writes wait for a leader, and no replica here can name one
 }
 
@@ -40,12 +39,11 @@ const (
 	rest     step = iota // nothing, until a fact changes
 	wait                 // look again after a pause
 	drop                 // end the route
-	mark                 // have the server confirm the subscription
 	handOver             // subscribe, and relieve the others
 	release              // let held writes go on to the queue
-	divert               // receive the writes of this node's clients
+	reopen               // open a gate that a leader has left diverted
 	claim                // have the owner open this node's gate, and relieve it
-	seek                 // ask who leads
+	seek                 // wake the store, or ask who leads
 )
 
 // next chooses the step. The first case that applies wins.
@@ -56,14 +54,12 @@ func next(f facts) step {
 		return rest
 	case f.vanished:
 		return drop
-	case f.sub == unmarked:
-		return mark
 	case f.leads && f.sub != owner:
 		return handOver
 	case f.gate == held && f.lapsed:
 		return release
-	case f.gate == open && !reach && !f.allDiverted:
-		return divert
+	case f.gate == diverted && f.lapsed && !reach:
+		return reopen
 	case f.seeking:
 		return seek
 	case f.sub != relay && (f.gate == open || f.gate == diverted && f.allDiverted):

@@ -44,7 +44,7 @@ func (rr *Router) DivertAll(ctx context.Context) (undo func()) {
 // onReplied confirms that this node has replied to the direct writes that came before the question.
 // Fetches that wait end early: events sent later might meet a connection that is being closed.
 func (rr *Router) onReplied(ctx context.Context, _ struct{}) error {
-	err := rr.cfg.Server.Clients.AwaitHandled(ctx)
+	err := cmp.Or(rr.cfg.Server.Clients.AwaitHandled(ctx), rr.cfg.Handler.EndFetches(ctx))
 	var drains []func(context.Context) error
 	for _, r := range rr.list() {
 		err = cmp.Or(err, r.direct.drain(ctx, true))
@@ -75,8 +75,13 @@ func (rr *Router) Stop() {
 	rr.mu.Lock()
 	rr.serving.Store(false)
 	rr.mu.Unlock()
-	rr.gates.undivertAll(becauseCutOff | becauseMissing | becauseParting | becauseReader)
-	for _, r := range rr.list() {
+	rr.gates.stop()
+	routes := rr.list()
+	for _, r := range routes {
+		r.close()
+	}
+	rr.links.part()
+	for _, r := range routes {
 		rr.remove(r)
 	}
 }

@@ -19,7 +19,6 @@ import (
 type subscription struct {
 	route   *Route
 	writes  atomic.Pointer[nats.Subscription]
-	marked  atomic.Bool  // the server knows subscription and marker
 	handled atomic.Int64 // messages that are in the direct lane, or beyond it
 
 	mu     sync.Mutex // guards marker, and is held while the subscription comes or goes
@@ -41,18 +40,11 @@ func (rr *Router) Subscriptions() (subs []*nats.Subscription) {
 	return subs
 }
 
-// onCut is told that the server has cut the connection on which writes come. The markers go until
-// the server knows the subscriptions again.
+// onCut is told that the server has cut the connection on which writes come. It is made again at
+// once. The markers stay: without them, nodes would take copies of writes that were carried out.
 func (rr *Router) onCut(_ *nats.Conn, err error) {
-	if rr.ctx.Err() != nil {
-		return
-	}
-	rr.cfg.Log.Error("the node's own connection to its NATS server was cut; requests that were on their way are not answered", "error", err)
-	for _, r := range rr.list() {
-		r.sub.mu.Lock()
-		r.sub.unmarkLocked()
-		r.sub.mu.Unlock()
-		r.Wake()
+	if rr.ctx.Err() == nil {
+		rr.cfg.Log.Error("the node's own connection to its NATS server was cut; requests that were on their way are not answered", "error", err)
 	}
 }
 
@@ -69,58 +61,55 @@ func (s *subscription) others() int {
 	return n
 }
 
-// subscribe reports whether the local server sends the store's writes here.
+// subscribe makes the marker, and then the subscription. It reports whether the local server sends
+// the store's writes here.
 func (s *subscription) subscribe() bool {
-	r, srv := s.route, s.route.router.cfg.Server
-	s.mu.Lock()
-	if !s.exists() && !r.closed.Load() {
-		sub, err := srv.Clients.Listen(srv.Subjects.Of(r.store.Name, api.ClassWrite, ">"), server.WriteGroup+r.store.Name, s.receive)
-		if s.writes.Store(sub); err != nil {
-			r.router.cfg.Log.Error("the write subscription was not made", "store", r.store.Name, "error", err)
-		}
-	}
-	s.mu.Unlock()
-	return s.mark()
-}
-
-// mark makes the marker once the server knows the subscription, and reports whether it knows both.
-func (s *subscription) mark() bool {
-	r, rr := s.route, s.route.router
+	r, rr, srv := s.route, s.route.router, s.route.router.cfg.Server
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if !s.exists() || s.marked.Load() {
+	if s.exists() || r.closed.Load() {
 		return s.exists()
 	}
-	err := rr.cfg.Server.Clients.Flush(rr.ctx)
-	if err == nil && s.marker == nil { // no message comes there, and without a handler it costs no goroutine
-		s.marker, err = rr.cfg.Server.Peers.ChanSubscribe(server.MarkerPrefix+r.store.Name, make(chan *nats.Msg, 1))
+	var err error
+	if s.marker == nil { // no message comes there, and without a handler it costs no goroutine
+		s.marker, err = srv.Peers.ChanSubscribe(server.MarkerPrefix+r.store.Name, make(chan *nats.Msg, 1))
 	}
-	if err = cmp.Or(err, rr.cfg.Server.Peers.Flush(rr.ctx)); err != nil && rr.ctx.Err() == nil {
+	if err = cmp.Or(err, srv.Peers.Flush(rr.ctx)); err == nil {
+		var sub *nats.Subscription
+		sub, err = srv.Clients.Listen(srv.Subjects.Of(r.store.Name, api.ClassWrite, ">"), server.WriteGroup+r.store.Name, s.receive)
+		s.writes.Store(sub)
+	}
+	if err = cmp.Or(err, srv.Clients.Flush(rr.ctx)); err != nil && rr.ctx.Err() == nil {
 		rr.cfg.Log.Error("the write subscription was not made", "store", r.store.Name, "error", err)
 	}
-	s.marked.Store(err == nil)
 	return err == nil
 }
 
-func (s *subscription) unmarkLocked() {
+// unsubscribe withdraws the subscription, and then the marker.
+func (s *subscription) unsubscribe() {
+	s.withdraw()
+	s.unmark()
+}
+
+func (s *subscription) unmark() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
 	if s.marker != nil {
-		s.marked.Store(false)
 		s.marker.Unsubscribe()
 		s.marker = nil
 		s.route.router.cfg.Server.Peers.Flush(s.route.router.ctx)
 	}
 }
 
-// unsubscribe withdraws the marker, and then the subscription. On return, every request that has
-// come is in the direct lane, or beyond it.
-func (s *subscription) unsubscribe() {
+// withdraw ends the subscription. On return, every request that has come is in the direct lane, or
+// beyond it.
+func (s *subscription) withdraw() {
 	r, rr := s.route, s.route.router
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if !s.exists() {
 		return
 	}
-	s.unmarkLocked()
 	withdrawn, done := context.WithCancel(rr.ctx)
 	defer done()
 	if err := rr.cfg.Server.Clients.Withdraw(s.writes.Load(), done); err == nil {
@@ -129,7 +118,7 @@ func (s *subscription) unsubscribe() {
 		rr.cfg.Log.Warn("withdraw the write subscription", "store", r.store.Name, "error", err)
 	}
 	s.writes.Store(nil)
-	r.Wake()
+	r.look()
 }
 
 // receive is the usual way of a write. A refusal costs next to nothing, so a flooded node catches

@@ -136,7 +136,7 @@ func (rr *Router) onForwarded(m *nats.Msg) {
 func (rr *Router) Send(ctx context.Context, subject string, data []byte) ([]byte, error) {
 	var owner string
 	watch.Poll(ctx, retryAfter, func() bool {
-		owner = rr.Owner(ctx, Store{Name: rr.cfg.Server.StoreOf(subject)})
+		owner = rr.Leader(ctx, Store{Name: rr.cfg.Server.StoreOf(subject)})
 		return owner != ""
 	})
 	m, err := rr.cfg.Peers.AskMsg(ctx, owner, AskWrite, data, nats.Header{peer.HeaderSubject: {subject}})

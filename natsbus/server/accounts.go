@@ -67,10 +67,9 @@ const (
 )
 
 // MarkerPrefix begins the subjects by which a server knows that a store's write subscription is in
-// reach. A node subscribes to the write subjects first and to the marker second, and all accounts
-// share one route connection. So a server that knows the marker knows the write subscription. The
-// marker is in the account of the nodes. In the clients' account, a mere `nats sub '>'` would look
-// like a marker.
+// reach. A node makes the marker first and withdraws it last, and all accounts share one route
+// connection. So a server that knows no marker knows no write subscription. The marker is in the
+// account of the nodes. In the clients' account, a mere `nats sub '>'` would look like a marker.
 const MarkerPrefix = "$QUORATE.post."
 
 // clientPermissions keep a client without credentials from speaking for the cluster: it cannot

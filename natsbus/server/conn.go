@@ -52,9 +52,6 @@ func (s *Server) Connect(user, name string) (*Conn, error) {
 // account, those at other nodes included.
 func (c *Conn) Interest(subject string) int { return c.account.Interest(subject) }
 
-// KnownSubs returns how many subscriptions the server knows in the connection's account.
-func (c *Conn) KnownSubs() int { return c.account.TotalSubs() }
-
 // Listen subscribes with room for a flood. The queue group may be empty.
 func (c *Conn) Listen(subject, group string, handle nats.MsgHandler) (*nats.Subscription, error) {
 	sub, err := c.QueueSubscribe(subject, group, handle)

@@ -121,7 +121,8 @@ func Start(cfg Config) (_ *Server, err error) {
 		Routes: routes,
 		Cluster: natsd.ClusterOpts{
 			Name: cfg.ClusterName, Host: clusterHost, Port: clusterPort, PingInterval: routePing, MaxPingsOut: routePingsOut,
-			PoolSize: -1, // one connection for all accounts: what was subscribed first in one is known first elsewhere, also when the other is in another; see MarkerPrefix
+			Permissions: routePermissions(),
+			PoolSize:    -1, // one connection for all accounts: what was subscribed first in one is known first elsewhere, also when the other is in another; see MarkerPrefix
 		},
 	}
 	opts.ClientAdvertise, opts.Cluster.Advertise = cfg.ClientAdvertise, cfg.ClusterAdvertise

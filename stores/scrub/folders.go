@@ -78,11 +78,8 @@ func (s *Scrubber) LookAside() {
 	if err != nil {
 		s.Logger.Error("replicas that were set aside are not scrubbed", "error", err)
 	}
-	if len(folders) == 0 {
-		return
-	}
-	for _, store := range s.Host.Stores() {
-		if slices.ContainsFunc(folders[store.Group], func(f string) bool { return !s.Host.Differed(filepath.Join(s.Dir, f)) }) {
+	for id := range folders {
+		if store, ok := s.Host.Store(id); ok && slices.ContainsFunc(folders[store.Group], func(f string) bool { return !s.Host.Differed(filepath.Join(s.Dir, f)) }) {
 			s.look(store, routine)
 		}
 	}

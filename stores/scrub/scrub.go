@@ -35,13 +35,17 @@ type Replica struct {
 	// EndBackups reports whether no running backup keeps keys from before the entry in a file. With
 	// force it takes them away.
 	EndBackups func(entry uint64, force bool) bool
+	// Wake wakes the store if it sleeps.
+	Wake func()
 }
 
 // Host is what a Scrubber needs of the node's stores.
 type Host interface {
-	// Stores lists all of the cluster.
-	Stores() []Store
-	// Replica returns nil if this node has none that is open and whole.
+	// Awake lists the stores that are awake here.
+	Awake() []Store
+	// Store returns the group's store, unless that is deleted.
+	Store(wal.GroupID) (Store, bool)
+	// Replica returns nil if this node has none that is whole. One that sleeps is opened for reads.
 	Replica(Store) *Replica
 	// Elsewhere reports whether the store exists, and this node neither has nor gets a replica.
 	Elsewhere(Store) bool
@@ -64,8 +68,10 @@ type Config struct {
 	Logger *slog.Logger
 }
 
+// PassEvery is how long what is deleted may wait for a scrub.
+const PassEvery = 15 * time.Minute
+
 const (
-	passEvery  = 15 * time.Minute
 	roundPause = 100 * time.Millisecond
 	roundTime  = 2 * time.Second // after which a round begins nothing more, so that new erasures get their turn
 	retryMost  = 5 * time.Second
@@ -96,6 +102,7 @@ type Scrubber struct {
 
 	mu       sync.Mutex // guards what follows
 	looks    map[Store]pace
+	busy     map[Store]bool   // has a look or a job
 	why      map[Store]string // what jobs wait for
 	logDue   bool             // for a store that was deleted
 	logError error            // of the last try
@@ -124,7 +131,7 @@ var (
 
 // New returns a Scrubber that answers other nodes. It works while Run does.
 func New(cfg Config) *Scrubber {
-	s := &Scrubber{Config: cfg, wake: make(chan struct{}, 1), jobs: map[Store]*job{}, looks: map[Store]pace{}, why: map[Store]string{}}
+	s := &Scrubber{Config: cfg, wake: make(chan struct{}, 1), jobs: map[Store]*job{}, looks: map[Store]pace{}, why: map[Store]string{}, busy: map[Store]bool{}}
 	cfg.Node.OnOwnerCall(s.onCall)
 	return s
 }
@@ -132,10 +139,20 @@ func New(cfg Config) *Scrubber {
 // Look has the store scrubbed at once, if an erasure makes that due. It does not block.
 func (s *Scrubber) Look(store Store) { s.look(store, urgent) }
 
+// Routine has the store scrubbed as by a pass. It does not block.
+func (s *Scrubber) Routine(store Store) { s.look(store, routine) }
+
+// Busy reports whether there is work for the store.
+func (s *Scrubber) Busy(store Store) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.busy[store]
+}
+
 func (s *Scrubber) look(store Store, p pace) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.looks[store] != urgent {
+	if s.busy[store] = true; s.looks[store] != urgent {
 		s.looks[store] = p
 	}
 	s.rouse()
@@ -148,9 +165,9 @@ func (s *Scrubber) rouse() {
 	}
 }
 
-// Pass has all stores scrubbed from which something has gone.
+// Pass has the stores scrubbed that are awake, and from which something has gone.
 func (s *Scrubber) Pass() {
-	for _, store := range s.Host.Stores() {
+	for _, store := range s.Host.Awake() {
 		if r := s.Host.Replica(store); r != nil && r.Machine.Gone().Last() > r.Machine.Scrubbed().Entry {
 			s.look(store, routine)
 		}
@@ -160,7 +177,7 @@ func (s *Scrubber) Pass() {
 
 // Run works until ctx is done.
 func (s *Scrubber) Run(ctx context.Context) {
-	pass := time.NewTicker(passEvery)
+	pass := time.NewTicker(PassEvery)
 	defer pass.Stop()
 	for watch.Pause(ctx, roundPause) == nil {
 		select {
@@ -174,6 +191,9 @@ func (s *Scrubber) Run(ctx context.Context) {
 		s.round(ctx, urgent, workers)
 		s.round(ctx, routine, 1)
 		s.scrubLog()
+		s.mu.Lock()
+		maps.DeleteFunc(s.busy, func(store Store, _ bool) bool { return s.jobs[store] == nil && s.looks[store] == pace{} })
+		s.mu.Unlock()
 		if len(s.jobs) > 0 {
 			s.rouse()
 		}
@@ -212,6 +232,7 @@ func (s *Scrubber) workFor(store Store, p pace) work {
 	if entry == 0 || s.leftOfReplica(store, r, entry) == nil {
 		return nil
 	}
+	r.Wake()
 	return &present{Scrubber: s, Replica: r, store: store, tells: p == urgent}
 }
 

@@ -1,0 +1,174 @@
+package natsbus
+
+import (
+	"context"
+	"encoding/json"
+	"slices"
+	"time"
+
+	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/internal/watch"
+	"github.com/quorate/quorate/natsbus/route"
+	"github.com/quorate/quorate/stores"
+)
+
+// fetch goes to the leader as writes do, and may wait there for long. So it has no place in the
+// order, and no weight. While the store sleeps and has nothing for it, it waits at this node.
+type fetch struct {
+	*request
+	write *write
+	until time.Time
+	ended <-chan struct{} // closed when it is to wait no longer
+}
+
+// fetches are those that wait at this node.
+type fetches struct {
+	end     watch.Signal
+	waiting watch.Tasks
+}
+
+// fetchBytes is what a fetch that waits takes of the node's memory, beside its request.
+const fetchBytes = 1 << 10
+
+// newFetch decodes a fetch.
+func newFetch(r *request) (*write, *api.Error) {
+	var q api.SubscriptionFetchRequest
+	err := api.Unmarshal(r.msg.Data, &q)
+	if err == nil {
+		err = q.Check()
+	}
+	w := &write{Write: route.Write{Repeatable: true, Slow: route.ForwardWait}, added: fetchBytes}
+	f := &fetch{r, w, time.Now().Add(time.Duration(q.WaitMS) * time.Millisecond), r.at.fetches.end.Next()}
+	w.Payload = func() ([]byte, error) {
+		shorter := q // than the node that forwards it waits
+		shorter.WaitMS = int(max(min(time.Until(f.until), route.ForwardWait/2), 0) / time.Millisecond)
+		return api.Marshal(shorter)
+	}
+	if !r.forwarded {
+		w.enter = f.enter
+	}
+	return w.begins(func(s *stores.Store, done stores.Done) *api.Error {
+		return s.FetchSubscription(r.subject.Name, q, f.until, r.askerGone(), done)
+	}), err
+}
+
+// enter sends the fetch on its way. Only a fetch that may get something wakes the store.
+func (f *fetch) enter(to *route.Route) {
+	if to.Replica() != nil || f.at.routes.Reaches(f.subject.Store) {
+		f.toLeader(to)
+	} else {
+		f.hold(0)
+	}
+}
+
+func (f *fetch) toLeader(to *route.Route) {
+	w, began := f.write.Write, time.Now()
+	w.Reply = func(o route.Outcome) {
+		switch {
+		case stores.FellAsleep(o.Err):
+			f.hold(0)
+		case o.Err == nil && o.Remote != nil && f.mayWait() && isEmpty(o.Remote.Data): // it had a part of its time
+			f.hold(askAgain - time.Since(began))
+		default:
+			f.write.Reply(o)
+		}
+	}
+	to.Enter(&w)
+}
+
+func (f *fetch) mayWait() bool {
+	select {
+	case <-f.ended:
+		return false
+	default:
+		return f.at.polls.Err() == nil && time.Until(f.until) > askAgain
+	}
+}
+
+func isEmpty(reply []byte) bool {
+	var res api.SubscriptionFetchResponse
+	return len(reply) < 1024 && json.Unmarshal(reply, &res) == nil && len(res.Events) == 0
+}
+
+// hold keeps the fetch at this node for the pause, and then for as long as the store sleeps.
+func (f *fetch) hold(pause time.Duration) {
+	n := f.at.node
+	task := n.fetches.waiting.Add()
+	n.work.Go(func() { // ends with the fetch's time
+		defer n.fetches.waiting.Done(task)
+		wait, cancel := context.WithDeadline(n.polls, f.until)
+		defer cancel()
+		go func() { // ends with wait
+			select {
+			case <-f.ended:
+				cancel()
+			case <-wait.Done():
+			}
+		}()
+		watch.Pause(wait, pause)
+		res := f.awaitWork(wait)
+		if wait.Err() != nil {
+			f.until = time.Now()
+		}
+		if res != nil {
+			f.reply(res, nil)
+		} else if to := n.routes.Find(f.subject.Store); to != nil && !to.Dropped() && n.backend.Load().Config.Has(f.subject.Store) {
+			f.toLeader(to)
+		} else if n.polls.Err() != nil {
+			f.fail(api.ErrShuttingDown.With("node %s is stopping; retry to reach another node", n.name))
+		} else {
+			f.fail(n.storeNotFound(f.subject.Store))
+		}
+	})
+}
+
+// drainedQuestion asks a node that has a replica for stores.Manager.FetchAtEnd.
+type drainedQuestion struct {
+	Store        string        `json:"store"`
+	Subscription string        `json:"subscription"`
+	Wait         time.Duration `json:"wait"`
+}
+
+// awaitWork returns the empty reply if the store sleeps until wait is done, and otherwise nil.
+func (f *fetch) awaitWork(wait context.Context) (res *api.SubscriptionFetchResponse) {
+	n, store := f.at.node, f.subject.Store
+	nodes := n.storeNodes(store)
+	res = n.backend.Load().Stores.FetchAtEnd(n.ctx, wait, store, f.subject.Name)
+	if res != nil || slices.Contains(nodes, n.cfg.ServerID) || n.routes.Reaches(store) {
+		return res
+	}
+	ctx, cancel := context.WithDeadline(n.ctx, f.until.Add(route.ForwardWait))
+	defer cancel()
+	defer context.AfterFunc(wait, func() {
+		if wait.Err() == context.Canceled {
+			cancel()
+		}
+	})()
+	for _, node := range nodes {
+		raw, err := n.peers.Ask(ctx, node, askDrained, drainedQuestion{store, f.subject.Name, time.Until(f.until)})
+		if err == nil && json.Unmarshal(raw, &res) == nil {
+			return res
+		}
+	}
+	if ctx.Err() == context.Canceled { // a fetch that ends early says nothing of what there is
+		return &api.SubscriptionFetchResponse{Reply: api.Reply{Type: api.TypeSubscriptionFetch}, Store: store, Subscription: f.subject.Name, Events: []api.DeliveredEvent{}}
+	}
+	return nil
+}
+
+func (n *node) onDrained(ctx context.Context, raw []byte) (any, error) {
+	var q drainedQuestion
+	if err := json.Unmarshal(raw, &q); err != nil {
+		return nil, err
+	}
+	wait, cancel := context.WithTimeout(ctx, q.Wait)
+	defer cancel()
+	return n.backend.Load().Stores.FetchAtEnd(ctx, wait, q.Store, q.Subscription), nil
+}
+
+// EndFetches implements route.Handler.
+func (ws *writes) EndFetches(ctx context.Context) error {
+	drain := ws.fetches.waiting.Mark()
+	ws.fetches.end.Notify()
+	return drain(ctx)
+}

@@ -1,0 +1,223 @@
+package stores
+
+import (
+	"container/heap"
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/quorate/quorate/internal/watch"
+)
+
+// alarms wake the stores for which there is work that no request asks for. A store without such work
+// has nothing here.
+type alarms struct {
+	chores atomic.Int64 // replicas that were opened for no request, and were not written to since
+	rung   watch.Signal // a queue has grown
+
+	mu        sync.Mutex                 // guards what follows; taken after the manager's
+	due       map[string]*alarm          // by store
+	times     alarmHeap                  // the same
+	absent    map[string]map[string]bool // by server id: stores that fell asleep without it
+	listeners map[string][]string        // by store: subjects for which events wait
+	urgent    []string                   // stores to wake, since something is due
+	backlog   []string                   // stores to wake when there is time
+}
+
+const (
+	// maxChores bounds alarms.chores, and twice as many do when something is due. Beyond it one store
+	// is woken in chorePause, so that stores which cannot sleep do not stop all others.
+	maxChores  = 512
+	chorePause = time.Second
+	wakeAhead  = 2 * sweepEvery // before something is due
+)
+
+type alarm struct {
+	store string
+	at    int64 // Unix microseconds
+	index int
+}
+
+type alarmHeap []*alarm
+
+func (h alarmHeap) Len() int           { return len(h) }
+func (h alarmHeap) Less(i, j int) bool { return h[i].at < h[j].at }
+func (h alarmHeap) Swap(i, j int) {
+	h[i], h[j] = h[j], h[i]
+	h[i].index, h[j].index = i, j
+}
+
+func (h *alarmHeap) Push(a any) {
+	a.(*alarm).index = len(*h)
+	*h = append(*h, a.(*alarm))
+}
+
+func (h *alarmHeap) Pop() any {
+	a := (*h)[len(*h)-1]
+	*h = slices.Delete(*h, len(*h)-1, len(*h))
+	return a
+}
+
+func newAlarms() *alarms {
+	return &alarms{due: map[string]*alarm{}, absent: map[string]map[string]bool{}, listeners: map[string][]string{}}
+}
+
+// set sets the alarms of a replica by its note. One without a note is woken.
+func (a *alarms) set(store string, n *note) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.clearLocked(store)
+	if n == nil {
+		a.backlog = append(a.backlog, store)
+		a.rung.Notify()
+		return
+	}
+	if at := sooner(n.Due, n.Scrub); at != 0 {
+		a.due[store] = &alarm{store: store, at: at}
+		heap.Push(&a.times, a.due[store])
+	}
+	for _, id := range n.Absent {
+		if a.absent[id] == nil {
+			a.absent[id] = make(map[string]bool)
+		}
+		a.absent[id][store] = true
+	}
+	if len(n.Pushes) > 0 {
+		a.listeners[store] = n.Pushes
+	}
+}
+
+func (a *alarms) clear(store string) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.clearLocked(store)
+}
+
+func (a *alarms) clearLocked(store string) {
+	if set := a.due[store]; set != nil {
+		heap.Remove(&a.times, set.index)
+		delete(a.due, store)
+	}
+	for id, stores := range a.absent {
+		if delete(stores, store); len(stores) == 0 {
+			delete(a.absent, id)
+		}
+	}
+	delete(a.listeners, store)
+}
+
+// ringAlarms queues the stores whose time has come, whose member is back, or that have a listener.
+func (m *Manager) ringAlarms() {
+	a, now := m.alarms, m.cfg.Stamp().Add(wakeAhead).UnixMicro()
+	a.mu.Lock()
+	heard := maps.Clone(a.listeners)
+	a.mu.Unlock()
+	maps.DeleteFunc(heard, func(store string, subjects []string) bool { return !m.listens(store, subjects) })
+
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	ring := func(store string) {
+		a.urgent = append(a.urgent, store)
+		a.clearLocked(store)
+	}
+	for store := range heard {
+		ring(store)
+	}
+	for len(a.times) > 0 && a.times[0].at <= now {
+		ring(a.times[0].store)
+	}
+	for id, stores := range a.absent {
+		if m.cfg.Node.Reaches(id) {
+			a.backlog = slices.AppendSeq(a.backlog, maps.Keys(stores))
+			delete(a.absent, id)
+		}
+	}
+	if len(a.urgent)+len(a.backlog) > 0 {
+		a.rung.Notify()
+	}
+}
+
+func (m *Manager) listens(store string, subjects []string) bool {
+	return m.cfg.Push != nil && slices.ContainsFunc(subjects, func(subject string) bool { return m.cfg.Push.Wanted(store, subject) })
+}
+
+// isDue reports whether a store is needed within the time.
+func (m *Manager) isDue(store string, sum *summary, within time.Duration) bool {
+	at := sooner(sum.Due, sum.Scrub)
+	return at != 0 && at <= m.cfg.Stamp().Add(wakeAhead+within).UnixMicro() || m.listens(store, sum.Pushes)
+}
+
+// next returns a store to wake while so many chores are under way, or nothing.
+func (a *alarms) next(chores int) (store string, more bool) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	switch {
+	case len(a.urgent) > 0 && chores < 2*maxChores:
+		store, a.urgent = a.urgent[0], a.urgent[1:]
+	case len(a.backlog) > 0 && chores < maxChores:
+		store, a.backlog = a.backlog[0], a.backlog[1:]
+	case len(a.urgent)+len(a.backlog) == 0:
+		a.urgent, a.backlog = nil, nil
+		return "", false
+	}
+	return store, true
+}
+
+// chores returns how many are under way. Where no store may sleep, all have to open.
+func (m *Manager) chores() int {
+	if !m.maySleep() {
+		return m.errands.count()
+	}
+	return int(m.alarms.chores.Load()) + m.errands.count()
+}
+
+func (a *alarms) endChore(s *Store) {
+	if s.usage.chore.Swap(false) {
+		a.chores.Add(-1)
+	}
+}
+
+// runChores wakes the stores in the queues, one after the other, until the manager closes.
+func (m *Manager) runChores() {
+	for last := time.Now(); m.awaitFile(m.ctx) == nil && m.ctx.Err() == nil; {
+		chores := m.chores()
+		if time.Since(last) >= chorePause {
+			chores = 0
+		}
+		rung := m.alarms.rung.Next()
+		switch store, more := m.alarms.next(chores); {
+		case store != "":
+			if m.doChore(store) {
+				last = time.Now()
+			}
+		case more:
+			watch.Pause(m.ctx, chorePause/10)
+		default:
+			select {
+			case <-rung:
+			case <-m.ctx.Done():
+			}
+		}
+	}
+}
+
+// doChore wakes a store, unless another node has seen to it since it was queued.
+func (m *Manager) doChore(name string) (woke bool) {
+	if n := m.noteOf(name); n != nil && !m.isDue(name, n.summary, 0) && !slices.ContainsFunc(n.Absent, m.cfg.Node.Reaches) {
+		m.alarms.set(name, n)
+		return false
+	}
+	woke, err := m.Wake(m.ctx, name)
+	if err != nil {
+		m.Rouse(name) // a replica that has yet to come
+		return true
+	}
+	if s, ok := m.Get(name); ok && woke && !s.usage.chore.Swap(true) {
+		if m.alarms.chores.Add(1); s.IsClosing() {
+			m.alarms.endChore(s)
+		}
+	}
+	return woke
+}

@@ -1,0 +1,180 @@
+package stores
+
+import (
+	"context"
+	"encoding/json"
+	"hash/fnv"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/raftnode"
+)
+
+// summary is what a node knows of a sleeping store without opening it. It is the owner's part of the
+// raftnode.Note. Times are Unix microseconds, and 0 is never.
+type summary struct {
+	Places   uint64             `json:"places"` // see Spec.places
+	Position uint64             `json:"position,omitempty"`
+	Erasures uint64             `json:"erasures,omitempty"`
+	Due      int64              `json:"due,omitempty"`     // an event becomes too old, or is to be pushed
+	Scrub    int64              `json:"scrub,omitempty"`   // of this replica
+	Pushes   []string           `json:"pushes,omitempty"`  // subjects for which events wait
+	Drained  map[string]drained `json:"drained,omitempty"` // by subscription
+}
+
+// drained is a subscription that has nothing to deliver until a time.
+type drained struct {
+	ID    uint64 `json:"id"`
+	Until int64  `json:"until,omitempty"`
+}
+
+// note is all that is written down of a store that sleeps.
+type note struct {
+	*raftnode.Note
+	*summary
+	spec Spec
+}
+
+func (s *summary) encode() []byte {
+	raw, _ := json.Marshal(s) // numbers and texts
+	return raw
+}
+
+func decodeSummary(raw []byte) (*summary, error) {
+	sum := new(summary)
+	return sum, json.Unmarshal(raw, sum)
+}
+
+// places is a hash of where the replicas are to be.
+func (s Spec) places() uint64 {
+	h := fnv.New64a()
+	for _, ids := range [][]string{s.wanted(), s.Readers} {
+		h.Write([]byte(strings.Join(slices.Sorted(slices.Values(ids)), " ") + "\n"))
+	}
+	return h.Sum64()
+}
+
+func sooner(a, b int64) int64 {
+	if a == 0 || b == 0 {
+		return max(a, b)
+	}
+	return min(a, b)
+}
+
+// summarize describes the replica as it is now.
+func (s *Store) summarize() (*summary, error) {
+	sum := &summary{
+		Places: s.placed().places(), Position: s.machine.LastPosition(), Erasures: s.machine.Gone().Erasures,
+		Scrub: s.scrubDue(), Drained: make(map[string]drained),
+	}
+	subs, _, err := s.machine.Subscriptions()
+	if err == nil {
+		sum.Due, err = s.machine.NextExpiry(s.agedBy())
+	}
+	for _, sub := range subs {
+		waits := sub.Floor < sum.Position || len(sub.Again) > 0 || sub.NextDue != 0 && sub.NextDue <= s.stamp()
+		switch subject := sub.Config.DeliverSubject; {
+		case sub.RefuseView() != nil:
+			continue
+		case subject != "" && waits:
+			sum.Pushes = append(sum.Pushes, subject)
+		case subject != "":
+			sum.Due = sooner(sum.Due, sub.NextDue)
+		}
+		if !waits {
+			sum.Drained[sub.Name] = drained{sub.ID, sub.NextDue}
+		}
+	}
+	return sum, err
+}
+
+// readNote returns nil unless the replica has a note that counts, and the store's places are the same.
+func (m *Manager) readNote(spec Spec) *note {
+	n := m.cfg.Node.Note(spec.group())
+	if n == nil {
+		return nil
+	}
+	sum, err := decodeSummary(n.Owner)
+	if err != nil || sum.Places != spec.places() {
+		return nil
+	}
+	return &note{n, sum, spec}
+}
+
+// noteOf returns nil unless the store sleeps, as far as this node knows.
+func (m *Manager) noteOf(name string) *note {
+	m.mu.Lock()
+	spec, sleeps := m.sleepsLocked(name)
+	m.mu.Unlock()
+	if !sleeps {
+		return nil
+	}
+	defer m.alone(spec)() // it may be falling asleep
+	return m.readNote(spec)
+}
+
+// Asleep returns since when the store sleeps, if this node has a replica.
+func (m *Manager) Asleep(name string) (since time.Time, ok bool) {
+	if n := m.noteOf(name); n != nil {
+		return n.Since, true
+	}
+	return time.Time{}, false
+}
+
+// ReadAtEnd answers a read at the end of a sleeping store from its note. It waits until wait is
+// done. It returns nil for any other read, and when the store wakes.
+func (m *Manager) ReadAtEnd(ctx, wait context.Context, name string, r *api.ReadAllRequest) *api.ReadResponse {
+	n, after := m.noteOf(name), uint64(0)
+	if r.After != nil {
+		after = *r.After
+	}
+	if n == nil || after != n.Position || r.MinPosition > after || r.Backward || r.Incarnation != 0 && r.Incarnation != n.spec.Incarnation {
+		return nil
+	}
+	if _, err := checkPage(r.Limit, r.WaitMS, false); err != nil || r.Query != nil && r.Query.Check("query") != nil {
+		return nil
+	}
+	fresh := r.Consistency == api.Local || (r.Consistency == "" || r.Consistency == api.Linearizable) && m.cfg.Node.StillAsleep(ctx, n.spec.group(), n.Note)
+	if !fresh || m.AwaitWake(wait, name, n.Applied) == nil {
+		return nil
+	}
+	res := &api.ReadResponse{
+		Reply: api.Reply{Type: api.TypeRead}, Store: name, Incarnation: n.spec.Incarnation, Events: []api.Event{},
+		Next: after, End: true, LastPosition: after, Erasures: n.Erasures, Applied: n.Applied,
+	}
+	if r.Query != nil {
+		res.Scanned = &after
+	}
+	return res
+}
+
+// FetchAtEnd answers a fetch from the note, if the store sleeps and has nothing to deliver until wait
+// is done. Otherwise it returns nil, as soon as the fetch needs a leader.
+func (m *Manager) FetchAtEnd(ctx, wait context.Context, name, subscription string) *api.SubscriptionFetchResponse {
+	n := m.noteOf(name)
+	if n == nil {
+		return nil
+	}
+	sub, ok := n.Drained[subscription]
+	if !ok || !m.cfg.Node.StillAsleep(ctx, n.spec.group(), n.Note) {
+		return nil
+	}
+	due := wait
+	if sub.Until != 0 {
+		left := dueTime(sub.Until).Sub(m.cfg.Stamp())
+		if left <= 0 {
+			return nil
+		}
+		var cancel func()
+		due, cancel = context.WithTimeout(wait, left)
+		defer cancel()
+	}
+	if m.AwaitWake(due, name, n.Applied) == nil || wait.Err() == nil {
+		return nil
+	}
+	return &api.SubscriptionFetchResponse{
+		Reply: api.Reply{Type: api.TypeSubscriptionFetch}, Store: name, Subscription: subscription, ID: sub.ID, Events: []api.DeliveredEvent{},
+	}
+}
