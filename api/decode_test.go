@@ -93,3 +93,18 @@ func BenchmarkDecodeAppendRequest(b *testing.B) {
 		})
 	}
 }
+
+// Texts are scanned eight bytes at once.
+func TestScanSeesEveryByteAtEveryPlace(t *testing.T) {
+	for _, fill := range []byte(" !#]n\xa2\xff") {
+		for at := 1; at < 20; at++ {
+			for c := range 256 {
+				raw := bytes.Repeat([]byte{fill}, 21)
+				raw[0], raw[at], raw[20] = '"', byte(c), '"'
+				if got, want := ValidJSON(raw), json.Valid(raw); got != want {
+					t.Fatalf("%q: got %v, want %v", raw, got, want)
+				}
+			}
+		}
+	}
+}

@@ -2,13 +2,73 @@ package api
 
 import "strconv"
 
+// encode writes the same bytes as encoding/json does, in a fraction of the time. ok is false for
+// what is left to it: all that is wrong, and JSON with white space.
+func (r *AppendRequest) encode() (b []byte, ok bool) {
+	if len(r.Events) == 0 {
+		return nil, false
+	}
+	size := 64
+	for i := range r.Events {
+		e := &r.Events[i]
+		size += 64 + len(e.ID) + len(e.Stream) + len(e.Type) + e.Size() + len(e.DataBase64)/3 + 16*len(e.Tags)
+	}
+	b = append(make([]byte, 0, size), `{"events":`...)
+	for i := range r.Events {
+		if b, ok = r.Events[i].encode(append(b, "[,"[min(i, 1)])); !ok {
+			return nil, false
+		}
+	}
+	b = append(b, ']')
+	if r.ExpectedVersion != nil {
+		b = strconv.AppendInt(append(b, `,"expected_version":`...), *r.ExpectedVersion, 10)
+	}
+	if len(r.Conditions) > 0 {
+		raw, err := marshalAny(r.Conditions)
+		if err != nil {
+			return nil, false
+		}
+		b = append(append(b, `,"conditions":`...), raw...)
+	}
+	return append(b, '}'), true
+}
+
+func (e *NewEvent) encode(b []byte) (_ []byte, ok bool) {
+	if !isCompact(e.Data) || !isCompact(e.Metadata) {
+		return nil, false
+	}
+	b = append(b, '{')
+	if e.ID != "" {
+		b = append(appendText(append(b, `"id":`...), e.ID), ',')
+	}
+	if e.Stream != "" {
+		b = append(appendText(append(b, `"stream":`...), e.Stream), ',')
+	}
+	b = appendText(append(b, `"type":`...), e.Type)
+	b = appendContent(b, e.Data, e.DataBase64, e.Metadata, e.Tags)
+	if e.Time != nil {
+		raw, err := e.Time.MarshalJSON()
+		if err != nil {
+			return nil, false
+		}
+		b = append(append(b, `,"time":`...), raw...)
+	}
+	return append(b, '}'), true
+}
+
+// isCompact reports whether raw is empty, or JSON without white space between its tokens.
+func isCompact(raw []byte) bool {
+	s := scanner{text: raw}
+	return len(raw) == 0 || s.value(maxScanDepth) && !s.spaced && s.at == len(raw)
+}
+
 // encode writes the same bytes as encoding/json does, in a fraction of the time: there is one for
 // every append. ok is false for an error, which is left to it.
 func (r *AppendResponse) encode() (_ []byte, ok bool) {
 	if r.Error != nil {
 		return nil, false
 	}
-	b := make([]byte, 0, 256+len(r.Store)+len(r.Stream))
+	b := make([]byte, 0, 192+len(r.Store)+len(r.Stream))
 	b = appendText(append(b, `{"type":`...), r.Type)
 	b = appendOptional(b, `,"store":`, r.Store)
 	b = appendOptional(b, `,"stream":`, r.Stream)

@@ -12,6 +12,10 @@ import (
 
 func marshal(v any) ([]byte, error) {
 	switch r := v.(type) {
+	case AppendRequest:
+		if raw, ok := r.encode(); ok {
+			return raw, nil
+		}
 	case *AppendResponse:
 		if r != nil {
 			if raw, ok := r.encode(); ok {

@@ -83,7 +83,7 @@ func CheckStreamName(name string) *Error {
 	if err := checkText("stream name", name); err != nil {
 		return err
 	}
-	for _, token := range strings.Split(name, ".") {
+	for token := range strings.SplitSeq(name, ".") {
 		switch {
 		case token == "":
 			return ErrBadName.With("stream name %q has an empty token; dots separate tokens and may not begin, end or follow one another", name)

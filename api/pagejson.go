@@ -77,23 +77,28 @@ func appendEvent(b []byte, e *Event) []byte {
 	if !e.Taken.IsZero() {
 		b = append(appendTime(append(b, `,"taken":"`...), e.Taken), '"')
 	}
-	if len(e.Data) > 0 {
-		b = append(append(b, `,"data":`...), e.Data...)
+	return append(appendContent(b, e.Data, e.DataBase64, e.Metadata, e.Tags), '}')
+}
+
+// appendContent writes the fields that an Event and a NewEvent have in the same order.
+func appendContent(b, data, binary, metadata []byte, tags []string) []byte {
+	if len(data) > 0 {
+		b = append(append(b, `,"data":`...), data...)
 	}
-	if len(e.DataBase64) > 0 {
-		b = append(base64.StdEncoding.AppendEncode(append(b, `,"data_base64":"`...), e.DataBase64), '"')
+	if len(binary) > 0 {
+		b = append(base64.StdEncoding.AppendEncode(append(b, `,"data_base64":"`...), binary), '"')
 	}
-	if len(e.Metadata) > 0 {
-		b = append(append(b, `,"metadata":`...), e.Metadata...)
+	if len(metadata) > 0 {
+		b = append(append(b, `,"metadata":`...), metadata...)
 	}
-	if len(e.Tags) > 0 {
+	if len(tags) > 0 {
 		b = append(b, `,"tags":`...)
-		for i, tag := range e.Tags {
+		for i, tag := range tags {
 			b = appendText(append(b, "[,"[min(i, 1)]), tag)
 		}
 		b = append(b, ']')
 	}
-	return append(b, '}')
+	return b
 }
 
 // appendText writes s as a JSON string. Most texts need no escapes; the others go the slow way.

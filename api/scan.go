@@ -2,7 +2,9 @@ package api
 
 import (
 	"bytes"
+	"encoding/binary"
 	"encoding/json"
+	"math/bits"
 )
 
 // ValidJSON reports whether raw is one JSON value, white space around it included: json.Valid,
@@ -20,12 +22,7 @@ func ValidJSON(raw []byte) bool {
 // CompactJSON drops white space between tokens, and nothing else. raw is valid JSON, and is
 // returned itself when there is none, or when it is nil.
 func CompactJSON(raw []byte) []byte {
-	if raw == nil {
-		return nil
-	}
-	s := scanner{text: raw}
-	s.space()
-	if s.value(maxScanDepth) && !s.spaced && s.at == len(raw) {
+	if !isSpaced(raw) {
 		return raw
 	}
 	var b bytes.Buffer
@@ -33,6 +30,22 @@ func CompactJSON(raw []byte) []byte {
 		return raw
 	}
 	return b.Bytes()
+}
+
+// isSpaced reports whether valid JSON has white space between its tokens. It leaps over texts, and
+// checks nothing again.
+func isSpaced(raw []byte) bool {
+	for s := (pageScanner{data: raw}); s.at < len(raw); {
+		switch c := raw[s.at]; {
+		case c <= ' ':
+			return true
+		case c != '"':
+			s.at++
+		case !s.skipText():
+			return false
+		}
+	}
+	return false
 }
 
 // maxScanDepth is how deep values may be nested before a scan gives up. encoding/json allows more,
@@ -141,7 +154,7 @@ func (s *scanner) string() bool {
 	if s.peek() != '"' {
 		return false
 	}
-	for i := s.at + 1; i < len(s.text); i++ {
+	for i := skipOrdinary(s.text, s.at+1); i < len(s.text); i = skipOrdinary(s.text, i+1) {
 		switch c := s.text[i]; {
 		case c == '"':
 			s.at = i + 1
@@ -167,6 +180,20 @@ func (s *scanner) string() bool {
 		}
 	}
 	return false
+}
+
+// skipOrdinary returns the place of the next quotation mark, backslash or control character. It
+// looks at eight bytes at once, and so stops when fewer are left.
+func skipOrdinary(text []byte, at int) int {
+	const ones, highs = 0x0101010101010101, 0x8080808080808080
+	for ; at+8 <= len(text); at += 8 {
+		w := binary.LittleEndian.Uint64(text[at:])
+		// A byte that is less than what is taken from it borrows, which sets its high bit.
+		if found := ((w - ones*' ') | ((w ^ ones*'"') - ones) | ((w ^ ones*'\\') - ones)) &^ w & highs; found != 0 {
+			return at + bits.TrailingZeros64(found)/8
+		}
+	}
+	return at
 }
 
 func isHex(c byte) bool {

@@ -45,7 +45,14 @@ func (s Subjects) prefix() string {
 
 // Of joins the tokens under the prefix.
 func (s Subjects) Of(tokens ...string) string {
-	return s.prefix() + "." + strings.Join(tokens, ".")
+	b := append(append(make([]byte, 0, 128), s.prefix()...), '.') // on the stack: an append needs three subjects
+	for i, token := range tokens {
+		if i > 0 {
+			b = append(b, '.')
+		}
+		b = append(b, token...)
+	}
+	return string(b)
 }
 
 // Write returns the subject of a store's write verb; an empty name is left out.

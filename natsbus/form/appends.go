@@ -135,8 +135,7 @@ func (w *Appends) Len() int { return len(w.appends) }
 // another goroutine, with the *Results or with the reason to try all again.
 func (w *Appends) Begin(s *stores.Store, done stores.Done) *api.Error {
 	all := make([]outcome, len(w.appends))
-	var sound []*stores.Append
-	var places []int
+	sound, places := make([]*stores.Append, 0, len(all)), make([]int, 0, len(all))
 	for i, a := range w.appends {
 		if a == nil {
 			all[i].err = w.refused[i]

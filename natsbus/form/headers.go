@@ -1,7 +1,6 @@
 package form
 
 import (
-	"maps"
 	"slices"
 	"strconv"
 	"strings"
@@ -19,7 +18,12 @@ import (
 // the one that sorts first comes first.
 func Lower(h nats.Header) map[string]string {
 	out := make(map[string]string, len(h))
-	for _, name := range slices.Sorted(maps.Keys(h)) {
+	names := make([]string, 0, 16)
+	for name := range h {
+		names = append(names, name)
+	}
+	slices.Sort(names)
+	for _, name := range names {
 		for _, value := range h[name] {
 			value = strings.Trim(value, " \t")
 			key := strings.ToLower(name)

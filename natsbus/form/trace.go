@@ -3,6 +3,7 @@ package form
 import (
 	"bytes"
 	"encoding/json"
+	"slices"
 	"strings"
 
 	"github.com/quorate/quorate/api"
@@ -22,6 +23,9 @@ const severalParents = ","
 // tracestate; a tracestate that is too long is cut between its entries. Correlation and causation
 // are kept whole: a part of one would stand for something else.
 func traceOf(h map[string]string) map[string]string {
+	if !hasTrace(h) {
+		return nil
+	}
 	trace := map[string]string{}
 	for _, name := range []string{api.HeaderCorrelation, api.HeaderCausation} {
 		value := h["ce-"+api.ExtensionOf(name)]
@@ -50,9 +54,18 @@ func traceOf(h map[string]string) map[string]string {
 
 // isTrace reports whether a CloudEvents attribute, as its header is named, is kept as the trace
 // header it stands for.
-func isTrace(header string) bool {
+func isTrace(header string) bool { return slices.Contains(traceAttributes, header) }
+
+var traceAttributes = func() (headers []string) {
 	for _, name := range api.TraceHeaders {
-		if header == "ce-"+api.ExtensionOf(name) {
+		headers = append(headers, "ce-"+api.ExtensionOf(name))
+	}
+	return headers
+}()
+
+func hasTrace(h map[string]string) bool {
+	for i, name := range api.TraceHeaders {
+		if h[name] != "" || h[traceAttributes[i]] != "" {
 			return true
 		}
 	}
