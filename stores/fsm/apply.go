@@ -3,6 +3,7 @@ package fsm
 import (
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/hashicorp/raft"
 	berrors "go.etcd.io/bbolt/errors"
@@ -154,9 +155,9 @@ type applier struct {
 	appended    []span // by this batch; nobody is told when OnAppend was not called
 }
 
-// keepHeads is how many heads an applier keeps for the next batch, and how many events a decoder
-// may have room for.
-const keepHeads = 64
+// keepHeads is for how many streams and events an applier retains memory, until the next flush: the
+// appends of a full entry.
+const keepHeads = 1024
 
 // reset lets go of the batch.
 func (a *applier) reset() {
@@ -170,19 +171,9 @@ func (a *applier) reset() {
 	}
 	clear(a.heads)
 	a.aliases = nil
-	a.decoder = decoder{cmds: a.decoder.cmds, raws: a.decoder.raws, kinds: a.decoder.kinds}
-	if cap(a.decoder.raws) > keepHeads || cap(a.decoder.cmds) > keepHeads {
+	if a.decoder.reset(); cap(a.decoder.events) > 2*keepHeads {
 		a.decoder = decoder{}
 	}
-	for i := range a.decoder.cmds[:cap(a.decoder.cmds)] {
-		c := &a.decoder.cmds[:cap(a.decoder.cmds)][i]
-		clear(c.Events[:cap(c.Events)])
-		*c = Append{Events: c.Events[:0]}
-		if cap(c.Events) > keepHeads {
-			c.Events = nil
-		}
-	}
-	clear(a.decoder.raws[:cap(a.decoder.raws)])
 	if cap(a.hashes) > keepHeads {
 		a.hashes, a.ids = nil, nil
 	}
@@ -218,6 +209,9 @@ func (a *applier) entry(data []byte) (Result, error) {
 	}
 	cmds, raws, changes := a.decoder.cmds, a.decoder.raws, a.decoder.changes
 	a.st.kinds = max(a.st.kinds, uint64(a.decoder.highest))
+	if a.f.onAppend != nil {
+		a.appended = slices.Grow(a.appended, len(cmds))
+	}
 	res := Result{Append: make([]AppendResult, len(a.decoder.kinds))}
 	for i, kind := range a.decoder.kinds {
 		var err error

@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"slices"
 	"unsafe"
 
 	"github.com/quorate/quorate/api"
@@ -128,9 +129,13 @@ func (a *Append) Body() Body {
 
 // size returns about how many bytes the command has.
 func (a *Append) size() int {
-	size := 256 + len(a.Stream)
+	size := 32 + len(a.Stream) + 64*(len(a.Others)+len(a.Conditions))
 	for i := range a.Events {
-		size += 64 + len(a.Events[i].Data) + len(a.Events[i].Metadata)
+		e := &a.Events[i]
+		size += 24 + len(e.ID) + len(e.Type) + len(e.Data) + len(e.Metadata)
+		for _, tag := range e.Tags {
+			size += 2 + len(tag)
+		}
 	}
 	return size
 }
@@ -186,7 +191,7 @@ func appendBytes[T string | []byte](b []byte, v T) []byte {
 // Decode reads an entry. Slices of the result share data's memory. Anything that Encode does not
 // write is refused.
 func Decode(data []byte) ([]Append, error) {
-	d := decoder{}
+	d := decoder{cmds: []Append{}}
 	err := d.entry(data)
 	if err != nil {
 		return nil, err
@@ -196,14 +201,23 @@ func Decode(data []byte) ([]Append, error) {
 
 // decoder reads entries, one after the other, into the same memory.
 type decoder struct {
-	share bool // also the strings of the result share the entry's memory: it must not change while they are in use
-	cmds  []Append
-	raws  [][]byte // the encodings of all events, in the order of cmds
+	share  bool // also the strings of the result share the entry's memory: it must not change while they are in use
+	cmds   []Append
+	events []EventRecord // the commands' events are parts of it
+	raws   [][]byte      // the encodings of all events, in the order of cmds
 
 	kinds   []byte // of all commands, in the entry's order, or of what they hold: appends are in cmds, others in changes
 	highest byte   // kind of a command
 	changes []Change
 	origins bool // the command at hand may have events that say where they come from
+}
+
+// reset lets go of the last entry, and retains the memory.
+func (d *decoder) reset() {
+	clear(d.cmds)
+	clear(d.events)
+	clear(d.raws)
+	*d = decoder{share: d.share, cmds: d.cmds[:0], events: d.events[:0], raws: d.raws[:0], kinds: d.kinds[:0]}
 }
 
 func (d *decoder) entry(data []byte) error {
@@ -212,12 +226,8 @@ func (d *decoder) entry(data []byte) error {
 		return fmt.Errorf("%w: version %d", errUnknownFormat, v)
 	}
 	n := r.count(2)
-	d.raws = d.raws[:0]
-	if cap(d.cmds) < n || !d.share {
-		d.cmds = make([]Append, 0, n)
-	}
-	d.cmds, d.kinds, d.changes = d.cmds[:0], d.kinds[:0], nil
-	d.highest = 0
+	d.reset()
+	d.cmds, d.events, d.raws = slices.Grow(d.cmds, n), slices.Grow(d.events, n), slices.Grow(d.raws, n)
 	for range n {
 		kind := r.byte()
 		body := r.bytes()
@@ -257,20 +267,17 @@ func (d *decoder) append(body []byte) error {
 	return r.end()
 }
 
-// next returns the command to be decoded into. Only its slice of events is kept from an earlier
-// entry.
+// next returns the command to be decoded into.
 func (d *decoder) next() *Append {
-	d.cmds = d.cmds[:len(d.cmds)+1]
-	a := &d.cmds[len(d.cmds)-1]
-	a.Others, a.Of, a.Conditions = nil, nil, nil
-	return a
+	d.cmds = append(d.cmds, Append{})
+	return &d.cmds[len(d.cmds)-1]
 }
 
+// room gives the command room for n events.
 func (d *decoder) room(a *Append, n int) {
-	if cap(a.Events) < n || !d.share {
-		a.Events = make([]EventRecord, 0, n)
-	}
-	a.Events = a.Events[:0]
+	at := len(d.events)
+	d.events = slices.Grow(d.events, n)[:at+n]
+	a.Events = d.events[at : at : at+n]
 }
 
 func (d *decoder) event(r *reader, a *Append) {

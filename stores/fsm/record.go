@@ -96,9 +96,11 @@ func appendRecord(b []byte, position uint64, h *head, time int64, raw []byte) []
 const recordOverhead = 4 + (2+maxPointers+1)*binary.MaxVarintLen64
 
 func checksum(position uint64, body []byte) uint32 {
-	var key [8]byte
-	binary.BigEndian.PutUint64(key[:], position)
-	return crc32.Update(crc32.Checksum(key[:], castagnoli), castagnoli, body)
+	sum := ^uint32(0)
+	for shift := 56; shift >= 0; shift -= 8 { // by the table: bytes for package crc32 would go to the heap
+		sum = castagnoli[byte(sum)^byte(position>>shift)] ^ sum>>8
+	}
+	return crc32.Update(^sum, castagnoli, body)
 }
 
 // readFront takes the front off the reader.
