@@ -20,6 +20,7 @@ const (
 	laneBytes   = 64 << 20  // of those; a single message may be larger
 	outboxBytes = 256 << 20 // that wait on one connection
 	turnBytes   = pieceBytes
+	pooledBytes = 512 << 10 // of a message whose memory is used again
 )
 
 // message is one message on its way out.
@@ -41,7 +42,7 @@ func newMessage(kind byte) *message {
 }
 
 func (m *message) release() {
-	if cap(m.payload) <= pieceBytes {
+	if cap(m.payload) <= pooledBytes {
 		messages.Put(m)
 	}
 }

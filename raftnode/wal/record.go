@@ -100,11 +100,18 @@ func itemName(domain byte, key []byte) string {
 
 func indexKey(index uint64) []byte { return binary.BigEndian.AppendUint64(nil, index) }
 
+// checkSize returns [ErrTooLarge] for an entry that no record can hold.
+func checkSize(l *raft.Log) error {
+	if size := uint64(len(l.Data)) + uint64(len(l.Extensions)); size > maxRecord {
+		return fmt.Errorf("entry %d of %d bytes: %w (limit %d)", l.Index, size, ErrTooLarge, maxRecord)
+	}
+	return nil
+}
+
 // appendEntry appends the sealed record of one entry to b, or returns [ErrTooLarge].
 func appendEntry(b []byte, id GroupID, l *raft.Log) ([]byte, error) {
-	size := uint64(len(l.Data)) + uint64(len(l.Extensions))
-	if size > maxRecord {
-		return nil, fmt.Errorf("entry %d of %d bytes: %w (limit %d)", l.Index, size, ErrTooLarge, maxRecord)
+	if err := checkSize(l); err != nil {
+		return nil, err
 	}
 	at := len(b)
 	b = append(b, 0, 0, 0, 0, recordFormat, byte(l.Type))

@@ -108,7 +108,10 @@ func (d osFolder) Create(name string, size int64) (File, error) {
 	// Zeroes are written, not only reserved: a later fdatasync over written blocks need not touch
 	// the file's metadata. On the machine that this was measured on it takes 0.10 ms then, and 0.19
 	// ms otherwise.
-	zeroes := make([]byte, min(size, 1<<20))
+	//
+	// Linux caches a file in pieces as large as the writes that made it, and walks over all blocks
+	// of a piece for each later write into it, and for each sync. So these writes are small.
+	zeroes := make([]byte, min(size, 32<<10))
 	for at := int64(0); at < size && err == nil; at += int64(len(zeroes)) {
 		_, err = f.WriteAt(zeroes[:min(size-at, int64(len(zeroes)))], at)
 	}
