@@ -154,7 +154,7 @@ func call[T any, P interface {
 		if err != nil {
 			r.with = nil // whatever has kept the others from an answer does not keep this one
 		}
-		if s := (slow{}); errors.As(err, &s) {
+		if s, ok := errors.AsType[slow](err); ok {
 			early = s.answer
 			continue
 		}

@@ -18,8 +18,9 @@ import (
 // comes. So nobody waits for company, and the more callers there are, the more appends share a
 // request.
 //
-// Callers who were answered together often have their next appends at the same time. So the first of
-// them lets the others run before it goes: they need a moment of the processor, and no timer.
+// Callers who were answered together often have their next appends at the same time. So nothing goes
+// until each of them has woken, and has had a moment of the processor; that needs no timer. Otherwise
+// they would part into two halves, of which one always waits for the other's answer.
 //
 // Beside a request of several appends the next one goes only when it is large. The leader would
 // write a small one later anyway, and whoever is answered meanwhile can join it.
@@ -38,6 +39,7 @@ type gatherer struct {
 	bytes   int         // of what waits
 	last    time.Time   // when a request was answered
 	parted  time.Time   // the same, if it had several appends; otherwise zero
+	waking  int         // callers who have an answer, and have not run since
 	sending bool        // a goroutine publishes what waits
 	watched bool        // unblock is to be called
 
@@ -73,8 +75,12 @@ type gathered struct {
 	among   json.RawMessage // as it goes with others
 	limit   time.Duration
 	came    time.Time
-	sent    bool        // guarded by the gatherer's mu
 	answer  chan answer // takes one
+
+	// Guarded by the gatherer's mu.
+	sent   bool
+	waking bool // it counts in the gatherer's waking
+	left   bool // its caller waits no more
 }
 
 // answer is a reply, or why there is none.
@@ -119,21 +125,26 @@ func (g *gatherer) once(ctx context.Context, r request, limit time.Duration, pay
 	g.send()
 	g.mu.Unlock()
 	data, err := r.await(ctx, a.answer)
-	switch {
+	switch sent := g.leave(a); {
 	case err == errAlone:
 		return g.client.once(ctx, r, limit, payload)
-	case err != nil && g.withdraw(a):
+	case !sent:
 		return nil, unsent{nats.ErrTimeout}
 	}
 	return data, err
 }
 
-// withdraw reports whether the append had not been sent. Then it is not.
-func (g *gatherer) withdraw(a *gathered) bool {
+// leave is told that a caller waits no more, and reports whether its append was sent. Otherwise it
+// never is.
+func (g *gatherer) leave(a *gathered) (sent bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
+	if a.left = true; a.waking {
+		g.waking--
+		g.send()
+	}
 	if a.sent {
-		return false
+		return true
 	}
 	for i, other := range g.waiting {
 		if other == a {
@@ -141,7 +152,18 @@ func (g *gatherer) withdraw(a *gathered) bool {
 			g.bytes -= len(a.among)
 		}
 	}
-	return true
+	return false
+}
+
+// wake is told that the callers of a group are about to get their answers.
+func (g *gatherer) wake(group []*gathered) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	for _, a := range group {
+		if a.waking = !a.left; a.waking {
+			g.waking++
+		}
+	}
 }
 
 // answered is told that a request is not under way any more.
@@ -161,7 +183,7 @@ func (g *gatherer) answered(turn uint64, shared int) {
 
 // free reports whether a request may go beside those under way.
 func (g *gatherer) free() bool {
-	return g.out == 0 || g.out < underWay && (g.shared == 0 || len(g.waiting) >= large)
+	return g.out < underWay && (g.shared == 0 && g.waking == 0 || len(g.waiting) >= large)
 }
 
 // maySend reports whether what waits may go. mu is held, here and in the methods below.
@@ -273,6 +295,7 @@ func (g *gatherer) ask(group []*gathered, turn uint64) {
 	}
 	g.client.replies.ask(m, limit, func(data []byte, err error) {
 		defer g.answered(turn, shared(group))
+		g.wake(group)
 		if len(group) == 1 || err != nil {
 			for _, a := range group {
 				a.answer <- answer{data, err}

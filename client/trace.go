@@ -76,11 +76,8 @@ func traceHeader(ctx context.Context) nats.Header { return TraceFrom(ctx).header
 //
 // Compat 0.1.0: sound can go, and so can the check of the correlation in CausedBy.
 func (t Trace) sound() Trace {
-	if api.CheckTraceHeader(api.HeaderTraceparent, t.Parent) != nil {
-		if t.Parent != "" {
-			t.State = "" // it belongs to its parent
-		}
-		t.Parent = ""
+	if t.Parent != "" && api.CheckTraceHeader(api.HeaderTraceparent, t.Parent) != nil {
+		t.Parent, t.State = "", "" // a state belongs to its parent
 	}
 	t.State = api.FitTracestate(t.State)
 	return t

@@ -1,0 +1,17 @@
+package client
+
+import "testing"
+
+// The next request waits for callers who were answered, and not for those who had given up.
+func TestGathererAwaitsWhoWakes(t *testing.T) {
+	g := &gatherer{}
+	first, second, gone := &gathered{sent: true}, &gathered{sent: true}, &gathered{sent: true}
+	g.leave(gone)
+	g.wake([]*gathered{first, gone, second})
+	if g.leave(first); g.free() {
+		t.Error("a request may go before the second caller has woken")
+	}
+	if g.leave(second); !g.free() {
+		t.Error("no request may go, though all have woken")
+	}
+}
