@@ -12,8 +12,11 @@ const OwnGroup = groupPrefix + "own."
 
 const denyOwn = "> " + OwnGroup + ">"
 
-func routePermissions() *natsd.RoutePermissions {
-	return &natsd.RoutePermissions{Export: &natsd.SubjectPermission{Deny: []string{denyOwn}}}
+// keepCopiesLocal is called between NewServer and Start. The server applies a rule with a queue group
+// to routes as it does to leaf nodes, but NewServer accepts one for leaf nodes only.
+// TestCopiesStayAtTheirNode fails if that changes.
+func keepCopiesLocal(opts *natsd.Options) {
+	opts.Cluster.Permissions = &natsd.RoutePermissions{Export: &natsd.SubjectPermission{Deny: []string{denyOwn}}}
 }
 
 // Link is a connection to the server of another node: a route, in the words of NATS.

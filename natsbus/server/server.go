@@ -121,8 +121,7 @@ func Start(cfg Config) (_ *Server, err error) {
 		Routes: routes,
 		Cluster: natsd.ClusterOpts{
 			Name: cfg.ClusterName, Host: clusterHost, Port: clusterPort, PingInterval: routePing, MaxPingsOut: routePingsOut,
-			Permissions: routePermissions(),
-			PoolSize:    -1, // one connection for all accounts: what was subscribed first in one is known first elsewhere, also when the other is in another; see MarkerPrefix
+			PoolSize: -1, // one connection for all accounts: what was subscribed first in one is known first elsewhere, also when the other is in another; see MarkerPrefix
 		},
 	}
 	opts.ClientAdvertise, opts.Cluster.Advertise = cfg.ClientAdvertise, cfg.ClusterAdvertise
@@ -146,6 +145,7 @@ func Start(cfg Config) (_ *Server, err error) {
 	if err != nil {
 		return nil, fmt.Errorf("nats server: %w", err)
 	}
+	keepCopiesLocal(opts)
 	if err := l.attach(srv, opts); err != nil {
 		return nil, fmt.Errorf("nats server: %w", err)
 	}
