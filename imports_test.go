@@ -50,7 +50,7 @@ var arrows = map[string]struct {
 	"natsbus/farewell":     {[]string{"natsbus/server", "natsbus/form", "api"}, "knows connections, and writes by an interface"},
 	"console":              {[]string{"api", "client", "internal/secrets"}, "a client with its visitor's rights, so it cannot show more than these allow"},
 	"dashboard":            {[]string{"cluster", "overview", "stores", "api", "raftnode", "internal/timing", "console"}, "reads; console for links to its actions; raftnode for the type of a leadership only"},
-	"internal/node":        {[]string{"api", "cluster", "configsvc", "console", "dashboard", "internal/nodetls", "natsbus", "natsbus/server", "overview", "raftnode", "stores"}, "the start order: it alone knows all parts"},
+	"internal/node":        {[]string{"api", "cluster", "configsvc", "console", "dashboard", "internal/nodetls", "internal/timing", "natsbus", "natsbus/server", "overview", "raftnode", "stores"}, "the start order: it alone knows all parts"},
 	"recovery":             {[]string{"api", "cluster", "configsvc", "raftnode", "raftnode/wal", "stores"}, "reads and writes a stopped node's disk; nothing that runs knows it"},
 	"cmd/quorate":          {[]string{"cmd/quorate/internal/feed", "cmd/quorate/internal/erasure", "cmd/quorate/internal/shell", "cmd/quorate/internal/eventline", "cmd/quorate/internal/backups", "cmd/quorate/internal/rewind", "cmd/quorate/internal/sqlview", "cmd/quorate/internal/worker", "api", "client", "console", "internal/node", "internal/nodetls", "recovery"}, "a node, or a client of one; and the disk of a stopped one"},
 	"internal/testcluster": {[]string{"api", "client", "internal/testports"}, "tests clusters from outside"},

@@ -400,6 +400,10 @@ type LeadersResponse struct {
 	// revision that was asked for.
 	Revision Revision `json:"revision,omitzero"`
 	Changes  bool     `json:"changes,omitempty"`
+	// Asleep counts the cluster's stores that sleep, listed or not. Stranded counts those that are
+	// awake nowhere and cannot wake, as too few of their nodes are up: they have no leader.
+	Asleep   int `json:"asleep,omitempty"`
+	Stranded int `json:"stranded,omitempty"`
 }
 
 // StoreLeader is the leadership of one store as the answering node sees it.
@@ -413,7 +417,16 @@ type StoreLeader struct {
 	Previous  string    `json:"previous,omitempty"`
 	Reason    string    `json:"reason,omitempty"`  // why the last change happened
 	Dropped   bool      `json:"dropped,omitempty"` // among changes: the store is gone
+	// Asleep: nobody uses the store, so it needs no leader. Its next write wakes it. Since is when it
+	// fell asleep; that, Term and Elections are zero where they are not at hand.
+	Asleep bool `json:"asleep,omitempty"`
 }
+
+// Reasons of a StoreLeader whose store has fallen asleep, or has woken.
+const (
+	ReasonAsleep = "asleep"
+	ReasonWake   = "wake"
+)
 
 // NodeLeads counts what a node leads.
 type NodeLeads struct {

@@ -20,6 +20,11 @@ type LeadersRequest struct {
 	// so many. 0: as many as a message holds.
 	AfterStore string `json:"after_store,omitempty"`
 	Limit      int    `json:"limit,omitempty"`
+	// Awake leaves the stores out of the whole view that are asleep or stranded. Changes still tell of
+	// those that fall asleep.
+	Awake bool `json:"awake,omitempty"`
+	// Store leaves out all stores but this one.
+	Store string `json:"store,omitempty"`
 }
 
 // LeadershipEvent is published on es.cluster.event.leadership.<store> for each change of the view,

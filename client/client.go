@@ -2,6 +2,8 @@ package client
 
 import (
 	"context"
+	"errors"
+	"slices"
 	"sync"
 	"time"
 
@@ -140,17 +142,33 @@ func (c *Client) Balance(ctx context.Context, r api.BalanceRequest) (*api.Balanc
 func (c *Client) LeadersSince(ctx context.Context, r api.LeadersRequest) (*api.LeadersResponse, error) {
 	subject := c.subjects.Read(api.ClusterStore, "leaders", "")
 	res, err := call[api.LeadersResponse](ctx, c, request{subject: subject, body: r, wait: time.Duration(r.WaitMS) * time.Millisecond})
+	if errors.Is(err, api.ErrBadRequest) && (r.Awake || r.Store != "") {
+		return c.leadersOfEarlier(ctx, r)
+	}
 	if err != nil || r.Limit > 0 {
 		return res, err
 	}
 	for res.Next != "" { // what changes meanwhile is told after the first page's revision
-		more, err := call[api.LeadersResponse](ctx, c, request{subject: subject, body: api.LeadersRequest{AfterStore: res.Next}})
+		more, err := call[api.LeadersResponse](ctx, c, request{subject: subject, body: api.LeadersRequest{AfterStore: res.Next, Awake: r.Awake}})
 		if err != nil {
 			return nil, err
 		}
 		res.Stores, res.Next = append(res.Stores, more.Stores...), more.Next
 	}
 	return res, nil
+}
+
+// Compat 0.2.0: its nodes refuse awake and store. No store sleeps beside them.
+func (c *Client) leadersOfEarlier(ctx context.Context, r api.LeadersRequest) (*api.LeadersResponse, error) {
+	only := r.Store
+	if r.Awake, r.Store = false, ""; only != "" {
+		r.AfterStore, r.Limit = "", min(r.Limit, 0)
+	}
+	res, err := c.LeadersSince(ctx, r)
+	if err == nil && only != "" {
+		res.Stores = slices.DeleteFunc(res.Stores, func(l api.StoreLeader) bool { return l.Store != only })
+	}
+	return res, err
 }
 
 // Transfer moves the store's leadership to the node, or to the best follower when it is empty, and

@@ -26,6 +26,7 @@ func activityPage(v *visit) (any, error) {
 type nodesData struct {
 	Nodes  []nodeData
 	Alerts []api.Alert
+	Asleep int // stores
 }
 
 type nodeData struct {
@@ -44,7 +45,7 @@ func nodesPage(v *visit) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	leaders, err := v.client.LeadersSince(v.ctx, api.LeadersRequest{Limit: 1})
+	leaders, err := v.client.LeadersSince(v.ctx, api.LeadersRequest{Limit: 1, Awake: true})
 	if err != nil {
 		return nil, err
 	}
@@ -52,7 +53,7 @@ func nodesPage(v *visit) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	d := nodesData{Alerts: alerts.Alerts}
+	d := nodesData{Alerts: alerts.Alerts, Asleep: leaders.Asleep}
 	for _, member := range info.Nodes {
 		n := nodeData{NodeInfo: member}
 		if i := slices.IndexFunc(leaders.Nodes, func(l api.NodeLeads) bool { return l.Node == n.Name }); i >= 0 {

@@ -72,11 +72,11 @@ func New(s Source, withPprof bool) *Dashboard {
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	d := &Dashboard{Handler: &guard{s, mux}, stop: cancel, done: make(chan struct{})}
-	led := &leaderships{}
+	led := &leaderships{ask: s.Leaders}
 	addPage(mux, sourceReader{s}, led, usualPacing)
 	go func() { // ends with Close
 		defer close(d.done)
-		led.follow(ctx, s.Leaders)
+		led.follow(ctx)
 	}()
 	return d
 }

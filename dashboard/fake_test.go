@@ -107,13 +107,13 @@ func (f *fake) change(fn func()) {
 // serve serves the page of a node, and returns where.
 func serve(t *testing.T, f *fake, pace pacing, set ...func(*httptest.Server)) string {
 	t.Helper()
-	mux, led := http.NewServeMux(), &leaderships{}
+	mux, led := http.NewServeMux(), &leaderships{ask: f.Leaders}
 	led.update(f.Leaders(t.Context(), api.LeadersRequest{}))
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan struct{})
 	go func() { // ends with the test
 		defer close(done)
-		led.follow(ctx, f.Leaders)
+		led.follow(ctx)
 	}()
 	t.Cleanup(func() {
 		cancel()

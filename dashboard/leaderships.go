@@ -12,36 +12,70 @@ import (
 )
 
 const (
-	followPause = 100 * time.Millisecond // between two questions, so that what moves together is shown together
-	followRetry = time.Second            // after a question that was refused
+	followPause    = 100 * time.Millisecond // between two questions, so that what moves together is shown together
+	followRetry    = time.Second            // after a question that was refused
+	followWait     = 2000                   // ms that a question waits: the number of stores that sleep has no revision
+	searchedAsleep = 1000                   // of more stores that sleep, a search finds those whose names begin with its text
 )
 
 // leaderships is who leads what, and what has moved. It is followed whether or not a page is open:
 // who opens one at night asks what happened an hour ago.
 type leaderships struct {
-	mu      sync.Mutex // guards what follows
-	stores  map[string]api.StoreLeader
-	moves   moves
-	changes uint64 // counts the answers that changed something
-	refusal string // why the view is not known now; empty: it is
+	ask func(context.Context, api.LeadersRequest) *api.LeadersResponse
+
+	mu               sync.Mutex                 // guards what follows
+	stores           map[string]api.StoreLeader // that are awake
+	asleep, stranded int
+	others           []api.StoreLeader // the stores that these count, while all stores fit on the map
+	moves            moves
+	changes          uint64 // counts the answers that changed something
+	refusal          string // why the view is not known now; empty: it is
 }
 
 // follow asks for what changes until ctx is done.
-func (l *leaderships) follow(ctx context.Context, ask func(context.Context, api.LeadersRequest) *api.LeadersResponse) {
+func (l *leaderships) follow(ctx context.Context) {
 	var after *api.Revision
 	for ctx.Err() == nil {
-		res := ask(ctx, api.LeadersRequest{After: after, WaitMS: api.MaxWait})
+		res := l.ask(ctx, api.LeadersRequest{After: after, WaitMS: followWait, Awake: true})
 		pause := followPause
 		if err := l.update(res); err != nil {
 			pause = followRetry
 		} else {
 			after = &res.Revision
+			l.nameOthers(ctx)
 		}
 		select {
 		case <-time.After(pause):
 		case <-ctx.Done():
 		}
 	}
+}
+
+// nameOthers asks for the stores that are not awake, if the map has room for them.
+func (l *leaderships) nameOthers(ctx context.Context) {
+	l.mu.Lock()
+	count, awake := l.asleep+l.stranded, len(l.stores)
+	l.mu.Unlock()
+	var others []api.StoreLeader
+	if count > 0 && count+awake <= shownStores {
+		others = l.notAwake(ctx, api.LeadersRequest{Limit: shownStores})
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.others = others
+}
+
+// notAwake asks for stores, and returns those that are not followed.
+func (l *leaderships) notAwake(ctx context.Context, r api.LeadersRequest) (others []api.StoreLeader) {
+	all := l.ask(ctx, r).Stores
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, s := range all {
+		if _, awake := l.stores[s.Store]; !awake {
+			others = append(others, s)
+		}
+	}
+	return others
 }
 
 // update brings the view up to date with an answer.
@@ -62,16 +96,16 @@ func (l *leaderships) update(res *api.LeadersResponse) error {
 	if !res.Changes || len(res.Stores) > 0 || l.refusal != "" {
 		l.changes++
 	}
-	l.refusal = ""
+	l.refusal, l.asleep, l.stranded = "", res.Asleep, res.Stranded
 	in := slices.Clone(res.Stores)
 	slices.SortStableFunc(in, func(a, b api.StoreLeader) int { return a.Since.Compare(b.Since) })
 	for _, now := range in {
-		if now.Dropped {
+		if now.Dropped || now.Asleep {
 			delete(l.stores, now.Store)
 			continue
 		}
 		was, known := old[now.Store]
-		if now.Previous == "" && known {
+		if now.Previous == "" && known && now.Reason != api.ReasonWake {
 			now.Previous = was.Previous // as when there was no leader for a while
 			if was.Leader != "" && was.Leader != now.Leader {
 				now.Previous = was.Leader
@@ -92,10 +126,25 @@ func (l *leaderships) changed() uint64 {
 	return l.changes
 }
 
-// find returns the stores whose names contain the text, at most limit of them, and how many there
-// are. The one of that name comes first, then those that begin so.
-func (l *leaderships) find(text string, limit int) (found []api.StoreLeader, total int) {
+// findAsleep returns stores that are not awake and have the text in their names, and whether these
+// are all. Of many it does not look at each.
+func (l *leaderships) findAsleep(ctx context.Context, text string, limit int) (found []api.StoreLeader, all bool) {
+	l.mu.Lock()
+	count := l.asleep + l.stranded
+	l.mu.Unlock()
+	if count > searchedAsleep {
+		found = append(l.notAwake(ctx, api.LeadersRequest{Store: text}), l.notAwake(ctx, api.LeadersRequest{AfterStore: text, Limit: limit})...)
+	} else if count > 0 {
+		found = l.notAwake(ctx, api.LeadersRequest{})
+	}
 	text = strings.ToLower(text)
+	return slices.DeleteFunc(found, func(s api.StoreLeader) bool { return !strings.Contains(strings.ToLower(s.Store), text) }), count <= searchedAsleep
+}
+
+// find returns the stores whose names contain the text, at most limit of them, and how many there
+// are. The one of that name comes first, then those that begin so. asleep are found already.
+func (l *leaderships) find(text string, limit int, asleep ...api.StoreLeader) (found []api.StoreLeader, total int) {
+	text, found = strings.ToLower(text), asleep
 	rank := func(s api.StoreLeader) int {
 		switch name := strings.ToLower(s.Store); {
 		case name == text:

@@ -77,7 +77,9 @@ func (c *collector) Collect(ch chan<- prometheus.Metric) {
 	out := sink(ch)
 	at := c.source.Situation()
 	out.gauge(descReady, flag(at.Health().Ready))
-	c.collectStores(out, c.source.OpenStores())
+	awake, vitals := c.source.OpenStores(), c.source.Vitals()
+	_, stranded := at.Stranded(0)
+	c.collectStores(out, awake, &vitals, stranded)
 	collectFacts(out, &at)
 	collectBackups(out, c.source.Backups(), at.Now)
 	up := 0.0
@@ -98,7 +100,6 @@ func (c *collector) Collect(ch chan<- prometheus.Metric) {
 	for _, kind := range api.AlertKinds {
 		out.gauge(descAlerts, float64(raised[kind]), kind)
 	}
-	vitals := c.source.Vitals()
 	vitals.collect(out)
 	counts(out, c.source.LogStats(), descLog, logCounters)
 	counts(out, c.source.TransportStats(), descTransport, transportCounters)

@@ -53,6 +53,7 @@ type found struct {
 	Query  string
 	Stores []api.StoreLeader
 	Total  int
+	Partly bool // not all stores that sleep were looked at
 	Now    time.Time
 }
 
@@ -66,7 +67,9 @@ func addPage(mux *http.ServeMux, r reader, led *leaderships, pace pacing) {
 			f.Query = strings.ToValidUTF8(f.Query[:api.MaxStoreName], "") // no store has a longer name
 		}
 		if f.Query != "" {
-			f.Stores, f.Total = led.find(f.Query, shownFound)
+			asleep, all := led.findAsleep(r.Context(), f.Query, shownFound)
+			f.Stores, f.Total = led.find(f.Query, shownFound, asleep...)
+			f.Partly = !all
 		}
 		return f
 	}

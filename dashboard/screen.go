@@ -94,7 +94,8 @@ type view struct {
 	UnderWay []overview.Told // needs nobody, or can wait
 	Nodes    []column
 	Lost     column // stores without a leader
-	Electing int    // stores that will have one in a moment
+	Asleep   column
+	Electing int // stores that will have one in a moment
 	Stores   int
 	Moves    []move
 }
@@ -149,15 +150,15 @@ func (s *screen) look() ([]part, uint64, error) {
 func (s *screen) view(now time.Time) view {
 	v := view{Now: now, Node: s.Name()}
 	at := s.Situation()
-	at.Now, at.Raised, at.Leaders = now, s.Alerts().Alerts, nil
+	at.Now, at.Raised, at.Leaders, at.OnlyHere = now, s.Alerts().Alerts, nil, false
 	s.led.mu.Lock()
 	defer s.led.mu.Unlock()
-	v.Stores, v.Moves = len(s.led.stores), s.led.moves.newest(shownMoves)
+	v.Stores, v.Moves = len(s.led.stores)+s.led.asleep+s.led.stranded, s.led.moves.newest(shownMoves)
 	for _, l := range s.led.stores {
 		if overview.Electing(l, now) {
 			v.Electing++
 		}
-		if l.Leader == "" {
+		if l.Leader == "" || len(at.Shortage.NoMajority) > 0 {
 			at.Leaders = append(at.Leaders, l)
 		}
 	}
@@ -165,6 +166,14 @@ func (s *screen) view(now time.Time) view {
 	at.Own.Refusal = s.led.refusal
 	problems := at.Problems()
 	v.Nodes, v.Lost = columns(at.Nodes, problems, s.led.stores, now)
+	v.Asleep.Leads, v.Lost.Leads = s.led.asleep, v.Lost.Leads+s.led.stranded
+	for _, l := range s.led.others {
+		if _, woke := s.led.stores[l.Store]; l.Asleep && !woke {
+			v.Asleep.put(l)
+		} else if !woke && s.led.stranded > 0 {
+			v.Lost.put(l)
+		}
+	}
 	for _, t := range overview.Tell(problems, len(at.Nodes)) {
 		if t.Calm() {
 			v.UnderWay = append(v.UnderWay, t)

@@ -6,26 +6,29 @@ import (
 	"slices"
 	"strings"
 	"time"
+	"weak"
 
+	"github.com/quorate/quorate/overview"
 	"github.com/quorate/quorate/raftnode"
 	"github.com/quorate/quorate/stores"
 )
 
 // A node may have ten thousand stores, and each series costs memory in Prometheus. So only
 // maxStores stores have series of their own, and maxSubscriptions subscriptions: those with a
-// problem, then the busiest. The totals are of all.
+// problem, then the busiest. The totals are of all that are awake.
 const (
 	maxStores        = 1000
 	maxSubscriptions = 1000
 )
 
 var (
-	descStores    = describe("stores", "Stores open on this node.")
+	descStores    = describe("stores", "Stores on this node, awake or asleep.")
+	descAwake     = describe("stores_awake", "Stores that are awake on this node.")
 	descLed       = describe("stores_led", "Stores that this node serves as leader.")
-	descLost      = describe("stores_without_leader", "Stores open on this node that take no writes: it knows no leader of them, or reaches no majority of their replicas.")
-	descAllEvents = describe("stores_events", "Events in this node's replicas.")
-	descAllDisk   = describe("stores_disk_bytes", "Size of this node's replicas on disk, without the shared log.")
-	descChanges   = describe("leader_changes_total", "Leaders that this node has seen since it started, of all its stores.")
+	descLost      = describe("stores_without_leader", "Stores on this node that take no writes: they are awake and it knows no leader, or it reaches no majority of their replicas.")
+	descAllEvents = describe("stores_events", "Events in this node's replicas that are awake.")
+	descAllDisk   = describe("stores_disk_bytes", "Size of this node's replicas that are awake on disk, without the shared log.")
+	descChanges   = describe("leader_changes_total", "Leaders that this node has seen since it started, of all its stores, without the first after a wake.")
 
 	descLeads     = describe("store_leads", "1 when this node serves the store as leader, else 0.", "store")
 	descHasLeader = describe("store_has_leader", "1 when this node knows a leader of the store and reaches a majority of its replicas, else 0.", "store")
@@ -66,13 +69,22 @@ type backlog struct {
 	stores.Backlog
 }
 
-func (c *collector) collectStores(out sink, open []*stores.Store) {
-	views := make([]storeView, len(open))
+// between reports whether a store has no leader as it wakes or falls asleep just now.
+func between(l raftnode.Leadership, now time.Time) bool {
+	return l.Leader == "" && (l.Reason == raftnode.ReasonAsleep || l.Changes == 0 && now.Sub(l.Since) < overview.ElectionTime)
+}
+
+func (c *collector) collectStores(out sink, open []*stores.Store, vitals *Vitals, stranded int) {
+	views, now := make([]storeView, 0, len(open)), time.Now()
 	var backlogs []backlog
 	var led, lost, events, disk float64
-	for i, s := range open {
-		v := &views[i]
-		v.store, v.name, v.leadership, v.uses = s, s.Name(), s.Seen(), s.Uses()
+	for _, s := range open {
+		seen := s.Seen()
+		if between(seen, now) {
+			continue
+		}
+		views = append(views, storeView{store: s, name: s.Name(), leadership: seen, uses: s.Uses()})
+		v := &views[len(views)-1]
 		led += flag(v.leadership.Role == raftnode.Serving)
 		lost += flag(v.leadership.Leader == "")
 		if position, bytes, err := s.Size(); err == nil {
@@ -85,12 +97,13 @@ func (c *collector) collectStores(out sink, open []*stores.Store) {
 			backlogs = append(backlogs, backlog{s.Name(), b})
 		}
 	}
-	out.gauge(descStores, float64(len(open)))
+	out.gauge(descStores, float64(len(open)+vitals.Asleep))
+	out.gauge(descAwake, float64(len(open)))
 	out.gauge(descLed, led)
-	out.gauge(descLost, lost)
+	out.gauge(descLost, lost+float64(stranded))
 	out.gauge(descAllEvents, events)
 	out.gauge(descAllDisk, disk)
-	out.counter(descChanges, c.history.update(views, time.Now()))
+	out.counter(descChanges, c.history.update(views, vitals.Wakes > 0, now))
 	for _, v := range worstFirst(views, maxStores, compareStores) {
 		v.collect(out)
 	}
@@ -169,8 +182,8 @@ const activityHalves = 10 * time.Minute
 // history is what the collector remembers from one scrape to the next.
 type history struct {
 	at      time.Time
-	stores  map[*stores.Store]past
-	changes float64 // of leaders, of stores that were closed since too
+	stores  map[weak.Pointer[stores.Store]]past // it keeps none in memory that has fallen asleep
+	changes float64                             // of leaders, of stores that were closed since too
 }
 
 type past struct {
@@ -178,17 +191,22 @@ type past struct {
 	activity      float64
 }
 
-// update fills in how busy the stores are, and returns how many leaders there were.
-func (h *history) update(views []storeView, now time.Time) (changes float64) {
+// update fills in how busy the stores are, and returns how many leaders there were. Where stores
+// wake, the first leader of each is no change.
+func (h *history) update(views []storeView, wakes bool, now time.Time) (changes float64) {
 	fades := math.Exp2(-float64(now.Sub(h.at)) / float64(activityHalves))
-	next := make(map[*stores.Store]past, len(views))
+	next := make(map[weak.Pointer[stores.Store]]past, len(views))
 	for i := range views {
 		v := &views[i]
-		before := h.stores[v.store]
+		key := weak.Make(v.store)
+		before := h.stores[key]
+		if wakes && before.changes == 0 {
+			before.changes = min(v.leadership.Changes, 1)
+		}
 		p := past{uses: v.uses, changes: v.leadership.Changes}
 		p.activity = before.activity*fades + float64(p.uses-before.uses)
 		h.changes += float64(p.changes - before.changes)
-		v.activity, next[v.store] = p.activity, p
+		v.activity, next[key] = p.activity, p
 	}
 	h.at, h.stores = now, next
 	return h.changes

@@ -21,7 +21,7 @@ func TestWorstFirst(t *testing.T) {
 	scrape := func(after time.Duration, want ...string) {
 		t.Helper()
 		now = now.Add(after)
-		h.update(views, now)
+		h.update(views, false, now)
 		var got []string
 		for _, v := range worstFirst(slices.Clone(views), 4, compareStores) {
 			got = append(got, v.name)
@@ -40,14 +40,33 @@ func TestWorstFirst(t *testing.T) {
 	views[8].uses += 30
 	scrape(time.Minute, "s7", "s8", "s9", "s0")
 	views[8].leadership.Changes++
-	if got := h.update(views[8:], now); got != 21 {
+	if got := h.update(views[8:], false, now); got != 21 {
 		t.Errorf("%v leaders, want 21", got)
 	}
-	if got := h.update(nil, now); got != 21 {
+	if got := h.update(nil, false, now); got != 21 {
 		t.Errorf("%v leaders when all stores are gone, want 21", got)
 	}
 	if got := worstFirst(views, 10, compareStores); got[0].name != "s0" {
 		t.Errorf("a list that is short enough is sorted: %s is first", got[0].name)
+	}
+}
+
+func TestAWakeIsNeitherAChangeNorALoss(t *testing.T) {
+	var h history
+	now := time.Now()
+	for _, leaders := range []uint64{1, 1, 3, 1} {
+		h.update([]storeView{{store: new(stores.Store), leadership: raftnode.Leadership{Changes: leaders}}}, true, now)
+	}
+	if h.changes != 2 {
+		t.Errorf("%v changes, want 2", h.changes)
+	}
+	for l, want := range map[raftnode.Leadership]bool{
+		{Since: now}: true, {Changes: 1, Reason: raftnode.ReasonAsleep}: true,
+		{Since: now.Add(-time.Minute)}: false, {Changes: 1, Since: now}: false,
+	} {
+		if between(l, now) != want {
+			t.Errorf("%+v: want %v", l, want)
+		}
 	}
 }
 

@@ -17,9 +17,12 @@ type Vitals struct {
 	Requests map[string]uint64 // of clients, by kind
 	Errors   map[string]uint64 // that clients were answered, by name
 
+	Asleep        int    // replicas
+	Wakes, Sleeps uint64 // of replicas
+
 	// How long things took.
-	Appends, Reads, Fetches, LogWrites timing.Snapshot
-	AppendStages                       map[string]timing.Snapshot // by name
+	Appends, Reads, Fetches, LogWrites, WakeTimes timing.Snapshot
+	AppendStages                                  map[string]timing.Snapshot // by name
 
 	DiskFree, DiskSize uint64 // of the disk with the data directory
 
@@ -33,7 +36,7 @@ type Vitals struct {
 var (
 	descServing  = describe("serving", "1 when this node answers requests, else 0. It may do so and not be ready, and then quorate_ready is 0.")
 	descBuild    = describe("build_info", "1; the labels say what this node runs.", "version", "goversion", "revision")
-	descReplicas = describe("replicas", "Replicas of stores that belong on this node, by state: open, copying from other nodes, damaged and set aside, or not_open for another reason.", "state")
+	descReplicas = describe("replicas", "Replicas of stores that belong on this node, by state: open (awake or asleep), copying from other nodes, damaged and set aside, or not_open for another reason.", "state")
 	descRequests = describe("requests_total", "Requests of clients that this node has answered since start, by kind.", "kind")
 	descErrors   = describe("errors_total", "Errors that this node has answered to clients since start, by name as in subjects.md.", "name")
 
@@ -42,6 +45,11 @@ var (
 	descReads        = describe("read_duration_seconds", "Time from when a read of a store reached this node until its answer was sent, of those that do not wait for events.")
 	descFetches      = describe("fetch_duration_seconds", "Time to answer a fetch of a subscription at this node as leader, of those that had events when they came.")
 	descLogWrites    = describe("log_write_duration_seconds", "Time that the disk took to write to the shared Raft log and sync it.")
+
+	descAsleep    = describe("stores_asleep", "Stores whose replicas on this node sleep.")
+	descWakes     = describe("wakes_total", "Replicas that have woken on this node since start.")
+	descSleeps    = describe("sleeps_total", "Replicas that have fallen asleep on this node since start.")
+	descWakeTimes = describe("wake_duration_seconds", "Time from a request at this node for a store that sleeps until the store had a leader.")
 
 	descDiskFree = describe("disk_free_bytes", "Room on the disk with the data directory.")
 	descDiskSize = describe("disk_size_bytes", "Size of the disk with the data directory.")
@@ -67,6 +75,10 @@ func (v *Vitals) collect(out sink) {
 	for name, n := range v.Errors {
 		out.counter(descErrors, float64(n), name)
 	}
+	out.gauge(descAsleep, float64(v.Asleep))
+	out.counter(descWakes, float64(v.Wakes))
+	out.counter(descSleeps, float64(v.Sleeps))
+	out.histogram(descWakeTimes, v.WakeTimes)
 	out.histogram(descAppends, v.Appends)
 	out.histogram(descReads, v.Reads)
 	out.histogram(descFetches, v.Fetches)

@@ -32,11 +32,7 @@ func (rs *reads) readCluster(r *request) {
 			r.fail(err)
 			return
 		}
-		v := *rs.leaderships.Leaders(rs.ctx, since)
-		if !v.Changes {
-			v.Stores, v.Next = pageOf(v.Stores, nameOfLeader, since.AfterStore, since.Limit)
-		}
-		r.reply(&v, nil)
+		r.reply(rs.leaderships.Leaders(rs.ctx, since), nil)
 	case "activity":
 		rs.readActivity(r, busy)
 	case "alerts":

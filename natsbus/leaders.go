@@ -21,26 +21,32 @@ type Leaderships struct{ *node }
 // Leaders says who leads what, as the overview has it. While that has no new copy here, nodes are
 // asked.
 func (ls *Leaderships) Leaders(ctx context.Context, r api.LeadersRequest) *api.LeadersResponse {
-	if o := ls.backend.Load().Overview; o != nil {
+	o := ls.backend.Load().Overview
+	if o != nil {
 		poll, cancel := context.WithCancel(ctx)
 		defer cancel()
 		defer context.AfterFunc(ls.polls, cancel)()
 		if res, fresh := o.Leaders(poll, r); fresh {
+			o.Complete(res, r)
 			return res
 		}
 	}
 	if r.WaitMS > 0 && r.After != nil { // who follows asks again and again
 		watch.Pause(ctx, surveyEvery)
 	}
-	return ls.backend.Load().Directory.Leaders(ls.Survey(ctx))
+	res := ls.backend.Load().Directory.Leaders(ls.Survey(ctx))
+	if o != nil {
+		o.Complete(res, r)
+	}
+	return res
 }
 
 // surveyEvery lies between two answers to one who follows who leads what, while no node watches the
 // cluster.
 const surveyEvery = time.Second
 
-// Survey says who leads what without the overview. This node knows it of the stores that it has a
-// replica of; for the others it asks the nodes that have one, and takes the newest term.
+// Survey says who leads the stores that are awake, without the overview. This node knows it of its
+// own; if there are others it asks the other nodes, and takes the newest term.
 func (ls *Leaderships) Survey(ctx context.Context) []api.StoreLeader {
 	be := ls.backend.Load()
 	own := ls.ownLeaders()
@@ -48,13 +54,7 @@ func (ls *Leaderships) Survey(ctx context.Context) []api.StoreLeader {
 	for i := range own {
 		known[own[i].Store] = &own[i]
 	}
-	var missing []api.StoreRecord
-	for _, r := range be.Config.Records() {
-		if known[r.Store] == nil {
-			missing = append(missing, r)
-		}
-	}
-	if len(missing) > 0 {
+	if len(own) <= be.Config.Count() { // config has no record
 		for _, l := range ls.askLeaders(ctx) {
 			if have := known[l.Store]; have == nil || l.Term > have.Term {
 				known[l.Store] = &l
@@ -64,11 +64,6 @@ func (ls *Leaderships) Survey(ctx context.Context) []api.StoreLeader {
 	list := make([]api.StoreLeader, 0, len(known))
 	for _, l := range known {
 		list = append(list, *l)
-	}
-	for _, r := range missing {
-		if known[r.Store] == nil {
-			list = append(list, api.StoreLeader{Store: r.Store, Members: names(r.Members)})
-		}
 	}
 	slices.SortFunc(list, func(a, b api.StoreLeader) int { return strings.Compare(a.Store, b.Store) })
 	return list

@@ -11,14 +11,13 @@ import (
 
 func calm() Situation {
 	s := Situation{Self: "n1", Limits: Thresholds, Facts: map[string]Facts{}, Clocks: map[string]time.Duration{"n2": time.Second, "n3": -time.Second},
-		Watched: &Watched{Wanted: map[string]int{}, Moved: map[string]int{}}}
+		Watched: &Watched{Moved: map[string]int{}}}
 	for _, name := range []string{"n1", "n2", "n3"} {
 		s.Nodes = append(s.Nodes, api.NodeInfo{Name: name, Up: true, Version: "0.2.0"})
 		s.Facts[name] = Facts{Free: 50, Total: 100, Certificates: []Certificate{{"server.pem", noon.AddDate(1, 0, 0)}}}
 	}
 	for _, l := range led("n1", 2) {
 		s.Leaders = append(s.Leaders, l.StoreLeader)
-		s.Watched.Wanted[l.Store] = 3
 	}
 	return s
 }
@@ -37,7 +36,7 @@ func TestAlerts(t *testing.T) {
 	}{
 		api.AlertNodeLost:        {func(s *Situation) { s.Nodes[2].Up = false }, 10 * time.Minute, "quorate cluster replace n3"},
 		api.AlertNoLeader:        {func(s *Situation) { s.Leaders[0].Leader, s.Leaders[0].Since = "", noon }, 30 * time.Second, "no writes are taken"},
-		api.AlertUnderReplicated: {func(s *Situation) { s.Watched.Wanted["n1-0"] = 4 }, 10 * time.Minute, "fewer failures"},
+		api.AlertUnderReplicated: {func(s *Situation) { s.Shortage.Under = []string{"n1-0"} }, 10 * time.Minute, "fewer failures"},
 		api.AlertDamaged:         {func(s *Situation) { s.Facts["n2"] = Facts{Damaged: []string{"orders"}} }, 30 * time.Second, "quorate health"},
 		api.AlertDisk:            {func(s *Situation) { s.Facts["n2"] = Facts{Free: 5, Total: 100} }, 0, "removed/"},
 		api.AlertBehind:          {func(s *Situation) { s.Facts["n2"] = Facts{Behind: []string{"orders"}} }, time.Minute, "disk and network"},

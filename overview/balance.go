@@ -118,6 +118,12 @@ const (
 	startsAtOne = 2 // more starts of a node in an hour make it unfit
 )
 
+// passes reports whether a store has its first leader since it woke, and for less than so long. It
+// may sleep again in a moment, so it counts for no node's share.
+func passes(l api.StoreLeader, passing time.Duration, now time.Time) bool {
+	return l.Previous == "" && now.Sub(l.Since).Abs() < passing
+}
+
 func rests(l api.StoreLeader, after time.Duration, now time.Time) bool {
 	return now.Sub(l.Since) < restTimes*after
 }

@@ -53,6 +53,9 @@ func atOneLook(moves int) int { return 1 + (moves-1)/100 }
 // move moves leaderships, one after the other, until one does not.
 func (s *Service) move(ctx context.Context, moves []api.Move) bool {
 	for _, m := range moves {
+		if l, _ := s.view.leaderOf(m.Store); l.Leader == "" { // it may have fallen asleep, and would wake
+			continue
+		}
 		move, cancel := context.WithTimeout(ctx, askWithin)
 		err := s.cfg.Move(move, m.Store, m.To)
 		cancel()
@@ -63,6 +66,14 @@ func (s *Service) move(ctx context.Context, moves []api.Move) bool {
 		s.cfg.Logger.Info("a leadership was moved to spread them", "store", m.Store, "from", m.From, "to", m.To, "why", m.Why)
 	}
 	return true
+}
+
+// passing is how long a store must be awake to count; no time while none sleeps.
+func (s *Service) passing() time.Duration {
+	if s.notAmong(s.view.awake()) <= 0 {
+		return 0
+	}
+	return restTimes * s.cfg.Settings().BalanceAfter()
 }
 
 func (w *watcher) asked() bool {
@@ -76,10 +87,6 @@ func (w *watcher) asked() bool {
 func (s *Service) plan(w *watcher, at bool) (moves []api.Move, reason string) {
 	now, settings := s.cfg.Now(), s.cfg.Settings()
 	after := settings.BalanceAfter()
-	prefer := make(map[string][]string)
-	for _, r := range s.cfg.Records() {
-		prefer[r.Store] = r.Options.Leaders.List()
-	}
 	var nodes []nodeState
 	var missed []string
 	copying := 0
@@ -111,9 +118,11 @@ func (s *Service) plan(w *watcher, at bool) (moves []api.Move, reason string) {
 	}
 	w.mu.Unlock()
 	var stores []storeState
+	passing := s.passing()
 	for _, l := range s.view.list() {
-		if l.Store != api.ConfigStore {
-			stores = append(stores, storeState{StoreLeader: l, prefer: prefer[l.Store], rests: !at && rests(l, after, now)})
+		if l.Store != api.ConfigStore && (at || !passes(l, passing, now)) {
+			r, _ := s.cfg.Record(l.Store)
+			stores = append(stores, storeState{StoreLeader: l, prefer: r.Options.Leaders.List(), rests: !at && rests(l, after, now)})
 		}
 	}
 	moves = balance(nodes, stores)

@@ -15,7 +15,7 @@ func TestBalanceIsNotWaitedFor(t *testing.T) {
 	s := New()
 	s.watch = w
 	s.cfg = Config{
-		Now: time.Now, Nodes: func() []api.NodeInfo { return nil }, Records: func() []api.StoreRecord { return nil },
+		Now: time.Now, Nodes: func() []api.NodeInfo { return nil }, Count: func() int { return 0 },
 		Settings: func() api.ClusterSettings { return api.ClusterSettings{} },
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)

@@ -3,11 +3,16 @@
 //
 //	every node          says what it leads, and how it is (Report)
 //	config's leader     merges that into the view, numbers each change, raises alerts and moves
-//	                    leaderships (watch.go)
+//	                    leaderships (watch.go, merge.go)
 //	every other node    has a copy of the view, some milliseconds old (service.go)
 //
 // The node that leads the store config is the one that watches. It begins with its copy, so when it
 // is another one nothing is lost and nothing is told twice.
+//
+// The view has the stores that are awake, and the last few that have fallen asleep. Any other store
+// sleeps, and is listed from its record (list.go). A store comes into the view when it is made, is
+// led, or a node waits for its leader. It leaves when one of its replicas says that it sleeps.
+// Whether it could wake follows from its record and from who is up (census.go).
 //
 // While config has no leader, no node watches. Then each one says what it knows itself (alone.go).
 //

@@ -1,6 +1,7 @@
 package overview
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -12,16 +13,18 @@ import (
 
 // Situation is what a node knows: all that problems follow from.
 type Situation struct {
-	Now     time.Time
-	Self    string // who knows it
-	Nodes   []api.NodeInfo
-	Facts   map[string]Facts         // of those nodes that have told
-	Clocks  map[string]time.Duration // by node: how far its clock is ahead of this node's
-	Leaders []api.StoreLeader        // those without a leader at least
-	Limits  map[string]float64
-	Own     *Own        // what this node knows of itself; nil: it speaks for the cluster
-	Watched *Watched    // what only the node that watches knows
-	Raised  []api.Alert // by the node that watches
+	Now      time.Time
+	Self     string // who knows it
+	Nodes    []api.NodeInfo
+	Facts    map[string]Facts         // of those nodes that have told
+	Clocks   map[string]time.Duration // by node: how far its clock is ahead of this node's
+	Leaders  []api.StoreLeader        // of the stores that are awake: those without a leader or a majority at least
+	Shortage Shortage
+	OnlyHere bool // it is about the stores that have a replica on this node
+	Limits   map[string]float64
+	Own      *Own        // what this node knows of itself; nil: it speaks for the cluster
+	Watched  *Watched    // what only the node that watches knows
+	Raised   []api.Alert // by the node that watches
 }
 
 // Own is what a node tells of itself, and nobody else of it.
@@ -38,8 +41,8 @@ type Own struct {
 
 // Watched is what takes a look at all nodes and stores, and some time.
 type Watched struct {
-	Wanted map[string]int // replicas that a store is to have
-	Moved  map[string]int // leaders that a store has had within migrationWithin, of those with more than one
+	Passing time.Duration  // see passes
+	Moved   map[string]int // leaders that a store has had within migrationWithin, of those with more than one
 
 	Backups []api.BackupStatus
 }
@@ -107,17 +110,6 @@ func (s *Situation) Problems() (all []Problem) {
 
 type adder = func(kind, subject string, stores []string, text, run string) *Problem
 
-// up returns the nodes that are.
-func (s *Situation) up() map[string]bool {
-	up := make(map[string]bool)
-	for _, n := range s.Nodes {
-		if n.Up {
-			up[n.Name] = true
-		}
-	}
-	return up
-}
-
 // Voters returns the nodes that are no readers.
 func Voters(nodes []api.NodeInfo) []api.NodeInfo {
 	return slices.DeleteFunc(slices.Clone(nodes), func(n api.NodeInfo) bool { return n.Reader })
@@ -146,6 +138,14 @@ func (s *Situation) down(add adder) {
 	}
 }
 
+// Stranded counts the stores that are not awake and cannot wake, and names the first ones.
+func (s *Situation) Stranded(named int) (first []string, count int) {
+	if s.OnlyHere {
+		return stranded(s.Shortage.Here, s.Leaders, named)
+	}
+	return stranded(s.Shortage.NoMajority, s.Leaders, named)
+}
+
 func (s *Situation) leaderless(add adder) {
 	var names []string
 	var details []Detail
@@ -158,15 +158,24 @@ func (s *Situation) leaderless(add adder) {
 			}
 		}
 	}
-	if len(names) > 0 {
-		p := add(api.AlertNoLeader, "", names, "no writes are taken there until most of the nodes that have a replica are up: start those that are down", "")
-		p.Since, p.Details, p.exact = since, details, true
+	named := NamedStores
+	if s.OnlyHere {
+		named = mostStores
+	}
+	more, count := s.Stranded(named)
+	for _, name := range more[:min(len(more), NamedStores)] {
+		details = append(details, Detail{Name: name, Since: s.Shortage.Since})
+	}
+	if len(names)+count > 0 {
+		p := add(api.AlertNoLeader, "", append(names, more...), "no writes are taken there until most of the nodes that have a replica are up: start those that are down", "")
+		p.Since, p.Details, p.exact = cmp.Or(since, s.Shortage.Since), details, count == 0
+		p.Value = float64(len(names) + count)
 	}
 }
 
 // told is what nodes say of themselves, and what clocks show.
 func (s *Situation) told(add adder, measured func(*Problem, float64)) {
-	up := s.up()
+	up := upOf(s.Nodes)
 	off := s.clocksOff()
 	var differing []string
 	for _, name := range slices.Sorted(maps.Keys(off)) {
@@ -257,7 +266,7 @@ func (s *Situation) reasons(stores []string) (all []Detail) {
 
 // watched is what only the node that watches can tell.
 func (s *Situation) watched(add adder, measured func(*Problem, float64)) {
-	up, versions, leads := s.up(), make(map[string]bool), make(map[string]int)
+	versions, leads := make(map[string]bool), make(map[string]int)
 	for _, n := range s.Nodes {
 		versions[n.Version] = true
 		if behind := s.Facts[n.Name].Behind; n.Up && (len(behind) > 0 || n.LagMS > readerBehind.Milliseconds()) {
@@ -267,32 +276,27 @@ func (s *Situation) watched(add adder, measured func(*Problem, float64)) {
 	if delete(versions, ""); len(versions) > 1 {
 		add(api.AlertVersions, "", nil, fmt.Sprintf("nodes run %s; finish the upgrade", strings.Join(slices.Sorted(maps.Keys(versions)), " and ")), "")
 	}
-	var under, moving []string
+	var moving []string
+	counted := 0
 	for _, l := range s.Leaders {
-		leads[l.Leader]++
-		there := 0
-		for _, m := range l.Members {
-			if up[m] {
-				there++
-			}
-		}
-		if there < s.Watched.Wanted[l.Store] {
-			under = append(under, l.Store)
+		if !passes(l, s.Watched.Passing, s.Now) {
+			leads[l.Leader]++
+			counted++
 		}
 		if float64(s.Watched.Moved[l.Store]) >= s.Limits[api.AlertMigration] {
 			moving = append(moving, l.Store)
 		}
 	}
-	if len(under) > 0 {
+	if under := s.Shortage.Under; len(under) > 0 {
 		add(api.AlertUnderReplicated, "", under, "they bear fewer failures than they are to; start or replace the nodes that are down", "")
 	}
 	if len(moving) > 0 {
 		measured(add(api.AlertMigration, "", moving, "their leaderships move again and again: look for a node that is slow, restarts, or has a bad network", ""), 0)
 	}
-	share := float64(len(s.Leaders)) / float64(max(s.votersUp(), 1))
+	share := float64(counted) / float64(max(s.votersUp(), 1))
 	for _, n := range s.Nodes {
 		if more := float64(leads[n.Name]); s.votersUp() > 1 && more >= s.Limits[api.AlertConcentration]*share && more >= share+concentrationLeast {
-			p := add(api.AlertConcentration, n.Name, nil, fmt.Sprintf("it leads %d of %d stores. What would move, and what is in the way, says:", leads[n.Name], len(s.Leaders)), "quorate cluster balance --plan")
+			p := add(api.AlertConcentration, n.Name, nil, fmt.Sprintf("it leads %d of %d stores. What would move, and what is in the way, says:", leads[n.Name], counted), "quorate cluster balance --plan")
 			p.Value, p.lasts = more/share, concentrationFor
 		}
 	}

@@ -3,6 +3,7 @@ package overview
 import (
 	"context"
 	"encoding/json"
+	"iter"
 	"log/slog"
 	"sync"
 	"time"
@@ -13,17 +14,24 @@ import (
 
 // Config is what a Service needs of its node.
 type Config struct {
-	Self    string                   // this node's name
-	Nodes   func() []api.NodeInfo    // the cluster's nodes
-	Records func() []api.StoreRecord // all stores
+	Self    string                                       // this node's name
+	Nodes   func() []api.NodeInfo                        // the cluster's nodes
+	Records func(after string) iter.Seq[api.StoreRecord] // in name order
+	Count   func() int                                   // of the records
 	Record  func(store string) (api.StoreRecord, bool)
 	Version func() uint64                            // another number after each change of the records
 	Config  func() (leader string, term uint64)      // server id of the node that leads the store config, as far as is known
 	Moved   func(ctx context.Context, leader string) // returns when another node leads it, or with ctx
 	Server  string                                   // this node's server id
 	Facts   func() Facts                             // how this node is
-	Own     func() (Own, []api.StoreLeader)          // what it alone tells of itself, and which of its stores have no leader
-	// Survey says who leads what, as far as the nodes know that this one reaches.
+	Own     func() Own                               // what it alone tells of itself
+	// Changed names the records that have changed since a Version, up to another; ok: that is known.
+	Changed func(after uint64) (stores []string, version uint64, ok bool)
+	Sleeps  func() bool                                   // whether stores may sleep in this cluster
+	Asleep  func(store string) (since time.Time, ok bool) // whether this node has a replica that sleeps
+	Awake   func(led bool) []api.StoreLeader              // on this node without a leader, by name; led: the others too
+	Closed  func() []string                               // stores whose replicas cannot be opened on this node
+	// Survey says who leads the stores that are awake on the nodes that this one reaches.
 	Survey       func(ctx context.Context) []api.StoreLeader
 	Clocks       func() map[string]time.Duration // by member: how far its clock is ahead of this node's; nil: not known
 	Certificates func() []Certificate            // that this node shows others, or trusts; nil: none
@@ -57,6 +65,13 @@ type Service struct {
 	view   *view
 	cancel context.CancelFunc
 	wg     sync.WaitGroup
+
+	census   census
+	reported struct {
+		sync.Mutex
+		facts Facts
+		at    time.Time
+	}
 
 	mu     sync.Mutex // guards what follows
 	alarms alarms
@@ -193,9 +208,7 @@ func (s *Service) Answer(ctx context.Context, what string, question []byte) (any
 		if err := json.Unmarshal(question, &q); err != nil {
 			return nil, err
 		}
-		r := s.ledger.report(ctx, q)
-		r.Facts = s.facts()
-		return r, nil
+		return s.ownReport(ctx, q), nil
 	}
 	var q viewQuestion
 	if err := json.Unmarshal(question, &q); err != nil {
@@ -234,7 +247,7 @@ func (s *Service) fresh() bool {
 }
 
 // Leaders returns the view, or what has changed since a revision. fresh is false when this node has
-// no copy, or has not heard of the one that watches for a while.
+// no copy, or has not heard of the one that watches for a while. Complete makes a reply of it.
 func (s *Service) Leaders(ctx context.Context, r api.LeadersRequest) (res *api.LeadersResponse, fresh bool) {
 	ctx, cancel := context.WithTimeout(ctx, time.Duration(min(r.WaitMS, api.MaxWait))*time.Millisecond)
 	defer cancel()
@@ -265,15 +278,15 @@ func (s *Service) facts() Facts {
 
 // Situation is what this node knows of itself, and of the others as far as it sees them.
 func (s *Service) Situation() Situation {
-	own, leaderless := s.cfg.Own()
-	at := s.situation()
+	own, at := s.cfg.Own(), s.situation()
 	at.Facts[s.cfg.Self] = s.facts()
-	at.Own, at.Leaders = &own, leaderless
+	at.Own, at.Leaders, at.OnlyHere = &own, s.cfg.Awake(len(at.Shortage.Here) > 0), true
 	return at
 }
 
 func (s *Service) situation() Situation {
 	at := Situation{Now: s.cfg.Now(), Self: s.cfg.Self, Nodes: s.cfg.Nodes(), Facts: make(map[string]Facts), Limits: s.limits()}
+	at.Shortage = s.shortage(at.Nodes)
 	if s.cfg.Clocks != nil {
 		at.Clocks = s.cfg.Clocks()
 	}

@@ -17,6 +17,7 @@ type company struct {
 	t      *testing.T
 	events chan api.AlertEvent
 	ready  chan struct{} // closed when all have been started
+	*shelf
 
 	mu      sync.Mutex // guards what follows
 	nodes   []api.NodeInfo
@@ -29,16 +30,19 @@ type company struct {
 }
 
 func newCompany(t *testing.T, names ...string) *company {
-	c := &company{t: t, events: make(chan api.AlertEvent, 100), ready: make(chan struct{}), all: map[string]*Service{}, changed: make(chan struct{}), facts: map[string]Facts{}, leader: names[0], term: 1}
+	return newCompanyOf(t, newShelf(0), names...)
+}
+
+func newCompanyOf(t *testing.T, stores *shelf, names ...string) *company {
+	c := &company{t: t, shelf: stores, events: make(chan api.AlertEvent, 100), ready: make(chan struct{}), all: map[string]*Service{}, changed: make(chan struct{}), facts: map[string]Facts{}, leader: names[0], term: 1}
 	for _, name := range names {
 		c.nodes = append(c.nodes, api.NodeInfo{Name: name, ServerID: name, Up: true})
 		c.all[name] = New()
 	}
 	yesterday := time.Now().Add(-24 * time.Hour)
 	for name, s := range c.all {
-		s.Start(Config{
-			Self: name, Server: name, Nodes: c.members, Records: func() []api.StoreRecord { return nil }, Record: func(string) (api.StoreRecord, bool) { return api.StoreRecord{}, false },
-			Version: func() uint64 { return 1 }, Config: c.config, Moved: c.moved, Ask: func(ctx context.Context, to, what string, question []byte) ([]byte, error) {
+		s.Start(stores.into(Config{
+			Self: name, Server: name, Nodes: c.members, Config: c.config, Moved: c.moved, Ask: func(ctx context.Context, to, what string, question []byte) ([]byte, error) {
 				return c.ask(ctx, name, to, what, question)
 			},
 			Facts: func() Facts { c.mu.Lock(); defer c.mu.Unlock(); return c.facts[name] },
@@ -49,7 +53,7 @@ func newCompany(t *testing.T, names ...string) *company {
 			Settings: func() api.ClusterSettings {
 				return api.ClusterSettings{Thresholds: map[string]float64{api.AlertFull: 0.001, api.AlertNodeLost: 3600, api.AlertNoLeader: 3600}}
 			},
-		})
+		}))
 		t.Cleanup(s.Close)
 	}
 	close(c.ready)
@@ -104,6 +108,9 @@ func (c *company) ask(ctx context.Context, from, to, what string, question []byt
 }
 
 func (c *company) publish(by string, event any) {
+	if e, ok := event.(*api.LeadershipEvent); ok && e.Store != api.ConfigStore {
+		c.with(func() { c.told = append(c.told, e.StoreLeader) })
+	}
 	e, ok := event.(*api.AlertEvent)
 	if !ok || !c.isUp(by) {
 		return
@@ -237,10 +244,10 @@ func TestAStoreMadeAnewHasNotMoved(t *testing.T) {
 		anew, dropped bool
 		moves         int
 	}{"one store": {false, false, 7}, "another one each time": {true, false, 1}, "dropped in between": {true, true, 0}} {
-		s, w := New(), newWatcher()
-		s.cfg = Config{Now: time.Now, Nodes: func() []api.NodeInfo { return nodes }, Publish: func([]string, any) {}}
+		s, w, stores := New(), newWatcher(), newShelf(0)
+		s.cfg = stores.into(Config{Now: time.Now, Nodes: func() []api.NodeInfo { return nodes }, Publish: func([]string, any) {}})
 		s.view.begin(1)
-		w.nodes["n1"], w.nodes["n2"] = &watched{heard: true}, &watched{heard: true}
+		w.nodes["n1"], w.nodes["n2"] = &watched{}, &watched{}
 		for i := range 8 {
 			r := api.StoreRecord{Store: "orders", Incarnation: 1, Members: []string{"n1~a", "n2~b"}}
 			if row.anew {
@@ -251,9 +258,13 @@ func TestAStoreMadeAnewHasNotMoved(t *testing.T) {
 			if i%2 == 0 {
 				w.nodes["n1"].leads, w.nodes["n2"].leads = claim, nil
 			}
-			s.merge(w, []api.StoreRecord{r}, true)
+			stores.records = []api.StoreRecord{r}
+			s.touchAll(w)
+			s.merge(w)
 			if row.dropped {
-				s.merge(w, nil, true)
+				stores.records = nil
+				s.touchAll(w)
+				s.merge(w)
 			}
 		}
 		if got := len(w.moved["orders"].times); got != row.moves {

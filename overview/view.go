@@ -16,11 +16,11 @@ type view struct {
 	mu       sync.Mutex // guards what follows
 	revision api.Revision
 	stores   map[string]viewEntry
-	dropped  int               // how many of them are
+	gone     int               // how many of them are dropped or asleep
 	leads    map[string]int    // how many each node leads, by name
-	listed   []api.StoreLeader // every store there is, in name order; nil: as nobody has asked since the last change
+	listed   []api.StoreLeader // those that are awake, in name order; nil: as nobody has asked since the last change
 	order    []viewChange      // the changes that made the stores as they are, oldest first, and some that are over
-	// Of the stores that were dropped up to this change nothing is remembered.
+	// Of the stores that were dropped or fell asleep up to this change nothing is remembered.
 	forgotten uint64
 	changed   watch.Signal
 }
@@ -35,8 +35,11 @@ type viewEntry struct {
 	n uint64 // the change that made it so
 }
 
-// remembered is how many dropped stores a view tells those of that have missed it.
-const remembered = 1000
+func (e *viewEntry) gone() bool { return e.Dropped || e.Asleep }
+
+// remembered is how many stores that are gone a view tells those of that have missed it, and how
+// many changes a ledger does.
+const remembered = 2000
 
 func newView() *view {
 	return &view{stores: make(map[string]viewEntry), leads: make(map[string]int)}
@@ -54,8 +57,8 @@ func (v *view) put(e viewEntry) {
 }
 
 func (v *view) count(e viewEntry, times int) {
-	if e.Dropped {
-		v.dropped += times
+	if e.gone() {
+		v.gone += times
 	}
 	if e.Leader != "" {
 		if v.leads[e.Leader] += times; v.leads[e.Leader] == 0 {
@@ -90,13 +93,22 @@ func (v *view) begin(term uint64) {
 	v.revision = api.Revision{Term: term, N: 1}
 	v.forgotten, v.order = 0, nil
 	for name, e := range v.stores {
-		if e.Dropped {
+		if e.gone() {
 			v.forget(name)
 			continue
 		}
 		e.n = 1
 		v.put(e)
 	}
+	v.announce()
+}
+
+// skip has all who follow take the whole view, as changes have happened that it was not told of.
+func (v *view) skip() {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	v.revision.N++
+	v.forgotten = v.revision.N
 	v.announce()
 }
 
@@ -115,13 +127,11 @@ func (v *view) set(l api.StoreLeader) (api.StoreLeader, api.Revision, bool) {
 		if l.Leader != "" && (l.Leader != old.Leader || l.Term != old.Term) {
 			l.Elections++
 		}
-		if l.Leader != old.Leader {
-			if old.Leader != "" {
-				l.Previous = old.Leader
-			} else if old.Previous != l.Leader {
-				l.Previous = old.Previous
-			}
-		} else {
+		switch {
+		case old.Asleep || l.Reason == api.ReasonWake: // who leads after a wake has taken it from nobody
+		case l.Leader != old.Leader && old.Leader != "":
+			l.Previous = old.Leader
+		case l.Leader == old.Leader || old.Previous != l.Leader:
 			l.Previous = old.Previous
 		}
 	} else if l.Leader != "" {
@@ -141,24 +151,24 @@ func (v *view) set(l api.StoreLeader) (api.StoreLeader, api.Revision, bool) {
 }
 
 func same(a, b api.StoreLeader) bool {
-	return a.Leader == b.Leader && a.Term == b.Term && a.Dropped == b.Dropped && slices.Equal(a.Members, b.Members)
+	return a.Leader == b.Leader && a.Term == b.Term && a.Dropped == b.Dropped && a.Asleep == b.Asleep && slices.Equal(a.Members, b.Members)
 }
 
-// prune forgets the oldest dropped stores when there are many.
+// prune forgets the oldest stores that are gone when there are many.
 func (v *view) prune() {
-	if v.dropped <= 2*remembered {
+	if v.gone <= 2*remembered {
 		return
 	}
-	var dropped []viewEntry
+	var gone []viewEntry
 	for _, e := range v.stores {
-		if e.Dropped {
-			dropped = append(dropped, e)
+		if e.gone() {
+			gone = append(gone, e)
 		}
 	}
-	slices.SortFunc(dropped, func(a, b viewEntry) int { return int(a.n) - int(b.n) })
-	for _, e := range dropped[:len(dropped)-remembered] {
+	slices.SortFunc(gone, func(a, b viewEntry) int { return int(a.n) - int(b.n) })
+	for _, e := range gone[:len(gone)-remembered] {
 		v.forget(e.Store)
-		v.forgotten = e.n
+		v.forgotten = max(v.forgotten, e.n)
 	}
 }
 
@@ -179,7 +189,14 @@ func (v *view) get(after *api.Revision) *api.LeadersResponse {
 
 func byName(a, b api.StoreLeader) int { return strings.Compare(a.Store, b.Store) }
 
-// list returns every store that there is, in name order. The list is not the caller's to change.
+// awake counts the stores that are.
+func (v *view) awake() int {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	return len(v.stores) - v.gone
+}
+
+// list returns the stores that are awake, in name order. The list is not the caller's to change.
 func (v *view) list() []api.StoreLeader {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -188,9 +205,9 @@ func (v *view) list() []api.StoreLeader {
 
 func (v *view) listLocked() []api.StoreLeader {
 	if v.listed == nil {
-		v.listed = make([]api.StoreLeader, 0, len(v.stores)-v.dropped)
+		v.listed = make([]api.StoreLeader, 0, len(v.stores)-v.gone)
 		for _, e := range v.stores {
-			if !e.Dropped {
+			if !e.gone() {
 				v.listed = append(v.listed, e.StoreLeader)
 			}
 		}
@@ -227,13 +244,14 @@ func (v *view) copyFrom(res *api.LeadersResponse) {
 	if !res.Changes {
 		clear(v.stores)
 		clear(v.leads)
-		v.dropped, v.order = 0, nil
+		v.gone, v.order = 0, nil
 		v.forgotten = res.Revision.N
 	}
 	for _, l := range res.Stores {
 		v.put(viewEntry{l, res.Revision.N})
 	}
 	v.revision = res.Revision
+	v.prune()
 	v.announce()
 }
 

@@ -1,7 +1,6 @@
 package overview
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -11,8 +10,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
-
-	"github.com/nats-io/nuid"
 
 	"github.com/quorate/quorate/api"
 )
@@ -31,12 +28,13 @@ const (
 
 // watcher is what the node that watches knows beyond the view.
 type watcher struct {
-	began   time.Time
-	settled atomic.Bool // each node that is up has reported once
+	began    time.Time
+	settled  atomic.Bool // each node that is up has reported once
+	position uint64      // up to which changes of the records are merged; lead's own
 
 	mu     sync.Mutex // guards what follows
 	nodes  map[string]*watched
-	dirty  map[string]bool // stores of which nodes have said something new
+	dirty  map[string]news // by store, for the next merge
 	kick   chan struct{}
 	wish   chan struct{}          // somebody asks for the balance
 	moved  map[string]moves       // by store
@@ -66,10 +64,28 @@ func (w *watcher) has(node string, version uint64) {
 
 // watched is what a node has reported.
 type watched struct {
-	process, seq uint64
-	leads        map[string]Claim
-	facts        Facts
-	heard        bool
+	process uint64
+	leads   map[string]Claim
+	unled   map[string]unled
+	facts   Facts
+}
+
+// unled is how a store is among a node's Unled.
+type unled int
+
+const (
+	waiting unled = iota + 1
+	closed
+)
+
+// touch has all stores looked at of which the node has said something. w.mu is held.
+func (n *watched) touch(w *watcher) {
+	for store := range n.leads {
+		w.touch(store, false)
+	}
+	for store := range n.unled {
+		w.touch(store, false)
+	}
 }
 
 // whole reports whether the first reports are there, or were waited for long enough.
@@ -77,7 +93,7 @@ func (w *watcher) whole() bool { return w.settled.Load() || time.Since(w.began) 
 
 func newWatcher() *watcher {
 	return &watcher{
-		began: time.Now(), nodes: make(map[string]*watched), dirty: make(map[string]bool),
+		began: time.Now(), nodes: make(map[string]*watched), dirty: make(map[string]news),
 		moved: make(map[string]moves), alarms: make(map[string]uint64), told: make(chan struct{}, 1), starts: make(map[string][]time.Time),
 		kick: make(chan struct{}, 1), wish: make(chan struct{}, 1),
 	}
@@ -90,6 +106,7 @@ func (s *Service) lead(ctx context.Context, term uint64) {
 	s.view.begin(term)
 	s.spoke = false
 	w := newWatcher()
+	w.position = s.cfg.Version()
 	s.mu.Lock()
 	s.watch, s.by = w, s.cfg.Self
 	s.mu.Unlock()
@@ -102,27 +119,29 @@ func (s *Service) lead(ctx context.Context, term uint64) {
 	defer wg.Wait()
 	defer cancel()
 	pulled := make(map[string]bool) // by server id
-	ticked := true                  // a look at all stores costs something, so they are looked at once a second
+	ticked := true                  // records are looked at once a second: by then most new stores are led
 	tick := time.NewTicker(lookEvery)
 	defer tick.Stop()
 	wg.Go(func() { s.balancer(ctx, w) }) // ends with ctx
-	var version uint64                   // of the records when all stores were merged last
-	before := ""                         // which nodes were up then
+	before := ""                         // which nodes were up when all stores were merged last
 	for {
-		up := ""
-		for _, n := range s.cfg.Nodes() {
-			up += fmt.Sprint(n.Name, n.Up, " ")
+		nodes := s.cfg.Nodes()
+		for _, n := range nodes {
 			if !pulled[n.ServerID] {
 				pulled[n.ServerID] = true
 				wg.Go(func() { s.pull(ctx, w, n.Name, n.ServerID) }) // ends with ctx
 			}
 		}
-		if now := s.cfg.Version(); ticked && now != version || up != before || !w.settled.Load() {
-			version, before = now, up
-			s.merge(w, s.cfg.Records(), true)
-		} else {
-			s.merge(w, s.news(w), false)
+		if up := fmt.Sprint(presence(nodes), s.cfg.Sleeps()); up != before {
+			before = up
+			s.touchAll(w)
 		}
+		position := w.position
+		if ticked {
+			position = s.touchChanged(w)
+		}
+		s.merge(w)
+		w.position = position
 		select {
 		case <-w.kick:
 			ticked = false
@@ -142,7 +161,11 @@ func (s *Service) lead(ctx context.Context, term uint64) {
 // pull asks a node for its reports, one after the other.
 func (s *Service) pull(ctx context.Context, w *watcher, name, serverID string) {
 	var q reportQuestion
+	var asked time.Time
 	for ctx.Err() == nil {
+		if time.Since(asked) >= lookEvery {
+			q.Unsure, asked = s.unsure(w, name), time.Now()
+		}
 		r, err := s.report(ctx, serverID, q)
 		if err != nil {
 			pause(ctx, askAgain)
@@ -153,15 +176,26 @@ func (s *Service) pull(ctx context.Context, w *watcher, name, serverID string) {
 	}
 }
 
+// unsure returns the node's stores that may have fallen asleep without a word of their leader.
+func (s *Service) unsure(w *watcher, node string) (stores []string) {
+	awake, up := s.view.list(), upOf(s.cfg.Nodes())
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for i := range awake {
+		if l := &awake[i]; l.Leader == "" && slices.Contains(l.Members, node) && !w.orphan(l, up) {
+			stores = append(stores, l.Store)
+		}
+	}
+	return stores
+}
+
 func (s *Service) report(ctx context.Context, serverID string, q reportQuestion) (Report, error) {
 	ctx, cancel := context.WithTimeout(ctx, askWithin)
 	defer cancel()
 	if serverID == s.cfg.Server {
 		wait, end := context.WithTimeout(ctx, reportWait)
 		defer end()
-		r := s.ledger.report(wait, q)
-		r.Facts = s.facts()
-		return r, nil
+		return s.ownReport(wait, q), nil
 	}
 	question, err := json.Marshal(q)
 	if err != nil {
@@ -179,9 +213,7 @@ func (w *watcher) noteReport(name string, r Report, now time.Time) {
 	w.mu.Lock()
 	n := w.nodes[name]
 	if n != nil && r.Whole { // what it led before it was started anew
-		for store := range n.leads {
-			w.dirty[store] = true
-		}
+		n.touch(w)
 	}
 	if n == nil || r.Whole {
 		if n == nil || n.process != r.Process {
@@ -190,14 +222,23 @@ func (w *watcher) noteReport(name string, r Report, now time.Time) {
 		n = &watched{leads: make(map[string]Claim)}
 		w.nodes[name] = n
 	}
-	n.process, n.seq, n.facts, n.heard = r.Process, r.Seq, r.Facts, true
+	n.process, n.facts = r.Process, r.Facts
 	for _, c := range r.Leads {
-		w.dirty[c.Store] = true
+		w.touch(c.Store, false)
+		if c.asleep() {
+			w.dirty[c.Store] = news{w.dirty[c.Store].record, &c}
+		}
 		if c.Over {
 			delete(n.leads, c.Store)
 		} else {
 			n.leads[c.Store] = c
 		}
+	}
+	for _, c := range r.Asleep {
+		w.dirty[c.Store] = news{w.dirty[c.Store].record, &c}
+	}
+	if r.Unled != nil {
+		w.noteUnled(n, r.Unled)
 	}
 	w.mu.Unlock()
 	select {
@@ -206,96 +247,26 @@ func (w *watcher) noteReport(name string, r Report, now time.Time) {
 	}
 }
 
+// noteUnled replaces what a node has said last. mu is held.
+func (w *watcher) noteUnled(n *watched, u *Unled) {
+	now := make(map[string]unled)
+	for how, stores := range [...][]string{waiting: u.Waiting, closed: u.Closed} {
+		for _, store := range stores {
+			if now[store] = unled(how); n.unled[store] != now[store] {
+				w.touch(store, false)
+			}
+		}
+	}
+	for store := range n.unled {
+		if now[store] == 0 {
+			w.touch(store, false)
+		}
+	}
+	n.unled = now
+}
+
 func within(times []time.Time, now time.Time, d time.Duration) []time.Time {
 	return slices.DeleteFunc(times, func(t time.Time) bool { return now.Sub(t) > d })
-}
-
-// news returns the records of the stores of which nodes have said something new.
-func (s *Service) news(w *watcher) (records []api.StoreRecord) {
-	w.mu.Lock()
-	dirty := w.dirty
-	w.dirty = make(map[string]bool)
-	w.mu.Unlock()
-	for store := range dirty {
-		if r, ok := s.cfg.Record(store); ok {
-			records = append(records, r)
-		}
-	}
-	return records
-}
-
-// merge brings the view of these stores up to date: a store is led by the node that is up and says so
-// of the newest term. all says that there are no others.
-func (s *Service) merge(w *watcher, records []api.StoreRecord, all bool) {
-	now := s.cfg.Now()
-	up := make(map[string]bool)
-	for _, n := range s.cfg.Nodes() {
-		up[n.Name] = n.Up
-	}
-	records = append(records, api.StoreRecord{Store: api.ConfigStore, Members: serverIDs(Voters(s.cfg.Nodes()))})
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	silent := false
-	for name, is := range up {
-		if n := w.nodes[name]; is && (n == nil || !n.heard) {
-			silent = true
-		}
-	}
-	if !silent {
-		w.settled.Store(true)
-	}
-	there := make(map[string]bool, len(records))
-	for _, r := range records {
-		there[r.Store] = true
-		l := api.StoreLeader{Store: r.Store, Members: names(r.Members)}
-		for name, n := range w.nodes {
-			c, leads := n.leads[r.Store]
-			if leads && up[name] && (r.Incarnation == 0 || c.Incarnation == r.Incarnation) && c.Term > l.Term {
-				l.Leader, l.Term, l.Since, l.Reason, l.Previous = name, c.Term, c.Since.UTC(), c.Reason, c.Previous
-			}
-		}
-		if l.Leader == "" {
-			old, known := s.view.leaderOf(r.Store)
-			if known && silent && !w.whole() { // it may be led by one that has not reported yet
-				continue
-			}
-			l.Term, l.Reason, l.Since = old.Term, "its leader is gone", now.UTC()
-			if known && old.Leader == "" {
-				l.Since, l.Reason = old.Since, old.Reason
-			}
-		}
-		s.tell(w, l, r.Incarnation, now)
-	}
-	if !all {
-		return
-	}
-	for _, l := range s.view.list() {
-		if !there[l.Store] {
-			l.Dropped, l.Leader, l.Since = true, "", now.UTC()
-			s.tell(w, l, 0, now)
-			delete(w.moved, l.Store)
-		}
-	}
-}
-
-// tell puts a store into the view, and publishes it when that is a change. w.mu is held.
-func (s *Service) tell(w *watcher, l api.StoreLeader, incarnation uint64, now time.Time) {
-	old, known := s.view.leaderOf(l.Store)
-	l, revision, changed := s.view.set(l)
-	if !changed {
-		return
-	}
-	if before := cmp.Or(old.Leader, old.Previous); known && l.Leader != "" && before != "" && before != l.Leader {
-		m := w.moved[l.Store]
-		if m.incarnation != incarnation {
-			m = moves{incarnation: incarnation}
-		}
-		m.times = append(within(m.times, now, migrationWithin), now)
-		w.moved[l.Store] = m
-	}
-	s.cfg.Publish([]string{api.ClusterStore, api.ClassEvent, "leadership", l.Store}, &api.LeadershipEvent{
-		Type: api.TypeLeadershipEvent, ID: nuid.Next(), Time: now.UTC(), StoreLeader: l, Revision: revision,
-	})
 }
 
 // alert raises and clears alerts.
@@ -321,12 +292,9 @@ func (s *Service) alert(ctx context.Context, w *watcher) {
 }
 
 func (s *Service) watched() *Watched {
-	w := &Watched{Wanted: make(map[string]int), Moved: make(map[string]int)}
+	w := &Watched{Passing: s.passing(), Moved: make(map[string]int)}
 	if s.cfg.Backups != nil {
 		w.Backups = s.cfg.Backups()
-	}
-	for _, r := range s.cfg.Records() {
-		w.Wanted[r.Store] = len(r.Members)
 	}
 	return w
 }

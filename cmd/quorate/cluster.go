@@ -73,31 +73,67 @@ func (c *clusterInfoCmd) Run(e *env) error {
 	})
 }
 
-type clusterLeadersCmd struct{ clientFlags }
+type clusterLeadersCmd struct {
+	clientFlags
+	Store string `arg:"" optional:"" help:"Only this store."`
+	All   bool   `help:"A row for each store that sleeps, however many do. --json always has all."`
+}
+
+// listedAsleep is how many stores may sleep and still have a row each.
+const listedAsleep = 50
+
+func (c *clusterLeadersCmd) ask(ctx context.Context, cl *client.Client) (*api.LeadersResponse, error) {
+	r := api.LeadersRequest{Store: c.Store, Awake: c.Store == "" && !c.All && !c.JSON}
+	res, err := cl.LeadersSince(ctx, r)
+	if err != nil {
+		return nil, err
+	}
+	if c.Store != "" && len(res.Stores) == 0 {
+		return nil, api.ErrStoreNotFound.With("there is no store %q; quorate store list shows which there are", c.Store)
+	}
+	if others := res.Asleep + res.Stranded; r.Awake && others > 0 && others <= listedAsleep {
+		return cl.Leaders(ctx)
+	}
+	return res, nil
+}
 
 func (c *clusterLeadersCmd) Run(e *env) error {
 	return c.with(e, func(ctx context.Context, cl *client.Client) error {
-		res, err := cl.Leaders(ctx)
+		res, err := c.ask(ctx, cl)
 		if err != nil {
 			return err
 		}
 		return c.print(e, res, func(w *tabwriter.Writer) {
 			fmt.Fprintln(w, "STORE\tLEADER\tTERM\tSINCE\tMEMBERS\tELECTIONS\tPREVIOUS\tREASON")
+			none := 0
 			for _, s := range res.Stores {
-				leader := s.Leader
-				if leader == "" {
-					leader = "(none)"
+				leader, since := s.Leader, "-"
+				if s.Asleep {
+					leader = "(asleep)"
+				} else if leader == "" {
+					leader, none = "(none)", none+1
 				}
-				fmt.Fprintf(w, "%s\t%s\t%d\t%s\t%s\t%d\t%s\t%s\n", s.Store, leader, s.Term, s.Since.Format(time.DateTime),
+				if !s.Since.IsZero() {
+					since = s.Since.Format(time.DateTime)
+				}
+				fmt.Fprintf(w, "%s\t%s\t%d\t%s\t%s\t%d\t%s\t%s\n", s.Store, leader, s.Term, since,
 					strings.Join(slices.Sorted(slices.Values(s.Members)), ","), s.Elections, s.Previous, s.Reason)
 			}
+			if c.Store != "" {
+				return
+			}
+			if others := res.Asleep + res.Stranded; !c.All && others > listedAsleep {
+				fmt.Fprintf(w, "and %s that are not awake: name one, or list them with --all\n", shell.Count(others, "store"))
+				none += res.Stranded
+			}
 			fmt.Fprintln(w, "\nNODE\tUP\tLEADS")
-			led := 0
 			for _, n := range res.Nodes {
 				fmt.Fprintf(w, "%s\t%v\t%d\n", n.Node, n.Up, n.Leads)
-				led += n.Leads
 			}
-			if none := len(res.Stores) - led; none > 0 { // last, where a long list ends on the screen
+			if res.Asleep > 0 {
+				fmt.Fprintf(w, "(asleep)\t\t%d\n", res.Asleep)
+			}
+			if none > 0 { // last, where a long list ends on the screen
 				fmt.Fprintf(w, "(none)\t\t%d\n", none)
 			}
 		})
@@ -135,6 +171,9 @@ func (c *watchLeadersCmd) Run(e *env) error {
 	return c.watch(e, api.ClusterStore+".event.leader.>", func(raw []byte) string {
 		var l api.LeaderEvent
 		json.Unmarshal(raw, &l)
+		if l.Reason == api.ReasonAsleep {
+			return fmt.Sprintf("%s  %s  asleep, led last by %s, term %d", l.Time.Format(time.RFC3339), l.Store, l.Node, l.Term)
+		}
 		previous := ""
 		if l.Previous != "" {
 			previous = ", before: " + l.Previous

@@ -68,7 +68,7 @@ func (c *clusterDrainCmd) Run(e *env) error {
 			return err
 		}
 		for _, s := range res.Stores {
-			if s.Leader == c.Node && len(s.Members) == 1 {
+			if slices.Equal(s.Members, []string{c.Node}) {
 				fmt.Fprintf(e.stderr, "store %s has its only replica on node %s, and stops with it; to give it more: quorate store update %s --replicas 3\n", s.Store, c.Node, s.Store)
 			}
 		}
@@ -250,7 +250,7 @@ func replicasOf(ctx context.Context, cl *client.Client, nodes []api.NodeInfo) (h
 
 // leadsNothing does not wait for stores that no other node can lead.
 func leadsNothing(ctx context.Context, cl *client.Client, node string) (string, error) {
-	res, err := cl.Leaders(ctx)
+	res, err := cl.LeadersSince(ctx, api.LeadersRequest{Awake: true})
 	if err != nil {
 		return "", err
 	}

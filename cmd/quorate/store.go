@@ -120,7 +120,11 @@ func (c *storeInfoCmd) Run(e *env) error {
 				fmt.Fprintf(w, "state\ta backup is being restored; it takes and answers nothing else\n")
 			}
 			fmt.Fprintf(w, "incarnation\t%d\n", info.Incarnation)
-			fmt.Fprintf(w, "leader\t%s (term %d)\n", info.Leader, info.Term)
+			if info.Asleep {
+				fmt.Fprintln(w, "leader\t(asleep; the next write wakes it)")
+			} else {
+				fmt.Fprintf(w, "leader\t%s (term %d)\n", info.Leader, info.Term)
+			}
 			fmt.Fprintf(w, "members\t%s\n", strings.Join(slices.Sorted(slices.Values(info.Members)), ", "))
 			if len(info.Readers) > 0 {
 				fmt.Fprintf(w, "readers\t%s\n", strings.Join(info.Readers, ", "))

@@ -141,7 +141,7 @@ groups:
           runbook_url: https://github.com/quorate/quorate/blob/main/docs/metrics.md#what-are-clients-answered
 
       - alert: QuorateLeadersMove
-        expr: increase(quorate_leader_changes_total[15m]) > 3 * quorate_stores
+        expr: increase(quorate_leader_changes_total[15m]) > 3 * (max_over_time(quorate_stores_awake[15m]) or quorate_stores)
         for: 5m
         labels:
           severity: warning

@@ -89,6 +89,7 @@ func movesOf(all []raftnode.Leadership, c cluster.Change, when time.Time) (m mov
 	}
 	for _, l := range all {
 		switch {
+		case l.Reason == raftnode.ReasonAsleep, l.Reason == raftnode.ReasonWake: // the member has no part in that
 		case l.Leader == "":
 			m.leaderless++
 			m.waiting++

@@ -3,8 +3,11 @@ package node
 import (
 	"context"
 	"fmt"
+	"iter"
 	"maps"
 	"slices"
+	"sort"
+	"strings"
 	"sync"
 	"time"
 
@@ -21,8 +24,10 @@ func (n *Node) startOverview() error {
 	n.overview.Start(overview.Config{
 		Self: n.cfg.Name, Server: n.identity.ServerID(),
 		Nodes:   func() []api.NodeInfo { members, _ := n.directory.Nodes(); return members },
-		Records: n.config.Load().Records, Record: n.config.Load().Record, Version: n.config.Load().Version,
-		Backups: n.config.Load().Backups,
+		Records: n.records, Record: n.config.Load().Record, Version: n.config.Load().Version,
+		Backups: n.config.Load().Backups, Count: n.config.Load().Count, Changed: n.config.Load().Changed,
+		Sleeps: func() bool { return n.bus.MaySleep() || n.stores.Sleep().Asleep > 0 },
+		Asleep: n.stores.Asleep, Awake: n.awake, Closed: n.closed,
 		Config: func() (string, uint64) {
 			s, ok := n.stores.Get(api.ConfigStore)
 			if !ok {
@@ -114,8 +119,8 @@ func (r *reach) look() {
 	}
 }
 
-// own is what this node alone tells of itself, and which of its stores have no leader.
-func (n *Node) own() (o overview.Own, leaderless []api.StoreLeader) {
+// own is what this node alone tells of itself.
+func (n *Node) own() (o overview.Own) {
 	o = overview.Own{Unready: n.waits(), Warnings: n.directory.Warnings(), Arriving: n.stores.Copying(), Exposed: n.Exposed(), Why: make(map[string]string)}
 	_, o.Strangers = n.directory.Nodes()
 	for _, f := range n.stores.Failures() {
@@ -128,12 +133,32 @@ func (n *Node) own() (o overview.Own, leaderless []api.StoreLeader) {
 		}
 	}
 	maps.Copy(o.Why, n.stores.NoRoom())
-	for _, s := range n.stores.List() {
-		if s.Seen().Leader == "" {
-			leaderless = append(leaderless, cluster.LeaderOf(s))
+	return o
+}
+
+// awake returns the stores that are awake here and have no leader, by name; with led the others too.
+func (n *Node) awake(led bool) (list []api.StoreLeader) {
+	for _, s := range n.stores.All() {
+		if (led || s.Seen().Leader == "") && !s.Asleep() {
+			list = append(list, cluster.LeaderOf(s))
 		}
 	}
-	return o, leaderless
+	slices.SortFunc(list, func(a, b api.StoreLeader) int { return strings.Compare(a.Store, b.Store) })
+	return list
+}
+
+// closed returns the stores whose replicas cannot be opened here.
+func (n *Node) closed() (names []string) {
+	for _, f := range n.stores.Failures() {
+		names = append(names, f.Spec.Name)
+	}
+	return names
+}
+
+// records yields the records behind a name.
+func (n *Node) records(after string) iter.Seq[api.StoreRecord] {
+	all := n.config.Load().Records()
+	return slices.Values(all[sort.Search(len(all), func(i int) bool { return all[i].Store > after }):])
 }
 
 // waits says what this node waits for before it can be ready; empty: nothing.

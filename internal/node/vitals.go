@@ -3,6 +3,7 @@ package node
 import (
 	"github.com/quorate/quorate/dashboard"
 	"github.com/quorate/quorate/internal/disk"
+	"github.com/quorate/quorate/internal/timing"
 	"github.com/quorate/quorate/stores"
 )
 
@@ -15,10 +16,12 @@ func (n *Node) Vitals() dashboard.Vitals {
 	}
 	v.DiskFree, v.DiskSize = disk.Space(n.cfg.Data)
 	m, times := n.opening.Load(), new(stores.Times) // zeros at first: a counter that comes later has no past
+	sleep := stores.SleepStats{WakeTimes: new(timing.Histogram)}
 	if m != nil {
-		times = m.Times()
+		times, sleep = m.Times(), m.Sleep()
 	}
 	v.Fetches, v.AppendStages = times.Fetches.Snapshot(), times.Stages()
+	v.Asleep, v.Wakes, v.Sleeps, v.WakeTimes = sleep.Asleep, sleep.Wakes, sleep.Sleeps, sleep.WakeTimes.Snapshot()
 	v.Replicas = replicaStates(m)
 	if n.serving.Load() {
 		t := n.bus.Traffic()

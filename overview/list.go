@@ -1,0 +1,104 @@
+package overview
+
+import (
+	"cmp"
+	"iter"
+	"slices"
+
+	"github.com/quorate/quorate/api"
+)
+
+const (
+	mostListed = api.MaxPayload / 100 // more stores fit into no message
+	mostDated  = 1000                 // of so many stores of a reply the log is asked since when they sleep
+)
+
+// Complete makes the reply to a request of one that has changes, or all stores that are awake: it
+// counts the others, lists them from their records, and cuts the page.
+func (s *Service) Complete(res *api.LeadersResponse, r api.LeadersRequest) {
+	nodes, sleeps := s.cfg.Nodes(), s.cfg.Sleeps()
+	if sleeps {
+		res.Asleep, res.Stranded = s.count(res, nodes)
+	}
+	switch {
+	case r.Store != "":
+		res.Stores = slices.DeleteFunc(slices.Clone(res.Stores), func(l api.StoreLeader) bool { return l.Store != r.Store })
+		if record, ok := s.cfg.Record(r.Store); ok && len(res.Stores) == 0 && !res.Changes && !r.Awake {
+			res.Stores = append(res.Stores, s.describe(&record, upOf(nodes), sleeps, true))
+		}
+	case !res.Changes:
+		page, limit := []api.StoreLeader{}, min(cmp.Or(r.Limit, mostListed), mostListed)
+		for l := range s.listed(res.Stores, r, upOf(nodes), sleeps) {
+			if len(page) == limit {
+				res.Next = page[limit-1].Store
+				break
+			}
+			page = append(page, l)
+		}
+		res.Stores = page
+	}
+}
+
+// count says how many stores are not awake: those that can wake, and those that cannot.
+func (s *Service) count(res *api.LeadersResponse, nodes []api.NodeInfo) (asleep, lost int) {
+	list, awake, noMajority := res.Stores, len(res.Stores), s.shortage(nodes).NoMajority
+	if res.Changes {
+		if awake = s.view.awake(); len(noMajority) > 0 {
+			list = s.view.list()
+		}
+	}
+	_, lost = stranded(noMajority, list, 0)
+	return max(s.notAmong(awake)-lost, 0), lost
+}
+
+// notAmong counts the stores beyond so many that are awake. config is, and has no record.
+func (s *Service) notAmong(awake int) int { return s.cfg.Count() - max(awake-1, 0) }
+
+// listed yields the stores that are asked for, in name order.
+func (s *Service) listed(awake []api.StoreLeader, q api.LeadersRequest, up map[string]bool, sleeps bool) iter.Seq[api.StoreLeader] {
+	return func(yield func(api.StoreLeader) bool) {
+		i, found := slices.BinarySearchFunc(awake, api.StoreLeader{Store: q.AfterStore}, byName)
+		if found {
+			i++
+		}
+		if others := 0; !q.Awake || !sleeps {
+			for r := range s.cfg.Records(q.AfterStore) {
+				for ; i < len(awake) && awake[i].Store < r.Store; i++ {
+					if !yield(awake[i]) {
+						return
+					}
+				}
+				if i < len(awake) && awake[i].Store == r.Store {
+					continue
+				}
+				if others++; !yield(s.describe(&r, up, sleeps, others <= mostDated)) {
+					return
+				}
+			}
+		}
+		for i < len(awake) && yield(awake[i]) {
+			i++
+		}
+	}
+}
+
+// describe says how a store is of which no node says that it is awake.
+func (s *Service) describe(r *api.StoreRecord, up map[string]bool, sleeps, dated bool) api.StoreLeader {
+	l := api.StoreLeader{Store: r.Store, Members: names(r.Members)}
+	switch last, _ := s.view.leaderOf(r.Store); {
+	case countUp(r.Members, up) <= len(r.Members)/2:
+		l.Reason = "too few of its nodes are up"
+	case last.Asleep:
+		last.Members = l.Members
+		return last
+	case s.cfg.Now().Sub(r.Created).Abs() < ElectionTime: // its first leader has not reported yet
+		l.Since = r.Created
+	case sleeps:
+		if l.Asleep, l.Reason = true, api.ReasonAsleep; dated {
+			if since, ok := s.cfg.Asleep(r.Store); ok {
+				l.Since = since.UTC()
+			}
+		}
+	}
+	return l
+}

@@ -1,0 +1,173 @@
+package overview
+
+import (
+	"cmp"
+	"time"
+
+	"github.com/nats-io/nuid"
+
+	"github.com/quorate/quorate/api"
+)
+
+// news is why a store is looked at.
+type news struct {
+	record bool   // its record may have changed, or be gone
+	slept  *Claim // a node says that it has fallen asleep
+}
+
+// touch has a store looked at by the next merge. mu is held.
+func (w *watcher) touch(store string, record bool) {
+	n := w.dirty[store]
+	n.record = n.record || record
+	w.dirty[store] = n
+}
+
+// touchChanged has the stores looked at whose records have changed, and returns how far that goes.
+func (s *Service) touchChanged(w *watcher) (position uint64) {
+	changed, position, known := s.cfg.Changed(w.position)
+	if !known {
+		w.position = s.cfg.Version()        // of so many new stores most sleep by now
+		if s.notAmong(s.view.awake()) > 0 { // some that slept may have been dropped
+			s.view.skip()
+		}
+		s.touchAll(w)
+		return w.position
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for _, store := range changed {
+		w.touch(store, true)
+	}
+	return position
+}
+
+// touchAll has all stores looked at that may be awake.
+func (s *Service) touchAll(w *watcher) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for _, l := range s.view.list() {
+		w.touch(l.Store, true)
+	}
+	for _, n := range w.nodes {
+		n.touch(w)
+	}
+	if !s.cfg.Sleeps() { // Compat 0.2.0: its nodes report no orphans, and list only what is in the view.
+		for r := range s.cfg.Records("") {
+			w.touch(r.Store, true)
+		}
+	}
+}
+
+// merge brings the view up to date with the news.
+func (s *Service) merge(w *watcher) {
+	now, nodes, sleeps := s.cfg.Now().UTC(), s.cfg.Nodes(), s.cfg.Sleeps()
+	up := upOf(nodes)
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	silent := false
+	for name := range up {
+		silent = silent || w.nodes[name] == nil
+	}
+	if !silent {
+		defer w.settled.Store(true)
+	}
+	w.touch(api.ConfigStore, false)
+	dirty := w.dirty
+	w.dirty = make(map[string]news)
+	for store, what := range dirty {
+		r, exists := s.cfg.Record(store)
+		if store == api.ConfigStore {
+			r, exists = api.StoreRecord{Store: store, Members: serverIDs(Voters(nodes))}, true
+		}
+		old, known := s.view.leaderOf(store)
+		if !exists {
+			if what.record { // else a node knows of it before this one does
+				old.Store, old.Dropped, old.Asleep, old.Leader, old.Since = store, true, false, "", now
+				old.Members = append([]string{}, old.Members...)
+				s.tell(w, old, 0, now)
+				delete(w.moved, store)
+			}
+			continue
+		}
+		l := w.leaderOf(&r, up)
+		if l.Leader == "" {
+			awake := known && !old.Asleep || !known && r.ID > w.position // or made just now
+			l.Term, l.Reason, l.Since = old.Term, "its leader is gone", now
+			if known && old.Leader == "" && !old.Asleep {
+				l.Since, l.Reason = old.Since, old.Reason
+			}
+			switch {
+			case known && silent && !w.whole(): // it may be led by one that has not reported yet
+				w.dirty[store] = what
+				continue
+			case !sleeps || store == api.ConfigStore || w.orphan(&l, up):
+			case !awake:
+				continue
+			default:
+				if since, ok := s.slept(&r, what.slept, old.Term); ok {
+					l.Asleep, l.Reason, l.Since = true, api.ReasonAsleep, cmp.Or(since, now).UTC()
+				}
+			}
+		}
+		s.tell(w, l, r.Incarnation, now)
+	}
+}
+
+// leaderOf says who leads a store: the node that is up and says so of the newest term. mu is held.
+func (w *watcher) leaderOf(r *api.StoreRecord, up map[string]bool) api.StoreLeader {
+	l := api.StoreLeader{Store: r.Store, Members: names(r.Members)}
+	for name, n := range w.nodes {
+		c, leads := n.leads[r.Store]
+		if leads && up[name] && (r.Incarnation == 0 || c.Incarnation == r.Incarnation) && c.Term > l.Term {
+			l.Leader, l.Term, l.Since, l.Reason, l.Previous = name, c.Term, c.Since.UTC(), c.Reason, c.Previous
+		}
+	}
+	return l
+}
+
+// orphan reports whether a member waits for a leader of the store, or replicas that cannot be opened
+// leave it no majority. mu is held.
+func (w *watcher) orphan(l *api.StoreLeader, up map[string]bool) bool {
+	sound, failed := 0, false
+	for _, name := range l.Members {
+		switch n := w.nodes[name]; {
+		case !up[name]:
+		case n != nil && n.unled[l.Store] == waiting:
+			return true
+		case n != nil && n.unled[l.Store] == closed:
+			failed = true
+		default:
+			sound++
+		}
+	}
+	return failed && sound <= len(l.Members)/2
+}
+
+// slept says whether a store that was awake in the term has fallen asleep. That takes the word of
+// one of its replicas: silence is what a dead leader says, too.
+func (s *Service) slept(r *api.StoreRecord, said *Claim, term uint64) (since time.Time, ok bool) {
+	if said != nil && (said.Term == 0 || said.Term >= term && said.Incarnation == r.Incarnation) {
+		return said.Since, true
+	}
+	return s.cfg.Asleep(r.Store)
+}
+
+// tell puts a store into the view, and publishes it when that is a change. w.mu is held.
+func (s *Service) tell(w *watcher, l api.StoreLeader, incarnation uint64, now time.Time) {
+	old, known := s.view.leaderOf(l.Store)
+	l, revision, changed := s.view.set(l)
+	if !changed {
+		return
+	}
+	if before := cmp.Or(old.Leader, old.Previous); known && !old.Asleep && l.Reason != api.ReasonWake && l.Leader != "" && before != "" && before != l.Leader {
+		m := w.moved[l.Store]
+		if m.incarnation != incarnation {
+			m = moves{incarnation: incarnation}
+		}
+		m.times = append(within(m.times, now, migrationWithin), now)
+		w.moved[l.Store] = m
+	}
+	s.cfg.Publish([]string{api.ClusterStore, api.ClassEvent, "leadership", l.Store}, &api.LeadershipEvent{
+		Type: api.TypeLeadershipEvent, ID: nuid.Next(), Time: now.UTC(), StoreLeader: l, Revision: revision,
+	})
+}
