@@ -166,8 +166,8 @@ func (n *node) onDrained(ctx context.Context, raw []byte) (any, error) {
 	return n.backend.Load().Stores.FetchAtEnd(ctx, wait, q.Store, q.Subscription), nil
 }
 
-// EndFetches implements route.Handler.
-func (ws *writes) EndFetches(ctx context.Context) error {
+// EndHeldFetches implements route.Handler.
+func (ws *writes) EndHeldFetches(ctx context.Context) error {
 	drain := ws.fetches.waiting.Mark()
 	ws.fetches.end.Notify()
 	return drain(ctx)

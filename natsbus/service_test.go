@@ -37,7 +37,7 @@ func shape(v any, at string, into map[string]string) {
 // The service answers what one of nats.go's package micro does: NATS' ADR-32, "Discovery and Status".
 func TestServiceAnswersAsMicroDoes(t *testing.T) {
 	b := alone(t)
-	own, err := startService(b.node, "c", nil, nil, nil)
+	own, err := startService(b.node, "c", nil, nil)
 	if err != nil {
 		t.Fatal(err)
 	}

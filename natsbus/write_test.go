@@ -41,13 +41,11 @@ func TestAClosedStoreIsForgotten(t *testing.T) {
 	}
 }
 
-// A request came when no write subscription was in reach, and one is while it is looked into: of a store that was created a moment ago. It is answered.
-func TestAWriteSubscriptionThatAppearsMeanwhile(t *testing.T) {
-	b, _, open := lone(t)
-	open(api.ConfigStore, 1)
-	await(t, func() bool { return b.node.routes.Reaches(api.ConfigStore) }, "the route is not in reach")
+// A request that a leader may have too is not said to have written nothing.
+func TestADoubtfulCopy(t *testing.T) {
+	b, _, _ := lone(t)
 	r, reply := asked(t, b, "es.config.write.put.orders", "")
-	b.writes.refuseUnclaimed(r)
+	b.writes.Doubt(r.msg)
 	if got := reply().Data; !errors.Is(form.ErrorOf(got), api.ErrOutcomeUnknown) {
 		t.Errorf("replied %s", got)
 	}

@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -22,8 +23,9 @@ import (
 
 // world is a cluster of real NATS servers and routers around one store. The test says who leads.
 type world struct {
-	t   *testing.T
-	all []*member
+	t      *testing.T
+	all    []*member
+	asleep atomic.Bool
 
 	mu      sync.Mutex // guards what follows
 	leader  string
@@ -36,31 +38,18 @@ type world struct {
 type member struct {
 	*world
 	*Router
-	id   string
-	kill func()
-	turn sync.RWMutex // is locked while the node is too busy to decode
+	id    string
+	kill  func()
+	turn  sync.RWMutex // is locked while the node is too busy to decode
+	looks sync.RWMutex // the same for looking at copies, behind the next one that it takes
 }
 
 var orders = Store{"orders", 1}
 
 func newWorld(t *testing.T) *world {
 	w := &world{t: t}
-	var routes []string
 	for _, id := range []string{"a", "b", "c"} {
-		log, work := slog.New(slog.DiscardHandler), new(watch.Tasks)
-		srv, err := server.Start(server.Config{Name: id, ClusterName: "c", Listen: "127.0.0.1:-1", ClusterListen: "127.0.0.1:-1", Prefix: "es", Routes: routes, Logger: log})
-		w.must(err)
-		routes = append(routes, srv.NATS.ClusterAddr().String())
-		ctx, cancel := context.WithCancel(t.Context())
-		m := &member{world: w, id: id, kill: func() { cancel(); srv.Close() }}
-		t.Cleanup(m.kill)
-		peers, err := peer.New(ctx, srv, id, work)
-		w.must(err)
-		m.Router = New(ctx, Config{
-			Self: id, Server: srv, Peers: peers, Handler: m, Slots: NewShares(8192), Work: work, Log: log,
-			CutOff: func() bool { return false }, Replaced: func() map[string]time.Time { return nil },
-		})
-		w.all = append(w.all, m)
+		w.all = append(w.all, w.start(id))
 	}
 	for _, m := range w.all {
 		w.must(m.Serve(w, w))
@@ -71,6 +60,37 @@ func newWorld(t *testing.T) *world {
 	w.elect("a")
 	w.awaitDirect(w.all...)
 	return w
+}
+
+// start starts a node that does not serve yet.
+func (w *world) start(id string) *member {
+	var routes []string
+	for _, m := range w.all {
+		routes = append(routes, m.cfg.Server.NATS.ClusterAddr().String())
+	}
+	log, work := slog.New(slog.DiscardHandler), new(watch.Tasks)
+	srv, err := server.Start(server.Config{Name: id, ClusterName: "c", Listen: "127.0.0.1:-1", ClusterListen: "127.0.0.1:-1", Prefix: "es", Routes: routes, Logger: log})
+	w.must(err)
+	ctx, cancel := context.WithCancel(w.t.Context())
+	m := &member{world: w, id: id, kill: func() { cancel(); srv.Close() }}
+	w.t.Cleanup(m.kill)
+	peers, err := peer.New(ctx, srv, id, work)
+	w.must(err)
+	m.Router, err = New(ctx, Config{
+		Self: id, Server: srv, Peers: peers, Handler: m, Slots: NewShares(8192), Work: work, Log: log,
+		CutOff: func() bool { return false }, Replaced: func() map[string]time.Time { return nil },
+	})
+	w.must(err)
+	return m
+}
+
+// awaitLinks waits until the node has so many links, and has got over those that it lost.
+func (m *member) awaitLinks(n int) {
+	m.t.Helper()
+	m.await("the links of "+m.id+" have settled", func() bool {
+		t, all := m.links.look()
+		return t == trusted && len(all) == n
+	})
 }
 
 func (w *world) must(err error) {
@@ -126,19 +146,32 @@ func (w *world) Nodes() (members, _ []api.NodeInfo) {
 }
 
 func (w *world) Silent() []string { return nil }
-func (w *world) Records() []api.StoreRecord {
-	return []api.StoreRecord{{Store: orders.Name, Incarnation: 1}}
-}
 func (w *world) Record(name string) (api.StoreRecord, bool) {
-	return w.Records()[0], name == orders.Name
+	return api.StoreRecord{Store: name, Incarnation: 1, Members: []string{"a", "b"}}, name == orders.Name
 }
 
 func (m *member) CutOff() bool                                 { return false }
 func (m *member) EndFetches()                                  {}
 func (m *member) IsClosing() bool                              { return false }
 func (m *member) AwaitPublished(context.Context)               {}
-func (m *member) Intercept(*nats.Msg) bool                     { return false }
+func (m *member) Asleep() bool                                 { return false }
+func (m *member) EndHeldFetches(context.Context) error         { return nil }
+func (m *member) Doubt(msg *nats.Msg)                          { m.Refuse(msg, false, api.ErrOutcomeUnknown) }
 func (m *member) Announce(string, string, raftnode.Leadership) {}
+
+func (m *member) Intercept(*nats.Msg) bool {
+	m.looks.RLock()
+	defer m.looks.RUnlock()
+	return false
+}
+
+func (m *member) Wake(context.Context, string) (slept bool, _ error) {
+	if m.id <= "b" && m.asleep.Swap(false) {
+		m.elect("a")
+		return true, nil
+	}
+	return false, yesIf(m.Get(orders.Name).Replica() != nil)
+}
 
 func (m *member) Leadership() raftnode.Leadership {
 	m.world.mu.Lock()
@@ -158,6 +191,10 @@ func (m *member) Refuse(msg *nats.Msg, _ bool, why *api.Error) {
 func (m *member) Write(msg *nats.Msg, forwarded bool, to *Route) {
 	m.turn.RLock()
 	defer m.turn.RUnlock()
+	if to == nil {
+		m.Refuse(msg, forwarded, api.ErrNotLeader)
+		return
+	}
 	to.Enter(m.write(msg, forwarded, func(o Outcome) {
 		if o.Err != nil {
 			m.Refuse(msg, forwarded, o.Err)
@@ -256,15 +293,14 @@ func TestWritesWaitForTheNextLeader(t *testing.T) {
 	near, far := b.connect(), c.connect()
 	w.all[0].kill()
 	w.elect("")
-	b.awaitGate(diverted)
-	c.awaitGate(diverted)
-	if c.Reaches(orders.Name) {
-		t.Error("a node that does not lead has subscribed")
-	}
+	b.awaitLinks(1)
+	c.awaitLinks(1)
+	w.await("no node is subscribed", func() bool { return !b.Reaches(orders.Name) && !c.Reaches(orders.Name) })
 	c.turn.Lock()
 	near.send()
 	far.send()
 	w.elect("b")
+	w.await("the new leader subscribes", func() bool { return c.Reaches(orders.Name) })
 	c.awaitGate(open)
 	far.send()
 	w.await("the new leader has the last writes", func() bool { return b.Get(orders.Name).sub.handled.Load() == 20 })
@@ -299,7 +335,7 @@ func TestAGateThatIsLeftClosed(t *testing.T) {
 	w := newWorld(t)
 	c := w.all[2]
 	client := c.connect()
-	w.must(c.Find(orders.Name).closeGate(question{Store: orders, Term: 1, Leader: "b"}))
+	w.must(c.Find(orders.Name).closeGate(question{Store: orders, Term: 1, Leader: "b"}, held))
 	client.send()
 	client.check()
 	w.awaitDirect(w.all...)
@@ -342,7 +378,7 @@ func TestTheNewLeaderDiesInAHandOver(t *testing.T) {
 	client := c.connect()
 	w.elect("")
 	client.send()
-	w.must(c.Find(orders.Name).closeGate(question{Store: orders, Term: 2, Leader: "b"}))
+	w.must(c.Find(orders.Name).closeGate(question{Store: orders, Term: 2, Leader: "b"}, held))
 	client.send()
 	b.kill()
 	w.await("the leader is gone", func() bool { return !c.cfg.Peers.Knows("b", askOpen) })
@@ -368,17 +404,6 @@ func TestARelayWithoutAReplica(t *testing.T) {
 	client.check()
 	<-b.moves
 	w.awaitDirect(w.all...)
-}
-
-// A store that is said to serve is written to directly: a forwarded fetch would not wait as long.
-func TestAwaitOwnerOpensTheGate(t *testing.T) {
-	c := newWorld(t).all[2]
-	r := c.Find(orders.Name)
-	r.divertIf(func() bool { return true })
-	leader, err := c.AwaitOwner(t.Context(), orders)
-	if f, _ := r.facts(); err != nil || leader != "a" || f.gate != open {
-		t.Errorf("led by %q, %v, %+v", leader, err, f)
-	}
 }
 
 // A write passes the gate just before it closes, and its server delivers it to the new subscription.

@@ -60,8 +60,8 @@ type Handler interface {
 	// Wake returns when this node's replica of the store is awake, and reports whether it slept. It
 	// fails if there is none.
 	Wake(ctx context.Context, store string) (slept bool, err error)
-	// EndFetches replies to the fetches that wait at this node while their stores sleep.
-	EndFetches(ctx context.Context) error
+	// EndHeldFetches replies to the fetches that wait at this node while their stores sleep.
+	EndHeldFetches(ctx context.Context) error
 	// Announce publishes that this node has gained or lost a leadership.
 	Announce(kind, store string, view raftnode.Leadership)
 }

@@ -15,10 +15,11 @@ func TestNext(t *testing.T) {
 		"a leader once more":                     {facts{leads: true, sub: relay}, handOver},
 		"a new leader whose clients wait":        {facts{leads: true, gate: diverted}, handOver},
 		"an owner whose clients are diverted":    {facts{leads: true, sub: owner, gate: diverted}, claim},
-		"an owner whose connection was cut":      {facts{leads: true, sub: unmarked}, mark},
 		"the last leader, alone":                 {facts{sub: relay}, wait},
 		"the last leader, beside the next":       {facts{sub: relay, elsewhere: true}, claim},
-		"the leader has died":                    {facts{}, divert},
+		"the store sleeps":                       {facts{}, rest},
+		"a write to a store that sleeps":         {facts{seeking: true}, seek},
+		"a leader died before it subscribed":     {facts{gate: diverted, lapsed: true}, reopen},
 		"many leaders have died":                 {facts{allDiverted: true}, rest},
 		"no leader yet":                          {facts{gate: diverted}, wait},
 		"a leader again":                         {facts{gate: diverted, elsewhere: true}, claim},
@@ -37,14 +38,13 @@ func TestNext(t *testing.T) {
 
 // Whatever the facts are, only a leader subscribes, and a route does not rest while writes are stuck.
 func TestNextOfAllFacts(t *testing.T) {
-	for n := range 3 * 4 << 6 {
+	for n := range 3 * 3 << 6 {
 		bit := func(i int) bool { return n>>i&1 == 1 }
 		f := facts{
-			gate: gateState(n >> 8), sub: subState(n >> 6 & 3),
+			gate: gateState(n >> 6 / 3), sub: subState(n >> 6 % 3),
 			vanished: bit(0), leads: bit(1), elsewhere: bit(2), allDiverted: bit(3), lapsed: bit(4), seeking: bit(5),
 		}
-		lost := f.gate == open && !f.allDiverted && !f.elsewhere && f.sub == unsubscribed
-		stuck := lost || f.gate == held || f.sub == relay || f.seeking || f.leads && f.sub != owner
+		stuck := f.gate == held || f.sub == relay || f.seeking || f.leads && f.sub != owner
 		if step := next(f); step == handOver && !f.leads || step == rest && stuck {
 			t.Errorf("%+v: step %d", f, step)
 		}

@@ -44,7 +44,7 @@ func (rr *Router) DivertAll(ctx context.Context) (undo func()) {
 // onReplied confirms that this node has replied to the direct writes that came before the question.
 // Fetches that wait end early: events sent later might meet a connection that is being closed.
 func (rr *Router) onReplied(ctx context.Context, _ struct{}) error {
-	err := cmp.Or(rr.cfg.Server.Clients.AwaitHandled(ctx), rr.cfg.Handler.EndFetches(ctx))
+	err := cmp.Or(rr.cfg.Server.Clients.AwaitHandled(ctx), rr.cfg.Handler.EndHeldFetches(ctx))
 	var drains []func(context.Context) error
 	for _, r := range rr.list() {
 		err = cmp.Or(err, r.direct.drain(ctx, true))

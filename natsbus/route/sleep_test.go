@@ -1,0 +1,135 @@
+package route
+
+import (
+	"errors"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/natsbus/form"
+)
+
+// sleep closes the store, which node a leads.
+func (w *world) sleep() {
+	undo, err := w.all[0].Withdraw(orders)
+	w.must(err)
+	for _, m := range w.all[:2] {
+		m.Closing(orders.Name, m, false)
+	}
+	undo()
+	w.asleep.Store(true)
+}
+
+// Each write would be there three times if the other nodes got copies of it too.
+func TestCopiesStayAtTheirNode(t *testing.T) {
+	w := newWorld(t)
+	for _, m := range w.all {
+		w.sleep()
+		if m.Reaches(orders.Name) {
+			t.Fatal("a store that sleeps has a subscription")
+		}
+		client := m.connect()
+		client.send()
+		client.check()
+		w.awaitDirect(w.all...)
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if len(w.written) != 60 {
+		t.Errorf("%d writes of 60", len(w.written))
+	}
+}
+
+func TestWritesWhileTheSubscriptionGoesAndComes(t *testing.T) {
+	w := newWorld(t)
+	done := make(chan struct{})
+	var wg sync.WaitGroup
+	for _, m := range w.all {
+		client := m.connect()
+		wg.Go(func() {
+			for pace := time.Tick(5 * time.Millisecond); client.sent < 3000; client.send() {
+				select {
+				case <-pace:
+				case <-done:
+				}
+			}
+			client.check()
+		})
+	}
+	for range 3 {
+		w.sleep()
+		w.all[0].Wake(t.Context(), orders.Name)
+		w.awaitDirect(w.all...)
+	}
+	close(done)
+	wg.Wait()
+}
+
+// lag has the node look at no copy until resume is called.
+func (c *writer) lag() (resume func()) {
+	c.at.looks.Lock()
+	c.at.must(c.conn.Publish("es.other.write.x", nil))
+	return c.at.looks.Unlock
+}
+
+// The leader has carried writes out, and is dead before their copies are looked at.
+func TestCopiesOfALeaderThatDiedAreNotTaken(t *testing.T) {
+	w := newWorld(t)
+	c := w.all[2]
+	client := c.connect()
+	resume := client.lag()
+	client.send()
+	client.check()
+	w.all[0].kill()
+	w.await("its marker is gone", func() bool { return !c.Reaches(orders.Name) })
+	resume()
+	for range client.sent {
+		m, err := client.replies.NextMsg(time.Minute)
+		if w.must(err); !errors.Is(form.ErrorOf(m.Data), api.ErrOutcomeUnknown) {
+			t.Fatalf("a copy is answered with %s", m.Data)
+		}
+	}
+}
+
+func TestTheMarkerStaysForANodeThatLags(t *testing.T) {
+	t.Parallel() // a round takes its whole time
+	w := newWorld(t)
+	c := w.all[2]
+	client := c.connect()
+	defer client.lag()()
+	client.send()
+	client.check()
+	if _, err := w.all[0].Withdraw(orders); err == nil || !c.Reaches(orders.Name) {
+		t.Errorf("the subscription went before the copies were looked at: %v", err)
+	}
+}
+
+func TestANodeThatStopsLeavesNoDoubt(t *testing.T) {
+	w := newWorld(t)
+	a, c := w.all[0], w.all[2]
+	w.sleep()
+	c.Stop()
+	client := a.connect()
+	resume := client.lag()
+	client.send()
+	c.kill()
+	w.await("its link is gone", func() bool { return len(a.cfg.Server.Links()) == 1 })
+	resume()
+	client.check()
+}
+
+func TestANodeThatDoesNotServeHasAHost(t *testing.T) {
+	w := newWorld(t)
+	w.sleep()
+	d := w.start("d")
+	d.awaitLinks(3)
+	w.await("it has a host", func() bool {
+		d.gates.mu.Lock()
+		defer d.gates.mu.Unlock()
+		return d.gates.host != ""
+	})
+	client := d.connect()
+	client.send()
+	client.check()
+}
