@@ -1,9 +1,9 @@
 // Package route is the way that a store's writes take to its leader. It knows no verb.
 //
-// A [Router] has a [Route] for each store that this node has a replica of, or has to help with.
+// A [Router] has a [Route] for each store that is awake here, or that this node has to help with.
 //
 //	any client         ─► write subscription ─► lane ─┐
-//	this node's client ─► gate (diverted)    ─► lane ─┼─► queue ─► the local leader
+//	this node's client ─► copy, or diverted  ─► lane ─┼─► queue ─► the local leader
 //	another node       ─► forwarded          ─► lane ─┘      └───► forwarded to the leader
 //
 //	router.go         makes, finds and forgets routes
@@ -11,7 +11,9 @@
 //	route.go          carries those steps out
 //	subscription.go   only a leader subscribes, and the last leader until it is relieved
 //	gate.go           where the writes of this node's clients to one store go
-//	divert.go         receives diverted writes; diverts those of all stores at once
+//	divert.go         receives copies and diverted writes; diverts those of all stores at once
+//	links.go          says when a copy cannot be taken, since a node has come or gone
+//	sleep.go          the first subscription comes, the last one goes; wakes a store
 //	lane.go           holds requests that have to stay behind others
 //	queue.go          a write waits here while no leader is known
 //	write.go          what a write is, and how it is forwarded
