@@ -75,7 +75,7 @@ func (a *alarms) look(s *Situation) (raised, cleared []api.Alert) {
 			}
 		}
 		if alert.Subject == "" {
-			alert.Subject = subjectOf(p.Stores)
+			alert.Subject = subjectOf(p.Stores, p.unnamed)
 		}
 		alert.Stores = p.Stores[:min(len(p.Stores), NamedStores)]
 		all = append(all, alert)
@@ -144,12 +144,12 @@ func sameThing(a, b api.Alert) bool {
 	return a.Kind == b.Kind && (a.Subject == b.Subject || aboutStores(a.Kind))
 }
 
-func subjectOf(stores []string) string {
+func subjectOf(stores []string, unnamed int) string {
 	switch len(stores) {
 	case 0:
 		return "cluster"
 	case 1:
 		return stores[0]
 	}
-	return fmt.Sprintf("%d stores", len(stores))
+	return fmt.Sprintf("%d stores", len(stores)+unnamed)
 }

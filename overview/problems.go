@@ -51,6 +51,7 @@ type Watched struct {
 type Problem struct {
 	api.Alert
 	Details []Detail      // of its stores, as far as there is more to say than their names
+	unnamed int           // stores that it is about, beyond Stores
 	lasts   time.Duration // from then on it is an alert
 	exact   bool          // Since holds, whatever was seen before
 }
@@ -169,7 +170,7 @@ func (s *Situation) leaderless(add adder) {
 	if len(names)+count > 0 {
 		p := add(api.AlertNoLeader, "", append(names, more...), "no writes are taken there until most of the nodes that have a replica are up: start those that are down", "")
 		p.Since, p.Details, p.exact = cmp.Or(since, s.Shortage.Since), details, count == 0
-		p.Value = float64(len(names) + count)
+		p.Value, p.unnamed = float64(len(names)+count), count-len(more)
 	}
 }
 

@@ -198,7 +198,9 @@ func TestStoresThatCannotWake(t *testing.T) {
 		synctest.Wait()
 		got := map[string]float64{}
 		for _, a := range c.all["n1"].Alerts().Alerts {
-			got[a.Kind] = a.Value
+			if got[a.Kind] = a.Value; a.Kind == api.AlertNoLeader && a.Subject != "30 stores" {
+				t.Errorf("it is about %s", a.Subject)
+			}
 		}
 		if got[api.AlertNoLeader] != 30 || got[api.AlertUnderReplicated] != 31 || c.read != read {
 			t.Errorf("alerts are %v, and %d records were read again", got, c.read-read)

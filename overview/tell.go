@@ -196,7 +196,7 @@ func (s *Situation) Health() *api.HealthResponse {
 			if h.Problems == nil {
 				h.Problems = make(map[string]int)
 			}
-			h.Problems[status] = max(len(p.Stores), int(p.Value))
+			h.Problems[status] = len(p.Stores) + p.unnamed
 			for _, name := range p.Stores[:min(len(p.Stores), mostStores)] {
 				h.Stores = append(h.Stores, api.StoreHealth{Store: name, Status: status, Reason: cmp.Or(s.Own.Why[name], p.Text)})
 			}
