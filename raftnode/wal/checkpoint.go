@@ -4,11 +4,15 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 )
 
-// checkpointBytes is how much one transaction of the bbolt file takes over.
-const checkpointBytes = 4 << 20
+// How much one transaction of the bbolt file takes over. Each group costs it a page or more.
+const (
+	checkpointBytes  = 4 << 20
+	checkpointGroups = 512
+)
 
 // runCheckpoints moves what is still needed of full segments into the bbolt file, the oldest first,
 // and removes them.
@@ -60,7 +64,7 @@ func (l *SegmentLog) runCheckpoints() {
 			return
 		}
 		l.fullMu.Lock()
-		l.full = l.full[1:]
+		l.full = slices.Clone(l.full[1:]) // lets the segment go, and its groups
 		l.fullMu.Unlock()
 		l.drained.Broadcast()
 	}
@@ -96,6 +100,9 @@ func (l *SegmentLog) restingLocked() int {
 	if l.busyLocked() && (len(l.full) == 0 || len(l.full[0].groups) <= fewGroups) {
 		return l.cfg.Resting
 	}
+	if !l.busyLocked() && slices.ContainsFunc(l.full, func(s *segment) bool { return len(s.groups) > manyGroups }) {
+		return 0
+	}
 	return min(restingCalm, l.cfg.Resting)
 }
 
@@ -127,9 +134,10 @@ func (l *SegmentLog) checkpoint(s *segment) error {
 			moves = append(moves, m)
 		}
 	}
+	slices.SortFunc(moves, func(a, b *move) int { return a.group.id.compare(b.group.id) }) // neighbours share pages of the directory
 	for len(moves) > 0 {
 		n, size := 0, int64(0)
-		for n < len(moves) && (n == 0 || size+moves[n].size <= checkpointBytes) {
+		for n < min(len(moves), checkpointGroups) && (n == 0 || size+moves[n].size <= checkpointBytes) {
 			size += moves[n].size
 			n++
 		}
@@ -151,9 +159,6 @@ func (l *SegmentLog) checkpoint(s *segment) error {
 		}
 		for _, m := range chunk {
 			m.done(s)
-			if m.drop {
-				l.forget(m.group)
-			}
 		}
 	}
 	err := l.file.update(func(b *checkpointTx) error {
@@ -161,6 +166,12 @@ func (l *SegmentLog) checkpoint(s *segment) error {
 	})
 	if err != nil {
 		return err
+	}
+	l.mu.Lock()
+	l.checkpointed = s.number
+	l.mu.Unlock()
+	for g := range s.groups {
+		l.forget(g)
 	}
 	return l.retire(s)
 }
@@ -184,9 +195,8 @@ func (l *SegmentLog) retire(s *segment) error {
 	return nil
 }
 
-// forget lets go of a removed group of which neither the bbolt file nor a segment has anything
-// left. A group that is opened or removed again meanwhile stays known; one that comes back later is
-// known anew.
+// forget lets go of a group if it is closed and no segment has a record of it. Then the bbolt file
+// says all about it, as after a start.
 func (l *SegmentLog) forget(g *group) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -194,13 +204,15 @@ func (l *SegmentLog) forget(g *group) {
 		return
 	}
 	g.mu.RLock()
-	left := g.removed || g.known
+	left, written := g.removed || g.newest > l.checkpointed || g.pending.logs != nil, g.newest > 0
 	g.mu.RUnlock()
 	if left {
 		return
 	}
 	delete(l.groups, g.id)
-	l.wiped = false
+	if written && g.empty() {
+		l.wiped = false
+	}
 }
 
 func (l *SegmentLog) stopping() bool {

@@ -1,7 +1,7 @@
 package wal
 
 import (
-	"bytes"
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -29,14 +29,16 @@ const lockTimeout = time.Second
 type checkpointFile struct {
 	path      string
 	db        *bolt.DB
+	opened    time.Time
 	onFatal   func(error)
 	viewing   sync.RWMutex          // held for reading by every read transaction; see wipe
 	failed    atomic.Pointer[error] // set once: why the file is not touched any more
+	touched   atomic.Int64          // transactions since the pages were released last
 	failpoint func() error          // tests: ends every transaction, which fails with its error
 }
 
-// openCheckpointFile opens the file, or creates it unless cfg.MustExist. The directory of
-// groups is checked before it returns; their entries are checked when read.
+// openCheckpointFile opens the file, or creates it unless cfg.MustExist. The groups are
+// counted before it returns; they are checked when read.
 //
 // Errors: fs.ErrNotExist for a missing file that must exist, [ErrLocked],
 // [ErrWrongNode], [ErrCorrupt].
@@ -50,7 +52,7 @@ func openCheckpointFile(cfg Config, onFatal func(error)) (*checkpointFile, error
 		return nil, errors.Join(fmt.Errorf("open raft log %s: %w", cfg.Path, err), db.Close())
 	}
 	cfg.Logger.Info("raft log open", "path", cfg.Path, "groups", groups)
-	return &checkpointFile{path: cfg.Path, db: db, onFatal: onFatal}, nil
+	return &checkpointFile{path: cfg.Path, db: db, opened: time.Now(), onFatal: onFatal}, nil
 }
 
 func openFile(cfg Config) (db *bolt.DB, err error) {
@@ -92,6 +94,7 @@ func openFile(cfg Config) (db *bolt.DB, err error) {
 func checkFile(db *bolt.DB, cfg Config) (groups int, err error) {
 	empty := false
 	err = db.View(func(tx *bolt.Tx) error {
+		readAhead(tx) // see readAheadFor; if it fails, reads are slower
 		if tx.Bucket(metaBucket) == nil {
 			k, _ := tx.Cursor().First()
 			// We may die between creating the file and its header: an empty
@@ -130,35 +133,15 @@ func checkMeta(tx *bolt.Tx, cfg Config) (groups int, err error) {
 	if string(node) != cfg.NodeID {
 		return 0, fmt.Errorf("%w: wanted %q, found %q", ErrWrongNode, cfg.NodeID, node)
 	}
-	// A group whose bucket cannot be found would come back as one that never
-	// voted, so the directory is checked as a whole.
 	want, err := metaUint64(tx, groupsKey)
 	if err != nil {
 		return 0, err
 	}
-	err = eachGroup(tx, func(GroupID, head) error { groups++; return nil })
+	err = eachGroup(tx, func(GroupID) error { groups++; return nil })
 	if err == nil && uint64(groups) != want {
-		err = &CorruptError{Item: "directory", Detail: fmt.Sprintf("wanted %d groups, found %d", want, groups)}
+		err = damagedDirectory("wanted %d groups, found %d", want, groups)
 	}
 	return groups, err
-}
-
-// eachGroup calls f for every group bucket in order.
-func eachGroup(tx *bolt.Tx, f func(GroupID, head) error) error {
-	return tx.ForEach(func(name []byte, b *bolt.Bucket) error {
-		if bytes.Equal(name, metaBucket) {
-			return nil
-		}
-		if len(name) != groupIDSize {
-			return &CorruptError{Item: "directory", Detail: fmt.Sprintf("wanted names of %d bytes, found %q", groupIDSize, name)}
-		}
-		id := groupIDFrom(name)
-		h, err := decodeHead(id, b.Get(headKey))
-		if err != nil {
-			return err
-		}
-		return f(id, h)
-	})
 }
 
 // group opens what the file has of a group. All stable values are checked, and the log's bounds.
@@ -173,12 +156,8 @@ func (l *checkpointFile) group(id GroupID) (s *checkpointedGroup, err error) {
 
 // checkGroup returns a group's header after comparing it with what is there.
 func checkGroup(tx *bolt.Tx, id GroupID) (head, error) {
-	b := tx.Bucket(id.bytes())
-	if b == nil {
-		return head{}, nil
-	}
-	want, err := decodeHead(id, b.Get(headKey))
-	if err != nil {
+	b, want, err := findGroup(tx, id)
+	if b == nil || err != nil {
 		return head{}, err
 	}
 	log, stable := b.Bucket(logBucket), b.Bucket(stableBucket)
@@ -201,26 +180,16 @@ func checkGroup(tx *bolt.Tx, id GroupID) (head, error) {
 	return want, err
 }
 
-// ids lists the groups that the file has something of.
-func (l *checkpointFile) ids() (ids []GroupID, err error) {
-	err = l.view(func(tx *bolt.Tx) error {
-		return eachGroup(tx, func(id GroupID, h head) error {
-			if h.entries > 0 || h.stable > 0 {
-				ids = append(ids, id)
-			}
-			return nil
-		})
-	})
-	if err != nil {
-		return nil, fmt.Errorf("list groups: %w", err)
-	}
-	return ids, nil
-}
-
 // view runs f in a read transaction unless the log is closed or failed. Damage
 // is its group's affair. A file that cannot be read at all, since it was cut short
 // or the disk fails, has all groups' votes in it, and ends the log.
 func (l *checkpointFile) view(f func(*bolt.Tx) error) error {
+	defer l.touch()
+	return l.read(f)
+}
+
+// read is view for what touches no pages.
+func (l *checkpointFile) read(f func(*bolt.Tx) error) error {
 	if err := l.err(); err != nil {
 		return err
 	}
@@ -242,6 +211,7 @@ func (l *checkpointFile) update(fn func(b *checkpointTx) error) error {
 	if err := l.err(); err != nil {
 		return err
 	}
+	defer l.touch()
 	b := &checkpointTx{groups: make(map[GroupID]*groupTx)}
 	err := guard(func() error {
 		return l.db.Update(func(tx *bolt.Tx) error {
@@ -325,8 +295,8 @@ func (s *checkpointedGroup) get(index uint64, out *raft.Log) error {
 	}
 	err := s.file.view(func(tx *bolt.Tx) error {
 		b := tx.Bucket(s.id.bytes())
-		if b == nil {
-			return &CorruptError{Group: s.id, Index: index, Item: "bucket", Detail: "wanted one, found none"}
+		if b == nil { // all was deleted since we looked at the header
+			return cmp.Or(checkAbsent(tx, s.id), raft.ErrLogNotFound)
 		}
 		if log := b.Bucket(logBucket); log != nil {
 			if v := log.Get(indexKey(index)); v != nil {
@@ -350,23 +320,19 @@ func (s *checkpointedGroup) get(index uint64, out *raft.Log) error {
 }
 
 // value reads a stable value: [ErrKeyNotFound] itself when there is none.
-func (s *checkpointedGroup) value(key []byte) (val []byte, err error) {
-	err = s.file.view(func(tx *bolt.Tx) error {
-		b := tx.Bucket(s.id.bytes())
-		if b != nil {
-			b = b.Bucket(stableBucket)
-		}
-		if b == nil {
-			if s.getHead().stable > 0 {
-				return &CorruptError{Group: s.id, Item: "stable values", Detail: "wanted their bucket, found none"}
+func (l *checkpointFile) value(id GroupID, key []byte) (val []byte, err error) {
+	err = l.view(func(tx *bolt.Tx) error {
+		var v []byte
+		if b := tx.Bucket(id.bytes()); b != nil {
+			if b = b.Bucket(stableBucket); b != nil {
+				v = b.Get(key)
 			}
-			return ErrKeyNotFound
 		}
-		v := b.Get(key)
-		if v == nil {
-			return ErrKeyNotFound
+		if v == nil { // never written, or lost
+			_, err := checkGroup(tx, id)
+			return cmp.Or(err, ErrKeyNotFound)
 		}
-		p, err := unseal(domainStable, s.id, key, v)
+		p, err := unseal(domainStable, id, key, v)
 		if err != nil {
 			return err
 		}
@@ -376,5 +342,5 @@ func (s *checkpointedGroup) value(key []byte) (val []byte, err error) {
 	if err == ErrKeyNotFound {
 		return nil, err // raft compares its text
 	}
-	return val, wrapGroup(s.id, err)
+	return val, wrapGroup(id, err)
 }

@@ -66,10 +66,16 @@ func (b *checkpointTx) group(s *checkpointedGroup) (*groupTx, error) {
 	return g, nil
 }
 
-// finish writes the headers of all groups touched.
+// finish writes the headers of all groups touched, and drops those that have nothing left.
 func (b *checkpointTx) finish() error {
 	for id, g := range b.groups {
-		if err := g.bucket.Put(headKey, encodeHead(id, g.head)); err != nil {
+		var err error
+		if g.head == (head{}) {
+			err = b.remove(id)
+		} else {
+			err = g.bucket.Put(headKey, encodeHead(id, g.head))
+		}
+		if err != nil {
 			return err
 		}
 	}
@@ -134,7 +140,7 @@ func (b *checkpointTx) delete(g *groupTx, lo, hi uint64) error {
 	return nil
 }
 
-// remove drops a group that no store has open.
+// remove drops a group's bucket.
 func (b *checkpointTx) remove(id GroupID) error {
 	if b.tx.Bucket(id.bytes()) == nil {
 		return nil

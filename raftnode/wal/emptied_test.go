@@ -16,7 +16,7 @@ func TestALogIsEmptiedInOneTransaction(t *testing.T) {
 	}
 	checkpointAll(t, cfg)
 	l, s = openTest(t, cfg)
-	if h := l.group(testID).checkpointed.getHead(); h != (head{}) {
+	if h := l.groups[testID].checkpointed.getHead(); h != (head{}) {
 		t.Errorf("the bbolt file has %+v of an empty log", h)
 	}
 	if err := errors.Join(s.StoreLogs(testEntries(1, 1)), l.Close()); err != nil {

@@ -1,6 +1,7 @@
 package wal
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -29,6 +30,10 @@ func (id *GroupID) UnmarshalText(text []byte) error {
 	}
 	*id = read
 	return nil
+}
+
+func (id GroupID) compare(o GroupID) int {
+	return cmp.Or(cmp.Compare(id.Store, o.Store), cmp.Compare(id.Incarnation, o.Incarnation))
 }
 
 // groupIDSize is the length of bytes().

@@ -48,7 +48,11 @@ func (l *SegmentLog) Scrub() error {
 func (l *SegmentLog) Traces(id GroupID) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.groups[id] != nil || !l.wiped
+	if l.groups[id] != nil || !l.wiped {
+		return true
+	}
+	found, err := l.file.has(id)
+	return found || err != nil
 }
 
 // endsEarly reports whether one of the requests ends the current segment. The next one must then be
@@ -113,6 +117,7 @@ func (l *checkpointFile) wipe() error {
 	if err != nil {
 		return err
 	}
+	defer l.touch()
 	err = guard(func() error {
 		tx, err := l.db.Begin(true)
 		if err != nil {

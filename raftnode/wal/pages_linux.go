@@ -1,0 +1,23 @@
+package wal
+
+import (
+	"syscall"
+
+	bolt "go.etcd.io/bbolt"
+)
+
+// releasePages takes the file's pages out of the process's memory. They stay in the system's cache,
+// and readers notice nothing.
+func releasePages(tx *bolt.Tx) error { return advise(tx, syscall.MADV_DONTNEED) }
+
+// readAhead has the system read a page with those around it. readSingly is how bbolt maps a file.
+func readAhead(tx *bolt.Tx) error  { return advise(tx, syscall.MADV_NORMAL) }
+func readSingly(tx *bolt.Tx) error { return advise(tx, syscall.MADV_RANDOM) }
+
+// advise needs the transaction: while one is open, bbolt does not move its mapping.
+func advise(tx *bolt.Tx, advice uintptr) error {
+	if _, _, errno := syscall.Syscall(syscall.SYS_MADVISE, tx.DB().Info().Data, uintptr(tx.Size()), advice); errno != 0 {
+		return errno
+	}
+	return nil
+}
