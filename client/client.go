@@ -86,18 +86,25 @@ func (c *Client) StoreRecord(ctx context.Context, name string) (*api.StoreRecord
 	return res.StoreRecord, nil
 }
 
+// storesPage is how many records are asked for at once: about a megabyte.
+const storesPage = 4000
+
 // Stores lists the records of all stores in name order.
 func (c *Client) Stores(ctx context.Context) ([]api.StoreRecord, error) {
 	all := []api.StoreRecord{}
-	for after := ""; ; {
-		res, err := c.StoresPage(ctx, api.ConfigListRequest{After: after})
+	for r := (api.ConfigListRequest{Limit: storesPage}); ; {
+		res, err := c.StoresPage(ctx, r)
+		if r.Limit > 0 && errors.Is(err, api.ErrBadRequest) { // Compat 0.1.0: it knows no pages.
+			r.Limit = 0
+			continue
+		}
 		if err != nil {
 			return nil, err
 		}
 		if all = append(all, res.Stores...); res.Next == "" {
 			return all, nil
 		}
-		after = res.Next
+		r.After = res.Next
 	}
 }
 

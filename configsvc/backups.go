@@ -30,8 +30,8 @@ type backupList struct {
 }
 
 // rereadAfter is how long a list is used at least, for each store on it. While all stores are backed
-// up it changes all the time.
-const rereadAfter = 100 * time.Microsecond
+// up it changes all the time, and reading it is to take little of a core.
+const rereadAfter = 500 * time.Microsecond
 
 // ReportBackup notes what a client says of a store's backups. Only the config store's leader can.
 func (s *Service) ReportBackup(ctx context.Context, store string, r api.BackupReportRequest) (*api.BackupStatusResponse, *api.Error) {

@@ -1,6 +1,7 @@
 package configsvc
 
 import (
+	"iter"
 	"slices"
 
 	"github.com/quorate/quorate/api"
@@ -33,6 +34,21 @@ func (r *recent) stores(after uint64) (names []string, ok bool) {
 	names = slices.DeleteFunc(slices.Clone(r.streams[after-r.after:]), AboutUsers)
 	slices.Sort(names)
 	return slices.Compact(names), true
+}
+
+// changedAfter returns the stores that exist and may have changed after the position.
+func (p *projection) changedAfter(position uint64) iter.Seq[*entry] {
+	names, ok := p.recent.stores(position)
+	if !ok {
+		return p.order.from("")
+	}
+	return func(yield func(*entry) bool) {
+		for _, name := range names {
+			if e := p.find(name); e != nil && !yield(e) {
+				return
+			}
+		}
+	}
 }
 
 // Changed returns the stores that were created, changed or dropped after a position, in name order,

@@ -51,7 +51,7 @@ func (s *Service) drive(ctx context.Context) {
 		s.mu.Lock()
 		position := s.view.position
 		s.mu.Unlock()
-		if position != placed && s.placeStores(ctx) {
+		if position != placed && s.placeStores(ctx, placed) {
 			placed = position
 		}
 		s.letGo(ctx)
@@ -81,12 +81,12 @@ func (s *Service) raise(ctx context.Context, able, now time.Time) time.Time {
 }
 
 // placeStores writes new places of replicas into the records of all stores that need them. It reports
-// whether none does.
-func (s *Service) placeStores(ctx context.Context) (all bool) {
+// whether none does. None did at the position placed.
+func (s *Service) placeStores(ctx context.Context, placed uint64) (all bool) {
 	s.mu.Lock()
 	var moves []move
 	if s.view.roster.Level > 0 { // Compat 0.1.0: else every node is in all records. The check goes with the one below.
-		moves = s.view.moves(len(s.cfg.Founders), s.down())
+		moves = s.view.moves(s.view.changedAfter(placed), &s.view.roster, len(s.cfg.Founders), s.down())
 	}
 	s.mu.Unlock()
 	if len(moves) == 0 {
@@ -115,7 +115,7 @@ func (s *Service) move(ctx context.Context, m move) *api.Error {
 		if !exists {
 			return "", change{}, api.ErrConfigNotFound.With("store %s was dropped meanwhile", m.store)
 		}
-		return eventUpdated, change{Incarnation: old.record.Incarnation, Members: old.first, On: m.on, Options: old.record.Options}, nil
+		return eventUpdated, change{Incarnation: old.incarnation, Members: old.first, On: m.on, Options: old.options()}, nil
 	}}})
 	return err
 }

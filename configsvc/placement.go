@@ -2,6 +2,7 @@ package configsvc
 
 import (
 	"cmp"
+	"iter"
 	"maps"
 	"slices"
 
@@ -86,13 +87,24 @@ type move struct {
 	on    []string
 }
 
-// moves returns the stores whose replicas are not where they are to be.
-func (p *projection) moves(founders int, down func(name string) bool) (all []move) {
-	load := p.load()
-	for _, r := range p.list() {
-		e := p.entries[r.Store]
-		on := place(&p.roster, r.Options, founders, e.on, load, down)
+// moves returns those of the stores whose replicas are not where they are to be with the roster.
+func (p *projection) moves(of iter.Seq[*entry], r *Roster, founders int, down func(name string) bool) (all []move) {
+	// Load and who is down decide where replicas go, not whether: a store stays if its like does.
+	type like struct {
+		at       *places
+		replicas int
+		nodes    api.NodeNames
+	}
+	load, stays := p.load(), make(map[like]bool)
+	for e := range of {
+		o := e.options()
+		its := like{e.places, o.Replicas, o.Nodes}
+		if stays[its] {
+			continue
+		}
+		on := place(r, o, founders, e.on, load, down)
 		if slices.Equal(on, slices.Sorted(slices.Values(e.on))) {
+			stays[its] = true
 			continue
 		}
 		for _, name := range e.on {
@@ -101,7 +113,7 @@ func (p *projection) moves(founders int, down func(name string) bool) (all []mov
 		for _, name := range on {
 			load[name]++
 		}
-		all = append(all, move{r.Store, on})
+		all = append(all, move{e.name, on})
 	}
 	return all
 }

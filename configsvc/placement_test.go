@@ -65,9 +65,7 @@ func TestPlacementEnds(t *testing.T) {
 		p := newProjection(nil)
 		p.roster = *rosterOf("n1 n2 n3")
 		for i := range 20 {
-			name := fmt.Sprint("s", i)
-			p.entries[name] = entry{record: api.StoreRecord{Store: name}, on: []string{"n1", "n2", "n3"}}
-			p.count(p.entries[name], 1)
+			next(t, p, fmt.Sprint("s", i), eventCreated, change{Members: three})
 		}
 		for range 10 {
 			switch n := &p.roster.Nodes[r.IntN(len(p.roster.Nodes))]; {
@@ -82,14 +80,10 @@ func TestPlacementEnds(t *testing.T) {
 			default:
 				p.roster.Replicas = r.IntN(6)
 			}
-			for _, m := range p.moves(3, nobodyDown) {
-				e := p.entries[m.store]
-				p.count(e, -1)
-				e.on = m.on
-				p.count(e, 1)
-				p.entries[m.store] = e
+			for _, m := range p.moves(p.order.from(""), &p.roster, 3, nobodyDown) {
+				next(t, p, m.store, eventUpdated, change{On: m.on})
 			}
-			if left := p.moves(3, nobodyDown); len(left) > 0 {
+			if left := p.moves(p.order.from(""), &p.roster, 3, nobodyDown); len(left) > 0 {
 				t.Fatalf("seed %d: a second look moves %v", seed, left)
 			}
 			stay := 0

@@ -3,12 +3,12 @@ package configsvc
 import (
 	"encoding/json"
 	"fmt"
-	"maps"
 	"slices"
+	"strings"
+	"weak"
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/raftnode"
-	"github.com/quorate/quorate/stores"
 )
 
 // Types of the events a record's stream is made of.
@@ -40,22 +40,14 @@ type change struct {
 	More int `json:"more,omitempty"`
 }
 
-// entry is what the projection knows of a name: its record, or that it is gone. A name that was
-// deleted keeps its stream, so versions and incarnations go on.
-type entry struct {
-	record     api.StoreRecord // without Members, which follow from the rest
-	deleted    bool
-	first      []string // server ids of the first replicas
-	on         []string // names of the nodes that are to have a replica
-	moved      bool     // on has changed since the store was created
-	hadReaders bool
-}
-
 // projection is all entries at one position of the config store.
 type projection struct {
-	entries  map[string]entry
-	replicas map[string]int    // how many each node is to have, by name
-	listed   []api.StoreRecord // see list; nil: as nobody has asked since the last event
+	entries  map[string]*entry
+	order    order
+	places   map[string]*places              // see placesOf
+	decoded  map[string]change               // see decode
+	replicas map[string]int                  // how many each node is to have, by name
+	listed   weak.Pointer[[]api.StoreRecord] // see list; it is larger than all the rest
 	roster   Roster
 	members  members
 	position uint64
@@ -69,14 +61,14 @@ type projection struct {
 
 func newProjection(founders []string) *projection {
 	return &projection{
-		entries: make(map[string]entry), replicas: make(map[string]int), requests: make(map[string]Result), roster: FoundersRoster(founders),
+		entries: make(map[string]*entry), places: make(map[string]*places), replicas: make(map[string]int), requests: make(map[string]Result), roster: FoundersRoster(founders),
 		members: members{users: make(map[string]*User), versions: make(map[string]uint64)},
 	}
 }
 
 // apply is a pure function of projection and event.
 func (p *projection) apply(e api.Event) error {
-	p.listed = nil
+	p.listed = weak.Pointer[[]api.StoreRecord]{}
 	p.recent.add(&e)
 	if e.Stream == rosterStream {
 		return p.applyRoster(e)
@@ -85,47 +77,73 @@ func (p *projection) apply(e api.Event) error {
 		p.position = e.Position
 		return p.members.apply(e)
 	}
-	var c change
-	if err := json.Unmarshal(e.Data, &c); err != nil {
+	c, err := p.decode(e.Data)
+	if err != nil {
 		return fmt.Errorf("config event %d of %s: %w", e.Position, e.Stream, err)
 	}
 	now := p.entries[e.Stream]
-	r := now.record
-	r.Version, r.Updated = e.Version, e.Time
-	switch e.Type {
-	case eventCreated:
-		r = api.StoreRecord{
-			Store: e.Stream, ID: e.Position, Version: e.Version, Incarnation: c.Incarnation, SameAs: c.SameAs,
-			Options: c.Options, Created: e.Time, Updated: e.Time,
-		}
-		now = entry{first: c.Members, on: c.nodes()}
-	case eventUpdated:
-		r.Options = c.Options
-		on := c.nodes()
-		now.moved = now.moved || !slices.Equal(now.on, on)
-		now.on = on
-	case eventDeleted:
-	default:
+	switch {
+	case e.Type != eventCreated && e.Type != eventUpdated && e.Type != eventDeleted:
 		return fmt.Errorf("config event %d of %s has the unknown type %q: this node needs a newer version", e.Position, e.Stream, e.Type)
+	case now != nil:
+		p.count(now, -1)
+	case e.Type != eventCreated:
+		return fmt.Errorf("config event %d changes the store %s, which was never created", e.Position, e.Stream)
+	default:
+		now = &entry{name: strings.Clone(e.Stream)}
+		p.entries[now.name], p.order.come = now, append(p.order.come, now)
 	}
-	now.record, now.deleted = r, e.Type == eventDeleted
-	now.hadReaders = now.hadReaders || r.Options.Readers != ""
-	p.count(p.entries[e.Stream], -1)
+	switch on := c.nodes(); e.Type {
+	case eventCreated:
+		*now = entry{name: now.name, id: e.Position, incarnation: c.Incarnation, sameAs: c.SameAs, created: e.Time}
+		now.places = p.placesOf(c.Members, on, c.Options.Readers)
+	case eventUpdated:
+		now.moved = now.moved || !slices.Equal(now.on, on)
+		now.places = p.placesOf(now.first, on, c.Options.Readers)
+	}
+	if now.deleted = e.Type == eventDeleted; !now.deleted {
+		now.setOptions(c.Options)
+		c.On = now.on // for the request to share
+	}
+	now.version, now.updated = e.Version, e.Time
+	now.hadReaders = now.hadReaders || now.readerNames != ""
 	p.count(now, 1)
-	p.entries[e.Stream] = now
+	if p.members.covered.follow(now, &p.order) {
+		p.members.coversOthers = true
+	}
 	p.position = e.Position
 	if c.Request != "" {
 		done := p.requests[c.Request]
 		done.Position = e.Position
-		done.add(e.Stream, e.Type, e.Version, &c)
+		done.add(now.name, e.Type, e.Version, &c)
 		p.requests[c.Request] = done
 	}
 	return nil
 }
 
+// mostDecoded bounds what decode remembers.
+const mostDecoded = 256
+
+// decode reads the data of an event. Most stores are created with the same bytes as others, and a
+// start reads them all.
+func (p *projection) decode(data []byte) (change, error) {
+	if c, known := p.decoded[string(data)]; known {
+		return c, nil
+	}
+	var c change
+	if err := json.Unmarshal(data, &c); err != nil || c.Request != "" {
+		return c, err
+	}
+	if p.decoded == nil || len(p.decoded) == mostDecoded {
+		p.decoded = make(map[string]change)
+	}
+	p.decoded[string(data)] = c
+	return c, nil
+}
+
 // count adds the replicas of a record to those of the nodes, so many times.
-func (p *projection) count(e entry, times int) {
-	if e.deleted || e.record.Store == "" {
+func (p *projection) count(e *entry, times int) {
+	if e.deleted {
 		return
 	}
 	p.stores += times
@@ -188,46 +206,16 @@ func kindOf(typ string) string {
 
 // get returns the record of a store that exists.
 func (p *projection) get(name string) (api.StoreRecord, bool) {
-	e, ok := p.entries[name]
-	e.record.Members, e.record.Readers = p.roster.IDsOf(e.on), p.roster.readersOf(e.record.Options, e.on)
-	return e.record, ok && !e.deleted
+	if e := p.find(name); e != nil {
+		return e.record(), true
+	}
+	return api.StoreRecord{}, false
 }
 
-// list returns the records of all stores that exist, in name order. The list is not the caller's to
-// change.
-func (p *projection) list() []api.StoreRecord {
-	if p.listed != nil {
-		return p.listed
+// find returns the entry of a store that exists, or nil.
+func (p *projection) find(name string) *entry {
+	if e := p.entries[name]; e != nil && !e.deleted {
+		return e
 	}
-	list := make([]api.StoreRecord, 0, len(p.entries))
-	for _, name := range slices.Sorted(maps.Keys(p.entries)) {
-		if r, ok := p.get(name); ok {
-			list = append(list, r)
-		}
-	}
-	p.listed = slices.Clip(list)
-	return p.listed
-}
-
-// specs returns all stores, and where each is to have its replicas.
-func (p *projection) specs() []stores.Spec {
-	var specs []stores.Spec
-	for _, r := range p.list() {
-		spec, _ := p.spec(r.Store)
-		specs = append(specs, spec)
-	}
-	return specs
-}
-
-// spec returns one store.
-func (p *projection) spec(name string) (stores.Spec, bool) {
-	r, ok := p.get(name)
-	if !ok {
-		return stores.Spec{}, false
-	}
-	e := p.entries[name]
-	return stores.Spec{
-		Name: r.Store, ID: r.ID, Incarnation: r.Incarnation, SameAs: r.SameAs, Members: e.first, Wanted: r.Members, Moved: e.moved, Limits: r.Options.Limits,
-		Readers: r.Readers, HadReaders: e.hadReaders,
-	}, true
+	return nil
 }

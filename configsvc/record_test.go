@@ -35,30 +35,27 @@ func TestProjection(t *testing.T) {
 		name   string
 		events []api.Event
 		list   []api.StoreRecord
-		gone   entry // of orders, when it is deleted
+		gone   *api.StoreRecord // of orders, when it is deleted
 		specs  []stores.Spec
 	}{
-		{"nothing", nil, []api.StoreRecord{}, entry{}, nil},
+		{"nothing", nil, []api.StoreRecord{}, nil, nil},
 		{"created", []api.Event{created},
 			[]api.StoreRecord{{Store: "orders", ID: 1, Version: 0, Incarnation: 1, Options: api.StoreOptions{Description: "d"}, Members: three, Created: at(1), Updated: at(1)}},
-			entry{}, []stores.Spec{{Name: "orders", ID: 1, Incarnation: 1, Members: three, Wanted: three}}},
+			nil, []stores.Spec{{Name: "orders", ID: 1, Incarnation: 1, Members: three, Wanted: three}}},
 		{"an update keeps id, incarnation and time of creation", []api.Event{created, updated},
 			[]api.StoreRecord{{Store: "orders", ID: 1, Version: 1, Incarnation: 1, Options: api.StoreOptions{Description: "e"}, Members: two, Created: at(1), Updated: at(2)}},
-			entry{}, []stores.Spec{{Name: "orders", ID: 1, Incarnation: 1, Members: three, Wanted: two, Moved: true}}},
+			nil, []stores.Spec{{Name: "orders", ID: 1, Incarnation: 1, Members: three, Wanted: two, Moved: true}}},
 		{"deleted", []api.Event{created, updated, deleted}, []api.StoreRecord{},
-			entry{
-				deleted: true, first: three, on: []string{"n1", "n2"}, moved: true,
-				record: api.StoreRecord{Store: "orders", ID: 1, Version: 2, Incarnation: 1, Options: api.StoreOptions{Description: "e"}, Created: at(1), Updated: at(3)},
-			}, nil},
+			&api.StoreRecord{Store: "orders", ID: 1, Version: 2, Incarnation: 1, Options: api.StoreOptions{Description: "e"}, Members: two, Created: at(1), Updated: at(3)}, nil},
 		{"created again: another id, the next incarnation, the version goes on", []api.Event{created, updated, deleted, again},
 			[]api.StoreRecord{{Store: "orders", ID: 4, Version: 3, Incarnation: 2, Members: three, Created: at(4), Updated: at(4)}},
-			entry{}, []stores.Spec{{Name: "orders", ID: 4, Incarnation: 2, Members: three, Wanted: three}}},
+			nil, []stores.Spec{{Name: "orders", ID: 4, Incarnation: 2, Members: three, Wanted: three}}},
 		{"in name order", []api.Event{
 			event(1, 0, "b", eventCreated, change{Incarnation: 1, Members: three}), event(2, 0, "a", eventCreated, change{Incarnation: 1, Members: three}),
 		}, []api.StoreRecord{
 			{Store: "a", ID: 2, Incarnation: 1, Members: three, Created: at(2), Updated: at(2)},
 			{Store: "b", ID: 1, Incarnation: 1, Members: three, Created: at(1), Updated: at(1)},
-		}, entry{}, []stores.Spec{
+		}, nil, []stores.Spec{
 			{Name: "a", ID: 2, Incarnation: 1, Members: three, Wanted: three}, {Name: "b", ID: 1, Incarnation: 1, Members: three, Wanted: three},
 		}},
 	}
@@ -76,8 +73,8 @@ func TestProjection(t *testing.T) {
 			if got := p.specs(); !reflect.DeepEqual(got, r.specs) {
 				t.Errorf("specs %+v, want %+v", got, r.specs)
 			}
-			if r.gone.deleted {
-				if got := p.entries["orders"]; !reflect.DeepEqual(got, r.gone) {
+			if r.gone != nil {
+				if got := p.entries["orders"].record(); !reflect.DeepEqual(&got, r.gone) {
 					t.Errorf("got  %+v\nwant %+v", got, r.gone)
 				}
 				if _, ok := p.get("orders"); ok {

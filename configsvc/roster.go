@@ -129,6 +129,9 @@ func (p *projection) applyRoster(e api.Event) error {
 	}
 	c.Roster.Epoch = e.Version + 1
 	p.roster, p.position = c.Roster, e.Position
+	for _, at := range p.places {
+		at.follow(&p.roster)
+	}
 	return nil
 }
 
@@ -175,10 +178,9 @@ func (s *Service) ChangeRoster(ctx context.Context, change, node string, decide 
 func (s *Service) CanLeave(next Roster, node string) *api.Error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	p := &projection{entries: s.view.entries, replicas: s.view.replicas, roster: next}
 	moved := make(map[string]bool)
 	var bound []string
-	for _, m := range p.moves(len(s.cfg.Founders), s.down()) {
+	for _, m := range s.view.moves(s.view.order.from(""), &next, len(s.cfg.Founders), s.down()) {
 		if moved[m.store] = true; slices.Contains(m.on, node) {
 			bound = append(bound, m.store)
 		}
@@ -203,9 +205,8 @@ func (s *Service) CanLeave(next Roster, node string) *api.Error {
 func (s *Service) Copies(next Roster) (copies int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	p := &projection{entries: s.view.entries, replicas: s.view.replicas, roster: next}
 	places := make(map[string][]string)
-	for _, m := range p.moves(len(s.cfg.Founders), s.down()) {
+	for _, m := range s.view.moves(s.view.order.from(""), &next, len(s.cfg.Founders), s.down()) {
 		places[m.store] = m.on
 	}
 	for name, e := range s.view.entries {
@@ -216,9 +217,8 @@ func (s *Service) Copies(next Roster) (copies int) {
 		if !moved {
 			on = e.on
 		}
-		has := append(s.view.roster.IDsOf(e.on), s.view.roster.readersOf(e.record.Options, e.on)...)
-		for _, id := range append(next.IDsOf(on), next.readersOf(e.record.Options, on)...) {
-			if !slices.Contains(has, id) {
+		for _, id := range append(next.IDsOf(on), next.readersOf(e.options(), on)...) {
+			if !slices.Contains(e.voters, id) && !slices.Contains(e.readers, id) {
 				copies++
 			}
 		}

@@ -68,10 +68,6 @@ type Service struct {
 	parted  []api.Event  // the beginning of a transaction whose end has not been read yet
 	changed watch.Signal // view changes
 	opened  uint64       // position whose stores have been reconciled
-	// What has changed since the stores were reconciled last: these names, or who is in the cluster,
-	// and with it all.
-	touched map[string]bool
-	roster  bool
 }
 
 // Start reads the local state of the config store, opens the stores it names, and follows it until
@@ -89,7 +85,6 @@ func Start(cfg Config) (*Service, error) {
 	}
 	s := &Service{
 		cfg: cfg, ctx: ctx, cancel: cancel, view: newProjection(cfg.Founders), look: make(chan struct{}, 1),
-		touched: make(map[string]bool), roster: true,
 	}
 	s.view.members.auth.Required = cfg.RequireUsers
 	feed := cfg.Store.Feed(0)
@@ -98,9 +93,9 @@ func Start(cfg Config) (*Service, error) {
 		return nil, fmt.Errorf("config records: %w", err)
 	}
 	s.mu.Lock()
-	s.announceUsers(false)
+	s.announceUsers()
 	s.mu.Unlock()
-	s.reconcile()
+	s.reconcile(true)
 	s.done.Add(3)
 	go s.drive(ctx)     // ends when ctx is cancelled
 	go s.run(ctx, feed) // ends when ctx is cancelled
@@ -175,28 +170,22 @@ func (s *Service) run(ctx context.Context, feed *stores.Feed) {
 			s.cfg.OnFatal(fmt.Errorf("config records: %w", err))
 			return
 		}
-		s.reconcile()
+		s.reconcile(false)
 	}
 }
 
 func (s *Service) apply(events []api.Event) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	events, s.parted = whole(append(s.parted, events...))
-	stores := false
+	events, parted := whole(append(s.parted, events...))
+	s.parted = append([]api.Event(nil), parted...) // lets the page go
 	for _, e := range events {
 		if err := s.view.apply(e); err != nil {
 			return err
 		}
-		if AboutUsers(e.Stream) {
-			continue
-		}
-		stores = true
-		s.touched[e.Stream] = true
-		s.roster = s.roster || e.Stream == rosterStream
 	}
 	if s.users.Load() != nil { // else they are told once the local state is read
-		s.announceUsers(stores)
+		s.announceUsers()
 	}
 	s.changed.Notify()
 	return nil
@@ -204,21 +193,21 @@ func (s *Service) apply(events []api.Event) error {
 
 // reconcile has the manager follow the view. When the cluster's nodes are the same, only stores whose
 // records have changed are looked at, so that one change costs the same however many stores there are.
-func (s *Service) reconcile() {
+func (s *Service) reconcile(all bool) {
 	s.opening.Lock()
 	defer s.opening.Unlock()
 	s.mu.Lock()
-	touched, all := s.touched, s.roster
-	s.touched, s.roster = make(map[string]bool), false
+	touched, known := s.view.recent.stores(s.opened)
+	all = all || !known
 	position, roster := s.view.position, s.view.roster
 	var specs []stores.Spec
 	var gone []string
 	if all {
 		specs = s.view.specs()
 	} else {
-		for name := range touched {
-			if spec, ok := s.view.spec(name); ok {
-				specs = append(specs, spec)
+		for _, name := range touched {
+			if e := s.view.find(name); e != nil {
+				specs = append(specs, e.spec())
 			} else {
 				gone = append(gone, name)
 			}
@@ -249,8 +238,7 @@ func (s *Service) Close() {
 func (s *Service) Has(name string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	_, ok := s.view.get(name)
-	return ok
+	return s.view.find(name) != nil
 }
 
 // Count returns how many stores this node's view has.
@@ -258,13 +246,6 @@ func (s *Service) Count() int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.view.stores
-}
-
-// Records returns this node's view of all records, in name order.
-func (s *Service) Records() []api.StoreRecord {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.view.list()
 }
 
 // Catchup makes the view as fresh as o asks and waits until the stores it names are open here.
@@ -323,16 +304,6 @@ func (s *Service) Get(ctx context.Context, name string, o api.ReadOptions) (*api
 		return nil, api.ErrConfigNotFound.With("there is no store %q; create it with a request to config.write.put.%s", name, name)
 	}
 	return &api.ConfigGetResponse{Reply: api.Reply{Type: api.TypeConfigGet}, StoreRecord: &r, Applied: s.cfg.Store.Applied()}, nil
-}
-
-// List returns all records.
-func (s *Service) List(ctx context.Context, o api.ReadOptions) (*api.ConfigListResponse, *api.Error) {
-	if err := s.Catchup(ctx, o); err != nil {
-		return nil, err
-	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return &api.ConfigListResponse{Reply: api.Reply{Type: api.TypeConfigList}, Stores: s.view.list(), Applied: s.cfg.Store.Applied(), Position: s.view.position}, nil
 }
 
 // Describe turns an event of the config store into what is published about it.

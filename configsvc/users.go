@@ -71,7 +71,7 @@ type Users struct {
 	NameUsers bool // events say who has appended them, where authentication is required
 
 	names, keys, tokens, certificates map[string]*User
-	stores                            []string // names of all stores, for patterns; nil while there are no users
+	stores                            []string
 	versions                          map[string]uint64
 }
 
@@ -106,7 +106,7 @@ func (u *Users) WithCertificate(names []string) *User {
 // Keys returns all public keys.
 func (u *Users) Keys() []string { return slices.Sorted(maps.Keys(u.keys)) }
 
-// Stores returns the names of all stores, in order.
+// Stores returns the stores that have to be written out for the users' patterns, in name order.
 func (u *Users) Stores() []string { return u.stores }
 
 // All returns the users in name order.
@@ -132,6 +132,9 @@ type members struct {
 	decided  bool
 	versions map[string]uint64 // of the streams, also of users that are gone
 	changed  bool              // since table was called last
+
+	covered      covered
+	coversOthers bool // covered has changed since it was announced
 }
 
 // AboutUsers reports whether a stream of the config store is about users, and not about a store.
@@ -165,7 +168,7 @@ func (m *members) apply(e api.Event) error {
 }
 
 // table returns the users as they are now.
-func (m *members) table(stores func() []string) *Users {
+func (m *members) table() *Users {
 	u := &Users{
 		Decided: m.decided, Required: m.auth.Required, NameUsers: !m.auth.Unnamed, versions: maps.Clone(m.versions),
 		names: maps.Clone(m.users), keys: make(map[string]*User), tokens: make(map[string]*User), certificates: make(map[string]*User),
@@ -180,9 +183,6 @@ func (m *members) table(stores func() []string) *Users {
 		for _, name := range user.Certificates {
 			u.certificates[name] = user
 		}
-	}
-	if len(m.users) > 0 || m.auth.Required {
-		u.stores = stores()
 	}
 	m.changed = false
 	return u

@@ -13,20 +13,19 @@ import (
 // Users returns this node's view of who may use the cluster.
 func (s *Service) Users() *Users { return s.users.Load() }
 
-// announceUsers tells who may use the cluster, after a change of users or, where there are some, of
-// stores. mu is held.
-func (s *Service) announceUsers(stores bool) {
-	now := s.users.Load()
-	if now != nil && !s.view.members.changed && (!stores || now.stores == nil) {
+// announceUsers tells who may use the cluster, after a change of users or of the stores that their
+// patterns cover. mu is held.
+func (s *Service) announceUsers() {
+	m, next := &s.view.members, s.users.Load()
+	switch {
+	case next == nil || m.changed:
+		next, m.covered = m.table(), m.covered.of(m.users, &s.view.order)
+	case m.coversOthers:
+		next = new(*next)
+	default:
 		return
 	}
-	next := s.view.members.table(func() []string {
-		names := []string{}
-		for _, r := range s.view.list() {
-			names = append(names, r.Store)
-		}
-		return names
-	})
+	next.stores, m.coversOthers = m.covered.all(), false
 	s.users.Store(next)
 	s.cfg.OnUsers(next)
 }

@@ -63,12 +63,13 @@ func (s *Service) put(p *api.StorePut, old entry, exists bool, load map[string]i
 	if err := s.checkNames(options, old, exists); err != nil {
 		return "", change{}, err
 	}
-	if exists && len(p.SameAs) > 0 && !slices.Equal(p.SameAs, old.record.SameAs) {
+	if exists && len(p.SameAs) > 0 && !slices.Equal(p.SameAs, old.sameAs) {
 		return "", change{}, api.ErrBadRequest.With("same_as is of a store that is created, and this one is there; delete it first, or leave same_as out")
 	}
-	typ, c := eventUpdated, change{Incarnation: old.record.Incarnation, Members: old.first, On: old.on, Options: old.record.Options}
-	if !exists {
-		typ, c = eventCreated, change{Incarnation: old.record.Incarnation + 1, SameAs: p.SameAs}
+	typ, c := eventCreated, change{Incarnation: old.incarnation + 1, SameAs: p.SameAs}
+	if exists {
+		typ, c = eventUpdated, change{Incarnation: old.incarnation, Members: old.first, On: old.on, Options: old.options()}
+	} else {
 		for _, same := range p.SameAs { // whoever remembers one of these is not to take this store for it
 			c.Incarnation = max(c.Incarnation, same.Incarnation+1)
 		}
@@ -88,7 +89,7 @@ func (s *Service) checkNames(options *api.StoreOptions, old entry, exists bool) 
 	}
 	var has api.StoreOptions
 	if exists {
-		has = old.record.Options
+		has = old.options()
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -120,7 +121,7 @@ func drop(store string, old entry, exists bool, load map[string]int) (string, ch
 	for _, name := range old.on {
 		load[name]--
 	}
-	return eventDeleted, change{Incarnation: old.record.Incarnation, On: old.on, Options: old.record.Options}, nil
+	return eventDeleted, change{Incarnation: old.incarnation, On: old.on, Options: old.options()}, nil
 }
 
 // Request returns what became of the submission or transaction with the id, if this node's view has
@@ -185,9 +186,11 @@ func (s *Service) entriesAt(ctx context.Context, wishes []wish) (last []int64, o
 			continue
 		}
 		aerr := s.waitFor(ctx, func() bool {
-			var ok bool
-			old[i], ok = s.view.entries[w.store]
-			return ok && old[i].record.Version >= uint64(last[i])
+			e, ok := s.view.entries[w.store]
+			if ok {
+				old[i] = *e
+			}
+			return ok && old[i].version >= uint64(last[i])
 		})
 		if aerr != nil {
 			return nil, nil, aerr

@@ -95,10 +95,10 @@ func TestDecideTogether(t *testing.T) {
 			var old []entry
 			for _, c := range r.changes {
 				e, ok := s.view.entries[c.Store]
-				old = append(old, e)
 				if last = append(last, 0); !ok {
-					last[len(last)-1] = -1
+					last[len(last)-1], e = -1, &entry{}
 				}
+				old = append(old, *e)
 			}
 			events, err := s.decide("r", s.wishes(r.changes), last, old)
 			if r.refused != nil {
@@ -149,7 +149,8 @@ func TestPlacedTogether(t *testing.T) {
 // A node that was removed may stay named in a store's options; a name that no node has is refused.
 func TestNamesOfNodes(t *testing.T) {
 	s := &Service{cfg: Config{Founders: three}, view: newProjection(three)}
-	old := entry{record: api.StoreRecord{Options: api.StoreOptions{Leaders: "gone", Nodes: "gone"}}}
+	var old entry
+	old.setOptions(api.StoreOptions{Leaders: "gone", Nodes: "gone"})
 	for _, r := range []struct {
 		options api.StoreOptions
 		exists  bool

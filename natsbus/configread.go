@@ -2,12 +2,14 @@ package natsbus
 
 import (
 	"context"
-	"slices"
-	"strings"
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/configsvc"
 )
+
+// leastRecord is fewer bytes than any record has in a reply. Clients of 0.1.0 ask for no second
+// page, so the first one has all that fit.
+const leastRecord = 128
 
 // configReads are the verbs of reads of the configuration, and how each is answered.
 var configReads = map[string]func(*reads, *request){
@@ -17,13 +19,10 @@ var configReads = map[string]func(*reads, *request){
 			if err := checkPage(q.Limit); err != nil {
 				return nil, err
 			}
-			v, err := s.List(ctx, q.ReadOptions)
-			if err == nil {
-				part := strings.ToLower(q.Contains)
-				seen := slices.DeleteFunc(r.asker.Seen(v.Stores), func(r api.StoreRecord) bool { return !strings.Contains(strings.ToLower(r.Store), part) })
-				v.Stores, v.Next = pageOf(seen, nameOfRecord, q.After, q.Limit)
+			if fit := r.most()/leastRecord + 1; q.Limit == 0 || q.Limit > fit {
+				q.Limit = fit
 			}
-			return v, err
+			return s.List(ctx, q, r.asker.Sees)
 		}), nil)(rs, r)
 	},
 	"history": configRead((*configsvc.Service).History, nil),

@@ -1,0 +1,83 @@
+package configsvc
+
+import (
+	"slices"
+	"time"
+	"unique"
+
+	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/stores"
+)
+
+// entry is what the projection knows of a name: its record, or that it is gone. A name that was
+// deleted keeps its stream, so versions and incarnations go on. Entries share what they have in
+// common, also with the records and specs that are made of them.
+type entry struct {
+	name                     string
+	id, version, incarnation uint64
+	created, updated         time.Time
+	sameAs                   []api.SameAs
+	description              string
+	otherOptions             unique.Handle[api.StoreOptions]
+	*places
+
+	deleted    bool
+	moved      bool // on has changed since the store was created
+	hadReaders bool
+}
+
+func (e *entry) options() api.StoreOptions {
+	o := e.otherOptions.Value()
+	o.Description = e.description
+	return o
+}
+
+func (e *entry) setOptions(o api.StoreOptions) {
+	e.description, o.Description = o.Description, ""
+	e.otherOptions = unique.Make(o)
+}
+
+func (e *entry) record() api.StoreRecord {
+	return api.StoreRecord{
+		Store: e.name, ID: e.id, Version: e.version, Incarnation: e.incarnation, SameAs: e.sameAs, Options: e.options(),
+		Members: e.voters, Readers: e.readers, Created: e.created, Updated: e.updated,
+	}
+}
+
+func (e *entry) spec() stores.Spec {
+	return stores.Spec{
+		Name: e.name, ID: e.id, Incarnation: e.incarnation, SameAs: e.sameAs, Limits: e.options().Limits,
+		Members: e.first, Wanted: e.voters, Moved: e.moved, Readers: e.readers, HadReaders: e.hadReaders,
+	}
+}
+
+// places says where some stores have their replicas. Nobody writes into its slices.
+type places struct {
+	first       []string // server ids of the first replicas
+	on          []string // names of the nodes that are to have a replica
+	readerNames api.NodeNames
+
+	voters, readers []string // server ids, which follow the roster
+}
+
+func (at *places) follow(r *Roster) {
+	at.voters, at.readers = slices.Clip(r.IDsOf(at.on)), slices.Clip(r.readersOf(api.StoreOptions{Readers: at.readerNames}, at.on))
+}
+
+// placesOf returns the one value for these places. Nodes are few, so none is ever let go.
+func (p *projection) placesOf(first, on []string, readers api.NodeNames) *places {
+	key := append(make([]byte, 0, 256), readers...)
+	for _, names := range [][]string{first, on} {
+		key = append(key, '\n')
+		for _, name := range names {
+			key = append(append(key, name...), ',')
+		}
+	}
+	at := p.places[string(key)]
+	if at == nil {
+		at = &places{first: slices.Clip(first), on: slices.Clip(on), readerNames: readers}
+		at.follow(&p.roster)
+		p.places[string(key)] = at
+	}
+	return at
+}

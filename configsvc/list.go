@@ -1,0 +1,105 @@
+package configsvc
+
+import (
+	"context"
+	"iter"
+	"slices"
+	"strings"
+	"weak"
+
+	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/stores"
+)
+
+// order has all entries by name. New ones get their places when somebody lists.
+type order struct{ sorted, come []*entry }
+
+func search(sorted []*entry, name string) int {
+	i, _ := slices.BinarySearchFunc(sorted, name, func(e *entry, name string) int { return strings.Compare(e.name, name) })
+	return i
+}
+
+// merge moves each sorted entry once at most.
+func (o *order) merge() {
+	slices.SortFunc(o.come, func(a, b *entry) int { return strings.Compare(a.name, b.name) })
+	end := len(o.sorted)
+	o.sorted = append(o.sorted, o.come...)
+	for before, e := range slices.Backward(o.come) {
+		i := search(o.sorted[:end], e.name)
+		copy(o.sorted[i+before+1:], o.sorted[i:end])
+		o.sorted[i+before], end = e, i
+	}
+	o.come = nil
+}
+
+// from returns the stores that exist, from the name on.
+func (o *order) from(name string) iter.Seq[*entry] {
+	return func(yield func(*entry) bool) {
+		o.merge()
+		for _, e := range o.sorted[search(o.sorted, name):] {
+			if !e.deleted && !yield(e) {
+				return
+			}
+		}
+	}
+}
+
+// list returns the records of all stores that exist, in name order. The list is not the caller's to
+// change.
+func (p *projection) list() []api.StoreRecord {
+	if list := p.listed.Value(); list != nil {
+		return *list
+	}
+	list := make([]api.StoreRecord, 0, p.stores)
+	for e := range p.order.from("") {
+		list = append(list, e.record())
+	}
+	p.listed = weak.Make(&list)
+	return list
+}
+
+// specs returns all stores, and where each is to have its replicas.
+func (p *projection) specs() (specs []stores.Spec) {
+	specs = slices.Grow(specs, p.stores)
+	for e := range p.order.from("") {
+		specs = append(specs, e.spec())
+	}
+	return specs
+}
+
+func (p *projection) page(after string, limit int, shows func(store string) bool) (page []api.StoreRecord, next string) {
+	page = []api.StoreRecord{}
+	for e := range p.order.from(after) {
+		if e.name == after || !shows(e.name) {
+			continue
+		}
+		if len(page) == limit {
+			return page, page[limit-1].Store
+		}
+		page = append(page, e.record())
+	}
+	return page, ""
+}
+
+// Records returns this node's view of all records, in name order. That is dear with many stores:
+// see Changed and Count. The list is not the caller's to change.
+func (s *Service) Records() []api.StoreRecord {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.view.list()
+}
+
+// List returns a page of the records that the asker sees. The limit must be 1 or more.
+func (s *Service) List(ctx context.Context, q api.ConfigListRequest, sees func(store string) bool) (*api.ConfigListResponse, *api.Error) {
+	if err := s.Catchup(ctx, q.ReadOptions); err != nil {
+		return nil, err
+	}
+	part := strings.ToLower(q.Contains)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	res := &api.ConfigListResponse{Reply: api.Reply{Type: api.TypeConfigList}, Applied: s.cfg.Store.Applied(), Position: s.view.position}
+	res.Stores, res.Next = s.view.page(q.After, q.Limit, func(store string) bool {
+		return strings.Contains(strings.ToLower(store), part) && sees(store)
+	})
+	return res, nil
+}
