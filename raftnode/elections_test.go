@@ -96,9 +96,9 @@ func TestRaftIsAskedAsideOnceAtATime(t *testing.T) {
 func TestMessagesAboutManyGroupsFit(t *testing.T) {
 	const limit = 1 << 20
 	key := wal.GroupID{Store: math.MaxUint64, Incarnation: math.MaxUint64}.String()
-	commits := slices.Repeat([]commit{{key, math.MaxUint64, math.MaxUint64, math.MaxUint64}}, heartbeatPart)
+	commits := slices.Repeat([]commit{{key, math.MaxUint64, math.MaxUint64, math.MaxUint64}}, maxCommits)
 	if n := len(encodeCommits(commits)); n > limit {
-		t.Errorf("a notice of %d commits has %d bytes", heartbeatPart, n)
+		t.Errorf("a notice of %d commits has %d bytes", maxCommits, n)
 	}
 	if n := maxTermChecks * (len(appendText(nil, key)) + binary.MaxVarintLen64); n > limit {
 		t.Errorf("a question about %d terms has %d bytes", maxTermChecks, n)
@@ -459,7 +459,11 @@ func TestALeaderIsBelievedSoon(t *testing.T) {
 
 // A node that starts does not depose a leader which it reaches a moment after the other member.
 func TestARestartedReplicaAwaitsAllMembers(t *testing.T) {
-	var o orphan
+	sideBySide(t)
+	m := newCluster(t, 3).members[0]
+	m.start()
+	o := &orphan{restarted: true}
+	e := &elections{node: m.node, orphans: map[*Group]*orphan{m.group: o}}
 	began, chosen := time.Now(), verdict{candidate: "a"}
 	for _, step := range []struct {
 		after    time.Duration
@@ -473,7 +477,7 @@ func TestARestartedReplicaAwaitsAllMembers(t *testing.T) {
 		{time.Minute + askStatusWithin/2, chosen, 2, true},
 		{time.Minute + askStatusWithin, chosen, 2, false},
 	} {
-		if got := o.awaitsRest(step.v, step.answered, 3, began.Add(step.after)); got != step.waits {
+		if got := e.incomplete(m.group, make([]replicaStatus, step.answered)) && o.awaitsRest(step.v, began.Add(step.after)); got != step.waits {
 			t.Errorf("%+v: %v", step, got)
 		}
 	}

@@ -169,7 +169,7 @@ func TestADamagedEventIsHealed(t *testing.T) {
 	t.Run("the leader compares", func(t *testing.T) {
 		managers, replicas, leads := openThree(t)
 		damageEvent(t, replicas[leads], replicas[leads], false)
-		for replicas[leads].compare() {
+		for replicas[leads].compare(compareEvery) {
 		}
 		if mended(t, managers[leads]) != replicas[leads] {
 			t.Error("the replica was closed")
@@ -212,7 +212,7 @@ func TestAReplicaThatDiffersIsCopiedAnew(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	for leader.compare() {
+	for leader.compare(compareEvery) {
 	}
 	if mended(t, managers[odd]) == s {
 		t.Error("the same replica is open")

@@ -67,7 +67,7 @@ func TestDamageThatIsMetBeforeAStoreIsListed(t *testing.T) {
 	if err := os.MkdirAll(dir, 0o750); err != nil {
 		t.Fatal(err)
 	}
-	s, err := openStore(m, spec, dir)
+	s, err := openStore(m, spec, dir, false)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -93,12 +93,6 @@ func TestDamageThatIsMetBeforeAStoreIsListed(t *testing.T) {
 // However often a store's state file is flushed by something else than its timer, and the store written to again, no more than one timed flush of it is due.
 func TestTimedFlushesDoNotPileUp(t *testing.T) {
 	_, s := openLone(t, Config{})
-	due := func() time.Time {
-		s.flushes.mu.Lock()
-		defer s.flushes.mu.Unlock()
-		return s.flushes.next
-	}
-	began := time.Now()
 	for i := range 200 {
 		done := make(chan *api.Error, 1)
 		if err := s.Begin(&Append{Stream: "s", Expected: api.ExpectAny, Events: []api.NewEvent{{Type: "T"}}}, func(_ any, err *api.Error) { done <- err }); err != nil {
@@ -111,9 +105,9 @@ func TestTimedFlushesDoNotPileUp(t *testing.T) {
 			t.Fatal(i, err)
 		}
 	}
-	// A timer fires a second after it was set, and then another one may be set: so many at most, and as much again for a slow machine.
-	most := 2 * (2 + int(time.Since(began)/flushEvery))
-	if left := time.Until(due()) - flushEvery; left > time.Duration(most)*flushGap {
-		t.Errorf("after 200 flushes the next timed one is due %s late", left)
+	s.flushes.mu.Lock()
+	defer s.flushes.mu.Unlock()
+	if due := len(s.flushes.queue); due > 1 {
+		t.Errorf("after 200 flushes %d timed ones are due", due)
 	}
 }

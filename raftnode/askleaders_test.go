@@ -1,0 +1,79 @@
+package raftnode
+
+import "testing"
+
+// follows reports whether raft takes the server for the group's leader.
+func (g *Group) follows(server string) bool {
+	_, leader := g.raft.LeaderWithID()
+	return string(leader) == server
+}
+
+// A leader's replica was closed, and the peers were not told: its process lives, so nobody misses it.
+func TestALeaderThatClosedUnheardIsReplaced(t *testing.T) {
+	sideBySide(t)
+	c := newCluster(t, 3).start()
+	leader := c.leader(t)
+	leader.mustWrite("x")
+	leader.group.members.watched = nil // nobody is told
+	if err := leader.group.Close(); err != nil {
+		t.Fatal(err)
+	}
+	follower := c.followers(leader)[0]
+	if !follower.group.follows(leader.node.ServerID()) {
+		t.Fatal("the follower has heard of it")
+	}
+	eventually(t, "another one leads", func() bool {
+		for _, m := range c.followers(leader) {
+			if m.node.askLeaders(); m.group.Leadership().Role == Serving {
+				return true
+			}
+		}
+		return false
+	})
+}
+
+func TestALeaderThatIsAskedStays(t *testing.T) {
+	sideBySide(t)
+	c := newCluster(t, 3).start()
+	leader := c.leader(t)
+	leader.mustWrite("x")
+	term := leader.group.Leadership().Term
+	m := c.followers(leader)[0]
+	for range 2 {
+		m.node.askLeaders()
+	}
+	eventually(t, "the follower has asked, and follows as before", func() bool {
+		return m.group.election.followed.Load() == m.node.detector.processOf(leader.node.ServerID()) && m.group.Leadership().Leader == leader.node.ServerID()
+	})
+	leader.mustWrite("y")
+	if got := leader.group.Leadership(); got.Role != Serving || got.Term != term {
+		t.Errorf("the leader of term %d is %v of term %d", term, got.Role, got.Term)
+	}
+}
+
+// All notices are lost, and so are their echoes.
+func TestALeaderThatIsAskedTellsOfCommits(t *testing.T) {
+	sideBySide(t)
+	c := newCluster(t, 3).start()
+	leader := c.leader(t)
+	eventually(t, "the leader reaches everybody", func() bool { // a message to one that it has not reached yet is lost
+		for _, m := range c.followers(leader) {
+			if !leader.node.detector.reachable(m.node.ServerID()) {
+				return false
+			}
+		}
+		return true
+	})
+	told, heal := leader.loseNotices()
+	defer heal()
+	index := leader.mustWrite("x")
+	told(index)
+	heal()
+	for _, m := range c.followers(leader) {
+		eventually(t, m.name+" hears of the commit", func() bool {
+			m.node.askLeaders()
+			applied, _ := m.machine.Applied()
+			return applied == index
+		})
+	}
+}
