@@ -6,7 +6,6 @@ import (
 	"iter"
 	"maps"
 	"slices"
-	"sort"
 	"strings"
 	"sync"
 	"time"
@@ -155,10 +154,23 @@ func (n *Node) closed() (names []string) {
 	return names
 }
 
-// records yields the records behind a name.
+// records yields the records behind a name, and holds a page of them at a time.
 func (n *Node) records(after string) iter.Seq[api.StoreRecord] {
-	all := n.config.Load().Records()
-	return slices.Values(all[sort.Search(len(all), func(i int) bool { return all[i].Store > after }):])
+	return func(yield func(api.StoreRecord) bool) {
+		q := api.ConfigListRequest{ReadOptions: api.ReadOptions{Consistency: api.Local}, After: after, Limit: 128}
+		for more := true; more; {
+			page, err := n.config.Load().List(context.Background(), q, func(string) bool { return true })
+			if err != nil { // a local read waits for nothing: the node stops
+				return
+			}
+			for _, r := range page.Stores {
+				if !yield(r) {
+					return
+				}
+			}
+			q.After, more = page.Next, page.Next != ""
+		}
+	}
 }
 
 // waits says what this node waits for before it can be ready; empty: nothing.
