@@ -171,7 +171,7 @@ func (q *quorate) tenant(ctx context.Context, n int) error {
 func (q *quorate) awaitSleep(ctx context.Context) error {
 	for began := time.Now(); ; wait(ctx, time.Second) {
 		awake, err := q.gauge(ctx, "quorate_stores_awake")
-		if err != nil || slices.Max(awake) == 0 {
+		if err != nil || slices.Max(awake) <= 1 { // config never sleeps
 			return err
 		}
 		if time.Since(began) > 5*time.Minute {
