@@ -115,19 +115,20 @@ func Start(cfg Config) (_ *Bus, err error) {
 	b.Peers, b.Hub = n.peers, n.hub
 	n.requests = &requests{node: n, slots: route.NewShares(maxWaiting), memory: route.NewShares(maxWaitingBytes)}
 	n.requests.activity = activity.NewRing(time.Now(), n.diskBytes)
+	n.fetches.slots = route.NewShares(maxHeld)
 	n.tickets = secrets.NewTable[*server.Pass](ticketLife, ticketsPerUser)
 	b.submissions = newSubmissions(n, b.config)
 	b.reads = &reads{n, b.Leaderships, b.submissions}
 	b.writes = &writes{n, b.config, b.Leaderships, b.Publisher}
-	n.routes, err = route.New(n.ctx, route.Config{
+	n.routes = route.New(n.ctx, route.Config{
 		Self: cfg.ServerID, Server: n.server, Peers: n.peers, Handler: b.writes, Slots: n.requests.slots, Work: &n.work, Log: n.log,
 		CutOff: cfg.CutOff, Replaced: cfg.Replaced, IsReader: cfg.IsReader,
 	})
-	if err != nil {
+	n.farewell = farewell.New(n.ctx, n.server, n.routes, &n.work, n.log)
+	if err := n.routes.Listen(); err != nil {
 		b.Close()
 		return nil, err
 	}
-	n.farewell = farewell.New(n.ctx, n.server, n.routes, &n.work, n.log)
 	return b, nil
 }
 

@@ -25,10 +25,11 @@ type fetch struct {
 type fetches struct {
 	end     watch.Signal
 	waiting watch.Tasks
+	slots   *route.Shares
 }
 
-// fetchBytes is what a fetch that waits takes of the node's memory, beside its request.
-const fetchBytes = 1 << 10
+// maxHeld bounds the fetches that wait at a node, apart from its other requests.
+const maxHeld = 1 << 17
 
 // newFetch decodes a fetch.
 func newFetch(r *request) (*write, *api.Error) {
@@ -37,7 +38,7 @@ func newFetch(r *request) (*write, *api.Error) {
 	if err == nil {
 		err = q.Check()
 	}
-	w := &write{Write: route.Write{Repeatable: true, Slow: route.ForwardWait}, added: fetchBytes}
+	w := &write{Write: route.Write{Repeatable: true, Slow: route.ForwardWait}}
 	f := &fetch{r, w, time.Now().Add(time.Duration(q.WaitMS) * time.Millisecond), r.at.fetches.end.Next()}
 	w.Payload = func() ([]byte, error) {
 		shorter := q // than the node that forwards it waits
@@ -93,9 +94,14 @@ func isEmpty(reply []byte) bool {
 // hold keeps the fetch at this node for the pause, and then for as long as the store sleeps.
 func (f *fetch) hold(pause time.Duration) {
 	n := f.at.node
+	if used, ok := n.fetches.slots.Acquire(f.subject.Store, 1); !ok {
+		f.fail(route.NoSlot(n.name, f.subject.Store, used))
+		return
+	}
 	task := n.fetches.waiting.Add()
 	n.work.Go(func() { // ends with the fetch's time
 		defer n.fetches.waiting.Done(task)
+		defer n.fetches.slots.Release(f.subject.Store, 1)
 		wait, cancel := context.WithDeadline(n.polls, f.until)
 		defer cancel()
 		go func() { // ends with wait
@@ -109,6 +115,9 @@ func (f *fetch) hold(pause time.Duration) {
 		res := f.awaitWork(wait)
 		if wait.Err() != nil {
 			f.until = time.Now()
+		}
+		if gone := f.askerGone(); res == nil && gone != nil && gone() {
+			res = f.empty()
 		}
 		if res != nil {
 			f.reply(res, nil)
@@ -150,10 +159,17 @@ func (f *fetch) awaitWork(wait context.Context) (res *api.SubscriptionFetchRespo
 			return res
 		}
 	}
-	if ctx.Err() == context.Canceled { // a fetch that ends early says nothing of what there is
-		return &api.SubscriptionFetchResponse{Reply: api.Reply{Type: api.TypeSubscriptionFetch}, Store: store, Subscription: f.subject.Name, Events: []api.DeliveredEvent{}}
+	if ctx.Err() == context.Canceled {
+		return f.empty()
 	}
 	return nil
+}
+
+// empty is the reply to a fetch that ends early. It says nothing of what there is.
+func (f *fetch) empty() *api.SubscriptionFetchResponse {
+	return &api.SubscriptionFetchResponse{
+		Reply: api.Reply{Type: api.TypeSubscriptionFetch}, Store: f.subject.Store, Subscription: f.subject.Name, Events: []api.DeliveredEvent{},
+	}
 }
 
 func (n *node) onDrained(ctx context.Context, raw []byte) (any, error) {

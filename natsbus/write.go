@@ -87,7 +87,7 @@ func (ws *writes) Refuse(m *nats.Msg, forwarded bool, why *api.Error) {
 
 // Intercept implements route.Handler.
 func (ws *writes) Intercept(m *nats.Msg) bool {
-	return ws.backend.Load() != nil && ws.farewell.HoldFetch(m)
+	return ws.farewell.HoldFetch(m)
 }
 
 // Wake implements route.Handler.

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/client"
@@ -16,6 +17,11 @@ import (
 // unheard names the subscriptions that push to subjects which no user may listen to. They push to
 // nobody once clients need a user.
 func unheard(ctx context.Context, cl *client.Client) ([]string, error) {
+	if until, ok := ctx.Deadline(); ok { // with very many stores, time must be left for the change itself
+		var cancel func()
+		ctx, cancel = context.WithTimeout(ctx, time.Until(until)*2/3)
+		defer cancel()
+	}
 	stores, err := cl.Stores(ctx)
 	if err != nil {
 		return nil, err
@@ -26,7 +32,9 @@ func unheard(ctx context.Context, cl *client.Client) ([]string, error) {
 	for range min(asksAtOnce, len(stores)) {
 		wg.Go(func() {
 			for i := next.Add(1) - 1; int(i) < len(stores); i = next.Add(1) - 1 {
-				found[i], failed[i] = unheardOf(ctx, cl, stores[i].Store)
+				if failed[i] = ctx.Err(); failed[i] == nil {
+					found[i], failed[i] = unheardOf(ctx, cl, stores[i].Store)
+				}
 			}
 		})
 	}

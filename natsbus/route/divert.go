@@ -13,6 +13,7 @@ import (
 	"github.com/nats-io/nuid"
 
 	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/internal/watch"
 	"github.com/quorate/quorate/natsbus/server"
 )
 
@@ -20,11 +21,12 @@ import (
 type reason = uint32
 
 const (
-	becauseCutOff   reason = 1 << iota // it reaches no majority
-	becauseStarting                    // its host may still have writes
-	becauseParting                     // it parts with its clients
-	becauseReader                      // it is a reader, and takes no part in hand-overs
-	becauseMixed                       // Compat 0.2.0: copies may be those of other nodes
+	becauseCutOff    reason = 1 << iota // it reaches no majority
+	becauseStarting                     // its host may still have writes
+	becauseParting                      // it parts with its clients
+	becauseReader                       // it is a reader, and takes no part in hand-overs
+	becauseNeighbour                    // another node stops with write subscriptions
+	becauseMixed                        // Compat 0.2.0: copies may be those of other nodes
 )
 
 const (
@@ -41,6 +43,7 @@ const (
 type gates struct {
 	router *Router
 	in     chan *nats.Msg // has both, so that they stay in their order
+	unsure lane           // behind a copy that waits for a new link
 	lane   lane
 	all    atomic.Uint32 // the reasons to divert all stores; changes under mu
 
@@ -129,13 +132,59 @@ func (g *gates) chooseHost() {
 	srv.Undivert(server.AllStores, api.ClassWrite)
 }
 
+// receive leaves the copy of a write alone if a subscription has that write. It must not wait: the
+// later it looks, the less the marker says.
 func (g *gates) receive(m *nats.Msg) {
+	rr := g.router
+	t, soon := trusted, false
+	if isCopy(m) {
+		if rr.Reaches(rr.cfg.Server.StoreOf(m.Subject)) {
+			return
+		}
+		t, soon = rr.links.look()
+	}
+	switch {
+	case !soon && g.unsure.free():
+		g.take(m, t)
+	case g.unsure.put(m, outlet{rr.cfg.Work, g.takeLater}):
+	case isCopy(m):
+		rr.cfg.Handler.Doubt(m)
+	default:
+		rr.refuseFlood(m, false, rr.cfg.Server.StoreOf(server.Asked(m.Subject)))
+	}
+}
+
+func isCopy(m *nats.Msg) bool { return len(server.Asked(m.Subject)) == len(m.Subject) }
+
+func (g *gates) takeLater(batch []*nats.Msg) {
+	t, soon := doubtful, true
+	watch.Poll(g.router.ctx, time.Millisecond, func() bool {
+		t, soon = g.router.links.look()
+		return !soon
+	})
+	for _, m := range batch {
+		g.take(m, t)
+	}
+}
+
+// take has this node carry a write out, unless it is a copy that cannot be trusted. DESIGN.md has the
+// argument.
+func (g *gates) take(m *nats.Msg, t trust) {
 	rr := g.router
 	asked := server.Asked(m.Subject)
 	store := rr.cfg.Server.StoreOf(asked)
+	if isCopy(m) {
+		if t == foreign {
+			return
+		}
+		if store != api.ClusterStore && (t == doubtful || rr.Reaches(store)) {
+			rr.cfg.Handler.Doubt(m)
+			return
+		}
+		m.Subject = rr.cfg.Server.Diverted(api.ClassWrite, asked)
+	}
 	switch {
-	case len(asked) == len(m.Subject) && !g.takesCopy(m, store):
-	case strings.HasPrefix(asked, fenceToken) && m.Reply == "" && len(m.Data) == 0 && strings.Count(asked, ".") == 1:
+	case strings.HasPrefix(asked, fenceToken) && strings.Count(asked, ".") == 1:
 		if passed, waits := g.fences.Load(m.Subject); waits {
 			passed.(context.CancelFunc)()
 		}
@@ -145,21 +194,6 @@ func (g *gates) receive(m *nats.Msg) {
 	case !g.lane.put(m, outlet{rr.cfg.Work, g.pass}):
 		rr.refuseFlood(m, false, store)
 	}
-}
-
-// takesCopy reports whether no write subscription has received the request, so that it is this
-// node's to carry out. DESIGN.md has the argument.
-func (g *gates) takesCopy(m *nats.Msg, store string) bool {
-	rr := g.router
-	if rr.Reaches(store) {
-		return false
-	}
-	t := rr.links.vet(store)
-	if t == doubtful && store != api.ClusterStore {
-		rr.cfg.Handler.Doubt(m)
-		return false
-	}
-	return t != foreign
 }
 
 // pass hands writes to their routes.
@@ -195,11 +229,12 @@ func (g *gates) fence(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// divertByRole diverts all writes while this node is a reader, or has neighbours of an earlier build.
+// divertByRole diverts all writes while this node is a reader, or another one needs it.
 func (g *gates) divertByRole() {
 	rr := g.router
 	g.divertWhile(becauseReader, rr.cfg.IsReader != nil && rr.cfg.IsReader())
 	g.divertWhile(becauseMixed, rr.links.mixed())
+	g.divertWhile(becauseNeighbour, rr.links.anyParting())
 }
 
 func (g *gates) divertWhile(why reason, holds bool) {

@@ -164,7 +164,10 @@ func (r *Route) handOver(ctx context.Context, view raftnode.Leadership, claimant
 		nodes = append(nodes, claimant)
 	}
 	if q.First {
-		nodes, _ = r.divertEverywhere(q)
+		var all bool
+		if nodes, all = r.divertEverywhere(q); !all { // it is tried again
+			return
+		}
 	}
 	relieves := r.sub.others() > 0
 	if relieves {

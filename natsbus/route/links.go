@@ -2,6 +2,7 @@ package route
 
 import (
 	"context"
+	"encoding/json"
 	"slices"
 	"sync"
 	"time"
@@ -23,17 +24,34 @@ type links struct {
 }
 
 type link struct {
-	greeted chan struct{} // closed when the server knows the subscriptions that the node had
-	parted  bool          // the node has withdrawn them all, and makes no more
-	lost    bool          // it stays known until the copies from its time are looked at
+	stage stage
+	since time.Time
+	lost  bool // it stays known until the copies from its time are looked at
+}
+
+// stage is how far the node at the other end of a link is. The numbers are part of the wire.
+type stage int
+
+const (
+	greeting stage = iota // the server may not know all its subscriptions yet
+	greeted
+	parting // it is about to withdraw write subscriptions that no node has relieved
+	parted  // it has none, and makes no more
+)
+
+// news is the question askLinked.
+type news struct {
+	Node  string `json:"node"`
+	Stage stage  `json:"stage"`
 }
 
 // Questions to a node by its name, since it need not be a member.
 const (
-	askLinked = "linked" // are you there? With a name: that node has parted
+	askLinked = "linked" // are you there? It may have news
 	askHost   = "host"   // have you replied to all that was diverted to you? Only a node that serves answers
 )
 
+// greetWait is how long copies wait for a new link.
 const greetWait = time.Second
 
 // trust says what a missing marker means for a copy.
@@ -41,20 +59,20 @@ type trust int
 
 const (
 	trusted  trust = iota // no write subscription has the request
-	doubtful              // one may have had it, at a node that is gone
+	doubtful              // one may have it, at a node that has come or gone
 	foreign               // a node of an earlier build sees to it
 )
 
-// look notes which links have come and gone.
-func (l *links) look() (t trust, greeted []chan struct{}) {
+// look notes which links have come and gone. It judges the copies that have met no marker before the
+// call. soon says that a doubt is about to end.
+func (l *links) look() (t trust, soon bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	now := l.router.cfg.Server.Links()
 	for _, id := range now {
 		if l.known[id] == nil {
-			k := &link{greeted: make(chan struct{})}
-			l.known[id], l.earlier[id.Node] = k, id.Earlier
-			go l.greet(id, k) // ends after greetWait
+			l.known[id], l.earlier[id.Node] = &link{since: time.Now()}, id.Earlier
+			go l.greet(id) // ends with the answer, or with the link
 		}
 	}
 	for id, k := range l.known {
@@ -62,24 +80,42 @@ func (l *links) look() (t trust, greeted []chan struct{}) {
 			k.lost = true
 			go l.forget(id) // ends with the fence
 		}
-		if greeted = append(greeted, k.greeted); id.Earlier {
+		switch {
+		case id.Earlier:
 			t = foreign
-		} else if k.lost && !k.parted {
+		case k.lost && k.stage != parted:
 			t = max(t, doubtful)
+		case k.stage == greeting:
+			t, soon = max(t, doubtful), soon || time.Since(k.since) < greetWait
 		}
 	}
-	return t, greeted
+	return t, soon
 }
 
 // greet waits for any answer of the node, which comes behind its subscriptions.
-func (l *links) greet(id server.Link, k *link) {
-	defer close(k.greeted)
-	ctx, cancel := context.WithTimeout(l.router.ctx, greetWait)
-	defer cancel()
-	watch.Poll(ctx, time.Millisecond, func() bool {
-		_, err := l.router.cfg.Peers.Ask(ctx, id.Node, askLinked, []byte{})
-		return err == nil || id.Earlier || !slices.Contains(l.router.cfg.Server.Links(), id)
-	})
+func (l *links) greet(id server.Link) {
+	rr := l.router
+	for pause := time.Millisecond; !id.Earlier && slices.Contains(rr.cfg.Server.Links(), id); pause = min(2*pause, greetWait) {
+		ctx, cancel := context.WithTimeout(rr.ctx, roundWait)
+		_, err := rr.cfg.Peers.Ask(ctx, id.Node, askLinked, news{})
+		if cancel(); err == nil {
+			l.advance(news{id.Node, greeted})
+			return
+		}
+		if watch.Pause(rr.ctx, pause) != nil {
+			return
+		}
+	}
+}
+
+func (l *links) advance(n news) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for id, k := range l.known {
+		if !k.lost && id.Node == n.Node {
+			k.stage = max(k.stage, n.Stage)
+		}
+	}
 }
 
 func (l *links) forget(id server.Link) {
@@ -90,16 +126,16 @@ func (l *links) forget(id server.Link) {
 	delete(l.known, id)
 }
 
-// vet judges a copy for whose store the server has no marker.
-func (l *links) vet(store string) trust {
-	t, greeted := l.look()
-	for _, done := range greeted {
-		<-done
+// anyParting reports whether a node is in that stage.
+func (l *links) anyParting() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, k := range l.known {
+		if k.stage == parting {
+			return true
+		}
 	}
-	if l.router.Reaches(store) {
-		return max(t, doubtful)
-	}
-	return t
+	return false
 }
 
 // mixed reports whether a node of an earlier build is linked, or a member was when it was last.
@@ -111,31 +147,34 @@ func (l *links) mixed() bool {
 	return t == foreign || slices.ContainsFunc(members, func(m api.NodeInfo) bool { return l.earlier[m.Name] })
 }
 
-// part tells all nodes that this one has no write subscription any more. They answer when they have
-// looked at their copies, so the markers may go then.
-func (l *links) part() {
+// tell tells all nodes how far this one is with stopping. They answer when they have looked at their
+// copies.
+func (l *links) tell(s stage) {
 	rr := l.router
 	var nodes []string
 	for _, id := range rr.cfg.Server.Links() {
 		nodes = append(nodes, id.Node)
 	}
 	peer.Each(rr.ctx, nodes, roundWait/2, func(ctx context.Context, node string) error {
-		_, err := rr.cfg.Peers.Ask(ctx, node, askLinked, []byte(rr.cfg.Server.Name()))
+		_, err := rr.cfg.Peers.Ask(ctx, node, askLinked, news{rr.cfg.Server.Name(), s})
 		return err
 	})
 }
 
-func (l *links) onLinked(parted []byte) (any, error) {
-	if len(parted) == 0 {
-		return true, nil
+func (l *links) onLinked(raw []byte) (any, error) {
+	var n news
+	if err := json.Unmarshal(raw, &n); err != nil || n.Node == "" {
+		return true, err
 	}
-	l.router.gates.chooseHost()
-	l.look()
-	err := l.router.gates.fence(l.router.ctx)
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	for id, k := range l.known {
-		k.parted = k.parted || err == nil && !k.lost && id.Node == string(parted)
+	g := &l.router.gates
+	g.chooseHost()
+	if l.look(); n.Stage == parting {
+		l.advance(n)
+		g.divertAll(becauseNeighbour)
+	}
+	err := g.fence(l.router.ctx)
+	if err == nil {
+		l.advance(n)
 	}
 	return true, err
 }

@@ -96,6 +96,15 @@ func (q *queue) insert(w *Write) {
 	q.waits.Store(true) // before pump reads out: done changes out first, so one sees the other
 }
 
+// forget lets go of a replica that is closed.
+func (q *queue) forget(replica Replica) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if q.to.replica == replica {
+		q.to.replica = nil
+	}
+}
+
 func (q *queue) kick() {
 	q.mu.Lock()
 	defer q.mu.Unlock()

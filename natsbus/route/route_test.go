@@ -76,11 +76,11 @@ func (w *world) start(id string) *member {
 	w.t.Cleanup(m.kill)
 	peers, err := peer.New(ctx, srv, id, work)
 	w.must(err)
-	m.Router, err = New(ctx, Config{
+	m.Router = New(ctx, Config{
 		Self: id, Server: srv, Peers: peers, Handler: m, Slots: NewShares(8192), Work: work, Log: log,
 		CutOff: func() bool { return false }, Replaced: func() map[string]time.Time { return nil },
 	})
-	w.must(err)
+	w.must(m.Listen())
 	return m
 }
 
@@ -88,8 +88,10 @@ func (w *world) start(id string) *member {
 func (m *member) awaitLinks(n int) {
 	m.t.Helper()
 	m.await("the links of "+m.id+" have settled", func() bool {
-		t, all := m.links.look()
-		return t == trusted && len(all) == n
+		t, _ := m.links.look()
+		m.links.mu.Lock()
+		defer m.links.mu.Unlock()
+		return t == trusted && len(m.links.known) == n
 	})
 }
 

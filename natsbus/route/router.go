@@ -108,17 +108,23 @@ type Router struct {
 }
 
 // New returns a Router that works until ctx is done. It has no routes before Serve.
-func New(ctx context.Context, cfg Config) (*Router, error) {
+func New(ctx context.Context, cfg Config) *Router {
 	rr := &Router{cfg: cfg, ctx: ctx, moves: make(chan struct{}, movesAtOnce), diverts: make(chan struct{}, divertsAtOnce), routes: make(map[string]*Route)}
 	rr.gates.router = rr
 	rr.links = links{router: rr, known: make(map[server.Link]*link), earlier: make(map[string]bool)}
+	return rr
+}
+
+// Listen begins to answer other nodes, and to send writes to a host.
+func (rr *Router) Listen() error {
+	cfg := &rr.cfg
 	cfg.Server.Clients.SetDisconnectErrHandler(rr.onCut)
 	if err := rr.gates.listen(); err != nil {
-		return nil, err
+		return err
 	}
 	_, err := cfg.Peers.AnswerAs(cfg.Server.Name(), askLinked, rr.links.onLinked)
 	go rr.watchReach() // ends when the node closes
-	return rr, err
+	return err
 }
 
 // Serve begins to route writes. Call Lead for the open replicas afterwards.
@@ -155,6 +161,7 @@ func (rr *Router) Closing(store string, replica Replica, dropped bool) {
 			view.Reason = raftnode.ReasonAsleep
 		}
 		r.lead(nil, func() raftnode.Leadership { return view })
+		r.queue.forget(replica)
 	}
 }
 
@@ -173,6 +180,9 @@ func (rr *Router) Find(store string) *Route {
 	}
 	if record, known := rr.records.Record(store); known {
 		return cmp.Or(rr.ensure(Store{store, record.Incarnation}, false), r)
+	}
+	if r != nil && store != api.ConfigStore { // it was dropped in its sleep, so no replica has told
+		r.drop()
 	}
 	return r
 }

@@ -28,7 +28,7 @@ func (r *Route) divertEverywhere(q question) (diverted []string, all bool) {
 	rr := r.router
 	var asked []string
 	for {
-		nodes := slices.DeleteFunc(rr.withoutReaders(rr.nodes()), func(node string) bool {
+		nodes := slices.DeleteFunc(rr.withoutReaders(rr.memberIDs()), func(node string) bool {
 			return slices.Contains(asked, node) || !rr.cfg.Peers.Knows(node, askDivert) // Compat 0.2.0: it diverts by itself
 		})
 		if len(nodes) == 0 { // none has begun to serve meanwhile

@@ -77,10 +77,13 @@ func (rr *Router) Stop() {
 	rr.mu.Unlock()
 	rr.gates.stop()
 	routes := rr.list()
+	if len(rr.Subscriptions()) > 0 { // no node has taken those stores over
+		rr.links.tell(parting)
+	}
 	for _, r := range routes {
 		r.close()
 	}
-	rr.links.part()
+	rr.links.tell(parted)
 	for _, r := range routes {
 		rr.remove(r)
 	}

@@ -65,6 +65,11 @@ func (s *subscription) others() int {
 // the store's writes here.
 func (s *subscription) subscribe() bool {
 	r, rr, srv := s.route, s.route.router, s.route.router.cfg.Server
+	defer func() {
+		if !s.exists() && !r.closed.Load() {
+			s.unmark()
+		}
+	}()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.exists() || r.closed.Load() {
@@ -72,9 +77,9 @@ func (s *subscription) subscribe() bool {
 	}
 	var err error
 	if s.marker == nil { // no message comes there, and without a handler it costs no goroutine
-		s.marker, err = srv.Peers.ChanSubscribe(server.MarkerPrefix+r.store.Name, make(chan *nats.Msg, 1))
+		s.marker, err = srv.Markers.ChanSubscribe(server.MarkerPrefix+r.store.Name, make(chan *nats.Msg, 1))
 	}
-	if err = cmp.Or(err, srv.Peers.Flush(rr.ctx)); err == nil {
+	if err = cmp.Or(err, srv.Markers.Flush(rr.ctx)); err == nil {
 		var sub *nats.Subscription
 		sub, err = srv.Clients.Listen(srv.Subjects.Of(r.store.Name, api.ClassWrite, ">"), server.WriteGroup+r.store.Name, s.receive)
 		s.writes.Store(sub)
@@ -97,7 +102,7 @@ func (s *subscription) unmark() {
 	if s.marker != nil {
 		s.marker.Unsubscribe()
 		s.marker = nil
-		s.route.router.cfg.Server.Peers.Flush(s.route.router.ctx)
+		s.route.router.cfg.Server.Markers.Flush(s.route.router.ctx)
 	}
 }
 

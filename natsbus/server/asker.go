@@ -133,18 +133,6 @@ func (a *Asker) Sees(store string) bool {
 	return slices.ContainsFunc(a.Grants, func(g api.Grant) bool { return !g.Role.OfStores() || g.Covers(store) })
 }
 
-// Seen returns those of the records that the asker may see. The list that is given stays as it
-// is: others read it.
-func (a *Asker) Seen(records []api.StoreRecord) []api.StoreRecord {
-	seen := make([]api.StoreRecord, 0, len(records))
-	for _, r := range records {
-		if a.Sees(r.Store) {
-			seen = append(seen, r)
-		}
-	}
-	return seen
-}
-
 // MayAdmin reports whether the asker may do with the store whatever can be done with one.
 func (a *Asker) MayAdmin(store string) bool {
 	return slices.ContainsFunc(a.Grants, func(g api.Grant) bool {

@@ -2,8 +2,6 @@ package server
 
 import (
 	"testing"
-
-	"github.com/quorate/quorate/api"
 )
 
 // TestAccountOf reads the server's description of a client, of which no part is the client's own words taken for the account.
@@ -21,17 +19,5 @@ func TestAccountOf(t *testing.T) {
 		if got := accountOf(info); got != want {
 			t.Errorf("%s: got %q, want %q", info, got, want)
 		}
-	}
-}
-
-// TestWhatIsSeenChangesNoList: all who ask are answered from one list.
-func TestWhatIsSeenChangesNoList(t *testing.T) {
-	all := []api.StoreRecord{{Store: "a"}, {Store: "b"}, {Store: "c"}}
-	bob := &Asker{"bob", []api.Grant{{Role: api.Reader, Stores: []string{"b"}}}}
-	if got := bob.Seen(all); len(got) != 1 || got[0].Store != "b" {
-		t.Errorf("bob sees %v", got)
-	}
-	if got := NoUser.Seen(all); len(got) != 3 || got[0].Store != "a" || got[1].Store != "b" || got[2].Store != "c" {
-		t.Errorf("after that, who may see everything sees %v", got)
 	}
 }

@@ -280,7 +280,7 @@ func (l *login) as(account, name string, grants []api.Grant, stores []string) *n
 }
 
 // maxHeard bounds the subjects that are written out for a user with patterns.
-const maxHeard = 3000
+const maxHeard = configsvc.MaxCovered
 
 // permissions are what the NATS server judges: where a user may listen. What may be asked is judged
 // where a request is admitted, since only there the asker can be told; see Asker.Authorize.

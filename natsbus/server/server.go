@@ -75,6 +75,7 @@ type Server struct {
 	Clients *Conn // in the clients' account
 	Replies *Conn // in the same account, with the right to publish to inboxes only
 	Peers   *Conn // in the account between nodes
+	Markers *Conn // in the same account. It receives nothing, so the server never cuts it
 
 	cfg     Config
 	login   *login
@@ -167,6 +168,9 @@ func Start(cfg Config) (_ *Server, err error) {
 	if err == nil {
 		s.Peers, err = s.Connect(peerUser, "quorate peer")
 	}
+	if err == nil {
+		s.Markers, err = s.Connect(peerUser, "quorate markers")
+	}
 	if err != nil {
 		s.Close()
 		return nil, err
@@ -187,8 +191,12 @@ func (s *Server) Flush(ctx context.Context) (err error) {
 // Close ends the node's own connections, and the server.
 func (s *Server) Close() {
 	s.closing.Do(func() { close(s.closed) })
-	for nc := range s.conns.Range {
-		nc.(*nats.Conn).Close()
+	for _, c := range s.conns.Range {
+		if c == s.Markers { // they outlast the write subscriptions
+			defer s.Markers.Close()
+		} else {
+			c.(*Conn).Close()
+		}
 	}
 	s.front.close()
 	s.NATS.Shutdown()
