@@ -136,10 +136,16 @@ func (b *bench) sleepingOf(ctx context.Context, q *quorate, r sleepRows) {
 // makeTenants makes the stores, a tenth at a time.
 func (b *bench) makeTenants(ctx context.Context, q *quorate, r sleepRows) error {
 	var rates []float64
+	var retries atomic.Int64
 	for from, tenth := 0, (r.stores+9)/10; from < r.stores; from += tenth {
 		n, began := min(tenth, r.stores-from), time.Now()
 		err := all(n, 16, func(i int) error {
-			return eventually(ctx, "the store is made", func() error { return q.tenant(ctx, from+i) })
+			return eventually(ctx, "the store is made", func() error { return q.tenant(ctx, from+i) }, func(err error) bool {
+				if retries.Add(1) <= 3 {
+					b.progress("%s: store b%d is tried again: %v", q.name(), from+i, err)
+				}
+				return true
+			})
 		})
 		if err != nil {
 			return err
@@ -148,6 +154,7 @@ func (b *bench) makeTenants(ctx context.Context, q *quorate, r sleepRows) error 
 		rates = append(rates, rate)
 		b.progress("%s: %s made, %.0f a second", q.name(), count(from+n, "store"), rate)
 	}
+	r.late.Errors[q.name()] += retries.Load()
 	r.early.took(ctx, q, rates[0], nil)
 	r.late.took(ctx, q, rates[len(rates)-1], nil)
 	return nil
@@ -158,13 +165,16 @@ func (q *quorate) tenant(ctx context.Context, n int) error {
 	ctx, cancel := context.WithTimeout(ctx, 20*time.Second)
 	defer cancel()
 	if err := q.store(ctx, n); err != nil {
-		return err
+		return fmt.Errorf("make it: %w", err)
 	}
 	const events = `{"events":[{"id":"a","type":"Benchmarked","data":%[1]s},{"id":"b","type":"Benchmarked","data":%[1]s}]}`
 	if err := ask(ctx, q.admin, fmt.Sprintf("es.b%d.write.append.w0", n), fmt.Appendf(nil, events, payloadOf(256)), nil); err != nil {
-		return err
+		return fmt.Errorf("append: %w", err)
 	}
-	return ask(ctx, q.admin, fmt.Sprintf("es.b%d.write.subscription.create.mail", n), nil, nil)
+	if err := ask(ctx, q.admin, fmt.Sprintf("es.b%d.write.subscription.create.mail", n), nil, nil); err != nil {
+		return fmt.Errorf("make its subscription: %w", err)
+	}
+	return nil
 }
 
 // awaitSleep waits until no node has a store awake. A build whose stores do not sleep is left out.
