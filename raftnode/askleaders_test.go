@@ -1,6 +1,9 @@
 package raftnode
 
-import "testing"
+import (
+	"sync"
+	"testing"
+)
 
 // follows reports whether raft takes the server for the group's leader.
 func (g *Group) follows(server string) bool {
@@ -64,11 +67,16 @@ func TestALeaderThatIsAskedTellsOfCommits(t *testing.T) {
 		}
 		return true
 	})
-	told, heal := leader.loseNotices()
-	defer heal()
+	sent := map[string]int{}
+	var mu sync.Mutex // guards sent
+	hook := func(peer string, _ []commit) (lost bool) {
+		mu.Lock()
+		defer mu.Unlock()
+		sent[peer]++
+		return sent[peer] < 8 // more than are sent unasked
+	}
+	leader.node.notices.hookSend.Store(&hook)
 	index := leader.mustWrite("x")
-	told(index)
-	heal()
 	for _, m := range c.followers(leader) {
 		eventually(t, m.name+" hears of the commit", func() bool {
 			m.node.askLeaders()

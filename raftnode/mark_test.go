@@ -13,9 +13,7 @@ func TestMarkTakesASnapshot(t *testing.T) {
 	m := c.leader(t)
 	marks := func() bool {
 		before := m.group.snapshots.current()
-		if err := m.group.mark(); err != nil {
-			t.Fatal(err)
-		}
+		m.group.mark()
 		return !reflect.DeepEqual(before, m.group.snapshots.current())
 	}
 	m.mustWrite("first")

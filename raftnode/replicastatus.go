@@ -157,13 +157,20 @@ func (g *Group) status() replicaStatus {
 			s.will = 1
 		}
 	}
-	var last raft.Log
-	if err := g.logs.GetLog(s.lastIndex, &last); err == nil {
-		s.lastTerm = last.Term
-	} else if m := g.snapshots.current(); m != nil && m.Index == s.lastIndex {
-		s.lastTerm = m.Term
-	}
+	s.lastTerm = g.entryTerm(s.lastIndex)
 	return s
+}
+
+// entryTerm returns the term of an entry, or 0 if that is not known.
+func (g *Group) entryTerm(index uint64) uint64 {
+	var e raft.Log
+	if err := g.logs.GetLog(index, &e); err == nil {
+		return e.Term
+	}
+	if m := g.snapshots.current(); m != nil && m.Index == index {
+		return m.Term
+	}
+	return 0
 }
 
 // askStatusOf asks every reachable one of the groups' servers, each once for all of them, and adds what

@@ -128,7 +128,8 @@ func (g *Group) AskSleep(ctx context.Context, unused time.Duration) (*Note, erro
 	if err := g.callAll(ctx, present, methodReady, note, unused); err != nil {
 		return nil, err
 	}
-	return note, g.mark()
+	g.mark()
+	return note, nil
 }
 
 // callAll asks the servers side by side: key (text) · milliseconds unused (number) · note.
@@ -170,27 +171,30 @@ func (n *Node) answerSleep(from string, method byte, body []byte) error {
 	if err := (*owner).Ready(g.cfg.ID, unused); err != nil {
 		return err
 	}
-	return g.mark()
+	g.mark()
+	return nil
 }
 
 // isAt reports whether this replica has the note's entries, applied, and no others.
 func (g *Group) isAt(note *Note) bool {
-	s := g.status()
 	applied, _ := g.machine.Applied()
-	return g.raft.CurrentTerm() == note.Term && s.lastTerm == note.Term && s.lastIndex == note.Index && applied == note.Applied
+	return g.raft.CurrentTerm() == note.Term && g.raft.LastIndex() == note.Index && g.entryTerm(note.Index) == note.Term && applied == note.Applied
 }
 
-// mark takes a snapshot, unless the newest one is nearly as far as the log.
-func (g *Group) mark() error {
+// mark takes a snapshot, unless the newest one is nearly as far as the log. Without it a wake only
+// reads more.
+func (g *Group) mark() {
 	marked := uint64(0)
 	if m := g.snapshots.current(); m != nil {
 		marked = m.Index
 	}
 	if g.raft.LastIndex() < marked+markEntries || !g.enter() {
-		return nil
+		return
 	}
 	defer g.inflight.Done()
-	return g.snapshotNow()
+	if err := g.snapshotNow(); err != nil {
+		g.log.Debug("no snapshot was taken before sleep", "error", err)
+	}
 }
 
 // FallAsleep reports whether nothing has happened since the replica agreed to sleep. If so, the

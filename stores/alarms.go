@@ -203,9 +203,16 @@ func (m *Manager) runChores() {
 	}
 }
 
+// hasChore reports whether a replica has to wake though its note counts.
+func (m *Manager) hasChore(n *note) bool {
+	_, failed := m.failure(n.spec)
+	return failed || m.cfg.SleepAfter < 0 || !exists(m.dir(n.spec)) ||
+		m.isDue(n.spec.Name, n.summary, 0) || slices.ContainsFunc(n.Absent, m.cfg.Node.Reaches)
+}
+
 // doChore wakes a store, unless another node has seen to it since it was queued.
 func (m *Manager) doChore(name string) (woke bool) {
-	if n := m.noteOf(name); n != nil && !m.isDue(name, n.summary, 0) && !slices.ContainsFunc(n.Absent, m.cfg.Node.Reaches) {
+	if n := m.noteOf(name); n != nil && !m.hasChore(n) {
 		m.alarms.set(name, n)
 		return false
 	}

@@ -90,7 +90,7 @@ type Manager struct {
 	wg       sync.WaitGroup // those who put stores to sleep, wake them, tend streams, close damaged replicas, and run errands
 	errands  *errands
 	alarms   *alarms
-	files    int           // that the process may have open
+	files    atomic.Int64  // that the process may have open
 	wakes    chan struct{} // slots, see wakesAtOnce
 	opens    chan struct{} // slots, see openParallel
 	scrubber *scrub.Scrubber
@@ -140,10 +140,11 @@ func NewManager(cfg Config) *Manager {
 		cfg.Space = func() (free, total uint64) { return disk.Space(cfg.Dir) }
 	}
 	m := &Manager{cfg: cfg, stores: make(map[string]*Store), failed: make(map[string]Failure), arriving: make(map[string]arrival), doubts: make(map[string]*doubt), claims: make(map[wal.GroupID]uint64),
-		errands: newErrands(), started: cfg.Now(), alarms: newAlarms(), files: int(min(descriptorLimit(), mostFiles)),
+		errands: newErrands(), started: cfg.Now(), alarms: newAlarms(),
 		wakes: make(chan struct{}, wakesAtOnce), opens: make(chan struct{}, openParallel), stats: SleepStats{WakeTimes: new(timing.Histogram)},
 		names: make(map[uint64]string), dormant: make(map[uint64]bool), rousing: make(map[uint64]bool), waiters: make(map[string]*waiters),
 		shared: fsm.NewShared(fsm.Bounds{Flushes: flushSlots, Unflushed: unflushed})}
+	m.files.Store(int64(min(descriptorLimit(), mostFiles)))
 	m.ctx, m.cancel = context.WithCancel(context.Background())
 	m.space.measure, m.space.reserve, m.space.owed = cfg.Space, cfg.Reserve, m.shared.Unflushed
 	cfg.Node.SetRoom(raftnode.Room{Tight: m.tight, Entry: m.admitEntry, State: m.admitState})

@@ -9,6 +9,7 @@ import (
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/internal/timing"
+	"github.com/quorate/quorate/internal/watch"
 	"github.com/quorate/quorate/raftnode"
 	"github.com/quorate/quorate/raftnode/wal"
 )
@@ -35,7 +36,7 @@ type usage struct {
 	tries atomic.Bool  // to fall asleep; guards again
 	again time.Time    // no try before
 
-	applied uint64        // at the last sweep
+	applied atomic.Uint64 // see noticeWrites
 	slept   atomic.Bool   // it is closed for sleep; set before waits.gone is closed
 	closed  chan struct{} // closed when that is done
 }
@@ -94,6 +95,11 @@ func (m *Manager) sweepAll() {
 	if m.cfg.SleepAfter > 0 {
 		every = min(every, max(m.cfg.SleepAfter/2, 10*time.Millisecond))
 	}
+	m.wg.Go(func() { // ends with Close; a sweep may wait long for members
+		for watch.Pause(m.ctx, every) == nil {
+			m.ringAlarms()
+		}
+	})
 	sleeps := newPool(sleepsAtOnce)
 	defer sleeps.Wait()
 	for pause := every; ; {
@@ -105,7 +111,6 @@ func (m *Manager) sweepAll() {
 		if pause = every; m.sweep(sleeps) {
 			pause = min(every, tiredAfter)
 		}
-		m.ringAlarms()
 	}
 }
 
@@ -114,13 +119,9 @@ func (m *Manager) sweep(sleeps *pool) (short bool) {
 	after, may := m.sleepAfter(), m.maySleep()
 	open := slices.DeleteFunc(m.open(), func(s *Store) bool { return s.Name() == api.ConfigStore })
 	for _, s := range open {
-		if applied := s.Applied(); applied != s.usage.applied {
-			s.usage.applied = applied
-			s.Use()
-			m.alarms.endChore(s)
-		}
+		m.noticeWrites(s)
 	}
-	tooMany := len(open) - m.files/2
+	tooMany := len(open) - int(m.files.Load())/2
 	if tooMany > 0 {
 		slices.SortFunc(open, func(a, b *Store) int { return cmp.Compare(a.usage.last.Load(), b.usage.last.Load()) })
 	}
@@ -145,6 +146,15 @@ func (m *Manager) sweep(sleeps *pool) (short bool) {
 	return tooMany > 0 && may
 }
 
+// noticeWrites counts what was applied since the last call as a use, and returns how far that is.
+func (m *Manager) noticeWrites(s *Store) (applied uint64) {
+	if applied = s.Applied(); s.usage.applied.Swap(applied) != applied {
+		s.Use()
+		m.alarms.endChore(s)
+	}
+	return applied
+}
+
 // trySleep tries the more seldom the longer the store has been unused.
 func (m *Manager) trySleep(s *Store, unused time.Duration) {
 	defer s.usage.tries.Store(false)
@@ -165,7 +175,7 @@ var errUsed = errors.New("it is in use")
 
 // putToSleep closes a store that this node leads, on all its nodes.
 func (m *Manager) putToSleep(s *Store, unused time.Duration) error {
-	applied := s.Applied()
+	applied := m.noticeWrites(s) // it may have waited long for its turn
 	if !s.compareRest() {
 		return errors.New("its replicas are being compared")
 	}
@@ -239,7 +249,11 @@ func (m *Manager) shelve(s *Store, may func() bool) bool {
 	m.closing(s, false)
 	s.group.Close() // first: writes that have come meanwhile are refused, and wake the store
 	resume()
-	if err := s.close(); err != nil {
+	err := s.close()
+	if err != nil || s.aside.Load() { // it is opened again, which shows what is wrong
+		err = errors.Join(err, m.cfg.Node.ForgetNote(s.spec.group()))
+	}
+	if err != nil {
 		s.log.Error("a replica that falls asleep is not closed cleanly", "error", err)
 	}
 	m.mu.Lock()

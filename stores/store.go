@@ -143,7 +143,8 @@ func openStore(m *Manager, spec Spec, dir string, doze bool) (*Store, error) {
 		return nil, fmt.Errorf("open store %s: %w", spec.Name, err)
 	}
 	s.machine = machine
-	s.usage.applied, s.usage.closed = s.Applied(), make(chan struct{})
+	s.usage.applied.Store(s.Applied())
+	s.usage.closed = make(chan struct{})
 	s.Use()
 	if n := m.readNote(spec); n != nil {
 		s.woke = true

@@ -28,12 +28,14 @@ func (m *Manager) Wake(ctx context.Context, name string) (slept bool, err error)
 	m.mu.Lock()
 	spec, sleeps := m.sleepsLocked(name)
 	s := m.stores[name]
+	if s != nil {
+		s.Use() // under mu, so that it does not fall asleep now
+	}
 	m.mu.Unlock()
 	if !sleeps {
 		if s == nil {
 			return false, ErrElsewhere
 		}
-		s.Use()
 		return false, nil
 	}
 	began := time.Now()
@@ -109,7 +111,7 @@ func (m *Manager) hasFile() bool {
 	m.mu.Lock()
 	open := len(m.stores)
 	m.mu.Unlock()
-	return open < m.files*3/4 || !m.maySleep()
+	return open < int(m.files.Load())*3/4 || !m.maySleep()
 }
 
 // openDormant opens a replica if it is dormant, and wakes it unless it may doze.
@@ -117,6 +119,9 @@ func (m *Manager) openDormant(spec Spec, doze bool) (*Store, error) {
 	defer m.alone(spec)()
 	m.mu.Lock()
 	now := m.known[spec.Name]
+	if spec.Name == api.ConfigStore { // it has no record, and could not be opened before
+		now = spec
+	}
 	dormant := now.group() == spec.group() && m.dormant[spec.ID] && !m.closed
 	m.mu.Unlock()
 	if s := m.opened(spec); s != nil {

@@ -1,0 +1,429 @@
+package stores
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"reflect"
+	"runtime"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+	"weak"
+
+	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/raftnode"
+	"github.com/quorate/quorate/stores/scrub"
+)
+
+// sleepers are nodes whose stores sleep as soon as the test lets them.
+type sleepers struct {
+	t     *testing.T
+	cfg   Config
+	disks []*raftnode.Identity
+	nodes []*Manager // nil: stopped
+	specs []Spec     // the first is orders
+	addrs sync.Map
+	may   atomic.Bool
+	ahead atomic.Int64 // of their clock
+}
+
+func newSleepers(t *testing.T, nodes int, cfg Config) *sleepers {
+	c := &sleepers{t: t, nodes: make([]*Manager, nodes), specs: []Spec{{Name: "orders", ID: 1, Incarnation: 1}}}
+	cfg.SleepAfter, cfg.MaySleep, cfg.OnFatal = cmp.Or(cfg.SleepAfter, 20*time.Millisecond), c.may.Load, func(err error) { t.Error(err) }
+	cfg.Now = func() time.Time { return time.Now().Add(time.Duration(c.ahead.Load())) }
+	c.cfg = cfg
+	for i := range nodes {
+		disk, err := raftnode.OpenIdentity(t.TempDir(), fmt.Sprint("n", i+1), time.Now())
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { c.stop(i); disk.Close() })
+		c.disks, c.specs[0].Members = append(c.disks, disk), append(c.specs[0].Members, disk.ServerID())
+	}
+	for i := range nodes {
+		c.start(i)
+	}
+	c.write("orders", "first")
+	return c
+}
+
+func (c *sleepers) start(i int) *Manager {
+	id := c.disks[i].ServerID()
+	_, again := c.addrs.Load(id)
+	node, err := raftnode.Open(raftnode.Config{
+		Identity: c.disks[i], Listen: "127.0.0.1:0", ClusterID: func() string { return "c" }, HasData: again, Segment: 1 << 20,
+		Resolve: func(id string) (string, error) {
+			if addr, ok := c.addrs.Load(id); ok {
+				return addr.(string), nil
+			}
+			return "", errors.New("not heard yet")
+		},
+	})
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	c.addrs.Store(id, node.Addr())
+	cfg := c.cfg
+	cfg.Node, cfg.Dir = node, c.disks[i].Dir()
+	m := NewManager(cfg)
+	c.nodes[i] = m
+	// For its sake the nodes watch each other.
+	if _, err := m.Open(Spec{Name: api.ConfigStore, Incarnation: 1, Members: c.specs[0].Members}); err != nil {
+		c.t.Fatal(err)
+	}
+	m.Reconcile(c.specs)
+	return m
+}
+
+func (c *sleepers) stop(i int) {
+	if m := c.nodes[i]; m != nil {
+		if err := errors.Join(m.Close(), m.CloseConfig(), m.cfg.Node.Close()); err != nil {
+			c.t.Error(err)
+		}
+	}
+	c.nodes[i] = nil
+}
+
+func (c *sleepers) running() []*Manager {
+	return slices.DeleteFunc(slices.Clone(c.nodes), func(m *Manager) bool { return m == nil })
+}
+
+func (c *sleepers) reconcile() {
+	for _, m := range c.running() {
+		m.Reconcile(c.specs)
+	}
+}
+
+// add makes so many more stores.
+func (c *sleepers) add(n int) {
+	for range n {
+		id := uint64(len(c.specs) + 1)
+		c.specs = append(c.specs, Spec{Name: fmt.Sprint("s", id), ID: id, Incarnation: 1, Members: c.specs[0].Members})
+	}
+	c.reconcile()
+}
+
+func (c *sleepers) await(what string, ok func() bool) {
+	c.t.Helper()
+	if !comesTrue(c.t, ok) {
+		c.t.Fatalf("waited in vain until %s", what)
+	}
+}
+
+// write wakes the store, appends to the stream s, and returns the leader.
+func (c *sleepers) write(store, id string) (s *Store) {
+	c.await(store+" takes a write", func() bool {
+		c.running()[0].Wake(c.t.Context(), store)
+		return slices.ContainsFunc(c.running(), func(m *Manager) bool {
+			if s, _ = m.Get(store); s == nil {
+				return false
+			}
+			_, serving := s.subscriptions.find("")
+			return serving && appendTo(s, "s", id, 10) == nil
+		})
+	})
+	return s
+}
+
+// sleep returns when all replicas are closed. Those that wake afterwards stay awake.
+func (c *sleepers) sleep() {
+	c.t.Helper()
+	c.may.Store(true)
+	defer c.may.Store(false)
+	c.await("all sleep", func() bool {
+		asleep := true
+		for _, m := range c.running() {
+			for _, spec := range c.specs {
+				s, open := m.Get(spec.Name)
+				if open {
+					s.maintain(nil)
+				}
+				asleep = asleep && !open && (!m.here(spec) || m.noteOf(spec.Name) != nil)
+			}
+		}
+		return asleep
+	})
+}
+
+// woken waits, without asking for it, until orders is awake at the node with so many events.
+func (c *sleepers) woken(i int, position uint64) (s *Store) {
+	c.t.Helper()
+	c.await("the store wakes", func() bool {
+		s, _ = c.nodes[i].Get("orders")
+		return s != nil && !s.Asleep() && s.Leadership().Leader != "" && s.machine.LastPosition() == position
+	})
+	return s
+}
+
+// restart starts the only node anew, which must find no reason to open orders.
+func (c *sleepers) restart() *Manager {
+	c.t.Helper()
+	c.stop(0)
+	m := c.start(0)
+	m.doChore("orders")
+	if _, open := m.Get("orders"); open {
+		c.t.Fatal("the store is open after a start")
+	}
+	return m
+}
+
+func TestSleepLastsOverAStartAndARead(t *testing.T) {
+	t.Parallel()
+	c := newSleepers(t, 1, Config{})
+	c.sleep()
+	m := c.restart()
+	c.await("it is read", func() bool {
+		s, err := m.Wait(t.Context(), "orders", 1)
+		if err != nil {
+			t.Fatal(err)
+		}
+		page, refused := s.ReadAll(t.Context(), api.ReadAllRequest{})
+		return refused == nil && len(page.Events) == 1
+	})
+	c.sleep()
+	if st := m.Sleep(); st.Asleep != 1 || st.Awake != 0 || st.Wakes != 0 {
+		t.Errorf("%+v, want one that sleeps and never woke", st)
+	}
+	c.write("orders", "second")
+	c.woken(0, 2)
+}
+
+func TestSleepEndsWhenItIsTurnedOff(t *testing.T) {
+	t.Parallel()
+	c := newSleepers(t, 1, Config{})
+	c.add(openAtOnce)
+	c.sleep()
+	c.stop(0)
+	c.cfg.SleepAfter = -1
+	m := c.start(0)
+	c.await("all are awake", func() bool { return m.Sleep().Awake == len(c.specs) })
+}
+
+func TestSleepEndsForMaxAge(t *testing.T) {
+	t.Parallel()
+	c := newSleepers(t, 1, Config{})
+	setMetadata(t, c.woken(0, 1), "s", api.StreamMetadataRequest{MaxAge: 600})
+	c.sleep()
+	m := c.restart()
+	c.ahead.Add(int64(601 * time.Second))
+	s := c.woken(0, 1)
+	c.sleep()
+	if events, _ := s.Scavenged(); events != 1 || m.noteOf("orders").Due != 0 {
+		t.Errorf("%d events are scavenged, and the note says %+v", events, m.noteOf("orders").summary)
+	}
+}
+
+func TestSleepEndsForAListenerAndAPostponedPush(t *testing.T) {
+	t.Parallel()
+	p := &pushed{events: make(chan api.DeliveredEvent, 10)}
+	c := newSleepers(t, 1, Config{Push: p})
+	createSubscription(t, c.woken(0, 1), api.SubscriptionConfig{DeliverSubject: "out"})
+	c.sleep()
+	c.restart()
+	p.listens.Store(true)
+	c.await("the event is pushed", func() bool { return len(p.events) == 1 })
+	mustChange(t, func(done Done) *api.Error {
+		return c.woken(0, 1).NackSubscription("mail", api.SubscriptionNackRequest{Positions: []uint64{1}, LaterMS: api.Delays{time.Hour.Milliseconds()}}, done)
+	})
+	c.sleep()
+	c.ahead.Add(int64(time.Hour))
+	c.await("it is pushed again", func() bool { return len(p.events) == 2 })
+}
+
+func TestSleepEndsForARoutineScrub(t *testing.T) {
+	t.Parallel()
+	c := newSleepers(t, 1, Config{})
+	s := c.woken(0, 1)
+	appendTexts(t, s, "deleted", "GONE")
+	mustChange(t, func(done Done) *api.Error { return s.DeleteStream("deleted", api.DeleteStreamRequest{}, done) })
+	c.sleep()
+	m := c.restart()
+	c.ahead.Add(int64(scrub.PassEvery))
+	c.woken(0, 2)
+	c.sleep()
+	if files, due := filesWith(m, "GONE"), m.noteOf("orders").Scrub; len(files) > 0 || due != 0 {
+		t.Errorf("the event is in %v, and a scrub is due at %d", files, due)
+	}
+}
+
+func TestSleepEndsForAMemberThatIsBack(t *testing.T) {
+	t.Parallel()
+	c := newSleepers(t, 3, Config{})
+	c.sleep()
+	c.stop(2)
+	c.write("orders", "second")
+	c.sleep()
+	c.start(2)
+	c.woken(2, 2)
+	c.sleep()
+}
+
+func TestSleepEndsForOtherPlaces(t *testing.T) {
+	t.Parallel()
+	c := newSleepers(t, 3, Config{})
+	c.sleep()
+	spec := &c.specs[0]
+	spec.Wanted, spec.Moved = spec.Members[:1], true
+	c.reconcile()
+	c.await("two replicas have left", func() bool { return !exists(c.nodes[1].dir(*spec)) && !exists(c.nodes[2].dir(*spec)) })
+	c.sleep()
+	spec.Wanted = spec.Members
+	c.reconcile()
+	c.woken(2, 1)
+	c.sleep()
+}
+
+func TestSleepBoundsChores(t *testing.T) {
+	t.Parallel()
+	a := newAlarms()
+	a.set("later", nil)
+	a.urgent = []string{"due"}
+	for _, step := range []struct {
+		chores int
+		store  string
+		more   bool
+	}{{2 * maxChores, "", true}, {maxChores, "due", true}, {maxChores, "", true}, {maxChores - 1, "later", true}, {0, "", false}} {
+		if store, more := a.next(step.chores); store != step.store || more != step.more {
+			t.Errorf("%+v: got %q, %v", step, store, more)
+		}
+	}
+	c := newSleepers(t, 1, Config{})
+	chores := &c.nodes[0].alarms.chores
+	c.add(openAtOnce + 3)
+	c.await("those opened in the background count", func() bool { return chores.Load() == 3 })
+	c.sleep()
+	want(t, "chores of closed stores", chores.Load(), 0)
+}
+
+func TestSleepComesSoonWhenFilesAreShort(t *testing.T) {
+	t.Parallel()
+	c := newSleepers(t, 1, Config{SleepAfter: time.Hour})
+	m := c.nodes[0]
+	c.add(7)
+	m.files.Store(4)
+	c.may.Store(true)
+	c.await("half of the files are free", func() bool { return m.Sleep().Awake <= 2 })
+	m.files.Store(8)
+	for _, spec := range c.specs {
+		c.write(spec.Name, "more")
+		if open := len(m.open()); open > 6 {
+			t.Fatalf("%d replicas are open with 8 files", open)
+		}
+	}
+}
+
+func TestSleepEndsWithADrop(t *testing.T) {
+	t.Parallel()
+	c := newSleepers(t, 1, Config{})
+	setMetadata(t, c.woken(0, 1), "s", api.StreamMetadataRequest{MaxAge: 600})
+	c.sleep()
+	m, old := c.nodes[0], c.specs[0]
+	applied, ended := m.noteOf("orders").Applied, make(chan error)
+	go func() { ended <- m.AwaitWake(t.Context(), "orders", applied) }()
+	c.await("a request waits", func() bool {
+		m.mu.Lock()
+		defer m.mu.Unlock()
+		return len(m.waiters) == 1
+	})
+	m.Reconcile(nil)
+	want(t, "the end of the wait", <-ended, nil)
+	groups, err := m.cfg.Node.LoggedGroups()
+	if st := m.Sleep(); err != nil || slices.Contains(groups, old.group()) || exists(m.dir(old)) || st.Asleep > 0 || st.Wakes > 0 {
+		t.Errorf("it woke, or something is left: %v, %v, %+v", groups, err, st)
+	}
+	m.alarms.mu.Lock()
+	alarms := len(m.alarms.times)
+	m.alarms.mu.Unlock()
+	want(t, "alarms", alarms, 0)
+	for range 2 { // the second takes the place of one that sleeps
+		c.specs[0].ID++
+		c.specs[0].Incarnation++
+		c.reconcile()
+		want(t, "events of the new store", c.write("orders", fmt.Sprint(c.specs[0].ID)).machine.LastPosition(), 1)
+		c.sleep()
+	}
+	want(t, "stores asleep", m.Sleep().Asleep, 1)
+}
+
+func TestSleepHidesDamageUntilAWake(t *testing.T) {
+	t.Parallel()
+	c := newSleepers(t, 3, Config{})
+	c.sleep()
+	c.stop(2)
+	path := filepath.Join(c.disks[2].Dir(), "stores", c.specs[0].group().String(), stateFile)
+	if err := os.WriteFile(path, slices.Repeat([]byte("junk"), 16<<10), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	c.start(2).Wake(t.Context(), "orders")
+	c.woken(2, 1)
+	c.sleep()
+}
+
+func TestSleepEndsWhenAFailedOpenIsTriedAgain(t *testing.T) {
+	t.Parallel()
+	c := newSleepers(t, 1, Config{})
+	c.sleep()
+	m := c.nodes[0]
+	m.list(c.specs[0], nil, errors.New("too many open files"))
+	m.alarms.chores.Add(maxChores) // so it has to queue
+	c.may.Store(true)
+	c.ahead.Add(int64(reopenAfter))
+	m.reopen()
+	m.alarms.chores.Add(-maxChores)
+	c.await("it has not failed", func() bool { return len(m.Failures()) == 0 })
+}
+
+func TestSleepChangesNoAnswerAtTheEnd(t *testing.T) {
+	t.Parallel()
+	c := newSleepers(t, 1, Config{})
+	m, s, end := c.nodes[0], c.woken(0, 1), uint64(1)
+	createSubscription(t, s, api.SubscriptionConfig{})
+	over, cancel := context.WithCancel(t.Context())
+	cancel()
+	c.sleep()
+	if got := m.FetchAtEnd(t.Context(), over, "orders", "mail"); got != nil {
+		t.Errorf("an event waits, and the note answers %+v", got)
+	}
+	s = c.write("orders", "first") // a duplicate
+	fetchAll(s)
+	mustChange(t, func(done Done) *api.Error {
+		return s.AckSubscription("mail", api.SubscriptionAckRequest{Positions: []uint64{1}}, done)
+	})
+	fetched, _ := fetchAll(s)
+	reads := map[*api.ReadAllRequest]*api.ReadResponse{{}: nil, {After: &end, Backward: true}: nil, {After: &end, Incarnation: 9}: nil, {After: &end, Limit: -1}: nil}
+	for _, r := range []api.ReadAllRequest{{After: &end}, {After: &end, Incarnation: 1}, {After: &end, Query: streams("s")}} {
+		var err *api.Error
+		if reads[&r], err = s.ReadAll(t.Context(), r); err != nil {
+			t.Fatal(err)
+		}
+	}
+	c.sleep()
+	for r, awake := range reads {
+		if got := m.ReadAtEnd(t.Context(), over, "orders", r); !reflect.DeepEqual(got, awake) {
+			t.Errorf("%+v: got %+v, want %+v", r, got, awake)
+		}
+	}
+	if got := m.FetchAtEnd(t.Context(), over, "orders", "mail"); got == nil || !reflect.DeepEqual(got, fetched) {
+		t.Errorf("fetched %+v, want %+v", got, fetched)
+	}
+}
+
+func TestSleepFreesAStoresMemory(t *testing.T) {
+	t.Parallel()
+	c := newSleepers(t, 3, Config{})
+	var replicas []weak.Pointer[Store]
+	for i := range c.nodes {
+		replicas = append(replicas, weak.Make(c.woken(i, 1)))
+	}
+	c.sleep()
+	c.await("the replicas are collected", func() bool {
+		runtime.GC()
+		return !slices.ContainsFunc(replicas, func(p weak.Pointer[Store]) bool { return p.Value() != nil })
+	})
+}
