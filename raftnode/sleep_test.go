@@ -13,7 +13,8 @@ import (
 // owner is the Sleeper of a member.
 type owner struct {
 	*member
-	alone sync.Mutex // guards the member's node, group and machine
+	alone sync.Mutex // guards the member's node, group and machine, unless it is off
+	off   bool
 }
 
 func (o *owner) Ready(wal.GroupID, time.Duration) error { return nil }
@@ -28,7 +29,7 @@ func (o *owner) Wake(wal.GroupID) bool {
 func (o *owner) Sleep(_ wal.GroupID, note *Note) {
 	o.alone.Lock()
 	defer o.alone.Unlock()
-	if o.group != nil && o.group.FallAsleep(note) {
+	if !o.off && o.group != nil && o.group.FallAsleep(note) {
 		o.group.Close()
 		o.group = nil
 	}
@@ -38,7 +39,10 @@ func (o *owner) Sleep(_ wal.GroupID, note *Note) {
 func (o *owner) replica(doze bool) (*Group, *lines) {
 	o.alone.Lock()
 	defer o.alone.Unlock()
-	if o.doze = doze; o.node != nil && o.group == nil {
+	if o.off {
+		return nil, nil
+	}
+	if o.doze = doze; o.group == nil {
 		if err := o.open(); err != nil {
 			o.t.Error(err)
 		}
@@ -56,10 +60,19 @@ func (o *owner) current() *Group {
 	return o.group
 }
 
+// cutPower ends the node without a word to the others. What its log has not synced is lost.
 func (o *owner) cutPower() {
-	o.disk.cutPower()
 	o.alone.Lock()
-	defer o.alone.Unlock()
+	o.off = true
+	o.alone.Unlock()
+	if g := o.group; g != nil { // first: raft panics when it cannot write its term
+		g.cancel()
+		g.members.watching.Lock()
+		g.members.watched = nil
+		g.members.watching.Unlock()
+		g.Close()
+	}
+	o.disk.cutPower()
 	o.stop()
 }
 
@@ -75,6 +88,7 @@ func (o *owner) boot() {
 	o.disk.restart()
 	o.alone.Lock()
 	o.listen()
+	o.off = false
 	o.alone.Unlock()
 	if o.own(); o.node.Note(testGroup) == nil {
 		o.replica(false)
@@ -196,12 +210,11 @@ func TestSleepWithAFaultAtEachStep(t *testing.T) {
 		"power cut of the leader": powerCut(0), "power cut of a follower": powerCut(1),
 		"leader parted": parted(0), "follower parted": parted(1),
 		"power cut of all": func(t *testing.T, all owners, _ *Note) {
+			var wg sync.WaitGroup
 			for _, o := range all {
-				o.disk.cutPower()
+				wg.Go(o.cutPower)
 			}
-			for _, o := range all {
-				o.cutPower()
-			}
+			wg.Wait()
 			for _, o := range all {
 				o.boot()
 			}
