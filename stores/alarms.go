@@ -14,7 +14,7 @@ import (
 // alarms wake the stores for which there is work that no request asks for. A store without such work
 // has nothing here.
 type alarms struct {
-	chores atomic.Int64 // replicas that were opened for no request, and were not written to since
+	chores atomic.Int64 // replicas that were opened for no request, and have got no event since
 	rung   watch.Signal // a queue has grown
 
 	mu        sync.Mutex                 // guards what follows; taken after the manager's

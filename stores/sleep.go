@@ -36,9 +36,10 @@ type usage struct {
 	tries atomic.Bool  // to fall asleep; guards again
 	again time.Time    // no try before
 
-	applied atomic.Uint64 // see noticeWrites
-	slept   atomic.Bool   // it is closed for sleep; set before waits.gone is closed
-	closed  chan struct{} // closed when that is done
+	position uint64        // when it was opened
+	applied  atomic.Uint64 // see noticeWrites
+	slept    atomic.Bool   // it is closed for sleep; set before waits.gone is closed
+	closed   chan struct{} // closed when that is done
 }
 
 // Use keeps the store awake for a while, or open for reads if it sleeps.
@@ -150,7 +151,9 @@ func (m *Manager) sweep(sleeps *pool) (short bool) {
 func (m *Manager) noticeWrites(s *Store) (applied uint64) {
 	if applied = s.Applied(); s.usage.applied.Swap(applied) != applied {
 		s.Use()
-		m.alarms.endChore(s)
+		if s.machine.LastPosition() != s.usage.position { // a chore has entries of its own
+			m.alarms.endChore(s)
+		}
 	}
 	return applied
 }

@@ -297,6 +297,12 @@ func TestSleepBoundsChores(t *testing.T) {
 	chores := &c.nodes[0].alarms.chores
 	c.add(openAtOnce + 3)
 	c.await("those opened in the background count", func() bool { return chores.Load() == 3 })
+	last := c.specs[len(c.specs)-1].Name
+	s, _ := c.nodes[0].Get(last)
+	c.await("the entry with its members is applied", func() bool { return c.nodes[0].noticeWrites(s) > 0 })
+	want(t, "chores", chores.Load(), 3)
+	c.write(last, "first")
+	c.await("one that is used is no chore", func() bool { return chores.Load() == 2 })
 	c.sleep()
 	want(t, "chores of closed stores", chores.Load(), 0)
 }

@@ -144,7 +144,7 @@ func openStore(m *Manager, spec Spec, dir string, doze bool) (*Store, error) {
 	}
 	s.machine = machine
 	s.usage.applied.Store(s.Applied())
-	s.usage.closed = make(chan struct{})
+	s.usage.position, s.usage.closed = machine.LastPosition(), make(chan struct{})
 	s.Use()
 	if n := m.readNote(spec); n != nil {
 		s.woke = true
