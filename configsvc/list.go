@@ -81,13 +81,6 @@ func (p *projection) page(after string, limit int, shows func(store string) bool
 	return page, ""
 }
 
-// Records returns this node's view of all records, in name order. That is dear with many stores:
-// see Changed and Count. The list is not the caller's to change.
-func (s *Service) Records() []api.StoreRecord {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.view.list()
-}
 
 // List returns a page of the records that the asker sees. The limit must be 1 or more.
 func (s *Service) List(ctx context.Context, q api.ConfigListRequest, sees func(store string) bool) (*api.ConfigListResponse, *api.Error) {

@@ -176,7 +176,8 @@ func (n *Node) Start() {
 	command := append(append(slices.Clone(n.in), n.cluster.bin), n.args...) // what it begins with replaces itself by the node: signals reach it
 	n.cmd = exec.Command(command[0], command[1:]...)
 	n.cmd.Stderr, n.cmd.Stdout = n.log, n.log
-	n.cmd.Env = append(os.Environ(), wrongClock+"="+n.clock.String())
+	// However slow the machine is, no store loses its leader unless the test gives --sleep-after.
+	n.cmd.Env = append(os.Environ(), wrongClock+"="+n.clock.String(), "QUORATE_SLEEP_AFTER=1h")
 	n.cmd.SysProcAttr = withTest()
 	if err := n.cmd.Start(); err != nil {
 		t.Fatal(err)

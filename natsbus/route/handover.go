@@ -67,7 +67,8 @@ var errNo = errors.New("no")
 // answerLeaders subscribes to the questions. askSubscribed comes last, since it tells other nodes
 // that this one knows them all.
 func (rr *Router) answerLeaders() error {
-	// Without a route of this very store, nothing here is in a leader's way.
+	// Without a route of this very store, nothing here is in a leader's way. But a node that has yet to
+	// hear of the store is going to get copies.
 	on := func(what string, find func(string) *Route, without error, do func(*Route, context.Context, question) error) error {
 		limit := roundWait
 		if what == askWake {
@@ -85,7 +86,7 @@ func (rr *Router) answerLeaders() error {
 		on(askClaim, rr.Get, errNo, (*Route).onClaim),
 		peer.OnConfirm(rr.cfg.Peers, askOwns, askWait, func(ctx context.Context, q question) error { return yesIf(rr.confirms(ctx, rr.cfg.Self, q)) }),
 		on(askClose, rr.Find, nil, func(r *Route, ctx context.Context, q question) error { return r.onClose(ctx, q, held) }),
-		on(askDivert, rr.Find, nil, func(r *Route, ctx context.Context, q question) error { return r.onClose(ctx, q, diverted) }),
+		on(askDivert, rr.Find, errNo, func(r *Route, ctx context.Context, q question) error { return r.onClose(ctx, q, diverted) }),
 		on(askUndivert, rr.Get, nil, (*Route).onUndivert),
 		on(askWake, rr.Find, errNo, (*Route).onWake),
 		on(askRelieve, rr.Get, nil, (*Route).onRelieve),
