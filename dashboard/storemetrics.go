@@ -15,7 +15,7 @@ import (
 
 // A node may have ten thousand stores, and each series costs memory in Prometheus. So only
 // maxStores stores have series of their own, and maxSubscriptions subscriptions: those with a
-// problem, then the busiest. The totals are of all that are awake.
+// problem, then the busiest. The totals are of all, also of those that sleep.
 const (
 	maxStores        = 1000
 	maxSubscriptions = 1000
@@ -26,8 +26,8 @@ var (
 	descAwake     = describe("stores_awake", "Stores that are awake on this node.")
 	descLed       = describe("stores_led", "Stores that this node serves as leader.")
 	descLost      = describe("stores_without_leader", "Stores on this node that take no writes: they are awake and it knows no leader, or it reaches no majority of their replicas.")
-	descAllEvents = describe("stores_events", "Events in this node's replicas that are awake.")
-	descAllDisk   = describe("stores_disk_bytes", "Size of this node's replicas that are awake on disk, without the shared log.")
+	descAllEvents = describe("stores_events", "Events in this node's replicas.")
+	descAllDisk   = describe("stores_disk_bytes", "Size of this node's replicas on disk, without the shared log.")
 	descChanges   = describe("leader_changes_total", "Leaders that this node has seen since it started, of all its stores, without the first after a wake.")
 
 	descLeads     = describe("store_leads", "1 when this node serves the store as leader, else 0.", "store")
@@ -101,13 +101,35 @@ func (c *collector) collectStores(out sink, open []*stores.Store, vitals *Vitals
 	out.gauge(descAwake, float64(len(open)))
 	out.gauge(descLed, led)
 	out.gauge(descLost, lost+float64(stranded))
-	out.gauge(descAllEvents, events)
-	out.gauge(descAllDisk, disk)
+	out.gauge(descAllEvents, events+float64(vitals.Sleeping.Events))
+	out.gauge(descAllDisk, disk+float64(vitals.Sleeping.DiskBytes))
 	out.counter(descChanges, c.history.update(views, vitals.Wakes > 0, now))
 	for _, v := range worstFirst(views, maxStores, compareStores) {
 		v.collect(out)
 	}
-	collectBacklogs(out, backlogs)
+	collectBacklogs(out, backlogs, collectSleepers(out, views, vitals.Sleepers), vitals.Sleeping)
+}
+
+// collectSleepers gives stores that sleep the series that are left, and returns their subscriptions.
+func collectSleepers(out sink, awake []storeView, sleepers []stores.Sleeper) (backlogs []backlog) {
+	told := make(map[string]bool, len(awake)) // one may fall asleep during the scrape
+	for _, v := range awake {
+		told[v.name] = true
+	}
+	slices.SortFunc(sleepers, func(a, b stores.Sleeper) int { return strings.Compare(a.Name, b.Name) })
+	for _, s := range sleepers {
+		if told[s.Name] {
+			continue
+		}
+		if told[s.Name] = true; len(told) <= maxStores {
+			out.gauge(descPosition, float64(s.Events), s.Name)
+			out.gauge(descDisk, float64(s.DiskBytes), s.Name)
+		}
+		for _, b := range s.Backlogs {
+			backlogs = append(backlogs, backlog{s.Name, b})
+		}
+	}
+	return backlogs
 }
 
 func (v *storeView) collect(out sink) {
@@ -130,18 +152,18 @@ func (v *storeView) collect(out sink) {
 	}
 }
 
-func collectBacklogs(out sink, list []backlog) {
-	var lag, parked, inFlight float64
+func collectBacklogs(out sink, list, asleep []backlog, sleeping stores.Sum) {
+	lag, parked, inFlight := float64(sleeping.Lag), float64(sleeping.Parked), 0.0
 	for _, b := range list {
 		lag += float64(b.Lag)
 		parked += float64(b.Parked)
 		inFlight += float64(b.InFlight)
 	}
-	out.gauge(descSubscriptions, float64(len(list)))
+	out.gauge(descSubscriptions, float64(len(list))+float64(sleeping.Subscriptions))
 	out.gauge(descAllLag, lag)
 	out.gauge(descAllParked, parked)
 	out.gauge(descAllInFlight, inFlight)
-	for _, b := range worstFirst(list, maxSubscriptions, compareBacklogs) {
+	for _, b := range worstFirst(append(list, asleep...), maxSubscriptions, compareBacklogs) {
 		out.gauge(descLag, float64(b.Lag), b.store, b.Subscription)
 		out.gauge(descParked, float64(b.Parked), b.store, b.Subscription)
 		out.gauge(descPostponed, float64(b.Postponed), b.store, b.Subscription)

@@ -7,6 +7,7 @@ import (
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/internal/timing"
+	"github.com/quorate/quorate/stores"
 )
 
 // Vitals is what a node counts and measures of itself. What is not known yet is zero.
@@ -17,8 +18,10 @@ type Vitals struct {
 	Requests map[string]uint64 // of clients, by kind
 	Errors   map[string]uint64 // that clients were answered, by name
 
-	Asleep        int    // replicas
-	Wakes, Sleeps uint64 // of replicas
+	Asleep        int              // replicas
+	Sleeping      stores.Sum       // what they hold
+	Sleepers      []stores.Sleeper // some of them
+	Wakes, Sleeps uint64           // of replicas
 
 	// How long things took.
 	Appends, Reads, Fetches, LogWrites, WakeTimes timing.Snapshot

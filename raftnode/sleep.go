@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/quorate/quorate/internal/watch"
 	"github.com/quorate/quorate/raftnode/wal"
 )
 
@@ -71,6 +72,22 @@ func (n *Node) wanted(key string) (g *Group, waking bool) {
 	return g, false
 }
 
+// awaitAwake is wanted, and gives a group that wakes a moment to find its leader. Who asks seldom
+// would otherwise find it asleep each time.
+func (n *Node) awaitAwake(ctx context.Context, key string) (g *Group) {
+	ctx, cancel := context.WithTimeout(ctx, askStatusWithin)
+	defer cancel()
+	watch.Poll(ctx, roundGap, func() bool {
+		var waking bool
+		if g, waking = n.wanted(key); g == nil {
+			return !waking
+		}
+		view := g.Leadership()
+		return view.Role != Elected && (view.Leader != "" || !g.wakes())
+	})
+	return g
+}
+
 // Dozes reports whether the replica is open for reads only, while its group sleeps.
 func (g *Group) Dozes() bool { return g.sleep.dozes.Load() }
 
@@ -118,7 +135,7 @@ func (g *Group) AskSleep(ctx context.Context, unused time.Duration) (*Note, erro
 	}
 	var present []string
 	for _, id := range slices.Compact(slices.Sorted(slices.Values(g.others(slices.Concat(g.Replicas(), s.wanted, s.readers))))) {
-		if peers.of(id).missed {
+		if p := peers.of(id); p.missed || p.id == "" && !slices.Contains(g.Replicas(), id) { // a lost disk is no peer
 			note.Absent = append(note.Absent, id)
 		} else {
 			present = append(present, id)

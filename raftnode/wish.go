@@ -133,7 +133,7 @@ func (n *Node) answerWish(ctx context.Context, from string, body []byte) ([]byte
 	if err := s.end(); err != nil {
 		return nil, err
 	}
-	g, _ := n.wanted(key)
+	g := n.awaitAwake(ctx, key)
 	if g == nil {
 		return nil, fmt.Errorf("group %q is not open here", key)
 	}

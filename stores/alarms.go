@@ -108,6 +108,31 @@ func (a *alarms) clearLocked(store string) {
 	delete(a.listeners, store)
 }
 
+// watchAlarms ends when the manager closes.
+func (m *Manager) watchAlarms() {
+	for might := true; watch.Pause(m.ctx, m.sweepEvery()) == nil; {
+		may := m.maySleep()
+		if might && !may {
+			m.wakeAll()
+		}
+		might = may
+		m.ringAlarms()
+	}
+}
+
+// wakeAll queues all stores that sleep.
+//
+// Compat 0.2.0: a node that has gone back to it wakes no store of which it has no replica.
+func (m *Manager) wakeAll() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for name := range m.known {
+		if _, sleeps := m.sleepsLocked(name); sleeps {
+			m.alarms.set(name, nil)
+		}
+	}
+}
+
 // ringAlarms queues the stores whose time has come, whose member is back, or that have a listener.
 func (m *Manager) ringAlarms() {
 	a, now := m.alarms, m.cfg.Stamp().Add(wakeAhead).UnixMicro()
@@ -206,7 +231,7 @@ func (m *Manager) runChores() {
 // hasChore reports whether a replica has to wake though its note counts.
 func (m *Manager) hasChore(n *note) bool {
 	_, failed := m.failure(n.spec)
-	return failed || m.cfg.SleepAfter < 0 || !exists(m.dir(n.spec)) ||
+	return failed || !m.maySleep() || !exists(m.dir(n.spec)) ||
 		m.isDue(n.spec.Name, n.summary, 0) || slices.ContainsFunc(n.Absent, m.cfg.Node.Reaches)
 }
 

@@ -1,15 +1,14 @@
 package stores
 
-// What is asked of every store now and then: nothing here opens the file of an idle store, or keeps
-// a store from becoming idle.
+// What is asked of every store that is awake, now and then. Nothing here keeps it awake.
 
 // Backlog is what a subscription has before it.
 type Backlog struct {
-	Subscription string
-	Lag          uint64 // events behind its floor, selected or not
-	Parked       uint64
-	Postponed    uint64
-	InFlight     int
+	Subscription string `json:"name"`
+	Lag          uint64 `json:"lag,omitempty"` // events behind its floor, selected or not
+	Parked       uint64 `json:"parked,omitempty"`
+	Postponed    uint64 `json:"postponed,omitempty"`
+	InFlight     int    `json:"-"`
 }
 
 // Backlogs lists the store's subscriptions. It returns none unless this replica serves the store.

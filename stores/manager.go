@@ -116,6 +116,7 @@ type Manager struct {
 	names    map[uint64]string      // of the same, by Spec.ID
 	dormant  map[uint64]bool        // by Spec.ID: replicas that are closed, and are opened when they are needed
 	rousing  map[uint64]bool        // those of them that Rouse is opening
+	tally    tally
 	waiters  map[string]*waiters
 	stats    SleepStats   // its counters
 	changed  watch.Signal // stores or failed change
@@ -140,7 +141,7 @@ func NewManager(cfg Config) *Manager {
 		cfg.Space = func() (free, total uint64) { return disk.Space(cfg.Dir) }
 	}
 	m := &Manager{cfg: cfg, stores: make(map[string]*Store), failed: make(map[string]Failure), arriving: make(map[string]arrival), doubts: make(map[string]*doubt), claims: make(map[wal.GroupID]uint64),
-		errands: newErrands(), started: cfg.Now(), alarms: newAlarms(),
+		errands: newErrands(), started: cfg.Now(), alarms: newAlarms(), tally: tally{each: map[uint64]Sum{}, named: map[uint64]Sleeper{}},
 		wakes: make(chan struct{}, wakesAtOnce), opens: make(chan struct{}, openParallel), stats: SleepStats{WakeTimes: new(timing.Histogram)},
 		names: make(map[uint64]string), dormant: make(map[uint64]bool), rousing: make(map[uint64]bool), waiters: make(map[string]*waiters),
 		shared: fsm.NewShared(fsm.Bounds{Flushes: flushSlots, Unflushed: unflushed})}
@@ -154,6 +155,7 @@ func NewManager(cfg Config) *Manager {
 	m.scrubber = scrub.New(scrub.Config{Host: scrubHost{m}, Node: cfg.Node, Dir: cfg.Dir, Now: cfg.Now, Logger: cfg.Logger})
 	m.wg.Go(func() { m.scrubber.Run(m.ctx) })    // ends with Close
 	m.wg.Go(m.sweepAll)                          // ends with Close
+	m.wg.Go(m.watchAlarms)                       // ends with Close
 	m.wg.Go(m.runChores)                         // ends with Close
 	m.wg.Go(func() { m.maintain(m.ctx.Done()) }) // ends with Close
 	cfg.Node.SetSleeper(sleeper{m})

@@ -18,10 +18,12 @@ type summary struct {
 	Places   uint64             `json:"places"` // see Spec.places
 	Position uint64             `json:"position,omitempty"`
 	Erasures uint64             `json:"erasures,omitempty"`
-	Due      int64              `json:"due,omitempty"`     // an event becomes too old, or is to be pushed
-	Scrub    int64              `json:"scrub,omitempty"`   // of this replica
-	Pushes   []string           `json:"pushes,omitempty"`  // subjects for which events wait
-	Drained  map[string]drained `json:"drained,omitempty"` // by subscription
+	Due      int64              `json:"due,omitempty"`      // an event becomes too old, or is to be pushed
+	Scrub    int64              `json:"scrub,omitempty"`    // of this replica
+	Pushes   []string           `json:"pushes,omitempty"`   // subjects for which events wait
+	Drained  map[string]drained `json:"drained,omitempty"`  // by subscription
+	Bytes    int64              `json:"bytes,omitempty"`    // of this replica on the disk
+	Backlogs []Backlog          `json:"backlogs,omitempty"` // only the leader has them
 }
 
 // drained is a subscription that has nothing to deliver until a time.
@@ -73,6 +75,8 @@ func (s *Store) summarize() (*summary, error) {
 	if err == nil {
 		sum.Due, err = s.machine.NextExpiry(s.agedBy())
 	}
+	_, sum.Bytes, _ = s.Size()
+	sum.Backlogs, _ = s.Backlogs()
 	for _, sub := range subs {
 		waits := sub.Floor < sum.Position || len(sub.Again) > 0 || sub.NextDue != 0 && sub.NextDue <= s.stamp()
 		switch subject := sub.Config.DeliverSubject; {

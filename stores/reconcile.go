@@ -107,11 +107,14 @@ func (m *Manager) sleepsOn(spec Spec, found bool) bool {
 	n := m.readNote(spec)
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if found && n != nil && m.here(spec) && m.cfg.SleepAfter >= 0 {
+	if found && n != nil && m.here(spec) && m.maySleep() {
 		m.dormant[spec.ID] = true
 	}
 	if m.dormant[spec.ID] {
 		m.alarms.set(spec.Name, n)
+		if n != nil {
+			m.tally.add(n)
+		}
 	}
 	return m.dormant[spec.ID]
 }

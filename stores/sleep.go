@@ -9,7 +9,6 @@ import (
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/internal/timing"
-	"github.com/quorate/quorate/internal/watch"
 	"github.com/quorate/quorate/raftnode"
 	"github.com/quorate/quorate/raftnode/wal"
 )
@@ -90,17 +89,16 @@ func (m *Manager) maySleep() bool {
 	return m.cfg.SleepAfter >= 0 && (m.cfg.MaySleep == nil || m.cfg.MaySleep())
 }
 
+func (m *Manager) sweepEvery() time.Duration {
+	if m.cfg.SleepAfter > 0 {
+		return min(sweepEvery, max(m.cfg.SleepAfter/2, 10*time.Millisecond))
+	}
+	return sweepEvery
+}
+
 // sweepAll looks at the open replicas again and again, until the manager closes.
 func (m *Manager) sweepAll() {
-	every := sweepEvery
-	if m.cfg.SleepAfter > 0 {
-		every = min(every, max(m.cfg.SleepAfter/2, 10*time.Millisecond))
-	}
-	m.wg.Go(func() { // ends with Close; a sweep may wait long for members
-		for watch.Pause(m.ctx, every) == nil {
-			m.ringAlarms()
-		}
-	})
+	every := m.sweepEvery()
 	sleeps := newPool(sleepsAtOnce)
 	defer sleeps.Wait()
 	for pause := every; ; {
@@ -262,7 +260,7 @@ func (m *Manager) shelve(s *Store, may func() bool) bool {
 	m.mu.Lock()
 	spec := m.known[s.Name()]
 	m.mu.Unlock()
-	m.alarms.set(s.Name(), m.readNote(spec))
+	m.sleepsOn(spec, false)
 	close(s.usage.closed)
 	return true
 }
@@ -299,7 +297,8 @@ func (m sleeper) Sleep(id wal.GroupID, note *raftnode.Note) {
 	s, ok := m.store(id)
 	sum, err := decodeSummary(note.Owner)
 	if ok && err == nil && m.ready(s, 0) == nil {
-		sum.Scrub = s.scrubDue()
+		sum.Scrub, sum.Backlogs = s.scrubDue(), nil
+		_, sum.Bytes, _ = s.Size()
 		note.Owner = sum.encode()
 		m.shelve(s, func() bool { return s.group.FallAsleep(note) })
 	}

@@ -12,8 +12,8 @@ import (
 // A replica is dormant while it is closed and can be opened at any time. A read opens it, and it
 // dozes. A write, another member or an alarm wakes it.
 const (
-	wakesAtOnce = 24          // for this node's clients, in the order of their requests
-	wakeAtMost  = time.Second // one that takes longer gives its slot to the next
+	wakesAtOnce = 24              // for this node's clients, in the order of their requests
+	wakeAtMost  = 2 * time.Second // one that takes longer gives its slot to the next
 
 	// mostFiles bounds Manager.files. A state file reserves 2 GiB of address space, of which there
 	// are 128 TiB, and is a map, of which Linux lets a process have 65,530.
@@ -182,6 +182,7 @@ type waiters struct {
 func (m *Manager) endSleepLocked(spec Spec) {
 	delete(m.dormant, spec.ID)
 	m.alarms.clear(spec.Name)
+	m.tally.remove(spec.ID)
 	if w := m.waiters[spec.Name]; w != nil {
 		close(w.woken)
 		delete(m.waiters, spec.Name)

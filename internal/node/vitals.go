@@ -19,6 +19,7 @@ func (n *Node) Vitals() dashboard.Vitals {
 	sleep := stores.SleepStats{WakeTimes: new(timing.Histogram)}
 	if m != nil {
 		times, sleep = m.Times(), m.Sleep()
+		v.Sleeping, v.Sleepers = m.Sleepers()
 	}
 	v.Fetches, v.AppendStages = times.Fetches.Snapshot(), times.Stages()
 	v.Asleep, v.Wakes, v.Sleeps, v.WakeTimes = sleep.Asleep, sleep.Wakes, sleep.Sleeps, sleep.WakeTimes.Snapshot()

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/quorate/quorate/api"
@@ -16,7 +17,8 @@ import (
 // links watches the connections to other nodes' servers. Subscriptions and their markers come and go
 // with them in any order, so for a moment a missing marker proves nothing.
 type links struct {
-	router *Router
+	router        *Router
+	earlierMember atomic.Bool
 
 	mu      sync.Mutex // guards what follows
 	known   map[server.Link]*link
@@ -138,13 +140,14 @@ func (l *links) anyParting() bool {
 	return false
 }
 
-// mixed reports whether a node of an earlier build is linked, or a member was when it was last.
+// mixed reports whether a node of an earlier build is linked, or is a member. It sets earlierMember.
 func (l *links) mixed() bool {
 	t, _ := l.look()
 	members, _ := l.router.members.Nodes()
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return t == foreign || slices.ContainsFunc(members, func(m api.NodeInfo) bool { return l.earlier[m.Name] })
+	l.earlierMember.Store(slices.ContainsFunc(members, func(m api.NodeInfo) bool { return l.earlier[m.Name] }))
+	return t == foreign || l.earlierMember.Load()
 }
 
 // tell tells all nodes how far this one is with stopping. They answer when they have looked at their

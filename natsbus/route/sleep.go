@@ -45,8 +45,8 @@ func (r *Route) onUndivert(_ context.Context, q question) error {
 	return r.openGate(q.Term)
 }
 
-// MaySleep reports whether every node would wake a store for a write.
-func (rr *Router) MaySleep() bool { return rr.gates.all.Load()&becauseMixed == 0 }
+// MaySleep reports whether every member would wake a store for a write.
+func (rr *Router) MaySleep() bool { return !rr.links.earlierMember.Load() }
 
 // Withdraw takes away the write subscription of a store that this node leads, without the loss of a
 // request. Writes still reach the leader, by way of their clients' nodes. After undo, the node
