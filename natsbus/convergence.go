@@ -73,6 +73,7 @@ func (co *configurator) awaitServing(ctx context.Context, store route.Store) (le
 	m := co.backend.Load().Stores
 	s, err := m.Wait(ctx, store.Name, store.Incarnation)
 	if err == nil {
+		defer s.KeepAwake()()
 		m.Wake(ctx, store.Name)
 		s.WaitLeadership(ctx, func(l raftnode.Leadership) bool { return l.Leader != "" })
 	} else if !errors.Is(err, stores.ErrElsewhere) {

@@ -53,10 +53,6 @@ func (ls *Leaderships) transferTo(ctx context.Context, store, to string, near bo
 			return nil, err
 		}
 	}
-	m := ls.backend.Load().Stores
-	if !near {
-		m.Wake(ctx, store)
-	}
 	s, aerr := ls.store(ctx, store)
 	if aerr != nil {
 		return nil, aerr
@@ -64,6 +60,8 @@ func (ls *Leaderships) transferTo(ctx context.Context, store, to string, near bo
 	if near && s.Asleep() {
 		return nil, api.ErrTransferFailed.With("store %s has fallen asleep", store)
 	}
+	defer s.KeepAwake()()
+	ls.backend.Load().Stores.Wake(ctx, store)
 	target := ""
 	if to != "" {
 		i := slices.IndexFunc(s.Members(), func(id string) bool { return raftnode.ServerName(id) == to })
@@ -100,7 +98,7 @@ func (ls *Leaderships) transferTo(ctx context.Context, store, to string, near bo
 		again, stop := context.WithTimeout(ctx, askAgain)
 		s.WaitLeadership(again, func(l raftnode.Leadership) bool { return l != view })
 		stop()
-		if ctx.Err() != nil {
+		if ctx.Err() != nil || s.IsClosing() {
 			return nil, api.ErrOutcomeUnknown.With("store %s is led by %s now, which does not take its requests yet; look at cluster.read.leaders before you transfer again", store, raftnode.ServerName(view.Leader))
 		}
 	}

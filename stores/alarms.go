@@ -190,6 +190,13 @@ func (a *alarms) next(chores int) (store string, more bool) {
 	return store, true
 }
 
+// queued reports whether stores wait until chores are done.
+func (a *alarms) queued() bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return len(a.urgent)+len(a.backlog) > 0 && a.chores.Load() >= maxChores/2
+}
+
 // chores returns how many are under way. Where no store may sleep, all have to open.
 func (m *Manager) chores() int {
 	if !m.maySleep() {
@@ -206,7 +213,7 @@ func (a *alarms) endChore(s *Store) {
 
 // runChores wakes the stores in the queues, one after the other, until the manager closes.
 func (m *Manager) runChores() {
-	for last := time.Now(); m.awaitFile(m.ctx) == nil && m.ctx.Err() == nil; {
+	for last := time.Now(); m.ctx.Err() == nil; {
 		chores := m.chores()
 		if time.Since(last) >= chorePause {
 			chores = 0

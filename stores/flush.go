@@ -1,7 +1,6 @@
 package stores
 
 import (
-	"slices"
 	"sync"
 	"time"
 )
@@ -56,7 +55,9 @@ const (
 func (f *flushes) flushNext() {
 	f.mu.Lock()
 	s := f.queue[0].store
-	f.queue = slices.DeleteFunc(f.queue, func(d dueFlush) bool { return d.store == s || d.store.IsClosing() })
+	for len(f.queue) > 0 && (f.queue[0].store == s || f.queue[0].store.IsClosing()) {
+		f.queue[0], f.queue = dueFlush{}, f.queue[1:]
+	}
 	if len(f.queue) > 0 {
 		time.AfterFunc(max(flushGap, time.Until(f.queue[0].at)), f.flushNext)
 	}

@@ -117,6 +117,7 @@ type Manager struct {
 	dormant  map[uint64]bool        // by Spec.ID: replicas that are closed, and are opened when they are needed
 	rousing  map[uint64]bool        // those of them that Rouse is opening
 	tally    tally
+	unlisted int // replicas that have a file, since they are being opened or put to sleep
 	waiters  map[string]*waiters
 	stats    SleepStats   // its counters
 	changed  watch.Signal // stores or failed change
@@ -142,7 +143,7 @@ func NewManager(cfg Config) *Manager {
 	}
 	m := &Manager{cfg: cfg, stores: make(map[string]*Store), failed: make(map[string]Failure), arriving: make(map[string]arrival), doubts: make(map[string]*doubt), claims: make(map[wal.GroupID]uint64),
 		errands: newErrands(), started: cfg.Now(), alarms: newAlarms(), tally: tally{each: map[uint64]Sum{}, named: map[uint64]Sleeper{}},
-		wakes: make(chan struct{}, wakesAtOnce), opens: make(chan struct{}, openParallel), stats: SleepStats{WakeTimes: new(timing.Histogram)},
+		wakes: make(chan struct{}, min(wakesAtOnce, 1+descriptorLimit()/64)), opens: make(chan struct{}, openParallel), stats: SleepStats{WakeTimes: new(timing.Histogram)},
 		names: make(map[uint64]string), dormant: make(map[uint64]bool), rousing: make(map[uint64]bool), waiters: make(map[string]*waiters),
 		shared: fsm.NewShared(fsm.Bounds{Flushes: flushSlots, Unflushed: unflushed})}
 	m.files.Store(int64(min(descriptorLimit(), mostFiles)))
@@ -197,8 +198,8 @@ func (m *Manager) Wait(ctx context.Context, name string, incarnation uint64) (*S
 			return nil, failure.Err
 		case elsewhere && name != api.ConfigStore && spec.Incarnation >= incarnation:
 			return nil, ErrElsewhere
-		case dormant && spec.Incarnation >= incarnation && m.hasFile():
-			m.openDormant(spec, true)
+		case dormant && spec.Incarnation >= incarnation && ctx.Err() == nil:
+			m.openInTurn(ctx, spec, true)
 			continue
 		}
 		select {

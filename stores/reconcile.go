@@ -203,13 +203,17 @@ const openAtOnce = 64
 // openAll has replicas opened that do not sleep, or brought from other nodes.
 func (m *Manager) openAll(specs []Spec) {
 	wg := newPool(openParallel)
+	room := len(specs)+m.chores() <= maxChores
+	m.mu.Lock()
+	room = room && m.hasFilesLocked(min(len(specs), openAtOnce))
+	m.mu.Unlock()
 	for i, spec := range specs {
 		if m.ctx.Err() != nil { // the manager closes
 			break
 		}
-		switch now := i < openAtOnce && m.hasFile() && len(specs)+m.chores() <= maxChores; {
+		switch {
 		case !m.prepare(spec):
-		case now:
+		case room && i < openAtOnce:
 			wg.Go(func() { // ends when the store is open or has failed
 				if _, err := m.openDormant(spec, false); err != nil {
 					m.Rouse(spec.Name) // a replica that has yet to come

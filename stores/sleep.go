@@ -22,7 +22,7 @@ const (
 	sleepSooner = 10 * time.Second
 	dozeFor     = time.Second // after its last read, a replica stays open while its store sleeps
 	sweepEvery  = time.Second
-	tiredAfter  = 100 * time.Millisecond // at a node that is short of files
+	tiredAfter  = 100 * time.Millisecond // see usage.tired
 
 	sleepsAtOnce = 32
 )
@@ -30,8 +30,9 @@ const (
 // usage is what decides when a replica sleeps.
 type usage struct {
 	last  atomic.Int64 // the timing.Moment of the last use
+	holds atomic.Int32 // see Store.KeepAwake
 	chore atomic.Bool  // it was opened for no request, and counts in alarms.chores
-	tired atomic.Bool  // a member is short of files
+	tired atomic.Bool  // a member is short of files, or has other chores
 	tries atomic.Bool  // to fall asleep; guards again
 	again time.Time    // no try before
 
@@ -44,7 +45,21 @@ type usage struct {
 // Use keeps the store awake for a while, or open for reads if it sleeps.
 func (s *Store) Use() { s.usage.last.Store(int64(timing.Now())) }
 
-func (s *Store) unused() time.Duration { return timing.Now().Since(timing.Moment(s.usage.last.Load())) }
+// KeepAwake is a use that lasts until done is called.
+func (s *Store) KeepAwake() (done func()) {
+	s.usage.holds.Add(1)
+	return func() {
+		s.Use()
+		s.usage.holds.Add(-1)
+	}
+}
+
+func (s *Store) unused() time.Duration {
+	if s.usage.holds.Load() > 0 {
+		return -1
+	}
+	return timing.Now().Since(timing.Moment(s.usage.last.Load()))
+}
 
 // Asleep reports whether the store sleeps: this replica is open for reads only, or was closed.
 func (s *Store) Asleep() bool { return s.group.Dozes() || s.usage.slept.Load() }
@@ -115,7 +130,7 @@ func (m *Manager) sweepAll() {
 
 // sweep has the stores fall asleep whose time it is. It reports whether the node is short of files.
 func (m *Manager) sweep(sleeps *pool) (short bool) {
-	after, may := m.sleepAfter(), m.maySleep()
+	after, may, queued := m.sleepAfter(), m.maySleep(), m.alarms.queued()
 	open := slices.DeleteFunc(m.open(), func(s *Store) bool { return s.Name() == api.ConfigStore })
 	for _, s := range open {
 		m.noticeWrites(s)
@@ -129,7 +144,8 @@ func (m *Manager) sweep(sleeps *pool) (short bool) {
 		if s.Asleep() {
 			unused = dozeFor
 		}
-		if s.usage.tired.Swap(false) || i < tooMany {
+		inTheWay := i < tooMany || queued && s.usage.chore.Load() && s.unused() >= sweepEvery
+		if s.usage.tired.Swap(false) || inTheWay {
 			unused = min(unused, tiredAfter)
 		}
 		switch {
@@ -138,7 +154,7 @@ func (m *Manager) sweep(sleeps *pool) (short bool) {
 			if s.usage.tries.CompareAndSwap(false, true) {
 				sleeps.Go(func() { m.trySleep(s, unused) }) // ends with the members' answers
 			}
-		case may && i < tooMany:
+		case may && inTheWay:
 			s.group.Tire()
 		}
 	}
@@ -240,6 +256,8 @@ func (m *Manager) shelve(s *Store, may func() bool) bool {
 		s.usage.slept.Store(true)
 		delete(m.stores, s.Name())
 		m.dormant[s.spec.ID] = true
+		m.unlisted++
+		defer m.listedOrClosed()
 		m.announceLocked()
 	}
 	m.mu.Unlock()

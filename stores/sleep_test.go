@@ -35,7 +35,13 @@ type sleepers struct {
 
 func newSleepers(t *testing.T, nodes int, cfg Config) *sleepers {
 	c := &sleepers{t: t, nodes: make([]*Manager, nodes), specs: []Spec{{Name: "orders", ID: 1, Incarnation: 1}}}
-	cfg.SleepAfter, cfg.MaySleep, cfg.OnFatal = cmp.Or(cfg.SleepAfter, 20*time.Millisecond), c.may.Load, func(err error) { t.Error(err) }
+	cfg.SleepAfter, cfg.OnFatal = cmp.Or(cfg.SleepAfter, 20*time.Millisecond), func(err error) { t.Error(err) }
+	cfg.Withdraw = func(*Store) (func(), error) {
+		if !c.may.Load() {
+			return func() {}, errUsed
+		}
+		return func() {}, nil
+	}
 	cfg.Now = func() time.Time { return time.Now().Add(time.Duration(c.ahead.Load())) }
 	c.cfg = cfg
 	for i := range nodes {
@@ -432,4 +438,32 @@ func TestSleepFreesAStoresMemory(t *testing.T) {
 		runtime.GC()
 		return !slices.ContainsFunc(replicas, func(p weak.Pointer[Store]) bool { return p.Value() != nil })
 	})
+}
+
+// A consumer that has died must not go out of the metrics when its store falls asleep.
+func TestSleepKeepsLagInSight(t *testing.T) {
+	t.Parallel()
+	c := newSleepers(t, 1, Config{})
+	createSubscription(t, c.woken(0, 1), api.SubscriptionConfig{})
+	c.sleep()
+	c.restart()
+	sum, named := c.nodes[0].Sleepers()
+	if sum.Events != 1 || sum.Lag != 1 || sum.DiskBytes == 0 || len(named) != 1 || !slices.Equal(named[0].Backlogs, []Backlog{{Subscription: "mail", Lag: 1}}) {
+		t.Errorf("asleep: %+v, %+v", sum, named)
+	}
+	c.write("orders", "second")
+	if sum, named = c.nodes[0].Sleepers(); sum != (Sum{}) || len(named) > 0 {
+		t.Errorf("awake: %+v, %+v", sum, named)
+	}
+}
+
+func TestATallyNamesTheWorstSleepers(t *testing.T) {
+	all := tally{each: map[uint64]Sum{}, named: map[uint64]Sleeper{}}
+	all.add(&note{summary: &summary{Backlogs: []Backlog{{Parked: 1}}}})
+	for id := range uint64(5 * maxSleepers) {
+		all.add(&note{summary: &summary{Backlogs: []Backlog{{Lag: 2}}}, spec: Spec{ID: id + 1}})
+	}
+	if all.named[0].Parked != 1 || len(all.named) >= 2*maxSleepers || all.all.Lag != 10*maxSleepers {
+		t.Errorf("%d are named, among them %+v; in all %+v", len(all.named), all.named[0], all.all)
+	}
 }

@@ -12,7 +12,7 @@ import (
 // A replica is dormant while it is closed and can be opened at any time. A read opens it, and it
 // dozes. A write, another member or an alarm wakes it.
 const (
-	wakesAtOnce = 24              // for this node's clients, in the order of their requests
+	wakesAtOnce = 24              // for this node's clients, in the order of their requests; fewer with few files
 	wakeAtMost  = 2 * time.Second // one that takes longer gives its slot to the next
 
 	// mostFiles bounds Manager.files. A state file reserves 2 GiB of address space, of which there
@@ -44,10 +44,7 @@ func (m *Manager) Wake(ctx context.Context, name string) (slept bool, err error)
 	case <-ctx.Done():
 		return false, ctx.Err()
 	}
-	if err = m.awaitFile(ctx); err == nil {
-		s, err = m.openDormant(spec, false)
-	}
-	if err != nil {
+	if s, err = m.openInTurn(ctx, spec, false); err != nil {
 		<-m.wakes
 		return false, err
 	}
@@ -101,17 +98,37 @@ func (m *Manager) sleepsLocked(name string) (Spec, bool) {
 	return spec, known && m.dormant[spec.ID] || s != nil && s.Asleep()
 }
 
-// awaitFile waits while open replicas have three quarters of the node's files. Beyond a half, those
-// fall asleep that were used longest ago. The rest is for connections and the log.
-func (m *Manager) awaitFile(ctx context.Context) error {
-	return m.changed.Wait(ctx, func() bool { return m.hasFile() || m.ctx.Err() != nil })
+// openInTurn is openDormant for this node's own requests. It waits while replicas have three quarters
+// of the node's files. Beyond a half, those fall asleep that were used longest ago. The rest is for
+// connections, the log, and what other nodes wake.
+func (m *Manager) openInTurn(ctx context.Context, spec Spec, doze bool) (*Store, error) {
+	err := m.changed.Wait(ctx, func() bool {
+		m.mu.Lock()
+		defer m.mu.Unlock()
+		ok := m.hasFilesLocked(1) || !m.dormant[spec.ID] || m.closed
+		if ok {
+			m.unlisted++
+		}
+		return ok
+	})
+	if err != nil {
+		return nil, err
+	}
+	defer m.listedOrClosed()
+	return m.openDormant(spec, doze)
 }
 
-func (m *Manager) hasFile() bool {
+// listedOrClosed takes a replica out of Manager.unlisted.
+func (m *Manager) listedOrClosed() {
 	m.mu.Lock()
-	open := len(m.stores)
-	m.mu.Unlock()
-	return open < int(m.files.Load())*3/4 || !m.maySleep()
+	defer m.mu.Unlock()
+	m.unlisted--
+	m.changed.Notify()
+}
+
+// hasFilesLocked reports whether so many more replicas may open.
+func (m *Manager) hasFilesLocked(more int) bool {
+	return len(m.stores)+len(m.rousing)+m.unlisted+more <= int(m.files.Load())*3/4 || !m.maySleep()
 }
 
 // openDormant opens a replica if it is dormant, and wakes it unless it may doze.
@@ -131,10 +148,6 @@ func (m *Manager) openDormant(spec Spec, doze bool) (*Store, error) {
 		return s, nil
 	}
 	if !dormant {
-		return nil, ErrElsewhere
-	}
-	if m.joins(now) { // it was never opened, and the store has moved since
-		m.join(now)
 		return nil, ErrElsewhere
 	}
 	m.opens <- struct{}{}

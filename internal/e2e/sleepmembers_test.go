@@ -115,7 +115,7 @@ func TestSleepUpgrade(t *testing.T) {
 	stores, events := s.createMany("store", 6, api.StoreOptions{}), 1
 	stores = append(stores, s.create("apart", api.StoreOptions{Nodes: "n2"}).Name())
 	works := func(first *testcluster.Node) {
-		s.have(events, stores[:3]...)
+		s.have(events, stores[3:]...)
 		for _, n := range append([]*testcluster.Node{first}, s.Nodes...) {
 			for _, store := range stores {
 				s.asks(n, store+".write.append.s", `{"events":[{"type":"T"}]}`)

@@ -35,7 +35,9 @@ func (r *Route) divertEverywhere(q question) (diverted []string, all bool) {
 			return diverted, len(diverted) == len(asked)
 		}
 		asked, diverted = append(asked, nodes...), append(diverted, rr.round(nodes, askDivert, q)...)
-		watch.Pause(rr.ctx, settleFor)
+		if rr.MaySleep() { // Compat 0.2.0: otherwise there are no copies, and its nodes wait for the subscription.
+			watch.Pause(rr.ctx, settleFor)
+		}
 	}
 }
 
