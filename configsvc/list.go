@@ -81,7 +81,6 @@ func (p *projection) page(after string, limit int, shows func(store string) bool
 	return page, ""
 }
 
-
 // List returns a page of the records that the asker sees. The limit must be 1 or more.
 func (s *Service) List(ctx context.Context, q api.ConfigListRequest, sees func(store string) bool) (*api.ConfigListResponse, *api.Error) {
 	if err := s.Catchup(ctx, q.ReadOptions); err != nil {

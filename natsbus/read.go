@@ -198,7 +198,7 @@ func (rs *reads) openRead(ctx context.Context, r *request, limit time.Duration) 
 }
 
 // glances are what monitoring asks again and again. Like reads that wait, they keep no store awake.
-var glances = []string{"info", "subscription", "subscriptions", "erased"}
+var glances = []string{"info", "subscription", "subscriptions", "parked", "deliveries", "outcomes", "erased"}
 
 // readLimit is how long a read may take, with the time that it asks to wait.
 func readLimit(waitMS int) time.Duration {

@@ -272,6 +272,8 @@ func (s *Situation) watched(add adder, measured func(*Problem, float64)) {
 		versions[n.Version] = true
 		if behind := s.Facts[n.Name].Behind; n.Up && (len(behind) > 0 || n.LagMS > readerBehind.Milliseconds()) {
 			add(api.AlertBehind, n.Name, behind, "replicas there are far behind their leaders: look at its disk and network", "")
+		} else if owed := s.owed(n.Name); n.Up && len(owed) > 0 {
+			add(api.AlertBehind, n.Name, owed, "stores that slept while it was down are still catching up there: stop no other node until this ends", "")
 		}
 	}
 	if delete(versions, ""); len(versions) > 1 {
@@ -301,6 +303,16 @@ func (s *Situation) watched(add adder, measured func(*Problem, float64)) {
 			p.Value, p.lasts = more/share, concentrationFor
 		}
 	}
+}
+
+// owed names some of the stores of which another node says that this one has yet to catch up.
+func (s *Situation) owed(node string) []string {
+	for _, n := range s.Nodes {
+		if owed := s.Facts[n.Name].Owed[node]; n.Up && len(owed) > 0 {
+			return slices.Sorted(slices.Values(owed))
+		}
+	}
+	return nil
 }
 
 // backups finds the stores whose last good backup is older than is expected.

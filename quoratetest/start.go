@@ -83,6 +83,7 @@ func (c *Cluster) configure(nodes int, prefix string) {
 			Listen: clients[i], ClusterListen: routes[i], RaftListen: rafts[i],
 			Expect: nodes, Join: slices.Concat(routes[:i], routes[i+1:]),
 			DiskReserve: -1, // a test needs little room, and shall pass on a disk that has little
+			SleepAfter:  -1, // every store has a leader to ask for, and to kill
 			Embedded:    true,
 			Logger:      c.log.of(name),
 			OnFatal:     func(err error) { c.t.Errorf("quoratetest: node %s has failed: %v", name, err) },

@@ -151,7 +151,7 @@ func (g *Group) status() replicaStatus {
 		s.term = view.Term
 	}
 	if owner := g.node.sleeper.Load(); owner != nil && g.wakes() {
-		if g.node.stops.Load() || !(*owner).MayLead() {
+		if g.node.stops.Load() || !(*owner).MayLead(g.cfg.ID) {
 			s.will = -1
 		} else if g.sleep.last.Leader == s.member {
 			s.will = 1

@@ -30,8 +30,8 @@ type Sleeper interface {
 	Sleep(id wal.GroupID, note *Note)
 	// Tire is told that another member wants the group to sleep soon.
 	Tire(id wal.GroupID)
-	// MayLead reports whether this node should lead groups that wake.
-	MayLead() bool
+	// MayLead reports whether this node should lead the group when it wakes.
+	MayLead(id wal.GroupID) bool
 }
 
 // SetSleeper names the owner. Without one no group sleeps.

@@ -19,7 +19,7 @@ type owner struct {
 
 func (o *owner) Ready(wal.GroupID, time.Duration) error { return nil }
 func (o *owner) Tire(wal.GroupID)                       {}
-func (o *owner) MayLead() bool                          { return true }
+func (o *owner) MayLead(wal.GroupID) bool               { return true }
 
 func (o *owner) Wake(wal.GroupID) bool {
 	go o.replica(false) // ends when it is open

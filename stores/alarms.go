@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/internal/watch"
+	"github.com/quorate/quorate/raftnode"
 )
 
 // alarms wake the stores for which there is work that no request asks for. A store without such work
@@ -21,6 +22,7 @@ type alarms struct {
 	due       map[string]*alarm          // by store
 	times     alarmHeap                  // the same
 	absent    map[string]map[string]bool // by server id: stores that fell asleep without it
+	owed      map[string]map[string]bool // the same once it is back, until they wake
 	listeners map[string][]string        // by store: subjects for which events wait
 	urgent    []string                   // stores to wake, since something is due
 	backlog   []string                   // stores to wake when there is time
@@ -29,9 +31,11 @@ type alarms struct {
 const (
 	// maxChores bounds alarms.chores, and twice as many do when something is due. Beyond it one store
 	// is woken in chorePause, so that stores which cannot sleep do not stop all others.
-	maxChores  = 512
-	chorePause = time.Second
-	wakeAhead  = 2 * sweepEvery // before something is due
+	maxChores   = 512
+	chorePause  = time.Second
+	wakeAhead   = 2 * sweepEvery // before something is due
+	maxListened = 2000           // stores for which listeners are looked for at a time
+	maxOwed     = 100            // that Owed names for a node
 )
 
 type alarm struct {
@@ -61,7 +65,7 @@ func (h *alarmHeap) Pop() any {
 }
 
 func newAlarms() *alarms {
-	return &alarms{due: map[string]*alarm{}, absent: map[string]map[string]bool{}, listeners: map[string][]string{}}
+	return &alarms{due: map[string]*alarm{}, absent: map[string]map[string]bool{}, owed: map[string]map[string]bool{}, listeners: map[string][]string{}}
 }
 
 // set sets the alarms of a replica by its note. One without a note is woken.
@@ -100,9 +104,11 @@ func (a *alarms) clearLocked(store string) {
 		heap.Remove(&a.times, set.index)
 		delete(a.due, store)
 	}
-	for id, stores := range a.absent {
-		if delete(stores, store); len(stores) == 0 {
-			delete(a.absent, id)
+	for _, by := range []map[string]map[string]bool{a.absent, a.owed} {
+		for id, stores := range by {
+			if delete(stores, store); len(stores) == 0 {
+				delete(by, id)
+			}
 		}
 	}
 	delete(a.listeners, store)
@@ -137,7 +143,12 @@ func (m *Manager) wakeAll() {
 func (m *Manager) ringAlarms() {
 	a, now := m.alarms, m.cfg.Stamp().Add(wakeAhead).UnixMicro()
 	a.mu.Lock()
-	heard := maps.Clone(a.listeners)
+	heard := make(map[string][]string)
+	for store, subjects := range a.listeners { // from another place each time
+		if heard[store] = subjects; len(heard) == maxListened {
+			break
+		}
+	}
 	a.mu.Unlock()
 	maps.DeleteFunc(heard, func(store string, subjects []string) bool { return !m.listens(store, subjects) })
 
@@ -156,12 +167,30 @@ func (m *Manager) ringAlarms() {
 	for id, stores := range a.absent {
 		if m.cfg.Node.Reaches(id) {
 			a.backlog = slices.AppendSeq(a.backlog, maps.Keys(stores))
+			maps.Copy(stores, a.owed[id])
+			a.owed[id] = stores
 			delete(a.absent, id)
 		}
 	}
 	if len(a.urgent)+len(a.backlog) > 0 {
 		a.rung.Notify()
 	}
+}
+
+// Owed names, by node, some of the stores that fell asleep while it was down and have yet to wake.
+func (m *Manager) Owed() map[string][]string {
+	m.alarms.mu.Lock()
+	defer m.alarms.mu.Unlock()
+	owed := make(map[string][]string)
+	for id, stores := range m.alarms.owed {
+		node := raftnode.ServerName(id)
+		for store := range stores {
+			if owed[node] = append(owed[node], store); len(owed[node]) == maxOwed {
+				break
+			}
+		}
+	}
+	return owed
 }
 
 func (m *Manager) listens(store string, subjects []string) bool {

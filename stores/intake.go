@@ -266,8 +266,10 @@ func (m *Manager) arrivingStores() []*Store {
 // Copying names the stores whose replicas are on their way to this node.
 func (m *Manager) Copying() []string {
 	m.mu.Lock()
-	defer m.mu.Unlock()
-	return slices.Sorted(maps.Keys(m.arriving))
+	names := slices.Collect(maps.Keys(m.arriving))
+	m.mu.Unlock()
+	slices.Sort(names)
+	return names
 }
 
 // Replicas counts the replicas of stores that this node has, and those that are on their way here.

@@ -59,7 +59,8 @@ type Config struct {
 	SleepAfter time.Duration
 	// MaySleep reports whether all nodes can wake a store, and MayLead whether this one should lead
 	// it then; nil: yes.
-	MaySleep, MayLead func() bool
+	MaySleep func() bool
+	MayLead  func(store string) bool
 	// Withdraw is called before a store that this node leads falls asleep. With an error it does not.
 	// undo is called in any case, after the replica was closed or has stayed awake.
 	Withdraw func(*Store) (undo func(), err error)
@@ -100,8 +101,9 @@ type Manager struct {
 	// it is being opened. It is taken before mu, and by no store's goroutine.
 	opening sync.Mutex
 
-	foldersSynced atomic.Bool // every store's folder that there is will be there after a power cut
-	busy          sync.Map    // by group: channels that are closed when the store was opened or closed, see alone
+	folderSyncs   watch.Round[struct{}] // stores that are made together share one
+	foldersSynced atomic.Bool           // every store's folder that there is will be there after a power cut
+	busy          sync.Map              // by group: channels that are closed when the store was opened or closed, see alone
 
 	mu     sync.Mutex // guards what follows
 	stores map[string]*Store
@@ -142,7 +144,7 @@ func NewManager(cfg Config) *Manager {
 		cfg.Space = func() (free, total uint64) { return disk.Space(cfg.Dir) }
 	}
 	m := &Manager{cfg: cfg, stores: make(map[string]*Store), failed: make(map[string]Failure), arriving: make(map[string]arrival), doubts: make(map[string]*doubt), claims: make(map[wal.GroupID]uint64),
-		errands: newErrands(), started: cfg.Now(), alarms: newAlarms(), tally: tally{each: map[uint64]Sum{}, named: map[uint64]Sleeper{}},
+		errands: newErrands(), started: cfg.Now(), alarms: newAlarms(), tally: tally{self: cfg.Node.ServerID(), each: map[uint64]Sum{}, named: map[uint64]Sleeper{}},
 		wakes: make(chan struct{}, min(wakesAtOnce, 1+descriptorLimit()/64)), opens: make(chan struct{}, openParallel), stats: SleepStats{WakeTimes: new(timing.Histogram)},
 		names: make(map[uint64]string), dormant: make(map[uint64]bool), rousing: make(map[uint64]bool), waiters: make(map[string]*waiters),
 		shared: fsm.NewShared(fsm.Bounds{Flushes: flushSlots, Unflushed: unflushed})}

@@ -18,12 +18,12 @@ type summary struct {
 	Places   uint64             `json:"places"` // see Spec.places
 	Position uint64             `json:"position,omitempty"`
 	Erasures uint64             `json:"erasures,omitempty"`
-	Due      int64              `json:"due,omitempty"`      // an event becomes too old, or is to be pushed
-	Scrub    int64              `json:"scrub,omitempty"`    // of this replica
-	Pushes   []string           `json:"pushes,omitempty"`   // subjects for which events wait
-	Drained  map[string]drained `json:"drained,omitempty"`  // by subscription
-	Bytes    int64              `json:"bytes,omitempty"`    // of this replica on the disk
-	Backlogs []Backlog          `json:"backlogs,omitempty"` // only the leader has them
+	Due      int64              `json:"due,omitempty"`     // an event becomes too old, or is to be pushed
+	Scrub    int64              `json:"scrub,omitempty"`   // of this replica
+	Pushes   []string           `json:"pushes,omitempty"`  // subjects for which events wait
+	Drained  map[string]drained `json:"drained,omitempty"` // by subscription
+	Bytes    int64              `json:"bytes,omitempty"`   // of this replica on the disk
+	Backlogs []Backlog          `json:"backlogs,omitempty"`
 }
 
 // drained is a subscription that has nothing to deliver until a time.

@@ -1,6 +1,7 @@
 package stores
 
 import (
+	"context"
 	"errors"
 	"os"
 	"path/filepath"
@@ -84,7 +85,7 @@ func (m *Manager) makeFolder(dir string) error {
 	}
 	err := os.MkdirAll(dir, 0o750)
 	if err == nil {
-		err = disk.SyncDir(filepath.Dir(dir))
+		_, err = m.folderSyncs.Await(context.Background(), func() (struct{}, error) { return struct{}{}, disk.SyncDir(filepath.Dir(dir)) })
 	}
 	m.foldersSynced.Store(err == nil)
 	return err

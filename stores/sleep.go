@@ -315,7 +315,7 @@ func (m sleeper) Sleep(id wal.GroupID, note *raftnode.Note) {
 	s, ok := m.store(id)
 	sum, err := decodeSummary(note.Owner)
 	if ok && err == nil && m.ready(s, 0) == nil {
-		sum.Scrub, sum.Backlogs = s.scrubDue(), nil
+		sum.Scrub = s.scrubDue()
 		_, sum.Bytes, _ = s.Size()
 		note.Owner = sum.encode()
 		m.shelve(s, func() bool { return s.group.FallAsleep(note) })
@@ -328,4 +328,6 @@ func (m sleeper) Tire(id wal.GroupID) {
 	}
 }
 
-func (m sleeper) MayLead() bool { return m.cfg.MayLead == nil || m.cfg.MayLead() }
+func (m sleeper) MayLead(id wal.GroupID) bool {
+	return m.cfg.MayLead == nil || m.cfg.MayLead(m.name(id))
+}

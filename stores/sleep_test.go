@@ -459,11 +459,44 @@ func TestSleepKeepsLagInSight(t *testing.T) {
 
 func TestATallyNamesTheWorstSleepers(t *testing.T) {
 	all := tally{each: map[uint64]Sum{}, named: map[uint64]Sleeper{}}
-	all.add(&note{summary: &summary{Backlogs: []Backlog{{Parked: 1}}}})
+	all.add(&note{Note: new(raftnode.Note), summary: &summary{Backlogs: []Backlog{{Parked: 1}}}})
 	for id := range uint64(5 * maxSleepers) {
-		all.add(&note{summary: &summary{Backlogs: []Backlog{{Lag: 2}}}, spec: Spec{ID: id + 1}})
+		all.add(&note{Note: new(raftnode.Note), summary: &summary{Backlogs: []Backlog{{Lag: 2}}}, spec: Spec{ID: id + 1}})
 	}
 	if all.named[0].Parked != 1 || len(all.named) >= 2*maxSleepers || all.all.Lag != 10*maxSleepers {
 		t.Errorf("%d are named, among them %+v; in all %+v", len(all.named), all.named[0], all.all)
 	}
+}
+
+func TestSleepKeepsLagInSightWithoutTheLastLeader(t *testing.T) {
+	t.Parallel()
+	c := newSleepers(t, 3, Config{})
+	createSubscription(t, c.write("orders", "second"), api.SubscriptionConfig{})
+	c.sleep()
+	for range 2 {
+		var tellers []int
+		c.await("one node tells of the lag", func() bool {
+			tellers = nil
+			for i, m := range c.nodes {
+				if m == nil {
+					continue
+				}
+				if _, named := m.Sleepers(); len(named) == 1 && len(named[0].Backlogs) == 1 {
+					tellers = append(tellers, i)
+				}
+			}
+			return len(tellers) == 1
+		})
+		c.stop(tellers[0])
+	}
+}
+
+func TestSleepersAreOwedToANodeUntilTheyWake(t *testing.T) {
+	node := newSleepers(t, 1, Config{}).nodes[0]
+	m := &Manager{cfg: node.cfg, alarms: newAlarms()} // it does no chores
+	m.alarms.set("orders", &note{Note: &raftnode.Note{Absent: []string{node.cfg.Node.ServerID(), "n2~down"}}, summary: new(summary)})
+	m.ringAlarms()
+	want(t, "owed", fmt.Sprint(m.Owed()), "map[n1:[orders]]")
+	m.alarms.clear("orders")
+	want(t, "owed after the wake", len(m.Owed()), 0)
 }

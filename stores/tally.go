@@ -21,7 +21,8 @@ func (s *Sum) add(o Sum, times int64) {
 type Sleeper struct {
 	Name string
 	Sum
-	Backlogs []Backlog
+	Backlogs []Backlog // at the node that led it last, or in its place at the first voter that is up
+	tellers  []string  // those nodes
 }
 
 // maxSleepers is how many a tally names at least, and half of how many at most.
@@ -30,6 +31,7 @@ const maxSleepers = 1000
 // tally keeps what metrics say of sleeping stores: parked events and lag must not go out of sight
 // with their store. The manager's mu guards it.
 type tally struct {
+	self  string
 	all   Sum
 	each  map[uint64]Sum     // by Spec.ID
 	named map[uint64]Sleeper // the same; those with the most parked events, then the most lag
@@ -42,8 +44,12 @@ func (t *tally) add(n *note) {
 	for _, b := range n.Backlogs {
 		sum.add(Sum{Lag: int64(b.Lag), Parked: int64(b.Parked)}, 1)
 	}
+	t.named[id] = Sleeper{n.spec.Name, sum, n.Backlogs, append([]string{n.Leader}, n.Voters...)}
+	if n.Leader != t.self {
+		sum = Sum{Events: sum.Events, DiskBytes: sum.DiskBytes}
+	}
 	t.all.add(sum, 1)
-	t.each[id], t.named[id] = sum, Sleeper{n.spec.Name, sum, n.Backlogs}
+	t.each[id] = sum
 	if len(t.named) < 2*maxSleepers {
 		return
 	}
@@ -70,6 +76,12 @@ func (t *tally) remove(id uint64) {
 // Sleepers returns what all replicas hold that sleep, and a bounded number of them by name.
 func (m *Manager) Sleepers() (Sum, []Sleeper) {
 	m.mu.Lock()
-	defer m.mu.Unlock()
-	return m.tally.all, slices.Collect(maps.Values(m.tally.named))
+	all, named := m.tally.all, slices.Collect(maps.Values(m.tally.named))
+	m.mu.Unlock()
+	for i, s := range named {
+		if first := slices.IndexFunc(s.tellers, m.cfg.Node.Reaches); first < 0 || s.tellers[first] != m.tally.self {
+			named[i].Backlogs = nil
+		}
+	}
+	return all, named
 }

@@ -296,6 +296,16 @@ func transferAsleep(s *sleepers, store string) {
 		s.write(store)
 	}
 	s.have(4, store)
+	s.asks(s.Nodes[0], "config.write.put."+store, `{"options":{"leaders":["n1"]}}`)
+	testcluster.Eventually(s.t, "the preferred node leads after a wake", func() error {
+		s.closed(store)
+		s.write(store)
+		info, err := s.cl.Store(store).Info(patiently(s.t))
+		if err == nil && info.Leader != "n1" {
+			err = fmt.Errorf("it is led by %q", info.Leader)
+		}
+		return err
+	})
 }
 
 func eraseAsleep(s *sleepers, store string) {

@@ -3,10 +3,12 @@ package node
 import (
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/configsvc"
+	"github.com/quorate/quorate/raftnode"
 )
 
 // drainEvery is how often a drained node hands over what it leads: an election may have made it a
@@ -54,6 +56,22 @@ func (n *Node) mayLead(serverID string) bool {
 func (n *Node) fit() bool {
 	m := n.opening.Load()
 	return m != nil && !m.Full() && !n.directory.IsDrained(n.identity.ServerID())
+}
+
+// leadsAfterWake reports whether this node is fit, and the store prefers no other one that is.
+func (n *Node) leadsAfterWake(store string) bool {
+	if config := n.config.Load(); config != nil {
+		record, _ := config.Record(store)
+		for _, name := range record.Options.Leaders.List() {
+			if name == n.cfg.Name {
+				break
+			}
+			if slices.ContainsFunc(record.Members, func(id string) bool { return raftnode.ServerName(id) == name && n.mayLead(id) }) {
+				return false
+			}
+		}
+	}
+	return n.fit()
 }
 
 // retire has other nodes answer what this one's clients ask, since its disk was taken out of the

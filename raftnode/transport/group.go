@@ -257,15 +257,12 @@ func (g *Group) wrap(to string, err error) error {
 
 // question encodes a request. size is the message's length in bytes.
 func (g *Group) question(req any) (m *message, size int, err error) {
-	m = newMessage(frameQuestion)
 	if append, ok := req.(*raft.AppendEntriesRequest); ok {
 		for _, e := range append.Entries {
 			size += entryBytes(e)
 		}
-		if size > pieceBytes/4 && cap(m.payload) < size {
-			m.payload = make([]byte, 0, size+1024)
-		}
 	}
+	m = messageFor(frameQuestion, size)
 	if m.payload, err = appendQuestion(m.payload, g.transport.cfg.LocalID, g.key, req); err != nil {
 		return nil, 0, err
 	}

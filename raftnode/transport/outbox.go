@@ -31,19 +31,37 @@ type message struct {
 	off      int // how much of it has been sent
 }
 
-var messages = sync.Pool{New: func() any { return new(message) }}
+// Large messages have a pool of their own: a small one that waits must not hold such memory.
+var (
+	messages      = sync.Pool{New: func() any { return new(message) }}
+	largeMessages = sync.Pool{New: messages.New}
+)
 
 // newMessage returns a message with an empty payload to append to; the outbox takes it back when it
 // is sent.
-func newMessage(kind byte) *message {
-	m := messages.Get().(*message)
+func newMessage(kind byte) *message { return messageFor(kind, 0) }
+
+// messageFor is newMessage for a payload of about the size.
+func messageFor(kind byte, size int) *message {
+	room := size + 1024
+	m := poolOf(room).Get().(*message)
+	if size > pieceBytes/4 && cap(m.payload) < room {
+		m.payload = make([]byte, 0, room)
+	}
 	m.kind, m.payload, m.off = kind, m.payload[:0], 0
 	return m
 }
 
+func poolOf(size int) *sync.Pool {
+	if size > pieceBytes {
+		return &largeMessages
+	}
+	return &messages
+}
+
 func (m *message) release() {
 	if cap(m.payload) <= pooledBytes {
-		messages.Put(m)
+		poolOf(cap(m.payload)).Put(m)
 	}
 }
 

@@ -111,7 +111,7 @@ type Store interface {
 	// does not wait for the disk: on return they can be read and are not
 	// durable. They become so in the order of the calls, before anything that is
 	// written later, and all together. What was begun before is waited for, so
-	// one call's entries at most are pending.
+	// one call's entries at most are pending. Their data must not change.
 	Begin(logs []*raft.Log) error
 
 	// Pending returns the index of the first entry that is not durable; 0:
