@@ -165,13 +165,13 @@ func TestACutConnectionComesBack(t *testing.T) {
 	for _, user := range []string{"service", "peer", "answers"} {
 		for round := range 3 {
 			cut(t, b, user)
-			await(t, func() bool { // the marker says that the write subscription is there
+			await(t, func() bool {
 				for i := range stores {
 					if !b.node.routes.Reaches(fmt.Sprint("s", i)) {
 						return false
 					}
 				}
-				return true
+				return len(b.node.routes.Subscriptions()) == stores && b.Server.Flush(t.Context()) == nil
 			}, "a store is out of reach")
 			for i := range stores {
 				m, err := nc.Request(b.node.subjects.Write(fmt.Sprint("s", i), "append", "a"), []byte(`{"events":[{"type":"T"}]}`), 10*time.Second)
@@ -188,13 +188,15 @@ func cut(t *testing.T, b *Bus, user string) {
 	t.Helper()
 	find := func() uint64 {
 		all, err := b.Server.NATS.Connz(&natsd.ConnzOptions{Username: true, User: user})
-		if err != nil || len(all.Conns) > 1 {
-			t.Fatal(err, len(all.Conns))
+		if err != nil {
+			t.Fatal(err)
 		}
-		if len(all.Conns) == 0 {
-			return 0
+		for _, c := range all.Conns {
+			if !strings.Contains(c.Name, "markers") { // that one receives nothing, so it is never behind
+				return c.Cid
+			}
 		}
-		return all.Conns[0].Cid
+		return 0
 	}
 	await(t, func() bool { return find() != 0 }, "there is no connection")
 	before := find()

@@ -21,7 +21,7 @@ const usage = `manystores [flags] BIN N [PORT]
 
 Phases, in any order and as often as wanted:
   make     the stores up to N that are not there yet, each with two events and a subscription
-  idle     waits until all sleep; processor time over 20 s, and memory
+  idle     waits until all sleep; processor time over 2 min, and memory
   first    waits until all sleep; the first append to 500 stores, one after the other
   burst    waits until all sleep; one append to each of -use stores in the same instant, no retries
   use      64 clients append to the stores in use for 10 s; rate and memory
@@ -46,7 +46,7 @@ var (
 	patience = flag.Duration("patience", 3*time.Minute, "how long to wait for stores to fall asleep")
 )
 
-const usualPhases = "make,idle,90s,idle,first,burst,use,kill,restart,idle,disk"
+const usualPhases = "make,30s,idle,first,burst,use,kill,restart,disk"
 
 var phases = map[string]func(){
 	"make": makeStores, "idle": idle, "first": first, "burst": burst, "use": use, "kill": killOne,

@@ -151,7 +151,7 @@ func awaitSleep() (remark string) {
 func idle() {
 	remark := awaitSleep()
 	t, c := time.Now(), cpu()
-	time.Sleep(20 * time.Second)
+	time.Sleep(2 * time.Minute) // Go collects garbage once in that time
 	say("= idle: %.3f core for all three (goal 0.05), %s%s", (cpu()-c)/time.Since(t).Seconds(), mem(), remark)
 	say("= a sleeping store and node, beyond an empty node: %s (goal 3)%s", memoryIn("%.2f", "KB", 1000*float64(state.Made), state.Empty), remark)
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"log/slog"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -140,7 +141,7 @@ func (f *Farewell) HoldFetch(m *nats.Msg) bool {
 // Reply sends the reply to a request of the verb. While the node parts, it holds the replies to the
 // node's own clients.
 func (f *Farewell) Reply(request *nats.Msg, verb string, data []byte, header nats.Header) {
-	if f.holding.Load() && server.Asked(request.Subject) != request.Subject {
+	if f.holding.Load() && f.mayBeOwn(request, verb) {
 		limit, lost := returnWait, func() {}
 		if verb == verbFetch {
 			limit, lost = fetchWait, func() { f.giveBack(data) }
@@ -150,6 +151,15 @@ func (f *Farewell) Reply(request *nats.Msg, verb string, data []byte, header nat
 		}
 	}
 	f.send(request, nil, data, header)
+}
+
+// mayBeOwn reports whether the request may be of one of this node's clients. A fetch may have come
+// to the write subscription while the node led, and have waited since.
+func (f *Farewell) mayBeOwn(request *nats.Msg, verb string) bool {
+	if server.Asked(request.Subject) != request.Subject {
+		return true
+	}
+	return verb == verbFetch && request.Sub != nil && strings.HasPrefix(request.Sub.Queue, server.WriteGroup)
 }
 
 // send replies on the way to a user, or as usual if there is none.
