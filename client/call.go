@@ -248,7 +248,7 @@ func (c *Client) once(ctx context.Context, r request, limit time.Duration, paylo
 	try, lost := context.WithCancelCause(try)
 	defer lost(nil)
 	onLost := lost
-	if r.effect >= guarded {
+	if r.effect >= guarded || r.inbox { // events that are fetched for nobody stay in flight
 		onLost = func(why error) { time.AfterFunc(lostWait, func() { lost(why) }) }
 	}
 	defer c.watch.add(onLost)()

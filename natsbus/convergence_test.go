@@ -91,6 +91,9 @@ func TestAwaitNodes(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+	if err := b.Server.Peers.Flush(t.Context()); err != nil { // or a node looks gone
+		t.Fatal(err)
+	}
 	yes := b.config.awaitNodes(t.Context(), []string{"hangs", "hangs-too", "absent", "damaged", "slow", "ready"}, askReaches, route.Store{})
 	if !slices.Equal(yes, []string{"slow", "ready"}) {
 		t.Errorf("%v have said yes", yes)
