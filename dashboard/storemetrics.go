@@ -13,7 +13,7 @@ import (
 	"github.com/quorate/quorate/stores"
 )
 
-// A node may have ten thousand stores, and each series costs memory in Prometheus. So only
+// A node may have very many stores, and each series costs memory in Prometheus. So only
 // maxStores stores have series of their own, and maxSubscriptions subscriptions: those with a
 // problem, then the busiest. The totals are of all, also of those that sleep.
 const (
