@@ -166,7 +166,8 @@ func (r *Route) handOver(ctx context.Context, view raftnode.Leadership, claimant
 	}
 	if q.First {
 		var all bool
-		if nodes, all = r.divertEverywhere(q); !all { // it is tried again
+		if nodes, all = r.divertEverywhere(q); !all { // it is tried again; live events do not wait for that
+			r.announce(view, true)
 			return
 		}
 	}
@@ -212,10 +213,10 @@ func (r *Route) announce(view raftnode.Leadership, alone bool) {
 	if r.announced != view.Term && r.view.Term == view.Term && r.view.Role == raftnode.Serving {
 		r.announced = view.Term
 		r.router.cfg.Handler.Announce(api.LeaderElected, r.store.Name, r.view)
-		if alone {
-			r.publishes = view.Term
-			r.lookLocked()
-		}
+	}
+	if alone && r.publishes < view.Term {
+		r.publishes = view.Term
+		r.lookLocked()
 	}
 }
 
