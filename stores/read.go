@@ -260,9 +260,7 @@ func (s *Store) Streams(ctx context.Context, r api.StreamsRequest) (*api.Streams
 	return res, nil
 }
 
-// Info describes the store as this replica sees it. The caller fills in Node. Info does not open
-// the file of an idle store. With api.Local it does not count as a use either, so the store may
-// become idle.
+// Info describes the store as this replica sees it. The caller fills in Node.
 func (s *Store) Info(ctx context.Context, r api.InfoRequest) (*api.StoreInfoResponse, *api.Error) {
 	if err := s.Catchup(ctx, r.ReadOptions); err != nil {
 		return nil, err

@@ -255,12 +255,17 @@ func (q *queue) conclude(w *Write, o Outcome) {
 
 // giveUp refuses the write, and the rest of its run.
 func (q *queue) giveUp(w *Write, why *api.Error) {
-	if run := w.run(); run != "" && !slices.Contains(q.refused, run) {
+	q.endRun(w.run())
+	q.reply(w, Outcome{Err: cmp.Or(w.doubt, why)})
+}
+
+// endRun has the writes of the run refused that are yet to be tried.
+func (q *queue) endRun(run string) {
+	if run != "" && !slices.Contains(q.refused, run) {
 		if q.refused = append(q.refused, run); len(q.refused) > refusedRuns {
 			q.refused = q.refused[1:]
 		}
 	}
-	q.reply(w, Outcome{Err: cmp.Or(w.doubt, why)})
 }
 
 func (q *queue) reply(w *Write, o Outcome) {

@@ -1,13 +1,18 @@
 package route
 
 import (
+	"context"
 	"errors"
 	"sync"
 	"testing"
 	"time"
 
+	"github.com/nats-io/nats.go"
+
 	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/internal/watch"
 	"github.com/quorate/quorate/natsbus/form"
+	"github.com/quorate/quorate/natsbus/peer"
 )
 
 // sleep closes the store, which node a leads.
@@ -43,17 +48,17 @@ func TestCopiesStayAtTheirNode(t *testing.T) {
 
 func TestWritesWhileTheSubscriptionGoesAndComes(t *testing.T) {
 	w := newWorld(t)
-	done := make(chan struct{})
+	busy, done := context.WithCancel(t.Context())
 	var wg sync.WaitGroup
 	for _, m := range w.all {
 		client := m.connect()
 		wg.Go(func() {
-			for pace := time.Tick(5 * time.Millisecond); client.sent < 3000; client.send() {
-				select {
-				case <-pace:
-				case <-done:
+			watch.Poll(busy, 5*time.Millisecond, func() bool {
+				if answered, _, _ := client.replies.Pending(); client.sent-answered <= 20 { // no flood on a slow machine
+					client.send()
 				}
-			}
+				return client.sent == 20_000
+			})
 			client.check()
 		})
 	}
@@ -62,7 +67,7 @@ func TestWritesWhileTheSubscriptionGoesAndComes(t *testing.T) {
 		w.all[0].Wake(t.Context(), orders.Name)
 		w.awaitDirect(w.all...)
 	}
-	close(done)
+	done()
 	wg.Wait()
 }
 
@@ -132,4 +137,18 @@ func TestANodeThatDoesNotServeHasAHost(t *testing.T) {
 	client := d.connect()
 	client.send()
 	client.check()
+}
+
+// A forwarded write finds the store asleep, and the next one of its run finds it awake.
+func TestARunEndsAtAStoreThatSleeps(t *testing.T) {
+	w := newWorld(t)
+	w.sleep()
+	for _, name := range []string{"first", "second"} {
+		header := nats.Header{peer.HeaderSubject: {"es.orders.write.x"}, headerRun: {"one"}}
+		m, err := w.all[1].cfg.Peers.AskMsg(t.Context(), "a", AskWrite, []byte(name), header)
+		if w.must(err); !errors.Is(form.ErrorOf(m.Data), api.ErrNotLeader) {
+			t.Errorf("the %s is answered with %s", name, m.Data)
+		}
+		w.all[0].Wake(t.Context(), orders.Name)
+	}
 }

@@ -124,8 +124,13 @@ func (r *Route) forward(w *Write, leader, run string, done func(Outcome)) *api.E
 
 // onForwarded receives the forwarded writes of all stores, so it must not wait for any.
 func (rr *Router) onForwarded(m *nats.Msg) {
-	r := rr.Get(rr.cfg.Server.StoreOf(m.Header.Get(peer.HeaderSubject)))
+	r := rr.Find(rr.cfg.Server.StoreOf(m.Header.Get(peer.HeaderSubject)))
 	if r == nil || r.Replica() == nil && !r.Dropped() {
+		if r != nil { // the store may wake before the next write comes
+			r.queue.mu.Lock()
+			r.queue.endRun(m.Header.Get(headerRun))
+			r.queue.mu.Unlock()
+		}
 		rr.cfg.Handler.Write(m, true, nil)
 		return
 	}
