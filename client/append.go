@@ -35,7 +35,7 @@ func (s *Store) Name() string { return s.name }
 func (s *Store) Append(ctx context.Context, stream string, events []api.NewEvent, expected int64, conditions ...api.Condition) (*api.AppendResponse, error) {
 	stamp(events)
 	res, err := call[api.AppendResponse](ctx, s.client, request{
-		subject: s.client.subjects.Write(s.name, "append", stream), effect: safe, header: traceHeader(ctx),
+		subject: s.client.subjects.Write(s.name, "append", stream), header: traceHeader(ctx),
 		body: api.AppendRequest{Events: events, ExpectedVersion: &expected, Conditions: conditions}, with: s.client.gathererOf(s.name), stream: stream,
 	})
 	return res, whileUpgrading(events, err)
@@ -46,7 +46,7 @@ func (s *Store) Append(ctx context.Context, stream string, events []api.NewEvent
 func (s *Store) AppendSeveral(ctx context.Context, events []api.NewEvent, conditions ...api.Condition) (*api.AppendSeveralResponse, error) {
 	stamp(events)
 	res, err := call[api.AppendSeveralResponse](ctx, s.client, request{
-		subject: s.client.subjects.Write(s.name, "append", ""), effect: safe, header: traceHeader(ctx),
+		subject: s.client.subjects.Write(s.name, "append", ""), header: traceHeader(ctx),
 		body: api.AppendRequest{Events: events, Conditions: conditions}, with: s.client.gathererOf(s.name),
 	})
 	return res, whileUpgrading(events, err)

@@ -20,29 +20,9 @@ import (
 // whose ids were stamped by then: it is written once, and the answer tells.
 var ErrOutcomeUnknown error = api.ErrOutcomeUnknown
 
-// effect says what it means to send a request twice.
-type effect int
-
-const (
-	reads   effect = iota // changes nothing
-	safe                  // has the same effect once or twice, and the same answer: a refusal says that no try before had any
-	guarded               // has no second effect on what somebody did since the first, but may be refused for it: that says nothing of the first
-	single                // may have another effect or answer the second time
-)
-
-// unless is safe when what the request says keeps a second try from meeting what somebody did since
-// the first, and single when not.
-func unless(idempotent bool) effect {
-	if idempotent {
-		return safe
-	}
-	return single
-}
-
 // request is one call.
 type request struct {
 	subject string
-	effect  effect
 	body    any
 	header  nats.Header
 	try     time.Duration // bounds one try; 0: the client's
@@ -52,6 +32,21 @@ type request struct {
 	first   time.Duration // when the next try goes, though this one may still be answered; 0: when its time is over
 	with    *gatherer     // it may go with others; nil: it goes alone
 	stream  string        // of an append: what its subject names
+}
+
+// retry says whether the request may be sent twice. A read always may.
+func (r *request) retry() api.Retry {
+	if w, ok := r.body.(api.WriteRequest); ok {
+		return w.Retry()
+	}
+	return api.RetrySafe
+}
+
+// reads reports whether the request changes nothing that its caller could be unsure of.
+func (r *request) reads() bool {
+	_, writes := r.body.(api.WriteRequest)
+	_, fetches := r.body.(api.SubscriptionFetchRequest)
+	return !writes || fetches
 }
 
 // among is the append as one of several in a request.
@@ -130,7 +125,7 @@ func call[T any, P interface {
 		return nil, fmt.Errorf("%s: %w", r.subject, api.ErrTooLarge.With("the request has %d bytes; at most %d are allowed; split it", len(payload), limit))
 	}
 	if r.try == 0 {
-		if r.try = c.try; r.effect != single && !r.inbox && r.try > firstTry {
+		if r.try = c.try; r.retry() != api.RetryNever && !r.inbox && r.try > firstTry {
 			r.first = firstTry + r.wait
 		}
 	}
@@ -181,8 +176,8 @@ func call[T any, P interface {
 		if isAnswer(err) || last == nil || ctx.Err() == nil && !(isAnswer(last) && errors.Is(err, context.DeadlineExceeded)) { // silence says less than a refusal
 			last = err
 		}
-		if !again || maybe && r.effect == single {
-			settled := isAnswer(err) && !maybe && r.effect == safe // it found out what became of the earlier tries
+		if !again || maybe && r.retry() == api.RetryNever {
+			settled := isAnswer(err) && !maybe && r.retry() == api.RetrySafe // it found out what became of the earlier tries
 			return nil, explain(r, nil, err, (unknown || early != nil) && !settled)
 		}
 		if deadline, ok := ctx.Deadline(); ok && !maybe && isAnswer(err) && time.Until(deadline) < time.Since(began) { // the next answer would not be heard
@@ -248,7 +243,7 @@ func (c *Client) once(ctx context.Context, r request, limit time.Duration, paylo
 	try, lost := context.WithCancelCause(try)
 	defer lost(nil)
 	onLost := lost
-	if r.effect >= guarded || r.inbox { // events that are fetched for nobody stay in flight
+	if r.retry() != api.RetrySafe || r.inbox { // events that are fetched for nobody stay in flight
 		onLost = func(why error) { time.AfterFunc(lostWait, func() { lost(why) }) }
 	}
 	defer c.watch.add(onLost)()
@@ -324,7 +319,7 @@ func explain(r request, ended, last error, unknown bool) error {
 	if errors.Is(last, nats.ErrNoResponders) {
 		last = fmt.Errorf("%w: no node answers on %q; is this a Quorate cluster, and is it up?", last, r.subject)
 	}
-	if r.effect == reads && errors.Is(last, api.ErrOutcomeUnknown) { // as the leader says of a fetch that it did not finish; nothing is unknown to the caller
+	if r.reads() && errors.Is(last, api.ErrOutcomeUnknown) { // as the leader says of a fetch that it did not finish; nothing is unknown to the caller
 		last = errors.New(last.Error())
 	}
 	switch {
@@ -333,7 +328,7 @@ func explain(r request, ended, last error, unknown bool) error {
 	case ended != nil:
 		last = fmt.Errorf("%w (%w)", last, ended)
 	}
-	if unknown && r.effect != reads && !errors.Is(last, api.ErrOutcomeUnknown) {
+	if unknown && !r.reads() && !errors.Is(last, api.ErrOutcomeUnknown) {
 		last = fmt.Errorf("%w (%w)", api.ErrOutcomeUnknown, last)
 	}
 	return fmt.Errorf("%s: %w", r.subject, last)

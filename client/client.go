@@ -65,16 +65,12 @@ const adminTry = 12 * time.Second
 // CreateStore creates the store, or changes its options when it exists; with an ExpectedVersion of
 // NoStream it is only created. It returns once a leader serves the store.
 func (c *Client) CreateStore(ctx context.Context, name string, r api.ConfigPutRequest) (*api.ConfigPutResponse, error) {
-	twice := safe
-	if r.ExpectedVersion != nil {
-		twice = single
-	}
-	return call[api.ConfigPutResponse](ctx, c, request{subject: c.subjects.Write(api.ConfigStore, "put", name), effect: twice, body: r, try: adminTry})
+	return call[api.ConfigPutResponse](ctx, c, request{subject: c.subjects.Write(api.ConfigStore, "put", name), body: r, try: adminTry})
 }
 
 // DeleteStore drops the store. Its files are moved aside on every node.
 func (c *Client) DeleteStore(ctx context.Context, name string, r api.ConfigDeleteRequest) (*api.ConfigPutResponse, error) {
-	return call[api.ConfigPutResponse](ctx, c, request{subject: c.subjects.Write(api.ConfigStore, "delete", name), effect: single, body: r, try: adminTry})
+	return call[api.ConfigPutResponse](ctx, c, request{subject: c.subjects.Write(api.ConfigStore, "delete", name), body: r, try: adminTry})
 }
 
 // StoreRecord returns what the configuration says of the store.
@@ -181,5 +177,5 @@ func (c *Client) leadersOfEarlier(ctx context.Context, r api.LeadersRequest) (*a
 // Transfer moves the store's leadership to the node, or to the best follower when it is empty, and
 // returns who serves then.
 func (c *Client) Transfer(ctx context.Context, store, to string) (*api.TransferResponse, error) {
-	return call[api.TransferResponse](ctx, c, request{subject: c.subjects.Write(api.ClusterStore, "transfer", store), effect: unless(to != ""), body: api.TransferRequest{To: to}, try: adminTry})
+	return call[api.TransferResponse](ctx, c, request{subject: c.subjects.Write(api.ClusterStore, "transfer", store), body: api.TransferRequest{To: to}, try: adminTry})
 }

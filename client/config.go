@@ -24,7 +24,7 @@ func (c *Client) ChangeStoresOnce(ctx context.Context, r api.ConfigTxnRequest) (
 	if r.RequestID == "" {
 		r.RequestID = nuid.Next()
 	}
-	return call[api.ConfigTxnResponse](ctx, c, request{subject: c.subjects.Write(api.ConfigStore, "txn", ""), effect: safe, body: r, try: adminTry})
+	return call[api.ConfigTxnResponse](ctx, c, request{subject: c.subjects.Write(api.ConfigStore, "txn", ""), body: r, try: adminTry})
 }
 
 // SubmitStore leaves a put of the store's record with a node, which writes it as soon as the
@@ -35,7 +35,7 @@ func (c *Client) SubmitStore(ctx context.Context, name string, r api.ConfigSubmi
 	if r.RequestID == "" {
 		r.RequestID = nuid.Next()
 	}
-	return call[api.SubmissionResponse](ctx, c, request{subject: c.subjects.Submit("put", name), effect: safe, body: r})
+	return call[api.SubmissionResponse](ctx, c, request{subject: c.subjects.Submit("put", name), body: r})
 }
 
 // SubmitDeleteStore does the same with the deletion of a store.
@@ -43,7 +43,7 @@ func (c *Client) SubmitDeleteStore(ctx context.Context, name string, r api.Confi
 	if r.RequestID == "" {
 		r.RequestID = nuid.Next()
 	}
-	return call[api.SubmissionResponse](ctx, c, request{subject: c.subjects.Submit("delete", name), effect: safe, body: r})
+	return call[api.SubmissionResponse](ctx, c, request{subject: c.subjects.Submit("delete", name), body: r})
 }
 
 // Submission says how far a submission is, or whether a transaction is written.
@@ -101,7 +101,7 @@ func (c *Client) WatchStores(ctx context.Context, after uint64) iter.Seq2[api.Co
 
 // ReportBackup tells the cluster of a good backup of the store, or how often one is expected.
 func (c *Client) ReportBackup(ctx context.Context, store string, r api.BackupReportRequest) (*api.BackupStatusResponse, error) {
-	return call[api.BackupStatusResponse](ctx, c, request{subject: c.subjects.Write(api.ConfigStore, "backup", store), effect: safe, body: r})
+	return call[api.BackupStatusResponse](ctx, c, request{subject: c.subjects.Write(api.ConfigStore, "backup", store), body: r})
 }
 
 // BackupStatus returns what the cluster was told of the store's backups.

@@ -14,7 +14,7 @@ func (p *Subscription) Deliveries(ctx context.Context, limit int) (*api.Deliveri
 // Drop has the subscription forget parked events for good. After a time-out, a request for all is
 // not retried, and is ErrOutcomeUnknown: others may have been parked since.
 func (p *Subscription) Drop(ctx context.Context, r api.SubscriptionDropRequest) (*api.SubscriptionAckResponse, error) {
-	drop := p.write("drop", unless(!r.All), r)
+	drop := p.write("drop", r)
 	drop.final = api.ErrFeature // an upgrade takes longer than a request waits
 	return call[api.SubscriptionAckResponse](ctx, p.store.client, drop)
 }

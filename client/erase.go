@@ -11,7 +11,7 @@ import (
 // name out of all files. It returns when the stream is gone for readers; Erased tells of the files.
 // It may be called again.
 func (s *Store) EraseStream(ctx context.Context, stream string, r api.EraseRequest) (*api.EraseResponse, error) {
-	return call[api.EraseResponse](ctx, s.client, request{subject: s.client.subjects.Write(s.name, "erase", stream), effect: safe, body: r})
+	return call[api.EraseResponse](ctx, s.client, request{subject: s.client.subjects.Write(s.name, "erase", stream), body: r})
 }
 
 // Erased returns a page of the store's erasures, and how far each node is with them.
@@ -22,7 +22,7 @@ func (s *Store) Erased(ctx context.Context, r api.ErasedRequest) (*api.ErasedRes
 // AckErased notes that the subscription's consumers have followed the erasures up to a number. Erased
 // leaves them out when it is given the subscription.
 func (s *Store) AckErased(ctx context.Context, subscription string, r api.ErasedAckRequest) (*api.ErasedAckResponse, error) {
-	return call[api.ErasedAckResponse](ctx, s.client, request{subject: s.client.subjects.Write(s.name, "erased_ack", subscription), effect: safe, body: r})
+	return call[api.ErasedAckResponse](ctx, s.client, request{subject: s.client.subjects.Write(s.name, "erased_ack", subscription), body: r})
 }
 
 // Erasures yields the store's erasures behind the one with the number, in their order.

@@ -143,7 +143,7 @@ func (im *Importer) append(ctx context.Context, batch []api.NewEvent, done func(
 	}
 	try, cancel := context.WithTimeout(ctx, patience)
 	res, err := call[api.AppendSeveralResponse](try, im.store.client, request{
-		subject: im.store.client.subjects.Write(im.store.name, "append", ""), effect: safe, header: im.trace.header(), body: api.AppendRequest{Events: batch},
+		subject: im.store.client.subjects.Write(im.store.name, "append", ""), header: im.trace.header(), body: api.AppendRequest{Events: batch},
 	})
 	cancel()
 	half := middle(batch)

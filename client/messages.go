@@ -281,7 +281,7 @@ func (c *consumer) flush(ctx context.Context, said []verdict) (left []verdict, f
 			how.Positions, how.Attempts, how.LaterMS, how.ID = positions, attempts, later, from
 			_, err = c.sub.Nack(ctx, how)
 		} else {
-			_, err = c.sub.report(ctx, "ack", safe, api.SubscriptionAckRequest{Positions: positions, ID: from})
+			_, err = c.sub.report(ctx, "ack", api.SubscriptionAckRequest{Positions: positions, ID: from})
 		}
 		if errors.Is(err, api.ErrSubscriptionNotFound) { // deleted since, and what it remembered with it; if no other has its name, the next fetch says so
 			err = nil

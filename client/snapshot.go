@@ -9,7 +9,7 @@ import (
 
 // PutSnapshot keeps a state of the stream's aggregate; r.Version is that of the last event in it.
 func (s *Store) PutSnapshot(ctx context.Context, stream string, r api.SnapshotPutRequest) (*api.SnapshotPutResponse, error) {
-	return call[api.SnapshotPutResponse](ctx, s.client, request{subject: s.client.subjects.Write(s.name, "snapshot", stream), effect: safe, body: r})
+	return call[api.SnapshotPutResponse](ctx, s.client, request{subject: s.client.subjects.Write(s.name, "snapshot", stream), body: r})
 }
 
 // Snapshot returns the stream's newest snapshot. It is api.ErrSnapshotNotFound when there is none.
@@ -43,7 +43,7 @@ func (s *Store) Snapshots(ctx context.Context, stream string) ([]api.SnapshotInf
 // After a retry it may be fewer than were dropped. The zero request is not retried after a
 // time-out, which is ErrOutcomeUnknown: it might drop one that was put since.
 func (s *Store) DeleteSnapshots(ctx context.Context, stream string, r api.SnapshotDeleteRequest) (int, error) {
-	res, err := call[api.SnapshotDeleteResponse](ctx, s.client, request{subject: s.client.subjects.Write(s.name, "snapshot_delete", stream), effect: unless(r.Version != nil || r.UpTo != nil), body: r})
+	res, err := call[api.SnapshotDeleteResponse](ctx, s.client, request{subject: s.client.subjects.Write(s.name, "snapshot_delete", stream), body: r})
 	if err != nil {
 		return 0, err
 	}

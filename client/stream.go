@@ -13,20 +13,13 @@ import (
 // when a try behind a time-out is refused, since somebody may have brought the stream back after
 // the first one had deleted it; StreamState tells what is there.
 func (s *Store) DeleteStream(ctx context.Context, stream string, r api.DeleteStreamRequest) (*api.StreamStateResponse, error) {
-	twice := single
-	switch {
-	case r.Hard: // once it took effect no other try is refused
-		twice = safe
-	case r.ExpectedVersion != nil && *r.ExpectedVersion >= 0: // Any and Exists also hold of what somebody appends meanwhile
-		twice = guarded
-	}
-	return s.changeStream(ctx, "delete", stream, r, twice)
+	return s.changeStream(ctx, "delete", stream, r)
 }
 
 // TruncateStream cuts the head of the stream off; Before is the first version that stays. Keep a
 // snapshot of version Before-1 or later first, if there are any.
 func (s *Store) TruncateStream(ctx context.Context, stream string, r api.TruncateStreamRequest) (*api.StreamStateResponse, error) {
-	return s.changeStream(ctx, "truncate", stream, r, safe)
+	return s.changeStream(ctx, "truncate", stream, r)
 }
 
 // SetStreamMetadata replaces the stream's metadata: how old its events get and how many stay, and
@@ -34,13 +27,13 @@ func (s *Store) TruncateStream(ctx context.Context, stream string, r api.Truncat
 // second try might replace what somebody has set since, also with an ExpectedVersion, which
 // metadata does not move.
 func (s *Store) SetStreamMetadata(ctx context.Context, stream string, r api.StreamMetadataRequest) (*api.StreamStateResponse, error) {
-	return s.changeStream(ctx, "metadata", stream, r, single)
+	return s.changeStream(ctx, "metadata", stream, r)
 }
 
 // changeStream sends a change. What is so already is answered as such, whatever the expected
 // version says.
-func (s *Store) changeStream(ctx context.Context, verb, stream string, r any, twice effect) (*api.StreamStateResponse, error) {
-	return call[api.StreamStateResponse](ctx, s.client, request{subject: s.client.subjects.Write(s.name, verb, stream), effect: twice, body: r})
+func (s *Store) changeStream(ctx context.Context, verb, stream string, r api.WriteRequest) (*api.StreamStateResponse, error) {
+	return call[api.StreamStateResponse](ctx, s.client, request{subject: s.client.subjects.Write(s.name, verb, stream), body: r})
 }
 
 // StreamState returns what there is of the stream beside its events: metadata, first and last

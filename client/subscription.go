@@ -30,8 +30,8 @@ func (s *Store) Subscriptions(ctx context.Context) ([]api.SubscriptionInfo, erro
 // Name returns the subscription's name.
 func (p *Subscription) Name() string { return p.name }
 
-func (p *Subscription) write(verb string, twice effect, body any) request {
-	return request{subject: p.store.client.subjects.Write(p.store.name, "subscription."+verb, p.name), effect: twice, body: body}
+func (p *Subscription) write(verb string, body api.WriteRequest) request {
+	return request{subject: p.store.client.subjects.Write(p.store.name, "subscription."+verb, p.name), body: body}
 }
 
 func (p *Subscription) read(verb string, body any) request {
@@ -41,13 +41,13 @@ func (p *Subscription) read(verb string, body any) request {
 // Create creates the subscription. One that exists with the same config is left as it is, so every
 // consumer may create it when it starts.
 func (p *Subscription) Create(ctx context.Context, config api.SubscriptionConfig) (*api.SubscriptionCreateResponse, error) {
-	return call[api.SubscriptionCreateResponse](ctx, p.store.client, p.write("create", safe, config))
+	return call[api.SubscriptionCreateResponse](ctx, p.store.client, p.write("create", config))
 }
 
 // Update changes the filter and the settings that the request names. The subscription stays at its
 // place, and consumers go on.
 func (p *Subscription) Update(ctx context.Context, r api.SubscriptionUpdateRequest) (*api.SubscriptionUpdateResponse, error) {
-	return call[api.SubscriptionUpdateResponse](ctx, p.store.client, p.write("update", safe, r))
+	return call[api.SubscriptionUpdateResponse](ctx, p.store.client, p.write("update", r))
 }
 
 // Info describes the subscription.
@@ -58,13 +58,13 @@ func (p *Subscription) Info(ctx context.Context) (*api.SubscriptionResponse, err
 // Delete drops the subscription and what it remembers, and tells whether there was one. It is not
 // retried after a time-out, which is ErrOutcomeUnknown: it might drop one that was created since.
 func (p *Subscription) Delete(ctx context.Context) (*api.SubscriptionDeleteResponse, error) {
-	return call[api.SubscriptionDeleteResponse](ctx, p.store.client, p.write("delete", single, struct{}{}))
+	return call[api.SubscriptionDeleteResponse](ctx, p.store.client, p.write("delete", api.SubscriptionDeleteRequest{}))
 }
 
 // Fetch gets up to limit events, waiting for at least one. They are delivered again unless they are
 // acknowledged in time. What a lost answer held is delivered again too.
 func (p *Subscription) Fetch(ctx context.Context, limit int, wait time.Duration) (*api.SubscriptionFetchResponse, error) {
-	r := p.write("fetch", reads, api.SubscriptionFetchRequest{Limit: limit, WaitMS: int(wait / time.Millisecond)})
+	r := p.write("fetch", api.SubscriptionFetchRequest{Limit: limit, WaitMS: int(wait / time.Millisecond)})
 	r.wait, r.inbox = wait, true
 	return call[api.SubscriptionFetchResponse](ctx, p.store.client, r)
 }
@@ -72,19 +72,19 @@ func (p *Subscription) Fetch(ctx context.Context, limit int, wait time.Duration)
 // Ack says that events were processed. Done in the reply is how many of them were in flight until
 // now: one that was acknowledged before, or is delivered again already, is not.
 func (p *Subscription) Ack(ctx context.Context, positions ...uint64) (*api.SubscriptionAckResponse, error) {
-	return p.report(ctx, "ack", safe, api.SubscriptionAckRequest{Positions: positions})
+	return p.report(ctx, "ack", api.SubscriptionAckRequest{Positions: positions})
 }
 
 // AckUpTo says that every event in flight up to the position was processed.
 func (p *Subscription) AckUpTo(ctx context.Context, position uint64) (*api.SubscriptionAckResponse, error) {
-	return p.report(ctx, "ack", safe, api.SubscriptionAckRequest{UpTo: position})
+	return p.report(ctx, "ack", api.SubscriptionAckRequest{UpTo: position})
 }
 
 // Nack says that events were not processed: they are delivered again, later, or parked. Without
 // r.Attempts it is not retried after a time-out, which is ErrOutcomeUnknown: somebody else may have
 // the event by then.
 func (p *Subscription) Nack(ctx context.Context, r api.SubscriptionNackRequest) (*api.SubscriptionAckResponse, error) {
-	nack := p.write("nack", unless(r.Repeatable()), r)
+	nack := p.write("nack", r)
 	nack.final = api.ErrFeature // an upgrade takes longer than events stay in flight
 	return call[api.SubscriptionAckResponse](ctx, p.store.client, nack)
 }
@@ -92,11 +92,11 @@ func (p *Subscription) Nack(ctx context.Context, r api.SubscriptionNackRequest) 
 // Replay has parked events delivered again, all of them without positions. Then it is not retried
 // after a time-out, which is ErrOutcomeUnknown: others may have been parked since.
 func (p *Subscription) Replay(ctx context.Context, positions ...uint64) (*api.SubscriptionAckResponse, error) {
-	return p.report(ctx, "replay", unless(len(positions) > 0), api.SubscriptionReplayRequest{Positions: positions})
+	return p.report(ctx, "replay", api.SubscriptionReplayRequest{Positions: positions})
 }
 
-func (p *Subscription) report(ctx context.Context, verb string, twice effect, body any) (*api.SubscriptionAckResponse, error) {
-	return call[api.SubscriptionAckResponse](ctx, p.store.client, p.write(verb, twice, body))
+func (p *Subscription) report(ctx context.Context, verb string, body api.WriteRequest) (*api.SubscriptionAckResponse, error) {
+	return call[api.SubscriptionAckResponse](ctx, p.store.client, p.write(verb, body))
 }
 
 // Parked yields the events that were given up, by position.

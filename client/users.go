@@ -8,17 +8,17 @@ import (
 
 // PutUser creates a user or changes it. It returns once the nodes that are up know it.
 func (c *Client) PutUser(ctx context.Context, name string, r api.UserPutRequest) (*api.UserResponse, error) {
-	return call[api.UserResponse](ctx, c, request{subject: c.subjects.Write(api.ConfigStore, "user_put", name), effect: unless(r.ExpectedVersion == nil), body: r, try: adminTry})
+	return call[api.UserResponse](ctx, c, request{subject: c.subjects.Write(api.ConfigStore, "user_put", name), body: r, try: adminTry})
 }
 
 // DeleteUser removes a user. It returns once the nodes that are up have closed its connections.
 func (c *Client) DeleteUser(ctx context.Context, name string, r api.UserDeleteRequest) (*api.UserResponse, error) {
-	return call[api.UserResponse](ctx, c, request{subject: c.subjects.Write(api.ConfigStore, "user_delete", name), effect: single, body: r, try: adminTry})
+	return call[api.UserResponse](ctx, c, request{subject: c.subjects.Write(api.ConfigStore, "user_delete", name), body: r, try: adminTry})
 }
 
 // SetAuth says whether clients need a user.
 func (c *Client) SetAuth(ctx context.Context, r api.AuthRequest) (*api.AuthResponse, error) {
-	return call[api.AuthResponse](ctx, c, request{subject: c.subjects.Write(api.ConfigStore, "auth", ""), effect: safe, body: r, try: adminTry})
+	return call[api.AuthResponse](ctx, c, request{subject: c.subjects.Write(api.ConfigStore, "auth", ""), body: r, try: adminTry})
 }
 
 // Users lists the users, and says whether clients need one.

@@ -19,7 +19,7 @@ const (
 // ReportView tells the store how far a view is. A [View] with a Name does that by itself. The store
 // lists the view among its subscriptions, until Subscription(name).Delete removes it.
 func (s *Store) ReportView(ctx context.Context, name string, r api.ViewRequest) (*api.ViewResponse, error) {
-	return call[api.ViewResponse](ctx, s.client, request{subject: s.client.subjects.Write(s.name, "view", name), effect: safe, body: r, final: api.ErrFeature})
+	return call[api.ViewResponse](ctx, s.client, request{subject: s.client.subjects.Write(s.name, "view", name), body: r, final: api.ErrFeature})
 }
 
 // viewReporter tells the store of one run of a view.

@@ -8,8 +8,7 @@ import (
 	"github.com/quorate/quorate/stores"
 )
 
-// change returns a write that is not an append. It is repeatable, unless a second try might undo
-// what other clients did since the first.
+// change returns a write that is not an append.
 func change(raw []byte) *write {
 	w := newWrite(raw)
 	// A second try may find that the stream has gone on since the first, or a store that the first
@@ -20,10 +19,17 @@ func change(raw []byte) *write {
 	return w
 }
 
-// only has the change tried once, if once is true.
-func (w *write) only(once bool) *write {
-	if w != nil {
-		w.Repeatable = !once
+// decode fills q in from the body, and takes the rule for a second try from it.
+func (w *write) decode(body []byte, q api.WriteRequest) *api.Error {
+	err := api.Unmarshal(body, q)
+	w.of(q)
+	return err
+}
+
+// of takes the rule for a second try from the decoded request.
+func (w *write) of(q api.WriteRequest) *write {
+	if w.Repeatable = q.Retry() != api.RetryNever; q.Retry() == api.RetryGuarded {
+		w.proves = provesNothing
 	}
 	return w
 }
@@ -37,37 +43,31 @@ func newChange(r *request) (*write, *api.Error) {
 		return streamChange(r, &q, func(s *stores.Store, done stores.Done) *api.Error { return s.PutSnapshot(name, q, done) })
 	case "snapshot_delete":
 		var q api.SnapshotDeleteRequest
-		w, err := streamChange(r, &q, func(s *stores.Store, done stores.Done) *api.Error { return s.DeleteSnapshots(name, q, done) })
-		return w.only(q.Version == nil && q.UpTo == nil), err
+		return streamChange(r, &q, func(s *stores.Store, done stores.Done) *api.Error { return s.DeleteSnapshots(name, q, done) })
 	case "restore":
 		var q api.RestoreRequest
 		if name != "" {
 			return nil, api.ErrBadSubject.With("write.restore takes no name; leave %q out", name)
 		}
-		err := api.Unmarshal(r.msg.Data, &q)
-		return change(r.msg.Data).begins(func(s *stores.Store, done stores.Done) *api.Error { return s.Restore(q, done) }), err
+		return storeChange(r, &q, func(s *stores.Store, done stores.Done) *api.Error { return s.Restore(q, done) })
 	case "view":
 		var q api.ViewRequest
-		err := api.Unmarshal(r.msg.Data, &q)
-		return change(r.msg.Data).begins(func(s *stores.Store, done stores.Done) *api.Error { return s.ReportView(name, q, done) }), err
+		return storeChange(r, &q, func(s *stores.Store, done stores.Done) *api.Error { return s.ReportView(name, q, done) })
 	case "delete":
 		var q api.DeleteStreamRequest
-		w, err := streamChange(r, &q, func(s *stores.Store, done stores.Done) *api.Error { return s.DeleteStream(name, q, done) })
-		return w.only(q.ExpectedVersion == nil), err
+		return streamChange(r, &q, func(s *stores.Store, done stores.Done) *api.Error { return s.DeleteStream(name, q, done) })
 	case "erase":
 		var q api.EraseRequest
 		return streamChange(r, &q, func(s *stores.Store, done stores.Done) *api.Error { return s.EraseStream(name, q, done) })
 	case "erased_ack":
 		var q api.ErasedAckRequest
-		err := api.Unmarshal(r.msg.Data, &q)
-		return change(r.msg.Data).begins(func(s *stores.Store, done stores.Done) *api.Error { return s.AckErased(name, q, done) }), err
+		return storeChange(r, &q, func(s *stores.Store, done stores.Done) *api.Error { return s.AckErased(name, q, done) })
 	case "truncate":
 		var q api.TruncateStreamRequest
 		return streamChange(r, &q, func(s *stores.Store, done stores.Done) *api.Error { return s.TruncateStream(name, q, done) })
 	case "metadata":
 		var q api.StreamMetadataRequest
-		w, err := streamChange(r, &q, func(s *stores.Store, done stores.Done) *api.Error { return s.PutStreamMetadata(name, q, done) })
-		return w.only(true), err // what another client has set since the first try would be gone: the version that may be expected does not move with metadata
+		return streamChange(r, &q, func(s *stores.Store, done stores.Done) *api.Error { return s.PutStreamMetadata(name, q, done) })
 	}
 	if strings.HasPrefix(r.subject.Verb, "subscription.") {
 		return newSubscriptionChange(r)
@@ -76,9 +76,14 @@ func newChange(r *request) (*write, *api.Error) {
 }
 
 // streamChange decodes the request of a verb behind which a stream is named.
-func streamChange(r *request, into any, start begin) (*write, *api.Error) {
+func streamChange(r *request, into api.WriteRequest, start begin) (*write, *api.Error) {
 	if err := api.CheckStreamName(r.subject.Name); err != nil {
 		return nil, err
 	}
-	return change(r.msg.Data).begins(start), api.Unmarshal(r.msg.Data, into)
+	return storeChange(r, into, start)
+}
+
+func storeChange(r *request, into api.WriteRequest, start begin) (*write, *api.Error) {
+	w := change(r.msg.Data).begins(start)
+	return w, w.decode(r.msg.Data, into)
 }

@@ -25,13 +25,18 @@ func (ws *writes) writeCluster(r *request) {
 	}
 }
 
-// memberWrite decodes a change of the cluster. It is repeatable: it says what is to be, and does
-// nothing when it is so.
+// memberWrite decodes a change of the cluster.
 func (co *configurator) memberWrite(r *request) (*write, *api.Error) {
 	m := &memberWrite{configurator: co, verb: r.subject.Verb, name: r.subject.Name, raw: r.msg.Data}
 	w := co.slowWrite(m.raw, m.carryOut)
-	w.proves = provesNothing
-	return w, m.decode(r)
+	err := m.decode(r)
+	switch m.verb {
+	case "set":
+		return w.of(m.set), err
+	case "balance":
+		return w.of(m.spread), err
+	}
+	return w.of(m.member), err
 }
 
 // memberWrite changes which nodes are in the cluster, and what holds for all stores. The node that

@@ -30,38 +30,42 @@ func (co *configurator) slowWrite(raw []byte, carryOut func(context.Context) (an
 	})
 }
 
-// storeWrite decodes a change of stores. A transaction is repeatable: by its id the next leader
-// finds what an earlier try has done.
+// storeWrite decodes a change of stores.
 func (co *configurator) storeWrite(r *request) (*write, *api.Error) {
 	w := &configWrite{configurator: co, verb: r.subject.Verb, raw: r.msg.Data}
-	err := w.decode(r)
-	return co.slowWrite(w.raw, w.carryOut).only(w.txn.RequestID == ""), err
+	if err := w.decode(r); err != nil {
+		return nil, err
+	}
+	return co.slowWrite(w.raw, w.carryOut).of(w.asked), nil
 }
 
 // backupWrite decodes a report of a store's backups.
 func (co *configurator) backupWrite(r *request) (*write, *api.Error) {
 	var q api.BackupReportRequest
 	store := r.subject.Name
-	return co.slowWrite(r.msg.Data, func(ctx context.Context) (any, *api.Error) {
+	w := co.slowWrite(r.msg.Data, func(ctx context.Context) (any, *api.Error) {
 		be := co.backend.Load()
 		if id := be.Directory.ClusterID(); q.Cluster != "" && q.Cluster != id {
 			return nil, api.ErrBadRequest.With("the backup is of cluster %.80q, and this is %s; tell that one", q.Cluster, id)
 		}
 		return be.Config.ReportBackup(ctx, store, q)
-	}), cmp.Or(checkNamed(r), api.Unmarshal(r.msg.Data, &q), q.Check())
+	})
+	return w, cmp.Or(checkNamed(r), w.decode(r.msg.Data, &q), q.Check())
 }
 
 // configWrite creates, changes or drops a store, or several.
 type configWrite struct {
 	*configurator
-	verb string
-	raw  []byte // the request as it is forwarded
-	txn  api.ConfigTxnRequest
+	verb  string
+	raw   []byte // the request as it is forwarded
+	txn   api.ConfigTxnRequest
+	asked api.WriteRequest // txn, or the put or delete that it was made of
 }
 
 func (w *configWrite) decode(r *request) *api.Error {
 	switch w.verb {
 	case "txn":
+		w.asked = &w.txn
 		return w.decodeTxn(r)
 	case "put", "delete":
 	default:
@@ -74,11 +78,11 @@ func (w *configWrite) decode(r *request) *api.Error {
 	var err *api.Error
 	if w.verb == "put" {
 		var q api.ConfigPutRequest
-		err = api.Unmarshal(w.raw, &q)
+		w.asked, err = &q, api.Unmarshal(w.raw, &q)
 		change.Put, change.ExpectedVersion = &api.StorePut{Options: q.Options, SameAs: q.SameAs}, q.ExpectedVersion
 	} else {
 		var q api.ConfigDeleteRequest
-		err = api.Unmarshal(w.raw, &q)
+		w.asked, err = &q, api.Unmarshal(w.raw, &q)
 		change.Delete, change.ExpectedVersion = true, q.ExpectedVersion
 	}
 	w.txn.Changes = []api.StoreChange{change}

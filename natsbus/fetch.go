@@ -38,7 +38,8 @@ func newFetch(r *request) (*write, *api.Error) {
 	if err == nil {
 		err = q.Check()
 	}
-	w := &write{Write: route.Write{Repeatable: true, Slow: route.ForwardWait}}
+	w := &write{Write: route.Write{Slow: route.ForwardWait}}
+	w.of(q)
 	f := &fetch{r, w, time.Now().Add(time.Duration(q.WaitMS) * time.Millisecond), r.at.fetches.end.Next()}
 	w.Payload = func() ([]byte, error) {
 		shorter := q // than the node that forwards it waits

@@ -77,7 +77,7 @@ func newPushAck(r *request) (*write, *api.Error) {
 	h := form.Lower(r.msg.Header)
 	code, why := h[strings.ToLower(api.HeaderErrorCode)], h[strings.ToLower(api.HeaderError)]
 	raw := r.msg.Data
-	w := change(nil)
+	w := change(nil).of(api.SubscriptionAckRequest{})
 	w.Weight, w.Payload = 0, func() ([]byte, error) { return raw, nil }
 	nack := api.SubscriptionNackRequest{Positions: []uint64{position}, ID: id}
 	if of[2] > 0 {
@@ -118,7 +118,7 @@ func newPushAck(r *request) (*write, *api.Error) {
 		}
 		raw = append([]byte(wordNak+" "), details...)
 	}
-	w.only(!nack.Repeatable())
+	w.of(nack)
 	w.begins(func(s *stores.Store, done stores.Done) *api.Error { return s.NackSubscription(name, nack, done) })
 	return w, nil
 }

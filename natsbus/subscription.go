@@ -29,7 +29,7 @@ func newSubscriptionChange(r *request) (*write, *api.Error) {
 	switch verb {
 	case "create":
 		var q api.SubscriptionConfig
-		if err = api.Unmarshal(raw, &q); err == nil {
+		if err = w.decode(raw, &q); err == nil {
 			err = q.Complete(r.at.cfg.Server.Prefix)
 		}
 		if err == nil && q.DeliverSubject != "" {
@@ -38,7 +38,7 @@ func newSubscriptionChange(r *request) (*write, *api.Error) {
 		w.begins(func(s *stores.Store, done stores.Done) *api.Error { return s.CreateSubscription(name, q, done) })
 	case "update":
 		var q api.SubscriptionUpdateRequest
-		err = api.Unmarshal(raw, &q)
+		err = w.decode(raw, &q)
 		if to := q.DeliverSubject; err == nil && to != nil && *to != "" {
 			err = cmp.Or(api.CheckDeliverSubject(*to, r.at.cfg.Server.Prefix), r.mayHavePushed(*to))
 		}
@@ -47,26 +47,22 @@ func newSubscriptionChange(r *request) (*write, *api.Error) {
 		return newFetch(r)
 	case "ack":
 		var q api.SubscriptionAckRequest
-		err = api.Unmarshal(raw, &q)
+		err = w.decode(raw, &q)
 		w.begins(func(s *stores.Store, done stores.Done) *api.Error { return s.AckSubscription(name, q, done) })
 	case "nack":
 		var q api.SubscriptionNackRequest
-		err = api.Unmarshal(raw, &q)
-		w.only(!q.Repeatable())
+		err = w.decode(raw, &q)
 		w.begins(func(s *stores.Store, done stores.Done) *api.Error { return s.NackSubscription(name, q, done) })
 	case "replay":
 		var q api.SubscriptionReplayRequest
-		err = api.Unmarshal(raw, &q)
-		w.only(len(q.Positions) == 0)
+		err = w.decode(raw, &q)
 		w.begins(func(s *stores.Store, done stores.Done) *api.Error { return s.ReplaySubscription(name, q, done) })
 	case "drop":
 		var q api.SubscriptionDropRequest
-		err = api.Unmarshal(raw, &q)
-		w.only(q.All)
+		err = w.decode(raw, &q)
 		w.begins(func(s *stores.Store, done stores.Done) *api.Error { return s.DropParked(name, q, done) })
 	case "delete":
-		err = api.Unmarshal(raw, &struct{}{})
-		w.only(true)
+		err = w.decode(raw, &api.SubscriptionDeleteRequest{})
 		w.begins(func(s *stores.Store, done stores.Done) *api.Error { return s.DeleteSubscription(name, done) })
 	}
 	return w, err

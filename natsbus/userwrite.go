@@ -41,7 +41,7 @@ func isUserVerb(verb string) bool {
 // userWrite decodes a change of users.
 func (co *configurator) userWrite(r *request) (*write, *api.Error) {
 	u := &userWrite{configurator: co, verb: r.subject.Verb, name: r.subject.Name, userOrder: userOrder{Request: r.msg.Data, By: r.asker.Name}}
-	w := co.slowWrite(nil, u.carryOut).only(true)
+	w := co.slowWrite(nil, u.carryOut)
 	w.Payload = func() ([]byte, error) {
 		raw := bytes.TrimSpace(bytes.TrimPrefix(u.Request, []byte("\ufeff"))) // it becomes a JSON value
 		if len(raw) == 0 {
@@ -49,7 +49,14 @@ func (co *configurator) userWrite(r *request) (*write, *api.Error) {
 		}
 		return json.Marshal(userOrder{Request: raw, By: u.By})
 	}
-	return w, u.decode(r)
+	err := u.decode(r)
+	switch u.verb {
+	case "user_put":
+		return w.of(u.put), err
+	case "user_delete":
+		return w.of(u.drop), err
+	}
+	return w.of(u.auth), err
 }
 
 func (w *userWrite) decode(r *request) *api.Error {

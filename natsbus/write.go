@@ -44,9 +44,9 @@ func (w *write) begins(fn begin) *write {
 	return w
 }
 
-// newWrite returns a repeatable write that is forwarded as raw.
+// newWrite returns a write that is forwarded as raw. It is tried once, unless of says otherwise.
 func newWrite(raw []byte) *write {
-	return &write{Write: route.Write{Repeatable: true, Weight: 1, Payload: func() ([]byte, error) { return raw, nil }}}
+	return &write{Write: route.Write{Weight: 1, Payload: func() ([]byte, error) { return raw, nil }}}
 }
 
 func provesNothing(*api.Error) bool { return false }
@@ -152,7 +152,7 @@ func newAppend(r *request, limits api.Limits) (*write, *api.Error) {
 	if users := r.at.server.Users(); r.asker != server.NoUser && users.Required && users.NameUsers {
 		q.User, q.Imports = r.asker.Name, r.asker.MayAdmin(r.subject.Store)
 	}
-	w := &write{Write: route.Write{Repeatable: true, Weight: 1}}
+	w := newWrite(nil).of(api.AppendRequest{})
 	if r.subject.Verb == "append" {
 		a, err := q.Append()
 		w.added, w.Payload = q.Added, func() ([]byte, error) { return form.Payload(a) }

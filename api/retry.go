@@ -1,0 +1,129 @@
+package api
+
+// Retry says whether a write may be sent again when the outcome of a try is unknown. The client
+// and the node that forwards a write both go by it.
+type Retry int
+
+const (
+	// RetryNever means that a second try could remove what was written after the first, or be
+	// refused because of the first. The caller gets ErrOutcomeUnknown and has to look.
+	RetryNever Retry = iota
+	// RetryGuarded means that a second try does no harm, but its refusal does not prove that the
+	// first had no effect.
+	RetryGuarded
+	// RetrySafe means that a second try does no harm, and its answer holds for both.
+	RetrySafe
+)
+
+// WriteRequest is the body of a write. Every such type has its rule in this file.
+type WriteRequest interface{ Retry() Retry }
+
+func safeIf(safe bool) Retry {
+	if safe {
+		return RetrySafe
+	}
+	return RetryNever
+}
+
+// Retry is safe: events get their ids before the first try.
+func (AppendRequest) Retry() Retry { return RetrySafe }
+
+// Retry depends on whether the request can match a stream that an append has brought back:
+// ExpectAny and ExpectExists do, a version does not, and nothing brings back a hard delete.
+func (r DeleteStreamRequest) Retry() Retry {
+	if !r.Hard && r.ExpectedVersion != nil && *r.ExpectedVersion >= 0 {
+		return RetryGuarded
+	}
+	return safeIf(r.Hard)
+}
+
+// Retry is safe: Before is a fixed version.
+func (TruncateStreamRequest) Retry() Retry { return RetrySafe }
+
+// Retry is never allowed: it could bring back a limit that was lifted, which removes events.
+// ExpectedVersion does not help, because metadata does not change the stream's version.
+func (StreamMetadataRequest) Retry() Retry { return RetryNever }
+
+// Retry is safe: an erased stream cannot be written again.
+func (EraseRequest) Retry() Retry { return RetrySafe }
+
+// Retry is safe: an acknowledgement only moves forward.
+func (ErasedAckRequest) Retry() Retry { return RetrySafe }
+
+// Retry is guarded: the first try may have filled the store.
+func (SnapshotPutRequest) Retry() Retry { return RetryGuarded }
+
+// Retry is safe if the request names versions, so that newer snapshots stay.
+func (r SnapshotDeleteRequest) Retry() Retry { return safeIf(r.Version != nil || r.UpTo != nil) }
+
+// Retry is safe: a step that is done changes nothing.
+func (RestoreRequest) Retry() Retry { return RetrySafe }
+
+// Retry is safe: the view's next report replaces this one.
+func (ViewRequest) Retry() Retry { return RetrySafe }
+
+// Retry is safe: a subscription that exists is left as it is.
+func (SubscriptionConfig) Retry() Retry { return RetrySafe }
+
+// Retry is safe: the request states settings, and the subscription keeps its place.
+func (SubscriptionUpdateRequest) Retry() Retry { return RetrySafe }
+
+// Retry is safe: the events of a lost answer are delivered again.
+func (SubscriptionFetchRequest) Retry() Retry { return RetrySafe }
+
+// Retry is safe: an event that is done stays done.
+func (SubscriptionAckRequest) Retry() Retry { return RetrySafe }
+
+// Retry is safe if the request names the attempts, so that it cannot affect a later delivery.
+func (r SubscriptionNackRequest) Retry() Retry { return safeIf(r.Repeatable()) }
+
+// Retry is safe if the request names positions, so that events parked later stay parked.
+func (r SubscriptionReplayRequest) Retry() Retry { return safeIf(len(r.Positions) > 0) }
+
+// Retry is safe if the request names positions, so that events parked later stay parked.
+func (r SubscriptionDropRequest) Retry() Retry { return safeIf(!r.All) }
+
+// SubscriptionDeleteRequest deletes a subscription. It has no fields.
+type SubscriptionDeleteRequest struct{}
+
+// Retry is never allowed: it could delete a subscription that was created since.
+func (SubscriptionDeleteRequest) Retry() Retry { return RetryNever }
+
+// Retry is safe unless a version is expected, which the first try changes.
+func (r ConfigPutRequest) Retry() Retry { return safeIf(r.ExpectedVersion == nil) }
+
+// Retry is never allowed: it could delete a store that was created since.
+func (ConfigDeleteRequest) Retry() Retry { return RetryNever }
+
+// Retry is safe if the transaction has an id, by which the first try is found.
+func (r ConfigTxnRequest) Retry() Retry { return safeIf(r.RequestID != "") }
+
+// Retry is safe if the submission has an id, by which the first try is found.
+func (r ConfigSubmitPutRequest) Retry() Retry { return safeIf(r.RequestID != "") }
+
+// Retry is safe if the submission has an id, by which the first try is found.
+func (r ConfigSubmitDeleteRequest) Retry() Retry { return safeIf(r.RequestID != "") }
+
+// Retry is safe: an older backup than the cluster knows changes nothing.
+func (BackupReportRequest) Retry() Retry { return RetrySafe }
+
+// Retry is safe unless a version is expected, which the first try changes.
+func (r UserPutRequest) Retry() Retry { return safeIf(r.ExpectedVersion == nil) }
+
+// Retry is never allowed: it could delete a user that was created since.
+func (UserDeleteRequest) Retry() Retry { return RetryNever }
+
+// Retry is safe: the request states settings.
+func (AuthRequest) Retry() Retry { return RetrySafe }
+
+// Retry is safe if the request names the new leader. Otherwise each try moves the leadership.
+func (r TransferRequest) Retry() Retry { return safeIf(r.To != "") }
+
+// Retry is guarded: after the first try the node may be in no state for the change.
+func (MemberRequest) Retry() Retry { return RetryGuarded }
+
+// Retry is guarded, like every change of the cluster.
+func (ClusterSetRequest) Retry() Retry { return RetryGuarded }
+
+// Retry is guarded, like every change of the cluster.
+func (BalanceRequest) Retry() Retry { return RetryGuarded }
