@@ -54,12 +54,14 @@ type verdict struct {
 }
 
 // verdictOf is a pure function of where the node's log was when it was started, the members whose
-// disks are not lost, the fresh hellos, and for how long some other member has been heard.
+// disks are not lost, the fresh hellos, for how long some other member has been heard, and who has
+// told the node earlier that its disk has gone back.
 //
 // A disk that has gone back stays apart while the others are a majority without it. When they are not,
 // as after the snapshots of all machines were put back, nobody could go on if it did. Then as many take
 // part as are needed, the first by name: more could elect a leader without those who forgot nothing.
-func verdictOf(self string, began LogEnd, members []string, others []Hello, heard time.Duration, readers ...string) (s verdict) {
+func verdictOf(self string, began LogEnd, members []string, others []Hello, heard time.Duration, told string, readers ...string) (s verdict) {
+	s.past = told
 	for _, id := range slices.Concat(members, readers) { // a reader is a witness too
 		i := slices.IndexFunc(others, func(h Hello) bool { return h.ServerID == id })
 		if s.past == "" && id != self && i >= 0 && began.lacks(others[i].Remembers[self]) {
@@ -101,9 +103,13 @@ type past struct {
 	served  bool              // WaitJoined has let it serve
 	alone   bool              // it serves, and has heard nobody
 	reason  string            // why it will not; empty: nothing speaks against it
-	warning string            // it takes part though its disk went back
 	heard   time.Time         // when another member was first heard
 	disks   map[string]LogEnd // where the logs of others are, by server id
+
+	back     goneBack      // what goneBackFile has, or had before the node caught up
+	behind   chan struct{} // closed when back.TakesPart is set
+	left     int           // stores that have yet to catch up
+	caughtUp bool
 
 	twin   Hello // of another process with this node's disk
 	twinAt time.Time
@@ -122,6 +128,12 @@ func (d *Directory) loadPast() {
 	d.past.apart = d.cfg.Log != nil && d.disk.State == Formed && !slices.Contains(d.disk.Plan.Recovery.Lost, d.cfg.ServerID)
 	if !d.past.apart {
 		close(d.past.joined)
+	}
+	d.past.back, d.past.behind = readGoneBack(d.cfg.Dir), make(chan struct{})
+	if d.past.back.TakesPart {
+		close(d.past.behind)
+	} else if d.past.apart && d.past.back.Witness != "" {
+		d.past.reason = d.staysApart()
 	}
 	raw, err := os.ReadFile(filepath.Join(d.cfg.Dir, pastFile))
 	if err == nil {
@@ -205,7 +217,7 @@ func (d *Directory) savePast(now bool) {
 // joinLocked decides whether this node may take part, and reports whether it does so from now on.
 func (d *Directory) joinLocked(self Hello, others []Hello) bool {
 	p := &d.past
-	if self.State != Formed || p.copied || !p.apart && p.warning != "" {
+	if self.State != Formed || p.copied || !p.apart && p.back.TakesPart {
 		return false
 	}
 	members := d.votersLocked()
@@ -216,20 +228,29 @@ func (d *Directory) joinLocked(self Hello, others []Hello) bool {
 	if !p.heard.IsZero() {
 		heard = d.cfg.Now().Sub(p.heard)
 	}
-	s := verdictOf(self.ServerID, p.began, members, others, heard, d.roster.Readers()...)
-	if s.past != "" && (s.joins || !p.apart && d.twinLocked() == nil) {
-		p.warning = fmt.Sprintf("the disk of this node, %s, went back in time before the node was started, as %s remembers: what was acknowledged since may be lost. An old copy or snapshot of a data directory must not be started", self.ServerID, s.past)
+	told := p.back.Witness
+	if p.back.TakesPart { // it has voted since; only a newer loss keeps it apart again
+		told = ""
+	}
+	s := verdictOf(self.ServerID, p.began, members, others, heard, told, d.roster.Readers()...)
+	if s.past != "" && (p.apart || d.twinLocked() == nil) {
+		d.keepGoneBackLocked(goneBack{Witness: s.past, TakesPart: s.joins || !p.apart})
 	}
 	if !p.apart {
 		return false
 	}
 	if p.reason = ""; !s.joins && s.past != "" {
-		p.reason = fmt.Sprintf("the disk of this node, %s, has gone back in time, as %s remembers. It is an old copy or snapshot, and lacks what the node has acknowledged since: "+replaceDisk, self.ServerID, s.past, self.Name)
+		p.reason = d.staysApart()
 	}
 	if p.apart = !s.joins; s.joins {
 		close(p.joined)
 	}
 	return s.joins
+}
+
+// staysApart says why a disk that has gone back takes no part.
+func (d *Directory) staysApart() string {
+	return fmt.Sprintf("the disk of this node, %s, has gone back in time, as %s remembers. It is an old copy or snapshot, and lacks what the node has acknowledged since: "+replaceDisk, d.cfg.ServerID, d.past.back.Witness, d.cfg.Name)
 }
 
 // WaitJoined returns once the node may answer requests: it may take part, or has heard no other member
@@ -241,7 +262,7 @@ func (d *Directory) WaitJoined(ctx context.Context) error {
 	defer look.Stop()
 	for {
 		d.mu.Lock()
-		d.past.alone = d.past.apart && d.past.heard.IsZero() && time.Since(began) > aloneTime
+		d.past.alone = d.past.apart && d.past.reason == "" && d.past.heard.IsZero() && time.Since(began) > aloneTime
 		t := d.trouble.Load()
 		d.past.served = (d.past.alone || !d.past.apart) && (t == nil || !t.stray)
 		served := d.past.served
@@ -314,7 +335,10 @@ func (d *Directory) twinLocked() *Hello {
 
 // pastLocked is what there is to say of this node's disk.
 func (d *Directory) pastLocked() trouble {
-	t := trouble{reason: d.past.reason, foreign: d.past.reason != "", warning: d.past.warning}
+	t := trouble{reason: d.past.reason, foreign: d.past.reason != ""}
+	if d.past.back.TakesPart {
+		t.warning = fmt.Sprintf("the disk of this node, %s, went back in time before the node was started, as %s remembers: what was acknowledged since may be lost. An old copy or snapshot of a data directory must not be started", d.cfg.ServerID, d.past.back.Witness)
+	}
 	if twin := d.twinLocked(); twin != nil && twin.Twin == d.past.process && !d.past.copied {
 		t.warning = fmt.Sprintf("node %s runs twice: a copy of its disk, %s, was started later and is reached at %s. It takes no part; stop it", d.cfg.Name, d.cfg.ServerID, twin.Raft)
 	}

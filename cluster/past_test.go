@@ -22,7 +22,7 @@ func TestNoMoreGoOnThanAreNeeded(t *testing.T) {
 					others = append(others, h)
 				}
 			}
-			if verdictOf(self, LogEnd{2, 5, 50}, threeIDs, others, time.Hour).joins {
+			if verdictOf(self, LogEnd{2, 5, 50}, threeIDs, others, time.Hour, "").joins {
 				joined++
 			}
 		}
@@ -74,10 +74,10 @@ func TestStandingOf(t *testing.T) {
 	}
 	for _, r := range rows {
 		t.Run(r.name, func(t *testing.T) {
-			if got := verdictOf("a~1", began, r.members, r.others, r.heard); got != (verdict{r.joins, r.past}) {
+			if got := verdictOf("a~1", began, r.members, r.others, r.heard, ""); got != (verdict{r.joins, r.past}) {
 				t.Fatalf("got %+v, want %+v", got, verdict{r.joins, r.past})
 			}
-			if got := verdictOf("a~1", LogEnd{Process: 2}, r.members, r.others, time.Hour); got.past != "" {
+			if got := verdictOf("a~1", LogEnd{Process: 2}, r.members, r.others, time.Hour, ""); got.past != "" {
 				t.Errorf("of a log that says nothing, %s knows better", got.past)
 			}
 		})
@@ -202,7 +202,7 @@ func TestLastWordsThatAreLate(t *testing.T) {
 func TestAReaderIsAWitness(t *testing.T) {
 	self, reader := threeIDs[0], hello(threeIDs[1])
 	reader.Remembers = map[string]LogEnd{self: {1, 9, 90}}
-	got := verdictOf(self, LogEnd{2, 5, 50}, []string{self}, []Hello{reader}, 0, reader.ServerID)
+	got := verdictOf(self, LogEnd{2, 5, 50}, []string{self}, []Hello{reader}, 0, "", reader.ServerID)
 	if want := (verdict{joins: true, past: reader.Name}); got != want {
 		t.Errorf("got %+v, want %+v", got, want)
 	}

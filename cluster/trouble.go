@@ -170,6 +170,11 @@ func (d *Directory) Trouble() string {
 
 // Warnings say what does not fit though it does not keep this node from serving.
 func (d *Directory) Warnings() (texts []string) {
+	d.mu.Lock()
+	if text := d.catchingUpLocked(); text != "" {
+		texts = append(texts, text)
+	}
+	d.mu.Unlock()
 	if t := d.trouble.Load(); t != nil {
 		for _, text := range []string{t.warning, t.admins} {
 			if text != "" {

@@ -98,18 +98,3 @@ func (n *node) forwardToLeader(r *request, s *stores.Store) bool {
 	r.send(answer.Data, answer.Header, nil)
 	return true
 }
-
-// soundWithout reports whether a majority of the store's members, without this node, can answer the
-// read.
-func (n *node) soundWithout(r *request, s *stores.Store, limit time.Duration) bool {
-	sound := 0
-	for _, id := range s.Members() {
-		if id == n.cfg.ServerID {
-			continue
-		}
-		if _, failed, err := n.forwardTo(r, id, askRead, limit); err == nil && failed == nil {
-			sound++
-		}
-	}
-	return sound > len(s.Members())/2
-}

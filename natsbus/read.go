@@ -156,9 +156,6 @@ func (rs *reads) failRead(ctx context.Context, r *request, s *stores.Store, err 
 	case errors.Is(err, api.ErrReplicaDamaged) && !r.forwarded:
 		// The others are asked once. If the request is at fault, each of them fails over it.
 		if rs.forwardToMembers(r, askRead, limit) {
-			if rs.soundWithout(r, s, limit) {
-				s.SetAside()
-			}
 			return
 		}
 	}

@@ -302,7 +302,7 @@ func TestCopyTheState(t *testing.T) {
 		}
 	}
 	for _, m := range damaged {
-		if err := m.node.FetchState(testContext(t), testGroup, filepath.Join(m.dir, "group"), c.ids); err != nil {
+		if err := m.node.FetchState(testContext(t), testGroup, filepath.Join(m.dir, "group"), c.ids, Verifier{}); err != nil {
 			t.Fatal(err)
 		}
 		if err := m.open(); err != nil {
@@ -329,7 +329,7 @@ func TestAForgottenVote(t *testing.T) {
 		t.Fatal(err)
 	}
 	m.group = nil
-	if err := m.node.FetchState(testContext(t), testGroup, t.TempDir(), c.ids); !errors.Is(err, ErrVotesLost) {
+	if err := m.node.FetchState(testContext(t), testGroup, t.TempDir(), c.ids, Verifier{}); !errors.Is(err, ErrVotesLost) {
 		t.Errorf("got %v, want ErrVotesLost", err)
 	}
 	eventually(t, "its vote is taken", func() bool {
@@ -403,7 +403,7 @@ func TestCopyTheStateOfAnIdleGroup(t *testing.T) {
 			dir := filepath.Join(damaged.dir, "group")
 			err := errors.Join(damaged.group.Close(), os.RemoveAll(dir), os.Mkdir(dir, 0o750))
 			if damaged.group = nil; err == nil {
-				err = errors.Join(damaged.node.FetchState(testContext(t), testGroup, dir, c.ids), damaged.open())
+				err = errors.Join(damaged.node.FetchState(testContext(t), testGroup, dir, c.ids, Verifier{}), damaged.open())
 			}
 			if err != nil {
 				t.Fatal(err)

@@ -304,6 +304,7 @@ func (g *Group) Judge(ctx context.Context, p Place) (Verdict, error) {
 	}
 	answers := g.askSums(ctx, g.others(voters), q)
 	if damage != nil && !p.Entry && g.heal(ctx, p, answers) {
+		g.suspect()
 		return Sound, nil
 	}
 	if own == 0 && damage == nil { // it is behind, or has cut that off: nothing here is wrong
@@ -325,6 +326,15 @@ func (g *Group) Judge(ctx context.Context, p Place) (Verdict, error) {
 		g.askSums(ctx, wrong, q)
 	}
 	return verdict, damage
+}
+
+// Heal replaces an item that cannot be read here by another replica's, and reports whether it has.
+func (g *Group) Heal(ctx context.Context, position uint64) bool {
+	if !g.enter() {
+		return false
+	}
+	defer g.inflight.Done()
+	return g.heal(ctx, Place{At: position}, g.askSums(ctx, g.others(g.Replicas()), sumsQuestion{after: position - 1, limit: 1}))
 }
 
 func (g *Group) heal(ctx context.Context, p Place, answers []memberSums) bool {

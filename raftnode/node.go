@@ -86,6 +86,8 @@ type Node struct {
 	owner   atomic.Pointer[func([]byte) ([]byte, error)] // see OnOwnerCall
 	sleeper atomic.Pointer[Sleeper]
 
+	verifies chan struct{} // slots, see verifiesAtOnce
+
 	mu     sync.Mutex // guards groups and closed
 	groups map[string]*Group
 	closed bool
@@ -128,7 +130,7 @@ func Open(cfg Config) (*Node, error) {
 	if err != nil {
 		return nil, fmt.Errorf("raft log: %w", err)
 	}
-	n := &Node{cfg: cfg, log: log, logWrites: logWrites, room: room, groups: make(map[string]*Group)}
+	n := &Node{cfg: cfg, log: log, logWrites: logWrites, room: room, groups: make(map[string]*Group), verifies: make(chan struct{}, verifiesAtOnce)}
 	n.ctx, n.cancel = context.WithCancel(context.Background())
 	n.elections, n.notices, n.terms = newElections(n), newNotices(n), newTermChecks(n)
 	n.changes = newChanges(n)
@@ -145,7 +147,7 @@ func Open(cfg Config) (*Node, error) {
 		Resolve:   cfg.Resolve,
 		Handler:   n.handleCall,
 		Waits: func(method byte) bool {
-			return method == methodReadIndex || method == methodWish || method == methodSums || method == methodReady || method == methodAsleep
+			return method == methodReadIndex || method == methodWish || method == methodSums || method == methodReady || method == methodAsleep || method == methodVerify
 		}, // for members' terms, or a disk
 		OnMessage: n.handleMessage,
 		OnBroken:  func(string) { n.detector.probeAll() },

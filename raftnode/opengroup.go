@@ -71,6 +71,7 @@ func (g *Group) readDisk() (err error) {
 	if g.snapshots, err = openSnapshots(g.cfg.Dir, g.machine); err != nil {
 		return err
 	}
+	g.snapshots.verifyWith(g.ctx, g.cfg.Verifier)
 	if m := g.snapshots.current(); m != nil {
 		g.members.snapshot(m)
 	}

@@ -197,7 +197,11 @@ func (t *boundedTransport) AppendEntries(id raft.ServerID, to raft.ServerAddress
 // InstallSnapshot implements raft.Transport.
 func (t *boundedTransport) InstallSnapshot(id raft.ServerID, to raft.ServerAddress, req *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader) error {
 	h := t.group.retention.begin(string(to), req.LastLogIndex, req.Size)
-	err := t.Group.InstallSnapshot(id, to, req, resp, data)
+	state := &sentState{Reader: data}
+	err := t.Group.InstallSnapshot(id, to, req, resp, state)
+	if errors.As(err, new(*transport.RemoteError)) && state.whole.Load() {
+		t.group.suspect()
+	}
 	if err == nil && resp.Success {
 		t.group.retention.arrived(h)
 		t.group.node.lags.acknowledged(t.group, string(to), req.Term, req.LastLogIndex)

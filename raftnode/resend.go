@@ -97,8 +97,10 @@ type sentSnapshots struct {
 }
 
 // Open implements raft.SnapshotStore.
-func (s sentSnapshots) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
-	meta, state, err := s.snapshotStore.Open(id)
+func (s sentSnapshots) Open(id string) (meta *raft.SnapshotMeta, state io.ReadCloser, err error) {
+	if err = s.sender.group.verified.damage(); err == nil {
+		meta, state, err = s.snapshotStore.Open(id)
+	}
 	if err != nil {
 		s.sender.resendState()
 	}

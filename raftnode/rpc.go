@@ -27,6 +27,7 @@ const (
 	methodReady         byte = 14 // call: see sleep.go
 	methodAsleep        byte = 15 // call: the same
 	methodTire          byte = 16 // message: a group's key; see Group.Tire
+	methodVerify        byte = 17 // call: see verify.go
 )
 
 // ErrNoOwnerCalls means that the node is of a release that does not know CallOwner.
@@ -59,6 +60,8 @@ func (n *Node) handleCall(ctx context.Context, from string, method byte, body []
 		return n.answerWish(ctx, from, body)
 	case methodState:
 		return n.answerState(from, body)
+	case methodVerify:
+		return nil, n.answerVerify(ctx, body)
 	case methodSums:
 		return n.answerSums(body)
 	case methodReady, methodAsleep:

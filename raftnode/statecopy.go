@@ -33,8 +33,9 @@ var ErrVotesLost = errors.New("this replica has forgotten its votes")
 const stateWait = 20 * time.Second
 
 // FetchState has another member send its state of a group that is closed here. dir is empty, and is
-// what OpenGroup is given next. One server after the other is tried, the best first.
-func (n *Node) FetchState(ctx context.Context, id wal.GroupID, dir string, servers []string) error {
+// what OpenGroup is given next. One server after the other is tried, the best first, until a
+// state passes the verifier.
+func (n *Node) FetchState(ctx context.Context, id wal.GroupID, dir string, servers []string, v Verifier) error {
 	key := id.String()
 	if err := n.register(&Group{key: key}); err != nil {
 		return err
@@ -59,6 +60,7 @@ func (n *Node) FetchState(ctx context.Context, id wal.GroupID, dir string, serve
 	}
 	defer trans.Close()
 	ctx, cancel := context.WithCancel(ctx)
+	snapshots.verifyWith(ctx, v)
 	r := &stateReceiver{snapshots: snapshots, atLeast: atLeast, begun: make(chan struct{}, 1), ended: make(chan error, 1)}
 	var wg sync.WaitGroup
 	defer func() { cancel(); trans.EndSnapshots(); wg.Wait() }()
@@ -242,10 +244,8 @@ func (n *Node) answerState(from string, body []byte) ([]byte, error) {
 	if g == nil {
 		return nil, fmt.Errorf("group %q is not open here", key)
 	}
-	snapshot := g.snapshots.current()
-	applied, _ := g.machine.Applied()
-	if applied, _ = g.stateReaches(snapshot, applied, 0, atLeast); applied < atLeast {
-		return nil, fmt.Errorf("%s has applied entry %d, and entry %d is needed", ServerName(n.ServerID()), applied, atLeast)
+	if err := g.canSend(atLeast); err != nil {
+		return nil, err
 	}
 	if !g.enter() {
 		return nil, ErrClosed
@@ -257,6 +257,16 @@ func (n *Node) answerState(from string, body []byte) ([]byte, error) {
 		}
 	}()
 	return nil, nil
+}
+
+// canSend returns nil if this replica's state reaches to the entry, and is not known to be damaged.
+func (g *Group) canSend(atLeast uint64) error {
+	snapshot := g.snapshots.current()
+	applied, _ := g.machine.Applied()
+	if applied, _ = g.stateReaches(snapshot, applied, 0, atLeast); applied < atLeast {
+		return fmt.Errorf("%s has applied entry %d, and entry %d is needed", ServerName(g.node.ServerID()), applied, atLeast)
+	}
+	return g.verified.damage()
 }
 
 // stateReaches returns the entry up to which a state is complete that has applied the given one. It

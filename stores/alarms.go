@@ -2,6 +2,7 @@ package stores
 
 import (
 	"container/heap"
+	"context"
 	"maps"
 	"slices"
 	"sync"
@@ -267,7 +268,7 @@ func (m *Manager) runChores() {
 // hasChore reports whether a replica has to wake though its note counts.
 func (m *Manager) hasChore(n *note) bool {
 	_, failed := m.failure(n.spec)
-	return failed || !m.maySleep() || !exists(m.dir(n.spec)) ||
+	return failed || !m.maySleep() || !n.files.areIn(m.dir(n.spec)) ||
 		m.isDue(n.spec.Name, n.summary, 0) || slices.ContainsFunc(n.Absent, m.cfg.Node.Reaches)
 }
 
@@ -277,7 +278,12 @@ func (m *Manager) doChore(name string) (woke bool) {
 		m.alarms.set(name, n)
 		return false
 	}
-	woke, err := m.Wake(m.ctx, name)
+	return m.wakeForChore(m.ctx, name)
+}
+
+// wakeForChore wakes a store for no request, and counts it among the chores.
+func (m *Manager) wakeForChore(ctx context.Context, name string) (woke bool) {
+	woke, err := m.Wake(ctx, name)
 	if err != nil {
 		m.Rouse(name) // a replica that has yet to come
 		return true

@@ -1,6 +1,7 @@
 package stores
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"runtime"
@@ -92,7 +93,7 @@ func TestDiskBehind(t *testing.T) {
 	hasExactly(t, "before the flush", s, ids)
 	release()
 	appendAgain(t, s, "after")
-	if err := s.machine.Verify(); err != nil { // flushes
+	if err := s.machine.Verify(context.Background()); err != nil { // flushes
 		t.Fatal(err)
 	}
 	hasExactly(t, "after the flush", s, append(ids, "after"))

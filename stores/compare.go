@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -135,8 +134,8 @@ func (m *Manager) resolve(d *doubt) bool {
 		s.setAside(fmt.Errorf("%w in %v", errDiffers, d.place))
 		return true
 	}
-	if damage != nil { // a member of an earlier build cannot say, and readers who are answered elsewhere can
-		s.met.Store(&damage)
+	if damage != nil {
+		s.examiner.begin()
 	}
 	m.mu.Lock()
 	d.asked++
@@ -168,11 +167,20 @@ func (m *Manager) resign(ctx context.Context, s *Store) bool {
 	}
 }
 
-// Differing names the stores whose replicas differ, where no majority has the same.
-func (m *Manager) Differing() []string {
+// Differing names the stores whose replicas differ or are damaged, where no majority has the same.
+func (m *Manager) Differing() (names []string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	differ := maps.Clone(m.doubts)
-	maps.DeleteFunc(differ, func(_ string, d *doubt) bool { return d.asked < doubtLasts })
-	return slices.Sorted(maps.Keys(differ))
+	for name, d := range m.doubts {
+		if d.asked >= doubtLasts {
+			names = append(names, name)
+		}
+	}
+	for name, s := range m.stores {
+		if s.examiner.lasts() {
+			names = append(names, name)
+		}
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
 }

@@ -289,12 +289,13 @@ func TestDamageEndsReadsThatWait(t *testing.T) {
 
 // Nobody else has what a lone replica holds, so it stays open for what is sound in it. A replica of several stays too when a reader only panicked: it may be the request.
 func TestDamageThatSetsNothingAside(t *testing.T) {
+	t.Parallel()
 	m, lone := openLone(t, Config{})
 	damageEvent(t, lone, lone, false)
 	if _, err := lone.ReadAll(t.Context(), api.ReadAllRequest{}); !errors.Is(err, api.ErrInternal) {
 		t.Errorf("answered %v", err)
 	}
-	lone.SetAside()
+	lone.examiner.begin()
 	if page, err := lone.ReadStream(t.Context(), "s2", api.ReadStreamRequest{}); err != nil || len(page.Events) != 1 {
 		t.Errorf("a sound stream: %+v, %v", page, err)
 	}
@@ -302,7 +303,10 @@ func TestDamageThatSetsNothingAside(t *testing.T) {
 	if err := replicas[leads].apiError(fmt.Errorf("read: %w: index out of range", fsm.ErrPanic)); !errors.Is(err, api.ErrReplicaDamaged) {
 		t.Errorf("a panic is answered %v", err)
 	}
-	replicas[leads].SetAside()
+	examined(t, replicas[leads])
+	if !comesTrue(t, lone.examiner.lasts) {
+		t.Error("the damage of the lone replica is not reported")
+	}
 	for _, m := range append(managers[:], m) {
 		if f := m.Failures(); len(f) > 0 {
 			t.Errorf("set aside: %v", f)

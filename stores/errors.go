@@ -69,30 +69,16 @@ func (s *Store) leaderError(err error) *api.Error {
 	return e
 }
 
-// metDamage says what damage that a reader met means. It sets nothing aside: the same damage may
-// have been sent to other replicas with the state, and a bug may look like damage, so that a read
-// which is sent on would set aside one replica after the other, and a store that answers nearly
-// everything would have no majority. Whoever knows that a majority is sound without this one does
-// (SetAside).
+// metDamage answers a reader that has met damage, and has the replica examined. It sets nothing
+// aside itself: other replicas may have the same damage, and a bug may look like damage, so that a
+// read which is sent on would close one replica after the other.
 func (s *Store) metDamage(err error) *api.Error {
 	if s.Lone() {
 		return api.ErrInternal.With("store %s has no other replica than this damaged one (%v); what can still be read is left as it is; restore a backup under another name", s.Name(), err)
 	}
-	var event *fsm.DamagedEvent
-	switch {
-	case errors.As(err, &event): // another replica's may do, and if not, the others' word decides
+	if event, ok := errors.AsType[*fsm.DamagedEvent](err); ok { // another replica's may do, sooner than all is read
 		s.doubt(raftnode.Place{At: event.Position})
-	case !errors.Is(err, fsm.ErrPanic): // a request may be what makes it panic
-		s.met.Store(&err)
 	}
+	s.examiner.begin()
 	return api.ErrReplicaDamaged.With("this node's replica of store %s is damaged (%v); ask again to reach another node", s.Name(), err)
-}
-
-// SetAside sets the replica aside if a reader has met damage in it, as applying and flushing do at
-// once: it must not vote with what it has lost. It is for who knows that a majority of the replicas
-// answers what this one cannot. It does not wait until the replica is closed.
-func (s *Store) SetAside() {
-	if err := s.met.Load(); err != nil {
-		s.setAside(*err)
-	}
 }

@@ -303,10 +303,13 @@ func (m *Manager) OpenOrCopy(ctx context.Context, spec Spec) (*Store, error) {
 	return whole, ended
 }
 
-// Lagging names the stores whose replicas here have missed entries for a while.
+// Lagging names the stores whose replicas here have missed entries for a while, and some of those
+// that Resync has not reached.
 func (m *Manager) Lagging() (names []string) {
+	names = m.stale.some(maxOwed)
+	stale := len(names)
 	for _, s := range m.All() {
-		if since := s.group.MissesSince(); !since.IsZero() && time.Since(since) > laggingAfter {
+		if since := s.group.MissesSince(); !since.IsZero() && time.Since(since) > laggingAfter && !slices.Contains(names[:stale], s.Name()) {
 			names = append(names, s.Name())
 		}
 	}

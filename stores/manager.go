@@ -91,6 +91,7 @@ type Manager struct {
 	wg       sync.WaitGroup // those who put stores to sleep, wake them, tend streams, close damaged replicas, and run errands
 	errands  *errands
 	alarms   *alarms
+	stale    stale
 	files    atomic.Int64  // that the process may have open
 	wakes    chan struct{} // slots, see wakesAtOnce
 	opens    chan struct{} // slots, see openParallel

@@ -24,6 +24,7 @@ type summary struct {
 	Drained  map[string]drained `json:"drained,omitempty"` // by subscription
 	Bytes    int64              `json:"bytes,omitempty"`   // of this replica on the disk
 	Backlogs []Backlog          `json:"backlogs,omitempty"`
+	files
 }
 
 // drained is a subscription that has nothing to deliver until a time.
@@ -75,7 +76,7 @@ func (s *Store) summarize() (*summary, error) {
 	if err == nil {
 		sum.Due, err = s.machine.NextExpiry(s.agedBy())
 	}
-	_, sum.Bytes, _ = s.Size()
+	s.measure(sum)
 	sum.Backlogs, _ = s.Backlogs()
 	for _, sub := range subs {
 		waits := sub.Floor < sum.Position || len(sub.Again) > 0 || sub.NextDue != 0 && sub.NextDue <= s.stamp()

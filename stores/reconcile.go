@@ -75,15 +75,29 @@ func (m *Manager) follow(changed []Spec, gone []string, strays bool) {
 		onDisk = m.listFolders()
 	}
 	var open []Spec
+	var found []unchecked
 	for _, spec := range moved {
 		if s := m.any(spec.Name); s != nil {
 			s.SetLimits(spec.Limits)
 			m.place(s, *spec)
-		} else if (m.here(*spec) || onDisk(*spec)) && !m.sleepsOn(*spec, strays && onDisk(*spec)) && (m.here(*spec) || strays) {
+			continue
+		}
+		if !m.here(*spec) && !onDisk(*spec) {
+			continue
+		}
+		switch n, sleeps := m.sleepsOn(*spec, strays && onDisk(*spec)); {
+		case sleeps && strays && n != nil:
+			found = append(found, unchecked{spec, n.files})
+		case !sleeps && (m.here(*spec) || strays):
 			open = append(open, *spec)
 		}
 	}
 	m.openAll(open)
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if len(found) > 0 && !m.closed {
+		m.wg.Go(func() { m.checkFiles(found) }) // ends with the last one, or with Close
+	}
 }
 
 // listFolders returns what tells whether a store has a folder, at the cost of one look at the disk.
@@ -103,8 +117,8 @@ func (m *Manager) listFolders() func(Spec) bool {
 
 // sleepsOn sets the alarms of a replica that is dormant, or that a start has found with a note. It
 // reports false for any other.
-func (m *Manager) sleepsOn(spec Spec, found bool) bool {
-	n := m.readNote(spec)
+func (m *Manager) sleepsOn(spec Spec, found bool) (n *note, sleeps bool) {
+	n = m.readNote(spec)
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if found && n != nil && m.here(spec) && m.maySleep() {
@@ -116,7 +130,7 @@ func (m *Manager) sleepsOn(spec Spec, found bool) bool {
 			m.tally.add(n)
 		}
 	}
-	return m.dormant[spec.ID]
+	return n, m.dormant[spec.ID]
 }
 
 // drop takes what this node has of a store away.

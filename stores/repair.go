@@ -75,7 +75,7 @@ func (m *Manager) repairing(spec Spec) step {
 		to := filepath.Join(m.cfg.Dir, copiesDir, spec.group().String())
 		err := errors.Join(os.RemoveAll(to), os.MkdirAll(to, 0o750))
 		if err == nil {
-			err = m.cfg.Node.FetchState(ctx, spec.group(), to, m.peers(f.Spec))
+			err = m.cfg.Node.FetchState(ctx, spec.group(), to, m.peers(f.Spec), verifier(f.Spec, nil))
 		}
 		if errors.Is(err, raftnode.ErrVotesLost) {
 			err = m.beginAnew(ctx, f.Spec, to)

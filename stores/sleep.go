@@ -316,7 +316,7 @@ func (m sleeper) Sleep(id wal.GroupID, note *raftnode.Note) {
 	sum, err := decodeSummary(note.Owner)
 	if ok && err == nil && m.ready(s, 0) == nil {
 		sum.Scrub = s.scrubDue()
-		_, sum.Bytes, _ = s.Size()
+		s.measure(sum)
 		note.Owner = sum.encode()
 		m.shelve(s, func() bool { return s.group.FallAsleep(note) })
 	}

@@ -88,13 +88,13 @@ type Store struct {
 	woke     bool         // it was opened with a note
 	scrubBy  atomic.Int64 // see scrubDue
 
+	examiner  examiner
 	comparing comparing
 	doubt     func(raftnode.Place) // has the manager find out whether this replica differs from the others
 
-	met      atomic.Pointer[error] // damage that a reader met last
-	setAside func(reason error)    // gives the damaged replica to the manager; whoever comes second waits for the first
-	aside    atomic.Bool           // about to be closed because it is damaged; set before waits.gone is closed
-	damage   error                 // guarded by the manager's mu; met by the replica, which is to be closed
+	setAside func(reason error) // gives the damaged replica to the manager; whoever comes second waits for the first
+	aside    atomic.Bool        // about to be closed because it is damaged; set before waits.gone is closed
+	damage   error              // guarded by the manager's mu; met by the replica, which is to be closed
 
 	scavenged, givenBack atomic.Uint64 // events and bytes, see maintenance.go
 	noHoles              atomic.Bool   // that the file system cannot take space back was told
@@ -118,6 +118,7 @@ func openStore(m *Manager, spec Spec, dir string, doze bool) (*Store, error) {
 	}
 	var once sync.Once // many readers may meet one flaw
 	s.setAside = func(reason error) { once.Do(func() { m.damaged(s, dir, reason) }) }
+	s.examiner.manager, s.examiner.store = m, s
 	s.doubt = func(p raftnode.Place) { m.doubt(s, p) }
 	s.subscriptions.store, s.subscriptions.pusher = s, m.cfg.Push
 	s.batcher = newBatcher(s, func(entry []byte) (proposal, error) { return s.group.Propose(entry) })
@@ -158,7 +159,7 @@ func openStore(m *Manager, spec Spec, dir string, doze bool) (*Store, error) {
 	s.silent.Store(exists(filepath.Join(dir, joinFile)))
 	s.group, err = m.cfg.Node.OpenGroup(raftnode.GroupConfig{
 		ID: spec.group(), Name: spec.Name, Dir: dir, Machine: machine, Bootstrap: spec.Members, Join: s.silent.Load(), Quiesce: s.batcher.pause,
-		OnDoubt: s.doubt, Doze: doze && s.woke,
+		OnDoubt: s.doubt, OnSuspect: s.examiner.begin, Verifier: verifier(spec, machine), Doze: doze && s.woke,
 		Prompt: spec.Name == api.ConfigStore, // the node is ready, or not, by who leads it
 		OnLeadership: func(l raftnode.Leadership) {
 			<-opened

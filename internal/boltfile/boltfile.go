@@ -68,6 +68,16 @@ func check(f *os.File) error {
 	return nil
 }
 
+// Whole reports whether the file has a commit, and is as long as that needs. It reads two pages.
+func Whole(name string) bool {
+	f, err := Open(name, os.O_RDONLY, 0)
+	if err != nil {
+		return false
+	}
+	defer f.Close()
+	return lastMeta(f).pages > 0
+}
+
 // lastMeta returns the last commit that is whole, or nothing.
 func lastMeta(f io.ReaderAt) meta {
 	first, ok := readMeta(f, 0)

@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"slices"
 
@@ -59,7 +60,7 @@ func unusedSpans(tx *bolt.Tx, file *os.File) (unused []span, err error) {
 	}
 	free, err := freePages(file, m)
 	if err != nil {
-		return nil, err
+		return nil, fmt.Errorf("%s: %w", file.Name(), err)
 	}
 	var data span // the next that has blocks
 	for _, id := range free {
@@ -99,7 +100,7 @@ const (
 
 // freePages reads the commit's free list, in order. bbolt only tells of one page at a time, and
 // reads it for that.
-func freePages(file *os.File, m meta) ([]int64, error) {
+func freePages(file io.ReaderAt, m meta) ([]int64, error) {
 	order, head, at := binary.NativeEndian, make([]byte, metaBegin+8), m.freeList*m.pageSize
 	if _, err := file.ReadAt(head, at); err != nil {
 		return nil, err
@@ -109,7 +110,7 @@ func freePages(file *os.File, m meta) ([]int64, error) {
 		count, at = order.Uint64(head[metaBegin:]), at+8
 	}
 	if order.Uint16(head[8:]) != flagFreeList || count > uint64(m.pages) {
-		return nil, fmt.Errorf("%s: page %d is no free list", file.Name(), m.freeList)
+		return nil, fmt.Errorf("page %d is no free list", m.freeList)
 	}
 	raw, ids := make([]byte, 8*count), make([]int64, count)
 	if _, err := file.ReadAt(raw, at); err != nil {

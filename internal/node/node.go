@@ -241,7 +241,8 @@ func Start(ctx context.Context, cfg Config) (_ *Node, err error) {
 	n.serving.Store(true)
 	draining, stop := context.WithCancel(context.Background())
 	n.undrain = stop
-	go n.drain(draining) // ends when the node stops
+	go n.drain(draining)  // ends when the node stops
+	go n.resync(draining) // the same, at the latest
 	if n.required.Load() && !n.config.Load().Users().Decided {
 		go n.bus.RequireUsers(draining) // ends when it is written down, or the node stops
 	}

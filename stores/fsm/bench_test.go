@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"context"
 	"fmt"
 	"math/rand/v2"
 	"os"
@@ -147,7 +148,7 @@ func TestSoak(t *testing.T) {
 	f.ApplyBatch(l.batch(64))
 	t.Logf("first batch after opening: %v", time.Since(start).Round(time.Millisecond/10))
 	if total <= 1_000_000 {
-		if err := f.Verify(); err != nil {
+		if err := f.Verify(context.Background()); err != nil {
 			t.Error(err)
 		}
 	}

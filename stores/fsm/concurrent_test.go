@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -120,7 +121,7 @@ func TestReadersUnderAppliesAndFlushes(t *testing.T) {
 	if slow() {
 		t.Error("the readers hardly read; that shows little")
 	}
-	if err := f.Verify(); err != nil {
+	if err := f.Verify(context.Background()); err != nil {
 		t.Error(err)
 	}
 }
@@ -258,7 +259,7 @@ func TestCrashInRestore(t *testing.T) {
 		if applied, _ := f.Applied(); applied != want {
 			t.Errorf("died when %s: at entry %d, want %d", step, applied, want)
 		}
-		if err := f.Verify(); err != nil {
+		if err := f.Verify(context.Background()); err != nil {
 			t.Error(err)
 		}
 		f.Close()

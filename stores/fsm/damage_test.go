@@ -3,6 +3,7 @@ package fsm
 import (
 	"bytes"
 	"cmp"
+	"context"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -23,7 +24,7 @@ func damaged(t *testing.T, fn func(tx *bolt.Tx) error) *FSM {
 	f := openAt(t, filepath.Join(t.TempDir(), "state.db"))
 	t.Cleanup(func() { f.Close() })
 	mustApply(t, f, cmd("a", -1, "a1"), cmd("x", -1, "x1"), cmd("a", -2, "a2"), cmd("b", -1, "b1"))
-	if err := f.Verify(); err != nil {
+	if err := f.Verify(context.Background()); err != nil {
 		t.Fatal(err)
 	}
 	if err := f.db.Update(fn); err != nil {
@@ -81,7 +82,7 @@ func TestFlippedByteOfAnEvent(t *testing.T) {
 				}
 			}
 		}
-		wantDamaged(t, fmt.Sprintf("byte %d: Verify", i), f.Verify())
+		wantDamaged(t, fmt.Sprintf("byte %d: Verify", i), f.Verify(context.Background()))
 	}
 	if page, err := f.ReadStream("x", StreamQuery{Limit: 9, MaxBytes: noLimit}); err != nil || len(page.Events) != 1 {
 		t.Errorf("a stream beside the damage: %+v, %v", page, err)
@@ -98,7 +99,7 @@ func TestEventUnderAnotherPosition(t *testing.T) {
 	wantDamaged(t, "ReadAll", err)
 	_, err = f.ReadStream("a", StreamQuery{Limit: 9, MaxBytes: noLimit})
 	wantDamaged(t, "ReadStream", err)
-	wantDamaged(t, "Verify", f.Verify())
+	wantDamaged(t, "Verify", f.Verify(context.Background()))
 }
 
 func TestMissingEvent(t *testing.T) {
@@ -109,7 +110,7 @@ func TestMissingEvent(t *testing.T) {
 		_, err = f.ReadStream("a", StreamQuery{FromEnd: true, Backward: backward, Limit: 9, MaxBytes: noLimit})
 		wantDamaged(t, "ReadStream", err)
 	}
-	wantDamaged(t, "Verify", f.Verify())
+	wantDamaged(t, "Verify", f.Verify(context.Background()))
 }
 
 // altered returns the state with changes, as if written by a program that is wrong: with a valid checksum.
@@ -203,10 +204,10 @@ func goodTerms(change func(map[uint64][]uint64)) func(*bolt.Tx) error {
 
 // Verify finds what contradicts itself beside the events.
 func TestVerify(t *testing.T) {
-	if err := damaged(t, goodHeads(func(map[string]head) {})).Verify(); err != nil {
+	if err := damaged(t, goodHeads(func(map[string]head) {})).Verify(context.Background()); err != nil {
 		t.Errorf("what the rows below alter is not good itself: %v", err)
 	}
-	if err := damaged(t, goodTerms(func(map[uint64][]uint64) {})).Verify(); err != nil {
+	if err := damaged(t, goodTerms(func(map[uint64][]uint64) {})).Verify(context.Background()); err != nil {
 		t.Errorf("the terms that the rows below alter are not good themselves: %v", err)
 	}
 	for _, c := range []struct {
@@ -242,7 +243,7 @@ func TestVerify(t *testing.T) {
 		{"block of no run", put(runs.BucketBlocks, append(u64(999), 1), []byte("x"))},
 		{"filter of no run", put(runs.BucketFilters, append(u64(999), u64(0)...), []byte("x"))},
 	} {
-		t.Run(c.name, func(t *testing.T) { wantDamaged(t, "Verify", damaged(t, c.fn).Verify()) })
+		t.Run(c.name, func(t *testing.T) { wantDamaged(t, "Verify", damaged(t, c.fn).Verify(context.Background())) })
 	}
 }
 

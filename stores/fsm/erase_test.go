@@ -4,6 +4,7 @@ package fsm
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"fmt"
 	"math/rand/v2"
@@ -87,7 +88,7 @@ func TestErasedNamesLeaveTheList(t *testing.T) {
 		}
 		live = kept
 		succeed(t, scrubAll(f.Scrub()))
-		succeed(t, f.Verify())
+		succeed(t, f.Verify(context.Background()))
 		file, err := os.ReadFile(f.cfg.Path)
 		succeed(t, err)
 		if slices.ContainsFunc(erased, func(name string) bool { return bytes.Contains(file, []byte(name[:16])) }) {

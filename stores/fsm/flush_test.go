@@ -4,6 +4,7 @@ package fsm
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"fmt"
 	"path/filepath"
@@ -210,7 +211,7 @@ func TestFlushAndCrash(t *testing.T) {
 				}
 			},
 		})
-		if err := lazy.Verify(); err != nil {
+		if err := lazy.Verify(context.Background()); err != nil {
 			rt.Fatal(err)
 		}
 		lazy.Close()

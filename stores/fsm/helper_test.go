@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"path/filepath"
@@ -42,7 +43,7 @@ func openNew(t testing.TB) *FSM {
 	t.Helper()
 	f := openAt(t, filepath.Join(t.TempDir(), "state.db"))
 	t.Cleanup(func() {
-		if err := f.Verify(); err != nil && !errors.Is(err, berrors.ErrDatabaseNotOpen) {
+		if err := f.Verify(context.Background()); err != nil && !errors.Is(err, berrors.ErrDatabaseNotOpen) {
 			t.Errorf("Verify at the end of the test: %v", err)
 		}
 		if err := f.Close(); err != nil {

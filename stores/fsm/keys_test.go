@@ -4,6 +4,7 @@ package fsm
 
 import (
 	"bytes"
+	"context"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -209,7 +210,7 @@ func (m *keysMachine) OldView(t *rapid.T) {
 }
 
 func (m *keysMachine) Reopen(t *rapid.T) {
-	if err := m.f.Verify(); err != nil {
+	if err := m.f.Verify(context.Background()); err != nil {
 		t.Fatal(err)
 	}
 	before, err := m.f.Hash()

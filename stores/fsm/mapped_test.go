@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -98,7 +99,7 @@ func TestAFileCutShortInUse(t *testing.T) {
 		"Info":       func(f *FSM) error { _, err := f.Info(); return err },
 		"Bytes":      func(f *FSM) error { _, err := f.Bytes(); return err },
 		"Hash":       func(f *FSM) error { _, err := f.Hash(); return err },
-		"Verify":     func(f *FSM) error { return f.Verify() },
+		"Verify":     func(f *FSM) error { return f.Verify(context.Background()) },
 		"Backup":     func(f *FSM) error { _, err := f.BackupEvents(0, 400, noLimit); return err },
 		"BackupKeys": func(f *FSM) error { _, _, err := f.BackupKeys(func(_, _ []byte) error { return nil }); return err },
 		"Scavenge":   func(f *FSM) error { _, err := f.Scavenge(); return err },

@@ -437,7 +437,7 @@ func (m *machine) check(t *rapid.T) {
 	if rapid.IntRange(0, 4).Draw(t, "verify") > 0 {
 		return // it flushes
 	}
-	if err := m.f.Verify(); err != nil {
+	if err := m.f.Verify(context.Background()); err != nil {
 		t.Fatalf("Verify: %v", err)
 	}
 }

@@ -3,6 +3,7 @@
 package fsm
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"path/filepath"
@@ -394,7 +395,7 @@ func TestRestoreScavenged(t *testing.T) {
 		t.Error("what was restored is not what was backed up")
 	}
 	for range 2 {
-		if err := to.Verify(); err != nil {
+		if err := to.Verify(context.Background()); err != nil {
 			t.Error(err)
 		}
 		gone := Append{Time: testTime, Stream: "s1", Expected: api.ExpectAny, Events: []EventRecord{{ID: "e1", Type: "T1", Data: []byte(`{"n":1}`), JSON: true}, {ID: "e1b", Type: "B", Data: []byte{0, 1, 255}}}}

@@ -3,6 +3,7 @@
 package fsm
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"os"
@@ -72,7 +73,7 @@ func restoreCut(t *testing.T, snapshot []byte, at, deaf int, power bool) (c *dis
 		if at, _ := f.Applied(); at != 5 && at != 20 || done == nil && at != 20 {
 			return c, 0, fmt.Errorf("restored: %v; the machine that lives is at entry %d", done, at)
 		}
-		if err := f.Verify(); err != nil {
+		if err := f.Verify(context.Background()); err != nil {
 			return c, 0, fmt.Errorf("the machine that lives: %w", err)
 		}
 	}
@@ -107,7 +108,7 @@ func checkImage(image *disktest.Folder, snapshot []byte, acknowledged bool) erro
 	if at, _ := f.Applied(); at != 20 && (acknowledged || at != 5) {
 		return fmt.Errorf("it is at entry %d", at)
 	}
-	if err := f.Verify(); err != nil {
+	if err := f.Verify(context.Background()); err != nil {
 		return err
 	}
 	if err := restore(f, snapshot); err != nil {
@@ -116,7 +117,7 @@ func checkImage(image *disktest.Folder, snapshot []byte, acknowledged bool) erro
 	if at, _ := f.Applied(); at != 20 {
 		return fmt.Errorf("restored once more, it is at entry %d", at)
 	}
-	return f.Verify()
+	return f.Verify(context.Background())
 }
 
 // The power goes at every operation of a restore, or the operation fails and the process lives.

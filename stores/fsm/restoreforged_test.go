@@ -3,6 +3,7 @@
 package fsm
 
 import (
+	"context"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -99,7 +100,7 @@ func TestRestoreRefusesEventsThatNobodyCouldAppend(t *testing.T) {
 		if (refused == nil) != row.fine || refused != nil && !errors.Is(refused, api.ErrRestoreRefused) {
 			t.Errorf("%s: %v", row.name, refused)
 		}
-		if err := errors.Join(f.Flush(), f.Verify()); err != nil {
+		if err := errors.Join(f.Flush(), f.Verify(context.Background())); err != nil {
 			t.Errorf("%s: %v", row.name, err)
 		}
 	}

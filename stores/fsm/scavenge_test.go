@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"fmt"
 	"path/filepath"
@@ -120,7 +121,7 @@ func TestCrashInScavenge(t *testing.T) {
 				f = open()
 				defer func() { f.Close() }()
 				for round := range 2 {
-					if err := f.Verify(); err != nil {
+					if err := f.Verify(context.Background()); err != nil {
 						t.Fatalf("round %d: %v", round, err)
 					}
 					if hashOf(t, f) != hash {
@@ -208,14 +209,14 @@ func TestDamagedStub(t *testing.T) {
 		if n, _ := scavenge(t, f); n != 2 {
 			t.Fatalf("%d records were scavenged", n)
 		}
-		if err := f.Verify(); err != nil {
+		if err := f.Verify(context.Background()); err != nil {
 			t.Fatal(err)
 		}
 		return f
 	}
 	f := swept()
 	damage(t, f, bucketEvents, u64(1))
-	wantDamaged(t, "Verify", f.Verify())
+	wantDamaged(t, "Verify", f.Verify(context.Background()))
 	_, err := f.ReadAll(AllQuery{Limit: 9, MaxBytes: noLimit})
 	wantDamaged(t, "ReadAll", err)
 	_, err = f.Hash()
@@ -243,7 +244,7 @@ func TestDamagedStub(t *testing.T) {
 		if name == "a state that is not said" {
 			f.state.keys, f.state.trimmed = 2, 1
 		}
-		wantDamaged(t, name, f.Verify())
+		wantDamaged(t, name, f.Verify(context.Background()))
 	}
 }
 
@@ -352,7 +353,7 @@ func TestScavengeUnderLoad(t *testing.T) {
 	if swept == 0 || given+rest == 0 {
 		t.Errorf("%d records were scavenged under load, %d bytes given back under it and %d behind it", swept, given, rest)
 	}
-	if err := f.Verify(); err != nil {
+	if err := f.Verify(context.Background()); err != nil {
 		t.Error(err)
 	}
 	if got := readStream(t, f, "other"); len(got) != 1500 {

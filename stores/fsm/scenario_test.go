@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"context"
 	"flag"
 	"fmt"
 	"os"
@@ -53,7 +54,7 @@ func TestScenarios(t *testing.T) {
 			s.f = openAt(t, s.path())
 			defer func() { s.f.Close() }()
 			got := s.run(t, string(file))
-			if err := s.f.Verify(); err != nil {
+			if err := s.f.Verify(context.Background()); err != nil {
 				t.Error(err)
 			}
 			switch {

@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -99,7 +100,7 @@ func withPerson(t *testing.T) *FSM {
 func wantErased(t *testing.T, f *FSM) {
 	t.Helper()
 	succeed(t, scrubAll(f.Scrub()))
-	succeed(t, f.Verify())
+	succeed(t, f.Verify(context.Background()))
 	list, last, err := f.Erasures(ErasureQuery{Stream: person})
 	if left := secretsIn(t, f); len(left) > 0 || err != nil || last != 1 || len(list) != 1 || list[0].Hash != api.StreamHash(person) {
 		t.Errorf("%v are left; the erasures are %v, %v", left, list, err)
@@ -123,7 +124,7 @@ func TestCrashInScrub(t *testing.T) {
 			if f = openAgainWith(t, f.cfg); f.Scrubbed() != (Scrubbed{}) || f.Gone().Urgent() == 0 {
 				t.Fatalf("after the crash it says %+v of %+v", f.Scrubbed(), f.Gone())
 			}
-			succeed(t, f.Verify())
+			succeed(t, f.Verify(context.Background()))
 			wantErased(t, f)
 			crash(t, f)
 			if f = openAgainWith(t, f.cfg); f.Scrubbed().Entry != f.Gone().Last() || hashOf(t, f) != hash {

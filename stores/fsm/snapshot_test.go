@@ -85,7 +85,7 @@ func TestRestore(t *testing.T) {
 			if index, _ := again.Applied(); index != 22 {
 				t.Errorf("after reopening, %d entries are applied, want 22", index)
 			}
-			if err := again.Verify(); err != nil {
+			if err := again.Verify(context.Background()); err != nil {
 				t.Error(err)
 			}
 		})

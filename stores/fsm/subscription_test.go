@@ -3,6 +3,7 @@
 package fsm
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"path/filepath"
@@ -90,7 +91,7 @@ func TestSubscriptionBatchesDoNotMatter(t *testing.T) {
 			}
 			hash, err := f.Hash()
 			if err == nil {
-				err = f.Verify()
+				err = f.Verify(context.Background())
 			}
 			if cerr := f.Close(); err == nil {
 				err = cerr

@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"fmt"
 
@@ -30,6 +31,21 @@ func (f *FSM) Sums(after uint64, limit int) (sums []uint32, err error) {
 		})
 	})
 	return sums, err
+}
+
+// DamagedEvents returns the positions of the first events after a position, limit at most, whose
+// records do not match their checksums. With an error it returns those that it has found.
+func (f *FSM) DamagedEvents(ctx context.Context, after uint64, limit int) (positions []uint64, err error) {
+	stop := f.interrupted(ctx)
+	err = f.view(func(v *view) error {
+		return v.each(after+1, func(position uint64, value []byte) (bool, error) {
+			if _, err := checkRecord(position, value); err != nil {
+				positions = append(positions, position)
+			}
+			return len(positions) < limit, stop()
+		})
+	})
+	return positions, err
 }
 
 // Item returns the record of an event, for a replica whose own is damaged.

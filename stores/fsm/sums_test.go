@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"context"
 	"errors"
 	"slices"
 	"testing"
@@ -68,7 +69,7 @@ func TestHeal(t *testing.T) {
 		if err := f.Heal(3, item); err != nil {
 			t.Fatalf("byte %d: %v", i, err)
 		}
-		if err := f.Verify(); err != nil || hashOf(t, f) != want {
+		if err := f.Verify(context.Background()); err != nil || hashOf(t, f) != want {
 			t.Fatalf("byte %d: the state is another one: %v", i, err)
 		}
 	}

@@ -3,6 +3,7 @@
 package fsm
 
 import (
+	"context"
 	"fmt"
 	"math/rand/v2"
 	"path/filepath"
@@ -71,7 +72,7 @@ func TestRetriesInEveryTier(t *testing.T) {
 					t.Fatal(err)
 				}
 				if flush%30 == 29 {
-					if err := f.Verify(); err != nil {
+					if err := f.Verify(context.Background()); err != nil {
 						t.Fatal(err)
 					}
 					if err := f.Close(); err != nil {
@@ -140,7 +141,7 @@ func TestLongStream(t *testing.T) {
 			}
 		}
 	}
-	if err := f.Verify(); err != nil {
+	if err := f.Verify(context.Background()); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -172,7 +173,7 @@ func TestFlushingDoesNotMatter(t *testing.T) {
 		t.Error("the hashes differ")
 	}
 	for _, f := range []*FSM{eager, lazy} {
-		if err := f.Verify(); err != nil {
+		if err := f.Verify(context.Background()); err != nil {
 			t.Error(err)
 		}
 	}

@@ -1,13 +1,20 @@
 package fsm
 
 import (
+	"cmp"
+	"context"
 	"crypto/sha256"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"hash"
 	"maps"
 	"slices"
+	"sync"
 
+	bolt "go.etcd.io/bbolt"
+
+	"github.com/quorate/quorate/internal/boltfile"
 	"github.com/quorate/quorate/stores/fsm/runs"
 )
 
@@ -58,45 +65,133 @@ func write(h hash.Hash, b []byte) {
 	h.Write(b)
 }
 
-// Verify walks the whole state and reports the first thing that contradicts another: checksums,
-// dense positions and versions, pointers, ids, heads, the list of streams, types and tags, runs and
-// their blocks. It is for tests and for operators who doubt a disk; its cost is that of reading
-// everything.
-func (f *FSM) Verify() error {
+// Verify reads the whole state, and returns ErrDamaged for the first thing that contradicts another:
+// bbolt's pages, checksums, dense positions and versions, pointers, ids, heads, the list of streams,
+// types and tags, snapshots, subscriptions, runs and their blocks. Entries are applied meanwhile. It
+// gives up when ctx is done, or the file is to be closed or replaced.
+func (f *FSM) Verify(ctx context.Context) error {
 	if err := f.Flush(); err != nil {
 		return err
 	}
-	return f.view(func(v *view) error {
-		d := v.disk
-		heads, err := d.verifyEvents()
+	release, err := f.acquire()
+	if err != nil {
+		return err
+	}
+	defer release()
+	return verify(f.db, &f.flushing, f.interrupted(ctx))
+}
+
+// interrupted returns what tells a long read of the file to give up.
+func (f *FSM) interrupted(ctx context.Context) func() error {
+	return seldom(func() error {
+		f.mu.RLock()
+		defer f.mu.RUnlock()
+		if f.replacing > 0 {
+			return ErrSnapshotAborted
+		}
+		return ctx.Err()
+	})
+}
+
+// seldom passes every 256th call on to fn, beginning with the first.
+func seldom(fn func() error) func() error {
+	var calls uint8
+	return func() error {
+		if calls++; calls != 1 {
+			return nil
+		}
+		return fn()
+	}
+}
+
+// VerifyFile is Verify of a state that OpenSnapshot has streamed into a file. It changes nothing.
+func VerifyFile(ctx context.Context, path string, store, incarnation uint64) error {
+	db, err := openBolt(path, &bolt.Options{ReadOnly: true})
+	if err != nil {
+		return err
+	}
+	defer db.Close()
+	if err := verify(db, new(sync.Mutex), seldom(ctx.Err)); err != nil {
+		return err
+	}
+	return within(db, false, func(tx *bolt.Tx) error { return check(tx, store, incarnation) })
+}
+
+// verify checks the last commit. No other is made while writers is held.
+func verify(db *bolt.DB, writers *sync.Mutex, stop func() error) error {
+	var pages *boltfile.Pages
+	writers.Lock()
+	tx, err := begin(db, false)
+	if err == nil {
+		defer tx.Rollback()
+		err = guard(func() (err error) {
+			pages, err = boltfile.PagesOf(tx)
+			return err
+		})
+	}
+	writers.Unlock()
+	if err == nil { // first: bbolt follows a pointer that leads in a circle until the stack is full
+		err = guard(func() error { return pages.Check(stop) })
+	}
+	if errors.Is(err, boltfile.ErrPages) {
+		return fmt.Errorf("%w: %w", ErrDamaged, err)
+	}
+	if err != nil {
+		return err
+	}
+	return guard(func() error {
+		d, err := openDisk(tx)
 		if err != nil {
 			return err
 		}
-		if err := d.verifyStreams(heads); err != nil {
-			return err
-		}
-		if err := v.verifyGone(heads); err != nil {
-			return err
-		}
-		if err := d.verifyTerms(); err != nil {
-			return err
-		}
-		if err := d.verifyTimes(); err != nil {
-			return err
-		}
-		if err := d.verifyKeys(); err != nil {
-			return err
-		}
-		return d.verifyRuns(heads)
+		return d.verify(stop)
 	})
+}
+
+func (d *disk) verify(stop func() error) error {
+	heads, err := d.verifyEvents(stop)
+	if err != nil {
+		return err
+	}
+	for _, step := range []func() error{
+		func() error { return d.verifyStreams(heads, stop) },
+		func() error { return (&view{st: d.st, disk: d}).verifyGone(heads) },
+		func() error { return d.verifyTerms(stop) },
+		d.verifyTimes, d.verifyKeys, d.verifySeals,
+		func() error { return d.verifyRuns(heads, stop) },
+	} {
+		if err := step(); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// verifySeals checks the checksums in the buckets of which the other steps read only a part.
+func (d *disk) verifySeals() error {
+	for _, name := range [][]byte{bucketSwept, bucketTimes} {
+		if b := d.tx.Bucket(name); b != nil {
+			err := b.ForEach(func(key, sealed []byte) error {
+				_, err := unseal(key, sealed)
+				return err
+			})
+			if err != nil {
+				return fmt.Errorf("%s: %w", name, err)
+			}
+		}
+	}
+	return nil
 }
 
 // verifyEvents checks events, and that ids lead to them. It returns the heads of all streams, by
 // number from 1.
-func (d *disk) verifyEvents() ([]head, error) {
+func (d *disk) verifyEvents(stop func() error) ([]head, error) {
 	heads := make([]head, 1)
 	position := uint64(0)
 	err := d.events.ForEach(func(k, value []byte) error {
+		if err := stop(); err != nil {
+			return err
+		}
 		position++
 		if parseU64(k) != position {
 			return fmt.Errorf("%w: events: wanted position %d, found %d", ErrDamaged, position, parseU64(k))
@@ -138,11 +233,11 @@ func (d *disk) verifyEvents() ([]head, error) {
 }
 
 // verifyStreams checks that names lead to heads as the events make them, and that all are listed.
-func (d *disk) verifyStreams(heads []head) error {
+func (d *disk) verifyStreams(heads []head, stop func() error) error {
 	listed := 0 // or erased
 	for _, want := range heads[1:] {
 		name, err := d.name(want.number)
-		if err != nil {
+		if err = cmp.Or(err, stop()); err != nil {
 			return err
 		}
 		if isAlias(name) {
@@ -180,14 +275,14 @@ func (d *disk) verifyStreams(heads []head) error {
 }
 
 // verifyRuns checks that runs hold what the manifest says and nothing that leads nowhere.
-func (d *disk) verifyRuns(heads []head) error {
+func (d *disk) verifyRuns(heads []head, stop func() error) error {
 	var ids uint64
 	err := d.runs.Verify(func(r *runs.Run, key, value []byte) error {
 		if r.Tree == runs.IDs {
 			ids++
 		}
 		if r.Tree != runs.Heads {
-			return nil
+			return stop()
 		}
 		number := binary.BigEndian.Uint64(key[8:])
 		h, err := decodeHead(number, value)
@@ -213,7 +308,7 @@ func (s *postingSum) add(hash, position uint64) {
 
 // verifyTerms checks that the index of types and tags holds what the events have and nothing else,
 // and that runs lie one behind the other.
-func (d *disk) verifyTerms() error {
+func (d *disk) verifyTerms(stop func() error) error {
 	var want, got postingSum
 	types := make(map[string]bool)
 	var hashes []uint64
@@ -222,7 +317,7 @@ func (d *disk) verifyTerms() error {
 	some := false
 	for position := uint64(1); position <= d.st.position; position++ {
 		value, err := d.record(position)
-		if err != nil {
+		if err = cmp.Or(err, stop()); err != nil {
 			return err
 		}
 		rec, err := decodeRecord(position, value)

@@ -65,8 +65,8 @@ func (s *Set) MayHold(r *Run, hash uint64) (bool, error) {
 		return false, fmt.Errorf("%w: filter of run %d: chunk %d has %d bytes", ErrDamaged, r.ID, chunk, len(c))
 	}
 	l := c[at : at+lineSize]
-	if want, got := binary.BigEndian.Uint32(l[lineSize-4:]), lineChecksum(r.ID, line, l[:lineSize-4]); want != got {
-		return false, fmt.Errorf("%w: filter of run %d: line %d: checksum wanted %08x, found %08x", ErrDamaged, r.ID, line, want, got)
+	if err := checkLine(r.ID, line, l); err != nil {
+		return false, err
 	}
 	for i := range uint32(lineProbes) {
 		if bit := probe(hash, i); l[bit/8]&(1<<(bit%8)) == 0 {
@@ -74,6 +74,27 @@ func (s *Set) MayHold(r *Run, hash uint64) (bool, error) {
 		}
 	}
 	return true, nil
+}
+
+func checkLine(run, line uint64, l []byte) error {
+	if want, got := binary.BigEndian.Uint32(l[lineSize-4:]), lineChecksum(run, line, l[:lineSize-4]); want != got {
+		return fmt.Errorf("%w: filter of run %d: line %d: checksum wanted %08x, found %08x", ErrDamaged, run, line, want, got)
+	}
+	return nil
+}
+
+// checkChunk checks every line of a chunk, also those into which no hash of the run falls.
+func checkChunk(key, chunk []byte) error {
+	if len(key) != 16 || len(chunk)%lineSize != 0 {
+		return fmt.Errorf("%w: filter %x has %d bytes", ErrDamaged, key, len(chunk))
+	}
+	run, line := binary.BigEndian.Uint64(key), binary.BigEndian.Uint64(key[8:])*filterLines
+	for ; len(chunk) > 0; chunk, line = chunk[lineSize:], line+1 {
+		if err := checkLine(run, line, chunk[:lineSize]); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func filterKey(run, chunk uint64) []byte { return binary.BigEndian.AppendUint64(u64(run), chunk) }

@@ -73,13 +73,18 @@ func (s *Set) Verify(check func(r *Run, key, value []byte) error) error {
 			return fmt.Errorf("%w: run %d: wanted %d entries, found %d", ErrDamaged, r.ID, r.Entries, entries)
 		}
 	}
-	owned := func(k, _ []byte) error {
-		if len(k) < 8 || !slices.Contains(known, binary.BigEndian.Uint64(k)) {
-			return fmt.Errorf("%w: %x belongs to no run", ErrDamaged, k)
-		}
-		return nil
+	each := func(b *bolt.Bucket, check func(key, value []byte) error) error { // also what a merge has half written
+		return b.ForEach(func(key, value []byte) error {
+			if len(key) < 8 || !slices.Contains(known, binary.BigEndian.Uint64(key)) {
+				return fmt.Errorf("%w: %x belongs to no run", ErrDamaged, key)
+			}
+			return check(key, value)
+		})
 	}
-	return cmp.Or(s.blocks.ForEach(owned), s.filters.ForEach(owned))
+	return cmp.Or(each(s.filters, checkChunk), each(s.blocks, func(key, value []byte) error {
+		_, err := openBlock(key, value)
+		return err
+	}))
 }
 
 func u64(v uint64) []byte { return binary.BigEndian.AppendUint64(nil, v) }

@@ -1,0 +1,188 @@
+package boltfile
+
+import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"unsafe"
+
+	bolt "go.etcd.io/bbolt"
+)
+
+// ErrPages means that the pages of a file do not form the trees and the free list of a commit.
+var ErrPages = errors.New("the pages do not fit together")
+
+// Pages are the pages of one commit. They are valid until its transaction ends.
+type Pages struct {
+	data []byte // bbolt's map
+	meta meta
+	root uint64
+}
+
+// PagesOf returns the pages of a read transaction that no commit has followed yet. Like Check, it
+// must be called in Guard.
+func PagesOf(tx *bolt.Tx) (*Pages, error) {
+	info := tx.DB().Info()
+	p := &Pages{data: unsafe.Slice(*(**byte)(unsafe.Pointer(&info.Data)), tx.Size()), root: uint64(tx.Cursor().Bucket().Root())}
+	if p.meta = lastMeta(bytes.NewReader(p.data)); p.meta.txid != uint64(tx.ID()) {
+		return nil, fmt.Errorf("%w: wanted commit %d, found %d", ErrPages, tx.ID(), p.meta.txid)
+	}
+	return p, nil
+}
+
+// A page: id (8) · flags (2) · count (2) · overflow (4) · elements (16 each) · keys and values.
+//
+//	element of a branch   offset (4) · key's length (4) · child (8)
+//	element of a leaf     flags (4) · offset (4) · key's length (4) · value's length (4)
+//	value of a bucket     root (8) · sequence (8) · a leaf, if the root is 0
+const (
+	flagBranch  = 0x01
+	flagLeaf    = 0x02
+	flagBucket  = 0x01
+	headerSize  = 16
+	elementSize = 16
+)
+
+// Check returns ErrPages unless each page is either free or in one place of one tree, with its keys
+// in order. bbolt has no checksums there: a wrong bit in the free list has it overwrite a page that
+// is in use. Its own Tx.Check cannot run beside writers, and ends the process at a stray pointer.
+//
+// stop is called for each page, and its error ends the check.
+func (p *Pages) Check(stop func() error) error {
+	w := walk{Pages: p, stop: stop, seen: make([]bool, p.meta.pages), left: p.meta.pages - 2}
+	if _, err := w.claim(uint64(p.meta.freeList)); err != nil {
+		return err
+	}
+	free, err := freePages(bytes.NewReader(p.data), p.meta)
+	if err != nil {
+		return fmt.Errorf("%w: %w", ErrPages, err)
+	}
+	for _, id := range free {
+		if err := w.see(uint64(id)); err != nil {
+			return err
+		}
+	}
+	if err := w.tree(p.root, nil, nil); err != nil {
+		return err
+	}
+	if w.left != 0 {
+		return fmt.Errorf("%w: %d pages are neither free nor in use", ErrPages, w.left)
+	}
+	return nil
+}
+
+// walk is one run of Check.
+type walk struct {
+	*Pages
+	stop func() error
+	seen []bool
+	left int64 // pages that were not seen yet
+}
+
+func (w *walk) see(id uint64) error {
+	if id < 2 || id >= uint64(len(w.seen)) || w.seen[id] {
+		return fmt.Errorf("%w: page %d is outside the file, or is used twice", ErrPages, id)
+	}
+	w.seen[id] = true
+	w.left--
+	return nil
+}
+
+// claim returns a page with those that continue it.
+func (w *walk) claim(id uint64) ([]byte, error) {
+	if err := w.see(id); err != nil {
+		return nil, err
+	}
+	size := uint64(w.meta.pageSize)
+	page := w.data[id*size:]
+	if says := binary.NativeEndian.Uint64(page); says != id {
+		return nil, fmt.Errorf("%w: page %d has the number %d", ErrPages, id, says)
+	}
+	overflow := uint64(binary.NativeEndian.Uint32(page[12:]))
+	for i := range overflow {
+		if err := w.see(id + 1 + i); err != nil {
+			return nil, err
+		}
+	}
+	return page[:(overflow+1)*size], nil
+}
+
+// tree checks the tree below a page, whose keys are at least low and, unless it is nil, below high.
+func (w *walk) tree(id uint64, low, high []byte) error {
+	if err := w.stop(); err != nil {
+		return err
+	}
+	page, err := w.claim(id)
+	if err != nil {
+		return err
+	}
+	return w.node(id, page, low, high)
+}
+
+func (w *walk) node(id uint64, page, low, high []byte) error {
+	all, ok := elementsOf(page)
+	if !ok {
+		return fmt.Errorf("%w: page %d is neither a branch nor a leaf", ErrPages, id)
+	}
+	for i, e := range all {
+		next := high
+		if i+1 < len(all) {
+			next = all[i+1].key
+		}
+		var err error
+		switch {
+		case bytes.Compare(e.key, low) < 0 || next != nil && bytes.Compare(e.key, next) >= 0:
+			err = fmt.Errorf("%w: the keys of page %d are out of order", ErrPages, id)
+		case e.branch:
+			err = w.tree(e.child, e.key, next)
+		case e.child != 0:
+			err = w.tree(e.child, nil, nil)
+		case e.inline != nil:
+			err = w.node(id, e.inline, nil, nil)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// element is a key and what lies below it.
+type element struct {
+	key    []byte
+	branch bool
+	child  uint64 // of a branch, or the root of a bucket
+	inline []byte // the leaf of a bucket that has no page of its own
+}
+
+// elementsOf reports false unless the keys and values lie one after the other within the page.
+func elementsOf(page []byte) (all []element, ok bool) {
+	if len(page) < headerSize {
+		return nil, false
+	}
+	order := binary.NativeEndian
+	flags, count := order.Uint16(page[8:]), uint64(order.Uint16(page[10:]))
+	end := headerSize + count*elementSize
+	if end > uint64(len(page)) || flags != flagLeaf && (flags != flagBranch || count == 0) {
+		return nil, false
+	}
+	all = make([]element, count)
+	for i := range all {
+		at, e := headerSize+uint64(i)*elementSize, &all[i]
+		word := func(n uint64) uint64 { return uint64(order.Uint32(page[at+4*n:])) }
+		kind, offset, key, value := word(0), word(1), word(2), word(3)
+		if e.branch = flags == flagBranch; e.branch {
+			kind, offset, key, value, e.child = 0, word(0), word(1), 0, order.Uint64(page[at+8:])
+		}
+		if at+offset != end || end+key+value > uint64(len(page)) || kind > flagBucket || kind == flagBucket && value < 16 {
+			return nil, false
+		}
+		e.key = page[end : end+key]
+		if kind == flagBucket {
+			e.child, e.inline = order.Uint64(page[end+key:]), page[end+key+16:end+key+value]
+		}
+		end += key + value
+	}
+	return all, true
+}

@@ -1,0 +1,62 @@
+package stores
+
+import (
+	"os"
+	"path/filepath"
+	"time"
+
+	"github.com/quorate/quorate/internal/boltfile"
+	"github.com/quorate/quorate/internal/watch"
+)
+
+// files is what a replica's folder held when the store fell asleep. A start compares the folder
+// with it, since nothing else would open the replica for months.
+type files struct {
+	Length int64 `json:"length,omitempty"` // of the state file; 0 in a note of 0.3.0
+	Marker bool  `json:"marker,omitempty"` // there was a snapshot marker
+}
+
+// measure describes this replica's files in the summary.
+func (s *Store) measure(sum *summary) {
+	_, sum.Bytes, _ = s.Size()
+	sum.files = files{Marker: exists(filepath.Join(s.dir, snapshotFile))}
+	if info, err := os.Stat(filepath.Join(s.dir, stateFile)); err == nil {
+		sum.Length = info.Size()
+	}
+}
+
+// areIn reports whether the folder still has the files, and the state file is no shorter.
+func (f files) areIn(dir string) bool {
+	path := filepath.Join(dir, stateFile)
+	info, err := os.Stat(path)
+	if err != nil || info.Size() < f.Length || f.Marker && !exists(filepath.Join(dir, snapshotFile)) {
+		return false
+	}
+	return f.Length > 0 || boltfile.Whole(path)
+}
+
+// unchecked is a sleeping replica that a start has found.
+type unchecked struct {
+	spec  *Spec
+	files files
+}
+
+// checkStep is how many folders are looked at between two pauses.
+const checkStep = 1000
+
+// checkFiles has the replicas opened whose files are missing or short. Opening replays the log if
+// that is enough, and reports damage if not. It leaves most of the time to the node's start.
+func (m *Manager) checkFiles(all []unchecked) {
+	began := time.Now()
+	for i, u := range all {
+		if !u.files.areIn(m.dir(*u.spec)) && m.Sleeps(u.spec.Name) {
+			m.alarms.set(u.spec.Name, nil)
+		}
+		if i%checkStep == checkStep-1 {
+			if watch.Pause(m.ctx, 4*time.Since(began)) != nil {
+				return
+			}
+			began = time.Now()
+		}
+	}
+}

@@ -1,0 +1,141 @@
+package fsm
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"testing"
+
+	bolt "go.etcd.io/bbolt"
+
+	"github.com/quorate/quorate/api"
+)
+
+func mustChange(t *testing.T, f *FSM, c Change) {
+	t.Helper()
+	if _, refused := take(t, f, c); refused != nil {
+		t.Fatal(refused)
+	}
+}
+
+// variedState returns a state with events, tags, snapshots, a deleted stream and free pages.
+func variedState(t *testing.T) *FSM {
+	t.Helper()
+	f := openNew(t)
+	for round := range 6 {
+		var cmds []Append
+		for i := range 40 {
+			c := cmd(fmt.Sprint("s", i), api.ExpectAny, fmt.Sprint("e", round, "-", i))
+			c.Events[0].Tags = []string{fmt.Sprint("tag", i%7)}
+			cmds = append(cmds, c)
+		}
+		mustApply(t, f, cmds...)
+	}
+	for i := range 40 {
+		mustChange(t, f, &SnapshotChange{Op: SnapshotPut, Stream: fmt.Sprint("s", i), Version: 2, Data: bytes.Repeat([]byte{'x'}, 150)})
+	}
+	mustChange(t, f, &StreamChange{Op: StreamDelete, Stream: "s3", Expected: api.ExpectAny})
+	for more := true; more; {
+		did, err := f.Scavenge()
+		if err != nil {
+			t.Fatal(err)
+		}
+		more = did.More
+	}
+	return f
+}
+
+// content returns every key and value that bbolt finds, by walking and by looking up, and checks
+// its pages with bbolt's own means.
+func content(t *testing.T, path string) string {
+	t.Helper()
+	db, err := bolt.Open(path, 0o600, &bolt.Options{ReadOnly: true})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer db.Close()
+	var all bytes.Buffer
+	db.View(func(tx *bolt.Tx) error {
+		for err := range tx.Check() {
+			fmt.Fprintln(&all, err)
+		}
+		return tx.ForEach(func(name []byte, b *bolt.Bucket) error {
+			return b.ForEach(func(k, v []byte) error {
+				_, err := fmt.Fprintf(&all, "%s %x %x %x\n", name, k, v, b.Get(k))
+				return err
+			})
+		})
+	})
+	return all.String()
+}
+
+// Wherever a bit flips in a copy, the copy is refused or holds the same as the original.
+func TestACopyWithAFlippedBitIsRefused(t *testing.T) {
+	f := variedState(t)
+	sound, path := snapshotOf(t, f), filepath.Join(t.TempDir(), "copy")
+	verifyCopy := func(raw []byte) error {
+		if err := os.WriteFile(path, raw, 0o600); err != nil {
+			t.Fatal(err)
+		}
+		return VerifyFile(t.Context(), path, f.cfg.Store, f.cfg.Incarnation)
+	}
+	if err := verifyCopy(sound); err != nil {
+		t.Fatal(err)
+	}
+	want, random, page := content(t, path), rand.New(rand.NewPCG(1, 1)), os.Getpagesize()
+	var places []int
+	for start := 2 * page; start+page <= len(sound); start += page { // the sender writes the first two anew
+		used := len(bytes.TrimRight(sound[start:start+page], "\x00"))
+		for i := 0; i < 32 && used > 0; i++ {
+			places = append(places, start+i, start+random.IntN(used))
+		}
+	}
+	refused := 0
+	for _, at := range places {
+		raw, bit := bytes.Clone(sound), random.IntN(8)
+		raw[at] ^= 1 << bit
+		switch err := verifyCopy(raw); {
+		case errors.Is(err, ErrDamaged):
+			refused++
+		case err != nil:
+			t.Errorf("bit %d of byte %d: %v", bit, at, err)
+		case content(t, path) != want:
+			t.Errorf("bit %d of byte %d (page %d) changes the content, and is not noticed", bit, at, at/page)
+		}
+	}
+	if refused < len(places)/3 {
+		t.Errorf("%d of %d flips were refused; that shows little", refused, len(places))
+	}
+}
+
+// Verify finds nothing wrong with a state that is written to meanwhile.
+func TestVerifyBesideWrites(t *testing.T) {
+	f := variedState(t)
+	ctx, stop := context.WithCancel(t.Context())
+	ended := make(chan error)
+	go func() {
+		var err error
+		for err == nil {
+			err = f.Verify(ctx)
+		}
+		ended <- err
+	}()
+	for i := range 200 {
+		stream := fmt.Sprint("s", i%40)
+		mustApply(t, f, cmd(stream, api.ExpectAny, fmt.Sprint("later", i)))
+		if i%3 == 0 {
+			mustChange(t, f, &StreamChange{Op: StreamDelete, Stream: stream, Expected: api.ExpectAny})
+		}
+		if _, err := f.Scavenge(); err != nil {
+			t.Error(err)
+		}
+	}
+	stop()
+	if err := <-ended; !errors.Is(err, context.Canceled) {
+		t.Error(err)
+	}
+}

@@ -1,0 +1,190 @@
+package stores
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"sync/atomic"
+	"testing"
+
+	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/stores/fsm"
+)
+
+// examined waits until no examination of the replica is under way.
+func examined(t *testing.T, s *Store) {
+	t.Helper()
+	if !comesTrue(t, func() bool {
+		s.examiner.mu.Lock()
+		defer s.examiner.mu.Unlock()
+		return !s.examiner.running
+	}) {
+		t.Fatal("the examination does not end")
+	}
+}
+
+// numbered appends events with the texts MARK-0. to MARK-<n-1>., and has all replicas flush them.
+func numbered(t *testing.T, leader *Store, replicas []*Store, n int) {
+	t.Helper()
+	events := make([]api.NewEvent, n)
+	for i := range events {
+		events[i] = api.NewEvent{Type: "T", DataBase64: fmt.Appendf(nil, "MARK-%d.", i)}
+	}
+	if _, err := leader.Append(&Append{Stream: "s", Expected: api.ExpectAny, Events: events}); err != nil {
+		t.Fatal(err)
+	}
+	for _, s := range replicas {
+		if err := errors.Join(s.machine.WaitPosition(t.Context(), uint64(n)), s.machine.Flush()); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+// flip changes one bit of each of the numbered events from one index up to another, in the open file.
+func flip(t *testing.T, s *Store, from, to int) {
+	t.Helper()
+	file, err := os.OpenFile(filepath.Join(s.dir, stateFile), os.O_RDWR, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer file.Close()
+	raw, err := os.ReadFile(file.Name())
+	for i := from; i < to && err == nil; i++ {
+		_, err = file.WriteAt([]byte("L"), int64(bytes.Index(raw, fmt.Appendf(nil, "MARK-%d.", i))))
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// sound waits until the manager has a replica that passes Verify, and returns it.
+func sound(t *testing.T, m *Manager) (s *Store) {
+	t.Helper()
+	if !comesTrue(t, func() bool {
+		s, _ = m.Get("orders")
+		return s != nil && s.machine.Verify(t.Context()) == nil
+	}) {
+		t.Fatalf("the replica does not become sound: %v", m.Failures())
+	}
+	return s
+}
+
+// One read that meets one damaged event is enough to have all of the damage repaired.
+func TestOneReadHasAllDamageRepaired(t *testing.T) {
+	for _, row := range []struct {
+		name    string
+		damaged [3]int // events, of the leader and the others
+		copied  bool
+	}{
+		{"a few events are patched", [3]int{fewEvents, 0, 0}, false},
+		{"with many the replica is copied", [3]int{40, 0, 0}, true},
+		{"a damaged sender is passed over", [3]int{40, 40, 0}, true},
+		{"with no sound replica all are patched", [3]int{40, 40, 40}, false},
+	} {
+		t.Run(row.name, func(t *testing.T) {
+			t.Parallel()
+			managers, replicas, leads := openThree(t)
+			numbered(t, replicas[leads], replicas[:], 120)
+			for i, n := range row.damaged {
+				flip(t, replicas[(leads+i)%3], 40*i, 40*i+n)
+			}
+			if _, err := replicas[leads].ReadAll(t.Context(), api.ReadAllRequest{}); !errors.Is(err, api.ErrReplicaDamaged) {
+				t.Fatalf("the read answers %v", err)
+			}
+			now := sound(t, managers[leads])
+			if copied := now != replicas[leads]; copied != row.copied && row.damaged[2] == 0 {
+				t.Errorf("the replica was copied: %v, want %v", copied, row.copied)
+			}
+			if err := now.machine.WaitPosition(t.Context(), 120); err != nil {
+				t.Fatal(err)
+			}
+			if page, err := now.machine.ReadAll(fsm.AllQuery{Limit: 200, MaxBytes: 1 << 20}); err != nil || len(page.Events) != 120 {
+				t.Errorf("%d events, %v", len(page.Events), err)
+			}
+		})
+	}
+}
+
+// Damage that all replicas share closes none of them, and is reported.
+func TestSharedDamageClosesNoReplica(t *testing.T) {
+	t.Parallel()
+	managers, replicas, leads := openThree(t)
+	numbered(t, replicas[leads], replicas[:], 40)
+	for _, s := range replicas {
+		flip(t, s, 0, 20)
+	}
+	replicas[leads].examiner.begin()
+	if !comesTrue(t, func() bool { return slices.Contains(managers[leads].Differing(), "orders") }) {
+		t.Error("the damage is not reported")
+	}
+	for _, s := range replicas {
+		if s.IsClosing() {
+			t.Error("a replica was closed")
+		}
+	}
+	if err := appendTo(replicas[leads], "other", "a", 10); err != nil {
+		t.Error(err)
+	}
+}
+
+// A start notices that a sleeping replica has lost a file, or a part of one.
+func TestAStartLooksAtTheFilesOfSleepers(t *testing.T) {
+	for name, harm := range map[string]func(dir string) error{
+		"no state":  func(dir string) error { return os.Remove(filepath.Join(dir, stateFile)) },
+		"empty":     func(dir string) error { return os.Truncate(filepath.Join(dir, stateFile), 0) },
+		"short":     func(dir string) error { return os.Truncate(filepath.Join(dir, stateFile), 3*int64(os.Getpagesize())) },
+		"no marker": func(dir string) error { return os.Remove(filepath.Join(dir, snapshotFile)) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			c := newSleepers(t, 3, Config{})
+			c.write("orders", "second")
+			s := c.woken(2, 2)
+			if err := s.group.CutLog(s.Applied() - 1); err != nil {
+				t.Fatal(err)
+			}
+			c.sleep()
+			c.stop(2)
+			if err := harm(s.dir); err != nil {
+				t.Fatal(err)
+			}
+			c.start(2)
+			c.woken(2, 2)
+		})
+	}
+}
+
+// A note of 0.3.0 has no length, so the file's own header decides.
+func TestFilesOfAnEarlierNote(t *testing.T) {
+	t.Parallel()
+	c := newSleepers(t, 1, Config{})
+	c.sleep()
+	dir := c.nodes[0].dir(c.specs[0])
+	want(t, "a whole file is there", files{}.areIn(dir), true)
+	for _, size := range []int64{3 * int64(os.Getpagesize()), 0} {
+		if err := os.Truncate(filepath.Join(dir, stateFile), size); err != nil {
+			t.Fatal(err)
+		}
+		want(t, fmt.Sprint("a file of ", size, " bytes is there"), files{}.areIn(dir), false)
+	}
+}
+
+// A replica that cannot catch up stays listed until it can.
+func TestResyncWaitsForALeader(t *testing.T) {
+	t.Parallel()
+	c := newSleepers(t, 3, Config{})
+	c.sleep()
+	c.stop(0)
+	c.stop(1)
+	var left atomic.Int64
+	m, ended := c.nodes[2], make(chan error, 1)
+	go func() { ended <- m.Resync(t.Context(), func(n int) { left.Store(int64(n)) }) }()
+	c.await("the store is listed", func() bool { return left.Load() == 1 && slices.Contains(m.Lagging(), "orders") })
+	c.start(0)
+	if err := <-ended; err != nil || left.Load() != 0 || len(m.stale.some(1)) > 0 {
+		t.Errorf("%d are left: %v", left.Load(), err)
+	}
+}
