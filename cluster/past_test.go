@@ -2,6 +2,8 @@ package cluster
 
 import (
 	"errors"
+	"os"
+	"path/filepath"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -144,7 +146,15 @@ func TestADiskThatWentBackInTime(t *testing.T) {
 		t.Errorf("c speaks Raft as %q, and refuses requests: %q", id, c.Foreign())
 	}
 	eventually(t, "a goes on", func() bool { return a.HandshakeID() == a.ClusterID() && a.Trouble() == "" })
+	a.stop()
 	c.stop()
+	logs[2].start(t, c, b)
+	eventually(t, "c knows it without a witness", func() bool { return strings.Contains(c.Trouble(), "as a remembers") })
+	logs[0].start(t, a, b)
+	c.stop()
+	if err := os.Remove(filepath.Join(c.cfg.Dir, goneBackFile)); err != nil { // it is on the old disk only
+		t.Fatal(err)
+	}
 	logs[2].batch.Store(old + 7)
 	logs[2].start(t, c, b)
 	eventually(t, "the disk as it was takes part", func() bool { return c.HandshakeID() == c.ClusterID() && c.Trouble() == "" })

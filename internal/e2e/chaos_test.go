@@ -31,6 +31,7 @@ type chaos struct {
 	longest time.Duration // of one fault
 	deck    []fault
 	store   string // that is written to now
+	quiet   []*quietStore
 	counts  map[string]int
 }
 
@@ -72,33 +73,62 @@ var faults = []fault{
 	}},
 	{"new disk", false, func(x *chaos, i int) func() {
 		n := x.c.Nodes[i]
+		x.quietInStep()
 		n.Kill()
-		return func() {
-			n.Wipe()
-			n.Start()
-			x.c.Change(x.cl, "replace", n.Name, api.MemberRequest{})
-		}
+		return func() { x.replace(n) }
 	}},
 	{"old disk", false, func(x *chaos, i int) func() {
 		n := x.c.Nodes[i]
-		n.Kill()
-		old := n.Data + "-old"
-		copyDisk(x.t, n.Data, old)
-		startRemembered(x.t, x.c, n)
+		putBack := keepOldDisk(x.t, x.c, n)
 		return func() {
-			n.Kill()
-			n.Wipe()
-			if err := os.Rename(old, n.Data); err != nil {
-				x.t.Fatal(err)
-			}
+			x.quietInStep()
+			putBack()
 			n.Start()
 			says(x.t, n, "gone back in time")
 			n.Kill()
-			n.Wipe()
-			n.Start()
-			says(x.t, n, "quorate cluster replace") // before that, replace may mean the disk that was there
-			x.c.Change(x.cl, "replace", n.Name, api.MemberRequest{})
+			x.replace(n)
 		}
+	}},
+	{"two old disks", false, func(x *chaos, i int) func() { // so one of them has to take part
+		old := slices.Delete(slices.Clone(x.c.Nodes), i, i+1)
+		x.checkQuiet() // for a while the third disk has the only copy
+		first := keepOldDisk(x.t, x.c, old[0])
+		x.c.WaitReady()
+		second := keepOldDisk(x.t, x.c, old[1])
+		return func() {
+			x.c.WaitReady()
+			first() // from here on no write does without the third disk
+			x.quietInStep()
+			x.c.WaitSame(x.store)
+			second()
+			old[0].Start()
+			old[1].Start()
+			caughtUp(x.t, old[0])
+			old[1].Kill()
+			x.replace(old[1])
+		}
+	}},
+	{"flipped bits", false, func(x *chaos, i int) func() {
+		n, busy := x.c.Nodes[i], filesOfStore(x.t, x.cl, x.store)
+		x.quietInStep()
+		x.c.WaitSame(x.store)
+		n.Kill()
+		x.flipQuiet(i)
+		x.counts["bits flipped"] += busy.flip(n, `client":1}`)
+		return func() {
+			n.Start()
+			x.readUntilSound(busy, n, func([]api.Event) error { return nil }) // it may be moved to two nodes next
+		}
+	}},
+	{"erasure without a node", false, func(x *chaos, i int) func() {
+		n := x.c.Nodes[i]
+		n.Kill()
+		for _, q := range x.quiet {
+			if err := q.erase(context.Background(), fmt.Sprint("away", x.counts["erasure without a node"])); err != nil {
+				x.t.Logf("erase: %v", err)
+			}
+		}
+		return n.Start
 	}},
 	{"wrong clock", false, func(x *chaos, i int) func() { // of a leader: events have a maximal age of an hour
 		n := x.c.Nodes[i]
@@ -120,12 +150,10 @@ var faults = []fault{
 	}},
 	{"damaged state", false, func(x *chaos, i int) func() {
 		n := x.c.Nodes[i]
+		x.quietInStep()
 		n.Kill()
-		files, err := filepath.Glob(filepath.Join(n.Data, "stores", "*", "store.db"))
-		if err != nil || len(files) == 0 {
-			x.t.Fatalf("%s has no state files: %v", n.Name, err)
-		}
-		if err := os.Truncate(files[len(files)-1], 3*int64(os.Getpagesize())); err != nil {
+		files := []replicaFiles{filesOfStore(x.t, x.cl, x.store), x.quiet[x.random.IntN(len(x.quiet))].files}[x.random.IntN(2)]
+		if err := os.Truncate(files.path(n), 3*int64(os.Getpagesize())); err != nil && !errors.Is(err, os.ErrNotExist) { // it may be moving
 			x.t.Fatal(err)
 		}
 		return n.Start
@@ -169,6 +197,13 @@ var faults = []fault{
 			})
 		}
 	}},
+}
+
+// replace gives a node that is down a new disk, and waits until that has all its replicas.
+func (x *chaos) replace(n *testcluster.Node) {
+	replaceDisk(x.t, x.c, x.cl, n)
+	x.c.WaitReady()
+	x.c.WaitMembers(x.cl, "n1", "n2", "n3")
 }
 
 // place says which nodes are to have the store's replicas; empty: all.
@@ -232,7 +267,7 @@ func (x *chaos) step(number int, clients *testcluster.Clients) {
 		i = slices.IndexFunc(x.c.Nodes, func(n *testcluster.Node) bool { return n.Name == leader })
 	}
 	acks := clients.Acks()
-	moved := f.name != "move" && x.random.IntN(3) == 0 // its members change at the same time
+	moved := !slices.Contains([]string{"move", "two old disks", "flipped bits"}, f.name) && x.random.IntN(3) == 0 // its members change at the same time
 	if moved {
 		x.counts["moves beside another fault"]++
 		without := 2 - other
@@ -275,10 +310,11 @@ func runChaos(t *testing.T, seed uint64, length, longest time.Duration) {
 	} else {
 		t.Log("NOT RUN: partitions, power cuts and full disks need root; there are kills, pauses and transfers only")
 	}
-	x.c = testcluster.NewAt(t, places, "--log-level", "debug") // raft says then what it installs
-	x.c.Use(testcluster.Small(t))                              // segments roll, snapshots are taken and sent all the time
+	x.c = testcluster.NewAt(t, places, "--log-level", "debug", "--sleep-after", quietSleepAfter.String()) // raft says then what it installs
+	x.c.Use(testcluster.Small(t))                                                                         // segments roll, snapshots are taken and sent all the time
 	x.c.StartAll()
 	x.cl = x.c.Client()
+	stopQuiet := x.startQuiet(seed)
 	var all []*testcluster.Clients
 	began, steps, acks := time.Now(), 0, 0
 	// A busy machine gets more time, and not fewer faults.
@@ -303,8 +339,22 @@ func runChaos(t *testing.T, seed uint64, length, longest time.Duration) {
 		clients.LogCounts(t, 100)
 		acks += clients.Acks()
 	}
-	for _, clients := range all[:max(0, len(all)-1)] { // what was there is still there
+	stopQuiet()
+	for i, clients := range all { // what was there is still there, and in every file
 		clients.Check()
+		store := fmt.Sprint("epoch-", i)
+		info, err := x.cl.Store(store).Info(patiently(t))
+		if err != nil {
+			t.Fatal(err)
+		}
+		filesOfStore(t, x.cl, store).awaitEvents(int(info.LastPosition), x.c.Nodes...)
+	}
+	x.checkQuiet()
+	x.checkErased()
+	for _, q := range x.quiet {
+		x.counts["appends to quiet stores"] += len(q.acked)
+		x.counts["appends to sleeping stores"] += q.naps
+		x.counts["erasures"] += len(q.erased)
 	}
 	for _, n := range x.c.Nodes {
 		x.counts["snapshots installed"] += strings.Count(n.Log(), "Installed remote snapshot")
@@ -317,6 +367,9 @@ func runChaos(t *testing.T, seed uint64, length, longest time.Duration) {
 	t.Logf("%v, %d steps, %d appends acknowledged: %s", time.Since(began).Round(time.Second), steps, acks, strings.Join(did, ", "))
 	if x.counts["snapshots installed"] == 0 {
 		t.Error("no replica was sent a snapshot")
+	}
+	if x.counts["appends to sleeping stores"] == 0 || x.counts["flipped bits"] > 0 && x.counts["bits flipped"] == 0 {
+		t.Error("no store slept, or no bit was flipped")
 	}
 	if least := int(length / (15 * time.Second)); steps < least || acks < 50*least {
 		t.Errorf("%d faults and %d acknowledged appends in %v are too few to show anything", steps, acks, length)

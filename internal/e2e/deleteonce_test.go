@@ -1,8 +1,6 @@
 package e2e
 
 import (
-	"context"
-	"fmt"
 	"testing"
 
 	"github.com/nats-io/nats.go"
@@ -21,49 +19,40 @@ func TestADeleteIsNotRepeated(t *testing.T) {
 	c.StartAll()
 	cl := c.Client()
 	c.CreateStore(cl, "orders")
-	ctx, cancel := context.WithTimeout(t.Context(), 3*testcluster.Patience)
-	defer cancel()
-	for _, expected := range []int{api.ExpectAny, api.ExpectExists} {
-		c.WaitReady()
-		leader := c.Node(c.Leader(cl, "orders").Leader)
-		other := c.Nodes[0]
-		if other == leader {
-			other = c.Nodes[1]
+	leader := c.Node(c.Leader(cl, "orders").Leader)
+	other := c.Nodes[0]
+	if other == leader {
+		other = c.Nodes[1]
+	}
+	near, far := client.New(leader.Connect()), client.New(other.Connect())
+	add := func(at *client.Client, stream string) {
+		t.Helper()
+		if _, err := at.Store("orders").Append(patiently(t), stream, []api.NewEvent{{Type: "T"}}, client.Any); err != nil {
+			t.Fatal(err)
 		}
-		near, orders := leader.Connect(), client.New(other.Connect()).Store("orders")
-		add := func(s *client.Store) {
-			t.Helper()
-			if _, err := s.Append(ctx, "cart", []api.NewEvent{{Type: "T"}}, client.Any); err != nil {
-				t.Fatal(err)
-			}
-		}
-		add(client.New(near).Store("orders"))
-		c.WaitSame("orders")
-		replies, err := near.SubscribeSync(nats.NewInbox())
+	}
+	deleted := func() bool {
+		t.Helper()
+		state, err := far.Store("orders").StreamState(patiently(t), "cart")
 		if err != nil {
 			t.Fatal(err)
 		}
-		host := hostOf(nw, c, leader.Name)
-		host.Deafen(host.Others()...)
-		if err := near.PublishRequest("es.orders.write.delete.cart", replies.Subject, fmt.Appendf(nil, `{"expected_version":%d}`, expected)); err != nil {
-			t.Fatal(err)
-		}
-		at := map[string]*client.Client{other.Name: client.New(other.Connect())}
-		testcluster.Eventually(t, "another node leads", func() error { return leadsElsewhere(at, leader.Name) })
-		before, err := orders.StreamState(ctx, "cart")
-		if err != nil {
-			t.Fatal(err)
-		}
-		add(orders)
-		nw.Heal()
-		reply, err := replies.NextMsgWithContext(ctx)
-		if err != nil {
-			t.Fatal(err)
-		}
-		t.Logf("the first try had taken effect: %v; the reply: %s", before.Deleted, reply.Data)
-		// On a slow machine the leader may give up before it proposes: then the next one deletes, once.
-		if after, err := orders.StreamState(ctx, "cart"); err != nil || before.Deleted && after.Deleted {
-			t.Fatalf("one request deleted the stream twice, and with it an acknowledged event: %+v, %v", after, err)
-		}
+		return state.Deleted
+	}
+	add(near, "cart")
+	c.WaitSame("orders")
+	host := hostOf(nw, c, leader.Name)
+	host.Deafen(host.Others()...)
+	if err := near.Conn().PublishRequest("es.orders.write.delete.cart", nats.NewInbox(), []byte(`{"expected_version":-4}`)); err != nil {
+		t.Fatal(err)
+	}
+	testcluster.Eventually(t, "another node leads", func() error { return leadsElsewhere(map[string]*client.Client{other.Name: far}, leader.Name) })
+	first := deleted() // on a slow machine the leader may give up before it proposes
+	add(far, "cart")
+	nw.Heal()
+	add(near, "other") // writes of one connection stay in their order, so the delete is over
+	t.Logf("the first try took effect: %v", first)
+	if first && deleted() {
+		t.Error("one request deleted the stream twice, and with it an acknowledged event")
 	}
 }
