@@ -117,6 +117,7 @@ var faults = []fault{
 		x.counts["bits flipped"] += busy.flip(n, `client":1}`)
 		return func() {
 			n.Start()
+			x.c.WaitReady()
 			x.readUntilSound(busy, n, func([]api.Event) error { return nil }) // it may be moved to two nodes next
 		}
 	}},

@@ -159,7 +159,9 @@ func (c *Cluster) WaitSame(store string) {
 		if !n.Running() {
 			continue
 		}
-		st := client.New(n.Connect()).Store(store)
+		nc := n.Connect()
+		defer nc.Close()
+		st := client.New(nc).Store(store)
 		Eventually(c.T, n.Name+" has caught up", func() error {
 			ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 			defer cancel()
