@@ -38,7 +38,7 @@ type fileValue struct {
 	key, file string
 }
 
-func loadYAML(r io.Reader) (kong.Resolver, error) {
+func loadYAML(r io.Reader) (fileConfig, error) {
 	c := fileConfig{file: "the configuration file", values: map[string]yaml.Node{}, keys: map[string]string{}}
 	if f, ok := r.(*os.File); ok {
 		c.file = f.Name()
@@ -47,15 +47,15 @@ func loadYAML(r io.Reader) (kong.Resolver, error) {
 	documents := yaml.NewDecoder(r)
 	err := documents.Decode(&values)
 	if err != nil && !errors.Is(err, io.EOF) { // an empty file says nothing
-		return nil, fmt.Errorf("%s is not YAML with a key a line: %w", c.file, err)
+		return c, fmt.Errorf("%s is not YAML with a key a line: %w", c.file, err)
 	}
 	if err == nil && !errors.Is(documents.Decode(new(any)), io.EOF) {
-		return nil, fmt.Errorf("%s has a second document, behind ---; put all keys into one", c.file)
+		return c, fmt.Errorf("%s has a second document, behind ---; put all keys into one", c.file)
 	}
 	for _, key := range slices.Sorted(maps.Keys(values)) {
 		name := strings.ReplaceAll(strings.ToLower(strings.TrimSpace(key)), "_", "-")
 		if other, twice := c.keys[name]; twice {
-			return nil, fmt.Errorf("%s says %s twice, as %s and %s; leave one", c.file, name, other, key)
+			return c, fmt.Errorf("%s says %s twice, as %s and %s; leave one", c.file, name, other, key)
 		}
 		c.values[name], c.keys[name] = values[key], key
 	}
@@ -74,7 +74,7 @@ func emptyIsUnset(k *kong.Kong) error {
 		if f, ok := node.(*kong.Flag); ok {
 			for _, alias := range f.Aliases {
 				if len(f.Envs) > 0 {
-					f.Envs = append(f.Envs, "QUORATE_"+strings.ToUpper(strings.ReplaceAll(alias, "-", "_")))
+					f.Envs = append(f.Envs, variableOf(alias))
 				}
 			}
 			if !f.Tag.Has("emptyisvalue") && !f.Tag.Has("protects") {
@@ -84,6 +84,10 @@ func emptyIsUnset(k *kong.Kong) error {
 		}
 		return next(nil)
 	})
+}
+
+func variableOf(flag string) string {
+	return "QUORATE_" + strings.ToUpper(strings.ReplaceAll(flag, "-", "_"))
 }
 
 // typedOnly reports whether the flag can be given on the command line only, since its variable would

@@ -31,6 +31,7 @@ func (c *devCmd) Run(e *env) error {
 	}
 	outliveReaders()
 	log := c.logger(e)
+	e.ignored.warn(log)
 	addr := func(base, i int) string { return fmt.Sprintf("127.0.0.1:%d", base+c.PortOffset+i) }
 	nodes := make([]*node.Node, c.Nodes)
 	errs := make([]error, c.Nodes)

@@ -4,6 +4,7 @@
 // failed, 2 wrong usage. server.go and dev.go run nodes. What all others share:
 //
 //	values.go       what a text means, as a flag, a variable and a key of the file
+//	ignored.go      keys of the file that a node does not have
 //	common.go       the flags that say where the cluster is
 //	dial.go         which cluster that is, and another node of it when the one that was named is dead
 //	session.go      the connection, from the first request to the last word about an error
@@ -67,6 +68,8 @@ type cli struct {
 	Build        versionCmd      `cmd:"" name:"version" help:"Print the version, and the commit it was built from."`
 	Completion   completionCmd   `cmd:"" help:"Print what has a shell complete commands, flags and names of stores."`
 	Health       healthCmd       `cmd:"" help:"Ask a node's /readyz; exit code 0 when it is ready. For container health checks."`
+
+	settings fileConfig // the content of File
 }
 
 // env is what a subcommand runs in.
@@ -75,6 +78,7 @@ type env struct {
 	stdin          io.Reader
 	stdout, stderr io.Writer
 	hangups        hangups
+	ignored        ignoredKeys
 
 	session // of a command that asks a cluster
 }
@@ -116,6 +120,7 @@ func run(e *env, args []string) int {
 		}
 		return healthCode(args, code)
 	}
+	e.ignored = c.settings.ignoredBy(ctx.Flags())
 	tellOrigins(e.stderr, ctx)
 	tellMistyped(e.stderr, ctx, os.Environ())
 	if commandOf(ctx) != "server" {
@@ -143,7 +148,10 @@ func newParser(c *cli, options ...kong.Option) (*kong.Kong, error) {
 		kong.PostBuild(meant),
 		kong.PostBuild(addExamples),
 		kong.ValueFormatter(helpOf),
-		kong.Configuration(loadYAML),
+		kong.Configuration(func(r io.Reader) (_ kong.Resolver, err error) {
+			c.settings, err = loadYAML(r)
+			return c.settings, err
+		}),
 		kong.Resolvers(nothing),
 		kong.Vars{"version": "quorate " + api.Version},
 		kong.WithHyphenPrefixedParameters(true), // --expected-version -1

@@ -116,6 +116,11 @@ func (c *serverCmd) Run(e *env) error {
 	if err := c.apply(&cfg, log); err != nil {
 		return err
 	}
+	if err := e.ignored.refuseUnprotected(&cfg); err != nil {
+		return err
+	}
+	e.ignored.warn(log)
+	warnOfVariables(&cfg, log)
 	c.leafFlags.set(&cfg)
 	cfg.Certificates.InUse() // the log tells of those that end soon, also when the cluster cannot form since one has
 	outliveReaders()

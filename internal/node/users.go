@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/cluster"
 	"github.com/quorate/quorate/configsvc"
 	"github.com/quorate/quorate/internal/disk"
 	"github.com/quorate/quorate/natsbus/server"
@@ -32,25 +33,42 @@ type guard struct {
 	there bool // the file is
 }
 
-// loadGuard reads the file, and writes it for a cluster that is to require users.
-func (n *Node) loadGuard() error {
-	path := filepath.Join(n.cfg.Data, guardFile)
+func readGuard(dir string) (g guard, _ error) {
+	path := filepath.Join(dir, guardFile)
 	raw, err := os.ReadFile(path)
 	if err == nil {
-		err = json.Unmarshal(raw, &n.guard)
-		n.guard.there = true
+		err = json.Unmarshal(raw, &g)
+		g.there = true
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("%s, which says whether clients need a user: %w", path, err)
+		return g, fmt.Errorf("%s, which says whether clients need a user: %w", path, err)
+	}
+	return g, nil
+}
+
+// loadGuard reads the file, and writes it for a cluster that is to require users.
+func (n *Node) loadGuard() (err error) {
+	if n.guard, err = readGuard(n.cfg.Data); err != nil {
+		return err
 	}
 	if len(n.cfg.Admins) > 0 && !n.directory.IsFormed() && n.cfg.Expect > 0 {
 		n.guard, n.forming = guard{Required: true, Formed: true, there: true}, true
-		if err := disk.WriteJSON(path, n.guard); err != nil {
+		if err := disk.WriteJSON(filepath.Join(n.cfg.Data, guardFile), n.guard); err != nil {
 			return err
 		}
 	}
 	n.required.Store(n.guard.Required)
 	return nil
+}
+
+// RequiresUsers reports whether a node that starts with this configuration lets only users in. Admins
+// has that effect only in a new cluster; in one that exists, the data directory decides.
+func (c *Config) RequiresUsers() bool {
+	g, err := readGuard(c.Data)
+	if err != nil || g.Required { // with such an error the node does not start
+		return true
+	}
+	return len(c.Admins) > 0 && cluster.BlankOnDisk(c.Data)
 }
 
 // isGuarded reports whether the cluster has users, or is to have some.
