@@ -111,6 +111,8 @@ func (r *trial) lifeOfAPackage(t *testing.T, with manager) {
 	m.sh("sed -i 's/^name: .*/name: edited/' /etc/quorate.yaml; systemctl start quorate")
 	m.await("quorate health")
 	says(t, m.sh("quorate read orders order-1"), "Placed", "Paid")
+	m.sh("systemctl kill --signal=ABRT quorate") // a crash
+	m.await("systemctl show quorate | grep -x NRestarts=1 >/dev/null && quorate health")
 	m.sh(`sed -E 's/^#([a-z])/\1/' /etc/quorate.yaml > all.yaml; quorate version --config all.yaml`) // each key is a flag
 }
 

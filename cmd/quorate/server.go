@@ -106,6 +106,7 @@ func (c *serverCmd) config(log *slog.Logger) node.Config {
 // Run serves until the process is told to stop. Then it drains: leaderships go to other nodes,
 // requests are finished, and the exit code is 0.
 func (c *serverCmd) Run(e *env) error {
+	abortOnCrash()
 	log := c.logger(e)
 	cfg := c.config(log)
 	for _, key := range c.Admin {
