@@ -62,6 +62,9 @@ func (c *exportCmd) Run(e *env) (err error) {
 		if err != nil {
 			return err
 		}
+		if len(line) >= w.Available() { // a terminal needs whole characters
+			w.Flush() // the next write returns its error
+		}
 		if _, err := w.Write(append(line, '\n')); err != nil {
 			return c.unwritten(err)
 		}

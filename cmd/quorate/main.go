@@ -10,7 +10,7 @@
 //	session.go      the connection, from the first request to the last word about an error
 //	explain.go      errors of the cluster in the words of the command line
 //	completion.go   what a shell may complete
-//	output.go       standard output, which may be full or closed
+//	output.go       standard output, which may be full, closed or a terminal
 //	hangup.go       what a closed terminal, and kill -HUP, do to a command
 //	secrets.go      keys and tokens of users, which are made here and stay here
 //
@@ -95,7 +95,7 @@ func run(e *env, args []string) int {
 	running, end := context.WithCancel(e.ctx)
 	defer end()
 	out := &printed{Writer: e.stdout}
-	e = &env{ctx: running, stdin: &interruptible{ctx: running, from: e.stdin}, stdout: out, stderr: e.stderr, hangups: e.hangups}
+	e = &env{ctx: running, stdin: &interruptible{ctx: running, from: e.stdin}, stdout: escaping{out}, stderr: escaping{e.stderr}, hangups: e.hangups}
 	if len(args) > 0 && args[0] == completeVerb {
 		return complete(e, args[1:])
 	}
@@ -119,6 +119,9 @@ func run(e *env, args []string) int {
 			return report(e.stderr, out.err)
 		}
 		return healthCode(args, code)
+	}
+	if printsData(ctx) && !isTerminal(out) {
+		e.stdout = out
 	}
 	e.ignored = c.settings.ignoredBy(ctx.Flags())
 	tellOrigins(e.stderr, ctx)
@@ -181,7 +184,7 @@ func parse(parser *kong.Kong, args []string, exited *int) (ctx *kong.Context, co
 	if err == nil {
 		return ctx, exitDone
 	}
-	if out, ok := parser.Stdout.(*printed); ok && out.err != nil { // --help could not be written
+	if out, ok := unescaped(parser.Stdout).(*printed); ok && out.err != nil { // --help could not be written
 		return nil, report(parser.Stderr, out.err)
 	}
 	fmt.Fprintf(parser.Stderr, "quorate: %s\n", blame(err))

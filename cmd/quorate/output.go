@@ -4,7 +4,43 @@ import (
 	"errors"
 	"io"
 	"os"
+
+	"github.com/alecthomas/kong"
+
+	"github.com/quorate/quorate/cmd/quorate/internal/shell"
 )
+
+// escaping keeps users' text from controlling a terminal, also one behind a pipe. Standard output
+// and standard error pass through it. A write must not end in the middle of a character.
+type escaping struct{ io.Writer }
+
+func (w escaping) Write(text []byte) (int, error) {
+	if _, err := w.Writer.Write(shell.Escape(text)); err != nil {
+		return 0, err
+	}
+	return len(text), nil
+}
+
+// unescaped returns the writer that w escapes for, or w itself.
+func unescaped(w io.Writer) io.Writer {
+	if e, ok := w.(escaping); ok {
+		return e.Writer
+	}
+	return w
+}
+
+// printsData reports whether the command's output must reach a file or a pipe byte for byte.
+func printsData(ctx *kong.Context) bool {
+	switch c := ctx.Selected().Target.Addr().Interface().(type) {
+	case *backupCmd:
+		return c.File == "-"
+	case *exportCmd:
+		return c.File == "-"
+	case *snapshotGetCmd:
+		return !c.JSON
+	}
+	return false
+}
 
 // printed is standard output. It remembers that something could not be written, so that no command
 // ends with 0 when what it has printed is lost.
@@ -39,7 +75,8 @@ func isClosed(w io.Writer) bool {
 }
 
 // fileOf returns the file that is written to, if it is one.
-func fileOf(w any) (*os.File, bool) {
+func fileOf(w io.Writer) (*os.File, bool) {
+	w = unescaped(w)
 	if p, ok := w.(*printed); ok {
 		w = p.Writer
 	}

@@ -3,8 +3,9 @@ package main
 import (
 	"fmt"
 	"io"
-	"io/fs"
 	"time"
+
+	"github.com/mattn/go-isatty"
 
 	"github.com/quorate/quorate/client"
 	"github.com/quorate/quorate/cmd/quorate/internal/shell"
@@ -22,7 +23,7 @@ type shown struct {
 }
 
 func newShown(e *env, quiet bool) *shown {
-	s := &shown{out: e.stderr, began: time.Now(), last: time.Now()}
+	s := &shown{out: unescaped(e.stderr), began: time.Now(), last: time.Now()} // for its \r
 	if quiet || !isTerminal(e.stderr) {
 		s.out = io.Discard
 	}
@@ -32,11 +33,7 @@ func newShown(e *env, quiet bool) *shown {
 // isTerminal reports whether a person reads what is written there.
 func isTerminal(w io.Writer) bool {
 	f, ok := fileOf(w)
-	if !ok {
-		return false
-	}
-	info, err := f.Stat()
-	return err == nil && info.Mode()&fs.ModeCharDevice != 0
+	return ok && isatty.IsTerminal(f.Fd())
 }
 
 // say replaces the line, if the last one is old enough.
@@ -45,7 +42,7 @@ func (s *shown) say(line func() string) {
 	if now.Sub(s.last) < showEvery {
 		return
 	}
-	text := line()
+	text := shell.Cell(line())
 	fmt.Fprintf(s.out, "\r%-*s", s.width, text)
 	s.last, s.width = now, len(text)
 }

@@ -89,7 +89,7 @@ func (c *storeListCmd) Run(e *env) error {
 		return c.print(e, list, func(w *tabwriter.Writer) {
 			fmt.Fprintln(w, "STORE\tINCARNATION\tVERSION\tMEMBERS\tCREATED\tDESCRIPTION")
 			for _, r := range list {
-				fmt.Fprintf(w, "%s\t%d\t%d\t%s\t%s\t%s\n", r.Store, r.Incarnation, r.Version, memberNames(r.Members), r.Created.Format(time.DateTime), r.Options.Description)
+				fmt.Fprintf(w, "%s\t%d\t%d\t%s\t%s\t%s\n", r.Store, r.Incarnation, r.Version, memberNames(r.Members), r.Created.Format(time.DateTime), shell.Cell(r.Options.Description))
 			}
 		})
 	})

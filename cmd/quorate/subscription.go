@@ -8,6 +8,7 @@ import (
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/client"
+	"github.com/quorate/quorate/cmd/quorate/internal/shell"
 )
 
 type subscriptionCmd struct {
@@ -197,7 +198,7 @@ func (c *subscriptionListCmd) Run(e *env) error {
 		return c.print(e, list, func(w *tabwriter.Writer) {
 			fmt.Fprintln(w, "SUBSCRIPTION\tCURSOR\tLAG\tACKED\tPARKED\tDELIVERS TO\tDESCRIPTION")
 			for _, s := range list {
-				fmt.Fprintf(w, "%s\t%d\t%d\t%d\t%d\t%s\t%s\n", s.Name, s.Cursor, s.Lag, s.Acked, s.Parked, s.Config.DeliverSubject, s.Config.Description)
+				fmt.Fprintf(w, "%s\t%d\t%d\t%d\t%d\t%s\t%s\n", s.Name, s.Cursor, s.Lag, s.Acked, s.Parked, shell.Cell(s.Config.DeliverSubject), shell.Cell(s.Config.Description))
 			}
 		})
 	})
@@ -358,7 +359,7 @@ func (c *subscriptionParkedCmd) Run(e *env) error {
 		return c.print(e, res, func(w *tabwriter.Writer) {
 			fmt.Fprintln(w, "POSITION\tSTREAM\tVERSION\tTYPE\tATTEMPTS\tPARKED\tREASON")
 			for _, p := range res.Events {
-				fmt.Fprintf(w, "%d\t%s\t%d\t%s\t%d\t%s\t%s\n", p.Position, p.Stream, p.Version, p.Type, p.Attempts, p.ParkedAt.Format(time.DateTime), p.Reason)
+				fmt.Fprintf(w, "%d\t%s\t%d\t%s\t%d\t%s\t%s\n", p.Position, p.Stream, p.Version, p.Type, p.Attempts, p.ParkedAt.Format(time.DateTime), shell.Cell(p.Reason))
 			}
 			if !res.End {
 				fmt.Fprintf(w, "more: --after %d\n", res.Next)

@@ -134,7 +134,7 @@ func (c *viewStatusCmd) Run(e *env) error {
 				if s.Rebuild {
 					s.Name += " (rebuild)"
 				}
-				fmt.Fprintf(w, "%s\t%s\t%d\t%d\t%d\t%s\t%s\n", s.Name, s.State, s.Position, s.Lag, s.Parked, s.Schema, s.Updated.Format(time.DateTime))
+				fmt.Fprintf(w, "%s\t%s\t%d\t%d\t%d\t%s\t%s\n", s.Name, s.State, s.Position, s.Lag, s.Parked, shell.Cell(s.Schema), s.Updated.Format(time.DateTime))
 			}
 			showViewTroubles(w, list...)
 		})
@@ -147,7 +147,7 @@ func showViewTroubles(w *tabwriter.Writer, list ...sqlview.Status) {
 			fmt.Fprintf(w, "%s: %s parked; the table quorate.parked says why\n", s.Name, shell.Are(s.Parked, "event"))
 		}
 		if s.Error != "" {
-			fmt.Fprintf(w, "%s: %s\n", s.Name, s.Error)
+			fmt.Fprintf(w, "%s: %s\n", s.Name, shell.Cell(s.Error))
 		}
 	}
 }
