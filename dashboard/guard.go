@@ -33,13 +33,23 @@ func (g *guard) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case role == api.ClusterAdmin || role == need:
 		g.next.ServeHTTP(w, r)
 	case r.URL.Path == "/readyz": // whoever balances load or restarts containers has no token
-		answerReady(w, &api.HealthResponse{Reply: api.Reply{Type: api.TypeHealth}, Node: g.source.Name(), Ready: g.source.Health().Ready})
+		answerReady(w, &api.HealthResponse{Reply: api.Reply{Type: api.TypeHealth}, Node: g.source.Name(), Ready: readiness(g.source, r).Ready})
 	case name != "":
 		http.Error(w, "user "+name+" may not see this: it takes the role "+string(need), http.StatusForbidden)
 	default:
 		w.Header().Set("WWW-Authenticate", `Basic realm="quorate", charset="UTF-8"`)
 		http.Error(w, "this takes a user's name and token. An admin makes them: quorate auth add NAME --role "+string(need)+" --token", http.StatusUnauthorized)
 	}
+}
+
+// readiness returns what /readyz answers. With exclude=replicas it is for a load balancer, from which
+// one store that is damaged everywhere must not take all nodes.
+func readiness(s Source, r *http.Request) *api.HealthResponse {
+	if r.URL.Query().Get("exclude") != "replicas" {
+		return s.Health()
+	}
+	at := s.Situation()
+	return at.Serving()
 }
 
 func answerReady(w http.ResponseWriter, h *api.HealthResponse) {

@@ -45,7 +45,9 @@ metadata:
 spec:
   replicas: 3
   serviceName: quorate-nodes
-  podManagementPolicy: Parallel # no node gets ready alone. Upgrades still go one by one
+  podManagementPolicy: Parallel # no node gets ready alone
+  # A rolling update would delete a pod while another is down. rollout.sh replaces pods safely.
+  updateStrategy: {type: OnDelete, rollingUpdate: null}
   minReadySeconds: 10
   selector:
     matchLabels: {app.kubernetes.io/name: quorate}
@@ -122,8 +124,8 @@ spec:
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
-          readinessProbe:
-            httpGet: {path: /readyz, port: http}
+          readinessProbe: # a damaged store must not take the pods out of service
+            httpGet: {path: "/readyz?exclude=replicas", port: http}
             periodSeconds: 2
             timeoutSeconds: 5
           securityContext:

@@ -22,6 +22,7 @@ type kubeManifest struct {
 	set  struct {
 		Replicas                         int
 		ServiceName, PodManagementPolicy string
+		UpdateStrategy                   struct{ Type string }
 		Selector                         kubeSelector
 		Template                         struct {
 			Metadata kubeMetadata

@@ -56,7 +56,9 @@ func (k *kube) check(err error) {
 
 func (k *kube) podName(i int) string { return fmt.Sprintf("%s-%d", k.name, i) }
 
-// converge starts and stops pods until they are as many as the set says.
+// converge does what the StatefulSet controller does with the policy Parallel, up to Kubernetes
+// 1.36. A rolling update goes down from the last pod, and looks neither at the pods below nor at
+// the disruption budget.
 func (k *kube) converge() {
 	for len(k.pods) > k.set.Replicas {
 		k.stop(k.podName(len(k.pods) - 1))
@@ -66,18 +68,32 @@ func (k *kube) converge() {
 			k.start(k.podName(i))
 		}
 	}
-}
-
-// rollOut replaces the pods that have another image: the last one first, each when all are ready.
-func (k *kube) rollOut() {
-	k.awaitReady()
-	for i := k.set.Replicas - 1; i >= 0; i-- {
+	for i := k.set.Replicas - 1; i >= 0 && k.set.UpdateStrategy.Type != "OnDelete"; i-- {
 		if p := k.pods[k.podName(i)]; p.image != k.container().Image {
-			k.stop(p.name)
-			k.start(p.name)
-			k.awaitReady()
+			k.replace(p)
+		}
+		if !k.isReady(k.pods[k.podName(i)]) {
+			return
 		}
 	}
+}
+
+// evict replaces the pod if the disruption budget allows that.
+func (k *kube) evict(p *kubePod) bool {
+	if 1+k.unready(p) > k.budget.MaxUnavailable {
+		return false
+	}
+	k.replace(p)
+	return true
+}
+
+// replace is a step of a rollout, which must leave the majority up.
+func (k *kube) replace(p *kubePod) {
+	if n := k.unready(p); n > 0 {
+		k.t.Fatalf("the rollout takes %s while %d other pods are not ready", p.name, n)
+	}
+	k.stop(p.name)
+	k.start(p.name)
 }
 
 func (k *kube) start(name string) {
@@ -193,12 +209,27 @@ func (k *kube) publishNames() {
 	}
 }
 
-func (k *kube) stop(name string) {
-	p := k.pods[name]
+// endProcess leaves the pod in place but down, as a container is that keeps crashing.
+func (k *kube) endProcess(p *kubePod) {
+	if p.cmd.ProcessState != nil {
+		return
+	}
 	k.check(p.cmd.Process.Signal(syscall.SIGTERM))
 	if err := p.cmd.Wait(); err != nil {
-		k.t.Fatalf("%s stops: %v", name, err)
+		k.t.Fatalf("%s stops: %v", p.name, err)
 	}
+}
+
+// exec runs the image's program in the pod, and reports whether it succeeds.
+func (k *kube) exec(p *kubePod, args ...string) bool {
+	cmd := k.command(p)
+	cmd.Args, cmd.SysProcAttr = append(cmd.Args[:1], args...), &syscall.SysProcAttr{Chroot: p.root}
+	return p.cmd.ProcessState == nil && p.host.Start(cmd) == nil && cmd.Wait() == nil
+}
+
+func (k *kube) stop(name string) {
+	p := k.pods[name]
+	k.endProcess(p)
 	delete(k.pods, name)
 	for claim, at := range p.claims {
 		if !k.deleted[claim] {
@@ -224,6 +255,18 @@ func (k *kube) address(p *kubePod, port string) string {
 	return fmt.Sprintf("%s:%d", p.host.IP, k.port(port))
 }
 
+func (k *kube) isReady(p *kubePod) bool { return k.probe(p, k.container().ReadinessProbe) == nil }
+
+// unready counts the pods that are not ready, leaving one out.
+func (k *kube) unready(except *kubePod) (n int) {
+	for _, p := range k.pods {
+		if p != except && !k.isReady(p) {
+			n++
+		}
+	}
+	return n
+}
+
 func (k *kube) awaitReady() {
 	for _, p := range k.pods {
 		k.await(p, k.container().ReadinessProbe)
@@ -231,16 +274,23 @@ func (k *kube) awaitReady() {
 }
 
 func (k *kube) await(p *kubePod, probe kubeProbe) {
+	testcluster.Eventually(k.t, p.name+" passes "+probe.HTTPGet.Path, func() error { return k.probe(p, probe) })
+}
+
+func (k *kube) probe(p *kubePod, probe kubeProbe) error {
+	return passes("http://" + k.address(p, probe.HTTPGet.Port) + probe.HTTPGet.Path)
+}
+
+// passes returns an error unless the URL answers 200.
+func passes(url string) error {
 	direct := http.Client{Transport: &http.Transport{DisableKeepAlives: true}, Timeout: testcluster.Patience}
-	testcluster.Eventually(k.t, p.name+" passes "+probe.HTTPGet.Path, func() error {
-		res, err := direct.Get("http://" + k.address(p, probe.HTTPGet.Port) + probe.HTTPGet.Path)
-		if err != nil {
-			return err
-		}
-		defer res.Body.Close()
-		if res.StatusCode != http.StatusOK {
-			return fmt.Errorf("it says %s", res.Status)
-		}
-		return nil
-	})
+	res, err := direct.Get(url)
+	if err != nil {
+		return err
+	}
+	defer res.Body.Close()
+	if res.StatusCode != http.StatusOK {
+		return fmt.Errorf("it says %s", res.Status)
+	}
+	return nil
 }

@@ -1,7 +1,9 @@
 package e2e
 
 import (
+	"bufio"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
@@ -21,8 +23,8 @@ import (
 	"github.com/quorate/quorate/internal/testcluster"
 )
 
-// TestKubernetes does what docs/kubernetes.md says, while a program writes. Under make soak, the
-// first image has the last release.
+// TestKubernetes does what docs/kubernetes.md says, while a program writes. The upgrade begins while
+// the first pod is down. Under make soak, the first image has the last release.
 func TestKubernetes(t *testing.T) {
 	const first, next = "registry.example/quorate:1", "registry.example/quorate:2"
 	program := staticBinary(t)
@@ -32,7 +34,7 @@ func TestKubernetes(t *testing.T) {
 	}
 	t.Parallel()
 	k := &kubeOperator{kube: newKube(t, images), home: t.TempDir(), bin: filepath.Dir(program)}
-	k.check(exec.Command("cp", "../../deploy/kubernetes.yaml", k.home).Run())
+	k.check(exec.Command("cp", "../../deploy/kubernetes.yaml", "../../deploy/rollout.sh", k.home).Run())
 
 	k.do("export IMAGE=" + first)
 	k.follow("install")
@@ -43,11 +45,17 @@ func TestKubernetes(t *testing.T) {
 	}
 	stopWriting := k.startWriting()
 
+	k.endProcess(k.pods["quorate-0"])
 	k.do("export IMAGE=" + next)
 	k.follow("upgrade")
 	for name, n := range k.awaitMembers(3) {
 		if was := formed[name]; n.Version != api.Version || n.ServerID != was.ServerID || n.Raft == was.Raft {
 			t.Errorf("the upgrade has made %+v of %+v; want this version, the same disk and another address", n, was)
+		}
+	}
+	for _, p := range k.pods {
+		if p.image != next {
+			t.Errorf("%s still has the image %s", p.name, p.image)
 		}
 	}
 	k.follow("replace")
@@ -99,36 +107,53 @@ func (k *kubeOperator) follow(part string) {
 
 func (k *kubeOperator) do(line string) {
 	k.t.Log(time.Now().Format(time.StampMilli), line)
-	switch program, rest, _ := strings.Cut(line, " "); program {
-	case "export":
+	if strings.HasPrefix(line, "export ") {
 		k.exports += line + "\n"
-	case "kubectl":
-		k.kubectl(strings.TrimSpace(k.shell("echo " + rest)))
-	default:
-		k.t.Log(k.shell(line))
+	} else {
+		k.shell(line)
 	}
 }
 
-// shell runs a line in the network of the forwarded pod, or else in one where nothing runs.
-func (k *kubeOperator) shell(line string) string {
-	ctx, cancel := context.WithTimeout(k.t.Context(), 2*testcluster.Patience)
+// shell runs a line in the network of the forwarded pod, or else in one where nothing runs, and
+// answers its calls of kubectl.
+func (k *kubeOperator) shell(line string) {
+	ctx, cancel := context.WithTimeout(k.t.Context(), 4*testcluster.Patience)
 	defer cancel()
+	calls, caller, err := os.Pipe()
+	k.check(err)
+	defer calls.Close()
+	listener, answers, err := os.Pipe()
+	k.check(err)
+	defer answers.Close()
+	standIns, err := filepath.Abs("testdata/bin")
+	k.check(err)
+
 	var out strings.Builder
 	cmd := exec.CommandContext(ctx, "bash", "-euc", k.exports+line)
 	cmd.Dir, cmd.Stdout, cmd.Stderr, cmd.WaitDelay = k.home, &out, &out, testcluster.Patience
-	cmd.Env = []string{"HOME=" + k.home, "PATH=" + k.bin + ":" + os.Getenv("PATH")}
+	cmd.Env = []string{"HOME=" + k.home, "PATH=" + k.bin + ":" + standIns + ":" + os.Getenv("PATH")}
+	cmd.ExtraFiles = []*os.File{caller, listener}
 	if p := k.pods[k.forwarded]; p != nil {
 		k.check(p.host.Start(cmd))
 	} else {
 		k.check(k.hosts[0].Start(cmd))
 	}
+	k.check(errors.Join(caller.Close(), listener.Close()))
+	for call := bufio.NewScanner(calls); call.Scan() && ctx.Err() == nil; {
+		code := 0
+		output, ok := k.kubectl(call.Text())
+		if !ok {
+			code = 1
+		}
+		fmt.Fprintln(answers, code, output) // fails only if the shell has ended
+	}
 	if err := cmd.Wait(); err != nil {
 		k.t.Fatalf("%s: %v\n%s", line, err, &out)
 	}
-	return out.String()
+	k.t.Log(&out)
 }
 
-func (k *kubeOperator) kubectl(command string) {
+func (k *kubeOperator) kubectl(command string) (output string, ok bool) {
 	var m []string
 	is := func(pattern string) bool {
 		m = regexp.MustCompile("^" + pattern + "$").FindStringSubmatch(command)
@@ -142,11 +167,27 @@ func (k *kubeOperator) kubectl(command string) {
 			k.check(err)
 			k.secrets[m[1]][file] = content
 		}
-		return
+		return "", true
 	case is(`apply -f (\S+)`):
 		k.kubeManifest = readKubeManifest(k.t, filepath.Join(k.home, m[1]))
-	case is(`rollout status statefulset/` + k.name):
-		k.rollOut()
+	case is(`wait statefulset/` + k.name + ` --for=jsonpath=\{(\S+)\}=(\d) --timeout=\w+`):
+		return "", k.field(m[1]) == m[2]
+	case is(`get statefulset/` + k.name + ` -o jsonpath=\{(\S+)\}`):
+		return k.field(m[1]), true
+	case is(`get pod/(\S+) -o jsonpath=\{.metadata.labels.controller-revision-hash\}`):
+		return k.pods[m[1]].image, true
+	case is(`exec (\S+) -- /quorate (.+)`):
+		return "", k.exec(k.pods[m[1]], strings.Fields(m[2])...)
+	case is(`create --raw /api/v1/namespaces/default/pods/(\S+)/eviction -f - (.+)`):
+		var eviction struct {
+			APIVersion, Kind string
+			Metadata         kubeMetadata
+		}
+		k.check(json.Unmarshal([]byte(m[2]), &eviction))
+		if eviction.APIVersion != "policy/v1" || eviction.Kind != "Eviction" || eviction.Metadata.Name != m[1] {
+			k.t.Fatalf("Kubernetes refuses kubectl %s", command)
+		}
+		return "", k.evict(k.pods[m[1]])
 	case is(`port-forward pod/(\S+) ` + strconv.Itoa(k.port("nats"))):
 		k.forwarded = m[1]
 	case is(`set image statefulset/` + k.name + ` ` + k.container().Name + `=(\S+)`):
@@ -163,6 +204,24 @@ func (k *kubeOperator) kubectl(command string) {
 		k.t.Fatalf("the test does not know kubectl %s", command)
 	}
 	k.converge()
+	return "", true
+}
+
+// field returns a field of the StatefulSet. The image stands for the revision of its template.
+func (k *kubeOperator) field(path string) string {
+	switch path {
+	case ".metadata.namespace":
+		return "default"
+	case ".metadata.generation", ".status.observedGeneration", ".status.updateRevision":
+		return k.container().Image
+	case ".status.availableReplicas":
+		k.awaitReady() // the page asks for it only to wait for all
+		fallthrough
+	case ".spec.replicas":
+		return strconv.Itoa(k.set.Replicas)
+	}
+	k.t.Fatalf("the test does not know the field %s", path)
+	return ""
 }
 
 func (k *kubeOperator) connect(pod, user string) *client.Client {
