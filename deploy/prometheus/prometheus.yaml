@@ -1,5 +1,5 @@
 # A Prometheus for one Quorate cluster. Write the --http addresses of your nodes into targets. The
-# alerts want the job to be named quorate; several clusters are told apart by another label.
+# alerts want the job to be named quorate; several clusters are told apart by the label cluster.
 global:
   scrape_interval: 15s
   evaluation_interval: 15s
@@ -15,3 +15,4 @@ scrape_configs:
     #tls_config: {ca_file: ca.pem}
     static_configs:
       - targets: ["n1.example.com:8222", "n2.example.com:8222", "n3.example.com:8222"]
+        labels: {cluster: main}

@@ -1,5 +1,5 @@
 # Alerts for a Quorate cluster. docs/metrics.md says how to load them. They want the scrape job to be
-# named quorate.
+# named quorate. With several clusters, give the targets of each the label cluster.
 #
 # critical: writes are refused, or soon will be. warning: look at it today.
 groups:
@@ -15,7 +15,7 @@ groups:
           runbook_url: https://github.com/quorate/quorate/blob/main/docs/metrics.md#stores-have-no-leader
 
       - alert: QuorateNoNodeToSpare
-        expr: min by (job) (quorate_cluster_nodes_up - 1 - floor(quorate_cluster_nodes / 2)) <= 0 and max by (job) (quorate_cluster_nodes) > 2
+        expr: min by (job, cluster) (quorate_cluster_nodes_up - 1 - floor(quorate_cluster_nodes / 2)) <= 0 and max by (job, cluster) (quorate_cluster_nodes) > 2
         for: 5m
         labels:
           severity: critical
@@ -24,7 +24,7 @@ groups:
           runbook_url: https://github.com/quorate/quorate/blob/main/docs/metrics.md#a-node-is-down
 
       - alert: QuorateMostNodesDown
-        expr: sum by (job) (up{job="quorate"}) <= count by (job) (up{job="quorate"}) / 2
+        expr: sum by (job, cluster) (up{job="quorate"}) <= count by (job, cluster) (up{job="quorate"}) / 2
         for: 1m
         labels:
           severity: critical
@@ -114,7 +114,7 @@ groups:
           runbook_url: https://github.com/quorate/quorate/blob/main/docs/metrics.md#the-disk-fills-up
 
       - alert: QuorateDiskSlow
-        expr: histogram_quantile(0.99, sum by (job, instance, le) (rate(quorate_log_write_duration_seconds_bucket[5m]))) > 0.1
+        expr: histogram_quantile(0.99, sum by (job, cluster, instance, le) (rate(quorate_log_write_duration_seconds_bucket[5m]))) > 0.1
         for: 10m
         labels:
           severity: warning
@@ -123,7 +123,7 @@ groups:
           runbook_url: https://github.com/quorate/quorate/blob/main/docs/metrics.md#is-the-disk-the-bottleneck
 
       - alert: QuorateAppendsSlow
-        expr: histogram_quantile(0.99, sum by (job, instance, le) (rate(quorate_append_duration_seconds_bucket[5m]))) > 1
+        expr: histogram_quantile(0.99, sum by (job, cluster, instance, le) (rate(quorate_append_duration_seconds_bucket[5m]))) > 1
         for: 10m
         labels:
           severity: warning
@@ -132,7 +132,7 @@ groups:
           runbook_url: https://github.com/quorate/quorate/blob/main/docs/metrics.md#where-does-the-time-of-an-append-go
 
       - alert: QuorateErrors
-        expr: sum by (job, instance, name) (rate(quorate_errors_total{name=~"internal|unknown_entry|outcome_unknown|no_leader|replica_damaged|disk_behind|overloaded|store_full"}[5m])) > 0.1
+        expr: sum by (job, cluster, instance, name) (rate(quorate_errors_total{name=~"internal|unknown_entry|outcome_unknown|no_leader|replica_damaged|disk_behind|overloaded|store_full"}[5m])) > 0.1
         for: 5m
         labels:
           severity: warning
@@ -203,7 +203,7 @@ groups:
           runbook_url: https://github.com/quorate/quorate/blob/main/docs/metrics.md#who-else-connects
 
       - alert: QuorateVersionsDiffer
-        expr: count by (job) (count by (job, version) (quorate_build_info)) > 1
+        expr: count by (job, cluster) (count by (job, cluster, version) (quorate_build_info)) > 1
         for: 6h
         labels:
           severity: warning
@@ -212,7 +212,7 @@ groups:
           runbook_url: https://github.com/quorate/quorate/blob/main/docs/metrics.md#what-runs-where
 
       - alert: QuorateClusterAlert
-        expr: max by (job, kind) (quorate_alerts{kind=~"under_replicated|replica_behind|replicas_differ|not_serving|clock_wrong|backup_late|migration|concentration"}) > 0
+        expr: max by (job, cluster, kind) (quorate_alerts{kind=~"under_replicated|replica_behind|replicas_differ|not_serving|clock_wrong|backup_late|migration|concentration"}) > 0
         for: 5m
         labels:
           severity: warning

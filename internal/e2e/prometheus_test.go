@@ -27,3 +27,9 @@ func TestPrometheusWithTokenAndTLS(t *testing.T) {
 	}
 	run(t, promtool, "check", "config", filepath.Join(dir, "prometheus.yaml"))
 }
+
+// TestAlertsTellClustersApart: with several clusters in one Prometheus, each has its own alerts.
+func TestAlertsTellClustersApart(t *testing.T) {
+	t.Parallel()
+	run(t, promtool(t), "test", "rules", "../../deploy/prometheus/clusters_test.yaml")
+}
