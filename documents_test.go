@@ -205,15 +205,7 @@ func anchors(s source) map[string]bool {
 		if m == nil {
 			continue
 		}
-		base := strings.Map(func(c rune) rune {
-			switch {
-			case c == ' ':
-				return '-'
-			case c == '-' || c == '_' || unicode.IsLetter(c) || unicode.IsNumber(c):
-				return unicode.ToLower(c)
-			}
-			return -1
-		}, linkText.ReplaceAllString(m[1], "$1"))
+		base := anchorOf(m[1])
 		anchor := base
 		for n := 1; found[anchor]; n++ {
 			anchor = base + "-" + strconv.Itoa(n)
@@ -221,6 +213,77 @@ func anchors(s source) map[string]bool {
 		found[anchor] = true
 	}
 	return found
+}
+
+func anchorOf(title string) string {
+	return strings.Map(func(c rune) rune {
+		switch {
+		case c == ' ':
+			return '-'
+		case c == '-' || c == '_' || unicode.IsLetter(c) || unicode.IsNumber(c):
+			return unicode.ToLower(c)
+		}
+		return -1
+	}, linkText.ReplaceAllString(title, "$1"))
+}
+
+// text returns a document, or with an anchor its section and subsections.
+func (r *repository) text(file, anchor string) string {
+	var text strings.Builder
+	for _, s := range r.documents {
+		if s.file != file {
+			continue
+		}
+		level := 0 // of the section's heading, once it is found
+		for _, line := range s.lines {
+			if m := heading.FindStringSubmatch(line.text); m != nil && !line.code && anchor != "" {
+				depth := len(strings.Fields(line.text)[0])
+				if depth <= level {
+					break
+				}
+				if level == 0 && anchorOf(m[1]) == anchor {
+					level = depth
+				}
+			}
+			if level > 0 || anchor == "" {
+				text.WriteString(line.text + "\n")
+			}
+		}
+	}
+	return text.String()
+}
+
+var (
+	termLink = regexp.MustCompile(`\[([a-z]{4})[a-z]{2,}\]\(([\w./-]+\.md)#([\w-]+)\)`)
+	pageLink = regexp.MustCompile(`\]\(([\w./-]+\.md)`)
+	figure   = regexp.MustCompile(`\b\d[\d,.]* (?:[KMG]i?B|ms|core)\b`)
+)
+
+// emptyReferences returns a fault where a reader is sent to a place that lacks what was promised: a
+// link of one word to a section without that word's stem, or a figure of the README that is on none
+// of the pages cited beside it.
+func (r *repository) emptyReferences() (faults []string) {
+	for _, s := range r.documents {
+		for _, line := range s.lines {
+			for _, m := range termLink.FindAllStringSubmatch(line.text, -1) {
+				section := r.text(path.Join(path.Dir(s.file), m[2]), m[3])
+				if section != "" && !strings.Contains(strings.ToLower(m[2]+section), m[1]) {
+					faults = append(faults, fmt.Sprintf("%s:%d has %s, but that section does not mention it", s.file, line.number, m[0]))
+				}
+			}
+		}
+	}
+	figures := r.text("README.md", "figures")
+	var cited []string
+	for _, m := range pageLink.FindAllStringSubmatch(figures, -1) {
+		cited = append(cited, figure.FindAllString(r.text(m[1], ""), -1)...)
+	}
+	for _, f := range figure.FindAllString(strings.Join(strings.Fields(figures), " "), -1) {
+		if !slices.Contains(cited, f) {
+			faults = append(faults, fmt.Sprintf("README.md gives %s, which is on no page that it cites", f))
+		}
+	}
+	return faults
 }
 
 // brokenLinks returns a fault for each link of a document to a file, or to a part of a document,
@@ -275,6 +338,7 @@ func TestDocumentation(t *testing.T) {
 
 var documentChecks = map[string]func(*repository) []string{
 	"names": (*repository).missingNames, "lines": (*repository).longLines, "links": (*repository).brokenLinks,
+	"references": (*repository).emptyReferences,
 }
 
 // TestMap: the map in ARCHITECTURE.md has every package that has a rule in imports_test.go, and only
@@ -318,6 +382,8 @@ func TestDocumentationChecks(t *testing.T) {
 		"b/x_test.go":   "package b\n\n// " + long + "\nfunc TestThere(t *testing.T) { open(\"any.md\") }\n",
 		".hidden/c.md":  "[gone](d.md)\n",
 		"b/testdata.go": "package b\n",
+		"README.md":     "## Figures\n30 MB, 15 ms: [memory](e.md#size), [latency](e.md#size)\n## More\n7 GB\n",
+		"e.md":          "## Size\n### Memory\n230 MB\n## Latency\n15 ms\n",
 	} {
 		name := filepath.Join(dir, filepath.FromSlash(file))
 		if err := os.MkdirAll(filepath.Dir(name), 0o755); err != nil {
@@ -335,6 +401,8 @@ func TestDocumentationChecks(t *testing.T) {
 		"names": {"a.md:4 names doc.go,", "a.md:5 names TestGone,", "b/doc.go:2 names gone.go,", "b/doc.go:5 names lost.md,"},
 		"lines": {"a.md:6 has 125 columns", "b/doc.go:1 has 128 columns"},
 		"links": {"a.md:3 links to c.md,", "a.md:3 links to #four,"},
+
+		"references": {"README.md:2 has [latency]", "README.md gives 30 MB,"},
 	} {
 		got := documentChecks[name](r)
 		ok := len(got) == len(want)
