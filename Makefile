@@ -29,9 +29,11 @@ NO_RACE += %/internal/backups %/internal/rewind
 # Tools are built from the Go module proxy, pinned, into .tools.
 STATICCHECK_VERSION := v0.8.2
 GOVULNCHECK_VERSION := v1.9.0
+APIDIFF_VERSION     := v0.0.0-20261211212107-2c960c75c82f
 NATSCLI_VERSION     := v0.5.1
 STATICCHECK := $(TOOLS)/staticcheck-$(STATICCHECK_VERSION)
 GOVULNCHECK := $(TOOLS)/govulncheck-$(GOVULNCHECK_VERSION)
+APIDIFF     := $(TOOLS)/apidiff-$(APIDIFF_VERSION)
 NATSCLI     := $(TOOLS)/natscli-$(NATSCLI_VERSION)
 NATSSERVER  := $(TOOLS)/natsserver-$(shell awk '/nats-server\/v2 v/{print $$2}' bench/nats/go.mod)
 ETCD        := $(TOOLS)/etcd-$(shell awk '/etcd\/server\/v3/{print $$NF}' bench/etcd/go.mod)
@@ -44,9 +46,9 @@ E2E_PROGRAMS += jq:jq curl:curl openssl:openssl node:nodejs rclone:rclone
 E2E_PROGRAMS += /usr/lib/postgresql/*/bin/initdb:postgresql
 
 # The commits of the releases; see internal/testcluster/released.go.
-RELEASES := 623023c f78ee51
+RELEASES := 623023c f78ee51 1969993
 
-.PHONY: help run build test unit race e2e e2e-programs soak compat history chaos-long lint lint-systems notice vuln fmt bench bench-quick fuzz docker release release-test tools clean
+.PHONY: help run build test unit race e2e e2e-programs soak compat history chaos-long lint lint-systems lint-api notice vuln fmt bench bench-quick fuzz docker release release-test tools clean
 
 help: ## Print what there is to make.
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "  %-12s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -82,7 +84,7 @@ soak: $(NATSCLI) e2e-programs ## All end-to-end tests, with those that take too 
 	$(GO) test -count=1 -timeout 60m ./raftnode/wal -rapid.checks=2000
 	QUORATE_SOAK=1 $(GO) test -count=1 ./cmd/quorate/internal/rewind
 
-compat: history ## Rolling restarts, and rolling upgrades from the releases and back, under traffic: many rounds, up to 1,000 stores. Some minutes.
+compat: history ## Rolling restarts, and rolling upgrades from every release and back, under traffic: many rounds, up to 1,000 stores. Some minutes.
 	QUORATE_SOAK=1 QUORATE_COMPAT=1 $(GO) test -count=1 -v -parallel 1 -timeout 30m -run 'TestRolling' ./internal/e2e/
 
 history: # Earlier builds are made from the git history.
@@ -91,7 +93,7 @@ history: # Earlier builds are made from the git history.
 chaos-long: e2e-programs ## Things happen at random (kills, pauses, partitions, power cuts, full disks, transfers) and histories are judged: CHAOS_TIME=30m, and SEED=… to replay.
 	QUORATE_SOAK=1 QUORATE_CHAOS_TIME=$${CHAOS_TIME:-30m} QUORATE_CHAOS_SEED=$${SEED:-} $(GO) test -count=1 -v -timeout 0 -run 'TestChaos$$' ./internal/e2e/
 
-lint: $(STATICCHECK) lint-systems ## gofmt, go vet, staticcheck; and whether it builds for the other systems that people sit at.
+lint: $(STATICCHECK) lint-systems lint-api ## gofmt, go vet, staticcheck; whether it builds for macOS and Windows; whether the Go API of the last release still holds.
 	@unformatted=$$(gofmt -l $$(git ls-files '*.go')); test -z "$$unformatted" || { echo "gofmt would change:"; echo "$$unformatted"; exit 1; }
 	$(GO) vet ./...
 	$(STATICCHECK)/staticcheck ./...
@@ -103,6 +105,22 @@ UNOPTIMIZED := -gcflags='all=-N -l -dwarf=false'
 lint-systems: # The first time it compiles Go's library for each of them, which takes minutes. A node does not run on Windows, the other commands do.
 	GOOS=darwin GOARCH=arm64 $(GO) vet $(UNOPTIMIZED) ./...
 	GOOS=windows GOARCH=amd64 $(GO) build $(UNOPTIMIZED) ./api ./client ./cmd/quorate
+
+# Programs that compile against the last release must compile against this tree.
+PUBLIC      := api client quoratetest
+API_RELEASE := $(lastword $(RELEASES))
+OLD_API     := $(TOOLS)/api-$(API_RELEASE)
+
+lint-api: $(APIDIFF) # apidiff exits with 0 whatever it finds.
+	@git cat-file -e $(API_RELEASE)^{commit} 2>/dev/null || { \
+	  echo "NOT RUN: the comparison of exported names, since this clone has no commit $(API_RELEASE); git fetch --unshallow gets it"; exit 0; }; \
+	rm -rf $(OLD_API) && mkdir $(OLD_API) && git archive $(API_RELEASE) | tar -x -C $(OLD_API) || exit 1; \
+	trap 'rm -rf $(OLD_API)' EXIT; code=0; \
+	for p in $(PUBLIC); do \
+	  (cd $(OLD_API) && $(APIDIFF)/apidiff -w $$p.api ./$$p) && found=$$($(APIDIFF)/apidiff -incompatible $(OLD_API)/$$p.api ./$$p) || exit 1; \
+	  test $$p != api || found=$$(sed -E '/^- (Version|MaxNodes): value changed /d' <<<"$$found"); \
+	  test -z "$$found" || { echo "package $$p breaks programs that compile against $(API_RELEASE):"; echo "$$found"; code=1; }; \
+	done; exit $$code
 
 notice: ## Write NOTICE anew, after a change of what the program is made of.
 	$(GO) test -count=1 -run 'TestNotice$$' . -write-notice
@@ -138,13 +156,16 @@ release: ## Make archives, packages and images of this commit in dist/, as its t
 release-test: ## Make a release twice and compare; install, upgrade and remove it in containers. Some minutes.
 	cd release && QUORATE_RELEASE_TEST=1 $(GO) test -count=1 -v -timeout 60m -run 'TestRelease$$' .
 
-tools: $(STATICCHECK) $(GOVULNCHECK) $(NATSCLI) ## Build the pinned tools that the tests need.
+tools: $(STATICCHECK) $(APIDIFF) $(GOVULNCHECK) $(NATSCLI) ## Build the pinned tools that the tests need.
 
 $(STATICCHECK):
 	GOBIN=$@ $(GO) install honnef.co/go/tools/cmd/staticcheck@$(STATICCHECK_VERSION)
 
 $(GOVULNCHECK):
 	GOBIN=$@ $(GO) install golang.org/x/vuln/cmd/govulncheck@$(GOVULNCHECK_VERSION)
+
+$(APIDIFF):
+	GOBIN=$@ $(GO) install golang.org/x/exp/cmd/apidiff@$(APIDIFF_VERSION)
 
 $(NATSCLI):
 	GOBIN=$@ $(GO) install github.com/nats-io/natscli/nats@$(NATSCLI_VERSION)

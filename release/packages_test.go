@@ -9,7 +9,7 @@ import (
 )
 
 // The release that packages are upgraded from.
-const earlierCommit, earlierVersion = "f78ee51", "0.2.0"
+const earlierCommit, earlierVersion = "1969993", "0.3.0"
 
 // A manager has the commands for the package in the present directory.
 type manager struct{ install, purge string }

@@ -3,14 +3,17 @@ package e2e
 import (
 	"archive/tar"
 	"bytes"
+	"cmp"
 	"crypto/sha256"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -18,6 +21,7 @@ import (
 	"github.com/klauspost/compress/zstd"
 	"github.com/nats-io/nats.go"
 
+	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/client"
 	"github.com/quorate/quorate/internal/testcluster"
 )
@@ -31,6 +35,11 @@ type earlier struct {
 		ID, Stream        string
 		Version, Position uint64
 	}
+	Chain []struct { // restores, and the files that their exports equal
+		File, Export string
+		Flags        []string
+	}
+	Erased []string // texts that are in no file of a node
 }
 
 type exchange struct {
@@ -39,15 +48,14 @@ type exchange struct {
 	Answer        any
 }
 
-// changing are fields of answers that are other ones at every start, and what may be said in other
-// words.
+// changing are fields of answers that are other ones at every start.
 var changing = []string{
 	"applied", "term", "leader", "node", "disk_bytes", "bytes", "since", "elections", "in_flight",
-	"waiting", "attempt", "description",
+	"waiting", "attempt", "asleep", "gone",
 }
 
 // TestOpensEarlierData: the data directories of earlier versions open, and the cluster answers what
-// it answered then. A backup of theirs is restored.
+// it answered then. Their backups are restored and continued, and so are their views.
 func TestOpensEarlierData(t *testing.T) {
 	t.Parallel()
 	archives, err := filepath.Glob("testdata/format-*.tar.zst")
@@ -76,7 +84,8 @@ func TestOpensEarlierData(t *testing.T) {
 			for _, node := range c.Nodes {
 				last = node.Connect()
 				for _, e := range was.Reads {
-					answers(t, last, e)
+					answers(t, last, e.with(t, api.Linearizable))
+					answers(t, last, e.with(t, api.Local))
 				}
 			}
 			for _, e := range was.Writes {
@@ -89,8 +98,75 @@ func TestOpensEarlierData(t *testing.T) {
 				})
 			}
 			restoreEarlier(t, c, filepath.Join(dir, was.Backup), last, was.Reads)
+			if len(was.Chain) > 0 { // from 0.3.0 on
+				staysErased(t, c, was.Erased)
+				restoreChain(t, c, dir, was)
+				t.Run("view", func(t *testing.T) { continueView(t, c, dir) })
+			}
 		})
 	}
+}
+
+// with returns the read with a consistency.
+func (e exchange) with(t *testing.T, consistency string) exchange {
+	t.Helper()
+	body := map[string]json.RawMessage{}
+	if err := json.Unmarshal([]byte(cmp.Or(e.Body, "{}")), &body); err != nil {
+		t.Fatal(err)
+	}
+	body["consistency"] = json.RawMessage(strconv.Quote(consistency))
+	raw, err := json.Marshal(body)
+	if err != nil {
+		t.Fatal(err)
+	}
+	e.Body = string(raw)
+	return e
+}
+
+func staysErased(t *testing.T, c *testcluster.Cluster, texts []string) {
+	t.Helper()
+	if len(texts) == 0 {
+		t.Error("there is no erased text to look for")
+	}
+	for _, n := range c.Nodes {
+		testcluster.Eventually(t, "what was erased is in no file of "+n.Name, func() error {
+			return filepath.WalkDir(n.Data, func(path string, d fs.DirEntry, err error) error {
+				if err != nil || d.IsDir() {
+					return err
+				}
+				content, err := withoutHoles(path)
+				if slices.ContainsFunc(texts, func(text string) bool { return bytes.Contains(content, []byte(text)) }) {
+					return fmt.Errorf("%s has it", path)
+				}
+				return err
+			})
+		})
+	}
+}
+
+// restoreChain restores backups with parts, and adds a part to one.
+func restoreChain(t *testing.T, c *testcluster.Cluster, dir string, was earlier) {
+	t.Helper()
+	sh := newReaderShell(t, "NATS_URL="+c.Nodes[0].URL())
+	sh.dir = dir
+	for i, link := range was.Chain {
+		sh.paste(fmt.Sprintf("quorate restore chain-%d %s %s; quorate export chain-%[1]d | diff - %[4]s",
+			i, link.File, strings.Join(link.Flags, " "), link.Export))
+	}
+	sh.paste(`quorate append ledger other Noted '{}'
+		quorate backup --continue ledger.backup
+		quorate restore continued ledger.backup.part-0004
+		diff <(quorate export ledger) <(quorate export continued)`)
+}
+
+// continueView loads the dump of a view and its bookkeeping, and runs the view from there.
+func continueView(t *testing.T, c *testcluster.Cluster, dir string) {
+	needs(t, "psql")
+	s := &viewShop{T: t, c: c, name: "ledger", url: testcluster.StartPostgres(t).URL, store: c.Client().Store("ledger")}
+	run(t, "psql", "--no-psqlrc", "--set", "ON_ERROR_STOP=1", "--file", filepath.Join(dir, "balances.dump.sql"), s.url)
+	s.view("run", filepath.Join(dir, "balances.sql"), "--on-error", "park")
+	s.await("balances")
+	s.has("table balances order by account", "a|290, b|68, c|136, e|512")
 }
 
 // answers sends the request and holds the answer against what is wanted.
@@ -116,7 +192,7 @@ func differs(at string, got, want any) string {
 	case map[string]any:
 		has, _ := got.(map[string]any)
 		for name, value := range want {
-			if slices.Contains(changing, name) && at != ".data" {
+			if slices.Contains(changing, name) && at != ".data" || name == "description" && want["err_code"] != nil {
 				continue
 			}
 			if why := differs(at+"."+name, has[name], value); why != "" {

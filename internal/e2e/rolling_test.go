@@ -54,13 +54,19 @@ func TestRollingRestart(t *testing.T) {
 	}
 }
 
-// TestRollingUpgrade upgrades a cluster of each release node by node to the present build, and back while that is possible. Clients that try again notice nothing. Then the cluster gets users, one program after the other, and requires them.
+// TestRollingUpgrade upgrades a cluster of the last release node by node to the present build. Under
+// make compat it does so from every release, and back. Clients that try again notice nothing. Then
+// the cluster gets users, one program after the other, and requires them.
 func TestRollingUpgrade(t *testing.T) {
-	for _, commit := range testcluster.Releases {
+	releases := testcluster.Releases
+	if !compat {
+		releases = releases[len(releases)-1:]
+	}
+	for _, commit := range releases {
 		t.Run("build "+commit[:7], func(t *testing.T) { testcluster.Released(t, commit) })
 	}
 	t.Parallel()
-	for _, commit := range testcluster.Releases {
+	for _, commit := range releases {
 		t.Run(commit[:7], func(t *testing.T) {
 			old := testcluster.Released(t, commit)
 			stores, rounds := 10, 1
