@@ -106,6 +106,7 @@ func (c *serverCmd) config(log *slog.Logger) node.Config {
 // Run serves until the process is told to stop. Then it drains: leaderships go to other nodes,
 // requests are finished, and the exit code is 0.
 func (c *serverCmd) Run(e *env) error {
+	abortOnCrash()
 	log := c.logger(e)
 	cfg := c.config(log)
 	for _, key := range c.Admin {
@@ -116,6 +117,11 @@ func (c *serverCmd) Run(e *env) error {
 	if err := c.apply(&cfg, log); err != nil {
 		return err
 	}
+	if err := e.ignored.refuseUnprotected(&cfg); err != nil {
+		return err
+	}
+	e.ignored.warn(log)
+	warnOfVariables(&cfg, log)
 	c.leafFlags.set(&cfg)
 	cfg.Certificates.InUse() // the log tells of those that end soon, also when the cluster cannot form since one has
 	outliveReaders()
