@@ -90,7 +90,7 @@ compat: history ## Rolling restarts, and rolling upgrades from every release and
 history: # Earlier builds are made from the git history.
 	@for c in $(RELEASES); do git cat-file -e $$c^{commit} 2>/dev/null || echo "NOT RUN: upgrades from earlier builds, since this clone has no commit $$c; git fetch --unshallow gets it"; done
 
-chaos-long: e2e-programs ## Things happen at random (kills, pauses, partitions, power cuts, full disks, transfers) and histories are judged: CHAOS_TIME=30m, and SEED=… to replay.
+chaos-long: e2e-programs ## Things happen at random (kills, partitions, power cuts, flipped bits, old, full and new disks, erasures), also to stores that sleep, and histories are judged: CHAOS_TIME=30m, and SEED=… to replay.
 	QUORATE_SOAK=1 QUORATE_CHAOS_TIME=$${CHAOS_TIME:-30m} QUORATE_CHAOS_SEED=$${SEED:-} $(GO) test -count=1 -v -timeout 0 -run 'TestChaos$$' ./internal/e2e/
 
 lint: $(STATICCHECK) lint-systems lint-api ## gofmt, go vet, staticcheck; whether it builds for macOS and Windows; whether the Go API of the last release still holds.
