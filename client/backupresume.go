@@ -6,13 +6,16 @@ import (
 	"io"
 	"math"
 	"os"
+	"slices"
 
 	"github.com/klauspost/compress/zstd"
+
+	"github.com/quorate/quorate/api"
 )
 
 // ResumeBackup is Backup into a file that may hold the beginning of the same backup, from a call
-// that was interrupted. The events that are whole there are not fetched again. Whatever else the
-// file holds is overwritten.
+// that was interrupted. The events that are whole there are not fetched again, up to the first page
+// with a stream that has been erased since. Whatever else the file holds is overwritten.
 func (s *Store) ResumeBackup(ctx context.Context, file *os.File, o BackupOptions) (*BackupSummary, error) {
 	h, err := s.backupHeader(ctx, o.Continue)
 	if err != nil {
@@ -42,12 +45,17 @@ func (s *Store) ResumeBackup(ctx context.Context, file *os.File, o BackupOptions
 // has nothing that is of use.
 func (s *Store) resumed(ctx context.Context, file *os.File, h *BackupHeader, before BackupChain) (*backupWriter, error) {
 	f := &BackupFile{file: io.NewSectionReader(file, 0, math.MaxInt64)}
-	if was := &f.Header; f.readHeader() != nil || !was.SameStore(h) || was.Continues != h.Continues || was.Version != h.Version || was.Options != h.Options {
+	if was := &f.Header; f.readHeader() != nil || !was.SameStore(h) || was.Continues != h.Continues ||
+		was.Format != h.Format || was.Version != h.Version || was.Options != h.Options {
 		return nil, nil
+	}
+	erased, err := s.erasedHashes(ctx, h.Incarnation)
+	if err != nil {
+		return nil, err
 	}
 	b, err := newBackupWriter(file, before)
 	if err == nil {
-		err = b.adopt(f)
+		err = b.adopt(f, erased)
 	}
 	if err == nil {
 		err = s.hasLast(ctx, &b.summary)
@@ -58,9 +66,27 @@ func (s *Store) resumed(ctx context.Context, file *os.File, h *BackupHeader, bef
 	return b, err
 }
 
-// adopt counts the file's header and its whole pages of events as written. A decoder without
-// concurrency reads no further than it must, so the file's offset tells where a page ends.
-func (b *backupWriter) adopt(f *BackupFile) (err error) {
+// erasedHashes returns the hashes of the store's erased streams.
+func (s *Store) erasedHashes(ctx context.Context, incarnation uint64) (map[api.Digest]bool, error) {
+	ctx, cancel := context.WithTimeout(ctx, askPatience)
+	defer cancel()
+	hashes := make(map[api.Digest]bool)
+	for e, err := range s.erasures(ctx, api.ErasedRequest{}, incarnation) {
+		if cannotErase(err) {
+			break
+		} else if err != nil {
+			return nil, err
+		}
+		hashes[e.Hash] = true
+	}
+	return hashes, nil
+}
+
+// adopt counts the file's header and its whole pages of events as written, up to the first page that
+// names an erased stream. A decoder without concurrency reads no further than it must, so the file's
+// offset tells where a page ends.
+func (b *backupWriter) adopt(f *BackupFile, erased map[api.Digest]bool) (err error) {
+	isErased := func(e api.BackupEvent) bool { return len(erased) > 0 && erased[api.StreamHash(e.Stream)] }
 	if b.written, err = f.file.Seek(f.start, io.SeekStart); err != nil {
 		return err
 	}
@@ -71,7 +97,7 @@ func (b *backupWriter) adopt(f *BackupFile) (err error) {
 	defer frames.Close()
 	for {
 		page, err := readFrame(frames)
-		if err != nil || page.kind != frameEvents {
+		if err != nil || page.kind != frameEvents || slices.ContainsFunc(page.events, isErased) {
 			break
 		}
 		if _, err := b.summary.addEvents(&b.digests, page.data); err != nil {

@@ -32,13 +32,18 @@ func (c BackupChain) Erasures() (list []api.Erasure, _ error) {
 // markErasures gives the backup of a store with erasures a format that 0.2.0 calls newer.
 func (s *Store) markErasures(ctx context.Context, h *BackupHeader) error {
 	res, err := s.Erased(ctx, api.ErasedRequest{ListOnly: true, Limit: 1})
-	if errors.Is(err, api.ErrUnknownVerb) || errors.Is(err, api.ErrForbidden) { // Compat 0.2.0
+	if cannotErase(err) {
 		return nil
 	}
 	if err == nil && res.Last > 0 {
 		h.Format = partFormat
 	}
 	return err
+}
+
+// cannotErase reports whether read.erased was refused by a node that knows no erasures. Compat 0.2.0.
+func cannotErase(err error) bool {
+	return errors.Is(err, api.ErrUnknownVerb) || errors.Is(err, api.ErrForbidden)
 }
 
 // leaveOut tells the store of all erasures that can be found. It comes right before the restore's

@@ -32,7 +32,8 @@ type Run struct {
 }
 
 // All backs up every store, whether or not others fail. After a run that was interrupted it begins
-// with the stores that were left. The others get a part, since that run may be long ago.
+// with the stores that were left. The others get a part, since that run may be long ago, or another
+// full backup if a stream was erased meanwhile.
 func (w *Writer) All(ctx context.Context, run Run) error {
 	stores, err := w.stores(ctx)
 	if err == nil {
@@ -105,7 +106,7 @@ func (w *Writer) one(ctx context.Context, run Run, store string, j *journal) (*W
 	if err := makeFolder(dir); err != nil {
 		return nil, err
 	}
-	if run.Continue || j.done[store] {
+	if run.Continue || j.done[store] && w.knowsErasures(ctx, dir, store) {
 		if written, err := w.continueNewest(ctx, dir, store); written != nil || err != nil {
 			return written, err
 		}
@@ -123,6 +124,28 @@ func (w *Writer) one(ctx context.Context, run Run, store string, j *journal) (*W
 		err = w.prune(written, run.Keep)
 	}
 	return written, errors.Join(err, j.add(store))
+}
+
+// knowsErasures reports whether the newest full backup in dir has all of the store's erasures.
+func (w *Writer) knowsErasures(ctx context.Context, dir, store string) bool {
+	fulls, _ := fullsIn(dir)
+	if len(fulls) == 0 {
+		return false
+	}
+	var r Reader
+	defer r.Close()
+	full, err := r.read(ctx, fulls[0])
+	if err != nil {
+		return false
+	}
+	known, err := full.Erasures()
+	if err != nil {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(ctx, w.Timeout)
+	defer cancel()
+	res, err := w.Client.Store(store).Erased(ctx, api.ErasedRequest{ListOnly: true, Limit: 1})
+	return err == nil && res.Last == uint64(len(known))
 }
 
 // continueNewest writes a part. It returns neither that nor an error if a full backup is needed.
