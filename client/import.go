@@ -28,13 +28,15 @@ const (
 // off. An event's append has the trace of the context with which the event was added.
 //
 // A store remembers the ids of events that were deleted, so that no retry brings them back; no
-// import does either. Deleted counts them, and with Undelete they are written again.
+// import does either. Deleted counts them, and with Undelete they are written again. Events of a
+// stream that is erased or deleted for ever are skipped, and counted there too.
 type Importer struct {
 	store *Store
 	batch []api.NewEvent            // that were added and are not appended yet
 	bytes int                       // of the batch, at most
 	trace Trace                     // of the batch
 	known map[string]importedStream // as they were when the import met them
+	final map[string]bool           // streams that the store has refused as deleted for ever
 
 	// Undelete has events written again whose stream was deleted, under ids that are made of their
 	// own and the stream's first version. So the import can be repeated like any other, then also
@@ -44,9 +46,10 @@ type Importer struct {
 	// Patience is how long one append is tried; 0: 30 seconds.
 	Patience time.Duration
 
-	Events     int    // that were appended, by this import or an earlier one
+	Events     int    // that were appended, by this import or an earlier one, or skipped
 	Duplicates int    // of them, that were appended before
-	Deleted    int    // of the duplicates, that were deleted or cut off since, and are not back
+	Skipped    int    // of them, that the store refuses: their stream is erased or deleted for ever
+	Deleted    int    // the skipped ones, and duplicates that were deleted or cut off, and are not back
 	Undeleted  int    // of the duplicates, that were deleted and are back
 	Position   uint64 // the highest of all
 }
@@ -108,7 +111,7 @@ func (im *Importer) flush(ctx context.Context, n int) error {
 	if n == 0 {
 		return nil
 	}
-	err := im.append(ctx, im.batch[:n], func(batch []api.NewEvent, res *api.AppendSeveralResponse) error {
+	err := im.append(ctx, im.batch[:n], func(batch []api.NewEvent, skipped int, res *api.AppendSeveralResponse) error {
 		deleted, undeleted := 0, 0
 		if res.Duplicate {
 			var err error
@@ -117,9 +120,10 @@ func (im *Importer) flush(ctx context.Context, n int) error {
 			}
 			im.Duplicates += len(batch)
 		}
-		im.batch = im.batch[len(batch):]
-		im.Events += len(batch)
-		im.Deleted += deleted
+		im.batch = im.batch[len(batch)+skipped:]
+		im.Events += len(batch) + skipped
+		im.Skipped += skipped
+		im.Deleted += deleted + skipped
 		im.Undeleted += undeleted
 		im.Position = max(im.Position, res.Position)
 		return nil
@@ -134,9 +138,16 @@ func (im *Importer) flush(ctx context.Context, n int) error {
 	return nil
 }
 
-// append appends the batch, in parts when it has to, and calls done with each part and its answer,
-// in order.
-func (im *Importer) append(ctx context.Context, batch []api.NewEvent, done func([]api.NewEvent, *api.AppendSeveralResponse) error) error {
+// append appends the events, in parts when it has to. It calls done for each part in order, with the
+// events that were sent, the number of those that were skipped, and the answer.
+func (im *Importer) append(ctx context.Context, events []api.NewEvent, done func([]api.NewEvent, int, *api.AppendSeveralResponse) error) error {
+	batch := events
+	if len(im.final) > 0 {
+		batch = slices.DeleteFunc(slices.Clone(events), func(e api.NewEvent) bool { return im.final[e.Stream] })
+	}
+	if len(batch) == 0 {
+		return done(nil, len(events), &api.AppendSeveralResponse{})
+	}
 	patience := im.Patience
 	if patience <= 0 {
 		patience = askPatience
@@ -146,28 +157,34 @@ func (im *Importer) append(ctx context.Context, batch []api.NewEvent, done func(
 		subject: im.store.client.subjects.Write(im.store.name, "append", ""), effect: safe, header: im.trace.header(), body: api.AppendRequest{Events: batch},
 	})
 	cancel()
-	half := middle(batch)
+	half, final := middle(events), errors.Is(err, api.ErrStreamDeleted)
 	switch {
-	case half > 0 && (errors.Is(err, api.ErrEventIDConflict) || errors.Is(err, api.ErrTooLarge)):
-		// A part is there already, from an import that was cut off or had other neighbours, or the
-		// store takes less at once: halves are told apart.
-		if err := im.append(ctx, batch[:half], done); err != nil {
+	case final && neighbours(batch, batch[0].Stream) == 0: // it has one stream
+		if im.final == nil || len(im.final) >= knownStreams {
+			im.final = make(map[string]bool)
+		}
+		im.final[batch[0].Stream] = true
+		return done(nil, len(events), &api.AppendSeveralResponse{})
+	case half > 0 && (final || errors.Is(err, api.ErrEventIDConflict) || errors.Is(err, api.ErrTooLarge)):
+		// One of the streams is deleted for ever, a part is there already, from an import that was
+		// cut off or had other neighbours, or the store takes less at once: halves are told apart.
+		if err := im.append(ctx, events[:half], done); err != nil {
 			return err
 		}
-		return im.append(ctx, batch[half:], done)
+		return im.append(ctx, events[half:], done)
 	case err != nil:
 		return whileUpgrading(batch, err)
 	}
-	return done(batch, res)
+	return done(batch, len(events)-len(batch), res)
 }
 
 // middle returns where to part the batch: between two streams, as near to its middle as there is
 // such a place.
 func middle(batch []api.NewEvent) int {
 	half := len(batch) / 2
-	for i := range half {
+	for i := range half + 1 {
 		for _, at := range []int{half - i, half + i} {
-			if at > 0 && batch[at].Stream != batch[at-1].Stream {
+			if at > 0 && at < len(batch) && batch[at].Stream != batch[at-1].Stream {
 				return at
 			}
 		}
@@ -202,10 +219,12 @@ func (im *Importer) deleted(ctx context.Context, batch []api.NewEvent, results [
 	if len(again) == 0 {
 		return deleted, 0, nil
 	}
-	return deleted, len(again), im.append(ctx, again, func(_ []api.NewEvent, res *api.AppendSeveralResponse) error {
+	err = im.append(ctx, again, func(back []api.NewEvent, skipped int, res *api.AppendSeveralResponse) error {
+		deleted, undeleted = deleted+skipped, undeleted+len(back)
 		im.Position = max(im.Position, res.Position)
 		return nil
 	})
+	return deleted, undeleted, err
 }
 
 // importedStream is what an import found of a stream of which events were appended before.

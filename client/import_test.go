@@ -153,3 +153,42 @@ func TestImportDeleted(t *testing.T) {
 	change(st.DeleteStream(ctx, "a", api.DeleteStreamRequest{Hard: true}))
 	imported(true, events, 6, 3, 0)
 }
+
+// TestImportSkipsStreamsThatAreGoneForEver: the other events come in, once and in their order.
+func TestImportSkipsStreamsThatAreGoneForEver(t *testing.T) {
+	ctx, st := ctxFor(t), newStore(t, "importing-erased")
+	run := func(events int) *client.Importer {
+		t.Helper()
+		im := st.Import()
+		for i, e := range numbered(0, events) {
+			e.ID, e.Stream = fmt.Sprint("e", i), []string{"erased", "a", "deleted", "b"}[i%4]
+			if err := im.Add(ctx, e); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if err := im.Flush(ctx); err != nil {
+			t.Fatal(err)
+		}
+		return im
+	}
+	run(4)
+	_, erasing := st.EraseStream(ctx, "erased", api.EraseRequest{})
+	if _, err := st.DeleteStream(ctx, "deleted", api.DeleteStreamRequest{Hard: true}); err != nil || erasing != nil {
+		t.Fatal(erasing, err)
+	}
+	for _, there := range []int{2, 6} {
+		if im := run(12); im.Events != 12 || im.Deleted != 6 || im.Duplicates+im.Skipped-im.Deleted != there || im.Position != 8 {
+			t.Errorf("with %d events in the store: %+v", there, im)
+		}
+	}
+	got := ""
+	for e, err := range st.ReadAll(ctx, client.ReadOptions{}) {
+		if err != nil {
+			t.Fatal(err)
+		}
+		got += e.ID + " "
+	}
+	if want := "e1 e3 e5 e7 e9 e11 "; got != want {
+		t.Errorf("the store has %s, want %s", got, want)
+	}
+}

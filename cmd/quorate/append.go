@@ -140,14 +140,17 @@ func (c *appendCmd) appendLines(e *env) error {
 			err = l.flush(e.ctx)
 		}
 	}
+	if err == nil && l.Skipped > 0 && c.Stream != "-" { // the command has no other stream to write to
+		err = api.ErrStreamDeleted.With("stream %s is erased or deleted for ever; use another name", c.Stream)
+	}
 	if err != nil {
-		return remarkf(err, "%s appended before", shell.Were(l.events(), "event"))
+		return remarkf(err, "%s appended before", shell.Were(l.events()-l.Skipped, "event"))
 	}
 	summary := l.summary()
 	summary["events"], summary["streams"], summary["position"] = l.events(), len(l.streams), max(l.Position, l.position)
 	return c.print(e, summary, func(w *tabwriter.Writer) {
 		fmt.Fprintf(w, "%s in %s appended to %s%s; the last has position %d\n", shell.Count(l.events()-l.Deleted, "event"), shell.Count(len(l.streams), "stream"), c.Store,
-			shell.Already(l.Duplicates-l.Deleted-l.Undeleted, l.events()-l.Deleted), max(l.Position, l.position))
+			l.already(l.events()), max(l.Position, l.position))
 		l.explainDeleted(w)
 	})
 }
@@ -223,14 +226,15 @@ func (l *expecting) begin(ctx context.Context) error {
 		n = 1
 		res, err = l.expect(ctx, first[:n])
 	}
-	if err != nil {
+	switch {
+	case errors.Is(err, api.ErrStreamDeleted) || err == nil && res.Duplicate:
+		n = 0 // the importer counts what became of them
+	case err != nil:
 		return aboutLines(err, lines)
+	default:
+		l.appended += n
+		l.position = max(l.position, res.Position)
 	}
-	if res.Duplicate { // who imports again is told what became of them
-		n = 0
-	}
-	l.appended += n
-	l.position = max(l.position, res.Position)
 	for i, e := range first[n:] {
 		if err := l.addEvent(ctx, lines[n+i], e); err != nil {
 			return err

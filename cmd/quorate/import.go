@@ -88,7 +88,7 @@ func (c *importCmd) Run(e *env) error {
 			fmt.Fprintf(w, "no event came, and nothing was written to %s\n", c.Store)
 			return
 		}
-		fmt.Fprintf(w, "%s in %s%s; the last has position %d\n", shell.Are(im.Events-im.Deleted, "event"), c.Store, im.already(), im.Position)
+		fmt.Fprintf(w, "%s in %s%s; the last has position %d\n", shell.Are(im.Events-im.Deleted, "event"), c.Store, im.already(im.Events), im.Position)
 		im.explainDeleted(w)
 	})
 }
@@ -185,14 +185,18 @@ func (im *ingest) summary() map[string]any {
 	if im.Deleted > 0 {
 		s["deleted"] = im.Deleted
 	}
+	if im.Skipped > 0 {
+		s["skipped"] = im.Skipped
+	}
 	if im.Undeleted > 0 {
 		s["undeleted"] = im.Undeleted
 	}
 	return s
 }
 
-func (im *ingest) already() string {
-	return shell.Already(im.Duplicates-im.Deleted-im.Undeleted, im.Events-im.Deleted)
+// already says how many of the events that are in the store were there before.
+func (im *ingest) already(events int) string {
+	return shell.Already(im.Duplicates+im.Skipped-im.Deleted-im.Undeleted, events-im.Deleted)
 }
 
 // explainDeleted says what became of events that were deleted.
@@ -200,10 +204,13 @@ func (im *ingest) explainDeleted(w io.Writer) {
 	if im.Undeleted > 0 {
 		fmt.Fprintf(w, "%s back that had been deleted, under new ids\n", shell.Are(im.Undeleted, "event"))
 	}
-	if im.Deleted == 0 {
+	if im.Skipped > 0 {
+		fmt.Fprintf(w, "%s NOT written: their streams are erased or deleted for ever\n", shell.Are(im.Skipped, "event"))
+	}
+	if im.Deleted == im.Skipped {
 		return
 	}
-	fmt.Fprintf(w, "%s NOT back: written before, and deleted or cut off since; a store remembers the ids of deleted events, so that no retry brings them back\n", shell.Are(im.Deleted, "event"))
+	fmt.Fprintf(w, "%s NOT back: written before, and deleted or cut off since; a store remembers the ids of deleted events, so that no retry brings them back\n", shell.Are(im.Deleted-im.Skipped, "event"))
 	if !im.flags.Undelete {
 		fmt.Fprintln(w, "to have the events of deleted streams again, under new ids, repeat the command with --undelete")
 		return
