@@ -59,11 +59,33 @@ func ReadBackupFiles(name string, file io.ReaderAt, size int64) (BackupChain, er
 	}
 }
 
-func (f *BackupFile) notWhole(err error) error {
-	if f.Name == "" {
-		return fmt.Errorf("%w: %w", ErrNotBackup, err)
+// BackupFileError says which file of a backup cannot be used, and why.
+type BackupFileError struct {
+	Name string // may be empty
+	Err  error
+}
+
+func (e *BackupFileError) Error() string {
+	if e.Name == "" {
+		return e.Err.Error()
 	}
-	return fmt.Errorf("%s: %w: %w", f.Name, ErrNotBackup, err)
+	return e.Name + ": " + e.Err.Error()
+}
+
+func (e *BackupFileError) Unwrap() error { return e.Err }
+
+func (f *BackupFile) notWhole(err error) error {
+	return &BackupFileError{f.Name, fmt.Errorf("%w: %w", ErrNotBackup, err)}
+}
+
+// CheckBackupStart returns an error unless start, the first 64 KiB of a file or all of a shorter
+// one, begins with the header of a backup.
+func CheckBackupStart(name string, start []byte) error {
+	f := &BackupFile{Name: name, file: io.NewSectionReader(bytes.NewReader(start), 0, int64(len(start)))}
+	if err := f.readHeader(); err != nil {
+		return f.notWhole(err)
+	}
+	return nil
 }
 
 // readEnds narrows f.file to the last file in it, and reads that one's ends.

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"text/tabwriter"
 	"time"
 
@@ -76,7 +75,7 @@ func (c *backupCmd) check() error {
 	case one && (c.Store == "" || c.File == "" && c.ExpectEvery == nil), !one && c.Store != "", c.All == "-",
 		c.Continue != "" && (c.Continue == "-") != (c.All != ""):
 		return usagef("expected %s", forms)
-	case isFolder(c.Continue):
+	case backups.IsFolder(c.Continue):
 		return usagef("%s is a folder; expected %s", c.Continue, forms)
 	case c.File == "" || c.File == "-":
 		return nil
@@ -168,11 +167,6 @@ func asUsage(err error) error {
 	return err
 }
 
-func isFolder(path string) bool {
-	info, err := os.Stat(path)
-	return path != "-" && err == nil && info.IsDir()
-}
-
 type restoreCmd struct {
 	clientFlags
 	Store    string   `arg:"" help:"The store; created unless it is there, and then it must be empty."`
@@ -205,6 +199,9 @@ func (c *restoreCmd) Run(e *env) error {
 	if o.Erased, err = c.erased(e, files, &backup.Header); err != nil {
 		return err
 	}
+	for _, bad := range files.Skipped {
+		fmt.Fprintf(e.stderr, "quorate: skipped %v\n", bad)
+	}
 	verdict, before := c.File[0]+" is whole:", false
 	if !c.Check {
 		before, err = c.restore(e, backup, o)
@@ -234,7 +231,7 @@ func (c *restoreCmd) tell(w *tabwriter.Writer, verdict string, b *client.Backup,
 	switch {
 	case rewound != nil:
 		rewound.Print(w)
-	case c.Check && (len(b.Files) > 1 || isFolder(c.File[0])):
+	case c.Check && (len(b.Files) > 1 || backups.IsFolder(c.File[0])):
 		for _, f := range b.Files {
 			fmt.Fprintf(w, "  %s\t%s\tposition %d\n", f.Name, rewind.Stamp(f.Moment), f.Summary.Position)
 		}
@@ -251,42 +248,25 @@ func (c *restoreCmd) open(e *env, files *backups.Reader) (*client.Backup, *rewin
 		}
 		point = &p
 	}
-	var chain client.BackupChain
-	var err error
-	if len(c.File) == 1 && isFolder(c.File[0]) {
-		chain, err = files.InFolder(e.ctx, c.File[0], c.Store, point)
-	} else {
-		chain, err = files.Named(e.ctx, c.File...)
-	}
-	if err != nil {
-		return nil, nil, err
-	}
-	backup, err := chain.Open()
+	backup, err := files.Open(e.ctx, c.Store, c.File, point)
 	if err != nil || point == nil {
 		return backup, nil, err
 	}
 	return rewind.To(backup, *point)
 }
 
-// erased returns the erasures of --erased, and of a folder's newest backup.
+// erased returns the erasures of --erased, and of a folder's later backups.
 func (c *restoreCmd) erased(e *env, files *backups.Reader, h *client.BackupHeader) (all []api.Erasure, err error) {
 	if c.Erased != "" {
 		if all, err = erasure.ReadFile(c.Erased, h.Store, c.Store); err != nil {
 			return nil, usagef("--erased: %w", err)
 		}
 	}
-	if c.UpTo == "" || !isFolder(c.File[0]) {
+	if c.UpTo == "" || !backups.IsFolder(c.File[0]) {
 		return all, nil
 	}
-	var later []api.Erasure
-	newest, err := files.InFolder(e.ctx, c.File[0], c.Store, nil)
-	if err == nil {
-		later, err = newest.Erasures()
-	}
-	if err != nil {
-		fmt.Fprintf(e.stderr, "quorate: the erasures of the newest backup cannot be read: %v\n", err)
-	}
-	return append(all, later...), nil
+	later, err := files.LaterErasures(e.ctx, c.File[0], c.Store, h)
+	return append(all, later...), err
 }
 
 // restore sends the backup. before says that the store had it already.

@@ -68,13 +68,16 @@ func (c *recoverCmd) Run(e *env) error {
 	return nil
 }
 
+// maxSurvey leaves 10 KiB for each of 100,000 stores.
+const maxSurvey = 1 << 30
+
 func readSurvey(file string) (*recovery.Survey, error) {
 	f, err := os.Open(file)
 	if err != nil {
 		return nil, err
 	}
 	defer f.Close()
-	text, err := shell.OpenText(f) // some shells write UTF-16
+	text, err := shell.OpenRecord(f, maxSurvey) // some shells write UTF-16
 	if err != nil {
 		return nil, err
 	}

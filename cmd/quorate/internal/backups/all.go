@@ -159,7 +159,7 @@ func (w *Writer) continueNewest(ctx context.Context, dir, store string) (*Writte
 	}
 	written, err := w.Continue(ctx, fulls[0])
 	switch {
-	case errors.Is(err, client.ErrBackupDiverged) || errors.Is(err, client.ErrNotBackup) || errors.Is(err, errManyParts):
+	case errors.Is(err, client.ErrBackupDiverged) || errors.As(err, new(*client.BackupFileError)) || errors.Is(err, errManyParts):
 		w.Warn("%s gets a full backup: %v", store, err)
 		return nil, nil
 	case err != nil:

@@ -2,14 +2,17 @@ package backups
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"slices"
 
+	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/client"
 	"github.com/quorate/quorate/cmd/quorate/internal/rewind"
 	"github.com/quorate/quorate/cmd/quorate/internal/shell"
@@ -21,6 +24,8 @@ type UsageError struct{ error }
 // Reader finds the files of backups, and keeps them open until Close.
 type Reader struct {
 	Stdin io.Reader // what the name - stands for
+	// Skipped lists the damaged files that Open and LaterErasures have done without.
+	Skipped []*client.BackupFileError
 
 	files  []*os.File
 	chains map[string]client.BackupChain // by path
@@ -34,8 +39,96 @@ func (r *Reader) Close() {
 	r.files, r.chains = nil, nil
 }
 
+// Open returns the checked backup that the paths name: files, or one folder. With a point it skips
+// damaged files, as long as the others reach past the point.
+func (r *Reader) Open(ctx context.Context, store string, paths []string, point *rewind.Point) (*client.Backup, error) {
+	for {
+		b, err := r.choose(ctx, store, paths, point)
+		switch {
+		case point != nil && r.skip(err):
+			continue
+		case point == nil && IsFolder(paths[0]) && errors.As(err, new(*client.BackupFileError)):
+			return nil, fmt.Errorf("%w; to restore an earlier backup, name its file or give --up-to", err)
+		case err != nil || len(r.Skipped) == 0:
+			return b, err
+		}
+		if last := b.Files.Last(); point.Follows(last) && !last.Moment.Equal(point.Time) {
+			return nil, r.Skipped[len(r.Skipped)-1]
+		}
+		return b, nil
+	}
+}
+
+func (r *Reader) choose(ctx context.Context, store string, paths []string, point *rewind.Point) (_ *client.Backup, err error) {
+	var chain client.BackupChain
+	if len(paths) == 1 && IsFolder(paths[0]) {
+		chain, err = r.InFolder(ctx, paths[0], store, point)
+	} else {
+		chain, err = r.Named(ctx, paths...)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return chain.Open()
+}
+
+// IsFolder reports whether a path of the command line names a folder.
+func IsFolder(path string) bool {
+	info, err := os.Stat(path)
+	return path != "-" && err == nil && info.IsDir()
+}
+
+// skip adds the file that the error is about to Skipped. It reports false if there is no such file,
+// or if it was skipped already.
+func (r *Reader) skip(err error) bool {
+	var bad *client.BackupFileError
+	if !errors.As(err, &bad) || r.skipped(bad.Name) != nil {
+		return false
+	}
+	r.Skipped = append(r.Skipped, bad)
+	return true
+}
+
+// skipped returns why the file was skipped, or nil.
+func (r *Reader) skipped(path string) error {
+	for _, bad := range r.Skipped {
+		if bad.Name == path {
+			return bad
+		}
+	}
+	return nil
+}
+
+// LaterErasures returns the erasures that a folder knows of: those in the newest sound backup of the
+// store that h describes, and of each store that has had its name since.
+func (r *Reader) LaterErasures(ctx context.Context, dir, store string, h *client.BackupHeader) (all []api.Erasure, _ error) {
+	fulls, err := fullsOf(dir, store)
+	if err != nil {
+		return nil, err
+	}
+	for done := new(client.BackupHeader); len(fulls) > 0 && !done.SameStore(h); {
+		var list []api.Erasure
+		chain, err := r.read(ctx, fulls[0])
+		if err == nil && !chain[0].Header.SameStore(done) {
+			if chain, err = r.Named(ctx, fulls[0]); err == nil {
+				list, err = chain.Erasures()
+			}
+		}
+		switch {
+		case r.skip(err):
+			continue
+		case err == nil:
+			all, done = append(all, list...), &chain[0].Header
+		case ctx.Err() != nil:
+			return nil, ctx.Err()
+		}
+		fulls = fulls[1:]
+	}
+	return all, nil
+}
+
 // Named returns the chain of the files, in whatever order they are named. A full backup brings its
-// parts with it, and a part the files before it.
+// parts with it, up to one that was skipped, and a part the files before it.
 func (r *Reader) Named(ctx context.Context, paths ...string) (client.BackupChain, error) {
 	var all client.BackupChain
 	for _, path := range paths {
@@ -43,6 +136,9 @@ func (r *Reader) Named(ctx context.Context, paths ...string) (client.BackupChain
 			continue
 		}
 		others, err := belonging(path)
+		if i := slices.IndexFunc(others, func(p string) bool { return r.skipped(p) != nil }); i >= 0 && partOf(path) == 0 {
+			others = others[:i]
+		}
 		for _, path := range append([]string{path}, others...) {
 			files, err := r.read(ctx, path)
 			if err != nil {
@@ -89,17 +185,9 @@ func inOrder(files client.BackupChain) (chain client.BackupChain) {
 // InFolder returns the files around the point, or without one the newest backup. dir is the folder of
 // a store, or has one for the store.
 func (r *Reader) InFolder(ctx context.Context, dir, store string, point *rewind.Point) (client.BackupChain, error) {
-	fulls, err := fullsIn(dir)
+	fulls, err := fullsOf(dir, store)
 	if err != nil {
 		return nil, err
-	}
-	if len(fulls) == 0 {
-		if fulls, err = fullsIn(filepath.Join(dir, store)); err != nil && !errors.Is(err, os.ErrNotExist) {
-			return nil, err
-		}
-	}
-	if len(fulls) == 0 {
-		return nil, UsageError{fmt.Errorf("%s is not a regular file, and has no backup of %s that --all has made; name a file, or the folder of the store that was backed up", dir, store)}
 	}
 	if point == nil {
 		return r.Named(ctx, fulls[0])
@@ -107,10 +195,29 @@ func (r *Reader) InFolder(ctx context.Context, dir, store string, point *rewind.
 	return r.around(ctx, fulls, point)
 }
 
+// fullsOf is fullsIn of dir, or of the store's folder in it. It returns at least one.
+func fullsOf(dir, store string) ([]string, error) {
+	fulls, err := fullsIn(dir)
+	if err != nil || len(fulls) > 0 {
+		return fulls, err
+	}
+	if fulls, err = fullsIn(filepath.Join(dir, store)); err != nil && !errors.Is(err, os.ErrNotExist) {
+		return nil, err
+	}
+	if len(fulls) == 0 {
+		return nil, UsageError{fmt.Errorf("%s is not a regular file, and has no backup of %s that --all has made; name a file, or the folder of the store that was backed up", dir, store)}
+	}
+	return fulls, nil
+}
+
 // around returns the last backup that begins before the point, and the next one if it ends before it.
 func (r *Reader) around(ctx context.Context, fulls []string, point *rewind.Point) (client.BackupChain, error) {
 	var later *client.BackupFile
+	var missed error // of a file that is older than later, and may be from before the point
 	for _, path := range fulls {
+		if missed = r.skipped(path); missed != nil {
+			continue
+		}
 		files, err := r.read(ctx, path)
 		if err != nil {
 			return nil, err
@@ -131,17 +238,30 @@ func (r *Reader) around(ctx context.Context, fulls []string, point *rewind.Point
 		}
 		return append(chain, later), nil
 	}
+	if missed != nil {
+		return nil, missed
+	}
 	return client.BackupChain{later}, nil
 }
 
-// read returns what the ends of one file say.
+// read returns what the ends of one file say. Whatever is wrong with the file is a
+// *client.BackupFileError.
 func (r *Reader) read(ctx context.Context, path string) (client.BackupChain, error) {
+	if err := r.skipped(path); err != nil {
+		return nil, err
+	}
 	if chain := r.chains[path]; chain != nil {
 		return chain, nil
 	}
 	file, err := r.open(ctx, path)
 	if err != nil {
-		return nil, err
+		if ctx.Err() != nil || errors.As(err, new(*client.BackupFileError)) {
+			return nil, cmp.Or(ctx.Err(), err)
+		}
+		if failed := new(fs.PathError); errors.As(err, &failed) && failed.Path == path {
+			err = failed.Err // the name comes once
+		}
+		return nil, &client.BackupFileError{Name: path, Err: err}
 	}
 	r.files = append(r.files, file)
 	info, err := file.Stat()
@@ -163,14 +283,14 @@ func (r *Reader) read(ctx context.Context, path string) (client.BackupChain, err
 // nothing is sent before all of it was checked.
 func (r *Reader) open(ctx context.Context, path string) (*os.File, error) {
 	if path == "-" {
-		return unpacked("standard input", r.Stdin)
+		return unpacked(path, r.Stdin)
 	}
 	info, err := os.Stat(path) // before it is opened: a pipe would wait for its writer
 	if err != nil {
 		return nil, err
 	}
 	if !info.Mode().IsRegular() {
-		return nil, UsageError{fmt.Errorf("%s is not a regular file; a backup is read more than once: give a file, or - and send it to standard input", path)}
+		return nil, UsageError{errors.New("it is not a regular file; a backup is read more than once: give a file, or - and send it to standard input")}
 	}
 	file, err := os.Open(path)
 	if err != nil {
@@ -183,17 +303,21 @@ func (r *Reader) open(ctx context.Context, path string) (*os.File, error) {
 	}
 	defer file.Close()
 	defer context.AfterFunc(ctx, func() { file.Close() })()
-	plain, err := unpacked(path, file)
-	if err != nil && ctx.Err() != nil {
-		err = ctx.Err()
-	}
-	return plain, err
+	return unpacked(path, file)
 }
 
+// unpacked copies a backup to a temporary file. It refuses other input by its first bytes.
 func unpacked(name string, in io.Reader) (*os.File, error) {
 	plain, _, err := shell.Unpack(in)
 	if err != nil {
-		return nil, fmt.Errorf("%s: %w", name, err)
+		return nil, err
+	}
+	start, err := plain.Peek(plain.Size())
+	if err != nil && !errors.Is(err, io.EOF) {
+		return nil, err
+	}
+	if err := client.CheckBackupStart(name, start); err != nil {
+		return nil, fmt.Errorf("%w%s", err, notBackup(bytes.NewReader(start)))
 	}
 	tmp, err := os.CreateTemp("", "quorate-restore-*")
 	if err != nil {
@@ -202,7 +326,7 @@ func unpacked(name string, in io.Reader) (*os.File, error) {
 	os.Remove(tmp.Name()) // it lives as long as it is open
 	if _, err := io.Copy(tmp, plain); err != nil {
 		tmp.Close()
-		return nil, fmt.Errorf("%s: %w", name, err)
+		return nil, err
 	}
 	return tmp, nil
 }

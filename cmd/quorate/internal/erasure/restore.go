@@ -13,6 +13,9 @@ import (
 	"github.com/quorate/quorate/cmd/quorate/internal/shell"
 )
 
+// maxFile has room for more than a million erasures.
+const maxFile = 256 << 20
+
 // ReadFile returns the erasures in what the commands erased and erase have printed with --json, once
 // or several times. Those of another store are refused.
 func ReadFile(path string, stores ...string) (all []api.Erasure, _ error) {
@@ -21,7 +24,7 @@ func ReadFile(path string, stores ...string) (all []api.Erasure, _ error) {
 		return nil, err
 	}
 	defer file.Close()
-	text, err := shell.OpenText(file)
+	text, err := shell.OpenRecord(file, maxFile)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", path, err)
 	}
@@ -34,7 +37,9 @@ func ReadFile(path string, stores ...string) (all []api.Erasure, _ error) {
 		switch err := in.Decode(&one); {
 		case err == io.EOF && !first:
 			return all, nil
-		case err != nil || one.Type != api.TypeErased && one.Type != api.TypeErase:
+		case err != nil:
+			return nil, fmt.Errorf("%s is not what quorate stream erased STORE --json prints: %w", path, err)
+		case one.Type != api.TypeErased && one.Type != api.TypeErase:
 			return nil, fmt.Errorf("%s is not what quorate stream erased STORE --json prints", path)
 		case !slices.Contains(stores, one.Store):
 			return nil, fmt.Errorf("%s has the erasures of store %s, and the backup is of %s", path, one.Store, stores[0])

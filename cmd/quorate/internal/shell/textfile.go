@@ -41,6 +41,37 @@ func OpenText(in io.Reader) (io.Reader, error) {
 	return decodeText(b, head), nil
 }
 
+// OpenRecord is OpenText for JSON objects that a command has printed, and that the caller decodes in
+// memory. It refuses any other beginning, and reading fails after limit bytes.
+func OpenRecord(in io.Reader, limit int64) (io.Reader, error) {
+	text, err := OpenText(in)
+	if err != nil {
+		return nil, err
+	}
+	b := bufio.NewReader(text)
+	start, err := b.Peek(b.Size())
+	if err != nil && !errors.Is(err, io.EOF) {
+		return nil, err
+	}
+	if rest := bytes.TrimSpace(start); len(rest) > 0 && rest[0] != '{' {
+		return nil, errors.New("it does not begin with a JSON object; is it the right file?")
+	}
+	return &bounded{io.LimitedReader{R: b, N: limit}, limit}, nil
+}
+
+// bounded fails where an io.LimitedReader ends.
+type bounded struct {
+	io.LimitedReader
+	limit int64
+}
+
+func (b *bounded) Read(p []byte) (int, error) {
+	if b.N <= 0 {
+		return 0, fmt.Errorf("it has %d MiB or more; is it the right file?", b.limit>>20)
+	}
+	return b.LimitedReader.Read(p)
+}
+
 // TextOrFile returns what the file or pipe of that name has, if there is one, or the text itself.
 func TextOrFile(text string) (string, error) {
 	if _, err := os.Stat(text); err != nil || text == "-" {
@@ -69,10 +100,14 @@ func PackerOf(head []byte) string {
 	return ""
 }
 
+// maxPacked is how often a file may be packed. Each layer needs a decoder's memory, and some files
+// unpack to themselves.
+const maxPacked = 8
+
 // Unpack returns what is in a packed file, also when it was packed more than once, or the file as
-// it is; and how it begins.
+// it is; and how it begins. plain buffers 64 KiB.
 func Unpack(in io.Reader) (plain *bufio.Reader, head []byte, err error) {
-	for {
+	for range maxPacked + 1 {
 		plain = bufio.NewReaderSize(in, 64<<10)
 		if head, err = plain.Peek(16); err != nil && !errors.Is(err, io.EOF) {
 			return nil, nil, err
@@ -93,6 +128,7 @@ func Unpack(in io.Reader) (plain *bufio.Reader, head []byte, err error) {
 		}
 		in = &unpacking{packer, in}
 	}
+	return nil, nil, fmt.Errorf("it is packed more than %d times; unpack it first", maxPacked)
 }
 
 // unpacking says of an error what was being done.
