@@ -39,6 +39,7 @@ type delivery struct {
 	lanes    map[string]*lane   // of an ordered subscription, by stream
 	flying   int                // events in flight; with AckNone also those whose change is not committed
 	cached   int                // bytes of events that are kept until they are delivered
+	cachedAt uint64             // they were read after this entry, the last by which events had gone
 	fetches  []*fetch           // that wait, in order of arrival
 	pushing  bool               // somebody listens where events are pushed
 	pending  change             // what the next change says
@@ -107,7 +108,7 @@ const timedOut = "not acknowledged in time"
 func newDelivery(s *fsm.Subscription, events source) *delivery {
 	d := &delivery{
 		name: s.Name, id: s.ID, cfg: s.Config, events: events, floor: s.Floor, scanned: s.Floor, parked: s.Parked,
-		encoded: s.Encoded, postponed: postponed{count: int(s.Postponed), next: fsm.Postponed{Due: s.NextDue}},
+		cachedAt: events.replica().Gone().Last(), encoded: s.Encoded, postponed: postponed{count: int(s.Postponed), next: fsm.Postponed{Due: s.NextDue}},
 		items: make(map[uint64]*item), skip: make(map[uint64]bool), attempts: make(map[uint64]int), lanes: make(map[string]*lane), tried: make(map[uint64]int),
 		ready:  itemHeap{slot: 0, less: func(a, b *item) bool { return a.position < b.position }},
 		timers: itemHeap{slot: 1, less: func(a, b *item) bool { return a.at.Before(b.at) }},
@@ -186,6 +187,7 @@ func (d *delivery) waits() bool { return d.first() != nil || !d.end || d.overdue
 
 // deliverPage delivers up to limit events, and a page's bytes, at least one event if there is one.
 func (d *delivery) deliverPage(now time.Time, limit int) ([]api.DeliveredEvent, error) {
+	d.dropStale()
 	var events []api.DeliveredEvent
 	size := 0
 	for limit = min(limit, d.capacity()); len(events) < limit; {

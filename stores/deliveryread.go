@@ -170,6 +170,17 @@ func (d *delivery) drop(it *item) {
 	it.event, it.size = nil, 0
 }
 
+// dropStale drops what was read ahead if events have gone from the store since.
+func (d *delivery) dropStale() {
+	last := d.events.replica().Gone().Last()
+	if last != d.cachedAt && d.cached > 0 {
+		for _, it := range d.items {
+			d.drop(it)
+		}
+	}
+	d.cachedAt = last
+}
+
 // eventBytes is about what an event takes, on a page too: there its texts may have twice the bytes,
 // since names, ids, types and tags hold no control characters, and base64 a third more.
 func eventBytes(e *api.Event) int {

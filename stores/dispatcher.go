@@ -31,6 +31,8 @@ type dispatcher struct {
 	ctx      context.Context
 	cancel   context.CancelFunc
 	workers  map[string]*subscriptionWorker
+	swept    uint64 // the last sweep has looked for what was gone up to this entry; see sweep
+	sweeping bool
 }
 
 // Pusher publishes the events of subscriptions that have a deliver_subject.
@@ -94,6 +96,8 @@ func (x *dispatcher) leads(l raftnode.Leadership) {
 		if x.pusher != nil && x.store.machine.MayHaveSubscriptions() {
 			x.wg.Go(x.startPush) // ends when those that push have begun
 		}
+		x.swept = 0
+		x.sweepLocked()
 	}
 }
 
@@ -104,6 +108,8 @@ func (x *dispatcher) restored() {
 	if x.term != 0 && x.pusher != nil {
 		x.wg.Go(x.startPush) // ends when those that push have begun
 	}
+	x.swept = 0
+	x.sweepLocked()
 }
 
 // startPush starts the subscriptions that push. No client has to ask for their events.
@@ -160,10 +166,14 @@ func (x *dispatcher) endWaits() {
 	}
 }
 
-// quiet reports whether no event is in flight, and nothing is left to write. Fetches may wait.
+// quiet reports whether no event is in flight, and nothing is left to write. Fetches may wait. It
+// starts a sweep that is due.
 func (x *dispatcher) quiet() bool {
 	x.mu.Lock()
 	defer x.mu.Unlock()
+	if x.sweepLocked(); x.sweeping {
+		return false
+	}
 	for _, w := range x.workers {
 		if !w.quiet.Load() {
 			return false
@@ -484,6 +494,7 @@ func (w *subscriptionWorker) propose(d *delivery, p *fsm.SubscriptionProgress) {
 					over()
 				case err == nil:
 					d.committed(value.(uint64))
+					w.in.sweepAfter(p)
 				default:
 					return err
 				}

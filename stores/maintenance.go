@@ -67,6 +67,7 @@ func (s *Store) maintain(stop <-chan struct{}) {
 		cut, more = s.expire(cut, stop)
 		return more
 	})
+	s.subscriptions.sweep()
 	steps(s.scavenge)
 	steps(s.giveBack)
 	steps(func() bool { return s.compare(compareEvery) })

@@ -5,7 +5,6 @@ import (
 	"cmp"
 	"context"
 	"slices"
-	"time"
 	"unicode/utf8"
 
 	"github.com/quorate/quorate/api"
@@ -75,27 +74,9 @@ func (s *Store) changeStream(c *fsm.StreamChange, done Done) *api.Error {
 	c.Time = s.stamp()
 	return s.change(c, func(value any) any {
 		v := value.(fsm.StreamResult)
-		if v.Changed && v.State.FirstVersion > 0 {
-			s.subscriptions.uncache(c.Stream)
-		}
+		s.subscriptions.sweep()
 		return &api.StreamStateResponse{Reply: api.Reply{Type: api.TypeStreamState}, Store: s.Name(), StreamState: v.State, Changed: v.Changed}
 	}, done)
-}
-
-// uncache has subscriptions drop what they have read ahead of the stream: it may be gone.
-func (x *dispatcher) uncache(stream string) {
-	x.mu.Lock()
-	defer x.mu.Unlock()
-	for _, w := range x.workers {
-		w.enqueue(message{fail: func(*api.Error) {}, do: func(d *delivery, _ time.Time) *api.Error {
-			for _, it := range d.items {
-				if it.stream == stream {
-					d.drop(it)
-				}
-			}
-			return nil
-		}})
-	}
 }
 
 // StreamState returns what there is of a stream beside its events.
@@ -133,7 +114,7 @@ func (s *Store) EraseStream(stream string, r api.EraseRequest, done Done) *api.E
 	c.Time = s.stamp()
 	return s.propose(c, func(value any) any {
 		v := value.(fsm.EraseResult)
-		s.subscriptions.uncache(stream)
+		s.subscriptions.sweep()
 		return &api.EraseResponse{Reply: api.Reply{Type: api.TypeErase}, Store: s.Name(), Erasure: v.Erasure, Changed: v.Changed}
 	}, done)
 }

@@ -350,8 +350,8 @@ func (s *Store) Subscriptions(ctx context.Context, o api.ReadOptions) (*api.Subs
 	return res, nil
 }
 
-// Parked lists a subscription's parked events by position. An event that is gone from the store is
-// listed with its position only.
+// Parked lists a subscription's parked events by position. It leaves out those that are gone from the
+// store, and that no sweep has dropped yet.
 func (s *Store) Parked(ctx context.Context, name string, r api.ParkedRequest) (*api.ParkedResponse, *api.Error) {
 	limit, aerr := checkPage(r.Limit, 0, false)
 	if aerr == nil && limit > api.MaxFetch {
@@ -376,10 +376,11 @@ func (s *Store) Parked(ctx context.Context, name string, r api.ParkedRequest) (*
 		if err != nil {
 			return nil, s.apiError(err)
 		}
-		e := api.ParkedEvent{Event: api.Event{Position: p.Position}, Attempts: p.N, Reason: p.Reason, ParkedAt: p.Time}
-		if len(page.Events) > 0 && page.Events[0].Position == p.Position {
-			e.Event = page.Events[0]
+		if len(page.Events) == 0 || page.Events[0].Position != p.Position {
+			res.Next = p.Position
+			continue
 		}
+		e := api.ParkedEvent{Event: page.Events[0], Attempts: p.N, Reason: p.Reason, ParkedAt: p.Time}
 		if size += eventBytes(&e.Event) + len(p.Reason); size > api.MaxPageBytes && len(res.Events) > 0 {
 			res.End = false
 			break
