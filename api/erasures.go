@@ -51,7 +51,7 @@ type ErasedRequest struct {
 	// Subscription leaves out the erasures that this subscription has acknowledged.
 	Subscription string `json:"subscription,omitempty"`
 	// Deleted names the incarnation of a deleted store of this name. Its erasures are listed, as far
-	// as the nodes find them in removed/.
+	// as the nodes find them in removed/. No store needs to have the name.
 	Deleted uint64 `json:"deleted,omitempty"`
 }
 
@@ -67,6 +67,9 @@ type ErasedResponse struct {
 	Last        uint64        `json:"last"`            // the number of the store's last erasure
 	Gone        bool          `json:"gone"`            // every node says ErasureGone
 	Nodes       []ErasureNode `json:"nodes,omitempty"` // about the page's erasures, and all before them
+	// Complete says of a deleted store that a majority of its replicas were read. Otherwise it may
+	// have had erasures after Last.
+	Complete bool `json:"complete,omitempty"`
 }
 
 // ErasedAckRequest says that a subscription's consumers have followed erasures.

@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"errors"
 	"iter"
 
 	"github.com/quorate/quorate/api"
@@ -30,6 +31,9 @@ func (s *Store) Erasures(ctx context.Context, after uint64) iter.Seq2[api.Erasur
 	return s.erasures(ctx, api.ErasedRequest{After: after}, 0)
 }
 
+// errFewReplicas ends the erasures of a deleted store, if there may have been more.
+var errFewReplicas = errors.New("too few of its replicas are left in removed/, and those may have missed some")
+
 // erasures fails unless all pages are of the incarnation; 0: of that of the first.
 func (s *Store) erasures(ctx context.Context, from api.ErasedRequest, incarnation uint64) iter.Seq2[api.Erasure, error] {
 	return func(yield func(api.Erasure, error) bool) {
@@ -50,6 +54,9 @@ func (s *Store) erasures(ctx context.Context, from api.ErasedRequest, incarnatio
 				}
 			}
 			if of = page.Incarnation; r.After >= page.Last {
+				if r.Deleted > 0 && !page.Complete {
+					yield(api.Erasure{}, errFewReplicas)
+				}
 				return
 			}
 		}

@@ -91,10 +91,8 @@ func (r *restorer) erasedSince(ctx context.Context) (found []api.Erasure, unknow
 	}
 	local := api.ReadOptions{Consistency: api.Local}
 	for _, incarnation := range deleted {
-		if err := list(api.ErasedRequest{ReadOptions: local, Deleted: incarnation}); err != nil && lives {
-			unknown = append(unknown, fmt.Sprintf("store %s was deleted, and what the nodes have kept of incarnation %d cannot be read", h.Store, incarnation))
-		} else if err != nil {
-			return found, []string{fmt.Sprintf("store %s was deleted, and the nodes tell of its erasures only while a store has its name", h.Store)}
+		if err := list(api.ErasedRequest{ReadOptions: local, Deleted: incarnation}); err != nil {
+			unknown = append(unknown, fmt.Sprintf("store %s was deleted, and not all erasures of incarnation %d are known (%v)", h.Store, incarnation, err))
 		}
 	}
 	if lives && h.Store != r.store.name {

@@ -2,29 +2,93 @@ package natsbus
 
 import (
 	"context"
+	"errors"
+	"slices"
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/configsvc"
 	"github.com/quorate/quorate/stores"
 )
 
-// erased answers read.erased, which is about all nodes and about the deleted stores of the name.
+// readErased answers read.erased. A deleted store has no replica to ask.
+func (rs *reads) readErased(r *request) {
+	var q api.ErasedRequest
+	if !r.nameFits() || !r.decode(&q) {
+		return
+	}
+	if q.Deleted == 0 {
+		plainRead(rs.erased, nil)(rs, r)
+		return
+	}
+	ctx, cancel := context.WithTimeout(rs.ctx, readTimeout)
+	defer cancel()
+	res, err := rs.erasedOfDeleted(ctx, r.subject.Store, q)
+	if err != nil {
+		r.fail(err)
+		return
+	}
+	r.reply(res, nil)
+}
+
+// erased is about all nodes, and about the deleted stores of the name.
 func (rs *reads) erased(s *stores.Store, ctx context.Context, q api.ErasedRequest) (*api.ErasedResponse, *api.Error) {
-	be := rs.backend.Load()
 	var earlier []stores.Spec
-	ask := api.ConfigHistoryRequest{ReadOptions: api.ReadOptions{Consistency: api.Local}}
-	for more := s.Spec().Incarnation > 1 && (!q.ListOnly || q.Deleted > 0); more; {
-		page, err := be.Config.History(ctx, s.Name(), ask)
+	if s.Spec().Incarnation > 1 && !q.ListOnly {
+		all, err := rs.deletedStores(ctx, s.Name(), api.Local)
+		if err != nil {
+			return nil, err
+		}
+		for _, d := range all {
+			if d.ID < s.Spec().ID {
+				earlier = append(earlier, d.Spec)
+			}
+		}
+	}
+	be := rs.backend.Load()
+	nodes, _ := be.Directory.Nodes()
+	return be.Stores.Erased(ctx, s, q, nodes, earlier)
+}
+
+func (rs *reads) erasedOfDeleted(ctx context.Context, store string, q api.ErasedRequest) (*api.ErasedResponse, *api.Error) {
+	be := rs.backend.Load()
+	for _, consistency := range []string{api.Local, api.Linearizable} { // it may just have been deleted
+		all, err := rs.deletedStores(ctx, store, consistency)
+		if err != nil && !errors.Is(err, api.ErrConfigNotFound) {
+			return nil, err
+		}
+		if i := slices.IndexFunc(all, func(d deletedStore) bool { return d.Incarnation == q.Deleted }); i >= 0 {
+			nodes, _ := be.Directory.Nodes()
+			return be.Stores.ErasedOfDeleted(ctx, all[i].Spec, all[i].voters, q, nodes)
+		}
+	}
+	return nil, api.ErrStoreNotFound.With("there is no deleted store %s of incarnation %d; the store's history lists them", store, q.Deleted)
+}
+
+type deletedStore struct {
+	stores.Spec          // its name, id and incarnation
+	voters      []string // names of the nodes, at the end
+}
+
+// deletedStores returns the deleted stores that have had the name.
+func (rs *reads) deletedStores(ctx context.Context, name, consistency string) (all []deletedStore, _ *api.Error) {
+	var last deletedStore
+	for ask := (api.ConfigHistoryRequest{ReadOptions: api.ReadOptions{Consistency: consistency}}); ; {
+		page, err := rs.backend.Load().Config.History(ctx, name, ask)
 		if err != nil {
 			return nil, err
 		}
 		for _, c := range page.Changes {
-			if c.Kind == configsvc.Created && c.Position < s.Spec().ID {
-				earlier = append(earlier, stores.Spec{Name: s.Name(), ID: c.Position, Incarnation: c.Incarnation})
+			switch c.Kind {
+			case configsvc.Created:
+				last = deletedStore{stores.Spec{Name: name, ID: c.Position, Incarnation: c.Incarnation}, c.On}
+			case configsvc.Deleted:
+				all = append(all, last)
+			default:
+				last.voters = c.On
 			}
 		}
-		ask.From, more = &page.Next, !page.End
+		if ask.From = &page.Next; page.End {
+			return all, nil
+		}
 	}
-	nodes, _ := be.Directory.Nodes()
-	return be.Stores.Erased(ctx, s, q, nodes, earlier)
 }

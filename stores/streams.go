@@ -2,15 +2,11 @@ package stores
 
 import (
 	"bytes"
-	"cmp"
 	"context"
-	"slices"
 	"unicode/utf8"
 
 	"github.com/quorate/quorate/api"
-	"github.com/quorate/quorate/raftnode"
 	"github.com/quorate/quorate/stores/fsm"
-	"github.com/quorate/quorate/stores/scrub"
 )
 
 // DeleteStream deletes a stream; see Begin for what it returns and when done is called. The result
@@ -144,65 +140,3 @@ func (s *Store) refuseErased(command any) *api.Error {
 	return refused
 }
 
-// Erased lists the store's erasures, and asks the nodes how far they are. earlier are the deleted
-// stores of its name.
-func (m *Manager) Erased(ctx context.Context, s *Store, r api.ErasedRequest, nodes []api.NodeInfo, earlier []Spec) (*api.ErasedResponse, *api.Error) {
-	res, err := m.listErased(ctx, s, r, earlier)
-	if err != nil {
-		return nil, err
-	}
-	q := scrub.Question{Store: s.spec.scrubbed(), Erasures: res.Last, NamedAt: s.machine.Gone().NamedAt}
-	if n := len(res.Erasures); n > 0 {
-		q.Erasures, q.Hash = res.Erasures[n-1].Number, res.Erasures[n-1].Hash
-	} else if r.Stream != "" {
-		return nil, api.ErrStreamNotFound.With("stream %s was not erased from store %s; check the name, or erase it", r.Stream, s.Name())
-	}
-	if r.ListOnly || r.Deleted > 0 || q.Erasures == 0 {
-		return res, nil
-	}
-	for _, spec := range earlier {
-		q.Earlier = append(q.Earlier, spec.group())
-	}
-	for _, id := range s.group.Replicas() { // this node may not have heard of a new one yet
-		if !slices.ContainsFunc(nodes, func(n api.NodeInfo) bool { return n.ServerID == id }) {
-			nodes = append(slices.Clip(nodes), api.NodeInfo{Name: raftnode.ServerName(id), ServerID: id})
-		}
-	}
-	res.Nodes = m.scrubber.Ask(ctx, nodes, q)
-	res.Gone = !slices.ContainsFunc(res.Nodes, func(n api.ErasureNode) bool { return n.State != api.ErasureGone })
-	return res, nil
-}
-
-func (m *Manager) listErased(ctx context.Context, s *Store, r api.ErasedRequest, earlier []Spec) (*api.ErasedResponse, *api.Error) {
-	limit, refused := checkPage(r.Limit, 0, false)
-	if refused == nil && r.Stream != "" {
-		refused = api.CheckStreamName(r.Stream)
-	}
-	if refused == nil && r.Subscription != "" {
-		refused = api.CheckSubscriptionName(r.Subscription)
-	}
-	if refused == nil {
-		refused = s.Catchup(ctx, r.ReadOptions)
-	}
-	if refused != nil {
-		return nil, refused
-	}
-	q := fsm.ErasureQuery{Subscription: r.Subscription, Stream: r.Stream, After: r.After, Limit: min(limit, api.MaxErasures)}
-	res := &api.ErasedResponse{Reply: api.Reply{Type: api.TypeErased}, Store: s.Name(), Incarnation: cmp.Or(r.Deleted, s.spec.Incarnation)}
-	var err error
-	found := r.Deleted == 0
-	if found {
-		res.Erasures, res.Last, err = s.machine.Erasures(q)
-	} else if i := slices.IndexFunc(earlier, func(e Spec) bool { return e.Incarnation == r.Deleted }); i >= 0 {
-		res.Erasures, res.Last, found = m.scrubber.ListDeleted(ctx, earlier[i].scrubbed(), q)
-	}
-	switch {
-	case err != nil:
-		return nil, s.apiError(err)
-	case !found:
-		return nil, api.ErrStoreNotFound.With("no node that answers has a deleted store %s of incarnation %d in removed/", s.Name(), r.Deleted)
-	case res.Erasures == nil:
-		res.Erasures = []api.Erasure{}
-	}
-	return res, nil
-}

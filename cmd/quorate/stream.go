@@ -3,6 +3,7 @@ package main
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"iter"
 	"text/tabwriter"
@@ -190,21 +191,18 @@ type streamErasedCmd struct {
 func (c *streamErasedCmd) Run(e *env) error {
 	return c.with(e, func(_ context.Context, cl *client.Client) error {
 		res, err := erasure.Await(e.ctx, cl.Store(c.Store), c.Stream, c.Wait, c.Timeout)
-		if err != nil {
+		deleted := errors.Is(err, api.ErrStoreNotFound) || errors.Is(err, api.ErrStreamNotFound)
+		if deleted {
+			res = erasure.AwaitDeleted(e.ctx, cl, c.Store, c.Stream, c.Wait, c.Timeout)
+		}
+		// The erasure of a deleted store says nothing of one that has its name now.
+		if res != nil && len(res.Erasures) > 0 && errors.Is(err, api.ErrStoreNotFound) {
+			err = nil
+		}
+		if res == nil || err != nil && c.JSON {
 			return err
 		}
-		err = c.print(e, res, func(w *tabwriter.Writer) {
-			if len(res.Erasures) == 0 {
-				fmt.Fprintf(w, "no stream of %s was erased\n", c.Store)
-				return
-			}
-			fmt.Fprintln(w, "NUMBER\tERASED\tSHA-256 OF THE NAME")
-			for _, x := range res.Erasures {
-				fmt.Fprintf(w, "%d\t%s\t%x\n", x.Number, x.Time.Local().Format(time.DateTime), x.Hash)
-			}
-			fmt.Fprintln(w)
-			erasure.PrintNodes(w, res.Nodes, time.Now())
-		})
+		err = cmp.Or(c.print(e, res, func(w *tabwriter.Writer) { erasure.PrintList(w, res, deleted) }), err)
 		if err != nil || c.Wait == 0 {
 			return err
 		}

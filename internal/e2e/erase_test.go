@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -230,6 +231,58 @@ func TestEraseWhereReplicasWere(t *testing.T) {
 	x.Nodes[2].Start()
 	x.awaitNothing("ANNA", x.Nodes[2])
 	x.awaitGone("people", "ANNA")
+}
+
+// A node is away while streams are erased and their stores are deleted.
+func TestEraseAndDeleteWhileANodeIsAway(t *testing.T) {
+	t.Parallel()
+	x, backup := newEraser(t, testcluster.Start(t, 3)), t.TempDir()+"/forgotten.qbk"
+	people := map[string]string{"deleted": "ANNA", "recreated": "BERT", "moved": "CARL", "forgotten": "DORA"}
+	for store, who := range people {
+		x.CreateStore(x.cl, store)
+		x.person(store, who)
+		x.person(store, "STAYS"+who[:1])
+		x.WaitSame(store)
+	}
+	x.run(0, "backup forgotten "+backup)
+	n3 := x.Nodes[2]
+	x.run(0, "store update moved --nodes n1,n2")
+	x.finds("CARL", n3, "removed/")
+	n3.Stop()
+	forgotten, err := x.cl.StoreRecord(x.ctx, "forgotten")
+	x.must(nil, err)
+	for store, who := range people { // the others have no time to scrub either
+		x.must(x.cl.Store(store).EraseStream(x.ctx, who+"_name_", api.EraseRequest{}))
+		x.must(x.cl.DeleteStore(x.ctx, store, api.ConfigDeleteRequest{}))
+	}
+	x.run(0, "store create recreated")
+	x.awaitNothing("(ANNA|BERT|CARL|DORA)", x.Nodes[:2]...)
+	x.run(1, "stream erased deleted ANNA_name_ --wait 1m", "n2  gone", "n3  down")
+	if said := x.run(0, "restore known "+backup); strings.Contains(said, "may be back") {
+		t.Errorf("with two of three replicas: %s", said)
+	}
+	x.run(1, "read known DORA_name_")
+	x.must(x.cl.DeleteStore(x.ctx, "known", api.ConfigDeleteRequest{}))
+	for _, n := range x.Nodes[:2] {
+		folders, _ := filepath.Glob(filepath.Join(n.Data, "removed", fmt.Sprint(forgotten.ID, "-*")))
+		x.must(nil, os.RemoveAll(folders[0]))
+	}
+
+	n3.Start()
+	x.awaitNothing("(ANNA|BERT|CARL)", n3)
+	for _, who := range []string{"STAYSA", "STAYSB", "STAYSC"} {
+		x.finds(who, n3, "removed/")
+	}
+	x.run(0, "stream erased deleted ANNA_name_ --wait 1m", "n3  gone")
+	x.run(1, "stream erased recreated BERT_name_ --wait 1m", "n3  gone")
+	x.run(1, "stream erased forgotten DORA_name_ --wait 1m", fmt.Sprint("n3  not yet: removed/", forgotten.ID, "-"))
+	var left struct {
+		LeftOut client.LeftOut `json:"left_out"`
+	}
+	x.must(nil, json.Unmarshal([]byte(x.run(0, "restore forgotten -q --json "+backup)), &left))
+	if len(left.LeftOut.Unknown) == 0 {
+		t.Errorf("the restore has believed one replica of three: %+v", left)
+	}
 }
 
 // The power of all nodes goes at some point of a scrub, under load, and again when they have said

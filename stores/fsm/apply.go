@@ -67,32 +67,8 @@ func (f *FSM) ApplyBatch(logs []*raft.Log) []any {
 // applyBatch returns no results when the FSM has failed, before or now; then nothing of the batch
 // is left.
 func (f *FSM) applyBatch(logs []*raft.Log) (results []any, appended []span, dirtied bool, err error) {
-	release, err := f.acquire()
-	if err != nil {
-		if errors.Is(err, berrors.ErrDatabaseNotOpen) {
-			err = nil // closed; as after a failure, nothing is left of the batch
-		}
-		return nil, nil, false, err
-	}
-	defer release()
-	f.applying.Lock()
-	defer f.applying.Unlock()
-	f.mu.Lock()
-	if f.failed != nil || f.closed {
-		f.mu.Unlock()
-		return nil, nil, false, nil
-	}
-	a := &f.applier
-	a.f, a.st, a.frozen, a.decoder.share = f, f.state, f.frozen, true
-	if f.active == nil {
-		f.active = newMemtable(f.state)
-	}
-	a.o = f.active
-	f.mu.Unlock()
-	before := a.st
-	defer a.reset()
-	results = make([]any, len(logs))
-	err = guard(func() error {
+	appended, dirtied, err = f.batch(func(a *applier) error {
+		results = make([]any, len(logs))
 		for i, l := range logs {
 			if l.Index <= a.st.applied {
 				continue
@@ -110,10 +86,43 @@ func (f *FSM) applyBatch(logs []*raft.Log) (results []any, appended []span, dirt
 		return nil
 	})
 	if err != nil {
-		a.o.undo()
-		return nil, nil, false, err
+		results = nil
 	}
-	return results, a.appended, a.st != before && f.publish(a), nil
+	return results, appended, dirtied, err
+}
+
+// batch publishes all that do changes, or nothing if it fails. It does not call do when the FSM has
+// failed or is closed.
+func (f *FSM) batch(do func(*applier) error) (appended []span, dirtied bool, err error) {
+	release, err := f.acquire()
+	if err != nil {
+		if errors.Is(err, berrors.ErrDatabaseNotOpen) {
+			err = nil // closed; as after a failure, nothing is left of the batch
+		}
+		return nil, false, err
+	}
+	defer release()
+	f.applying.Lock()
+	defer f.applying.Unlock()
+	f.mu.Lock()
+	if f.failed != nil || f.closed {
+		f.mu.Unlock()
+		return nil, false, nil
+	}
+	a := &f.applier
+	a.f, a.st, a.frozen, a.decoder.share = f, f.state, f.frozen, true
+	if f.active == nil {
+		f.active = newMemtable(f.state)
+	}
+	a.o = f.active
+	f.mu.Unlock()
+	before := a.st
+	defer a.reset()
+	if err = guard(func() error { return do(a) }); err != nil {
+		a.o.undo()
+		return nil, false, err
+	}
+	return a.appended, a.st != before && f.publish(a), nil
 }
 
 // publish makes what a batch did visible. It reports whether everything was on disk before.

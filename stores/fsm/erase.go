@@ -332,20 +332,64 @@ func (f *FSM) Erasures(q ErasureQuery) (list []api.Erasure, last uint64, err err
 
 // ErasuresOnDisk is Erasures of a state file that is not open. It changes nothing.
 func ErasuresOnDisk(path string, q ErasureQuery) (list []api.Erasure, last uint64, err error) {
-	db, err := openBolt(path, &bolt.Options{ReadOnly: true})
-	if err != nil {
-		return nil, 0, err
-	}
-	defer db.Close()
-	err = within(db, false, func(tx *bolt.Tx) error {
-		d, err := openDisk(tx)
-		if err == nil {
-			last = d.st.gone.Erasures
-			list, err = (&view{st: d.st, disk: d}).erasures(q)
-		}
+	err = readOnDisk(path, func(d *disk) (err error) {
+		last = d.st.gone.Erasures
+		list, err = (&view{st: d.st, disk: d}).erasures(q)
 		return err
 	})
 	return list, last, err
+}
+
+// ScrubbedOnDisk is Gone and Scrubbed of a state file that is not open. It changes nothing.
+func ScrubbedOnDisk(path, diskID string) (gone Gone, done Scrubbed, err error) {
+	err = readOnDisk(path, func(d *disk) error {
+		gone, done = d.st.gone, readScrubbed(d.tx.Bucket(bucketMeta), diskID)
+		return nil
+	})
+	return gone, done, err
+}
+
+func readOnDisk(path string, read func(*disk) error) error {
+	db, err := openBolt(path, &bolt.Options{ReadOnly: true})
+	if err != nil {
+		return err
+	}
+	defer db.Close()
+	return within(db, false, func(tx *bolt.Tx) error {
+		d, err := openDisk(tx)
+		if err != nil {
+			return err
+		}
+		return read(d)
+	})
+}
+
+// EraseMissed durably carries out those of the erasures that the state lacks, as if one more entry
+// had. It is for the replica of a deleted store, to which no log is applied any more.
+func (f *FSM) EraseMissed(erasures []api.Erasure) error {
+	_, _, err := f.batch(func(a *applier) error {
+		v, err := a.view(true)
+		if err == nil {
+			err = v.whole()
+		}
+		var missed erasureNotes
+		for i := 0; i < len(erasures) && err == nil; i++ {
+			var known bool
+			if known, err = v.erased(aliasFor(erasures[i].Hash)); !known {
+				missed.erasures = append(missed.erasures, erasures[i])
+			}
+		}
+		if len(missed.erasures) == 0 || err != nil {
+			return err
+		}
+		a.st.applied++
+		a.index, a.st.kinds = a.st.applied, max(a.st.kinds, KindExtended)
+		return missed.carryOut(a)
+	})
+	if err != nil {
+		return err
+	}
+	return f.Flush()
 }
 
 // ErasedAck notes that a subscription's consumers have followed the erasures up to a number. It

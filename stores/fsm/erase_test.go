@@ -161,3 +161,15 @@ func restoreErased(t *testing.T, events, rest []*RestoreChange, flush bool) (has
 	wantErased(t, f)
 	return hashOf(t, f)
 }
+
+func TestMissedErasures(t *testing.T) {
+	f := withPerson(t)
+	missed := []api.Erasure{{Number: 1, Hash: api.StreamHash(person)}, {Number: 2, Hash: api.StreamHash("it came later")}}
+	succeed(t, f.EraseMissed(missed[:1]))
+	wantErased(t, f)
+	succeed(t, f.EraseMissed(missed))
+	succeed(t, f.Verify())
+	if got, last, err := f.Erasures(ErasureQuery{Stream: "it came later"}); err != nil || last != 2 || len(got) != 1 || got[0].Number != 2 {
+		t.Errorf("got %+v of %d, %v", got, last, err)
+	}
+}

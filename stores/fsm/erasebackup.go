@@ -205,7 +205,7 @@ func (a *applier) erasureNotes() (n erasureNotes, err error) {
 
 // carryOut erases what is noted. A stream that the backup does not have gets its tombstone too.
 func (n *erasureNotes) carryOut(a *applier) error {
-	if len(n.keys) == 0 {
+	if len(n.erasures) == 0 {
 		return nil
 	}
 	for _, key := range n.keys {

@@ -7,11 +7,13 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"time"
 
 	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/internal/watch"
 	"github.com/quorate/quorate/raftnode"
 	"github.com/quorate/quorate/raftnode/wal"
 	"github.com/quorate/quorate/stores/fsm"
@@ -26,6 +28,11 @@ type Question struct {
 	Earlier  []wal.GroupID `json:"earlier,omitempty"`  // deleted stores of the name
 	// List asks instead for the erasures that the group's folders in removed/ have.
 	List *fsm.ErasureQuery `json:"list,omitempty"`
+	// Survey asks instead what the node has of each of these deleted stores.
+	Survey []wal.GroupID `json:"survey,omitempty"`
+	// Deleted says that the store is. Unsure says that it may have had further erasures.
+	Deleted bool `json:"deleted,omitempty"`
+	Unsure  bool `json:"unsure,omitempty"`
 }
 
 type answer struct {
@@ -34,6 +41,10 @@ type answer struct {
 	Node     api.ErasureNode `json:"node"`
 	Erasures []api.Erasure   `json:"erasures,omitempty"`
 	Last     uint64          `json:"last,omitempty"`
+	Partial  bool            `json:"partial,omitempty"` // of List: its replicas were damaged, or still on their way
+	Busy     bool            `json:"busy,omitempty"`    // of List: its replica is not in removed/ yet
+	Found    []found         `json:"found,omitempty"`   // of Survey
+	Deleted  bool            `json:"deleted,omitempty"` // Node is about a deleted store
 	err      error
 }
 
@@ -45,6 +56,8 @@ func (s *Scrubber) Ask(ctx context.Context, nodes []api.NodeInfo, q Question) []
 	}
 	for i, a := range s.askAll(ctx, ids, q) {
 		switch said[i] = a.Node; {
+		case a.err == nil && q.Deleted && !a.Deleted: // Compat 0.3.0
+			said[i] = api.ErasureNode{State: api.ErasurePending, Reason: "it runs a version that cannot erase in a deleted store; upgrade it"}
 		case a.err == nil:
 		case !nodes[i].Up:
 			said[i] = api.ErasureNode{State: api.ErasureDown, Since: nodes[i].Seen}
@@ -58,15 +71,37 @@ func (s *Scrubber) Ask(ctx context.Context, nodes []api.NodeInfo, q Question) []
 	return said
 }
 
-// ListDeleted returns erasures of a deleted store, from the replica that had got farthest. found is
-// false if no node that answers has one.
-func (s *Scrubber) ListDeleted(ctx context.Context, store Store, q fsm.ErasureQuery) (list []api.Erasure, last uint64, found bool) {
-	for _, a := range s.askAll(ctx, s.Host.Peers(), Question{Store: store, List: &q}) {
-		if a.Open && a.Last >= last {
-			list, last, found = a.Erasures, a.Last, true
+// Listing is a page of a deleted store's erasures.
+type Listing struct {
+	Erasures []api.Erasure
+	Last     uint64
+	Found    bool // a node that answers has a replica in removed/
+	Complete bool // a majority of the voters have one, so one of them has had each erasure
+}
+
+// ListDeleted returns erasures of a deleted store, from the replica that had got farthest. voters
+// names the nodes that had a vote at the end. It waits a moment for those that are still closing
+// their replicas.
+func (s *Scrubber) ListDeleted(ctx context.Context, store Store, voters []string, q fsm.ErasureQuery) Listing {
+	for began := time.Now(); ; {
+		var l Listing
+		peers, whole, busy := s.Host.Peers(), 0, false
+		for i, a := range s.askAll(ctx, peers, Question{Store: store, List: &q}) {
+			if a.Open && a.Last >= l.Last {
+				l = Listing{Erasures: a.Erasures, Last: a.Last, Found: true}
+			}
+			if !slices.Contains(voters, raftnode.ServerName(peers[i])) {
+				continue
+			}
+			if busy = busy || a.Busy; a.Open && !a.Partial && !a.Busy {
+				whole++
+			}
+		}
+		l.Complete = whole > len(voters)/2
+		if l.Complete || !busy || time.Since(began) > askWithin || watch.Pause(ctx, roundPause) != nil {
+			return l
 		}
 	}
-	return list, last, found
 }
 
 // askAll asks the servers side by side.
@@ -96,8 +131,18 @@ func (s *Scrubber) onCall(body []byte) ([]byte, error) {
 	if err := json.Unmarshal(body, &q); err != nil {
 		return nil, err
 	}
-	if q.List != nil {
+	switch {
+	case q.List != nil:
 		return json.Marshal(s.listAside(q))
+	case q.Survey != nil:
+		all, err := s.find(q.Survey)
+		if err != nil {
+			return nil, err
+		}
+		return json.Marshal(answer{Found: all})
+	case q.Deleted:
+		kept, left := s.leftOfDeleted(q)
+		return json.Marshal(answer{Deleted: true, Node: s.says(Store{Group: q.Group}, s.Now().UTC(), kept, left)})
 	}
 	r := s.Host.Replica(q.Store)
 	a := answer{Open: r != nil, Cut: r != nil && r.Machine.Gone().Last() > 0}
@@ -107,11 +152,27 @@ func (s *Scrubber) onCall(body []byte) ([]byte, error) {
 	return json.Marshal(a)
 }
 
-func (s *Scrubber) listAside(q Question) (a answer) {
-	folders, _, _ := s.asideOf(q.Group)
+func (s *Scrubber) listAside(q Question) answer {
+	busy := s.has(storesDir, q.Group.String()) // first: the folder moves from there
+	folders, _ := s.aside(func(id wal.GroupID) bool { return id == q.Group })
+	a := s.listIn(folders[q.Group], *q.List)
+	a.Busy = busy
+	return a
+}
+
+// listIn lists the erasures of the folder that had got farthest.
+func (s *Scrubber) listIn(folders []string, q fsm.ErasureQuery) answer {
+	a := answer{Partial: true}
 	for _, folder := range folders {
-		if list, last, err := fsm.ErasuresOnDisk(filepath.Join(s.Dir, folder, stateFile), *q.List); err == nil && last >= a.Last {
-			a = answer{Open: true, Erasures: list, Last: last}
+		if s.Host.Differed(filepath.Join(s.Dir, folder)) {
+			continue
+		}
+		list, last, err := s.erasuresIn(folder, q)
+		if err != nil {
+			continue
+		}
+		if a.Partial = a.Partial && (s.has(folder, damagedFile) || s.has(folder, joinFile)); last >= a.Last {
+			a.Open, a.Erasures, a.Last = true, list, last
 		}
 	}
 	return a
@@ -124,12 +185,17 @@ func (s *Scrubber) state(q Question, r *Replica) api.ErasureNode {
 	if left == nil {
 		kept, left = s.kept(q)
 	}
+	return s.says(q.Store, since, kept, left)
+}
+
+// says puts into words what is left to do, and has that begun, or which folders are kept.
+func (s *Scrubber) says(store Store, since time.Time, kept []string, left error) api.ErasureNode {
 	switch {
 	case left != nil:
-		s.Look(q.Store)
+		s.Look(store)
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		return api.ErasureNode{State: api.ErasurePending, Reason: cmp.Or(s.why[q.Store], cmp.Or(s.logError, left).Error())}
+		return api.ErasureNode{State: api.ErasurePending, Reason: cmp.Or(s.why[store], cmp.Or(s.logError, left).Error())}
 	case len(kept) > 0:
 		if len(kept) > 3 {
 			kept = append(kept[:3], fmt.Sprint(len(kept)-3, " more"))

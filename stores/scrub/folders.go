@@ -19,6 +19,7 @@ const (
 	copiesDir   = "copies"
 	removedDir  = "removed"
 	stateFile   = "store.db"
+	joinFile    = "join.json"
 	damagedFile = "damaged.txt"
 )
 
@@ -72,9 +73,10 @@ func (s *Scrubber) asideOf(group wal.GroupID) (spare, differed []string, err err
 	return spare, differed, err
 }
 
-// LookAside has the replicas in removed/ scrubbed whose stores live, and have lost something.
+// LookAside has the replicas in removed/ scrubbed whose stores have lost something.
 func (s *Scrubber) LookAside() {
-	folders, err := s.aside(func(wal.GroupID) bool { return true })
+	s.LookDeleted()
+	folders, err := s.aside(func(id wal.GroupID) bool { _, lives := s.Host.Store(id); return lives })
 	if err != nil {
 		s.Logger.Error("replicas that were set aside are not scrubbed", "error", err)
 	}
@@ -115,12 +117,14 @@ func empty(dir string) error {
 func (s *Scrubber) arriving(store Store) error {
 	copied, err := s.list(copiesDir, store.Group.String())
 	own, oerr := s.list(storesDir, store.Group.String())
-	if len(copied) > 0 || slices.ContainsFunc(own, func(e fs.DirEntry) bool {
-		return strings.HasSuffix(e.Name(), ".snap") || strings.HasSuffix(e.Name(), ".restore")
-	}) {
+	if len(copied) > 0 || slices.ContainsFunc(own, isIncoming) {
 		return errors.New("it is being sent a copy of the store")
 	}
 	return errors.Join(err, oerr)
+}
+
+func isIncoming(e fs.DirEntry) bool {
+	return strings.HasSuffix(e.Name(), ".snap") || strings.HasSuffix(e.Name(), ".restore")
 }
 
 var errAtWork = errors.New("it is scrubbing its files")
@@ -159,16 +163,8 @@ func (s *Scrubber) leftAside(store Store) error {
 // stores of the same name.
 func (s *Scrubber) kept(q Question) ([]string, error) {
 	for _, id := range q.Earlier {
-		own, err := s.list(storesDir, id.String())
-		copied, cerr := s.list(copiesDir, id.String())
-		if len(own)+len(copied) > 0 || err != nil || cerr != nil {
-			return nil, errors.New("it has yet to set aside a deleted store of this name")
-		}
-		if s.Node.LogTraces(id) {
-			s.mu.Lock()
-			s.logDue = true
-			s.mu.Unlock()
-			return nil, errAtWork
+		if err := s.leftOutside(id); err != nil {
+			return nil, err
 		}
 	}
 	_, kept, err := s.asideOf(q.Group)
@@ -177,4 +173,20 @@ func (s *Scrubber) kept(q Question) ([]string, error) {
 		kept = append(kept, earlier[id]...)
 	}
 	return kept, errors.Join(err, eerr)
+}
+
+// leftOutside returns nil if nothing outside removed/ is left of a deleted store.
+func (s *Scrubber) leftOutside(id wal.GroupID) error {
+	own, err := s.list(storesDir, id.String())
+	copied, cerr := s.list(copiesDir, id.String())
+	if len(own)+len(copied) > 0 || err != nil || cerr != nil {
+		return errors.New("it has yet to set aside a deleted store of this name")
+	}
+	if s.Node.LogTraces(id) {
+		s.mu.Lock()
+		s.logDue = true
+		s.mu.Unlock()
+		return errAtWork
+	}
+	return nil
 }

@@ -93,6 +93,7 @@ var (
 // Scrubber scrubs the files of one node. It has nothing of a store for which nothing is due.
 type Scrubber struct {
 	Config
+	remains
 	wake chan struct{}
 
 	// Run's own.
@@ -132,6 +133,7 @@ var (
 // New returns a Scrubber that answers other nodes. It works while Run does.
 func New(cfg Config) *Scrubber {
 	s := &Scrubber{Config: cfg, wake: make(chan struct{}, 1), jobs: map[Store]*job{}, looks: map[Store]pace{}, why: map[Store]string{}, busy: map[Store]bool{}}
+	s.opened, s.stuck, s.surveyed = map[string]*fsm.FSM{}, map[string]bool{}, map[wal.GroupID]bool{}
 	cfg.Node.OnOwnerCall(s.onCall)
 	return s
 }
@@ -172,6 +174,12 @@ func (s *Scrubber) Pass() {
 			s.look(store, routine)
 		}
 	}
+	s.mu.Lock()
+	maps.DeleteFunc(s.surveyed, func(_ wal.GroupID, settled bool) bool { return !settled })
+	s.mu.Unlock()
+	s.files.Lock()
+	clear(s.stuck)
+	s.files.Unlock()
 	s.LookAside()
 }
 
@@ -179,6 +187,7 @@ func (s *Scrubber) Pass() {
 func (s *Scrubber) Run(ctx context.Context) {
 	pass := time.NewTicker(PassEvery)
 	defer pass.Stop()
+	defer s.closeOpened()
 	for watch.Pause(ctx, roundPause) == nil {
 		select {
 		case <-pass.C:
@@ -218,6 +227,11 @@ func (s *Scrubber) plan() {
 
 // workFor returns nil if there is none.
 func (s *Scrubber) workFor(store Store, p pace) work {
+	if store == allDeleted {
+		return s.newSurvey()
+	} else if store.Name == "" {
+		return &deleted{Scrubber: s, group: store.Group}
+	}
 	r := s.Host.Replica(store)
 	if r == nil {
 		if !s.Host.Elsewhere(store) || p == urgent && s.leftOfFormer(store) == nil {

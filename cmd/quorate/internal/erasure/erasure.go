@@ -21,19 +21,47 @@ const askAgain = 250 * time.Millisecond
 // Await asks until no node is at work any more, or wait has passed. Each request has timeout. Without
 // a stream it is about all erasures of the store.
 func Await(ctx context.Context, s *client.Store, stream string, wait, timeout time.Duration) (*api.ErasedResponse, error) {
+	return await(ctx, s, api.ErasedRequest{Stream: stream}, wait, timeout)
+}
+
+// AwaitDeleted is Await of the newest deleted store of the name that has such an erasure, or else
+// of one that may have had it. It returns nil if the nodes know of none.
+func AwaitDeleted(ctx context.Context, cl *client.Client, store, stream string, wait, timeout time.Duration) (found *api.ErasedResponse) {
+	ask, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	history, err := cl.StoreHistory(ask, store, api.ConfigHistoryRequest{Backward: true})
+	if err != nil {
+		return nil
+	}
+	for _, change := range history.Changes {
+		if change.Kind != "deleted" {
+			continue
+		}
+		res, err := await(ctx, cl.Store(store), api.ErasedRequest{Stream: stream, Deleted: change.Incarnation}, wait, timeout)
+		if err == nil && len(res.Erasures) > 0 {
+			return res
+		}
+		if err == nil && !res.Complete && found == nil {
+			found = res
+		}
+	}
+	return found
+}
+
+func await(ctx context.Context, s *client.Store, r api.ErasedRequest, wait, timeout time.Duration) (*api.ErasedResponse, error) {
 	ask := func(r api.ErasedRequest) (*api.ErasedResponse, error) {
 		ctx, cancel := context.WithTimeout(ctx, timeout)
 		defer cancel()
 		return s.Erased(ctx, r)
 	}
 	var before []api.Erasure
-	r := api.ErasedRequest{Stream: stream, Limit: api.MaxErasures}
+	r.Limit = api.MaxErasures
 	for end := time.Now().Add(wait); ; {
 		res, err := ask(r)
 		if err != nil {
 			return nil, err
 		}
-		if n := uint64(len(res.Erasures)); stream == "" && r.After+n < res.Last {
+		if n := uint64(len(res.Erasures)); r.Stream == "" && r.After+n < res.Last {
 			before, r.After = append(before, res.Erasures...), r.After+n
 			continue
 		}
@@ -43,6 +71,26 @@ func Await(ctx context.Context, s *client.Store, stream string, wait, timeout ti
 			return res, nil
 		}
 	}
+}
+
+// PrintList writes a store's erasures, and how far the nodes are with them.
+func PrintList(w io.Writer, res *api.ErasedResponse, deleted bool) {
+	if deleted {
+		fmt.Fprintf(w, "Incarnation %d of %s is deleted. Its files are in removed/ of the nodes.\n", res.Incarnation, res.Store)
+		if !res.Complete {
+			fmt.Fprintln(w, "Too few of them are left to know all its erasures.")
+		}
+	} else if len(res.Erasures) == 0 {
+		fmt.Fprintf(w, "no stream of %s was erased\n", res.Store)
+	}
+	if len(res.Erasures) > 0 {
+		fmt.Fprintln(w, "NUMBER\tERASED\tSHA-256 OF THE NAME")
+		for _, x := range res.Erasures {
+			fmt.Fprintf(w, "%d\t%s\t%x\n", x.Number, x.Time.Local().Format(time.DateTime), x.Hash)
+		}
+		fmt.Fprintln(w)
+	}
+	PrintNodes(w, res.Nodes, time.Now())
 }
 
 // PrintNodes writes a line for each node, with a tab behind its name.

@@ -1,0 +1,98 @@
+package stores
+
+import (
+	"context"
+	"slices"
+
+	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/raftnode"
+	"github.com/quorate/quorate/stores/fsm"
+	"github.com/quorate/quorate/stores/scrub"
+)
+
+// Erased lists the store's erasures, and asks the nodes how far they are. earlier are the deleted
+// stores of its name.
+func (m *Manager) Erased(ctx context.Context, s *Store, r api.ErasedRequest, nodes []api.NodeInfo, earlier []Spec) (*api.ErasedResponse, *api.Error) {
+	query, refused := erasureQuery(r)
+	if refused == nil {
+		refused = s.Catchup(ctx, r.ReadOptions)
+	}
+	if refused != nil {
+		return nil, refused
+	}
+	list, last, err := s.machine.Erasures(query)
+	if err != nil {
+		return nil, s.apiError(err)
+	}
+	if len(list) == 0 && r.Stream != "" {
+		return nil, notErased(r.Stream, s.Name())
+	}
+	res, q := erasedPage(s.spec, list, last)
+	if r.ListOnly || q.Erasures == 0 {
+		return res, nil
+	}
+	q.NamedAt = s.machine.Gone().NamedAt
+	for _, spec := range earlier {
+		q.Earlier = append(q.Earlier, spec.group())
+	}
+	for _, id := range s.group.Replicas() { // this node may not have heard of a new one yet
+		if !slices.ContainsFunc(nodes, func(n api.NodeInfo) bool { return n.ServerID == id }) {
+			nodes = append(slices.Clip(nodes), api.NodeInfo{Name: raftnode.ServerName(id), ServerID: id})
+		}
+	}
+	return withNodes(res, m.scrubber.Ask(ctx, nodes, q)), nil
+}
+
+// ErasedOfDeleted is Erased of a deleted store, from the nodes' folders in removed/. voters names the
+// nodes that had a vote at the end.
+func (m *Manager) ErasedOfDeleted(ctx context.Context, spec Spec, voters []string, r api.ErasedRequest, nodes []api.NodeInfo) (*api.ErasedResponse, *api.Error) {
+	query, refused := erasureQuery(r)
+	if refused != nil {
+		return nil, refused
+	}
+	l := m.scrubber.ListDeleted(ctx, spec.scrubbed(), voters, query)
+	missing := r.Stream != "" && len(l.Erasures) == 0
+	switch {
+	case !l.Found:
+		return nil, api.ErrStoreNotFound.With("no node that answers has a deleted store %s of incarnation %d in removed/", spec.Name, spec.Incarnation)
+	case missing && (l.Complete || r.ListOnly):
+		return nil, notErased(r.Stream, spec.Name)
+	}
+	res, q := erasedPage(spec, l.Erasures, l.Last)
+	res.Complete, q.Deleted, q.Unsure = l.Complete, true, !l.Complete && (missing || r.Stream == "")
+	if r.ListOnly || q.Erasures == 0 && !q.Unsure {
+		return res, nil
+	}
+	return withNodes(res, m.scrubber.Ask(ctx, nodes, q)), nil
+}
+
+func erasureQuery(r api.ErasedRequest) (fsm.ErasureQuery, *api.Error) {
+	limit, refused := checkPage(r.Limit, 0, false)
+	if refused == nil && r.Stream != "" {
+		refused = api.CheckStreamName(r.Stream)
+	}
+	if refused == nil && r.Subscription != "" {
+		refused = api.CheckSubscriptionName(r.Subscription)
+	}
+	return fsm.ErasureQuery{Subscription: r.Subscription, Stream: r.Stream, After: r.After, Limit: min(limit, api.MaxErasures)}, refused
+}
+
+func notErased(stream, store string) *api.Error {
+	return api.ErrStreamNotFound.With("stream %s was not erased from store %s; check the name, or erase it", stream, store)
+}
+
+// erasedPage returns the reply with a page of erasures, and what to ask the nodes about it.
+func erasedPage(spec Spec, list []api.Erasure, last uint64) (*api.ErasedResponse, scrub.Question) {
+	q := scrub.Question{Store: spec.scrubbed(), Erasures: last}
+	if n := len(list); n > 0 {
+		q.Erasures, q.Hash = list[n-1].Number, list[n-1].Hash
+	} else {
+		list = []api.Erasure{}
+	}
+	return &api.ErasedResponse{Reply: api.Reply{Type: api.TypeErased}, Store: spec.Name, Incarnation: spec.Incarnation, Erasures: list, Last: last}, q
+}
+
+func withNodes(res *api.ErasedResponse, nodes []api.ErasureNode) *api.ErasedResponse {
+	res.Nodes, res.Gone = nodes, !slices.ContainsFunc(nodes, func(n api.ErasureNode) bool { return n.State != api.ErasureGone })
+	return res
+}
