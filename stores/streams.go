@@ -139,4 +139,3 @@ func (s *Store) refuseErased(command any) *api.Error {
 	}
 	return refused
 }
-
