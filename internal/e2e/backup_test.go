@@ -278,13 +278,13 @@ func beside(t *testing.T, nc *nats.Conn) {
 	for _, stream := range []string{"cut", "gone", "tomb", "big"} {
 		must("es.orders.write.append."+stream, `{"events":[{"type":"A","data":1},{"type":"B","data":2},{"type":"C","data":3}]}`)
 	}
-	must("es.orders.write.subscription.create.mail", `{"query":{"items":[{"types":["B"]}]}}`)
+	must("es.orders.write.subscription.create.mail", `{"query":{"items":[{"types":["C"]}]}}`)
 	batch, failed := request[api.SubscriptionFetchResponse](t, nc, "es.orders.write.subscription.fetch.mail", `{"limit":3,"wait_ms":5000}`)
 	if failed != nil || len(batch.Events) != 3 {
 		t.Fatalf("fetch: %v %+v", failed, batch)
 	}
-	must("es.orders.write.subscription.ack.mail", fmt.Sprintf(`{"positions":[%d,%d]}`, batch.Events[0].Position, batch.Events[2].Position))
-	must("es.orders.write.subscription.nack.mail", fmt.Sprintf(`{"positions":[%d],"park":true,"reason":"test"}`, batch.Events[1].Position))
+	must("es.orders.write.subscription.ack.mail", fmt.Sprintf(`{"positions":[%d,%d]}`, batch.Events[1].Position, batch.Events[2].Position))
+	must("es.orders.write.subscription.nack.mail", fmt.Sprintf(`{"positions":[%d],"park":true,"reason":"test"}`, batch.Events[0].Position))
 	must("es.orders.write.truncate.cut", `{"before":2}`)
 	must("es.orders.write.metadata.cut", `{"max_count":100,"custom":{"owner":"tea"}}`)
 	must("es.orders.write.delete.gone", ``)
