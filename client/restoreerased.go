@@ -32,13 +32,18 @@ func (c BackupChain) Erasures() (list []api.Erasure, _ error) {
 // markErasures gives the backup of a store with erasures a format that 0.2.0 calls newer.
 func (s *Store) markErasures(ctx context.Context, h *BackupHeader) error {
 	res, err := s.Erased(ctx, api.ErasedRequest{ListOnly: true, Limit: 1})
-	if errors.Is(err, api.ErrUnknownVerb) || errors.Is(err, api.ErrForbidden) { // Compat 0.2.0
+	if cannotErase(err) {
 		return nil
 	}
 	if err == nil && res.Last > 0 {
 		h.Format = partFormat
 	}
 	return err
+}
+
+// cannotErase reports whether read.erased was refused by a node that knows no erasures. Compat 0.2.0.
+func cannotErase(err error) bool {
+	return errors.Is(err, api.ErrUnknownVerb) || errors.Is(err, api.ErrForbidden)
 }
 
 // leaveOut tells the store of all erasures that can be found. It comes right before the restore's
@@ -86,10 +91,8 @@ func (r *restorer) erasedSince(ctx context.Context) (found []api.Erasure, unknow
 	}
 	local := api.ReadOptions{Consistency: api.Local}
 	for _, incarnation := range deleted {
-		if err := list(api.ErasedRequest{ReadOptions: local, Deleted: incarnation}); err != nil && lives {
-			unknown = append(unknown, fmt.Sprintf("store %s was deleted, and what the nodes have kept of incarnation %d cannot be read", h.Store, incarnation))
-		} else if err != nil {
-			return found, []string{fmt.Sprintf("store %s was deleted, and the nodes tell of its erasures only while a store has its name", h.Store)}
+		if err := list(api.ErasedRequest{ReadOptions: local, Deleted: incarnation}); err != nil {
+			unknown = append(unknown, fmt.Sprintf("store %s was deleted, and not all erasures of incarnation %d are known (%v)", h.Store, incarnation, err))
 		}
 	}
 	if lives && h.Store != r.store.name {

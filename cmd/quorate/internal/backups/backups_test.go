@@ -2,6 +2,7 @@ package backups
 
 import (
 	"bytes"
+	"compress/gzip"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -189,6 +190,77 @@ func TestInterrupted(t *testing.T) {
 	}
 }
 
+// holds reports whether an event of the files names the stream.
+func (s *site) holds(stream string, paths ...string) bool {
+	for _, path := range paths {
+		var r Reader
+		defer r.Close()
+		for e, err := range must(r.read(s.t.Context(), path)).Events() {
+			if check(err); e.Stream == stream {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+func (s *site) register(store, stream string) {
+	must(s.Client.Store(store).Append(s.t.Context(), stream, []api.NewEvent{{Type: "Registered"}}, client.Any))
+}
+
+func (s *site) erase(store, stream string) {
+	must(s.Client.Store(store).EraseStream(s.t.Context(), stream, api.EraseRequest{}))
+}
+
+// interrupt begins a run, and ends it when a file has reached the position.
+func (s *site) interrupt(run Run, position uint64) {
+	ctx, cancel := context.WithCancel(s.t.Context())
+	defer cancel()
+	s.Progress = func(p client.BackupProgress) {
+		if p.Events >= position {
+			cancel()
+		}
+	}
+	if _, err := s.all(ctx, run); !errors.Is(err, context.Canceled) {
+		s.t.Fatalf("the run was not interrupted: %v", err)
+	}
+	s.Progress = nil
+}
+
+func TestAResumedBackupLeavesOutWhatWasErasedMeanwhile(t *testing.T) {
+	s := newSite(t, "a")
+	for i, run := range []Run{{}, {}, {Continue: true}} { // the first erasure changes the format
+		person, start := fmt.Sprint("person-", i), uint64(5*i)
+		s.add("a", 2, pageful)
+		s.register("a", person)
+		s.add("a", 2, pageful)
+		s.interrupt(run, start+4)
+		s.erase("a", person)
+		var fetched []uint64
+		s.Progress = func(p client.BackupProgress) { fetched = append(fetched, p.Events) }
+		written := must(s.all(t.Context(), run))[0]
+		if s.holds(person, written.File) || written.Backup.Header.Format != 2 || written.Backup.IsPart() != run.Continue {
+			t.Errorf("run %d has written %+v; it has the person: %t", i, written.Backup, s.holds(person, written.File))
+		}
+		if i > 0 && fetched[0] != start+3 {
+			t.Errorf("run %d has fetched pages up to %v, want the person's page first", i, fetched)
+		}
+		s.wantHeld("a", must(s.open(written.File)).Summary)
+	}
+}
+
+func TestAResumedRunReplacesABackupFromBeforeAnErasure(t *testing.T) {
+	s := newSite(t, "a", "b")
+	s.register("a", "person")
+	s.add("b", 3, pageful)
+	s.interrupt(Run{Keep: 1}, 2)
+	s.erase("a", "person")
+	must(s.all(t.Context(), Run{Keep: 1}))
+	if files := must(filepath.Glob(filepath.Join(s.dir, "a", "*"))); len(files) != 1 || s.holds("person", files...) {
+		t.Errorf("there are %q, want one backup without the person", files)
+	}
+}
+
 func TestKeep(t *testing.T) {
 	s, ctx := newSite(t, "a", "b"), t.Context()
 	elsewhere := newSite(t, "a")
@@ -242,6 +314,110 @@ func TestInFolder(t *testing.T) {
 		}
 		if r.Close(); !slices.Equal(got, want) {
 			t.Errorf("%+v: files that end at %v, want %v", point, got, want)
+		}
+	}
+}
+
+func TestDamagedFilesInAFolder(t *testing.T) {
+	s, ctx := newSite(t, "a"), t.Context()
+	s.register("a", "person")
+	paths := make(map[uint64]string)
+	for i := range 9 { // full backups at 2, 8 and 14, each with two parts
+		if s.add("a", min(i+1, 2), 300); i == 4 {
+			s.erase("a", "person")
+		}
+		w := must(s.all(ctx, Run{Continue: i%3 > 0}))[0]
+		paths[w.Position] = w.File
+	}
+	damages := map[string]func([]byte) []byte{
+		"cut":     func(b []byte) []byte { return b[:200] },
+		"flipped": func(b []byte) []byte { b[bytes.IndexByte(b, '\n')+100] ^= 1; return b },
+		"packed":  func(b []byte) []byte { return gzipped(b)[:200] },
+	}
+	for _, row := range []struct {
+		damaged []uint64
+		point   uint64 // 0: the newest backup
+		want    string // where the chosen files end; empty: it fails
+		erased  int
+	}{
+		{[]uint64{14}, 3, "[2 4 6]", 1},
+		{[]uint64{8, 14}, 3, "[2 4 6]", 0},
+		{[]uint64{6, 16}, 3, "[2 4]", 1},
+		{[]uint64{8}, 7, "[2 4 6 14]", 1},
+		{[]uint64{4}, 3, "[2 8]", 1},
+		{[]uint64{2}, 3, "", 0},
+		{[]uint64{14}, 15, "", 0},
+		{[]uint64{14}, 0, "", 0},
+	} {
+		for name, damage := range damages {
+			sound := make(map[string][]byte)
+			for _, at := range row.damaged {
+				sound[paths[at]] = must(os.ReadFile(paths[at]))
+				check(os.WriteFile(paths[at], damage(slices.Clone(sound[paths[at]])), 0o600))
+			}
+			var r Reader
+			var point *rewind.Point
+			if row.point > 0 {
+				point = &rewind.Point{Position: row.point}
+			}
+			got, erased := "", 0
+			b, err := r.Open(ctx, "a", []string{s.dir}, point)
+			if err == nil {
+				var ends []uint64
+				for _, f := range b.Files {
+					ends = append(ends, f.Summary.Position)
+				}
+				got, erased = fmt.Sprint(ends), len(must(r.LaterErasures(ctx, s.dir, "a", &b.Header)))
+			}
+			if r.Close(); got != row.want || erased < row.erased {
+				t.Errorf("%+v, %s: files that end at %s, %d erasures, %v", row, name, got, erased, err)
+			}
+			for path, raw := range sound {
+				check(os.WriteFile(path, raw, 0o600))
+			}
+		}
+	}
+	check(os.WriteFile(paths[14], damages["packed"](must(os.ReadFile(paths[14]))), 0o600))
+	if written := must(s.all(ctx, Run{Continue: true}))[0]; written.Part != 0 {
+		t.Errorf("after a damaged backup, --continue has written %+v", written)
+	}
+}
+
+func TestAFolderKnowsTheErasuresOfAStoreWhoseNameIsUsedAgain(t *testing.T) {
+	s, ctx := newSite(t, "a"), t.Context()
+	s.register("a", "person")
+	first := must(s.all(ctx, Run{}))[0]
+	s.erase("a", "person")
+	must(s.all(ctx, Run{}))
+	must(s.Client.DeleteStore(ctx, "a", api.ConfigDeleteRequest{}))
+	must(s.Client.CreateStore(ctx, "a", api.ConfigPutRequest{}))
+	must(s.all(ctx, Run{}))
+	var r Reader
+	defer r.Close()
+	if got := must(r.LaterErasures(ctx, s.dir, "a", &first.Backup.Header)); len(got) != 1 {
+		t.Errorf("got %+v", got)
+	}
+}
+
+func gzipped(plain []byte) []byte {
+	var b bytes.Buffer
+	w := gzip.NewWriter(&b)
+	must(w.Write(plain))
+	check(w.Close())
+	return b.Bytes()
+}
+
+func TestWhatIsNoBackupIsRefusedByItsStart(t *testing.T) {
+	t.Setenv("TMPDIR", filepath.Join(t.TempDir(), "missing")) // no temporary file can be made
+	for _, start := range []string{"", "QUORATE-BACKUP "} {
+		packed := gzipped(append([]byte(start), make([]byte, 1<<20)...))
+		path := filepath.Join(os.Getenv("TMPDIR"), "..", "wrong.gz")
+		check(os.WriteFile(path, packed, 0o600))
+		for _, name := range []string{path, "-"} {
+			r := Reader{Stdin: bytes.NewReader(packed)}
+			if _, err := r.Named(t.Context(), name); !errors.Is(err, client.ErrNotBackup) {
+				t.Errorf("%s, which begins with %q: %v", name, start, err)
+			}
 		}
 	}
 }
