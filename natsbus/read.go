@@ -70,7 +70,7 @@ func (rs *reads) readStore(r *request) {
 	case ok:
 		read(rs, r)
 	case r.subject.Verb == "erased":
-		plainRead(rs.erased, nil)(rs, r)
+		rs.readErased(r)
 	case r.subject.Verb == "info": // it says which node has answered
 		plainRead(func(s *stores.Store, ctx context.Context, q api.InfoRequest) (*api.StoreInfoResponse, *api.Error) {
 			v, err := s.Info(ctx, q)

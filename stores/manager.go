@@ -422,6 +422,7 @@ func (m *Manager) setAside(folder string) error {
 	if err := os.Rename(from, to); err != nil {
 		return err
 	}
+	m.scrubber.LookDeleted()
 	if err := disk.SyncDir(aside); err != nil {
 		return err
 	}

@@ -169,7 +169,7 @@ func TestMissedErasures(t *testing.T) {
 	succeed(t, f.EraseMissed(missed[:1]))
 	wantErased(t, f)
 	succeed(t, f.EraseMissed(missed))
-	succeed(t, f.Verify())
+	succeed(t, f.Verify(t.Context()))
 	if got, last, err := f.Erasures(ErasureQuery{Stream: "it came later"}); err != nil || last != 2 || len(got) != 1 || got[0].Number != 2 {
 		t.Errorf("got %+v of %d, %v", got, last, err)
 	}
