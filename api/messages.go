@@ -345,6 +345,8 @@ type NodeInfo struct {
 	// way to it. Nodes of 0.1.0 do not say it.
 	Replicas int `json:"replicas,omitempty"`
 	Copying  int `json:"copying,omitempty"`
+	// Lost counts the replicas among Copying that will never arrive, because their stores are lost.
+	Lost int `json:"lost,omitempty"`
 	// Reader says that the node never votes. LagMS is the age of the oldest write that it lacks.
 	Reader bool  `json:"reader,omitempty"`
 	LagMS  int64 `json:"lag_ms,omitempty"`
@@ -401,7 +403,7 @@ type LeadersResponse struct {
 	Revision Revision `json:"revision,omitzero"`
 	Changes  bool     `json:"changes,omitempty"`
 	// Asleep counts the cluster's stores that sleep, listed or not. Stranded counts those that are
-	// awake nowhere and cannot wake, as too few of their nodes are up: they have no leader.
+	// awake nowhere and cannot wake, as too few of their replicas are available: they have no leader.
 	Asleep   int `json:"asleep,omitempty"`
 	Stranded int `json:"stranded,omitempty"`
 }
@@ -448,6 +450,9 @@ type MemberRequest struct {
 	// Reader is of add: whether the node never votes. Left out, a new node votes, and a member stays
 	// as it is.
 	Reader *bool `json:"reader,omitempty"`
+	// AcceptLoss lets replace, or remove with Lost, give up a disk without which some stores never
+	// have a majority again.
+	AcceptLoss bool `json:"accept_loss,omitempty"`
 }
 
 // MemberResponse says what is done. It goes on after the reply: cluster.read.info tells how far it
@@ -458,6 +463,10 @@ type MemberResponse struct {
 	Planned  bool     `json:"planned,omitempty"` // nothing was done
 	Steps    []string `json:"steps,omitempty"`   // what is done, or would be, for people
 	Replicas int      `json:"replicas"`          // of stores that are copied to other places
+	// Ends counts the stores that the change leaves without a majority for good. Ended names the
+	// first thousand of them.
+	Ends  int      `json:"ends,omitempty"`
+	Ended []string `json:"ended,omitempty"`
 }
 
 // ClusterSetRequest changes what holds for all stores.

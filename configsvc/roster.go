@@ -201,8 +201,9 @@ func (s *Service) CanLeave(next Roster, node string) *api.Error {
 	return api.ErrBadRequest.With("%s more replicas than there are nodes without %s; let another node in first (quorate cluster add), or have fewer replicas (quorate cluster set --replicas, quorate store update --replicas)", stores, node)
 }
 
-// Copies returns how many replicas of stores are copied when the roster is the one to hold.
-func (s *Service) Copies(next Roster) (copies int) {
+// Copies returns how many replicas of stores are copied when the roster is the one to hold. The
+// stores in except, which is sorted, are not counted.
+func (s *Service) Copies(next Roster, except []string) (copies int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	places := make(map[string][]string)
@@ -210,7 +211,7 @@ func (s *Service) Copies(next Roster) (copies int) {
 		places[m.store] = m.on
 	}
 	for name, e := range s.view.entries {
-		if e.deleted {
+		if _, skip := slices.BinarySearch(except, name); skip || e.deleted {
 			continue
 		}
 		on, moved := places[name]
@@ -239,6 +240,13 @@ func (s *Service) Version() uint64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.view.position
+}
+
+// Converged returns the Version up to which this node has opened and closed its stores.
+func (s *Service) Converged() uint64 {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.opened
 }
 
 // Record returns this node's view of a store's record.

@@ -49,8 +49,8 @@ func columns(members []api.NodeInfo, problems []overview.Problem, stores map[str
 		if m.Note != "" {
 			c.Notes = append(c.Notes, m.Note)
 		}
-		if m.Copying > 0 {
-			c.Notes = append(c.Notes, overview.Plural(m.Copying, "replica")+" on the way to it")
+		if m.Copying > m.Lost {
+			c.Notes = append(c.Notes, overview.Plural(m.Copying-m.Lost, "replica")+" on the way to it")
 		}
 		c.Notes = append(c.Notes, overview.Notes(problems, m.Name)...)
 	}

@@ -73,6 +73,9 @@ func (w *memberWrite) decode(r *request) *api.Error {
 	if w.member.Lost && w.verb != "remove" {
 		return api.ErrBadRequest.With("lost is about a node that is removed; leave it out")
 	}
+	if w.member.AcceptLoss && w.verb != "replace" && !w.member.Lost {
+		return api.ErrBadRequest.With("accept_loss applies to replace, and to remove with lost; leave it out")
+	}
 	if w.member.Reader != nil && w.verb != "add" {
 		return api.ErrBadRequest.With("reader is about a node that is added; leave it out")
 	}
@@ -89,7 +92,7 @@ func (w *memberWrite) carryOut(ctx context.Context) (any, *api.Error) {
 		return res, nil
 	}
 	plan := w.member.Plan || w.set.Plan
-	var copies int
+	var effect effect
 	var before configsvc.Roster
 	decide := func(r *configsvc.Roster) (err *api.Error) {
 		before = r.Clone()
@@ -106,7 +109,10 @@ func (w *memberWrite) carryOut(ctx context.Context) (any, *api.Error) {
 			}
 		}
 		if err == nil {
-			copies = be.Config.Copies(*r)
+			effect = w.effectOf(ctx, &before, r)
+		}
+		if err == nil && len(effect.ends) > 0 && !plan && !w.member.AcceptLoss {
+			err = api.ErrBadRequest.With("%s; nothing was changed", w.loss(effect.ends))
 		}
 		return err
 	}
@@ -128,12 +134,58 @@ func (w *memberWrite) carryOut(ctx context.Context) (any, *api.Error) {
 		return nil, err
 	}
 	return &api.MemberResponse{
-		Reply: api.Reply{Type: api.TypeMember}, Node: w.name, Planned: plan, Replicas: copies, Steps: w.steps(&before, &after, copies),
+		Reply: api.Reply{Type: api.TypeMember}, Node: w.name, Planned: plan, Replicas: effect.copies, Steps: w.steps(&before, &after, effect),
+		Ends: len(effect.ends), Ended: effect.ends[:min(len(effect.ends), mostEnded)],
 	}, nil
 }
 
+// mostEnded bounds api.MemberResponse.Ended.
+const mostEnded = 1000
+
+// effect is what a change of the roster does to the stores. The lists are in name order.
+type effect struct {
+	copies int      // of replicas
+	ends   []string // never have a majority again
+	stops  []string // have no majority while the drained node is down
+	stuck  []string // have no majority now, so their replicas stay where they are
+}
+
+func (w *memberWrite) effectOf(ctx context.Context, before, after *configsvc.Roster) (e effect) {
+	be, disk := w.backend.Load(), ""
+	if old := before.Find(w.name); old != nil {
+		disk = old.ServerID
+	}
+	leaves := slices.Contains(after.Gone, disk)
+	if leaves || w.verb == "drain" {
+		w.carriedOut(ctx, w.others(), be.Config.Version()) // a node that lags cannot vouch for its replicas
+	} else if w.verb != "remove" && be.Config.Copies(*after, nil) == 0 {
+		return e
+	}
+	impact := be.Overview.Impact(ctx, disk)
+	if leaves {
+		e.ends = impact.Needed
+	} else if w.verb == "drain" {
+		e.stops = impact.Needed
+	}
+	e.stuck = slices.DeleteFunc(impact.Stranded, func(store string) bool {
+		_, ends := slices.BinarySearch(e.ends, store)
+		return ends
+	})
+	e.copies = be.Config.Copies(*after, slices.Sorted(slices.Values(slices.Concat(e.ends, e.stuck))))
+	return e
+}
+
+// loss names the stores that the change ends, and says what to do unless that is accepted.
+func (w *memberWrite) loss(stores []string) string {
+	text := fmt.Sprintf("without the disk of node %s, %s would never have a majority of replicas again: %s", w.name, overview.Plural(len(stores), "store"), overview.Some(stores))
+	if w.member.AcceptLoss {
+		return text + "; see docs/members.md#stores-that-are-lost"
+	}
+	return text + ". If the disk can be read, start the node with it and move these stores first (quorate store update STORE --nodes). If other replicas are being copied or repaired, wait for them. To give these stores up, add --accept-loss"
+}
+
 // steps says for people what the change brings about.
-func (w *memberWrite) steps(before, after *configsvc.Roster, copies int) (steps []string) {
+func (w *memberWrite) steps(before, after *configsvc.Roster, e effect) (steps []string) {
 	say := func(format string, args ...any) { steps = append(steps, fmt.Sprintf(format, args...)) }
 	old, now := before.Find(w.name), after.Find(w.name)
 	switch {
@@ -176,10 +228,19 @@ func (w *memberWrite) steps(before, after *configsvc.Roster, copies int) (steps 
 		say("node %s leaves the cluster as soon as other nodes have its replicas", w.name)
 	}
 	switch {
-	case copies == 1:
+	case e.copies == 1:
 		say("one replica of a store is copied between nodes, while writes go on")
-	case copies > 1:
-		say("%d replicas of stores are copied between nodes, while writes go on", copies)
+	case e.copies > 1:
+		say("%d replicas of stores are copied between nodes, while writes go on", e.copies)
+	}
+	if len(e.ends) > 0 {
+		say("%s", w.loss(e.ends))
+	}
+	if len(e.stops) > 0 {
+		say("while node %s is down, %s will have no majority and take no writes: %s; for more replicas: quorate store update STORE --replicas 3", w.name, overview.Plural(len(e.stops), "store"), overview.Some(e.stops))
+	}
+	if len(e.stuck) > 0 {
+		say("no replica is copied or moved for %s without a majority: %s", overview.Plural(len(e.stuck), "store"), overview.Some(e.stuck))
 	}
 	return steps
 }

@@ -52,6 +52,27 @@ func (n *node) store(ctx context.Context, name string) (*stores.Store, *api.Erro
 	return nil, api.ErrReplicaDamaged.With("node %s cannot open its replica of store %s (%v); ask again to reach another node", n.name, name, err)
 }
 
+// noMajority returns why the store has no majority, or "" if it has one.
+func (n *node) noMajority(store string) string {
+	if be := n.backend.Load(); be != nil && be.Overview != nil {
+		return be.Overview.NoMajority(store)
+	}
+	return ""
+}
+
+// explain adds the cause to a refusal that a store without a majority has led to. The code stays
+// the same.
+func (n *node) explain(store string, err *api.Error) *api.Error {
+	if !errors.Is(err, api.ErrNoLeader) && !errors.Is(err, api.ErrReplicaDamaged) {
+		return err
+	}
+	if why := n.noMajority(store); why != "" {
+		what := strings.TrimSuffix(strings.TrimSuffix(err.Description, "; retry shortly"), "; ask again to reach another node")
+		return err.With("%s. The store has no majority: %s", what, why)
+	}
+	return err
+}
+
 // storeNodes returns the server ids of the nodes that have the store, as far as this node knows.
 func (n *node) storeNodes(store string) []string {
 	if r, ok := n.backend.Load().Config.Record(store); ok {

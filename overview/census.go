@@ -1,57 +1,116 @@
 package overview
 
 import (
+	"context"
 	"fmt"
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/quorate/quorate/api"
 )
 
-// Shortage is which stores miss nodes. It follows from the records alone, and so it is known of
-// stores that sleep. The lists are in name order, and nobody's to change.
+// Shortage lists the stores that lack replicas, whether they sleep or not. The lists are in name
+// order, and must not be changed.
 type Shortage struct {
-	Under      []string  // a node with a replica is down
-	NoMajority []string  // half of them are, or more
-	Here       []string  // those without a majority that have a replica on this node
+	Under      []string  // fewer replicas are available than the store is to have
+	NoMajority []string  // no majority of its voters is available
+	Here       []string  // those without a majority that have a replica on this node, or are to
+	Lost       []string  // those without a majority that cannot get it back by themselves
 	Since      time.Time // when the last of the nodes went
+
+	awaited map[string]int // by server id: replicas of lost stores that the node waits for in vain
 }
 
-// census keeps the shortage. It takes a look at all records, so it is counted when a node goes or
-// comes, and after changes of the records only while something is missing.
+// census keeps the shortage. Counting reads all records, so it is done when a node goes or comes,
+// and after other changes only while something is missing.
 type census struct {
-	mu      sync.Mutex // guards what follows
-	found   Shortage
-	nodes   string    // which were up then
-	version uint64    // of the records then
-	next    time.Time // before which changes of the records are not counted
+	latest atomic.Pointer[roll] // for callers that must not wait; nil before the first count
+
+	mu          sync.Mutex            // guards what follows
+	inventories map[string]*inventory // by server id; replaced, never changed
+	roll        *roll                 // nil after the inventories have changed
+	nodes       string                // which were up when roll was made
+	version     uint64                // of the records then
+	found       Shortage
+	due         bool      // found is older than roll
+	next        time.Time // before which it may stay so
 }
 
 // censusShare bounds counting to a two hundredth of the time.
 const censusShare = 200
 
-func (s *Service) shortage(nodes []api.NodeInfo) Shortage {
+// count returns the current roll, and the shortage.
+func (s *Service) count(nodes []api.NodeInfo) (*roll, Shortage) {
 	c := &s.census
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	up, version, began := upOf(nodes), s.cfg.Version(), time.Now()
-	missing := len(up) < len(nodes) || len(c.found.Under) > 0
-	if c.nodes == presence(nodes) && (!missing || version == c.version || began.Before(c.next)) {
-		return c.found
+	present, version, began := presence(nodes), s.cfg.Version(), time.Now()
+	moved := present != c.nodes
+	if moved || version != c.version || c.roll == nil {
+		c.roll, c.nodes, c.version, c.due = s.newRoll(nodes, version), present, version, true
 	}
-	var found Shortage
+	missing := len(c.found.Under)+len(c.found.NoMajority) > 0 ||
+		slices.ContainsFunc(nodes, func(n api.NodeInfo) bool { return !n.Up }) ||
+		slices.ContainsFunc(c.roll.disks, func(d disk) bool { return !d.empty() })
+	if moved || missing && c.due && !began.Before(c.next) {
+		c.found = s.shortage(c.roll, nodes)
+		c.roll = &roll{c.roll.disks, c.found.NoMajority}
+		c.due, c.next = false, began.Add(censusShare*time.Since(began))
+	}
+	c.latest.Store(c.roll)
+	return c.roll, c.found
+}
+
+// newRoll needs the census's mu.
+func (s *Service) newRoll(nodes []api.NodeInfo, version uint64) *roll {
+	c := &roll{stranded: s.census.found.NoMajority}
+	for _, n := range nodes {
+		if s.cfg.Lost(n.ServerID) {
+			continue
+		}
+		d := disk{id: n.ServerID, up: n.Up, inventory: s.census.inventories[n.ServerID]}
+		switch {
+		case d.inventory == nil || d.Starting:
+			d.inventory, d.behind = new(inventory), true
+		case d.Position < version && !d.withheld:
+			changed, _, known := s.cfg.Changed(d.Position)
+			d.changed, d.behind = changed, !known
+		}
+		for ids, stores := range d.Voters {
+			d.voters = append(d.voters, votersOf{strings.Fields(ids), stores})
+		}
+		slices.SortFunc(d.voters, func(a, b votersOf) int { return slices.Compare(a.ids, b.ids) })
+		c.disks = append(c.disks, d)
+	}
+	return c
+}
+
+func (s *Service) shortage(c *roll, nodes []api.NodeInfo) Shortage {
+	found := Shortage{awaited: make(map[string]int)}
 	for r := range s.cfg.Records("") {
-		there := countUp(r.Members, up)
-		if there < len(r.Members) {
+		st := c.standing(&r)
+		if st.available < len(r.Members) {
 			found.Under = append(found.Under, r.Store)
 		}
-		if there <= len(r.Members)/2 {
-			found.NoMajority = append(found.NoMajority, r.Store)
-			if slices.Contains(r.Members, s.cfg.Server) || slices.Contains(r.Readers, s.cfg.Server) {
-				found.Here = append(found.Here, r.Store)
+		if st.majority() {
+			continue
+		}
+		found.NoMajority = append(found.NoMajority, r.Store)
+		here := slices.Contains(r.Members, s.cfg.Server) || slices.Contains(r.Readers, s.cfg.Server)
+		for _, d := range c.disks {
+			has, _ := d.replicaOf(&r)
+			if here = here || d.id == s.cfg.Server && has == sound; st.lost && has == joining {
+				found.awaited[d.id]++
 			}
+		}
+		if here {
+			found.Here = append(found.Here, r.Store)
+		}
+		if st.lost {
+			found.Lost = append(found.Lost, r.Store)
 		}
 	}
 	for _, n := range nodes {
@@ -59,8 +118,61 @@ func (s *Service) shortage(nodes []api.NodeInfo) Shortage {
 			found.Since = n.Seen
 		}
 	}
-	c.found, c.nodes, c.version, c.next = found, presence(nodes), version, began.Add(censusShare*time.Since(began))
 	return found
+}
+
+// Census returns the cluster's nodes, with the replicas that each waits for in vain, and the stores
+// that lack replicas.
+func (s *Service) Census() ([]api.NodeInfo, Shortage) {
+	nodes := s.cfg.Nodes()
+	_, found := s.count(nodes)
+	for i := range nodes {
+		nodes[i].Lost = found.awaited[nodes[i].ServerID]
+	}
+	return nodes, found
+}
+
+// NoMajority returns why a store has no majority and what to do about it, or "" if it has one. It
+// does not block on a count, and so it may be a second out of date.
+func (s *Service) NoMajority(store string) string {
+	c := s.census.latest.Load()
+	if c == nil || !includes(c.stranded, store) {
+		return ""
+	}
+	r, ok := s.cfg.Record(store)
+	switch st := c.standing(&r); {
+	case !ok || st.majority():
+		return ""
+	case st.lost:
+		return st.reason() + "; " + lostAdvice
+	default:
+		return st.reason() + "; quorate cluster alerts shows what is missing"
+	}
+}
+
+const lostAdvice = "restore a backup, or see docs/members.md#stores-that-are-lost"
+
+// Impact is what a change of the cluster's nodes has to know about the stores. The lists are in name
+// order.
+type Impact struct {
+	Needed   []string // have no majority without the disk, even when all other nodes are up
+	Stranded []string // have no majority now, so none of their replicas can be copied or moved
+}
+
+// Impact asks the nodes what they have at this moment, and finds the stores that depend on the disk
+// with the server id, which may be empty.
+func (s *Service) Impact(ctx context.Context, serverID string) (im Impact) {
+	s.gather(ctx, true)
+	c, _ := s.count(s.cfg.Nodes())
+	for r := range s.cfg.Records("") {
+		if c.needs(&r, serverID) {
+			im.Needed = append(im.Needed, r.Store)
+		}
+		if !c.standing(&r).majority() {
+			im.Stranded = append(im.Stranded, r.Store)
+		}
+	}
+	return im
 }
 
 // stranded counts the stores without a majority that are not awake, and names the first ones.
@@ -70,7 +182,7 @@ func stranded(noMajority []string, awake []api.StoreLeader, named int) (first []
 	}
 	skip := make(map[string]bool)
 	for _, l := range awake {
-		if _, found := slices.BinarySearch(noMajority, l.Store); found {
+		if includes(noMajority, l.Store) {
 			skip[l.Store] = true
 		}
 	}
@@ -88,7 +200,7 @@ func stranded(noMajority []string, awake []api.StoreLeader, named int) (first []
 // presence is another text whenever a node has gone or come.
 func presence(nodes []api.NodeInfo) (text string) {
 	for _, n := range nodes {
-		text += fmt.Sprint(n.Name, n.Up, " ")
+		text += fmt.Sprint(n.Name, n.ServerID, n.Up, " ")
 	}
 	return text
 }
@@ -102,13 +214,4 @@ func upOf(nodes []api.NodeInfo) map[string]bool {
 		}
 	}
 	return up
-}
-
-func countUp(serverIDs []string, up map[string]bool) (n int) {
-	for _, id := range serverIDs {
-		if name, _, _ := strings.Cut(id, "~"); up[name] {
-			n++
-		}
-	}
-	return n
 }

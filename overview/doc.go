@@ -12,7 +12,10 @@
 // The view has the stores that are awake, and the last few that have fallen asleep. Any other store
 // sleeps, and is listed from its record (list.go). A store comes into the view when it is made, is
 // led, or a node waits for its leader. It leaves when one of its replicas says that it sleeps.
-// Whether it could wake follows from its record and from who is up (census.go).
+//
+// Whether a store could wake is counted in one place (roll.go), from the replicas that exist. Every
+// node asks the others which of their replicas differ from the records (holdings.go), and keeps the
+// list of stores that lack replicas (census.go). That needs no leader, and opens no store.
 //
 // While config has no leader, no node watches. Then each one says what it knows itself (alone.go).
 //

@@ -17,18 +17,19 @@ const (
 // counts the others, lists them from their records, and cuts the page.
 func (s *Service) Complete(res *api.LeadersResponse, r api.LeadersRequest) {
 	nodes, sleeps := s.cfg.Nodes(), s.cfg.Sleeps()
+	replicas, found := s.count(nodes)
 	if sleeps {
-		res.Asleep, res.Stranded = s.count(res, nodes)
+		res.Asleep, res.Stranded = s.notAwake(res, found.NoMajority)
 	}
 	switch {
 	case r.Store != "":
 		res.Stores = slices.DeleteFunc(slices.Clone(res.Stores), func(l api.StoreLeader) bool { return l.Store != r.Store })
 		if record, ok := s.cfg.Record(r.Store); ok && len(res.Stores) == 0 && !res.Changes && !r.Awake {
-			res.Stores = append(res.Stores, s.describe(&record, upOf(nodes), sleeps, true))
+			res.Stores = append(res.Stores, s.describe(&record, replicas, sleeps, true))
 		}
 	case !res.Changes:
 		page, limit := []api.StoreLeader{}, min(cmp.Or(r.Limit, mostListed), mostListed)
-		for l := range s.listed(res.Stores, r, upOf(nodes), sleeps) {
+		for l := range s.listed(res.Stores, r, replicas, sleeps) {
 			if len(page) == limit {
 				res.Next = page[limit-1].Store
 				break
@@ -39,9 +40,9 @@ func (s *Service) Complete(res *api.LeadersResponse, r api.LeadersRequest) {
 	}
 }
 
-// count says how many stores are not awake: those that can wake, and those that cannot.
-func (s *Service) count(res *api.LeadersResponse, nodes []api.NodeInfo) (asleep, lost int) {
-	list, awake, noMajority := res.Stores, len(res.Stores), s.shortage(nodes).NoMajority
+// notAwake counts the stores that are not awake: those that can wake, and those that cannot.
+func (s *Service) notAwake(res *api.LeadersResponse, noMajority []string) (asleep, lost int) {
+	list, awake := res.Stores, len(res.Stores)
 	if res.Changes {
 		if awake = s.view.awake(); len(noMajority) > 0 {
 			list = s.view.list()
@@ -55,7 +56,7 @@ func (s *Service) count(res *api.LeadersResponse, nodes []api.NodeInfo) (asleep,
 func (s *Service) notAmong(awake int) int { return s.cfg.Count() - max(awake-1, 0) }
 
 // listed yields the stores that are asked for, in name order.
-func (s *Service) listed(awake []api.StoreLeader, q api.LeadersRequest, up map[string]bool, sleeps bool) iter.Seq[api.StoreLeader] {
+func (s *Service) listed(awake []api.StoreLeader, q api.LeadersRequest, replicas *roll, sleeps bool) iter.Seq[api.StoreLeader] {
 	return func(yield func(api.StoreLeader) bool) {
 		i, found := slices.BinarySearchFunc(awake, api.StoreLeader{Store: q.AfterStore}, byName)
 		if found {
@@ -71,7 +72,7 @@ func (s *Service) listed(awake []api.StoreLeader, q api.LeadersRequest, up map[s
 				if i < len(awake) && awake[i].Store == r.Store {
 					continue
 				}
-				if others++; !yield(s.describe(&r, up, sleeps, others <= mostDated)) {
+				if others++; !yield(s.describe(&r, replicas, sleeps, others <= mostDated)) {
 					return
 				}
 			}
@@ -83,11 +84,12 @@ func (s *Service) listed(awake []api.StoreLeader, q api.LeadersRequest, up map[s
 }
 
 // describe says how a store is of which no node says that it is awake.
-func (s *Service) describe(r *api.StoreRecord, up map[string]bool, sleeps, dated bool) api.StoreLeader {
+func (s *Service) describe(r *api.StoreRecord, replicas *roll, sleeps, dated bool) api.StoreLeader {
 	l := api.StoreLeader{Store: r.Store, Members: names(r.Members)}
-	switch last, _ := s.view.leaderOf(r.Store); {
-	case countUp(r.Members, up) <= len(r.Members)/2:
-		l.Reason = "too few of its nodes are up"
+	last, _ := s.view.leaderOf(r.Store)
+	switch st := replicas.standing(r); {
+	case !st.majority():
+		l.Reason = st.reason()
 	case last.Asleep:
 		last.Members = l.Members
 		return last

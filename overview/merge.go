@@ -62,6 +62,7 @@ func (s *Service) touchAll(w *watcher) {
 func (s *Service) merge(w *watcher) {
 	now, nodes, sleeps := s.cfg.Now().UTC(), s.cfg.Nodes(), s.cfg.Sleeps()
 	up := upOf(nodes)
+	replicas, _ := s.count(nodes)
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	silent := false
@@ -100,7 +101,7 @@ func (s *Service) merge(w *watcher) {
 			case known && silent && !w.whole(): // it may be led by one that has not reported yet
 				w.dirty[store] = what
 				continue
-			case !sleeps || store == api.ConfigStore || w.orphan(&l, up):
+			case !sleeps || store == api.ConfigStore || w.orphan(&r, up, replicas):
 			case !awake:
 				continue
 			default:
@@ -127,20 +128,18 @@ func (w *watcher) leaderOf(r *api.StoreRecord, up map[string]bool) api.StoreLead
 
 // orphan reports whether a member waits for a leader of the store, or replicas that cannot be opened
 // leave it no majority. mu is held.
-func (w *watcher) orphan(l *api.StoreLeader, up map[string]bool) bool {
-	sound, failed := 0, false
-	for _, name := range l.Members {
+func (w *watcher) orphan(r *api.StoreRecord, up map[string]bool, replicas *roll) bool {
+	var failed []string
+	for _, name := range names(r.Members) {
 		switch n := w.nodes[name]; {
-		case !up[name]:
-		case n != nil && n.unled[l.Store] == waiting:
+		case !up[name] || n == nil:
+		case n.unled[r.Store] == waiting:
 			return true
-		case n != nil && n.unled[l.Store] == closed:
-			failed = true
-		default:
-			sound++
+		case n.unled[r.Store] == closed:
+			failed = append(failed, name)
 		}
 	}
-	return failed && sound <= len(l.Members)/2
+	return len(failed) > 0 && !replicas.standing(r, failed...).majority()
 }
 
 // slept says whether a store that was awake in the term has fallen asleep. That takes the word of

@@ -131,7 +131,7 @@ func (s *Situation) down(add adder) {
 		text, run := "the node is down: start it again. Other nodes lead its stores meanwhile. If its disk is lost, start it with an empty one, and then:", "quorate cluster replace "+n.Name
 		if n.Reader {
 			text = "the reader is down or cut off: start it again, or look at its network. No write waits for it. If its disk is lost, start it with an empty one, and then:"
-		} else if s.votersUp() <= len(Voters(s.Nodes))/2 {
+		} else if !isMajority(s.votersUp(), len(Voters(s.Nodes))) {
 			text, run = "the node is down, as most are: start them again, in any order. Stores without a majority of their replicas take no writes. If the disks are lost, see docs/recovering.md", ""
 		}
 		p := add(api.AlertNodeLost, n.Name, nil, text, run)
@@ -145,6 +145,14 @@ func (s *Situation) Stranded(named int) (first []string, count int) {
 		return stranded(s.Shortage.Here, s.Leaders, named)
 	}
 	return stranded(s.Shortage.NoMajority, s.Leaders, named)
+}
+
+// lost returns the lost stores among those that the situation is about.
+func (s *Situation) lost() []string {
+	if !s.OnlyHere {
+		return s.Shortage.Lost
+	}
+	return slices.DeleteFunc(slices.Clone(s.Shortage.Lost), func(name string) bool { return !includes(s.Shortage.Here, name) })
 }
 
 func (s *Situation) leaderless(add adder) {
@@ -168,7 +176,13 @@ func (s *Situation) leaderless(add adder) {
 		details = append(details, Detail{Name: name, Since: s.Shortage.Since})
 	}
 	if len(names)+count > 0 {
-		p := add(api.AlertNoLeader, "", append(names, more...), "no writes are taken there until most of the nodes that have a replica are up: start those that are down", "")
+		text := "no writes are taken there until a majority of the replicas is up and sound: start the nodes that are down"
+		if lost := s.lost(); len(lost) >= len(names)+count {
+			text = "too many of their replicas are lost for good: " + lostAdvice
+		} else if len(lost) > 0 {
+			text += ". Lost for good: " + Some(lost) + "; " + lostAdvice
+		}
+		p := add(api.AlertNoLeader, "", append(names, more...), text, "")
 		p.Since, p.Details, p.exact = cmp.Or(since, s.Shortage.Since), details, count == 0
 		p.Value, p.unnamed = float64(len(names)+count), count-len(more)
 	}
@@ -242,13 +256,13 @@ func (s *Situation) own(add adder) {
 		add(exposed, s.Self, nil, "clients need no user. docs/users.md says how to make users and require them. If this is meant, start the nodes with --insecure", "")
 	}
 	for _, n := range s.Nodes {
-		if n.Copying > 0 {
+		if n.Copying > n.Lost {
 			var stores []string
 			if n.Name == s.Self {
-				stores = o.Arriving
+				stores = slices.DeleteFunc(slices.Clone(o.Arriving), func(name string) bool { return includes(s.Shortage.Lost, name) })
 			}
 			p := add(copying, n.Name, stores, "nothing to do: other nodes answer for them until they are there", "")
-			p.Details = []Detail{{Name: n.Name, Text: Plural(n.Copying, "replica")}}
+			p.Details = []Detail{{Name: n.Name, Text: Plural(n.Copying-n.Lost, "replica")}}
 		}
 	}
 	for _, n := range o.Strangers {
@@ -291,7 +305,7 @@ func (s *Situation) watched(add adder, measured func(*Problem, float64)) {
 		}
 	}
 	if under := s.Shortage.Under; len(under) > 0 {
-		add(api.AlertUnderReplicated, "", under, "they bear fewer failures than they are to; start or replace the nodes that are down", "")
+		add(api.AlertUnderReplicated, "", under, "they tolerate fewer failures than they should: start or replace the nodes that are down, and wait for replicas that are being copied", "")
 	}
 	if len(moving) > 0 {
 		measured(add(api.AlertMigration, "", moving, "their leaderships move again and again: look for a node that is slow, restarts, or has a bad network", ""), 0)

@@ -6,6 +6,7 @@ import (
 	"iter"
 	"log/slog"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/quorate/quorate/api"
@@ -31,6 +32,9 @@ type Config struct {
 	Asleep  func(store string) (since time.Time, ok bool) // whether this node has a replica that sleeps
 	Awake   func(led bool) []api.StoreLeader              // on this node without a leader, by name; led: the others too
 	Closed  func() []string                               // stores whose replicas cannot be opened on this node
+	// Holdings returns this node's holdings, and the Version of the records that it has carried out.
+	Holdings func() (Holdings, uint64)
+	Lost     func(serverID string) bool // whether a recovery has declared the disk lost
 	// Survey says who leads the stores that are awake on the nodes that this one reaches.
 	Survey       func(ctx context.Context) []api.StoreLeader
 	Clocks       func() map[string]time.Duration // by member: how far its clock is ahead of this node's; nil: not known
@@ -47,8 +51,9 @@ type Config struct {
 
 // Questions between nodes.
 const (
-	AskReport = "report"   // what do you lead, and how are you?
-	AskView   = "overview" // what has changed in the view?
+	AskReport   = "report"   // what do you lead, and how are you?
+	AskView     = "overview" // what has changed in the view?
+	AskHoldings = "holdings" // which of your replicas differ from the records? Answered before Start, too
 )
 
 const (
@@ -66,6 +71,9 @@ type Service struct {
 	cancel context.CancelFunc
 	wg     sync.WaitGroup
 
+	started  atomic.Bool // cfg is set
+	counted  atomic.Bool // the other nodes were asked for their holdings
+	own      ownInventory
 	census   census
 	reported struct {
 		sync.Mutex
@@ -99,7 +107,11 @@ func (s *Service) Start(cfg Config) {
 	s.cfg, s.looked = cfg, cfg.Now().Add(staleAfter) // one that watches is found by then
 	ctx, cancel := context.WithCancel(context.Background())
 	s.cancel = cancel
-	s.wg.Go(func() { s.run(ctx) }) // ends with Close
+	own, position := cfg.Holdings() // so that the first count knows this node's replicas
+	s.census.inventories = map[string]*inventory{cfg.Server: {Holdings: own, Position: position}}
+	s.started.Store(true)
+	s.wg.Go(func() { s.run(ctx) })       // ends with Close
+	s.wg.Go(func() { s.keepCount(ctx) }) // ends with Close
 }
 
 // Close ends what Start has begun.
@@ -203,7 +215,14 @@ func (s *Service) follow(ctx context.Context, leader string) {
 func (s *Service) Answer(ctx context.Context, what string, question []byte) (any, error) {
 	ctx, cancel := context.WithTimeout(ctx, reportWait)
 	defer cancel()
-	if what == AskReport {
+	switch what {
+	case AskHoldings:
+		var q holdingsQuestion
+		if err := json.Unmarshal(question, &q); err != nil {
+			return nil, err
+		}
+		return s.inventory(q), nil
+	case AskReport:
 		var q reportQuestion
 		if err := json.Unmarshal(question, &q); err != nil {
 			return nil, err
@@ -285,8 +304,8 @@ func (s *Service) Situation() Situation {
 }
 
 func (s *Service) situation() Situation {
-	at := Situation{Now: s.cfg.Now(), Self: s.cfg.Self, Nodes: s.cfg.Nodes(), Facts: make(map[string]Facts), Limits: s.limits()}
-	at.Shortage = s.shortage(at.Nodes)
+	at := Situation{Now: s.cfg.Now(), Self: s.cfg.Self, Facts: make(map[string]Facts), Limits: s.limits()}
+	at.Nodes, at.Shortage = s.Census()
 	if s.cfg.Clocks != nil {
 		at.Clocks = s.cfg.Clocks()
 	}

@@ -23,12 +23,13 @@ type shelf struct {
 	earlier bool // a node of an earlier build is there
 	// By node.
 	asleep, waiting, closed map[string][]string
+	holdings                map[string]Holdings
 }
 
 func nameOf(i int) string { return fmt.Sprintf("s%05d", i) }
 
 func newShelf(stores int, members ...string) *shelf {
-	s := &shelf{asleep: map[string][]string{}, waiting: map[string][]string{}, closed: map[string][]string{}}
+	s := &shelf{asleep: map[string][]string{}, waiting: map[string][]string{}, closed: map[string][]string{}, holdings: map[string]Holdings{}}
 	for range stores {
 		s.create(members...)
 	}
@@ -79,6 +80,11 @@ func (s *shelf) into(c Config) Config {
 		return stores, version, true
 	}
 	c.Version = func() uint64 { _, version, _ := c.Changed(0); return version }
+	c.Holdings = func() (h Holdings, version uint64) {
+		s.with(func() { h, version = s.holdings[c.Self], uint64(len(s.log)) })
+		return h, version
+	}
+	c.Lost = func(string) bool { return false }
 	c.Sleeps = func() bool { return !s.earlier }
 	c.Own = func() Own { return Own{} }
 	here := func(by map[string][]string) (stores []string) {

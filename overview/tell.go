@@ -160,6 +160,14 @@ func Plural(n int, what string) string {
 	return Number(n) + " " + what
 }
 
+// Some names the first NamedStores stores, and counts the rest.
+func Some(stores []string) string {
+	if more := len(stores) - NamedStores; more > 0 {
+		return strings.Join(stores[:NamedStores], ", ") + " and " + Number(more) + " more"
+	}
+	return strings.Join(stores, ", ")
+}
+
 // Number writes thousands apart.
 func Number(n int) string {
 	digits := fmt.Sprint(n)

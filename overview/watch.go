@@ -2,11 +2,9 @@ package overview
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -178,11 +176,16 @@ func (s *Service) pull(ctx context.Context, w *watcher, name, serverID string) {
 
 // unsure returns the node's stores that may have fallen asleep without a word of their leader.
 func (s *Service) unsure(w *watcher, node string) (stores []string) {
-	awake, up := s.view.list(), upOf(s.cfg.Nodes())
+	awake, nodes := s.view.list(), s.cfg.Nodes()
+	up := upOf(nodes)
+	replicas, _ := s.count(nodes)
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	for i := range awake {
-		if l := &awake[i]; l.Leader == "" && slices.Contains(l.Members, node) && !w.orphan(l, up) {
+	for _, l := range awake {
+		if l.Leader != "" || !slices.Contains(l.Members, node) {
+			continue
+		}
+		if r, ok := s.cfg.Record(l.Store); ok && !w.orphan(&r, up, replicas) {
 			stores = append(stores, l.Store)
 		}
 	}
@@ -197,16 +200,9 @@ func (s *Service) report(ctx context.Context, serverID string, q reportQuestion)
 		defer end()
 		return s.ownReport(wait, q), nil
 	}
-	question, err := json.Marshal(q)
-	if err != nil {
-		return Report{}, err
-	}
-	raw, err := s.cfg.Ask(ctx, serverID, AskReport, question)
-	if err != nil {
-		return Report{}, err
-	}
 	var r Report
-	return r, json.Unmarshal(raw, &r)
+	err := s.ask(ctx, serverID, AskReport, q, &r)
+	return r, err
 }
 
 func (w *watcher) noteReport(name string, r Report, now time.Time) {
@@ -271,7 +267,7 @@ func within(times []time.Time, now time.Time, d time.Duration) []time.Time {
 
 // alert raises and clears alerts.
 func (s *Service) alert(ctx context.Context, w *watcher) {
-	if !w.whole() {
+	if !w.whole() || !s.counted.Load() {
 		return
 	}
 	at := s.situation()
@@ -302,7 +298,7 @@ func (s *Service) watched() *Watched {
 func names(ids []string) []string {
 	out := make([]string, len(ids))
 	for i, id := range ids {
-		out[i], _, _ = strings.Cut(id, "~")
+		out[i] = nodeOf(id)
 	}
 	return out
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"maps"
 	"slices"
+	"unique"
 )
 
 // Sum counts what replicas hold. Subscriptions count at the node that led their store last.
@@ -35,11 +36,13 @@ type tally struct {
 	all   Sum
 	each  map[uint64]Sum     // by Spec.ID
 	named map[uint64]Sleeper // the same; those with the most parked events, then the most lag
+
+	voters map[uint64]unique.Handle[string] // the same; see Manager.noteVoters
 }
 
 func (t *tally) add(n *note) {
 	id := n.spec.ID
-	t.remove(id)
+	t.all.add(t.each[id], -1)
 	sum := Sum{Events: int64(n.Position), DiskBytes: n.Bytes, Subscriptions: int64(len(n.Backlogs))}
 	for _, b := range n.Backlogs {
 		sum.add(Sum{Lag: int64(b.Lag), Parked: int64(b.Parked)}, 1)
@@ -71,6 +74,7 @@ func (t *tally) remove(id uint64) {
 	t.all.add(t.each[id], -1)
 	delete(t.each, id)
 	delete(t.named, id)
+	delete(t.voters, id)
 }
 
 // Sleepers returns what all replicas hold that sleep, and a bounded number of them by name.

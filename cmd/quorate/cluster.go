@@ -44,8 +44,11 @@ func (c *clusterInfoCmd) Run(e *env) error {
 			fmt.Fprintf(w, "cluster %s, %s, as %s sees it\n\nNODE\tUP\tVERSION\tRAFT\tMEMBER\tREPLICAS\n", info.Cluster, shell.Count(info.Stores, "store"), info.Node)
 			for _, n := range info.Nodes {
 				replicas, state := fmt.Sprint(n.Replicas), ""
-				if n.Copying > 0 {
-					replicas += fmt.Sprintf(" (%d on the way)", n.Copying)
+				if n.Copying > n.Lost {
+					replicas += fmt.Sprintf(" (%d on the way)", n.Copying-n.Lost)
+				}
+				if n.Lost > 0 {
+					replicas += fmt.Sprintf(" (%d lost)", n.Lost)
 				}
 				if n.State != "" {
 					state = ", " + n.State

@@ -36,21 +36,23 @@ func (c *clusterAddCmd) Run(e *env) error {
 
 type clusterReplaceCmd struct {
 	memberFlags
-	Node string `arg:"" help:"The node whose disk is lost. It was started with an empty one, and waits."`
+	Node       string `arg:"" help:"The node whose disk is lost. It was started with an empty one, and waits."`
+	AcceptLoss bool   `help:"Go ahead even if some stores never have a majority again without the old disk." env:"-"`
 }
 
 func (c *clusterReplaceCmd) Run(e *env) error {
-	return c.change(e, "replace", c.Node, api.MemberRequest{})
+	return c.change(e, "replace", c.Node, api.MemberRequest{AcceptLoss: c.AcceptLoss})
 }
 
 type clusterRemoveCmd struct {
 	memberFlags
-	Node string `arg:""`
-	Lost bool   `help:"The node's disk is gone for ever."`
+	Node       string `arg:""`
+	Lost       bool   `help:"The node's disk is gone for ever."`
+	AcceptLoss bool   `help:"With --lost: go ahead even if some stores never have a majority again without the disk." env:"-"`
 }
 
 func (c *clusterRemoveCmd) Run(e *env) error {
-	return c.change(e, "remove", c.Node, api.MemberRequest{Lost: c.Lost})
+	return c.change(e, "remove", c.Node, api.MemberRequest{Lost: c.Lost, AcceptLoss: c.AcceptLoss})
 }
 
 type clusterDrainCmd struct {
@@ -59,21 +61,7 @@ type clusterDrainCmd struct {
 }
 
 func (c *clusterDrainCmd) Run(e *env) error {
-	if err := c.change(e, "drain", c.Node, api.MemberRequest{}); err != nil || c.Plan {
-		return err
-	}
-	return c.with(e, func(ctx context.Context, cl *client.Client) error {
-		res, err := cl.Leaders(ctx)
-		if err != nil {
-			return err
-		}
-		for _, s := range res.Stores {
-			if slices.Equal(s.Members, []string{c.Node}) {
-				fmt.Fprintf(e.stderr, "store %s has its only replica on node %s, and stops with it; to give it more: quorate store update %s --replicas 3\n", s.Store, c.Node, s.Store)
-			}
-		}
-		return nil
-	})
+	return c.change(e, "drain", c.Node, api.MemberRequest{})
 }
 
 type clusterUndrainCmd struct {
@@ -221,11 +209,12 @@ func isAway(ctx context.Context, cl *client.Client, node string) (string, error)
 }
 
 // replicasOf counts the replicas that the nodes have, and those that they are still to get. The
-// records of the stores count too: a node knows only of what it has begun with.
+// records of the stores count too: a node knows only of what it has begun with. Replicas of lost
+// stores are left out.
 func replicasOf(ctx context.Context, cl *client.Client, nodes []api.NodeInfo) (has, missing int, err error) {
 	begun := 0
 	for _, n := range nodes {
-		has, begun = has+n.Replicas, begun+n.Copying
+		has, begun = has+n.Replicas, begun+max(0, n.Copying-n.Lost)
 	}
 	if begun > 0 {
 		return has, begun, nil
@@ -242,7 +231,7 @@ func replicasOf(ctx context.Context, cl *client.Client, nodes []api.NodeInfo) (h
 			}
 		}
 		if n.Up {
-			missing += max(0, wanted-n.Replicas)
+			missing += max(0, wanted-n.Replicas-n.Lost)
 		}
 	}
 	return has, missing, nil

@@ -70,6 +70,8 @@ type Config struct {
 	OnFatal     func(error) // a disk failed: the node must end; default: log and exit 3
 	Logger      *slog.Logger
 
+	Space func() (free, total uint64) // measures the data disk; default: the one under Data
+
 	ConsoleHosts []string // under which the console answers without users; default: loopback only
 
 	Leaf server.LeafConfig // another NATS system, whose clients the node serves; default: none
@@ -305,6 +307,9 @@ func (n *Node) listen() (err error) {
 	if err != nil {
 		return err
 	}
+	if err := n.answer(overview.AskHoldings); err != nil { // at once: silence means an earlier release
+		return err
+	}
 	if err := n.serveHTTP(); err != nil {
 		return err
 	}
@@ -318,7 +323,7 @@ func (n *Node) openStores(ctx context.Context) error {
 		Node: n.raft, Dir: cfg.Data, OnLeadership: func(s *stores.Store, l raftnode.Leadership) { n.bus.OnLeadership(s, l); n.leads(s, l) }, OnCommitted: n.bus.Publisher.Committed, Listens: n.bus.Publisher.Listens, AwaitTurn: n.bus.Publisher.AwaitTurn, Push: n.bus.Publisher, OnClosing: n.bus.OnClosing,
 		Commands: n.directory.Commands, Peers: n.directory.Members, OnArrived: func(s *stores.Store) { n.bus.OnArrived(s); n.leads(s, s.Leadership()) }, OnFatal: cfg.OnFatal, Logger: cfg.Logger,
 		SleepAfter: cfg.SleepAfter, MaySleep: n.bus.MaySleep, Withdraw: n.bus.Withdraw, MayLead: n.leadsAfterWake,
-		Reserve: cfg.DiskReserve, Disk: n.diskOf, Now: cfg.Now, Clock: n.directory.SlowestClock, Stamp: clock.Now,
+		Reserve: cfg.DiskReserve, Space: cfg.Space, Disk: n.diskOf, Now: cfg.Now, Clock: n.directory.SlowestClock, Stamp: clock.Now,
 	})
 	n.opening.Store(n.stores)
 	founders := n.directory.Founders()

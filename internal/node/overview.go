@@ -26,7 +26,11 @@ func (n *Node) startOverview() error {
 		Records: n.records, Record: n.config.Load().Record, Version: n.config.Load().Version,
 		Backups: n.config.Load().Backups, Count: n.config.Load().Count, Changed: n.config.Load().Changed,
 		Sleeps: func() bool { return n.bus.MaySleep() || n.stores.Sleep().Asleep > 0 },
-		Asleep: n.stores.Asleep, Awake: n.awake, Closed: n.closed,
+		Asleep: n.stores.Asleep, Awake: n.awake, Closed: n.closed, Lost: n.directory.IsLost,
+		Holdings: func() (overview.Holdings, uint64) {
+			position := n.config.Load().Converged() // first: the holdings are at least as new
+			return overview.Holdings(n.stores.Holdings()), position
+		},
 		Config: func() (string, uint64) {
 			s, ok := n.stores.Get(api.ConfigStore)
 			if !ok {
@@ -66,7 +70,12 @@ func (n *Node) startOverview() error {
 		Settings: func() api.ClusterSettings { return n.config.Load().Roster().Settings },
 		Logger:   n.cfg.Logger,
 	})
-	for _, what := range []string{overview.AskReport, overview.AskView} {
+	return n.answer(overview.AskReport, overview.AskView)
+}
+
+// answer has the overview answer these questions of other nodes.
+func (n *Node) answer(questions ...string) error {
+	for _, what := range questions {
 		if err := n.bus.OnQuestion(what, func(ctx context.Context, question []byte) (any, error) { return n.overview.Answer(ctx, what, question) }); err != nil {
 			return fmt.Errorf("answer other nodes: %w", err)
 		}
@@ -187,11 +196,20 @@ func (n *Node) waits() string {
 		}
 		return "the node is opening its stores"
 	}
-	if _, copying := n.stores.Replicas(); copying == 0 {
-		n.whole.Store(true)
-	} else if !n.whole.Load() { // later it is other nodes' replicas that move
+	if n.whole.Load() { // later it is other nodes' replicas that move
+		return ""
+	}
+	nodes, _ := n.overview.Census()
+	_, copying := n.stores.Replicas()
+	for _, node := range nodes {
+		if node.ServerID == n.identity.ServerID() {
+			copying -= node.Lost
+		}
+	}
+	if copying > 0 {
 		return fmt.Sprintf("%d replicas are being copied to this node", copying)
 	}
+	n.whole.Store(true)
 	return ""
 }
 

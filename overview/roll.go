@@ -1,0 +1,183 @@
+package overview
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/quorate/quorate/api"
+)
+
+// roll is what is known of the cluster's disks at one moment. It is the one place that counts the
+// majority of a store that is not open, and it counts as Raft does: the voters are those that the
+// replicas name, not those of the record, and a voter counts only if its replica is sound.
+// A roll is never changed.
+type roll struct {
+	disks    []disk   // of the cluster's nodes, except those that a recovery has declared lost
+	stranded []string // the stores that had no majority at the last count, in name order
+}
+
+type disk struct {
+	id string // the server id
+	up bool
+	*inventory
+	voters  []votersOf
+	behind  bool     // any record may have changed since the inventory was taken
+	changed []string // or these have, in name order
+}
+
+// votersOf is an entry of Holdings.Voters.
+type votersOf struct {
+	ids    []string
+	stores []uint64
+}
+
+// replica is what a disk has of a store.
+type replica int
+
+const (
+	absent replica = iota
+	joining
+	failed
+	sound
+	unreported // the node does not report its replicas
+	outdated   // its inventory is older than the store's record
+)
+
+func includes[T string | uint64](sorted []T, v T) bool {
+	_, found := slices.BinarySearch(sorted, v)
+	return found
+}
+
+// replicaOf returns what the disk has of a store, and the voters of a sound replica.
+func (d *disk) replicaOf(r *api.StoreRecord) (replica, []string) {
+	for _, v := range d.voters {
+		if includes(v.stores, r.ID) {
+			return sound, v.ids
+		}
+	}
+	switch {
+	case d.withheld:
+		return unreported, nil
+	case includes(d.Failed, r.ID):
+		return failed, nil
+	case includes(d.Joining, r.ID):
+		return joining, nil
+	case d.behind || includes(d.changed, r.Store):
+		return outdated, nil
+	case slices.Contains(r.Members, d.id) || slices.Contains(r.Readers, d.id):
+		return sound, r.Members
+	}
+	return absent, nil
+}
+
+// voters returns the voters of a store as its replicas on the disks that are asked name them.
+// Replicas move towards the record, so of several answers the one closest to it is the newest.
+// Without an answer it returns the members of the record.
+func (c *roll) voters(r *api.StoreRecord, asked func(*disk) bool) (ids []string, named bool) {
+	ids, closest := r.Members, 0
+	for i := range c.disks {
+		d := &c.disks[i]
+		has, voters := d.replicaOf(r)
+		if has != sound || !asked(d) {
+			continue
+		}
+		distance := len(voters)
+		for _, id := range voters {
+			if slices.Contains(r.Members, id) {
+				distance -= 2
+			}
+		}
+		if !named || distance < closest {
+			ids, closest, named = voters, distance, true
+		}
+	}
+	return ids, named
+}
+
+// tally counts the disks among the voters that are accepted.
+func (c *roll) tally(r *api.StoreRecord, voters []string, accept func(*disk, replica) bool) (n int) {
+	for i := range c.disks {
+		if d := &c.disks[i]; slices.Contains(voters, d.id) {
+			if has, _ := d.replicaOf(r); accept(d, has) {
+				n++
+			}
+		}
+	}
+	return n
+}
+
+func (c *roll) anyDisk(r *api.StoreRecord, accept func(*disk, replica) bool) bool {
+	for i := range c.disks {
+		if has, _ := c.disks[i].replicaOf(r); accept(&c.disks[i], has) {
+			return true
+		}
+	}
+	return false
+}
+
+// standing is how many of a store's voters are available.
+type standing struct {
+	voters    int
+	available int  // they are up and have a sound replica
+	up        int  // whatever they have
+	lost      bool // starting nodes or repairing replicas cannot bring the majority back
+}
+
+func isMajority(n, of int) bool { return n > of/2 }
+
+func (s standing) majority() bool { return isMajority(s.available, s.voters) }
+
+// standing counts the replicas of a store. The nodes in closed are known not to have a sound one.
+//
+// While an inventory is older than the record, the store keeps the verdict of the last count. So a
+// move raises no alert, and a new, empty disk clears none.
+func (c *roll) standing(r *api.StoreRecord, closed ...string) standing {
+	voters, named := c.voters(r, func(d *disk) bool { return d.up })
+	trusted := !includes(c.stranded, r.Store)
+	moving := trusted && !named && c.anyDisk(r, func(d *disk, has replica) bool { return d.up && has == outdated })
+	s := standing{voters: len(voters)}
+	s.available = c.tally(r, voters, func(d *disk, has replica) bool {
+		exists := has == sound || has == unreported || has == outdated && trusted || has == joining && moving
+		return d.up && exists && !slices.Contains(closed, nodeOf(d.id))
+	})
+	if s.majority() {
+		return s
+	}
+	s.up = c.tally(r, voters, func(d *disk, _ replica) bool { return d.up })
+	if named {
+		s.lost = !isMajority(c.tally(r, voters, func(*disk, replica) bool { return true }), s.voters)
+	} else {
+		s.lost = !c.anyDisk(r, func(d *disk, has replica) bool { return !d.up || has != absent && has != joining })
+	}
+	return s
+}
+
+// reason says why a store has no majority.
+func (s standing) reason() string {
+	switch {
+	case s.lost:
+		return "too many of its replicas are lost for good"
+	case !isMajority(s.up, s.voters):
+		return "too few of its nodes are up"
+	}
+	return fmt.Sprintf("only %d of its %d replicas can be used", s.available, s.voters)
+}
+
+// needs reports whether a store would be without a majority if the disk were gone, even with all
+// other nodes up. A replica that a running node has not confirmed does not count.
+func (c *roll) needs(r *api.StoreRecord, serverID string) bool {
+	voters, named := c.voters(r, func(*disk) bool { return true })
+	involved := c.anyDisk(r, func(d *disk, has replica) bool {
+		votes := slices.Contains(voters, d.id)
+		return d.id == serverID && (votes && (named || has != joining) || !named && (has == outdated || has == failed))
+	})
+	return involved && !isMajority(c.tally(r, voters, func(d *disk, has replica) bool {
+		return d.id != serverID && (has == sound || has == unreported || has == outdated && !d.up)
+	}), len(voters))
+}
+
+func nodeOf(serverID string) string {
+	name, _, _ := strings.Cut(serverID, "~")
+	return name
+}
