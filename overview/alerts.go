@@ -45,8 +45,14 @@ const (
 type alarms struct {
 	Since  map[string]time.Time `json:"since"`  // by a condition's key
 	Raised []api.Alert          `json:"raised"` // the worst first
-	// Version is another number when others are raised.
+	// Version grows with each change that is published. Term is that of the store config in which
+	// they were last watched.
 	Version uint64 `json:"version,omitempty"`
+	Term    uint64 `json:"term,omitempty"`
+}
+
+func (a *alarms) newer(other *alarms) bool {
+	return cmp.Or(cmp.Compare(a.Term, other.Term), cmp.Compare(a.Version, other.Version)) > 0
 }
 
 // look takes what is wrong now, and returns what is raised and cleared by that. What a node last
@@ -54,6 +60,7 @@ type alarms struct {
 func (a *alarms) look(s *Situation) (raised, cleared []api.Alert) {
 	since := make(map[string]time.Time)
 	var all []api.Alert
+	s.Leaders = a.backdate(s.Leaders)
 	for _, p := range s.Problems() {
 		key := p.Kind + " " + p.Subject
 		began, known := a.Since[key]
@@ -63,6 +70,10 @@ func (a *alarms) look(s *Situation) (raised, cleared []api.Alert) {
 		since[key] = began
 		if !p.Since.IsZero() && (p.exact || s.Now.Sub(began) >= sureAfter && p.Since.Before(began)) {
 			began = p.Since
+		}
+		// A node that has just started does not know how old a problem is, but its alert does.
+		if i := slices.IndexFunc(a.Raised, func(x api.Alert) bool { return sameThing(x, p.Alert) }); i >= 0 && !p.exact && a.Raised[i].Since.Before(began) {
+			began = a.Raised[i].Since
 		}
 		if s.Now.Sub(began) < p.lasts {
 			continue
@@ -101,6 +112,22 @@ func (a *alarms) look(s *Situation) (raised, cleared []api.Alert) {
 	})
 	a.Since, a.Raised = since, all
 	return raised, cleared
+}
+
+// backdate gives the stores that an alert names as leaderless the time of that alert. A node that
+// has just started has seen them without a leader only since then.
+func (a *alarms) backdate(leaders []api.StoreLeader) []api.StoreLeader {
+	i := slices.IndexFunc(a.Raised, func(x api.Alert) bool { return x.Kind == api.AlertNoLeader })
+	if i < 0 {
+		return leaders
+	}
+	leaders = slices.Clone(leaders)
+	for j := range leaders {
+		if l := &leaders[j]; l.Leader == "" && l.Since.After(a.Raised[i].Since) && slices.Contains(a.Raised[i].Stores, l.Store) {
+			l.Since = a.Raised[i].Since
+		}
+	}
+	return leaders
 }
 
 // add takes what another node has raised, and since when it has seen what is wrong.

@@ -20,6 +20,8 @@ func (s *Service) lookAlone(ctx context.Context) {
 		return
 	}
 	s.looked = now
+	s.inherit(ctx)
+	asked := s.cfg.Now()
 	at := s.situation()
 	at.Facts[s.cfg.Self] = s.facts()
 	at.Watched, at.Leaders = s.watched(), s.cfg.Survey(ctx)
@@ -27,5 +29,5 @@ func (s *Service) lookAlone(ctx context.Context) {
 	speaks := s.spoke || first >= 0 && at.Nodes[first].Name == s.cfg.Self
 	s.spoke = speaks && at.Facts[s.cfg.Self].Trouble == "" // as it has when it was taken out
 	s.raise(&at, func() {}, s.spoke)
-	s.looked = now.Add(min(100*s.cfg.Now().Sub(now), aloneAtMost)) // with very many stores it takes a while
+	s.looked = now.Add(min(100*s.cfg.Now().Sub(asked), aloneAtMost)) // with very many stores it takes a while
 }

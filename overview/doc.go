@@ -6,8 +6,9 @@
 //	                    leaderships (watch.go, merge.go)
 //	every other node    has a copy of the view, some milliseconds old (service.go)
 //
-// The node that leads the store config is the one that watches. It begins with its copy, so when it
-// is another one nothing is lost and nothing is told twice.
+// The node that leads the store config is the one that watches. It begins with its copy of the view
+// and with the newest alerts that any node has, so nothing is lost or published twice when another
+// node takes over.
 //
 // The view has the stores that are awake, and the last few that have fallen asleep. Any other store
 // sleeps, and is listed from its record (list.go). A store comes into the view when it is made, is

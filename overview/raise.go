@@ -1,6 +1,7 @@
 package overview
 
 import (
+	"cmp"
 	"context"
 
 	"github.com/nats-io/nuid"
@@ -12,9 +13,15 @@ import (
 // watches then tells nothing twice, and forgets nothing.
 func (s *Service) raise(at *Situation, spread func(), publish bool) {
 	s.mu.Lock()
-	raised, cleared := s.alarms.look(at)
+	if publish {
+		s.private = nil
+	} else if s.private == nil {
+		s.private = &alarms{Since: s.alarms.Since, Raised: s.alarms.Raised}
+	}
+	current := cmp.Or(s.private, &s.alarms)
+	raised, cleared := current.look(at)
 	if len(raised)+len(cleared) > 0 {
-		s.alarms.Version++
+		current.Version++
 		s.other.Notify()
 	}
 	s.mu.Unlock()
@@ -24,6 +31,22 @@ func (s *Service) raise(at *Situation, spread func(), publish bool) {
 	spread()
 	s.announce("raised", raised, publish)
 	s.announce("cleared", cleared, publish)
+}
+
+// inherit adopts the newest alerts that any node has. A node calls it before it publishes any: it
+// may have been restarted, or cut off, since the last ones were raised.
+func (s *Service) inherit(ctx context.Context) {
+	askEach(ctx, s.cfg.Nodes(), func(ctx context.Context, id string) {
+		var theirs alarms
+		if id == s.cfg.Server || s.ask(ctx, id, AskAlerts, struct{}{}, &theirs) != nil {
+			return
+		}
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		if theirs.newer(&s.alarms) {
+			s.alarms = theirs
+		}
+	})
 }
 
 func (s *Service) announce(state string, alerts []api.Alert, publish bool) {

@@ -1,6 +1,7 @@
 package overview
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"iter"
@@ -53,6 +54,7 @@ type Config struct {
 const (
 	AskReport   = "report"   // what do you lead, and how are you?
 	AskView     = "overview" // what has changed in the view?
+	AskAlerts   = "alerts"   // which alerts do you know of?
 	AskHoldings = "holdings" // which of your replicas differ from the records? Answered before Start, too
 )
 
@@ -81,14 +83,15 @@ type Service struct {
 		at    time.Time
 	}
 
-	mu     sync.Mutex // guards what follows
-	alarms alarms
-	heard  time.Time    // when the copy was known to be new last
-	by     string       // the node that watches
-	watch  *watcher     // nil unless this node does
-	other  watch.Signal // other alerts are raised
-	spoke  bool         // it has published alerts then; run's own, too
-	looked time.Time    // when the node looked for itself last, as none watches; run's own
+	mu      sync.Mutex   // guards what follows
+	alarms  alarms       // as they were published
+	private *alarms      // what this node has found while none watches and another one publishes, or nil
+	heard   time.Time    // when the copy was known to be new last
+	by      string       // the node that watches
+	watch   *watcher     // nil unless this node does
+	other   watch.Signal // other alerts are raised
+	spoke   bool         // it has published alerts then; run's own, too
+	looked  time.Time    // when the node looked for itself last, as none watches; run's own
 }
 
 // New returns a service that Start starts. Leads may be called before.
@@ -200,7 +203,7 @@ func (s *Service) follow(ctx context.Context, leader string) {
 		if err == nil && a.Leaders != nil {
 			s.view.copyFrom(a.Leaders)
 			s.mu.Lock()
-			s.alarms, s.heard, s.by = a.Alarms, s.cfg.Now(), a.By
+			s.alarms, s.private, s.heard, s.by = a.Alarms, nil, s.cfg.Now(), a.By
 			s.mu.Unlock()
 			s.spoke = false
 			return
@@ -222,6 +225,10 @@ func (s *Service) Answer(ctx context.Context, what string, question []byte) (any
 			return nil, err
 		}
 		return s.inventory(q), nil
+	case AskAlerts:
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		return s.alarms, nil
 	case AskReport:
 		var q reportQuestion
 		if err := json.Unmarshal(question, &q); err != nil {
@@ -234,14 +241,18 @@ func (s *Service) Answer(ctx context.Context, what string, question []byte) (any
 		return nil, err
 	}
 	s.mu.Lock()
-	if s.watch != nil && q.Told != nil {
-		s.alarms.add(q.Told)
-	}
-	w, other, now := s.watch, s.other.Next(), s.alarms.Version
+	w := s.watch
 	s.mu.Unlock()
 	if w == nil {
 		return nil, errNotWatching
 	}
+	<-w.heir
+	s.mu.Lock()
+	if q.Told != nil {
+		s.alarms.add(q.Told)
+	}
+	other, now := s.other.Next(), s.alarms.Version
+	s.mu.Unlock()
 	if q.From != "" {
 		w.has(q.From, q.Alarms)
 		if q.Alarms != now {
@@ -316,7 +327,7 @@ func (s *Service) situation() Situation {
 func (s *Service) Alerts() *api.AlertsResponse {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	res := &api.AlertsResponse{Reply: api.Reply{Type: api.TypeAlerts}, Alerts: s.alarms.Raised, Thresholds: s.limits()}
+	res := &api.AlertsResponse{Reply: api.Reply{Type: api.TypeAlerts}, Alerts: cmp.Or(s.private, &s.alarms).Raised, Thresholds: s.limits()}
 	if res.Alerts == nil {
 		res.Alerts = []api.Alert{}
 	}

@@ -39,25 +39,43 @@ func newCompanyOf(t *testing.T, stores *shelf, names ...string) *company {
 		c.nodes = append(c.nodes, api.NodeInfo{Name: name, ServerID: name, Up: true})
 		c.all[name] = New()
 	}
-	yesterday := time.Now().Add(-24 * time.Hour)
 	for name, s := range c.all {
-		s.Start(stores.into(Config{
-			Self: name, Server: name, Nodes: c.members, Config: c.config, Moved: c.moved, Ask: func(ctx context.Context, to, what string, question []byte) ([]byte, error) {
-				return c.ask(ctx, name, to, what, question)
-			},
-			Facts: func() Facts { c.mu.Lock(); defer c.mu.Unlock(); return c.facts[name] },
-			Survey: func(context.Context) []api.StoreLeader {
-				return []api.StoreLeader{{Store: api.ConfigStore, Since: yesterday}}
-			},
-			Publish: func(_ []string, event any) { c.publish(name, event) }, Move: func(context.Context, string, string) error { return nil },
-			Settings: func() api.ClusterSettings {
-				return api.ClusterSettings{Thresholds: map[string]float64{api.AlertFull: 0.001, api.AlertNodeLost: 3600, api.AlertNoLeader: 3600}}
-			},
-		}))
-		t.Cleanup(s.Close)
+		c.start(name, s)
 	}
 	close(c.ready)
 	return c
+}
+
+func (c *company) start(name string, s *Service) {
+	yesterday := time.Now().Add(-24 * time.Hour)
+	s.Start(c.into(Config{
+		Self: name, Server: name, Nodes: c.members, Config: c.config, Moved: c.moved, Ask: func(ctx context.Context, to, what string, question []byte) ([]byte, error) {
+			return c.ask(ctx, name, to, what, question)
+		},
+		Facts: func() Facts { c.mu.Lock(); defer c.mu.Unlock(); return c.facts[name] },
+		Survey: func(context.Context) []api.StoreLeader {
+			return []api.StoreLeader{{Store: api.ConfigStore, Since: yesterday}}
+		},
+		Publish: func(_ []string, event any) { c.publish(name, event) }, Move: func(context.Context, string, string) error { return nil },
+		Settings: func() api.ClusterSettings {
+			return api.ClusterSettings{Thresholds: map[string]float64{api.AlertFull: 0.001, api.AlertNodeLost: 3600, api.AlertNoLeader: 3600}}
+		},
+	}))
+	c.t.Cleanup(s.Close)
+}
+
+// restart has a node come back with an empty memory and with the disk of that server id. next leads
+// the store config from then on.
+func (c *company) restart(name, serverID, next string) {
+	c.all[name].Close()
+	s := New()
+	c.mu.Lock()
+	c.all[name] = s
+	i := slices.IndexFunc(c.nodes, func(n api.NodeInfo) bool { return n.Name == name })
+	c.nodes[i].Up, c.nodes[i].ServerID = true, serverID
+	c.mu.Unlock()
+	c.kill("", next)
+	c.start(name, s)
 }
 
 func (c *company) members() []api.NodeInfo {
@@ -94,10 +112,14 @@ func (c *company) isUp(name string) bool {
 
 func (c *company) ask(ctx context.Context, from, to, what string, question []byte) ([]byte, error) {
 	<-c.ready
-	if !c.isUp(from) || !c.isUp(to) {
+	to = nodeOf(to)
+	c.mu.Lock()
+	s := c.all[to]
+	c.mu.Unlock()
+	if !c.isUp(from) || !c.isUp(to) || what != AskHoldings && !s.started.Load() {
 		return nil, errors.New("it is dead")
 	}
-	answer, err := c.all[to].Answer(ctx, what, question)
+	answer, err := s.Answer(ctx, what, question)
 	if err != nil {
 		return nil, err
 	}
@@ -234,6 +256,58 @@ func TestWhatWasToldAloneGoesOn(t *testing.T) {
 			t.Errorf("raised %+v, cleared %+v", raised, e)
 		}
 	})
+}
+
+// A node is restarted during an alert, and watches at once or speaks while none watches. It knows
+// neither the alerts nor how old their causes are.
+func TestARestartRaisesNoAlertTwice(t *testing.T) {
+	for _, next := range []string{"n1", ""} {
+		stores := newShelf(2, three...)
+		among(t, stores, three, func(t *testing.T, c *company) {
+			c.tell("n1", Facts{Full: true})
+			c.with(func() { c.waiting["n2"] = []string{"s00000"} })
+			c.mu.Lock()
+			c.nodes[2].Seen = time.Now().Add(-2 * time.Hour)
+			c.mu.Unlock()
+			c.kill("n3", "n1")
+			time.Sleep(time.Minute)
+			c.mu.Lock()
+			c.nodes[2].Seen = time.Time{} // as for a node that has not heard it since its own start
+			c.mu.Unlock()
+			open := make(map[string]int)
+			count := func() (events int) {
+				for settle(); len(c.events) > 0; events++ {
+					e := <-c.events
+					open[e.Kind] += map[string]int{"raised": 1, "cleared": -1}[e.State]
+				}
+				return events
+			}
+			if count(); open[api.AlertNodeLost] != 1 || open[api.AlertFull] != 1 {
+				t.Fatalf("raised: %v", open)
+			}
+			if next != "" {
+				time.Sleep(2 * time.Hour)
+				if count(); open[api.AlertNoLeader] != 1 {
+					t.Fatalf("raised: %v", open)
+				}
+			}
+			c.restart("n1", "n1", next)
+			time.Sleep(time.Minute)
+			if events := count(); next != "" && events > 0 || open[api.AlertNodeLost] != 1 || open[api.AlertFull] != 1 {
+				t.Errorf("%q watches: %d more events; raised: %v", next, events, open)
+			}
+			c.tell("n1", Facts{})
+			c.with(func() { c.waiting["n2"], c.asleep["n2"] = nil, []string{"s00000"} })
+			c.all["n1"].Leads(Claim{Store: api.ConfigStore, Term: 100})
+			c.restart("n3", "n3", "n1")
+			count()
+			for kind, n := range open {
+				if n != 0 {
+					t.Errorf("%q watches: %s is raised %d times more than cleared", next, kind, n)
+				}
+			}
+		})
+	}
 }
 
 // TestAStoreMadeAnewHasNotMoved: who drops stores and makes them again in a loop has leaders that

@@ -27,8 +27,9 @@ const (
 // watcher is what the node that watches knows beyond the view.
 type watcher struct {
 	began    time.Time
-	settled  atomic.Bool // each node that is up has reported once
-	position uint64      // up to which changes of the records are merged; lead's own
+	settled  atomic.Bool   // each node that is up has reported once
+	heir     chan struct{} // closed when the alerts are inherited; until then followers keep theirs
+	position uint64        // up to which changes of the records are merged; lead's own
 
 	mu     sync.Mutex // guards what follows
 	nodes  map[string]*watched
@@ -93,7 +94,7 @@ func newWatcher() *watcher {
 	return &watcher{
 		began: time.Now(), nodes: make(map[string]*watched), dirty: make(map[string]news),
 		moved: make(map[string]moves), alarms: make(map[string]uint64), told: make(chan struct{}, 1), starts: make(map[string][]time.Time),
-		kick: make(chan struct{}, 1), wish: make(chan struct{}, 1),
+		heir: make(chan struct{}), kick: make(chan struct{}, 1), wish: make(chan struct{}, 1),
 	}
 }
 
@@ -116,6 +117,13 @@ func (s *Service) lead(ctx context.Context, term uint64) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	defer cancel()
+	wg.Go(func() { // ends after gatherWithin
+		defer close(w.heir)
+		s.inherit(ctx)
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.alarms.Term = term
+	})
 	pulled := make(map[string]bool) // by server id
 	ticked := true                  // records are looked at once a second: by then most new stores are led
 	tick := time.NewTicker(lookEvery)
@@ -270,6 +278,7 @@ func (s *Service) alert(ctx context.Context, w *watcher) {
 	if !w.whole() || !s.counted.Load() {
 		return
 	}
+	<-w.heir
 	at := s.situation()
 	at.Watched, at.Leaders = s.watched(), s.view.list()
 	w.mu.Lock()

@@ -26,8 +26,11 @@ type Sleeper interface {
 	Wake(id wal.GroupID) bool
 	// Ready returns nil if the replica could be closed now, and was unused for about so long.
 	Ready(id wal.GroupID, unused time.Duration) error
-	// Sleep closes the replica if Group.FallAsleep agrees.
+	// Sleep closes the replica if Group.FallAsleep agrees, or if the note lists it as absent and
+	// Spent holds.
 	Sleep(id wal.GroupID, note *Note)
+	// Spent reports whether this node refuses entries for lack of room, and so cannot catch up.
+	Spent() bool
 	// Tire is told that another member wants the group to sleep soon.
 	Tire(id wal.GroupID)
 	// MayLead reports whether this node should lead the group when it wakes.
@@ -51,7 +54,11 @@ const (
 	markEntries = 16
 )
 
-var errBusy = errors.New("entries or a change of members are under way")
+var (
+	errBusy = errors.New("entries or a change of members are under way")
+	// errNoRoom is how a replica asks to be left out. Its text is part of the protocol.
+	errNoRoom = errors.New("this replica is behind, and has no room to catch up")
+)
 
 // wake has the owner wake a group, and reports whether this node has a replica of it.
 func (n *Node) wake(key string) bool {
@@ -117,8 +124,9 @@ func (g *Group) Tire() {
 	}
 }
 
-// AskSleep asks the other replicas whether the group may sleep. Those on nodes that are down are
-// left out, if a majority remains. The caller fills in the note's Owner.
+// AskSleep asks the other replicas whether the group may sleep. Those on nodes that are down, or
+// have no room to catch up, are left out if a majority remains. The caller fills in the
+// note's Owner.
 func (g *Group) AskSleep(ctx context.Context, unused time.Duration) (*Note, error) {
 	view, s := g.Leadership(), g.situation(nil)
 	note := &Note{Term: view.Term, Index: g.raft.LastIndex(), Since: time.Now(), Leader: s.self, Voters: s.voters}
@@ -142,15 +150,23 @@ func (g *Group) AskSleep(ctx context.Context, unused time.Duration) (*Note, erro
 		}
 	}
 	g.sleep.ready.Store(true)
-	if err := g.callAll(ctx, present, methodReady, note, unused); err != nil {
-		return nil, err
+	for i, err := range g.callAll(ctx, present, methodReady, note, unused) {
+		if err != nil && err.Error() != errNoRoom.Error() {
+			return nil, err
+		} else if err != nil {
+			note.Absent = append(note.Absent, present[i])
+		}
+	}
+	left := slices.DeleteFunc(slices.Clone(s.voters), func(id string) bool { return slices.Contains(note.Absent, id) })
+	if len(left) < majority(len(s.voters)) {
+		return nil, errNoRoom
 	}
 	g.mark()
 	return note, nil
 }
 
 // callAll asks the servers side by side: key (text) · milliseconds unused (number) · note.
-func (g *Group) callAll(ctx context.Context, servers []string, method byte, note *Note, unused time.Duration) error {
+func (g *Group) callAll(ctx context.Context, servers []string, method byte, note *Note, unused time.Duration) []error {
 	ctx, cancel := context.WithTimeout(ctx, sleepWait)
 	defer cancel()
 	body := note.append(binary.AppendUvarint(appendText(nil, g.key), uint64(unused.Milliseconds())))
@@ -160,7 +176,7 @@ func (g *Group) callAll(ctx context.Context, servers []string, method byte, note
 		wg.Go(func() { _, errs[i] = g.node.transport.Call(ctx, id, method, body) }) // ends with ctx
 	}
 	wg.Wait()
-	return errors.Join(errs...)
+	return errs
 }
 
 // answerSleep is the handler of methodReady and methodAsleep.
@@ -180,6 +196,8 @@ func (n *Node) answerSleep(from string, method byte, body []byte) error {
 			g.leaderResigned(from) // it stays awake, and wakes the others
 		}
 		return nil
+	case !g.isAt(note) && (*owner).Spent():
+		return errNoRoom
 	case !g.isAt(note):
 		g.onCommit(from, commit{key, note.Term, note.Index, note.Term}) // it asks for what it lacks
 		return errors.New("this replica is behind")
@@ -232,7 +250,9 @@ func (g *Group) noteSleep() bool {
 		return false
 	}
 	if note.Leader == g.node.ServerID() {
-		present := slices.DeleteFunc(g.others(g.Replicas()), func(id string) bool { return slices.Contains(note.Absent, id) })
+		present := slices.DeleteFunc(g.others(g.Replicas()), func(id string) bool {
+			return slices.Contains(note.Absent, id) && !g.node.Reaches(id)
+		})
 		ctx, cancel := context.WithTimeout(g.node.ctx, askStatusWithin) // a wake may wait for this
 		defer cancel()
 		g.callAll(ctx, present, methodAsleep, note, 0) // who misses it wakes the group, see askLeaders

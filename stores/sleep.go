@@ -40,6 +40,9 @@ type usage struct {
 	applied  atomic.Uint64 // see noticeWrites
 	slept    atomic.Bool   // it is closed for sleep; set before waits.gone is closed
 	closed   chan struct{} // closed when that is done
+	// leftOut: the store sleeps without this replica, which has no room to catch up. It has no note and
+	// sets no alarm. The other members wake the store when there is room.
+	leftOut atomic.Bool
 }
 
 // Use keeps the store awake for a while, or open for reads if it sleeps.
@@ -278,7 +281,9 @@ func (m *Manager) shelve(s *Store, may func() bool) bool {
 	m.mu.Lock()
 	spec := m.known[s.Name()]
 	m.mu.Unlock()
-	m.sleepsOn(spec, false)
+	if !s.usage.leftOut.Load() || err != nil {
+		m.sleepsOn(spec, false)
+	}
 	close(s.usage.closed)
 	return true
 }
@@ -314,13 +319,23 @@ func (m sleeper) Ready(id wal.GroupID, unused time.Duration) error {
 func (m sleeper) Sleep(id wal.GroupID, note *raftnode.Note) {
 	s, ok := m.store(id)
 	sum, err := decodeSummary(note.Owner)
-	if ok && err == nil && m.ready(s, 0) == nil {
+	switch {
+	case !ok || err != nil || m.ready(s, 0) != nil:
+	case slices.Contains(note.Absent, s.self):
+		leftOut := m.Spent()
+		m.shelve(s, func() bool {
+			s.usage.leftOut.Store(leftOut)
+			return leftOut
+		})
+	default:
 		sum.Scrub = s.scrubDue()
 		_, sum.Bytes, _ = s.Size()
 		note.Owner = sum.encode()
 		m.shelve(s, func() bool { return s.group.FallAsleep(note) })
 	}
 }
+
+func (m sleeper) Spent() bool { return m.Disk().spent() }
 
 func (m sleeper) Tire(id wal.GroupID) {
 	if s, ok := m.store(id); ok {

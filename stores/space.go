@@ -8,6 +8,7 @@ import (
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/internal/disk"
+	"github.com/quorate/quorate/internal/watch"
 	"github.com/quorate/quorate/raftnode"
 )
 
@@ -25,6 +26,11 @@ const (
 	minSegment   = 1 << 20
 
 	measureEvery = 100 * time.Millisecond
+
+	// Before a write is refused, the disks are measured again. That may take one part in
+	// recheckShare of the time, averaged over recheckWindow.
+	recheckShare  = 10
+	recheckWindow = 10 * time.Second
 
 	written = 2 // times that the disk takes what is appended: in the log and in the state file
 )
@@ -67,10 +73,13 @@ type space struct {
 	owed    func() int64 // bytes that are applied, and not in the state files yet
 	ongoing atomic.Int64 // bytes of appends that are under way
 	taken   atomic.Int64 // bytes that were accepted since the disk was measured
+	pressed watch.Signal // a write waits for this node to hand its store over
 
-	mu          sync.Mutex // guards what follows
-	at          time.Time  // when the disk was measured
-	measuring   bool       // a disk that hangs holds up one who asks
+	mu          sync.Mutex                 // guards what follows
+	ask         func(serverID string) Disk // see Manager.AskDisksWith
+	rechecked   time.Time                  // see recheck
+	at          time.Time                  // when the disk was measured
+	measuring   bool                       // a disk that hangs holds up one who asks
 	free, total uint64
 	short       bool   // it was, when somebody asked last
 	coming      uint64 // bytes of states that other nodes are sending
@@ -105,6 +114,33 @@ func (s *space) besideLocked(bytes int64) Disk {
 	}
 	s.short = d.Short()
 	return d
+}
+
+// expire has the disk measured when it is next looked at.
+func (s *space) expire() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.at = time.Time{}
+}
+
+// recheck calls look with a function that has another node measure its disk, unless rechecks have
+// used up their share of the time.
+func (s *space) recheck(look func(ask func(serverID string) Disk)) {
+	began := time.Now()
+	s.mu.Lock()
+	ask, allowed := s.ask, s.rechecked.Before(began)
+	s.mu.Unlock()
+	if ask == nil || !allowed {
+		return
+	}
+	s.expire()
+	look(ask)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if earliest := began.Add(-recheckWindow); s.rechecked.Before(earliest) {
+		s.rechecked = earliest
+	}
+	s.rechecked = s.rechecked.Add(recheckShare * time.Since(began))
 }
 
 func (s *space) reserveLocked() uint64 {
@@ -177,6 +213,29 @@ func judge(own Disk, others []Disk) verdict {
 // Disk returns what is known of this node's data disk.
 func (m *Manager) Disk() Disk { return m.space.now() }
 
+// MeasureDisk is Disk with a new measurement.
+func (m *Manager) MeasureDisk() Disk {
+	m.space.expire()
+	return m.space.now()
+}
+
+// AskDisksWith sets the function that has another node measure its disk. Config.Disk may be a second
+// old, which is too old to refuse a write.
+func (m *Manager) AskDisksWith(ask func(serverID string) Disk) {
+	m.space.mu.Lock()
+	defer m.space.mu.Unlock()
+	m.space.ask = ask
+}
+
+// Pressed returns a channel that is closed when a write next waits for this node to hand a
+// leadership over, because its disk has no room.
+func (m *Manager) Pressed() <-chan struct{} { return m.space.pressed.Next() }
+
+// canCatchUp reports whether another node is in reach, and has room for the entries that it missed.
+func (m *Manager) canCatchUp(serverID string) bool {
+	return m.cfg.Node.Reaches(serverID) && (m.cfg.Disk == nil || !m.cfg.Disk(serverID).spent())
+}
+
 // Full reports whether the data disk is below its reserve.
 func (m *Manager) Full() bool { return m.space.now().Short() }
 
@@ -192,30 +251,16 @@ func (s *Store) tooShort(bytes int64) *api.Error {
 	if s.Name() == api.ConfigStore {
 		return nil
 	}
-	own, self := s.space.beside(bytes), s.self
-	others := make([]Disk, 0, api.MaxNodes)
-	short, node := own, self // the one to name
-	for _, id := range s.Members() {
-		if id == self {
-			continue
-		}
-		d := Disk{Up: true}
-		if s.disk != nil {
-			d = s.disk(id)
-		}
-		if others = append(others, d); d.Up && d.Short() && !short.Short() {
-			short, node = d, id
-		}
+	v, says := s.judgeDisks(bytes, s.disk)
+	if v == refused {
+		s.space.recheck(func(ask func(string) Disk) { v, says = s.judgeDisks(bytes, ask) })
 	}
-	if !short.Short() {
-		return nil
-	}
-	says := short.says(raftnode.ServerName(node))
-	switch judge(own, others) {
+	switch v {
 	case grows:
 		return nil
-	case moves:
-		return api.ErrDiskBehind.With("%s; another node is about to lead store %s; nothing was written; retry", says, s.Name())
+	case moves: // with this error the write waits in its place for the next leader
+		s.space.pressed.Notify()
+		return api.ErrNoLeader.With("%s; another node is about to lead store %s; nothing was written; retry", says, s.Name())
 	}
 	if s.batcher.busy() { // what is under way may be this append, sent before
 		e := api.ErrRateLimited.With("%s, and writes to store %s are under way; nothing was written; ask again to learn whether it takes more", says, s.Name())
@@ -223,4 +268,27 @@ func (s *Store) tooShort(bytes int64) *api.Error {
 		return e
 	}
 	return api.ErrStoreFull.With("%s; nothing was written; make room there: delete events or stores, empty removed/ in its data directory, or give it a larger disk; store %s then goes on by itself", says, s.Name())
+}
+
+// judgeDisks applies judge to the disks of the store's voters, and describes one that is short.
+func (s *Store) judgeDisks(bytes int64, diskOf func(serverID string) Disk) (v verdict, says string) {
+	own := s.space.beside(bytes)
+	others := make([]Disk, 0, api.MaxNodes)
+	short, node := own, s.self // the one to name
+	for _, id := range s.Members() {
+		if id == s.self {
+			continue
+		}
+		d := Disk{Up: true}
+		if diskOf != nil {
+			d = diskOf(id)
+		}
+		if others = append(others, d); d.Up && d.Short() && !short.Short() {
+			short, node = d, id
+		}
+	}
+	if !short.Short() {
+		return grows, ""
+	}
+	return judge(own, others), short.says(raftnode.ServerName(node))
 }

@@ -1,9 +1,12 @@
 package node
 
 import (
+	"context"
+	"encoding/json"
 	"fmt"
 	"maps"
 	"slices"
+	"time"
 
 	"github.com/quorate/quorate/cluster"
 	"github.com/quorate/quorate/stores"
@@ -31,6 +34,35 @@ func (n *Node) diskOf(serverID string) stores.Disk {
 	d := stores.Disk{Up: up}
 	if short != nil {
 		d.Free, d.Reserve = short.Free, short.Reserve
+	}
+	return d
+}
+
+const (
+	askDisk    = "disk" // the question to which a node answers with a new measurement
+	diskWithin = 500 * time.Millisecond
+)
+
+// exchangeDisks lets the nodes have one another measure their disks.
+func (n *Node) exchangeDisks() error {
+	n.stores.AskDisksWith(n.measuredDiskOf)
+	return n.bus.OnQuestion(askDisk, func(context.Context, []byte) (any, error) {
+		d := n.stores.MeasureDisk()
+		return cluster.ShortDisk{Free: d.Free, Reserve: d.Reserve}, nil
+	})
+}
+
+// measuredDiskOf is diskOf, but asks a node that was short whether it still is.
+func (n *Node) measuredDiskOf(serverID string) stores.Disk {
+	d := n.diskOf(serverID)
+	if !d.Up || !d.Short() {
+		return d
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), diskWithin)
+	defer cancel()
+	var now cluster.ShortDisk
+	if raw, err := n.bus.Ask(ctx, serverID, askDisk, nil); err == nil && json.Unmarshal(raw, &now) == nil {
+		d.Free, d.Reserve = now.Free, now.Reserve
 	}
 	return d
 }

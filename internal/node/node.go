@@ -326,6 +326,9 @@ func (n *Node) openStores(ctx context.Context) error {
 		Reserve: cfg.DiskReserve, Space: cfg.Space, Disk: n.diskOf, Now: cfg.Now, Clock: n.directory.SlowestClock, Stamp: clock.Now,
 	})
 	n.opening.Store(n.stores)
+	if err := n.exchangeDisks(); err != nil {
+		return err
+	}
 	founders := n.directory.Founders()
 	config, err := n.stores.OpenOrCopy(ctx, stores.Spec{Name: api.ConfigStore, ID: 0, Incarnation: 1, Members: founders, Wanted: n.directory.Members()})
 	if err != nil {

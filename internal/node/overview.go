@@ -70,7 +70,7 @@ func (n *Node) startOverview() error {
 		Settings: func() api.ClusterSettings { return n.config.Load().Roster().Settings },
 		Logger:   n.cfg.Logger,
 	})
-	return n.answer(overview.AskReport, overview.AskView)
+	return n.answer(overview.AskReport, overview.AskView, overview.AskAlerts)
 }
 
 // answer has the overview answer these questions of other nodes.

@@ -92,6 +92,7 @@ func (n *Node) drain(ctx context.Context) {
 	for {
 		select {
 		case <-tick.C:
+		case <-n.stores.Pressed():
 		case <-ctx.Done():
 			return
 		}
