@@ -135,6 +135,9 @@ func TestADiskThatStoresDependOn(t *testing.T) {
 	if refused := c.appendOnce(1, "lone"); !strings.HasPrefix(refused, api.ErrNoLeader.Name) || !strings.Contains(refused, "lost") {
 		t.Errorf("a write gets %q", refused)
 	}
+	if got := ask(t, c.conn(1), "es.pair.read.all", `{"consistency":"local"}`); !strings.Contains(got, `"type":"T"`) {
+		t.Errorf("the replica that is left returns %s", got)
+	}
 	for _, store := range ended {
 		if _, err := cl.DeleteStore(ctx, store, api.ConfigDeleteRequest{}); err != nil {
 			t.Fatal(err)
