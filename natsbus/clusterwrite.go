@@ -112,7 +112,7 @@ func (w *memberWrite) carryOut(ctx context.Context) (any, *api.Error) {
 			effect = w.effectOf(ctx, &before, r)
 		}
 		if err == nil && len(effect.ends) > 0 && !plan && !w.member.AcceptLoss {
-			err = api.ErrBadRequest.With("%s; nothing was changed", w.loss(effect.ends))
+			err = api.ErrBadRequest.With("nothing was changed: %s", w.loss(effect.ends))
 		}
 		return err
 	}
@@ -177,7 +177,7 @@ func (w *memberWrite) effectOf(ctx context.Context, before, after *configsvc.Ros
 
 // loss names the stores that the change ends, and says what to do unless that is accepted.
 func (w *memberWrite) loss(stores []string) string {
-	text := fmt.Sprintf("without the disk of node %s, %s would never have a majority of replicas again: %s", w.name, overview.Plural(len(stores), "store"), overview.Some(stores))
+	text := fmt.Sprintf("without the disk of node %s, %s can never have a majority of replicas again: %s", w.name, overview.Plural(len(stores), "store"), overview.Some(stores))
 	if w.member.AcceptLoss {
 		return text + "; see docs/members.md#stores-that-are-lost"
 	}

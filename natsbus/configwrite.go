@@ -144,6 +144,10 @@ func (co *configurator) writeConfig(ctx context.Context, id string, changes []ap
 	for _, c := range changes {
 		if c.Put != nil && c.Put.Options != nil && (c.Put.Options.Replicas > 0 || c.Put.Options.Nodes != "") {
 			needs = true
+			why, lost := co.noMajority(c.Store)
+			if old, _ := be.Config.Record(c.Store); lost && (old.Options.Nodes != c.Put.Options.Nodes || old.Options.Replicas != c.Put.Options.Replicas) {
+				return nil, api.ErrBadRequest.With("nothing was written: store %s cannot be moved, because %s", c.Store, why)
+			}
 		}
 	}
 	if needs && be.Config.Roster().Level == 0 {

@@ -52,12 +52,12 @@ func (n *node) store(ctx context.Context, name string) (*stores.Store, *api.Erro
 	return nil, api.ErrReplicaDamaged.With("node %s cannot open its replica of store %s (%v); ask again to reach another node", n.name, name, err)
 }
 
-// noMajority returns why the store has no majority, or "" if it has one.
-func (n *node) noMajority(store string) string {
+// noMajority is overview.Service.NoMajority, also before the node serves.
+func (n *node) noMajority(store string) (why string, lost bool) {
 	if be := n.backend.Load(); be != nil && be.Overview != nil {
 		return be.Overview.NoMajority(store)
 	}
-	return ""
+	return "", false
 }
 
 // explain adds the cause to a refusal that a store without a majority has led to. The code stays
@@ -66,7 +66,7 @@ func (n *node) explain(store string, err *api.Error) *api.Error {
 	if !errors.Is(err, api.ErrNoLeader) && !errors.Is(err, api.ErrReplicaDamaged) {
 		return err
 	}
-	if why := n.noMajority(store); why != "" {
+	if why, _ := n.noMajority(store); why != "" {
 		what := strings.TrimSuffix(strings.TrimSuffix(err.Description, "; retry shortly"), "; ask again to reach another node")
 		return err.With("%s. The store has no majority: %s", what, why)
 	}

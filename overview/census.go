@@ -135,21 +135,21 @@ func (s *Service) Census() ([]api.NodeInfo, Shortage) {
 	return nodes, found
 }
 
-// NoMajority returns why a store has no majority and what to do about it, or "" if it has one. It
-// does not block on a count, and so it may be a second out of date.
-func (s *Service) NoMajority(store string) string {
+// NoMajority returns why a store has no majority and what to do about it, or "" if it has one. lost
+// means that waiting does not help. It does not block on a count, so it may be a second out of date.
+func (s *Service) NoMajority(store string) (why string, lost bool) {
 	c := s.census.latest.Load()
 	if c == nil || !includes(c.stranded, store) {
-		return ""
+		return "", false
 	}
 	r, ok := s.cfg.Record(store)
 	switch st := c.standing(&r); {
 	case !ok || st.majority():
-		return ""
+		return "", false
 	case st.lost:
-		return st.reason() + "; " + lostAdvice
+		return st.reason() + "; " + lostAdvice, true
 	default:
-		return st.reason() + "; quorate cluster alerts shows what is missing"
+		return st.reason() + "; quorate cluster alerts shows what is missing", false
 	}
 }
 

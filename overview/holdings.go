@@ -32,7 +32,8 @@ type inventory struct {
 	Position uint64 `json:"position"` // the Version of the records with which they were compared
 	Starting bool   `json:"starting,omitempty"`
 
-	withheld bool // the node does not answer, so it is assumed to have what the records say
+	withheld bool   // the node does not answer, so it is assumed to have what the records say
+	release  string // that the node ran
 }
 
 type holdingsQuestion struct {
@@ -87,7 +88,8 @@ func (s *Service) gather(ctx context.Context, fresh bool) {
 	c.mu.Unlock()
 	var mu sync.Mutex // guards news
 	news := make(map[string]*inventory)
-	askEach(ctx, nodes, func(ctx context.Context, id string) {
+	askEach(ctx, nodes, func(ctx context.Context, n api.NodeInfo) {
+		id := n.ServerID
 		last := before[id]
 		q := holdingsQuestion{Fresh: fresh}
 		if last != nil {
@@ -97,13 +99,13 @@ func (s *Service) gather(ctx context.Context, fresh bool) {
 		if id == s.cfg.Server {
 			now = s.inventory(q)
 		} else if err := s.ask(ctx, id, AskHoldings, q, &now); err != nil {
-			if last != nil && !last.Starting || ctx.Err() != nil {
+			if last != nil && !last.Starting && last.release == n.Version || ctx.Err() != nil {
 				return
 			}
 			now = inventory{withheld: true} // Compat 0.3.0: its nodes do not know the question.
 		}
-		if last != nil && now.Digest == last.Digest {
-			if now.Position == last.Position && now.Starting == last.Starting && now.withheld == last.withheld {
+		if now.release = n.Version; last != nil && now.Digest == last.Digest {
+			if now.Position == last.Position && now.Starting == last.Starting && now.withheld == last.withheld && now.release == last.release {
 				return
 			}
 			now.Holdings = last.Holdings
@@ -133,14 +135,14 @@ func (s *Service) gather(ctx context.Context, fresh bool) {
 const gatherWithin = time.Second
 
 // askEach calls ask concurrently for the nodes that are up, and waits for the calls.
-func askEach(ctx context.Context, nodes []api.NodeInfo, ask func(ctx context.Context, serverID string)) {
+func askEach(ctx context.Context, nodes []api.NodeInfo, ask func(context.Context, api.NodeInfo)) {
 	ctx, cancel := context.WithTimeout(ctx, gatherWithin)
 	defer cancel()
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	for _, n := range nodes {
 		if n.Up {
-			wg.Go(func() { ask(ctx, n.ServerID) }) // ends with ctx
+			wg.Go(func() { ask(ctx, n) }) // ends with ctx
 		}
 	}
 }

@@ -36,9 +36,9 @@ func (s *Service) raise(at *Situation, spread func(), publish bool) {
 // inherit adopts the newest alerts that any node has. A node calls it before it publishes any: it
 // may have been restarted, or cut off, since the last ones were raised.
 func (s *Service) inherit(ctx context.Context) {
-	askEach(ctx, s.cfg.Nodes(), func(ctx context.Context, id string) {
+	askEach(ctx, s.cfg.Nodes(), func(ctx context.Context, n api.NodeInfo) {
 		var theirs alarms
-		if id == s.cfg.Server || s.ask(ctx, id, AskAlerts, struct{}{}, &theirs) != nil {
+		if n.ServerID == s.cfg.Server || s.ask(ctx, n.ServerID, AskAlerts, struct{}{}, &theirs) != nil {
 			return
 		}
 		s.mu.Lock()

@@ -170,7 +170,7 @@ func (c *roll) needs(r *api.StoreRecord, serverID string) bool {
 	voters, named := c.voters(r, func(*disk) bool { return true })
 	involved := c.anyDisk(r, func(d *disk, has replica) bool {
 		votes := slices.Contains(voters, d.id)
-		return d.id == serverID && (votes && (named || has != joining) || !named && (has == outdated || has == failed))
+		return d.id == serverID && (votes && (named || has != joining) || !named && has != absent && has != joining)
 	})
 	return involved && !isMajority(c.tally(r, voters, func(d *disk, has replica) bool {
 		return d.id != serverID && (has == sound || has == unreported || has == outdated && !d.up)

@@ -135,6 +135,10 @@ func TestADiskThatStoresDependOn(t *testing.T) {
 	if refused := c.appendOnce(1, "lone"); !strings.HasPrefix(refused, api.ErrNoLeader.Name) || !strings.Contains(refused, "lost") {
 		t.Errorf("a write gets %q", refused)
 	}
+	m, err := c.conn(1).Request("es.config.write.put.lone", []byte(`{"options":{"nodes":["n1"]}}`), testcluster.Patience)
+	if err != nil || !strings.HasPrefix(m.Header.Get(api.HeaderError), api.ErrBadRequest.Name) {
+		t.Errorf("a move gets %+v, %v", m, err)
+	}
 	if got := ask(t, c.conn(1), "es.pair.read.all", `{"consistency":"local"}`); !strings.Contains(got, `"type":"T"`) {
 		t.Errorf("the replica that is left returns %s", got)
 	}
