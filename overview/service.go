@@ -1,11 +1,13 @@
 package overview
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"iter"
 	"log/slog"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/quorate/quorate/api"
@@ -31,6 +33,9 @@ type Config struct {
 	Asleep  func(store string) (since time.Time, ok bool) // whether this node has a replica that sleeps
 	Awake   func(led bool) []api.StoreLeader              // on this node without a leader, by name; led: the others too
 	Closed  func() []string                               // stores whose replicas cannot be opened on this node
+	// Holdings returns this node's holdings, and the Version of the records that it has carried out.
+	Holdings func() (Holdings, uint64)
+	Lost     func(serverID string) bool // whether a recovery has declared the disk lost
 	// Survey says who leads the stores that are awake on the nodes that this one reaches.
 	Survey       func(ctx context.Context) []api.StoreLeader
 	Clocks       func() map[string]time.Duration // by member: how far its clock is ahead of this node's; nil: not known
@@ -47,8 +52,10 @@ type Config struct {
 
 // Questions between nodes.
 const (
-	AskReport = "report"   // what do you lead, and how are you?
-	AskView   = "overview" // what has changed in the view?
+	AskReport   = "report"   // what do you lead, and how are you?
+	AskView     = "overview" // what has changed in the view?
+	AskAlerts   = "alerts"   // which alerts do you know of?
+	AskHoldings = "holdings" // which of your replicas differ from the records? Answered before Start, too
 )
 
 const (
@@ -66,6 +73,9 @@ type Service struct {
 	cancel context.CancelFunc
 	wg     sync.WaitGroup
 
+	started  atomic.Bool // cfg is set
+	counted  atomic.Bool // the other nodes were asked for their holdings
+	own      ownInventory
 	census   census
 	reported struct {
 		sync.Mutex
@@ -73,14 +83,15 @@ type Service struct {
 		at    time.Time
 	}
 
-	mu     sync.Mutex // guards what follows
-	alarms alarms
-	heard  time.Time    // when the copy was known to be new last
-	by     string       // the node that watches
-	watch  *watcher     // nil unless this node does
-	other  watch.Signal // other alerts are raised
-	spoke  bool         // it has published alerts then; run's own, too
-	looked time.Time    // when the node looked for itself last, as none watches; run's own
+	mu      sync.Mutex   // guards what follows
+	alarms  alarms       // as they were published
+	private *alarms      // what this node has found while none watches and another one publishes, or nil
+	heard   time.Time    // when the copy was known to be new last
+	by      string       // the node that watches
+	watch   *watcher     // nil unless this node does
+	other   watch.Signal // other alerts are raised
+	spoke   bool         // it has published alerts then; run's own, too
+	looked  time.Time    // when the node looked for itself last, as none watches; run's own
 }
 
 // New returns a service that Start starts. Leads may be called before.
@@ -99,7 +110,11 @@ func (s *Service) Start(cfg Config) {
 	s.cfg, s.looked = cfg, cfg.Now().Add(staleAfter) // one that watches is found by then
 	ctx, cancel := context.WithCancel(context.Background())
 	s.cancel = cancel
-	s.wg.Go(func() { s.run(ctx) }) // ends with Close
+	own, position := cfg.Holdings() // so that the first count knows this node's replicas
+	s.census.inventories = map[string]*inventory{cfg.Server: {Holdings: own, Position: position}}
+	s.started.Store(true)
+	s.wg.Go(func() { s.run(ctx) })       // ends with Close
+	s.wg.Go(func() { s.keepCount(ctx) }) // ends with Close
 }
 
 // Close ends what Start has begun.
@@ -188,7 +203,7 @@ func (s *Service) follow(ctx context.Context, leader string) {
 		if err == nil && a.Leaders != nil {
 			s.view.copyFrom(a.Leaders)
 			s.mu.Lock()
-			s.alarms, s.heard, s.by = a.Alarms, s.cfg.Now(), a.By
+			s.alarms, s.private, s.heard, s.by = a.Alarms, nil, s.cfg.Now(), a.By
 			s.mu.Unlock()
 			s.spoke = false
 			return
@@ -203,7 +218,18 @@ func (s *Service) follow(ctx context.Context, leader string) {
 func (s *Service) Answer(ctx context.Context, what string, question []byte) (any, error) {
 	ctx, cancel := context.WithTimeout(ctx, reportWait)
 	defer cancel()
-	if what == AskReport {
+	switch what {
+	case AskHoldings:
+		var q holdingsQuestion
+		if err := json.Unmarshal(question, &q); err != nil {
+			return nil, err
+		}
+		return s.inventory(q), nil
+	case AskAlerts:
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		return s.alarms, nil
+	case AskReport:
 		var q reportQuestion
 		if err := json.Unmarshal(question, &q); err != nil {
 			return nil, err
@@ -215,14 +241,18 @@ func (s *Service) Answer(ctx context.Context, what string, question []byte) (any
 		return nil, err
 	}
 	s.mu.Lock()
-	if s.watch != nil && q.Told != nil {
-		s.alarms.add(q.Told)
-	}
-	w, other, now := s.watch, s.other.Next(), s.alarms.Version
+	w := s.watch
 	s.mu.Unlock()
 	if w == nil {
 		return nil, errNotWatching
 	}
+	<-w.heir
+	s.mu.Lock()
+	if q.Told != nil {
+		s.alarms.add(q.Told)
+	}
+	other, now := s.other.Next(), s.alarms.Version
+	s.mu.Unlock()
 	if q.From != "" {
 		w.has(q.From, q.Alarms)
 		if q.Alarms != now {
@@ -285,8 +315,8 @@ func (s *Service) Situation() Situation {
 }
 
 func (s *Service) situation() Situation {
-	at := Situation{Now: s.cfg.Now(), Self: s.cfg.Self, Nodes: s.cfg.Nodes(), Facts: make(map[string]Facts), Limits: s.limits()}
-	at.Shortage = s.shortage(at.Nodes)
+	at := Situation{Now: s.cfg.Now(), Self: s.cfg.Self, Facts: make(map[string]Facts), Limits: s.limits()}
+	at.Nodes, at.Shortage = s.Census()
 	if s.cfg.Clocks != nil {
 		at.Clocks = s.cfg.Clocks()
 	}
@@ -297,7 +327,7 @@ func (s *Service) situation() Situation {
 func (s *Service) Alerts() *api.AlertsResponse {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	res := &api.AlertsResponse{Reply: api.Reply{Type: api.TypeAlerts}, Alerts: s.alarms.Raised, Thresholds: s.limits()}
+	res := &api.AlertsResponse{Reply: api.Reply{Type: api.TypeAlerts}, Alerts: cmp.Or(s.private, &s.alarms).Raised, Thresholds: s.limits()}
 	if res.Alerts == nil {
 		res.Alerts = []api.Alert{}
 	}

@@ -2,11 +2,9 @@ package overview
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -29,8 +27,9 @@ const (
 // watcher is what the node that watches knows beyond the view.
 type watcher struct {
 	began    time.Time
-	settled  atomic.Bool // each node that is up has reported once
-	position uint64      // up to which changes of the records are merged; lead's own
+	settled  atomic.Bool   // each node that is up has reported once
+	heir     chan struct{} // closed when the alerts are inherited; until then followers keep theirs
+	position uint64        // up to which changes of the records are merged; lead's own
 
 	mu     sync.Mutex // guards what follows
 	nodes  map[string]*watched
@@ -95,7 +94,7 @@ func newWatcher() *watcher {
 	return &watcher{
 		began: time.Now(), nodes: make(map[string]*watched), dirty: make(map[string]news),
 		moved: make(map[string]moves), alarms: make(map[string]uint64), told: make(chan struct{}, 1), starts: make(map[string][]time.Time),
-		kick: make(chan struct{}, 1), wish: make(chan struct{}, 1),
+		heir: make(chan struct{}), kick: make(chan struct{}, 1), wish: make(chan struct{}, 1),
 	}
 }
 
@@ -118,6 +117,13 @@ func (s *Service) lead(ctx context.Context, term uint64) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	defer cancel()
+	wg.Go(func() { // ends after gatherWithin
+		defer close(w.heir)
+		s.inherit(ctx)
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.alarms.Term = term
+	})
 	pulled := make(map[string]bool) // by server id
 	ticked := true                  // records are looked at once a second: by then most new stores are led
 	tick := time.NewTicker(lookEvery)
@@ -178,11 +184,16 @@ func (s *Service) pull(ctx context.Context, w *watcher, name, serverID string) {
 
 // unsure returns the node's stores that may have fallen asleep without a word of their leader.
 func (s *Service) unsure(w *watcher, node string) (stores []string) {
-	awake, up := s.view.list(), upOf(s.cfg.Nodes())
+	awake, nodes := s.view.list(), s.cfg.Nodes()
+	up := upOf(nodes)
+	replicas, _ := s.count(nodes)
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	for i := range awake {
-		if l := &awake[i]; l.Leader == "" && slices.Contains(l.Members, node) && !w.orphan(l, up) {
+	for _, l := range awake {
+		if l.Leader != "" || !slices.Contains(l.Members, node) {
+			continue
+		}
+		if r, ok := s.cfg.Record(l.Store); ok && !w.orphan(&r, up, replicas) {
 			stores = append(stores, l.Store)
 		}
 	}
@@ -197,16 +208,9 @@ func (s *Service) report(ctx context.Context, serverID string, q reportQuestion)
 		defer end()
 		return s.ownReport(wait, q), nil
 	}
-	question, err := json.Marshal(q)
-	if err != nil {
-		return Report{}, err
-	}
-	raw, err := s.cfg.Ask(ctx, serverID, AskReport, question)
-	if err != nil {
-		return Report{}, err
-	}
 	var r Report
-	return r, json.Unmarshal(raw, &r)
+	err := s.ask(ctx, serverID, AskReport, q, &r)
+	return r, err
 }
 
 func (w *watcher) noteReport(name string, r Report, now time.Time) {
@@ -271,9 +275,10 @@ func within(times []time.Time, now time.Time, d time.Duration) []time.Time {
 
 // alert raises and clears alerts.
 func (s *Service) alert(ctx context.Context, w *watcher) {
-	if !w.whole() {
+	if !w.whole() || !s.counted.Load() {
 		return
 	}
+	<-w.heir
 	at := s.situation()
 	at.Watched, at.Leaders = s.watched(), s.view.list()
 	w.mu.Lock()
@@ -302,7 +307,7 @@ func (s *Service) watched() *Watched {
 func names(ids []string) []string {
 	out := make([]string, len(ids))
 	for i, id := range ids {
-		out[i], _, _ = strings.Cut(id, "~")
+		out[i] = nodeOf(id)
 	}
 	return out
 }
