@@ -20,7 +20,8 @@ func (rs *reads) readCluster(r *request) {
 	}
 	switch r.subject.Verb {
 	case "info":
-		members, unlisted := be.Directory.Nodes()
+		members, _ := be.Overview.Census()
+		_, unlisted := be.Directory.Nodes()
 		required := be.Config.Users().Required
 		r.reply(&api.ClusterInfoResponse{
 			AuthRequired: required, Exposed: rs.cfg.Server.Exposed && !required,

@@ -93,18 +93,19 @@ func (co *configurator) carriedOut(ctx context.Context, others []string, positio
 // store that was deleted. It returns the place of a store of which a majority has not.
 func (co *configurator) awaitDropped(ctx context.Context, res *configsvc.Result) (late int, _ error) {
 	done := co.carriedOut(ctx, co.otherVoters(), res.Position)
-	roster := co.backend.Load().Config.Roster()
+	be := co.backend.Load()
+	roster := be.Config.Roster()
 	for i, c := range res.Changes {
 		if c.Kind != configsvc.Deleted {
 			continue
 		}
-		replicas, n := roster.IDsOf(res.On[i]), 0
+		replicas, n := slices.DeleteFunc(roster.IDsOf(res.On[i]), be.Directory.IsLost), 0
 		for _, id := range replicas {
 			if slices.Contains(done, id) {
 				n++
 			}
 		}
-		if n <= len(replicas)/2 {
+		if len(replicas) > 0 && n <= len(replicas)/2 {
 			return i, fmt.Errorf("%d of the %d nodes that have it have carried it out", n, len(replicas))
 		}
 	}

@@ -75,7 +75,8 @@ func (rs *reads) readStore(r *request) {
 		plainRead(func(s *stores.Store, ctx context.Context, q api.InfoRequest) (*api.StoreInfoResponse, *api.Error) {
 			v, err := s.Info(ctx, q)
 			if err == nil {
-				v.Node = rs.name
+				why, _ := rs.noMajority(s.Name())
+				v.Node, v.Asleep = rs.name, v.Asleep && why == ""
 			}
 			return v, err
 		}, nil)(rs, r)

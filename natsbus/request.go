@@ -172,6 +172,7 @@ func (r *request) reply(v any, err *api.Error) {
 
 // fail refuses the request.
 func (r *request) fail(err *api.Error) {
+	err = r.at.explain(r.subject.Store, err)
 	raw, header := form.Failure(r.subject, err)
 	r.send(raw, header, err)
 }

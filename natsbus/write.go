@@ -110,6 +110,10 @@ func (ws *writes) write(r *request, to *route.Route) {
 		r.fail(err)
 		return
 	}
+	if _, lost := ws.noMajority(r.subject.Store); lost { // no leader is worth waiting for
+		r.fail(api.ErrNoLeader.With("store %s has no leader; nothing was written", r.subject.Store))
+		return
+	}
 	size := len(r.msg.Data) + w.added + 1
 	if used, ok := ws.requests.memory.Acquire(r.subject.Store, size); !ok {
 		r.fail(api.ErrOverloaded.With("node %s has writes to store %s with %d bytes under way, as many as there is room for all other stores; slow down and retry", ws.name, r.subject.Store, used))

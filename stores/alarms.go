@@ -166,7 +166,7 @@ func (m *Manager) ringAlarms() {
 		ring(a.times[0].store)
 	}
 	for id, stores := range a.absent {
-		if m.cfg.Node.Reaches(id) {
+		if m.canCatchUp(id) {
 			a.backlog = slices.AppendSeq(a.backlog, maps.Keys(stores))
 			maps.Copy(stores, a.owed[id])
 			a.owed[id] = stores
@@ -269,7 +269,7 @@ func (m *Manager) runChores() {
 func (m *Manager) hasChore(n *note) bool {
 	_, failed := m.failure(n.spec)
 	return failed || !m.maySleep() || !n.files.areIn(m.dir(n.spec)) ||
-		m.isDue(n.spec.Name, n.summary, 0) || slices.ContainsFunc(n.Absent, m.cfg.Node.Reaches)
+		m.isDue(n.spec.Name, n.summary, 0) || slices.ContainsFunc(n.Absent, m.canCatchUp)
 }
 
 // doChore wakes a store, unless another node has seen to it since it was queued.

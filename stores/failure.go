@@ -15,7 +15,8 @@ type Failure struct {
 	Err  error
 	Note string // what becomes of a damaged replica, for people
 
-	closed <-chan struct{} // closed when the replica is; nil: it never was open
+	closed  <-chan struct{} // closed when the replica is; nil: it never was open
+	joining bool            // it has never had all of the store
 
 	again time.Time     // when it is opened again, unless the failure lasts
 	wait  time.Duration // after the last try
@@ -49,7 +50,7 @@ func (m *Manager) failedLocked(spec Spec, err error) {
 	if before, ok := m.failed[spec.Name]; ok && before.Spec.group() == spec.group() {
 		wait = min(max(2*before.wait, reopenAfter), reopenAtMost)
 	}
-	m.failed[spec.Name] = Failure{Spec: spec, Err: err, wait: wait, again: m.cfg.Now().Add(wait)}
+	m.failed[spec.Name] = Failure{Spec: spec, Err: err, joining: m.joins(spec), wait: wait, again: m.cfg.Now().Add(wait)}
 }
 
 // reopen opens the stores that could not be opened, those whose time it is. While Reconcile is at

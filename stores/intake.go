@@ -273,12 +273,18 @@ func (m *Manager) Copying() []string {
 }
 
 // Replicas counts the replicas of stores that this node has, and those that are on their way here.
+// One that has failed on its way has not arrived.
 func (m *Manager) Replicas() (here, copying int) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	here, copying = len(m.stores)+len(m.dormant)+len(m.failed), len(m.arriving)
 	if _, ok := m.stores[api.ConfigStore]; ok {
 		here--
+	}
+	for _, f := range m.failed {
+		if f.joining {
+			here, copying = here-1, copying+1
+		}
 	}
 	return here, copying
 }

@@ -327,7 +327,7 @@ func (m *Manager) damaged(s *Store, dir string, reason error) {
 	}
 	delete(m.stores, s.Name())
 	m.forgetArrivalLocked(s.Name())
-	m.failed[s.Name()] = Failure{Spec: s.spec, Err: reason, closed: closed}
+	m.failed[s.Name()] = Failure{Spec: s.spec, Err: reason, closed: closed, joining: s.silent.Load()}
 	m.endSleepLocked(s.spec)
 	m.wg.Go(func() { // ends when the replica is closed
 		defer close(closed)

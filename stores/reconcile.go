@@ -119,6 +119,7 @@ func (m *Manager) listFolders() func(Spec) bool {
 // reports false for any other.
 func (m *Manager) sleepsOn(spec Spec, found bool) (n *note, sleeps bool) {
 	n = m.readNote(spec)
+	m.noteVoters(spec, n)
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if found && n != nil && m.here(spec) && m.maySleep() {

@@ -188,3 +188,18 @@ func TestResyncWaitsForALeader(t *testing.T) {
 		t.Errorf("%d are left: %v", left.Load(), err)
 	}
 }
+
+// A replica that cannot be opened on its way counts as missing, so that no command reports it done.
+func TestAReplicaThatFailsOnItsWayHasNotArrived(t *testing.T) {
+	t.Parallel()
+	c := newSleepers(t, 1, Config{})
+	m, spec := c.nodes[0], Spec{Name: "moved", ID: 2, Incarnation: 1, Members: c.specs[0].Members, Moved: true}
+	if err := os.WriteFile(m.dir(spec), nil, 0o600); err != nil { // in the way of its folder
+		t.Fatal(err)
+	}
+	m.Follow([]Spec{spec}, nil)
+	c.await("it fails", func() bool { return len(m.Failures()) == 1 })
+	if here, copying := m.Replicas(); here != 1 || copying < 1 {
+		t.Errorf("%d replicas are here, and %d on their way", here, copying)
+	}
+}
