@@ -2,7 +2,13 @@ package api
 
 import (
 	"bytes"
+	"encoding/hex"
+	"slices"
+	"strings"
 	"time"
+	"unicode"
+	"unicode/utf16"
+	"unicode/utf8"
 )
 
 // Types of the replies to read.search and read.types.
@@ -112,25 +118,32 @@ func (e *Event) Summary() EventSummary {
 	return EventSummary{e.Position, e.Stream, e.Version, e.ID, e.Type, e.Time, e.Tags, len(body), body[:min(len(body), MaxPreview)]}
 }
 
-// Containing returns a test whether each of the texts stands somewhere in an event: in its stream,
-// id, type, tags, data or metadata. A to Z equal a to z. The test is for one goroutine.
+// Containing returns a test whether each of the texts occurs somewhere in an event: in its stream,
+// id, type, tags, data or metadata. It ignores case in every script. Data and metadata are searched
+// both as they are stored and with their JSON escapes decoded. The test is for one goroutine.
 func Containing(texts []string) func(*Event) bool {
 	wanted := make([][]byte, len(texts))
 	for i, text := range texts {
-		wanted[i] = lowerASCII([]byte(text))
+		wanted[i] = appendFolded(nil, []byte(text))
 	}
-	var all []byte
+	var all, decoded []byte
+	add := func(text []byte) { all = append(appendFolded(all, text), 0) }
 	return func(e *Event) bool {
 		if len(wanted) == 0 {
 			return true
 		}
-		all = append(append(append(all[:0], e.Body()...), 0), e.Metadata...)
-		for _, names := range [][]string{{e.Stream, e.ID, e.Type}, e.Tags} {
-			for _, name := range names {
-				all = append(append(all, 0), name...)
+		all = all[:0]
+		for _, content := range [][]byte{e.Body(), e.Metadata} {
+			if add(content); bytes.IndexByte(content, '\\') >= 0 {
+				decoded = appendUnescaped(decoded[:0], content)
+				add(decoded)
 			}
 		}
-		lowerASCII(all)
+		for _, names := range [][]string{{e.Stream, e.ID, e.Type}, e.Tags} {
+			for _, name := range names {
+				add([]byte(name))
+			}
+		}
 		for _, text := range wanted {
 			if !bytes.Contains(all, text) {
 				return false
@@ -140,14 +153,63 @@ func Containing(texts []string) func(*Event) bool {
 	}
 }
 
-// lowerASCII changes the bytes in place. They need not be text.
-func lowerASCII(b []byte) []byte {
-	for i, c := range b {
-		if c-'A' <= 'Z'-'A' {
-			b[i] = c + 'a' - 'A'
+// appendFolded appends text in a form that is the same whatever its case. Bytes that are not UTF-8
+// are kept.
+func appendFolded(b, text []byte) []byte {
+	b = slices.Grow(b, len(text))
+	for i := 0; i < len(text); {
+		if c := text[i]; c < utf8.RuneSelf {
+			if c-'A' <= 'Z'-'A' {
+				c += 'a' - 'A'
+			}
+			b, i = append(b, c), i+1
+			continue
 		}
+		r, n := utf8.DecodeRune(text[i:])
+		switch r = unicode.ToLower(unicode.ToUpper(r)); r { // by way of upper case, ς becomes σ
+		case utf8.RuneError:
+			b = append(b, text[i:i+n]...)
+		case 'ß': // its upper case is SS
+			b = append(b, "ss"...)
+		default:
+			b = utf8.AppendRune(b, r)
+		}
+		i += n
 	}
 	return b
+}
+
+// appendUnescaped appends text with its JSON escapes decoded. Any other backslash is kept.
+func appendUnescaped(b, text []byte) []byte {
+	for {
+		at := bytes.IndexByte(text, '\\')
+		if at < 0 || at == len(text)-1 {
+			return append(b, text...)
+		}
+		b, text = append(b, text[:at]...), text[at:]
+		r, n := '\\', 1
+		if i := strings.IndexByte(`"\/bfnrt`, text[1]); i >= 0 {
+			r, n = rune("\"\\/\b\f\n\r\t"[i]), 2
+		} else if first, ok := codeUnit(text); ok {
+			second, _ := codeUnit(text[6:])
+			if r, n = utf16.DecodeRune(first, second), 12; r == utf8.RuneError { // no surrogate pair
+				r, n = first, 6
+			}
+		}
+		b, text = utf8.AppendRune(b, r), text[n:]
+	}
+}
+
+// codeUnit decodes the escape \uXXXX with which text begins.
+func codeUnit(text []byte) (unit rune, ok bool) {
+	var two [2]byte
+	if len(text) < 6 || text[0] != '\\' || text[1] != 'u' {
+		return 0, false
+	}
+	if _, err := hex.Decode(two[:], text[2:6]); err != nil {
+		return 0, false
+	}
+	return rune(two[0])<<8 | rune(two[1]), true
 }
 
 // TypesRequest asks which types of events a store has had.
