@@ -61,6 +61,9 @@ func (e *NewEvent) Check(i int) *Error {
 	if what := notText(e.Data, e.Metadata); what != "" { // one such event would make every page it is on something else than JSON
 		return ErrBadRequest.With("events[%d]: %s is not valid UTF-8, and so no JSON; send bytes as data_base64", i, what)
 	}
+	if err := checkDepth(e.Data, e.Metadata); err != nil {
+		return err.With("events[%d]: %s", i, err.Description)
+	}
 	if e.Time != nil {
 		if err := CheckEventTime(*e.Time, *e.Time); err != nil { // the leader knows what is ahead
 			return err.With("events[%d]: %s", i, err.Description)

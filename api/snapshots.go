@@ -108,6 +108,9 @@ func (r *SnapshotPutRequest) Check() *Error {
 	if what := notText(r.Data, r.Metadata); what != "" {
 		return ErrBadRequest.With("%s is not valid UTF-8, and so no JSON; send bytes as data_base64", what)
 	}
+	if err := checkDepth(r.Data, r.Metadata); err != nil {
+		return err
+	}
 	if r.Type != "" {
 		if err := CheckEventType(r.Type); err != nil {
 			return err.With("type: %s", err.Description)

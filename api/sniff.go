@@ -148,6 +148,8 @@ func remedy(text []byte, at int, problem string) string {
 	c := rest[0]
 	inString := strings.HasSuffix(problem, "in string literal")
 	switch {
+	case strings.HasSuffix(problem, "exceeded max depth"):
+		return fmt.Sprintf("it is nested too deeply; data and metadata may have %d levels", MaxDepth)
 	case inString && c == '\n', inString && c == '\r':
 		return `a text is not closed, or has a line break in it, which is written \n`
 	case inString:

@@ -150,6 +150,7 @@ func (r *request) reply(v any, err *api.Error) {
 		r.fail(err)
 		return
 	}
+	flatten(v)
 	raw, merr := api.Marshal(v)
 	if merr != nil {
 		r.fail(api.ErrInternal.With("encode the reply: %v", merr))
