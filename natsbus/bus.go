@@ -161,13 +161,14 @@ func (b *Bus) Serve(backend Backend) error {
 		n.peers.Answer(askActivity, n.onActivity),
 		n.peers.Answer(askTicket, n.onTicket),
 		b.OnQuestion(askDrained, n.onDrained),
-		n.routes.Serve(backend.Directory, backend.Config),
+		n.routes.Serve(backend.Directory, backend.Config, func() {
+			for _, s := range backend.Stores.List() {
+				b.OnArrived(s)
+			}
+		}),
 	)
 	if err != nil {
 		return fmt.Errorf("serve peers: %w", err)
-	}
-	for _, s := range backend.Stores.List() {
-		b.OnArrived(s)
 	}
 	service, err := startService(n, backend.Directory.ClusterID(), b.reads.onRead, b.submissions.onSubmit)
 	if err != nil {

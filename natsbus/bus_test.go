@@ -83,7 +83,7 @@ func lone(t *testing.T) (b *Bus, m *stores.Manager, open func(name string, id ui
 	m = stores.NewManager(stores.Config{Node: node, Dir: dir, OnLeadership: b.OnLeadership, OnClosing: b.OnClosing, OnFatal: func(err error) { t.Error(err) }})
 	t.Cleanup(func() { m.Close(); m.CloseConfig() })
 	b.node.backend.Store(&Backend{Stores: m})
-	if err := b.node.routes.Serve(nothing{identity.ServerID()}, nothing{}); err != nil {
+	if err := b.node.routes.Serve(nothing{identity.ServerID()}, nothing{}, func() {}); err != nil {
 		t.Fatal(err)
 	}
 	return b, m, func(name string, id uint64) *stores.Store {

@@ -74,14 +74,18 @@ func (g *gates) listen() error {
 	return err
 }
 
-// serve has this node take the writes of its clients, behind those that its host has.
-func (g *gates) serve() error {
+// serve has this node take the writes of its clients, behind those that its host has. Those may be
+// for stores that this node leads, so acceptForwarded is called before it waits for them.
+func (g *gates) serve(acceptForwarded func() error) error {
 	rr, srv := g.router, g.router.cfg.Server
 	g.lane.hold()
 	g.divertAll(becauseStarting)
 	defer g.undivertAll(becauseStarting)
 	defer g.lane.release(outlet{rr.cfg.Work, g.pass})
 	g.divertByRole()
+	if err := acceptForwarded(); err != nil {
+		return err
+	}
 
 	g.mu.Lock()
 	defer g.mu.Unlock()

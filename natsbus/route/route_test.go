@@ -52,7 +52,7 @@ func newWorld(t *testing.T) *world {
 		w.all = append(w.all, w.start(id))
 	}
 	for _, m := range w.all {
-		w.must(m.Serve(w, w))
+		w.must(m.Serve(w, w, func() {}))
 	}
 	for _, m := range w.all {
 		w.await("the nodes know one another", func() bool { return len(m.nodes()) == 3 })

@@ -127,11 +127,16 @@ func (rr *Router) Listen() error {
 	return err
 }
 
-// Serve begins to route writes. Call Lead for the open replicas afterwards.
-func (rr *Router) Serve(members Members, records Records) error {
+// Serve begins to route writes. leadOpen calls Lead for the replicas that are open already. They
+// may have been elected, so they need their routes before other nodes can forward writes here.
+func (rr *Router) Serve(members Members, records Records, leadOpen func()) error {
 	rr.members, rr.records = members, records
 	rr.serving.Store(true)
-	return errors.Join(rr.cfg.Peers.Handle(AskWrite, rr.onForwarded), rr.answerLeaders(), rr.cfg.Server.Peers.Flush(rr.ctx), rr.gates.serve())
+	peers := rr.cfg.Server.Peers
+	return errors.Join(rr.answerLeaders(), peers.Flush(rr.ctx), rr.gates.serve(func() error {
+		leadOpen()
+		return errors.Join(rr.cfg.Peers.Handle(AskWrite, rr.onForwarded), peers.Flush(rr.ctx))
+	}))
 }
 
 // Lead is told of a replica that has opened, and of each change of its leadership. view is called

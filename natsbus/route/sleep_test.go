@@ -139,6 +139,42 @@ func TestANodeThatDoesNotServeHasAHost(t *testing.T) {
 	client.check()
 }
 
+// Raft runs before a node serves, so it may be the leader for which the writes at its host wait. It
+// takes them while it waits for the host.
+func TestANodeThatStartsTakesWritesAtOnce(t *testing.T) {
+	w := newWorld(t)
+	w.sleep()
+	d := w.start("d")
+	d.awaitLinks(3)
+	w.await("it has a host", func() bool {
+		d.gates.mu.Lock()
+		defer d.gates.mu.Unlock()
+		return d.gates.host != ""
+	})
+	w.mu.Lock()
+	w.leader = d.id
+	w.term++
+	w.mu.Unlock()
+	a, replied := w.all[0], make(chan []byte, 1)
+	_, err := a.cfg.Peers.AnswerAs("busy", askHost, func([]byte) (any, error) {
+		m, err := a.cfg.Peers.AskMsg(t.Context(), d.id, AskWrite, []byte("x"), nats.Header{peer.HeaderSubject: {"es.orders.write.x"}})
+		if err != nil {
+			m = &nats.Msg{Data: []byte(err.Error())}
+		}
+		replied <- m.Data
+		return true, nil
+	})
+	w.must(err)
+	w.await("the busy host is known", func() bool { return d.cfg.Peers.Knows("busy", askHost) })
+	d.gates.mu.Lock()
+	d.gates.host = "busy"
+	d.gates.mu.Unlock()
+	w.must(d.Serve(w, w, func() { d.Lead(orders, d, d.Leadership) }))
+	if got := <-replied; string(got) != "{}" {
+		t.Errorf("the host's write is answered with %s", got)
+	}
+}
+
 // A forwarded write finds the store asleep, and the next one of its run finds it awake.
 func TestARunEndsAtAStoreThatSleeps(t *testing.T) {
 	w := newWorld(t)
