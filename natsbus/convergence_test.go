@@ -52,9 +52,15 @@ func TestAnOldStoreDoesNotStandForANewOne(t *testing.T) {
 	if err := <-serves; err != nil {
 		t.Errorf("incarnation 2 does not serve: %v", err)
 	}
-	if s, ok := m.Get("orders"); !ok || s != second || !owns(b, storeOf(second)) {
-		t.Errorf("%v serves, and holds its route: %v", s, owns(b, storeOf(second)))
+	// Writes reach a leader before it has the write subscription, by way of their client's node.
+	reply, err := b.Server.Clients.Request("es.orders.write.append.a", []byte(`{"events":[{"type":"T"}]}`), time.Minute)
+	if err != nil {
+		t.Fatal(err)
 	}
+	if version, err := second.LastVersion("a"); err != nil || version != 0 {
+		t.Errorf("incarnation 2 serves, and has not taken the append: version %d, %v; the reply is %s", version, err, reply.Data)
+	}
+	await(t, func() bool { return owns(b, storeOf(second)) }, "incarnation 2 never gets the write subscription")
 }
 
 // A write that came to the write subscription of a store that was dropped is not written to a later store of the name: another node may have answered it as one for a store that does not exist.
