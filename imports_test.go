@@ -23,6 +23,7 @@ var arrows = map[string]struct {
 }{
 	"api":                  {nil, "clients in any program import it; it pulls in nothing"},
 	"internal/activity":    {[]string{"api", "internal/timing"}, "counts; is told the time, and knows no node"},
+	"internal/budget":      {[]string{"api"}, "counts bytes and slots; every package of the server may import it"},
 	"internal/secrets":     {nil, "a table in memory"},
 	"internal/boltfile":    {nil, "what both users of bbolt need of it"},
 	"internal/disk":        {nil, "files that a crash leaves whole; every package of the server may import it"},
@@ -110,7 +111,7 @@ func TestArrows(t *testing.T) {
 		seen[pkg] = true
 		for _, imported := range importsOf(t, file) {
 			ours, isOurs := strings.CutPrefix(imported, module+"/")
-			common := (ours == "internal/watch" || ours == "internal/disk") && pkg != "api" && pkg != "client"
+			common := (ours == "internal/watch" || ours == "internal/disk" || ours == "internal/budget") && pkg != "api" && pkg != "client"
 			if isOurs && !common && !slices.Contains(rule.may, ours) {
 				t.Errorf("%s imports %s; %s may import %v: %s", file, ours, pkg, rule.may, rule.why)
 			}

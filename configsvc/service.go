@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/internal/budget"
 	"github.com/quorate/quorate/internal/watch"
 	"github.com/quorate/quorate/stores"
 )
@@ -261,7 +262,12 @@ func (s *Service) Catchup(ctx context.Context, o api.ReadOptions) *api.Error {
 	if err != nil {
 		return err
 	}
-	return s.AwaitConverged(ctx, info.LastPosition)
+	turn := budget.TurnOf(ctx)
+	turn.Yield() // stores may be slow to open
+	if err := s.AwaitConverged(ctx, info.LastPosition); err != nil {
+		return err
+	}
+	return turn.Take(ctx)
 }
 
 // AwaitConverged returns once this node has opened and closed its stores as the configuration says at the

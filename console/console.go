@@ -13,6 +13,7 @@ import (
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/client"
+	"github.com/quorate/quorate/internal/budget"
 	"github.com/quorate/quorate/internal/secrets"
 )
 
@@ -45,15 +46,23 @@ type Config struct {
 const (
 	pageSize   = 50
 	maxRequest = 16 << 10 // bytes of an address's query, and of a form
-	maxVisits  = 32       // pages that are made at once; others wait
 	pageWait   = 30 * time.Second
+)
+
+// The console's budgets. Each is divided among stores, see budget.Shares.
+const (
+	maxVisits = 32 // pages that are made at once; others wait
+	maxLists  = 4  // lists of subscriptions that are read at once; one may have several megabytes
+	// maxUnsent bounds the bytes of pages and downloads that browsers have not received yet.
+	maxUnsent = 64 << 20
 )
 
 type console struct {
 	Config
 	sessions *secrets.Table[Login]
 	notes    *secrets.Table[string] // what an action has done, until the next page shows it
-	turns    chan struct{}
+
+	visits, lists, unsent *budget.Shares
 }
 
 // page returns what its template reads.
@@ -65,7 +74,7 @@ var errAnswered = errors.New("answered")
 // New returns the handler of all addresses under Path. It starts nothing.
 func New(cfg Config) http.Handler {
 	c := &console{
-		Config: cfg, turns: make(chan struct{}, maxVisits),
+		Config: cfg, visits: budget.NewShares(maxVisits), lists: budget.NewShares(maxLists), unsent: budget.NewShares(maxUnsent),
 		sessions: secrets.NewTable[Login](sessionLife, sessionsPerUser), notes: secrets.NewTable[string](time.Minute, sessionsPerUser),
 	}
 	mux := http.NewServeMux()
@@ -91,6 +100,7 @@ type visit struct {
 	ctx     context.Context
 	client  *client.Client
 	who     *api.WhoamiResponse // nil: the visitor is not in
+	turn    *budget.Turn        // held from the page's first request until the answer is ready
 
 	Node, Page, Title, Note string
 	Now                     time.Time
@@ -112,12 +122,17 @@ func (c *console) newVisit(w http.ResponseWriter, r *http.Request, name string) 
 func (c *console) serve(name string, p page) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		v := c.newVisit(w, r, name)
-		switch err := v.load(p); {
+		v.turn = c.visits.Turn(v.Param("store"), 1, 0)
+		defer v.turn.Yield()
+		err := v.load(p)
+		switch data, isFile := v.Data.(file); {
 		case errors.Is(err, errAnswered):
 		case errors.Is(err, nats.ErrAuthorization):
 			v.askToSignIn()
 		case err != nil:
 			v.fail(err)
+		case isFile:
+			v.send(http.StatusOK, data)
 		default:
 			v.Note, _ = c.notes.Take(v.Param("note"), v.Now)
 			v.render(http.StatusOK, name)
@@ -131,11 +146,8 @@ func (v *visit) load(p page) error {
 	var cancel context.CancelFunc
 	v.ctx, cancel = context.WithTimeout(v.ctx, pageWait)
 	defer cancel()
-	select {
-	case v.console.turns <- struct{}{}:
-		defer func() { <-v.console.turns }()
-	case <-v.ctx.Done():
-		return api.ErrOverloaded.With("this node is making too many pages; try again, or use another node")
+	if err := v.turn.Take(v.ctx); err != nil {
+		return err
 	}
 	nc, err := v.connect()
 	if err != nil {
@@ -195,6 +207,16 @@ func (v *visit) openStore() error {
 		return errAnswered
 	}
 	return nil
+}
+
+// subscriptions lists those of the page's store.
+func (v *visit) subscriptions() ([]api.SubscriptionInfo, error) {
+	turn := v.console.lists.Turn(v.Store, 1, 0)
+	if err := turn.Take(v.ctx); err != nil {
+		return nil, err
+	}
+	defer turn.Yield()
+	return v.store.Subscriptions(v.ctx)
 }
 
 // Param returns a value of the address or the form.

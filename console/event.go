@@ -84,7 +84,10 @@ func (d *eventData) trace(v *visit) error {
 	return err
 }
 
-// download sends data as a file, which no browser shows or runs.
+// file is an answer that no browser shows or runs.
+type file []byte
+
+// download returns data as a file.
 func download(v *visit) (any, error) {
 	if err := v.openStore(); err != nil {
 		return nil, err
@@ -99,8 +102,7 @@ func download(v *visit) (any, error) {
 	}
 	v.w.Header().Set("Content-Type", "application/octet-stream")
 	v.w.Header().Set("Content-Disposition", fmt.Sprintf(`attachment; filename="%s-%s.%s"`, v.Store, name, ending))
-	v.w.Write(data)
-	return nil, errAnswered
+	return file(data), nil
 }
 
 func (v *visit) file() (name string, data []byte, err error) {

@@ -8,7 +8,6 @@ import (
 	"encoding/base64"
 	"errors"
 	"html/template"
-	"io"
 	"net/http"
 	"strings"
 	"sync"
@@ -64,8 +63,23 @@ func (v *visit) render(status int, name string) {
 		}
 	}
 	v.w.Header().Set("Content-Type", "text/html; charset=utf-8")
+	v.send(status, []byte(visible(out.String())))
+}
+
+// send ends the visit's turn and sends the answer. A slow browser keeps nothing else in memory.
+func (v *visit) send(status int, body []byte) {
+	store := v.Param("store")
+	_, ok := v.console.unsent.Acquire(store, len(body))
+	v.Data, v.store, v.client = nil, nil, nil
+	v.turn.Yield()
+	if !ok {
+		v.w.Header().Del("Content-Disposition")
+		http.Error(v.w, "overloaded: this node is sending too many pages; try again, or use another node", api.ErrOverloaded.Code)
+		return
+	}
+	defer v.console.unsent.Release(store, len(body))
 	v.w.WriteHeader(status)
-	io.WriteString(v.w, visible(out.String()))
+	v.w.Write(body)
 }
 
 // fail answers with a page that says why there is no other.

@@ -97,7 +97,7 @@ func eventsPage(v *visit) (any, error) {
 	if v.Stale {
 		return d, nil
 	}
-	all, err := v.store.Subscriptions(v.ctx)
+	all, err := v.subscriptions()
 	slices.SortStableFunc(all, worstFirst)
 	d.Subscriptions, d.MoreSubscriptions = first(all, fewSubscriptions)
 	return d, err

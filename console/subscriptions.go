@@ -34,7 +34,7 @@ func subscriptionsPage(v *visit) (any, error) {
 	if !v.May(v.Store, "read.subscriptions") && v.May(v.Store, "read.subscription") { // a consumer has to know the name
 		return nil, nil
 	}
-	all, err := v.store.Subscriptions(v.ctx)
+	all, err := v.subscriptions()
 	if err != nil {
 		return nil, err
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/quorate/quorate/cluster"
 	"github.com/quorate/quorate/configsvc"
 	"github.com/quorate/quorate/internal/activity"
+	"github.com/quorate/quorate/internal/budget"
 	"github.com/quorate/quorate/internal/secrets"
 	"github.com/quorate/quorate/internal/watch"
 	"github.com/quorate/quorate/natsbus/farewell"
@@ -113,9 +114,11 @@ func Start(cfg Config) (_ *Bus, err error) {
 		return nil, err
 	}
 	b.Peers, b.Hub = n.peers, n.hub
-	n.requests = &requests{node: n, slots: route.NewShares(maxWaiting), memory: route.NewShares(maxWaitingBytes)}
+	n.requests = &requests{
+		node: n, slots: budget.NewShares(maxSlots), waiting: budget.NewShares(maxWaiting),
+		memory: budget.NewShares(maxRequestBytes), working: budget.NewShares(maxWorkBytes),
+	}
 	n.requests.activity = activity.NewRing(time.Now(), n.diskBytes)
-	n.fetches.slots = route.NewShares(maxHeld)
 	n.tickets = secrets.NewTable[*server.Pass](ticketLife, ticketsPerUser)
 	b.submissions = newSubmissions(n, b.config)
 	b.reads = &reads{n, b.Leaderships, b.submissions}

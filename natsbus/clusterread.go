@@ -18,6 +18,11 @@ func (rs *reads) readCluster(r *request) {
 	if !r.noName() || !r.decode(into) {
 		return
 	}
+	ctx := r.withTurn(rs.ctx)
+	if err := r.turn.Take(ctx); err != nil {
+		r.fail(err)
+		return
+	}
 	switch r.subject.Verb {
 	case "info":
 		members, unlisted := be.Directory.Nodes()
@@ -32,7 +37,7 @@ func (rs *reads) readCluster(r *request) {
 			r.fail(err)
 			return
 		}
-		r.reply(rs.leaderships.Leaders(rs.ctx, since), nil)
+		r.reply(rs.leaderships.leaders(ctx, since))
 	case "activity":
 		rs.readActivity(r, busy)
 	case "alerts":

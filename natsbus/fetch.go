@@ -25,11 +25,7 @@ type fetch struct {
 type fetches struct {
 	end     watch.Signal
 	waiting watch.Tasks
-	slots   *route.Shares
 }
-
-// maxHeld bounds the fetches that wait at a node, apart from its other requests.
-const maxHeld = 1 << 17
 
 // newFetch decodes a fetch.
 func newFetch(r *request) (*write, *api.Error) {
@@ -94,14 +90,9 @@ func isEmpty(reply []byte) bool {
 // hold keeps the fetch at this node for the pause, and then for as long as the store sleeps.
 func (f *fetch) hold(pause time.Duration) {
 	n := f.at.node
-	if used, ok := n.fetches.slots.Acquire(f.subject.Store, 1); !ok {
-		f.fail(route.NoSlot(n.name, f.subject.Store, used))
-		return
-	}
 	task := n.fetches.waiting.Add()
 	n.work.Go(func() { // ends with the fetch's time
 		defer n.fetches.waiting.Done(task)
-		defer n.fetches.slots.Release(f.subject.Store, 1)
 		wait, cancel := context.WithDeadline(n.polls, f.until)
 		defer cancel()
 		go func() { // ends with wait

@@ -53,7 +53,7 @@ func (n *node) forwardToMembers(r *request, what string, limit time.Duration) (a
 		if err != nil || failed != nil && (errors.Is(failed, api.ErrReplicaDamaged) || errors.Is(failed, api.ErrShuttingDown)) {
 			continue // a read changes nothing: the next member may be asked
 		}
-		r.send(answer.Data, answer.Header, failed)
+		r.passOn(answer, failed)
 		return true
 	}
 	return false
@@ -63,10 +63,23 @@ func (n *node) forwardToMembers(r *request, what string, limit time.Duration) (a
 func (n *node) forwardTo(r *request, serverID, what string, limit time.Duration) (answer *nats.Msg, failed *api.Error, err error) {
 	ctx, cancel := context.WithTimeout(n.ctx, limit)
 	defer cancel()
-	if answer, err = n.peers.AskMsg(ctx, serverID, what, r.msg.Data, nats.Header{peer.HeaderSubject: {r.asked}}); err == nil {
+	if answer, err = n.peers.AskMsg(ctx, serverID, what, r.msg.Data, nats.Header{peer.HeaderSubject: {r.asked}}); err == nil && answer.Header.Get(api.HeaderError) != "" {
 		failed = form.ErrorOf(answer.Data)
 	}
 	return answer, failed, err
+}
+
+// passOn replies with another node's answer. Answers may come faster than they can be sent on, so
+// each needs memory of the request's share until it is sent.
+func (r *request) passOn(answer *nats.Msg, failed *api.Error) {
+	if size := len(answer.Data); size >= largeReply {
+		if _, ok := r.at.memory.Acquire(r.share, size); !ok {
+			r.fail(api.ErrOverloaded.With("node %s has too many replies from store %s to pass on; slow down and retry", r.at.name, r.subject.Store))
+			return
+		}
+		defer r.at.memory.Release(r.share, size)
+	}
+	r.send(answer.Data, answer.Header, failed)
 }
 
 // leaderReads tell what is in flight, which only the leader knows.
@@ -95,7 +108,7 @@ func (n *node) forwardToLeader(r *request, s *stores.Store) bool {
 	if err != nil || answer.Header.Get(api.HeaderError) != "" {
 		return false
 	}
-	r.send(answer.Data, answer.Header, nil)
+	r.passOn(answer, nil)
 	return true
 }
 

@@ -10,6 +10,7 @@ import (
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/cluster"
+	"github.com/quorate/quorate/internal/budget"
 	"github.com/quorate/quorate/internal/watch"
 	"github.com/quorate/quorate/natsbus/peer"
 	"github.com/quorate/quorate/stores"
@@ -21,24 +22,39 @@ type Leaderships struct{ *node }
 // Leaders says who leads what, as the overview has it. While that has no new copy here, nodes are
 // asked.
 func (ls *Leaderships) Leaders(ctx context.Context, r api.LeadersRequest) *api.LeadersResponse {
-	o := ls.backend.Load().Overview
+	res, _ := ls.leaders(ctx, r) // only a turn can be refused, and the node's own callers have none
+	return res
+}
+
+// leaders yields the turn of its context while it waits for a change.
+func (ls *Leaderships) leaders(ctx context.Context, r api.LeadersRequest) (*api.LeadersResponse, *api.Error) {
+	o, turn, waits := ls.backend.Load().Overview, budget.TurnOf(ctx), r.WaitMS > 0 && r.After != nil
+	if waits {
+		turn.Yield()
+	}
 	if o != nil {
 		poll, cancel := context.WithCancel(ctx)
 		defer cancel()
 		defer context.AfterFunc(ls.polls, cancel)()
 		if res, fresh := o.Leaders(poll, r); fresh {
+			if err := turn.Take(ctx); err != nil {
+				return nil, err
+			}
 			o.Complete(res, r)
-			return res
+			return res, nil
 		}
 	}
-	if r.WaitMS > 0 && r.After != nil { // who follows asks again and again
+	if waits { // who follows asks again and again
 		watch.Pause(ctx, surveyEvery)
+	}
+	if err := turn.Take(ctx); err != nil {
+		return nil, err
 	}
 	res := ls.backend.Load().Directory.Leaders(ls.Survey(ctx))
 	if o != nil {
 		o.Complete(res, r)
 	}
-	return res
+	return res, nil
 }
 
 // surveyEvery lies between two answers to one who follows who leads what, while no node watches the

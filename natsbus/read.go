@@ -129,7 +129,10 @@ func namedRead[Q, V any](read func(*stores.Store, context.Context, string, Q) (V
 			if s == nil {
 				return
 			}
-			v, err := read(s, ctx, r.subject.Name, q)
+			v, err := read(s, r.withTurn(ctx), r.subject.Name, q)
+			if err != nil { // it waits again, or for another node
+				r.turn.Yield()
+			}
 			switch applied := s.Applied(); {
 			case stores.FellAsleep(err):
 				aside(func(wait context.Context) { m.AwaitWake(wait, r.subject.Store, applied) })

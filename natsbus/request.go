@@ -8,9 +8,9 @@ import (
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/internal/activity"
+	"github.com/quorate/quorate/internal/budget"
 	"github.com/quorate/quorate/natsbus/form"
 	"github.com/quorate/quorate/natsbus/peer"
-	"github.com/quorate/quorate/natsbus/route"
 	"github.com/quorate/quorate/natsbus/server"
 )
 
@@ -21,20 +21,14 @@ const (
 	askAgain     = 100 * time.Millisecond // between two questions to another node
 )
 
-// maxWaiting bounds requests that are being answered at once on a node, beyond the writes in flight
-// at leaders. One store gets half of it at most, see route.Shares.
-const maxWaiting = 8192
-
-// maxWaitingBytes bounds the bytes of writes that are under way on a node, as they arrived. They
-// are in memory more than once while they are. Divided as the slots are.
-const maxWaitingBytes = 128 << 20
-
 // requests admits a node's requests, bounds them, and counts their replies.
 type requests struct {
 	*node
-	slots    *route.Shares // see maxWaiting
-	memory   *route.Shares // see maxWaitingBytes
-	drained  atomic.Bool   // requests that still come are refused
+	slots    *budget.Shares // see maxSlots
+	waiting  *budget.Shares // see maxWaiting
+	memory   *budget.Shares // see maxRequestBytes
+	working  *budget.Shares // see maxWorkBytes
+	drained  atomic.Bool    // requests that still come are refused
 	meter    meter
 	activity *activity.Ring
 	audit    audit
@@ -50,7 +44,12 @@ type request struct {
 	asker     *server.Asker
 	fromHub   bool // a client of a hub asks, without a user
 	forwarded bool // it came from another node, and must not be sent on
-	acquired  int  // bytes of the node's memory, until it is replied to
+
+	// What it has of the node's budgets, until it is replied to.
+	share    string
+	acquired int // bytes
+	waitSlot bool
+	turn     *budget.Turn
 
 	began   time.Time
 	tally   *tally        // where it is counted; nil when another node counts it
@@ -100,22 +99,6 @@ func (q *requests) check(r *request) *api.Error {
 	return nil
 }
 
-// spawn runs fn in the background, or refuses the request if too much is under way.
-func (r *request) spawn(fn func()) {
-	q, store := r.at, r.subject.Store
-	if store != api.ConfigStore && store != api.ClusterStore && !q.backend.Load().Config.Has(store) {
-		store = "" // all stores that do not exist have one share, or names drawn at will would get room
-	}
-	if used, ok := q.slots.Acquire(store, 1); !ok {
-		r.fail(route.NoSlot(q.name, r.subject.Store, used))
-		return
-	}
-	q.work.Go(func() { // ends with the request, which its own time limit bounds
-		defer q.slots.Release(store, 1)
-		fn()
-	})
-}
-
 // askerGone returns what tells that the reply subject has lost its subscriber; nil when that
 // cannot be told here: another node answers the asker then.
 func (r *request) askerGone() func() bool {
@@ -133,11 +116,14 @@ func (r *request) decode(v any) bool {
 		r.fail(tooLarge(len(r.msg.Data)))
 		return false
 	}
-	if err := api.Unmarshal(r.msg.Data, v); err != nil {
-		r.fail(err)
-		return false
+	_, err := r.acquireDecoded()
+	if err == nil {
+		err = api.Unmarshal(r.msg.Data, v)
 	}
-	return true
+	if err != nil {
+		r.fail(err)
+	}
+	return err == nil
 }
 
 func tooLarge(n int) *api.Error {
@@ -190,12 +176,14 @@ func (r *request) count(failed *api.Error) {
 }
 
 func (r *request) send(data []byte, header nats.Header, failed *api.Error) {
+	if err := r.admitReply(len(data)); err != nil {
+		data, header = form.Failure(r.subject, err)
+		failed = err
+	}
 	r.count(failed)
 	r.at.audit.note(r, failed)
-	if r.acquired > 0 {
-		r.at.memory.Release(r.subject.Store, r.acquired)
-		r.acquired = 0
-	}
+	r.release()
+	defer r.turn.Yield()
 	if r.msg.Reply != "" {
 		r.at.farewell.Reply(r.msg, r.subject.Verb, data, header)
 	} else if failed != nil {

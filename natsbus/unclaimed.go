@@ -10,27 +10,35 @@ import (
 
 // Doubt implements route.Handler.
 func (ws *writes) Doubt(m *nats.Msg) {
-	if r := ws.admit(m, false); r != nil {
-		ws.ifExists(r, func(r *request) {
-			r.fail(api.ErrOutcomeUnknown.With("a node came or went as this request arrived; if it led store %s, the request may take effect; retry with the same event ids", r.subject.Store))
-		})
+	r := ws.admit(m, false)
+	if r == nil {
+		return
+	}
+	doubt := func(r *request) {
+		r.fail(api.ErrOutcomeUnknown.With("a node came or went as this request arrived; if it led store %s, the request may take effect; retry with the same event ids", r.subject.Store))
+	}
+	if r.trySpawn(func() { ws.lookUp(r, doubt) }) != nil {
+		doubt(r) // overloaded would say that nothing was written
 	}
 }
 
-// ifExists calls then in the background if the request's store exists, and refuses it otherwise.
+// ifExists is lookUp in the background.
 func (ws *writes) ifExists(r *request, then func(*request)) {
-	r.spawn(func() {
-		ctx, cancel := context.WithTimeout(ws.ctx, readTimeout)
-		defer cancel()
-		switch known, err := ws.knows(ctx, r.subject.Store); {
-		case err != nil:
-			r.fail(err)
-		case !known:
-			r.fail(ws.storeNotFound(r.subject.Store))
-		default:
-			then(r)
-		}
-	})
+	r.spawn(func() { ws.lookUp(r, then) })
+}
+
+// lookUp calls then if the request's store exists, and refuses the request otherwise.
+func (ws *writes) lookUp(r *request, then func(*request)) {
+	ctx, cancel := context.WithTimeout(ws.ctx, readTimeout)
+	defer cancel()
+	switch known, err := ws.knows(ctx, r.subject.Store); {
+	case err != nil:
+		r.fail(err)
+	case !known:
+		r.fail(ws.storeNotFound(r.subject.Store))
+	default:
+		then(r)
+	}
 }
 
 // refuseDropped refuses a write that came to a dropped store, whose name exists again.

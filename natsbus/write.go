@@ -105,17 +105,11 @@ func (ws *writes) Announce(kind, store string, view raftnode.Leadership) {
 
 // write decodes the request, and enters it into the route.
 func (ws *writes) write(r *request, to *route.Route) {
-	w, err := ws.decode(r, to)
+	w, err := ws.decodeWithin(r, to)
 	if err != nil {
 		r.fail(err)
 		return
 	}
-	size := len(r.msg.Data) + w.added + 1
-	if used, ok := ws.requests.memory.Acquire(r.subject.Store, size); !ok {
-		r.fail(api.ErrOverloaded.With("node %s has writes to store %s with %d bytes under way, as many as there is room for all other stores; slow down and retry", ws.name, r.subject.Store, used))
-		return
-	}
-	r.acquired = size
 	w.Msg, w.Forwarded, w.Reply = r.msg, r.forwarded, func(o route.Outcome) { r.conclude(w, o) }
 	if w.enter != nil {
 		w.enter(to)
@@ -124,10 +118,35 @@ func (ws *writes) write(r *request, to *route.Route) {
 	}
 }
 
-func (ws *writes) decode(r *request, to *route.Route) (*write, *api.Error) {
-	switch size := len(r.msg.Data); {
-	case size > api.MaxAppendRequest && !r.forwarded: // bytes that are not JSON grow on the way between nodes
+// smallWrite is the size up to which a write is decoded without a look at what that takes. A
+// store's writes are decoded one after the other, so few are decoded at once.
+const smallWrite = 4 << 10
+
+// decodeWithin decodes a write within the node's budgets.
+func (ws *writes) decodeWithin(r *request, to *route.Route) (*write, *api.Error) {
+	size := len(r.msg.Data)
+	if size > api.MaxAppendRequest && !r.forwarded { // bytes that are not JSON grow on the way between nodes
 		return nil, tooLarge(size)
+	}
+	decoded, err := 0, r.acquireWrite()
+	if err == nil && size > smallWrite {
+		decoded, err = r.acquireDecoded()
+	}
+	if err != nil {
+		return nil, err
+	}
+	w, err := ws.decode(r, to)
+	if err != nil {
+		return nil, err
+	}
+	if r.subject.Verb == "append" || r.subject.Verb == "appends" { // checked, and so not much larger than they arrived
+		r.releaseBytes(decoded)
+	}
+	return w, r.acquire(w.added)
+}
+
+func (ws *writes) decode(r *request, to *route.Route) (*write, *api.Error) {
+	switch {
 	case r.subject.Store == api.ClusterStore:
 		return ws.config.memberWrite(r)
 	case r.subject.Store == api.ConfigStore && isUserVerb(r.subject.Verb):
@@ -184,7 +203,7 @@ func (r *request) conclude(w *write, o route.Outcome) {
 		}
 		r.reply(r.results.Response(), nil)
 	case o.Remote != nil:
-		if r.subject.Verb == "subscription.fetch" {
+		if r.isFetch() {
 			r.at.farewell.Fetched(r.msg, o.Remote.Data)
 		}
 		r.send(o.Remote.Data, o.Remote.Header, o.Err)

@@ -14,6 +14,7 @@ import (
 	"github.com/nats-io/nuid"
 
 	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/internal/budget"
 	"github.com/quorate/quorate/raftnode"
 )
 
@@ -59,6 +60,9 @@ func (s *Store) BackupKeys(ctx context.Context, r api.BackupKeysRequest) (*api.B
 			return nil, s.apiError(err)
 		}
 		return res, nil
+	}
+	if err := budget.TurnOf(ctx).Take(ctx); err != nil {
+		return nil, err
 	}
 	set := s.keySets.find(r.Set)
 	if set == nil {

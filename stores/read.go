@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/internal/budget"
 	"github.com/quorate/quorate/raftnode"
 	"github.com/quorate/quorate/stores/fsm"
 )
@@ -15,9 +16,13 @@ const defaultLimit = 100
 
 // Catchup waits until this replica can be read as o asks. Linearizable reads go through the read
 // index. min_position waits until that position is applied.
+//
+// Every read begins here, so this is where it takes the budget.Turn of its context.
 func (s *Store) Catchup(ctx context.Context, o api.ReadOptions) *api.Error {
+	turn := budget.TurnOf(ctx)
 	switch o.Consistency {
 	case "", api.Linearizable:
+		turn.Yield()
 		if err := s.group.LinearizableRead(ctx); errors.Is(err, raftnode.ErrClosed) {
 			return s.closed()
 		} else if err != nil {
@@ -28,6 +33,7 @@ func (s *Store) Catchup(ctx context.Context, o api.ReadOptions) *api.Error {
 		return api.ErrBadRequest.With("consistency %q is not known; use %q (default) or %q", o.Consistency, api.Linearizable, api.Local)
 	}
 	if o.MinPosition > 0 && o.MinPosition > s.machine.LastPosition() {
+		turn.Yield()
 		ctx, cancel := context.WithCancel(ctx)
 		defer cancel()
 		go func() { // ends with the wait
@@ -43,7 +49,7 @@ func (s *Store) Catchup(ctx context.Context, o api.ReadOptions) *api.Error {
 			return api.ErrPositionAhead.With("store %s has not reached position %d on this node; retry, or ask for a lower min_position", s.Name(), o.MinPosition)
 		}
 	}
-	return nil
+	return turn.Take(ctx)
 }
 
 // ReadStream reads a page of one stream. With WaitMS it waits for a first event.
@@ -74,14 +80,23 @@ func (s *Store) ReadStream(ctx context.Context, stream string, r api.ReadStreamR
 		return nil, err
 	}
 	var page fsm.StreamPage
-	err = s.poll(ctx, r.WaitMS, func() (bool, error) {
-		var err error
+	waits, dropped := r.WaitMS > 0, false
+	look := func() (found bool, err error) {
 		page, err = s.machine.ReadStream(stream, q)
-		if err == nil && (q.Query != nil || q.Since != nil) && r.WaitMS > 0 && !q.Snapshot {
+		if err == nil && (q.Query != nil || q.Since != nil) && waits && !q.Snapshot {
 			q.From = page.Next // what was looked at is not looked at again
 		}
-		return len(page.Events) > 0 || err == nil && !page.End, err
-	})
+		found = len(page.Events) > 0 || err == nil && !page.End
+		if dropped = waits && !found && page.Snapshot != nil; dropped {
+			page.Snapshot = nil // a read that waits holds no data
+		}
+		return found, err
+	}
+	if err = s.poll(ctx, r.WaitMS, look); err == nil && dropped {
+		if waits, err = false, budget.TurnOf(ctx).Take(ctx); err == nil {
+			err = s.poll(ctx, 0, look)
+		}
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -175,13 +190,14 @@ const lookAgain = 2
 
 // poll reads until it finds something, waitMS have passed or EndWaits is called. It also waits for
 // a stream that does not exist yet. When the store is about to be closed, waiting reads are told at
-// once.
+// once. The context's turn is held only while it reads, and when it has found something.
 func (s *Store) poll(ctx context.Context, waitMS int, read func() (found bool, err error)) *api.Error {
 	wait, cancel := context.WithTimeout(ctx, time.Duration(waitMS)*time.Millisecond)
 	defer cancel()
-	changed := s.machine.Changed()
+	turn, changed := budget.TurnOf(ctx), s.machine.Changed()
 	found, err := read()
 	for !found && waitMS > 0 && (err == nil || isNotFound(err)) {
+		turn.Yield()
 		select {
 		case <-changed:
 		case <-s.waits.over:
@@ -198,8 +214,10 @@ func (s *Store) poll(ctx context.Context, waitMS int, read func() (found bool, e
 		case <-s.waits.gone:
 			return s.closed()
 		case s.looking <- struct{}{}:
-			changed = s.machine.Changed()
-			found, err = read()
+			if turn.Take(wait) == nil { // otherwise changed stays closed, and it tries again
+				changed = s.machine.Changed()
+				found, err = read()
+			}
 			<-s.looking
 		}
 		if wait.Err() != nil {

@@ -9,7 +9,14 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/quorate/quorate/console"
+	"github.com/quorate/quorate/internal/budget"
 	"github.com/quorate/quorate/internal/nodetls"
+)
+
+const (
+	maxHeaderBytes = 64 << 10
+	maxPages       = 16               // of the dashboard and of metrics, at once
+	pageWait       = 30 * time.Second // for a turn, and for the browser
 )
 
 // connKey finds the connection in the context of an HTTP request.
@@ -19,13 +26,31 @@ type connKey struct{}
 func (n *Node) newHTTP() *http.Server {
 	mux := http.NewServeMux()
 	mux.Handle("/", n.dashboard)
+	pages := budget.NewShares(maxPages)
+	for _, path := range []string{"/{$}", "/found", "/metrics"} {
+		mux.Handle(path, inTurn(pages, path, n.dashboard))
+	}
 	mux.Handle(console.Path, console.New(console.Config{
 		Node: visitors{n}, Name: n.cfg.Name, Prefix: n.cfg.Prefix, Hosts: n.cfg.ConsoleHosts,
 		Secured: func(r *http.Request) bool { return nodetls.Secured(r.Context().Value(connKey{}).(net.Conn)) },
 	}))
 	return &http.Server{
-		Handler: mux, ReadHeaderTimeout: 5 * time.Second,
+		Handler: mux, ReadHeaderTimeout: 5 * time.Second, MaxHeaderBytes: maxHeaderBytes,
 		ConnContext: func(ctx context.Context, c net.Conn) context.Context { return context.WithValue(ctx, connKey{}, c) },
+	}
+}
+
+// inTurn bounds how many answers next builds and sends at once. The others wait.
+func inTurn(pages *budget.Shares, path string, next http.Handler) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		turn := pages.Turn(path, 1, pageWait)
+		if err := turn.Take(r.Context()); err != nil {
+			http.Error(w, err.Error(), err.Code)
+			return
+		}
+		defer turn.Yield()
+		http.NewResponseController(w).SetWriteDeadline(time.Now().Add(pageWait))
+		next.ServeHTTP(w, r)
 	}
 }
 

@@ -241,6 +241,9 @@ func batchedEvents(payload []byte) ([]api.NewEvent, *api.Error) {
 	if err := json.Unmarshal(payload, &batch); err != nil {
 		return nil, api.ErrBadRequest.With("the payload is not a JSON array of CloudEvents, which %s says it is: %v", batchedMode, err)
 	}
+	if len(batch) > api.MaxAppendEvents {
+		return nil, api.ErrTooLarge.With("%d events; at most %d go into one append; split it", len(batch), api.MaxAppendEvents)
+	}
 	events := make([]api.NewEvent, 0, len(batch))
 	for i, raw := range batch {
 		e, err := StructuredEvent(raw)

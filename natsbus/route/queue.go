@@ -278,3 +278,8 @@ func (q *queue) reply(w *Write, o Outcome) {
 	q.writes.Done(w.place)
 	cfg.Work.Done(w.task)
 }
+
+// NoSlot refuses a request of a store that has used up its share of a node's slots.
+func NoSlot(node, store string, used int) *api.Error {
+	return api.ErrOverloaded.With("node %s has %d requests of store %s under way, as many as there is room for all other stores; retry, or reach another node", node, used, store)
+}

@@ -14,6 +14,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/internal/budget"
 	"github.com/quorate/quorate/internal/watch"
 	"github.com/quorate/quorate/natsbus/form"
 	"github.com/quorate/quorate/natsbus/peer"
@@ -77,7 +78,7 @@ func (w *world) start(id string) *member {
 	peers, err := peer.New(ctx, srv, id, work)
 	w.must(err)
 	m.Router = New(ctx, Config{
-		Self: id, Server: srv, Peers: peers, Handler: m, Slots: NewShares(8192), Work: work, Log: log,
+		Self: id, Server: srv, Peers: peers, Handler: m, Slots: budget.NewShares(8192), Work: work, Log: log,
 		CutOff: func() bool { return false }, Replaced: func() map[string]time.Time { return nil },
 	})
 	w.must(m.Listen())

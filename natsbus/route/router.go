@@ -14,6 +14,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/internal/budget"
 	"github.com/quorate/quorate/internal/watch"
 	"github.com/quorate/quorate/natsbus/peer"
 	"github.com/quorate/quorate/natsbus/server"
@@ -72,8 +73,8 @@ type Config struct {
 	Server  *server.Server
 	Peers   *peer.Peers
 	Handler Handler
-	Slots   *Shares      // a write that has to wait acquires one
-	Work    *watch.Tasks // the node does not stop before they are done
+	Slots   *budget.Shares // a write that has to wait acquires one
+	Work    *watch.Tasks   // the node does not stop before they are done
 	Log     *slog.Logger
 
 	// What Raft's probes say: whether this node reaches no majority of the cluster, and which nodes

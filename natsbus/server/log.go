@@ -136,5 +136,6 @@ func (s *Server) tick() {
 			return
 		}
 		s.ticks.Notify()
+		s.checkBacklog(true)
 	}
 }

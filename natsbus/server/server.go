@@ -86,6 +86,7 @@ type Server struct {
 	trouble *hubTrouble
 	said    chan struct{} // has room for one; filled when the server writes to its log
 	ticks   watch.Signal
+	backlog backlog
 	closing sync.Once
 	closed  chan struct{}
 }

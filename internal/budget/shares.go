@@ -1,0 +1,136 @@
+// Package budget divides a node's memory and request slots among stores, so that no store can use
+// all of them.
+package budget
+
+import (
+	"container/list"
+	"context"
+	"sync"
+)
+
+// Shares divides a number of things, slots or bytes, among stores without fixed portions: a store
+// may have as many as are free. One store alone gets half of them; n busy stores get a part of n+1
+// each, and as much stays free for a store that was quiet. So a new store finds room, however
+// many requests the others have waiting.
+type Shares struct {
+	mu     sync.Mutex // guards what follows
+	free   int
+	used   map[string]int
+	queues map[string]*queue
+	order  list.List // of *queue; the first is served next
+}
+
+// queue has the callers of Await for one store, in order of arrival.
+type queue struct {
+	store   string
+	waiters list.List     // of *waiter
+	place   *list.Element // in Shares.order
+}
+
+type waiter struct {
+	n       int
+	granted chan struct{}
+}
+
+// NewShares divides n things.
+func NewShares(n int) *Shares {
+	return &Shares{free: n, used: make(map[string]int), queues: make(map[string]*queue)}
+}
+
+// Acquire gives the store n more, or reports how many it has. It overtakes no caller of Await that
+// waits for the same store, or for a store that has nothing.
+func (s *Shares) Acquire(store string, n int) (used int, ok bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	ok = s.queues[store] == nil && !s.starvesLocked() && s.takeLocked(store, n)
+	return s.used[store], ok
+}
+
+// Await gives the store n more when there is room, or returns ctx's error. Stores that wait are
+// served in rotation. n must not exceed what is divided.
+func (s *Shares) Await(ctx context.Context, store string, n int) error {
+	w := &waiter{n, make(chan struct{})}
+	s.mu.Lock()
+	q := s.queues[store]
+	if q == nil {
+		q = &queue{store: store}
+		s.queues[store], q.place = q, s.order.PushBack(q)
+	}
+	place := q.waiters.PushBack(w)
+	s.grantLocked()
+	s.mu.Unlock()
+	select {
+	case <-w.granted:
+		return nil
+	case <-ctx.Done():
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	select {
+	case <-w.granted:
+		return nil
+	default:
+		s.removeLocked(q, place)
+		s.grantLocked()
+		return ctx.Err()
+	}
+}
+
+// Release takes n back.
+func (s *Shares) Release(store string, n int) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.free += n
+	if s.used[store] -= n; s.used[store] == 0 {
+		delete(s.used, store)
+	}
+	s.grantLocked()
+}
+
+func (s *Shares) takeLocked(store string, n int) bool {
+	used := s.used[store]
+	if used+n > s.free {
+		return false
+	}
+	s.free -= n
+	s.used[store] = used + n
+	return true
+}
+
+// starvesLocked reports whether a store waits that has nothing. What becomes free is kept for it,
+// or small requests could hold a large one up for ever.
+func (s *Shares) starvesLocked() bool {
+	for e := s.order.Front(); e != nil; e = e.Next() {
+		if s.used[e.Value.(*queue).store] == 0 {
+			return true
+		}
+	}
+	return false
+}
+
+// grantLocked serves the queues in rotation. It passes over stores that have their share, and stops
+// at one that starves.
+func (s *Shares) grantLocked() {
+	for e := s.order.Front(); e != nil; {
+		q := e.Value.(*queue)
+		first := q.waiters.Front()
+		switch w := first.Value.(*waiter); {
+		case s.takeLocked(q.store, w.n):
+			close(w.granted)
+			s.order.MoveToBack(e)
+			s.removeLocked(q, first)
+			e = s.order.Front()
+		case s.used[q.store] == 0:
+			return
+		default:
+			e = e.Next()
+		}
+	}
+}
+
+func (s *Shares) removeLocked(q *queue, place *list.Element) {
+	if q.waiters.Remove(place); q.waiters.Len() == 0 {
+		s.order.Remove(q.place)
+		delete(s.queues, q.store)
+	}
+}

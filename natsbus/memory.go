@@ -1,0 +1,163 @@
+package natsbus
+
+import (
+	"bytes"
+	"context"
+	"time"
+
+	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/internal/budget"
+	"github.com/quorate/quorate/natsbus/form"
+	"github.com/quorate/quorate/natsbus/route"
+)
+
+// The budgets of a node. Each is divided among stores, see budget.Shares.
+const (
+	maxSlots   = 8192    // requests that are being answered, beyond the writes in flight at leaders
+	maxWaiting = 100_000 // fetches, and reads that ask to wait
+
+	// maxRequestBytes bounds the requests that are under way, as they arrived and were decoded.
+	maxRequestBytes = 128 << 20
+	writeOverhead   = 512 // what a write takes beyond its bytes; other requests have slots
+
+	// maxWorkBytes bounds the replies that are being built. A read waits for turnWait at most,
+	// which is less than clients wait for the reply.
+	maxWorkBytes = 256 << 20
+	turnWait     = 3 * time.Second
+
+	// largeReply is the size from which a reply to a read is refused while its client is behind.
+	largeReply = 32 << 10
+)
+
+// pageWork is the memory that a read needs at most, unless readWork has its verb: a page of events
+// as it is stored, decoded and encoded.
+const pageWork = 8 << 20
+
+var readWork = map[string]int{
+	"search":        api.MaxSearchBytes + pageWork,
+	"streams":       32 << 20,
+	"subscriptions": 32 << 20,
+	"list":          64 << 20,
+	"leaders":       32 << 20,
+	"users":         32 << 20,
+	// Their replies are small, and they wait for other nodes during their turn.
+	"erased":   1 << 20,
+	"activity": 1 << 20,
+}
+
+// shareOf returns whose share of the budgets the request uses. Readers of a store cannot use up its
+// writers' share. All users read the configuration and the cluster, so each has a share for each
+// verb there.
+func (r *request) shareOf() string {
+	s := r.subject
+	switch {
+	case s.Class != api.ClassRead && !r.isFetch():
+		return s.Store
+	case s.Store != api.ConfigStore && s.Store != api.ClusterStore:
+		return s.Store + ".read"
+	}
+	verb, _ := api.FindVerb(s)
+	return s.Store + "." + verb.Verb + "." + r.asker.Name
+}
+
+func (r *request) isFetch() bool { return r.subject.Verb == "subscription.fetch" }
+
+// spawn runs fn in the background, or refuses the request if too much is under way.
+func (r *request) spawn(fn func()) {
+	if err := r.trySpawn(fn); err != nil {
+		r.fail(err)
+	}
+}
+
+func (r *request) trySpawn(fn func()) *api.Error {
+	q, store := r.at, r.subject.Store
+	if r.share = r.shareOf(); store != api.ConfigStore && store != api.ClusterStore && !q.backend.Load().Config.Has(store) {
+		r.share = "" // all stores that do not exist have one share, or names drawn at will would get room
+	}
+	slots := q.slots
+	// Decided before it is decoded: a burst of followers must not need slots on its way.
+	if r.subject.Class == api.ClassRead && bytes.Contains(r.msg.Data, []byte(`"wait_ms"`)) {
+		slots = q.waiting
+	}
+	if err := r.acquire(r.msg.Size()); err != nil {
+		return err
+	}
+	share := r.share
+	if used, ok := slots.Acquire(share, 1); !ok {
+		return route.NoSlot(q.name, store, used)
+	}
+	q.work.Go(func() { // ends with the request, which its own time limit bounds
+		defer slots.Release(share, 1)
+		fn()
+	})
+	return nil
+}
+
+// acquireWrite acquires what a write needs before it is decoded.
+func (r *request) acquireWrite() *api.Error {
+	r.release() // a write to a store that was unknown has had the share of such stores
+	r.share = r.shareOf()
+	if !r.isFetch() {
+		return r.acquire(r.msg.Size() + writeOverhead)
+	}
+	used, ok := r.at.waiting.Acquire(r.share, 1)
+	if r.waitSlot = ok; !ok {
+		return route.NoSlot(r.at.name, r.subject.Store, used)
+	}
+	return r.acquire(r.msg.Size())
+}
+
+// acquireDecoded acquires what the payload takes when it is decoded, and returns how much that is.
+func (r *request) acquireDecoded() (int, *api.Error) {
+	n := form.DecodedSize(r.msg, r.subject)
+	if len(r.msg.Data)+n > maxRequestBytes/2 {
+		return 0, api.ErrTooLarge.With("the request has more objects and list elements than any request may have; nothing was written; split it")
+	}
+	return n, r.acquire(n)
+}
+
+// acquire adds to the memory that the request holds until it is replied to.
+func (r *request) acquire(bytes int) *api.Error {
+	if bytes == 0 {
+		return nil
+	}
+	if used, ok := r.at.memory.Acquire(r.share, bytes); !ok {
+		return api.ErrOverloaded.With("node %s has requests to store %s with %d bytes under way, as many as there is room for all other stores; slow down and retry", r.at.name, r.subject.Store, used)
+	}
+	r.acquired += bytes
+	return nil
+}
+
+func (r *request) releaseBytes(bytes int) {
+	if bytes > 0 {
+		r.at.memory.Release(r.share, bytes)
+		r.acquired -= bytes
+	}
+}
+
+func (r *request) release() {
+	r.releaseBytes(r.acquired)
+	if r.waitSlot {
+		r.at.waiting.Release(r.share, 1)
+		r.waitSlot = false
+	}
+}
+
+// withTurn gives a read its turn, and returns a context that carries it. The turn is taken when the
+// read has nothing more to wait for, see stores.Store.Catchup, and ends with the reply.
+func (r *request) withTurn(ctx context.Context) context.Context {
+	work, listed := readWork[r.subject.Verb]
+	if !listed {
+		work = pageWork
+	}
+	r.turn = r.at.working.Turn(r.share, work, turnWait)
+	return budget.WithTurn(ctx, r.turn)
+}
+
+// admitReply refuses a large reply to a read whose client does not take what it is sent.
+func (r *request) admitReply(bytes int) *api.Error {
+	if bytes < largeReply || r.subject.Class != api.ClassRead || r.forwarded || !r.at.server.Behind(r.asker, r.msg.Reply) {
+		return nil
+	}
+	return api.ErrOverloaded.With("node %s has too many replies that clients have not received yet; send fewer requests at once, and retry", r.at.name)
+}

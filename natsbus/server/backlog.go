@@ -1,0 +1,128 @@
+package server
+
+import (
+	"cmp"
+	"net"
+	"reflect"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	natsd "github.com/nats-io/nats-server/v2/server"
+
+	"github.com/quorate/quorate/api"
+)
+
+// The server keeps what a client has not received yet, and bounds that for each connection only.
+const (
+	farBehind  = maxPending / 2 // bytes of one user or connection; it gets no large replies then
+	maxBacklog = 192 << 20      // bytes of all clients; those that are furthest behind are cut
+	checkEvery = 16 << 20       // bytes that the server sends between two checks
+)
+
+// backlog is what the last check has found.
+type backlog struct {
+	checking sync.Mutex // guards sent, and is held during a check
+	sent     int64
+	trouble  atomic.Pointer[trouble] // nil: all clients keep up
+}
+
+type trouble struct {
+	full    bool     // the backlog is too large, and no client has more than one message of it
+	users   []string // that are far behind
+	inboxes []string // of connections without a user that are far behind
+}
+
+// Behind reports whether a large reply would only add to what clients have not received yet. A
+// user's replies come by way of a subject that does not tell the connection, so all connections of
+// the user count as one.
+func (s *Server) Behind(asker *Asker, reply string) bool {
+	s.checkBacklog(false)
+	t := s.backlog.trouble.Load()
+	return t != nil && (t.full || slices.Contains(t.users, asker.Name) ||
+		slices.ContainsFunc(t.inboxes, func(inbox string) bool { return natsd.SubjectMatchesFilter(reply, inbox) }))
+}
+
+// checkBacklog looks at the connections if the server has sent much since it last did. With recheck
+// it also looks whether trouble is over.
+func (s *Server) checkBacklog(recheck bool) {
+	b := &s.backlog
+	if !b.checking.TryLock() {
+		return
+	}
+	defer b.checking.Unlock()
+	sent := sentBytes(s.NATS)
+	if sent-b.sent < checkEvery && !(recheck && b.trouble.Load() != nil) {
+		return
+	}
+	b.sent = sent
+	conns, total := s.ClientConns(natsd.ConnzOptions{}), 0
+	for _, c := range conns {
+		total += c.Pending
+	}
+	slices.SortFunc(conns, func(x, y *natsd.ConnInfo) int { return cmp.Compare(y.Pending, x.Pending) })
+	t, ofUser := new(trouble), make(map[string]int)
+	for _, c := range conns {
+		switch user, _ := s.login.clientOf(c); {
+		case total > maxBacklog && c.Pending > api.MaxPayload:
+			total -= c.Pending
+			expireWrite(s.NATS, c.Cid)
+		case user != Anonymous:
+			ofUser[user] += c.Pending
+		case c.Pending >= farBehind:
+			t.inboxes = append(t.inboxes, s.inboxesOf(c.Cid)...)
+		}
+	}
+	for user, pending := range ofUser {
+		if pending >= farBehind {
+			t.users = append(t.users, user)
+		}
+	}
+	if t.full = total > maxBacklog; !t.full && len(t.users)+len(t.inboxes) == 0 {
+		t = nil
+	}
+	b.trouble.Store(t)
+}
+
+func (s *Server) inboxesOf(cid uint64) (inboxes []string) {
+	for _, c := range connections(s.NATS, natsd.ConnzOptions{CID: cid, Subscriptions: true}) {
+		inboxes = slices.DeleteFunc(c.Subs, func(subject string) bool {
+			return !slices.ContainsFunc(s.Inboxes(), func(prefix string) bool { return strings.HasPrefix(subject, prefix) })
+		})
+	}
+	return inboxes
+}
+
+// The two functions below read fields of nats-server, like setMaxPending. With a version whose
+// fields differ they do nothing, and TestClientsThatDoNotRead fails.
+
+// expireWrite has the server cut a connection as a slow consumer. DisconnectClientByID would keep
+// what is pending until the write that is under way times out.
+func expireWrite(srv *natsd.Server, cid uint64) {
+	v := reflect.ValueOf(srv).Elem()
+	serverMu, clients := field[sync.RWMutex](v, "mu"), v.FieldByName("clients")
+	if serverMu == nil || clients.Kind() != reflect.Map {
+		return
+	}
+	serverMu.RLock()
+	client := reflect.Indirect(clients.MapIndex(reflect.ValueOf(cid)))
+	serverMu.RUnlock()
+	if mu, conn := field[sync.RWMutex](client, "mu"), field[net.Conn](client, "nc"); mu != nil && conn != nil {
+		mu.Lock()
+		defer mu.Unlock()
+		if *conn != nil {
+			(*conn).SetWriteDeadline(time.Now())
+		}
+	}
+}
+
+// sentBytes returns how much the server has handed to its connections. Varz has the number too, but
+// is too slow to call with each reply.
+func sentBytes(srv *natsd.Server) int64 {
+	if n := field[int64](reflect.ValueOf(srv).Elem(), "stats", "outBytes"); n != nil {
+		return atomic.LoadInt64(n)
+	}
+	return 0
+}
