@@ -20,8 +20,9 @@ const (
 	worthGiving = 16 << 20         // bytes
 )
 
-// tuneGC tunes the collector of the process, unless the environment sets GOGC.
+// tuneGC tunes the collector of the process, as far as the environment does not.
 var tuneGC = sync.OnceFunc(func() {
+	limitMemory()
 	if os.Getenv("GOGC") != "" {
 		return
 	}

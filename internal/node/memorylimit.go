@@ -1,0 +1,45 @@
+package node
+
+import (
+	"io/fs"
+	"math"
+	"os"
+	"path"
+	"runtime/debug"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+// limitMemory has the collector keep the process within three quarters of what its container or
+// service may use, unless the environment sets GOMEMLIMIT. Otherwise garbage, which may be as much
+// as what lives, could get a node killed whose budgets fit.
+func limitMemory() {
+	if most := cgroupMemory(os.DirFS("/")); most < math.MaxInt64 && os.Getenv("GOMEMLIMIT") == "" {
+		debug.SetMemoryLimit(most / 4 * 3)
+	}
+}
+
+// cgroupMemory returns the lowest memory limit of the process's control group and those above it,
+// or math.MaxInt64.
+func cgroupMemory(root fs.FS) int64 {
+	most := int64(math.MaxInt64)
+	groups, _ := fs.ReadFile(root, "proc/self/cgroup") // only Linux has it
+	for line := range strings.Lines(string(groups)) {
+		_, rest, _ := strings.Cut(strings.TrimSpace(line), ":")
+		controllers, group, _ := strings.Cut(rest, ":")
+		mount, file := "sys/fs/cgroup", "memory.max"
+		if slices.Contains(strings.Split(controllers, ","), "memory") { // cgroup v1
+			mount, file = "sys/fs/cgroup/memory", "memory.limit_in_bytes"
+		} else if controllers != "" {
+			continue
+		}
+		for dir := path.Join(mount, group); strings.HasPrefix(dir, mount); dir = path.Dir(dir) {
+			text, _ := fs.ReadFile(root, path.Join(dir, file))
+			if limit, err := strconv.ParseInt(strings.TrimSpace(string(text)), 10, 64); err == nil && limit > 0 {
+				most = min(most, limit)
+			}
+		}
+	}
+	return most
+}
