@@ -122,7 +122,7 @@ func (c *console) newVisit(w http.ResponseWriter, r *http.Request, name string) 
 func (c *console) serve(name string, p page) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		v := c.newVisit(w, r, name)
-		v.turn = c.visits.Turn(v.Param("store"), 1, 0)
+		v.turn = c.visits.Turn(v.Param("store"), 1, pageWait/2)
 		defer v.turn.Yield()
 		err := v.load(p)
 		switch data, isFile := v.Data.(file); {

@@ -116,7 +116,7 @@ func Start(cfg Config) (_ *Bus, err error) {
 	b.Peers, b.Hub = n.peers, n.hub
 	n.requests = &requests{
 		node: n, slots: budget.NewShares(maxSlots), waiting: budget.NewShares(maxWaiting),
-		memory: budget.NewShares(maxRequestBytes), working: budget.NewShares(maxWorkBytes),
+		memory: budget.NewShares(maxRequestBytes), working: budget.NewShares(maxWorkBytes), ahead: budget.NewShares(maxAheadBytes),
 	}
 	n.requests.activity = activity.NewRing(time.Now(), n.diskBytes)
 	n.tickets = secrets.NewTable[*server.Pass](ticketLife, ticketsPerUser)

@@ -18,7 +18,7 @@ func (rs *reads) readCluster(r *request) {
 	if !r.noName() || !r.decode(into) {
 		return
 	}
-	ctx := r.withTurn(rs.ctx)
+	ctx := r.withTurn(rs.ctx, into)
 	if err := r.turn.Take(ctx); err != nil {
 		r.fail(err)
 		return

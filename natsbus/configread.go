@@ -68,7 +68,7 @@ func configRead[Q, V any](read func(*configsvc.Service, context.Context, string,
 		}
 		ctx, cancel := context.WithTimeout(rs.ctx, readLimit(wait()))
 		defer cancel()
-		v, err := read(rs.backend.Load().Config, r.withTurn(ctx), r.subject.Name, q)
+		v, err := read(rs.backend.Load().Config, r.withTurn(ctx, &q), r.subject.Name, q)
 		r.reply(v, err)
 	}
 }

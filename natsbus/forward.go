@@ -63,8 +63,8 @@ func (n *node) forwardToMembers(r *request, what string, limit time.Duration) (a
 func (n *node) forwardTo(r *request, serverID, what string, limit time.Duration) (answer *nats.Msg, failed *api.Error, err error) {
 	ctx, cancel := context.WithTimeout(n.ctx, limit)
 	defer cancel()
-	if answer, err = n.peers.AskMsg(ctx, serverID, what, r.msg.Data, nats.Header{peer.HeaderSubject: {r.asked}}); err == nil && answer.Header.Get(api.HeaderError) != "" {
-		failed = form.ErrorOf(answer.Data)
+	if answer, err = n.peers.AskMsg(ctx, serverID, what, r.msg.Data, nats.Header{peer.HeaderSubject: {r.asked}}); err == nil {
+		failed = form.RefusalIn(answer)
 	}
 	return answer, failed, err
 }

@@ -25,6 +25,9 @@ const (
 	maxWorkBytes = 256 << 20
 	turnWait     = 3 * time.Second
 
+	// maxAheadBytes bounds the events that subscriptions have read before they deliver them.
+	maxAheadBytes = 64 << 20
+
 	// largeReply is the size from which a reply to a read is refused while its client is behind.
 	largeReply = 32 << 10
 )
@@ -32,6 +35,9 @@ const (
 // pageWork is the memory that a read needs at most, unless readWork has its verb: a page of events
 // as it is stored, decoded and encoded.
 const pageWork = 8 << 20
+
+// eventWork is what each event adds to that. The name of its stream does not count in a page's bytes.
+const eventWork = 2 << 10
 
 var readWork = map[string]int{
 	"search":        api.MaxSearchBytes + pageWork,
@@ -116,6 +122,16 @@ func (r *request) acquireDecoded() (int, *api.Error) {
 	return n, r.acquire(n)
 }
 
+// checkAdminSize refuses a large submission or change of the cluster. None needs to be large, and
+// they are decoded where other requests queue behind them.
+func (r *request) checkAdminSize() *api.Error {
+	const most = 64 << 10
+	if n := len(r.msg.Data); n > most {
+		return api.ErrTooLarge.With("the request has %d bytes; %s.%s takes at most %d; subjects.md lists its fields", n, r.subject.Store, r.subject.Class, most)
+	}
+	return nil
+}
+
 // acquire adds to the memory that the request holds until it is replied to.
 func (r *request) acquire(bytes int) *api.Error {
 	if bytes == 0 {
@@ -144,11 +160,18 @@ func (r *request) release() {
 }
 
 // withTurn gives a read its turn, and returns a context that carries it. The turn is taken when the
-// read has nothing more to wait for, see stores.Store.Catchup, and ends with the reply.
-func (r *request) withTurn(ctx context.Context) context.Context {
+// read has nothing more to wait for, see stores.Store.Catchup, and ends with the reply. query is the
+// decoded request.
+func (r *request) withTurn(ctx context.Context, query any) context.Context {
 	work, listed := readWork[r.subject.Verb]
 	if !listed {
 		work = pageWork
+	}
+	switch q := query.(type) {
+	case *api.ReadAllRequest:
+		work += eventWork * min(max(q.Limit, 0), api.MaxReadLimit)
+	case *api.ReadStreamRequest:
+		work += eventWork * min(max(q.Limit, 0), api.MaxReadLimit)
 	}
 	r.turn = r.at.working.Turn(r.share, work, turnWait)
 	return budget.WithTurn(ctx, r.turn)

@@ -129,7 +129,7 @@ func namedRead[Q, V any](read func(*stores.Store, context.Context, string, Q) (V
 			if s == nil {
 				return
 			}
-			v, err := read(s, r.withTurn(ctx), r.subject.Name, q)
+			v, err := read(s, r.withTurn(ctx, &q), r.subject.Name, q)
 			if err != nil { // it waits again, or for another node
 				r.turn.Yield()
 			}

@@ -28,6 +28,7 @@ type requests struct {
 	waiting  *budget.Shares // see maxWaiting
 	memory   *budget.Shares // see maxRequestBytes
 	working  *budget.Shares // see maxWorkBytes
+	ahead    *budget.Shares // see maxAheadBytes
 	drained  atomic.Bool    // requests that still come are refused
 	meter    meter
 	activity *activity.Ring

@@ -1,6 +1,7 @@
 package natsbus
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -37,12 +38,23 @@ func newSubmissions(n *node, config *configurator) *submissions {
 // run delivers until stop.
 func (ss *submissions) run() { ss.backend.Load().Outbox.Run(ss.delivering, ss.deliver) }
 
+// maxSubmitted bounds the bytes of submissions that wait for onSubmit.
+const maxSubmitted = 32 << 20
+
 // onSubmit admits changes of the configuration that are written later. It handles one after the
 // other, so those of a client are delivered in the order in which they were sent.
 func (ss *submissions) onSubmit(m *nats.Msg, counted *tally) {
 	defer ss.work.Done(ss.work.Add())
 	r := ss.requests.admit(m, counted)
 	if r == nil {
+		return
+	}
+	if _, queued, err := m.Sub.Pending(); err == nil && queued > maxSubmitted {
+		r.fail(api.ErrOverloaded.With("node %s has more than %d MiB of submissions queued; nothing was accepted; slow down and retry", ss.name, maxSubmitted>>20))
+		return
+	}
+	if err := r.acquireWrite(); err != nil {
+		r.fail(err)
 		return
 	}
 	id, change, err := submitted(r)
@@ -71,7 +83,7 @@ func submitted(r *request) (id string, change api.StoreChange, err *api.Error) {
 	if _, known := api.FindVerb(r.subject); !known {
 		return "", change, api.UnknownVerb(r.subject)
 	}
-	if err := checkNamed(r); err != nil {
+	if err := cmp.Or(checkNamed(r), r.checkAdminSize()); err != nil {
 		return "", change, err
 	}
 	change.Store = r.subject.Name

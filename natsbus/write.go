@@ -65,7 +65,11 @@ func (ws *writes) Write(m *nats.Msg, forwarded bool, to *route.Route) {
 	case ws.backend.Load() == nil:
 		r.fail(api.ErrNotReady.With("node %s is starting; nothing was written; retry shortly", ws.name))
 	case r.subject.Store == api.ClusterStore:
-		ws.writeCluster(r)
+		if err := r.checkAdminSize(); err != nil {
+			r.fail(err)
+		} else {
+			ws.writeCluster(r)
+		}
 	case to == nil && forwarded:
 		ws.backend.Load().Stores.Rouse(r.subject.Store) // the other node has not heard that it sleeps
 		r.fail(api.ErrNotLeader.With("node %s has store %s not open; nothing was written; retry", ws.name, r.subject.Store))

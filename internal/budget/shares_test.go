@@ -1,8 +1,11 @@
 package budget
 
 import (
+	"context"
 	"fmt"
+	"slices"
 	"testing"
+	"testing/synctest"
 )
 
 // TestShares: however much the others have taken, a store that comes new finds a slot, and everything that was given back can be taken again.
@@ -46,4 +49,61 @@ func TestShares(t *testing.T) {
 	if s.free != slots || len(s.used) != 0 {
 		t.Errorf("all was given back, and %d of %d are free, %v in use", s.free, slots, s.used)
 	}
+}
+
+// Stores that wait are served in rotation, and a large request is not held up by small ones.
+func TestAwait(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := NewShares(4)
+		s.Acquire("full", 4)
+		got := make(chan string, 4)
+		served := func() (stores []string) {
+			for synctest.Wait(); len(got) > 0; {
+				stores = append(stores, <-got)
+			}
+			return stores
+		}
+		await := func(ctx context.Context, store string, n int) {
+			go func() {
+				if s.Await(ctx, store, n) == nil {
+					got <- store
+				}
+			}()
+			synctest.Wait()
+		}
+		release := func(store string, n int, want ...string) {
+			t.Helper()
+			s.Release(store, n)
+			if served := served(); !slices.Equal(served, want) {
+				t.Fatalf("after %s released %d, %v were served; want %v", store, n, served, want)
+			}
+		}
+		for _, store := range []string{"noisy", "noisy", "quiet"} {
+			await(t.Context(), store, 1)
+		}
+		release("full", 1, "noisy")
+		release("noisy", 1, "quiet")
+		release("quiet", 1, "noisy")
+
+		await(t.Context(), "large", 3)
+		release("full", 2)
+		if _, ok := s.Acquire("small", 1); ok {
+			t.Error("a small request has overtaken a large one")
+		}
+		release("noisy", 1, "large")
+
+		impatient, leave := context.WithCancel(t.Context())
+		await(impatient, "larger", 4)
+		await(t.Context(), "small", 1)
+		release("full", 1)
+		leave()
+		if served := served(); !slices.Equal(served, []string{"small"}) {
+			t.Errorf("after the first has left, %v were served", served)
+		}
+		release("small", 1)
+		release("large", 3)
+		if _, ok := s.Acquire("all", 4); !ok {
+			t.Error("not all has come back")
+		}
+	})
 }

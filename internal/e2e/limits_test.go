@@ -76,7 +76,7 @@ func limits(t *testing.T, c *testcluster.Cluster, nc *nats.Conn) {
 // TestNoisyStore: while one store has as many requests waiting as a node takes, and thousands of appends under way, every append and read of another store succeeds at the same nodes.
 func TestNoisyStore(t *testing.T) {
 	const (
-		waiting = 6000 // more than a node lets one store have
+		waiting = 6000 // of 16 KiB each, which is more than a node lets one store have
 		appends = 4000 // more than a leader takes at once
 		quiet   = 150
 	)
@@ -100,7 +100,7 @@ func TestNoisyStore(t *testing.T) {
 			t.Fatal(err)
 		}
 		for range waiting {
-			if err := nc.PublishRequest("es.noisy.read.all", inbox, []byte(`{"after":1000000000,"wait_ms":60000}`)); err != nil {
+			if err := nc.PublishRequest("es.noisy.read.all", inbox, []byte(`{"after":1000000000,"wait_ms":60000}`+strings.Repeat(" ", 16<<10))); err != nil {
 				t.Fatal(err)
 			}
 		}

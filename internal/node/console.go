@@ -14,7 +14,7 @@ import (
 )
 
 const (
-	maxHeaderBytes = 64 << 10
+	maxHeaderBytes = 256 << 10
 	maxPages       = 16               // of the dashboard and of metrics, at once
 	pageWait       = 30 * time.Second // for a turn, and for the browser
 )

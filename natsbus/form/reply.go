@@ -52,6 +52,15 @@ func ErrorOf(data []byte) *api.Error {
 	return reply.Error
 }
 
+// RefusalIn is ErrorOf for another node's reply. It does not decode a page of events: pages would
+// queue up in memory behind that.
+func RefusalIn(m *nats.Msg) *api.Error {
+	if len(m.Data) > 2*maxDescription && m.Header.Get(api.HeaderError) == "" {
+		return nil
+	}
+	return ErrorOf(m.Data)
+}
+
 // EventHeaders describes an event in CloudEvents' binary mode, and says in the headers of W3C
 // Trace Context, too, what caused it. The data's media type is in ce-datacontenttype, as the NATS
 // binding 1.0.3 has it (3.1.3.1), and in content-type, where HTTP and CloudEvents' Go SDK have it.

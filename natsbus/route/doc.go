@@ -17,7 +17,6 @@
 //	lane.go           holds requests that have to stay behind others
 //	queue.go          a write waits here while no leader is known
 //	write.go          what a write is, and how it is forwarded
-//	shares.go         how much of a node one store may use
 //	handover.go       moves the subscription to a new leader, and opens gates
 //	owner.go          finds the node that has the subscription
 //	stop.go           what a node needs to stop without a loss

@@ -108,7 +108,7 @@ func (r *Route) forward(w *Write, leader, run string, done func(Outcome)) *api.E
 		cancel()
 		switch name := raftnode.ServerName(leader); {
 		case err == nil:
-			done(Outcome{Remote: m, Err: form.ErrorOf(m.Data)})
+			done(Outcome{Remote: m, Err: form.RefusalIn(m)})
 		case errors.Is(err, nats.ErrNoResponders):
 			e := api.ErrNoLeader.With("store %s is led by %s, which cannot be reached; nothing was written; retry shortly", r.store.Name, name)
 			e.Leader = name

@@ -1,0 +1,31 @@
+package form
+
+import (
+	"testing"
+
+	"github.com/nats-io/nats.go"
+
+	"github.com/quorate/quorate/api"
+)
+
+func TestDecodedSize(t *testing.T) {
+	for payload, want := range map[string]int{
+		`{"events":[{},{}]}`:                          3*objectSize + elementSize,
+		`{"events":[{"data":[{},{"a":"]}"},[1,2]]}]}`: 2 * objectSize,
+		`{"DATA": {"a":1,"b":{}},"tags":["a","b"]}`:   objectSize + 2*elementSize,
+		`{"data":1,"events":[{}]}`:                    2*objectSize + elementSize,
+		`{"data":"\\","events":[{}]}`:                 2*objectSize + elementSize,
+		`{"id":"\"data\":{,","events":[{}]}`:          2*objectSize + elementSize,
+		`["data",[{}]]`:                               objectSize + elementSize,
+		`{"a`:                                         objectSize,
+		"\xff\xfe{\x00\\\x00\"\x00{\x00":              2 * objectSize,
+	} {
+		if got := DecodedSize(&nats.Msg{Data: []byte(payload)}, api.Subject{Verb: "append"}); got != want {
+			t.Errorf("%s: %d, want %d", payload, got, want)
+		}
+	}
+	binary := &nats.Msg{Header: nats.Header{"Ce-Type": {"T"}}, Data: []byte(`[{}]`)}
+	if DecodedSize(binary, api.Subject{Verb: "append"}) != 0 || DecodedSize(binary, api.Subject{Verb: "query"}) == 0 {
+		t.Error("the body of a binary CloudEvent is data in an append, and only there")
+	}
+}
