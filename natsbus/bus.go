@@ -13,6 +13,7 @@ import (
 	"github.com/quorate/quorate/cluster"
 	"github.com/quorate/quorate/configsvc"
 	"github.com/quorate/quorate/internal/activity"
+	"github.com/quorate/quorate/internal/budget"
 	"github.com/quorate/quorate/internal/secrets"
 	"github.com/quorate/quorate/internal/watch"
 	"github.com/quorate/quorate/natsbus/farewell"
@@ -113,9 +114,11 @@ func Start(cfg Config) (_ *Bus, err error) {
 		return nil, err
 	}
 	b.Peers, b.Hub = n.peers, n.hub
-	n.requests = &requests{node: n, slots: route.NewShares(maxWaiting), memory: route.NewShares(maxWaitingBytes)}
+	n.requests = &requests{
+		node: n, slots: budget.NewShares(maxSlots), waiting: budget.NewShares(maxWaiting),
+		memory: budget.NewShares(maxRequestBytes), working: budget.NewShares(maxWorkBytes), ahead: budget.NewShares(maxAheadBytes),
+	}
 	n.requests.activity = activity.NewRing(time.Now(), n.diskBytes)
-	n.fetches.slots = route.NewShares(maxHeld)
 	n.tickets = secrets.NewTable[*server.Pass](ticketLife, ticketsPerUser)
 	b.submissions = newSubmissions(n, b.config)
 	b.reads = &reads{n, b.Leaderships, b.submissions}
@@ -161,13 +164,14 @@ func (b *Bus) Serve(backend Backend) error {
 		n.peers.Answer(askActivity, n.onActivity),
 		n.peers.Answer(askTicket, n.onTicket),
 		b.OnQuestion(askDrained, n.onDrained),
-		n.routes.Serve(backend.Directory, backend.Config),
+		n.routes.Serve(backend.Directory, backend.Config, func() {
+			for _, s := range backend.Stores.List() {
+				b.OnArrived(s)
+			}
+		}),
 	)
 	if err != nil {
 		return fmt.Errorf("serve peers: %w", err)
-	}
-	for _, s := range backend.Stores.List() {
-		b.OnArrived(s)
 	}
 	service, err := startService(n, backend.Directory.ClusterID(), b.reads.onRead, b.submissions.onSubmit)
 	if err != nil {

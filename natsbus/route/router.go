@@ -14,6 +14,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/internal/budget"
 	"github.com/quorate/quorate/internal/watch"
 	"github.com/quorate/quorate/natsbus/peer"
 	"github.com/quorate/quorate/natsbus/server"
@@ -72,8 +73,8 @@ type Config struct {
 	Server  *server.Server
 	Peers   *peer.Peers
 	Handler Handler
-	Slots   *Shares      // a write that has to wait acquires one
-	Work    *watch.Tasks // the node does not stop before they are done
+	Slots   *budget.Shares // a write that has to wait acquires one
+	Work    *watch.Tasks   // the node does not stop before they are done
 	Log     *slog.Logger
 
 	// What Raft's probes say: whether this node reaches no majority of the cluster, and which nodes
@@ -127,11 +128,16 @@ func (rr *Router) Listen() error {
 	return err
 }
 
-// Serve begins to route writes. Call Lead for the open replicas afterwards.
-func (rr *Router) Serve(members Members, records Records) error {
+// Serve begins to route writes. leadOpen calls Lead for the replicas that are open already. They
+// may have been elected, so they need their routes before other nodes can forward writes here.
+func (rr *Router) Serve(members Members, records Records, leadOpen func()) error {
 	rr.members, rr.records = members, records
 	rr.serving.Store(true)
-	return errors.Join(rr.cfg.Peers.Handle(AskWrite, rr.onForwarded), rr.answerLeaders(), rr.cfg.Server.Peers.Flush(rr.ctx), rr.gates.serve())
+	peers := rr.cfg.Server.Peers
+	return errors.Join(rr.answerLeaders(), peers.Flush(rr.ctx), rr.gates.serve(func() error {
+		leadOpen()
+		return errors.Join(rr.cfg.Peers.Handle(AskWrite, rr.onForwarded), peers.Flush(rr.ctx))
+	}))
 }
 
 // Lead is told of a replica that has opened, and of each change of its leadership. view is called
