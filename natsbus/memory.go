@@ -9,6 +9,7 @@ import (
 	"github.com/quorate/quorate/internal/budget"
 	"github.com/quorate/quorate/natsbus/form"
 	"github.com/quorate/quorate/natsbus/route"
+	"github.com/quorate/quorate/stores"
 )
 
 // The budgets of a node. Each is divided among stores, see budget.Shares.
@@ -175,6 +176,12 @@ func (r *request) withTurn(ctx context.Context, query any) context.Context {
 	}
 	r.turn = r.at.working.Turn(r.share, work, turnWait)
 	return budget.WithTurn(ctx, r.turn)
+}
+
+// Memory implements stores.Pusher. A subscription has no client that could be told to retry, so it
+// waits for its turn as long as that takes.
+func (p *Publisher) Memory(store string) stores.Memory {
+	return stores.Memory{Turn: p.requests.working.Turn(store+".deliver", pageWork, 0), Ahead: p.requests.ahead}
 }
 
 // admitReply refuses a large reply to a read whose client does not take what it is sent.

@@ -160,7 +160,7 @@ func (d *delivery) one(position uint64, q *api.Query) (*api.Event, error) {
 // cache keeps the event for its delivery, when there is room.
 func (d *delivery) cache(it *item, e *api.Event) {
 	if size := eventBytes(e); d.cached+size <= prefetchBytes {
-		it.event, it.size = e, size
+		it.event, it.size = detach(e), size
 		d.cached += size
 	}
 }

@@ -44,6 +44,8 @@ type Pusher interface {
 	// that gets the event can acknowledge it, unless the config counts delivered events as
 	// acknowledged.
 	Push(s *Store, subscription string, id uint64, config *api.SubscriptionConfig, e *api.DeliveredEvent) error
+	// Memory returns the budgets of one subscription of the store, whether it pushes or is fetched.
+	Memory(store string) Memory
 }
 
 // subscriptionWorker delivers the events of one subscription.
@@ -53,6 +55,9 @@ type subscriptionWorker struct {
 	term uint64
 	ctx  context.Context // done when the term is over
 	kick chan struct{}
+
+	memory Memory
+	ahead  int // bytes that it has of memory.Ahead
 
 	inFlight, waiting atomic.Int64 // for Subscription, which reports them
 	acks              atomic.Int64 // acknowledgements that are not answered
@@ -250,6 +255,10 @@ func (w *subscriptionWorker) run() {
 		w.refuse(first, err)
 		return
 	}
+	if w.in.pusher != nil {
+		w.memory = w.in.pusher.Memory(s.Name())
+		defer w.resize(0)
+	}
 	d := newDelivery(sub, s)
 	defer func() { w.inFlight.Store(0); w.waiting.Store(0) }()
 	if err := d.again(sub); err != nil {
@@ -403,8 +412,8 @@ func (w *subscriptionWorker) turn(d *delivery) (failed *api.Error, idle bool) {
 	subject := d.cfg.DeliverSubject
 	d.pushing = subject != "" && w.in.pusher != nil && d.waits() && w.in.pusher.Wanted(s.Name(), subject)
 	if d.readable() {
-		if err := d.read(); err != nil {
-			return s.leaderError(err), false
+		if err := w.inTurn(d, d.read); err != nil {
+			return err, false
 		}
 	}
 	if d.servable() || d.pushable() {
@@ -412,12 +421,14 @@ func (w *subscriptionWorker) turn(d *delivery) (failed *api.Error, idle bool) {
 		if err := w.confirm(); err != nil {
 			return err, false
 		}
-		err := d.serve(s.now())
-		if err == nil && d.pushable() {
-			err = w.push(d)
-		}
-		if err != nil {
-			return s.leaderError(err), false
+		proven := proof{w.term, time.Now()}
+		if err := w.inTurn(d, func() error {
+			if err := d.serve(s.now()); err != nil || !d.pushable() {
+				return err
+			}
+			return w.push(d, proven)
+		}); err != nil {
+			return err, false
 		}
 	}
 	d.expire(s.now())
@@ -433,6 +444,7 @@ func (w *subscriptionWorker) turn(d *delivery) (failed *api.Error, idle bool) {
 		d.answer(nil)
 	}
 	d.noteWaiting()
+	w.account(d)
 	w.quiet.Store(d.idle() && !d.readable())
 	w.inFlight.Store(int64(d.flying))
 	w.waiting.Store(int64(len(d.fetches)))
@@ -440,9 +452,8 @@ func (w *subscriptionWorker) turn(d *delivery) (failed *api.Error, idle bool) {
 }
 
 // push publishes one page of events, so that other work can come between pages.
-func (w *subscriptionWorker) push(d *delivery) error {
+func (w *subscriptionWorker) push(d *delivery, last proof) error {
 	events, err := d.deliverPage(w.in.store.now(), prefetch)
-	last := proof{w.term, time.Now()} // turn has it
 	for i := range events {
 		if !last.holds(w.term) { // this process stood still: another leader may have gone on
 			if err := w.confirm(); err != nil {

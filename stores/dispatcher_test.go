@@ -144,6 +144,8 @@ func (p *pushed) Wanted(string, string) bool {
 	return p.listens.Load()
 }
 
+func (*pushed) Memory(string) Memory { return Memory{} }
+
 func (p *pushed) Push(_ *Store, _ string, _ uint64, _ *api.SubscriptionConfig, e *api.DeliveredEvent) error {
 	p.events <- *e
 	return nil

@@ -34,7 +34,7 @@ type readCmd struct {
 	Tag          []string `help:"Only events with this tag; repeated: with all of them." sep:"none" placeholder:"T"`
 	TypePrefix   []string `help:"Only events whose type begins so; repeat for more." sep:"none" placeholder:"P"`
 	StreamPrefix []string `help:"Of the whole store: only events of streams whose names begin so; repeat for more." sep:"none" placeholder:"P"`
-	Contains     []string `help:"Only events with this text in stream, id, type, tags, data or metadata; A to Z equal a to z. Repeated: with all of them. No index helps." sep:"none" placeholder:"TEXT"`
+	Contains     []string `help:"Only events with this text in stream, id, type, tags, data or metadata, in any case and however JSON escapes it. Repeated: with all of them. No index helps." sep:"none" placeholder:"TEXT"`
 	Position     *uint64  `help:"Only the event at this position." env:"-" placeholder:"N"`
 	EventID      *string  `help:"Only the event with this id." env:"-" placeholder:"ID"`
 	EventSource  string   `help:"With --event-id: the source of a CloudEvent." env:"-" placeholder:"URI"`
