@@ -34,7 +34,8 @@ func TestOneAnswerWhileAStoreIsDeleted(t *testing.T) {
 			t.Fatal(err)
 		}
 		sub.SetPendingLimits(-1, -1)
-		const requests, until = 800, 200
+		const until = 200
+		requests := []int{2800, 800, 800}[round] // once for longer than the subscription stays unused
 		deleted := make(chan error, 1)
 		pace := time.NewTicker(time.Millisecond)
 		for i := range requests {

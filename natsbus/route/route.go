@@ -20,8 +20,8 @@ const (
 	pauseAtMost = 2 * time.Second
 )
 
-// lingerFor is how long the write subscription of a dropped store stays. Nodes hear of the drop one
-// after the other, and requests that come meanwhile need a reply.
+// lingerFor is how long the write subscription of a dropped store stays at least. Nodes hear of the drop
+// one after the other, and requests that come meanwhile need a reply.
 const lingerFor = 2 * time.Second
 
 // Route is the way of one store's writes at this node. It has a goroutine only while next has a
@@ -276,12 +276,25 @@ func (r *Route) idle() bool {
 	return !r.running && r.gate.state == open && !r.sub.exists() && r.queue.writes.Idle() && r.fetches.Idle()
 }
 
-// drop ends the route of a store that is gone, after lingerFor.
+// drop ends the route of a store that is gone, see linger.
 func (r *Route) drop() {
 	if !r.dropped.Swap(true) {
 		r.openGate(anyTerm)
-		time.AfterFunc(lingerFor, func() { r.router.remove(r) })
+		r.linger()
 	}
+}
+
+// linger removes the route once no write has come for lingerFor, or the name is in use again. A write
+// that is under way when the marker goes is refused twice.
+func (r *Route) linger() {
+	before := r.sub.handled.Load()
+	time.AfterFunc(lingerFor, func() {
+		if _, again := r.router.records.Record(r.store.Name); again || r.sub.handled.Load() == before {
+			r.router.remove(r)
+		} else {
+			r.linger()
+		}
+	})
 }
 
 // close ends the route. Its marker stays.
