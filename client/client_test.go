@@ -433,3 +433,23 @@ func TestNothingIsLeft(t *testing.T) {
 		return nil
 	})
 }
+
+// A read that runs out of time says what the nodes answered.
+func TestAReadKeepsTheLastRefusal(t *testing.T) {
+	var cancel atomic.Pointer[context.CancelFunc]
+	var asked atomic.Int32
+	cl := answered(t, "refusing", func(*nats.Conn, *nats.Msg) []byte {
+		if asked.Add(1) == 2 {
+			(*cancel.Load())()
+		}
+		return refusal(t, api.ErrReplicaDamaged.With("event 7"))
+	})
+	for range 20 { // the end of the context and the error arrive together
+		ctx, stop := context.WithCancel(ctxFor(t))
+		cancel.Store(&stop)
+		asked.Store(0)
+		if _, err := first(ctx, cl.Store("s"), client.ReadOptions{}); !errors.Is(err, api.ErrReplicaDamaged) || !errors.Is(err, context.Canceled) {
+			t.Fatal(err)
+		}
+	}
+}

@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -112,11 +113,13 @@ func (s *Store) read(ctx context.Context, o ReadOptions, ask pageRequest) iter.S
 		pages := make(chan page, pagesAhead)
 		ended := make(chan struct{})
 		complete := false // set before pages is closed
+		var failed error  // likewise: it says more than that ctx is done
 		defer func() { cancel(); <-ended }()
 		go func() { // fetches while the caller works; ends with the last page, or when the caller does not want more
 			defer close(ended)
 			defer close(pages)
 			complete = s.fetchPages(ctx, o, ask, func(p page) bool {
+				failed = p.err
 				select {
 				case pages <- p:
 					return true
@@ -137,7 +140,7 @@ func (s *Store) read(ctx context.Context, o ReadOptions, ask pageRequest) iter.S
 			}
 		}
 		if err := context.Cause(ctx); err != nil && !complete {
-			yield(api.Event{}, err)
+			yield(api.Event{}, cmp.Or(failed, err))
 		}
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/natsbus/form"
 	"github.com/quorate/quorate/stores"
 )
 
@@ -55,24 +56,43 @@ func newChange(r *request) (*write, *api.Error) {
 		return storeChange(r, &q, func(s *stores.Store, done stores.Done) *api.Error { return s.ReportView(name, q, done) })
 	case "delete":
 		var q api.DeleteStreamRequest
-		return streamChange(r, &q, func(s *stores.Store, done stores.Done) *api.Error { return s.DeleteStream(name, q, done) })
+		return guardedChange(r, &q, &q.ExpectedVersion, func(s *stores.Store, done stores.Done) *api.Error { return s.DeleteStream(name, q, done) })
 	case "erase":
 		var q api.EraseRequest
-		return streamChange(r, &q, func(s *stores.Store, done stores.Done) *api.Error { return s.EraseStream(name, q, done) })
+		return guardedChange(r, &q, &q.ExpectedVersion, func(s *stores.Store, done stores.Done) *api.Error { return s.EraseStream(name, q, done) })
 	case "erased_ack":
 		var q api.ErasedAckRequest
 		return storeChange(r, &q, func(s *stores.Store, done stores.Done) *api.Error { return s.AckErased(name, q, done) })
 	case "truncate":
 		var q api.TruncateStreamRequest
-		return streamChange(r, &q, func(s *stores.Store, done stores.Done) *api.Error { return s.TruncateStream(name, q, done) })
+		return guardedChange(r, &q, &q.ExpectedVersion, func(s *stores.Store, done stores.Done) *api.Error { return s.TruncateStream(name, q, done) })
 	case "metadata":
 		var q api.StreamMetadataRequest
-		return streamChange(r, &q, func(s *stores.Store, done stores.Done) *api.Error { return s.PutStreamMetadata(name, q, done) })
+		return guardedChange(r, &q, &q.ExpectedVersion, func(s *stores.Store, done stores.Done) *api.Error { return s.PutStreamMetadata(name, q, done) })
 	}
 	if strings.HasPrefix(r.subject.Verb, "subscription.") {
 		return newSubscriptionChange(r)
 	}
 	return nil, api.UnknownVerb(r.subject)
+}
+
+// guardedChange is streamChange for a request with an expected version, which a header may give.
+// That goes into the payload, because a write is forwarded without its headers.
+func guardedChange(r *request, into api.WriteRequest, expected **int64, start begin) (*write, *api.Error) {
+	w, err := streamChange(r, into, start)
+	if err != nil {
+		return nil, err
+	}
+	version, err := form.ExpectedVersion(r.msg, *expected)
+	if err != nil || version == *expected {
+		return w, err
+	}
+	*expected = version
+	raw, failed := api.Marshal(into)
+	if failed != nil {
+		return nil, api.ErrBadRequest.With("%v", failed)
+	}
+	return change(raw).begins(start).of(into), nil
 }
 
 // streamChange decodes the request of a verb behind which a stream is named.

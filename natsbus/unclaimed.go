@@ -15,7 +15,7 @@ func (ws *writes) Doubt(m *nats.Msg) {
 		return
 	}
 	doubt := func(r *request) {
-		r.fail(api.ErrOutcomeUnknown.With("a node came or went as this request arrived; if it led store %s, the request may take effect; retry with the same event ids", r.subject.Store))
+		r.fail(api.ErrOutcomeUnknown.With("a node came or went as this request arrived; if it led store %s, the request may take effect; retry an append with the same event ids, and read before you repeat a delete", r.subject.Store))
 	}
 	if r.trySpawn(func() { ws.lookUp(r, doubt) }) != nil {
 		doubt(r) // overloaded would say that nothing was written

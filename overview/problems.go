@@ -226,7 +226,7 @@ func (s *Situation) told(add adder, measured func(*Problem, float64)) {
 		}
 	}
 	if slices.Sort(differing); len(differing) > 0 {
-		add(api.AlertDiffering, "", slices.Compact(differing), "their replicas hold different events, and no majority agrees: stop writing to them, and see docs/failures.md#replicas-that-differ", "")
+		add(api.AlertDiffering, "", slices.Compact(differing), "no majority of their replicas agrees, or none is sound: stop writing to them, and see docs/failures.md#replicas-that-differ", "")
 	}
 }
 

@@ -145,7 +145,7 @@ func (t *Told) line() string {
 	case t.Kind == api.AlertNodeLost:
 		return t.Title
 	case t.Kind == notReady, t.Kind == misfit:
-		return t.Do
+		return cmp.Or(t.Do, strings.Join(notes, "; "))
 	case len(names) > 0 && !strings.HasSuffix(t.Title, strings.Join(names, ", ")): // else they are said
 		return t.Title + ": " + strings.Join(names, ", ")
 	}
@@ -215,7 +215,7 @@ func (s *Situation) Health() *api.HealthResponse {
 		case p.Kind == misfit:
 			h.Warnings = append(h.Warnings, p.Text)
 		case p.Kind != copying && p.Kind != strangers && p.Kind != exposed:
-			h.Warnings = append(h.Warnings, strings.TrimSpace(p.Subject+": "+p.Text+" "+p.Run))
+			h.Warnings = append(h.Warnings, strings.TrimSpace(cmp.Or(p.Subject, Some(p.Stores), "cluster")+": "+p.Text+" "+p.Run))
 		}
 	}
 	var say []string

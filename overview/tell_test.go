@@ -63,6 +63,7 @@ func TestTell(t *testing.T) {
 		"no leader":        {func(s *Situation) { s.Leaders[0].Leader = "" }, true, "1 store without a leader: n1-0"},
 		"an election":      {func(s *Situation) { s.Leaders[0].Leader, s.Leaders[0].Since = "", s.Now }, true, ""},
 		"a misfit":         {func(s *Situation) { s.Own.Warnings = []string{"n2 does not fit"} }, true, "n2 does not fit"},
+		"two misfits":      {func(s *Situation) { s.Own.Warnings = []string{"n2 does not fit", "nor does n3"} }, true, "n2 does not fit; nor does n3"},
 		"replicas move":    {func(s *Situation) { s.Nodes[1].Copying = 5 }, true, ""},
 		"a node waits":     {func(s *Situation) { s.Own.Strangers = []api.NodeInfo{{Name: "n4"}} }, true, ""},
 		"it runs twice":    {func(s *Situation) { s.Facts["n1"] = Facts{Trouble: "n1 runs twice"} }, false, "n1 cannot serve: n1 runs twice"},

@@ -246,7 +246,7 @@ func (b *batcher) answer(took *stages, result any, err error) {
 		case err != nil:
 			p.done(nil, s.apiError(err))
 		case !ok: // committed, but this replica could not apply it
-			p.done(nil, api.ErrOutcomeUnknown.With("store %s failed on this node while the write was under way; send it again to find out, an append with the same event ids", s.Name()))
+			p.done(nil, api.ErrOutcomeUnknown.With("store %s failed on this node while the write was under way; send an append again with the same event ids, and read before you repeat a delete", s.Name()))
 		case r.Append[i].Err != nil:
 			p.done(nil, r.Append[i].Err)
 		case p.answer != nil:

@@ -5,8 +5,8 @@ import (
 	"path/filepath"
 	"time"
 
-	"github.com/quorate/quorate/internal/boltfile"
 	"github.com/quorate/quorate/internal/watch"
+	"github.com/quorate/quorate/stores/fsm"
 )
 
 // files is what a replica's folder held when the store fell asleep. A start compares the folder
@@ -32,7 +32,7 @@ func (f files) areIn(dir string) bool {
 	if err != nil || info.Size() < f.Length || f.Marker && !exists(filepath.Join(dir, snapshotFile)) {
 		return false
 	}
-	return f.Length > 0 || boltfile.Whole(path)
+	return f.Length > 0 || fsm.FullLength(path)
 }
 
 // unchecked is a sleeping replica that a start has found.

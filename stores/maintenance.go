@@ -123,7 +123,10 @@ func (s *Store) expire(cut []string, stop <-chan struct{}) (_ []string, more boo
 // scavenge makes a step of replacing what is gone.
 func (s *Store) scavenge() (more bool) {
 	did, err := s.machine.Scavenge()
-	if err != nil { // it has ended the replica through OnFatal
+	if errors.Is(err, fsm.ErrDamaged) { // any other error has ended the replica through OnFatal
+		s.examiner.begin()
+	}
+	if err != nil {
 		return false
 	}
 	s.scavenged.Add(uint64(did.Events))

@@ -130,6 +130,42 @@ func TestSharedDamageClosesNoReplica(t *testing.T) {
 	}
 }
 
+// All replicas scavenge a deleted event, so damage in it must not close them.
+func TestDeletingADamagedEvent(t *testing.T) {
+	for _, damaged := range []int{1, 3} {
+		t.Run(fmt.Sprint(damaged, " replicas"), func(t *testing.T) {
+			t.Parallel()
+			managers, replicas, leads := openThree(t)
+			numbered(t, replicas[leads], replicas[:], 4)
+			for _, s := range replicas[:damaged] {
+				flip(t, s, 1, 2)
+			}
+			deleted := make(chan *api.Error, 1)
+			if err := replicas[leads].DeleteStream("s", api.DeleteStreamRequest{}, func(_ any, err *api.Error) { deleted <- err }); err != nil {
+				t.Fatal(err)
+			}
+			if err := <-deleted; err != nil {
+				t.Fatal(err)
+			}
+			for i, s := range replicas {
+				if !comesTrue(t, func() bool {
+					s.scavenge()
+					events, _ := s.Scavenged()
+					return s.IsClosing() || events == 4 || slices.Contains(managers[i].Differing(), "orders")
+				}) || s.IsClosing() {
+					t.Fatalf("replica %d is closed, or has neither scavenged nor reported the damage", i)
+				}
+				if events, _ := s.Scavenged(); damaged == 1 && events != 4 {
+					t.Errorf("replica %d has scavenged %d events", i, events)
+				}
+			}
+			if err := appendTo(replicas[leads], "other", "a", 10); err != nil {
+				t.Error(err)
+			}
+		})
+	}
+}
+
 // A start notices that a sleeping replica has lost a file, or a part of one.
 func TestAStartLooksAtTheFilesOfSleepers(t *testing.T) {
 	for name, harm := range map[string]func(dir string) error{

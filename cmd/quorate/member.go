@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 	"text/tabwriter"
 	"time"
 
@@ -157,7 +158,7 @@ func nothingCopied(ctx context.Context, cl *client.Client) (string, error) {
 	if err != nil || missing == 0 {
 		return "", err
 	}
-	return shell.Count(missing, "replica") + " on the way" + waitsFor(info.Nodes), nil
+	return shell.Count(missing, "replica") + " on the way" + waitsFor(ctx, cl, info.Nodes), nil
 }
 
 func isThere(ctx context.Context, cl *client.Client, node string) (string, error) {
@@ -176,14 +177,19 @@ func isThere(ctx context.Context, cl *client.Client, node string) (string, error
 	if err != nil || missing == 0 {
 		return "", err
 	}
-	return fmt.Sprintf("%d of %s copied to node %s", has, shell.Count(has+missing, "replica"), node) + waitsFor(info.Nodes[i:i+1]), nil
+	return fmt.Sprintf("%d of %s copied to node %s", has, shell.Count(has+missing, "replica"), node) + waitsFor(ctx, cl, info.Nodes[i:i+1]), nil
 }
 
-// waitsFor says what the first of the nodes waits for that gets replicas and has something to say.
-func waitsFor(nodes []api.NodeInfo) string {
+// waitsFor says what is in the way of the nodes' new replicas, as far as that is known.
+func waitsFor(ctx context.Context, cl *client.Client, nodes []api.NodeInfo) string {
 	for _, n := range nodes {
 		if n.Up && n.Copying > 0 && n.Note != "" {
 			return "; " + n.Name + ": " + n.Note
+		}
+	}
+	if res, err := cl.Alerts(ctx); err == nil {
+		if i := slices.IndexFunc(res.Alerts, func(a api.Alert) bool { return a.Kind == api.AlertDiffering }); i >= 0 {
+			return "; there may be no sound replica to copy of " + strings.Join(res.Alerts[i].Stores, ", ") + ", see docs/failures.md#a-damaged-store"
 		}
 	}
 	return ""

@@ -118,8 +118,8 @@ func (r *Request) readAppend() (a *stores.Append, added int, _ *api.Error) {
 		if err := api.Unmarshal(m.Data, &r); err != nil {
 			return nil, 0, err
 		}
-		if expected != nil && r.ExpectedVersion != nil && *expected != *r.ExpectedVersion {
-			return nil, 0, api.ErrBadRequest.With("expected_version is %d in the payload and %d in the header; send one", *r.ExpectedVersion, *expected)
+		if err := sameVersion(r.ExpectedVersion, expected); err != nil {
+			return nil, 0, err
 		}
 		if err := fill(a, &r); err != nil {
 			return nil, 0, err

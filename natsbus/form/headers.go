@@ -1,6 +1,7 @@
 package form
 
 import (
+	"cmp"
 	"slices"
 	"strconv"
 	"strings"
@@ -63,6 +64,25 @@ func Readable(m *nats.Msg) *api.Error {
 		return nil
 	}
 	return api.ErrBadRequest.With("the headers cannot be read, and nothing was written; each is a line of a name, a colon and a value")
+}
+
+// ExpectedVersion returns what the message expects of its stream: inPayload, or else its header.
+func ExpectedVersion(m *nats.Msg, inPayload *int64) (*int64, *api.Error) {
+	if err := Readable(m); err != nil {
+		return nil, err
+	}
+	inHeader, err := expectedVersion(valuesOf(m.Header, "expected-version"))
+	if err == nil {
+		err = sameVersion(inPayload, inHeader)
+	}
+	return cmp.Or(inPayload, inHeader), err
+}
+
+func sameVersion(inPayload, inHeader *int64) *api.Error {
+	if inPayload != nil && inHeader != nil && *inPayload != *inHeader {
+		return api.ErrBadRequest.With("expected_version is %d in the payload and %d in the header; send one", *inPayload, *inHeader)
+	}
+	return nil
 }
 
 func expectedVersion(values []string) (*int64, *api.Error) {

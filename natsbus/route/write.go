@@ -116,7 +116,7 @@ func (r *Route) forward(w *Write, leader, run string, done func(Outcome)) *api.E
 		case errors.Is(err, nats.ErrMaxPayload):
 			done(Outcome{Err: cmp.Or(w.doubt, api.ErrTooLarge.With("the request has more bytes as nodes send it to one another than the %d that are allowed; nothing was written; split it", api.MaxPayload))})
 		default:
-			done(Outcome{Err: api.ErrOutcomeUnknown.With("the request was forwarded to %s, which leads store %s, and no answer came (%v); retry with the same event ids to find out", name, r.store.Name, err)})
+			done(Outcome{Err: api.ErrOutcomeUnknown.With("the request was forwarded to %s, which leads store %s, and no answer came (%v); retry an append with the same event ids, and read before you repeat a delete", name, r.store.Name, err)})
 		}
 	})
 	return nil

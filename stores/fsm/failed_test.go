@@ -81,7 +81,10 @@ func TestNothingIsWrittenAfterAFailedStep(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, err = f.sweepStep()
+	cuts, swept, _, err := f.findCuts(new(Scavenged))
+	if err == nil {
+		err = f.replace(cuts, swept)
+	}
 	ended = f.failure()
 	release()
 	if !errors.Is(err, broken) || !errors.Is(ended, broken) {

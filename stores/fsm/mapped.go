@@ -54,6 +54,10 @@ func openBolt(path string, opts *bolt.Options) (db *bolt.DB, err error) {
 	return db, nil
 }
 
+// FullLength reports whether the state file is as long as its last commit says. It reads only the
+// file's first pages.
+func FullLength(path string) bool { return boltfile.Whole(path) }
+
 // begin is db.Begin that fails when the file cannot be read. bbolt reads the two pages that say
 // what was committed last while it holds its locks, and holds them for ever when that faults:
 // nobody could end a transaction any more, or close the file. So they are read before. The map must

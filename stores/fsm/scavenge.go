@@ -72,6 +72,9 @@ type cut struct {
 //
 // We may die anywhere: a step is one transaction, and where it is lost, the next one finds the same
 // to do.
+//
+// Damage in what it reads is returned as it is to any reader, and the machine goes on: all replicas
+// scavenge the same records, and may share the damage.
 func (f *FSM) Scavenge() (did Scavenged, err error) {
 	f.sweep.mu.Lock()
 	defer f.sweep.mu.Unlock()
@@ -90,17 +93,34 @@ func (f *FSM) Scavenge() (did Scavenged, err error) {
 	if errors.Is(err, berrors.ErrDatabaseNotOpen) {
 		return did, nil
 	}
-	if err == nil {
-		err = guard(func() error {
-			did, err = f.sweepStep()
-			return err
-		})
-		release()
-	}
 	if err != nil {
 		f.fail(err)
+		return did, err
 	}
-	return did, err
+	var cuts []cut
+	var swept map[string]uint64
+	var after string
+	err = guard(func() (err error) {
+		cuts, swept, after, err = f.findCuts(&did)
+		return err
+	})
+	if errors.Is(err, ErrDamaged) {
+		release()
+		return Scavenged{}, err
+	}
+	if err == nil && len(cuts) > 0 {
+		err = guard(func() error { return f.replace(cuts, swept) })
+	}
+	release()
+	if err != nil {
+		f.fail(err)
+		return did, err
+	}
+	if f.sweep.after = after; after == "" {
+		f.sweep.done = f.sweep.round + 1
+	}
+	did.More = after != ""
+	return did, nil
 }
 
 // Tidy reports whether Scavenge and GiveBack have nothing left to do. It reads no file, and does
@@ -130,23 +150,6 @@ func (f *FSM) streaming() bool {
 	f.mu.RLock()
 	defer f.mu.RUnlock()
 	return len(f.streams) > 0
-}
-
-func (f *FSM) sweepStep() (did Scavenged, err error) {
-	cuts, swept, after, err := f.findCuts(&did)
-	if err != nil {
-		return did, err
-	}
-	if len(cuts) > 0 {
-		if err := f.replace(cuts, swept); err != nil {
-			return did, err
-		}
-	}
-	if f.sweep.after = after; after == "" {
-		f.sweep.done = f.sweep.round + 1
-	}
-	did.More = after != ""
-	return did, nil
 }
 
 // findCuts looks for what is to be replaced, stream by stream. after is the stream to go on behind;

@@ -458,3 +458,20 @@ func TestANameThatIsUsedAgain(t *testing.T) {
 		t.Errorf("a time between the two stores: %v", err)
 	}
 }
+
+// A backup removes the file of a killed writer, and leaves that of a running one and a whole one.
+func TestAbandonedFilesAreRemoved(t *testing.T) {
+	s := newSite(t, "a")
+	s.add("a", 1, 10)
+	path := func(name string) string { return filepath.Join(s.dir, "."+name+temporary) }
+	must(s.Full(t.Context(), "a", Target{Path: path("whole")}))
+	check(os.WriteFile(path("killed"), noise(10), 0o600))
+	check(os.WriteFile(path("running"), noise(10), 0o600))
+	defer must(s.acquire(t.Context(), path("running"), os.O_RDONLY))()
+	must(s.Full(t.Context(), "a", Target{Path: filepath.Join(s.dir, "a.backup")}))
+	for name, stays := range map[string]bool{"whole": true, "running": true, "killed": false} {
+		if _, err := os.Stat(path(name)); (err == nil) != stays {
+			t.Errorf("%s: %v", name, err)
+		}
+	}
+}

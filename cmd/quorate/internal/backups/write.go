@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"runtime"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/quorate/quorate/client"
@@ -45,10 +46,12 @@ func (w *Writer) Full(ctx context.Context, store string, to Target) (*Written, e
 	if err := w.answers(ctx, store); err != nil {
 		return nil, err
 	}
-	tmp, err := os.CreateTemp(filepath.Dir(to.Path), "."+filepath.Base(to.Path)+".*")
+	dropAbandoned(filepath.Dir(to.Path))
+	tmp, err := os.CreateTemp(filepath.Dir(to.Path), "."+filepath.Base(to.Path)+".*"+temporary)
 	if err != nil {
 		return nil, err
 	}
+	_ = disk.TryLock(tmp) // where there are no locks, dropAbandoned gets none either
 	done, err := w.write(ctx, store, tmp, nil)
 	if err != nil {
 		os.Remove(tmp.Name())
@@ -56,6 +59,27 @@ func (w *Writer) Full(ctx context.Context, store string, to Target) (*Written, e
 	}
 	done.File = to.Path
 	return done, to.place(tmp.Name())
+}
+
+// temporary ends the name of a full backup that is being written, and is never resumed.
+const temporary = ".quorate-tmp"
+
+// dropAbandoned removes what killed writers have left in the folder: it may hold streams that were
+// erased since. A writer has its file's lock from before the first byte until the file is whole.
+func dropAbandoned(dir string) {
+	entries, _ := os.ReadDir(dir) // the backup reports what is wrong with the folder
+	for _, entry := range entries {
+		if !entry.Type().IsRegular() || !strings.HasPrefix(entry.Name(), ".") || !strings.HasSuffix(entry.Name(), temporary) {
+			continue
+		}
+		path := filepath.Join(dir, entry.Name())
+		if file, err := os.Open(path); err == nil {
+			if info, err := file.Stat(); err == nil && info.Size() > 0 && disk.TryLock(file) == nil && peek(path) == nil {
+				os.Remove(path)
+			}
+			file.Close()
+		}
+	}
 }
 
 // Continue writes the next part of the backup that the file belongs to.
