@@ -2,7 +2,6 @@ package stores
 
 import (
 	"fmt"
-	"runtime"
 	"testing"
 	"time"
 
@@ -50,8 +49,13 @@ func TestTimes(t *testing.T) {
 	}); err != nil {
 		t.Fatal(err)
 	}
-	for w, _ := s.subscriptions.find("mail"); w.waiting.Load() == 0; { // until it is known to wait
-		runtime.Gosched()
+	for waits := false; !waits; { // the worker is asked, since its gauge may still count the last fetch
+		answer := make(chan bool, 1)
+		s.tellWorker("mail", func(d *delivery) *api.Error {
+			answer <- len(d.fetches) == 1 && d.fetches[0].waited
+			return nil
+		})
+		waits = <-answer
 	}
 	if _, err := s.Append(&Append{Stream: "s", Expected: api.ExpectAny, Events: []api.NewEvent{{Type: "T"}}}); err != nil {
 		t.Fatal(err)
