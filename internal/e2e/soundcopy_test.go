@@ -3,7 +3,9 @@ package e2e
 import (
 	"errors"
 	"fmt"
+	"io/fs"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -111,10 +113,25 @@ func keepOldDisk(t *testing.T, c *testcluster.Cluster, n *testcluster.Node) (put
 	return func() {
 		n.Kill()
 		n.Wipe()
-		if err := os.Rename(old, n.Data); err != nil {
+		if err := errors.Join(os.Rename(old, n.Data), syncTree(n.Data), syncPath(filepath.Dir(n.Data))); err != nil {
 			t.Fatal(err)
 		}
 	}
+}
+
+// syncTree has a copied folder survive a power cut.
+func syncTree(dir string) error {
+	return filepath.WalkDir(dir, func(path string, _ fs.DirEntry, err error) error {
+		return errors.Join(err, syncPath(path))
+	})
+}
+
+func syncPath(path string) error {
+	f, err := os.Open(path)
+	if err != nil {
+		return err
+	}
+	return errors.Join(f.Sync(), f.Close())
 }
 
 // caughtUp waits until a node whose disk went back takes part, and has no more to catch up with.
