@@ -303,9 +303,11 @@ func runChaos(t *testing.T, seed uint64, length, longest time.Duration) {
 	x := &chaos{t: t, random: rand.New(rand.NewPCG(seed, 1)), longest: longest, counts: make(map[string]int)}
 	places := make([]testcluster.Place, 3)
 	if os.Getuid() == 0 {
-		x.nw, x.disks = testcluster.NewNetwork(t, 3), testcluster.Disks(t, 3)
+		x.nw = testcluster.NewNetwork(t, 3)
 		places = x.nw.Places()
+		size := int64(1<<30 + length.Minutes()*(128<<20)) // for the stores of all epochs, and for an old copy of them
 		for i := range places {
+			x.disks = append(x.disks, testcluster.NewDiskOf(t, size))
 			places[i].Data = filepath.Join(x.disks[i].Dir, "data")
 		}
 	} else {

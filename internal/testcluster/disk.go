@@ -27,6 +27,12 @@ const diskBytes = 400 << 20
 // with the test.
 func NewDisk(t testing.TB) *Disk {
 	t.Helper()
+	return NewDiskOf(t, diskBytes)
+}
+
+// NewDiskOf is NewDisk with a size. Only what is written takes room on the machine.
+func NewDiskOf(t testing.TB, size int64) *Disk {
+	t.Helper()
 	NeedRoot(t, "mounted file systems", "mkfs.ext4", "mount", "umount", "losetup")
 	sweepDisks()
 	root, err := os.MkdirTemp("", fmt.Sprintf("quorate-disk-%d-", os.Getpid()))
@@ -38,7 +44,7 @@ func NewDisk(t testing.TB) *Disk {
 		output("umount -l " + d.Dir) // it may not be mounted
 		os.RemoveAll(root)
 	})
-	if err := errors.Join(os.WriteFile(d.image, nil, 0o600), os.Truncate(d.image, diskBytes), os.Mkdir(d.Dir, 0o750)); err != nil {
+	if err := errors.Join(os.WriteFile(d.image, nil, 0o600), os.Truncate(d.image, size), os.Mkdir(d.Dir, 0o750)); err != nil {
 		t.Fatal(err)
 	}
 	// Without a part that only root may use: the test is root, and a full disk must be full.
