@@ -167,12 +167,16 @@ func (d *disk) verify(stop func() error) error {
 	return nil
 }
 
-// verifySeals checks the checksums in the buckets of which the other steps read only a part.
+// verifySeals checks the checksums in the buckets of which the other steps read only a part. A
+// checksum covers the key, so this also finds an optional key that has become another one.
 func (d *disk) verifySeals() error {
-	for _, name := range [][]byte{bucketSwept, bucketTimes} {
+	unsealed := map[string]bool{string(keyFormat): true, string(keyStore): true, string(keyIncarnation): true}
+	for _, name := range [][]byte{bucketMeta, bucketSwept, bucketTimes} {
 		if b := d.tx.Bucket(name); b != nil {
-			err := b.ForEach(func(key, sealed []byte) error {
-				_, err := unseal(key, sealed)
+			err := b.ForEach(func(key, sealed []byte) (err error) {
+				if !slices.Equal(name, bucketMeta) || !unsealed[string(key)] {
+					_, err = unseal(key, sealed)
+				}
 				return err
 			})
 			if err != nil {

@@ -8,11 +8,13 @@ import (
 	"math/rand/v2"
 	"os"
 	"path/filepath"
+	"slices"
 	"testing"
 
 	bolt "go.etcd.io/bbolt"
 
 	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/stores/fsm/runs"
 )
 
 func mustChange(t *testing.T, f *FSM, c Change) {
@@ -73,6 +75,33 @@ func content(t *testing.T, path string) string {
 	return all.String()
 }
 
+// keyBytes returns where the keys of the buckets lie in the file's bytes. bbolt lays a file out
+// differently each time, so places drawn from a seed would meet these few bytes only by chance.
+func keyBytes(t *testing.T, path string, raw []byte, buckets ...[]byte) (places []int) {
+	t.Helper()
+	db, err := bolt.Open(path, 0o600, &bolt.Options{ReadOnly: true})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer db.Close()
+	db.View(func(tx *bolt.Tx) error {
+		for _, name := range buckets {
+			tx.Bucket(name).ForEach(func(k, v []byte) error {
+				pair := slices.Concat(k, v)
+				for from := 0; bytes.Contains(raw[from:], pair); from++ { // free pages may have it too
+					from += bytes.Index(raw[from:], pair)
+					for i := range k {
+						places = append(places, from+i)
+					}
+				}
+				return nil
+			})
+		}
+		return nil
+	})
+	return places
+}
+
 // Wherever a bit flips in a copy, the copy is refused or holds the same as the original.
 func TestACopyWithAFlippedBitIsRefused(t *testing.T) {
 	f := variedState(t)
@@ -94,6 +123,7 @@ func TestACopyWithAFlippedBitIsRefused(t *testing.T) {
 			places = append(places, start+i, start+random.IntN(used))
 		}
 	}
+	places = append(places, keyBytes(t, path, sound, bucketMeta, runs.BucketFilters)...)
 	refused := 0
 	for _, at := range places {
 		raw, bit := bytes.Clone(sound), random.IntN(8)

@@ -88,7 +88,11 @@ func checkChunk(key, chunk []byte) error {
 	if len(key) != 16 || len(chunk)%lineSize != 0 {
 		return fmt.Errorf("%w: filter %x has %d bytes", ErrDamaged, key, len(chunk))
 	}
-	run, line := binary.BigEndian.Uint64(key), binary.BigEndian.Uint64(key[8:])*filterLines
+	run := binary.BigEndian.Uint64(key)
+	overflow, line := bits.Mul64(binary.BigEndian.Uint64(key[8:]), filterLines)
+	if overflow != 0 {
+		return fmt.Errorf("%w: filter %x is no chunk of its run", ErrDamaged, key)
+	}
 	for ; len(chunk) > 0; chunk, line = chunk[lineSize:], line+1 {
 		if err := checkLine(run, line, chunk[:lineSize]); err != nil {
 			return err
