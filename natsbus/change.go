@@ -88,11 +88,8 @@ func guardedChange(r *request, into api.WriteRequest, expected **int64, start be
 		return w, err
 	}
 	*expected = version
-	raw, failed := api.Marshal(into)
-	if failed != nil {
-		return nil, api.ErrBadRequest.With("%v", failed)
-	}
-	return change(raw).begins(start).of(into), nil
+	w.Payload = func() ([]byte, error) { return api.Marshal(into) }
+	return w.of(into), nil
 }
 
 // streamChange decodes the request of a verb behind which a stream is named.
