@@ -12,6 +12,7 @@ import (
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/client"
+	"github.com/quorate/quorate/internal/disk"
 	"github.com/quorate/quorate/internal/testcluster"
 )
 
@@ -113,25 +114,17 @@ func keepOldDisk(t *testing.T, c *testcluster.Cluster, n *testcluster.Node) (put
 	return func() {
 		n.Kill()
 		n.Wipe()
-		if err := errors.Join(os.Rename(old, n.Data), syncTree(n.Data), syncPath(filepath.Dir(n.Data))); err != nil {
+		if err := errors.Join(os.Rename(old, n.Data), syncTree(n.Data), disk.SyncDir(filepath.Dir(n.Data))); err != nil {
 			t.Fatal(err)
 		}
 	}
 }
 
-// syncTree has a copied folder survive a power cut.
+// syncTree has a copied folder survive a power cut. SyncDir syncs a file as well.
 func syncTree(dir string) error {
 	return filepath.WalkDir(dir, func(path string, _ fs.DirEntry, err error) error {
-		return errors.Join(err, syncPath(path))
+		return errors.Join(err, disk.SyncDir(path))
 	})
-}
-
-func syncPath(path string) error {
-	f, err := os.Open(path)
-	if err != nil {
-		return err
-	}
-	return errors.Join(f.Sync(), f.Close())
 }
 
 // caughtUp waits until a node whose disk went back takes part, and has no more to catch up with.

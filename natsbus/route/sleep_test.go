@@ -124,9 +124,8 @@ func TestANodeThatStopsLeavesNoDoubt(t *testing.T) {
 	client.check()
 }
 
-func TestANodeThatDoesNotServeHasAHost(t *testing.T) {
-	w := newWorld(t)
-	w.sleep()
+// startHosted starts a fourth node that does not serve, and waits until it has a host.
+func (w *world) startHosted() *member {
 	d := w.start("d")
 	d.awaitLinks(3)
 	w.await("it has a host", func() bool {
@@ -134,6 +133,13 @@ func TestANodeThatDoesNotServeHasAHost(t *testing.T) {
 		defer d.gates.mu.Unlock()
 		return d.gates.host != ""
 	})
+	return d
+}
+
+func TestANodeThatDoesNotServeHasAHost(t *testing.T) {
+	w := newWorld(t)
+	w.sleep()
+	d := w.startHosted()
 	client := d.connect()
 	client.send()
 	client.check()
@@ -144,13 +150,7 @@ func TestANodeThatDoesNotServeHasAHost(t *testing.T) {
 func TestANodeThatStartsTakesWritesAtOnce(t *testing.T) {
 	w := newWorld(t)
 	w.sleep()
-	d := w.start("d")
-	d.awaitLinks(3)
-	w.await("it has a host", func() bool {
-		d.gates.mu.Lock()
-		defer d.gates.mu.Unlock()
-		return d.gates.host != ""
-	})
+	d := w.startHosted()
 	w.mu.Lock()
 	w.leader = d.id
 	w.term++
