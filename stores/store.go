@@ -92,7 +92,7 @@ type Store struct {
 	comparing comparing
 	doubt     func(raftnode.Place) // has the manager find out whether this replica differs from the others
 
-	setAside func(reason error) // gives the damaged replica to the manager; whoever comes second waits for the first
+	setAside func(reason error) // hands the damaged replica to the manager; a second caller waits for the first
 	aside    atomic.Bool        // about to be closed because it is damaged; set before waits.gone is closed
 	damage   error              // guarded by the manager's mu; met by the replica, which is to be closed
 
