@@ -94,7 +94,7 @@ func (l *login) attach(srv *natsd.Server, opts *natsd.Options) error {
 // Check implements natsd.Authentication.
 func (l *login) Check(c natsd.ClientAuthentication) bool {
 	o := c.GetOpts()
-	if c.RemoteAddress().Network() == "pipe" { // a connection of this process
+	if inProcess(c) {
 		if user := l.own(o); user != nil {
 			l.ours.Store(c.GetID(), true)
 			setMaxPending(c, ownMaxPending)
@@ -126,6 +126,13 @@ func (l *login) Check(c natsd.ClientAuthentication) bool {
 			return true
 		}
 	}
+}
+
+// inProcess reports whether the connection comes from this process. A connection can close at any
+// moment of its login, and has no address afterwards.
+func inProcess(c natsd.ClientAuthentication) bool {
+	addr := c.RemoteAddress()
+	return addr != nil && addr.Network() == "pipe"
 }
 
 // stays reports whether the node keeps a client that is let in. Otherwise it closes the connection

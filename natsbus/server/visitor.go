@@ -64,7 +64,7 @@ func (s *Server) Visit(p *Pass) (*nats.Conn, error) {
 
 // passOf returns the pass of a connection that Visit makes, or nil.
 func (l *login) passOf(c natsd.ClientAuthentication) *Pass {
-	if p, ok := l.visits.Load(c.GetOpts().Password); ok && c.RemoteAddress().Network() == "pipe" {
+	if p, ok := l.visits.Load(c.GetOpts().Password); ok && inProcess(c) {
 		return p.(*Pass)
 	}
 	return nil
