@@ -23,17 +23,7 @@ import (
 // quorate runs the command line and returns what it printed and its exit code.
 func quorate(t *testing.T, c *testcluster.Cluster, stdin string, args ...string) (stdout, stderr string, code int) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), testcluster.Patience)
-	defer cancel()
-	cmd := exec.CommandContext(ctx, testcluster.Binary(t), args...)
-	cmd.Env = append(os.Environ(), "NATS_URL="+c.Nodes[0].URL(), "XDG_CACHE_HOME="+t.TempDir())
-	cmd.Stdin = strings.NewReader(stdin)
-	var out, errs bytes.Buffer
-	cmd.Stdout, cmd.Stderr = &out, &errs
-	if err := cmd.Run(); cmd.ProcessState == nil {
-		t.Fatal(err)
-	}
-	return out.String(), errs.String(), cmd.ProcessState.ExitCode()
+	return c.Run(t, stdin, args...)
 }
 
 // TestCommandLine goes through the subcommands as a person and as a script would: what they print, where, and with which exit code.

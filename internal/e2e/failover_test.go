@@ -30,37 +30,38 @@ func clients(c *testcluster.Cluster, n int) []*client.Client {
 // TestKillLeaderUnderLoad is the promise: an acknowledged append is there, once, where it was said to be, however often its leader dies.
 // Appends that clients of the other nodes send without waiting stay in their order.
 func TestKillLeaderUnderLoad(t *testing.T) {
-	t.Parallel()
-	c := testcluster.Start(t, 3)
-	cl := c.Client()
-	c.CreateStore(cl, "orders")
-	load := testcluster.StartLoad(clients(c, 4), "orders", 8)
-	load.WaitAcks(t, 100)
-	const kills = 3
-	for range kills {
-		leader := c.Leader(cl, "orders")
-		n := c.Node(leader.Leader)
-		inOrder(t, slices.DeleteFunc(slices.Clone(c.Nodes), func(o *testcluster.Node) bool { return o == n }), "orders", func() {
-			n.Kill()
-			load.WaitAcks(t, 100) // the others have taken over
-		})
-		n.Start()
-		c.WaitReady()
-		load.WaitAcks(t, 50)
-	}
-	load.Stop(t)
-	if load.Acks() < kills*150 {
-		t.Fatalf("only %d appends were acknowledged: the test has seen too little", load.Acks())
-	}
-	c.WaitSame("orders")
-	for _, n := range c.Nodes {
-		load.Check(t, client.New(n.Connect()), api.Local)
-	}
-	testcluster.Eventually(t, "the view has the last election", func() error {
-		if got := c.Leader(cl, "orders"); got.Term < 2+kills {
-			return fmt.Errorf("term is %d after %d kills: were they leaders?", got.Term, kills)
+	virtual(t, always, func(t *testing.T) {
+		c := testcluster.Start(t, 3)
+		cl := c.Client()
+		c.CreateStore(cl, "orders")
+		load := testcluster.StartLoad(clients(c, 4), "orders", 8)
+		load.WaitAcks(t, 100)
+		const kills = 3
+		for range kills {
+			leader := c.Leader(cl, "orders")
+			n := c.Node(leader.Leader)
+			inOrder(t, slices.DeleteFunc(slices.Clone(c.Nodes), func(o *testcluster.Node) bool { return o == n }), "orders", func() {
+				n.Kill()
+				load.WaitAcks(t, 100) // the others have taken over
+			})
+			n.Start()
+			c.WaitReady()
+			load.WaitAcks(t, 50)
 		}
-		return nil
+		load.Stop(t)
+		if load.Acks() < kills*150 {
+			t.Fatalf("only %d appends were acknowledged: the test has seen too little", load.Acks())
+		}
+		c.WaitSame("orders")
+		for _, n := range c.Nodes {
+			load.Check(t, client.New(n.Connect()), api.Local)
+		}
+		testcluster.Eventually(t, "the view has the last election", func() error {
+			if got := c.Leader(cl, "orders"); got.Term < 2+kills {
+				return fmt.Errorf("term is %d after %d kills: were they leaders?", got.Term, kills)
+			}
+			return nil
+		})
 	})
 }
 
@@ -159,80 +160,82 @@ func TestOnlyTheDeadNodesStoresMove(t *testing.T) {
 
 // TestPausedLeader: a process that hangs (SIGSTOP) loses its stores, and what it says afterwards harms nobody.
 func TestPausedLeader(t *testing.T) {
-	t.Parallel()
-	c := testcluster.Start(t, 3)
-	cl := c.Client()
-	c.CreateStore(cl, "orders")
-	leader := c.Leader(cl, "orders")
-	hung := c.Node(leader.Leader)
-	var others []*client.Client
-	for _, n := range c.Nodes {
-		if n != hung {
-			others = append(others, client.New(n.Connect()))
+	virtual(t, always, func(t *testing.T) {
+		c := testcluster.Start(t, 3)
+		cl := c.Client()
+		c.CreateStore(cl, "orders")
+		leader := c.Leader(cl, "orders")
+		hung := c.Node(leader.Leader)
+		var others []*client.Client
+		for _, n := range c.Nodes {
+			if n != hung {
+				others = append(others, client.New(n.Connect()))
+			}
 		}
-	}
-	load := testcluster.StartLoad(others, "orders", 4)
-	load.WaitAcks(t, 50)
-	hung.Signal(syscall.SIGSTOP)
-	load.WaitAcks(t, 50)
-	hung.Signal(syscall.SIGCONT)
-	load.WaitAcks(t, 50)
-	load.Stop(t)
-	c.WaitReady()
-	c.WaitSame("orders")
-	for _, n := range c.Nodes {
-		load.Check(t, client.New(n.Connect()), api.Local)
-	}
+		load := testcluster.StartLoad(others, "orders", 4)
+		load.WaitAcks(t, 50)
+		hung.Signal(syscall.SIGSTOP)
+		load.WaitAcks(t, 50)
+		hung.Signal(syscall.SIGCONT)
+		load.WaitAcks(t, 50)
+		load.Stop(t)
+		c.WaitReady()
+		c.WaitSame("orders")
+		for _, n := range c.Nodes {
+			load.Check(t, client.New(n.Connect()), api.Local)
+		}
+	})
 }
 
 // TestNoMajority: a store that has lost its majority refuses writes with a clear error, still answers local reads, and goes on when the majority is back.
 func TestNoMajority(t *testing.T) {
-	t.Parallel()
-	c := testcluster.Start(t, 3)
-	cl := c.Client()
-	c.CreateStore(cl, "orders")
-	ctx, cancel := context.WithTimeout(context.Background(), testcluster.Patience)
-	defer cancel()
-	if _, err := cl.Store("orders").Append(ctx, "s", []api.NewEvent{{Type: "A"}}, client.NoStream); err != nil {
-		t.Fatal(err)
-	}
-	c.WaitSame("orders")
-	c.Nodes[0].Kill()
-	c.Nodes[1].Kill()
-	nc := c.Nodes[2].Connect()
-	unknown := false // a first try may meet the leader before it notices; the entry is then in its log, for the majority that comes back
-	testcluster.Eventually(t, "the write is refused with no_leader", func() error {
-		var failed *api.Error
-		err := call(nc, "es.orders.write.append.s", `{"events":[{"id":"b","type":"B"}]}`, new(api.AppendResponse))
-		if err != nil && !errors.As(err, &failed) {
-			return err // it was handed to a dead node
+	virtual(t, inSoak, func(t *testing.T) {
+		c := testcluster.Start(t, 3)
+		cl := c.Client()
+		c.CreateStore(cl, "orders")
+		ctx, cancel := context.WithTimeout(context.Background(), testcluster.Patience)
+		defer cancel()
+		if _, err := cl.Store("orders").Append(ctx, "s", []api.NewEvent{{Type: "A"}}, client.NoStream); err != nil {
+			t.Fatal(err)
 		}
-		unknown = unknown || failed != nil && errors.Is(failed, api.ErrOutcomeUnknown)
-		return wantError(failed, api.ErrNoLeader)
+		c.WaitSame("orders")
+		c.Nodes[0].Kill()
+		c.Nodes[1].Kill()
+		nc := c.Nodes[2].Connect()
+		unknown := false // a first try may meet the leader before it notices; the entry is then in its log, for the majority that comes back
+		testcluster.Eventually(t, "the write is refused with no_leader", func() error {
+			var failed *api.Error
+			err := call(nc, "es.orders.write.append.s", `{"events":[{"id":"b","type":"B"}]}`, new(api.AppendResponse))
+			if err != nil && !errors.As(err, &failed) {
+				return err // it was handed to a dead node
+			}
+			unknown = unknown || failed != nil && errors.Is(failed, api.ErrOutcomeUnknown)
+			return wantError(failed, api.ErrNoLeader)
+		})
+		_, failed := request[api.ReadResponse](t, nc, "es.orders.read.stream.s", "")
+		if err := wantError(failed, api.ErrNoLeader); err != nil {
+			t.Errorf("linearizable read: %v", err)
+		}
+		began := time.Now()
+		_, failed = request[api.TransferResponse](t, nc, "es.cluster.write.transfer.orders", "")
+		if err := wantError(failed, api.ErrNoLeader); err != nil || time.Since(began) > 5*time.Second {
+			t.Errorf("transfer: %v after %v", err, time.Since(began))
+		}
+		read, failed := request[api.ReadResponse](t, nc, "es.orders.read.stream.s", `{"consistency":"local"}`)
+		if failed != nil || len(read.Events) != 1 {
+			t.Errorf("local read: %v, %d events", failed, len(read.Events))
+		}
+		if stdout, stderr, code := quorate(t, c, "", "read", "orders", "--consistency", "local", "--server", c.Nodes[2].URL()); code != 0 || strings.Count(stdout, "\n") != 1 {
+			t.Errorf("quorate read --consistency local: exit code %d, %s%s", code, stdout, stderr)
+		}
+		c.Nodes[0].Start()
+		c.Nodes[1].Start()
+		c.WaitReady()
+		res, err := client.New(nc).Store("orders").Append(ctx, "s", []api.NewEvent{{ID: "b", Type: "B"}}, 0)
+		if err != nil || res.Version != 1 || res.Duplicate && !unknown {
+			t.Errorf("append after the majority is back: %v %+v (outcome unknown before: %v)", err, res, unknown)
+		}
 	})
-	_, failed := request[api.ReadResponse](t, nc, "es.orders.read.stream.s", "")
-	if err := wantError(failed, api.ErrNoLeader); err != nil {
-		t.Errorf("linearizable read: %v", err)
-	}
-	began := time.Now()
-	_, failed = request[api.TransferResponse](t, nc, "es.cluster.write.transfer.orders", "")
-	if err := wantError(failed, api.ErrNoLeader); err != nil || time.Since(began) > 5*time.Second {
-		t.Errorf("transfer: %v after %v", err, time.Since(began))
-	}
-	read, failed := request[api.ReadResponse](t, nc, "es.orders.read.stream.s", `{"consistency":"local"}`)
-	if failed != nil || len(read.Events) != 1 {
-		t.Errorf("local read: %v, %d events", failed, len(read.Events))
-	}
-	if stdout, stderr, code := quorate(t, c, "", "read", "orders", "--consistency", "local", "--server", c.Nodes[2].URL()); code != 0 || strings.Count(stdout, "\n") != 1 {
-		t.Errorf("quorate read --consistency local: exit code %d, %s%s", code, stdout, stderr)
-	}
-	c.Nodes[0].Start()
-	c.Nodes[1].Start()
-	c.WaitReady()
-	res, err := client.New(nc).Store("orders").Append(ctx, "s", []api.NewEvent{{ID: "b", Type: "B"}}, 0)
-	if err != nil || res.Version != 1 || res.Duplicate && !unknown {
-		t.Errorf("append after the majority is back: %v %+v (outcome unknown before: %v)", err, res, unknown)
-	}
 }
 
 // TestTransferUnderLoad moves a store's leadership back and forth under plain requests with fresh ids, which a client that does not retry sends: none

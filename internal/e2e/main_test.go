@@ -1,23 +1,35 @@
-// Package e2e tests clusters of real processes from outside, as their users meet them: over NATS, with signals, and with what is on their disks.
+// Package e2e tests whole clusters from outside, as their users meet them: over NATS, with signals,
+// and with what is on their disks. Nodes are real processes, or simulated ones in virtual time.
 package e2e
 
 import (
 	"flag"
+	"log"
 	"os"
 	"testing"
 
+	"github.com/quorate/quorate/internal/sim"
 	"github.com/quorate/quorate/internal/testcluster"
 )
 
-// sideBySide is how many tests run at once, unless -parallel is given. Most of them wait for
-// time-outs, so they may be more than the processors.
+// sideBySide is how many tests with real processes run at once, unless -parallel is given. Most of
+// them wait for time-outs, so they may be more than the processors.
 //
 // A test that needs the processors for itself does not call t.Parallel, and so runs alone. For the
 // same reason, programs are built before that call.
 const sideBySide = "4"
 
 func TestMain(m *testing.M) {
-	flag.Set("test.parallel", sideBySide) // m.Run reads the command line later
+	// m.Run reads the command line later, so it can override these flags.
+	if sim.Available() {
+		skip, err := realOnly()
+		if err != nil {
+			log.Fatal(err)
+		}
+		flag.Set("test.skip", skip)
+	} else {
+		flag.Set("test.parallel", sideBySide)
+	}
 	code := m.Run()
 	testcluster.CleanUp()
 	os.Exit(code)

@@ -37,46 +37,47 @@ func hostOf(nw *testcluster.Network, c *testcluster.Cluster, name string) *testc
 // TestPartitions cuts the leader's host off, both ways and each way alone, and then a follower's, under load through all nodes. Whenever a majority is connected it
 // takes writes; after each cut every node takes them within ten seconds; and the history holds.
 func TestPartitions(t *testing.T) {
-	t.Parallel()
-	nw, c, clients := onHosts(t)
-	cl := c.Client()
-	at := make(map[string]*client.Client)
-	for _, n := range c.Nodes {
-		at[n.Name] = client.New(n.Connect(), client.WithTryTimeout(2*time.Second))
-	}
-	for _, row := range []struct {
-		name     string
-		follower bool
-		cut      func(*testcluster.Host)
-	}{
-		{"the leader is cut off", false, (*testcluster.Host).Isolate},
-		{"the leader hears nobody", false, func(h *testcluster.Host) { h.Deafen(h.Others()...) }},
-		{"nobody hears the leader", false, (*testcluster.Host).Mute},
-		{"a follower is cut off", true, (*testcluster.Host).Isolate},
-	} {
-		leader := c.Leader(cl, "orders")
-		host := hostOf(nw, c, leader.Leader)
-		if row.follower {
-			host = host.Others()[0]
+	virtual(t, always, func(t *testing.T) {
+		nw, c, clients := onHosts(t)
+		cl := c.Client()
+		at := make(map[string]*client.Client)
+		for _, n := range c.Nodes {
+			at[n.Name] = client.New(n.Connect(), client.WithTryTimeout(2*time.Second))
 		}
-		row.cut(host)
-		if !row.follower {
-			began := time.Now()
-			testcluster.Eventually(t, row.name+": another node leads", func() error { return leadsElsewhere(at, leader.Leader) })
-			t.Logf("%s: another node led after %v", row.name, time.Since(began).Round(time.Millisecond))
+		for _, row := range []struct {
+			name     string
+			follower bool
+			cut      func(*testcluster.Host)
+		}{
+			{"the leader is cut off", false, (*testcluster.Host).Isolate},
+			{"the leader hears nobody", false, func(h *testcluster.Host) { h.Deafen(h.Others()...) }},
+			{"nobody hears the leader", false, (*testcluster.Host).Mute},
+			{"a follower is cut off", true, (*testcluster.Host).Isolate},
+		} {
+			leader := c.Leader(cl, "orders")
+			host := hostOf(nw, c, leader.Leader)
+			if row.follower {
+				host = host.Others()[0]
+			}
+			row.cut(host)
+			if !row.follower {
+				began := time.Now()
+				testcluster.Eventually(t, row.name+": another node leads", func() error { return leadsElsewhere(at, leader.Leader) })
+				t.Logf("%s: another node led after %v", row.name, time.Since(began).Round(time.Millisecond))
+			}
+			clients.WaitAcks(60)
+			dropped := nw.Heal()
+			t.Logf("%s: %d packets dropped; healed after %v", row.name, dropped, clients.WritableSoon().Round(time.Millisecond))
+			if t.Failed() {
+				break
+			}
 		}
-		clients.WaitAcks(60)
-		dropped := nw.Heal()
-		t.Logf("%s: %d packets dropped; healed after %v", row.name, dropped, clients.WritableSoon().Round(time.Millisecond))
-		if t.Failed() {
-			break
-		}
-	}
-	clients.WaitAcks(50)
-	clients.Stop()
-	clients.LogCounts(t, 300)
-	c.WaitReady()
-	clients.Check()
+		clients.WaitAcks(50)
+		clients.Stop()
+		clients.LogCounts(t, 300)
+		c.WaitReady()
+		clients.Check()
+	})
 }
 
 // leadsElsewhere returns nil when a node other than the named one says that yet another one leads the store than that.
@@ -121,21 +122,21 @@ func TestPacketLoss(t *testing.T) {
 
 // TestLongPartition cuts a follower's host off for so long that TCP would take as long again to notice that it is back.
 func TestLongPartition(t *testing.T) {
-	t.Parallel()
-	soak(t)
-	nw, c, clients := onHosts(t)
-	host := hostOf(nw, c, c.Leader(c.Client(), "orders").Leader)
-	for _, h := range []*testcluster.Host{host.Others()[0], host} {
-		h.Isolate()
-		end := time.After(40 * time.Second) // the time is the fault
-		<-end
-		clients.WaitAcks(50)
-		dropped := nw.Heal()
-		t.Logf("%d packets dropped; healed after %v", dropped, clients.WritableSoon().Round(time.Millisecond))
-	}
-	clients.WaitAcks(100)
-	clients.Stop()
-	clients.LogCounts(t, 250)
-	c.WaitReady()
-	clients.Check()
+	virtual(t, inSoak, func(t *testing.T) {
+		nw, c, clients := onHosts(t)
+		host := hostOf(nw, c, c.Leader(c.Client(), "orders").Leader)
+		for _, h := range []*testcluster.Host{host.Others()[0], host} {
+			h.Isolate()
+			end := time.After(40 * time.Second) // the time is the fault
+			<-end
+			clients.WaitAcks(50)
+			dropped := nw.Heal()
+			t.Logf("%d packets dropped; healed after %v", dropped, clients.WritableSoon().Round(time.Millisecond))
+		}
+		clients.WaitAcks(100)
+		clients.Stop()
+		clients.LogCounts(t, 250)
+		c.WaitReady()
+		clients.Check()
+	})
 }

@@ -23,9 +23,13 @@ func GoBuild(args ...string) *exec.Cmd {
 	return exec.Command("go", append([]string{"build", "-ldflags=-s"}, args...)...)
 }
 
-// Binary builds cmd/quorate once a test process and returns its path.
+// Binary builds cmd/quorate once a test process and returns its path. In virtual time the program
+// is part of the test binary, and has a name that no system can run.
 func Binary(t testing.TB) string {
 	t.Helper()
+	if Virtual() {
+		return "quorate in virtual time"
+	}
 	build.once.Do(func() {
 		dir, err := os.MkdirTemp("", "quorate-bin-")
 		if err != nil {

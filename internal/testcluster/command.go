@@ -2,8 +2,6 @@ package testcluster
 
 import (
 	"fmt"
-	"os"
-	"os/exec"
 	"strings"
 	"syscall"
 	"testing"
@@ -12,10 +10,10 @@ import (
 
 // Command is a quorate command that runs beside the test, and ends with it at the latest.
 type Command struct {
-	t      testing.TB
-	cmd    *exec.Cmd
-	output lockedBuffer
-	exited chan struct{}
+	t       testing.TB
+	args    []string
+	process process
+	output  lockedBuffer
 }
 
 // StartCommand starts a command that asks the cluster's nodes, with more variables.
@@ -25,16 +23,8 @@ func (c *Cluster) StartCommand(t testing.TB, variables []string, args ...string)
 	for _, n := range c.Nodes {
 		urls = append(urls, n.URL())
 	}
-	p := &Command{t: t, cmd: exec.Command(Binary(t), args...), exited: make(chan struct{})}
-	p.cmd.Env = append(append(os.Environ(), "NATS_URL="+strings.Join(urls, ","), "XDG_CACHE_HOME="+t.TempDir()), variables...)
-	p.cmd.Stdout, p.cmd.Stderr, p.cmd.SysProcAttr = &p.output, &p.output, withTest()
-	if err := p.cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
-	go func() { // ends with the process
-		p.cmd.Wait()
-		close(p.exited)
-	}()
+	p := &Command{t: t, args: args}
+	p.process = program{binary: Binary(t), args: args, env: append(commandEnv(t, urls...), variables...), stdout: &p.output, stderr: &p.output}.start(t)
 	t.Cleanup(func() {
 		if p.Running() && t.Failed() {
 			t.Logf("--- output of %v\n%s", args, tail(p.Output(), logLines))
@@ -44,40 +34,48 @@ func (c *Cluster) StartCommand(t testing.TB, variables []string, args ...string)
 	return p
 }
 
+func commandEnv(t testing.TB, urls ...string) []string {
+	return []string{"NATS_URL=" + strings.Join(urls, ","), "XDG_CACHE_HOME=" + t.TempDir()}
+}
+
+// Run runs a command that asks the first node, and returns what it printed and its exit code. One
+// that does not end is killed, and has the code -1.
+func (c *Cluster) Run(t testing.TB, stdin string, args ...string) (stdout, stderr string, code int) {
+	t.Helper()
+	var out, errs lockedBuffer
+	p := program{binary: Binary(t), args: args, env: commandEnv(t, c.Nodes[0].URL()), stdin: stdin, stdout: &out, stderr: &errs}.start(t)
+	select {
+	case <-p.Exited():
+	case <-time.After(Patience):
+		kill(p)
+	}
+	return out.String(), errs.String(), p.ExitCode()
+}
+
 // Output is what it has printed so far, on both outputs.
 func (p *Command) Output() string { return p.output.String() }
 
 // Running reports whether the process runs.
-func (p *Command) Running() bool {
-	select {
-	case <-p.exited:
-		return false
-	default:
-		return true
-	}
-}
+func (p *Command) Running() bool { return running(p.process) }
 
 // Signal sends the process a signal.
-func (p *Command) Signal(s syscall.Signal) { p.cmd.Process.Signal(s) }
+func (p *Command) Signal(s syscall.Signal) { p.process.Signal(s) }
 
 // Kill ends the process as kill -9 does, and waits for its end.
-func (p *Command) Kill() {
-	p.cmd.Process.Kill()
-	<-p.exited
-}
+func (p *Command) Kill() { kill(p.process) }
 
 // Says waits until it has printed all the texts.
 func (p *Command) Says(texts ...string) *Command {
 	p.t.Helper()
 	for _, text := range texts {
-		Eventually(p.t, fmt.Sprintf("%v says %q", p.cmd.Args[1:], text), func() error {
+		Eventually(p.t, fmt.Sprintf("%v says %q", p.args, text), func() error {
 			p.t.Helper()
 			running := p.Running()
 			if strings.Contains(p.Output(), text) {
 				return nil
 			}
 			if !running {
-				p.t.Fatalf("%v has ended without %q:\n%s", p.cmd.Args[1:], text, p.Output())
+				p.t.Fatalf("%v has ended without %q:\n%s", p.args, text, p.Output())
 			}
 			return fmt.Errorf("it says:\n%s", p.Output())
 		})
@@ -89,12 +87,12 @@ func (p *Command) Says(texts ...string) *Command {
 func (p *Command) Ends(code int, texts ...string) *Command {
 	p.t.Helper()
 	select {
-	case <-p.exited:
+	case <-p.process.Exited():
 	case <-time.After(Patience):
-		p.t.Fatalf("%v does not end", p.cmd.Args[1:])
+		p.t.Fatalf("%v does not end", p.args)
 	}
-	if got := p.cmd.ProcessState.ExitCode(); got != code {
-		p.t.Fatalf("%v has exit code %d, want %d:\n%s", p.cmd.Args[1:], got, code, p.Output())
+	if got := p.process.ExitCode(); got != code {
+		p.t.Fatalf("%v has exit code %d, want %d:\n%s", p.args, got, code, p.Output())
 	}
 	return p.Says(texts...)
 }

@@ -10,13 +10,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// MoveAway delays every packet between the host and the other hosts, each way. The test keeps a link
-// to the host without delay, like a client in its region. One host of a network can be moved.
-//
-// Not every kernel has netem. So the host gets a bridge of its own, and this process carries frames
-// between the two bridges.
-func (h *Host) MoveAway(delay time.Duration) {
-	nw := h.net
+// moveAway gives the host a bridge of its own, and this process carries frames between the two
+// bridges, because not every kernel has netem.
+func (nw *namespaces) moveAway(h *Host, delay time.Duration) {
 	nw.t.Helper()
 	run := func(command string, args ...any) {
 		nw.t.Helper()
@@ -28,7 +24,7 @@ func (h *Host) MoveAway(delay time.Duration) {
 	nw.t.Cleanup(carriers.Wait)
 	sw := nw.prefix + "-sw"
 	run("ip -n %s link add name bridge1 up type bridge", sw)
-	run("ip -n %s link set %s master bridge1", sw, link(slices.Index(nw.Hosts, h)+1))
+	run("ip -n %s link set %s master bridge1", sw, link(slices.Index(nw.hosts, h)+1))
 	var taps [2]*os.File
 	for i := range taps {
 		name := fmt.Sprintf("%st%d", nw.prefix, i)

@@ -11,25 +11,16 @@ import (
 	"testing"
 )
 
-// Network is hosts that can be cut off from each other: a network namespace each, on a bridge in a
-// namespace of its own, where no firewall of this machine has a say. The test itself is on the
-// bridge too, and what is done to hosts is done between them only, but for Close: it reaches them
-// all, always.
+// namespaces is the fabric of real processes: a network namespace for each host, on a bridge in a
+// namespace of its own, where no firewall of this machine has a say. The test is on the bridge too.
 //
 // All names hold the test's process id, so that what a killed test left behind is known and removed
 // by the next one.
-type Network struct {
-	Hosts  []*Host
+type namespaces struct {
+	hosts  []*Host
 	t      testing.TB
 	prefix string // of names
 	subnet string // first three numbers of the addresses
-}
-
-// Host is one namespace.
-type Host struct {
-	IP  string
-	net *Network
-	ns  string
 }
 
 // networks is locked while one is made, so that no two choose the same subnet.
@@ -38,16 +29,15 @@ var networks struct {
 	made int
 }
 
-// NewNetwork makes n hosts, or skips the test when that is not possible here. The network goes with
-// the test.
-func NewNetwork(t testing.TB, n int) *Network {
+// newNamespaces makes n hosts, or skips the test when that is not possible here.
+func newNamespaces(t testing.TB, n int) *namespaces {
 	t.Helper()
 	NeedRoot(t, "network namespaces", "ip", "iptables", "nsenter")
 	networks.Lock()
 	defer networks.Unlock()
 	networks.made++
 	sweepNetworks()
-	nw := &Network{t: t, prefix: fmt.Sprintf("q%d-%d", os.Getpid(), networks.made), subnet: freeSubnet(t)}
+	nw := &namespaces{t: t, prefix: fmt.Sprintf("q%d-%d", os.Getpid(), networks.made), subnet: freeSubnet(t)}
 	t.Cleanup(nw.remove)
 	sw := nw.prefix + "-sw"
 	run := func(command string, args ...any) {
@@ -71,8 +61,8 @@ func NewNetwork(t testing.TB, n int) *Network {
 	run("ip link set %s up", test)
 	plug(0)
 	for i := 1; i <= n; i++ {
-		h := &Host{IP: fmt.Sprintf("%s.%d", nw.subnet, i), net: nw, ns: fmt.Sprintf("%s-n%d", nw.prefix, i)}
-		nw.Hosts = append(nw.Hosts, h)
+		h := &Host{IP: fmt.Sprintf("%s.%d", nw.subnet, i), ns: fmt.Sprintf("%s-n%d", nw.prefix, i)}
+		nw.hosts = append(nw.hosts, h)
 		run("ip netns add %s", h.ns)
 		run("ip -n %s link add eth0 type veth peer name %s netns %s", h.ns, link(i), sw)
 		run("ip -n %s addr add %s/24 dev eth0", h.ns, h.IP)
@@ -139,85 +129,45 @@ func sweepNetworks() {
 	}
 }
 
-func (nw *Network) remove() {
-	for _, h := range nw.Hosts {
+func (nw *namespaces) remove() {
+	for _, h := range nw.hosts {
 		output("ip netns del " + h.ns)
 	}
 	output("ip link del " + nw.prefix)
 	output("ip netns del " + nw.prefix + "-sw")
 }
 
-// Places puts a node on each host. nsenter changes the network only; ip netns exec would give each
-// node its own copy of all mounts, and keep a disk alive whose power was cut.
-func (nw *Network) Places() (places []Place) {
-	for _, h := range nw.Hosts {
-		places = append(places, Place{Host: h.IP, In: []string{"nsenter", "--net=/run/netns/" + h.ns}})
-	}
-	return places
-}
-
-func (h *Host) rule(format string, args ...any) {
-	h.net.t.Helper()
+func (nw *namespaces) rule(h *Host, format string, args ...any) {
+	nw.t.Helper()
 	if out, err := output(fmt.Sprintf("ip netns exec %s iptables -w ", h.ns) + fmt.Sprintf(format, args...)); err != nil {
-		h.net.t.Fatalf("%v: %s", err, out)
+		nw.t.Fatalf("%v: %s", err, out)
 	}
 }
 
-// Deafen makes the host hear nothing from the others.
-func (h *Host) Deafen(from ...*Host) {
-	h.net.t.Helper()
-	for _, other := range from {
-		h.rule("-A INPUT -s %s -j DROP", other.IP)
-	}
+func (nw *namespaces) cut(from, to *Host) { nw.rule(to, "-A INPUT -s %s -j DROP", from.IP) }
+
+func (nw *namespaces) block(h *Host, port string) {
+	nw.rule(h, "-A INPUT -p tcp --dport %s -j DROP", port)
+	nw.rule(h, "-A INPUT -p tcp --sport %s -j DROP", port)
 }
 
-// Others returns all hosts but this one.
-func (h *Host) Others() (out []*Host) {
-	for _, o := range h.net.Hosts {
-		if o != h {
-			out = append(out, o)
-		}
-	}
-	return out
-}
-
-// Isolate cuts the host off from all others, in both directions.
-func (h *Host) Isolate() {
-	h.net.t.Helper()
-	h.Deafen(h.Others()...)
-	h.Mute()
-}
-
-// Mute makes nobody hear the host.
-func (h *Host) Mute() {
-	h.net.t.Helper()
-	for _, o := range h.Others() {
-		o.Deafen(h)
-	}
-}
-
-// Close drops what comes from or goes to a port at the host, whoever sends it: what a rule of a
-// firewall does that somebody forgot.
-func (h *Host) Close(port string) {
-	h.net.t.Helper()
-	h.rule("-A INPUT -p tcp --dport %s -j DROP", port)
-	h.rule("-A INPUT -p tcp --sport %s -j DROP", port)
-}
-
-// Lose makes every host lose a part of the packets that the others send it.
-func (nw *Network) Lose(part float64) {
-	nw.t.Helper()
-	for _, h := range nw.Hosts {
+func (nw *namespaces) lose(part float64) {
+	for _, h := range nw.hosts {
 		for _, o := range h.Others() {
-			h.rule("-A INPUT -s %s -m statistic --mode random --probability %.3f -j DROP", o.IP, part)
+			nw.rule(h, "-A INPUT -s %s -m statistic --mode random --probability %.3f -j DROP", o.IP, part)
 		}
 	}
 }
 
-// dropped returns how many packets have been lost since the last Heal.
-func (nw *Network) dropped() (packets int) {
+func (nw *namespaces) heal() {
+	for _, h := range nw.hosts {
+		nw.rule(h, "-F INPUT")
+	}
+}
+
+func (nw *namespaces) dropped() (packets int) {
 	nw.t.Helper()
-	for _, h := range nw.Hosts {
+	for _, h := range nw.hosts {
 		out, err := output(fmt.Sprintf("ip netns exec %s iptables -w -nvxL INPUT", h.ns))
 		if err != nil {
 			nw.t.Fatalf("%v: %s", err, out)
@@ -231,26 +181,4 @@ func (nw *Network) dropped() (packets int) {
 		}
 	}
 	return packets
-}
-
-// WaitDropped waits until so many packets have been lost since the last Heal, and returns how many.
-func (nw *Network) WaitDropped(least int) (dropped int) {
-	nw.t.Helper()
-	Eventually(nw.t, fmt.Sprintf("%d packets are dropped", least), func() error {
-		if dropped = nw.dropped(); dropped < least {
-			return fmt.Errorf("%d are", dropped)
-		}
-		return nil
-	})
-	return dropped
-}
-
-// Heal ends all faults, once they have dropped a packet, and returns how many they dropped.
-func (nw *Network) Heal() (dropped int) {
-	nw.t.Helper()
-	dropped = nw.WaitDropped(1)
-	for _, h := range nw.Hosts {
-		h.rule("-F INPUT")
-	}
-	return dropped
 }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"os"
 	"syscall"
+	"time"
 )
 
 // withTest does nothing: only Linux ends a process with its parent.
@@ -13,3 +14,6 @@ func withTest() *syscall.SysProcAttr { return nil }
 
 // reserve is needed by disks of their own, which only Linux has.
 func reserve(*os.File, int64, int64) error { return errors.ErrUnsupported }
+
+// moveAway is never reached: only Linux has network namespaces.
+func (*namespaces) moveAway(*Host, time.Duration) {}

@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"net/http"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -47,11 +46,10 @@ type Node struct {
 	Data                    string
 	NATS, Route, Raft, HTTP string // host:port
 	cluster                 *Cluster
-	in                      []string
+	place                   Place
 	args                    []string
-	cmd                     *exec.Cmd
-	exited                  chan struct{} // closed when the process has ended
-	down                    bool          // ended on purpose
+	process                 process // nil before the first start
+	down                    bool    // ended on purpose
 	log                     *lockedBuffer
 }
 
@@ -73,6 +71,9 @@ type Place struct {
 // StartOnDisk is Start with data on the machine's disk, also where temporary files are in memory.
 func StartOnDisk(t testing.TB, n int, extra ...string) *Cluster {
 	t.Helper()
+	if Virtual() { // where no disk takes time
+		return Start(t, n, extra...)
+	}
 	root, err := os.MkdirTemp("/var/tmp", "quorate-")
 	if err != nil {
 		t.Logf("the data are with other temporary files: %v", err)
@@ -122,7 +123,7 @@ func NewAt(t testing.TB, places []Place, extra ...string) *Cluster {
 			p.Data = filepath.Join(root, name)
 		}
 		c.Nodes = append(c.Nodes, &Node{
-			Name: name, Data: p.Data, NATS: addr(0), Route: addr(1), Raft: addr(2), HTTP: addr(3), in: p.In, cluster: c, log: &lockedBuffer{},
+			Name: name, Data: p.Data, NATS: addr(0), Route: addr(1), Raft: addr(2), HTTP: addr(3), place: p, cluster: c, log: &lockedBuffer{},
 		})
 	}
 	for _, node := range c.Nodes {
@@ -139,7 +140,7 @@ func NewAt(t testing.TB, places []Place, extra ...string) *Cluster {
 	c.all = slices.Clone(c.Nodes)
 	t.Cleanup(func() {
 		for _, node := range c.all {
-			if t.Failed() && os.Getenv("QUORATE_LOGS") != "" && node.Running() {
+			if t.Failed() && os.Getenv("QUORATE_LOGS") != "" && node.Running() && !Virtual() {
 				node.Signal(syscall.SIGQUIT) // Go then prints what every goroutine waits for
 				node.WaitExit()
 			}
@@ -173,22 +174,11 @@ func (n *Node) Start() {
 	t := n.cluster.T
 	t.Helper()
 	n.down = false
-	command := append(append(slices.Clone(n.in), n.cluster.bin), n.args...) // what it begins with replaces itself by the node: signals reach it
-	n.cmd = exec.Command(command[0], command[1:]...)
-	n.cmd.Stderr, n.cmd.Stdout = n.log, n.log
-	// However slow the machine is, no store loses its leader unless the test gives --sleep-after.
-	n.cmd.Env = append(os.Environ(), wrongClock+"="+n.clock.String(), "QUORATE_SLEEP_AFTER=1h")
-	n.cmd.SysProcAttr = withTest()
-	if err := n.cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
-	exited := make(chan struct{})
-	n.exited = exited
-	cmd := n.cmd
-	go func() { // ends with the process
-		cmd.Wait()
-		close(exited)
-	}()
+	n.process = program{
+		binary: n.cluster.bin, place: n.place, args: n.args, stdout: n.log, stderr: n.log,
+		// However slow the machine is, no store loses its leader unless the test gives --sleep-after.
+		env: []string{wrongClock + "=" + n.clock.String(), "QUORATE_SLEEP_AFTER=1h"},
+	}.start(t)
 }
 
 // Flags adds flags from the node's next start on. One that it has already is replaced.
@@ -198,17 +188,7 @@ func (n *Node) Flags(flags ...string) { n.args = append(n.args, flags...) }
 func (n *Node) SetClock(ahead time.Duration) { n.clock = ahead }
 
 // Running reports whether the process runs.
-func (n *Node) Running() bool {
-	if n.cmd == nil {
-		return false
-	}
-	select {
-	case <-n.exited:
-		return false
-	default:
-		return true
-	}
-}
+func (n *Node) Running() bool { return running(n.process) }
 
 // Kill ends the process as kill -9 does, and waits for its end.
 func (n *Node) Kill() {
@@ -216,13 +196,11 @@ func (n *Node) Kill() {
 		return
 	}
 	n.down = true
-	n.cmd.Process.Signal(syscall.SIGCONT)
-	n.cmd.Process.Kill()
-	<-n.exited
+	kill(n.process)
 }
 
 // Signal sends the process a signal.
-func (n *Node) Signal(s syscall.Signal) { n.cmd.Process.Signal(s) }
+func (n *Node) Signal(s syscall.Signal) { n.process.Signal(s) }
 
 // Stop sends SIGTERM and returns the exit code.
 func (n *Node) Stop() int {
@@ -236,11 +214,11 @@ func (n *Node) Stop() int {
 func (n *Node) WaitExit() int {
 	n.cluster.T.Helper()
 	select {
-	case <-n.exited:
+	case <-n.process.Exited():
 	case <-time.After(Patience):
 		n.cluster.T.Fatalf("%s did not end\n%s", n.Name, tail(n.log.String(), 40))
 	}
-	return n.cmd.ProcessState.ExitCode()
+	return n.process.ExitCode()
 }
 
 // Wipe removes the node's disk.
@@ -340,7 +318,7 @@ func (c *Cluster) Client() *client.Client {
 func (c *Cluster) WaitReady() {
 	c.T.Helper()
 	for _, n := range c.Nodes {
-		if n.down || n.cmd == nil {
+		if n.down || n.process == nil {
 			continue
 		}
 		Eventually(c.T, n.Name+" is ready", func() error {

@@ -1,0 +1,138 @@
+package main
+
+import (
+	"bytes"
+	"embed"
+	"encoding/json"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+)
+
+// edit replaces a text that a file of Go's library must have exactly once.
+type edit struct{ file, old, new string }
+
+// wrap renames a function to sim_ and its name. A file in added has the function in its place.
+func wrap(file, name string) edit {
+	return edit{file, "\nfunc " + name + "(", "\nfunc sim_" + name + "("}
+}
+
+var edits = []edit{
+	// A goroutine belongs to a group, which can be stopped.
+	{"runtime/runtime2.go", "\tvalgrindStackID uintptr\n", "\tvalgrindStackID uintptr\n\tsimGroup *SimGroup\n"},
+	{"runtime/proc.go", "\tmcall(park_m)\n", "\tmcall(park_m)\n\tsimWoken(reason)\n"},
+	wrap("runtime/proc.go", "newproc1"),
+	wrap("time/sleep.go", "AfterFunc"),
+
+	// A process has its own sockets, files, environment and exit. nats-server takes no listener or
+	// dialer for its routes.
+	{"net/dial.go", "\nfunc (d *Dialer) DialContext(", "\nfunc (d *Dialer) sim_DialContext("},
+	{"net/dial.go", "\nfunc (lc *ListenConfig) Listen(", "\nfunc (lc *ListenConfig) sim_Listen("},
+	wrap("os/file.go", "OpenFile"),
+	wrap("os/proc.go", "Exit"),
+	wrap("syscall/env_unix.go", "Getenv"),
+	wrap("syscall/env_unix.go", "Environ"),
+
+	// A test body may have subtests.
+	{"testing/testing.go", `panic("testing: t.Run called inside synctest bubble")`, ""},
+}
+
+// added has the files that the overlay adds to Go's library or to this module, or puts in the
+// place of one. The first line of each says where: "// goroot: path" or "// module: path".
+//
+//go:embed added/*.txt
+var added embed.FS
+
+// The overlay repeats cmd/quorate as a package that a test can import.
+const programFrom, programTo = "cmd/quorate", "cmd/quorate/program"
+
+// writeOverlay writes the overlay into dir, and returns the path of its index.
+func writeOverlay(dir, goroot, module string) (string, error) {
+	files := map[string][]byte{}
+	if err := applyEdits(files, filepath.Join(goroot, "src")); err != nil {
+		return "", err
+	}
+	if err := addFiles(files, map[string]string{"goroot": filepath.Join(goroot, "src"), "module": module}); err != nil {
+		return "", err
+	}
+	if err := copyProgram(files, module); err != nil {
+		return "", err
+	}
+	replace := map[string]string{}
+	for path, text := range files {
+		replace[path] = filepath.Join(dir, filepath.Base(filepath.Dir(path))+"-"+filepath.Base(path)+".txt")
+		if err := writeIfChanged(replace[path], text); err != nil {
+			return "", err
+		}
+	}
+	index, err := json.Marshal(struct{ Replace map[string]string }{replace})
+	if err != nil {
+		return "", err
+	}
+	path := filepath.Join(dir, "overlay.json")
+	return path, writeIfChanged(path, index)
+}
+
+func applyEdits(files map[string][]byte, src string) (err error) {
+	for _, e := range edits {
+		path := filepath.Join(src, e.file)
+		if files[path] == nil {
+			if files[path], err = os.ReadFile(path); err != nil {
+				return err
+			}
+		}
+		if n := bytes.Count(files[path], []byte(e.old)); n != 1 {
+			return fmt.Errorf("%s has %q %d times, not once; adapt the edit, or set GOTOOLCHAIN to the version in go.mod", e.file, e.old, n)
+		}
+		files[path] = bytes.Replace(files[path], []byte(e.old), []byte(e.new), 1)
+	}
+	return nil
+}
+
+func addFiles(files map[string][]byte, roots map[string]string) error {
+	entries, err := added.ReadDir("added")
+	if err != nil {
+		return err
+	}
+	for _, entry := range entries {
+		text, err := added.ReadFile("added/" + entry.Name())
+		if err != nil {
+			return err
+		}
+		first, _, _ := strings.Cut(string(text), "\n")
+		root, path, _ := strings.Cut(strings.TrimPrefix(first, "// "), ": ")
+		if roots[root] == "" {
+			return fmt.Errorf("the first line of %s does not say where the file goes", entry.Name())
+		}
+		files[filepath.Join(roots[root], path)] = text
+	}
+	return nil
+}
+
+func copyProgram(files map[string][]byte, module string) error {
+	entries, err := os.ReadDir(filepath.Join(module, programFrom))
+	if err != nil {
+		return err
+	}
+	for _, entry := range entries {
+		name := entry.Name()
+		if !strings.HasSuffix(name, ".go") || strings.HasSuffix(name, "_test.go") {
+			continue
+		}
+		text, err := os.ReadFile(filepath.Join(module, programFrom, name))
+		if err != nil {
+			return err
+		}
+		files[filepath.Join(module, programTo, name)] = bytes.Replace(text, []byte("package main\n"), []byte("package program\n"), 1)
+	}
+	return nil
+}
+
+// writeIfChanged leaves an unchanged file alone, since another run may be compiling it.
+func writeIfChanged(path string, text []byte) error {
+	if old, err := os.ReadFile(path); err == nil && bytes.Equal(old, text) {
+		return nil
+	}
+	return os.WriteFile(path, text, 0o600)
+}

@@ -1,0 +1,112 @@
+package sim
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"regexp"
+	"runtime/debug"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+// hooks is what the overlay gives this package of Go's runtime. It is nil without the overlay.
+var hooks interface {
+	// newGroup returns an empty group of goroutines that belongs to the process.
+	newGroup(*Process) group
+	// current returns the process of the calling goroutine, or nil for one of the test.
+	current() *Process
+	// install makes the packages net, os and syscall serve simulated processes.
+	install(*Network)
+}
+
+// group is the goroutines of a process. A goroutine is in the group of the one that started it.
+type group interface {
+	// Enter moves the calling goroutine into the group.
+	Enter()
+	// SetStopped holds each goroutine where it next wakes up, or lets them all continue.
+	SetStopped(bool)
+}
+
+// Available reports whether this binary was built with the overlay.
+func Available() bool { return hooks != nil }
+
+// network is that of the bubble. A process of the system has at most one.
+var network *Network
+
+// Net returns the network of the running test, or nil outside [Test].
+func Net() *Network { return network }
+
+const (
+	childVariable = "QUORATE_SIM_TEST" // names the test that a child process is to run
+	exitSkipped   = 3
+)
+
+// Test runs the body in virtual time. The test binary must be [Available].
+//
+// It starts the binary again for this one test, so that tests can run side by side, and the
+// goroutines of killed processes need not end. Whatever a test does before it calls Test is
+// therefore done twice. Subtests of the body must not call Parallel.
+func Test(t *testing.T, body func(*testing.T)) {
+	t.Helper()
+	if os.Getenv(childVariable) == t.Name() {
+		runInBubble(t, body)
+	}
+	var levels []string
+	for level := range strings.SplitSeq(t.Name(), "/") {
+		levels = append(levels, "^"+regexp.QuoteMeta(level)+"$")
+	}
+	child := exec.Command(os.Args[0], "-test.v", "-test.run="+strings.Join(levels, "/"))
+	if deadline, ok := t.Deadline(); ok { // the child prints its goroutines before this process ends
+		child.Args = append(child.Args, fmt.Sprint("-test.timeout=", time.Until(deadline)*9/10))
+	}
+	child.Env = append(os.Environ(), childVariable+"="+t.Name())
+	if os.Getenv("GOMAXPROCS") == "" { // a bubble has little to do at one time, and other threads only spin
+		child.Env = append(child.Env, "GOMAXPROCS=1")
+	}
+	out, err := child.CombinedOutput()
+	t.Output().Write(progressLine.ReplaceAll(out, nil))
+	var exit *exec.ExitError
+	switch {
+	case errors.As(err, &exit) && exit.ExitCode() == exitSkipped:
+		t.SkipNow()
+	case err != nil:
+		t.Fatalf("in virtual time: %v", err)
+	case !strings.Contains(string(out), passed):
+		t.Fatal("the child process did not reach the test")
+	}
+}
+
+var progressLine = regexp.MustCompile(`(?m)^=== .*\n`)
+
+const passed = "passed in virtual time"
+
+// runInBubble ends the process with the result of the body.
+func runInBubble(t *testing.T, body func(*testing.T)) {
+	began := time.Now().Truncate(time.Second)
+	synctest.Test(t, func(t *testing.T) {
+		time.Sleep(time.Until(began)) // files have the system's time
+		network = newNetwork()
+		hooks.install(network)
+		t.Cleanup(func() { // the last one to run
+			switch {
+			case t.Failed():
+				os.Exit(1)
+			case t.Skipped():
+				os.Exit(exitSkipped)
+			}
+			fmt.Printf("%s: %v\n", passed, time.Since(began).Round(time.Millisecond))
+			os.Exit(0)
+		})
+		// The cleanup above runs during a panic too, before the test counts as failed.
+		defer func() {
+			if r := recover(); r != nil {
+				t.Fatalf("panic: %v\n%s", r, debug.Stack())
+			}
+		}()
+		body(t)
+	})
+}
