@@ -63,45 +63,46 @@ func serviceReplies(t *testing.T, c *testcluster.Cluster, nc *nats.Conn) {
 
 // TestListenerOfEverything: somebody who listens to everything is taken for nobody's leader: writes are answered while he does, also when there is none.
 func TestListenerOfEverything(t *testing.T) {
-	t.Parallel()
-	c := testcluster.Start(t, 3)
-	cl := c.Client()
-	leader := c.Node(c.CreateStore(cl, "orders").Leader)
-	at := c.Nodes[0]
-	if at == leader {
-		at = c.Nodes[1]
-	}
-	nc := at.Connect()
-	if _, err := nc.Subscribe(">", func(*nats.Msg) {}); err != nil {
-		t.Fatal(err)
-	}
-	if err := nc.Flush(); err != nil {
-		t.Fatal(err)
-	}
-	if _, failed := request[api.AppendResponse](t, nc, "es.nosuch.write.append.s", `{"events":[{"type":"A"}]}`); wantError(failed, api.ErrStoreNotFound) != nil {
-		t.Errorf("an unknown store: %v", failed)
-	}
-	leader.Kill()
-	other := slices.IndexFunc(c.Nodes, func(n *testcluster.Node) bool { return n != at && n != leader })
-	c.Nodes[other].Kill() // nobody can be elected
-	subject, body := "es.orders.write.append.s", `{"events":[{"id":"1","type":"A"}]}`
-	// The first one may be handed to a dead node, before this server has read that the connection is gone (subjects.md: no answer at all).
-	if _, err := nc.Request(subject, []byte(body), time.Second); err != nil && !errors.Is(err, nats.ErrTimeout) {
-		t.Fatal(err)
-	}
-	for range 2 { // these are answered: request fails the test otherwise
-		if _, failed := request[api.AppendResponse](t, nc, subject, body); failed == nil {
-			t.Fatal("an append is acknowledged without a majority")
+	virtual(t, inSoak, func(t *testing.T) {
+		c := testcluster.Start(t, 3)
+		cl := c.Client()
+		leader := c.Node(c.CreateStore(cl, "orders").Leader)
+		at := c.Nodes[0]
+		if at == leader {
+			at = c.Nodes[1]
 		}
-	}
-	c.Nodes[other].Start()
-	for asked := time.Now(); ; {
-		_, failed := request[api.AppendResponse](t, nc, subject, body)
-		if failed == nil {
-			break
+		nc := at.Connect()
+		if _, err := nc.Subscribe(">", func(*nats.Msg) {}); err != nil {
+			t.Fatal(err)
 		}
-		if time.Since(asked) > testcluster.Patience {
-			t.Fatalf("no write was taken: %v", failed)
+		if err := nc.Flush(); err != nil {
+			t.Fatal(err)
 		}
-	}
+		if _, failed := request[api.AppendResponse](t, nc, "es.nosuch.write.append.s", `{"events":[{"type":"A"}]}`); wantError(failed, api.ErrStoreNotFound) != nil {
+			t.Errorf("an unknown store: %v", failed)
+		}
+		leader.Kill()
+		other := slices.IndexFunc(c.Nodes, func(n *testcluster.Node) bool { return n != at && n != leader })
+		c.Nodes[other].Kill() // nobody can be elected
+		subject, body := "es.orders.write.append.s", `{"events":[{"id":"1","type":"A"}]}`
+		// The first one may be handed to a dead node, before this server has read that the connection is gone (subjects.md: no answer at all).
+		if _, err := nc.Request(subject, []byte(body), time.Second); err != nil && !errors.Is(err, nats.ErrTimeout) {
+			t.Fatal(err)
+		}
+		for range 2 { // these are answered: request fails the test otherwise
+			if _, failed := request[api.AppendResponse](t, nc, subject, body); failed == nil {
+				t.Fatal("an append is acknowledged without a majority")
+			}
+		}
+		c.Nodes[other].Start()
+		for asked := time.Now(); ; {
+			_, failed := request[api.AppendResponse](t, nc, subject, body)
+			if failed == nil {
+				break
+			}
+			if time.Since(asked) > testcluster.Patience {
+				t.Fatalf("no write was taken: %v", failed)
+			}
+		}
+	})
 }

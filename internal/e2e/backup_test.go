@@ -103,87 +103,88 @@ func load(t *testing.T, c *testcluster.Cluster, store string, stop <-chan struct
 // TestBackup: a backup that is taken while the store is written to is its state at one position, with all that was acknowledged before it began; it can be restored under another name and into
 // another cluster, and what is not a whole backup is refused before anything is written.
 func TestBackup(t *testing.T) {
-	t.Parallel()
-	c := testcluster.Start(t, 3)
-	other := testcluster.Start(t, 1)
-	cl := c.Client()
-	c.CreateStore(cl, "orders")
-	beside(t, c.Connect())
-	stop := make(chan struct{})
-	wait := load(t, c, "orders", stop)
-	ctx, cancel := context.WithTimeout(context.Background(), testcluster.Patience)
-	defer cancel()
-	var before *api.StoreInfoResponse
-	testcluster.Eventually(t, "there is something to back up", func() (err error) {
-		if before, err = cl.Store("orders").Info(ctx); err == nil && before.Events < 500 {
-			err = fmt.Errorf("%d events", before.Events)
+	virtual(t, inSoak, func(t *testing.T) {
+		c := testcluster.Start(t, 3)
+		other := testcluster.Start(t, 1)
+		cl := c.Client()
+		c.CreateStore(cl, "orders")
+		beside(t, c.Connect())
+		stop := make(chan struct{})
+		wait := load(t, c, "orders", stop)
+		ctx, cancel := context.WithTimeout(context.Background(), testcluster.Patience)
+		defer cancel()
+		var before *api.StoreInfoResponse
+		testcluster.Eventually(t, "there is something to back up", func() (err error) {
+			if before, err = cl.Store("orders").Info(ctx); err == nil && before.Events < 500 {
+				err = fmt.Errorf("%d events", before.Events)
+			}
+			return err
+		})
+		dir := t.TempDir()
+		file := filepath.Join(dir, "orders.backup")
+		stdout, stderr, code := quorate(t, c, "", "backup", "orders", file)
+		if code != 0 || !strings.Contains(stdout, "is backed up to") {
+			t.Fatalf("backup: exit code %d, %s%s", code, stdout, stderr)
 		}
-		return err
+		during, err := cl.Store("orders").Info(ctx)
+		if err != nil {
+			t.Fatal(err)
+		}
+		close(stop)
+		acked := uint64(wait()) + 12 // with those of beside
+		raw, err := os.ReadFile(file)
+		if err != nil {
+			t.Fatal(err)
+		}
+		backup, err := client.OpenBackup(bytes.NewReader(raw), int64(len(raw)))
+		if err != nil {
+			t.Fatal(err)
+		}
+		sum := backup.Summary
+		if sum.Position < before.LastPosition || sum.Position > during.LastPosition || sum.Keys == 0 {
+			t.Errorf("the backup is of position %d with %d keys; the store was at %d before it and at %d after it", sum.Position, sum.Keys, before.LastPosition, during.LastPosition)
+		}
+		if acked <= sum.Position {
+			t.Errorf("%d events were appended in all and %d are in the backup: it was not taken under load", acked, sum.Position)
+		}
+		want := allEvents(t, cl, "orders", sum.Position)
+
+		notWhole(t, c, other, dir, raw)
+
+		if stdout, stderr, code := quorate(t, c, "", "restore", "copy", file); code != 0 || !strings.Contains(stdout, "copy is restored from store orders") {
+			t.Fatalf("restore: exit code %d, %s%s", code, stdout, stderr)
+		}
+		if _, stderr, code := quorate(t, other, string(raw), "restore", "orders", "-"); code != 0 {
+			t.Fatalf("restore into another cluster: exit code %d, %s", code, stderr)
+		}
+		sameEvents(t, "another name", allEvents(t, cl, "copy", 0), want)
+		sameEvents(t, "another cluster", allEvents(t, other.Client(), "orders", 0), want)
+		for _, at := range []*nats.Conn{c.Connect(), other.Connect()} {
+			store := "copy"
+			if at.ConnectedAddr() == other.Nodes[0].NATS {
+				store = "orders"
+			}
+			list, failed := request[api.SnapshotsResponse](t, at, "es."+store+".read.snapshots.w1", ``)
+			if failed != nil || len(list.Snapshots) == 0 {
+				t.Errorf("snapshots of %s: %v %+v", store, failed, list)
+			}
+			stillBeside(t, at, store)
+			res, failed := request[api.AppendResponse](t, at, "es."+store+".write.append.w1", `{"events":[{"type":"After"}],"expected_version":-4}`)
+			if failed != nil || res.Position != sum.Position+2 {
+				t.Errorf("the first append to %s: %v %+v", store, failed, res)
+			}
+		}
+		if stdout, stderr, code := quorate(t, c, "", "restore", "copy", file); code != 0 || !strings.Contains(stdout, "copy was restored from this backup before") { // the same again
+			t.Errorf("restore again: exit code %d, %s%s", code, stdout, stderr)
+		}
+		if _, stderr, code := quorate(t, c, "", "restore", "orders", file); code != 1 || !strings.Contains(stderr, "store_not_empty:") {
+			t.Errorf("restore over a store: exit code %d, %s", code, stderr)
+		}
+		if _, _, code := quorate(t, c, "", "backup", "orders", file); code != 2 {
+			t.Errorf("backup over a file: exit code %d", code)
+		}
+		exportImport(t, c, cl, sum.Position)
 	})
-	dir := t.TempDir()
-	file := filepath.Join(dir, "orders.backup")
-	stdout, stderr, code := quorate(t, c, "", "backup", "orders", file)
-	if code != 0 || !strings.Contains(stdout, "is backed up to") {
-		t.Fatalf("backup: exit code %d, %s%s", code, stdout, stderr)
-	}
-	during, err := cl.Store("orders").Info(ctx)
-	if err != nil {
-		t.Fatal(err)
-	}
-	close(stop)
-	acked := uint64(wait()) + 12 // with those of beside
-	raw, err := os.ReadFile(file)
-	if err != nil {
-		t.Fatal(err)
-	}
-	backup, err := client.OpenBackup(bytes.NewReader(raw), int64(len(raw)))
-	if err != nil {
-		t.Fatal(err)
-	}
-	sum := backup.Summary
-	if sum.Position < before.LastPosition || sum.Position > during.LastPosition || sum.Keys == 0 {
-		t.Errorf("the backup is of position %d with %d keys; the store was at %d before it and at %d after it", sum.Position, sum.Keys, before.LastPosition, during.LastPosition)
-	}
-	if acked <= sum.Position {
-		t.Errorf("%d events were appended in all and %d are in the backup: it was not taken under load", acked, sum.Position)
-	}
-	want := allEvents(t, cl, "orders", sum.Position)
-
-	notWhole(t, c, other, dir, raw)
-
-	if stdout, stderr, code := quorate(t, c, "", "restore", "copy", file); code != 0 || !strings.Contains(stdout, "copy is restored from store orders") {
-		t.Fatalf("restore: exit code %d, %s%s", code, stdout, stderr)
-	}
-	if _, stderr, code := quorate(t, other, string(raw), "restore", "orders", "-"); code != 0 {
-		t.Fatalf("restore into another cluster: exit code %d, %s", code, stderr)
-	}
-	sameEvents(t, "another name", allEvents(t, cl, "copy", 0), want)
-	sameEvents(t, "another cluster", allEvents(t, other.Client(), "orders", 0), want)
-	for _, at := range []*nats.Conn{c.Connect(), other.Connect()} {
-		store := "copy"
-		if at.ConnectedAddr() == other.Nodes[0].NATS {
-			store = "orders"
-		}
-		list, failed := request[api.SnapshotsResponse](t, at, "es."+store+".read.snapshots.w1", ``)
-		if failed != nil || len(list.Snapshots) == 0 {
-			t.Errorf("snapshots of %s: %v %+v", store, failed, list)
-		}
-		stillBeside(t, at, store)
-		res, failed := request[api.AppendResponse](t, at, "es."+store+".write.append.w1", `{"events":[{"type":"After"}],"expected_version":-4}`)
-		if failed != nil || res.Position != sum.Position+2 {
-			t.Errorf("the first append to %s: %v %+v", store, failed, res)
-		}
-	}
-	if stdout, stderr, code := quorate(t, c, "", "restore", "copy", file); code != 0 || !strings.Contains(stdout, "copy was restored from this backup before") { // the same again
-		t.Errorf("restore again: exit code %d, %s%s", code, stdout, stderr)
-	}
-	if _, stderr, code := quorate(t, c, "", "restore", "orders", file); code != 1 || !strings.Contains(stderr, "store_not_empty:") {
-		t.Errorf("restore over a store: exit code %d, %s", code, stderr)
-	}
-	if _, _, code := quorate(t, c, "", "backup", "orders", file); code != 2 {
-		t.Errorf("backup over a file: exit code %d", code)
-	}
-	exportImport(t, c, cl, sum.Position)
 }
 
 // notWhole: damaged, truncated, lengthened and foreign files are refused, and no store is created.
@@ -331,60 +332,61 @@ func stillBeside(t *testing.T, nc *nats.Conn, store string) {
 
 // TestRestoreSurvivesItsLeader: the leader dies in the middle of a restore, which goes on with the next one. Meanwhile the store takes nothing else, and does not pass for a whole one.
 func TestRestoreSurvivesItsLeader(t *testing.T) {
-	t.Parallel()
-	c := testcluster.Start(t, 3)
-	cl := c.Client()
-	c.CreateStore(cl, "orders")
-	ctx, cancel := context.WithTimeout(context.Background(), testcluster.Patience)
-	defer cancel()
-	const events = 30_000
-	im := cl.Store("orders").Import()
-	for i := range events {
-		if err := im.Add(ctx, api.NewEvent{Stream: fmt.Sprint("s", i%100), Type: "T", Data: []byte(fmt.Sprintf(`{"n":%d,"text":"%0300d"}`, i, i))}); err != nil {
-			t.Fatal(err)
-		}
-	}
-	if err := im.Flush(ctx); err != nil {
-		t.Fatal(err)
-	}
-	var file bytes.Buffer
-	sum, err := cl.Store("orders").Backup(ctx, &file, client.BackupOptions{})
-	if err != nil || sum.Events != events {
-		t.Fatalf("backup: %+v, %v", sum, err)
-	}
-	backup, err := client.OpenBackup(bytes.NewReader(file.Bytes()), int64(file.Len()))
-	if err != nil {
-		t.Fatal(err)
-	}
-	c.CreateStore(cl, "copy")
-	nc := c.Connect()
-	killed := false
-	err = cl.Restore(ctx, "copy", backup, client.RestoreOptions{Progress: func(p client.BackupProgress) {
-		if killed || p.Events < events/4 {
-			return
-		}
-		killed = true
-		if p.Events > events*3/4 {
-			t.Errorf("the leader is killed late, at %d of %d events", p.Events, events)
-		}
-		for subject, payload := range map[string]string{"es.copy.write.append.s": `{"events":[{"type":"T"}]}`, "es.copy.read.all": ``, "es.copy.write.snapshot.s1": `{"version":0,"data":1}`} {
-			if _, failed := request[api.Reply](t, nc, subject, payload); wantError(failed, api.ErrRestoring) != nil {
-				t.Errorf("%s while the store is being restored: %v", subject, failed)
+	virtual(t, inSoak, func(t *testing.T) {
+		c := testcluster.Start(t, 3)
+		cl := c.Client()
+		c.CreateStore(cl, "orders")
+		ctx, cancel := context.WithTimeout(context.Background(), testcluster.Patience)
+		defer cancel()
+		const events = 30_000
+		im := cl.Store("orders").Import()
+		for i := range events {
+			if err := im.Add(ctx, api.NewEvent{Stream: fmt.Sprint("s", i%100), Type: "T", Data: []byte(fmt.Sprintf(`{"n":%d,"text":"%0300d"}`, i, i))}); err != nil {
+				t.Fatal(err)
 			}
 		}
-		if info, failed := request[api.StoreInfoResponse](t, nc, "es.copy.read.info", ``); failed != nil || !info.Restoring {
-			t.Errorf("info while the store is being restored: %v %+v", failed, info)
+		if err := im.Flush(ctx); err != nil {
+			t.Fatal(err)
 		}
-		c.Node(c.Leader(cl, "copy").Leader).Kill()
-	}})
-	if err != nil {
-		t.Fatal(err)
-	}
-	if !killed {
-		t.Fatal("no leader was killed")
-	}
-	sameEvents(t, "the restored store", allEvents(t, cl, "copy", 0), allEvents(t, cl, "orders", 0))
-	if _, failed := request[api.Reply](t, nc, "es.copy.write.append.s", `{"events":[{"type":"T"}]}`); failed != nil {
-		t.Errorf("the first append: %v", failed)
-	}
+		var file bytes.Buffer
+		sum, err := cl.Store("orders").Backup(ctx, &file, client.BackupOptions{})
+		if err != nil || sum.Events != events {
+			t.Fatalf("backup: %+v, %v", sum, err)
+		}
+		backup, err := client.OpenBackup(bytes.NewReader(file.Bytes()), int64(file.Len()))
+		if err != nil {
+			t.Fatal(err)
+		}
+		c.CreateStore(cl, "copy")
+		nc := c.Connect()
+		killed := false
+		err = cl.Restore(ctx, "copy", backup, client.RestoreOptions{Progress: func(p client.BackupProgress) {
+			if killed || p.Events < events/4 {
+				return
+			}
+			killed = true
+			if p.Events > events*3/4 {
+				t.Errorf("the leader is killed late, at %d of %d events", p.Events, events)
+			}
+			for subject, payload := range map[string]string{"es.copy.write.append.s": `{"events":[{"type":"T"}]}`, "es.copy.read.all": ``, "es.copy.write.snapshot.s1": `{"version":0,"data":1}`} {
+				if _, failed := request[api.Reply](t, nc, subject, payload); wantError(failed, api.ErrRestoring) != nil {
+					t.Errorf("%s while the store is being restored: %v", subject, failed)
+				}
+			}
+			if info, failed := request[api.StoreInfoResponse](t, nc, "es.copy.read.info", ``); failed != nil || !info.Restoring {
+				t.Errorf("info while the store is being restored: %v %+v", failed, info)
+			}
+			c.Node(c.Leader(cl, "copy").Leader).Kill()
+		}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if !killed {
+			t.Fatal("no leader was killed")
+		}
+		sameEvents(t, "the restored store", allEvents(t, cl, "copy", 0), allEvents(t, cl, "orders", 0))
+		if _, failed := request[api.Reply](t, nc, "es.copy.write.append.s", `{"events":[{"type":"T"}]}`); failed != nil {
+			t.Errorf("the first append: %v", failed)
+		}
+	})
 }

@@ -26,69 +26,70 @@ import (
 
 // TestCloudEventsSDK: events that CloudEvents' own SDK sends are stored and come back to it whole: structured over its NATS binding, binary as its headers, live and read.
 func TestCloudEventsSDK(t *testing.T) {
-	t.Parallel()
-	c := testcluster.Start(t, 3)
-	nc := c.Connect()
-	cl := client.New(nc)
-	c.CreateStore(cl, "ce")
-	live, err := nc.SubscribeSync("es.ce.event.>")
-	if err != nil {
-		t.Fatal(err)
-	}
-	received := receiver(t, nc, "es.ce.cloudevent.>") // the SDK's own
-	if err := nc.Flush(); err != nil {
-		t.Fatal(err)
-	}
-	for _, row := range []struct{ name, contentType, data string }{
-		{"json", cloudevents.ApplicationJSON, `{"total":12,"note":"ü & <b>"}`},
-		{"text", "text/plain", `a "text", not JSON`},
-		{"bytes", "application/octet-stream", "\x00\xff\xfe"},
-		{"none", "", ""},
-	} {
-		for mode, send := range map[string]func(*nats.Conn, string, event.Event) error{"structured": sendStructured, "binary": sendBinary} {
-			stream := row.name + "." + mode
-			sent := sdkEvent(t, stream, row.contentType, row.data)
-			if err := send(nc, "es.ce.write.append."+stream, sent); err != nil {
-				t.Fatalf("%s: %v", stream, err)
-			}
-			m, err := live.NextMsg(requestTimeout)
-			if err != nil {
-				t.Fatalf("%s: live: %v", stream, err)
-			}
-			got, err := parseBinary(m)
-			if err != nil {
-				t.Errorf("%s: the SDK does not take the live event: %v\n%v", stream, err, m.Header)
-				continue
-			}
-			same(t, stream+", live", sent, *got, stream, row.data)
-
-			select {
-			case got := <-received:
-				same(t, stream+", live and structured", sent, got, stream, row.data)
-			case <-time.After(requestTimeout):
-				t.Fatalf("%s: the SDK received nothing", stream)
-			}
-
-			for e, err := range cl.Store("ce").ReadStream(context.Background(), stream, client.ReadOptions{}) {
+	virtual(t, inSoak, func(t *testing.T) {
+		c := testcluster.Start(t, 3)
+		nc := c.Connect()
+		cl := client.New(nc)
+		c.CreateStore(cl, "ce")
+		live, err := nc.SubscribeSync("es.ce.event.>")
+		if err != nil {
+			t.Fatal(err)
+		}
+		received := receiver(t, nc, "es.ce.cloudevent.>") // the SDK's own
+		if err := nc.Flush(); err != nil {
+			t.Fatal(err)
+		}
+		for _, row := range []struct{ name, contentType, data string }{
+			{"json", cloudevents.ApplicationJSON, `{"total":12,"note":"ü & <b>"}`},
+			{"text", "text/plain", `a "text", not JSON`},
+			{"bytes", "application/octet-stream", "\x00\xff\xfe"},
+			{"none", "", ""},
+		} {
+			for mode, send := range map[string]func(*nats.Conn, string, event.Event) error{"structured": sendStructured, "binary": sendBinary} {
+				stream := row.name + "." + mode
+				sent := sdkEvent(t, stream, row.contentType, row.data)
+				if err := send(nc, "es.ce.write.append."+stream, sent); err != nil {
+					t.Fatalf("%s: %v", stream, err)
+				}
+				m, err := live.NextMsg(requestTimeout)
 				if err != nil {
-					t.Fatal(err)
+					t.Fatalf("%s: live: %v", stream, err)
 				}
-				if tr := client.TraceOf(e); tr.Parent != traceparent || tr.Correlation != "c-7" {
-					t.Errorf("%s: kept of what caused it: %+v", stream, tr)
-				}
-				raw, err := cl.Store("ce").CloudEvent(e)
+				got, err := parseBinary(m)
 				if err != nil {
-					t.Fatal(err)
-				}
-				var structured event.Event
-				if err := structured.UnmarshalJSON(raw); err != nil {
-					t.Errorf("%s: the SDK does not take %s: %v", stream, raw, err)
+					t.Errorf("%s: the SDK does not take the live event: %v\n%v", stream, err, m.Header)
 					continue
 				}
-				same(t, stream+", read", sent, structured, stream, row.data)
+				same(t, stream+", live", sent, *got, stream, row.data)
+
+				select {
+				case got := <-received:
+					same(t, stream+", live and structured", sent, got, stream, row.data)
+				case <-time.After(requestTimeout):
+					t.Fatalf("%s: the SDK received nothing", stream)
+				}
+
+				for e, err := range cl.Store("ce").ReadStream(context.Background(), stream, client.ReadOptions{}) {
+					if err != nil {
+						t.Fatal(err)
+					}
+					if tr := client.TraceOf(e); tr.Parent != traceparent || tr.Correlation != "c-7" {
+						t.Errorf("%s: kept of what caused it: %+v", stream, tr)
+					}
+					raw, err := cl.Store("ce").CloudEvent(e)
+					if err != nil {
+						t.Fatal(err)
+					}
+					var structured event.Event
+					if err := structured.UnmarshalJSON(raw); err != nil {
+						t.Errorf("%s: the SDK does not take %s: %v", stream, raw, err)
+						continue
+					}
+					same(t, stream+", read", sent, structured, stream, row.data)
+				}
 			}
 		}
-	}
+	})
 }
 
 const traceparent = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01"

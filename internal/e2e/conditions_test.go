@@ -219,101 +219,102 @@ func queries(t *testing.T, c *testcluster.Cluster, nc *nats.Conn) {
 // TestBoundaryHolds: twenty clients race for user names that must be unique and for the places of courses, at all nodes, while the store's leader moves. What was decided by
 // a query holds when it is written, or nothing is written.
 func TestBoundaryHolds(t *testing.T) {
-	t.Parallel()
-	const racers, names, courses, places, rounds, enough = 20, 15, 3, 7, 12, 3
-	c := testcluster.Start(t, 3)
-	cl := c.Client()
-	c.CreateStore(cl, "campus")
-	done := make(chan struct{})
-	var moves sync.WaitGroup
-	var moved atomic.Int64
-	moves.Add(1)
-	go func() { // ends when done is closed
-		defer moves.Done()
-		for i := 0; ; i++ {
-			select {
-			case <-done:
-				return
-			default:
-			}
-			from := c.Leader(cl, "campus")
-			if _, err := cl.Transfer(context.Background(), "campus", ""); err == nil {
-				testcluster.Eventually(t, "the leader has moved", func() error {
-					if now := c.Leader(cl, "campus"); now.Term == from.Term {
-						return fmt.Errorf("term %d", now.Term)
-					}
-					return nil
-				})
-				moved.Add(1)
-			}
-		}
-	}()
-	var written, refused atomic.Int64
-	var wg sync.WaitGroup
-	for r := range racers {
-		nc := c.Nodes[r%3].Connect()
-		rnd := rand.New(rand.NewPCG(7, uint64(r)))
-		wg.Add(1)
-		go func() { // ends after its rounds
-			defer wg.Done()
-			for round := 0; round < rounds || moved.Load() < enough && round < 100*rounds; round++ { // also until the leader has moved
-				tag, limit, typ := fmt.Sprintf("name:%d", rnd.IntN(names)), 1, "Registered"
-				if rnd.IntN(2) == 0 {
-					tag, limit, typ = fmt.Sprintf("course:%d", rnd.IntN(courses)), places, "Enrolled"
+	virtual(t, inSoak, func(t *testing.T) {
+		const racers, names, courses, places, rounds, enough = 20, 15, 3, 7, 12, 3
+		c := testcluster.Start(t, 3)
+		cl := c.Client()
+		c.CreateStore(cl, "campus")
+		done := make(chan struct{})
+		var moves sync.WaitGroup
+		var moved atomic.Int64
+		moves.Add(1)
+		go func() { // ends when done is closed
+			defer moves.Done()
+			for i := 0; ; i++ {
+				select {
+				case <-done:
+					return
+				default:
 				}
-				id := fmt.Sprintf("r%d-%d", r, round)
-				query := fmt.Sprintf(`{"items":[{"types":[%q],"tags":[%q]}]}`, typ, tag)
-				for {
-					seen, after, err := decide(nc, query)
-					if err != nil {
-						continue // nobody could answer just then
-					}
-					if seen >= limit {
-						refused.Add(1)
-						break
-					}
-					payload := fmt.Sprintf(`{"events":[{"id":%q,"stream":"user-%d","type":%q,"tags":[%q]},{"id":"%s-log","stream":"log","type":"Logged"}],"conditions":[{"query":%s,"after":%d}]}`,
-						id, r, typ, tag, id, query, after)
-					ok, lost := attempt(t, nc, payload)
-					if ok {
-						written.Add(1)
-						break
-					}
-					if lost { // somebody was faster: decide anew
-						refused.Add(1)
-					}
+				from := c.Leader(cl, "campus")
+				if _, err := cl.Transfer(context.Background(), "campus", ""); err == nil {
+					testcluster.Eventually(t, "the leader has moved", func() error {
+						if now := c.Leader(cl, "campus"); now.Term == from.Term {
+							return fmt.Errorf("term %d", now.Term)
+						}
+						return nil
+					})
+					moved.Add(1)
 				}
 			}
 		}()
-	}
-	wg.Wait()
-	close(done)
-	moves.Wait()
-	counts, total := map[string]int{}, 0
-	for e, err := range cl.Store("campus").ReadAll(context.Background(), client.ReadOptions{}) {
-		if err != nil {
-			t.Fatal(err)
+		var written, refused atomic.Int64
+		var wg sync.WaitGroup
+		for r := range racers {
+			nc := c.Nodes[r%3].Connect()
+			rnd := rand.New(rand.NewPCG(7, uint64(r)))
+			wg.Add(1)
+			go func() { // ends after its rounds
+				defer wg.Done()
+				for round := 0; round < rounds || moved.Load() < enough && round < 100*rounds; round++ { // also until the leader has moved
+					tag, limit, typ := fmt.Sprintf("name:%d", rnd.IntN(names)), 1, "Registered"
+					if rnd.IntN(2) == 0 {
+						tag, limit, typ = fmt.Sprintf("course:%d", rnd.IntN(courses)), places, "Enrolled"
+					}
+					id := fmt.Sprintf("r%d-%d", r, round)
+					query := fmt.Sprintf(`{"items":[{"types":[%q],"tags":[%q]}]}`, typ, tag)
+					for {
+						seen, after, err := decide(nc, query)
+						if err != nil {
+							continue // nobody could answer just then
+						}
+						if seen >= limit {
+							refused.Add(1)
+							break
+						}
+						payload := fmt.Sprintf(`{"events":[{"id":%q,"stream":"user-%d","type":%q,"tags":[%q]},{"id":"%s-log","stream":"log","type":"Logged"}],"conditions":[{"query":%s,"after":%d}]}`,
+							id, r, typ, tag, id, query, after)
+						ok, lost := attempt(t, nc, payload)
+						if ok {
+							written.Add(1)
+							break
+						}
+						if lost { // somebody was faster: decide anew
+							refused.Add(1)
+						}
+					}
+				}
+			}()
 		}
-		total++
-		if len(e.Tags) > 0 {
-			counts[e.Tags[0]]++
+		wg.Wait()
+		close(done)
+		moves.Wait()
+		counts, total := map[string]int{}, 0
+		for e, err := range cl.Store("campus").ReadAll(context.Background(), client.ReadOptions{}) {
+			if err != nil {
+				t.Fatal(err)
+			}
+			total++
+			if len(e.Tags) > 0 {
+				counts[e.Tags[0]]++
+			}
 		}
-	}
-	if int64(total) != 2*written.Load() {
-		t.Errorf("%d events, want two for each of %d acknowledged appends", total, written.Load())
-	}
-	for tag, n := range counts {
-		if limit := map[bool]int{true: 1, false: places}[strings.HasPrefix(tag, "name:")]; n > limit {
-			t.Errorf("%s was given %d times, at most %d are allowed", tag, n, limit)
+		if int64(total) != 2*written.Load() {
+			t.Errorf("%d events, want two for each of %d acknowledged appends", total, written.Load())
 		}
-	}
-	if moved.Load() < enough {
-		t.Errorf("the leader moved %d times only", moved.Load())
-	}
-	if len(counts) < names || refused.Load() < racers {
-		t.Errorf("the race was none: %d names and courses taken, %d refused", len(counts), refused.Load())
-	}
-	c.WaitSame("campus")
+		for tag, n := range counts {
+			if limit := map[bool]int{true: 1, false: places}[strings.HasPrefix(tag, "name:")]; n > limit {
+				t.Errorf("%s was given %d times, at most %d are allowed", tag, n, limit)
+			}
+		}
+		if moved.Load() < enough {
+			t.Errorf("the leader moved %d times only", moved.Load())
+		}
+		if len(counts) < names || refused.Load() < racers {
+			t.Errorf("the race was none: %d names and courses taken, %d refused", len(counts), refused.Load())
+		}
+		c.WaitSame("campus")
+	})
 }
 
 // call sends one request; its error is the reply's, or that there was none.

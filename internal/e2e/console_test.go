@@ -142,86 +142,88 @@ func TestConsoleActions(t *testing.T) {
 // TestConsoleWithoutUsers: neither a name that points at loopback nor a proxy opens it, unless a
 // flag names the host. The other pages answer all the same.
 func TestConsoleWithoutUsers(t *testing.T) {
-	t.Parallel()
-	c := testcluster.Start(t, 1, "--console-host", "named.example")
-	v := newVisitor(t, c.Nodes[0])
-	if out, _, _ := quorate(t, c, "", "console"); out != v.at+"\n" {
-		t.Errorf("quorate console prints %q", out)
-	}
-	v.header.Set("Host", "other.example")
-	v.ask("GET", "", "", 403, "--console-host other.example")
-	v.ask("POST", "action?do=balance", "", 403)
-	v.at = "http://" + c.Nodes[0].HTTP
-	for _, page := range []string{"/", "/metrics", "/healthz"} {
-		v.sees(page)
-	}
-	proxy := httptest.NewServer(http.StripPrefix("/n1", httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: c.Nodes[0].HTTP})))
-	defer proxy.Close()
-	v.at, v.header = proxy.URL+"/n1/console/", http.Header{}
-	v.ask("GET", "", "", 403)
-	v.header.Set("Host", "named.example")
-	v.ask("POST", "sign-out", "", 200, "There is no store yet") // by a redirect that stays under the proxy's path
+	virtual(t, inSoak, func(t *testing.T) {
+		c := testcluster.Start(t, 1, "--console-host", "named.example")
+		v := newVisitor(t, c.Nodes[0])
+		if out, _, _ := quorate(t, c, "", "console"); out != v.at+"\n" {
+			t.Errorf("quorate console prints %q", out)
+		}
+		v.header.Set("Host", "other.example")
+		v.ask("GET", "", "", 403, "--console-host other.example")
+		v.ask("POST", "action?do=balance", "", 403)
+		v.at = "http://" + c.Nodes[0].HTTP
+		for _, page := range []string{"/", "/metrics", "/healthz"} {
+			v.sees(page)
+		}
+		proxy := httptest.NewServer(http.StripPrefix("/n1", httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: c.Nodes[0].HTTP})))
+		defer proxy.Close()
+		v.at, v.header = proxy.URL+"/n1/console/", http.Header{}
+		v.ask("GET", "", "", 403)
+		v.header.Set("Host", "named.example")
+		v.ask("POST", "sign-out", "", 200, "There is no store yet") // by a redirect that stays under the proxy's path
+	})
 }
 
 // TestConsoleSessions: a visitor sees what the role allows, for as long as the proof holds.
 func TestConsoleSessions(t *testing.T) {
-	t.Parallel()
-	g, ok := startGuarded(t, 2), succeeds(t)
-	fillShop(t, g.Cluster, g.admin, 0)
-	g.CreateStore(g.admin, "payroll")
-	ok(g.admin.Store("payroll").Append(t.Context(), "a", []api.NewEvent{{Type: "Paid"}}, api.ExpectAny))
-	v := newVisitor(t, g.Nodes[1])
-	v.ask("GET", "events?store=shop", "", 401, "!OrderPlaced")
-	v.ask("POST", "sign-in", "token=secret-of-none", 401, "No user has this token")
+	virtual(t, inSoak, func(t *testing.T) {
+		g, ok := startGuarded(t, 2), succeeds(t)
+		fillShop(t, g.Cluster, g.admin, 0)
+		g.CreateStore(g.admin, "payroll")
+		ok(g.admin.Store("payroll").Append(t.Context(), "a", []api.NewEvent{{Type: "Paid"}}, api.ExpectAny))
+		v := newVisitor(t, g.Nodes[1])
+		v.ask("GET", "events?store=shop", "", 401, "!OrderPlaced")
+		v.ask("POST", "sign-in", "token=secret-of-none", 401, "No user has this token")
 
-	pages := []string{"events?store=shop", "download?store=shop&position=1", "subscription?store=shop&name=mailer", "activity?store=shop", "activity?store=payroll", "events?store=payroll", "nodes"}
-	for token, statuses := range map[string][]int{
-		g.addWithToken(t, api.Reader, "shop"):   {200, 200, 200, 200, 403, 403, 403},
-		g.addWithToken(t, api.Consumer, "shop"): {403, 403, 200, 200, 403, 403, 403},
-		g.addWithToken(t, api.Monitor):          {403, 403, 403, 200, 200, 403, 200},
-	} {
-		v.ask("POST", "sign-in", "next=../metrics&token=+"+token+"%0D%0A", 200, "Sign out")
-		for i, page := range pages {
-			v.ask("GET", page, "", statuses[i])
+		pages := []string{"events?store=shop", "download?store=shop&position=1", "subscription?store=shop&name=mailer", "activity?store=shop", "activity?store=payroll", "events?store=payroll", "nodes"}
+		for token, statuses := range map[string][]int{
+			g.addWithToken(t, api.Reader, "shop"):   {200, 200, 200, 200, 403, 403, 403},
+			g.addWithToken(t, api.Consumer, "shop"): {403, 403, 200, 200, 403, 403, 403},
+			g.addWithToken(t, api.Monitor):          {403, 403, 403, 200, 200, 403, 200},
+		} {
+			v.ask("POST", "sign-in", "next=../metrics&token=+"+token+"%0D%0A", 200, "Sign out")
+			for i, page := range pages {
+				v.ask("GET", page, "", statuses[i])
+			}
+			v.ask("POST", "action?do=drain&node=n1", "", 403)
 		}
-		v.ask("POST", "action?do=drain&node=n1", "", 403)
-	}
-	v.ask("POST", "sign-in", "token=secret-of-reader", 200, "shop", "!payroll")
-	ok(g.admin.PutUser(t.Context(), "reader", api.UserPutRequest{Tokens: []string{strings.Repeat("0", 64)}}))
-	v.ask("GET", "", "", 401, "Your session has ended")
+		v.ask("POST", "sign-in", "token=secret-of-reader", 200, "shop", "!payroll")
+		ok(g.admin.PutUser(t.Context(), "reader", api.UserPutRequest{Tokens: []string{strings.Repeat("0", 64)}}))
+		v.ask("GET", "", "", 401, "Your session has ended")
 
-	// A ticket of one node signs in at another, once.
-	creds := filepath.Join(t.TempDir(), "boss.creds")
-	quorate(t, g.Cluster, "", "auth", "add", "boss", "--role", "cluster-admin", "--out", creds, "--user", "cluster-admin", "--password", g.addWithToken(t, api.ClusterAdmin))
-	out, errs, _ := quorate(t, g.Cluster, "", "console", "--creds", creds, "--page", g.Nodes[1].HTTP)
-	ticket, printed := strings.CutPrefix(strings.TrimSpace(out), v.at+"sign-in?ticket=")
-	if !printed {
-		t.Fatalf("quorate console prints %q, %q", out, errs)
-	}
-	v.sees("sign-in?ticket="+ticket, "!Sign out") // a preview
-	v.ask("POST", "sign-in", "ticket="+ticket, 200, "boss Sign out", "payroll")
-	v.sees("action?do=drain&node=n1")
-	testcluster.Eventually(t, "the audit tells a question from an action", func() error {
-		if !strings.Contains(g.Nodes[0].Log()+g.Nodes[1].Log(), "user=boss asks=cluster.write.drain name=n1 outcome=planned") {
-			return fmt.Errorf("no line says so")
+		// A ticket of one node signs in at another, once.
+		creds := filepath.Join(t.TempDir(), "boss.creds")
+		quorate(t, g.Cluster, "", "auth", "add", "boss", "--role", "cluster-admin", "--out", creds, "--user", "cluster-admin", "--password", g.addWithToken(t, api.ClusterAdmin))
+		out, errs, _ := quorate(t, g.Cluster, "", "console", "--creds", creds, "--page", g.Nodes[1].HTTP)
+		ticket, printed := strings.CutPrefix(strings.TrimSpace(out), v.at+"sign-in?ticket=")
+		if !printed {
+			t.Fatalf("quorate console prints %q, %q", out, errs)
 		}
-		return nil
+		v.sees("sign-in?ticket="+ticket, "!Sign out") // a preview
+		v.ask("POST", "sign-in", "ticket="+ticket, 200, "boss Sign out", "payroll")
+		v.sees("action?do=drain&node=n1")
+		testcluster.Eventually(t, "the audit tells a question from an action", func() error {
+			if !strings.Contains(g.Nodes[0].Log()+g.Nodes[1].Log(), "user=boss asks=cluster.write.drain name=n1 outcome=planned") {
+				return fmt.Errorf("no line says so")
+			}
+			return nil
+		})
+		newVisitor(t, g.Nodes[0]).ask("POST", "sign-in", "ticket="+ticket, 401, "used already")
+		at, _ := url.Parse(v.at)
+		cookies := v.Jar.Cookies(at)
+		v.ask("POST", "sign-out", "", 401)
+		v.Jar.SetCookies(at, cookies)
+		v.ask("GET", "", "", 401, "Your session has ended")
+
+		own, err := client.New(g.Nodes[1].Connect(g.add("till", api.Grant{Role: api.Reader, Stores: []string{"shop"}}).login())).Ticket(t.Context())
+		ok(nil, err)
+		v.ask("POST", "sign-in", "ticket="+own.Ticket, 200, "till Sign out", "!payroll")
+		ok(g.admin.DeleteUser(t.Context(), "till", api.UserDeleteRequest{}))
+		v.ask("GET", "", "", 401)
+		for _, secret := range []string{"secret-of", ticket[3:], cookies[0].Value} {
+			if strings.Contains(g.Nodes[0].Log()+g.Nodes[1].Log(), secret) {
+				t.Errorf("a log has %s", secret)
+			}
+		}
 	})
-	newVisitor(t, g.Nodes[0]).ask("POST", "sign-in", "ticket="+ticket, 401, "used already")
-	at, _ := url.Parse(v.at)
-	cookies := v.Jar.Cookies(at)
-	v.ask("POST", "sign-out", "", 401)
-	v.Jar.SetCookies(at, cookies)
-	v.ask("GET", "", "", 401, "Your session has ended")
-
-	own, err := client.New(g.Nodes[1].Connect(g.add("till", api.Grant{Role: api.Reader, Stores: []string{"shop"}}).login())).Ticket(t.Context())
-	ok(nil, err)
-	v.ask("POST", "sign-in", "ticket="+own.Ticket, 200, "till Sign out", "!payroll")
-	ok(g.admin.DeleteUser(t.Context(), "till", api.UserDeleteRequest{}))
-	v.ask("GET", "", "", 401)
-	for _, secret := range []string{"secret-of", ticket[3:], cookies[0].Value} {
-		if strings.Contains(g.Nodes[0].Log()+g.Nodes[1].Log(), secret) {
-			t.Errorf("a log has %s", secret)
-		}
-	}
 }

@@ -21,14 +21,16 @@ import (
 
 // TestContract tries the API as a client in any language meets it: plain requests, at every node of one cluster.
 func TestContract(t *testing.T) {
-	t.Parallel()
-	contract(t, testcluster.Start(t, 3))
+	virtual(t, always, func(t *testing.T) {
+		contract(t, testcluster.Start(t, 3))
+	})
 }
 
 // TestContractForUsers tries the same through the account of a user who may do everything. It leaves out what is different there: metadata name the user, events are pushed to es.<store>.push only, and an answer comes back to the user's own account under whatever subject; see TestTwoTenants.
 func TestContractForUsers(t *testing.T) {
-	t.Parallel()
-	contract(t, startGuarded(t, 3).Cluster, "append and read", "pushes", "reply subjects", "service replies", "impostors")
+	virtual(t, inSoak, func(t *testing.T) {
+		contract(t, startGuarded(t, 3).Cluster, "append and read", "pushes", "reply subjects", "service replies", "impostors")
+	})
 }
 
 func contract(t *testing.T, c *testcluster.Cluster, without ...string) {

@@ -58,63 +58,64 @@ func TestFullDisk(t *testing.T) {
 // TestDamagedReplica: a replica whose file is damaged is set aside and named; the node's other stores and the other nodes go on, and no wrong event is
 // read.
 func TestDamagedReplica(t *testing.T) {
-	t.Parallel()
-	c := testcluster.Start(t, 3)
-	cl := c.Client()
-	first := c.CreateStore(cl, "orders")
-	c.CreateStore(cl, "invoices")
-	load := testcluster.StartLoad(clients(c, 1), "orders", 2)
-	load.WaitAcks(t, 30)
-	load.Stop(t)
-	c.WaitSame("orders")
-	n := c.Nodes[0]
-	if first.Leader == n.Name {
-		n = c.Nodes[1]
-	}
-	record, failed := request[api.ConfigGetResponse](t, cl.Conn(), "es.config.read.get.orders", "")
-	if failed != nil {
-		t.Fatal(failed)
-	}
-	n.Kill()
-	file := filepath.Join(n.Data, "stores", fmt.Sprintf("%d-%d", record.ID, record.Incarnation), "store.db")
-	raw, err := os.ReadFile(file)
-	if err != nil {
-		t.Fatal(err)
-	}
-	copy(raw, bytes.Repeat([]byte{0xff}, 8192)) // both of bbolt's meta pages
-	if err := os.WriteFile(file, raw, 0o640); err != nil {
-		t.Fatal(err)
-	}
-	// The node can make no folder for a new copy, so the replica stays damaged while it is looked at.
-	if err := os.Symlink("nowhere", filepath.Join(n.Data, "copies")); err != nil {
-		t.Fatal(err)
-	}
-	n.Start()
-	testcluster.Eventually(t, "the replica is named as damaged", func() error {
-		h, err := n.Health()
-		if err == nil && (h.Ready || len(h.Stores) == 0 || h.Stores[0].Store != "orders" || h.Stores[0].Status != "damaged" ||
-			!strings.Contains(h.Stores[0].Reason, "could not be copied anew")) {
-			return fmt.Errorf("%+v", h)
+	virtual(t, inSoak, func(t *testing.T) {
+		c := testcluster.Start(t, 3)
+		cl := c.Client()
+		first := c.CreateStore(cl, "orders")
+		c.CreateStore(cl, "invoices")
+		load := testcluster.StartLoad(clients(c, 1), "orders", 2)
+		load.WaitAcks(t, 30)
+		load.Stop(t)
+		c.WaitSame("orders")
+		n := c.Nodes[0]
+		if first.Leader == n.Name {
+			n = c.Nodes[1]
 		}
-		return err
+		record, failed := request[api.ConfigGetResponse](t, cl.Conn(), "es.config.read.get.orders", "")
+		if failed != nil {
+			t.Fatal(failed)
+		}
+		n.Kill()
+		file := filepath.Join(n.Data, "stores", fmt.Sprintf("%d-%d", record.ID, record.Incarnation), "store.db")
+		raw, err := os.ReadFile(file)
+		if err != nil {
+			t.Fatal(err)
+		}
+		copy(raw, bytes.Repeat([]byte{0xff}, 8192)) // both of bbolt's meta pages
+		if err := os.WriteFile(file, raw, 0o640); err != nil {
+			t.Fatal(err)
+		}
+		// The node can make no folder for a new copy, so the replica stays damaged while it is looked at.
+		if err := os.Symlink("nowhere", filepath.Join(n.Data, "copies")); err != nil {
+			t.Fatal(err)
+		}
+		n.Start()
+		testcluster.Eventually(t, "the replica is named as damaged", func() error {
+			h, err := n.Health()
+			if err == nil && (h.Ready || len(h.Stores) == 0 || h.Stores[0].Store != "orders" || h.Stores[0].Status != "damaged" ||
+				!strings.Contains(h.Stores[0].Reason, "could not be copied anew")) {
+				return fmt.Errorf("%+v", h)
+			}
+			return err
+		})
+		nc := n.Connect()
+		if _, failed := request[api.AppendResponse](t, nc, "es.invoices.write.append.i", `{"events":[{"type":"A"}]}`); failed != nil {
+			t.Errorf("another store at the same node: %v", failed)
+		}
+		if _, failed := request[api.AppendResponse](t, nc, "es.orders.write.append.load-0", `{"events":[{"type":"A"}],"expected_version":-1}`); failed == nil || failed.Code != 409 {
+			t.Errorf("the same store through the same node's NATS: %v", failed)
+		}
+		for range 12 { // some of them reach the damaged replica's node, which asks another
+			if read, failed := request[api.ReadResponse](t, nc, "es.orders.read.all", ""); failed != nil || len(read.Events) < 30 {
+				t.Errorf("a read: %v %+v", failed, read)
+			}
+		}
+		for _, other := range c.Nodes {
+			if other != n {
+				load.Check(t, client.New(other.Connect()), api.Local)
+			}
+		}
 	})
-	nc := n.Connect()
-	if _, failed := request[api.AppendResponse](t, nc, "es.invoices.write.append.i", `{"events":[{"type":"A"}]}`); failed != nil {
-		t.Errorf("another store at the same node: %v", failed)
-	}
-	if _, failed := request[api.AppendResponse](t, nc, "es.orders.write.append.load-0", `{"events":[{"type":"A"}],"expected_version":-1}`); failed == nil || failed.Code != 409 {
-		t.Errorf("the same store through the same node's NATS: %v", failed)
-	}
-	for range 12 { // some of them reach the damaged replica's node, which asks another
-		if read, failed := request[api.ReadResponse](t, nc, "es.orders.read.all", ""); failed != nil || len(read.Events) < 30 {
-			t.Errorf("a read: %v %+v", failed, read)
-		}
-	}
-	for _, other := range c.Nodes {
-		if other != n {
-			load.Check(t, client.New(other.Connect()), api.Local)
-		}
-	}
 }
 
 // oneEvent is what flipABit appends.
@@ -178,53 +179,55 @@ func waitMended(t *testing.T, n *testcluster.Node, times int, when string) {
 // TestDamageMetWhileApplying: a replica that meets a flipped bit while it applies an entry is set aside and copied anew; its node's other stores and the
 // other replicas go on, and the append that met it is answered.
 func TestDamageMetWhileApplying(t *testing.T) {
-	t.Parallel()
-	c := testcluster.Start(t, 3)
-	cl := c.Client()
-	leader := c.CreateStore(cl, "orders").Leader
-	c.CreateStore(cl, "invoices")
-	nc := cl.Conn()
-	n := flipABit(t, c, nc, leader)
-	c.WaitSame("orders")
-	again, failed := request[api.AppendResponse](t, c.Nodes[2].Connect(), "es.orders.write.append.s", oneEvent)
-	if failed != nil || !again.Duplicate {
-		t.Errorf("the retry: %v %+v", failed, again)
-	}
-	for _, when := range []string{"at once", "after a restart"} {
-		waitMended(t, n, 1, when)
-		if _, failed := request[api.AppendResponse](t, n.Connect(), "es.invoices.write.append.i", `{"events":[{"type":"A"}]}`); failed != nil {
-			t.Errorf("another store at the node, %s: %v", when, failed)
+	virtual(t, inSoak, func(t *testing.T) {
+		c := testcluster.Start(t, 3)
+		cl := c.Client()
+		leader := c.CreateStore(cl, "orders").Leader
+		c.CreateStore(cl, "invoices")
+		nc := cl.Conn()
+		n := flipABit(t, c, nc, leader)
+		c.WaitSame("orders")
+		again, failed := request[api.AppendResponse](t, c.Nodes[2].Connect(), "es.orders.write.append.s", oneEvent)
+		if failed != nil || !again.Duplicate {
+			t.Errorf("the retry: %v %+v", failed, again)
 		}
-		if _, failed := request[api.AppendResponse](t, nc, "es.orders.write.append.s", `{"events":[{"type":"B"}]}`); failed != nil {
-			t.Errorf("the store itself, %s: %v", when, failed)
+		for _, when := range []string{"at once", "after a restart"} {
+			waitMended(t, n, 1, when)
+			if _, failed := request[api.AppendResponse](t, n.Connect(), "es.invoices.write.append.i", `{"events":[{"type":"A"}]}`); failed != nil {
+				t.Errorf("another store at the node, %s: %v", when, failed)
+			}
+			if _, failed := request[api.AppendResponse](t, nc, "es.orders.write.append.s", `{"events":[{"type":"B"}]}`); failed != nil {
+				t.Errorf("the store itself, %s: %v", when, failed)
+			}
+			if when == "at once" {
+				n.Kill()
+				n.Start()
+			}
 		}
-		if when == "at once" {
-			n.Kill()
-			n.Start()
-		}
-	}
+	})
 }
 
 // TestDamageMetByAReader: whoever reads an event of which a replica has a flipped bit is answered with what another node has. The replica takes the event from there, and has it when the others are gone.
 func TestDamageMetByAReader(t *testing.T) {
-	t.Parallel()
-	c := testcluster.Start(t, 3)
-	cl := c.Client()
-	n := flipABit(t, c, cl.Conn(), c.CreateStore(cl, "orders").Leader)
-	nc := n.Connect() // reads of a node's clients are its own to answer
-	read := func(when string) {
-		t.Helper()
-		read, failed := request[api.ReadResponse](t, nc, "es.orders.read.all", `{"consistency":"local"}`)
-		if failed != nil || len(read.Events) != 1 || string(read.Events[0].Data) != `{"total":12}` {
-			t.Errorf("a read %s: %v %+v", when, failed, read)
+	virtual(t, inSoak, func(t *testing.T) {
+		c := testcluster.Start(t, 3)
+		cl := c.Client()
+		n := flipABit(t, c, cl.Conn(), c.CreateStore(cl, "orders").Leader)
+		nc := n.Connect() // reads of a node's clients are its own to answer
+		read := func(when string) {
+			t.Helper()
+			read, failed := request[api.ReadResponse](t, nc, "es.orders.read.all", `{"consistency":"local"}`)
+			if failed != nil || len(read.Events) != 1 || string(read.Events[0].Data) != `{"total":12}` {
+				t.Errorf("a read %s: %v %+v", when, failed, read)
+			}
 		}
-	}
-	read("that meets it")
-	n.WaitLog("a damaged event was taken from another replica")
-	for _, other := range c.Nodes {
-		if other != n {
-			other.Kill()
+		read("that meets it")
+		n.WaitLog("a damaged event was taken from another replica")
+		for _, other := range c.Nodes {
+			if other != n {
+				other.Kill()
+			}
 		}
-	}
-	read("without the others")
+		read("without the others")
+	})
 }

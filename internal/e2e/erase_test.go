@@ -156,133 +156,136 @@ func (x *eraser) awaitNothing(who string, nodes ...*testcluster.Node) {
 }
 
 func TestErase(t *testing.T) {
-	t.Parallel()
-	x := newEraser(t, testcluster.Start(t, 3))
-	for _, store := range []string{"people", "others"} {
-		x.CreateStore(x.cl, store)
-	}
-	for _, who := range []string{"ANNA", "BERT", "CARL"} {
-		x.person("people", who)
-	}
-	x.person("others", "DORA")
-	for _, n := range x.Nodes {
-		x.finds("ANNA", n, ".wal", "store.db")
-	}
-	x.run(0, "stream erase others DORA_name_") // which moves what the log has of other stores
-	for _, n := range x.Nodes {
-		x.finds("ANNA", n, "raft.db")
-	}
-	x.run(0, "subscription create people mail")
-	x.run(0, "subscription fetch people mail")
-	x.run(0, "subscription nack people mail 1 --park --reason ANNA_reason_")
-	x.run(1, "stream erase people mistyped", "nothing was erased")
-	x.run(1, "stream erase people ANNA_name_ --expected-version 4", "is at version 0")
-	x.run(1, "stream erased people ANNA_name_", "was not erased")
-	x.run(0, "stream erase people ANNA_name_", "ANNA_name_ is deleted for ever.\nn1  gone from every file\nn2  gone from every file\nn3  gone from every file\nBackups that were made before 20")
-	x.findsNothing("ANNA", x.Nodes...)
-
-	// What comes late reaches no file.
-	x.run(1, `append people ANNA_name_ Joined "ANNA_late_"`, "was erased")
-	x.run(1, `snapshot put people ANNA_name_ 0 "ANNA_late_"`, "was erased")
-	x.run(0, "stream erase people ANNA_name_ --wait 0s --json", `"changed":false`)
-	x.findsNothing("ANNA", x.Nodes...)
-
-	// A node is down.
-	n3 := x.Nodes[2]
-	n3.Stop()
-	x.run(1, "stream erase people BERT_name_", "n2  gone from every file\nn3  down since ", "it erases when it is back")
-	x.findsNothing("BERT", x.Nodes[:2]...)
-	x.finds("BERT", n3, "store.db")
-	n3.Start()
-	x.awaitGone("people", "BERT")
-	x.run(0, "stream erased people", fmt.Sprintf("%x", api.StreamHash("BERT_name_")))
-	x.WaitSame("people")
-	x.run(0, "read people CARL_name_", "CARL_data_")
-
-	// A replica is damaged, and goes to removed/.
-	n3.Stop()
-	record, err := x.cl.StoreRecord(x.ctx, "people")
-	x.must(nil, err)
-	x.must(nil, os.WriteFile(filepath.Join(n3.Data, "stores", fmt.Sprint(record.ID, "-1"), "damaged.txt"), []byte("in CARL_name_"), 0o600))
-	n3.Start()
-	x.run(0, "stream erase people CARL_name_ --wait 0s")
-	x.awaitGone("people", "CARL")
-	for _, n := range x.Nodes {
-		if bad := regexp.MustCompile(`.*(ANNA|BERT|differs).*`).FindString(n.Log()); bad != "" {
-			t.Errorf("%s has logged: %s", n.Name, bad)
+	virtual(t, inSoak, func(t *testing.T) {
+		x := newEraser(t, testcluster.Start(t, 3))
+		for _, store := range []string{"people", "others"} {
+			x.CreateStore(x.cl, store)
 		}
-	}
+		for _, who := range []string{"ANNA", "BERT", "CARL"} {
+			x.person("people", who)
+		}
+		x.person("others", "DORA")
+		for _, n := range x.Nodes {
+			x.finds("ANNA", n, ".wal", "store.db")
+		}
+		x.run(0, "stream erase others DORA_name_") // which moves what the log has of other stores
+		for _, n := range x.Nodes {
+			x.finds("ANNA", n, "raft.db")
+		}
+		x.run(0, "subscription create people mail")
+		x.run(0, "subscription fetch people mail")
+		x.run(0, "subscription nack people mail 1 --park --reason ANNA_reason_")
+		x.run(1, "stream erase people mistyped", "nothing was erased")
+		x.run(1, "stream erase people ANNA_name_ --expected-version 4", "is at version 0")
+		x.run(1, "stream erased people ANNA_name_", "was not erased")
+		x.run(0, "stream erase people ANNA_name_", "ANNA_name_ is deleted for ever.\nn1  gone from every file\nn2  gone from every file\nn3  gone from every file\nBackups that were made before 20")
+		x.findsNothing("ANNA", x.Nodes...)
+
+		// What comes late reaches no file.
+		x.run(1, `append people ANNA_name_ Joined "ANNA_late_"`, "was erased")
+		x.run(1, `snapshot put people ANNA_name_ 0 "ANNA_late_"`, "was erased")
+		x.run(0, "stream erase people ANNA_name_ --wait 0s --json", `"changed":false`)
+		x.findsNothing("ANNA", x.Nodes...)
+
+		// A node is down.
+		n3 := x.Nodes[2]
+		n3.Stop()
+		x.run(1, "stream erase people BERT_name_", "n2  gone from every file\nn3  down since ", "it erases when it is back")
+		x.findsNothing("BERT", x.Nodes[:2]...)
+		x.finds("BERT", n3, "store.db")
+		n3.Start()
+		x.awaitGone("people", "BERT")
+		x.run(0, "stream erased people", fmt.Sprintf("%x", api.StreamHash("BERT_name_")))
+		x.WaitSame("people")
+		x.run(0, "read people CARL_name_", "CARL_data_")
+
+		// A replica is damaged, and goes to removed/.
+		n3.Stop()
+		record, err := x.cl.StoreRecord(x.ctx, "people")
+		x.must(nil, err)
+		x.must(nil, os.WriteFile(filepath.Join(n3.Data, "stores", fmt.Sprint(record.ID, "-1"), "damaged.txt"), []byte("in CARL_name_"), 0o600))
+		n3.Start()
+		x.run(0, "stream erase people CARL_name_ --wait 0s")
+		x.awaitGone("people", "CARL")
+		for _, n := range x.Nodes {
+			if bad := regexp.MustCompile(`.*(ANNA|BERT|differs).*`).FindString(n.Log()); bad != "" {
+				t.Errorf("%s has logged: %s", n.Name, bad)
+			}
+		}
+	})
 }
 
 // Nodes that had a replica erase without being asked, also one that is down at the time.
 func TestEraseWhereReplicasWere(t *testing.T) {
-	t.Parallel()
-	x := newEraser(t, testcluster.Start(t, 3))
-	x.CreateStore(x.cl, "people")
-	x.person("people", "ANNA")
-	x.WaitSame("people")
-	x.run(0, "store update people --nodes n1")
-	for _, n := range x.Nodes[1:] {
-		x.finds("ANNA", n, "removed/", ".wal")
-	}
-	x.Nodes[2].Kill()
-	x.run(0, "stream erase people ANNA_name_ --wait 0s")
-	x.awaitNothing("ANNA", x.Nodes[:2]...)
-	x.Nodes[2].Start()
-	x.awaitNothing("ANNA", x.Nodes[2])
-	x.awaitGone("people", "ANNA")
+	virtual(t, inSoak, func(t *testing.T) {
+		x := newEraser(t, testcluster.Start(t, 3))
+		x.CreateStore(x.cl, "people")
+		x.person("people", "ANNA")
+		x.WaitSame("people")
+		x.run(0, "store update people --nodes n1")
+		for _, n := range x.Nodes[1:] {
+			x.finds("ANNA", n, "removed/", ".wal")
+		}
+		x.Nodes[2].Kill()
+		x.run(0, "stream erase people ANNA_name_ --wait 0s")
+		x.awaitNothing("ANNA", x.Nodes[:2]...)
+		x.Nodes[2].Start()
+		x.awaitNothing("ANNA", x.Nodes[2])
+		x.awaitGone("people", "ANNA")
+	})
 }
 
 // A node is away while streams are erased and their stores are deleted.
 func TestEraseAndDeleteWhileANodeIsAway(t *testing.T) {
-	t.Parallel()
-	x, backup := newEraser(t, testcluster.Start(t, 3)), t.TempDir()+"/forgotten.qbk"
-	people := map[string]string{"deleted": "ANNA", "recreated": "BERT", "moved": "CARL", "forgotten": "DORA"}
-	for store, who := range people {
-		x.CreateStore(x.cl, store)
-		x.person(store, who)
-		x.person(store, "STAYS"+who[:1])
-		x.WaitSame(store)
-	}
-	x.run(0, "backup forgotten "+backup)
-	n3 := x.Nodes[2]
-	x.run(0, "store update moved --nodes n1,n2")
-	x.finds("CARL", n3, "removed/")
-	n3.Stop()
-	forgotten, err := x.cl.StoreRecord(x.ctx, "forgotten")
-	x.must(nil, err)
-	for store, who := range people { // the others have no time to scrub either
-		x.must(x.cl.Store(store).EraseStream(x.ctx, who+"_name_", api.EraseRequest{}))
-		x.must(x.cl.DeleteStore(x.ctx, store, api.ConfigDeleteRequest{}))
-	}
-	x.run(0, "store create recreated")
-	x.awaitNothing("(ANNA|BERT|CARL|DORA)", x.Nodes[:2]...)
-	x.run(1, "stream erased deleted ANNA_name_ --wait 1m", "n2  gone", "n3  down")
-	if said := x.run(0, "restore known "+backup); strings.Contains(said, "may be back") {
-		t.Errorf("with two of three replicas: %s", said)
-	}
-	x.run(1, "read known DORA_name_")
-	x.must(x.cl.DeleteStore(x.ctx, "known", api.ConfigDeleteRequest{}))
-	for _, n := range x.Nodes[:2] {
-		folders, _ := filepath.Glob(filepath.Join(n.Data, "removed", fmt.Sprint(forgotten.ID, "-*")))
-		x.must(nil, os.RemoveAll(folders[0]))
-	}
+	virtual(t, inSoak, func(t *testing.T) {
+		x, backup := newEraser(t, testcluster.Start(t, 3)), t.TempDir()+"/forgotten.qbk"
+		people := map[string]string{"deleted": "ANNA", "recreated": "BERT", "moved": "CARL", "forgotten": "DORA"}
+		for store, who := range people {
+			x.CreateStore(x.cl, store)
+			x.person(store, who)
+			x.person(store, "STAYS"+who[:1])
+			x.WaitSame(store)
+		}
+		x.run(0, "backup forgotten "+backup)
+		n3 := x.Nodes[2]
+		x.run(0, "store update moved --nodes n1,n2")
+		x.finds("CARL", n3, "removed/")
+		n3.Stop()
+		forgotten, err := x.cl.StoreRecord(x.ctx, "forgotten")
+		x.must(nil, err)
+		for store, who := range people { // the others have no time to scrub either
+			x.must(x.cl.Store(store).EraseStream(x.ctx, who+"_name_", api.EraseRequest{}))
+			x.must(x.cl.DeleteStore(x.ctx, store, api.ConfigDeleteRequest{}))
+		}
+		x.run(0, "store create recreated")
+		x.awaitNothing("(ANNA|BERT|CARL|DORA)", x.Nodes[:2]...)
+		x.run(1, "stream erased deleted ANNA_name_ --wait 1m", "n2  gone", "n3  down")
+		if said := x.run(0, "restore known "+backup); strings.Contains(said, "may be back") {
+			t.Errorf("with two of three replicas: %s", said)
+		}
+		x.run(1, "read known DORA_name_")
+		x.must(x.cl.DeleteStore(x.ctx, "known", api.ConfigDeleteRequest{}))
+		for _, n := range x.Nodes[:2] {
+			folders, _ := filepath.Glob(filepath.Join(n.Data, "removed", fmt.Sprint(forgotten.ID, "-*")))
+			x.must(nil, os.RemoveAll(folders[0]))
+		}
 
-	n3.Start()
-	x.awaitNothing("(ANNA|BERT|CARL)", n3)
-	for _, who := range []string{"STAYSA", "STAYSB", "STAYSC"} {
-		x.finds(who, n3, "removed/")
-	}
-	x.run(0, "stream erased deleted ANNA_name_ --wait 1m", "n3  gone")
-	x.run(1, "stream erased recreated BERT_name_ --wait 1m", "n3  gone")
-	x.run(1, "stream erased forgotten DORA_name_ --wait 1m", fmt.Sprint("n3  not yet: removed/", forgotten.ID, "-"))
-	var left struct {
-		LeftOut client.LeftOut `json:"left_out"`
-	}
-	x.must(nil, json.Unmarshal([]byte(x.run(0, "restore forgotten -q --json "+backup)), &left))
-	if len(left.LeftOut.Unknown) == 0 {
-		t.Errorf("the restore has believed one replica of three: %+v", left)
-	}
+		n3.Start()
+		x.awaitNothing("(ANNA|BERT|CARL)", n3)
+		for _, who := range []string{"STAYSA", "STAYSB", "STAYSC"} {
+			x.finds(who, n3, "removed/")
+		}
+		x.run(0, "stream erased deleted ANNA_name_ --wait 1m", "n3  gone")
+		x.run(1, "stream erased recreated BERT_name_ --wait 1m", "n3  gone")
+		x.run(1, "stream erased forgotten DORA_name_ --wait 1m", fmt.Sprint("n3  not yet: removed/", forgotten.ID, "-"))
+		var left struct {
+			LeftOut client.LeftOut `json:"left_out"`
+		}
+		x.must(nil, json.Unmarshal([]byte(x.run(0, "restore forgotten -q --json "+backup)), &left))
+		if len(left.LeftOut.Unknown) == 0 {
+			t.Errorf("the restore has believed one replica of three: %+v", left)
+		}
+	})
 }
 
 // The power of all nodes goes at some point of a scrub, under load, and again when they have said
@@ -388,59 +391,61 @@ func TestErasePassesBesideAnEarlierRelease(t *testing.T) {
 }
 
 func TestEraseAndRestore(t *testing.T) {
-	t.Parallel()
-	x, dir := newEraser(t, testcluster.Start(t, 1)), t.TempDir()
-	old, chain, full, record := dir+"/old.qbk", dir+"/chain.qbk", dir+"/full.qbk", dir+"/erased.json"
-	x.CreateStore(x.cl, "people")
-	for _, who := range []string{"ANNA", "BERT", "CARL"} {
-		x.person("people", who)
-	}
-	x.run(0, "backup people "+old)
-	x.run(0, "backup people "+chain)
-	x.run(0, `append people ANNA_name_ Moved "ANNA_data_"`)
-	x.run(0, `append people CARL_name_ Moved 1`)
-	x.run(0, "stream erase people ANNA_name_ --wait 0s")
-	x.run(0, "backup --continue "+chain)
-	x.run(0, "backup people "+full)
-	x.run(0, "restore people --check --json "+full, `"format":2`)
-	x.run(0, "stream erase people BERT_name_ --wait 0s")
-	x.must(nil, os.WriteFile(record, []byte("\ufeff"+x.run(0, "stream erased people --json")), 0o600))
-	restores := func(x *eraser, store, from, want string, unsure bool) {
-		t.Helper()
-		said := x.run(0, "restore "+store+" "+from, "Left out: ")
-		got := regexp.MustCompile(`[A-Z]{4}`).FindAllString(x.run(0, "stream list "+store), -1)
-		if strings.Join(got, " ") != want || strings.Contains(said, "may be back") != unsure || strings.Contains(said, "ANNA") {
-			t.Errorf("%s has %v, want %s; the restore has said:\n%s", store, got, want, said)
+	virtual(t, inSoak, func(t *testing.T) {
+		x, dir := newEraser(t, testcluster.Start(t, 1)), t.TempDir()
+		old, chain, full, record := dir+"/old.qbk", dir+"/chain.qbk", dir+"/full.qbk", dir+"/erased.json"
+		x.CreateStore(x.cl, "people")
+		for _, who := range []string{"ANNA", "BERT", "CARL"} {
+			x.person("people", who)
 		}
-	}
-	restores(x, "beside", old, "CARL", false)
-	x.run(0, "stream erased people --wait 1m")
-	x.awaitGone("beside", "ANNA")
-	x.must(x.cl.DeleteStore(x.ctx, "people", api.ConfigDeleteRequest{}))
-	restores(x, "people", old, "CARL", false)
-	x.run(1, "stream erase people CARL_name_", "not yet: removed/", "delete that by hand")
+		x.run(0, "backup people "+old)
+		x.run(0, "backup people "+chain)
+		x.run(0, `append people ANNA_name_ Moved "ANNA_data_"`)
+		x.run(0, `append people CARL_name_ Moved 1`)
+		x.run(0, "stream erase people ANNA_name_ --wait 0s")
+		x.run(0, "backup --continue "+chain)
+		x.run(0, "backup people "+full)
+		x.run(0, "restore people --check --json "+full, `"format":2`)
+		x.run(0, "stream erase people BERT_name_ --wait 0s")
+		x.must(nil, os.WriteFile(record, []byte("\ufeff"+x.run(0, "stream erased people --json")), 0o600))
+		restores := func(x *eraser, store, from, want string, unsure bool) {
+			t.Helper()
+			said := x.run(0, "restore "+store+" "+from, "Left out: ")
+			got := regexp.MustCompile(`[A-Z]{4}`).FindAllString(x.run(0, "stream list "+store), -1)
+			if strings.Join(got, " ") != want || strings.Contains(said, "may be back") != unsure || strings.Contains(said, "ANNA") {
+				t.Errorf("%s has %v, want %s; the restore has said:\n%s", store, got, want, said)
+			}
+		}
+		restores(x, "beside", old, "CARL", false)
+		x.run(0, "stream erased people --wait 1m")
+		x.awaitGone("beside", "ANNA")
+		x.must(x.cl.DeleteStore(x.ctx, "people", api.ConfigDeleteRequest{}))
+		restores(x, "people", old, "CARL", false)
+		x.run(1, "stream erase people CARL_name_", "not yet: removed/", "delete that by hand")
 
-	y := newEraser(t, testcluster.Start(t, 1))
-	restores(y, "full", full, "BERT CARL", true)
-	y.findsNothing("ANNA", y.Nodes...)
-	restores(y, "chain", chain, "BERT CARL", true)
-	restores(y, "early", chain+" --up-to 2", "BERT", true)
-	restores(y, "between", chain+" --up-to 4", "BERT CARL", true)
-	restores(y, "recorded", old+" --erased "+record, "CARL", true)
-	y.run(2, "restore bad "+old+" --erased "+old, "--erased")
-	y.awaitNothing("ANNA", y.Nodes...)
+		y := newEraser(t, testcluster.Start(t, 1))
+		restores(y, "full", full, "BERT CARL", true)
+		y.findsNothing("ANNA", y.Nodes...)
+		restores(y, "chain", chain, "BERT CARL", true)
+		restores(y, "early", chain+" --up-to 2", "BERT", true)
+		restores(y, "between", chain+" --up-to 4", "BERT CARL", true)
+		restores(y, "recorded", old+" --erased "+record, "CARL", true)
+		y.run(2, "restore bad "+old+" --erased "+old, "--erased")
+		y.awaitNothing("ANNA", y.Nodes...)
+	})
 }
 
 func TestEraseAtAReader(t *testing.T) {
-	soak(t)
-	x := newEraser(t, testcluster.Start(t, 3))
-	far := x.Add()
-	far.Start()
-	x.Change(x.cl, "add", far.Name, api.MemberRequest{Reader: new(true)})
-	x.CreateStore(x.cl, "people")
-	x.person("people", "ANNA")
-	x.run(0, "store update people --readers "+far.Name)
-	x.finds("ANNA", far, "store.db")
-	x.run(0, "stream erase people ANNA_name_ --wait 0s")
-	x.awaitGone("people", "ANNA")
+	virtual(t, aloneInSoak, func(t *testing.T) {
+		x := newEraser(t, testcluster.Start(t, 3))
+		far := x.Add()
+		far.Start()
+		x.Change(x.cl, "add", far.Name, api.MemberRequest{Reader: new(true)})
+		x.CreateStore(x.cl, "people")
+		x.person("people", "ANNA")
+		x.run(0, "store update people --readers "+far.Name)
+		x.finds("ANNA", far, "store.db")
+		x.run(0, "stream erase people ANNA_name_ --wait 0s")
+		x.awaitGone("people", "ANNA")
+	})
 }

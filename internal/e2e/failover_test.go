@@ -67,95 +67,96 @@ func TestKillLeaderUnderLoad(t *testing.T) {
 
 // TestOnlyTheDeadNodesStoresMove is the analysis' second scenario: three stores over three nodes, one node dies, and the store it did not lead does not notice.
 func TestOnlyTheDeadNodesStoresMove(t *testing.T) {
-	t.Parallel()
-	c := testcluster.Start(t, 3)
-	cl := c.Client()
-	ctx, cancel := context.WithTimeout(context.Background(), testcluster.Patience)
-	defer cancel()
-	place := map[string]string{"store_a": "n1", "store_b": "n1", "store_c": "n2", api.ConfigStore: "n3"}
-	for store, node := range place {
-		if store != api.ConfigStore {
-			c.CreateStore(cl, store)
-		}
-		res, err := cl.Transfer(ctx, store, node)
-		if err != nil {
-			t.Fatalf("transfer %s to %s: %v", store, node, err)
-		}
-		if res.Leader != node {
-			t.Fatalf("store %s is led by %s, wanted %s", store, res.Leader, node)
-		}
-	}
-	testcluster.Eventually(t, "the view has the transfers", func() error {
+	virtual(t, inSoak, func(t *testing.T) {
+		c := testcluster.Start(t, 3)
+		cl := c.Client()
+		ctx, cancel := context.WithTimeout(context.Background(), testcluster.Patience)
+		defer cancel()
+		place := map[string]string{"store_a": "n1", "store_b": "n1", "store_c": "n2", api.ConfigStore: "n3"}
 		for store, node := range place {
-			if l := c.Leader(cl, store); l.Leader != node {
-				return fmt.Errorf("%+v", l)
+			if store != api.ConfigStore {
+				c.CreateStore(cl, store)
+			}
+			res, err := cl.Transfer(ctx, store, node)
+			if err != nil {
+				t.Fatalf("transfer %s to %s: %v", store, node, err)
+			}
+			if res.Leader != node {
+				t.Fatalf("store %s is led by %s, wanted %s", store, res.Leader, node)
 			}
 		}
-		return nil
-	})
-	before := c.Leader(cl, "store_c")
-	// The writer of store_c is at n3: it meets neither the dead node nor a new leader.
-	load := testcluster.StartLoad([]*client.Client{client.New(c.Node("n3").Connect())}, "store_c", 4)
-	load.WaitAcks(t, 50)
-	watch := c.Node("n3").Connect()
-	events, err := watch.SubscribeSync("es.cluster.event.>")
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := watch.Flush(); err != nil {
-		t.Fatal(err)
-	}
-
-	c.Node("n1").Kill()
-	survivor := client.New(c.Node("n3").Connect())
-	for _, store := range []string{"store_a", "store_b"} {
-		if l := c.Leader(survivor, store); l.Leader == "n1" || l.Term < 3 {
-			t.Errorf("store %s is led by %s in term %d after n1 died", store, l.Leader, l.Term)
-		}
-		if _, err := survivor.Store(store).Append(ctx, "s", []api.NewEvent{{Type: "After"}}, client.Any); err != nil {
-			t.Errorf("append to %s: %v", store, err)
-		}
-	}
-	load.WaitAcks(t, 50)
-	load.Stop(t)
-	load.Check(t, survivor, "")
-	// Who listens is told: of both elections, with who led before, and that the node is down.
-	told := map[string]bool{}
-	for len(told) < 3 {
-		m, err := events.NextMsg(requestTimeout)
+		testcluster.Eventually(t, "the view has the transfers", func() error {
+			for store, node := range place {
+				if l := c.Leader(cl, store); l.Leader != node {
+					return fmt.Errorf("%+v", l)
+				}
+			}
+			return nil
+		})
+		before := c.Leader(cl, "store_c")
+		// The writer of store_c is at n3: it meets neither the dead node nor a new leader.
+		load := testcluster.StartLoad([]*client.Client{client.New(c.Node("n3").Connect())}, "store_c", 4)
+		load.WaitAcks(t, 50)
+		watch := c.Node("n3").Connect()
+		events, err := watch.SubscribeSync("es.cluster.event.>")
 		if err != nil {
-			t.Fatalf("only these were told: %v: %v", told, err)
+			t.Fatal(err)
 		}
-		var leader api.LeaderEvent
-		var member api.MemberEvent
-		json.Unmarshal(m.Data, &leader)
-		json.Unmarshal(m.Data, &member)
-		switch {
-		case leader.Store == api.ConfigStore, leader.Store == "store_c" && leader.Term <= before.Term: // late, of the transfers
-		case leader.Kind == api.LeaderElected && leader.Previous == "n1":
-			told[leader.Store] = true
-		case member.Kind == "down" && member.Node == "n1":
-			told["down"] = true
-		case leader.Store == "store_c":
-			t.Errorf("store_c's leadership moved: %s", m.Data)
+		if err := watch.Flush(); err != nil {
+			t.Fatal(err)
 		}
-	}
-	if !told["store_a"] || !told["store_b"] || !told["down"] {
-		t.Errorf("these were told: %v", told)
-	}
-	warns := regexp.MustCompile(`level=WARN msg="a member is down" member=n1 leaderships_moved=[23] without_leader=0`) // 3 when the config store went a moment before
-	testcluster.Eventually(t, "the others' logs warn of it", func() error {
-		for _, name := range []string{"n2", "n3"} {
-			if log := c.Node(name).Log(); !warns.MatchString(log) {
-				return fmt.Errorf("%s does not: %s", name, log)
+
+		c.Node("n1").Kill()
+		survivor := client.New(c.Node("n3").Connect())
+		for _, store := range []string{"store_a", "store_b"} {
+			if l := c.Leader(survivor, store); l.Leader == "n1" || l.Term < 3 {
+				t.Errorf("store %s is led by %s in term %d after n1 died", store, l.Leader, l.Term)
+			}
+			if _, err := survivor.Store(store).Append(ctx, "s", []api.NewEvent{{Type: "After"}}, client.Any); err != nil {
+				t.Errorf("append to %s: %v", store, err)
 			}
 		}
-		return nil
+		load.WaitAcks(t, 50)
+		load.Stop(t)
+		load.Check(t, survivor, "")
+		// Who listens is told: of both elections, with who led before, and that the node is down.
+		told := map[string]bool{}
+		for len(told) < 3 {
+			m, err := events.NextMsg(requestTimeout)
+			if err != nil {
+				t.Fatalf("only these were told: %v: %v", told, err)
+			}
+			var leader api.LeaderEvent
+			var member api.MemberEvent
+			json.Unmarshal(m.Data, &leader)
+			json.Unmarshal(m.Data, &member)
+			switch {
+			case leader.Store == api.ConfigStore, leader.Store == "store_c" && leader.Term <= before.Term: // late, of the transfers
+			case leader.Kind == api.LeaderElected && leader.Previous == "n1":
+				told[leader.Store] = true
+			case member.Kind == "down" && member.Node == "n1":
+				told["down"] = true
+			case leader.Store == "store_c":
+				t.Errorf("store_c's leadership moved: %s", m.Data)
+			}
+		}
+		if !told["store_a"] || !told["store_b"] || !told["down"] {
+			t.Errorf("these were told: %v", told)
+		}
+		warns := regexp.MustCompile(`level=WARN msg="a member is down" member=n1 leaderships_moved=[23] without_leader=0`) // 3 when the config store went a moment before
+		testcluster.Eventually(t, "the others' logs warn of it", func() error {
+			for _, name := range []string{"n2", "n3"} {
+				if log := c.Node(name).Log(); !warns.MatchString(log) {
+					return fmt.Errorf("%s does not: %s", name, log)
+				}
+			}
+			return nil
+		})
+		after := c.Leader(survivor, "store_c")
+		if after.Leader != "n2" || after.Term != before.Term {
+			t.Errorf("store_c was led by %s in term %d, now by %s in term %d: it should not have noticed", before.Leader, before.Term, after.Leader, after.Term)
+		}
 	})
-	after := c.Leader(survivor, "store_c")
-	if after.Leader != "n2" || after.Term != before.Term {
-		t.Errorf("store_c was led by %s in term %d, now by %s in term %d: it should not have noticed", before.Leader, before.Term, after.Leader, after.Term)
-	}
 }
 
 // TestPausedLeader: a process that hangs (SIGSTOP) loses its stores, and what it says afterwards harms nobody.
@@ -241,65 +242,66 @@ func TestNoMajority(t *testing.T) {
 // TestTransferUnderLoad moves a store's leadership back and forth under plain requests with fresh ids, which a client that does not retry sends: none
 // may be answered twice, and none may take effect twice.
 func TestTransferUnderLoad(t *testing.T) {
-	t.Parallel()
-	c := testcluster.Start(t, 3)
-	cl := c.Client()
-	c.CreateStore(cl, "orders")
-	ctx, cancel := context.WithCancel(context.Background())
-	defer cancel()
-	type tally struct{ sent, acked, silent, refused int }
-	results := make(chan tally, 6)
-	var acks atomic.Int64
-	for i := range cap(results) {
-		nc := c.Nodes[i%3].Connect()
-		go func() { // ends with ctx
-			var sum tally
-			for ; ctx.Err() == nil; sum.sent++ {
-				m, err := nc.Request(fmt.Sprintf("es.orders.write.append.t-%d", i), []byte(`{"events":[{"type":"A"}]}`), requestTimeout)
-				switch {
-				case err != nil:
-					sum.silent++
-				case m.Header.Get(api.HeaderErrorCode) != "":
-					sum.refused++
-				default:
-					sum.acked++
-					acks.Add(1)
+	virtual(t, inSoak, func(t *testing.T) {
+		c := testcluster.Start(t, 3)
+		cl := c.Client()
+		c.CreateStore(cl, "orders")
+		ctx, cancel := context.WithCancel(context.Background())
+		defer cancel()
+		type tally struct{ sent, acked, silent, refused int }
+		results := make(chan tally, 6)
+		var acks atomic.Int64
+		for i := range cap(results) {
+			nc := c.Nodes[i%3].Connect()
+			go func() { // ends with ctx
+				var sum tally
+				for ; ctx.Err() == nil; sum.sent++ {
+					m, err := nc.Request(fmt.Sprintf("es.orders.write.append.t-%d", i), []byte(`{"events":[{"type":"A"}]}`), requestTimeout)
+					switch {
+					case err != nil:
+						sum.silent++
+					case m.Header.Get(api.HeaderErrorCode) != "":
+						sum.refused++
+					default:
+						sum.acked++
+						acks.Add(1)
+					}
 				}
-			}
-			results <- sum
-		}()
-	}
-	const moves = 12
-	for i := range int64(moves) {
-		testcluster.Eventually(t, "20 appends are acknowledged for each move", func() error {
-			if n := acks.Load(); n < 20*(i+1) {
-				return fmt.Errorf("%d are", n)
-			}
-			return nil
-		})
-		move, stop := context.WithTimeout(ctx, testcluster.Patience)
-		if _, err := cl.Transfer(move, "orders", ""); err != nil {
-			t.Error(err)
+				results <- sum
+			}()
 		}
-		stop()
-	}
-	cancel()
-	var sum tally
-	for range cap(results) {
-		r := <-results
-		sum.sent, sum.acked, sum.silent, sum.refused = sum.sent+r.sent, sum.acked+r.acked, sum.silent+r.silent, sum.refused+r.refused
-	}
-	t.Logf("%d moves, %+v", moves, sum)
-	info, failed := request[api.StoreInfoResponse](t, cl.Conn(), "es.orders.read.info", "")
-	if failed != nil {
-		t.Fatal(failed)
-	}
-	if got := int(info.Events); got < sum.acked || got > sum.acked+sum.silent {
-		t.Errorf("%d events, %d acknowledged and %d unanswered: something was lost or doubled", got, sum.acked, sum.silent)
-	}
-	// A request that is on its way to the old leader's server in the instant in which its subscription is withdrawn gets no answer: NATS is
-	// at most once. It must stay that rare.
-	if sum.silent > moves/4 || sum.refused > 0 {
-		t.Errorf("%d requests got no answer and %d were refused while leadership moved %d times", sum.silent, sum.refused, moves)
-	}
+		const moves = 12
+		for i := range int64(moves) {
+			testcluster.Eventually(t, "20 appends are acknowledged for each move", func() error {
+				if n := acks.Load(); n < 20*(i+1) {
+					return fmt.Errorf("%d are", n)
+				}
+				return nil
+			})
+			move, stop := context.WithTimeout(ctx, testcluster.Patience)
+			if _, err := cl.Transfer(move, "orders", ""); err != nil {
+				t.Error(err)
+			}
+			stop()
+		}
+		cancel()
+		var sum tally
+		for range cap(results) {
+			r := <-results
+			sum.sent, sum.acked, sum.silent, sum.refused = sum.sent+r.sent, sum.acked+r.acked, sum.silent+r.silent, sum.refused+r.refused
+		}
+		t.Logf("%d moves, %+v", moves, sum)
+		info, failed := request[api.StoreInfoResponse](t, cl.Conn(), "es.orders.read.info", "")
+		if failed != nil {
+			t.Fatal(failed)
+		}
+		if got := int(info.Events); got < sum.acked || got > sum.acked+sum.silent {
+			t.Errorf("%d events, %d acknowledged and %d unanswered: something was lost or doubled", got, sum.acked, sum.silent)
+		}
+		// A request that is on its way to the old leader's server in the instant in which its subscription is withdrawn gets no answer: NATS is
+		// at most once. It must stay that rare.
+		if sum.silent > moves/4 || sum.refused > 0 {
+			t.Errorf("%d requests got no answer and %d were refused while leadership moved %d times", sum.silent, sum.refused, moves)
+		}
+	})
 }

@@ -19,19 +19,20 @@ import (
 )
 
 func TestFeeds(t *testing.T) {
-	t.Parallel()
-	c, h := testcluster.Start(t, 1), newJetStream(t).start()
-	for _, row := range []struct {
-		name string
-		test func(*feedShop)
-	}{
-		{"headers", feedHeaders}, {"gone", feedOfWhatIsGone}, {"stranger", feedBesideAStranger}, {"restored", feedOfAnotherStore},
-		{"limits", feedAtLimits}, {"secure", feedWithCredentials}, {"guards", feedGuards},
-		{"erased", feedOfErasures},
-		{"request", webhookRequest}, {"failures", webhookFailures}, {"ordered", webhooksInOrder},
-	} {
-		t.Run(row.name, func(t *testing.T) { row.test(newFeedShop(t, c, row.name).use(h.url())) })
-	}
+	virtual(t, inSoak, func(t *testing.T) {
+		c, h := testcluster.Start(t, 1), newJetStream(t).start()
+		for _, row := range []struct {
+			name string
+			test func(*feedShop)
+		}{
+			{"headers", feedHeaders}, {"gone", feedOfWhatIsGone}, {"stranger", feedBesideAStranger}, {"restored", feedOfAnotherStore},
+			{"limits", feedAtLimits}, {"secure", feedWithCredentials}, {"guards", feedGuards},
+			{"erased", feedOfErasures},
+			{"request", webhookRequest}, {"failures", webhookFailures}, {"ordered", webhooksInOrder},
+		} {
+			t.Run(row.name, func(t *testing.T) { row.test(newFeedShop(t, c, row.name).use(h.url())) })
+		}
+	})
 }
 
 func feedHeaders(s *feedShop) {

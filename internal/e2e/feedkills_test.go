@@ -20,8 +20,9 @@ import (
 // TestFeedsThroughKills runs two processes for a stream and two for webhooks, under writes. They
 // are killed at random, and so is the store's leader. JetStream restarts.
 func TestFeedsThroughKills(t *testing.T) {
-	t.Parallel()
-	feedThroughKills(t, 1, newJetStream(t).start())
+	virtual(t, inSoak, func(t *testing.T) {
+		feedThroughKills(t, 1, newJetStream(t).start())
+	})
 }
 
 // TestFeedsThroughKillsAtLength does the same with a stream on three servers.

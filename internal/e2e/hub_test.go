@@ -170,219 +170,222 @@ func (h *hub) through(c *testcluster.Cluster, account string) {
 // what is different there: any node may answer a read, and events are pushed to es.<store>.push
 // only, see TestEventsForAHub.
 func TestContractThroughAHub(t *testing.T) {
-	t.Parallel()
-	h := newHub(t, "app")
-	h.opts.MaxPayload = api.MaxPayload
-	second := h.second()
-	h.start()
-	c := testcluster.New(t, 3, "--leaf-creds", h.creds["app"], "--leaf-max-payload", "8MiB")
-	for i, n := range c.Nodes {
-		n.Flags("--leaf-remote", []string{h.remote(), second.remote(), h.remote()}[i])
-		n.Start()
-	}
-	c.WaitReady()
-	h.through(c, "app")
-	contract(t, c, "every node reads", "pushes")
+	virtual(t, inSoak, func(t *testing.T) {
+		h := newHub(t, "app")
+		h.opts.MaxPayload = api.MaxPayload
+		second := h.second()
+		h.start()
+		c := testcluster.New(t, 3, "--leaf-creds", h.creds["app"], "--leaf-max-payload", "8MiB")
+		for i, n := range c.Nodes {
+			n.Flags("--leaf-remote", []string{h.remote(), second.remote(), h.remote()}[i])
+			n.Start()
+		}
+		c.WaitReady()
+		h.through(c, "app")
+		contract(t, c, "every node reads", "pushes")
+	})
 }
 
 // TestNodesEndUnderAHub: what a hub's clients were told to be written is there, once, also when the
 // leader dies. When nodes are stopped one after the other, every request of any client is answered.
 func TestNodesEndUnderAHub(t *testing.T) {
-	t.Parallel()
-	h := newHub(t, "app").start()
-	c := testcluster.Start(t, 3, "--leaf-remote", h.remote(), "--leaf-creds", h.creds["app"])
-	direct := c.Client()
-	c.CreateStore(direct, "orders")
-	h.through(c, "app")
-	load := testcluster.StartLoad(clients(c, 4), "orders", 8)
-	load.WaitAcks(t, 500)
-	killed := c.Node(c.Leader(direct, "orders").Leader)
-	killed.Kill()
-	load.WaitAcks(t, 500)
-	killed.Start()
-	h.serves("app", 3)
-	load.WaitAcks(t, 100)
-	load.Stop(t)
-	t.Logf("%d appends were acknowledged", load.Acks())
-	load.Check(t, client.New(h.connect("app")), "")
-
-	c.WaitReady()
-	stop, ended := make(chan struct{}), make(chan int)
-	var again atomic.Int64
-	const askers = 8
-	for i := range askers {
-		nc := h.connect("app")
-		go func() { // ends with stop, or with a request that fails
-			answered := 0
-			defer func() { ended <- answered }()
-			for {
-				select {
-				case <-stop:
-					return
-				default:
-				}
-				m, err := nc.Request(fmt.Sprintf("es.orders.write.append.plain-%d", i), []byte(`{"events":[{"type":"T"}]}`), requestTimeout)
-				if errors.Is(err, nats.ErrNoResponders) { // the hub has chosen a node in the moment in which it left
-					again.Add(1)
-					continue
-				}
-				if err != nil || m.Header.Get(api.HeaderError) != "" {
-					t.Errorf("request %d of client %d: %v, %+v", answered, i, err, m)
-					return
-				}
-				answered++
-			}
-		}()
-	}
-	for _, n := range c.Nodes {
-		if code := n.Stop(); code != 0 {
-			t.Errorf("%s exits with %d", n.Name, code)
-		}
-		n.Start()
-		c.WaitReady()
+	virtual(t, inSoak, func(t *testing.T) {
+		h := newHub(t, "app").start()
+		c := testcluster.Start(t, 3, "--leaf-remote", h.remote(), "--leaf-creds", h.creds["app"])
+		direct := c.Client()
+		c.CreateStore(direct, "orders")
+		h.through(c, "app")
+		load := testcluster.StartLoad(clients(c, 4), "orders", 8)
+		load.WaitAcks(t, 500)
+		killed := c.Node(c.Leader(direct, "orders").Leader)
+		killed.Kill()
+		load.WaitAcks(t, 500)
+		killed.Start()
 		h.serves("app", 3)
-	}
-	close(stop)
-	answered := 0
-	for range askers {
-		answered += <-ended
-	}
-	if answered < 100*len(c.Nodes) {
-		t.Errorf("only %d requests were answered: the test has seen too little", answered)
-	}
-	if n := again.Load(); n > 1 {
-		t.Errorf("%d requests found no responders", n)
-	}
-	c.Via, c.Login = "", nil
-	c.WaitSame("orders")
-	streams, failed := request[api.StreamsResponse](t, c.Nodes[0].Connect(), "es.orders.read.streams", `{"prefix":"plain-"}`)
-	if failed != nil {
-		t.Fatal(failed)
-	}
-	written := 0
-	for _, s := range streams.Streams {
-		written += int(s.Events)
-	}
-	if written != answered {
-		t.Errorf("%d appends were answered, and %d events are there", answered, written)
-	}
+		load.WaitAcks(t, 100)
+		load.Stop(t)
+		t.Logf("%d appends were acknowledged", load.Acks())
+		load.Check(t, client.New(h.connect("app")), "")
+
+		c.WaitReady()
+		stop, ended := make(chan struct{}), make(chan int)
+		var again atomic.Int64
+		const askers = 8
+		for i := range askers {
+			nc := h.connect("app")
+			go func() { // ends with stop, or with a request that fails
+				answered := 0
+				defer func() { ended <- answered }()
+				for {
+					select {
+					case <-stop:
+						return
+					default:
+					}
+					m, err := nc.Request(fmt.Sprintf("es.orders.write.append.plain-%d", i), []byte(`{"events":[{"type":"T"}]}`), requestTimeout)
+					if errors.Is(err, nats.ErrNoResponders) { // the hub has chosen a node in the moment in which it left
+						again.Add(1)
+						continue
+					}
+					if err != nil || m.Header.Get(api.HeaderError) != "" {
+						t.Errorf("request %d of client %d: %v, %+v", answered, i, err, m)
+						return
+					}
+					answered++
+				}
+			}()
+		}
+		for _, n := range c.Nodes {
+			if code := n.Stop(); code != 0 {
+				t.Errorf("%s exits with %d", n.Name, code)
+			}
+			n.Start()
+			c.WaitReady()
+			h.serves("app", 3)
+		}
+		close(stop)
+		answered := 0
+		for range askers {
+			answered += <-ended
+		}
+		if answered < 100*len(c.Nodes) {
+			t.Errorf("only %d requests were answered: the test has seen too little", answered)
+		}
+		if n := again.Load(); n > 1 {
+			t.Errorf("%d requests found no responders", n)
+		}
+		c.Via, c.Login = "", nil
+		c.WaitSame("orders")
+		streams, failed := request[api.StreamsResponse](t, c.Nodes[0].Connect(), "es.orders.read.streams", `{"prefix":"plain-"}`)
+		if failed != nil {
+			t.Fatal(failed)
+		}
+		written := 0
+		for _, s := range streams.Streams {
+			written += int(s.Events)
+		}
+		if written != answered {
+			t.Errorf("%d appends were answered, and %d events are there", answered, written)
+		}
+	})
 }
 
 // TestEventsForAHub: clients of a hub hear live events once, whichever node leads, and have those
 // of subscriptions pushed. What is too large for the hub does not cut the nodes off.
 func TestEventsForAHub(t *testing.T) {
-	t.Parallel()
-	h := newHub(t, "app").start()
-	c := testcluster.Start(t, 3, "--leaf-remote", h.remote(), "--leaf-creds", h.creds["app"])
-	direct := c.Client()
-	c.CreateStore(direct, "orders")
-	h.serves("app", 3)
-	nc := h.connect("app")
-	subscribe := func(subject string) *nats.Subscription {
-		t.Helper()
-		sub, err := nc.SubscribeSync(subject)
-		if err != nil {
-			t.Fatal(err)
-		}
-		return sub
-	}
-	live, structured := subscribe("es.orders.event.>"), subscribe("es.orders.cloudevent.>")
-	hear(t, c, direct, "orders", live, structured)
-	const each = 20
-	for round, n := range c.Nodes {
-		lead(t, c, direct, "orders", n.Name)
-		for i := range each {
-			if _, failed := request[api.AppendResponse](t, nc, "es.orders.write.append.s", fmt.Sprintf(`{"events":[{"type":"T","data":%d}]}`, round*each+i)); failed != nil {
-				t.Fatal(failed)
+	virtual(t, inSoak, func(t *testing.T) {
+		h := newHub(t, "app").start()
+		c := testcluster.Start(t, 3, "--leaf-remote", h.remote(), "--leaf-creds", h.creds["app"])
+		direct := c.Client()
+		c.CreateStore(direct, "orders")
+		h.serves("app", 3)
+		nc := h.connect("app")
+		subscribe := func(subject string) *nats.Subscription {
+			t.Helper()
+			sub, err := nc.SubscribeSync(subject)
+			if err != nil {
+				t.Fatal(err)
 			}
+			return sub
 		}
-	}
-	for i := range each * len(c.Nodes) {
-		m, err := live.NextMsg(testcluster.Patience)
-		if err != nil || string(m.Data) != fmt.Sprint(i) || m.Header.Get("ce-version") != fmt.Sprint(i) {
-			t.Fatalf("live event %d: %v, %+v", i, err, m)
-		}
-		if m, err = structured.NextMsg(testcluster.Patience); err != nil || !strings.Contains(string(m.Data), fmt.Sprintf(`"data":%d`, i)) {
-			t.Fatalf("live event %d as JSON: %v, %+v", i, err, m)
-		}
-	}
-
-	large := func(stream string, size int) {
-		t.Helper()
-		ctx, cancel := context.WithTimeout(context.Background(), testcluster.Patience)
-		defer cancel()
-		data := []byte(`"` + strings.Repeat("x", size) + `"`)
-		if _, err := direct.Store("orders").Append(ctx, stream, []api.NewEvent{{Type: "Large", Data: data}}, client.Any); err != nil {
-			t.Fatal(err)
-		}
-	}
-	before := h.srv.NumLeafNodes()
-	large("huge", api.MaxEventData-len(`""`))
-	_, failed := request[api.ReadResponse](t, nc, "es.orders.read.stream.huge", "")
-	if err := wantError(failed, api.ErrTooLarge); err != nil {
-		t.Error(err)
-	}
-	for range 7 {
-		large("pages", 300_000)
-	}
-	for _, way := range []struct{ subject, from, more string }{
-		{"stream.pages", "from", ""}, {"stream.pages", "from", `,"backward":true`},
-		{"query", "after", `,"query":{"items":[{"stream_prefixes":["pages"]}]}`}, {"query", "after", `,"query":{"items":[{"stream_prefixes":["pages"]}]},"backward":true`},
-	} {
-		got, pages, from := map[uint64]bool{}, 0, ""
-		for end := false; !end; pages++ {
-			page, failed := request[api.ReadResponse](t, nc, "es.orders.read."+way.subject, "{"+strings.TrimPrefix(from+way.more, ",")+"}")
-			if failed != nil {
-				t.Fatalf("%+v: %v", way, failed)
-			}
-			for _, e := range page.Events {
-				if got[e.Version] {
-					t.Fatalf("%+v: version %d came twice", way, e.Version)
+		live, structured := subscribe("es.orders.event.>"), subscribe("es.orders.cloudevent.>")
+		hear(t, c, direct, "orders", live, structured)
+		const each = 20
+		for round, n := range c.Nodes {
+			lead(t, c, direct, "orders", n.Name)
+			for i := range each {
+				if _, failed := request[api.AppendResponse](t, nc, "es.orders.write.append.s", fmt.Sprintf(`{"events":[{"type":"T","data":%d}]}`, round*each+i)); failed != nil {
+					t.Fatal(failed)
 				}
-				got[e.Version] = true
 			}
-			end, from = page.End, fmt.Sprintf(`,%q:%d`, way.from, page.Next)
 		}
-		if len(got) != 7 || pages < 3 {
-			t.Errorf("%+v: %d of 7 events came on %d pages", way, len(got), pages)
+		for i := range each * len(c.Nodes) {
+			m, err := live.NextMsg(testcluster.Patience)
+			if err != nil || string(m.Data) != fmt.Sprint(i) || m.Header.Get("ce-version") != fmt.Sprint(i) {
+				t.Fatalf("live event %d: %v, %+v", i, err, m)
+			}
+			if m, err = structured.NextMsg(testcluster.Patience); err != nil || !strings.Contains(string(m.Data), fmt.Sprintf(`"data":%d`, i)) {
+				t.Fatalf("live event %d as JSON: %v, %+v", i, err, m)
+			}
 		}
-	}
-	if after := h.srv.NumLeafNodes(); before != 3 || after != 3 {
-		t.Errorf("the hub had %d leaf connections, and has %d", before, after)
-	}
 
-	create := func(subject string) *api.Error {
-		_, failed := request[api.Reply](t, nc, "es.orders.write.subscription.create.mail", `{"deliver_subject":"`+subject+`","query":{"items":[{"stream_prefixes":["s"]}]}}`)
-		return failed
-	}
-	if err := wantError(create("mail"), api.ErrBadRequest); err != nil {
-		t.Errorf("a subject where it could publish to programs of the hub: %v", err)
-	}
-	if failed := create("es.orders.push.mail"); failed != nil {
-		t.Fatal(failed)
-	}
-	pushed := make(chan *nats.Msg, each*len(c.Nodes))
-	for range 2 { // consumers that share the work
-		if _, err := h.connect("app").ChanQueueSubscribe("es.orders.push.mail", "mailers", pushed); err != nil {
-			t.Fatal(err)
-		}
-	}
-	late := time.NewTimer(testcluster.Patience)
-	defer late.Stop()
-	for got := map[string]bool{}; len(got) < each*len(c.Nodes); {
-		select {
-		case m := <-pushed:
-			if got[string(m.Data)] || m.Header.Get("Quorate-Attempt") != "1" {
-				t.Fatalf("event %s was pushed again: %v", m.Data, m.Header)
+		large := func(stream string, size int) {
+			t.Helper()
+			ctx, cancel := context.WithTimeout(context.Background(), testcluster.Patience)
+			defer cancel()
+			data := []byte(`"` + strings.Repeat("x", size) + `"`)
+			if _, err := direct.Store("orders").Append(ctx, stream, []api.NewEvent{{Type: "Large", Data: data}}, client.Any); err != nil {
+				t.Fatal(err)
 			}
-			got[string(m.Data)] = true
-			if ack, failed := request[api.SubscriptionAckResponse](t, nc, m.Reply, ""); failed != nil || ack.Done != 1 {
-				t.Fatalf("acknowledge %s: %v %+v", m.Data, failed, ack)
-			}
-		case <-late.C:
-			t.Fatalf("%d events were pushed", len(got))
 		}
-	}
+		before := h.srv.NumLeafNodes()
+		large("huge", api.MaxEventData-len(`""`))
+		_, failed := request[api.ReadResponse](t, nc, "es.orders.read.stream.huge", "")
+		if err := wantError(failed, api.ErrTooLarge); err != nil {
+			t.Error(err)
+		}
+		for range 7 {
+			large("pages", 300_000)
+		}
+		for _, way := range []struct{ subject, from, more string }{
+			{"stream.pages", "from", ""}, {"stream.pages", "from", `,"backward":true`},
+			{"query", "after", `,"query":{"items":[{"stream_prefixes":["pages"]}]}`}, {"query", "after", `,"query":{"items":[{"stream_prefixes":["pages"]}]},"backward":true`},
+		} {
+			got, pages, from := map[uint64]bool{}, 0, ""
+			for end := false; !end; pages++ {
+				page, failed := request[api.ReadResponse](t, nc, "es.orders.read."+way.subject, "{"+strings.TrimPrefix(from+way.more, ",")+"}")
+				if failed != nil {
+					t.Fatalf("%+v: %v", way, failed)
+				}
+				for _, e := range page.Events {
+					if got[e.Version] {
+						t.Fatalf("%+v: version %d came twice", way, e.Version)
+					}
+					got[e.Version] = true
+				}
+				end, from = page.End, fmt.Sprintf(`,%q:%d`, way.from, page.Next)
+			}
+			if len(got) != 7 || pages < 3 {
+				t.Errorf("%+v: %d of 7 events came on %d pages", way, len(got), pages)
+			}
+		}
+		if after := h.srv.NumLeafNodes(); before != 3 || after != 3 {
+			t.Errorf("the hub had %d leaf connections, and has %d", before, after)
+		}
+
+		create := func(subject string) *api.Error {
+			_, failed := request[api.Reply](t, nc, "es.orders.write.subscription.create.mail", `{"deliver_subject":"`+subject+`","query":{"items":[{"stream_prefixes":["s"]}]}}`)
+			return failed
+		}
+		if err := wantError(create("mail"), api.ErrBadRequest); err != nil {
+			t.Errorf("a subject where it could publish to programs of the hub: %v", err)
+		}
+		if failed := create("es.orders.push.mail"); failed != nil {
+			t.Fatal(failed)
+		}
+		pushed := make(chan *nats.Msg, each*len(c.Nodes))
+		for range 2 { // consumers that share the work
+			if _, err := h.connect("app").ChanQueueSubscribe("es.orders.push.mail", "mailers", pushed); err != nil {
+				t.Fatal(err)
+			}
+		}
+		late := time.NewTimer(testcluster.Patience)
+		defer late.Stop()
+		for got := map[string]bool{}; len(got) < each*len(c.Nodes); {
+			select {
+			case m := <-pushed:
+				if got[string(m.Data)] || m.Header.Get("Quorate-Attempt") != "1" {
+					t.Fatalf("event %s was pushed again: %v", m.Data, m.Header)
+				}
+				got[string(m.Data)] = true
+				if ack, failed := request[api.SubscriptionAckResponse](t, nc, m.Reply, ""); failed != nil || ack.Done != 1 {
+					t.Fatalf("acknowledge %s: %v %+v", m.Data, failed, ack)
+				}
+			case <-late.C:
+				t.Fatalf("%d events were pushed", len(got))
+			}
+		}
+	})
 }
 
 // hear returns when every node knows of the hub's clients who listen to the store's events, which is

@@ -58,47 +58,47 @@ func voices(t *testing.T, n *testcluster.Node, leaderless ...string) {
 // the cluster tells of it, that of a node too which reaches no other. Afterwards the stores are led
 // in the same terms: to look costs no election.
 func TestWhatCannotBeWrittenHasNoLeader(t *testing.T) {
-	soak(t)
-	t.Parallel()
-	c := testcluster.Start(t, 5)
-	cl := client.New(c.Node("n1").Connect())
-	if _, err := cl.SetCluster(t.Context(), api.ClusterSetRequest{Thresholds: map[string]float64{api.AlertNoLeader: 1}, Balance: api.BalanceOff}); err != nil {
-		t.Fatal(err)
-	}
-	var before []api.StoreLeader
-	for name, on := range map[string]api.NodeNames{"some": "n1,n2,n3", "all": "n1,n2,n3,n4,n5"} {
-		if _, err := cl.CreateStore(t.Context(), name, api.ConfigPutRequest{Options: &api.StoreOptions{Nodes: on}}); err != nil {
+	virtual(t, inSoak, func(t *testing.T) {
+		c := testcluster.Start(t, 5)
+		cl := client.New(c.Node("n1").Connect())
+		if _, err := cl.SetCluster(t.Context(), api.ClusterSetRequest{Thresholds: map[string]float64{api.AlertNoLeader: 1}, Balance: api.BalanceOff}); err != nil {
 			t.Fatal(err)
 		}
-		testcluster.Eventually(t, name+" is led by n1", func() error {
-			moved, err := cl.Transfer(t.Context(), name, "n1")
-			if err == nil {
-				before = append(before, leaderSince(c, cl, name, moved.Term))
+		var before []api.StoreLeader
+		for name, on := range map[string]api.NodeNames{"some": "n1,n2,n3", "all": "n1,n2,n3,n4,n5"} {
+			if _, err := cl.CreateStore(t.Context(), name, api.ConfigPutRequest{Options: &api.StoreOptions{Nodes: on}}); err != nil {
+				t.Fatal(err)
+			}
+			testcluster.Eventually(t, name+" is led by n1", func() error {
+				moved, err := cl.Transfer(t.Context(), name, "n1")
+				if err == nil {
+					before = append(before, leaderSince(c, cl, name, moved.Term))
+				}
+				return err
+			})
+		}
+		c.Node("n2").Kill()
+		c.Node("n3").Kill()
+		voices(t, c.Node("n1"), "some")
+		c.Node("n4").Kill()
+		c.Node("n5").Kill()
+		voices(t, c.Node("n1"), "all", "config", "some")
+		// A majority that comes back may elect a leader before it hears n1. These two are a majority of
+		// neither store without n1.
+		c.Node("n2").Start()
+		c.Node("n4").Start()
+		c.WaitReady()
+		testcluster.Eventually(t, "the alert is over", func() error {
+			alerts, err := cl.Alerts(t.Context())
+			if err == nil && slices.ContainsFunc(alerts.Alerts, func(a api.Alert) bool { return a.Kind == api.AlertNoLeader }) {
+				err = fmt.Errorf("%+v", alerts.Alerts)
 			}
 			return err
 		})
-	}
-	c.Node("n2").Kill()
-	c.Node("n3").Kill()
-	voices(t, c.Node("n1"), "some")
-	c.Node("n4").Kill()
-	c.Node("n5").Kill()
-	voices(t, c.Node("n1"), "all", "config", "some")
-	// A majority that comes back may elect a leader before it hears n1. These two are a majority of
-	// neither store without n1.
-	c.Node("n2").Start()
-	c.Node("n4").Start()
-	c.WaitReady()
-	testcluster.Eventually(t, "the alert is over", func() error {
-		alerts, err := cl.Alerts(t.Context())
-		if err == nil && slices.ContainsFunc(alerts.Alerts, func(a api.Alert) bool { return a.Kind == api.AlertNoLeader }) {
-			err = fmt.Errorf("%+v", alerts.Alerts)
+		for _, was := range before {
+			if now := c.Leader(cl, was.Store); now.Leader != was.Leader || now.Term != was.Term {
+				t.Errorf("after the outage %+v, before it %+v", now, was)
+			}
 		}
-		return err
 	})
-	for _, was := range before {
-		if now := c.Leader(cl, was.Store); now.Leader != was.Leader || now.Term != was.Term {
-			t.Errorf("after the outage %+v, before it %+v", now, was)
-		}
-	}
 }

@@ -105,19 +105,19 @@ func leadsElsewhere(at map[string]*client.Client, not string) error {
 
 // TestPacketLoss loses three of ten packets between all nodes for a while. What is acknowledged meanwhile is kept, and when the network is well again so is the store.
 func TestPacketLoss(t *testing.T) {
-	soak(t)
-	t.Parallel()
-	nw, c, clients := onHosts(t)
-	nw.Lose(0.3)
-	clients.WaitAcks(50)
-	nw.WaitDropped(100)
-	dropped := nw.Heal()
-	t.Logf("%d packets dropped; healed after %v", dropped, clients.WritableSoon().Round(time.Millisecond))
-	clients.WaitAcks(100)
-	clients.Stop()
-	clients.LogCounts(t, 200)
-	c.WaitReady()
-	clients.Check()
+	virtual(t, inSoak, func(t *testing.T) {
+		nw, c, clients := onHosts(t)
+		nw.Lose(0.3)
+		clients.WaitAcks(50)
+		nw.WaitDropped(100)
+		dropped := nw.Heal()
+		t.Logf("%d packets dropped; healed after %v", dropped, clients.WritableSoon().Round(time.Millisecond))
+		clients.WaitAcks(100)
+		clients.Stop()
+		clients.LogCounts(t, 200)
+		c.WaitReady()
+		clients.Check()
+	})
 }
 
 // TestLongPartition cuts a follower's host off for so long that TCP would take as long again to notice that it is back.

@@ -35,12 +35,18 @@ type chain struct {
 	refused []string
 }
 
-// window is how many appends of a chain are under way at once: fewer than a leader takes.
-const window = 500
+// window is how many appends of a chain are under way at once: fewer than a leader takes. In
+// virtual time no processor slows a chain down, and a wide window would make it a flood.
+func window() int {
+	if testcluster.Virtual() {
+		return 16
+	}
+	return 500
+}
 
 func newChain(t *testing.T, nc *nats.Conn, store, stream string) *chain {
 	t.Helper()
-	c := &chain{t: t, nc: nc, subject: "es." + store + ".write.append." + stream, inbox: nats.NewInbox(), room: make(chan struct{}, window)}
+	c := &chain{t: t, nc: nc, subject: "es." + store + ".write.append." + stream, inbox: nats.NewInbox(), room: make(chan struct{}, window())}
 	answered := func(m *nats.Msg, result []byte) {
 		var reply api.Reply
 		if err := json.Unmarshal(result, &reply); err != nil || reply.Error != nil {
@@ -106,14 +112,14 @@ func (c *chain) send(n int) {
 // judge waits for the answers that are missing.
 func (c *chain) judge(what string) {
 	c.t.Helper()
-	for range window {
+	for range window() {
 		select {
 		case c.room <- struct{}{}:
 		case <-time.After(2 * requestTimeout):
 			c.t.Fatalf("%s, %s: %d appends have no answer", what, c.subject, len(c.room))
 		}
 	}
-	for range window {
+	for range window() {
 		<-c.room
 	}
 	c.mu.Lock()
@@ -126,50 +132,54 @@ func (c *chain) judge(what string) {
 
 // TestOrder: appends of one connection to one stream take effect in the order in which they were sent, behind the answer of a create and of a transfer, and while leadership moves.
 func TestOrder(t *testing.T) {
-	c := testcluster.Start(t, 3)
-	cl := c.Client()
-	ctx, cancel := context.WithTimeout(context.Background(), 10*requestTimeout)
-	defer cancel()
-	for i, n := range c.Nodes {
-		store := fmt.Sprint("orders", i)
-		nc := n.Connect()
-		c.CreateStore(cl, store)
-		ch := newChain(t, nc, store, "a")
-		ch.groups = i == 0
-		ch.send(1500)
-		ch.judge("behind a create, by way of " + n.Name)
-		for range 3 {
-			if _, err := cl.Transfer(ctx, store, ""); err != nil {
-				t.Fatal(err)
-			}
-			ch.send(700)
-			ch.judge("behind a transfer, by way of " + n.Name)
-		}
-	}
-	c.CreateStore(cl, "moving")
-	flow(t, "while leadership moves", "moving", connections(c.Nodes), func() {
-		for range 8 {
-			if _, err := cl.Transfer(ctx, "moving", ""); err != nil {
-				t.Error(err)
-				return
+	virtual(t, aloneInSoak, func(t *testing.T) {
+		c := testcluster.Start(t, 3)
+		cl := c.Client()
+		ctx, cancel := context.WithTimeout(context.Background(), 10*requestTimeout)
+		defer cancel()
+		for i, n := range c.Nodes {
+			store := fmt.Sprint("orders", i)
+			nc := n.Connect()
+			c.CreateStore(cl, store)
+			ch := newChain(t, nc, store, "a")
+			ch.groups = i == 0
+			ch.send(1500)
+			ch.judge("behind a create, by way of " + n.Name)
+			for range 3 {
+				if _, err := cl.Transfer(ctx, store, ""); err != nil {
+					t.Fatal(err)
+				}
+				ch.send(700)
+				ch.judge("behind a transfer, by way of " + n.Name)
 			}
 		}
+		c.CreateStore(cl, "moving")
+		flow(t, "while leadership moves", "moving", connections(c.Nodes), func() {
+			for range 8 {
+				if _, err := cl.Transfer(ctx, "moving", ""); err != nil {
+					t.Error(err)
+					return
+				}
+			}
+		})
+		leader := c.Node(c.Leader(cl, "moving").Leader)
+		others := slices.DeleteFunc(slices.Clone(c.Nodes), func(n *testcluster.Node) bool { return n == leader })
+		flow(t, "while the leader is stopped", "moving", connections(others), func() { leader.Stop() })
 	})
-	leader := c.Node(c.Leader(cl, "moving").Leader)
-	others := slices.DeleteFunc(slices.Clone(c.Nodes), func(n *testcluster.Node) bool { return n == leader })
-	flow(t, "while the leader is stopped", "moving", connections(others), func() { leader.Stop() })
 }
 
 // TestOrderOfClientsOfANodeThatStops: they go on at another node, and no append is lost, refused or overtaken on the way.
 func TestOrderOfClientsOfANodeThatStops(t *testing.T) {
-	c := testcluster.Start(t, 3)
-	tr := &traffic{t: t, c: c}
-	c.CreateStore(c.Client(), "orders")
-	for i, n := range c.Nodes {
-		flow(t, "while "+n.Name+" is stopped", "orders", []*nats.Conn{tr.connect(i), tr.connect(i), tr.connect(i + 1)}, func() { n.Stop() })
-		n.Start()
-		c.WaitReady()
-	}
+	virtual(t, aloneInSoak, func(t *testing.T) {
+		c := testcluster.Start(t, 3)
+		tr := &traffic{t: t, c: c}
+		c.CreateStore(c.Client(), "orders")
+		for i, n := range c.Nodes {
+			flow(t, "while "+n.Name+" is stopped", "orders", []*nats.Conn{tr.connect(i), tr.connect(i), tr.connect(i + 1)}, func() { n.Stop() })
+			n.Start()
+			c.WaitReady()
+		}
+	})
 }
 
 func connections(nodes []*testcluster.Node) (conns []*nats.Conn) {

@@ -66,15 +66,16 @@ func (b *mailbox) answer(subject string, into any) (failed *api.Error, came bool
 // goes on. When it continues it sees them before it hears of that, and must not answer from what it
 // remembers.
 func TestPausedLeaderAnswersNothingOld(t *testing.T) {
-	t.Parallel()
-	c := testcluster.Start(t, 3)
-	for try := 1; ; try++ {
-		if answered := askPausedLeader(t, c, fmt.Sprint("orders", try)); answered >= 4 {
-			return
-		} else if try == 3 {
-			t.Fatalf("%d requests were answered: the test has seen too little", answered)
+	virtual(t, inSoak, func(t *testing.T) {
+		c := testcluster.Start(t, 3)
+		for try := 1; ; try++ {
+			if answered := askPausedLeader(t, c, fmt.Sprint("orders", try)); answered >= 4 {
+				return
+			} else if try == 3 {
+				t.Fatalf("%d requests were answered: the test has seen too little", answered)
+			}
 		}
-	}
+	})
 }
 
 func askPausedLeader(t *testing.T, c *testcluster.Cluster, store string) (answered int) {
@@ -190,91 +191,92 @@ func askPausedLeader(t *testing.T, c *testcluster.Cluster, store string) (answer
 // TestPausedLeaderPublishesNothingOld: entries of a leader that stands still are committed by the
 // next one, which goes on. When it continues, its live events of them would come behind newer ones.
 func TestPausedLeaderPublishesNothingOld(t *testing.T) {
-	t.Parallel()
-	c := testcluster.Start(t, 3)
-	cl := c.Client()
-	c.CreateStore(cl, "orders")
-	old := c.Node(c.Leader(cl, "orders").Leader)
-	var rest []*testcluster.Node
-	for _, node := range c.Nodes {
-		if node != old {
-			rest = append(rest, node)
-		}
-	}
-	subs := map[string]*nats.Subscription{}
-	for _, node := range c.Nodes {
-		nc := node.Connect()
-		sub, err := nc.SubscribeSync("es.orders.event.>")
-		if err == nil {
-			err = nc.Flush()
-		}
-		if err != nil {
-			t.Fatal(err)
-		}
-		subs[node.Name] = sub
-	}
-	atOld, atRest := old.Connect(), rest[0].Connect()
-	publish := func(nc *nats.Conn, id string) func() error {
-		return func() error {
-			m, err := nc.Request("es.orders.write.append.s", []byte(fmt.Sprintf(`{"events":[{"type":"T","id":%q}]}`, id)), requestTimeout)
-			if err == nil && m.Header.Get(api.HeaderErrorCode) != "" {
-				err = errors.New(string(m.Data))
-			}
-			return err
-		}
-	}
-	testcluster.Eventually(t, "an append", publish(atOld, "first"))
-
-	// The followers take the old leader's entries from their sockets when it does not see their
-	// answers any more.
-	for _, node := range rest {
-		node.Signal(syscall.SIGSTOP)
-	}
-	for i := range 20 {
-		if err := atOld.Publish("es.orders.write.append.s", []byte(fmt.Sprintf(`{"events":[{"type":"T","id":"held-%d"}]}`, i))); err != nil {
-			t.Fatal(err)
-		}
-	}
-	if err := atOld.Flush(); err != nil {
-		t.Fatal(err)
-	}
-	testcluster.Eventually(t, "the leader has one in its log, and sends it", func() error {
-		files, err := filepath.Glob(filepath.Join(old.Data, "raft-*.wal"))
-		if err != nil {
-			return err
-		}
-		for _, file := range files {
-			if raw, err := os.ReadFile(file); err != nil || bytes.Contains(raw, []byte("held-")) {
-				return err
+	virtual(t, inSoak, func(t *testing.T) {
+		c := testcluster.Start(t, 3)
+		cl := c.Client()
+		c.CreateStore(cl, "orders")
+		old := c.Node(c.Leader(cl, "orders").Leader)
+		var rest []*testcluster.Node
+		for _, node := range c.Nodes {
+			if node != old {
+				rest = append(rest, node)
 			}
 		}
-		return errors.New("there is none")
-	})
-	old.Signal(syscall.SIGSTOP)
-	for _, node := range rest {
-		node.Signal(syscall.SIGCONT)
-	}
-	testcluster.Eventually(t, "the next leader goes on", publish(atRest, "newer"))
-	old.Signal(syscall.SIGCONT)
-	testcluster.Eventually(t, "the old leader is back", publish(atOld, "last"))
-	c.WaitSame("orders")
-	for name, sub := range subs {
-		last, order := 0, ""
-		for {
-			m, err := sub.NextMsg(time.Second)
-			if err != nil {
-				break
+		subs := map[string]*nats.Subscription{}
+		for _, node := range c.Nodes {
+			nc := node.Connect()
+			sub, err := nc.SubscribeSync("es.orders.event.>")
+			if err == nil {
+				err = nc.Flush()
 			}
-			position, err := strconv.Atoi(m.Header.Get("ce-position"))
 			if err != nil {
 				t.Fatal(err)
 			}
-			order += fmt.Sprintf(" %d(%s)", position, m.Header.Get("ce-id"))
-			if position <= last {
-				t.Errorf("%s: %d came behind %d", name, position, last)
-			}
-			last = position
+			subs[node.Name] = sub
 		}
-		t.Logf("%s:%s", name, order)
-	}
+		atOld, atRest := old.Connect(), rest[0].Connect()
+		publish := func(nc *nats.Conn, id string) func() error {
+			return func() error {
+				m, err := nc.Request("es.orders.write.append.s", []byte(fmt.Sprintf(`{"events":[{"type":"T","id":%q}]}`, id)), requestTimeout)
+				if err == nil && m.Header.Get(api.HeaderErrorCode) != "" {
+					err = errors.New(string(m.Data))
+				}
+				return err
+			}
+		}
+		testcluster.Eventually(t, "an append", publish(atOld, "first"))
+
+		// The followers take the old leader's entries from their sockets when it does not see their
+		// answers any more.
+		for _, node := range rest {
+			node.Signal(syscall.SIGSTOP)
+		}
+		for i := range 20 {
+			if err := atOld.Publish("es.orders.write.append.s", []byte(fmt.Sprintf(`{"events":[{"type":"T","id":"held-%d"}]}`, i))); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if err := atOld.Flush(); err != nil {
+			t.Fatal(err)
+		}
+		testcluster.Eventually(t, "the leader has one in its log, and sends it", func() error {
+			files, err := filepath.Glob(filepath.Join(old.Data, "raft-*.wal"))
+			if err != nil {
+				return err
+			}
+			for _, file := range files {
+				if raw, err := os.ReadFile(file); err != nil || bytes.Contains(raw, []byte("held-")) {
+					return err
+				}
+			}
+			return errors.New("there is none")
+		})
+		old.Signal(syscall.SIGSTOP)
+		for _, node := range rest {
+			node.Signal(syscall.SIGCONT)
+		}
+		testcluster.Eventually(t, "the next leader goes on", publish(atRest, "newer"))
+		old.Signal(syscall.SIGCONT)
+		testcluster.Eventually(t, "the old leader is back", publish(atOld, "last"))
+		c.WaitSame("orders")
+		for name, sub := range subs {
+			last, order := 0, ""
+			for {
+				m, err := sub.NextMsg(time.Second)
+				if err != nil {
+					break
+				}
+				position, err := strconv.Atoi(m.Header.Get("ce-position"))
+				if err != nil {
+					t.Fatal(err)
+				}
+				order += fmt.Sprintf(" %d(%s)", position, m.Header.Get("ce-id"))
+				if position <= last {
+					t.Errorf("%s: %d came behind %d", name, position, last)
+				}
+				last = position
+			}
+			t.Logf("%s:%s", name, order)
+		}
+	})
 }

@@ -32,26 +32,26 @@ func roll(t *testing.T, c *testcluster.Cluster, tr *traffic, binary, what string
 
 // TestRollingRestart: a rolling restart costs clients nothing. Each request is answered at its first try.
 func TestRollingRestart(t *testing.T) {
-	stores, rounds := 30, 1
-	if compat {
-		stores, rounds = 1000, 3
-	} else {
-		t.Parallel()
-	}
-	c := testcluster.Start(t, 3)
-	tr := startTraffic(t, c, stores, 12, 4)
-	tr.waitCalls(500)
-	for range rounds {
-		roll(t, c, tr, testcluster.Binary(t), "restart")
-	}
-	tr.stop()
-	tr.check()
-	if lost, refused := tr.tries(); lost+refused > 0 {
-		t.Errorf("%d tries got no answer and %d were refused", lost, refused)
-	}
-	if slowest := tr.slowest(); compat && slowest > time.Second {
-		t.Errorf("a request took %v", slowest)
-	}
+	virtual(t, always, func(t *testing.T) {
+		stores, rounds := 30, 1
+		if compat {
+			stores, rounds = 1000, 3
+		}
+		c := testcluster.Start(t, 3)
+		tr := startTraffic(t, c, stores, 12, 4)
+		tr.waitCalls(500)
+		for range rounds {
+			roll(t, c, tr, testcluster.Binary(t), "restart")
+		}
+		tr.stop()
+		tr.check()
+		if lost, refused := tr.tries(); lost+refused > 0 {
+			t.Errorf("%d tries got no answer and %d were refused", lost, refused)
+		}
+		if slowest := tr.slowest(); compat && slowest > time.Second {
+			t.Errorf("a request took %v", slowest)
+		}
+	})
 }
 
 // TestRollingUpgrade upgrades a cluster of the last release node by node to the present build. Under

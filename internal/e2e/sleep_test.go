@@ -19,19 +19,20 @@ import (
 
 // TestSleep: all that a store does works when it sleeps, and only work wakes it.
 func TestSleep(t *testing.T) {
-	t.Parallel()
-	tests := map[string]func(*sleepers, string){"transfer": transferAsleep, "erase": eraseAsleep}
-	for name, test := range map[string]func(*sleepers, *client.Store){
-		"reads": readAsleep, "waits": waitAsleep, "waits-in-vain": waitInVainAsleep, "followers": followAsleep,
-		"postponed": postponeAsleep, "max-age": ageAsleep, "push": pushAsleep, "anew": recreateAsleep, "limits": limitAsleep,
-	} {
-		for _, replicas := range []int{1, 3} {
-			tests[fmt.Sprint(name, "-", replicas)] = func(s *sleepers, store string) {
-				test(s, s.create(store, api.StoreOptions{Replicas: replicas}))
+	virtual(t, inSoak, func(t *testing.T) {
+		tests := map[string]func(*sleepers, string){"transfer": transferAsleep, "erase": eraseAsleep}
+		for name, test := range map[string]func(*sleepers, *client.Store){
+			"reads": readAsleep, "waits": waitAsleep, "waits-in-vain": waitInVainAsleep, "followers": followAsleep,
+			"postponed": postponeAsleep, "max-age": ageAsleep, "push": pushAsleep, "anew": recreateAsleep, "limits": limitAsleep,
+		} {
+			for _, replicas := range []int{1, 3} {
+				tests[fmt.Sprint(name, "-", replicas)] = func(s *sleepers, store string) {
+					test(s, s.create(store, api.StoreOptions{Replicas: replicas}))
+				}
 			}
 		}
-	}
-	sleepTogether(t, testcluster.Start(t, 3, sleepSoon...), tests)
+		sleepTogether(t, testcluster.Start(t, 3, sleepSoon...), tests)
+	})
 }
 
 func readAsleep(s *sleepers, st *client.Store) {

@@ -20,74 +20,91 @@ import (
 	"github.com/quorate/quorate/internal/testcluster"
 )
 
-// TestSleepChaos: kills, pauses, partitions and power cuts while stores fall asleep and wake. No
-// acknowledged write is lost, none is there twice, and no linearizable read is stale.
+// TestSleepChaos: kills, pauses, partitions and, with real processes, power cuts while stores fall
+// asleep and wake. No acknowledged write is lost, none is there twice, and no linearizable read is
+// stale.
 func TestSleepChaos(t *testing.T) {
-	soak(t)
-	seed, err := strconv.ParseUint(os.Getenv("QUORATE_CHAOS_SEED"), 10, 64)
-	if err != nil {
-		seed = 1
-	}
-	t.Logf("QUORATE_CHAOS_SEED=%d", seed)
-	nw, disks := testcluster.NewNetwork(t, 3), testcluster.Disks(t, 3)
-	places := nw.Places()
-	for i := range places {
-		places[i].Data = filepath.Join(disks[i].Dir, "data")
-	}
-	c := testcluster.NewAt(t, places, "--sleep-after", "50ms")
-	c.StartAll()
-	s := newSleepers(t, c)
-	stores := append(s.createMany("three", 10, api.StoreOptions{}), s.createMany("one", 2, api.StoreOptions{Replicas: 1})...)
-
-	ctx, stop := context.WithCancel(t.Context())
-	load := &sleepyLoad{t: t, conns: connections(c.Nodes)}
-	defer load.Wait()
-	defer stop()
-	var of []bursters
-	for i, store := range stores {
-		all := s.bursters(store, load.conns)
-		of = append(of, all)
-		load.Go(func() { load.use(ctx, all, rand.New(rand.NewPCG(seed, uint64(i+1)))) }) // ends with ctx
-	}
-
-	random := rand.New(rand.NewPCG(seed, 0))
-	lasts := func() { time.Sleep(time.Duration(100+random.IntN(2400)) * time.Millisecond) }
-	faults := []struct {
-		name string
-		do   func(i int)
-	}{
-		{"kill", func(i int) { c.Nodes[i].Kill(); lasts(); c.Nodes[i].Start() }},
-		{"pause", func(i int) { c.Nodes[i].Signal(syscall.SIGSTOP); lasts(); c.Nodes[i].Signal(syscall.SIGCONT) }},
-		{"isolate", func(i int) { nw.Hosts[i].Isolate(); lasts(); lasts(); nw.Heal() }},
-		{"deafen", func(i int) { nw.Hosts[i].Deafen(nw.Hosts[(i+1)%3]); lasts(); nw.Heal() }},
-		{"power cut", func(i int) { powerCut(t, disks[i:i+1], c.Nodes[i:i+1]) }},
-		{"power cut of all, with", func(int) { powerCut(t, disks, c.Nodes) }},
-	}
-	for step, began := 0, time.Now(); !t.Failed() && (step < len(faults) || time.Since(began) < 40*time.Second); step++ {
-		if step%len(faults) == 0 {
-			random.Shuffle(len(faults), func(i, j int) { faults[i], faults[j] = faults[j], faults[i] })
+	virtual(t, aloneInSoak, func(t *testing.T) {
+		seed, err := strconv.ParseUint(os.Getenv("QUORATE_CHAOS_SEED"), 10, 64)
+		if err != nil {
+			seed = 1
 		}
-		fault, i := faults[step%len(faults)], random.IntN(len(c.Nodes))
-		s.awaitWakes(c.Nodes[i], s.metric(c.Nodes[i], "wakes_total")+len(stores))
-		t.Logf("%s %s %s", time.Now().Format("15:04:05.000"), fault.name, c.Nodes[i].Name)
-		fault.do(i)
-		c.WaitReady()
-	}
-	stop()
-	load.Wait()
-
-	s.write(stores...)
-	s.asleep(stores...)
-	written := 0
-	for i, all := range of {
-		for _, n := range c.Nodes {
-			all.judge(t, s.events(n, stores[i]), true)
+		t.Logf("QUORATE_CHAOS_SEED=%d", seed)
+		nw := testcluster.NewNetwork(t, 3)
+		places := nw.Places()
+		var disks []*testcluster.Disk
+		if !testcluster.Virtual() {
+			disks = testcluster.Disks(t, 3)
 		}
-		_, acked := all.state()
-		written += int(acked)
-	}
-	if t.Logf("%d events, %d reads", written, load.reads.Load()); written < 500 || load.reads.Load() < 200 {
-		t.Error("they are too few to show anything")
+		for i, disk := range disks {
+			places[i].Data = filepath.Join(disk.Dir, "data")
+		}
+		c := testcluster.NewAt(t, places, "--sleep-after", "50ms")
+		c.StartAll()
+		s := newSleepers(t, c)
+		stores := append(s.createMany("three", 10, api.StoreOptions{}), s.createMany("one", 2, api.StoreOptions{Replicas: 1})...)
+
+		ctx, stop := context.WithCancel(t.Context())
+		load := &sleepyLoad{t: t, conns: connections(c.Nodes)}
+		defer load.Wait()
+		defer stop()
+		var of []bursters
+		for i, store := range stores {
+			all := s.bursters(store, load.conns)
+			of = append(of, all)
+			load.Go(func() { load.use(ctx, all, rand.New(rand.NewPCG(seed, uint64(i+1)))) }) // ends with ctx
+		}
+
+		random := rand.New(rand.NewPCG(seed, 0))
+		lasts := func() { time.Sleep(time.Duration(100+random.IntN(2400)) * time.Millisecond) }
+		type fault struct {
+			name string
+			do   func(i int)
+		}
+		faults := []fault{
+			{"kill", func(i int) { c.Nodes[i].Kill(); lasts(); c.Nodes[i].Start() }},
+			{"pause", func(i int) { c.Nodes[i].Signal(syscall.SIGSTOP); lasts(); c.Nodes[i].Signal(syscall.SIGCONT) }},
+			{"isolate", func(i int) { nw.Hosts[i].Isolate(); lasts(); lasts(); nw.Heal() }},
+			{"deafen", func(i int) { nw.Hosts[i].Deafen(nw.Hosts[(i+1)%3]); lasts(); nw.Heal() }},
+			{"kill all, with", func(int) { killAll(c); c.StartAll() }},
+		}
+		if disks != nil {
+			faults = append(faults,
+				fault{"power cut", func(i int) { powerCut(t, disks[i:i+1], c.Nodes[i:i+1]) }},
+				fault{"power cut of all, with", func(int) { powerCut(t, disks, c.Nodes) }})
+		}
+		for step, began := 0, time.Now(); !t.Failed() && (step < len(faults) || time.Since(began) < 40*time.Second); step++ {
+			if step%len(faults) == 0 {
+				random.Shuffle(len(faults), func(i, j int) { faults[i], faults[j] = faults[j], faults[i] })
+			}
+			fault, i := faults[step%len(faults)], random.IntN(len(c.Nodes))
+			s.awaitWakes(c.Nodes[i], s.metric(c.Nodes[i], "wakes_total")+len(stores))
+			t.Logf("%s %s %s", time.Now().Format("15:04:05.000"), fault.name, c.Nodes[i].Name)
+			fault.do(i)
+			c.WaitReady()
+		}
+		stop()
+		load.Wait()
+
+		s.write(stores...)
+		s.asleep(stores...)
+		written := 0
+		for i, all := range of {
+			for _, n := range c.Nodes {
+				all.judge(t, s.events(n, stores[i]), true)
+			}
+			_, acked := all.state()
+			written += int(acked)
+		}
+		if t.Logf("%d events, %d reads", written, load.reads.Load()); written < 500 || load.reads.Load() < 200 {
+			t.Error("they are too few to show anything")
+		}
+	})
+}
+
+func killAll(c *testcluster.Cluster) {
+	for _, n := range c.Nodes {
+		n.Kill()
 	}
 }
 

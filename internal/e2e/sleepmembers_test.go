@@ -33,70 +33,70 @@ func (s *sleepers) awaitFiles(n *testcluster.Node, stores ...string) {
 
 // TestSleepAddAndRemove: replicas of stores that nobody asks for move to a new node.
 func TestSleepAddAndRemove(t *testing.T) {
-	soak(t)
-	t.Parallel()
-	s := newSleepers(t, testcluster.Start(t, 3, sleepSoon...))
-	three, one := s.createMany("three", 8, api.StoreOptions{}), s.createMany("one", 6, api.StoreOptions{Replicas: 1})
-	all := slices.Concat(three, one)
-	s.closed(all...)
-	four := s.Add(sleepSoon...)
-	four.Start()
-	s.Change(s.cl, "add", four.Name, api.MemberRequest{})
-	s.WaitMembers(s.cl, "n1", "n2", "n3", "n4")
-	s.WaitReady()
-	s.closed(all...)
-	s.Change(s.cl, "remove", "n1", api.MemberRequest{})
-	s.WaitMembers(s.cl, "n2", "n3", "n4")
-	s.Nodes[0].Kill()
-	s.awaitFiles(four, three...)
-	s.asleep(all...)
-	s.write(all...)
-	s.have(2, all...)
-	s.closed(all...)
-	s.Nodes[1].Kill() // the new node is needed for a majority
-	s.write(three...)
-	s.have(3, three...)
+	virtual(t, inSoak, func(t *testing.T) {
+		s := newSleepers(t, testcluster.Start(t, 3, sleepSoon...))
+		three, one := s.createMany("three", 8, api.StoreOptions{}), s.createMany("one", 6, api.StoreOptions{Replicas: 1})
+		all := slices.Concat(three, one)
+		s.closed(all...)
+		four := s.Add(sleepSoon...)
+		four.Start()
+		s.Change(s.cl, "add", four.Name, api.MemberRequest{})
+		s.WaitMembers(s.cl, "n1", "n2", "n3", "n4")
+		s.WaitReady()
+		s.closed(all...)
+		s.Change(s.cl, "remove", "n1", api.MemberRequest{})
+		s.WaitMembers(s.cl, "n2", "n3", "n4")
+		s.Nodes[0].Kill()
+		s.awaitFiles(four, three...)
+		s.asleep(all...)
+		s.write(all...)
+		s.have(2, all...)
+		s.closed(all...)
+		s.Nodes[1].Kill() // the new node is needed for a majority
+		s.write(three...)
+		s.have(3, three...)
+	})
 }
 
 // TestSleepReplaceADisk: all disks are replaced, one after the other, while nobody asks for a store.
 func TestSleepReplaceADisk(t *testing.T) {
-	soak(t)
-	t.Parallel()
-	s := newSleepers(t, testcluster.Start(t, 3, sleepSoon...))
-	stores := s.createMany("store", 10, api.StoreOptions{})
-	for _, lost := range s.Nodes {
-		s.closed(stores...)
-		lost.Kill()
-		lost.Wipe()
-		lost.Start()
-		s.Change(s.cl, "replace", lost.Name, api.MemberRequest{})
-		s.WaitReady()
-		s.WaitMembers(s.cl, "n1", "n2", "n3")
-		s.awaitFiles(lost, stores...)
-	}
-	s.asleep(stores...)
-	s.write(stores...)
-	s.have(2, stores...)
+	virtual(t, inSoak, func(t *testing.T) {
+		s := newSleepers(t, testcluster.Start(t, 3, sleepSoon...))
+		stores := s.createMany("store", 10, api.StoreOptions{})
+		for _, lost := range s.Nodes {
+			s.closed(stores...)
+			lost.Kill()
+			lost.Wipe()
+			lost.Start()
+			s.Change(s.cl, "replace", lost.Name, api.MemberRequest{})
+			s.WaitReady()
+			s.WaitMembers(s.cl, "n1", "n2", "n3")
+			s.awaitFiles(lost, stores...)
+		}
+		s.asleep(stores...)
+		s.write(stores...)
+		s.have(2, stores...)
+	})
 }
 
 // TestSleepRecover: two of three disks are lost while the stores sleep.
 func TestSleepRecover(t *testing.T) {
-	soak(t)
-	t.Parallel()
-	s := newSleepers(t, testcluster.Start(t, 3, sleepSoon...))
-	stores := s.createMany("store", 6, api.StoreOptions{})
-	s.asleep(stores...)
-	for _, n := range s.Nodes {
-		n.Kill()
-	}
-	s.StartCommand(t, nil, "recover", "--data", s.Nodes[0].Data, "--lost", "n2,n3", "--accept-loss").Ends(0, "n1 is recovered")
-	s.Nodes[0].Start()
-	s.WaitReady()
-	s.have(1, stores[:3]...) // the others are written first
-	s.write(stores...)
-	s.asleep(stores...)
-	s.write(stores...)
-	s.have(3, stores...)
+	virtual(t, inSoak, func(t *testing.T) {
+		s := newSleepers(t, testcluster.Start(t, 3, sleepSoon...))
+		stores := s.createMany("store", 6, api.StoreOptions{})
+		s.asleep(stores...)
+		for _, n := range s.Nodes {
+			n.Kill()
+		}
+		s.StartCommand(t, nil, "recover", "--data", s.Nodes[0].Data, "--lost", "n2,n3", "--accept-loss").Ends(0, "n1 is recovered")
+		s.Nodes[0].Start()
+		s.WaitReady()
+		s.have(1, stores[:3]...) // the others are written first
+		s.write(stores...)
+		s.asleep(stores...)
+		s.write(stores...)
+		s.have(3, stores...)
+	})
 }
 
 // TestSleepUpgrade: no store sleeps beside a node of 0.2.0, and such a node opens those that slept.

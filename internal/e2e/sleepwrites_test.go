@@ -190,10 +190,12 @@ func (s *sleepers) keepBursting(stores []string, conns []*nats.Conn) (stopAndJud
 // TestSleepWrites: writes that are sent without waiting, at every node, to stores that sleep, fall
 // asleep or wake. Each is answered once, and is there once, in its connection's order.
 func TestSleepWrites(t *testing.T) {
-	t.Run("open", func(t *testing.T) { sleepWrites(t, testcluster.Start(t, 3, sleepSoon...)) })
-	t.Run("users", func(t *testing.T) {
-		g := startGuarded(t, 3, sleepSoon...)
-		sleepWrites(t, g.Cluster, g.add("shop", api.Grant{Role: api.Writer, Stores: []string{"three-*", "one-*"}}).login())
+	virtual(t, aloneInSoak, func(t *testing.T) {
+		t.Run("open", func(t *testing.T) { sleepWrites(t, testcluster.Start(t, 3, sleepSoon...)) })
+		t.Run("users", func(t *testing.T) {
+			g := startGuarded(t, 3, sleepSoon...)
+			sleepWrites(t, g.Cluster, g.add("shop", api.Grant{Role: api.Writer, Stores: []string{"three-*", "one-*"}}).login())
+		})
 	})
 }
 

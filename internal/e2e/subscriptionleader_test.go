@@ -18,78 +18,80 @@ import (
 
 // TestCatchUp: a reader that begins anywhere sees every position behind it once and in order, from history into what is written meanwhile, also while leaders die.
 func TestCatchUp(t *testing.T) {
-	t.Parallel()
-	c := testcluster.Start(t, 3)
-	cl := c.Client()
-	c.CreateStore(cl, "orders")
-	load := testcluster.StartLoad(clients(c, 2), "orders", 4)
-	load.WaitAcks(t, 200)
-	ctx, cancel := context.WithTimeout(context.Background(), testcluster.Patience)
-	defer cancel()
-	info, err := cl.Store("orders").Info(ctx)
-	if err != nil {
-		t.Fatal(err)
-	}
-	read, stop := context.WithCancel(context.Background())
-	defer stop()
-	var mu sync.Mutex
-	var wg sync.WaitGroup
-	starts := []uint64{0, info.LastPosition / 2, info.LastPosition}
-	reached := make([]uint64, len(starts))
-	for i, after := range starts {
-		reached[i] = after
-		reader := c.Client()
-		wg.Go(func() { // ends with read
-			for e, err := range reader.Store("orders").ReadAll(read, client.ReadOptions{From: after, Follow: true, Consistency: api.Local}) {
-				if read.Err() != nil {
-					return
-				}
-				if err != nil {
-					t.Errorf("the reader from %d: %v", after, err)
-					return
-				}
-				mu.Lock()
-				if e.Position != reached[i]+1 {
-					t.Errorf("the reader from %d got %d after %d", after, e.Position, reached[i])
-				}
-				reached[i] = e.Position
-				mu.Unlock()
-			}
-		})
-	}
-	n := c.Node(c.Leader(cl, "orders").Leader)
-	n.Kill()
-	load.WaitAcks(t, 200)
-	n.Start()
-	c.WaitReady()
-	load.WaitAcks(t, 100)
-	load.Stop(t)
-	if info, err = cl.Store("orders").Info(patiently(t)); err != nil {
-		t.Fatal(err)
-	}
-	testcluster.Eventually(t, "all readers are at the end", func() error {
-		mu.Lock()
-		defer mu.Unlock()
-		for i := range reached {
-			if reached[i] < info.LastPosition {
-				return fmt.Errorf("the reader from %d is at %d of %d", starts[i], reached[i], info.LastPosition)
-			}
+	virtual(t, inSoak, func(t *testing.T) {
+		c := testcluster.Start(t, 3)
+		cl := c.Client()
+		c.CreateStore(cl, "orders")
+		load := testcluster.StartLoad(clients(c, 2), "orders", 4)
+		load.WaitAcks(t, 200)
+		ctx, cancel := context.WithTimeout(context.Background(), testcluster.Patience)
+		defer cancel()
+		info, err := cl.Store("orders").Info(ctx)
+		if err != nil {
+			t.Fatal(err)
 		}
-		return nil
+		read, stop := context.WithCancel(context.Background())
+		defer stop()
+		var mu sync.Mutex
+		var wg sync.WaitGroup
+		starts := []uint64{0, info.LastPosition / 2, info.LastPosition}
+		reached := make([]uint64, len(starts))
+		for i, after := range starts {
+			reached[i] = after
+			reader := c.Client()
+			wg.Go(func() { // ends with read
+				for e, err := range reader.Store("orders").ReadAll(read, client.ReadOptions{From: after, Follow: true, Consistency: api.Local}) {
+					if read.Err() != nil {
+						return
+					}
+					if err != nil {
+						t.Errorf("the reader from %d: %v", after, err)
+						return
+					}
+					mu.Lock()
+					if e.Position != reached[i]+1 {
+						t.Errorf("the reader from %d got %d after %d", after, e.Position, reached[i])
+					}
+					reached[i] = e.Position
+					mu.Unlock()
+				}
+			})
+		}
+		n := c.Node(c.Leader(cl, "orders").Leader)
+		n.Kill()
+		load.WaitAcks(t, 200)
+		n.Start()
+		c.WaitReady()
+		load.WaitAcks(t, 100)
+		load.Stop(t)
+		if info, err = cl.Store("orders").Info(patiently(t)); err != nil {
+			t.Fatal(err)
+		}
+		testcluster.Eventually(t, "all readers are at the end", func() error {
+			mu.Lock()
+			defer mu.Unlock()
+			for i := range reached {
+				if reached[i] < info.LastPosition {
+					return fmt.Errorf("the reader from %d is at %d of %d", starts[i], reached[i], info.LastPosition)
+				}
+			}
+			return nil
+		})
+		stop()
+		wg.Wait()
 	})
-	stop()
-	wg.Wait()
 }
 
 // TestPausedLeaderDeliversNothingOld: a leader that was paused, and does not know yet that another one took over, must not deliver what was acknowledged there.
 func TestPausedLeaderDeliversNothingOld(t *testing.T) {
-	t.Parallel()
-	c := testcluster.Start(t, 3)
-	for try := 1; pauseLeader(t, c, fmt.Sprint("orders", try)) == 0; try++ {
-		if try == 3 {
-			t.Fatal("no fetch was answered: the test has seen nothing")
+	virtual(t, inSoak, func(t *testing.T) {
+		c := testcluster.Start(t, 3)
+		for try := 1; pauseLeader(t, c, fmt.Sprint("orders", try)) == 0; try++ {
+			if try == 3 {
+				t.Fatal("no fetch was answered: the test has seen nothing")
+			}
 		}
-	}
+	})
 }
 
 // pauseLeader returns how many fetches were answered by a node that was the leader before it was paused.
@@ -177,60 +179,61 @@ func pauseLeader(t *testing.T, c *testcluster.Cluster, store string) (answered i
 // TestWaitingFetches: a fetch that waits is not lost when leadership moves, and does not keep a node from stopping. It is answered, or goes on waiting at the new
 // leader when a node that stood in for the old one has it; then the next event comes to it.
 func TestWaitingFetches(t *testing.T) {
-	t.Parallel()
-	c := testcluster.Start(t, 3)
-	cl := c.Client()
-	c.CreateStore(cl, "orders")
-	ctx, cancel := context.WithTimeout(context.Background(), testcluster.Patience)
-	defer cancel()
-	nc := c.Node("n1").Connect()
-	for _, to := range []string{"n2", "n3"} {
-		sub := subscription{t: t, nc: nc, store: "orders", name: "work-" + to}
-		sub.create(`{"from_end":true}`)
-		answers := make(chan *nats.Msg, 1)
-		inbox, err := nc.ChanSubscribe(nats.NewInbox(), answers)
-		if err == nil {
-			err = nc.PublishRequest(sub.subject("fetch"), inbox.Subject, []byte(`{"wait_ms":60000}`))
-		}
-		if err != nil {
-			t.Fatal(err)
-		}
-		var at *testcluster.Node // the leader: only it knows of fetches, and what other nodes believe to be the leader may be a moment old
-		testcluster.Eventually(t, "the fetch waits", func() error {
-			for _, node := range c.Nodes {
-				info, failed := request[api.SubscriptionResponse](t, node.Connect(), "es.orders.read.subscription."+sub.name, `{"consistency":"local"}`)
-				if failed == nil && info.Waiting != nil && *info.Waiting == 1 {
-					at = node
-					return nil
-				}
+	virtual(t, inSoak, func(t *testing.T) {
+		c := testcluster.Start(t, 3)
+		cl := c.Client()
+		c.CreateStore(cl, "orders")
+		ctx, cancel := context.WithTimeout(context.Background(), testcluster.Patience)
+		defer cancel()
+		nc := c.Node("n1").Connect()
+		for _, to := range []string{"n2", "n3"} {
+			sub := subscription{t: t, nc: nc, store: "orders", name: "work-" + to}
+			sub.create(`{"from_end":true}`)
+			answers := make(chan *nats.Msg, 1)
+			inbox, err := nc.ChanSubscribe(nats.NewInbox(), answers)
+			if err == nil {
+				err = nc.PublishRequest(sub.subject("fetch"), inbox.Subject, []byte(`{"wait_ms":60000}`))
 			}
-			return fmt.Errorf("nobody says so")
-		})
-		if to == "n2" {
-			leader := "n2"
-			if at.Name == "n2" {
-				leader = "n3"
-			}
-			if _, err := cl.Transfer(ctx, "orders", leader); err != nil {
+			if err != nil {
 				t.Fatal(err)
 			}
-		} else {
-			begun := time.Now()
-			if code := at.Stop(); code != 0 || time.Since(begun) > 15*time.Second {
-				t.Errorf("the node stopped with %d after %v", code, time.Since(begun))
+			var at *testcluster.Node // the leader: only it knows of fetches, and what other nodes believe to be the leader may be a moment old
+			testcluster.Eventually(t, "the fetch waits", func() error {
+				for _, node := range c.Nodes {
+					info, failed := request[api.SubscriptionResponse](t, node.Connect(), "es.orders.read.subscription."+sub.name, `{"consistency":"local"}`)
+					if failed == nil && info.Waiting != nil && *info.Waiting == 1 {
+						at = node
+						return nil
+					}
+				}
+				return fmt.Errorf("nobody says so")
+			})
+			if to == "n2" {
+				leader := "n2"
+				if at.Name == "n2" {
+					leader = "n3"
+				}
+				if _, err := cl.Transfer(ctx, "orders", leader); err != nil {
+					t.Fatal(err)
+				}
+			} else {
+				begun := time.Now()
+				if code := at.Stop(); code != 0 || time.Since(begun) > 15*time.Second {
+					t.Errorf("the node stopped with %d after %v", code, time.Since(begun))
+				}
+			}
+			if _, failed := request[api.AppendResponse](t, nc, "es.orders.write.append.s", `{"events":[{"type":"A"}]}`); failed != nil {
+				t.Errorf("an append after the change of leader: %v", failed)
+			}
+			select {
+			case m := <-answers:
+				var page api.SubscriptionFetchResponse
+				if err := json.Unmarshal(m.Data, &page); err != nil || page.Error != nil || len(page.Events) > 1 {
+					t.Errorf("the fetch that waited: %v %s", err, m.Data)
+				}
+			case <-time.After(testcluster.Patience):
+				t.Fatalf("the fetch that waited was not answered (%s; the client is at n1)", to)
 			}
 		}
-		if _, failed := request[api.AppendResponse](t, nc, "es.orders.write.append.s", `{"events":[{"type":"A"}]}`); failed != nil {
-			t.Errorf("an append after the change of leader: %v", failed)
-		}
-		select {
-		case m := <-answers:
-			var page api.SubscriptionFetchResponse
-			if err := json.Unmarshal(m.Data, &page); err != nil || page.Error != nil || len(page.Events) > 1 {
-				t.Errorf("the fetch that waited: %v %s", err, m.Data)
-			}
-		case <-time.After(testcluster.Patience):
-			t.Fatalf("the fetch that waited was not answered (%s; the client is at n1)", to)
-		}
-	}
+	})
 }

@@ -326,89 +326,89 @@ func (k *consumers) ackedSoFar() int {
 // TestKillLeaderUnderConsumers: however often the leader dies, every event is processed at least once, nothing is delivered again whose ack was answered, and the cursor
 // neither goes back nor runs ahead of the acks. An ordered subscription beside it delivers no version before those below it are acknowledged.
 func TestKillLeaderUnderConsumers(t *testing.T) {
-	soak(t)
-	t.Parallel()
-	c := testcluster.Start(t, 3)
-	cl := c.Client()
-	c.CreateStore(cl, "orders")
-	nc := c.Connect()
-	sub := subscription{t: t, nc: nc, store: "orders", name: "work"}
-	sub.create(`{"max_in_flight":200,"ack_wait_ms":60000}`)
-	load := testcluster.StartLoad(clients(c, 2), "orders", 4)
-	k := startConsumers(c, "orders", "work", 4, false)
-	subscription{t: t, nc: nc, store: "orders", name: "line"}.create(`{"ordered":true,"ack_wait_ms":2000,"max_attempts":-1}`)
-	inLine := startConsumers(c, "orders", "line", 2, true)
-	var cursor uint64
-	look := func() *api.SubscriptionInfo {
-		var info api.SubscriptionResponse
-		if !k.ask(nc, "es.orders.read.subscription.work", ``, &info) {
-			return nil
-		}
-		if info.Cursor < cursor {
-			t.Errorf("the cursor went back from %d to %d", cursor, info.Cursor)
-		}
-		k.mu.Lock()
-		defer k.mu.Unlock()
-		for p := cursor + 1; p <= info.Cursor; p++ {
-			if !k.asked[p] {
-				t.Errorf("the cursor is at %d, and nobody acknowledged %d", info.Cursor, p)
+	virtual(t, inSoak, func(t *testing.T) {
+		c := testcluster.Start(t, 3)
+		cl := c.Client()
+		c.CreateStore(cl, "orders")
+		nc := c.Connect()
+		sub := subscription{t: t, nc: nc, store: "orders", name: "work"}
+		sub.create(`{"max_in_flight":200,"ack_wait_ms":60000}`)
+		load := testcluster.StartLoad(clients(c, 2), "orders", 4)
+		k := startConsumers(c, "orders", "work", 4, false)
+		subscription{t: t, nc: nc, store: "orders", name: "line"}.create(`{"ordered":true,"ack_wait_ms":2000,"max_attempts":-1}`)
+		inLine := startConsumers(c, "orders", "line", 2, true)
+		var cursor uint64
+		look := func() *api.SubscriptionInfo {
+			var info api.SubscriptionResponse
+			if !k.ask(nc, "es.orders.read.subscription.work", ``, &info) {
+				return nil
 			}
+			if info.Cursor < cursor {
+				t.Errorf("the cursor went back from %d to %d", cursor, info.Cursor)
+			}
+			k.mu.Lock()
+			defer k.mu.Unlock()
+			for p := cursor + 1; p <= info.Cursor; p++ {
+				if !k.asked[p] {
+					t.Errorf("the cursor is at %d, and nobody acknowledged %d", info.Cursor, p)
+				}
+			}
+			cursor = info.Cursor
+			return &info.SubscriptionInfo
 		}
-		cursor = info.Cursor
-		return &info.SubscriptionInfo
-	}
-	waitAcked := func(more int) {
-		t.Helper()
-		want := k.ackedSoFar() + more
-		testcluster.Eventually(t, fmt.Sprintf("%d more events are acknowledged", more), func() error {
-			look()
-			if n := k.ackedSoFar(); n < want {
-				return fmt.Errorf("%d of %d", n, want)
+		waitAcked := func(more int) {
+			t.Helper()
+			want := k.ackedSoFar() + more
+			testcluster.Eventually(t, fmt.Sprintf("%d more events are acknowledged", more), func() error {
+				look()
+				if n := k.ackedSoFar(); n < want {
+					return fmt.Errorf("%d of %d", n, want)
+				}
+				return nil
+			})
+		}
+		const kills = 3
+		waitAcked(200)
+		for range kills {
+			n := c.Node(c.Leader(cl, "orders").Leader)
+			n.Kill()
+			waitAcked(200)
+			n.Start()
+			c.WaitReady()
+			waitAcked(100)
+		}
+		load.Stop(t)
+		c.WaitSame("orders")
+		testcluster.Eventually(t, "everything is acknowledged", func() error {
+			if info := look(); info == nil || info.Lag > 0 || info.Acked != info.Cursor {
+				return fmt.Errorf("%+v", info)
 			}
 			return nil
 		})
-	}
-	const kills = 3
-	waitAcked(200)
-	for range kills {
-		n := c.Node(c.Leader(cl, "orders").Leader)
-		n.Kill()
-		waitAcked(200)
-		n.Start()
-		c.WaitReady()
-		waitAcked(100)
-	}
-	load.Stop(t)
-	c.WaitSame("orders")
-	testcluster.Eventually(t, "everything is acknowledged", func() error {
-		if info := look(); info == nil || info.Lag > 0 || info.Acked != info.Cursor {
-			return fmt.Errorf("%+v", info)
+		testcluster.Eventually(t, "everything is acknowledged in order", func() error {
+			info, failed := request[api.SubscriptionResponse](t, nc, "es.orders.read.subscription.line", ``)
+			if failed != nil || info.Lag > 0 || info.Acked != cursor {
+				return fmt.Errorf("%v %+v", failed, info)
+			}
+			return nil
+		})
+		for _, k := range []*consumers{k, inLine} {
+			close(k.stop)
+			k.wg.Wait()
+			for _, wrong := range k.wrong {
+				t.Error(wrong)
+			}
 		}
-		return nil
+		again := 0
+		for p := uint64(1); p <= cursor; p++ {
+			if k.delivered[p] == 0 {
+				t.Errorf("event %d was never delivered", p)
+			}
+			again += k.delivered[p] - 1
+		}
+		t.Logf("%d events, %d deliveries beyond the first, %d requests that had to be repeated", cursor, again, k.refused)
+		if cursor < kills*300 || k.refused == 0 {
+			t.Errorf("the test has seen too little: %d events, %d refusals", cursor, k.refused)
+		}
 	})
-	testcluster.Eventually(t, "everything is acknowledged in order", func() error {
-		info, failed := request[api.SubscriptionResponse](t, nc, "es.orders.read.subscription.line", ``)
-		if failed != nil || info.Lag > 0 || info.Acked != cursor {
-			return fmt.Errorf("%v %+v", failed, info)
-		}
-		return nil
-	})
-	for _, k := range []*consumers{k, inLine} {
-		close(k.stop)
-		k.wg.Wait()
-		for _, wrong := range k.wrong {
-			t.Error(wrong)
-		}
-	}
-	again := 0
-	for p := uint64(1); p <= cursor; p++ {
-		if k.delivered[p] == 0 {
-			t.Errorf("event %d was never delivered", p)
-		}
-		again += k.delivered[p] - 1
-	}
-	t.Logf("%d events, %d deliveries beyond the first, %d requests that had to be repeated", cursor, again, k.refused)
-	if cursor < kills*300 || k.refused == 0 {
-		t.Errorf("the test has seen too little: %d events, %d refusals", cursor, k.refused)
-	}
 }

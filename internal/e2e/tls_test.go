@@ -96,72 +96,73 @@ func (a *authority) issue(t *testing.T, name string) (cert, key string) {
 // TestRaftTLS: three processes whose certificates one authority has signed are a cluster like any other, also when the leader is killed. Whoever has none of its certificates
 // is turned away: a stranger who connects, and a process that has even a member's disk, address and name. That process trusts the right authority, so it is the others who refuse it.
 func TestRaftTLS(t *testing.T) {
-	t.Parallel()
-	ours, theirs := newAuthority(t, "ours"), newAuthority(t, "theirs")
-	flags := func(a *authority, name string) []string {
-		cert, key := a.issue(t, name)
-		return []string{"--raft-tls-cert", cert, "--raft-tls-key", key, "--raft-tls-ca", ours.file}
-	}
-	c := testcluster.New(t, 3)
-	for _, n := range c.Nodes {
-		n.Flags(append(flags(ours, n.Name), "--log-level", "debug")...) // which says why a connection is refused
-		n.Start()
-	}
-	c.WaitReady()
-	cl := c.Client()
-	c.CreateStore(cl, "orders")
-	load := testcluster.StartLoad(clients(c, 2), "orders", 4)
-	load.WaitAcks(t, 50)
-	killed := c.Node(c.Leader(cl, "orders").Leader)
-	killed.Kill()
-	load.WaitAcks(t, 50)
+	virtual(t, inSoak, func(t *testing.T) {
+		ours, theirs := newAuthority(t, "ours"), newAuthority(t, "theirs")
+		flags := func(a *authority, name string) []string {
+			cert, key := a.issue(t, name)
+			return []string{"--raft-tls-cert", cert, "--raft-tls-key", key, "--raft-tls-ca", ours.file}
+		}
+		c := testcluster.New(t, 3)
+		for _, n := range c.Nodes {
+			n.Flags(append(flags(ours, n.Name), "--log-level", "debug")...) // which says why a connection is refused
+			n.Start()
+		}
+		c.WaitReady()
+		cl := c.Client()
+		c.CreateStore(cl, "orders")
+		load := testcluster.StartLoad(clients(c, 2), "orders", 4)
+		load.WaitAcks(t, 50)
+		killed := c.Node(c.Leader(cl, "orders").Leader)
+		killed.Kill()
+		load.WaitAcks(t, 50)
 
-	var member *testcluster.Node
-	for _, n := range c.Nodes {
-		if n != killed {
-			member = n
+		var member *testcluster.Node
+		for _, n := range c.Nodes {
+			if n != killed {
+				member = n
+			}
 		}
-	}
-	for name, flags := range map[string][]string{
-		"of another authority": flags(theirs, "stranger"), "that is none": nil,
-	} {
-		if err := dialRaft(t, member.Raft, ours.file, flags); err == nil {
-			t.Errorf("a stranger with a certificate %s is let in", name)
-		} else {
-			t.Logf("a stranger with a certificate %s: %v", name, err)
+		for name, flags := range map[string][]string{
+			"of another authority": flags(theirs, "stranger"), "that is none": nil,
+		} {
+			if err := dialRaft(t, member.Raft, ours.file, flags); err == nil {
+				t.Errorf("a stranger with a certificate %s is let in", name)
+			} else {
+				t.Logf("a stranger with a certificate %s: %v", name, err)
+			}
 		}
-	}
-	if err := dialRaft(t, member.Raft, ours.file, flags(ours, "another")); err != nil {
-		t.Fatalf("a certificate of ours is refused, so the strangers' refusals say nothing: %v", err)
-	}
+		if err := dialRaft(t, member.Raft, ours.file, flags(ours, "another")); err != nil {
+			t.Fatalf("a certificate of ours is refused, so the strangers' refusals say nothing: %v", err)
+		}
 
-	had, refused := held(t, member), refusals(member)
-	killed.Flags(flags(theirs, "impostor")...)
-	killed.Start()
-	testcluster.Eventually(t, member.Name+" refuses the impostor", func() error {
-		if refusals(member) == refused {
-			return errors.New("its log does not say so")
+		had, refused := held(t, member), refusals(member)
+		killed.Flags(flags(theirs, "impostor")...)
+		killed.Start()
+		testcluster.Eventually(t, member.Name+" refuses the impostor", func() error {
+			if refusals(member) == refused {
+				return errors.New("its log does not say so")
+			}
+			return nil
+		})
+		load.WaitAcks(t, 20) // the others go on
+		if h, err := killed.Health(); err == nil && h.Ready {
+			t.Error("a process with a certificate of another authority is ready")
 		}
-		return nil
+		if got := held(t, killed); got > had {
+			t.Errorf("a process with a certificate of another authority was sent events: it has %v, and the others had %v before it started", got, had)
+		}
+		killed.Kill()
+
+		killed.Flags(flags(ours, killed.Name)...)
+		killed.Start()
+		c.WaitReady()
+		load.WaitAcks(t, 50)
+		load.Stop(t)
+		c.WaitSame("orders")
+		for _, n := range c.Nodes {
+			load.Check(t, client.New(n.Connect()), api.Local)
+		}
 	})
-	load.WaitAcks(t, 20) // the others go on
-	if h, err := killed.Health(); err == nil && h.Ready {
-		t.Error("a process with a certificate of another authority is ready")
-	}
-	if got := held(t, killed); got > had {
-		t.Errorf("a process with a certificate of another authority was sent events: it has %v, and the others had %v before it started", got, had)
-	}
-	killed.Kill()
-
-	killed.Flags(flags(ours, killed.Name)...)
-	killed.Start()
-	c.WaitReady()
-	load.WaitAcks(t, 50)
-	load.Stop(t)
-	c.WaitSame("orders")
-	for _, n := range c.Nodes {
-		load.Check(t, client.New(n.Connect()), api.Local)
-	}
 }
 
 // refusals counts the connections that the node has refused, since a certificate was not of its authority.

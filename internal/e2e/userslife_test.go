@@ -180,33 +180,34 @@ func TestUsersComeToAClusterThatRuns(t *testing.T) {
 
 // TestTokens has a client log in that knows users and passwords only.
 func TestTokens(t *testing.T) {
-	t.Parallel()
-	g := startGuarded(t, 1)
-	ctx, cancel := context.WithTimeout(context.Background(), testcluster.Patience)
-	defer cancel()
-	const token = "qt_0123456789"
-	if _, err := g.admin.PutUser(ctx, "old", api.UserPutRequest{Tokens: []string{sha256Of(token)}, Grants: []api.Grant{{Role: api.Monitor}}}); err != nil {
-		t.Fatal(err)
-	}
-	n := g.Nodes[0]
-	for _, row := range []struct {
-		how  string
-		opt  nats.Option
-		want bool // refused
-	}{
-		{"user and token", nats.UserInfo("old", token), false},
-		{"the token alone", nats.Token(token), false},
-		{"another user", nats.UserInfo("boss", token), true},
-		{"the hash", nats.UserInfo("old", sha256Of(token)), true},
-		{"no token", nats.UserInfo("old", ""), true},
-	} {
-		if got := refused(t, n, row.opt); got != row.want {
-			t.Errorf("%s: refused is %v, want %v", row.how, got, row.want)
+	virtual(t, inSoak, func(t *testing.T) {
+		g := startGuarded(t, 1)
+		ctx, cancel := context.WithTimeout(context.Background(), testcluster.Patience)
+		defer cancel()
+		const token = "qt_0123456789"
+		if _, err := g.admin.PutUser(ctx, "old", api.UserPutRequest{Tokens: []string{sha256Of(token)}, Grants: []api.Grant{{Role: api.Monitor}}}); err != nil {
+			t.Fatal(err)
 		}
-	}
-	if me, err := client.New(n.Connect(nats.UserInfo("old", token))).Whoami(ctx); err != nil || me.User != "old" {
-		t.Errorf("whoami: %v, %v", me, err)
-	}
+		n := g.Nodes[0]
+		for _, row := range []struct {
+			how  string
+			opt  nats.Option
+			want bool // refused
+		}{
+			{"user and token", nats.UserInfo("old", token), false},
+			{"the token alone", nats.Token(token), false},
+			{"another user", nats.UserInfo("boss", token), true},
+			{"the hash", nats.UserInfo("old", sha256Of(token)), true},
+			{"no token", nats.UserInfo("old", ""), true},
+		} {
+			if got := refused(t, n, row.opt); got != row.want {
+				t.Errorf("%s: refused is %v, want %v", row.how, got, row.want)
+			}
+		}
+		if me, err := client.New(n.Connect(nats.UserInfo("old", token))).Whoami(ctx); err != nil || me.User != "old" {
+			t.Errorf("whoami: %v, %v", me, err)
+		}
+	})
 }
 
 func sha256Of(text string) string {
@@ -216,85 +217,87 @@ func sha256Of(text string) string {
 
 // TestANodeLearnsThatUsersAreRequired starts a node that nobody has told of an admin beside two that were. It hears of it from them, and lets nobody in without a user either.
 func TestANodeLearnsThatUsersAreRequired(t *testing.T) {
-	t.Parallel()
-	boss := newIdentity(t)
-	c := testcluster.New(t, 3)
-	for _, n := range c.Nodes[:2] {
-		n.Flags("--admin", boss.key)
-	}
-	c.StartAll()
-	last := c.Nodes[2]
-	testcluster.Eventually(t, last.Name+" refuses clients without a user", func() error {
-		nc, err := nats.Connect(last.URL(), nats.NoReconnect())
-		if errors.Is(err, nats.ErrAuthorization) {
-			return nil
+	virtual(t, inSoak, func(t *testing.T) {
+		boss := newIdentity(t)
+		c := testcluster.New(t, 3)
+		for _, n := range c.Nodes[:2] {
+			n.Flags("--admin", boss.key)
 		}
-		if err == nil {
-			nc.Close()
-		}
-		return errors.New("it lets one in")
-	})
-	c.Login = boss.login()
-	g := &guarded{c, boss, client.New(c.Nodes[0].Connect())}
-	g.CreateStore(g.admin, "orders")
-	alice := g.add("alice", api.Grant{Role: api.Writer, Stores: []string{"orders"}})
-	appendAs(t, client.New(last.Connect(alice.login())), "orders", "a")
+		c.StartAll()
+		last := c.Nodes[2]
+		testcluster.Eventually(t, last.Name+" refuses clients without a user", func() error {
+			nc, err := nats.Connect(last.URL(), nats.NoReconnect())
+			if errors.Is(err, nats.ErrAuthorization) {
+				return nil
+			}
+			if err == nil {
+				nc.Close()
+			}
+			return errors.New("it lets one in")
+		})
+		c.Login = boss.login()
+		g := &guarded{c, boss, client.New(c.Nodes[0].Connect())}
+		g.CreateStore(g.admin, "orders")
+		alice := g.add("alice", api.Grant{Role: api.Writer, Stores: []string{"orders"}})
+		appendAs(t, client.New(last.Connect(alice.login())), "orders", "a")
 
-	// It remembers, also when it is the first to start.
-	for _, n := range c.Nodes {
-		n.Kill()
-	}
-	last.Start()
-	testcluster.Eventually(t, last.Name+" looks for the newest users", func() error {
-		if nc, err := nats.Connect(last.URL(), nats.NoReconnect()); err == nil {
-			nc.Close()
-			t.Fatal("it lets a client in without a user, since it hears nobody")
+		// It remembers, also when it is the first to start.
+		for _, n := range c.Nodes {
+			n.Kill()
 		}
-		if !strings.Contains(last.Log(), "clients wait until it is known who may use the cluster") {
-			return errors.New("its log does not say so")
+		last.Start()
+		testcluster.Eventually(t, last.Name+" looks for the newest users", func() error {
+			if nc, err := nats.Connect(last.URL(), nats.NoReconnect()); err == nil {
+				nc.Close()
+				t.Fatal("it lets a client in without a user, since it hears nobody")
+			}
+			if !strings.Contains(last.Log(), "clients wait until it is known who may use the cluster") {
+				return errors.New("its log does not say so")
+			}
+			return nil
+		})
+		for _, n := range c.Nodes[:2] {
+			n.Start()
 		}
-		return nil
+		c.WaitReady()
+		appendAs(t, client.New(last.Connect(alice.login())), "orders", "a")
+		if !refused(t, last) {
+			t.Error("all are back, and a client is let in without a user")
+		}
 	})
-	for _, n := range c.Nodes[:2] {
-		n.Start()
-	}
-	c.WaitReady()
-	appendAs(t, client.New(last.Connect(alice.login())), "orders", "a")
-	if !refused(t, last) {
-		t.Error("all are back, and a client is let in without a user")
-	}
 }
 
 // TestAnAdminOfOneNodeShutsNobodyOut gives a new disk of a cluster without users an admin, as somebody does who prepares for users on one machine first. The clients of all nodes stay.
 func TestAnAdminOfOneNodeShutsNobodyOut(t *testing.T) {
-	t.Parallel()
-	c := testcluster.Start(t, 3)
-	ctx, cancel := context.WithTimeout(context.Background(), 2*testcluster.Patience)
-	defer cancel()
-	nc := c.Nodes[0].Connect(nats.DisconnectErrHandler(func(_ *nats.Conn, err error) { t.Errorf("a client of n1 is cut off: %v", err) }))
-	cl := client.New(nc)
-	c.CreateStore(cl, "orders")
-	last := c.Nodes[2]
-	last.Kill()
-	last.Wipe()
-	last.Flags("--admin", newIdentity(t).key)
-	last.Start()
-	testcluster.Eventually(t, "the new disk is let in", func() error {
-		_, err := cl.ChangeMember(ctx, "replace", last.Name, api.MemberRequest{})
-		return err
-	})
-	c.WaitReady()
-	for _, n := range c.Nodes {
-		testcluster.Eventually(t, n.Name+" lets a client in without a user", func() error {
-			nc, err := nats.Connect(n.URL(), nats.NoReconnect())
-			if err == nil {
-				nc.Close()
-			}
+	virtual(t, inSoak, func(t *testing.T) {
+		c := testcluster.Start(t, 3)
+		ctx, cancel := context.WithTimeout(context.Background(), 2*testcluster.Patience)
+		defer cancel()
+		nc := c.Nodes[0].Connect(nats.DisconnectErrHandler(func(_ *nats.Conn, err error) { t.Errorf("a client of n1 is cut off: %v", err) }))
+		cl := client.New(nc)
+		c.CreateStore(cl, "orders")
+		last := c.Nodes[2]
+		last.Kill()
+		last.Wipe()
+		last.Flags("--admin", newIdentity(t).key)
+		last.Start()
+		testcluster.Eventually(t, "the new disk is let in", func() error {
+			_, err := cl.ChangeMember(ctx, "replace", last.Name, api.MemberRequest{})
 			return err
 		})
-	}
-	appendAs(t, cl, "orders", "a")
-	nc.SetDisconnectErrHandler(nil)
+		c.WaitReady()
+		for _, n := range c.Nodes {
+			testcluster.Eventually(t, n.Name+" lets a client in without a user", func() error {
+				nc, err := nats.Connect(n.URL(), nats.NoReconnect())
+				if err == nil {
+					nc.Close()
+				}
+				return err
+			})
+		}
+		appendAs(t, cl, "orders", "a")
+		nc.SetDisconnectErrHandler(nil)
+	})
 }
 
 func metricsOf(t testing.TB, n *testcluster.Node) string {

@@ -69,7 +69,8 @@ func (n *Network) change(apply func()) {
 // Cut holds all that one host sends to another until Heal. The other direction is not affected.
 func (n *Network) Cut(from, to netip.Addr) { n.change(func() { n.cuts[link{from, to}] = true }) }
 
-// Block holds all that goes to or comes from a port, the test's own traffic too, until Heal.
+// Block holds the connections of a host that have the port at either end, those with the test
+// too, until Heal.
 func (n *Network) Block(port netip.AddrPort) { n.change(func() { n.blocked[port] = true }) }
 
 // Lose loses a part of all packets until Heal. As with TCP, a lost packet arrives late.
@@ -132,7 +133,12 @@ func (n *Network) delay(l link) time.Duration {
 
 // holds reports whether a fault holds the packets of a link between two ports. The caller holds mu.
 func (n *Network) holds(l link, a, b netip.AddrPort) bool {
-	return n.cuts[l] || n.blocked[a] || n.blocked[b]
+	for port := range n.blocked {
+		if (port.Addr() == l.from || port.Addr() == l.to) && (port.Port() == a.Port() || port.Port() == b.Port()) {
+			return true
+		}
+	}
+	return n.cuts[l]
 }
 
 // firstPort is where the ports begin that the network chooses.

@@ -18,6 +18,10 @@ func wrap(file, name string) edit {
 	return edit{file, "\nfunc " + name + "(", "\nfunc sim_" + name + "("}
 }
 
+func wrapMethod(file, receiver, name string) edit {
+	return edit{file, "\nfunc (" + receiver + ") " + name + "(", "\nfunc (" + receiver + ") sim_" + name + "("}
+}
+
 var edits = []edit{
 	// A goroutine belongs to a group, which can be stopped.
 	{"runtime/runtime2.go", "\tvalgrindStackID uintptr\n", "\tvalgrindStackID uintptr\n\tsimGroup *SimGroup\n"},
@@ -27,8 +31,12 @@ var edits = []edit{
 
 	// A process has its own sockets, files, environment and exit. nats-server takes no listener or
 	// dialer for its routes.
-	{"net/dial.go", "\nfunc (d *Dialer) DialContext(", "\nfunc (d *Dialer) sim_DialContext("},
-	{"net/dial.go", "\nfunc (lc *ListenConfig) Listen(", "\nfunc (lc *ListenConfig) sim_Listen("},
+	wrapMethod("net/dial.go", "d *Dialer", "DialContext"),
+	wrapMethod("net/dial.go", "lc *ListenConfig", "Listen"),
+	{"net/fd_posix.go", "\ntype netFD struct {\n", "\ntype netFD struct {\n\tsim Conn\n"},
+	wrapMethod("net/tcpsock.go", "c *TCPConn", "ReadFrom"),
+	wrapMethod("net/tcpsock.go", "c *TCPConn", "WriteTo"),
+	wrapMethod("net/tcpsock.go", "c *TCPConn", "CloseWrite"),
 	wrap("os/file.go", "OpenFile"),
 	wrap("os/proc.go", "Exit"),
 	wrap("syscall/env_unix.go", "Getenv"),
@@ -36,6 +44,7 @@ var edits = []edit{
 
 	// A test body may have subtests.
 	{"testing/testing.go", `panic("testing: t.Run called inside synctest bubble")`, ""},
+	{"testing/testing.go", "isSynctest: true,", "isSynctest: true, w: os.Stdout,"},
 }
 
 // added has the files that the overlay adds to Go's library or to this module, or puts in the
