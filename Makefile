@@ -48,7 +48,7 @@ E2E_PROGRAMS += /usr/lib/postgresql/*/bin/initdb:postgresql
 # The commits of the releases; see internal/testcluster/released.go.
 RELEASES := 623023c f78ee51 1969993
 
-.PHONY: help run build test unit race e2e e2e-programs soak compat history chaos-long lint lint-systems lint-api notice vuln fmt bench bench-quick fuzz docker release release-test tools clean
+.PHONY: help run build test unit race virtual e2e e2e-programs soak compat history chaos-long lint lint-systems lint-api notice vuln fmt bench bench-quick fuzz docker release release-test tools clean
 
 help: ## Print what there is to make.
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "  %-12s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -59,7 +59,7 @@ run: build ## Build, start three nodes in one process, print what to try. Ctrl-C
 build: ## Build the one binary, static, into bin/.
 	$(GO) build -ldflags "-X main.commit=$$(git describe --tags --long --always --dirty 2>/dev/null)" -o $(BIN) ./cmd/quorate
 
-test: tools build lint unit race e2e vuln ## Run everything: lint, unit and property tests, the race detector, clusters of processes, the examples of the documents.
+test: tools build lint unit race virtual e2e vuln ## Run everything: lint, unit and property tests, the race detector, clusters in virtual time and of processes, the examples of the documents.
 	@echo "make test: all of it passed"
 
 unit: ## Unit, property and in-process tests of all packages, for a quick look.
@@ -70,6 +70,12 @@ unit: ## Unit, property and in-process tests of all packages, for a quick look.
 race: ## Those of them that have goroutines, with the race detector.
 	$(IN_MEMORY) $(SEEDED) CGO_ENABLED=1 $(GO) test -vet=off -race -timeout 20m $(filter-out $(NO_RACE),$(UNIT))
 
+# go test, with the overlay that package sim needs.
+SIM_TEST = $(IN_MEMORY) $(GO) run ./internal/sim/gotest -count=1
+
+virtual: ## Clusters in virtual time: cuts, kills and pauses, also at random and at chosen moments of a wake, a sleep, a transfer, a move and an erasure.
+	$(SIM_TEST) -timeout 30m ./internal/e2e/
+
 e2e: $(NATSCLI) e2e-programs history ## Clusters of real processes: kill -9, partitions, power cuts, full disks, rolling restarts; and every marked example of the documents.
 	$(IN_MEMORY) NATS_CLI=$(NATSCLI)/nats $(GO) test -count=1 -timeout 30m ./internal/e2e/
 
@@ -79,7 +85,8 @@ e2e-programs: # Without root, or without apt-get, the tests that need them say t
 	test -e /usr/include/nats/nats.h || missing="$$missing gcc libc6-dev libnats-dev"; \
 	test -z "$$missing" || { apt-get update -qq && DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends $$missing; } || echo "could not install$$missing: tests that need them are not run"
 
-soak: $(NATSCLI) e2e-programs ## All end-to-end tests, with those that take too long for make test: floods, chaos, more power cuts, long partitions, large stores. Half an hour.
+soak: $(NATSCLI) e2e-programs ## All end-to-end tests, of both kinds, with those that take too long for make test: whole sweeps, 2,000 seeds, floods, chaos, more power cuts. Over an hour.
+	QUORATE_SOAK=1 $(SIM_TEST) -timeout 3h ./internal/e2e/
 	QUORATE_SOAK=1 NATS_CLI=$(NATSCLI)/nats $(GO) test -count=1 -v -timeout 90m ./internal/e2e/
 	$(GO) test -count=1 -timeout 60m ./raftnode/wal -rapid.checks=2000
 	QUORATE_SOAK=1 $(GO) test -count=1 ./cmd/quorate/internal/rewind

@@ -16,6 +16,6 @@
 //	cmd/quorate  the program: server and command line
 //
 // Tests here hold the whole together: imports_test.go says which package may import which,
-// subjects_test.go compares subjects.md with the code, and documents_test.go finds names and links
-// that lead nowhere.
+// subjects_test.go compares subjects.md with the code, documents_test.go finds names and links
+// that lead nowhere, and promises_test.go wants a test in CI for every promise.
 package quorate

@@ -54,7 +54,9 @@ var arrows = map[string]struct {
 	"internal/node":        {[]string{"api", "cluster", "configsvc", "console", "dashboard", "internal/nodetls", "internal/timing", "natsbus", "natsbus/server", "overview", "raftnode", "stores"}, "the start order: it alone knows all parts"},
 	"recovery":             {[]string{"api", "cluster", "configsvc", "raftnode", "raftnode/wal", "stores"}, "reads and writes a stopped node's disk; nothing that runs knows it"},
 	"cmd/quorate":          {[]string{"cmd/quorate/internal/feed", "cmd/quorate/internal/erasure", "cmd/quorate/internal/shell", "cmd/quorate/internal/eventline", "cmd/quorate/internal/backups", "cmd/quorate/internal/rewind", "cmd/quorate/internal/sqlview", "cmd/quorate/internal/worker", "api", "client", "console", "internal/node", "internal/nodetls", "recovery"}, "a node, or a client of one; and the disk of a stopped one"},
-	"internal/testcluster": {[]string{"api", "client", "internal/testports"}, "tests clusters from outside"},
+	"internal/testcluster": {[]string{"api", "client", "internal/sim", "internal/testports"}, "tests clusters from outside"},
+	"internal/sim":         {nil, "processes and a network in memory; knows no node"},
+	"internal/sim/gotest":  {nil, "runs go test with the overlay that internal/sim needs"},
 	"internal/testports":   {nil, "users' tests get it with quoratetest, so it pulls in nothing"},
 	"quoratetest":          {[]string{"api", "client", "internal/node", "internal/testports"}, "nodes in a user's test; it shows no type of the server"},
 

@@ -95,11 +95,12 @@ func withoutHoles(path string) (all []byte, _ error) {
 		if begin < 0 {
 			return all, nil
 		}
-		part := make([]byte, end-begin)
-		if _, err := file.ReadAt(part, begin); err != nil && err != io.EOF {
+		have := len(all)
+		all = slices.Grow(all, int(end-begin))[:have+int(end-begin)]
+		if _, err := file.ReadAt(all[have:], begin); err != nil && err != io.EOF {
 			return nil, err
 		}
-		all, at = append(all, part...), end
+		at = end
 	}
 }
 

@@ -1,5 +1,6 @@
-// Package testcluster runs whole clusters for tests. Nodes are real processes on loopback, which
-// can be killed, paused, wiped and restarted.
+// Package testcluster runs whole clusters for tests. Nodes are processes that can be killed,
+// paused, wiped and restarted. They are real, or simulated if the test runs in virtual time;
+// process.go and network.go hide the difference.
 //
 // A [Cluster] has the nodes; history.go and judge.go record what clients saw and say whether a
 // correct store could have answered that.
