@@ -14,7 +14,7 @@ const denyOwn = "> " + OwnGroup + ">"
 
 // keepCopiesLocal is called between NewServer and Start. The server applies a rule with a queue group
 // to routes as it does to leaf nodes, but NewServer accepts one for leaf nodes only.
-// TestCopiesStayAtTheirNode fails if that changes.
+// If that changes, checkServer keeps the node from starting.
 func keepCopiesLocal(opts *natsd.Options) {
 	opts.Cluster.Permissions = &natsd.RoutePermissions{Export: &natsd.SubjectPermission{Deny: []string{denyOwn}}}
 }

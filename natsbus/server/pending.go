@@ -1,7 +1,9 @@
 package server
 
 import (
+	"net"
 	"reflect"
+	"slices"
 	"sync"
 
 	natsd "github.com/nats-io/nats-server/v2/server"
@@ -16,7 +18,7 @@ const (
 
 // setMaxPending gives one connection a limit of its own. nats-server has one for each connection,
 // copied from its options, and no exported way to set it. With a version whose fields differ this
-// does nothing, and TestTheNodesOwnConnectionMayBeFarBehind fails.
+// does nothing, a start warns of that, and TestTheNodesOwnConnectionMayBeFarBehind fails.
 func setMaxPending(c natsd.ClientAuthentication, bytes int64) {
 	client := reflect.Indirect(reflect.ValueOf(c))
 	mu, limit := field[sync.RWMutex](client, "mu"), field[int64](client, "out", "mp")
@@ -25,6 +27,28 @@ func setMaxPending(c natsd.ClientAuthentication, bytes int64) {
 		*limit = bytes
 		mu.Unlock()
 	}
+}
+
+// missingFields names the private fields that this file and backlog.go use, and that the type of a
+// server lacks.
+func missingFields(server reflect.Type) (missing []string) {
+	srv, client := reflect.New(server).Elem(), reflect.Value{}
+	if f, ok := server.FieldByName("clients"); ok && f.Type.Kind() == reflect.Map && f.Type.Elem().Kind() == reflect.Pointer {
+		client = reflect.New(f.Type.Elem().Elem()).Elem()
+	}
+	for name, found := range map[string]bool{
+		"Server.mu":             field[sync.RWMutex](srv, "mu") != nil,
+		"Server.stats.outBytes": field[int64](srv, "stats", "outBytes") != nil,
+		"client.mu":             field[sync.RWMutex](client, "mu") != nil,
+		"client.nc":             field[net.Conn](client, "nc") != nil,
+		"client.out.mp":         field[int64](client, "out", "mp") != nil,
+	} {
+		if !found {
+			missing = append(missing, name)
+		}
+	}
+	slices.Sort(missing)
+	return missing
 }
 
 // field returns the field at the end of the path, or nil if there is none of the type.

@@ -109,6 +109,9 @@ func Start(cfg Config) (_ *Server, err error) {
 	if err != nil {
 		return nil, fmt.Errorf("--join: %w", err)
 	}
+	if err := checkServer(cfg.Logger); err != nil {
+		return nil, err
+	}
 	var secret [16]byte
 	if _, err := rand.Read(secret[:]); err != nil {
 		return nil, err
