@@ -74,7 +74,9 @@ func (ls *Leaderships) transferTo(ctx context.Context, store, to string, near bo
 	defer stop()
 	view, err := s.WaitLeadership(hold, route.Known)
 	for err == nil && view.Leader == target && !stillLeads(hold, s, view) { // there seems to be nothing to move
-		if err = hold.Err(); err == nil {
+		if err = hold.Err(); s.IsClosing() { // its view will not change, and each read fails at once
+			err = raftnode.ErrClosed
+		} else if err == nil {
 			view, err = s.WaitLeadership(hold, route.Known)
 		}
 	}

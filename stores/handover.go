@@ -38,7 +38,7 @@ func (m *Manager) HandOver(ctx context.Context, fit func(serverID string) bool) 
 			switch err := s.handOver(ctx, to); {
 			case err == nil:
 				moved.Add(1)
-			case !errors.Is(err, raftnode.ErrAllStop):
+			case !errors.Is(err, raftnode.ErrAllStop) && !errors.Is(err, raftnode.ErrClosed):
 				m.cfg.Logger.Warn("leadership was not handed over", "store", s.Name(), "error", err)
 			}
 		})
@@ -78,7 +78,8 @@ func (m *Manager) LeadNothing(ctx context.Context) {
 }
 
 // handOver transfers until another member leads: the one that is named, or the best. The one that is
-// asked to stand may fail to win, and then this node may be elected again.
+// asked to stand may fail to win, and then this node may be elected again. It returns ErrClosed if
+// the replica closes meanwhile, as when its store falls asleep.
 func (s *Store) handOver(ctx context.Context, to string) error {
 	moved := func(l raftnode.Leadership) bool { return l.Role == raftnode.Follower && l.Leader != "" }
 	for {
@@ -92,8 +93,8 @@ func (s *Store) handOver(ctx context.Context, to string) error {
 		wait, cancel := context.WithTimeout(ctx, handOverRetry)
 		_, werr := s.WaitLeadership(wait, moved)
 		cancel()
-		if werr == nil {
-			return nil
+		if werr == nil || errors.Is(werr, raftnode.ErrClosed) {
+			return werr
 		}
 		if ctx.Err() != nil {
 			return errors.Join(ctx.Err(), err)

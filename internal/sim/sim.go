@@ -8,6 +8,7 @@ import (
 	"regexp"
 	"runtime/debug"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -87,8 +88,15 @@ const passed = "passed in virtual time"
 // runInBubble ends the process with the result of the body.
 func runInBubble(t *testing.T, body func(*testing.T)) {
 	began := time.Now().Truncate(time.Second)
+	var ticks atomic.Int64
+	go watchClock(&ticks)
 	synctest.Test(t, func(t *testing.T) {
 		time.Sleep(time.Until(began)) // files have the system's time
+		go func() { // ends with the process
+			for range time.Tick(100 * time.Millisecond) {
+				ticks.Add(1)
+			}
+		}()
 		network = newNetwork()
 		hooks.install(network)
 		t.Cleanup(func() { // the last one to run
@@ -109,4 +117,16 @@ func runInBubble(t *testing.T, body func(*testing.T)) {
 		}()
 		body(t)
 	})
+}
+
+// stuckAfter is how much real time a tenth of a virtual second may take.
+const stuckAfter = 3 * time.Minute
+
+// watchClock ends the process if the bubble's clock stands still. It runs outside the bubble.
+func watchClock(ticks *atomic.Int64) {
+	for seen := int64(-1); ticks.Load() != seen; time.Sleep(stuckAfter) {
+		seen = ticks.Load()
+	}
+	debug.SetTraceback("all")
+	panic("the virtual clock stands still: a goroutine below that is running or runnable loops without waiting")
 }

@@ -26,8 +26,8 @@ func TestAStartChecksTheFieldsOfTheServer(t *testing.T) {
 		t.Errorf("nats-server lacks %v", missing)
 	}
 	type client struct{ out struct{ mp int32 } }
-	type server struct{ clients map[uint64]*client }
-	if missing := missingFields(reflect.TypeFor[server]()); len(missing) != 5 {
+	other := struct{ clients map[uint64]*client }{map[uint64]*client{1: {out: struct{ mp int32 }{1}}}}
+	if missing := missingFields(reflect.TypeOf(other)); len(missing) != 5 {
 		t.Errorf("of a server with other fields, these are missed: %v", missing)
 	}
 }
