@@ -92,7 +92,7 @@ func runInBubble(t *testing.T, body func(*testing.T)) {
 	go watchClock(&ticks)
 	synctest.Test(t, func(t *testing.T) {
 		time.Sleep(time.Until(began)) // files have the system's time
-		go func() { // ends with the process
+		go func() {                   // ends with the process
 			for range time.Tick(100 * time.Millisecond) {
 				ticks.Add(1)
 			}
