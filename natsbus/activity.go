@@ -15,13 +15,10 @@ import (
 // activityWait is how long another node may take to say how busy it is.
 const activityWait = time.Second
 
-// eventReads are the reads that count as activity. Looking at a store in the console does not.
-var eventReads = []string{"stream", "all", "query", "snapshot"}
-
 // activityOf says how an answered request counts.
 func (r *request) activityOf(took time.Duration, failed *api.Error) activity.Requests {
 	q := activity.Requests{Store: r.subject.Store, Took: took, Waited: r.waits}
-	switch k := kindOf(r.subject); {
+	switch {
 	case failed != nil:
 		q.Errors = 1
 		if failed.Is(api.ErrStoreNotFound) || failed.Is(api.ErrForbidden) { // it has not reached the store
@@ -30,9 +27,9 @@ func (r *request) activityOf(took time.Duration, failed *api.Error) activity.Req
 	case r.results != nil:
 		q.Errors = len(r.results.Failed)
 		q.Appends = len(r.results.Raw) - q.Errors
-	case k == kindAppend:
+	case r.verb.has(appends):
 		q.Appends = 1
-	case k == kindRead && slices.Contains(eventReads, r.subject.Verb):
+	case r.verb.has(readsEvents):
 		q.Reads = 1
 	}
 	return q

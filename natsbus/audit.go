@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"slices"
 	"sync"
 	"time"
 
@@ -33,9 +32,9 @@ func (a *audit) refusals() map[string]uint64 {
 
 // isAudited reports whether a line is written of each request: only admins may make it, or it has
 // effects outside the store.
-func isAudited(v api.Verb) bool {
-	return !v.Roles.Has(api.Writer) && !v.Roles.Has(api.Monitor) ||
-		slices.Contains([]string{"subscription.create", "subscription.update", "subscription.replay", "ticket"}, v.Verb)
+func (r *request) isAudited() bool {
+	v, known := api.FindVerb(r.subject)
+	return known && !v.Roles.Has(api.Writer) && !v.Roles.Has(api.Monitor) || r.verb.has(audited)
 }
 
 // note writes down the outcome of a user's request at the node that the user has asked.
@@ -44,7 +43,7 @@ func (a *audit) note(r *request, failed *api.Error) {
 		return
 	}
 	forbidden := errors.Is(failed, api.ErrForbidden)
-	if v, known := api.FindVerb(r.subject); !forbidden && (!known || !isAudited(v)) {
+	if !forbidden && !r.isAudited() {
 		return
 	}
 	key := r.asker.Name + " " + r.subject.Class + " " + r.subject.Verb
@@ -81,7 +80,7 @@ func (a *audit) note(r *request, failed *api.Error) {
 
 // auditedName is what the log says of the name in a subject: of a stream that is erased, its hash.
 func auditedName(s api.Subject) string {
-	if s.Verb == "erase" || s.Verb == "erased" && s.Name != "" {
+	if s.Verb == "erase" || s.Verb == "erased" && s.Name != "" { // in any class, so also of a mistyped request
 		return fmt.Sprintf("%x", api.StreamHash(s.Name))
 	}
 	return s.Name

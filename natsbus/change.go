@@ -1,11 +1,13 @@
 package natsbus
 
 import (
+	"cmp"
 	"errors"
 	"strings"
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/natsbus/form"
+	"github.com/quorate/quorate/natsbus/route"
 	"github.com/quorate/quorate/stores"
 )
 
@@ -20,13 +22,6 @@ func change(raw []byte) *write {
 	return w
 }
 
-// decode fills q in from the body, and takes the rule for a second try from it.
-func (w *write) decode(body []byte, q api.WriteRequest) *api.Error {
-	err := api.Unmarshal(body, q)
-	w.of(q)
-	return err
-}
-
 // of takes the rule for a second try from the decoded request.
 func (w *write) of(q api.WriteRequest) *write {
 	if w.Repeatable = q.Retry() != api.RetryNever; q.Retry() == api.RetryGuarded {
@@ -35,72 +30,83 @@ func (w *write) of(q api.WriteRequest) *write {
 	return w
 }
 
-// newChange decodes the request of a verb that is not append.
-func newChange(r *request) (*write, *api.Error) {
-	name := r.subject.Name
-	switch r.subject.Verb {
-	case "snapshot":
-		var q api.SnapshotPutRequest
-		return streamChange(r, &q, func(s *stores.Store, done stores.Done) *api.Error { return s.PutSnapshot(name, q, done) })
-	case "snapshot_delete":
-		var q api.SnapshotDeleteRequest
-		return streamChange(r, &q, func(s *stores.Store, done stores.Done) *api.Error { return s.DeleteSnapshots(name, q, done) })
-	case "restore":
-		var q api.RestoreRequest
-		if name != "" {
-			return nil, api.ErrBadSubject.With("write.restore takes no name; leave %q out", name)
+// changeWrite is a verb that changes a store and is no append. checkName, if there is one, runs
+// before the request is decoded, and prepare after that.
+func changeWrite[Q api.WriteRequest](checkName func(*request) *api.Error, do changeFunc[Q], prepare func(*request, *write, *Q) *api.Error) verb {
+	return verb{write: func(_ *writes, r *request, _ *route.Route) (*write, *api.Error) {
+		if checkName != nil {
+			if err := checkName(r); err != nil {
+				return nil, err
+			}
 		}
-		return storeChange(r, &q, func(s *stores.Store, done stores.Done) *api.Error { return s.Restore(q, done) })
-	case "view":
-		var q api.ViewRequest
-		return storeChange(r, &q, func(s *stores.Store, done stores.Done) *api.Error { return s.ReportView(name, q, done) })
-	case "delete":
-		var q api.DeleteStreamRequest
-		return guardedChange(r, &q, &q.ExpectedVersion, func(s *stores.Store, done stores.Done) *api.Error { return s.DeleteStream(name, q, done) })
-	case "erase":
-		var q api.EraseRequest
-		return guardedChange(r, &q, &q.ExpectedVersion, func(s *stores.Store, done stores.Done) *api.Error { return s.EraseStream(name, q, done) })
-	case "erased_ack":
-		var q api.ErasedAckRequest
-		return storeChange(r, &q, func(s *stores.Store, done stores.Done) *api.Error { return s.AckErased(name, q, done) })
-	case "truncate":
-		var q api.TruncateStreamRequest
-		return guardedChange(r, &q, &q.ExpectedVersion, func(s *stores.Store, done stores.Done) *api.Error { return s.TruncateStream(name, q, done) })
-	case "metadata":
-		var q api.StreamMetadataRequest
-		return guardedChange(r, &q, &q.ExpectedVersion, func(s *stores.Store, done stores.Done) *api.Error { return s.PutStreamMetadata(name, q, done) })
-	}
-	if strings.HasPrefix(r.subject.Verb, "subscription.") {
-		return newSubscriptionChange(r)
-	}
-	return nil, api.UnknownVerb(r.subject)
+		var q Q
+		name, w := r.subject.Name, change(r.msg.Data)
+		err := api.Unmarshal(r.msg.Data, &q)
+		if err == nil && prepare != nil {
+			err = prepare(r, w, &q)
+		}
+		if r.verb.has(settles) {
+			w.Weight = 0
+		}
+		return w.of(q).begins(func(s *stores.Store, done stores.Done) *api.Error { return do(s, name, q, done) }), err
+	}}
 }
 
-// guardedChange is streamChange for a request with an expected version, which a header may give.
-// That goes into the payload, because a write is forwarded without its headers.
-func guardedChange(r *request, into api.WriteRequest, expected **int64, start begin) (*write, *api.Error) {
-	w, err := streamChange(r, into, start)
-	if err != nil {
-		return nil, err
-	}
-	version, err := form.ExpectedVersion(r.msg, *expected)
-	if err != nil || version == *expected {
-		return w, err
-	}
-	*expected = version
-	w.Payload = func() ([]byte, error) { return api.Marshal(into) }
-	return w.of(into), nil
+// changeFunc begins a change at the leader. name is what the subject has after the verb.
+type changeFunc[Q api.WriteRequest] = func(s *stores.Store, name string, q Q, done stores.Done) *api.Error
+
+// streamWrite is a change of a stream. expected returns the request's expected version, if it has
+// one. A header may give that. It goes into the payload, because a write is forwarded without its
+// headers.
+func streamWrite[Q api.WriteRequest](do changeFunc[Q], expected func(*Q) **int64) verb {
+	return changeWrite((*request).checkName, do, func(r *request, w *write, q *Q) *api.Error {
+		if expected == nil {
+			return nil
+		}
+		version, err := form.ExpectedVersion(r.msg, *expected(q))
+		if err == nil && version != *expected(q) {
+			*expected(q) = version
+			w.Payload = func() ([]byte, error) { return api.Marshal(q) }
+		}
+		return err
+	})
 }
 
-// streamChange decodes the request of a verb behind which a stream is named.
-func streamChange(r *request, into api.WriteRequest, start begin) (*write, *api.Error) {
-	if err := api.CheckStreamName(r.subject.Name); err != nil {
-		return nil, err
-	}
-	return storeChange(r, into, start)
+// subscriptionWrite is a change of a subscription.
+func subscriptionWrite[Q api.WriteRequest](do changeFunc[Q], prepare func(*request, *write, *Q) *api.Error) verb {
+	return changeWrite((*request).checkName, do, prepare)
 }
 
-func storeChange(r *request, into api.WriteRequest, start begin) (*write, *api.Error) {
-	w := change(r.msg.Data).begins(start)
-	return w, w.decode(r.msg.Data, into)
+func restore(s *stores.Store, _ string, q api.RestoreRequest, done stores.Done) *api.Error {
+	return s.Restore(q, done)
+}
+
+func deleteSubscription(s *stores.Store, name string, _ api.SubscriptionDeleteRequest, done stores.Done) *api.Error {
+	return s.DeleteSubscription(name, done)
+}
+
+func completeSubscription(r *request, _ *write, q *api.SubscriptionConfig) *api.Error {
+	if err := q.Complete(r.at.cfg.Server.Prefix); err != nil || q.DeliverSubject == "" {
+		return err
+	}
+	return r.mayHavePushed(q.DeliverSubject)
+}
+
+func checkSubscriptionUpdate(r *request, _ *write, q *api.SubscriptionUpdateRequest) *api.Error {
+	if to := q.DeliverSubject; to != nil && *to != "" {
+		return cmp.Or(api.CheckDeliverSubject(*to, r.at.cfg.Server.Prefix), r.mayHavePushed(*to))
+	}
+	return nil
+}
+
+// orPushAck lets the verb also take the reply subject of a pushed event, which has more tokens.
+func orPushAck(ack verb) verb {
+	plain := ack.write
+	ack.write = func(ws *writes, r *request, to *route.Route) (*write, *api.Error) {
+		if strings.Contains(r.subject.Name, ".") {
+			return newPushAck(r)
+		}
+		return plain(ws, r, to)
+	}
+	return ack
 }

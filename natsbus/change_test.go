@@ -62,7 +62,7 @@ func TestWhichWritesANodeRepeats(t *testing.T) {
 		{"cluster.write.balance", `{}`, true},
 	} {
 		r, _ := asked(t, b, "es."+row.subject, row.body)
-		w, err := b.writes.decode(r, to)
+		w, err := r.verb.write(b.writes, r, to)
 		if err != nil {
 			t.Errorf("%s %s: %v", row.subject, row.body, err)
 		} else if w.Repeatable != row.repeats {

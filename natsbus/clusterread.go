@@ -1,52 +1,52 @@
 package natsbus
 
-import "github.com/quorate/quorate/api"
+import (
+	"context"
 
-// readCluster replies to es.cluster.read.….
-func (rs *reads) readCluster(r *request) {
-	be := rs.backend.Load()
-	var none struct{}
-	var since api.LeadersRequest
-	var busy api.ActivityRequest
-	into := any(&none)
-	switch r.subject.Verb {
-	case "leaders":
-		into = &since
-	case "activity":
-		into = &busy
-	}
-	if !r.noName() || !r.decode(into) {
-		return
-	}
-	ctx := r.withTurn(rs.ctx, into)
-	if err := r.turn.Take(ctx); err != nil {
-		r.fail(err)
-		return
-	}
-	switch r.subject.Verb {
-	case "info":
-		members, _ := be.Overview.Census()
-		_, unlisted := be.Directory.Nodes()
-		required := be.Config.Users().Required
-		r.reply(&api.ClusterInfoResponse{
-			AuthRequired: required, Exposed: rs.cfg.Server.Exposed && !required,
-			Reply: api.Reply{Type: api.TypeClusterInfo}, Cluster: be.Directory.ClusterID(), Node: rs.name, Version: api.Version,
-			Prefix: rs.cfg.Server.Prefix, Nodes: members, Unlisted: unlisted, Stores: be.Config.Count(),
-		}, nil)
-	case "leaders":
-		if err := checkPage(since.Limit); err != nil {
+	"github.com/quorate/quorate/api"
+)
+
+// clusterRead is a verb of es.cluster.read.…. reply is called with the read's turn.
+func clusterRead[Q any](reply func(*reads, context.Context, *request, Q)) verb {
+	return verb{read: func(rs *reads, r *request) {
+		var q Q
+		if !r.decode(&q) {
+			return
+		}
+		ctx := r.withTurn(rs.ctx, &q)
+		if err := r.turn.Take(ctx); err != nil {
 			r.fail(err)
 			return
 		}
-		r.reply(rs.leaderships.leaders(ctx, since))
-	case "activity":
-		rs.readActivity(r, busy)
-	case "alerts":
-		r.reply(be.Overview.Alerts(), nil)
-	case "health":
-		at := be.Overview.Situation()
-		r.reply(at.Health(), nil)
-	default:
-		r.fail(api.UnknownVerb(r.subject))
+		reply(rs, ctx, r, q)
+	}}
+}
+
+func (rs *reads) clusterInfo(_ context.Context, r *request, _ struct{}) {
+	be := rs.backend.Load()
+	members, _ := be.Overview.Census()
+	_, unlisted := be.Directory.Nodes()
+	required := be.Config.Users().Required
+	r.reply(&api.ClusterInfoResponse{
+		AuthRequired: required, Exposed: rs.cfg.Server.Exposed && !required,
+		Reply: api.Reply{Type: api.TypeClusterInfo}, Cluster: be.Directory.ClusterID(), Node: rs.name, Version: api.Version,
+		Prefix: rs.cfg.Server.Prefix, Nodes: members, Unlisted: unlisted, Stores: be.Config.Count(),
+	}, nil)
+}
+
+func (rs *reads) readLeaders(ctx context.Context, r *request, q api.LeadersRequest) {
+	if err := checkPage(q.Limit); err != nil {
+		r.fail(err)
+		return
 	}
+	r.reply(rs.leaderships.leaders(ctx, q))
+}
+
+func (rs *reads) readAlerts(_ context.Context, r *request, _ struct{}) {
+	r.reply(rs.backend.Load().Overview.Alerts(), nil)
+}
+
+func (rs *reads) readHealth(_ context.Context, r *request, _ struct{}) {
+	at := rs.backend.Load().Overview.Situation()
+	r.reply(at.Health(), nil)
 }

@@ -16,7 +16,7 @@ import (
 // writeCluster is where es.cluster.write.… enters: quorate cluster add, remove, drain, transfer and
 // so on. All but a transfer take the route of the store config.
 func (ws *writes) writeCluster(r *request) {
-	if r.subject.Verb == "transfer" {
+	if r.verb.has(unrouted) {
 		r.spawn(func() { ws.leaderships.replyTransfer(r) })
 	} else if to := ws.routes.Get(api.ConfigStore); to != nil {
 		ws.write(r, to)
@@ -56,11 +56,9 @@ var rosterChanges = map[string]string{"add": "added", "replace": "replaced", "re
 
 func (w *memberWrite) decode(r *request) *api.Error {
 	switch {
-	case rosterChanges[w.verb] == "":
-		return api.UnknownVerb(r.subject)
 	case w.verb == "set" || w.verb == "balance":
-		if w.name != "" {
-			return api.ErrBadSubject.With("%s.%s takes no name; leave %q out", r.subject.Class, r.subject.Verb, w.name)
+		if err := r.checkNoName(); err != nil {
+			return err
 		}
 		if w.verb == "balance" {
 			return api.Unmarshal(w.raw, &w.spread)

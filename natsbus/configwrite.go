@@ -50,7 +50,8 @@ func (co *configurator) backupWrite(r *request) (*write, *api.Error) {
 		}
 		return be.Config.ReportBackup(ctx, store, q)
 	})
-	return w, cmp.Or(checkNamed(r), w.decode(r.msg.Data, &q), q.Check())
+	err := api.Unmarshal(r.msg.Data, &q)
+	return w.of(q), cmp.Or(checkNamed(r), err, q.Check())
 }
 
 // configWrite creates, changes or drops a store, or several.
@@ -63,13 +64,9 @@ type configWrite struct {
 }
 
 func (w *configWrite) decode(r *request) *api.Error {
-	switch w.verb {
-	case "txn":
+	if w.verb == "txn" {
 		w.asked = &w.txn
 		return w.decodeTxn(r)
-	case "put", "delete":
-	default:
-		return api.UnknownVerb(r.subject)
 	}
 	change := api.StoreChange{Store: r.subject.Name}
 	if err := checkNamed(r); err != nil {
@@ -99,8 +96,8 @@ func checkNamed(r *request) *api.Error {
 
 // decodeTxn gives a transaction an id, so that every try, at any node, is the same one.
 func (w *configWrite) decodeTxn(r *request) *api.Error {
-	if r.subject.Name != "" {
-		return api.ErrBadSubject.With("%s.%s takes no name; leave %q out", r.subject.Class, r.subject.Verb, r.subject.Name)
+	if err := r.checkNoName(); err != nil {
+		return err
 	}
 	if err := api.Unmarshal(w.raw, &w.txn); err != nil {
 		return err

@@ -16,5 +16,7 @@
 //	es.cluster.write.…   server ─► service.go ─► clusterwrite.go, at any node
 //	es.nosuch.write.…    server ─► service.go ─► unclaimed.go, at any node
 //
+// verbs.go has a row for each verb: its handler, and how it is counted, audited and forwarded.
+//
 // The promise: every request is admitted and replied to once (request.go), and only to an inbox.
 package natsbus

@@ -13,11 +13,11 @@ import (
 // readErased answers read.erased. A deleted store has no replica to ask.
 func (rs *reads) readErased(r *request) {
 	var q api.ErasedRequest
-	if !r.nameFits() || !r.decode(&q) {
+	if !r.decode(&q) {
 		return
 	}
 	if q.Deleted == 0 {
-		plainRead(rs.erased, nil)(rs, r)
+		plainRead(rs.erased, nil).read(rs, r)
 		return
 	}
 	ctx, cancel := context.WithTimeout(rs.ctx, readTimeout)

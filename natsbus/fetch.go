@@ -27,8 +27,10 @@ type fetches struct {
 	waiting watch.Tasks
 }
 
-// newFetch decodes a fetch.
-func newFetch(r *request) (*write, *api.Error) {
+func decodeFetch(_ *writes, r *request, _ *route.Route) (*write, *api.Error) {
+	if err := r.checkName(); err != nil {
+		return nil, err
+	}
 	var q api.SubscriptionFetchRequest
 	err := api.Unmarshal(r.msg.Data, &q)
 	if err == nil {

@@ -82,18 +82,15 @@ func (r *request) passOn(answer *nats.Msg, failed *api.Error) {
 	r.send(answer.Data, answer.Header, failed)
 }
 
-// leaderReads tell what is in flight, which only the leader knows.
-var leaderReads = []string{"subscription", "subscriptions", "deliveries", "outcomes"}
-
 const (
 	headerLast = "Quorate-Last" // marks a read that goes to no further node
 	leaderWait = time.Second    // after it, this node replies with what it knows
 )
 
-// forwardToLeader has the store's leader reply to one of leaderReads, and reports whether it did. A
-// local read stays here.
+// forwardToLeader has the store's leader reply to a read that is atLeader, and reports whether it
+// did. A local read stays here.
 func (n *node) forwardToLeader(r *request, s *stores.Store) bool {
-	if !slices.Contains(leaderReads, r.subject.Verb) || r.msg.Header.Get(headerLast) != "" {
+	if !r.verb.has(atLeader) || r.msg.Header.Get(headerLast) != "" {
 		return false
 	}
 	var o api.ReadOptions

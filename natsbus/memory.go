@@ -2,6 +2,7 @@ package natsbus
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"time"
 
@@ -33,24 +34,12 @@ const (
 	largeReply = 32 << 10
 )
 
-// pageWork is the memory that a read needs at most, unless readWork has its verb: a page of events
-// as it is stored, decoded and encoded.
+// pageWork is the memory that a read needs at most, unless its verb needs another amount: a page of
+// events as it is stored, decoded and encoded.
 const pageWork = 8 << 20
 
 // eventWork is what each event adds to that. The name of its stream does not count in a page's bytes.
 const eventWork = 2 << 10
-
-var readWork = map[string]int{
-	"search":        api.MaxSearchBytes + pageWork,
-	"streams":       32 << 20,
-	"subscriptions": 32 << 20,
-	"list":          64 << 20,
-	"leaders":       32 << 20,
-	"users":         32 << 20,
-	// Their replies are small, and they wait for other nodes during their turn.
-	"erased":   1 << 20,
-	"activity": 1 << 20,
-}
 
 // shareOf returns whose share of the budgets the request uses. Readers of a store cannot use up its
 // writers' share. All users read the configuration and the cluster, so each has a share for each
@@ -67,7 +56,7 @@ func (r *request) shareOf() string {
 	return s.Store + "." + verb.Verb + "." + r.asker.Name
 }
 
-func (r *request) isFetch() bool { return r.subject.Verb == "subscription.fetch" }
+func (r *request) isFetch() bool { return r.verb.has(fetchesEvents) }
 
 // spawn runs fn in the background, or refuses the request if too much is under way.
 func (r *request) spawn(fn func()) {
@@ -164,10 +153,7 @@ func (r *request) release() {
 // read has nothing more to wait for, see stores.Store.Catchup, and ends with the reply. query is the
 // decoded request.
 func (r *request) withTurn(ctx context.Context, query any) context.Context {
-	work, listed := readWork[r.subject.Verb]
-	if !listed {
-		work = pageWork
-	}
+	work := cmp.Or(r.verb.work, pageWork)
 	switch q := query.(type) {
 	case *api.ReadAllRequest:
 		work += eventWork * min(max(q.Limit, 0), api.MaxReadLimit)

@@ -46,8 +46,8 @@ var kinds = [...]string{
 	kindUnknown: "unknown", // the subject could not be read
 }
 
-func kindOf(s api.Subject) kind {
-	switch {
+func (r *request) kind() kind {
+	switch s := r.subject; {
 	case s.Store == "":
 		return kindUnknown
 	case s.Store == api.ConfigStore:
@@ -56,13 +56,11 @@ func kindOf(s api.Subject) kind {
 		return kindCluster
 	case s.Class == api.ClassRead:
 		return kindRead
-	}
-	switch s.Verb {
-	case "append", "appends":
+	case r.verb.has(appends):
 		return kindAppend
-	case "subscription.fetch":
+	case r.verb.has(fetchesEvents):
 		return kindFetch
-	case "subscription.ack", "subscription.nack":
+	case r.verb.has(settles):
 		return kindAck
 	}
 	return kindChange
@@ -71,7 +69,7 @@ func kindOf(s api.Subject) kind {
 // count notes that the request is dealt with; failed is why it was refused. Several appends in one
 // request count as so many requests.
 func (m *meter) count(r *request, took time.Duration, failed *api.Error) {
-	k := kindOf(r.subject)
+	k := r.kind()
 	if several := r.results; several != nil && failed == nil {
 		m.requests[k].Add(uint64(len(several.Raw)))
 		m.appends.ObserveMany(took, len(several.Raw)-len(several.Failed))

@@ -14,7 +14,8 @@ func TestMeter(t *testing.T) {
 		if store == api.ScopeStore {
 			store = "orders"
 		}
-		k := kindOf(api.Subject{Store: store, Class: v.Class, Verb: v.Verb})
+		subject := api.Subject{Store: store, Class: v.Class, Verb: v.Verb}
+		k := (&request{subject: subject, verb: verbOf(subject)}).kind()
 		if k == kindUnknown {
 			t.Errorf("%s has no kind", v.Subject())
 		}
@@ -26,7 +27,7 @@ func TestMeter(t *testing.T) {
 		}
 	}
 	var b requests
-	r := &request{at: &b, subject: api.Subject{Store: "orders", Class: api.ClassWrite, Verb: "append"}, tally: &b.writes}
+	r := &request{at: &b, subject: api.Subject{Store: "orders", Class: api.ClassWrite, Verb: "append"}, verb: verb{traits: appends}, tally: &b.writes}
 	r.count(nil)
 	r.count(api.ErrNoLeader)
 	r.count(&api.Error{Name: "of_a_newer_node"})
@@ -46,7 +47,7 @@ func TestMeter(t *testing.T) {
 // BenchmarkCount is what it costs an append to be counted when it is answered.
 func BenchmarkCount(b *testing.B) {
 	var bus requests
-	r := &request{at: &bus, subject: api.Subject{Store: "orders", Class: api.ClassWrite, Verb: "append"}, tally: &bus.writes}
+	r := &request{at: &bus, subject: api.Subject{Store: "orders", Class: api.ClassWrite, Verb: "append"}, verb: verb{traits: appends}, tally: &bus.writes}
 	for b.Loop() {
 		r.count(nil)
 	}

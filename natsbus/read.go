@@ -3,7 +3,6 @@ package natsbus
 import (
 	"context"
 	"errors"
-	"slices"
 	"time"
 
 	"github.com/nats-io/nats.go"
@@ -21,7 +20,7 @@ type reads struct {
 
 func (rs *reads) onForwarded(m *nats.Msg) {
 	if r := rs.requests.admit(m, nil); r != nil {
-		r.spawn(func() { rs.readStore(r) })
+		r.spawn(func() { rs.read(r) })
 	}
 }
 
@@ -32,70 +31,42 @@ func (rs *reads) onRead(m *nats.Msg, counted *tally) {
 		return
 	}
 	rs.farewell.Asked()
-	r.spawn(func() {
-		switch r.subject.Store {
-		case api.ConfigStore:
-			rs.readConfig(r)
-		case api.ClusterStore:
-			rs.readCluster(r)
-		default:
-			rs.readStore(r)
-		}
-	})
+	r.spawn(func() { rs.read(r) })
 }
 
-// storeReads are the verbs of reads of a store, and how each is answered.
-var storeReads = map[string]func(*reads, *request){
-	"stream":        namedRead((*stores.Store).ReadStream, func(q *api.ReadStreamRequest) *int { return &q.WaitMS }),
-	"all":           plainRead((*stores.Store).ReadAll, func(q *api.ReadAllRequest) *int { return &q.WaitMS }),
-	"query":         plainRead((*stores.Store).ReadAll, func(q *api.ReadAllRequest) *int { return &q.WaitMS }),
-	"event":         plainRead((*stores.Store).Event, nil),
-	"search":        plainRead((*stores.Store).Search, nil),
-	"types":         plainRead((*stores.Store).Types, nil),
-	"streams":       plainRead((*stores.Store).Streams, nil),
-	"metadata":      namedRead((*stores.Store).StreamState, nil),
-	"snapshot":      namedRead((*stores.Store).Snapshot, nil),
-	"snapshots":     namedRead((*stores.Store).Snapshots, nil),
-	"subscription":  namedRead((*stores.Store).Subscription, nil),
-	"subscriptions": plainRead((*stores.Store).Subscriptions, nil),
-	"parked":        namedRead((*stores.Store).Parked, nil),
-	"deliveries":    namedRead((*stores.Store).Deliveries, nil),
-	"outcomes":      plainRead((*stores.Store).Outcomes, nil),
-	"backup":        plainRead((*stores.Store).BackupEvents, nil),
-	"backup_keys":   plainRead((*stores.Store).BackupKeys, nil),
-}
-
-func (rs *reads) readStore(r *request) {
-	switch read, ok := storeReads[r.subject.Verb]; {
-	case ok:
-		read(rs, r)
-	case r.subject.Verb == "erased":
-		rs.readErased(r)
-	case r.subject.Verb == "info": // it says which node has answered
-		plainRead(func(s *stores.Store, ctx context.Context, q api.InfoRequest) (*api.StoreInfoResponse, *api.Error) {
-			v, err := s.Info(ctx, q)
-			if err == nil {
-				why, _ := rs.noMajority(s.Name())
-				v.Node, v.Asleep = rs.name, v.Asleep && why == ""
-			}
-			return v, err
-		}, nil)(rs, r)
-	default:
+func (rs *reads) read(r *request) {
+	if r.verb.read == nil {
 		r.fail(api.UnknownVerb(r.subject))
+	} else if err := r.checkName(); err != nil {
+		r.fail(err)
+	} else {
+		r.verb.read(rs, r)
 	}
+}
+
+// readInfo adds which node has answered.
+func (rs *reads) readInfo(r *request) {
+	plainRead(func(s *stores.Store, ctx context.Context, q api.InfoRequest) (*api.StoreInfoResponse, *api.Error) {
+		v, err := s.Info(ctx, q)
+		if err == nil {
+			why, _ := rs.noMajority(s.Name())
+			v.Node, v.Asleep = rs.name, v.Asleep && why == ""
+		}
+		return v, err
+	}, nil).read(rs, r)
 }
 
 // plainRead answers a verb that takes no name. waitMS is how long the request asks to wait; it is
 // nil for a verb that cannot wait.
-func plainRead[Q, V any](read func(*stores.Store, context.Context, Q) (V, *api.Error), waitMS func(*Q) *int) func(*reads, *request) {
+func plainRead[Q, V any](read func(*stores.Store, context.Context, Q) (V, *api.Error), waitMS func(*Q) *int) verb {
 	return namedRead(func(s *stores.Store, ctx context.Context, _ string, q Q) (V, *api.Error) { return read(s, ctx, q) }, waitMS)
 }
 
 // namedRead answers a verb with a name behind it.
-func namedRead[Q, V any](read func(*stores.Store, context.Context, string, Q) (V, *api.Error), waitMS func(*Q) *int) func(*reads, *request) {
-	return func(rs *reads, r *request) {
+func namedRead[Q, V any](read func(*stores.Store, context.Context, string, Q) (V, *api.Error), waitMS func(*Q) *int) verb {
+	return verb{read: func(rs *reads, r *request) {
 		var q Q
-		if !r.nameFits() || !r.decode(&q) {
+		if !r.decode(&q) {
 			return
 		}
 		asked := new(int)
@@ -147,7 +118,7 @@ func namedRead[Q, V any](read func(*stores.Store, context.Context, string, Q) (V
 				return
 			}
 		}
-	}
+	}}
 }
 
 // failRead has another node reply where this replica is at fault, and otherwise refuses the read.
@@ -189,7 +160,7 @@ func (rs *reads) openRead(ctx context.Context, r *request, limit time.Duration) 
 		}
 		return nil
 	}
-	if s.Asleep() || !r.waits && !slices.Contains(glances, r.subject.Verb) {
+	if s.Asleep() || !r.waits && !r.verb.has(passive) {
 		s.Use()
 	}
 	if rs.forwardToLeader(r, s) {
@@ -198,37 +169,7 @@ func (rs *reads) openRead(ctx context.Context, r *request, limit time.Duration) 
 	return s
 }
 
-// glances are what monitoring asks again and again. Like reads that wait, they keep no store awake.
-var glances = []string{"info", "subscription", "subscriptions", "parked", "deliveries", "outcomes", "erased"}
-
 // readLimit is how long a read may take, with the time that it asks to wait.
 func readLimit(waitMS int) time.Duration {
 	return readTimeout + time.Duration(min(max(waitMS, 0), api.MaxWait))*time.Millisecond
-}
-
-// nameFits refuses a name behind a verb that takes none, and a name that is not a stream's where
-// the verb needs a stream.
-func (r *request) nameFits() bool {
-	verb, known := api.FindVerb(r.subject)
-	if !known || verb.Name == "" {
-		return r.noName()
-	}
-	check := api.CheckStreamName
-	if verb.Name == "<name>" {
-		check = api.CheckSubscriptionName
-	}
-	if err := check(r.subject.Name); err != nil {
-		r.fail(err)
-		return false
-	}
-	return true
-}
-
-// noName refuses a name behind a verb that takes none.
-func (r *request) noName() bool {
-	if r.subject.Name == "" {
-		return true
-	}
-	r.fail(api.ErrBadSubject.With("%s.%s takes no name; leave %q out", r.subject.Class, r.subject.Verb, r.subject.Name))
-	return false
 }

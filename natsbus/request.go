@@ -42,6 +42,7 @@ type request struct {
 	msg       *nats.Msg
 	asked     string      // the subject that the client used
 	subject   api.Subject // the same, parsed
+	verb      verb
 	asker     *server.Asker
 	fromHub   bool // a client of a hub asks, without a user
 	forwarded bool // it came from another node, and must not be sent on
@@ -85,7 +86,7 @@ func (q *requests) check(r *request) *api.Error {
 	if err != nil {
 		return err
 	}
-	if r.subject = subject; r.forwarded {
+	if r.subject, r.verb = subject, verbOf(subject); r.forwarded {
 		return nil
 	}
 	if r.asker, r.fromHub, err = q.server.Identify(r.msg.Header); err == nil {
@@ -191,4 +192,25 @@ func (r *request) send(data []byte, header nats.Header, failed *api.Error) {
 	} else if failed != nil {
 		r.at.log.Debug("a request without a reply subject was refused", "subject", r.asked, "error", failed)
 	}
+}
+
+// checkName holds what follows the verb against what api.Verbs has there. The names of stores, users
+// and nodes are checked by the verbs that take them.
+func (r *request) checkName() *api.Error {
+	switch verb, _ := api.FindVerb(r.subject); verb.Name {
+	case "":
+		return r.checkNoName()
+	case "<stream>":
+		return api.CheckStreamName(r.subject.Name)
+	case "<name>":
+		return api.CheckSubscriptionName(r.subject.Name)
+	}
+	return nil
+}
+
+func (r *request) checkNoName() *api.Error {
+	if r.subject.Name == "" {
+		return nil
+	}
+	return api.ErrBadSubject.With("%s.%s takes no name; leave %q out", r.subject.Class, r.subject.Verb, r.subject.Name)
 }

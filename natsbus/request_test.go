@@ -41,7 +41,7 @@ func TestHeadersThatCannotBeRead(t *testing.T) {
 	} {
 		fmt.Fprintf(conn, "HPUB es.orders.write.append.s %d %d\r\n%s%s\r\n", len(block), len(block)+len(data), block, data)
 		m := <-got
-		if _, err := newAppend(b.writes.admit(m, false), api.Limits{}); ok != (err == nil) || !ok && !errors.Is(err, api.ErrBadRequest) {
+		if _, err := decodeAppend(b.writes.admit(m, false)); ok != (err == nil) || !ok && !errors.Is(err, api.ErrBadRequest) {
 			t.Errorf("%q: %v", block, err)
 		}
 	}

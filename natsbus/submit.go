@@ -75,27 +75,30 @@ func (ss *submissions) onSubmit(m *nats.Msg, counted *tally) {
 	r.reply(ss.pendingSubmission(&s), err)
 }
 
+func submittedPut(r *request) (string, api.StoreChange, *api.Error) {
+	var q api.ConfigSubmitPutRequest
+	err := api.Unmarshal(r.msg.Data, &q)
+	return q.RequestID, api.StoreChange{Store: r.subject.Name, Put: &api.StorePut{Options: q.Options, SameAs: q.SameAs}, ExpectedVersion: q.ExpectedVersion}, err
+}
+
+func submittedDelete(r *request) (string, api.StoreChange, *api.Error) {
+	var q api.ConfigSubmitDeleteRequest
+	err := api.Unmarshal(r.msg.Data, &q)
+	return q.RequestID, api.StoreChange{Store: r.subject.Name, Delete: true, ExpectedVersion: q.ExpectedVersion}, err
+}
+
 // submitted decodes a request of the class submit.
 func submitted(r *request) (id string, change api.StoreChange, err *api.Error) {
 	if r.subject.Store != api.ConfigStore {
 		return "", change, api.ErrUnknownVerb.With("%s.submit is not known; only changes of the configuration are accepted for later: config.submit.put.<store> and config.submit.delete.<store>", r.subject.Store)
 	}
-	if _, known := api.FindVerb(r.subject); !known {
+	if r.verb.submit == nil {
 		return "", change, api.UnknownVerb(r.subject)
 	}
 	if err := cmp.Or(checkNamed(r), r.checkAdminSize()); err != nil {
 		return "", change, err
 	}
-	change.Store = r.subject.Name
-	if r.subject.Verb == "put" {
-		var q api.ConfigSubmitPutRequest
-		err = api.Unmarshal(r.msg.Data, &q)
-		id, change.Put, change.ExpectedVersion = q.RequestID, &api.StorePut{Options: q.Options, SameAs: q.SameAs}, q.ExpectedVersion
-	} else {
-		var q api.ConfigSubmitDeleteRequest
-		err = api.Unmarshal(r.msg.Data, &q)
-		id, change.Delete, change.ExpectedVersion = q.RequestID, true, q.ExpectedVersion
-	}
+	id, change, err = r.verb.submit(r)
 	if err == nil {
 		err = change.Check()
 	}

@@ -34,10 +34,6 @@ type userOrder struct {
 	By      string          `json:"by,omitempty"` // who asks
 }
 
-func isUserVerb(verb string) bool {
-	return verb == "user_put" || verb == "user_delete" || verb == "auth"
-}
-
 // userWrite decodes a change of users.
 func (co *configurator) userWrite(r *request) (*write, *api.Error) {
 	u := &userWrite{configurator: co, verb: r.subject.Verb, name: r.subject.Name, userOrder: userOrder{Request: r.msg.Data, By: r.asker.Name}}
@@ -66,8 +62,8 @@ func (w *userWrite) decode(r *request) *api.Error {
 		}
 	}
 	if w.verb == "auth" {
-		if w.name != "" {
-			return api.ErrBadSubject.With("%s.%s takes no name; leave %q out", r.subject.Class, r.subject.Verb, w.name)
+		if err := r.checkNoName(); err != nil {
+			return err
 		}
 		return api.Unmarshal(w.Request, &w.auth)
 	}

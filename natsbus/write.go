@@ -143,56 +143,58 @@ func (ws *writes) decodeWithin(r *request, to *route.Route) (*write, *api.Error)
 	if err != nil {
 		return nil, err
 	}
-	w, err := ws.decode(r, to)
+	if r.verb.write == nil {
+		return nil, api.UnknownVerb(r.subject)
+	}
+	w, err := r.verb.write(ws, r, to)
 	if err != nil {
 		return nil, err
 	}
-	if r.subject.Verb == "append" || r.subject.Verb == "appends" { // checked, and so not much larger than they arrived
+	if r.verb.has(appends) { // checked, and so not much larger than they arrived
 		r.releaseBytes(decoded)
 	}
 	return w, r.acquire(w.added)
 }
 
-func (ws *writes) decode(r *request, to *route.Route) (*write, *api.Error) {
-	switch {
-	case r.subject.Store == api.ClusterStore:
-		return ws.config.memberWrite(r)
-	case r.subject.Store == api.ConfigStore && isUserVerb(r.subject.Verb):
-		return ws.config.userWrite(r)
-	case r.subject.Store == api.ConfigStore && r.subject.Verb == "backup":
-		return ws.config.backupWrite(r)
-	case r.subject.Store == api.ConfigStore:
-		return ws.config.storeWrite(r)
-	case r.subject.Verb != "append" && r.subject.Verb != "appends":
-		return newChange(r)
-	}
-	if s, here := to.Replica().(*stores.Store); here {
-		return newAppend(r, s.Limits())
-	}
-	record, _ := ws.backend.Load().Config.Record(r.subject.Store)
-	return newAppend(r, record.Options.Limits)
+// appendWrite is a verb that appends.
+func appendWrite(decode func(form.Request, *write) *api.Error) verb {
+	return verb{traits: appends, write: func(ws *writes, r *request, to *route.Route) (*write, *api.Error) {
+		q := form.Request{Msg: r.msg, Asked: r.asked, Subject: r.subject, Came: r.began, Forwarded: r.forwarded}
+		if s, here := to.Replica().(*stores.Store); here {
+			q.Limits = s.Limits()
+		} else {
+			record, _ := ws.backend.Load().Config.Record(r.subject.Store)
+			q.Limits = record.Options.Limits
+		}
+		if users := r.at.server.Users(); r.asker != server.NoUser && users.Required && users.NameUsers {
+			q.User, q.Imports = r.asker.Name, r.asker.MayAdmin(r.subject.Store)
+		}
+		w := newWrite(nil).of(api.AppendRequest{})
+		return w, decode(q, w)
+	}}
 }
 
-// newAppend decodes one append, or several.
-func newAppend(r *request, limits api.Limits) (*write, *api.Error) {
-	q := form.Request{Msg: r.msg, Asked: r.asked, Subject: r.subject, Limits: limits, Came: r.began, Forwarded: r.forwarded}
-	if users := r.at.server.Users(); r.asker != server.NoUser && users.Required && users.NameUsers {
-		q.User, q.Imports = r.asker.Name, r.asker.MayAdmin(r.subject.Store)
-	}
-	w := newWrite(nil).of(api.AppendRequest{})
-	if r.subject.Verb == "append" {
-		a, err := q.Append()
-		w.added, w.Payload = q.Added, func() ([]byte, error) { return form.Payload(a) }
-		w.Begin = func(leader route.Replica, done stores.Done) *api.Error { return leader.(*stores.Store).Begin(a, done) }
-		return w, err
-	}
+func oneAppend(q form.Request, w *write) *api.Error {
+	a, err := q.Append()
+	w.added, w.Payload = q.Added, func() ([]byte, error) { return form.Payload(a) }
+	w.Begin = func(leader route.Replica, done stores.Done) *api.Error { return leader.(*stores.Store).Begin(a, done) }
+	return err
+}
+
+func severalAppends(q form.Request, w *write) *api.Error {
 	all, err := q.Appends()
 	if err != nil {
-		return nil, err
+		return err
 	}
 	// The request as a whole is refused before the state is asked for any append.
 	w.added, w.Payload, w.Weight, w.proves = q.Added, all.Payload, int64(all.Len()), provesNothing
-	return w.begins(all.Begin), nil
+	w.begins(all.Begin)
+	return nil
+}
+
+// configures is a verb that the leader of config carries out.
+func configures(decode func(*configurator, *request) (*write, *api.Error)) verb {
+	return verb{write: func(ws *writes, r *request, _ *route.Route) (*write, *api.Error) { return decode(ws.config, r) }}
 }
 
 // conclude replies with the outcome of the write's last try. No reply says that nothing was written

@@ -95,7 +95,7 @@ func TestAnUnknownOutcomeIsRemembered(t *testing.T) {
 	b := alone(t)
 	unknown := api.ErrOutcomeUnknown.With("the first try")
 	first, _ := asked(t, b, "es.orders.write.append.a", `{"events":[{"type":"T"}]}`)
-	appends, err := newAppend(first, api.Limits{})
+	appends, err := decodeAppend(first)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -185,4 +185,10 @@ func TestForwardedFetchOfWhoHasGone(t *testing.T) {
 	if got := request("subscription.fetch", `{"wait_ms":20000}`).Data; !bytes.Contains(got, []byte(`"attempt":1`)) {
 		t.Errorf("the next consumer gets %s", got)
 	}
+}
+
+// decodeAppend decodes an append to a store without limits.
+func decodeAppend(r *request) (*write, *api.Error) {
+	w := newWrite(nil).of(api.AppendRequest{})
+	return w, oneAppend(form.Request{Msg: r.msg, Asked: r.asked, Subject: r.subject, Came: r.began}, w)
 }

@@ -1,0 +1,155 @@
+package natsbus
+
+import (
+	"context"
+
+	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/configsvc"
+	"github.com/quorate/quorate/natsbus/route"
+	"github.com/quorate/quorate/stores"
+)
+
+// verb is what a node knows of one request. api.Verbs has its name and its roles, and api/retry.go
+// says whether a write may be sent twice. The zero value is a verb that does not exist.
+type verb struct {
+	// One of these is set, by the class, unless the verb is unrouted. read replies; the others decode.
+	read   func(*reads, *request)
+	write  writeDecoder
+	submit func(*request) (id string, _ api.StoreChange, _ *api.Error)
+
+	traits trait
+	work   int // bytes that a read needs at most; 0: pageWork
+}
+
+type writeDecoder func(*writes, *request, *route.Route) (*write, *api.Error)
+
+type trait uint16
+
+const (
+	passive       trait = 1 << iota // monitoring repeats it, so it keeps no store awake
+	atLeader                        // it reports what is in flight, which only the leader knows
+	readsEvents                     // it counts as activity, which looking at a store in the console does not
+	appends                         // it is counted as an append, and is small once it is checked
+	fetchesEvents                   // it may wait for long, like a read
+	settles                         // an ack or a nack. They come in crowds, which the subscription bounds
+	audited                         // it has effects outside the store; requests of admins are audited anyway
+	unrouted                        // a write that the client's node carries out
+)
+
+func (v verb) has(t trait) bool { return v.traits&t != 0 }
+
+func (v verb) with(t trait) verb {
+	v.traits |= t
+	return v
+}
+
+func (v verb) needs(bytes int) verb {
+	v.work = bytes
+	return v
+}
+
+type verbKey struct{ scope, class, verb string }
+
+// verbOf returns the row of a parsed subject.
+func verbOf(s api.Subject) verb {
+	scope := s.Store
+	if scope != api.ConfigStore && scope != api.ClusterStore {
+		scope = api.ScopeStore
+	}
+	return verbs[verbKey{scope, s.Class, s.Verb}]
+}
+
+// verbs has one row for each of api.Verbs. init fills it, because some handlers lead back to verbOf.
+var verbs map[verbKey]verb
+
+func init() {
+	const (
+		store, config, cluster = api.ScopeStore, api.ConfigStore, api.ClusterStore
+		r, w, submit           = api.ClassRead, api.ClassWrite, api.ClassSubmit
+
+		longList = 32 << 20
+		asksAll  = 1 << 20 // the reply is small, and the read waits for other nodes during its turn
+	)
+	type replica = stores.Store
+	readAll := plainRead((*replica).ReadAll, func(q *api.ReadAllRequest) *int { return &q.WaitMS }).with(readsEvents)
+	changesStores, changesUsers := configures((*configurator).storeWrite), configures((*configurator).userWrite)
+	changesMembers := configures((*configurator).memberWrite)
+
+	verbs = map[verbKey]verb{
+		{store, w, "append"}:          appendWrite(oneAppend),
+		{store, w, "appends"}:         appendWrite(severalAppends),
+		{store, w, "snapshot"}:        streamWrite((*replica).PutSnapshot, nil),
+		{store, w, "snapshot_delete"}: streamWrite((*replica).DeleteSnapshots, nil),
+		{store, w, "delete"}:          streamWrite((*replica).DeleteStream, func(q *api.DeleteStreamRequest) **int64 { return &q.ExpectedVersion }),
+		{store, w, "erase"}:           streamWrite((*replica).EraseStream, func(q *api.EraseRequest) **int64 { return &q.ExpectedVersion }),
+		{store, w, "truncate"}:        streamWrite((*replica).TruncateStream, func(q *api.TruncateStreamRequest) **int64 { return &q.ExpectedVersion }),
+		{store, w, "metadata"}:        streamWrite((*replica).PutStreamMetadata, func(q *api.StreamMetadataRequest) **int64 { return &q.ExpectedVersion }),
+		{store, w, "restore"}:         changeWrite((*request).checkNoName, restore, nil),
+		{store, w, "erased_ack"}:      changeWrite(nil, (*replica).AckErased, nil),
+		{store, w, "view"}:            changeWrite(nil, (*replica).ReportView, nil),
+
+		{store, w, "subscription.create"}: subscriptionWrite((*replica).CreateSubscription, completeSubscription).with(audited),
+		{store, w, "subscription.update"}: subscriptionWrite((*replica).UpdateSubscription, checkSubscriptionUpdate).with(audited),
+		{store, w, "subscription.fetch"}:  {write: decodeFetch, traits: fetchesEvents},
+		{store, w, "subscription.ack"}:    orPushAck(subscriptionWrite((*replica).AckSubscription, nil)).with(settles),
+		{store, w, "subscription.nack"}:   subscriptionWrite((*replica).NackSubscription, nil).with(settles),
+		{store, w, "subscription.replay"}: subscriptionWrite((*replica).ReplaySubscription, nil).with(audited),
+		{store, w, "subscription.drop"}:   subscriptionWrite((*replica).DropParked, nil),
+		{store, w, "subscription.delete"}: subscriptionWrite(deleteSubscription, nil),
+
+		{store, r, "stream"}:        namedRead((*replica).ReadStream, func(q *api.ReadStreamRequest) *int { return &q.WaitMS }).with(readsEvents),
+		{store, r, "all"}:           readAll,
+		{store, r, "query"}:         readAll,
+		{store, r, "event"}:         plainRead((*replica).Event, nil),
+		{store, r, "search"}:        plainRead((*replica).Search, nil).needs(api.MaxSearchBytes + pageWork),
+		{store, r, "types"}:         plainRead((*replica).Types, nil),
+		{store, r, "streams"}:       plainRead((*replica).Streams, nil).needs(longList),
+		{store, r, "metadata"}:      namedRead((*replica).StreamState, nil),
+		{store, r, "snapshot"}:      namedRead((*replica).Snapshot, nil).with(readsEvents),
+		{store, r, "snapshots"}:     namedRead((*replica).Snapshots, nil),
+		{store, r, "subscription"}:  namedRead((*replica).Subscription, nil).with(passive | atLeader),
+		{store, r, "subscriptions"}: plainRead((*replica).Subscriptions, nil).with(passive | atLeader).needs(longList),
+		{store, r, "parked"}:        namedRead((*replica).Parked, nil).with(passive),
+		{store, r, "deliveries"}:    namedRead((*replica).Deliveries, nil).with(passive | atLeader),
+		{store, r, "outcomes"}:      plainRead((*replica).Outcomes, nil).with(passive | atLeader),
+		{store, r, "backup"}:        plainRead((*replica).BackupEvents, nil),
+		{store, r, "backup_keys"}:   plainRead((*replica).BackupKeys, nil),
+		{store, r, "erased"}:        {read: (*reads).readErased, traits: passive, work: asksAll},
+		{store, r, "info"}:          {read: (*reads).readInfo, traits: passive},
+
+		{config, w, "put"}:         changesStores,
+		{config, w, "delete"}:      changesStores,
+		{config, w, "txn"}:         changesStores,
+		{config, w, "backup"}:      configures((*configurator).backupWrite),
+		{config, w, "user_put"}:    changesUsers,
+		{config, w, "user_delete"}: changesUsers,
+		{config, w, "auth"}:        changesUsers,
+		{config, submit, "put"}:    {submit: submittedPut},
+		{config, submit, "delete"}: {submit: submittedDelete},
+
+		{config, r, "get"}:        configRead((*configsvc.Service).Get, nil),
+		{config, r, "list"}:       {read: (*reads).listStores, work: 2 * longList},
+		{config, r, "history"}:    configRead((*configsvc.Service).History, nil),
+		{config, r, "backup"}:     configRead((*configsvc.Service).BackupStatus, nil),
+		{config, r, "changes"}:    configRead(nameless((*configsvc.Service).Changes), func(q *api.ConfigChangesRequest) int { return q.WaitMS }),
+		{config, r, "submission"}: {read: (*reads).readSubmission},
+		{config, r, "ticket"}:     {read: (*reads).issueTicket, traits: audited},
+		{config, r, "users"}:      configRead(nameless(users), nil).needs(longList),
+		{config, r, "whoami"}:     {read: (*reads).readWhoami},
+
+		{cluster, w, "transfer"}: {traits: unrouted},
+		{cluster, w, "add"}:      changesMembers,
+		{cluster, w, "replace"}:  changesMembers,
+		{cluster, w, "remove"}:   changesMembers,
+		{cluster, w, "drain"}:    changesMembers,
+		{cluster, w, "undrain"}:  changesMembers,
+		{cluster, w, "set"}:      changesMembers,
+		{cluster, w, "balance"}:  changesMembers,
+
+		{cluster, r, "info"}:     clusterRead((*reads).clusterInfo),
+		{cluster, r, "leaders"}:  clusterRead((*reads).readLeaders).needs(longList),
+		{cluster, r, "activity"}: clusterRead(func(rs *reads, _ context.Context, r *request, q api.ActivityRequest) { rs.readActivity(r, q) }).needs(asksAll),
+		{cluster, r, "alerts"}:   clusterRead((*reads).readAlerts),
+		{cluster, r, "health"}:   clusterRead((*reads).readHealth),
+	}
+}
