@@ -1,8 +1,10 @@
 package sim
 
 import (
+	"context"
 	"errors"
 	"fmt"
+	"net"
 	"os"
 	"os/exec"
 	"regexp"
@@ -21,7 +23,41 @@ var hooks interface {
 	// current returns the process of the calling goroutine, or nil for one of the test.
 	current() *Process
 	// install makes the packages net, os and syscall serve simulated processes.
-	install(*Network)
+	install(system)
+}
+
+// system is what those packages call in place of the operating system.
+type system struct {
+	dial    func(ctx context.Context, address string) (net.Conn, error)
+	listen  func(address string) (net.Listener, error)
+	opened  func(*os.File)
+	exit    func(code int)  // returns only to a goroutine of the test
+	environ func() []string // nil for a goroutine of the test
+}
+
+func newSystem(n *Network) system {
+	return system{
+		dial: func(ctx context.Context, address string) (net.Conn, error) {
+			return n.dial(ctx, hooks.current(), address)
+		},
+		listen: func(address string) (net.Listener, error) { return n.listen(hooks.current(), address) },
+		opened: func(f *os.File) {
+			if p := hooks.current(); p != nil {
+				p.opened(f)
+			}
+		},
+		exit: func(code int) {
+			if p := hooks.current(); p != nil {
+				p.exit(code)
+			}
+		},
+		environ: func() []string {
+			if p := hooks.current(); p != nil {
+				return p.env
+			}
+			return nil
+		},
+	}
 }
 
 // group is the goroutines of a process. A goroutine is in the group of the one that started it.
@@ -98,7 +134,7 @@ func runInBubble(t *testing.T, body func(*testing.T)) {
 			}
 		}()
 		network = newNetwork()
-		hooks.install(network)
+		hooks.install(newSystem(network))
 		t.Cleanup(func() { // the last one to run
 			switch {
 			case t.Failed():
