@@ -15,7 +15,9 @@ import (
 //
 //	snapshot  op (1) · stream (text) · version (uvarint) · time (varint, Unix µs) · keep (uvarint) · flags (1) · type (text) · metadata (bytes) · data (bytes)
 //
-// and the value under its key: time · flags · type · metadata · data, encoded the same.
+// and the key, which has ^version so that the newest snapshot comes first:
+//
+//	n stream 00 ^version (8)  time · flags · type · metadata · data, encoded as in the command
 const keySnapshot = 'n'
 
 // What a SnapshotChange does.

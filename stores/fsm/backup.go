@@ -4,7 +4,6 @@ import (
 	"encoding/binary"
 	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/quorate/quorate/api"
 )
@@ -78,7 +77,7 @@ func (f *FSM) BackupKeys(fn func(key, value []byte) error) (position, applied ui
 		}
 		position, applied = v.st.position, v.st.applied
 		return v.scan("", "", func(key string, sealed []byte) (bool, error) {
-			if key[0] == keyRestore || key[0] == keyFollowed || key[0] == keyStream && isAlias(key[1:]) { // see erase.go
+			if omitted := familyOf(key).omitted; omitted != nil && omitted(key) {
 				return true, nil
 			}
 			value, err := unseal([]byte(key), sealed)
@@ -115,33 +114,48 @@ type KeyFacts struct {
 }
 
 // DescribeKey reads a key of a backup.
-func DescribeKey(k api.BackupKey) (f KeyFacts, _ error) {
-	key, r := string(k.Key), reader{rest: k.Value}
+func DescribeKey(k api.BackupKey) (KeyFacts, error) {
+	key := string(k.Key)
 	if !sound(key, k.Value) {
-		return f, unreadable(k.Key)
+		return KeyFacts{}, unreadable(k.Key)
 	}
-	if len(key) < 2 {
-		return f, nil
+	if f := familyOf(key); f.describe != nil && len(key) > 1 {
+		return f.describe(key, k.Value)
 	}
-	name, rest, _ := strings.Cut(key[1:], "\x00")
-	f = KeyFacts{Owner: OfSubscription, Name: name}
-	switch key[0] {
-	case keyStream:
-		s, err := decodeStream(k.Value)
-		return KeyFacts{Owner: OfStream, Name: name, State: s.api(name, 0)}, err
-	case keySnapshot:
-		return KeyFacts{Owner: OfSnapshot, Name: name, Version: ^parseU64([]byte(rest)), Time: r.varint()}, nil
-	case keySubscription:
-		r.uvarint()
-		f.Time = r.varint()
-	case keyProgress:
-	case keyParked, keyPostponed:
-		if len(rest) >= 8 {
-			f.Position = parkedPosition(key)
-			f.Parked, f.Postponed = key[0] == keyParked, key == postponedKey(name, f.Position)
-		}
-	default:
-		return KeyFacts{}, nil
+	return KeyFacts{}, nil
+}
+
+func describeStream(key string, value []byte) (KeyFacts, error) {
+	name, _ := splitKey(key)
+	s, err := decodeStream(value)
+	return KeyFacts{Owner: OfStream, Name: name, State: s.api(name, 0)}, err
+}
+
+func describeSnapshot(key string, value []byte) (KeyFacts, error) {
+	name, rest := splitKey(key)
+	r := reader{rest: value}
+	return KeyFacts{Owner: OfSnapshot, Name: name, Version: ^parseU64([]byte(rest)), Time: r.varint()}, nil
+}
+
+func describeConfig(key string, value []byte) (KeyFacts, error) {
+	name, _ := splitKey(key)
+	r := reader{rest: value}
+	r.uvarint() // the id
+	return KeyFacts{Owner: OfSubscription, Name: name, Time: r.varint()}, nil
+}
+
+func describeProgress(key string, _ []byte) (KeyFacts, error) {
+	name, _ := splitKey(key)
+	return KeyFacts{Owner: OfSubscription, Name: name}, nil
+}
+
+// describeSetAside describes a key of parked or postponed events.
+func describeSetAside(key string, _ []byte) (KeyFacts, error) {
+	name, rest := splitKey(key)
+	f := KeyFacts{Owner: OfSubscription, Name: name}
+	if len(rest) >= 8 {
+		f.Position = parkedPosition(key)
+		f.Parked, f.Postponed = key == parkedKey(name, f.Position), key == postponedKey(name, f.Position)
 	}
 	return f, nil
 }

@@ -15,7 +15,7 @@
 //	events   position (8)          an event, with pointers to earlier ones of its stream (record.go)
 //	names    number (8)            a stream's name
 //	runs     run (8) · fence       sorted entries: ids, streams, types and tags (runs/block.go)
-//	keys     key                   states of streams, snapshots, subscriptions (keys.go)
+//	keys     key                   states of streams, snapshots, subscriptions (families.go)
 //	swept    stream                how far its events were scavenged (scavenge.go)
 //	times    stretch (8)           how late the latest of its events happened (timeindex.go)
 //	filters  run (8) · chunk (8)   lines of a Bloom filter (runs/bloom.go)

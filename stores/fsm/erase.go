@@ -106,16 +106,17 @@ func (c *StreamChange) erase(a *applier) (any, *api.Error, error) {
 	if err := a.erase(c.Stream, h.count, &e); err != nil {
 		return nil, nil, err
 	}
-	return EraseResult{Erasure: e, Changed: true}, nil, a.dropReasons(map[uint64]bool{h.number: true})
+	return EraseResult{Erasure: e, Changed: true}, nil, a.redact(map[uint64]bool{h.number: true})
 }
 
 // erase replaces the keys of a stream of so many events by a tombstone, and numbers the erasure.
 func (a *applier) erase(stream string, count uint64, e *api.Erasure) error {
-	if _, err := a.dropKeys(snapshotPrefix(stream), "", 0); err != nil {
-		return err
-	}
-	if _, err := a.dropKey(streamKey(stream)); err != nil {
-		return err
+	for _, f := range families {
+		if f.dropStream != nil {
+			if err := f.dropStream(a, stream); err != nil {
+				return err
+			}
+		}
 	}
 	a.st.gone.Erasures++
 	a.st.gone.ErasedAt, e.Number = a.index, a.st.gone.Erasures
@@ -124,6 +125,32 @@ func (a *applier) erase(stream string, count uint64, e *api.Erasure) error {
 		return err
 	}
 	return a.putStream(aliasFor(e.Hash), &streamState{first: count, tombstoned: true, erasure: e.Number})
+}
+
+// isErasedTombstone reports whether a stream's key is the tombstone that an erasure has put. A restore
+// recreates it from the erasure.
+func isErasedTombstone(key string) bool { return isAlias(key[1:]) }
+
+func (a *applier) dropStreamState(stream string) error {
+	_, err := a.dropKey(streamKey(stream))
+	return err
+}
+
+func (a *applier) dropSnapshots(stream string) error {
+	_, err := a.dropKeys(snapshotPrefix(stream), "", 0)
+	return err
+}
+
+// redact removes from all values what they may reveal about the erased streams with these numbers.
+func (a *applier) redact(streams map[uint64]bool) error {
+	for _, f := range families {
+		if f.redact != nil {
+			if err := f.redact(a, streams); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
 }
 
 // dropReasons forgets why events of the streams with the numbers were parked: that is free text.

@@ -231,22 +231,29 @@ func (n *erasureNotes) carryOut(a *applier) error {
 			return err
 		}
 	}
-	return a.dropReasons(streams)
+	return a.redact(streams)
 }
 
-// namesInKeys finds the noted streams' names in their states and snapshots: no event may have them.
+// namesInKeys finds the noted streams' names in keys, for streams of which no event has the name.
 func (n *erasureNotes) namesInKeys(a *applier) (map[api.Digest]string, error) {
 	names := make(map[api.Digest]string, len(n.erasures))
 	for _, e := range n.erasures {
 		names[e.Hash] = ""
 	}
 	look := func(key string, _ []byte) (bool, error) {
-		name, _, _ := strings.Cut(key[1:], "\x00")
+		name, _ := splitKey(key)
 		hash := api.StreamHash(name)
 		if _, noted := names[hash]; noted {
 			names[hash] = name
 		}
 		return true, nil
 	}
-	return names, cmp.Or(a.scanKeys(streamKey(""), "", look), a.scanKeys(string(rune(keySnapshot)), "", look))
+	for _, f := range families {
+		if f.dropStream != nil {
+			if err := a.scanKeys(string(rune(f.prefix)), "", look); err != nil {
+				return nil, err
+			}
+		}
+	}
+	return names, nil
 }

@@ -11,14 +11,7 @@ import (
 )
 
 // Keys are what a store knows beside its events: an ordered map of names to values, replicated like
-// everything else. Each kind of thing has a first byte of its own:
-//
-//	n stream 00 ^version (8)   a snapshot of an aggregate; ^version, so that the newest comes first (aggregatesnapshot.go)
-//	s stream                        what there is of a stream beside its events (stream.go)
-//	e and f                    erasures (erase.go)
-//	z                          how far the restore of a backup is (restore.go)
-//	u, w and p                 durable subscriptions (subscription.go)
-//	l                          events that subscriptions have postponed (postponed.go)
+// everything else. Each kind of key has a first byte of its own, and a row in families.go.
 //
 // A key is at most maxKey bytes. Values are sealed with a checksum when they are put, and stay
 // sealed in memory and on disk. In a memtable a nil value says that the key is gone. There are few
@@ -34,6 +27,12 @@ const maxKey = 4096
 
 // keyCost is what a key takes in a memtable beside its bytes.
 const keyCost = 120
+
+// splitKey returns the name that follows a key's prefix, and the rest after the name's zero byte.
+func splitKey(key string) (name, rest string) {
+	name, rest, _ = strings.Cut(key[1:], "\x00")
+	return name, rest
+}
 
 // put stores a key, or says that it is gone when sealed is nil. Both are kept.
 func (m *memtable) put(key string, sealed []byte) {

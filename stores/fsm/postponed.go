@@ -4,7 +4,6 @@ import (
 	"encoding/binary"
 	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/quorate/quorate/api"
 )
@@ -194,8 +193,11 @@ func (f *FSM) Due(name string, position uint64) (due int64, err error) {
 
 // postponedFits reports whether a restored key is one of those above, with the others that belong
 // to it.
-func (v *view) postponedFits(key string) bool {
-	name, rest, _ := strings.Cut(key[1:], "\x00")
+func (v *view) postponedFits(key string, _ []byte) bool {
+	if v.st.kinds < KindExtended { // outside an envelope, older members may have got it too, and refuse it
+		return false
+	}
+	name, rest := splitKey(key)
 	n, err := v.counter(key)
 	count, _ := v.counter(postponedCountKey(name))
 	if err != nil || count == 0 || count > api.MaxPostponed || v.sealed(progressKey(name)) == nil {

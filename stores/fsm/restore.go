@@ -1,7 +1,6 @@
 package fsm
 
 import (
-	"bytes"
 	"encoding/binary"
 	"encoding/json"
 	"fmt"
@@ -368,10 +367,7 @@ func (c *RestoreChange) keys(a *applier, p *restoreState) (*api.Error, error) {
 		return api.ErrRestoreRefused.With("the page has the keys %d to %d, and the store has %d; send pages as the backup has them", first, first+uint64(len(page)), p.keys), nil
 	}
 	for i := range page {
-		if k := page[i].Key; len(k) == 0 || len(k) > maxKey || k[0] == keyRestore {
-			return api.ErrRestoreRefused.With("%.40q… is not a key of a backup", k), nil
-		}
-		if refused, err := a.checkRestoredStream(&page[i]); refused != nil || err != nil {
+		if refused, err := a.admitKey(&page[i]); refused != nil || err != nil {
 			return refused, err
 		}
 	}
@@ -416,75 +412,6 @@ func (c *RestoreChange) end(a *applier, p *restoreState) (*api.Error, error) {
 	return nil, a.putRestore(p)
 }
 
-// checkRestoredStream refuses a stream's state that this program cannot read, or that says that
-// more is gone than there is: it would be met as damage later.
-func (a *applier) checkRestoredStream(k *api.BackupKey) (*api.Error, error) {
-	if k.Key[0] != keyStream {
-		return nil, nil
-	}
-	name := string(k.Key[1:])
-	s, err := decodeStream(k.Value)
-	if err != nil || s.erasure > 0 {
-		return unreadable(k.Key), nil
-	}
-	h, err := a.restoredHead(name)
-	if err != nil {
-		return nil, err
-	}
-	if s.first > h.count || (s.deleted || s.tombstoned) && s.first != h.count {
-		return api.ErrRestoreRefused.With("stream %s has %d events, and its first one is said to be version %d; this is no backup of one store, delete the store", name, h.count, s.first), nil
-	}
-	return nil, nil
-}
-
-// checkRestoredKeys refuses to end a restore with keys that this program cannot read: those of a
-// newer version, or of a file that was made up. More of what such a file may hold was refused by
-// the leader, page by page.
-func (a *applier) checkRestoredKeys() (refused *api.Error, err error) {
-	v, err := a.view(true)
-	if err != nil {
-		return nil, err
-	}
-	err = v.scan("", "", func(key string, sealed []byte) (bool, error) {
-		if _, err := unseal([]byte(key), sealed); err != nil {
-			return false, err
-		}
-		fits := true
-		switch key[0] {
-		case keyRestore, keyStream: // streams were looked at when they came
-		case keySnapshot:
-			fits = len(key) > len(snapshotPrefix(""))+8
-			if fits {
-				_, err := decodeSnapshot(key, sealed)
-				fits = err == nil
-			}
-		case keySubscription, keyProgress:
-			if len(key) > 1 { // without a name it is the last id that was given
-				s, err := v.subscription(key[1:])
-				fits = err == nil && s != nil && s.Config.Check() == nil
-			}
-		case keyParked:
-			fits = len(key) > 1+1+8 && key[len(key)-9] == 0
-		case keyPostponed: // outside an envelope, older members may have got it too, and refuse it
-			fits = a.st.kinds >= KindExtended && v.postponedFits(key)
-		default:
-			fits = false
-		}
-		if !fits {
-			refused = unreadable([]byte(key))
-		}
-		return fits, nil
-	})
-	return refused, err
-}
-
-func unreadable(key []byte) *api.Error {
-	return api.ErrRestoreRefused.With("the backup's key %.40q cannot be read; was it made by a newer version? upgrade this cluster, delete the store and restore again", key)
-}
-
-// maxSubscriptionID is beyond what a store can have come to.
-const maxSubscriptionID = 1 << 62
-
 // Check sets Origins and Extended.
 //
 // It refuses a page of a backup that was made up in a way that apply lets
@@ -513,8 +440,10 @@ func (c *RestoreChange) Check() *api.Error {
 			return nil
 		}
 		for i := range page {
-			c.Extended = c.Extended || extendsSubscriptions(page[i].Key, page[i].Value) || bytes.HasPrefix(page[i].Key, []byte{keyErasure})
-			if !sound(string(page[i].Key), page[i].Value) {
+			key, value := string(page[i].Key), page[i].Value
+			f := familyOf(key)
+			c.Extended = c.Extended || f.extended != nil && f.extended(value)
+			if !sound(key, value) {
 				return unreadable(page[i].Key)
 			}
 		}
@@ -526,38 +455,4 @@ func (c *RestoreChange) Check() *api.Error {
 func writable(micro int64) bool {
 	year := time.UnixMicro(micro).UTC().Year()
 	return year >= 0 && year <= 9999
-}
-
-// sound reports whether key and value are what a store may have, as far as they show it. It does
-// not look at what apply looks at.
-func sound(key string, value []byte) bool {
-	r := reader{rest: value}
-	switch name := key[min(1, len(key)):]; {
-	case key == "":
-	case key == subscriptionKey(""):
-		return r.uvarint() < maxSubscriptionID && r.end() == nil
-	case key[0] == keySubscription:
-		return r.uvarint() < maxSubscriptionID && writable(r.varint()) && r.err == nil && api.CheckSubscriptionName(name) == nil
-	case key[0] == keyProgress:
-		return api.CheckSubscriptionName(name) == nil
-	case key[0] == keyParked:
-		if n := len(name) - 9; n < 0 || name[n] != 0 || api.CheckSubscriptionName(name[:n]) != nil {
-			return false
-		}
-		p, err := decodeParked(key, value)
-		return err == nil && p.N >= 0 && p.N <= 1<<30 && writable(p.Time.UnixMicro())
-	case key[0] == keySnapshot:
-		n := len(name) - 9
-		if n < 0 || name[n] != 0 || api.CheckStreamName(name[:n]) != nil {
-			return false
-		}
-		at := r.varint()
-		var c SnapshotChange
-		c.decodeBody(&r)
-		return r.end() == nil && writable(at) && (!c.JSON || json.Valid(c.Data)) && (len(c.Metadata) == 0 || json.Valid(c.Metadata))
-	case key[0] == keyStream:
-		s, err := decodeStream(value)
-		return err == nil && api.CheckStreamName(name) == nil && (len(s.custom) == 0 || json.Valid(s.custom))
-	}
-	return true
 }

@@ -321,7 +321,7 @@ func (c *StreamChange) apply(a *applier) (any, *api.Error, error) {
 			return nil, c.unexpected(&old, h.count), nil
 		}
 		if s.deleted || s.tombstoned { // what they are made of is gone, and a stream that comes back begins anew
-			if _, err := a.dropKeys(snapshotPrefix(c.Stream), "", 0); err != nil {
+			if err := a.dropSnapshots(c.Stream); err != nil {
 				return nil, nil, err
 			}
 		}

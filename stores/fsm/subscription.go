@@ -372,12 +372,8 @@ func (c *SubscriptionUpdate) apply(a *applier) (any, *api.Error, error) {
 	return updated, nil, a.putSubscription(c.Name, s.ID, s.Created.UnixMicro(), raw)
 }
 
-// extendsSubscriptions reports whether a key of a backup says of a subscription what 0.2.0 does not
-// know.
-func extendsSubscriptions(key, value []byte) bool {
-	if !bytes.HasPrefix(key, []byte{keySubscription}) {
-		return bytes.HasPrefix(key, []byte{keyPostponed})
-	}
+// extendedSubscription reports whether a subscription has options that 0.2.0 does not know.
+func extendedSubscription(value []byte) bool {
 	r := reader{rest: value}
 	_, _ = r.uvarint(), r.varint() // id and time
 	var config api.SubscriptionConfig

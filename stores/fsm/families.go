@@ -1,0 +1,109 @@
+package fsm
+
+import "github.com/quorate/quorate/api"
+
+// A family is the keys that begin with the same byte. Its row in families says what backups,
+// restores and erasures do with them. Any function may be nil.
+type family struct {
+	prefix byte
+
+	// omitted reports whether a backup leaves the key out; nil: a backup has all keys.
+	omitted func(key string) bool
+	// extended reports whether release 0.2.0 does not know the key or its value; nil: it knows all.
+	extended func(value []byte) bool
+	// describe reads a sound key of a backup that is longer than the prefix; nil: OfStore.
+	describe func(key string, value []byte) (KeyFacts, error)
+
+	// A restore checks a key three times. Replicas of all releases must agree on admit and fits, so a
+	// stricter check of an existing family belongs in sound.
+
+	// sound is the leader's check before it proposes the page; nil: all keys pass.
+	sound func(key string, value []byte) bool
+	// admit is each replica's check before it writes the page; nil: all keys pass.
+	admit func(a *applier, k *api.BackupKey) (refused *api.Error, err error)
+	// fits is each replica's check in the last step, when all keys are there; nil: no key passes.
+	fits func(v *view, key string, sealed []byte) bool
+
+	// dropStream drops the keys of a stream that is erased. It is required if keys hold a stream's
+	// name, which must follow the prefix and end with the key or with a zero byte.
+	dropStream func(a *applier, stream string) error
+	// redact removes from values what they may reveal about the erased streams with these numbers.
+	redact func(a *applier, streams map[uint64]bool) error
+}
+
+// families has a row for each kind of key. The layout of keys and values is documented at the
+// constant of the prefix.
+var families = []family{
+	{
+		prefix:     keyStream, // the state of a stream
+		omitted:    isErasedTombstone,
+		describe:   describeStream,
+		sound:      soundStream,
+		admit:      (*applier).admitStream,
+		fits:       alwaysFits,
+		dropStream: (*applier).dropStreamState,
+	},
+	{
+		prefix:     keySnapshot, // a snapshot of an aggregate
+		describe:   describeSnapshot,
+		sound:      soundSnapshot,
+		fits:       (*view).snapshotFits,
+		dropStream: (*applier).dropSnapshots,
+	},
+	{
+		prefix:   keySubscription, // the configuration of a subscription
+		extended: extendedSubscription,
+		describe: describeConfig,
+		sound:    soundSubscription,
+		fits:     (*view).subscriptionFits,
+	},
+	{
+		prefix:   keyProgress, // the progress of a subscription
+		describe: describeProgress,
+		sound:    soundProgress,
+		fits:     (*view).subscriptionFits,
+	},
+	{
+		prefix:   keyParked, // an event that a subscription has parked
+		describe: describeSetAside,
+		sound:    soundParked,
+		fits:     (*view).parkedFits,
+		redact:   (*applier).dropReasons,
+	},
+	{
+		prefix:   keyPostponed, // an event that a subscription has postponed
+		extended: always[[]byte],
+		describe: describeSetAside,
+		fits:     (*view).postponedFits,
+	},
+	{
+		prefix:   keyErasure, // an erasure; a restore keeps it as a note, see erasebackup.go
+		extended: always[[]byte],
+	},
+	{
+		prefix:  keyFollowed, // the last erasure that a subscription has acknowledged
+		omitted: always[string],
+	},
+	{
+		prefix:  keyRestore, // the progress and the notes of a restore
+		omitted: always[string],
+		admit:   (*applier).admitNone,
+		fits:    alwaysFits,
+	},
+}
+
+// noFamily stands for the keys that this release does not know. A restore refuses them.
+var noFamily family
+
+func familyOf(key string) *family {
+	for i := range families {
+		if key != "" && key[0] == families[i].prefix {
+			return &families[i]
+		}
+	}
+	return &noFamily
+}
+
+func always[T string | []byte](T) bool { return true }
+
+func alwaysFits(*view, string, []byte) bool { return true }
