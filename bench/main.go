@@ -6,6 +6,7 @@
 //	make bench-quick    the essential rows about appends, reads and disk, in less than five minutes
 //	make bench          all rows: also a thousand stores (throughput, idle cost, failover, restart),
 //	                    ten thousand that sleep, and a store of ten million events
+//	go run . -sleeping  only the stores that sleep: -most of them, on the binaries -quorate and -other
 //
 // Every append that is counted was acknowledged. JetStream acknowledges before its fsync unless
 // sync_interval is always; both are measured. A row that fails for a system says so, and the run
@@ -37,10 +38,11 @@ type config struct {
 	slice               time.Duration
 	events              int
 	stores, most        int
+	makers              int
 	rest, idle          time.Duration
 	big                 int
 	limit               time.Duration
-	quick               bool
+	quick, onlySleeping bool
 	rows, systems       *regexp.Regexp
 	out                 string
 	markdown            string
@@ -62,6 +64,8 @@ func main() {
 	flag.IntVar(&c.events, "events", 300_000, "events in the rows about reading and disk")
 	flag.IntVar(&c.stores, "stores", 1000, "stores in the rows about many stores")
 	flag.IntVar(&c.most, "most", 10_000, "stores in the rows about sleeping stores, of which only Quorate is measured; 0: none")
+	flag.IntVar(&c.makers, "makers", 16, "how many of those are made at once")
+	flag.BoolVar(&c.onlySleeping, "sleeping", false, "only the rows about sleeping stores; needs neither nats-server nor etcd")
 	flag.DurationVar(&c.rest, "rest", 30*time.Second, "how long many stores are left alone before their idle cost is measured")
 	flag.DurationVar(&c.idle, "idle", 20*time.Second, "how long their idle cost is measured")
 	flag.IntVar(&c.big, "big", 10_000_000, "events in the rows about a big store; 0: none. Needs about 1.5 GB of disk a million")
@@ -72,6 +76,10 @@ func main() {
 	flag.StringVar(&c.svg, "svg", "", "draw bar charts into this directory")
 	flag.StringVar(&c.command, "command", "bench "+strings.Join(os.Args[1:], " "), "what the report says that it was made with")
 	flag.Parse()
+	if c.most < 0 || c.makers < 1 || c.onlySleeping && (c.most == 0 || c.quick) {
+		fmt.Fprintln(os.Stderr, "bench: -makers must be positive and -most not negative; -sleeping needs stores, and excludes -quick")
+		os.Exit(2)
+	}
 	c.rows, c.systems = regexp.MustCompile(*rows), regexp.MustCompile(*only)
 	if c.quick {
 		c.rounds, c.events, c.big, c.limit = min(c.rounds, 3), min(c.events, 60_000), 0, min(c.limit, 4*time.Minute)
@@ -98,16 +106,20 @@ func run(ctx context.Context, c config) error {
 	r := &b.report
 	r.Machine, r.Command, r.Date = machine(c), c.command, time.Now().UTC().Format(time.DateOnly)
 	for _, s := range candidates(c) {
-		if s.name() == nameQuorate || s.name() == nameOther || c.systems.MatchString(s.name()) {
+		if s.name() == nameQuorate || s.name() == nameOther || !c.onlySleeping && c.systems.MatchString(s.name()) {
 			b.systems = append(b.systems, s)
 			r.Systems = append(r.Systems, s.name())
 		}
 	}
 	fmt.Println(r.Machine)
 	defer b.stop()
-	b.together(ctx)
+	if !c.onlySleeping {
+		b.together(ctx)
+	}
 	switch {
 	case ctx.Err() != nil:
+	case c.onlySleeping:
+		b.sleeping(ctx, b.most)
 	case c.quick:
 		fmt.Println("\nleft out by -quick: 16 and 256 clients, a service of 1, 16 and 64 callers, 4 KiB, what users cost, a view, a feed, many stores (idle cost, failover, restart), a big store")
 	default:

@@ -8,138 +8,129 @@ import (
 	"time"
 )
 
-// firstAppends is how many stores are woken one after the other.
-const firstAppends = 500
+// firstRequests is how many sleeping stores are written to, or read, one after the other.
+const firstRequests = 500
 
 // sleepRows are the rows about stores of which most sleep. Only Quorate is measured.
 type sleepRows struct {
-	stores, inUse             int
-	early, late               *result
-	idle, resident, anonymous *result
-	median, most              *result
-	burst, refused            *result
-	killed, whole             *result
+	stores, inUse        int
+	early, late, more    *result
+	idle, disk           *result
+	made, restarted      memoryRows
+	appends, reads       latencyRows
+	burst, refused       *result
+	load, busy           *result
+	killed, whole, quiet *result
 }
 
-func newSleepRows(stores int) sleepRows {
+// memoryRows are the memory of a sleeping store on one node.
+type memoryRows struct{ resident, anonymous *result }
+
+// latencyRows are how long the first request to a sleeping store takes.
+type latencyRows struct{ median, most *result }
+
+func newSleepRows(stores, makers int) sleepRows {
 	inUse := min(stores, mostWriters)
 	n := thousands(stores) + " stores"
 	making := func(which string) *result {
 		return newResult(topicStores, n+": making the "+which+" tenth", "stores/s").goal(atLeast(100, "")).
-			note("16 at once, each with two events and a subscription")
+			note(fmt.Sprintf("%d at once, each with two events and a subscription", makers))
 	}
 	asleep := func(name, unit string) *result { return newResult(topicStores, n+", asleep: "+name, unit).lower() }
-	used := func(name string) *result {
-		return newResult(topicFailover, n+", "+thousands(inUse)+" in use, "+name, "s").lower()
+	first := func(request string) latencyRows {
+		return latencyRows{asleep("the first "+request+", median", "ms").note("one store after the other"), asleep("the first "+request+", 99 %", "ms")}
 	}
 	const beyond = "beyond that of a node without stores, so with what Go keeps of those that were awake together"
-	atOnce := thousands(inUse) + " are written to at once, "
+	atOnce, used := thousands(inUse)+" are written to at once, ", n+", "+thousands(inUse)+" in use, "
 	r := sleepRows{
 		stores: stores, inUse: inUse, early: making("first"), late: making("last"),
-		idle:      asleep("all three nodes", "cores").goal(atMost(0.05)),
-		resident:  asleep("resident memory a store and node", "KB").note(beyond),
-		anonymous: asleep("the same without pages of files", "KB"),
-		median:    asleep("the first append, median", "ms").goal(atMost(30)).note("one store after the other"),
-		most:      asleep("the first append, 99 %", "ms").goal(atMost(100)),
-		burst:     asleep(atOnce+"the last answer", "s").goal(atMost(10)),
-		refused:   asleep(atOnce+"refused or unanswered", "appends").goal(goal{AtMost: 1, Below: true}).note("none is sent again"),
-		killed:    used("kill -9 of a node: 99 % accept writes").goal(atMost(1)),
-		whole:     used("all nodes are killed and start again: ready").goal(atMost(7)),
+		more: newResult(topicStores, n+": making more, empty, 16 at once", "stores/s"),
+		idle: asleep("all three nodes", "cores").goal(atMost(0.05)),
+		disk: asleep("disk a store and node", "KB").note("with the log"),
+		made: memoryRows{asleep("resident memory a store and node", "KB").note(beyond), asleep("the same without pages of files", "KB")},
+		restarted: memoryRows{
+			asleep("resident memory a store and node, after a restart", "KB"), asleep("the same without pages of files, after a restart", "KB"),
+		},
+		appends: first("append"), reads: first("read"),
+		burst:   asleep(atOnce+"the last answer", "s").goal(atMost(10)),
+		refused: asleep(atOnce+"refused or unanswered", "appends").goal(goal{AtMost: 1, Below: true}).note("none is sent again"),
+		load:    newResult(topicStores, used+"64 clients", "acknowledged appends/s"),
+		busy:    newResult(topicStores, used+"resident memory of each node", "MB").lower(),
+		killed:  newResult(topicFailover, used+"kill -9 of a node: 99 % accept writes", "s").lower().goal(atMost(1)),
+		whole:   newResult(topicFailover, used+"all nodes are killed and start again: ready", "s").lower().goal(atMost(7)),
+		quiet:   newResult(topicFailover, n+", asleep, all nodes are killed and start again: ready", "s").lower(),
 	}
+	r.appends.median.goal(atMost(30))
+	r.appends.most.goal(atMost(100))
 	if stores >= 100_000 { // fewer do not outweigh what is kept of those that were awake
-		r.resident.goal(atMost(3))
+		r.made.resident.goal(atMost(3))
 	}
 	return r
 }
 
 func (r sleepRows) all() []*result {
-	return []*result{r.early, r.late, r.idle, r.resident, r.anonymous, r.median, r.most, r.burst, r.refused, r.killed, r.whole}
+	return []*result{
+		r.early, r.late, r.idle, r.made.resident, r.made.anonymous, r.disk, r.appends.median, r.appends.most, r.reads.median, r.reads.most,
+		r.burst, r.refused, r.load, r.busy, r.killed, r.whole, r.quiet, r.restarted.resident, r.restarted.anonymous, r.more,
+	}
 }
 
 // sleeping measures what so many stores cost while they sleep, and how they wake.
 func (b *bench) sleeping(ctx context.Context, stores int) {
-	r := newSleepRows(stores)
+	r := newSleepRows(stores, b.makers)
 	if stores == 0 || ctx.Err() != nil || !b.wanted(r.all()...) || b.late(r.all()...) {
 		return
 	}
 	for _, s := range b.quorates(func(q *quorate) system { return q }) {
 		for range b.start(ctx, s) {
-			b.sleepingOf(ctx, s.(*quorate), r)
+			(&sleepRun{bench: b, sleepRows: r, q: s.(*quorate)}).run(ctx)
 			s.stop()
 		}
 	}
 	b.add(ctx, r.all()...)
 }
 
-func (b *bench) sleepingOf(ctx context.Context, q *quorate, r sleepRows) {
-	empty := map[string][]float64{resident: q.memory(resident), anonymous: q.memory(anonymous)}
-	if err := b.makeTenants(ctx, q, r); err != nil {
-		fail(ctx, q, err, r.all()...)
+// sleepRun fills the rows for one build, on one cluster.
+type sleepRun struct {
+	bench *bench
+	sleepRows
+	q     *quorate
+	empty map[string][]float64 // the nodes' memory without stores, by kind
+}
+
+func (r *sleepRun) run(ctx context.Context) {
+	r.empty = map[string][]float64{resident: r.q.memory(resident), anonymous: r.q.memory(anonymous)}
+	if err := r.makeTenants(ctx); err != nil {
+		fail(ctx, r.q, err, r.all()...)
 		return
 	}
-	step := func(measure func() error, rows ...*result) {
-		if ctx.Err() == nil && b.wanted(rows...) {
-			b.progress("%s: %s", q.name(), rows[0].Name)
-			if err := measure(); err != nil {
-				fail(ctx, q, err, rows...)
+	step := func(measure func(context.Context) error, rows ...*result) {
+		if ctx.Err() == nil && r.bench.wanted(rows...) {
+			r.bench.progress("%s: %s", r.q.name(), rows[0].Name)
+			if err := measure(ctx); err != nil {
+				fail(ctx, r.q, err, rows...)
 			}
 		}
 	}
-	step(func() error {
-		if err := q.awaitSleep(ctx); err != nil {
-			return err
-		}
-		wait(ctx, b.rest)
-		r.idle.took(ctx, q, q.cores(ctx, b.idle), nil)
-		for kind, row := range map[string]*result{resident: r.resident, anonymous: r.anonymous} {
-			for i, mb := range q.memory(kind) {
-				row.took(ctx, q, (mb-empty[kind][i])*1000/float64(r.stores), nil)
-			}
-		}
-		return nil
-	}, r.idle, r.resident, r.anonymous)
-	step(func() error {
-		took, failed, err := q.appendToSleeping(ctx, r.stores, min(r.stores, firstAppends), 1)
-		if err == nil {
-			r.median.took(ctx, q, 1000*percentile(took, 50), nil)
-			r.most.took(ctx, q, 1000*percentile(took, 99), nil)
-			r.median.Errors[q.name()] += failed
-		}
-		return err
-	}, r.median, r.most)
-	step(func() error {
-		took, failed, err := q.appendToSleeping(ctx, r.stores, r.inUse, r.inUse)
-		if err == nil {
-			r.burst.took(ctx, q, percentile(took, 100), nil)
-			r.refused.took(ctx, q, float64(failed), nil)
-		}
-		return err
-	}, r.burst, r.refused)
-	step(func() error {
-		if err := notLeft(q.awaitSleep(ctx)); err != nil {
-			return err
-		}
-		victim, took, err := b.leaderKilled(ctx, q, r.inUse)
-		if err == nil {
-			r.killed.took(ctx, q, percentile(took, 99), nil)
-			_, _, err = restarted(ctx, q, victim, r.inUse)
-		}
-		return err
-	}, r.killed)
-	step(func() error {
-		took, err := allRestarted(ctx, q, r.inUse)
-		r.whole.took(ctx, q, took, err)
-		return nil
-	}, r.whole)
+	step(r.measureIdle, r.idle, r.made.resident, r.made.anonymous, r.disk)
+	step(r.firstRequest(r.appends, appendOnce), r.appends.median, r.appends.most)
+	step(r.measureBurst, r.burst, r.refused)
+	step(r.firstRequest(r.reads, readOnce), r.reads.median, r.reads.most)
+	step(r.measureLoad, r.load, r.busy)
+	step(r.killOne, r.killed)
+	step(r.restartInUse, r.whole)
+	step(r.restartAsleep, r.quiet, r.restarted.resident, r.restarted.anonymous)
+	step(r.makeMore, r.more)
 }
 
 // makeTenants makes the stores, a tenth at a time.
-func (b *bench) makeTenants(ctx context.Context, q *quorate, r sleepRows) error {
+func (r *sleepRun) makeTenants(ctx context.Context) error {
+	b, q := r.bench, r.q
 	var rates []float64
 	var retries atomic.Int64
 	for from, tenth := 0, (r.stores+9)/10; from < r.stores; from += tenth {
 		n, began := min(tenth, r.stores-from), time.Now()
-		err := all(n, 16, func(i int) error {
+		err := all(n, b.makers, func(i int) error {
 			return eventually(ctx, "the store is made", func() error { return q.tenant(ctx, from+i) }, func(err error) bool {
 				if retries.Add(1) <= 3 {
 					b.progress("%s: store b%d is tried again: %v", q.name(), from+i, err)
@@ -157,6 +148,104 @@ func (b *bench) makeTenants(ctx context.Context, q *quorate, r sleepRows) error 
 	r.late.Errors[q.name()] += retries.Load()
 	r.early.took(ctx, q, rates[0], nil)
 	r.late.took(ctx, q, rates[len(rates)-1], nil)
+	return nil
+}
+
+func (r *sleepRun) measureIdle(ctx context.Context) error {
+	if err := r.q.awaitSleep(ctx); err != nil {
+		return err
+	}
+	wait(ctx, r.bench.rest)
+	r.idle.took(ctx, r.q, r.q.cores(ctx, r.bench.idle), nil)
+	r.measureMemory(ctx, r.made)
+	r.disk.took(ctx, r.q, float64(r.q.disk(func(string) bool { return true }))/1000/3/float64(r.stores), nil)
+	return nil
+}
+
+func (r *sleepRun) measureMemory(ctx context.Context, rows memoryRows) {
+	for kind, row := range map[string]*result{resident: rows.resident, anonymous: rows.anonymous} {
+		for i, mb := range r.q.memory(kind) {
+			row.took(ctx, r.q, (mb-r.empty[kind][i])*1000/float64(r.stores), nil)
+		}
+	}
+}
+
+func (r *sleepRun) firstRequest(rows latencyRows, send request) func(context.Context) error {
+	return func(ctx context.Context) error {
+		took, failed, err := r.q.askSleeping(ctx, send, r.stores, min(r.stores, firstRequests), 1)
+		if err == nil {
+			rows.median.took(ctx, r.q, 1000*percentile(took, 50), nil)
+			rows.most.took(ctx, r.q, 1000*percentile(took, 99), nil)
+			rows.median.Errors[r.q.name()] += failed
+		}
+		return err
+	}
+}
+
+func (r *sleepRun) measureBurst(ctx context.Context) error {
+	took, failed, err := r.q.askSleeping(ctx, appendOnce, r.stores, r.inUse, r.inUse)
+	if err == nil {
+		r.burst.took(ctx, r.q, percentile(took, 100), nil)
+		r.refused.took(ctx, r.q, float64(failed), nil)
+	}
+	return err
+}
+
+func (r *sleepRun) measureLoad(ctx context.Context) error {
+	if err := notLeft(r.q.awaitSleep(ctx)); err != nil {
+		return err
+	}
+	for range r.bench.config.rounds {
+		rate, err := load(ctx, r.q, r.load, workload{clients: 64, stores: r.inUse, size: 256}, r.bench.slice)
+		if err != nil {
+			return err
+		}
+		r.load.took(ctx, r.q, rate, nil)
+	}
+	for _, mb := range r.q.memory(resident) {
+		r.busy.took(ctx, r.q, mb, nil)
+	}
+	return nil
+}
+
+func (r *sleepRun) killOne(ctx context.Context) error {
+	if err := notLeft(r.q.awaitSleep(ctx)); err != nil {
+		return err
+	}
+	victim, took, err := r.bench.leaderKilled(ctx, r.q, r.inUse)
+	if err == nil {
+		r.killed.took(ctx, r.q, percentile(took, 99), nil)
+		_, _, err = restarted(ctx, r.q, victim, r.inUse)
+	}
+	return err
+}
+
+func (r *sleepRun) restartInUse(ctx context.Context) error {
+	took, err := allRestarted(ctx, r.q, r.inUse)
+	r.whole.took(ctx, r.q, took, err)
+	return nil
+}
+
+// restartAsleep restarts nodes that have been at rest. It measures memory as long after the restart
+// as measureIdle does after the stores have fallen asleep.
+func (r *sleepRun) restartAsleep(ctx context.Context) error {
+	if err := r.q.awaitSleep(ctx); err != nil {
+		return err
+	}
+	wait(ctx, r.bench.rest)
+	took, err := allRestarted(ctx, r.q, 0)
+	if err == nil {
+		r.quiet.took(ctx, r.q, took, nil)
+		wait(ctx, r.bench.rest+r.bench.idle)
+		r.measureMemory(ctx, r.restarted)
+	}
+	return err
+}
+
+func (r *sleepRun) makeMore(ctx context.Context) error {
+	began := time.Now()
+	err := makeStores(ctx, r.q, r.stores, r.stores+r.inUse, 16)
+	r.more.took(ctx, r.q, float64(r.inUse)/time.Since(began).Seconds(), err)
 	return nil
 }
 
@@ -190,9 +279,19 @@ func (q *quorate) awaitSleep(ctx context.Context) error {
 	}
 }
 
-// appendToSleeping waits until all stores sleep, and appends once to some that are spread over them.
-// It returns how many seconds each append took, in order, and how many were not acknowledged.
-func (q *quorate) appendToSleeping(ctx context.Context, stores, some, atOnce int) (took []float64, failed int64, err error) {
+// request sends one request to a store, and waits for the answer.
+type request func(ctx context.Context, conn client, store int) error
+
+// readOnce reads the stream of a tenant, linearizably.
+func readOnce(ctx context.Context, conn client, store int) error {
+	ctx, cancel := context.WithTimeout(ctx, time.Minute)
+	defer cancel()
+	return ask(ctx, conn.(*quorateClient).nc, fmt.Sprintf("es.b%d.read.stream.w0", store), nil, nil)
+}
+
+// askSleeping waits until all stores sleep, and sends one request each to some that are spread over
+// them. It returns how many seconds each request took, sorted, and how many failed.
+func (q *quorate) askSleeping(ctx context.Context, send request, stores, some, atOnce int) (took []float64, failed int64, err error) {
 	if err := q.awaitSleep(ctx); err != nil {
 		return nil, 0, err
 	}
@@ -205,7 +304,7 @@ func (q *quorate) appendToSleeping(ctx context.Context, stores, some, atOnce int
 	var failures atomic.Int64
 	err = all(some, atOnce, func(i int) error {
 		began := time.Now()
-		if appendOnce(ctx, conns[i%len(conns)], i*stores/some) != nil {
+		if send(ctx, conns[i%len(conns)], i*stores/some) != nil {
 			failures.Add(1)
 		}
 		took[i] = time.Since(began).Seconds()
