@@ -6,7 +6,7 @@ import (
 	"unique"
 
 	"github.com/quorate/quorate/api"
-	"github.com/quorate/quorate/stores"
+	"github.com/quorate/quorate/stores/replica"
 )
 
 // entry is what the projection knows of a name: its record, or that it is gone. A name that was
@@ -44,8 +44,8 @@ func (e *entry) record() api.StoreRecord {
 	}
 }
 
-func (e *entry) spec() stores.Spec {
-	return stores.Spec{
+func (e *entry) spec() replica.Spec {
+	return replica.Spec{
 		Name: e.name, ID: e.id, Incarnation: e.incarnation, SameAs: e.sameAs, Limits: e.options().Limits,
 		Members: e.first, Wanted: e.voters, Moved: e.moved, Readers: e.readers, HadReaders: e.hadReaders,
 	}

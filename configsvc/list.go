@@ -8,7 +8,7 @@ import (
 	"weak"
 
 	"github.com/quorate/quorate/api"
-	"github.com/quorate/quorate/stores"
+	"github.com/quorate/quorate/stores/replica"
 )
 
 // order has all entries by name. New ones get their places when somebody lists.
@@ -59,7 +59,7 @@ func (p *projection) list() []api.StoreRecord {
 }
 
 // specs returns all stores, and where each is to have its replicas.
-func (p *projection) specs() (specs []stores.Spec) {
+func (p *projection) specs() (specs []replica.Spec) {
 	specs = slices.Grow(specs, p.stores)
 	for e := range p.order.from("") {
 		specs = append(specs, e.spec())

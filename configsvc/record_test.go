@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/api"
-	"github.com/quorate/quorate/stores"
+	"github.com/quorate/quorate/stores/replica"
 )
 
 var noon = time.Date(2026, 7, 1, 12, 0, 0, 0, time.UTC)
@@ -36,26 +36,26 @@ func TestProjection(t *testing.T) {
 		events []api.Event
 		list   []api.StoreRecord
 		gone   *api.StoreRecord // of orders, when it is deleted
-		specs  []stores.Spec
+		specs  []replica.Spec
 	}{
 		{"nothing", nil, []api.StoreRecord{}, nil, nil},
 		{"created", []api.Event{created},
 			[]api.StoreRecord{{Store: "orders", ID: 1, Version: 0, Incarnation: 1, Options: api.StoreOptions{Description: "d"}, Members: three, Created: at(1), Updated: at(1)}},
-			nil, []stores.Spec{{Name: "orders", ID: 1, Incarnation: 1, Members: three, Wanted: three}}},
+			nil, []replica.Spec{{Name: "orders", ID: 1, Incarnation: 1, Members: three, Wanted: three}}},
 		{"an update keeps id, incarnation and time of creation", []api.Event{created, updated},
 			[]api.StoreRecord{{Store: "orders", ID: 1, Version: 1, Incarnation: 1, Options: api.StoreOptions{Description: "e"}, Members: two, Created: at(1), Updated: at(2)}},
-			nil, []stores.Spec{{Name: "orders", ID: 1, Incarnation: 1, Members: three, Wanted: two, Moved: true}}},
+			nil, []replica.Spec{{Name: "orders", ID: 1, Incarnation: 1, Members: three, Wanted: two, Moved: true}}},
 		{"deleted", []api.Event{created, updated, deleted}, []api.StoreRecord{},
 			&api.StoreRecord{Store: "orders", ID: 1, Version: 2, Incarnation: 1, Options: api.StoreOptions{Description: "e"}, Members: two, Created: at(1), Updated: at(3)}, nil},
 		{"created again: another id, the next incarnation, the version goes on", []api.Event{created, updated, deleted, again},
 			[]api.StoreRecord{{Store: "orders", ID: 4, Version: 3, Incarnation: 2, Members: three, Created: at(4), Updated: at(4)}},
-			nil, []stores.Spec{{Name: "orders", ID: 4, Incarnation: 2, Members: three, Wanted: three}}},
+			nil, []replica.Spec{{Name: "orders", ID: 4, Incarnation: 2, Members: three, Wanted: three}}},
 		{"in name order", []api.Event{
 			event(1, 0, "b", eventCreated, change{Incarnation: 1, Members: three}), event(2, 0, "a", eventCreated, change{Incarnation: 1, Members: three}),
 		}, []api.StoreRecord{
 			{Store: "a", ID: 2, Incarnation: 1, Members: three, Created: at(2), Updated: at(2)},
 			{Store: "b", ID: 1, Incarnation: 1, Members: three, Created: at(1), Updated: at(1)},
-		}, nil, []stores.Spec{
+		}, nil, []replica.Spec{
 			{Name: "a", ID: 2, Incarnation: 1, Members: three, Wanted: three}, {Name: "b", ID: 1, Incarnation: 1, Members: three, Wanted: three},
 		}},
 	}

@@ -12,7 +12,7 @@ import (
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/raftnode"
-	"github.com/quorate/quorate/stores"
+	"github.com/quorate/quorate/stores/replica"
 )
 
 // rosterStream is the stream of the config store that says who is in the cluster. No store has this
@@ -162,7 +162,7 @@ func (s *Service) ChangeRoster(ctx context.Context, change, node string, decide 
 		if err != nil {
 			return now, api.AsError(err)
 		}
-		res, aerr := s.cfg.Store.Append(&stores.Append{Stream: rosterStream, Expected: int64(now.Epoch) - 1, Events: []api.NewEvent{{Type: next.eventType(), Data: data}}})
+		res, aerr := s.cfg.Store.Append(&replica.Append{Stream: rosterStream, Expected: int64(now.Epoch) - 1, Events: []api.NewEvent{{Type: next.eventType(), Data: data}}})
 		switch {
 		case aerr == nil:
 			err := s.waitFor(ctx, func() bool { return s.view.roster.Epoch > res.Version })

@@ -12,13 +12,14 @@ import (
 	"github.com/quorate/quorate/internal/budget"
 	"github.com/quorate/quorate/internal/watch"
 	"github.com/quorate/quorate/stores"
+	"github.com/quorate/quorate/stores/replica"
 )
 
 // Manager is what the service needs of stores.Manager.
 type Manager interface {
-	SetAsideUnknown(known []stores.Spec) error
-	Reconcile(want []stores.Spec)
-	Follow(changed []stores.Spec, gone []string)
+	SetAsideUnknown(known []replica.Spec) error
+	Reconcile(want []replica.Spec)
+	Follow(changed []replica.Spec, gone []string)
 }
 
 var _ Manager = (*stores.Manager)(nil)
@@ -140,7 +141,7 @@ func (s *Service) tidy(ctx context.Context) {
 const tidyTimeout = 30 * time.Second
 
 // load applies what the local state holds now.
-func (s *Service) load(ctx context.Context, feed *stores.Feed) error {
+func (s *Service) load(ctx context.Context, feed *replica.Feed) error {
 	info, aerr := s.cfg.Store.Info(ctx, api.InfoRequest{ReadOptions: api.ReadOptions{Consistency: api.Local}})
 	if aerr != nil {
 		return aerr
@@ -157,7 +158,7 @@ func (s *Service) load(ctx context.Context, feed *stores.Feed) error {
 	return nil
 }
 
-func (s *Service) run(ctx context.Context, feed *stores.Feed) {
+func (s *Service) run(ctx context.Context, feed *replica.Feed) {
 	defer s.done.Done()
 	for {
 		events, err := feed.Next(ctx)
@@ -201,7 +202,7 @@ func (s *Service) reconcile(all bool) {
 	touched, known := s.view.recent.stores(s.opened)
 	all = all || !known
 	position, roster := s.view.position, s.view.roster
-	var specs []stores.Spec
+	var specs []replica.Spec
 	var gone []string
 	if all {
 		specs = s.view.specs()

@@ -7,7 +7,7 @@ import (
 	"slices"
 
 	"github.com/quorate/quorate/api"
-	"github.com/quorate/quorate/stores"
+	"github.com/quorate/quorate/stores/replica"
 )
 
 // Users returns this node's view of who may use the cluster.
@@ -161,7 +161,7 @@ func (s *Service) changeUsers(ctx context.Context, stream string, version *uint6
 		if merr != nil {
 			return 0, api.AsError(merr)
 		}
-		res, aerr := s.cfg.Store.Append(&stores.Append{Stream: stream, Expected: expected, Events: []api.NewEvent{{Type: typ, Data: data}}})
+		res, aerr := s.cfg.Store.Append(&replica.Append{Stream: stream, Expected: expected, Events: []api.NewEvent{{Type: typ, Data: data}}})
 		switch {
 		case aerr == nil:
 			*version = res.Version

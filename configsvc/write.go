@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"github.com/quorate/quorate/api"
-	"github.com/quorate/quorate/stores"
+	"github.com/quorate/quorate/stores/replica"
 )
 
 // Result is what a write has changed.
@@ -242,7 +242,7 @@ func (s *Service) decide(id string, wishes []wish, last []int64, old []entry) ([
 
 // append writes the events if each of their streams is still at its last version.
 func (s *Service) append(events []api.NewEvent, last []int64) (*Result, *api.Error) {
-	a := &stores.Append{Expected: api.ExpectAny, Events: events}
+	a := &replica.Append{Expected: api.ExpectAny, Events: events}
 	// Compat 0.1.0: one event goes the way that its nodes know. This branch can go once every
 	// roster has level 1.
 	if len(events) == 1 {
@@ -255,7 +255,7 @@ func (s *Service) append(events []api.NewEvent, last []int64) (*Result, *api.Err
 	if err := a.Check(); err != nil {
 		return nil, err
 	}
-	reply, err := stores.Await(func(done stores.Done) *api.Error { return s.cfg.Store.Begin(a, done) })
+	reply, err := replica.Await(func(done replica.Done) *api.Error { return s.cfg.Store.Begin(a, done) })
 	if err != nil {
 		return nil, err
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/quorate/quorate/overview"
 	"github.com/quorate/quorate/raftnode"
 	"github.com/quorate/quorate/stores"
+	"github.com/quorate/quorate/stores/delivery"
 )
 
 // A node may have very many stores, and each series costs memory in Prometheus. So only
@@ -66,7 +67,7 @@ type storeView struct {
 // backlog is a subscription with the name of its store.
 type backlog struct {
 	store string
-	stores.Backlog
+	delivery.Backlog
 }
 
 // between reports whether a store has no leader as it wakes or falls asleep just now.

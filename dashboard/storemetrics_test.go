@@ -8,6 +8,7 @@ import (
 
 	"github.com/quorate/quorate/raftnode"
 	"github.com/quorate/quorate/stores"
+	"github.com/quorate/quorate/stores/delivery"
 )
 
 // Of more stores than may have series, those without a leader come first, then the busiest of the last minutes. Leaders count once, also those of stores that are gone.
@@ -71,7 +72,7 @@ func TestAWakeIsNeitherAChangeNorALoss(t *testing.T) {
 }
 
 func TestWorstBacklogsFirst(t *testing.T) {
-	list := []backlog{{"a", stores.Backlog{Subscription: "idle"}}, {"b", stores.Backlog{Lag: 10}}, {"c", stores.Backlog{Lag: 3, Parked: 1}}, {"d", stores.Backlog{Lag: 20}}, {"e", stores.Backlog{Parked: 7}}}
+	list := []backlog{{"a", delivery.Backlog{Subscription: "idle"}}, {"b", delivery.Backlog{Lag: 10}}, {"c", delivery.Backlog{Lag: 3, Parked: 1}}, {"d", delivery.Backlog{Lag: 20}}, {"e", delivery.Backlog{Parked: 7}}}
 	got := ""
 	for _, b := range worstFirst(list, 4, compareBacklogs) {
 		got += b.store

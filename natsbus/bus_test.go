@@ -16,6 +16,7 @@ import (
 	"github.com/quorate/quorate/natsbus/server"
 	"github.com/quorate/quorate/raftnode"
 	"github.com/quorate/quorate/stores"
+	"github.com/quorate/quorate/stores/replica"
 )
 
 // alone is a bus without peers, and without a backend.
@@ -88,7 +89,7 @@ func lone(t *testing.T) (b *Bus, m *stores.Manager, open func(name string, id ui
 	}
 	return b, m, func(name string, id uint64) *stores.Store {
 		t.Helper()
-		s, err := m.Open(stores.Spec{Name: name, ID: id, Incarnation: 1, Members: []string{identity.ServerID()}})
+		s, err := m.Open(replica.Spec{Name: name, ID: id, Incarnation: 1, Members: []string{identity.ServerID()}})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -9,6 +9,7 @@ import (
 	"github.com/quorate/quorate/natsbus/form"
 	"github.com/quorate/quorate/natsbus/route"
 	"github.com/quorate/quorate/stores"
+	"github.com/quorate/quorate/stores/replica"
 )
 
 // change returns a write that is not an append.
@@ -48,12 +49,12 @@ func changeWrite[Q api.WriteRequest](checkName func(*request) *api.Error, do cha
 		if r.verb.has(settles) {
 			w.Weight = 0
 		}
-		return w.of(q).begins(func(s *stores.Store, done stores.Done) *api.Error { return do(s, name, q, done) }), err
+		return w.of(q).begins(func(s *stores.Store, done replica.Done) *api.Error { return do(s, name, q, done) }), err
 	}}
 }
 
 // changeFunc begins a change at the leader. name is what the subject has after the verb.
-type changeFunc[Q api.WriteRequest] = func(s *stores.Store, name string, q Q, done stores.Done) *api.Error
+type changeFunc[Q api.WriteRequest] = func(s *stores.Store, name string, q Q, done replica.Done) *api.Error
 
 // streamWrite is a change of a stream. expected returns the request's expected version, if it has
 // one. A header may give that. It goes into the payload, because a write is forwarded without its
@@ -77,11 +78,11 @@ func subscriptionWrite[Q api.WriteRequest](do changeFunc[Q], prepare func(*reque
 	return changeWrite((*request).checkName, do, prepare)
 }
 
-func restore(s *stores.Store, _ string, q api.RestoreRequest, done stores.Done) *api.Error {
+func restore(s *stores.Store, _ string, q api.RestoreRequest, done replica.Done) *api.Error {
 	return s.Restore(q, done)
 }
 
-func deleteSubscription(s *stores.Store, name string, _ api.SubscriptionDeleteRequest, done stores.Done) *api.Error {
+func deleteSubscription(s *stores.Store, name string, _ api.SubscriptionDeleteRequest, done replica.Done) *api.Error {
 	return s.DeleteSubscription(name, done)
 }
 

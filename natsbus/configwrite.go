@@ -10,6 +10,7 @@ import (
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/configsvc"
 	"github.com/quorate/quorate/stores"
+	"github.com/quorate/quorate/stores/replica"
 )
 
 // configurator carries out what the leader of the store config decides: changes of stores, of users
@@ -20,7 +21,7 @@ type configurator struct{ *node }
 func (co *configurator) slowWrite(raw []byte, carryOut func(context.Context) (any, *api.Error)) *write {
 	w := newWrite(raw)
 	w.Slow = writeTimeout
-	return w.begins(func(_ *stores.Store, done stores.Done) *api.Error {
+	return w.begins(func(_ *stores.Store, done replica.Done) *api.Error {
 		co.work.Go(func() {
 			ctx, cancel := context.WithTimeout(co.ctx, writeTimeout)
 			defer cancel()

@@ -12,7 +12,7 @@ import (
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/natsbus/form"
 	"github.com/quorate/quorate/natsbus/route"
-	"github.com/quorate/quorate/stores"
+	"github.com/quorate/quorate/stores/replica"
 )
 
 // Where a name was dropped and created again, the old store answers no question about the new one, and the new one answers.
@@ -45,7 +45,7 @@ func TestAnOldStoreDoesNotStandForANewOne(t *testing.T) {
 	if owns(b, storeOf(first)) {
 		t.Error("the route of a dropped store stands for it")
 	}
-	second, err := m.Open(stores.Spec{Name: "orders", ID: 1, Incarnation: 2, Members: first.Members()})
+	second, err := m.Open(replica.Spec{Name: "orders", ID: 1, Incarnation: 2, Members: first.Members()})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -8,6 +8,7 @@ import (
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/configsvc"
 	"github.com/quorate/quorate/stores"
+	"github.com/quorate/quorate/stores/replica"
 )
 
 // readErased answers read.erased. A deleted store has no replica to ask.
@@ -32,7 +33,7 @@ func (rs *reads) readErased(r *request) {
 
 // erased is about all nodes, and about the deleted stores of the name.
 func (rs *reads) erased(s *stores.Store, ctx context.Context, q api.ErasedRequest) (*api.ErasedResponse, *api.Error) {
-	var earlier []stores.Spec
+	var earlier []replica.Spec
 	if s.Spec().Incarnation > 1 && !q.ListOnly {
 		all, err := rs.deletedStores(ctx, s.Name(), api.Local)
 		if err != nil {
@@ -65,8 +66,8 @@ func (rs *reads) erasedOfDeleted(ctx context.Context, store string, q api.Erased
 }
 
 type deletedStore struct {
-	stores.Spec          // its name, id and incarnation
-	voters      []string // names of the nodes, at the end
+	replica.Spec          // its name, id and incarnation
+	voters       []string // names of the nodes, at the end
 }
 
 // deletedStores returns the deleted stores that have had the name.
@@ -80,7 +81,7 @@ func (rs *reads) deletedStores(ctx context.Context, name, consistency string) (a
 		for _, c := range page.Changes {
 			switch c.Kind {
 			case configsvc.Created:
-				last = deletedStore{stores.Spec{Name: name, ID: c.Position, Incarnation: c.Incarnation}, c.On}
+				last = deletedStore{replica.Spec{Name: name, ID: c.Position, Incarnation: c.Incarnation}, c.On}
 			case configsvc.Deleted:
 				all = append(all, last)
 			default:

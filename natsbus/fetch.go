@@ -3,6 +3,7 @@ package natsbus
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"slices"
 	"time"
 
@@ -10,6 +11,7 @@ import (
 	"github.com/quorate/quorate/internal/watch"
 	"github.com/quorate/quorate/natsbus/route"
 	"github.com/quorate/quorate/stores"
+	"github.com/quorate/quorate/stores/replica"
 )
 
 // fetch goes to the leader as writes do, and may wait there for long. So it has no place in the
@@ -47,7 +49,7 @@ func decodeFetch(_ *writes, r *request, _ *route.Route) (*write, *api.Error) {
 	if !r.forwarded {
 		w.enter = f.enter
 	}
-	return w.begins(func(s *stores.Store, done stores.Done) *api.Error {
+	return w.begins(func(s *stores.Store, done replica.Done) *api.Error {
 		return s.FetchSubscription(r.subject.Name, q, f.until, r.askerGone(), done)
 	}), err
 }
@@ -65,8 +67,10 @@ func (f *fetch) toLeader(to *route.Route) {
 	w, began := f.write.Write, time.Now()
 	w.Reply = func(o route.Outcome) {
 		switch {
-		case stores.FellAsleep(o.Err):
+		case o.Err == replica.ErrFellAsleep:
 			f.hold(0)
+		case o.Remote != nil && errors.Is(o.Err, api.ErrTimeout) && time.Since(f.until) < route.ForwardWait:
+			f.hold(0) // from another node, ErrFellAsleep is a timeout like any other
 		case o.Err == nil && o.Remote != nil && f.mayWait() && isEmpty(o.Remote.Data): // it had a part of its time
 			f.hold(askAgain - time.Since(began))
 		default:

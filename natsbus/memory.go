@@ -10,7 +10,7 @@ import (
 	"github.com/quorate/quorate/internal/budget"
 	"github.com/quorate/quorate/natsbus/form"
 	"github.com/quorate/quorate/natsbus/route"
-	"github.com/quorate/quorate/stores"
+	"github.com/quorate/quorate/stores/delivery"
 )
 
 // The budgets of a node. Each is divided among stores, see budget.Shares.
@@ -164,10 +164,10 @@ func (r *request) withTurn(ctx context.Context, query any) context.Context {
 	return budget.WithTurn(ctx, r.turn)
 }
 
-// Memory implements stores.Pusher. A subscription has no client that could be told to retry, so it
+// Memory implements delivery.Pusher. A subscription has no client that could be told to retry, so it
 // waits for its turn as long as that takes.
-func (p *Publisher) Memory(store string) stores.Memory {
-	return stores.Memory{Turn: p.requests.working.Turn(store+".deliver", pageWork, 0), Ahead: p.requests.ahead}
+func (p *Publisher) Memory(store string) delivery.Memory {
+	return delivery.Memory{Turn: p.requests.working.Turn(store+".deliver", pageWork, 0), Ahead: p.requests.ahead}
 }
 
 // admitReply refuses a large reply to a read whose client does not take what it is sent.

@@ -13,6 +13,8 @@ import (
 	"github.com/quorate/quorate/natsbus/form"
 	"github.com/quorate/quorate/natsbus/server"
 	"github.com/quorate/quorate/stores"
+	"github.com/quorate/quorate/stores/delivery"
+	"github.com/quorate/quorate/stores/replica"
 )
 
 // Events of a subscription with a deliver_subject are published there as live events are, with a
@@ -27,9 +29,9 @@ const (
 	headerDue     = "Quorate-Due"
 )
 
-var _ stores.Pusher = (*Publisher)(nil)
+var _ delivery.Pusher = (*Publisher)(nil)
 
-// Wanted implements stores.Pusher.
+// Wanted implements delivery.Pusher.
 func (p *Publisher) Wanted(store, subject string) bool {
 	if p.foreign() != "" { // its acknowledgement would be refused, or go to the other cluster
 		return false
@@ -37,8 +39,8 @@ func (p *Publisher) Wanted(store, subject string) bool {
 	return p.mayPush(store, subject) == nil && (p.server.Clients.Interest(subject) > 0 || p.hub.WantsPush(store, subject))
 }
 
-// Push implements stores.Pusher.
-func (p *Publisher) Push(s *stores.Store, subscription string, id uint64, config *api.SubscriptionConfig, e *api.DeliveredEvent) error {
+// Push implements delivery.Pusher.
+func (p *Publisher) Push(s *replica.Replica, subscription string, id uint64, config *api.SubscriptionConfig, e *api.DeliveredEvent) error {
 	m := &nats.Msg{Subject: config.DeliverSubject, Data: e.Body(), Header: form.EventHeaders(p.subjects, s.Name(), &e.Event)}
 	m.Header[headerAttempt] = []string{strconv.Itoa(e.Attempt)}
 	if !e.Due.IsZero() {
@@ -98,14 +100,14 @@ func newPushAck(r *request) (*write, *api.Error) {
 	case bytes.HasPrefix(body, []byte(wordTerm)):
 		nack.Park, nack.Reason = true, string(bytes.TrimSpace(body[len(wordTerm):]))
 	case bytes.HasPrefix(body, []byte(wordProgress)):
-		w.begins(func(s *stores.Store, done stores.Done) *api.Error {
+		w.begins(func(s *stores.Store, done replica.Done) *api.Error {
 			return s.ExtendSubscription(name, id, position, done)
 		})
 		return w, nil
 	case code != "" || why != "": // the consumer is a service and reports an error
 		nack.Reason = why
 	default:
-		w.begins(func(s *stores.Store, done stores.Done) *api.Error {
+		w.begins(func(s *stores.Store, done replica.Done) *api.Error {
 			return s.AckSubscription(name, api.SubscriptionAckRequest{Positions: nack.Positions, ID: id}, done)
 		})
 		return w, nil
@@ -119,7 +121,7 @@ func newPushAck(r *request) (*write, *api.Error) {
 		raw = append([]byte(wordNak+" "), details...)
 	}
 	w.of(nack)
-	w.begins(func(s *stores.Store, done stores.Done) *api.Error { return s.NackSubscription(name, nack, done) })
+	w.begins(func(s *stores.Store, done replica.Done) *api.Error { return s.NackSubscription(name, nack, done) })
 	return w, nil
 }
 

@@ -9,6 +9,7 @@ import (
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/stores"
+	"github.com/quorate/quorate/stores/replica"
 )
 
 // reads replies to reads: of stores, of the configuration, of the cluster.
@@ -106,7 +107,7 @@ func namedRead[Q, V any](read func(*stores.Store, context.Context, string, Q) (V
 				r.turn.Yield()
 			}
 			switch applied := s.Applied(); {
-			case stores.FellAsleep(err):
+			case err == replica.ErrFellAsleep:
 				aside(func(wait context.Context) { m.AwaitWake(wait, r.subject.Store, applied) })
 			case errors.Is(err, api.ErrShuttingDown) && s.Slept() && ctx.Err() == nil:
 				aside(func(context.Context) {})

@@ -13,6 +13,7 @@ import (
 	"github.com/quorate/quorate/natsbus/server"
 	"github.com/quorate/quorate/raftnode"
 	"github.com/quorate/quorate/stores"
+	"github.com/quorate/quorate/stores/replica"
 )
 
 // writes decodes write requests, and enters them into their routes.
@@ -37,10 +38,10 @@ type write struct {
 }
 
 // begin starts a write at the store's leader, see route.Write.Begin.
-type begin = func(s *stores.Store, done stores.Done) *api.Error
+type begin = func(s *stores.Store, done replica.Done) *api.Error
 
 func (w *write) begins(fn begin) *write {
-	w.Begin = func(leader route.Replica, done stores.Done) *api.Error { return fn(leader.(*stores.Store), done) }
+	w.Begin = func(leader route.Replica, done replica.Done) *api.Error { return fn(leader.(*stores.Store), done) }
 	return w
 }
 
@@ -177,7 +178,7 @@ func appendWrite(decode func(form.Request, *write) *api.Error) verb {
 func oneAppend(q form.Request, w *write) *api.Error {
 	a, err := q.Append()
 	w.added, w.Payload = q.Added, func() ([]byte, error) { return form.Payload(a) }
-	w.Begin = func(leader route.Replica, done stores.Done) *api.Error { return leader.(*stores.Store).Begin(a, done) }
+	w.Begin = func(leader route.Replica, done replica.Done) *api.Error { return leader.(*stores.Store).Begin(a, done) }
 	return err
 }
 
@@ -188,7 +189,7 @@ func severalAppends(q form.Request, w *write) *api.Error {
 	}
 	// The request as a whole is refused before the state is asked for any append.
 	w.added, w.Payload, w.Weight, w.proves = q.Added, all.Payload, int64(all.Len()), provesNothing
-	w.begins(all.Begin)
+	w.begins(func(s *stores.Store, done replica.Done) *api.Error { return all.Begin(s.Replica, done) })
 	return nil
 }
 

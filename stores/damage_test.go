@@ -8,7 +8,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"sync"
 	"testing"
 	"time"
 
@@ -18,45 +17,19 @@ import (
 	"github.com/quorate/quorate/internal/watch"
 	"github.com/quorate/quorate/raftnode"
 	"github.com/quorate/quorate/stores/fsm"
+	"github.com/quorate/quorate/stores/internal/storetest"
+	"github.com/quorate/quorate/stores/replica"
 )
 
 // openThree opens a store of three replicas, each with a node and a manager of its own, and returns which of them leads it once it serves.
 func openThree(t *testing.T) (managers [3]*Manager, replicas [3]*Store, leads int) {
 	t.Helper()
-	var mu sync.Mutex // guards addrs
-	addrs := map[string]string{}
-	var ids []string
-	var identities [3]*raftnode.Identity
-	for i := range identities {
+	nodes, ids := storetest.Nodes(t, 3)
+	for i, node := range nodes {
+		managers[i] = NewManager(Config{Node: node.Node, Dir: node.Dir, OnFatal: func(err error) { t.Error(err) }})
 		var err error
-		if identities[i], err = raftnode.OpenIdentity(t.TempDir(), fmt.Sprint("n", i+1), time.Now()); err != nil {
-			t.Fatal(err)
-		}
-		t.Cleanup(func() { identities[i].Close() })
-		ids = append(ids, identities[i].ServerID())
-	}
-	for i := range replicas {
-		node, err := raftnode.Open(raftnode.Config{
-			Identity: identities[i], Listen: "127.0.0.1:0", ClusterID: func() string { return "c" },
-			Resolve: func(id string) (string, error) {
-				mu.Lock()
-				defer mu.Unlock()
-				if addrs[id] == "" {
-					return "", errors.New("not heard yet")
-				}
-				return addrs[id], nil
-			},
-		})
-		if err != nil {
-			t.Fatal(err)
-		}
-		t.Cleanup(func() { node.Close() })
-		mu.Lock()
-		addrs[ids[i]] = node.Addr()
-		mu.Unlock()
-		managers[i] = NewManager(Config{Node: node, Dir: identities[i].Dir(), OnFatal: func(err error) { t.Error(err) }})
 		t.Cleanup(func() { managers[i].Close() })
-		if replicas[i], err = managers[i].Open(Spec{Name: "orders", ID: 1, Incarnation: 1, Members: ids}); err != nil {
+		if replicas[i], err = managers[i].Open(replica.Spec{Name: "orders", ID: 1, Incarnation: 1, Members: ids}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -88,24 +61,24 @@ func awaitElections(t *testing.T, replicas ...*Store) (leads int) {
 var marked = bytes.Repeat([]byte{0xA5, 0x5A, 0xC3, 0x3C}, 16)
 
 // damageEvent appends three events at the leader, and flips bits of the second in the replica's file, which goes on to be open. With whole, nothing is left by which another replica's event could be recognised.
-func damageEvent(t *testing.T, leader, replica *Store, whole bool) {
+func damageEvent(t *testing.T, leader, at *Store, whole bool) {
 	t.Helper()
 	for i := range 3 {
 		data := []byte("sound")
 		if i == 1 {
 			data = marked
 		}
-		if _, err := leader.Append(&Append{Stream: fmt.Sprint("s", i), Expected: api.ExpectAny, Events: []api.NewEvent{{Type: "T", DataBase64: data}}}); err != nil {
+		if _, err := leader.Append(&replica.Append{Stream: fmt.Sprint("s", i), Expected: api.ExpectAny, Events: []api.NewEvent{{Type: "T", DataBase64: data}}}); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if err := replica.machine.WaitPosition(t.Context(), 3); err != nil {
+	if err := at.Machine.WaitPosition(t.Context(), 3); err != nil {
 		t.Fatal(err)
 	}
-	if err := replica.machine.Flush(); err != nil {
+	if err := at.Machine.Flush(); err != nil {
 		t.Fatal(err)
 	}
-	path := filepath.Join(replica.dir, stateFile)
+	path := filepath.Join(at.dir, replica.StateFile)
 	raw, err := os.ReadFile(path)
 	if err != nil {
 		t.Fatal(err)
@@ -169,7 +142,7 @@ func TestADamagedEventIsHealed(t *testing.T) {
 	t.Run("the leader compares", func(t *testing.T) {
 		managers, replicas, leads := openThree(t)
 		damageEvent(t, replicas[leads], replicas[leads], false)
-		for replicas[leads].compare(compareEvery) {
+		for !replicas[leads].CompareRest() {
 		}
 		if mended(t, managers[leads]) != replicas[leads] {
 			t.Error("the replica was closed")
@@ -196,23 +169,23 @@ func TestAReplicaThatDiffersIsCopiedAnew(t *testing.T) {
 	s := replicas[odd]
 	for i, data := range [][]byte{[]byte("sound"), marked, []byte("sound")} {
 		if i == 1 {
-			if err := s.machine.WaitPosition(t.Context(), 1); err != nil {
+			if err := s.Machine.WaitPosition(t.Context(), 1); err != nil {
 				t.Fatal(err)
 			}
-			index, term := s.machine.Applied()
+			index, term := s.Machine.Applied()
 			other := fsm.Encode(fsm.Append{Time: 1, Stream: "s1", Expected: api.ExpectAny, Events: []fsm.EventRecord{{ID: "x", Type: "T", Data: []byte("another")}}})
-			s.machine.ApplyBatch([]*raft.Log{{Index: index + 1, Term: term, Type: raft.LogCommand, Data: other}})
+			s.Machine.ApplyBatch([]*raft.Log{{Index: index + 1, Term: term, Type: raft.LogCommand, Data: other}})
 		}
-		if _, err := leader.Append(&Append{Stream: fmt.Sprint("s", i), Expected: api.ExpectAny, Events: []api.NewEvent{{Type: "T", DataBase64: data}}}); err != nil {
+		if _, err := leader.Append(&replica.Append{Stream: fmt.Sprint("s", i), Expected: api.ExpectAny, Events: []api.NewEvent{{Type: "T", DataBase64: data}}}); err != nil {
 			t.Fatal(err)
 		}
 	}
 	for _, r := range replicas {
-		if err := r.machine.WaitPosition(t.Context(), 3); err != nil {
+		if err := r.Machine.WaitPosition(t.Context(), 3); err != nil {
 			t.Fatal(err)
 		}
 	}
-	for leader.compare(compareEvery) {
+	for !leader.CompareRest() {
 	}
 	if mended(t, managers[odd]) == s {
 		t.Error("the same replica is open")
@@ -247,7 +220,7 @@ func TestDamageThatAReaderMeets(t *testing.T) {
 			damageEvent(t, s, s, true)
 			// The replica is not mended before another one leads: it takes a moment, and might lead again.
 			led := make(chan struct{})
-			m.begin(s.spec, func(ctx context.Context) (step, bool) {
+			m.begin(s.Spec(), func(ctx context.Context) (step, bool) {
 				select {
 				case <-led:
 				case <-ctx.Done():
@@ -257,11 +230,11 @@ func TestDamageThatAReaderMeets(t *testing.T) {
 			if err := r.read(t, s); !errors.Is(err, r.told) {
 				t.Errorf("answered %v", err)
 			}
-			<-s.waits.gone
+			storetest.ComesTrue(t, s.IsClosing)
 			if list := m.Failures(); len(list) != 1 || !errors.Is(list[0].Err, fsm.ErrDamaged) {
 				t.Errorf("failures: %v", list)
 			}
-			if _, err := m.Open(s.spec); !errors.Is(err, fsm.ErrDamaged) {
+			if _, err := m.Open(s.Spec()); !errors.Is(err, fsm.ErrDamaged) {
 				t.Errorf("opened again: %v", err)
 			}
 			others := []*Store{replicas[(leads+1)%3], replicas[(leads+2)%3]}
@@ -281,7 +254,7 @@ func TestDamageEndsReadsThatWait(t *testing.T) {
 	wait := waitingRead(t, s, func() (*api.ReadResponse, *api.Error) {
 		return s.ReadAll(t.Context(), api.ReadAllRequest{WaitMS: api.MaxWait, ReadOptions: api.ReadOptions{Consistency: api.Local}})
 	})
-	s.setAside(fsm.ErrDamaged)
+	s.SetAside(fsm.ErrDamaged)
 	if _, err := wait(); !errors.Is(err, api.ErrReplicaDamaged) {
 		t.Errorf("answered %v", err)
 	}
@@ -295,16 +268,16 @@ func TestDamageThatSetsNothingAside(t *testing.T) {
 	if _, err := lone.ReadAll(t.Context(), api.ReadAllRequest{}); !errors.Is(err, api.ErrInternal) {
 		t.Errorf("answered %v", err)
 	}
-	lone.examiner.begin()
+	lone.Examine()
 	if page, err := lone.ReadStream(t.Context(), "s2", api.ReadStreamRequest{}); err != nil || len(page.Events) != 1 {
 		t.Errorf("a sound stream: %+v, %v", page, err)
 	}
 	managers, replicas, leads := openThree(t)
-	if err := replicas[leads].apiError(fmt.Errorf("read: %w: index out of range", fsm.ErrPanic)); !errors.Is(err, api.ErrReplicaDamaged) {
+	if err := replicas[leads].APIError(fmt.Errorf("read: %w: index out of range", fsm.ErrPanic)); !errors.Is(err, api.ErrReplicaDamaged) {
 		t.Errorf("a panic is answered %v", err)
 	}
 	examined(t, replicas[leads])
-	if !comesTrue(t, lone.examiner.lasts) {
+	if !storetest.ComesTrue(t, lone.Differs) {
 		t.Error("the damage of the lone replica is not reported")
 	}
 	for _, m := range append(managers[:], m) {

@@ -1,10 +1,8 @@
-// Package stores holds the event stores of one node.
+// Package stores decides which replicas a node has, and opens and closes them.
 //
-// A [Store] is this node's replica of an event store: a Raft group over a state machine
-// (stores/fsm). It appends (append.go, batcher.go), reads (read.go), publishes committed events
-// (feed.go) and, at the leader, delivers subscriptions (dispatcher.go, delivery.go). The [Manager]
-// opens, closes and sets aside stores as the configuration says. DESIGN.md has the reasons.
+// The [Manager] follows the configuration. A [Store] is an open replica (stores/replica) with its
+// subscriptions (stores/delivery). DESIGN.md has the reasons.
 //
-// The invariant: a store accepts appends only while this replica leads and knows all acknowledged
-// ones. A linearizable read sees every append that was acknowledged before it began, at any node.
+// The invariant: a store is closed on this node before another one of its name opens, and its files
+// are moved aside, never deleted.
 package stores

@@ -7,12 +7,13 @@ import (
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/raftnode"
 	"github.com/quorate/quorate/stores/fsm"
+	"github.com/quorate/quorate/stores/replica"
 	"github.com/quorate/quorate/stores/scrub"
 )
 
 // Erased lists the store's erasures, and asks the nodes how far they are. earlier are the deleted
 // stores of its name.
-func (m *Manager) Erased(ctx context.Context, s *Store, r api.ErasedRequest, nodes []api.NodeInfo, earlier []Spec) (*api.ErasedResponse, *api.Error) {
+func (m *Manager) Erased(ctx context.Context, s *Store, r api.ErasedRequest, nodes []api.NodeInfo, earlier []replica.Spec) (*api.ErasedResponse, *api.Error) {
 	query, refused := erasureQuery(r)
 	if refused == nil {
 		refused = s.Catchup(ctx, r.ReadOptions)
@@ -20,22 +21,22 @@ func (m *Manager) Erased(ctx context.Context, s *Store, r api.ErasedRequest, nod
 	if refused != nil {
 		return nil, refused
 	}
-	list, last, err := s.machine.Erasures(query)
+	list, last, err := s.Machine.Erasures(query)
 	if err != nil {
-		return nil, s.apiError(err)
+		return nil, s.APIError(err)
 	}
 	if len(list) == 0 && r.Stream != "" {
 		return nil, notErased(r.Stream, s.Name())
 	}
-	res, q := erasedPage(s.spec, list, last)
+	res, q := erasedPage(s.Spec(), list, last)
 	if r.ListOnly || q.Erasures == 0 {
 		return res, nil
 	}
-	q.NamedAt = s.machine.Gone().NamedAt
+	q.NamedAt = s.Machine.Gone().NamedAt
 	for _, spec := range earlier {
-		q.Earlier = append(q.Earlier, spec.group())
+		q.Earlier = append(q.Earlier, spec.Group())
 	}
-	for _, id := range s.group.Replicas() { // this node may not have heard of a new one yet
+	for _, id := range s.Group.Replicas() { // this node may not have heard of a new one yet
 		if !slices.ContainsFunc(nodes, func(n api.NodeInfo) bool { return n.ServerID == id }) {
 			nodes = append(slices.Clip(nodes), api.NodeInfo{Name: raftnode.ServerName(id), ServerID: id})
 		}
@@ -45,12 +46,12 @@ func (m *Manager) Erased(ctx context.Context, s *Store, r api.ErasedRequest, nod
 
 // ErasedOfDeleted is Erased of a deleted store, from the nodes' folders in removed/. voters names the
 // nodes that had a vote at the end.
-func (m *Manager) ErasedOfDeleted(ctx context.Context, spec Spec, voters []string, r api.ErasedRequest, nodes []api.NodeInfo) (*api.ErasedResponse, *api.Error) {
+func (m *Manager) ErasedOfDeleted(ctx context.Context, spec replica.Spec, voters []string, r api.ErasedRequest, nodes []api.NodeInfo) (*api.ErasedResponse, *api.Error) {
 	query, refused := erasureQuery(r)
 	if refused != nil {
 		return nil, refused
 	}
-	l := m.scrubber.ListDeleted(ctx, spec.scrubbed(), voters, query)
+	l := m.scrubber.ListDeleted(ctx, scrubbed(spec), voters, query)
 	missing := r.Stream != "" && len(l.Erasures) == 0
 	switch {
 	case !l.Found:
@@ -67,7 +68,7 @@ func (m *Manager) ErasedOfDeleted(ctx context.Context, spec Spec, voters []strin
 }
 
 func erasureQuery(r api.ErasedRequest) (fsm.ErasureQuery, *api.Error) {
-	limit, refused := checkPage(r.Limit, 0, false)
+	limit, refused := replica.CheckPage(r.Limit, 0, false)
 	if refused == nil && r.Stream != "" {
 		refused = api.CheckStreamName(r.Stream)
 	}
@@ -82,8 +83,8 @@ func notErased(stream, store string) *api.Error {
 }
 
 // erasedPage returns the reply with a page of erasures, and what to ask the nodes about it.
-func erasedPage(spec Spec, list []api.Erasure, last uint64) (*api.ErasedResponse, scrub.Question) {
-	q := scrub.Question{Store: spec.scrubbed(), Erasures: last}
+func erasedPage(spec replica.Spec, list []api.Erasure, last uint64) (*api.ErasedResponse, scrub.Question) {
+	q := scrub.Question{Store: scrubbed(spec), Erasures: last}
 	if n := len(list); n > 0 {
 		q.Erasures, q.Hash = list[n-1].Number, list[n-1].Hash
 	} else {

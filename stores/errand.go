@@ -9,6 +9,7 @@ import (
 	"github.com/quorate/quorate/internal/watch"
 	"github.com/quorate/quorate/raftnode"
 	"github.com/quorate/quorate/raftnode/wal"
+	"github.com/quorate/quorate/stores/replica"
 )
 
 // Replicas come to this node, leave it, and are copied anew when they are damaged. Each is an
@@ -36,7 +37,7 @@ type step func(ctx context.Context) (next step, again bool)
 
 // errand is about one replica.
 type errand struct {
-	spec  Spec
+	spec  replica.Spec
 	step  step
 	more  bool // something else was asked for meanwhile
 	pause time.Duration
@@ -52,8 +53,8 @@ func newErrands() *errands {
 
 // begin has an errand carried out in the background. While one about the same replica is under way,
 // that one goes on, and what is left to do is decided at its end.
-func (m *Manager) begin(spec Spec, first step) {
-	e, id := m.errands, spec.group()
+func (m *Manager) begin(spec replica.Spec, first step) {
+	e, id := m.errands, spec.Group()
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if m.ctx.Err() != nil {
@@ -164,7 +165,7 @@ func (e *errands) ended(t *errand, next step, again bool, rest step) {
 		t.more, next = false, rest
 	}
 	if t.over || next == nil && !again {
-		delete(e.all, t.spec.group())
+		delete(e.all, t.spec.Group())
 		e.wake.Notify()
 		return
 	}
@@ -178,7 +179,7 @@ func (e *errands) ended(t *errand, next step, again bool, rest step) {
 
 // peers returns the servers to ask about a store's members: any of them may lead it, whatever its
 // record says now.
-func (m *Manager) peers(spec Spec) []string {
+func (m *Manager) peers(spec replica.Spec) []string {
 	all := append(slices.Clone(spec.Wanted), spec.Members...)
 	if m.cfg.Peers != nil {
 		all = append(all, m.cfg.Peers()...)
@@ -189,10 +190,10 @@ func (m *Manager) peers(spec Spec) []string {
 }
 
 // ask tells the store's leader what this node wants.
-func (m *Manager) ask(ctx context.Context, spec Spec, wish raftnode.Wish) (raftnode.Standing, error) {
+func (m *Manager) ask(ctx context.Context, spec replica.Spec, wish raftnode.Wish) (raftnode.Standing, error) {
 	ctx, cancel := context.WithTimeout(ctx, errandWait)
 	defer cancel()
-	return m.cfg.Node.Ask(ctx, spec.group(), m.peers(spec), wish)
+	return m.cfg.Node.Ask(ctx, spec.Group(), m.peers(spec), wish)
 }
 
 // has reports whether there is an errand about the replica.

@@ -7,11 +7,12 @@ import (
 	"github.com/quorate/quorate/raftnode"
 	"github.com/quorate/quorate/raftnode/wal"
 	"github.com/quorate/quorate/stores/fsm"
+	"github.com/quorate/quorate/stores/replica"
 )
 
 // Failure says why a store is not open here.
 type Failure struct {
-	Spec Spec
+	Spec replica.Spec
 	Err  error
 	Note string // what becomes of a damaged replica, for people
 
@@ -45,9 +46,9 @@ func (f *Failure) Lasts() bool {
 
 // failedLocked notes that the store could not be opened. The more often that was so, the longer it
 // is until the next try.
-func (m *Manager) failedLocked(spec Spec, err error) {
+func (m *Manager) failedLocked(spec replica.Spec, err error) {
 	wait := reopenAfter
-	if before, ok := m.failed[spec.Name]; ok && before.Spec.group() == spec.group() {
+	if before, ok := m.failed[spec.Name]; ok && before.Spec.Group() == spec.Group() {
 		wait = min(max(2*before.wait, reopenAfter), reopenAtMost)
 	}
 	m.failed[spec.Name] = Failure{Spec: spec, Err: err, joining: m.joins(spec), wait: wait, again: m.cfg.Now().Add(wait)}
@@ -60,7 +61,7 @@ func (m *Manager) reopen() {
 		return
 	}
 	defer m.opening.Unlock()
-	var due []Spec
+	var due []replica.Spec
 	for _, f := range m.Failures() {
 		if !f.Lasts() && !f.again.After(m.cfg.Now()) {
 			due = append(due, f.Spec)

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/stores/fsm"
+	"github.com/quorate/quorate/stores/replica"
 )
 
 // hands is a clock that the test moves.
@@ -18,8 +19,8 @@ type hands struct{ at atomic.Int64 }
 
 func (h *hands) now() time.Time       { return time.Unix(1_700_000_000, h.at.Load()) }
 func (h *hands) pass(d time.Duration) { h.at.Add(int64(d)) }
-func other(first *Store, id uint64) Spec {
-	return Spec{Name: "other", ID: id, Incarnation: 1, Members: first.spec.Members}
+func other(first *Store, id uint64) replica.Spec {
+	return replica.Spec{Name: "other", ID: id, Incarnation: 1, Members: first.Spec().Members}
 }
 
 // A store that could not be opened for a reason that passes is tried again, ever more seldom, and opens once it can.
@@ -30,7 +31,7 @@ func TestAStoreThatCouldNotBeOpenedIsTriedAgain(t *testing.T) {
 	if err := os.WriteFile(m.dir(spec), nil, 0o600); err != nil { // in the place of its folder
 		t.Fatal(err)
 	}
-	m.Reconcile([]Spec{first.spec, spec})
+	m.Reconcile([]replica.Spec{first.Spec(), spec})
 	for _, wait := range []time.Duration{reopenAfter, 2 * reopenAfter, 4 * reopenAfter, 8 * reopenAfter, reopenAtMost, reopenAtMost} {
 		f, ok := m.failure(spec)
 		if !ok || f.Lasts() || f.wait != wait {
@@ -49,7 +50,7 @@ func TestAStoreThatCouldNotBeOpenedIsTriedAgain(t *testing.T) {
 	}
 	clock.pass(reopenAtMost)
 	m.reopen()
-	if s, err := m.Wait(t.Context(), "other", 0); err != nil || s.spec.ID != 2 {
+	if s, err := m.Wait(t.Context(), "other", 0); err != nil || s.Spec().ID != 2 {
 		t.Fatalf("still closed: %v", err)
 	}
 	if f := m.Failures(); len(f) > 0 {
@@ -62,7 +63,7 @@ func TestAStoreThatIsOpenHasNotFailed(t *testing.T) {
 	var clock hands
 	m, first := openLone(t, Config{Now: clock.now})
 	m.mu.Lock()
-	m.failedLocked(first.spec, errors.New("it is open already"))
+	m.failedLocked(first.Spec(), errors.New("it is open already"))
 	m.mu.Unlock()
 	clock.pass(reopenAfter)
 	m.reopen()
@@ -76,17 +77,17 @@ func TestADamagedReplicaIsNotTriedAgain(t *testing.T) {
 	var clock hands
 	m, first := openLone(t, Config{Now: clock.now})
 	spec := other(first, 2)
-	note := filepath.Join(m.dir(spec), damagedFile)
+	note := filepath.Join(m.dir(spec), replica.DamagedFile)
 	if err := errors.Join(os.Mkdir(m.dir(spec), 0o750), os.WriteFile(note, nil, 0o600)); err != nil {
 		t.Fatal(err)
 	}
-	m.Reconcile([]Spec{first.spec, spec})
+	m.Reconcile([]replica.Spec{first.Spec(), spec})
 	if err := os.Remove(note); err != nil {
 		t.Fatal(err)
 	}
 	clock.pass(time.Hour)
 	m.reopen()
-	m.Reconcile([]Spec{first.spec, spec})
+	m.Reconcile([]replica.Spec{first.Spec(), spec})
 	if f, ok := m.failure(spec); !ok || !f.Lasts() || !errors.Is(f.Err, fsm.ErrDamaged) {
 		t.Errorf("it is open, or tried again: %v", f.Err)
 	}
@@ -96,7 +97,7 @@ func TestADamagedReplicaIsNotTriedAgain(t *testing.T) {
 func TestADroppedStoreThatIsNotOpenIsForgotten(t *testing.T) {
 	forgotten := make(chan struct{})
 	m, first := openLone(t, Config{OnClosing: func(s *Store, _ bool) {
-		if s.spec.ID == 2 { // it takes long to be closed
+		if s.Spec().ID == 2 { // it takes long to be closed
 			select {
 			case <-forgotten:
 				t.Error("the store is forgotten while its replica is still being closed")
@@ -104,23 +105,23 @@ func TestADroppedStoreThatIsNotOpenIsForgotten(t *testing.T) {
 			}
 		}
 	}})
-	for id, fail := range map[uint64]func(Spec){
-		2: func(spec Spec) {
+	for id, fail := range map[uint64]func(replica.Spec){
+		2: func(spec replica.Spec) {
 			s, err := m.Open(spec)
 			if err != nil {
 				t.Fatal(err)
 			}
-			s.setAside(fsm.ErrDamaged)
+			s.SetAside(fsm.ErrDamaged)
 		},
-		3: func(spec Spec) { // an earlier run of the node opened it
+		3: func(spec replica.Spec) { // an earlier run of the node opened it
 			s, err := m.Open(spec)
 			if err == nil {
-				err = errors.Join(m.closeStore(s, (*fsm.FSM).Close), os.WriteFile(filepath.Join(m.dir(spec), damagedFile), nil, 0o600))
+				err = errors.Join(m.closeStore(s, true), os.WriteFile(filepath.Join(m.dir(spec), replica.DamagedFile), nil, 0o600))
 			}
 			if err != nil {
 				t.Fatal(err)
 			}
-			m.Reconcile([]Spec{first.spec, spec})
+			m.Reconcile([]replica.Spec{first.Spec(), spec})
 		},
 	} {
 		spec := other(first, id)
@@ -128,7 +129,7 @@ func TestADroppedStoreThatIsNotOpenIsForgotten(t *testing.T) {
 		if _, ok := m.failure(spec); !ok {
 			t.Fatal("it is open")
 		}
-		m.Reconcile([]Spec{first.spec})
+		m.Reconcile([]replica.Spec{first.Spec()})
 		if id == 2 {
 			close(forgotten)
 		}
@@ -139,7 +140,7 @@ func TestADroppedStoreThatIsNotOpenIsForgotten(t *testing.T) {
 			t.Errorf("the folder is still there: %v", err)
 		}
 		groups, err := m.cfg.Node.LoggedGroups()
-		if err != nil || slices.Contains(groups, spec.group()) {
+		if err != nil || slices.Contains(groups, spec.Group()) {
 			t.Errorf("the log still has the group: %v, %v", groups, err)
 		}
 	}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/quorate/quorate/internal/watch"
 	"github.com/quorate/quorate/stores/fsm"
+	"github.com/quorate/quorate/stores/replica"
 )
 
 // files is what a replica's folder held when the store fell asleep. A start compares the folder
@@ -20,14 +21,14 @@ type files struct {
 func (s *Store) measure(sum *summary) {
 	_, sum.Bytes, _ = s.Size()
 	sum.files = files{Marker: exists(filepath.Join(s.dir, snapshotFile))}
-	if info, err := os.Stat(filepath.Join(s.dir, stateFile)); err == nil {
+	if info, err := os.Stat(filepath.Join(s.dir, replica.StateFile)); err == nil {
 		sum.Length = info.Size()
 	}
 }
 
 // areIn reports whether the folder still has the files, and the state file is no shorter.
 func (f files) areIn(dir string) bool {
-	path := filepath.Join(dir, stateFile)
+	path := filepath.Join(dir, replica.StateFile)
 	info, err := os.Stat(path)
 	if err != nil || info.Size() < f.Length || f.Marker && !exists(filepath.Join(dir, snapshotFile)) {
 		return false
@@ -37,7 +38,7 @@ func (f files) areIn(dir string) bool {
 
 // unchecked is a sleeping replica that a start has found.
 type unchecked struct {
-	spec  *Spec
+	spec  *replica.Spec
 	files files
 }
 

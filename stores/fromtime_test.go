@@ -8,7 +8,83 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/stores/replica"
 )
+
+// TestSubscribeFromTime: a subscription begins at the first event that happened then or later, and
+// whoever creates it again finds it.
+func TestSubscribeFromTime(t *testing.T) {
+	_, s := openLone(t, Config{})
+	day := history(t, s)
+	for _, c := range []struct {
+		from  *time.Time
+		after uint64
+	}{{day(10), 11}, {day(0), 0}, {day(4), 4}} {
+		name := fmt.Sprint("from", c.after)
+		for _, created := range []bool{true, false} {
+			config := api.SubscriptionConfig{FromTime: c.from}
+			if err := config.Complete("es"); err != nil {
+				t.Fatal(err)
+			}
+			done := make(chan *api.SubscriptionCreateResponse, 1)
+			if err := s.CreateSubscription(name, config, func(v any, err *api.Error) {
+				if err != nil {
+					t.Error(err)
+				}
+				res, _ := v.(*api.SubscriptionCreateResponse)
+				done <- res
+			}); err != nil {
+				t.Fatal(err)
+			}
+			if res := <-done; res == nil || res.Created != created || res.Cursor != c.after || res.Config.After != c.after || !res.Config.FromTime.Equal(*c.from) {
+				t.Errorf("%s: %+v, want created %v", name, res, created)
+			}
+			if _, err := s.Append(&replica.Append{Stream: "s", Expected: api.ExpectAny, Events: []api.NewEvent{{Type: "T", Time: day(0)}}}); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+	both := api.SubscriptionConfig{FromTime: day(0), FromEnd: true}
+	if err := both.Complete("es"); !errors.Is(err, api.ErrBadRequest) {
+		t.Errorf("two places to begin at: %v", err)
+	}
+}
+
+// TestSubscribersGetNoOlderHistory: of a subscription from a time on nothing is delivered that happened before, also when it came later.
+func TestSubscribersGetNoOlderHistory(t *testing.T) {
+	_, s := openLone(t, Config{})
+	day := history(t, s) // with a late event of the first day
+	createSubscription(t, s, api.SubscriptionConfig{FromTime: day(7)})
+	if _, err := s.Append(&replica.Append{Stream: "s", Expected: api.ExpectAny, Events: []api.NewEvent{{ID: "older", Type: "A", Time: day(6)}, {ID: "newer", Type: "A", Time: day(11)}}}); err != nil {
+		t.Fatal(err)
+	}
+	var got []string
+	for len(got) == 0 || got[len(got)-1] != "newer" {
+		res, err := fetchAll(s)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, e := range res.Events {
+			got = append(got, e.ID)
+		}
+	}
+	if want := "7 8 9 newer"; strings.Join(got, " ") != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
+// TestSubscribersGetWhatASlowClockTimed: who creates a subscription may have a clock that is ahead of the leader's, and misses nothing by that.
+func TestSubscribersGetWhatASlowClockTimed(t *testing.T) {
+	_, s := openLone(t, Config{})
+	ahead := time.Now().Add(time.Minute)
+	createSubscription(t, s, api.SubscriptionConfig{FromTime: &ahead})
+	if _, err := s.Append(&replica.Append{Stream: "s", Expected: api.ExpectAny, Events: []api.NewEvent{{ID: "new", Type: "A"}, {ID: "newer", Type: "A", Time: &ahead}}}); err != nil {
+		t.Fatal(err)
+	}
+	if res, err := fetchAll(s); err != nil || len(res.Events) == 0 || res.Events[0].ID != "new" {
+		t.Errorf("%+v, %v", res, err)
+	}
+}
 
 // history fills the store with an event a day, of types A and B in turn, and a late one of the
 // first day.
@@ -18,7 +94,7 @@ func history(t *testing.T, s *Store) (day func(n int) *time.Time) {
 		at := time.Date(2020, 1, 1+n, 0, 0, 0, 0, time.UTC)
 		return &at
 	}
-	a := &Append{Stream: "s", Expected: api.ExpectAny}
+	a := &replica.Append{Stream: "s", Expected: api.ExpectAny}
 	for i := range 10 {
 		a.Events = append(a.Events, api.NewEvent{ID: fmt.Sprint(i), Type: string(rune('A' + i%2)), Time: day(i), Tags: []string{"x"}})
 	}
@@ -81,86 +157,11 @@ func TestFromTime(t *testing.T) {
 		return s.ReadStream(t.Context(), "s", api.ReadStreamRequest{Query: ofA, FromTime: day(10), WaitMS: api.MaxWait})
 	})
 	for _, typ := range []string{"B", "A"} {
-		if _, err := s.Append(&Append{Stream: "s", Expected: api.ExpectAny, Events: []api.NewEvent{{ID: "new " + typ, Type: typ}}}); err != nil {
+		if _, err := s.Append(&replica.Append{Stream: "s", Expected: api.ExpectAny, Events: []api.NewEvent{{ID: "new " + typ, Type: typ}}}); err != nil {
 			t.Fatal(err)
 		}
 	}
 	if page, err := wait(); err != nil || ids(page.Events) != "new A" {
 		t.Errorf("%+v, %v", page, err)
-	}
-}
-
-// TestSubscribeFromTime: a subscription begins at the first event that happened then or later, and
-// whoever creates it again finds it.
-func TestSubscribeFromTime(t *testing.T) {
-	_, s := openLone(t, Config{})
-	day := history(t, s)
-	for _, c := range []struct {
-		from  *time.Time
-		after uint64
-	}{{day(10), 11}, {day(0), 0}, {day(4), 4}} {
-		name := fmt.Sprint("from", c.after)
-		for _, created := range []bool{true, false} {
-			config := api.SubscriptionConfig{FromTime: c.from}
-			if err := config.Complete("es"); err != nil {
-				t.Fatal(err)
-			}
-			done := make(chan *api.SubscriptionCreateResponse, 1)
-			if err := s.CreateSubscription(name, config, func(v any, err *api.Error) {
-				if err != nil {
-					t.Error(err)
-				}
-				res, _ := v.(*api.SubscriptionCreateResponse)
-				done <- res
-			}); err != nil {
-				t.Fatal(err)
-			}
-			if res := <-done; res == nil || res.Created != created || res.Cursor != c.after || res.Config.After != c.after || !res.Config.FromTime.Equal(*c.from) {
-				t.Errorf("%s: %+v, want created %v", name, res, created)
-			}
-			if _, err := s.Append(&Append{Stream: "s", Expected: api.ExpectAny, Events: []api.NewEvent{{Type: "T", Time: day(0)}}}); err != nil {
-				t.Fatal(err)
-			}
-		}
-	}
-	both := api.SubscriptionConfig{FromTime: day(0), FromEnd: true}
-	if err := both.Complete("es"); !errors.Is(err, api.ErrBadRequest) {
-		t.Errorf("two places to begin at: %v", err)
-	}
-}
-
-// TestSubscribersGetNoOlderHistory: of a subscription from a time on nothing is delivered that happened before, also when it came later.
-func TestSubscribersGetNoOlderHistory(t *testing.T) {
-	_, s := openLone(t, Config{})
-	day := history(t, s) // with a late event of the first day
-	createSubscription(t, s, api.SubscriptionConfig{FromTime: day(7)})
-	if _, err := s.Append(&Append{Stream: "s", Expected: api.ExpectAny, Events: []api.NewEvent{{ID: "older", Type: "A", Time: day(6)}, {ID: "newer", Type: "A", Time: day(11)}}}); err != nil {
-		t.Fatal(err)
-	}
-	var got []string
-	for len(got) == 0 || got[len(got)-1] != "newer" {
-		res, err := fetchAll(s)
-		if err != nil {
-			t.Fatal(err)
-		}
-		for _, e := range res.Events {
-			got = append(got, e.ID)
-		}
-	}
-	if want := "7 8 9 newer"; strings.Join(got, " ") != want {
-		t.Errorf("got %q, want %q", got, want)
-	}
-}
-
-// TestSubscribersGetWhatASlowClockTimed: who creates a subscription may have a clock that is ahead of the leader's, and misses nothing by that.
-func TestSubscribersGetWhatASlowClockTimed(t *testing.T) {
-	_, s := openLone(t, Config{})
-	ahead := time.Now().Add(time.Minute)
-	createSubscription(t, s, api.SubscriptionConfig{FromTime: &ahead})
-	if _, err := s.Append(&Append{Stream: "s", Expected: api.ExpectAny, Events: []api.NewEvent{{ID: "new", Type: "A"}, {ID: "newer", Type: "A", Time: &ahead}}}); err != nil {
-		t.Fatal(err)
-	}
-	if res, err := fetchAll(s); err != nil || len(res.Events) == 0 || res.Events[0].ID != "new" {
-		t.Errorf("%+v, %v", res, err)
 	}
 }

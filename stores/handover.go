@@ -10,10 +10,6 @@ import (
 	"github.com/quorate/quorate/raftnode"
 )
 
-// handOverRetry is how long a store is given to find its next leader before this node, should it
-// lead again, hands over once more.
-const handOverRetry = 500 * time.Millisecond
-
 // HandOver moves every leadership this node holds to other members that are fit to lead, until none
 // is left or ctx is done, and returns how many have moved. fit gets server ids; nil: all are.
 func (m *Manager) HandOver(ctx context.Context, fit func(serverID string) bool) int {
@@ -35,7 +31,7 @@ func (m *Manager) HandOver(ctx context.Context, fit func(serverID string) bool) 
 			to = s.Members()[i]
 		}
 		wg.Go(func() { // ends with the hand-over, or with ctx
-			switch err := s.handOver(ctx, to); {
+			switch err := s.HandOver(ctx, to); {
 			case err == nil:
 				moved.Add(1)
 			case !errors.Is(err, raftnode.ErrAllStop) && !errors.Is(err, raftnode.ErrClosed):
@@ -74,30 +70,5 @@ func (m *Manager) LeadNothing(ctx context.Context) {
 			}
 		}
 		moved = m.HandOver(ctx, nil)
-	}
-}
-
-// handOver transfers until another member leads: the one that is named, or the best. The one that is
-// asked to stand may fail to win, and then this node may be elected again. It returns ErrClosed if
-// the replica closes meanwhile, as when its store falls asleep.
-func (s *Store) handOver(ctx context.Context, to string) error {
-	moved := func(l raftnode.Leadership) bool { return l.Role == raftnode.Follower && l.Leader != "" }
-	for {
-		var err error
-		if s.Leadership().Role != raftnode.Follower {
-			err = s.Transfer(to)
-		}
-		if errors.Is(err, raftnode.ErrAllStop) {
-			return err
-		}
-		wait, cancel := context.WithTimeout(ctx, handOverRetry)
-		_, werr := s.WaitLeadership(wait, moved)
-		cancel()
-		if werr == nil || errors.Is(werr, raftnode.ErrClosed) {
-			return werr
-		}
-		if ctx.Err() != nil {
-			return errors.Join(ctx.Err(), err)
-		}
 	}
 }

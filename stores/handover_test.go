@@ -17,7 +17,7 @@ func TestAHandOverEndsWithItsReplica(t *testing.T) {
 	c.sleep()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	if err := s.handOver(ctx, ""); !errors.Is(err, raftnode.ErrClosed) || ctx.Err() != nil {
+	if err := s.HandOver(ctx, ""); !errors.Is(err, raftnode.ErrClosed) || ctx.Err() != nil {
 		t.Errorf("the hand-over of a closed replica ends with %v, and its context with %v", err, ctx.Err())
 	}
 }

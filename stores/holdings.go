@@ -6,6 +6,7 @@ import (
 	"unique"
 
 	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/stores/replica"
 )
 
 // Holdings lists the replicas of a node that are not what the records of their stores say. Stores
@@ -43,8 +44,8 @@ func (m *Manager) Holdings() Holdings {
 	}
 	m.mu.Unlock()
 	for _, s := range open {
-		if voters := m.unexpected(s.placed(), s.Members()); voters != "" {
-			h.Voters[voters] = append(h.Voters[voters], s.spec.ID)
+		if voters := m.unexpected(s.Placed(), s.Members()); voters != "" {
+			h.Voters[voters] = append(h.Voters[voters], s.Spec().ID)
 		}
 	}
 	slices.Sort(h.Joining)
@@ -56,8 +57,8 @@ func (m *Manager) Holdings() Holdings {
 }
 
 // unexpected returns the key of a sound replica in Holdings.Voters, or "" if it is not listed there.
-func (m *Manager) unexpected(spec Spec, voters []string) string {
-	wanted := spec.wanted()
+func (m *Manager) unexpected(spec replica.Spec, voters []string) string {
+	wanted := spec.Voters()
 	unwanted := func(id string) bool { return !slices.Contains(wanted, id) }
 	if len(voters) == len(wanted) && !slices.ContainsFunc(voters, unwanted) && m.here(spec) {
 		return ""
@@ -67,15 +68,15 @@ func (m *Manager) unexpected(spec Spec, voters []string) string {
 
 // noteVoters remembers the voters of a closed replica for Holdings. It is called when the replica
 // is found at a start, falls asleep, or gets other places. n is what readNote has returned.
-func (m *Manager) noteVoters(spec Spec, n *note) {
+func (m *Manager) noteVoters(spec replica.Spec, n *note) {
 	var voters []string
 	if n != nil {
 		voters = n.Voters
-	} else if moved := m.cfg.Node.Note(spec.group()); moved != nil {
+	} else if moved := m.cfg.Node.Note(spec.Group()); moved != nil {
 		voters = moved.Voters
 	} else if m.cfg.Peers != nil { // a recovery voids the note, and leaves out the disks that are lost
 		left := m.cfg.Peers()
-		voters = slices.DeleteFunc(slices.Clone(spec.wanted()), func(id string) bool { return !slices.Contains(left, id) })
+		voters = slices.DeleteFunc(slices.Clone(spec.Voters()), func(id string) bool { return !slices.Contains(left, id) })
 	}
 	key := m.unexpected(spec, voters)
 	m.mu.Lock()
@@ -87,4 +88,15 @@ func (m *Manager) noteVoters(spec Spec, n *note) {
 		m.tally.voters = make(map[uint64]unique.Handle[string])
 	}
 	m.tally.voters[spec.ID] = unique.Make(key)
+}
+
+// Differing names the stores whose replicas differ or are damaged, where no majority has the same.
+func (m *Manager) Differing() (names []string) {
+	for _, s := range append(m.open(), m.arrivingStores()...) {
+		if s.Differs() {
+			names = append(names, s.Name())
+		}
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
 }

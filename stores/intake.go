@@ -13,6 +13,7 @@ import (
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/internal/disk"
 	"github.com/quorate/quorate/raftnode"
+	"github.com/quorate/quorate/stores/replica"
 )
 
 // joinFile lies in the folder of a replica that came to this node and has not had all of the
@@ -26,18 +27,18 @@ const (
 var ErrElsewhere = errors.New("other nodes have the store's replicas")
 
 // here reports whether this node is to have a replica. All nodes have one of the config store.
-func (m *Manager) here(spec Spec) bool {
-	return spec.Name == api.ConfigStore || slices.Contains(spec.holders(), m.cfg.Node.ServerID())
+func (m *Manager) here(spec replica.Spec) bool {
+	return spec.Name == api.ConfigStore || slices.Contains(spec.Holders(), m.cfg.Node.ServerID())
 }
 
 // joins reports whether the replica comes from other nodes, if there is none yet: only the store's
 // first members begin with nothing.
-func (m *Manager) joins(spec Spec) bool {
+func (m *Manager) joins(spec replica.Spec) bool {
 	dir := m.dir(spec)
 	if exists(filepath.Join(dir, joinFile)) {
 		return true
 	}
-	for _, name := range []string{stateFile, snapshotFile, damagedFile} { // what a replica has that was whole once
+	for _, name := range []string{replica.StateFile, snapshotFile, replica.DamagedFile} { // what a replica has that was whole once
 		if exists(filepath.Join(dir, name)) {
 			return false
 		}
@@ -52,29 +53,29 @@ func exists(path string) bool {
 
 // arrival is a replica that comes to this node.
 type arrival struct {
-	spec  Spec
+	spec  replica.Spec
 	store *Store // nil until it is its turn
 	needs uint64 // bytes that must be free for it, as was found last; 0: it was not refused
 }
 
 // join has the store's leader let this node in, and lists the replica once it has all.
-func (m *Manager) join(spec Spec) {
+func (m *Manager) join(spec replica.Spec) {
 	m.expect(spec)
 	m.begin(spec, m.joining(spec, nil))
 }
 
 // expect notes that a replica is to come.
-func (m *Manager) expect(spec Spec) {
+func (m *Manager) expect(spec replica.Spec) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if a, ok := m.arriving[spec.Name]; !ok || a.spec.group() != spec.group() {
+	if a, ok := m.arriving[spec.Name]; !ok || a.spec.Group() != spec.Group() {
 		m.forgetArrivalLocked(spec.Name)
 		m.arriving[spec.Name] = arrival{spec: spec}
 		m.endSleepLocked(spec)
 	}
 }
 
-func (m *Manager) joining(spec Spec, s *Store) step {
+func (m *Manager) joining(spec replica.Spec, s *Store) step {
 	return func(ctx context.Context) (step, bool) {
 		if s == nil {
 			if !m.hasRoom(ctx, spec) {
@@ -98,16 +99,16 @@ func (m *Manager) joining(spec Spec, s *Store) step {
 		if s.IsClosing() { // it is dropped, or damaged
 			return nil, false
 		}
-		if !m.here(s.placed()) {
+		if !m.here(s.Placed()) {
 			return m.leaving(s), false
 		}
 		if s.Leadership().Role != raftnode.Serving { // it may lead: it has a vote as soon as its leader finds it sound
-			if st, err := m.ask(ctx, s.placed(), raftnode.Join); err != nil || !st.Member {
+			if st, err := m.ask(ctx, s.Placed(), raftnode.Join); err != nil || !st.Member {
 				return nil, true
 			}
 			wait, cancel := context.WithTimeout(ctx, errandWait)
 			defer cancel()
-			if s.group.LinearizableRead(wait) != nil {
+			if s.Group.LinearizableRead(wait) != nil {
 				return nil, true
 			}
 		}
@@ -123,7 +124,7 @@ func (m *Manager) joining(spec Spec, s *Store) step {
 var errOpen = errors.New("the store is open")
 
 // openJoining opens an empty replica that waits to be let in.
-func (m *Manager) openJoining(spec Spec) (*Store, error) {
+func (m *Manager) openJoining(spec replica.Spec) (*Store, error) {
 	defer m.alone(spec)()
 	if m.opened(spec) != nil {
 		return nil, errOpen
@@ -155,7 +156,7 @@ func (m *Manager) openJoining(spec Spec) (*Store, error) {
 
 // arrived lists a replica that has all.
 func (m *Manager) arrived(s *Store) error {
-	defer m.alone(s.spec)() // for a moment it neither joins nor is listed, and would be opened once more
+	defer m.alone(s.Spec())() // for a moment it neither joins nor is listed, and would be opened once more
 	if err := os.Remove(filepath.Join(s.dir, joinFile)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
@@ -183,17 +184,17 @@ func (m *Manager) arrived(s *Store) error {
 }
 
 // leave closes the replica once the store goes on without it.
-func (m *Manager) leave(s *Store) { m.begin(s.spec, m.leaving(s)) }
+func (m *Manager) leave(s *Store) { m.begin(s.Spec(), m.leaving(s)) }
 
 func (m *Manager) leaving(s *Store) step {
 	return func(ctx context.Context) (step, bool) {
 		if s.IsClosing() {
 			return nil, false
 		}
-		if m.here(s.placed()) {
+		if m.here(s.Placed()) {
 			return m.staying(s), false
 		}
-		if st, err := m.ask(ctx, s.placed(), raftnode.Leave); err != nil || st.Member || st.Votes {
+		if st, err := m.ask(ctx, s.Placed(), raftnode.Leave); err != nil || st.Member || st.Votes {
 			return nil, true
 		}
 		m.cfg.Logger.Info("a replica leaves this node: other nodes have the store", "store", s.Name())
@@ -206,42 +207,42 @@ func (m *Manager) leaving(s *Store) step {
 
 // stay makes sure that the store's members count a replica that is here. The store may have been
 // elsewhere for a while, and its leader may have taken this one out.
-func (m *Manager) stay(s *Store) { m.begin(s.spec, m.staying(s)) }
+func (m *Manager) stay(s *Store) { m.begin(s.Spec(), m.staying(s)) }
 
 func (m *Manager) staying(s *Store) step {
 	return func(ctx context.Context) (step, bool) {
 		if s.IsClosing() || s.Leadership().Role == raftnode.Serving {
 			return nil, false
 		}
-		if !m.here(s.placed()) {
+		if !m.here(s.Placed()) {
 			return m.leaving(s), false
 		}
-		st, err := m.ask(ctx, s.placed(), raftnode.Join)
+		st, err := m.ask(ctx, s.Placed(), raftnode.Join)
 		return nil, err != nil || !st.Member
 	}
 }
 
 // goingOn decides what is left to do for a replica whose store's record changed while an errand about
 // it was under way.
-func (m *Manager) goingOn(spec Spec) step {
+func (m *Manager) goingOn(spec replica.Spec) step {
 	return func(context.Context) (step, bool) {
-		id := spec.group()
+		id := spec.Group()
 		m.mu.Lock()
 		defer m.mu.Unlock()
 		s, a := m.stores[spec.Name], m.arriving[spec.Name]
 		f, failed := m.failed[spec.Name]
 		record, known := m.known[spec.Name]
 		switch {
-		case a.spec.Name != "" && a.spec.group() == id:
+		case a.spec.Name != "" && a.spec.Group() == id:
 			return m.joining(a.spec, a.store), false
-		case s != nil && s.spec.group() == id && m.here(s.placed()):
+		case s != nil && s.Spec().Group() == id && m.here(s.Placed()):
 			return m.staying(s), false
-		case s != nil && s.spec.group() == id:
+		case s != nil && s.Spec().Group() == id:
 			return m.leaving(s), false
-		case failed && f.Spec.group() == id && f.isDamage():
+		case failed && f.Spec.Group() == id && f.isDamage():
 			return m.repairing(f.Spec), false
 		case m.dormant[spec.ID]: // it has fallen asleep; its note says whether it is in its place
-		case !failed && known && record.group() == id && m.here(record): // it has just left
+		case !failed && known && record.Group() == id && m.here(record): // it has just left
 			m.arriving[spec.Name] = arrival{spec: record}
 			m.announceLocked()
 			return m.joining(record, nil), false
@@ -291,7 +292,7 @@ func (m *Manager) Replicas() (here, copying int) {
 
 // OpenOrCopy is Open for the config store, without which there is no other. When its replica is
 // damaged or not there yet, it returns once other nodes have given it one.
-func (m *Manager) OpenOrCopy(ctx context.Context, spec Spec) (*Store, error) {
+func (m *Manager) OpenOrCopy(ctx context.Context, spec replica.Spec) (*Store, error) {
 	if m.joins(spec) {
 		m.join(spec)
 	} else if s, err := m.Open(spec); err == nil {
@@ -315,7 +316,7 @@ func (m *Manager) Lagging() (names []string) {
 	names = m.stale.some(maxOwed)
 	stale := len(names)
 	for _, s := range m.All() {
-		if since := s.group.MissesSince(); !since.IsZero() && time.Since(since) > laggingAfter && !slices.Contains(names[:stale], s.Name()) {
+		if since := s.Group.MissesSince(); !since.IsZero() && time.Since(since) > laggingAfter && !slices.Contains(names[:stale], s.Name()) {
 			names = append(names, s.Name())
 		}
 	}

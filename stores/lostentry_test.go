@@ -12,6 +12,7 @@ import (
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/raftnode"
+	"github.com/quorate/quorate/stores/replica"
 )
 
 // way forwards connections to a node, swallows what they carry while it is cut, and ends them when it heals.
@@ -153,15 +154,15 @@ func TestAStoreTakesWritesAfterAConnectionBroke(t *testing.T) {
 			node.Close()
 		})
 		t.Cleanup(stop[i])
-		if open[i], err = m.Open(Spec{Name: "orders", ID: 1, Incarnation: 1, Members: ids[:]}); err != nil {
+		if open[i], err = m.Open(replica.Spec{Name: "orders", ID: 1, Incarnation: 1, Members: ids[:]}); err != nil {
 			t.Fatal(err)
 		}
 	}
 	leads := awaitElections(t, open[:]...)
 	other, down := (leads+1)%n, (leads+2)%n
 	s := open[leads]
-	event := func(id string) *Append {
-		return &Append{Stream: "s", Expected: api.ExpectAny, Events: []api.NewEvent{{Type: "T", ID: id}}}
+	event := func(id string) *replica.Append {
+		return &replica.Append{Stream: "s", Expected: api.ExpectAny, Events: []api.NewEvent{{Type: "T", ID: id}}}
 	}
 	stop[down]()
 	if _, err := s.Append(event("first")); err != nil {

@@ -20,7 +20,8 @@ import (
 	"github.com/quorate/quorate/internal/watch"
 	"github.com/quorate/quorate/raftnode"
 	"github.com/quorate/quorate/raftnode/wal"
-	"github.com/quorate/quorate/stores/fsm"
+	"github.com/quorate/quorate/stores/delivery"
+	"github.com/quorate/quorate/stores/replica"
 	"github.com/quorate/quorate/stores/scrub"
 )
 
@@ -41,7 +42,7 @@ type Config struct {
 	Listens func(s *Store, stream string) bool
 	// Push publishes events of subscriptions that have a deliver_subject; nil: they are only
 	// fetched.
-	Push      Pusher
+	Push      delivery.Pusher
 	OnClosing func(s *Store, dropped bool) // the store is about to be closed, because it was dropped or for another reason
 	OnFatal   func(error)                  // a failed write or fsync
 	// Commands returns the highest kind of command that a member says it can apply, and whether it
@@ -68,7 +69,7 @@ type Config struct {
 	// none.
 	Reserve int64
 	// Disk returns what another node says of its data disk; nil: all have room.
-	Disk  func(serverID string) Disk
+	Disk  func(serverID string) replica.Disk
 	Space func() (free, total uint64) // measures the data disk; default: the one under Dir
 	Now   func() time.Time            // default: time.Now
 	// Clock returns what the slowest clock shows, of this node's and of those of the servers with the
@@ -81,11 +82,10 @@ type Config struct {
 
 // Manager opens, closes and sets aside the stores of one node.
 type Manager struct {
+	DataDisk *replica.Space
+
 	cfg      Config
-	flushes  flushes
-	times    Times
-	shared   *fsm.Shared
-	space    space
+	host     *replica.Host
 	ctx      context.Context // ends with Close
 	cancel   context.CancelFunc
 	wg       sync.WaitGroup // those who put stores to sleep, wake them, tend streams, close damaged replicas, and run errands
@@ -112,13 +112,12 @@ type Manager struct {
 	failed map[string]Failure
 	// arriving are replicas that are to come to this node, or are on their way. They answer nobody.
 	arriving map[string]arrival
-	doubts   map[string]*doubt
-	claims   map[wal.GroupID]uint64 // bytes that are set aside for them
-	claimed  uint64                 // the sum
-	known    map[string]Spec        // all data stores, as Reconcile was told last; nil: it was not called
-	names    map[uint64]string      // of the same, by Spec.ID
-	dormant  map[uint64]bool        // by Spec.ID: replicas that are closed, and are opened when they are needed
-	rousing  map[uint64]bool        // those of them that Rouse is opening
+	claims   map[wal.GroupID]uint64  // bytes that are set aside for them
+	claimed  uint64                  // the sum
+	known    map[string]replica.Spec // all data stores, as Reconcile was told last; nil: it was not called
+	names    map[uint64]string       // of the same, by Spec.ID
+	dormant  map[uint64]bool         // by Spec.ID: replicas that are closed, and are opened when they are needed
+	rousing  map[uint64]bool         // those of them that Rouse is opening
 	tally    tally
 	unlisted int // replicas that have a file, since they are being opened or put to sleep
 	waiters  map[string]*waiters
@@ -144,15 +143,17 @@ func NewManager(cfg Config) *Manager {
 	if cfg.Space == nil {
 		cfg.Space = func() (free, total uint64) { return disk.Space(cfg.Dir) }
 	}
-	m := &Manager{cfg: cfg, stores: make(map[string]*Store), failed: make(map[string]Failure), arriving: make(map[string]arrival), doubts: make(map[string]*doubt), claims: make(map[wal.GroupID]uint64),
+	m := &Manager{cfg: cfg, stores: make(map[string]*Store), failed: make(map[string]Failure), arriving: make(map[string]arrival), claims: make(map[wal.GroupID]uint64),
 		errands: newErrands(), started: cfg.Now(), alarms: newAlarms(), tally: tally{self: cfg.Node.ServerID(), each: map[uint64]Sum{}, named: map[uint64]Sleeper{}},
 		wakes: make(chan struct{}, min(wakesAtOnce, 1+descriptorLimit()/64)), opens: make(chan struct{}, openParallel), stats: SleepStats{WakeTimes: new(timing.Histogram)},
-		names: make(map[uint64]string), dormant: make(map[uint64]bool), rousing: make(map[uint64]bool), waiters: make(map[string]*waiters),
-		shared: fsm.NewShared(fsm.Bounds{Flushes: flushSlots, Unflushed: unflushed})}
+		names: make(map[uint64]string), dormant: make(map[uint64]bool), rousing: make(map[uint64]bool), waiters: make(map[string]*waiters)}
 	m.files.Store(int64(min(descriptorLimit(), mostFiles)))
 	m.ctx, m.cancel = context.WithCancel(context.Background())
-	m.space.measure, m.space.reserve, m.space.owed = cfg.Space, cfg.Reserve, m.shared.Unflushed
-	cfg.Node.SetRoom(raftnode.Room{Tight: m.tight, Entry: m.admitEntry, State: m.admitState})
+	h := replica.NewHost(cfg.Node, cfg.Space, cfg.Reserve)
+	h.OnFatal, h.Logger, h.Commands, h.Disk = cfg.OnFatal, cfg.Logger, cfg.Commands, cfg.Disk
+	h.Now, h.Clock, h.Stamp = cfg.Now, cfg.Clock, cfg.Stamp
+	m.host, m.DataDisk = h, h.Space
+	cfg.Node.SetRoom(raftnode.Room{Tight: m.DataDisk.Tight, Entry: m.admitEntry, State: m.admitState})
 	if err := m.finishCopies(); err != nil {
 		cfg.Logger.Error("copies of replicas stay where they are", "error", err)
 	}
@@ -171,8 +172,8 @@ func (m *Manager) announceLocked() {
 	m.listed = nil
 }
 
-func (m *Manager) dir(spec Spec) string {
-	return filepath.Join(m.cfg.Dir, "stores", spec.group().String())
+func (m *Manager) dir(spec replica.Spec) string {
+	return filepath.Join(m.cfg.Dir, "stores", spec.Group().String())
 }
 
 // Get returns a replica that is open. It may doze, see Store.Asleep.
@@ -195,7 +196,7 @@ func (m *Manager) Wait(ctx context.Context, name string, incarnation uint64) (*S
 		elsewhere, dormant := arriving || known && !m.here(spec), known && m.dormant[spec.ID] && !m.closed
 		m.mu.Unlock()
 		switch {
-		case s != nil && s.spec.Incarnation >= incarnation:
+		case s != nil && s.Spec().Incarnation >= incarnation:
 			return s, nil
 		case failure.Err != nil && failure.Spec.Incarnation >= incarnation:
 			return nil, failure.Err
@@ -259,11 +260,11 @@ func (m *Manager) EndWaits() {
 }
 
 // failure returns why the store, of the same incarnation, is not open here.
-func (m *Manager) failure(spec Spec) (f Failure, ok bool) {
+func (m *Manager) failure(spec replica.Spec) (f Failure, ok bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	f, ok = m.failed[spec.Name]
-	return f, ok && f.Spec.group() == spec.group()
+	return f, ok && f.Spec.Group() == spec.Group()
 }
 
 // Failures returns the stores that should be open here and are not, in name order.
@@ -281,7 +282,7 @@ func (m *Manager) Failures() []Failure {
 // Remove closes a store that was dropped and moves its files aside; the log forgets the group.
 // Nothing is deleted: the state file holds every event.
 func (m *Manager) Remove(s *Store) error {
-	m.forgo(s.spec.group())
+	m.forgo(s.Spec().Group())
 	return m.remove(s, true)
 }
 
@@ -293,14 +294,14 @@ func (m *Manager) remove(s *Store, dropped bool) error {
 	if m.arriving[s.Name()].store == s {
 		m.forgetArrivalLocked(s.Name())
 	}
-	m.endSleepLocked(s.spec)
+	m.endSleepLocked(s.Spec())
 	m.mu.Unlock()
 	m.closing(s, dropped)
-	err := s.close()
-	if aerr := m.setAside(s.spec.group().String()); err == nil {
+	err := s.close(true)
+	if aerr := m.setAside(s.Spec().Group().String()); err == nil {
 		err = aerr
 	}
-	if rerr := m.cfg.Node.RemoveLog(s.spec.group()); err == nil {
+	if rerr := m.cfg.Node.RemoveLog(s.Spec().Group()); err == nil {
 		err = rerr
 	}
 	if err != nil {
@@ -312,41 +313,35 @@ func (m *Manager) remove(s *Store, dropped bool) error {
 // damaged sets aside a replica in which damage was found, by itself while it applied or by a
 // reader: it is closed and stays closed, also over a restart, while the node's other stores go on.
 // It is called by those whom closing waits for, so that happens in another goroutine.
-func (m *Manager) damaged(s *Store, dir string, reason error) {
-	s.aside.Store(true)
-	closed := make(chan struct{})
-	m.cfg.Logger.Error("a replica is damaged and set aside", "store", s.Name(), "error", reason)
-	if err := os.WriteFile(filepath.Join(dir, damagedFile), []byte(reason.Error()), 0o640); err != nil {
-		m.cfg.Logger.Error("the damage is not written down", "store", s.Name(), "error", err)
-	}
+func (m *Manager) damaged(s *Store) {
+	reason, closed := s.Damage(), make(chan struct{})
 	m.mu.Lock()
-	s.damage = reason
 	defer m.mu.Unlock()
 	if m.stores[s.Name()] != s && m.arriving[s.Name()].store != s || m.closed { // Open has yet to list it, it is closed, or Close is about to close it
 		return
 	}
 	delete(m.stores, s.Name())
 	m.forgetArrivalLocked(s.Name())
-	m.failed[s.Name()] = Failure{Spec: s.spec, Err: reason, closed: closed, joining: s.silent.Load()}
-	m.endSleepLocked(s.spec)
+	m.failed[s.Name()] = Failure{Spec: s.Spec(), Err: reason, closed: closed, joining: s.silent.Load()}
+	m.endSleepLocked(s.Spec())
 	m.wg.Go(func() { // ends when the replica is closed
 		defer close(closed)
 		m.closing(s, false)
-		if err := s.close(); err != nil {
+		if err := s.close(true); err != nil {
 			m.cfg.Logger.Error("close a damaged replica", "store", s.Name(), "error", err)
 		}
-		if errors.Is(reason, errDiffers) { // so does its log: the replica begins anew, and does not go on with that
-			if err := m.cfg.Node.RemoveLog(s.spec.group()); err != nil {
+		if errors.Is(reason, replica.ErrDiffers) { // so does its log: the replica begins anew, and does not go on with that
+			if err := m.cfg.Node.RemoveLog(s.Spec().Group()); err != nil {
 				m.cfg.Logger.Error("the log of a replica that differs stays", "store", s.Name(), "error", err)
 			}
 		}
-		m.repair(s.placed())
+		m.repair(s.Placed())
 	})
 }
 
 // forget is Remove of a store that is not open: it sleeps, was set aside, or could not be opened.
 func (m *Manager) forget(f Failure) {
-	m.forgo(f.Spec.group())
+	m.forgo(f.Spec.Group())
 	m.mu.Lock()
 	delete(m.failed, f.Spec.Name)
 	m.forgetArrivalLocked(f.Spec.Name)
@@ -355,10 +350,10 @@ func (m *Manager) forget(f Failure) {
 	if f.closed != nil {
 		<-f.closed
 	}
-	if err := m.setAside(f.Spec.group().String()); err != nil {
+	if err := m.setAside(f.Spec.Group().String()); err != nil {
 		m.cfg.Logger.Error("files of a dropped store stay where they are", "store", f.Spec.Name, "error", err)
 	}
-	if err := m.cfg.Node.RemoveLog(f.Spec.group()); err != nil {
+	if err := m.cfg.Node.RemoveLog(f.Spec.Group()); err != nil {
 		m.cfg.Logger.Error("the log of a dropped store stays", "store", f.Spec.Name, "error", err)
 	}
 }
@@ -366,15 +361,15 @@ func (m *Manager) forget(f Failure) {
 // SetAsideUnknown moves every folder that belongs to none of the specs out of stores/, and makes
 // the log forget those groups. It may be called only with specs that are as new as the config
 // store's leader, while no store is being opened: what they miss is taken out of the node.
-func (m *Manager) SetAsideUnknown(known []Spec) error {
+func (m *Manager) SetAsideUnknown(known []replica.Spec) error {
 	m.opening.Lock()
 	defer m.opening.Unlock()
 	keep := map[string]bool{}
 	for _, spec := range known {
-		keep[spec.group().String()] = true
+		keep[spec.Group().String()] = true
 	}
 	for _, s := range m.open() {
-		keep[s.spec.group().String()] = true
+		keep[s.Spec().Group().String()] = true
 	}
 	entries, err := os.ReadDir(filepath.Join(m.cfg.Dir, "stores"))
 	if errors.Is(err, fs.ErrNotExist) {
@@ -449,11 +444,7 @@ func (m *Manager) Close() error {
 			continue
 		}
 		wg.Go(func() { // ends with closeStore
-			closeMachine := (*fsm.FSM).Close
-			if time.Since(began) > flushAtClose {
-				closeMachine = (*fsm.FSM).CloseLogged
-			}
-			if err := m.closeStore(s, closeMachine); err != nil {
+			if err := m.closeStore(s, time.Since(began) <= flushAtClose); err != nil {
 				mu.Lock()
 				defer mu.Unlock()
 				errs = append(errs, err)
@@ -471,26 +462,31 @@ const flushAtClose = 3 * time.Second
 // CloseConfig closes the config store, last of all.
 func (m *Manager) CloseConfig() error {
 	if s, ok := m.Get(api.ConfigStore); ok {
-		return m.closeStore(s, (*fsm.FSM).Close)
+		return m.closeStore(s, true)
 	}
 	return nil
 }
 
-func (m *Manager) closeStore(s *Store, closeMachine func(*fsm.FSM) error) error {
+func (m *Manager) closeStore(s *Store, flush bool) error {
 	m.mu.Lock()
 	delete(m.stores, s.Name())
 	m.forgetArrivalLocked(s.Name())
 	m.announceLocked()
 	m.mu.Unlock()
 	m.closing(s, false)
-	return s.closeWith(closeMachine)
+	return s.close(flush)
 }
 
 func (m *Manager) closing(s *Store, dropped bool) {
-	s.dropped.Store(dropped)
-	s.waits.leave()
+	if dropped {
+		s.BeginClose(replica.Dropped)
+	}
+	s.BeginClose(replica.Stopping)
 	m.alarms.endChore(s)
 	if m.cfg.OnClosing != nil {
 		m.cfg.OnClosing(s, dropped)
 	}
 }
+
+// Times returns how long what this node serves as leader has taken.
+func (m *Manager) Times() *replica.Times { return &m.host.Times }

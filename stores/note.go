@@ -10,6 +10,8 @@ import (
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/raftnode"
+	"github.com/quorate/quorate/stores/delivery"
+	"github.com/quorate/quorate/stores/replica"
 )
 
 // summary is what a node knows of a sleeping store without opening it. It is the owner's part of the
@@ -23,7 +25,7 @@ type summary struct {
 	Pushes   []string           `json:"pushes,omitempty"`  // subjects for which events wait
 	Drained  map[string]drained `json:"drained,omitempty"` // by subscription
 	Bytes    int64              `json:"bytes,omitempty"`   // of this replica on the disk
-	Backlogs []Backlog          `json:"backlogs,omitempty"`
+	Backlogs []delivery.Backlog `json:"backlogs,omitempty"`
 	files
 }
 
@@ -37,7 +39,7 @@ type drained struct {
 type note struct {
 	*raftnode.Note
 	*summary
-	spec Spec
+	spec replica.Spec
 }
 
 func (s *summary) encode() []byte {
@@ -51,9 +53,9 @@ func decodeSummary(raw []byte) (*summary, error) {
 }
 
 // places is a hash of where the replicas are to be.
-func (s Spec) places() uint64 {
+func places(s replica.Spec) uint64 {
 	h := fnv.New64a()
-	for _, ids := range [][]string{s.wanted(), s.Readers} {
+	for _, ids := range [][]string{s.Voters(), s.Readers} {
 		h.Write([]byte(strings.Join(slices.Sorted(slices.Values(ids)), " ") + "\n"))
 	}
 	return h.Sum64()
@@ -69,17 +71,17 @@ func sooner(a, b int64) int64 {
 // summarize describes the replica as it is now.
 func (s *Store) summarize() (*summary, error) {
 	sum := &summary{
-		Places: s.placed().places(), Position: s.machine.LastPosition(), Erasures: s.machine.Gone().Erasures,
+		Places: places(s.Placed()), Position: s.Machine.LastPosition(), Erasures: s.Machine.Gone().Erasures,
 		Scrub: s.scrubDue(), Drained: make(map[string]drained),
 	}
-	subs, _, err := s.machine.Subscriptions()
+	subs, _, err := s.Machine.Subscriptions()
 	if err == nil {
-		sum.Due, err = s.machine.NextExpiry(s.agedBy())
+		sum.Due, err = s.Machine.NextExpiry(s.AgedBy())
 	}
 	s.measure(sum)
 	sum.Backlogs, _ = s.Backlogs()
 	for _, sub := range subs {
-		waits := sub.Floor < sum.Position || len(sub.Again) > 0 || sub.NextDue != 0 && sub.NextDue <= s.stamp()
+		waits := sub.Floor < sum.Position || len(sub.Again) > 0 || sub.NextDue != 0 && sub.NextDue <= s.Stamp()
 		switch subject := sub.Config.DeliverSubject; {
 		case sub.RefuseView() != nil:
 			continue
@@ -96,13 +98,13 @@ func (s *Store) summarize() (*summary, error) {
 }
 
 // readNote returns nil unless the replica has a note that counts, and the store's places are the same.
-func (m *Manager) readNote(spec Spec) *note {
-	n := m.cfg.Node.Note(spec.group())
+func (m *Manager) readNote(spec replica.Spec) *note {
+	n := m.cfg.Node.Note(spec.Group())
 	if n == nil {
 		return nil
 	}
 	sum, err := decodeSummary(n.Owner)
-	if err != nil || sum.Places != spec.places() {
+	if err != nil || sum.Places != places(spec) {
 		return nil
 	}
 	return &note{n, sum, spec}
@@ -138,10 +140,10 @@ func (m *Manager) ReadAtEnd(ctx, wait context.Context, name string, r *api.ReadA
 	if n == nil || after != n.Position || r.MinPosition > after || r.Backward || r.Incarnation != 0 && r.Incarnation != n.spec.Incarnation {
 		return nil
 	}
-	if _, err := checkPage(r.Limit, r.WaitMS, false); err != nil || r.Query != nil && r.Query.Check("query") != nil {
+	if _, err := replica.CheckPage(r.Limit, r.WaitMS, false); err != nil || r.Query != nil && r.Query.Check("query") != nil {
 		return nil
 	}
-	fresh := r.Consistency == api.Local || (r.Consistency == "" || r.Consistency == api.Linearizable) && m.cfg.Node.StillAsleep(ctx, n.spec.group(), n.Note)
+	fresh := r.Consistency == api.Local || (r.Consistency == "" || r.Consistency == api.Linearizable) && m.cfg.Node.StillAsleep(ctx, n.spec.Group(), n.Note)
 	if !fresh || m.AwaitWake(wait, name, n.Applied) == nil {
 		return nil
 	}
@@ -163,12 +165,12 @@ func (m *Manager) FetchAtEnd(ctx, wait context.Context, name, subscription strin
 		return nil
 	}
 	sub, ok := n.Drained[subscription]
-	if !ok || !m.cfg.Node.StillAsleep(ctx, n.spec.group(), n.Note) {
+	if !ok || !m.cfg.Node.StillAsleep(ctx, n.spec.Group(), n.Note) {
 		return nil
 	}
 	due := wait
 	if sub.Until != 0 {
-		left := dueTime(sub.Until).Sub(m.cfg.Stamp())
+		left := time.UnixMicro(sub.Until).Sub(m.cfg.Stamp())
 		if left <= 0 {
 			return nil
 		}

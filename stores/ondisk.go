@@ -12,6 +12,7 @@ import (
 	"github.com/quorate/quorate/raftnode"
 	"github.com/quorate/quorate/raftnode/wal"
 	"github.com/quorate/quorate/stores/fsm"
+	"github.com/quorate/quorate/stores/replica"
 )
 
 // This file looks at the stores of a node that does not run.
@@ -46,7 +47,7 @@ func folderOnDisk(dir string, id wal.GroupID) string {
 func ReadOnDisk(dir string, log wal.Log, id wal.GroupID) (*ReplicaOnDisk, error) {
 	folder := folderOnDisk(dir, id)
 	r := new(ReplicaOnDisk)
-	reason, err := os.ReadFile(filepath.Join(folder, damagedFile))
+	reason, err := os.ReadFile(filepath.Join(folder, replica.DamagedFile))
 	if err == nil {
 		r.Marked = strings.TrimSpace(string(reason))
 		if r.Marked == "" {
@@ -55,7 +56,7 @@ func ReadOnDisk(dir string, log wal.Log, id wal.GroupID) (*ReplicaOnDisk, error)
 	} else if !errors.Is(err, os.ErrNotExist) {
 		return nil, err
 	}
-	applied, err := fsm.AppliedOnDisk(filepath.Join(folder, stateFile), id.Store, id.Incarnation)
+	applied, err := fsm.AppliedOnDisk(filepath.Join(folder, replica.StateFile), id.Store, id.Incarnation)
 	if err == nil {
 		var found *raftnode.ReplicaOnDisk
 		if found, err = raftnode.ReadOnDisk(log, id, folder, applied); err == nil {
@@ -73,7 +74,7 @@ func ReadOnDisk(dir string, log wal.Log, id wal.GroupID) (*ReplicaOnDisk, error)
 // UnmarkOnDisk lets a node open a replica again that it has set aside as damaged.
 func UnmarkOnDisk(dir string, id wal.GroupID) error {
 	folder := folderOnDisk(dir, id)
-	err := os.Rename(filepath.Join(folder, damagedFile), filepath.Join(folder, "was-"+damagedFile))
+	err := os.Rename(filepath.Join(folder, replica.DamagedFile), filepath.Join(folder, "was-"+replica.DamagedFile))
 	if errors.Is(err, os.ErrNotExist) {
 		return nil
 	}
@@ -98,8 +99,8 @@ func ConfigOnDisk(dir string, log wal.Log) (events []api.Event, err error) {
 		return nil, err
 	}
 	defer os.RemoveAll(copied)
-	path := filepath.Join(copied, stateFile)
-	if err := copyFile(path, filepath.Join(folder, stateFile)); err != nil && !errors.Is(err, os.ErrNotExist) {
+	path := filepath.Join(copied, replica.StateFile)
+	if err := copyFile(path, filepath.Join(folder, replica.StateFile)); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return nil, err
 	}
 	var failed error

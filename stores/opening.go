@@ -9,17 +9,18 @@ import (
 
 	"github.com/quorate/quorate/internal/disk"
 	"github.com/quorate/quorate/raftnode"
+	"github.com/quorate/quorate/stores/replica"
 )
 
 // Open opens one store. A store that cannot be opened is listed by Failures; the others go on. It
 // is tried again, unless that is of no use.
-func (m *Manager) Open(spec Spec) (*Store, error) {
+func (m *Manager) Open(spec replica.Spec) (*Store, error) {
 	defer m.alone(spec)()
 	return m.openAlone(spec, false)
 }
 
 // openAlone needs alone. With doze it does not wake a store that sleeps.
-func (m *Manager) openAlone(spec Spec, doze bool) (*Store, error) {
+func (m *Manager) openAlone(spec replica.Spec, doze bool) (*Store, error) {
 	if s := m.opened(spec); s != nil {
 		return s, nil
 	}
@@ -39,14 +40,14 @@ func (m *Manager) openAlone(spec Spec, doze bool) (*Store, error) {
 }
 
 // opened returns the store if it is open. Then it has not failed, whoever could not open it once more.
-func (m *Manager) opened(spec Spec) *Store {
+func (m *Manager) opened(spec replica.Spec) *Store {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	s := m.stores[spec.Name]
-	if s == nil || s.spec.group() != spec.group() {
+	if s == nil || s.Spec().Group() != spec.Group() {
 		return nil
 	}
-	if f, ok := m.failed[spec.Name]; ok && f.Spec.group() == spec.group() && !f.Lasts() {
+	if f, ok := m.failed[spec.Name]; ok && f.Spec.Group() == spec.Group() && !f.Lasts() {
 		delete(m.failed, spec.Name)
 		m.announceLocked()
 	}
@@ -54,22 +55,22 @@ func (m *Manager) opened(spec Spec) *Store {
 }
 
 // isComing reports whether the replica is open and has not had all of the store's state yet.
-func (m *Manager) isComing(spec Spec) bool {
+func (m *Manager) isComing(spec replica.Spec) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	a := m.arriving[spec.Name]
-	return a.store != nil && a.spec.group() == spec.group()
+	return a.store != nil && a.spec.Group() == spec.Group()
 }
 
 // alone returns when nobody else opens the store or puts it to sleep, and keeps others from it until
 // done is called.
-func (m *Manager) alone(spec Spec) (done func()) {
+func (m *Manager) alone(spec replica.Spec) (done func()) {
 	for {
 		mine := make(chan struct{})
-		other, busy := m.busy.LoadOrStore(spec.group(), mine)
+		other, busy := m.busy.LoadOrStore(spec.Group(), mine)
 		if !busy {
 			return func() {
-				m.busy.Delete(spec.group())
+				m.busy.Delete(spec.Group())
 				close(mine)
 			}
 		}
@@ -92,11 +93,11 @@ func (m *Manager) makeFolder(dir string) error {
 }
 
 // list takes in a store that was opened, or says why it was not.
-func (m *Manager) list(spec Spec, s *Store, err error) (*Store, error) {
+func (m *Manager) list(spec replica.Spec, s *Store, err error) (*Store, error) {
 	m.mu.Lock()
 	closed := m.closed
-	if err == nil && s.damage != nil { // it was met by the first entries
-		err = s.damage
+	if err == nil && s.Damage() != nil { // it was met by the first entries
+		err = s.Damage()
 	}
 	switch {
 	case err != nil:
@@ -118,13 +119,13 @@ func (m *Manager) list(spec Spec, s *Store, err error) (*Store, error) {
 		defer m.repairAll()
 		if s != nil {
 			m.closing(s, false) // whoever was told of its leadership
-			err = errors.Join(err, s.close())
+			err = errors.Join(err, s.close(true))
 		}
 		return nil, err
 	}
 	if closed {
 		m.closing(s, false)
-		return nil, errors.Join(raftnode.ErrClosed, s.close())
+		return nil, errors.Join(raftnode.ErrClosed, s.close(true))
 	}
 	m.scrubIfDue(s)
 	return s, nil

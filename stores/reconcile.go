@@ -7,20 +7,21 @@ import (
 	"slices"
 
 	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/stores/replica"
 )
 
 // Reconcile has the node keep its part of all data stores: what is no longer named, or is named with
 // another incarnation, is closed and its files are moved aside; then what is missing here is opened
 // unless it sleeps, or comes from other nodes. A replica that other nodes are to have goes
 // when they have it. The config store is left alone.
-func (m *Manager) Reconcile(want []Spec) {
+func (m *Manager) Reconcile(want []replica.Spec) {
 	m.opening.Lock()
 	defer m.opening.Unlock()
 	gone := make(map[string]bool)
 	m.mu.Lock()
 	first := m.known == nil
 	if first {
-		m.known = make(map[string]Spec, len(want))
+		m.known = make(map[string]replica.Spec, len(want))
 	}
 	for _, names := range [][]string{slices.Collect(maps.Keys(m.known)), slices.Collect(maps.Keys(m.stores)), slices.Collect(maps.Keys(m.arriving)), slices.Collect(maps.Keys(m.failed))} {
 		for _, name := range names {
@@ -39,7 +40,7 @@ func (m *Manager) Reconcile(want []Spec) {
 }
 
 // Follow is Reconcile when these stores are all that have changed since, and these names are gone.
-func (m *Manager) Follow(changed []Spec, gone []string) {
+func (m *Manager) Follow(changed []replica.Spec, gone []string) {
 	m.opening.Lock()
 	defer m.opening.Unlock()
 	m.follow(changed, gone, false)
@@ -47,16 +48,16 @@ func (m *Manager) Follow(changed []Spec, gone []string) {
 
 // follow needs opening. With strays, replicas that are on the disk are opened also where none is to
 // be: they may have a vote.
-func (m *Manager) follow(changed []Spec, gone []string, strays bool) {
-	var dropped []Spec
+func (m *Manager) follow(changed []replica.Spec, gone []string, strays bool) {
+	var dropped []replica.Spec
 	m.mu.Lock() // first, see catchUp
 	for _, name := range gone {
 		dropped = m.knowLocked(dropped, name, nil)
 	}
-	var moved []*Spec // or new, or not asleep
+	var moved []*replica.Spec // or new, or not asleep
 	for i := range changed {
 		spec := &changed[i]
-		if !m.dormant[spec.ID] || !m.known[spec.Name].samePlaces(*spec) {
+		if !m.dormant[spec.ID] || !m.known[spec.Name].SamePlaces(*spec) {
 			moved = append(moved, spec)
 		}
 		dropped = m.knowLocked(dropped, spec.Name, spec)
@@ -70,11 +71,11 @@ func (m *Manager) follow(changed []Spec, gone []string, strays bool) {
 	}
 	wg.Wait() // a store is closed before another one of its name opens, so that no majority has both
 
-	onDisk := func(spec Spec) bool { return exists(m.dir(spec)) }
+	onDisk := func(spec replica.Spec) bool { return exists(m.dir(spec)) }
 	if strays {
 		onDisk = m.listFolders()
 	}
-	var open []Spec
+	var open []replica.Spec
 	var found []unchecked
 	for _, spec := range moved {
 		if s := m.any(spec.Name); s != nil {
@@ -101,7 +102,7 @@ func (m *Manager) follow(changed []Spec, gone []string, strays bool) {
 }
 
 // listFolders returns what tells whether a store has a folder, at the cost of one look at the disk.
-func (m *Manager) listFolders() func(Spec) bool {
+func (m *Manager) listFolders() func(replica.Spec) bool {
 	folders := make(map[string]bool)
 	dir, err := os.Open(filepath.Join(m.cfg.Dir, "stores"))
 	if err == nil {
@@ -112,12 +113,14 @@ func (m *Manager) listFolders() func(Spec) bool {
 			folders[name] = true
 		}
 	}
-	return func(spec Spec) bool { return folders[spec.group().String()] || err != nil && exists(m.dir(spec)) }
+	return func(spec replica.Spec) bool {
+		return folders[spec.Group().String()] || err != nil && exists(m.dir(spec))
+	}
 }
 
 // sleepsOn sets the alarms of a replica that is dormant, or that a start has found with a note. It
 // reports false for any other.
-func (m *Manager) sleepsOn(spec Spec, found bool) (n *note, sleeps bool) {
+func (m *Manager) sleepsOn(spec replica.Spec, found bool) (n *note, sleeps bool) {
 	n = m.readNote(spec)
 	m.noteVoters(spec, n)
 	m.mu.Lock()
@@ -135,9 +138,9 @@ func (m *Manager) sleepsOn(spec Spec, found bool) (n *note, sleeps bool) {
 }
 
 // drop takes what this node has of a store away.
-func (m *Manager) drop(spec Spec) {
+func (m *Manager) drop(spec replica.Spec) {
 	m.alone(spec)() // it is not known any more, so from here on it is neither woken nor put to sleep
-	m.forgo(spec.group())
+	m.forgo(spec.Group())
 	if s := m.any(spec.Name); s != nil {
 		m.Remove(s)
 	}
@@ -153,14 +156,14 @@ func (m *Manager) drop(spec Spec) {
 
 // knowLocked notes a store's spec, or that there is none any more. It appends the store that had the
 // name to dropped, if that is another one.
-func (m *Manager) knowLocked(dropped []Spec, name string, spec *Spec) []Spec {
+func (m *Manager) knowLocked(dropped []replica.Spec, name string, spec *replica.Spec) []replica.Spec {
 	old, had := m.known[name]
 	if s := m.stores[name]; s != nil {
-		old, had = s.spec, true
+		old, had = s.Spec(), true
 	} else if f, failed := m.failed[name]; failed {
 		old, had = f.Spec, true
 	}
-	if had && (spec == nil || spec.group() != old.group()) {
+	if had && (spec == nil || spec.Group() != old.Group()) {
 		dropped = append(dropped, old)
 		delete(m.known, name)
 		delete(m.names, old.ID)
@@ -182,8 +185,8 @@ func (m *Manager) any(name string) *Store {
 }
 
 // place has a replica that is here follow its store's record.
-func (m *Manager) place(s *Store, spec Spec) {
-	same := s.placed().samePlaces(spec)
+func (m *Manager) place(s *Store, spec replica.Spec) {
+	same := s.Placed().SamePlaces(spec)
 	s.Place(spec)
 	switch {
 	case same && s.Asleep():
@@ -191,7 +194,7 @@ func (m *Manager) place(s *Store, spec Spec) {
 		m.Rouse(spec.Name)
 	case !m.here(spec):
 		m.leave(s)
-	case !same || spec.mayHaveLeft(s.self): // the places may have changed twice since this node heard of them last
+	case !same || spec.MayHaveLeft(m.cfg.Node.ServerID()): // the places may have changed twice since this node heard of them last
 		m.stay(s)
 	}
 }
@@ -203,7 +206,7 @@ func (m *Manager) catchUp(s *Store) {
 		m.mu.Lock()
 		record, known := m.known[s.Name()]
 		m.mu.Unlock()
-		if !known || record.group() != s.spec.group() || record.samePlaces(s.placed()) && record.Limits == s.Limits() {
+		if !known || record.Group() != s.Spec().Group() || record.SamePlaces(s.Placed()) && record.Limits == s.Limits() {
 			return
 		}
 		s.SetLimits(record.Limits)
@@ -216,7 +219,7 @@ func (m *Manager) catchUp(s *Store) {
 const openAtOnce = 64
 
 // openAll has replicas opened that do not sleep, or brought from other nodes.
-func (m *Manager) openAll(specs []Spec) {
+func (m *Manager) openAll(specs []replica.Spec) {
 	wg := newPool(openParallel)
 	room := len(specs)+m.chores() <= maxChores
 	m.mu.Lock()
@@ -243,12 +246,12 @@ func (m *Manager) openAll(specs []Spec) {
 
 // prepare makes a replica dormant, or expects it from other nodes. It reports false for one that is
 // open, or stays closed.
-func (m *Manager) prepare(spec Spec) bool {
+func (m *Manager) prepare(spec replica.Spec) bool {
 	defer m.alone(spec)()
 	if f, failed := m.failure(spec); m.opened(spec) != nil || failed && f.Lasts() {
 		return false
 	}
-	if m.errands.has(spec.group()) { // it may be leaving
+	if m.errands.has(spec.Group()) { // it may be leaving
 		m.begin(spec, m.goingOn(spec))
 		return false
 	}
@@ -265,8 +268,8 @@ func (m *Manager) prepare(spec Spec) bool {
 
 // checkMember has a replica that was closed find out whether its store has moved meanwhile.
 func (m *Manager) checkMember(s *Store) {
-	switch spec := s.placed(); {
-	case !spec.mayHaveLeft(s.self):
+	switch spec := s.Placed(); {
+	case !spec.MayHaveLeft(m.cfg.Node.ServerID()):
 	case m.here(spec):
 		m.stay(s)
 	default:

@@ -14,6 +14,7 @@ import (
 	"github.com/quorate/quorate/raftnode"
 	"github.com/quorate/quorate/raftnode/wal"
 	"github.com/quorate/quorate/stores/fsm"
+	"github.com/quorate/quorate/stores/replica"
 )
 
 // A damaged replica is closed, and copied anew from another one (see raftnode.Node.FetchState). What
@@ -49,9 +50,9 @@ func (m *Manager) repairAll() {
 	}
 }
 
-func (m *Manager) repair(spec Spec) { m.begin(spec, m.repairing(spec)) }
+func (m *Manager) repair(spec replica.Spec) { m.begin(spec, m.repairing(spec)) }
 
-func (m *Manager) repairing(spec Spec) step {
+func (m *Manager) repairing(spec replica.Spec) step {
 	return func(ctx context.Context) (step, bool) {
 		f, ok := m.failure(spec)
 		if !ok || !f.isDamage() {
@@ -64,7 +65,7 @@ func (m *Manager) repairing(spec Spec) step {
 				return nil, false
 			}
 		}
-		if err := m.cfg.Node.ForgetNote(spec.group()); err != nil { // so that each start meets the damage
+		if err := m.cfg.Node.ForgetNote(spec.Group()); err != nil { // so that each start meets the damage
 			m.cfg.Logger.Debug("the note of a damaged replica stays", "store", spec.Name, "error", err)
 		}
 		if why := m.irreparable(f.Spec); why != "" {
@@ -72,10 +73,10 @@ func (m *Manager) repairing(spec Spec) step {
 			return nil, false // looked at again in a while
 		}
 		m.note(spec, "it is being copied anew from another node")
-		to := filepath.Join(m.cfg.Dir, copiesDir, spec.group().String())
+		to := filepath.Join(m.cfg.Dir, copiesDir, spec.Group().String())
 		err := errors.Join(os.RemoveAll(to), os.MkdirAll(to, 0o750))
 		if err == nil {
-			err = m.cfg.Node.FetchState(ctx, spec.group(), to, m.peers(f.Spec), verifier(f.Spec, nil))
+			err = m.cfg.Node.FetchState(ctx, spec.Group(), to, m.peers(f.Spec), replica.Verifier(f.Spec, nil))
 		}
 		if errors.Is(err, raftnode.ErrVotesLost) {
 			err = m.beginAnew(ctx, f.Spec, to)
@@ -105,7 +106,7 @@ func (m *Manager) repairing(spec Spec) step {
 
 // beginAnew makes the folder of an empty replica, once the store's leader has taken this node's vote
 // from it: the log does not know how this replica has voted.
-func (m *Manager) beginAnew(ctx context.Context, spec Spec, to string) error {
+func (m *Manager) beginAnew(ctx context.Context, spec replica.Spec, to string) error {
 	st, err := m.ask(ctx, spec, raftnode.Resign)
 	switch {
 	case err != nil:
@@ -119,13 +120,13 @@ func (m *Manager) beginAnew(ctx context.Context, spec Spec, to string) error {
 	if err := disk.SyncDir(to); err != nil {
 		return err
 	}
-	return m.cfg.Node.RemoveLog(spec.group())
+	return m.cfg.Node.RemoveLog(spec.Group())
 }
 
 // putInPlace replaces the damaged replica by the copy.
 func (m *Manager) putInPlace(f Failure) error {
-	id := f.Spec.group()
-	if why := filepath.Join(m.dir(f.Spec), damagedFile); !exists(why) { // it was met when the replica was opened
+	id := f.Spec.Group()
+	if why := filepath.Join(m.dir(f.Spec), replica.DamagedFile); !exists(why) { // it was met when the replica was opened
 		if err := os.WriteFile(why, []byte(f.Err.Error()), 0o640); err != nil {
 			return err
 		}
@@ -164,11 +165,11 @@ func (m *Manager) finishCopies() error {
 }
 
 // irreparable says why a damaged replica is left as it is; empty: it can be copied.
-func (m *Manager) irreparable(spec Spec) string {
-	if len(spec.holders()) < 2 {
+func (m *Manager) irreparable(spec replica.Spec) string {
+	if len(spec.Holders()) < 2 {
 		return "the store has no other replica; restore a backup under another name"
 	}
-	repairs, err := m.repairs(spec.group())
+	repairs, err := m.repairs(spec.Group())
 	if err != nil {
 		return err.Error()
 	}
@@ -176,7 +177,7 @@ func (m *Manager) irreparable(spec Spec) string {
 		return fmt.Sprintf("that was done %d times in a day; look at the disk, then restart the node", repairs)
 	}
 	if free, total := disk.Space(m.cfg.Dir); total > 0 {
-		if info, err := os.Stat(filepath.Join(m.dir(spec), stateFile)); err == nil && free < repairRoom*uint64(info.Size()) {
+		if info, err := os.Stat(filepath.Join(m.dir(spec), replica.StateFile)); err == nil && free < repairRoom*uint64(info.Size()) {
 			return fmt.Sprintf("the disk has %d MB free, and it takes %d MB; make room (removed/ holds what was set aside)", free>>20, repairRoom*info.Size()>>20)
 		}
 	}
@@ -196,7 +197,7 @@ func (m *Manager) repairs(id wal.GroupID) (n int, err error) {
 	}
 	for _, e := range aside {
 		stamp, ok := strings.CutPrefix(e.Name(), id.String()+"-")
-		if !ok || !exists(filepath.Join(m.cfg.Dir, "removed", e.Name(), damagedFile)) {
+		if !ok || !exists(filepath.Join(m.cfg.Dir, "removed", e.Name(), replica.DamagedFile)) {
 			continue
 		}
 		if at, err := time.Parse(asideTime, stamp); err == nil && at.After(since) {
@@ -207,10 +208,10 @@ func (m *Manager) repairs(id wal.GroupID) (n int, err error) {
 }
 
 // note says what becomes of a damaged replica, once.
-func (m *Manager) note(spec Spec, what string) {
+func (m *Manager) note(spec replica.Spec, what string) {
 	m.mu.Lock()
 	f, ok := m.failed[spec.Name]
-	changed := ok && f.Note != what && f.Spec.group() == spec.group()
+	changed := ok && f.Note != what && f.Spec.Group() == spec.Group()
 	if changed {
 		f.Note = what
 		m.failed[spec.Name] = f

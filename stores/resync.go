@@ -109,11 +109,11 @@ func (m *Manager) resync(ctx context.Context, name string) bool {
 		return !known || !m.here(spec)
 	}
 	done := s.KeepAwake()
-	err := s.group.LinearizableRead(ctx)
+	err := s.Group.LinearizableRead(ctx)
 	done()
 	if woke && err == nil { // it need not stay awake for this
 		s.usage.tired.Store(true)
-		s.group.Tire()
+		s.Group.Tire()
 	}
 	return err == nil && !s.Asleep()
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/quorate/quorate/raftnode"
 	"github.com/quorate/quorate/raftnode/wal"
 	"github.com/quorate/quorate/stores/fsm"
+	"github.com/quorate/quorate/stores/replica"
 )
 
 // What other nodes send is taken only if there is room for it: entries of stores that are here, and
@@ -20,18 +21,18 @@ func (m *Manager) admitEntry(id wal.GroupID, entry []byte, behind int) error {
 	if id.Store == 0 {
 		return nil
 	}
-	m.space.taken.Add(int64(len(entry)))
-	d, needs := m.space.now(), written*uint64(behind+len(entry))
+	m.DataDisk.Accepted(len(entry))
+	d, needs := m.DataDisk.Now(), replica.Amplification*uint64(behind+len(entry))
 	if d.Reserve == 0 || d.Free >= needs+d.Reserve || !fsm.Grows(entry) {
 		return nil
 	}
 	if m.misses(id, needs+d.Reserve) {
-		return errors.New(d.lacks(m.node(), needs+d.Reserve))
+		return errors.New(lacks(d, m.node(), needs+d.Reserve))
 	}
 	if d.Free >= needs+d.Reserve/2 {
 		return nil
 	}
-	return fmt.Errorf("no room for an entry of %d bytes: %s", len(entry), d.says(m.node()))
+	return fmt.Errorf("no room for an entry of %d bytes: %s", len(entry), d.Describe(m.node()))
 }
 
 // admitState refuses a state of another node for which there is no room, also with others that are on
@@ -40,10 +41,10 @@ func (m *Manager) admitState(id wal.GroupID, bytes int64) (done func(), err erro
 	if id.Store == 0 {
 		return func() {}, nil
 	}
-	done, needs := m.space.receive(uint64(bytes), m.claimedByOthers(id))
+	done, needs := m.DataDisk.Receive(uint64(bytes), m.claimedByOthers(id))
 	if done == nil {
 		m.misses(id, needs)
-		return nil, errors.New(m.Disk().lacks(m.node(), needs))
+		return nil, errors.New(lacks(m.DataDisk.Now(), m.node(), needs))
 	}
 	return done, nil
 }
@@ -51,7 +52,7 @@ func (m *Manager) admitState(id wal.GroupID, bytes int64) (done func(), err erro
 // forgetArrivalLocked is called when a replica is no longer on its way to this node.
 func (m *Manager) forgetArrivalLocked(name string) {
 	if a, ok := m.arriving[name]; ok {
-		m.claimLocked(a.spec.group(), 0)
+		m.claimLocked(a.spec.Group(), 0)
 		delete(m.arriving, name)
 	}
 }
@@ -76,14 +77,14 @@ const keptLog = 12 << 20
 
 // hasRoom asks the other replicas of a store how large it is, and sets so much aside for one that is to
 // come. Without room the replica is not begun, and costs the node's others nothing.
-func (m *Manager) hasRoom(ctx context.Context, spec Spec) bool {
-	id := spec.group()
+func (m *Manager) hasRoom(ctx context.Context, spec replica.Spec) bool {
+	id := spec.Group()
 	if id.Store == 0 {
 		return true
 	}
 	size := uint64(m.cfg.Node.StateBytes(ctx, id, m.peers(spec)))
 	size += min(size, keptLog)
-	d := m.Disk()
+	d := m.DataDisk.Now()
 	if size == 0 || d.Reserve == 0 {
 		return true
 	}
@@ -108,8 +109,8 @@ func (m *Manager) hasRoom(ctx context.Context, spec Spec) bool {
 func (m *Manager) node() string { return raftnode.ServerName(m.cfg.Node.ServerID()) }
 
 // lacks says what is to be free for a replica.
-func (d Disk) lacks(node string, needs uint64) string {
-	return fmt.Sprintf("its replica has no room: %s; %s must be free; make room there (removed/ in its data directory holds what was set aside), or give it a larger disk; the copy then goes on by itself", d.says(node), megabytes(needs))
+func lacks(d replica.Disk, node string, needs uint64) string {
+	return fmt.Sprintf("its replica has no room: %s; %s must be free; make room there (removed/ in its data directory holds what was set aside), or give it a larger disk; the copy then goes on by itself", d.Describe(node), replica.Megabytes(needs))
 }
 
 // misses notes how much must be free before a replica can come; false: it is here.
@@ -117,7 +118,7 @@ func (m *Manager) misses(id wal.GroupID, needs uint64) (comes bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for name, a := range m.arriving {
-		if a.spec.group() == id {
+		if a.spec.Group() == id {
 			a.needs, comes = needs, true
 			m.arriving[name] = a
 		}
@@ -138,11 +139,16 @@ func (m *Manager) NoRoom() map[string]string {
 	if len(needs) == 0 {
 		return nil
 	}
-	why, d := make(map[string]string), m.Disk()
+	why, d := make(map[string]string), m.DataDisk.Now()
 	for name, n := range needs {
 		if d.Free < n {
-			why[name] = d.lacks(m.node(), n)
+			why[name] = lacks(d, m.node(), n)
 		}
 	}
 	return why
+}
+
+// canCatchUp reports whether another node is in reach, and has room for the entries that it missed.
+func (m *Manager) canCatchUp(serverID string) bool {
+	return m.cfg.Node.Reaches(serverID) && (m.cfg.Disk == nil || !m.cfg.Disk(serverID).Spent())
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/quorate/quorate/internal/timing"
 	"github.com/quorate/quorate/raftnode"
 	"github.com/quorate/quorate/raftnode/wal"
+	"github.com/quorate/quorate/stores/replica"
 )
 
 // A store that nobody uses is closed on all its nodes. Its leader's node decides; wake.go opens it
@@ -29,46 +30,16 @@ const (
 
 // usage is what decides when a replica sleeps.
 type usage struct {
-	last  atomic.Int64 // the timing.Moment of the last use
-	holds atomic.Int32 // see Store.KeepAwake
-	chore atomic.Bool  // it was opened for no request, and counts in alarms.chores
-	tired atomic.Bool  // a member is short of files, or has other chores
-	tries atomic.Bool  // to fall asleep; guards again
-	again time.Time    // no try before
+	chore atomic.Bool // it was opened for no request, and counts in alarms.chores
+	tired atomic.Bool // a member is short of files, or has other chores
+	tries atomic.Bool // to fall asleep; guards again
+	again time.Time   // no try before
 
-	position uint64        // when it was opened
-	applied  atomic.Uint64 // see noticeWrites
-	slept    atomic.Bool   // it is closed for sleep; set before waits.gone is closed
-	closed   chan struct{} // closed when that is done
+	applied atomic.Uint64 // see noticeWrites
 	// leftOut: the store sleeps without this replica, which has no room to catch up. It has no note and
 	// sets no alarm. The other members wake the store when there is room.
 	leftOut atomic.Bool
 }
-
-// Use keeps the store awake for a while, or open for reads if it sleeps.
-func (s *Store) Use() { s.usage.last.Store(int64(timing.Now())) }
-
-// KeepAwake is a use that lasts until done is called.
-func (s *Store) KeepAwake() (done func()) {
-	s.usage.holds.Add(1)
-	return func() {
-		s.Use()
-		s.usage.holds.Add(-1)
-	}
-}
-
-func (s *Store) unused() time.Duration {
-	if s.usage.holds.Load() > 0 {
-		return -1
-	}
-	return timing.Now().Since(timing.Moment(s.usage.last.Load()))
-}
-
-// Asleep reports whether the store sleeps: this replica is open for reads only, or was closed.
-func (s *Store) Asleep() bool { return s.group.Dozes() || s.usage.slept.Load() }
-
-// Slept reports whether this replica was closed for sleep. Manager.Wait opens it again.
-func (s *Store) Slept() bool { return s.usage.slept.Load() }
 
 // SleepStats counts a node's replicas, without that of config.
 type SleepStats struct {
@@ -140,25 +111,25 @@ func (m *Manager) sweep(sleeps *pool) (short bool) {
 	}
 	tooMany := len(open) - int(m.files.Load())/2
 	if tooMany > 0 {
-		slices.SortFunc(open, func(a, b *Store) int { return cmp.Compare(a.usage.last.Load(), b.usage.last.Load()) })
+		slices.SortFunc(open, func(a, b *Store) int { return cmp.Compare(b.Unused(), a.Unused()) })
 	}
 	for i, s := range open {
 		unused := after
 		if s.Asleep() {
 			unused = dozeFor
 		}
-		inTheWay := i < tooMany || queued && s.usage.chore.Load() && s.unused() >= sweepEvery
+		inTheWay := i < tooMany || queued && s.usage.chore.Load() && s.Unused() >= sweepEvery
 		if s.usage.tired.Swap(false) || inTheWay {
 			unused = min(unused, tiredAfter)
 		}
 		switch {
-		case s.unused() < unused || m.ctx.Err() != nil:
+		case s.Unused() < unused || m.ctx.Err() != nil:
 		case s.Asleep() || may && s.Leadership().Role == raftnode.Serving:
 			if s.usage.tries.CompareAndSwap(false, true) {
 				sleeps.Go(func() { m.trySleep(s, unused) }) // ends with the members' answers
 			}
 		case may && inTheWay:
-			s.group.Tire()
+			s.Group.Tire()
 		}
 	}
 	return tooMany > 0 && may
@@ -168,7 +139,7 @@ func (m *Manager) sweep(sleeps *pool) (short bool) {
 func (m *Manager) noticeWrites(s *Store) (applied uint64) {
 	if applied = s.Applied(); s.usage.applied.Swap(applied) != applied {
 		s.Use()
-		if s.machine.LastPosition() != s.usage.position { // a chore has entries of its own
+		if s.Machine.LastPosition() != s.OpenedAt.Position { // a chore has entries of its own
 			m.alarms.endChore(s)
 		}
 	}
@@ -185,8 +156,8 @@ func (m *Manager) trySleep(s *Store, unused time.Duration) {
 		}
 	case time.Now().After(s.usage.again):
 		if err := m.putToSleep(s, unused); err != nil {
-			s.usage.again = time.Now().Add(min((s.unused()-unused)/2, sleepAfter))
-			s.log.Debug("the store stays awake", "why", err)
+			s.usage.again = time.Now().Add(min((s.Unused()-unused)/2, sleepAfter))
+			s.Log.Debug("the store stays awake", "why", err)
 		}
 	}
 }
@@ -196,7 +167,7 @@ var errUsed = errors.New("it is in use")
 // putToSleep closes a store that this node leads, on all its nodes.
 func (m *Manager) putToSleep(s *Store, unused time.Duration) error {
 	applied := m.noticeWrites(s) // it may have waited long for its turn
-	if !s.compareRest() {
+	if !s.CompareRest() {
 		return errors.New("its replicas are being compared")
 	}
 	if err := m.ready(s, unused); err != nil {
@@ -209,7 +180,7 @@ func (m *Manager) putToSleep(s *Store, unused time.Duration) error {
 	if m.isDue(s.Name(), sum, unused) {
 		return errors.New("something is due soon")
 	}
-	note, err := s.group.AskSleep(m.ctx, unused)
+	note, err := s.Group.AskSleep(m.ctx, unused)
 	if err != nil {
 		return err
 	}
@@ -222,7 +193,7 @@ func (m *Manager) putToSleep(s *Store, unused time.Duration) error {
 		}
 	}
 	if !m.shelve(s, func() bool {
-		return note.Applied == applied && s.unused() >= unused && s.subscriptions.quiet() && s.group.FallAsleep(note)
+		return note.Applied == applied && s.Unused() >= unused && s.Quiet() && s.Group.FallAsleep(note)
 	}) {
 		return errUsed
 	}
@@ -231,34 +202,31 @@ func (m *Manager) putToSleep(s *Store, unused time.Duration) error {
 
 // ready returns nil when the replica has nothing to do, and its state file has all that is applied.
 func (m *Manager) ready(s *Store, unused time.Duration) error {
-	m.mu.Lock()
-	doubted := m.doubts[s.Name()] != nil
-	m.mu.Unlock()
 	switch {
-	case s.unused() < unused || !s.subscriptions.quiet() || s.keySets.any():
+	case s.Unused() < unused || !s.Quiet() || s.InBackup():
 		return errUsed
-	case doubted || m.errands.has(s.spec.group()):
+	case s.InDoubt() || m.errands.has(s.Spec().Group()):
 		return errors.New("its replica is being checked or moved")
-	case m.scrubs(s) || !s.Asleep() && !s.machine.Tidy():
+	case m.scrubs(s) || !s.Asleep() && !s.Machine.Tidy():
 		return errors.New("what is gone is being taken out of its files")
 	}
-	return s.machine.Flush()
+	return s.Machine.Flush()
 }
 
 // shelve closes a replica so that it can be woken, if it still may. may is called with mu held, while
 // no entry is begun.
 func (m *Manager) shelve(s *Store, may func() bool) bool {
-	defer m.alone(s.spec)()
-	resume := s.batcher.pause()
+	defer m.alone(s.Spec())()
+	resume := s.PauseWrites()
 	m.mu.Lock()
-	ok := m.stores[s.Name()] == s && !m.closed && m.known[s.Name()].ID == s.spec.ID && may()
+	ok := m.stores[s.Name()] == s && !m.closed && m.known[s.Name()].ID == s.Spec().ID && may()
 	if ok {
 		if !s.Asleep() {
 			m.stats.Sleeps++
 		}
-		s.usage.slept.Store(true)
+		s.BeginClose(replica.Sleeping)
 		delete(m.stores, s.Name())
-		m.dormant[s.spec.ID] = true
+		m.dormant[s.Spec().ID] = true
 		m.unlisted++
 		defer m.listedOrClosed()
 		m.announceLocked()
@@ -269,14 +237,14 @@ func (m *Manager) shelve(s *Store, may func() bool) bool {
 		return false
 	}
 	m.closing(s, false)
-	s.group.Close() // first: writes that have come meanwhile are refused, and wake the store
+	s.Group.Close() // first: writes that have come meanwhile are refused, and wake the store
 	resume()
-	err := s.close()
-	if err != nil || s.aside.Load() { // it is opened again, which shows what is wrong
-		err = errors.Join(err, m.cfg.Node.ForgetNote(s.spec.group()))
+	err := s.close(true)
+	if err != nil || s.Damage() != nil { // it is opened again, which shows what is wrong
+		err = errors.Join(err, m.cfg.Node.ForgetNote(s.Spec().Group()))
 	}
 	if err != nil {
-		s.log.Error("a replica that falls asleep is not closed cleanly", "error", err)
+		s.Log.Error("a replica that falls asleep is not closed cleanly", "error", err)
 	}
 	m.mu.Lock()
 	spec := m.known[s.Name()]
@@ -284,7 +252,6 @@ func (m *Manager) shelve(s *Store, may func() bool) bool {
 	if !s.usage.leftOut.Load() || err != nil {
 		m.sleepsOn(spec, false)
 	}
-	close(s.usage.closed)
 	return true
 }
 
@@ -302,7 +269,7 @@ func (m sleeper) name(id wal.GroupID) string {
 
 func (m sleeper) store(id wal.GroupID) (*Store, bool) {
 	s, ok := m.Get(m.name(id))
-	return s, ok && s.spec.group() == id
+	return s, ok && s.Spec().Group() == id
 }
 
 func (m sleeper) Wake(id wal.GroupID) bool { return m.Rouse(m.name(id)) }
@@ -321,7 +288,7 @@ func (m sleeper) Sleep(id wal.GroupID, note *raftnode.Note) {
 	sum, err := decodeSummary(note.Owner)
 	switch {
 	case !ok || err != nil || m.ready(s, 0) != nil:
-	case slices.Contains(note.Absent, s.self):
+	case slices.Contains(note.Absent, m.cfg.Node.ServerID()):
 		leftOut := m.Spent()
 		m.shelve(s, func() bool {
 			s.usage.leftOut.Store(leftOut)
@@ -331,11 +298,11 @@ func (m sleeper) Sleep(id wal.GroupID, note *raftnode.Note) {
 		sum.Scrub = s.scrubDue()
 		s.measure(sum)
 		note.Owner = sum.encode()
-		m.shelve(s, func() bool { return s.group.FallAsleep(note) })
+		m.shelve(s, func() bool { return s.Group.FallAsleep(note) })
 	}
 }
 
-func (m sleeper) Spent() bool { return m.Disk().spent() }
+func (m sleeper) Spent() bool { return m.DataDisk.Now().Spent() }
 
 func (m sleeper) Tire(id wal.GroupID) {
 	if s, ok := m.store(id); ok {

@@ -18,6 +18,9 @@ import (
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/raftnode"
+	"github.com/quorate/quorate/stores/delivery"
+	"github.com/quorate/quorate/stores/internal/storetest"
+	"github.com/quorate/quorate/stores/replica"
 	"github.com/quorate/quorate/stores/scrub"
 )
 
@@ -26,15 +29,15 @@ type sleepers struct {
 	t     *testing.T
 	cfg   Config
 	disks []*raftnode.Identity
-	nodes []*Manager // nil: stopped
-	specs []Spec     // the first is orders
+	nodes []*Manager     // nil: stopped
+	specs []replica.Spec // the first is orders
 	addrs sync.Map
 	may   atomic.Bool
 	ahead atomic.Int64 // of their clock
 }
 
 func newSleepers(t *testing.T, nodes int, cfg Config) *sleepers {
-	c := &sleepers{t: t, nodes: make([]*Manager, nodes), specs: []Spec{{Name: "orders", ID: 1, Incarnation: 1}}}
+	c := &sleepers{t: t, nodes: make([]*Manager, nodes), specs: []replica.Spec{{Name: "orders", ID: 1, Incarnation: 1}}}
 	cfg.SleepAfter, cfg.OnFatal = cmp.Or(cfg.SleepAfter, 20*time.Millisecond), func(err error) { t.Error(err) }
 	cfg.Withdraw = func(*Store) (func(), error) {
 		if !c.may.Load() {
@@ -80,7 +83,7 @@ func (c *sleepers) start(i int) *Manager {
 	m := NewManager(cfg)
 	c.nodes[i] = m
 	// For its sake the nodes watch each other.
-	if _, err := m.Open(Spec{Name: api.ConfigStore, Incarnation: 1, Members: c.specs[0].Members}); err != nil {
+	if _, err := m.Open(replica.Spec{Name: api.ConfigStore, Incarnation: 1, Members: c.specs[0].Members}); err != nil {
 		c.t.Fatal(err)
 	}
 	m.Reconcile(c.specs)
@@ -110,14 +113,14 @@ func (c *sleepers) reconcile() {
 func (c *sleepers) add(n int) {
 	for range n {
 		id := uint64(len(c.specs) + 1)
-		c.specs = append(c.specs, Spec{Name: fmt.Sprint("s", id), ID: id, Incarnation: 1, Members: c.specs[0].Members})
+		c.specs = append(c.specs, replica.Spec{Name: fmt.Sprint("s", id), ID: id, Incarnation: 1, Members: c.specs[0].Members})
 	}
 	c.reconcile()
 }
 
 func (c *sleepers) await(what string, ok func() bool) {
 	c.t.Helper()
-	if !comesTrue(c.t, ok) {
+	if !storetest.ComesTrue(c.t, ok) {
 		c.t.Fatalf("waited in vain until %s", what)
 	}
 }
@@ -130,8 +133,7 @@ func (c *sleepers) write(store, id string) (s *Store) {
 			if s, _ = m.Get(store); s == nil {
 				return false
 			}
-			_, serving := s.subscriptions.find("")
-			return serving && appendTo(s, "s", id, 10) == nil
+			return s.Delivers() && appendTo(s, "s", id, 10) == nil
 		})
 	})
 	return s
@@ -148,7 +150,7 @@ func (c *sleepers) sleep() {
 			for _, spec := range c.specs {
 				s, open := m.Get(spec.Name)
 				if open {
-					s.maintain(nil)
+					s.Maintain(nil)
 				}
 				asleep = asleep && !open && (!m.here(spec) || m.noteOf(spec.Name) != nil)
 			}
@@ -162,7 +164,7 @@ func (c *sleepers) woken(i int, position uint64) (s *Store) {
 	c.t.Helper()
 	c.await("the store wakes", func() bool {
 		s, _ = c.nodes[i].Get("orders")
-		return s != nil && !s.Asleep() && s.Leadership().Leader != "" && s.machine.LastPosition() == position
+		return s != nil && !s.Asleep() && s.Leadership().Leader != "" && s.Machine.LastPosition() == position
 	})
 	return s
 }
@@ -234,7 +236,7 @@ func TestSleepEndsForAListenerAndAPostponedPush(t *testing.T) {
 	c.restart()
 	p.listens.Store(true)
 	c.await("the event is pushed", func() bool { return len(p.events) == 1 })
-	mustChange(t, func(done Done) *api.Error {
+	storetest.MustChange(t, func(done replica.Done) *api.Error {
 		return c.woken(0, 1).NackSubscription("mail", api.SubscriptionNackRequest{Positions: []uint64{1}, LaterMS: api.Delays{time.Hour.Milliseconds()}}, done)
 	})
 	c.sleep()
@@ -247,7 +249,7 @@ func TestSleepEndsForARoutineScrub(t *testing.T) {
 	c := newSleepers(t, 1, Config{})
 	s := c.woken(0, 1)
 	appendTexts(t, s, "deleted", "GONE")
-	mustChange(t, func(done Done) *api.Error { return s.DeleteStream("deleted", api.DeleteStreamRequest{}, done) })
+	storetest.MustChange(t, func(done replica.Done) *api.Error { return s.DeleteStream("deleted", api.DeleteStreamRequest{}, done) })
 	c.sleep()
 	m := c.restart()
 	c.ahead.Add(int64(scrub.PassEvery))
@@ -306,11 +308,11 @@ func TestSleepBoundsChores(t *testing.T) {
 	last := c.specs[len(c.specs)-1].Name
 	s, _ := c.nodes[0].Get(last)
 	c.await("the entry with its members is applied", func() bool { return c.nodes[0].noticeWrites(s) > 0 })
-	want(t, "chores", chores.Load(), 3)
+	storetest.Want(t, "chores", chores.Load(), 3)
 	c.write(last, "first")
 	c.await("one that is used is no chore", func() bool { return chores.Load() == 2 })
 	c.sleep()
-	want(t, "chores of closed stores", chores.Load(), 0)
+	storetest.Want(t, "chores of closed stores", chores.Load(), 0)
 }
 
 func TestSleepComesSoonWhenFilesAreShort(t *testing.T) {
@@ -344,23 +346,23 @@ func TestSleepEndsWithADrop(t *testing.T) {
 		return len(m.waiters) == 1
 	})
 	m.Reconcile(nil)
-	want(t, "the end of the wait", <-ended, nil)
+	storetest.Want(t, "the end of the wait", <-ended, nil)
 	groups, err := m.cfg.Node.LoggedGroups()
-	if st := m.Sleep(); err != nil || slices.Contains(groups, old.group()) || exists(m.dir(old)) || st.Asleep > 0 || st.Wakes > 0 {
+	if st := m.Sleep(); err != nil || slices.Contains(groups, old.Group()) || exists(m.dir(old)) || st.Asleep > 0 || st.Wakes > 0 {
 		t.Errorf("it woke, or something is left: %v, %v, %+v", groups, err, st)
 	}
 	m.alarms.mu.Lock()
 	alarms := len(m.alarms.times)
 	m.alarms.mu.Unlock()
-	want(t, "alarms", alarms, 0)
+	storetest.Want(t, "alarms", alarms, 0)
 	for range 2 { // the second takes the place of one that sleeps
 		c.specs[0].ID++
 		c.specs[0].Incarnation++
 		c.reconcile()
-		want(t, "events of the new store", c.write("orders", fmt.Sprint(c.specs[0].ID)).machine.LastPosition(), 1)
+		storetest.Want(t, "events of the new store", c.write("orders", fmt.Sprint(c.specs[0].ID)).Machine.LastPosition(), 1)
 		c.sleep()
 	}
-	want(t, "stores asleep", m.Sleep().Asleep, 1)
+	storetest.Want(t, "stores asleep", m.Sleep().Asleep, 1)
 }
 
 func TestSleepHidesDamageUntilAWake(t *testing.T) {
@@ -368,7 +370,7 @@ func TestSleepHidesDamageUntilAWake(t *testing.T) {
 	c := newSleepers(t, 3, Config{})
 	c.sleep()
 	c.stop(2)
-	path := filepath.Join(c.disks[2].Dir(), "stores", c.specs[0].group().String(), stateFile)
+	path := filepath.Join(c.disks[2].Dir(), "stores", c.specs[0].Group().String(), replica.StateFile)
 	if err := os.WriteFile(path, slices.Repeat([]byte("junk"), 16<<10), 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -404,12 +406,12 @@ func TestSleepChangesNoAnswerAtTheEnd(t *testing.T) {
 	}
 	s = c.write("orders", "first") // a duplicate
 	fetchAll(s)
-	mustChange(t, func(done Done) *api.Error {
+	storetest.MustChange(t, func(done replica.Done) *api.Error {
 		return s.AckSubscription("mail", api.SubscriptionAckRequest{Positions: []uint64{1}}, done)
 	})
 	fetched, _ := fetchAll(s)
 	reads := map[*api.ReadAllRequest]*api.ReadResponse{{}: nil, {After: &end, Backward: true}: nil, {After: &end, Incarnation: 9}: nil, {After: &end, Limit: -1}: nil}
-	for _, r := range []api.ReadAllRequest{{After: &end}, {After: &end, Incarnation: 1}, {After: &end, Query: streams("s")}} {
+	for _, r := range []api.ReadAllRequest{{After: &end}, {After: &end, Incarnation: 1}, {After: &end, Query: &api.Query{Items: []api.QueryItem{{StreamPrefixes: []string{"s"}}}}}} {
 		var err *api.Error
 		if reads[&r], err = s.ReadAll(t.Context(), r); err != nil {
 			t.Fatal(err)
@@ -448,7 +450,7 @@ func TestSleepKeepsLagInSight(t *testing.T) {
 	c.sleep()
 	c.restart()
 	sum, named := c.nodes[0].Sleepers()
-	if sum.Events != 1 || sum.Lag != 1 || sum.DiskBytes == 0 || len(named) != 1 || !slices.Equal(named[0].Backlogs, []Backlog{{Subscription: "mail", Lag: 1}}) {
+	if sum.Events != 1 || sum.Lag != 1 || sum.DiskBytes == 0 || len(named) != 1 || !slices.Equal(named[0].Backlogs, []delivery.Backlog{{Subscription: "mail", Lag: 1}}) {
 		t.Errorf("asleep: %+v, %+v", sum, named)
 	}
 	c.write("orders", "second")
@@ -459,9 +461,9 @@ func TestSleepKeepsLagInSight(t *testing.T) {
 
 func TestATallyNamesTheWorstSleepers(t *testing.T) {
 	all := tally{each: map[uint64]Sum{}, named: map[uint64]Sleeper{}}
-	all.add(&note{Note: new(raftnode.Note), summary: &summary{Backlogs: []Backlog{{Parked: 1}}}})
+	all.add(&note{Note: new(raftnode.Note), summary: &summary{Backlogs: []delivery.Backlog{{Parked: 1}}}})
 	for id := range uint64(5 * maxSleepers) {
-		all.add(&note{Note: new(raftnode.Note), summary: &summary{Backlogs: []Backlog{{Lag: 2}}}, spec: Spec{ID: id + 1}})
+		all.add(&note{Note: new(raftnode.Note), summary: &summary{Backlogs: []delivery.Backlog{{Lag: 2}}}, spec: replica.Spec{ID: id + 1}})
 	}
 	if all.named[0].Parked != 1 || len(all.named) >= 2*maxSleepers || all.all.Lag != 10*maxSleepers {
 		t.Errorf("%d are named, among them %+v; in all %+v", len(all.named), all.named[0], all.all)
@@ -496,7 +498,7 @@ func TestSleepersAreOwedToANodeUntilTheyWake(t *testing.T) {
 	m := &Manager{cfg: node.cfg, alarms: newAlarms()} // it does no chores
 	m.alarms.set("orders", &note{Note: &raftnode.Note{Absent: []string{node.cfg.Node.ServerID(), "n2~down"}}, summary: new(summary)})
 	m.ringAlarms()
-	want(t, "owed", fmt.Sprint(m.Owed()), "map[n1:[orders]]")
+	storetest.Want(t, "owed", fmt.Sprint(m.Owed()), "map[n1:[orders]]")
 	m.alarms.clear("orders")
-	want(t, "owed after the wake", len(m.Owed()), 0)
+	storetest.Want(t, "owed after the wake", len(m.Owed()), 0)
 }

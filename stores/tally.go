@@ -5,6 +5,8 @@ import (
 	"maps"
 	"slices"
 	"unique"
+
+	"github.com/quorate/quorate/stores/delivery"
 )
 
 // Sum counts what replicas hold. Subscriptions count at the node that led their store last.
@@ -22,8 +24,8 @@ func (s *Sum) add(o Sum, times int64) {
 type Sleeper struct {
 	Name string
 	Sum
-	Backlogs []Backlog // at the node that led it last, or in its place at the first voter that is up
-	tellers  []string  // those nodes
+	Backlogs []delivery.Backlog // at the node that led it last, or in its place at the first voter that is up
+	tellers  []string           // those nodes
 }
 
 // maxSleepers is how many a tally names at least, and half of how many at most.

@@ -12,16 +12,14 @@ import (
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/stores/fsm"
+	"github.com/quorate/quorate/stores/internal/storetest"
+	"github.com/quorate/quorate/stores/replica"
 )
 
 // examined waits until no examination of the replica is under way.
 func examined(t *testing.T, s *Store) {
 	t.Helper()
-	if !comesTrue(t, func() bool {
-		s.examiner.mu.Lock()
-		defer s.examiner.mu.Unlock()
-		return !s.examiner.running
-	}) {
+	if !storetest.ComesTrue(t, func() bool { return s.Unused() >= 0 }) { // an examination keeps the store awake
 		t.Fatal("the examination does not end")
 	}
 }
@@ -33,11 +31,11 @@ func numbered(t *testing.T, leader *Store, replicas []*Store, n int) {
 	for i := range events {
 		events[i] = api.NewEvent{Type: "T", DataBase64: fmt.Appendf(nil, "MARK-%d.", i)}
 	}
-	if _, err := leader.Append(&Append{Stream: "s", Expected: api.ExpectAny, Events: events}); err != nil {
+	if _, err := leader.Append(&replica.Append{Stream: "s", Expected: api.ExpectAny, Events: events}); err != nil {
 		t.Fatal(err)
 	}
 	for _, s := range replicas {
-		if err := errors.Join(s.machine.WaitPosition(t.Context(), uint64(n)), s.machine.Flush()); err != nil {
+		if err := errors.Join(s.Machine.WaitPosition(t.Context(), uint64(n)), s.Machine.Flush()); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -46,7 +44,7 @@ func numbered(t *testing.T, leader *Store, replicas []*Store, n int) {
 // flip changes one bit of each of the numbered events from one index up to another, in the open file.
 func flip(t *testing.T, s *Store, from, to int) {
 	t.Helper()
-	file, err := os.OpenFile(filepath.Join(s.dir, stateFile), os.O_RDWR, 0)
+	file, err := os.OpenFile(filepath.Join(s.dir, replica.StateFile), os.O_RDWR, 0)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -63,9 +61,9 @@ func flip(t *testing.T, s *Store, from, to int) {
 // sound waits until the manager has a replica that passes Verify, and returns it.
 func sound(t *testing.T, m *Manager) (s *Store) {
 	t.Helper()
-	if !comesTrue(t, func() bool {
+	if !storetest.ComesTrue(t, func() bool {
 		s, _ = m.Get("orders")
-		return s != nil && s.machine.Verify(t.Context()) == nil
+		return s != nil && s.Machine.Verify(t.Context()) == nil
 	}) {
 		t.Fatalf("the replica does not become sound: %v", m.Failures())
 	}
@@ -79,7 +77,7 @@ func TestOneReadHasAllDamageRepaired(t *testing.T) {
 		damaged [3]int // events, of the leader and the others
 		copied  bool
 	}{
-		{"a few events are patched", [3]int{fewEvents, 0, 0}, false},
+		{"a few events are patched", [3]int{replica.FewEvents, 0, 0}, false},
 		{"with many the replica is copied", [3]int{40, 0, 0}, true},
 		{"a damaged sender is passed over", [3]int{40, 40, 0}, true},
 		{"with no sound replica all are patched", [3]int{40, 40, 40}, false},
@@ -98,10 +96,10 @@ func TestOneReadHasAllDamageRepaired(t *testing.T) {
 			if copied := now != replicas[leads]; copied != row.copied && row.damaged[2] == 0 {
 				t.Errorf("the replica was copied: %v, want %v", copied, row.copied)
 			}
-			if err := now.machine.WaitPosition(t.Context(), 120); err != nil {
+			if err := now.Machine.WaitPosition(t.Context(), 120); err != nil {
 				t.Fatal(err)
 			}
-			if page, err := now.machine.ReadAll(fsm.AllQuery{Limit: 200, MaxBytes: 1 << 20}); err != nil || len(page.Events) != 120 {
+			if page, err := now.Machine.ReadAll(fsm.AllQuery{Limit: 200, MaxBytes: 1 << 20}); err != nil || len(page.Events) != 120 {
 				t.Errorf("%d events, %v", len(page.Events), err)
 			}
 		})
@@ -116,8 +114,8 @@ func TestSharedDamageClosesNoReplica(t *testing.T) {
 	for _, s := range replicas {
 		flip(t, s, 0, 20)
 	}
-	replicas[leads].examiner.begin()
-	if !comesTrue(t, func() bool { return slices.Contains(managers[leads].Differing(), "orders") }) {
+	replicas[leads].Examine()
+	if !storetest.ComesTrue(t, func() bool { return slices.Contains(managers[leads].Differing(), "orders") }) {
 		t.Error("the damage is not reported")
 	}
 	for _, s := range replicas {
@@ -148,8 +146,8 @@ func TestDeletingADamagedEvent(t *testing.T) {
 				t.Fatal(err)
 			}
 			for i, s := range replicas {
-				if !comesTrue(t, func() bool {
-					s.scavenge()
+				if !storetest.ComesTrue(t, func() bool {
+					s.Maintain(nil)
 					events, _ := s.Scavenged()
 					return s.IsClosing() || events == 4 || slices.Contains(managers[i].Differing(), "orders")
 				}) || s.IsClosing() {
@@ -169,9 +167,11 @@ func TestDeletingADamagedEvent(t *testing.T) {
 // A start notices that a sleeping replica has lost a file, or a part of one.
 func TestAStartLooksAtTheFilesOfSleepers(t *testing.T) {
 	for name, harm := range map[string]func(dir string) error{
-		"no state":  func(dir string) error { return os.Remove(filepath.Join(dir, stateFile)) },
-		"empty":     func(dir string) error { return os.Truncate(filepath.Join(dir, stateFile), 0) },
-		"short":     func(dir string) error { return os.Truncate(filepath.Join(dir, stateFile), 3*int64(os.Getpagesize())) },
+		"no state": func(dir string) error { return os.Remove(filepath.Join(dir, replica.StateFile)) },
+		"empty":    func(dir string) error { return os.Truncate(filepath.Join(dir, replica.StateFile), 0) },
+		"short": func(dir string) error {
+			return os.Truncate(filepath.Join(dir, replica.StateFile), 3*int64(os.Getpagesize()))
+		},
 		"no marker": func(dir string) error { return os.Remove(filepath.Join(dir, snapshotFile)) },
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -179,7 +179,7 @@ func TestAStartLooksAtTheFilesOfSleepers(t *testing.T) {
 			c := newSleepers(t, 3, Config{})
 			c.write("orders", "second")
 			s := c.woken(2, 2)
-			if err := s.group.CutLog(s.Applied() - 1); err != nil {
+			if err := s.Group.CutLog(s.Applied() - 1); err != nil {
 				t.Fatal(err)
 			}
 			c.sleep()
@@ -199,12 +199,12 @@ func TestFilesOfAnEarlierNote(t *testing.T) {
 	c := newSleepers(t, 1, Config{})
 	c.sleep()
 	dir := c.nodes[0].dir(c.specs[0])
-	want(t, "a whole file is there", files{}.areIn(dir), true)
+	storetest.Want(t, "a whole file is there", files{}.areIn(dir), true)
 	for _, size := range []int64{3 * int64(os.Getpagesize()), 0} {
-		if err := os.Truncate(filepath.Join(dir, stateFile), size); err != nil {
+		if err := os.Truncate(filepath.Join(dir, replica.StateFile), size); err != nil {
 			t.Fatal(err)
 		}
-		want(t, fmt.Sprint("a file of ", size, " bytes is there"), files{}.areIn(dir), false)
+		storetest.Want(t, fmt.Sprint("a file of ", size, " bytes is there"), files{}.areIn(dir), false)
 	}
 }
 
@@ -229,11 +229,11 @@ func TestResyncWaitsForALeader(t *testing.T) {
 func TestAReplicaThatFailsOnItsWayHasNotArrived(t *testing.T) {
 	t.Parallel()
 	c := newSleepers(t, 1, Config{})
-	m, spec := c.nodes[0], Spec{Name: "moved", ID: 2, Incarnation: 1, Members: c.specs[0].Members, Moved: true}
+	m, spec := c.nodes[0], replica.Spec{Name: "moved", ID: 2, Incarnation: 1, Members: c.specs[0].Members, Moved: true}
 	if err := os.WriteFile(m.dir(spec), nil, 0o600); err != nil { // in the way of its folder
 		t.Fatal(err)
 	}
-	m.Follow([]Spec{spec}, nil)
+	m.Follow([]replica.Spec{spec}, nil)
 	c.await("it fails", func() bool { return len(m.Failures()) == 1 })
 	if here, copying := m.Replicas(); here != 1 || copying < 1 {
 		t.Errorf("%d replicas are here, and %d on their way", here, copying)

@@ -7,6 +7,7 @@ import (
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/raftnode"
+	"github.com/quorate/quorate/stores/replica"
 )
 
 // A replica is dormant while it is closed and can be opened at any time. A read opens it, and it
@@ -75,7 +76,7 @@ func (m *Manager) Rouse(name string) bool {
 		})
 	}
 	m.mu.Unlock()
-	if a.spec.Name != "" && !m.errands.has(a.spec.group()) {
+	if a.spec.Name != "" && !m.errands.has(a.spec.Group()) {
 		m.begin(a.spec, m.goingOn(a.spec))
 	}
 	if s != nil && !m.wakeOpen(s) {
@@ -92,7 +93,7 @@ func (m *Manager) Sleeps(name string) bool {
 	return sleeps
 }
 
-func (m *Manager) sleepsLocked(name string) (Spec, bool) {
+func (m *Manager) sleepsLocked(name string) (replica.Spec, bool) {
 	spec, known := m.known[name]
 	s := m.stores[name]
 	return spec, known && m.dormant[spec.ID] || s != nil && s.Asleep()
@@ -101,7 +102,7 @@ func (m *Manager) sleepsLocked(name string) (Spec, bool) {
 // openInTurn is openDormant for this node's own requests. It waits while replicas have three quarters
 // of the node's files. Beyond a half, those fall asleep that were used longest ago. The rest is for
 // connections, the log, and what other nodes wake.
-func (m *Manager) openInTurn(ctx context.Context, spec Spec, doze bool) (*Store, error) {
+func (m *Manager) openInTurn(ctx context.Context, spec replica.Spec, doze bool) (*Store, error) {
 	err := m.changed.Wait(ctx, func() bool {
 		m.mu.Lock()
 		defer m.mu.Unlock()
@@ -132,14 +133,14 @@ func (m *Manager) hasFilesLocked(more int) bool {
 }
 
 // openDormant opens a replica if it is dormant, and wakes it unless it may doze.
-func (m *Manager) openDormant(spec Spec, doze bool) (*Store, error) {
+func (m *Manager) openDormant(spec replica.Spec, doze bool) (*Store, error) {
 	defer m.alone(spec)()
 	m.mu.Lock()
 	now := m.known[spec.Name]
 	if spec.Name == api.ConfigStore { // it has no record, and could not be opened before
 		now = spec
 	}
-	dormant := now.group() == spec.group() && m.dormant[spec.ID] && !m.closed
+	dormant := now.Group() == spec.Group() && m.dormant[spec.ID] && !m.closed
 	m.mu.Unlock()
 	if s := m.opened(spec); s != nil {
 		if !doze {
@@ -156,7 +157,7 @@ func (m *Manager) openDormant(spec Spec, doze bool) (*Store, error) {
 	if err != nil {
 		return nil, errors.Join(ErrElsewhere, err)
 	}
-	if m.catchUp(s); !s.placed().samePlaces(now) {
+	if m.catchUp(s); !s.Placed().SamePlaces(now) {
 		m.wakeOpen(s)
 	}
 	if !s.Asleep() {
@@ -169,11 +170,11 @@ func (m *Manager) openDormant(spec Spec, doze bool) (*Store, error) {
 func (m *Manager) wakeOpen(s *Store) bool {
 	m.mu.Lock()
 	open := m.stores[s.Name()] == s
-	woke := open && s.group.Wake()
+	woke := open && s.Group.Wake()
 	if woke {
 		s.Use()
 		m.stats.Wakes++
-		m.endSleepLocked(s.spec)
+		m.endSleepLocked(s.Spec())
 	}
 	m.mu.Unlock()
 	if woke {
@@ -192,7 +193,7 @@ type waiters struct {
 }
 
 // endSleepLocked is called when a replica is awake, has failed or is gone.
-func (m *Manager) endSleepLocked(spec Spec) {
+func (m *Manager) endSleepLocked(spec replica.Spec) {
 	delete(m.dormant, spec.ID)
 	m.alarms.clear(spec.Name)
 	m.tally.remove(spec.ID)
@@ -230,13 +231,4 @@ func (m *Manager) AwaitWake(ctx context.Context, name string, applied uint64) er
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-}
-
-// ErrFellAsleep ends a read or a fetch that waits, and has found nothing. It is not for clients: the
-// request goes on waiting without the store.
-var ErrFellAsleep = api.ErrTimeout.With("the store has fallen asleep; ask again")
-
-// FellAsleep reports whether the error is ErrFellAsleep, here or at another node.
-func FellAsleep(err *api.Error) bool {
-	return err != nil && err.Description == ErrFellAsleep.Description
 }

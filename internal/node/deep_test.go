@@ -12,7 +12,7 @@ import (
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/internal/testcluster"
 	"github.com/quorate/quorate/natsbus/form"
-	"github.com/quorate/quorate/stores"
+	"github.com/quorate/quorate/stores/replica"
 )
 
 func nested(levels int) string { return strings.Repeat("[", levels) + strings.Repeat("]", levels) }
@@ -82,8 +82,8 @@ func TestDeepData(t *testing.T) {
 	// An event as a node of 0.3.0 accepts it.
 	s, _ := c.nodes[0].Stores().Get("deep")
 	deep := []byte(nested(10_000))
-	if _, err := stores.Await(func(done stores.Done) *api.Error {
-		return s.Begin(&stores.Append{Stream: "b", Expected: api.ExpectAny, Events: []api.NewEvent{{Type: "T", Data: deep}}}, done)
+	if _, err := replica.Await(func(done replica.Done) *api.Error {
+		return s.Begin(&replica.Append{Stream: "b", Expected: api.ExpectAny, Events: []api.NewEvent{{Type: "T", Data: deep}}}, done)
 	}); err != nil {
 		t.Fatal(err)
 	}

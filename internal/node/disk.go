@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/cluster"
-	"github.com/quorate/quorate/stores"
+	"github.com/quorate/quorate/stores/replica"
 )
 
 // shortDisk is what other nodes are told of this one's data disk.
@@ -18,7 +18,7 @@ func (n *Node) shortDisk() (short *cluster.ShortDisk, noRoom string) {
 	if m == nil {
 		return nil, ""
 	}
-	if d := m.Disk(); d.Short() {
+	if d := m.DataDisk.Now(); d.Short() {
 		short = &cluster.ShortDisk{Free: d.Free, Reserve: d.Reserve}
 	}
 	if why := m.NoRoom(); len(why) > 0 {
@@ -29,9 +29,9 @@ func (n *Node) shortDisk() (short *cluster.ShortDisk, noRoom string) {
 }
 
 // diskOf returns what another node has said of its data disk.
-func (n *Node) diskOf(serverID string) stores.Disk {
+func (n *Node) diskOf(serverID string) replica.Disk {
 	short, up := n.directory.Disk(serverID)
-	d := stores.Disk{Up: up}
+	d := replica.Disk{Up: up}
 	if short != nil {
 		d.Free, d.Reserve = short.Free, short.Reserve
 	}
@@ -45,15 +45,15 @@ const (
 
 // exchangeDisks lets the nodes have one another measure their disks.
 func (n *Node) exchangeDisks() error {
-	n.stores.AskDisksWith(n.measuredDiskOf)
+	n.stores.DataDisk.AskOthersWith(n.measuredDiskOf)
 	return n.bus.OnQuestion(askDisk, func(context.Context, []byte) (any, error) {
-		d := n.stores.MeasureDisk()
+		d := n.stores.DataDisk.Measure()
 		return cluster.ShortDisk{Free: d.Free, Reserve: d.Reserve}, nil
 	})
 }
 
 // measuredDiskOf is diskOf, but asks a node that was short whether it still is.
-func (n *Node) measuredDiskOf(serverID string) stores.Disk {
+func (n *Node) measuredDiskOf(serverID string) replica.Disk {
 	d := n.diskOf(serverID)
 	if !d.Up || !d.Short() {
 		return d

@@ -27,6 +27,7 @@ import (
 	"github.com/quorate/quorate/overview"
 	"github.com/quorate/quorate/raftnode"
 	"github.com/quorate/quorate/stores"
+	"github.com/quorate/quorate/stores/replica"
 )
 
 // Config is everything a node can be told. The zero value of a field is its default.
@@ -257,7 +258,7 @@ func Start(ctx context.Context, cfg Config) (_ *Node, err error) {
 func (n *Node) listen() (err error) {
 	cfg := &n.cfg
 	n.directory, err = cluster.Load(cluster.Config{
-		Dir: cfg.Data, Name: cfg.Name, ServerID: n.identity.ServerID(), Prefix: cfg.Prefix, Admins: cluster.AdminsMark(cfg.Admins), Expect: cfg.Expect, Commands: stores.Commands, Logger: cfg.Logger,
+		Dir: cfg.Data, Name: cfg.Name, ServerID: n.identity.ServerID(), Prefix: cfg.Prefix, Admins: cluster.AdminsMark(cfg.Admins), Expect: cfg.Expect, Commands: replica.Commands, Logger: cfg.Logger,
 		OnMember: n.memberSeen, Reach: func(serverID string) raftnode.Reach { return n.raft.Reach(serverID) }, Holds: n.holds, Disk: n.shortDisk, Now: cfg.Now,
 		OnHeard: func(serverID string) { n.raft.Heard(serverID) }, Guarded: n.tellsGuarded, OnGuarded: func() { n.bus.Server.Guard() }, OnFatal: cfg.OnFatal,
 		Lags: func() map[string]time.Duration { return n.raft.ReaderLags() },
@@ -277,7 +278,7 @@ func (n *Node) listen() (err error) {
 	n.raft, err = raftnode.Open(raftnode.Config{
 		Identity: n.identity, Listen: cfg.RaftListen, ClusterID: n.directory.HandshakeID, Resolve: n.directory.Resolve,
 		Link: cfg.RaftNodes, HasData: n.directory.IsFormed(), Timing: cfg.Timing, OnReach: n.directory.Look, OnFatal: cfg.OnFatal, Logger: cfg.Logger,
-		Gone: n.directory.IsGone, Refresh: n.refresh, Segment: stores.SegmentSize(cfg.Data),
+		Gone: n.directory.IsGone, Refresh: n.refresh, Segment: replica.SegmentSize(cfg.Data),
 	})
 	if err != nil {
 		return err
@@ -331,7 +332,7 @@ func (n *Node) openStores(ctx context.Context) error {
 		return err
 	}
 	founders := n.directory.Founders()
-	config, err := n.stores.OpenOrCopy(ctx, stores.Spec{Name: api.ConfigStore, ID: 0, Incarnation: 1, Members: founders, Wanted: n.directory.Members()})
+	config, err := n.stores.OpenOrCopy(ctx, replica.Spec{Name: api.ConfigStore, ID: 0, Incarnation: 1, Members: founders, Wanted: n.directory.Members()})
 	if err != nil {
 		return fmt.Errorf("the config store cannot be opened, and without it no other: %w", err)
 	}

@@ -49,7 +49,7 @@ func (n *Node) startOverview() error {
 		},
 		Facts: func() overview.Facts {
 			reach.look()
-			f := overview.Facts{Started: started, Behind: n.stores.Lagging(), Trouble: n.directory.Trouble(), Differing: n.stores.Differing(), Full: n.stores.Full()}
+			f := overview.Facts{Started: started, Behind: n.stores.Lagging(), Trouble: n.directory.Trouble(), Differing: n.stores.Differing(), Full: n.stores.DataDisk.Full()}
 			f.Owed = n.stores.Owed()
 			f.Hub, f.HubSince = n.bus.Hub.Lost()
 			f.Free, f.Total = n.stores.Space()

@@ -32,7 +32,7 @@ func (c *cluster) setFree(d *disks, i int, free uint64) {
 	c.t.Helper()
 	d[i].Store(free)
 	testcluster.Eventually(c.t, "the disk is measured", func() error {
-		if got := c.nodes[i].Stores().Full(); got != (free < roomy) {
+		if got := c.nodes[i].Stores().DataDisk.Full(); got != (free < roomy) {
 			return fmt.Errorf("full: %v", got)
 		}
 		return nil

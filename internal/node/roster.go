@@ -55,7 +55,7 @@ func (n *Node) mayLead(serverID string) bool {
 // fit reports whether this node is to lead stores: it is not drained, and has room.
 func (n *Node) fit() bool {
 	m := n.opening.Load()
-	return m != nil && !m.Full() && !n.directory.IsDrained(n.identity.ServerID())
+	return m != nil && !m.DataDisk.Full() && !n.directory.IsDrained(n.identity.ServerID())
 }
 
 // leadsAfterWake reports whether this node is fit, and the store prefers no other one that is.
@@ -92,7 +92,7 @@ func (n *Node) drain(ctx context.Context) {
 	for {
 		select {
 		case <-tick.C:
-		case <-n.stores.Pressed():
+		case <-n.stores.DataDisk.Pressed():
 		case <-ctx.Done():
 			return
 		}

@@ -5,6 +5,7 @@ import (
 	"github.com/quorate/quorate/internal/disk"
 	"github.com/quorate/quorate/internal/timing"
 	"github.com/quorate/quorate/stores"
+	"github.com/quorate/quorate/stores/replica"
 )
 
 // Vitals returns what the node counts and measures of itself.
@@ -15,7 +16,7 @@ func (n *Node) Vitals() dashboard.Vitals {
 		Requests: meters.Requests, Errors: meters.Errors, Appends: meters.Appends, Reads: meters.Reads, LogWrites: n.raft.LogWrites().Snapshot(),
 	}
 	v.DiskFree, v.DiskSize = disk.Space(n.cfg.Data)
-	m, times := n.opening.Load(), new(stores.Times) // zeros at first: a counter that comes later has no past
+	m, times := n.opening.Load(), new(replica.Times) // zeros at first: a counter that comes later has no past
 	sleep := stores.SleepStats{WakeTimes: new(timing.Histogram)}
 	if m != nil {
 		times, sleep = m.Times(), m.Sleep()

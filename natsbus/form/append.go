@@ -8,7 +8,7 @@ import (
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/internal/timing"
-	"github.com/quorate/quorate/stores"
+	"github.com/quorate/quorate/stores/replica"
 )
 
 // Request is an append, or several, as it arrived.
@@ -27,7 +27,7 @@ type Request struct {
 }
 
 // Append decodes and checks a request of one append.
-func (r *Request) Append() (*stores.Append, *api.Error) {
+func (r *Request) Append() (*replica.Append, *api.Error) {
 	a, traced, err := r.readAppend()
 	if err != nil {
 		return nil, err
@@ -36,7 +36,7 @@ func (r *Request) Append() (*stores.Append, *api.Error) {
 }
 
 // complete names the user in a decoded append, and checks it.
-func (r *Request) complete(a *stores.Append, traced int) *api.Error {
+func (r *Request) complete(a *replica.Append, traced int) *api.Error {
 	named, err := r.nameUser(a.Events)
 	if err != nil {
 		return err
@@ -47,11 +47,11 @@ func (r *Request) complete(a *stores.Append, traced int) *api.Error {
 }
 
 // Payload returns the append as it is forwarded.
-func Payload(a *stores.Append) ([]byte, error) { return api.Marshal(requestOf(a)) }
+func Payload(a *replica.Append) ([]byte, error) { return api.Marshal(requestOf(a)) }
 
 // requestOf is the append as nodes send it to one another: every event has its id.
-func requestOf(a *stores.Append) api.AppendRequest {
-	stores.StampIDs(a)
+func requestOf(a *replica.Append) api.AppendRequest {
+	replica.StampIDs(a)
 	r := api.AppendRequest{Events: a.Events, Conditions: a.Conditions}
 	if a.Stream != "" {
 		r.ExpectedVersion = &a.Expected
@@ -66,7 +66,7 @@ func requestOf(a *stores.Append) api.AppendRequest {
 //
 // If the subject names no stream, every event names its own. added is the number of bytes that
 // trace headers add to the events.
-func (r *Request) readAppend() (a *stores.Append, added int, _ *api.Error) {
+func (r *Request) readAppend() (a *replica.Append, added int, _ *api.Error) {
 	m, to, limits := r.Msg, r.Subject, r.Limits
 	if err := Readable(m); err != nil {
 		return nil, 0, err
@@ -82,7 +82,7 @@ func (r *Request) readAppend() (a *stores.Append, added int, _ *api.Error) {
 	}
 	mediaType, _, _ := strings.Cut(h["content-type"], ";") // whatever the parameters are
 	mediaType = strings.ToLower(strings.TrimSpace(mediaType))
-	a = &stores.Append{Stream: stream, Expected: api.ExpectAny}
+	a = &replica.Append{Stream: stream, Expected: api.ExpectAny}
 	if expected != nil {
 		if stream == "" {
 			return nil, 0, errNoStreamToExpect
@@ -133,7 +133,7 @@ func (r *Request) readAppend() (a *stores.Append, added int, _ *api.Error) {
 }
 
 // fill takes what the request says over into an append that knows its stream.
-func fill(a *stores.Append, r *api.AppendRequest) *api.Error {
+func fill(a *replica.Append, r *api.AppendRequest) *api.Error {
 	a.Events, a.Conditions = r.Events, r.Conditions
 	if r.ExpectedVersion != nil {
 		if a.Stream == "" {

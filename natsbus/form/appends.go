@@ -8,15 +8,15 @@ import (
 	"sync/atomic"
 
 	"github.com/quorate/quorate/api"
-	"github.com/quorate/quorate/stores"
+	"github.com/quorate/quorate/stores/replica"
 )
 
 // Appends are the appends of one request. Each is written or refused by itself, but all move
 // together when the leadership does: when one finds no leader, the request is tried again as a
 // whole. The event ids tell then what was written before.
 type Appends struct {
-	appends []*stores.Append // nil in the place of one that was refused when it was read
-	refused []*api.Error     // in the same places
+	appends []*replica.Append // nil in the place of one that was refused when it was read
+	refused []*api.Error      // in the same places
 }
 
 // Appends decodes a request of several appends.
@@ -35,7 +35,7 @@ func (r *Request) Appends() (*Appends, *api.Error) {
 	if n := len(q.Appends); n > api.MaxAppends {
 		return nil, api.ErrTooLarge.With("%d appends; at most %d go into one request; split it; nothing was written", n, api.MaxAppends)
 	}
-	w := &Appends{appends: make([]*stores.Append, len(q.Appends)), refused: make([]*api.Error, len(q.Appends))}
+	w := &Appends{appends: make([]*replica.Append, len(q.Appends)), refused: make([]*api.Error, len(q.Appends))}
 	answer := 0
 	for i, raw := range q.Appends {
 		if w.refused[i] = refusedBefore(r, raw); w.refused[i] == nil {
@@ -71,12 +71,12 @@ func headersOfAppends(r *Request) (map[string]string, *api.Error) {
 }
 
 // readOne decodes an append among others, and checks it.
-func readOne(r *Request, raw json.RawMessage, trace map[string]string) (*stores.Append, *api.Error) {
+func readOne(r *Request, raw json.RawMessage, trace map[string]string) (*replica.Append, *api.Error) {
 	var one api.OneAppend
 	if err := api.Unmarshal(raw, &one); err != nil {
 		return nil, err
 	}
-	a := &stores.Append{Stream: one.Stream, Expected: api.ExpectAny}
+	a := &replica.Append{Stream: one.Stream, Expected: api.ExpectAny}
 	if err := fill(a, &one.AppendRequest); err != nil {
 		return nil, err
 	}
@@ -111,7 +111,7 @@ const (
 
 // answerSize is how many bytes the result of an append has at most; a is nil for one that is
 // refused. Some characters of names have two bytes there.
-func answerSize(a *stores.Append) int {
+func answerSize(a *replica.Append) int {
 	n := resultSize + 2*resultText
 	if a == nil {
 		return n
@@ -133,9 +133,9 @@ func (w *Appends) Len() int { return len(w.appends) }
 
 // Begin hands the appends to the store. Unless it returns an error, done is called once, from
 // another goroutine, with the *Results or with the reason to try all again.
-func (w *Appends) Begin(s *stores.Store, done stores.Done) *api.Error {
+func (w *Appends) Begin(s *replica.Replica, done replica.Done) *api.Error {
 	all := make([]outcome, len(w.appends))
-	sound, places := make([]*stores.Append, 0, len(all)), make([]int, 0, len(all))
+	sound, places := make([]*replica.Append, 0, len(all)), make([]int, 0, len(all))
 	for i, a := range w.appends {
 		if a == nil {
 			all[i].err = w.refused[i]

@@ -10,7 +10,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/quorate/quorate/api"
-	"github.com/quorate/quorate/stores"
+	"github.com/quorate/quorate/stores/replica"
 )
 
 func received(header nats.Header, data string) *nats.Msg {
@@ -18,20 +18,20 @@ func received(header nats.Header, data string) *nats.Msg {
 }
 
 // decodeAppend reads an append to the stream of a store without limits of its own.
-func decodeAppend(m *nats.Msg, stream string) (*stores.Append, int, *api.Error) {
+func decodeAppend(m *nats.Msg, stream string) (*replica.Append, int, *api.Error) {
 	return (&Request{Msg: m, Asked: m.Subject, Subject: api.Subject{Store: "orders", Name: stream}}).readAppend()
 }
 
 // TestDecodeAppend is the table of the three forms an append comes in.
 func TestDecodeAppend(t *testing.T) {
-	one := func(expected int64, e api.NewEvent) *stores.Append {
-		return &stores.Append{Stream: "s", Expected: expected, Events: []api.NewEvent{e}}
+	one := func(expected int64, e api.NewEvent) *replica.Append {
+		return &replica.Append{Stream: "s", Expected: expected, Events: []api.NewEvent{e}}
 	}
 	for _, row := range []struct {
 		name   string
 		header nats.Header
 		data   string
-		want   *stores.Append
+		want   *replica.Append
 		err    *api.Error
 	}{
 		{"JSON", nil, `{"events":[{"type":"T","data": [1, 2]}],"expected_version":3}`, one(3, api.NewEvent{Type: "T", Data: json.RawMessage("[1, 2]")}), nil},
@@ -73,7 +73,7 @@ func TestDecodeAppend(t *testing.T) {
 			one(-2, api.NewEvent{ID: "i", Type: "T", Data: json.RawMessage(`{"x":1}`), Metadata: json.RawMessage(`{"ce-source":"/s"}`)}), nil},
 		{"structured, bytes", nats.Header{"content-type": {StructuredMode}}, `{"specversion":"1.0","type":"T","data_base64":"/w=="}`, one(-2, api.NewEvent{Type: "T", DataBase64: []byte("\xff")}), nil},
 		{"what caused it", nats.Header{"Traceparent": {"00-a-b-01"}, "Correlation-Id": {"c1"}}, `{"events":[{"type":"T"},{"type":"T","metadata": {"by":"x","correlation-id":7} }]}`,
-			&stores.Append{Stream: "s", Expected: -2, Events: []api.NewEvent{
+			&replica.Append{Stream: "s", Expected: -2, Events: []api.NewEvent{
 				{Type: "T", Metadata: json.RawMessage(`{"traceparent":"00-a-b-01","correlation-id":"c1"}`)},
 				{Type: "T", Metadata: json.RawMessage(`{"by":"x","correlation-id":7,"traceparent":"00-a-b-01"}`)}}}, nil},
 		{"binary, what caused it", nats.Header{"ce-type": {"T"}, "ce-traceparent": {"00-a-b-01"}, "traceparent": {"00-c-d-01"}, "ce-causationid": {"i0"}, "ce-tags": {"a"}}, ``,
@@ -89,7 +89,7 @@ func TestDecodeAppend(t *testing.T) {
 			one(-2, api.NewEvent{Type: "T", Data: json.RawMessage(`"a"`), Metadata: json.RawMessage(`{"content-type":"text/json"}`)}), nil},
 		{"structured, as the NATS binding 1.0.3 has it (3)", nats.Header{"Content-Type": {"Application/CloudEvents"}}, `{"specversion":"1.0","type":"T"}`, one(-2, api.NewEvent{Type: "T"}), nil},
 		{"batched (JSON format 1.0.2, 4)", nats.Header{"content-type": {batchedMode + "; charset=utf-8"}}, `[{"specversion":"1.0","type":"T","id":"a","data":1},{"specversion":"1.0","type":"U","id":"b","region":"eu"}]`,
-			&stores.Append{Stream: "s", Expected: -2, Events: []api.NewEvent{
+			&replica.Append{Stream: "s", Expected: -2, Events: []api.NewEvent{
 				{ID: "a", Type: "T", Data: json.RawMessage("1")}, {ID: "b", Type: "U", Metadata: json.RawMessage(`{"ce-region":"eu"}`)}}}, nil},
 		{"batched, no array", nats.Header{"content-type": {batchedMode}}, `{"specversion":"1.0","type":"T"}`, nil, api.ErrBadRequest},
 		{"batched, one has no type", nats.Header{"content-type": {batchedMode}}, `[{"specversion":"1.0","type":"T"},{"specversion":"1.0"}]`, nil, api.ErrBadRequest},
@@ -121,7 +121,7 @@ func TestDecodeAppend(t *testing.T) {
 // TestDecodeAppendWithoutAStream: events name their streams, and nothing that is about one stream is accepted.
 func TestDecodeAppendWithoutAStream(t *testing.T) {
 	n := int64(4)
-	want := &stores.Append{
+	want := &replica.Append{
 		Expected: api.ExpectAny, Events: []api.NewEvent{{Type: "T", Stream: "a"}},
 		Conditions: []api.Condition{{Stream: "b", Version: &n}, {Query: &api.Query{Items: []api.QueryItem{{Tags: []string{"x"}}}}, After: 7}},
 	}

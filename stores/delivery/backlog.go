@@ -1,0 +1,29 @@
+package delivery
+
+// Backlog is what a subscription has before it.
+type Backlog struct {
+	Subscription string `json:"name"`
+	Lag          uint64 `json:"lag,omitempty"` // events behind its floor, selected or not
+	Parked       uint64 `json:"parked,omitempty"`
+	Postponed    uint64 `json:"postponed,omitempty"`
+	InFlight     int    `json:"-"`
+}
+
+// Backlogs lists the store's subscriptions. It returns none unless this replica serves the store.
+func (s *Service) Backlogs() ([]Backlog, error) {
+	if !s.Delivers() {
+		return nil, nil
+	}
+	found, last, err := s.replica.Machine.Backlogs()
+	if err != nil {
+		return nil, err
+	}
+	list := make([]Backlog, len(found))
+	for i, b := range found {
+		list[i] = Backlog{Subscription: b.Name, Lag: last - min(b.Floor, last), Parked: b.Parked, Postponed: b.Postponed}
+		if w, _ := s.dispatcher.find(b.Name); w != nil {
+			list[i].InFlight = int(w.inFlight.Load())
+		}
+	}
+	return list, nil
+}

@@ -1,0 +1,126 @@
+package delivery
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/internal/watch"
+	"github.com/quorate/quorate/stores/fsm"
+)
+
+// Parked and postponed events that are gone from the store are taken out of their subscriptions by a
+// sweep. The leader drops or acknowledges them with the commands that a client would send. Applying
+// a delete does not touch them, so it stays cheap, and is the same in every release.
+
+// sweepRest is how many times as long as a sweep has searched it rests before the next one. In a
+// store with max_count, events are cut all the time.
+const sweepRest = 50
+
+// sweepAgain is the least rest after a sweep that the store had no room for.
+const sweepAgain = 5 * time.Second
+
+// sweep starts a sweep if events have gone since the last one began. It does not block.
+func (x *dispatcher) sweep() {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	x.sweepLocked()
+}
+
+func (x *dispatcher) sweepLocked() {
+	if x.term == 0 || x.sweeping || !x.store.Machine.MayHaveSubscriptions() {
+		return
+	}
+	last, ctx := x.store.Machine.Gone().Last(), x.ctx
+	if last <= x.swept {
+		return
+	}
+	x.swept, x.sweeping = last, true
+	x.wg.Go(func() { // ends with the sweep and its rest, or with the term
+		searched, err := x.forgetGone(ctx)
+		rest := sweepRest * searched
+		again := errors.Is(err, api.ErrOverloaded) || errors.Is(err, api.ErrDiskBehind)
+		if again {
+			rest = max(rest, sweepAgain)
+		} else if err != nil {
+			x.store.Log.Debug("events that are gone stay parked or postponed for now", "error", err)
+		}
+		_ = watch.Pause(ctx, rest)
+		x.mu.Lock()
+		defer x.mu.Unlock()
+		if x.sweeping = false; again {
+			x.swept = 0
+		}
+		x.sweepLocked()
+	})
+}
+
+// sweepAfter starts a sweep if a committed change has parked or postponed an event that was gone.
+func (x *dispatcher) sweepAfter(p *fsm.SubscriptionProgress) {
+	var positions []uint64
+	for _, e := range p.Parked {
+		positions = append(positions, e.Position)
+	}
+	for _, e := range p.Postponed {
+		positions = append(positions, e.Position)
+	}
+	if gone, _ := x.store.Machine.GoneAmong(positions); len(gone) > 0 {
+		x.mu.Lock()
+		defer x.mu.Unlock()
+		x.swept = 0
+		x.sweepLocked()
+	}
+}
+
+// forgetGone is one sweep. It returns how long it has searched, without the time of its writes.
+func (s *Service) forgetGone(ctx context.Context) (searched time.Duration, err error) {
+	began := time.Now()
+	subs, _, err := s.replica.Machine.Subscriptions()
+	searched = time.Since(began)
+	forget := func(sub *fsm.Subscription, postponed bool) error {
+		for after := uint64(0); ctx.Err() == nil; {
+			began := time.Now()
+			gone, next, err := s.replica.Machine.GoneAside(sub.Name, postponed, after)
+			if searched += time.Since(began); len(gone) > 0 && err == nil {
+				err = s.forgetAside(ctx, sub, postponed, gone)
+			}
+			if after = next; next == 0 || err != nil {
+				return err
+			}
+		}
+		return ctx.Err()
+	}
+	for i := range subs {
+		if subs[i].Parked > 0 {
+			err = errors.Join(err, forget(&subs[i], false))
+		}
+		if subs[i].Postponed > 0 {
+			err = errors.Join(err, forget(&subs[i], true))
+		}
+	}
+	return searched, err
+}
+
+// forgetAside drops parked events or acknowledges postponed ones, and waits until that is committed.
+func (s *Service) forgetAside(ctx context.Context, sub *fsm.Subscription, postponed bool, positions []uint64) error {
+	result := make(chan *api.Error, 1)
+	done := func(_ any, err *api.Error) { result <- err }
+	var err *api.Error
+	if postponed {
+		err = s.AckSubscription(sub.Name, api.SubscriptionAckRequest{ID: sub.ID, Positions: positions}, done)
+	} else {
+		err = s.unpark(sub.Name, positions, true, done)
+	}
+	if err == nil {
+		select {
+		case err = <-result:
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+	if err != nil {
+		return err
+	}
+	return nil
+}

@@ -1,0 +1,226 @@
+package delivery
+
+import (
+	"cmp"
+	"maps"
+	"reflect"
+	"slices"
+
+	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/stores/fsm"
+	"github.com/quorate/quorate/stores/replica"
+)
+
+// What a delivery reads from the state: events, and its own config.
+
+// room is how many more events may be looked at while the first one that is not done holds the
+// floor. What is done above scanned does not take room: an earlier leader came so far from the same
+// floor and with the same room, so it is among the events that this one may look at too, and they
+// must be looked at for what lies between and is not done.
+func (d *delivery) room() int {
+	if len(d.order) == 0 {
+		return api.MaxReadLimit
+	}
+	return d.cfg.MaxInFlight + lookAhead - len(d.order)
+}
+
+// hungry reports whether new events would be read.
+func (d *delivery) hungry() bool { return d.room() > 0 && d.lacking() > 0 }
+
+// readable reports whether read has something to do.
+func (d *delivery) readable() bool { return d.hungry() && !d.end || d.overdue() && d.lacking() > 0 }
+
+// lacking is how many more events could be delivered than are ready.
+func (d *delivery) lacking() int {
+	wanted := 0
+	for _, f := range d.fetches {
+		wanted += f.limit
+	}
+	if d.pushing {
+		wanted += prefetch
+	}
+	return min(wanted, d.capacity()) - d.ready.Len()
+}
+
+// read looks at postponed events that are due, and at one more page.
+func (d *delivery) read() error {
+	if err := d.resume(); err != nil || d.end || d.room() <= 0 {
+		return err
+	}
+	limit := prefetch
+	if len(d.fetches) > 0 {
+		limit = max(limit, d.fetches[0].limit)
+	}
+	page, err := d.events.page(d.scanned, 0, min(limit, d.room()), d.cfg.Query)
+	if err == nil && d.cfg.Query != nil { // the page may reach behind an update that is not told yet
+		err = d.followConfig()
+	}
+	if err != nil || d.outdated {
+		return err
+	}
+	for i := range page.Events {
+		e := &page.Events[i]
+		// History may be imported behind newer events. What the store timed itself is new, also by a slow clock.
+		if from := d.cfg.FromTime; !d.cfg.FromTimeOnly || e.Taken.IsZero() || !e.Time.Before(*from) {
+			d.see(e)
+		}
+	}
+	d.scanned, d.end = page.Next, page.End
+	d.miss()
+	return nil
+}
+
+// miss takes what was looked at and not seen: events that are gone from the store. Those that are
+// done are so in the replicated state too, until the floor is above them, and count there.
+func (d *delivery) miss() {
+	seen := len(d.order)
+	for position := range d.skip {
+		if position <= d.scanned {
+			delete(d.skip, position)
+			d.order = append(d.order, &item{position: position, state: itemDone})
+		}
+	}
+	maps.DeleteFunc(d.attempts, func(position uint64, _ int) bool { return position <= d.scanned })
+	if len(d.order) > seen {
+		slices.SortFunc(d.order, func(a, b *item) int { return cmp.Compare(a.position, b.position) })
+		d.trim()
+	}
+}
+
+// trim takes out what is done and has nothing before it that is not.
+func (d *delivery) trim() {
+	n := 0
+	for n < len(d.order) && d.order[n].state == itemDone {
+		n++
+	}
+	d.order = slices.Delete(d.order, 0, n)
+}
+
+// see takes an event that was looked at for the first time.
+func (d *delivery) see(e *api.Event) {
+	if d.skip[e.Position] {
+		delete(d.skip, e.Position)
+		if len(d.order) > 0 { // it counts, as long as something before it is not done
+			d.order = append(d.order, &item{position: e.Position, state: itemDone})
+		}
+		return
+	}
+	it := &item{position: e.Position, stream: e.Stream, tries: d.attempts[e.Position]}
+	delete(d.attempts, e.Position)
+	d.order = append(d.order, it)
+	d.cache(it, e)
+	d.add(it)
+}
+
+// again takes the events that were parked and are to be delivered again.
+func (d *delivery) again(s *fsm.Subscription) error {
+	d.parked = s.Parked
+	for _, position := range s.Again {
+		if d.items[position] != nil {
+			continue
+		}
+		it := &item{position: position}
+		for _, a := range s.Attempts {
+			if a.Position == position {
+				it.tries = a.N
+			}
+		}
+		if err := d.bringBack(it); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// bringBack begins with an event that was set aside.
+func (d *delivery) bringBack(it *item) error {
+	e, err := d.one(it.position, nil)
+	if err != nil {
+		return err
+	}
+	d.items[it.position] = it
+	if e == nil { // it is gone from the store
+		d.markDone(it)
+		return nil
+	}
+	it.stream = e.Stream
+	d.cache(it, e)
+	d.add(it)
+	return nil
+}
+
+// one reads the event at the position; nil: there is none, or the query does not select it.
+func (d *delivery) one(position uint64, q *api.Query) (*api.Event, error) {
+	page, err := d.events.page(position-1, position, 1, q)
+	if err != nil || len(page.Events) == 0 || page.Events[0].Position != position {
+		return nil, err
+	}
+	return &page.Events[0], nil
+}
+
+// cache keeps the event for its delivery, when there is room.
+func (d *delivery) cache(it *item, e *api.Event) {
+	if size := replica.EventBytes(e); d.cached+size <= prefetchBytes {
+		it.event, it.size = detach(e), size
+		d.cached += size
+	}
+}
+
+func (d *delivery) drop(it *item) {
+	d.cached -= it.size
+	it.event, it.size = nil, 0
+}
+
+// dropStale drops what was read ahead if events have gone from the store since.
+func (d *delivery) dropStale() {
+	last := d.events.stateMachine().Gone().Last()
+	if last != d.cachedAt && d.cached > 0 {
+		for _, it := range d.items {
+			d.drop(it)
+		}
+	}
+	d.cachedAt = last
+}
+
+// followConfig looks whether the config was updated. Most settings hold at once. With another query
+// or order the delivery is outdated: it reads and delivers nothing until it is renewed.
+func (d *delivery) followConfig() error {
+	if same, err := d.events.stateMachine().HasConfig(d.name, d.encoded); same || err != nil {
+		return err
+	}
+	s, err := d.subscription()
+	if err != nil {
+		return err
+	}
+	if s.Config.Ordered != d.cfg.Ordered || !reflect.DeepEqual(s.Config.Query, d.cfg.Query) {
+		d.outdated = true
+	} else {
+		d.cfg, d.encoded = s.Config, s.Encoded
+	}
+	return nil
+}
+
+// renew begins anew with what is committed, if the delivery is outdated and all that consumers have
+// said is written. Fetches go on waiting.
+func (d *delivery) renew() error {
+	if !d.outdated || d.underway != nil || d.pending.size()+len(d.pending.waits) > 0 {
+		return nil
+	}
+	s, err := d.subscription()
+	if err != nil {
+		return err
+	}
+	fetches, told := d.fetches, d.told
+	*d = *newDelivery(s, d.events)
+	d.fetches, d.told = fetches, told
+	return d.again(s)
+}
+
+// subscription returns the subscription as the state has it.
+func (d *delivery) subscription() (*fsm.Subscription, error) {
+	s, _, err := d.events.stateMachine().Subscription(d.name)
+	if err == nil && (s == nil || s.ID != d.id) {
+		err = api.ErrSubscriptionNotFound.With("subscription %s was deleted", d.name)
+	}
+	return s, err
+}

@@ -1,0 +1,384 @@
+package delivery
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"time"
+
+	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/internal/timing"
+	"github.com/quorate/quorate/stores/fsm"
+	"github.com/quorate/quorate/stores/replica"
+)
+
+// CreateSubscription creates a durable subscription. config is complete. See replica.Done for
+// when done is called. The result is an *api.SubscriptionCreateResponse.
+func (s *Service) CreateSubscription(name string, config api.SubscriptionConfig, done replica.Done) *api.Error {
+	if err := s.beginAt(name, &config); err != nil {
+		return err
+	}
+	raw, err := fsm.EncodeConfig(config)
+	if err != nil {
+		return err
+	}
+	view := s.replica.Leadership()
+	if err := s.replica.AdmitBytes(); err != nil {
+		if there, _, lerr := s.replica.Machine.Subscription(name); lerr != nil {
+			return s.replica.APIError(lerr)
+		} else if there == nil { // else it is answered as what it is, and nothing is written
+			return s.replica.Refuse(view, err, done)
+		}
+	}
+	return s.replica.Change(&fsm.SubscriptionCreate{Name: name, Time: s.replica.Stamp(), Config: raw}, func(value any) any {
+		v := value.(fsm.SubscriptionCreated)
+		if config.DeliverSubject != "" {
+			s.dispatcher.start(name)
+		}
+		return &api.SubscriptionCreateResponse{
+			Reply: api.Reply{Type: api.TypeSubscriptionCreate}, Store: s.replica.Name(), Created: v.Created, SubscriptionInfo: s.subscriptionInfo(&v.Subscription),
+		}
+	}, done)
+}
+
+// beginAt turns a start time into the position behind which the subscription begins. A subscription
+// that exists with the same time keeps its own position, and counts as the same.
+func (s *Service) beginAt(name string, c *api.SubscriptionConfig) *api.Error {
+	c.FromTimeOnly = c.FromTime != nil
+	if c.FromTime == nil {
+		return nil
+	}
+	since := replica.Micros(c.FromTime)
+	begin := time.UnixMicro(*since).UTC()
+	c.FromTime = &begin
+	there, _, err := s.replica.Machine.Subscription(name)
+	if err == nil && there != nil && there.Config.FromTime != nil && there.Config.FromTime.Equal(begin) {
+		c.After, c.FromTimeOnly = there.Config.After, there.Config.FromTimeOnly
+		return nil
+	}
+	for q := (fsm.AllQuery{Since: since, Limit: 1, MaxBytes: 1, Now: s.replica.AgedBy()}); err == nil; {
+		var page fsm.AllPage
+		page, err = s.replica.Machine.ReadAll(q)
+		switch {
+		case len(page.Events) > 0:
+			c.After = page.Events[0].Position - 1
+			return nil
+		case page.End:
+			c.After = page.LastPosition
+			return nil
+		}
+		q.After = page.Next
+	}
+	return s.replica.APIError(err)
+}
+
+// UpdateSubscription changes a subscription's config. The result is an
+// *api.SubscriptionUpdateResponse.
+func (s *Service) UpdateSubscription(name string, r api.SubscriptionUpdateRequest, done replica.Done) *api.Error {
+	raw, err := fsm.EncodeConfig(r)
+	if err != nil {
+		return err
+	}
+	return s.replica.Change(&fsm.SubscriptionUpdate{Name: name, Changes: raw}, func(value any) any {
+		v := value.(fsm.SubscriptionUpdated)
+		s.tellWorker(name, func(d *delivery) *api.Error {
+			if err := d.followConfig(); err != nil {
+				return s.replica.APIError(err)
+			}
+			return nil
+		})
+		if v.Config.DeliverSubject != "" {
+			s.dispatcher.start(name)
+		}
+		return &api.SubscriptionUpdateResponse{
+			Reply: api.Reply{Type: api.TypeSubscriptionUpdate}, Store: s.replica.Name(), Changed: v.Changed, SubscriptionInfo: s.subscriptionInfo(&v.Subscription),
+		}
+	}, done)
+}
+
+// DeleteSubscription deletes a subscription and what it has set aside. The result is an
+// *api.SubscriptionDeleteResponse.
+func (s *Service) DeleteSubscription(name string, done replica.Done) *api.Error {
+	return s.replica.Change(&fsm.SubscriptionDelete{Name: name}, func(value any) any {
+		s.tellWorker(name, func(d *delivery) *api.Error {
+			// A subscription with this id was created since.
+			if sub, _, err := s.replica.Machine.Subscription(name); err == nil && sub != nil && sub.ID == d.id {
+				return nil
+			}
+			return api.ErrSubscriptionNotFound.With("subscription %s of store %s was deleted", name, s.replica.Name())
+		})
+		return &api.SubscriptionDeleteResponse{Reply: api.Reply{Type: api.TypeSubscriptionDelete}, Store: s.replica.Name(), Subscription: name, Deleted: value.(bool)}
+	}, done)
+}
+
+// ReplaySubscription delivers parked events again. The result is an *api.SubscriptionAckResponse.
+func (s *Service) ReplaySubscription(name string, r api.SubscriptionReplayRequest, done replica.Done) *api.Error {
+	if err := r.Check(); err != nil {
+		return err
+	}
+	return s.unpark(name, r.Positions, false, done)
+}
+
+// DropParked forgets parked events. The result is an *api.SubscriptionAckResponse.
+func (s *Service) DropParked(name string, r api.SubscriptionDropRequest, done replica.Done) *api.Error {
+	if err := r.Check(); err != nil {
+		return err
+	}
+	return s.unpark(name, r.Positions, true, done)
+}
+
+func (s *Service) unpark(name string, positions []uint64, drop bool, done replica.Done) *api.Error {
+	if sub, _, _ := s.replica.Machine.Subscription(name); sub.RefuseView() != nil {
+		return sub.RefuseView()
+	}
+	slices.Sort(positions)
+	c := &fsm.SubscriptionReplay{Name: name, Positions: slices.Compact(positions), Drop: drop}
+	if len(c.Positions) > 0 && c.Positions[0] == 0 {
+		return api.ErrBadRequest.With("positions begin at 1")
+	}
+	return s.replica.Change(c, func(value any) any {
+		s.tellWorker(name, func(d *delivery) *api.Error {
+			sub, _, err := s.replica.Machine.Subscription(name)
+			if err == nil && sub != nil && sub.ID == d.id {
+				err = d.again(sub)
+			}
+			if err != nil {
+				return s.replica.APIError(err)
+			}
+			return nil
+		})
+		res := s.ackResponse(name, len(value.([]uint64)), 0)
+		if sub, _, err := s.replica.Machine.Subscription(name); err == nil && sub != nil {
+			res.Cursor = sub.Floor
+		}
+		return res
+	}, done)
+}
+
+// tellWorker tells the subscription's worker, if there is one, of a committed change.
+func (s *Service) tellWorker(name string, do func(*delivery) *api.Error) {
+	if w, _ := s.dispatcher.find(name); w != nil {
+		w.enqueue(message{do: func(d *delivery, _ time.Time) *api.Error { return do(d) }, fail: func(*api.Error) {}})
+	}
+}
+
+// FetchSubscription asks for events. If there are none, it waits for one until the given time. done
+// is called once, with an *api.SubscriptionFetchResponse, when there are events or the wait is
+// over. gone reports whether the client has stopped listening; it must not block, and is nil when
+// that cannot be told. FetchSubscription writes nothing.
+func (s *Service) FetchSubscription(name string, r api.SubscriptionFetchRequest, until time.Time, gone func() bool, done replica.Done) *api.Error {
+	if err := r.Check(); err != nil {
+		return err
+	}
+	if w, _ := s.dispatcher.find(name); w != nil && w.waiting.Load() >= maxWaiting {
+		return api.ErrOverloaded.With("%d fetches wait at subscription %s; slow down and retry", maxWaiting, name)
+	}
+	fail := func(err *api.Error) {
+		if !s.replica.Slept() {
+			done(nil, err)
+			return
+		}
+		go func() { // ends when the replica is closed
+			<-s.replica.Closed()
+			done(nil, replica.ErrFellAsleep)
+		}()
+	}
+	id := uint64(0)
+	f := &fetch{limit: r.Limit, until: until, gone: gone, came: timing.Now()}
+	f.done = func(events []api.DeliveredEvent, lag uint64, err *api.Error) {
+		if !f.waited && len(events) > 0 {
+			defer func() { s.fetchTimes.Observe(timing.Now().Since(f.came)) }()
+		}
+		if err != nil {
+			fail(err)
+			return
+		}
+		if events == nil {
+			events = []api.DeliveredEvent{}
+		}
+		done(&api.SubscriptionFetchResponse{
+			Reply: api.Reply{Type: api.TypeSubscriptionFetch}, Store: s.replica.Name(), Subscription: name, ID: id, Events: events, Lag: lag,
+		}, nil)
+	}
+	return s.dispatcher.tell(name, message{
+		do: func(d *delivery, now time.Time) *api.Error {
+			if s.replica.WaitsEnded() { // it came too late for endWaits
+				f.until = now.Add(-lookGrace)
+			}
+			id = d.id
+			d.fetch(f)
+			return nil
+		},
+		fail: fail,
+	})
+}
+
+// EndFetches replies to the fetches that wait, as if their time were over.
+func (s *Service) EndFetches() { s.dispatcher.endWaits() }
+
+// AckSubscription acknowledges events. When that is committed, the result is an
+// *api.SubscriptionAckResponse.
+func (s *Service) AckSubscription(name string, r api.SubscriptionAckRequest, done replica.Done) *api.Error {
+	if err := r.Check(); err != nil {
+		return err
+	}
+	return s.tellAck(name, r.ID, done, func(d *delivery, now time.Time, done func(int, uint64, *api.Error)) error { return d.ack(&r, done) })
+}
+
+// NackSubscription says that events were not processed. When that is committed, the result is an
+// *api.SubscriptionAckResponse.
+func (s *Service) NackSubscription(name string, r api.SubscriptionNackRequest, done replica.Done) *api.Error {
+	if err := r.Check(); err != nil {
+		return err
+	}
+	if len(r.LaterMS) > 0 {
+		if err := s.replica.CheckSupported(fsm.KindExtended); err != nil {
+			return err
+		}
+	}
+	return s.tellAck(name, r.ID, done, func(d *delivery, now time.Time, done func(int, uint64, *api.Error)) error {
+		d.nack(now, &r, done)
+		return nil
+	})
+}
+
+// ExtendSubscription gives the consumer of an event in flight more time. id is as in
+// api.SubscriptionAckRequest. The result is an *api.SubscriptionAckResponse.
+func (s *Service) ExtendSubscription(name string, id, position uint64, done replica.Done) *api.Error {
+	return s.tellAck(name, id, done, func(d *delivery, now time.Time, done func(int, uint64, *api.Error)) error {
+		n, cursor := d.extend(now, position), d.floor
+		d.say(func(err *api.Error) { done(n, cursor, err) })
+		return nil
+	})
+}
+
+// tellAck tells the subscription's worker of an acknowledgement. It refuses one whose id is not
+// that of the present subscription. Id 0 means any subscription of the name.
+func (s *Service) tellAck(name string, id uint64, answer replica.Done, do func(d *delivery, now time.Time, done func(n int, cursor uint64, err *api.Error)) error) *api.Error {
+	done, refused := answer, func() {}
+	if w, _ := s.dispatcher.find(name); w != nil {
+		if w.acks.Add(1) > maxAcks {
+			w.acks.Add(-1)
+			return api.ErrOverloaded.With("%d acknowledgements are not written yet at subscription %s; slow down and retry", maxAcks, name)
+		}
+		done = func(reply any, err *api.Error) {
+			w.acks.Add(-1)
+			answer(reply, err)
+		}
+		refused = func() { w.acks.Add(-1) }
+	}
+	err := s.dispatcher.tell(name, message{
+		do: func(d *delivery, now time.Time) *api.Error {
+			if id != 0 && id != d.id {
+				refusal := api.ErrSubscriptionNotFound.With("the subscription %s of store %s that has the id %d was deleted, and the one that was created under its name has the id %d; nothing was done", name, s.replica.Name(), id, d.id)
+				d.say(func(err *api.Error) { done(nil, cmp.Or(err, refusal)) })
+				return nil
+			}
+			err := do(d, now, func(n int, cursor uint64, err *api.Error) {
+				if err != nil {
+					done(nil, err)
+					return
+				}
+				done(s.ackResponse(name, n, cursor), nil)
+			})
+			if err != nil {
+				return s.replica.APIError(err)
+			}
+			return nil
+		},
+		fail: func(err *api.Error) { done(nil, err) },
+	})
+	if err != nil {
+		refused()
+	}
+	return err
+}
+
+func (s *Service) ackResponse(name string, n int, cursor uint64) *api.SubscriptionAckResponse {
+	return &api.SubscriptionAckResponse{Reply: api.Reply{Type: api.TypeSubscriptionAck}, Store: s.replica.Name(), Subscription: name, Done: n, Cursor: cursor}
+}
+
+func (s *Service) subscriptionInfo(sub *fsm.Subscription) api.SubscriptionInfo {
+	info := api.SubscriptionInfo{
+		Name: sub.Name, ID: sub.ID, Config: sub.Config, Created: sub.Created, Cursor: sub.Floor, Lag: sub.LastPosition - min(sub.Floor, sub.LastPosition), Parked: sub.Parked, Acked: sub.Acked,
+		Postponed: sub.Postponed, NextDue: dueTime(sub.NextDue),
+	}
+	if w, serving := s.dispatcher.find(sub.Name); serving {
+		info.InFlight, info.Waiting = new(int), new(int)
+		if w != nil {
+			*info.InFlight, *info.Waiting = int(w.inFlight.Load()), int(w.waiting.Load())
+		}
+	}
+	return info
+}
+
+// Subscription describes one subscription.
+func (s *Service) Subscription(ctx context.Context, name string, o api.ReadOptions) (*api.SubscriptionResponse, *api.Error) {
+	if err := s.replica.Catchup(ctx, o); err != nil {
+		return nil, err
+	}
+	sub, applied, err := s.replica.Machine.Subscription(name)
+	if err != nil {
+		return nil, s.replica.APIError(err)
+	}
+	if sub == nil {
+		return nil, api.ErrSubscriptionNotFound.With("store %s has no subscription %s; create it with write.subscription.create.%s", s.replica.Name(), name, name)
+	}
+	return &api.SubscriptionResponse{Reply: api.Reply{Type: api.TypeSubscription}, Store: s.replica.Name(), SubscriptionInfo: s.subscriptionInfo(sub), Applied: applied}, nil
+}
+
+// Subscriptions lists the subscriptions in name order.
+func (s *Service) Subscriptions(ctx context.Context, o api.ReadOptions) (*api.SubscriptionsResponse, *api.Error) {
+	if err := s.replica.Catchup(ctx, o); err != nil {
+		return nil, err
+	}
+	list, applied, err := s.replica.Machine.Subscriptions()
+	if err != nil {
+		return nil, s.replica.APIError(err)
+	}
+	res := &api.SubscriptionsResponse{Reply: api.Reply{Type: api.TypeSubscriptions}, Store: s.replica.Name(), Subscriptions: []api.SubscriptionInfo{}, Applied: applied}
+	for i := range list {
+		res.Subscriptions = append(res.Subscriptions, s.subscriptionInfo(&list[i]))
+	}
+	return res, nil
+}
+
+// Parked lists a subscription's parked events by position. It leaves out those that are gone from the
+// store, and that no sweep has dropped yet.
+func (s *Service) Parked(ctx context.Context, name string, r api.ParkedRequest) (*api.ParkedResponse, *api.Error) {
+	limit, aerr := replica.CheckPage(r.Limit, 0, false)
+	if aerr == nil && limit > api.MaxFetch {
+		aerr = api.ErrBadRequest.With("limit %d is out of range; 1 to %d, or leave it out for %d", limit, api.MaxFetch, replica.DefaultLimit)
+	}
+	if aerr == nil {
+		aerr = s.replica.Catchup(ctx, r.ReadOptions)
+	}
+	if aerr != nil {
+		return nil, aerr
+	}
+	list, end, applied, err := s.replica.Machine.Parked(name, r.After, limit)
+	if err != nil {
+		return nil, s.replica.APIError(err)
+	}
+	res := &api.ParkedResponse{
+		Reply: api.Reply{Type: api.TypeParked}, Store: s.replica.Name(), Subscription: name, Events: []api.ParkedEvent{}, Next: r.After, End: end, Applied: applied,
+	}
+	size := 0
+	for _, p := range list {
+		page, err := s.replica.Page(p.Position-1, p.Position, 1, nil)
+		if err != nil {
+			return nil, s.replica.APIError(err)
+		}
+		if len(page.Events) == 0 || page.Events[0].Position != p.Position {
+			res.Next = p.Position
+			continue
+		}
+		e := api.ParkedEvent{Event: page.Events[0], Attempts: p.N, Reason: p.Reason, ParkedAt: p.Time}
+		if size += replica.EventBytes(&e.Event) + len(p.Reason); size > api.MaxPageBytes && len(res.Events) > 0 {
+			res.End = false
+			break
+		}
+		res.Events, res.Next = append(res.Events, e), p.Position
+	}
+	return res, nil
+}

@@ -1,0 +1,98 @@
+package delivery
+
+import (
+	"errors"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/raftnode"
+	"github.com/quorate/quorate/stores/fsm"
+	"github.com/quorate/quorate/stores/replica"
+)
+
+// ackUnderWay has the acknowledgement of an event on its way when the delivery that took it ends in the middle of the term, as it does when a round of the read index takes too long, and the
+// next worker of the subscription wait for it. answer is the acknowledgement's, told is what the next worker makes of a request, and goOn has the acknowledgement's entry proposed.
+func ackUnderWay(t *testing.T) (s *store, answer, told <-chan *api.Error, goOn func()) {
+	t.Helper()
+	s = openLone(t, options{})
+	if err := appendTo(s, "a", "", 1); err != nil {
+		t.Fatal(err)
+	}
+	createSubscription(t, s, api.SubscriptionConfig{})
+	if first, err := fetchAll(s); err != nil || len(first.Events) != 1 {
+		t.Fatal(first, err)
+	}
+	x, on, proposed, waits := &s.dispatcher, make(chan struct{}), make(chan struct{}), make(chan struct{})
+	goOn = sync.OnceFunc(func() { close(on) })
+	t.Cleanup(goOn) // before the store is closed, which waits for it
+	toldProposed, toldWaits := sync.OnceFunc(func() { close(proposed) }), sync.OnceFunc(func() { close(waits) })
+	x.submit = func(c fsm.Change, done replica.Done) { // as if it waited for a disk or for followers
+		toldProposed()
+		go func() { // ends with goOn
+			<-on
+			s.Submit(c, done)
+		}()
+	}
+	answers, next := make(chan *api.Error, 1), make(chan *api.Error, 1)
+	if err := s.AckSubscription("mail", api.SubscriptionAckRequest{Positions: []uint64{1}}, func(_ any, err *api.Error) { answers <- err }); err != nil {
+		t.Fatal(err)
+	}
+	<-proposed
+	x.mu.Lock()
+	x.waits = toldWaits
+	x.mu.Unlock()
+	old, _ := x.find("mail")
+	ended := make(chan struct{})
+	old.enqueue(message{do: func(*delivery, time.Time) *api.Error { return old.gone() }, fail: func(*api.Error) { close(ended) }})
+	<-ended
+	tell := message{do: func(d *delivery, _ time.Time) *api.Error { next <- nil; return nil }, fail: func(err *api.Error) { next <- err }}
+	if err := x.tell("mail", tell); err != nil { // anybody who needs the subscription: another ack, or one that pushes and begins anew
+		t.Fatal(err)
+	}
+	select {
+	case <-waits:
+	case err := <-next:
+		t.Fatalf("the next consumer does not wait: %v", err)
+	}
+	return s, answers, next, goOn
+}
+
+// A worker does not look for its subscription before it is known what became of the change of the worker before it: what that acknowledges would be delivered again.
+func TestAWorkerWaitsForTheChangeOfTheOneBefore(t *testing.T) {
+	s, answer, told, goOn := ackUnderWay(t)
+	goOn()
+	if err := <-answer; err != nil {
+		t.Fatalf("the ack: %v", err)
+	}
+	if err := <-told; err != nil {
+		t.Errorf("the next consumer: %v", err)
+	}
+	if again, err := fetchAll(s); err != nil || len(again.Events) > 0 {
+		t.Errorf("delivered after the ack was committed and answered: %+v, %v", again, err)
+	}
+}
+
+// It does not wait longer than the term lasts, and a worker whose term is over gives nothing to the store.
+func TestAWorkerWaitsNoLongerThanTheTerm(t *testing.T) {
+	s, answer, told, goOn := ackUnderWay(t)
+	x := &s.dispatcher
+	w, _ := x.find("mail")
+	x.leads(raftnode.Leadership{})
+	if err := <-told; !errors.Is(err, api.ErrNotLeader) {
+		t.Errorf("the next consumer: %v", err)
+	}
+	if x.proposes(w, nil) {
+		t.Error("it gives changes to the store that the consumers of the next term do not know of")
+	}
+	goOn()
+	if err := <-answer; err != nil {
+		t.Errorf("the ack: %v", err)
+	}
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	if len(x.underway) > 0 {
+		t.Errorf("under way: %v", x.underway)
+	}
+}

@@ -1,0 +1,92 @@
+package replica
+
+import (
+	"context"
+	"errors"
+
+	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/raftnode"
+	"github.com/quorate/quorate/stores/fsm"
+)
+
+// ErrFellAsleep ends a read or a fetch that waits and has found nothing. It is not for clients: the
+// request continues to wait without the replica. Compare it with ==, since errors.Is matches every
+// timeout.
+//
+// Compat 0.3.0: its nodes recognize the description in the reply to a fetch that they forward.
+var ErrFellAsleep = api.ErrTimeout.With("the store has fallen asleep; ask again")
+
+// closed is what readers are told whom the store's closing overtook.
+func (s *core) closed() *api.Error {
+	if s.closeReason() == Dropped {
+		return api.ErrStoreNotFound.With("there is no store %q any more: it was dropped; create it with config.write.put.%s", s.Name(), s.Name())
+	}
+	if s.Damage() != nil {
+		return api.ErrReplicaDamaged.With("this node's replica of store %s is damaged and set aside; ask again to reach another node", s.Name())
+	}
+	return s.shuttingDown()
+}
+
+func (s *core) shuttingDown() *api.Error {
+	return api.ErrShuttingDown.With("store %s is closing on this node; retry to reach another", s.Name())
+}
+
+// NotLeader is the refusal of a write by a replica that has this view of the leadership.
+func (s *core) NotLeader(l raftnode.Leadership) *api.Error {
+	if l.Leader == "" || l.Role != raftnode.Follower {
+		return api.ErrNoLeader.With("store %s has no leader at the moment; nothing was written; retry shortly", s.Name())
+	}
+	err := api.ErrNotLeader.With("store %s is led by %s; nothing was written; retry to reach it", s.Name(), raftnode.ServerName(l.Leader))
+	err.Leader = raftnode.ServerName(l.Leader)
+	return err
+}
+
+// APIError says in the API's words what the Raft group or the context said.
+func (s *core) APIError(err error) *api.Error {
+	var known *api.Error
+	switch {
+	case errors.As(err, &known):
+		return known
+	case errors.Is(err, raftnode.ErrOutcomeUnknown):
+		return api.ErrOutcomeUnknown.With("store %s lost its leader while the write was under way; send an append again with the same event ids, and read before you repeat a delete", s.Name())
+	case errors.Is(err, raftnode.ErrNoLeader):
+		return api.ErrNoLeader.With("store %s has no leader that a majority follows; retry shortly", s.Name())
+	case errors.Is(err, raftnode.ErrClosed):
+		return s.shuttingDown()
+	case errors.Is(err, fsm.ErrClosed): // only reads come so far
+		return s.closed()
+	case errors.Is(err, raftnode.ErrNotLeader):
+		return s.NotLeader(s.Group.Leadership())
+	case errors.Is(err, context.DeadlineExceeded), errors.Is(err, context.Canceled):
+		return api.ErrTimeout.With("store %s did not answer in time", s.Name())
+	}
+	s.Log.Error("request failed", "error", err)
+	if errors.Is(err, fsm.ErrDamaged) {
+		return s.metDamage(err)
+	}
+	return api.ErrInternal.With("store %s: %v", s.Name(), err)
+}
+
+// LeaderError is apiError for what a consumer of a subscription is told. It cannot be answered
+// elsewhere: only the leader delivers.
+func (s *core) LeaderError(err error) *api.Error {
+	e := s.APIError(err)
+	if errors.Is(e, api.ErrReplicaDamaged) {
+		return api.ErrInternal.With("the replica that leads store %s is damaged (%v); have another one lead it: quorate cluster transfer %s", s.Name(), err, s.Name())
+	}
+	return e
+}
+
+// metDamage answers a reader that has met damage, and has the replica examined. It sets nothing
+// aside itself: other replicas may have the same damage, and a bug may look like damage, so that a
+// read which is sent on would close one replica after the other.
+func (s *core) metDamage(err error) *api.Error {
+	if s.Lone() {
+		return api.ErrInternal.With("store %s has no other replica than this damaged one (%v); what can still be read is left as it is; restore a backup under another name", s.Name(), err)
+	}
+	if event, ok := errors.AsType[*fsm.DamagedEvent](err); ok { // another replica's may do, sooner than all is read
+		s.Doubt(raftnode.Place{At: event.Position})
+	}
+	s.Examine()
+	return api.ErrReplicaDamaged.With("this node's replica of store %s is damaged (%v); ask again to reach another node", s.Name(), err)
+}

@@ -1,0 +1,38 @@
+package replica
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/quorate/quorate/raftnode"
+)
+
+// handOverRetry is how long a store is given to find its next leader before this node, should it
+// lead again, hands over once more.
+const handOverRetry = 500 * time.Millisecond
+
+// HandOver transfers until another member leads: the one that is named, or the best. The one that is
+// asked to stand may fail to win, and then this node may be elected again. It returns ErrClosed if
+// the replica closes meanwhile, as when its store falls asleep.
+func (s *core) HandOver(ctx context.Context, to string) error {
+	moved := func(l raftnode.Leadership) bool { return l.Role == raftnode.Follower && l.Leader != "" }
+	for {
+		var err error
+		if s.Leadership().Role != raftnode.Follower {
+			err = s.Transfer(to)
+		}
+		if errors.Is(err, raftnode.ErrAllStop) {
+			return err
+		}
+		wait, cancel := context.WithTimeout(ctx, handOverRetry)
+		_, werr := s.WaitLeadership(wait, moved)
+		cancel()
+		if werr == nil || errors.Is(werr, raftnode.ErrClosed) {
+			return werr
+		}
+		if ctx.Err() != nil {
+			return errors.Join(ctx.Err(), err)
+		}
+	}
+}

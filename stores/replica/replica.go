@@ -1,0 +1,240 @@
+package replica
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/raftnode"
+	"github.com/quorate/quorate/stores/fsm"
+)
+
+// Host is what the replicas of one node share.
+type Host struct {
+	Node    *raftnode.Node
+	Space   *Space
+	Shared  *fsm.Shared
+	Times   Times
+	OnFatal func(error) // receives a failed write or fsync
+	Logger  *slog.Logger
+
+	// Commands returns the highest kind of command that a member says it can apply, and whether it
+	// was heard since this node started. Appends that need more than some member can are refused.
+	// Default: all can.
+	Commands func(serverID string) (kind int, heard bool)
+	// Disk returns what another node says of its data disk; nil: all have room.
+	Disk func(serverID string) Disk
+	Now  func() time.Time
+	// Clock returns what the slowest clock shows, of this node's and of those of the servers with the
+	// ids: events are too old by that. Default: Now.
+	Clock func(members []string) time.Time
+	Stamp func() time.Time // returns the time that events get
+
+	flushes flushes
+}
+
+// NewHost returns a host with the system's clock. measure returns the size of the data disk. reserve
+// is how many of its bytes are to stay free; 0: by the disk's size, below 0: none.
+func NewHost(node *raftnode.Node, measure func() (free, total uint64), reserve int64) *Host {
+	shared := fsm.NewShared(fsm.Bounds{Flushes: flushSlots, Unflushed: unflushed})
+	return &Host{
+		Node: node, Shared: shared, Space: &Space{measure: measure, reserve: reserve, owed: shared.Unflushed},
+		Now: time.Now, Stamp: time.Now, Logger: slog.New(slog.DiscardHandler),
+	}
+}
+
+// Config says which replica to open, and how it reaches its owner.
+type Config struct {
+	Spec Spec
+	Dir  string // the replica's folder, which exists
+	Join bool   // it gets its state from other nodes, and never writes the store's first members
+	Doze bool   // it opens for reads only, if its store sleeps
+
+	// OnLeadership receives every change of leadership, in order.
+	OnLeadership func(raftnode.Leadership)
+	// OnCommitted receives the events appended while this replica leads, in position order; it may
+	// be nil.
+	OnCommitted func([]api.Event)
+	// AwaitTurn returns when events of the term cannot overtake those that the last leader publishes;
+	// nil: at once.
+	AwaitTurn func(term uint64)
+	// Listens reports whether OnCommitted has a use for the stream's events at the moment; nil:
+	// always. It must not block.
+	Listens func(stream string) bool
+
+	OnGone     func() // events may have been deleted, truncated or expired
+	OnErasure  func() // an erasure was applied
+	OnRestored func() // a backup was restored into the store
+	// OnDamage asks the owner to close the replica, see [Replica.Damage]. Close waits for its caller.
+	OnDamage func()
+	// Irreparable returns why the owner could not replace a damaged replica, or "".
+	Irreparable func() string
+	// Ask sends a wish about this replica's membership to the store's leader.
+	Ask func(context.Context, raftnode.Wish) (raftnode.Standing, error)
+}
+
+// Files in a replica's folder.
+const (
+	StateFile = "store.db"
+	// DamagedFile says why a replica was set aside. While it lies there the replica is not opened:
+	// it must not vote with what it has lost.
+	DamagedFile = "damaged.txt"
+)
+
+// Replica is this node's copy of one event store. Its methods may be called concurrently.
+type Replica struct {
+	*core
+	*reader
+	*writer
+	// OpenedAt is how far the state file was when Open found it.
+	OpenedAt struct{ Applied, Position uint64 }
+
+	feed      *liveFeed
+	comparing comparing
+
+	scavenged, givenBack atomic.Uint64 // events and bytes, see maintenance.go
+	noHoles              atomic.Bool   // it was logged that the file system cannot take space back
+}
+
+// core is what reads and writes have in common: the group, its state, and whether they are sound.
+type core struct {
+	Machine *fsm.FSM
+	Group   *raftnode.Group
+	Log     *slog.Logger
+
+	host     *Host
+	cfg      Config
+	spec     Spec                 // as it was opened
+	place    atomic.Pointer[Spec] // as the store's record says now
+	self     string               // the server id of this node
+	flushDue atomic.Bool          // a timed flush is to come
+	lifetime
+
+	checks   checks
+	examiner examiner
+	doubts   doubts
+	damaged  sync.Once
+	damage   atomic.Pointer[error]
+}
+
+// reader answers reads from this replica's state.
+type reader struct {
+	*core
+	keySets keySets       // of backups under way
+	looking chan struct{} // slots of waiting reads that look again
+}
+
+// writer turns appends and changes into Raft entries, while this replica leads.
+type writer struct {
+	*core
+	batcher *batcher
+	limiter limiter
+}
+
+// New returns a replica that is not open yet. The functions of cfg are called from Open on, so the
+// owner can first set up what they refer to.
+func New(host *Host, cfg Config) *Replica {
+	c := &core{Log: host.Logger.With("store", cfg.Spec.Name), host: host, cfg: cfg, spec: cfg.Spec, self: host.Node.ServerID()}
+	c.lifetime.begin()
+	c.examiner.store, c.doubts.store = c, c
+	c.place.Store(&c.spec)
+	s := &Replica{core: c, reader: &reader{core: c, looking: make(chan struct{}, lookAgain)}, writer: &writer{core: c}}
+	s.batcher = newBatcher(s.writer, func(entry []byte) (proposal, error) { return c.Group.Propose(entry) })
+	s.batcher.now = func() uint64 { return c.Group.Term() }
+	s.feed = newLiveFeed(s)
+	s.SetLimits(cfg.Spec.Limits)
+	return s
+}
+
+// Open opens the state file and the Raft group. After an error there is nothing to close.
+func (s *Replica) Open() error {
+	if err := s.openMachine(); err != nil {
+		return fmt.Errorf("open store %s: %w", s.Name(), err)
+	}
+	s.Use()
+	s.OpenedAt.Applied, s.OpenedAt.Position = s.Applied(), s.Machine.LastPosition()
+	s.Machine.OnAppend(s.feed.appended)
+	opened := make(chan struct{}) // closed when s.Group is set
+	defer close(opened)
+	isConfig := s.Name() == api.ConfigStore
+	var err error
+	s.Group, err = s.host.Node.OpenGroup(raftnode.GroupConfig{
+		ID: s.spec.Group(), Name: s.Name(), Dir: s.cfg.Dir, Machine: s.Machine, Bootstrap: s.spec.Members, Join: s.cfg.Join, Doze: s.cfg.Doze,
+		Quiesce: s.batcher.pause, OnDoubt: s.Doubt, OnSuspect: s.Examine, Verifier: Verifier(s.spec, s.Machine),
+		Prompt: isConfig, // the node is ready, or not, by who leads it
+		OnLeadership: func(l raftnode.Leadership) {
+			if <-opened; s.Group != nil {
+				s.feed.leads(l)
+				s.cfg.OnLeadership(l)
+			}
+		},
+	})
+	if err != nil {
+		s.Machine.Close()
+		return err
+	}
+	s.checks.allow(true)
+	if !isConfig { // its places come from its own events, see Want
+		s.Place(s.spec)
+	}
+	return nil
+}
+
+func (s *Replica) openMachine() (err error) {
+	if reason, err := os.ReadFile(filepath.Join(s.cfg.Dir, DamagedFile)); err == nil {
+		return fmt.Errorf("%w: %s", fsm.ErrDamaged, reason)
+	}
+	if err := removeKeySets(s.cfg.Dir); err != nil {
+		return err
+	}
+	onDirty, prior := s.flushSoon, s.Name() == api.ConfigStore
+	if prior { // small, and what a node that starts alone knows of its stores: synced at once, before all others
+		onDirty = nil
+	}
+	s.Machine, err = fsm.Open(fsm.Config{
+		Path: filepath.Join(s.cfg.Dir, StateFile), Store: s.spec.ID, Incarnation: s.spec.Incarnation, Disk: s.self,
+		Logger: s.Log, OnDirty: onDirty, Shared: s.host.Shared, Prior: prior, OnErasure: s.cfg.OnErasure,
+		OnFatal: func(err error) {
+			if errors.Is(err, fsm.ErrDamaged) {
+				s.SetAside(err)
+			} else {
+				s.host.OnFatal(err)
+			}
+		},
+	})
+	return err
+}
+
+// PauseWrites returns when no entry is in flight, or after a second. Later writes wait until resume
+// is called.
+func (s *Replica) PauseWrites() (resume func()) { return s.batcher.pause() }
+
+// StopWrites closes the Raft group, and waits until every write is answered. The state can still be
+// read. Close follows.
+func (s *Replica) StopWrites() error {
+	s.BeginClose(Stopping)
+	s.checks.allow(false)
+	err := s.Group.Close()
+	s.checks.running.Wait()
+	s.keySets.close()
+	s.batcher.close()
+	return err
+}
+
+// Close closes the state file after StopWrites. Without flush, what the file lacks stays in the log
+// until the next Open.
+func (s *Replica) Close(flush bool) error {
+	defer close(s.done)
+	s.feed.close()
+	if flush {
+		return s.Machine.Close()
+	}
+	return s.Machine.CloseLogged()
+}

@@ -1,0 +1,292 @@
+package replica
+
+import (
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/internal/disk"
+	"github.com/quorate/quorate/internal/watch"
+	"github.com/quorate/quorate/raftnode"
+)
+
+// A data disk has a reserve, so that a node never meets a full one: its log and its state files can
+// bear no failed write, and what frees space needs some first. DESIGN.md says what the reserve is
+// for, and who refuses what when.
+const (
+	mostReserve  = 512 << 20
+	shareReserve = 5        // of a smaller disk: one in so many bytes …
+	leastReserve = 16 << 20 // … this at least, which is two large appends …
+	shareAtMost  = 3        // … and of a tiny one, no more than that share
+	// A segment of the log takes so small a share of a disk: about 25 of them may be there at once.
+	shareSegment = 64
+	maxSegment   = 8 << 20
+	minSegment   = 1 << 20
+
+	measureEvery = 100 * time.Millisecond
+
+	// Before a write is refused, the disks are measured again. That may take one part in
+	// recheckShare of the time, averaged over recheckWindow.
+	recheckShare  = 10
+	recheckWindow = 10 * time.Second
+
+	// Amplification is how many times the disk takes what is appended: in the log and in the state
+	// file.
+	Amplification = 2
+)
+
+// SegmentSize returns how large segments of the log are to be on the disk under the directory.
+func SegmentSize(dir string) int64 {
+	_, total := disk.Space(dir)
+	if total == 0 {
+		return maxSegment
+	}
+	return int64(min(max(total/shareSegment, minSegment), maxSegment))
+}
+
+// Disk is what a node knows of a data disk.
+type Disk struct {
+	Up      bool   // the node is heard
+	Free    uint64 // bytes that are not written, nor owed to what was accepted
+	Reserve uint64 // bytes that are to be free; 0: it is not known, or there is none
+}
+
+// Short reports whether the disk is below its reserve: the node goes on, and takes nothing more that
+// others can do without.
+func (d Disk) Short() bool { return d.Free < d.Reserve }
+
+// Spent reports whether half of the reserve is gone: the node takes nothing more that makes a store
+// larger.
+func (d Disk) Spent() bool { return d.Free < d.Reserve/2 }
+
+// Describe says how much is free on the disk of the node, for people.
+func (d Disk) Describe(node string) string {
+	return fmt.Sprintf("the data disk of node %s has %s free, and %s are its reserve", node, Megabytes(d.Free), Megabytes(d.Reserve))
+}
+
+// Megabytes formats a number of bytes for people.
+func Megabytes(n uint64) string { return fmt.Sprintf("%.1f MB", float64(n)/1e6) }
+
+// Space measures the data disk of this node.
+type Space struct {
+	measure func() (free, total uint64)
+	reserve int64        // as the node was told; 0: by the disk's size, below: none
+	owed    func() int64 // bytes that are applied, and not in the state files yet
+	ongoing atomic.Int64 // bytes of appends that are under way
+	taken   atomic.Int64 // bytes that were accepted since the disk was measured
+	pressed watch.Signal // a write waits for this node to hand its store over
+
+	mu          sync.Mutex                 // guards what follows
+	ask         func(serverID string) Disk // see AskOthersWith
+	rechecked   time.Time                  // see recheck
+	at          time.Time                  // when the disk was measured
+	measuring   bool                       // a disk that hangs holds up one who asks
+	free, total uint64
+	short       bool   // it was, when somebody asked last
+	coming      uint64 // bytes of states that other nodes are sending
+}
+
+// Now returns the disk as it will be when what was accepted is written. It is measured again after a
+// while, or when a part of the reserve may be gone.
+func (s *Space) Now() Disk { return s.beside(0) }
+
+// beside is Now without so many bytes that are under way.
+func (s *Space) beside(bytes int64) Disk {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.besideLocked(bytes)
+}
+
+func (s *Space) besideLocked(bytes int64) Disk {
+	if !s.measuring && (time.Since(s.at) >= measureEvery || s.taken.Load() > int64(s.reserveLocked()/16)) {
+		s.measuring = true
+		s.taken.Store(0)
+		s.mu.Unlock()
+		free, total := s.measure()
+		s.mu.Lock()
+		s.free, s.total, s.at, s.measuring = free, total, time.Now(), false
+	}
+	d := Disk{Up: true, Reserve: s.reserveLocked()}
+	if s.short { // a little more than it missed, or leaderships would come and go
+		d.Reserve += d.Reserve / 8
+	}
+	if owed := uint64(max(s.owed()+Amplification*(s.ongoing.Load()-bytes), 0)); owed < s.free {
+		d.Free = s.free - owed
+	}
+	s.short = d.Short()
+	return d
+}
+
+// expire has the disk measured when it is next looked at.
+func (s *Space) expire() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.at = time.Time{}
+}
+
+// recheck calls look with a function that has another node measure its disk, unless rechecks have
+// used up their share of the time.
+func (s *Space) recheck(look func(ask func(serverID string) Disk)) {
+	began := time.Now()
+	s.mu.Lock()
+	ask, allowed := s.ask, s.rechecked.Before(began)
+	s.mu.Unlock()
+	if ask == nil || !allowed {
+		return
+	}
+	s.expire()
+	look(ask)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if earliest := began.Add(-recheckWindow); s.rechecked.Before(earliest) {
+		s.rechecked = earliest
+	}
+	s.rechecked = s.rechecked.Add(recheckShare * time.Since(began))
+}
+
+func (s *Space) reserveLocked() uint64 {
+	switch {
+	case s.reserve < 0 || s.total == 0:
+		return 0
+	case s.reserve > 0:
+		return uint64(s.reserve)
+	}
+	return min(mostReserve, max(s.total/shareReserve, min(leastReserve, s.total/shareAtMost)))
+}
+
+// begin counts what an append is about to write. When it is answered, ongoing is to be told.
+func (s *Space) begin(bytes int64) {
+	s.ongoing.Add(bytes)
+	s.taken.Add(bytes)
+}
+
+// Receive counts a state that another node sends, until done is called. Unless it leaves the reserve
+// free, and what others need, done is nil. needs is what must be free for it.
+func (s *Space) Receive(bytes, others uint64) (done func(), needs uint64) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.at = time.Time{}
+	d := s.besideLocked(0)
+	if needs = bytes + others + s.coming + d.Reserve; s.total > 0 && d.Free < needs {
+		return nil, needs
+	}
+	s.coming += bytes
+	return func() {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.coming -= bytes
+	}, needs
+}
+
+// verdict is what becomes of an append, as far as disks are concerned.
+type verdict int
+
+const (
+	grows   verdict = iota // it is taken
+	moves                  // other nodes have room, and one of them is about to lead
+	refused                // it would need a disk that is short
+)
+
+// judge decides whether a store may grow whose leader has the one disk, and whose other voters have
+// the others: a pure function. A majority that has room is enough, as for a node that is down. What
+// is short bears nobody out, so that its node stays alive for when it is needed.
+func judge(own Disk, others []Disk) verdict {
+	majority, up, room := (len(others)+1)/2+1, 0, 0
+	for _, d := range others {
+		if d.Up {
+			up++
+			if !d.Short() {
+				room++
+			}
+		}
+	}
+	switch {
+	case room >= majority && own.Spent():
+		return moves
+	case room >= majority, room+1 >= majority && !own.Short():
+		return grows
+	case up+1 < majority && !own.Spent(): // it is not the disks that are missing
+		return grows
+	}
+	return refused
+}
+
+// Measure is Now with a new measurement.
+func (s *Space) Measure() Disk {
+	s.expire()
+	return s.Now()
+}
+
+// AskOthersWith sets the function that has another node measure its disk. Host.Disk may be a second
+// old, which is too old to refuse a write.
+func (s *Space) AskOthersWith(ask func(serverID string) Disk) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.ask = ask
+}
+
+// Pressed returns a channel that is closed when a write next waits for this node to hand a
+// leadership over, because its disk has no room.
+func (s *Space) Pressed() <-chan struct{} { return s.pressed.Next() }
+
+// Full reports whether the disk is below its reserve.
+func (s *Space) Full() bool { return s.Now().Short() }
+
+// Tight reports whether the disk is near its reserve.
+func (s *Space) Tight() bool {
+	d := s.Now()
+	return d.Free < 2*d.Reserve
+}
+
+// Accepted counts bytes that another node has sent for the log.
+func (s *Space) Accepted(bytes int) { s.taken.Add(int64(bytes)) }
+
+// tooShort refuses what would make the store larger while disks are short that it needs. bytes is what
+// it has under way itself. The config store is small, and without it no space could be freed.
+func (s *writer) tooShort(bytes int64) *api.Error {
+	if s.Name() == api.ConfigStore {
+		return nil
+	}
+	v, says := s.judgeDisks(bytes, s.host.Disk)
+	if v == refused {
+		s.host.Space.recheck(func(ask func(string) Disk) { v, says = s.judgeDisks(bytes, ask) })
+	}
+	switch v {
+	case grows:
+		return nil
+	case moves: // with this error the write waits in its place for the next leader
+		s.host.Space.pressed.Notify()
+		return api.ErrNoLeader.With("%s; another node is about to lead store %s; nothing was written; retry", says, s.Name())
+	}
+	if s.batcher.busy() { // what is under way may be this append, sent before
+		e := api.ErrRateLimited.With("%s, and writes to store %s are under way; nothing was written; ask again to learn whether it takes more", says, s.Name())
+		e.RetryAfterMS = 10
+		return e
+	}
+	return api.ErrStoreFull.With("%s; nothing was written; make room there: delete events or stores, empty removed/ in its data directory, or give it a larger disk; store %s then goes on by itself", says, s.Name())
+}
+
+// judgeDisks applies judge to the disks of the store's voters, and describes one that is short.
+func (s *writer) judgeDisks(bytes int64, diskOf func(serverID string) Disk) (v verdict, says string) {
+	own := s.host.Space.beside(bytes)
+	others := make([]Disk, 0, api.MaxNodes)
+	short, node := own, s.self // the one to name
+	for _, id := range s.Members() {
+		if id == s.self {
+			continue
+		}
+		d := Disk{Up: true}
+		if diskOf != nil {
+			d = diskOf(id)
+		}
+		if others = append(others, d); d.Up && d.Short() && !short.Short() {
+			short, node = d, id
+		}
+	}
+	if !short.Short() {
+		return grows, ""
+	}
+	return judge(own, others), short.Describe(raftnode.ServerName(node))
+}

@@ -1,0 +1,29 @@
+package replica
+
+import (
+	"fmt"
+	"testing"
+
+	"github.com/quorate/quorate/internal/timing"
+)
+
+// BenchmarkStages is what it costs an append to be measured, in entries of so many.
+func BenchmarkStages(b *testing.B) {
+	for _, n := range []int{1, 10, 100} {
+		b.Run(fmt.Sprint(n), func(b *testing.B) {
+			times := new(Times)
+			batch := make([]pending, n)
+			for range (b.N + n - 1) / n {
+				for i := range batch {
+					batch[i].came, batch[i].since = 1, timing.Now() // add
+				}
+				e := entry{proposed: batch[n-1].since}
+				s := stages{entry: &e, taken: timing.Now()}
+				for i := range batch {
+					s.record(&batch[i])
+				}
+				s.answered(times)
+			}
+		})
+	}
+}

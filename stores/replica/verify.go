@@ -1,0 +1,212 @@
+package replica
+
+import (
+	"context"
+	"errors"
+	"os"
+	"path/filepath"
+	"sync"
+	"time"
+
+	"github.com/quorate/quorate/internal/watch"
+	"github.com/quorate/quorate/raftnode"
+	"github.com/quorate/quorate/stores/fsm"
+)
+
+// Damage seldom comes alone, so any sign of it has the whole replica examined. See stores/DESIGN.md, "A
+// damaged replica is copied anew".
+const (
+	FewEvents     = 8    // damaged events are patched one by one; a replica with more is copied
+	patchAtOnce   = 1024 // while no replica is sound
+	examineAgain  = time.Second
+	examineAtMost = 30 * time.Second // between two tries
+	examineLasts  = 4                // tries, after which the damage is reported as lasting
+)
+
+// Verifier returns what verifies the store's state: that of the machine, and copies that arrive.
+func Verifier(spec Spec, machine *fsm.FSM) raftnode.Verifier {
+	asDamage := func(err error) error {
+		if errors.Is(err, fsm.ErrDamaged) {
+			return stateDamage{err}
+		}
+		return err
+	}
+	return raftnode.Verifier{
+		Own: func(ctx context.Context) error { return asDamage(machine.Verify(ctx)) },
+		File: func(ctx context.Context, path string) error {
+			return asDamage(fsm.VerifyFile(ctx, path, spec.ID, spec.Incarnation))
+		},
+	}
+}
+
+// stateDamage is the state machine's damage, which also matches raftnode.ErrDamaged.
+type stateDamage struct{ error }
+
+func (d stateDamage) Unwrap() []error { return []error{d.error, raftnode.ErrDamaged} }
+
+// checks are the goroutines that look for damage. The replica waits for them when it closes.
+type checks struct {
+	mu      sync.Mutex // guards allowed
+	allowed bool
+	running sync.WaitGroup
+}
+
+// start runs the check in the background. It reports false while the replica opens, since the sign
+// of damage will come again, and once it closes.
+func (c *checks) start(check func()) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.allowed {
+		c.running.Go(check) // ends with the replica's life at the latest
+	}
+	return c.allowed
+}
+
+func (c *checks) allow(allowed bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.allowed = allowed
+}
+
+// SetAside marks the replica as damaged, on disk too, and calls Config.OnDamage. Only the first call
+// has an effect, and others wait for it.
+func (s *core) SetAside(reason error) {
+	s.damaged.Do(func() {
+		s.damage.Store(&reason)
+		s.Log.Error("a replica is damaged and set aside", "error", reason)
+		if err := os.WriteFile(filepath.Join(s.cfg.Dir, DamagedFile), []byte(reason.Error()), 0o640); err != nil {
+			s.Log.Error("the damage is not written down", "error", err)
+		}
+		s.cfg.OnDamage()
+	})
+}
+
+// Damage returns why the replica is set aside, or nil.
+func (s *core) Damage() error {
+	if reason := s.damage.Load(); reason != nil {
+		return *reason
+	}
+	return nil
+}
+
+// examiner finds out whether an open replica is sound, and has it repaired if not.
+type examiner struct {
+	store *core
+
+	mu      sync.Mutex // guards what follows
+	running bool
+	again   bool // there was another sign of damage since the run began
+	tries   int  // that found damage and no remedy
+}
+
+// Examine has the whole replica examined for damage in the background. It does not wait.
+func (s *core) Examine() { s.examiner.begin() }
+
+func (e *examiner) begin() {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if e.again = true; !e.running {
+		done := e.store.KeepAwake()
+		if e.running = e.store.checks.start(func() { e.run(); done() }); !e.running { // ends when the replica is sound or closed
+			done()
+		}
+	}
+}
+
+func (e *examiner) run() {
+	for e.next() {
+		e.examine(e.store.life)
+	}
+}
+
+// next reports whether there is a reason for another examination. If not, the run is over.
+func (e *examiner) next() bool {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.running, e.again, e.tries = e.again, false, 0
+	return e.running
+}
+
+// examine returns when the replica is sound or set aside, or ctx is done.
+func (e *examiner) examine(ctx context.Context) {
+	s := e.store
+	if damaged, _ := s.Machine.DamagedEvents(ctx, 0, FewEvents+1); len(damaged) <= FewEvents {
+		e.patch(ctx, damaged)
+	}
+	for pause := examineAgain; ctx.Err() == nil; {
+		began := time.Now()
+		err := s.Group.Verify(ctx)
+		if err == nil {
+			return
+		}
+		if errors.Is(err, fsm.ErrDamaged) { // else it cannot be read at the moment
+			hindrance := e.mayReplace(ctx)
+			if hindrance == nil {
+				s.SetAside(err)
+				return
+			}
+			if e.patchAll(ctx) {
+				continue
+			}
+			e.failed(err, hindrance)
+		}
+		watch.Pause(ctx, max(pause, 4*time.Since(began))) // a fifth of one core at most
+		pause = min(2*pause, examineAtMost)
+	}
+}
+
+// mayReplace returns nil if the replica can be closed, because a sound copy is to be had. Otherwise
+// it stays open: most of it can be read, and it may hold what the others have lost.
+func (e *examiner) mayReplace(ctx context.Context) error {
+	if why := e.store.cfg.Irreparable(); why != "" {
+		return errors.New(why)
+	}
+	if _, err := e.store.Group.SoundPeer(ctx); err != nil {
+		return err
+	}
+	if e.store.Leadership().Role != raftnode.Follower { // writes under way get their answers
+		ctx, cancel := context.WithTimeout(ctx, handOverRetry)
+		defer cancel()
+		_ = e.store.HandOver(ctx, "") // closing it ends the leadership too
+	}
+	return ctx.Err()
+}
+
+// patch takes events from other replicas, and returns how many it got.
+func (e *examiner) patch(ctx context.Context, positions []uint64) (patched int) {
+	for _, position := range positions {
+		if e.store.Group.Heal(ctx, position) {
+			patched++
+		}
+	}
+	return patched
+}
+
+// patchAll takes every damaged event that another replica can read, and reports whether there was
+// one. It gives up at a batch of which there is none.
+func (e *examiner) patchAll(ctx context.Context) (some bool) {
+	for after := uint64(0); ; some = true {
+		damaged, _ := e.store.Machine.DamagedEvents(ctx, after, patchAtOnce)
+		if e.patch(ctx, damaged) == 0 {
+			return some
+		}
+		after = damaged[len(damaged)-1]
+	}
+}
+
+func (e *examiner) failed(damage, hindrance error) {
+	e.mu.Lock()
+	e.tries++
+	report := e.tries == examineLasts
+	e.mu.Unlock()
+	if report {
+		e.store.Log.Error("a replica is damaged and cannot be replaced; it stays open, and is copied to no other node. See docs/failures.md", "error", damage, "why", hindrance)
+	}
+}
+
+// lasts reports whether the replica is damaged, and no remedy was found.
+func (e *examiner) lasts() bool {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return e.tries >= examineLasts
+}
