@@ -39,9 +39,7 @@ func TestAnOldStoreDoesNotStandForANewOne(t *testing.T) {
 		_, err := b.config.awaitServing(long, route.Store{Name: "orders", Incarnation: 2})
 		serves <- err
 	}()
-	if err := m.Remove(first); err != nil {
-		t.Fatal(err)
-	}
+	m.Follow(nil, []string{first.Name()})
 	if owns(b, storeOf(first)) {
 		t.Error("the route of a dropped store stands for it")
 	}
@@ -68,9 +66,7 @@ func TestAWriteToADroppedStoreIsNotForTheNext(t *testing.T) {
 	b, m, open := lone(t)
 	old := open(api.ConfigStore, 1) // known to exist without a configuration
 	ws := b.node.routes.Get(old.Name())
-	if err := m.Remove(old); err != nil {
-		t.Fatal(err)
-	}
+	m.Follow(nil, []string{old.Name()})
 	open(old.Name(), 2)
 	if b.node.routes.Get(old.Name()) == ws {
 		t.Fatal("the old route is still there")

@@ -9,7 +9,6 @@ import (
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/stores"
-	"github.com/quorate/quorate/stores/replica"
 )
 
 // reads replies to reads: of stores, of the configuration, of the cluster.
@@ -75,57 +74,35 @@ func namedRead[Q, V any](read func(*stores.Store, context.Context, string, Q) (V
 			asked = waitMS(&q)
 		}
 		r.waits = *asked > 0
-		limit, m := readLimit(*asked), rs.backend.Load().Stores
+		limit := readLimit(*asked)
 		ctx, cancel := context.WithTimeout(rs.ctx, limit)
 		defer cancel()
-		until := time.Now().Add(limit - readTimeout)
-		// aside waits without the store, and leaves the rest of the time to the next try.
-		aside := func(wait func(context.Context)) {
-			ctx, cancel := context.WithDeadline(rs.polls, until)
-			defer cancel()
-			if wait(ctx); rs.polls.Err() != nil {
-				until = time.Now()
-			}
-			if r.waits && *asked <= api.MaxWait {
-				*asked = int(max(time.Until(until), 0)/time.Millisecond) + 1
-			}
-		}
-		for {
-			if all, ok := any(&q).(*api.ReadAllRequest); ok && m.Sleeps(r.subject.Store) {
-				var res *api.ReadResponse
-				if aside(func(wait context.Context) { res = m.ReadAtEnd(ctx, wait, r.subject.Store, all) }); res != nil {
-					r.reply(res, nil)
-					return
+		all, _ := any(&q).(*api.ReadAllRequest)
+		rs.backend.Load().Stores.Read(ctx, rs.polls, stores.Read{
+			Store: r.subject.Store, WaitMS: asked, Passive: r.verb.has(passive), All: all,
+			Open: func() *stores.Store { return rs.openRead(ctx, r, limit) },
+			Try: func(s *stores.Store) *api.Error {
+				if rs.forwardToLeader(r, s) {
+					return nil
 				}
-			}
-			s := rs.openRead(ctx, r, limit)
-			if s == nil {
-				return
-			}
-			v, err := read(s, r.withTurn(ctx, &q), r.subject.Name, q)
-			if err != nil { // it waits again, or for another node
-				r.turn.Yield()
-			}
-			switch applied := s.Applied(); {
-			case err == replica.ErrFellAsleep:
-				aside(func(wait context.Context) { m.AwaitWake(wait, r.subject.Store, applied) })
-			case errors.Is(err, api.ErrShuttingDown) && s.Slept() && ctx.Err() == nil:
-				aside(func(context.Context) {})
-			case err != nil:
-				rs.failRead(ctx, r, s, err, limit)
-				return
-			default:
+				v, err := read(s, r.withTurn(ctx, &q), r.subject.Name, q)
+				if err != nil { // it waits again, or for another node
+					r.turn.Yield()
+					return err
+				}
 				r.reply(v, nil)
-				return
-			}
-		}
+				return nil
+			},
+			Reply: func(res *api.ReadResponse) { r.reply(res, nil) },
+			Fail:  func(s *stores.Store, err *api.Error) { rs.failRead(ctx, r, s, err, limit) },
+		})
 	}}
 }
 
 // failRead has another node reply where this replica is at fault, and otherwise refuses the read.
 func (rs *reads) failRead(ctx context.Context, r *request, s *stores.Store, err *api.Error, limit time.Duration) {
 	switch {
-	case errors.Is(err, api.ErrStoreNotFound) && s.IsClosing() && !s.Slept():
+	case errors.Is(err, api.ErrStoreNotFound) && s.IsClosing():
 		err = rs.whileClosing(ctx, r.subject.Store, err)
 	case errors.Is(err, api.ErrShuttingDown) && rs.forwardRead(r, limit): // the replica moves to another node
 		return
@@ -159,12 +136,6 @@ func (rs *reads) openRead(ctx context.Context, r *request, limit time.Duration) 
 		if !errors.Is(err, api.ErrReplicaDamaged) || !rs.forwardRead(r, limit) {
 			r.fail(err)
 		}
-		return nil
-	}
-	if s.Asleep() || !r.waits && !r.verb.has(passive) {
-		s.Use()
-	}
-	if rs.forwardToLeader(r, s) {
 		return nil
 	}
 	return s

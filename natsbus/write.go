@@ -72,7 +72,7 @@ func (ws *writes) Write(m *nats.Msg, forwarded bool, to *route.Route) {
 			ws.writeCluster(r)
 		}
 	case to == nil && forwarded:
-		ws.backend.Load().Stores.Rouse(r.subject.Store) // the other node has not heard that it sleeps
+		ws.backend.Load().Stores.WakeAsync(r.subject.Store) // the other node has not heard that it sleeps
 		r.fail(api.ErrNotLeader.With("node %s has store %s not open; nothing was written; retry", ws.name, r.subject.Store))
 	case to == nil:
 		ws.ifExists(r, ws.writeNew)

@@ -21,9 +21,7 @@ func TestAClosedStoreIsForgotten(t *testing.T) {
 	b, m, open := lone(t)
 	known := func(name string) bool { return b.node.routes.Get(name) != nil }
 	dropped, closed := open("dropped", 1), open("closed", 2)
-	if err := m.Remove(dropped); err != nil {
-		t.Fatal(err)
-	}
+	m.Follow(nil, []string{dropped.Name()})
 	if !known("dropped") {
 		t.Error("the route of a dropped store goes before other nodes know")
 	}

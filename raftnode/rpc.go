@@ -26,7 +26,7 @@ const (
 	methodOwner         byte = 13 // call: see CallOwner
 	methodReady         byte = 14 // call: see sleep.go
 	methodAsleep        byte = 15 // call: the same
-	methodTire          byte = 16 // message: a group's key; see Group.Tire
+	methodTire          byte = 16 // message: a group's key; see Group.RequestSleep
 	methodVerify        byte = 17 // call: see verify.go
 )
 
@@ -105,7 +105,7 @@ func (n *Node) handleMessage(from string, method byte, body []byte) {
 		}
 	case methodTire:
 		if g, owner := n.group(string(body)), n.sleeper.Load(); g != nil && owner != nil {
-			(*owner).Tire(g.cfg.ID)
+			(*owner).RequestSleep(g.cfg.ID)
 		}
 	default:
 		n.cfg.Logger.Warn("unknown message from a peer: it is of another version", "peer", from, "method", method)

@@ -31,8 +31,8 @@ type Sleeper interface {
 	Sleep(id wal.GroupID, note *Note)
 	// Spent reports whether this node refuses entries for lack of room, and so cannot catch up.
 	Spent() bool
-	// Tire is told that another member wants the group to sleep soon.
-	Tire(id wal.GroupID)
+	// RequestSleep is told that another member wants the group to sleep soon.
+	RequestSleep(id wal.GroupID)
 	// MayLead reports whether this node should lead the group when it wakes.
 	MayLead(id wal.GroupID) bool
 }
@@ -117,8 +117,8 @@ func (g *Group) wakes() bool {
 	return g.sleep.last != nil && g.raft.CurrentTerm() <= g.sleep.last.Term+1 && g.Leadership().Changes == 0
 }
 
-// Tire asks the group's leader to let it sleep soon.
-func (g *Group) Tire() {
+// RequestSleep asks the group's leader to let it sleep soon.
+func (g *Group) RequestSleep() {
 	if view := g.Leadership(); view.Role == Follower && view.Leader != "" {
 		g.node.send(view.Leader, methodTire, []byte(g.key))
 	}

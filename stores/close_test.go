@@ -75,7 +75,7 @@ func TestReadsOfAStoreThatCloses(t *testing.T) {
 		close func(*Manager, *Store) error
 		want  *api.Error
 	}{
-		{"dropped", (*Manager).Remove, api.ErrStoreNotFound},
+		{"dropped", func(m *Manager, s *Store) error { m.Follow(nil, []string{s.Name()}); return nil }, api.ErrStoreNotFound},
 		{"the node stops", func(m *Manager, _ *Store) error { return m.Close() }, api.ErrShuttingDown},
 	} {
 		t.Run(r.name, func(t *testing.T) {

@@ -219,14 +219,7 @@ func TestDamageThatAReaderMeets(t *testing.T) {
 			createSubscription(t, s, api.SubscriptionConfig{})
 			damageEvent(t, s, s, true)
 			// The replica is not mended before another one leads: it takes a moment, and might lead again.
-			led := make(chan struct{})
-			m.begin(s.Spec(), func(ctx context.Context) (step, bool) {
-				select {
-				case <-led:
-				case <-ctx.Done():
-				}
-				return nil, false
-			})
+			release := holdBack(m, moves)
 			if err := r.read(t, s); !errors.Is(err, r.told) {
 				t.Errorf("answered %v", err)
 			}
@@ -239,7 +232,7 @@ func TestDamageThatAReaderMeets(t *testing.T) {
 			}
 			others := []*Store{replicas[(leads+1)%3], replicas[(leads+2)%3]}
 			other := others[awaitElections(t, others...)]
-			close(led)
+			release()
 			if page, err := other.ReadAll(t.Context(), api.ReadAllRequest{}); err != nil || len(page.Events) != 3 || !bytes.Equal(page.Events[1].DataBase64, marked) {
 				t.Errorf("at another node: %+v, %v", page, err)
 			}

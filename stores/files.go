@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/internal/watch"
+	"github.com/quorate/quorate/raftnode/wal"
 	"github.com/quorate/quorate/stores/fsm"
 	"github.com/quorate/quorate/stores/replica"
 )
@@ -38,7 +39,8 @@ func (f files) areIn(dir string) bool {
 
 // unchecked is a sleeping replica that a start has found.
 type unchecked struct {
-	spec  *replica.Spec
+	slot  *slot
+	group wal.GroupID
 	files files
 }
 
@@ -50,8 +52,12 @@ const checkStep = 1000
 func (m *Manager) checkFiles(all []unchecked) {
 	began := time.Now()
 	for i, u := range all {
-		if !u.files.areIn(m.dir(*u.spec)) && m.Sleeps(u.spec.Name) {
-			m.alarms.set(u.spec.Name, nil)
+		if !u.files.areIn(m.folders.of(u.group)) {
+			m.mu.Lock()
+			if u.slot.sleeps() {
+				m.wantLocked(u.slot, wakeLater)
+			}
+			m.mu.Unlock()
 		}
 		if i%checkStep == checkStep-1 {
 			if watch.Pause(m.ctx, 4*time.Since(began)) != nil {

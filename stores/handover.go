@@ -17,29 +17,26 @@ func (m *Manager) HandOver(ctx context.Context, fit func(serverID string) bool) 
 		return 0
 	}
 	var moved atomic.Int64
-	wg := newPool(openParallel)
-	for _, s := range m.List() {
+	inParallel(m.List(), func(_ int, s *Store) {
 		if s.Leadership().Role == raftnode.Follower || s.Lone() {
-			continue
+			return
 		}
 		to := ""
 		if fit != nil {
-			i := slices.IndexFunc(s.Members(), func(id string) bool { return id != m.cfg.Node.ServerID() && fit(id) })
+			members := s.Members()
+			i := slices.IndexFunc(members, func(id string) bool { return id != m.cfg.Node.ServerID() && fit(id) })
 			if i < 0 {
-				continue
+				return
 			}
-			to = s.Members()[i]
+			to = members[i]
 		}
-		wg.Go(func() { // ends with the hand-over, or with ctx
-			switch err := s.HandOver(ctx, to); {
-			case err == nil:
-				moved.Add(1)
-			case !errors.Is(err, raftnode.ErrAllStop) && !errors.Is(err, raftnode.ErrClosed):
-				m.cfg.Logger.Warn("leadership was not handed over", "store", s.Name(), "error", err)
-			}
-		})
-	}
-	wg.Wait()
+		switch err := s.HandOver(ctx, to); {
+		case err == nil:
+			moved.Add(1)
+		case !errors.Is(err, raftnode.ErrAllStop) && !errors.Is(err, raftnode.ErrClosed):
+			m.cfg.Logger.Warn("leadership was not handed over", "store", s.Name(), "error", err)
+		}
+	})
 	return int(moved.Load())
 }
 

@@ -1,6 +1,7 @@
 package stores
 
 import (
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -71,4 +72,36 @@ func (*pushed) Memory(string) delivery.Memory { return delivery.Memory{} }
 func (p *pushed) Push(_ *replica.Replica, _ string, _ uint64, _ *api.SubscriptionConfig, e *api.DeliveredEvent) error {
 	p.events <- *e
 	return nil
+}
+
+func dirOf(m *Manager, spec replica.Spec) string { return m.folders.of(spec.Group()) }
+
+// slotOf returns a copy of the store's slot.
+func slotOf(m *Manager, name string) slot {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return *m.slots[name]
+}
+
+// hurry makes the step due that the store waits for.
+func hurry(m *Manager, name string) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if sl := m.slots[name]; sl.queued > 0 {
+		m.queue.remove(sl)
+		m.queue.put(sl, 0)
+		m.look()
+	}
+}
+
+// holdBack starts no step of the class until release is called.
+func holdBack(m *Manager, cl class) (release func()) {
+	add := func(n int) {
+		m.mu.Lock()
+		defer m.mu.Unlock()
+		m.queue.running[cl] += n
+		m.look()
+	}
+	add(m.queue.bounds[cl].atOnce)
+	return sync.OnceFunc(func() { add(-m.queue.bounds[cl].atOnce) })
 }

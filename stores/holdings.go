@@ -3,7 +3,6 @@ package stores
 import (
 	"slices"
 	"strings"
-	"unique"
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/stores/replica"
@@ -23,28 +22,23 @@ type Holdings struct {
 func (m *Manager) Holdings() Holdings {
 	h := Holdings{Voters: make(map[string][]uint64)}
 	m.mu.Lock()
-	for _, a := range m.arriving {
-		if a.spec.Name != api.ConfigStore {
-			h.Joining = append(h.Joining, a.spec.ID)
+	for sl := range m.inLocked(expected, joining) {
+		if !sl.isConfig() {
+			h.Joining = append(h.Joining, sl.spec.ID)
 		}
 	}
-	for _, f := range m.failed {
-		h.Failed = append(h.Failed, f.Spec.ID)
+	for sl := range m.inLocked(failed, damaged) {
+		h.Failed = append(h.Failed, sl.spec.ID)
 	}
-	for id, voters := range m.tally.voters {
-		if m.dormant[id] {
-			h.Voters[voters.Value()] = append(h.Voters[voters.Value()], id)
+	for sl, voters := range m.tally.voters {
+		if sl.phase != dozing {
+			h.Voters[voters.Value()] = append(h.Voters[voters.Value()], sl.spec.ID)
 		}
 	}
-	open := make([]*Store, 0, len(m.stores))
-	for name, s := range m.stores {
-		if name != api.ConfigStore {
-			open = append(open, s)
-		}
-	}
+	open := m.openInLocked(dozing, awake)
 	m.mu.Unlock()
 	for _, s := range open {
-		if voters := m.unexpected(s.Placed(), s.Members()); voters != "" {
+		if voters := m.unexpected(s.Placed(), s.Members()); voters != "" && s.Name() != api.ConfigStore {
 			h.Voters[voters] = append(h.Voters[voters], s.Spec().ID)
 		}
 	}
@@ -60,15 +54,14 @@ func (m *Manager) Holdings() Holdings {
 func (m *Manager) unexpected(spec replica.Spec, voters []string) string {
 	wanted := spec.Voters()
 	unwanted := func(id string) bool { return !slices.Contains(wanted, id) }
-	if len(voters) == len(wanted) && !slices.ContainsFunc(voters, unwanted) && m.here(spec) {
+	if len(voters) == len(wanted) && !slices.ContainsFunc(voters, unwanted) && slices.Contains(spec.Holders(), m.cfg.Node.ServerID()) {
 		return ""
 	}
 	return strings.Join(slices.Sorted(slices.Values(voters)), " ")
 }
 
-// noteVoters remembers the voters of a closed replica for Holdings. It is called when the replica
-// is found at a start, falls asleep, or gets other places. n is what readNote has returned.
-func (m *Manager) noteVoters(spec replica.Spec, n *note) {
+// unexpectedAsleep is unexpected for a closed replica. n is what readNote has returned.
+func (m *Manager) unexpectedAsleep(spec replica.Spec, n *note) string {
 	var voters []string
 	if n != nil {
 		voters = n.Voters
@@ -78,25 +71,5 @@ func (m *Manager) noteVoters(spec replica.Spec, n *note) {
 		left := m.cfg.Peers()
 		voters = slices.DeleteFunc(slices.Clone(spec.Voters()), func(id string) bool { return !slices.Contains(left, id) })
 	}
-	key := m.unexpected(spec, voters)
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if delete(m.tally.voters, spec.ID); key == "" {
-		return
-	}
-	if m.tally.voters == nil {
-		m.tally.voters = make(map[uint64]unique.Handle[string])
-	}
-	m.tally.voters[spec.ID] = unique.Make(key)
-}
-
-// Differing names the stores whose replicas differ or are damaged, where no majority has the same.
-func (m *Manager) Differing() (names []string) {
-	for _, s := range append(m.open(), m.arrivingStores()...) {
-		if s.Differs() {
-			names = append(names, s.Name())
-		}
-	}
-	slices.Sort(names)
-	return slices.Compact(names)
+	return m.unexpected(spec, voters)
 }

@@ -1,9 +1,9 @@
 package stores
 
 import (
+	"context"
 	"errors"
 	"fmt"
-	"os"
 	"sync"
 	"testing"
 
@@ -43,19 +43,27 @@ func TestDamageThatIsMetBeforeAStoreIsListed(t *testing.T) {
 	var closing []string
 	m, first := openLone(t, Config{OnClosing: func(s *Store, dropped bool) { closing = append(closing, s.Name()) }})
 	spec := replica.Spec{Name: "other", ID: 2, Incarnation: 1, Members: first.Spec().Members}
-	dir := m.dir(spec)
-	if err := os.MkdirAll(dir, 0o750); err != nil {
-		t.Fatal(err)
-	}
-	s, err := openStore(m, spec, dir, false)
-	if err != nil {
-		t.Fatal(err)
-	}
-	reason := fmt.Errorf("%w: an event is missing", fsm.ErrDamaged)
-	s.SetAside(reason)
-	if _, err := m.list(spec, s, nil); !errors.Is(err, fsm.ErrDamaged) {
-		t.Errorf("the store is opened: %v", err)
-	}
+	release := holdBack(m, records)
+	followed := make(chan struct{})
+	go func() { m.Follow([]replica.Spec{spec}, nil); close(followed) }() // ends when the replica has failed
+	storetest.ComesTrue(t, func() bool { return m.sleeps("other") && !slotOf(m, "other").busy })
+	m.mu.Lock()
+	sl := m.slots["other"]
+	m.mu.Unlock()
+	var s *Store
+	m.runNow(t.Context(), sl, wake, func(context.Context) {
+		var err error
+		if s, err = openStore(m, sl, spec, false); err != nil {
+			t.Fatal(err)
+		}
+		s.SetAside(fmt.Errorf("%w: an event is missing", fsm.ErrDamaged))
+		if m.list(sl, spec, s, nil) != nil {
+			t.Error("the store is opened")
+		}
+	})
+	release()
+	<-followed
+	<-s.Closed()
 	if len(closing) != 1 || closing[0] != "other" {
 		t.Errorf("whoever heard of its leadership is told that %v close", closing)
 	}

@@ -8,7 +8,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/raftnode"
 	"github.com/quorate/quorate/stores/delivery"
 	"github.com/quorate/quorate/stores/replica"
@@ -113,12 +112,16 @@ func (m *Manager) readNote(spec replica.Spec) *note {
 // noteOf returns nil unless the store sleeps, as far as this node knows.
 func (m *Manager) noteOf(name string) *note {
 	m.mu.Lock()
-	spec, sleeps := m.sleepsLocked(name)
-	m.mu.Unlock()
-	if !sleeps {
+	sl := m.slots[name]
+	if sl != nil { // a replica that closes has yet to write its note
+		m.awaitLocked(context.Background(), sl, func() bool { return sl.phase != closing })
+	}
+	if !sl.sleeps() {
+		m.mu.Unlock()
 		return nil
 	}
-	defer m.alone(spec)() // it may be falling asleep
+	spec := sl.spec
+	m.mu.Unlock()
 	return m.readNote(spec)
 }
 
@@ -128,60 +131,4 @@ func (m *Manager) Asleep(name string) (since time.Time, ok bool) {
 		return n.Since, true
 	}
 	return time.Time{}, false
-}
-
-// ReadAtEnd answers a read at the end of a sleeping store from its note. It waits until wait is
-// done. It returns nil for any other read, and when the store wakes.
-func (m *Manager) ReadAtEnd(ctx, wait context.Context, name string, r *api.ReadAllRequest) *api.ReadResponse {
-	n, after := m.noteOf(name), uint64(0)
-	if r.After != nil {
-		after = *r.After
-	}
-	if n == nil || after != n.Position || r.MinPosition > after || r.Backward || r.Incarnation != 0 && r.Incarnation != n.spec.Incarnation {
-		return nil
-	}
-	if _, err := replica.CheckPage(r.Limit, r.WaitMS, false); err != nil || r.Query != nil && r.Query.Check("query") != nil {
-		return nil
-	}
-	fresh := r.Consistency == api.Local || (r.Consistency == "" || r.Consistency == api.Linearizable) && m.cfg.Node.StillAsleep(ctx, n.spec.Group(), n.Note)
-	if !fresh || m.AwaitWake(wait, name, n.Applied) == nil {
-		return nil
-	}
-	res := &api.ReadResponse{
-		Reply: api.Reply{Type: api.TypeRead}, Store: name, Incarnation: n.spec.Incarnation, Events: []api.Event{},
-		Next: after, End: true, LastPosition: after, Erasures: n.Erasures, Applied: n.Applied,
-	}
-	if r.Query != nil {
-		res.Scanned = &after
-	}
-	return res
-}
-
-// FetchAtEnd answers a fetch from the note, if the store sleeps and has nothing to deliver until wait
-// is done. Otherwise it returns nil, as soon as the fetch needs a leader.
-func (m *Manager) FetchAtEnd(ctx, wait context.Context, name, subscription string) *api.SubscriptionFetchResponse {
-	n := m.noteOf(name)
-	if n == nil {
-		return nil
-	}
-	sub, ok := n.Drained[subscription]
-	if !ok || !m.cfg.Node.StillAsleep(ctx, n.spec.Group(), n.Note) {
-		return nil
-	}
-	due := wait
-	if sub.Until != 0 {
-		left := time.UnixMicro(sub.Until).Sub(m.cfg.Stamp())
-		if left <= 0 {
-			return nil
-		}
-		var cancel func()
-		due, cancel = context.WithTimeout(wait, left)
-		defer cancel()
-	}
-	if m.AwaitWake(due, name, n.Applied) == nil || wait.Err() == nil {
-		return nil
-	}
-	return &api.SubscriptionFetchResponse{
-		Reply: api.Reply{Type: api.TypeSubscriptionFetch}, Store: name, Subscription: subscription, ID: sub.ID, Events: []api.DeliveredEvent{},
-	}
 }

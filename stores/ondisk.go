@@ -63,10 +63,8 @@ func ReadOnDisk(dir string, log wal.Log, id wal.GroupID) (*ReplicaOnDisk, error)
 			r.ReplicaOnDisk = *found
 		}
 	}
-	for _, damage := range lasting {
-		if errors.Is(err, damage) {
-			r.Broken, err = err.Error(), nil
-		}
+	if lasts(err) {
+		r.Broken, err = err.Error(), nil
 	}
 	return r, err
 }

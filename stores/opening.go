@@ -3,147 +3,134 @@ package stores
 import (
 	"context"
 	"errors"
-	"os"
-	"path/filepath"
-	"sync"
 
-	"github.com/quorate/quorate/internal/disk"
-	"github.com/quorate/quorate/raftnode"
 	"github.com/quorate/quorate/stores/replica"
 )
 
-// Open opens one store. A store that cannot be opened is listed by Failures; the others go on. It
-// is tried again, unless that is of no use.
+// Open is Follow for one store, which it wakes and returns. A store that cannot be opened is listed by
+// Failures, and is tried again unless that is of no use. ErrElsewhere: its replica is on its way.
 func (m *Manager) Open(spec replica.Spec) (*Store, error) {
-	defer m.alone(spec)()
-	return m.openAlone(spec, false)
-}
-
-// openAlone needs alone. With doze it does not wake a store that sleeps.
-func (m *Manager) openAlone(spec replica.Spec, doze bool) (*Store, error) {
-	if s := m.opened(spec); s != nil {
-		return s, nil
-	}
-	if m.isComing(spec) {
-		return nil, ErrElsewhere
-	}
-	if f, ok := m.failure(spec); ok && f.Lasts() { // also when the damage could not be written down
-		return nil, f.Err
-	}
-	dir := m.dir(spec)
-	err := m.makeFolder(dir)
-	var s *Store
-	if err == nil {
-		s, err = openStore(m, spec, dir, doze)
-	}
-	return m.list(spec, s, err)
-}
-
-// opened returns the store if it is open. Then it has not failed, whoever could not open it once more.
-func (m *Manager) opened(spec replica.Spec) *Store {
+	m.Follow([]replica.Spec{spec}, nil)
+	m.WakeAsync(spec.Name)
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	s := m.stores[spec.Name]
-	if s == nil || s.Spec().Group() != spec.Group() {
+	sl := m.slots[spec.Name]
+	if sl == nil {
+		return nil, ErrElsewhere
+	}
+	switch err := m.awaitLocked(context.Background(), sl, func() bool { return !sl.wants.has(wakeForMember) }); {
+	case err != nil:
+		return nil, err
+	case sl.phase.serves():
+		return sl.open, nil
+	case sl.phase == failed || sl.phase == damaged:
+		return nil, sl.failure.Err
+	}
+	return nil, ErrElsewhere
+}
+
+// OpenOrCopy is Open for the config store, without which there is no other. When its replica is
+// damaged or not there yet, it returns once other nodes have given it one.
+func (m *Manager) OpenOrCopy(ctx context.Context, spec replica.Spec) (*Store, error) {
+	s, err := m.Open(spec)
+	if comes := errors.Is(err, ErrElsewhere) || isDamage(err) && m.repairer.irreparable(spec) == ""; !comes {
+		return s, err
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	sl := m.slots[spec.Name]
+	if err := m.awaitLocked(ctx, sl, func() bool { return sl.phase == awake }); err != nil {
+		return nil, err
+	}
+	return sl.open, nil
+}
+
+// open opens the slot's replica, and enters the phase that results. With mayDoze it does not wake a
+// store that sleeps. It returns nil after a failure.
+func (m *Manager) open(sl *slot, spec replica.Spec, mayDoze bool) *Store {
+	s, err := openStore(m, sl, spec, mayDoze)
+	return m.list(sl, spec, s, err)
+}
+
+// list puts the result of openStore into the slot.
+func (m *Manager) list(sl *slot, spec replica.Spec, s *Store, err error) *Store {
+	m.mu.Lock()
+	if err == nil {
+		sl.open, err = s, s.Damage() // its first entries may have met some
+	}
+	if err != nil {
+		m.mu.Unlock()
+		m.fail(sl, spec, err)
 		return nil
 	}
-	if f, ok := m.failed[spec.Name]; ok && f.Spec.Group() == spec.Group() && !f.Lasts() {
-		delete(m.failed, spec.Name)
-		m.announceLocked()
+	sl.failure = nil
+	switch {
+	case s.silent.Load():
+		m.enterLocked(sl, joining)
+	case s.Asleep():
+		m.enterLocked(sl, dozing)
+	default:
+		if s.woke {
+			m.stats.Wakes++
+		}
+		m.enterLocked(sl, awake)
+	}
+	m.placeLocked(sl) // the record may have changed meanwhile
+	m.mu.Unlock()
+	if !s.silent.Load() {
+		m.scrubIfDue(s)
 	}
 	return s
 }
 
-// isComing reports whether the replica is open and has not had all of the store's state yet.
-func (m *Manager) isComing(spec replica.Spec) bool {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	a := m.arriving[spec.Name]
-	return a.store != nil && a.spec.Group() == spec.Group()
-}
-
-// alone returns when nobody else opens the store or puts it to sleep, and keeps others from it until
-// done is called.
-func (m *Manager) alone(spec replica.Spec) (done func()) {
-	for {
-		mine := make(chan struct{})
-		other, busy := m.busy.LoadOrStore(spec.Group(), mine)
-		if !busy {
-			return func() {
-				m.busy.Delete(spec.Group())
-				close(mine)
-			}
-		}
-		<-other.(chan struct{})
-	}
-}
-
-// makeFolder makes a store's folder if it is not there, durably. At a start thousands are there, and
-// one sync does for them: an earlier process may have ended before its own.
-func (m *Manager) makeFolder(dir string) error {
-	if _, err := os.Stat(dir); err == nil && m.foldersSynced.Load() {
-		return nil
-	}
-	err := os.MkdirAll(dir, 0o750)
-	if err == nil {
-		_, err = m.folderSyncs.Await(context.Background(), func() (struct{}, error) { return struct{}{}, disk.SyncDir(filepath.Dir(dir)) })
-	}
-	m.foldersSynced.Store(err == nil)
-	return err
-}
-
-// list takes in a store that was opened, or says why it was not.
-func (m *Manager) list(spec replica.Spec, s *Store, err error) (*Store, error) {
-	m.mu.Lock()
-	closed := m.closed
-	if err == nil && s.Damage() != nil { // it was met by the first entries
-		err = s.Damage()
+// placeLocked has an open replica follow its store's record.
+func (m *Manager) placeLocked(sl *slot) {
+	s, moved := sl.open, false
+	if !sl.isConfig() { // it has no record, see replica.Replica.Want
+		moved = !s.Placed().SamePlaces(sl.spec)
+		s.SetLimits(sl.spec.Limits)
+		s.Place(sl.spec)
 	}
 	switch {
-	case err != nil:
-		m.failedLocked(spec, err)
-	case !closed:
-		delete(m.failed, spec.Name)
-		m.stores[spec.Name] = s
-		if s.woke && !s.Asleep() {
-			m.stats.Wakes++
-		}
+	case moved && sl.phase == dozing:
+		m.wantLocked(sl, wakeForMember|unconfirmed)
+	case moved, sl.phase == awake && sl.spec.MayHaveLeft(m.cfg.Node.ServerID()): // the places may have changed twice
+		m.wantLocked(sl, unconfirmed)
 	}
-	if delete(m.dormant, spec.ID); err != nil || !s.Asleep() {
-		m.endSleepLocked(spec)
-	}
-	m.announceLocked()
-	m.mu.Unlock()
-	if err != nil {
-		m.cfg.Logger.Error("store is not open on this node", "store", spec.Name, "error", err)
-		defer m.repairAll()
-		if s != nil {
-			m.closing(s, false) // whoever was told of its leadership
-			err = errors.Join(err, s.close(true))
-		}
-		return nil, err
-	}
-	if closed {
-		m.closing(s, false)
-		return nil, errors.Join(raftnode.ErrClosed, s.close(true))
-	}
-	m.scrubIfDue(s)
-	return s, nil
 }
 
-// pool works on a number of stores at once.
-type pool struct {
-	sync.WaitGroup
-	slots chan struct{}
+// reopen opens a replica that has failed or was repaired, or expects it from other nodes.
+func (m *Manager) reopen(sl *slot, spec replica.Spec) {
+	if !m.folders.joins(spec, m.cfg.Node.ServerID()) {
+		m.open(sl, spec, false)
+		return
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.enterLocked(sl, expected)
+	m.wantLocked(sl, admitted)
 }
 
-func newPool(size int) *pool { return &pool{slots: make(chan struct{}, size)} }
+// fail notes that the slot's replica could not be opened.
+func (m *Manager) fail(sl *slot, spec replica.Spec, err error) {
+	m.cfg.Logger.Error("store is not open on this node", "store", spec.Name, "error", err)
+	joins := m.folders.joins(spec, m.cfg.Node.ServerID())
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.failLocked(sl, err, joins)
+}
 
-// Go waits for a slot, and runs do in the background.
-func (p *pool) Go(do func()) {
-	p.slots <- struct{}{}
-	p.WaitGroup.Go(func() { // ends with do
-		defer func() { <-p.slots }()
-		do()
-	})
+// failLocked enters the phase failed or damaged. The more often the replica has failed in a row, the
+// longer it is until the next try.
+func (m *Manager) failLocked(sl *slot, err error, joins bool) {
+	wait := retryAfter
+	if sl.failure != nil {
+		wait = min(2*sl.failure.wait, retryAtMost)
+	}
+	sl.failure = &Failure{Err: err, joining: joins, wait: wait}
+	if isDamage(err) || sl.open != nil {
+		m.enterLocked(sl, damaged)
+	} else {
+		m.enterLocked(sl, failed)
+	}
 }

@@ -1,12 +1,11 @@
 package stores
 
 import (
-	"maps"
-	"os"
-	"path/filepath"
+	"context"
+	"errors"
 	"slices"
 
-	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/raftnode/wal"
 	"github.com/quorate/quorate/stores/replica"
 )
 
@@ -15,264 +14,226 @@ import (
 // unless it sleeps, or comes from other nodes. A replica that other nodes are to have goes
 // when they have it. The config store is left alone.
 func (m *Manager) Reconcile(want []replica.Spec) {
-	m.opening.Lock()
-	defer m.opening.Unlock()
-	gone := make(map[string]bool)
-	m.mu.Lock()
-	first := m.known == nil
-	if first {
-		m.known = make(map[string]replica.Spec, len(want))
+	m.following.Lock()
+	defer m.following.Unlock()
+	named := make(map[string]bool, len(want))
+	for i := range want {
+		named[want[i].Name] = true
 	}
-	for _, names := range [][]string{slices.Collect(maps.Keys(m.known)), slices.Collect(maps.Keys(m.stores)), slices.Collect(maps.Keys(m.arriving)), slices.Collect(maps.Keys(m.failed))} {
-		for _, name := range names {
-			gone[name] = name != api.ConfigStore
+	var gone []string
+	m.mu.Lock()
+	for name, sl := range m.slots {
+		if !named[name] && !sl.isConfig() {
+			gone = append(gone, name)
 		}
 	}
 	m.mu.Unlock()
-	for _, spec := range want {
-		delete(gone, spec.Name)
+	if m.reconciled {
+		m.follow(want, gone, nil)
+		return
 	}
-	delete(gone, api.ConfigStore)
-	m.follow(want, slices.Sorted(maps.Keys(gone)), first)
-	if first { // streams may have been erased while this node was down
-		m.scrubber.LookAside()
-	}
+	m.reconciled = true
+	names, err := m.folders.names() // one look at the disk for all stores
+	m.follow(want, gone, func(id wal.GroupID) bool { return names[id.String()] || err != nil && exists(m.folders.of(id)) })
+	m.scrubber.LookAside() // streams may have been erased while this node was down
 }
 
 // Follow is Reconcile when these stores are all that have changed since, and these names are gone.
 func (m *Manager) Follow(changed []replica.Spec, gone []string) {
-	m.opening.Lock()
-	defer m.opening.Unlock()
-	m.follow(changed, gone, false)
+	m.following.Lock()
+	defer m.following.Unlock()
+	m.follow(changed, gone, nil)
 }
 
-// follow needs opening. With strays, replicas that are on the disk are opened also where none is to
-// be: they may have a vote.
-func (m *Manager) follow(changed []replica.Spec, gone []string, strays bool) {
-	var dropped []replica.Spec
-	m.mu.Lock() // first, see catchUp
+// follow needs following. onDisk is set at a start. The replicas that it finds may sleep, and are
+// opened also where none is to be: they may have a vote.
+//
+// Only follow changes a slot's spec, so it reads specs without mu.
+func (m *Manager) follow(changed []replica.Spec, gone []string, onDisk func(wal.GroupID) bool) {
+	var drops, moved, claimed []*slot
+	m.mu.Lock()
 	for _, name := range gone {
-		dropped = m.knowLocked(dropped, name, nil)
-	}
-	var moved []*replica.Spec // or new, or not asleep
-	for i := range changed {
-		spec := &changed[i]
-		if !m.dormant[spec.ID] || !m.known[spec.Name].SamePlaces(*spec) {
-			moved = append(moved, spec)
+		if sl := m.slots[name]; sl != nil {
+			m.dropLocked(sl)
+			drops = append(drops, sl)
 		}
-		dropped = m.knowLocked(dropped, spec.Name, spec)
 	}
-	m.announceLocked()
+	for _, spec := range changed {
+		sl := m.slots[spec.Name]
+		if sl != nil && sl.spec.Group() != spec.Group() {
+			m.dropLocked(sl)
+			drops, sl = append(drops, sl), nil
+		}
+		if sl == nil {
+			sl = m.addLocked(spec)
+		}
+		samePlaces := sl.spec.SamePlaces(spec)
+		sl.spec, sl.here = spec, sl.isConfig() || slices.Contains(spec.Holders(), m.cfg.Node.ServerID())
+		switch {
+		case sl.phase == absent && (sl.here || onDisk != nil) && m.claimLocked(sl, locate):
+			claimed = append(claimed, sl)
+		case sl.phase.serves() || sl.phase == joining:
+			m.placeLocked(sl)
+		case sl.phase.sleeps() && !samePlaces:
+			moved = append(moved, sl)
+		}
+		m.planLocked(sl)
+		if !samePlaces {
+			sl.notify()
+		}
+	}
+	m.recorded.Notify()
+	for _, sl := range drops { // before another store of its name opens, so that no majority has both
+		m.awaitLocked(context.Background(), sl, func() bool { return sl.phase == absent && !sl.busy })
+	}
 	m.mu.Unlock()
-
-	wg := newPool(openParallel)
-	for _, spec := range dropped {
-		wg.Go(func() { m.drop(spec) }) // ends when the store is closed
+	for _, sl := range moved {
+		m.setAlarms(sl, sl.spec, m.readNote(sl.spec))
 	}
-	wg.Wait() // a store is closed before another one of its name opens, so that no majority has both
-
-	onDisk := func(spec replica.Spec) bool { return exists(m.dir(spec)) }
-	if strays {
-		onDisk = m.listFolders()
-	}
-	var open []replica.Spec
-	var found []unchecked
-	for _, spec := range moved {
-		if s := m.any(spec.Name); s != nil {
-			s.SetLimits(spec.Limits)
-			m.place(s, *spec)
-			continue
-		}
-		if !m.here(*spec) && !onDisk(*spec) {
-			continue
-		}
-		switch n, sleeps := m.sleepsOn(*spec, strays && onDisk(*spec)); {
-		case sleeps && strays && n != nil:
-			found = append(found, unchecked{spec, n.files})
-		case !sleeps && (m.here(*spec) || strays):
-			open = append(open, *spec)
-		}
-	}
-	m.openAll(open)
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if len(found) > 0 && !m.closed {
-		m.wg.Go(func() { m.checkFiles(found) }) // ends with the last one, or with Close
-	}
+	m.locateAll(claimed, onDisk)
 }
 
-// listFolders returns what tells whether a store has a folder, at the cost of one look at the disk.
-func (m *Manager) listFolders() func(replica.Spec) bool {
-	folders := make(map[string]bool)
-	dir, err := os.Open(filepath.Join(m.cfg.Dir, "stores"))
-	if err == nil {
-		defer dir.Close()
-		var names []string
-		names, err = dir.Readdirnames(0)
-		for _, name := range names {
-			folders[name] = true
-		}
-	}
-	return func(spec replica.Spec) bool {
-		return folders[spec.Group().String()] || err != nil && exists(m.dir(spec))
-	}
-}
-
-// sleepsOn sets the alarms of a replica that is dormant, or that a start has found with a note. It
-// reports false for any other.
-func (m *Manager) sleepsOn(spec replica.Spec, found bool) (n *note, sleeps bool) {
-	n = m.readNote(spec)
-	m.noteVoters(spec, n)
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if found && n != nil && m.here(spec) && m.maySleep() {
-		m.dormant[spec.ID] = true
-	}
-	if m.dormant[spec.ID] {
-		m.alarms.set(spec.Name, n)
-		if n != nil {
-			m.tally.add(n)
-		}
-	}
-	return n, m.dormant[spec.ID]
-}
-
-// drop takes what this node has of a store away.
-func (m *Manager) drop(spec replica.Spec) {
-	m.alone(spec)() // it is not known any more, so from here on it is neither woken nor put to sleep
-	m.forgo(spec.Group())
-	if s := m.any(spec.Name); s != nil {
-		m.Remove(s)
-	}
-	m.mu.Lock()
-	f, failed := m.failed[spec.Name]
-	_, arrives := m.arriving[spec.Name]
-	left := failed || arrives || m.dormant[spec.ID]
-	m.mu.Unlock()
-	if f.Spec = spec; left {
-		m.forget(f)
-	}
-}
-
-// knowLocked notes a store's spec, or that there is none any more. It appends the store that had the
-// name to dropped, if that is another one.
-func (m *Manager) knowLocked(dropped []replica.Spec, name string, spec *replica.Spec) []replica.Spec {
-	old, had := m.known[name]
-	if s := m.stores[name]; s != nil {
-		old, had = s.Spec(), true
-	} else if f, failed := m.failed[name]; failed {
-		old, had = f.Spec, true
-	}
-	if had && (spec == nil || spec.Group() != old.Group()) {
-		dropped = append(dropped, old)
-		delete(m.known, name)
-		delete(m.names, old.ID)
-	}
-	if spec != nil {
-		m.known[name], m.names[spec.ID] = *spec, name
-	}
-	return dropped
-}
-
-// any returns the replica of a store that is open here, or on its way.
-func (m *Manager) any(name string) *Store {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if s := m.stores[name]; s != nil {
-		return s
-	}
-	return m.arriving[name].store
-}
-
-// place has a replica that is here follow its store's record.
-func (m *Manager) place(s *Store, spec replica.Spec) {
-	same := s.Placed().SamePlaces(spec)
-	s.Place(spec)
-	switch {
-	case same && s.Asleep():
-	case s.Asleep():
-		m.Rouse(spec.Name)
-	case !m.here(spec):
-		m.leave(s)
-	case !same || spec.MayHaveLeft(m.cfg.Node.ServerID()): // the places may have changed twice since this node heard of them last
-		m.stay(s)
-	}
-}
-
-// catchUp gives a replica that was opened in the background the newest place and limits. Its store's
-// record may have changed before the replica was listed.
-func (m *Manager) catchUp(s *Store) {
-	for {
-		m.mu.Lock()
-		record, known := m.known[s.Name()]
-		m.mu.Unlock()
-		if !known || record.Group() != s.Spec().Group() || record.SamePlaces(s.Placed()) && record.Limits == s.Limits() {
-			return
-		}
-		s.SetLimits(record.Limits)
-		s.Place(record)
-	}
-}
-
-// openAtOnce is how many replicas openAll waits for. The others are opened in the background, or when
+// openAtOnce is how many replicas Follow waits for. The others are opened in the background, or when
 // they are needed.
 const openAtOnce = 64
 
-// openAll has replicas opened that do not sleep, or brought from other nodes.
-func (m *Manager) openAll(specs []replica.Spec) {
-	wg := newPool(openParallel)
-	room := len(specs)+m.chores() <= maxChores
-	m.mu.Lock()
-	room = room && m.hasFilesLocked(min(len(specs), openAtOnce))
-	m.mu.Unlock()
-	for i, spec := range specs {
-		if m.ctx.Err() != nil { // the manager closes
-			break
+// locateAll is the step locate for slots that follow has claimed. It releases them.
+func (m *Manager) locateAll(claimed []*slot, onDisk func(wal.GroupID) bool) {
+	var toOpen []*slot
+	var asleep []unchecked
+	for _, sl := range claimed {
+		var n *note
+		found := onDisk != nil && onDisk(sl.spec.Group())
+		if found && sl.here && m.maySleep() {
+			n = m.readNote(sl.spec)
 		}
-		switch {
-		case !m.prepare(spec):
-		case room && i < openAtOnce:
-			wg.Go(func() { // ends when the store is open or has failed
-				if _, err := m.openDormant(spec, false); err != nil {
-					m.Rouse(spec.Name) // a replica that has yet to come
-				}
-			})
-		default:
-			m.alarms.set(spec.Name, nil)
+		if (sl.here || found) && !m.closed() {
+			m.locate(sl, sl.spec, n)
+			if n == nil {
+				toOpen = append(toOpen, sl)
+				continue
+			}
+			asleep = append(asleep, unchecked{sl, sl.spec.Group(), n.files})
 		}
+		m.mu.Lock()
+		m.releaseLocked(sl)
+		m.mu.Unlock()
 	}
-	wg.Wait()
-}
 
-// prepare makes a replica dormant, or expects it from other nodes. It reports false for one that is
-// open, or stays closed.
-func (m *Manager) prepare(spec replica.Spec) bool {
-	defer m.alone(spec)()
-	if f, failed := m.failure(spec); m.opened(spec) != nil || failed && f.Lasts() {
-		return false
-	}
-	if m.errands.has(spec.Group()) { // it may be leaving
-		m.begin(spec, m.goingOn(spec))
-		return false
-	}
-	if m.joins(spec) {
-		m.expect(spec)
-		return true
-	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.dormant[spec.ID] = true
-	m.announceLocked()
-	return true
+	first := toOpen[:min(len(toOpen), openAtOnce)]
+	if len(toOpen)+m.queue.background(m.loadLocked()) > maxBackground || !m.hasFilesLocked(len(first)) {
+		first = nil
+	}
+	for _, sl := range first {
+		m.hurryLocked(sl)
+	}
+	for _, sl := range toOpen {
+		m.releaseLocked(sl)
+	}
+	if len(asleep) > 0 && !m.closed() {
+		m.wg.Go(func() { m.checkFiles(asleep) }) // ends with the last one, or with Close
+	}
+	for _, sl := range first {
+		m.awaitLocked(context.Background(), sl, func() bool { return !sl.wants.has(wakeForRecord) })
+	}
 }
 
-// checkMember has a replica that was closed find out whether its store has moved meanwhile.
-func (m *Manager) checkMember(s *Store) {
-	switch spec := s.Placed(); {
-	case !spec.MayHaveLeft(m.cfg.Node.ServerID()):
-	case m.here(spec):
-		m.stay(s)
-	default:
-		m.leave(s)
+// locate makes an absent replica dormant, or expects it from other nodes. Without a note, it opens
+// when the node has time.
+func (m *Manager) locate(sl *slot, spec replica.Spec, n *note) {
+	p := dormant
+	if n == nil && m.folders.joins(spec, m.cfg.Node.ServerID()) {
+		p = expected
 	}
+	m.mu.Lock()
+	m.enterLocked(sl, p)
+	m.mu.Unlock()
+	m.setAlarms(sl, spec, n)
+}
+
+// locateLate is the step locate for a slot that was busy when its record came: the replica was
+// leaving.
+func (m *Manager) locateLate(t task) {
+	m.locate(t.slot, t.spec, nil)
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.hurryLocked(t.slot)
+}
+
+// hurryLocked has a replica that was just located open without waiting in the backlog.
+func (m *Manager) hurryLocked(sl *slot) {
+	if sl.phase == expected {
+		m.wantLocked(sl, admitted)
+	} else {
+		m.wantLocked(sl, wakeForRecord)
+	}
+}
+
+// drop takes away what this node has of a deleted store.
+func (m *Manager) drop(t task) {
+	m.mu.Lock()
+	t.slot.open = nil
+	m.enterLocked(t.slot, absent)
+	m.mu.Unlock()
+	m.remove(t.spec, t.store, replica.Dropped)
+}
+
+// remove closes the replica unless s is nil, moves its files aside, and has the log forget the group.
+// Nothing is deleted: the state file holds every event.
+func (m *Manager) remove(spec replica.Spec, s *Store, why replica.CloseReason) {
+	var err error
+	if s != nil {
+		m.beginClose(s, why)
+		err = s.close(true)
+	}
+	err = errors.Join(err, m.folders.setAside(spec.Group().String()), m.cfg.Node.RemoveLog(spec.Group()))
+	if err != nil {
+		m.cfg.Logger.Error("a replica is removed, but not cleanly", "store", spec.Name, "error", err)
+	}
+}
+
+// SetAsideUnknown moves every folder that belongs to none of the specs out of stores/, and makes
+// the log forget those groups. It may be called only with specs that are as new as the config
+// store's leader: what they miss is taken out of the node.
+func (m *Manager) SetAsideUnknown(known []replica.Spec) error {
+	m.following.Lock()
+	defer m.following.Unlock()
+	keep := map[string]bool{}
+	for _, spec := range known {
+		keep[spec.Group().String()] = true
+	}
+	m.mu.Lock()
+	for _, sl := range m.slots { // these go with their records
+		if sl.phase != absent || sl.busy {
+			keep[sl.spec.Group().String()] = true
+		}
+	}
+	m.mu.Unlock()
+	names, err := m.folders.names()
+	if names == nil || err != nil {
+		return err
+	}
+	for name := range names {
+		if keep[name] {
+			continue
+		}
+		m.cfg.Logger.Warn("a folder that no store's record names is moved aside", "folder", name)
+		if err := m.folders.setAside(name); err != nil {
+			return err
+		}
+	}
+	groups, err := m.cfg.Node.LoggedGroups()
+	if err != nil {
+		return err
+	}
+	for _, id := range groups {
+		if !keep[id.String()] {
+			if err := m.cfg.Node.RemoveLog(id); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
 }

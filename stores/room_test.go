@@ -81,17 +81,17 @@ func TestWhatAFullFollowerTakes(t *testing.T) {
 	event := fsm.Append{Stream: "a", Expected: api.ExpectAny, Events: []fsm.EventRecord{{ID: "e", Type: "T"}}}
 	grows, frees := entry(event.Body()), entry(fsm.ChangeBody(&fsm.StreamChange{Op: fsm.StreamDelete, Stream: "a", Expected: api.ExpectAny}))
 	id, config := s.Spec().Group(), replica.Spec{Name: api.ConfigStore, Incarnation: 1}.Group()
-	if err := m.admitEntry(id, grows, 0); err != nil {
+	if err := m.room.admitEntry(id, grows, 0); err != nil {
 		t.Errorf("with room: %v", err)
 	}
-	if err := m.admitEntry(id, grows, 5<<20); err == nil {
+	if err := m.room.admitEntry(id, grows, 5<<20); err == nil {
 		t.Error("an append is taken behind others that leave no room for it")
 	}
 	d.fill(m, reserve/2-1)
-	if err := m.admitEntry(id, grows, 0); err == nil {
+	if err := m.room.admitEntry(id, grows, 0); err == nil {
 		t.Error("an append is taken without room")
 	}
-	if err := errors.Join(m.admitEntry(id, frees, 0), m.admitEntry(config, grows, 0)); err != nil {
+	if err := errors.Join(m.room.admitEntry(id, frees, 0), m.room.admitEntry(config, grows, 0)); err != nil {
 		t.Errorf("without room: %v", err)
 	}
 }
@@ -102,20 +102,20 @@ func TestReplicasThatComeTogether(t *testing.T) {
 	d := newDisk(10*mb, 20*mb)
 	m, s := openLone(t, Config{Space: d.measure, Reserve: mb})
 	id := s.Spec().Group()
-	first, err := m.admitState(id, 6*mb)
+	first, err := m.room.admitState(id, 6*mb)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := m.admitState(id, 6*mb); err == nil || !strings.Contains(err.Error(), "13.6 MB must be free") {
+	if _, err := m.room.admitState(id, 6*mb); err == nil || !strings.Contains(err.Error(), "13.6 MB must be free") {
 		t.Errorf("a second one that would fit alone: %v", err)
 	}
-	if third, err := m.admitState(id, 2*mb); err != nil {
+	if third, err := m.room.admitState(id, 2*mb); err != nil {
 		t.Errorf("one that fits beside the first: %v", err)
 	} else {
 		third()
 	}
 	first()
-	second, err := m.admitState(id, 6*mb)
+	second, err := m.room.admitState(id, 6*mb)
 	if err != nil {
 		t.Fatalf("when the first one has ended without taking the room: %v", err)
 	}

@@ -2,81 +2,41 @@ package stores
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"slices"
 	"sync/atomic"
 	"time"
 
 	"github.com/quorate/quorate/api"
-	"github.com/quorate/quorate/internal/timing"
+	"github.com/quorate/quorate/internal/watch"
 	"github.com/quorate/quorate/raftnode"
 	"github.com/quorate/quorate/raftnode/wal"
 	"github.com/quorate/quorate/stores/replica"
 )
 
-// A store that nobody uses is closed on all its nodes. Its leader's node decides; wake.go opens it
+// A store that is not used is closed on all its nodes. Its leader's node decides; wake.go opens it
 // again. See DESIGN.md, "Stores that sleep".
 const (
 	sleepAfter = time.Minute
 	// Beyond manyStores it is sleepSooner: Go gives back little of what many open ones have taken.
-	manyStores  = 100
-	sleepSooner = 10 * time.Second
-	dozeFor     = time.Second // after its last read, a replica stays open while its store sleeps
-	sweepEvery  = time.Second
-	tiredAfter  = 100 * time.Millisecond // see usage.tired
-
-	sleepsAtOnce = 32
+	manyStores    = 100
+	sleepSooner   = 10 * time.Second
+	dozeFor       = time.Second // after its last read, a replica stays open while its store sleeps
+	sweepEvery    = time.Second
+	inTheWayAfter = 100 * time.Millisecond // see usage.inTheWay
 )
 
-// usage is what decides when a replica sleeps.
+// usage is what decides when a replica sleeps, beside replica.Replica.Unused.
 type usage struct {
-	chore atomic.Bool // it was opened for no request, and counts in alarms.chores
-	tired atomic.Bool // a member is short of files, or has other chores
-	tries atomic.Bool // to fall asleep; guards again
-	again time.Time   // no try before
-
-	applied atomic.Uint64 // see noticeWrites
-	// leftOut: the store sleeps without this replica, which has no room to catch up. It has no note and
-	// sets no alarm. The other members wake the store when there is room.
-	leftOut atomic.Bool
+	background atomic.Bool   // it was woken for no request, and counts in load.background
+	inTheWay   atomic.Bool   // a member is short of files, or has a backlog
+	applied    atomic.Uint64 // see noticeWrites
+	needed     atomic.Int64  // how long it must be unused, as the last sweep has found
+	again      time.Time     // no try before; only the step sleep uses it
 }
 
-// SleepStats counts a node's replicas, without that of config.
-type SleepStats struct {
-	Awake, Asleep int
-	Wakes, Sleeps uint64
-	WakeTimes     *timing.Histogram // from a request at this node until the store has a leader
-}
-
-// Sleep returns how many replicas sleep, and how often they woke.
-func (m *Manager) Sleep() SleepStats {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	st := m.stats
-	st.Asleep = len(m.dormant)
-	for name, s := range m.stores {
-		if s.Asleep() {
-			st.Asleep++
-		} else if name != api.ConfigStore {
-			st.Awake++
-		}
-	}
-	return st
-}
-
-// sleepAfter returns how long a store is unused before it sleeps; below 0: it never does.
-func (m *Manager) sleepAfter() time.Duration {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if len(m.known) > manyStores {
-		return cmp.Or(m.cfg.SleepAfter, sleepSooner)
-	}
-	return cmp.Or(m.cfg.SleepAfter, sleepAfter)
-}
-
-func (m *Manager) maySleep() bool {
-	return m.cfg.SleepAfter >= 0 && (m.cfg.MaySleep == nil || m.cfg.MaySleep())
-}
+func (m *Manager) maySleep() bool { return m.cfg.SleepAfter >= 0 }
 
 func (m *Manager) sweepEvery() time.Duration {
 	if m.cfg.SleepAfter > 0 {
@@ -85,78 +45,88 @@ func (m *Manager) sweepEvery() time.Duration {
 	return sweepEvery
 }
 
-// sweepAll looks at the open replicas again and again, until the manager closes.
-func (m *Manager) sweepAll() {
-	every := m.sweepEvery()
-	sleeps := newPool(sleepsAtOnce)
-	defer sleeps.Wait()
-	for pause := every; ; {
-		select {
-		case <-time.After(pause):
-		case <-m.ctx.Done():
-			return
+// sleeper puts the node's stores to sleep. It is also the manager as the Raft node sees it.
+type sleeper struct{ m *Manager }
+
+var _ raftnode.Sleeper = sleeper{}
+
+// run looks at the open replicas and the alarms again and again, until the manager closes.
+func (z sleeper) run() {
+	every := z.m.sweepEvery()
+	for pause := every; watch.Pause(z.m.ctx, pause) == nil; {
+		if pause = every; z.sweep() {
+			pause = min(every, inTheWayAfter)
 		}
-		if pause = every; m.sweep(sleeps) {
-			pause = min(every, tiredAfter)
-		}
+		z.m.ringAlarms()
 	}
 }
 
-// sweep has the stores fall asleep whose time it is. It reports whether the node is short of files.
-func (m *Manager) sweep(sleeps *pool) (short bool) {
-	after, may, queued := m.sleepAfter(), m.maySleep(), m.alarms.queued()
-	open := slices.DeleteFunc(m.open(), func(s *Store) bool { return s.Name() == api.ConfigStore })
+// sweep queues the stores whose time it is to sleep. It reports whether the node is short of files.
+func (z sleeper) sweep() (short bool) {
+	m, now := z.m, clocks{stamp: z.m.cfg.Stamp()}
+	m.mu.Lock()
+	after := cmp.Or(m.cfg.SleepAfter, sleepAfter)
+	if len(m.byID) > manyStores {
+		after = cmp.Or(m.cfg.SleepAfter, sleepSooner)
+	}
+	now.uptime = m.uptimeLocked()
+	crowded := (m.queue.isDue(alarms, now) || m.queue.isDue(backlog, now)) && m.background.Load() >= maxBackground/2
+	open := slices.DeleteFunc(m.openInLocked(dozing, awake), func(s *Store) bool { return s.Name() == api.ConfigStore })
+	m.mu.Unlock()
 	for _, s := range open {
-		m.noticeWrites(s)
+		z.noticeWrites(s)
 	}
 	tooMany := len(open) - int(m.files.Load())/2
 	if tooMany > 0 {
 		slices.SortFunc(open, func(a, b *Store) int { return cmp.Compare(b.Unused(), a.Unused()) })
 	}
 	for i, s := range open {
-		unused := after
+		needed := after
 		if s.Asleep() {
-			unused = dozeFor
+			needed = dozeFor
 		}
-		inTheWay := i < tooMany || queued && s.usage.chore.Load() && s.Unused() >= sweepEvery
-		if s.usage.tired.Swap(false) || inTheWay {
-			unused = min(unused, tiredAfter)
+		inTheWay := i < tooMany || crowded && s.usage.background.Load() && s.Unused() >= sweepEvery
+		if s.usage.inTheWay.Swap(false) || inTheWay {
+			needed = min(needed, inTheWayAfter)
 		}
 		switch {
-		case s.Unused() < unused || m.ctx.Err() != nil:
-		case s.Asleep() || may && s.Leadership().Role == raftnode.Serving:
-			if s.usage.tries.CompareAndSwap(false, true) {
-				sleeps.Go(func() { m.trySleep(s, unused) }) // ends with the members' answers
+		case s.Unused() < needed || m.closed():
+		case s.Asleep() || m.maySleep() && s.Leadership().Role == raftnode.Serving:
+			s.usage.needed.Store(int64(needed))
+			m.mu.Lock()
+			if sl := s.slot; sl.open == s && !sl.busy && (sl.writes == 0 || inTheWay) {
+				m.wantLocked(sl, idle)
 			}
-		case may && inTheWay:
-			s.Group.Tire()
+			m.mu.Unlock()
+		case m.maySleep() && inTheWay:
+			s.Group.RequestSleep()
 		}
 	}
-	return tooMany > 0 && may
+	return tooMany > 0 && m.maySleep()
 }
 
 // noticeWrites counts what was applied since the last call as a use, and returns how far that is.
-func (m *Manager) noticeWrites(s *Store) (applied uint64) {
+func (z sleeper) noticeWrites(s *Store) (applied uint64) {
 	if applied = s.Applied(); s.usage.applied.Swap(applied) != applied {
 		s.Use()
-		if s.Machine.LastPosition() != s.OpenedAt.Position { // a chore has entries of its own
-			m.alarms.endChore(s)
+		if s.Machine.LastPosition() != s.OpenedAt.Position { // background work has entries of its own
+			z.m.endBackground(s)
 		}
 	}
 	return applied
 }
 
-// trySleep tries the more seldom the longer the store has been unused.
-func (m *Manager) trySleep(s *Store, unused time.Duration) {
-	defer s.usage.tries.Store(false)
+// try is the step sleep. The longer a store has been unused, the more seldom it is tried.
+func (z sleeper) try(ctx context.Context, s *Store) {
+	needed := time.Duration(s.usage.needed.Load())
 	switch {
 	case s.Asleep():
-		if m.ready(s, unused) == nil {
-			m.shelve(s, s.Asleep)
+		if z.ready(s, needed) == nil {
+			z.close(s, false, s.Asleep)
 		}
 	case time.Now().After(s.usage.again):
-		if err := m.putToSleep(s, unused); err != nil {
-			s.usage.again = time.Now().Add(min((s.Unused()-unused)/2, sleepAfter))
+		if err := z.putToSleep(ctx, s, needed); err != nil {
+			s.usage.again = time.Now().Add(min((s.Unused()-needed)/2, sleepAfter))
 			s.Log.Debug("the store stays awake", "why", err)
 		}
 	}
@@ -165,12 +135,13 @@ func (m *Manager) trySleep(s *Store, unused time.Duration) {
 var errUsed = errors.New("it is in use")
 
 // putToSleep closes a store that this node leads, on all its nodes.
-func (m *Manager) putToSleep(s *Store, unused time.Duration) error {
-	applied := m.noticeWrites(s) // it may have waited long for its turn
+func (z sleeper) putToSleep(ctx context.Context, s *Store, unused time.Duration) error {
+	m := z.m
+	applied := z.noticeWrites(s) // it may have waited long for its turn
 	if !s.CompareRest() {
 		return errors.New("its replicas are being compared")
 	}
-	if err := m.ready(s, unused); err != nil {
+	if err := z.ready(s, unused); err != nil {
 		return err
 	}
 	sum, err := s.summarize()
@@ -180,7 +151,7 @@ func (m *Manager) putToSleep(s *Store, unused time.Duration) error {
 	if m.isDue(s.Name(), sum, unused) {
 		return errors.New("something is due soon")
 	}
-	note, err := s.Group.AskSleep(m.ctx, unused)
+	note, err := s.Group.AskSleep(ctx, unused)
 	if err != nil {
 		return err
 	}
@@ -192,7 +163,7 @@ func (m *Manager) putToSleep(s *Store, unused time.Duration) error {
 			return err
 		}
 	}
-	if !m.shelve(s, func() bool {
+	if !z.close(s, false, func() bool {
 		return note.Applied == applied && s.Unused() >= unused && s.Quiet() && s.Group.FallAsleep(note)
 	}) {
 		return errUsed
@@ -201,42 +172,45 @@ func (m *Manager) putToSleep(s *Store, unused time.Duration) error {
 }
 
 // ready returns nil when the replica has nothing to do, and its state file has all that is applied.
-func (m *Manager) ready(s *Store, unused time.Duration) error {
+func (z sleeper) ready(s *Store, unused time.Duration) error {
+	z.m.mu.Lock()
+	unsettled := s.slot.unsettled()
+	z.m.mu.Unlock()
 	switch {
 	case s.Unused() < unused || !s.Quiet() || s.InBackup():
 		return errUsed
-	case s.InDoubt() || m.errands.has(s.Spec().Group()):
+	case s.InDoubt() || unsettled && !s.Asleep():
 		return errors.New("its replica is being checked or moved")
-	case m.scrubs(s) || !s.Asleep() && !s.Machine.Tidy():
+	case z.m.scrubs(s) || !s.Asleep() && !s.Machine.Tidy():
 		return errors.New("what is gone is being taken out of its files")
 	}
 	return s.Machine.Flush()
 }
 
-// shelve closes a replica so that it can be woken, if it still may. may is called with mu held, while
-// no entry is begun.
-func (m *Manager) shelve(s *Store, may func() bool) bool {
-	defer m.alone(s.Spec())()
+// close makes a replica dormant, if it still may. may is called with mu held, while no entry is begun.
+// The caller runs the slot's step.
+//
+// leftOut means that the store sleeps without this replica, which has no room to catch up. It gets no
+// note and no alarm. The other members wake the store when there is room.
+func (z sleeper) close(s *Store, leftOut bool, may func() bool) bool {
+	m, sl := z.m, s.slot
 	resume := s.PauseWrites()
 	m.mu.Lock()
-	ok := m.stores[s.Name()] == s && !m.closed && m.known[s.Name()].ID == s.Spec().ID && may()
+	ok := sl.open == s && !m.closed() && (sl.phase == dozing || sl.phase == awake && sl.writes == 0 && !sl.unsettled()) && may()
 	if ok {
-		if !s.Asleep() {
+		if sl.phase == awake {
 			m.stats.Sleeps++
 		}
 		s.BeginClose(replica.Sleeping)
-		delete(m.stores, s.Name())
-		m.dormant[s.Spec().ID] = true
-		m.unlisted++
-		defer m.listedOrClosed()
-		m.announceLocked()
+		sl.open = nil
+		m.enterLocked(sl, closing)
 	}
 	m.mu.Unlock()
 	if !ok {
 		resume()
 		return false
 	}
-	m.closing(s, false)
+	m.beginClose(s, replica.Sleeping)
 	s.Group.Close() // first: writes that have come meanwhile are refused, and wake the store
 	resume()
 	err := s.close(true)
@@ -246,70 +220,76 @@ func (m *Manager) shelve(s *Store, may func() bool) bool {
 	if err != nil {
 		s.Log.Error("a replica that falls asleep is not closed cleanly", "error", err)
 	}
-	m.mu.Lock()
-	spec := m.known[s.Name()]
-	m.mu.Unlock()
-	if !s.usage.leftOut.Load() || err != nil {
-		m.sleepsOn(spec, false)
+	if !leftOut || err != nil {
+		m.setAlarms(sl, s.Placed(), m.readNote(s.Placed()))
 	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.enterLocked(sl, dormant)
 	return true
 }
 
-// sleeper is the manager as the Raft node sees it.
-type sleeper struct{ *Manager }
-
-var _ raftnode.Sleeper = sleeper{}
-
-// name returns the name of the group's store, or nothing.
-func (m sleeper) name(id wal.GroupID) string {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	return m.names[id.Store]
+// find returns the group's slot and its open replica. Either may be nil.
+func (z sleeper) find(id wal.GroupID) (*slot, *Store) {
+	z.m.mu.Lock()
+	defer z.m.mu.Unlock()
+	sl := z.m.groupLocked(id)
+	if sl == nil || !sl.phase.serves() {
+		return sl, nil
+	}
+	return sl, sl.open
 }
 
-func (m sleeper) store(id wal.GroupID) (*Store, bool) {
-	s, ok := m.Get(m.name(id))
-	return s, ok && s.Spec().Group() == id
+func (z sleeper) Wake(id wal.GroupID) bool {
+	sl, _ := z.find(id)
+	return sl != nil && z.m.wakeAsync(sl)
 }
-
-func (m sleeper) Wake(id wal.GroupID) bool { return m.Rouse(m.name(id)) }
 
 // Ready asks for half of the time only: a follower notices a write a moment after its leader.
-func (m sleeper) Ready(id wal.GroupID, unused time.Duration) error {
-	s, ok := m.store(id)
-	if !ok || !m.maySleep() {
+func (z sleeper) Ready(id wal.GroupID, unused time.Duration) error {
+	_, s := z.find(id)
+	if s == nil || !z.m.maySleep() {
 		return errors.New("this node keeps the store awake")
 	}
-	return m.ready(s, unused/2)
+	return z.ready(s, unused/2)
 }
 
-func (m sleeper) Sleep(id wal.GroupID, note *raftnode.Note) {
-	s, ok := m.store(id)
+func (z sleeper) Sleep(id wal.GroupID, note *raftnode.Note) {
+	sl, s := z.find(id)
 	sum, err := decodeSummary(note.Owner)
-	switch {
-	case !ok || err != nil || m.ready(s, 0) != nil:
-	case slices.Contains(note.Absent, m.cfg.Node.ServerID()):
-		leftOut := m.Spent()
-		m.shelve(s, func() bool {
-			s.usage.leftOut.Store(leftOut)
-			return leftOut
-		})
-	default:
-		sum.Scrub = s.scrubDue()
-		s.measure(sum)
-		note.Owner = sum.encode()
-		m.shelve(s, func() bool { return s.Group.FallAsleep(note) })
+	if s == nil || err != nil {
+		return
+	}
+	z.m.runNow(z.m.ctx, sl, sleep, func(context.Context) {
+		switch {
+		case z.ready(s, 0) != nil:
+		case slices.Contains(note.Absent, z.m.cfg.Node.ServerID()):
+			if z.Spent() {
+				z.close(s, true, func() bool { return true })
+			}
+		default:
+			sum.Scrub = s.scrubDue()
+			s.measure(sum)
+			note.Owner = sum.encode()
+			z.close(s, false, func() bool { return s.Group.FallAsleep(note) })
+		}
+	})
+}
+
+func (z sleeper) Spent() bool { return z.m.DataDisk.Now().Spent() }
+
+func (z sleeper) RequestSleep(id wal.GroupID) {
+	if _, s := z.find(id); s != nil {
+		s.usage.inTheWay.Store(true)
 	}
 }
 
-func (m sleeper) Spent() bool { return m.DataDisk.Now().Spent() }
-
-func (m sleeper) Tire(id wal.GroupID) {
-	if s, ok := m.store(id); ok {
-		s.usage.tired.Store(true)
+func (z sleeper) MayLead(id wal.GroupID) bool {
+	name := ""
+	z.m.mu.Lock()
+	if sl := z.m.groupLocked(id); sl != nil {
+		name = sl.spec.Name
 	}
-}
-
-func (m sleeper) MayLead(id wal.GroupID) bool {
-	return m.cfg.MayLead == nil || m.cfg.MayLead(m.name(id))
+	z.m.mu.Unlock()
+	return z.m.cfg.MayLead == nil || z.m.cfg.MayLead(name)
 }

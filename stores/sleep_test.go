@@ -92,6 +92,7 @@ func (c *sleepers) start(i int) *Manager {
 
 func (c *sleepers) stop(i int) {
 	if m := c.nodes[i]; m != nil {
+		checkTable(c.t, m)
 		if err := errors.Join(m.Close(), m.CloseConfig(), m.cfg.Node.Close()); err != nil {
 			c.t.Error(err)
 		}
@@ -152,7 +153,7 @@ func (c *sleepers) sleep() {
 				if open {
 					s.Maintain(nil)
 				}
-				asleep = asleep && !open && (!m.here(spec) || m.noteOf(spec.Name) != nil)
+				asleep = asleep && !open && (!slotOf(m, spec.Name).here || m.noteOf(spec.Name) != nil)
 			}
 		}
 		return asleep
@@ -174,7 +175,8 @@ func (c *sleepers) restart() *Manager {
 	c.t.Helper()
 	c.stop(0)
 	m := c.start(0)
-	m.doChore("orders")
+	m.want(m.slots["orders"], wakeLater)
+	c.await("the note is looked at", func() bool { sl := slotOf(m, "orders"); return !sl.busy && !sl.wants.has(wakeLater) })
 	if _, open := m.Get("orders"); open {
 		c.t.Fatal("the store is open after a start")
 	}
@@ -279,7 +281,7 @@ func TestSleepEndsForOtherPlaces(t *testing.T) {
 	spec := &c.specs[0]
 	spec.Wanted, spec.Moved = spec.Members[:1], true
 	c.reconcile()
-	c.await("two replicas have left", func() bool { return !exists(c.nodes[1].dir(*spec)) && !exists(c.nodes[2].dir(*spec)) })
+	c.await("two replicas have left", func() bool { return !exists(dirOf(c.nodes[1], *spec)) && !exists(dirOf(c.nodes[2], *spec)) })
 	c.sleep()
 	spec.Wanted = spec.Members
 	c.reconcile()
@@ -287,32 +289,20 @@ func TestSleepEndsForOtherPlaces(t *testing.T) {
 	c.sleep()
 }
 
-func TestSleepBoundsChores(t *testing.T) {
+func TestStoresThatWakeInTheBackgroundAreCounted(t *testing.T) {
 	t.Parallel()
-	a := newAlarms()
-	a.set("later", nil)
-	a.urgent = []string{"due"}
-	for _, step := range []struct {
-		chores int
-		store  string
-		more   bool
-	}{{2 * maxChores, "", true}, {maxChores, "due", true}, {maxChores, "", true}, {maxChores - 1, "later", true}, {0, "", false}} {
-		if store, more := a.next(step.chores); store != step.store || more != step.more {
-			t.Errorf("%+v: got %q, %v", step, store, more)
-		}
-	}
 	c := newSleepers(t, 1, Config{})
-	chores := &c.nodes[0].alarms.chores
+	count := &c.nodes[0].background
 	c.add(openAtOnce + 3)
-	c.await("those opened in the background count", func() bool { return chores.Load() == 3 })
+	c.await("those opened in the background count", func() bool { return count.Load() == 3 })
 	last := c.specs[len(c.specs)-1].Name
 	s, _ := c.nodes[0].Get(last)
-	c.await("the entry with its members is applied", func() bool { return c.nodes[0].noticeWrites(s) > 0 })
-	storetest.Want(t, "chores", chores.Load(), 3)
+	c.await("the entry with its members is applied", func() bool { return c.nodes[0].sleeper.noticeWrites(s) > 0 })
+	storetest.Want(t, "stores", count.Load(), 3)
 	c.write(last, "first")
-	c.await("one that is used is no chore", func() bool { return chores.Load() == 2 })
+	c.await("one that is used does not count", func() bool { return count.Load() == 2 })
 	c.sleep()
-	storetest.Want(t, "chores of closed stores", chores.Load(), 0)
+	storetest.Want(t, "closed stores", count.Load(), 0)
 }
 
 func TestSleepComesSoonWhenFilesAreShort(t *testing.T) {
@@ -326,7 +316,7 @@ func TestSleepComesSoonWhenFilesAreShort(t *testing.T) {
 	m.files.Store(8)
 	for _, spec := range c.specs {
 		c.write(spec.Name, "more")
-		if open := len(m.open()); open > 6 {
+		if open := len(m.openIn(dozing, awake)); open > 6 {
 			t.Fatalf("%d replicas are open with 8 files", open)
 		}
 	}
@@ -339,22 +329,18 @@ func TestSleepEndsWithADrop(t *testing.T) {
 	c.sleep()
 	m, old := c.nodes[0], c.specs[0]
 	applied, ended := m.noteOf("orders").Applied, make(chan error)
-	go func() { ended <- m.AwaitWake(t.Context(), "orders", applied) }()
-	c.await("a request waits", func() bool {
-		m.mu.Lock()
-		defer m.mu.Unlock()
-		return len(m.waiters) == 1
-	})
+	go func() { ended <- m.awaitWake(t.Context(), "orders", applied) }()
+	c.await("a request waits", func() bool { return slotOf(m, "orders").changed != nil })
 	m.Reconcile(nil)
 	storetest.Want(t, "the end of the wait", <-ended, nil)
 	groups, err := m.cfg.Node.LoggedGroups()
-	if st := m.Sleep(); err != nil || slices.Contains(groups, old.Group()) || exists(m.dir(old)) || st.Asleep > 0 || st.Wakes > 0 {
+	if st := m.Sleep(); err != nil || slices.Contains(groups, old.Group()) || exists(dirOf(m, old)) || st.Asleep > 0 || st.Wakes > 0 {
 		t.Errorf("it woke, or something is left: %v, %v, %+v", groups, err, st)
 	}
-	m.alarms.mu.Lock()
-	alarms := len(m.alarms.times)
-	m.alarms.mu.Unlock()
-	storetest.Want(t, "alarms", alarms, 0)
+	m.mu.Lock()
+	waiting := len(m.queue.waiting[alarms])
+	m.mu.Unlock()
+	storetest.Want(t, "alarms", waiting, 0)
 	for range 2 { // the second takes the place of one that sleeps
 		c.specs[0].ID++
 		c.specs[0].Incarnation++
@@ -384,12 +370,10 @@ func TestSleepEndsWhenAFailedOpenIsTriedAgain(t *testing.T) {
 	c := newSleepers(t, 1, Config{})
 	c.sleep()
 	m := c.nodes[0]
-	m.list(c.specs[0], nil, errors.New("too many open files"))
-	m.alarms.chores.Add(maxChores) // so it has to queue
+	m.fail(m.slots["orders"], c.specs[0], errors.New("too many open files"))
+	m.background.Add(maxBackground) // so it has to wait for its turn
 	c.may.Store(true)
-	c.ahead.Add(int64(reopenAfter))
-	m.reopen()
-	m.alarms.chores.Add(-maxChores)
+	hurry(m, "orders")
 	c.await("it has not failed", func() bool { return len(m.Failures()) == 0 })
 }
 
@@ -419,7 +403,7 @@ func TestSleepChangesNoAnswerAtTheEnd(t *testing.T) {
 	}
 	c.sleep()
 	for r, awake := range reads {
-		if got := m.ReadAtEnd(t.Context(), over, "orders", r); !reflect.DeepEqual(got, awake) {
+		if got := m.readAtEnd(t.Context(), over, "orders", r); !reflect.DeepEqual(got, awake) {
 			t.Errorf("%+v: got %+v, want %+v", r, got, awake)
 		}
 	}
@@ -460,13 +444,13 @@ func TestSleepKeepsLagInSight(t *testing.T) {
 }
 
 func TestATallyNamesTheWorstSleepers(t *testing.T) {
-	all := tally{each: map[uint64]Sum{}, named: map[uint64]Sleeper{}}
-	all.add(&note{Note: new(raftnode.Note), summary: &summary{Backlogs: []delivery.Backlog{{Parked: 1}}}})
-	for id := range uint64(5 * maxSleepers) {
-		all.add(&note{Note: new(raftnode.Note), summary: &summary{Backlogs: []delivery.Backlog{{Lag: 2}}}, spec: replica.Spec{ID: id + 1}})
+	all, worst := newTally(""), new(slot)
+	all.add(worst, &note{Note: new(raftnode.Note), summary: &summary{Backlogs: []delivery.Backlog{{Parked: 1}}}})
+	for range 5 * maxSleepers {
+		all.add(new(slot), &note{Note: new(raftnode.Note), summary: &summary{Backlogs: []delivery.Backlog{{Lag: 2}}}})
 	}
-	if all.named[0].Parked != 1 || len(all.named) >= 2*maxSleepers || all.all.Lag != 10*maxSleepers {
-		t.Errorf("%d are named, among them %+v; in all %+v", len(all.named), all.named[0], all.all)
+	if all.named[worst].Parked != 1 || len(all.named) >= 2*maxSleepers || all.all.Lag != 10*maxSleepers {
+		t.Errorf("%d are named, among them %+v; in all %+v", len(all.named), all.named[worst], all.all)
 	}
 }
 
@@ -494,11 +478,13 @@ func TestSleepKeepsLagInSightWithoutTheLastLeader(t *testing.T) {
 }
 
 func TestSleepersAreOwedToANodeUntilTheyWake(t *testing.T) {
-	node := newSleepers(t, 1, Config{}).nodes[0]
-	m := &Manager{cfg: node.cfg, alarms: newAlarms()} // it does no chores
-	m.alarms.set("orders", &note{Note: &raftnode.Note{Absent: []string{node.cfg.Node.ServerID(), "n2~down"}}, summary: new(summary)})
+	c := newSleepers(t, 1, Config{})
+	c.sleep()
+	m, self := c.nodes[0], c.specs[0].Members[0]
+	holdBack(m, backlog)
+	m.setAlarms(m.slots["orders"], c.specs[0], &note{Note: &raftnode.Note{Absent: []string{self, "n2~down"}}, summary: new(summary)})
 	m.ringAlarms()
 	storetest.Want(t, "owed", fmt.Sprint(m.Owed()), "map[n1:[orders]]")
-	m.alarms.clear("orders")
+	c.write("orders", "second")
 	storetest.Want(t, "owed after the wake", len(m.Owed()), 0)
 }

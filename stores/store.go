@@ -17,6 +17,7 @@ type Store struct {
 	*replica.Replica
 	*delivery.Service
 
+	slot    *slot
 	dir     string
 	silent  atomic.Bool // the replica is being copied: its leaderships are not reported
 	usage   usage
@@ -25,8 +26,12 @@ type Store struct {
 }
 
 // openStore opens the replica in its folder. With doze it does not wake a store that sleeps.
-func openStore(m *Manager, spec replica.Spec, dir string, doze bool) (*Store, error) {
-	cfg, s := &m.cfg, &Store{dir: dir}
+func openStore(m *Manager, sl *slot, spec replica.Spec, doze bool) (*Store, error) {
+	cfg, dir := &m.cfg, m.folders.of(spec.Group())
+	if err := m.folders.create(dir); err != nil {
+		return nil, err
+	}
+	s := &Store{slot: sl, dir: dir}
 	if n := m.readNote(spec); n != nil {
 		s.woke = true
 		s.scrubBy.Store(n.Scrub)
@@ -43,10 +48,10 @@ func openStore(m *Manager, spec replica.Spec, dir string, doze bool) (*Store, er
 		OnGone:      func() { s.SweepGone() },
 		OnRestored:  func() { s.Restored() },
 		OnErasure:   func() { m.scrubber.Look(scrubbed(spec)) },
-		OnDamage:    func() { m.damaged(s) },
-		Irreparable: func() string { return m.irreparable(s.Placed()) },
+		OnDamage:    func() { m.repairer.onDamage(s) },
+		Irreparable: func() string { return m.repairer.irreparable(s.Placed()) },
 		Ask: func(ctx context.Context, wish raftnode.Wish) (raftnode.Standing, error) {
-			return m.ask(ctx, s.Placed(), wish)
+			return m.leaders.ask(ctx, s.Placed(), wish)
 		},
 	}
 	if cfg.OnCommitted != nil {

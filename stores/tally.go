@@ -32,51 +32,59 @@ type Sleeper struct {
 const maxSleepers = 1000
 
 // tally keeps what metrics say of sleeping stores: parked events and lag must not go out of sight
-// with their store. The manager's mu guards it.
+// with their store. The table's mu guards it.
 type tally struct {
 	self  string
 	all   Sum
-	each  map[uint64]Sum     // by Spec.ID
-	named map[uint64]Sleeper // the same; those with the most parked events, then the most lag
+	named map[*slot]Sleeper // those with the most parked events, then the most lag
 
-	voters map[uint64]unique.Handle[string] // the same; see Manager.noteVoters
+	voters map[*slot]unique.Handle[string] // those that Holdings.Voters lists, with their keys
 }
 
-func (t *tally) add(n *note) {
-	id := n.spec.ID
-	t.all.add(t.each[id], -1)
+func newTally(self string) tally {
+	return tally{self: self, named: map[*slot]Sleeper{}, voters: map[*slot]unique.Handle[string]{}}
+}
+
+func (t *tally) add(sl *slot, n *note) {
+	t.all.add(sl.sum, -1)
 	sum := Sum{Events: int64(n.Position), DiskBytes: n.Bytes, Subscriptions: int64(len(n.Backlogs))}
 	for _, b := range n.Backlogs {
 		sum.add(Sum{Lag: int64(b.Lag), Parked: int64(b.Parked)}, 1)
 	}
-	t.named[id] = Sleeper{n.spec.Name, sum, n.Backlogs, append([]string{n.Leader}, n.Voters...)}
+	t.named[sl] = Sleeper{n.spec.Name, sum, n.Backlogs, append([]string{n.Leader}, n.Voters...)}
 	if n.Leader != t.self {
 		sum = Sum{Events: sum.Events, DiskBytes: sum.DiskBytes}
 	}
 	t.all.add(sum, 1)
-	t.each[id] = sum
+	sl.sum = sum
 	if len(t.named) < 2*maxSleepers {
 		return
 	}
 	type rank struct {
-		id uint64
+		slot *slot
 		Sum
 	}
 	ranks := make([]rank, 0, len(t.named))
-	for id, s := range t.named {
-		ranks = append(ranks, rank{id, s.Sum})
+	for sl, s := range t.named {
+		ranks = append(ranks, rank{sl, s.Sum})
 	}
 	slices.SortFunc(ranks, func(a, b rank) int { return cmp.Or(cmp.Compare(b.Parked, a.Parked), cmp.Compare(b.Lag, a.Lag)) })
 	for _, r := range ranks[maxSleepers:] {
-		delete(t.named, r.id)
+		delete(t.named, r.slot)
 	}
 }
 
-func (t *tally) remove(id uint64) {
-	t.all.add(t.each[id], -1)
-	delete(t.each, id)
-	delete(t.named, id)
-	delete(t.voters, id)
+func (t *tally) setVoters(sl *slot, key string) {
+	if delete(t.voters, sl); key != "" {
+		t.voters[sl] = unique.Make(key)
+	}
+}
+
+func (t *tally) remove(sl *slot) {
+	t.all.add(sl.sum, -1)
+	sl.sum = Sum{}
+	delete(t.named, sl)
+	delete(t.voters, sl)
 }
 
 // Sleepers returns what all replicas hold that sleep, and a bounded number of them by name.

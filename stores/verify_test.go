@@ -198,7 +198,7 @@ func TestFilesOfAnEarlierNote(t *testing.T) {
 	t.Parallel()
 	c := newSleepers(t, 1, Config{})
 	c.sleep()
-	dir := c.nodes[0].dir(c.specs[0])
+	dir := dirOf(c.nodes[0], c.specs[0])
 	storetest.Want(t, "a whole file is there", files{}.areIn(dir), true)
 	for _, size := range []int64{3 * int64(os.Getpagesize()), 0} {
 		if err := os.Truncate(filepath.Join(dir, replica.StateFile), size); err != nil {
@@ -220,7 +220,7 @@ func TestResyncWaitsForALeader(t *testing.T) {
 	go func() { ended <- m.Resync(t.Context(), func(n int) { left.Store(int64(n)) }) }()
 	c.await("the store is listed", func() bool { return left.Load() == 1 && slices.Contains(m.Lagging(), "orders") })
 	c.start(0)
-	if err := <-ended; err != nil || left.Load() != 0 || len(m.stale.some(1)) > 0 {
+	if err := <-ended; err != nil || left.Load() != 0 || slotOf(m, "orders").wants.has(stale) {
 		t.Errorf("%d are left: %v", left.Load(), err)
 	}
 }
@@ -230,7 +230,7 @@ func TestAReplicaThatFailsOnItsWayHasNotArrived(t *testing.T) {
 	t.Parallel()
 	c := newSleepers(t, 1, Config{})
 	m, spec := c.nodes[0], replica.Spec{Name: "moved", ID: 2, Incarnation: 1, Members: c.specs[0].Members, Moved: true}
-	if err := os.WriteFile(m.dir(spec), nil, 0o600); err != nil { // in the way of its folder
+	if err := os.WriteFile(dirOf(m, spec), nil, 0o600); err != nil { // in the way of its folder
 		t.Fatal(err)
 	}
 	m.Follow([]replica.Spec{spec}, nil)

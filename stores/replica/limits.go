@@ -3,6 +3,7 @@ package replica
 import (
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/time/rate"
@@ -19,33 +20,33 @@ import (
 // state machine to recognise it; and a store that is full while appends are under way asks to be
 // tried again.
 type limiter struct {
-	mu     sync.Mutex // guards what follows
-	set    api.Limits
-	bucket *rate.Limiter // nil: as many appends as come
+	set atomic.Pointer[limits]
+
+	mu sync.Mutex // guards opening
 	// opening is the streams of appends under way, which may begin them, and how many appends that
 	// are. It is kept while the number of streams is limited.
 	opening map[string]int
 }
 
-// SetLimits changes what the store may take, from the next append on.
+type limits struct {
+	api.Limits
+	bucket *rate.Limiter // nil: as many appends as come
+}
+
+// SetLimits changes what the store may take, from the next append on. It does not block, and must not
+// be called concurrently.
 func (s *writer) SetLimits(l api.Limits) {
-	s.limiter.mu.Lock()
-	defer s.limiter.mu.Unlock()
-	if old := s.limiter.set.MaxAppendsPerSecond; old != l.MaxAppendsPerSecond {
-		s.limiter.bucket = nil
-		if n := l.MaxAppendsPerSecond; n > 0 {
-			s.limiter.bucket = rate.NewLimiter(rate.Limit(n), n)
-		}
+	set := &limits{Limits: l}
+	if old := s.limiter.set.Load(); old != nil && old.MaxAppendsPerSecond == l.MaxAppendsPerSecond {
+		set.bucket = old.bucket
+	} else if n := l.MaxAppendsPerSecond; n > 0 {
+		set.bucket = rate.NewLimiter(rate.Limit(n), n)
 	}
-	s.limiter.set = l
+	s.limiter.set.Store(set)
 }
 
 // Limits returns what the store may take.
-func (s *writer) Limits() api.Limits {
-	s.limiter.mu.Lock()
-	defer s.limiter.mu.Unlock()
-	return s.limiter.set
-}
+func (s *writer) Limits() api.Limits { return s.limiter.set.Load().Limits }
 
 // after calls release, if there is something to release, and done.
 func after(release func(), done Done) Done {
@@ -198,9 +199,8 @@ func (s *writer) openStreams(a *Append, l *api.Limits) (release func(), refused 
 }
 
 func (s *writer) tooOften() *api.Error {
-	s.limiter.mu.Lock()
-	bucket, limit := s.limiter.bucket, s.limiter.set.MaxAppendsPerSecond
-	s.limiter.mu.Unlock()
+	set := s.limiter.set.Load()
+	bucket, limit := set.bucket, set.MaxAppendsPerSecond
 	if bucket == nil {
 		return nil
 	}

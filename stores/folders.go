@@ -1,0 +1,205 @@
+package stores
+
+import (
+	"context"
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/quorate/quorate/internal/disk"
+	"github.com/quorate/quorate/internal/watch"
+	"github.com/quorate/quorate/raftnode/wal"
+	"github.com/quorate/quorate/stores/replica"
+)
+
+// folders is the part of the data directory that holds replicas:
+//
+//	stores/<group>          a replica
+//	copies/<group>          the copy that is to replace a damaged one, while it grows
+//	removed/<group>-<time>  what was set aside
+type folders struct {
+	data    string
+	now     func() time.Time
+	started time.Time
+	onAside func() // a folder was moved to removed/
+
+	syncs  watch.Round[struct{}] // stores that are created together share one
+	synced atomic.Bool           // every folder in stores/ will be there after a power cut
+}
+
+const (
+	copiesDir = "copies"
+	// joinFile lies in the folder of a replica that came to this node and has not had all of the
+	// store's state yet. Such a replica answers no request, and never writes the store's first members.
+	joinFile     = "join.json"
+	snapshotFile = "snapshot.json" // raftnode's
+	// asideTime is how the names of folders in removed/ say when they came there.
+	asideTime = "20060102T150405.000000000"
+)
+
+func (f *folders) of(id wal.GroupID) string     { return folderOnDisk(f.data, id) }
+func (f *folders) copyOf(id wal.GroupID) string { return filepath.Join(f.data, copiesDir, id.String()) }
+
+func exists(path string) bool {
+	_, err := os.Lstat(path)
+	return err == nil
+}
+
+// create creates a store's folder if it is not there, durably. At a start thousands are there, and
+// one sync does for them: an earlier process may have ended before its own.
+func (f *folders) create(dir string) error {
+	if _, err := os.Stat(dir); err == nil && f.synced.Load() {
+		return nil
+	}
+	err := os.MkdirAll(dir, 0o750)
+	if err == nil {
+		_, err = f.syncs.Await(context.Background(), func() (struct{}, error) { return struct{}{}, disk.SyncDir(filepath.Dir(dir)) })
+	}
+	f.synced.Store(err == nil)
+	return err
+}
+
+// names lists the folders in stores/.
+func (f *folders) names() (map[string]bool, error) {
+	dir, err := os.Open(filepath.Join(f.data, "stores"))
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	} else if err != nil {
+		return nil, err
+	}
+	defer dir.Close()
+	list, err := dir.Readdirnames(0)
+	names := make(map[string]bool, len(list))
+	for _, name := range list {
+		names[name] = true
+	}
+	return names, err
+}
+
+// joins reports whether the replica comes from other nodes, if there is none yet: only the store's
+// first members begin with nothing.
+func (f *folders) joins(spec replica.Spec, self string) bool {
+	dir := f.of(spec.Group())
+	if exists(filepath.Join(dir, joinFile)) {
+		return true
+	}
+	for _, name := range []string{replica.StateFile, snapshotFile, replica.DamagedFile} { // what a replica has that was whole once
+		if exists(filepath.Join(dir, name)) {
+			return false
+		}
+	}
+	return spec.Moved || !slices.Contains(spec.Members, self)
+}
+
+// beginJoin creates the folder of a replica that comes from other nodes.
+func (f *folders) beginJoin(spec replica.Spec) error {
+	dir := f.of(spec.Group())
+	err := os.MkdirAll(dir, 0o750)
+	if err == nil {
+		err = disk.WriteJSON(filepath.Join(dir, joinFile), struct {
+			Format int    `json:"format"`
+			Store  string `json:"store"`
+		}{1, spec.Name})
+	}
+	if err == nil {
+		err = disk.SyncDir(filepath.Dir(dir))
+	}
+	return err
+}
+
+// endJoin marks the replica in the folder as whole.
+func endJoin(dir string) error {
+	if err := os.Remove(filepath.Join(dir, joinFile)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	return disk.SyncDir(dir)
+}
+
+// setAside moves a folder from stores/ to removed/, if it is there.
+func (f *folders) setAside(folder string) error {
+	from := filepath.Join(f.data, "stores", folder)
+	if _, err := os.Stat(from); errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	aside := filepath.Join(f.data, "removed")
+	if err := os.MkdirAll(aside, 0o750); err != nil {
+		return err
+	}
+	to := filepath.Join(aside, folder+"-"+f.now().UTC().Format(asideTime))
+	if err := os.Rename(from, to); err != nil {
+		return err
+	}
+	f.onAside()
+	if err := disk.SyncDir(aside); err != nil {
+		return err
+	}
+	return disk.SyncDir(filepath.Dir(from))
+}
+
+// putInPlace replaces a damaged replica by its copy.
+func (f *folders) putInPlace(id wal.GroupID, damage error) error {
+	if why := filepath.Join(f.of(id), replica.DamagedFile); !exists(why) { // it was met when the replica was opened
+		if err := os.WriteFile(why, []byte(damage.Error()), 0o640); err != nil {
+			return err
+		}
+	}
+	if err := f.setAside(id.String()); err != nil {
+		return err
+	}
+	from, to := f.copyOf(id), f.of(id)
+	if err := os.Rename(from, to); err != nil {
+		return err
+	}
+	return errors.Join(disk.SyncDir(filepath.Dir(to)), disk.SyncDir(filepath.Dir(from)))
+}
+
+// finishCopies ends what a crash has cut off between the two renames of putInPlace, and removes
+// copies that were not whole.
+func (f *folders) finishCopies() error {
+	dir := filepath.Join(f.data, copiesDir)
+	copies, err := os.ReadDir(dir)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	for _, c := range copies {
+		from, to := filepath.Join(dir, c.Name()), filepath.Join(f.data, "stores", c.Name())
+		whole := exists(filepath.Join(from, snapshotFile)) || exists(filepath.Join(from, joinFile))
+		if whole && !exists(to) {
+			err = errors.Join(err, os.Rename(from, to), disk.SyncDir(filepath.Dir(to)))
+		} else {
+			err = errors.Join(err, os.RemoveAll(from))
+		}
+	}
+	return err
+}
+
+// repairs counts how often the replica was copied anew since the node was started, a day ago at
+// most: the damaged ones are in removed/.
+func (f *folders) repairs(id wal.GroupID) (n int, err error) {
+	aside, err := os.ReadDir(filepath.Join(f.data, "removed"))
+	if errors.Is(err, fs.ErrNotExist) {
+		return 0, nil
+	}
+	since := f.now().Add(-repairsWithin)
+	if f.started.After(since) {
+		since = f.started
+	}
+	for _, e := range aside {
+		stamp, ok := strings.CutPrefix(e.Name(), id.String()+"-")
+		if !ok || !exists(filepath.Join(f.data, "removed", e.Name(), replica.DamagedFile)) {
+			continue
+		}
+		if at, err := time.Parse(asideTime, stamp); err == nil && at.After(since) {
+			n++
+		}
+	}
+	return n, err
+}

@@ -1,0 +1,153 @@
+package stores
+
+// phase is where a store's replica is in its life on this node. DESIGN.md draws the transitions.
+type phase uint8
+
+const (
+	absent   phase = iota // the node has no replica, or has not looked for it yet
+	dormant               // closed, and opened when it is needed
+	opening               // was dormant
+	dozing                // open for reads, while its store sleeps
+	awake                 // open, and takes part in its group
+	closing               // about to be dormant
+	expected              // is to be copied from other nodes
+	joining               // open, and being copied; it answers no request
+	failed                // could not be opened
+	damaged               // set aside until it is copied anew
+
+	phases
+)
+
+// sleeps reports whether the store sleeps, as far as this node knows.
+func (p phase) sleeps() bool { return p == dormant || p == opening || p == dozing || p == closing }
+
+// serves reports whether requests may use the replica.
+func (p phase) serves() bool { return p == dozing || p == awake }
+
+// demand is a set of things that are wanted of a replica.
+type demand uint16
+
+const (
+	readForClient demand = 1 << iota
+	readForScrub
+	wakeForClient
+	wakeForMember
+	wakeForRecord // Follow waits for it
+	wakeForAlarm  // at the time of slot.alarm
+	wakeLater     // for no request, when the node has time
+	idle          // the open replica is unused, and should close
+	admitted      // it is the turn of an expected replica
+	unconfirmed   // the store's leader may have taken the replica out
+	stale         // the disk went back in time; see Manager.Resync
+	dropped       // the store was deleted
+
+	// wakeDemands are met or void when the replica stops sleeping.
+	wakeDemands = readForScrub | wakeForMember | wakeForRecord | wakeLater
+)
+
+func (d demand) has(oneOf demand) bool { return d&oneOf != 0 }
+
+// step is one piece of work on a replica. A step may have to be repeated; what is on the disk tells
+// after a crash where to continue.
+type step uint8
+
+const (
+	rest      step = iota
+	locate         // look on the disk for the replica
+	doze           // open it for reads
+	wake           // open it if it is closed, and find a leader
+	sleep          // close it; the leader closes all replicas
+	admit          // let an expected replica have its turn
+	receive        // open an empty replica, if the disk has room
+	join           // ask the leader to be let in, and wait for the whole state
+	confirm        // make sure that the leader counts the replica
+	catchUp        // get all that the store has acknowledged
+	leave          // remove the replica, once the leader has taken it out
+	retry          // open it again after a failure
+	setAside       // close a damaged replica
+	repair         // copy a damaged replica anew
+	drop           // remove what the node has of a deleted store
+	forgetLog      // remove the log of a store that has left; only the scrubber runs it
+)
+
+// facts are all that next needs to know of a replica.
+type facts struct {
+	phase phase
+	wants demand
+	here  bool // the store's record puts a replica on this node
+	open  bool // the replica has not been closed
+	lasts bool // opening it again would fail again
+}
+
+// next returns what to do for a replica, and in which class of the queue to wait for it.
+func next(f facts) (step, class) {
+	if f.wants.has(dropped) {
+		if f.phase == absent {
+			return rest, none
+		}
+		return drop, records
+	}
+	switch f.phase {
+	case absent:
+		if f.here {
+			return locate, records
+		}
+	case dormant, dozing:
+		return nextAsleep(f)
+	case awake:
+		switch {
+		case !f.here:
+			return leave, moves
+		case f.wants.has(unconfirmed):
+			return confirm, moves
+		case f.wants.has(stale):
+			return catchUp, resyncs
+		case f.wants.has(idle):
+			return sleep, sleeps
+		}
+	case expected:
+		if f.wants.has(admitted) {
+			return receive, moves
+		}
+		return admit, backlog
+	case joining:
+		if f.here {
+			return join, moves
+		}
+		return leave, moves
+	case failed:
+		if !f.lasts {
+			return retry, backlog
+		}
+	case damaged:
+		if f.open {
+			return setAside, urgent
+		}
+		return repair, moves
+	}
+	return rest, none
+}
+
+// nextAsleep is next for a replica that is dormant or dozes. One that is idle closes before it waits
+// for a turn to wake, because that turn may wait for its file.
+func nextAsleep(f facts) (step, class) {
+	switch {
+	case f.wants.has(wakeForMember):
+		return wake, members
+	case f.wants.has(wakeForRecord):
+		return wake, records
+	case !f.open && f.wants.has(readForScrub):
+		return doze, members
+	case !f.open && f.wants.has(readForClient):
+		return doze, reads
+	case f.open && f.wants.has(idle):
+		return sleep, sleeps
+	case f.wants.has(wakeForClient):
+		return wake, writes
+	case f.wants.has(wakeLater | stale):
+		return wake, backlog
+	case f.wants.has(wakeForAlarm):
+		return wake, alarms
+	}
+	return rest, none
+}

@@ -1,0 +1,154 @@
+package stores
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/stores/replica"
+)
+
+// Read is a client's read. It works the same whether its store is awake, sleeps, or falls asleep
+// while the read waits for events.
+type Read struct {
+	Store string
+	// WaitMS is the request's field wait_ms, or points to 0. Manager.Read lowers it by the time that the
+	// read has waited without a replica.
+	WaitMS  *int
+	Passive bool                // it keeps no store awake
+	All     *api.ReadAllRequest // set if it is one; at the end of a sleeping store it opens nothing
+
+	// Open returns the replica, as Manager.Wait does. It returns nil after it has replied.
+	Open func() *Store
+	// Try reads from the replica, and replies unless it returns an error. It may be called again.
+	Try   func(*Store) *api.Error
+	Reply func(*api.ReadResponse)  // replies to All
+	Fail  func(*Store, *api.Error) // replies with the error of Try
+}
+
+// Read carries the read out, and returns when one of its functions has replied. The read stops
+// waiting for events when waits is done.
+func (m *Manager) Read(ctx, waits context.Context, r Read) {
+	asked := *r.WaitMS
+	until := time.Now().Add(time.Duration(min(max(asked, 0), api.MaxWait)) * time.Millisecond)
+	// without waits without the replica, and leaves the rest of the time to the next try.
+	without := func(wait func(context.Context)) {
+		ctx, cancel := context.WithDeadline(waits, until)
+		defer cancel()
+		if wait(ctx); waits.Err() != nil {
+			until = time.Now()
+		}
+		if asked > 0 && asked <= api.MaxWait {
+			*r.WaitMS = min(int(max(time.Until(until), 0)/time.Millisecond)+1, asked)
+		}
+	}
+	for {
+		if r.All != nil && m.sleeps(r.Store) {
+			var res *api.ReadResponse
+			if without(func(wait context.Context) { res = m.readAtEnd(ctx, wait, r.Store, r.All) }); res != nil {
+				r.Reply(res)
+				return
+			}
+		}
+		s := r.Open()
+		if s == nil {
+			return
+		}
+		if s.Asleep() || asked <= 0 && !r.Passive {
+			s.Use()
+		}
+		switch err := r.Try(s); {
+		case err == nil:
+			return
+		case err == replica.ErrFellAsleep:
+			without(func(wait context.Context) { m.awaitWake(wait, r.Store, s.Applied()) })
+		case errors.Is(err, api.ErrShuttingDown) && s.Slept() && ctx.Err() == nil:
+			without(func(context.Context) {})
+		default:
+			r.Fail(s, err)
+			return
+		}
+	}
+}
+
+func (m *Manager) sleeps(name string) bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.slots[name].sleeps()
+}
+
+// awaitWake returns nil once the store is no longer asleep with the entry as its last applied one,
+// or ctx's error.
+func (m *Manager) awaitWake(ctx context.Context, name string, applied uint64) error {
+	m.mu.Lock()
+	sl := m.slots[name]
+	if !sl.sleeps() {
+		m.mu.Unlock()
+		return nil
+	}
+	wakes := sl.wakes // it may wake and sleep again before this goroutine runs
+	m.mu.Unlock()
+	if n := m.noteOf(name); n == nil || n.Applied != applied {
+		return nil
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.awaitLocked(ctx, sl, func() bool { return sl.wakes != wakes })
+}
+
+// readAtEnd answers a read at the end of a sleeping store from its note. It waits until wait is
+// done. It returns nil for any other read, and when the store wakes.
+func (m *Manager) readAtEnd(ctx, wait context.Context, name string, r *api.ReadAllRequest) *api.ReadResponse {
+	n, after := m.noteOf(name), uint64(0)
+	if r.After != nil {
+		after = *r.After
+	}
+	if n == nil || after != n.Position || r.MinPosition > after || r.Backward || r.Incarnation != 0 && r.Incarnation != n.spec.Incarnation {
+		return nil
+	}
+	if _, err := replica.CheckPage(r.Limit, r.WaitMS, false); err != nil || r.Query != nil && r.Query.Check("query") != nil {
+		return nil
+	}
+	fresh := r.Consistency == api.Local || (r.Consistency == "" || r.Consistency == api.Linearizable) && m.cfg.Node.StillAsleep(ctx, n.spec.Group(), n.Note)
+	if !fresh || m.awaitWake(wait, name, n.Applied) == nil {
+		return nil
+	}
+	res := &api.ReadResponse{
+		Reply: api.Reply{Type: api.TypeRead}, Store: name, Incarnation: n.spec.Incarnation, Events: []api.Event{},
+		Next: after, End: true, LastPosition: after, Erasures: n.Erasures, Applied: n.Applied,
+	}
+	if r.Query != nil {
+		res.Scanned = &after
+	}
+	return res
+}
+
+// FetchAtEnd answers a fetch from the note, if the store sleeps and has nothing to deliver until wait
+// is done. Otherwise it returns nil, as soon as the fetch needs a leader.
+func (m *Manager) FetchAtEnd(ctx, wait context.Context, name, subscription string) *api.SubscriptionFetchResponse {
+	n := m.noteOf(name)
+	if n == nil {
+		return nil
+	}
+	sub, ok := n.Drained[subscription]
+	if !ok || !m.cfg.Node.StillAsleep(ctx, n.spec.Group(), n.Note) {
+		return nil
+	}
+	due := wait
+	if sub.Until != 0 {
+		left := time.UnixMicro(sub.Until).Sub(m.cfg.Stamp())
+		if left <= 0 {
+			return nil
+		}
+		var cancel func()
+		due, cancel = context.WithTimeout(wait, left)
+		defer cancel()
+	}
+	if m.awaitWake(due, name, n.Applied) == nil || wait.Err() == nil {
+		return nil
+	}
+	return &api.SubscriptionFetchResponse{
+		Reply: api.Reply{Type: api.TypeSubscriptionFetch}, Store: name, Subscription: subscription, ID: sub.ID, Events: []api.DeliveredEvent{},
+	}
+}

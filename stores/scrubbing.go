@@ -1,0 +1,129 @@
+package stores
+
+import (
+	"context"
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/raftnode"
+	"github.com/quorate/quorate/raftnode/wal"
+	"github.com/quorate/quorate/stores/replica"
+	"github.com/quorate/quorate/stores/scrub"
+)
+
+func scrubbed(s replica.Spec) scrub.Store { return scrub.Store{Name: s.Name, Group: s.Group()} }
+
+// scrubIfDue is called when a replica was listed: it may have an erasure from before.
+func (m *Manager) scrubIfDue(s *Store) {
+	if s.Machine.Gone().Urgent() > s.Machine.Scrubbed().Entry {
+		m.scrubber.Look(scrubbed(s.Spec()))
+	}
+}
+
+// scrubDue returns when what is gone from the replica has to be scrubbed, in Unix microseconds; 0:
+// nothing is gone. The scrubber's passes do not see a store that sleeps.
+func (s *Store) scrubDue() int64 {
+	if s.Machine.Gone().Last() <= s.Machine.Scrubbed().Entry {
+		s.scrubBy.Store(0)
+	} else {
+		s.scrubBy.CompareAndSwap(0, time.UnixMicro(s.Stamp()).Add(scrub.PassEvery).UnixMicro())
+	}
+	return s.scrubBy.Load()
+}
+
+// scrubs reports whether the replica is being scrubbed, and has that begun if it is due.
+func (m *Manager) scrubs(s *Store) bool {
+	if due := s.scrubDue(); due != 0 && due <= time.UnixMicro(s.Stamp()).Add(wakeAhead).UnixMicro() {
+		s.scrubBy.Store(0)
+		m.scrubber.Routine(scrubbed(s.Spec()))
+	}
+	return m.scrubber.Busy(scrubbed(s.Spec()))
+}
+
+// scrubHost is the manager as its scrubber sees it.
+type scrubHost struct{ m *Manager }
+
+var _ scrub.Host = scrubHost{}
+
+func (h scrubHost) Awake() (all []scrub.Store) {
+	for _, s := range h.m.All() {
+		if s.Name() != api.ConfigStore {
+			all = append(all, scrubbed(s.Spec()))
+		}
+	}
+	return all
+}
+
+// find returns the group's slot and record. The slot is nil if the store is deleted.
+func (h scrubHost) find(id wal.GroupID) (sl *slot, spec replica.Spec, here bool) {
+	h.m.mu.Lock()
+	defer h.m.mu.Unlock()
+	if sl = h.m.groupLocked(id); sl == nil {
+		return nil, spec, false
+	}
+	return sl, sl.spec, sl.here
+}
+
+func (h scrubHost) Store(id wal.GroupID) (scrub.Store, bool) {
+	sl, spec, _ := h.find(id)
+	return scrub.Store{Name: spec.Name, Group: id}, sl != nil
+}
+
+func (h scrubHost) Replica(store scrub.Store) *scrub.Replica {
+	m := h.m
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	sl := m.groupLocked(store.Group)
+	if sl == nil {
+		return nil
+	}
+	m.awaitLocked(context.Background(), sl, func() bool {
+		closed := sl.sleeps() && sl.phase != dozing
+		if closed {
+			m.wantLocked(sl, readForScrub)
+		}
+		return !closed
+	})
+	if sl.wants &^= readForScrub; !sl.phase.serves() {
+		return nil
+	}
+	if sl.phase == dozing {
+		sl.open.Use()
+	}
+	return sl.open.ForScrubbing(func() { m.wakeAsync(sl) })
+}
+
+func (h scrubHost) Elsewhere(store scrub.Store) bool {
+	sl, _, here := h.find(store.Group)
+	_, err := os.Lstat(h.m.folders.of(store.Group))
+	return sl != nil && !here && errors.Is(err, fs.ErrNotExist)
+}
+
+func (h scrubHost) Leave(ctx context.Context, store scrub.Store) error {
+	err := errors.New("the store's leader has yet to confirm that it needs nothing of this node")
+	if sl, spec, _ := h.find(store.Group); sl != nil {
+		h.m.runNow(ctx, sl, forgetLog, func(ctx context.Context) { // so no replica opens between the answer and the removal
+			if st, refused := h.m.leaders.ask(ctx, spec, raftnode.Leave); refused == nil && !st.Member && !st.Votes && h.Elsewhere(store) {
+				err = h.m.cfg.Node.RemoveLog(store.Group)
+			}
+		})
+	}
+	return err
+}
+
+func (h scrubHost) Peers() []string {
+	return h.m.leaders.peers(replica.Spec{Members: []string{h.m.cfg.Node.ServerID()}})
+}
+
+func (h scrubHost) Differed(folder string) bool {
+	why, err := os.ReadFile(filepath.Join(folder, replica.DamagedFile))
+	unknown := len(why) == 0 && !errors.Is(err, fs.ErrNotExist) // a power cut or a full disk leaves it empty
+	return unknown || strings.Contains(string(why), replica.ErrDiffers.Error())
+}
+
+func (h scrubHost) Full() bool { return h.m.DataDisk.Full() }

@@ -1,0 +1,112 @@
+package stores
+
+import (
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/quorate/quorate/internal/disk"
+	"github.com/quorate/quorate/internal/timing"
+	"github.com/quorate/quorate/stores/replica"
+)
+
+// What a node reports of its replicas. Nothing here opens one.
+
+// Failures returns the stores that should be open here and are not, in name order.
+func (m *Manager) Failures() []Failure {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	var list []Failure
+	for sl := range m.inLocked(failed, damaged) {
+		f := *sl.failure
+		f.Spec = sl.spec
+		list = append(list, f)
+	}
+	slices.SortFunc(list, func(a, b Failure) int { return strings.Compare(a.Spec.Name, b.Spec.Name) })
+	return list
+}
+
+// Copying names the stores whose replicas are on their way to this node.
+func (m *Manager) Copying() (names []string) {
+	m.mu.Lock()
+	for sl := range m.inLocked(expected, joining) {
+		names = append(names, sl.spec.Name)
+	}
+	m.mu.Unlock()
+	slices.Sort(names)
+	return names
+}
+
+// Replicas counts the replicas of stores that this node has, and those that are on their way here.
+// One that has failed on its way has not arrived.
+func (m *Manager) Replicas() (here, copying int) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	here, copying = m.countLocked(dormant, opening, dozing, awake, closing), m.count[expected]+m.count[joining]
+	for sl := range m.inLocked(failed, damaged) {
+		if sl.failure.joining {
+			copying++
+		} else {
+			here++
+		}
+	}
+	return here, copying
+}
+
+// Lagging names the stores whose replicas here have missed entries for a while, and some of those
+// that Resync has not reached.
+func (m *Manager) Lagging() (names []string) {
+	m.mu.Lock()
+	for name, sl := range m.slots {
+		if len(names) == min(m.stale, maxOwed) {
+			break
+		} else if sl.wants.has(stale) {
+			names = append(names, name)
+		}
+	}
+	m.mu.Unlock()
+	listed := len(names)
+	for _, s := range m.All() {
+		if since := s.Group.MissesSince(); !since.IsZero() && time.Since(since) > laggingAfter && !slices.Contains(names[:listed], s.Name()) {
+			names = append(names, s.Name())
+		}
+	}
+	return names
+}
+
+// laggingAfter is how long a replica may take to get an entry that its leader has committed.
+const laggingAfter = 5 * time.Second
+
+// Differing names the stores whose replicas differ or are damaged, where no majority has the same.
+func (m *Manager) Differing() (names []string) {
+	for _, s := range m.openIn(dozing, awake, joining) {
+		if s.Differs() {
+			names = append(names, s.Name())
+		}
+	}
+	slices.Sort(names)
+	return names
+}
+
+// SleepStats counts a node's replicas, without that of config.
+type SleepStats struct {
+	Awake, Asleep int
+	Wakes, Sleeps uint64
+	WakeTimes     *timing.Histogram // from a request at this node until the store has a leader
+}
+
+// Sleep returns how many replicas sleep, and how often they woke.
+func (m *Manager) Sleep() SleepStats {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	st := m.stats
+	st.Awake, st.Asleep = m.countLocked(awake), m.countLocked(dormant, opening, dozing, closing)
+	return st
+}
+
+// Space returns how many bytes are free on the data disk, and how many there are; 0 and 0 where that
+// is not known.
+func (m *Manager) Space() (free, total uint64) { return disk.Space(m.cfg.Dir) }
+
+// Times returns how long what this node serves as leader has taken.
+func (m *Manager) Times() *replica.Times { return &m.host.Times }

@@ -1,0 +1,158 @@
+package stores
+
+import (
+	"context"
+	"time"
+
+	"github.com/quorate/quorate/stores/replica"
+)
+
+// task is a step under way, with the slot's state when it began.
+type task struct {
+	slot  *slot
+	spec  replica.Spec
+	store *Store // nil unless the replica was open
+	wants demand
+	step  step
+	class class
+	since time.Time // when a client asked for it, or else when it began
+}
+
+// dispatch starts the steps whose turn it is, until the manager closes.
+func (m *Manager) dispatch() {
+	timer := time.NewTimer(0)
+	defer timer.Stop()
+	for {
+		select {
+		case <-m.kick:
+		case <-timer.C:
+		case <-m.ctx.Done():
+			return
+		}
+		now := clocks{stamp: m.cfg.Stamp()}
+		m.mu.Lock()
+		for now.uptime = m.uptimeLocked(); !m.closed(); {
+			sl := m.queue.take(now, m.loadLocked())
+			if sl == nil {
+				break
+			}
+			m.startLocked(sl, now)
+		}
+		timer.Reset(m.queue.untilDue(now, m.sweepEvery()))
+		m.mu.Unlock()
+	}
+}
+
+// loadLocked is what bounds the steps that open replicas. Where no store may sleep, all have to open.
+func (m *Manager) loadLocked() load {
+	if !m.maySleep() {
+		return load{hasFile: true}
+	}
+	return load{hasFile: m.hasFilesLocked(1), background: int(m.background.Load())}
+}
+
+// hasFilesLocked reports whether so many more replicas may open for this node's own sake. Replicas
+// get three quarters of the files that way. Beyond a half, those fall asleep that were used longest
+// ago. The rest is for connections, the log, and what other nodes wake.
+func (m *Manager) hasFilesLocked(more int) bool {
+	open := m.count[opening] + m.count[dozing] + m.count[awake] + m.count[closing]
+	return open+more <= int(m.files.Load())*3/4 || !m.maySleep()
+}
+
+func (m *Manager) startLocked(sl *slot, now clocks) {
+	t := task{slot: sl, spec: sl.spec, store: sl.open, wants: sl.wants, step: sl.step, class: sl.class, since: time.Now()}
+	if t.class == writes {
+		t.since = t.since.Add(time.Duration(sl.due) - now.uptime)
+	}
+	ctx, cancel := context.WithCancel(m.ctx)
+	sl.busy, sl.cancel = true, cancel
+	switch t.step { // a demand that comes from here on needs another step
+	case doze, wake:
+		if t.class == backlog {
+			sl.wants &^= wakeLater
+		}
+		if sl.phase == dormant {
+			m.enterLocked(sl, opening)
+		}
+	case sleep:
+		sl.wants &^= idle
+	case confirm:
+		sl.wants &^= unconfirmed
+	}
+	m.wg.Go(func() { // ends with the step, which ends with ctx
+		woken := m.run(ctx, t)
+		m.mu.Lock()
+		m.releaseLocked(sl)
+		m.mu.Unlock()
+		if woken != nil && m.queue.bounds[t.class].leader {
+			m.awaitLeader(woken, t.since)
+		}
+		m.mu.Lock()
+		m.queue.done(t.class)
+		m.mu.Unlock()
+		m.look()
+	})
+}
+
+// run does the step. A step that succeeds changes the slot, so that next has no more reason for it.
+// run returns the replica if it has woken one.
+func (m *Manager) run(ctx context.Context, t task) (woken *Store) {
+	switch t.step {
+	case locate:
+		m.locateLate(t)
+	case doze:
+		m.open(t.slot, t.spec, true)
+	case wake:
+		return m.wake(t)
+	case sleep:
+		m.sleeper.try(ctx, t.store)
+	case admit:
+		m.want(t.slot, admitted)
+	case receive:
+		m.intake.receive(ctx, t)
+	case join:
+		m.intake.join(ctx, t.store)
+	case confirm:
+		m.intake.confirm(ctx, t.store)
+	case catchUp:
+		m.catchUp(ctx, t.store)
+	case leave:
+		m.intake.leave(ctx, t.store)
+	case retry:
+		m.reopen(t.slot, t.spec)
+	case setAside:
+		m.repairer.setAside(t.store)
+	case repair:
+		m.repairer.repair(ctx, t)
+	case drop:
+		m.drop(t)
+	}
+	return nil
+}
+
+func (m *Manager) want(sl *slot, d demand) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.wantLocked(sl, d)
+}
+
+// runNow runs a step in the caller's goroutine, unless another one is under way or the manager has
+// closed. It reports whether it did.
+func (m *Manager) runNow(ctx context.Context, sl *slot, s step, run func(context.Context)) bool {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.closed() || !m.claimLocked(sl, s) {
+		return false
+	}
+	sl.cancel = cancel
+	m.wg.Add(1)
+	defer m.wg.Done()
+	m.mu.Unlock()
+	run(ctx)
+	m.mu.Lock()
+	m.releaseLocked(sl)
+	m.look() // a file may be free
+	return true
+}
