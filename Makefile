@@ -45,8 +45,8 @@ E2E_PROGRAMS += jq:jq curl:curl openssl:openssl node:nodejs rclone:rclone
 # Views are kept in PostgreSQL, whose server Debian keeps off the PATH.
 E2E_PROGRAMS += /usr/lib/postgresql/*/bin/initdb:postgresql
 
-# The commits of the releases; see internal/testcluster/released.go.
-RELEASES := 623023c f78ee51 1969993
+# The commits of the releases that tests build, the last one last; see internal/testcluster/released.go.
+RELEASES := f78ee51 1969993
 
 .PHONY: help run build test unit race virtual e2e e2e-programs soak compat history chaos-long lint lint-systems lint-api notice vuln fmt bench bench-quick fuzz docker release release-test tools clean
 
@@ -91,7 +91,7 @@ soak: $(NATSCLI) e2e-programs ## All end-to-end tests, of both kinds, with those
 	$(GO) test -count=1 -timeout 60m ./raftnode/wal -rapid.checks=2000
 	QUORATE_SOAK=1 $(GO) test -count=1 ./cmd/quorate/internal/rewind
 
-compat: history ## Rolling restarts, and rolling upgrades from every release and back, under traffic: many rounds, up to 1,000 stores. Some minutes.
+compat: history ## Rolling restarts, and rolling upgrades from the last release and back, under traffic: many rounds, up to 1,000 stores. Some minutes.
 	QUORATE_SOAK=1 QUORATE_COMPAT=1 $(GO) test -count=1 -v -parallel 1 -timeout 30m -run 'TestRolling' ./internal/e2e/
 
 history: # Earlier builds are made from the git history.

@@ -204,9 +204,6 @@ func (b *Bus) Withdraw(s *stores.Store) (undo func(), err error) {
 	return b.node.routes.Withdraw(storeOf(s))
 }
 
-// MaySleep reports whether every node would wake a store for a write.
-func (b *Bus) MaySleep() bool { return b.node.routes.MaySleep() }
-
 var errStopping = errors.New("the node is stopping")
 
 // OnQuestion has this node answer a question of others. An answer may wait for news until ctx is

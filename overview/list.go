@@ -16,20 +16,17 @@ const (
 // Complete makes the reply to a request of one that has changes, or all stores that are awake: it
 // counts the others, lists them from their records, and cuts the page.
 func (s *Service) Complete(res *api.LeadersResponse, r api.LeadersRequest) {
-	nodes, sleeps := s.cfg.Nodes(), s.cfg.Sleeps()
-	replicas, found := s.count(nodes)
-	if sleeps {
-		res.Asleep, res.Stranded = s.notAwake(res, found.NoMajority)
-	}
+	replicas, found := s.count(s.cfg.Nodes())
+	res.Asleep, res.Stranded = s.notAwake(res, found.NoMajority)
 	switch {
 	case r.Store != "":
 		res.Stores = slices.DeleteFunc(slices.Clone(res.Stores), func(l api.StoreLeader) bool { return l.Store != r.Store })
 		if record, ok := s.cfg.Record(r.Store); ok && len(res.Stores) == 0 && !res.Changes && !r.Awake {
-			res.Stores = append(res.Stores, s.describe(&record, replicas, sleeps, true))
+			res.Stores = append(res.Stores, s.describe(&record, replicas, true))
 		}
 	case !res.Changes:
 		page, limit := []api.StoreLeader{}, min(cmp.Or(r.Limit, mostListed), mostListed)
-		for l := range s.listed(res.Stores, r, replicas, sleeps) {
+		for l := range s.listed(res.Stores, r, replicas) {
 			if len(page) == limit {
 				res.Next = page[limit-1].Store
 				break
@@ -56,13 +53,13 @@ func (s *Service) notAwake(res *api.LeadersResponse, noMajority []string) (aslee
 func (s *Service) notAmong(awake int) int { return s.cfg.Count() - max(awake-1, 0) }
 
 // listed yields the stores that are asked for, in name order.
-func (s *Service) listed(awake []api.StoreLeader, q api.LeadersRequest, replicas *roll, sleeps bool) iter.Seq[api.StoreLeader] {
+func (s *Service) listed(awake []api.StoreLeader, q api.LeadersRequest, replicas *roll) iter.Seq[api.StoreLeader] {
 	return func(yield func(api.StoreLeader) bool) {
 		i, found := slices.BinarySearchFunc(awake, api.StoreLeader{Store: q.AfterStore}, byName)
 		if found {
 			i++
 		}
-		if others := 0; !q.Awake || !sleeps {
+		if others := 0; !q.Awake {
 			for r := range s.cfg.Records(q.AfterStore) {
 				for ; i < len(awake) && awake[i].Store < r.Store; i++ {
 					if !yield(awake[i]) {
@@ -72,7 +69,7 @@ func (s *Service) listed(awake []api.StoreLeader, q api.LeadersRequest, replicas
 				if i < len(awake) && awake[i].Store == r.Store {
 					continue
 				}
-				if others++; !yield(s.describe(&r, replicas, sleeps, others <= mostDated)) {
+				if others++; !yield(s.describe(&r, replicas, others <= mostDated)) {
 					return
 				}
 			}
@@ -84,7 +81,7 @@ func (s *Service) listed(awake []api.StoreLeader, q api.LeadersRequest, replicas
 }
 
 // describe says how a store is of which no node says that it is awake.
-func (s *Service) describe(r *api.StoreRecord, replicas *roll, sleeps, dated bool) api.StoreLeader {
+func (s *Service) describe(r *api.StoreRecord, replicas *roll, dated bool) api.StoreLeader {
 	l := api.StoreLeader{Store: r.Store, Members: names(r.Members)}
 	last, _ := s.view.leaderOf(r.Store)
 	switch st := replicas.standing(r); {
@@ -95,7 +92,7 @@ func (s *Service) describe(r *api.StoreRecord, replicas *roll, sleeps, dated boo
 		return last
 	case s.cfg.Now().Sub(r.Created).Abs() < ElectionTime: // its first leader has not reported yet
 		l.Since = r.Created
-	case sleeps:
+	default:
 		if l.Asleep, l.Reason = true, api.ReasonAsleep; dated {
 			if since, ok := s.cfg.Asleep(r.Store); ok {
 				l.Since = since.UTC()

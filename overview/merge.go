@@ -51,16 +51,11 @@ func (s *Service) touchAll(w *watcher) {
 	for _, n := range w.nodes {
 		n.touch(w)
 	}
-	if !s.cfg.Sleeps() { // Compat 0.2.0: its nodes report no orphans, and list only what is in the view.
-		for r := range s.cfg.Records("") {
-			w.touch(r.Store, true)
-		}
-	}
 }
 
 // merge brings the view up to date with the news.
 func (s *Service) merge(w *watcher) {
-	now, nodes, sleeps := s.cfg.Now().UTC(), s.cfg.Nodes(), s.cfg.Sleeps()
+	now, nodes := s.cfg.Now().UTC(), s.cfg.Nodes()
 	up := upOf(nodes)
 	replicas, _ := s.count(nodes)
 	w.mu.Lock()
@@ -101,7 +96,7 @@ func (s *Service) merge(w *watcher) {
 			case known && silent && !w.whole(): // it may be led by one that has not reported yet
 				w.dirty[store] = what
 				continue
-			case !sleeps || store == api.ConfigStore || w.orphan(&r, up, replicas):
+			case store == api.ConfigStore || w.orphan(&r, up, replicas):
 			case !awake:
 				continue
 			default:

@@ -29,7 +29,6 @@ type Config struct {
 	Own     func() Own                               // what it alone tells of itself
 	// Changed names the records that have changed since a Version, up to another; ok: that is known.
 	Changed func(after uint64) (stores []string, version uint64, ok bool)
-	Sleeps  func() bool                                   // whether stores may sleep in this cluster
 	Asleep  func(store string) (since time.Time, ok bool) // whether this node has a replica that sleeps
 	Awake   func(led bool) []api.StoreLeader              // on this node without a leader, by name; led: the others too
 	Closed  func() []string                               // stores whose replicas cannot be opened on this node

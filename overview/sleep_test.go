@@ -20,7 +20,6 @@ type shelf struct {
 	log     []string          // the records that have changed
 	read    int               // records that were listed
 	told    []api.StoreLeader
-	earlier bool // a node of an earlier build is there
 	// By node.
 	asleep, waiting, closed map[string][]string
 	holdings                map[string]Holdings
@@ -85,7 +84,6 @@ func (s *shelf) into(c Config) Config {
 		return h, version
 	}
 	c.Lost = func(string) bool { return false }
-	c.Sleeps = func() bool { return !s.earlier }
 	c.Own = func() Own { return Own{} }
 	here := func(by map[string][]string) (stores []string) {
 		s.with(func() { stores = by[c.Self] })
@@ -242,38 +240,31 @@ func TestStoresThatSleepCostNothing(t *testing.T) {
 }
 
 func TestPagesHaveEveryStore(t *testing.T) {
-	for _, earlier := range []bool{false, true} {
-		stores := newShelf(5, three...)
-		stores.earlier = earlier
-		among(t, stores, three, func(t *testing.T, c *company) {
-			c.wake("n1", "s00002", 1)
-			c.wake("n1", "s00004", 1)
-			for limit := range 8 {
-				var got []string
-				for next := ""; got == nil || next != ""; {
-					res := c.list(api.LeadersRequest{AfterStore: next, Limit: limit})
-					for _, l := range res.Stores {
-						if got = append(got, l.Store); l.Asleep != (l.Leader == "" && !earlier) {
-							t.Errorf("beside an earlier build: %v; got %+v", earlier, l)
-						}
+	among(t, newShelf(5, three...), three, func(t *testing.T, c *company) {
+		c.wake("n1", "s00002", 1)
+		c.wake("n1", "s00004", 1)
+		for limit := range 8 {
+			var got []string
+			for next := ""; got == nil || next != ""; {
+				res := c.list(api.LeadersRequest{AfterStore: next, Limit: limit})
+				for _, l := range res.Stores {
+					if got = append(got, l.Store); l.Asleep != (l.Leader == "") {
+						t.Errorf("a store must either sleep or have a leader: %+v", l)
 					}
-					next = res.Next
 				}
-				if !slices.Equal(got, append([]string{api.ConfigStore}, c.log...)) {
-					t.Errorf("pages of %d have %v", limit, got)
-				}
+				next = res.Next
 			}
-			if n := c.all["n2"].view.awake(); earlier && n != 6 {
-				t.Errorf("an earlier build would list %d stores", n)
+			if !slices.Equal(got, append([]string{api.ConfigStore}, c.log...)) {
+				t.Errorf("pages of %d have %v", limit, got)
 			}
-			before := c.list(api.LeadersRequest{}).Revision
-			c.with(func() { c.records, c.log = c.records[1:], append(c.log, "s00000", "s00001") })
-			settle()
-			if res := c.list(api.LeadersRequest{After: &before}); len(res.Stores) != 1 || !res.Stores[0].Dropped {
-				t.Errorf("one is dropped and one changed, and the changes are %+v", res.Stores)
-			}
-		})
-	}
+		}
+		before := c.list(api.LeadersRequest{}).Revision
+		c.with(func() { c.records, c.log = c.records[1:], append(c.log, "s00000", "s00001") })
+		settle()
+		if res := c.list(api.LeadersRequest{After: &before}); len(res.Stores) != 1 || !res.Stores[0].Dropped {
+			t.Errorf("one is dropped and one changed, and the changes are %+v", res.Stores)
+		}
+	})
 }
 
 func TestStoresThatJustWokeMoveNoOthers(t *testing.T) {

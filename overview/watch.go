@@ -3,7 +3,6 @@ package overview
 import (
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -138,7 +137,7 @@ func (s *Service) lead(ctx context.Context, term uint64) {
 				wg.Go(func() { s.pull(ctx, w, n.Name, n.ServerID) }) // ends with ctx
 			}
 		}
-		if up := fmt.Sprint(presence(nodes), s.cfg.Sleeps()); up != before {
+		if up := presence(nodes); up != before {
 			before = up
 			s.touchAll(w)
 		}

@@ -135,35 +135,16 @@ func TestRecipesForSchedules(t *testing.T) {
 	wantStored(t, cl.Store("copied"), "p T 1", "p T 2")
 }
 
-// TestBackupsBesideAnEarlierRelease: files of both go together, and the way back stays open.
-func TestBackupsBesideAnEarlierRelease(t *testing.T) {
+// TestBackupsOfAnEarlierRelease: its command line works with this build, and files of both go together.
+func TestBackupsOfAnEarlierRelease(t *testing.T) {
 	soak(t)
-	old := testcluster.Released(t, testcluster.Releases[1])
+	old := testcluster.Released(t, testcluster.OldRelease)
 	t.Parallel()
-	c := testcluster.New(t, 3)
-	c.Use(old)
-	c.StartAll()
-	c.WaitReady()
+	c := testcluster.Start(t, 3)
 	sh := newReaderShell(t, "NATS_URL="+c.Nodes[0].URL())
 	sh.install("old", old)
 	sh.paste(`old store create s; old append s a T 1; old snapshot put s a 0 1; old backup s f; old append s a T 2; old append s a T 3
 		quorate backup --continue f; quorate restore two f --up-to 2; quorate backup s full; old restore three full`)
 	wantStored(t, c.Client().Store("two"), "a T 1", "a T 2")
 	sh.pasteSaying("! old restore s f.part-0001 --check", "use the version that wrote it")
-	sh.pasteSaying("! quorate backup --continue f --expect-every 1h", "needs nodes of release 0.3.0")
-	restart := func(binary string) {
-		c.Use(binary)
-		c.Nodes[0].Stop()
-		c.Nodes[0].Start()
-		c.WaitReady()
-	}
-	restart(testcluster.Binary(t))
-	testcluster.Eventually(t, "a report to an old node is refused", func() error {
-		return sh.command(t.Context(), "quorate cluster transfer config --to n2; ! quorate backup --continue f --expect-every 1h").Run()
-	})
-	testcluster.Eventually(t, "a report to the new node", func() error {
-		return sh.command(t.Context(), "quorate cluster transfer config --to n1; quorate backup --continue f --expect-every 1h").Run()
-	})
-	restart(old)
-	sh.paste("old store create later; old append s a T 4")
 }

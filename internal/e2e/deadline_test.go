@@ -3,9 +3,7 @@ package e2e
 import (
 	"bytes"
 	"context"
-	"errors"
 	"fmt"
-	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -104,56 +102,4 @@ func TestDeadlines(t *testing.T) {
 			}
 		}
 	})
-}
-
-// TestWhatAnOlderMemberWouldSkipIsRefused until that member is upgraded.
-func TestWhatAnOlderMemberWouldSkipIsRefused(t *testing.T) {
-	old := testcluster.Released(t, testcluster.Releases[1])
-	t.Parallel()
-	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
-	defer cancel()
-	c := testcluster.New(t, 3)
-	c.Nodes[0].Start()
-	c.Nodes[1].Start()
-	c.Use(old)
-	c.Nodes[2].Start()
-	c.WaitReady()
-	cl := client.New(c.Nodes[0].Connect())
-	c.CreateStore(cl, "shop")
-	sub := cl.Store("shop").Subscription("mail")
-	if _, err := sub.Create(ctx, api.SubscriptionConfig{}); err != nil {
-		t.Fatal(err)
-	}
-	c.Nodes[2].Stop() // so it does not lead
-	nc := c.Nodes[0].Connect()
-	expect := func(want string) {
-		for verb, request := range map[string]string{
-			"subscription.update.mail": `{"ordered":true}`,
-			"subscription.nack.mail":   `{"positions":[1],"later_ms":1}`,
-			"subscription.create.slow": `{"backoff_ms":1}`,
-			"append.a":                 `{"events":[{"type":"T"}],"conditions":[{"query":{"all":true},"after":9}]}`,
-		} {
-			testcluster.Eventually(t, verb+" answers with "+want, func() error {
-				m, err := nc.Request("es.shop.write."+verb, []byte(request), requestTimeout)
-				if err != nil || !strings.Contains(data(m), want) {
-					return fmt.Errorf("%s, %v", data(m), err)
-				}
-				return nil
-			})
-		}
-	}
-	expect(api.ErrFeature.Name)
-	if _, err := cl.Store("shop").Append(ctx, "b", []api.NewEvent{{Type: "T"}}, client.Any); err != nil {
-		t.Fatal(err)
-	}
-	for m, err := range sub.Messages(ctx, client.ConsumeOptions{}) {
-		if err == nil {
-			m.Later(time.Hour)
-		} else if !errors.Is(err, api.ErrFeature) || ctx.Err() != nil {
-			t.Errorf("a consumer that postpones ends with %v", err)
-		}
-	}
-	c.Use(testcluster.Binary(t))
-	c.Nodes[2].Start()
-	expect(`"store":"shop"`)
 }

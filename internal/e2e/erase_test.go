@@ -351,38 +351,31 @@ func TestEraseAmongAThousandStores(t *testing.T) {
 	x.findsNothing("BERT", x.Nodes...)
 }
 
-// With passes every two seconds, beside a node of 0.2.0: that one follows, and the way back is open.
-func TestErasePassesBesideAnEarlierRelease(t *testing.T) {
+// With passes every two seconds: they scrub what 0.2.0 has deleted, and 0.2.0 can read what they leave.
+func TestErasePassesOnDataOfAnEarlierRelease(t *testing.T) {
 	soak(t)
-	old := testcluster.Released(t, testcluster.Releases[1])
+	old := testcluster.Released(t, testcluster.OldRelease)
 	hasty := testcluster.BinaryWith(t, testcluster.Edit{File: "stores/scrub/scrub.go", Old: "15 * time.Minute", New: "2 * time.Second"})
 	c := testcluster.New(t, 3)
 	c.Use(hasty)
 	c.StartAll()
 	x := newEraser(t, c)
-	restart := func(binary string, nodes ...*testcluster.Node) {
-		for _, n := range nodes {
-			c.Use(binary)
+	restart := func(binary string) {
+		for _, n := range c.Nodes {
 			n.Stop()
-			n.Start()
-			c.WaitReady()
 		}
+		c.Use(binary)
+		c.StartAll()
 	}
-	restart(old, c.Nodes[2])
 	c.CreateStore(x.cl, "people")
-	x.must(x.cl.Transfer(x.ctx, "people", "n1"))
 	x.run(0, `append people a T "ANNA_data_"`)
 	x.run(0, `append people b T "BERT_data_"`)
-	if _, failed := request[api.EraseResponse](t, c.Nodes[0].Connect(), "es.people.write.erase.a", ""); !errors.Is(failed, api.ErrFeature) {
-		t.Errorf("an erasure beside 0.2.0: %v", failed)
-	}
 	x.run(0, "stream delete people a")
-	x.awaitNothing("ANNA", c.Nodes[:2]...)
-	c.WaitSame("people")
-	restart(old, c.Nodes[:2]...)
+	x.awaitNothing("ANNA", c.Nodes...)
+	restart(old)
 	x.run(0, "read people b", "BERT_data_")
 	x.run(0, "stream delete people b")
-	restart(hasty, c.Nodes...)
+	restart(hasty)
 	x.awaitNothing("(ANNA|BERT)", c.Nodes...)
 	for _, n := range c.Nodes {
 		if strings.Contains(n.Log(), "damaged") {

@@ -30,7 +30,7 @@ func TestKubernetes(t *testing.T) {
 	program := staticBinary(t)
 	images := map[string]string{first: program, next: program}
 	if os.Getenv("QUORATE_SOAK") != "" {
-		images[first] = testcluster.Released(t, testcluster.Releases[len(testcluster.Releases)-1])
+		images[first] = testcluster.Released(t, testcluster.LastRelease)
 	}
 	t.Parallel()
 	k := &kubeOperator{kube: newKube(t, images), home: t.TempDir(), bin: filepath.Dir(program)}

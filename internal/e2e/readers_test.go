@@ -199,26 +199,18 @@ func TestRecoverFromAReader(t *testing.T) {
 	})
 }
 
-// TestReadersNeedThisRelease: 0.2.0 would give them a vote.
-func TestReadersNeedThisRelease(t *testing.T) {
+// TestAnOldReleaseRefusesAReadersData: 0.2.0 would give the reader a vote.
+func TestAnOldReleaseRefusesAReadersData(t *testing.T) {
 	t.Parallel()
-	old := testcluster.Released(t, testcluster.Releases[1])
+	old := testcluster.Released(t, testcluster.OldRelease)
 	c := testcluster.Start(t, 1)
 	r := &withReader{Cluster: c, t: t, cl: c.Client(), far: c.Add()}
-	c.Use(old)
-	r.far.Start()
-	c.Change(r.cl, "add", "n2", api.MemberRequest{Plan: true})
-	_, refused := request[api.MemberResponse](t, c.Nodes[0].Connect(), "es.cluster.write.add.n2", `{"reader":true}`)
-	if refused == nil || !strings.Contains(refused.Description, "upgrade n2") {
-		t.Fatalf("a reader of 0.2.0: %v", refused)
-	}
-	r.far.Kill()
-	c.Use(testcluster.Binary(t))
 	r.far.Start()
 	reader := true
 	c.Change(r.cl, "add", "n2", api.MemberRequest{Reader: &reader})
 	c.WaitReady()
 	r.far.Stop()
+	c.Nodes[0].Stop()
 	c.Use(old)
 	r.far.Start()
 	if code := r.far.WaitExit(); code == 0 || !strings.Contains(r.far.Log(), "this node needs a newer version") {

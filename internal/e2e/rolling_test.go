@@ -1,7 +1,9 @@
 package e2e
 
 import (
+	"errors"
 	"os"
+	"strings"
 	"testing"
 	"time"
 
@@ -55,51 +57,108 @@ func TestRollingRestart(t *testing.T) {
 }
 
 // TestRollingUpgrade upgrades a cluster of the last release node by node to the present build. Under
-// make compat it does so from every release, and back. Clients that try again notice nothing. Then
+// make compat it also goes back, several times. Clients that try again notice nothing. Then
 // the cluster gets users, one program after the other, and requires them.
 func TestRollingUpgrade(t *testing.T) {
-	releases := testcluster.Releases
-	if !compat {
-		releases = releases[len(releases)-1:]
-	}
-	for _, commit := range releases {
-		t.Run("build "+commit[:7], func(t *testing.T) { testcluster.Released(t, commit) })
-	}
+	old := testcluster.Released(t, testcluster.LastRelease)
 	t.Parallel()
-	for _, commit := range releases {
-		t.Run(commit[:7], func(t *testing.T) {
-			old := testcluster.Released(t, commit)
-			stores, rounds := 10, 1
-			if compat {
-				stores, rounds = 100, 3
-			}
-			c := testcluster.New(t, 3)
-			c.Use(old)
-			c.StartAll()
-			tr := startTraffic(t, c, stores, 12, 4)
-			tr.waitCalls(500)
-			c.CreateStore(c.Client(), "service")
-			service := testcluster.StartLoad([]*client.Client{c.Client()}, "service", 16) // its appends share requests, where the leader takes that
-			for round := range rounds {
-				if round > 0 {
-					roll(t, c, tr, old, "back to the release")
-				}
-				roll(t, c, tr, testcluster.Binary(t), "upgrade")
-			}
-			service.WaitAcks(t, 100)
-			service.Stop(t)
-			service.Check(t, c.Client(), api.Linearizable)
-			requireUsers(t, c, tr)
-			info, failed := request[api.ClusterInfoResponse](t, c.Nodes[0].Connect(), "es.cluster.read.info", "")
-			if failed != nil {
-				t.Fatal(failed)
-			}
-			for _, n := range info.Nodes {
-				if n.Version != api.Version {
-					t.Errorf("%s runs version %s, want %s", n.Name, n.Version, api.Version)
-				}
-			}
-		})
+	stores, rounds := 10, 1
+	if compat {
+		stores, rounds = 100, 3
+	}
+	c := testcluster.New(t, 3)
+	c.Use(old)
+	c.StartAll()
+	tr := startTraffic(t, c, stores, 12, 4)
+	tr.waitCalls(500)
+	c.CreateStore(c.Client(), "service")
+	service := testcluster.StartLoad([]*client.Client{c.Client()}, "service", 16) // its appends share requests
+	for round := range rounds {
+		if round > 0 {
+			roll(t, c, tr, old, "back to the release")
+		}
+		roll(t, c, tr, testcluster.Binary(t), "upgrade")
+	}
+	service.WaitAcks(t, 100)
+	service.Stop(t)
+	service.Check(t, c.Client(), api.Linearizable)
+	requireUsers(t, c, tr)
+	info, failed := request[api.ClusterInfoResponse](t, c.Nodes[0].Connect(), "es.cluster.read.info", "")
+	if failed != nil {
+		t.Fatal(failed)
+	}
+	for _, n := range info.Nodes {
+		if n.Version != api.Version {
+			t.Errorf("%s runs version %s, want %s", n.Name, n.Version, api.Version)
+		}
+	}
+}
+
+// TestSkippingARelease: a node ends when it meets one of a release that is too old, and leaves that
+// node's cluster and its own data intact. A cluster that is stopped as a whole can skip releases.
+func TestSkippingARelease(t *testing.T) {
+	old, present := testcluster.Released(t, testcluster.OldRelease), testcluster.Binary(t)
+	t.Parallel()
+	c := testcluster.New(t, 3)
+	start := func(binary string, nodes ...*testcluster.Node) {
+		c.Use(binary)
+		for _, n := range nodes {
+			n.Start()
+		}
+	}
+	stop := func(nodes ...*testcluster.Node) {
+		for _, n := range nodes {
+			n.Stop()
+		}
+	}
+	first := c.Nodes[0]
+	refusals := 0
+	refuses := func() {
+		t.Helper()
+		code := first.WaitExit()
+		if refusals++; code != 1 || strings.Count(first.Log(), "upgrade every node to 0.3.0 first") != refusals {
+			t.Fatalf("beside old nodes, the node ends with exit code %d:\n%s", code, first.Log())
+		}
+	}
+	start(old, c.Nodes...)
+	c.WaitReady()
+	c.CreateStore(c.Client(), "orders")
+	load := testcluster.StartLoad([]*client.Client{c.Client()}, "orders", 4)
+	load.WaitAcks(t, 50)
+
+	// A rolling upgrade ends at its first node, which can go back.
+	stop(first)
+	start(present, first)
+	refuses()
+	load.WaitAcks(t, 50)
+	start(old, first)
+	c.WaitReady()
+	load.WaitAcks(t, 50)
+	load.Stop(t)
+	load.Check(t, c.Client(), api.Linearizable)
+
+	// The old nodes come when the new one serves already.
+	stop(c.Nodes...)
+	logged := len(first.Log())
+	start(present, first)
+	testcluster.Eventually(t, "the node serves", func() error {
+		if !strings.Contains(first.Log()[logged:], "the node serves") {
+			return errors.New("it has not logged that")
+		}
+		return nil
+	})
+	start(old, c.Nodes[1:]...)
+	refuses()
+	start(old, first)
+	c.WaitReady()
+	load.Check(t, c.Client(), api.Linearizable)
+
+	stop(c.Nodes...)
+	start(present, c.Nodes...)
+	c.WaitReady()
+	load.Check(t, c.Client(), api.Linearizable)
+	if _, err := c.Client().Store("orders").Append(t.Context(), "later", []api.NewEvent{{Type: "T"}}, client.Any); err != nil {
+		t.Error(err)
 	}
 }
 

@@ -12,7 +12,6 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/quorate/quorate/api"
-	"github.com/quorate/quorate/client"
 	"github.com/quorate/quorate/internal/testcluster"
 )
 
@@ -99,16 +98,12 @@ func TestSleepRecover(t *testing.T) {
 	})
 }
 
-// TestSleepUpgrade: no store sleeps beside a node of 0.2.0, and such a node opens those that slept.
+// TestSleepUpgrade: stores fall asleep and wake while nodes are upgraded, and while they go back.
 func TestSleepUpgrade(t *testing.T) {
 	soak(t)
-	old := testcluster.Released(t, testcluster.Releases[1])
+	old := testcluster.Released(t, testcluster.LastRelease)
 	t.Parallel()
-	// The release does not know the flag, so it is no flag of the nodes.
-	present := filepath.Join(t.TempDir(), "quorate")
-	script := fmt.Sprintf("#!/bin/sh\nexec %q \"$@\" %s\n", testcluster.Binary(t), strings.Join(sleepSoon, " "))
-	succeeds(t)(nil, os.WriteFile(present, []byte(script), 0o700))
-	c := testcluster.New(t, 3)
+	c := testcluster.New(t, 3, sleepSoon...)
 	c.Use(old)
 	c.StartAll()
 	s := newSleepers(t, c)
@@ -125,27 +120,13 @@ func TestSleepUpgrade(t *testing.T) {
 		s.have(events, stores...)
 	}
 
-	c.Use(present)
-	s.restartEach(s.Nodes[:2], works)
-	s.begin(s.Nodes[0], "store-0.read.all", fmt.Sprintf(`{"after":%d,"wait_ms":3000}`, events))() // time to fall asleep
-	for _, n := range s.Nodes[:2] {
-		if asleep := s.metric(n, "stores_asleep"); asleep > 0 {
-			t.Errorf("%d stores sleep at %s, beside a node of the release", asleep, n.Name)
-		}
+	for _, binary := range []string{testcluster.Binary(t), old} {
+		c.Use(binary)
+		s.restartEach(s.Nodes, func(n *testcluster.Node) {
+			s.asleep(stores...)
+			works(n)
+		})
 	}
-	s.restartEach(s.Nodes[2:], works)
-	s.asleep(stores...)
-	s.closed(stores...)
-	c.Use(old)
-	s.restartEach(s.Nodes, func(n *testcluster.Node) {
-		for _, store := range stores { // it may be ready before they are awake, so the client tries again
-			s.must(client.New(s.at(n)).Store(store).Append(patiently(t), "s", []api.NewEvent{{Type: "T"}}, client.Any))
-		}
-		events++
-		works(n)
-	})
-	c.Use(present) // the notes from before count no more
-	s.restartEach(s.Nodes, works)
 	s.asleep(stores...)
 	s.have(events, stores...)
 }

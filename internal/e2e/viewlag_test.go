@@ -7,7 +7,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/client"
 	"github.com/quorate/quorate/internal/testcluster"
 )
@@ -79,35 +78,4 @@ func (s *viewShop) listed(view string, position, parked uint64) {
 		}
 		return err
 	})
-}
-
-// TestViewBesideAnEarlierRelease: a view works, and nothing is written that 0.2.0 would skip.
-func TestViewBesideAnEarlierRelease(t *testing.T) {
-	old := testcluster.Released(t, testcluster.Releases[1])
-	t.Parallel()
-	c := testcluster.New(t, 3)
-	c.Nodes[0].Start()
-	c.Nodes[1].Start()
-	c.Use(old)
-	c.Nodes[2].Start()
-	c.WaitReady()
-	cl := c.Client()
-	c.CreateStore(cl, "shop")
-	s := &viewShop{T: t, store: cl.Store("shop")}
-	s.add("a A 1")
-	for _, node := range c.Nodes[1:] {
-		lead(t, c, cl, "shop", node.Name)
-		v := &client.View{Store: client.New(node.Connect()).Store("shop"), Name: "orders", Apply: applyNothing}
-		go v.Run(t.Context())
-		testcluster.Eventually(t, "the view works, and says why it is not listed", func() error {
-			status := v.Status()
-			if status.Position != 1 || !errors.Is(status.ReportErr, api.ErrFeature) && !errors.Is(status.ReportErr, api.ErrUnknownVerb) {
-				return fmt.Errorf("%+v", status)
-			}
-			return nil
-		})
-	}
-	if list, err := s.store.Subscriptions(t.Context()); len(list) > 0 || err != nil {
-		t.Errorf("%+v, %v", list, err)
-	}
 }

@@ -67,7 +67,7 @@ type Config struct {
 	Pprof       bool
 	Embedded    bool        // the process is another program's, whose garbage collector is left alone
 	Revision    string      // of the source that the program was built from, for metrics
-	OnFatal     func(error) // a disk failed: the node must end; default: log and exit 3
+	OnFatal     func(error) // the node must end, as when a disk failed; default: log and exit
 	Logger      *slog.Logger
 
 	Space func() (free, total uint64) // measures the data disk; default: the one under Data
@@ -108,6 +108,9 @@ func (c *Config) validate() error {
 	if c.OnFatal == nil {
 		c.OnFatal = func(err error) {
 			c.Logger.Error("the node ends: it cannot keep what it promises", "error", err)
+			if errors.Is(err, server.ErrOldPeer) {
+				os.Exit(1) // systemd restarts the node, which succeeds once the peer is stopped or upgraded
+			}
 			os.Exit(3)
 		}
 	}
@@ -297,7 +300,7 @@ func (n *Node) listen() (err error) {
 		Server: server.Config{
 			Name: cfg.Name, ClusterName: cfg.ClusterName, Listen: cfg.Listen, ClusterListen: cfg.ClusterListen,
 			ClientAdvertise: cfg.ClientAdvertise, ClusterAdvertise: routeAdvertise, Routes: cfg.Join, Prefix: cfg.Prefix,
-			Admins: cfg.Admins, Guarded: n.isGuarded(), Exposed: cfg.exposed(), Leaf: cfg.Leaf, Inboxes: cfg.Inboxes,
+			Admins: cfg.Admins, Guarded: n.isGuarded(), Exposed: cfg.exposed(), Leaf: cfg.Leaf, Inboxes: cfg.Inboxes, OnOldPeer: cfg.OnFatal,
 			Secure: server.Secure{Nodes: cfg.Nodes, Clients: cfg.ClientTLS, PlainClients: cfg.PlainClients, Websocket: cfg.Websocket, LeafListen: cfg.LeafListen, Origins: cfg.Origins, WebsocketAdvertise: cfg.WebsocketAdvertise, LeafAdvertise: cfg.LeafAdvertise},
 		},
 		ServerID: n.identity.ServerID(), Logger: cfg.Logger,
@@ -323,7 +326,7 @@ func (n *Node) openStores(ctx context.Context) error {
 	n.stores = stores.NewManager(stores.Config{
 		Node: n.raft, Dir: cfg.Data, OnLeadership: func(s *stores.Store, l raftnode.Leadership) { n.bus.OnLeadership(s, l); n.leads(s, l) }, OnCommitted: n.bus.Publisher.Committed, Listens: n.bus.Publisher.Listens, AwaitTurn: n.bus.Publisher.AwaitTurn, Push: n.bus.Publisher, OnClosing: n.bus.OnClosing,
 		Commands: n.directory.Commands, Peers: n.directory.Members, OnArrived: func(s *stores.Store) { n.bus.OnArrived(s); n.leads(s, s.Leadership()) }, OnFatal: cfg.OnFatal, Logger: cfg.Logger,
-		SleepAfter: cfg.SleepAfter, MaySleep: n.bus.MaySleep, Withdraw: n.bus.Withdraw, MayLead: n.leadsAfterWake,
+		SleepAfter: cfg.SleepAfter, Withdraw: n.bus.Withdraw, MayLead: n.leadsAfterWake,
 		Reserve: cfg.DiskReserve, Space: cfg.Space, Disk: n.diskOf, Now: cfg.Now, Clock: n.directory.SlowestClock, Stamp: clock.Now,
 	})
 	n.opening.Store(n.stores)

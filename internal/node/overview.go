@@ -25,7 +25,6 @@ func (n *Node) startOverview() error {
 		Nodes:   func() []api.NodeInfo { members, _ := n.directory.Nodes(); return members },
 		Records: n.records, Record: n.config.Load().Record, Version: n.config.Load().Version,
 		Backups: n.config.Load().Backups, Count: n.config.Load().Count, Changed: n.config.Load().Changed,
-		Sleeps: func() bool { return n.bus.MaySleep() || n.stores.Sleep().Asleep > 0 },
 		Asleep: n.stores.Asleep, Awake: n.awake, Closed: n.closed, Lost: n.directory.IsLost,
 		Holdings: func() (overview.Holdings, uint64) {
 			position := n.config.Load().Converged() // first: the holdings are at least as new

@@ -12,13 +12,13 @@ import (
 	"testing"
 )
 
-// Releases are the commits of 0.1.0, 0.2.0 and 0.3.0. What works against them works against every
-// later build, and their nodes work beside the present one's.
-var Releases = []string{
-	"623023c6ad93e720aeec719b26d3d70a47d3bdb2",
-	"f78ee51b7adc9ea11a9dfb60c7ee9d7d8eeb6a04",
-	"1969993e01ab7d23a5e4a8b33cb6bbdd5d3fb680",
-}
+// The commits of the releases that tests build. Data of all releases is in internal/e2e/testdata.
+const (
+	// LastRelease is 0.3.0. Its nodes work beside those of the present build.
+	LastRelease = "1969993e01ab7d23a5e4a8b33cb6bbdd5d3fb680"
+	// OldRelease is 0.2.0. Its clients and its data work with the present build, and its nodes do not.
+	OldRelease = "f78ee51b7adc9ea11a9dfb60c7ee9d7d8eeb6a04"
+)
 
 // Released builds the program of a commit from the git history, with the Go settings of everything
 // else, and returns its path. It is kept in .tools, where make clean removes it. The test is

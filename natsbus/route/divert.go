@@ -26,7 +26,6 @@ const (
 	becauseParting                      // it parts with its clients
 	becauseReader                       // it is a reader, and takes no part in hand-overs
 	becauseNeighbour                    // another node stops with write subscriptions
-	becauseMixed                        // Compat 0.2.0: copies may be those of other nodes
 )
 
 const (
@@ -178,7 +177,7 @@ func (g *gates) take(m *nats.Msg, t trust) {
 	asked := server.Asked(m.Subject)
 	store := rr.cfg.Server.StoreOf(asked)
 	if isCopy(m) {
-		if t == foreign {
+		if rr.cfg.Server.MetOldPeer() { // it may be that server's copy, and the node is ending
 			return
 		}
 		if store != api.ClusterStore && (t == doubtful || rr.Reaches(store)) {
@@ -237,7 +236,7 @@ func (g *gates) fence(ctx context.Context) error {
 func (g *gates) divertByRole() {
 	rr := g.router
 	g.divertWhile(becauseReader, rr.cfg.IsReader != nil && rr.cfg.IsReader())
-	g.divertWhile(becauseMixed, rr.links.mixed())
+	rr.links.look() // greets new links, and forgets a parting node whose link is gone
 	g.divertWhile(becauseNeighbour, rr.links.anyParting())
 }
 

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/api"
-	"github.com/quorate/quorate/internal/watch"
 	"github.com/quorate/quorate/natsbus/peer"
 	"github.com/quorate/quorate/raftnode"
 )
@@ -58,8 +57,6 @@ type question struct {
 	Leads bool `json:"leads,omitempty"`
 	// First says that the subscription relieves no other.
 	First bool `json:"first,omitempty"`
-	// Pass makes askOpen release the gate only. Compat 0.2.0: its leaders divert a flood so.
-	Pass bool `json:"pass,omitempty"`
 }
 
 var errNo = errors.New("no")
@@ -189,8 +186,6 @@ func (r *Route) handOver(ctx context.Context, view raftnode.Leadership, claimant
 	}
 	r.direct.release(r.outlet(&r.direct))
 	if !subscribed || !r.leadsIn(view.Term) && r.sub.others() > 0 { // the gates are left to the next leader
-		// Compat 0.2.0: such nodes cannot claim.
-		rr.round(slices.DeleteFunc(nodes, func(node string) bool { return rr.cfg.Peers.Knows(node, askClaim) }), askOpen, q)
 		return
 	}
 	if len(nodes) > 0 {
@@ -255,9 +250,6 @@ func (r *Route) onRelieve(ctx context.Context, q question) error {
 
 // onOpen opens the gate, and returns when the diverted writes are replied to.
 func (r *Route) onOpen(ctx context.Context, q question) error {
-	if q.Pass {
-		return r.closeGate(q, diverted)
-	}
 	// The leader may have heard sooner that the relay is gone. Until this node's server knows it
 	// too, it would send writes there.
 	if !q.First {
@@ -296,14 +288,10 @@ func (r *Route) follow(leader string) (undo func()) {
 // claim has the owner open this node's gate, and relieve it if it is a relay.
 func (r *Route) claim(ctx context.Context) {
 	rr := r.router
-	switch owner := rr.Owner(ctx, r.store); {
-	case owner == "":
-	case rr.cfg.Peers.Knows(owner, askClaim):
+	if owner := rr.Owner(ctx, r.store); owner != "" {
 		ctx, cancel := context.WithTimeout(ctx, roundWait)
 		defer cancel()
 		rr.cfg.Peers.Confirm(ctx, owner, askClaim, question{Store: r.store, From: rr.cfg.Self})
-	default:
-		r.retire(ctx, owner)
 	}
 }
 
@@ -318,30 +306,4 @@ func (r *Route) onClaim(ctx context.Context, q question) error {
 		r.handOver(ctx, view, q.From)
 	}
 	return yesIf(owns)
-}
-
-// retire opens the gate and unsubscribes without the owner's help, in a quiet moment if there is
-// one. Writes on their way to the subscription would be lost.
-//
-// Compat 0.1.0: its leaders relieve no relay. Compat 0.2.0: its leaders know no claims.
-func (r *Route) retire(ctx context.Context, owner string) {
-	r.mu.Lock()
-	busy := r.gate.closer == owner && time.Since(r.gate.since) < roundWait
-	r.mu.Unlock()
-	if busy {
-		return // the owner is going to open the gate
-	}
-	const quietFor = 250 * time.Millisecond
-	patience, cancel := context.WithTimeout(ctx, roundWait)
-	defer cancel()
-	seen := int64(-1)
-	watch.Poll(patience, quietFor, func() bool {
-		before := seen
-		seen = r.sub.handled.Load()
-		return seen == before || !r.sub.exists()
-	})
-	if r.queue.writes.Drain(patience); ctx.Err() == nil {
-		r.sub.unsubscribe()
-		r.openGate(anyTerm)
-	}
 }

@@ -5,10 +5,8 @@ import (
 	"encoding/json"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
-	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/internal/watch"
 	"github.com/quorate/quorate/natsbus/peer"
 	"github.com/quorate/quorate/natsbus/server"
@@ -17,12 +15,10 @@ import (
 // links watches the connections to other nodes' servers. Subscriptions and their markers come and go
 // with them in any order, so for a moment a missing marker proves nothing.
 type links struct {
-	router        *Router
-	earlierMember atomic.Bool
+	router *Router
 
-	mu      sync.Mutex // guards what follows
-	known   map[server.Link]*link
-	earlier map[string]bool // nodes, by name, whose last link was server.Link.Earlier
+	mu    sync.Mutex // guards what follows
+	known map[server.Link]*link
 }
 
 type link struct {
@@ -62,7 +58,6 @@ type trust int
 const (
 	trusted  trust = iota // no write subscription has the request
 	doubtful              // one may have it, at a node that has come or gone
-	foreign               // a node of an earlier build sees to it
 )
 
 // look notes which links have come and gone. It judges the copies that have met no marker before the
@@ -73,7 +68,7 @@ func (l *links) look() (t trust, soon bool) {
 	now := l.router.cfg.Server.Links()
 	for _, id := range now {
 		if l.known[id] == nil {
-			l.known[id], l.earlier[id.Node] = &link{since: time.Now()}, id.Earlier
+			l.known[id] = &link{since: time.Now()}
 			go l.greet(id) // ends with the answer, or with the link
 		}
 	}
@@ -83,12 +78,10 @@ func (l *links) look() (t trust, soon bool) {
 			go l.forget(id) // ends with the fence
 		}
 		switch {
-		case id.Earlier:
-			t = foreign
 		case k.lost && k.stage != parted:
-			t = max(t, doubtful)
+			t = doubtful
 		case k.stage == greeting:
-			t, soon = max(t, doubtful), soon || time.Since(k.since) < greetWait
+			t, soon = doubtful, soon || time.Since(k.since) < greetWait
 		}
 	}
 	return t, soon
@@ -97,7 +90,7 @@ func (l *links) look() (t trust, soon bool) {
 // greet waits for any answer of the node, which comes behind its subscriptions.
 func (l *links) greet(id server.Link) {
 	rr := l.router
-	for pause := time.Millisecond; !id.Earlier && slices.Contains(rr.cfg.Server.Links(), id); pause = min(2*pause, greetWait) {
+	for pause := time.Millisecond; slices.Contains(rr.cfg.Server.Links(), id); pause = min(2*pause, greetWait) {
 		ctx, cancel := context.WithTimeout(rr.ctx, roundWait)
 		_, err := rr.cfg.Peers.Ask(ctx, id.Node, askLinked, news{})
 		if cancel(); err == nil {
@@ -138,16 +131,6 @@ func (l *links) anyParting() bool {
 		}
 	}
 	return false
-}
-
-// mixed reports whether a node of an earlier build is linked, or is a member. It sets earlierMember.
-func (l *links) mixed() bool {
-	t, _ := l.look()
-	members, _ := l.router.members.Nodes()
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.earlierMember.Store(slices.ContainsFunc(members, func(m api.NodeInfo) bool { return l.earlier[m.Name] }))
-	return t == foreign || l.earlierMember.Load()
 }
 
 // tell tells all nodes how far this one is with stopping. They answer when they have looked at their

@@ -75,16 +75,12 @@ func (rr *Router) whoConfirms(ctx context.Context, q question) string {
 
 // AwaitLeader wakes the store, and returns its leader once writes of this node's clients reach it.
 func (rr *Router) AwaitLeader(ctx context.Context, store Store) (leader string, err error) {
-	find := rr.Leader
-	if !rr.MaySleep() { // Compat 0.2.0: its nodes need the subscription.
-		find = rr.Owner
-	}
 	for {
 		var changed <-chan struct{}
 		r := rr.Find(store.Name) // closes the route that lingers for an earlier store of the name
 		if r != nil && r.store.Incarnation >= store.Incarnation {
 			changed = r.changed.Next()
-			if leader = find(ctx, store); leader != "" {
+			if leader = rr.Leader(ctx, store); leader != "" {
 				return leader, nil
 			}
 			if r.Replica() == nil {

@@ -112,7 +112,7 @@ type Router struct {
 func New(ctx context.Context, cfg Config) *Router {
 	rr := &Router{cfg: cfg, ctx: ctx, moves: make(chan struct{}, movesAtOnce), diverts: make(chan struct{}, divertsAtOnce), routes: make(map[string]*Route)}
 	rr.gates.router = rr
-	rr.links = links{router: rr, known: make(map[server.Link]*link), earlier: make(map[string]bool)}
+	rr.links = links{router: rr, known: make(map[server.Link]*link)}
 	return rr
 }
 

@@ -29,15 +29,13 @@ func (r *Route) divertEverywhere(q question) (diverted []string, all bool) {
 	var asked []string
 	for {
 		nodes := slices.DeleteFunc(rr.withoutReaders(rr.memberIDs()), func(node string) bool {
-			return slices.Contains(asked, node) || !rr.cfg.Peers.Knows(node, askDivert) // Compat 0.2.0: it diverts by itself
+			return slices.Contains(asked, node) || !rr.cfg.Peers.Knows(node, askDivert) // a node that does not serve takes no copies
 		})
 		if len(nodes) == 0 { // none has begun to serve meanwhile
 			return diverted, len(diverted) == len(asked)
 		}
 		asked, diverted = append(asked, nodes...), append(diverted, rr.round(nodes, askDivert, q)...)
-		if rr.MaySleep() { // Compat 0.2.0: otherwise there are no copies, and its nodes wait for the subscription.
-			watch.Pause(rr.ctx, settleFor)
-		}
+		watch.Pause(rr.ctx, settleFor)
 	}
 }
 
@@ -46,9 +44,6 @@ func (r *Route) onUndivert(_ context.Context, q question) error {
 	r.follow("")
 	return r.openGate(q.Term)
 }
-
-// MaySleep reports whether every member would wake a store for a write.
-func (rr *Router) MaySleep() bool { return !rr.links.earlierMember.Load() }
 
 // Withdraw takes away the write subscription of a store that this node leads, without the loss of a
 // request. Writes still reach the leader, by way of their clients' nodes. After undo, the node

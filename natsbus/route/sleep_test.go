@@ -7,12 +7,14 @@ import (
 	"testing"
 	"time"
 
+	natsd "github.com/nats-io/nats-server/v2/server"
 	"github.com/nats-io/nats.go"
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/internal/watch"
 	"github.com/quorate/quorate/natsbus/form"
 	"github.com/quorate/quorate/natsbus/peer"
+	"github.com/quorate/quorate/natsbus/server"
 )
 
 // sleep closes the store, which node a leads.
@@ -43,6 +45,42 @@ func TestCopiesStayAtTheirNode(t *testing.T) {
 	defer w.mu.Unlock()
 	if len(w.written) != 60 {
 		t.Errorf("%d writes of 60", len(w.written))
+	}
+}
+
+// An old server routes copies. Its own cluster handles the write, so a node must not even reply.
+func TestCopiesOfAnOldPeerAreIgnored(t *testing.T) {
+	w := newWorld(t)
+	w.sleep()
+	m := w.all[0]
+	account := natsd.NewAccount(server.ClientAccount)
+	old, err := natsd.NewServer(&natsd.Options{
+		ServerName: "old", Host: "127.0.0.1", Port: -1, NoSigs: true, NoLog: true,
+		Accounts: []*natsd.Account{account}, Users: []*natsd.User{{Username: "u", Account: account}}, NoAuthUser: "u",
+		Cluster: natsd.ClusterOpts{Name: "c", Host: "127.0.0.1", Port: -1, PoolSize: -1},
+		Routes:  natsd.RoutesFromStr("nats-route://" + m.cfg.Server.NATS.ClusterAddr().String()),
+	})
+	w.must(err)
+	old.Start()
+	t.Cleanup(old.Shutdown)
+	nc, err := nats.Connect("", nats.InProcessServer(old))
+	w.must(err)
+	t.Cleanup(nc.Close)
+	account, err = old.LookupAccount(server.ClientAccount)
+	w.must(err)
+	here, subject := m.connect(), "es.orders.write.x"
+	w.must(here.conn.Flush())
+	w.await("the old server knows the subscriptions", func() bool {
+		return account.Interest(subject) == len(w.all) && account.Interest(here.replies.Subject) > 0
+	})
+	w.must(nc.PublishRequest(subject, here.replies.Subject, []byte("copy")))
+	w.must(nc.Publish(here.replies.Subject, []byte("after the copy")))
+	_, err = here.replies.NextMsg(time.Minute)
+	w.must(err)
+	w.await("the copy is looked at", func() bool { return m.gates.fence(t.Context()) == nil })
+	w.must(errors.Join(m.cfg.Server.Flush(t.Context()), here.conn.Flush()))
+	if replies, _, _ := here.replies.Pending(); replies > 0 || !w.asleep.Load() {
+		t.Errorf("the copy has got %d replies; the store still sleeps: %v", replies, w.asleep.Load())
 	}
 }
 

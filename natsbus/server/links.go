@@ -1,6 +1,8 @@
 package server
 
 import (
+	"errors"
+	"fmt"
 	"slices"
 
 	natsd "github.com/nats-io/nats-server/v2/server"
@@ -23,22 +25,34 @@ func keepCopiesLocal(opts *natsd.Options) {
 type Link struct {
 	ID   uint64 // another one for each connection
 	Node string
-	// Earlier: the node is of a build that sends copies of writes over routes. Compat 0.2.0.
-	Earlier bool
 }
 
+// ErrOldPeer means that a linked server lacks the rule of keepCopiesLocal, as those of 0.1.0 and
+// 0.2.0 do. It sends this node copies of writes that a leader receives too.
+var ErrOldPeer = errors.New("writes could be carried out twice")
+
 // Links lists the links. One is listed before the server knows any subscription by it, and no longer
-// when the server begins to forget them.
+// when the server begins to forget them. The first link to an old peer is reported to
+// Config.OnOldPeer.
 func (s *Server) Links() []Link {
 	routes, _ := s.NATS.Routez(nil) // it has no error
 	var links []Link
 	for _, r := range routes.Routes {
-		if r.NumSubs > 0 { // a route that closes is emptied first, and leaves the list last
-			links = append(links, Link{r.Rid, r.RemoteName, r.Export == nil || !slices.Contains(r.Export.Deny, denyOwn)})
+		if r.NumSubs == 0 { // a route that closes is emptied first, and leaves the list last
+			continue
+		}
+		links = append(links, Link{r.Rid, r.RemoteName})
+		old := r.Export == nil || !slices.Contains(r.Export.Deny, denyOwn)
+		if old && !s.metOldPeer.Swap(true) && s.cfg.OnOldPeer != nil {
+			s.cfg.OnOldPeer(fmt.Errorf("node %s runs release 0.2.0 or earlier, or is another NATS server, so %w; "+
+				"upgrade every node to 0.3.0 first, or stop all older nodes before you start this one", r.RemoteName, ErrOldPeer))
 		}
 	}
 	return links
 }
+
+// MetOldPeer reports whether Links has ever listed an old peer. If so, no copy may be carried out.
+func (s *Server) MetOldPeer() bool { return s.metOldPeer.Load() }
 
 // Name returns the node's name.
 func (s *Server) Name() string { return s.cfg.Name }

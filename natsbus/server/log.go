@@ -135,6 +135,7 @@ func (s *Server) tick() {
 		case <-s.closed:
 			return
 		}
+		s.Links() // notices an old peer, whether or not the node serves
 		s.ticks.Notify()
 		s.checkBacklog(true)
 	}

@@ -35,6 +35,9 @@ type Config struct {
 	Prefix        string   // of all subjects
 	Logger        *slog.Logger
 
+	// OnOldPeer is called at most once, with an ErrOldPeer. The node must then end.
+	OnOldPeer func(error)
+
 	// Admins are the public keys of cluster admins, whatever the records of users say.
 	Admins []string
 	// Guarded: there were users when this node ran last, or there are to be some from the cluster's
@@ -89,6 +92,8 @@ type Server struct {
 	backlog backlog
 	closing sync.Once
 	closed  chan struct{}
+
+	metOldPeer atomic.Bool
 }
 
 // Start returns once the server listens.

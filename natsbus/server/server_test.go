@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"net"
@@ -28,6 +29,45 @@ func start(t *testing.T, cfg Config) *Server {
 	}
 	t.Cleanup(s.Close)
 	return s
+}
+
+// The peer connects to the node, or the node to the peer.
+func TestAnOldPeerIsReported(t *testing.T) {
+	for _, nodeJoins := range []bool{true, false} {
+		reports := make(chan error, 2)
+		cfg := Config{Name: "n1", OnOldPeer: func(err error) { reports <- err }}
+		opts := &natsd.Options{
+			ServerName: "old", Host: "127.0.0.1", Port: -1, NoSigs: true, NoLog: true, Accounts: []*natsd.Account{natsd.NewAccount(ClientAccount)},
+			Cluster: natsd.ClusterOpts{Name: "c", Host: "127.0.0.1", Port: -1, PoolSize: -1},
+		}
+		var s *Server
+		if !nodeJoins {
+			s = start(t, cfg)
+			start(t, Config{Name: "n2", Routes: []string{s.NATS.ClusterAddr().String()}})
+			if await(t, "the nodes are linked", func() bool { return len(s.Links()) == 1 }); s.MetOldPeer() {
+				t.Fatal("a node of this build counts as old")
+			}
+			opts.Routes = natsd.RoutesFromStr("nats-route://" + s.NATS.ClusterAddr().String())
+		}
+		old, err := natsd.NewServer(opts)
+		if err != nil {
+			t.Fatal(err)
+		}
+		old.Start()
+		t.Cleanup(old.Shutdown)
+		if err := awaitListening(old, nil); err != nil {
+			t.Fatal(err)
+		}
+		if nodeJoins {
+			cfg.Routes = []string{old.ClusterAddr().String()}
+			s = start(t, cfg)
+		}
+		await(t, "the peer is reported", func() bool { return len(reports) > 0 })
+		s.Links()
+		if err := <-reports; !errors.Is(err, ErrOldPeer) || !strings.Contains(err.Error(), "node old ") || len(reports) > 0 || !s.MetOldPeer() {
+			t.Errorf("the report is %q, and %d more follow", err, len(reports))
+		}
+	}
 }
 
 func await(t *testing.T, what string, ok func() bool) {
