@@ -297,7 +297,7 @@ func (d *Directory) hear(h Hello) bool {
 		old.ahead = nil
 	}
 	d.seen[h.ServerID] = seen{hello: h, at: now, up: old.up, told: old.told, ahead: compared(old.ahead, h, now)}
-	// Compat 0.2.0: its nodes pass a roster on without saying who is a reader.
+	// A node drops what it does not know of a roster above its own level.
 	if h.State == Formed && h.Roster != nil && h.Plan.Cluster == d.disk.Plan.Cluster && h.Roster.Level <= max(h.Level, usualLevel) {
 		d.adoptLocked(*h.Roster)
 	}

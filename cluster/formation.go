@@ -56,7 +56,7 @@ type Hello struct {
 	State    State  `json:"state"`
 	Plan     Plan   `json:"plan"`
 	Leaving  bool   `json:"leaving,omitempty"` // the node is stopping on purpose
-	// Level is what the node can do, see Level; 0 from nodes of 0.1.0.
+	// Level is what the node can do, see Level.
 	Level int `json:"level,omitempty"`
 	// Roster says who is in the cluster; left out as long as that is who formed it.
 	Roster *configsvc.Roster `json:"roster,omitempty"`

@@ -20,7 +20,7 @@ func (d *Directory) Decide(r *configsvc.Roster, verb, name string, q api.MemberR
 		return err
 	}
 	if *q.Reader {
-		return makeReader(r, name, self, heard)
+		return makeReader(r, name, self)
 	}
 	r.Find(name).Reader = false
 	return nil
@@ -46,13 +46,7 @@ func decide(r *configsvc.Roster, verb, name string, lost bool, self Hello, heard
 	case member == nil && verb != "add":
 		return api.ErrUnknownNode.With("%s is not a node of this cluster; its nodes are %s", name, strings.Join(r.Names(), ", "))
 	}
-	except := "" // whose level does not matter
-	if verb == "replace" || lost {
-		except = name
-	}
-	if err := raise(r, except, self, heard); err != nil {
-		return err
-	}
+	r.Raise()
 	switch verb {
 	case "add":
 		return add(r, name, self, heard)
@@ -154,40 +148,4 @@ func leave(r *configsvc.Roster, member *configsvc.RosterNode, lost bool, self He
 		member.Leaving = true
 	}
 	return nil
-}
-
-// raise brings the roster to usualLevel, if all its nodes can do that, and refuses the
-// change if they cannot do what any change needs.
-func raise(r *configsvc.Roster, except string, self Hello, heard map[string]seen) *api.Error {
-	level := usualLevel
-	// Compat 0.1.0: old, silent and both refusals can go. Rosters of level 0 stay on disks, and
-	// must still be raised.
-	var old, silent []string
-	for _, n := range r.Nodes {
-		if n.ServerID == self.ServerID || n.Name == except || slices.Contains(self.Plan.Recovery.Lost, n.ServerID) {
-			continue
-		}
-		s, known := heard[n.ServerID]
-		if level = min(level, s.hello.Level); s.hello.Level > 0 {
-			continue
-		}
-		if known {
-			old = append(old, n.Name)
-		} else {
-			silent = append(silent, n.Name)
-		}
-	}
-	r.Level = max(r.Level, level)
-	switch {
-	case r.Level > 0:
-		return nil
-	case len(old) > 0:
-		return api.ErrFeature.With("the members of a cluster can change once all nodes run this version; upgrade %s", strings.Join(old, ", "))
-	}
-	return api.ErrFeature.With("%s was not heard since node %s was started, so it is not known whether it runs a version that lets members change; start it, or retry in a moment", strings.Join(silent, ", "), self.Name)
-}
-
-// Raise brings a roster to the usual level when all its nodes are up and can do that.
-func (d *Directory) Raise(r *configsvc.Roster) *api.Error {
-	return raise(r, "", d.hello(), d.heard())
 }

@@ -42,7 +42,7 @@ func TestDecide(t *testing.T) {
 		{"a removal is taken back", cLeaves, []Hello{b, c}, "add", "c", false, "a~1 b~1 c~1"},
 		{"two of one name", as, []Hello{b, c, fresh, hello("d~2", able)}, "add", "d", false, "two new nodes are named d"},
 		{"an old build", as, []Hello{b, c, hello("d~1", old)}, "add", "d", false, "too old"},
-		{"a member of an old build", with(func(r *configsvc.Roster) { r.Level = 0 }), []Hello{b, member("c~1", old), fresh}, "add", "d", false, "upgrade c"},
+		{"a roster of level 0, and a member is down", with(func(r *configsvc.Roster) { r.Level = 0 }), []Hello{b, fresh}, "add", "d", false, "a~1 b~1 c~1 d~1"},
 		{"a new disk, added", as, []Hello{b, hello("c~2", able)}, "add", "c", false, "quorate cluster replace c"},
 		{"a new disk", as, []Hello{b, hello("c~2", able)}, "replace", "c", false, "a~1 b~1 c~2"},
 		{"the old disk is up", as, []Hello{b, c, hello("c~2", able)}, "replace", "c", false, "is up; nothing is to be replaced"},
@@ -85,6 +85,9 @@ func TestDecide(t *testing.T) {
 					t.Errorf("refused with %q, want %q", got[0], r.want)
 				}
 				return
+			}
+			if next.Level < usualLevel {
+				t.Errorf("the roster stays at level %d", next.Level)
 			}
 			for _, n := range next.Nodes {
 				got = append(got, n.ServerID)

@@ -62,18 +62,9 @@ func (d *Directory) lagLocked(reader string, self Hello) time.Duration {
 }
 
 // makeReader takes a member's vote, or says why not.
-func makeReader(r *configsvc.Roster, name string, self Hello, heard map[string]seen) *api.Error {
+func makeReader(r *configsvc.Roster, name string, self Hello) *api.Error {
 	if err := keepsAVoter(r, name, self); err != nil {
 		return err
-	}
-	for _, n := range r.Nodes {
-		switch s, known := heard[n.ServerID]; {
-		case r.Level >= configsvc.ReadersLevel, n.ServerID == self.ServerID, slices.Contains(self.Plan.Recovery.Lost, n.ServerID):
-		case !known:
-			return api.ErrFeature.With("node %s was not heard since node %s was started, so it is not known whether its version knows readers; start it, or retry in a moment", n.Name, self.Name)
-		case s.hello.Level < configsvc.ReadersLevel:
-			return api.ErrFeature.With("a cluster can have readers once all nodes run this version; upgrade %s", n.Name)
-		}
 	}
 	r.Level, r.Find(name).Reader = max(r.Level, configsvc.ReadersLevel), true
 	return nil

@@ -20,7 +20,7 @@ type Recovery struct {
 	Count int      `json:"count"` // how often the cluster was recovered
 	Lost  []string `json:"lost"`  // server ids of the disks that were declared lost, sorted
 	// Heard is the highest count that the node has heard of. Whoever is lost by a later one, and knows
-	// it, does not serve.
+	// it, does not serve. Compat 0.3.0: only its nodes read this.
 	Heard int `json:"heard,omitempty"`
 }
 
@@ -141,15 +141,11 @@ func recoveryTrouble(self Hello, others []Hello) (t trouble) {
 	if slices.Contains(ours.Lost, self.ServerID) {
 		return refuse("the cluster was recovered without the disk of this node, %s, which was declared lost: "+replaceDisk, self.ServerID, name)
 	}
-	var serve []string // lost disks whose nodes are of a build that does not know of recoveries
 	for _, h := range others {
 		if h.State != Formed || h.Plan.Cluster != self.Plan.Cluster {
 			continue
 		}
 		theirs, lost := h.Plan.Recovery, slices.Contains(ours.Lost, h.ServerID)
-		if lost && max(theirs.Count, theirs.Heard) < ours.Count {
-			serve = append(serve, h.ServerID)
-		}
 		switch {
 		case declares(h, self):
 			return refuse("the cluster was recovered without the disk of this node, %s, which was declared lost, says %s: "+replaceDisk+". If that was a mistake, stop %s, and this node goes on", self.ServerID, h.Name, name, h.Name)
@@ -163,9 +159,6 @@ func recoveryTrouble(self Hello, others []Hello) (t trouble) {
 		case theirs.Count < ours.Count:
 			t.warning = fmt.Sprintf("node %s does not know that the cluster was recovered from the loss of most disks: stop it, and run the same quorate recover … --accept-loss on its data directory, with this release", h.Name)
 		}
-	}
-	if len(serve) > len(self.Plan.Members)/2 {
-		return refuse("%s run with disks that were declared lost, of a release that does not know it, and are a majority of the old cluster: what is written goes there, and would go to both. Stop them, or upgrade them", strings.Join(names(serve), ", "))
 	}
 	return t
 }

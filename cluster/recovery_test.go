@@ -140,20 +140,3 @@ func TestALostDiskRemembers(t *testing.T) {
 		})
 	}
 }
-
-// TestLostDisksOfAnEarlierBuild: they do not hear that they are lost. As a majority they would take writes beside those that were recovered, so these refuse, and all writes go to one history.
-func TestLostDisksOfAnEarlierBuild(t *testing.T) {
-	p := planOf([]string{"a~1", "b~1", "c~1"})
-	self := hello("a~1", in(Formed, without(p, "b~1", "c~1")))
-	old := []Hello{hello("b~1", in(Formed, p)), hello("c~1", in(Formed, p))}
-	if got := recoveryTrouble(self, slices.Clone(old)); !got.foreign || !strings.Contains(got.reason, "b, c run with disks that were declared lost") {
-		t.Errorf("two of three: %+v", got)
-	}
-	if got := recoveryTrouble(self, slices.Clone(old[:1])); got.reason != "" || got.warning == "" {
-		t.Errorf("one, which nothing is written to: %+v", got)
-	}
-	old[1].Plan.Recovery.Heard = 1
-	if got := recoveryTrouble(self, old); got.reason != "" || got.warning == "" {
-		t.Errorf("two, and one of them refuses itself: %+v", got)
-	}
-}

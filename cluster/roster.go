@@ -16,7 +16,7 @@ import (
 //	2   readers
 const Level = configsvc.ReadersLevel
 
-// usualLevel is as far as a cluster is raised that has no readers: it can go back to 0.2.0.
+// usualLevel is as far as a cluster is raised that has no readers: 0.2.0 can still read its data.
 const usualLevel = 1
 
 // levelCommands is the highest kind of command in a store's log that every node of a level can

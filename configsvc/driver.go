@@ -16,8 +16,8 @@ import (
 const (
 	driveEvery    = 5 * time.Second // while a node leaves; else the configuration's changes are enough
 	driveParallel = 16              // records that are written at once
-	// raiseAfter is how long all nodes run a build that can do more before the cluster counts on it.
-	// Until then the build before can be started again. Who asks for what needs it does not wait.
+	// raiseAfter is how long a roster stays at level 0, at which 0.1.0 can still read the data. A
+	// request that needs a higher level raises it at once.
 	raiseAfter = time.Hour
 )
 
@@ -34,7 +34,7 @@ func (s *Service) drive(ctx context.Context) {
 	defer s.done.Done()
 	tick := time.NewTicker(driveEvery)
 	defer tick.Stop()
-	var able time.Time // since when all nodes can do more than the roster's level says
+	var able time.Time // since when the roster's level is due to be raised
 	var placed uint64  // at this position of the config store all replicas were where they are to be
 	for {
 		select {
@@ -59,12 +59,10 @@ func (s *Service) drive(ctx context.Context) {
 	}
 }
 
-// raise raises the cluster's level when all nodes have been able to for long enough. It returns since
-// when they are.
+// raise raises the cluster's level when that has been due for long enough. It returns since when it
+// is due.
 func (s *Service) raise(ctx context.Context, able, now time.Time) time.Time {
-	next := s.Roster().Clone()
-	level := next.Level
-	if s.cfg.Raise == nil || s.cfg.Raise(&next) != nil || next.Level == level {
+	if s.Roster().Level > 0 {
 		return time.Time{}
 	}
 	if able.IsZero() {
@@ -73,11 +71,20 @@ func (s *Service) raise(ctx context.Context, able, now time.Time) time.Time {
 	if now.Sub(able) >= raiseAfter {
 		ctx, cancel := context.WithTimeout(ctx, tidyTimeout)
 		defer cancel()
-		if _, err := s.ChangeRoster(ctx, "level", "", s.cfg.Raise); err != nil {
+		if err := s.RaiseLevel(ctx); err != nil {
 			s.cfg.Logger.Warn("the cluster's level is not raised yet", "error", err)
 		}
 	}
 	return able
+}
+
+// RaiseLevel writes a roster of level 1, unless the roster has that level or a higher one.
+func (s *Service) RaiseLevel(ctx context.Context) *api.Error {
+	if s.Roster().Level > 0 {
+		return nil
+	}
+	_, err := s.ChangeRoster(ctx, "level", "", func(r *Roster) *api.Error { r.Raise(); return nil })
+	return err
 }
 
 // placeStores writes new places of replicas into the records of all stores that need them. It reports
@@ -85,7 +92,7 @@ func (s *Service) raise(ctx context.Context, able, now time.Time) time.Time {
 func (s *Service) placeStores(ctx context.Context, placed uint64) (all bool) {
 	s.mu.Lock()
 	var moves []move
-	if s.view.roster.Level > 0 { // Compat 0.1.0: else every node is in all records. The check goes with the one below.
+	if s.view.roster.Level > 0 { // at level 0 every store is on all nodes, see place
 		moves = s.view.moves(s.view.changedAfter(placed), &s.view.roster, len(s.cfg.Founders), s.down())
 	}
 	s.mu.Unlock()
@@ -167,8 +174,7 @@ func (s *Service) place(c *change, exists bool, load map[string]int) *api.Error 
 	if len(r.Readers()) > 0 && len(r.Voters()) == 0 { // see promoteSurvivors
 		return api.ErrNotReady.With("the cluster was recovered from a reader, which is about to become a voter; retry shortly")
 	}
-	// Compat 0.1.0: its nodes take every member for one that has a replica. This branch can go
-	// once a roster of level 0 is raised at the start.
+	// Data of 0.1.0: at level 0 a record names no places, and every member has a replica.
 	if r.Level == 0 {
 		if !exists {
 			c.Members = r.ServerIDs()

@@ -255,3 +255,7 @@ func (s *Service) Record(name string) (api.StoreRecord, bool) {
 	defer s.mu.Unlock()
 	return s.view.get(name)
 }
+
+// Raise brings the roster to level 1, which every node has. A new cluster and the data of 0.1.0
+// begin at level 0.
+func (r *Roster) Raise() { r.Level = max(r.Level, 1) }

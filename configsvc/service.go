@@ -33,8 +33,6 @@ type Config struct {
 	// Holds returns how many replicas of stores the node with the server id says that it has; false
 	// while that is not known.
 	Holds func(serverID string) (replicas int, known bool)
-	// Raise brings a roster to the level of this program, if all nodes can do that; nil: nobody does.
-	Raise func(*Roster) *api.Error
 	// Lost reports whether the disk with the server id was declared lost: a new store does not begin
 	// there. Nil: none was.
 	Lost func(serverID string) bool

@@ -20,8 +20,8 @@ const (
 	authStream = "auth.required" // whether clients need a user
 )
 
-// Types of their events. Each holds the whole record. Nodes of 0.1.0 do not know them, and end when
-// they meet one, so they are written at a roster's level of 1 or more only.
+// Types of their events. Each holds the whole record. Release 0.1.0 does not know them, and ends when
+// it meets one, so they are written at a roster's level of 1 or more only.
 const (
 	eventUserChanged = "UserChanged"
 	eventUserDeleted = "UserDeleted"

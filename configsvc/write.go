@@ -243,8 +243,8 @@ func (s *Service) decide(id string, wishes []wish, last []int64, old []entry) ([
 // append writes the events if each of their streams is still at its last version.
 func (s *Service) append(events []api.NewEvent, last []int64) (*Result, *api.Error) {
 	a := &stores.Append{Expected: api.ExpectAny, Events: events}
-	// Compat 0.1.0: one event goes the way that its nodes know. This branch can go once every
-	// roster has level 1.
+	// One event needs no conditions. With a roster of level 0 they are refused until every member
+	// has been heard.
 	if len(events) == 1 {
 		a.Stream, a.Expected = events[0].Stream, last[0]
 	} else {

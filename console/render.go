@@ -88,9 +88,6 @@ func (v *visit) fail(err error) {
 	if !errors.As(err, &e) && errors.Is(err, context.DeadlineExceeded) {
 		e = api.ErrTimeout
 	}
-	if errors.Is(e, api.ErrUnknownVerb) { // Compat 0.2.0: a node without a replica has asked one of that release.
-		e = api.ErrFeature.With("the nodes that have this store run a release without the console; upgrade them")
-	}
 	v.Title, v.Data, v.Every = "That did not work", e, 0
 	switch e.Code {
 	case http.StatusForbidden:

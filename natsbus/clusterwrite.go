@@ -101,8 +101,8 @@ func (w *memberWrite) carryOut(ctx context.Context) (any, *api.Error) {
 		before = r.Clone()
 		if w.verb == "set" {
 			applySettings(r, &w.set)
-			err = be.Directory.Raise(r)
-			if err == nil && w.set.Replicas > len(r.Voters()) {
+			r.Raise()
+			if w.set.Replicas > len(r.Voters()) {
 				err = api.ErrBadRequest.With("%d replicas need as many nodes, and the cluster has %d", w.set.Replicas, len(r.Voters()))
 			}
 		} else {

@@ -3,7 +3,6 @@ package natsbus
 import (
 	"cmp"
 	"context"
-	"errors"
 
 	"github.com/nats-io/nuid"
 
@@ -140,8 +139,7 @@ func (w *configWrite) carryOut(ctx context.Context) (any, *api.Error) {
 // writeConfig has the configuration changed by this node, which must lead the store config.
 func (co *configurator) writeConfig(ctx context.Context, id string, changes []api.StoreChange) (*configsvc.Result, *api.Error) {
 	be := co.backend.Load()
-	// Compat 0.1.0: what such nodes cannot follow waits until all nodes can.
-	needs := len(changes) > 1 // else such a node may see a part of them, for a moment
+	needs := len(changes) > 1 // level 1 of the roster: for conditions, and for places of replicas
 	for _, c := range changes {
 		if c.Put != nil && c.Put.Options != nil && (c.Put.Options.Replicas > 0 || c.Put.Options.Nodes != "") {
 			needs = true
@@ -151,12 +149,8 @@ func (co *configurator) writeConfig(ctx context.Context, id string, changes []ap
 			}
 		}
 	}
-	if needs && be.Config.Roster().Level == 0 {
-		_, err := be.Config.ChangeRoster(ctx, "level", "", be.Directory.Raise)
-		if errors.Is(err, api.ErrFeature) && len(changes) > 1 {
-			err = err.With("stores can be changed together once all nodes run this version; nothing was written (%s)", err.Description)
-		}
-		if err != nil {
+	if needs {
+		if err := be.Config.RaiseLevel(ctx); err != nil {
 			return nil, err
 		}
 	}

@@ -242,14 +242,12 @@ func (ss *submissions) askSubmission(ctx context.Context, id string) (found *api
 	var mu sync.Mutex // guards found and silent
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	up := ss.others()
 	peer.Each(ctx, ss.backend.Load().Directory.Members(), silentFor, func(ctx context.Context, member string) error {
 		raw, err := ss.peers.Ask(ctx, member, askSubmission, []byte(id))
 		mu.Lock()
 		defer mu.Unlock()
 		var res api.SubmissionResponse
 		switch {
-		case errors.Is(err, nats.ErrNoResponders) && slices.Contains(up, member): // Compat 0.1.0: such a node has none.
 		case err != nil:
 			silent = append(silent, raftnode.ServerName(member))
 		case json.Unmarshal(raw, &res) == nil && res.State != "":

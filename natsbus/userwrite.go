@@ -89,10 +89,8 @@ func (w *userWrite) decode(r *request) *api.Error {
 
 func (w *userWrite) carryOut(ctx context.Context) (any, *api.Error) {
 	be := w.backend.Load()
-	if be.Config.Roster().Level == 0 { // Compat 0.1.0: the record would end such a node.
-		if _, err := be.Config.ChangeRoster(ctx, "level", "", be.Directory.Raise); err != nil {
-			return nil, err
-		}
+	if err := be.Config.RaiseLevel(ctx); err != nil { // see the types of events in configsvc/users.go
+		return nil, err
 	}
 	var res any
 	var position uint64

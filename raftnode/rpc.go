@@ -5,33 +5,28 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"strings"
 )
 
 // Methods of control calls and messages between nodes. Texts are a length (uvarint) and so many
-// bytes, numbers are uvarints.
+// bytes, numbers are uvarints. Method 8 is retired.
 const (
-	methodReadIndex     byte = 1  // call: a group's key; answers an index, 8 bytes
-	methodIsOpen        byte = 2  // call: a group's key; answered once the group is open and could take over: see transfer.go
-	methodProbe         byte = 3  // call: see encodeProbe; answers the same
-	methodStatus        byte = 4  // call: see replicastatus.go
-	methodTerms         byte = 5  // call: see termcheck.go
-	methodCommits       byte = 6  // message: see commitnotice.go
-	methodResigned      byte = 7  // message: a group's key; its sender led it and has closed it
-	methodNodeHeartbeat byte = 8  // Compat 0.2.0: a message that is not needed
-	methodWish          byte = 9  // call: see wish.go
-	methodState         byte = 10 // call: see statecopy.go
-	methodSums          byte = 11 // call: see compare.go
-	methodBytes         byte = 12 // call: a group's key; answers how large its state is, a number
-	methodOwner         byte = 13 // call: see CallOwner
-	methodReady         byte = 14 // call: see sleep.go
-	methodAsleep        byte = 15 // call: the same
-	methodTire          byte = 16 // message: a group's key; see Group.Tire
-	methodVerify        byte = 17 // call: see verify.go
+	methodReadIndex byte = 1  // call: a group's key; answers an index, 8 bytes
+	methodIsOpen    byte = 2  // call: a group's key; answered once the group is open and could take over: see transfer.go
+	methodProbe     byte = 3  // call: see encodeProbe; answers the same
+	methodStatus    byte = 4  // call: see replicastatus.go
+	methodTerms     byte = 5  // call: see termcheck.go
+	methodCommits   byte = 6  // message: see commitnotice.go
+	methodResigned  byte = 7  // message: a group's key; its sender led it and has closed it
+	methodWish      byte = 9  // call: see wish.go
+	methodState     byte = 10 // call: see statecopy.go
+	methodSums      byte = 11 // call: see compare.go
+	methodBytes     byte = 12 // call: a group's key; answers how large its state is, a number
+	methodOwner     byte = 13 // call: see CallOwner
+	methodReady     byte = 14 // call: see sleep.go
+	methodAsleep    byte = 15 // call: the same
+	methodTire      byte = 16 // message: a group's key; see Group.Tire
+	methodVerify    byte = 17 // call: see verify.go
 )
-
-// ErrNoOwnerCalls means that the node is of a release that does not know CallOwner.
-var ErrNoOwnerCalls = errors.New("the node is of an earlier release")
 
 // OnOwnerCall sets what answers CallOwner. It is called concurrently.
 func (n *Node) OnOwnerCall(answer func(body []byte) ([]byte, error)) { n.owner.Store(&answer) }
@@ -41,11 +36,7 @@ func (n *Node) CallOwner(ctx context.Context, server string, body []byte) ([]byt
 	if server == n.ServerID() {
 		return n.handleCall(ctx, server, methodOwner, body)
 	}
-	raw, err := n.transport.Call(ctx, server, methodOwner, body)
-	if err != nil && strings.Contains(err.Error(), "is not open here") { // Compat 0.2.0: it takes the body for a group's key.
-		err = ErrNoOwnerCalls
-	}
-	return raw, err
+	return n.transport.Call(ctx, server, methodOwner, body)
 }
 
 func (n *Node) handleCall(ctx context.Context, from string, method byte, body []byte) ([]byte, error) {
@@ -94,7 +85,6 @@ func (n *Node) handleCall(ctx context.Context, from string, method byte, body []
 // handleMessage takes what a peer sends without waiting for an answer.
 func (n *Node) handleMessage(from string, method byte, body []byte) {
 	switch method {
-	case methodNodeHeartbeat:
 	case methodCommits:
 		if err := n.onCommits(from, body); err != nil {
 			n.cfg.Logger.Warn("a message of a peer is not understood", "peer", from, "error", err)

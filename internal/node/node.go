@@ -340,7 +340,7 @@ func (n *Node) openStores(ctx context.Context) error {
 	}
 	service, err := configsvc.Start(configsvc.Config{
 		OnUsers: n.usersChanged, HasAdmin: len(cfg.Admins) > 0, RequireUsers: n.guard.Formed && slices.Contains(founders, n.identity.ServerID()),
-		Store: config, Manager: n.stores, Founders: founders, OnRoster: n.rosterChanged, Holds: n.directory.Holds, Lost: n.directory.IsLost, Raise: n.directory.Raise, OnFatal: cfg.OnFatal, Logger: cfg.Logger,
+		Store: config, Manager: n.stores, Founders: founders, OnRoster: n.rosterChanged, Holds: n.directory.Holds, Lost: n.directory.IsLost, OnFatal: cfg.OnFatal, Logger: cfg.Logger,
 	})
 	n.config.Store(service)
 	if err == nil {

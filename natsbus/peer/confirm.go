@@ -71,7 +71,7 @@ type batch struct {
 // may ask together. One message of a kind is under way to a node, and the next has all questions
 // that have come up meanwhile. So a node that answers late is asked less often.
 func (p *Peers) ConfirmBatched(ctx context.Context, node, what string, question any) error {
-	if !p.Knows(node, askMany) { // Compat 0.1.0: such nodes know no batches.
+	if !p.Knows(node, askMany) { // the node is gone: fail at once, not after the batch that is under way
 		return p.Confirm(ctx, node, what, question)
 	}
 	p.mu.Lock()

@@ -10,7 +10,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Leaders of 0.1.0 and 0.2.0 send up to 32 requests without awaiting an answer.
+// Requests on one connection are served in order, also if the sender does not await the answers.
 func TestPipelinedRequestsAreServedInOrder(t *testing.T) {
 	x, _, from, to := pair(t, "1-1", nil)
 	c, err := x.link("n2~b", kindLog).get(nil)

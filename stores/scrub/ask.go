@@ -61,8 +61,6 @@ func (s *Scrubber) Ask(ctx context.Context, nodes []api.NodeInfo, q Question) []
 		case a.err == nil:
 		case !nodes[i].Up:
 			said[i] = api.ErasureNode{State: api.ErasureDown, Since: nodes[i].Seen}
-		case errors.Is(a.err, raftnode.ErrNoOwnerCalls):
-			said[i] = api.ErasureNode{State: api.ErasurePending, Reason: "it runs a version that cannot erase; upgrade it"}
 		default:
 			said[i] = api.ErasureNode{State: api.ErasurePending, Reason: "it does not answer"}
 		}

@@ -83,7 +83,7 @@ func (p *present) tell(ctx context.Context) {
 
 // addEntry has the leader append an entry without commands if need be: a log keeps its last one.
 //
-// Compat 0.2.0: a leader that had to guess its last cut may be one entry short of its followers.
+// Data of 0.2.0: a leader that had to guess its last cut may be one entry short of its followers.
 func (p *present) addEntry() error {
 	if applied, _ := p.Machine.Applied(); applied > p.scrub.Last()+1 || p.Group.Seen().Role != raftnode.Serving {
 		return nil
