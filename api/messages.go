@@ -306,12 +306,11 @@ type ConfigListResponse struct {
 	Next    string        `json:"next,omitempty"` // after of the page that follows; empty: there is none
 	Applied uint64        `json:"applied"`
 	// Position is that of the last change that the records show: read.changes goes on behind it.
-	// Nodes of 0.1.0 do not say it.
 	Position uint64 `json:"position,omitempty"`
 }
 
 // ConfigEvent is a change of a record. It is published on es.config.event.<store>, and read.history
-// and read.changes give it. Nodes of 0.1.0 leave out what stands behind Incarnation.
+// and read.changes give it.
 type ConfigEvent struct {
 	Type        string    `json:"type"`
 	ID          string    `json:"id"`
@@ -342,7 +341,7 @@ type NodeInfo struct {
 	// State is drained or leaving; left out: the node is an ordinary member.
 	State string `json:"state,omitempty"`
 	// Replicas counts the replicas of stores that the node has, and Copying those that are on their
-	// way to it. Nodes of 0.1.0 do not say it.
+	// way to it.
 	Replicas int `json:"replicas,omitempty"`
 	Copying  int `json:"copying,omitempty"`
 	// Lost counts the replicas among Copying that will never arrive, because their stores are lost.

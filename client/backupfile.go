@@ -79,7 +79,7 @@ type BackupSummary struct {
 	Time         time.Time  `json:"time"` // when it was finished
 }
 
-// backupTrailer ends a file. Compat 0.2.0: its files have the summary only.
+// backupTrailer ends a file. Data of 0.2.0: its files have the summary only.
 type backupTrailer struct {
 	BackupSummary
 	Moment time.Time `json:"moment,omitzero"` // see BackupFile

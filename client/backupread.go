@@ -177,7 +177,7 @@ func (f *BackupFile) check(got BackupSummary) error {
 // lastEvent returns the mark of the event at the file's position.
 func (f *BackupFile) lastEvent() (eventMark, error) {
 	last := f.last
-	if last == (eventMark{}) && !f.IsPart() { // Compat 0.2.0: its trailer does not say it
+	if last == (eventMark{}) && !f.IsPart() { // Data of 0.2.0: its trailer does not say it
 		for e, err := range (BackupChain{f}).Events() {
 			if err != nil {
 				return last, err

@@ -72,9 +72,7 @@ func (s *Store) erasedHashes(ctx context.Context, incarnation uint64) (map[api.D
 	defer cancel()
 	hashes := make(map[api.Digest]bool)
 	for e, err := range s.erasures(ctx, api.ErasedRequest{}, incarnation) {
-		if cannotErase(err) {
-			break
-		} else if err != nil {
+		if err != nil {
 			return nil, err
 		}
 		hashes[e.Hash] = true

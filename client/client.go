@@ -2,8 +2,6 @@ package client
 
 import (
 	"context"
-	"errors"
-	"slices"
 	"sync"
 	"time"
 
@@ -90,10 +88,6 @@ func (c *Client) Stores(ctx context.Context) ([]api.StoreRecord, error) {
 	all := []api.StoreRecord{}
 	for r := (api.ConfigListRequest{Limit: storesPage}); ; {
 		res, err := c.StoresPage(ctx, r)
-		if r.Limit > 0 && errors.Is(err, api.ErrBadRequest) { // Compat 0.1.0: it knows no pages.
-			r.Limit = 0
-			continue
-		}
 		if err != nil {
 			return nil, err
 		}
@@ -145,9 +139,6 @@ func (c *Client) Balance(ctx context.Context, r api.BalanceRequest) (*api.Balanc
 func (c *Client) LeadersSince(ctx context.Context, r api.LeadersRequest) (*api.LeadersResponse, error) {
 	subject := c.subjects.Read(api.ClusterStore, "leaders", "")
 	res, err := call[api.LeadersResponse](ctx, c, request{subject: subject, body: r, wait: time.Duration(r.WaitMS) * time.Millisecond})
-	if errors.Is(err, api.ErrBadRequest) && (r.Awake || r.Store != "") {
-		return c.leadersOfEarlier(ctx, r)
-	}
 	if err != nil || r.Limit > 0 {
 		return res, err
 	}
@@ -159,19 +150,6 @@ func (c *Client) LeadersSince(ctx context.Context, r api.LeadersRequest) (*api.L
 		res.Stores, res.Next = append(res.Stores, more.Stores...), more.Next
 	}
 	return res, nil
-}
-
-// Compat 0.2.0: its nodes refuse awake and store. No store sleeps beside them.
-func (c *Client) leadersOfEarlier(ctx context.Context, r api.LeadersRequest) (*api.LeadersResponse, error) {
-	only := r.Store
-	if r.Awake, r.Store = false, ""; only != "" {
-		r.AfterStore, r.Limit = "", min(r.Limit, 0)
-	}
-	res, err := c.LeadersSince(ctx, r)
-	if err == nil && only != "" {
-		res.Stores = slices.DeleteFunc(res.Stores, func(l api.StoreLeader) bool { return l.Store != only })
-	}
-	return res, err
 }
 
 // Transfer moves the store's leadership to the node, or to the best follower when it is empty, and

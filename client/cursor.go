@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 	"time"
 
 	"github.com/quorate/quorate/api"
@@ -112,10 +111,10 @@ func (c *cursor) fetchOnce(ctx context.Context) (*api.ReadResponse, error) {
 	if errors.Is(err, api.ErrPositionAhead) || errors.Is(err, api.ErrRestoring) && c.demand.Consistency == api.Local {
 		res, err = call[api.ReadResponse](ctx, c.store.client, c.request(api.ReadOptions{}, 0, true))
 	}
-	if err != nil || res.Incarnation == c.incarnation || res.Incarnation == 0 { // 0: a node of an older version does not say
+	if err != nil || res.Incarnation == c.incarnation {
 		return res, err
 	}
-	return c.store.continued(ctx, c.incarnation, res.Incarnation, c.demand.Consistency != api.Local, c.request(api.ReadOptions{}, c.incarnation, false))
+	return c.store.continued(ctx, c.incarnation, c.demand.Consistency != api.Local, c.request(api.ReadOptions{}, c.incarnation, false))
 }
 
 // advance moves behind the page, and tells the caller's hooks of it.
@@ -141,22 +140,20 @@ type notThisStore struct{ error }
 func (n notThisStore) Is(target error) bool { return target == ErrStoreRecreated }
 func (n notThisStore) Unwrap() error        { return n.error }
 
-// continued asks for the page r once more, when one was answered by another incarnation, now, than
-// of, which was read so far: the node says whether what was read is in this store too. proven says
-// that now is what the leader knows. If it is not, and is older, a node has come back and not heard
-// yet that the store was dropped, since incarnations only grow: it is asked again.
-func (s *Store) continued(ctx context.Context, of, now uint64, proven bool, r request) (*api.ReadResponse, error) {
+// continued asks for the page r once more, when one was answered by another incarnation than of,
+// which was read so far: the node says whether what was read is in this store too. proven says that
+// the other one is what the leader knows. If it is not, and is older, a node has come back and not
+// heard yet that the store was dropped, since incarnations only grow: it is asked again.
+func (s *Store) continued(ctx context.Context, of uint64, proven bool, r request) (*api.ReadResponse, error) {
 	for {
 		res, err := call[api.ReadResponse](ctx, s.client, r)
-		switch {
-		case err == nil && (res.Incarnation == of || res.Continues == of):
-			return res, nil
-		case err == nil:
-			now = res.Incarnation
-		case !errors.Is(err, api.ErrBadRequest) || !strings.Contains(err.Error(), `unknown field "incarnation"`): // else the node is of an older version
+		if err != nil {
 			return nil, err
 		}
-		if now > of || proven {
+		if res.Incarnation == of || res.Continues == of {
+			return res, nil
+		}
+		if now := res.Incarnation; now > of || proven {
 			return nil, fmt.Errorf("%s: %w", r.subject, recreated(now, of))
 		}
 		timer := time.NewTimer(staleAgain)

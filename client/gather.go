@@ -63,8 +63,8 @@ const (
 	patience = 50 * time.Millisecond
 	// So long after several callers were answered together they may come back together.
 	mayReturn = 500 * time.Microsecond
-	// Until a leader is asked again that did not take several appends: its node may be of an older
-	// version, and be upgraded.
+	// Until a leader is asked again that did not take several appends: the client may be
+	// given the permission.
 	takesAgain = 10 * time.Second
 )
 
@@ -334,20 +334,14 @@ func (g *gatherer) share(group []*gathered, data []byte) {
 		}
 		return
 	}
-	// Compat 0.1.0: such a node has become the leader. This branch can go; mayGather stays.
-	if errors.Is(all.Error, api.ErrUnknownVerb) {
-		g.mu.Lock()
-		g.takes, g.again = false, time.Now().Add(takesAgain)
-		g.mu.Unlock()
-	}
 	for _, a := range group {
 		a.answer <- answer{nil, errAlone}
 	}
 }
 
 // mayGather reports whether the store's leader takes several appends in a request. Until that is
-// known, appends go alone: it is asked with a request that has none, so no append waits for a node
-// of an older version, or for one that NATS does not let the client ask. mu is held.
+// known, appends go alone: it is asked with a request that has none, so no append waits for a
+// request that NATS does not let the client send. mu is held.
 func (g *gatherer) mayGather() bool {
 	if !g.takes && !g.asking && !time.Now().Before(g.again) {
 		g.asking = true

@@ -202,21 +202,16 @@ func TestCallersComeBackTogether(t *testing.T) {
 	}
 }
 
-// TestGatherWithAnOlderLeader: appends go alone when the leader does not take several, also when it did a moment ago.
-func TestGatherWithAnOlderLeader(t *testing.T) {
-	ctx, st := ctxFor(t), newStore(t, "gather-older")
-	var older atomic.Bool
-	var refused, together atomic.Int64
+// TestGatherIsRefused: appends go alone when a request with several is refused.
+func TestGatherIsRefused(t *testing.T) {
+	ctx, st := ctxFor(t), newStore(t, "gather-refused")
+	var refused atomic.Int64
 	h := between(t, st, func(m *nats.Msg, send func() []byte) []byte {
 		if !strings.HasSuffix(m.Subject, ".write.appends") {
 			return send()
 		}
-		if older.Load() {
-			refused.Add(1)
-			return refusal(t, api.ErrUnknownVerb.With("appends is not a verb of this version"))
-		}
-		together.Add(1)
-		return send()
+		refused.Add(1)
+		return refusal(t, api.ErrForbidden)
 	})
 	version := int64(-1)
 	round := func() {
@@ -241,15 +236,7 @@ func TestGatherWithAnOlderLeader(t *testing.T) {
 			t.Errorf("the stream is at version %d, want %d: each append is written once", most.Load(), version)
 		}
 	}
-	testcluster.Eventually(t, "appends go together", func() error {
-		round()
-		if together.Load() < 2 { // one asks whether they may
-			return errors.New("each went alone")
-		}
-		return nil
-	})
-	older.Store(true)
-	testcluster.Eventually(t, "the client has met the older leader", func() error {
+	testcluster.Eventually(t, "the client has been refused", func() error {
 		round()
 		if refused.Load() == 0 {
 			return errors.New("it has not")
@@ -261,7 +248,7 @@ func TestGatherWithAnOlderLeader(t *testing.T) {
 		round()
 	}
 	if n := refused.Load() - before; n > 3 { // requests that were on their way, and a question
-		t.Errorf("an older leader was asked %d times more", n)
+		t.Errorf("the leader was asked %d times more", n)
 	}
 }
 

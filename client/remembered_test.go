@@ -5,10 +5,7 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"strings"
 	"testing"
-
-	"github.com/nats-io/nats.go"
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/client"
@@ -144,36 +141,5 @@ func TestChangesOfAnotherCluster(t *testing.T) {
 	}
 	if _, err := cl.StoreChanges(ctx, api.ConfigChangesRequest{After: 1_000_000}); !errors.Is(err, api.ErrPositionUnknown) {
 		t.Errorf("a page behind the end: %v", err)
-	}
-}
-
-// TestRestoreAtOldNodes: nodes of 0.1.0 know neither the history of a store nor what it has in common with another one, and take backups.
-func TestRestoreAtOldNodes(t *testing.T) {
-	ctx, st := ctxFor(t), newStore(t, "for-old-nodes")
-	var file bytes.Buffer
-	if _, err := st.Backup(ctx, &file, client.BackupOptions{}); err != nil {
-		t.Fatal(err)
-	}
-	backup, err := client.OpenBackup(bytes.NewReader(file.Bytes()), int64(file.Len()))
-	if err != nil {
-		t.Fatal(err)
-	}
-	cl := answered(t, "old-nodes", func(_ *nats.Conn, m *nats.Msg) []byte {
-		switch {
-		case strings.Contains(m.Subject, ".config.read.get."):
-			return refusal(t, api.ErrConfigNotFound)
-		case strings.Contains(m.Subject, ".cluster.read.info"):
-			return reply(t, api.ClusterInfoResponse{Cluster: "another"})
-		case strings.Contains(m.Subject, ".config.read.history."):
-			return refusal(t, api.ErrBadRequest.With(`unknown field "limit"`))
-		case strings.Contains(m.Subject, ".config.write.put.") && bytes.Contains(m.Data, []byte("same_as")):
-			return refusal(t, api.ErrBadRequest.With(`unknown field "same_as"`))
-		case strings.Contains(m.Subject, ".config.write.put."):
-			return reply(t, api.ConfigPutResponse{Created: true})
-		}
-		return refusal(t, api.ErrStoreNotEmpty) // of the restore itself, which is what is to be reached
-	})
-	if err := cl.Restore(ctx, "s", backup, client.RestoreOptions{}); !errors.Is(err, api.ErrStoreNotEmpty) {
-		t.Error(err)
 	}
 }

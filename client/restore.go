@@ -55,7 +55,7 @@ func (c *Client) Restore(ctx context.Context, store string, b *Backup, o Restore
 		return err
 	}
 	if err := c.Store(store).restore(ctx, b, o); err != nil {
-		return fmt.Errorf("restore into %s: %w", store, tooNew(b, err))
+		return fmt.Errorf("restore into %s: %w", store, err)
 	}
 	return nil
 }
@@ -72,9 +72,6 @@ func (c *Client) createFor(ctx context.Context, store string, b *Backup, options
 		without := *options
 		without.Readers = ""
 		return c.createFor(ctx, store, b, &without)
-	}
-	if errors.Is(err, api.ErrBadRequest) && strings.Contains(err.Error(), `unknown field "same_as"`) { // the node that leads config is of an older version
-		_, err = c.CreateStore(ctx, store, api.ConfigPutRequest{Options: options})
 	}
 	return err
 }
@@ -123,7 +120,7 @@ func (c *Client) sameAs(ctx context.Context, store string, b *Backup) ([]api.Sam
 		return same, err
 	}
 	before, err := c.StoreHistory(ctx, store, api.ConfigHistoryRequest{Backward: true, Limit: 1})
-	if errors.Is(err, api.ErrConfigNotFound) || errors.Is(err, api.ErrBadRequest) { // Compat 0.1.0: it knows no history. ErrBadRequest can go here.
+	if errors.Is(err, api.ErrConfigNotFound) {
 		return same, nil
 	}
 	if err != nil {

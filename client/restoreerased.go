@@ -32,18 +32,10 @@ func (c BackupChain) Erasures() (list []api.Erasure, _ error) {
 // markErasures gives the backup of a store with erasures a format that 0.2.0 calls newer.
 func (s *Store) markErasures(ctx context.Context, h *BackupHeader) error {
 	res, err := s.Erased(ctx, api.ErasedRequest{ListOnly: true, Limit: 1})
-	if cannotErase(err) {
-		return nil
-	}
 	if err == nil && res.Last > 0 {
 		h.Format = partFormat
 	}
 	return err
-}
-
-// cannotErase reports whether read.erased was refused by a node that knows no erasures. Compat 0.2.0.
-func cannotErase(err error) bool {
-	return errors.Is(err, api.ErrUnknownVerb) || errors.Is(err, api.ErrForbidden)
 }
 
 // leaveOut tells the store of all erasures that can be found. It comes right before the restore's
@@ -61,7 +53,7 @@ func (r *restorer) leaveOut(ctx context.Context) error {
 	})
 	for some := range slices.Chunk(all, api.MaxErasures) {
 		if _, err := r.step(ctx, api.RestoreRequest{Step: api.RestoreErased, Erased: some}); err != nil {
-			return fmt.Errorf("leave erased streams out, which needs release 0.3.0 on all nodes: %w", err)
+			return fmt.Errorf("leave erased streams out: %w", err)
 		}
 	}
 	if r.options.LeftOut != nil {
@@ -128,14 +120,4 @@ func (c *Client) heirsOf(ctx context.Context, h *BackupHeader) (deleted []uint64
 			return deleted, lives, nil
 		}
 	}
-}
-
-// tooNew explains why a node of 0.2.0 has refused a page: it takes an erased stream for a bad name.
-func tooNew(b *Backup, err error) error {
-	if errors.Is(err, api.ErrBadName) {
-		if erased, _ := b.Files.Erasures(); len(erased) > 0 {
-			return api.ErrFeature.With("the backup has erased streams, which need release 0.3.0; upgrade the cluster, and restore again")
-		}
-	}
-	return err
 }

@@ -55,8 +55,8 @@ func TraceOf(e api.Event) Trace {
 
 // CausedBy returns a context for what is done because of the event: the event's trace goes on, its
 // id is the causation, and its correlation, or its id when it begins the conversation, is the
-// correlation. A correlation of more than 512 bytes, which clusters of version 0.1.0 refuse, is
-// left out as if the event did not have it.
+// correlation. A correlation of more than 512 bytes is left out as if the event did not
+// have it.
 func CausedBy(ctx context.Context, e api.Event) context.Context {
 	t := TraceOf(e).sound()
 	if api.CheckTraceHeader(api.HeaderCorrelation, t.Correlation) != nil { // metadata that came with an event may hold anything
@@ -71,10 +71,7 @@ func CausedBy(ctx context.Context, e api.Event) context.Context {
 
 func traceHeader(ctx context.Context) nats.Header { return TraceFrom(ctx).header() }
 
-// sound leaves out what of the W3C trace context cannot go on: clusters of version 0.1.0 refuse an
-// append for it.
-//
-// Compat 0.1.0: sound can go, and so can the check of the correlation in CausedBy.
+// sound leaves out the invalid parts of the W3C trace context, so that they are not passed on.
 func (t Trace) sound() Trace {
 	if t.Parent != "" && api.CheckTraceHeader(api.HeaderTraceparent, t.Parent) != nil {
 		t.Parent, t.State = "", "" // a state belongs to its parent

@@ -37,7 +37,7 @@ func (c *Client) Ticket(ctx context.Context) (*api.TicketResponse, error) {
 }
 
 // clusterID returns which cluster this is. Whoever may back up a store may ask whoami, and not always
-// for more; nodes of 0.2.0 do not say it there.
+// for more.
 func (c *Client) clusterID(ctx context.Context) (string, error) {
 	if who, err := c.Whoami(ctx); err == nil && who.Cluster != "" {
 		return who.Cluster, nil

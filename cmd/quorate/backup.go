@@ -58,7 +58,7 @@ func (c *backupCmd) Run(e *env) error {
 	switch unnoted := reports.Err(); {
 	case err == nil && c.ExpectEvery != nil:
 		return unnoted
-	case unnoted != nil && !errors.Is(unnoted, backups.ErrOldCluster):
+	case unnoted != nil:
 		w.Warn("%v", unnoted)
 	}
 	return asUsage(err)

@@ -164,15 +164,13 @@ var (
 	numbers   = regexp.MustCompile(`\b\d+\b`)
 	// fieldNames are ack_wait_ms at the beginning of a text, and options.limits.max_bytes anywhere.
 	fieldNames = regexp.MustCompile(`^[a-z]+(?:_[a-z]+)+\b|\b(?:options\.limits|options|config)\.[a-z_]+`)
-	// Compat 0.1.0: its nodes say field "NewEvent.id". goTypes can go.
-	goTypes = regexp.MustCompile(`"(?:[A-Z]\w*\.)+([a-z]\w*(?:\.\w+)*)"`)
 )
 
 // inWords describes an error of the cluster with commands, flags and places to read instead of
 // subjects, fields and files.
 func inWords(err *api.Error, store, name string, flags []*kong.Flag) string {
 	text := strings.NewReplacer("<store>", store, "<name>", name).Replace(withAdvice(err, store))
-	text = strings.TrimPrefix(goTypes.ReplaceAllString(text, `"$1"`), "events[0]: ")
+	text = strings.TrimPrefix(text, "events[0]: ")
 	return documents.ReplaceAllStringFunc(withFlags(text, flags), documentURL)
 }
 

@@ -29,7 +29,6 @@ func TestInWords(t *testing.T) {
 		{api.ErrBadRequest, "store create shop", "options.limits.max_bytes is 1; 0 or 1048576 and more", "--max-bytes is 1; 0 or 1048576 and more"},
 		{api.ErrBadRequest, "subscription create shop mail", "ack_wait_ms 3456000000 is out of range; 1 to 86400000, or leave it out for 30000", "--ack-wait 40d is out of range; 1ms to 1d, or leave it out for 30s"},
 		{api.ErrBadRequest, "subscription create shop mail", "max_in_flight 7 is out of range", "--max-in-flight 7 is out of range"},
-		{api.ErrBadRequest, "append shop s T", `field "NewEvent.id" cannot be a JSON number; it needs a text`, `field "id" cannot be a JSON number; it needs a text`},
 		{api.ErrBadRequest, "append shop s T", "events[0]: event id has 300 bytes; it needs 1 to 256", "event id has 300 bytes; it needs 1 to 256"},
 		{api.ErrBadRequest, "append shop s T", "unknown field; subjects.md lists the fields", "unknown field; https://github.com/quorate/quorate/blob/main/subjects.md lists the fields"},
 		{api.ErrSnapshotNotFound, "snapshot get shop s", "stream write.snapshot.s has none at version 3", "stream write.snapshot.s has none at version 3"},

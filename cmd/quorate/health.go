@@ -47,17 +47,13 @@ func (c *healthCmd) Run(e *env) error {
 	if !person {
 		fmt.Fprint(e.stdout, string(body))
 	}
-	summary := h.Summary
-	if summary == "" {
-		summary = h.Reason // Compat 0.1.0: its nodes give no summary. This branch can go.
-	}
 	switch {
 	case res.StatusCode != http.StatusOK && known:
-		return fmt.Errorf("%s is not ready: %s", h.Node, summary)
+		return fmt.Errorf("%s is not ready: %s", h.Node, h.Summary)
 	case res.StatusCode != http.StatusOK:
 		return fmt.Errorf("the node is not ready: %s", res.Status)
-	case person && summary != "":
-		fmt.Fprintf(e.stdout, "%s is ready, but %s\n", h.Node, summary)
+	case person && h.Summary != "":
+		fmt.Fprintf(e.stdout, "%s is ready, but %s\n", h.Node, h.Summary)
 	case person:
 		fmt.Fprintf(e.stdout, "%s is ready\n", h.Node)
 	}

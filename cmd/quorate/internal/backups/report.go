@@ -2,7 +2,6 @@ package backups
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"time"
 
@@ -43,16 +42,10 @@ func (r *Reporter) Report(ctx context.Context, store string, f *client.BackupFil
 	if r.silent++; ctx.Err() == nil {
 		r.silent = 0
 	}
-	if errors.Is(err, api.ErrUnknownVerb) { // Compat 0.2.0
-		err = ErrOldCluster
-	}
 	if r.err == nil && err != nil {
 		r.err = fmt.Errorf("the cluster has not noted the backup of %s: %w", store, err)
 	}
 }
-
-// ErrOldCluster says that the nodes keep no record of backups.
-var ErrOldCluster = errors.New("that needs nodes of release 0.3.0")
 
 // Err returns why the first report has failed that did.
 func (r *Reporter) Err() error { return r.err }
