@@ -7,7 +7,9 @@ import (
 	"net"
 	"net/netip"
 	"os"
+	"os/exec"
 	"path/filepath"
+	"strings"
 	"sync/atomic"
 	"syscall"
 	"testing"
@@ -17,6 +19,24 @@ import (
 )
 
 // These test the simulation itself. A fault that did nothing would let every other test pass.
+
+// The test starts itself again, to have a run that is meant to fail.
+func TestAPanicInACleanupFailsAVirtualTest(t *testing.T) {
+	const variable, text = "QUORATE_SIM_PANIC", "the cleanup has a bug"
+	if !sim.Available() {
+		t.Skip("make virtual runs it")
+	}
+	if os.Getenv(variable) != "" {
+		virtual(t, never, func(t *testing.T) { t.Cleanup(func() { panic(text) }) })
+		return
+	}
+	t.Parallel()
+	again := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^"+t.Name()+"$")
+	again.Env = append(os.Environ(), variable+"=1")
+	if out, err := again.CombinedOutput(); err == nil || !strings.Contains(string(out), "panic: "+text) {
+		t.Errorf("the run ends with %v, and prints:\n%s", err, out)
+	}
+}
 
 func TestSimulatedSignals(t *testing.T) {
 	virtual(t, never, func(t *testing.T) {

@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"regexp"
+	"runtime"
 	"runtime/debug"
 	"strings"
 	"sync/atomic"
@@ -139,6 +140,8 @@ func runInBubble(t *testing.T, body func(*testing.T)) {
 			switch {
 			case t.Failed():
 				os.Exit(1)
+			case panicking(): // in an earlier cleanup; package testing reports it, and ends the process
+				return
 			case t.Skipped():
 				os.Exit(exitSkipped)
 			}
@@ -153,6 +156,19 @@ func runInBubble(t *testing.T, body func(*testing.T)) {
 		}()
 		body(t)
 	})
+}
+
+// panicking reports whether the caller runs during a panic. A cleanup cannot use recover for that,
+// because it is not itself a deferred function.
+func panicking() bool {
+	callers := make([]uintptr, 1024)
+	frames := runtime.CallersFrames(callers[:runtime.Callers(0, callers)])
+	for {
+		frame, more := frames.Next()
+		if found := frame.Function == "runtime.gopanic"; found || !more {
+			return found
+		}
+	}
 }
 
 // stuckAfter is how much real time a tenth of a virtual second may take.
