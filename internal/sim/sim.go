@@ -101,6 +101,7 @@ func Test(t *testing.T, body func(*testing.T)) {
 	if deadline, ok := t.Deadline(); ok { // the child prints its goroutines before this process ends
 		child.Args = append(child.Args, fmt.Sprint("-test.timeout=", time.Until(deadline)*9/10))
 	}
+	child.SysProcAttr = withTest()
 	child.Env = append(os.Environ(), childVariable+"="+t.Name())
 	if os.Getenv("GOMAXPROCS") == "" { // a bubble has little to do at one time, and other threads only spin
 		child.Env = append(child.Env, "GOMAXPROCS=1")
