@@ -76,9 +76,7 @@ func TestAgeOfBackups(t *testing.T) {
 	}
 	sh.paste("quorate backup once once; quorate backup often often --expect-every 1s; quorate backup never - --expect-every 1s >/dev/null")
 	was := lastBackup(t, cl, "often")
-	for _, n := range c.Nodes {
-		n.Kill()
-	}
+	c.KillAll()
 	c.StartAll()
 	c.WaitReady()
 	cl = c.Client()

@@ -49,9 +49,7 @@ var faults = []fault{
 		return n.Start
 	}},
 	{"kill all", false, func(x *chaos, _ int) func() {
-		for _, n := range x.c.Nodes {
-			n.Kill()
-		}
+		x.c.KillAll()
 		return func() {
 			for _, n := range x.c.Nodes {
 				n.Start()

@@ -69,9 +69,7 @@ func TestDeadlines(t *testing.T) {
 		backup, err := client.OpenBackup(bytes.NewReader(file.Bytes()), int64(file.Len()))
 		check(nil, err)
 		check(nil, cl.Restore(ctx, "copy", backup, client.RestoreOptions{}))
-		for _, n := range c.Nodes {
-			n.Kill()
-		}
+		c.KillAll()
 		c.StartAll()
 		for _, store := range []string{"shop", "copy"} {
 			sub, nc := c.Client().Store(store).Subscription("unpaid"), c.Connect()

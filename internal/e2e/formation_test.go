@@ -52,9 +52,7 @@ func TestFormation(t *testing.T) {
 			t.Fatal(err)
 		}
 		for round, order := range [][]int{{2, 0, 1}, {1, 2, 0}} {
-			for _, n := range c.Nodes {
-				n.Kill()
-			}
+			c.KillAll()
 			for _, i := range order {
 				c.Nodes[i].Start()
 			}
@@ -69,9 +67,7 @@ func TestFormation(t *testing.T) {
 			}
 		}
 		// Two of three are enough to go on.
-		for _, n := range c.Nodes {
-			n.Kill()
-		}
+		c.KillAll()
 		c.Nodes[2].Start()
 		c.Nodes[1].Start()
 		c.WaitReady()
@@ -93,9 +89,7 @@ func TestWipedDisk(t *testing.T) {
 		load.Stop(t)
 		id := clusterID(t, c.Nodes[0].Connect())
 		wiped, old, away := c.Nodes[0], c.Nodes[1], c.Nodes[2]
-		for _, n := range c.Nodes {
-			n.Kill()
-		}
+		c.KillAll()
 		wiped.Wipe()
 		wiped.Start()
 		old.Start()

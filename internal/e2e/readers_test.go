@@ -244,9 +244,7 @@ func TestAReaderOutlivesDisks(t *testing.T) {
 		replace(r.far)
 		r.awaitCopy(position)
 
-		for _, n := range r.Nodes {
-			n.Kill()
-		}
+		r.KillAll()
 		r.says(0, "n4 is recovered", "recover --lost n1,n2,n3 --accept-loss --data", r.far.Data)
 		r.far.Start()
 		r.WaitReady()

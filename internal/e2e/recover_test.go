@@ -55,9 +55,7 @@ func TestRecover(t *testing.T) {
 			return stdout
 		}
 		say(1, "is in use by another quorate process: stop it", "--data", left[0].Data, "--survey")
-		for _, n := range c.Nodes {
-			n.Kill()
-		}
+		c.KillAll()
 		for i, n := range left {
 			if err := os.WriteFile(files[i], []byte(say(0, "", "--data", n.Data, "--survey")), 0o600); err != nil {
 				t.Fatal(err)
@@ -185,9 +183,7 @@ func TestRecover(t *testing.T) {
 		lost[0].Kill()
 		lost[0].Start()
 		refuses(lost[0])
-		for _, n := range c.Nodes {
-			n.Kill()
-		}
+		c.KillAll()
 		lost[0].Start() // alone, and it has not forgotten
 		refuses(lost[0])
 		lost[0].Kill()

@@ -5,9 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"math/rand/v2"
-	"os"
 	"path/filepath"
-	"strconv"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -25,11 +23,8 @@ import (
 // stale.
 func TestSleepChaos(t *testing.T) {
 	virtual(t, aloneInSoak, func(t *testing.T) {
-		seed, err := strconv.ParseUint(os.Getenv("QUORATE_CHAOS_SEED"), 10, 64)
-		if err != nil {
-			seed = 1
-		}
-		t.Logf("QUORATE_CHAOS_SEED=%d", seed)
+		seed := seed()
+		t.Logf("QUORATE_SEED=%d", seed)
 		nw := testcluster.NewNetwork(t, 3)
 		places := nw.Places()
 		var disks []*testcluster.Disk
@@ -66,7 +61,7 @@ func TestSleepChaos(t *testing.T) {
 			{"pause", func(i int) { c.Nodes[i].Signal(syscall.SIGSTOP); lasts(); c.Nodes[i].Signal(syscall.SIGCONT) }},
 			{"isolate", func(i int) { nw.Hosts[i].Isolate(); lasts(); lasts(); nw.Heal() }},
 			{"deafen", func(i int) { nw.Hosts[i].Deafen(nw.Hosts[(i+1)%3]); lasts(); nw.Heal() }},
-			{"kill all, with", func(int) { killAll(c); c.StartAll() }},
+			{"kill all, with", func(int) { c.KillAll(); c.StartAll() }},
 		}
 		if disks != nil {
 			faults = append(faults,
@@ -100,12 +95,6 @@ func TestSleepChaos(t *testing.T) {
 			t.Error("they are too few to show anything")
 		}
 	})
-}
-
-func killAll(c *testcluster.Cluster) {
-	for _, n := range c.Nodes {
-		n.Kill()
-	}
 }
 
 // sleepyLoad uses stores now and then, and waits for no answer.

@@ -84,9 +84,7 @@ func TestSleepRecover(t *testing.T) {
 		s := newSleepers(t, testcluster.Start(t, 3, sleepSoon...))
 		stores := s.createMany("store", 6, api.StoreOptions{})
 		s.asleep(stores...)
-		for _, n := range s.Nodes {
-			n.Kill()
-		}
+		s.KillAll()
 		s.StartCommand(t, nil, "recover", "--data", s.Nodes[0].Data, "--lost", "n2,n3", "--accept-loss").Ends(0, "n1 is recovered")
 		s.Nodes[0].Start()
 		s.WaitReady()
@@ -153,9 +151,7 @@ func TestSleepWithFewFiles(t *testing.T) {
 	}
 	askAll(".write.append.s", `{"events":[{"type":"T"}]}`)
 	askAll(".read.all", "")
-	for _, n := range s.Nodes {
-		n.Kill()
-	}
+	s.KillAll()
 	s.StartAll()
 	s.have(2, stores...)
 	for _, n := range s.Nodes {

@@ -95,9 +95,7 @@ func TestThousandStores(t *testing.T) {
 		t.Logf("99 of 100 stores were written to %v after the kill, all after %v", took[n*99/100].Round(time.Millisecond), took[n-1].Round(time.Millisecond))
 		each("write on", func(i int) error { return write(survivors, i) })
 
-		for _, node := range c.Nodes {
-			node.Kill()
-		}
+		c.KillAll()
 		began := time.Now()
 		for _, node := range c.Nodes {
 			node.Start()

@@ -242,9 +242,7 @@ func TestANodeLearnsThatUsersAreRequired(t *testing.T) {
 		appendAs(t, client.New(last.Connect(alice.login())), "orders", "a")
 
 		// It remembers, also when it is the first to start.
-		for _, n := range c.Nodes {
-			n.Kill()
-		}
+		c.KillAll()
 		last.Start()
 		testcluster.Eventually(t, last.Name+" looks for the newest users", func() error {
 			if nc, err := nats.Connect(last.URL(), nats.NoReconnect()); err == nil {

@@ -98,6 +98,13 @@ func (c *Cluster) StartAll() {
 	c.WaitReady()
 }
 
+// KillAll kills all nodes, one after the other.
+func (c *Cluster) KillAll() {
+	for _, n := range c.Nodes {
+		n.Kill()
+	}
+}
+
 // New prepares n nodes without starting them.
 func New(t testing.TB, n int, extra ...string) *Cluster {
 	t.Helper()
