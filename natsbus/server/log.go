@@ -17,15 +17,22 @@ import (
 // node says what matters itself.
 type serverLogger struct {
 	log  *slog.Logger
-	said chan<- struct{}
+	said chan struct{}
 	// fatal has room for one; it gets what ends the server. The server itself goes on, and does
 	// nothing.
-	fatal chan<- string
+	fatal chan string
 	// routes lets one refused node a minute be told: each tries again every second.
 	routes  *rate.Limiter
 	trouble *hubTrouble // takes what is about the hub
 
 	refusals *refusals // takes what is about subscriptions that were refused
+}
+
+func newServerLogger(log *slog.Logger, refusals *refusals) *serverLogger {
+	return &serverLogger{
+		log: log, said: make(chan struct{}, 1), fatal: make(chan string, 1),
+		routes: rate.NewLimiter(rate.Every(time.Minute), 1), trouble: &hubTrouble{}, refusals: refusals,
+	}
 }
 
 func (l *serverLogger) pass(level slog.Level, f string, v []any) {

@@ -67,11 +67,11 @@ func tryCopies(rule func(*natsd.Options)) error {
 			return err
 		}
 		rule(opts)
-		fatal := make(chan string, 1)
-		srv.SetLoggerV2(fatalLogger{fatal}, false, false, false)
+		logger := newServerLogger(slog.New(slog.DiscardHandler), &refusals{})
+		srv.SetLoggerV2(logger, false, false, false)
 		srv.Start()
 		defer srv.Shutdown()
-		if err := awaitListening(srv, fatal); err != nil {
+		if err := awaitListening(srv, logger.fatal); err != nil {
 			return err
 		}
 		if conns[i], err = nats.Connect("", nats.InProcessServer(srv), nats.Token(secret), nats.Timeout(startTimeout)); err != nil {
@@ -111,19 +111,3 @@ func tryCopies(rule func(*natsd.Options)) error {
 		return ctx.Err()
 	}
 }
-
-// fatalLogger passes on why a server gives up, and drops all else.
-type fatalLogger struct{ fatal chan<- string }
-
-func (l fatalLogger) Fatalf(format string, v ...any) {
-	select {
-	case l.fatal <- fmt.Sprintf(format, v...):
-	default:
-	}
-}
-
-func (fatalLogger) Noticef(string, ...any) {}
-func (fatalLogger) Warnf(string, ...any)   {}
-func (fatalLogger) Errorf(string, ...any)  {}
-func (fatalLogger) Debugf(string, ...any)  {}
-func (fatalLogger) Tracef(string, ...any)  {}

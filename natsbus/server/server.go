@@ -19,7 +19,6 @@ import (
 
 	natsd "github.com/nats-io/nats-server/v2/server"
 	"github.com/nats-io/nats.go"
-	"golang.org/x/time/rate"
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/internal/watch"
@@ -159,15 +158,15 @@ func Start(cfg Config) (_ *Server, err error) {
 	if err := l.attach(srv, opts); err != nil {
 		return nil, fmt.Errorf("nats server: %w", err)
 	}
-	said, fatal, trouble := make(chan struct{}, 1), make(chan string, 1), &hubTrouble{}
-	srv.SetLoggerV2(&serverLogger{cfg.Logger, said, fatal, rate.NewLimiter(rate.Every(time.Minute), 1), trouble, &l.refusals}, false, false, false)
+	logger := newServerLogger(cfg.Logger, &l.refusals)
+	srv.SetLoggerV2(logger, false, false, false)
 	srv.Start()
-	if err := awaitListening(srv, fatal); err != nil {
+	if err := awaitListening(srv, logger.fatal); err != nil {
 		srv.Shutdown()
 		srv.WaitForShutdown()
 		return nil, fmt.Errorf("nats server does not listen on %s and %s: %w; is another process using a port?", cfg.Listen, cfg.ClusterListen, err)
 	}
-	s := &Server{NATS: srv, Subjects: api.Subjects{Prefix: cfg.Prefix}, cfg: cfg, front: front, login: l, said: said, trouble: trouble, closed: make(chan struct{})}
+	s := &Server{NATS: srv, Subjects: api.Subjects{Prefix: cfg.Prefix}, cfg: cfg, front: front, login: l, said: logger.said, trouble: logger.trouble, closed: make(chan struct{})}
 	front.serve(srv.ClusterAddr())
 	s.ports = s.clientPorts()
 	go s.tick()
