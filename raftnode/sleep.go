@@ -120,7 +120,7 @@ func (g *Group) wakes() bool {
 // RequestSleep asks the group's leader to let it sleep soon.
 func (g *Group) RequestSleep() {
 	if view := g.Leadership(); view.Role == Follower && view.Leader != "" {
-		g.node.send(view.Leader, methodTire, []byte(g.key))
+		g.node.send(view.Leader, methodRequestSleep, []byte(g.key))
 	}
 }
 

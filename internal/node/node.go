@@ -68,7 +68,7 @@ type Config struct {
 	Pprof       bool
 	Embedded    bool        // the process is another program's, whose garbage collector is left alone
 	Revision    string      // of the source that the program was built from, for metrics
-	OnFatal     func(error) // a disk failed: the node must end; default: log and exit 3
+	OnFatal     func(error) // the node must end, as when a disk failed; default: log and exit
 	Logger      *slog.Logger
 
 	Space func() (free, total uint64) // measures the data disk; default: the one under Data
@@ -109,6 +109,9 @@ func (c *Config) validate() error {
 	if c.OnFatal == nil {
 		c.OnFatal = func(err error) {
 			c.Logger.Error("the node ends: it cannot keep what it promises", "error", err)
+			if errors.Is(err, server.ErrOldPeer) {
+				os.Exit(1) // systemd restarts the node, which succeeds once the peer is stopped or upgraded
+			}
 			os.Exit(3)
 		}
 	}
@@ -298,7 +301,7 @@ func (n *Node) listen() (err error) {
 		Server: server.Config{
 			Name: cfg.Name, ClusterName: cfg.ClusterName, Listen: cfg.Listen, ClusterListen: cfg.ClusterListen,
 			ClientAdvertise: cfg.ClientAdvertise, ClusterAdvertise: routeAdvertise, Routes: cfg.Join, Prefix: cfg.Prefix,
-			Admins: cfg.Admins, Guarded: n.isGuarded(), Exposed: cfg.exposed(), Leaf: cfg.Leaf, Inboxes: cfg.Inboxes,
+			Admins: cfg.Admins, Guarded: n.isGuarded(), Exposed: cfg.exposed(), Leaf: cfg.Leaf, Inboxes: cfg.Inboxes, OnOldPeer: cfg.OnFatal,
 			Secure: server.Secure{Nodes: cfg.Nodes, Clients: cfg.ClientTLS, PlainClients: cfg.PlainClients, Websocket: cfg.Websocket, LeafListen: cfg.LeafListen, Origins: cfg.Origins, WebsocketAdvertise: cfg.WebsocketAdvertise, LeafAdvertise: cfg.LeafAdvertise},
 		},
 		ServerID: n.identity.ServerID(), Logger: cfg.Logger,
@@ -338,7 +341,7 @@ func (n *Node) openStores(ctx context.Context) error {
 	}
 	service, err := configsvc.Start(configsvc.Config{
 		OnUsers: n.usersChanged, HasAdmin: len(cfg.Admins) > 0, RequireUsers: n.guard.Formed && slices.Contains(founders, n.identity.ServerID()),
-		Store: config, Manager: n.stores, Founders: founders, OnRoster: n.rosterChanged, Holds: n.directory.Holds, Lost: n.directory.IsLost, Raise: n.directory.Raise, OnFatal: cfg.OnFatal, Logger: cfg.Logger,
+		Store: config, Manager: n.stores, Founders: founders, OnRoster: n.rosterChanged, Holds: n.directory.Holds, Lost: n.directory.IsLost, OnFatal: cfg.OnFatal, Logger: cfg.Logger,
 	})
 	n.config.Store(service)
 	if err == nil {

@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"regexp"
+	"runtime"
 	"runtime/debug"
 	"strings"
 	"sync/atomic"
@@ -100,6 +101,7 @@ func Test(t *testing.T, body func(*testing.T)) {
 	if deadline, ok := t.Deadline(); ok { // the child prints its goroutines before this process ends
 		child.Args = append(child.Args, fmt.Sprint("-test.timeout=", time.Until(deadline)*9/10))
 	}
+	child.SysProcAttr = withTest()
 	child.Env = append(os.Environ(), childVariable+"="+t.Name())
 	if os.Getenv("GOMAXPROCS") == "" { // a bubble has little to do at one time, and other threads only spin
 		child.Env = append(child.Env, "GOMAXPROCS=1")
@@ -139,6 +141,8 @@ func runInBubble(t *testing.T, body func(*testing.T)) {
 			switch {
 			case t.Failed():
 				os.Exit(1)
+			case panicking(): // in an earlier cleanup; package testing reports it, and ends the process
+				return
 			case t.Skipped():
 				os.Exit(exitSkipped)
 			}
@@ -153,6 +157,19 @@ func runInBubble(t *testing.T, body func(*testing.T)) {
 		}()
 		body(t)
 	})
+}
+
+// panicking reports whether the caller runs during a panic. A cleanup cannot use recover for that,
+// because it is not itself a deferred function.
+func panicking() bool {
+	callers := make([]uintptr, 1024)
+	frames := runtime.CallersFrames(callers[:runtime.Callers(0, callers)])
+	for {
+		frame, more := frames.Next()
+		if found := frame.Function == "runtime.gopanic"; found || !more {
+			return found
+		}
+	}
 }
 
 // stuckAfter is how much real time a tenth of a virtual second may take.

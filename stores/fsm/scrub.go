@@ -82,7 +82,7 @@ func (s *state) readGone(meta *bolt.Bucket) error {
 	case s.trimmed == 0 || applied == s.applied:
 	case meta.Tx().Bucket(bucketKeys).Get(append([]byte{keyErasure}, u64(1)...)) != nil:
 		return fmt.Errorf("%w: meta: what is gone is noted for entry %d, wanted %d", ErrDamaged, applied, s.applied)
-	default: // Compat 0.2.0: it does not note its cuts. A log always keeps its last entry.
+	default: // Data of 0.2.0: it does not note its cuts. A log always keeps its last entry.
 		s.gone.CutAt = s.applied - 1
 	}
 	return nil
