@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"encoding/json"
 	"errors"
 	"os"
 	"strings"
@@ -153,13 +154,35 @@ func TestSkippingARelease(t *testing.T) {
 	c.WaitReady()
 	load.Check(t, c.Client(), api.Linearizable)
 
+	// All but one are upgraded in one step. The last one comes back old, and stops no other.
 	stop(c.Nodes...)
-	start(present, c.Nodes...)
+	start(present, c.Nodes[1:]...)
+	c.WaitReady()
+	start(old, first)
+	for _, n := range c.Nodes[1:] {
+		testcluster.Eventually(t, "the old node is reported", func() error {
+			if !strings.Contains(n.Log(), "stop or upgrade the older node") {
+				return errors.New("it has not logged that")
+			}
+			return nil
+		})
+	}
+	c.WaitReady()
+	c.CreateStore(c.Client(), "beside")
+	for i, n := range c.Nodes { // without ids, so a second copy would show
+		nc := n.Connect()
+		for j := range 20 {
+			reply, err := nc.Request("es.beside.write.append.s", []byte(`{"events":[{"type":"T"}]}`), time.Minute)
+			var res api.AppendResponse
+			if err != nil || json.Unmarshal(reply.Data, &res) != nil || res.Position != uint64(20*i+j+1) {
+				t.Fatalf("append %d at %s: %+v, %v", j, n.Name, res, err)
+			}
+		}
+	}
+	stop(first)
+	start(present, first)
 	c.WaitReady()
 	load.Check(t, c.Client(), api.Linearizable)
-	if _, err := c.Client().Store("orders").Append(t.Context(), "later", []api.NewEvent{{Type: "T"}}, client.Any); err != nil {
-		t.Error(err)
-	}
 }
 
 // requireUsers gives a program credentials while others have none, ends the others, and requires users. The program notices none of it, and everybody else is shut out. It leaves the cluster with an admin's login.

@@ -301,7 +301,7 @@ func (n *Node) listen() (err error) {
 		Server: server.Config{
 			Name: cfg.Name, ClusterName: cfg.ClusterName, Listen: cfg.Listen, ClusterListen: cfg.ClusterListen,
 			ClientAdvertise: cfg.ClientAdvertise, ClusterAdvertise: routeAdvertise, Routes: cfg.Join, Prefix: cfg.Prefix,
-			Admins: cfg.Admins, Guarded: n.isGuarded(), Exposed: cfg.exposed(), Leaf: cfg.Leaf, Inboxes: cfg.Inboxes, OnOldPeer: cfg.OnFatal,
+			Admins: cfg.Admins, Guarded: n.isGuarded(), Exposed: cfg.exposed(), Leaf: cfg.Leaf, Inboxes: cfg.Inboxes, OnOldPeer: func(err error) { go n.metOldPeer(err) },
 			Secure: server.Secure{Nodes: cfg.Nodes, Clients: cfg.ClientTLS, PlainClients: cfg.PlainClients, Websocket: cfg.Websocket, LeafListen: cfg.LeafListen, Origins: cfg.Origins, WebsocketAdvertise: cfg.WebsocketAdvertise, LeafAdvertise: cfg.LeafAdvertise},
 		},
 		ServerID: n.identity.ServerID(), Logger: cfg.Logger,

@@ -26,6 +26,7 @@ const (
 	becauseParting                      // it parts with its clients
 	becauseReader                       // it is a reader, and takes no part in hand-overs
 	becauseNeighbour                    // another node stops with write subscriptions
+	becauseOldPeer                      // copies may be those of another server, see server.ErrOldPeer
 )
 
 const (
@@ -177,7 +178,7 @@ func (g *gates) take(m *nats.Msg, t trust) {
 	asked := server.Asked(m.Subject)
 	store := rr.cfg.Server.StoreOf(asked)
 	if isCopy(m) {
-		if rr.cfg.Server.MetOldPeer() { // it may be that server's copy, and the node is ending
+		if rr.cfg.Server.MetOldPeer() { // it may be that server's copy
 			return
 		}
 		if store != api.ClusterStore && (t == doubtful || rr.Reaches(store)) {
@@ -237,6 +238,7 @@ func (g *gates) divertByRole() {
 	rr := g.router
 	g.divertWhile(becauseReader, rr.cfg.IsReader != nil && rr.cfg.IsReader())
 	rr.links.look() // greets new links, and forgets a parting node whose link is gone
+	g.divertWhile(becauseOldPeer, rr.cfg.Server.MetOldPeer())
 	g.divertWhile(becauseNeighbour, rr.links.anyParting())
 }
 

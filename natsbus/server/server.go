@@ -34,7 +34,7 @@ type Config struct {
 	Prefix        string   // of all subjects
 	Logger        *slog.Logger
 
-	// OnOldPeer is called at most once, with an ErrOldPeer. The node must then end.
+	// OnOldPeer is called at most once, with an ErrOldPeer. It must not block.
 	OnOldPeer func(error)
 
 	// Admins are the public keys of cluster admins, whatever the records of users say.
