@@ -20,9 +20,9 @@ IN_MEMORY = $(shell awk '/^MemAvailable:/ && $$2 > 6e6' /proc/meminfo 2>/dev/nul
 SEEDED = RAPID_SEED=$${RAPID_SEED:-1}
 
 # The tutorial's tests are run by the end-to-end test that follows it.
-UNIT = $(filter-out %/internal/e2e %/examples/tutorial,$(shell $(GO) list ./...))
+UNIT = $(filter-out %/internal/test/e2e %/examples/tutorial,$(shell $(GO) list ./...))
 # These start no goroutine, and neither do their tests.
-NO_RACE := github.com/quorate/quorate %/api %/internal/boltfile
+NO_RACE := %/repotest %/api %/internal/base/boltfile
 # These work in one goroutine. Their tests start whole nodes, which other packages check.
 NO_RACE += %/internal/backups %/internal/rewind
 
@@ -45,7 +45,7 @@ E2E_PROGRAMS += jq:jq curl:curl openssl:openssl node:nodejs rclone:rclone
 # Views are kept in PostgreSQL, whose server Debian keeps off the PATH.
 E2E_PROGRAMS += /usr/lib/postgresql/*/bin/initdb:postgresql
 
-# The commits of the releases that tests build, the last one last; see internal/testcluster/released.go.
+# The commits of the releases that tests build, the last one last; see internal/test/testcluster/released.go.
 RELEASES := f78ee51 1969993
 
 .PHONY: help run build test unit race virtual e2e e2e-programs soak compat history chaos-long lint lint-systems lint-api notice vuln fmt bench bench-quick fuzz docker release release-test tools clean
@@ -71,13 +71,13 @@ race: ## Those of them that have goroutines, with the race detector.
 	$(IN_MEMORY) $(SEEDED) CGO_ENABLED=1 $(GO) test -vet=off -race -timeout 20m $(filter-out $(NO_RACE),$(UNIT))
 
 # go test, with the overlay that package sim needs.
-SIM_TEST = $(IN_MEMORY) $(GO) run ./internal/sim/gotest -count=1
+SIM_TEST = $(IN_MEMORY) $(GO) run ./internal/test/sim/gotest -count=1
 
 virtual: ## Clusters in virtual time: cuts, kills and pauses, also at random and at chosen moments of a wake, a sleep, a transfer, a move and an erasure.
-	$(SIM_TEST) -timeout 30m ./internal/e2e/
+	$(SIM_TEST) -timeout 30m ./internal/test/e2e/
 
 e2e: $(NATSCLI) e2e-programs history ## Clusters of real processes: kill -9, partitions, power cuts, full disks, rolling restarts; and every marked example of the documents.
-	$(IN_MEMORY) NATS_CLI=$(NATSCLI)/nats $(GO) test -count=1 -timeout 30m ./internal/e2e/
+	$(IN_MEMORY) NATS_CLI=$(NATSCLI)/nats $(GO) test -count=1 -timeout 30m ./internal/test/e2e/
 
 e2e-programs: # Without root, or without apt-get, the tests that need them say that they are not run.
 	@test "$$(id -u)" = 0 && command -v apt-get >/dev/null || exit 0; missing=; \
@@ -86,19 +86,19 @@ e2e-programs: # Without root, or without apt-get, the tests that need them say t
 	test -z "$$missing" || { apt-get update -qq && DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends $$missing; } || echo "could not install$$missing: tests that need them are not run"
 
 soak: $(NATSCLI) e2e-programs ## All end-to-end tests, of both kinds, with those that take too long for make test: whole sweeps, 2,000 seeds, floods, chaos, more power cuts. Over an hour.
-	QUORATE_SOAK=1 $(SIM_TEST) -timeout 3h ./internal/e2e/
-	QUORATE_SOAK=1 NATS_CLI=$(NATSCLI)/nats $(GO) test -count=1 -v -timeout 90m ./internal/e2e/
+	QUORATE_SOAK=1 $(SIM_TEST) -timeout 3h ./internal/test/e2e/
+	QUORATE_SOAK=1 NATS_CLI=$(NATSCLI)/nats $(GO) test -count=1 -v -timeout 90m ./internal/test/e2e/
 	$(GO) test -count=1 -timeout 60m ./raftnode/wal -rapid.checks=2000
 	QUORATE_SOAK=1 $(GO) test -count=1 ./cmd/quorate/internal/rewind
 
 compat: history ## Rolling restarts, and rolling upgrades from the last release and back, under traffic: many rounds, up to 1,000 stores. Some minutes.
-	QUORATE_SOAK=1 QUORATE_COMPAT=1 $(GO) test -count=1 -v -parallel 1 -timeout 30m -run 'TestRolling' ./internal/e2e/
+	QUORATE_SOAK=1 QUORATE_COMPAT=1 $(GO) test -count=1 -v -parallel 1 -timeout 30m -run 'TestRolling' ./internal/test/e2e/
 
 history: # Earlier builds are made from the git history.
 	@for c in $(RELEASES); do git cat-file -e $$c^{commit} 2>/dev/null || echo "NOT RUN: upgrades from earlier builds, since this clone has no commit $$c; git fetch --unshallow gets it"; done
 
 chaos-long: e2e-programs ## Things happen at random (kills, partitions, power cuts, flipped bits, old, full and new disks, erasures), also to stores that sleep, and histories are judged: CHAOS_TIME=30m, and SEED=… to replay.
-	QUORATE_SOAK=1 QUORATE_CHAOS_TIME=$${CHAOS_TIME:-30m} QUORATE_CHAOS_SEED=$${SEED:-} $(GO) test -count=1 -v -timeout 0 -run 'TestChaos$$' ./internal/e2e/
+	QUORATE_SOAK=1 QUORATE_CHAOS_TIME=$${CHAOS_TIME:-30m} QUORATE_CHAOS_SEED=$${SEED:-} $(GO) test -count=1 -v -timeout 0 -run 'TestChaos$$' ./internal/test/e2e/
 
 lint: $(STATICCHECK) lint-systems lint-api ## gofmt, go vet, staticcheck; whether it builds for macOS and Windows; whether the Go API of the last release still holds.
 	@unformatted=$$(gofmt -l $$(git ls-files '*.go')); test -z "$$unformatted" || { echo "gofmt would change:"; echo "$$unformatted"; exit 1; }
@@ -130,7 +130,7 @@ lint-api: $(APIDIFF) # apidiff exits with 0 whatever it finds.
 	done; exit $$code
 
 notice: ## Write NOTICE anew, after a change of what the program is made of.
-	$(GO) test -count=1 -run 'TestNotice$$' . -write-notice
+	$(GO) test -count=1 -run 'TestNotice$$' ./internal/test/repotest -write-notice
 
 vuln: $(GOVULNCHECK) ## Known vulnerabilities, when the database can be reached; it says when not.
 	@out=$$($(GOVULNCHECK)/govulncheck ./... 2>&1) && { echo "$$out" | tail -3; } || { \

@@ -16,7 +16,7 @@ import (
 
 	"github.com/quorate/quorate/api"
 	quorateclient "github.com/quorate/quorate/client"
-	"github.com/quorate/quorate/internal/testcluster"
+	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
 const (

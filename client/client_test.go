@@ -14,7 +14,7 @@ import (
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/client"
-	"github.com/quorate/quorate/internal/testcluster"
+	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
 func ctxFor(t *testing.T) context.Context {

@@ -17,7 +17,7 @@ import (
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/client"
-	"github.com/quorate/quorate/internal/testcluster"
+	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
 // held is a store whose appends are sent on when the test says so, and what was asked of it.

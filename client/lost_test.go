@@ -12,7 +12,7 @@ import (
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/client"
-	"github.com/quorate/quorate/internal/testcluster"
+	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
 // dialer remembers the connection that it made last.

@@ -10,7 +10,7 @@ import (
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/client"
-	"github.com/quorate/quorate/internal/testcluster"
+	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
 // numbers is a read model that outlives its View: the numbers of the events, and the checkpoint.

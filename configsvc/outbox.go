@@ -15,8 +15,8 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/api"
-	"github.com/quorate/quorate/internal/disk"
-	"github.com/quorate/quorate/internal/watch"
+	"github.com/quorate/quorate/internal/base/disk"
+	"github.com/quorate/quorate/internal/base/watch"
 )
 
 // Submission is a change that this node has accepted, to write it when it can.

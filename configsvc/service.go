@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/api"
-	"github.com/quorate/quorate/internal/budget"
-	"github.com/quorate/quorate/internal/watch"
+	"github.com/quorate/quorate/internal/base/budget"
+	"github.com/quorate/quorate/internal/base/watch"
 	"github.com/quorate/quorate/stores"
 	"github.com/quorate/quorate/stores/replica"
 )

@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/api"
-	"github.com/quorate/quorate/internal/activity"
-	"github.com/quorate/quorate/internal/watch"
+	"github.com/quorate/quorate/internal/base/activity"
+	"github.com/quorate/quorate/internal/base/watch"
 	"github.com/quorate/quorate/natsbus/peer"
 )
 

@@ -10,7 +10,7 @@ import (
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/configsvc"
-	"github.com/quorate/quorate/overview"
+	"github.com/quorate/quorate/internal/server/overview"
 )
 
 // writeCluster is where es.cluster.write.… enters: quorate cluster add, remove, drain, transfer and

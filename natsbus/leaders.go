@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/api"
-	"github.com/quorate/quorate/cluster"
-	"github.com/quorate/quorate/internal/budget"
-	"github.com/quorate/quorate/internal/watch"
+	"github.com/quorate/quorate/internal/base/budget"
+	"github.com/quorate/quorate/internal/base/watch"
+	"github.com/quorate/quorate/internal/server/cluster"
 	"github.com/quorate/quorate/natsbus/peer"
 	"github.com/quorate/quorate/stores"
 )

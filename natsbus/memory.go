@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/api"
-	"github.com/quorate/quorate/internal/budget"
+	"github.com/quorate/quorate/internal/base/budget"
 	"github.com/quorate/quorate/natsbus/form"
 	"github.com/quorate/quorate/natsbus/route"
 	"github.com/quorate/quorate/stores/delivery"

@@ -13,8 +13,8 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/quorate/quorate/api"
-	"github.com/quorate/quorate/internal/node"
-	"github.com/quorate/quorate/internal/testcluster"
+	"github.com/quorate/quorate/internal/server/node"
+	"github.com/quorate/quorate/internal/test/testcluster"
 	"github.com/quorate/quorate/natsbus"
 	"github.com/quorate/quorate/natsbus/form"
 )

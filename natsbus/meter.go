@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/api"
-	"github.com/quorate/quorate/internal/timing"
+	"github.com/quorate/quorate/internal/base/timing"
 )
 
 // meter counts what this node has answered to clients. Each request counts at the node that it

@@ -12,7 +12,7 @@ import (
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/client"
-	"github.com/quorate/quorate/internal/node"
+	"github.com/quorate/quorate/internal/server/node"
 )
 
 // Cluster is the nodes of one test. Leader, Kill and Restart end the test when they fail, so call

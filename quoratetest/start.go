@@ -13,8 +13,8 @@ import (
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/client"
-	"github.com/quorate/quorate/internal/node"
-	"github.com/quorate/quorate/internal/testports"
+	"github.com/quorate/quorate/internal/server/node"
+	"github.com/quorate/quorate/internal/test/testports"
 )
 
 // patience bounds each wait. It is long, since machines that run tests are busy.

@@ -11,8 +11,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/quorate/quorate/internal/nodetls"
-	"github.com/quorate/quorate/internal/timing"
+	"github.com/quorate/quorate/internal/base/nodetls"
+	"github.com/quorate/quorate/internal/base/timing"
 	"github.com/quorate/quorate/raftnode/transport"
 	"github.com/quorate/quorate/raftnode/wal"
 )

@@ -14,8 +14,8 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/quorate/quorate/internal/disk"
-	"github.com/quorate/quorate/internal/disktest"
+	"github.com/quorate/quorate/internal/base/disk"
+	"github.com/quorate/quorate/internal/test/disktest"
 )
 
 // savedLines is a machine in a disktest.Folder that keeps to a Machine's contract and to no more: what it applies is in memory until a snapshot is persisted, and on the disk when

@@ -3,7 +3,7 @@ package raftnode
 import (
 	"time"
 
-	"github.com/quorate/quorate/internal/timing"
+	"github.com/quorate/quorate/internal/base/timing"
 )
 
 // LogWrites returns how long the writes of the shared log have taken, each with its fsync.

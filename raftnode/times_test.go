@@ -3,7 +3,7 @@ package raftnode
 import (
 	"testing"
 
-	"github.com/quorate/quorate/internal/timing"
+	"github.com/quorate/quorate/internal/base/timing"
 )
 
 // BenchmarkTimed is what it costs an entry that its application is measured.

@@ -8,7 +8,7 @@ import (
 	"io"
 	"sync/atomic"
 
-	"github.com/quorate/quorate/internal/watch"
+	"github.com/quorate/quorate/internal/base/watch"
 )
 
 // A state is copied byte for byte, damage included. So the receiver verifies it before it counts,

@@ -11,8 +11,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/quorate/quorate/internal/disk"
-	"github.com/quorate/quorate/internal/watch"
+	"github.com/quorate/quorate/internal/base/disk"
+	"github.com/quorate/quorate/internal/base/watch"
 	"github.com/quorate/quorate/raftnode/wal"
 	"github.com/quorate/quorate/stores/replica"
 )

@@ -11,7 +11,7 @@ import (
 	"time"
 	"unsafe"
 
-	"github.com/quorate/quorate/internal/watch"
+	"github.com/quorate/quorate/internal/base/watch"
 	"github.com/quorate/quorate/raftnode"
 	"github.com/quorate/quorate/stores/fsm"
 	"github.com/quorate/quorate/stores/internal/storetest"

@@ -5,8 +5,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/quorate/quorate/internal/disk"
-	"github.com/quorate/quorate/internal/timing"
+	"github.com/quorate/quorate/internal/base/disk"
+	"github.com/quorate/quorate/internal/base/timing"
 	"github.com/quorate/quorate/stores/replica"
 )
 

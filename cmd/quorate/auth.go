@@ -12,7 +12,7 @@ import (
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/client"
 	"github.com/quorate/quorate/cmd/quorate/internal/shell"
-	"github.com/quorate/quorate/internal/nodetls"
+	"github.com/quorate/quorate/internal/base/nodetls"
 )
 
 type authCmd struct {

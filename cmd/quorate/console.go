@@ -12,7 +12,7 @@ import (
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/client"
-	"github.com/quorate/quorate/console"
+	"github.com/quorate/quorate/internal/server/console"
 )
 
 type consoleCmd struct {

@@ -9,7 +9,7 @@ import (
 	"sync"
 
 	"github.com/quorate/quorate/cmd/quorate/internal/shell"
-	"github.com/quorate/quorate/internal/node"
+	"github.com/quorate/quorate/internal/server/node"
 )
 
 type devCmd struct {

@@ -18,7 +18,7 @@ import (
 	"github.com/quorate/quorate/cmd/quorate/internal/feed"
 	"github.com/quorate/quorate/cmd/quorate/internal/shell"
 	"github.com/quorate/quorate/cmd/quorate/internal/worker"
-	"github.com/quorate/quorate/internal/nodetls"
+	"github.com/quorate/quorate/internal/base/nodetls"
 )
 
 type feedCmd struct {

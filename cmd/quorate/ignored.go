@@ -8,7 +8,7 @@ import (
 
 	"github.com/alecthomas/kong"
 
-	"github.com/quorate/quorate/internal/node"
+	"github.com/quorate/quorate/internal/server/node"
 )
 
 // ignoredKeys are the keys of the settings file that only other commands have. They are no error,

@@ -13,7 +13,7 @@ import (
 
 	"github.com/nats-io/nkeys"
 
-	"github.com/quorate/quorate/internal/testports"
+	"github.com/quorate/quorate/internal/test/testports"
 )
 
 // stopsOnServing is a log that stops its node as soon as the node serves.

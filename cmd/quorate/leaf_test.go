@@ -6,7 +6,7 @@ import (
 	"reflect"
 	"testing"
 
-	"github.com/quorate/quorate/internal/node"
+	"github.com/quorate/quorate/internal/server/node"
 )
 
 // TestLeafFlags: the file of docs/hub.md and the same as flags say the same.

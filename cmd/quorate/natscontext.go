@@ -23,7 +23,7 @@ import (
 	"golang.org/x/net/proxy"
 
 	"github.com/quorate/quorate/cmd/quorate/internal/shell"
-	"github.com/quorate/quorate/internal/nodetls"
+	"github.com/quorate/quorate/internal/base/nodetls"
 )
 
 // natsContext is a saved context of the nats CLI, as jsm.go's package natscontext writes it.

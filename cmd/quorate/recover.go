@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"github.com/quorate/quorate/cmd/quorate/internal/shell"
-	"github.com/quorate/quorate/recovery"
+	"github.com/quorate/quorate/internal/server/recovery"
 )
 
 type recoverCmd struct {

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/api"
-	"github.com/quorate/quorate/internal/node"
+	"github.com/quorate/quorate/internal/server/node"
 )
 
 // drainTime bounds how long a node that was told to stop waits for hand-overs and requests.

@@ -9,8 +9,8 @@ import (
 	"runtime"
 	"strings"
 
-	"github.com/quorate/quorate/internal/node"
-	"github.com/quorate/quorate/internal/nodetls"
+	"github.com/quorate/quorate/internal/base/nodetls"
+	"github.com/quorate/quorate/internal/server/node"
 )
 
 // tlsFlags say how a node's connections are secured.

@@ -16,8 +16,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/quorate/quorate/internal/node"
-	"github.com/quorate/quorate/internal/nodetls"
+	"github.com/quorate/quorate/internal/base/nodetls"
+	"github.com/quorate/quorate/internal/server/node"
 )
 
 // certificate writes a self-signed certificate and its key as PEM files.

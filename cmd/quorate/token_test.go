@@ -8,8 +8,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/quorate/quorate/internal/node"
-	"github.com/quorate/quorate/internal/testcluster"
+	"github.com/quorate/quorate/internal/server/node"
+	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
 // TestTokenAsTheCommandSays: what auth add says of a token works when it is typed. A user is told

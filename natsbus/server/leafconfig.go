@@ -15,7 +15,7 @@ import (
 	"github.com/nats-io/nkeys"
 
 	"github.com/quorate/quorate/api"
-	"github.com/quorate/quorate/internal/nodetls"
+	"github.com/quorate/quorate/internal/base/nodetls"
 )
 
 // LeafConfig says of which NATS system the node is a leaf. Clients of that system, the hub, use the

@@ -8,7 +8,7 @@ import (
 
 	natsd "github.com/nats-io/nats-server/v2/server"
 
-	"github.com/quorate/quorate/internal/nodetls"
+	"github.com/quorate/quorate/internal/base/nodetls"
 )
 
 // Secure says how the embedded server's listeners are secured. The zero value is plain TCP.

@@ -9,7 +9,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/quorate/quorate/internal/nodetls"
+	"github.com/quorate/quorate/internal/base/nodetls"
 )
 
 const (

@@ -15,8 +15,8 @@ import (
 	bolt "go.etcd.io/bbolt"
 	bolterrors "go.etcd.io/bbolt/errors"
 
-	"github.com/quorate/quorate/internal/boltfile"
-	"github.com/quorate/quorate/internal/disk"
+	"github.com/quorate/quorate/internal/base/boltfile"
+	"github.com/quorate/quorate/internal/base/disk"
 )
 
 // fileFormat is the version of the file's layout.

@@ -6,7 +6,7 @@ import (
 
 	bolt "go.etcd.io/bbolt"
 
-	"github.com/quorate/quorate/internal/boltfile"
+	"github.com/quorate/quorate/internal/base/boltfile"
 )
 
 // The file:

@@ -4,7 +4,7 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/quorate/quorate/internal/boltfile"
+	"github.com/quorate/quorate/internal/base/boltfile"
 )
 
 // scrub is a call of Scrub that is under way. Meanwhile no file is used again. fullMu guards it.

@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"github.com/quorate/quorate/api"
-	"github.com/quorate/quorate/internal/budget"
+	"github.com/quorate/quorate/internal/base/budget"
 )
 
 // Memory is what the subscriptions of a store may use of their node's budgets. The zero value sets

@@ -1,7 +1,7 @@
 package delivery
 
 import (
-	"github.com/quorate/quorate/internal/timing"
+	"github.com/quorate/quorate/internal/base/timing"
 	"github.com/quorate/quorate/raftnode"
 	"github.com/quorate/quorate/stores/replica"
 )

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/api"
-	"github.com/quorate/quorate/internal/timing"
+	"github.com/quorate/quorate/internal/base/timing"
 	"github.com/quorate/quorate/stores/fsm"
 	"github.com/quorate/quorate/stores/replica"
 )

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/api"
-	"github.com/quorate/quorate/internal/timing"
+	"github.com/quorate/quorate/internal/base/timing"
 	"github.com/quorate/quorate/stores/internal/storetest"
 	"github.com/quorate/quorate/stores/replica"
 )

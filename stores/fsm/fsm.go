@@ -17,8 +17,8 @@ import (
 	bolt "go.etcd.io/bbolt"
 	berrors "go.etcd.io/bbolt/errors"
 
-	fsys "github.com/quorate/quorate/internal/disk"
-	"github.com/quorate/quorate/internal/watch"
+	fsys "github.com/quorate/quorate/internal/base/disk"
+	"github.com/quorate/quorate/internal/base/watch"
 	"github.com/quorate/quorate/stores/fsm/runs"
 )
 

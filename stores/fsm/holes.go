@@ -8,7 +8,7 @@ import (
 	bolt "go.etcd.io/bbolt"
 	berrors "go.etcd.io/bbolt/errors"
 
-	fsys "github.com/quorate/quorate/internal/disk"
+	fsys "github.com/quorate/quorate/internal/base/disk"
 )
 
 // bbolt uses pages that were freed again, and never makes its file smaller. What scavenging freed

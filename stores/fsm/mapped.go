@@ -13,7 +13,7 @@ import (
 	bolt "go.etcd.io/bbolt"
 	berrors "go.etcd.io/bbolt/errors"
 
-	"github.com/quorate/quorate/internal/boltfile"
+	"github.com/quorate/quorate/internal/base/boltfile"
 	"github.com/quorate/quorate/stores/fsm/runs"
 )
 

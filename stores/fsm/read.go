@@ -5,7 +5,7 @@ import (
 	"os"
 
 	"github.com/quorate/quorate/api"
-	fsys "github.com/quorate/quorate/internal/disk"
+	fsys "github.com/quorate/quorate/internal/base/disk"
 )
 
 // StreamQuery asks for a page of one stream.

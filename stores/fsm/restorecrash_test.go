@@ -10,8 +10,8 @@ import (
 	"path/filepath"
 	"testing"
 
-	fsys "github.com/quorate/quorate/internal/disk"
-	"github.com/quorate/quorate/internal/disktest"
+	fsys "github.com/quorate/quorate/internal/base/disk"
+	"github.com/quorate/quorate/internal/test/disktest"
 )
 
 // mirror is a folder to cut the power in, with a real copy of each finished file: bbolt maps it.

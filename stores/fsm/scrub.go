@@ -9,7 +9,7 @@ import (
 
 	bolt "go.etcd.io/bbolt"
 
-	"github.com/quorate/quorate/internal/boltfile"
+	"github.com/quorate/quorate/internal/base/boltfile"
 )
 
 // Scrubbing takes every byte of what is gone out of the file. Two keys of the bucket meta say

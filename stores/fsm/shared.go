@@ -6,7 +6,7 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/quorate/quorate/internal/watch"
+	"github.com/quorate/quorate/internal/base/watch"
 )
 
 // Shared is what the machines of a node have together, so that what a node does at once does not

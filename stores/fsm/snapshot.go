@@ -13,7 +13,7 @@ import (
 	"sync"
 	"syscall"
 
-	fsys "github.com/quorate/quorate/internal/disk"
+	fsys "github.com/quorate/quorate/internal/base/disk"
 )
 
 // A state on its way to another replica is the bbolt file as one read transaction sees it, and a

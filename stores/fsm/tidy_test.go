@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/quorate/quorate/api"
-	fsys "github.com/quorate/quorate/internal/disk"
+	fsys "github.com/quorate/quorate/internal/base/disk"
 )
 
 func setMaxAge(t testing.TB, f *FSM, stream string, seconds uint64) {

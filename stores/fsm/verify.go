@@ -14,7 +14,7 @@ import (
 
 	bolt "go.etcd.io/bbolt"
 
-	"github.com/quorate/quorate/internal/boltfile"
+	"github.com/quorate/quorate/internal/base/boltfile"
 	"github.com/quorate/quorate/stores/fsm/runs"
 )
 

@@ -15,7 +15,7 @@ import (
 	"github.com/nats-io/nuid"
 
 	"github.com/quorate/quorate/api"
-	"github.com/quorate/quorate/internal/budget"
+	"github.com/quorate/quorate/internal/base/budget"
 	"github.com/quorate/quorate/raftnode"
 )
 

@@ -5,7 +5,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/quorate/quorate/internal/timing"
+	"github.com/quorate/quorate/internal/base/timing"
 )
 
 // CloseReason says why a replica closes. It decides what requests that wait are told.

@@ -3,7 +3,7 @@ package replica
 import (
 	"time"
 
-	"github.com/quorate/quorate/internal/timing"
+	"github.com/quorate/quorate/internal/base/timing"
 )
 
 // Times says where the time of appends and fetches goes that this node has served as leader. An

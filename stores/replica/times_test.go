@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"testing"
 
-	"github.com/quorate/quorate/internal/timing"
+	"github.com/quorate/quorate/internal/base/timing"
 )
 
 // BenchmarkStages is what it costs an append to be measured, in entries of so many.

@@ -13,7 +13,7 @@ import (
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/client"
-	"github.com/quorate/quorate/internal/watch"
+	"github.com/quorate/quorate/internal/base/watch"
 )
 
 const askAgain = 250 * time.Millisecond

@@ -1,0 +1,361 @@
+package cluster
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"github.com/quorate/quorate/internal/base/disk"
+)
+
+// A disk can go back in time: an old snapshot of a machine, or a copy, is put in its place. It has
+// forgotten votes and entries that it acknowledged, and must not take part under its old identity.
+//
+// Where a disk's log is only grows, so nodes say it in their hellos, and remember what others said. A
+// node that was started is apart, and speaks no Raft, until others have told it what they remember.
+
+// LogEnd is where the log of a disk is, and which process writes it.
+type LogEnd struct {
+	Process int64  `json:"process"` // when it began by its own clock, in Unix nanoseconds
+	Segment uint64 `json:"segment"` // each start begins one
+	Batch   uint64 `json:"batch"`   // the next one
+}
+
+// lacks reports whether something is remembered that a log does not have which a process begins here.
+func (began LogEnd) lacks(remembered LogEnd) bool {
+	return began.Segment > 0 && remembered.Process != began.Process && (remembered.Segment >= began.Segment || remembered.Batch > began.Batch)
+}
+
+const (
+	// A node that was started hears a second process with its disk about as soon as it hears others,
+	// and gives it so much time after them.
+	twinTime = 100 * time.Millisecond
+	// It waits so long for the members that it does not hear when it hears some.
+	othersTime = 300 * time.Millisecond
+
+	// So long a node that hears nobody waits for others before it serves.
+	aloneTime = 500 * time.Millisecond
+
+	pastFile  = "peers.json"
+	saveEvery = time.Minute // between two writes of pastFile when no node was started
+)
+
+// verdict is whether a node may take part.
+type verdict struct {
+	joins bool
+	past  string // who remembers more of its disk than is there; empty: nobody
+}
+
+// verdictOf is a pure function of where the node's log was when it was started, the members whose
+// disks are not lost, the fresh hellos, for how long some other member has been heard, and who has
+// told the node earlier that its disk has gone back.
+//
+// A disk that has gone back stays apart while the others are a majority without it. When they are not,
+// as after the snapshots of all machines were put back, nobody could go on if it did. Then as many take
+// part as are needed, the first by name: more could elect a leader without those who forgot nothing.
+func verdictOf(self string, began LogEnd, members []string, others []Hello, heard time.Duration, told string, readers ...string) (s verdict) {
+	s.past = told
+	for _, id := range slices.Concat(members, readers) { // a reader is a witness too
+		i := slices.IndexFunc(others, func(h Hello) bool { return h.ServerID == id })
+		if s.past == "" && id != self && i >= 0 && began.lacks(others[i].Remembers[self]) {
+			s.past = others[i].Name
+		}
+	}
+	missing, sound := 0, 0
+	for _, id := range members {
+		if id == self {
+			continue
+		}
+		i := slices.IndexFunc(others, func(h Hello) bool { return h.ServerID == id })
+		if i < 0 {
+			missing++
+			sound++
+			continue
+		}
+		if !others[i].Back || id < self {
+			sound++
+		}
+	}
+	switch {
+	case s.past != "":
+		s.joins = sound <= len(members)/2
+	case missing+sound == 0 || missing == 0 && heard >= twinTime:
+		s.joins = true
+	default:
+		s.joins = heard >= othersTime
+	}
+	return s
+}
+
+// past is what a Directory knows of disks over time. Its mutex guards it.
+type past struct {
+	process int64
+	began   LogEnd            // where this node's log was when it was started
+	apart   bool              // it takes no part yet
+	joined  chan struct{}     // closed when it does
+	served  bool              // WaitJoined has let it serve
+	alone   bool              // it serves, and has heard nobody
+	reason  string            // why it will not; empty: nothing speaks against it
+	heard   time.Time         // when another member was first heard
+	disks   map[string]LogEnd // where the logs of others are, by server id
+
+	back     goneBack      // what goneBackFile has, or had before the node caught up
+	behind   chan struct{} // closed when back.TakesPart is set
+	left     int           // stores that have yet to catch up
+	caughtUp bool
+
+	twin   Hello // of another process with this node's disk
+	twinAt time.Time
+	copied bool // that one was there first, so this one stands back
+
+	kept   map[string]LogEnd // what pastFile has
+	keptAt time.Time
+}
+
+// loadPast reads what this node remembered when it ran last. What it takes for the time is nobody
+// else's at the same disk.
+func (d *Directory) loadPast() {
+	d.past.process, d.past.disks = time.Now().UnixNano(), make(map[string]LogEnd)
+	d.past.joined = make(chan struct{})
+	// A disk that is formed later has no past, and nobody speaks Raft with one that was declared lost.
+	d.past.apart = d.cfg.Log != nil && d.disk.State == Formed && !slices.Contains(d.disk.Plan.Recovery.Lost, d.cfg.ServerID)
+	if !d.past.apart {
+		close(d.past.joined)
+	}
+	d.past.back, d.past.behind = readGoneBack(d.cfg.Dir), make(chan struct{})
+	if d.past.back.TakesPart {
+		close(d.past.behind)
+	} else if d.past.apart && d.past.back.Witness != "" {
+		d.past.reason = d.staysApart()
+	}
+	raw, err := os.ReadFile(filepath.Join(d.cfg.Dir, pastFile))
+	if err == nil {
+		err = json.Unmarshal(raw, &d.past.disks)
+	}
+	if err != nil && !errors.Is(err, fs.ErrNotExist) { // the other nodes remember as well
+		d.cfg.Logger.Warn("where the logs of other nodes were is not known", "error", err)
+	}
+	d.past.kept = maps.Clone(d.past.disks)
+}
+
+// logEnd returns where this node's log is now.
+func (d *Directory) logEnd() LogEnd {
+	end := LogEnd{Process: d.past.process}
+	if d.cfg.Log != nil {
+		end.Segment, end.Batch = d.cfg.Log()
+	}
+	return end
+}
+
+// tellPast adds to a hello what it says of disks over time.
+func (d *Directory) tellPast(h *Hello) {
+	end := d.logEnd()
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	h.Disk, h.Apart, h.Back, h.Remembers = &end, d.past.apart, d.past.reason != "", maps.Clone(d.past.disks)
+	h.Waits = h.State == Formed && !d.past.served
+	if twin := d.twinLocked(); twin != nil {
+		h.Twin = twin.Disk.Process
+	}
+	if d.past.copied { // nobody is to take this process for the node
+		h.ServerID, h.SameDisk = "", h.ServerID
+	}
+}
+
+// rememberLocked notes where the log of another node is. What a disk says that takes no part does not
+// count.
+func (d *Directory) rememberLocked(h Hello) {
+	if h.Disk != nil && !h.Apart && h.State == Formed && h.Plan.Cluster == d.disk.Plan.Cluster {
+		d.past.disks[h.ServerID] = *h.Disk
+	}
+}
+
+// savePast writes down what is remembered, when a node was started since, or after some time.
+func (d *Directory) savePast(now bool) {
+	if now {
+		d.keeping.Lock()
+	} else if !d.keeping.TryLock() { // the disk is slow, and hellos go on
+		return
+	}
+	d.mu.Lock()
+	members := d.membersLocked()
+	disks := maps.Clone(d.past.disks)
+	maps.DeleteFunc(disks, func(id string, _ LogEnd) bool { return !slices.Contains(members, id) })
+	started := false
+	for id, end := range disks {
+		started = started || end.Process != d.past.kept[id].Process
+	}
+	due := !maps.Equal(disks, d.past.kept) && (now || started || d.cfg.Now().Sub(d.past.keptAt) > saveEvery)
+	if due {
+		d.past.kept, d.past.keptAt = disks, d.cfg.Now()
+	}
+	d.mu.Unlock()
+	if !due {
+		d.keeping.Unlock()
+		return
+	}
+	write := func() {
+		defer d.keeping.Unlock()
+		if err := disk.WriteJSON(filepath.Join(d.cfg.Dir, pastFile), disks); err != nil {
+			d.cfg.Logger.Warn("where the logs of other nodes are is not written down", "error", err)
+		}
+	}
+	if now {
+		write()
+	} else {
+		go write() // ends with the file
+	}
+}
+
+// joinLocked decides whether this node may take part, and reports whether it does so from now on.
+func (d *Directory) joinLocked(self Hello, others []Hello) bool {
+	p := &d.past
+	if self.State != Formed || p.copied || !p.apart && p.back.TakesPart {
+		return false
+	}
+	members := d.votersLocked()
+	if p.heard.IsZero() && slices.ContainsFunc(others, func(h Hello) bool { return slices.Contains(members, h.ServerID) }) {
+		p.heard = d.cfg.Now()
+	}
+	var heard time.Duration
+	if !p.heard.IsZero() {
+		heard = d.cfg.Now().Sub(p.heard)
+	}
+	told := p.back.Witness
+	if p.back.TakesPart { // it has voted since; only a newer loss keeps it apart again
+		told = ""
+	}
+	s := verdictOf(self.ServerID, p.began, members, others, heard, told, d.roster.Readers()...)
+	if s.past != "" && (p.apart || d.twinLocked() == nil) {
+		d.keepGoneBackLocked(goneBack{Witness: s.past, TakesPart: s.joins || !p.apart})
+	}
+	if !p.apart {
+		return false
+	}
+	if p.reason = ""; !s.joins && s.past != "" {
+		p.reason = d.staysApart()
+	}
+	if p.apart = !s.joins; s.joins {
+		close(p.joined)
+	}
+	return s.joins
+}
+
+// staysApart says why a disk that has gone back takes no part.
+func (d *Directory) staysApart() string {
+	return fmt.Sprintf("the disk of this node, %s, has gone back in time, as %s remembers. It is an old copy or snapshot, and lacks what the node has acknowledged since: "+replaceDisk, d.cfg.ServerID, d.past.back.Witness, d.cfg.Name)
+}
+
+// WaitJoined returns once the node may answer requests: it may take part, or has heard no other member
+// for some time, so that nobody is there whom it could disturb. While another cluster is connected that
+// goes on, its clients are not to come here at all.
+func (d *Directory) WaitJoined(ctx context.Context) error {
+	joined, began := d.past.joined, time.Now()
+	look := time.NewTicker(helloForming)
+	defer look.Stop()
+	for {
+		d.mu.Lock()
+		d.past.alone = d.past.apart && d.past.reason == "" && d.past.heard.IsZero() && time.Since(began) > aloneTime
+		t := d.trouble.Load()
+		d.past.served = (d.past.alone || !d.past.apart) && (t == nil || !t.stray)
+		served := d.past.served
+		d.mu.Unlock()
+		if served {
+			return nil
+		}
+		select {
+		case <-joined:
+			joined = nil
+		case <-look.C:
+		case <-ctx.Done():
+			return fmt.Errorf("the node takes no part in its cluster: %s: %w", d.Trouble(), ctx.Err())
+		}
+	}
+}
+
+// meet hears another process that has this node's disk, or the last words of the one before this. It
+// reports whether that is news to which it should have an answer.
+//
+// Both live for sure when one has heard the other. The one that was started later stands back.
+func (d *Directory) meet(h Hello) (news bool) {
+	d.mu.Lock()
+	p := &d.past
+	if h.Disk == nil || h.Disk.Process == p.process {
+		d.mu.Unlock()
+		return false
+	}
+	news = p.twin.Disk == nil || p.twin.Disk.Process != h.Disk.Process
+	p.twin, p.twinAt = h, d.cfg.Now()
+	late := false
+	if h.Twin == p.process && h.Disk.Process < p.process && !p.copied {
+		p.copied, late = true, !p.apart || p.alone
+		p.apart, p.reason = true, fmt.Sprintf("this node runs twice: another process with its disk, %s, was started before this one and is reached at %s. Stop this one, and never start a copy of a data directory: a new node needs an empty one, and a --name of its own", d.cfg.ServerID, h.Raft)
+	}
+	reason := p.reason
+	d.mu.Unlock()
+	if late && d.cfg.OnFatal != nil { // it has taken part, and only its end takes that back
+		d.cfg.OnFatal(errors.New(reason))
+	}
+	d.look()
+	return news
+}
+
+// passOn gives a hello to two processes that have one disk, for their NATS servers have one name and
+// do not connect to each other.
+func (d *Directory) passOn(h Hello) {
+	d.mu.Lock()
+	old := d.seen[h.ServerID]
+	d.mu.Unlock()
+	another := h.Apart && old.up && processOf(old.hello) != processOf(h)
+	if h.Relayed || h.SameDisk == "" && h.Twin == 0 && !another {
+		return
+	}
+	if h.Relayed = true; h.SameDisk == "" {
+		h.ServerID, h.SameDisk = "", h.ServerID
+	}
+	if raw, err := json.Marshal(h); err == nil {
+		d.peers.SendHello(raw) // the next one may get through
+	}
+}
+
+// twinLocked returns the other process that has this node's disk; nil: none is heard.
+func (d *Directory) twinLocked() *Hello {
+	if d.past.twin.Disk == nil || d.cfg.Now().Sub(d.past.twinAt) > downAfter {
+		return nil
+	}
+	return &d.past.twin
+}
+
+// pastLocked is what there is to say of this node's disk.
+func (d *Directory) pastLocked() trouble {
+	t := trouble{reason: d.past.reason, foreign: d.past.reason != ""}
+	if d.past.back.TakesPart {
+		t.warning = fmt.Sprintf("the disk of this node, %s, went back in time before the node was started, as %s remembers: what was acknowledged since may be lost. An old copy or snapshot of a data directory must not be started", d.cfg.ServerID, d.past.back.Witness)
+	}
+	if twin := d.twinLocked(); twin != nil && twin.Twin == d.past.process && !d.past.copied {
+		t.warning = fmt.Sprintf("node %s runs twice: a copy of its disk, %s, was started later and is reached at %s. It takes no part; stop it", d.cfg.Name, d.cfg.ServerID, twin.Raft)
+	}
+	return t
+}
+
+// isApart reports whether this node takes no part yet.
+func (d *Directory) isApart() bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.past.apart
+}
+
+// processOf tells the processes of a node apart; 0 for those that do not say it yet.
+func processOf(h Hello) int64 {
+	if h.Disk == nil {
+		return 0
+	}
+	return h.Disk.Process
+}

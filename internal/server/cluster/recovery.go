@@ -1,0 +1,191 @@
+package cluster
+
+import (
+	"crypto/sha256"
+	"encoding/hex"
+	"fmt"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/quorate/quorate/internal/base/disk"
+	"github.com/quorate/quorate/raftnode"
+)
+
+// Recovery is what has become of a cluster that lost the majority of its disks (see package
+// recovery). It is part of the plan, so cluster.json keeps it, hellos tell it, and whoever takes
+// the plan of others takes it too. Nodes of builds that do not know it say nothing, which is none.
+type Recovery struct {
+	Count int      `json:"count"` // how often the cluster was recovered
+	Lost  []string `json:"lost"`  // server ids of the disks that were declared lost, sorted
+	// Heard is the highest count that the node has heard of. Whoever is lost by a later one, and knows
+	// it, does not serve. Compat 0.3.0: only its nodes read this.
+	Heard int `json:"heard,omitempty"`
+}
+
+// Equal reports whether both say the same of the disks.
+func (r Recovery) Equal(o Recovery) bool { return r.Count == o.Count && slices.Equal(r.Lost, o.Lost) }
+
+// left returns those of the members whose disks were not declared lost.
+func (r Recovery) left(members []string) []string {
+	return slices.DeleteFunc(slices.Clone(members), func(id string) bool { return slices.Contains(r.Lost, id) })
+}
+
+// IsLost reports whether the disk with the server id was declared lost.
+func (d *Directory) IsLost(serverID string) bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return slices.Contains(d.disk.Plan.Recovery.Lost, serverID)
+}
+
+// note says of a lost member why it is down, and of others what the caller would.
+func (r Recovery) note(serverID, otherwise string) string {
+	if !slices.Contains(r.Lost, serverID) {
+		return otherwise
+	}
+	return "its disk was declared lost; quorate cluster replace lets a new one in"
+}
+
+// HandshakeID is what two nodes must agree on to speak Raft: the cluster, and which disks it was
+// recovered without. A majority of lost disks that comes back elects leaders of its own, and their
+// followers would cut off what was written since.
+func (d *Directory) HandshakeID() string {
+	id := d.ClusterID()
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	lost := d.disk.Plan.Recovery.Lost
+	if slices.Contains(lost, d.cfg.ServerID) {
+		return id + "-" + d.cfg.ServerID // nobody speaks with it, nor do lost disks with each other
+	}
+	if d.past.apart { // as if it were in no cluster yet
+		return ""
+	}
+	if id != "" && len(lost) > 0 {
+		sum := sha256.Sum256([]byte(strings.Join(lost, "\n")))
+		id += "+" + hex.EncodeToString(sum[:4])
+	}
+	return id
+}
+
+// declares reports whether the node says that the disk of this one is lost. Of two that say so of
+// each other, the one that was recovered last is right.
+func declares(h, self Hello) bool {
+	theirs, ours := h.Plan.Recovery, self.Plan.Recovery
+	return h.State == Formed && h.Plan.Cluster == self.Plan.Cluster && slices.Contains(theirs.Lost, self.ServerID) &&
+		(theirs.Count > ours.Count || !slices.Contains(ours.Lost, h.ServerID))
+}
+
+// learnFor is how long after its start a node remembers for ever that its disk was declared lost.
+// Those who say so may be gone at its next start. A node that hears it later has served until then:
+// it refuses while it hears it, for it may be the other one that was recovered by mistake.
+const learnFor = 10 * time.Second
+
+// recoveredLocked is troubleOf for a cluster that may have been recovered.
+func (d *Directory) recoveredLocked(self Hello, others []Hello) trouble {
+	d.learnLocked(&self, others)
+	t := recoveryTrouble(self, others)
+	if t.reason != "" {
+		return t
+	}
+	past := d.pastLocked()
+	if past.reason != "" {
+		return past
+	}
+	other := troubleOf(self, others)
+	if other == (trouble{}) {
+		other = t
+	}
+	if other.warning == "" {
+		other.warning = past.warning
+	}
+	return other
+}
+
+// learnLocked notes in self and on the disk that others have declared it lost.
+func (d *Directory) learnLocked(self *Hello, others []Hello) {
+	now := d.cfg.Now()
+	if d.looked.IsZero() {
+		d.looked = now
+	}
+	for _, h := range others {
+		if heard := &d.disk.Plan.Recovery.Heard; self.State == Formed && h.Plan.Cluster == self.Plan.Cluster {
+			*heard = max(*heard, h.Plan.Recovery.Count)
+		}
+	}
+	i := slices.IndexFunc(others, func(h Hello) bool { return declares(h, *self) })
+	if i < 0 || self.State != Formed || now.Sub(d.looked) > learnFor || slices.Contains(self.Plan.Recovery.Lost, self.ServerID) {
+		return
+	}
+	self.Plan.Recovery = others[i].Plan.Recovery
+	d.disk.Plan.Recovery = self.Plan.Recovery
+	if err := disk.WriteJSON(filepath.Join(d.cfg.Dir, clusterFile), d.disk); err != nil {
+		d.cfg.Logger.Error("that this disk was declared lost is not written down", "error", err)
+	}
+}
+
+// replaceDisk is what to do with a disk that must not come back; it has a place for the node's name.
+const replaceDisk = "what is on it is old. Stop this node, move its data directory away, start it blank, and let the new disk in with quorate cluster replace %s"
+
+// recoveryTrouble is a pure function, as troubleOf, about a cluster that was recovered. Who was
+// declared lost, or has not been recovered with the others, must not serve: it has an old state, or
+// waits for a majority that is gone.
+func recoveryTrouble(self Hello, others []Hello) (t trouble) {
+	if self.State != Formed {
+		return trouble{}
+	}
+	ours, name := self.Plan.Recovery, raftnode.ServerName(self.ServerID)
+	refuse := func(format string, args ...any) trouble {
+		return trouble{foreign: true, reason: fmt.Sprintf(format, args...)}
+	}
+	if slices.Contains(ours.Lost, self.ServerID) {
+		return refuse("the cluster was recovered without the disk of this node, %s, which was declared lost: "+replaceDisk, self.ServerID, name)
+	}
+	for _, h := range others {
+		if h.State != Formed || h.Plan.Cluster != self.Plan.Cluster {
+			continue
+		}
+		theirs, lost := h.Plan.Recovery, slices.Contains(ours.Lost, h.ServerID)
+		switch {
+		case declares(h, self):
+			return refuse("the cluster was recovered without the disk of this node, %s, which was declared lost, says %s: "+replaceDisk+". If that was a mistake, stop %s, and this node goes on", self.ServerID, h.Name, name, h.Name)
+		case slices.Contains(theirs.Lost, self.ServerID) && theirs.Count == ours.Count:
+			return refuse("%s and %s were each recovered without the other, and both have gone on: stop the one that is not to", name, h.Name)
+		case theirs.Count > ours.Count:
+			return refuse("the cluster was recovered from the loss of most disks, says %s, and the disk of this node, %s, was not recovered with it: stop this node, and run the same quorate recover … --accept-loss on its data directory", h.Name, self.ServerID)
+		case t.warning != "":
+		case lost:
+			t.warning = fmt.Sprintf("node %s runs with the disk %s, which was declared lost when the cluster was recovered: stop it, move its data directory away, start it blank, and let the new disk in with quorate cluster replace %s", h.Name, h.ServerID, h.Name)
+		case theirs.Count < ours.Count:
+			t.warning = fmt.Sprintf("node %s does not know that the cluster was recovered from the loss of most disks: stop it, and run the same quorate recover … --accept-loss on its data directory, with this release", h.Name)
+		}
+	}
+	return t
+}
+
+// PlanOnDisk returns what the cluster.json of a stopped node says.
+func PlanOnDisk(dir, serverID string) (Plan, error) {
+	d, err := loadFormed(dir, serverID)
+	if err != nil {
+		return Plan{}, err
+	}
+	return d.disk.Plan, nil
+}
+
+// RecoverOnDisk notes in the cluster.json of a stopped node that the cluster was recovered.
+func RecoverOnDisk(dir, serverID string, r Recovery) error {
+	d, err := loadFormed(dir, serverID)
+	if err != nil {
+		return err
+	}
+	d.disk.Plan.Recovery = r
+	return disk.WriteJSON(filepath.Join(dir, clusterFile), d.disk)
+}
+
+func loadFormed(dir, serverID string) (*Directory, error) {
+	d, err := Load(Config{Dir: dir, ServerID: serverID})
+	if err == nil && !d.IsFormed() {
+		err = fmt.Errorf("%s belongs to no cluster yet, so nothing was written to it: start its node", dir)
+	}
+	return d, err
+}

@@ -1,0 +1,108 @@
+package dashboard
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/internal/server/overview"
+)
+
+const (
+	shownStores  = 240 // on the map; when there are more, only those that have moved last
+	latestStores = 12  // of each node then
+)
+
+// column is a node on the map, with the stores that it leads.
+type column struct {
+	Name, State, Version string
+	Up                   bool
+	Lag                  string   // of a reader; empty: it is none
+	Notes                []string // what else there is to say; empty: nothing is wrong with it
+	Leads, Of            int      // of all stores
+	Replicas             int
+	Stores               []api.StoreLeader
+	Latest               bool // only those stores that have moved last
+}
+
+// Share is the width of a bar that is 100 wide.
+func (c column) Share() int {
+	return 100 * c.Leads / max(c.Of, 1)
+}
+
+// columns puts the stores to the nodes that lead them. One that is electing a leader stays where it
+// was; the others without a leader have a column of their own.
+func columns(members []api.NodeInfo, problems []overview.Problem, stores map[string]api.StoreLeader, now time.Time) (nodes []column, lost column) {
+	at := map[string]int{}
+	add := func(name string) int {
+		at[name] = len(nodes)
+		nodes = append(nodes, column{Name: name, Latest: len(stores) > shownStores})
+		return at[name]
+	}
+	for _, m := range members {
+		c := &nodes[add(m.Name)]
+		c.State, c.Version, c.Up, c.Replicas = m.State, m.Version, m.Up, m.Replicas
+		if m.Reader {
+			c.Lag = m.LagText()
+		}
+		if m.Note != "" {
+			c.Notes = append(c.Notes, m.Note)
+		}
+		if m.Copying > m.Lost {
+			c.Notes = append(c.Notes, overview.Plural(m.Copying-m.Lost, "replica")+" on the way to it")
+		}
+		c.Notes = append(c.Notes, overview.Notes(problems, m.Name)...)
+	}
+	lost.Latest = len(stores) > shownStores
+	for _, s := range stores {
+		c := &lost
+		if s.Leader == "" {
+			if was, known := at[s.Previous]; known && overview.Electing(s, now) {
+				if c = &nodes[was]; !c.Latest {
+					c.put(s)
+				}
+				continue
+			}
+		} else {
+			i, known := at[s.Leader]
+			if !known { // the members are not known yet, or it has just left
+				i = add(s.Leader)
+			}
+			c = &nodes[i]
+		}
+		c.Leads++
+		c.put(s)
+	}
+	for i := range nodes {
+		nodes[i].Of = len(stores)
+		nodes[i].sort()
+	}
+	lost.sort()
+	return nodes, lost
+}
+
+// put adds a store; of many the column keeps only the latest.
+func (c *column) put(s api.StoreLeader) {
+	if !c.Latest {
+		c.Stores = append(c.Stores, s)
+		return
+	}
+	if full := len(c.Stores) == latestStores; full && latestFirst(s, c.Stores[latestStores-1]) > 0 {
+		return // so it is with most
+	} else if full {
+		c.Stores = c.Stores[:latestStores-1]
+	}
+	i, _ := slices.BinarySearchFunc(c.Stores, s, latestFirst)
+	c.Stores = slices.Insert(c.Stores, i, s)
+}
+
+func (c *column) sort() {
+	if !c.Latest {
+		slices.SortFunc(c.Stores, func(a, b api.StoreLeader) int { return cmp.Compare(a.Store, b.Store) })
+	}
+}
+
+func latestFirst(a, b api.StoreLeader) int {
+	return cmp.Or(b.Since.Compare(a.Since), cmp.Compare(a.Store, b.Store))
+}

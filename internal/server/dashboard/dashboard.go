@@ -1,0 +1,88 @@
+package dashboard
+
+import (
+	"context"
+	"net/http"
+	"net/http/pprof"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/collectors"
+	"github.com/prometheus/client_golang/prometheus/promhttp"
+
+	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/internal/server/cluster"
+	"github.com/quorate/quorate/internal/server/overview"
+	"github.com/quorate/quorate/stores"
+)
+
+// Source is where the dashboard reads.
+type Source interface {
+	Name() string
+	Health() *api.HealthResponse
+	Situation() overview.Situation // all that the node knows to be wrong follows from it
+	Directory() *cluster.Directory
+	OpenStores() []*stores.Store
+	LogStats() map[string]float64
+	TransportStats() map[string]float64
+	AuthRequired() bool
+	// Guarded reports whether a user is needed to look, and Presents who comes with a token and what
+	// this user may see of the cluster: the role is Monitor, ClusterAdmin, or none.
+	Guarded() bool
+	Presents(user, token string) (name string, role api.Role)
+	Forbidden() map[string]uint64 // by user
+	Vitals() Vitals
+	// Leaders returns who leads what, or what has changed of it since r.After, and waits r.WaitMS for
+	// a change.
+	Leaders(ctx context.Context, r api.LeadersRequest) *api.LeadersResponse
+	Alerts() *api.AlertsResponse
+	Backups() []api.BackupStatus
+}
+
+// sourceReader is a Source as the page reads it.
+type sourceReader struct{ Source }
+
+func (r sourceReader) Cluster() string { return r.Directory().ClusterID() }
+
+// Dashboard is the handler of all paths.
+type Dashboard struct {
+	http.Handler
+	stop context.CancelFunc
+	done chan struct{} // closed when following has ended
+}
+
+// New begins to follow who leads what, until Close. withPprof adds /debug/pprof/.
+func New(s Source, withPprof bool) *Dashboard {
+	registry := prometheus.NewRegistry()
+	registry.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}), &collector{source: s})
+	registry.MustRegister(&usersCollector{s})
+	mux := http.NewServeMux()
+	mux.HandleFunc("GET /healthz", func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("Content-Type", "text/plain")
+		w.Write([]byte("ok\n"))
+	})
+	mux.HandleFunc("GET /readyz", func(w http.ResponseWriter, r *http.Request) {
+		answerReady(w, overview.Short(readiness(s, r)))
+	})
+	mux.Handle("GET /metrics", promhttp.HandlerFor(registry, promhttp.HandlerOpts{}))
+	if withPprof {
+		mux.HandleFunc("GET /debug/pprof/", pprof.Index)
+		mux.HandleFunc("GET /debug/pprof/profile", pprof.Profile)
+		mux.HandleFunc("GET /debug/pprof/symbol", pprof.Symbol)
+		mux.HandleFunc("GET /debug/pprof/trace", pprof.Trace)
+	}
+	ctx, cancel := context.WithCancel(context.Background())
+	d := &Dashboard{Handler: &guard{s, mux}, stop: cancel, done: make(chan struct{})}
+	led := &leaderships{ask: s.Leaders}
+	addPage(mux, sourceReader{s}, led, usualPacing)
+	go func() { // ends with Close
+		defer close(d.done)
+		led.follow(ctx)
+	}()
+	return d
+}
+
+// Close stops following.
+func (d *Dashboard) Close() {
+	d.stop()
+	<-d.done
+}

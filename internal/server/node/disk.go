@@ -1,0 +1,68 @@
+package node
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/quorate/quorate/internal/server/cluster"
+	"github.com/quorate/quorate/stores/replica"
+)
+
+// shortDisk is what other nodes are told of this one's data disk.
+func (n *Node) shortDisk() (short *cluster.ShortDisk, noRoom string) {
+	m := n.opening.Load()
+	if m == nil {
+		return nil, ""
+	}
+	if d := m.DataDisk.Now(); d.Short() {
+		short = &cluster.ShortDisk{Free: d.Free, Reserve: d.Reserve}
+	}
+	if why := m.NoRoom(); len(why) > 0 {
+		first := slices.Sorted(maps.Keys(why))[0]
+		noRoom = fmt.Sprintf("store %s: %s", first, why[first])
+	}
+	return short, noRoom
+}
+
+// diskOf returns what another node has said of its data disk.
+func (n *Node) diskOf(serverID string) replica.Disk {
+	short, up := n.directory.Disk(serverID)
+	d := replica.Disk{Up: up}
+	if short != nil {
+		d.Free, d.Reserve = short.Free, short.Reserve
+	}
+	return d
+}
+
+const (
+	askDisk    = "disk" // the question to which a node answers with a new measurement
+	diskWithin = 500 * time.Millisecond
+)
+
+// exchangeDisks lets the nodes have one another measure their disks.
+func (n *Node) exchangeDisks() error {
+	n.stores.DataDisk.AskOthersWith(n.measuredDiskOf)
+	return n.bus.OnQuestion(askDisk, func(context.Context, []byte) (any, error) {
+		d := n.stores.DataDisk.Measure()
+		return cluster.ShortDisk{Free: d.Free, Reserve: d.Reserve}, nil
+	})
+}
+
+// measuredDiskOf is diskOf, but asks a node that was short whether it still is.
+func (n *Node) measuredDiskOf(serverID string) replica.Disk {
+	d := n.diskOf(serverID)
+	if !d.Up || !d.Short() {
+		return d
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), diskWithin)
+	defer cancel()
+	var now cluster.ShortDisk
+	if raw, err := n.bus.Ask(ctx, serverID, askDisk, nil); err == nil && json.Unmarshal(raw, &now) == nil {
+		d.Free, d.Reserve = now.Free, now.Reserve
+	}
+	return d
+}

@@ -1,0 +1,491 @@
+package node
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"net/http"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/configsvc"
+	"github.com/quorate/quorate/internal/base/nodetls"
+	"github.com/quorate/quorate/internal/server/cluster"
+	"github.com/quorate/quorate/internal/server/console"
+	"github.com/quorate/quorate/internal/server/dashboard"
+	"github.com/quorate/quorate/internal/server/overview"
+	"github.com/quorate/quorate/natsbus"
+	"github.com/quorate/quorate/natsbus/server"
+	"github.com/quorate/quorate/raftnode"
+	"github.com/quorate/quorate/stores"
+	"github.com/quorate/quorate/stores/replica"
+)
+
+// Config is everything a node can be told. The zero value of a field is its default.
+type Config struct {
+	Name          string // unique in the cluster; default: n1
+	Data          string // directory; default: data
+	Listen        string // NATS clients; default: 127.0.0.1:4222
+	ClusterListen string // NATS routes; default: 127.0.0.1:6222
+	RaftListen    string // Raft; default: 127.0.0.1:7222
+	// Where others reach the listeners, if elsewhere: a host, with another port where it is
+	// another.
+	ClientAdvertise  string // default: Listen, with all of the machine's addresses for 0.0.0.0
+	ClusterAdvertise string
+	RaftAdvertise    string // default: RaftListen, with the host's name for 0.0.0.0
+
+	WebsocketAdvertise, LeafAdvertise string // as ClientAdvertise, of the two listeners for browsers and leaf nodes
+
+	Nodes        *nodetls.Link // routes between nodes; nil: plain TCP
+	RaftNodes    *nodetls.Link // the same of the Raft listeners
+	ClientTLS    *tls.Config   // the certificate that clients see; nil: plain TCP
+	PlainClients bool          // clients may come without TLS, too
+	Websocket    string        // clients in browsers; default: none
+	Origins      []string      // of web pages that may use it; default: those of its own host and port
+	LeafListen   string        // leaf nodes of users; default: none
+
+	HTTP        string           // dashboard, health, metrics; default: none
+	Join        []string         // route addresses of other nodes
+	Expect      int              // how many nodes form the cluster; default: 1, and where Join names others none: the node waits to be let in
+	ClusterName string           // nodes of another name are refused; default: quorate
+	Prefix      string           // of all subjects; default: es
+	Inboxes     []string         // prefixes that replies may go to, beyond _INBOX; with or without a dot at the end
+	Admins      []string         // public keys of NATS users who may do everything; a cluster that is formed with one requires users
+	Insecure    bool             // it is meant that clients beyond this machine need no user: nothing is said about it
+	DiskReserve int64            // bytes of the data disk that are to stay free; default: by its size; -1: none
+	SleepAfter  time.Duration    // a store that is unused for so long sleeps; default: by their number; below 0: none does
+	Now         func() time.Time // this machine's clock; default: time.Now
+	Timing      raftnode.Timing
+	Pprof       bool
+	Embedded    bool        // the process is another program's, whose garbage collector is left alone
+	Revision    string      // of the source that the program was built from, for metrics
+	OnFatal     func(error) // the node must end, as when a disk failed; default: log and exit
+	Logger      *slog.Logger
+
+	Space func() (free, total uint64) // measures the data disk; default: the one under Data
+
+	ConsoleHosts []string // under which the console answers without users; default: loopback only
+
+	Leaf server.LeafConfig // another NATS system, whose clients the node serves; default: none
+
+	Certificates *nodetls.Files // those of all its connections that end one day; nil: none
+}
+
+// ConfigError is a mistake in a Config.
+type ConfigError struct{ error }
+
+func (c *Config) validate() error {
+	def := func(s *string, v string) {
+		if *s == "" {
+			*s = v
+		}
+	}
+	def(&c.Name, "n1")
+	def(&c.Data, "data")
+	def(&c.Listen, "127.0.0.1:4222")
+	def(&c.ClusterListen, "127.0.0.1:6222")
+	def(&c.RaftListen, "127.0.0.1:7222")
+	def(&c.ClusterName, "quorate")
+	def(&c.Prefix, api.DefaultPrefix)
+	if c.Expect == 0 && len(c.Join) == 0 {
+		c.Expect = 1
+	}
+	if c.Now == nil {
+		c.Now = time.Now
+	}
+	if c.Logger == nil {
+		c.Logger = slog.New(slog.DiscardHandler)
+	}
+	c.Logger = fold(c.Logger)
+	if c.OnFatal == nil {
+		c.OnFatal = func(err error) {
+			c.Logger.Error("the node ends: it cannot keep what it promises", "error", err)
+			if errors.Is(err, server.ErrOldPeer) {
+				os.Exit(1) // systemd restarts the node, which succeeds once the peer is stopped or upgraded
+			}
+			os.Exit(3)
+		}
+	}
+	if err := api.CheckNodeName(c.Name); err != nil {
+		return fmt.Errorf("--name: %s", err.Description)
+	}
+	if err := api.CheckPrefix(c.Prefix); err != nil {
+		return fmt.Errorf("--prefix: %s", err.Description)
+	}
+	if c.DiskReserve < -1 {
+		return fmt.Errorf("--disk-reserve %d: write how much is to stay free, such as 1GiB, or 0 for nothing", c.DiskReserve)
+	}
+	if c.Expect < 0 || c.Expect > api.MaxNodes {
+		return fmt.Errorf("--expect %d: a cluster has 1 to %d nodes; 3 or 5 are usual", c.Expect, api.MaxNodes)
+	}
+	if err := c.Leaf.Check(); err != nil {
+		return err
+	}
+	return c.validateAddresses()
+}
+
+func (c *Config) validateAddresses() error {
+	for _, host := range c.ConsoleHosts {
+		if err := console.CheckHost(host); err != nil {
+			return fmt.Errorf("--console-host: %w", err)
+		}
+	}
+	for flag, addr := range map[string]*string{"--client-advertise": &c.ClientAdvertise, "--cluster-advertise": &c.ClusterAdvertise, "--raft-advertise": &c.RaftAdvertise, "--websocket-advertise": &c.WebsocketAdvertise, "--leaf-advertise": &c.LeafAdvertise} {
+		var err error
+		if *addr, err = advertisedAs(*addr); err == nil && flag != "--raft-advertise" { // which may be of nodes on one machine
+			err = checkReachable(*addr)
+		}
+		if err != nil {
+			return fmt.Errorf("%s: %w", flag, err)
+		}
+	}
+	for flag, addr := range map[string]string{"--listen": c.Listen, "--cluster-listen": c.ClusterListen, "--raft-listen": c.RaftListen, "--http": c.HTTP, "--websocket-listen": c.Websocket, "--leaf-listen": c.LeafListen} {
+		if addr == "" { // there is no such listener; the others have a default
+			continue
+		}
+		if _, _, err := server.SplitAddr(addr); err != nil {
+			return fmt.Errorf("%s: %w", flag, err)
+		}
+	}
+	for _, addr := range c.Join {
+		if _, rest, isURL := strings.Cut(addr, "://"); isURL {
+			addr = rest[strings.LastIndex(rest, "@")+1:]
+		}
+		if _, _, err := server.SplitAddr(addr); err != nil {
+			return fmt.Errorf("--join: %w", err)
+		}
+	}
+	return nil
+}
+
+// Node is a running node.
+type Node struct {
+	cfg       Config
+	identity  *raftnode.Identity
+	directory *cluster.Directory
+	raft      *raftnode.Node
+	bus       *natsbus.Bus
+	stores    *stores.Manager
+	config    atomic.Pointer[configsvc.Service]
+	overview  *overview.Service
+	http      *http.Server
+	dashboard *dashboard.Dashboard
+	httpAddr  string
+	opening   atomic.Pointer[stores.Manager] // stores, for those who ask before the node serves
+	apart     atomic.Bool                    // its stores are open, and it may not serve yet
+	serving   atomic.Bool
+	stopping  atomic.Bool
+	whole     atomic.Bool        // it has had all its replicas since it was started
+	epoch     atomic.Uint64      // of the roster by which the members of stores were looked at last
+	undrain   context.CancelFunc // ends drain; nil before the node serves
+
+	usersTurn sync.Mutex  // guards guard and upToDate once the configuration is open
+	guard     guard       // what the file says
+	upToDate  bool        // the newest users are known
+	formed    bool        // the disk belonged to a cluster when the node was started
+	forget    func()      // ends what awaitUsers has begun; nil before that
+	required  atomic.Bool // clients need a user
+	agreed    atomic.Bool // and the configuration says so
+	forming   bool        // the cluster that this node waits to form requires users
+}
+
+// Start starts a node and returns once it serves requests. With ctx done before the cluster is
+// formed it gives up. On an error everything that was started is stopped.
+func Start(ctx context.Context, cfg Config) (_ *Node, err error) {
+	if errSystem != nil {
+		return nil, errSystem
+	}
+	if err := cfg.validate(); err != nil {
+		return nil, ConfigError{err}
+	}
+	if !cfg.Embedded {
+		tuneGC()
+	}
+	n := &Node{cfg: cfg, overview: overview.New()}
+	defer func() {
+		if err != nil {
+			n.close()
+		}
+	}()
+	if n.identity, err = raftnode.OpenIdentity(cfg.Data, cfg.Name, time.Now()); err != nil {
+		return nil, err
+	}
+	if err = n.listen(); err != nil {
+		return nil, err
+	}
+	if err = n.directory.WaitFormed(ctx); err != nil {
+		return nil, err
+	}
+	if err = n.openStores(ctx); err != nil {
+		return nil, err
+	}
+	n.apart.Store(true)
+	if err = n.directory.WaitJoined(ctx); err != nil {
+		return nil, err
+	}
+	n.apart.Store(false)
+	if err = n.startOverview(); err != nil {
+		return nil, err
+	}
+	outbox, err := configsvc.OpenOutbox(filepath.Join(cfg.Data, "submissions"), time.Now, cfg.Logger)
+	if err != nil {
+		return nil, fmt.Errorf("submissions: %w", err)
+	}
+	err = n.bus.Serve(natsbus.Backend{Stores: n.stores, Config: n.config.Load(), Directory: n.directory, Overview: n.overview, Outbox: outbox, URL: n.httpURL()})
+	if err != nil {
+		return nil, err
+	}
+	n.serving.Store(true)
+	draining, stop := context.WithCancel(context.Background())
+	n.undrain = stop
+	go n.drain(draining)  // ends when the node stops
+	go n.resync(draining) // the same, at the latest
+	if n.required.Load() && !n.config.Load().Users().Decided {
+		go n.bus.RequireUsers(draining) // ends when it is written down, or the node stops
+	}
+	cfg.Logger.Info("the node serves", "node", cfg.Name, "nats", n.bus.ClientURL(), "cluster", n.directory.ClusterID(), "stores", n.config.Load().Count())
+	n.warnOpen()
+	return n, nil
+}
+
+// listen opens everything that speaks with other nodes, and begins to look for them.
+func (n *Node) listen() (err error) {
+	cfg := &n.cfg
+	n.directory, err = cluster.Load(cluster.Config{
+		Dir: cfg.Data, Name: cfg.Name, ServerID: n.identity.ServerID(), Prefix: cfg.Prefix, Admins: cluster.AdminsMark(cfg.Admins), Expect: cfg.Expect, Commands: replica.Commands, Logger: cfg.Logger,
+		OnMember: n.memberSeen, Reach: func(serverID string) raftnode.Reach { return n.raft.Reach(serverID) }, Holds: n.holds, Disk: n.shortDisk, Now: cfg.Now,
+		OnHeard: func(serverID string) { n.raft.Heard(serverID) }, Guarded: n.tellsGuarded, OnGuarded: func() { n.bus.Server.Guard() }, OnFatal: cfg.OnFatal,
+		Lags: func() map[string]time.Duration { return n.raft.ReaderLags() },
+		Log:  func() (segment, batch uint64) { s := n.raft.LogStats(); return s.Segment, s.Next },
+	})
+	if err != nil {
+		return err
+	}
+	n.formed = n.directory.IsFormed()
+	if !n.formed && cfg.Expect == 0 && cfg.joinsItself(context.Background(), lookupHost, ownAddrs()) {
+		cfg.Expect = 1
+		time.AfterFunc(othersDial, func() { n.directory.SetExpect(cfg.Expect) })
+	}
+	if err := n.loadGuard(); err != nil {
+		return err
+	}
+	n.raft, err = raftnode.Open(raftnode.Config{
+		Identity: n.identity, Listen: cfg.RaftListen, ClusterID: n.directory.HandshakeID, Resolve: n.directory.Resolve,
+		Link: cfg.RaftNodes, HasData: n.directory.IsFormed(), Timing: cfg.Timing, OnReach: n.directory.Look, OnFatal: cfg.OnFatal, Logger: cfg.Logger,
+		Gone: n.directory.IsGone, Refresh: n.refresh, Segment: replica.SegmentSize(cfg.Data),
+	})
+	if err != nil {
+		return err
+	}
+	advertise, err := advertised(cfg.RaftAdvertise, n.raft.Addr())
+	if err != nil {
+		return fmt.Errorf("--raft-advertise: %w", err)
+	}
+	n.directory.SetRaft(advertise)
+	routeAdvertise := cfg.ClusterAdvertise
+	if cfg.Nodes.Secures() { // a certificate names a host, and not the address that a connection comes from
+		if routeAdvertise, err = advertised(cfg.ClusterAdvertise, cfg.ClusterListen); err != nil {
+			return fmt.Errorf("--cluster-advertise: %w", err)
+		}
+	}
+	n.bus, err = natsbus.Start(natsbus.Config{
+		Server: server.Config{
+			Name: cfg.Name, ClusterName: cfg.ClusterName, Listen: cfg.Listen, ClusterListen: cfg.ClusterListen,
+			ClientAdvertise: cfg.ClientAdvertise, ClusterAdvertise: routeAdvertise, Routes: cfg.Join, Prefix: cfg.Prefix,
+			Admins: cfg.Admins, Guarded: n.isGuarded(), Exposed: cfg.exposed(), Leaf: cfg.Leaf, Inboxes: cfg.Inboxes, OnOldPeer: func(err error) { go n.metOldPeer(err) },
+			Secure: server.Secure{Nodes: cfg.Nodes, Clients: cfg.ClientTLS, PlainClients: cfg.PlainClients, Websocket: cfg.Websocket, LeafListen: cfg.LeafListen, Origins: cfg.Origins, WebsocketAdvertise: cfg.WebsocketAdvertise, LeafAdvertise: cfg.LeafAdvertise},
+		},
+		ServerID: n.identity.ServerID(), Logger: cfg.Logger,
+		CutOff:   func() bool { return n.raft.CutOff(n.directory.Voters()) },
+		Replaced: func() map[string]time.Time { return n.raft.Replaced(n.directory.Voters(), n.directory.Readers()...) },
+		IsReader: func() bool { return slices.Contains(n.directory.Readers(), n.identity.ServerID()) },
+	})
+	if err != nil {
+		return err
+	}
+	if err := n.answer(overview.AskHoldings); err != nil { // at once: silence means an earlier release
+		return err
+	}
+	if err := n.serveHTTP(); err != nil {
+		return err
+	}
+	return n.directory.Start(n.bus.Peers)
+}
+
+func (n *Node) openStores(ctx context.Context) error {
+	cfg := &n.cfg
+	clock := &agreedClock{now: cfg.Now, others: n.directory.Clocks}
+	n.stores = stores.NewManager(stores.Config{
+		Node: n.raft, Dir: cfg.Data, OnLeadership: func(s *stores.Store, l raftnode.Leadership) { n.bus.OnLeadership(s, l); n.leads(s, l) }, OnCommitted: n.bus.Publisher.Committed, Listens: n.bus.Publisher.Listens, AwaitTurn: n.bus.Publisher.AwaitTurn, Push: n.bus.Publisher, OnClosing: n.bus.OnClosing,
+		Commands: n.directory.Commands, Peers: n.directory.Members, OnArrived: func(s *stores.Store) { n.bus.OnArrived(s); n.leads(s, s.Leadership()) }, OnFatal: cfg.OnFatal, Logger: cfg.Logger,
+		SleepAfter: cfg.SleepAfter, Withdraw: n.bus.Withdraw, MayLead: n.leadsAfterWake,
+		Reserve: cfg.DiskReserve, Space: cfg.Space, Disk: n.diskOf, Now: cfg.Now, Clock: n.directory.SlowestClock, Stamp: clock.Now,
+	})
+	n.opening.Store(n.stores)
+	if err := n.exchangeDisks(); err != nil {
+		return err
+	}
+	founders := n.directory.Founders()
+	config, err := n.stores.OpenOrCopy(ctx, replica.Spec{Name: api.ConfigStore, ID: 0, Incarnation: 1, Members: founders, Wanted: n.directory.Members()})
+	if err != nil {
+		return fmt.Errorf("the config store cannot be opened, and without it no other: %w", err)
+	}
+	service, err := configsvc.Start(configsvc.Config{
+		OnUsers: n.usersChanged, HasAdmin: len(cfg.Admins) > 0, RequireUsers: n.guard.Formed && slices.Contains(founders, n.identity.ServerID()),
+		Store: config, Manager: n.stores, Founders: founders, OnRoster: n.rosterChanged, Holds: n.directory.Holds, Lost: n.directory.IsLost, OnFatal: cfg.OnFatal, Logger: cfg.Logger,
+	})
+	n.config.Store(service)
+	if err == nil {
+		n.forget = n.awaitUsers()
+	}
+	return err
+}
+
+// serveHTTP opens the dashboard before the node is ready, so that it can say what it waits for.
+func (n *Node) serveHTTP() error {
+	if n.cfg.HTTP == "" {
+		return nil
+	}
+	l, err := net.Listen("tcp", n.cfg.HTTP)
+	if err != nil {
+		return fmt.Errorf("--http: %w", err)
+	}
+	n.httpAddr = l.Addr().String()
+	if n.cfg.ClientTLS != nil && beyondLoopback(n.cfg.HTTP) {
+		l = nodetls.Listen(l, n.cfg.ClientTLS, n.cfg.PlainClients)
+	}
+	n.dashboard = dashboard.New(n, n.cfg.Pprof)
+	n.http = n.newHTTP()
+	go n.http.Serve(l) // ends when http is shut down
+	return nil
+}
+
+// Name returns the node's name.
+func (n *Node) Name() string { return n.cfg.Name }
+
+// ClientURL returns where NATS clients connect.
+func (n *Node) ClientURL() string { return n.bus.ClientURL() }
+
+// HTTPAddr returns the dashboard's address; empty when there is none.
+func (n *Node) HTTPAddr() string { return n.httpAddr }
+
+// Stores returns the node's stores.
+func (n *Node) Stores() *stores.Manager { return n.stores }
+
+// Directory returns the node's view of the cluster.
+func (n *Node) Directory() *cluster.Directory { return n.directory }
+
+// LogStats returns the shared log's counters as names and values.
+func (n *Node) LogStats() map[string]float64 {
+	s := n.raft.LogStats()
+	return map[string]float64{"syncs": float64(s.Syncs), "requests": float64(s.Requests), "entries": float64(s.Entries), "bytes": float64(s.Bytes)}
+}
+
+// TransportStats returns the counters of the transport between nodes as names and values.
+func (n *Node) TransportStats() map[string]float64 {
+	s := n.raft.TransportStats()
+	return map[string]float64{
+		"frames_out": float64(s.Frames), "writes": float64(s.Writes), "bytes_out": float64(s.BytesOut),
+		"frames_in": float64(s.FramesIn), "bytes_in": float64(s.BytesIn), "dropped": float64(s.Dropped), "broken": float64(s.Broken),
+		"strangers": float64(s.Strangers),
+	}
+}
+
+// OpenStores returns the stores that are open; none before they are.
+func (n *Node) OpenStores() []*stores.Store {
+	if !n.serving.Load() {
+		return nil
+	}
+	return n.stores.List()
+}
+
+// handOverTime is how long Stop hands leaderships over before it looks whether any has moved. So
+// time is left for the other steps when no member can take over.
+const handOverTime = 6 * time.Second
+
+// standBy is how long the replicas stay open after leaderships were handed over. A follower that has
+// missed an entry when they moved gets it a second later. Until then the new leader needs this node for
+// a majority.
+const standBy = 1500 * time.Millisecond
+
+// Stop hands leaderships over, finishes requests and stops everything in reverse order of start.
+// When ctx is done it stops waiting for others.
+func (n *Node) Stop(ctx context.Context) error {
+	n.stopping.Store(true)
+	if n.raft != nil {
+		n.raft.Retire()
+	}
+	handedOver := 0
+	for moved := 1; moved > 0 && n.stores.Led() > 0; { // one that has moved can come back
+		step, cancel := context.WithTimeout(ctx, handOverTime)
+		moved = n.stores.HandOver(step, nil)
+		cancel()
+		handedOver += moved
+	}
+	needed := time.NewTimer(standBy)
+	defer needed.Stop()
+	serving, served := context.WithCancel(ctx)
+	var wg sync.WaitGroup
+	wg.Go(func() { n.stores.LeadNothing(serving) }) // ends with serving
+	err := n.bus.StopServing(ctx)
+	if handedOver > 0 {
+		select {
+		case <-needed.C:
+		case <-ctx.Done():
+		}
+	}
+	served()
+	wg.Wait()
+	return errors.Join(err, n.close())
+}
+
+// Kill stops everything without handing over or waiting for requests, as far as a process can do
+// that to a part of itself. Tests of whole clusters in one process use it.
+func (n *Node) Kill() error {
+	n.stopping.Store(true)
+	return n.close()
+}
+
+func (n *Node) close() error {
+	n.stopping.Store(true)
+	if n.undrain != nil {
+		n.undrain()
+	}
+	if n.forget != nil {
+		n.forget()
+	}
+	var errs []error
+	n.overview.Close()
+	if config := n.config.Load(); config != nil {
+		config.Close()
+	}
+	if n.stores != nil {
+		errs = append(errs, n.stores.Close(), n.stores.CloseConfig())
+	}
+	if n.directory != nil {
+		n.directory.Close()
+	}
+	if n.http != nil {
+		errs = append(errs, n.http.Close())
+		n.dashboard.Close()
+	}
+	if n.bus != nil {
+		n.bus.Close()
+	}
+	if n.raft != nil {
+		errs = append(errs, n.raft.Close())
+	}
+	if n.identity != nil {
+		errs = append(errs, n.identity.Close())
+	}
+	return errors.Join(errs...)
+}

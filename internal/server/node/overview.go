@@ -1,0 +1,259 @@
+package node
+
+import (
+	"context"
+	"fmt"
+	"iter"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/internal/server/cluster"
+	"github.com/quorate/quorate/internal/server/overview"
+	"github.com/quorate/quorate/raftnode"
+	"github.com/quorate/quorate/stores"
+)
+
+// startOverview begins to watch who leads what, or to follow the node that does.
+func (n *Node) startOverview() error {
+	started, reach := time.Now(), reach{node: n}
+	n.overview.Start(overview.Config{
+		Self: n.cfg.Name, Server: n.identity.ServerID(),
+		Nodes:   func() []api.NodeInfo { members, _ := n.directory.Nodes(); return members },
+		Records: n.records, Record: n.config.Load().Record, Version: n.config.Load().Version,
+		Backups: n.config.Load().Backups, Count: n.config.Load().Count, Changed: n.config.Load().Changed,
+		Asleep: n.stores.Asleep, Awake: n.awake, Closed: n.closed, Lost: n.directory.IsLost,
+		Holdings: func() (overview.Holdings, uint64) {
+			position := n.config.Load().Converged() // first: the holdings are at least as new
+			return overview.Holdings(n.stores.Holdings()), position
+		},
+		Config: func() (string, uint64) {
+			s, ok := n.stores.Get(api.ConfigStore)
+			if !ok {
+				return "", 0
+			}
+			l := s.Seen()
+			if l.Leader == n.identity.ServerID() && l.Role != raftnode.Serving {
+				return "", 0
+			}
+			return l.Leader, l.Term
+		},
+		Moved: func(ctx context.Context, leader string) {
+			if s, ok := n.stores.Get(api.ConfigStore); ok {
+				s.WaitLeadership(ctx, func(l raftnode.Leadership) bool { return l.Leader != leader })
+			}
+		},
+		Facts: func() overview.Facts {
+			reach.look()
+			f := overview.Facts{Started: started, Behind: n.stores.Lagging(), Trouble: n.directory.Trouble(), Differing: n.stores.Differing(), Full: n.stores.DataDisk.Full()}
+			f.Owed = n.stores.Owed()
+			f.Hub, f.HubSince = n.bus.Hub.Lost()
+			f.Free, f.Total = n.stores.Space()
+			_, f.Copying = n.stores.Replicas()
+			for _, failed := range n.stores.Failures() {
+				if failed.Lasts() {
+					f.Damaged = append(f.Damaged, failed.Spec.Name)
+				}
+			}
+			return f
+		},
+		Own: n.own, Survey: n.bus.Leaderships.Survey, Clocks: n.directory.Clocks, Certificates: n.certificates,
+		Ask: n.bus.Ask,
+		Publish: func(tokens []string, event any) {
+			n.bus.Publisher.Publish(api.Subjects{Prefix: n.cfg.Prefix}.Of(tokens...), event)
+		},
+		Move:     n.bus.Leaderships.Move,
+		Settings: func() api.ClusterSettings { return n.config.Load().Roster().Settings },
+		Logger:   n.cfg.Logger,
+	})
+	return n.answer(overview.AskReport, overview.AskView, overview.AskAlerts)
+}
+
+// answer has the overview answer these questions of other nodes.
+func (n *Node) answer(questions ...string) error {
+	for _, what := range questions {
+		if err := n.bus.OnQuestion(what, func(ctx context.Context, question []byte) (any, error) { return n.overview.Answer(ctx, what, question) }); err != nil {
+			return fmt.Errorf("answer other nodes: %w", err)
+		}
+	}
+	return nil
+}
+
+// certificates are those that this node shows others, or trusts, and that end.
+func (n *Node) certificates() (all []overview.Certificate) {
+	for _, c := range n.cfg.Certificates.InUse() {
+		all = append(all, overview.Certificate{Name: c.Name, Until: c.Until})
+	}
+	return all
+}
+
+// leads tells the overview what this node leads.
+func (n *Node) leads(s *stores.Store, l raftnode.Leadership) {
+	n.overview.Leads(overview.Claim{
+		Store: s.Name(), Incarnation: s.Spec().Incarnation, Term: l.Term, Since: l.Since, Previous: raftnode.ServerName(l.Previous), Reason: l.Reason,
+		Over: l.Role != raftnode.Serving,
+	})
+}
+
+// reach is which members this node hears, as the overview was told last.
+type reach struct {
+	node   *Node
+	mu     sync.Mutex // guards missed
+	missed []string
+}
+
+// look withdraws what this node leads and reaches no majority of, and claims it again: once when
+// others go or come, not at each question.
+func (r *reach) look() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	now := r.node.raft.Missed()
+	if slices.Equal(now, r.missed) {
+		return
+	}
+	r.missed = now
+	for _, s := range r.node.stores.List() {
+		for view := s.Seen(); ; {
+			r.node.leads(s, view)
+			again := s.Seen()
+			if again.Role == view.Role && again.Term == view.Term {
+				break
+			}
+			view = again // it has moved meanwhile, and its own word may have come first
+		}
+	}
+}
+
+// own is what this node alone tells of itself.
+func (n *Node) own() (o overview.Own) {
+	o = overview.Own{Unready: n.waits(), Warnings: n.directory.Warnings(), Arriving: n.stores.Copying(), Exposed: n.Exposed(), Why: make(map[string]string)}
+	_, o.Strangers = n.directory.Nodes()
+	for _, f := range n.stores.Failures() {
+		why := f.Err.Error()
+		if f.Note != "" {
+			why += "; " + f.Note
+		}
+		if o.Why[f.Spec.Name] = why; !f.Lasts() {
+			o.Closed = append(o.Closed, f.Spec.Name)
+		}
+	}
+	maps.Copy(o.Why, n.stores.NoRoom())
+	return o
+}
+
+// awake returns the stores that are awake here and have no leader, by name; with led the others too.
+func (n *Node) awake(led bool) (list []api.StoreLeader) {
+	for _, s := range n.stores.All() {
+		if (led || s.Seen().Leader == "") && !s.Asleep() {
+			list = append(list, cluster.LeaderOf(s))
+		}
+	}
+	slices.SortFunc(list, func(a, b api.StoreLeader) int { return strings.Compare(a.Store, b.Store) })
+	return list
+}
+
+// closed returns the stores whose replicas cannot be opened here.
+func (n *Node) closed() (names []string) {
+	for _, f := range n.stores.Failures() {
+		names = append(names, f.Spec.Name)
+	}
+	return names
+}
+
+// records yields the records behind a name, and holds a page of them at a time.
+func (n *Node) records(after string) iter.Seq[api.StoreRecord] {
+	return func(yield func(api.StoreRecord) bool) {
+		q := api.ConfigListRequest{ReadOptions: api.ReadOptions{Consistency: api.Local}, After: after, Limit: 128}
+		for more := true; more; {
+			page, err := n.config.Load().List(context.Background(), q, func(string) bool { return true })
+			if err != nil { // a local read waits for nothing: the node stops
+				return
+			}
+			for _, r := range page.Stores {
+				if !yield(r) {
+					return
+				}
+			}
+			q.After, more = page.Next, page.Next != ""
+		}
+	}
+}
+
+// waits says what this node waits for before it can be ready; empty: nothing.
+func (n *Node) waits() string {
+	switch {
+	case n.stopping.Load():
+		return "the node is stopping"
+	case !n.directory.IsFormed():
+		return "the node is not in a cluster yet: " + n.directory.Reason()
+	case !n.serving.Load():
+		if why := n.directory.Trouble(); why != "" && n.apart.Load() {
+			return why
+		}
+		return "the node is opening its stores"
+	}
+	if n.whole.Load() { // later it is other nodes' replicas that move
+		return ""
+	}
+	nodes, _ := n.overview.Census()
+	_, copying := n.stores.Replicas()
+	for _, node := range nodes {
+		if node.ServerID == n.identity.ServerID() {
+			copying -= node.Lost
+		}
+	}
+	if copying > 0 {
+		return fmt.Sprintf("%d replicas are being copied to this node", copying)
+	}
+	n.whole.Store(true)
+	return ""
+}
+
+// Situation is what this node knows: all that is wrong follows from it.
+func (n *Node) Situation() overview.Situation {
+	if n.serving.Load() {
+		return n.overview.Situation()
+	}
+	members, strangers := n.directory.Nodes()
+	return overview.Situation{Now: time.Now(), Self: n.cfg.Name, Nodes: members, Own: &overview.Own{Unready: n.waits(), Strangers: strangers}}
+}
+
+// Health says whether the node is ready and which stores have a problem here.
+func (n *Node) Health() *api.HealthResponse {
+	at := n.Situation()
+	return at.Health()
+}
+
+// Ready reports whether the node has joined, can read the configuration and has recovered its
+// replicas; and if not, why.
+func (n *Node) Ready() (bool, string) {
+	h := n.Health()
+	return h.Ready, h.Reason
+}
+
+// Leaders says who leads what: all of it, or what has changed since a revision.
+func (n *Node) Leaders(ctx context.Context, r api.LeadersRequest) *api.LeadersResponse {
+	if !n.serving.Load() {
+		return &api.LeadersResponse{Reply: api.Reply{Type: api.TypeLeaders}, Stores: []api.StoreLeader{}, Nodes: []api.NodeLeads{}}
+	}
+	return n.bus.Leaderships.Leaders(ctx, r)
+}
+
+// Alerts returns what a person should look at.
+func (n *Node) Alerts() *api.AlertsResponse {
+	if !n.serving.Load() {
+		return &api.AlertsResponse{Reply: api.Reply{Type: api.TypeAlerts}, Alerts: []api.Alert{}}
+	}
+	return n.overview.Alerts()
+}
+
+// Backups returns the stores that have a good backup, or are expected to.
+func (n *Node) Backups() []api.BackupStatus {
+	if !n.serving.Load() {
+		return nil
+	}
+	return n.config.Load().Backups()
+}

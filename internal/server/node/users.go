@@ -1,0 +1,231 @@
+package node
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"net"
+	"os"
+	"path/filepath"
+	"time"
+
+	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/configsvc"
+	"github.com/quorate/quorate/internal/base/disk"
+	"github.com/quorate/quorate/internal/server/cluster"
+	"github.com/quorate/quorate/natsbus/server"
+)
+
+// guardFile is there while the cluster has users. A node that starts reads it before it listens, so
+// that nobody gets in who may not, while the configuration is not open yet.
+const guardFile = "users.json"
+
+// guard is its content.
+type guard struct {
+	// Required: clients needed a user when this node last heard of it.
+	Required bool `json:"required,omitempty"`
+	// Formed: the disk was blank when the node was told of an admin. A cluster that forms then
+	// requires users from its beginning.
+	Formed bool `json:"formed,omitempty"`
+
+	there bool // the file is
+}
+
+func readGuard(dir string) (g guard, _ error) {
+	path := filepath.Join(dir, guardFile)
+	raw, err := os.ReadFile(path)
+	if err == nil {
+		err = json.Unmarshal(raw, &g)
+		g.there = true
+	}
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return g, fmt.Errorf("%s, which says whether clients need a user: %w", path, err)
+	}
+	return g, nil
+}
+
+// loadGuard reads the file, and writes it for a cluster that is to require users.
+func (n *Node) loadGuard() (err error) {
+	if n.guard, err = readGuard(n.cfg.Data); err != nil {
+		return err
+	}
+	if len(n.cfg.Admins) > 0 && !n.directory.IsFormed() && n.cfg.Expect > 0 {
+		n.guard, n.forming = guard{Required: true, Formed: true, there: true}, true
+		if err := disk.WriteJSON(filepath.Join(n.cfg.Data, guardFile), n.guard); err != nil {
+			return err
+		}
+	}
+	n.required.Store(n.guard.Required)
+	return nil
+}
+
+// RequiresUsers reports whether a node that starts with this configuration lets only users in. Admins
+// has that effect only in a new cluster; in one that exists, the data directory decides.
+func (c *Config) RequiresUsers() bool {
+	g, err := readGuard(c.Data)
+	if err != nil || g.Required { // with such an error the node does not start
+		return true
+	}
+	return len(c.Admins) > 0 && cluster.BlankOnDisk(c.Data)
+}
+
+// isGuarded reports whether the cluster has users, or is to have some.
+func (n *Node) isGuarded() bool {
+	n.usersTurn.Lock()
+	defer n.usersTurn.Unlock()
+	return n.guard.there || len(n.cfg.Admins) > 0
+}
+
+// tellsGuarded reports whether other nodes are told that clients need a user. While the configuration
+// is not open, this node speaks for no cluster but one that is about to form.
+func (n *Node) tellsGuarded() bool {
+	return n.agreed.Load() || n.forming && !n.directory.IsFormed()
+}
+
+// usersChanged is told who may use the cluster, at the start and after each change.
+//
+// What a node reads from its own disk at its start is not the newest: its log may have more, of which
+// it does not know yet that a majority has it. So clients that needed a user go on needing one until
+// the node has heard the config store's leader.
+func (n *Node) usersChanged(u *configsvc.Users) {
+	n.usersTurn.Lock()
+	defer n.usersTurn.Unlock()
+	n.bus.Server.SetUsers(u)
+	n.agreed.Store(u.Required)
+	if !n.upToDate && n.guard.Required && !u.Required {
+		return
+	}
+	n.required.Store(u.Required)
+	next := guard{there: !u.Empty() || u.Required, Required: u.Required, Formed: n.guard.Formed && !u.Decided && u.Required}
+	if next == n.guard {
+		return
+	}
+	path := filepath.Join(n.cfg.Data, guardFile)
+	var err error
+	if next.there {
+		err = disk.WriteJSON(path, next)
+	} else {
+		err = os.Remove(path)
+	}
+	if err != nil {
+		n.cfg.Logger.Error("this node may let clients in for a moment when it starts again, before it knows who may use the cluster", "file", path, "error", err)
+		return
+	}
+	n.guard = next
+}
+
+// firstTry bounds how long the start of a node waits until it knows the newest users.
+const firstTry = 5 * time.Second
+
+// nextTry lies between tries to learn them.
+const nextTry = 250 * time.Millisecond
+
+// awaitUsers lets clients in once this node knows the newest users. Where clients need none, they do
+// not wait. It returns after firstTry at the latest; what is left to do goes on until stop is called.
+func (n *Node) awaitUsers() (stop func()) {
+	if !n.isGuarded() {
+		n.bus.Server.LetIn() // it may have been guarded until the configuration was read
+		return func() {}
+	}
+	ctx, cancel := context.WithCancel(context.Background())
+	if !n.required.Load() && n.formed {
+		n.bus.Server.LetIn()
+	}
+	known := make(chan struct{})
+	go func() { // ends when the newest users are known, or with ctx
+		defer close(known)
+		for ; ctx.Err() == nil; wait(ctx, nextTry) {
+			try, cancel := context.WithTimeout(ctx, firstTry)
+			err := n.config.Load().Catchup(try, api.ReadOptions{})
+			cancel()
+			if ctx.Err() != nil {
+				return
+			}
+			if err != nil {
+				n.cfg.Logger.Warn("clients wait until it is known who may use the cluster: the configuration has no leader", "error", err)
+				continue
+			}
+			n.usersTurn.Lock()
+			n.upToDate = true
+			n.usersTurn.Unlock()
+			n.usersChanged(n.config.Load().Users())
+			n.bus.Server.LetIn()
+			return
+		}
+	}()
+	select {
+	case <-known:
+	case <-time.After(firstTry):
+	}
+	return func() {
+		cancel()
+		<-known
+	}
+}
+
+func wait(ctx context.Context, d time.Duration) {
+	select {
+	case <-time.After(d):
+	case <-ctx.Done():
+	}
+}
+
+// beyondLoopback reports whether clients of other machines can reach the address.
+func beyondLoopback(listen string) bool {
+	host, _, err := server.SplitAddr(listen)
+	if err != nil || host == "localhost" {
+		return false
+	}
+	ip := net.ParseIP(host)
+	return ip == nil || !ip.IsLoopback()
+}
+
+// Exposed reports whether clients of other machines need no user, and nobody has said that this is
+// meant.
+func (n *Node) Exposed() bool { return !n.required.Load() && n.cfg.exposed() }
+
+// exposed reports whether clients of other machines reach the node, and nobody has said that they may
+// do so without a user.
+func (c *Config) exposed() bool { return !c.Insecure && beyondLoopback(c.Listen) }
+
+// warnOpen says that strangers can do harm where that may not be meant.
+func (n *Node) warnOpen() {
+	if !n.cfg.Insecure && (!n.cfg.Nodes.Secures() && beyondLoopback(n.cfg.ClusterListen) || !n.cfg.RaftNodes.Secures() && beyondLoopback(n.cfg.RaftListen)) {
+		n.cfg.Logger.Warn("whoever reaches the ports between nodes can do harm: they speak without TLS", "cluster_listen", n.cfg.ClusterListen, "raft_listen", n.cfg.RaftListen,
+			"hint", "give all nodes one --cluster-secret (quorate auth secret); --insecure says that this is meant")
+	}
+	if !n.Exposed() {
+		return
+	}
+	n.cfg.Logger.Warn("WHOEVER REACHES THIS NODE MAY DO EVERYTHING: clients need no user", "listen", n.cfg.Listen,
+		"hint", "make users (quorate auth add) and require them (quorate auth require), or start a new cluster with --admin; --insecure says that this is meant")
+}
+
+// Guarded reports whether those who look at the node over HTTP need a user.
+func (n *Node) Guarded() bool { return n.required.Load() && beyondLoopback(n.cfg.HTTP) }
+
+// Presents returns the user of a token, and what this user may see of the cluster.
+func (n *Node) Presents(user, token string) (name string, role api.Role) {
+	config := n.config.Load()
+	if config == nil || token == "" {
+		return "", ""
+	}
+	u := config.Users().WithToken(user, token)
+	if u == nil {
+		return "", ""
+	}
+	for _, r := range []api.Role{api.ClusterAdmin, api.Monitor} {
+		if u.Has(r) {
+			return u.Name, r
+		}
+	}
+	return u.Name, ""
+}
+
+// AuthRequired reports whether clients need a user.
+func (n *Node) AuthRequired() bool { return n.required.Load() }
+
+// Forbidden returns how often each user was refused what it may not do, since the node started.
+func (n *Node) Forbidden() map[string]uint64 { return n.bus.Forbidden() }

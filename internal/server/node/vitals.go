@@ -1,0 +1,51 @@
+package node
+
+import (
+	"github.com/quorate/quorate/internal/base/disk"
+	"github.com/quorate/quorate/internal/base/timing"
+	"github.com/quorate/quorate/internal/server/dashboard"
+	"github.com/quorate/quorate/stores"
+	"github.com/quorate/quorate/stores/replica"
+)
+
+// Vitals returns what the node counts and measures of itself.
+func (n *Node) Vitals() dashboard.Vitals {
+	meters := n.bus.Meters()
+	v := dashboard.Vitals{
+		Serving: n.serving.Load() && !n.stopping.Load(), Revision: n.cfg.Revision,
+		Requests: meters.Requests, Errors: meters.Errors, Appends: meters.Appends, Reads: meters.Reads, LogWrites: n.raft.LogWrites().Snapshot(),
+	}
+	v.DiskFree, v.DiskSize = disk.Space(n.cfg.Data)
+	m, times := n.opening.Load(), new(replica.Times) // zeros at first: a counter that comes later has no past
+	sleep := stores.SleepStats{WakeTimes: new(timing.Histogram)}
+	if m != nil {
+		times, sleep = m.Times(), m.Sleep()
+		v.Sleeping, v.Sleepers = m.Sleepers()
+	}
+	v.Fetches, v.AppendStages = times.Fetches.Snapshot(), times.Stages()
+	v.Asleep, v.Wakes, v.Sleeps, v.WakeTimes = sleep.Asleep, sleep.Wakes, sleep.Sleeps, sleep.WakeTimes.Snapshot()
+	v.Replicas = replicaStates(m)
+	if n.serving.Load() {
+		t := n.bus.Traffic()
+		v.Clients, v.Users, v.Routes, v.WaitingRequests = t.Clients, t.Users, t.Routes, t.Requests
+		v.ClientBytes, v.WaitingBytes, v.SlowConsumers = t.ClientBytes, t.RequestBytes, t.SlowConsumers
+	}
+	return v
+}
+
+// replicaStates counts the replicas by state. m is nil before any is opened.
+func replicaStates(m *stores.Manager) map[string]int {
+	if m == nil {
+		return map[string]int{"open": 0, "copying": 0, "damaged": 0, "not_open": 0}
+	}
+	damaged, closed := 0, 0
+	for _, f := range m.Failures() {
+		if f.Lasts() {
+			damaged++
+		} else {
+			closed++
+		}
+	}
+	here, copying := m.Replicas()
+	return map[string]int{"open": max(here-damaged-closed, 0), "copying": copying, "damaged": damaged, "not_open": closed}
+}

@@ -1,0 +1,171 @@
+package overview
+
+import (
+	"context"
+	"maps"
+	"math/rand/v2"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/internal/base/watch"
+)
+
+// Claim is what a node says of a store that it leads.
+type Claim struct {
+	Store       string    `json:"store"`
+	Incarnation uint64    `json:"incarnation"`
+	Term        uint64    `json:"term"`
+	Since       time.Time `json:"since"`
+	Previous    string    `json:"previous,omitempty"` // node that led before, as this one knew
+	Reason      string    `json:"reason,omitempty"`
+	Over        bool      `json:"over,omitempty"` // it leads the store no longer
+}
+
+func (c *Claim) asleep() bool { return c.Over && c.Reason == api.ReasonAsleep }
+
+// Facts are how a node is.
+type Facts struct {
+	Started time.Time `json:"started"`
+	Free    uint64    `json:"free"`              // bytes of the data disk
+	Total   uint64    `json:"total"`             // of the same
+	Damaged []string  `json:"damaged,omitempty"` // stores whose replicas are set aside there
+	Behind  []string  `json:"behind,omitempty"`  // stores whose replicas there miss much
+	Copying int       `json:"copying,omitempty"` // replicas on their way to it
+
+	// Nodes of earlier builds do not say what follows.
+	Owed         map[string][]string `json:"owed,omitempty"`         // by node: stores that slept without it, and have yet to wake
+	Full         bool                `json:"full,omitempty"`         // the data disk is below its reserve
+	Differing    []string            `json:"differing,omitempty"`    // stores whose replicas differ, and no majority agrees
+	Trouble      string              `json:"trouble,omitempty"`      // what keeps it from serving
+	Certificates []Certificate       `json:"certificates,omitempty"` // that it shows others, or trusts
+	Hub          string              `json:"hub,omitempty"`          // why it has no connection to the hub
+	HubSince     time.Time           `json:"hub_since,omitzero"`
+}
+
+// Certificate is one that ends.
+type Certificate struct {
+	Name  string    `json:"name"`
+	Until time.Time `json:"until"`
+}
+
+// Report is what a node answers the one that watches.
+type Report struct {
+	Process uint64  `json:"process"` // another number after a restart
+	Seq     uint64  `json:"seq"`     // of the newest change in Leads
+	Whole   bool    `json:"whole"`   // Leads is all that the node leads; else what has changed, oldest first
+	Leads   []Claim `json:"leads"`
+	Facts   Facts   `json:"facts"`
+
+	// Nodes of earlier builds do not say what follows.
+	Unled  *Unled  `json:"unled,omitempty"`  // nil: as it was said last
+	Asleep []Claim `json:"asleep,omitempty"` // those of Unsure that sleep there, without a term
+}
+
+// Unled are the stores that neither sleep at a node nor have a leader there.
+type Unled struct {
+	Waiting []string `json:"waiting,omitempty"` // awake
+	Closed  []string `json:"closed,omitempty"`  // their replicas cannot be opened
+}
+
+// reportQuestion asks for a report.
+type reportQuestion struct {
+	Process uint64 `json:"process"` // as the last report said; 0: there was none
+	Seq     uint64 `json:"seq"`
+	// Unsure are stores whose leader is gone, while no node says that it waits for one.
+	Unsure []string `json:"unsure,omitempty"`
+}
+
+const (
+	// factsHold is how long reports repeat the same facts. These take a look at each store that is
+	// awake, and there may be hundreds of reports a second.
+	factsHold = 250 * time.Millisecond
+	wakeTime  = 500 * time.Millisecond // a store that has had no leader for longer is reported
+)
+
+// ownReport waits for a change after what was asked for, until ctx is done, and reports.
+func (s *Service) ownReport(ctx context.Context, q reportQuestion) Report {
+	r := s.ledger.report(ctx, q)
+	for _, store := range q.Unsure {
+		if since, ok := s.cfg.Asleep(store); ok {
+			r.Asleep = append(r.Asleep, Claim{Store: store, Since: since})
+		}
+	}
+	last := &s.reported
+	last.Lock()
+	defer last.Unlock()
+	if r.Whole || time.Since(last.at) >= factsHold {
+		last.facts, last.at = s.facts(), time.Now()
+		r.Unled = &Unled{Closed: s.cfg.Closed()}
+		for _, l := range s.cfg.Awake(false) {
+			if time.Since(l.Since).Abs() >= wakeTime {
+				r.Unled.Waiting = append(r.Unled.Waiting, l.Store)
+			}
+		}
+	}
+	r.Facts = last.facts
+	return r
+}
+
+// ledger keeps what this node leads, and the last changes of that.
+type ledger struct {
+	process uint64
+
+	mu      sync.Mutex // guards what follows
+	seq     uint64
+	leads   map[string]Claim // by store
+	last    []Claim          // the changes up to seq
+	changed watch.Signal     // seq grows
+}
+
+func newLedger() *ledger {
+	return &ledger{process: rand.Uint64() | 1, leads: make(map[string]Claim)}
+}
+
+// note takes a change of what this node leads.
+func (l *ledger) note(c Claim) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	old, known := l.leads[c.Store]
+	if !known && c.Over && !c.asleep() || known && (old == c || old.Incarnation > c.Incarnation) {
+		return
+	}
+	if c.Over {
+		delete(l.leads, c.Store)
+	} else {
+		l.leads[c.Store] = c
+	}
+	if len(l.last) == 2*remembered {
+		l.last = slices.Delete(l.last, 0, remembered)
+	}
+	l.seq, l.last = l.seq+1, append(l.last, c)
+	l.changed.Notify()
+}
+
+// report waits for a change after what was asked for, until ctx is done, and returns it.
+func (l *ledger) report(ctx context.Context, q reportQuestion) Report {
+	for {
+		l.mu.Lock()
+		if q.Process == l.process && q.Seq == l.seq {
+			changed := l.changed.Next()
+			l.mu.Unlock()
+			select {
+			case <-changed:
+				continue
+			case <-ctx.Done():
+				return Report{Process: l.process, Seq: q.Seq}
+			}
+		}
+		missed := l.seq - q.Seq
+		r := Report{Process: l.process, Seq: l.seq, Whole: q.Process != l.process || missed > uint64(len(l.last))}
+		if r.Whole { // who asks may take those for awake that have just fallen asleep
+			r.Leads = slices.DeleteFunc(slices.Clone(l.last), func(c Claim) bool { return !c.asleep() })
+			r.Leads = slices.AppendSeq(r.Leads, maps.Values(l.leads))
+		} else {
+			r.Leads = slices.Clone(l.last[len(l.last)-int(missed):])
+		}
+		l.mu.Unlock()
+		return r
+	}
+}

@@ -1,0 +1,306 @@
+package recovery
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/internal/server/cluster"
+	"github.com/quorate/quorate/raftnode"
+	"github.com/quorate/quorate/raftnode/wal"
+)
+
+// Decision is how a cluster goes on.
+type Decision struct {
+	Left     []string         // server ids of the disks that are left, sorted
+	Lost     []string         // of those that were named as lost
+	Recovery cluster.Recovery // what every disk that is left is to know
+	Changes  []Change         // config first
+	Kept     int              // stores that have their majority, and stay as they are
+	Gone     []string         // names of the stores that no disk has, or can open
+	Damaged  []string         // of those of which only a damaged replica is left; it goes on alone
+	Newer    []string         // of those of which a damaged replica, which is left out, has the newest log
+	Done     bool             // this disk has its part of it already; set by Disk.Decide
+}
+
+// Change gives a store that has lost its majority its new members.
+type Change struct {
+	Name     string
+	Group    wal.GroupID
+	On       string           // the disk whose log gets the entry
+	Entry    raftnode.EntryID // which one that is
+	Voters   []string
+	Learners []string
+	Unmark   bool // the replica was set aside as damaged, and is the only one
+}
+
+// ErrNothingLost means that there is nothing to recover from.
+var ErrNothingLost = errors.New("nothing is lost")
+
+var configGroup = wal.GroupID{Store: 0, Incarnation: 1}
+
+// Decide is a pure function of the surveys of all disks that are left, in any order, and of the
+// names or server ids of the lost ones. A decision without changes is of a cluster that was
+// recovered already.
+func Decide(surveys []*Survey, lost []string) (*Decision, error) {
+	d := &decider{surveys: map[string]*Survey{}}
+	for _, s := range surveys {
+		if err := d.add(s); err != nil {
+			return nil, err
+		}
+	}
+	d.Left = slices.Sorted(maps.Keys(d.surveys))
+	if err := d.earlier(); err != nil {
+		return nil, err
+	}
+	if err := d.name(lost); err != nil {
+		return nil, err
+	}
+	config, from := d.judge(Store{Name: api.ConfigStore, Group: configGroup, Members: d.surveys[d.Left[0]].Plan.Members})
+	if from == nil {
+		return nil, fmt.Errorf("no disk that is left has a replica of the store %s that can be opened, and without it no node starts: begin a new cluster from your backups", api.ConfigStore)
+	}
+	verdicts := []verdict{config} // it comes first: its records name the others
+	for _, s := range from.Stores {
+		v, _ := d.judge(s)
+		verdicts = append(verdicts, v)
+	}
+	if err := d.refuse(verdicts); err != nil {
+		return nil, err
+	}
+	for _, v := range verdicts {
+		d.record(v)
+	}
+	return &d.Decision, d.count()
+}
+
+type decider struct {
+	Decision
+	surveys map[string]*Survey // by server id
+	known   cluster.Recovery   // the last one that any of them knows
+	revived bool               // the disks that are left are those that it was without
+}
+
+func (d *decider) add(s *Survey) error {
+	for _, other := range d.surveys {
+		if other.Plan.Cluster != s.Plan.Cluster {
+			return fmt.Errorf("the surveys are of two clusters: %s is in %s, %s in %s; use those of one cluster only", other.Disk, other.Plan.Cluster, s.Disk, s.Plan.Cluster)
+		}
+		if other.Disk == s.Disk && !slices.EqualFunc(other.Replicas, s.Replicas, func(a, b Replica) bool { return a.equal(&b) }) {
+			return fmt.Errorf("there are two surveys of %s, which differ: use the newer one only, here and on every other disk", s.Disk)
+		}
+	}
+	d.surveys[s.Disk] = s
+	return nil
+}
+
+// name finds the disks that are meant by names or server ids.
+func (d *decider) name(lost []string) error {
+	known := map[string]bool{}
+	for _, s := range d.surveys {
+		for _, id := range s.Plan.Members {
+			known[id] = true
+		}
+		for _, r := range s.Replicas {
+			for _, id := range slices.Concat(r.Voters, r.Learners) {
+				known[id] = true
+			}
+		}
+	}
+	all := slices.Sorted(maps.Keys(known))
+	for _, name := range lost {
+		found := false
+		for _, id := range all {
+			if id != name && raftnode.ServerName(id) != name {
+				continue
+			}
+			if d.surveys[id] != nil {
+				return fmt.Errorf("%s is said to be lost, and there is a survey of its disk: leave it out of the lost ones, or the survey if the disk is gone since", name)
+			}
+			found = true
+			d.Lost = append(d.Lost, id)
+		}
+		if !found {
+			return fmt.Errorf("no member is named %q; the members are %s", name, strings.Join(Names(all), ", "))
+		}
+	}
+	slices.Sort(d.Lost)
+	d.Lost = slices.Compact(d.Lost)
+	return nil
+}
+
+// earlier finds the last recovery. Those that were declared lost then, and those that went on, may
+// have different entries of the same term and index, and must never meet. But the lost ones can go
+// on by themselves: the others are lost now, or were recovered by mistake.
+func (d *decider) earlier() error {
+	for _, id := range d.Left {
+		r := d.surveys[id].Plan.Recovery
+		if r.Count > 0 && r.Count == d.known.Count && !r.Equal(d.known) {
+			return fmt.Errorf("%s was recovered without another disk that has a survey, and that one without it: leave out the survey of the one that is not to go on", id)
+		}
+		if r.Count > d.known.Count {
+			d.known = r
+		}
+	}
+	old := slices.DeleteFunc(slices.Clone(d.Left), func(id string) bool { return !slices.Contains(d.known.Lost, id) })
+	if len(old) > 0 && len(old) < len(d.Left) {
+		return fmt.Errorf("%s was declared lost in an earlier recovery, and what is on its disk is old: leave its survey out", old[0])
+	}
+	if d.revived = len(old) > 0; d.revived {
+		d.known.Lost = nil
+	}
+	return nil
+}
+
+// isLost reports whether the disk is lost, now or since an earlier recovery.
+func (d *decider) isLost(id string) bool {
+	return slices.Contains(d.Lost, id) || slices.Contains(d.known.Lost, id)
+}
+
+// verdict is what is found out of one store.
+type verdict struct {
+	name    string
+	unknown []string // members that are neither lost nor surveyed
+	reached int      // voters that are not lost
+	voters  int
+	damaged bool // a replica that is left is
+	newer   bool // … and has a newer log than the best one
+	change  *Change
+	gone    bool
+}
+
+// judge looks at one store, and returns whose replica is the best; nil: there is none.
+func (d *decider) judge(s Store) (v verdict, from *Survey) {
+	v.name = s.Name
+	var best *Replica
+	term := uint64(0)
+	for _, wanted := range []func(*Replica) bool{(*Replica).sound, func(r *Replica) bool { return r.Broken == "" }} { // a marked one only if there is no other
+		for _, id := range d.Left {
+			r := d.surveys[id].replica(s.Group)
+			if r == nil || r.Last.Index == 0 || !wanted(r) || best != nil && !r.better(best) { // among equals the first name
+				continue
+			}
+			best, from = r, d.surveys[id]
+		}
+		if best != nil {
+			break
+		}
+	}
+	members, learners := s.Members, []string(nil)
+	if best != nil {
+		members, learners = best.Voters, best.Learners
+	}
+	usable := func(id string) bool { // a member that has nothing yet opens its replica when it starts
+		survey := d.surveys[id]
+		if survey == nil {
+			return false
+		}
+		r := survey.replica(s.Group)
+		return r == nil || r.sound() || r == best
+	}
+	voters := []string{}
+	for _, id := range members {
+		if !d.isLost(id) {
+			v.reached++
+		}
+		if usable(id) {
+			voters = append(voters, id)
+		}
+	}
+	for _, id := range slices.Concat(members, learners) {
+		if d.surveys[id] == nil && !d.isLost(id) {
+			v.unknown = append(v.unknown, id)
+		}
+	}
+	for _, id := range d.Left {
+		if r := d.surveys[id].replica(s.Group); r != nil {
+			term = max(term, r.Term, r.Last.Term)
+			v.damaged = v.damaged || !r.sound()
+			v.newer = v.newer || best != nil && r != best && !r.sound() && r.better(best)
+		}
+	}
+	v.voters = len(members)
+	switch majority := len(members)/2 + 1; {
+	case best == nil:
+		v.gone = len(voters) < majority // else it was just created, and its members begin it
+		return v, nil
+	case len(voters) >= majority && best.sound():
+		return v, from
+	}
+	if !best.sound() {
+		voters, learners = nil, nil
+	}
+	if !slices.Contains(voters, from.Disk) {
+		voters = append(voters, from.Disk)
+	}
+	slices.Sort(voters)
+	v.change = &Change{
+		Name: s.Name, Group: s.Group, On: from.Disk, Entry: raftnode.EntryID{Index: best.Last.Index + 1, Term: term + 1}, Voters: voters,
+		Learners: slices.DeleteFunc(slices.Clone(learners), func(id string) bool { return id == from.Disk || !usable(id) }), Unmark: !best.sound(),
+	}
+	return v, from
+}
+
+// refuse says why nothing can be decided, or need be.
+func (d *decider) refuse(verdicts []verdict) error {
+	unknown, enough := map[string]bool{}, true
+	for _, v := range verdicts {
+		for _, id := range v.unknown {
+			unknown[id] = true
+		}
+		enough = enough && v.reached > v.voters/2 && !v.damaged
+	}
+	if enough && !d.revived && slices.ContainsFunc(d.Lost, func(id string) bool { return !slices.Contains(d.known.Lost, id) }) {
+		return fmt.Errorf("%w: every store has a majority without %s; start the nodes that are left", ErrNothingLost, strings.Join(Names(d.Lost), ", "))
+	}
+	if len(unknown) > 0 {
+		missing := Names(slices.Sorted(maps.Keys(unknown)))
+		return fmt.Errorf("%s: neither lost nor surveyed. Where the disk is there, stop its node, run quorate recover --data DIR --survey > %s.json, and add --survey %s.json here; where it is gone for good, add it to --lost",
+			strings.Join(missing, ", "), missing[0], missing[0])
+	}
+	return nil
+}
+
+func (d *decider) record(v verdict) {
+	switch {
+	case v.gone:
+		d.Gone = append(d.Gone, v.name)
+	case v.change == nil:
+		d.Kept++
+	default:
+		d.Changes = append(d.Changes, *v.change)
+		if v.change.Unmark {
+			d.Damaged = append(d.Damaged, v.name)
+		}
+		if v.newer {
+			d.Newer = append(d.Newer, v.name)
+		}
+	}
+}
+
+// count says what the disks are to know of this recovery and the ones before. Those that were done
+// before a crash know it already.
+func (d *decider) count() error {
+	d.Recovery = cluster.Recovery{Count: d.known.Count, Lost: slices.Concat(d.known.Lost, d.Lost)}
+	slices.Sort(d.Recovery.Lost)
+	d.Recovery.Lost = slices.Compact(d.Recovery.Lost)
+	switch grows := len(d.Recovery.Lost) > len(d.known.Lost); {
+	case d.revived, grows && len(d.Changes) > 0:
+		d.Recovery.Count++
+	case len(d.Changes) == 0 && (grows || d.known.Count == 0):
+		return fmt.Errorf("%w that could be recovered: every store that is left has its majority; start the nodes", ErrNothingLost)
+	}
+	return nil
+}
+
+// Names returns the nodes' names of server ids.
+func Names(ids []string) []string {
+	out := make([]string, len(ids))
+	for i, id := range ids {
+		out[i] = raftnode.ServerName(id)
+	}
+	return slices.Compact(out)
+}

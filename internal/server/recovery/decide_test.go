@@ -1,0 +1,273 @@
+//go:build !race
+
+package recovery
+
+import (
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/quorate/quorate/internal/server/cluster"
+	"github.com/quorate/quorate/raftnode"
+	"github.com/quorate/quorate/raftnode/wal"
+)
+
+var five = []string{"n1~a", "n2~b", "n3~c", "n4~d", "n5~e"}
+
+// has is a disk whose replicas have the logs that end with these entries: first that of config, then those of the stores s1, s2 and so on; a zero one is not there.
+func has(disk string, members []string, ends ...raftnode.EntryID) *Survey {
+	s := &Survey{Format: surveyFormat, Disk: disk, Plan: cluster.Plan{Cluster: "c", Members: members}}
+	for i, end := range ends {
+		group := wal.GroupID{Store: uint64(i), Incarnation: 1}
+		if i > 0 {
+			s.Stores = append(s.Stores, Store{Name: fmt.Sprint("s", i), Group: group, Members: members})
+		}
+		if end.Index > 0 {
+			s.Replicas = append(s.Replicas, Replica{Group: group, Term: end.Term, Last: end, Voters: members})
+		}
+	}
+	return s
+}
+
+func at(term, index uint64) raftnode.EntryID { return raftnode.EntryID{Index: index, Term: term} }
+
+func with(s *Survey, change func(*Survey)) *Survey {
+	change(s)
+	return s
+}
+
+func TestDecide(t *testing.T) {
+	mark := func(i int) func(*Survey) { return func(s *Survey) { s.Replicas[i].Marked = "a bit is wrong" } }
+	wreck := func(i int) func(*Survey) {
+		return func(s *Survey) { s.Replicas[i] = Replica{Group: s.Replicas[i].Group, Broken: "the log is gone"} }
+	}
+	of := func(i int, voters ...string) func(*Survey) { return func(s *Survey) { s.Replicas[i].Voters = voters } }
+	learn := func(s *Survey) *Survey { // n2 does
+		s.Replicas[0].Voters, s.Replicas[0].Learners = []string{"n1~a", "n3~c", "n4~d", "n5~e"}, []string{"n2~b"}
+		return s
+	}
+	three := five[2:]
+	old := func(disk string) *Survey {
+		return with(has(disk, five, at(2, 9)), func(s *Survey) { s.Plan.Recovery = cluster.Recovery{Count: 1, Lost: five[2:]} })
+	}
+	for _, row := range []struct {
+		name    string
+		surveys []*Survey
+		lost    []string
+		want    string // a change is store: disk index/term voters; or a part of the error
+	}{
+		{"the newer term wins, though its log is shorter", []*Survey{has("n1~a", five, at(2, 9), at(2, 90)), has("n2~b", five, at(2, 9), at(3, 8))}, three, "config: n1~a 10/3 n1~a n2~b; s1: n2~b 9/4 n1~a n2~b"},
+		{"then the longer log", []*Survey{has("n1~a", five, at(2, 9)), has("n2~b", five, at(2, 10))}, three, "config: n2~b 11/3 n1~a n2~b"},
+		{"a term that was only heard of is not used", []*Survey{has("n1~a", five, at(2, 9)), with(has("n2~b", five, at(2, 8)), func(s *Survey) { s.Replicas[0].Term = 7 })}, three, "config: n1~a 10/8 n1~a n2~b"},
+		{"names do", []*Survey{has("n5~e", five, at(2, 9))}, []string{"n1", "n2", "n3", "n4"}, "config: n5~e 10/3 n5~e"},
+		{"a store that has its majority is left alone", []*Survey{has("n1~a", five, at(2, 9), at(2, 9)), with(has("n2~b", five, at(2, 9), at(2, 9)), of(1, "n1~a", "n2~b", "n3~c"))}, three, "config: n1~a 10/3 n1~a n2~b; s1: n1~a 10/3 n1~a n2~b"},
+		{"by the best log's members", []*Survey{with(has("n1~a", five, at(2, 9), at(2, 9)), of(1, "n1~a", "n2~b", "n3~c")), has("n2~b", five, at(2, 9), at(2, 8))}, three, "config: n1~a 10/3 n1~a n2~b; kept 1"},
+		{"a member that has nothing of a store yet", []*Survey{has("n1~a", five, at(2, 9), at(2, 9)), has("n2~b", five, at(2, 9))}, three, "config: n1~a 10/3 n1~a n2~b; s1: n1~a 10/3 n1~a n2~b"},
+		{"config says which stores there are", []*Survey{has("n1~a", five, at(2, 9), at(2, 9)), has("n2~b", five, at(3, 9))}, three, "config: n2~b 10/4 n1~a n2~b"},
+		{"a store without a replica", []*Survey{has("n1~a", five, at(2, 9), at(0, 0), at(1, 1))}, five[1:], "config: n1~a 10/3 n1~a; s2: n1~a 2/2 n1~a; gone s1"},
+		{"one that its members are about to open", []*Survey{with(has("n1~a", five, at(2, 9), at(0, 0)), func(s *Survey) { s.Stores[0].Members = five[:3] }), has("n2~b", five, at(2, 9))}, three, "config: n1~a 10/3 n1~a n2~b; kept 1"},
+		{"a damaged replica is none", []*Survey{has("n1~a", five, at(2, 9), at(2, 5)), with(has("n2~b", five, at(2, 9), at(2, 9)), mark(1))}, three, "config: n1~a 10/3 n1~a n2~b; s1: n1~a 6/3 n1~a; newer s1"},
+		{"unless there is no other", []*Survey{with(has("n1~a", five, at(2, 9), at(2, 5)), mark(1)), with(has("n2~b", five, at(2, 9), at(2, 9)), mark(1))}, three, "config: n1~a 10/3 n1~a n2~b; s1: n2~b 10/3 n2~b; damaged s1"},
+		{"one that cannot be opened never is", []*Survey{with(has("n1~a", five, at(2, 9), at(2, 5)), wreck(1)), with(has("n2~b", five, at(2, 9), at(2, 9)), wreck(1))}, three, "config: n1~a 10/3 n1~a n2~b; gone s1"},
+		{"damage alone takes a majority", []*Survey{has("n1~a", five[:3], at(2, 9), at(2, 9)), with(has("n2~b", five[:3], at(2, 9), at(2, 9)), mark(1)), with(has("n3~c", five[:3], at(2, 9), at(2, 9)), wreck(1))}, nil, "s1: n1~a 10/3 n1~a; kept 1"},
+		{"learners stay learners", []*Survey{learn(has("n1~a", five, at(2, 9))), has("n2~b", five, at(2, 8))}, three, "config: n1~a 10/3 n1~a learns: n2~b"},
+		{"but for the one with the best log", []*Survey{learn(has("n1~a", five, at(2, 8))), learn(has("n2~b", five, at(2, 9)))}, three, "config: n2~b 10/3 n1~a n2~b"},
+		{"an entry of a recovery with an old survey does not count", []*Survey{has("n1~a", five, at(2, 12)), with(has("n2~b", five, at(3, 10)), func(s *Survey) {
+			s.Replicas[0].Before, s.Replicas[0].Voters = at(2, 9), five[:2]
+			s.Plan.Recovery = cluster.Recovery{Count: 1, Lost: three}
+		})}, three, "config: n1~a 13/4 n1~a n2~b"},
+
+		{"nothing is lost", []*Survey{has("n1~a", five, at(2, 9))}, []string{"n5"}, "nothing is lost: every store has a majority without n5; start the nodes that are left"},
+		{"nor when all is surveyed", []*Survey{has("n1~a", five[:2], at(2, 9)), has("n2~b", five[:2], at(2, 9))}, nil, "nothing is lost"},
+		{"a member of whom nothing is known", []*Survey{has("n1~a", five, at(2, 9))}, three, "n2: neither lost nor surveyed"},
+		{"an unknown name", []*Survey{has("n1~a", five, at(2, 9))}, []string{"n9"}, `no member is named "n9"; the members are n1, n2, n3, n4, n5`},
+		{"two clusters", []*Survey{has("n1~a", five, at(2, 9)), with(has("n2~b", five, at(2, 9)), func(s *Survey) { s.Plan.Cluster = "d" })}, three, "are of two clusters"},
+		{"two surveys of one disk", []*Survey{has("n1~a", five, at(2, 9)), has("n1~a", five, at(2, 10))}, five[1:], "there are two surveys of n1~a, which differ"},
+		{"a lost disk with a survey", []*Survey{has("n1~a", five, at(2, 9)), has("n2~b", five, at(2, 9))}, five[1:], "n2~b is said to be lost, and there is a survey"},
+		{"a disk that was declared lost", []*Survey{with(has("n1~a", five, at(2, 9)), func(s *Survey) { s.Plan.Recovery = cluster.Recovery{Count: 1, Lost: five[1:]} }), has("n2~b", five, at(2, 9))}, three, "n2~b was declared lost in an earlier recovery"},
+		{"two that were recovered without each other", []*Survey{
+			with(has("n1~a", five, at(2, 9)), func(s *Survey) { s.Plan.Recovery = cluster.Recovery{Count: 1, Lost: five[1:]} }),
+			with(has("n2~b", five, at(2, 9)), func(s *Survey) {
+				s.Plan.Recovery = cluster.Recovery{Count: 1, Lost: []string{"n1~a", "n3~c", "n4~d", "n5~e"}}
+			}),
+		}, three, "n2~b was recovered without another disk that has a survey"},
+		{"lost ones go on without the others", []*Survey{old("n3~c"), old("n4~d"), old("n5~e")}, five[:2], "kept 1; knows 2 [n1~a n2~b]"},
+		{"or only some of them", []*Survey{old("n3~c")}, slices.Concat(five[:2], five[3:]), "config: n3~c 10/3 n3~c; knows 2 [n1~a n2~b n4~d n5~e]"},
+		{"no config", []*Survey{with(has("n1~a", five, at(2, 9)), wreck(0))}, five[1:], "no disk that is left has a replica of the store config"},
+	} {
+		t.Run(row.name, func(t *testing.T) {
+			d, err := Decide(row.surveys, row.lost)
+			if err != nil {
+				if !strings.Contains(err.Error(), row.want) {
+					t.Fatalf("got the error %v\nwant %s", err, row.want)
+				}
+				return
+			}
+			if got := say(d); got != row.want {
+				t.Fatalf("got  %s\nwant %s", got, row.want)
+			}
+		})
+	}
+}
+
+func say(d *Decision) string {
+	var all []string
+	for _, c := range d.Changes {
+		all = append(all, fmt.Sprintf("%s: %s %d/%d %s", c.Name, c.On, c.Entry.Index, c.Entry.Term, strings.Join(c.Voters, " ")))
+		if len(c.Learners) > 0 {
+			all[len(all)-1] += " learns: " + strings.Join(c.Learners, " ")
+		}
+	}
+	if d.Kept > 0 {
+		all = append(all, fmt.Sprint("kept ", d.Kept))
+	}
+	for what, stores := range map[string][]string{"gone ": d.Gone, "damaged ": d.Damaged, "newer ": d.Newer} {
+		if len(stores) > 0 {
+			all = append(all, what+strings.Join(stores, " "))
+		}
+	}
+	if d.Recovery.Count > 1 {
+		all = append(all, fmt.Sprint("knows ", d.Recovery.Count, " ", d.Recovery.Lost))
+	}
+	return strings.Join(all, "; ")
+}
+
+// history is a store of five members as Raft would have it: each log is the terms of its entries.
+type history struct {
+	logs      [5][]uint64
+	term      uint64
+	committed []uint64
+}
+
+func (h *history) end(i int) raftnode.EntryID {
+	log := h.logs[i]
+	if len(log) == 0 {
+		return raftnode.EntryID{}
+	}
+	return at(log[len(log)-1], uint64(len(log)))
+}
+
+// lead has a member lead for a while, if a random majority would vote for it.
+func (h *history) lead(r *rand.Rand) {
+	order := r.Perm(5)
+	leader := order[0]
+	for _, voter := range order[1:3] {
+		if v, l := h.end(voter), h.end(leader); v.Term > l.Term || v.Term == l.Term && v.Index > l.Index {
+			return
+		}
+	}
+	h.term++
+	reaches := r.IntN(5)
+	for range 1 + r.IntN(6) {
+		h.logs[leader] = append(slices.Clone(h.logs[leader]), h.term)
+		have := 1
+		for _, follower := range order[1 : 1+reaches] {
+			if r.IntN(4) > 0 {
+				h.logs[follower] = slices.Clone(h.logs[leader])
+				have++
+			}
+		}
+		if have > 2 {
+			h.committed = slices.Clone(h.logs[leader])
+		}
+	}
+}
+
+// TestDecideInRandomHistories: whichever disks are left, all come to the same decision in whatever order they are asked, also when some of them have carried it out, and what was committed and is
+// on any of them stays.
+func TestDecideInRandomHistories(t *testing.T) {
+	lostSome := 0
+	for seed := range uint64(20000) {
+		r := rand.New(rand.NewPCG(seed, 1))
+		stores := make([]history, 1+r.IntN(3)) // the first is config
+		for i := range stores {
+			for stores[i].lead(r); len(stores[i].committed) == 0 || r.IntN(6) > 0; {
+				stores[i].lead(r)
+			}
+		}
+		order := r.Perm(5)
+		left, lost := order[:1+r.IntN(2)], []string{}
+		var surveys []*Survey
+		for _, i := range order[len(left):] {
+			lost = append(lost, five[i])
+		}
+		for _, i := range left {
+			ends := make([]raftnode.EntryID, len(stores))
+			for k := range stores {
+				ends[k] = stores[k].end(i)
+			}
+			surveys = append(surveys, has(five[i], five, ends...))
+		}
+		d, err := Decide(surveys, lost)
+		if err != nil {
+			if slices.ContainsFunc(left, func(i int) bool { return len(stores[0].logs[i]) > 0 }) {
+				t.Fatalf("seed %d: %v", seed, err)
+			}
+			continue
+		}
+		for _, c := range d.Changes {
+			h := stores[c.Group.Store]
+			best := h.logs[slices.Index(five, c.On)]
+			for _, i := range left {
+				kept := 0
+				for kept < len(h.committed) && kept < len(h.logs[i]) && h.logs[i][kept] == h.committed[kept] {
+					kept++
+				}
+				if kept > len(best) || !slices.Equal(best[:kept], h.committed[:kept]) {
+					t.Fatalf("seed %d: %s goes on with %v, and %v was committed, of which %s has %d", seed, c.Name, best, h.committed, five[i], kept)
+				}
+				if h.end(i).Term >= c.Entry.Term {
+					t.Fatalf("seed %d: %+v is not the newest term", seed, c)
+				}
+			}
+			if len(best) < len(h.committed) {
+				lostSome++
+			}
+			if len(c.Voters) != len(left) {
+				t.Fatalf("seed %d: %+v, and %d disks are left", seed, c, len(left))
+			}
+		}
+		for range 3 { // some have carried it out, all or in part
+			r.Shuffle(len(surveys), func(i, j int) { surveys[i], surveys[j] = surveys[j], surveys[i] })
+			again, err := Decide(surveys, lost)
+			if err != nil {
+				t.Fatalf("seed %d, again: %v", seed, err)
+			}
+			if !again.Recovery.Equal(d.Recovery) {
+				t.Fatalf("seed %d: %+v, and then %+v", seed, d.Recovery, again.Recovery)
+			}
+			for _, c := range again.Changes {
+				if !slices.ContainsFunc(d.Changes, func(first Change) bool { return reflect.DeepEqual(first, c) }) {
+					t.Fatalf("seed %d: %+v was not decided at first: %+v", seed, c, d.Changes)
+				}
+			}
+			carryOut(again, surveys[0], r.IntN(len(again.Changes)+1))
+		}
+		for _, s := range surveys {
+			carryOut(d, s, len(d.Changes))
+		}
+		if end, err := Decide(surveys, lost); err != nil || len(end.Changes) > 0 {
+			t.Fatalf("seed %d: it is done, and then %v, %+v", seed, err, end)
+		}
+		if _, err := Decide(surveys, nil); err != nil && !errors.Is(err, ErrNothingLost) {
+			t.Fatalf("seed %d: %v", seed, err)
+		}
+	}
+	if lostSome < 1000 {
+		t.Errorf("only in %d stores something was lost: the histories are too tame", lostSome)
+	}
+}
+
+// carryOut does to a survey what Disk.Recover does to a disk that dies after so many stores.
+func carryOut(d *Decision, s *Survey, stores int) {
+	s.Plan.Recovery = d.Recovery
+	for _, c := range d.Changes[:min(stores, len(d.Changes))] {
+		if r := s.replica(c.Group); c.On == s.Disk && r.Last != c.Entry {
+			r.Before, r.Last, r.Term, r.Voters = r.Last, c.Entry, c.Entry.Term, c.Voters
+		}
+	}
+}

@@ -1,0 +1,208 @@
+package recovery
+
+import (
+	"errors"
+	"fmt"
+	"path/filepath"
+	"slices"
+	"sync"
+
+	"github.com/quorate/quorate/configsvc"
+	"github.com/quorate/quorate/internal/server/cluster"
+	"github.com/quorate/quorate/raftnode"
+	"github.com/quorate/quorate/raftnode/wal"
+	"github.com/quorate/quorate/stores"
+)
+
+// Disk is the data directory of a stopped node, which cannot be started until Close.
+type Disk struct {
+	identity *raftnode.Identity
+	plan     cluster.Plan
+	hookLog  func(wal.Log) wal.Log // tests: what is written to in the place of the log
+}
+
+// Open locks the data directory. It refuses one whose node runs.
+func Open(dir string) (*Disk, error) {
+	identity, err := raftnode.OpenStopped(dir)
+	if err != nil {
+		return nil, err
+	}
+	plan, err := cluster.PlanOnDisk(dir, identity.ServerID())
+	if err != nil {
+		return nil, errors.Join(err, identity.Close())
+	}
+	return &Disk{identity: identity, plan: plan}, nil
+}
+
+// Close lets the node be started.
+func (d *Disk) Close() error { return d.identity.Close() }
+
+// ServerID returns the id under which the disk is a member.
+func (d *Disk) ServerID() string { return d.identity.ServerID() }
+
+func (d *Disk) openLog(readOnly bool) (wal.Log, error) {
+	log, err := wal.OpenSegments(wal.Config{
+		Path: filepath.Join(d.identity.Dir(), "raft.db"), NodeID: d.identity.DiskID, MustExist: true, ReadOnly: readOnly,
+		OnFatal: func(error) {}, // who waits for the write hears of it too
+	})
+	if err != nil {
+		return nil, fmt.Errorf("the log of %s cannot be used, and with it this disk: declare it lost (%w)", d.identity.Dir(), err)
+	}
+	return log, nil
+}
+
+// Survey reads what the disk has, and changes nothing.
+func (d *Disk) Survey() (s *Survey, err error) {
+	log, err := d.openLog(true)
+	if err != nil {
+		return nil, err
+	}
+	defer func() { err = errors.Join(err, log.Close()) }()
+	dir := d.identity.Dir()
+	s = &Survey{Format: surveyFormat, Disk: d.ServerID(), Plan: d.plan, Stores: []Store{}, Replicas: []Replica{}}
+	groups, err := log.Groups()
+	if err != nil {
+		return nil, err
+	}
+	folders, err := stores.FoldersOnDisk(dir)
+	if err != nil {
+		return nil, err
+	}
+	groups = append(groups, folders...)
+	slices.SortFunc(groups, compareGroups)
+	for _, id := range slices.Compact(groups) {
+		r, err := stores.ReadOnDisk(dir, log, id)
+		if err != nil {
+			return nil, fmt.Errorf("read store %s: %w", id, err)
+		}
+		s.Replicas = append(s.Replicas, Replica{Group: id, Term: r.Term, Last: r.Last, Before: r.Before, Voters: r.Voters, Learners: r.Learners, Marked: r.Marked, Broken: r.Broken})
+	}
+	if config := s.replica(configGroup); config != nil && config.Broken == "" {
+		if s.Stores, err = d.records(log); err != nil {
+			config.Broken = fmt.Sprintf("its records cannot be read: %v", err)
+		}
+	}
+	return s, nil
+}
+
+func (d *Disk) records(log wal.Log) ([]Store, error) {
+	events, err := stores.ConfigOnDisk(d.identity.Dir(), log)
+	if err != nil {
+		return nil, err
+	}
+	records, err := configsvc.RecordsOf(d.plan.Members, events)
+	if err != nil {
+		return nil, err
+	}
+	found := make([]Store, len(records))
+	for i, r := range records {
+		found[i] = Store{Name: r.Store, Group: wal.GroupID{Store: r.ID, Incarnation: r.Incarnation}, Members: r.Members}
+	}
+	return found, nil
+}
+
+// Decide is the function Decide of the surveys and of this disk, which need not be among them. It
+// refuses a survey of this disk that is older than what is there now.
+func (d *Disk) Decide(surveys []*Survey, lost []string) (*Decision, error) {
+	now, err := d.Survey()
+	if err != nil {
+		return nil, err
+	}
+	own := slices.IndexFunc(surveys, func(s *Survey) bool { return s.Disk == now.Disk })
+	if own < 0 {
+		own, surveys = len(surveys), append(slices.Clone(surveys), now)
+	}
+	decision, err := Decide(surveys, lost)
+	if err != nil {
+		return nil, err
+	}
+	if !decision.fits(surveys[own], now) {
+		return nil, fmt.Errorf("the survey of %s is not what its disk has now: its node was started since. Stop all nodes that are left, write the surveys of all of them again, and start none until every disk is recovered", now.Disk)
+	}
+	decision.Done = now.Plan.Recovery.Equal(decision.Recovery) && !slices.ContainsFunc(decision.Changes, func(c Change) bool {
+		return c.On == now.Disk && (now.replica(c.Group).Last != c.Entry || now.replica(c.Group).Marked != "")
+	})
+	return decision, nil
+}
+
+// fits reports whether the disk has what the survey says, but for what was written to it by this
+// decision, be it all or, after a crash, a part.
+func (d *Decision) fits(survey, now *Survey) bool {
+	if is := now.Plan.Recovery; !is.Equal(survey.Plan.Recovery) && !is.Equal(d.Recovery) {
+		return false
+	}
+	return slices.EqualFunc(survey.Replicas, now.Replicas, func(was, is Replica) bool {
+		i := slices.IndexFunc(d.Changes, func(c Change) bool { return c.Group == was.Group && c.On == now.Disk })
+		if i < 0 {
+			return is.equal(&was)
+		}
+		c := d.Changes[i]
+		if c.Unmark && is.Marked == "" {
+			was.Marked = ""
+		}
+		if is.Term == c.Entry.Term {
+			was.Term = is.Term
+		}
+		if is.Last == c.Entry {
+			was.Before, was.Last, was.Voters, was.Learners = was.Last, c.Entry, c.Voters, c.Learners
+		}
+		return is.equal(&was)
+	})
+}
+
+// Recover writes what the decision has for this disk. After an error, or a crash, it is to be done
+// again before the node starts.
+//
+// What keeps lost disks apart comes first: a node that is started too early then has no majority,
+// and not one with a disk that was declared lost.
+func (d *Disk) Recover(decision *Decision) (err error) {
+	dir, self := d.identity.Dir(), d.ServerID()
+	if !d.plan.Recovery.Equal(decision.Recovery) {
+		if err := cluster.RecoverOnDisk(dir, self, decision.Recovery); err != nil {
+			return err
+		}
+		d.plan.Recovery = decision.Recovery
+	}
+	log, err := d.openLog(false)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, log.Close()) }()
+	if d.hookLog != nil {
+		log = d.hookLog(log)
+	}
+	write := func(c Change) error {
+		if c.Unmark {
+			if err := stores.UnmarkOnDisk(dir, c.Group); err != nil {
+				return fmt.Errorf("store %s: %w", c.Name, err)
+			}
+		}
+		if err := stores.RecoverOnDisk(dir, log, c.Group, self, c.Entry, c.Voters, c.Learners); err != nil {
+			return fmt.Errorf("store %s: %w", c.Name, err)
+		}
+		return nil
+	}
+	var wg sync.WaitGroup
+	errs, slots := make([]error, len(decision.Changes)), make(chan struct{}, writeParallel)
+	for i, c := range decision.Changes {
+		if c.On != self {
+			continue
+		}
+		if c.Group == configGroup { // it names the others
+			if err := write(c); err != nil {
+				return err
+			}
+			continue
+		}
+		slots <- struct{}{}
+		wg.Go(func() { // ends with the write
+			defer func() { <-slots }()
+			errs[i] = write(c)
+		})
+	}
+	wg.Wait()
+	return errors.Join(errs...)
+}
+
+// writeParallel stores are written to at once: they share the log's syncs.
+const writeParallel = 64

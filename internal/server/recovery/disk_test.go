@@ -1,0 +1,303 @@
+package recovery
+
+import (
+	"bytes"
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"reflect"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+
+	"github.com/hashicorp/raft"
+	"github.com/nats-io/nats.go"
+
+	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/client"
+	"github.com/quorate/quorate/internal/server/node"
+	"github.com/quorate/quorate/internal/test/testcluster"
+	"github.com/quorate/quorate/raftnode/wal"
+)
+
+// disksOf runs a cluster of n nodes until it has the stores orders and letters with an event each, and returns their data directories. The nodes end as if killed.
+func disksOf(t *testing.T, n int) (dirs []string) {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), testcluster.Patience)
+	defer cancel()
+	ports := testcluster.FreePorts(t, 3*n)
+	addr := func(i int) string { return fmt.Sprintf("127.0.0.1:%d", ports[i]) }
+	nodes := make([]*node.Node, n)
+	var wg sync.WaitGroup
+	for i := range n {
+		dirs = append(dirs, filepath.Join(t.TempDir(), fmt.Sprint("n", i+1)))
+		cfg := node.Config{
+			Name: fmt.Sprint("n", i+1), Data: dirs[i], Listen: addr(3 * i), ClusterListen: addr(3*i + 1), RaftListen: addr(3*i + 2), Expect: n,
+			OnFatal: func(err error) { t.Error(err) },
+		}
+		for j := range n {
+			if j != i {
+				cfg.Join = append(cfg.Join, addr(3*j+1))
+			}
+		}
+		wg.Go(func() { // ends when the node serves, or with ctx
+			var err error
+			if nodes[i], err = node.Start(ctx, cfg); err != nil {
+				t.Error(err)
+			}
+		})
+	}
+	wg.Wait()
+	defer func() {
+		for _, n := range nodes {
+			if n != nil {
+				n.Kill()
+			}
+		}
+	}()
+	if t.Failed() {
+		t.FailNow()
+	}
+	nc, err := nats.Connect("nats://" + addr(0))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer nc.Close()
+	cl := client.New(nc)
+	for _, store := range []string{"orders", "letters"} {
+		if _, err := cl.CreateStore(ctx, store, api.ConfigPutRequest{}); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := cl.Store(store).Append(ctx, "s", []api.NewEvent{{Type: "A"}}, client.Any); err != nil {
+			t.Fatal(err)
+		}
+	}
+	return dirs
+}
+
+func open(t *testing.T, dir string) *Disk {
+	t.Helper()
+	d, err := Open(dir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { d.Close() })
+	return d
+}
+
+func survey(t *testing.T, d *Disk) *Survey {
+	t.Helper()
+	s, err := d.Survey()
+	if err != nil {
+		t.Fatal(err)
+	}
+	var file bytes.Buffer
+	if err := s.Write(&file); err != nil {
+		t.Fatal(err)
+	}
+	read, err := ReadSurvey(&file)
+	if err != nil || !reflect.DeepEqual(read.Replicas, s.Replicas) || !reflect.DeepEqual(read.Stores, s.Stores) {
+		t.Fatalf("%+v is read as %+v: %v", s, read, err)
+	}
+	return read
+}
+
+// content returns a digest of every file in the directory.
+func content(t *testing.T, dir string) map[string][32]byte {
+	t.Helper()
+	files := map[string][32]byte{}
+	err := filepath.WalkDir(dir, func(path string, e fs.DirEntry, err error) error {
+		if err != nil || e.IsDir() {
+			return err
+		}
+		raw, err := os.ReadFile(path)
+		files[path] = sha256.Sum256(raw)
+		return err
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return files
+}
+
+// TestSurvey reads what a killed node has, with the names of its stores, and changes no byte.
+func TestSurvey(t *testing.T) {
+	dirs := disksOf(t, 3)
+	before := content(t, dirs[0])
+	d := open(t, dirs[0])
+	s := survey(t, d)
+	var stores []string
+	for _, st := range s.Stores {
+		stores = append(stores, st.Name)
+		if r := s.replica(st.Group); r == nil || !r.sound() || len(r.Voters) != 3 || r.Last.Index < 2 {
+			t.Errorf("of store %s it has %+v", st.Name, r)
+		}
+	}
+	if !slices.Equal(stores, []string{"letters", "orders"}) || len(s.Replicas) != 3 || s.Disk != d.ServerID() {
+		t.Errorf("the survey is %+v", s)
+	}
+	if _, err := d.Decide(nil, []string{"n2", "n3"}); err != nil {
+		t.Error(err)
+	}
+	if after := content(t, dirs[0]); !reflect.DeepEqual(before, after) {
+		t.Errorf("files were changed: %d before, %d now", len(before), len(after))
+	}
+	if _, err := Open(dirs[0]); err == nil || !strings.Contains(err.Error(), "is in use by another quorate process") {
+		t.Errorf("a directory that is in use: %v", err)
+	}
+	empty := t.TempDir()
+	if _, err := Open(empty); err == nil || !strings.Contains(err.Error(), "holds no node's data") {
+		t.Errorf("an empty directory: %v", err)
+	}
+	if left := content(t, empty); len(left) > 0 {
+		t.Errorf("an empty directory has %v now", left)
+	}
+}
+
+// dyingLog takes so many writes, of all stores together, and then no more.
+type dyingLog struct {
+	wal.Log
+	left *atomic.Int64
+}
+
+var errDied = errors.New("the process has died")
+
+func (l dyingLog) Open(id wal.GroupID) (wal.Store, error) {
+	s, err := l.Log.Open(id)
+	return dyingStore{s, l.left}, err
+}
+
+type dyingStore struct {
+	wal.Store
+	left *atomic.Int64
+}
+
+func (s dyingStore) do(write func() error) error {
+	if s.left.Add(-1) < 0 {
+		return errDied
+	}
+	return write()
+}
+
+func (s dyingStore) StoreLog(l *raft.Log) error {
+	return s.do(func() error { return s.Store.StoreLog(l) })
+}
+
+func (s dyingStore) Set(key, val []byte) error {
+	return s.do(func() error { return s.Store.Set(key, val) })
+}
+
+func (s dyingStore) SetUint64(key []byte, val uint64) error {
+	return s.do(func() error { return s.Store.SetUint64(key, val) })
+}
+
+// TestRecoverDiesAtEveryWrite: whatever was written, the same command does the rest, with the survey of before or with a new one, in turns.
+func TestRecoverDiesAtEveryWrite(t *testing.T) {
+	dirs := disksOf(t, 3)
+	first := survey(t, open(t, dirs[0]))
+	for step, died := int64(0), true; died; step++ {
+		dir := filepath.Join(t.TempDir(), "n1")
+		if err := os.CopyFS(dir, os.DirFS(dirs[0])); err != nil {
+			t.Fatal(err)
+		}
+		d := open(t, dir)
+		decide := func(done bool) *Decision {
+			t.Helper()
+			decision, err := d.Decide([]*Survey{first}[:step%2], []string{"n2", "n3"})
+			if err != nil {
+				t.Fatalf("after %d writes: %v", step, err)
+			}
+			if decision.Done != done {
+				t.Fatalf("after %d writes it is done: %v", step, decision.Done)
+			}
+			return decision
+		}
+		decision := decide(false)
+		if len(decision.Changes) != 3 || decision.Changes[0].Name != api.ConfigStore {
+			t.Fatalf("decided %+v", decision)
+		}
+		left := new(atomic.Int64)
+		left.Store(step)
+		d.hookLog = func(l wal.Log) wal.Log { return dyingLog{l, left} }
+		err := d.Recover(decision)
+		if died = errors.Is(err, errDied); !died && err != nil {
+			t.Fatal(err)
+		}
+		d.Close()
+		d = open(t, dir)
+		for _, done := range []bool{!died, true} {
+			if err := d.Recover(decide(done)); err != nil {
+				t.Fatalf("after %d writes: %v", step, err)
+			}
+		}
+		for i, r := range survey(t, d).Replicas {
+			before := first.Replicas[i]
+			if r.Term != r.Last.Term || r.Last.Index != before.Last.Index+1 || r.Before != before.Last || !slices.Equal(r.Voters, []string{d.ServerID()}) {
+				t.Fatalf("after %d writes: %+v, before %+v", step, r, before)
+			}
+		}
+		d.Close()
+		os.RemoveAll(dir)
+	}
+}
+
+// TestOldSurvey: one of this disk that is not what the disk has is refused.
+func TestOldSurvey(t *testing.T) {
+	dirs := disksOf(t, 1)
+	d := open(t, dirs[0])
+	old := survey(t, d)
+	old.Replicas[1].Last.Index--
+	old.Replicas[1].Marked = "so that there is something to recover"
+	if _, err := d.Decide([]*Survey{old}, nil); err == nil || !strings.Contains(err.Error(), "its node was started since") {
+		t.Errorf("got %v", err)
+	}
+}
+
+// TestRecoverADamagedReplica: of one store only a replica is left that its node has set aside. It is opened again, alone, for what can be read.
+func TestRecoverADamagedReplica(t *testing.T) {
+	dirs := disksOf(t, 3)
+	d := open(t, dirs[0])
+	s := survey(t, d)
+	i := slices.IndexFunc(s.Stores, func(s Store) bool { return s.Name == "orders" })
+	folder := filepath.Join(dirs[0], "stores", s.Stores[i].Group.String())
+	if err := os.WriteFile(filepath.Join(folder, "damaged.txt"), []byte("a bit is wrong\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	for _, done := range []bool{false, true} {
+		decision, err := d.Decide(nil, []string{"n2", "n3"})
+		if err != nil || decision.Done != done || !done && !slices.Equal(decision.Damaged, []string{"orders"}) {
+			t.Fatalf("decided %+v: %v", decision, err)
+		}
+		if err := d.Recover(decision); err != nil {
+			t.Fatal(err)
+		}
+	}
+	d.Close()
+	ports := testcluster.FreePorts(t, 3)
+	addr := func(i int) string { return fmt.Sprintf("127.0.0.1:%d", ports[i]) }
+	n, err := node.Start(t.Context(), node.Config{Name: "n1", Data: dirs[0], Listen: addr(0), ClusterListen: addr(1), RaftListen: addr(2), OnFatal: func(err error) { t.Error(err) }})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer n.Kill()
+	testcluster.Eventually(t, "all stores are open", func() error {
+		if ready, reason := n.Ready(); !ready {
+			return errors.New(reason)
+		}
+		return nil
+	})
+	nc, err := nats.Connect(n.ClientURL())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer nc.Close()
+	if _, err := client.New(nc).Store("orders").Append(t.Context(), "s", []api.NewEvent{{Type: "B"}}, 0); err != nil {
+		t.Errorf("the store goes on behind its event: %v", err)
+	}
+}

@@ -1,0 +1,148 @@
+package e2e
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/client"
+	"github.com/quorate/quorate/internal/test/testcluster"
+)
+
+// pasteSaying runs commands that must print all of the texts.
+func (s *readerShell) pasteSaying(script string, texts ...string) {
+	s.t.Helper()
+	out := s.paste(script)
+	for _, text := range texts {
+		if !strings.Contains(out, text) {
+			s.t.Errorf("%s\ndoes not say %q:\n%s", script, text, out)
+		}
+	}
+}
+
+// TestBackToBeforeTheMistake: streams are deleted, and thrown away before the next backup.
+func TestBackToBeforeTheMistake(t *testing.T) {
+	t.Parallel()
+	c := testcluster.Start(t, 1)
+	cl, sh := c.Client(), newReaderShell(t, "NATS_URL="+c.Nodes[0].URL(), "TZ=Asia/Kolkata")
+	sh.paste(`quorate store create s; quorate append s a T 1; quorate append s b T 2; quorate backup --all all
+		quorate append s b T 3; quorate append s c T 4; date '+%F %T.%6N' > then
+		quorate stream delete s a --hard; quorate stream delete s b; quorate append s c T 5`)
+	testcluster.Eventually(t, "scavenging", func() error {
+		if !bytes.Contains(scrape(t, c.Nodes[0]), []byte(`quorate_store_scavenged_events_total{store="s"} 3`)) {
+			return errors.New("not yet")
+		}
+		return nil
+	})
+	sh.paste("quorate backup --all all; quorate backup s late")
+	sh.pasteSaying(`quorate restore alone late --up-to "$(cat then)"`, "no backup before", "a  1 event", "b  2 events")
+	wantStored(t, cl.Store("alone"), "c T 4")
+	sh.pasteSaying(`quorate restore back all/s --up-to "$(cat then)"`, "is at position 4", "a  deleted", "b  1 event")
+	sh.pasteSaying(`quorate append back b T 6 --expected-version 1; quorate read back b --json | grep -c '"stream":"b"' | sed 's/$/ read/'`, "2 read")
+	sh.paste("quorate backup back - | quorate restore again -")
+	wantStored(t, cl.Store("again"), "a T 1", "b T 2", "c T 4", "b T 6")
+	c.Nodes[0].Kill()
+	sh.pasteSaying("quorate restore s all --check --up-to 3", "is whole", "3 events")
+}
+
+func TestAgeOfBackups(t *testing.T) {
+	t.Parallel()
+	c := testcluster.Start(t, 3)
+	cl, sh := c.Client(), newReaderShell(t, "NATS_URL="+c.Nodes[0].URL())
+	wantLate := func(stores ...string) {
+		t.Helper()
+		testcluster.Eventually(t, "the alert", func() error {
+			res, err := cl.Alerts(t.Context())
+			if err != nil {
+				return err
+			}
+			var late []string
+			if i := slices.IndexFunc(res.Alerts, func(a api.Alert) bool { return a.Kind == api.AlertBackup }); i >= 0 {
+				late = res.Alerts[i].Stores
+			}
+			if !slices.Equal(late, stores) {
+				return fmt.Errorf("late are %v, want %v", late, stores)
+			}
+			return nil
+		})
+	}
+	for _, store := range []string{"never", "once", "often", "unused"} {
+		c.CreateStore(cl, store)
+	}
+	sh.paste("quorate backup once once; quorate backup often often --expect-every 1s; quorate backup never - --expect-every 1s >/dev/null")
+	was := lastBackup(t, cl, "often")
+	c.KillAll()
+	c.StartAll()
+	c.WaitReady()
+	cl = c.Client()
+	wantLate("never", "often")
+	if now := lastBackup(t, cl, "often"); was.IsZero() || !now.Equal(was) || !lastBackup(t, cl, "never").IsZero() {
+		t.Errorf("the last backup was at %v, and is at %v; or a pipe counts", was, now)
+	}
+	for _, n := range c.Nodes {
+		testcluster.Eventually(t, "metrics", func() error {
+			if m := string(scrape(t, n)); strings.Count(m, "quorate_store_backup_age_seconds{") != 3 || !strings.Contains(m, "quorate_stores_backup_expected 2") {
+				return errors.New(m)
+			}
+			return nil
+		})
+	}
+	sh.paste("cp often first; quorate backup --continue often --expect-every 1d; quorate restore often first --check --report; quorate backup never --expect-every 0")
+	if now := lastBackup(t, cl, "often"); !now.After(was) {
+		t.Errorf("after a part, and the report of an older file, the last backup is at %v", now)
+	}
+	wantLate()
+	sh.pasteSaying("quorate store delete often; quorate restore often often; quorate store info often", "none is known; expected every")
+	sh.pasteSaying("! quorate restore often often --check --report", "is incarnation 2")
+}
+
+func lastBackup(t *testing.T, cl *client.Client, store string) time.Time {
+	t.Helper()
+	status, err := cl.BackupStatus(t.Context(), store, api.ReadOptions{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if status.Last == nil {
+		return time.Time{}
+	}
+	return status.Last.Time
+}
+
+func TestRecipesForSchedules(t *testing.T) {
+	t.Parallel()
+	needs(t, "rclone")
+	const page = "backup-schedule.md"
+	c := testcluster.Start(t, 1)
+	cl, sh := c.Client(), newReaderShell(t, "NATS_URL="+c.Nodes[0].URL(), "REMOTE="+t.TempDir())
+	sh.paste("quorate store create parcels; quorate append parcels p T 1\n" + recipe(t, page, "objects"))
+	if wantStored(t, cl.Store("parcels-fetched"), "p T 1"); lastBackup(t, cl, "parcels").IsZero() {
+		t.Error("the backup is not noted")
+	}
+	for line := range strings.Lines(manualPage(t, page)) {
+		if command, ok := strings.CutPrefix(line, "ExecStart=/usr/bin/"); ok {
+			sh.paste(strings.ReplaceAll(command, "/var/lib/quorate-", ""))
+		}
+	}
+	sh.paste("quorate append parcels p T 2\n" + recipe(t, page, "folder"))
+	sh.pasteSaying(`cd "$REMOTE/all/parcels"; ls; cat * | quorate restore copied -`, "part-0002")
+	wantStored(t, cl.Store("copied"), "p T 1", "p T 2")
+}
+
+// TestBackupsOfAnEarlierRelease: its command line works with this build, and files of both go together.
+func TestBackupsOfAnEarlierRelease(t *testing.T) {
+	soak(t)
+	old := testcluster.Released(t, testcluster.OldRelease)
+	t.Parallel()
+	c := testcluster.Start(t, 3)
+	sh := newReaderShell(t, "NATS_URL="+c.Nodes[0].URL())
+	sh.install("old", old)
+	sh.paste(`old store create s; old append s a T 1; old snapshot put s a 0 1; old backup s f; old append s a T 2; old append s a T 3
+		quorate backup --continue f; quorate restore two f --up-to 2; quorate backup s full; old restore three full`)
+	wantStored(t, c.Client().Store("two"), "a T 1", "a T 2")
+	sh.pasteSaying("! old restore s f.part-0001 --check", "use the version that wrote it")
+}

@@ -1,0 +1,222 @@
+package e2e
+
+import (
+	"encoding/json"
+	"errors"
+	"os"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/client"
+	"github.com/quorate/quorate/internal/test/testcluster"
+)
+
+// compat says that there is time for long upgrades: make compat.
+var compat = os.Getenv("QUORATE_COMPAT") != ""
+
+// roll restarts one node after the other under traffic, each with the binary, as docs/upgrading.md says.
+func roll(t *testing.T, c *testcluster.Cluster, tr *traffic, binary, what string) {
+	t.Helper()
+	c.Use(binary)
+	for _, n := range c.Nodes {
+		tr.mark(n.Name + " stops, " + what)
+		if code := n.Stop(); code != 0 {
+			t.Errorf("%s ended with exit code %d on SIGTERM", n.Name, code)
+		}
+		tr.mark(n.Name + " starts, " + what)
+		n.Start()
+		c.WaitReady()
+		tr.mark(n.Name + " is ready, " + what)
+		tr.waitCalls(500)
+	}
+}
+
+// TestRollingRestart: a rolling restart costs clients nothing. Each request is answered at its first try.
+func TestRollingRestart(t *testing.T) {
+	virtual(t, always, func(t *testing.T) {
+		stores, rounds := 30, 1
+		if compat {
+			stores, rounds = 1000, 3
+		}
+		c := testcluster.Start(t, 3)
+		tr := startTraffic(t, c, stores, 12, 4)
+		tr.waitCalls(500)
+		for range rounds {
+			roll(t, c, tr, testcluster.Binary(t), "restart")
+		}
+		tr.stop()
+		tr.check()
+		if lost, refused := tr.tries(); lost+refused > 0 {
+			t.Errorf("%d tries got no answer and %d were refused", lost, refused)
+		}
+		if slowest := tr.slowest(); compat && slowest > time.Second {
+			t.Errorf("a request took %v", slowest)
+		}
+	})
+}
+
+// TestRollingUpgrade upgrades a cluster of the last release node by node to the present build. Under
+// make compat it also goes back, several times. Clients that try again notice nothing. Then
+// the cluster gets users, one program after the other, and requires them.
+func TestRollingUpgrade(t *testing.T) {
+	old := testcluster.Released(t, testcluster.LastRelease)
+	t.Parallel()
+	stores, rounds := 10, 1
+	if compat {
+		stores, rounds = 100, 3
+	}
+	c := testcluster.New(t, 3)
+	c.Use(old)
+	c.StartAll()
+	tr := startTraffic(t, c, stores, 12, 4)
+	tr.waitCalls(500)
+	c.CreateStore(c.Client(), "service")
+	service := testcluster.StartLoad([]*client.Client{c.Client()}, "service", 16) // its appends share requests
+	for round := range rounds {
+		if round > 0 {
+			roll(t, c, tr, old, "back to the release")
+		}
+		roll(t, c, tr, testcluster.Binary(t), "upgrade")
+	}
+	service.WaitAcks(t, 100)
+	service.Stop(t)
+	service.Check(t, c.Client(), api.Linearizable)
+	requireUsers(t, c, tr)
+	info, failed := request[api.ClusterInfoResponse](t, c.Nodes[0].Connect(), "es.cluster.read.info", "")
+	if failed != nil {
+		t.Fatal(failed)
+	}
+	for _, n := range info.Nodes {
+		if n.Version != api.Version {
+			t.Errorf("%s runs version %s, want %s", n.Name, n.Version, api.Version)
+		}
+	}
+}
+
+// TestSkippingARelease: a node ends when it meets one of a release that is too old, and leaves that
+// node's cluster and its own data intact. A cluster that is stopped as a whole can skip releases.
+func TestSkippingARelease(t *testing.T) {
+	old, present := testcluster.Released(t, testcluster.OldRelease), testcluster.Binary(t)
+	t.Parallel()
+	c := testcluster.New(t, 3)
+	start := func(binary string, nodes ...*testcluster.Node) {
+		c.Use(binary)
+		for _, n := range nodes {
+			n.Start()
+		}
+	}
+	stop := func(nodes ...*testcluster.Node) {
+		for _, n := range nodes {
+			n.Stop()
+		}
+	}
+	first := c.Nodes[0]
+	refusals := 0
+	refuses := func() {
+		t.Helper()
+		code := first.WaitExit()
+		if refusals++; code != 1 || strings.Count(first.Log(), "upgrade every node to 0.3.0 first") != refusals {
+			t.Fatalf("beside old nodes, the node ends with exit code %d:\n%s", code, first.Log())
+		}
+	}
+	start(old, c.Nodes...)
+	c.WaitReady()
+	c.CreateStore(c.Client(), "orders")
+	load := testcluster.StartLoad([]*client.Client{c.Client()}, "orders", 4)
+	load.WaitAcks(t, 50)
+
+	// A rolling upgrade ends at its first node, which can go back.
+	stop(first)
+	start(present, first)
+	refuses()
+	load.WaitAcks(t, 50)
+	start(old, first)
+	c.WaitReady()
+	load.WaitAcks(t, 50)
+	load.Stop(t)
+	load.Check(t, c.Client(), api.Linearizable)
+
+	// The old nodes come when the new one serves already.
+	stop(c.Nodes...)
+	logged := len(first.Log())
+	start(present, first)
+	testcluster.Eventually(t, "the node serves", func() error {
+		if !strings.Contains(first.Log()[logged:], "the node serves") {
+			return errors.New("it has not logged that")
+		}
+		return nil
+	})
+	start(old, c.Nodes[1:]...)
+	refuses()
+	start(old, first)
+	c.WaitReady()
+	load.Check(t, c.Client(), api.Linearizable)
+
+	// All but one are upgraded in one step. The last one comes back old, and stops no other.
+	stop(c.Nodes...)
+	start(present, c.Nodes[1:]...)
+	c.WaitReady()
+	start(old, first)
+	for _, n := range c.Nodes[1:] {
+		testcluster.Eventually(t, "the old node is reported", func() error {
+			if !strings.Contains(n.Log(), "stop or upgrade the older node") {
+				return errors.New("it has not logged that")
+			}
+			return nil
+		})
+	}
+	c.WaitReady()
+	c.CreateStore(c.Client(), "beside")
+	for i, n := range c.Nodes { // without ids, so a second copy would show
+		nc := n.Connect()
+		for j := range 20 {
+			reply, err := nc.Request("es.beside.write.append.s", []byte(`{"events":[{"type":"T"}]}`), time.Minute)
+			var res api.AppendResponse
+			if err != nil || json.Unmarshal(reply.Data, &res) != nil || res.Position != uint64(20*i+j+1) {
+				t.Fatalf("append %d at %s: %+v, %v", j, n.Name, res, err)
+			}
+		}
+	}
+	stop(first)
+	start(present, first)
+	c.WaitReady()
+	load.Check(t, c.Client(), api.Linearizable)
+}
+
+// requireUsers gives a program credentials while others have none, ends the others, and requires users. The program notices none of it, and everybody else is shut out. It leaves the cluster with an admin's login.
+func requireUsers(t *testing.T, c *testcluster.Cluster, open *traffic) {
+	t.Helper()
+	boss, shop := newIdentity(t), newIdentity(t)
+	admin := c.Client()
+	for name, put := range map[string]api.UserPutRequest{
+		"boss": {Keys: []string{boss.key}, Grants: []api.Grant{{Role: api.ClusterAdmin}}},
+		"shop": {Keys: []string{shop.key}, Grants: []api.Grant{{Role: api.Writer, Stores: []string{"shop-*"}}}},
+	} {
+		if _, err := admin.PutUser(t.Context(), name, put); err != nil {
+			t.Fatal(err)
+		}
+	}
+	program := startTrafficAs(t, c, "shop", 4, 6, 2, shop.login())
+	program.waitCalls(200)
+	open.waitCalls(200)
+	open.stop()
+	open.check()
+	required := true
+	c.Login = boss.login()
+	if _, err := c.Client().SetAuth(t.Context(), api.AuthRequest{Required: &required}); err != nil {
+		t.Fatal(err)
+	}
+	program.waitCalls(200)
+	for _, n := range c.Nodes {
+		if !refused(t, n) {
+			t.Errorf("%s lets a client in without credentials", n.Name)
+		}
+	}
+	program.stop()
+	program.check()
+	if lost, refused := program.tries(); lost+refused > 0 {
+		t.Errorf("of the program with credentials, %d tries got no answer and %d were refused", lost, refused)
+	}
+}

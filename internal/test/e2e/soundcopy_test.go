@@ -1,0 +1,207 @@
+package e2e
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/client"
+	"github.com/quorate/quorate/internal/base/disk"
+	"github.com/quorate/quorate/internal/test/testcluster"
+)
+
+// replaceDisk gives a node that is down an empty disk, and lets it in.
+func replaceDisk(t *testing.T, c *testcluster.Cluster, cl *client.Client, n *testcluster.Node) {
+	n.Wipe()
+	n.Start()
+	says(t, n, "quorate cluster replace") // until then, replace may mean the disk that was there
+	c.Change(cl, "replace", n.Name, api.MemberRequest{})
+}
+
+// cutLog erases a stream, after which a new replica is sent the state and not the log.
+func (s *sleepers) cutLog(store *client.Store) {
+	s.t.Helper()
+	s.must(store.Append(patiently(s.t), "other", []api.NewEvent{{Type: "T"}}, client.Any))
+	s.must(store.EraseStream(patiently(s.t), "other", api.EraseRequest{}))
+}
+
+// TestAFlippedBitIsNotCopied: the leader's file of a sleeping store has a wrong bit, and the other
+// two disks are replaced, one after the other. No request meets the damage.
+func TestAFlippedBitIsNotCopied(t *testing.T) {
+	virtual(t, inSoak, func(t *testing.T) {
+		s := newSleepers(t, testcluster.Start(t, 3, sleepSoon...))
+		n1, stores := s.Nodes[0], []string{"event", "snapshot"}
+		files := map[string]replicaFiles{}
+		for _, name := range stores {
+			store := s.create(name, api.StoreOptions{Leaders: "n1"})
+			s.must(store.Append(patiently(t), "s", []api.NewEvent{{Type: "T", Data: []byte(`"MARK-event"`)}}, client.Any))
+			s.must(store.PutSnapshot(patiently(t), "s", api.SnapshotPutRequest{Data: []byte(`"MARK-snapshot"`)}))
+			s.must(s.cl.Transfer(patiently(t), name, "n1"))
+			s.cutLog(store)
+			files[name] = filesOfStore(t, s.cl, name)
+		}
+		s.closed(stores...)
+		for name, f := range files {
+			if f.flip(n1, "MARK-"+name) == 0 {
+				t.Fatalf("the %s is not in the file", name)
+			}
+		}
+		for _, n := range s.Nodes[1:] {
+			n.Stop()
+			replaceDisk(t, s.Cluster, s.cl, n)
+			for _, f := range files {
+				f.awaitEvents(2, n)
+			}
+			s.WaitReady()
+			s.closed(stores...)
+		}
+		for _, f := range files {
+			f.awaitEvents(2, n1) // it was asked for its state, and has found the damage
+		}
+	})
+}
+
+// TestManyDamagedEventsOnTwoReplicas: one read at each of the two has them copied from the third.
+func TestManyDamagedEventsOnTwoReplicas(t *testing.T) {
+	virtual(t, inSoak, func(t *testing.T) {
+		s := newSleepers(t, testcluster.Start(t, 3, sleepSoon...))
+		store, events, marks := s.create("orders", api.StoreOptions{}), make([]api.NewEvent, 100), make([]string, 100)
+		for i := range events {
+			marks[i] = fmt.Sprintf("MARK-%d.", i)
+			events[i] = api.NewEvent{Type: "T", Data: fmt.Appendf(nil, "%q", marks[i])}
+		}
+		s.must(store.Append(patiently(t), "s", events, client.Any))
+		files := filesOfStore(t, s.cl, "orders")
+		s.closed("orders")
+		files.flip(s.Nodes[0], marks[:50]...)
+		files.flip(s.Nodes[1], marks[50:]...)
+		for _, n := range s.Nodes[:2] {
+			call(s.at(n), "es.orders.read.all", `{"consistency":"local","limit":200}`, new(api.ReadResponse)) // whatever it answers
+		}
+		files.awaitEvents(101, s.Nodes...)
+	})
+}
+
+// TestASleepingReplicaWithoutItsFile: two nodes start without it, and no request comes.
+func TestASleepingReplicaWithoutItsFile(t *testing.T) {
+	virtual(t, inSoak, func(t *testing.T) {
+		s := newSleepers(t, testcluster.Start(t, 3, sleepSoon...))
+		s.cutLog(s.create("orders", api.StoreOptions{}))
+		files := filesOfStore(t, s.cl, "orders")
+		s.closed("orders")
+		for i, harm := range []func(string) error{os.Remove, func(path string) error { return os.Truncate(path, 5000) }} {
+			n := s.Nodes[i]
+			n.Stop()
+			s.must(nil, harm(files.path(n)))
+			n.Start()
+			files.awaitEvents(1, n)
+			s.WaitReady()
+			s.closed("orders")
+		}
+	})
+}
+
+// keepOldDisk restarts a node, and returns what puts its disk back to this moment.
+func keepOldDisk(t *testing.T, c *testcluster.Cluster, n *testcluster.Node) (putBack func()) {
+	t.Helper()
+	n.Kill()
+	old := n.Data + "-old"
+	copyDisk(t, n.Data, old)
+	startRemembered(t, c, n)
+	return func() {
+		n.Kill()
+		n.Wipe()
+		if err := errors.Join(os.Rename(old, n.Data), syncTree(n.Data), disk.SyncDir(filepath.Dir(n.Data))); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+// syncTree has a copied folder survive a power cut. SyncDir syncs a file as well.
+func syncTree(dir string) error {
+	return filepath.WalkDir(dir, func(path string, _ fs.DirEntry, err error) error {
+		return errors.Join(err, disk.SyncDir(path))
+	})
+}
+
+// caughtUp waits until a node whose disk went back takes part, and has no more to catch up with.
+func caughtUp(t *testing.T, n *testcluster.Node) {
+	t.Helper()
+	testcluster.Eventually(t, n.Name+" has caught up", func() error {
+		h, err := n.Health()
+		if err == nil && (!h.Ready || slices.ContainsFunc(h.Warnings, func(w string) bool { return strings.Contains(w, "catching up") })) {
+			err = errors.New(h.Summary)
+		}
+		return err
+	})
+}
+
+// TestSleepersCatchUpOnAnOldDisk: two disks are put back, so one has to take part. Its stores sleep,
+// and no request wakes them.
+func TestSleepersCatchUpOnAnOldDisk(t *testing.T) {
+	virtual(t, inSoak, func(t *testing.T) {
+		s := newSleepers(t, testcluster.Start(t, 3, sleepSoon...))
+		n2, stores := s.Nodes[1], s.createMany("tenant", 3, api.StoreOptions{})
+		s.closed(stores...)
+		var putBack []func()
+		for _, n := range s.Nodes[1:] {
+			putBack = append(putBack, keepOldDisk(t, s.Cluster, n))
+			s.WaitReady()
+		}
+		s.write(stores...)
+		stores = append(stores, s.create("later", api.StoreOptions{}).Name())
+		s.write("later")
+		var files []replicaFiles
+		for _, store := range stores {
+			files = append(files, filesOfStore(t, s.cl, store))
+			files[len(files)-1].awaitEvents(2, s.Nodes...)
+		}
+		s.closed(stores...)
+		for _, do := range putBack {
+			do()
+		}
+		n2.Start()
+		s.Nodes[2].Start()
+		caughtUp(t, n2)
+		for _, f := range files {
+			f.awaitEvents(2, n2)
+		}
+	})
+}
+
+// TestADiskRemembersThatItHasGoneBack: the only node that knows is down, and the old disk meets one
+// that missed the last events. The two must not make a majority, also after a restart.
+func TestADiskRemembersThatItHasGoneBack(t *testing.T) {
+	virtual(t, inSoak, func(t *testing.T) {
+		s := newSleepers(t, testcluster.Start(t, 3))
+		n1, n2, n3 := s.Nodes[0], s.Nodes[1], s.Nodes[2]
+		s.create("orders", api.StoreOptions{})
+		n2.Stop()
+		s.Nodes = []*testcluster.Node{n1, n3}
+		putBack := keepOldDisk(t, s.Cluster, n3)
+		s.WaitReady()
+		s.write("orders")
+		putBack()
+		n3.Start()
+		says(t, n3, "gone back in time")
+		n1.Kill()
+		n3.Kill()
+		n3.Start()
+		n2.Start()
+		says(t, n2, "gone back in time")
+		var page api.ReadResponse
+		if err := call(n2.Connect(), "es.orders.read.all", `{}`, &page); err == nil {
+			t.Errorf("a linearizable read answers %d of 2 events", len(page.Events))
+		}
+		n1.Start()
+		s.Nodes = []*testcluster.Node{n1, n2}
+		s.WaitReady()
+		filesOfStore(t, s.cl, "orders").awaitEvents(2, n1, n2)
+	})
+}
