@@ -34,22 +34,20 @@ func (s *Store) Name() string { return s.name }
 // same events again tells), and the rest of the table in package api.
 func (s *Store) Append(ctx context.Context, stream string, events []api.NewEvent, expected int64, conditions ...api.Condition) (*api.AppendResponse, error) {
 	stamp(events)
-	res, err := call[api.AppendResponse](ctx, s.client, request{
+	return call[api.AppendResponse](ctx, s.client, request{
 		subject: s.client.subjects.Write(s.name, "append", stream), header: traceHeader(ctx),
 		body: api.AppendRequest{Events: events, ExpectedVersion: &expected, Conditions: conditions}, with: s.client.gathererOf(s.name), stream: stream,
 	})
-	return res, whileUpgrading(events, err)
 }
 
 // AppendSeveral appends events to the streams that they name themselves, all or none, if all
 // conditions hold. Ids, retries and errors are as with Append.
 func (s *Store) AppendSeveral(ctx context.Context, events []api.NewEvent, conditions ...api.Condition) (*api.AppendSeveralResponse, error) {
 	stamp(events)
-	res, err := call[api.AppendSeveralResponse](ctx, s.client, request{
+	return call[api.AppendSeveralResponse](ctx, s.client, request{
 		subject: s.client.subjects.Write(s.name, "append", ""), header: traceHeader(ctx),
 		body: api.AppendRequest{Events: events, Conditions: conditions}, with: s.client.gathererOf(s.name),
 	})
-	return res, whileUpgrading(events, err)
 }
 
 func stamp(events []api.NewEvent) {

@@ -2,10 +2,7 @@ package client
 
 import (
 	"encoding/json"
-	"errors"
 	"fmt"
-	"slices"
-	"strings"
 
 	"github.com/quorate/quorate/api"
 )
@@ -18,16 +15,6 @@ func Event(typ string, v any, tags ...string) api.NewEvent {
 		panic(fmt.Sprintf("client.Event %s: %v", typ, err))
 	}
 	return api.NewEvent{Type: typ, Data: data, Tags: tags}
-}
-
-// whileUpgrading says as newer leaders do what one of the first release makes of events that say
-// when they happened: a field that it does not know.
-func whileUpgrading(events []api.NewEvent, err error) error {
-	timed := func(e api.NewEvent) bool { return e.Time != nil }
-	if errors.Is(err, api.ErrBadRequest) && strings.Contains(err.Error(), `unknown field "time"`) && slices.ContainsFunc(events, timed) {
-		return api.ErrFeature.With("the node that leads the store runs a version that does not know when events happened; upgrade it; nothing was written")
-	}
-	return err
 }
 
 // Data returns the event's data as a T.

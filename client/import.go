@@ -173,7 +173,7 @@ func (im *Importer) append(ctx context.Context, events []api.NewEvent, done func
 		}
 		return im.append(ctx, events[half:], done)
 	case err != nil:
-		return whileUpgrading(batch, err)
+		return err
 	}
 	return done(batch, len(events)-len(batch), res)
 }

@@ -68,7 +68,7 @@ func (c *Client) createFor(ctx context.Context, store string, b *Backup, options
 		return err
 	}
 	_, err = c.CreateStore(ctx, store, api.ConfigPutRequest{Options: options, SameAs: same})
-	if err != nil && options.Readers != "" && strings.Contains(err.Error(), "options.readers") { // they were another cluster's
+	if (errors.Is(err, api.ErrBadRequest) || errors.Is(err, api.ErrUnknownNode)) && options.Readers != "" { // they may be another cluster's
 		without := *options
 		without.Readers = ""
 		return c.createFor(ctx, store, b, &without)

@@ -153,7 +153,7 @@ func (g *Group) checkDisk() error {
 	applied, _ := g.machine.Applied()
 	marker := g.snapshots.current()
 	term, err := g.store.GetUint64([]byte("CurrentTerm")) // raft writes it before the first entry
-	if err != nil && err.Error() != "not found" {
+	if err != nil && !errors.Is(err, wal.ErrKeyNotFound) {
 		return err
 	}
 	switch {

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/internal/base/watch"
+	"github.com/quorate/quorate/raftnode/transport"
 	"github.com/quorate/quorate/raftnode/wal"
 )
 
@@ -54,11 +55,10 @@ const (
 	markEntries = 16
 )
 
-var (
-	errBusy = errors.New("entries or a change of members are under way")
-	// errNoRoom is how a replica asks to be left out. Its text is part of the protocol.
-	errNoRoom = errors.New("this replica is behind, and has no room to catch up")
-)
+var errBusy = errors.New("entries or a change of members are under way")
+
+// errNoRoom is how a replica asks to be left out.
+const errNoRoom = transport.Refusal("this replica is behind, and has no room to catch up")
 
 // wake has the owner wake a group, and reports whether this node has a replica of it.
 func (n *Node) wake(key string) bool {
@@ -151,7 +151,7 @@ func (g *Group) AskSleep(ctx context.Context, unused time.Duration) (*Note, erro
 	}
 	g.sleep.ready.Store(true)
 	for i, err := range g.callAll(ctx, present, methodReady, note, unused) {
-		if err != nil && err.Error() != errNoRoom.Error() {
+		if err != nil && !errors.Is(err, errNoRoom) {
 			return nil, err
 		} else if err != nil {
 			note.Absent = append(note.Absent, present[i])

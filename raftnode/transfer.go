@@ -169,8 +169,7 @@ func (g *Group) successor(to string) (successor, error) {
 	var why []error
 	for range asked {
 		a := <-answers
-		var refusal *transport.RemoteError
-		if errors.As(a.err, &refusal) && refusal.Text == errStops.Error() {
+		if errors.Is(a.err, errStops) {
 			stops = true
 		}
 		if a.err != nil {
@@ -190,7 +189,7 @@ func (g *Group) successor(to string) (successor, error) {
 }
 
 // errStops is what a node answers that is about to stop.
-var errStops = errors.New("this node stops, and takes over no leadership")
+const errStops = transport.Refusal("this node stops, and takes over no leadership")
 
 // answerIsOpen is the handler of methodIsOpen: the applied index, 8 bytes, and a byte more from a
 // candidate.

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/alecthomas/kong"
+	"github.com/nats-io/nats.go"
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/client"
@@ -95,6 +96,19 @@ func (f *clientFlags) answers(e *env, s *client.Store) error {
 	return err
 }
 
+// unanswered is a read that patiently has given up. Of its cause it matches only nats.ErrNoResponders,
+// and not context.Canceled: the user did not interrupt it.
+type unanswered struct {
+	limit time.Duration
+	last  error
+}
+
+func (u unanswered) Error() string { return fmt.Sprintf("no answer within %v: %v", u.limit, u.last) }
+
+func (u unanswered) Is(target error) bool {
+	return target == nats.ErrNoResponders && errors.Is(u.last, target)
+}
+
 // patiently yields what is read, and gives up when nothing comes within the limit: neither the next
 // item nor, which read says by calling answered, an answer without any. What the caller does with
 // an item takes as long as it takes: a pager may stand still.
@@ -126,7 +140,7 @@ func patiently[T any](e *env, limit time.Duration, read func(ctx context.Context
 			wait(false)
 			var known *api.Error
 			if err != nil && context.Cause(ctx) == context.DeadlineExceeded && !errors.As(err, &known) {
-				err = fmt.Errorf("no answer within %v: %v", limit, err) // not with %w: the user did not interrupt it
+				err = unanswered{limit, err}
 			}
 			if !yield(item, err) {
 				return

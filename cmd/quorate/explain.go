@@ -114,7 +114,7 @@ func (e *env) explainOther(err error) error {
 	if errors.As(err, &usage) {
 		return usageError{errors.New(documents.ReplaceAllStringFunc(err.Error(), documentURL))}
 	}
-	if e.client == nil || !strings.Contains(err.Error(), nats.ErrNoResponders.Error()) { // patiently keeps the text only
+	if e.client == nil || !errors.Is(err, nats.ErrNoResponders) {
 		return err
 	}
 	ours := e.client.Subjects().Prefix

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"iter"
 	"os"
@@ -89,13 +88,7 @@ func (c *readCmd) Run(e *env) error {
 		}
 		return err
 	}
-	err = c.events(e, st, o, nil)
-	if o.Query != nil && c.Stream != "" && errors.Is(err, api.ErrBadRequest) && strings.Contains(err.Error(), `unknown field "query"`) {
-		here := o.Query // the node is of the first release, which does not filter within a stream
-		o.Query, o.Limit = nil, 0
-		err = c.events(e, st, o, func(event *api.Event) bool { return here.Matches(event.Type, event.Tags, event.Stream) })
-	}
-	return err
+	return c.events(e, st, o)
 }
 
 // one prints the event that --position or --event-id names.
@@ -121,8 +114,8 @@ func (c *readCmd) one(e *env) error {
 	})
 }
 
-// events prints what is read; wanted, unless it is nil, chooses among it.
-func (c *readCmd) events(e *env, st *client.Store, o client.ReadOptions, wanted func(*api.Event) bool) error {
+// events prints what is read.
+func (c *readCmd) events(e *env, st *client.Store, o client.ReadOptions) error {
 	contains := api.Containing(c.Contains)
 	if len(c.Contains) > 0 {
 		o.Limit = 0 // counted here
@@ -146,7 +139,7 @@ func (c *readCmd) events(e *env, st *client.Store, o client.ReadOptions, wanted 
 			}
 			return err
 		}
-		if wanted != nil && !wanted(&event) || !contains(&event) {
+		if !contains(&event) {
 			continue
 		}
 		if err := c.show(e, &event); err != nil {

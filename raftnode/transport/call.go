@@ -12,6 +12,15 @@ type RemoteError struct{ Text string }
 
 func (e *RemoteError) Error() string { return e.Text }
 
+// Is reports whether the peer's Handler has returned the Refusal.
+func (e *RemoteError) Is(target error) bool { return target == Refusal(e.Text) }
+
+// Refusal is an error that a Handler returns, and that the caller recognizes with errors.Is. Its value
+// is its code on the wire, and must not change.
+type Refusal string
+
+func (r Refusal) Error() string { return string(r) }
+
 // ErrOutcomeUnknown means that the connection broke after the question was sent: the peer may have
 // acted on it.
 var ErrOutcomeUnknown = errors.New("the connection broke before the answer came")
