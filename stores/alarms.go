@@ -56,57 +56,57 @@ func (w *wakeConditions) clear(sl *slot) {
 
 // setAlarms keeps in memory what has to be known of a sleeping replica. n is what readNote has returned
 // for the spec. A replica without a note is woken when the node has time.
-func (m *Manager) setAlarms(sl *slot, spec replica.Spec, n *note) {
-	voters := m.unexpectedAsleep(spec, n)
-	m.mu.Lock()
-	defer m.mu.Unlock()
+func (ns notes) setAlarms(sl *slot, spec replica.Spec, n *note) {
+	voters := ns.unexpectedAsleep(spec, n)
+	ns.mu.Lock()
+	defer ns.mu.Unlock()
 	if !sl.phase.sleeps() {
 		return
 	}
-	m.waking.clear(sl)
-	m.tally.setVoters(sl, voters)
+	ns.waking.clear(sl)
+	ns.tally.setVoters(sl, voters)
 	if n == nil {
 		sl.wants |= wakeLater
 	} else {
-		m.waking.set(sl, n)
-		m.tally.add(sl, n)
+		ns.waking.set(sl, n)
+		ns.tally.add(sl, n)
 	}
-	m.planLocked(sl)
+	ns.planLocked(sl)
 }
 
 // ringAlarms queues the stores whose member is back, or that have a listener.
-func (m *Manager) ringAlarms() {
+func (ns notes) ringAlarms() {
 	type listened struct {
 		slot     *slot
 		store    string
 		subjects []string
 	}
 	var heard []listened
-	w := &m.waking
-	m.mu.Lock()
+	w := &ns.waking
+	ns.mu.Lock()
 	for sl, subjects := range w.listeners { // from another place each time
 		if heard = append(heard, listened{sl, sl.spec.Name, subjects}); len(heard) == maxListened {
 			break
 		}
 	}
 	back := slices.Collect(maps.Keys(w.absent))
-	m.mu.Unlock()
-	heard = slices.DeleteFunc(heard, func(l listened) bool { return !m.listens(l.store, l.subjects) })
-	back = slices.DeleteFunc(back, func(id string) bool { return !m.canCatchUp(id) })
+	ns.mu.Unlock()
+	heard = slices.DeleteFunc(heard, func(l listened) bool { return !ns.listens(l.store, l.subjects) })
+	back = slices.DeleteFunc(back, func(id string) bool { return !ns.canCatchUp(id) })
 
-	m.mu.Lock()
-	defer m.mu.Unlock()
+	ns.mu.Lock()
+	defer ns.mu.Unlock()
 	for _, l := range heard {
 		if w.listeners[l.slot] != nil {
 			delete(w.listeners, l.slot)
 			l.slot.alarm = 1 // long ago
-			m.planLocked(l.slot)
+			ns.planLocked(l.slot)
 		}
 	}
 	for _, id := range back {
 		if slots := w.absent[id]; slots != nil {
 			for sl := range slots {
-				m.wantLocked(sl, wakeLater)
+				ns.wantLocked(sl, wakeLater)
 			}
 			maps.Copy(slots, w.owed[id])
 			w.owed[id] = slots
@@ -131,23 +131,23 @@ func (m *Manager) Owed() map[string][]string {
 	return owed
 }
 
-func (m *Manager) listens(store string, subjects []string) bool {
-	return m.cfg.Push != nil && slices.ContainsFunc(subjects, func(subject string) bool { return m.cfg.Push.Wanted(store, subject) })
+func (ns notes) listens(store string, subjects []string) bool {
+	return ns.cfg.Push != nil && slices.ContainsFunc(subjects, func(subject string) bool { return ns.cfg.Push.Wanted(store, subject) })
 }
 
 // isDue reports whether a store is needed within the time.
-func (m *Manager) isDue(store string, sum *summary, within time.Duration) bool {
+func (ns notes) isDue(store string, sum *summary, within time.Duration) bool {
 	at := sooner(sum.Due, sum.Scrub)
-	return at != 0 && at <= m.cfg.Stamp().Add(wakeAhead+within).UnixMicro() || m.listens(store, sum.Pushes)
+	return at != 0 && at <= ns.cfg.Stamp().Add(wakeAhead+within).UnixMicro() || ns.listens(store, sum.Pushes)
 }
 
 // canCatchUp reports whether another node is in reach, and has room for the entries that it missed.
-func (m *Manager) canCatchUp(serverID string) bool {
-	return m.cfg.Node.Reaches(serverID) && (m.cfg.Disk == nil || !m.cfg.Disk(serverID).Spent())
+func (ns notes) canCatchUp(serverID string) bool {
+	return ns.cfg.Node.Reaches(serverID) && (ns.cfg.Disk == nil || !ns.cfg.Disk(serverID).Spent())
 }
 
 // mustWake reports whether a replica has to wake though its note counts.
-func (m *Manager) mustWake(n *note) bool {
-	return !m.maySleep() || !n.files.areIn(m.folders.of(n.spec.Group())) ||
-		m.isDue(n.spec.Name, n.summary, 0) || slices.ContainsFunc(n.Absent, m.canCatchUp)
+func (ns notes) mustWake(n *note) bool {
+	return !ns.cfg.maySleep() || !n.files.areIn(ns.folders.of(n.spec.Group())) ||
+		ns.isDue(n.spec.Name, n.summary, 0) || slices.ContainsFunc(n.Absent, ns.canCatchUp)
 }

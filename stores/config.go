@@ -86,3 +86,5 @@ func (c *Config) host() *replica.Host {
 	h.Now, h.Clock, h.Stamp = c.Now, c.Clock, c.Stamp
 	return h
 }
+
+func (c *Config) maySleep() bool { return c.SleepAfter >= 0 }

@@ -49,18 +49,18 @@ const checkStep = 1000
 
 // checkFiles has the replicas opened whose files are missing or short. Opening replays the log if
 // that is enough, and reports damage if not. It leaves most of the time to the node's start.
-func (m *Manager) checkFiles(all []unchecked) {
+func (ns notes) checkFiles(all []unchecked) {
 	began := time.Now()
 	for i, u := range all {
-		if !u.files.areIn(m.folders.of(u.group)) {
-			m.mu.Lock()
+		if !u.files.areIn(ns.folders.of(u.group)) {
+			ns.mu.Lock()
 			if u.slot.sleeps() {
-				m.wantLocked(u.slot, wakeLater)
+				ns.wantLocked(u.slot, wakeLater)
 			}
-			m.mu.Unlock()
+			ns.mu.Unlock()
 		}
 		if i%checkStep == checkStep-1 {
-			if watch.Pause(m.ctx, 4*time.Since(began)) != nil {
+			if watch.Pause(ns.ctx, 4*time.Since(began)) != nil {
 				return
 			}
 			began = time.Now()

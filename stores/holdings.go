@@ -38,7 +38,7 @@ func (m *Manager) Holdings() Holdings {
 	open := m.openInLocked(dozing, awake)
 	m.mu.Unlock()
 	for _, s := range open {
-		if voters := m.unexpected(s.Placed(), s.Members()); voters != "" && s.Name() != api.ConfigStore {
+		if voters := m.notes.unexpected(s.Placed(), s.Members()); voters != "" && s.Name() != api.ConfigStore {
 			h.Voters[voters] = append(h.Voters[voters], s.Spec().ID)
 		}
 	}
@@ -51,25 +51,25 @@ func (m *Manager) Holdings() Holdings {
 }
 
 // unexpected returns the key of a sound replica in Holdings.Voters, or "" if it is not listed there.
-func (m *Manager) unexpected(spec replica.Spec, voters []string) string {
+func (ns notes) unexpected(spec replica.Spec, voters []string) string {
 	wanted := spec.Voters()
 	unwanted := func(id string) bool { return !slices.Contains(wanted, id) }
-	if len(voters) == len(wanted) && !slices.ContainsFunc(voters, unwanted) && slices.Contains(spec.Holders(), m.cfg.Node.ServerID()) {
+	if len(voters) == len(wanted) && !slices.ContainsFunc(voters, unwanted) && slices.Contains(spec.Holders(), ns.cfg.Node.ServerID()) {
 		return ""
 	}
 	return strings.Join(slices.Sorted(slices.Values(voters)), " ")
 }
 
 // unexpectedAsleep is unexpected for a closed replica. n is what readNote has returned.
-func (m *Manager) unexpectedAsleep(spec replica.Spec, n *note) string {
+func (ns notes) unexpectedAsleep(spec replica.Spec, n *note) string {
 	var voters []string
 	if n != nil {
 		voters = n.Voters
-	} else if moved := m.cfg.Node.Note(spec.Group()); moved != nil {
+	} else if moved := ns.cfg.Node.Note(spec.Group()); moved != nil {
 		voters = moved.Voters
-	} else if m.cfg.Peers != nil { // a recovery voids the note, and leaves out the disks that are lost
-		left := m.cfg.Peers()
+	} else if ns.cfg.Peers != nil { // a recovery voids the note, and leaves out the disks that are lost
+		left := ns.cfg.Peers()
 		voters = slices.DeleteFunc(slices.Clone(spec.Voters()), func(id string) bool { return !slices.Contains(left, id) })
 	}
-	return m.unexpected(spec, voters)
+	return ns.unexpected(spec, voters)
 }

@@ -28,6 +28,7 @@ type Manager struct {
 	folders *folders
 	leaders leaders
 
+	notes    notes
 	sleeper  sleeper
 	intake   intake
 	repairer repairer
@@ -65,6 +66,7 @@ func NewManager(cfg Config) *Manager {
 	m.DataDisk = m.host.Space
 	m.files.Store(int64(files))
 	m.sleeper, m.intake, m.repairer = sleeper{m}, intake{m}, repairer{m}
+	m.notes = notes{table: m.table, cfg: &m.cfg, folders: m.folders}
 	m.room = room{table: m.table, space: m.DataDisk, leaders: m.leaders}
 	cfg.Node.SetRoom(raftnode.Room{Tight: m.DataDisk.Tight, Entry: m.room.admitEntry, State: m.room.admitState})
 	if err := m.folders.finishCopies(); err != nil {

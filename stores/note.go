@@ -96,9 +96,17 @@ func (s *Store) summarize() (*summary, error) {
 	return sum, err
 }
 
+// notes answers from the notes of sleeping stores, and decides by them when a store has to wake. It
+// opens no replica.
+type notes struct {
+	*table
+	cfg     *Config
+	folders *folders
+}
+
 // readNote returns nil unless the replica has a note that counts, and the store's places are the same.
-func (m *Manager) readNote(spec replica.Spec) *note {
-	n := m.cfg.Node.Note(spec.Group())
+func (ns notes) readNote(spec replica.Spec) *note {
+	n := ns.cfg.Node.Note(spec.Group())
 	if n == nil {
 		return nil
 	}
@@ -110,24 +118,24 @@ func (m *Manager) readNote(spec replica.Spec) *note {
 }
 
 // noteOf returns nil unless the store sleeps, as far as this node knows.
-func (m *Manager) noteOf(name string) *note {
-	m.mu.Lock()
-	sl := m.slots[name]
+func (ns notes) noteOf(name string) *note {
+	ns.mu.Lock()
+	sl := ns.slots[name]
 	if sl != nil { // a replica that closes has yet to write its note
-		m.awaitLocked(context.Background(), sl, func() bool { return sl.phase != closing })
+		ns.awaitLocked(context.Background(), sl, func() bool { return sl.phase != closing })
 	}
 	if !sl.sleeps() {
-		m.mu.Unlock()
+		ns.mu.Unlock()
 		return nil
 	}
 	spec := sl.spec
-	m.mu.Unlock()
-	return m.readNote(spec)
+	ns.mu.Unlock()
+	return ns.readNote(spec)
 }
 
 // Asleep returns since when the store sleeps, if this node has a replica.
 func (m *Manager) Asleep(name string) (since time.Time, ok bool) {
-	if n := m.noteOf(name); n != nil {
+	if n := m.notes.noteOf(name); n != nil {
 		return n.Since, true
 	}
 	return time.Time{}, false

@@ -44,9 +44,9 @@ func (m *Manager) Read(ctx, waits context.Context, r Read) {
 		}
 	}
 	for {
-		if r.All != nil && m.sleeps(r.Store) {
+		if r.All != nil && m.notes.sleeps(r.Store) {
 			var res *api.ReadResponse
-			if without(func(wait context.Context) { res = m.readAtEnd(ctx, wait, r.Store, r.All) }); res != nil {
+			if without(func(wait context.Context) { res = m.notes.readAtEnd(ctx, wait, r.Store, r.All) }); res != nil {
 				r.Reply(res)
 				return
 			}
@@ -62,7 +62,7 @@ func (m *Manager) Read(ctx, waits context.Context, r Read) {
 		case err == nil:
 			return
 		case err == replica.ErrFellAsleep:
-			without(func(wait context.Context) { m.awaitWake(wait, r.Store, s.Applied()) })
+			without(func(wait context.Context) { m.notes.awaitWake(wait, r.Store, s.Applied()) })
 		case errors.Is(err, api.ErrShuttingDown) && s.Slept() && ctx.Err() == nil:
 			without(func(context.Context) {})
 		default:
@@ -72,35 +72,35 @@ func (m *Manager) Read(ctx, waits context.Context, r Read) {
 	}
 }
 
-func (m *Manager) sleeps(name string) bool {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	return m.slots[name].sleeps()
+func (ns notes) sleeps(name string) bool {
+	ns.mu.Lock()
+	defer ns.mu.Unlock()
+	return ns.slots[name].sleeps()
 }
 
 // awaitWake returns nil once the store is no longer asleep with the entry as its last applied one,
 // or ctx's error.
-func (m *Manager) awaitWake(ctx context.Context, name string, applied uint64) error {
-	m.mu.Lock()
-	sl := m.slots[name]
+func (ns notes) awaitWake(ctx context.Context, name string, applied uint64) error {
+	ns.mu.Lock()
+	sl := ns.slots[name]
 	if !sl.sleeps() {
-		m.mu.Unlock()
+		ns.mu.Unlock()
 		return nil
 	}
 	wakes := sl.wakes // it may wake and sleep again before this goroutine runs
-	m.mu.Unlock()
-	if n := m.noteOf(name); n == nil || n.Applied != applied {
+	ns.mu.Unlock()
+	if n := ns.noteOf(name); n == nil || n.Applied != applied {
 		return nil
 	}
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	return m.awaitLocked(ctx, sl, func() bool { return sl.wakes != wakes })
+	ns.mu.Lock()
+	defer ns.mu.Unlock()
+	return ns.awaitLocked(ctx, sl, func() bool { return sl.wakes != wakes })
 }
 
 // readAtEnd answers a read at the end of a sleeping store from its note. It waits until wait is
 // done. It returns nil for any other read, and when the store wakes.
-func (m *Manager) readAtEnd(ctx, wait context.Context, name string, r *api.ReadAllRequest) *api.ReadResponse {
-	n, after := m.noteOf(name), uint64(0)
+func (ns notes) readAtEnd(ctx, wait context.Context, name string, r *api.ReadAllRequest) *api.ReadResponse {
+	n, after := ns.noteOf(name), uint64(0)
 	if r.After != nil {
 		after = *r.After
 	}
@@ -110,8 +110,8 @@ func (m *Manager) readAtEnd(ctx, wait context.Context, name string, r *api.ReadA
 	if _, err := replica.CheckPage(r.Limit, r.WaitMS, false); err != nil || r.Query != nil && r.Query.Check("query") != nil {
 		return nil
 	}
-	fresh := r.Consistency == api.Local || (r.Consistency == "" || r.Consistency == api.Linearizable) && m.cfg.Node.StillAsleep(ctx, n.spec.Group(), n.Note)
-	if !fresh || m.awaitWake(wait, name, n.Applied) == nil {
+	fresh := r.Consistency == api.Local || (r.Consistency == "" || r.Consistency == api.Linearizable) && ns.cfg.Node.StillAsleep(ctx, n.spec.Group(), n.Note)
+	if !fresh || ns.awaitWake(wait, name, n.Applied) == nil {
 		return nil
 	}
 	res := &api.ReadResponse{
@@ -127,7 +127,7 @@ func (m *Manager) readAtEnd(ctx, wait context.Context, name string, r *api.ReadA
 // FetchAtEnd answers a fetch from the note, if the store sleeps and has nothing to deliver until wait
 // is done. Otherwise it returns nil, as soon as the fetch needs a leader.
 func (m *Manager) FetchAtEnd(ctx, wait context.Context, name, subscription string) *api.SubscriptionFetchResponse {
-	n := m.noteOf(name)
+	n := m.notes.noteOf(name)
 	if n == nil {
 		return nil
 	}
@@ -145,7 +145,7 @@ func (m *Manager) FetchAtEnd(ctx, wait context.Context, name, subscription strin
 		due, cancel = context.WithTimeout(wait, left)
 		defer cancel()
 	}
-	if m.awaitWake(due, name, n.Applied) == nil || wait.Err() == nil {
+	if m.notes.awaitWake(due, name, n.Applied) == nil || wait.Err() == nil {
 		return nil
 	}
 	return &api.SubscriptionFetchResponse{

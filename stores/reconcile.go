@@ -88,7 +88,7 @@ func (m *Manager) follow(changed []replica.Spec, gone []string, onDisk func(wal.
 	}
 	m.mu.Unlock()
 	for _, sl := range moved {
-		m.setAlarms(sl, sl.spec, m.readNote(sl.spec))
+		m.notes.setAlarms(sl, sl.spec, m.notes.readNote(sl.spec))
 	}
 	m.locateAll(claimed, onDisk)
 }
@@ -104,8 +104,8 @@ func (m *Manager) locateAll(claimed []*slot, onDisk func(wal.GroupID) bool) {
 	for _, sl := range claimed {
 		var n *note
 		found := onDisk != nil && onDisk(sl.spec.Group())
-		if found && sl.here && m.maySleep() {
-			n = m.readNote(sl.spec)
+		if found && sl.here && m.cfg.maySleep() {
+			n = m.notes.readNote(sl.spec)
 		}
 		if (sl.here || found) && !m.closed() {
 			m.locate(sl, sl.spec, n)
@@ -133,7 +133,7 @@ func (m *Manager) locateAll(claimed []*slot, onDisk func(wal.GroupID) bool) {
 		m.releaseLocked(sl)
 	}
 	if len(asleep) > 0 && !m.closed() {
-		m.wg.Go(func() { m.checkFiles(asleep) }) // ends with the last one, or with Close
+		m.wg.Go(func() { m.notes.checkFiles(asleep) }) // ends with the last one, or with Close
 	}
 	for _, sl := range first {
 		m.awaitLocked(context.Background(), sl, func() bool { return !sl.wants.has(wakeForRecord) })
@@ -150,7 +150,7 @@ func (m *Manager) locate(sl *slot, spec replica.Spec, n *note) {
 	m.mu.Lock()
 	m.enterLocked(sl, p)
 	m.mu.Unlock()
-	m.setAlarms(sl, spec, n)
+	m.notes.setAlarms(sl, spec, n)
 }
 
 // locateLate is the step locate for a slot that was busy when its record came: the replica was

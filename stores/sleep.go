@@ -36,8 +36,6 @@ type usage struct {
 	again      time.Time     // no try before; only the step sleep uses it
 }
 
-func (m *Manager) maySleep() bool { return m.cfg.SleepAfter >= 0 }
-
 func (m *Manager) sweepEvery() time.Duration {
 	if m.cfg.SleepAfter > 0 {
 		return min(sweepEvery, max(m.cfg.SleepAfter/2, 10*time.Millisecond))
@@ -57,7 +55,7 @@ func (z sleeper) run() {
 		if pause = every; z.sweep() {
 			pause = min(every, inTheWayAfter)
 		}
-		z.m.ringAlarms()
+		z.m.notes.ringAlarms()
 	}
 }
 
@@ -91,18 +89,18 @@ func (z sleeper) sweep() (short bool) {
 		}
 		switch {
 		case s.Unused() < needed || m.closed():
-		case s.Asleep() || m.maySleep() && s.Leadership().Role == raftnode.Serving:
+		case s.Asleep() || m.cfg.maySleep() && s.Leadership().Role == raftnode.Serving:
 			s.usage.needed.Store(int64(needed))
 			m.mu.Lock()
 			if sl := s.slot; sl.open == s && !sl.busy && (sl.writes == 0 || inTheWay) {
 				m.wantLocked(sl, idle)
 			}
 			m.mu.Unlock()
-		case m.maySleep() && inTheWay:
+		case m.cfg.maySleep() && inTheWay:
 			s.Group.RequestSleep()
 		}
 	}
-	return tooMany > 0 && m.maySleep()
+	return tooMany > 0 && m.cfg.maySleep()
 }
 
 // noticeWrites counts what was applied since the last call as a use, and returns how far that is.
@@ -148,7 +146,7 @@ func (z sleeper) putToSleep(ctx context.Context, s *Store, unused time.Duration)
 	if err != nil {
 		return err
 	}
-	if m.isDue(s.Name(), sum, unused) {
+	if m.notes.isDue(s.Name(), sum, unused) {
 		return errors.New("something is due soon")
 	}
 	note, err := s.Group.AskSleep(ctx, unused)
@@ -221,7 +219,7 @@ func (z sleeper) close(s *Store, leftOut bool, may func() bool) bool {
 		s.Log.Error("a replica that falls asleep is not closed cleanly", "error", err)
 	}
 	if !leftOut || err != nil {
-		m.setAlarms(sl, s.Placed(), m.readNote(s.Placed()))
+		m.notes.setAlarms(sl, s.Placed(), m.notes.readNote(s.Placed()))
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -248,7 +246,7 @@ func (z sleeper) Wake(id wal.GroupID) bool {
 // Ready asks for half of the time only: a follower notices a write a moment after its leader.
 func (z sleeper) Ready(id wal.GroupID, unused time.Duration) error {
 	_, s := z.find(id)
-	if s == nil || !z.m.maySleep() {
+	if s == nil || !z.m.cfg.maySleep() {
 		return errors.New("this node keeps the store awake")
 	}
 	return z.ready(s, unused/2)

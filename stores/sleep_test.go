@@ -153,7 +153,7 @@ func (c *sleepers) sleep() {
 				if open {
 					s.Maintain(nil)
 				}
-				asleep = asleep && !open && (!slotOf(m, spec.Name).here || m.noteOf(spec.Name) != nil)
+				asleep = asleep && !open && (!slotOf(m, spec.Name).here || m.notes.noteOf(spec.Name) != nil)
 			}
 		}
 		return asleep
@@ -224,8 +224,8 @@ func TestSleepEndsForMaxAge(t *testing.T) {
 	c.ahead.Add(int64(601 * time.Second))
 	s := c.woken(0, 1)
 	c.sleep()
-	if events, _ := s.Scavenged(); events != 1 || m.noteOf("orders").Due != 0 {
-		t.Errorf("%d events are scavenged, and the note says %+v", events, m.noteOf("orders").summary)
+	if events, _ := s.Scavenged(); events != 1 || m.notes.noteOf("orders").Due != 0 {
+		t.Errorf("%d events are scavenged, and the note says %+v", events, m.notes.noteOf("orders").summary)
 	}
 }
 
@@ -257,7 +257,7 @@ func TestSleepEndsForARoutineScrub(t *testing.T) {
 	c.ahead.Add(int64(scrub.PassEvery))
 	c.woken(0, 2)
 	c.sleep()
-	if files, due := filesWith(m, "GONE"), m.noteOf("orders").Scrub; len(files) > 0 || due != 0 {
+	if files, due := filesWith(m, "GONE"), m.notes.noteOf("orders").Scrub; len(files) > 0 || due != 0 {
 		t.Errorf("the event is in %v, and a scrub is due at %d", files, due)
 	}
 }
@@ -328,8 +328,8 @@ func TestSleepEndsWithADrop(t *testing.T) {
 	setMetadata(t, c.woken(0, 1), "s", api.StreamMetadataRequest{MaxAge: 600})
 	c.sleep()
 	m, old := c.nodes[0], c.specs[0]
-	applied, ended := m.noteOf("orders").Applied, make(chan error)
-	go func() { ended <- m.awaitWake(t.Context(), "orders", applied) }()
+	applied, ended := m.notes.noteOf("orders").Applied, make(chan error)
+	go func() { ended <- m.notes.awaitWake(t.Context(), "orders", applied) }()
 	c.await("a request waits", func() bool { return slotOf(m, "orders").changed != nil })
 	m.Reconcile(nil)
 	storetest.Want(t, "the end of the wait", <-ended, nil)
@@ -403,7 +403,7 @@ func TestSleepChangesNoAnswerAtTheEnd(t *testing.T) {
 	}
 	c.sleep()
 	for r, awake := range reads {
-		if got := m.readAtEnd(t.Context(), over, "orders", r); !reflect.DeepEqual(got, awake) {
+		if got := m.notes.readAtEnd(t.Context(), over, "orders", r); !reflect.DeepEqual(got, awake) {
 			t.Errorf("%+v: got %+v, want %+v", r, got, awake)
 		}
 	}
@@ -482,8 +482,8 @@ func TestSleepersAreOwedToANodeUntilTheyWake(t *testing.T) {
 	c.sleep()
 	m, self := c.nodes[0], c.specs[0].Members[0]
 	holdBack(m, backlog)
-	m.setAlarms(m.slots["orders"], c.specs[0], &note{Note: &raftnode.Note{Absent: []string{self, "n2~down"}}, summary: new(summary)})
-	m.ringAlarms()
+	m.notes.setAlarms(m.slots["orders"], c.specs[0], &note{Note: &raftnode.Note{Absent: []string{self, "n2~down"}}, summary: new(summary)})
+	m.notes.ringAlarms()
 	storetest.Want(t, "owed", fmt.Sprint(m.Owed()), "map[n1:[orders]]")
 	c.write("orders", "second")
 	storetest.Want(t, "owed after the wake", len(m.Owed()), 0)

@@ -45,7 +45,7 @@ func (m *Manager) dispatch() {
 
 // loadLocked is what bounds the steps that open replicas. Where no store may sleep, all have to open.
 func (m *Manager) loadLocked() load {
-	if !m.maySleep() {
+	if !m.cfg.maySleep() {
 		return load{hasFile: true}
 	}
 	return load{hasFile: m.hasFilesLocked(1), background: int(m.background.Load())}
@@ -56,7 +56,7 @@ func (m *Manager) loadLocked() load {
 // ago. The rest is for connections, the log, and what other nodes wake.
 func (m *Manager) hasFilesLocked(more int) bool {
 	open := m.count[opening] + m.count[dozing] + m.count[awake] + m.count[closing]
-	return open+more <= int(m.files.Load())*3/4 || !m.maySleep()
+	return open+more <= int(m.files.Load())*3/4 || !m.cfg.maySleep()
 }
 
 func (m *Manager) startLocked(sl *slot, now clocks) {

@@ -32,7 +32,7 @@ func openStore(m *Manager, sl *slot, spec replica.Spec, doze bool) (*Store, erro
 		return nil, err
 	}
 	s := &Store{slot: sl, dir: dir}
-	if n := m.readNote(spec); n != nil {
+	if n := m.notes.readNote(spec); n != nil {
 		s.woke = true
 		s.scrubBy.Store(n.Scrub)
 	}

@@ -69,13 +69,13 @@ func (m *Manager) wakeAsync(sl *slot) bool {
 func (m *Manager) wake(t task) *Store {
 	background := t.class == alarms || t.class == backlog
 	if background && !t.wants.has(stale) {
-		if n := m.readNote(t.spec); n != nil && !m.mustWake(n) { // another node has seen to it
+		if n := m.notes.readNote(t.spec); n != nil && !m.notes.mustWake(n) { // another node has seen to it
 			m.mu.Lock()
 			if t.slot.phase == opening {
 				m.enterLocked(t.slot, dormant)
 			}
 			m.mu.Unlock()
-			m.setAlarms(t.slot, t.spec, n)
+			m.notes.setAlarms(t.slot, t.spec, n)
 			return nil
 		}
 	}
