@@ -18,9 +18,10 @@ import (
 // order, and no weight. While the store sleeps and has nothing for it, it waits at this node.
 type fetch struct {
 	*request
-	write *write
-	until time.Time
-	ended <-chan struct{} // closed when it is to wait no longer
+	write  *write
+	until  time.Time
+	giveUp time.Time       // after it, a timeout of the leader is the reply
+	ended  <-chan struct{} // closed when it is to wait no longer
 }
 
 // fetches are those that wait at this node.
@@ -40,7 +41,8 @@ func decodeFetch(_ *writes, r *request, _ *route.Route) (*write, *api.Error) {
 	}
 	w := &write{Write: route.Write{Slow: route.ForwardWait}}
 	w.of(q)
-	f := &fetch{r, w, time.Now().Add(time.Duration(q.WaitMS) * time.Millisecond), r.at.fetches.end.Next()}
+	until := time.Now().Add(time.Duration(q.WaitMS) * time.Millisecond)
+	f := &fetch{r, w, until, until.Add(route.ForwardWait), r.at.fetches.end.Next()}
 	w.Payload = func() ([]byte, error) {
 		shorter := q // than the node that forwards it waits
 		shorter.WaitMS = int(max(min(time.Until(f.until), route.ForwardWait/2), 0) / time.Millisecond)
@@ -69,7 +71,7 @@ func (f *fetch) toLeader(to *route.Route) {
 		switch {
 		case o.Err == replica.ErrFellAsleep:
 			f.hold(0)
-		case o.Remote != nil && errors.Is(o.Err, api.ErrTimeout) && time.Since(f.until) < route.ForwardWait:
+		case o.Remote != nil && errors.Is(o.Err, api.ErrTimeout) && time.Now().Before(f.giveUp):
 			f.hold(0) // from another node, ErrFellAsleep is a timeout like any other
 		case o.Err == nil && o.Remote != nil && f.mayWait() && isEmpty(o.Remote.Data): // it had a part of its time
 			f.hold(askAgain - time.Since(began))

@@ -60,7 +60,7 @@ func (ns notes) setAlarms(sl *slot, spec replica.Spec, n *note) {
 	voters := ns.unexpectedAsleep(spec, n)
 	ns.mu.Lock()
 	defer ns.mu.Unlock()
-	if !sl.phase.sleeps() {
+	if !sl.phase.sleeps() || !sl.spec.SamePlaces(spec) { // follow sets them for the new places
 		return
 	}
 	ns.waking.clear(sl)

@@ -16,8 +16,9 @@ type Failure struct {
 	Err  error
 	Note string // what becomes of a damaged replica, for people
 
-	joining bool          // it has never had all of the store
-	wait    time.Duration // until it is opened again, unless the failure lasts
+	joining     bool          // it has never had all of the store
+	irreparable bool          // as the last try to repair it has found
+	wait        time.Duration // until it is opened again, unless the failure lasts
 }
 
 // What cannot be opened is tried again after some time, which doubles: a full disk or an I/O error

@@ -76,7 +76,7 @@ type facts struct {
 	wants demand
 	here  bool // the store's record puts a replica on this node
 	open  bool // the replica has not been closed
-	lasts bool // opening it again would fail again
+	lasts bool // opening a failed replica would fail again; a damaged one cannot be copied now
 }
 
 // next returns what to do for a replica, and in which class of the queue to wait for it.
@@ -117,11 +117,13 @@ func next(f facts) (step, class) {
 		return leave, moves
 	case failed:
 		if !f.lasts {
-			return retry, backlog
+			return retry, retries
 		}
 	case damaged:
 		if f.open {
 			return setAside, urgent
+		} else if f.lasts {
+			return repair, retries
 		}
 		return repair, moves
 	}
@@ -129,7 +131,7 @@ func next(f facts) (step, class) {
 }
 
 // nextAsleep is next for a replica that is dormant or dozes. One that is idle closes before it waits
-// for a turn to wake, because that turn may wait for its file.
+// for a turn in the background, because that turn may wait for its file.
 func nextAsleep(f facts) (step, class) {
 	switch {
 	case f.wants.has(wakeForMember):
@@ -140,10 +142,12 @@ func nextAsleep(f facts) (step, class) {
 		return doze, members
 	case !f.open && f.wants.has(readForClient):
 		return doze, reads
-	case f.open && f.wants.has(idle):
-		return sleep, sleeps
-	case f.wants.has(wakeForClient):
+	case !f.open && f.wants.has(wakeForClient):
 		return wake, writes
+	case f.wants.has(wakeForClient):
+		return wake, writesToOpen
+	case f.open && f.wants.has(idle):
+		return sleep, closes
 	case f.wants.has(wakeLater | stale):
 		return wake, backlog
 	case f.wants.has(wakeForAlarm):

@@ -26,7 +26,9 @@ func TestNext(t *testing.T) {
 		"something is due":                   {facts{phase: dormant, here: true, wants: wakeForAlarm}, wake, alarms},
 		"a later alarm delays no backlog":    {facts{phase: dormant, here: true, wants: wakeForAlarm | wakeLater}, wake, backlog},
 		"an old disk wakes its stores":       {facts{phase: dormant, here: true, wants: stale}, wake, backlog},
-		"an idle replica frees its file":     {facts{phase: dozing, here: true, open: true, wants: idle | wakeForClient}, sleep, sleeps},
+		"an idle replica frees its file":     {facts{phase: dozing, here: true, open: true, wants: idle | wakeLater}, sleep, closes},
+		"a write waits for no close or file": {facts{phase: dozing, here: true, open: true, wants: idle | wakeForClient}, wake, writesToOpen},
+		"no copy is to be had":               {facts{phase: damaged, here: true, lasts: true}, repair, retries},
 		"a store in use":                     {facts{phase: awake, here: true, open: true, wants: asked}, rest, none},
 		"an unused store":                    {facts{phase: awake, here: true, open: true, wants: idle}, sleep, sleeps},
 		"no sleep before it is confirmed":    {facts{phase: awake, here: true, open: true, wants: idle | unconfirmed}, confirm, moves},
@@ -36,7 +38,7 @@ func TestNext(t *testing.T) {
 		"its turn has come":                  {facts{phase: expected, here: true, wants: admitted}, receive, moves},
 		"it is being copied":                 {facts{phase: joining, here: true, open: true, wants: unconfirmed | stale}, join, moves},
 		"it moves on before it has arrived":  {facts{phase: joining, open: true}, leave, moves},
-		"a failure that may pass":            {facts{phase: failed, here: true}, retry, backlog},
+		"a failure that may pass":            {facts{phase: failed, here: true}, retry, retries},
 		"a failure that lasts":               {facts{phase: failed, here: true, lasts: true, wants: asked}, rest, none},
 		"damage closes the replica":          {facts{phase: damaged, here: true, open: true}, setAside, urgent},
 		"and then it is copied":              {facts{phase: damaged, here: true}, repair, moves},
@@ -67,6 +69,8 @@ func TestNextForAllFacts(t *testing.T) {
 					t.Fatalf("%+v: step %d does not fit the replica", f, step)
 				case wants.has(dropped) && step != drop && p != absent:
 					t.Fatalf("%+v: a deleted store gets step %d", f, step)
+				case f.open && b.file && wants.has(wakeForClient):
+					t.Fatalf("%+v: a write waits for a file that its replica has", f)
 				case step == leave && f.here:
 					t.Fatalf("%+v: a replica leaves that is to stay", f)
 				case (p == dormant || p == dozing) && wants.has(wakeForMember) && (b.file || b.leader || b.background > 0):

@@ -11,17 +11,20 @@ import (
 type class uint8
 
 const (
-	none    class = iota
-	urgent        // a damaged replica must stop voting
-	members       // other nodes wait. These steps wait for no other node, and for no file
-	records       // the configuration has changed
-	reads         // of this node's clients
-	writes        // the same
-	alarms        // something is due in a store that sleeps
-	backlog       // no request waits
-	moves         // these steps wait for other nodes
+	none         class = iota
+	urgent             // a damaged replica must stop voting
+	members            // other nodes wait. These steps wait for no other node, and for no file
+	records            // the configuration has changed
+	reads              // of this node's clients
+	writes             // the same
+	writesToOpen       // the same, to a replica that dozes and so has its file
+	alarms             // something is due in a store that sleeps
+	backlog            // no request waits
+	retries            // after a failure
+	moves              // these steps wait for other nodes
 	resyncs
-	sleeps
+	sleeps // these too
+	closes // of replicas that doze
 
 	classes
 )
@@ -45,16 +48,19 @@ type bound struct {
 func bounds(files int) [classes]bound {
 	wakes := func(most int) int { return min(most, 1+files/64) }
 	return [classes]bound{
-		urgent:  {atOnce: math.MaxInt},
-		members: {atOnce: 8}, // each replays a log and syncs
-		records: {atOnce: 8},
-		reads:   {atOnce: 8, file: true},
-		writes:  {atOnce: wakes(24), file: true, leader: true},
-		alarms:  {atOnce: wakes(16), file: true, leader: true, background: 2 * maxBackground},
-		backlog: {atOnce: wakes(16), file: true, leader: true, background: maxBackground},
-		moves:   {atOnce: 8},
-		resyncs: {atOnce: 24},
-		sleeps:  {atOnce: 32},
+		urgent:       {atOnce: math.MaxInt},
+		members:      {atOnce: 8}, // each replays a log and syncs
+		records:      {atOnce: 8},
+		reads:        {atOnce: 8, file: true},
+		writes:       {atOnce: wakes(24), file: true, leader: true},
+		writesToOpen: {atOnce: wakes(24), leader: true},
+		alarms:       {atOnce: wakes(16), file: true, leader: true, background: 2 * maxBackground},
+		backlog:      {atOnce: wakes(16), file: true, leader: true, background: maxBackground},
+		retries:      {atOnce: 8, file: true},
+		moves:        {atOnce: 8},
+		resyncs:      {atOnce: 24},
+		sleeps:       {atOnce: 32},
+		closes:       {atOnce: 8},
 	}
 }
 
@@ -83,6 +89,7 @@ type queue struct {
 	bounds         [classes]bound
 	waiting        [classes]slotHeap
 	running        [classes]int
+	last           class         // that take has served; the classes take turns, since they compete for files
 	lastBackground time.Duration // when a step last started whose class has that bound
 }
 
@@ -105,7 +112,8 @@ func (q *queue) isDue(cl class, now clocks) bool {
 
 // take returns a slot whose step may start, or nil. The step counts until done is called.
 func (q *queue) take(now clocks, l load) *slot {
-	for cl := range classes {
+	for i := range classes {
+		cl := (q.last + 1 + i) % classes
 		b := q.bounds[cl]
 		if !q.isDue(cl, now) || q.running[cl] >= b.atOnce || b.file && !l.hasFile {
 			continue
@@ -117,6 +125,7 @@ func (q *queue) take(now clocks, l load) *slot {
 			q.lastBackground = now.uptime
 		}
 		q.running[cl]++
+		q.last = cl
 		return heap.Pop(&q.waiting[cl]).(*slot)
 	}
 	return nil

@@ -44,6 +44,12 @@ func TestQueueWithoutFiles(t *testing.T) {
 	storetest.Want(t, "with files", taken(q, time.Second, load{hasFile: true}), "[0 1 2 3]")
 }
 
+// Each file that becomes free goes to another class.
+func TestQueueStarvesNoClass(t *testing.T) {
+	q := queueOf(reads, reads, reads, writes, backlog)
+	storetest.Want(t, "the order", taken(q, time.Second, load{hasFile: true}), "[0 3 4 1 2]")
+}
+
 func TestQueueBoundsBackgroundWork(t *testing.T) {
 	const now = backgroundPause / 2
 	q := queueOf(backlog, backlog, backlog, alarms, writes)

@@ -36,7 +36,7 @@ func (r repairer) onDamage(s *Store) {
 	defer m.mu.Unlock()
 	if sl.open == s && sl.phase != damaged && !m.closed() { // else it is being opened or closed
 		m.failLocked(sl, s.Damage(), s.silent.Load())
-		sl.cancelStep()
+		sl.interrupt(replica.Stopping)
 	}
 }
 
@@ -66,7 +66,11 @@ func (r repairer) repair(ctx context.Context, t task) {
 	if err := m.cfg.Node.ForgetNote(id); err != nil { // so that each start meets the damage
 		m.cfg.Logger.Debug("the note of a damaged replica stays", "store", spec.Name, "error", err)
 	}
-	if why := r.irreparable(spec); why != "" {
+	why := r.irreparable(spec)
+	m.mu.Lock()
+	t.slot.failure.irreparable = why != ""
+	m.mu.Unlock()
+	if why != "" {
 		r.report(t, "it is not copied anew: "+why)
 		return
 	}

@@ -12,14 +12,14 @@ func (m *Manager) Resync(ctx context.Context, left func(int)) error {
 	m.mu.Lock()
 	for _, sl := range m.byID {
 		if sl.here && !sl.wants.has(stale) {
-			m.stale++
+			m.stale[sl] = true
 			m.wantLocked(sl, stale)
 		}
 	}
 	m.mu.Unlock()
 	return m.caughtUp.Wait(ctx, func() bool {
 		m.mu.Lock()
-		n := m.stale
+		n := len(m.stale)
 		m.mu.Unlock()
 		left(n)
 		return n == 0

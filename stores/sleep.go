@@ -92,7 +92,7 @@ func (z sleeper) sweep() (short bool) {
 		case s.Asleep() || m.cfg.maySleep() && s.Leadership().Role == raftnode.Serving:
 			s.usage.needed.Store(int64(needed))
 			m.mu.Lock()
-			if sl := s.slot; sl.open == s && !sl.busy && (sl.writes == 0 || inTheWay) {
+			if sl := s.slot; sl.open == s && !sl.busy {
 				m.wantLocked(sl, idle)
 			}
 			m.mu.Unlock()
@@ -150,7 +150,7 @@ func (z sleeper) putToSleep(ctx context.Context, s *Store, unused time.Duration)
 		return errors.New("something is due soon")
 	}
 	note, err := s.Group.AskSleep(ctx, unused)
-	if err != nil {
+	if err = cmp.Or(err, ctx.Err()); err != nil {
 		return err
 	}
 	note.Owner = sum.encode()
@@ -219,7 +219,10 @@ func (z sleeper) close(s *Store, leftOut bool, may func() bool) bool {
 		s.Log.Error("a replica that falls asleep is not closed cleanly", "error", err)
 	}
 	if !leftOut || err != nil {
-		m.notes.setAlarms(sl, s.Placed(), m.notes.readNote(s.Placed()))
+		m.mu.Lock()
+		spec := sl.spec
+		m.mu.Unlock()
+		m.notes.setAlarms(sl, spec, m.notes.readNote(spec))
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -371,7 +371,7 @@ func TestSleepEndsWhenAFailedOpenIsTriedAgain(t *testing.T) {
 	c.sleep()
 	m := c.nodes[0]
 	m.fail(m.slots["orders"], c.specs[0], errors.New("too many open files"))
-	m.background.Add(maxBackground) // so it has to wait for its turn
+	holdBack(m, backlog) // it does not wait for that
 	c.may.Store(true)
 	hurry(m, "orders")
 	c.await("it has not failed", func() bool { return len(m.Failures()) == 0 })

@@ -44,7 +44,8 @@ type slot struct {
 }
 
 func (sl *slot) facts() facts {
-	f := facts{phase: sl.phase, wants: sl.wants, here: sl.here, open: sl.open != nil, lasts: sl.phase == failed && sl.failure.Lasts()}
+	f := facts{phase: sl.phase, wants: sl.wants, here: sl.here, open: sl.open != nil}
+	f.lasts = sl.phase == failed && sl.failure.Lasts() || sl.phase == damaged && sl.failure.irreparable
 	if sl.reads > 0 {
 		f.wants |= readForClient
 	}
@@ -97,6 +98,14 @@ func (sl *slot) cancelStep() {
 	}
 }
 
+// interrupt ends what the slot's step and its open replica wait for, since the replica has to close.
+func (sl *slot) interrupt(why replica.CloseReason) {
+	sl.cancelStep()
+	if sl.open != nil {
+		sl.open.BeginClose(why)
+	}
+}
+
 // table has the slots of a node, and the queue in which they wait. Whatever changes a slot's facts
 // calls planLocked. Methods whose names end in Locked need mu.
 type table struct {
@@ -117,8 +126,8 @@ type table struct {
 	recorded watch.Signal // slots were added
 	waking   wakeConditions
 	tally    tally
-	claimed  uint64 // the sum of arrival.claimed
-	stale    int    // slots with that demand
+	claimed  uint64         // the sum of arrival.claimed
+	stale    map[*slot]bool // the slots with that demand
 	caughtUp watch.Signal
 	lastDue  time.Duration // keeps slots that become due together in their order
 }
@@ -126,7 +135,7 @@ type table struct {
 func newTable(ctx context.Context, self string, files int) *table {
 	t := &table{
 		ctx: ctx, started: time.Now(), kick: make(chan struct{}, 1), slots: map[string]*slot{}, byID: map[uint64]*slot{},
-		queue: queue{bounds: bounds(files)}, waking: newWakeConditions(), tally: newTally(self),
+		stale: map[*slot]bool{}, queue: queue{bounds: bounds(files)}, waking: newWakeConditions(), tally: newTally(self),
 	}
 	for p := range phases {
 		if p != absent && p != dormant {
@@ -151,7 +160,7 @@ func (t *table) addLocked(spec replica.Spec) *slot {
 func (t *table) dropLocked(sl *slot) {
 	delete(t.slots, sl.spec.Name)
 	delete(t.byID, sl.spec.ID)
-	sl.cancelStep()
+	sl.interrupt(replica.Dropped)
 	t.wantLocked(sl, dropped)
 	sl.notify()
 }
@@ -265,7 +274,7 @@ func (t *table) releaseLocked(sl *slot) {
 func (t *table) caughtUpLocked(sl *slot) {
 	if sl.wants.has(stale) {
 		sl.wants &^= stale
-		t.stale--
+		delete(t.stale, sl)
 		t.caughtUp.Notify()
 	}
 }

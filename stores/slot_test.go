@@ -52,8 +52,8 @@ func checkTable(t *testing.T, m *Manager) {
 	for _, waiting := range m.queue.waiting {
 		queued -= len(waiting)
 	}
-	if count[absent] = m.count[absent]; count != m.count || queued != 0 || staleSlots != m.stale {
-		t.Errorf("counted %v, not %v; %d more wait than are queued; %d are stale, not %d", count, m.count, queued, staleSlots, m.stale)
+	if count[absent] = m.count[absent]; count != m.count || queued != 0 || staleSlots != len(m.stale) {
+		t.Errorf("counted %v, not %v; %d more wait than are queued; %d are stale, not %d", count, m.count, queued, staleSlots, len(m.stale))
 	}
 }
 
@@ -171,4 +171,18 @@ func TestAllOfALifeAtOnce(t *testing.T) {
 	stop()
 	clients.Wait()
 	c.sleep()
+}
+
+// A store moves while its replica closes. The node must not report it as being in its place.
+func TestAlarmsOfAnOldRecordAreIgnored(t *testing.T) {
+	t.Parallel()
+	c := newSleepers(t, 3, Config{})
+	c.sleep()
+	m, old := c.nodes[2], c.specs[0]
+	holdBack(m, backlog)
+	moved := old
+	moved.Wanted, moved.Moved = old.Members[:2], true
+	m.Follow([]replica.Spec{moved}, nil)
+	m.notes.setAlarms(m.slots["orders"], old, m.notes.readNote(old))
+	storetest.Want(t, "sets of unexpected voters", len(m.Holdings().Voters), 1)
 }

@@ -57,11 +57,9 @@ func (m *Manager) Replicas() (here, copying int) {
 // that Resync has not reached.
 func (m *Manager) Lagging() (names []string) {
 	m.mu.Lock()
-	for name, sl := range m.slots {
-		if len(names) == min(m.stale, maxOwed) {
+	for sl := range m.stale {
+		if names = append(names, sl.spec.Name); len(names) == maxOwed {
 			break
-		} else if sl.wants.has(stale) {
-			names = append(names, name)
 		}
 	}
 	m.mu.Unlock()

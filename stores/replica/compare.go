@@ -45,7 +45,7 @@ func (s *Replica) compare(every time.Duration) (more bool) {
 	if !c.busy && time.Since(c.last) < every {
 		return false
 	}
-	differs, more, err := s.Group.Compare(context.Background(), compareEvents)
+	differs, more, err := s.Group.Compare(s.life, compareEvents)
 	switch {
 	case err != nil: // a member is of an earlier build, say
 		s.Log.Debug("replicas are not compared", "error", err)
