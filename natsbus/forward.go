@@ -21,9 +21,14 @@ import (
 // whether one did. A node that has just started may not know the others yet, so it asks for a
 // moment. A forwarded read is not forwarded again: the node that sent it asks the next member.
 func (n *node) forwardRead(r *request, limit time.Duration) bool {
+	return !r.forwarded && n.askForAMoment(func() bool { return n.forwardToMembers(r, askRead, limit) })
+}
+
+// askForAMoment calls ask until it succeeds or route.ForwardWait has passed, and reports which.
+func (n *node) askForAMoment(ask func() bool) bool {
 	ctx, cancel := context.WithTimeout(n.ctx, route.ForwardWait)
 	defer cancel()
-	return !r.forwarded && watch.Poll(ctx, askAgain, func() bool { return n.forwardToMembers(r, askRead, limit) }) == nil
+	return watch.Poll(ctx, askAgain, ask) == nil
 }
 
 // forwardToMembers asks the nodes one after the other, first those that have the store and are up,
@@ -59,9 +64,12 @@ func (n *node) forwardToMembers(r *request, what string, limit time.Duration) (a
 	return false
 }
 
+// replyTravels is added to a forwarded request's limit, so that a refusal at that limit still arrives.
+const replyTravels = 500 * time.Millisecond
+
 // forwardTo sends the request to the member. failed is the member's refusal.
 func (n *node) forwardTo(r *request, serverID, what string, limit time.Duration) (answer *nats.Msg, failed *api.Error, err error) {
-	ctx, cancel := context.WithTimeout(n.ctx, limit)
+	ctx, cancel := context.WithTimeout(n.ctx, limit+replyTravels)
 	defer cancel()
 	if answer, err = n.peers.AskMsg(ctx, serverID, what, r.msg.Data, nats.Header{peer.HeaderSubject: {r.asked}}); err == nil {
 		failed = form.RefusalIn(answer)

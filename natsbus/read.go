@@ -132,11 +132,20 @@ func (rs *reads) whileClosing(ctx context.Context, store string, gone *api.Error
 // openRead finds the request's store. When it returns none, the request is answered.
 func (rs *reads) openRead(ctx context.Context, r *request, limit time.Duration) *stores.Store {
 	s, err := rs.store(ctx, r.subject.Store)
-	if err != nil {
-		if !errors.Is(err, api.ErrReplicaDamaged) || !rs.forwardRead(r, limit) {
-			r.fail(err)
+	if errors.Is(err, api.ErrReplicaDamaged) && !r.forwarded {
+		answered := false
+		rs.askForAMoment(func() bool {
+			if answered = rs.forwardToMembers(r, askRead, limit); !answered { // the store may have moved here meanwhile
+				s, _ = rs.backend.Load().Stores.Wait(ctx, r.subject.Store, 0)
+			}
+			return answered || s != nil
+		})
+		if answered {
+			return nil
 		}
-		return nil
+	}
+	if s == nil {
+		r.fail(err)
 	}
 	return s
 }

@@ -121,3 +121,23 @@ func TestADroppedStoreThatIsNotOpenIsForgotten(t *testing.T) {
 		}
 	}
 }
+
+// A replica that cannot be opened leaves like any other when its store has moved away.
+func TestAReplicaThatCannotBeOpenedLeaves(t *testing.T) {
+	t.Parallel()
+	c := newSleepers(t, 3, Config{})
+	c.sleep()
+	m, spec := c.nodes[2], &c.specs[0]
+	state := filepath.Join(dirOf(m, *spec), replica.StateFile)
+	if err := errors.Join(os.Remove(state), os.Mkdir(state, 0o750)); err != nil {
+		t.Fatal(err)
+	}
+	c.write("orders", "second")
+	c.await("it fails", func() bool { m.WakeAsync("orders"); return slotOf(m, "orders").phase == failed })
+	spec.Wanted, spec.Moved = spec.Members[:2], true
+	c.reconcile()
+	c.await("it has left", func() bool { hurry(m, "orders"); return !exists(dirOf(m, *spec)) })
+	if here, copying := m.Replicas(); len(m.Failures())+here+copying > 0 {
+		t.Errorf("%d replicas are here and %d on their way; failures: %v", here, copying, m.Failures())
+	}
+}

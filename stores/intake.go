@@ -72,21 +72,26 @@ func (in intake) confirm(ctx context.Context, s *Store) {
 	}
 }
 
-// leave removes the replica once the store goes on without it.
-func (in intake) leave(ctx context.Context, s *Store) {
-	m := in.m
-	if st, err := m.leaders.ask(ctx, s.Placed(), raftnode.Leave); err != nil || st.Member || st.Votes {
-		return
+// leave removes the replica once the store goes on without it, and reports whether it has.
+func (in intake) leave(ctx context.Context, t task) bool {
+	m, sl := in.m, t.slot
+	if st, err := m.leaders.ask(ctx, t.spec, raftnode.Leave); err != nil || st.Member || st.Votes {
+		return false
 	}
 	m.mu.Lock()
-	leaves := !s.slot.here && s.slot.phase != damaged && !s.slot.wants.has(dropped)
+	leaves := !sl.here && ctx.Err() == nil // damage or a drop ends ctx, and has a step of its own
 	if leaves {
-		s.slot.open = nil
-		m.enterLocked(s.slot, absent)
+		sl.open, sl.failure = nil, nil
+		m.enterLocked(sl, absent)
 	}
 	m.mu.Unlock()
 	if leaves {
-		s.Log.Info("a replica leaves this node: other nodes have the store")
-		m.remove(s.Spec(), s, replica.Stopping)
+		m.cfg.Logger.Info("a replica leaves this node: other nodes have the store", "store", t.spec.Name)
+		m.remove(t.spec, t.store, replica.Stopping)
 	}
+	return leaves
 }
+
+// leaveClosed is leave for a replica that has failed or is damaged, if its store has moved away. While
+// the store still counts its vote, it has to be opened or repaired.
+func (in intake) leaveClosed(ctx context.Context, t task) bool { return !t.here && in.leave(ctx, t) }

@@ -63,9 +63,9 @@ const (
 	confirm        // make sure that the leader counts the replica
 	catchUp        // get all that the store has acknowledged
 	leave          // remove the replica, once the leader has taken it out
-	retry          // open it again after a failure
+	retry          // open it again after a failure, unless it can leave
 	setAside       // close a damaged replica
-	repair         // copy a damaged replica anew
+	repair         // copy a damaged replica anew, unless it can leave
 	drop           // remove what the node has of a deleted store
 	forgetLog      // remove the log of a store that has left; only the scrubber runs it
 )
@@ -116,7 +116,7 @@ func next(f facts) (step, class) {
 		}
 		return leave, moves
 	case failed:
-		if !f.lasts {
+		if !f.lasts || !f.here {
 			return retry, retries
 		}
 	case damaged:

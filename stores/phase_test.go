@@ -39,6 +39,7 @@ func TestNext(t *testing.T) {
 		"it is being copied":                 {facts{phase: joining, here: true, open: true, wants: unconfirmed | stale}, join, moves},
 		"it moves on before it has arrived":  {facts{phase: joining, open: true}, leave, moves},
 		"a failure that may pass":            {facts{phase: failed, here: true}, retry, retries},
+		"it may leave all the same":          {facts{phase: failed, lasts: true}, retry, retries},
 		"a failure that lasts":               {facts{phase: failed, here: true, lasts: true, wants: asked}, rest, none},
 		"damage closes the replica":          {facts{phase: damaged, here: true, open: true}, setAside, urgent},
 		"and then it is copied":              {facts{phase: damaged, here: true}, repair, moves},

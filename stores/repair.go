@@ -68,13 +68,17 @@ func (r repairer) repair(ctx context.Context, t task) {
 	}
 	why := r.irreparable(spec)
 	m.mu.Lock()
-	t.slot.failure.irreparable = why != ""
+	f := t.slot.failure
+	first := f.Note == "" || f.irreparable
+	f.irreparable = why != ""
 	m.mu.Unlock()
 	if why != "" {
 		r.report(t, "it is not copied anew: "+why)
 		return
 	}
-	damage := r.report(t, "it is being copied anew from another node")
+	if first { // later tries leave the reason why the last one failed
+		r.report(t, "it is being copied anew from another node")
+	}
 	to := m.folders.copyOf(id)
 	err := errors.Join(os.RemoveAll(to), os.MkdirAll(to, 0o750))
 	if err == nil {
@@ -84,7 +88,7 @@ func (r repairer) repair(ctx context.Context, t task) {
 		err = r.beginAnew(ctx, spec, to)
 	}
 	if err == nil {
-		err = m.folders.putInPlace(id, damage)
+		err = m.folders.putInPlace(id, f.Err)
 	}
 	if err != nil {
 		if ctx.Err() == nil {
@@ -136,8 +140,8 @@ func (r repairer) irreparable(spec replica.Spec) string {
 	return ""
 }
 
-// report says what becomes of a damaged replica, and logs it if it is new. It returns the damage.
-func (r repairer) report(t task, what string) (damage error) {
+// report says what becomes of a damaged replica, and logs it if it is new.
+func (r repairer) report(t task, what string) {
 	r.m.mu.Lock()
 	f := t.slot.failure
 	changed := f.Note != what
@@ -146,5 +150,4 @@ func (r repairer) report(t task, what string) (damage error) {
 	if changed {
 		r.m.cfg.Logger.Warn("a replica is damaged", "store", t.spec.Name, "so", what)
 	}
-	return f.Err
 }

@@ -13,6 +13,7 @@ type task struct {
 	spec  replica.Spec
 	store *Store // nil unless the replica was open
 	wants demand
+	here  bool
 	step  step
 	class class
 	since time.Time // when a client asked for it, or else when it began
@@ -60,7 +61,7 @@ func (m *Manager) hasFilesLocked(more int) bool {
 }
 
 func (m *Manager) startLocked(sl *slot, now clocks) {
-	t := task{slot: sl, spec: sl.spec, store: sl.open, wants: sl.wants, step: sl.step, class: sl.class, since: time.Now()}
+	t := task{slot: sl, spec: sl.spec, store: sl.open, wants: sl.wants, here: sl.here, step: sl.step, class: sl.class, since: time.Now()}
 	if t.class == writes || t.class == writesToOpen {
 		t.since = t.since.Add(time.Duration(sl.due) - now.uptime)
 	}
@@ -117,13 +118,17 @@ func (m *Manager) run(ctx context.Context, t task) (woken *Store) {
 	case catchUp:
 		m.catchUp(ctx, t.store)
 	case leave:
-		m.intake.leave(ctx, t.store)
+		m.intake.leave(ctx, t)
 	case retry:
-		m.reopen(t.slot, t.spec)
+		if !m.intake.leaveClosed(ctx, t) {
+			m.reopen(t.slot, t.spec)
+		}
 	case setAside:
 		m.repairer.setAside(t.store)
 	case repair:
-		m.repairer.repair(ctx, t)
+		if !m.intake.leaveClosed(ctx, t) {
+			m.repairer.repair(ctx, t)
+		}
 	case drop:
 		m.drop(t)
 	}

@@ -1,7 +1,10 @@
 package e2e
 
 import (
+	"errors"
 	"fmt"
+	"os"
+	"path/filepath"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -11,6 +14,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/client"
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
@@ -67,6 +71,46 @@ func TestANodeWithoutTheStoreStops(t *testing.T) {
 			await(200)
 			over.Store(true)
 			writers.Wait()
+		}
+	})
+}
+
+// A node without the store gives its clients the answers of a node that has it.
+func TestReadsAtANodeWithoutTheStore(t *testing.T) {
+	virtual(t, inSoak, func(t *testing.T) {
+		c := testcluster.Start(t, 3)
+		cl, far := c.Client(), c.Node("n3").Connect()
+		if _, err := cl.CreateStore(t.Context(), "orders", api.ConfigPutRequest{Options: &api.StoreOptions{Nodes: "n1"}}); err != nil {
+			t.Fatal(err)
+		}
+		m, err := far.Request("es.orders.read.all", []byte(`{"min_position":1,"consistency":"local"}`), time.Minute)
+		if err != nil || !strings.Contains(string(m.Data), api.ErrPositionAhead.Name) {
+			t.Errorf("a position that is not reached: %+v, %v", m, err)
+		}
+
+		replies, err := far.SubscribeSync(far.NewInbox())
+		if err == nil {
+			err = far.PublishRequest("es.orders.read.all", replies.Subject, []byte(`{"wait_ms":25000}`))
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		if m, err := far.Request("es.config.write.put.orders", []byte(`{"options":{"nodes":["n3"]}}`), time.Minute); err != nil || m.Header.Get(api.HeaderError) != "" {
+			t.Fatalf("the move: %+v, %v", m, err)
+		}
+		testcluster.Eventually(t, "the store has left n1", func() error {
+			if here, _ := os.ReadDir(filepath.Join(c.Node("n1").Data, "stores")); len(here) > 1 {
+				return errors.New("its folder is there")
+			}
+			return nil
+		})
+		if _, err := cl.Store("orders").Append(t.Context(), "s", []api.NewEvent{{ID: "awaited", Type: "T"}}, client.Any); err != nil {
+			t.Fatal(err)
+		}
+		if m, err = replies.NextMsg(time.Minute); err != nil {
+			t.Fatal(err)
+		} else if !strings.Contains(string(m.Data), "awaited") {
+			t.Errorf("a read that waited while the store moved to its node: %s", m.Data)
 		}
 	})
 }

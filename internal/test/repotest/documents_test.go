@@ -320,6 +320,7 @@ func (r *repository) brokenLinks() (faults []string) {
 // TestDocumentation: documents, comments, help and errors name only what exists, links lead somewhere,
 // and lines can be read beside code.
 func TestDocumentation(t *testing.T) {
+	inRoot(t)
 	r, err := readRepository(".")
 	if err != nil {
 		t.Fatal(err)
@@ -344,6 +345,7 @@ var documentChecks = map[string]func(*repository) []string{
 // TestMap: the map in ARCHITECTURE.md has every package that has a rule in imports_test.go, and only
 // folders that exist.
 func TestMap(t *testing.T) {
+	inRoot(t)
 	raw, err := os.ReadFile("ARCHITECTURE.md")
 	if err != nil {
 		t.Fatal(err)
@@ -366,6 +368,7 @@ func TestMap(t *testing.T) {
 
 // TestDocumentationChecks holds the checks against a folder with faults and with what only looks like one.
 func TestDocumentationChecks(t *testing.T) {
+	inRoot(t)
 	long := strings.Repeat("long ", 25)
 	dir := t.TempDir()
 	for file, text := range map[string]string{

@@ -95,6 +95,7 @@ var outside = map[string][]string{
 
 // TestArrows keeps the layers apart: what a package may import is a decision, and this is where it is taken.
 func TestArrows(t *testing.T) {
+	inRoot(t)
 	seen := map[string]bool{}
 	err := filepath.WalkDir(".", func(file string, d fs.DirEntry, err error) error {
 		if err != nil {
@@ -150,6 +151,7 @@ func TestArrows(t *testing.T) {
 // The client's own tests count, since go mod tidy downloads what they import: they take
 // internal/test/testcluster, and not quoratetest.
 func TestClientBringsNoServer(t *testing.T) {
+	inRoot(t)
 	out, err := exec.Command("go", "list", "-deps", "-test", "-f", "{{with .Module}}{{.Path}}{{end}}", "./api", "./client").Output()
 	if err != nil || !strings.Contains(string(out), "nats-io/nats.go") {
 		t.Fatalf("go list: %v\n%s", err, out)

@@ -31,6 +31,7 @@ var licences = []struct{ phrase, name string }{
 
 // TestNotice: NOTICE names every module that ends in the program on any system, with its licence and where its source is. make notice writes it.
 func TestNotice(t *testing.T) {
+	inRoot(t)
 	modules := map[string]string{} // path and version: folder
 	for _, system := range []string{"linux", "darwin", "windows"} {
 		list := exec.Command("go", "list", "-deps", "-f", "{{with .Module}}{{if not .Main}}{{.Path}} {{.Version}}\t{{.Dir}}{{end}}{{end}}", "./cmd/quorate")

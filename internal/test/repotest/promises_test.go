@@ -13,6 +13,7 @@ var soakOnly = regexp.MustCompile(`(?m)^func (Test\w+)\(t \*testing\.T\) \{\n(?:
 
 // TestEveryPromiseIsTested: each promise of ARCHITECTURE.md names a test that make test runs.
 func TestEveryPromiseIsTested(t *testing.T) {
+	inRoot(t)
 	r, err := readRepository(".")
 	if err != nil {
 		t.Fatal(err)

@@ -30,6 +30,7 @@ func subjectsDocument(t *testing.T) string {
 // TestSubjects holds subjects.md against the table of verbs that the server answers from:
 // everything that is answered is described, and nothing else is promised.
 func TestSubjects(t *testing.T) {
+	inRoot(t)
 	rows := map[string]bool{}
 	for _, m := range regexp.MustCompile("(?m)^\\| `es\\.([^`]+)` \\|").FindAllStringSubmatch(subjectsDocument(t), -1) {
 		rows[m[1]] = true
@@ -55,6 +56,7 @@ func TestSubjects(t *testing.T) {
 
 // TestErrorTable keeps the table of errors in subjects.md the one in package api.
 func TestErrorTable(t *testing.T) {
+	inRoot(t)
 	var b strings.Builder
 	b.WriteString("| `err_code` | `name` | `code` | means |\n|---|---|---|---|\n")
 	for _, e := range api.Errors() {
