@@ -7,23 +7,29 @@ import (
 )
 
 const (
-	clockLook = time.Second      // between two looks at other nodes' clocks
-	clockDiff = 10 * time.Second // less is no reason to doubt one's own
+	clockLook = time.Second // between two looks at other nodes' clocks
+	// clockLookAgain takes its place while too few clocks are known, as after a start. A node may lead a
+	// moment after it has heard the others, and max_age would remove events that it stamps too early.
+	clockLookAgain = time.Millisecond
+	clockDiff      = 10 * time.Second // less is no reason to doubt one's own
 )
 
 // agreedClock is this node's clock, set right while most nodes say that it is wrong.
 type agreedClock struct {
 	now    func() time.Time
 	others func() map[string]time.Duration // how far they are ahead of this one
-	looked atomic.Int64                    // when, in Unix nanoseconds
+	look   atomic.Int64                    // when to look next, in Unix nanoseconds
 	wrong  atomic.Int64                    // nanoseconds that this one is behind
 }
 
 func (c *agreedClock) Now() time.Time {
 	now := c.now()
 	at := time.Now().UnixNano()
-	if last := c.looked.Load(); at-last >= int64(clockLook) && c.looked.CompareAndSwap(last, at) {
-		c.wrong.Store(int64(behind(c.others())))
+	if due := c.look.Load(); at >= due && c.look.CompareAndSwap(due, at+int64(clockLookAgain)) {
+		others := c.others()
+		if c.wrong.Store(int64(behind(others))); len(others) >= 2 {
+			c.look.Store(at + int64(clockLook))
+		}
 	}
 	return now.Add(time.Duration(c.wrong.Load()))
 }

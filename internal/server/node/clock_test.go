@@ -2,6 +2,7 @@ package node
 
 import (
 	"testing"
+	"testing/synctest"
 	"time"
 )
 
@@ -30,4 +31,18 @@ func TestBehind(t *testing.T) {
 			t.Errorf("%s: got %v, want %v", row.what, got, row.want)
 		}
 	}
+}
+
+// A node that starts with a wrong clock may lead as soon as it has heard the others.
+func TestAWrongClockIsCorrectedOnceOthersAreHeard(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var heard map[string]time.Duration
+		clock := &agreedClock{now: time.Now, others: func() map[string]time.Duration { return heard }}
+		clock.Now()
+		heard = map[string]time.Duration{"n2": 2 * time.Hour, "n3": 2 * time.Hour}
+		<-time.After(2 * time.Millisecond) // less than an election takes
+		if ahead := time.Until(clock.Now()); ahead != 2*time.Hour {
+			t.Errorf("the clock is corrected by %v", ahead)
+		}
+	})
 }

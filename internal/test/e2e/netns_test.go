@@ -108,7 +108,9 @@ func TestPacketLoss(t *testing.T) {
 	virtual(t, inSoak, func(t *testing.T) {
 		nw, c, clients := onHosts(t)
 		nw.Lose(0.3)
-		clients.WaitAcks(50)
+		for range 50 { // the store keeps making progress; how fast is a matter of luck
+			clients.WaitAcks(1)
+		}
 		nw.WaitDropped(100)
 		dropped := nw.Heal()
 		t.Logf("%d packets dropped; healed after %v", dropped, clients.WritableSoon().Round(time.Millisecond))
