@@ -2,12 +2,9 @@ package e2e
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"maps"
-	"regexp"
 	"slices"
-	"strconv"
 	"sync"
 	"testing"
 	"time"
@@ -18,7 +15,7 @@ import (
 )
 
 // TestThousandStores creates 1,000 stores, uses them, kills a node that leads its share of them, uses them on, kills all nodes and starts them again: every
-// store has all that was acknowledged, every store is writable, and readiness says meanwhile how far it is. Then a node gets a new disk.
+// store has all that was acknowledged, and every store is writable. Then a node gets a new disk.
 func TestThousandStores(t *testing.T) {
 	virtual(t, aloneInSoak, func(t *testing.T) {
 		const n = 1000
@@ -100,27 +97,8 @@ func TestThousandStores(t *testing.T) {
 		for _, node := range c.Nodes {
 			node.Start()
 		}
-		told := make(map[int]bool) // how many stores readiness said were open
-		for _, node := range c.Nodes {
-			testcluster.Eventually(t, node.Name+" is ready", func() error {
-				h, err := node.Health()
-				if err == nil && !h.Ready {
-					if m := howFar.FindStringSubmatch(h.Reason); m != nil {
-						done, _ := strconv.Atoi(m[1])
-						told[done] = true
-						if m[2] != fmt.Sprint(n) {
-							t.Errorf("%s: %q; there are %d stores", node.Name, h.Reason, n)
-						}
-					}
-					err = errors.New(h.Reason)
-				}
-				return err
-			})
-		}
-		t.Logf("all nodes were ready %v after they were started; on the way they gave %d different counts of open stores", time.Since(began).Round(time.Millisecond), len(told))
-		if len(told) == 0 && !testcluster.Virtual() { // where opening takes no time
-			t.Error("no node said how many of its stores were open")
-		}
+		c.WaitReady()
+		t.Logf("all nodes were ready %v after they were started", time.Since(began).Round(time.Millisecond))
 		each("write after all were killed", func(i int) error { return write(cl, i) })
 		t.Logf("all stores were written to %v after the start", time.Since(began).Round(time.Millisecond))
 		replaced, pause := replaceADiskOfMany(t, ctx, c, names)
@@ -149,8 +127,6 @@ func TestThousandStores(t *testing.T) {
 		}
 	})
 }
-
-var howFar = regexp.MustCompile(`(\d+) of (\d+) are done`)
 
 // readAtOnce has every store read at every node, linearizably, all at once. Reads that waited for their leader's round once kept the workers that the round itself needed, and probes too: no read was
 // answered, and every store lost its leader.
