@@ -36,7 +36,8 @@ type detector struct {
 
 	mu    sync.Mutex // guards what follows, and what peers point to
 	peers map[string]*peerState
-	hangs bool // this node's own disk takes a write for longer than Timing.Hang
+	hangs bool          // this node's own disk takes a write for longer than Timing.Hang
+	stood time.Duration // how long this process stood still during that write
 	// late is by how much this process has lately been behind its own timers. On a machine that is
 	// short of processor time answers are there and not read yet, so peers get as much longer.
 	late time.Duration
@@ -79,6 +80,9 @@ func (d *detector) run(ctx context.Context) {
 		case <-timer.C:
 			d.wasLate(time.Since(due))
 		case <-d.poke:
+			if late := time.Since(due); late > 0 { // the timer is due as well
+				d.wasLate(late)
+			}
 		case <-ctx.Done():
 			return
 		}
@@ -99,11 +103,15 @@ const (
 // wasLate notes by how much a timer of this process was late. It is forgotten within seconds.
 //
 // Of a process that stood still, as one whose machine was moved, the peers were not silent: their
-// answers were not read. That time does not count, or it would give up all that it leads.
+// answers were not read. Nor did its disk hang. That time does not count, or it would give up all
+// that it leads.
 func (d *detector) wasLate(by time.Duration) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if by > d.node.cfg.Timing.Silence/2 {
+		if !d.hangs {
+			d.stood += by
+		}
 		for _, p := range d.peers {
 			if !p.asked.IsZero() {
 				p.asked = p.asked.Add(by)
@@ -211,6 +219,8 @@ func (d *detector) round(ctx context.Context) (wait time.Duration) {
 
 func (d *detector) lookAtDiskLocked() (changed bool) {
 	took := d.node.log.Writing()
+	d.stood = min(d.stood, took)
+	took -= d.stood
 	if hangs := took > d.node.cfg.Timing.Hang; hangs != d.hangs {
 		d.hangs, changed = hangs, true
 		if hangs {
