@@ -184,7 +184,7 @@ type StoreInfoResponse struct {
 	Incarnation  uint64   `json:"incarnation"`
 	Leader       string   `json:"leader"` // node name; empty while there is none
 	Term         uint64   `json:"term"`
-	Asleep       bool     `json:"asleep,omitempty"` // nobody uses the store, so it has no leader; a write wakes it
+	Asleep       bool     `json:"asleep,omitempty"` // the store is closed until its next write; Leader is where it will wake
 	Node         string   `json:"node"`             // the node that answered
 	Members      []string `json:"members"`
 	Readers      []string `json:"readers,omitempty"` // nodes whose replicas never vote
@@ -349,6 +349,10 @@ type NodeInfo struct {
 	// Reader says that the node never votes. LagMS is the age of the oldest write that it lacks.
 	Reader bool  `json:"reader,omitempty"`
 	LagMS  int64 `json:"lag_ms,omitempty"`
+	// Verified is the node's oldest verification: each of its replicas was verified or created since.
+	// VerifyEveryMS is the interval of its patrol; 0: it has none.
+	Verified      time.Time `json:"verified,omitzero"`
+	VerifyEveryMS int64     `json:"verify_every_ms,omitempty"`
 }
 
 // ClusterInfoResponse says who is here.
@@ -418,8 +422,8 @@ type StoreLeader struct {
 	Previous  string    `json:"previous,omitempty"`
 	Reason    string    `json:"reason,omitempty"`  // why the last change happened
 	Dropped   bool      `json:"dropped,omitempty"` // among changes: the store is gone
-	// Asleep: nobody uses the store, so it needs no leader. Its next write wakes it. Since is when it
-	// fell asleep; that, Term and Elections are zero where they are not at hand.
+	// Asleep: the store is closed until its next write. Leader is its home, the node at which it will
+	// wake. Since is when it fell asleep; that, Term and Elections are zero where they are not at hand.
 	Asleep bool `json:"asleep,omitempty"`
 }
 

@@ -53,14 +53,15 @@ const (
 	AlertTrouble         = "not_serving"     // something keeps a node from serving, such as another one with its disk
 	AlertClocks          = "clock_wrong"
 	AlertCertificate     = "certificate_ends"
-	AlertHub             = "hub_lost"    // a node has no connection to the hub whose clients it is to serve
-	AlertBackup          = "backup_late" // a store lacks a backup that is expected
+	AlertHub             = "hub_lost"          // a node has no connection to the hub whose clients it is to serve
+	AlertBackup          = "backup_late"       // a store lacks a backup that is expected
+	AlertVerification    = "verification_late" // a node's patrol is overdue
 )
 
 // AlertKinds are all kinds, the worst first.
 var AlertKinds = []string{
 	AlertNoLeader, AlertFull, AlertDiffering, AlertDamaged, AlertDisk, AlertNodeLost, AlertTrouble, AlertUnderReplicated, AlertBehind, AlertClocks, AlertCertificate, AlertHub,
-	AlertBackup, AlertMigration, AlertConcentration, AlertVersions,
+	AlertBackup, AlertVerification, AlertMigration, AlertConcentration, AlertVersions,
 }
 
 // Alert is something that a person should look at.
@@ -120,6 +121,8 @@ type BalanceResponse struct {
 	Reply
 	Planned bool   `json:"planned,omitempty"`
 	Moves   []Move `json:"moves"`
+	// Homes counts the sleeping stores that get another home. Moves ends with up to 1,000 of them.
+	Homes int `json:"homes,omitempty"`
 	// Reason says why none moves now though some should; empty: nothing is in the way.
 	Reason string `json:"reason,omitempty"`
 }

@@ -83,6 +83,7 @@ var Verbs = []Verb{
 	{ClusterStore, ClassRead, "leaders", "", TypeLeaders, "M"},
 	{ClusterStore, ClassRead, "health", "", TypeHealth, "M"},
 	{ClusterStore, ClassWrite, "transfer", "<store>", TypeTransfer, ""},
+	{ClusterStore, ClassWrite, "verify", "<store>", TypeVerify, ""},
 	{ClusterStore, ClassWrite, "add", "<node>", TypeMember, ""},
 	{ClusterStore, ClassWrite, "replace", "<node>", TypeMember, ""},
 	{ClusterStore, ClassWrite, "remove", "<node>", TypeMember, ""},

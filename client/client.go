@@ -157,3 +157,9 @@ func (c *Client) LeadersSince(ctx context.Context, r api.LeadersRequest) (*api.L
 func (c *Client) Transfer(ctx context.Context, store, to string) (*api.TransferResponse, error) {
 	return call[api.TransferResponse](ctx, c, request{subject: c.subjects.Write(api.ClusterStore, "transfer", store), body: api.TransferRequest{To: to}, try: adminTry})
 }
+
+// Verify has every replica of the store verified, and repaired if it is damaged. It returns within
+// seconds: repeat it with the reply's Run until the reply is Done.
+func (c *Client) Verify(ctx context.Context, store string, r api.VerifyRequest) (*api.VerifyResponse, error) {
+	return call[api.VerifyResponse](ctx, c, request{subject: c.subjects.Write(api.ClusterStore, "verify", store), body: r, try: adminTry})
+}

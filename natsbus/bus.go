@@ -146,6 +146,7 @@ const (
 	askSubmission = "submission" // what do you know of a submission?
 	askActivity   = "activity"   // how busy were you?
 	askDrained    = "drained"    // wait while the store sleeps, and has nothing for a fetch
+	askVerify     = "verify"     // verify your replica of a store, or say how far that is
 	askTicket     = "ticket"     // whose ticket is this? Forget it
 )
 
@@ -164,6 +165,7 @@ func (b *Bus) Serve(backend Backend) error {
 		n.peers.Answer(askActivity, n.onActivity),
 		n.peers.Answer(askTicket, n.onTicket),
 		b.OnQuestion(askDrained, n.onDrained),
+		b.OnQuestion(askVerify, n.onVerify),
 		n.routes.Serve(backend.Directory, backend.Config, func() {
 			for _, s := range backend.Stores.List() {
 				b.OnArrived(s)

@@ -14,10 +14,10 @@ import (
 )
 
 // writeCluster is where es.cluster.write.… enters: quorate cluster add, remove, drain, transfer and
-// so on. All but a transfer take the route of the store config.
+// so on. All but transfer and verify take the route of the store config.
 func (ws *writes) writeCluster(r *request) {
-	if r.verb.has(unrouted) {
-		r.spawn(func() { ws.leaderships.replyTransfer(r) })
+	if r.verb.unrouted != nil {
+		r.spawn(func() { r.verb.unrouted(ws, r) })
 	} else if to := ws.routes.Get(api.ConfigStore); to != nil {
 		ws.write(r, to)
 	} else {

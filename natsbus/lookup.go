@@ -27,6 +27,17 @@ func (n *node) storeNotFound(store string) *api.Error {
 	return api.ErrStoreNotFound.With("there is no store %q; create it: nats req %s ''", store, n.subjects.Write(api.ConfigStore, "put", store))
 }
 
+// checkStoreOf checks the store's name in es.cluster.write.<verb>.<store>, which may be config.
+func (n *node) checkStoreOf(verb, store string) *api.Error {
+	switch store {
+	case "":
+		return api.ErrBadName.With("the store name is missing; put it behind the verb: %s.<store>", n.subjects.Write(api.ClusterStore, verb, ""))
+	case api.ConfigStore:
+		return nil
+	}
+	return api.CheckStoreName(store)
+}
+
 // store returns the open store. It waits for one that was created a moment ago.
 func (n *node) store(ctx context.Context, name string) (*stores.Store, *api.Error) {
 	be := n.backend.Load()
@@ -59,6 +70,9 @@ func (n *node) noMajority(store string) (why string, lost bool) {
 	}
 	return "", false
 }
+
+// home returns the name of the node at which the store will wake, or "" if it cannot.
+func (n *node) home(store string) string { return n.backend.Load().Overview.Homes.Of(store) }
 
 // explain adds the cause to a refusal that a store without a majority has led to. The code stays
 // the same.

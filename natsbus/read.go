@@ -44,13 +44,15 @@ func (rs *reads) read(r *request) {
 	}
 }
 
-// readInfo adds which node has answered.
+// readInfo adds which node has answered, and the home of a store that sleeps.
 func (rs *reads) readInfo(r *request) {
 	plainRead(func(s *stores.Store, ctx context.Context, q api.InfoRequest) (*api.StoreInfoResponse, *api.Error) {
 		v, err := s.Info(ctx, q)
 		if err == nil {
-			why, _ := rs.noMajority(s.Name())
-			v.Node, v.Asleep = rs.name, v.Asleep && why == ""
+			if v.Node = rs.name; v.Asleep {
+				v.Leader = rs.home(s.Name())
+				v.Asleep = v.Leader != ""
+			}
 		}
 		return v, err
 	}, nil).read(rs, r)

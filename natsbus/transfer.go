@@ -45,13 +45,8 @@ func (ls *Leaderships) Move(ctx context.Context, store, to string) error {
 func (ls *Leaderships) transferTo(ctx context.Context, store, to string, near bool) (*api.TransferResponse, *api.Error) {
 	ctx, cancel := context.WithTimeout(ctx, writeTimeout)
 	defer cancel()
-	if store == "" {
-		return nil, api.ErrBadName.With("the store name is missing; put it behind the verb: %s.<store>", ls.subjects.Write(api.ClusterStore, "transfer", ""))
-	}
-	if store != api.ConfigStore {
-		if err := api.CheckStoreName(store); err != nil {
-			return nil, err
-		}
+	if err := ls.checkStoreOf("transfer", store); err != nil {
+		return nil, err
 	}
 	s, aerr := ls.store(ctx, store)
 	if aerr != nil {
@@ -94,6 +89,9 @@ func (ls *Leaderships) transferTo(ctx context.Context, store, to string, near bo
 		if err != nil {
 			return nil, api.ErrOutcomeUnknown.With("%s gave up store %s, but no new leader is known yet; it will be shortly; look at cluster.read.leaders before you transfer again", raftnode.ServerName(from), store)
 		}
+		if target == from && view.Leader != target { // it was falling asleep, and has woken at its home
+			return ls.transferTo(ctx, store, to, near)
+		}
 		if ls.routes.Owns(ctx, view.Leader, storeOf(s)) && stillLeads(ctx, s, view) {
 			break
 		}
@@ -104,6 +102,7 @@ func (ls *Leaderships) transferTo(ctx context.Context, store, to string, near bo
 			return nil, api.ErrOutcomeUnknown.With("store %s is led by %s now, which does not take its requests yet; look at cluster.read.leaders before you transfer again", store, raftnode.ServerName(view.Leader))
 		}
 	}
+	ls.backend.Load().Overview.Homes.Assign(ctx, store, raftnode.ServerName(view.Leader))
 	return &api.TransferResponse{
 		Reply: api.Reply{Type: api.TypeTransfer}, Store: store, From: raftnode.ServerName(from), Leader: raftnode.ServerName(view.Leader), Term: view.Term,
 	}, nil

@@ -12,10 +12,11 @@ import (
 // verb is what a node knows of one request. api.Verbs has its name and its roles, and api/retry.go
 // says whether a write may be sent twice. The zero value is a verb that does not exist.
 type verb struct {
-	// One of these is set, by the class, unless the verb is unrouted. read replies; the others decode.
-	read   func(*reads, *request)
-	write  writeDecoder
-	submit func(*request) (id string, _ api.StoreChange, _ *api.Error)
+	// One of these is set. read and unrouted reply; the others decode.
+	read     func(*reads, *request)
+	unrouted func(*writes, *request) // a write that the client's node carries out
+	write    writeDecoder
+	submit   func(*request) (id string, _ api.StoreChange, _ *api.Error)
 
 	traits trait
 	work   int // bytes that a read needs at most; 0: pageWork
@@ -33,7 +34,6 @@ const (
 	fetchesEvents                   // it may wait for long, like a read
 	settles                         // an ack or a nack. They come in crowds, which the subscription bounds
 	audited                         // it has effects outside the store; requests of admins are audited anyway
-	unrouted                        // a write that the client's node carries out
 )
 
 func (v verb) has(t trait) bool { return v.traits&t != 0 }
@@ -137,7 +137,8 @@ func init() {
 		{config, r, "users"}:      configRead(nameless(users), nil).needs(longList),
 		{config, r, "whoami"}:     {read: (*reads).readWhoami},
 
-		{cluster, w, "transfer"}: {traits: unrouted},
+		{cluster, w, "transfer"}: {unrouted: func(ws *writes, r *request) { ws.leaderships.replyTransfer(r) }},
+		{cluster, w, "verify"}:   {unrouted: (*writes).replyVerify},
 		{cluster, w, "add"}:      changesMembers,
 		{cluster, w, "replace"}:  changesMembers,
 		{cluster, w, "remove"}:   changesMembers,

@@ -17,7 +17,7 @@ type verdict struct {
 
 // choose decides for a group from the answers of its members, this one's own among them: with an
 // answer from a majority, and no leader, the replica with the best log campaigns, and among
-// equals the most willing. Otherwise the members take turns by the store's number (see turns).
+// equals the most willing. Otherwise the members take turns by the store's number (see Turns).
 func choose(members []string, store uint64, self string, answers []replicaStatus) verdict {
 	open, newest, leader := 0, uint64(0), replicaStatus{}
 	var own replicaStatus
@@ -40,7 +40,7 @@ func choose(members []string, store uint64, self string, answers []replicaStatus
 	if open < majority(len(members)) || len(members) == 0 {
 		return verdict{}
 	}
-	order := turns(members, store)
+	order := Turns(members, store)
 	var v verdict
 	var best *replicaStatus
 	for i := range answers {
@@ -56,7 +56,7 @@ func choose(members []string, store uint64, self string, answers []replicaStatus
 			continue
 		}
 		if best == nil || cmp.Or(cmp.Compare(a.lastTerm, best.lastTerm), cmp.Compare(a.lastIndex, best.lastIndex),
-			a.will-best.will, slices.Index(order, best.member)-slices.Index(order, a.member)) > 0 {
+			cmp.Compare(a.will, best.will), slices.Index(order, best.member)-slices.Index(order, a.member)) > 0 {
 			best = a
 		}
 	}
@@ -66,12 +66,15 @@ func choose(members []string, store uint64, self string, answers []replicaStatus
 	return v
 }
 
-// turns orders the members for a store: which is first goes round with the store's number, and so
+// Turns orders the members for a store: which is first goes round with the store's number, and so
 // does, among the stores that have the same first, which of the others is next. So leaderships
 // spread over all nodes, and those of a node that dies over all the others.
-func turns(members []string, store uint64) []string {
+func Turns(members []string, store uint64) []string {
 	sorted := slices.Sorted(slices.Values(members))
 	n := uint64(len(sorted))
+	if n == 0 {
+		return nil
+	}
 	order := rotate(sorted, store%n)
 	if n > 2 {
 		rotate(order[1:], store/n%(n-1))

@@ -52,7 +52,7 @@ func TestTurns(t *testing.T) {
 		members := []string{"c", "a", "b", "e", "d"}[:n]
 		first, second := map[string]int{}, map[[2]string]int{}
 		for store := range uint64(120) {
-			order := turns(members, store)
+			order := Turns(members, store)
 			if !slices.Equal(slices.Sorted(slices.Values(order)), slices.Sorted(slices.Values(members))) {
 				t.Fatalf("%v: store %d has the order %v", members, store, order)
 			}

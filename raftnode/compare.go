@@ -37,11 +37,15 @@ type Comparable interface {
 
 // Place is where replicas may differ.
 type Place struct {
-	Entry bool   // an entry of the log that this replica has applied; else an item of the machine
-	At    uint64 // its index, or the item's position
+	Entry  bool   // an entry of the log that this replica has applied; else an item of the machine
+	Digest bool   // the machine's state beside its items; see Digestible
+	At     uint64 // its index, or the item's position
 }
 
 func (p Place) String() string {
+	if p.Digest {
+		return "the state beside the events"
+	}
 	if p.Entry {
 		return fmt.Sprintf("entry %d", p.At)
 	}
@@ -87,6 +91,9 @@ const (
 	flagEntries = 1 << 0 // of the log, and not of the machine
 	flagDoubt   = 1 << 1 // others have something else here: the member should look for itself
 	flagItem    = 1 << 2 // the item's bytes behind from, and no checksum; part of them, if they are many
+	// Compat 0.3.0: its nodes ignore these two. They wake, and answer no digest.
+	flagDoze   = 1 << 3 // a replica that sleeps answers without waking
+	flagDigest = 1 << 4 // the machine's digest, if after is its last applied entry; limit is 0
 )
 
 type sumsQuestion struct {
@@ -109,13 +116,20 @@ const (
 )
 
 // answerSums is the handler of methodSums.
-func (n *Node) answerSums(body []byte) ([]byte, error) {
+func (n *Node) answerSums(ctx context.Context, body []byte) ([]byte, error) {
 	s := scanner{rest: body}
 	q := sumsQuestion{key: s.text(), flags: s.number(), after: s.number(), limit: s.number(), from: s.number(), to: s.number()}
 	if err := s.end(); err != nil {
 		return nil, err
 	}
-	g, _ := n.wanted(q.key)
+	var g *Group
+	if q.flags&flagDoze != 0 {
+		var done func()
+		g, done = n.readable(ctx, q.key)
+		defer done()
+	} else {
+		g, _ = n.wanted(q.key)
+	}
 	if g == nil {
 		return nil, fmt.Errorf("group %q is not open here", q.key)
 	}
@@ -136,6 +150,9 @@ func (n *Node) answerSums(body []byte) ([]byte, error) {
 		return append([]byte{0}, item[:min(len(item), itemPart)]...), err
 	}
 	b := binary.AppendUvarint(nil, g.compared.note(q.from, q.to))
+	if q.flags&flagDigest != 0 {
+		return g.answerDigest(ctx, b, q.after)
+	}
 	if q.limit == 0 { // the asker has compared all there is
 		return b, g.compared.save(g.store)
 	}
@@ -199,7 +216,11 @@ func (a *memberSums) at(i int) uint32 {
 
 // askSums asks members at the same time.
 func (g *Group) askSums(ctx context.Context, members []string, q sumsQuestion) []memberSums {
-	ctx, cancel := context.WithTimeout(ctx, compareWait)
+	wait := compareWait
+	if q.flags&flagDigest != 0 {
+		wait = digestWait
+	}
+	ctx, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()
 	q.key = g.key
 	body := q.encode()
@@ -292,17 +313,19 @@ func (g *Group) Judge(ctx context.Context, p Place) (Verdict, error) {
 		return Undecided, ErrClosed
 	}
 	defer g.inflight.Done()
+	if p.Digest {
+		return g.judgeDigest(ctx)
+	}
 	own := uint32(0)
 	sums, damage := g.sums(p.Entry, p.At-1, 1)
 	if len(sums) > 0 && damage == nil {
 		own = sums[0]
 	}
-	voters := g.Members()
 	q := sumsQuestion{after: p.At - 1, limit: 1}
 	if p.Entry {
 		q.flags = flagEntries
 	}
-	answers := g.askSums(ctx, g.others(voters), q)
+	answers := g.askSums(ctx, g.others(g.Members()), q)
 	if damage != nil && !p.Entry && g.heal(ctx, p, answers) {
 		g.suspect()
 		return Sound, nil
@@ -310,16 +333,12 @@ func (g *Group) Judge(ctx context.Context, p Place) (Verdict, error) {
 	if own == 0 && damage == nil { // it is behind, or has cut that off: nothing here is wrong
 		return Sound, nil
 	}
-	var others []uint32
-	for i := range answers {
-		others = append(others, answers[i].at(0))
-	}
-	verdict := judge(own, slices.Contains(voters, g.node.ServerID()), others, len(voters))
+	verdict := g.verdictOn(own, answers, 0)
 	if verdict == Sound {
 		var wrong []string
-		for i, sum := range others {
-			if sum != own && (sum != 0 || answers[i].err == nil) {
-				wrong = append(wrong, answers[i].id)
+		for _, a := range answers {
+			if sum := a.at(0); sum != own && (sum != 0 || a.err == nil) {
+				wrong = append(wrong, a.id)
 			}
 		}
 		q.flags |= flagDoubt

@@ -50,10 +50,10 @@ func appendStatus(b []byte, key string, s replicaStatus) []byte {
 	if s.candidate {
 		flags |= flagCandidate
 	}
-	if s.will > 0 || s.waking {
+	if s.will == Eager || s.waking {
 		flags |= flagEager
 	}
-	if s.will < 0 {
+	if s.will == Shy {
 		flags |= flagShy
 	}
 	b = append(b, flags)
@@ -84,9 +84,9 @@ func decodeStatuses(raw []byte) ([]keyedStatus, error) {
 		case !k.s.open:
 			k.s.waking = flags&flagEager != 0
 		case flags&flagEager != 0:
-			k.s.will = 1
+			k.s.will = Eager
 		case flags&flagShy != 0:
-			k.s.will = -1
+			k.s.will = Shy
 		}
 		out = append(out, k)
 	}
@@ -131,7 +131,7 @@ type replicaStatus struct {
 	member    string
 	open      bool
 	waking    bool   // is about to be open
-	will      int    // to lead after a wake: 1 if it led last, -1 if its node should not
+	will      Will   // to lead after a wake
 	leads     bool   // was elected, whether it serves yet or not
 	campaigns bool   // is a candidate, or was elected
 	candidate bool   // is a candidate
@@ -151,10 +151,8 @@ func (g *Group) status() replicaStatus {
 		s.term = view.Term
 	}
 	if owner := g.node.sleeper.Load(); owner != nil && g.wakes() {
-		if g.node.stops.Load() || !(*owner).MayLead(g.cfg.ID) {
-			s.will = -1
-		} else if g.sleep.last.Leader == s.member {
-			s.will = 1
+		if s.will = Shy; !g.node.stops.Load() {
+			s.will = (*owner).Will(g.cfg.ID)
 		}
 	}
 	s.lastTerm = g.entryTerm(s.lastIndex)

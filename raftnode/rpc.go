@@ -24,7 +24,7 @@ const (
 	methodOwner        byte = 13 // call: see CallOwner
 	methodReady        byte = 14 // call: see sleep.go
 	methodAsleep       byte = 15 // call: the same
-	methodRequestSleep byte = 16 // message: a group's key; see Group.RequestSleep
+	methodRequestSleep byte = 16 // message: see Group.RequestSleep
 	methodVerify       byte = 17 // call: see verify.go
 )
 
@@ -54,7 +54,7 @@ func (n *Node) handleCall(ctx context.Context, from string, method byte, body []
 	case methodVerify:
 		return nil, n.answerVerify(ctx, body)
 	case methodSums:
-		return n.answerSums(body)
+		return n.answerSums(ctx, body)
 	case methodReady, methodAsleep:
 		return nil, n.answerSleep(from, method, body)
 	case methodOwner:
@@ -94,9 +94,7 @@ func (n *Node) handleMessage(from string, method byte, body []byte) {
 			g.leaderResigned(from)
 		}
 	case methodRequestSleep:
-		if g, owner := n.group(string(body)), n.sleeper.Load(); g != nil && owner != nil {
-			(*owner).RequestSleep(g.cfg.ID)
-		}
+		n.onRequestSleep(string(body))
 	default:
 		n.cfg.Logger.Warn("unknown message from a peer: it is of another version", "peer", from, "method", method)
 	}

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -25,6 +26,9 @@ type Sleeper interface {
 	// Wake has a replica opened if it is closed, and Group.Wake called. It does not wait, and
 	// reports whether there is such a replica.
 	Wake(id wal.GroupID) bool
+	// Doze returns when a closed replica is open for reads, or cannot be. It stays open until done
+	// is called.
+	Doze(ctx context.Context, id wal.GroupID) (done func())
 	// Ready returns nil if the replica could be closed now, and was unused for about so long.
 	Ready(id wal.GroupID, unused time.Duration) error
 	// Sleep closes the replica if Group.FallAsleep agrees, or if the note lists it as absent and
@@ -32,11 +36,20 @@ type Sleeper interface {
 	Sleep(id wal.GroupID, note *Note)
 	// Spent reports whether this node refuses entries for lack of room, and so cannot catch up.
 	Spent() bool
-	// RequestSleep is told that another member wants the group to sleep soon.
-	RequestSleep(id wal.GroupID)
-	// MayLead reports whether this node should lead the group when it wakes.
-	MayLead(id wal.GroupID) bool
+	// RequestSleep is told that another member wants the group to sleep once it is unused for so long.
+	RequestSleep(id wal.GroupID, unused time.Duration)
+	// Will returns how much this node should want to lead the group when it wakes.
+	Will(id wal.GroupID) Will
 }
+
+// Will decides which of the replicas with the best log campaigns after a wake.
+type Will int8
+
+const (
+	Shy Will = iota - 1 // its node should lead nothing
+	Willing
+	Eager // its node is the group's home
+)
 
 // SetSleeper names the owner. Without one no group sleeps.
 func (n *Node) SetSleeper(s Sleeper) { n.sleeper.Store(&s) }
@@ -117,10 +130,25 @@ func (g *Group) wakes() bool {
 	return g.sleep.last != nil && g.raft.CurrentTerm() <= g.sleep.last.Term+1 && g.Leadership().Changes == 0
 }
 
-// RequestSleep asks the group's leader to let it sleep soon.
-func (g *Group) RequestSleep() {
+// RequestSleep asks the group's leader to let it sleep once it is unused for so long.
+//
+// The message is the group's key, then a space and the time if that is a second or more.
+// Compat 0.3.0: its nodes ignore a message with a time.
+func (g *Group) RequestSleep(unused time.Duration) {
+	message := g.key
+	if unused >= time.Second {
+		message += " " + unused.String()
+	}
 	if view := g.Leadership(); view.Role == Follower && view.Leader != "" {
-		g.node.send(view.Leader, methodRequestSleep, []byte(g.key))
+		g.node.send(view.Leader, methodRequestSleep, []byte(message))
+	}
+}
+
+func (n *Node) onRequestSleep(message string) {
+	key, text, _ := strings.Cut(message, " ")
+	unused, _ := time.ParseDuration(text) // 0 without one
+	if g, owner := n.group(key), n.sleeper.Load(); g != nil && owner != nil {
+		(*owner).RequestSleep(g.cfg.ID, unused)
 	}
 }
 

@@ -17,10 +17,11 @@ type owner struct {
 	off   bool
 }
 
-func (o *owner) Ready(wal.GroupID, time.Duration) error { return nil }
-func (o *owner) Spent() bool                            { return false }
-func (o *owner) RequestSleep(wal.GroupID)               {}
-func (o *owner) MayLead(wal.GroupID) bool               { return true }
+func (o *owner) Ready(wal.GroupID, time.Duration) error   { return nil }
+func (o *owner) Spent() bool                              { return false }
+func (o *owner) RequestSleep(wal.GroupID, time.Duration)  {}
+func (o *owner) Doze(context.Context, wal.GroupID) func() { return func() {} }
+func (o *owner) Will(wal.GroupID) Will                    { return Willing }
 
 func (o *owner) Wake(wal.GroupID) bool {
 	go o.replica(false) // ends when it is open

@@ -146,8 +146,10 @@ func (ns notes) canCatchUp(serverID string) bool {
 	return ns.cfg.Node.Reaches(serverID) && (ns.cfg.Disk == nil || !ns.cfg.Disk(serverID).Spent())
 }
 
+func (ns notes) policy() sleepPolicy { return sleepPolicy{ns.cfg.SleepAfter, !ns.many.Load()} }
+
 // mustWake reports whether a replica has to wake though its note counts.
 func (ns notes) mustWake(n *note) bool {
-	return !ns.cfg.maySleep() || !n.files.areIn(ns.folders.of(n.spec.Group())) ||
+	return ns.policy().keepsAwake() || !n.files.areIn(ns.folders.of(n.spec.Group())) ||
 		ns.isDue(n.spec.Name, n.summary, 0) || slices.ContainsFunc(n.Absent, ns.canCatchUp)
 }

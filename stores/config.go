@@ -41,11 +41,13 @@ type Config struct {
 	// OnArrived is told of a replica that was open already, and takes part from now on: it was being
 	// copied to this node, or dozed. Its leaderships are told from then on.
 	OnArrived func(*Store)
-	// SleepAfter is how long a store is unused before it sleeps; 0: by the number of stores, below
-	// 0: none does.
+	// SleepAfter is how long a store is unused before it sleeps; 0: see sleepPolicy, below 0: none
+	// does.
 	SleepAfter time.Duration
-	// MayLead reports whether this node should lead a store when it wakes; nil: yes.
-	MayLead func(store string) bool
+	// VerifyEvery is how often the patrol verifies each replica; 0: the constant, below 0: never.
+	VerifyEvery time.Duration
+	// Will returns how much this node should want to lead a store when it wakes; nil: as any other.
+	Will func(store string) raftnode.Will
 	// Withdraw is called before a store that this node leads falls asleep. With an error it does not.
 	// undo is called in any case, after the replica was closed or has stayed awake.
 	Withdraw func(*Store) (undo func(), err error)
@@ -68,6 +70,9 @@ func (c *Config) setDefaults() {
 	if c.Now == nil {
 		c.Now = time.Now
 	}
+	if c.VerifyEvery == 0 {
+		c.VerifyEvery = VerifyEvery
+	}
 	if c.Stamp == nil {
 		c.Stamp = c.Now
 	}
@@ -87,4 +92,5 @@ func (c *Config) host() *replica.Host {
 	return h
 }
 
+// maySleep reports whether a store can sleep at all, if only because a node is short of files.
 func (c *Config) maySleep() bool { return c.SleepAfter >= 0 }

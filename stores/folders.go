@@ -143,8 +143,8 @@ func (f *folders) setAside(folder string) error {
 
 // putInPlace replaces a damaged replica by its copy.
 func (f *folders) putInPlace(id wal.GroupID, damage error) error {
-	if why := filepath.Join(f.of(id), replica.DamagedFile); !exists(why) { // it was met when the replica was opened
-		if err := os.WriteFile(why, []byte(damage.Error()), 0o640); err != nil {
+	if why := filepath.Join(f.of(id), replica.DamagedFile); !exists(why) { // it was met when the replica was opened, or the folder is gone
+		if err := errors.Join(os.MkdirAll(f.of(id), 0o750), os.WriteFile(why, []byte(damage.Error()), 0o640)); err != nil {
 			return err
 		}
 	}

@@ -18,7 +18,9 @@ import (
 
 // Manager opens, closes and sets aside the stores of one node.
 type Manager struct {
-	DataDisk *replica.Space
+	DataDisk      *replica.Space
+	Patrol        *Patrol
+	Verifications *Verifications
 
 	*table
 	cfg     Config
@@ -59,13 +61,15 @@ func NewManager(cfg Config) *Manager {
 	ctx, cancel := context.WithCancel(context.Background())
 	files := int(min(descriptorLimit(), mostFiles))
 	m := &Manager{
-		table: newTable(ctx, cfg.Node.ServerID(), files), cfg: cfg, host: cfg.host(), cancel: cancel,
+		table: newTable(ctx, files), cfg: cfg, host: cfg.host(), cancel: cancel,
 		folders: &folders{data: cfg.Dir, now: cfg.Now, started: cfg.Now()}, leaders: leaders{cfg.Node, cfg.Peers},
 		stats: SleepStats{WakeTimes: new(timing.Histogram)},
 	}
 	m.DataDisk = m.host.Space
 	m.files.Store(int64(files))
 	m.sleeper, m.intake, m.repairer = sleeper{m}, intake{m}, repairer{m}
+	m.Patrol = &Patrol{m: m, kick: make(chan struct{}, 1)}
+	m.Verifications = &Verifications{m: m, turns: make(chan struct{}, checksAtOnce), runs: map[runKey]*verification{}}
 	m.notes = notes{table: m.table, cfg: &m.cfg, folders: m.folders}
 	m.room = room{table: m.table, space: m.DataDisk, leaders: m.leaders}
 	cfg.Node.SetRoom(raftnode.Room{Tight: m.DataDisk.Tight, Entry: m.room.admitEntry, State: m.room.admitState})
@@ -99,27 +103,42 @@ func (m *Manager) Wait(ctx context.Context, name string, incarnation uint64) (*S
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for {
+		var s *Store
 		var err error
-		switch sl := m.slots[name]; {
-		case sl == nil || sl.spec.Incarnation < incarnation:
+		sl := m.slots[name]
+		if sl == nil || sl.spec.Incarnation < incarnation {
 			err = m.waitLocked(ctx, m.recorded.Next())
+		} else if s, err = m.openLocked(ctx, sl); err == ErrElsewhere && sl.wants.has(dropped) {
+			continue
+		}
+		if errors.Is(err, raftnode.ErrClosed) {
+			return nil, ErrElsewhere
+		} else if s != nil || err != nil {
+			return s, err
+		}
+	}
+}
+
+// openLocked is Wait for the store of a slot. It releases mu while it waits.
+func (t *table) openLocked(ctx context.Context, sl *slot) (*Store, error) {
+	for {
+		switch {
+		case sl.wants.has(dropped):
+			return nil, ErrElsewhere
 		case sl.phase.serves():
 			return sl.open, nil
 		case sl.phase == failed || sl.phase == damaged:
 			return nil, sl.failure.Err
 		case !sl.isConfig() && (!sl.here || sl.arrival != nil):
 			return nil, ErrElsewhere
-		default:
-			was := sl.phase
-			sl.reads++
-			m.planLocked(sl)
-			err = m.awaitLocked(ctx, sl, func() bool { return sl.phase != was || !sl.here || sl.wants.has(dropped) })
-			sl.reads--
-			m.planLocked(sl)
 		}
-		if errors.Is(err, raftnode.ErrClosed) {
-			return nil, ErrElsewhere
-		} else if err != nil {
+		was := sl.phase
+		sl.reads++
+		t.planLocked(sl)
+		err := t.awaitLocked(ctx, sl, func() bool { return sl.phase != was || !sl.here || sl.wants.has(dropped) })
+		sl.reads--
+		t.planLocked(sl)
+		if err != nil {
 			return nil, err
 		}
 	}

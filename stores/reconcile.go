@@ -36,6 +36,11 @@ func (m *Manager) Reconcile(want []replica.Spec) {
 	names, err := m.folders.names() // one look at the disk for all stores
 	m.follow(want, gone, func(id wal.GroupID) bool { return names[id.String()] || err != nil && exists(m.folders.of(id)) })
 	m.scrubber.LookAside() // streams may have been erased while this node was down
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if !m.closed() {
+		m.wg.Go(func() { m.Patrol.run(m.ctx) }) // ends with Close
+	}
 }
 
 // Follow is Reconcile when these stores are all that have changed since, and these names are gone.
@@ -82,6 +87,7 @@ func (m *Manager) follow(changed []replica.Spec, gone []string, onDisk func(wal.
 			sl.notify()
 		}
 	}
+	m.countStoresLocked()
 	m.recorded.Notify()
 	for _, sl := range drops { // before another store of its name opens, so that no majority has both
 		m.awaitLocked(context.Background(), sl, func() bool { return sl.phase == absent && !sl.busy })
@@ -91,6 +97,18 @@ func (m *Manager) follow(changed []replica.Spec, gone []string, onDisk func(wal.
 		m.notes.setAlarms(sl, sl.spec, m.notes.readNote(sl.spec))
 	}
 	m.locateAll(claimed, onDisk)
+}
+
+// countStoresLocked wakes all stores once the cluster has so few that none is to sleep.
+func (m *Manager) countStoresLocked() {
+	many := len(m.byID) > fewStores
+	if m.many.Swap(many) && m.notes.policy().keepsAwake() {
+		for _, sl := range m.byID {
+			if sl.sleeps() {
+				m.wantLocked(sl, wakeLater)
+			}
+		}
+	}
 }
 
 // openAtOnce is how many replicas Follow waits for. The others are opened in the background, or when
@@ -104,7 +122,7 @@ func (m *Manager) locateAll(claimed []*slot, onDisk func(wal.GroupID) bool) {
 	for _, sl := range claimed {
 		var n *note
 		found := onDisk != nil && onDisk(sl.spec.Group())
-		if found && sl.here && m.cfg.maySleep() {
+		if found && sl.here && !m.notes.policy().keepsAwake() {
 			n = m.notes.readNote(sl.spec)
 		}
 		if (sl.here || found) && !m.closed() {

@@ -18,19 +18,14 @@ import (
 // A store that is not used is closed on all its nodes. Its leader's node decides; wake.go opens it
 // again. See DESIGN.md, "Stores that sleep".
 const (
-	sleepAfter = time.Minute
-	// Beyond manyStores it is sleepSooner: Go gives back little of what many open ones have taken.
-	manyStores    = 100
-	sleepSooner   = 10 * time.Second
-	dozeFor       = time.Second // after its last read, a replica stays open while its store sleeps
-	sweepEvery    = time.Second
-	inTheWayAfter = 100 * time.Millisecond // see usage.inTheWay
+	sweepEvery = time.Second
+	tryAtLeast = time.Minute // between two tries to put an unused store to sleep
 )
 
 // usage is what decides when a replica sleeps, beside replica.Replica.Unused.
 type usage struct {
 	background atomic.Bool   // it was woken for no request, and counts in load.background
-	inTheWay   atomic.Bool   // a member is short of files, or has a backlog
+	requested  atomic.Int64  // a member wants it to sleep once it is unused for so long; 0: none does
 	applied    atomic.Uint64 // see noticeWrites
 	needed     atomic.Int64  // how long it must be unused, as the last sweep has found
 	again      time.Time     // no try before; only the step sleep uses it
@@ -61,32 +56,31 @@ func (z sleeper) run() {
 
 // sweep queues the stores whose time it is to sleep. It reports whether the node is short of files.
 func (z sleeper) sweep() (short bool) {
-	m, now := z.m, clocks{stamp: z.m.cfg.Stamp()}
+	m, now, policy := z.m, clocks{stamp: z.m.cfg.Stamp()}, z.m.notes.policy()
 	m.mu.Lock()
-	after := cmp.Or(m.cfg.SleepAfter, sleepAfter)
-	if len(m.byID) > manyStores {
-		after = cmp.Or(m.cfg.SleepAfter, sleepSooner)
-	}
 	now.uptime = m.uptimeLocked()
 	crowded := (m.queue.isDue(alarms, now) || m.queue.isDue(backlog, now)) && m.background.Load() >= maxBackground/2
 	open := slices.DeleteFunc(m.openInLocked(dozing, awake), func(s *Store) bool { return s.Name() == api.ConfigStore })
+	surplus := policy.surplus(m.countLocked(awake))
 	m.mu.Unlock()
 	for _, s := range open {
 		z.noticeWrites(s)
 	}
 	tooMany := len(open) - int(m.files.Load())/2
-	if tooMany > 0 {
+	if tooMany > 0 || surplus > 0 {
 		slices.SortFunc(open, func(a, b *Store) int { return cmp.Compare(b.Unused(), a.Unused()) })
 	}
 	for i, s := range open {
-		needed := after
+		usual, early := policy.usual(), never // early is this node's own wish
 		if s.Asleep() {
-			needed = dozeFor
+			usual = dozeFor
+		} else if surplus--; surplus >= 0 {
+			early = sleepEarly
 		}
-		inTheWay := i < tooMany || crowded && s.usage.background.Load() && s.Unused() >= sweepEvery
-		if s.usage.inTheWay.Swap(false) || inTheWay {
-			needed = min(needed, inTheWayAfter)
+		if i < tooMany || crowded && s.usage.background.Load() && s.Unused() >= sweepEvery {
+			early = inTheWayAfter
 		}
+		needed := min(usual, early, cmp.Or(time.Duration(s.usage.requested.Swap(0)), never))
 		switch {
 		case s.Unused() < needed || m.closed():
 		case s.Asleep() || m.cfg.maySleep() && s.Leadership().Role == raftnode.Serving:
@@ -96,8 +90,8 @@ func (z sleeper) sweep() (short bool) {
 				m.wantLocked(sl, idle)
 			}
 			m.mu.Unlock()
-		case m.cfg.maySleep() && inTheWay:
-			s.Group.RequestSleep()
+		case m.cfg.maySleep() && s.Unused() >= early:
+			s.Group.RequestSleep(early)
 		}
 	}
 	return tooMany > 0 && m.cfg.maySleep()
@@ -124,7 +118,7 @@ func (z sleeper) try(ctx context.Context, s *Store) {
 		}
 	case time.Now().After(s.usage.again):
 		if err := z.putToSleep(ctx, s, needed); err != nil {
-			s.usage.again = time.Now().Add(min((s.Unused()-needed)/2, sleepAfter))
+			s.usage.again = time.Now().Add(min((s.Unused()-needed)/2, tryAtLeast))
 			s.Log.Debug("the store stays awake", "why", err)
 		}
 	}
@@ -246,6 +240,17 @@ func (z sleeper) Wake(id wal.GroupID) bool {
 	return sl != nil && z.m.wakeAsync(sl)
 }
 
+func (z sleeper) Doze(ctx context.Context, id wal.GroupID) (done func()) {
+	z.m.mu.Lock()
+	defer z.m.mu.Unlock()
+	if sl := z.m.groupLocked(id); sl != nil {
+		if s, _ := z.m.openLocked(ctx, sl); s != nil && sl.phase == dozing {
+			return s.KeepAwake()
+		}
+	}
+	return func() {}
+}
+
 // Ready asks for half of the time only: a follower notices a write a moment after its leader.
 func (z sleeper) Ready(id wal.GroupID, unused time.Duration) error {
 	_, s := z.find(id)
@@ -279,18 +284,21 @@ func (z sleeper) Sleep(id wal.GroupID, note *raftnode.Note) {
 
 func (z sleeper) Spent() bool { return z.m.DataDisk.Now().Spent() }
 
-func (z sleeper) RequestSleep(id wal.GroupID) {
+func (z sleeper) RequestSleep(id wal.GroupID, unused time.Duration) {
 	if _, s := z.find(id); s != nil {
-		s.usage.inTheWay.Store(true)
+		s.usage.requested.Store(int64(max(unused, inTheWayAfter)))
 	}
 }
 
-func (z sleeper) MayLead(id wal.GroupID) bool {
+func (z sleeper) Will(id wal.GroupID) raftnode.Will {
 	name := ""
 	z.m.mu.Lock()
 	if sl := z.m.groupLocked(id); sl != nil {
 		name = sl.spec.Name
 	}
 	z.m.mu.Unlock()
-	return z.m.cfg.MayLead == nil || z.m.cfg.MayLead(name)
+	if z.m.cfg.Will == nil {
+		return raftnode.Willing
+	}
+	return z.m.cfg.Will(name)
 }

@@ -433,47 +433,25 @@ func TestSleepKeepsLagInSight(t *testing.T) {
 	createSubscription(t, c.woken(0, 1), api.SubscriptionConfig{})
 	c.sleep()
 	c.restart()
-	sum, named := c.nodes[0].Sleepers()
+	var sum Sum
+	named := c.nodes[0].Sleepers(func(_ uint64, s Sum) { sum = s })
 	if sum.Events != 1 || sum.Lag != 1 || sum.DiskBytes == 0 || len(named) != 1 || !slices.Equal(named[0].Backlogs, []delivery.Backlog{{Subscription: "mail", Lag: 1}}) {
 		t.Errorf("asleep: %+v, %+v", sum, named)
 	}
 	c.write("orders", "second")
-	if sum, named = c.nodes[0].Sleepers(); sum != (Sum{}) || len(named) > 0 {
-		t.Errorf("awake: %+v, %+v", sum, named)
+	if named = c.nodes[0].Sleepers(func(_ uint64, s Sum) { t.Errorf("awake: %+v", s) }); len(named) > 0 {
+		t.Errorf("awake: %+v", named)
 	}
 }
 
 func TestATallyNamesTheWorstSleepers(t *testing.T) {
-	all, worst := newTally(""), new(slot)
+	all, worst := newTally(), new(slot)
 	all.add(worst, &note{Note: new(raftnode.Note), summary: &summary{Backlogs: []delivery.Backlog{{Parked: 1}}}})
 	for range 5 * maxSleepers {
 		all.add(new(slot), &note{Note: new(raftnode.Note), summary: &summary{Backlogs: []delivery.Backlog{{Lag: 2}}}})
 	}
-	if all.named[worst].Parked != 1 || len(all.named) >= 2*maxSleepers || all.all.Lag != 10*maxSleepers {
-		t.Errorf("%d are named, among them %+v; in all %+v", len(all.named), all.named[worst], all.all)
-	}
-}
-
-func TestSleepKeepsLagInSightWithoutTheLastLeader(t *testing.T) {
-	t.Parallel()
-	c := newSleepers(t, 3, Config{})
-	createSubscription(t, c.write("orders", "second"), api.SubscriptionConfig{})
-	c.sleep()
-	for range 2 {
-		var tellers []int
-		c.await("one node tells of the lag", func() bool {
-			tellers = nil
-			for i, m := range c.nodes {
-				if m == nil {
-					continue
-				}
-				if _, named := m.Sleepers(); len(named) == 1 && len(named[0].Backlogs) == 1 {
-					tellers = append(tellers, i)
-				}
-			}
-			return len(tellers) == 1
-		})
-		c.stop(tellers[0])
+	if all.named[worst].Parked != 1 || len(all.named) >= 2*maxSleepers {
+		t.Errorf("%d are named, among them %+v", len(all.named), all.named[worst])
 	}
 }
 
@@ -487,4 +465,15 @@ func TestSleepersAreOwedToANodeUntilTheyWake(t *testing.T) {
 	storetest.Want(t, "owed", fmt.Sprint(m.Owed()), "map[n1:[orders]]")
 	c.write("orders", "second")
 	storetest.Want(t, "owed after the wake", len(m.Owed()), 0)
+}
+
+// Stores that slept under another setting, as with 0.3.0, wake at the start of a small cluster.
+func TestFewStoresWakeAtAStart(t *testing.T) {
+	t.Parallel()
+	c := newSleepers(t, 1, Config{})
+	c.sleep()
+	c.stop(0)
+	c.cfg.SleepAfter = 0
+	c.start(0)
+	c.woken(0, 1)
 }

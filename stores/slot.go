@@ -6,6 +6,7 @@ import (
 	"math"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/quorate/quorate/api"
@@ -20,11 +21,12 @@ import (
 type slot struct {
 	spec replica.Spec // the store's newest record
 
-	open    *Store   // while it dozes, is awake or joins, and until a damaged one is closed
-	failure *Failure // the last one since it was open
-	arrival *arrival // while it is expected or joins
-	alarm   int64    // when something is due in the sleeping store, in Unix microseconds; 0: never
-	sum     Sum      // its part of the tally
+	open     *Store   // while it dozes, is awake or joins, and until a damaged one is closed
+	failure  *Failure // the last one since it was open
+	arrival  *arrival // while it is expected or joins
+	alarm    int64    // when something is due in the sleeping store, in Unix microseconds; 0: never
+	verified int64    // when its last check since the node's start began, in Unix microseconds
+	sum      Sum      // its part of the tally
 
 	changed chan struct{}      // closed at the next change of phase or end of a step; nil: no caller waits
 	cancel  context.CancelFunc // of the step under way; it may be nil
@@ -112,6 +114,7 @@ type table struct {
 	ctx     context.Context // ends when the manager closes
 	started time.Time
 	kick    chan struct{} // a step may be able to start
+	many    atomic.Bool   // byID has more than fewStores; set with mu held
 
 	mu    sync.Mutex // guards what follows, and the slots
 	slots map[string]*slot
@@ -132,10 +135,10 @@ type table struct {
 	lastDue  time.Duration // keeps slots that become due together in their order
 }
 
-func newTable(ctx context.Context, self string, files int) *table {
+func newTable(ctx context.Context, files int) *table {
 	t := &table{
 		ctx: ctx, started: time.Now(), kick: make(chan struct{}, 1), slots: map[string]*slot{}, byID: map[uint64]*slot{},
-		stale: map[*slot]bool{}, queue: queue{bounds: bounds(files)}, waking: newWakeConditions(), tally: newTally(self),
+		stale: map[*slot]bool{}, queue: queue{bounds: bounds(files)}, waking: newWakeConditions(), tally: newTally(),
 	}
 	for p := range phases {
 		if p != absent && p != dormant {

@@ -82,7 +82,7 @@ func TestAnAbandonedWakeLeavesTheQueue(t *testing.T) {
 
 // A store in the backlog keeps its alarm.
 func TestAnAlarmOvertakesTheBacklog(t *testing.T) {
-	all := newTable(t.Context(), "", mostFiles)
+	all := newTable(t.Context(), mostFiles)
 	for id, alarm := range []int64{0, 2000, 1000} {
 		sl := all.addLocked(replica.Spec{Name: fmt.Sprint(id), ID: uint64(id)})
 		all.enterLocked(sl, dormant)

@@ -22,6 +22,7 @@ type Store struct {
 	silent  atomic.Bool // the replica is being copied: its leaderships are not reported
 	usage   usage
 	woke    bool         // it was opened with a note
+	rebuilt atomic.Bool  // its files were missing or short then, and no verification has reported it
 	scrubBy atomic.Int64 // see scrubDue
 }
 
@@ -34,6 +35,7 @@ func openStore(m *Manager, sl *slot, spec replica.Spec, doze bool) (*Store, erro
 	s := &Store{slot: sl, dir: dir}
 	if n := m.notes.readNote(spec); n != nil {
 		s.woke = true
+		s.rebuilt.Store(!n.files.areIn(dir))
 		s.scrubBy.Store(n.Scrub)
 	}
 	s.silent.Store(exists(filepath.Join(dir, joinFile)))
@@ -68,8 +70,19 @@ func openStore(m *Manager, sl *slot, spec replica.Spec, doze bool) (*Store, erro
 	if err := s.Open(); err != nil {
 		return nil, err
 	}
+	if s.rebuilt.Load() {
+		s.Log.Warn("files of a sleeping replica were missing or cut short; it is rebuilt from the log")
+	}
 	s.usage.applied.Store(s.OpenedAt.Applied)
 	return s, nil
+}
+
+// Elections counts the leaders that the replica has had in the view, without the first after a wake.
+func (s *Store) Elections(view raftnode.Leadership) uint64 {
+	if s.woke {
+		return max(view.Changes, 1) - 1
+	}
+	return view.Changes
 }
 
 // EndWaits answers waiting fetches and reads as if their time were over. Later ones do not wait at

@@ -9,23 +9,15 @@ import (
 	"github.com/quorate/quorate/stores/delivery"
 )
 
-// Sum counts what replicas hold. Subscriptions count at the node that led their store last.
+// Sum counts what replicas hold.
 type Sum struct{ Events, DiskBytes, Subscriptions, Lag, Parked int64 }
-
-func (s *Sum) add(o Sum, times int64) {
-	s.Events += times * o.Events
-	s.DiskBytes += times * o.DiskBytes
-	s.Subscriptions += times * o.Subscriptions
-	s.Lag += times * o.Lag
-	s.Parked += times * o.Parked
-}
 
 // Sleeper is a store as it was when it fell asleep.
 type Sleeper struct {
-	Name string
+	Name     string
+	ID, Term uint64
 	Sum
-	Backlogs []delivery.Backlog // at the node that led it last, or in its place at the first voter that is up
-	tellers  []string           // those nodes
+	Backlogs []delivery.Backlog
 }
 
 // maxSleepers is how many a tally names at least, and half of how many at most.
@@ -34,29 +26,22 @@ const maxSleepers = 1000
 // tally keeps what metrics say of sleeping stores: parked events and lag must not go out of sight
 // with their store. The table's mu guards it.
 type tally struct {
-	self  string
-	all   Sum
 	named map[*slot]Sleeper // those with the most parked events, then the most lag
 
 	voters map[*slot]unique.Handle[string] // those that Holdings.Voters lists, with their keys
 }
 
-func newTally(self string) tally {
-	return tally{self: self, named: map[*slot]Sleeper{}, voters: map[*slot]unique.Handle[string]{}}
+func newTally() tally {
+	return tally{named: map[*slot]Sleeper{}, voters: map[*slot]unique.Handle[string]{}}
 }
 
 func (t *tally) add(sl *slot, n *note) {
-	t.all.add(sl.sum, -1)
-	sum := Sum{Events: int64(n.Position), DiskBytes: n.Bytes, Subscriptions: int64(len(n.Backlogs))}
+	sl.sum = Sum{Events: int64(n.Position), DiskBytes: n.Bytes, Subscriptions: int64(len(n.Backlogs))}
 	for _, b := range n.Backlogs {
-		sum.add(Sum{Lag: int64(b.Lag), Parked: int64(b.Parked)}, 1)
+		sl.sum.Lag += int64(b.Lag)
+		sl.sum.Parked += int64(b.Parked)
 	}
-	t.named[sl] = Sleeper{n.spec.Name, sum, n.Backlogs, append([]string{n.Leader}, n.Voters...)}
-	if n.Leader != t.self {
-		sum = Sum{Events: sum.Events, DiskBytes: sum.DiskBytes}
-	}
-	t.all.add(sum, 1)
-	sl.sum = sum
+	t.named[sl] = Sleeper{n.spec.Name, n.spec.ID, n.Term, sl.sum, n.Backlogs}
 	if len(t.named) < 2*maxSleepers {
 		return
 	}
@@ -81,21 +66,20 @@ func (t *tally) setVoters(sl *slot, key string) {
 }
 
 func (t *tally) remove(sl *slot) {
-	t.all.add(sl.sum, -1)
 	sl.sum = Sum{}
 	delete(t.named, sl)
 	delete(t.voters, sl)
 }
 
-// Sleepers returns what all replicas hold that sleep, and a bounded number of them by name.
-func (m *Manager) Sleepers() (Sum, []Sleeper) {
+// Sleepers calls each with the Spec.ID and the sum of every replica that sleeps, and returns a bounded
+// number of them by name. each must be quick, and must not call the manager.
+func (m *Manager) Sleepers(each func(id uint64, sum Sum)) []Sleeper {
 	m.mu.Lock()
-	all, named := m.tally.all, slices.Collect(maps.Values(m.tally.named))
-	m.mu.Unlock()
-	for i, s := range named {
-		if first := slices.IndexFunc(s.tellers, m.cfg.Node.Reaches); first < 0 || s.tellers[first] != m.tally.self {
-			named[i].Backlogs = nil
+	defer m.mu.Unlock()
+	for id, sl := range m.byID {
+		if sl.sleeps() {
+			each(id, sl.sum)
 		}
 	}
-	return all, named
+	return slices.Collect(maps.Values(m.tally.named))
 }

@@ -85,7 +85,7 @@ func (m *Manager) wake(t task) *Store {
 	} else if !m.wakeAsync(t.slot) {
 		return nil
 	}
-	if s != nil && background && !s.usage.background.Swap(true) {
+	if s != nil && background && !m.notes.policy().keepsAwake() && !s.usage.background.Swap(true) {
 		m.background.Add(1)
 	}
 	return s

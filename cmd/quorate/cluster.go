@@ -111,7 +111,7 @@ func (c *clusterLeadersCmd) Run(e *env) error {
 			none := 0
 			for _, s := range res.Stores {
 				leader, since := s.Leader, "-"
-				if s.Asleep {
+				if s.Asleep && leader == "" { // Compat 0.3.0: its nodes name no home.
 					leader = "(asleep)"
 				} else if leader == "" {
 					leader, none = "(none)", none+1
@@ -129,12 +129,12 @@ func (c *clusterLeadersCmd) Run(e *env) error {
 				fmt.Fprintf(w, "and %s that are not awake: name one, or list them with --all\n", shell.Count(others, "store"))
 				none += res.Stranded
 			}
+			if res.Asleep > 0 {
+				fmt.Fprintf(w, "%s asleep; each counts at the node where it will wake\n", shell.Count(res.Asleep, "store"))
+			}
 			fmt.Fprintln(w, "\nNODE\tUP\tLEADS")
 			for _, n := range res.Nodes {
 				fmt.Fprintf(w, "%s\t%v\t%d\n", n.Node, n.Up, n.Leads)
-			}
-			if res.Asleep > 0 {
-				fmt.Fprintf(w, "(asleep)\t\t%d\n", res.Asleep)
 			}
 			if none > 0 { // last, where a long list ends on the screen
 				fmt.Fprintf(w, "(none)\t\t%d\n", none)

@@ -18,6 +18,7 @@ type devCmd struct {
 	PortOffset int    `help:"Added to all ports: 4222…, 6222…, 7222…, 8222… Default: 0, or the first with which all are free." placeholder:"N"`
 	diskFlags
 	sleepFlags
+	patrolFlags
 	logFlags
 }
 
@@ -41,7 +42,7 @@ func (c *devCmd) Run(e *env) error {
 	for i := range nodes {
 		cfg := node.Config{
 			Name: fmt.Sprintf("n%d", i+1), Data: filepath.Join(c.Data, fmt.Sprintf("n%d", i+1)),
-			Listen: addr(4222, i), ClusterListen: addr(6222, i), RaftListen: addr(7222, i), HTTP: addr(8222, i), Expect: c.Nodes, Revision: revision(), Logger: log, DiskReserve: c.reserve(), SleepAfter: c.sleepAfter(),
+			Listen: addr(4222, i), ClusterListen: addr(6222, i), RaftListen: addr(7222, i), HTTP: addr(8222, i), Expect: c.Nodes, Revision: revision(), Logger: log, DiskReserve: c.reserve(), SleepAfter: c.sleepAfter(), VerifyEvery: c.verifyEvery(),
 		}
 		for j := range nodes {
 			if j != i {

@@ -47,6 +47,7 @@ var examples = map[string]string{
 	"auth grant":          `auth grant shop --role reader --store bills`,
 	"auth rotate":         `auth rotate shop`,
 	"watch alerts":        `watch alerts`,
+	"verify":              `verify orders; verify --all --quiet`,
 	"recover":             `recover --data /var/lib/quorate --lost n2,n3`,
 	"completion":          `completion bash`,
 }

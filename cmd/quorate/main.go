@@ -60,6 +60,7 @@ type cli struct {
 	Restore      restoreCmd      `cmd:"" help:"Restore a backup into a new store, of any name, in any cluster, up to any time."`
 	Export       exportCmd       `cmd:"" help:"Write a store's events as NDJSON, for people and other programs."`
 	Import       importCmd       `cmd:"" help:"Append the events of NDJSON in their order; what is there already is not written twice."`
+	Verify       verifyCmd       `cmd:"" help:"Check every replica of stores against its checksums and the other replicas, and repair damage."`
 	Recover      recoverCmd      `cmd:"" help:"Bring a cluster back that has lost most of its disks for good. For stopped nodes."`
 	Config       configCmd       `cmd:"" help:"Change several stores together; what was changed and when; changes that are made later."`
 	Cluster      clusterCmd      `cmd:"" help:"Who is here, who leads what, and nodes that come and go."`

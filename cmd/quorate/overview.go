@@ -13,6 +13,7 @@ import (
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/client"
+	"github.com/quorate/quorate/cmd/quorate/internal/shell"
 )
 
 type clusterBalanceCmd struct {
@@ -34,6 +35,9 @@ func (c *clusterBalanceCmd) Run(e *env) error {
 			fmt.Fprintln(w, "STORE\tFROM\tTO\tWHY")
 			for _, m := range res.Moves {
 				fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", m.Store, m.From, m.To, m.Why)
+			}
+			if res.Homes > 0 {
+				fmt.Fprintf(w, "\nanother home for %s in all; none of them wakes\n", shell.Count(res.Homes, "sleeping store"))
 			}
 			if res.Reason != "" {
 				fmt.Fprintf(w, "\nnone moves now: %s\n", res.Reason)

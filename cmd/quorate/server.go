@@ -58,6 +58,7 @@ type serverCmd struct {
 	leafFlags
 	diskFlags
 	sleepFlags
+	patrolFlags
 	logFlags
 }
 
@@ -77,7 +78,7 @@ func (f *diskFlags) reserve() int64 {
 }
 
 type sleepFlags struct {
-	SleepAfter *time.Duration `help:"A store that nobody has used for so long is closed, until a request wakes it; 0: never. Default: 1m, or 10s with more than 100 stores." placeholder:"TIME"`
+	SleepAfter *time.Duration `help:"A store that nobody has used for so long is closed, until a request wakes it; 0: never. Default: never with up to 500 stores, otherwise 5m, or 10s while a node has more than 1,000 awake." placeholder:"TIME"`
 }
 
 // sleepAfter returns what node.Config.SleepAfter takes.
@@ -87,6 +88,13 @@ func (f *sleepFlags) sleepAfter() time.Duration {
 	}
 	return cmp.Or(*f.SleepAfter, -1)
 }
+
+type patrolFlags struct {
+	VerifyEvery time.Duration `help:"How often each replica is read in the background, compared with the others, and repaired if it is damaged; 0: never." default:"30d" placeholder:"TIME"`
+}
+
+// verifyEvery returns what node.Config.VerifyEvery takes.
+func (f *patrolFlags) verifyEvery() time.Duration { return cmp.Or(f.VerifyEvery, -1) }
 
 // advertiseFlags say where others reach the listeners whose own addresses they cannot use: behind
 // port mapping, a proxy or NAT.
@@ -99,7 +107,7 @@ func (c *serverCmd) config(log *slog.Logger) node.Config {
 	return node.Config{
 		Revision: revision(), Name: c.Name, Data: c.Data, Listen: c.Listen, ClusterListen: c.ClusterListen, RaftListen: c.RaftListen, RaftAdvertise: c.RaftAdvertise,
 		HTTP: c.HTTP, ConsoleHosts: c.ConsoleHost, Join: c.Join, Expect: c.Expect, ClusterName: c.ClusterName, Prefix: c.Prefix, Inboxes: c.InboxPrefix, Pprof: c.Pprof, Logger: log,
-		Admins: c.Admin, Insecure: c.Insecure, DiskReserve: c.reserve(), SleepAfter: c.sleepAfter(), ClientAdvertise: c.ClientAdvertise, ClusterAdvertise: c.ClusterAdvertise,
+		Admins: c.Admin, Insecure: c.Insecure, DiskReserve: c.reserve(), SleepAfter: c.sleepAfter(), VerifyEvery: c.verifyEvery(), ClientAdvertise: c.ClientAdvertise, ClusterAdvertise: c.ClusterAdvertise,
 	}
 }
 

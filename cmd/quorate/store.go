@@ -121,7 +121,7 @@ func (c *storeInfoCmd) Run(e *env) error {
 			}
 			fmt.Fprintf(w, "incarnation\t%d\n", info.Incarnation)
 			if info.Asleep {
-				fmt.Fprintln(w, "leader\t(asleep; the next write wakes it)")
+				fmt.Fprintf(w, "leader\t%s\n", strings.TrimSpace(info.Leader+" (asleep; the next write wakes it)"))
 			} else {
 				fmt.Fprintf(w, "leader\t%s (term %d)\n", info.Leader, info.Term)
 			}

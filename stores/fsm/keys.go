@@ -3,7 +3,6 @@ package fsm
 import (
 	"bytes"
 	"fmt"
-	"hash"
 	"strings"
 
 	"github.com/tidwall/btree"
@@ -203,15 +202,6 @@ func (a *applier) dropKey(key string) (was bool, err error) {
 	}
 	a.o.put(strings.Clone(key), nil)
 	return true, nil
-}
-
-// hashKeys adds every key and value to the digest.
-func (v *view) hashKeys(h hash.Hash) error {
-	return v.scan("", "", func(key string, sealed []byte) (bool, error) {
-		write(h, []byte(key))
-		write(h, sealed)
-		return true, nil
-	})
 }
 
 // verifyKeys checks every checksum, and that there are as many keys as the state says.

@@ -6,6 +6,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"sync/atomic"
 	"unsafe"
@@ -93,10 +94,13 @@ func within(db *bolt.DB, writable bool, fn func(tx *bolt.Tx) error) error {
 	})
 }
 
-// checkLength refuses a file that was cut short since it was opened, before more is written to it:
-// it would be as long as before then, with zeros where something was.
+// checkLength refuses a file that was removed or cut short since it was opened. Once more is written
+// to a short one, it is as long as before, with zeros where something was.
 func checkLength(path string, tx *bolt.Tx) error {
 	info, err := os.Stat(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return fmt.Errorf("%w: the state file was removed while it was open", ErrDamaged)
+	}
 	if err != nil {
 		return err
 	}

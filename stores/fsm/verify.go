@@ -41,23 +41,46 @@ func (f *FSM) Hash() ([]byte, error) {
 			write(h, value)
 			return true, err
 		})
-		for number := uint64(1); number <= v.st.streams && err == nil; number++ {
-			var name string
-			var erased bool
-			if name, err = v.name(number); err == nil {
-				erased, err = v.erased(name)
-			}
-			if erased {
-				name = aliasOf(name)
-			}
-			write(h, []byte(name))
-		}
 		if err == nil {
-			err = v.hashKeys(h)
+			err = v.hashRest(h, func() error { return nil })
 		}
 		return err
 	})
 	return h.Sum(nil), err
+}
+
+// Digest returns a checksum of what Sums leaves out: the names of streams, and all keys. It is never
+// 0, and the same on all replicas that have applied the same entry.
+func (f *FSM) Digest(ctx context.Context) (applied uint64, sum uint32, err error) {
+	h, stop := sha256.New(), f.interrupted(ctx)
+	err = f.view(func(v *view) error {
+		applied = v.st.applied
+		h.Write(u64(v.st.position))
+		return v.hashRest(h, stop)
+	})
+	return applied, max(binary.BigEndian.Uint32(h.Sum(nil)), 1), err
+}
+
+// hashRest adds the names of streams, and every key and value.
+func (v *view) hashRest(h hash.Hash, stop func() error) error {
+	for number := uint64(1); number <= v.st.streams; number++ {
+		name, err := v.name(number)
+		if err = cmp.Or(err, stop()); err != nil {
+			return err
+		}
+		if erased, err := v.erased(name); err != nil {
+			return err
+		} else if erased {
+			name = aliasOf(name)
+		}
+		write(h, []byte(name))
+	}
+	return v.scan("", "", func(key string, sealed []byte) (bool, error) {
+		write(h, []byte(key))
+		write(h, sealed)
+		_, err := unseal([]byte(key), sealed) // damage must not pass for another state
+		return true, cmp.Or(err, stop())
+	})
 }
 
 func write(h hash.Hash, b []byte) {
@@ -69,7 +92,10 @@ func write(h hash.Hash, b []byte) {
 // bbolt's pages, checksums, dense positions and versions, pointers, ids, heads, the list of streams,
 // types and tags, snapshots, subscriptions, runs and their blocks. Entries are applied meanwhile. It
 // gives up when ctx is done, or the file is to be closed or replaced.
-func (f *FSM) Verify(ctx context.Context) error {
+func (f *FSM) Verify(ctx context.Context) error { return f.VerifySlowly(ctx, func() {}) }
+
+// VerifySlowly is Verify, and calls pause often.
+func (f *FSM) VerifySlowly(ctx context.Context, pause func()) error {
 	if err := f.Flush(); err != nil {
 		return err
 	}
@@ -78,7 +104,11 @@ func (f *FSM) Verify(ctx context.Context) error {
 		return err
 	}
 	defer release()
-	return verify(f.db, &f.flushing, f.interrupted(ctx))
+	if err := within(f.db, false, func(tx *bolt.Tx) error { return checkLength(f.cfg.Path, tx) }); err != nil {
+		return err
+	}
+	stop, rest := f.interrupted(ctx), seldom(func() error { pause(); return nil })
+	return verify(f.db, &f.flushing, func() error { return cmp.Or(rest(), stop()) })
 }
 
 // interrupted returns what tells a long read of the file to give up.

@@ -93,10 +93,11 @@ func (s *core) Damage() error {
 type examiner struct {
 	store *core
 
-	mu      sync.Mutex // guards what follows
-	running bool
-	again   bool // there was another sign of damage since the run began
-	tries   int  // that found damage and no remedy
+	mu        sync.Mutex // guards what follows
+	running   bool
+	again     bool  // there was another sign of damage since the run began
+	tries     int   // that found damage and no remedy
+	hindrance error // of the last one
 }
 
 // Examine has the whole replica examined for damage in the background. It does not wait.
@@ -196,7 +197,7 @@ func (e *examiner) patchAll(ctx context.Context) (some bool) {
 
 func (e *examiner) failed(damage, hindrance error) {
 	e.mu.Lock()
-	e.tries++
+	e.tries, e.hindrance = e.tries+1, hindrance
 	report := e.tries == examineLasts
 	e.mu.Unlock()
 	if report {

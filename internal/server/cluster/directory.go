@@ -41,6 +41,8 @@ type Config struct {
 	// Holds returns how many replicas of stores this node has, and how many are on their way to it;
 	// nil: none.
 	Holds func() (replicas, copying int)
+	// Patrol returns this node's oldest verification, and how often it verifies a replica; it may be nil.
+	Patrol func() (oldest time.Time, every time.Duration)
 	// Lags returns what Hello.Lags says; nil: nothing.
 	Lags func() map[string]time.Duration
 	// Log returns where the log of this disk is: the numbers of the segment that is written, and of the
@@ -402,6 +404,10 @@ func (d *Directory) hello() Hello {
 	}
 	if d.cfg.Holds != nil {
 		h.Replicas, h.Copying = d.cfg.Holds()
+	}
+	if d.cfg.Patrol != nil {
+		oldest, every := d.cfg.Patrol()
+		h.Verified, h.VerifyEveryMS = oldest, every.Milliseconds()
 	}
 	if d.cfg.Lags != nil && d.roster.Level >= configsvc.ReadersLevel {
 		h.Lags = d.cfg.Lags()

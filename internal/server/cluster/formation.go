@@ -68,6 +68,9 @@ type Hello struct {
 	// How many replicas of stores the node has, and how many are on their way to it.
 	Replicas int `json:"replicas,omitempty"`
 	Copying  int `json:"copying,omitempty"`
+	// The node's oldest verification, and the interval of its patrol.
+	Verified      time.Time `json:"verified,omitzero"`
+	VerifyEveryMS int64     `json:"verify_every_ms,omitempty"`
 	// Lags says how far readers are behind in the stores that the node leads, by server id.
 	Lags map[string]time.Duration `json:"lags,omitempty"`
 	// Short says how short the node's data disk is; nil: it is not. NoRoom says why a replica cannot

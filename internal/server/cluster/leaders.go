@@ -14,13 +14,14 @@ type Led interface {
 	Name() string
 	Seen() raftnode.Leadership
 	Members() []string // server ids
+	Elections(raftnode.Leadership) uint64
 }
 
 // LeaderOf says who leads a store, as this node sees it.
 func LeaderOf(s Led) api.StoreLeader {
 	l := s.Seen()
 	return api.StoreLeader{
-		Store: s.Name(), Leader: raftnode.ServerName(l.Leader), Term: l.Term, Since: l.Since.UTC(), Members: names(s.Members()), Elections: l.Changes,
+		Store: s.Name(), Leader: raftnode.ServerName(l.Leader), Term: l.Term, Since: l.Since.UTC(), Members: names(s.Members()), Elections: s.Elections(l),
 	}
 }
 
@@ -45,8 +46,8 @@ func NewLeaderEvent(kind, store, node string, l raftnode.Leadership, now time.Ti
 	e := &api.LeaderEvent{
 		Type: api.TypeLeaderEvent, ID: nuid.Next(), Time: now.UTC(), Kind: kind, Store: store, Node: node, Term: l.Term, Reason: l.Reason,
 	}
-	if kind == api.LeaderElected {
-		e.Reason = "election" // the one word for it that programs know; the view says when it was a transfer
+	if kind == api.LeaderElected && l.Reason != raftnode.ReasonWake {
+		e.Reason = "election" // also after a transfer, which only the view tells apart
 	}
 	if kind == api.LeaderElected && raftnode.ServerName(l.Previous) != node {
 		e.Previous = raftnode.ServerName(l.Previous)

@@ -125,8 +125,10 @@ func (d *Directory) Nodes() (members, unlisted []api.NodeInfo) {
 		if id == self.ServerID {
 			info.Raft, info.Version, info.Up, info.Seen = self.Raft, self.Version, true, now
 			info.Replicas, info.Copying, info.Note = self.Replicas, self.Copying, self.NoRoom
+			info.Verified, info.VerifyEveryMS = self.Verified, self.VerifyEveryMS
 		} else if s, ok := d.seen[id]; ok {
 			info.Replicas, info.Copying = s.hello.Replicas, s.hello.Copying
+			info.Verified, info.VerifyEveryMS = s.hello.Verified, s.hello.VerifyEveryMS
 			info.Raft, info.Version = s.hello.Raft, s.hello.Version
 			info.Up, info.Seen, info.Note = d.presence(id, s)
 			info.Seen, info.Note = info.Seen.UTC(), cmp.Or(info.Note, s.hello.NoRoom)

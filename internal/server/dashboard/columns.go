@@ -21,6 +21,7 @@ type column struct {
 	Lag                  string   // of a reader; empty: it is none
 	Notes                []string // what else there is to say; empty: nothing is wrong with it
 	Leads, Of            int      // of all stores
+	Asleep               int      // among Leads
 	Replicas             int
 	Stores               []api.StoreLeader
 	Latest               bool // only those stores that have moved last
@@ -80,6 +81,17 @@ func columns(members []api.NodeInfo, problems []overview.Problem, stores map[str
 	}
 	lost.sort()
 	return nodes, lost
+}
+
+// countHomes has the columns count the sleeping stores too, as the sums do.
+func countHomes(nodes []column, sums []api.NodeLeads, stores int) {
+	for i := range nodes {
+		c := &nodes[i]
+		if at := slices.IndexFunc(sums, func(n api.NodeLeads) bool { return n.Node == c.Name }); at >= 0 {
+			c.Asleep = max(sums[at].Leads-c.Leads, 0)
+		}
+		c.Leads, c.Of = c.Leads+c.Asleep, stores
+	}
 }
 
 // put adds a store; of many the column keeps only the latest.

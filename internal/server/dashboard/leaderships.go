@@ -26,6 +26,7 @@ type leaderships struct {
 	mu               sync.Mutex                 // guards what follows
 	stores           map[string]api.StoreLeader // that are awake
 	asleep, stranded int
+	nodes            []api.NodeLeads
 	others           []api.StoreLeader // the stores that these count, while all stores fit on the map
 	moves            moves
 	changes          uint64 // counts the answers that changed something
@@ -96,7 +97,7 @@ func (l *leaderships) update(res *api.LeadersResponse) error {
 	if !res.Changes || len(res.Stores) > 0 || l.refusal != "" {
 		l.changes++
 	}
-	l.refusal, l.asleep, l.stranded = "", res.Asleep, res.Stranded
+	l.refusal, l.asleep, l.stranded, l.nodes = "", res.Asleep, res.Stranded, res.Nodes
 	in := slices.Clone(res.Stores)
 	slices.SortStableFunc(in, func(a, b api.StoreLeader) int { return a.Since.Compare(b.Since) })
 	for _, now := range in {

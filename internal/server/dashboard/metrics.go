@@ -78,8 +78,8 @@ func (c *collector) Collect(ch chan<- prometheus.Metric) {
 	at := c.source.Situation()
 	out.gauge(descReady, flag(at.Health().Ready))
 	awake, vitals := c.source.OpenStores(), c.source.Vitals()
-	_, stranded := at.Stranded(0)
-	c.collectStores(out, awake, &vitals, stranded)
+	stranded, count := at.Stranded(maxStores)
+	c.collectStores(out, awake, &vitals, stranded, count)
 	collectFacts(out, &at)
 	collectBackups(out, c.source.Backups(), at.Now)
 	up := 0.0

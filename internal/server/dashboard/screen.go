@@ -94,7 +94,7 @@ type view struct {
 	UnderWay []overview.Told // needs nobody, or can wait
 	Nodes    []column
 	Lost     column // stores without a leader
-	Asleep   column
+	Asleep   int
 	Electing int // stores that will have one in a moment
 	Stores   int
 	Moves    []move
@@ -166,11 +166,16 @@ func (s *screen) view(now time.Time) view {
 	at.Own.Refusal = s.led.refusal
 	problems := at.Problems()
 	v.Nodes, v.Lost = columns(at.Nodes, problems, s.led.stores, now)
-	v.Asleep.Leads, v.Lost.Leads = s.led.asleep, v.Lost.Leads+s.led.stranded
+	v.Asleep, v.Lost.Leads = s.led.asleep, v.Lost.Leads+s.led.stranded
+	if v.Asleep > 0 {
+		countHomes(v.Nodes, s.led.nodes, v.Stores)
+	}
 	for _, l := range s.led.others {
-		if _, woke := s.led.stores[l.Store]; l.Asleep && !woke {
-			v.Asleep.put(l)
-		} else if !woke && s.led.stranded > 0 {
+		home := slices.IndexFunc(v.Nodes, func(c column) bool { return c.Name == l.Leader })
+		if _, woke := s.led.stores[l.Store]; l.Asleep && !woke && home >= 0 {
+			v.Nodes[home].put(l)
+			v.Nodes[home].sort()
+		} else if !woke && l.Leader == "" && s.led.stranded > 0 {
 			v.Lost.put(l)
 		}
 	}

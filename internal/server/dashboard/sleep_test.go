@@ -19,7 +19,7 @@ func TestStoresThatSleep(t *testing.T) {
 			for i := range asleep {
 				name := fmt.Sprintf("z%05d", i)
 				if name > r.AfterStore && (r.Store == "" || r.Store == name) && (r.Limit == 0 || len(res.Stores) < r.Limit) {
-					res.Stores = append(res.Stores, api.StoreLeader{Store: name, Asleep: true})
+					res.Stores = append(res.Stores, api.StoreLeader{Store: name, Leader: "n2", Asleep: true})
 				}
 			}
 			listed += len(res.Stores)
@@ -27,14 +27,14 @@ func TestStoresThatSleep(t *testing.T) {
 		}}
 		f.lead("z00003", "n1", "", began)
 		led.update(f.Leaders(t.Context(), api.LeadersRequest{}))
-		led.update(&api.LeadersResponse{Changes: true, Asleep: asleep, Stores: []api.StoreLeader{{Store: "z00003", Asleep: true}}})
+		led.update(&api.LeadersResponse{Changes: true, Asleep: asleep, Nodes: []api.NodeLeads{{Node: "n2", Leads: asleep + 1}}, Stores: []api.StoreLeader{{Store: "z00003", Leader: "n2", Asleep: true}}})
 		led.nameOthers(t.Context())
 		mux, w := http.NewServeMux(), httptest.NewRecorder()
 		addPage(mux, f, led, usualPacing)
 		mux.ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/?q=z00003", nil))
 		countAll(t, w.Body.String(), map[string]int{
-			"All is well.</b>": 1, "of them asleep": 1, "<h3>Asleep": 1, "<h3>No leader": 0, `class="gone"`: 0,
-			`data-store="z`: named, `data-label="leader">asleep`: 1,
+			"All is well.</b>": 1, "of them asleep": 1, " asleep · ": 1, "<h3>No leader": 0, `class="gone"`: 0,
+			`class="asleep"`: named, `data-label="leader">n2`: 1,
 		})
 		if listed > 2*shownFound {
 			t.Errorf("%d stores were asked for", listed)

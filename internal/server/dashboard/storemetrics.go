@@ -25,16 +25,16 @@ const (
 var (
 	descStores    = describe("stores", "Stores on this node, awake or asleep.")
 	descAwake     = describe("stores_awake", "Stores that are awake on this node.")
-	descLed       = describe("stores_led", "Stores that this node serves as leader.")
+	descLed       = describe("stores_led", "Stores that this node serves as leader, and sleeping ones whose home it is.")
 	descLost      = describe("stores_without_leader", "Stores on this node that take no writes: they are awake and it knows no leader, or it reaches no majority of their replicas.")
 	descAllEvents = describe("stores_events", "Events in this node's replicas.")
 	descAllDisk   = describe("stores_disk_bytes", "Size of this node's replicas on disk, without the shared log.")
 	descChanges   = describe("leader_changes_total", "Leaders that this node has seen since it started, of all its stores, without the first after a wake.")
 
-	descLeads     = describe("store_leads", "1 when this node serves the store as leader, else 0.", "store")
-	descHasLeader = describe("store_has_leader", "1 when this node knows a leader of the store and reaches a majority of its replicas, else 0.", "store")
+	descLeads     = describe("store_leads", "1 when this node serves the store as leader, or is its home while it sleeps, else 0.", "store")
+	descHasLeader = describe("store_has_leader", "1 when this node knows a leader or a home of the store and reaches a majority of its replicas, else 0.", "store")
 	descTerm      = describe("store_term", "Raft term of the store as this node knows it.", "store")
-	descElections = describe("store_elections_total", "Leaders of the store this node has seen since it started.", "store")
+	descElections = describe("store_elections_total", "Leaders of the store this node has seen since it started or the store woke, without the first after a wake.", "store")
 	descPosition  = describe("store_last_position", "Position of the last event in this node's replica.", "store")
 	descDisk      = describe("store_disk_bytes", "Size of this node's replica on disk, without the shared log.", "store")
 	descReaderAt  = describe("store_reader_lag_seconds", "Age of the oldest write that the reader lacks, on the node that leads the store.", "store", "member")
@@ -57,6 +57,7 @@ type storeView struct {
 	store      *stores.Store
 	name       string
 	leadership raftnode.Leadership
+	elections  uint64
 	uses       uint64 // see stores.Store.Uses
 	known      bool   // the next two are
 	position   uint64
@@ -75,7 +76,8 @@ func between(l raftnode.Leadership, now time.Time) bool {
 	return l.Leader == "" && (l.Reason == raftnode.ReasonAsleep || l.Changes == 0 && now.Sub(l.Since) < overview.ElectionTime)
 }
 
-func (c *collector) collectStores(out sink, open []*stores.Store, vitals *Vitals, stranded int) {
+// collectStores gets the first of the stores that cannot wake, and their number.
+func (c *collector) collectStores(out sink, open []*stores.Store, vitals *Vitals, stranded []string, strandedCount int) {
 	views, now := make([]storeView, 0, len(open)), time.Now()
 	var backlogs []backlog
 	var led, lost, events, disk float64
@@ -84,7 +86,7 @@ func (c *collector) collectStores(out sink, open []*stores.Store, vitals *Vitals
 		if between(seen, now) {
 			continue
 		}
-		views = append(views, storeView{store: s, name: s.Name(), leadership: seen, uses: s.Uses()})
+		views = append(views, storeView{store: s, name: s.Name(), leadership: seen, elections: s.Elections(seen), uses: s.Uses()})
 		v := &views[len(views)-1]
 		led += flag(v.leadership.Role == raftnode.Serving)
 		lost += flag(v.leadership.Leader == "")
@@ -100,31 +102,50 @@ func (c *collector) collectStores(out sink, open []*stores.Store, vitals *Vitals
 	}
 	out.gauge(descStores, float64(len(open)+vitals.Asleep))
 	out.gauge(descAwake, float64(len(open)))
-	out.gauge(descLed, led)
-	out.gauge(descLost, lost+float64(stranded))
+	out.gauge(descLed, led+float64(vitals.Homes))
+	out.gauge(descLost, lost+float64(strandedCount))
 	out.gauge(descAllEvents, events+float64(vitals.Sleeping.Events))
 	out.gauge(descAllDisk, disk+float64(vitals.Sleeping.DiskBytes))
-	out.counter(descChanges, c.history.update(views, vitals.Wakes > 0, now))
+	out.counter(descChanges, c.history.update(views, now))
 	for _, v := range worstFirst(views, maxStores, compareStores) {
 		v.collect(out)
 	}
-	collectBacklogs(out, backlogs, collectSleepers(out, views, vitals.Sleepers), vitals.Sleeping)
+	collectBacklogs(out, backlogs, collectSleepers(out, views, vitals.Sleepers, stranded), vitals.Sleeping)
 }
 
-// collectSleepers gives stores that sleep the series that are left, and returns their subscriptions.
-func collectSleepers(out sink, awake []storeView, sleepers []stores.Sleeper) (backlogs []backlog) {
+// collectSleepers gives stores that sleep the series that are left, first those that cannot wake. It
+// returns their subscriptions.
+func collectSleepers(out sink, awake []storeView, sleepers []Sleeper, stranded []string) (backlogs []backlog) {
 	told := make(map[string]bool, len(awake)) // one may fall asleep during the scrape
 	for _, v := range awake {
 		told[v.name] = true
 	}
-	slices.SortFunc(sleepers, func(a, b stores.Sleeper) int { return strings.Compare(a.Name, b.Name) })
+	lost := make(map[string]bool, len(stranded))
+	for _, name := range stranded {
+		if lost[name] = !told[name]; lost[name] {
+			out.gauge(descHasLeader, 0, name)
+			out.gauge(descLeads, 0, name)
+		}
+	}
+	room := maxStores - len(awake) - len(stranded)
+	slices.SortFunc(sleepers, func(a, b Sleeper) int { return strings.Compare(a.Name, b.Name) })
 	for _, s := range sleepers {
 		if told[s.Name] {
 			continue
 		}
-		if told[s.Name] = true; len(told) <= maxStores {
+		told[s.Name] = true
+		if !lost[s.Name] && room > 0 {
+			out.gauge(descHasLeader, 1, s.Name)
+			out.gauge(descLeads, flag(s.Home), s.Name)
+		}
+		if lost[s.Name] || room > 0 {
+			out.gauge(descTerm, float64(s.Term), s.Name)
+			out.counter(descElections, 0, s.Name)
 			out.gauge(descPosition, float64(s.Events), s.Name)
 			out.gauge(descDisk, float64(s.DiskBytes), s.Name)
+		}
+		if !lost[s.Name] {
+			room--
 		}
 		for _, b := range s.Backlogs {
 			backlogs = append(backlogs, backlog{s.Name, b})
@@ -138,7 +159,7 @@ func (v *storeView) collect(out sink) {
 	out.gauge(descLeads, flag(v.leadership.Role == raftnode.Serving), name)
 	out.gauge(descHasLeader, flag(v.leadership.Leader != ""), name)
 	out.gauge(descTerm, float64(v.leadership.Term), name)
-	out.counter(descElections, float64(v.leadership.Changes), name)
+	out.counter(descElections, float64(v.elections), name)
 	events, bytes := v.store.Scavenged()
 	out.counter(descScavenged, float64(events), name)
 	out.counter(descGivenBack, float64(bytes), name)
@@ -214,19 +235,15 @@ type past struct {
 	activity      float64
 }
 
-// update fills in how busy the stores are, and returns how many leaders there were. Where stores
-// wake, the first leader of each is no change.
-func (h *history) update(views []storeView, wakes bool, now time.Time) (changes float64) {
+// update fills in how busy the stores are, and returns how many leaders there were.
+func (h *history) update(views []storeView, now time.Time) (changes float64) {
 	fades := math.Exp2(-float64(now.Sub(h.at)) / float64(activityHalves))
 	next := make(map[weak.Pointer[stores.Store]]past, len(views))
 	for i := range views {
 		v := &views[i]
 		key := weak.Make(v.store)
 		before := h.stores[key]
-		if wakes && before.changes == 0 {
-			before.changes = min(v.leadership.Changes, 1)
-		}
-		p := past{uses: v.uses, changes: v.leadership.Changes}
+		p := past{uses: v.uses, changes: v.elections}
 		p.activity = before.activity*fades + float64(p.uses-before.uses)
 		h.changes += float64(p.changes - before.changes)
 		v.activity, next[key] = p.activity, p

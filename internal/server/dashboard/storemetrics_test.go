@@ -15,14 +15,14 @@ import (
 func TestWorstFirst(t *testing.T) {
 	views := make([]storeView, 10)
 	for i := range views {
-		views[i] = storeView{store: new(stores.Store), name: fmt.Sprint("s", i), uses: 1, leadership: raftnode.Leadership{Leader: "n1", Changes: 2}}
+		views[i] = storeView{store: new(stores.Store), name: fmt.Sprint("s", i), uses: 1, leadership: raftnode.Leadership{Leader: "n1"}, elections: 2}
 	}
 	var h history
 	now := time.Now()
 	scrape := func(after time.Duration, want ...string) {
 		t.Helper()
 		now = now.Add(after)
-		h.update(views, false, now)
+		h.update(views, now)
 		var got []string
 		for _, v := range worstFirst(slices.Clone(views), 4, compareStores) {
 			got = append(got, v.name)
@@ -40,11 +40,11 @@ func TestWorstFirst(t *testing.T) {
 	scrape(3*activityHalves, "s7", "s9", "s8", "s0")
 	views[8].uses += 30
 	scrape(time.Minute, "s7", "s8", "s9", "s0")
-	views[8].leadership.Changes++
-	if got := h.update(views[8:], false, now); got != 21 {
+	views[8].elections++
+	if got := h.update(views[8:], now); got != 21 {
 		t.Errorf("%v leaders, want 21", got)
 	}
-	if got := h.update(nil, false, now); got != 21 {
+	if got := h.update(nil, now); got != 21 {
 		t.Errorf("%v leaders when all stores are gone, want 21", got)
 	}
 	if got := worstFirst(views, 10, compareStores); got[0].name != "s0" {
@@ -52,15 +52,8 @@ func TestWorstFirst(t *testing.T) {
 	}
 }
 
-func TestAWakeIsNeitherAChangeNorALoss(t *testing.T) {
-	var h history
+func TestAWakeIsNoLoss(t *testing.T) {
 	now := time.Now()
-	for _, leaders := range []uint64{1, 1, 3, 1} {
-		h.update([]storeView{{store: new(stores.Store), leadership: raftnode.Leadership{Changes: leaders}}}, true, now)
-	}
-	if h.changes != 2 {
-		t.Errorf("%v changes, want 2", h.changes)
-	}
 	for l, want := range map[raftnode.Leadership]bool{
 		{Since: now}: true, {Changes: 1, Reason: raftnode.ReasonAsleep}: true,
 		{Since: now.Add(-time.Minute)}: false, {Changes: 1, Since: now}: false,

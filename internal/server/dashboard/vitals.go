@@ -18,10 +18,13 @@ type Vitals struct {
 	Requests map[string]uint64 // of clients, by kind
 	Errors   map[string]uint64 // that clients were answered, by name
 
-	Asleep        int              // replicas
-	Sleeping      stores.Sum       // what they hold
-	Sleepers      []stores.Sleeper // some of them
-	Wakes, Sleeps uint64           // of replicas
+	Asleep        int        // replicas
+	Sleeping      stores.Sum // what they hold
+	Homes         int        // those of them whose home this node is
+	Sleepers      []Sleeper  // some of them
+	Wakes, Sleeps uint64     // of replicas
+
+	Patrol stores.PatrolStats
 
 	// How long things took.
 	Appends, Reads, Fetches, LogWrites, WakeTimes timing.Snapshot
@@ -34,6 +37,12 @@ type Vitals struct {
 	Users                            map[string]int // connections of clients, by user
 	ClientBytes, WaitingBytes        int64
 	SlowConsumers                    uint64
+}
+
+// Sleeper is a store that sleeps.
+type Sleeper struct {
+	stores.Sleeper
+	Home bool // it will wake at this node
 }
 
 var (
@@ -53,6 +62,10 @@ var (
 	descWakes     = describe("wakes_total", "Replicas that have woken on this node since start.")
 	descSleeps    = describe("sleeps_total", "Replicas that have fallen asleep on this node since start.")
 	descWakeTimes = describe("wake_duration_seconds", "Time from a request at this node for a store that sleeps until the store had a leader.")
+
+	descVerified      = describe("oldest_verification_timestamp_seconds", "Every replica on this node was verified or created since this time.")
+	descVerifyEvery   = describe("verify_interval_seconds", "How often the patrol verifies each replica on this node; 0: never.")
+	descVerifications = describe("verifications_total", "Replicas that were verified on this node since start, by result: sound or damaged.", "result")
 
 	descDiskFree = describe("disk_free_bytes", "Room on the disk with the data directory.")
 	descDiskSize = describe("disk_size_bytes", "Size of the disk with the data directory.")
@@ -81,6 +94,12 @@ func (v *Vitals) collect(out sink) {
 	out.gauge(descAsleep, float64(v.Asleep))
 	out.counter(descWakes, float64(v.Wakes))
 	out.counter(descSleeps, float64(v.Sleeps))
+	if !v.Patrol.Oldest.IsZero() {
+		out.gauge(descVerified, float64(v.Patrol.Oldest.Unix()))
+		out.gauge(descVerifyEvery, v.Patrol.Every.Seconds())
+	}
+	out.counter(descVerifications, float64(v.Patrol.Sound), "sound")
+	out.counter(descVerifications, float64(v.Patrol.Damaged), "damaged")
 	out.histogram(descWakeTimes, v.WakeTimes)
 	out.histogram(descAppends, v.Appends)
 	out.histogram(descReads, v.Reads)

@@ -63,6 +63,7 @@ type Config struct {
 	Insecure    bool             // it is meant that clients beyond this machine need no user: nothing is said about it
 	DiskReserve int64            // bytes of the data disk that are to stay free; default: by its size; -1: none
 	SleepAfter  time.Duration    // a store that is unused for so long sleeps; default: by their number; below 0: none does
+	VerifyEvery time.Duration    // how often each replica is verified; default: 30 days; below 0: never
 	Now         func() time.Time // this machine's clock; default: time.Now
 	Timing      raftnode.Timing
 	Pprof       bool
@@ -262,7 +263,7 @@ func (n *Node) listen() (err error) {
 	cfg := &n.cfg
 	n.directory, err = cluster.Load(cluster.Config{
 		Dir: cfg.Data, Name: cfg.Name, ServerID: n.identity.ServerID(), Prefix: cfg.Prefix, Admins: cluster.AdminsMark(cfg.Admins), Expect: cfg.Expect, Commands: replica.Commands, Logger: cfg.Logger,
-		OnMember: n.memberSeen, Reach: func(serverID string) raftnode.Reach { return n.raft.Reach(serverID) }, Holds: n.holds, Disk: n.shortDisk, Now: cfg.Now,
+		OnMember: n.memberSeen, Reach: func(serverID string) raftnode.Reach { return n.raft.Reach(serverID) }, Holds: n.holds, Patrol: n.patrol, Disk: n.shortDisk, Now: cfg.Now,
 		OnHeard: func(serverID string) { n.raft.Heard(serverID) }, Guarded: n.tellsGuarded, OnGuarded: func() { n.bus.Server.Guard() }, OnFatal: cfg.OnFatal,
 		Lags: func() map[string]time.Duration { return n.raft.ReaderLags() },
 		Log:  func() (segment, batch uint64) { s := n.raft.LogStats(); return s.Segment, s.Next },
@@ -327,7 +328,7 @@ func (n *Node) openStores(ctx context.Context) error {
 	n.stores = stores.NewManager(stores.Config{
 		Node: n.raft, Dir: cfg.Data, OnLeadership: func(s *stores.Store, l raftnode.Leadership) { n.bus.OnLeadership(s, l); n.leads(s, l) }, OnCommitted: n.bus.Publisher.Committed, Listens: n.bus.Publisher.Listens, AwaitTurn: n.bus.Publisher.AwaitTurn, Push: n.bus.Publisher, OnClosing: n.bus.OnClosing,
 		Commands: n.directory.Commands, Peers: n.directory.Members, OnArrived: func(s *stores.Store) { n.bus.OnArrived(s); n.leads(s, s.Leadership()) }, OnFatal: cfg.OnFatal, Logger: cfg.Logger,
-		SleepAfter: cfg.SleepAfter, Withdraw: n.bus.Withdraw, MayLead: n.leadsAfterWake,
+		SleepAfter: cfg.SleepAfter, VerifyEvery: cfg.VerifyEvery, Withdraw: n.bus.Withdraw, Will: n.will,
 		Reserve: cfg.DiskReserve, Space: cfg.Space, Disk: n.diskOf, Now: cfg.Now, Clock: n.directory.SlowestClock, Stamp: clock.Now,
 	})
 	n.opening.Store(n.stores)

@@ -25,7 +25,7 @@ func (n *Node) startOverview() error {
 		Nodes:   func() []api.NodeInfo { members, _ := n.directory.Nodes(); return members },
 		Records: n.records, Record: n.config.Load().Record, Version: n.config.Load().Version,
 		Backups: n.config.Load().Backups, Count: n.config.Load().Count, Changed: n.config.Load().Changed,
-		Asleep: n.stores.Asleep, Awake: n.awake, Closed: n.closed, Lost: n.directory.IsLost,
+		Asleep: n.stores.Asleep, Awake: n.awake, Closed: n.closed, Lost: n.directory.IsLost, Short: n.isShort, Turns: raftnode.Turns,
 		Holdings: func() (overview.Holdings, uint64) {
 			position := n.config.Load().Converged() // first: the holdings are at least as new
 			return overview.Holdings(n.stores.Holdings()), position
@@ -69,7 +69,7 @@ func (n *Node) startOverview() error {
 		Settings: func() api.ClusterSettings { return n.config.Load().Roster().Settings },
 		Logger:   n.cfg.Logger,
 	})
-	return n.answer(overview.AskReport, overview.AskView, overview.AskAlerts)
+	return n.answer(overview.AskReport, overview.AskView, overview.AskAlerts, overview.AskHomes)
 }
 
 // answer has the overview answer these questions of other nodes.

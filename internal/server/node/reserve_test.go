@@ -82,7 +82,7 @@ func TestStoresSleepBesideAFullDisk(t *testing.T) {
 	})
 	d[2].Store(roomy)
 	testcluster.Eventually(t, "the replica catches up without a request", func() error {
-		if all, _ := c.nodes[2].Stores().Sleepers(); all.Events != 1 {
+		if all := c.nodes[2].Vitals().Sleeping; all.Events != 1 {
 			return fmt.Errorf("it sleeps with %d events", all.Events)
 		}
 		return nil

@@ -3,12 +3,12 @@ package node
 import (
 	"context"
 	"errors"
-	"slices"
 	"time"
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/configsvc"
 	"github.com/quorate/quorate/raftnode"
+	"github.com/quorate/quorate/stores"
 )
 
 // drainEvery is how often a drained node hands over what it leads: an election may have made it a
@@ -24,6 +24,15 @@ func (n *Node) holds() (replicas, copying int) {
 		return m.Replicas()
 	}
 	return 0, 0
+}
+
+// patrol returns this node's oldest verification, and how often it verifies a replica.
+func (n *Node) patrol() (oldest time.Time, every time.Duration) {
+	var stats stores.PatrolStats
+	if m := n.opening.Load(); m != nil {
+		stats = m.Patrol.Stats()
+	}
+	return stats.Oldest, stats.Every
 }
 
 // refresh brings this node's view of who is to have which replicas up to date.
@@ -58,20 +67,24 @@ func (n *Node) fit() bool {
 	return m != nil && !m.DataDisk.Full() && !n.directory.IsDrained(n.identity.ServerID())
 }
 
-// leadsAfterWake reports whether this node is fit, and the store prefers no other one that is.
-func (n *Node) leadsAfterWake(store string) bool {
-	if config := n.config.Load(); config != nil {
-		record, _ := config.Record(store)
-		for _, name := range record.Options.Leaders.List() {
-			if name == n.cfg.Name {
-				break
-			}
-			if slices.ContainsFunc(record.Members, func(id string) bool { return raftnode.ServerName(id) == name && n.mayLead(id) }) {
-				return false
-			}
-		}
+// will returns how much this node should want to lead a store that wakes.
+func (n *Node) will(store string) raftnode.Will {
+	switch {
+	case !n.fit():
+		return raftnode.Shy
+	case n.overview.Homes.Of(store) == n.cfg.Name:
+		return raftnode.Eager
 	}
-	return n.fit()
+	return raftnode.Willing
+}
+
+// isShort reports whether the node's data disk is below its reserve.
+func (n *Node) isShort(serverID string) bool {
+	if serverID == n.identity.ServerID() {
+		return n.stores.DataDisk.Full()
+	}
+	short, _ := n.directory.Disk(serverID)
+	return short != nil
 }
 
 // retire has other nodes answer what this one's clients ask, since its disk was taken out of the

@@ -4,6 +4,7 @@ import (
 	"github.com/quorate/quorate/internal/base/disk"
 	"github.com/quorate/quorate/internal/base/timing"
 	"github.com/quorate/quorate/internal/server/dashboard"
+	"github.com/quorate/quorate/internal/server/overview"
 	"github.com/quorate/quorate/stores"
 	"github.com/quorate/quorate/stores/replica"
 )
@@ -19,8 +20,8 @@ func (n *Node) Vitals() dashboard.Vitals {
 	m, times := n.opening.Load(), new(replica.Times) // zeros at first: a counter that comes later has no past
 	sleep := stores.SleepStats{WakeTimes: new(timing.Histogram)}
 	if m != nil {
-		times, sleep = m.Times(), m.Sleep()
-		v.Sleeping, v.Sleepers = m.Sleepers()
+		times, sleep, v.Patrol = m.Times(), m.Sleep(), m.Patrol.Stats()
+		n.tallySleepers(m, &v)
 	}
 	v.Fetches, v.AppendStages = times.Fetches.Snapshot(), times.Stages()
 	v.Asleep, v.Wakes, v.Sleeps, v.WakeTimes = sleep.Asleep, sleep.Wakes, sleep.Sleeps, sleep.WakeTimes.Snapshot()
@@ -31,6 +32,29 @@ func (n *Node) Vitals() dashboard.Vitals {
 		v.ClientBytes, v.WaitingBytes, v.SlowConsumers = t.ClientBytes, t.RequestBytes, t.SlowConsumers
 	}
 	return v
+}
+
+// tallySleepers adds up the replicas that sleep. A store's subscriptions count at one node only.
+func (n *Node) tallySleepers(m *stores.Manager, v *dashboard.Vitals) {
+	if m.Sleep().Asleep == 0 {
+		return
+	}
+	charge, all := n.overview.Homes.Charges(), &v.Sleeping
+	named := m.Sleepers(func(id uint64, sum stores.Sum) {
+		all.Events, all.DiskBytes = all.Events+sum.Events, all.DiskBytes+sum.DiskBytes
+		if charge(id) != overview.NoCharge {
+			all.Subscriptions, all.Lag, all.Parked = all.Subscriptions+sum.Subscriptions, all.Lag+sum.Lag, all.Parked+sum.Parked
+		}
+		if charge(id) == overview.IsHome {
+			v.Homes++
+		}
+	})
+	for _, s := range named {
+		if charge(s.ID) == overview.NoCharge {
+			s.Backlogs = nil
+		}
+		v.Sleepers = append(v.Sleepers, dashboard.Sleeper{Sleeper: s, Home: charge(s.ID) == overview.IsHome})
+	}
 }
 
 // replicaStates counts the replicas by state. m is nil before any is opened.

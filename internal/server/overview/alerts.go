@@ -27,6 +27,7 @@ var Thresholds = map[string]float64{
 	api.AlertTrouble:         30,         // seconds
 	api.AlertHub:             60,         // seconds
 	api.AlertBackup:          1.5,        // times the interval in which backups are expected
+	api.AlertVerification:    1.5,        // times the interval of the patrol
 	api.AlertClocks:          10,         // seconds that a clock is off
 	api.AlertCertificate:     14 * 86400, // seconds that are left
 }

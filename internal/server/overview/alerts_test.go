@@ -54,6 +54,12 @@ func TestAlerts(t *testing.T) {
 				{Store: "weekly", EveryMS: 7 * day, Since: noon.AddDate(0, 0, -8)},
 			}
 		}, 0, "store orders has had no good backup"},
+		api.AlertVerification: {func(s *Situation) {
+			const day = 86400_000
+			s.Nodes[0].Verified = noon.AddDate(-1, 0, 0) // it has no patrol
+			s.Nodes[1].Verified, s.Nodes[1].VerifyEveryMS = noon.AddDate(0, 0, -46), 30*day
+			s.Nodes[2].Verified, s.Nodes[2].VerifyEveryMS = noon.AddDate(0, 0, -40), 30*day
+		}, 0, "quorate verify --all"},
 		api.AlertCertificate: {func(s *Situation) {
 			s.Facts["n2"] = Facts{Certificates: []Certificate{{"ca.pem", noon.AddDate(1, 0, 0)}, {"server.pem", noon.AddDate(0, 0, 13)}}}
 		}, 0, "server.pem ends"},

@@ -30,7 +30,7 @@ const slack = 0.1
 // the order in which they are to: a pure function. Where a store's record names preferred leaders,
 // one of them leads if it is fit. Counts decide, not places: five stores on three nodes are to be
 // led two, two and one. It ends, and no step makes the fullest node fuller.
-func balance(nodes []nodeState, stores []storeState) (moves []api.Move) {
+func balance(nodes []nodeState, stores []storeState, slack float64) (moves []api.Move) {
 	leads, fit := make(map[string]int), 0
 	unfit := make(map[string]bool)
 	for _, n := range nodes {
@@ -72,27 +72,27 @@ func balance(nodes []nodeState, stores []storeState) (moves []api.Move) {
 	if fit == 0 {
 		return moves
 	}
-	share := float64(led) / float64(fit)
+	most := float64(led) / float64(fit) * (1 + slack)
 	looked := make(map[[2]string]int)
 	for range stores {
-		if !even(stores, looked, leads, share, may, move) {
+		if !even(stores, looked, leads, most, may, move) {
 			break
 		}
 	}
 	return moves
 }
 
-// even moves one leadership from a node that leads too many to one that leads few, if there is one.
+// even moves one leadership from a node that leads more than most to one that leads few, if there is one.
 // looked says for a pair of nodes how many stores were looked at: what cannot move from the one to
 // the other cannot later.
-func even(stores []storeState, looked map[[2]string]int, leads map[string]int, share float64, may func(*storeState, string) bool, move func(*storeState, string, string)) bool {
+func even(stores []storeState, looked map[[2]string]int, leads map[string]int, most float64, may func(*storeState, string) bool, move func(*storeState, string, string)) bool {
 	byLeads := make([]string, 0, len(leads))
 	for name := range leads {
 		byLeads = append(byLeads, name)
 	}
 	slices.SortFunc(byLeads, func(a, b string) int { return cmp.Or(leads[b]-leads[a], strings.Compare(a, b)) })
 	for _, from := range byLeads {
-		if float64(leads[from]) <= share*(1+slack) {
+		if float64(leads[from]) <= most {
 			return false
 		}
 		for _, to := range slices.Backward(byLeads) {

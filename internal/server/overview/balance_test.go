@@ -60,7 +60,7 @@ func TestBalance(t *testing.T) {
 	}
 	for _, r := range rows {
 		t.Run(r.name, func(t *testing.T) {
-			moves := balance(r.nodes, r.stores)
+			moves := balance(r.nodes, r.stores, slack)
 			got := after(r.stores, moves)
 			for name, n := range r.want {
 				if d := got[name] - n; d < -1 || d > 1 || len(r.stores) < 10 && d != 0 {
@@ -78,12 +78,12 @@ func TestPreferredLeaders(t *testing.T) {
 	stores := led("n1", 2)
 	stores[0].prefer = []string{"n9", "n3"} // n9 has no replica
 	stores[1].prefer = []string{"n1"}
-	moves := balance(nodes("n1", "n2", "n3"), stores)
+	moves := balance(nodes("n1", "n2", "n3"), stores, slack)
 	if len(moves) != 1 || moves[0].Store != "n1-0" || moves[0].To != "n3" {
 		t.Errorf("got %v", moves)
 	}
 	stores[0].rests = true
-	if moves := balance(nodes("n1", "n2", "n3"), stores); len(moves) > 0 {
+	if moves := balance(nodes("n1", "n2", "n3"), stores, slack); len(moves) > 0 {
 		t.Errorf("a store that has a new leader moves: %v", moves)
 	}
 }
@@ -115,7 +115,7 @@ func TestBalanceIsNeverWorse(t *testing.T) {
 			}
 			stores = append(stores, s)
 		}
-		moves := balance(all, stores)
+		moves := balance(all, stores, slack)
 		worst := func(leads map[string]int) (n int) {
 			for name, is := range leads {
 				if name != "" {
@@ -135,7 +135,7 @@ func TestBalanceIsNeverWorse(t *testing.T) {
 			}
 			stores[i].Leader = m.To
 		}
-		if again := balance(all, stores); len(again) > 0 {
+		if again := balance(all, stores, slack); len(again) > 0 {
 			t.Fatalf("seed %d: a second look moves %v", seed, again)
 		}
 	}

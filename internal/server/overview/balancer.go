@@ -19,6 +19,7 @@ const (
 
 // balancer moves leaderships, one after the other, as long as this node watches.
 func (s *Service) balancer(ctx context.Context, w *watcher) {
+	var looked homeLook
 	for ctx.Err() == nil {
 		pause(ctx, lookEvery)
 		if !w.whole() || s.cfg.Settings().Balance == api.BalanceOff && !w.asked() {
@@ -27,6 +28,9 @@ func (s *Service) balancer(ctx context.Context, w *watcher) {
 		for {
 			began := time.Now()
 			moves, reason := s.plan(w, w.asked())
+			if nodes, hindrance := s.nodeStates(w, false); hindrance == "" && s.cfg.Settings().Balance != api.BalanceOff {
+				s.moveHomes(s.Homes.look(nodes, &looked))
+			}
 			took := time.Since(began)
 			w.mu.Lock()
 			if len(moves) == 0 {
@@ -68,6 +72,14 @@ func (s *Service) move(ctx context.Context, moves []api.Move) bool {
 	return true
 }
 
+// moveHomes gives sleeping stores other homes, all at once.
+func (s *Service) moveHomes(moves []api.Move) {
+	if len(moves) > 0 {
+		s.Homes.move(moves, true)
+		s.cfg.Logger.Info("sleeping stores got other homes to spread them", "stores", len(moves), "why", moves[0].Why)
+	}
+}
+
 // passing is how long a store must be awake to count; no time while none sleeps.
 func (s *Service) passing() time.Duration {
 	if s.notAmong(s.view.awake()) <= 0 {
@@ -82,12 +94,9 @@ func (w *watcher) asked() bool {
 	return w.now
 }
 
-// plan says which leaderships are to move. reason says why none may now. at leaves out the waiting
-// times, as somebody asks for it.
-func (s *Service) plan(w *watcher, at bool) (moves []api.Move, reason string) {
-	now, settings := s.cfg.Now(), s.cfg.Settings()
-	after := settings.BalanceAfter()
-	var nodes []nodeState
+// nodeStates returns the nodes, and why nothing may move now. at leaves out the waiting times.
+func (s *Service) nodeStates(w *watcher, at bool) (nodes []nodeState, hindrance string) {
+	now, after := s.cfg.Now(), s.cfg.Settings().BalanceAfter()
 	var missed []string
 	copying := 0
 	w.mu.Lock()
@@ -117,6 +126,20 @@ func (s *Service) plan(w *watcher, at bool) (moves []api.Move, reason string) {
 		nodes = append(nodes, st)
 	}
 	w.mu.Unlock()
+	switch {
+	case len(missed) > 0:
+		hindrance = fmt.Sprintf("%s: nothing moves while a node is down", strings.Join(missed, ", "))
+	case copying > 0:
+		hindrance = fmt.Sprintf("%d replicas are on their way; leaderships move when they are there", copying)
+	}
+	return nodes, hindrance
+}
+
+// plan says which leaderships are to move. reason says why none may now. at leaves out the waiting
+// times, as somebody asks for it.
+func (s *Service) plan(w *watcher, at bool) (moves []api.Move, reason string) {
+	now, after := s.cfg.Now(), s.cfg.Settings().BalanceAfter()
+	nodes, hindrance := s.nodeStates(w, at)
 	var stores []storeState
 	passing := s.passing()
 	for _, l := range s.view.list() {
@@ -125,13 +148,8 @@ func (s *Service) plan(w *watcher, at bool) (moves []api.Move, reason string) {
 			stores = append(stores, storeState{StoreLeader: l, prefer: r.Options.Leaders.List(), rests: !at && rests(l, after, now)})
 		}
 	}
-	moves = balance(nodes, stores)
-	switch {
-	case len(moves) == 0:
-	case len(missed) > 0:
-		reason = fmt.Sprintf("%s: nothing moves while a node is down", strings.Join(missed, ", "))
-	case copying > 0:
-		reason = fmt.Sprintf("%d replicas are on their way; leaderships move when they are there", copying)
+	if moves = balance(nodes, stores, slack); len(moves) > 0 {
+		reason = hindrance
 	}
 	s.mu.Lock()
 	if slices.ContainsFunc(s.alarms.Raised, func(a api.Alert) bool { return a.Kind == api.AlertMigration }) && !at && len(moves) > 0 && reason == "" {
@@ -141,19 +159,23 @@ func (s *Service) plan(w *watcher, at bool) (moves []api.Move, reason string) {
 	return moves, reason
 }
 
+// mostHomesListed bounds the sleeping stores in api.BalanceResponse.Moves.
+const mostHomesListed = 1000
+
 // Balance spreads leaderships now, or says which would move. Only the node that watches can.
 func (s *Service) Balance(plan bool) (*api.BalanceResponse, *api.Error) {
-	s.mu.Lock()
-	w := s.watch
-	s.mu.Unlock()
+	w := s.watcher()
 	if w == nil || !w.whole() {
 		return nil, api.ErrNotReady.With("node %s has just begun to watch the cluster; retry in a moment", s.cfg.Self)
 	}
 	moves, reason := s.plan(w, true)
-	if moves == nil {
-		moves = []api.Move{}
+	nodes, hindrance := s.nodeStates(w, true)
+	homes, _ := s.Homes.plan(nodes)
+	if len(homes) > 0 {
+		reason = hindrance
 	}
 	if !plan && reason == "" {
+		s.moveHomes(homes)
 		w.mu.Lock()
 		w.now = len(moves) > 0
 		w.mu.Unlock()
@@ -162,5 +184,6 @@ func (s *Service) Balance(plan bool) (*api.BalanceResponse, *api.Error) {
 		default: // there is one already
 		}
 	}
-	return &api.BalanceResponse{Reply: api.Reply{Type: api.TypeBalance}, Planned: plan, Moves: moves, Reason: reason}, nil
+	moves = append(append([]api.Move{}, moves...), homes[:min(len(homes), mostHomesListed)]...)
+	return &api.BalanceResponse{Reply: api.Reply{Type: api.TypeBalance}, Planned: plan, Moves: moves, Homes: len(homes), Reason: reason}, nil
 }

@@ -48,6 +48,9 @@ func (s *Service) count(nodes []api.NodeInfo) (*roll, Shortage) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	present, version, began := presence(nodes), s.cfg.Version(), time.Now()
+	for _, n := range nodes {
+		present += fmt.Sprint(s.isFit(n))
+	}
 	moved := present != c.nodes
 	if moved || version != c.version || c.roll == nil {
 		c.roll, c.nodes, c.version, c.due = s.newRoll(nodes, version), present, version, true
@@ -67,6 +70,10 @@ func (s *Service) count(nodes []api.NodeInfo) (*roll, Shortage) {
 	return c.roll, c.found
 }
 
+func (s *Service) isFit(n api.NodeInfo) bool {
+	return n.Up && n.State == "" && (s.cfg.Short == nil || !s.cfg.Short(n.ServerID))
+}
+
 // newRoll needs the census's mu.
 func (s *Service) newRoll(nodes []api.NodeInfo, version uint64) *roll {
 	c := &roll{stranded: s.census.found.NoMajority}
@@ -74,10 +81,10 @@ func (s *Service) newRoll(nodes []api.NodeInfo, version uint64) *roll {
 		if s.cfg.Lost(n.ServerID) {
 			continue
 		}
-		d := disk{id: n.ServerID, up: n.Up, inventory: s.census.inventories[n.ServerID]}
+		d := disk{id: n.ServerID, up: n.Up, fit: s.isFit(n), inventory: s.census.inventories[n.ServerID]}
 		switch {
 		case d.inventory == nil || d.Starting:
-			d.inventory, d.behind = new(inventory), true
+			d.inventory, d.behind, d.fit = new(inventory), true, d.fit && d.inventory == nil
 		case d.Position < version && !d.withheld:
 			changed, _, known := s.cfg.Changed(d.Position)
 			d.changed, d.behind = changed, !known

@@ -14,6 +14,9 @@
 // sleeps, and is listed from its record (list.go). A store comes into the view when it is made, is
 // led, or a node waits for its leader. It leaves when one of its replicas says that it sleeps.
 //
+// A sleeping store has a home, which answers name as its leader. Every node works it out by one
+// rule (home.go) from the record, the nodes' states and a short list of assignments (homes.go).
+//
 // Whether a store could wake is counted in one place (roll.go), from the replicas that exist. Every
 // node asks the others which of their replicas differ from the records (holdings.go), and keeps the
 // list of stores that lack replicas (census.go). That needs no leader, and opens no store.

@@ -18,6 +18,12 @@ const (
 func (s *Service) Complete(res *api.LeadersResponse, r api.LeadersRequest) {
 	replicas, found := s.count(s.cfg.Nodes())
 	res.Asleep, res.Stranded = s.notAwake(res, found.NoMajority)
+	if res.Asleep > 0 {
+		s.Homes.addLeads(res, replicas)
+	}
+	for i := 0; res.Changes && i < len(res.Stores); i++ {
+		res.Stores[i] = s.Homes.name(res.Stores[i])
+	}
 	switch {
 	case r.Store != "":
 		res.Stores = slices.DeleteFunc(slices.Clone(res.Stores), func(l api.StoreLeader) bool { return l.Store != r.Store })
@@ -89,10 +95,11 @@ func (s *Service) describe(r *api.StoreRecord, replicas *roll, dated bool) api.S
 		l.Reason = st.reason()
 	case last.Asleep:
 		last.Members = l.Members
-		return last
+		return s.Homes.name(last)
 	case s.cfg.Now().Sub(r.Created).Abs() < ElectionTime: // its first leader has not reported yet
 		l.Since = r.Created
 	default:
+		l.Leader = s.Homes.firstInLine(r, replicas, s.Homes.assigned.Load().of(r.ID))
 		if l.Asleep, l.Reason = true, api.ReasonAsleep; dated {
 			if since, ok := s.cfg.Asleep(r.Store); ok {
 				l.Since = since.UTC()

@@ -162,6 +162,6 @@ func (s *Service) tell(w *watcher, l api.StoreLeader, incarnation uint64, now ti
 		w.moved[l.Store] = m
 	}
 	s.cfg.Publish([]string{api.ClusterStore, api.ClassEvent, "leadership", l.Store}, &api.LeadershipEvent{
-		Type: api.TypeLeadershipEvent, ID: nuid.Next(), Time: now.UTC(), StoreLeader: l, Revision: revision,
+		Type: api.TypeLeadershipEvent, ID: nuid.Next(), Time: now.UTC(), StoreLeader: s.Homes.name(l), Revision: revision,
 	})
 }

@@ -100,6 +100,7 @@ func (s *Situation) Problems() (all []Problem) {
 	if s.Watched != nil {
 		s.watched(add, measured)
 		s.backups(add, measured)
+		s.patrols(add, measured)
 	}
 	for _, a := range s.Raised {
 		if !slices.ContainsFunc(all, func(p Problem) bool { return sameThing(p.Alert, a) }) {
@@ -300,10 +301,13 @@ func (s *Situation) watched(add adder, measured func(*Problem, float64)) {
 			leads[l.Leader]++
 			counted++
 		}
-		if float64(s.Watched.Moved[l.Store]) >= s.Limits[api.AlertMigration] {
-			moving = append(moving, l.Store)
+	}
+	for store, leaders := range s.Watched.Moved { // also of those that sleep by now
+		if float64(leaders) >= s.Limits[api.AlertMigration] {
+			moving = append(moving, store)
 		}
 	}
+	slices.Sort(moving)
 	if under := s.Shortage.Under; len(under) > 0 {
 		add(api.AlertUnderReplicated, "", under, "they tolerate fewer failures than they should: start or replace the nodes that are down, and wait for replicas that are being copied", "")
 	}
@@ -344,6 +348,17 @@ func (s *Situation) backups(add adder, measured func(*Problem, float64)) {
 		text := fmt.Sprintf("store %s has had no good backup since %s UTC, and one is expected every %s: look at the job that makes them, see docs/backup-schedule.md",
 			worst.Store, worst.Since.UTC().Format(time.DateTime), worst.Every())
 		measured(add(api.AlertBackup, "", late, text, ""), worst.Intervals(s.Now))
+	}
+}
+
+// patrols finds the nodes with a replica that has gone unverified for too long.
+func (s *Situation) patrols(add adder, measured func(*Problem, float64)) {
+	for _, n := range s.Nodes {
+		age, every := s.Now.Sub(n.Verified)-sureAfter, time.Duration(n.VerifyEveryMS)*time.Millisecond // the news takes a moment
+		if intervals := float64(age) / float64(every); n.Up && every > 0 && intervals >= s.Limits[api.AlertVerification] {
+			text := fmt.Sprintf("a replica there has not been verified since %s UTC: the node was down for long, or its patrol cannot keep up with --verify-every. To catch up:", n.Verified.UTC().Format(time.DateTime))
+			measured(add(api.AlertVerification, n.Name, nil, text, "quorate verify --all"), intervals)
+		}
 	}
 }
 

@@ -18,8 +18,9 @@ type roll struct {
 }
 
 type disk struct {
-	id string // the server id
-	up bool
+	id  string // the server id
+	up  bool
+	fit bool // to lead: it serves, is not drained, and has room
 	*inventory
 	voters  []votersOf
 	behind  bool     // any record may have changed since the inventory was taken

@@ -35,6 +35,9 @@ type Config struct {
 	// Holdings returns this node's holdings, and the Version of the records that it has carried out.
 	Holdings func() (Holdings, uint64)
 	Lost     func(serverID string) bool // whether a recovery has declared the disk lost
+	Short    func(serverID string) bool // whether the disk is below its reserve; nil: none is
+	// Turns orders the members of the store with the ID as elections do among equals.
+	Turns func(members []string, id uint64) []string
 	// Survey says who leads the stores that are awake on the nodes that this one reaches.
 	Survey       func(ctx context.Context) []api.StoreLeader
 	Clocks       func() map[string]time.Duration // by member: how far its clock is ahead of this node's; nil: not known
@@ -54,6 +57,7 @@ const (
 	AskReport   = "report"   // what do you lead, and how are you?
 	AskView     = "overview" // what has changed in the view?
 	AskAlerts   = "alerts"   // which alerts do you know of?
+	AskHomes    = "homes"    // which stores are assigned to which nodes? Or: assign this one
 	AskHoldings = "holdings" // which of your replicas differ from the records? Answered before Start, too
 )
 
@@ -66,6 +70,8 @@ const (
 
 // Service has the view, on every node. The one that leads the store config makes it.
 type Service struct {
+	Homes Homes
+
 	cfg    Config
 	ledger *ledger
 	view   *view
@@ -88,14 +94,17 @@ type Service struct {
 	heard   time.Time    // when the copy was known to be new last
 	by      string       // the node that watches
 	watch   *watcher     // nil unless this node does
-	other   watch.Signal // other alerts are raised
+	other   watch.Signal // alerts or assignments have changed
 	spoke   bool         // it has published alerts then; run's own, too
 	looked  time.Time    // when the node looked for itself last, as none watches; run's own
 }
 
 // New returns a service that Start starts. Leads may be called before.
 func New() *Service {
-	return &Service{ledger: newLedger(), view: newView()}
+	s := &Service{ledger: newLedger(), view: newView()}
+	s.Homes.s = s
+	s.Homes.assigned.Store(new(assignments))
+	return s
 }
 
 // Start begins to watch or to follow, until Close.
@@ -159,8 +168,9 @@ type viewQuestion struct {
 	After *api.Revision `json:"after,omitempty"`
 	// Who asks, and which alerts it has. Nodes of earlier builds do not say, and hear of new ones
 	// later.
-	From   string `json:"from,omitempty"`
-	Alarms uint64 `json:"alarms,omitempty"`
+	From   string  `json:"from,omitempty"`
+	Alarms uint64  `json:"alarms,omitempty"`
+	Homes  *uint64 `json:"homes,omitempty"` // the version of its assignments. Compat 0.3.0: nil
 	// Told is what the node has published while none watched. The one that watches goes on from there:
 	// it may have been started a moment ago, and know nothing of it.
 	Told *alarms `json:"told,omitempty"`
@@ -171,6 +181,7 @@ type viewAnswer struct {
 	Leaders *api.LeadersResponse `json:"leaders"`
 	Alarms  alarms               `json:"alarms"`
 	By      string               `json:"by"`
+	Homes   *assignments         `json:"homes,omitempty"` // nil: the node has them
 }
 
 // follow copies what has changed at the node that watches.
@@ -181,7 +192,7 @@ func (s *Service) follow(ctx context.Context, leader string) {
 	s.mu.Lock()
 	has := s.alarms
 	s.mu.Unlock()
-	q := viewQuestion{After: &now, From: s.cfg.Self, Alarms: has.Version}
+	q := viewQuestion{After: &now, From: s.cfg.Self, Alarms: has.Version, Homes: &s.Homes.assigned.Load().Version}
 	if s.spoke {
 		q.Told = &has
 	}
@@ -200,6 +211,9 @@ func (s *Service) follow(ctx context.Context, leader string) {
 			err = json.Unmarshal(raw, &a)
 		}
 		if err == nil && a.Leaders != nil {
+			if a.Homes != nil { // first: the view's change has clients ask for them
+				s.Homes.assigned.Store(a.Homes)
+			}
 			s.view.copyFrom(a.Leaders)
 			s.mu.Lock()
 			s.alarms, s.private, s.heard, s.by = a.Alarms, nil, s.cfg.Now(), a.By
@@ -228,6 +242,12 @@ func (s *Service) Answer(ctx context.Context, what string, question []byte) (any
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		return s.alarms, nil
+	case AskHomes:
+		var q homeQuestion
+		if err := json.Unmarshal(question, &q); err != nil {
+			return nil, err
+		}
+		return s.Homes.answer(q), nil
 	case AskReport:
 		var q reportQuestion
 		if err := json.Unmarshal(question, &q); err != nil {
@@ -239,9 +259,7 @@ func (s *Service) Answer(ctx context.Context, what string, question []byte) (any
 	if err := json.Unmarshal(question, &q); err != nil {
 		return nil, err
 	}
-	s.mu.Lock()
-	w := s.watch
-	s.mu.Unlock()
+	w := s.watcher()
 	if w == nil {
 		return nil, errNotWatching
 	}
@@ -254,7 +272,7 @@ func (s *Service) Answer(ctx context.Context, what string, question []byte) (any
 	s.mu.Unlock()
 	if q.From != "" {
 		w.has(q.From, q.Alarms)
-		if q.Alarms != now {
+		if q.Alarms != now || q.Homes != nil && *q.Homes != s.Homes.assigned.Load().Version {
 			cancel()
 		}
 		go func() { // ends with the answer
@@ -263,9 +281,20 @@ func (s *Service) Answer(ctx context.Context, what string, question []byte) (any
 		}()
 	}
 	res := s.view.wait(ctx, q.After)
+	assigned := s.Homes.assigned.Load()
+	if q.Homes == nil || *q.Homes == assigned.Version {
+		assigned = nil
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return viewAnswer{Leaders: res, Alarms: s.alarms, By: s.cfg.Self}, nil
+	return viewAnswer{Leaders: res, Alarms: s.alarms, By: s.cfg.Self, Homes: assigned}, nil
+}
+
+// watcher returns nil unless this node watches.
+func (s *Service) watcher() *watcher {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.watch
 }
 
 // fresh reports whether this node has heard lately of the one that watches, or is it.

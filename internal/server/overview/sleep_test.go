@@ -83,6 +83,10 @@ func (s *shelf) into(c Config) Config {
 		s.with(func() { h, version = s.holdings[c.Self], uint64(len(s.log)) })
 		return h, version
 	}
+	c.Turns = func(members []string, id uint64) []string {
+		first := int(id) % max(len(members), 1)
+		return slices.Concat(members[first:], members[:first])
+	}
 	c.Lost = func(string) bool { return false }
 	c.Own = func() Own { return Own{} }
 	here := func(by map[string][]string) (stores []string) {
@@ -139,7 +143,11 @@ func (c *company) is(store, want string) {
 	c.t.Helper()
 	settle()
 	l := c.list(api.LeadersRequest{Store: store}).Stores[0]
-	if got := map[bool]string{true: "asleep"}[l.Asleep] + l.Leader; got != want {
+	got := l.Leader
+	if l.Asleep && slices.Contains(l.Members, l.Leader) && c.isUp(l.Leader) {
+		got = "asleep"
+	}
+	if got != want {
 		c.t.Fatalf("got %+v, want %q", l, want)
 	}
 }
@@ -248,8 +256,8 @@ func TestPagesHaveEveryStore(t *testing.T) {
 			for next := ""; got == nil || next != ""; {
 				res := c.list(api.LeadersRequest{AfterStore: next, Limit: limit})
 				for _, l := range res.Stores {
-					if got = append(got, l.Store); l.Asleep != (l.Leader == "") {
-						t.Errorf("a store must either sleep or have a leader: %+v", l)
+					if got = append(got, l.Store); l.Leader == "" {
+						t.Errorf("a store must have a leader or a home: %+v", l)
 					}
 				}
 				next = res.Next
@@ -283,6 +291,43 @@ func TestStoresThatJustWokeMoveNoOthers(t *testing.T) {
 		time.Sleep(11 * time.Minute)
 		if moves, _ := s.plan(s.watch, false); len(moves) == 0 {
 			t.Error("those that stay awake are not spread")
+		}
+	})
+}
+
+func TestMigrationOutlastsSleep(t *testing.T) {
+	among(t, newShelf(1, three...), three, func(t *testing.T, c *company) {
+		for term := range uint64(6) {
+			c.wake(three[term%3], "s00000", term+1)
+		}
+		c.await("raised", api.AlertMigration)
+		c.sleep("n3", "s00000", 6)
+		if time.Sleep(migrationWithin / 2); len(c.events) > 0 {
+			t.Errorf("got %+v", <-c.events)
+		}
+	})
+}
+
+// Where each sign-up takes three positions of the configuration, all stores have the same first member.
+func TestHomesAreSpreadWhateverTheIDs(t *testing.T) {
+	stores := newShelf(60_000, three...)
+	stores.records = slices.DeleteFunc(stores.records, func(r api.StoreRecord) bool { return r.ID%3 != 0 })
+	among(t, stores, three, func(t *testing.T, c *company) {
+		res := c.list(api.LeadersRequest{Awake: true})
+		for _, n := range res.Nodes {
+			if n.Leads < 6300 || n.Leads > 6900 {
+				t.Errorf("of 20,000 stores: %+v", res.Nodes)
+			}
+		}
+		time.Sleep(2 * seldomLook) // the balancer counts once more
+		read := c.read
+		if time.Sleep(10 * time.Minute); c.read != read {
+			t.Errorf("%d records were listed while nothing changed", c.read-read)
+		}
+		c.kill("n3", "n1")
+		settle()
+		if res = c.list(api.LeadersRequest{After: &res.Revision, Awake: true}); res.Changes || res.Nodes[2].Leads > 1 {
+			t.Errorf("a client that follows is not told that homes have changed: %+v", res)
 		}
 	})
 }

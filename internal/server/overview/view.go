@@ -124,7 +124,7 @@ func (v *view) set(l api.StoreLeader) (api.StoreLeader, api.Revision, bool) {
 	old, known := v.stores[l.Store]
 	if known && !old.Dropped {
 		l.Elections = old.Elections
-		if l.Leader != "" && (l.Leader != old.Leader || l.Term != old.Term) {
+		if l.Leader != "" && l.Reason != api.ReasonWake && (l.Leader != old.Leader || l.Term != old.Term) {
 			l.Elections++
 		}
 		switch {
@@ -134,7 +134,7 @@ func (v *view) set(l api.StoreLeader) (api.StoreLeader, api.Revision, bool) {
 		case l.Leader == old.Leader || old.Previous != l.Leader:
 			l.Previous = old.Previous
 		}
-	} else if l.Leader != "" {
+	} else if l.Leader != "" && l.Reason != api.ReasonWake {
 		l.Elections = 1
 	}
 	if l.Previous == l.Leader {

@@ -26,9 +26,10 @@ const (
 // watcher is what the node that watches knows beyond the view.
 type watcher struct {
 	began    time.Time
-	settled  atomic.Bool   // each node that is up has reported once
-	heir     chan struct{} // closed when the alerts are inherited; until then followers keep theirs
-	position uint64        // up to which changes of the records are merged; lead's own
+	settled  atomic.Bool                 // each node that is up has reported once
+	heir     chan struct{}               // closed when the alerts are inherited; until then followers keep theirs
+	position uint64                      // up to which changes of the records are merged; lead's own
+	fitness  struct{ seen, told string } // see announceHomes; lead's own
 
 	mu     sync.Mutex // guards what follows
 	nodes  map[string]*watched
@@ -118,6 +119,9 @@ func (s *Service) lead(ctx context.Context, term uint64) {
 	defer cancel()
 	wg.Go(func() { // ends after gatherWithin
 		defer close(w.heir)
+		var homes sync.WaitGroup
+		defer homes.Wait()
+		homes.Go(func() { s.Homes.inherit(ctx) }) // the same
 		s.inherit(ctx)
 		s.mu.Lock()
 		defer s.mu.Unlock()
@@ -144,6 +148,7 @@ func (s *Service) lead(ctx context.Context, term uint64) {
 		position := w.position
 		if ticked {
 			position = s.touchChanged(w)
+			s.announceHomes(w, nodes)
 		}
 		s.merge(w)
 		w.position = position
@@ -161,6 +166,22 @@ func (s *Service) lead(ctx context.Context, term uint64) {
 		}
 		s.alert(ctx, w)
 	}
+}
+
+// announceHomes has clients that follow the view take all of it when homes have changed with the
+// nodes. It waits until the next tick, by which the other nodes have noticed the same.
+func (s *Service) announceHomes(w *watcher, nodes []api.NodeInfo) {
+	replicas, _ := s.count(nodes)
+	now := replicas.fitness()
+	if w.fitness.told == "" {
+		w.fitness.told = now
+	}
+	if now == w.fitness.seen && now != w.fitness.told {
+		if w.fitness.told = now; s.notAmong(s.view.awake()) > 0 {
+			s.view.skip()
+		}
+	}
+	w.fitness.seen = now
 }
 
 // pull asks a node for its reports, one after the other.

@@ -31,6 +31,10 @@ const logLines = 60
 
 // Cluster is n nodes.
 type Cluster struct {
+	// DefaultSleep lets stores sleep as they do by default. Otherwise, however slow the machine is, none
+	// does unless the test gives --sleep-after.
+	DefaultSleep bool
+
 	T     testing.TB
 	Nodes []*Node
 	Login nats.Option // what Connect says who it is, where the cluster requires that; nil: nobody
@@ -181,11 +185,11 @@ func (n *Node) Start() {
 	t := n.cluster.T
 	t.Helper()
 	n.down = false
-	n.process = program{
-		binary: n.cluster.bin, place: n.place, args: n.args, stdout: n.log, stderr: n.log,
-		// However slow the machine is, no store loses its leader unless the test gives --sleep-after.
-		env: []string{wrongClock + "=" + n.clock.String(), "QUORATE_SLEEP_AFTER=1h"},
-	}.start(t)
+	env := []string{wrongClock + "=" + n.clock.String()}
+	if !n.cluster.DefaultSleep {
+		env = append(env, "QUORATE_SLEEP_AFTER=1h")
+	}
+	n.process = program{binary: n.cluster.bin, place: n.place, args: n.args, stdout: n.log, stderr: n.log, env: env}.start(t)
 }
 
 // Flags adds flags from the node's next start on. One that it has already is replaced.

@@ -1,0 +1,52 @@
+package api
+
+// TypeVerify is the type of a VerifyResponse.
+const TypeVerify = "io.quorate.v1.verify_response"
+
+// VerifyRequest has every replica of a store verified, and repaired if it is damaged.
+type VerifyRequest struct {
+	// Run names the verification. Repeat the request with the reply's Run until the reply is Done.
+	// Left out, or unknown, it begins a new one.
+	Run string `json:"run,omitempty"`
+}
+
+// Retry is safe: another verification does no harm.
+func (VerifyRequest) Retry() Retry { return RetrySafe }
+
+// VerifyResponse says how far a verification is.
+type VerifyResponse struct {
+	Reply
+	Store    string            `json:"store"`
+	Run      string            `json:"run"`
+	Done     bool              `json:"done"`
+	Sound    bool              `json:"sound"` // it is done, and every replica is sound or was repaired
+	Replicas []VerifiedReplica `json:"replicas"`
+}
+
+// VerifiedReplica is what a verification has found on one node.
+type VerifiedReplica struct {
+	Node     string `json:"node"`
+	State    string `json:"state"`
+	Events   uint64 `json:"events"`            // the last position of a sound replica
+	Compared int    `json:"compared"`          // other replicas with which it was compared
+	Problem  string `json:"problem,omitempty"` // what was wrong, or why the state is unknown
+	Action   string `json:"action,omitempty"`  // what was done about it, or why nothing could be
+}
+
+// States of a VerifiedReplica. The first two are not final.
+const (
+	ReplicaVerifying = "verifying"
+	ReplicaRepairing = "repairing" // or being copied to its node
+	ReplicaSound     = "sound"
+	ReplicaRepaired  = "repaired" // it was damaged, and is sound now
+	ReplicaDamaged   = "damaged"
+	ReplicaUnknown   = "unknown" // it could not be verified
+)
+
+// Done reports whether the state is final.
+func (r VerifiedReplica) Done() bool {
+	return r.State != ReplicaVerifying && r.State != ReplicaRepairing
+}
+
+// Sound reports whether the replica is sound in the end.
+func (r VerifiedReplica) Sound() bool { return r.State == ReplicaSound || r.State == ReplicaRepaired }

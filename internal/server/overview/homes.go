@@ -1,0 +1,331 @@
+package overview
+
+import (
+	"context"
+	"math"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/internal/base/watch"
+)
+
+// Homes knows at which node each sleeping store will wake. It opens no replica and keeps nothing for
+// a store that has no assignment, except one byte in its count. Its methods may be called before
+// Service.Start.
+type Homes struct {
+	s        *Service
+	assigned atomic.Pointer[assignments]
+	woken    atomic.Pointer[wokenCount]
+	change   sync.Mutex // held while assigned is replaced
+
+	mu    sync.Mutex // guards count
+	count *homeCount
+}
+
+// homeCount is the result of a pass over all records. It is never changed.
+type homeCount struct {
+	roll     *roll
+	assigned *assignments
+	next     time.Time // before which changed records need no other pass
+
+	byNode map[string]int
+	here   []Charge // by the ID of the record
+}
+
+// Charge is what a node has to do with a store while that sleeps.
+type Charge uint8
+
+const (
+	NoCharge Charge = iota
+	Reports         // the store cannot wake; this node still reports its subscriptions in metrics
+	IsHome
+)
+
+// Of returns the name of the store's home, or "" if it has no majority. It does not block on a count,
+// so it may be a second out of date.
+func (h *Homes) Of(store string) string {
+	if !h.s.started.Load() {
+		return ""
+	}
+	replicas := h.s.census.latest.Load()
+	if replicas == nil {
+		replicas, _ = h.s.count(h.s.cfg.Nodes())
+	}
+	if r, ok := h.s.cfg.Record(store); ok {
+		return h.of(&r, replicas, h.assigned.Load())
+	}
+	return ""
+}
+
+func (h *Homes) of(r *api.StoreRecord, replicas *roll, assigned *assignments) string {
+	if !replicas.standing(r).majority() {
+		return ""
+	}
+	return h.firstInLine(r, replicas, assigned.of(r.ID))
+}
+
+func (h *Homes) firstInLine(r *api.StoreRecord, replicas *roll, assigned string) string {
+	return replicas.firstInLine(r, assigned, h.s.cfg.Turns(r.Members, r.ID))
+}
+
+// name makes the home the leader of an entry of the view, if its store sleeps.
+func (h *Homes) name(l api.StoreLeader) api.StoreLeader {
+	if l.Asleep {
+		if l.Leader = h.Of(l.Store); l.Previous == l.Leader {
+			l.Previous = ""
+		}
+	}
+	return l
+}
+
+// counted returns the count. It is current about nodes. After changes of records or replicas it may
+// be out of date for censusShare times as long as a pass takes.
+func (h *Homes) counted(replicas *roll) *homeCount {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	began, assigned := time.Now(), h.assigned.Load()
+	if c := h.count; c != nil && c.assigned.Spreads == assigned.Spreads && c.roll.fitness() == replicas.fitness() {
+		if c.roll == replicas && c.assigned == assigned || began.Before(c.next) {
+			return c
+		}
+	}
+	c := &homeCount{roll: replicas, assigned: assigned, byNode: make(map[string]int), here: make([]Charge, h.s.cfg.Version()+1)}
+	for r := range h.s.cfg.Records("") {
+		if r.ID >= uint64(len(c.here)) { // created during the pass
+			continue
+		}
+		node, charge := h.firstInLine(&r, replicas, assigned.of(r.ID)), Reports
+		if node != "" && replicas.standing(&r).majority() {
+			c.byNode[node]++
+			charge = IsHome
+		}
+		if node == h.s.cfg.Self {
+			c.here[r.ID] = charge
+		}
+	}
+	c.next, h.count = began.Add(censusShare*time.Since(began)), c
+	return c
+}
+
+// Charges returns what this node has to do with each store, by the ID of its record.
+func (h *Homes) Charges() func(id uint64) Charge {
+	var here []Charge
+	if h.s.started.Load() {
+		replicas, _ := h.s.count(h.s.cfg.Nodes())
+		here = h.counted(replicas).here
+	}
+	return func(id uint64) Charge {
+		if id < uint64(len(here)) {
+			return here[id]
+		}
+		return NoCharge
+	}
+}
+
+// wokenCount counts the stores that are awake by their homes.
+type wokenCount struct {
+	of     *homeCount
+	byNode map[string]int
+	next   time.Time // before which it serves clients that follow changes
+}
+
+// addLeads adds the stores that are not awake to what their homes lead.
+func (h *Homes) addLeads(res *api.LeadersResponse, replicas *roll) {
+	c, woken, began := h.counted(replicas), h.woken.Load(), time.Now()
+	if !res.Changes || woken == nil || woken.of != c || !began.Before(woken.next) {
+		awake := res.Stores
+		if res.Changes {
+			awake = h.s.view.list()
+		}
+		woken = &wokenCount{of: c, byNode: make(map[string]int)}
+		for _, l := range awake {
+			if r, ok := h.s.cfg.Record(l.Store); ok && r.ID < uint64(len(c.here)) {
+				woken.byNode[h.of(&r, c.roll, c.assigned)]++
+			}
+		}
+		woken.next = began.Add(censusShare * time.Since(began))
+		h.woken.Store(woken)
+	}
+	for i := range res.Nodes {
+		n := &res.Nodes[i]
+		n.Leads += max(c.byNode[n.Node]-woken.byNode[n.Node], 0)
+	}
+}
+
+// homeQuestion asks a node for its assignments, or the node that watches to make one.
+type homeQuestion struct {
+	Store string `json:"store,omitempty"`
+	Node  string `json:"node,omitempty"`
+}
+
+// homeAnswer has the assignments that were asked for, or says whether the node has made one.
+type homeAnswer struct {
+	Assignments *assignments `json:"assignments,omitempty"`
+	Made        bool         `json:"made,omitempty"`
+}
+
+// Assign makes the node the store's home, after a transfer. It gives a new watcher a moment to begin,
+// and has no effect without one.
+func (h *Homes) Assign(ctx context.Context, store, node string) {
+	ctx, cancel := context.WithTimeout(ctx, gatherWithin)
+	defer cancel()
+	q := homeQuestion{store, node}
+	watch.Poll(ctx, askAgain/4, func() bool {
+		var a homeAnswer
+		switch leader, _ := h.s.cfg.Config(); {
+		case store == api.ConfigStore:
+			return true
+		case leader == h.s.cfg.Server:
+			a = h.answer(q)
+		case leader != "" && h.s.ask(ctx, leader, AskHomes, q, &a) != nil:
+			return true // Compat 0.3.0: its nodes do not know the question.
+		}
+		return a.Made
+	})
+}
+
+func (h *Homes) answer(q homeQuestion) homeAnswer {
+	if q.Store == "" {
+		return homeAnswer{Assignments: h.assigned.Load()}
+	}
+	w := h.s.watcher()
+	if leader, _ := h.s.cfg.Config(); w == nil || leader != h.s.cfg.Server {
+		return homeAnswer{}
+	}
+	<-w.heir
+	h.move([]api.Move{{Store: q.Store, To: q.Node}}, false)
+	return homeAnswer{Made: true}
+}
+
+// move gives the stores other homes. Only the node that watches may. asleep means that they sleep.
+func (h *Homes) move(moves []api.Move, asleep bool) {
+	h.change.Lock()
+	defer h.change.Unlock()
+	assigned, changes := h.assigned.Load(), make(map[uint64]string, len(moves))
+	for _, m := range moves {
+		r, ok := h.s.cfg.Record(m.Store)
+		if turns := h.s.cfg.Turns(r.Members, r.ID); len(turns) > 0 && nodeOf(turns[0]) == m.To {
+			m.To = ""
+		}
+		if ok && assigned.of(r.ID) != m.To {
+			changes[r.ID] = m.To
+		}
+	}
+	if len(changes) == 0 {
+		return
+	}
+	h.forgetDeleted(assigned, changes)
+	next := assigned.with(changes)
+	if asleep {
+		next.Spreads++
+		defer h.s.view.skip() // the stores are too many for a change each
+	}
+	h.assigned.Store(next)
+	h.s.other.Notify()
+}
+
+// forgetDeleted ends the assignments of deleted stores, once there are more assignments than stores.
+func (h *Homes) forgetDeleted(assigned *assignments, changes map[uint64]string) {
+	count := 0
+	for _, ids := range assigned.Stores {
+		count += len(ids)
+	}
+	if count <= h.s.cfg.Count() {
+		return
+	}
+	exists := make(map[uint64]bool)
+	for r := range h.s.cfg.Records("") {
+		exists[r.ID] = true
+	}
+	for _, ids := range assigned.Stores {
+		for _, id := range ids {
+			if !exists[id] {
+				changes[id] = ""
+			}
+		}
+	}
+}
+
+// inherit adopts the newest assignments that any node has. A node calls it when it begins to watch.
+func (h *Homes) inherit(ctx context.Context) {
+	askEach(ctx, h.s.cfg.Nodes(), func(ctx context.Context, n api.NodeInfo) {
+		var a homeAnswer
+		if n.ServerID == h.s.cfg.Server || h.s.ask(ctx, n.ServerID, AskHomes, homeQuestion{}, &a) != nil || a.Assignments == nil {
+			return
+		}
+		h.change.Lock()
+		defer h.change.Unlock()
+		if a.Assignments.Version > h.assigned.Load().Version {
+			h.assigned.Store(a.Assignments)
+		}
+	})
+}
+
+// homeSlack is how much more than its share a node may be home to. It is less than slack, since to
+// move a home costs nothing.
+const homeSlack = 0.02
+
+// homeLook is when the balancer last looked at the homes, and with which nodes.
+type homeLook struct {
+	at    time.Time
+	nodes []nodeState
+	even  *homeCount // for which it found no move
+}
+
+// look is plan for the balancer, which calls it often. Unless nodes have changed, it passes over the
+// records once in a while, and only after they have changed.
+func (h *Homes) look(nodes []nodeState, last *homeLook) []api.Move {
+	same := slices.Equal(last.nodes, nodes)
+	if same && time.Since(last.at) < min(seldomLook, h.s.cfg.Settings().BalanceAfter()) || h.s.notAmong(h.s.view.awake()) <= 0 {
+		return nil
+	}
+	replicas, _ := h.s.count(h.s.cfg.Nodes())
+	c := h.counted(replicas)
+	if last.at, last.nodes = time.Now(), nodes; same && last.even == c {
+		return nil
+	}
+	moves, final := h.plan(nodes)
+	if last.even = nil; final && len(moves) == 0 {
+		last.even = c
+	}
+	return moves
+}
+
+// plan returns the sleeping stores that are to get other homes. Stores that are awake count at their
+// homes, and stay there; final means that none of them is in the way.
+func (h *Homes) plan(nodes []nodeState) (moves []api.Move, final bool) {
+	if h.s.notAmong(h.s.view.awake()) <= 0 {
+		return nil, true
+	}
+	replicas, _ := h.s.count(h.s.cfg.Nodes())
+	if h.counted(replicas).isEven(nodes) {
+		return nil, true
+	}
+	var stores []storeState
+	assigned, now := h.assigned.Load(), h.s.cfg.Now()
+	for r := range h.s.cfg.Records("") {
+		l := api.StoreLeader{Store: r.Store, Leader: h.of(&r, replicas, assigned), Members: names(r.Members)}
+		if assigned.of(r.ID) != "" { // it moves last
+			l.Since = now
+		}
+		seen, known := h.s.view.leaderOf(r.Store)
+		prefer := r.Options.Leaders.List()
+		stores = append(stores, storeState{StoreLeader: l, rests: known && !seen.Asleep || slices.Contains(prefer, l.Leader)})
+	}
+	return balance(nodes, stores, homeSlack), h.s.view.awake() <= 1
+}
+
+// isEven reports whether balance would find no move.
+func (c *homeCount) isEven(nodes []nodeState) bool {
+	all, most, least, fit := 0, 0, math.MaxInt, 0
+	for _, n := range nodes {
+		homes := c.byNode[n.name]
+		if all, most = all+homes, max(most, homes); n.unfit == "" {
+			least, fit = min(least, homes), fit+1
+		}
+	}
+	return fit == 0 || most-least < 2 || float64(most) <= float64(all)/float64(fit)*(1+homeSlack)
+}

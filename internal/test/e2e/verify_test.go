@@ -1,0 +1,246 @@
+package e2e
+
+import (
+	"encoding/json"
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/nats-io/nats.go"
+
+	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/client"
+	"github.com/quorate/quorate/internal/test/testcluster"
+)
+
+// marked makes a store with two events and a snapshot, whose texts replicaFiles.flip can find.
+func (s *sleepers) marked(name string, o api.StoreOptions) replicaFiles {
+	s.t.Helper()
+	store := s.create(name, o)
+	s.must(store.Append(patiently(s.t), "s", []api.NewEvent{{Type: "T", Data: []byte(`"MARK-event"`)}}, client.Any))
+	s.must(store.PutSnapshot(patiently(s.t), "s", api.SnapshotPutRequest{Data: []byte(`"MARK-snapshot"`)}))
+	return filesOfStore(s.t, s.cl, name)
+}
+
+// harms damage a replica, and report whether they have.
+var harms = map[string]func(replicaFiles, *testcluster.Node) bool{
+	"event":    func(f replicaFiles, n *testcluster.Node) bool { return f.flip(n, "MARK-event") > 0 },
+	"snapshot": func(f replicaFiles, n *testcluster.Node) bool { return f.flip(n, "MARK-snapshot") > 0 },
+	"file":     func(f replicaFiles, n *testcluster.Node) bool { return os.Remove(f.path(n)) == nil },
+	"folder":   func(f replicaFiles, n *testcluster.Node) bool { return os.RemoveAll(filepath.Dir(f.path(n))) == nil },
+	"short":    func(f replicaFiles, n *testcluster.Node) bool { return os.Truncate(f.path(n), 5000) == nil },
+}
+
+// verifies runs quorate verify, and wants the exit code and the texts.
+func (s *sleepers) verifies(args string, code int, texts ...string) {
+	s.t.Helper()
+	out, errs, got := s.Run(s.t, "", append([]string{"verify"}, strings.Fields(args)...)...)
+	for _, text := range texts {
+		if !strings.Contains(out+errs, text) {
+			s.t.Errorf("verify %s does not say %q", args, text)
+		}
+	}
+	if got != code || s.t.Failed() {
+		s.t.Fatalf("verify %s: exit code %d, want %d\n%s%s", args, got, code, out, errs)
+	}
+}
+
+// TestVerify: the command reports and repairs each kind of damage, asleep or awake, whether the log
+// still has the store's first entries or not.
+func TestVerify(t *testing.T) {
+	t.Parallel()
+	for name, flags := range map[string][]string{"asleep": sleepSoon, "awake": nil} {
+		t.Run(name, func(t *testing.T) {
+			virtual(t, inSoak, func(t *testing.T) {
+				s := newSleepers(t, testcluster.Start(t, 3, flags...))
+				for kind, harm := range harms {
+					for _, store := range []string{kind, kind + "-cut"} {
+						files := s.marked(store, api.StoreOptions{})
+						if store != kind {
+							s.cutLog(s.cl.Store(store))
+						}
+						s.verifies(store, 0, store+": sound; 3 replicas")
+						if flags != nil {
+							s.closed(store)
+						}
+						if !harm(files, s.Nodes[1]) {
+							t.Fatalf("%s is not damaged", store)
+						}
+						s.verifies(store, 0, store+" on n2: repaired", "problem: ", "action: ", "2 sound, 1 repaired, 0 damaged")
+						s.verifies(store, 0, "3 sound, 0 repaired")
+						files.awaitEvents(2, s.Nodes...)
+					}
+				}
+				s.verifies("--all --quiet", 0, "11 stores, 33 replicas: 33 sound")
+			})
+		})
+	}
+}
+
+// TestVerifyFails: the exit code is 0 only if every replica is known to be sound.
+func TestVerifyFails(t *testing.T) {
+	virtual(t, inSoak, func(t *testing.T) {
+		s := newSleepers(t, testcluster.Start(t, 3, sleepSoon...))
+		lone, shared := s.marked("lone", api.StoreOptions{Nodes: "n1"}), s.marked("shared", api.StoreOptions{})
+		s.marked("orders", api.StoreOptions{})
+		s.sleepThrough("a verification", func() { s.verifies("--all", 0, "4 stores, 10 replicas: 10 sound") }, "lone", "shared", "orders")
+		var res api.VerifyResponse
+		out, _, _ := s.Run(t, "", "verify", "--json", "orders")
+		if s.must(nil, json.Unmarshal([]byte(out), &res)); !res.Sound || res.Replicas[2] != (api.VerifiedReplica{Node: "n3", State: "sound", Events: 2, Compared: 2}) {
+			t.Errorf("got %s", out)
+		}
+		s.verifies("", 2, "--all")
+		s.verifies("--all orders", 2, "not both")
+		s.verifies("orders ordres", 1, "ordres")
+
+		s.closed("lone", "shared")
+		lone.flip(s.Nodes[0], "MARK-event")
+		s.verifies("lone", 1, "lone on n1: damaged", "no other replica")
+		for _, n := range s.Nodes {
+			shared.flip(n, "MARK-snapshot")
+		}
+		s.verifies("shared", 1, "0 sound, 0 repaired, 3 damaged", "no other replica is known to be sound")
+		pair := s.marked("pair", api.StoreOptions{Nodes: "n1,n2"})
+		s.closed("pair")
+		pair.flip(s.Nodes[1], "MARK-snapshot")
+		s.verifies("pair", 0, "pair on n2: repaired", "1 sound, 1 repaired")
+		if log := s.Nodes[0].Log(); strings.Contains(log, `found damage" store=pair`) {
+			t.Error("the sound replica was taken for one that differs")
+		}
+		s.Nodes[2].Kill()
+		s.Leader(s.cl, api.ConfigStore)
+		s.verifies("orders", 1, "orders on n3: unknown", "2 sound, 0 repaired, 0 damaged, 1 unknown")
+	})
+}
+
+// suspend has so much virtual time pass while the nodes stand still, like machines that are suspended.
+func (s *sleepers) suspend(d time.Duration) {
+	s.cl.Conn().Close()
+	for _, n := range s.Nodes {
+		n.Signal(syscall.SIGSTOP)
+	}
+	time.Sleep(d)
+	for _, n := range s.Nodes {
+		n.Signal(syscall.SIGCONT)
+	}
+	s.cl, s.conns = s.Client(), map[*testcluster.Node]*nats.Conn{}
+}
+
+// awaitPatrols waits until no node has a replica that went unverified for longer than the time.
+func (s *sleepers) awaitPatrols(every time.Duration) {
+	s.t.Helper()
+	time.Sleep(time.Minute) // of virtual time, until the patrols look for turns
+	testcluster.Eventually(s.t, "the patrols have caught up", func() error {
+		info, err := s.cl.ClusterInfo(patiently(s.t))
+		for i := 0; err == nil && i < len(info.Nodes); i++ {
+			if n := info.Nodes[i]; !n.Up || time.Since(n.Verified) > every+2*time.Minute {
+				err = fmt.Errorf("%+v", n)
+			}
+		}
+		return err
+	})
+}
+
+// TestAYearAsleep: 200 stores get no request for a year. Each week a bit flips or a file vanishes, and
+// each disk is replaced once. The same few stores are hit on one node after the other, so without the
+// patrol no sound copy of them would be left.
+//
+// The nodes run for a minute or two of each week, and are suspended in between: the probes of a whole
+// year would take a day to simulate. Without make soak it is a third of the year, and ten stores.
+func TestAYearAsleep(t *testing.T) {
+	virtual(t, never, func(t *testing.T) {
+		const week, every, victims = 7 * 24 * time.Hour, 30 * 24 * time.Hour, 5
+		s := newSleepers(t, testcluster.Start(t, 3, "--sleep-after", "1s"))
+		count, weeks := 10, 17
+		if soaking {
+			count, weeks = 200, 52
+		}
+		var files []replicaFiles
+		var stores []string
+		for i := range count {
+			stores = append(stores, fmt.Sprint("tenant-", i))
+			if files = append(files, s.marked(stores[i], api.StoreOptions{})); i < victims {
+				s.cutLog(s.cl.Store(stores[i]))
+			}
+		}
+		random, kinds := rand.New(rand.NewPCG(seed(), 0)), []string{"event", "snapshot", "file"}
+		for w := range weeks {
+			s.closed(stores...)
+			f, n := files[w%victims], s.Nodes[w/victims%len(s.Nodes)]
+			for _, other := range s.Nodes { // the last harm was five weeks ago
+				if events, err := f.events(other); err != nil || len(events) != 2 {
+					t.Fatalf("week %d: %s has %d events at %s: %v", w, f.record.Store, len(events), other.Name, err)
+				}
+			}
+			if kind := kinds[random.IntN(len(kinds))]; !harms[kind](f, n) {
+				t.Fatalf("week %d: %s at %s is not damaged by %s", w, f.record.Store, n.Name, kind)
+			}
+			s.suspend(week)
+			s.awaitPatrols(every)
+			if w%17 == 16 {
+				n := s.Nodes[w/17]
+				n.Stop()
+				replaceDisk(t, s.Cluster, s.cl, n)
+				s.WaitReady()
+			}
+		}
+		s.verifies("--all --quiet", 0, fmt.Sprintf("%d stores, %d replicas", count+1, 3*(count+1)))
+		for _, f := range files {
+			f.awaitEvents(2, s.Nodes...)
+		}
+	})
+}
+
+// TestThePatrolResumes: it wakes no store, and continues after a restart. A patrol that is overdue is
+// an alert, which quorate verify ends.
+func TestThePatrolResumes(t *testing.T) {
+	virtual(t, never, func(t *testing.T) {
+		const every = 100 * time.Second
+		s := newSleepers(t, testcluster.Start(t, 3, append(sleepSoon, "--verify-every", every.String())...))
+		stores, n := s.createMany("tenant", 19, api.StoreOptions{}), s.Nodes[0]
+		verified := func() int {
+			_, line, _ := strings.Cut(metricsOf(t, n), `quorate_verifications_total{result="sound"} `)
+			var count int
+			s.must(fmt.Sscan(line, &count))
+			return count
+		}
+		s.sleepThrough("the patrol", func() {
+			count := -verified()
+			for range 5 { // it never runs for a whole interval
+				time.Sleep(every * 2 / 5)
+				count += verified()
+				n.Kill()
+				n.Start()
+				s.WaitReady()
+			}
+			if count < 38 || count > 44 {
+				t.Errorf("%d checks of 20 replicas in two intervals", count)
+			}
+		}, stores...)
+
+		alerts, err := s.at(s.Nodes[1]).SubscribeSync("es.cluster.event.alert." + api.AlertVerification)
+		s.must(alerts, err)
+		n.Stop()
+		n.Flags("--verify-every", "0")
+		n.Start()
+		time.Sleep(20 * time.Minute)
+		n.Stop()
+		n.Flags("--verify-every", "10m")
+		n.Start()
+		for _, state := range []string{"raised", "cleared"} {
+			m, err := alerts.NextMsg(testcluster.Patience)
+			s.must(m, err)
+			var e api.AlertEvent
+			if s.must(nil, json.Unmarshal(m.Data, &e)); e.State != state || e.Subject != n.Name {
+				t.Fatalf("got %s, want it %s", m.Data, state)
+			}
+			s.WaitReady()
+			s.verifies("--all", 0)
+		}
+	})
+}

@@ -1,0 +1,145 @@
+package raftnode
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/quorate/quorate/raftnode/wal"
+)
+
+// Compare looks at each item once, when it is new. An audit looks at all of them again, and at the
+// rest of the state. Any replica may run one, and it wakes no group.
+
+// Digestible is a Machine with state beside its items.
+type Digestible interface {
+	// Digest returns a checksum of that state, never 0, and the entry up to which it is applied.
+	// Replicas that have applied the same entries return the same.
+	Digest(ctx context.Context) (applied uint64, sum uint32, err error)
+}
+
+const (
+	auditItems = 4096             // in one question
+	digestWait = 10 * time.Minute // for a member's digest, which may cover millions of keys
+)
+
+// Audit holds this replica against the other voters that are in reach. It returns a place where no
+// majority is known to have the same, or nil, and the number of replicas that it was compared with.
+// A member that is outvoted is left to its own audit. pause is called between questions.
+func (g *Group) Audit(ctx context.Context, pause func()) (differs *Place, compared int, err error) {
+	m, ok := g.machine.(Comparable)
+	if !ok {
+		return nil, 0, errIncomparable
+	}
+	peers := slices.DeleteFunc(g.others(g.Members()), func(id string) bool { return !g.node.detector.reachable(id) })
+	for after, last := uint64(0), m.LastPosition(); after < last && len(peers) > 0; pause() {
+		own, err := m.Sums(after, int(min(last-after, auditItems)))
+		if err != nil {
+			return nil, 0, err
+		}
+		answers := g.askSums(ctx, peers, sumsQuestion{flags: flagDoze, after: after, limit: uint64(len(own))})
+		answers = slices.DeleteFunc(answers, func(a memberSums) bool { return a.err != nil || len(a.rest) == 0 })
+		for _, a := range answers {
+			own = own[:min(len(own), len(a.rest)/4)]
+		}
+		for i, sum := range own {
+			if g.disputed(sum, answers, i) {
+				return &Place{At: after + uint64(i) + 1}, len(answers), nil
+			}
+		}
+		after, peers = after+uint64(len(own)), peers[:0]
+		for _, a := range answers {
+			peers = append(peers, a.id)
+		}
+		if err := ctx.Err(); err != nil {
+			return nil, 0, err
+		}
+	}
+	if len(peers) == 0 {
+		return nil, 0, nil
+	}
+	own, answers, err := g.digests(ctx, peers)
+	if err == nil && g.disputed(own, answers, 0) {
+		differs = &Place{Digest: true}
+	}
+	compared = len(peers)
+	for _, a := range answers {
+		if a.err != nil {
+			compared--
+		}
+	}
+	return differs, compared, errors.Join(err, ctx.Err())
+}
+
+// disputed reports whether a member has another sum at the index, and no majority has this replica's.
+func (g *Group) disputed(own uint32, answers []memberSums, i int) bool {
+	if own == 0 || !slices.ContainsFunc(answers, func(a memberSums) bool { return a.at(i) != 0 && a.at(i) != own }) {
+		return false
+	}
+	return g.verdictOn(own, answers, i) != Sound
+}
+
+func (g *Group) verdictOn(own uint32, answers []memberSums, i int) Verdict {
+	others, voters := make([]uint32, len(answers)), g.Members()
+	for j := range answers {
+		others[j] = answers[j].at(i)
+	}
+	return judge(own, slices.Contains(voters, g.node.ServerID()), others, len(voters))
+}
+
+// digests returns this replica's digest and those of the members. A member that has applied other
+// entries answers none, so a group that is written to all the time has only its items compared.
+func (g *Group) digests(ctx context.Context, members []string) (own uint32, _ []memberSums, _ error) {
+	m, ok := g.machine.(Digestible)
+	if !ok {
+		return 0, nil, nil
+	}
+	applied, own, err := m.Digest(ctx)
+	if err != nil {
+		return 0, nil, err
+	}
+	return own, g.askSums(ctx, members, sumsQuestion{flags: flagDoze | flagDigest, after: applied}), nil
+}
+
+// judgeDigest is Judge for the digest.
+func (g *Group) judgeDigest(ctx context.Context) (Verdict, error) {
+	own, answers, err := g.digests(ctx, g.others(g.Members()))
+	if err != nil || !slices.ContainsFunc(answers, func(a memberSums) bool { return a.at(0) != 0 }) {
+		return Undecided, err // until they are at the same entry
+	}
+	if !g.disputed(own, answers, 0) {
+		return Sound, nil
+	}
+	return g.verdictOn(own, answers, 0), nil
+}
+
+// answerDigest appends the digest, if this replica is at the entry.
+func (g *Group) answerDigest(ctx context.Context, b []byte, at uint64) ([]byte, error) {
+	m, ok := g.machine.(Digestible)
+	if applied, _ := g.machine.Applied(); !ok || applied != at {
+		return b, nil
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(g.ctx, cancel)()
+	applied, sum, err := m.Digest(ctx)
+	if applied == at {
+		b = binary.BigEndian.AppendUint32(b, sum)
+	}
+	return b, err
+}
+
+// readable returns the group, which is open for reads at least until done is called, or nil. It does
+// not wake one that sleeps.
+func (n *Node) readable(ctx context.Context, key string) (g *Group, done func()) {
+	done = func() {}
+	var id wal.GroupID
+	if owner := n.sleeper.Load(); owner != nil && id.UnmarshalText([]byte(key)) == nil {
+		ctx, cancel := context.WithTimeout(ctx, compareWait)
+		defer cancel()
+		done = (*owner).Doze(ctx, id)
+	}
+	return n.group(key), done
+}

@@ -1,0 +1,53 @@
+package replica
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/quorate/quorate/stores/fsm"
+)
+
+// Check reads the whole replica, holds it against its checksums and then against the other replicas,
+// and returns how many those were. It needs no leader, and does not count as a use. pause is called
+// often, and may slow it down.
+//
+// An error that matches fsm.ErrDamaged describes damage, whose repair has begun: see Repairing. After
+// any other error nothing is known.
+func (s *Replica) Check(ctx context.Context, pause func()) (compared int, err error) {
+	s.holds.Add(1)
+	defer s.holds.Add(-1)
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(s.life, cancel)()
+	if err = s.Machine.VerifySlowly(ctx, pause); err == nil {
+		differs, compared, auditErr := s.Group.Audit(ctx, pause)
+		if differs != nil {
+			s.Doubt(*differs)
+			return compared, fmt.Errorf("%w in %v", ErrDiffers, *differs)
+		}
+		if err = auditErr; err == nil {
+			return compared, nil
+		}
+	}
+	if errors.Is(err, fsm.ErrDamaged) {
+		s.Examine()
+	}
+	return 0, err
+}
+
+// Repairing reports whether the replica is being examined or judged. hindrance is set once that has
+// found damage and no remedy.
+func (s *Replica) Repairing() (busy bool, hindrance error) {
+	e := &s.examiner
+	e.mu.Lock()
+	busy = e.running
+	if e.tries >= examineLasts {
+		hindrance = e.hindrance
+	}
+	e.mu.Unlock()
+	if hindrance == nil && s.Differs() {
+		hindrance = errors.New("no majority of the replicas agrees")
+	}
+	return busy || s.InDoubt(), hindrance
+}

@@ -1,0 +1,48 @@
+package stores
+
+import (
+	"math"
+	"time"
+)
+
+// Sleep saves memory and costs an election, so by default stores sleep only where there are many.
+const (
+	fewStores  = 500 // in a cluster of up to so many, none sleeps
+	sleepAfter = 5 * time.Minute
+	// On a node with more than mostAwake, the surplus sleeps after sleepEarly: Go gives back little
+	// of the memory that many open replicas have taken.
+	mostAwake  = 1000
+	sleepEarly = 10 * time.Second
+
+	dozeFor       = time.Second            // after its last read, a replica stays open while its store sleeps
+	inTheWayAfter = 100 * time.Millisecond // for a replica whose file, or turn in the backlog, is needed
+	never         = time.Duration(math.MaxInt64)
+)
+
+// sleepPolicy decides how long a replica must be unused before it closes.
+type sleepPolicy struct {
+	setting time.Duration // Config.SleepAfter
+	few     bool          // the cluster has no more than fewStores
+}
+
+// keepsAwake reports whether stores are to be awake even when they are unused.
+func (p sleepPolicy) keepsAwake() bool { return p.setting < 0 || p.setting == 0 && p.few }
+
+// usual is the time for an awake replica that is in no other's way.
+func (p sleepPolicy) usual() time.Duration {
+	switch {
+	case p.keepsAwake():
+		return never
+	case p.setting > 0:
+		return p.setting
+	}
+	return sleepAfter
+}
+
+// surplus returns how many of so many awake replicas sleep after sleepEarly.
+func (p sleepPolicy) surplus(awake int) int {
+	if p.setting != 0 {
+		return 0
+	}
+	return max(awake-mostAwake, 0)
+}

@@ -1,0 +1,235 @@
+package stores
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/internal/base/watch"
+	"github.com/quorate/quorate/stores/replica"
+)
+
+// Verifications verifies replicas on request. Unlike the patrol it works at full speed, and sees
+// repairs through to their end.
+type Verifications struct {
+	m     *Manager
+	turns chan struct{} // of checks
+
+	mu   sync.Mutex // guards runs, and their reports
+	runs map[runKey]*verification
+}
+
+type runKey struct {
+	slot *slot
+	run  string
+}
+
+// verification is one run on one replica.
+type verification struct {
+	report api.VerifiedReplica
+	done   chan struct{}
+	forget *time.Timer // ends the run, unless the client asks again
+}
+
+const (
+	checksAtOnce = 8
+	mostRuns     = 20_000           // that a node remembers
+	forgetAfter  = time.Minute      // without a request
+	forgetSound  = 10 * time.Second // there are many of these, and to repeat one loses nothing
+	catchUpWait  = 5 * time.Second
+	repairLook   = 50 * time.Millisecond
+	triesInVain  = 6 // of a repair, a copy or a check, after which the run gives up
+)
+
+// Ask begins the run on this node's replica of a store, unless it has begun. It returns the result,
+// or how far the run is when ctx is done. The caller fills in Node.
+func (vs *Verifications) Ask(ctx context.Context, store string, id uint64, run string) api.VerifiedReplica {
+	sl := vs.await(ctx, store, id)
+	if sl == nil {
+		return api.VerifiedReplica{State: api.ReplicaUnknown, Problem: "the node does not know yet that it has a replica"}
+	}
+	v := vs.begin(runKey{sl, run})
+	if v == nil { // the client asks again
+		<-ctx.Done()
+		return api.VerifiedReplica{State: api.ReplicaVerifying}
+	}
+	select {
+	case <-v.done:
+	case <-ctx.Done():
+	}
+	vs.mu.Lock()
+	defer vs.mu.Unlock()
+	if v.report.State == api.ReplicaSound {
+		v.forget.Reset(forgetSound)
+	}
+	return v.report
+}
+
+// await returns the store's slot once its record puts a replica on this node, or nil.
+func (vs *Verifications) await(ctx context.Context, store string, id uint64) *slot {
+	m := vs.m
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for {
+		if sl := m.slots[store]; sl != nil && sl.spec.ID == id && sl.here {
+			return sl
+		}
+		if m.waitLocked(ctx, m.recorded.Next()) != nil {
+			return nil
+		}
+	}
+}
+
+// begin returns the run, or nil if the node has no room for another one.
+func (vs *Verifications) begin(key runKey) *verification {
+	vs.mu.Lock()
+	defer vs.mu.Unlock()
+	if v := vs.runs[key]; v != nil {
+		v.forget.Reset(forgetAfter)
+		return v
+	}
+	m := vs.m
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if len(vs.runs) >= mostRuns || m.closed() {
+		return nil
+	}
+	ctx, cancel := context.WithCancel(m.ctx)
+	v := &verification{report: api.VerifiedReplica{State: api.ReplicaVerifying}, done: make(chan struct{})}
+	v.forget = time.AfterFunc(forgetAfter, func() {
+		cancel()
+		vs.mu.Lock()
+		defer vs.mu.Unlock()
+		if vs.runs[key] == v {
+			delete(vs.runs, key)
+		}
+	})
+	vs.runs[key] = v
+	m.wg.Go(func() { // ends with ctx at the latest
+		defer close(v.done)
+		defer cancel()
+		tell := func(r api.VerifiedReplica) {
+			vs.mu.Lock()
+			defer vs.mu.Unlock()
+			v.report = r
+		}
+		tell(vs.verify(ctx, key.slot, tell))
+	})
+	return v
+}
+
+// verify checks the replica until it is sound, or nothing more can be done. repairing is told when
+// it waits for a repair.
+func (vs *Verifications) verify(ctx context.Context, sl *slot, repairing func(api.VerifiedReplica)) (r api.VerifiedReplica) {
+	var problem error
+	var damaged *Store // in which it was found, unless it could not be opened
+	end := func(why error) api.VerifiedReplica {
+		if r.Problem == "" {
+			return api.VerifiedReplica{State: api.ReplicaUnknown, Problem: why.Error()}
+		}
+		return api.VerifiedReplica{State: api.ReplicaDamaged, Problem: r.Problem, Action: "it is not repaired: " + why.Error()}
+	}
+	for tries := 1; ; tries++ {
+		s, compared, err := vs.check(ctx, sl)
+		switch {
+		case err == nil:
+			r.State, r.Events, r.Compared = api.ReplicaRepaired, s.Machine.LastPosition(), compared
+			switch {
+			case s == damaged && errors.Is(problem, replica.ErrDiffers): // the others were wrong
+				r.State, r.Problem = api.ReplicaSound, ""
+			case s == damaged:
+				r.Action = "the damaged events were taken from other replicas"
+			case r.Problem != "":
+				r.Action = "it was copied anew from another node; the damaged files are in removed/"
+			case s.rebuilt.Swap(false):
+				r.Problem, r.Action = "its files were missing or cut short", "they were rebuilt from the log"
+			default:
+				r.State = api.ReplicaSound
+			}
+			return r
+		case isDamage(err) && r.Problem == "":
+			r.Problem, problem, damaged = err.Error(), err, s
+		}
+		if tries == triesInVain {
+			return end(err)
+		}
+		if isDamage(err) || errors.Is(err, ErrElsewhere) {
+			repairing(api.VerifiedReplica{State: api.ReplicaRepairing, Problem: r.Problem})
+		}
+		if err := vs.awaitRepair(ctx, sl); err != nil {
+			return end(err)
+		}
+	}
+}
+
+func (vs *Verifications) check(ctx context.Context, sl *slot) (_ *Store, compared int, _ error) {
+	select {
+	case vs.turns <- struct{}{}:
+		defer func() { <-vs.turns }()
+	case <-ctx.Done():
+		return nil, 0, ctx.Err()
+	}
+	if err := vs.catchUp(ctx, sl); err != nil {
+		return nil, 0, err
+	}
+	defer vs.m.Patrol.refresh()
+	return vs.m.Patrol.check(ctx, sl, func() {})
+}
+
+// catchUp fails if the replica is awake and lacks what its leader has acknowledged. Without a
+// majority, one that has kept its files is verified as it is.
+func (vs *Verifications) catchUp(ctx context.Context, sl *slot) error {
+	vs.m.mu.Lock()
+	s, _ := vs.m.openLocked(ctx, sl) // the check meets the error again
+	vs.m.mu.Unlock()
+	if s == nil || s.Asleep() || !s.rebuilt.Load() && vs.m.cfg.Node.CutOff(s.Members()) {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, catchUpWait)
+	defer cancel()
+	if err := s.Group.LinearizableRead(ctx); err != nil && (s.rebuilt.Load() || s.Seen().Leader != "") {
+		return fmt.Errorf("it has not caught up with its leader: %w", err)
+	}
+	return nil
+}
+
+// awaitRepair returns nil when the replica can be checked again, or why it will not be soon.
+func (vs *Verifications) awaitRepair(ctx context.Context, sl *slot) error {
+	for {
+		if err := watch.Pause(ctx, repairLook); err != nil {
+			return err
+		}
+		s, busy, hindrance := vs.look(sl)
+		if s != nil && hindrance == nil {
+			busy, hindrance = s.Repairing()
+			busy = busy || s.Damage() != nil
+		}
+		if !busy || hindrance != nil {
+			return hindrance
+		}
+	}
+}
+
+// look returns the replica if it serves. Otherwise it reports whether the manager is working on it,
+// or why that is in vain.
+func (vs *Verifications) look(sl *slot) (_ *Store, busy bool, hindrance error) {
+	vs.m.mu.Lock()
+	defer vs.m.mu.Unlock()
+	inVain := sl.repeats >= triesInVain
+	switch {
+	case sl.wants.has(dropped) || !sl.here:
+		return nil, false, errors.New("the store was deleted or moved meanwhile")
+	case sl.phase.serves():
+		return sl.open, false, nil
+	case sl.phase == failed:
+		return nil, false, sl.failure.Err
+	case sl.phase == damaged && (sl.failure.irreparable || inVain) && sl.failure.Note != "":
+		return nil, false, errors.New(sl.failure.Note)
+	case sl.arrival != nil && inVain:
+		return nil, false, errors.New("its copy does not arrive; see quorate cluster alerts")
+	}
+	return nil, !sl.phase.sleeps(), nil
+}
