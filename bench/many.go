@@ -26,7 +26,7 @@ func newManyRows(stores int) manyRows {
 	m := manyRows{
 		stores: stores,
 		create: newResult(topicStores, n+": making them, 16 at once", "stores/s"),
-		idle:   newResult(topicStores, n+", idle: all three nodes", "cores").lower().note("after one append to each; Quorate's fall asleep"),
+		idle:   newResult(topicStores, n+", idle: all three nodes", "cores").lower().note("after one append to each"),
 		memory: newResult(topicStores, n+", idle: resident memory of each node", "MB").lower().note("the median of the three nodes"),
 		load:   appendRow(topicAppends, 64, stores, 256).note("each client goes round the stores; unlike the other rows measured while no other system runs"),
 		half:   newResult(topicFailover, killed+"half accept writes", "s").lower(),

@@ -20,6 +20,7 @@ import (
 // quorate is three quorate servers, written to with plain NATS requests and read with the Go
 // client, as JetStream is with its own.
 type quorate struct {
+	sleepsSoon bool // from the next start on
 	processes
 	binary string
 	title  string
@@ -67,6 +68,9 @@ func (q *quorate) restart(i int) error {
 		"--raft-listen", q.addr(i, 2), "--http", q.addr(i, 3), "--expect", "3", "--log-level", "warn"}
 	if q.boss.key != "" {
 		args = append(args, "--admin", q.boss.key)
+	}
+	if q.sleepsSoon {
+		args = append(args, "--sleep-after", "10s")
 	}
 	if q.pprof {
 		args = append(args, "--pprof")
