@@ -320,10 +320,13 @@ func TestHomesAreSpreadWhateverTheIDs(t *testing.T) {
 			}
 		}
 		time.Sleep(2 * seldomLook) // the balancer counts once more
-		read := c.read
-		if time.Sleep(10 * time.Minute); c.read != read {
-			t.Errorf("%d records were listed while nothing changed", c.read-read)
-		}
+		c.with(func() { c.read = 0 })
+		time.Sleep(10 * time.Minute)
+		c.with(func() {
+			if c.read > 0 {
+				t.Errorf("%d records were listed while nothing changed", c.read)
+			}
+		})
 		c.kill("n3", "n1")
 		settle()
 		if res = c.list(api.LeadersRequest{After: &res.Revision, Awake: true}); res.Changes || res.Nodes[2].Leads > 1 {

@@ -100,6 +100,7 @@ var costliest = map[string]costly{
 	"cluster.read.leaders":                     {},
 	"cluster.read.health":                      {},
 	"cluster.write.transfer.<store>":           {name: "big", payload: `{"to":"n1"}`},
+	"cluster.write.verify.<store>":             {name: "big"}, // each begins a run of its own
 	"cluster.write.add.<node>":                 {name: "n9", refused: api.ErrUnknownNode},
 	"cluster.write.replace.<node>":             {name: "n9", refused: api.ErrUnknownNode},
 	"cluster.write.remove.<node>":              {name: "n9", refused: api.ErrUnknownNode},
