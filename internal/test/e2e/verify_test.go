@@ -56,7 +56,11 @@ func TestVerify(t *testing.T) {
 	t.Parallel()
 	for name, flags := range map[string][]string{"asleep": sleepSoon, "awake": nil} {
 		t.Run(name, func(t *testing.T) {
-			virtual(t, inSoak, func(t *testing.T) {
+			real := inSoak
+			if flags == nil { // in real time, a replica that is open may meet the damage before the command does
+				real = never
+			}
+			virtual(t, real, func(t *testing.T) {
 				s := newSleepers(t, testcluster.Start(t, 3, flags...))
 				for kind, harm := range harms {
 					for _, store := range []string{kind, kind + "-cut"} {
