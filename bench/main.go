@@ -119,6 +119,7 @@ func run(ctx context.Context, c config) error {
 	switch {
 	case ctx.Err() != nil:
 	case c.onlySleeping:
+		b.cycle(ctx, b.most)
 		b.sleeping(ctx, b.most)
 	case c.quick:
 		fmt.Println("\nleft out by -quick: 16 and 256 clients, a service of 1, 16 and 64 callers, 4 KiB, what users cost, a view, a feed, many stores (idle cost, failover, restart), a big store")
@@ -128,6 +129,7 @@ func run(ctx context.Context, c config) error {
 		b.feed(ctx)
 		b.profile(ctx)
 		b.many(ctx, b.stores)
+		b.cycle(ctx, b.most)
 		b.sleeping(ctx, b.most)
 		b.big(ctx)
 	}

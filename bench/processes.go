@@ -17,12 +17,13 @@ import (
 	"time"
 )
 
-// processes are the three nodes of a system. They die with the bench: by its own hand, or by the
-// kernel's when it is killed.
+// processes are the nodes of a system, three as a rule. They die with the bench: by its own hand, or by
+// the kernel's when it is killed.
 type processes struct {
-	dir   string
-	cmds  []*exec.Cmd // nil: down
-	ports [][]int     // of each node
+	dir         string
+	beyondThree int         // further nodes
+	cmds        []*exec.Cmd // nil: down
+	ports       [][]int     // of each node
 }
 
 func (p *processes) nodes() *processes { return p }
@@ -35,8 +36,8 @@ func (p *processes) prepare(perNode int) error {
 			l.Close()
 		}
 	}()
-	p.cmds, p.ports = make([]*exec.Cmd, 3), make([][]int, 3)
-	for i := range 3 {
+	p.cmds, p.ports = make([]*exec.Cmd, 3+p.beyondThree), make([][]int, 3+p.beyondThree)
+	for i := range p.cmds {
 		for range perNode {
 			l, err := net.Listen("tcp", "127.0.0.1:0")
 			if err != nil {

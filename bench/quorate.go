@@ -45,12 +45,12 @@ func (q *quorate) start(ctx context.Context) error {
 	if err := q.prepare(4); err != nil {
 		return err
 	}
-	for i := range 3 {
+	for i := range q.cmds {
 		if err := q.restart(i); err != nil {
 			return err
 		}
 	}
-	for i := range 3 {
+	for i := range q.cmds {
 		if err := eventually(ctx, "quorate is ready", func() error { return q.ready(ctx, i) }); err != nil {
 			return err
 		}
@@ -65,7 +65,7 @@ func (q *quorate) start(ctx context.Context) error {
 
 func (q *quorate) restart(i int) error {
 	args := []string{"server", "--name", fmt.Sprintf("n%d", i+1), "--data", q.data(i), "--listen", q.addr(i, 0), "--cluster-listen", q.addr(i, 1),
-		"--raft-listen", q.addr(i, 2), "--http", q.addr(i, 3), "--expect", "3", "--log-level", "warn"}
+		"--raft-listen", q.addr(i, 2), "--http", q.addr(i, 3), "--expect", fmt.Sprint(len(q.cmds)), "--log-level", "warn"}
 	if q.boss.key != "" {
 		args = append(args, "--admin", q.boss.key)
 	}
@@ -75,7 +75,7 @@ func (q *quorate) restart(i int) error {
 	if q.pprof {
 		args = append(args, "--pprof")
 	}
-	for j := range 3 {
+	for j := range q.cmds {
 		if j != i {
 			args = append(args, "--join", q.addr(j, 1))
 		}
@@ -373,7 +373,7 @@ func (q *quorate) leaderOfMost(ctx context.Context) (int, float64, error) {
 func (q *quorate) gauge(ctx context.Context, name string) ([]int, error) {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
-	values := make([]int, 3)
+	values := make([]int, len(q.cmds))
 	for _, i := range q.up() {
 		page, err := get(ctx, "http://"+q.addr(i, 3)+"/metrics")
 		if err != nil {

@@ -15,7 +15,7 @@ const firstRequests = 500
 type sleepRows struct {
 	stores, inUse        int
 	early, late, more    *result
-	idle, disk, cycle    *result
+	idle, disk           *result
 	made, restarted      memoryRows
 	appends, reads       latencyRows
 	burst, refused       *result
@@ -44,11 +44,10 @@ func newSleepRows(stores, makers int) sleepRows {
 	atOnce, used := thousands(inUse)+" are written to at once, ", n+", "+thousands(inUse)+" in use, "
 	r := sleepRows{
 		stores: stores, inUse: inUse, early: making("first"), late: making("last"),
-		more:  newResult(topicStores, n+": making more, empty, 16 at once", "stores/s"),
-		idle:  asleep("all three nodes", "cores").goal(atMost(0.05)),
-		cycle: asleep("processor time of a wake, a write and the next sleep", "ms").goal(atMost(8)).note("of all nodes; one store after the other"),
-		disk:  asleep("disk a store and node", "KB").note("with the log"),
-		made:  memoryRows{asleep("resident memory a store and node", "KB").note(beyond), asleep("the same without pages of files", "KB")},
+		more: newResult(topicStores, n+": making more, empty, 16 at once", "stores/s"),
+		idle: asleep("all three nodes", "cores").goal(atMost(0.05)),
+		disk: asleep("disk a store and node", "KB").note("with the log"),
+		made: memoryRows{asleep("resident memory a store and node", "KB").note(beyond), asleep("the same without pages of files", "KB")},
 		restarted: memoryRows{
 			asleep("resident memory a store and node, after a restart", "KB"), asleep("the same without pages of files, after a restart", "KB"),
 		},
@@ -71,7 +70,7 @@ func newSleepRows(stores, makers int) sleepRows {
 
 func (r sleepRows) all() []*result {
 	return []*result{
-		r.early, r.late, r.idle, r.made.resident, r.made.anonymous, r.disk, r.cycle, r.appends.median, r.appends.most, r.reads.median, r.reads.most,
+		r.early, r.late, r.idle, r.made.resident, r.made.anonymous, r.disk, r.appends.median, r.appends.most, r.reads.median, r.reads.most,
 		r.burst, r.refused, r.load, r.busy, r.killed, r.whole, r.quiet, r.restarted.resident, r.restarted.anonymous, r.more,
 	}
 }
@@ -116,7 +115,6 @@ func (r *sleepRun) run(ctx context.Context) {
 	}
 	step(r.measureIdle, r.idle, r.made.resident, r.made.anonymous, r.disk)
 	step(r.sleepSooner, r.all()...)
-	step(r.measureCycle, r.cycle)
 	step(r.firstRequest(r.appends, appendOnce), r.appends.median, r.appends.most)
 	step(r.measureBurst, r.burst, r.refused)
 	step(r.firstRequest(r.reads, readOnce), r.reads.median, r.reads.most)
@@ -171,23 +169,6 @@ func (r *sleepRun) sleepSooner(ctx context.Context) error {
 	r.q.sleepsSoon = true
 	_, err := allRestarted(ctx, r.q, 0)
 	return err
-}
-
-// measureCycle takes the processor time of wakes, writes and sleeps, beyond that of idle nodes.
-func (r *sleepRun) measureCycle(ctx context.Context) error {
-	if err := r.q.awaitSleep(ctx); err != nil {
-		return err
-	}
-	wait(ctx, r.bench.rest)
-	idle, stores := r.q.cores(ctx, r.bench.idle), min(r.stores, firstRequests)
-	began, before := time.Now(), r.q.cpu()
-	_, _, err := r.q.askSleeping(ctx, appendOnce, r.stores, stores, 1)
-	if err == nil {
-		err = r.q.awaitSleep(ctx)
-	}
-	seconds := (r.q.cpu() - before).Seconds() - idle*time.Since(began).Seconds()
-	r.cycle.took(ctx, r.q, 1000*seconds/float64(stores), err)
-	return nil
 }
 
 func (r *sleepRun) measureMemory(ctx context.Context, rows memoryRows) {

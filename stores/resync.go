@@ -37,7 +37,7 @@ func (m *Manager) catchUp(ctx context.Context, s *Store) {
 	m.caughtUpLocked(s.slot)
 	m.mu.Unlock()
 	if s.usage.background.Load() { // it need not stay awake for this
-		s.usage.requested.Store(int64(inTheWayAfter))
+		s.usage.request(inTheWayAfter)
 		s.Group.RequestSleep(0)
 	}
 }

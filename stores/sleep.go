@@ -31,6 +31,16 @@ type usage struct {
 	again      time.Time     // no try before; only the step sleep uses it
 }
 
+// request notes a wish for sleep. Of those that come between two sweeps, the most urgent one counts.
+func (u *usage) request(unused time.Duration) {
+	for {
+		was := u.requested.Load()
+		if was != 0 && was <= int64(unused) || u.requested.CompareAndSwap(was, int64(unused)) {
+			return
+		}
+	}
+}
+
 func (m *Manager) sweepEvery() time.Duration {
 	if m.cfg.SleepAfter > 0 {
 		return min(sweepEvery, max(m.cfg.SleepAfter/2, 10*time.Millisecond))
@@ -286,7 +296,7 @@ func (z sleeper) Spent() bool { return z.m.DataDisk.Now().Spent() }
 
 func (z sleeper) RequestSleep(id wal.GroupID, unused time.Duration) {
 	if _, s := z.find(id); s != nil {
-		s.usage.requested.Store(int64(max(unused, inTheWayAfter)))
+		s.usage.request(max(unused, inTheWayAfter))
 	}
 }
 

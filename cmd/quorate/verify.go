@@ -41,7 +41,7 @@ func (c *verifyCmd) Run(e *env) error {
 		return err
 	}
 	defer done()
-	names, err := c.names(e.ctx, cl)
+	names, err := c.names(e, cl)
 	if err != nil {
 		return err
 	}
@@ -70,16 +70,16 @@ func (c *verifyCmd) Run(e *env) error {
 }
 
 // names returns the stores to verify. A name that is mistyped fails before any work is done.
-func (c *verifyCmd) names(ctx context.Context, cl *client.Client) ([]string, error) {
+func (c *verifyCmd) names(e *env, cl *client.Client) ([]string, error) {
 	if c.All {
-		return c.allNames(ctx, cl)
+		return c.allNames(e, cl)
 	}
 	names := slices.Compact(slices.Sorted(slices.Values(c.Stores)))
 	for _, name := range names {
 		if name == api.ConfigStore {
 			continue
 		}
-		try, cancel := context.WithTimeout(ctx, c.Timeout)
+		try, cancel := context.WithTimeout(e.ctx, c.Timeout)
 		_, err := cl.LocalStoreRecord(try, name) // which needs no majority
 		if err != nil {
 			_, err = cl.StoreRecord(try, name) // it may be new
@@ -91,9 +91,20 @@ func (c *verifyCmd) names(ctx context.Context, cl *client.Client) ([]string, err
 	return names, nil
 }
 
-func (c *verifyCmd) allNames(ctx context.Context, cl *client.Client) ([]string, error) {
+// allNames lists the stores. Without a majority, it takes those that the node knows.
+func (c *verifyCmd) allNames(e *env, cl *client.Client) ([]string, error) {
+	names, err := c.list(e.ctx, cl, api.Linearizable)
+	if errors.Is(err, api.ErrNoLeader) || errors.Is(err, context.DeadlineExceeded) {
+		if names, err = c.list(e.ctx, cl, api.Local); err == nil {
+			fmt.Fprintln(e.stderr, "the store config has no majority, so the newest stores may be left out")
+		}
+	}
+	return names, err
+}
+
+func (c *verifyCmd) list(ctx context.Context, cl *client.Client, consistency string) ([]string, error) {
 	names := []string{api.ConfigStore}
-	for q := (api.ConfigListRequest{Limit: 1000}); ; {
+	for q := (api.ConfigListRequest{ReadOptions: api.ReadOptions{Consistency: consistency}, Limit: 1000}); ; {
 		try, cancel := context.WithTimeout(ctx, c.Timeout)
 		page, err := cl.StoresPage(try, q)
 		if cancel(); err != nil {

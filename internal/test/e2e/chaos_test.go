@@ -99,11 +99,9 @@ var faults = []fault{
 			x.quietInStep()
 			x.c.WaitSame(x.store)
 			second()
-			old[0].Start()
-			old[1].Start()
-			caughtUp(x.t, old[0])
-			old[1].Kill()
-			x.replace(old[1])
+			_, out := oneTakesPart(x.t, old[0], old[1])
+			out.Kill()
+			x.replace(out)
 		}
 	}},
 	{"flipped bits", false, func(x *chaos, i int) func() {

@@ -13,6 +13,7 @@ import (
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/client"
 	"github.com/quorate/quorate/internal/base/disk"
+	"github.com/quorate/quorate/internal/test/sim"
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
@@ -130,16 +131,36 @@ func syncTree(dir string) error {
 	})
 }
 
-// caughtUp waits until a node whose disk went back takes part, and has no more to catch up with.
-func caughtUp(t *testing.T, n *testcluster.Node) {
+// hasCaughtUp fails unless a node whose disk went back takes part, and has no more to catch up with.
+func hasCaughtUp(n *testcluster.Node) error {
+	h, err := n.Health()
+	if err == nil && (!h.Ready || slices.ContainsFunc(h.Warnings, func(w string) bool { return strings.Contains(w, "catching up") })) {
+		err = errors.New(h.Summary)
+	}
+	return err
+}
+
+// oneTakesPart starts two nodes whose disks went back, and waits until one has caught up and the other
+// stays out. The first by name takes part, unless the second hears the third node too late to learn
+// what its own disk lacks.
+func oneTakesPart(t *testing.T, a, b *testcluster.Node) (in, out *testcluster.Node) {
 	t.Helper()
-	testcluster.Eventually(t, n.Name+" has caught up", func() error {
-		h, err := n.Health()
-		if err == nil && (!h.Ready || slices.ContainsFunc(h.Warnings, func(w string) bool { return strings.Contains(w, "catching up") })) {
-			err = errors.New(h.Summary)
+	a.Start()
+	b.Start()
+	testcluster.Eventually(t, a.Name+" or "+b.Name+" has caught up", func() error {
+		switch errA, errB := hasCaughtUp(a), hasCaughtUp(b); {
+		case errA == nil:
+			in, out = a, b
+		case errB == nil:
+			in, out = b, a
+		default:
+			return errors.Join(errA, errB)
 		}
-		return err
+		return nil
 	})
+	says(t, out, "gone back in time")
+	testcluster.Eventually(t, in.Name+" has caught up", func() error { return hasCaughtUp(in) }) // it may have learned its past late
+	return in, out
 }
 
 // TestSleepersCatchUpOnAnOldDisk: two disks are put back, so one has to take part. Its stores sleep,
@@ -166,11 +187,12 @@ func TestSleepersCatchUpOnAnOldDisk(t *testing.T) {
 		for _, do := range putBack {
 			do()
 		}
-		n2.Start()
-		s.Nodes[2].Start()
-		caughtUp(t, n2)
+		in, _ := oneTakesPart(t, n2, s.Nodes[2])
+		if sim.Available() && in != n2 {
+			t.Errorf("%s takes part, and not the first by name", in.Name)
+		}
 		for _, f := range files {
-			f.awaitEvents(2, n2)
+			f.awaitEvents(2, in)
 		}
 	})
 }

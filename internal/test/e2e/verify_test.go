@@ -119,6 +119,8 @@ func TestVerifyFails(t *testing.T) {
 		s.Nodes[2].Kill()
 		s.Leader(s.cl, api.ConfigStore)
 		s.verifies("orders", 1, "orders on n3: unknown", "2 sound, 0 repaired, 0 damaged, 1 unknown")
+		s.Nodes[1].Kill()
+		s.verifies("--all", 1, "no majority", "orders on n2: unknown", "5 stores")
 	})
 }
 
