@@ -136,7 +136,11 @@ func refusal(m *nats.Msg) error {
 }
 
 func (q *quorate) store(ctx context.Context, n int) error {
-	return ask(ctx, q.admin, fmt.Sprintf("es.config.write.put.b%d", n), nil, nil)
+	var options []byte
+	if q.beyondThree > 0 {
+		options = []byte(`{"options":{"replicas":3}}`)
+	}
+	return ask(ctx, q.admin, fmt.Sprintf("es.config.write.put.b%d", n), options, nil)
 }
 
 type quorateClient struct{ nc *nats.Conn }

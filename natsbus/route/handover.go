@@ -142,6 +142,9 @@ func (r *Route) handOver(ctx context.Context, view raftnode.Leadership, claimant
 	if !rr.Reaches(r.store.Name) { // writes come by way of their clients' nodes, and do not wait
 		slots = rr.diverts
 		r.announce(view, view.Reason != "transfer")
+		if f, _ := r.facts(); f.needsNoSubscription() {
+			return
+		}
 	}
 	if r.sub.others() > 0 || !r.sub.exists() {
 		select {

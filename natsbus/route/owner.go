@@ -33,6 +33,9 @@ func (rr *Router) confirms(ctx context.Context, node string, q question) bool {
 		return false
 	}
 	view, owns := r.owns()
+	if !q.Leads && view.Role == raftnode.Serving { // whoever waits for an owner gets one
+		r.addDemand(SubscribeAfter)
+	}
 	return owns || q.Leads && view.Role == raftnode.Serving
 }
 
@@ -51,17 +54,18 @@ func (rr *Router) whoConfirms(ctx context.Context, q question) string {
 	if !q.Leads && !rr.Reaches(q.Name) {
 		return ""
 	}
-	var candidates []string
 	if r := rr.Get(q.Name); r != nil && r.store == q.Store {
 		r.mu.Lock()
-		if r.view.Leader != "" {
-			candidates = []string{r.view.Leader}
-		}
+		named := r.view.Leader
 		r.mu.Unlock()
+		if named != "" {
+			return rr.firstToConfirm(ctx, []string{named}, q)
+		}
 	}
-	if candidates == nil {
-		candidates = rr.memberIDs()
-	}
+	return rr.firstToConfirm(ctx, rr.memberIDs(), q)
+}
+
+func (rr *Router) firstToConfirm(ctx context.Context, candidates []string, q question) string {
 	ctx, found := context.WithCancel(ctx)
 	defer found()
 	return cmp.Or(peer.Each(ctx, candidates, askWait, func(ctx context.Context, node string) error {

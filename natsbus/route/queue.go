@@ -194,6 +194,7 @@ func (q *queue) try(w *Write) {
 	case slices.Contains(q.refused, w.run()):
 		err = api.ErrNotLeader.With("a write before this one was not taken; nothing was written; retry")
 	case q.to.view.Role == raftnode.Serving:
+		r.addDemand(1)
 		r.inflight.Add(w.Weight)
 		if err = w.Begin(q.to.replica, func(v any, err *api.Error) { q.done(w, Outcome{Value: v, Err: err}) }); err != nil {
 			r.inflight.Add(-w.Weight)

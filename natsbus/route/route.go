@@ -39,6 +39,7 @@ type Route struct {
 	seeking                     atomic.Int32 // queues whose writes wait for a leader
 	waking                      atomic.Bool  // the store waits for its turn to wake
 	woken                       atomic.Int64 // when it had it, in Unix nanoseconds
+	demand                      atomic.Int32 // for the subscription, while this node leads; see SubscribeAfter
 
 	replica atomic.Pointer[Replica] // nil while the store sleeps, or only other nodes have one
 	dropped atomic.Bool
@@ -103,7 +104,9 @@ func (r *Route) setViewLocked(view raftnode.Leadership) {
 	if r.view.Role != raftnode.Follower && view.Role == raftnode.Follower && r.announced == r.view.Term {
 		r.router.cfg.Handler.Announce(api.LeaderLost, r.store.Name, raftnode.Leadership{Term: r.view.Term, Reason: view.Reason})
 	}
-	r.view = view
+	if r.view = view; view.Role == raftnode.Follower {
+		r.demand.Store(0)
+	}
 }
 
 // setWithdrawn returns the view.
@@ -195,6 +198,7 @@ func (r *Route) facts() (facts, raftnode.Leadership) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	f.gate, f.sub, f.leads = r.gate.state, r.subStateLocked(), r.view.Role == raftnode.Serving && !r.withdrawn
+	f.quiet = r.view.Reason == raftnode.ReasonWake && r.publishes == r.view.Term && r.demand.Load() < SubscribeAfter
 	if f.lapsed = time.Since(r.gate.since) > heldAtMost; f.gate == held {
 		// While a relay is left it may have earlier writes, and the next leader opens the gate
 		// behind them.

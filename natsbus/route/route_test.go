@@ -31,6 +31,7 @@ type world struct {
 	mu      sync.Mutex // guards what follows
 	leader  string
 	term    uint64
+	woke    uint64     // the term that began with a wake
 	written []string   // payloads, in the order in which a leader has taken them
 	refusal *api.Error // what the next try is told, once
 }
@@ -118,7 +119,7 @@ func (w *world) awaitDirect(nodes ...*member) {
 	for _, m := range nodes {
 		w.await("writes at "+m.id+" go straight to the leader", func() bool {
 			f, _ := m.Find(orders.Name).facts()
-			return next(f) == rest && f.gate == open && f.elsewhere != f.leads
+			return next(f) == rest && f.gate == open && f.elsewhere != (f.sub == owner)
 		})
 	}
 }
@@ -170,6 +171,9 @@ func (m *member) Intercept(*nats.Msg) bool {
 
 func (m *member) Wake(context.Context, string) (slept bool, _ error) {
 	if m.id <= "b" && m.asleep.Swap(false) {
+		m.world.mu.Lock()
+		m.woke = m.term + 1
+		m.world.mu.Unlock()
 		m.elect("a")
 		return true, nil
 	}
@@ -182,6 +186,9 @@ func (m *member) Leadership() raftnode.Leadership {
 	view := raftnode.Leadership{Leader: m.leader, Term: m.term}
 	if m.leader == m.id {
 		view.Role = raftnode.Serving
+	}
+	if m.woke == m.term {
+		view.Reason = raftnode.ReasonWake
 	}
 	return view
 }
@@ -242,8 +249,10 @@ func (m *member) connect() *writer {
 	return &writer{at: m, conn: nc, replies: replies}
 }
 
-func (c *writer) send() {
-	for range 20 {
+func (c *writer) send() { c.sendSome(20) }
+
+func (c *writer) sendSome(writes int) {
+	for range writes {
 		c.at.must(c.conn.PublishRequest("es.orders.write.x", c.replies.Subject, fmt.Append(nil, c.at.id, c.sent)))
 		c.sent++
 	}

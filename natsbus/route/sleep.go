@@ -22,6 +22,17 @@ const (
 	wakeWait = 20 * time.Second
 )
 
+// SubscribeAfter is the write at which the leader of a store that has woken subscribes. Every node takes
+// part in that, and again when the store falls asleep, which costs more than to forward so many writes.
+const SubscribeAfter = 16
+
+// addDemand counts so many writes towards SubscribeAfter.
+func (r *Route) addDemand(writes int32) {
+	if r.demand.Load() < SubscribeAfter && r.demand.Add(writes) >= SubscribeAfter {
+		r.look()
+	}
+}
+
 // divertEverywhere diverts the store's gate at all nodes. It returns those that have done so, and
 // whether they are all. r.turn is held.
 func (r *Route) divertEverywhere(q question) (diverted []string, all bool) {
@@ -80,8 +91,13 @@ func (r *Route) seek(ctx context.Context) {
 	if r.wake(func(ctx context.Context) (bool, error) { return rr.cfg.Handler.Wake(ctx, r.store.Name) }) == nil {
 		return
 	}
-	leader := rr.Leader(ctx, r.store)
+	record, _ := rr.records.Record(r.store.Name)
+	q := question{Store: r.store, Leads: true}
+	leader := rr.firstToConfirm(ctx, record.Members, q)
 	if leader == "" && ctx.Err() == nil && r.wake(r.wakeElsewhere) == nil {
+		leader = rr.firstToConfirm(ctx, record.Members, q)
+	}
+	if leader == "" { // while a store moves, another node may lead it
 		leader = rr.Leader(ctx, r.store)
 	}
 	if leader != "" {

@@ -48,6 +48,34 @@ func TestCopiesStayAtTheirNode(t *testing.T) {
 	}
 }
 
+func TestAStoreThatHasWokenSubscribesOnDemand(t *testing.T) {
+	w := newWorld(t)
+	a, client := w.all[0], w.all[2].connect()
+	for name, demand := range map[string]func(){
+		"one more write":         func() { client.sendSome(1) },
+		"the owner is asked for": func() { w.all[1].Owns(t.Context(), a.id, orders) },
+	} {
+		w.sleep()
+		client.sendSome(SubscribeAfter - 1)
+		w.await("the writes are replied to", func() bool {
+			replies, _, _ := client.replies.Pending()
+			return replies == client.sent
+		})
+		w.await("the leader rests", func() bool {
+			r := a.Get(orders.Name)
+			r.mu.Lock()
+			defer r.mu.Unlock()
+			return !r.running
+		})
+		if a.Reaches(orders.Name) {
+			t.Fatalf("the leader has subscribed before %s", name)
+		}
+		demand()
+		w.awaitDirect(w.all...)
+	}
+	client.check()
+}
+
 // An old server routes copies. Its own cluster handles the write, so a node must not even reply.
 func TestCopiesOfAnOldPeerAreIgnored(t *testing.T) {
 	w := newWorld(t)

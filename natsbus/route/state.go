@@ -26,6 +26,7 @@ type facts struct {
 	over        bool // the route is closed, or lingers after its store was dropped
 	vanished    bool // the store has no replica here, and no record
 	leads       bool // this node serves as leader, and the store is not about to sleep
+	quiet       bool // it has said so, and the store has had few writes since it woke
 	elsewhere   bool // another node's write subscription is in reach
 	allDiverted bool // the node diverts the writes to all stores
 	lapsed      bool // no leader is going to open the gate in time
@@ -46,6 +47,11 @@ const (
 	seek                 // wake the store, or ask who leads
 )
 
+// needsNoSubscription reports whether writes may go on to come by way of their clients' nodes.
+func (f facts) needsNoSubscription() bool {
+	return f.quiet && !f.elsewhere && f.sub == unsubscribed && f.gate == open
+}
+
 // next chooses the step. The first case that applies wins.
 func next(f facts) step {
 	reach := f.elsewhere || f.sub != unsubscribed
@@ -54,7 +60,7 @@ func next(f facts) step {
 		return rest
 	case f.vanished:
 		return drop
-	case f.leads && f.sub != owner:
+	case f.leads && f.sub != owner && !f.needsNoSubscription():
 		return handOver
 	case f.gate == held && f.lapsed:
 		return release

@@ -11,6 +11,9 @@ func TestNext(t *testing.T) {
 		"the owner":                              {facts{leads: true, sub: owner}, rest},
 		"the owner, beside a relay that is back": {facts{leads: true, sub: owner, elsewhere: true}, rest},
 		"the first leader":                       {facts{leads: true}, handOver},
+		"the leader of a store that has woken":   {facts{leads: true, quiet: true}, rest},
+		"the same, beside a relay":               {facts{leads: true, quiet: true, elsewhere: true}, handOver},
+		"the same, with its gate left closed":    {facts{leads: true, quiet: true, gate: held}, handOver},
 		"a new leader":                           {facts{leads: true, elsewhere: true}, handOver},
 		"a leader once more":                     {facts{leads: true, sub: relay}, handOver},
 		"a new leader whose clients wait":        {facts{leads: true, gate: diverted}, handOver},
@@ -38,13 +41,13 @@ func TestNext(t *testing.T) {
 
 // Whatever the facts are, only a leader subscribes, and a route does not rest while writes are stuck.
 func TestNextOfAllFacts(t *testing.T) {
-	for n := range 3 * 3 << 6 {
+	for n := range 3 * 3 << 7 {
 		bit := func(i int) bool { return n>>i&1 == 1 }
 		f := facts{
-			gate: gateState(n >> 6 / 3), sub: subState(n >> 6 % 3),
-			vanished: bit(0), leads: bit(1), elsewhere: bit(2), allDiverted: bit(3), lapsed: bit(4), seeking: bit(5),
+			gate: gateState(n >> 7 / 3), sub: subState(n >> 7 % 3),
+			vanished: bit(0), leads: bit(1), elsewhere: bit(2), allDiverted: bit(3), lapsed: bit(4), seeking: bit(5), quiet: bit(6),
 		}
-		stuck := f.gate == held || f.sub == relay || f.seeking || f.leads && f.sub != owner
+		stuck := f.gate == held || f.sub == relay || f.seeking || f.leads && f.sub != owner && (!f.quiet || f.elsewhere)
 		if step := next(f); step == handOver && !f.leads || step == rest && stuck {
 			t.Errorf("%+v: step %d", f, step)
 		}

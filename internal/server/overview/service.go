@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"iter"
 	"log/slog"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -62,10 +63,11 @@ const (
 )
 
 const (
-	reportWait = 2 * time.Second        // a report comes at the latest then, with new facts
-	askWithin  = 2 * reportWait         // for the answer
-	askAgain   = 200 * time.Millisecond // after an error
-	staleAfter = 5 * time.Second        // a copy that has heard nothing for so long is old
+	reportWait  = 2 * time.Second        // a report comes at the latest then, with new facts
+	askWithin   = 2 * reportWait         // for the answer
+	askAgain    = 200 * time.Millisecond // after an error
+	gatherWakes = 100 * time.Millisecond // after news of wakes and sleeps alone, so that every node does not ask after each
+	staleAfter  = 5 * time.Second        // a copy that has heard nothing for so long is old
 )
 
 // Service has the view, on every node. The one that leads the store config makes it.
@@ -218,13 +220,20 @@ func (s *Service) follow(ctx context.Context, leader string) {
 			s.mu.Lock()
 			s.alarms, s.private, s.heard, s.by = a.Alarms, nil, s.cfg.Now(), a.By
 			s.mu.Unlock()
-			s.spoke = false
+			if s.spoke = false; onlySleepAndWake(a.Leaders) {
+				pause(ctx, gatherWakes)
+			}
 			return
 		}
 	}
 	if now, _ := s.cfg.Config(); now == leader {
 		pause(ctx, askAgain)
 	}
+}
+
+// onlySleepAndWake reports whether there are changes, and all are of stores that wake or fall asleep.
+func onlySleepAndWake(res *api.LeadersResponse) bool {
+	return res.Changes && len(res.Stores) > 0 && !slices.ContainsFunc(res.Stores, func(l api.StoreLeader) bool { return !l.Asleep && l.Reason != api.ReasonWake })
 }
 
 // Answer answers another node's question.

@@ -19,6 +19,7 @@ import (
 	"github.com/quorate/quorate/client"
 	"github.com/quorate/quorate/internal/test/sim"
 	"github.com/quorate/quorate/internal/test/testcluster"
+	"github.com/quorate/quorate/natsbus/route"
 )
 
 // A sweep repeats one step in the life of a store, with a fault at each half millisecond of it. A hop
@@ -37,13 +38,13 @@ type lifeStep struct {
 }
 
 var lifeSteps = map[string]lifeStep{
+	"wake": {asleep: true, begin: (*trial).wake, over: (*trial).answered, after: 5 * time.Millisecond},
 	// The leader subscribes 100 ms after it has answered.
-	"wake": {asleep: true, begin: (*trial).wake, over: (*trial).answered, after: 115 * time.Millisecond},
+	"subscription": {asleep: true, begin: (*trial).use, over: (*trial).answered, after: 115 * time.Millisecond},
 	// The store is woken, and falls asleep again at a fixed time after that.
-	"sleep": {
-		asleep: true, begin: (*trial).wake, over: func(tr *trial) bool { return tr.answered() && tr.openAt() == nil },
-		before: 115 * time.Millisecond, after: 5 * time.Millisecond,
-	},
+	"sleep": {asleep: true, begin: (*trial).use, over: (*trial).slept, before: 115 * time.Millisecond, after: 5 * time.Millisecond},
+	// The same, but its leader has not subscribed.
+	"nap": {asleep: true, begin: (*trial).wake, over: (*trial).slept, before: 10 * time.Millisecond, after: 5 * time.Millisecond},
 	"transfer": {
 		begin: func(tr *trial) { tr.request("cluster.write.transfer."+tr.store, `{"to":"n2"}`) },
 		over:  (*trial).answered, after: 5 * time.Millisecond,
@@ -234,6 +235,15 @@ func (tr *trial) request(subject, body string) {
 }
 
 func (tr *trial) wake() { tr.request(tr.store+".write.append.s", `{"events":[{"type":"T"}]}`) }
+
+// use wakes the store with so many writes that its leader subscribes.
+func (tr *trial) use() {
+	for range route.SubscribeAfter {
+		tr.wake()
+	}
+}
+
+func (tr *trial) slept() bool { return tr.answered() && tr.openAt() == nil }
 
 func (tr *trial) answered() bool {
 	replies, _, _ := tr.replied.Pending()
