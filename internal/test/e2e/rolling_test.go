@@ -11,6 +11,7 @@ import (
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/client"
 	"github.com/quorate/quorate/internal/test/testcluster"
+	"github.com/quorate/quorate/natsbus/route"
 )
 
 // compat says that there is time for long upgrades: make compat.
@@ -93,6 +94,38 @@ func TestRollingUpgrade(t *testing.T) {
 			t.Errorf("%s runs version %s, want %s", n.Name, n.Version, api.Version)
 		}
 	}
+}
+
+// TestSleepBesideTheLastRelease: stores wake and sleep, with and without a write subscription, whichever
+// release leads them and whichever takes the write. A verification says which replicas it cannot judge.
+func TestSleepBesideTheLastRelease(t *testing.T) {
+	old := testcluster.Released(t, testcluster.LastRelease)
+	t.Parallel()
+	c := testcluster.New(t, 3, sleepSoon...)
+	for i, binary := range []string{testcluster.Binary(t), old, old} {
+		c.Use(binary)
+		c.Nodes[i].Start()
+	}
+	c.Use(testcluster.Binary(t))
+	c.WaitReady()
+	s, stores := newSleepers(t, c), []string{"new", "old", "shared"}
+	for i, options := range []api.StoreOptions{{Nodes: "n1"}, {Nodes: "n2"}, {Leaders: "n1"}} {
+		s.create(stores[i], options)
+	}
+	events := 1
+	for _, writes := range []int{1, 2 * route.SubscribeAfter, 1} {
+		for _, n := range []*testcluster.Node{c.Nodes[0], c.Nodes[2]} {
+			s.closed(stores...)
+			for range writes {
+				for _, store := range stores {
+					s.asks(n, store+".write.append.s", `{"events":[{"type":"T"}]}`)
+				}
+			}
+			events += writes
+		}
+	}
+	s.have(events, stores...)
+	s.verifies("new shared", 1, "new: sound", "shared on n2: unknown", "older than 0.4.0", "2 sound, 0 repaired, 0 damaged, 2 unknown")
 }
 
 // TestSkippingARelease: a node ends when it meets one of a release that is too old, and leaves that
