@@ -172,15 +172,13 @@ func (a *applier) dropKeys(prefix, from string, keep int) (dropped int, err erro
 		}
 		return true, nil
 	})
-	for _, key := range keys {
-		if err != nil {
-			return dropped, err
-		}
-		if _, err = a.dropKey(key); err == nil {
-			dropped++
-		}
+	if err != nil {
+		return 0, err
 	}
-	return dropped, err
+	for _, key := range keys {
+		a.dropKnownKey(key)
+	}
+	return len(keys), nil
 }
 
 // AggregateSnapshot returns the newest snapshot of the stream that is not above the version; nil:

@@ -196,12 +196,17 @@ func (a *applier) dropKey(key string) (was bool, err error) {
 	if err != nil || v.sealed(key) == nil {
 		return false, err
 	}
+	a.dropKnownKey(strings.Clone(key))
+	return true, nil
+}
+
+// dropKnownKey takes away a key that is there. It keeps the string.
+func (a *applier) dropKnownKey(key string) {
 	a.st.keys--
 	if key[0] == keyStream {
 		a.st.trimmed--
 	}
-	a.o.put(strings.Clone(key), nil)
-	return true, nil
+	a.o.put(key, nil)
 }
 
 // verifyKeys checks every checksum, and that there are as many keys as the state says.

@@ -3,6 +3,7 @@ package e2e
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"sync"
 	"testing"
@@ -22,7 +23,7 @@ func TestDeadlines(t *testing.T) {
 		if soaking {
 			events = api.MaxPostponed
 		}
-		ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
+		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
 		defer cancel()
 		check := func(_ any, err error) {
 			t.Helper()
@@ -92,7 +93,16 @@ func TestDeadlines(t *testing.T) {
 			if info, err := sub.Info(ctx); err != nil || info.Acked != events/soonEvery || time.Until(info.NextDue) < 80*24*time.Hour {
 				t.Errorf("%s: %+v, %v", store, info, err)
 			}
-			check(sub.Delete(ctx))
+			// To delete so many may outlast the request on a busy machine, and a delete is never repeated.
+			if _, err := sub.Delete(ctx); !errors.Is(err, api.ErrOutcomeUnknown) {
+				check(nil, err)
+			}
+			testcluster.Eventually(t, "the subscription is gone", func() error {
+				if _, err := sub.Info(ctx); !errors.Is(err, api.ErrSubscriptionNotFound) {
+					return fmt.Errorf("its info: %v", err)
+				}
+				return nil
+			})
 			if res, err := sub.Create(ctx, api.SubscriptionConfig{}); err != nil {
 				t.Fatal(err)
 			} else if info, err := sub.Info(ctx); err != nil || info.Postponed != 0 {
