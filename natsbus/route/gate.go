@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/natsbus/peer"
 )
 
 // gate decides where the writes go that this node's own clients send to one store. Unless it is
@@ -27,7 +28,7 @@ const heldAtMost = 2 * roundWait
 // anyTerm opens a gate whichever leader has closed it.
 const anyTerm = math.MaxUint64
 
-var errLaterLeader = errors.New("a later leader moves the write subscription")
+const errLaterLeader = peer.Refusal("a later leader moves the write subscription")
 
 // setGateLocked is the only place where a gate changes.
 func (r *Route) setGateLocked(to gateState) error {

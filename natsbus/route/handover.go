@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/internal/base/watch"
 	"github.com/quorate/quorate/natsbus/peer"
 	"github.com/quorate/quorate/raftnode"
 )
@@ -57,9 +58,11 @@ type question struct {
 	Leads bool `json:"leads,omitempty"`
 	// First says that the subscription relieves no other.
 	First bool `json:"first,omitempty"`
+	// Missed are the nodes that have not closed their gates for askRelieve. Compat 0.3.0: empty.
+	Missed []string `json:"missed,omitempty"`
 }
 
-var errNo = errors.New("no")
+const errNo = peer.Refusal("no")
 
 // answerLeaders subscribes to the questions. askSubscribed comes last, since it tells other nodes
 // that this one knows them all.
@@ -185,7 +188,9 @@ func (r *Route) handOver(ctx context.Context, view raftnode.Leadership, claimant
 		r.announce(view, false)
 	}
 	if subscribed && relieves {
-		rr.round(nodes, askRelieve, q)
+		relieve := q
+		relieve.Missed = slices.DeleteFunc(rr.withoutReaders(rr.memberIDs()), func(node string) bool { return slices.Contains(nodes, node) })
+		rr.round(nodes, askRelieve, relieve)
 	}
 	r.direct.release(r.outlet(&r.direct))
 	if !subscribed || !r.leadsIn(view.Term) && r.sub.others() > 0 { // the gates are left to the next leader
@@ -243,12 +248,40 @@ func (r *Route) onRelieve(ctx context.Context, q question) error {
 	}
 	defer r.follow(q.Leader)()
 	r.router.catchUp(ctx, q) // writes on their way here were sent before their node closed its gate
-	r.sub.unsubscribe()
+	r.sub.withdraw()
+	r.unmarkBehind(q)
 	err := r.drain(ctx, &r.direct)
 	if replica := r.Replica(); replica != nil {
 		replica.AwaitPublished(ctx)
 	}
 	return cmp.Or(err, r.router.cfg.Server.Clients.Flush(ctx))
+}
+
+// unmarkBehind takes a relay's marker away once the nodes that the hand-over has missed have looked at
+// their copies, or lost their links. They might learn that this marker is gone before they learn of the
+// next one, and carry a write out again. r.turn is held.
+func (r *Route) unmarkBehind(q question) {
+	rr := r.router
+	missed := slices.DeleteFunc(q.Missed, func(node string) bool { return node == rr.cfg.Self || !rr.cfg.Peers.Knows(node, askDivert) })
+	if q.Missed = nil; len(missed) == 0 {
+		r.sub.unmark()
+		return
+	}
+	go func() { // ends when the links of silent nodes are cut, see reach.go
+		for _, node := range missed {
+			watch.Poll(rr.ctx, retryAfter, func() bool {
+				ctx, cancel := context.WithTimeout(rr.ctx, roundWait)
+				defer cancel()
+				err := rr.cfg.Peers.Confirm(ctx, node, askDivert, q)
+				return err == nil || err == errNo || err == errLaterLeader || !rr.cfg.Peers.Knows(node, askDivert)
+			})
+		}
+		r.turn.Lock()
+		defer r.turn.Unlock()
+		if !r.sub.exists() {
+			r.sub.unmark()
+		}
+	}()
 }
 
 // onOpen opens the gate, and returns when the diverted writes are replied to.

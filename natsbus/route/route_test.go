@@ -27,6 +27,7 @@ type world struct {
 	t      *testing.T
 	all    []*member
 	asleep atomic.Bool
+	cDown  atomic.Bool // the others take node c for down, though its links are there
 
 	mu      sync.Mutex // guards what follows
 	leader  string
@@ -144,7 +145,7 @@ func (w *world) elect(id string) {
 
 func (w *world) Nodes() (members, _ []api.NodeInfo) {
 	for _, m := range w.all {
-		members = append(members, api.NodeInfo{ServerID: m.id, Up: true})
+		members = append(members, api.NodeInfo{ServerID: m.id, Up: m.id != "c" || !w.cDown.Load()})
 	}
 	return members, nil
 }

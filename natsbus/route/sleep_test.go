@@ -176,6 +176,26 @@ func TestTheMarkerStaysForANodeThatLags(t *testing.T) {
 	}
 }
 
+// A node that stood still hears of the two markers over different links, in any order.
+func TestARelayKeepsItsMarkerForANodeThatWasMissed(t *testing.T) {
+	w := newWorld(t)
+	a, b, c := w.all[0], w.all[1], w.all[2]
+	client := c.connect()
+	resume := sync.OnceFunc(client.lag())
+	defer resume()
+	client.send()
+	client.check()
+	w.cDown.Store(true)
+	w.elect("b")
+	w.await("the relay is relieved", func() bool { return b.Owns(t.Context(), b.id, orders) && !a.Get(orders.Name).sub.exists() })
+	if b.Get(orders.Name).sub.others() != 1 {
+		t.Error("the relay's marker went before the copies were looked at")
+	}
+	w.cDown.Store(false)
+	resume()
+	w.awaitDirect(w.all...)
+}
+
 func TestANodeThatStopsLeavesNoDoubt(t *testing.T) {
 	w := newWorld(t)
 	a, c := w.all[0], w.all[2]
