@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"sync"
 	"time"
 
@@ -127,10 +128,11 @@ func (vs *Verifications) verify(ctx context.Context, sl *slot, repairing func(ap
 	var problem error
 	var damaged *Store // in which it was found, unless it could not be opened
 	end := func(why error) api.VerifiedReplica {
+		text := strings.ReplaceAll(why.Error(), "\n", "; ") // of errors.Join
 		if r.Problem == "" {
-			return api.VerifiedReplica{State: api.ReplicaUnknown, Problem: why.Error()}
+			return api.VerifiedReplica{State: api.ReplicaUnknown, Problem: text}
 		}
-		return api.VerifiedReplica{State: api.ReplicaDamaged, Problem: r.Problem, Action: "it is not repaired: " + why.Error()}
+		return api.VerifiedReplica{State: api.ReplicaDamaged, Problem: r.Problem, Action: "it is not repaired: " + text}
 	}
 	for tries := 1; ; tries++ {
 		s, compared, err := vs.check(ctx, sl)
@@ -198,13 +200,13 @@ func (vs *Verifications) catchUp(ctx context.Context, sl *slot) error {
 
 // awaitRepair returns nil when the replica can be checked again, or why it will not be soon.
 func (vs *Verifications) awaitRepair(ctx context.Context, sl *slot) error {
-	for {
+	for began := time.Now(); ; {
 		if err := watch.Pause(ctx, repairLook); err != nil {
 			return err
 		}
 		s, busy, hindrance := vs.look(sl)
 		if s != nil && hindrance == nil {
-			busy, hindrance = s.Repairing()
+			busy, hindrance = s.Repairing(began)
 			busy = busy || s.Damage() != nil
 		}
 		if !busy || hindrance != nil {

@@ -52,7 +52,7 @@ func (e *env) explain(ctx *kong.Context, err error) error {
 	if e.client != nil {
 		switch {
 		case errors.Is(known, api.ErrStoreNotFound), errors.Is(known, api.ErrConfigNotFound):
-			if meant := e.suggest(e.stores, store); meant != "" {
+			if meant := e.suggest(e.stores, store); meant != "" && store != "" {
 				words = "there is no store " + store + meant
 			}
 		case errors.Is(known, api.ErrSubscriptionNotFound):

@@ -93,6 +93,13 @@ type patrolFlags struct {
 	VerifyEvery time.Duration `help:"How often each replica is read in the background, compared with the others, and repaired if it is damaged; 0: never." default:"30d" placeholder:"TIME"`
 }
 
+func (f *patrolFlags) Validate() error {
+	if f.VerifyEvery < 0 {
+		return errors.New("--verify-every is negative; give a time such as 7d, or 0 for no patrol")
+	}
+	return nil
+}
+
 // verifyEvery returns what node.Config.VerifyEvery takes.
 func (f *patrolFlags) verifyEvery() time.Duration { return cmp.Or(f.VerifyEvery, -1) }
 

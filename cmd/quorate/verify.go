@@ -84,7 +84,9 @@ func (c *verifyCmd) names(e *env, cl *client.Client) ([]string, error) {
 		if err != nil {
 			_, err = cl.StoreRecord(try, name) // it may be new
 		}
-		if cancel(); err != nil {
+		if cancel(); errors.Is(err, api.ErrConfigNotFound) {
+			return nil, api.ErrStoreNotFound.With("there is no store %s%s", name, e.suggest(e.stores, name))
+		} else if err != nil {
 			return nil, err
 		}
 	}

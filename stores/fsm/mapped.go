@@ -8,8 +8,6 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
-	"sync/atomic"
-	"unsafe"
 
 	bolt "go.etcd.io/bbolt"
 	berrors "go.etcd.io/bbolt/errors"
@@ -59,23 +57,19 @@ func openBolt(path string, opts *bolt.Options) (db *bolt.DB, err error) {
 // file's first pages.
 func FullLength(path string) bool { return boltfile.Whole(path) }
 
-// begin is db.Begin that fails when the file cannot be read. bbolt reads the two pages that say
-// what was committed last while it holds its locks, and holds them for ever when that faults:
-// nobody could end a transaction any more, or close the file. So they are read before. The map must
-// not be replaced meanwhile, which f.file sees to.
+// begin is db.Begin that fails when the file's header cannot be read. The map must not be replaced
+// meanwhile, which f.file sees to.
 //
 // A transaction that is begun is ended by Rollback, which reads nothing. bbolt's Update reads the
 // free list when its function panics, with the same end, so it is not used.
 func begin(db *bolt.DB, writable bool) (tx *bolt.Tx, err error) {
 	err = guard(func() (err error) {
-		info := db.Info()
-		first := *(*unsafe.Pointer)(unsafe.Pointer(&info.Data))
-		for page := range 2 {
-			atomic.LoadUint32((*uint32)(unsafe.Add(first, page*info.PageSize)))
-		}
-		tx, err = db.Begin(writable)
+		tx, err = boltfile.Begin(db, writable)
 		return err
 	})
+	if errors.Is(err, boltfile.ErrHeader) {
+		err = fmt.Errorf("%w: %w", ErrDamaged, err)
+	}
 	return tx, err
 }
 

@@ -104,11 +104,34 @@ func (f *FSM) VerifySlowly(ctx context.Context, pause func()) error {
 		return err
 	}
 	defer release()
-	if err := within(f.db, false, func(tx *bolt.Tx) error { return checkLength(f.cfg.Path, tx) }); err != nil {
+	if err := f.verifyEnd(); err != nil {
 		return err
 	}
 	stop, rest := f.interrupted(ctx), seldom(func() error { pause(); return nil })
 	return verify(f.db, &f.flushing, func() error { return cmp.Or(rest(), stop()) })
+}
+
+// verifyEnd checks that the file still has its last commit. If the page that names it is damaged, bbolt
+// silently takes the one before, which is sound in itself. file is held.
+func (f *FSM) verifyEnd() error {
+	f.flushing.Lock()
+	defer f.flushing.Unlock()
+	f.mu.RLock()
+	flushed := f.state
+	if m := cmp.Or(f.frozen, f.active); m != nil {
+		flushed = m.base
+	}
+	f.mu.RUnlock()
+	return within(f.db, false, func(tx *bolt.Tx) error {
+		if err := checkLength(f.cfg.Path, tx); err != nil {
+			return err
+		}
+		var st state
+		if err := st.read(tx); err != nil || st.position == flushed.position {
+			return err
+		}
+		return fmt.Errorf("%w: the file ends at event %d, and had %d", ErrDamaged, st.position, flushed.position)
+	})
 }
 
 // interrupted returns what tells a long read of the file to give up.

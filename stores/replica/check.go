@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/quorate/quorate/stores/fsm"
 )
@@ -37,17 +38,20 @@ func (s *Replica) Check(ctx context.Context, pause func()) (compared int, err er
 }
 
 // Repairing reports whether the replica is being examined or judged. hindrance is set once that has
-// found damage and no remedy.
-func (s *Replica) Repairing() (busy bool, hindrance error) {
+// found damage and no remedy, in a try that began after the time.
+func (s *Replica) Repairing(after time.Time) (busy bool, hindrance error) {
 	e := &s.examiner
 	e.mu.Lock()
 	busy = e.running
-	if e.tries >= examineLasts {
+	if e.tries >= examineLasts && e.tried.After(after) {
 		hindrance = e.hindrance
 	}
 	e.mu.Unlock()
-	if hindrance == nil && s.Differs() {
+	d := &s.doubts
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if hindrance == nil && d.asked >= doubtLasts && d.askedAt.After(after) {
 		hindrance = errors.New("no majority of the replicas agrees")
 	}
-	return busy || s.InDoubt(), hindrance
+	return busy || d.running, hindrance
 }

@@ -73,7 +73,8 @@ type doubts struct {
 
 	mu      sync.Mutex // guards what follows
 	running bool
-	asked   int // how often no majority had the same
+	asked   int       // how often no majority had the same
+	askedAt time.Time // when the last of these questions began
 }
 
 const (
@@ -102,7 +103,7 @@ func (d *doubts) begin(p raftnode.Place) {
 
 // resolve reports whether it is known who is right.
 func (d *doubts) resolve(p raftnode.Place) bool {
-	s := d.store
+	s, began := d.store, time.Now()
 	ctx, cancel := context.WithTimeout(s.life, doubtWait)
 	defer cancel()
 	verdict, damage := s.Group.Judge(ctx, p)
@@ -125,7 +126,7 @@ func (d *doubts) resolve(p raftnode.Place) bool {
 		s.Examine()
 	}
 	d.mu.Lock()
-	d.asked++
+	d.asked, d.askedAt = d.asked+1, began
 	lasts := d.asked == doubtLasts
 	d.mu.Unlock()
 	if lasts {

@@ -95,9 +95,10 @@ type examiner struct {
 
 	mu        sync.Mutex // guards what follows
 	running   bool
-	again     bool  // there was another sign of damage since the run began
-	tries     int   // that found damage and no remedy
-	hindrance error // of the last one
+	again     bool      // there was another sign of damage since the run began
+	tries     int       // that found damage and no remedy
+	hindrance error     // of the last one
+	tried     time.Time // when that began
 }
 
 // Examine has the whole replica examined for damage in the background. It does not wait.
@@ -149,7 +150,7 @@ func (e *examiner) examine(ctx context.Context) {
 			if e.patchAll(ctx) {
 				continue
 			}
-			e.failed(err, hindrance)
+			e.failed(began, err, hindrance)
 		}
 		watch.Pause(ctx, max(pause, 4*time.Since(began))) // a fifth of one core at most
 		pause = min(2*pause, examineAtMost)
@@ -195,9 +196,9 @@ func (e *examiner) patchAll(ctx context.Context) (some bool) {
 	}
 }
 
-func (e *examiner) failed(damage, hindrance error) {
+func (e *examiner) failed(began time.Time, damage, hindrance error) {
 	e.mu.Lock()
-	e.tries, e.hindrance = e.tries+1, hindrance
+	e.tries, e.hindrance, e.tried = e.tries+1, hindrance, began
 	report := e.tries == examineLasts
 	e.mu.Unlock()
 	if report {

@@ -8,6 +8,9 @@ import (
 	"io"
 	"os"
 	"runtime/debug"
+	"unsafe"
+
+	bolt "go.etcd.io/bbolt"
 )
 
 // PanicError is a panic in Guard.
@@ -115,11 +118,32 @@ func readMeta(f io.ReaderAt, at int64) (m meta, ok bool) {
 	if _, err := f.ReadAt(b, at); err != nil {
 		return meta{}, false
 	}
-	order := binary.NativeEndian
-	sum := fnv.New64a()
-	sum.Write(b[metaBegin:metaSum])
-	if order.Uint32(b[16:]) != metaMagic || order.Uint64(b[metaSum:]) != sum.Sum64() {
+	if !isMeta(b) {
 		return meta{}, false
 	}
+	order := binary.NativeEndian
 	return meta{pageSize: int64(order.Uint32(b[24:])), freeList: int64(order.Uint64(b[48:])), pages: int64(order.Uint64(b[56:])), txid: order.Uint64(b[64:])}, true
+}
+
+func isMeta(page []byte) bool {
+	sum := fnv.New64a()
+	sum.Write(page[metaBegin:metaSum])
+	return binary.NativeEndian.Uint32(page[metaBegin:]) == metaMagic && binary.NativeEndian.Uint64(page[metaSum:]) == sum.Sum64()
+}
+
+// ErrHeader says that neither of the two pages that say what was committed last is whole.
+var ErrHeader = errors.New("the header of the file is destroyed")
+
+// Begin is db.Begin, to be called in Guard. bbolt reads the header while it holds its locks, and holds
+// them for ever if that faults or panics: nobody could end a transaction any more, or close the file.
+// So the header is read first. The map must not be replaced meanwhile.
+func Begin(db *bolt.DB, writable bool) (*bolt.Tx, error) {
+	info := db.Info()
+	pages := unsafe.Slice(*(**byte)(unsafe.Pointer(&info.Data)), 2*info.PageSize)
+	for range 3 { // a commit may be writing the page that is looked at
+		if first, second := isMeta(pages), isMeta(pages[info.PageSize:]); first || second { // either may fault
+			return db.Begin(writable)
+		}
+	}
+	return nil, ErrHeader
 }

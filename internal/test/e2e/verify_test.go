@@ -1,7 +1,9 @@
 package e2e
 
 import (
+	"bytes"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"os"
@@ -34,6 +36,17 @@ var harms = map[string]func(replicaFiles, *testcluster.Node) bool{
 	"file":     func(f replicaFiles, n *testcluster.Node) bool { return os.Remove(f.path(n)) == nil },
 	"folder":   func(f replicaFiles, n *testcluster.Node) bool { return os.RemoveAll(filepath.Dir(f.path(n))) == nil },
 	"short":    func(f replicaFiles, n *testcluster.Node) bool { return os.Truncate(f.path(n), 5000) == nil },
+	"header":   func(f replicaFiles, n *testcluster.Node) bool { return overwrite(f.path(n), 0, 2*os.Getpagesize()) },
+}
+
+// overwrite destroys so many bytes of a file, and reports whether it has.
+func overwrite(path string, at int64, length int) bool {
+	f, err := os.OpenFile(path, os.O_WRONLY, 0)
+	if err == nil {
+		_, err = f.WriteAt(bytes.Repeat([]byte{0xff}, length), at)
+		err = errors.Join(err, f.Close())
+	}
+	return err == nil
 }
 
 // verifies runs quorate verify, and wants the exit code and the texts.
@@ -80,10 +93,53 @@ func TestVerify(t *testing.T) {
 						files.awaitEvents(2, s.Nodes...)
 					}
 				}
-				s.verifies("--all --quiet", 0, "11 stores, 33 replicas: 33 sound")
+				s.verifies("--all --quiet", 0, "13 stores, 39 replicas: 39 sound")
 			})
 		})
 	}
+}
+
+// TestVerifyAnOpenFileThatGoesBack: if the newer half of its header is damaged, a file shows the commit
+// before.
+func TestVerifyAnOpenFileThatGoesBack(t *testing.T) {
+	virtual(t, never, func(t *testing.T) {
+		s, repaired := newSleepers(t, testcluster.Start(t, 3)), 0
+		for page := range 2 {
+			store := fmt.Sprint("page-", page)
+			files := s.marked(store, api.StoreOptions{})
+			s.verifies(store, 0, "3 sound") // which flushes
+			if !overwrite(files.path(s.Nodes[1]), int64(page*os.Getpagesize()+40), 2) {
+				t.Fatalf("%s is not damaged", store)
+			}
+			out, errs, code := s.Run(t, "", "verify", store)
+			if repaired += strings.Count(out, "on n2: repaired"); code != 0 {
+				t.Fatalf("exit code %d\n%s%s", code, out, errs)
+			}
+			s.have(2, store)
+		}
+		if repaired != 1 {
+			t.Errorf("%d replicas were repaired", repaired)
+		}
+	})
+}
+
+// TestVerifyWhenTheOthersAreBack: why a repair failed earlier is not the result of a later run.
+func TestVerifyWhenTheOthersAreBack(t *testing.T) {
+	virtual(t, never, func(t *testing.T) {
+		s := newSleepers(t, testcluster.Start(t, 3, sleepSoon...))
+		files := s.marked("orders", api.StoreOptions{})
+		s.closed("orders")
+		for _, n := range s.Nodes[1:] {
+			n.Kill()
+		}
+		files.flip(s.Nodes[0], "MARK-snapshot")
+		s.verifies("orders", 1, "orders on n1: damaged")
+		for _, n := range s.Nodes[1:] {
+			n.Start()
+		}
+		s.WaitReady()
+		s.verifies("orders", 0, "0 damaged")
+	})
 }
 
 // TestVerifyFails: the exit code is 0 only if every replica is known to be sound.
@@ -100,7 +156,10 @@ func TestVerifyFails(t *testing.T) {
 		}
 		s.verifies("", 2, "--all")
 		s.verifies("--all orders", 2, "not both")
-		s.verifies("orders ordres", 1, "ordres")
+		s.verifies("orders ordres", 1, "there is no store ordres; did you mean orders?")
+		if _, errs, code := s.Run(t, "", "server", "--verify-every=-1d"); code != 2 || !strings.Contains(errs, "negative") {
+			t.Errorf("a negative interval: exit code %d, %s", code, errs)
+		}
 
 		s.closed("lone", "shared")
 		lone.flip(s.Nodes[0], "MARK-event")
