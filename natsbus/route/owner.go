@@ -33,7 +33,7 @@ func (rr *Router) confirms(ctx context.Context, node string, q question) bool {
 		return false
 	}
 	view, owns := r.owns()
-	if !q.Leads && view.Role == raftnode.Serving { // whoever waits for an owner gets one
+	if !q.Leads && view.Role == raftnode.Serving { // the caller waits for an owner, so subscribe now
 		r.addDemand(SubscribeAfter)
 	}
 	return owns || q.Leads && view.Role == raftnode.Serving

@@ -26,7 +26,7 @@ type facts struct {
 	over        bool // the route is closed, or lingers after its store was dropped
 	vanished    bool // the store has no replica here, and no record
 	leads       bool // this node serves as leader, and the store is not about to sleep
-	quiet       bool // it has said so, and the store has had few writes since it woke
+	quiet       bool // it has announced its leadership, and the store has had few writes since it woke
 	elsewhere   bool // another node's write subscription is in reach
 	allDiverted bool // the node diverts the writes to all stores
 	lapsed      bool // no leader is going to open the gate in time
