@@ -3,6 +3,8 @@ package server
 import (
 	"strings"
 
+	natsd "github.com/nats-io/nats-server/v2/server"
+
 	"github.com/quorate/quorate/api"
 )
 
@@ -15,6 +17,13 @@ const (
 
 // AllStores stands for the name of every store in Divert and Undivert.
 const AllStores = "*"
+
+// mapFromTheFirstMessage has mappings apply to messages that arrive together with their client's
+// CONNECT. The server decides once for each read from a socket whether to look for mappings, and at the
+// first read it asks the global account, which no client of a node uses.
+func mapFromTheFirstMessage(srv *natsd.Server) error {
+	return srv.GlobalAccount().AddMapping(readPrefix+"unused", writePrefix+"unused")
+}
 
 // Diverted returns the subject on which this node receives a diverted request of the class.
 func (s *Server) Diverted(class, subject string) string {

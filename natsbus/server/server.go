@@ -155,7 +155,7 @@ func Start(cfg Config) (_ *Server, err error) {
 		return nil, fmt.Errorf("nats server: %w", err)
 	}
 	keepCopiesLocal(opts)
-	if err := l.attach(srv, opts); err != nil {
+	if err := cmp.Or(l.attach(srv, opts), mapFromTheFirstMessage(srv)); err != nil {
 		return nil, fmt.Errorf("nats server: %w", err)
 	}
 	logger := newServerLogger(cfg.Logger, &l.refusals)
