@@ -23,7 +23,7 @@ func TestDeadlines(t *testing.T) {
 		if soaking {
 			events = api.MaxPostponed
 		}
-		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
+		ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 		defer cancel()
 		check := func(_ any, err error) {
 			t.Helper()
