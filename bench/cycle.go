@@ -43,7 +43,7 @@ func (b *bench) cycle(ctx context.Context, stores int) {
 // cycleOn returns the milliseconds for one store, on a new cluster of so many nodes.
 func (b *bench) cycleOn(ctx context.Context, q quorate, nodes, stores int) (float64, error) {
 	b.progress("%s: wakes on %d nodes", q.name(), nodes)
-	q.beyondThree, q.sleepsSoon = nodes-3, true
+	q.size, q.sleepsSoon = nodes, true
 	defer q.stop()
 	if err := q.start(ctx); err != nil {
 		return 0, err

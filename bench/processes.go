@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -20,10 +21,10 @@ import (
 // processes are the nodes of a system, three as a rule. They die with the bench: by its own hand, or by
 // the kernel's when it is killed.
 type processes struct {
-	dir         string
-	beyondThree int         // further nodes
-	cmds        []*exec.Cmd // nil: down
-	ports       [][]int     // of each node
+	dir   string
+	size  int         // of the cluster; 0: three
+	cmds  []*exec.Cmd // nil: down
+	ports [][]int     // of each node
 }
 
 func (p *processes) nodes() *processes { return p }
@@ -36,7 +37,8 @@ func (p *processes) prepare(perNode int) error {
 			l.Close()
 		}
 	}()
-	p.cmds, p.ports = make([]*exec.Cmd, 3+p.beyondThree), make([][]int, 3+p.beyondThree)
+	size := cmp.Or(p.size, 3)
+	p.cmds, p.ports = make([]*exec.Cmd, size), make([][]int, size)
 	for i := range p.cmds {
 		for range perNode {
 			l, err := net.Listen("tcp", "127.0.0.1:0")

@@ -137,7 +137,7 @@ func refusal(m *nats.Msg) error {
 
 func (q *quorate) store(ctx context.Context, n int) error {
 	var options []byte
-	if q.beyondThree > 0 {
+	if len(q.cmds) > 3 {
 		options = []byte(`{"options":{"replicas":3}}`)
 	}
 	return ask(ctx, q.admin, fmt.Sprintf("es.config.write.put.b%d", n), options, nil)

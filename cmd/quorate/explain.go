@@ -51,8 +51,9 @@ func (e *env) explain(ctx *kong.Context, err error) error {
 	}
 	if e.client != nil {
 		switch {
+		case store == "":
 		case errors.Is(known, api.ErrStoreNotFound), errors.Is(known, api.ErrConfigNotFound):
-			if meant := e.suggest(e.stores, store); meant != "" && store != "" {
+			if meant := e.suggest(e.stores, store); meant != "" {
 				words = "there is no store " + store + meant
 			}
 		case errors.Is(known, api.ErrSubscriptionNotFound):

@@ -80,7 +80,8 @@ func (rr *Router) Withdraw(store Store) (undo func(), err error) {
 	if !all || !r.leadsIn(view.Term) { // the nodes claim
 		return undo, errors.New("a node has not diverted its writes")
 	}
-	r.sub.unsubscribe()
+	r.sub.withdraw()
+	r.sub.unmark()
 	rr.round(nodes, askUndivert, q)
 	return undo, nil
 }

@@ -90,12 +90,6 @@ func (s *subscription) subscribe() bool {
 	return err == nil
 }
 
-// unsubscribe withdraws the subscription, and then the marker.
-func (s *subscription) unsubscribe() {
-	s.withdraw()
-	s.unmark()
-}
-
 func (s *subscription) unmark() {
 	s.mu.Lock()
 	defer s.mu.Unlock()

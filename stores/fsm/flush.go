@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"encoding/binary"
 	"errors"
-	"fmt"
 	"slices"
 
 	bolt "go.etcd.io/bbolt"
@@ -128,7 +127,7 @@ func (f *FSM) commit(m *memtable, st state) (err error) {
 	if err != nil {
 		return err
 	}
-	if err := checkLength(f.cfg.Path, old); err != nil {
+	if err := cmp.Or(checkLength(f.cfg.Path, old), d.st.checkEnd(m.base)); err != nil {
 		return err
 	}
 	tx, err := begin(f.db, true)
@@ -136,9 +135,6 @@ func (f *FSM) commit(m *memtable, st state) (err error) {
 		return err
 	}
 	defer tx.Rollback() // does nothing after the commit
-	if d.st.position != m.base.position || d.st.streams != m.base.streams {
-		return fmt.Errorf("%w: the file ends at event %d of %d streams, what is to follow begins behind %d of %d", ErrDamaged, d.st.position, d.st.streams, m.base.position, m.base.streams)
-	}
 	if err := d.runs.Compact(tx, len(m.events), f.bounds, f.hook); err != nil {
 		return err
 	}

@@ -127,11 +127,19 @@ func (f *FSM) verifyEnd() error {
 			return err
 		}
 		var st state
-		if err := st.read(tx); err != nil || st.position == flushed.position {
+		if err := st.read(tx); err != nil {
 			return err
 		}
-		return fmt.Errorf("%w: the file ends at event %d, and had %d", ErrDamaged, st.position, flushed.position)
+		return st.checkEnd(flushed)
 	})
+}
+
+// checkEnd checks that the state of a file is the one that was last written to it.
+func (st *state) checkEnd(flushed state) error {
+	if st.position == flushed.position && st.streams == flushed.streams {
+		return nil
+	}
+	return fmt.Errorf("%w: the file ends at event %d of %d streams, and had %d of %d", ErrDamaged, st.position, st.streams, flushed.position, flushed.streams)
 }
 
 // interrupted returns what tells a long read of the file to give up.

@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -40,18 +41,7 @@ func (s *Replica) Check(ctx context.Context, pause func()) (compared int, err er
 // Repairing reports whether the replica is being examined or judged. hindrance is set once that has
 // found damage and no remedy, in a try that began after the time.
 func (s *Replica) Repairing(after time.Time) (busy bool, hindrance error) {
-	e := &s.examiner
-	e.mu.Lock()
-	busy = e.running
-	if e.tries >= examineLasts && e.tried.After(after) {
-		hindrance = e.hindrance
-	}
-	e.mu.Unlock()
-	d := &s.doubts
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	if hindrance == nil && d.asked >= doubtLasts && d.askedAt.After(after) {
-		hindrance = errors.New("no majority of the replicas agrees")
-	}
-	return busy || d.running, hindrance
+	examining, hindrance := s.examiner.state(after)
+	doubting, undecided := s.doubts.state(after)
+	return examining || doubting, cmp.Or(hindrance, undecided)
 }

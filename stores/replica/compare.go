@@ -153,15 +153,25 @@ func (s *core) Doubt(p raftnode.Place) { s.doubts.begin(p) }
 
 // InDoubt reports whether the members are being asked if this replica differs from them.
 func (s *Replica) InDoubt() bool {
-	s.doubts.mu.Lock()
-	defer s.doubts.mu.Unlock()
-	return s.doubts.running
+	running, _ := s.doubts.state(time.Time{})
+	return running
 }
 
 // Differs reports whether the replica differs or is damaged, and no majority can put it right.
 func (s *Replica) Differs() bool {
-	s.doubts.mu.Lock()
-	asked := s.doubts.asked
-	s.doubts.mu.Unlock()
-	return asked >= doubtLasts || s.examiner.lasts()
+	_, hindrance := s.Repairing(time.Time{})
+	return hindrance != nil
+}
+
+var errNoMajority = errors.New("no majority of the replicas agrees")
+
+// state reports whether the members are being asked, and errNoMajority if that has long been in vain and
+// the last question began after the time.
+func (d *doubts) state(after time.Time) (running bool, hindrance error) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.asked >= doubtLasts && d.askedAt.After(after) {
+		hindrance = errNoMajority
+	}
+	return d.running, hindrance
 }

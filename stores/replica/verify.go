@@ -206,9 +206,13 @@ func (e *examiner) failed(began time.Time, damage, hindrance error) {
 	}
 }
 
-// lasts reports whether the replica is damaged, and no remedy was found.
-func (e *examiner) lasts() bool {
+// state reports whether an examination runs, and why there is no remedy for damage that it has found,
+// if the last try began after the time.
+func (e *examiner) state(after time.Time) (running bool, hindrance error) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	return e.tries >= examineLasts
+	if e.tries >= examineLasts && e.tried.After(after) {
+		hindrance = e.hindrance
+	}
+	return e.running, hindrance
 }
