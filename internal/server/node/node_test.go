@@ -2,11 +2,13 @@ package node_test
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"math/rand/v2"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -255,13 +257,16 @@ func TestLinearizable(t *testing.T) {
 	}
 	for round := range 3 {
 		more(60)
+		t.Logf("%v: transfer", time.Since(began))
 		if _, err := cl.Transfer(ctx, "orders", ""); err != nil {
 			t.Logf("round %d: transfer: %v", round, err)
 		}
 		more(60)
 		leader := c.leads("orders")
+		t.Logf("%v: kill n%d", time.Since(began), leader+1)
 		c.kill(leader)
 		more(60)
+		t.Logf("%v: start it", time.Since(began))
 		c.up()
 	}
 	stop()
@@ -271,12 +276,40 @@ func TestLinearizable(t *testing.T) {
 	}
 	for stream, ops := range history {
 		if result, _ := porcupine.CheckOperationsVerbose(streamModel.ToModel(), ops, time.Minute); result != porcupine.Ok {
-			t.Errorf("stream %s: the history of %d operations is %s", stream, len(ops), result)
+			t.Errorf("stream %s: the history of %d operations is %s: %s", stream, len(ops), result, firstFault(ops))
 		}
 	}
 	t.Logf("%d operations", done)
 	c.sameState("orders")
 	c.sameState(api.ConfigStore)
+}
+
+// firstFault names operations that contradict each other, where a few are enough to show it.
+func firstFault(ops []porcupine.Operation) string {
+	version := func(op porcupine.Operation) int64 { return op.Output.(int64) }
+	describe := func(op porcupine.Operation) string {
+		return fmt.Sprintf("client %d, %+v, version %d, from %v to %v", op.ClientId, op.Input, version(op), time.Duration(op.Call), time.Duration(op.Return))
+	}
+	slices.SortFunc(ops, func(a, b porcupine.Operation) int { return cmp.Compare(version(a), version(b)) })
+	spare, last := 0, porcupine.Operation{Output: int64(-1)}
+	for i, op := range ops {
+		if version(op) == unknown {
+			spare++
+			continue
+		}
+		for _, later := range ops[i:] {
+			if later.Return < op.Call && version(later) > version(op) {
+				return fmt.Sprintf("(%s) is older than (%s)", describe(op), describe(later))
+			}
+		}
+		if !op.Input.(operation).read {
+			if spare -= int(version(op) - version(last) - 1); spare < 0 || version(op) == version(last) {
+				return fmt.Sprintf("(%s) does not follow (%s)", describe(op), describe(last))
+			}
+			last = op
+		}
+	}
+	return "no two operations show why"
 }
 
 func perform(ctx context.Context, st *client.Store, op operation) (int64, error) {
