@@ -260,9 +260,6 @@ func (g *Group) lastCommit() (commit, bool) {
 // carry notes that a request to the peer says that entries up to the index are committed. It may
 // get lost; raft then sends another one, and the echo tells as well.
 func (g *Group) carry(peer string, index uint64) {
-	if index == 0 { // a heartbeat
-		return
-	}
 	g.commits.mu.Lock()
 	defer g.commits.mu.Unlock()
 	if g.commits.carried == nil {

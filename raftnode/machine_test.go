@@ -23,6 +23,7 @@ import (
 // lines is a Machine: the list of all commands. It lives in a file when it has a path, written at each batch.
 type lines struct {
 	path string
+	held sync.Mutex // by hold
 
 	mu       sync.Mutex // guards what follows
 	state    linesState
@@ -53,7 +54,15 @@ func openLines(t testing.TB, path string) *lines {
 
 func (m *lines) Apply(l *raft.Log) any { return m.ApplyBatch([]*raft.Log{l})[0] }
 
+// hold keeps entries from being applied. release may be called twice.
+func (m *lines) hold() (release func()) {
+	m.held.Lock()
+	return sync.OnceFunc(m.held.Unlock)
+}
+
 func (m *lines) ApplyBatch(logs []*raft.Log) []any {
+	m.held.Lock()
+	defer m.held.Unlock()
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	out := make([]any, len(logs))

@@ -20,7 +20,7 @@ import (
 // Three things in this file make up for it, and DESIGN.md says why they are enough:
 //
 //   - [parallelLog] begins nothing but a leader's commands;
-//   - [boundedTransport] tells followers of no commit beyond what is on this disk;
+//   - [boundedTransport] tells followers of no command that is not applied here;
 //   - [groupMachine] applies no entry that is not on this disk.
 
 // parallelLog is the log as raft sees it. raft and peers call it while the group opens, so it reads
@@ -29,6 +29,7 @@ type parallelLog struct {
 	wal.Store
 	group      *Group
 	raft       atomic.Pointer[raft.Raft] // nil until it runs
+	command    atomic.Uint64             // the last one that was stored in the term in which this replica leads, or led; 0: none
 	damageSaid atomic.Int64              // when a damaged entry was last told of, in Unix nanoseconds; 0: never
 	knownSaid  atomic.Int64              // when a state was last called known, or would have been; the same
 }
@@ -64,6 +65,14 @@ func (l *parallelLog) storeLogs(logs []*raft.Log) error {
 	r := l.raft.Load()
 	if r == nil || r.State() != raft.Leader || len(logs) == 0 {
 		return l.Store.StoreLogs(logs)
+	}
+	for _, e := range logs {
+		switch e.Type {
+		case raft.LogNoop: // a term begins
+			l.command.Store(0)
+		case raft.LogCommand:
+			l.command.Store(e.Index)
+		}
 	}
 	if r.AppliedIndex()+1 < logs[0].Index || slices.ContainsFunc(logs, func(e *raft.Log) bool { return e.Type != raft.LogCommand }) {
 		return l.Store.StoreLogs(logs)
@@ -162,15 +171,18 @@ type boundedTransport struct {
 	nudged  atomic.Int64  // when a follower's question last made a barrier, in Unix nanoseconds
 }
 
-// bound takes from a request what it says of commits that rest on this disk too early. Below the
-// first pending entry is at least the one with which this term began, so what is left is what a
-// leader may say (Raft §5.4.2).
+// bound keeps a request from saying that a command of this term is committed before it is applied here.
+// Until then it may not be on this disk. And a follower that applied it first would show a client
+// what the leader's reads and refusals do not know yet.
 func (t *boundedTransport) bound(to raft.ServerAddress, req *raft.AppendEntriesRequest) {
-	if first := t.group.store.Pending(); first > 0 && req.LeaderCommitIndex >= first {
-		req.LeaderCommitIndex = first - 1
+	if req.LeaderCommitIndex == 0 { // a heartbeat, which must not wait for the machine
+		return
 	}
-	// Nor of one beyond what the request shows that the follower has: raft 1.8.0 commits up to the
-	// follower's own end, where entries of another term may be. raft itself reads the log's end
+	if applied, _ := t.group.machine.Applied(); applied < t.logs.command.Load() {
+		req.LeaderCommitIndex = min(req.LeaderCommitIndex, applied)
+	}
+	// Nor may it speak of a commit beyond what it shows the follower to have: raft 1.8.0 commits up to
+	// the follower's own end, where entries of another term may be. raft itself reads the log's end
 	// before the commit index, and the first entry of a term may be committed in between.
 	if shown := req.PrevLogEntry + uint64(len(req.Entries)); req.LeaderCommitIndex > shown {
 		req.LeaderCommitIndex = shown

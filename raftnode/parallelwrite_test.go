@@ -7,8 +7,6 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
-
-	"github.com/quorate/quorate/raftnode/wal"
 )
 
 // overlapCluster is three members, of which one leads and writes to a disk that forgets.
@@ -178,31 +176,45 @@ func TestANewTermFindsTheOldOnesEntriesOnTheDisk(t *testing.T) {
 	}
 }
 
-// pendingLog is a log of which only the first entry is asked for that is not on the disk.
-type pendingLog struct {
-	wal.Store
-	first uint64
+// A client that has read an event at a follower must find it at the leader.
+func TestNoFollowerAppliesBeforeItsLeader(t *testing.T) {
+	sideBySide(t)
+	c, leader, near, _ := overlapCluster(t)
+	release := leader.machine.hold()
+	defer release()
+	index := leader.group.raft.LastIndex() + 1
+	answer := leader.begin("b")
+	eventually(t, "the entry is committed", func() bool { return leader.group.raft.CommitIndex() >= index && leader.group.store.Pending() == 0 })
+	frames := near.node.transport.Stats().FramesIn
+	eventually(t, "the follower has heard of commits", func() bool { return near.node.transport.Stats().FramesIn > frames+100 })
+	if got := near.group.raft.CommitIndex(); got >= index {
+		t.Errorf("the follower may apply entry %d, which reads at the leader do not show", got)
+	}
+	release()
+	mustAnswer(t, answer)
+	c.heard(t, leader, index)
 }
 
-func (l pendingLog) Pending() uint64 { return l.first }
-
-// What a leader says is committed is on its own disk, and nothing that the request does not show the follower to have.
+// What a leader says is committed has no command that it has not applied, and nothing that the request does not show the follower to have.
 func TestWhatARequestSaysOfCommits(t *testing.T) {
+	const applied = 6
 	entries := func(n int) []*raft.Log { return make([]*raft.Log, n) }
 	for _, row := range []struct {
 		name    string
-		pending uint64
+		command uint64
 		req     raft.AppendEntriesRequest
 		want    uint64
 	}{
 		{"as it is", 0, raft.AppendEntriesRequest{PrevLogEntry: 7, Entries: entries(2), LeaderCommitIndex: 8}, 8},
-		{"up to the last entry", 0, raft.AppendEntriesRequest{PrevLogEntry: 7, Entries: entries(2), LeaderCommitIndex: 9}, 9},
-		{"not on the disk", 8, raft.AppendEntriesRequest{PrevLogEntry: 7, Entries: entries(2), LeaderCommitIndex: 9}, 7},
+		{"up to the last entry", applied, raft.AppendEntriesRequest{PrevLogEntry: 7, Entries: entries(2), LeaderCommitIndex: 9}, 9},
+		{"not applied", 8, raft.AppendEntriesRequest{PrevLogEntry: 7, Entries: entries(2), LeaderCommitIndex: 9}, applied},
+		{"applied since raft looked", 8, raft.AppendEntriesRequest{PrevLogEntry: 7, Entries: entries(2), LeaderCommitIndex: 5}, 5},
 		{"beyond the entries that are sent", 0, raft.AppendEntriesRequest{PrevLogEntry: 7, Entries: entries(2), LeaderCommitIndex: 12}, 9},
 		{"beyond the one that the follower must have", 0, raft.AppendEntriesRequest{PrevLogEntry: 100, LeaderCommitIndex: 101}, 100},
-		{"a heartbeat", 5, raft.AppendEntriesRequest{}, 0},
+		{"a heartbeat", 8, raft.AppendEntriesRequest{}, 0},
 	} {
-		b := &boundedTransport{group: &Group{store: pendingLog{first: row.pending}}}
+		b := &boundedTransport{group: &Group{machine: &lines{state: linesState{Index: applied}}}, logs: &parallelLog{}}
+		b.logs.command.Store(row.command)
 		b.bound("b", &row.req)
 		if carried := b.group.carriedTo("b"); row.req.LeaderCommitIndex != row.want || carried != row.want {
 			t.Errorf("%s: it says %d, and %d is noted; want %d", row.name, row.req.LeaderCommitIndex, carried, row.want)

@@ -21,8 +21,9 @@ const readRoundTimeout = 3 * time.Second
 // and share it. In a round the leader notes the index that it has applied, and then asks the
 // members whether they are still in its term (see termChecks). It writes nothing.
 //
-// The applied index is enough. The leader acknowledges no entry before it has applied it. It
-// applied everything that earlier leaders acknowledged before it began to serve.
+// The applied index is enough. The leader acknowledges no entry before it has applied it, and no
+// follower applies one sooner (boundedTransport.bound). It applied everything that earlier leaders
+// committed before it began to serve.
 //
 // raft's VerifyLeader is no substitute: it counts answers to heartbeats that were sent before the
 // read.
