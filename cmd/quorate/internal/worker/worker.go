@@ -38,6 +38,7 @@ type Monitor struct {
 	standby          bool
 	source           func() client.ViewStatus // nil: the worker does not read
 	trouble          error
+	heldUp           string // by what the work in hand is delayed
 	unlisted         bool // the last report to the store has failed
 	events, failures uint64
 	parked           uint64
@@ -85,6 +86,13 @@ func (m *Monitor) Failed(why error) {
 	m.failures++
 }
 
+// HeldUp says what delays the work in hand. The empty text says that nothing does any more.
+func (m *Monitor) HeldUp(by string) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.heldUp = by
+}
+
 // Reported takes the result of telling the store how far the worker is. It warns once.
 func (m *Monitor) Reported(err error) {
 	m.mu.Lock()
@@ -103,7 +111,8 @@ func (m *Monitor) Count(done, parked int) {
 	m.parked += uint64(parked)
 }
 
-// Status says how the worker is. It is ready when it has caught up, or stands by.
+// Status says how the worker is. It is ready when it stands by, or has caught up and continues to
+// read the store.
 func (m *Monitor) Status() Status {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -116,6 +125,8 @@ func (m *Monitor) Status() Status {
 		Events: m.events, Parked: m.parked, Failures: m.failures, reportErr: read.ReportErr,
 	}
 	switch {
+	case m.heldUp != "":
+		s.State, s.Reason = Waiting, m.heldUp
 	case m.trouble != nil:
 		s.State, s.Reason = Waiting, m.trouble.Error()
 	case m.standby:
@@ -124,6 +135,8 @@ func (m *Monitor) Status() Status {
 		s.State = Starting
 	case read.Err != nil:
 		s.State, s.Reason = Waiting, read.Err.Error()
+	case !read.Heard.IsZero() && time.Since(read.Heard) > SilentAfter:
+		s.State, s.Reason = Waiting, fmt.Sprintf("nothing was read from store %s for more than %v: it has no leader, or cannot be reached", m.Store, SilentAfter)
 	case read.CaughtUp:
 		s.State, s.Ready = Following, true
 	case !read.Heard.IsZero():
