@@ -53,7 +53,13 @@ type ErasedRequest struct {
 	// Deleted names the incarnation of a deleted store of this name. Its erasures are listed, as far
 	// as the nodes find them in removed/. No store needs to have the name.
 	Deleted uint64 `json:"deleted,omitempty"`
+	// PositionsUpTo asks for ErasedResponse.Positions, at or below this position. For the next page,
+	// ask again with the last of them minus one. It cannot be combined with Deleted.
+	PositionsUpTo uint64 `json:"positions_up_to,omitempty"`
 }
+
+// MaxErasedPositions is how many positions an ErasedResponse has at most.
+const MaxErasedPositions = 1000
 
 // MaxErasures is how many erasures a page or a step of a restore has at most.
 const MaxErasures = 1000
@@ -70,6 +76,9 @@ type ErasedResponse struct {
 	// Complete says of a deleted store that a majority of its replicas were read. Otherwise it may
 	// have had erasures after Last.
 	Complete bool `json:"complete,omitempty"`
+	// Positions are those of the events of the first listed erasure's stream, newest first. It is nil
+	// unless PositionsUpTo was set. A node of 0.3.0 refuses that field with ErrBadRequest.
+	Positions []uint64 `json:"positions,omitzero"`
 }
 
 // ErasedAckRequest says that a subscription's consumers have followed erasures.

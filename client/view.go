@@ -37,6 +37,9 @@ type View struct {
 	// theirs comes afterwards. An erasure may come again, or be of a stream that the model never
 	// had. Its error ends Run. Nil: the model keeps what it has.
 	Erase func(ctx context.Context, erased []api.Erasure, to ErasureMark) error
+	// KeepsErased declares that the model keeps something of erased streams. Erase is still called,
+	// but the store is not told that the view follows erasures.
+	KeepsErased bool
 	// Erased is the last mark that Erase has got; Run moves it. If you keep it, set it before Run or in
 	// Load. Otherwise all erasures come again in a new process.
 	Erased ErasureMark

@@ -29,6 +29,14 @@ func (m *Manager) Erased(ctx context.Context, s *Store, r api.ErasedRequest, nod
 		return nil, notErased(r.Stream, s.Name())
 	}
 	res, q := erasedPage(s.Spec(), list, last)
+	if r.PositionsUpTo > 0 {
+		res.Positions = []uint64{}
+		if len(list) > 0 {
+			if res.Positions, err = s.Machine.ErasedPositions(list[0], r.PositionsUpTo, api.MaxErasedPositions); err != nil {
+				return nil, s.APIError(err)
+			}
+		}
+	}
 	if r.ListOnly || q.Erasures == 0 {
 		return res, nil
 	}
@@ -71,6 +79,9 @@ func erasureQuery(r api.ErasedRequest) (fsm.ErasureQuery, *api.Error) {
 	limit, refused := replica.CheckPage(r.Limit, 0, false)
 	if refused == nil && r.Stream != "" {
 		refused = api.CheckStreamName(r.Stream)
+	}
+	if refused == nil && r.PositionsUpTo > 0 && r.Deleted > 0 {
+		refused = api.ErrBadRequest.With("positions_up_to cannot be combined with deleted; leave one of them out")
 	}
 	if refused == nil && r.Subscription != "" {
 		refused = api.CheckSubscriptionName(r.Subscription)
