@@ -6,6 +6,7 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -108,17 +109,19 @@ func (c *feedCmd) tls() (config *tls.Config, err error) {
 	return config, nil
 }
 
-// follow connects to the cluster, and does the work under a monitor.
+// follow connects to the cluster, and does the work under a monitor once the store answers.
 func (c *feedCmd) follow(e *env, name string, work func(context.Context, *client.Client, *worker.Monitor) error) error {
 	cl, _, err := c.connect(e)
-	if err == nil {
-		err = c.answers(e, cl.Store(c.Store))
-	}
 	if err != nil {
 		return err
 	}
 	m := &worker.Monitor{Kind: "feed", Store: c.Store, Name: name, Log: c.logger(e).With("store", c.Store, "feed", name)}
-	return m.Run(e.ctx, c.HTTP, func(ctx context.Context) error { return work(ctx, cl, m) })
+	return m.Run(e.ctx, c.HTTP, func(ctx context.Context) error {
+		if err := m.AwaitStore(ctx, cl.Store(c.Store)); err != nil {
+			return err
+		}
+		return work(ctx, cl, m)
+	})
 }
 
 func (c *feedCmd) toJetStream(e *env, _ *tls.Config) error {
@@ -137,8 +140,8 @@ func (c *feedCmd) toJetStream(e *env, _ *tls.Config) error {
 		return err
 	}
 	return c.follow(e, cmp.Or(c.Name, c.Stream), func(ctx context.Context, cl *client.Client, m *worker.Monitor) error {
-		// Without a buffer, a request fails at once while the connection is lost.
-		nc, err := nats.Connect(strings.Join(t.urls, ","), append(t.opts, nats.Name("quorate feed "+c.Store), nats.ReconnectBufSize(-1))...)
+		options := slices.Concat(t.opts, feed.ConnectOptions(), []nats.Option{nats.Name("quorate feed " + c.Store)})
+		nc, err := nats.Connect(strings.Join(t.urls, ","), options...)
 		if errors.Is(err, nats.ErrAuthorization) {
 			err = fmt.Errorf("%w; give its credentials with --to-creds, --to-context, or --to-user and --to-password", err)
 		}
@@ -147,7 +150,7 @@ func (c *feedCmd) toJetStream(e *env, _ *tls.Config) error {
 		}
 		defer nc.Close()
 		m.Log.Info("connected", "to", t.String())
-		f := &feed.JetStream{Store: cl.Store(c.Store), Subjects: cl.Subjects(), Stream: c.Stream, Replicas: c.Replicas, Timeout: c.Timeout, Monitor: m}
+		f := &feed.JetStream{Client: cl, Store: cl.Store(c.Store), Stream: c.Stream, Replicas: c.Replicas, Timeout: c.Timeout, Monitor: m}
 		if !c.NoReport {
 			f.ReportAs = m.Name
 		}
@@ -215,7 +218,7 @@ func (c *feedCmd) toWebhook(e *env, secure *tls.Config) error {
 		return err
 	}
 	return c.follow(e, cmp.Or(c.Name, feed.DefaultName), func(ctx context.Context, cl *client.Client, m *worker.Monitor) error {
-		w.Store, w.Monitor = cl.Store(c.Store), m
+		w.Client, w.Store, w.Monitor = cl, cl.Store(c.Store), m
 		return w.Run(ctx)
 	})
 }

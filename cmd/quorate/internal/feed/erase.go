@@ -3,101 +3,115 @@ package feed
 import (
 	"context"
 	"errors"
-	"strings"
-	"time"
-
-	"github.com/nats-io/nats.go/jetstream"
+	"fmt"
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/client"
 )
 
-// erase purges the subjects of erased streams.
+// errKeeps restarts the work when the stream turns out to keep something of an erased stream, so
+// that the store is told of no further erasure.
+var errKeeps = errors.New("the stream keeps erased events")
+
+// erase purges the messages of erased streams, and notes in the metadata how far that is done. The
+// mark so shares the fate of the messages: a stream that is restored has its erasures done again.
 func (s *stream) erase(ctx context.Context, erased []api.Erasure, to client.ErasureMark) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	numbers := make(map[api.Digest]uint64, len(erased))
-	for _, e := range erased {
-		numbers[e.Hash] = e.Number
-	}
-	info, err := s.handle.Info(ctx, jetstream.WithSubjectFilter(s.Stream+".>"))
-	if err != nil {
-		return s.explain("list the subjects of", err)
-	}
-	for subject := range info.State.Subjects {
-		switch number := numbers[api.StreamHash(strings.TrimPrefix(subject, s.Stream+"."))]; {
-		case number == 0:
-		case info.Config.DenyPurge:
-			s.Monitor.Log.Warn("the messages of an erased stream stay, since the stream of JetStream denies purges", "erasure", number)
-		default:
-			if err := s.handle.Purge(ctx, jetstream.WithPurgeSubject(subject)); err != nil {
-				return s.explain("purge erased events from", err)
-			}
-			s.Monitor.Log.Info("the messages of an erased stream are purged", "erasure", number)
+	defer s.holdUps.ifSlow("stream " + s.Stream + " is searched for the messages of erased streams")()
+	kept, err := s.purgeErased(ctx, erased)
+	switch keeps := s.keepsErased(); {
+	case err != nil:
+		return err
+	case keeps || kept:
+		if s.passed = &to; keeps {
+			return nil
 		}
+		return errKeeps
+	case to == s.erased || to.Number == 0: // the feed is held up, and these will come again
+		return nil
+	}
+	if err := s.note(ctx, map[string]string{keyErased: fmt.Sprintf(markFormat, to.Incarnation, to.Number, s.created)}); err != nil {
+		return err
 	}
 	s.erased = to
 	return nil
 }
 
-// missesErasures reports whether the store has erasures that this process has not followed. It cannot
-// tell whether another one has.
-func (f *JetStream) missesErasures(ctx context.Context) bool {
+// purgeErased reports whether messages have to stay.
+func (s *stream) purgeErased(ctx context.Context, erased []api.Erasure) (kept bool, _ error) {
+	info, err := s.api.info(ctx, "")
+	switch {
+	case err != nil:
+		return false, s.explain("look at", err)
+	case info.State.Msgs == 0:
+		return false, nil
+	case info.Config.NoPurge:
+		s.Monitor.Log.Warn("the messages of an erased stream stay, since the stream of JetStream denies purges", "erasure", erased[len(erased)-1].Number)
+		return true, nil
+	}
+	p := &purger{stream: s, found: info}
+	err = p.purge(ctx, erased)
+	return p.kept.Load(), err
+}
+
+// keepsErased reports whether the store must not count this feed's erasures as done.
+func (s *stream) keepsErased() bool { return s.passed != nil || s.config.NoPurge }
+
+// erasedMark returns the mark after which this process has erasures to follow.
+func (s *stream) erasedMark() client.ErasureMark {
+	if s.passed != nil {
+		return *s.passed
+	}
+	return s.erased
+}
+
+// markFormat has a store's incarnation, an erasure's number, and when the stream was created.
+const markFormat = "%d/%d/%d"
+
+// notedMark ignores a mark that was copied from another stream, which may have had another store.
+func (s *stream) notedMark() (mark client.ErasureMark) {
+	var created int64
+	if _, err := fmt.Sscanf(s.config.Metadata[keyErased], markFormat, &mark.Incarnation, &mark.Number, &created); err != nil || created != s.created {
+		return client.ErasureMark{}
+	}
+	return mark
+}
+
+// missesErasures reports whether the store has erasures that no process is known to have followed.
+func (s *stream) missesErasures(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, answerWait)
 	defer cancel()
-	res, err := f.Store.Erased(ctx, api.ErasedRequest{ListOnly: true, Limit: 1})
-	return err == nil && res.Last > 0 && f.erased != client.ErasureMark{Incarnation: res.Incarnation, Number: res.Last}
+	res, err := s.Store.Erased(ctx, api.ErasedRequest{ListOnly: true, Limit: 1})
+	return err == nil && res.Last > 0 && s.erasedMark() != client.ErasureMark{Incarnation: res.Incarnation, Number: res.Last}
 }
 
-// clocksDiffer is more than those of two leaders do.
-const clocksDiffer = time.Minute
+// errNoPositions says that the positions of an erased stream do not lead to its messages.
+var errNoPositions = errors.New("the positions of the erased stream are of no use")
 
-// tellErasures posts erasures in their order until ctx is done. None is ever given up.
-func (w *Webhook) tellErasures(ctx context.Context) {
-	for pause, failures := time.Duration(0), 0; sleep(ctx, pause) == nil; {
-		more, err := w.tellNextErasures(ctx)
+// positionsOf returns the positions of an erased stream's events from one position up to another,
+// newest first.
+func (f *JetStream) positionsOf(ctx context.Context, e api.Erasure, from, upTo uint64) (all []uint64, _ error) {
+	for upTo >= max(from, 1) {
+		asking, cancel := context.WithTimeout(ctx, storeWait)
+		page, err := f.Store.Erased(asking, api.ErasedRequest{After: e.Number - 1, Limit: 1, ListOnly: true, PositionsUpTo: upTo})
+		cancel()
 		switch {
-		case err != nil && ctx.Err() == nil:
-			failures++
-			pause = max(lookEvery, w.seen.Load().config.Backoff(failures))
-			if f, ok := errors.AsType[*failure](err); ok {
-				pause = max(pause, f.retryAfter)
+		case errors.Is(err, api.ErrBadRequest), err == nil && page.Positions == nil: // a node of 0.3.0
+			return nil, errNoPositions
+		case err != nil:
+			return nil, f.unread(err)
+		case len(page.Erasures) == 0 || page.Erasures[0].Hash != e.Hash: // it was restored meanwhile
+			return nil, f.unread(fmt.Errorf("erasure %d has changed", e.Number))
+		}
+		for _, position := range page.Positions {
+			if upTo = position - 1; position >= from {
+				all = append(all, position)
 			}
-			w.Monitor.Log.Warn("an erasure is not sent yet", "error", err, "again_in", pause)
-		case more:
-			pause, failures = 0, 0
-		default:
-			pause, failures = lookEvery, 0
+		}
+		if len(page.Positions) < api.MaxErasedPositions {
+			break
 		}
 	}
-}
-
-// tellNextErasures posts one erasure. It passes over those from before the subscription's time.
-func (w *Webhook) tellNextErasures(ctx context.Context) (more bool, _ error) {
-	ctx, cancel := context.WithTimeout(ctx, w.Timeout+w.To.timeout)
-	defer cancel()
-	page, err := w.Store.Erased(ctx, api.ErasedRequest{Subscription: w.sub.Name(), ListOnly: true})
-	if err != nil || len(page.Erasures) == 0 {
-		return false, err
-	}
-	sub, err := w.sub.Info(ctx)
-	if err != nil {
-		return false, err
-	}
-	var e api.Erasure
-	for _, e = range page.Erasures {
-		if e.Time.Before(sub.Created.Add(-clocksDiffer)) {
-			continue
-		}
-		// An event of the stream that was fetched before must not overtake it.
-		if (sub.InFlight == nil || *sub.InFlight > 0) && time.Since(e.Time).Milliseconds() < int64(sub.Config.AckWaitMS) {
-			return false, nil
-		}
-		if f := w.To.post(ctx, w.Store.Name(), new(e.Event())); f != nil {
-			return false, f
-		}
-		break
-	}
-	_, err = w.Store.AckErased(ctx, sub.Name, api.ErasedAckRequest{UpTo: e.Number, Incarnation: page.Incarnation})
-	return true, err
+	return all, nil
 }

@@ -21,16 +21,22 @@ const (
 	reportAtRest             = 4 // looks
 )
 
-// errOvertaken says that the stream does not end where this process has left it.
-var errOvertaken = errors.New("another process has published to the stream")
+var (
+	// errOvertaken says that the stream does not end where this process has left it.
+	errOvertaken = errors.New("another process has published to the stream")
+	errChanged   = errors.New("the stream's settings have changed")
+)
 
-// temporary is an error that waiting may mend.
+// temporary is an error that waiting may fix.
 type temporary struct{ error }
+
+// storeAway is a temporary error of the store. A feed waits for its store at the start too.
+type storeAway struct{ error }
 
 // JetStream feeds a stream. Set the fields, and call Run once.
 type JetStream struct {
+	Client   *client.Client // of the store's cluster
 	Store    *client.Store
-	Subjects api.Subjects // of the store's cluster
 	To       jetstream.JetStream
 	Stream   string
 	ReportAs string        // the name under which the store is told how far the feed is; empty: it is not
@@ -38,13 +44,27 @@ type JetStream struct {
 	Timeout  time.Duration // how long JetStream is tried at first
 	Monitor  *worker.Monitor
 
-	erased  client.ErasureMark // how far this process has followed
-	reached bool               // the stream was there, and is not created again
+	api       streamAPI
+	holdUps   holdUps
+	reached   bool   // the stream was there, and is not created again
+	tolerated string // the unknown settings of the last warning
+	// passed is how far this process has followed erasures, once the messages of one have had to stay.
+	passed *client.ErasureMark
+}
+
+// ConnectOptions are for the connection to JetStream. With them a request fails at once while the
+// connection is lost, and a server that falls silent is left for another one within 20 s.
+func ConnectOptions() []nats.Option {
+	return []nats.Option{
+		nats.ReconnectBufSize(-1), nats.PingInterval(answerWait), nats.MaxPingsOutstanding(3),
+		nats.FlusherTimeout(2 * answerWait), nats.ReconnectOnFlusherError(),
+	}
 }
 
 // Run publishes the store's events until ctx is done. While another process does that, it stands
 // by.
 func (f *JetStream) Run(ctx context.Context) error {
+	f.api, f.holdUps.monitor = newStreamAPI(f.To, f.Stream), f.Monitor
 	began := time.Now()
 	for pause := firstPause; ; pause = min(2*pause, longestPause) {
 		tried := time.Now()
@@ -55,12 +75,14 @@ func (f *JetStream) Run(ctx context.Context) error {
 		switch {
 		case ctx.Err() != nil:
 			return context.Cause(ctx)
-		case err == nil:
+		case err == nil, errors.Is(err, errChanged), errors.Is(err, errKeeps):
 			continue
 		case errors.Is(err, client.ErrStoreRecreated):
 			return fmt.Errorf("store %s does not have the events that are in stream %s: it was made anew, or restored from an older backup; %s", f.Store.Name(), f.Stream, beginAnew)
 		case f.To.Conn().IsClosed():
 			return fmt.Errorf("the server of stream %s has closed the connection: %v", f.Stream, f.To.Conn().LastError())
+		case errors.As(err, new(storeAway)):
+			began = time.Now()
 		case !errors.As(err, new(temporary)), !f.reached && time.Since(began) >= f.Timeout:
 			return err
 		case time.Since(tried) > longestPause:
@@ -81,12 +103,17 @@ func (f *JetStream) work(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	p := &publisher{stream: s, composer: composer{subjects: f.Client.Subjects(), store: f.Store.Name(), stream: f.Stream}}
+	if p.sender, err = newSender(f.To.Conn()); err != nil {
+		return f.explain("await the answers of", err)
+	}
+	defer p.sender.close()
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	defer f.To.CleanupPublisher()
 	from := s.checkpoint()
 	v := &client.View{
-		Store: f.Store, Name: f.ReportAs, BatchSize: window, Apply: s.apply, Erase: s.erase, Erased: f.erased,
+		Store: f.Store, Name: f.ReportAs, BatchSize: window, Apply: p.apply,
+		Erase: s.erase, Erased: s.erasedMark(), KeepsErased: s.keepsErased(),
 		Load: func(context.Context) (client.Checkpoint, error) { return from, nil },
 	}
 	f.Monitor.Works(v.Status)
@@ -98,27 +125,45 @@ func (f *JetStream) work(ctx context.Context) error {
 // standBy returns nil when the store has events that no process publishes.
 func (f *JetStream) standBy(ctx context.Context) error {
 	f.Monitor.StandsBy()
-	for stalled, last, atRest := false, uint64(0), 0; ; atRest++ {
+	var last client.Checkpoint
+	var erased client.ErasureMark
+	for stalled, atRest := false, 0; ; atRest++ {
 		s, err := f.open(ctx)
-		if err != nil || stalled && s.position == last {
+		if err != nil {
 			return err
+		}
+		if s.checkpoint() != last || s.erased != erased {
+			last, erased, atRest = s.checkpoint(), s.erased, 0
+		} else if stalled {
+			return nil
 		}
 		if s.strangers > 0 { // and so it was no other feed
 			return nil
 		}
-		if s.position != last {
+		if atRest == reportAtRest && f.ReportAs != "" && !s.report(ctx) {
 			atRest = 0
 		}
-		if atRest == reportAtRest && f.ReportAs != "" { // the other one may have died before its report
-			asking, cancel := context.WithTimeout(ctx, answerWait)
-			f.Store.ReportView(asking, f.ReportAs, api.ViewRequest{Position: s.position, Incarnation: s.incarnation})
-			cancel()
-		}
-		stalled, last = s.position < s.store.LastPosition || s.incarnation != s.store.Incarnation || f.missesErasures(ctx), s.position
+		stalled = s.position < s.store.LastPosition || s.incarnation != s.store.Incarnation || s.missesErasures(ctx)
 		if err := sleep(ctx, lookEvery); err != nil {
 			return err
 		}
 	}
+}
+
+// report tells the store how far the stream is, since the process that has done the work may have
+// died before it did. It returns false if that is to be tried again soon.
+func (s *stream) report(ctx context.Context) bool {
+	ctx, cancel := context.WithTimeout(ctx, answerWait)
+	defer cancel()
+	_, err := s.Store.ReportView(ctx, s.ReportAs, api.ViewRequest{Position: s.position, Incarnation: s.incarnation})
+	if err == nil && !s.keepsErased() {
+		done := api.ErasedAckRequest{Incarnation: s.incarnation}
+		if s.erased.Incarnation == s.incarnation {
+			done.UpTo = s.erased.Number
+		}
+		_, err = s.Store.AckErased(ctx, s.ReportAs, done)
+	}
+	return !isPassing(err)
 }
 
 // Codes of JetStream's errors that nats.go has no names for.
@@ -172,7 +217,7 @@ func (f *JetStream) unread(err error) error {
 	if err == nil || errors.Is(err, api.ErrForbidden) || errors.Is(err, nats.ErrConnectionClosed) {
 		return err
 	}
-	return temporary{fmt.Errorf("read store %s: %w", f.Store.Name(), err)}
+	return storeAway{fmt.Errorf("read store %s: %w", f.Store.Name(), err)}
 }
 
 // sleep waits for so long, or until ctx is done.

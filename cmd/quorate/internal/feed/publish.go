@@ -3,103 +3,97 @@ package feed
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
-	"time"
 
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/client"
-	"github.com/quorate/quorate/natsbus/form"
 )
 
-// window bounds the messages that are under way. nats.go allows 4,000.
-const window = 3000
+// publisher adds events to a stream.
+type publisher struct {
+	*stream
+	sender   *sender
+	composer composer
+}
 
 // apply gives each position of the batch its message.
-func (s *stream) apply(ctx context.Context, b client.Batch) error {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if b.To.Incarnation != s.incarnation { // restored, with all that the stream has
-		s.incarnation = b.To.Incarnation
-		if err := s.mark(ctx); err != nil {
+func (p *publisher) apply(ctx context.Context, b client.Batch) error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	defer p.holdUps.ifSlow("stream " + p.Stream + " is slow to take events")()
+	if b.To.Incarnation != p.incarnation { // restored, with all that the stream has
+		p.incarnation = b.To.Incarnation
+		if err := p.mark(ctx); err != nil {
 			return err
 		}
 	}
 	// The first goes alone. If another message has taken its sequence, the second would fit.
-	for events, n := b.Events, uint64(1); s.position < b.To.Position; n = window {
+	for events, n := b.Events, uint64(1); p.position < b.To.Position; n = window {
 		var err error
-		if events, err = s.publish(ctx, events, min(s.position+n, b.To.Position)); err != nil {
+		if events, err = p.publish(ctx, events, min(p.position+n, b.To.Position)); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// publish brings the stream up to the position, and returns the events behind that.
-func (s *stream) publish(ctx context.Context, events []api.Event, upTo uint64) ([]api.Event, error) {
-	var sent []jetstream.PubAckFuture
+// publish brings the stream up to the position, and returns the events after that.
+func (p *publisher) publish(ctx context.Context, events []api.Event, upTo uint64) ([]api.Event, error) {
 	var unsent error
-	filled := false
-	for position := s.position + 1; position <= upTo; position++ {
+	rest, filled := events, false
+	for position := p.position + 1; position <= upTo && unsent == nil; position++ {
 		var m *nats.Msg
-		if len(events) > 0 && events[0].Position == position {
-			m, events = s.eventMessage(&events[0]), events[1:]
+		if after := position + p.ahead - 1; len(rest) > 0 && rest[0].Position == position {
+			m = p.composer.event(&rest[0], after)
+			if p.remote && !p.isReadable(&rest[0]) {
+				p.Monitor.Log.Warn("an event is too large to be read back across a leaf node, which an erasure of its stream needs; raise max_payload", "position", position)
+			}
+			rest = rest[1:]
 		} else {
-			m, filled = &nats.Msg{Subject: s.Stream, Header: nats.Header{headerPosition: {decimal(position)}}}, true
+			m, filled = p.composer.filler(position, after), true
 		}
-		answer, err := s.To.PublishMsgAsync(m, jetstream.WithExpectLastSequence(position+s.ahead-1), jetstream.WithRetryAttempts(0))
-		if err != nil {
-			unsent = s.unpublished(position, err)
-			break
+		if err := p.sender.send(m); err != nil {
+			unsent = p.unpublished(position, err)
 		}
-		sent = append(sent, answer)
 	}
-	if err := cmp.Or(s.awaitAnswers(ctx, sent), unsent); err != nil {
+	results := p.sender.await(ctx)
+	stored := 0
+	for _, e := range events {
+		if i := e.Position - p.position - 1; i < uint64(len(results)) && results[i] == nil {
+			stored++
+		}
+	}
+	p.Monitor.Count(stored, 0)
+	if err := cmp.Or(context.Cause(ctx), p.checkResults(ctx, results), unsent); err != nil {
 		return nil, err
 	}
-	if s.position = upTo; filled {
-		return events, s.purgeFillers(ctx)
+	if p.position = upTo; filled {
+		return rest, p.purgeFillers(ctx)
 	}
-	return events, nil
-}
-
-func (s *stream) eventMessage(e *api.Event) *nats.Msg {
-	return &nats.Msg{Subject: s.Stream + "." + e.Stream, Data: e.Body(), Header: form.EventHeaders(s.Subjects, s.Store.Name(), e)}
+	return rest, nil
 }
 
 func (s *stream) unpublished(position uint64, err error) error {
 	return s.explain(fmt.Sprintf("publish the event at position %d to", position), err)
 }
 
-// awaitAnswers returns nil when the stream has all the messages, from whichever feed.
-func (s *stream) awaitAnswers(ctx context.Context, sent []jetstream.PubAckFuture) error {
-	silence := time.NewTimer(answerWait)
-	defer silence.Stop()
+// checkResults returns nil if the stream has all the messages, from whichever feed.
+func (s *stream) checkResults(ctx context.Context, results []error) error {
 	var taken []uint64 // positions whose sequences were not free
-	for i, answer := range sent {
-		position := s.position + 1 + uint64(i)
-		silence.Reset(answerWait)
-		select {
-		case <-answer.Ok():
-			if answer.Msg().Subject != s.Stream {
-				s.Monitor.Count(1, 0)
-			}
+	for i, err := range results {
+		switch position := s.position + 1 + uint64(i); {
+		case err == nil:
 			if err := s.checkTaken(ctx, taken); err != nil {
 				return err
 			}
 			taken = nil
-		case err := <-answer.Err():
-			if codeOf(err) != jetstream.JSErrCodeStreamWrongLastSequence {
-				return s.unpublished(position, err)
-			}
+		case codeOf(err) == jetstream.JSErrCodeStreamWrongLastSequence:
 			taken = append(taken, position)
-		case <-silence.C:
-			return s.unpublished(position, context.DeadlineExceeded)
-		case <-ctx.Done():
-			return context.Cause(ctx)
+		default:
+			return s.unpublished(position, err)
 		}
 	}
 	if len(taken) > 0 {
@@ -109,14 +103,14 @@ func (s *stream) awaitAnswers(ctx context.Context, sent []jetstream.PubAckFuture
 }
 
 // checkTaken fails if a message that is no feed's stands for one of the positions. Later events
-// are in the stream already, so that cannot be mended.
+// are in the stream already, so that cannot be fixed.
 func (s *stream) checkTaken(ctx context.Context, positions []uint64) error {
 	for _, position := range positions {
-		m, err := s.message(ctx, position+s.ahead)
+		m, err := s.messageAt(ctx, position+s.ahead)
 		if err != nil {
 			return err
 		}
-		if m != nil && !isFed(m) {
+		if m != nil && !m.isFed() {
 			return fmt.Errorf("stream %s lacks the event at position %d, and perhaps later ones: another program has published in its place; let only feeds publish there, and %s", s.Stream, position, beginAnew)
 		}
 	}
@@ -125,15 +119,13 @@ func (s *stream) checkTaken(ctx context.Context, positions []uint64) error {
 
 // purgeFillers leaves gaps in the stream where the store has them, if the stream allows it.
 func (s *stream) purgeFillers(ctx context.Context) error {
-	if s.handle.CachedInfo().Config.DenyPurge {
+	if s.config.NoPurge {
 		return nil
 	}
-	_, err := s.handle.GetLastMsgForSubject(ctx, s.Stream)
-	if errors.Is(err, jetstream.ErrMsgNotFound) {
-		return nil
+	m, err := s.message(ctx, messageQuery{Sequence: 1, NextOf: s.Stream})
+	if m == nil {
+		return err
 	}
-	if err == nil {
-		err = s.handle.Purge(ctx, jetstream.WithPurgeSubject(s.Stream))
-	}
+	_, err = s.api.purge(ctx, s.Stream, 0)
 	return s.explain("purge the fillers of", err)
 }

@@ -130,7 +130,10 @@ func (r *Receiver) post(ctx context.Context, store string, e *api.Event) *failur
 		return &failure{reason: fmt.Sprintf("%s: %v", r, err), busy: true}
 	}
 	defer res.Body.Close()
-	io.CopyN(io.Discard, res.Body, maxAnswer) // so that the connection is used again
+	// After 101 the body is the connection itself, which ctx does not limit.
+	if res.StatusCode != http.StatusSwitchingProtocols {
+		io.CopyN(io.Discard, res.Body, maxAnswer) // so that the connection is used again
+	}
 	return r.judge(res)
 }
 

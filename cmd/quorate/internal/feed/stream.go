@@ -4,8 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
-	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -22,41 +20,49 @@ const (
 	keyIncarnation = "quorate.incarnation"
 	keyAhead       = "quorate.ahead"
 	keyAheadFrom   = "quorate.ahead_from"
+	keyErased      = "quorate.erased"
 )
-
-const headerPosition, headerID = "ce-position", "ce-id"
 
 // stream is a stream as this process has found it, and what it has added since.
 type stream struct {
 	*JetStream
-	handle    jetstream.Stream
+	created   int64                  // in Unix seconds
+	remote    bool                   // it may be beyond a leaf node
 	store     *api.StoreInfoResponse // when the stream was opened
 	strangers uint64                 // messages of other programs that were found then
 	// From the sequence aheadFrom on, sequences are ahead of positions by so many.
 	ahead, aheadFrom uint64
 
-	mu          sync.Mutex // guards what is below, and is held while messages are under way
-	position    uint64     // that the stream's last sequence stands for
+	mu          sync.Mutex   // guards what is below, and is held while messages are under way
+	config      streamConfig // as it was checked
+	position    uint64       // that the stream's last sequence stands for
 	incarnation uint64
+	erased      client.ErasureMark // up to which no erased stream has messages
 }
 
 // open finds out how far the stream is. It creates one that has not been there.
 func (f *JetStream) open(ctx context.Context) (s *stream, err error) {
 	s = &stream{JetStream: f}
-	s.handle, err = f.To.Stream(ctx, f.Stream)
+	info, err := f.api.info(ctx, "")
 	if errors.Is(err, jetstream.ErrStreamNotFound) && !f.reached {
-		err = s.create(ctx)
+		info, err = s.create(ctx)
 	} else {
 		err = f.explain("look at", err)
 	}
 	if err != nil {
 		return nil, err
 	}
-	if err := s.checkConfig(); err != nil {
+	s.config, s.created, s.remote = info.Config, info.Created.Unix(), f.api.isRemote(info)
+	s.erased = s.notedMark()
+	unknown, err := s.config.judge(f.Stream, f.Store.Name())
+	if err != nil {
 		return nil, err
 	}
-	last, err := s.locate(ctx)
+	last, err := s.locate(ctx, info.State.LastSeq)
 	if err != nil {
+		return nil, err
+	}
+	if err := s.tolerate(strings.Join(unknown, ", "), f.reached || last != nil || s.config.Metadata[keyStore] != ""); err != nil {
 		return nil, err
 	}
 	if err := s.compare(ctx, last); err != nil {
@@ -73,27 +79,30 @@ func (f *JetStream) open(ctx context.Context) (s *stream, err error) {
 }
 
 // create makes a stream that begins at the first event which the store still has.
-func (s *stream) create(ctx context.Context) error {
+func (s *stream) create(ctx context.Context) (*streamInfo, error) {
 	config := jetstream.StreamConfig{
 		Name: s.Stream, Description: "The events of Quorate's store " + s.Store.Name(),
-		Subjects: []string{s.Stream + ".>", s.Stream}, Replicas: s.Replicas,
+		Subjects: s.subjects(), Replicas: s.Replicas, Metadata: map[string]string{keyStore: s.Store.Name()},
 	}
 	first, err := s.eventAfter(ctx, 0)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	if first.Position > 1 {
 		config.FirstSeq = first.Position
 	}
-	if s.handle, err = s.To.CreateStream(ctx, config); err == nil {
+	info, err := s.api.create(ctx, config)
+	if err == nil {
 		s.Monitor.Log.Info("the stream is created", "subjects", config.Subjects[0])
 	}
-	return s.explain("create", err)
+	return info, s.explain("create", err)
 }
+
+func (s *stream) subjects() []string { return []string{s.Stream + ".>", s.Stream} }
 
 // eventAfter returns the store's next event, or the zero value.
 func (s *stream) eventAfter(ctx context.Context, position uint64) (api.Event, error) {
-	ctx, cancel := context.WithTimeout(ctx, s.Timeout)
+	ctx, cancel := context.WithTimeout(ctx, storeWait)
 	defer cancel()
 	for e, err := range s.Store.ReadAll(ctx, client.ReadOptions{From: position, Limit: 1}) {
 		return e, s.unread(err)
@@ -101,49 +110,41 @@ func (s *stream) eventAfter(ctx context.Context, position uint64) (api.Event, er
 	return api.Event{}, nil
 }
 
-func (s *stream) checkConfig() error {
-	var why string
-	c := s.handle.CachedInfo().Config
-	switch owner := c.Metadata[keyStore]; {
-	case owner != "" && owner != s.Store.Name():
-		why = "has the events of store " + owner
-	case c.Mirror != nil || len(c.Sources) > 0:
-		why = "takes messages from other streams"
-	case slices.ContainsFunc(c.Subjects, func(subject string) bool { return subject != s.Stream && subject != s.Stream+".>" }):
-		why = "has other subjects than " + s.Stream + ".>"
-	case c.Sealed:
-		why = "is sealed"
-	case c.NoAck:
-		why = "acknowledges no messages"
-	default:
-		return nil
+// tolerate refuses settings that are not known to be safe, unless the stream has been fed already.
+// Then it warns once.
+func (s *stream) tolerate(unknown string, fed bool) error {
+	if unknown != "" && !fed {
+		return fmt.Errorf("stream %s has settings that are not known to keep each event exactly once: %s; remove them, or give another --stream", s.Stream, unknown)
 	}
-	return fmt.Errorf("stream %s %s; give another --stream", s.Stream, why)
+	if unknown != "" && unknown != s.tolerated {
+		s.Monitor.Log.Warn("the stream has settings that are not known to keep each event exactly once", "settings", unknown)
+	}
+	s.tolerated = unknown
+	return nil
 }
 
 // locate finds the position that the stream's end stands for. It returns the last message of a
 // feed, or nil if that is gone.
-func (s *stream) locate(ctx context.Context) (last *jetstream.RawStreamMsg, err error) {
-	info := s.handle.CachedInfo()
-	noted, end := info.Config.Metadata, info.State.LastSeq
+func (s *stream) locate(ctx context.Context, end uint64) (last *message, err error) {
+	noted := s.config.Metadata
 	s.incarnation, s.ahead, s.aheadFrom = number(noted[keyIncarnation]), number(noted[keyAhead]), number(noted[keyAheadFrom])
 	if end < s.aheadFrom { // it was made with the config of another stream, or has lost its end
 		return nil, fmt.Errorf("stream %s ends at sequence %d, and its metadata knows of %d; %s", s.Stream, end, s.aheadFrom, beginAnew)
 	}
 	for sequence := end; sequence > s.aheadFrom; sequence-- {
-		m, err := s.message(ctx, sequence)
+		m, err := s.messageAt(ctx, sequence)
 		if err != nil {
 			return nil, err
 		}
-		if m != nil && isFed(m) {
-			last, s.ahead = m, sequence-number(m.Header.Get(headerPosition))
+		if m != nil && m.isFed() {
+			last, s.ahead = m, sequence-m.position()
 		}
 		if m == nil || last != nil || noted[keyStore] == "" {
 			break
 		}
 		s.strangers++
 	}
-	if used := end >= max(info.Config.FirstSeq, 1); used && noted[keyStore] == "" && last == nil {
+	if used := end >= max(s.config.FirstSeq, 1); used && noted[keyStore] == "" && last == nil {
 		return nil, fmt.Errorf("stream %s has had messages that are not known to be a feed's; %s", s.Stream, beginAnew)
 	}
 	if s.strangers > 0 {
@@ -154,25 +155,37 @@ func (s *stream) locate(ctx context.Context) (last *jetstream.RawStreamMsg, err 
 }
 
 // message returns nil for one that has expired or was deleted.
-func (s *stream) message(ctx context.Context, sequence uint64) (*jetstream.RawStreamMsg, error) {
-	m, err := s.handle.GetMsg(ctx, sequence)
-	if errors.Is(err, jetstream.ErrMsgNotFound) {
-		return nil, nil
-	}
+func (s *stream) message(ctx context.Context, q messageQuery) (*message, error) {
+	m, err := s.api.message(ctx, q)
 	return m, s.explain("read", err)
 }
 
-// isFed reports whether a feed has published the message to where it is.
-func isFed(m *jetstream.RawStreamMsg) bool {
-	return m.Header.Get(headerPosition) != "" && m.Header.Get(jetstream.ExpectedLastSeqHeader) == decimal(m.Sequence-1)
+// messageAt is for a sequence near the stream's end. A message that would be too large to cross a
+// leaf counts as gone.
+func (s *stream) messageAt(ctx context.Context, sequence uint64) (*message, error) {
+	if position := sequence - s.ahead; s.remote && sequence > s.ahead && s.config.Metadata[keyStore] != "" {
+		e, err := s.eventAfter(ctx, position-1)
+		if err != nil || e.Position == position && !s.isReadable(&e) {
+			return nil, err
+		}
+	}
+	return s.message(ctx, messageQuery{Sequence: sequence})
+}
+
+func (s *stream) isReadable(e *api.Event) bool {
+	const otherHeaders = 2048
+	return s.api.isReadable(len(e.Body()) + 2*len(e.Metadata) + len(e.Tags)*api.MaxTag + otherHeaders)
 }
 
 // compare fails if the stream has what the store never had. Incarnations do not tell that of a
 // store in another cluster.
-func (s *stream) compare(ctx context.Context, last *jetstream.RawStreamMsg) (err error) {
-	asking, cancel := context.WithTimeout(ctx, s.Timeout)
+func (s *stream) compare(ctx context.Context, last *message) (err error) {
+	asking, cancel := context.WithTimeout(ctx, storeWait)
 	defer cancel()
 	if s.store, err = s.Store.Info(asking); err != nil {
+		return s.unread(err)
+	}
+	if err := checkRestore(asking, s.Client, s.store); err != nil {
 		return s.unread(err)
 	}
 	if s.incarnation == 0 || s.position == 0 {
@@ -181,16 +194,14 @@ func (s *stream) compare(ctx context.Context, last *jetstream.RawStreamMsg) (err
 	switch {
 	case s.incarnation != s.store.Incarnation: // client.View finds out whether it continues
 		return nil
-	case s.store.Restoring:
-		return s.unread(api.ErrRestoring)
 	case s.position > s.store.LastPosition:
 		return client.ErrStoreRecreated
-	case last == nil || last.Header.Get(headerID) == "":
+	case last == nil || last.header.Get(headerID) == "":
 		return nil
 	}
-	position := number(last.Header.Get(headerPosition))
+	position := last.position()
 	e, err := s.eventAfter(ctx, position-1)
-	if err == nil && e.Position == position && strings.TrimSpace(e.ID) != strings.TrimSpace(last.Header.Get(headerID)) {
+	if err == nil && e.Position == position && strings.TrimSpace(e.ID) != strings.TrimSpace(last.header.Get(headerID)) {
 		return client.ErrStoreRecreated
 	}
 	return err
@@ -198,29 +209,48 @@ func (s *stream) compare(ctx context.Context, last *jetstream.RawStreamMsg) (err
 
 // mark keeps in the stream's config what its last sequence does not say. That changes rarely.
 func (s *stream) mark(ctx context.Context) error {
-	was := s.handle.CachedInfo().Config
-	c := was
-	c.Subjects, c.Metadata = []string{s.Stream + ".>", s.Stream}, map[string]string{}
-	maps.Copy(c.Metadata, was.Metadata)
-	c.Metadata[keyStore], c.Metadata[keyIncarnation] = s.Store.Name(), decimal(s.incarnation)
+	keys := map[string]string{keyStore: s.Store.Name(), keyIncarnation: decimal(s.incarnation)}
 	if s.ahead > 0 {
-		c.Metadata[keyAhead], c.Metadata[keyAheadFrom] = decimal(s.ahead), decimal(s.aheadFrom)
+		keys[keyAhead], keys[keyAheadFrom] = decimal(s.ahead), decimal(s.aheadFrom)
 	}
-	if maps.Equal(c.Metadata, was.Metadata) && len(c.Subjects) == len(was.Subjects) {
+	if s.config.with(s.subjects(), keys) == nil {
 		return nil
 	}
-	updated, err := s.To.UpdateStream(ctx, c)
-	if err == nil && updated.CachedInfo().Config.Metadata[keyStore] == "" {
+	return s.note(ctx, keys)
+}
+
+// note writes keys of the metadata. An update replaces all settings, so it reads them first.
+func (s *stream) note(ctx context.Context, keys map[string]string) error {
+	info, err := s.look(ctx)
+	if err != nil {
+		return err
+	}
+	if changed := info.Config.with(s.subjects(), keys); changed != nil {
+		if info, err = s.api.update(ctx, changed); err != nil {
+			return s.explain("write the metadata of", err)
+		}
+	}
+	if s.config = info.Config; s.config.Metadata[keyStore] == "" {
 		return fmt.Errorf("the server of stream %s keeps no metadata; a feed needs NATS 2.10 or later", s.Stream)
 	}
-	return s.explain("write the metadata of", err)
+	return nil
+}
+
+// look fails with errChanged if the stream's settings are not those that were checked.
+func (s *stream) look(ctx context.Context) (*streamInfo, error) {
+	info, err := s.api.info(ctx, "")
+	if err == nil && !info.Config.sameAs(&s.config) {
+		return nil, errChanged
+	}
+	return info, s.explain("look at", err)
 }
 
 func (s *stream) checkpoint() client.Checkpoint {
 	return client.Checkpoint{Incarnation: s.incarnation, Position: s.position}
 }
 
-// watch returns when the stream is away or has another end, which a quiet store would not show.
+// watch returns when the stream is away, or has other settings or another end. A quiet store would
+// not show that.
 func (s *stream) watch(ctx context.Context) (err error) {
 	for err == nil {
 		if err = sleep(ctx, lookEvery); err == nil {
@@ -233,10 +263,10 @@ func (s *stream) watch(ctx context.Context) (err error) {
 func (s *stream) checkEnd(ctx context.Context) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	info, err := s.handle.Info(ctx)
+	info, err := s.look(ctx)
 	switch {
 	case err != nil:
-		return s.explain("look at", err)
+		return err
 	case info.State.LastSeq > s.position+s.ahead:
 		return errOvertaken
 	case info.State.LastSeq < s.position+s.ahead:

@@ -23,16 +23,61 @@ const (
 	describedAs                       = "webhooks to "
 )
 
+// awaitSubscription subscribes, and waits while the store has no leader or is restored.
+func (w *Webhook) awaitSubscription(ctx context.Context) (*api.SubscriptionInfo, error) {
+	for {
+		info, err := w.subscribe(ctx)
+		if ctx.Err() != nil || !isPassing(err) {
+			return info, err
+		}
+		w.Monitor.Failed(fmt.Errorf("subscribe to store %s: %w", w.Store.Name(), err))
+		if err := sleep(ctx, lookEvery); err != nil {
+			return nil, err
+		}
+	}
+}
+
+// errEmptyStore is passing, since a backup may yet bring the subscription back.
+var errEmptyStore = api.ErrRestoring.With("the store was created again and is empty; waiting for a restore")
+
+// find returns the subscription. It fails with api.ErrSubscriptionNotFound only if no restore can
+// bring it back.
+func (w *Webhook) find(ctx context.Context) (*api.SubscriptionResponse, error) {
+	store, err := w.Store.Info(ctx)
+	if err != nil {
+		return nil, err
+	}
+	restoring := checkRestore(ctx, w.Client, store)
+	found, err := w.sub.Info(ctx) // last, so that a restore cannot end unnoticed
+	switch {
+	case err == nil:
+		w.foundIn = store.Incarnation
+	case !errors.Is(err, api.ErrSubscriptionNotFound):
+	case restoring != nil:
+		err = restoring
+	case w.foundIn != 0 && w.foundIn != store.Incarnation && store.LastPosition == 0:
+		err = errEmptyStore
+	}
+	return found, err
+}
+
+// findAgain returns nil if the subscription is back.
+func (w *Webhook) findAgain(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, storeWait)
+	defer cancel()
+	_, err := w.find(ctx)
+	return err
+}
+
 // subscribe creates the subscription, or changes it as the user has said. It writes nothing if all
 // is so already, for which the role consumer is enough.
 func (w *Webhook) subscribe(ctx context.Context) (*api.SubscriptionInfo, error) {
-	ctx, cancel := context.WithTimeout(ctx, w.Timeout)
+	ctx, cancel := context.WithTimeout(ctx, storeWait)
 	defer cancel()
-	w.sub = w.Store.Subscription(cmp.Or(w.Name, DefaultName))
-	found, err := w.sub.Info(ctx)
+	found, err := w.find(ctx)
 	if errors.Is(err, api.ErrSubscriptionNotFound) {
 		if err = w.create(ctx); err == nil || errors.Is(err, api.ErrSubscriptionExists) {
-			found, err = w.sub.Info(ctx)
+			found, err = w.find(ctx)
 		}
 	}
 	if err != nil {

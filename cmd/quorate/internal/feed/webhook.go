@@ -1,6 +1,7 @@
 package feed
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -19,6 +20,7 @@ const busyPause = time.Second
 
 // Webhook posts the events of a durable subscription. Set the fields, and call Run once.
 type Webhook struct {
+	Client      *client.Client // of the store's cluster
 	Store       *client.Store
 	To          *Receiver
 	Name        string                        // of the subscription; empty: DefaultName, if that has no other receiver
@@ -29,8 +31,11 @@ type Webhook struct {
 	Timeout     time.Duration // of a request to the cluster
 	Monitor     *worker.Monitor
 
-	sub  *client.Subscription
-	seen atomic.Pointer[progress]
+	sub       *client.Subscription
+	seen      atomic.Pointer[progress]
+	holdUps   holdUps
+	foundIn   uint64 // the incarnation of the store that has last had the subscription
+	followsIn uint64 // the one that knows that erasures are followed
 }
 
 // Run posts events until ctx is done, and then waits for the requests that are under way. Several
@@ -38,7 +43,8 @@ type Webhook struct {
 func (w *Webhook) Run(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	info, err := w.subscribe(ctx)
+	w.sub, w.holdUps.monitor = w.Store.Subscription(cmp.Or(w.Name, DefaultName)), w.Monitor
+	info, err := w.awaitSubscription(ctx)
 	if err != nil {
 		return err
 	}
@@ -53,6 +59,11 @@ func (w *Webhook) Run(ctx context.Context) error {
 	}
 	for {
 		err, pause := w.consume(ctx), busyPause
+		if errors.Is(err, api.ErrSubscriptionNotFound) {
+			if err = w.findAgain(ctx); err == nil {
+				continue
+			}
+		}
 		switch f, failed := errors.AsType[*failure](err); {
 		case failed && f.gone:
 			return fmt.Errorf("%w, and so wants no more webhooks; subscription %s keeps its place", f, w.sub.Name())
@@ -60,7 +71,7 @@ func (w *Webhook) Run(ctx context.Context) error {
 			pause = max(min(pause, w.seen.Load().config.Backoff(1)), f.retryAfter)
 		case errors.Is(err, api.ErrSubscriptionNotFound):
 			return fmt.Errorf("subscription %s is gone: it was deleted, or store %s was made anew; start the feed again to have it created", w.sub.Name(), w.Store.Name())
-		case errors.Is(err, api.ErrRestoring), errors.Is(err, api.ErrStoreNotFound), errors.Is(err, api.ErrTooLarge), errors.Is(err, api.ErrFeature):
+		case ctx.Err() == nil && isPassing(err), errors.Is(err, api.ErrTooLarge), errors.Is(err, api.ErrFeature):
 			w.Monitor.Failed(err)
 		default:
 			return err
@@ -103,9 +114,15 @@ func (w *Webhook) consume(ctx context.Context) error {
 	return context.Cause(ctx)
 }
 
+// post sends one request, and reports a receiver that takes long.
+func (w *Webhook) post(ctx context.Context, e *api.Event) *failure {
+	defer w.holdUps.ifSlow(w.To.String() + " is slow to answer")()
+	return w.To.post(ctx, w.Store.Name(), e)
+}
+
 // deliver posts the event, and tells the subscription what came of it.
 func (w *Webhook) deliver(ctx context.Context, m *client.Message, stop context.CancelCauseFunc) {
-	f := w.To.post(ctx, w.Store.Name(), &m.Event)
+	f := w.post(ctx, &m.Event)
 	if f == nil {
 		m.Ack()
 		w.Monitor.Count(1, 0)

@@ -1,0 +1,237 @@
+package feed
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"sync"
+	"sync/atomic"
+
+	"github.com/quorate/quorate/api"
+)
+
+const (
+	readsAtOnce = 16      // of messages; their answers together stay far below a server's max_pending
+	maxListed   = 100_000 // subjects in one answer of JetStream
+)
+
+// purger removes the messages of erased streams. The store knows such a stream by its hash and its
+// positions only, so the subject has to come from one of its messages.
+type purger struct {
+	*stream
+	found *streamInfo // when the purge began
+	kept  atomic.Bool // some messages cannot be purged
+}
+
+func (p *purger) purge(ctx context.Context, erased []api.Erasure) error {
+	// A large message cannot be read across a leaf. What a short list finds need not be read.
+	if p.api.isRemote(p.found) && p.canList() {
+		if err := p.byList(ctx, erased); err != nil {
+			return err
+		}
+	}
+	var mu sync.Mutex // guards rest
+	var rest []api.Erasure
+	err := inParallel(ctx, len(erased), func(ctx context.Context, i int) error {
+		err := p.byPositions(ctx, erased[i])
+		if !errors.Is(err, errNoPositions) {
+			return err
+		}
+		mu.Lock()
+		defer mu.Unlock()
+		rest = append(rest, erased[i])
+		return nil
+	})
+	switch {
+	case err != nil || len(rest) == 0:
+		return err
+	case p.canList():
+		return p.byList(ctx, rest)
+	}
+	return p.byScan(ctx, rest)
+}
+
+// byPositions usually reads one message, whatever else the stream has.
+func (p *purger) byPositions(ctx context.Context, e api.Erasure) error {
+	state := p.found.State
+	positions, err := p.positionsOf(ctx, e, state.FirstSeq-min(p.ahead, state.FirstSeq), state.LastSeq)
+	if err != nil {
+		return err
+	}
+	renamed := renamedMessages{}
+	for i, position := range positions {
+		m, err := p.messageFor(ctx, position)
+		switch {
+		case err != nil:
+			return err
+		case m == nil || m.header.Get(headerSubject) == "": // gone, or a filler
+			continue
+		case p.hashOfSubject(m.subject) == e.Hash && p.found.Config.Renames == nil:
+			purged, err := p.purgeSubject(ctx, e.Number, m.subject, 0)
+			if err != nil {
+				return err
+			}
+			if purged >= uint64(len(positions)-i) {
+				return p.purgeRenamed(ctx, renamed)
+			}
+		case api.StreamHash(m.header.Get(headerSubject)) == e.Hash:
+			renamed.add(e.Number, m)
+		default:
+			return errNoPositions
+		}
+	}
+	return p.purgeRenamed(ctx, renamed)
+}
+
+// messageFor returns a feed's message for the position, or nil. Its sequence is ahead of the
+// position by the messages that other programs have published until then.
+func (p *purger) messageFor(ctx context.Context, position uint64) (*message, error) {
+	q, last := messageQuery{Sequence: position}, position+p.ahead
+	if p.aheadFrom > 0 && last > p.aheadFrom {
+		q.Sequence = last
+	}
+	for q.Sequence <= last {
+		if q.NextOf = ""; q.Sequence < last {
+			q.NextOf = ">"
+		}
+		m, err := p.message(ctx, q)
+		switch {
+		case m == nil || m.isFed() && m.position() == position:
+			return m, err
+		case !m.isFed():
+			q.Sequence = m.sequence + 1
+		case m.position() < position:
+			q.Sequence = m.sequence + position - m.position()
+		default:
+			return nil, nil
+		}
+	}
+	return nil, nil
+}
+
+// canList reports whether one answer can list all subjects, and whether these name the streams.
+func (p *purger) canList() bool {
+	most := uint64(maxListed)
+	if p.api.isRemote(p.found) {
+		most = uint64(p.api.conn.MaxPayload() / subjectBytes)
+	}
+	return p.found.State.NumSubjects < most && p.found.Config.Renames == nil
+}
+
+func (p *purger) byList(ctx context.Context, erased []api.Erasure) error {
+	info, err := p.api.info(ctx, p.Stream+".>")
+	if err != nil {
+		return p.explain("list the subjects of", err)
+	}
+	numbers := numbersOf(erased)
+	for subject := range info.State.Subjects {
+		if number := numbers[p.hashOfSubject(subject)]; number > 0 {
+			if _, err := p.purgeSubject(ctx, number, subject, 0); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// byScan reads every message, in several ranges at once. It is the last resort.
+func (p *purger) byScan(ctx context.Context, erased []api.Erasure) error {
+	state, numbers := p.found.State, numbersOf(erased)
+	p.Monitor.Log.Warn("reading all messages to find those of erased streams; that is faster once all nodes are newer than 0.3.0", "messages", state.Msgs)
+	var mu sync.Mutex // guards renamed
+	renamed := renamedMessages{}
+	size := (state.LastSeq-state.FirstSeq)/readsAtOnce + 1
+	err := inParallel(ctx, readsAtOnce, func(ctx context.Context, i int) error {
+		from := state.FirstSeq + uint64(i)*size
+		for next := from; ; {
+			m, err := p.message(ctx, messageQuery{Sequence: next, NextOf: ">"})
+			if m == nil || m.sequence >= from+size {
+				return err
+			}
+			if number := numbers[p.hashOfSubject(m.subject)]; number > 0 && p.found.Config.Renames == nil {
+				if _, err := p.purgeSubject(ctx, number, m.subject, 0); err != nil {
+					return err
+				}
+			} else if number := numbers[api.StreamHash(m.header.Get(headerSubject))]; number > 0 {
+				mu.Lock()
+				renamed.add(number, m)
+				mu.Unlock()
+			}
+			next = m.sequence + 1
+		}
+	})
+	if err != nil {
+		return err
+	}
+	return p.purgeRenamed(ctx, renamed)
+}
+
+// renamedMessages are those of erased streams under a subject transform, by stored subject.
+type renamedMessages map[string]renamedSubject
+
+type renamedSubject struct{ erasure, messages, last uint64 }
+
+func (r renamedMessages) add(erasure uint64, m *message) {
+	r[m.subject] = renamedSubject{erasure, r[m.subject].messages + 1, max(r[m.subject].last, m.sequence)}
+}
+
+// purgeRenamed purges the subjects that hold nothing else: a transform may give many streams one.
+func (p *purger) purgeRenamed(ctx context.Context, renamed renamedMessages) error {
+	for subject, r := range renamed {
+		info, err := p.api.info(ctx, subject)
+		if err != nil {
+			return p.explain("look at", err)
+		}
+		if info.State.Subjects[subject] > r.messages {
+			p.kept.Store(true)
+			p.Monitor.Log.Warn("the messages of an erased stream stay, since a subject transform has given other streams the same subject; delete them, and start the feed again",
+				"erasure", r.erasure, "messages", r.messages, "last_sequence", r.last)
+		} else if _, err := p.purgeSubject(ctx, r.erasure, subject, r.last); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (p *purger) purgeSubject(ctx context.Context, erasure uint64, subject string, upTo uint64) (uint64, error) {
+	purged, err := p.api.purge(ctx, subject, upTo)
+	if purged > 0 {
+		p.Monitor.Log.Info("the messages of an erased stream are purged", "erasure", erasure, "messages", purged)
+	}
+	return purged, p.explain("purge erased events from", err)
+}
+
+// hashOfSubject returns the hash of the stream whose events a feed publishes to the subject.
+func (p *purger) hashOfSubject(subject string) api.Digest {
+	if name, ok := strings.CutPrefix(subject, p.Stream+"."); ok {
+		return api.StreamHash(name)
+	}
+	return api.Digest{}
+}
+
+// inParallel calls do for each i below n, readsAtOnce at a time, until the first error.
+func inParallel(ctx context.Context, n int, do func(ctx context.Context, i int) error) error {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	var workers sync.WaitGroup
+	var taken atomic.Int64
+	for range min(n, readsAtOnce) {
+		workers.Go(func() {
+			for i := int(taken.Add(1)); i <= n && ctx.Err() == nil; i = int(taken.Add(1)) {
+				if err := do(ctx, i-1); err != nil {
+					cancel(err)
+				}
+			}
+		})
+	}
+	workers.Wait()
+	return context.Cause(ctx)
+}
+
+func numbersOf(erased []api.Erasure) map[api.Digest]uint64 {
+	numbers := make(map[api.Digest]uint64, len(erased))
+	for _, e := range erased {
+		numbers[e.Hash] = e.Number
+	}
+	return numbers
+}

@@ -1,0 +1,108 @@
+package feed
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/nats-io/nats.go"
+)
+
+// window bounds the messages that are under way.
+const window = 3000
+
+// sender publishes messages and collects JetStream's answers. It takes a fraction of the CPU of
+// nats.go's asynchronous publisher, which has a future and a decoded answer for each message.
+type sender struct {
+	conn    *nats.Conn
+	inbox   *nats.Subscription
+	answers chan *nats.Msg
+	lost    chan nats.Status // of the connection
+	prefix  string           // of replies, which end with the message's number
+
+	first, next uint64 // numbers of the messages that are under way
+}
+
+func newSender(conn *nats.Conn) (s *sender, err error) {
+	s = &sender{conn: conn, answers: make(chan *nats.Msg, 2*window), prefix: conn.NewInbox() + "."}
+	if s.inbox, err = conn.ChanSubscribe(s.prefix+"*", s.answers); err != nil {
+		return nil, err
+	}
+	s.lost = conn.StatusChanged(nats.RECONNECTING, nats.CLOSED)
+	return s, nil
+}
+
+func (s *sender) close() {
+	s.conn.RemoveStatusListener(s.lost)
+	s.inbox.Unsubscribe()
+}
+
+// send sets the message's reply. The caller may use the message again.
+func (s *sender) send(m *nats.Msg) error {
+	var reply [96]byte
+	m.Reply = string(strconv.AppendUint(append(reply[:0], s.prefix...), s.next, 36))
+	err := s.conn.PublishMsg(m)
+	if err == nil {
+		s.next++
+	}
+	return err
+}
+
+// errUnanswered is the result of a message whose answer has not come.
+var errUnanswered = context.DeadlineExceeded
+
+// await returns a result for each message that was sent since the last call: nil if it is stored.
+// It waits until all are answered, or until none has been for answerWait.
+func (s *sender) await(ctx context.Context) []error {
+	first, results := s.first, make([]error, s.next-s.first)
+	s.first = s.next
+	for i := range results {
+		results[i] = errUnanswered
+	}
+	silence := time.NewTimer(answerWait)
+	defer silence.Stop()
+	for open := len(results); open > 0; {
+		var m *nats.Msg
+		select {
+		case m = <-s.answers:
+		default:
+			silence.Reset(answerWait)
+			select {
+			case m = <-s.answers:
+			case <-silence.C:
+			case <-s.lost:
+			case <-ctx.Done():
+			}
+		}
+		if m == nil {
+			break
+		}
+		n, err := strconv.ParseUint(strings.TrimPrefix(m.Subject, s.prefix), 36, 64)
+		if i := n - first; err == nil && i < uint64(len(results)) && results[i] == errUnanswered {
+			results[i] = resultOf(m)
+			open--
+		}
+	}
+	return results
+}
+
+func resultOf(answer *nats.Msg) error {
+	switch status := answer.Header.Get("Status"); {
+	case bytes.HasPrefix(answer.Data, []byte(`{"stream":`)) && !bytes.Contains(answer.Data, []byte(`"error":`)):
+		return nil
+	case status == "503":
+		return nats.ErrNoResponders
+	case status != "":
+		return errors.New("JetStream answers " + status + " " + answer.Header.Get("Description"))
+	}
+	if err := refusalIn(answer.Data); err != nil {
+		return err
+	}
+	if !bytes.Contains(answer.Data, []byte(`"seq":`)) {
+		return errors.New("the answer is not JetStream's; another program answers on the stream's subjects")
+	}
+	return nil
+}

@@ -1,0 +1,160 @@
+package feed
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+)
+
+// streamAPI sends the requests of JetStream's API for one stream. nats.go does not serve here: it
+// drops settings that it does not know, and it reads messages by direct get, which a mirror or a
+// replica that lags may answer.
+type streamAPI struct {
+	conn         *nats.Conn
+	prefix, name string
+}
+
+func newStreamAPI(js jetstream.JetStream, name string) streamAPI {
+	prefix := cmp.Or(js.Options().APIPrefix, jetstream.DefaultAPIPrefix)
+	if domain := js.Options().Domain; domain != "" {
+		prefix = "$JS." + domain + ".API"
+	}
+	return streamAPI{conn: js.Conn(), prefix: strings.TrimSuffix(prefix, "."), name: name}
+}
+
+// streamInfo is JetStream's description of a stream.
+type streamInfo struct {
+	Config  streamConfig          `json:"config"`
+	State   jetstream.StreamState `json:"state"`
+	Created time.Time             `json:"created"`
+	Cluster struct {
+		Name   string `json:"name"`
+		Leader string `json:"leader"`
+	} `json:"cluster"`
+}
+
+// call waits for answerWait at most. A refusal is a *jetstream.APIError.
+func call[T any](ctx context.Context, a streamAPI, verb string, request any) (*T, error) {
+	ctx, cancel := context.WithTimeout(ctx, answerWait)
+	defer cancel()
+	body, err := json.Marshal(request)
+	if err != nil {
+		return nil, err
+	}
+	m, err := a.conn.RequestWithContext(ctx, a.prefix+".STREAM."+verb+"."+a.name, body)
+	if err != nil {
+		return nil, err
+	}
+	if err := refusalIn(m.Data); err != nil {
+		return nil, err
+	}
+	answer := new(T)
+	return answer, json.Unmarshal(m.Data, answer)
+}
+
+// refusalIn returns the error that an answer of JetStream holds, or nil.
+func refusalIn(answer []byte) error {
+	var r struct {
+		Error *jetstream.APIError `json:"error"`
+	}
+	if err := json.Unmarshal(answer, &r); err != nil {
+		return fmt.Errorf("the answer is not JetStream's: %w", err)
+	}
+	if r.Error != nil {
+		return r.Error
+	}
+	return nil
+}
+
+// info also counts the messages of each subject that matches the filter, unless that is empty.
+func (a streamAPI) info(ctx context.Context, filter string) (*streamInfo, error) {
+	return call[streamInfo](ctx, a, "INFO", struct {
+		Filter string `json:"subjects_filter,omitempty"`
+	}{filter})
+}
+
+func (a streamAPI) create(ctx context.Context, config jetstream.StreamConfig) (*streamInfo, error) {
+	return call[streamInfo](ctx, a, "CREATE", config)
+}
+
+func (a streamAPI) update(ctx context.Context, config settings) (*streamInfo, error) {
+	return call[streamInfo](ctx, a, "UPDATE", config)
+}
+
+// purge removes a subject's messages up to the sequence, or all of them for 0, and counts them.
+func (a streamAPI) purge(ctx context.Context, subject string, upTo uint64) (uint64, error) {
+	request := jetstream.StreamPurgeRequest{Subject: subject}
+	if upTo > 0 {
+		request.Sequence = upTo + 1
+	}
+	answer, err := call[struct {
+		Purged uint64 `json:"purged"`
+	}](ctx, a, "PURGE", request)
+	if err != nil {
+		return 0, err
+	}
+	return answer.Purged, nil
+}
+
+// messageQuery selects the message at Sequence or, with NextOf, the first one from there on that
+// matches this filter.
+type messageQuery struct {
+	Sequence uint64 `json:"seq"`
+	NextOf   string `json:"next_by_subj,omitempty"`
+}
+
+// message is a stored message without its data.
+type message struct {
+	subject  string
+	sequence uint64
+	header   nats.Header
+}
+
+// isFed reports whether a feed has published the message to where it is.
+func (m *message) isFed() bool {
+	return m.position() > 0 && m.header.Get(jetstream.ExpectedLastSeqHeader) == decimal(m.sequence-1)
+}
+
+func (m *message) position() uint64 { return number(m.header.Get(headerPosition)) }
+
+// message asks the stream's leader. It returns nil if there is no such message.
+func (a streamAPI) message(ctx context.Context, q messageQuery) (*message, error) {
+	answer, err := call[struct {
+		Message struct {
+			Subject  string `json:"subject"`
+			Sequence uint64 `json:"seq"`
+			Header   []byte `json:"hdrs"`
+		} `json:"message"`
+	}](ctx, a, "MSG.GET", q)
+	if errors.Is(err, jetstream.ErrMsgNotFound) {
+		return nil, nil
+	} else if err != nil {
+		return nil, err
+	}
+	m := &message{subject: answer.Message.Subject, sequence: answer.Message.Sequence}
+	m.header, _ = nats.DecodeHeadersMsg(answer.Message.Header) // another program's may be missing or invalid
+	return m, nil
+}
+
+// isRemote reports whether answers may cross a leaf node's connection. The leaf closes that
+// connection, for all its clients, when a message exceeds max_payload.
+func (a streamAPI) isRemote(info *streamInfo) bool {
+	c := info.Cluster
+	return c.Leader != a.conn.ConnectedServerName() && (c.Name == "" || c.Name != a.conn.ConnectedClusterName())
+}
+
+// isReadable reports whether a message of this size fits into max_payload when it is read: the
+// answer has it in base64, beside its subject.
+func (a streamAPI) isReadable(size int) bool {
+	return int64(size/3*4+subjectBytes) <= a.conn.MaxPayload()
+}
+
+// subjectBytes bounds what a subject takes in an answer. JSON has six bytes for some characters.
+const subjectBytes = 4096

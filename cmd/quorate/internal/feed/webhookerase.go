@@ -1,0 +1,83 @@
+package feed
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/quorate/quorate/api"
+)
+
+// clocksDiffer is more than those of two leaders do.
+const clocksDiffer = time.Minute
+
+// tellErasures posts erasures in their order until ctx is done. None is ever given up.
+func (w *Webhook) tellErasures(ctx context.Context) {
+	release := func() {}
+	defer func() { release() }()
+	for pause, failures := time.Duration(0), 0; sleep(ctx, pause) == nil; {
+		more, err := w.tellNextErasures(ctx)
+		previous := release
+		if release = func() {}; errors.As(err, new(*failure)) {
+			release = w.holdUps.hold("an erasure is not sent yet: " + err.Error())
+		}
+		previous()
+		switch {
+		case err != nil && ctx.Err() == nil:
+			failures++
+			pause = max(lookEvery, w.seen.Load().config.Backoff(failures))
+			if f, ok := errors.AsType[*failure](err); ok {
+				pause = max(pause, f.retryAfter)
+			}
+			w.Monitor.Log.Warn("an erasure is not sent yet", "error", err, "again_in", pause)
+		case more:
+			pause, failures = 0, 0
+		default:
+			pause, failures = lookEvery, 0
+		}
+	}
+}
+
+// register has the store list the subscription among those that follow erasures, from the first one
+// on. A restored store has to be told again.
+func (w *Webhook) register(ctx context.Context, incarnation uint64) error {
+	_, err := w.Store.AckErased(ctx, w.sub.Name(), api.ErasedAckRequest{Incarnation: incarnation})
+	if err != nil && !errors.Is(err, api.ErrBadRequest) { // as a leader of 0.3.0 answers
+		return err
+	}
+	w.followsIn = incarnation
+	return nil
+}
+
+// tellNextErasures posts one erasure. It passes over those from before the subscription's time.
+func (w *Webhook) tellNextErasures(ctx context.Context) (more bool, _ error) {
+	ctx, cancel := context.WithTimeout(ctx, w.Timeout+w.To.timeout)
+	defer cancel()
+	page, err := w.Store.Erased(ctx, api.ErasedRequest{Subscription: w.sub.Name(), ListOnly: true})
+	if err == nil && page.Incarnation != w.followsIn {
+		err = w.register(ctx, page.Incarnation)
+	}
+	if err != nil || len(page.Erasures) == 0 {
+		return false, err
+	}
+	sub, err := w.sub.Info(ctx)
+	if err != nil {
+		return false, err
+	}
+	var e api.Erasure
+	for _, e = range page.Erasures {
+		if e.Time.Before(sub.Created.Add(-clocksDiffer)) {
+			continue
+		}
+		// An event of the stream that was fetched before must not overtake it.
+		if (sub.InFlight == nil || *sub.InFlight > 0) && time.Since(e.Time).Milliseconds() < int64(sub.Config.AckWaitMS) {
+			return false, nil
+		}
+		if f := w.post(ctx, new(e.Event())); f != nil {
+			return false, f
+		}
+		break
+	}
+	_, err = w.Store.AckErased(ctx, sub.Name, api.ErasedAckRequest{UpTo: e.Number, Incarnation: page.Incarnation})
+	return true, err
+}
