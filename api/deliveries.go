@@ -33,6 +33,9 @@ type Delivery struct {
 	Until        time.Time `json:"until,omitzero"`     // when it is delivered again, unless it is acknowledged
 	Reason       string    `json:"reason,omitempty"`   // of a parked event
 	View         bool      `json:"view,omitempty"`     // it is a view, which tells only how far it is
+	// ViewParked is how many events a view has parked, if it has passed this one. The state is then
+	// done, although the event may be among them.
+	ViewParked uint64 `json:"view_parked,omitempty"`
 }
 
 // DeliveriesRequest asks which events of a subscription are in flight or delayed.

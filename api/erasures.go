@@ -73,6 +73,10 @@ type ErasedResponse struct {
 	Last        uint64        `json:"last"`            // the number of the store's last erasure
 	Gone        bool          `json:"gone"`            // every node says ErasureGone
 	Nodes       []ErasureNode `json:"nodes,omitempty"` // about the page's erasures, and all before them
+	// Followers says how far views, feeds and subscriptions are with the same erasures. Gone does not
+	// depend on them. It is nil with ListOnly, of a deleted store, from a node of 0.3.0, and for a user
+	// who may not list subscriptions.
+	Followers []ErasureFollower `json:"followers,omitzero"`
 	// Complete says of a deleted store that a majority of its replicas were read. Otherwise it may
 	// have had erasures after Last.
 	Complete bool `json:"complete,omitempty"`
@@ -81,7 +85,8 @@ type ErasedResponse struct {
 	Positions []uint64 `json:"positions,omitzero"`
 }
 
-// ErasedAckRequest says that a subscription's consumers have followed erasures.
+// ErasedAckRequest says that a subscription's consumers have followed erasures. From the first one
+// on, the subscription is listed as a follower; UpTo 0 does only that.
 type ErasedAckRequest struct {
 	UpTo        uint64 `json:"up_to"`                 // the number of the last one
 	Incarnation uint64 `json:"incarnation,omitempty"` // of the store that has listed it

@@ -35,6 +35,7 @@ const (
 	MaxBackoff            = 86_400_000      // milliseconds: a day
 	MaxLater              = 90 * 86_400_000 // milliseconds for which an event is postponed: 90 days
 	MaxPostponed          = 250_000         // events that one subscription has postponed
+	MaxFailingScan        = 10_000          // postponed events that are looked at for SubscriptionInfo.Failing
 	MaxReason             = 256             // bytes of why an event was given up, and of a subscription's description
 	MaxDescription        = 256             // bytes of a store's description
 	MaxAppendRate         = 1_000_000       // appends a second that a store's own limit may say

@@ -56,12 +56,13 @@ const (
 	AlertHub             = "hub_lost"          // a node has no connection to the hub whose clients it is to serve
 	AlertBackup          = "backup_late"       // a store lacks a backup that is expected
 	AlertVerification    = "verification_late" // a node's patrol is overdue
+	AlertErasure         = "erasure_owed"      // a view, a feed or a subscription has not followed an erasure
 )
 
 // AlertKinds are all kinds, the worst first.
 var AlertKinds = []string{
 	AlertNoLeader, AlertFull, AlertDiffering, AlertDamaged, AlertDisk, AlertNodeLost, AlertTrouble, AlertUnderReplicated, AlertBehind, AlertClocks, AlertCertificate, AlertHub,
-	AlertBackup, AlertVerification, AlertMigration, AlertConcentration, AlertVersions,
+	AlertBackup, AlertErasure, AlertVerification, AlertMigration, AlertConcentration, AlertVersions,
 }
 
 // Alert is something that a person should look at.

@@ -64,6 +64,16 @@ type SubscriptionInfo struct {
 	Postponed uint64    `json:"postponed,omitempty"` // events that were put off, and are not done
 	NextDue   time.Time `json:"next_due,omitzero"`   // of the first of them
 
+	// Failing counts the events whose delivery has failed, and that are neither done nor parked. Of
+	// postponed events it counts only those that are due, among the first MaxFailingScan.
+	Failing uint64 `json:"failing,omitempty"`
+
+	// Erasures is FollowerDone, FollowerOwing or FollowerUnknown. It is empty for a subscription that
+	// does not follow erasures, and from a node of 0.3.0.
+	Erasures          string    `json:"erasures,omitempty"`
+	ErasuresOwed      uint64    `json:"erasures_owed,omitempty"`
+	ErasuresOwedSince time.Time `json:"erasures_owed_since,omitzero"` // see ErasureFollower.Since
+
 	// What only the leader knows; left out of a local read at another node, or if it does not
 	// answer.
 	InFlight *int `json:"in_flight,omitempty"` // delivered and not acknowledged

@@ -17,4 +17,6 @@ type ViewResponse struct {
 	Store string `json:"store,omitempty"`
 	View  string `json:"view,omitempty"`
 	Lag   uint64 `json:"lag"`
+	// Erasures is as in SubscriptionInfo. It is empty while the store has no events.
+	Erasures string `json:"erasures,omitempty"`
 }

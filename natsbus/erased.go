@@ -18,7 +18,13 @@ func (rs *reads) readErased(r *request) {
 		return
 	}
 	if q.Deleted == 0 {
-		plainRead(rs.erased, nil).read(rs, r)
+		plainRead(func(s *stores.Store, ctx context.Context, q api.ErasedRequest) (*api.ErasedResponse, *api.Error) {
+			res, err := rs.erased(s, ctx, q)
+			if err == nil && r.hidesFollowers() {
+				res.Followers = nil
+			}
+			return res, err
+		}, nil).read(rs, r)
 		return
 	}
 	ctx, cancel := context.WithTimeout(rs.ctx, readTimeout)
@@ -29,6 +35,18 @@ func (rs *reads) readErased(r *request) {
 		return
 	}
 	r.reply(res, nil)
+}
+
+// headerNoFollowers carries hidesFollowers to the node to which a read is forwarded.
+const headerNoFollowers = "Quorate-No-Followers"
+
+// hidesFollowers reports whether this is a read.erased of a user who may not list subscriptions. A
+// consumer can use any subscription whose name it knows, so it must not learn the names here.
+func (r *request) hidesFollowers() bool {
+	if r.forwarded {
+		return r.msg.Header.Get(headerNoFollowers) != ""
+	}
+	return r.subject.Verb == "erased" && r.asker.Authorize(api.Subject{Store: r.subject.Store, Class: api.ClassRead, Verb: "subscriptions"}) != nil
 }
 
 // erased is about all nodes, and about the deleted stores of the name.

@@ -71,7 +71,11 @@ const replyTravels = 500 * time.Millisecond
 func (n *node) forwardTo(r *request, serverID, what string, limit time.Duration) (answer *nats.Msg, failed *api.Error, err error) {
 	ctx, cancel := context.WithTimeout(n.ctx, limit+replyTravels)
 	defer cancel()
-	if answer, err = n.peers.AskMsg(ctx, serverID, what, r.msg.Data, nats.Header{peer.HeaderSubject: {r.asked}}); err == nil {
+	header := nats.Header{peer.HeaderSubject: {r.asked}}
+	if r.hidesFollowers() {
+		header.Set(headerNoFollowers, "yes")
+	}
+	if answer, err = n.peers.AskMsg(ctx, serverID, what, r.msg.Data, header); err == nil {
 		failed = form.RefusalIn(answer)
 	}
 	return answer, failed, err

@@ -11,8 +11,8 @@ import (
 	"github.com/quorate/quorate/stores/scrub"
 )
 
-// Erased lists the store's erasures, and asks the nodes how far they are. earlier are the deleted
-// stores of its name.
+// Erased lists the store's erasures and their followers, and asks the nodes how far they are. earlier
+// are the deleted stores of its name.
 func (m *Manager) Erased(ctx context.Context, s *Store, r api.ErasedRequest, nodes []api.NodeInfo, earlier []replica.Spec) (*api.ErasedResponse, *api.Error) {
 	query, refused := erasureQuery(r)
 	if refused == nil {
@@ -37,7 +37,13 @@ func (m *Manager) Erased(ctx context.Context, s *Store, r api.ErasedRequest, nod
 			}
 		}
 	}
-	if r.ListOnly || q.Erasures == 0 {
+	if r.ListOnly {
+		return res, nil
+	}
+	if res.Followers, err = s.Machine.Followers(q.Erasures); err != nil {
+		return nil, s.APIError(err)
+	}
+	if q.Erasures == 0 {
 		return res, nil
 	}
 	q.NamedAt = s.Machine.Gone().NamedAt

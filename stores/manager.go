@@ -35,6 +35,7 @@ type Manager struct {
 	intake   intake
 	repairer repairer
 	room     room
+	debts    debts
 	scrubber *scrub.Scrubber
 
 	files      atomic.Int64 // that the process may have open
@@ -77,11 +78,13 @@ func NewManager(cfg Config) *Manager {
 		cfg.Logger.Error("copies of replicas stay where they are", "error", err)
 	}
 	m.scrubber = scrub.New(scrub.Config{Host: scrubHost{m}, Node: cfg.Node, Dir: cfg.Dir, Now: cfg.Now, Logger: cfg.Logger})
+	m.debts.m = m
 	m.folders.onAside = m.scrubber.LookDeleted
 	m.wg.Go(func() { m.scrubber.Run(ctx) }) // ends with Close
 	m.wg.Go(m.dispatch)                     // ends with Close
 	m.wg.Go(m.sleeper.run)                  // ends with Close
 	m.wg.Go(m.maintain)                     // ends with Close
+	m.wg.Go(m.debts.run)                    // ends with Close
 	cfg.Node.SetSleeper(m.sleeper)
 	return m
 }

@@ -447,10 +447,13 @@ func TestSleepKeepsLagInSight(t *testing.T) {
 func TestATallyNamesTheWorstSleepers(t *testing.T) {
 	all, worst := newTally(), new(slot)
 	all.add(worst, &note{Note: new(raftnode.Note), summary: &summary{Backlogs: []delivery.Backlog{{Parked: 1}}}})
+	owing, failing := new(slot), new(slot)
+	all.add(owing, &note{Note: new(raftnode.Note), summary: &summary{Backlogs: []delivery.Backlog{{OwedSince: 1}}}})
+	all.add(failing, &note{Note: new(raftnode.Note), summary: &summary{Backlogs: []delivery.Backlog{{Failing: 1}}}})
 	for range 5 * maxSleepers {
 		all.add(new(slot), &note{Note: new(raftnode.Note), summary: &summary{Backlogs: []delivery.Backlog{{Lag: 2}}}})
 	}
-	if all.named[worst].Parked != 1 || len(all.named) >= 2*maxSleepers {
+	if all.named[worst].Parked != 1 || all.named[owing].Backlogs == nil || all.named[failing].Failing != 1 || len(all.named) >= 2*maxSleepers {
 		t.Errorf("%d are named, among them %+v", len(all.named), all.named[worst])
 	}
 }

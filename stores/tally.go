@@ -3,6 +3,7 @@ package stores
 import (
 	"cmp"
 	"maps"
+	"math"
 	"slices"
 	"unique"
 
@@ -10,7 +11,7 @@ import (
 )
 
 // Sum counts what replicas hold.
-type Sum struct{ Events, DiskBytes, Subscriptions, Lag, Parked int64 }
+type Sum struct{ Events, DiskBytes, Subscriptions, Lag, Parked, Failing int64 }
 
 // Sleeper is a store as it was when it fell asleep.
 type Sleeper struct {
@@ -23,16 +24,17 @@ type Sleeper struct {
 // maxSleepers is how many a tally names at least, and half of how many at most.
 const maxSleepers = 1000
 
-// tally keeps what metrics say of sleeping stores: parked events and lag must not go out of sight
-// with their store. The table's mu guards it.
+// tally keeps what metrics and alerts say of sleeping stores: what subscriptions owe must not go out
+// of sight with their store. The table's mu guards it.
 type tally struct {
-	named map[*slot]Sleeper // those with the most parked events, then the most lag
+	named map[*slot]Sleeper // those that owe erasures, then by parked events, failing events and lag
+	debts map[*slot]Debt    // of all that have one
 
 	voters map[*slot]unique.Handle[string] // those that Holdings.Voters lists, with their keys
 }
 
 func newTally() tally {
-	return tally{named: map[*slot]Sleeper{}, voters: map[*slot]unique.Handle[string]{}}
+	return tally{named: map[*slot]Sleeper{}, debts: map[*slot]Debt{}, voters: map[*slot]unique.Handle[string]{}}
 }
 
 func (t *tally) add(sl *slot, n *note) {
@@ -40,20 +42,32 @@ func (t *tally) add(sl *slot, n *note) {
 	for _, b := range n.Backlogs {
 		sl.sum.Lag += int64(b.Lag)
 		sl.sum.Parked += int64(b.Parked)
+		sl.sum.Failing += int64(b.Failing)
+	}
+	delete(t.debts, sl)
+	if debt := debtOf(n.spec.Name, n.Backlogs); debt != (Debt{}) {
+		t.debts[sl] = debt
 	}
 	t.named[sl] = Sleeper{n.spec.Name, n.spec.ID, n.Term, sl.sum, n.Backlogs}
 	if len(t.named) < 2*maxSleepers {
 		return
 	}
 	type rank struct {
-		slot *slot
+		slot      *slot
+		owedSince int64
 		Sum
 	}
 	ranks := make([]rank, 0, len(t.named))
 	for sl, s := range t.named {
-		ranks = append(ranks, rank{sl, s.Sum})
+		r := rank{sl, math.MaxInt64, s.Sum}
+		if debt, owes := t.debts[sl]; owes {
+			r.owedSince = debt.Since.UnixMicro()
+		}
+		ranks = append(ranks, r)
 	}
-	slices.SortFunc(ranks, func(a, b rank) int { return cmp.Or(cmp.Compare(b.Parked, a.Parked), cmp.Compare(b.Lag, a.Lag)) })
+	slices.SortFunc(ranks, func(a, b rank) int {
+		return cmp.Or(cmp.Compare(a.owedSince, b.owedSince), cmp.Compare(b.Parked, a.Parked), cmp.Compare(b.Failing, a.Failing), cmp.Compare(b.Lag, a.Lag))
+	})
 	for _, r := range ranks[maxSleepers:] {
 		delete(t.named, r.slot)
 	}
@@ -68,6 +82,7 @@ func (t *tally) setVoters(sl *slot, key string) {
 func (t *tally) remove(sl *slot) {
 	sl.sum = Sum{}
 	delete(t.named, sl)
+	delete(t.debts, sl)
 	delete(t.voters, sl)
 }
 

@@ -20,7 +20,7 @@ type streamCmd struct {
 	Info     streamInfoCmd     `cmd:"" help:"What there is of a stream beside its events: first and last version, limits, metadata."`
 	Delete   streamDeleteCmd   `cmd:"" help:"Delete a stream; an append brings it back at the next version. --hard: for ever."`
 	Erase    streamEraseCmd    `cmd:"" help:"Delete a stream for ever, and take it out of every file of every node."`
-	Erased   streamErasedCmd   `cmd:"" help:"List erasures, and how far each node is with them."`
+	Erased   streamErasedCmd   `cmd:"" help:"List erasures, and how far each node and each follower is with them."`
 	Truncate streamTruncateCmd `cmd:"" help:"Cut off the events below a version."`
 	Metadata streamMetadataCmd `cmd:"" help:"Replace a stream's limits and metadata; what is left out is no limit."`
 }
@@ -146,11 +146,30 @@ type streamEraseCmd struct {
 	streamFlags
 	ExpectedVersion *int64        `help:"Erase only when this is the last version."`
 	Wait            time.Duration `help:"How long to wait for the nodes; 0: do not ask them." default:"1m"`
+	Followers       bool          `help:"Wait also for views, feeds and subscriptions, and fail unless all have followed."`
+}
+
+// followersGrace is how long stream erase waits for followers without --followers.
+const followersGrace = 5 * time.Second
+
+// unfinished returns an error unless the nodes are done, and with followers those too.
+func unfinished(res *api.ErasedResponse, stream string, followers bool) error {
+	if err := erasure.Unfinished(res, stream); err != nil || !followers {
+		return err
+	}
+	return erasure.Unfollowed(res)
 }
 
 func (c *streamEraseCmd) Run(e *env) error {
 	if c.Wait < 0 {
 		return usagef("--wait %s: it cannot be negative", c.Wait)
+	}
+	patience := erasure.Patience{Wait: c.Wait, Followers: followersGrace, Timeout: c.Timeout}
+	if c.Followers {
+		if c.Wait == 0 {
+			return usagef("--followers needs time to wait; leave out --wait 0")
+		}
+		patience.Followers = c.Wait
 	}
 	return c.with(e, func(ctx context.Context, cl *client.Client) error {
 		s := cl.Store(c.Store)
@@ -170,30 +189,36 @@ func (c *streamEraseCmd) Run(e *env) error {
 		if c.Wait == 0 {
 			return c.print(e, erased, func(w *tabwriter.Writer) { erasure.PrintBackups(w, erased.Erasure) })
 		}
-		res, err := erasure.Await(e.ctx, s, c.Stream, c.Wait, c.Timeout)
+		res, err := erasure.Await(e.ctx, s, c.Stream, patience)
 		if err != nil {
 			return err
 		}
 		return cmp.Or(c.print(e, res, func(w *tabwriter.Writer) {
 			erasure.PrintNodes(w, res.Nodes, time.Now())
+			erasure.PrintFollowers(w, res.Followers, time.Now())
 			erasure.PrintBackups(w, erased.Erasure)
-		}), erasure.Unfinished(res, c.Stream))
+		}), unfinished(res, c.Stream, c.Followers))
 	})
 }
 
 type streamErasedCmd struct {
 	clientFlags
-	Store  string        `arg:""`
-	Stream string        `arg:"" optional:"" help:"Left out: all erasures."`
-	Wait   time.Duration `help:"Wait so long for the nodes, and fail unless all are done." placeholder:"DURATION"`
+	Store     string        `arg:""`
+	Stream    string        `arg:"" optional:"" help:"Left out: all erasures."`
+	Wait      time.Duration `help:"Wait so long for the nodes, and fail unless all are done." placeholder:"DURATION"`
+	Followers bool          `help:"Fail also unless all views, feeds and subscriptions have followed; --wait waits for them too."`
 }
 
 func (c *streamErasedCmd) Run(e *env) error {
+	patience := erasure.Patience{Wait: c.Wait, Timeout: c.Timeout}
+	if c.Followers {
+		patience.Followers = c.Wait
+	}
 	return c.with(e, func(_ context.Context, cl *client.Client) error {
-		res, err := erasure.Await(e.ctx, cl.Store(c.Store), c.Stream, c.Wait, c.Timeout)
+		res, err := erasure.Await(e.ctx, cl.Store(c.Store), c.Stream, patience)
 		deleted := errors.Is(err, api.ErrStoreNotFound) || errors.Is(err, api.ErrStreamNotFound)
 		if deleted {
-			res = erasure.AwaitDeleted(e.ctx, cl, c.Store, c.Stream, c.Wait, c.Timeout)
+			res = erasure.AwaitDeleted(e.ctx, cl, c.Store, c.Stream, patience)
 		}
 		// The erasure of a deleted store says nothing of one that has its name now.
 		if res != nil && len(res.Erasures) > 0 && errors.Is(err, api.ErrStoreNotFound) {
@@ -203,10 +228,10 @@ func (c *streamErasedCmd) Run(e *env) error {
 			return err
 		}
 		err = cmp.Or(c.print(e, res, func(w *tabwriter.Writer) { erasure.PrintList(w, res, deleted) }), err)
-		if err != nil || c.Wait == 0 {
+		if err != nil || c.Wait == 0 && !c.Followers {
 			return err
 		}
-		return erasure.Unfinished(res, c.Stream)
+		return unfinished(res, c.Stream, c.Followers)
 	})
 }
 

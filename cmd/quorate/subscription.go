@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"text/tabwriter"
@@ -15,7 +16,7 @@ type subscriptionCmd struct {
 	Create subscriptionCreateCmd `cmd:"" help:"Create a durable subscription."`
 	Update subscriptionUpdateCmd `cmd:"" help:"Change the filter or settings of a subscription, which stays at its place."`
 	List   subscriptionListCmd   `cmd:"" help:"List the subscriptions of a store."`
-	Info   subscriptionInfoCmd   `cmd:"" help:"Describe a subscription: cursor, lag, parked."`
+	Info   subscriptionInfoCmd   `cmd:"" help:"Describe a subscription: cursor, lag, parked and failing events, erasures owed."`
 	Fetch  subscriptionFetchCmd  `cmd:"" help:"Get events; they come again unless they are acknowledged."`
 	Ack    subscriptionAckCmd    `cmd:"" help:"Say that events are processed."`
 	Nack   subscriptionNackCmd   `cmd:"" help:"Say that events were not processed: again, later, or park them."`
@@ -196,12 +197,30 @@ func (c *subscriptionListCmd) Run(e *env) error {
 			return err
 		}
 		return c.print(e, list, func(w *tabwriter.Writer) {
-			fmt.Fprintln(w, "SUBSCRIPTION\tCURSOR\tLAG\tACKED\tPARKED\tDELIVERS TO\tDESCRIPTION")
+			fmt.Fprintln(w, "SUBSCRIPTION\tCURSOR\tLAG\tACKED\tPARKED\tFAILING\tERASURES OWED\tDELIVERS TO\tDESCRIPTION")
 			for _, s := range list {
-				fmt.Fprintf(w, "%s\t%d\t%d\t%d\t%d\t%s\t%s\n", s.Name, s.Cursor, s.Lag, s.Acked, s.Parked, shell.Cell(s.Config.DeliverSubject), shell.Cell(s.Config.Description))
+				fmt.Fprintf(w, "%s\t%d\t%d\t%d\t%d\t%d\t%s\t%s\t%s\n", s.Name, s.Cursor, s.Lag, s.Acked, s.Parked, s.Failing, erasuresOwed(&s),
+					shell.Cell(s.Config.DeliverSubject), shell.Cell(s.Config.Description))
 			}
 		})
 	})
+}
+
+// erasuresOwed is a number only for a follower of erasures.
+func erasuresOwed(s *api.SubscriptionInfo) string {
+	if s.Erasures == api.FollowerDone || s.Erasures == api.FollowerOwing {
+		return fmt.Sprint(s.ErasuresOwed)
+	}
+	return cmp.Or(s.Erasures, "-")
+}
+
+func showErasuresOwed(w *tabwriter.Writer, s *api.SubscriptionInfo) {
+	switch {
+	case s.ErasuresOwed > 0:
+		fmt.Fprintf(w, "erasures owed\t%d, since %s UTC\n", s.ErasuresOwed, s.ErasuresOwedSince.Format(time.DateTime))
+	case s.Erasures != "":
+		fmt.Fprintf(w, "erasures owed\t%s\n", erasuresOwed(s))
+	}
 }
 
 type subscriptionInfoCmd struct{ subscriptionFlags }
@@ -219,6 +238,7 @@ func (c *subscriptionInfoCmd) Run(e *env) error {
 func showSubscription(w *tabwriter.Writer, res *api.SubscriptionResponse) {
 	if res.Config.View {
 		fmt.Fprintf(w, "view\t%s of %s\ncursor\t%d\nlag\t%d\nparked\t%d\n", res.Name, res.Store, res.Cursor, res.Lag, res.Parked)
+		showErasuresOwed(w, &res.SubscriptionInfo)
 		return
 	}
 	fmt.Fprintf(w, "subscription\t%s of %s\n", res.Name, res.Store)
@@ -227,6 +247,8 @@ func showSubscription(w *tabwriter.Writer, res *api.SubscriptionResponse) {
 	fmt.Fprintf(w, "lag\t%d\n", res.Lag)
 	fmt.Fprintf(w, "acknowledged\t%d\n", res.Acked)
 	fmt.Fprintf(w, "parked\t%d\n", res.Parked)
+	fmt.Fprintf(w, "failing\t%d\n", res.Failing)
+	showErasuresOwed(w, &res.SubscriptionInfo)
 	if res.Postponed > 0 {
 		fmt.Fprintf(w, "postponed\t%d; the first is due at %s UTC\n", res.Postponed, res.NextDue.Format(time.DateTime))
 	}

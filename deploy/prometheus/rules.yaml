@@ -158,6 +158,24 @@ groups:
           summary: "Subscription {{ $labels.subscription }} of store {{ $labels.store }} has given up {{ $value }} events: repair its consumer, then replay them."
           runbook_url: https://github.com/quorate/quorate/blob/main/docs/metrics.md#do-consumers-keep-up
 
+      - alert: QuorateEventsFailing
+        expr: max by (job, cluster, store, subscription) (quorate_subscription_failing_events) > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $value }} events of subscription {{ $labels.subscription }} of store {{ $labels.store }} have failed and are still owed: repair its consumer or receiver before they are parked."
+          runbook_url: https://github.com/quorate/quorate/blob/main/docs/metrics.md#do-consumers-keep-up
+
+      - alert: QuorateErasureOwed
+        expr: max by (job, cluster, store, subscription) (quorate_subscription_erasure_owed_seconds) > 3600
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.subscription }} of store {{ $labels.store }} has owed an erasure for {{ $value | humanizeDuration }}, and may still have the data: start or repair it, or delete its subscription if it is out of use."
+          runbook_url: https://github.com/quorate/quorate/blob/main/docs/metrics.md#do-consumers-keep-up
+
       - alert: QuorateSubscriptionFallsBehind
         expr: quorate_subscription_lag_events > 1000 and deriv(quorate_subscription_lag_events[30m]) > 0
         for: 30m

@@ -33,6 +33,9 @@ tests:
       - {series: 'quorate_errors_total{job="quorate", instance="n1", name="no_leader"}', values: "0+60x720"}
       - {series: 'quorate_errors_total{job="quorate", instance="n1", name="wrong_expected_version"}', values: "0+60x720"}
       - {series: 'quorate_subscription_parked_events{job="quorate", instance="n1", store="orders", subscription="mail"}', values: "2x720"}
+      - {series: 'quorate_subscription_failing_events{job="quorate", instance="n1", store="orders", subscription="mail"}', values: "3x715"}
+      - {series: 'quorate_subscription_failing_events{job="quorate", instance="n2", store="orders", subscription="mail"}', values: "_x716 3x4"}
+      - {series: 'quorate_subscription_erasure_owed_seconds{job="quorate", instance="n1", store="orders", subscription="mail"}', values: "0+60x720"}
       - {series: 'quorate_subscription_lag_events{job="quorate", instance="n1", store="orders", subscription="mail"}', values: "0+100x720"}
       - {series: 'quorate_slow_consumers_total{job="quorate", instance="n1"}', values: "0+1x720"}
       - {series: 'quorate_transport_refused_connections_total{job="quorate", instance="n1"}', values: "0+1x720"}
@@ -62,6 +65,8 @@ tests:
           - {labels: '{alertname="QuorateErrors", instance="n1"}', value: 1}
           - {labels: '{alertname="QuorateLeadersMove", instance="n1"}', value: 1}
           - {labels: '{alertname="QuorateEventsParked", instance="n1"}', value: 1}
+          - {labels: '{alertname="QuorateEventsFailing"}', value: 1}
+          - {labels: '{alertname="QuorateErasureOwed"}', value: 1}
           - {labels: '{alertname="QuorateSubscriptionFallsBehind", instance="n1"}', value: 1}
           - {labels: '{alertname="QuorateClientsCut", instance="n1"}', value: 1}
           - {labels: '{alertname="QuorateStrangers", instance="n1"}', value: 1}
@@ -95,6 +100,8 @@ tests:
       - {series: 'quorate_errors_total{job="quorate", instance="n1", name="wrong_expected_version"}', values: "0+600x720"}
       - {series: 'quorate_errors_total{job="quorate", instance="n1", name="no_leader"}', values: "0x300 20x420"}
       - {series: 'quorate_subscription_parked_events{job="quorate", instance="n1", store="orders", subscription="mail"}', values: "0x720"}
+      - {series: 'quorate_subscription_failing_events{job="quorate", instance="n1", store="orders", subscription="mail"}', values: "0x295 3x10 0x413"}
+      - {series: 'quorate_subscription_erasure_owed_seconds{job="quorate", instance="n1", store="orders", subscription="mail"}', values: "0x255 0+60x55 0x408"}
       - {series: 'quorate_subscription_lag_events{job="quorate", instance="n1", store="orders", subscription="mail"}', values: "90000-100x720"}
       - {series: 'quorate_slow_consumers_total{job="quorate", instance="n1"}', values: "5x720"}
       - {series: 'quorate_transport_refused_connections_total{job="quorate", instance="n1"}', values: "5x720"}

@@ -6,6 +6,8 @@ type Backlog struct {
 	Lag          uint64 `json:"lag,omitempty"` // events behind its floor, selected or not
 	Parked       uint64 `json:"parked,omitempty"`
 	Postponed    uint64 `json:"postponed,omitempty"`
+	Failing      uint64 `json:"failing,omitempty"`
+	OwedSince    int64  `json:"owed_since,omitempty"` // of erasures, in Unix microseconds; 0: it owes none
 	InFlight     int    `json:"-"`
 }
 
@@ -14,13 +16,16 @@ func (s *Service) Backlogs() ([]Backlog, error) {
 	if !s.Delivers() {
 		return nil, nil
 	}
-	found, last, err := s.replica.Machine.Backlogs()
+	found, last, err := s.replica.Machine.Backlogs(s.replica.Stamp())
 	if err != nil {
 		return nil, err
 	}
 	list := make([]Backlog, len(found))
 	for i, b := range found {
-		list[i] = Backlog{Subscription: b.Name, Lag: last - min(b.Floor, last), Parked: b.Parked, Postponed: b.Postponed}
+		list[i] = Backlog{Subscription: b.Name, Lag: last - min(b.Floor, last), Parked: b.Parked, Postponed: b.Postponed, Failing: b.Failing}
+		if !b.OwedSince.IsZero() {
+			list[i].OwedSince = b.OwedSince.UnixMicro()
+		}
 		if w, _ := s.dispatcher.find(b.Name); w != nil {
 			list[i].InFlight = int(w.inFlight.Load())
 		}

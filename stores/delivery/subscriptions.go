@@ -35,8 +35,9 @@ func (s *Service) CreateSubscription(name string, config api.SubscriptionConfig,
 		if config.DeliverSubject != "" {
 			s.dispatcher.start(name)
 		}
+		info, _ := s.subscriptionInfo(&v.Subscription) // the change is written, whatever a read says
 		return &api.SubscriptionCreateResponse{
-			Reply: api.Reply{Type: api.TypeSubscriptionCreate}, Store: s.replica.Name(), Created: v.Created, SubscriptionInfo: s.subscriptionInfo(&v.Subscription),
+			Reply: api.Reply{Type: api.TypeSubscriptionCreate}, Store: s.replica.Name(), Created: v.Created, SubscriptionInfo: info,
 		}
 	}, done)
 }
@@ -90,8 +91,9 @@ func (s *Service) UpdateSubscription(name string, r api.SubscriptionUpdateReques
 		if v.Config.DeliverSubject != "" {
 			s.dispatcher.start(name)
 		}
+		info, _ := s.subscriptionInfo(&v.Subscription) // the change is written, whatever a read says
 		return &api.SubscriptionUpdateResponse{
-			Reply: api.Reply{Type: api.TypeSubscriptionUpdate}, Store: s.replica.Name(), Changed: v.Changed, SubscriptionInfo: s.subscriptionInfo(&v.Subscription),
+			Reply: api.Reply{Type: api.TypeSubscriptionUpdate}, Store: s.replica.Name(), Changed: v.Changed, SubscriptionInfo: info,
 		}
 	}, done)
 }
@@ -298,10 +300,13 @@ func (s *Service) ackResponse(name string, n int, cursor uint64) *api.Subscripti
 	return &api.SubscriptionAckResponse{Reply: api.Reply{Type: api.TypeSubscriptionAck}, Store: s.replica.Name(), Subscription: name, Done: n, Cursor: cursor}
 }
 
-func (s *Service) subscriptionInfo(sub *fsm.Subscription) api.SubscriptionInfo {
+// subscriptionInfo describes the subscription. With an error, only what it owes is missing.
+func (s *Service) subscriptionInfo(sub *fsm.Subscription) (api.SubscriptionInfo, error) {
+	owed, err := s.replica.Machine.Owed(sub.Name, s.replica.Stamp())
 	info := api.SubscriptionInfo{
 		Name: sub.Name, ID: sub.ID, Config: sub.Config, Created: sub.Created, Cursor: sub.Floor, Lag: sub.LastPosition - min(sub.Floor, sub.LastPosition), Parked: sub.Parked, Acked: sub.Acked,
-		Postponed: sub.Postponed, NextDue: dueTime(sub.NextDue),
+		Postponed: sub.Postponed, NextDue: dueTime(sub.NextDue), Failing: owed.Failing,
+		Erasures: owed.Follower.State, ErasuresOwed: owed.Erasures, ErasuresOwedSince: owed.Follower.Since,
 	}
 	if w, serving := s.dispatcher.find(sub.Name); serving {
 		info.InFlight, info.Waiting = new(int), new(int)
@@ -309,7 +314,7 @@ func (s *Service) subscriptionInfo(sub *fsm.Subscription) api.SubscriptionInfo {
 			*info.InFlight, *info.Waiting = int(w.inFlight.Load()), int(w.waiting.Load())
 		}
 	}
-	return info
+	return info, err
 }
 
 // Subscription describes one subscription.
@@ -324,7 +329,11 @@ func (s *Service) Subscription(ctx context.Context, name string, o api.ReadOptio
 	if sub == nil {
 		return nil, api.ErrSubscriptionNotFound.With("store %s has no subscription %s; create it with write.subscription.create.%s", s.replica.Name(), name, name)
 	}
-	return &api.SubscriptionResponse{Reply: api.Reply{Type: api.TypeSubscription}, Store: s.replica.Name(), SubscriptionInfo: s.subscriptionInfo(sub), Applied: applied}, nil
+	info, err := s.subscriptionInfo(sub)
+	if err != nil {
+		return nil, s.replica.APIError(err)
+	}
+	return &api.SubscriptionResponse{Reply: api.Reply{Type: api.TypeSubscription}, Store: s.replica.Name(), SubscriptionInfo: info, Applied: applied}, nil
 }
 
 // Subscriptions lists the subscriptions in name order.
@@ -338,7 +347,11 @@ func (s *Service) Subscriptions(ctx context.Context, o api.ReadOptions) (*api.Su
 	}
 	res := &api.SubscriptionsResponse{Reply: api.Reply{Type: api.TypeSubscriptions}, Store: s.replica.Name(), Subscriptions: []api.SubscriptionInfo{}, Applied: applied}
 	for i := range list {
-		res.Subscriptions = append(res.Subscriptions, s.subscriptionInfo(&list[i]))
+		info, err := s.subscriptionInfo(&list[i])
+		if err != nil {
+			return nil, s.replica.APIError(err)
+		}
+		res.Subscriptions = append(res.Subscriptions, info)
 	}
 	return res, nil
 }

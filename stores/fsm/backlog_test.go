@@ -11,7 +11,7 @@ import (
 func TestBacklogs(t *testing.T) {
 	f := openNew(t)
 	f.cfg.OnDirty = func() {}
-	if list, _, err := f.Backlogs(); err != nil || list != nil {
+	if list, _, err := f.Backlogs(0); err != nil || list != nil {
 		t.Fatalf("an empty store: %v, %v", list, err)
 	}
 	f.ApplyBatch([]*raft.Log{
@@ -20,7 +20,7 @@ func TestBacklogs(t *testing.T) {
 	})
 	want := []Backlog{{Name: "mail", Floor: 1}}
 	uses := f.Uses()
-	list, last, err := f.Backlogs()
+	list, last, err := f.Backlogs(0)
 	if err != nil || last != 2 || !slices.Equal(list, want) {
 		t.Errorf("%v behind %d, %v; want %v behind 2", list, last, err, want)
 	}

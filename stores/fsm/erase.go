@@ -18,7 +18,7 @@ import (
 // Erasures are numbered, and listed under keys that api.Erasure.Key draws. A restore may number them
 // anew, so no backup has how far subscriptions have followed them:
 //
-//	f name  the last erasure that the subscription has acknowledged (uvarint)
+//	f name  the last erasure that the subscription has acknowledged (uvarint); no key: it follows none
 const (
 	keyErasure  = 'e'
 	keyFollowed = 'f'

@@ -151,7 +151,7 @@ func (f *FSM) acquireUncounted() (release func(), err error) {
 	return f.file.RUnlock, nil
 }
 
-// Uses counts how often the file was needed. While it stays the same, so do Info and Backlogs.
+// Uses counts how often the file was needed. While it stays the same, so does Info.
 func (f *FSM) Uses() uint64 { return f.uses.Load() }
 
 // stateFile is an open file.

@@ -148,11 +148,13 @@ type Backlog struct {
 	Floor     uint64 // see Progress
 	Parked    uint64
 	Postponed uint64
+	Failing   uint64
+	OwedSince time.Time // of erasures; zero: it owes none
 }
 
 // Backlogs lists the subscriptions in name order. Like Info it is for those who look at every
-// machine now and then. last is the position of the last event.
-func (f *FSM) Backlogs() (list []Backlog, last uint64, err error) {
+// machine now and then. now is in Unix microseconds. last is the position of the last event.
+func (f *FSM) Backlogs(now int64) (list []Backlog, last uint64, err error) {
 	if !f.MayHaveSubscriptions() {
 		return nil, f.LastPosition(), nil
 	}
@@ -165,9 +167,11 @@ func (f *FSM) Backlogs() (list []Backlog, last uint64, err error) {
 		last = v.st.position
 		return v.scan(subscriptionKey(""), "", func(key string, _ []byte) (bool, error) {
 			found, err := v.subscription(key[1:])
-			if found != nil {
-				list = append(list, Backlog{found.Name, found.Floor, found.Parked, found.Postponed})
+			if found == nil || err != nil {
+				return true, err
 			}
+			owed, err := v.owed(found, now)
+			list = append(list, Backlog{found.Name, found.Floor, found.Parked, found.Postponed, owed.Failing, owed.Follower.Since})
 			return true, err
 		})
 	})
@@ -193,6 +197,9 @@ func (f *FSM) Outcomes(e *api.Event) (list []api.Delivery, err error) {
 
 func (v *view) outcome(s *Subscription, e *api.Event) (api.Delivery, error) {
 	d := api.Delivery{Subscription: s.Name, Position: e.Position, Stream: e.Stream, State: s.stateOf(e), View: s.Config.View}
+	if d.View && d.State == api.DeliveryDone {
+		d.ViewParked = s.Parked
+	}
 	if i := slices.IndexFunc(s.Attempts, func(a Attempt) bool { return a.Position == e.Position }); i >= 0 {
 		d.Attempts = s.Attempts[i].N
 	}

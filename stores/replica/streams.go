@@ -122,8 +122,8 @@ func (s *writer) AckErased(name string, r api.ErasedAckRequest, done Done) *api.
 		return err
 	}
 	view := s.Leadership()
-	if last := s.Machine.Gone().Erasures; r.UpTo == 0 || r.UpTo > last || r.Incarnation != 0 && r.Incarnation != s.spec.Incarnation {
-		return s.Refuse(view, api.ErrBadRequest.With("store %s is incarnation %d and has %d erasures; give up_to the number of one that read.erased lists", s.Name(), s.spec.Incarnation, last), done)
+	if last := s.Machine.Gone().Erasures; r.UpTo > last || r.Incarnation != 0 && r.Incarnation != s.spec.Incarnation {
+		return s.Refuse(view, api.ErrBadRequest.With("store %s is incarnation %d and has %d erasures; give up_to the number of one that read.erased lists, or 0", s.Name(), s.spec.Incarnation, last), done)
 	}
 	return s.Change(&fsm.ErasedAck{Name: name, UpTo: r.UpTo}, func(upTo any) any {
 		return &api.ErasedAckResponse{Reply: api.Reply{Type: api.TypeErasedAck}, Store: s.Name(), UpTo: upTo.(uint64)}

@@ -14,6 +14,7 @@ func (s *writer) ReportView(name string, r api.ViewRequest, done Done) *api.Erro
 		return s.Refuse(s.Leadership(), s.unknownPosition(r.Position, r.Incarnation), done)
 	}
 	return s.Change(&fsm.ViewReport{Name: name, Time: s.Stamp(), Position: r.Position, Parked: r.Parked}, func(lag any) any {
-		return &api.ViewResponse{Reply: api.Reply{Type: api.TypeView}, Store: s.Name(), View: name, Lag: lag.(uint64)}
+		owed, _ := s.Machine.Owed(name, 0) // the report is written, whatever this read says
+		return &api.ViewResponse{Reply: api.Reply{Type: api.TypeView}, Store: s.Name(), View: name, Lag: lag.(uint64), Erasures: owed.Follower.State}
 	}, done)
 }

@@ -8,9 +8,10 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// worstFirst puts subscriptions with parked events first, then those that are furthest behind.
+// worstFirst puts subscriptions first that owe erasures, then those with parked events, those with
+// failing events, and those that are furthest behind.
 func worstFirst(a, b api.SubscriptionInfo) int {
-	return cmp.Or(cmp.Compare(b.Parked, a.Parked), cmp.Compare(b.Lag, a.Lag))
+	return cmp.Or(cmp.Compare(b.ErasuresOwed, a.ErasuresOwed), cmp.Compare(b.Parked, a.Parked), cmp.Compare(b.Failing, a.Failing), cmp.Compare(b.Lag, a.Lag))
 }
 
 // openLed is openStore for a page that needs the store's leader.

@@ -44,11 +44,14 @@ var (
 	descSubscriptions = describe("subscriptions", "Subscriptions of the stores that this node leads.")
 	descAllLag        = describe("subscriptions_lag_events", "Events between the subscriptions of the stores that this node leads and the ends of their stores.")
 	descAllParked     = describe("subscriptions_parked_events", "Parked events of the subscriptions of the stores that this node leads.")
+	descAllFailing    = describe("subscriptions_failing_events", "Failing events of the subscriptions of the stores that this node leads.")
 	descAllInFlight   = describe("subscriptions_in_flight_events", "Events that consumers have and have not acknowledged, of the stores that this node leads.")
 
 	descLag       = describe("subscription_lag_events", "Events between the subscription and the end of its store, on the node that leads the store.", "store", "subscription")
 	descParked    = describe("subscription_parked_events", "Events that the subscription has given up, on the node that leads the store.", "store", "subscription")
 	descPostponed = describe("subscription_postponed_events", "Events that the subscription has postponed, on the node that leads the store.", "store", "subscription")
+	descFailing   = describe("subscription_failing_events", "Events whose delivery has failed and that are still owed, on the node that leads the store.", "store", "subscription")
+	descOwedFor   = describe("subscription_erasure_owed_seconds", "How long the subscription has owed the oldest erasure that it has not followed, or 0, on the node that leads the store.", "store", "subscription")
 	descInFlight  = describe("subscription_in_flight_events", "Events that consumers have and have not acknowledged, on the node that leads the store.", "store", "subscription")
 )
 
@@ -110,7 +113,7 @@ func (c *collector) collectStores(out sink, open []*stores.Store, vitals *Vitals
 	for _, v := range worstFirst(views, maxStores, compareStores) {
 		v.collect(out)
 	}
-	collectBacklogs(out, backlogs, collectSleepers(out, views, vitals.Sleepers, stranded), vitals.Sleeping)
+	collectBacklogs(out, backlogs, collectSleepers(out, views, vitals.Sleepers, stranded), vitals.Sleeping, now)
 }
 
 // collectSleepers gives stores that sleep the series that are left, first those that cannot wake. It
@@ -174,23 +177,35 @@ func (v *storeView) collect(out sink) {
 	}
 }
 
-func collectBacklogs(out sink, list, asleep []backlog, sleeping stores.Sum) {
-	lag, parked, inFlight := float64(sleeping.Lag), float64(sleeping.Parked), 0.0
+func collectBacklogs(out sink, list, asleep []backlog, sleeping stores.Sum, now time.Time) {
+	lag, parked, failing, inFlight := float64(sleeping.Lag), float64(sleeping.Parked), float64(sleeping.Failing), 0.0
 	for _, b := range list {
 		lag += float64(b.Lag)
 		parked += float64(b.Parked)
+		failing += float64(b.Failing)
 		inFlight += float64(b.InFlight)
 	}
 	out.gauge(descSubscriptions, float64(len(list))+float64(sleeping.Subscriptions))
 	out.gauge(descAllLag, lag)
 	out.gauge(descAllParked, parked)
+	out.gauge(descAllFailing, failing)
 	out.gauge(descAllInFlight, inFlight)
 	for _, b := range worstFirst(append(list, asleep...), maxSubscriptions, compareBacklogs) {
 		out.gauge(descLag, float64(b.Lag), b.store, b.Subscription)
 		out.gauge(descParked, float64(b.Parked), b.store, b.Subscription)
 		out.gauge(descPostponed, float64(b.Postponed), b.store, b.Subscription)
+		out.gauge(descFailing, float64(b.Failing), b.store, b.Subscription)
+		out.gauge(descOwedFor, b.owedFor(now).Seconds(), b.store, b.Subscription)
 		out.gauge(descInFlight, float64(b.InFlight), b.store, b.Subscription)
 	}
+}
+
+// owedFor returns how long the subscription has owed an erasure, or 0.
+func (b *backlog) owedFor(now time.Time) time.Duration {
+	if b.OwedSince == 0 {
+		return 0
+	}
+	return max(now.Sub(time.UnixMicro(b.OwedSince)), 0)
 }
 
 // worstFirst returns the first n of the list in the order of compare, or all when there are no more.
@@ -211,10 +226,13 @@ func compareStores(a, b storeView) int {
 	)
 }
 
-// compareBacklogs puts subscriptions with parked events first, then those that are furthest behind.
+// compareBacklogs puts subscriptions first that have owed erasures for longest, then those with parked
+// events, those with failing events, and those that are furthest behind.
 func compareBacklogs(a, b backlog) int {
 	return cmp.Or(
-		cmp.Compare(min(b.Parked, 1), min(a.Parked, 1)), cmp.Compare(b.Lag, a.Lag), cmp.Compare(b.InFlight, a.InFlight),
+		cmp.Compare(cmp.Or(a.OwedSince, math.MaxInt64), cmp.Or(b.OwedSince, math.MaxInt64)),
+		cmp.Compare(min(b.Parked, 1), min(a.Parked, 1)), cmp.Compare(min(b.Failing, 1), min(a.Failing, 1)),
+		cmp.Compare(b.Lag, a.Lag), cmp.Compare(b.InFlight, a.InFlight),
 		strings.Compare(a.store, b.store), strings.Compare(a.Subscription, b.Subscription),
 	)
 }

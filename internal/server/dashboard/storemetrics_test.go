@@ -66,11 +66,12 @@ func TestAWakeIsNoLoss(t *testing.T) {
 
 func TestWorstBacklogsFirst(t *testing.T) {
 	list := []backlog{{"a", delivery.Backlog{Subscription: "idle"}}, {"b", delivery.Backlog{Lag: 10}}, {"c", delivery.Backlog{Lag: 3, Parked: 1}}, {"d", delivery.Backlog{Lag: 20}}, {"e", delivery.Backlog{Parked: 7}}}
+	list = append(list, backlog{"f", delivery.Backlog{Failing: 1}}, backlog{"g", delivery.Backlog{OwedSince: 9}}, backlog{"h", delivery.Backlog{OwedSince: 5}})
 	got := ""
-	for _, b := range worstFirst(list, 4, compareBacklogs) {
+	for _, b := range worstFirst(list, 7, compareBacklogs) {
 		got += b.store
 	}
-	if got != "cedb" {
-		t.Errorf("got %s, want cedb", got)
+	if got != "hgcefdb" {
+		t.Errorf("got %s, want hgcefdb", got)
 	}
 }

@@ -50,6 +50,9 @@ func (n *Node) startOverview() error {
 			reach.look()
 			f := overview.Facts{Started: started, Behind: n.stores.Lagging(), Trouble: n.directory.Trouble(), Differing: n.stores.Differing(), Full: n.stores.DataDisk.Full()}
 			f.Owed = n.stores.Owed()
+			for _, debt := range n.stores.Debts() {
+				f.Debts = append(f.Debts, overview.Debt(debt))
+			}
 			f.Hub, f.HubSince = n.bus.Hub.Lost()
 			f.Free, f.Total = n.stores.Space()
 			_, f.Copying = n.stores.Replicas()

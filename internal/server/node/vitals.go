@@ -44,6 +44,7 @@ func (n *Node) tallySleepers(m *stores.Manager, v *dashboard.Vitals) {
 		all.Events, all.DiskBytes = all.Events+sum.Events, all.DiskBytes+sum.DiskBytes
 		if charge(id) != overview.NoCharge {
 			all.Subscriptions, all.Lag, all.Parked = all.Subscriptions+sum.Subscriptions, all.Lag+sum.Lag, all.Parked+sum.Parked
+			all.Failing += sum.Failing
 		}
 		if charge(id) == overview.IsHome {
 			v.Homes++

@@ -27,6 +27,7 @@ var Thresholds = map[string]float64{
 	api.AlertTrouble:         30,         // seconds
 	api.AlertHub:             60,         // seconds
 	api.AlertBackup:          1.5,        // times the interval in which backups are expected
+	api.AlertErasure:         3600,       // seconds
 	api.AlertVerification:    1.5,        // times the interval of the patrol
 	api.AlertClocks:          10,         // seconds that a clock is off
 	api.AlertCertificate:     14 * 86400, // seconds that are left
@@ -165,7 +166,7 @@ func (s *Situation) silent(kind, node string) bool {
 
 // aboutStores reports whether there is one problem of the kind, whichever stores it is about.
 func aboutStores(kind string) bool {
-	return slices.Contains([]string{api.AlertNoLeader, api.AlertUnderReplicated, api.AlertMigration, api.AlertVersions, api.AlertDiffering, api.AlertBackup}, kind)
+	return slices.Contains([]string{api.AlertNoLeader, api.AlertUnderReplicated, api.AlertMigration, api.AlertVersions, api.AlertDiffering, api.AlertBackup, api.AlertErasure}, kind)
 }
 
 func sameThing(a, b api.Alert) bool {

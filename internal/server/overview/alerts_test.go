@@ -54,6 +54,10 @@ func TestAlerts(t *testing.T) {
 				{Store: "weekly", EveryMS: 7 * day, Since: noon.AddDate(0, 0, -8)},
 			}
 		}, 0, "store orders has had no good backup"},
+		api.AlertErasure: {func(s *Situation) {
+			s.Facts["n1"] = Facts{Debts: []Debt{{"orders", "crm", noon.Add(-2 * time.Hour)}, {"young", "crm", noon.Add(-time.Minute)}}}
+			s.Facts["n2"] = Facts{Debts: []Debt{{"orders", "crm", noon.Add(-2 * time.Hour)}}}
+		}, sureAfter, "crm of store orders has owed an erasure"},
 		api.AlertVerification: {func(s *Situation) {
 			const day = 86400_000
 			s.Nodes[0].Verified = noon.AddDate(-1, 0, 0) // it has no patrol

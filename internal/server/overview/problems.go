@@ -100,6 +100,7 @@ func (s *Situation) Problems() (all []Problem) {
 	if s.Watched != nil {
 		s.watched(add, measured)
 		s.backups(add, measured)
+		s.debts(add)
 		s.patrols(add, measured)
 	}
 	for _, a := range s.Raised {
@@ -349,6 +350,34 @@ func (s *Situation) backups(add adder, measured func(*Problem, float64)) {
 			worst.Store, worst.Since.UTC().Format(time.DateTime), worst.Every())
 		measured(add(api.AlertBackup, "", late, text, ""), worst.Intervals(s.Now))
 	}
+}
+
+// debts finds the stores in which an erasure has been owed for too long. The problem is not exact:
+// after a restore, a view owes old erasures for a moment.
+func (s *Situation) debts(add adder) {
+	var late []Debt
+	for _, n := range s.Nodes {
+		for _, d := range s.Facts[n.Name].Debts {
+			if n.Up && s.Now.Sub(d.Since).Seconds() >= s.Limits[api.AlertErasure] {
+				late = append(late, d)
+			}
+		}
+	}
+	if len(late) == 0 {
+		return
+	}
+	slices.SortFunc(late, func(a, b Debt) int { return cmp.Or(a.Since.Compare(b.Since), cmp.Compare(a.Store, b.Store)) })
+	var stores []string
+	for _, d := range late {
+		if !slices.Contains(stores, d.Store) {
+			stores = append(stores, d.Store)
+		}
+	}
+	worst := late[0]
+	text := fmt.Sprintf("%s of store %s has owed an erasure since %s UTC, and may still have the data: start or repair it, or delete its subscription if it is out of use. To list the followers:",
+		worst.Subscription, worst.Store, worst.Since.UTC().Format(time.DateTime))
+	p := add(api.AlertErasure, "", stores, text, "quorate stream erased "+worst.Store)
+	p.Since, p.lasts = worst.Since, sureAfter
 }
 
 // patrols finds the nodes with a replica that has gone unverified for too long.

@@ -42,6 +42,14 @@ type Facts struct {
 	Certificates []Certificate       `json:"certificates,omitempty"` // that it shows others, or trusts
 	Hub          string              `json:"hub,omitempty"`          // why it has no connection to the hub
 	HubSince     time.Time           `json:"hub_since,omitzero"`
+	Debts        []Debt              `json:"debts,omitempty"` // the oldest of its stores
+}
+
+// Debt names the follower that has owed an erasure for longest in its store.
+type Debt struct {
+	Store        string    `json:"store"`
+	Subscription string    `json:"subscription"`
+	Since        time.Time `json:"since"`
 }
 
 // Certificate is one that ends.

@@ -33,6 +33,7 @@ var titles = []struct{ kind, text string }{
 	{api.AlertCertificate, "A certificate ends soon on %"},
 	{api.AlertHub, "No connection to the hub from %"},
 	{api.AlertBackup, "* whose backup is late"},
+	{api.AlertErasure, "* with erasures that were not followed"},
 	{api.AlertVerification, "Verification is overdue on %"},
 	{api.AlertMigration, "* whose leaderships move often"},
 	{api.AlertConcentration, "Too many leaderships on %"},

@@ -1,4 +1,5 @@
-// Package erasure waits for the nodes to scrub an erased stream, and says in words how far they are.
+// Package erasure waits for the nodes to scrub an erased stream and for its followers, and says in
+// words how far they are.
 package erasure
 
 import (
@@ -18,16 +19,23 @@ import (
 
 const askAgain = 250 * time.Millisecond
 
-// Await asks until no node is at work any more, or wait has passed. Each request has timeout. Without
-// a stream it is about all erasures of the store.
-func Await(ctx context.Context, s *client.Store, stream string, wait, timeout time.Duration) (*api.ErasedResponse, error) {
-	return await(ctx, s, api.ErasedRequest{Stream: stream}, wait, timeout)
+// Patience is how long Await waits.
+type Patience struct {
+	Wait      time.Duration // in all
+	Followers time.Duration // of that for followers that are owing, once no node is at work
+	Timeout   time.Duration // for each request
+}
+
+// Await asks until no node is at work and no follower is owing, or its patience ends. Without a
+// stream it is about all erasures of the store.
+func Await(ctx context.Context, s *client.Store, stream string, p Patience) (*api.ErasedResponse, error) {
+	return await(ctx, s, api.ErasedRequest{Stream: stream}, p)
 }
 
 // AwaitDeleted is Await of the newest deleted store of the name that has such an erasure, or else
 // of one that may have had it. It returns nil if the nodes know of none.
-func AwaitDeleted(ctx context.Context, cl *client.Client, store, stream string, wait, timeout time.Duration) (found *api.ErasedResponse) {
-	ask, cancel := context.WithTimeout(ctx, timeout)
+func AwaitDeleted(ctx context.Context, cl *client.Client, store, stream string, p Patience) (found *api.ErasedResponse) {
+	ask, cancel := context.WithTimeout(ctx, p.Timeout)
 	defer cancel()
 	history, err := cl.StoreHistory(ask, store, api.ConfigHistoryRequest{Backward: true})
 	if err != nil {
@@ -37,7 +45,7 @@ func AwaitDeleted(ctx context.Context, cl *client.Client, store, stream string, 
 		if change.Kind != "deleted" {
 			continue
 		}
-		res, err := await(ctx, cl.Store(store), api.ErasedRequest{Stream: stream, Deleted: change.Incarnation}, wait, timeout)
+		res, err := await(ctx, cl.Store(store), api.ErasedRequest{Stream: stream, Deleted: change.Incarnation}, p)
 		if err == nil && len(res.Erasures) > 0 {
 			return res
 		}
@@ -48,15 +56,16 @@ func AwaitDeleted(ctx context.Context, cl *client.Client, store, stream string, 
 	return found
 }
 
-func await(ctx context.Context, s *client.Store, r api.ErasedRequest, wait, timeout time.Duration) (*api.ErasedResponse, error) {
+func await(ctx context.Context, s *client.Store, r api.ErasedRequest, p Patience) (*api.ErasedResponse, error) {
 	ask := func(r api.ErasedRequest) (*api.ErasedResponse, error) {
-		ctx, cancel := context.WithTimeout(ctx, timeout)
+		ctx, cancel := context.WithTimeout(ctx, p.Timeout)
 		defer cancel()
 		return s.Erased(ctx, r)
 	}
 	var before []api.Erasure
 	r.Limit = api.MaxErasures
-	for end := time.Now().Add(wait); ; {
+	var nodesDone time.Time
+	for end := time.Now().Add(p.Wait); ; {
 		res, err := ask(r)
 		if err != nil {
 			return nil, err
@@ -66,14 +75,17 @@ func await(ctx context.Context, s *client.Store, r api.ErasedRequest, wait, time
 			continue
 		}
 		working := slices.ContainsFunc(res.Nodes, func(n api.ErasureNode) bool { return n.State == api.ErasurePending })
-		if !working || time.Now().After(end) || watch.Pause(ctx, askAgain) != nil {
+		if !working && nodesDone.IsZero() {
+			nodesDone = time.Now()
+		}
+		if working = working || owing(res) && time.Since(nodesDone) < p.Followers; !working || time.Now().After(end) || watch.Pause(ctx, askAgain) != nil {
 			res.Erasures = slices.Insert(res.Erasures, 0, before...)
 			return res, nil
 		}
 	}
 }
 
-// PrintList writes a store's erasures, and how far the nodes are with them.
+// PrintList writes a store's erasures, and how far nodes and followers are with them.
 func PrintList(w io.Writer, res *api.ErasedResponse, deleted bool) {
 	if deleted {
 		fmt.Fprintf(w, "Incarnation %d of %s is deleted. Its files are in removed/ of the nodes.\n", res.Incarnation, res.Store)
@@ -91,6 +103,7 @@ func PrintList(w io.Writer, res *api.ErasedResponse, deleted bool) {
 		fmt.Fprintln(w)
 	}
 	PrintNodes(w, res.Nodes, time.Now())
+	PrintFollowers(w, res.Followers, time.Now())
 }
 
 // PrintNodes writes a line for each node, with a tab behind its name.

@@ -1,0 +1,50 @@
+package erasure
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/quorate/quorate/api"
+)
+
+func owing(res *api.ErasedResponse) bool {
+	return slices.ContainsFunc(res.Followers, func(f api.ErasureFollower) bool { return f.State == api.FollowerOwing })
+}
+
+// PrintFollowers writes a line for each view, feed and subscription, with a tab after its name.
+func PrintFollowers(w io.Writer, followers []api.ErasureFollower, now time.Time) {
+	for _, f := range followers {
+		kind, says := "subscription", f.State
+		if f.View {
+			kind = "view"
+		}
+		switch f.State {
+		case api.FollowerOwing:
+			says = "owing" + since(f.Since.In(now.Location()), now) + ": it may still have the data"
+		case api.FollowerUnknown:
+			says = "unknown: it does not report that it follows erasures"
+		}
+		fmt.Fprintf(w, "%s %s\t%s\n", kind, f.Name, says)
+	}
+}
+
+// Unfollowed returns an error unless every follower is known to be done.
+func Unfollowed(res *api.ErasedResponse) error {
+	if res.Followers == nil {
+		return errors.New("the reply does not list the followers: the store is deleted, the node runs 0.3.0, or the user may not list subscriptions")
+	}
+	var names []string
+	for _, f := range res.Followers {
+		if f.State != api.FollowerDone {
+			names = append(names, f.Name+" ("+f.State+")")
+		}
+	}
+	if len(names) == 0 {
+		return nil
+	}
+	return fmt.Errorf("not followed by %s; start or repair them, or remove one that is out of use: quorate subscription delete %s NAME", strings.Join(names, ", "), res.Store)
+}

@@ -1,0 +1,138 @@
+package fsm
+
+import (
+	"encoding/binary"
+	"fmt"
+	"time"
+
+	"github.com/quorate/quorate/api"
+)
+
+// What subscriptions owe beyond their lag: erasures that they have not followed, and events that
+// have failed. Both are derived when they are read. No command depends on them.
+
+// Owed is what a subscription owes beyond its lag.
+type Owed struct {
+	Follower api.ErasureFollower // without a State if it is neither a follower nor a view
+	Erasures uint64              // that it has not followed
+	Failing  uint64              // see api.SubscriptionInfo
+}
+
+// Owed returns what the subscription owes at a time, in Unix microseconds. One that does not exist
+// owes nothing.
+func (f *FSM) Owed(name string, now int64) (o Owed, err error) {
+	err = f.view(func(v *view) error {
+		s, err := v.subscription(name)
+		if s != nil && err == nil {
+			o, err = v.owed(s, now)
+		}
+		return err
+	})
+	return o, err
+}
+
+func (v *view) owed(s *Subscription, now int64) (o Owed, err error) {
+	if o.Follower, err = v.follower(s, v.st.gone.Erasures); err != nil {
+		return o, err
+	}
+	if o.Follower.State == api.FollowerOwing {
+		o.Erasures = v.st.gone.Erasures - o.Follower.UpTo
+	}
+	o.Failing, err = v.failing(s, now)
+	return o, err
+}
+
+// failing counts the events that have failed and are still to be delivered. An event that is
+// postponed counts only once it is due: until then its consumer has chosen to wait.
+func (v *view) failing(s *Subscription, now int64) (n uint64, err error) {
+	for _, a := range s.Attempts {
+		n += uint64(min(a.N, 1))
+	}
+	if s.NextDue == 0 || s.NextDue > now {
+		return n, nil
+	}
+	left, end := api.MaxFailingScan, dueKey(s.Name, now+1, 0)
+	err = v.scan(duePrefix(s.Name), "", func(key string, sealed []byte) (bool, error) {
+		if key >= end {
+			return false, nil
+		}
+		value, err := unseal([]byte(key), sealed)
+		attempts, _ := binary.Uvarint(value)
+		n, left = n+min(attempts, 1), left-1
+		return left > 0, err
+	})
+	return n, err
+}
+
+// follower returns how far the subscription is with the erasures up to a number.
+func (v *view) follower(s *Subscription, upTo uint64) (f api.ErasureFollower, err error) {
+	f = api.ErasureFollower{Name: s.Name, View: s.Config.View}
+	if v.sealed(followedKey(s.Name)) == nil {
+		if f.View {
+			f.State = api.FollowerUnknown
+		}
+		return f, nil
+	}
+	if f.UpTo, err = v.counter(followedKey(s.Name)); err != nil || f.UpTo >= upTo {
+		f.State = api.FollowerDone
+		return f, err
+	}
+	oldest, err := v.erasure(f.UpTo + 1)
+	if f.State, f.Since = api.FollowerOwing, oldest.Time; s.Created.After(f.Since) {
+		f.Since = s.Created
+	}
+	return f, err
+}
+
+// Followers lists, in name order, how far followers and views are with the erasures up to a number.
+// The result is never nil.
+func (f *FSM) Followers(upTo uint64) ([]api.ErasureFollower, error) {
+	list := []api.ErasureFollower{}
+	err := f.view(func(v *view) error {
+		return v.scan(subscriptionKey(""), "", func(key string, _ []byte) (bool, error) {
+			s, err := v.subscription(key[1:])
+			if s == nil || err != nil {
+				return true, err
+			}
+			follower, err := v.follower(s, upTo)
+			if follower.State != "" {
+				list = append(list, follower)
+			}
+			return true, err
+		})
+	})
+	return list, err
+}
+
+// LongestOwing returns the follower that has owed an erasure for longest, and since when. The name
+// is empty if none owes one. Like Info, it does not count as a use of the file.
+func (f *FSM) LongestOwing() (name string, since time.Time, err error) {
+	if f.Gone().Erasures == 0 || !f.MayHaveSubscriptions() {
+		return "", since, nil
+	}
+	release, err := f.acquireUncounted()
+	if err != nil {
+		return "", since, err
+	}
+	defer release()
+	err = f.viewOpen(nil, func(v *view, _ overlaid) error {
+		return v.scan(followedKey(""), "", func(key string, _ []byte) (bool, error) {
+			if upTo, err := v.counter(key); upTo >= v.st.gone.Erasures || err != nil {
+				return true, err
+			}
+			s, err := v.subscription(key[1:])
+			if s == nil && err == nil {
+				err = fmt.Errorf("%w: %s follows erasures, and is no subscription", ErrDamaged, key[1:])
+			}
+			if err != nil {
+				return false, err
+			}
+			follower, err := v.follower(s, v.st.gone.Erasures)
+			if name == "" || follower.Since.Before(since) {
+				name, since = follower.Name, follower.Since
+			}
+			return true, err
+		})
+	})
+	return name, since, err
+}
