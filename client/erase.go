@@ -15,13 +15,14 @@ func (s *Store) EraseStream(ctx context.Context, stream string, r api.EraseReque
 	return call[api.EraseResponse](ctx, s.client, request{subject: s.client.subjects.Write(s.name, "erase", stream), body: r})
 }
 
-// Erased returns a page of the store's erasures, and how far each node is with them.
+// Erased returns a page of the store's erasures, and how far each node and each follower is with them.
 func (s *Store) Erased(ctx context.Context, r api.ErasedRequest) (*api.ErasedResponse, error) {
 	return call[api.ErasedResponse](ctx, s.client, request{subject: s.client.subjects.Read(s.name, "erased", ""), body: r})
 }
 
 // AckErased notes that the subscription's consumers have followed the erasures up to a number. Erased
-// leaves them out when it is given the subscription.
+// leaves them out when it is given the subscription. Call it with UpTo 0 when a consumer starts, so
+// that the subscription is listed as a follower before it has followed an erasure.
 func (s *Store) AckErased(ctx context.Context, subscription string, r api.ErasedAckRequest) (*api.ErasedAckResponse, error) {
 	return call[api.ErasedAckResponse](ctx, s.client, request{subject: s.client.subjects.Write(s.name, "erased_ack", subscription), body: r})
 }

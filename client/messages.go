@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"iter"
+	"strings"
 	"sync"
 	"time"
 
@@ -49,6 +50,17 @@ func (m *Message) Ack() error { return m.consumer.queue(verdict{from: m.from, po
 // Without a delay the subscription's backoff holds.
 func (m *Message) Nack(delay time.Duration) error {
 	return m.nack(api.SubscriptionNackRequest{DelayMS: int(delay / time.Millisecond)})
+}
+
+// Fail is Nack with a reason, which is kept if this was the last attempt and the event is parked.
+// The error's text is cut to api.MaxReason bytes. A nil error gives no reason.
+func (m *Message) Fail(delay time.Duration, reason error) error {
+	how := api.SubscriptionNackRequest{DelayMS: int(delay / time.Millisecond)}
+	if reason != nil {
+		text := strings.ToValidUTF8(reason.Error(), "\uFFFD")
+		how.Reason = strings.ToValidUTF8(text[:min(len(text), api.MaxReason)], "") // drops a rune that the cut has split
+	}
+	return m.nack(how)
 }
 
 // Later postpones the event for up to 90 days; then it is delivered again, with Due set. That is

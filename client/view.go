@@ -27,7 +27,7 @@ type View struct {
 	// Nil: the model is in memory, and so is the checkpoint.
 	Load func(ctx context.Context) (Checkpoint, error)
 	// Apply changes the model by the batch's events and keeps the checkpoint To, both or neither.
-	// Its error ends Run.
+	// Its error ends Run, after Erase has got the erasures that are left.
 	Apply func(ctx context.Context, b Batch) error
 	// Reset empties the model and forgets its checkpoint. It is called when the store was made
 	// anew, or restored from a backup that is older than the checkpoint. The model is then rebuilt
@@ -36,6 +36,10 @@ type View struct {
 	// Erase takes erased streams out of the model; api.StreamHash tells which they are. No event of
 	// theirs comes afterwards. An erasure may come again, or be of a stream that the model never
 	// had. Its error ends Run. Nil: the model keeps what it has.
+	//
+	// When Apply fails, Erase gets all erasures after the mark, also those whose position the view
+	// has not reached, and has ten seconds for them. The mark to is then unchanged, and they come again
+	// when the view continues.
 	Erase func(ctx context.Context, erased []api.Erasure, to ErasureMark) error
 	// KeepsErased declares that the model keeps something of erased streams. Erase is still called,
 	// but the store is not told that the view follows erasures.
@@ -44,7 +48,8 @@ type View struct {
 	// Load. Otherwise all erasures come again in a new process.
 	Erased ErasureMark
 	// Name has the view tell the store how far it is, so that its lag stands beside that of
-	// subscriptions: in their list, in metrics and in alerts. Empty: the store knows nothing of it.
+	// subscriptions: in their list, in metrics and in alerts. With Erase, the view also reports which
+	// erasures it has followed. Empty: the store knows nothing of it.
 	Name string
 	// Parked returns how many events the model has given up, which the store is told too. Another
 	// goroutine calls it. Nil: none.
@@ -80,6 +85,9 @@ func (v *View) Run(ctx context.Context) error { return v.run(ctx, true) }
 // CatchUp is Run that returns nil once all is applied that was acknowledged before it began.
 func (v *View) CatchUp(ctx context.Context) error { return v.run(ctx, false) }
 
+// longestAbsence is the longest pause between two looks at a store that is deleted or being restored.
+const longestAbsence = 5 * time.Second
+
 func (v *View) run(ctx context.Context, follow bool) (err error) {
 	if v.Store == nil || v.Apply == nil {
 		err = errors.New("a client.View needs a Store and an Apply")
@@ -100,12 +108,15 @@ func (v *View) run(ctx context.Context, follow bool) (err error) {
 	if v.Name != "" {
 		defer v.report(ctx)()
 	}
-	for {
+	for pause := staleAgain; ; pause = min(2*pause, longestAbsence) {
 		unread, err := v.applyPages(ctx, follow)
 		if unread == nil {
 			return err
 		}
-		if err := v.recover(ctx, unread); err != nil {
+		if _, answered := v.state.checkpoint(); answered {
+			pause = staleAgain
+		}
+		if err := v.recover(ctx, unread, pause); err != nil {
 			return err
 		}
 	}
@@ -119,11 +130,11 @@ func (v *View) applyPages(ctx context.Context, follow bool) (unread, err error) 
 		if unread != nil {
 			return unread, nil
 		}
-		v.state.heard(page.LastPosition)
 		to := Checkpoint{Incarnation: max(page.Incarnation, at.Incarnation), Position: max(page.Next, at.Position)}
+		v.state.heard(page.LastPosition, v.Erased.in(to.Incarnation))
 		if to != at {
 			if err := v.Apply(ctx, Batch{Events: page.Events, From: at, To: to}); err != nil {
-				return nil, err
+				return nil, erasures.followStopped(ctx, to.Incarnation, err)
 			}
 		}
 		at = to
@@ -138,8 +149,9 @@ func (v *View) applyPages(ctx context.Context, follow bool) (unread, err error) 
 	return nil, nil
 }
 
-// recover returns nil if reading is to be tried again after the error.
-func (v *View) recover(ctx context.Context, unread error) error {
+// recover returns nil if reading is to be tried again after the error. It pauses if the store is
+// not there.
+func (v *View) recover(ctx context.Context, unread error, pause time.Duration) error {
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
@@ -159,7 +171,7 @@ func (v *View) recover(ctx context.Context, unread error) error {
 		return nil
 	case errors.Is(unread, api.ErrRestoring), errors.Is(unread, api.ErrStoreNotFound) && at != Checkpoint{}:
 		select {
-		case <-time.After(staleAgain):
+		case <-time.After(pause):
 			return nil
 		case <-ctx.Done():
 			return context.Cause(ctx)

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
+	"time"
 
 	"github.com/quorate/quorate/api"
 )
@@ -15,8 +17,18 @@ type ErasureMark struct {
 	Number      uint64 `json:"number"`
 }
 
-// erasuresAtOnce bounds those of one call of View.Erase.
-const erasuresAtOnce = 10 * api.MaxErasures
+// in returns the mark as it counts in an incarnation of the store.
+func (m ErasureMark) in(incarnation uint64) ErasureMark {
+	if m.Incarnation != incarnation {
+		return ErasureMark{Incarnation: incarnation}
+	}
+	return m
+}
+
+const (
+	erasuresAtOnce = 10 * api.MaxErasures // of one call of View.Erase
+	lastErasures   = 10 * time.Second     // how long Run follows erasures after Apply has failed
+)
 
 // viewEraser gives erasures to a view, each when no event of its stream can come any more: a page
 // may be older than the erasure, or of a replica that is behind.
@@ -31,26 +43,60 @@ func (v *viewEraser) follow(ctx context.Context, at Checkpoint, last uint64) (un
 		v.Erased, v.due = ErasureMark{Incarnation: at.Incarnation}, 0
 	}
 	for v.Erase != nil && v.Erased.Number < last && v.due <= at.Position {
-		var ready []api.Erasure
-		for e, unread := range v.Store.erasures(ctx, api.ErasedRequest{After: v.Erased.Number}, at.Incarnation) {
-			if errors.Is(unread, ErrStoreRecreated) { // the next page tells whether it goes on
-				return nil, nil
-			} else if unread != nil {
-				return unread, nil
-			}
-			if v.due = e.Position; v.due > at.Position || len(ready) == erasuresAtOnce {
-				break
-			}
-			ready = append(ready, e)
-		}
-		if len(ready) == 0 {
-			break
+		ready, unread := v.next(ctx, v.Erased, at.Position)
+		if errors.Is(unread, ErrStoreRecreated) { // the next page tells whether it goes on
+			return nil, nil
+		} else if unread != nil || len(ready) == 0 {
+			return unread, nil
 		}
 		to := ErasureMark{at.Incarnation, ready[len(ready)-1].Number}
 		if err := v.Erase(ctx, ready, to); err != nil {
 			return nil, fmt.Errorf("follow erasures: %w", err)
 		}
 		v.Erased = to
+		v.state.follows(to)
 	}
 	return nil, nil
+}
+
+// next lists the erasures after the mark that are due at the position, as many as one call of Erase
+// may get.
+func (v *viewEraser) next(ctx context.Context, after ErasureMark, position uint64) (ready []api.Erasure, _ error) {
+	for e, err := range v.Store.erasures(ctx, api.ErasedRequest{After: after.Number}, after.Incarnation) {
+		if err != nil {
+			return nil, err
+		}
+		if v.due = e.Position; v.due > position || len(ready) == erasuresAtOnce {
+			break
+		}
+		ready = append(ready, e)
+	}
+	return ready, nil
+}
+
+// followStopped gives all erasures that are left to a view whose Apply has failed, and returns the
+// error with which Run ends. The mark stays: once the view continues, an older page may still bring
+// events of these streams, so the erasures must come again in their order.
+func (v *viewEraser) followStopped(ctx context.Context, incarnation uint64, stopped error) error {
+	if v.Erase == nil || ctx.Err() != nil {
+		return stopped
+	}
+	ctx, cancel := context.WithTimeout(ctx, lastErasures)
+	defer cancel()
+	mark := v.Erased.in(incarnation)
+	for followed := mark; ; {
+		left, err := v.next(ctx, followed, math.MaxUint64)
+		if err == nil && len(left) > 0 {
+			if err = v.Erase(ctx, left, mark); err == nil {
+				followed.Number = left[len(left)-1].Number
+				v.state.follows(followed)
+			}
+		}
+		if err != nil { // not wrapped: the caller decides by Apply's error
+			return fmt.Errorf("%w; following erasures failed too: %v", stopped, err)
+		}
+		if len(left) < erasuresAtOnce {
+			return stopped
+		}
+	}
 }

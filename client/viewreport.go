@@ -25,9 +25,17 @@ func (s *Store) ReportView(ctx context.Context, name string, r api.ViewRequest) 
 // viewReporter tells the store of one run of a view.
 type viewReporter struct {
 	view    *View
-	told    *api.ViewRequest // nil: nothing yet
+	told    *viewProgress // nil: nothing yet
+	acked   ErasureMark
 	asked   time.Time
+	askedOf uint64 // the store's incarnation then; a refusal does not hold for the next one
 	refused bool
+}
+
+// viewProgress is all that the store is told.
+type viewProgress struct {
+	api.ViewRequest
+	followed ErasureMark // zero: the view does not follow erasures
 }
 
 // report keeps the store informed until stop is called, which tells it a last time.
@@ -54,23 +62,31 @@ func (v *View) report(ctx context.Context) (stop func()) {
 
 func (r *viewReporter) tell(running context.Context, limit time.Duration) {
 	v := r.view
-	at, confirmed := v.state.checkpoint()
-	now := api.ViewRequest{Position: at.Position, Incarnation: at.Incarnation}
+	at, followed, confirmed := v.state.progress()
+	now := viewProgress{ViewRequest: api.ViewRequest{Position: at.Position, Incarnation: at.Incarnation}}
 	if v.Parked != nil {
 		now.Parked = v.Parked()
 	}
+	if v.Erase != nil && !v.KeepsErased {
+		now.followed = followed
+	}
 	same := r.told != nil && *r.told == now
-	if !confirmed || (same || r.refused) && time.Since(r.asked) < reportAgain {
+	refused := r.refused && r.askedOf == followed.Incarnation
+	if !confirmed || (same || refused) && time.Since(r.asked) < reportAgain {
 		return
 	}
 	ctx, cancel := context.WithTimeout(running, limit)
 	defer cancel()
-	if r.asked = time.Now(); same {
-		if has, err := v.Store.Subscription(v.Name).Info(ctx); err == nil && has.Cursor == now.Position && has.Parked == now.Parked {
+	if r.asked, r.askedOf = time.Now(), followed.Incarnation; same {
+		has, err := v.Store.Subscription(v.Name).Info(ctx)
+		if err == nil && has.Cursor == now.Position && has.Parked == now.Parked && !r.mustAck(now.followed, has.Erasures) {
 			return
 		}
 	}
-	_, err := v.Store.ReportView(ctx, v.Name, now)
+	res, err := v.Store.ReportView(ctx, v.Name, now.ViewRequest)
+	if err == nil && r.mustAck(now.followed, res.Erasures) { // only then is the name known to be a view's
+		err = r.ack(ctx, now.followed)
+	}
 	r.told, r.refused = nil, isAnswer(err) && ctx.Err() == nil && !errors.Is(err, api.ErrPositionUnknown)
 	if err == nil {
 		r.told = &now
@@ -78,4 +94,28 @@ func (r *viewReporter) tell(running context.Context, limit time.Duration) {
 	if running.Err() == nil {
 		v.state.change(func() { v.state.ReportErr = err })
 	}
+}
+
+// mustAck reports whether the store lacks the mark, given the state in which it has the view.
+func (r *viewReporter) mustAck(followed ErasureMark, state string) bool {
+	switch {
+	case followed == ErasureMark{}, state == api.FollowerDone:
+		return false
+	case state == api.FollowerUnknown: // it is new, was deleted, or was restored
+		return true
+	}
+	return followed.Number > 0 && followed != r.acked
+}
+
+func (r *viewReporter) ack(ctx context.Context, followed ErasureMark) error {
+	_, err := r.view.Store.AckErased(ctx, r.view.Name, api.ErasedAckRequest{UpTo: followed.Number, Incarnation: followed.Incarnation})
+	switch {
+	case err == nil:
+		r.acked = followed
+	case errors.Is(err, api.ErrSubscriptionNotFound): // the store has no events, or the entry was just deleted
+		return nil
+	case followed.Number == 0 && errors.Is(err, api.ErrBadRequest): // Compat 0.3.0: its leader refuses 0
+		return nil
+	}
+	return err
 }

@@ -48,6 +48,7 @@ type viewState struct {
 	running   bool
 	confirmed bool          // the store has taken the checkpoint for one of its own
 	target    uint64        // the store's last position at that time
+	followed  ErasureMark   // how far Erase has come; after Apply has failed, it is ahead of View.Erased
 	changed   chan struct{} // closed at the next change; nil: no goroutine waits
 }
 
@@ -56,6 +57,15 @@ func (s *viewState) checkpoint() (at Checkpoint, confirmed bool) {
 	defer s.mu.Unlock()
 	return s.Checkpoint, s.confirmed
 }
+
+// progress returns what the store is to be told, once it has confirmed the checkpoint.
+func (s *viewState) progress() (at Checkpoint, followed ErasureMark, confirmed bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.Checkpoint, s.followed, s.confirmed
+}
+
+func (s *viewState) follows(to ErasureMark) { s.change(func() { s.followed = to }) }
 
 func (s *viewState) change(do func()) {
 	s.mu.Lock()
@@ -84,8 +94,9 @@ func (s *viewState) interrupted(why error) {
 	s.change(func() { s.confirmed, s.CaughtUp, s.Err = false, false, why })
 }
 
-func (s *viewState) heard(last uint64) {
+func (s *viewState) heard(last uint64, followed ErasureMark) {
 	s.change(func() {
+		s.followed = followed
 		if !s.confirmed {
 			s.confirmed, s.target, s.LastPosition, s.Err = true, last, last, nil
 		}

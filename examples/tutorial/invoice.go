@@ -35,7 +35,7 @@ func (s *service) consumer(name, eventType string, react reaction) func(context.
 			}
 			if err := react(client.CausedBy(ctx, m.Event), m); err != nil && ctx.Err() == nil {
 				log.Printf("%s, event %d: %v", name, m.Position, err)
-				m.Nack(5 * time.Second)
+				m.Fail(5*time.Second, err)
 			}
 		}
 		return nil
