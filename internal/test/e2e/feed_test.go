@@ -27,7 +27,10 @@ func TestFeeds(t *testing.T) {
 		}{
 			{"headers", feedHeaders}, {"gone", feedOfWhatIsGone}, {"stranger", feedBesideAStranger}, {"restored", feedOfAnotherStore},
 			{"limits", feedAtLimits}, {"secure", feedWithCredentials}, {"guards", feedGuards},
-			{"erased", feedOfErasures},
+			{"settings", feedChecksSettings}, {"mirror", feedBesideAMirror}, {"odd", feedOfOddEvents},
+			{"erased", feedOfErasures}, {"leaf", feedErasesAcrossALeaf}, {"renamed", feedErasesRenamedSubjects},
+			{"denied", feedMayNotPurge}, {"stuck", feedErasesWhileStuck}, {"standby", feedStandbyReports},
+			{"gap", feedsAwaitARestore}, {"hang", webhooksThatHang},
 			{"request", webhookRequest}, {"failures", webhookFailures}, {"ordered", webhooksInOrder},
 		} {
 			t.Run(row.name, func(t *testing.T) { row.test(newFeedShop(t, c, row.name).use(h.url())) })

@@ -16,10 +16,10 @@ const storeWait = 15 * time.Second
 
 // isPassing reports whether waiting may fix an error of a store that has answered at the start.
 func isPassing(err error) bool {
-	if refusal, ok := errors.AsType[*api.Error](err); ok && !errors.Is(err, api.ErrFeature) {
+	if refusal, ok := errors.AsType[*api.Error](err); ok {
 		return refusal.Retryable() || errors.Is(err, api.ErrRestoring) || errors.Is(err, api.ErrStoreNotFound)
 	}
-	return errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, api.ErrFeature) || errors.Is(err, nats.ErrNoResponders)
+	return errors.Is(err, context.DeadlineExceeded) || errors.Is(err, nats.ErrNoResponders)
 }
 
 // checkRestore returns api.ErrRestoring while a backup is restored into the store, or is about to

@@ -71,7 +71,7 @@ func (w *Webhook) Run(ctx context.Context) error {
 			pause = max(min(pause, w.seen.Load().config.Backoff(1)), f.retryAfter)
 		case errors.Is(err, api.ErrSubscriptionNotFound):
 			return fmt.Errorf("subscription %s is gone: it was deleted, or store %s was made anew; start the feed again to have it created", w.sub.Name(), w.Store.Name())
-		case ctx.Err() == nil && isPassing(err), errors.Is(err, api.ErrTooLarge), errors.Is(err, api.ErrFeature):
+		case ctx.Err() == nil && isPassing(err), errors.Is(err, api.ErrTooLarge):
 			w.Monitor.Failed(err)
 		default:
 			return err
