@@ -73,12 +73,23 @@ func feedErasesAcrossALeaf(s *feedShop) {
 	var reads atomic.Int64
 	s.ok(s.js.Conn().Subscribe("$JS.API.STREAM.MSG.GET."+s.name, func(*nats.Msg) { reads.Add(1) }))
 	s.must(s.js.Conn().Flush())
-	start()
+	run = start()
 	s.add("b A 4")
 	s.reaches(2004)
 	if reads.Load() > 3 {
 		s.Errorf("a start has read %d messages", reads.Load())
 	}
+
+	// An erased stream whose only message cannot cross the leaf stays owed, and the feed continues.
+	s.add("c A " + strings.Repeat("5", 60<<10))
+	s.reaches(2005)
+	s.erase("c")
+	run.Says("cannot be read across the leaf")
+	s.erase("b")
+	run.Says("erasure=3 messages=2")
+	s.add("d A 6")
+	s.listed(s.name, 2006, 0)
+	s.follower(s.name, api.FollowerOwing, 2)
 }
 
 // reaches waits until the stream ends at the sequence.

@@ -77,7 +77,7 @@ func (c *streamConfig) judge(stream, store string) (unknown []string, _ error) {
 		switch {
 		case slices.Contains([]string{"null", "false", "0", `""`, "[]", "{}"}, value): // it is off
 		case harmfulSettings[name] != "":
-			return nil, fmt.Errorf("stream %s %s (%s); remove that setting, or give another --stream", stream, harmfulSettings[name], name)
+			return nil, fmt.Errorf("stream %s %s (its setting %s); give another --stream, or remove the setting if JetStream allows it", stream, harmfulSettings[name], name)
 		case name == "subject_transform":
 			// Fillers have to keep their subject, and keep it to themselves.
 			if !strings.HasPrefix(c.Renames.Source, stream+".") || !strings.Contains(c.Renames.Destination, ".") {
@@ -90,12 +90,13 @@ func (c *streamConfig) judge(stream, store string) (unknown []string, _ error) {
 	return unknown, nil
 }
 
-// sameAs ignores all metadata but the stream's owner, since feeds write the rest.
+// sameAs ignores the metadata, but for the stream's owner and its mark of erasures.
 func (c *streamConfig) sameAs(other *streamConfig) bool {
 	a, b := maps.Clone(c.settings), maps.Clone(other.settings)
 	delete(a, "metadata")
 	delete(b, "metadata")
-	return c.Metadata[keyStore] == other.Metadata[keyStore] && maps.EqualFunc(a, b, slices.Equal)
+	return c.Metadata[keyStore] == other.Metadata[keyStore] && c.Metadata[keyErased] == other.Metadata[keyErased] &&
+		maps.EqualFunc(a, b, slices.Equal)
 }
 
 // with returns the settings with these subjects, and with these keys in the metadata. It returns nil

@@ -11,5 +11,8 @@
 //   - Another program publishes to the stream. Its messages are counted in the stream's metadata,
 //     and later sequences are ahead of positions by so many.
 //
+// The stream's metadata also notes up to which erasure its messages are purged, so that neither a
+// restart nor a process that stands by repeats that work.
+//
 // Nats-Msg-Id is of no use here, since JetStream forgets ids after some minutes.
 package feed

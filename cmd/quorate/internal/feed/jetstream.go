@@ -44,10 +44,11 @@ type JetStream struct {
 	Timeout  time.Duration // how long JetStream is tried at first
 	Monitor  *worker.Monitor
 
-	api       streamAPI
-	holdUps   holdUps
-	reached   bool   // the stream was there, and is not created again
-	tolerated string // the unknown settings of the last warning
+	api        streamAPI
+	holdUps    holdUps
+	unreadable unreadable
+	reached    bool   // the stream was there, and is not created again
+	tolerated  string // the unknown settings of the last warning
 	// passed is how far this process has followed erasures, once the messages of one have had to stay.
 	passed *client.ErasureMark
 }

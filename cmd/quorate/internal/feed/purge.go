@@ -12,6 +12,7 @@ import (
 
 const (
 	readsAtOnce = 16      // of messages; their answers together stay far below a server's max_pending
+	maxUnread   = 3       // messages of one erased stream that cannot be read, before it is given up
 	maxListed   = 100_000 // subjects in one answer of JetStream
 )
 
@@ -25,7 +26,7 @@ type purger struct {
 
 func (p *purger) purge(ctx context.Context, erased []api.Erasure) error {
 	// A large message cannot be read across a leaf. What a short list finds need not be read.
-	if p.api.isRemote(p.found) && p.canList() {
+	if p.remote && p.canList() {
 		if err := p.byList(ctx, erased); err != nil {
 			return err
 		}
@@ -58,10 +59,14 @@ func (p *purger) byPositions(ctx context.Context, e api.Erasure) error {
 	if err != nil {
 		return err
 	}
-	renamed := renamedMessages{}
+	renamed, unread := renamedMessages{}, 0
 	for i, position := range positions {
 		m, err := p.messageFor(ctx, position)
 		switch {
+		case errors.Is(err, errUnreadable):
+			if unread++; unread == maxUnread {
+				return p.giveUp(e.Number)
+			}
 		case err != nil:
 			return err
 		case m == nil || m.header.Get(headerSubject) == "": // gone, or a filler
@@ -71,7 +76,7 @@ func (p *purger) byPositions(ctx context.Context, e api.Erasure) error {
 			if err != nil {
 				return err
 			}
-			if purged >= uint64(len(positions)-i) {
+			if purged, unread = purged-min(purged, uint64(unread)), 0; purged >= uint64(len(positions)-i) {
 				return p.purgeRenamed(ctx, renamed)
 			}
 		case api.StreamHash(m.header.Get(headerSubject)) == e.Hash:
@@ -80,7 +85,28 @@ func (p *purger) byPositions(ctx context.Context, e api.Erasure) error {
 			return errNoPositions
 		}
 	}
+	if unread > 0 {
+		return p.giveUp(e.Number)
+	}
 	return p.purgeRenamed(ctx, renamed)
+}
+
+// message is that of the stream, but gives up on one that does not arrive across a leaf.
+func (p *purger) message(ctx context.Context, q messageQuery) (*message, error) {
+	if !p.remote {
+		return p.stream.message(ctx, q)
+	}
+	m, err := p.unreadable.read(ctx, p.api, q)
+	if errors.Is(err, errUnreadable) {
+		return nil, err
+	}
+	return m, p.explain("read", err)
+}
+
+func (p *purger) giveUp(erasure uint64) error {
+	p.kept.Store(true)
+	p.Monitor.Log.Warn("the messages of an erased stream stay, since they cannot be read across the leaf node; raise max_payload there, and start the feed again", "erasure", erasure)
+	return nil
 }
 
 // messageFor returns a feed's message for the position, or nil. Its sequence is ahead of the
@@ -112,7 +138,7 @@ func (p *purger) messageFor(ctx context.Context, position uint64) (*message, err
 // canList reports whether one answer can list all subjects, and whether these name the streams.
 func (p *purger) canList() bool {
 	most := uint64(maxListed)
-	if p.api.isRemote(p.found) {
+	if p.remote {
 		most = uint64(p.api.conn.MaxPayload() / subjectBytes)
 	}
 	return p.found.State.NumSubjects < most && p.found.Config.Renames == nil
@@ -160,7 +186,9 @@ func (p *purger) byScan(ctx context.Context, erased []api.Erasure) error {
 			next = m.sequence + 1
 		}
 	})
-	if err != nil {
+	if errors.Is(err, errUnreadable) {
+		return p.giveUp(erased[0].Number)
+	} else if err != nil {
 		return err
 	}
 	return p.purgeRenamed(ctx, renamed)
