@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/client"
@@ -59,6 +60,15 @@ func TestViewReportsErasures(t *testing.T) {
 	noError(t, followersAre(t, st, "follows owing 0"))
 	noError(t, follows.CatchUp(ctx), keeps.CatchUp(ctx), without.CatchUp(ctx), taken.CatchUp(ctx))
 	noError(t, followersAre(t, st, "follows done 1, keeps unknown 0, without unknown 0"))
+}
+
+func TestAViewDoesNotWaitAtErasedEvents(t *testing.T) {
+	st := newStore(t, "viewerased")
+	appendTo(t, st, numbered(1, 2)...)
+	appendAndErase(t, st, "b")
+	ctx, cancel := context.WithTimeout(t.Context(), 8*time.Second) // a read waits for 10 s
+	defer cancel()
+	noError(t, follower(st, "v").CatchUp(ctx))
 }
 
 func TestARunningViewRegistersAgain(t *testing.T) {

@@ -90,5 +90,7 @@ func (r *viewReader) next(ctx context.Context) (*api.ReadResponse, error) {
 		page.Events = slices.DeleteFunc(page.Events, func(e api.Event) bool { return !q.Matches(e.Type, e.Tags, e.Stream) })
 	}
 	r.quiet = page.Next == after
+	// The rest may be erased events. A read would wait at their end, and so would their erasure.
+	r.cursor.atOnce = !r.quiet && page.Next < page.LastPosition
 	return page, nil
 }
