@@ -193,6 +193,9 @@ func (c *streamEraseCmd) Run(e *env) error {
 		if err != nil {
 			return err
 		}
+		if c.Followers && res.Followers != nil {
+			erasure.WarnOfUnlisted(e.ctx, e.stderr, s, c.Timeout)
+		}
 		return cmp.Or(c.print(e, res, func(w *tabwriter.Writer) {
 			erasure.PrintNodes(w, res.Nodes, time.Now())
 			erasure.PrintFollowers(w, res.Followers, time.Now())
@@ -226,6 +229,9 @@ func (c *streamErasedCmd) Run(e *env) error {
 		}
 		if res == nil || err != nil && c.JSON {
 			return err
+		}
+		if c.Followers && res.Followers != nil {
+			erasure.WarnOfUnlisted(e.ctx, e.stderr, cl.Store(c.Store), c.Timeout)
 		}
 		err = cmp.Or(c.print(e, res, func(w *tabwriter.Writer) { erasure.PrintList(w, res, deleted) }), err)
 		if err != nil || c.Wait == 0 && !c.Followers {

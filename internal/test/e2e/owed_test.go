@@ -93,7 +93,8 @@ func TestErasureProof(t *testing.T) {
 			Erase: func(context.Context, []api.Erasure, client.ErasureMark) error { return nil },
 		}
 		s.must(nil, view.CatchUp(patiently(t)))
-		s.prints("stream erased people --followers", 0, "subscription crm done", "view table done")
+		s.must(st.Subscription("plain").Create(patiently(t), api.SubscriptionConfig{}))
+		s.prints("stream erased people --followers", 0, "subscription crm done", "view table done", "not registered as followers of erasures: plain")
 		ctx, stop := context.WithCancel(t.Context())
 		ended := make(chan error)
 		go func() { ended <- view.Run(ctx) }()

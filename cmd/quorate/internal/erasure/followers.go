@@ -1,6 +1,7 @@
 package erasure
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -9,6 +10,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/client"
 )
 
 func owing(res *api.ErasedResponse) bool {
@@ -29,6 +31,23 @@ func PrintFollowers(w io.Writer, followers []api.ErasureFollower, now time.Time)
 			says = "unknown: it does not report that it follows erasures"
 		}
 		fmt.Fprintf(w, "%s %s\t%s\n", kind, f.Name, says)
+	}
+}
+
+// WarnOfUnlisted names the subscriptions that are no followers. One may be missing only because it
+// has not run since a restore. It is a hint, so it says nothing if they cannot be listed.
+func WarnOfUnlisted(ctx context.Context, w io.Writer, s *client.Store, timeout time.Duration) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	subs, _ := s.Subscriptions(ctx)
+	var names []string
+	for _, sub := range subs {
+		if sub.Erasures == "" {
+			names = append(names, sub.Name)
+		}
+	}
+	if len(names) > 0 {
+		fmt.Fprintf(w, "quorate: not checked, since they have not registered as followers of erasures: %s\n", strings.Join(names, ", "))
 	}
 }
 

@@ -1,0 +1,46 @@
+package e2e
+
+import (
+	"context"
+	"testing"
+
+	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/client"
+	"github.com/quorate/quorate/internal/test/testcluster"
+)
+
+// TestFollowersThroughAnUpgrade: a view works with nodes of the last release, and what it has
+// reported there counts after the upgrade. A replica of that release applies a registration too.
+func TestFollowersThroughAnUpgrade(t *testing.T) {
+	soak(t)
+	old := testcluster.Released(t, testcluster.LastRelease)
+	t.Parallel()
+	c := testcluster.New(t, 3)
+	c.Use(old)
+	c.StartAll()
+	s := newSleepers(t, c)
+	st := s.create("people", api.StoreOptions{})
+	view := &client.View{
+		Store: st, Name: "table",
+		Apply: func(context.Context, client.Batch) error { return nil },
+		Erase: func(context.Context, []api.Erasure, client.ErasureMark) error { return nil },
+	}
+	s.must(nil, view.CatchUp(patiently(t)))
+	s.must(st.EraseStream(patiently(t), "s", api.EraseRequest{}))
+	s.must(nil, view.CatchUp(patiently(t)))
+	s.must(nil, view.Status().ReportErr)
+	s.prints("stream erased people --wait 30s --followers", 1, "does not list the followers")
+
+	c.Use(testcluster.Binary(t))
+	s.restartEach(c.Nodes[:1], func(*testcluster.Node) {})
+	s.must(s.cl.Transfer(patiently(t), "people", c.Nodes[0].Name))
+	s.must(st.Subscription("crm").Create(patiently(t), api.SubscriptionConfig{}))
+	s.must(st.AckErased(patiently(t), "crm", api.ErasedAckRequest{}))
+	s.restartEach(c.Nodes[1:], func(*testcluster.Node) {})
+	for _, n := range c.Nodes {
+		res, err := client.New(n.Connect()).Store("people").Erased(patiently(t), api.ErasedRequest{})
+		if s.must(res, err); len(res.Followers) != 2 || res.Followers[0].State != api.FollowerOwing || res.Followers[1].State != api.FollowerDone {
+			t.Errorf("%s lists %+v", n.Name, res.Followers)
+		}
+	}
+}
