@@ -31,7 +31,11 @@ func (s *stream) erase(ctx context.Context, erased []api.Erasure, to client.Eras
 	case to == s.erased || to.Number == 0: // the feed is held up, and these will come again
 		return nil
 	}
-	if err := s.note(ctx, map[string]string{keyErased: fmt.Sprintf(markFormat, to.Incarnation, to.Number, s.created)}); err != nil {
+	// An update needs the leader of the whole JetStream cluster. Without the mark, work is only repeated.
+	err = s.note(ctx, map[string]string{keyErased: fmt.Sprintf(markFormat, to.Incarnation, to.Number, s.created)})
+	if errors.As(err, new(temporary)) {
+		s.Monitor.Log.Warn("erasures are followed, but the next start will follow them again", "reason", err)
+	} else if err != nil {
 		return err
 	}
 	s.erased = to

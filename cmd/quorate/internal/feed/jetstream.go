@@ -76,7 +76,10 @@ func (f *JetStream) Run(ctx context.Context) error {
 		switch {
 		case ctx.Err() != nil:
 			return context.Cause(ctx)
-		case err == nil, errors.Is(err, errChanged), errors.Is(err, errKeeps):
+		case errors.Is(err, errChanged), errors.Is(err, errKeeps):
+			f.Monitor.Works(nil) // the view has ended with no failure
+			continue
+		case err == nil:
 			continue
 		case errors.Is(err, client.ErrStoreRecreated):
 			return fmt.Errorf("store %s does not have the events that are in stream %s: it was made anew, or restored from an older backup; %s", f.Store.Name(), f.Stream, beginAnew)

@@ -58,6 +58,9 @@ func (f *JetStream) open(ctx context.Context) (s *stream, err error) {
 	if err != nil {
 		return nil, err
 	}
+	if s.store, err = f.storeInfo(ctx); err != nil {
+		return nil, err
+	}
 	last, err := s.locate(ctx, info.State.LastSeq)
 	if err != nil {
 		return nil, err
@@ -76,6 +79,17 @@ func (f *JetStream) open(ctx context.Context) (s *stream, err error) {
 	}
 	f.reached = true
 	return s, s.purgeFillers(ctx)
+}
+
+// storeInfo fails while the store is restored.
+func (f *JetStream) storeInfo(ctx context.Context) (*api.StoreInfoResponse, error) {
+	ctx, cancel := context.WithTimeout(ctx, storeWait)
+	defer cancel()
+	info, err := f.Store.Info(ctx)
+	if err == nil {
+		err = checkRestore(ctx, f.Client, info)
+	}
+	return info, f.unread(err)
 }
 
 // create makes a stream that begins at the first event which the store still has.
@@ -160,12 +174,12 @@ func (s *stream) message(ctx context.Context, q messageQuery) (*message, error) 
 	return m, s.explain("read", err)
 }
 
-// messageAt is for a sequence near the stream's end. A message that would be too large to cross a
-// leaf counts as gone.
+// messageAt is for a sequence near the stream's end. Across a leaf, a message counts as gone if its
+// event is too large to be read, or may be so because the store no longer has it.
 func (s *stream) messageAt(ctx context.Context, sequence uint64) (*message, error) {
 	if position := sequence - s.ahead; s.remote && sequence > s.ahead && s.config.Metadata[keyStore] != "" {
 		e, err := s.eventAfter(ctx, position-1)
-		if err != nil || e.Position == position && !s.isReadable(&e) {
+		if has := e.Position == position; err != nil || has && !s.isReadable(&e) || !has && position <= s.store.LastPosition {
 			return nil, err
 		}
 	}
@@ -179,15 +193,7 @@ func (s *stream) isReadable(e *api.Event) bool {
 
 // compare fails if the stream has what the store never had. Incarnations do not tell that of a
 // store in another cluster.
-func (s *stream) compare(ctx context.Context, last *message) (err error) {
-	asking, cancel := context.WithTimeout(ctx, storeWait)
-	defer cancel()
-	if s.store, err = s.Store.Info(asking); err != nil {
-		return s.unread(err)
-	}
-	if err := checkRestore(asking, s.Client, s.store); err != nil {
-		return s.unread(err)
-	}
+func (s *stream) compare(ctx context.Context, last *message) error {
 	if s.incarnation == 0 || s.position == 0 {
 		s.incarnation = s.store.Incarnation
 	}
