@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"context"
 	"fmt"
 	"math/rand/v2"
 	"net/http"
@@ -129,7 +130,9 @@ func (k *feedKills) strike(i int) {
 func (k *feedKills) awaitStream() {
 	last := uint64(len(k.events()))
 	testcluster.Eventually(k.T, "the stream is at the store's end", func() error {
-		stream, err := k.js.Stream(k.Context(), k.name)
+		ctx, cancel := context.WithTimeout(k.Context(), 2*time.Second) // a stream without a leader does not answer
+		defer cancel()
+		stream, err := k.js.Stream(ctx, k.name)
 		if err == nil && stream.CachedInfo().State.LastSeq != last {
 			err = fmt.Errorf("it is at %d of %d", stream.CachedInfo().State.LastSeq, last)
 		}

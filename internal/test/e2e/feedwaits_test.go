@@ -9,6 +9,8 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/nats-io/nats.go"
+
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
@@ -37,6 +39,13 @@ func TestFeedsWaitForALeader(t *testing.T) {
 		s.add("a A 1")
 		s.c.KillAll()
 		s.c.Nodes[0].Start()
+		testcluster.Eventually(t, "the node listens", func() error {
+			nc, err := nats.Connect(s.c.Nodes[0].URL())
+			if err == nil {
+				nc.Close()
+			}
+			return err
+		})
 		feeds := []*testcluster.Command{s.feed("--timeout", "2s"), s.webhooks(r.URL, "--timeout", "2s")}
 		for _, f := range feeds {
 			f.Says("store shop does not answer")
