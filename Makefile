@@ -42,8 +42,8 @@ ETCD        := $(TOOLS)/etcd-$(shell awk '/etcd\/server\/v3/{print $$NF}' bench/
 E2E_PROGRAMS := ip:iproute2 iptables:iptables nsenter:util-linux mkfs.ext4:e2fsprogs promtool:prometheus chromium:chromium
 # The manual's tutorial, recipes and examples use these.
 E2E_PROGRAMS += jq:jq curl:curl openssl:openssl node:nodejs rclone:rclone
-# Views are kept in PostgreSQL, whose server Debian keeps off the PATH.
-E2E_PROGRAMS += /usr/lib/postgresql/*/bin/initdb:postgresql
+# Views are kept in PostgreSQL, whose server Debian keeps off the PATH, and also through a pool.
+E2E_PROGRAMS += /usr/lib/postgresql/*/bin/initdb:postgresql /usr/sbin/pgbouncer:pgbouncer
 
 # The commits of the releases that tests build, the last one last; see internal/test/testcluster/released.go.
 RELEASES := f78ee51 1969993

@@ -76,7 +76,7 @@ func (f *viewJobFlags) job(e *env) (j *sqlview.Job, err error) {
 	}
 	j.Store = cl.Store(f.Store)
 	j.Monitor = &worker.Monitor{Kind: "view", Store: f.Store, Name: name, Log: f.logger(e).With("store", f.Store, "view", name)}
-	return j, f.answers(e, j.Store)
+	return j, nil
 }
 
 type viewRunCmd struct{ viewJobFlags }

@@ -218,8 +218,9 @@ func viewGuards(s *viewShop) {
 	}
 	file := s.file("counts", countsSQL)
 	s.view("rebuild", file, "--database", s.pg.URLOf("postgres", s.name)).Ends(1, "belong to user guards")
-	s.sql("create view report as table counts; create user guest")
-	s.view("rebuild", file).Ends(1, "not in its file: view report")
+	s.sql("create materialized view report as table counts; create user guest")
+	s.view("rebuild", s.file("counts", "create table more ();\n"+countsSQL)).Ends(1, "not in its file: materialized view report")
+	file = s.file("counts", countsSQL)
 	s.has("select n, (select count(n) from audit) from report", "1|0")
 
 	s.view("run", file, "--database", s.pg.URLOf("guest", "postgres")).Ends(1, "permission denied", "user guest lacks a right")

@@ -169,3 +169,27 @@ func (s *viewShop) awaitBlocked() {
 		return err
 	})
 }
+
+// TestViewBesideTheLastRelease: processes of both releases stand by for each other and rebuild for
+// each other, under writes.
+func TestViewBesideTheLastRelease(t *testing.T) {
+	t.Parallel()
+	release := testcluster.Released(t, testcluster.LastRelease)
+	s := newViewShop(t, testcluster.Start(t, 1), testcluster.StartPostgres(t), "shop")
+	file := s.file("counts", countsSQL)
+	older := func(verb string) *testcluster.Command {
+		return s.c.StartCommandOf(t, release, nil, "view", verb, "shop", file, "--database", s.url)
+	}
+	stop := s.writeOrders(10 * time.Millisecond)
+	first := older("run").Says("caught up")
+	second := s.view("run", file).Says("standing by")
+	s.view("rebuild", file).Ends(0)
+	s.view("status").Ends(0, "running")
+	first.Kill()
+	second.Says("caught up")
+	older("rebuild").Ends(0)
+	older("run").Says("caught up")
+	stop()
+	s.await("counts")
+	s.has("select position - (select sum(n) from counts) from quorate.views", "0")
+}

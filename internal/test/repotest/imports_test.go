@@ -65,7 +65,7 @@ var arrows = map[string]struct {
 
 	"stores/internal/storetest": {[]string{"api", "raftnode"}, "the tests of stores/replica import it, so it knows no replica"},
 
-	"cmd/quorate/internal/worker":  {[]string{"client"}, "knows how far a command is, and not where its events go"},
+	"cmd/quorate/internal/worker":  {[]string{"api", "client"}, "knows how far a command is, and not where its events go"},
 	"cmd/quorate/internal/sqlview": {[]string{"api", "client", "cmd/quorate/internal/shell", "cmd/quorate/internal/worker"}, "a client; no node knows a database"},
 	"cmd/quorate/internal/feed":    {[]string{"api", "client", "cmd/quorate/internal/shell", "cmd/quorate/internal/worker", "natsbus/form"}, "a client; form for the headers of live events"},
 

@@ -19,12 +19,18 @@ type Command struct {
 // StartCommand starts a command that asks the cluster's nodes, with more variables.
 func (c *Cluster) StartCommand(t testing.TB, variables []string, args ...string) *Command {
 	t.Helper()
+	return c.StartCommandOf(t, Binary(t), variables, args...)
+}
+
+// StartCommandOf is StartCommand with another build, such as a Released one.
+func (c *Cluster) StartCommandOf(t testing.TB, binary string, variables []string, args ...string) *Command {
+	t.Helper()
 	var urls []string
 	for _, n := range c.Nodes {
 		urls = append(urls, n.URL())
 	}
 	p := &Command{t: t, args: args}
-	p.process = program{binary: Binary(t), args: args, env: append(commandEnv(t, urls...), variables...), stdout: &p.output, stderr: &p.output}.start(t)
+	p.process = program{binary: binary, args: args, env: append(commandEnv(t, urls...), variables...), stdout: &p.output, stderr: &p.output}.start(t)
 	t.Cleanup(func() {
 		if p.Running() && t.Failed() {
 			t.Logf("--- output of %v\n%s", args, tail(p.Output(), logLines))

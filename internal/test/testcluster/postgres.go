@@ -32,7 +32,7 @@ type Postgres struct {
 // StartPostgres starts a server that ends with the test. That takes a second.
 func StartPostgres(t testing.TB) *Postgres {
 	t.Helper()
-	p, err := NewPostgres("", FreePorts(t, 1)[0], "fsync=off", "shared_buffers=16MB", "max_wal_size=64MB")
+	p, err := NewPostgres("", FreePorts(t, 1)[0], "fsync=off", "shared_buffers=16MB", "max_wal_size=64MB", "wal_level=logical")
 	if errors.Is(err, ErrNoPostgres) {
 		t.Skipf("NOT RUN: %v", err)
 	}

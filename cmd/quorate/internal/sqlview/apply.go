@@ -1,41 +1,18 @@
 package sqlview
 
 import (
-	"cmp"
 	"context"
-	"encoding/base64"
 	"errors"
 	"fmt"
-	"strconv"
-	"strings"
 	"time"
-
-	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/client"
 )
 
-const (
-	setEvent = "quorate_event" // the prepared statement that says what the row event is
-	// replanAfter is for how many events a plan is used. One that was made for a small table reads
-	// all of it, and PostgreSQL keeps it until the table is next analyzed.
-	replanAfter = 500
-	pausedFor   = 20 * time.Millisecond
-)
-
-var (
-	errMoved  = temporary{errors.New("another process has changed the view")}
-	errPaused = errors.New("the tables are being replaced")
-)
-
-// refused is an error of the database, with the index of the event at which it came.
-type refused struct {
-	error
-	index int
-}
-
-func (r refused) Unwrap() error { return r.error }
+// replanAfter is for how many events the plans in functions are used. One that was made for a small
+// table reads all of it, and PostgreSQL keeps it until the table is next analyzed.
+const replanAfter = 500
 
 // apply commits a batch. If an event is refused, it commits those before it, and tries that one
 // alone. The parts then grow again, so that many bad events cost no more than each by itself.
@@ -48,7 +25,7 @@ func (s *session) apply(ctx context.Context, b client.Batch) error {
 		if len(part) < len(rest) {
 			to.Position = part[len(part)-1].Position
 		}
-		err := s.commit(ctx, part, to, func() error { return s.send(ctx, part) })
+		err := s.commit(ctx, part, to, func() error { return s.write(ctx, part) })
 		switch {
 		case err == nil:
 			s.Monitor.Count(len(part), 0)
@@ -76,16 +53,21 @@ func (s *session) giveUp(ctx context.Context, e api.Event, to client.Checkpoint,
 		why = inWords(why)
 	}
 	if !s.Park || !aboutEvent(why) {
-		advice := "mend the cause and start it again; if you change the file, use quorate view rebuild"
+		advice := "fix the cause and start it again; if you change the file, use quorate view rebuild"
 		if aboutEvent(why) {
-			advice = "mend the file and use quorate view rebuild, or set such events aside with --on-error park"
+			advice = "fix the file and use quorate view rebuild, or set such events aside with --on-error park"
 		}
 		return fmt.Errorf("view %s stops before the event at position %d (%s, stream %s, version %d)\n  %w\n  %s", s.Name, e.Position, e.Type, e.Stream, e.Version, why, advice)
 	}
-	err := s.commit(ctx, []api.Event{e}, to, func() error {
-		return exec(ctx, s.db, `insert into quorate.parked (view, position, stream, type, error) values ($1, $2, $3, $4, $5)`,
-			s.record.ID, e.Position, e.Stream, e.Type, why.Error())
-	})
+	park := func(stream, typ, why string) error {
+		return s.commit(ctx, nil, to, func() error {
+			return s.db.exec(ctx, `insert into quorate.parked (view, position, stream, type, error) values ($1, $2, $3, $4, $5)`, s.record.ID, e.Position, stream, typ, why)
+		})
+	}
+	err := park(e.Stream, e.Type, why.Error())
+	if hasCode(err, "22P05") {
+		err = park(fmt.Sprintf("%x", api.StreamHash(e.Stream)), fmt.Sprintf("%+q", e.Type), "the event has a character that the database's encoding lacks")
+	}
 	if err == nil {
 		s.parked.Add(1)
 		s.Monitor.Count(0, 1)
@@ -101,104 +83,56 @@ func (s *session) commit(ctx context.Context, events []api.Event, to client.Chec
 	if n := len(events); n > 0 {
 		next.EventPosition, next.EventID = events[n-1].Position, events[n-1].ID
 	}
-	for {
-		err := transact(ctx, s.db, func() error { return s.move(ctx, &next) }, write)
-		if err == nil {
-			*s.record = next
-		}
-		if err != errPaused {
-			return err
-		}
-		if err := s.lock(forTables).await(ctx, s.db, pausedFor); err != nil {
-			return err
-		}
+	err := s.db.transact(ctx, func() error { return s.move(ctx, &next) }, write)
+	if err == nil {
+		*s.record = next
 	}
+	return err
 }
 
-// move changes the record's row, if that is as this process knows it.
+// move changes the record's row, if that is as this process knows it. It waits while a rebuild
+// replaces the tables.
 func (s *session) move(ctx context.Context, next *record) error {
-	var free, moved bool
-	err := s.db.QueryRow(ctx, `with tables as (select pg_try_advisory_xact_lock_shared($1) as free),
-		moved as (update quorate.views set incarnation = $5, position = $6, event_position = $7, event_id = $8, updated = now()
-			from tables where free and (id, incarnation, position) = ($2, $3, $4) returning 1)
-		select free, exists (select from moved) from tables`,
-		s.lock(forTables), next.ID, s.record.Incarnation, s.record.Position,
-		next.Incarnation, next.Position, next.EventPosition, next.EventID).Scan(&free, &moved)
-	switch {
-	case err != nil || moved:
-		return err
-	case free:
+	l := s.lease()
+	moved, err := s.db.Exec(ctx, `with locks as materialized (select pg_try_advisory_xact_lock_shared($1::bigint) as free, pg_advisory_xact_lock_shared($2::bigint))
+		update quorate.views set incarnation = $7, position = $8, event_position = $9, event_id = $10, updated = now(), seen = clock_timestamp()
+		from locks where free and id = $3 and (worker, incarnation, position) = ($4, $5, $6)`,
+		int64(l.lock()), int64(l.tables()), next.ID, l.worker, s.record.Incarnation, s.record.Position,
+		next.Incarnation, next.Position, next.EventPosition, next.EventID)
+	if err == nil && moved.RowsAffected() == 0 {
 		return errMoved
 	}
-	return errPaused
+	return err
 }
 
-// send runs the statements of the events, in one round trip.
-func (s *session) send(ctx context.Context, events []api.Event) error {
-	batch, steps := s.batchOf(events)
-	if len(steps) == 0 {
+// write runs the statements of the events, and checks what they have done besides writing rows.
+// A rebuild refuses what a view cannot keep exact. A view in use warns of it.
+func (s *session) write(ctx context.Context, events []api.Event) error {
+	if len(events) == 0 {
 		return nil
 	}
 	if s.planned += len(events); s.planned >= replanAfter {
 		s.planned = 0
-		if err := exec(ctx, s.db, `discard plans`); err != nil {
+		if err := s.db.exec(ctx, `discard plans`); err != nil {
 			return err
 		}
 	}
-	results, done := s.db.PgConn().ExecBatch(ctx, batch), 0
-	for results.NextResult() {
-		if _, err := results.ResultReader().Close(); err != nil {
-			break
+	a := s.auditor(s.record.place())
+	if !s.record.Rebuilding {
+		a.inUse = true
+		return s.warnOf(a.check(ctx, func() error { return s.send(ctx, events) }))
+	}
+	err := s.db.transact(ctx, func() error { return a.check(ctx, func() error { return s.send(ctx, events) }) })
+	if !errors.As(err, new(inexact)) {
+		return err
+	}
+	for i := range events { // once more, to find the line
+		if err := s.db.exec(ctx, setEvent.text, string(s.row(nil, &events[i]))); err != nil {
+			return err
 		}
-		done++
-	}
-	if err := results.Close(); err != nil {
-		at := steps[min(done, len(steps)-1)]
-		return refused{s.File.blame(at.statement, err), at.event}
-	}
-	if s.record.Rebuilding {
-		return s.record.checkContained(ctx, s.db)
-	}
-	return nil
-}
-
-// step says what a result of a batch belongs to.
-type step struct {
-	event     int
-	statement *statement
-}
-
-func (s *session) batchOf(events []api.Event) (batch *pgconn.Batch, steps []step) {
-	batch = new(pgconn.Batch)
-	row := make([][]byte, 1)
-	for i := range events {
-		for n, st := range s.File.statementsOf(&events[i]) {
-			if n == 0 {
-				row[0] = appendEvent(row[0][:0], s.Store.Name(), &events[i])
-				batch.ExecPrepared(setEvent, row, nil, nil)
-				steps = append(steps, step{i, st})
-			}
-			if st.prepared != "" {
-				batch.ExecPrepared(st.prepared, nil, nil, nil)
-			} else {
-				batch.ExecParams(st.text, nil, nil, nil, nil)
-			}
-			steps = append(steps, step{i, st})
+		if err := a.run(ctx, s.File, s.File.statementsOf(&events[i])); err != nil {
+			return fmt.Errorf("at the event at position %d: %w", events[i].Position, err)
 		}
 	}
-	return batch, steps
-}
-
-// appendEvent writes the fields that quorate.event reads, with the byte 1 between them. Neither
-// names nor JSON can hold that byte, and no tag holds a comma.
-func appendEvent(b []byte, store string, e *api.Event) []byte {
-	for _, field := range []string{
-		store, strconv.FormatUint(e.Position, 10), e.Stream, strconv.FormatUint(e.Version, 10), e.ID, e.Type,
-		e.Time.Format(time.RFC3339Nano), cmp.Or(e.Taken, e.Time).Format(time.RFC3339Nano), strings.Join(e.Tags, ","),
-	} {
-		b = append(append(b, field...), 1)
-	}
-	b = append(append(b, e.Metadata...), 1)
-	b = append(append(b, e.Data...), 1)
-	return base64.StdEncoding.AppendEncode(b, e.DataBase64)
+	return err
 }

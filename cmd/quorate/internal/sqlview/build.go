@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 )
@@ -17,59 +18,50 @@ func CheckSchema(name string) error {
 	return nil
 }
 
-// build makes a record and its empty tables in the workshop, and runs the further steps in the same
-// transaction. It tries the statements for events too, so a file with a mistake leaves no table.
-func (s *session) build(ctx context.Context, schema string, further ...func() error) error {
-	s.record = &record{Name: s.Name, Rebuilding: true, Created: time.Now(), Schema: cmp.Or(schema, s.defaultSchema), Source: s.File.source}
-	if err := s.createShared(ctx); err != nil {
-		return err
-	}
-	return transact(ctx, s.db, append([]func() error{
+// build creates a record and its empty tables in the workshop, within a transaction. It tries the
+// statements for events too, so a file with a mistake leaves no table.
+func (s *session) build(ctx context.Context, schema string) error {
+	r := &record{Name: s.Name, Rebuilding: true, Created: time.Now(), Schema: schema, Source: s.File.source, Checked: true}
+	s.record = r
+	return s.db.transact(ctx,
 		func() error {
-			return s.db.QueryRow(ctx, `insert into quorate.views (store, name, rebuilding, schema, source) values ($1, $2, $3, $4, $5) returning id`,
-				s.Store.Name(), s.Name, s.rebuilds, s.record.Schema, s.record.Source).Scan(&s.record.ID)
+			return s.db.QueryRow(ctx, `insert into quorate.views (store, name, rebuilding, schema, source, checked) values ($1, $2, $3, $4, $5, true) returning id`,
+				s.Store.Name(), s.Name, s.rebuilds, r.Schema, r.Source).Scan(&r.ID)
 		},
-		func() error { return exec(ctx, s.db, `create schema `+s.record.workshop()) },
-		func() error { return s.setPath(ctx) },
-		func() error { return s.setUp(ctx, false) },
-		func() error { return s.record.checkContained(ctx, s.db) },
-		func() error { return s.prepare(ctx) },
-	}, further...)...)
-}
-
-// createShared creates what outlives the view: the schema of its tables, and extensions.
-func (s *session) createShared(ctx context.Context) error {
-	return transact(ctx, s.db,
-		func() error { return exec(ctx, s.db, `select pg_advisory_xact_lock($1)`, lockOf("", "", forTables)) },
-		func() error { return exec(ctx, s.db, `create schema if not exists `+quote(s.record.Schema)) },
-		func() error { return s.setUp(ctx, true) },
+		func() error { return s.lease().take(ctx, r) },
+		func() error {
+			return s.db.exec(ctx, `create schema `+r.workshop()+";\n"+s.path(r.workshop(), r.Schema))
+		},
+		func() error { return s.auditor(r.workshop()).run(ctx, s.File, s.File.setup) },
+		func() error { return s.db.exec(ctx, `discard temp`) },
+		func() error { return s.checkHandlers(ctx) },
 	)
 }
 
-// setUp runs statements before the first heading: those that create extensions, or the others.
-func (s *session) setUp(ctx context.Context, extensions bool) error {
-	for _, st := range s.File.setup {
-		if st.begins("create", "extension") != extensions {
-			continue
-		}
-		if _, err := s.db.PgConn().ExecParams(ctx, st.text, nil, nil, nil, nil).Close(); err != nil {
-			return s.File.blame(st, err)
-		}
+// mayBuild refuses a file that a view cannot keep exact, and creates its extensions. These outlive
+// the view, and other views may use them.
+func (s *session) mayBuild(ctx context.Context, schema string) error {
+	if len(s.File.inexact) > 0 {
+		return s.File.inexact[0]
 	}
-	return nil
+	if len(s.File.extensions) == 0 {
+		return nil
+	}
+	return s.db.transact(ctx, func() error { return createSchema(ctx, s.db, schema) }, func() error {
+		for _, st := range s.File.extensions {
+			err := s.db.transact(ctx, func() error { return st.run(ctx, s.db) })
+			if err != nil && !hasCode(err, "42710") { // an earlier build has created it
+				return s.File.blame(st, err)
+			}
+		}
+		return nil
+	})
 }
 
-// setPath has names without a schema mean the record's tables first.
-func (s *session) setPath(ctx context.Context) error {
-	path := quote(s.record.Schema) + ", quorate, " + cmp.Or(s.defaultPath, `""`)
-	if s.record.Rebuilding {
-		path = s.record.workshop() + ", " + path
-	}
-	return exec(ctx, s.db, `select set_config('search_path', $1, false)`, path)
-}
+func (s *session) path(schemas ...string) string { return pathSetting(s.defaultPath, schemas...) }
 
-// prepare has the database parse the statements for events.
-func (s *session) prepare(ctx context.Context) error {
+// checkHandlers has the database parse the statements for events.
+func (s *session) checkHandlers(ctx context.Context) error {
 	var hidden bool
 	if err := s.db.QueryRow(ctx, `select to_regclass('event') <> to_regclass('quorate.event')`).Scan(&hidden); err != nil {
 		return err
@@ -77,19 +69,70 @@ func (s *session) prepare(ctx context.Context) error {
 	if hidden {
 		return fmt.Errorf("a table named event, of the file or of schema %s, hides the row of that name; rename it, or give the view a --schema of its own", s.record.Schema)
 	}
-	if err := s.db.DeallocateAll(ctx); err != nil {
-		return err
-	}
 	for _, h := range s.File.handlers {
 		for _, st := range h.statements {
 			if st.prepared == "" {
 				continue
 			}
-			if _, err := s.db.PgConn().Prepare(ctx, st.prepared, st.text, nil); err != nil {
+			if _, err := s.db.PgConn().Prepare(ctx, "", st.text, nil); err != nil {
 				return s.File.blame(st, err)
 			}
 		}
 	}
-	_, err := s.db.PgConn().Prepare(ctx, setEvent, `select where set_config('quorate.event', $1, true) is null`, nil)
+	return nil
+}
+
+// rehearse runs each of the file's first statements in a schema of their own, calls look, and undoes
+// all. It passes over those that fail.
+func (s *session) rehearse(ctx context.Context, f *File, schema string, run func(*statement) error, look func() error) error {
+	stage := s.record.stage()
+	begin := `create schema ` + stage + ";\n" + waitForLocks(holdUp) + s.path(stage, schema)
+	return s.db.try(ctx, func() error { return s.db.exec(ctx, begin) }, func() error {
+		for _, st := range f.setup {
+			if err := s.db.transact(ctx, func() error { return run(st) }); err != nil && (refusalIn(err) == nil || passes(err)) {
+				return err
+			}
+		}
+		return nil
+	}, look)
+}
+
+// checkInUse is checkHandlers for a view in use. It also warns of what its next rebuild will refuse.
+func (s *session) checkInUse(ctx context.Context) error {
+	found := slices.Clone(s.File.inexact)
+	if !s.record.Checked { // Data of 0.3.0
+		err := s.rehearse(ctx, s.File, s.record.Schema, func(st *statement) error {
+			err := s.auditor(s.record.stage()).run(ctx, s.File, []*statement{st})
+			if errors.As(err, new(inexact)) {
+				found, err = append(found, err), nil
+			}
+			return err
+		}, func() error { return nil })
+		if err != nil && !inUse(err) { // a warning is not worth waiting for
+			return err
+		}
+	}
+	if len(found) == 0 { // a table may have been altered since
+		texts, err := s.db.texts(ctx, unknownIn(s.record.owned()))
+		if err != nil {
+			return err
+		}
+		for _, text := range texts {
+			found = append(found, inexact(text))
+		}
+	}
+	if err := s.checkHandlers(ctx); err != nil { // which takes the locks that the statements need
+		return err
+	}
+	others, err := s.db.texts(ctx, `select distinct c.oid::regclass::text from pg_locks l join pg_class c on c.oid = l.relation
+		where l.pid = pg_backend_pid() and l.mode = 'RowExclusiveLock' and c.relkind in ('r', 'p', 'v', 'f')
+		and c.relnamespace <> 'quorate'::regnamespace and c.relnamespace <> 'pg_catalog'::regnamespace
+		and c.oid not in (select objid from (`+s.record.owned()+`) o) order by 1`)
+	if len(others) > 0 {
+		found = append(found, inexact(fmt.Sprintf("the file writes %s, which it does not create, so a rebuild would write there twice", strings.Join(others, ", "))))
+	}
+	for _, why := range found {
+		err = cmp.Or(err, s.warnOf(why))
+	}
 	return err
 }

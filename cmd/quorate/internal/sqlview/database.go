@@ -5,155 +5,161 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
-	"regexp"
-	"slices"
+	"net"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgconn"
 )
 
-const connectTimeout = 10 * time.Second
+const (
+	// silentAfter is when a process or a connection counts as dead, though nothing has closed.
+	silentAfter = 10 * time.Second
+	// lockWait bounds the wait for a lock, unless the user has set lock_timeout.
+	lockWait = 20 * time.Second
+)
 
 // Database is where views have their tables.
 type Database struct{ config *pgx.ConnConfig }
 
-var databaseForms = regexp.MustCompile(`^(postgres(ql)?://|[a-z_]+\s*=)`)
-
-// ParseDatabase takes a URL or key=value pairs, as psql does. Its error quotes nothing of the text,
-// since a password that is badly written may be taken for any other part.
-func ParseDatabase(text string) (*Database, error) {
-	config, err := pgx.ParseConfig(text)
-	if file := unreadFile(err); file != nil {
-		return nil, file
-	}
-	if err != nil || !databaseForms.MatchString(text) || strings.ContainsAny(config.Host+config.Database, "@;") {
-		return nil, errors.New("it is not of the form postgres://user:password@host:5432/database?sslmode=require; in a password, write @ as %40, / as %2F and % as %25, or set PGPASSWORD")
-	}
-	config.ConnectTimeout = cmp.Or(config.ConnectTimeout, connectTimeout)
-	config.RuntimeParams["application_name"] = cmp.Or(config.RuntimeParams["application_name"], "quorate view")
-	config.RuntimeParams["client_encoding"] = "UTF8"
-	return &Database{config}, nil
+func (d *Database) String() string {
+	return fmt.Sprintf("the database at %s:%d", d.config.Host, d.config.Port)
 }
 
-// unreadFile returns the error of a certificate or key that cannot be read, or nil.
-func unreadFile(err error) (file *fs.PathError) {
-	errors.As(err, &file)
-	return file
-}
-
-// with runs do on a connection of its own. Its end releases all locks. Errors that may pass are
-// returned as temporary.
-func (d *Database) with(ctx context.Context, do func(db *pgx.Conn) error) error {
-	at := fmt.Sprintf("the database at %s:%d", d.config.Host, d.config.Port)
-	db, err := pgx.ConnectConfig(ctx, d.config)
+// with runs do on a connection of its own. Errors that may pass are returned as temporary.
+func (d *Database) with(ctx context.Context, do func(db *conn) error) error {
+	db, config := &conn{database: d, heldUp: func(string) {}}, d.config.Copy()
+	// pgx dials again to cancel a statement. PgBouncer 1.18 crashes if a client exits during that.
+	var open atomic.Bool
+	config.DialFunc = func(ctx context.Context, network, address string) (net.Conn, error) {
+		if open.Load() && db.pid.Load() == nil {
+			return nil, errors.New("no statement is canceled through a pool")
+		}
+		return d.config.DialFunc(ctx, network, address)
+	}
+	connected, err := pgx.ConnectConfig(ctx, config)
 	if refusalIn(err) != nil && !passes(err) {
-		return fmt.Errorf("%s does not let user %s in: %w", at, d.config.User, inWords(err))
+		return fmt.Errorf("%s does not let user %s in: %w", d, d.config.User, inWords(err))
 	}
 	if err != nil {
 		lines := strings.Split(err.Error(), "\n") // one for each way that was tried
-		return temporary{fmt.Errorf("%s is away: %s", at, strings.TrimSpace(lines[len(lines)-1]))}
+		return temporary{fmt.Errorf("%s is away: %s", d, strings.TrimSpace(lines[len(lines)-1]))}
 	}
-	defer db.Close(ctx)
-	// Compiling a statement for each event would take longer than running it.
-	if _, err = db.Exec(ctx, `set jit = off; set default_transaction_isolation = 'read committed'`); err == nil {
-		err = do(db)
-	}
-	if refusal, bare := err.(*pgconn.PgError); bare {
-		err = inWords(refusal)
-	}
+	defer connected.Close(ctx)
+	db.Conn = connected
+	open.Store(true)
+	err = inWordsIfBare(do(db))
 	switch {
 	case err == nil, errors.As(err, new(temporary)):
 	case passes(err):
 		return temporary{err}
-	case db.IsClosed():
-		return temporary{fmt.Errorf("%s is away: %w", at, err)}
+	case connected.IsClosed():
+		return temporary{fmt.Errorf("%s is away: %w", d, err)}
 	case hasCode(err, "42501"):
 		return fmt.Errorf("%w\n  user %s lacks a right: a view needs CREATE on the database and on the schema of its tables, and is run by the user that has built it", err, d.config.User)
 	}
 	return err
 }
 
-// temporary is an error after which a job tries again.
-type temporary struct{ error }
+// conn is a connection that keeps nothing from one transaction to the next, since a pool may give
+// each to another session. All statements run within transact.
+type conn struct {
+	*pgx.Conn
+	database *Database
+	heldUp   func(by string) // see watchdog
+	settings string          // statements with which each transaction begins
 
-func (t temporary) Unwrap() error { return t.error }
-
-func refusalIn(err error) (refusal *pgconn.PgError) {
-	errors.As(err, &refusal)
-	return refusal
+	open bool // a transaction is
+	// pid is that of the session, if the connection has one to itself. Behind a pool it is nil.
+	pid atomic.Pointer[uint32]
 }
 
-// hasCode reports whether the database has refused something with an SQLSTATE that begins so.
-func hasCode(err error, prefixes ...string) bool {
-	refusal := refusalIn(err)
-	return refusal != nil && slices.ContainsFunc(prefixes, func(p string) bool { return strings.HasPrefix(refusal.Code, p) })
+// limits end every transaction's settings. Compiling a statement for each event would take longer
+// than running it. The server drops a client that has stopped, or whose machine is gone.
+var limits = fmt.Sprintf(`select pg_backend_pid(), extract(epoch from now()), set_config('jit', 'off', true), set_config('client_encoding', 'UTF8', true),
+	set_config('idle_in_transaction_session_timeout', '%d', true),
+	case current_setting('lock_timeout') when '0' then set_config('lock_timeout', '%d', true) end`,
+	silentAfter.Milliseconds(), lockWait.Milliseconds())
+
+// transact runs the steps in one transaction. Within another one it uses a savepoint.
+func (c *conn) transact(ctx context.Context, steps ...func() error) error {
+	if c.open {
+		return c.finish(ctx, c.exec(ctx, `savepoint part`), steps, `release part`, `rollback to part; release part`)
+	}
+	c.open = true
+	defer func() { c.open = false }()
+	w := c.watch(ctx)
+	results, err := c.PgConn().Exec(ctx, "begin isolation level read committed;\n"+c.settings+limits).ReadAll()
+	if err == nil {
+		row := results[len(results)-1].Rows[0]
+		w.backend.Store(&backend{pid: string(row[0]), began: string(row[1])})
+		if pid := c.PgConn().PID(); string(row[0]) == fmt.Sprint(pid) {
+			c.pid.Store(&pid)
+		}
+	}
+	return w.stop(c.finish(ctx, err, steps, `commit`, `rollback`))
 }
 
-// passes reports whether a refusal is about the moment: a connection, a deadlock, a full disk, a
-// time limit, a shutdown, a lock, a server that has become a replica.
-func passes(err error) bool { return hasCode(err, "08", "40", "53", "57", "58", "55P03", "25006") }
-
-// aboutEvent reports whether a refusal may be caused by what an event says. Missing rights, missing
-// tables and wrong SQL are not: they would have all events parked.
-func aboutEvent(err error) bool {
-	return refusalIn(err) != nil && !passes(err) && !hasCode(err, "42", "0A", "25", "26", "2D", "3F", "55", "XX")
-}
-
-// worded is a refusal with all that the database has said.
-type worded struct{ *pgconn.PgError }
-
-func inWords(err error) error {
-	if refusal := refusalIn(err); refusal != nil {
-		return worded{refusal}
+func (c *conn) finish(ctx context.Context, err error, steps []func() error, commit, rollback string) error {
+	for i := 0; i < len(steps) && err == nil; i++ {
+		err = steps[i]()
+	}
+	if err == nil {
+		return c.exec(ctx, commit)
+	}
+	if lost := c.exec(ctx, rollback); lost != nil { // nothing may be committed after this
+		c.Close(ctx)
+		if err == errUndo {
+			return lost
+		}
 	}
 	return err
 }
 
-func (w worded) Unwrap() error { return w.PgError }
+var errUndo = errors.New("undo the transaction")
 
-func (w worded) Error() string {
-	text := fmt.Sprintf("PostgreSQL says: %.500s (SQLSTATE %s)", w.Message, w.Code)
-	for _, more := range []string{w.Detail, w.Hint, w.Where} {
-		if more != "" {
-			text += fmt.Sprintf("\n  %.500s", strings.ReplaceAll(more, "\n", "\n  "))
-		}
+// try runs the steps, and undoes what they have done.
+func (c *conn) try(ctx context.Context, steps ...func() error) error {
+	if err := c.transact(ctx, append(steps, func() error { return errUndo })...); err != errUndo {
+		return err
 	}
-	return text
+	return nil
 }
 
-func quote(name string) string { return pgx.Identifier{name}.Sanitize() }
-
-func exec(ctx context.Context, db *pgx.Conn, sql string, args ...any) error {
-	_, err := db.Exec(ctx, sql, args...)
+// exec takes several statements if there are no arguments.
+func (c *conn) exec(ctx context.Context, sql string, args ...any) error {
+	_, err := c.Exec(ctx, sql, args...)
 	return err
 }
 
 // texts returns the one column of a query.
-func texts(ctx context.Context, db *pgx.Conn, sql string, args ...any) ([]string, error) {
-	rows, _ := db.Query(ctx, sql, args...) // rows has the error
+func (c *conn) texts(ctx context.Context, sql string, args ...any) ([]string, error) {
+	rows, _ := c.Query(ctx, sql, args...) // rows has the error
 	return pgx.CollectRows(rows, pgx.RowTo[string])
 }
 
-// transact runs the steps, which use db, in one transaction.
-func transact(ctx context.Context, db *pgx.Conn, steps ...func() error) error {
-	return pgx.BeginFunc(ctx, db, func(pgx.Tx) error {
-		for _, step := range steps {
-			if err := step(); err != nil {
-				return err
-			}
-		}
-		return nil
-	})
+// execAll runs the statements that a query returns. PostgreSQL thus quotes all their names.
+func (c *conn) execAll(ctx context.Context, query string, args ...any) error {
+	statements, err := c.texts(ctx, query, args...)
+	if err != nil || len(statements) == 0 {
+		return err
+	}
+	return c.exec(ctx, strings.Join(statements, ";\n"))
 }
 
-func sleep(ctx context.Context, d time.Duration) error {
-	select {
-	case <-time.After(d):
-		return nil
-	case <-ctx.Done():
-		return context.Cause(ctx)
+// pathSetting returns the statement that has names mean those in the schemas first, and then those
+// in the user's own search path.
+func pathSetting(own string, schemas ...string) string {
+	path := ""
+	for _, schema := range schemas {
+		path += quote(schema) + ", "
 	}
+	return "select set_config('search_path', " + literal(path+"quorate, "+cmp.Or(own, `""`)) + ", true);\n"
 }
+
+func literal(text string) string {
+	return "E'" + strings.NewReplacer(`'`, `''`, `\`, `\\`).Replace(text) + "'"
+}
+
+func quote(name string) string { return pgx.Identifier{name}.Sanitize() }

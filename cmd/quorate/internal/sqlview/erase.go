@@ -23,6 +23,10 @@ func (f *File) statementsOf(e *api.Event) (all []*statement) {
 	return all
 }
 
+func (f *File) followsErasures() bool {
+	return len(f.statementsOf(&api.Event{Type: api.ErasedType})) > 0
+}
+
 // erase runs the file's statements for erasures, and forgets what the view itself has noted of the
 // streams. An erasure is never parked.
 func (s *session) erase(ctx context.Context, erased []api.Erasure, to client.ErasureMark) error {
@@ -33,22 +37,52 @@ func (s *session) erase(ctx context.Context, erased []api.Erasure, to client.Era
 		events[i] = erased[i].Event()
 		hashes[i] = events[i].Stream
 	}
-	if len(s.File.statementsOf(&events[0])) == 0 && erased[len(erased)-1].Time.After(s.record.Created) {
+	last := erased[len(erased)-1]
+	if !s.File.followsErasures() && last.Time.After(s.record.Created) {
 		s.Monitor.Log.Warn("streams were erased, and the tables keep what they have of them; add \"-- on $erased\" to the file, and rebuild")
 	}
 	var unparked int64
 	s.record.EventPosition, s.record.EventID = 0, "" // it may be one of theirs
 	err := s.commit(ctx, nil, s.record.checkpoint(), func() error {
-		if err := s.send(ctx, events); err != nil {
+		if err := s.write(ctx, events); err != nil {
 			return err
 		}
-		done, err := s.db.Exec(ctx, `with marked as (update quorate.views set erased_incarnation = $2, erased = $3 where id = $1)
-			delete from quorate.parked where view = $1 and quorate.hash(stream) = any($4)`, s.record.ID, to.Incarnation, to.Number, hashes)
-		unparked = done.RowsAffected()
-		return err
+		done, err := s.db.Exec(ctx, `with marked as (update quorate.views set erased_incarnation = $2, erased = $3, erased_at = now(), erased_last = $5 where id = $1)
+			delete from quorate.parked where view = $1 and (quorate.hash(stream) = any($4::text[]) or stream = any($4::text[]))`,
+			s.record.ID, to.Incarnation, to.Number, hashes, last.Number)
+		if unparked = done.RowsAffected(); err != nil {
+			return err
+		}
+		return s.dropStaleRebuild(ctx)
 	})
 	if s.applied = time.Now(); err == nil {
+		s.record.ErasedIncarnation, s.record.Erased = to.Incarnation, to.Number
 		s.parked.Add(-uint64(unparked))
 	}
 	return err
+}
+
+// dropStaleRebuild drops an interrupted rebuild that has missed an erasure, since no process would
+// take the stream out of its tables.
+func (s *session) dropStaleRebuild(ctx context.Context) error {
+	if s.rebuilds {
+		return nil
+	}
+	var stale bool
+	err := s.db.QueryRow(ctx, `select exists (select from quorate.views v join quorate.views r using (store, name)
+		where v.id = $1 and r.rebuilding and r.created < v.erased_at and (r.erased < v.erased_last or r.incarnation <> v.incarnation))`, s.record.ID).Scan(&stale)
+	if err != nil || !stale {
+		return err
+	}
+	l := s.lease()
+	l.rebuilding = true
+	if vacant, err := l.vacant(ctx); !vacant {
+		return err
+	}
+	r, err := s.find(ctx, true)
+	if r == nil {
+		return err
+	}
+	s.Monitor.Log.Info("an interrupted rebuild is dropped, since it has missed an erasure")
+	return r.drop(ctx, s.db, new(lockOrder))
 }

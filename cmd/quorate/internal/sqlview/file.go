@@ -1,9 +1,11 @@
 package sqlview
 
 import (
+	"context"
 	"fmt"
 	"io"
 	"os"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -18,8 +20,12 @@ const MaxFile = 1 << 20
 type File struct {
 	path     string // for messages
 	source   string
-	setup    []*statement // before the first heading
+	setup    []*statement // before the first heading, without extensions
 	handlers []*handler
+
+	extensions []*statement
+	// inexact is what a build refuses. A view that 0.3.0 has built from such a file continues.
+	inexact []error
 }
 
 // handler is a heading with its statements.
@@ -34,6 +40,48 @@ type statement struct {
 	text     string
 	words    []string // its tokens, without comments, and in lower case outside quotes
 	prepared string   // its name at the database; empty: it is parsed each time
+
+	// Before the first heading:
+	grants bool // it is a GRANT or a REVOKE
+	sets   bool // it is a SET or a RESET, and text makes that local to the transaction
+}
+
+func (s *statement) run(ctx context.Context, db *conn) error {
+	_, err := db.PgConn().ExecParams(ctx, s.text, nil, nil, nil, nil).Close()
+	return err
+}
+
+var (
+	revokes      = regexp.MustCompile(`(?i)\brevoke\b`)
+	changes      = regexp.MustCompile(`(?i)\b(create|alter|drop|insert\s+into|perform|call)\b`)
+	temporaryUse = regexp.MustCompile(`(?i)\b(create|replace|local|global|into)\s+temp(orary)?\b|\bpg_temp\b`)
+	createsLater = regexp.MustCompile(`(?is)\$.*\b(create|alter)\s.*\$`)
+)
+
+// revokesInBlock reports whether it is a DO that only changes rights, and so can run again.
+func (s *statement) revokesInBlock() bool {
+	return s.begins("do") && revokes.MatchString(s.text) && !changes.MatchString(s.text)
+}
+
+// mentionsTemporary is false if the file surely creates no temporary table.
+func (f *File) mentionsTemporary() bool { return temporaryUse.MatchString(f.source) }
+
+// mayCreateLater is false if events surely create or alter nothing.
+func (f *File) mayCreateLater() bool {
+	later := func(s *statement) bool { return createsLater.MatchString(s.text) }
+	return slices.ContainsFunc(f.setup, later) || slices.ContainsFunc(f.handlers, func(h *handler) bool {
+		return slices.ContainsFunc(h.statements, func(s *statement) bool { return s.begins("create") || s.begins("alter") || later(s) })
+	})
+}
+
+// settings returns the statements with which each transaction for events begins.
+func (f *File) settings() (sql string) {
+	for _, s := range f.setup {
+		if s.sets && !s.begins("set", "local") {
+			sql += s.text + ";\n"
+		}
+	}
+	return sql
 }
 
 func (s *statement) begins(words ...string) bool {
@@ -72,12 +120,22 @@ func ReadFile(path string) (*File, error) {
 
 // same reports whether two files differ in comments, blanks and the case of words at most.
 func (f *File) same(other *File) bool {
-	same := func(a, b *statement) bool { return slices.Equal(a.words, b.words) }
-	return slices.EqualFunc(f.setup, other.setup, same) && slices.EqualFunc(f.handlers, other.handlers, func(a, b *handler) bool {
+	same := sameWords
+	return slices.EqualFunc(f.setup, other.setup, same) && slices.EqualFunc(f.extensions, other.extensions, same) && slices.EqualFunc(f.handlers, other.handlers, func(a, b *handler) bool {
 		return slices.Equal(a.selects.Types, b.selects.Types) && slices.Equal(a.selects.TypePrefixes, b.selects.TypePrefixes) &&
 			slices.EqualFunc(a.statements, b.statements, same)
 	})
 }
+
+// sameTables reports whether two files create the same objects. Their grants may differ.
+func (f *File) sameTables(other *File) bool {
+	creating := func(f *File) []*statement {
+		return slices.DeleteFunc(slices.Clone(f.setup), func(s *statement) bool { return s.grants })
+	}
+	return slices.EqualFunc(creating(f), creating(other), sameWords)
+}
+
+func sameWords(a, b *statement) bool { return slices.Equal(a.words, b.words) }
 
 // statementsFor returns what is to run for an event of the type, in the order of the file.
 func (f *File) statementsFor(typ string) (all []*statement) {
@@ -124,5 +182,21 @@ func (f *File) blame(s *statement, err error) error {
 	}
 	text := []rune(s.text)
 	before := string(text[:min(max(int(refusal.Position)-1, 0), len(text))])
-	return fmt.Errorf("%s:%d: %w\n  statement: %.300s", f.path, s.line+strings.Count(before, "\n"), inWords(err), strings.Join(strings.Fields(s.text), " "))
+	return &atStatement{inWords(err), f.path, s.line + strings.Count(before, "\n"), s}
+}
+
+// at says that an error is about a statement.
+func (f *File) at(s *statement, err error) error { return &atStatement{err, f.path, s.line, s} }
+
+type atStatement struct {
+	error
+	path      string
+	line      int
+	statement *statement
+}
+
+func (e *atStatement) Unwrap() error { return e.error }
+
+func (e *atStatement) Error() string {
+	return fmt.Sprintf("%s:%d: %v\n  statement: %.300s", e.path, e.line, e.error, strings.Join(strings.Fields(e.statement.text), " "))
 }

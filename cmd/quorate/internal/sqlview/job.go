@@ -2,15 +2,15 @@ package sqlview
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
 	"strings"
 	"time"
 
-	"github.com/jackc/pgx/v5"
-
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/client"
 	"github.com/quorate/quorate/cmd/quorate/internal/worker"
+	"github.com/quorate/quorate/internal/base/watch"
 )
 
 // Pauses between a job's connections to the database.
@@ -30,23 +30,34 @@ type Job struct {
 
 	rebuilds bool
 	order    lockOrder
-	known    int64 // the id of the record that it has worked on; 0: none yet
+	worker   string          // its name in a lease
+	known    int64           // the id of the record that it has worked on; 0: none yet
+	warned   map[string]bool // see warnOf
+	warnedOf uint64          // the last position whose JSON had to be changed
 }
 
 // persist calls work with one session after the other, until it ends with no temporary error.
 func (j *Job) persist(ctx context.Context, work func(*session) error) error {
+	j.worker, j.warned = rand.Text(), map[string]bool{}
+	if err := j.Monitor.AwaitStore(ctx, j.Store); err != nil {
+		return err
+	}
 	j.tellUnknownTypes(ctx)
 	began, reached := time.Now(), false
 	for pause := firstPause; ; pause = min(2*pause, longestPause) {
-		tried := time.Now()
-		err := j.Database.with(ctx, func(db *pgx.Conn) error {
+		tried, pooled := time.Now(), false
+		err := j.Database.with(ctx, func(db *conn) error {
 			reached = true
 			s, err := j.open(ctx, db)
 			if err != nil {
 				return err
 			}
+			pooled = db.pid.Load() == nil
 			return work(s)
 		})
+		if pooled && !errors.Is(err, errMoved) {
+			j.release(ctx)
+		}
 		switch {
 		case err != nil && ctx.Err() != nil:
 			return context.Cause(ctx)
@@ -59,10 +70,21 @@ func (j *Job) persist(ctx context.Context, work func(*session) error) error {
 			pause = firstPause
 		}
 		j.Monitor.Failed(err)
-		if err := sleep(ctx, pause); err != nil {
+		if err := watch.Pause(ctx, pause); err != nil {
 			return err
 		}
+		j.Monitor.AwaitStore(ctx, j.Store) // its errors are met again when the store is read
 	}
+}
+
+// release gives up the lease, which behind a pool does not end with the connection. If that fails,
+// the lease expires.
+func (j *Job) release(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), longestPause)
+	defer cancel()
+	j.Database.with(ctx, func(db *conn) error {
+		return db.transact(ctx, func() error { return j.leaseAt(db).release(ctx) })
+	})
 }
 
 // tellUnknownTypes warns of headings that select nothing so far, since a typing error looks so.

@@ -54,7 +54,9 @@ func (p *parser) read() error {
 			err = errors.New("this is not text in UTF-8; save the file as UTF-8")
 		case strings.HasPrefix(token, "--"):
 			err = p.comment(token)
-		case strings.HasPrefix(token, "/*"), strings.IndexByte(blanks, token[0]) >= 0:
+		case strings.HasPrefix(token, "/*"):
+			p.nearHeading("--" + strings.TrimSuffix(token[2:], "*/"))
+		case strings.IndexByte(blanks, token[0]) >= 0:
 		case !strings.ContainsAny(token, `'"$`) && strings.Contains(token, "\u00a0"):
 			err = errors.New("here is a no-break space, as in text from a web page; replace it with an ordinary one")
 		case token == ";" && p.depth <= 0:
@@ -75,14 +77,13 @@ func (p *parser) read() error {
 func (p *parser) comment(text string) error {
 	on, before := heading.FindString(text), strings.TrimRight(p.source[:p.at], " \t")
 	if on == "" || before != "" && !strings.HasSuffix(before, "\n") {
+		p.nearHeading(text)
 		return nil
 	}
-	const otherwise = `if this line is a comment, begin it with another word than "on"`
 	if p.open != nil {
 		return fmt.Errorf("the statement of line %d has not ended before this heading: a semicolon or a parenthesis is missing; %s", p.open.line, otherwise)
 	}
-	list, _, _ := strings.Cut(text[len(on):], " --")
-	selects, err := parseTypes(strings.TrimRight(strings.TrimSpace(list), ":;"))
+	selects, err := parseTypes(text[len(on):])
 	if err != nil {
 		return fmt.Errorf("%v; %s", err, otherwise)
 	}
@@ -90,7 +91,20 @@ func (p *parser) comment(text string) error {
 	return nil
 }
 
+const otherwise = `if this line is a comment, begin it with another word than "on"`
+
+// nearHeading notes a comment between statements that would be a heading in a line of its own.
+func (p *parser) nearHeading(text string) {
+	if on := heading.FindString(text); on != "" && p.open == nil {
+		if _, err := parseTypes(text[len(on):]); err == nil {
+			p.inexact = append(p.inexact, fmt.Errorf("%s:%d: %w", p.path, p.line, inexact(`this looks like a heading, but a heading has a line of its own that begins with "-- on"; `+otherwise)))
+		}
+	}
+}
+
 func parseTypes(list string) (selects api.QueryItem, _ error) {
+	list, _, _ = strings.Cut(list, " --")
+	list = strings.TrimRight(strings.TrimSpace(list), ":;")
 	for more := true; more; {
 		m := headingType.FindStringSubmatch(list)
 		if m == nil {
@@ -148,7 +162,19 @@ func (p *parser) endStatement() error {
 		p.line = s.line
 		return err
 	}
-	if setup {
+	why := s.sessionBound(setup)
+	if why != "" {
+		p.inexact = append(p.inexact, p.File.at(s, why))
+	}
+	switch {
+	case setup && s.begins("create", "extension"):
+		p.extensions = append(p.extensions, s)
+		return nil
+	case setup:
+		s.grants = s.begins("grant") || s.begins("revoke")
+		if s.sets = s.isSetting() && why == ""; s.sets {
+			s.makeLocal()
+		}
 		p.setup = append(p.setup, s)
 		return nil
 	}
@@ -179,4 +205,44 @@ func (s *statement) check(setup bool) error {
 		return errors.New("leave DROP out: a view begins with nothing, and a rebuild drops the old tables")
 	}
 	return nil
+}
+
+func (s *statement) isSetting() bool {
+	return (s.begins("set") || s.begins("reset")) && len(s.words) > 1 && s.words[1] != "constraints"
+}
+
+var settingVerb = regexp.MustCompile(`(?i)^(re)?set\b(\s+(session|local)\b)?`)
+
+// makeLocal has a SET or a RESET end with the transaction.
+func (s *statement) makeLocal() {
+	if s.text = settingVerb.ReplaceAllString(s.text, "set local"); s.begins("reset", "time", "zone") {
+		s.text += " default"
+	} else if s.begins("reset") {
+		s.text += " to default"
+	}
+}
+
+var sessionCall = regexp.MustCompile(`(?is)\bset_config\s*\([^;]*?,\s*false\s*\)|\bpg_(try_)?advisory_lock(_shared)?\s*\(`)
+
+// sessionBound says why the statement depends on the database's session. It finds what the catalog
+// does not show, or what a rollback does not undo; see auditor for the rest.
+func (s *statement) sessionBound(setup bool) inexact {
+	names := func(words ...string) bool {
+		return slices.ContainsFunc(s.words[:min(len(s.words), 3)], func(w string) bool { return slices.Contains(words, w) })
+	}
+	switch {
+	case s.isSetting() && names("role", "authorization", "session_authorization"):
+		return "a view works as the user of --database; to have that user work as a role, use ALTER ROLE … SET role"
+	case s.isSetting() && names("transaction", "characteristics", "transaction_isolation", "transaction_read_only"):
+		return "leave this out: the view begins its transactions itself"
+	case s.isSetting() && !setup:
+		return "a setting would also hold for other events of the same transaction; put SET before the first heading, or use the SET clause of a function"
+	case slices.Contains([]string{"prepare", "listen", "load", "discard"}, s.words[0]), s.begins("declare") && s.has("with", "hold"):
+		return inexact("leave " + strings.ToUpper(s.words[0]) + " out: it changes the database's session, which a restart or a pool does not keep")
+	case s.has("(", "'search_path'") && slices.Contains(s.words, "set_config"):
+		return "leave schemas out of the file; --schema says where the tables go"
+	case sessionCall.MatchString(s.text):
+		return "this changes the database's session, which a restart or a pool does not keep; use SET before the first heading, set_config(…, true), or pg_advisory_xact_lock"
+	}
+	return ""
 }

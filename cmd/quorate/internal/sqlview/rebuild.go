@@ -9,69 +9,85 @@ import (
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/client"
+	"github.com/quorate/quorate/internal/base/watch"
 )
 
 const (
 	// A rebuild catches up in rounds. The view pauses for the last, which follows a short one.
 	shortRound = 500 * time.Millisecond
 	mostRounds = 10
-	// readersTurn lies between two tries to get the tables from their readers.
+	// readersTurn is the longest pause between two tries to get the tables from their readers.
 	readersTurn = time.Second
 )
 
-// Rebuild builds the view's tables anew beside those in use, and replaces these in one transaction.
-// It goes on where an interrupted rebuild from the same file has ended.
+// Rebuild builds the view's tables beside those in use, and replaces these in one transaction. It
+// resumes an interrupted rebuild from the same file. If it fails, it drops what it has built.
 func (j *Job) Rebuild(ctx context.Context) (built Status, err error) {
 	j.rebuilds = true
+	var r *record
 	err = j.persist(ctx, func(s *session) error {
 		if err := s.rebuild(ctx); err != nil {
 			return err
 		}
-		r, err := s.find(ctx, false)
-		if r != nil {
-			built, err = r.status(ctx, s.db, s.Store.Name())
-		}
-		return err
+		return s.db.transact(ctx, func() (err error) {
+			if r, err = s.find(ctx, false); r != nil {
+				built, err = r.status(ctx, s.db, s.Store.Name())
+			}
+			return err
+		})
 	})
-	if err == nil && j.Report {
-		ctx, cancel := context.WithTimeout(ctx, j.Timeout)
-		defer cancel()
-		_, refused := j.Store.ReportView(ctx, j.Name, api.ViewRequest{Position: built.Position, Incarnation: built.Incarnation, Parked: built.Parked})
-		j.Monitor.Reported(refused)
+	if err == nil && j.Report && r != nil {
+		j.Monitor.Reported(j.report(ctx, r))
 	}
 	return built, err
 }
 
+// report tells the store how far the rebuilt view is, since no process may be running it.
+func (j *Job) report(ctx context.Context, r *record) error {
+	ctx, cancel := context.WithTimeout(ctx, j.Timeout)
+	defer cancel()
+	_, err := j.Store.ReportView(ctx, j.Name, api.ViewRequest{Position: r.Position, Incarnation: r.Incarnation, Parked: r.Parked})
+	if err == nil && j.File.followsErasures() {
+		// A store without events lists no view, and a leader of 0.3.0 refuses the number 0.
+		j.Store.AckErased(ctx, j.Name, api.ErasedAckRequest{UpTo: r.Erased, Incarnation: r.Incarnation})
+	}
+	return err
+}
+
 func (s *session) rebuild(ctx context.Context) error {
-	err := s.lock(forRebuild).acquire(ctx, s.db, func() error { s.Monitor.StandsBy(); return nil })
-	if err != nil {
+	var used *record
+	find := func() (err error) { used, err = s.find(ctx, false); return err }
+	if err := s.db.transact(ctx, find); err != nil || used != nil && used.ID == s.known { // the last session's commit has arrived
 		return err
 	}
-	used, err := s.find(ctx, false)
-	if err != nil || used != nil && used.ID == s.known { // the last session's commit has arrived
+	schema := func() string {
+		if used != nil {
+			return cmp.Or(s.Schema, used.Schema)
+		}
+		return cmp.Or(s.Schema, s.defaultSchema)
+	}
+	if err := s.mayBuild(ctx, schema()); err != nil {
 		return err
 	}
-	if err := s.resume(ctx, used); err != nil {
+	if err := s.acquire(ctx, find, func() error { return s.resume(ctx, used, schema()) }); err != nil {
 		return err
 	}
 	s.known = s.record.ID
-	v, err := s.newView(ctx)
-	if err != nil {
-		return err
-	}
-	if err = s.fillAndReplace(ctx, v); errors.Is(err, client.ErrStoreRecreated) {
+	err := s.fillAndReplace(ctx)
+	switch {
+	case errors.Is(err, client.ErrStoreRecreated):
 		s.known = 0
-		return cmp.Or[error](s.discard(ctx), temporary{fmt.Errorf("store %s was made anew or restored since the rebuild began", s.Store.Name())})
+		return cmp.Or[error](s.discard(ctx), temporary{fmt.Errorf("store %s was recreated or restored since the rebuild began", s.Store.Name())})
+	case lasts(err) && ctx.Err() == nil && !s.db.IsClosed():
+		return errors.Join(inWordsIfBare(err), s.discard(ctx))
 	}
-	return s.stopped(ctx, err)
+	return err
 }
 
-// resume finds the record of an earlier rebuild that fits, or builds a new one.
-func (s *session) resume(ctx context.Context, used *record) (err error) {
-	schema := cmp.Or(s.Schema, s.defaultSchema)
+// resume takes the record of an earlier rebuild that fits, or builds a new one.
+func (s *session) resume(ctx context.Context, used *record, schema string) (err error) {
 	if used != nil {
-		schema = cmp.Or(s.Schema, used.Schema)
-		if err := cmp.Or(used.checkOwner(ctx, s.db), used.checkDependents(ctx, s.db)); err != nil {
+		if err := used.checkOwner(ctx, s.db); err != nil {
 			return err
 		}
 	}
@@ -80,42 +96,83 @@ func (s *session) resume(ctx context.Context, used *record) (err error) {
 	case err != nil:
 		return err
 	case r == nil && s.known != 0:
-		return fmt.Errorf("another process has deleted or rebuilt view %s meanwhile", s.Name)
+		return fmt.Errorf("another process has dropped this rebuild of view %s meanwhile; start it again if you still need it", s.Name)
 	case r == nil:
-	case r.builtFrom(s.File) && r.Schema == schema && (s.Park || r.Parked == 0):
+	case r.Checked && r.builtFrom(s.File) && r.Schema == schema && (s.Park || r.Parked == 0):
 		s.Monitor.Log.Info("going on with the rebuild that was begun", "position", r.Position)
-		return nil
+		return s.lease().take(ctx, r)
 	default:
-		if err := s.discard(ctx); err != nil {
+		if err := r.drop(ctx, s.db, &s.order); err != nil {
 			return err
 		}
 	}
-	return s.build(ctx, schema)
+	// The audit goes by the transaction's locks, so what was dropped above must be committed first.
+	if s.record != nil {
+		s.record, s.known = nil, 0
+		return nil
+	}
+	if err := s.build(ctx, schema); err != nil || used == nil {
+		return err
+	}
+	return s.foresee(ctx, used)
+}
+
+// foresee refuses a rebuild at its start that would be refused at its end.
+func (s *session) foresee(ctx context.Context, used *record) error {
+	if err := s.checkSeparate(ctx, used); err != nil {
+		return err
+	}
+	a, err := s.attachments(ctx, used)
+	// Events may yet create what is missing.
+	if err != nil || s.File.mayCreateLater() || a.refills {
+		return err
+	}
+	return s.db.try(ctx, a.check, func() error { return s.db.exec(ctx, s.path(s.record.workshop(), used.Schema)) }, func() error { return a.attach(ctx, s.db, false) })
 }
 
 func (s *session) discard(ctx context.Context) error {
-	return transact(ctx, s.db, func() error { return s.record.drop(ctx, s.db, &s.order) })
+	s.db.settings = "" // they may be what has failed
+	return s.db.transact(ctx, func() error { return s.lease().renew(ctx, s.record) }, func() error { return s.record.drop(ctx, s.db, &s.order) })
 }
 
-func (s *session) fillAndReplace(ctx context.Context, v *client.View) error {
+func (s *session) fillAndReplace(ctx context.Context) error {
+	v, err := s.newView(ctx)
+	if err != nil {
+		return err
+	}
 	if err := s.read(ctx, v, v.CatchUp); err != nil {
 		return err
 	}
-	err := execAll(ctx, s.db, `select format('analyze %s', oid::regclass) from pg_class
-		where relnamespace = $1::text::regnamespace and relkind in ('r', 'p') and not relispartition`, s.record.workshop())
-	for tries := 0; err == nil; tries++ {
+	err = s.db.transact(ctx, func() error { return s.lease().renew(ctx, s.record) }, func() error {
+		return s.db.execAll(ctx, `select format('analyze %s', oid::regclass) from pg_class
+			where relnamespace = $1::text::regnamespace and relkind in ('r', 'p') and not relispartition`, s.record.workshop())
+	})
+	defer s.Monitor.HeldUp("")
+	for old, pause := new(snapshots), firstPause; err == nil; pause = min(2*pause, readersTurn) {
 		if err := s.comeClose(ctx, v); err != nil {
 			return err
 		}
-		if err := s.lock(forTables).during(ctx, s.db, func() error { return s.replace(ctx, v) }); !inUse(err) {
+		if err := s.replace(ctx, v, old); !inUse(err) {
 			return err
 		}
-		if tries%60 == 0 {
-			s.Monitor.Log.Warn("readers hold the old tables; trying again until their transactions end")
+		if pause == readersTurn {
+			err = s.tellReaders(ctx, old)
 		}
-		err = sleep(ctx, readersTurn)
+		err = cmp.Or(err, watch.Pause(ctx, pause))
 	}
 	return err
+}
+
+func (s *session) tellReaders(ctx context.Context, old *snapshots) error {
+	return s.db.transact(ctx, func() error {
+		used, err := s.find(ctx, false)
+		if used == nil {
+			return err
+		}
+		readers, err := old.readers(ctx, s.db, used)
+		s.Monitor.HeldUp("readers hold the old tables; trying again until their transactions end: " + cmp.Or(readers, "short ones that overlap"))
+		return err
+	})
 }
 
 func (s *session) comeClose(ctx context.Context, v *client.View) error {
@@ -126,25 +183,4 @@ func (s *session) comeClose(ctx context.Context, v *client.View) error {
 		}
 	}
 	return nil
-}
-
-// replace runs while the old tables stand still. It catches up once more, so that no reader sees
-// the view go back.
-func (s *session) replace(ctx context.Context, v *client.View) error {
-	if err := s.read(ctx, v, v.CatchUp); err != nil {
-		return err
-	}
-	return transact(ctx, s.db,
-		func() error { return s.record.inheritGrants(ctx, s.db) },
-		func() error {
-			used, err := s.find(ctx, false)
-			if used == nil {
-				return err
-			}
-			return used.drop(ctx, s.db, &s.order)
-		},
-		func() error { return s.record.moveIn(ctx, s.db) },
-		func() error { return exec(ctx, s.db, `set local lock_timeout = 0`) },
-		func() error { return s.prepare(ctx) }, // a statement may need what only the old file has created
-	)
 }

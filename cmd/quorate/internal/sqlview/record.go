@@ -15,6 +15,9 @@ import (
 //go:embed schema.sql
 var schemaSQL string
 
+//go:embed upgrade.sql
+var upgradeSQL string
+
 // record is a row of quorate.views: a view, or its rebuild.
 type record struct {
 	ID                        int64
@@ -31,14 +34,17 @@ type record struct {
 	Error                     string
 	Source                    string
 	Parked                    uint64
+	Checked                   bool
 }
 
+// selectRecords reads times as JSON, whatever the DateStyle is. It also works before upgrade.sql.
 const selectRecords = `select id, name, rebuilding, schema, incarnation, position, event_position, event_id,
-	erased_incarnation, erased, created, updated, error, source, (select count(*) from quorate.parked where view = id)
-	from quorate.views where store = $1 `
+	erased_incarnation, erased, to_json(created), to_json(updated), error, source, (select count(*) from quorate.parked where view = id),
+	to_jsonb(v) @> '{"checked":true}'
+	from quorate.views v where store = $1 `
 
 // findRecord returns nil if there is none.
-func findRecord(ctx context.Context, db *pgx.Conn, store, name string, rebuilding bool) (*record, error) {
+func findRecord(ctx context.Context, db *conn, store, name string, rebuilding bool) (*record, error) {
 	rows, _ := db.Query(ctx, selectRecords+`and name = $2 and rebuilding = $3`, store, name, rebuilding)
 	r, err := pgx.CollectOneRow(rows, pgx.RowToAddrOfStructByPos[record])
 	if errors.Is(err, pgx.ErrNoRows) {
@@ -53,6 +59,21 @@ func (r *record) checkpoint() client.Checkpoint {
 
 // workshop is the schema in which the tables are until they take their place.
 func (r *record) workshop() string { return fmt.Sprint("quorate_build_", r.ID) }
+
+// stage is the schema of a rehearsal, which is never committed.
+func (r *record) stage() string { return r.workshop() + "_rehearsal" }
+
+// place is the schema in which the tables are at present.
+func (r *record) place() string {
+	if r.Rebuilding {
+		return r.workshop()
+	}
+	return r.Schema
+}
+
+func (r *record) erasureMark() client.ErasureMark {
+	return client.ErasureMark{Incarnation: r.ErasedIncarnation, Number: r.Erased}
+}
 
 func (r *record) builtFrom(f *File) bool {
 	built, err := parse("", r.Source)
@@ -74,20 +95,30 @@ func (r *record) checkStore(ctx context.Context, store *client.Store) error {
 	return ctx.Err()
 }
 
-func installed(ctx context.Context, db *pgx.Conn) (is bool, err error) {
-	err = db.QueryRow(ctx, `select to_regclass('quorate.views') is not null`).Scan(&is)
-	return is, err
+// installed reports whether the database has the table of views, and whether that has all columns.
+func installed(ctx context.Context, db *conn) (is, whole bool, err error) {
+	err = db.QueryRow(ctx, `select count(*) > 0, coalesce(bool_or(attname = 'worker'), false) from pg_attribute
+		join pg_class c on c.oid = attrelid join pg_namespace n on n.oid = relnamespace where (nspname, relname) = ('quorate', 'views')`).Scan(&is, &whole)
+	return is, whole, err
 }
 
 // install creates what all views of a database share, unless it is there.
-func install(ctx context.Context, db *pgx.Conn) error {
-	if is, err := installed(ctx, db); is || err != nil {
+func install(ctx context.Context, db *conn) error {
+	if _, whole, err := installed(ctx, db); whole || err != nil {
 		return err
 	}
-	return lockOf("", "", forTables).during(ctx, db, func() error {
-		if is, err := installed(ctx, db); is || err != nil {
-			return err
-		}
-		return exec(ctx, db, "create schema if not exists quorate;\n"+schemaSQL)
-	})
+	if err := lockOf("", "", forTables).take(ctx, db); err != nil {
+		return err
+	}
+	switch is, whole, err := installed(ctx, db); {
+	case whole || err != nil:
+		return err
+	case !is:
+		return db.exec(ctx, "create schema if not exists quorate;\n"+schemaSQL+upgradeSQL)
+	}
+	err := db.exec(ctx, waitForLocks(holdUp)+upgradeSQL) // other views and their readers queue behind it
+	if refusalIn(err) != nil {
+		return fmt.Errorf("add columns to quorate.views, which only its owner may do: %w", inWords(err))
+	}
+	return err
 }

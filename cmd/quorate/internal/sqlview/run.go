@@ -1,6 +1,7 @@
 package sqlview
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -15,28 +16,39 @@ func (j *Job) Run(ctx context.Context) error {
 }
 
 func (s *session) run(ctx context.Context) error {
-	err := s.lock(forRun).acquire(ctx, s.db, func() error {
-		s.Monitor.StandsBy()
-		if s.known != 0 {
-			return nil
+	// A changed file is reported at once, not when this process is needed.
+	if err := s.db.transact(ctx, func() error { return s.adopt(ctx) }); err != nil {
+		return err
+	}
+	schema := cmp.Or(s.Schema, s.defaultSchema)
+	if s.record == nil {
+		if err := s.mayBuild(ctx, schema); err != nil {
+			return err
 		}
-		return s.adopt(ctx) // a changed file is told at once, not when this process is needed
+	}
+	created := false
+	err := s.acquire(ctx, func() error { return s.adopt(ctx) }, func() error {
+		if s.record != nil {
+			return s.lease().take(ctx, s.record)
+		}
+		if err := s.lease().tables().take(ctx, s.db); err != nil {
+			return err
+		}
+		if r, err := s.find(ctx, false); r != nil || err != nil { // a first rebuild has just ended
+			return err
+		}
+		created = true
+		return s.db.transact(ctx, func() error { return s.build(ctx, schema) }, func() error { return s.putInUse(ctx) })
 	})
 	if err != nil {
 		return err
 	}
-	var v *client.View
-	err = s.lock(forTables).during(ctx, s.db, func() (err error) {
-		if err = s.adopt(ctx); err == nil && s.record == nil {
-			err = s.create(ctx)
-		}
-		if err == nil {
-			v, err = s.newView(ctx)
-		}
-		return err
-	})
+	if s.known, s.record.Rebuilding = s.record.ID, false; created {
+		s.Monitor.Log.Info("tables are created", "schema", schema)
+	}
+	v, err := s.newView(ctx)
 	if err != nil {
-		return err
+		return s.stopped(ctx, err)
 	}
 	if s.Report {
 		v.Name, v.Parked = s.Name, s.parked.Load
@@ -70,14 +82,15 @@ func (s *session) adopt(ctx context.Context) (err error) {
 	return nil
 }
 
-func (s *session) create(ctx context.Context) error {
-	err := s.build(ctx, s.Schema,
-		func() error { return s.record.inheritGrants(ctx, s.db) },
-		func() error { return s.record.moveIn(ctx, s.db) },
-	)
-	if err != nil {
-		return err
+// stopped keeps why the view does not continue, for quorate view status, and returns it.
+func (s *session) stopped(ctx context.Context, why error) error {
+	if lasts(why) && ctx.Err() == nil {
+		s.db.settings = ""
+		s.db.transact(ctx, func() error { return s.setError(ctx, why.Error()) }) // if that fails too, the first error says more
 	}
-	s.Monitor.Log.Info("tables are created", "schema", s.record.Schema)
-	return s.adopt(ctx)
+	return why
+}
+
+func (s *session) setError(ctx context.Context, text string) error {
+	return s.db.exec(ctx, `update quorate.views set error = $2 where id = $1 and error <> $2`, s.record.ID, text)
 }

@@ -30,7 +30,7 @@ create table quorate.parked (
   primary key (view, position)
 );
 
--- The fields are those of appendEvent in apply.go. With "offset 0", a statement parses the JSON
+-- The fields are those of appendEvent in event.go. With "offset 0", a statement parses the JSON
 -- once, and only if it uses it.
 create view quorate.event as
 select split_part(e, E'\x01', 1) as store,

@@ -8,14 +8,11 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/jackc/pgx/v5"
-
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/client"
+	"github.com/quorate/quorate/cmd/quorate/internal/worker"
+	"github.com/quorate/quorate/internal/base/watch"
 )
-
-// storeSilentAfter is when a process that does not hear the store lets another one try.
-const storeSilentAfter = 30 * time.Second
 
 // session is a job's work on one connection. Each begins by reading the record, so it does not
 // matter what became of the last commit of the one before.
@@ -23,41 +20,104 @@ type session struct {
 	*Job
 	defaultSchema, defaultPath string // of the database's user
 	parked                     atomic.Uint64
+	ddlLogs                    []string // see findDDLLogs
+	afterEvent                 []*statement
+	rehearsed                  struct { // what the file of the view in use makes
+		id    int64
+		names map[string]bool
+	}
 
 	mu      sync.Mutex // guards what is below, while the store is read
-	db      *pgx.Conn
+	db      *conn
 	record  *record
 	applied time.Time // when the last batch has ended
 	planned int       // events since the plans were made
 }
 
-func (j *Job) open(ctx context.Context, db *pgx.Conn) (*session, error) {
+func (j *Job) open(ctx context.Context, db *conn) (*session, error) {
 	s := &session{Job: j, db: db}
-	if err := install(ctx, db); err != nil {
-		return nil, err
-	}
-	// For a user named quorate, the search path begins with that schema.
-	return s, db.QueryRow(ctx, `select coalesce((array_remove(current_schemas(false), 'quorate'))[1], 'public'), current_setting('search_path')`).
-		Scan(&s.defaultSchema, &s.defaultPath)
+	db.heldUp = j.Monitor.HeldUp
+	return s, db.transact(ctx, func() error { return install(ctx, db) }, func() (err error) {
+		if s.ddlLogs, err = findDDLLogs(ctx, db); err != nil {
+			return err
+		}
+		// For a user named quorate, the search path begins with that schema.
+		return db.QueryRow(ctx, `select coalesce((array_remove(current_schemas(false), 'quorate'))[1], 'public'), current_setting('search_path')`).
+			Scan(&s.defaultSchema, &s.defaultPath)
+	})
 }
 
-func (s *session) lock(purpose string) lock { return lockOf(s.Store.Name(), s.Name, purpose) }
+func (j *Job) leaseAt(db *conn) lease {
+	return lease{db: db, store: j.Store.Name(), view: j.Name, rebuilding: j.rebuilds, worker: j.worker}
+}
+
+func (s *session) lease() lease { return s.leaseAt(s.db) }
 
 func (s *session) find(ctx context.Context, rebuilding bool) (*record, error) {
 	return findRecord(ctx, s.db, s.Store.Name(), s.Name, rebuilding)
 }
 
+// acquire stands by until the lease is vacant, and then runs the steps in the same transaction. They
+// take the lease and set the record. If they leave that nil, they are run again.
+func (s *session) acquire(ctx context.Context, steps ...func() error) error {
+	var stuckSince time.Time
+	for tries := 0; ; tries++ {
+		if tries%int(beatEvery/tryEvery) == 0 {
+			holder, err := s.lease().endSilent(ctx)
+			if err != nil {
+				return err
+			}
+			if s.Monitor.HeldUp(""); holder == "" {
+				stuckSince = time.Now()
+			} else if tries > 0 && time.Since(stuckSince) > silentAfter {
+				s.Monitor.HeldUp("the view is held by " + holder + ", which makes no progress and which this user may not end")
+			}
+		}
+		vacant := false
+		err := s.db.transact(ctx, func() (err error) {
+			if vacant, err = s.lease().vacant(ctx); vacant {
+				err = s.db.transact(ctx, steps...)
+			}
+			return err
+		})
+		switch {
+		case err != nil, vacant && s.record != nil:
+			s.Monitor.HeldUp("")
+			return err
+		case !vacant:
+			s.Monitor.StandsBy()
+			if err := watch.Pause(ctx, tryEvery); err != nil {
+				return err
+			}
+		}
+	}
+}
+
 // newView returns what reads the store into the record's tables.
 func (s *session) newView(ctx context.Context) (*client.View, error) {
-	if err := s.setPath(ctx); err != nil {
+	s.db.settings = s.path(s.record.place(), s.record.Schema) + s.File.settings()
+	check := s.checkInUse
+	if s.rebuilds {
+		check = s.checkHandlers
+	}
+	err := s.db.transact(ctx,
+		func() error {
+			return s.db.exec(ctx, `select pg_advisory_xact_lock_shared($1::bigint)`, int64(s.lease().tables()))
+		},
+		func() error { return s.lease().renew(ctx, s.record) },
+		func() error { return check(ctx) },
+		func() error { return s.findAfterEvent(ctx) },
+		func() error { return s.setError(ctx, "") },
+	)
+	if err != nil {
 		return nil, err
 	}
-	if err := s.prepare(ctx); err != nil {
-		return nil, s.stopped(ctx, err)
-	}
 	s.parked.Store(s.record.Parked)
-	v := &client.View{Store: s.Store, Query: s.File.query(), Load: s.load, Erase: s.erase}
-	v.Erased = client.ErasureMark{Incarnation: s.record.ErasedIncarnation, Number: s.record.Erased}
+	v := &client.View{Store: s.Store, Query: s.File.query(), Erase: s.erase, KeepsErased: !s.File.followsErasures()}
+	v.Load = func(ctx context.Context) (client.Checkpoint, error) {
+		v.Erased = s.record.erasureMark()
+		return s.record.checkpoint(), s.record.checkStore(ctx, s.Store)
+	}
 	var checked time.Time
 	v.Apply = func(ctx context.Context, b client.Batch) error {
 		if time.Since(checked) > beatEvery { // the connection may have come back to a new cluster
@@ -69,11 +129,7 @@ func (s *session) newView(ctx context.Context) (*client.View, error) {
 		return s.apply(ctx, b)
 	}
 	s.Monitor.Works(v.Status)
-	return v, s.setError(ctx, "")
-}
-
-func (s *session) load(ctx context.Context) (client.Checkpoint, error) {
-	return s.record.checkpoint(), s.record.checkStore(ctx, s.Store)
+	return v, nil
 }
 
 // read calls Run or CatchUp of the view, and meanwhile watches the database and the store.
@@ -99,7 +155,8 @@ func (s *session) read(ctx context.Context, v *client.View, run func(context.Con
 	}
 }
 
-// beat shows the database that this process lives, and finds out whether it should go on.
+// beat renews the lease, and finds out whether this process should continue. One that does not hear
+// the store lets another one try.
 func (s *session) beat(ctx context.Context, v *client.View) error {
 	if !s.mu.TryLock() { // a batch is under way
 		return nil
@@ -107,27 +164,8 @@ func (s *session) beat(ctx context.Context, v *client.View) error {
 	defer s.mu.Unlock()
 	switch status := v.Status(); {
 	case errors.Is(status.Err, api.ErrStoreNotFound), errors.Is(status.Err, api.ErrRestoring): // it answers
-	case min(time.Since(status.Heard), time.Since(s.applied)) > storeSilentAfter:
-		return temporary{fmt.Errorf("store %s has not answered for %v", s.Store.Name(), storeSilentAfter)}
+	case min(time.Since(status.Heard), time.Since(s.applied)) > worker.SilentAfter:
+		return temporary{fmt.Errorf("store %s has not answered for %v", s.Store.Name(), worker.SilentAfter)}
 	}
-	ctx, cancel := context.WithTimeout(ctx, storeSilentAfter)
-	defer cancel()
-	var there bool
-	err := s.db.QueryRow(ctx, `select exists (select from quorate.views where id = $1)`, s.record.ID).Scan(&there)
-	if err == nil && !there {
-		return errMoved
-	}
-	return err
-}
-
-// stopped keeps why the view does not go on, for quorate view status, and returns it.
-func (s *session) stopped(ctx context.Context, why error) error {
-	if why != nil && !errors.As(why, new(temporary)) && !passes(why) {
-		s.setError(ctx, why.Error()) // if that fails too, the first error says more
-	}
-	return why
-}
-
-func (s *session) setError(ctx context.Context, text string) error {
-	return exec(ctx, s.db, `update quorate.views set error = $2 where id = $1 and error <> $2`, s.record.ID, text)
+	return s.db.transact(ctx, func() error { return s.lease().renew(ctx, s.record) }, func() error { return s.dropStaleRebuild(ctx) })
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/quorate/quorate/client"
+	"github.com/quorate/quorate/internal/base/watch"
 )
 
 // Status is what the database knows of a view, or of its rebuild.
@@ -28,78 +29,100 @@ type Status struct {
 // Views lists the views of a store in name order.
 func (d *Database) Views(ctx context.Context, store *client.Store) ([]Status, error) {
 	list := []Status{}
-	err := d.with(ctx, func(db *pgx.Conn) error {
-		records, err := recordsOf(ctx, db, store.Name(), "")
-		if err != nil {
-			return err
-		}
-		info, err := store.Info(ctx)
-		if err != nil {
-			return err
-		}
-		for _, r := range records {
-			s, err := r.status(ctx, db, store.Name())
-			if err != nil {
-				return err
+	var records []record
+	err := d.with(ctx, func(db *conn) error {
+		return db.transact(ctx, func() (err error) {
+			records, err = recordsOf(ctx, db, store.Name(), "")
+			for i := 0; i < len(records) && err == nil; i++ {
+				list = append(list, Status{})
+				list[i], err = records[i].status(ctx, db, store.Name())
 			}
-			if s.Lag = info.LastPosition - min(s.Position, info.LastPosition); r.outdated(ctx, store) {
-				s.State, s.Lag = "failed", info.LastPosition
-				s.Error = r.errOutdated(store.Name()).Error()
-			}
-			list = append(list, s)
-		}
-		return nil
+			return err
+		})
 	})
-	return list, err
+	if err != nil {
+		return nil, err
+	}
+	info, err := store.Info(ctx)
+	if err != nil {
+		return nil, err
+	}
+	for i, r := range records {
+		s := &list[i]
+		if s.Lag = info.LastPosition - min(s.Position, info.LastPosition); r.outdated(ctx, store) {
+			s.State, s.Lag = "failed", info.LastPosition
+			s.Error = r.errOutdated(store.Name()).Error()
+		}
+	}
+	return list, nil
 }
 
 // Delete drops a view's tables and its rebuild, and reports whether there was any.
 func (d *Database) Delete(ctx context.Context, store, name string) (deleted bool, err error) {
-	err = d.with(ctx, func(db *pgx.Conn) error {
-		for _, purpose := range []string{forRun, forRebuild} {
-			tries := 0 // the database may not have noticed yet that a process has ended
-			err := lockOf(store, name, purpose).acquire(ctx, db, func() error {
-				if tries++; tries <= 4 {
-					return nil
-				}
-				return fmt.Errorf("view %s is in use; stop quorate view %s first", name, purpose)
+	err = d.with(ctx, func(db *conn) error {
+		for tries := 0; ; tries++ { // the database may not have noticed yet that a process has ended
+			var running string
+			err := db.transact(ctx, func() (err error) {
+				deleted, running, err = drop(ctx, db, store, name)
+				return err
 			})
-			if err != nil {
+			switch {
+			case inUse(err):
+				return fmt.Errorf("readers hold the tables of view %s; try again when their transactions have ended", name)
+			case err != nil || running == "":
+				return err
+			case tries == 4:
+				return fmt.Errorf("view %s is in use; stop quorate view %s first", name, running)
+			}
+			if err := watch.Pause(ctx, tryEvery); err != nil {
 				return err
 			}
 		}
-		records, err := recordsOf(ctx, db, store, name)
-		for i := 0; err == nil && i < len(records); i++ {
-			deleted, err = true, transact(ctx, db, func() error { return records[i].drop(ctx, db, new(lockOrder)) })
-		}
-		if inUse(err) {
-			return fmt.Errorf("readers hold the tables of view %s; try again when their transactions have ended", name)
-		}
-		return err
 	})
 	return deleted, err
 }
 
+// drop removes a view, unless it returns the command that is running.
+func drop(ctx context.Context, db *conn, store, name string) (deleted bool, running string, err error) {
+	if is, _, err := installed(ctx, db); !is {
+		return false, "", err
+	}
+	if err := install(ctx, db); err != nil {
+		return false, "", err
+	}
+	for _, rebuilding := range []bool{false, true} {
+		l := lease{db: db, store: store, view: name, rebuilding: rebuilding}
+		if vacant, err := l.vacant(ctx); !vacant {
+			return false, l.purpose(), err
+		}
+	}
+	records, err := recordsOf(ctx, db, store, name)
+	for i := len(records) - 1; i >= 0 && err == nil; i-- { // the rebuild first: it may need an object of the view
+		err = records[i].drop(ctx, db, new(lockOrder))
+	}
+	return len(records) > 0, "", err
+}
+
 // recordsOf returns the store's records of a name, or all if that is empty.
-func recordsOf(ctx context.Context, db *pgx.Conn, store, name string) ([]record, error) {
-	if is, err := installed(ctx, db); !is {
+func recordsOf(ctx context.Context, db *conn, store, name string) ([]record, error) {
+	if is, _, err := installed(ctx, db); !is {
 		return nil, err
 	}
 	rows, _ := db.Query(ctx, selectRecords+`and $2 in (name, '') order by name, rebuilding`, store, name)
 	return pgx.CollectRows(rows, pgx.RowToStructByPos[record])
 }
 
-func (r *record) status(ctx context.Context, db *pgx.Conn, store string) (Status, error) {
+func (r *record) status(ctx context.Context, db *conn, store string) (Status, error) {
 	s := Status{
 		Name: r.Name, Rebuild: r.Rebuilding, State: "stopped", Schema: r.Schema, Incarnation: r.Incarnation,
 		Position: r.Position, Parked: r.Parked, Updated: r.Updated.UTC(), Error: r.Error,
 	}
-	purpose := forRun
-	if r.Rebuilding {
-		purpose = forRebuild
-	}
-	running, err := lockOf(store, r.Name, purpose).held(ctx, db)
+	var running bool
+	err := db.QueryRow(ctx, `select exists (`+lease{store: store, view: r.Name, rebuilding: r.Rebuilding}.lock().holders()+`) or `+leased+` is true
+		from quorate.views w, jsonb_to_record(to_jsonb(w)) v (worker text, worker_pid integer, seen timestamptz) where id = $1`, r.ID).Scan(&running)
 	switch {
+	case errors.Is(err, pgx.ErrNoRows): // it has just been replaced
+		err = nil
 	case r.Error != "":
 		s.State = "failed"
 	case running:

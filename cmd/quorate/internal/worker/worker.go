@@ -39,7 +39,7 @@ type Monitor struct {
 	source           func() client.ViewStatus // nil: the worker does not read
 	trouble          error
 	heldUp           string // by what the work in hand is delayed
-	unlisted         bool // the last report to the store has failed
+	unlisted         bool   // the last report to the store has failed
 	events, failures uint64
 	parked           uint64
 }

@@ -1,0 +1,154 @@
+package sqlview
+
+import (
+	"context"
+	_ "embed"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/jackc/pgx/v5"
+)
+
+//go:embed parts.sql
+var partsSQL string
+
+// part is an object of a view, something that is lost with one, or something that needs one.
+type part struct {
+	Name         string // as PostgreSQL describes it, without the view's schema
+	Host         string // the name of the part that it belongs to, if any
+	Recipe       string // makes it for other tables; empty: there is no way
+	Outside      bool   // it belongs to another object, such as an SQL view or a foreign key
+	BlocksRefill bool   // it would lose data if the tables' rows were replaced
+}
+
+// partsOf returns the parts of the objects in an order in which they can be made. The first schema
+// is that of the objects. It runs within a transaction.
+func (s *session) partsOf(ctx context.Context, objects string, schemas ...string) (parts []part, err error) {
+	err = s.db.try(ctx, func() error { return s.db.exec(ctx, s.path(schemas...)) }, func() error {
+		rows, _ := s.db.Query(ctx, `with recursive `+withParts(objects)+",\n"+strings.Replace(partsSQL, "KEYWORD", keyword, 1), schemas[0])
+		parts, err = pgx.CollectRows(rows, pgx.RowToStructByPos[part])
+		return err
+	})
+	return parts, err
+}
+
+func names(parts []part) map[string]bool {
+	set := make(map[string]bool, len(parts))
+	for _, p := range parts {
+		set[p.Name] = true
+	}
+	return set
+}
+
+// attachments are what others have added to the tables in use: the parts that neither their own
+// file has made, nor the new one.
+type attachments struct {
+	used    *record
+	all     []part // of the tables in use
+	parts   []part // to be kept
+	refills bool   // the tables can stay, and get the new rows
+}
+
+// attachments compares the tables in use with the rebuild's, within a transaction.
+func (s *session) attachments(ctx context.Context, used *record) (a *attachments, err error) {
+	a = &attachments{used: used}
+	old, err := parse(s.File.path, used.Source)
+	if err != nil {
+		return nil, err
+	}
+	if a.all, err = s.partsOf(ctx, used.owned(), used.Schema); err != nil {
+		return nil, err
+	}
+	fresh, err := s.partsOf(ctx, inSchema(s.record.workshop()), s.record.workshop(), used.Schema)
+	if err != nil {
+		return nil, err
+	}
+	own, err := s.madeBy(ctx, used, old)
+	if err != nil {
+		return nil, err
+	}
+	have, inUse := names(fresh), names(a.all)
+	a.refills = old.sameTables(s.File) && used.Schema == s.record.Schema &&
+		!slices.ContainsFunc(fresh, func(p part) bool { return !inUse[p.Name] })
+	for _, p := range a.all {
+		if have[p.Name] {
+			continue
+		}
+		a.refills = a.refills && !p.BlocksRefill
+		// Row security stays even if the file drops it, since the grants stay too.
+		if own[p.Name] && !strings.HasPrefix(p.Name, "row security") || p.Host != "" && !have[p.Host] {
+			continue
+		}
+		a.parts, have[p.Name] = append(a.parts, p), true
+	}
+	return a, nil
+}
+
+// madeBy returns the names of the parts that a view's own file has made.
+func (s *session) madeBy(ctx context.Context, used *record, f *File) (own map[string]bool, err error) {
+	if s.rehearsed.id != used.ID {
+		err = s.rehearse(ctx, f, used.Schema, func(st *statement) error { return st.run(ctx, s.db) }, func() error {
+			stage := s.record.stage()
+			parts, err := s.partsOf(ctx, inSchema(stage), stage, used.Schema)
+			s.rehearsed.id, s.rehearsed.names = used.ID, names(parts)
+			return err
+		})
+	}
+	own = s.rehearsed.names
+	if err == nil { // and what events have created
+		err = s.db.try(ctx, func() error { return s.db.exec(ctx, s.path(used.Schema)) }, func() error {
+			objects, err := s.db.texts(ctx, `select pg_describe_object(classid, objid, 0) from (`+used.owned()+`) o
+				union select pg_describe_object(d.classid, d.objid, 0) from (`+used.owned()+`) o
+				join pg_depend d on (d.refclassid, d.refobjid) = (o.classid, o.objid) join pg_sequence on seqrelid = d.objid`)
+			for _, name := range objects {
+				own[name] = true
+			}
+			return err
+		})
+	}
+	return own, err
+}
+
+// check fails if a part cannot be made for the new tables.
+func (a *attachments) check() error {
+	var lost []string
+	for _, p := range a.parts {
+		if p.Recipe == "" {
+			lost = append(lost, p.Name)
+		}
+	}
+	if len(lost) == 0 {
+		return nil
+	}
+	return a.used.errAttached(strings.Join(lost, ", "))
+}
+
+// attach makes the parts for the new tables: those that are outside, or the others.
+func (a *attachments) attach(ctx context.Context, db *conn, outside bool) error {
+	for _, p := range a.parts {
+		if p.Outside != outside {
+			continue
+		}
+		err := db.exec(ctx, p.Recipe)
+		if refusalIn(err) != nil && !passes(err) {
+			err = fmt.Errorf("%w\n  it does not fit the new tables: %w", a.used.errAttached(p.Name), inWords(err))
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// checkSeparate fails if the new tables need an object of the old ones. That happens to a file
+// which creates a type only if it finds none of the name.
+func (s *session) checkSeparate(ctx context.Context, used *record) error {
+	needed, err := s.db.texts(ctx, `with recursive `+withParts(inSchema(s.record.workshop()))+`
+		select distinct o.type || ' ' || o.identity from ours join pg_depend d using (classid, objid)
+		join (`+used.owned()+`) o on (o.classid, o.objid) = (d.refclassid, d.refobjid) order by 1`)
+	if err != nil || len(needed) == 0 {
+		return err
+	}
+	return fmt.Errorf("%s uses %s, which goes with the old tables; a rebuild begins with nothing, so create it without looking whether it exists", s.File.path, strings.Join(needed, ", "))
+}

@@ -1,0 +1,235 @@
+package sqlview
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"strings"
+)
+
+// inexact says why a view cannot keep exact what its file does.
+type inexact string
+
+func (i inexact) Error() string { return string(i) }
+
+// auditor asks PostgreSQL's catalog what statements have done within a transaction. They may create
+// and change objects of known kinds in one schema, and nothing else.
+type auditor struct {
+	db     *conn
+	record *record
+	schema string
+	// inUse says that others' objects are in the schema too. What statements create there becomes the
+	// view's. They may write any table, as others' triggers do.
+	inUse bool
+	logs  []string // see findDDLLogs
+	state *string  // of the session, when the check began
+}
+
+// sessionState is what outlives a statement without being in a table, and can change later rows.
+const sessionState = `concat_ws(' ', (select count(*) from pg_prepared_statements where from_sql), (select count(*) from pg_cursors where is_holdable),
+	(select string_agg(current_setting(name), ' ') from unnest(array['role', 'search_path', 'timezone', 'datestyle', 'intervalstyle', 'extra_float_digits',
+		'bytea_output', 'default_text_search_config', 'lc_monetary', 'lc_numeric', 'lc_time', 'session_replication_role']) name))`
+
+// catalogWrites grows whenever the transaction creates, changes or drops an object. It costs far
+// less than finding out which.
+const catalogWrites = `(select sum(pg_stat_get_xact_tuples_inserted(c) + pg_stat_get_xact_tuples_updated(c) + pg_stat_get_xact_tuples_deleted(c))
+	from unnest(array['pg_depend', 'pg_shdepend', 'pg_class', 'pg_proc', 'pg_type', 'pg_enum']::regclass[]) c)::text
+	|| case current_setting('track_counts') when 'off' then clock_timestamp()::text else '' end`
+
+// check calls do, and returns its error or an inexact.
+func (a *auditor) check(ctx context.Context, do func() error) error {
+	var writes [2]string
+	var state string
+	a.state = new(string)
+	if err := a.db.QueryRow(ctx, `select `+catalogWrites+`, `+sessionState).Scan(&writes[0], a.state); err != nil {
+		return err
+	}
+	if err := do(); err != nil {
+		return err
+	}
+	if err := a.db.QueryRow(ctx, `select `+catalogWrites+`, `+sessionState).Scan(&writes[1], &state); err != nil {
+		return err
+	}
+	var err error
+	if !a.inUse {
+		err = a.checkLocks(ctx)
+	}
+	if err == nil && writes[0] != writes[1] {
+		err = a.checkCatalog(ctx)
+	}
+	if err == nil && state != *a.state {
+		err = inexact(keepsState)
+	}
+	return err
+}
+
+const (
+	keepsState = "the file changes the database's session, which a restart or a pool does not keep; use SET before the first heading, or the SET clause of a function"
+	keepInside = "create each object before the first heading, and name it without a schema; --schema says where they go"
+)
+
+// run runs statements of the file, and names the first one that is inexact.
+func (a *auditor) run(ctx context.Context, f *File, statements []*statement) error {
+	err := a.db.transact(ctx, func() error {
+		return a.check(ctx, func() error {
+			for _, st := range statements {
+				if err := a.runOne(ctx, st); err != nil {
+					return f.blame(st, err)
+				}
+			}
+			return nil
+		})
+	})
+	switch half := len(statements) / 2; {
+	case !errors.As(err, new(inexact)):
+		return err
+	case half == 0:
+		return f.at(statements[0], err)
+	default:
+		if err := a.run(ctx, f, statements[:half]); err != nil {
+			return err
+		}
+		return a.run(ctx, f, statements[half:])
+	}
+}
+
+func (a *auditor) runOne(ctx context.Context, st *statement) error {
+	switch {
+	case st.grants: // for real only when the tables go into use
+		return a.db.try(ctx, func() error { return st.run(ctx, a.db) })
+	case st.sets:
+		if err := st.run(ctx, a.db); err != nil {
+			return err
+		}
+		return a.db.QueryRow(ctx, `select `+sessionState).Scan(a.state)
+	}
+	return st.run(ctx, a.db)
+}
+
+// checkLocks finds the tables outside the schema that the transaction has written, and the objects
+// older than the schema that it has dropped.
+func (a *auditor) checkLocks(ctx context.Context) error {
+	outside, err := a.db.texts(ctx, `select distinct case when c.oid is null then 'an object that it drops' else format('%I.%I', n.nspname, c.relname) end
+		from pg_locks l left join pg_class c on c.oid = l.relation left join pg_namespace n on n.oid = c.relnamespace
+		where l.pid = pg_backend_pid() and l.mode in ('RowExclusiveLock', 'ShareLock', 'AccessExclusiveLock') and case
+			when c.oid is not null then n.nspname not in ($1, 'quorate') and n.nspname !~ '^pg_' and (c.oid::text = any($2::text[])) is not true
+				and (c.relkind in ('r', 'p', 'v', 'm', 'f') or c.relkind = 'S' and l.mode = 'AccessExclusiveLock')
+			when l.locktype in ('relation', 'object') and l.mode = 'AccessExclusiveLock' and l.database <> 0
+			then coalesce(l.relation, l.objid) < (select oid from pg_namespace where nspname = $1)
+				and (l.locktype = 'relation' or pg_describe_object(l.classid, l.objid, 0) is null) end`, a.schema, a.logs)
+	if err != nil || len(outside) == 0 {
+		return err
+	}
+	return inexact(fmt.Sprintf("the file changes %s, which is not one of the view's own tables, so a rebuild would change it twice; %s", strings.Join(outside, ", "), keepInside))
+}
+
+// knownKinds are the objects that a view can move between schemas and drop. All keep their data
+// through a crash, unless they are unlogged.
+const knownKinds = `'table', 'view', 'materialized view', 'sequence', 'index', 'type', 'function', 'procedure', 'aggregate', 'operator',
+	'operator class', 'operator family', 'collation', 'conversion', 'statistics object', 'extension',
+	'text search configuration', 'text search dictionary', 'text search parser', 'text search template'`
+
+// unknownIn finds what a view cannot keep exact among objects.
+func unknownIn(objects string) string {
+	return `select case when c.relpersistence = 'u' then format('%s %I is unlogged: a crash or a failover empties it, and the view would continue without its rows; leave UNLOGGED out', o.type, o.name)
+			when p.oid is not null then format('function %I belongs to another user, as that of a range type does, so the view cannot move it; create that outside the file', p.proname)
+			else format('a view cannot keep a %s, such as %s, exact; leave it out of the file', o.type, coalesce(o.name, o.identity)) end
+		from (` + objects + `) w left join pg_class c on (c.tableoid, c.oid) = (w.classid, w.objid)
+		left join pg_proc p on (p.tableoid, p.oid) = (w.classid, w.objid), pg_identify_object(w.classid, w.objid, 0) o
+		where c.relpersistence = 'u' or not pg_has_role(p.proowner, 'usage') or o.type not in (` + knownKinds + `)`
+}
+
+// checkCatalog looks at the rows of the catalog that this transaction has written.
+func (a *auditor) checkCatalog(ctx context.Context) error {
+	written, err := a.written(ctx)
+	if err != nil {
+		return err
+	}
+	own := inSchema(a.schema)
+	if a.inUse {
+		own = a.record.owned()
+		// A function that is replaced has new rows in pg_depend too, so functions are not adopted.
+		err := a.db.exec(ctx, `update quorate.views set objects = objects || to_jsonb(array(
+				select o.type || ' ' || o.identity from (`+inSchema(a.schema)+` and d.classid <> 'pg_proc'::regclass and `+written+`) w,
+				pg_identify_object(w.classid, w.objid, 0) o where not objects ? (o.type || ' ' || o.identity)))
+			where id = $1`, a.record.ID)
+		if err != nil {
+			return err
+		}
+	}
+	changed, err := a.changed(ctx, written)
+	if err != nil {
+		return err
+	}
+	found, err := a.db.texts(ctx, `with recursive changed (classid, objid) as (`+changed+`), `+withParts(`select classid, objid from (`+own+`) own
+			union select classid, objid from changed where classid = 'pg_extension'::regclass
+			union select classid, objid from pg_depend where refclassid = 'pg_namespace'::regclass and refobjid = pg_my_temp_schema()`)+`
+		(`+unknownIn(own)+`) union all
+		(select format('the file creates or changes %s %s, which is not in the view''s own schema, so a rebuild cannot replace it; %s', o.type, o.identity, $1::text)
+		from (table changed except table ours) c, pg_identify_object(c.classid, c.objid, 0) o order by c.objid) limit 1`, keepInside)
+	if err != nil || len(found) == 0 {
+		return err
+	}
+	return inexact(found[0])
+}
+
+// written returns the condition that this transaction has written a row: the row is visible, and
+// its writer has not committed. Savepoints have ids of their own, and a new one bounds them all.
+func (a *auditor) written(ctx context.Context) (string, error) {
+	var newest int
+	err := a.db.try(ctx, func() error {
+		return a.db.QueryRow(ctx, `update quorate.views set error = error where id = $1 returning age(xmin)`, a.record.ID).Scan(&newest)
+	})
+	return fmt.Sprintf(`case when age(d.xmin) between %d and 0 then txid_status(txid_current() - age(d.xmin)) = 'in progress' end`, newest), err
+}
+
+// changed returns a query for the objects of all kinds that are written. Tables are judged by their
+// locks, since a grant or a foreign key writes their rows too. Rights and roles may be changed.
+func (a *auditor) changed(ctx context.Context, written string) (string, error) {
+	parts, err := a.db.texts(ctx, `select format('select %s from pg_catalog.%I d where %s and %s',
+			case relname when 'pg_enum' then '''pg_type''::regclass::oid, enumtypid' else 'tableoid, oid' end, relname, $1::text,
+			case relname when 'pg_namespace' then 'nspacl is null and nspname !~ ''^(pg_|quorate_build_)''' else 'true' end)
+		from pg_class c where relnamespace = 'pg_catalog'::regnamespace and relkind = 'r' and not relisshared
+		and relname not in ('pg_class', 'pg_default_acl', 'pg_largeobject_metadata') and has_table_privilege(oid, 'select')
+		and exists (select from pg_attribute where attrelid = c.oid and attname = 'oid')`, written)
+	return strings.Join(parts, " union all "), err
+}
+
+func (s *session) auditor(schema string) *auditor {
+	return &auditor{db: s.db, record: s.record, schema: schema, logs: s.ddlLogs}
+}
+
+// findDDLLogs returns the ids of the tables that the database's event triggers write when an object
+// is created. No file is to blame for that.
+func findDDLLogs(ctx context.Context, db *conn) (ids []string, err error) {
+	var some bool
+	if err := db.QueryRow(ctx, `select exists (select from pg_event_trigger where evtenabled <> 'D')`).Scan(&some); err != nil || !some {
+		return nil, err
+	}
+	trial := quote("quorate_build_" + rand.Text())
+	err = db.try(ctx, func() error {
+		return db.exec(ctx, `create schema `+trial+`; create table `+trial+`.t (n int primary key)`)
+	}, func() (err error) {
+		ids, err = db.texts(ctx, `select relation::text from pg_locks where pid = pg_backend_pid() and mode = 'RowExclusiveLock' and locktype = 'relation'`)
+		return err
+	})
+	if lasts(err) && refusalIn(err) != nil { // a view in use may lack the right
+		return nil, nil
+	}
+	return ids, err
+}
+
+// warnOf logs an inexact once, and returns any other error.
+func (j *Job) warnOf(err error) error {
+	if !errors.As(err, new(inexact)) {
+		return err
+	}
+	if !j.warned[err.Error()] && len(j.warned) < mostWarnings {
+		j.warned[err.Error()] = true
+		j.Monitor.Log.Warn("the view continues, but its next rebuild is refused", "reason", err)
+	}
+	return nil
+}
+
+const mostWarnings = 100

@@ -1,0 +1,124 @@
+package sqlview
+
+import (
+	"cmp"
+	"context"
+
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/quorate/quorate/api"
+)
+
+// setEvent says what the row event is.
+var setEvent = &statement{text: `select where set_config('quorate.event', $1, true) is null`, prepared: "quorate_event"}
+
+// refused is an error of the database, with the index of the event at which it came.
+type refused struct {
+	error
+	index int
+}
+
+func (r refused) Unwrap() error { return r.error }
+
+// batch runs the statements of events in one round trip. What it prepares, it closes in the same
+// transaction.
+type batch struct {
+	file     *File
+	pipeline *pgconn.Pipeline
+	steps    []step
+	prepared map[string]bool
+}
+
+// step says what a result belongs to.
+type step struct {
+	event     int
+	statement *statement
+}
+
+func newBatch(ctx context.Context, db *conn, f *File) *batch {
+	return &batch{file: f, pipeline: db.PgConn().StartPipeline(ctx), prepared: map[string]bool{}}
+}
+
+// add queues a statement. Its errors are blamed on at.
+func (b *batch) add(at step, st *statement, values [][]byte) {
+	b.steps = append(b.steps, at)
+	if st.prepared == "" {
+		b.pipeline.SendQueryParams(st.text, values, nil, nil, nil)
+		return
+	}
+	if !b.prepared[st.prepared] {
+		b.prepared[st.prepared], b.steps = true, append(b.steps, at)
+		b.pipeline.SendPrepare(st.prepared, st.text, nil)
+	}
+	b.pipeline.SendQueryPrepared(st.prepared, values, nil, nil)
+}
+
+// run sends the batch, and returns the first refusal.
+func (b *batch) run() error {
+	b.pipeline.SendPipelineSync() // after a refusal, the server resumes here
+	for name := range b.prepared {
+		b.pipeline.SendDeallocate(name)
+	}
+	err := b.pipeline.Sync()
+	for i := 0; i < len(b.steps) && err == nil; i++ {
+		result, failed := b.pipeline.GetResults()
+		if rows, ok := result.(*pgconn.ResultReader); ok && failed == nil {
+			_, failed = rows.Close()
+		}
+		if at := b.steps[i]; failed != nil {
+			err = refused{b.file.blame(at.statement, failed), at.event}
+		}
+	}
+	return cmp.Or(err, b.pipeline.Close())
+}
+
+// row returns the argument of setEvent, in buffer.
+func (s *session) row(buffer []byte, e *api.Event) []byte {
+	buffer, changed := appendEvent(buffer[:0], s.Store.Name(), e)
+	if changed && e.Position > s.warnedOf {
+		s.warnedOf = e.Position
+		s.Monitor.Log.Warn("an event has a value that jsonb cannot hold, and the view gets a substitute; see docs/views.md", "position", e.Position)
+	}
+	return buffer
+}
+
+// send runs the statements of the events.
+func (s *session) send(ctx context.Context, events []api.Event) error {
+	b, values := newBatch(ctx, s.db, s.File), make([][]byte, 1)
+	for i := range events {
+		statements := s.File.statementsOf(&events[i])
+		if len(statements) == 0 {
+			continue
+		}
+		values[0] = s.row(values[0], &events[i])
+		b.add(step{i, statements[0]}, setEvent, values)
+		for _, st := range statements {
+			b.add(step{i, st}, st, nil)
+		}
+		for _, st := range s.afterEvent {
+			b.add(step{i, statements[len(statements)-1]}, st, nil)
+		}
+	}
+	return b.run()
+}
+
+// findAfterEvent finds what ends an event as a commit would, so that no row depends on which events
+// share a transaction: deferred triggers fire, and temporary tables go.
+func (s *session) findAfterEvent(ctx context.Context) error {
+	texts, err := s.db.texts(ctx, `with deferrable_triggers as (
+			select distinct format('%s.%I', c.relnamespace::regnamespace, t.tgname) as name, t.tginitdeferred
+			from pg_trigger t join pg_class c on c.oid = t.tgrelid join pg_namespace n on n.oid = c.relnamespace
+			where t.tgdeferrable and not t.tgisinternal and n.nspname = $1
+			and ($2 or (c.tableoid, c.oid) in (select classid, objid from (`+s.record.owned()+`) o)))
+		select s from deferrable_triggers, unnest(array['set constraints ' || name || ' immediate',
+			case when tginitdeferred then 'set constraints ' || name || ' deferred' end]) with ordinality u (s, n)
+		where s is not null order by n, s`, s.record.place(), s.record.Rebuilding)
+	if s.File.mentionsTemporary() {
+		texts = append(texts, `discard temp`)
+	}
+	s.afterEvent = nil
+	for _, text := range texts {
+		s.afterEvent = append(s.afterEvent, &statement{text: text})
+	}
+	return err
+}

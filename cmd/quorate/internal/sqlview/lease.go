@@ -1,0 +1,124 @@
+package sqlview
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"hash/fnv"
+	"time"
+)
+
+const (
+	// beatEvery is how often a process checks that it still has its lease.
+	beatEvery = time.Second
+	// renewEvery is how often one that has nothing else to write renews it.
+	renewEvery = 3 * time.Second
+	// tryEvery is how often one that stands by asks for it.
+	tryEvery = 250 * time.Millisecond
+)
+
+var errMoved = temporary{errors.New("another process has changed the view")}
+
+// lock is an advisory lock of PostgreSQL. It is taken for one transaction.
+//
+// Compat with 0.3.0: its processes have no lease, and hold forRun or forRebuild for their session.
+type lock int64
+
+// What the locks of a view are for.
+const (
+	forRun     = "run"     // held to take the view's lease; shared to work under it
+	forRebuild = "rebuild" // the same for the lease of its rebuild
+	forTables  = "tables"  // held to create, replace or drop the tables; shared to write them
+)
+
+func lockOf(store, view, purpose string) lock {
+	h := fnv.New64a()
+	h.Write([]byte("quorate " + store + " " + view + " " + purpose))
+	return lock(h.Sum64() >> 1)
+}
+
+// take waits for the lock.
+func (l lock) take(ctx context.Context, db *conn) error {
+	return db.exec(ctx, `select pg_advisory_xact_lock($1::bigint)`, int64(l))
+}
+
+// holders lists the processes that have the lock.
+func (l lock) holders() string {
+	return fmt.Sprintf(`select pid from pg_locks
+		where locktype = 'advisory' and granted and objsubid = 1 and (classid::bigint << 32 | objid::bigint) = %d
+		and database = (select oid from pg_database where datname = current_database())`, l)
+}
+
+// leased is true of a row v of quorate.views that a process works on. A lease lasts for silentAfter.
+// It ends earlier if the process had a session to itself, and that is gone.
+var leased = fmt.Sprintf(`(v.worker <> '' and v.seen > clock_timestamp() - interval '%d ms'
+	and (v.worker_pid is null or exists (select from pg_stat_activity where pid = v.worker_pid)))`, silentAfter.Milliseconds())
+
+// lease decides which process works on a view, or on its rebuild. It is kept in their row of
+// quorate.views. Its methods run within a transaction, except for endSilent.
+type lease struct {
+	db          *conn
+	store, view string
+	rebuilding  bool
+	worker      string // who asks
+}
+
+func (l lease) purpose() string {
+	if l.rebuilding {
+		return forRebuild
+	}
+	return forRun
+}
+
+func (l lease) lock() lock   { return lockOf(l.store, l.view, l.purpose()) }
+func (l lease) tables() lock { return lockOf(l.store, l.view, forTables) }
+
+// vacant reports whether no other process has the lease. If so, none can take it until the
+// transaction ends.
+func (l lease) vacant(ctx context.Context) (is bool, err error) {
+	free := `select case when exists (select from quorate.views v where (store, name, rebuilding) = ($1, $2, $3) and worker <> $4 and ` + leased + `)
+		then false else pg_try_advisory_xact_lock($5::bigint) end`
+	for range 2 { // the second time it sees what was committed before it got the lock
+		if err = l.db.QueryRow(ctx, free, l.store, l.view, l.rebuilding, l.worker, int64(l.lock())).Scan(&is); !is {
+			break
+		}
+	}
+	return is, err
+}
+
+// take makes a vacant lease this process's.
+func (l lease) take(ctx context.Context, r *record) error {
+	return l.db.exec(ctx, `update quorate.views set worker = $2, worker_pid = $3, seen = clock_timestamp() where id = $1`, r.ID, l.worker, l.db.pid.Load())
+}
+
+// renew fails with errMoved unless the record is there, and this process has its lease.
+func (l lease) renew(ctx context.Context, r *record) error {
+	var has bool
+	err := l.db.QueryRow(ctx, `with renewed as (update quorate.views set seen = clock_timestamp() where id = $1 and worker = $2 and seen < now() - $3::interval)
+		select pg_try_advisory_xact_lock_shared($4::bigint) and exists (select from quorate.views where id = $1 and worker = $2)`,
+		r.ID, l.worker, renewEvery, int64(l.lock())).Scan(&has)
+	if err == nil && !has {
+		return errMoved
+	}
+	return err
+}
+
+// release lets another process take over at once.
+func (l lease) release(ctx context.Context) error {
+	return l.db.exec(ctx, `update quorate.views set worker = '' where (store, name, worker) = ($1, $2, $3)`, l.store, l.view, l.worker)
+}
+
+// endSilent ends the sessions that hold the view's locks and whose clients are silent. No time limit
+// of PostgreSQL covers a client within a batch. It returns who holds them although the lease has
+// expired, or the empty text.
+func (l lease) endSilent(ctx context.Context) (left string, err error) {
+	err = l.db.transact(ctx, func() error { return l.db.exec(ctx, asLogin) }, func() error {
+		return l.db.QueryRow(ctx, `with held as (select * from pg_stat_activity where pid in (`+l.lock().holders()+` union `+l.tables().holders()+`))
+			select coalesce(string_agg(`+describeBackend+`, ', '), '') from held a where case
+				when usename <> session_user then backend_xid is not null
+					and not exists (select from quorate.views v where (store, name, rebuilding) = ($2, $3, $4) and `+leased+`)
+				when wait_event_type = 'Client' and state_change < now() - $1::interval then not pg_terminate_backend(pid) end`,
+			silentAfter, l.store, l.view, l.rebuilding).Scan(&left)
+	})
+	return left, err
+}

@@ -1,0 +1,93 @@
+package sqlview
+
+import (
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/jackc/pgx/v5/pgconn"
+)
+
+// temporary is an error after which a job tries again.
+type temporary struct{ error }
+
+func (t temporary) Unwrap() error { return t.error }
+
+// lasts reports whether there is an error that trying again does not fix.
+func lasts(err error) bool { return err != nil && !errors.As(err, new(temporary)) && !passes(err) }
+
+func refusalIn(err error) (refusal *pgconn.PgError) {
+	errors.As(err, &refusal)
+	return refusal
+}
+
+// hasCode reports whether the database has refused something with an SQLSTATE that begins so.
+func hasCode(err error, prefixes ...string) bool {
+	refusal := refusalIn(err)
+	return refusal != nil && slices.ContainsFunc(prefixes, func(p string) bool { return strings.HasPrefix(refusal.Code, p) })
+}
+
+// raised reports whether the refusal is a RAISE of the user's, whatever code that has chosen.
+func raised(err error) bool {
+	refusal := refusalIn(err)
+	return refusal != nil && refusal.Routine == "exec_stmt_raise"
+}
+
+// passes reports whether a refusal is about the moment: a connection, a deadlock, a full disk, a
+// time limit, a shutdown, a lock, a server that has become a replica.
+func passes(err error) bool {
+	return hasCode(err, "08", "40", "53", "57", "58", "55P03", "25006", "25P03")
+}
+
+// sqlMachinery matches the source files of PostgreSQL that parse, plan and run SQL. All others, and
+// extensions, work on values.
+var sqlMachinery = regexp.MustCompile(`^(parse_|pl_|exec|node|rewrite|plan|(scan|gram|analyze|clauses|spi|functions|fmgr|dfmgr|funcapi|tupconvert|attmap|expandedrecord|namespace|objectaddress|dependency|heap|index|tablecmds|indexcmds|matview|sequence|trigger|utility|prepare|postgres|xact)\.)`)
+
+// aboutEvent reports whether a refusal may be caused by what an event says. Missing rights, missing
+// tables and wrong SQL are not: they would have all events parked. Their codes alone do not tell,
+// since a search text or a geometry can have a syntax error too.
+func aboutEvent(err error) bool {
+	refusal := refusalIn(err)
+	switch {
+	case refusal == nil, passes(err):
+		return false
+	case raised(err), refusal.Routine == "ExecWithCheckOptions": // the second: a policy refuses the row
+		return true
+	case hasCode(err, "25", "26", "2D", "3F", "42501", "XX001", "XX002"):
+		return false
+	case hasCode(err, "42", "0A", "55", "XX"):
+		return refusal.Position == 0 && refusal.InternalPosition == 0 && refusal.File != "" && !sqlMachinery.MatchString(refusal.File)
+	}
+	return true
+}
+
+// worded is a refusal with all that the database has said.
+type worded struct{ *pgconn.PgError }
+
+func inWords(err error) error {
+	if refusal := refusalIn(err); refusal != nil {
+		return worded{refusal}
+	}
+	return err
+}
+
+func inWordsIfBare(err error) error {
+	if refusal, bare := err.(*pgconn.PgError); bare {
+		return worded{refusal}
+	}
+	return err
+}
+
+func (w worded) Unwrap() error { return w.PgError }
+
+func (w worded) Error() string {
+	text := fmt.Sprintf("PostgreSQL says: %.500s (SQLSTATE %s)", w.Message, w.Code)
+	for _, more := range []string{w.Detail, w.Hint, w.Where} {
+		if more != "" {
+			text += fmt.Sprintf("\n  %.500s", strings.ReplaceAll(more, "\n", "\n  "))
+		}
+	}
+	return strings.ToValidUTF8(text, "\ufffd")
+}

@@ -1,0 +1,121 @@
+package sqlview
+
+import (
+	"context"
+	"slices"
+	"strings"
+
+	"github.com/quorate/quorate/client"
+)
+
+// replace puts the rebuild into use, in one transaction. The old tables stand still meanwhile. It
+// catches up once more, so that no reader sees the view go back.
+func (s *session) replace(ctx context.Context, v *client.View, old *snapshots) error {
+	before := *s.record
+	var used *record
+	var tell func()
+	err := s.db.transact(ctx,
+		func() error { return s.lease().renew(ctx, s.record) },
+		func() error { return s.lease().tables().take(ctx, s.db) },
+		func() error { return s.read(ctx, v, v.CatchUp) },
+		func() error { return s.db.exec(ctx, `set constraints all immediate`) },
+		func() (err error) { used, err = s.find(ctx, false); return err },
+		func() error { return s.passLeaseOn(ctx, used) },
+		func() (err error) {
+			if used == nil {
+				return s.putInUse(ctx)
+			}
+			tell, err = s.supersede(ctx, used, old)
+			return err
+		},
+		func() error { return s.db.exec(ctx, waitForLocks(lockWait)) },
+		func() error { return s.checkHandlers(ctx) }, // a statement may need what only the old file has created
+	)
+	if err != nil {
+		*s.record = before
+	} else if tell != nil {
+		tell()
+	}
+	return err
+}
+
+// passLeaseOn has the process that runs the view continue with the new record.
+func (s *session) passLeaseOn(ctx context.Context, used *record) error {
+	if used == nil {
+		return s.lease().release(ctx)
+	}
+	return s.db.exec(ctx, `update quorate.views v set worker = u.worker, worker_pid = u.worker_pid, seen = u.seen
+		from quorate.views u where v.id = $1 and u.id = $2`, s.record.ID, used.ID)
+}
+
+// putInUse moves the first tables of a view to their schema.
+func (s *session) putInUse(ctx context.Context) error {
+	return s.db.transact(ctx,
+		func() error { return createSchema(ctx, s.db, s.record.Schema) },
+		func() error { return s.record.inheritGrants(ctx, s.db, nil) },
+		func() error { return s.record.moveIn(ctx, s.db) },
+		func() error { return s.grant(ctx) },
+	)
+}
+
+// supersede refills the tables in use, or swaps them for the new ones. A swap takes the same short
+// time with any number of rows, so it is preferred when nothing is attached. tell logs what was done.
+func (s *session) supersede(ctx context.Context, used *record, old *snapshots) (tell func(), err error) {
+	a, err := s.attachments(ctx, used)
+	if err != nil {
+		return nil, err
+	}
+	published, err := used.publications(ctx, s.db)
+	if err != nil {
+		return nil, err
+	}
+	var kept []string
+	for _, p := range a.parts {
+		kept = append(kept, p.Name)
+	}
+	if a.refills && len(kept)+len(published) > 0 {
+		err := s.db.transact(ctx,
+			func() error { return s.db.exec(ctx, waitForLocks(holdUp)) },
+			func() error { return s.record.refill(ctx, s.db, used) },
+			func() error { return s.grant(ctx) },
+		)
+		if refusalIn(err) == nil || passes(err) {
+			return func() { s.Monitor.Log.Info("the tables stay, and their rows are replaced") }, err
+		}
+		s.Monitor.Log.Debug("the rows cannot be replaced, so the tables are", "reason", inWords(err))
+	}
+	return func() {
+		if len(kept) > 0 {
+			s.Monitor.Log.Info("the new tables have what was attached to the old ones", "kept", strings.Join(kept, ", "))
+		}
+		if len(published) > 0 {
+			s.Monitor.Log.Warn("the tables are new, so the subscribers of their publications did not get the rebuilt rows; have them copy the tables again", "publications", strings.Join(published, ", "))
+		}
+	}, s.swap(ctx, a, old)
+}
+
+// swap gives the new tables what is attached to the old ones, and then their place.
+func (s *session) swap(ctx context.Context, a *attachments, old *snapshots) error {
+	r := s.record
+	return s.db.transact(ctx,
+		a.check,
+		func() error { return old.check(ctx, s.db) },
+		func() error { return createSchema(ctx, s.db, r.Schema) },
+		func() error { return s.db.exec(ctx, s.path(r.workshop(), a.used.Schema)) },
+		func() error { return a.attach(ctx, s.db, false) }, // indexes take time, and readers do not wait yet
+		func() error { return s.order.lock(ctx, s.db, a.used) },
+		func() error {
+			all, err := s.partsOf(ctx, a.used.owned(), a.used.Schema)
+			if err == nil && !slices.Equal(all, a.all) { // something was attached meanwhile
+				return errInUse
+			}
+			return err
+		},
+		func() error { return a.attach(ctx, s.db, true) },
+		func() error { return r.inheritGrants(ctx, s.db, a.used) },
+		func() error { return a.used.drop(ctx, s.db, &s.order) },
+		func() error { return r.moveIn(ctx, s.db) },
+		func() error { return s.db.exec(ctx, s.path(r.Schema)) },
+		func() error { return s.grant(ctx) },
+	)
+}

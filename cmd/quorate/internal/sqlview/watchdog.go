@@ -1,0 +1,112 @@
+package sqlview
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"sync/atomic"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/quorate/quorate/internal/base/watch"
+)
+
+const (
+	slowAfter  = 5 * time.Second // a transaction is looked into
+	probeEvery = 2 * time.Second
+)
+
+// backend identifies a transaction at the server.
+type backend struct{ pid, began string }
+
+// watchdog finds out why a transaction takes long, on a connection of its own. A time limit alone
+// cannot tell a slow statement, which must be allowed to finish, from a connection that a failover
+// has left without an answer and without a reset.
+type watchdog struct {
+	database *Database
+	socket   net.Conn
+	heldUp   func(by string)
+	backend  atomic.Pointer[backend] // nil: the transaction has not begun
+
+	cancel  func() (ran bool)
+	ended   chan struct{}
+	verdict error // why it has closed the connection; set before ended is closed
+}
+
+func (c *conn) watch(ctx context.Context) *watchdog {
+	w := &watchdog{database: c.database, socket: c.PgConn().Conn(), heldUp: c.heldUp, ended: make(chan struct{})}
+	ctx, cancel := context.WithCancel(ctx)
+	timer := time.AfterFunc(slowAfter, func() { w.run(ctx) })
+	w.cancel = func() bool { cancel(); return !timer.Stop() }
+	return w
+}
+
+// stop takes the transaction's result, and returns it with what the watchdog knows.
+func (w *watchdog) stop(err error) error {
+	if !w.cancel() {
+		return err
+	}
+	<-w.ended
+	if err != nil && w.verdict != nil {
+		return w.verdict
+	}
+	return err
+}
+
+func (w *watchdog) run(ctx context.Context) {
+	defer close(w.ended)
+	defer w.heldUp("")
+	silent := fmt.Sprintf("%s does not answer", w.database)
+	for began, strikes := time.Now().Add(-slowAfter), 0; ; {
+		by, lost := silent+"; if it is a pool, it may have no free connection", time.Since(began) > silentAfter
+		if b := w.backend.Load(); b != nil {
+			var err error
+			if by, err = w.probe(ctx, b); ctx.Err() != nil {
+				return
+			}
+			if lost = errors.Is(err, pgx.ErrNoRows); err != nil {
+				by = silent
+			}
+		}
+		if strikes++; !lost {
+			strikes = 0
+		}
+		if strikes == 2 { // after one, the answer may be on its way
+			w.verdict = temporary{errors.New(by)}
+			w.socket.Close()
+			return
+		}
+		w.heldUp(by)
+		if watch.Pause(ctx, probeEvery) != nil {
+			return
+		}
+	}
+}
+
+// probe says what the transaction waits for. It returns pgx.ErrNoRows if the server does not have
+// the transaction, or has long been waiting for this client.
+func (w *watchdog) probe(ctx context.Context, b *backend) (by string, err error) {
+	ctx, cancel := context.WithTimeout(ctx, slowAfter)
+	defer cancel()
+	err = w.database.with(ctx, func(db *conn) error {
+		db.settings = asLogin
+		return db.transact(ctx, func() error {
+			return db.QueryRow(ctx, `select coalesce(
+				'the database waits for a lock that is held by ' || (select string_agg(`+describeBackend+`, ', ')
+					from pg_stat_activity a where a.pid = any(pg_blocking_pids(own.pid))),
+				format('the database (process %s) is busy with a long transaction%s, at: %s', pid, ' and waits for ' || wait_event,
+					regexp_replace(left(query, 200), '\s+', ' ', 'g')))
+				from pg_stat_activity own where pid = $1::int and (state = 'disabled' or extract(epoch from xact_start)::text = $2)
+				and (wait_event_type = 'Client' and state_change < now() - $3::interval) is not true`, b.pid, b.began, silentAfter).Scan(&by)
+		})
+	})
+	return by, err
+}
+
+// asLogin lets a transaction see and end the sessions of its own login, when that works as a role.
+const asLogin = "set local role none;\n"
+
+// describeBackend names the row a of pg_stat_activity.
+const describeBackend = `format('process %s (%s)', a.pid, concat_ws(', ', 'user ' || a.usename, nullif(a.application_name, '')))`

@@ -1,0 +1,29 @@
+package worker
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/quorate/quorate/client"
+)
+
+func TestReadyMeansProgress(t *testing.T) {
+	m, read := &Monitor{Store: "shop"}, client.ViewStatus{CaughtUp: true, Heard: time.Now()}
+	m.Works(func() client.ViewStatus { return read })
+	is := func(ready bool, reason string) {
+		t.Helper()
+		if s := m.Status(); s.Ready != ready || !strings.Contains(s.Reason, reason) {
+			t.Errorf("%+v, want %t and %q", s, ready, reason)
+		}
+	}
+	is(true, "")
+	read.Heard = time.Now().Add(-2 * SilentAfter)
+	is(false, "nothing was read from store shop")
+	m.HeldUp("a lock")
+	is(false, "a lock")
+	m.StandsBy()
+	is(false, "a lock")
+	m.HeldUp("")
+	is(true, "")
+}
