@@ -202,7 +202,7 @@ func viewOfOddValues(s *viewShop) {
 	var events []api.NewEvent
 	for _, odd := range []string{
 		`"tea\u0000"`, `{"\u0000":1}`, `"\\u0000"`, `"\ud83d"`, `"\ude00\ud83d\ude00"`, "1e131072", "1e131071", "1e-16384", "-1.5e-16382", "0e99999999999",
-		"0." + strings.Repeat("1", 20000), strings.Repeat("[", 900) + strings.Repeat("]", 900),
+		"0." + strings.Repeat("1", 20000), strings.Repeat(`{"a":`, 9996) + "1" + strings.Repeat("}", 9996),
 	} {
 		value := json.RawMessage(`{"n":1,"odd":` + odd + `}`)
 		events = append(events, api.NewEvent{Type: "A", Data: value, Metadata: value})

@@ -66,8 +66,10 @@ func (w *watchdog) run(ctx context.Context) {
 			if by, err = w.probe(ctx, b); ctx.Err() != nil {
 				return
 			}
-			if lost = errors.Is(err, pgx.ErrNoRows); err != nil {
+			if lost = errors.Is(err, pgx.ErrNoRows); lost {
 				by = silent
+			} else if err != nil {
+				by = fmt.Sprintf("a transaction takes long, and a second connection cannot find out why: %v", err)
 			}
 		}
 		if strikes++; !lost {
