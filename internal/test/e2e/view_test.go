@@ -209,7 +209,7 @@ func viewGuards(s *viewShop) {
 	for sql, words := range map[string]string{
 		countsSQL + "insert into audit values (1)":      "changes public.audit",
 		countsSQL + "update public.counts set n = 9":    "changes public.counts",
-		"-- on A\nselect from counts":                   `"counts" does not exist`,
+		"-- on A\nselect from counts":                   "reads counts",
 		"create table public.more ();\n" + countsSQL:    "changes public.more",
 		"create table audit (other int);\n" + countsSQL: "does not belong to view counts",
 		"create table event (type text);\n" + countsSQL: "hides the row",

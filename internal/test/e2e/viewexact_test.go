@@ -3,6 +3,8 @@ package e2e
 import (
 	"encoding/json"
 	"fmt"
+	"os"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -85,7 +87,9 @@ func viewRefusesTheInexact(s *viewShop) {
 		{setup: "select 1; -- on B", words: "looks like a heading"},
 		{setup: "/* on B */ select 1", words: "looks like a heading"},
 		{handler: "set local time zone 'Asia/Tokyo'", words: "other events of the same transaction"},
-		{handler: "select set_config('timezone', 'Asia/Tokyo', true)", words: "session"},
+		{handler: "do 'begin set local timezone = ''Asia/Tokyo''; end'", words: "session"},
+		{handler: "do 'begin set app.tenant = 1; end'", words: "session"},
+		{handler: "insert into counts select count(*) from public.counts", words: "reads public.counts"},
 		{handler: "select pg_advisory_lock(1)", words: "pg_advisory_xact_lock"},
 		{handler: "do 'begin execute ''create table public.of_'' || (select stream from event) || ''()''; end'", words: "public.of_a"},
 		{handler: "create unlogged table if not exists u ()", words: "unlogged"},
@@ -116,7 +120,8 @@ func viewAllowsTheExact(s *viewShop) {
 	file := s.file("days", `
 set statement_timeout = 0; set check_function_bodies = false; reset check_function_bodies;
 set time zone 'Asia/Tokyo'; SET SESSION datestyle TO German;
-do $$ begin if not exists (select from pg_roles where rolname = 'viewer') then create role viewer; end if; grant usage on schema public to viewer; end $$;
+do $$ begin if not exists (select from pg_roles where rolname = 'viewer') then create role viewer; end if; grant usage on schema public to viewer;
+  grant execute on function quorate.wait_for to viewer; end $$;
 create temp table seed as select 'de' as code;
 create table days (id text primary key, day text, country text default 'de' references countries);
 create table audit (id text, saw text, scratch bigint);
@@ -130,10 +135,12 @@ create function note() returns trigger language plpgsql as $$
 begin insert into audit select new.id, stream, (select count(*) from scratch) from event; return null; end $$;
 create constraint trigger note after insert on days deferrable initially deferred for each row execute function note();
 -- on A
-select set_config('app.tenant', stream, true) from event;
+select 1 / (current_setting('app.tenant') = '' and current_setting('timezone') = 'Asia/Tokyo')::int;
+select set_config('app.tenant', stream, true), coalesce(null, false) from event;
 create temp table if not exists scratch (n int);
 insert into scratch values (1);
-insert into days select current_setting('app.tenant'), time::date::text from event;`)
+insert into days select current_setting('app.tenant'), time::date::text from event;
+select set_config('timezone', 'UTC', true);`)
 	add := func(stream string) {
 		_, err := s.store.Append(s.Context(), stream, []api.NewEvent{{Type: "A", Time: new(time.Date(2026, 3, 4, 20, 0, 0, 0, time.UTC))}}, client.Any)
 		s.must(err)
@@ -154,28 +161,36 @@ insert into days select current_setting('app.tenant'), time::date::text from eve
 }
 
 func viewOwnsWhatEventsCreate(s *viewShop) {
-	s.sql("create table others ()")
+	s.sql("create table others (n int) partition by list (n)")
 	file := s.file("usage", `create table usage (tenant text) partition by list (tenant);
 -- on A
 do $$ declare tenant text := (select stream from event); begin
   execute format('create table %I partition of usage for values in (%L)', 'usage_' || tenant, tenant);
   begin execute format('create table %I (n serial primary key)', 'own_' || tenant); exception when duplicate_table then null; end;
+  execute format('alter table %I add extra int not null default 1; create policy open on %1$I using (true); create index on %1$I (extra)', 'own_' || tenant);
+  insert into usage values (tenant);
 end $$;`)
 	const tables = "select string_agg(tablename, ' ' order by tablename) from pg_tables where schemaname = 'public'"
 	s.add("a A 1")
 	run := s.view("run", file).Says("caught up")
 	s.view("rebuild", file).Ends(0)
+	s.sql(`create function theirs() returns trigger language plpgsql as 'begin create table if not exists others_all partition of others default; return new; end';
+		create trigger theirs after insert on usage for each row execute function theirs()`)
 	s.add("b A 1", "c A 1")
 	s.await("usage")
 	run.Kill()
-	_, err := s.store.DeleteStream(s.Context(), "c", api.DeleteStreamRequest{})
+	sql, err := os.ReadFile(file)
+	s.must(err)
+	file = s.file("usage", regexp.MustCompile(`.*add extra.*`).ReplaceAllString(string(sql), ""))
+	_, err = s.store.DeleteStream(s.Context(), "c", api.DeleteStreamRequest{})
 	s.must(err)
 	s.view("rebuild", file).Ends(0)
-	s.has(tables, "others own_a own_b usage usage_a usage_b")
+	s.has(tables, "others others_all own_a own_b usage usage_a usage_b")
+	s.has("select count(*), (select count(*) from pg_attribute where attname = 'extra') from pg_policy", "0|0")
 	s.add("d A 1")
 	s.view("run", file).Says("caught up").Kill()
 	s.view("delete", "usage").Ends(0)
-	s.has(tables, "others")
+	s.has(tables, "others others_all")
 }
 
 // viewOfAnOlderFile has the database as 0.3.0 leaves it with a file that a build refuses.
@@ -184,7 +199,7 @@ func viewOfAnOlderFile(s *viewShop) {
 	s.view("rebuild", s.file("counts", countsSQL)).Ends(0)
 	source := "create or replace function public.gross() returns int return 2; -- on purpose\n" +
 		strings.Replace(countsSQL, "create", "create unlogged", 1) + "insert into others values (gross());"
-	s.sql(`alter table quorate.views drop checked, drop worker, drop worker_pid, drop seen, drop erased_at, drop erased_last;
+	s.sql(`alter table quorate.views drop checked, drop made, drop worker, drop worker_pid, drop seen, drop erased_at, drop erased_last;
 		update quorate.views set source = $s$` + source + `$s$;
 		alter table counts set unlogged; create table others (n int); create function gross() returns int return 3`)
 	s.view("status").Ends(0, "stopped")

@@ -10,6 +10,7 @@ func TestViewRebuilds(t *testing.T) {
 	t.Parallel()
 	viewTests(t, map[string]func(*viewShop){
 		"attached": viewKeepsAttachments, "refill": viewRefillsItsTables, "rights": viewKeepsRights, "lost": viewNamesWhatItWouldLose, "snapshot": viewAwaitsSnapshots,
+		"granting": viewGrantsInOrder, "drift": viewRestoresDefinitions, "vacuumed": viewRebuildsDuringAVacuum,
 	})
 }
 
@@ -37,7 +38,9 @@ func viewKeepsAttachments(s *viewShop) {
 		create function logged() returns trigger language plpgsql as 'begin insert into log values (new.id); return new; end';
 		create trigger logged after insert on orders for each row execute function logged();
 		create trigger off after update on orders for each row execute function logged(); alter table orders disable trigger off;
-		create rule told as on delete to orders do also notify gone;
+		create rule told as on delete to orders do also notify gone; alter table orders disable rule told;
+		alter table orders alter customer set storage external, alter customer set statistics 500, alter id set (n_distinct = 5),
+			alter id set compression pglz, set (toast.autovacuum_enabled = false), cluster on orders_pkey;
 		comment on table orders is 'it''s'; comment on column orders.id is 'key'; comment on index theirs is 'words'; comment on policy mine on orders is 'own';
 		create view report with (security_barrier) as select id from orders; create view of_report as table report; grant select on report to clerk;
 		create publication live for table orders`)
@@ -160,4 +163,75 @@ func viewAwaitsSnapshots(s *viewShop) {
 	}
 	report.Close(s.Context())
 	rebuild.Ends(0)
+}
+
+// viewGrantsInOrder: a build gives the rights that psql would give with the same statements.
+func viewGrantsInOrder(s *viewShop) {
+	s.add("a A 1")
+	s.sql("create role guest1")
+	file := s.file("v", `create extension citext;
+grant usage on schema t to guest1; alter default privileges in schema t grant insert on tables to guest1;
+create function f() returns int return 1; revoke execute on function f() from public; alter function f() rename to g;
+create table old (); grant update on old to guest1; alter table old rename to t; alter table t add x int;
+create table secret ();
+revoke all on t from guest1; do 'begin grant select (x) on t to guest1; end';
+create view w as table t;
+-- on A
+select 1`)
+	const rights = `select has_schema_privilege('guest1', 't', 'usage'), has_function_privilege('guest1', 't.g()', 'execute'), has_column_privilege('guest1', 't.t', 'x', 'select'),
+		has_table_privilege('guest1', 't.t', 'insert, update'), has_table_privilege('guest1', 't.secret', 'select'), has_table_privilege('guest1', 't.secret', 'insert')`
+	first, second := s.view("run", file, "--schema", "t"), s.view("run", file, "--schema", "t")
+	s.await("v")
+	s.has(rights, "t|f|t|f|f|t")
+	s.sql(`comment on column t.t.x is 'kept'; create function t.no() returns trigger language plpgsql as 'begin return null; end';
+		create trigger no instead of insert on t.w for each row execute function t.no();
+		create constraint trigger late after insert on t.t initially deferred for each row execute function t.no()`)
+	for _, file := range []string{file, s.file("other", "create table more ();"+s.sql("select source from quorate.views"))} {
+		s.view("rebuild", file, "--name", "v").Ends(0)
+		s.has(rights, "t|f|t|f|f|t")
+	}
+	s.add("a A 2")
+	s.await("v")
+	s.sql("drop trigger late on t.t")
+	s.add("a A 3")
+	s.await("v")
+	if !first.Running() || !second.Running() {
+		s.Errorf("a process has ended:\n%s\n%s", first.Output(), second.Output())
+	}
+}
+
+// viewRestoresDefinitions: tables are refilled only if they are what the file makes.
+func viewRestoresDefinitions(s *viewShop) {
+	s.add("a A 12.34")
+	const sql = `create table t (n numeric); create policy p on t using (n > 1); create view w as table t;
+-- on A
+create table if not exists later (n numeric(9, 0)); insert into later select data::numeric from event;`
+	s.view("rebuild", s.file("v", sql)).Ends(0)
+	s.sql("create index theirs on t (n); alter policy p on t using (true)")
+	s.view("rebuild", s.file("v", sql)).Ends(0)
+	s.has("select qual from pg_policies", "(n > (1)::numeric)")
+	file := s.file("v", strings.Replace(sql, "9, 0", "9, 2", 1))
+	s.view("rebuild", file).Ends(0)
+	s.has("table later", "12.34")
+
+	s.asAdmin("create role limited; grant limited to drift; alter view w owner to limited")
+	s.view("rebuild", file).Ends(0, "their rows are replaced")
+	s.view("rebuild", s.file("v", sql)).Ends(1, "owner limited of view w")
+	s.sql("alter view w owner to drift; create policy q on t using (true)")
+	s.view("rebuild", s.file("v", strings.Replace(sql, "-- on", `do $$ begin if not exists (select from pg_policies where policyname = 'q') then
+		create policy q on t using (false); end if; end $$;
+-- on`, 1))).Ends(1, "has not created policy q on table t")
+}
+
+// viewRebuildsDuringAVacuum: the rows are not copied while a lock is missing.
+func viewRebuildsDuringAVacuum(s *viewShop) {
+	s.add(`o1 A "c"`)
+	file := s.file("orders", ordersSQL)
+	s.view("rebuild", file).Ends(0)
+	s.sql("comment on table orders is 'theirs'")
+	vacuum := s.connect("begin; lock table orders in share update exclusive mode")
+	rebuild := s.view("rebuild", file).Says("readers hold")
+	vacuum.Close(s.Context())
+	rebuild.Ends(0, "their rows are replaced")
+	s.has("select ctid from orders", "(0,2)")
 }

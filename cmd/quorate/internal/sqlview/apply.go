@@ -118,6 +118,7 @@ func (s *session) write(ctx context.Context, events []api.Event) error {
 		}
 	}
 	a := s.auditor(s.record.place())
+	a.creates, a.old = s.File.creates, s.oldTables
 	if !s.record.Rebuilding {
 		a.inUse = true
 		return s.warnOf(a.check(ctx, func() error { return s.send(ctx, events) }))

@@ -4,6 +4,7 @@ import (
 	"context"
 	_ "embed"
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -18,6 +19,7 @@ type part struct {
 	Name         string // as PostgreSQL describes it, without the view's schema
 	Host         string // the name of the part that it belongs to, if any
 	Recipe       string // makes it for other tables; empty: there is no way
+	Shape        string // what else defines it
 	Outside      bool   // it belongs to another object, such as an SQL view or a foreign key
 	BlocksRefill bool   // it would lose data if the tables' rows were replaced
 }
@@ -68,9 +70,11 @@ func (s *session) attachments(ctx context.Context, used *record) (a *attachments
 	if err != nil {
 		return nil, err
 	}
-	have, inUse := names(fresh), names(a.all)
-	a.refills = old.sameTables(s.File) && used.Schema == s.record.Schema &&
-		!slices.ContainsFunc(fresh, func(p part) bool { return !inUse[p.Name] })
+	have, inUse := names(fresh), map[part]bool{}
+	for _, p := range a.all {
+		inUse[p] = true
+	}
+	a.refills = old.sameTables(s.File) && used.Schema == s.record.Schema && !slices.ContainsFunc(fresh, func(p part) bool { return !inUse[p] })
 	for _, p := range a.all {
 		if have[p.Name] {
 			continue
@@ -78,7 +82,11 @@ func (s *session) attachments(ctx context.Context, used *record) (a *attachments
 		a.refills = a.refills && !p.BlocksRefill
 		// Row security stays even if the file drops it, since the grants stay too.
 		if own[p.Name] && !strings.HasPrefix(p.Name, "row security") || p.Host != "" && !have[p.Host] {
+			a.refills = a.refills && !own[p.Name] // it has to go
 			continue
+		}
+		if s.File.namesInBlock(p) {
+			return nil, fmt.Errorf("%s has not created %s, since it has found that of the old tables; a rebuild begins with nothing, so create it without looking whether it exists", s.File.path, p.Name)
 		}
 		a.parts, have[p.Name] = append(a.parts, p), true
 	}
@@ -100,7 +108,8 @@ func (s *session) madeBy(ctx context.Context, used *record, f *File) (own map[st
 		err = s.db.try(ctx, func() error { return s.db.exec(ctx, s.path(used.Schema)) }, func() error {
 			objects, err := s.db.texts(ctx, `select pg_describe_object(classid, objid, 0) from (`+used.owned()+`) o
 				union select pg_describe_object(d.classid, d.objid, 0) from (`+used.owned()+`) o
-				join pg_depend d on (d.refclassid, d.refobjid) = (o.classid, o.objid) join pg_sequence on seqrelid = d.objid`)
+				join pg_depend d on (d.refclassid, d.refobjid) = (o.classid, o.objid) join pg_sequence on seqrelid = d.objid
+				union select unnest(made) from quorate.views where id = $1`, used.ID)
 			for _, name := range objects {
 				own[name] = true
 			}
@@ -108,6 +117,13 @@ func (s *session) madeBy(ctx context.Context, used *record, f *File) (own map[st
 		})
 	}
 	return own, err
+}
+
+// namesInBlock reports whether a DO before the first heading would create the part.
+func (f *File) namesInBlock(p part) bool {
+	words := strings.Fields(p.Name)
+	creates := regexp.MustCompile(`(?i)\b(create|add)\s+(unique\s+)?` + regexp.QuoteMeta(words[0]) + `\s+"?` + regexp.QuoteMeta(words[min(1, len(words)-1)]) + `\b`)
+	return !p.Outside && slices.ContainsFunc(f.setup, func(s *statement) bool { return s.begins("do") && creates.MatchString(s.text) })
 }
 
 // check fails if a part cannot be made for the new tables.

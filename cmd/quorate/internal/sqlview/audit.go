@@ -22,14 +22,18 @@ type auditor struct {
 	// inUse says that others' objects are in the schema too. What statements create there becomes the
 	// view's. They may write any table, as others' triggers do.
 	inUse bool
-	logs  []string // see findDDLLogs
-	state *string  // of the session, when the check began
+	// creates says that the statements are for events, and may create objects. Without it, what is
+	// created in use is the work of others' triggers.
+	creates bool
+	old     []string // ids of the tables in use, which events of a rebuild must not read
+	logs    []string // see findDDLLogs
+	state   *string  // of the session, when the check began
 }
 
 // sessionState is what outlives a statement without being in a table, and can change later rows.
 const sessionState = `concat_ws(' ', (select count(*) from pg_prepared_statements where from_sql), (select count(*) from pg_cursors where is_holdable),
 	(select string_agg(current_setting(name), ' ') from unnest(array['role', 'search_path', 'timezone', 'datestyle', 'intervalstyle', 'extra_float_digits',
-		'bytea_output', 'default_text_search_config', 'lc_monetary', 'lc_numeric', 'lc_time', 'session_replication_role']) name))`
+		'bytea_output', 'default_text_search_config', 'lc_monetary', 'lc_numeric', 'lc_time', 'session_replication_role', 'statement_timeout', 'lock_timeout']) name))`
 
 // catalogWrites grows whenever the transaction creates, changes or drops an object. It costs far
 // less than finding out which.
@@ -55,7 +59,7 @@ func (a *auditor) check(ctx context.Context, do func() error) error {
 	if !a.inUse {
 		err = a.checkLocks(ctx)
 	}
-	if err == nil && writes[0] != writes[1] {
+	if err == nil && writes[0] != writes[1] && (a.creates || !a.inUse) {
 		err = a.checkCatalog(ctx)
 	}
 	if err == nil && state != *a.state {
@@ -65,7 +69,7 @@ func (a *auditor) check(ctx context.Context, do func() error) error {
 }
 
 const (
-	keepsState = "the file changes the database's session, which a restart or a pool does not keep; use SET before the first heading, or the SET clause of a function"
+	keepsState = "the file changes the database's session, which a restart or a pool does not keep; use SET before the first heading, set_config(…, true), or the SET clause of a function"
 	keepInside = "create each object before the first heading, and name it without a schema; --schema says where they go"
 )
 
@@ -96,9 +100,9 @@ func (a *auditor) run(ctx context.Context, f *File, statements []*statement) err
 
 func (a *auditor) runOne(ctx context.Context, st *statement) error {
 	switch {
-	case st.grants: // for real only when the tables go into use
-		return a.db.try(ctx, func() error { return st.run(ctx, a.db) })
-	case st.sets:
+	case st.grants:
+		return runGrant(ctx, a.db, st, a.schema, true)
+	case st.sets, setConfig.MatchString(st.text): // which end with the transaction
 		if err := st.run(ctx, a.db); err != nil {
 			return err
 		}
@@ -110,6 +114,14 @@ func (a *auditor) runOne(ctx context.Context, st *statement) error {
 // checkLocks finds the tables outside the schema that the transaction has written, and the objects
 // older than the schema that it has dropped.
 func (a *auditor) checkLocks(ctx context.Context) error {
+	var read string
+	if len(a.old) > 0 {
+		err := a.db.QueryRow(ctx, `select coalesce(min(relation::regclass::text), '') from pg_locks
+			where pid = pg_backend_pid() and mode in ('AccessShareLock', 'RowShareLock') and relation = any($1::text[]::oid[])`, a.old).Scan(&read)
+		if err != nil {
+			return err
+		}
+	}
 	outside, err := a.db.texts(ctx, `select distinct case when c.oid is null then 'an object that it drops' else format('%I.%I', n.nspname, c.relname) end
 		from pg_locks l left join pg_class c on c.oid = l.relation left join pg_namespace n on n.oid = c.relnamespace
 		where l.pid = pg_backend_pid() and l.mode in ('RowExclusiveLock', 'ShareLock', 'AccessExclusiveLock') and case
@@ -118,6 +130,9 @@ func (a *auditor) checkLocks(ctx context.Context) error {
 			when l.locktype in ('relation', 'object') and l.mode = 'AccessExclusiveLock' and l.database <> 0
 			then coalesce(l.relation, l.objid) < (select oid from pg_namespace where nspname = $1)
 				and (l.locktype = 'relation' or pg_describe_object(l.classid, l.objid, 0) is null) end`, a.schema, a.logs)
+	if err == nil && len(outside) == 0 && read != "" {
+		return inexact("the file reads " + read + ", which is in use and has later events than the rebuild; name it without a schema, and give no function a search_path")
+	}
 	if err != nil || len(outside) == 0 {
 		return err
 	}
@@ -149,9 +164,12 @@ func (a *auditor) checkCatalog(ctx context.Context) error {
 	own := inSchema(a.schema)
 	if a.inUse {
 		own = a.record.owned()
-		// A function that is replaced has new rows in pg_depend too, so functions are not adopted.
+		// A function that is replaced has new rows in pg_depend too, so functions are not adopted. Nor
+		// is a partition of another's table.
 		err := a.db.exec(ctx, `update quorate.views set objects = objects || to_jsonb(array(
-				select o.type || ' ' || o.identity from (`+inSchema(a.schema)+` and d.classid <> 'pg_proc'::regclass and `+written+`) w,
+				select o.type || ' ' || o.identity from (`+inSchema(a.schema)+` and d.classid <> 'pg_proc'::regclass and `+written+`
+					and not exists (select from pg_inherits where inhrelid = d.objid and d.classid = 'pg_class'::regclass
+						and inhparent not in (select objid from (`+own+`) o))) w,
 				pg_identify_object(w.classid, w.objid, 0) o where not objects ? (o.type || ' ' || o.identity)))
 			where id = $1`, a.record.ID)
 		if err != nil {
@@ -161,6 +179,18 @@ func (a *auditor) checkCatalog(ctx context.Context) error {
 	changed, err := a.changed(ctx, written)
 	if err != nil {
 		return err
+	}
+	if a.creates { // so that no rebuild takes these parts for attachments
+		err := a.db.exec(ctx, `with recursive changed (classid, objid) as (`+changed+`
+				union all select 'pg_class'::regclass::oid, indexrelid from pg_index d where `+written+`), `+withParts(own)+`
+			update quorate.views set made = array(select unnest(made)
+				union select pg_describe_object(classid, objid, 0) from (table changed intersect table ours) c
+				union select what || pg_describe_object(classid, objid, attnum) from ours join pg_attribute d on attrelid = objid, unnest(array['', 'not null of ']) what
+				where classid = 'pg_class'::regclass and attnum > 0 and not attisdropped and `+written+`)
+			where id = $1`, a.record.ID)
+		if err != nil {
+			return err
+		}
 	}
 	found, err := a.db.texts(ctx, `with recursive changed (classid, objid) as (`+changed+`), `+withParts(`select classid, objid from (`+own+`) own
 			union select classid, objid from changed where classid = 'pg_extension'::regclass
@@ -189,10 +219,11 @@ func (a *auditor) written(ctx context.Context) (string, error) {
 func (a *auditor) changed(ctx context.Context, written string) (string, error) {
 	parts, err := a.db.texts(ctx, `select format('select %s from pg_catalog.%I d where %s and %s',
 			case relname when 'pg_enum' then '''pg_type''::regclass::oid, enumtypid' else 'tableoid, oid' end, relname, $1::text,
-			case relname when 'pg_namespace' then 'nspacl is null and nspname !~ ''^(pg_|quorate_build_)''' else 'true' end)
+			case relname when 'pg_namespace' then 'nspacl is null and nspname !~ ''^(pg_|quorate_build_)'' and nspname <> ' || quote_literal($2::text)
+				when 'pg_proc' then '(proacl is null or oid in (select objid from pg_depend d where classid = ''pg_proc''::regclass and ' || $1 || '))' else 'true' end)
 		from pg_class c where relnamespace = 'pg_catalog'::regnamespace and relkind = 'r' and not relisshared
 		and relname not in ('pg_class', 'pg_default_acl', 'pg_largeobject_metadata') and has_table_privilege(oid, 'select')
-		and exists (select from pg_attribute where attrelid = c.oid and attname = 'oid')`, written)
+		and exists (select from pg_attribute where attrelid = c.oid and attname = 'oid')`, written, a.record.Schema)
 	return strings.Join(parts, " union all "), err
 }
 

@@ -3,6 +3,7 @@ package sqlview
 import (
 	"cmp"
 	"context"
+	"errors"
 
 	"github.com/jackc/pgx/v5/pgconn"
 
@@ -33,6 +34,7 @@ type batch struct {
 type step struct {
 	event     int
 	statement *statement
+	own       bool // it is not the file's statement that runs, but one of the view's own beside it
 }
 
 func newBatch(ctx context.Context, db *conn, f *File) *batch {
@@ -65,7 +67,9 @@ func (b *batch) run() error {
 		if rows, ok := result.(*pgconn.ResultReader); ok && failed == nil {
 			_, failed = rows.Close()
 		}
-		if at := b.steps[i]; failed != nil {
+		if refusal := refusalIn(failed); refusal != nil && refusal.Routine == "AfterTriggerSetState" && b.steps[i].own {
+			err = temporary{errors.New("a deferrable trigger of the view's tables was dropped or changed")}
+		} else if at := b.steps[i]; failed != nil {
 			err = refused{b.file.blame(at.statement, failed), at.event}
 		}
 	}
@@ -91,34 +95,13 @@ func (s *session) send(ctx context.Context, events []api.Event) error {
 			continue
 		}
 		values[0] = s.row(values[0], &events[i])
-		b.add(step{i, statements[0]}, setEvent, values)
+		b.add(step{i, statements[0], true}, setEvent, values)
 		for _, st := range statements {
-			b.add(step{i, st}, st, nil)
+			b.add(step{i, st, false}, st, nil)
 		}
 		for _, st := range s.afterEvent {
-			b.add(step{i, statements[len(statements)-1]}, st, nil)
+			b.add(step{i, statements[len(statements)-1], true}, st, nil)
 		}
 	}
 	return b.run()
-}
-
-// findAfterEvent finds what ends an event as a commit would, so that no row depends on which events
-// share a transaction: deferred triggers fire, and temporary tables go.
-func (s *session) findAfterEvent(ctx context.Context) error {
-	texts, err := s.db.texts(ctx, `with deferrable_triggers as (
-			select distinct format('%s.%I', c.relnamespace::regnamespace, t.tgname) as name, t.tginitdeferred
-			from pg_trigger t join pg_class c on c.oid = t.tgrelid join pg_namespace n on n.oid = c.relnamespace
-			where t.tgdeferrable and not t.tgisinternal and n.nspname = $1
-			and ($2 or (c.tableoid, c.oid) in (select classid, objid from (`+s.record.owned()+`) o)))
-		select s from deferrable_triggers, unnest(array['set constraints ' || name || ' immediate',
-			case when tginitdeferred then 'set constraints ' || name || ' deferred' end]) with ordinality u (s, n)
-		where s is not null order by n, s`, s.record.place(), s.record.Rebuilding)
-	if s.File.mentionsTemporary() {
-		texts = append(texts, `discard temp`)
-	}
-	s.afterEvent = nil
-	for _, text := range texts {
-		s.afterEvent = append(s.afterEvent, &statement{text: text})
-	}
-	return err
 }

@@ -29,6 +29,7 @@ func (s *session) build(ctx context.Context, schema string) error {
 				s.Store.Name(), s.Name, s.rebuilds, r.Schema, r.Source).Scan(&r.ID)
 		},
 		func() error { return s.lease().take(ctx, r) },
+		func() error { return createSchema(ctx, s.db, schema) },
 		func() error {
 			return s.db.exec(ctx, `create schema `+r.workshop()+";\n"+s.path(r.workshop(), r.Schema))
 		},
@@ -47,7 +48,10 @@ func (s *session) mayBuild(ctx context.Context, schema string) error {
 	if len(s.File.extensions) == 0 {
 		return nil
 	}
-	return s.db.transact(ctx, func() error { return createSchema(ctx, s.db, schema) }, func() error {
+	return s.db.transact(ctx, func() error { return lockOf("", "", forTables).take(ctx, s.db) }, func() error {
+		if err := createSchema(ctx, s.db, schema); err != nil {
+			return err
+		}
 		for _, st := range s.File.extensions {
 			err := s.db.transact(ctx, func() error { return st.run(ctx, s.db) })
 			if err != nil && !hasCode(err, "42710") { // an earlier build has created it
@@ -108,7 +112,7 @@ func (s *session) checkInUse(ctx context.Context) error {
 			}
 			return err
 		}, func() error { return nil })
-		if err != nil && !inUse(err) { // a warning is not worth waiting for
+		if err != nil && refusalIn(err) == nil { // a warning is not worth a wait, or a right
 			return err
 		}
 	}

@@ -24,6 +24,7 @@ type File struct {
 	handlers []*handler
 
 	extensions []*statement
+	creates    bool // see mayCreateLater
 	// inexact is what a build refuses. A view that 0.3.0 has built from such a file continues.
 	inexact []error
 }
@@ -51,37 +52,14 @@ func (s *statement) run(ctx context.Context, db *conn) error {
 	return err
 }
 
-var (
-	revokes      = regexp.MustCompile(`(?i)\brevoke\b`)
-	changes      = regexp.MustCompile(`(?i)\b(create|alter|drop|insert\s+into|perform|call)\b`)
-	temporaryUse = regexp.MustCompile(`(?i)\b(create|replace|local|global|into)\s+temp(orary)?\b|\bpg_temp\b`)
-	createsLater = regexp.MustCompile(`(?is)\$.*\b(create|alter)\s.*\$`)
-)
+var createsLater = regexp.MustCompile(`(?is)[$'].*\b(create|alter)\s.*[$']`)
 
-// revokesInBlock reports whether it is a DO that only changes rights, and so can run again.
-func (s *statement) revokesInBlock() bool {
-	return s.begins("do") && revokes.MatchString(s.text) && !changes.MatchString(s.text)
-}
-
-// mentionsTemporary is false if the file surely creates no temporary table.
-func (f *File) mentionsTemporary() bool { return temporaryUse.MatchString(f.source) }
-
-// mayCreateLater is false if events surely create or alter nothing.
+// mayCreateLater is false if no statement of the file creates or alters anything for an event.
 func (f *File) mayCreateLater() bool {
 	later := func(s *statement) bool { return createsLater.MatchString(s.text) }
-	return slices.ContainsFunc(f.setup, later) || slices.ContainsFunc(f.handlers, func(h *handler) bool {
+	return slices.ContainsFunc(f.setup, func(s *statement) bool { return s.begins("create") && later(s) }) || slices.ContainsFunc(f.handlers, func(h *handler) bool {
 		return slices.ContainsFunc(h.statements, func(s *statement) bool { return s.begins("create") || s.begins("alter") || later(s) })
 	})
-}
-
-// settings returns the statements with which each transaction for events begins.
-func (f *File) settings() (sql string) {
-	for _, s := range f.setup {
-		if s.sets && !s.begins("set", "local") {
-			sql += s.text + ";\n"
-		}
-	}
-	return sql
 }
 
 func (s *statement) begins(words ...string) bool {
@@ -120,10 +98,9 @@ func ReadFile(path string) (*File, error) {
 
 // same reports whether two files differ in comments, blanks and the case of words at most.
 func (f *File) same(other *File) bool {
-	same := sameWords
-	return slices.EqualFunc(f.setup, other.setup, same) && slices.EqualFunc(f.extensions, other.extensions, same) && slices.EqualFunc(f.handlers, other.handlers, func(a, b *handler) bool {
+	return slices.EqualFunc(f.setup, other.setup, sameWords) && slices.EqualFunc(f.extensions, other.extensions, sameWords) && slices.EqualFunc(f.handlers, other.handlers, func(a, b *handler) bool {
 		return slices.Equal(a.selects.Types, b.selects.Types) && slices.Equal(a.selects.TypePrefixes, b.selects.TypePrefixes) &&
-			slices.EqualFunc(a.statements, b.statements, same)
+			slices.EqualFunc(a.statements, b.statements, sameWords)
 	})
 }
 

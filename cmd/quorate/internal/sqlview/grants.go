@@ -2,54 +2,127 @@ package sqlview
 
 import (
 	"context"
+	"regexp"
+	"slices"
+	"strings"
 )
 
-// securables lists what has rights among the objects ours, by a name that is the same in any schema.
-const securables = `select case relkind when 'S' then 'sequence' else 'table' end as kind, relname::text as name, '' as columns, c.oid::regclass::text as target,
-		relowner as owner, relacl as acl, case relkind when 'S' then 's' else 'r' end::"char" as class
-	from ours join pg_class c on (c.tableoid, c.oid) = (classid, objid) where relkind in ('r', 'p', 'v', 'm', 'S')
-	union all
-	select 'table', relname, format('(%I)', attname), c.oid::regclass::text, relowner, attacl, 'c'
-	from ours join pg_class c on (c.tableoid, c.oid) = (classid, objid) join pg_attribute on attrelid = c.oid and attnum > 0 and not attisdropped
-	where relkind in ('r', 'p', 'v', 'm')
-	union all
-	select 'routine', format('%s(%s)', proname, array(select typname from unnest(proargtypes) with ordinality a (t, n) join pg_type on oid = t order by n)),
-		'', p.oid::regprocedure::text, proowner, proacl, 'f'
-	from ours join pg_proc p on (p.tableoid, p.oid) = (classid, objid)`
+// securables lists what has rights among the objects, by a name that is the same in any schema.
+func securables(objects string) string {
+	return `select kind, name, columns, target, owner, class, coalesce(acl, acldefault(class, owner)) as acl from (with recursive ` + withParts(objects) + `
+		select case relkind when 'S' then 'sequence' else 'table' end as kind, relname::text as name, '' as columns, c.oid::regclass::text as target,
+			relowner as owner, relacl as acl, case relkind when 'S' then 's' else 'r' end::"char" as class
+		from ours join pg_class c on (c.tableoid, c.oid) = (classid, objid) where relkind in ('r', 'p', 'v', 'm', 'S')
+		union all
+		select 'table', relname, format('(%I)', attname), c.oid::regclass::text, relowner, attacl, 'c'
+		from ours join pg_class c on (c.tableoid, c.oid) = (classid, objid) join pg_attribute on attrelid = c.oid and attnum > 0 and not attisdropped
+		where relkind in ('r', 'p', 'v', 'm')
+		union all
+		select 'routine', format('%s(%s)', proname, array(select typname from unnest(proargtypes) with ordinality a (t, n) join pg_type on oid = t order by n)),
+			'', p.oid::regprocedure::text, proowner, proacl, 'f'
+		from ours join pg_proc p on (p.tableoid, p.oid) = (classid, objid)
+		union all
+		select 'type', typname, '', t.oid::regtype::text, typowner, typacl, 'T'
+		from ours join pg_type t on (t.tableoid, t.oid) = (classid, objid) where typtype in ('e', 'd')) s`
+}
 
-// inheritGrants gives each object of the workshop the rights of the one that it replaces, instead of
-// those that every new object gets. One without a predecessor gets the default privileges of its
-// schema as well. used is nil if there is no view yet.
-func (r *record) inheritGrants(ctx context.Context, db *conn, used *record) error {
+// defaultACL is the default privileges for the securable f: in the schema, or with "null" in all.
+func defaultACL(schema string) string {
+	return `(select defaclacl from pg_default_acl left join pg_namespace n on n.oid = defaclnamespace
+		where defaclrole = f.owner and replace(defaclobjtype, 'S', 's') = f.class::text and nspname is not distinct from ` + schema + `)`
+}
+
+// changeRights returns queries for the revokes and the grants that lead from one list of rights to
+// another. pairs has the columns of securables, and the lists had and wanted.
+func changeRights(pairs string) (revokes, grants string) {
+	each := func(statement, list, without string) string {
+		rights := `select grantee, privilege_type, is_grantable from aclexplode(nullif(`
+		return `select format(` + statement + `, privilege_type, columns, kind, target, case grantee when 0 then 'public' else grantee::regrole::text end,
+				case when is_grantable then 'with grant option' end)
+			from (` + pairs + `) p, lateral (` + rights + list + `, '{}')) except ` + rights + without + `, '{}'))) r where grantee <> owner`
+	}
+	return each(`'revoke %s %s on %s %s from %s cascade'`, "had", "wanted"), each(`'grant %s %s on %s %s to %s %s'`, "wanted", "had")
+}
+
+// copyRights gives objects exactly the rights of those of the same name among others.
+func copyRights(ctx context.Context, db *conn, from, to string) error {
+	revokes, grants := changeRights(`select t.*, t.acl as had, f.acl as wanted from (` + securables(to) + `) t join (` + securables(from) + `) f using (kind, name, columns)`)
+	if err := db.execAll(ctx, revokes); err != nil {
+		return err
+	}
+	return db.execAll(ctx, grants) // afterwards, since a revoke on a table also takes the rights on its columns
+}
+
+// settleRights gives each object of the workshop the rights of the one that it replaces, or the
+// default privileges of its schema. What the file has granted and revoked wins. used is nil if there
+// is no view yet.
+func (s *session) settleRights(ctx context.Context, used *record) error {
 	if used == nil {
 		used = &record{}
 	}
-	return db.execAll(ctx, `with
-		fresh as (with recursive `+withParts(inSchema(r.workshop()))+` `+securables+`),
-		used as (with recursive `+withParts(used.owned())+` `+securables+`),
-		defaults as (select *, replace(defaclobjtype, 'S', 's')::"char" as class from pg_default_acl),
-		pairs as (
-			select f.*, coalesce((select defaclacl from defaults d where (defaclrole, defaclnamespace, d.class) = (f.owner, 0, f.class)), acldefault(f.class, f.owner)) as initial,
-				u.kind is not null as replaces,
-				case when u.kind is not null then coalesce(u.acl, acldefault(u.class, u.owner))
-				else (select defaclacl from defaults d join pg_namespace n on n.oid = defaclnamespace where (defaclrole, nspname, d.class) = (f.owner, $1, f.class)) end as wanted
-			from fresh f left join used u using (kind, name, columns))
-		select format(case step when 0 then 'revoke %s %s on %s %s from %s' else 'grant %s %s on %s %s to %s' end, privilege_type, columns, kind, target,
-			case grantee when 0 then 'public' else grantee::regrole::text end) || case when step = 1 and is_grantable then ' with grant option' else '' end
-		from pairs, lateral (values (0, case when replaces then initial end), (1, wanted)) s (step, list), aclexplode(nullif(list, '{}'))
-		where grantee <> owner order by step`, r.Schema)
+	workshop := inSchema(s.record.workshop())
+	fresh := securables(workshop)
+	revokes, grants := changeRights(`select *, coalesce(` + defaultACL("null") + `, acldefault(class, owner)) as had, acl as wanted from (` + fresh + `) f`)
+	ofFile, err := s.db.texts(ctx, `select statement from (select 0, * from (`+revokes+`) r union all select 1, * from (`+grants+`) g) s (step, statement) order by step`)
+	if err != nil {
+		return err
+	}
+	_, defaults := changeRights(`select *, acl as had, ` + defaultACL(literal(s.record.Schema)) + ` as wanted from (` + fresh + `) f
+		where (kind, name, columns) not in (select kind, name, columns from (` + securables(used.owned()) + `) u)`)
+	return s.db.transact(ctx,
+		func() error { return s.repeat(ctx, false, func(st *statement) bool { return st.grants }) },
+		func() error { return copyRights(ctx, s.db, used.owned(), workshop) },
+		func() error { return s.db.execAll(ctx, defaults) },
+		// The catalog does not show the revoke of a right that a new table has never had.
+		func() error { return s.repeat(ctx, true, (*statement).revokes) },
+		func() error { return s.db.exec(ctx, strings.Join(slices.Insert(ofFile, 0, "select"), ";\n")) },
+	)
 }
 
-// grant runs the file's grants and revokes when its tables go into use, so that they win.
-func (s *session) grant(ctx context.Context) error {
+// repeat runs some of the file's first statements again; see runGrant.
+func (s *session) repeat(ctx context.Context, inside bool, selects func(*statement) bool) error {
 	for _, st := range s.File.setup {
-		if !st.grants && !st.revokesInBlock() {
+		if !selects(st) {
 			continue
 		}
-		err := s.db.transact(ctx, func() error { return st.run(ctx, s.db) })
-		if err != nil && !hasCode(err, "42P01", "42883", "42703") { // a later statement has renamed the object
+		err := runGrant(ctx, s.db, st, s.record.workshop(), inside)
+		if err != nil && !hasCode(err, "42P01", "42883", "42703", "42725") { // it has run, and a later statement has renamed its object
 			return s.File.blame(st, err)
 		}
 	}
 	return nil
+}
+
+// runGrant undoes the statement unless it changes rights inside the schema or, without inside, unless
+// it changes none there. A grant on anything else thus waits until the tables go into use.
+func runGrant(ctx context.Context, db *conn, st *statement, schema string, inside bool) error {
+	var rights [2]string
+	read := func(i int) func() error {
+		return func() error {
+			return db.QueryRow(ctx, `with n as (select oid from pg_namespace where nspname = $1) select md5(concat(array(
+				select concat(oid, relacl, array(select attacl::text from pg_attribute where attrelid = c.oid and attacl is not null)) from pg_class c where relnamespace = (table n)
+				union all select concat(oid, proacl) from pg_proc where pronamespace = (table n)
+				union all select concat(oid, typacl) from pg_type where typnamespace = (table n) order by 1)))`, schema).Scan(&rights[i])
+		}
+	}
+	err := db.transact(ctx, read(0), func() error { return st.run(ctx, db) }, read(1), func() error {
+		if changed := rights[0] != rights[1]; changed != inside {
+			return errUndo
+		}
+		return nil
+	})
+	if err == errUndo {
+		return nil
+	}
+	return err
+}
+
+var (
+	revokeWord  = regexp.MustCompile(`(?i)\brevoke\b`)
+	changeWords = regexp.MustCompile(`(?i)\b(create|alter|drop|insert\s+into|perform|call)\b`)
+)
+
+// revokes reports whether it is a REVOKE, or a DO that only changes rights and so can run again.
+func (s *statement) revokes() bool {
+	return s.begins("revoke") || s.begins("do") && revokeWord.MatchString(s.text) && !changeWords.MatchString(s.text)
 }

@@ -64,6 +64,7 @@ func (j *Job) persist(ctx context.Context, work func(*session) error) error {
 		case !errors.As(err, new(temporary)), !reached && time.Since(began) >= j.Timeout:
 			return err
 		case errors.Is(err, errMoved):
+			j.Monitor.Works(nil) // the view has ended with no failure
 			pause = firstPause
 			continue
 		case time.Since(tried) > longestPause:

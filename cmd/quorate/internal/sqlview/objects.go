@@ -34,7 +34,7 @@ func withParts(objects string) string {
 }
 
 // keyword is what statements call an object of o.type.
-const keyword = `regexp_replace(o.type, '^statistics object$|^.* (column|constraint)$', case when o.type ~ '^stat' then 'statistics' else '\1' end)`
+const keyword = `regexp_replace(o.type, '^statistics object$|^.* (column|constraint)$', case when o.type ~ '^stat' then 'statistics' else E'\\1' end)`
 
 // createSchema needs no right if the schema is there.
 func createSchema(ctx context.Context, db *conn, name string) error {

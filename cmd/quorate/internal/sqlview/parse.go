@@ -42,6 +42,7 @@ func parse(path, source string) (*File, error) {
 			return nil, fmt.Errorf("%s:%d: no statement follows the heading; types that share statements stand in one line, as in \"-- on A, B\"", path, h.line)
 		}
 	}
+	p.creates = p.mayCreateLater()
 	return p.File, nil
 }
 
@@ -205,44 +206,4 @@ func (s *statement) check(setup bool) error {
 		return errors.New("leave DROP out: a view begins with nothing, and a rebuild drops the old tables")
 	}
 	return nil
-}
-
-func (s *statement) isSetting() bool {
-	return (s.begins("set") || s.begins("reset")) && len(s.words) > 1 && s.words[1] != "constraints"
-}
-
-var settingVerb = regexp.MustCompile(`(?i)^(re)?set\b(\s+(session|local)\b)?`)
-
-// makeLocal has a SET or a RESET end with the transaction.
-func (s *statement) makeLocal() {
-	if s.text = settingVerb.ReplaceAllString(s.text, "set local"); s.begins("reset", "time", "zone") {
-		s.text += " default"
-	} else if s.begins("reset") {
-		s.text += " to default"
-	}
-}
-
-var sessionCall = regexp.MustCompile(`(?is)\bset_config\s*\([^;]*?,\s*false\s*\)|\bpg_(try_)?advisory_lock(_shared)?\s*\(`)
-
-// sessionBound says why the statement depends on the database's session. It finds what the catalog
-// does not show, or what a rollback does not undo; see auditor for the rest.
-func (s *statement) sessionBound(setup bool) inexact {
-	names := func(words ...string) bool {
-		return slices.ContainsFunc(s.words[:min(len(s.words), 3)], func(w string) bool { return slices.Contains(words, w) })
-	}
-	switch {
-	case s.isSetting() && names("role", "authorization", "session_authorization"):
-		return "a view works as the user of --database; to have that user work as a role, use ALTER ROLE … SET role"
-	case s.isSetting() && names("transaction", "characteristics", "transaction_isolation", "transaction_read_only"):
-		return "leave this out: the view begins its transactions itself"
-	case s.isSetting() && !setup:
-		return "a setting would also hold for other events of the same transaction; put SET before the first heading, or use the SET clause of a function"
-	case slices.Contains([]string{"prepare", "listen", "load", "discard"}, s.words[0]), s.begins("declare") && s.has("with", "hold"):
-		return inexact("leave " + strings.ToUpper(s.words[0]) + " out: it changes the database's session, which a restart or a pool does not keep")
-	case s.has("(", "'search_path'") && slices.Contains(s.words, "set_config"):
-		return "leave schemas out of the file; --schema says where the tables go"
-	case sessionCall.MatchString(s.text):
-		return "this changes the database's session, which a restart or a pool does not keep; use SET before the first heading, set_config(…, true), or pg_advisory_xact_lock"
-	}
-	return ""
 }

@@ -40,6 +40,13 @@ func (o *lockOrder) lock(ctx context.Context, db *conn, r *record) error {
 	return nil
 }
 
+// holdStill keeps vacuum and most changes of their definition from the record's tables. Neither
+// readers nor the view wait for that. Autovacuum gives way only after deadlock_timeout.
+func (r *record) holdStill(ctx context.Context, db *conn) error {
+	return db.execAll(ctx, `select 'set local lock_timeout = ' || (setting::int + 1000) from pg_settings where name = 'deadlock_timeout' union all
+		select 'lock table ' || string_agg(identity, ', ') || ' in share update exclusive mode' from (`+r.owned()+`) o where type = 'table' having count(*) > 0`)
+}
+
 func waitForLocks(limit time.Duration) string {
 	return fmt.Sprintf("set local lock_timeout = %d;\n", max(limit.Milliseconds(), 1))
 }

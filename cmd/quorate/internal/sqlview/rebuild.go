@@ -124,10 +124,21 @@ func (s *session) foresee(ctx context.Context, used *record) error {
 	}
 	a, err := s.attachments(ctx, used)
 	// Events may yet create what is missing.
-	if err != nil || s.File.mayCreateLater() || a.refills {
+	if err != nil || s.File.creates || a.refills {
 		return err
 	}
 	return s.db.try(ctx, a.check, func() error { return s.db.exec(ctx, s.path(s.record.workshop(), used.Schema)) }, func() error { return a.attach(ctx, s.db, false) })
+}
+
+func (s *session) findOldTables(ctx context.Context) error {
+	if !s.rebuilds {
+		return nil
+	}
+	used, err := s.find(ctx, false)
+	if used != nil {
+		s.oldTables, err = s.db.texts(ctx, `select objid::text from (`+used.owned()+`) o where classid = 'pg_class'::regclass`)
+	}
+	return err
 }
 
 func (s *session) discard(ctx context.Context) error {
@@ -148,6 +159,7 @@ func (s *session) fillAndReplace(ctx context.Context) error {
 			where relnamespace = $1::text::regnamespace and relkind in ('r', 'p') and not relispartition`, s.record.workshop())
 	})
 	defer s.Monitor.HeldUp("")
+	began := time.Now()
 	for old, pause := new(snapshots), firstPause; err == nil; pause = min(2*pause, readersTurn) {
 		if err := s.comeClose(ctx, v); err != nil {
 			return err
@@ -155,7 +167,7 @@ func (s *session) fillAndReplace(ctx context.Context) error {
 		if err := s.replace(ctx, v, old); !inUse(err) {
 			return err
 		}
-		if pause == readersTurn {
+		if time.Since(began) > readersTurn {
 			err = s.tellReaders(ctx, old)
 		}
 		err = cmp.Or(err, watch.Pause(ctx, pause))

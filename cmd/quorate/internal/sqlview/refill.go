@@ -30,9 +30,15 @@ func (r *record) refill(ctx context.Context, db *conn, used *record) error {
 	return db.transact(ctx,
 		// A policy that hid rows from this user would leave them there.
 		func() error { return db.exec(ctx, `set local row_security = off; set local extra_float_digits = 3`) },
+		func() error { return db.exec(ctx, waitForLocks(holdUp)) },
+		func() error { // all locks come first, since a copy that is undone leaves dead rows
+			return db.execAll(ctx, pairs+` select format(case relkind when 'r' then 'lock table only %s in exclusive mode' else 'alter table %s owner to %s' end,
+				target, (select relowner::regrole from pg_class where oid = used)) from pairs where relkind in ('r', 'm')`, used.Schema)
+		},
 		func() error {
 			return db.execAll(ctx, pairs+reactions+` select format('alter table %s disable %s', target, name) from reactions`, used.Schema)
 		},
+		func() error { return db.exec(ctx, waitForLocks(lockWait)) },
 		func() error { return db.execAll(ctx, all(`'delete from only ' || target`), used.Schema) },
 		func() error { // the file's types exist twice, so their values pass as text
 			return db.execAll(ctx, all(`(select format('insert into %s %s overriding system value select %s from only %s', target,

@@ -16,6 +16,13 @@ func (s *session) replace(ctx context.Context, v *client.View, old *snapshots) e
 	var tell func()
 	err := s.db.transact(ctx,
 		func() error { return s.lease().renew(ctx, s.record) },
+		func() (err error) {
+			if used, err = s.find(ctx, false); used != nil {
+				err = used.holdStill(ctx, s.db)
+			}
+			return err
+		},
+		func() error { return s.db.exec(ctx, waitForLocks(lockWait)) },
 		func() error { return s.lease().tables().take(ctx, s.db) },
 		func() error { return s.read(ctx, v, v.CatchUp) },
 		func() error { return s.db.exec(ctx, `set constraints all immediate`) },
@@ -51,10 +58,8 @@ func (s *session) passLeaseOn(ctx context.Context, used *record) error {
 // putInUse moves the first tables of a view to their schema.
 func (s *session) putInUse(ctx context.Context) error {
 	return s.db.transact(ctx,
-		func() error { return createSchema(ctx, s.db, s.record.Schema) },
-		func() error { return s.record.inheritGrants(ctx, s.db, nil) },
+		func() error { return s.settleRights(ctx, nil) },
 		func() error { return s.record.moveIn(ctx, s.db) },
-		func() error { return s.grant(ctx) },
 	)
 }
 
@@ -75,9 +80,9 @@ func (s *session) supersede(ctx context.Context, used *record, old *snapshots) (
 	}
 	if a.refills && len(kept)+len(published) > 0 {
 		err := s.db.transact(ctx,
-			func() error { return s.db.exec(ctx, waitForLocks(holdUp)) },
+			func() error { return s.settleRights(ctx, used) },
+			func() error { return copyRights(ctx, s.db, inSchema(s.record.workshop()), used.owned()) },
 			func() error { return s.record.refill(ctx, s.db, used) },
-			func() error { return s.grant(ctx) },
 		)
 		if refusalIn(err) == nil || passes(err) {
 			return func() { s.Monitor.Log.Info("the tables stay, and their rows are replaced") }, err
@@ -100,7 +105,6 @@ func (s *session) swap(ctx context.Context, a *attachments, old *snapshots) erro
 	return s.db.transact(ctx,
 		a.check,
 		func() error { return old.check(ctx, s.db) },
-		func() error { return createSchema(ctx, s.db, r.Schema) },
 		func() error { return s.db.exec(ctx, s.path(r.workshop(), a.used.Schema)) },
 		func() error { return a.attach(ctx, s.db, false) }, // indexes take time, and readers do not wait yet
 		func() error { return s.order.lock(ctx, s.db, a.used) },
@@ -112,10 +116,9 @@ func (s *session) swap(ctx context.Context, a *attachments, old *snapshots) erro
 			return err
 		},
 		func() error { return a.attach(ctx, s.db, true) },
-		func() error { return r.inheritGrants(ctx, s.db, a.used) },
+		func() error { return s.settleRights(ctx, a.used) },
 		func() error { return a.used.drop(ctx, s.db, &s.order) },
 		func() error { return r.moveIn(ctx, s.db) },
 		func() error { return s.db.exec(ctx, s.path(r.Schema)) },
-		func() error { return s.grant(ctx) },
 	)
 }

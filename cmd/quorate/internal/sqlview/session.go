@@ -21,6 +21,7 @@ type session struct {
 	defaultSchema, defaultPath string // of the database's user
 	parked                     atomic.Uint64
 	ddlLogs                    []string // see findDDLLogs
+	oldTables                  []string // see auditor.old
 	afterEvent                 []*statement
 	rehearsed                  struct { // what the file of the view in use makes
 		id    int64
@@ -107,6 +108,7 @@ func (s *session) newView(ctx context.Context) (*client.View, error) {
 		func() error { return s.lease().renew(ctx, s.record) },
 		func() error { return check(ctx) },
 		func() error { return s.findAfterEvent(ctx) },
+		func() error { return s.findOldTables(ctx) },
 		func() error { return s.setError(ctx, "") },
 	)
 	if err != nil {

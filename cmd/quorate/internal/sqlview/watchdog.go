@@ -14,8 +14,9 @@ import (
 )
 
 const (
-	slowAfter  = 5 * time.Second // a transaction is looked into
-	probeEvery = 2 * time.Second
+	slowAfter     = 5 * time.Second // a transaction is looked into
+	probeEvery    = 2 * time.Second
+	probeConnects = 3 * time.Second // to one host
 )
 
 // backend identifies a transaction at the server.
@@ -90,16 +91,18 @@ func (w *watchdog) run(ctx context.Context) {
 // probe says what the transaction waits for. It returns pgx.ErrNoRows if the server does not have
 // the transaction, or has long been waiting for this client.
 func (w *watchdog) probe(ctx context.Context, b *backend) (by string, err error) {
-	ctx, cancel := context.WithTimeout(ctx, slowAfter)
+	quick := &Database{w.database.config.Copy()} // the first of several hosts may be the silent one
+	quick.config.ConnectTimeout = probeConnects
+	ctx, cancel := context.WithTimeout(ctx, slowAfter+time.Duration(len(quick.config.Fallbacks))*probeConnects)
 	defer cancel()
-	err = w.database.with(ctx, func(db *conn) error {
+	err = quick.with(ctx, func(db *conn) error {
 		db.settings = asLogin
 		return db.transact(ctx, func() error {
 			return db.QueryRow(ctx, `select coalesce(
 				'the database waits for a lock that is held by ' || (select string_agg(`+describeBackend+`, ', ')
 					from pg_stat_activity a where a.pid = any(pg_blocking_pids(own.pid))),
 				format('the database (process %s) is busy with a long transaction%s, at: %s', pid, ' and waits for ' || wait_event,
-					regexp_replace(left(query, 200), '\s+', ' ', 'g')))
+					regexp_replace(left(query, 200), '[[:space:]]+', ' ', 'g')))
 				from pg_stat_activity own where pid = $1::int and (state = 'disabled' or extract(epoch from xact_start)::text = $2)
 				and (wait_event_type = 'Client' and state_change < now() - $3::interval) is not true`, b.pid, b.began, silentAfter).Scan(&by)
 		})
