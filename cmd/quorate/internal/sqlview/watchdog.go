@@ -101,6 +101,7 @@ func (w *watchdog) probe(ctx context.Context, b *backend) (by string, err error)
 			return db.QueryRow(ctx, `select coalesce(
 				'the database waits for a lock that is held by ' || (select string_agg(`+describeBackend+`, ', ')
 					from pg_stat_activity a where a.pid = any(pg_blocking_pids(own.pid))),
+				case wait_event_type when 'Client' then 'the database waits for this process, so the connection may be lost' end,
 				format('the database (process %s) is busy with a long transaction%s, at: %s', pid, ' and waits for ' || wait_event,
 					regexp_replace(left(query, 200), '[[:space:]]+', ' ', 'g')))
 				from pg_stat_activity own where pid = $1::int and (state = 'disabled' or extract(epoch from xact_start)::text = $2)
