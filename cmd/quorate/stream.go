@@ -169,7 +169,7 @@ func (c *streamEraseCmd) Run(e *env) error {
 		if c.Wait == 0 {
 			return usagef("--followers needs time to wait; leave out --wait 0")
 		}
-		patience.Followers = c.Wait
+		patience.Followers, patience.Unknown = c.Wait, true
 	}
 	return c.with(e, func(ctx context.Context, cl *client.Client) error {
 		s := cl.Store(c.Store)
@@ -215,7 +215,7 @@ type streamErasedCmd struct {
 func (c *streamErasedCmd) Run(e *env) error {
 	patience := erasure.Patience{Wait: c.Wait, Timeout: c.Timeout}
 	if c.Followers {
-		patience.Followers = c.Wait
+		patience.Followers, patience.Unknown = c.Wait, true
 	}
 	return c.with(e, func(_ context.Context, cl *client.Client) error {
 		res, err := erasure.Await(e.ctx, cl.Store(c.Store), c.Stream, patience)

@@ -147,7 +147,10 @@ func showViewTroubles(w *tabwriter.Writer, list ...sqlview.Status) {
 			fmt.Fprintf(w, "%s: %s parked; the table quorate.parked says why\n", s.Name, shell.Are(s.Parked, "event"))
 		}
 		if s.Error != "" {
-			fmt.Fprintf(w, "%s: %s\n", s.Name, shell.Cell(s.Error))
+			fmt.Fprintf(w, "%s: ", s.Name)
+			for line := range strings.SplitSeq(s.Error, "\n") {
+				fmt.Fprintln(w, shell.Cell(line))
+			}
 		}
 	}
 }

@@ -5,7 +5,6 @@ import (
 	"io"
 	"net/http"
 	"path/filepath"
-	"strings"
 	"syscall"
 	"testing"
 
@@ -14,22 +13,6 @@ import (
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
-
-// readyz waits for the status code and the text.
-func (s *feedShop) readyz(port string, code int, text string) {
-	s.Helper()
-	testcluster.Eventually(s.T, "/readyz says "+text, func() error {
-		res, err := http.Get("http://127.0.0.1:" + port + "/readyz")
-		if err != nil {
-			return err
-		}
-		defer res.Body.Close()
-		if body, _ := io.ReadAll(res.Body); res.StatusCode != code || !strings.Contains(string(body), text) {
-			return fmt.Errorf("%s: %s", res.Status, body)
-		}
-		return nil
-	})
-}
 
 func TestFeedsWaitForALeader(t *testing.T) {
 	virtual(t, inSoak, func(t *testing.T) {
@@ -106,13 +89,13 @@ func webhooksThatHang(s *feedShop) {
 	s.add("a Upgrade 1", "b Endless 2")
 	run := s.webhooks(r.URL, "--request-timeout", "1s", "--backoff", "10ms", "--erasures", "--http", port).Says("answers 101")
 	s.settled(0, 0)
-	s.readyz(port, 200, "following")
+	s.serves(port, "/readyz", 200, "following")
 	s.erase("a")
-	s.readyz(port, 503, "an erasure is not sent yet")
+	s.serves(port, "/readyz", 503, "an erasure is not sent yet")
 	run.Signal(syscall.SIGTERM)
 	run.Ends(0)
 
 	s.add("c Silent 3")
 	s.webhooks(r.URL, "--request-timeout", "1h", "--http", port).Says("is slow to answer")
-	s.readyz(port, 503, "is slow to answer")
+	s.serves(port, "/readyz", 503, "is slow to answer")
 }

@@ -3,8 +3,6 @@ package e2e
 import (
 	"encoding/json"
 	"fmt"
-	"io"
-	"net/http"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -265,30 +263,17 @@ func viewOfAnotherStore(s *viewShop) {
 
 func viewDatabaseAway(s *viewShop) {
 	file, port := s.file("counts", countsSQL), fmt.Sprint(testcluster.FreePorts(s.T, 1)[0])
-	serves := func(path string, code int, text string) {
-		testcluster.Eventually(s.T, path+" says "+text, func() error {
-			res, err := http.Get("http://127.0.0.1:" + port + path)
-			if err != nil {
-				return err
-			}
-			defer res.Body.Close()
-			if body, _ := io.ReadAll(res.Body); res.StatusCode != code || !strings.Contains(string(body), text) {
-				return fmt.Errorf("%s: %s", res.Status, body)
-			}
-			return nil
-		})
-	}
 	run := s.view("run", file, "--http", port).Says("address=127.0.0.1:")
-	serves("/readyz", 200, "following")
+	s.serves(port, "/readyz", 200, "following")
 	s.view("run", file, "--http", port).Ends(1, "--http")
 	s.pg.Crash()
 	s.add("a A 1")
 	run.Says("is away")
-	serves("/readyz", 503, "is away")
-	serves("/healthz", 200, "ok")
+	s.serves(port, "/readyz", 503, "is away")
+	s.serves(port, "/healthz", 200, "ok")
 	s.view("status").Ends(1, "is away")
 	s.must(s.pg.Start())
-	serves("/metrics", 200, `quorate_view_position{store="away",view="counts"} 1`)
-	serves("/readyz", 200, "following")
+	s.serves(port, "/metrics", 200, `quorate_view_position{store="away",view="counts"} 1`)
+	s.serves(port, "/readyz", 200, "following")
 	s.has(countedSQL, "1|1")
 }

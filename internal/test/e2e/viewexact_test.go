@@ -4,8 +4,10 @@ import (
 	"encoding/json"
 	"fmt"
 	"os"
+	"path/filepath"
 	"regexp"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -49,6 +51,7 @@ func TestViewsAreExact(t *testing.T) {
 	viewTests(t, map[string]func(*viewShop){
 		"inexact": viewRefusesTheInexact, "allowed": viewAllowsTheExact, "created": viewOwnsWhatEventsCreate, "older": viewOfAnOlderFile,
 		"oddities": viewOfOddValues, "parking": viewParksByCause, "stopped": viewErasesWhileStopped,
+		"hidden": viewOwesWhatAPolicyHides, "outdated": viewErasesWhileOutdated,
 	})
 }
 
@@ -258,13 +261,56 @@ create function x() returns text return (select data #>> '{}' from event);
 	}
 }
 
-// viewErasesWhileStopped: neither a stopped view nor an interrupted rebuild keeps an erased person.
-func viewErasesWhileStopped(s *viewShop) {
-	file := s.file("people", `create table people (id text, age int);
+const peopleSQL = `create table people (id text, age int);
 -- on A
 insert into people select stream, data::int from event;
 -- on $erased
-delete from people using event where quorate.hash(people.id) = event.stream;`)
+delete from people using event where quorate.hash(people.id) = event.stream;`
+
+// viewOwesWhatAPolicyHides: the delete finds no row, and that does not count as done.
+func viewOwesWhatAPolicyHides(s *viewShop) {
+	file := s.file("people", peopleSQL)
+	s.add("a A 1", "b A 2")
+	run := s.view("run", file).Says("caught up")
+	testcluster.Eventually(s.T, "the view is a follower", func() error {
+		info, err := s.store.Subscription("people").Info(s.Context())
+		if err == nil && info.Erasures != api.FollowerDone {
+			err = fmt.Errorf("%+v", info)
+		}
+		return err
+	})
+	s.sql("alter table people enable row level security, force row level security; create policy r on people for select using (true)")
+	s.erase("a")
+	run.Says("forced row security")
+	s.gets("select erased_last from quorate.views", "1")
+	run.Signal(syscall.SIGTERM)
+	run.Ends(0)
+	s.c.StartCommand(s.T, nil, "subscription", "info", s.name, "people", "--json").Ends(0, `"erasures":"owing"`)
+	s.sql("create policy own on people to hidden using (true)")
+	s.view("run", file)
+	s.c.StartCommand(s.T, nil, "stream", "erased", s.name, "--followers", "--wait", "1m").Ends(0)
+	s.has("select id from people", "b")
+}
+
+func viewErasesWhileOutdated(s *viewShop) {
+	file, backup := s.file("people", peopleSQL), filepath.Join(s.dir, "backup")
+	s.add("a A 1")
+	s.c.StartCommand(s.T, nil, "backup", s.name, backup).Ends(0)
+	s.add("b A 2")
+	s.view("rebuild", file).Ends(0)
+	_, err := s.cl.DeleteStore(s.Context(), s.name, api.ConfigDeleteRequest{})
+	s.must(err)
+	s.c.StartCommand(s.T, nil, "restore", s.name, backup).Ends(0)
+	s.erase("a")
+	for range 2 {
+		s.view("run", file).Ends(1, "older backup")
+		s.has("select id from people", "b")
+	}
+}
+
+// viewErasesWhileStopped: neither a stopped view nor an interrupted rebuild keeps an erased person.
+func viewErasesWhileStopped(s *viewShop) {
+	file := s.file("people", peopleSQL)
 	s.add("a A 1", "b A 2", "c A 3")
 	run := s.view("run", file).Says("caught up")
 	reader := s.connect("begin; table people")

@@ -1,9 +1,12 @@
 package e2e
 
 import (
+	"errors"
 	"os/exec"
 	"strings"
 	"testing"
+
+	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
 func TestViewRebuilds(t *testing.T) {
@@ -41,7 +44,7 @@ func viewKeepsAttachments(s *viewShop) {
 		create rule told as on delete to orders do also notify gone; alter table orders disable rule told;
 		alter table orders alter customer set storage external, alter customer set statistics 500, alter id set (n_distinct = 5),
 			alter id set compression pglz, set (toast.autovacuum_enabled = false), cluster on orders_pkey;
-		comment on table orders is 'it''s'; comment on column orders.id is 'key'; comment on index theirs is 'words'; comment on policy mine on orders is 'own';
+		comment on table orders is 'it''s'; comment on column orders.id is 'key'; comment on index theirs is 'words'; comment on index orders_pkey is 'key'; comment on policy mine on orders is 'own';
 		create view report with (security_barrier) as select id from orders; create view of_report as table report; grant select on report to clerk;
 		create publication live for table orders`)
 	dump := func() string {
@@ -182,6 +185,12 @@ select 1`)
 		has_table_privilege('guest1', 't.t', 'insert, update'), has_table_privilege('guest1', 't.secret', 'select'), has_table_privilege('guest1', 't.secret', 'insert')`
 	first, second := s.view("run", file, "--schema", "t"), s.view("run", file, "--schema", "t")
 	s.await("v")
+	testcluster.Eventually(s.T, "one stands by", func() error {
+		if out := first.Output() + second.Output(); !strings.Contains(out, "standing by") {
+			return errors.New(out)
+		}
+		return nil
+	})
 	s.has(rights, "t|f|t|f|f|t")
 	s.sql(`comment on column t.t.x is 'kept'; create function t.no() returns trigger language plpgsql as 'begin return null; end';
 		create trigger no instead of insert on t.w for each row execute function t.no();
@@ -195,9 +204,11 @@ select 1`)
 	s.sql("drop trigger late on t.t")
 	s.add("a A 3")
 	s.await("v")
-	if !first.Running() || !second.Running() {
-		s.Errorf("a process has ended:\n%s\n%s", first.Output(), second.Output())
+	if strings.Contains(second.Output(), "standing by") {
+		first, second = second, first
 	}
+	second.Kill()
+	first.Says("going on with the SQL of the rebuild", "caught up")
 }
 
 // viewRestoresDefinitions: tables are refilled only if they are what the file makes.

@@ -58,23 +58,20 @@ func viewThroughAPool(sessions int) func(*viewShop) {
 	}
 }
 
-// servesAt returns the flags of a process that serves /readyz, and a function that waits for an answer.
-func (s *viewShop) servesAt() (flag string, ready func(code int, text string)) {
-	port := testcluster.FreePorts(s.T, 1)[0]
-	return fmt.Sprint("--http=", port), func(code int, text string) {
-		s.Helper()
-		testcluster.Eventually(s.T, "/readyz says "+text, func() error {
-			res, err := http.Get(fmt.Sprintf("http://127.0.0.1:%d/readyz", port))
-			if err != nil {
-				return err
-			}
-			defer res.Body.Close()
-			if body, _ := io.ReadAll(res.Body); res.StatusCode != code || !strings.Contains(string(body), text) {
-				return fmt.Errorf("%s: %s", res.Status, body)
-			}
-			return nil
-		})
-	}
+// serves waits until a view or a feed answers with the status code and the text.
+func (s *viewShop) serves(port, path string, code int, text string) {
+	s.Helper()
+	testcluster.Eventually(s.T, path+" says "+text, func() error {
+		res, err := http.Get("http://127.0.0.1:" + port + path)
+		if err != nil {
+			return err
+		}
+		defer res.Body.Close()
+		if body, _ := io.ReadAll(res.Body); res.StatusCode != code || !strings.Contains(string(body), text) {
+			return fmt.Errorf("%s: %s", res.Status, body)
+		}
+		return nil
+	})
 }
 
 // TestViewsThatWait takes as long as the product's limits do, so its parts wait side by side.
@@ -91,14 +88,14 @@ func TestViewsThatWait(t *testing.T) {
 }
 
 func viewBehindALock(s *viewShop) {
-	flag, ready := s.servesAt()
-	run := s.view("run", s.file("counts", countsSQL), flag).Says("caught up")
+	port := fmt.Sprint(testcluster.FreePorts(s.T, 1)[0])
+	run := s.view("run", s.file("counts", countsSQL), "--http", port).Says("caught up")
 	blocker := s.connect("set application_name = 'migration'; begin; lock table counts")
 	s.add("a A 1")
-	ready(503, "waits for a lock that is held by process")
+	s.serves(port, "/readyz", 503, "waits for a lock that is held by process")
 	run.Says("user locked, migration")
 	blocker.Close(s.Context())
-	ready(200, "following")
+	s.serves(port, "/readyz", 200, "following")
 	s.has(countedSQL, "1|1")
 }
 
@@ -184,10 +181,10 @@ func viewWithoutALeader(s *viewShop) {
 	for _, n := range s.c.Nodes[1:] {
 		n.Kill()
 	}
-	flag, ready := s.servesAt()
-	s.view("run", s.file("counts", countsSQL), flag, "--timeout", "2s")
-	ready(503, "store leaderless")
+	port := fmt.Sprint(testcluster.FreePorts(s.T, 1)[0])
+	s.view("run", s.file("counts", countsSQL), "--http", port, "--timeout", "2s")
+	s.serves(port, "/readyz", 503, "store leaderless")
 	s.c.Nodes[1].Start()
-	ready(200, "following")
+	s.serves(port, "/readyz", 200, "following")
 	s.has(countedSQL, "1|1")
 }

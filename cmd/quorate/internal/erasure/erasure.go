@@ -23,6 +23,7 @@ const askAgain = 250 * time.Millisecond
 type Patience struct {
 	Wait      time.Duration // in all
 	Followers time.Duration // of that for followers that are owing, once no node is at work
+	Unknown   bool          // those that are unknown are waited for too, as they are for a moment after a restore
 	Timeout   time.Duration // for each request
 }
 
@@ -78,7 +79,7 @@ func await(ctx context.Context, s *client.Store, r api.ErasedRequest, p Patience
 		if !working && nodesDone.IsZero() {
 			nodesDone = time.Now()
 		}
-		if working = working || owing(res) && time.Since(nodesDone) < p.Followers; !working || time.Now().After(end) || watch.Pause(ctx, askAgain) != nil {
+		if working = working || p.awaits(res) && time.Since(nodesDone) < p.Followers; !working || time.Now().After(end) || watch.Pause(ctx, askAgain) != nil {
 			res.Erasures = slices.Insert(res.Erasures, 0, before...)
 			return res, nil
 		}

@@ -13,8 +13,11 @@ import (
 	"github.com/quorate/quorate/client"
 )
 
-func owing(res *api.ErasedResponse) bool {
-	return slices.ContainsFunc(res.Followers, func(f api.ErasureFollower) bool { return f.State == api.FollowerOwing })
+// awaits reports whether the reply has a follower to wait for.
+func (p Patience) awaits(res *api.ErasedResponse) bool {
+	return slices.ContainsFunc(res.Followers, func(f api.ErasureFollower) bool {
+		return f.State == api.FollowerOwing || p.Unknown && f.State == api.FollowerUnknown
+	})
 }
 
 // PrintFollowers writes a line for each view, feed and subscription, with a tab after its name.

@@ -70,7 +70,7 @@ func (s *session) attachments(ctx context.Context, used *record) (a *attachments
 	if err != nil {
 		return nil, err
 	}
-	have, inUse := names(fresh), map[part]bool{}
+	have, hosts, inUse := names(fresh), names(a.all), map[part]bool{}
 	for _, p := range a.all {
 		inUse[p] = true
 	}
@@ -81,7 +81,7 @@ func (s *session) attachments(ctx context.Context, used *record) (a *attachments
 		}
 		a.refills = a.refills && !p.BlocksRefill
 		// Row security stays even if the file drops it, since the grants stay too.
-		if own[p.Name] && !strings.HasPrefix(p.Name, "row security") || p.Host != "" && !have[p.Host] {
+		if own[p.Name] && !strings.HasPrefix(p.Name, "row security") || hosts[p.Host] && !have[p.Host] {
 			a.refills = a.refills && !own[p.Name] // it has to go
 			continue
 		}

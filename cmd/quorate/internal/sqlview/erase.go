@@ -1,6 +1,7 @@
 package sqlview
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"time"
@@ -41,9 +42,17 @@ func (s *session) erase(ctx context.Context, erased []api.Erasure, to client.Era
 	if !s.File.followsErasures() && last.Time.After(s.record.Created) {
 		s.Monitor.Log.Warn("streams were erased, and the tables keep what they have of them; add \"-- on $erased\" to the file, and rebuild")
 	}
+	if s.hidden != "" { // they are to come again at the next start
+		to = s.record.erasureMark()
+	}
 	var unparked int64
-	s.record.EventPosition, s.record.EventID = 0, "" // it may be one of theirs
+	if !s.outdated { // an outdated view may be recognized only by this id
+		s.record.EventPosition, s.record.EventID = 0, "" // it may be one of theirs
+	}
 	err := s.commit(ctx, nil, s.record.checkpoint(), func() error {
+		if hidden, err := s.hiddenTables(ctx); err != nil || hidden != s.hidden {
+			return cmp.Or[error](err, errMoved)
+		}
 		if err := s.write(ctx, events); err != nil {
 			return err
 		}
@@ -60,6 +69,42 @@ func (s *session) erase(ctx context.Context, erased []api.Erasure, to client.Era
 		s.parked.Add(-uint64(unparked))
 	}
 	return err
+}
+
+// hiddenTables names the view's tables in which an administrator's policy can keep a statement from
+// seeing, changing or deleting a row. A file that forces row security itself is taken to allow for it.
+func (s *session) hiddenTables(ctx context.Context) (names string, err error) {
+	if slices.ContainsFunc(s.File.setup, func(st *statement) bool { return st.has("force", "row") }) {
+		return "", nil
+	}
+	err = s.db.QueryRow(ctx, `select coalesce(string_agg(distinct identity, ', '), '') from (`+s.record.owned()+`) o, unnest(array['r', 'w', 'd']) command
+		where type = 'table' and row_security_active(objid) and (
+			select bool_or(polpermissive and open) and bool_and(polpermissive or open)
+			from pg_policy, coalesce(pg_get_expr(polqual, polrelid) = 'true', not polpermissive) open
+			where polrelid = objid and polcmd::text in ('*', command)
+			and exists (select from unnest(polroles) role where role = 0 or pg_has_role(nullif(role, 0), 'usage'))) is not true`).Scan(&names)
+	return names, err
+}
+
+// eraseOutdated follows the erasures of a store whose events the view cannot follow, since its
+// tables stay in use.
+func (s *session) eraseOutdated(ctx context.Context) error {
+	s.outdated = true
+	ctx, cancel := context.WithTimeout(ctx, s.Timeout)
+	defer cancel()
+	var all []api.Erasure
+	for e, err := range s.Store.Erasures(ctx, 0) {
+		if err != nil {
+			return err
+		}
+		all = append(all, e)
+	}
+	for some := range slices.Chunk(all, api.MaxErasures) {
+		if err := s.erase(ctx, some, s.record.erasureMark()); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // dropStaleRebuild drops an interrupted rebuild that has missed an erasure, since no process would

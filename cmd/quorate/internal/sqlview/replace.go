@@ -87,7 +87,7 @@ func (s *session) supersede(ctx context.Context, used *record, old *snapshots) (
 		if refusalIn(err) == nil || passes(err) {
 			return func() { s.Monitor.Log.Info("the tables stay, and their rows are replaced") }, err
 		}
-		s.Monitor.Log.Debug("the rows cannot be replaced, so the tables are", "reason", inWords(err))
+		s.Monitor.Log.Info("the tables cannot be refilled, so they are swapped", "reason", inWords(err))
 	}
 	return func() {
 		if len(kept) > 0 {

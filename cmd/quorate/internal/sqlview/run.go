@@ -55,6 +55,9 @@ func (s *session) run(ctx context.Context) error {
 	}
 	if err = s.read(ctx, v, v.Run); errors.Is(err, client.ErrStoreRecreated) {
 		err = s.record.errOutdated(s.Store.Name())
+		if failed := s.eraseOutdated(ctx); failed != nil {
+			err = fmt.Errorf("%w; following erasures failed too: %v", err, failed)
+		}
 	}
 	return s.stopped(ctx, err)
 }

@@ -22,6 +22,8 @@ type session struct {
 	parked                     atomic.Uint64
 	ddlLogs                    []string // see findDDLLogs
 	oldTables                  []string // see auditor.old
+	hidden                     string   // see hiddenTables
+	outdated                   bool     // the tables have events that the store lacks
 	afterEvent                 []*statement
 	rehearsed                  struct { // what the file of the view in use makes
 		id    int64
@@ -61,7 +63,7 @@ func (s *session) find(ctx context.Context, rebuilding bool) (*record, error) {
 // acquire stands by until the lease is vacant, and then runs the steps in the same transaction. They
 // take the lease and set the record. If they leave that nil, they are run again.
 func (s *session) acquire(ctx context.Context, steps ...func() error) error {
-	var stuckSince time.Time
+	stuckSince := time.Now()
 	for tries := 0; ; tries++ {
 		if tries%int(beatEvery/tryEvery) == 0 {
 			holder, err := s.lease().endSilent(ctx)
@@ -70,7 +72,7 @@ func (s *session) acquire(ctx context.Context, steps ...func() error) error {
 			}
 			if s.Monitor.HeldUp(""); holder == "" {
 				stuckSince = time.Now()
-			} else if tries > 0 && time.Since(stuckSince) > silentAfter {
+			} else if time.Since(stuckSince) > silentAfter {
 				s.Monitor.HeldUp("the view is held by " + holder + ", which makes no progress and which this user may not end")
 			}
 		}
@@ -78,6 +80,8 @@ func (s *session) acquire(ctx context.Context, steps ...func() error) error {
 		err := s.db.transact(ctx, func() (err error) {
 			if vacant, err = s.lease().vacant(ctx); vacant {
 				err = s.db.transact(ctx, steps...)
+			} else if err == nil && !s.rebuilds && s.known == 0 { // the other process is creating the view
+				err = s.adopt(ctx)
 			}
 			return err
 		})
@@ -86,7 +90,9 @@ func (s *session) acquire(ctx context.Context, steps ...func() error) error {
 			s.Monitor.HeldUp("")
 			return err
 		case !vacant:
-			s.Monitor.StandsBy()
+			if s.rebuilds || s.known != 0 {
+				s.Monitor.StandsBy()
+			}
 			if err := watch.Pause(ctx, tryEvery); err != nil {
 				return err
 			}
@@ -109,13 +115,17 @@ func (s *session) newView(ctx context.Context) (*client.View, error) {
 		func() error { return check(ctx) },
 		func() error { return s.findAfterEvent(ctx) },
 		func() error { return s.findOldTables(ctx) },
+		func() (err error) { s.hidden, err = s.hiddenTables(ctx); return err },
 		func() error { return s.setError(ctx, "") },
 	)
 	if err != nil {
 		return nil, err
 	}
+	if s.hidden != "" {
+		s.Monitor.Log.Warn("forced row security can hide rows from the view's own statements, so it does not report erasures as done; give its user a policy with USING (true), and start it again", "tables", s.hidden)
+	}
 	s.parked.Store(s.record.Parked)
-	v := &client.View{Store: s.Store, Query: s.File.query(), Erase: s.erase, KeepsErased: !s.File.followsErasures()}
+	v := &client.View{Store: s.Store, Query: s.File.query(), Erase: s.erase, KeepsErased: !s.File.followsErasures() || s.hidden != ""}
 	v.Load = func(ctx context.Context) (client.Checkpoint, error) {
 		v.Erased = s.record.erasureMark()
 		return s.record.checkpoint(), s.record.checkStore(ctx, s.Store)

@@ -37,6 +37,7 @@ type Monitor struct {
 	mu               sync.Mutex // guards what is below
 	standby          bool
 	source           func() client.ViewStatus // nil: the worker does not read
+	since            time.Time                // when the source was set
 	trouble          error
 	heldUp           string // by what the work in hand is delayed
 	unlisted         bool   // the last report to the store has failed
@@ -72,7 +73,7 @@ func (m *Monitor) StandsBy() {
 func (m *Monitor) Works(source func() client.ViewStatus) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.standby, m.source, m.trouble = false, source, nil
+	m.standby, m.source, m.trouble, m.since = false, source, nil, time.Now()
 }
 
 // Failed says why the worker has to try again. That holds until it works or stands by.
@@ -98,7 +99,7 @@ func (m *Monitor) Reported(err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if err != nil && !m.unlisted {
-		m.Log.Warn("the work goes on, but the store cannot show its lag; that takes nodes of 0.3.0, and the role consumer or writer", "reason", err)
+		m.Log.Warn("the work continues, but the store shows neither its lag nor which erasures it has followed; that needs a name of its own, and the role consumer or writer", "reason", err)
 	}
 	m.unlisted = err != nil
 }
@@ -135,6 +136,8 @@ func (m *Monitor) Status() Status {
 		s.State = Starting
 	case read.Err != nil:
 		s.State, s.Reason = Waiting, read.Err.Error()
+	case m.source != nil && read.Heard.IsZero() && time.Since(m.since) > askFor:
+		s.State, s.Reason = Waiting, fmt.Sprintf("store %s does not answer: it has no leader, or cannot be reached", m.Store)
 	case !read.Heard.IsZero() && time.Since(read.Heard) > SilentAfter:
 		s.State, s.Reason = Waiting, fmt.Sprintf("nothing was read from store %s for more than %v: it has no leader, or cannot be reached", m.Store, SilentAfter)
 	case read.CaughtUp:

@@ -20,6 +20,8 @@ func TestReadyMeansProgress(t *testing.T) {
 	is(true, "")
 	read.Heard = time.Now().Add(-2 * SilentAfter)
 	is(false, "nothing was read from store shop")
+	read, m.since = client.ViewStatus{}, time.Now().Add(-SilentAfter)
+	is(false, "store shop does not answer")
 	m.HeldUp("a lock")
 	is(false, "a lock")
 	m.StandsBy()
