@@ -129,6 +129,9 @@ type ReadAllRequest struct {
 	// Incarnation is that of the store in which After was remembered. If the events up to After are
 	// not those that the store has, the read is refused with ErrPositionUnknown.
 	Incarnation uint64 `json:"incarnation,omitempty"`
+	// Erasures is that of the last reply. The read does not wait if the store has more, so an erasure
+	// between two reads is noticed at once. A node of 0.3.0 refuses the field with ErrBadRequest.
+	Erasures *uint64 `json:"erasures,omitempty"`
 }
 
 // ReadResponse is a page of events.

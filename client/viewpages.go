@@ -3,6 +3,7 @@ package client
 import (
 	"cmp"
 	"context"
+	"errors"
 	"iter"
 	"slices"
 	"time"
@@ -24,6 +25,9 @@ type viewReader struct {
 	view   *View
 	cursor *cursor
 	quiet  bool // the last page has not moved the cursor
+
+	erasures *uint64 // of the last page; nil: the nodes are not told
+	older    bool    // Compat 0.3.0: a node has refused to be told
 }
 
 // pages yields the pages behind the checkpoint, also empty ones, and ends with an error. It fetches
@@ -68,7 +72,7 @@ func (v *View) newReader(ctx context.Context, at Checkpoint) (r *viewReader, err
 }
 
 func (r *viewReader) request(ro api.ReadOptions, of uint64, after *uint64, limit, waitMS int) request {
-	verb, body := "all", api.ReadAllRequest{ReadOptions: ro, After: after, Limit: limit, WaitMS: waitMS, Incarnation: of}
+	verb, body := "all", api.ReadAllRequest{ReadOptions: ro, After: after, Limit: limit, WaitMS: waitMS, Incarnation: of, Erasures: r.erasures}
 	switch {
 	case r.quiet:
 		body.Consistency = api.Linearizable // a node that is cut off would be quiet too
@@ -82,8 +86,15 @@ func (r *viewReader) request(ro api.ReadOptions, of uint64, after *uint64, limit
 func (r *viewReader) next(ctx context.Context) (*api.ReadResponse, error) {
 	after := *r.cursor.next
 	page, err := r.cursor.fetch(ctx)
+	if errors.Is(err, api.ErrBadRequest) && r.erasures != nil {
+		r.erasures, r.older, r.cursor.atOnce = nil, true, true
+		page, err = r.cursor.fetch(ctx)
+	}
 	if err != nil {
 		return nil, err
+	}
+	if r.view.Erase != nil && !r.older {
+		r.erasures = new(page.Erasures)
 	}
 	r.cursor.advance(page)
 	if q := r.view.Query; q != nil && r.quiet {

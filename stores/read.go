@@ -111,7 +111,8 @@ func (ns notes) readAtEnd(ctx, wait context.Context, name string, r *api.ReadAll
 		return nil
 	}
 	fresh := r.Consistency == api.Local || (r.Consistency == "" || r.Consistency == api.Linearizable) && ns.cfg.Node.StillAsleep(ctx, n.spec.Group(), n.Note)
-	if !fresh || ns.awaitWake(wait, name, n.Applied) == nil {
+	waits := r.Erasures == nil || *r.Erasures >= n.Erasures
+	if !fresh || waits && ns.awaitWake(wait, name, n.Applied) == nil {
 		return nil
 	}
 	res := &api.ReadResponse{

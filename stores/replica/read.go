@@ -154,6 +154,9 @@ func (s *reader) ReadAll(ctx context.Context, r api.ReadAllRequest) (*api.ReadRe
 	}
 	var page fsm.AllPage
 	erasures := s.Machine.Gone().Erasures
+	if r.Erasures != nil {
+		erasures = min(erasures, *r.Erasures)
+	}
 	err = s.poll(ctx, r.WaitMS, func() (bool, error) {
 		var err error
 		page, err = s.Machine.ReadAll(q)

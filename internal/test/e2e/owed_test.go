@@ -234,3 +234,21 @@ func TestWhoSeesFollowers(t *testing.T) {
 		}
 	})
 }
+
+// TestAnErasureBetweenTwoReads: the second read does not wait, whether the store is awake or asleep.
+func TestAnErasureBetweenTwoReads(t *testing.T) {
+	virtual(t, inSoak, func(t *testing.T) {
+		s := newSleepers(t, testcluster.Start(t, 3, sleepSoon...))
+		s.must(s.withFollower("people").EraseStream(patiently(t), "s", api.EraseRequest{}))
+		nc := s.Connect()
+		read := func() {
+			m, err := nc.Request("es.people.read.all", []byte(`{"after":1,"wait_ms":60000,"erasures":0}`), testcluster.Patience)
+			if s.must(nil, err); !strings.Contains(string(m.Data), `"erasures":1`) {
+				t.Errorf("got %s", m.Data)
+			}
+		}
+		read()
+		s.asleep("people")
+		s.sleepThrough("a read", read, "people")
+	})
+}
