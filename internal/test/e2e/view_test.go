@@ -185,16 +185,16 @@ func viewRebuildUnderBusyReaders(s *viewShop) {
 }
 
 func viewRebuildGoesOn(s *viewShop) {
-	s.add(append(slices.Repeat([]string{"a A 1"}, 1200), "a Gate 1")...)
+	s.add(append(slices.Repeat([]string{"a A 1"}, 4200), "a Gate 1")...)
 	file := s.file("counts", countsSQL+"-- on Gate\nselect pg_advisory_xact_lock(1);")
 	gate := s.connect("select pg_advisory_lock(1)")
-	first := s.view("rebuild", file).Says("catching up", "of=1201")
+	first := s.view("rebuild", file).Says("catching up", "of=4201")
 	s.awaitBlocked()
 	first.Signal(syscall.SIGINT)
 	first.Ends(1, "the same command goes on")
 	gate.Close(s.Context())
-	s.view("rebuild", file).Ends(0, "going on", "position=1000")
-	s.has(countedSQL, "1201|1201")
+	s.view("rebuild", file).Ends(0, "going on", "position=4000")
+	s.has(countedSQL, "4201|4201")
 }
 
 // viewGuards: what is refused leaves the tables as they are.

@@ -208,6 +208,12 @@ func viewOfAnOlderFile(s *viewShop) {
 	s.view("status").Ends(0, "stopped")
 	file := s.file("counts", source)
 	s.add("a A 2")
+	waiting := s.connect("select")
+	stop := s.repeat(time.Millisecond, func(int) error { // holds quorate.views all the time
+		waiting.Exec(s.Context(), "select quorate.wait_for('older', 'counts', 2, '2 s')")
+		return nil
+	})
+	defer stop()
 	for range 2 {
 		s.view("run", file).Says("caught up", "next rebuild is refused", "looks like a heading", "function public.gross()", "counts.sql:2: table counts is unlogged", "writes others").Kill()
 	}

@@ -86,6 +86,10 @@ func (s *session) row(buffer []byte, e *api.Event) []byte {
 	return buffer
 }
 
+// flushEvery is after how many events the database gets them, so that it works while the next ones
+// are encoded.
+const flushEvery = 100
+
 // send runs the statements of the events.
 func (s *session) send(ctx context.Context, events []api.Event) error {
 	b, values := newBatch(ctx, s.db, s.File), make([][]byte, 1)
@@ -101,6 +105,9 @@ func (s *session) send(ctx context.Context, events []api.Event) error {
 		}
 		for _, st := range s.afterEvent {
 			b.add(step{i, statements[len(statements)-1], true}, st, nil)
+		}
+		if i%flushEvery == flushEvery-1 {
+			b.pipeline.Flush() // run reports its error
 		}
 	}
 	return b.run()

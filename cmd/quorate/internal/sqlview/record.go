@@ -116,9 +116,16 @@ func install(ctx context.Context, db *conn) error {
 	case !is:
 		return db.exec(ctx, "create schema if not exists quorate;\n"+schemaSQL+upgradeSQL)
 	}
-	err := db.exec(ctx, waitForLocks(holdUp)+upgradeSQL) // other views and their readers queue behind it
+	// Other views and their readers queue behind it, so the first tries are short. The last one
+	// outlasts calls of quorate.wait_for that wait for this very process.
+	var err error
+	for _, limit := range []time.Duration{holdUp, holdUp, holdUp, lockWait} {
+		if err = db.transact(ctx, func() error { return db.exec(ctx, waitForLocks(limit)+upgradeSQL) }); !inUse(err) {
+			break
+		}
+	}
 	if refusalIn(err) != nil {
-		return fmt.Errorf("add columns to quorate.views, which only its owner may do: %w", inWords(err))
+		return fmt.Errorf("add columns to quorate.views, which its owner has to do once: %w", inWords(err))
 	}
 	return err
 }

@@ -14,6 +14,9 @@ import (
 	"github.com/quorate/quorate/internal/base/watch"
 )
 
+// batchSize bounds the events of a transaction. Its checks take as long as some hundred events do.
+const batchSize = 4000
+
 // session is a job's work on one connection. Each begins by reading the record, so it does not
 // matter what became of the last commit of the one before.
 type session struct {
@@ -125,7 +128,7 @@ func (s *session) newView(ctx context.Context) (*client.View, error) {
 		s.Monitor.Log.Warn("forced row security can hide rows from the view's own statements, so it does not report erasures as done; give its user a policy with USING (true), and start it again", "tables", s.hidden)
 	}
 	s.parked.Store(s.record.Parked)
-	v := &client.View{Store: s.Store, Query: s.File.query(), Erase: s.erase, KeepsErased: !s.File.followsErasures() || s.hidden != ""}
+	v := &client.View{Store: s.Store, Query: s.File.query(), BatchSize: batchSize, Erase: s.erase, KeepsErased: !s.File.followsErasures() || s.hidden != ""}
 	v.Load = func(ctx context.Context) (client.Checkpoint, error) {
 		v.Erased = s.record.erasureMark()
 		return s.record.checkpoint(), s.record.checkStore(ctx, s.Store)
