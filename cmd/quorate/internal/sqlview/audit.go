@@ -27,7 +27,7 @@ type auditor struct {
 	creates bool
 	old     []string // ids of the tables in use, which events of a rebuild must not read
 	logs    []string // see findDDLLogs
-	state   *string  // of the session, when the check began
+	state   string   // of the session, when the check began
 }
 
 // sessionState is what outlives a statement without being in a table, and can change later rows.
@@ -45,8 +45,7 @@ const catalogWrites = `(select sum(pg_stat_get_xact_tuples_inserted(c) + pg_stat
 func (a *auditor) check(ctx context.Context, do func() error) error {
 	var writes [2]string
 	var state string
-	a.state = new(string)
-	if err := a.db.QueryRow(ctx, `select `+catalogWrites+`, `+sessionState).Scan(&writes[0], a.state); err != nil {
+	if err := a.db.QueryRow(ctx, `select `+catalogWrites+`, `+sessionState).Scan(&writes[0], &a.state); err != nil {
 		return err
 	}
 	if err := do(); err != nil {
@@ -59,10 +58,13 @@ func (a *auditor) check(ctx context.Context, do func() error) error {
 	if !a.inUse {
 		err = a.checkLocks(ctx)
 	}
+	if err == nil && len(a.old) > 0 {
+		err = a.checkReads(ctx)
+	}
 	if err == nil && writes[0] != writes[1] && (a.creates || !a.inUse) {
 		err = a.checkCatalog(ctx)
 	}
-	if err == nil && state != *a.state {
+	if err == nil && state != a.state {
 		err = inexact(keepsState)
 	}
 	return err
@@ -89,7 +91,7 @@ func (a *auditor) run(ctx context.Context, f *File, statements []*statement) err
 	case !errors.As(err, new(inexact)):
 		return err
 	case half == 0:
-		return f.at(statements[0], err)
+		return f.at(statements[0], statements[0].line, err)
 	default:
 		if err := a.run(ctx, f, statements[:half]); err != nil {
 			return err
@@ -106,7 +108,7 @@ func (a *auditor) runOne(ctx context.Context, st *statement) error {
 		if err := st.run(ctx, a.db); err != nil {
 			return err
 		}
-		return a.db.QueryRow(ctx, `select `+sessionState).Scan(a.state)
+		return a.db.QueryRow(ctx, `select `+sessionState).Scan(&a.state)
 	}
 	return st.run(ctx, a.db)
 }
@@ -114,14 +116,6 @@ func (a *auditor) runOne(ctx context.Context, st *statement) error {
 // checkLocks finds the tables outside the schema that the transaction has written, and the objects
 // older than the schema that it has dropped.
 func (a *auditor) checkLocks(ctx context.Context) error {
-	var read string
-	if len(a.old) > 0 {
-		err := a.db.QueryRow(ctx, `select coalesce(min(relation::regclass::text), '') from pg_locks
-			where pid = pg_backend_pid() and mode in ('AccessShareLock', 'RowShareLock') and relation = any($1::text[]::oid[])`, a.old).Scan(&read)
-		if err != nil {
-			return err
-		}
-	}
 	outside, err := a.db.texts(ctx, `select distinct case when c.oid is null then 'an object that it drops' else format('%I.%I', n.nspname, c.relname) end
 		from pg_locks l left join pg_class c on c.oid = l.relation left join pg_namespace n on n.oid = c.relnamespace
 		where l.pid = pg_backend_pid() and l.mode in ('RowExclusiveLock', 'ShareLock', 'AccessExclusiveLock') and case
@@ -130,13 +124,21 @@ func (a *auditor) checkLocks(ctx context.Context) error {
 			when l.locktype in ('relation', 'object') and l.mode = 'AccessExclusiveLock' and l.database <> 0
 			then coalesce(l.relation, l.objid) < (select oid from pg_namespace where nspname = $1)
 				and (l.locktype = 'relation' or pg_describe_object(l.classid, l.objid, 0) is null) end`, a.schema, a.logs)
-	if err == nil && len(outside) == 0 && read != "" {
-		return inexact("the file reads " + read + ", which is in use and has later events than the rebuild; name it without a schema, and give no function a search_path")
-	}
 	if err != nil || len(outside) == 0 {
 		return err
 	}
 	return inexact(fmt.Sprintf("the file changes %s, which is not one of the view's own tables, so a rebuild would change it twice; %s", strings.Join(outside, ", "), keepInside))
+}
+
+// checkReads finds a table in use that the transaction has read.
+func (a *auditor) checkReads(ctx context.Context) error {
+	var read string
+	err := a.db.QueryRow(ctx, `select coalesce(min(relation::regclass::text), '') from pg_locks
+		where pid = pg_backend_pid() and mode in ('AccessShareLock', 'RowShareLock') and relation = any($1::text[]::oid[])`, a.old).Scan(&read)
+	if err != nil || read == "" {
+		return err
+	}
+	return inexact("the file reads " + read + ", which is in use and has later events than the rebuild; name it without a schema, and give no function a search_path")
 }
 
 // knownKinds are the objects that a view can move between schemas and drop. All keep their data

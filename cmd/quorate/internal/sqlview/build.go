@@ -62,7 +62,15 @@ func (s *session) mayBuild(ctx context.Context, schema string) error {
 	})
 }
 
-func (s *session) path(schemas ...string) string { return pathSetting(s.defaultPath, schemas...) }
+// path returns the statement that has names mean those in the schemas first, and then those in the
+// user's own search path.
+func (s *session) path(schemas ...string) string {
+	path := ""
+	for _, schema := range schemas {
+		path += quote(schema) + ", "
+	}
+	return "select set_config('search_path', " + literal(path+"quorate, "+cmp.Or(s.defaultPath, `""`)) + ", true);\n"
+}
 
 // checkHandlers has the database parse the statements for events.
 func (s *session) checkHandlers(ctx context.Context) error {

@@ -1,7 +1,6 @@
 package sqlview
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -146,16 +145,6 @@ func (c *conn) execAll(ctx context.Context, query string, args ...any) error {
 		return err
 	}
 	return c.exec(ctx, strings.Join(statements, ";\n"))
-}
-
-// pathSetting returns the statement that has names mean those in the schemas first, and then those
-// in the user's own search path.
-func pathSetting(own string, schemas ...string) string {
-	path := ""
-	for _, schema := range schemas {
-		path += quote(schema) + ", "
-	}
-	return "select set_config('search_path', " + literal(path+"quorate, "+cmp.Or(own, `""`)) + ", true);\n"
 }
 
 func literal(text string) string {

@@ -159,21 +159,10 @@ func (f *File) blame(s *statement, err error) error {
 	}
 	text := []rune(s.text)
 	before := string(text[:min(max(int(refusal.Position)-1, 0), len(text))])
-	return &atStatement{inWords(err), f.path, s.line + strings.Count(before, "\n"), s}
+	return f.at(s, s.line+strings.Count(before, "\n"), inWords(err))
 }
 
-// at says that an error is about a statement.
-func (f *File) at(s *statement, err error) error { return &atStatement{err, f.path, s.line, s} }
-
-type atStatement struct {
-	error
-	path      string
-	line      int
-	statement *statement
-}
-
-func (e *atStatement) Unwrap() error { return e.error }
-
-func (e *atStatement) Error() string {
-	return fmt.Sprintf("%s:%d: %v\n  statement: %.300s", e.path, e.line, e.error, strings.Join(strings.Fields(e.statement.text), " "))
+// at says that an error is about a line of a statement.
+func (f *File) at(s *statement, line int, err error) error {
+	return fmt.Errorf("%s:%d: %w\n  statement: %.300s", f.path, line, err, strings.Join(strings.Fields(s.text), " "))
 }

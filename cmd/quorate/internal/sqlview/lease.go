@@ -42,6 +42,11 @@ func (l lock) take(ctx context.Context, db *conn) error {
 	return db.exec(ctx, `select pg_advisory_xact_lock($1::bigint)`, int64(l))
 }
 
+// share waits until no process has the lock for itself.
+func (l lock) share(ctx context.Context, db *conn) error {
+	return db.exec(ctx, `select pg_advisory_xact_lock_shared($1::bigint)`, int64(l))
+}
+
 // holders lists the processes that have the lock.
 func (l lock) holders() string {
 	return fmt.Sprintf(`select pid from pg_locks

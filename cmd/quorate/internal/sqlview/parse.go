@@ -165,7 +165,7 @@ func (p *parser) endStatement() error {
 	}
 	why := s.sessionBound(setup)
 	if why != "" {
-		p.inexact = append(p.inexact, p.File.at(s, why))
+		p.inexact = append(p.inexact, p.File.at(s, s.line, why))
 	}
 	switch {
 	case setup && s.begins("create", "extension"):

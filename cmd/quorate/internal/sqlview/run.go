@@ -38,7 +38,10 @@ func (s *session) run(ctx context.Context) error {
 			return err
 		}
 		created = true
-		return s.db.transact(ctx, func() error { return s.build(ctx, schema) }, func() error { return s.putInUse(ctx) })
+		if err := s.build(ctx, schema); err != nil {
+			return err
+		}
+		return s.putInUse(ctx)
 	})
 	if err != nil {
 		return err

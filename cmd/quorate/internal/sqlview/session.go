@@ -111,9 +111,7 @@ func (s *session) newView(ctx context.Context) (*client.View, error) {
 		check = s.checkHandlers
 	}
 	err := s.db.transact(ctx,
-		func() error {
-			return s.db.exec(ctx, `select pg_advisory_xact_lock_shared($1::bigint)`, int64(s.lease().tables()))
-		},
+		func() error { return s.lease().tables().share(ctx, s.db) },
 		func() error { return s.lease().renew(ctx, s.record) },
 		func() error { return check(ctx) },
 		func() error { return s.findAfterEvent(ctx) },

@@ -67,7 +67,13 @@ func setsSession(sql string) bool {
 	for _, m := range setConfig.FindAllStringIndex(sql, -1) {
 		end := m[1]
 		for depth := 1; end < len(sql) && sql[end] != ';'; end++ {
-			if depth += map[byte]int{'(': 1, ')': -1}[sql[end]]; depth == 0 {
+			switch sql[end] {
+			case '(':
+				depth++
+			case ')':
+				depth--
+			}
+			if depth == 0 {
 				break
 			}
 		}
