@@ -12,7 +12,6 @@ import (
 // TestFollowersThroughAnUpgrade: a view works with nodes of the last release, and what it has
 // reported there counts after the upgrade. A replica of that release applies a registration too.
 func TestFollowersThroughAnUpgrade(t *testing.T) {
-	soak(t)
 	old := testcluster.Released(t, testcluster.LastRelease)
 	t.Parallel()
 	c := testcluster.New(t, 3)
