@@ -93,6 +93,7 @@ var Verbs = []Verb{
 	{ClusterStore, ClassWrite, "balance", "", TypeBalance, ""},
 	{ClusterStore, ClassRead, "alerts", "", TypeAlerts, "M"},
 	{ClusterStore, ClassRead, "activity", "", TypeActivity, Everybody},
+	{ClusterStore, ClassRead, "heads", "", TypeHeads, Everybody},
 }
 
 // Published is every kind of subject the cluster publishes on, behind the prefix.

@@ -16,6 +16,7 @@ type reads struct {
 	*node
 	leaderships *Leaderships
 	submissions *submissions
+	heads       *Heads
 }
 
 func (rs *reads) onForwarded(m *nats.Msg) {

@@ -150,6 +150,7 @@ func init() {
 		{cluster, r, "info"}:     clusterRead((*reads).clusterInfo),
 		{cluster, r, "leaders"}:  clusterRead((*reads).readLeaders).needs(longList),
 		{cluster, r, "activity"}: clusterRead(func(rs *reads, _ context.Context, r *request, q api.ActivityRequest) { rs.readActivity(r, q) }).needs(asksAll),
+		{cluster, r, "heads"}:    clusterRead((*reads).readHeads),
 		{cluster, r, "alerts"}:   clusterRead((*reads).readAlerts),
 		{cluster, r, "health"}:   clusterRead((*reads).readHealth),
 	}

@@ -58,6 +58,9 @@ func (w *wakeConditions) clear(sl *slot) {
 // for the spec. A replica without a note is woken when the node has time.
 func (ns notes) setAlarms(sl *slot, spec replica.Spec, n *note) {
 	voters := ns.unexpectedAsleep(spec, n)
+	if n != nil {
+		ns.heads.Raise(n.row())
+	}
 	ns.mu.Lock()
 	defer ns.mu.Unlock()
 	if !sl.phase.sleeps() || !sl.spec.SamePlaces(spec) { // follow sets them for the new places

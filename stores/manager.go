@@ -12,6 +12,7 @@ import (
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/internal/base/timing"
 	"github.com/quorate/quorate/raftnode"
+	"github.com/quorate/quorate/stores/heads"
 	"github.com/quorate/quorate/stores/replica"
 	"github.com/quorate/quorate/stores/scrub"
 )
@@ -19,6 +20,7 @@ import (
 // Manager opens, closes and sets aside the stores of one node.
 type Manager struct {
 	DataDisk      *replica.Space
+	Heads         *heads.Table
 	Patrol        *Patrol
 	Verifications *Verifications
 
@@ -62,7 +64,7 @@ func NewManager(cfg Config) *Manager {
 	ctx, cancel := context.WithCancel(context.Background())
 	files := int(min(descriptorLimit(), mostFiles))
 	m := &Manager{
-		table: newTable(ctx, files), cfg: cfg, host: cfg.host(), cancel: cancel,
+		Heads: heads.NewTable(), table: newTable(ctx, files), cfg: cfg, host: cfg.host(), cancel: cancel,
 		folders: &folders{data: cfg.Dir, now: cfg.Now, started: cfg.Now()}, leaders: leaders{cfg.Node, cfg.Peers},
 		stats: SleepStats{WakeTimes: new(timing.Histogram)},
 	}
@@ -71,7 +73,7 @@ func NewManager(cfg Config) *Manager {
 	m.sleeper, m.intake, m.repairer = sleeper{m}, intake{m}, repairer{m}
 	m.Patrol = &Patrol{m: m, kick: make(chan struct{}, 1)}
 	m.Verifications = &Verifications{m: m, turns: make(chan struct{}, checksAtOnce), runs: map[runKey]*verification{}}
-	m.notes = notes{table: m.table, cfg: &m.cfg, folders: m.folders}
+	m.notes = notes{table: m.table, cfg: &m.cfg, folders: m.folders, heads: m.Heads}
 	m.room = room{table: m.table, space: m.DataDisk, leaders: m.leaders}
 	cfg.Node.SetRoom(raftnode.Room{Tight: m.DataDisk.Tight, Entry: m.room.admitEntry, State: m.room.admitState})
 	if err := m.folders.finishCopies(); err != nil {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/quorate/quorate/raftnode"
 	"github.com/quorate/quorate/stores/delivery"
+	"github.com/quorate/quorate/stores/heads"
 	"github.com/quorate/quorate/stores/replica"
 )
 
@@ -24,6 +25,8 @@ type summary struct {
 	Pushes   []string           `json:"pushes,omitempty"`  // subjects for which events wait
 	Drained  map[string]drained `json:"drained,omitempty"` // by subscription
 	Bytes    int64              `json:"bytes,omitempty"`   // of this replica on the disk
+	Used     int64              `json:"used,omitempty"`    // see fsm.Info.Bytes; 0 in a note of 0.3.0
+	Written  int64              `json:"written,omitempty"` // when the last event was accepted; likewise
 	Backlogs []delivery.Backlog `json:"backlogs,omitempty"`
 	files
 }
@@ -78,6 +81,9 @@ func (s *Store) summarize() (*summary, error) {
 		sum.Due, err = s.Machine.NextExpiry(s.AgedBy())
 	}
 	s.measure(sum)
+	if g, err := s.Machine.Glance(s.Stamp()); err == nil {
+		sum.Used, sum.Written = g.Bytes, g.Written
+	}
 	sum.Backlogs, _ = s.Backlogs()
 	for _, sub := range subs {
 		waits := sub.Floor < sum.Position || len(sub.Again) > 0 || sub.NextDue != 0 && sub.NextDue <= s.Stamp()
@@ -102,6 +108,7 @@ type notes struct {
 	*table
 	cfg     *Config
 	folders *folders
+	heads   *heads.Table
 }
 
 // readNote returns nil unless the replica has a note that counts, and the store's places are the same.

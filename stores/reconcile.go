@@ -97,6 +97,7 @@ func (m *Manager) follow(changed []replica.Spec, gone []string, onDisk func(wal.
 		m.notes.setAlarms(sl, sl.spec, m.notes.readNote(sl.spec))
 	}
 	m.locateAll(claimed, onDisk)
+	m.raiseHeads(changed, drops)
 }
 
 // countStoresLocked wakes all stores once the cluster has so few that none is to sleep.

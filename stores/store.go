@@ -9,6 +9,7 @@ import (
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/raftnode"
 	"github.com/quorate/quorate/stores/delivery"
+	"github.com/quorate/quorate/stores/heads"
 	"github.com/quorate/quorate/stores/replica"
 )
 
@@ -24,6 +25,9 @@ type Store struct {
 	woke    bool         // it was opened with a note
 	rebuilt atomic.Bool  // its files were missing or short then, and no verification has reported it
 	scrubBy atomic.Int64 // see scrubDue
+
+	heads        *heads.Table
+	headOutdated atomic.Bool // the table knows that it has to ask for the row
 }
 
 // openStore opens the replica in its folder. With doze it does not wake a store that sleeps.
@@ -32,7 +36,7 @@ func openStore(m *Manager, sl *slot, spec replica.Spec, doze bool) (*Store, erro
 	if err := m.folders.create(dir); err != nil {
 		return nil, err
 	}
-	s := &Store{slot: sl, dir: dir}
+	s := &Store{slot: sl, dir: dir, heads: m.Heads}
 	if n := m.notes.readNote(spec); n != nil {
 		s.woke = true
 		s.rebuilt.Store(!n.files.areIn(dir))
@@ -48,6 +52,7 @@ func openStore(m *Manager, sl *slot, spec replica.Spec, doze bool) (*Store, erro
 			}
 		},
 		OnGone:      func() { s.SweepGone() },
+		OnApplied:   s.touchHead,
 		OnRestored:  func() { s.Restored() },
 		OnErasure:   func() { m.scrubber.Look(scrubbed(spec)) },
 		OnDamage:    func() { m.repairer.onDamage(s) },
@@ -68,7 +73,11 @@ func openStore(m *Manager, sl *slot, spec replica.Spec, doze bool) (*Store, erro
 	s.Replica = replica.New(m.host, c)
 	s.Service = delivery.New(s.Replica, cfg.Push, &m.host.Times.Fetches)
 	if err := s.Open(); err != nil {
+		s.heads.Forget(headSource{s})
 		return nil, err
+	}
+	if !s.woke {
+		s.touchHead()
 	}
 	if s.rebuilt.Load() {
 		s.Log.Warn("files of a sleeping replica were missing or cut short; it is rebuilt from the log")
@@ -95,6 +104,7 @@ func (s *Store) EndWaits() {
 // close waits for the Raft group, appends under way, subscriptions and live events, in this order.
 // See replica.Replica.Close for flush.
 func (s *Store) close(flush bool) error {
+	defer s.heads.Forget(headSource{s})
 	err := s.StopWrites()
 	s.Service.Close()
 	return cmp.Or(err, s.Replica.Close(flush))

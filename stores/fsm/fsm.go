@@ -36,6 +36,8 @@ type Config struct {
 	// OnErasure is called when Gone().Urgent() has moved, or the file was replaced. It must not block,
 	// nor call the machine.
 	OnErasure func()
+	// OnApplied is called when entries were applied, or the file was replaced. The same holds for it.
+	OnApplied func()
 	// Shared is what the node's machines have together: its flushes take turns with theirs.
 	// Default: the machine stands alone, and waits for no other.
 	Shared *Shared
@@ -338,6 +340,9 @@ func (f *FSM) announce(st state) {
 	}
 	f.state = st
 	f.moved.Notify()
+	if f.cfg.OnApplied != nil {
+		f.cfg.OnApplied()
+	}
 }
 
 // Snapshot returns a marker that says, once it is persisted, that the state is synced: raft may

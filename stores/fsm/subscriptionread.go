@@ -150,6 +150,10 @@ type Backlog struct {
 	Postponed uint64
 	Failing   uint64
 	OwedSince time.Time // of erasures; zero: it owes none
+	NextDue   int64     // see Subscription
+	Replayed  bool      // parked events are to be delivered again
+	Follows   bool      // it follows erasures
+	View      bool
 }
 
 // Backlogs lists the subscriptions in name order. Like Info it is for those who look at every
@@ -163,19 +167,29 @@ func (f *FSM) Backlogs(now int64) (list []Backlog, last uint64, err error) {
 		return nil, 0, err
 	}
 	defer release()
-	err = f.viewOpen(nil, func(v *view, _ overlaid) error {
+	err = f.viewOpen(nil, func(v *view, _ overlaid) (err error) {
 		last = v.st.position
-		return v.scan(subscriptionKey(""), "", func(key string, _ []byte) (bool, error) {
-			found, err := v.subscription(key[1:])
-			if found == nil || err != nil {
-				return true, err
-			}
-			owed, err := v.owed(found, now)
-			list = append(list, Backlog{found.Name, found.Floor, found.Parked, found.Postponed, owed.Failing, owed.Follower.Since})
-			return true, err
-		})
+		list, err = v.backlogs(now)
+		return err
 	})
 	return list, last, err
+}
+
+func (v *view) backlogs(now int64) (list []Backlog, err error) {
+	err = v.scan(subscriptionKey(""), "", func(key string, _ []byte) (bool, error) {
+		s, err := v.subscription(key[1:])
+		if s == nil || err != nil {
+			return true, err
+		}
+		owed, err := v.owed(s, now)
+		list = append(list, Backlog{
+			Name: s.Name, Floor: s.Floor, Parked: s.Parked, Postponed: s.Postponed, Failing: owed.Failing, OwedSince: owed.Follower.Since,
+			NextDue: s.NextDue, Replayed: len(s.Again) > 0, View: s.Config.View,
+			Follows: owed.Follower.State == api.FollowerDone || owed.Follower.State == api.FollowerOwing,
+		})
+		return true, err
+	})
+	return list, err
 }
 
 // Outcomes says what the state knows of the event at each subscription. What is in flight is

@@ -71,6 +71,7 @@ type Config struct {
 
 	OnGone     func() // events may have been deleted, truncated or expired
 	OnErasure  func() // an erasure was applied
+	OnApplied  func() // see fsm.Config
 	OnRestored func() // a backup was restored into the store
 	// OnDamage asks the owner to close the replica, see [Replica.Damage]. Close waits for its caller.
 	OnDamage func()
@@ -200,7 +201,7 @@ func (s *Replica) openMachine() (err error) {
 	}
 	s.Machine, err = fsm.Open(fsm.Config{
 		Path: filepath.Join(s.cfg.Dir, StateFile), Store: s.spec.ID, Incarnation: s.spec.Incarnation, Disk: s.self,
-		Logger: s.Log, OnDirty: onDirty, Shared: s.host.Shared, Prior: prior, OnErasure: s.cfg.OnErasure,
+		Logger: s.Log, OnDirty: onDirty, Shared: s.host.Shared, Prior: prior, OnErasure: s.cfg.OnErasure, OnApplied: s.cfg.OnApplied,
 		OnFatal: func(err error) {
 			if errors.Is(err, fsm.ErrDamaged) {
 				s.SetAside(err)

@@ -1,0 +1,105 @@
+package api
+
+import (
+	"path"
+	"strings"
+	"time"
+)
+
+// TypeHeads is the type of a HeadsResponse.
+const TypeHeads = "io.quorate.v1.heads_response"
+
+// Bounds of a page of heads.
+const (
+	DefaultHeads = 1000
+	MaxHeads     = 10_000
+)
+
+// Head is how far a store is, at least. It never points beyond what is committed.
+type Head struct {
+	Store       string `json:"store"`
+	Incarnation uint64 `json:"incarnation"`
+	// Applied grows with every change of the store: events, snapshots, acknowledgements.
+	Applied  uint64 `json:"applied,omitempty"`
+	Position uint64 `json:"position,omitempty"` // of the last event
+	Erasures uint64 `json:"erasures,omitempty"` // the number of the last erasure
+	Dropped  bool   `json:"dropped,omitempty"`  // the store was deleted
+	// Unsure says that the store may be further: it has no leader, or too few of its replicas have
+	// answered. Only a reply that has not waited says so.
+	Unsure bool `json:"unsure,omitempty"`
+	// Backlog is that of HeadsRequest.Subscription. It is nil if the store has none of that name.
+	Backlog *Backlog `json:"backlog,omitempty"`
+}
+
+// Backlog is what a subscription or a view has left to do in one store.
+type Backlog struct {
+	Lag     uint64    `json:"lag,omitempty"` // positions between its cursor and the store's last
+	Parked  uint64    `json:"parked,omitempty"`
+	Failing uint64    `json:"failing,omitempty"`
+	Pending bool      `json:"pending,omitempty"` // a fetch may get events
+	NextDue time.Time `json:"next_due,omitzero"` // of the first postponed event
+	// Erasures is FollowerDone or FollowerOwing, or empty if it does not follow erasures.
+	Erasures string `json:"erasures,omitempty"`
+}
+
+// HeadsRequest asks which stores have changed.
+type HeadsRequest struct {
+	Stores       string `json:"stores,omitempty"`       // a pattern; default: *
+	Subscription string `json:"subscription,omitempty"` // whose backlog each head is to have
+	// After is the last reply's Next. Without it, or if the node does not know it, all stores are
+	// listed.
+	After  string `json:"after,omitempty"`
+	Limit  int    `json:"limit,omitempty"`   // 1 to MaxHeads; default DefaultHeads
+	WaitMS int    `json:"wait_ms,omitempty"` // 0 to MaxWait: wait so long for a change
+}
+
+// Check reports the first thing that is wrong with the request.
+func (r *HeadsRequest) Check() *Error {
+	switch {
+	case r.Limit < 0 || r.Limit > MaxHeads:
+		return ErrBadRequest.With("limit is %d; give 1 to %d, or leave it out", r.Limit, MaxHeads)
+	case r.WaitMS < 0 || r.WaitMS > MaxWait:
+		return ErrBadRequest.With("wait_ms is %d; give 0 to %d", r.WaitMS, MaxWait)
+	}
+	if r.Subscription != "" {
+		if err := CheckSubscriptionName(r.Subscription); err != nil {
+			return err
+		}
+	}
+	if r.Stores == "" {
+		return nil
+	}
+	return CheckPattern(r.Stores)
+}
+
+// HeadsResponse is a page of heads, in the order in which they changed.
+type HeadsResponse struct {
+	Reply
+	Heads []Head `json:"heads"`
+	Next  string `json:"next"`            // the After of the next request
+	End   bool   `json:"end"`             // no further change is known
+	Whole bool   `json:"whole,omitempty"` // this page begins a list of all stores, which lasts until End
+	// Missing names the voters that the node does not hear.
+	Missing []string `json:"missing,omitempty"`
+}
+
+// DroppedType is the type under which views and consumers learn that a store is gone.
+const DroppedType = "$dropped"
+
+// IsPattern reports whether s stands for several stores, as tenant-* does.
+func IsPattern(s string) bool { return strings.Contains(s, "*") }
+
+// CheckPattern returns nil for the name of a store, and for a name in which * stands for any
+// characters.
+func CheckPattern(s string) *Error {
+	if CheckStoreName(s) == nil || IsPattern(s) && checkStoreToken(strings.ReplaceAll(s, "*", "x")) == nil {
+		return nil
+	}
+	return ErrBadName.With("%.100q names no stores; a name or pattern has 1 to %d of A-Z a-z 0-9 _ - and *, and is not reserved", s, MaxStoreName)
+}
+
+// MatchStore reports whether a pattern covers the store. None covers the cluster's own stores.
+func MatchStore(pattern, store string) bool {
+	ok, err := path.Match(pattern, store)
+	return ok && err == nil && store != "" && store != ConfigStore && store != ClusterStore
+}

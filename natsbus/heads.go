@@ -1,0 +1,257 @@
+package natsbus
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"hash/fnv"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/internal/base/budget"
+	"github.com/quorate/quorate/natsbus/server"
+	"github.com/quorate/quorate/raftnode"
+	"github.com/quorate/quorate/stores/heads"
+)
+
+// headBytes is more than a head takes in a reply.
+const headBytes = 400
+
+// Heads answers cluster.read.heads, from this node's table and those of the other voters.
+type Heads struct {
+	*node
+	table    *heads.Table
+	gatherer *heads.Gatherer
+}
+
+// serve begins to answer the other nodes.
+func (h *Heads) serve(b *Bus, be *Backend) error {
+	h.table = be.Stores.Heads
+	h.gatherer = heads.NewGatherer(h.ctx, heads.Config{Table: h.table, Standing: be.Stores.Standing, Voters: h.voters, Ask: h.ask})
+	if err := b.OnQuestion(askHeads, h.onQuestion); err != nil {
+		return err
+	}
+	return b.OnQuestion(askHeadsFor, h.onRelayed)
+}
+
+func (h *Heads) voters() (up, down []string) {
+	members, _ := h.backend.Load().Directory.Nodes()
+	for _, m := range members {
+		switch {
+		case m.Reader || m.ServerID == h.cfg.ServerID:
+		case m.Up:
+			up = append(up, m.ServerID)
+		default:
+			down = append(down, m.ServerID)
+		}
+	}
+	return up, down
+}
+
+func (h *Heads) ask(ctx context.Context, serverID string, q heads.Question) (*heads.Answer, error) {
+	raw, err := h.peers.Ask(ctx, serverID, askHeads, q)
+	if err != nil {
+		return nil, err
+	}
+	answer := new(heads.Answer)
+	return answer, json.Unmarshal(raw, answer)
+}
+
+func (h *Heads) onQuestion(ctx context.Context, raw []byte) (any, error) {
+	var q heads.Question
+	if err := json.Unmarshal(raw, &q); err != nil {
+		return nil, err
+	}
+	return h.gatherer.Answer(ctx, q), nil
+}
+
+// Gather returns the table once it has what the other voters have, and the names of those that have
+// not answered.
+func (h *Heads) Gather(ctx context.Context) (_ *heads.Table, missing []string, _ *api.Error) {
+	got, err := h.gather(ctx, false)
+	return h.table, names(got.Missing), err
+}
+
+func (h *Heads) gather(ctx context.Context, strict bool) (got heads.Gathered, _ *api.Error) {
+	if err := h.checkVersions(); err != nil {
+		return got, err
+	}
+	got, err := h.gatherer.Gather(ctx, strict)
+	if err != nil {
+		return got, api.ErrNotReady.With("node %s is still asking the other nodes how far their stores are; retry shortly", h.name)
+	}
+	return got, nil
+}
+
+// checkVersions refuses to answer while a voter keeps no heads. Compat 0.3.0.
+func (h *Heads) checkVersions() *api.Error {
+	for _, id := range h.otherVoters() {
+		if h.peers.Knows(id, askActivity) && !h.peers.Knows(id, askHeads) {
+			return api.ErrFeature.With("node %s runs a version that cannot say how far its stores are; upgrade it", raftnode.ServerName(id))
+		}
+	}
+	return nil
+}
+
+// checkReach refuses to answer at a node that is cut off: its silence would say that nothing changes.
+func (h *Heads) checkReach(missing []string) *api.Error {
+	if !mostOf(h.backend.Load().Directory.Voters(), missing) {
+		return nil
+	}
+	return api.ErrNotReady.With("node %s does not hear %s, and so cannot know which stores have changed; retry, or ask another node", h.name, strings.Join(names(missing), ", "))
+}
+
+// mostOf reports whether the voters have no majority without the missing ones.
+func mostOf(voters, missing []string) bool {
+	n := 0
+	for _, id := range voters {
+		if slices.Contains(missing, id) {
+			n++
+		}
+	}
+	return n > 0 && 2*n >= len(voters)
+}
+
+// headsQuestion is a client's request, with who asks.
+type headsQuestion struct {
+	api.HeadsRequest
+	Asker *server.Asker `json:"asker"`
+}
+
+// scope tells what the question selects from what another one does. A mark is of no use for other
+// stores, or after the user's roles have changed.
+func (q *headsQuestion) scope() uint64 {
+	h := fnv.New64a()
+	fmt.Fprint(h, q.Stores, " ", q.Subscription, " ", q.Asker.Grants)
+	return h.Sum64()
+}
+
+// next writes a mark as clients get it.
+func (q *headsQuestion) next(m heads.Mark, node string) string {
+	return fmt.Sprintf("%x:%x:%s", m.Table^q.scope(), m.Change, node)
+}
+
+// after returns the mark of the request and the node that it is from. Both are zero if it has none.
+func (q *headsQuestion) after() (m heads.Mark, node string) {
+	if _, err := fmt.Sscanf(q.After, "%x:%x:%s", &m.Table, &m.Change, &node); err != nil {
+		return heads.Mark{}, ""
+	}
+	m.Table ^= q.scope()
+	return m, node
+}
+
+func (rs *reads) readHeads(ctx context.Context, r *request, asked api.HeadsRequest) {
+	if err := asked.Check(); err != nil {
+		r.fail(err)
+		return
+	}
+	q := headsQuestion{asked, r.asker}
+	q.Stores, q.Limit = cmp.Or(q.Stores, "*"), max(min(cmp.Or(q.Limit, api.DefaultHeads), r.most()/headBytes), 1)
+	r.waits = q.WaitMS > 0
+	ctx, cancel := context.WithTimeout(ctx, readLimit(q.WaitMS))
+	defer cancel()
+	r.turn.Yield()
+	if res := rs.heads.relay(ctx, r, q); res != nil {
+		r.reply(res, res.Error)
+	} else {
+		r.reply(rs.heads.answer(ctx, q))
+	}
+}
+
+// relay has the node answer that the request's mark is from. A hub gives each request to another
+// node, and each would begin a whole list. It returns nil if this node is to answer.
+func (h *Heads) relay(ctx context.Context, r *request, q headsQuestion) (res *api.HeadsResponse) {
+	_, node := q.after()
+	if !r.fromHub || node == h.name {
+		return nil
+	}
+	for _, id := range h.others() {
+		if raftnode.ServerName(id) != node {
+			continue
+		}
+		if raw, err := h.peers.Ask(ctx, id, askHeadsFor, q); err != nil || json.Unmarshal(raw, &res) != nil {
+			return nil
+		}
+	}
+	return res
+}
+
+func (h *Heads) onRelayed(ctx context.Context, raw []byte) (any, error) {
+	var q headsQuestion
+	if err := json.Unmarshal(raw, &q); err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, readLimit(q.WaitMS))
+	defer cancel()
+	res, err := h.answer(ctx, q)
+	if err != nil {
+		res = &api.HeadsResponse{Reply: api.Reply{Type: api.TypeHeads, Error: err}}
+	}
+	return res, nil
+}
+
+// answer takes the context's turn once it has nothing more to wait for.
+func (h *Heads) answer(ctx context.Context, q headsQuestion) (*api.HeadsResponse, *api.Error) {
+	after, _ := q.after()
+	query := heads.Query{After: after, Limit: q.Limit, Wanted: func(r *heads.Row) bool { return api.MatchStore(q.Stores, r.Store) && q.Asker.Sees(r.Store) }}
+	var page heads.Page
+	var missing []string
+	var err *api.Error
+	unsure := func(string) bool { return false }
+	if q.WaitMS > 0 && h.table.Knows(after) {
+		page, missing, err = h.await(ctx, query, time.Duration(q.WaitMS)*time.Millisecond)
+	} else if unsure, missing, err = h.confirm(ctx); err == nil {
+		page = h.table.Since(query)
+	}
+	if err == nil {
+		err = budget.TurnOf(ctx).Take(ctx)
+	}
+	if err != nil {
+		return nil, err
+	}
+	res := &api.HeadsResponse{
+		Reply: api.Reply{Type: api.TypeHeads}, Heads: make([]api.Head, len(page.Rows)),
+		Next: q.next(page.Next, h.name), End: page.End, Whole: page.Whole, Missing: names(missing),
+	}
+	for i, row := range page.Rows {
+		res.Heads[i] = row.Head(q.Subscription)
+		res.Heads[i].Unsure = !row.Dropped && unsure(row.Store)
+	}
+	return res, nil
+}
+
+// await waits for a change.
+func (h *Heads) await(ctx context.Context, q heads.Query, wait time.Duration) (page heads.Page, missing []string, _ *api.Error) {
+	if err := h.checkVersions(); err != nil {
+		return page, nil, err
+	}
+	defer h.gatherer.Follow()()
+	ctx, cancel := context.WithTimeout(ctx, wait)
+	defer cancel()
+	defer context.AfterFunc(h.polls, cancel)()
+	page, missing = h.table.Await(ctx, q), h.gatherer.Missing()
+	if len(page.Rows) > 0 {
+		return page, missing, nil
+	}
+	return page, missing, h.checkReach(missing)
+}
+
+// confirm brings the table up to every write that was acknowledged before. unsure reports the stores
+// of which that is not certain.
+func (h *Heads) confirm(ctx context.Context) (unsure func(store string) bool, missing []string, _ *api.Error) {
+	be := h.backend.Load()
+	got, err := h.gather(ctx, true)
+	if err == nil {
+		err = h.checkReach(got.Missing)
+	}
+	if err == nil { // every store has its row then
+		err = be.Config.Catchup(budget.WithTurn(ctx, nil), api.ReadOptions{})
+	}
+	unled := be.Stores.Named(got.Unled)
+	return func(store string) bool {
+		return unled[store] || len(got.Missing) > 0 && mostOf(h.storeNodes(store), got.Missing)
+	}, got.Missing, err
+}

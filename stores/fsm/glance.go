@@ -1,0 +1,40 @@
+package fsm
+
+// Glance is how far a state is, at one entry.
+type Glance struct {
+	Applied, Position, Erasures uint64
+	Bytes                       int64 // see Info
+	Written                     int64 // when the last event was accepted, in Unix microseconds; 0: not known
+	Backlogs                    []Backlog
+}
+
+// Glance describes the state at a time, in Unix microseconds. Like Info, it does not count as a use
+// of the file.
+func (f *FSM) Glance(now int64) (g Glance, err error) {
+	release, err := f.acquireUncounted()
+	if err != nil {
+		return g, err
+	}
+	defer release()
+	err = f.viewOpen(nil, func(v *view, _ overlaid) (err error) {
+		g = Glance{Applied: v.st.applied, Position: v.st.position, Erasures: v.st.gone.Erasures, Bytes: f.used(v.disk.tx), Written: v.lastWritten()}
+		if v.st.kinds >= kindSubscription {
+			g.Backlogs, err = v.backlogs(now)
+		}
+		return err
+	})
+	return g, err
+}
+
+// lastWritten leaves a damaged event to be found by a read, which has it repaired.
+func (v *view) lastWritten() int64 {
+	if v.st.position == 0 {
+		return 0
+	}
+	value, err := v.record(v.st.position)
+	if err != nil {
+		return 0
+	}
+	rec, _ := peekRecord(v.st.position, value)
+	return rec.time
+}

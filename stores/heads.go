@@ -1,0 +1,103 @@
+package stores
+
+import (
+	"cmp"
+
+	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/raftnode"
+	"github.com/quorate/quorate/stores/heads"
+	"github.com/quorate/quorate/stores/replica"
+)
+
+// headSource is an open replica as the table of heads sees it.
+type headSource struct{ *Store }
+
+// touchHead is called whenever the replica has applied entries. All but the first call since the
+// row was last read cost one atomic load.
+func (s *Store) touchHead() {
+	if !s.headOutdated.Load() && !s.headOutdated.Swap(true) && s.Name() != api.ConfigStore {
+		s.heads.Touch(headSource{s})
+	}
+}
+
+func (s headSource) Row() (heads.Row, bool) {
+	s.headOutdated.Store(false)
+	g, err := s.Machine.Glance(s.Stamp())
+	row := heads.Row{
+		Store: s.Name(), Incarnation: s.Spec().Incarnation, Applied: g.Applied, Position: g.Position, Erasures: g.Erasures,
+		Bytes: g.Bytes, Written: g.Written,
+	}
+	for _, b := range g.Backlogs {
+		row.Backlogs = append(row.Backlogs, heads.Backlog{
+			Name: b.Name, Lag: g.Position - min(b.Floor, g.Position), Parked: b.Parked, Failing: b.Failing, NextDue: b.NextDue,
+			Pending: !b.View && (b.Floor < g.Position || b.Replayed), Follows: b.Follows, Owes: !b.OwedSince.IsZero(),
+		})
+	}
+	return row, err == nil
+}
+
+// row describes the sleeping store.
+func (n *note) row() heads.Row {
+	row := heads.Row{
+		Store: n.spec.Name, Incarnation: n.spec.Incarnation, Applied: n.Applied, Position: n.Position, Erasures: n.Erasures,
+		Bytes: cmp.Or(n.Used, n.Bytes), Written: n.Written,
+	}
+	for _, b := range n.Backlogs {
+		rest, drained := n.Drained[b.Subscription]
+		row.Backlogs = append(row.Backlogs, heads.Backlog{
+			Name: b.Subscription, Lag: b.Lag, Parked: b.Parked, Failing: b.Failing, NextDue: rest.Until,
+			Pending: !b.View && !drained, Follows: b.Follows, Owes: b.OwedSince != 0,
+		})
+	}
+	return row
+}
+
+// raiseHeads gives every store a row, whether or not this node has a replica, and marks those that
+// are dropped.
+func (m *Manager) raiseHeads(stores []replica.Spec, dropped []*slot) {
+	for _, spec := range stores {
+		if spec.Name != api.ConfigStore {
+			m.Heads.Raise(heads.Row{Store: spec.Name, Incarnation: spec.Incarnation})
+		}
+	}
+	for _, sl := range dropped {
+		m.Heads.Raise(heads.Row{Store: sl.spec.Name, Incarnation: sl.spec.Incarnation, Dropped: true})
+	}
+}
+
+// Standing lists the replicas that have no note to vouch for their heads. It opens none.
+func (m *Manager) Standing() (st heads.Standing) {
+	var open []*Store
+	m.mu.Lock()
+	for id, sl := range m.byID {
+		switch {
+		case sl.phase == awake:
+			open = append(open, sl.open)
+		case sl.phase == absent && !sl.here:
+		case !sl.sleeps() || sl.phase == closing || sl.wants.has(wakeLater|wakeForRecord):
+			st.Other = append(st.Other, id)
+		}
+	}
+	m.mu.Unlock()
+	for _, s := range open {
+		if s.Leadership().Role == raftnode.Serving {
+			st.Led = append(st.Led, s.Spec().ID)
+		} else {
+			st.Other = append(st.Other, s.Spec().ID)
+		}
+	}
+	return st
+}
+
+// Named returns the set of the names of the stores with these IDs.
+func (m *Manager) Named(ids []uint64) map[string]bool {
+	names := make(map[string]bool, len(ids))
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, id := range ids {
+		if sl := m.byID[id]; sl != nil {
+			names[sl.spec.Name] = true
+		}
+	}
+	return names
+}

@@ -1,0 +1,224 @@
+package heads
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/quorate/quorate/internal/base/watch"
+)
+
+const (
+	pageWeight  = 10_000                // rows and backlogs in one answer to a node: 2 MB at most
+	followWait  = 10 * time.Second      // one question of a following node waits so long
+	followGap   = 10 * time.Millisecond // between two such questions, so that busy stores share them
+	answerAfter = 2 * time.Second       // beyond its wait, a node that has not answered is missing
+	askAgain    = 250 * time.Millisecond
+)
+
+// Question is what one node asks another.
+type Question struct {
+	After    Mark          `json:"after"`
+	Wait     time.Duration `json:"wait,omitempty"`
+	Standing bool          `json:"standing,omitempty"` // the answer is to have it
+}
+
+// Answer answers a Question.
+type Answer struct {
+	Page
+	Standing Standing `json:"standing,omitzero"`
+}
+
+// Standing lists, by their IDs, a node's replicas that have no note of their sleep to vouch for
+// their rows.
+type Standing struct {
+	Led   []uint64 `json:"led,omitempty"` // it serves them, so its rows have every acknowledged write
+	Other []uint64 `json:"other,omitempty"`
+}
+
+// Config is what a Gatherer needs.
+type Config struct {
+	Table    *Table
+	Standing func() Standing
+	// Voters returns the server ids of the other voters, by whether they are up.
+	Voters func() (up, down []string)
+	Ask    func(ctx context.Context, serverID string, q Question) (*Answer, error)
+}
+
+// Gatherer raises a node's table with those of the other voters, as long as clients ask. Its
+// methods may be called concurrently.
+type Gatherer struct {
+	cfg           Config
+	ctx           context.Context
+	quick, strict watch.Round[Gathered]
+
+	mu      sync.Mutex // guards what follows, and the peers
+	peers   map[string]*peer
+	waiters int
+}
+
+type peer struct {
+	mark     Mark
+	followed bool // a goroutine follows it
+	silent   bool // its last question has failed
+}
+
+// NewGatherer returns a gatherer whose work ends with ctx.
+func NewGatherer(ctx context.Context, cfg Config) *Gatherer {
+	return &Gatherer{cfg: cfg, ctx: ctx, peers: map[string]*peer{}}
+}
+
+// Answer answers another node. It waits until ctx is done at most.
+func (g *Gatherer) Answer(ctx context.Context, q Question) *Answer {
+	a := new(Answer)
+	if q.Standing { // before the rows, for which it vouches
+		a.Standing = g.cfg.Standing()
+	}
+	ctx, cancel := context.WithTimeout(ctx, min(q.Wait, followWait))
+	defer cancel()
+	a.Page = g.cfg.Table.Await(ctx, Query{After: q.After, Limit: pageWeight, Weight: func(r *Row) int { return 1 + len(r.Backlogs) }})
+	return a
+}
+
+// Gathered says how complete the table is.
+type Gathered struct {
+	Missing []string // server ids of the voters that have not answered
+	Unled   []uint64 // IDs of the stores that are not asleep, and that no node which has answered serves
+}
+
+// Gather returns once the table has all that the other voters had when it was called.
+// With strict, it also finds the stores that have no leader.
+func (g *Gatherer) Gather(ctx context.Context, strict bool) (Gathered, error) {
+	round := &g.quick
+	if strict {
+		round = &g.strict
+	}
+	return round.Await(ctx, func() (Gathered, error) { return g.gather(strict), nil })
+}
+
+func (g *Gatherer) gather(strict bool) Gathered {
+	up, down := g.cfg.Voters()
+	standings, errs := make([]Standing, len(up)+1), make([]error, len(up))
+	var wg sync.WaitGroup
+	for i, id := range up {
+		wg.Go(func() { standings[i], errs[i] = g.pull(id, Question{Standing: strict}) }) // each page has a time limit
+	}
+	if strict {
+		standings[len(up)] = g.cfg.Standing()
+	}
+	wg.Wait()
+	got := Gathered{Missing: down}
+	for i, err := range errs {
+		if err != nil {
+			got.Missing = append(got.Missing, up[i])
+		}
+	}
+	unled := make(map[uint64]bool)
+	for _, s := range standings {
+		for _, id := range s.Other {
+			unled[id] = true
+		}
+	}
+	for _, s := range standings {
+		for _, id := range s.Led {
+			delete(unled, id)
+		}
+	}
+	for id := range unled {
+		got.Unled = append(got.Unled, id)
+	}
+	return got
+}
+
+// pull raises the table with a node's changes, up to their end.
+func (g *Gatherer) pull(id string, q Question) (standing Standing, _ error) {
+	g.mu.Lock()
+	p := g.peerLocked(id)
+	q.After = p.mark
+	g.mu.Unlock()
+	for {
+		ctx, cancel := context.WithTimeout(g.ctx, q.Wait+answerAfter)
+		a, err := g.cfg.Ask(ctx, id, q)
+		cancel()
+		if err == nil {
+			for _, r := range a.Rows {
+				g.cfg.Table.Raise(*r)
+			}
+		}
+		g.mu.Lock()
+		if p.silent = err != nil; err == nil && (a.Next.Table != p.mark.Table || a.Next.Change > p.mark.Change) {
+			p.mark = a.Next
+		}
+		g.mu.Unlock()
+		if err != nil {
+			return Standing{}, err
+		}
+		if q.Standing {
+			standing = a.Standing
+		}
+		if q = (Question{After: a.Next}); a.End {
+			return standing, nil
+		}
+	}
+}
+
+func (g *Gatherer) peerLocked(id string) *peer {
+	if g.peers[id] == nil {
+		g.peers[id] = new(peer)
+	}
+	return g.peers[id]
+}
+
+// Follow keeps the table in step with the other voters until stop is called.
+func (g *Gatherer) Follow() (stop func()) {
+	g.mu.Lock()
+	g.waiters++
+	g.mu.Unlock()
+	g.followVoters()
+	return func() {
+		g.mu.Lock()
+		defer g.mu.Unlock()
+		g.waiters--
+	}
+}
+
+// followVoters starts a goroutine for each voter that has none.
+func (g *Gatherer) followVoters() {
+	up, down := g.cfg.Voters()
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	for _, id := range slices.Concat(up, down) {
+		if p := g.peerLocked(id); !p.followed && g.waiters > 0 {
+			p.followed = true
+			go g.follow(id, p) // ends with the last waiter, or with ctx
+		}
+	}
+}
+
+func (g *Gatherer) follow(id string, p *peer) {
+	for {
+		pause := followGap
+		if _, err := g.pull(id, Question{Wait: followWait}); err != nil {
+			pause = askAgain
+		}
+		closed := watch.Pause(g.ctx, pause) != nil
+		up, down := g.cfg.Voters()
+		g.mu.Lock()
+		again := !closed && g.waiters > 0 && slices.Contains(slices.Concat(up, down), id)
+		p.followed = again
+		g.mu.Unlock()
+		if !again {
+			return
+		}
+	}
+}
+
+// Missing returns the server ids of the voters that are down, or have not answered their last
+// question.
+func (g *Gatherer) Missing() []string {
+	up, down := g.cfg.Voters()
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return append(down, slices.DeleteFunc(up, func(id string) bool { return !g.peerLocked(id).silent })...)
+}

@@ -1,0 +1,219 @@
+package heads
+
+import (
+	"context"
+	"iter"
+	"math/rand/v2"
+	"sync"
+	"time"
+
+	"github.com/tidwall/btree"
+
+	"github.com/quorate/quorate/internal/base/watch"
+)
+
+// Source is an open replica.
+type Source interface {
+	// Row describes it as it is. It reports false if that cannot be read.
+	Row() (Row, bool)
+}
+
+// Mark is a place among the changes of one table.
+type Mark struct {
+	Table  uint64 `json:"table"` // tells it from that of any other process
+	Change uint64 `json:"change"`
+}
+
+// Table has the furthest row of each store that this node has heard of, in the order of their
+// changes. Its methods may be called concurrently.
+type Table struct {
+	id      uint64
+	changed watch.Signal // a row is raised, or becomes outdated
+
+	refreshing sync.Mutex // held while sources are asked; taken before the others
+	touching   sync.Mutex // guards outdated. Raft's goroutines take it, so nothing long happens under it
+	outdated   map[Source]struct{}
+
+	mu     sync.Mutex // guards what follows
+	last   uint64     // the number of the last change
+	rows   map[string]*Row
+	order  btree.Map[uint64, *Row]
+	shared map[string][]Backlog // see share
+}
+
+// NewTable returns an empty table.
+func NewTable() *Table {
+	return &Table{id: rand.Uint64() | 1, outdated: map[Source]struct{}{}, rows: map[string]*Row{}, shared: map[string][]Backlog{}}
+}
+
+// Raise takes a row, unless the table has it or a later one.
+func (t *Table) Raise(r Row) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if old := t.rows[r.Store]; old != nil {
+		if !r.beyond(old) {
+			return
+		}
+		r.Store = old.Store // which the map's key keeps anyway
+		t.order.Delete(old.change)
+	}
+	t.last++
+	kept := new(r)
+	kept.change, kept.Backlogs = t.last, t.share(r.Backlogs)
+	t.rows[r.Store] = kept
+	t.order.Set(t.last, kept)
+	t.changed.Notify()
+}
+
+// mostShared bounds the lists that share remembers.
+const mostShared = 256
+
+// share returns one list for all stores whose subscriptions have the same names and nothing to do,
+// as most tenants' have.
+func (t *Table) share(list []Backlog) []Backlog {
+	key := make([]byte, 0, 256)
+	for i := range list {
+		if !list[i].idle() {
+			return list
+		}
+		if key = append(append(key, list[i].Name...), ' '); list[i].Follows {
+			key = append(key, ' ')
+		}
+	}
+	if same, known := t.shared[string(key)]; known {
+		return same
+	}
+	if len(t.shared) == mostShared {
+		clear(t.shared)
+	}
+	t.shared[string(key)] = list
+	return list
+}
+
+// Touch notes that the source has changed. It is asked for its row when the table is next read.
+func (t *Table) Touch(s Source) {
+	t.touching.Lock()
+	t.outdated[s] = struct{}{}
+	t.touching.Unlock()
+	t.changed.Notify()
+}
+
+// Forget lets go of a source that is closed.
+func (t *Table) Forget(s Source) {
+	t.touching.Lock()
+	defer t.touching.Unlock()
+	delete(t.outdated, s)
+}
+
+// refresh returns when the table has every change of which it was told before the call.
+func (t *Table) refresh() {
+	t.refreshing.Lock()
+	defer t.refreshing.Unlock()
+	t.touching.Lock()
+	outdated := t.outdated
+	if len(outdated) == 0 {
+		t.touching.Unlock()
+		return
+	}
+	t.outdated = map[Source]struct{}{}
+	t.touching.Unlock()
+	for s := range outdated {
+		if r, ok := s.Row(); ok {
+			t.Raise(r)
+		}
+	}
+}
+
+// Find returns the store's row, or nil.
+func (t *Table) Find(store string) *Row {
+	t.refresh()
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.rows[store]
+}
+
+// All yields the rows of the stores that exist, each once, in no useful order.
+func (t *Table) All() iter.Seq[*Row] {
+	return func(yield func(*Row) bool) {
+		t.refresh()
+		for _, r := range t.snapshot().Values() {
+			if !r.Dropped && !yield(r) {
+				return
+			}
+		}
+	}
+}
+
+// snapshot returns the rows as they are. The tree copies a node only when it is written to.
+func (t *Table) snapshot() *btree.Map[uint64, *Row] {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.order.Copy()
+}
+
+// Query asks for the rows that have changed.
+type Query struct {
+	After  Mark            // of another table: all rows are wanted
+	Wanted func(*Row) bool // nil: all
+	Weight func(*Row) int  // how much a row counts against Limit; nil: 1
+	Limit  int
+}
+
+// Page is the rows that have changed after a mark.
+type Page struct {
+	Rows  []*Row `json:"rows"`
+	Next  Mark   `json:"next"`
+	End   bool   `json:"end"`
+	Whole bool   `json:"-"` // it begins at the first row
+}
+
+// Knows reports whether the mark is one of this table.
+func (t *Table) Knows(m Mark) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return m.Table == t.id && m.Change <= t.last
+}
+
+// Since returns the wanted rows that have changed after the mark.
+func (t *Table) Since(q Query) Page {
+	t.refresh()
+	p := Page{Next: q.After, End: true}
+	if !t.Knows(q.After) {
+		p.Next, p.Whole = Mark{Table: t.id}, true
+	}
+	room := q.Limit
+	t.snapshot().Ascend(p.Next.Change+1, func(change uint64, r *Row) bool {
+		if q.Wanted == nil || q.Wanted(r) {
+			if room <= 0 {
+				p.End = false
+				return false
+			}
+			if p.Rows, room = append(p.Rows, r), room-1; q.Weight != nil {
+				room -= q.Weight(r) - 1
+			}
+		}
+		p.Next.Change = change
+		return true
+	})
+	return p
+}
+
+// lookAgain is the pause of a waiting reader after changes that were not for it. It bounds what
+// many such readers cost while other stores are busy.
+const lookAgain = 10 * time.Millisecond
+
+// Await is Since that waits until ctx is done for a wanted row, or for a page that is whole.
+func (t *Table) Await(ctx context.Context, q Query) Page {
+	for pause := time.Duration(0); ; pause = lookAgain {
+		changed := t.changed.Next()
+		p := t.Since(q)
+		if q.After = p.Next; len(p.Rows) > 0 || p.Whole || watch.Pause(ctx, pause) != nil {
+			return p
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return p
+		}
+	}
+}
