@@ -15,6 +15,7 @@ const (
 	Writer       Role = "writer"        // what an application needs: appends, reads, has subscriptions
 	Consumer     Role = "consumer"      // works on the events of subscriptions that others have made
 	Admin        Role = "admin"         // does with a store whatever can be done with one
+	Provisioner  Role = "provisioner"   // creates, changes, deletes and erases stores, and reads no event
 	Monitor      Role = "monitor"       // looks at the cluster, and at no event
 	ClusterAdmin Role = "cluster-admin" // does everything
 )
@@ -23,7 +24,7 @@ const (
 var roleLetters = []struct {
 	role   Role
 	letter string
-}{{Reader, "R"}, {Writer, "W"}, {Consumer, "C"}, {Admin, "A"}, {Monitor, "M"}, {ClusterAdmin, ""}}
+}{{Reader, "R"}, {Writer, "W"}, {Consumer, "C"}, {Admin, "A"}, {Provisioner, "P"}, {Monitor, "M"}, {ClusterAdmin, ""}}
 
 // AllRoles returns the roles, the one that may do the least first.
 func AllRoles() []Role {
@@ -34,8 +35,8 @@ func AllRoles() []Role {
 	return roles
 }
 
-// Roles names roles by their first letters: R reader, W writer, C consumer, A admin, M monitor. A
-// cluster admin need not be named.
+// Roles names roles by their first letters: R reader, W writer, C consumer, A admin,
+// P provisioner, M monitor. A cluster admin need not be named.
 type Roles string
 
 // Everybody is whoever the cluster knows, with roles or without.
