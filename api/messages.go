@@ -330,6 +330,9 @@ type ConfigEvent struct {
 	RequestID string `json:"request_id,omitempty"`
 	// More counts the changes of the same transaction that follow.
 	More int `json:"more,omitempty"`
+	// Erased is the incarnation up to which the change erases the stores of the name. Kind is then
+	// deleted, also if the store was deleted before, or updated if a later store has the name.
+	Erased uint64 `json:"erased,omitempty"`
 }
 
 // NodeInfo is a member of the cluster as one node sees it.

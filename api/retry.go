@@ -95,6 +95,19 @@ func (r ConfigPutRequest) Retry() Retry { return safeIf(r.ExpectedVersion == nil
 // Retry is never allowed: it could delete a store that was created since.
 func (ConfigDeleteRequest) Retry() Retry { return RetryNever }
 
+// Retry is safe if the request cannot reach a store that was created since. It is guarded if it
+// expects a version, which the first try changes.
+func (r StoreEraseRequest) Retry() Retry {
+	bounded := r.Incarnation > 0 || r.Deleted
+	if bounded && r.ExpectedVersion != nil {
+		return RetryGuarded
+	}
+	return safeIf(bounded)
+}
+
+// Retry is safe: an acknowledgement only moves forward.
+func (StoreErasedAckRequest) Retry() Retry { return RetrySafe }
+
 // Retry is safe if the transaction has an id, by which the first try is found.
 func (r ConfigTxnRequest) Retry() Retry { return safeIf(r.RequestID != "") }
 

@@ -117,7 +117,7 @@ func (c *Client) heirsOf(ctx context.Context, h *BackupHeader) (deleted []uint64
 			}
 		}
 		if q.From = &page.Next; page.End {
-			return deleted, lives, nil
+			return slices.Compact(deleted), lives, nil // an erasure repeats a deletion
 		}
 	}
 }

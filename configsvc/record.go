@@ -38,6 +38,8 @@ type change struct {
 	Request string `json:"request,omitempty"`
 	// More counts the changes of the same transaction that follow, at the next positions.
 	More int `json:"more,omitempty"`
+	// Erased is the incarnation up to which the stores of the name are erased; see erasures.go.
+	Erased uint64 `json:"erased,omitempty"`
 }
 
 // projection is all entries at one position of the config store.
@@ -53,6 +55,7 @@ type projection struct {
 	position uint64
 	stores   int // how many exist
 	recent   recent
+	erasures erasures
 	// requests has what became of each submission and transaction. None is ever left out, like the
 	// names of dropped stores: a node that was away for a year may deliver again what it had
 	// delivered.
@@ -100,6 +103,13 @@ func (p *projection) apply(e api.Event) error {
 	case eventUpdated:
 		now.moved = now.moved || !slices.Equal(now.on, on)
 		now.places = p.placesOf(now.first, on, c.Options.Readers)
+	case eventDeleted:
+		if !now.deleted {
+			p.erasures.ended(now)
+		}
+	}
+	if c.Erased > 0 {
+		p.erasures.erase(api.StoreErasure{Store: now.name, Incarnation: c.Erased, Position: e.Position, Time: e.Time})
 	}
 	if now.deleted = e.Type == eventDeleted; !now.deleted {
 		now.setOptions(c.Options)
@@ -185,7 +195,7 @@ func describe(e api.Event) (*api.ConfigEvent, error) {
 	}
 	said := &api.ConfigEvent{
 		Type: api.TypeConfigEvent, ID: e.ID, Time: e.Time, Kind: kindOf(e.Type), Store: e.Stream, Version: e.Version, Incarnation: c.Incarnation,
-		Position: e.Position, RequestID: c.Request, More: c.More,
+		Position: e.Position, RequestID: c.Request, More: c.More, Erased: c.Erased,
 	}
 	if e.Type != eventDeleted {
 		said.Options, said.On = &c.Options, c.nodes()

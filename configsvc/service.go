@@ -20,6 +20,7 @@ type Manager interface {
 	SetAsideUnknown(known []replica.Spec) error
 	Reconcile(want []replica.Spec)
 	Follow(changed []replica.Spec, gone []string)
+	Erase([]stores.Erased)
 }
 
 var _ Manager = (*stores.Manager)(nil)
@@ -50,6 +51,8 @@ type Config struct {
 
 // Service answers for the records and keeps the node's stores in step with them.
 type Service struct {
+	Eraser *Eraser
+
 	cfg    Config
 	cancel context.CancelFunc
 	ctx    context.Context // done when Close begins
@@ -86,6 +89,7 @@ func Start(cfg Config) (*Service, error) {
 	s := &Service{
 		cfg: cfg, ctx: ctx, cancel: cancel, view: newProjection(cfg.Founders), look: make(chan struct{}, 1),
 	}
+	s.Eraser = &Eraser{s: s}
 	s.view.members.auth.Required = cfg.RequireUsers
 	feed := cfg.Store.Feed(0)
 	if err := s.load(ctx, feed); err != nil {
@@ -199,7 +203,7 @@ func (s *Service) reconcile(all bool) {
 	s.mu.Lock()
 	touched, known := s.view.recent.stores(s.opened)
 	all = all || !known
-	position, roster := s.view.position, s.view.roster
+	position, roster, erased := s.view.position, s.view.roster, s.view.erasures.forManager(s.opened)
 	var specs []replica.Spec
 	var gone []string
 	if all {
@@ -222,6 +226,7 @@ func (s *Service) reconcile(all bool) {
 	} else {
 		s.cfg.Manager.Follow(specs, gone)
 	}
+	s.cfg.Manager.Erase(erased)
 	s.mu.Lock()
 	s.opened = position
 	s.changed.Notify()

@@ -101,7 +101,9 @@ func (rs *reads) deletedStores(ctx context.Context, name, consistency string) (a
 			case configsvc.Created:
 				last = deletedStore{replica.Spec{Name: name, ID: c.Position, Incarnation: c.Incarnation}, c.On}
 			case configsvc.Deleted:
-				all = append(all, last)
+				if n := len(all); n == 0 || all[n-1].ID != last.ID { // an erasure repeats a deletion
+					all = append(all, last)
+				}
 			default:
 				last.voters = c.On
 			}

@@ -127,6 +127,11 @@ func init() {
 		{config, submit, "put"}:    {submit: submittedPut},
 		{config, submit, "delete"}: {submit: submittedDelete},
 
+		{config, w, "erase"}:      configures((*configurator).eraseWrite),
+		{config, w, "erased_ack"}: configures((*configurator).erasedAckWrite),
+		{config, r, "erased"}:     {read: (*reads).readStoreErased, work: asksAll},
+		{config, r, "erasures"}:   {read: (*reads).readStoreErasures, work: asksAll},
+
 		{config, r, "get"}:        configRead((*configsvc.Service).Get, nil),
 		{config, r, "list"}:       {read: (*reads).listStores, work: 2 * longList},
 		{config, r, "history"}:    configRead((*configsvc.Service).History, nil),

@@ -111,6 +111,6 @@ func erasedPage(spec replica.Spec, list []api.Erasure, last uint64) (*api.Erased
 }
 
 func withNodes(res *api.ErasedResponse, nodes []api.ErasureNode) *api.ErasedResponse {
-	res.Nodes, res.Gone = nodes, !slices.ContainsFunc(nodes, func(n api.ErasureNode) bool { return n.State != api.ErasureGone })
+	res.Nodes, res.Gone = nodes, allGone(nodes)
 	return res
 }

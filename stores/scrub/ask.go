@@ -33,6 +33,9 @@ type Question struct {
 	// Deleted says that the store is. Unsure says that it may have had further erasures.
 	Deleted bool `json:"deleted,omitempty"`
 	Unsure  bool `json:"unsure,omitempty"`
+	// ErasedAt asks instead about the stores of the name that were erased as a whole, up to this
+	// position of the config store.
+	ErasedAt uint64 `json:"erased_at,omitempty"`
 }
 
 type answer struct {
@@ -58,6 +61,8 @@ func (s *Scrubber) Ask(ctx context.Context, nodes []api.NodeInfo, q Question) []
 		switch said[i] = a.Node; {
 		case a.err == nil && q.Deleted && !a.Deleted: // Compat 0.3.0
 			said[i] = api.ErasureNode{State: api.ErasurePending, Reason: "it runs a version that cannot erase in a deleted store; upgrade it"}
+		case a.err == nil && q.ErasedAt > 0 && a.Node.State == "": // Compat 0.3.0
+			said[i] = api.ErasureNode{State: api.ErasurePending, Reason: "it runs a version that cannot erase a store; upgrade it"}
 		case a.err == nil:
 		case !nodes[i].Up:
 			said[i] = api.ErasureNode{State: api.ErasureDown, Since: nodes[i].Seen}
@@ -130,6 +135,8 @@ func (s *Scrubber) onCall(body []byte) ([]byte, error) {
 		return nil, err
 	}
 	switch {
+	case q.ErasedAt > 0:
+		return json.Marshal(answer{Node: s.stateOfErased(q.Name, q.ErasedAt)})
 	case q.List != nil:
 		return json.Marshal(s.listAside(q))
 	case q.Survey != nil:

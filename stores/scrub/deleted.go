@@ -36,8 +36,12 @@ type remains struct {
 // allDeleted is the key of the job that surveys deleted stores. No data store has its group.
 var allDeleted = Store{}
 
-// LookDeleted has erasures finished in the folders of stores that were deleted. It does not block.
-func (s *Scrubber) LookDeleted() { s.look(allDeleted, urgent) }
+// LookDeleted has erasures finished in the folders of stores that were deleted, and those of erased
+// stores deleted. It does not block.
+func (s *Scrubber) LookDeleted() {
+	s.Look(allDeleted)
+	s.Look(allErased)
+}
 
 // erasuresIn lists the erasures of a folder's state file.
 func (s *Scrubber) erasuresIn(folder string, q fsm.ErasureQuery) ([]api.Erasure, uint64, error) {
@@ -141,7 +145,7 @@ func (s *Scrubber) newSurvey() work {
 		s.mu.Lock()
 		_, surveyed := s.surveyed[id]
 		s.mu.Unlock()
-		if surveyed || id == allDeleted.Group {
+		if surveyed || id == allDeleted.Group || s.erased.position(id) > 0 {
 			return false
 		}
 		_, lives := s.Host.Store(id)
@@ -171,6 +175,9 @@ func (v *survey) prepare(ctx context.Context, impatient bool) error {
 			}
 		}
 		due, kept := v.unclean(v.folders[id], erasures)
+		if v.erased.position(id) > 0 { // since the survey began
+			continue
+		}
 		if len(due) > 0 {
 			v.Look(Store{Group: id})
 		}
@@ -236,7 +243,8 @@ func (d *deleted) finish() error {
 		}
 		folder := d.folders[0]
 		more, err := d.step(folder)
-		if more && err == nil {
+		erased := d.erased.position(d.group) > 0 // then the whole folder goes
+		if more && err == nil && !erased {
 			continue
 		}
 		d.files.Lock()
@@ -244,10 +252,12 @@ func (d *deleted) finish() error {
 			err = errors.Join(err, d.machine.Close())
 		}
 		delete(d.opened, folder)
-		if err != nil {
+		switch {
+		case erased:
+		case err != nil:
 			d.stuck[folder] = true
 			d.Logger.Warn("erased streams cannot be scrubbed from a folder of a deleted store; delete it by hand", "folder", folder, "error", err)
-		} else {
+		default:
 			d.Logger.Info("erased streams are scrubbed from a folder of a deleted store", "folder", folder, "erasures", len(d.erasures))
 		}
 		d.files.Unlock()

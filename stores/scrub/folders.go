@@ -38,9 +38,9 @@ func (s *Scrubber) aside(wanted func(wal.GroupID) bool) (map[wal.GroupID][]strin
 	all, err := s.list(removedDir)
 	folders := make(map[wal.GroupID][]string)
 	for _, e := range all {
-		var id wal.GroupID
-		name := e.Name() // group, "-", time
-		if id.UnmarshalText([]byte(name[:max(0, strings.LastIndexByte(name, '-'))])) != nil || !e.IsDir() || !wanted(id) {
+		name := e.Name()
+		id, ok := groupOfAside(name)
+		if !ok || !e.IsDir() || !wanted(id) {
 			continue
 		}
 		files, err := s.list(removedDir, name)
@@ -52,6 +52,12 @@ func (s *Scrubber) aside(wanted func(wal.GroupID) bool) (map[wal.GroupID][]strin
 		}
 	}
 	return folders, err
+}
+
+// groupOfAside reads the name of a folder in removed/: group, "-", time.
+func groupOfAside(name string) (id wal.GroupID, ok bool) {
+	err := id.UnmarshalText([]byte(name[:max(0, strings.LastIndexByte(name, '-'))]))
+	return id, err == nil
 }
 
 func hasBytes(e fs.DirEntry) bool {

@@ -51,6 +51,9 @@ type Host interface {
 	Elsewhere(Store) bool
 	// Leave has the log forget such a store, once its leader has confirmed that this node is out.
 	Leave(context.Context, Store) error
+	// Discard moves the folders of erased stores to removed/, and has the log forget them. The node
+	// does not open them again, even after a crash.
+	Discard([]wal.GroupID) error
 	// Peers returns the server ids of all nodes.
 	Peers() []string
 	// Differed reports whether a folder was set aside because it had other events than the majority.
@@ -94,7 +97,8 @@ var (
 type Scrubber struct {
 	Config
 	remains
-	wake chan struct{}
+	erased erasedStores
+	wake   chan struct{}
 
 	// Run's own.
 	jobs      map[Store]*job
@@ -134,6 +138,9 @@ var (
 func New(cfg Config) *Scrubber {
 	s := &Scrubber{Config: cfg, wake: make(chan struct{}, 1), jobs: map[Store]*job{}, looks: map[Store]pace{}, why: map[Store]string{}, busy: map[Store]bool{}}
 	s.opened, s.stuck, s.surveyed = map[string]*fsm.FSM{}, map[string]bool{}, map[wal.GroupID]bool{}
+	if err := s.erased.load(cfg.Dir); err != nil {
+		cfg.Logger.Warn("the log is scrubbed of erased stores again, since "+erasedFile+" cannot be read", "error", err)
+	}
 	cfg.Node.OnOwnerCall(s.onCall)
 	return s
 }
@@ -229,6 +236,8 @@ func (s *Scrubber) plan() {
 func (s *Scrubber) workFor(store Store, p pace) work {
 	if store == allDeleted {
 		return s.newSurvey()
+	} else if store == allErased {
+		return s.newErasing()
 	} else if store.Name == "" {
 		return &deleted{Scrubber: s, group: store.Group}
 	}

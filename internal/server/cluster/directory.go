@@ -392,7 +392,7 @@ func (d *Directory) hello() Hello {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	h := Hello{
-		Name: d.cfg.Name, ServerID: d.cfg.ServerID, Raft: d.cfg.Raft, Version: api.Version, Level: Level,
+		Name: d.cfg.Name, ServerID: d.cfg.ServerID, Raft: d.cfg.Raft, Version: api.Version, Level: Level, ErasesStores: true,
 		Commands: d.cfg.Commands, Prefix: d.cfg.Prefix, Admins: d.cfg.Admins, Expect: d.cfg.Expect, State: d.disk.State, Plan: d.disk.Plan,
 	}
 	if d.roster.Epoch > 0 {
@@ -501,6 +501,21 @@ func (d *Directory) Commands(serverID string) (kind int, heard bool) {
 		return sure, true
 	}
 	return s.hello.Commands, heard
+}
+
+// CannotEraseStores names a member that last said that it runs a version that ignores the erasures of
+// stores. One that has not been heard does not count: it misreads nothing, and erases once it can.
+//
+// Compat 0.3.0.
+func (d *Directory) CannotEraseStores() (node string, found bool) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	for _, id := range d.membersLocked() {
+		if s, heard := d.seen[id]; heard && !s.hello.ErasesStores {
+			return raftnode.ServerName(id), true
+		}
+	}
+	return "", false
 }
 
 // Silent returns the server ids of members that have been heard, and whose hellos do not come now.

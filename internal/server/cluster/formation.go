@@ -58,6 +58,8 @@ type Hello struct {
 	Leaving  bool   `json:"leaving,omitempty"` // the node is stopping on purpose
 	// Level is what the node can do, see Level.
 	Level int `json:"level,omitempty"`
+	// ErasesStores: the node carries out the erasures of stores. Compat 0.3.0: it ignores them.
+	ErasesStores bool `json:"erases_stores,omitempty"`
 	// Roster says who is in the cluster; left out as long as that is who formed it.
 	Roster *configsvc.Roster `json:"roster,omitempty"`
 	// Guarded: clients of the cluster need a user.

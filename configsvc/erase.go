@@ -1,0 +1,237 @@
+package configsvc
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/stores/replica"
+)
+
+// Eraser records and lists the erasures of stores, and who has followed them.
+//
+// The followers are the custom metadata of the store's stream in the config store. So an
+// acknowledgement replaces the last one, where events would pile up, and wakes no watcher.
+type Eraser struct {
+	s    *Service
+	turn sync.Mutex // held while followers change
+}
+
+// errErasedBefore ends a write that has nothing to erase. No client gets it.
+var errErasedBefore = api.ErrBadRequest.With("it was erased before")
+
+// Erase records an erasure. Only the config store's leader can. deletion is set if that has deleted
+// the store.
+func (x *Eraser) Erase(ctx context.Context, name string, r api.StoreEraseRequest) (_ *api.StoreEraseResponse, deletion *Result, _ *api.Error) {
+	s, res := x.s, &api.StoreEraseResponse{Reply: api.Reply{Type: api.TypeStoreErase}}
+	done, err := s.write(ctx, "", []wish{{store: name, expected: r.ExpectedVersion, decide: func(old entry, exists bool, _ map[string]int) (string, change, *api.Error) {
+		last, err := x.lastToErase(name, r, old, exists)
+		if err != nil {
+			return "", change{}, err
+		}
+		c := change{Incarnation: old.incarnation, On: old.on, Options: old.options(), Erased: last}
+		if res.Deleted = exists && last == old.incarnation; exists && !res.Deleted {
+			c.Members = old.first
+			return eventUpdated, c, nil
+		}
+		return eventDeleted, c, nil
+	}}})
+	if res.Changed = err == nil; res.Changed {
+		err = s.waitFor(ctx, func() bool { return s.view.position >= done.Position })
+	}
+	if err != nil && err != errErasedBefore {
+		return nil, nil, err
+	}
+	if res.Deleted = res.Deleted && res.Changed; res.Deleted {
+		deletion = done
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if res.Erasure, _ = s.view.erasures.of(name); res.Changed { // a later one may have been recorded since
+		res.Erasure = s.view.erasures.after(done.Position - 1)[0].StoreErasure
+	}
+	return res, deletion, nil
+}
+
+// lastToErase returns the newest incarnation that the request reaches and that is not erased yet.
+func (x *Eraser) lastToErase(name string, r api.StoreEraseRequest, old entry, exists bool) (uint64, *api.Error) {
+	limit := cmp.Or(r.Incarnation, old.incarnation)
+	switch {
+	case old.incarnation == 0:
+		return 0, api.ErrConfigNotFound.With("there never was a store %q; nothing was erased; check the name", name)
+	case limit > old.incarnation:
+		return 0, api.ErrBadRequest.With("store %s has had no incarnation %d; its newest is %d; nothing was erased", name, limit, old.incarnation)
+	case exists && limit == old.incarnation && !r.Deleted:
+		return limit, nil
+	}
+	x.s.mu.Lock()
+	defer x.s.mu.Unlock()
+	left := x.s.view.erasures.left[name]
+	if n := upTo(left, limit); n > 0 {
+		return left[n-1].incarnation, nil
+	}
+	if _, erased := x.s.view.erasures.of(name); erased {
+		return 0, errErasedBefore
+	}
+	return 0, api.ErrConfigNotFound.With("there is no deleted store %q up to incarnation %d; nothing was erased; the store's history lists its incarnations", name, limit)
+}
+
+// Newest returns what the configuration knows of the name's newest erasure. It asks no node.
+func (x *Eraser) Newest(ctx context.Context, name string, o api.ReadOptions) (*api.StoreErasedResponse, *api.Error) {
+	if err := api.CheckStoreName(name); err != nil {
+		return nil, err
+	}
+	if err := x.s.Catchup(ctx, o); err != nil {
+		return nil, err
+	}
+	res := &api.StoreErasedResponse{Reply: api.Reply{Type: api.TypeStoreErased}, Followers: []string{}}
+	x.s.mu.Lock()
+	record, erased := x.s.view.erasures.of(name)
+	if e := x.s.view.entries[name]; erased && e.incarnation > record.Incarnation {
+		res.Later, res.Exists = e.incarnation, !e.deleted
+	}
+	x.s.mu.Unlock()
+	if res.Erasure = record; !erased {
+		return nil, notErased(name)
+	}
+	acks, refused := x.acks(name)
+	if refused != nil {
+		return nil, refused
+	}
+	for follower, incarnation := range acks.Followers {
+		if incarnation >= record.Incarnation {
+			res.Followers = append(res.Followers, follower)
+		}
+	}
+	slices.Sort(res.Followers)
+	noted, err := x.s.cfg.Store.LocalSnapshots(name)
+	var status api.BackupStatus
+	if err == nil && noted[name] != nil {
+		err = json.Unmarshal(noted[name], &status)
+	}
+	if status.Last != nil && status.Last.Incarnation <= record.Incarnation {
+		res.Backup = status.Last
+	}
+	return res, api.AsError(err)
+}
+
+func notErased(name string) *api.Error {
+	return api.ErrConfigNotFound.With("no store %q was erased; check the name", name)
+}
+
+// List returns a page of the erasures of the stores that the asker sees.
+func (x *Eraser) List(ctx context.Context, r api.StoreErasuresRequest, sees func(store string) bool) (*api.StoreErasuresResponse, *api.Error) {
+	s, began := x.s, time.Now()
+	limit, err := replica.CheckPage(r.Limit, r.WaitMS, false)
+	if err = cmp.Or(err, r.Check()); err == nil {
+		err = s.Catchup(ctx, r.ReadOptions)
+	}
+	if err == nil {
+		err = s.cfg.Store.Beyond(ctx, r.After)
+	}
+	if err != nil {
+		return nil, err
+	}
+	for r.Limit = min(limit, api.MaxErasures); ; {
+		res, err := x.page(r, sees)
+		wait := r.WaitMS - int(time.Since(began).Milliseconds())
+		if err != nil || len(res.Erasures) > 0 || !res.End || wait <= 0 {
+			return res, err
+		}
+		// The store's own wait ends when the node stops, and yields the request's memory.
+		r.After = res.Next
+		news, err := s.cfg.Store.ReadAll(ctx, api.ReadAllRequest{ReadOptions: api.ReadOptions{Consistency: api.Local}, After: &r.After, Limit: 1, WaitMS: wait})
+		if err != nil || len(news.Events) == 0 {
+			return res, err
+		}
+		if err := s.waitFor(ctx, func() bool { return s.view.position > r.After }); err != nil {
+			return nil, err
+		}
+	}
+}
+
+// mostLookedUp bounds the stores whose followers are read for one page.
+const mostLookedUp = 10_000
+
+func (x *Eraser) page(r api.StoreErasuresRequest, sees func(store string) bool) (*api.StoreErasuresResponse, *api.Error) {
+	x.s.mu.Lock()
+	list, position := x.s.view.erasures.after(r.After), x.s.view.position
+	x.s.mu.Unlock()
+	res := &api.StoreErasuresResponse{Reply: api.Reply{Type: api.TypeStoreErasures}, Erasures: []api.StoreErasure{}}
+	asked, lookedUp := api.Grant{Stores: []string{cmp.Or(r.Stores, "*")}}, 0
+	for _, e := range list {
+		if !asked.Covers(e.Store) || !sees(e.Store) {
+			continue
+		}
+		if len(res.Erasures) == r.Limit || lookedUp == mostLookedUp {
+			return res, nil
+		}
+		if res.Next = e.Position; r.Follower != "" {
+			acks, err := x.acks(e.Store)
+			if err != nil {
+				return nil, err
+			}
+			if lookedUp++; acks.Followers[r.Follower] >= e.Incarnation {
+				continue
+			}
+		}
+		res.Erasures = append(res.Erasures, e.StoreErasure)
+	}
+	res.Next, res.End = max(r.After, position), true
+	return res, nil
+}
+
+// acks is the custom metadata of a store's stream.
+type acks struct {
+	Followers map[string]uint64 `json:"erasure_followers"` // the incarnation up to which each has followed
+}
+
+func (x *Eraser) acks(name string) (acks, *api.Error) {
+	a := acks{Followers: map[string]uint64{}}
+	state, _, _, err := x.s.cfg.Store.Machine.StreamState(name)
+	if err == nil && len(state.Custom) > 0 {
+		err = json.Unmarshal(state.Custom, &a)
+	}
+	return a, api.AsError(err)
+}
+
+// Ack notes how far a follower has followed the name's erasures. Only the config store's leader can.
+func (x *Eraser) Ack(ctx context.Context, name string, r api.StoreErasedAckRequest) (*api.StoreErasedAckResponse, *api.Error) {
+	x.turn.Lock()
+	defer x.turn.Unlock()
+	s := x.s
+	if err := s.Catchup(ctx, api.ReadOptions{}); err != nil {
+		return nil, err
+	}
+	s.mu.Lock()
+	record, erased := s.view.erasures.of(name)
+	s.mu.Unlock()
+	a, refused := x.acks(name)
+	had := a.Followers[r.Follower]
+	res := &api.StoreErasedAckResponse{Reply: api.Reply{Type: api.TypeStoreErasedAck}, Store: name, Follower: r.Follower, Incarnation: max(had, r.Incarnation)}
+	switch {
+	case refused != nil:
+		return nil, refused
+	case !erased:
+		return nil, notErased(name)
+	case r.Incarnation > record.Incarnation:
+		return nil, api.ErrBadRequest.With("store %s is erased up to incarnation %d, not %d; acknowledge what config.read.erasures lists", name, record.Incarnation, r.Incarnation)
+	case r.Incarnation <= had:
+		return res, nil
+	case had == 0 && len(a.Followers) >= api.MaxStoreErasureFollowers:
+		return nil, api.ErrTooLarge.With("%d followers have acknowledged erasures of store %s, and no more may; use one of their names", len(a.Followers), name)
+	}
+	a.Followers[r.Follower] = r.Incarnation
+	custom, err := json.Marshal(a)
+	if err != nil {
+		return nil, api.AsError(err)
+	}
+	_, refused = replica.Await(func(done replica.Done) *api.Error {
+		return s.cfg.Store.PutStreamMetadata(name, api.StreamMetadataRequest{Custom: custom}, done)
+	})
+	return res, refused
+}

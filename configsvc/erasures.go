@@ -1,0 +1,87 @@
+package configsvc
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/stores"
+	"github.com/quorate/quorate/stores/replica"
+)
+
+// An erasure is the field Erased in a change of the store's record: in a deletion, which is repeated
+// if the store was deleted before, or in an update that changes nothing else if a later store has the
+// name. So one event deletes and erases. Nodes and clients of 0.3.0 read such a change correctly and
+// ignore the field, so a cluster can go back to that release.
+
+// life identifies one store among those of its name.
+type life struct{ id, incarnation uint64 }
+
+// erasure is a record, with the stores that no earlier erasure covers.
+type erasure struct {
+	api.StoreErasure
+	lives []life
+}
+
+// erasures is the projection's part about erased stores.
+type erasures struct {
+	list   []erasure         // by position; only appended to, so a slice of it can be read without a lock
+	newest map[string]int    // by name: the index in list
+	left   map[string][]life // by name: deleted and not erased, oldest first
+}
+
+// ended notes that the entry's store is deleted.
+func (x *erasures) ended(e *entry) {
+	if x.left == nil {
+		x.left, x.newest = make(map[string][]life), make(map[string]int)
+	}
+	x.left[e.name] = append(x.left[e.name], life{e.id, e.incarnation})
+}
+
+// erase records an erasure. It covers only stores that are deleted, whatever its incarnation says.
+func (x *erasures) erase(record api.StoreErasure) {
+	left := x.left[record.Store]
+	n := upTo(left, record.Incarnation)
+	if n == 0 {
+		return
+	}
+	x.newest[record.Store], x.list = len(x.list), append(x.list, erasure{record, left[:n:n]})
+	if x.left[record.Store] = left[n:]; n == len(left) {
+		delete(x.left, record.Store)
+	}
+}
+
+// upTo counts the lives up to the incarnation.
+func upTo(lives []life, incarnation uint64) int {
+	if i := slices.IndexFunc(lives, func(l life) bool { return l.incarnation > incarnation }); i >= 0 {
+		return i
+	}
+	return len(lives)
+}
+
+// of returns the newest erasure of the name.
+func (x *erasures) of(name string) (api.StoreErasure, bool) {
+	if i, ok := x.newest[name]; ok {
+		return x.list[i].StoreErasure, true
+	}
+	return api.StoreErasure{}, false
+}
+
+// after returns the erasures after the position.
+func (x *erasures) after(position uint64) []erasure {
+	i, found := slices.BinarySearchFunc(x.list, position, func(e erasure, p uint64) int { return cmp.Compare(e.Position, p) })
+	if found {
+		i++
+	}
+	return x.list[i:]
+}
+
+// forManager returns the stores that were erased after the position.
+func (x *erasures) forManager(position uint64) (all []stores.Erased) {
+	for _, e := range x.after(position) {
+		for _, l := range e.lives {
+			all = append(all, stores.Erased{Group: replica.Spec{ID: l.id, Incarnation: l.incarnation}.Group(), Name: e.Store, Position: e.Position})
+		}
+	}
+	return all
+}

@@ -1,0 +1,66 @@
+package natsbus
+
+import (
+	"cmp"
+	"context"
+
+	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/configsvc"
+)
+
+// eraseWrite decodes the erasure of a store.
+func (co *configurator) eraseWrite(r *request) (*write, *api.Error) {
+	var q api.StoreEraseRequest
+	store := r.subject.Name
+	w := co.slowWrite(r.msg.Data, func(ctx context.Context) (any, *api.Error) {
+		be := co.backend.Load()
+		if node, found := be.Directory.CannotEraseStores(); found { // Compat 0.3.0
+			return nil, api.ErrFeature.With("node %s runs a version that cannot erase a store; upgrade it; nothing was written", node)
+		}
+		res, deletion, err := be.Config.Eraser.Erase(ctx, store, q)
+		if deletion != nil {
+			_, _ = co.awaitDropped(ctx, deletion) // a node that is late is in the proof
+		}
+		return res, err
+	})
+	err := api.Unmarshal(r.msg.Data, &q)
+	return w.of(q), cmp.Or(checkNamed(r), err)
+}
+
+// erasedAckWrite decodes a follower's acknowledgement of a store's erasure.
+func (co *configurator) erasedAckWrite(r *request) (*write, *api.Error) {
+	var q api.StoreErasedAckRequest
+	store := r.subject.Name
+	w := co.slowWrite(r.msg.Data, func(ctx context.Context) (any, *api.Error) {
+		return co.backend.Load().Config.Eraser.Ack(ctx, store, q)
+	})
+	err := api.Unmarshal(r.msg.Data, &q)
+	return w.of(q), cmp.Or(checkNamed(r), err, q.Check())
+}
+
+// readStoreErased answers with the proof of a store's erasure.
+func (rs *reads) readStoreErased(r *request) {
+	configRead(func(s *configsvc.Service, ctx context.Context, store string, q api.StoreErasedRequest) (*api.StoreErasedResponse, *api.Error) {
+		res, err := s.Eraser.Newest(ctx, store, q.ReadOptions)
+		if err != nil {
+			return nil, err
+		}
+		// Followers are named after subscriptions, see hidesFollowers.
+		if r.asker.Authorize(api.Subject{Store: store, Class: api.ClassRead, Verb: "subscriptions"}) != nil &&
+			r.asker.Authorize(api.Subject{Store: api.ConfigStore, Class: api.ClassWrite, Verb: "erase", Name: store}) != nil {
+			res.Followers = nil
+		}
+		if be := rs.backend.Load(); !q.ListOnly {
+			nodes, _ := be.Directory.Nodes()
+			res.Nodes, res.Gone = be.Stores.StoreErased(ctx, res.Erasure, nodes)
+		}
+		return res, nil
+	}, nil).read(rs, r)
+}
+
+func (rs *reads) readStoreErasures(r *request) {
+	configRead(nameless(func(s *configsvc.Service, ctx context.Context, q api.StoreErasuresRequest) (*api.StoreErasuresResponse, *api.Error) {
+		r.waits = q.WaitMS > 0
+		return s.Eraser.List(ctx, q, r.asker.Sees)
+	}), func(q *api.StoreErasuresRequest) int { return q.WaitMS }).read(rs, r)
+}

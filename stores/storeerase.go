@@ -1,0 +1,61 @@
+package stores
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/raftnode/wal"
+	"github.com/quorate/quorate/stores/scrub"
+)
+
+// Erased is one incarnation of a store that is erased.
+type Erased = scrub.Erased
+
+// Erase has stores taken out of every file of the node. Reconcile or Follow must have been told that
+// they are deleted. It does not block.
+func (m *Manager) Erase(stores []Erased) { m.scrubber.Erase(stores) }
+
+// StoreErased asks the nodes how far they are with the erasure of a store.
+func (m *Manager) StoreErased(ctx context.Context, e api.StoreErasure, nodes []api.NodeInfo) (_ []api.ErasureNode, gone bool) {
+	said := m.scrubber.Ask(ctx, nodes, scrub.Question{Store: scrub.Store{Name: e.Store}, ErasedAt: e.Position})
+	return said, allGone(said)
+}
+
+func allGone(nodes []api.ErasureNode) bool {
+	return !slices.ContainsFunc(nodes, func(n api.ErasureNode) bool { return n.State != api.ErasureGone })
+}
+
+func (h scrubHost) Discard(groups []wal.GroupID) error {
+	m := h.m
+	config, open := m.Get(api.ConfigStore)
+	if !open {
+		return errors.New("its replica of the configuration is not open")
+	}
+	// A start reads the configuration's state file. If that lacked the erasure, the node would open
+	// the store again, and another node that has missed the erasure could fill it.
+	if err := config.Machine.Flush(); err != nil {
+		return err
+	}
+	m.following.Lock() // SetAsideUnknown moves the same folders
+	defer m.following.Unlock()
+	var err error
+	for _, id := range groups {
+		err = errors.Join(err, m.folders.setAside(id.String()))
+	}
+	if err != nil || !slices.ContainsFunc(groups, m.cfg.Node.LogTraces) {
+		return err
+	}
+	logged, err := m.cfg.Node.LoggedGroups()
+	erased := make(map[wal.GroupID]bool, len(groups))
+	for _, id := range groups {
+		erased[id] = true
+	}
+	for _, id := range logged {
+		if erased[id] {
+			err = errors.Join(err, m.cfg.Node.RemoveLog(id))
+		}
+	}
+	return err
+}
