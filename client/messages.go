@@ -21,6 +21,16 @@ type ConsumeOptions struct {
 	AckDelay time.Duration
 }
 
+func (o ConsumeOptions) withDefaults() ConsumeOptions {
+	if o.Batch <= 0 {
+		o.Batch = defaultBatch
+	}
+	if o.AckDelay <= 0 {
+		o.AckDelay = defaultAckDelay
+	}
+	return o
+}
+
 // Times of a consumer.
 const (
 	defaultBatch    = 100
@@ -40,8 +50,15 @@ var ErrConsumerEnded = errors.New("the loop over Messages has ended")
 type Message struct {
 	api.DeliveredEvent
 	from     uint64 // id of the subscription that delivered it
-	consumer *consumer
+	consumer verdicts
+	store    *Store
 }
+
+// verdicts takes what is said of messages.
+type verdicts interface{ queue(verdict) error }
+
+// Store returns the store that the event is of.
+func (m *Message) Store() *Store { return m.store }
 
 // Ack says that the event was processed.
 func (m *Message) Ack() error { return m.consumer.queue(verdict{from: m.from, position: m.Position}) }
@@ -80,9 +97,12 @@ func (m *Message) Park(reason string) error {
 	return m.nack(api.SubscriptionNackRequest{Park: true, Reason: reason})
 }
 
+// Release gives the event back as if it had not been delivered: it loses no attempt.
+func (m *Message) Release() error { return m.nack(api.SubscriptionNackRequest{Unseen: true}) }
+
 func (m *Message) nack(how api.SubscriptionNackRequest) error {
 	whole := how
-	whole.Positions = []uint64{m.Position}
+	whole.Positions = []uint64{max(m.Position, 1)} // an erasure has none
 	if err := whole.Check(); err != nil {
 		return err
 	}
@@ -123,12 +143,7 @@ type consumer struct {
 // yielded go back as if they had not been; so does what a fetch brings that is still under way, for
 // three seconds at most; when the connection is closed before, it gets nothing.
 func (p *Subscription) Messages(ctx context.Context, o ConsumeOptions) iter.Seq2[*Message, error] {
-	if o.Batch <= 0 {
-		o.Batch = defaultBatch
-	}
-	if o.AckDelay <= 0 {
-		o.AckDelay = defaultAckDelay
-	}
+	o = o.withDefaults()
 	return func(yield func(*Message, error) bool) {
 		run, cancel := context.WithCancelCause(ctx)
 		c := &consumer{sub: p, o: o, cancel: cancel, wake: make(chan struct{}, 1)}
@@ -150,7 +165,7 @@ func (p *Subscription) Messages(ctx context.Context, o ConsumeOptions) iter.Seq2
 			}
 			for i, e := range b.events {
 				rest = batch{b.from, b.events[i+1:]}
-				if !yield(&Message{e, b.from, c}, nil) {
+				if !yield(&Message{e, b.from, c, p.store}, nil) {
 					return
 				}
 				if run.Err() != nil {
@@ -188,7 +203,7 @@ func (c *consumer) fetch(ctx context.Context, batches chan<- batch) {
 		select {
 		case batches <- got:
 		case <-ctx.Done():
-			c.giveBack(through, got)
+			c.sub.giveBack(through, got)
 		}
 	}
 }
@@ -201,12 +216,12 @@ func outlive(ctx context.Context, by time.Duration) (context.Context, context.Ca
 }
 
 // giveBack says of events that nobody has looked at them.
-func (c *consumer) giveBack(ctx context.Context, b batch) {
+func (p *Subscription) giveBack(ctx context.Context, b batch) {
 	var said []verdict
 	for _, e := range b.events {
 		said = append(said, verdict{from: b.from, position: e.Position, attempt: e.Attempt, nack: true, how: api.SubscriptionNackRequest{Unseen: true}})
 	}
-	_, _ = c.flush(ctx, said) // what does not get through is delivered again, later
+	_, _ = p.flush(ctx, said) // what does not get through is delivered again, later
 }
 
 // queue takes what is said of an event.
@@ -248,7 +263,7 @@ func (c *consumer) send(ctx context.Context) {
 		said := c.said
 		c.said = nil
 		c.mu.Unlock()
-		if left, err := c.flush(through, said); err != nil {
+		if left, err := c.sub.flush(through, said); err != nil {
 			c.mu.Lock()
 			c.said = append(left, c.said...) // the end of the loop tries once more what was not refused
 			c.mu.Unlock()
@@ -266,14 +281,14 @@ func (c *consumer) end(ctx context.Context, rest batch) {
 	c.mu.Unlock()
 	ctx, cancel := context.WithTimeout(ctx, lastWords)
 	defer cancel()
-	_, _ = c.flush(ctx, said) // what does not get through is delivered again
-	c.giveBack(ctx, rest)
+	_, _ = c.sub.flush(ctx, said) // what does not get through is delivered again
+	c.sub.giveBack(ctx, rest)
 }
 
 // flush sends acknowledgements, and the others by what they say. What is refused is dropped and the
 // rest sent all the same; an error that is no refusal ends it. It returns what was not sent, and
 // the first error.
-func (c *consumer) flush(ctx context.Context, said []verdict) (left []verdict, first error) {
+func (p *Subscription) flush(ctx context.Context, said []verdict) (left []verdict, first error) {
 	for len(said) > 0 {
 		how, nack, from := said[0].how, said[0].nack, said[0].from
 		var positions []uint64
@@ -291,9 +306,9 @@ func (c *consumer) flush(ctx context.Context, said []verdict) (left []verdict, f
 		var err error
 		if nack {
 			how.Positions, how.Attempts, how.LaterMS, how.ID = positions, attempts, later, from
-			_, err = c.sub.Nack(ctx, how)
+			_, err = p.Nack(ctx, how)
 		} else {
-			_, err = c.sub.report(ctx, "ack", api.SubscriptionAckRequest{Positions: positions, ID: from})
+			_, err = p.report(ctx, "ack", api.SubscriptionAckRequest{Positions: positions, ID: from})
 		}
 		if errors.Is(err, api.ErrSubscriptionNotFound) { // deleted since, and what it remembered with it; if no other has its name, the next fetch says so
 			err = nil

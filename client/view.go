@@ -157,7 +157,7 @@ func (v *View) recover(ctx context.Context, unread error, pause time.Duration) e
 	}
 	v.state.interrupted(unread)
 	at := v.Status().Checkpoint
-	if errors.Is(unread, ErrStoreRecreated) && v.Store.willContinue(ctx, at) {
+	if errors.Is(unread, ErrStoreRecreated) && errors.Is(v.Store.checkRestore(ctx, at), api.ErrRestoring) {
 		unread = api.ErrRestoring
 		v.state.interrupted(unread)
 	}
@@ -180,17 +180,17 @@ func (v *View) recover(ctx context.Context, unread error, pause time.Duration) e
 	return unread
 }
 
-// willContinue reports whether the store was created for a backup that reaches the checkpoint.
-// Until the restore begins, such a store is empty, and looks like one that was made anew.
-func (s *Store) willContinue(ctx context.Context, at Checkpoint) bool {
+// checkRestore returns api.ErrRestoring if the store was created for a backup that reaches the
+// checkpoint. Until the restore begins, such a store is empty, and looks like one that was made anew.
+func (s *Store) checkRestore(ctx context.Context, at Checkpoint) error {
 	record, err := s.client.StoreRecord(ctx, s.name)
 	if err != nil {
-		return false
+		return err
 	}
 	for _, same := range record.SameAs {
 		if same.Incarnation == at.Incarnation && same.Position >= at.Position {
-			return true
+			return api.ErrRestoring
 		}
 	}
-	return false
+	return nil
 }

@@ -10,6 +10,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/collectors"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
+
+	"github.com/quorate/quorate/api"
 )
 
 // serve answers /healthz, /readyz and /metrics until stop is called.
@@ -31,6 +33,7 @@ func (m *Monitor) serve(address string) (stop func() error, err error) {
 
 func (m *Monitor) ready(w http.ResponseWriter, _ *http.Request) {
 	s := m.Status()
+	s.StuckStores = m.stuck()
 	w.Header().Set("Content-Type", "application/json")
 	if !s.Ready {
 		w.WriteHeader(http.StatusServiceUnavailable)
@@ -58,4 +61,13 @@ func (m *Monitor) collect(out chan<- prometheus.Metric) {
 	give(prometheus.CounterValue, "events_total", "Events that this process has done.", s.Events)
 	give(prometheus.CounterValue, "parked_events_total", "Events that this process has parked.", s.Parked)
 	give(prometheus.CounterValue, "failures_total", "How often it had to try again.", s.Failures)
+	if !api.IsPattern(m.Store) {
+		return
+	}
+	give(prometheus.GaugeValue, "stores", "Stores of the pattern that are followed.", uint64(s.Stores))
+	give(prometheus.GaugeValue, "stuck_stores", "Stores of the pattern whose last try has failed.", uint64(s.Stuck))
+	stuck := prometheus.NewDesc("quorate_"+m.Kind+"_stuck", "1 for each of the first 100 stuck stores.", []string{"store"}, prometheus.Labels{m.Kind: m.Name})
+	for _, s := range m.stuck() {
+		out <- prometheus.MustNewConstMetric(stuck, prometheus.GaugeValue, 1, s.Store)
+	}
 }

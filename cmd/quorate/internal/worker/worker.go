@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/client"
 )
 
@@ -31,7 +32,7 @@ const (
 // Monitor knows how a worker is. Its methods may be called concurrently.
 type Monitor struct {
 	Kind        string // "view" gives the metrics quorate_view_…, with the label view
-	Store, Name string
+	Store, Name string // Store may be a pattern
 	Log         *slog.Logger
 
 	mu               sync.Mutex // guards what is below
@@ -43,6 +44,10 @@ type Monitor struct {
 	unlisted         bool   // the last report to the store has failed
 	events, failures uint64
 	parked           uint64
+
+	across     Across // nil unless the worker reads a pattern
+	named      int    // calls of OnStuck
+	namedSince time.Time
 }
 
 // Status is how a worker is, and what /readyz answers.
@@ -59,6 +64,11 @@ type Status struct {
 	Parked   uint64 `json:"parked"`
 	Failures uint64 `json:"failures"`
 
+	// These are of a pattern, which has no position. Only /readyz names the stuck stores.
+	Stores      int          `json:"stores,omitempty"`
+	Stuck       int          `json:"stuck,omitempty"`
+	StuckStores []StuckStore `json:"stuck_stores,omitempty"`
+
 	reportErr error
 }
 
@@ -66,7 +76,7 @@ type Status struct {
 func (m *Monitor) StandsBy() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.standby, m.source, m.trouble = true, nil, nil
+	m.standby, m.source, m.across, m.trouble = true, nil, nil, nil
 }
 
 // Works says that this process does the work, and who knows how far it is.
@@ -125,6 +135,10 @@ func (m *Monitor) Status() Status {
 		Store: m.Store, Name: m.Name, State: Starting, Position: read.Position, Lag: read.Lag(),
 		Events: m.events, Parked: m.parked, Failures: m.failures, reportErr: read.ReportErr,
 	}
+	if m.across != nil {
+		all := m.across.Status()
+		s.Stores, s.Stuck = all.Stores, all.Stuck
+	}
 	switch {
 	case m.heldUp != "":
 		s.State, s.Reason = Waiting, m.heldUp
@@ -177,6 +191,9 @@ func (m *Monitor) Run(ctx context.Context, address string, work func(context.Con
 
 // tell logs what is new since the status that was told last, and reports whether there was any.
 func (m *Monitor) tell(told, s Status, since time.Duration) bool {
+	if api.IsPattern(m.Store) && (s.State == Following || s.State == CatchingUp) {
+		return m.tellAcross(told, s, since)
+	}
 	changed := s.State != told.State
 	switch {
 	case s.State == Standby && changed:

@@ -1,0 +1,151 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"iter"
+	"time"
+
+	"github.com/quorate/quorate/api"
+)
+
+// Across is a handle on all stores of a pattern, including those that are created later. [Views]
+// keeps a read model of them, and [Across.Subscription] consumes their events.
+//
+// Order holds within a store, and not between stores. Stores in which nothing happens cost no
+// request, and stay asleep.
+type Across struct {
+	client  *Client
+	pattern string
+}
+
+// Across returns a handle on the stores that the pattern matches and the user has a role for. In the
+// pattern, * stands for any characters, as in tenant-*. It sends no request.
+func (c *Client) Across(pattern string) *Across { return &Across{c, pattern} }
+
+// Pattern returns the pattern.
+func (a *Across) Pattern() string { return a.pattern }
+
+// Store returns a handle on one store.
+func (a *Across) Store(name string) *Store { return a.client.Store(name) }
+
+// Heads returns a page of the stores that have changed, and waits for one if asked to. While a node
+// runs an earlier release, the error matches api.ErrFeature.
+func (c *Client) Heads(ctx context.Context, r api.HeadsRequest) (*api.HeadsResponse, error) {
+	res, err := call[api.HeadsResponse](ctx, c, request{
+		subject: c.subjects.Read(api.ClusterStore, "heads", ""), body: r, final: api.ErrFeature,
+		wait: time.Duration(r.WaitMS) * time.Millisecond, try: adminTry,
+	})
+	if errors.Is(err, api.ErrUnknownVerb) { // Compat 0.3.0
+		err = api.ErrFeature.With("the node runs a version that cannot say how far its stores are; upgrade all nodes to follow a pattern of stores")
+	}
+	return res, err
+}
+
+// Heads returns the heads of the stores that exist, by name. Unless a head is Unsure, it has every
+// write that was acknowledged before the call.
+func (a *Across) Heads(ctx context.Context) (map[string]api.Head, error) {
+	if err := api.CheckPattern(a.pattern); err != nil {
+		return nil, err
+	}
+	var all map[string]api.Head
+	for page, err := range a.pages(ctx, "", 0) {
+		if err != nil {
+			return nil, err
+		}
+		if page.Whole {
+			all = make(map[string]api.Head, len(page.Heads))
+		}
+		for _, h := range page.Heads {
+			if all[h.Store] = h; h.Dropped {
+				delete(all, h.Store)
+			}
+		}
+		if page.End {
+			break
+		}
+	}
+	return all, nil
+}
+
+// headsGap lies between two requests for heads at least, so that busy stores share them.
+const headsGap = 5 * time.Millisecond
+
+// pages yields a list of all stores, and then their changes, until the caller stops. After an error
+// it continues where it was. patience bounds each request beyond its wait; 0: only ctx does.
+func (a *Across) pages(ctx context.Context, subscription string, patience time.Duration) iter.Seq2[*api.HeadsResponse, error] {
+	return func(yield func(*api.HeadsResponse, error) bool) {
+		r := api.HeadsRequest{Stores: a.pattern, Subscription: subscription, Limit: api.MaxHeads}
+		for {
+			began := time.Now()
+			page, err := a.page(ctx, r, patience)
+			if !yield(page, err) {
+				return
+			}
+			if r.WaitMS = 0; err != nil {
+				pause(ctx, staleAgain)
+			} else if r.After = page.Next; page.End {
+				r.WaitMS = int(followWait.Milliseconds())
+				pause(ctx, headsGap-time.Since(began))
+			}
+		}
+	}
+}
+
+func (a *Across) page(ctx context.Context, r api.HeadsRequest, patience time.Duration) (*api.HeadsResponse, error) {
+	if patience > 0 {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, patience+time.Duration(r.WaitMS)*time.Millisecond)
+		defer cancel()
+	}
+	return a.client.Heads(ctx, r)
+}
+
+// pause returns after d, or when ctx is done.
+func pause(ctx context.Context, d time.Duration) {
+	if d <= 0 {
+		return
+	}
+	timer := time.NewTimer(d)
+	defer timer.Stop()
+	select {
+	case <-timer.C:
+	case <-ctx.Done():
+	}
+}
+
+// AcrossStatus is how far the work on the stores of a pattern is.
+type AcrossStatus struct {
+	Stores   int       // that are followed
+	Lag      uint64    // positions that are left to do, summed over the stores
+	Stuck    int       // stores whose last try has failed
+	Events   uint64    // that this process has applied or consumed
+	Heard    time.Time // when the cluster last answered. A quiet one answers every 10 s
+	Missing  []string  // nodes that were not heard then
+	CaughtUp bool      // every store that is not stuck is as far as it was when the work began
+	Err      error     // why the work waits for the cluster, or has ended
+	// ReportErr is why a store was not told how far a view is. The work continues all the same.
+	ReportErr error
+}
+
+// StuckStore is a store whose last try has failed. It is tried again, after pauses that grow to 30 s.
+type StuckStore struct {
+	Store string
+	Since time.Time
+	Err   error
+}
+
+// StuckError lists stores that could not be brought up to date, in name order.
+type StuckError struct{ Stores []StuckStore }
+
+func (e *StuckError) Error() string {
+	first := e.Stores[0]
+	if more := len(e.Stores) - 1; more > 0 {
+		return fmt.Sprintf("%d stores are stuck; the first is %s: %v", more+1, first.Store, first.Err)
+	}
+	return fmt.Sprintf("store %s is stuck: %v", first.Store, first.Err)
+}
+
+// Unwrap returns the error of the first store.
+func (e *StuckError) Unwrap() error { return e.Stores[0].Err }

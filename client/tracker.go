@@ -1,0 +1,384 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/quorate/quorate/api"
+)
+
+const (
+	askAtMost     = 10 * time.Second // one store, or the cluster for heads; then it is stuck
+	firstRetry    = 250 * time.Millisecond
+	longestRetry  = 30 * time.Second
+	mostDoublings = 8
+)
+
+// tracked is what a tracker knows of one store. The tracker's mu guards it.
+type tracked[S any] struct {
+	head  api.Head
+	state S // of the job
+
+	erased *api.StoreErasure // of the whole store, until the job has followed it
+	stuck  *stuck
+
+	place
+	lag     uint64 // its part of AcrossStatus.Lag
+	list    uint32 // the last whole list that had it
+	news    bool   // its head came as a change, and not in a whole list
+	verify  bool   // its head may be old: the job has to ask the store
+	awaited bool   // AcrossStatus.CaughtUp waits for it
+}
+
+type stuck struct {
+	StuckStore
+	tries int
+	last  time.Time
+	held  bool // the job's own work has failed, which a new event does not mend
+}
+
+// job is what is done with the stores of a pattern.
+type job[S any] interface {
+	// plan returns when the store is to be visited; the zero time: not until it changes. It is called
+	// with the tracker's mu held.
+	plan(st *tracked[S], now time.Time) time.Time
+	// lag returns how many positions are left to do, likewise.
+	lag(st *tracked[S]) uint64
+	// visit does a bounded piece of work. A store has one visit at a time.
+	visit(ctx context.Context, v *visit[S]) error
+}
+
+// held is an error of the caller's own function.
+type held struct{ error }
+
+func (h held) Unwrap() error { return h.error }
+
+// tracker follows the heads of a pattern, and visits the stores in which a job has work. Only a store
+// that is being visited has a goroutine.
+type tracker[S any] struct {
+	across       *Across
+	job          job[S]
+	subscription string // whose backlog the heads have
+	follower     string // under which erasures of whole stores are followed; empty: they are not
+	onStuck      func(store string, err error)
+
+	mu      sync.Mutex // guards what follows
+	stores  map[string]*tracked[S]
+	stuck   map[string]*stuck
+	turns   turns[S]
+	status  AcrossStatus
+	list    uint32 // numbers the whole lists
+	listing bool   // one has begun, and not ended
+	listed  bool   // one has ended
+	awaited int
+	changed chan struct{} // closed at the next change; nil: no goroutine waits
+}
+
+func newTracker[S any](a *Across, j job[S], workers int, onStuck func(string, error)) *tracker[S] {
+	if onStuck == nil {
+		onStuck = logStuck
+	}
+	return &tracker[S]{across: a, job: j, onStuck: onStuck, stores: map[string]*tracked[S]{}, stuck: map[string]*stuck{}, turns: newTurns[S](workers)}
+}
+
+func logStuck(store string, err error) {
+	if err != nil {
+		slog.Warn("quorate: a store is stuck; the others continue", "store", store, "error", err)
+	} else {
+		slog.Info("quorate: a store is no longer stuck", "store", store)
+	}
+}
+
+// run works until ctx is done, or with the first error that concerns all stores. Without follow, it
+// returns nil once it has caught up.
+func (t *tracker[S]) run(ctx context.Context, follow bool) error {
+	if err := api.CheckPattern(t.across.pattern); err != nil {
+		return err
+	}
+	ctx, cancel := context.WithCancelCause(ctx)
+	var work sync.WaitGroup
+	defer work.Wait()
+	defer cancel(nil)
+	work.Go(func() { // ends with ctx
+		if err := t.listen(ctx, follow); err != nil {
+			cancel(err)
+		}
+	})
+	if t.follower != "" && follow {
+		work.Go(func() { t.listenForErasures(ctx) }) // ends with ctx
+	}
+	timer := time.NewTimer(time.Hour)
+	defer timer.Stop()
+	for ctx.Err() == nil {
+		t.mu.Lock()
+		for st := range t.turns.due(time.Now()) {
+			t.planLocked(st)
+		}
+		for v := t.beginLocked(); v != nil; v = t.beginLocked() {
+			work.Go(func() { t.end(ctx, v, t.job.visit(ctx, v)) }) // ends with ctx
+		}
+		done, changed := !follow && t.caughtUpLocked() && t.turns.idle(), t.nextChangeLocked()
+		timer.Reset(t.turns.untilNext())
+		t.mu.Unlock()
+		if done {
+			return nil
+		}
+		select {
+		case <-changed:
+		case <-timer.C:
+		case <-ctx.Done():
+		}
+	}
+	return context.Cause(ctx)
+}
+
+// listen takes in heads. Once it has had a list, it waits out a node that was set back to an earlier
+// release.
+func (t *tracker[S]) listen(ctx context.Context, follow bool) error {
+	heard := false
+	for page, err := range t.across.pages(ctx, t.subscription, askAtMost) {
+		if err != nil {
+			if again, _ := retryable(err); ctx.Err() != nil || !again || !heard && errors.Is(err, api.ErrFeature) {
+				return err
+			}
+			t.change(func() { t.status.Err = err })
+			continue
+		}
+		heard = true
+		if t.change(func() { t.takeLocked(page) }); page.End && !follow {
+			break
+		}
+	}
+	return nil
+}
+
+func (t *tracker[S]) takeLocked(page *api.HeadsResponse) {
+	t.status.Heard, t.status.Missing, t.status.Err = time.Now(), page.Missing, nil
+	if page.Whole {
+		t.list++
+		t.listing = true
+	}
+	for _, h := range page.Heads {
+		t.raiseLocked(t.findLocked(h.Store), h)
+	}
+	if !t.listing || !page.End {
+		return
+	}
+	for _, st := range t.stores {
+		if st.list != t.list { // the job asks whether it is gone, or only out of sight
+			t.raiseLocked(st, api.Head{Store: st.head.Store, Incarnation: st.head.Incarnation, Dropped: true})
+		}
+	}
+	t.listing, t.listed = false, true
+}
+
+func (t *tracker[S]) raiseLocked(st *tracked[S], h api.Head) {
+	was := st.head
+	h.Store = was.Store // which the map's key keeps anyway
+	st.head, st.list, st.news, st.verify = h, t.list, st.news || !t.listing, st.verify || h.Unsure
+	if !t.listed && !st.awaited {
+		st.awaited = true
+		t.awaited++
+	}
+	if st.stuck != nil && (h.Incarnation != was.Incarnation || h.Dropped != was.Dropped || h.Erasures != was.Erasures || !st.stuck.held && h.Applied != was.Applied) {
+		st.stuck.tries = 0
+	}
+	t.planLocked(st)
+}
+
+// findLocked returns the store, which it adds if it is new.
+func (t *tracker[S]) findLocked(name string) *tracked[S] {
+	st := t.stores[name]
+	if st == nil {
+		st = &tracked[S]{head: api.Head{Store: name}}
+		t.stores[name] = st
+	}
+	return st
+}
+
+// listenForErasures takes in the erasures of whole stores that the follower has not acknowledged.
+func (t *tracker[S]) listenForErasures(ctx context.Context) {
+	r := api.StoreErasuresRequest{Stores: t.across.pattern, Follower: t.follower, Limit: api.MaxErasures, WaitMS: api.MaxWait}
+	for ctx.Err() == nil {
+		page, err := t.across.client.StoreErasures(ctx, r)
+		if err != nil { // as from a node of 0.3.0, of which listen reports
+			pause(ctx, longestAbsence)
+			continue
+		}
+		r.After = page.Next
+		t.change(func() {
+			for _, e := range page.Erasures {
+				st := t.findLocked(e.Store)
+				if st.erased = &e; st.head.Incarnation <= e.Incarnation {
+					st.head = api.Head{Store: st.head.Store, Incarnation: e.Incarnation, Dropped: true}
+				}
+				if st.stuck != nil {
+					st.stuck.tries = 0
+				}
+				t.planLocked(st)
+			}
+		})
+	}
+}
+
+// planLocked puts the store where it waits for its next visit. It is called after each change of it.
+func (t *tracker[S]) planLocked(st *tracked[S]) {
+	lag := t.job.lag(st)
+	t.status.Lag, st.lag = t.status.Lag-st.lag+lag, lag
+	if st.busy || st.head.Incarnation == 0 && !st.head.Dropped { // the latter is loaded, and not listed yet
+		return
+	}
+	now := time.Now()
+	at := t.job.plan(st, now)
+	if at.IsZero() || at.After(now) {
+		t.caughtUpWithLocked(st)
+	}
+	if st.stuck != nil {
+		at = st.stuck.last.Add(min(firstRetry<<min(max(st.stuck.tries-1, 0), mostDoublings), longestRetry))
+	}
+	t.turns.put(st, at, now)
+	if at.IsZero() && st.head.Dropped {
+		delete(t.stores, st.head.Store)
+	}
+}
+
+func (t *tracker[S]) caughtUpWithLocked(st *tracked[S]) {
+	if st.awaited {
+		st.awaited = false
+		t.awaited--
+	}
+}
+
+func (t *tracker[S]) caughtUpLocked() bool { return t.listed && t.awaited == 0 }
+
+// beginLocked returns the next visit, or nil if none can begin.
+func (t *tracker[S]) beginLocked() *visit[S] {
+	st, turn := t.turns.take()
+	if st == nil {
+		return nil
+	}
+	v := &visit[S]{
+		tracker: t, st: st, turn: turn, store: t.across.Store(st.head.Store),
+		head: st.head, erased: st.erased, verify: st.verify, retry: st.stuck != nil,
+	}
+	st.verify = false
+	return v
+}
+
+func (t *tracker[S]) end(ctx context.Context, v *visit[S], err error) {
+	st, name := v.st, v.head.Store
+	if (err != nil) != v.retry && ctx.Err() == nil {
+		t.onStuck(name, err)
+	}
+	t.change(func() {
+		t.turns.release(v.turn)
+		st.busy = false
+		switch {
+		case ctx.Err() != nil:
+			return
+		case err == nil:
+			st.stuck = nil
+			delete(t.stuck, name)
+		default:
+			if st.stuck == nil {
+				st.stuck = &stuck{StuckStore: StuckStore{Store: name, Since: time.Now()}}
+				t.stuck[name] = st.stuck
+			}
+			s := st.stuck
+			s.Err, s.last, s.tries, s.held = err, time.Now(), s.tries+1, errors.As(err, new(held))
+			if st.erased != v.erased || st.head.Erasures != v.head.Erasures || st.head.Dropped != v.head.Dropped {
+				s.tries = 0
+			}
+			t.caughtUpWithLocked(st)
+		}
+		t.planLocked(st)
+	})
+}
+
+// change calls do with mu held, and wakes all that wait.
+func (t *tracker[S]) change(do func()) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	do()
+	if t.changed != nil {
+		close(t.changed)
+		t.changed = nil
+	}
+}
+
+func (t *tracker[S]) nextChangeLocked() <-chan struct{} {
+	if t.changed == nil {
+		t.changed = make(chan struct{})
+	}
+	return t.changed
+}
+
+// Status may be called on nil, before the work has begun.
+func (t *tracker[S]) Status() AcrossStatus {
+	if t == nil {
+		return AcrossStatus{}
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	s := t.status
+	s.Stores, s.Stuck, s.CaughtUp = len(t.stores), len(t.stuck), t.caughtUpLocked()
+	return s
+}
+
+// Stuck may be called on nil, too.
+func (t *tracker[S]) Stuck() (list []StuckStore) {
+	if t == nil {
+		return nil
+	}
+	t.mu.Lock()
+	for s := range maps.Values(t.stuck) {
+		list = append(list, s.StuckStore)
+	}
+	t.mu.Unlock()
+	slices.SortFunc(list, func(a, b StuckStore) int { return strings.Compare(a.Store, b.Store) })
+	return list
+}
+
+// visit is one piece of work on a store, with what the tracker knew when it began.
+type visit[S any] struct {
+	*tracker[S]
+	st     *tracked[S]
+	turn   *turn
+	store  *Store
+	head   api.Head
+	erased *api.StoreErasure
+	verify bool // see tracked
+	retry  bool // the last visit has failed
+}
+
+// ask calls do, which sends requests about the store. While they take long, another visit gets the
+// turn: stores without a leader must not use up the workers.
+func (v *visit[S]) ask(ctx context.Context, do func(context.Context) error) error {
+	limited, cancel := context.WithTimeout(ctx, askAtMost)
+	defer cancel()
+	defer time.AfterFunc(slowAfter, func() { v.change(func() { v.turns.lend(v.turn) }) }).Stop()
+	err := do(limited)
+	if errors.Is(err, context.DeadlineExceeded) && !isAnswer(err) && ctx.Err() == nil {
+		return fmt.Errorf("it has not answered for %v; it has no leader, or cannot be reached: %w", askAtMost, err)
+	}
+	return err
+}
+
+// exists asks the configuration. A user that has lost its role for the store gets an error.
+func (v *visit[S]) exists(ctx context.Context) (exists bool, err error) {
+	err = v.ask(ctx, func(ctx context.Context) error {
+		_, err := v.across.client.StoreRecord(ctx, v.head.Store)
+		if exists = err == nil; errors.Is(err, api.ErrConfigNotFound) {
+			return nil
+		}
+		return err
+	})
+	return exists, err
+}

@@ -1,0 +1,157 @@
+package client
+
+import (
+	"container/heap"
+	"iter"
+	"time"
+)
+
+const (
+	slowAfter = 500 * time.Millisecond // a visit that waits so long for the cluster lends its turn
+	mostLent  = 64                     // turns at a time
+)
+
+// lane is where a store waits for a visit.
+type lane uint8
+
+const (
+	noLane     lane = iota
+	freshLane       // it has just changed
+	behindLane      // it is catching up, or is tried again
+	lanes
+)
+
+// place is where a store waits.
+type place struct {
+	at    int64 // in the heap: when it is due, in nanoseconds since turns.began
+	index int32 // in the heap, from 1; 0: it is not there
+	lane  lane
+	busy  bool // it is being visited
+}
+
+// turn is the right to visit a store.
+type turn struct {
+	lane       lane
+	lent, over bool
+}
+
+// turns decides which store is visited next. Within a lane, stores take turns. Those that have just
+// changed go first and always have a quarter of the workers, so that neither a long catch-up nor
+// stores that fail delay them. The others always have one worker.
+type turns[S any] struct {
+	workers int
+	began   time.Time
+	queues  [lanes][]*tracked[S] // an entry counts only while its store has that lane
+	later   timetable[S]
+	running [lanes]int // without those that have lent their turn
+	lent    int
+}
+
+func newTurns[S any](workers int) turns[S] { return turns[S]{workers: workers, began: time.Now()} }
+
+// put has the store visited at a time; the zero time: never.
+func (q *turns[S]) put(st *tracked[S], at, now time.Time) {
+	if st.index > 0 {
+		heap.Remove(&q.later, int(st.index)-1)
+	}
+	to := noLane
+	switch {
+	case at.IsZero():
+	case at.After(now):
+		st.at = int64(at.Sub(q.began))
+		heap.Push(&q.later, st)
+	case st.news && st.stuck == nil:
+		to = freshLane
+	default:
+		to = behindLane
+	}
+	if to != st.lane && to != noLane {
+		q.queues[to] = append(q.queues[to], st)
+	}
+	st.lane = to
+}
+
+// due yields the stores whose time has come. The caller must put each again.
+func (q *turns[S]) due(now time.Time) iter.Seq[*tracked[S]] {
+	return func(yield func(*tracked[S]) bool) {
+		for len(q.later) > 0 && q.later[0].at <= int64(now.Sub(q.began)) && yield(heap.Pop(&q.later).(*tracked[S])) {
+		}
+	}
+}
+
+func (q *turns[S]) untilNext() time.Duration {
+	if len(q.later) == 0 {
+		return time.Hour
+	}
+	return time.Duration(q.later[0].at) - time.Since(q.began)
+}
+
+// take returns the next store with its turn, or nil.
+func (q *turns[S]) take() (*tracked[S], *turn) {
+	fresh, behind := q.running[freshLane], q.running[behindLane]
+	if fresh+behind >= q.workers {
+		return nil, nil
+	}
+	order := []lane{freshLane, behindLane}
+	switch {
+	case behind == 0:
+		order = []lane{behindLane, freshLane}
+	case behind >= q.workers-q.workers/4:
+		order = order[:1]
+	}
+	for _, l := range order {
+		for len(q.queues[l]) > 0 {
+			st := q.queues[l][0]
+			if q.queues[l][0], q.queues[l] = nil, q.queues[l][1:]; st.lane == l {
+				st.lane, st.busy = noLane, true
+				q.running[l]++
+				return st, &turn{lane: l}
+			}
+		}
+	}
+	return nil, nil
+}
+
+// lend lets another visit begin while this one continues.
+func (q *turns[S]) lend(t *turn) {
+	if !t.lent && !t.over && q.lent < mostLent {
+		t.lent = true
+		q.running[t.lane]--
+		q.lent++
+	}
+}
+
+func (q *turns[S]) release(t *turn) {
+	if t.over = true; t.lent {
+		q.lent--
+	} else {
+		q.running[t.lane]--
+	}
+}
+
+// idle reports whether no visit is under way.
+func (q *turns[S]) idle() bool { return q.running == [lanes]int{} && q.lent == 0 }
+
+// timetable is a heap of the stores that wait for a time.
+type timetable[S any] []*tracked[S]
+
+func (h timetable[S]) Len() int           { return len(h) }
+func (h timetable[S]) Less(i, j int) bool { return h[i].at < h[j].at }
+
+func (h timetable[S]) Swap(i, j int) {
+	h[i], h[j] = h[j], h[i]
+	h[i].index, h[j].index = int32(i+1), int32(j+1)
+}
+
+func (h *timetable[S]) Push(x any) {
+	st := x.(*tracked[S])
+	*h = append(*h, st)
+	st.index = int32(len(*h))
+}
+
+func (h *timetable[S]) Pop() any {
+	last := len(*h) - 1
+	st := (*h)[last]
+	(*h)[last], *h, st.index = nil, (*h)[:last], 0
+	return st
+}

@@ -1,0 +1,98 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/quorate/quorate/api"
+)
+
+// viewsTold is the last report of a Views to a store.
+type viewsTold struct {
+	viewProgress
+	at      time.Time
+	outcome reportOutcome
+}
+
+type reportOutcome uint8
+
+const (
+	reported reportOutcome = iota
+	unanswered
+	refused
+)
+
+// report returns what the store is to know.
+func (j *viewJob) report(st *tracked[viewed]) viewProgress {
+	s := &st.state
+	p := viewProgress{ViewRequest: api.ViewRequest{Position: s.Position, Incarnation: st.head.Incarnation}}
+	if j.Parked != nil {
+		p.Parked = j.Parked(st.head.Store)
+	}
+	if j.Erase != nil && !j.KeepsErased {
+		p.followed = s.Erased.in(p.Incarnation)
+		p.followed.Number = max(p.followed.Number, s.followed)
+	}
+	return p
+}
+
+// tellAt returns when the store is to be told how far the view is, or the zero time. The head says
+// what the store knows, so a report that a crash has prevented is made up for at the next start.
+func (j *viewJob) tellAt(st *tracked[viewed], now time.Time) time.Time {
+	h, s := &st.head, &st.state
+	if j.Name == "" || h.Dropped || h.Position == 0 || s.Incarnation != h.Incarnation && s.Incarnation != 0 {
+		return time.Time{}
+	}
+	p, b := j.report(st), h.Backlog
+	follows := p.followed != ErasureMark{}
+	switch {
+	case b == nil && !st.news && (!follows || h.Erasures == 0):
+		return time.Time{}
+	case b != nil && h.Position-b.Lag == p.Position && b.Parked == p.Parked && (!follows || b.Erasures == api.FollowerDone):
+		return time.Time{}
+	case s.told == nil:
+		return now
+	}
+	if t := s.told; t.outcome == refused || t.outcome == reported && t.viewProgress == p {
+		if now.Sub(t.at) < reportAgain { // as a rule, the head has yet to show it
+			return time.Time{}
+		}
+	}
+	return s.told.at.Add(reportEvery)
+}
+
+// tell reports to the store, if that is due.
+func (j *viewJob) tell(ctx context.Context, v *visit[viewed]) {
+	var p viewProgress
+	var due bool
+	j.t.change(func() {
+		now := time.Now()
+		at := j.tellAt(v.st, now)
+		first := v.st.state.target > 0 && v.st.state.Position == v.st.state.target // CatchUp ends here
+		p, due = j.report(v.st), !at.IsZero() && (first || !at.After(now))
+	})
+	if !due || ctx.Err() != nil {
+		return
+	}
+	r := viewReporter{view: &View{Store: v.store, Name: j.Name}}
+	err := v.ask(ctx, func(ctx context.Context) error {
+		res, err := v.store.ReportView(ctx, j.Name, p.ViewRequest)
+		if err == nil && r.mustAck(p.followed, res.Erasures) {
+			err = r.ack(ctx, p.followed)
+		}
+		return err
+	})
+	told := &viewsTold{viewProgress: p, at: time.Now()}
+	if again, _ := retryable(err); again {
+		told.outcome = unanswered
+	} else if err != nil {
+		told.outcome = refused
+	}
+	passes := ctx.Err() != nil || errors.Is(err, api.ErrStoreNotFound) || errors.Is(err, api.ErrPositionUnknown) || errors.Is(err, api.ErrRestoring)
+	j.t.change(func() {
+		if v.st.state.told = told; !passes {
+			j.t.status.ReportErr = err
+		}
+	})
+}
