@@ -10,16 +10,21 @@ import (
 	"testing"
 	"time"
 
+	"github.com/nats-io/nats.go"
+
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/client"
 	"github.com/quorate/quorate/internal/server/node"
 )
 
-// Cluster is the nodes of one test. Leader, Kill and Restart end the test when they fail, so call
-// them from the goroutine that started the cluster. The client may be used from any.
+// Cluster is the nodes of one test. Leader, Kill, Restart, As and Login end the test when they fail,
+// so call them from the goroutine that started the cluster. Clients may be used from any.
 type Cluster struct {
 	t       testing.TB
 	members []*member
+	prefix  string
+	users   []*user      // none, or the cluster admin and those of WithUser
+	conns   []*nats.Conn // of all clients
 	client  *client.Client
 	log     warnings
 }
@@ -29,7 +34,8 @@ type member struct {
 	node   *node.Node // nil while it is down
 }
 
-// Client returns the cluster's client. It goes to another node when its own is killed.
+// Client returns the cluster's client. It goes to another node when its own is killed. In a
+// cluster with users it is the cluster admin.
 func (c *Cluster) Client() *client.Client { return c.client }
 
 // URL returns the addresses of all nodes, as nats.Connect and NATS_URL take them.
@@ -184,8 +190,8 @@ func (c *Cluster) close() {
 	if text := c.log.String(); text != "" && c.t.Failed() {
 		c.t.Logf("quoratetest: the last warnings of the nodes:\n%s", text)
 	}
-	if c.client != nil {
-		c.client.Conn().Close()
+	for _, nc := range c.conns {
+		nc.Close()
 	}
 	c.kill(c.members)
 }

@@ -10,6 +10,8 @@
 // has its own ports and files, so tests may run in parallel. When the test ends, the nodes stop and
 // their files are deleted. If it has failed, it prints their warnings.
 //
+// With [WithUser] the cluster requires users, and [Cluster.As] returns a client for each.
+//
 // Nodes run on Linux and macOS. Import this package in tests only: it brings in the whole server,
 // which package client does not.
 package quoratetest

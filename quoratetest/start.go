@@ -25,6 +25,7 @@ type Option func(*settings)
 
 type settings struct {
 	stores []string
+	users  []*user
 	prefix string
 }
 
@@ -37,7 +38,8 @@ func WithStores(names ...string) Option {
 func WithPrefix(prefix string) Option { return func(s *settings) { s.prefix = prefix } }
 
 // Start runs one node until the test ends, and returns a client of it. Code that connects by itself
-// gets the address from the client's Conn().ConnectedUrl().
+// gets the address from the client's Conn().ConnectedUrl(). To act as a user of WithUser, call
+// StartCluster instead.
 func Start(t testing.TB, options ...Option) *client.Client {
 	t.Helper()
 	return StartCluster(t, 1, options...).Client()
@@ -60,13 +62,21 @@ func StartCluster(t testing.TB, nodes int, options ...Option) *Cluster {
 	if err := api.CheckPrefix(s.prefix); err != nil {
 		t.Fatalf("quoratetest: WithPrefix: %s", err.Description)
 	}
-	c := &Cluster{t: t}
+	c := &Cluster{t: t, prefix: s.prefix}
+	c.makeKeys(s.users)
 	c.configure(nodes, s.prefix)
 	t.Cleanup(c.close) // runs before the ports and the folder are given up
 	c.start(c.members)
-	c.connect(s.prefix)
+	if len(s.users) == 0 {
+		c.client = c.connect()
+	} else {
+		c.client = c.As(api.AdminUser)
+	}
 	for _, name := range s.stores {
 		c.createStore(name)
+	}
+	for _, u := range s.users {
+		c.createUser(u)
 	}
 	return c
 }
@@ -76,10 +86,14 @@ func (c *Cluster) configure(nodes int, prefix string) {
 	c.t.Helper()
 	dir := c.t.TempDir()
 	clients, routes, rafts := addresses(c.t, nodes), addresses(c.t, nodes), addresses(c.t, nodes)
+	var admins []string
+	if len(c.users) > 0 {
+		admins = []string{c.user(api.AdminUser).key}
+	}
 	for i := range nodes {
 		name := fmt.Sprintf("n%d", i+1)
 		c.members = append(c.members, &member{config: node.Config{
-			Name: name, Data: filepath.Join(dir, name), Prefix: prefix,
+			Name: name, Data: filepath.Join(dir, name), Prefix: prefix, Admins: admins,
 			Listen: clients[i], ClusterListen: routes[i], RaftListen: rafts[i],
 			Expect: nodes, Join: slices.Concat(routes[:i], routes[i+1:]),
 			DiskReserve: -1, // a test needs little room, and shall pass on a disk that has little
@@ -99,15 +113,16 @@ func addresses(t testing.TB, n int) (all []string) {
 	return all
 }
 
-func (c *Cluster) connect(prefix string) {
+func (c *Cluster) connect(login ...nats.Option) *client.Client {
 	c.t.Helper()
-	nc, err := nats.Connect(c.URL(), nats.Name("quoratetest"), nats.Timeout(patience),
+	nc, err := nats.Connect(c.URL(), append(login, nats.Name("quoratetest"), nats.Timeout(patience),
 		nats.MaxReconnects(-1), nats.ReconnectWait(20*time.Millisecond), nats.ReconnectJitter(0, 0),
-		nats.ErrorHandler(func(_ *nats.Conn, _ *nats.Subscription, err error) { c.log.of("client").Warn(err.Error()) }))
+		nats.ErrorHandler(func(_ *nats.Conn, _ *nats.Subscription, err error) { c.log.of("client").Warn(err.Error()) }))...)
 	if err != nil {
 		c.t.Fatalf("quoratetest: connect: %v", err)
 	}
-	c.client = client.New(nc, client.WithPrefix(prefix))
+	c.conns = append(c.conns, nc)
+	return client.New(nc, client.WithPrefix(c.prefix))
 }
 
 func (c *Cluster) createStore(name string) {

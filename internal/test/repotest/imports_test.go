@@ -89,7 +89,7 @@ var outside = map[string][]string{
 	"github.com/prometheus/client_golang": {"internal/server/dashboard", "cmd/quorate/internal/worker"},
 	"github.com/jackc/pgx/v5":             {"cmd/quorate/internal/sqlview"},
 	"github.com/alecthomas/kong":          {"cmd/quorate"},
-	"github.com/nats-io/nkeys":            {"cmd/quorate", "natsbus", "natsbus/server"},
+	"github.com/nats-io/nkeys":            {"cmd/quorate", "natsbus", "natsbus/server", "quoratetest"},
 	"github.com/nats-io/jwt/v2":           {"cmd/quorate", "natsbus/server"},
 	"github.com/cloudevents/sdk-go":       nil, // tests only
 }
