@@ -178,7 +178,8 @@ type ConfigHistoryResponse struct {
 	Applied uint64        `json:"applied"`
 }
 
-// ConfigChangesRequest reads the changes of all records in position order.
+// ConfigChangesRequest reads, in position order, the changes of the stores that the asker has a role
+// for.
 type ConfigChangesRequest struct {
 	ReadOptions
 	After  uint64 `json:"after,omitempty"`   // a position, exclusive

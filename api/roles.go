@@ -35,8 +35,8 @@ func AllRoles() []Role {
 	return roles
 }
 
-// Roles names roles by their first letters: R reader, W writer, C consumer, A admin,
-// P provisioner, M monitor. A cluster admin need not be named.
+// Roles names roles by their first letters: R reader, W writer, C consumer, A admin, P provisioner,
+// M monitor. A cluster admin need not be named.
 type Roles string
 
 // Everybody is whoever the cluster knows, with roles or without.
@@ -111,18 +111,19 @@ func (g Grant) Covers(store string) bool {
 }
 
 // May reports whether the grants allow a request. They say nothing of verbs that do not exist, which
-// only cluster admins may try.
+// only cluster admins may try. A request to config whose subject names no store, such as a
+// transaction, needs the role for any store; the node then judges the stores in it one by one.
 func May(grants []Grant, s Subject) bool {
 	v, known := FindVerb(s)
 	if known && v.Roles == Everybody {
 		return true
 	}
-	of := s.Store
+	of, anyStore := s.Store, false
 	if v.Scope == ConfigStore { // what is asked of it is asked about a store
-		of = s.Name
+		of, anyStore = s.Name, v.Name != ScopeStore
 	}
 	return slices.ContainsFunc(grants, func(g Grant) bool {
-		return g.Role == ClusterAdmin || known && v.Roles.Has(g.Role) && (g.Role == Monitor || g.Covers(of))
+		return g.Role == ClusterAdmin || known && v.Roles.Has(g.Role) && (g.Role == Monitor || anyStore || g.Covers(of))
 	})
 }
 

@@ -81,12 +81,21 @@ type UserRecord struct {
 	Updated      time.Time `json:"updated"`
 }
 
-// UsersResponse lists the users, in name order.
+// UsersRequest asks for the users, or for a page of them.
+type UsersRequest struct {
+	ReadOptions
+	After string `json:"after,omitempty"` // exclusive name to continue from
+	Limit int    `json:"limit,omitempty"` // 0: as many as a message holds
+	User  string `json:"user,omitempty"`  // only the user of this name, if there is one
+}
+
+// UsersResponse lists the users in name order, or a page of them.
 type UsersResponse struct {
 	Reply
 	Required  bool         `json:"required"`
 	NameUsers bool         `json:"name_users"`
 	Users     []UserRecord `json:"users"`
+	Next      string       `json:"next,omitempty"` // after of the page that follows; empty: there is none
 }
 
 // WhoamiResponse says who has asked.

@@ -66,15 +66,16 @@ func (c *Client) StoreHistory(ctx context.Context, name string, r api.ConfigHist
 	return call[api.ConfigHistoryResponse](ctx, c, request{subject: c.subjects.Read(api.ConfigStore, "history", name), body: r})
 }
 
-// StoreChanges reads a page of the changes of all records.
+// StoreChanges reads a page of the changes of the stores that the user has a role for. A page may
+// be empty although End is false: continue after its Next.
 func (c *Client) StoreChanges(ctx context.Context, r api.ConfigChangesRequest) (*api.ConfigChangesResponse, error) {
 	return call[api.ConfigChangesResponse](ctx, c, request{
 		subject: c.subjects.Read(api.ConfigStore, "changes", ""), body: r, wait: time.Duration(r.WaitMS) * time.Millisecond,
 	})
 }
 
-// WatchStores yields all changes of all stores' records behind the position, in their order, and
-// goes on with those that come: without a gap or a double, whatever happens to leaders, nodes and
+// WatchStores yields the changes after the position of all stores that the user has a role for, in
+// their order, and goes on with those that come: without a gap or a double, whatever happens to leaders, nodes and
 // connections meanwhile. To go on after a restart, begin behind the position of the last change that
 // was processed; one that the cluster has not got to matches api.ErrPositionUnknown, and the cluster
 // is another one. It ends when ctx is done, or with the first error that trying again does not help;

@@ -2,13 +2,15 @@ package client
 
 import (
 	"context"
+	"errors"
+	"slices"
 
 	"github.com/quorate/quorate/api"
 )
 
 // PutUser creates a user or changes it. It returns once the nodes that are up know it.
 func (c *Client) PutUser(ctx context.Context, name string, r api.UserPutRequest) (*api.UserResponse, error) {
-	return call[api.UserResponse](ctx, c, request{subject: c.subjects.Write(api.ConfigStore, "user_put", name), body: r, try: adminTry})
+	return call[api.UserResponse](ctx, c, request{subject: c.subjects.Write(api.ConfigStore, "user_put", name), body: r, try: adminTry, final: api.ErrFeature})
 }
 
 // DeleteUser removes a user. It returns once the nodes that are up have closed its connections.
@@ -21,9 +23,41 @@ func (c *Client) SetAuth(ctx context.Context, r api.AuthRequest) (*api.AuthRespo
 	return call[api.AuthResponse](ctx, c, request{subject: c.subjects.Write(api.ConfigStore, "auth", ""), body: r, try: adminTry})
 }
 
-// Users lists the users, and says whether clients need one.
+// Users lists all users, in as many requests as that takes, and says whether clients need one.
 func (c *Client) Users(ctx context.Context) (*api.UsersResponse, error) {
-	return call[api.UsersResponse](ctx, c, request{subject: c.subjects.Read(api.ConfigStore, "users", ""), body: api.ReadOptions{}})
+	all := []api.UserRecord{}
+	for r := (api.UsersRequest{}); ; {
+		res, err := c.UsersPage(ctx, r)
+		if err != nil {
+			return nil, err
+		}
+		if all = append(all, res.Users...); res.Next == "" {
+			res.Users = all
+			return res, nil
+		}
+		r.After = res.Next
+	}
+}
+
+// UsersPage lists a page of the users, or the one that the request names.
+func (c *Client) UsersPage(ctx context.Context, r api.UsersRequest) (*api.UsersResponse, error) {
+	subject := c.subjects.Read(api.ConfigStore, "users", "")
+	res, err := call[api.UsersResponse](ctx, c, request{subject: subject, body: r})
+	if !errors.Is(err, api.ErrBadRequest) || r.Limit < 0 || r == (api.UsersRequest{ReadOptions: r.ReadOptions}) {
+		return res, err
+	}
+	// Compat 0.3.0: its nodes refuse the fields of a page, and list all users.
+	if res, err = call[api.UsersResponse](ctx, c, request{subject: subject, body: r.ReadOptions}); err != nil {
+		return nil, err
+	}
+	if res.Next != "" { // a newer node has answered this time, and the list is incomplete
+		return call[api.UsersResponse](ctx, c, request{subject: subject, body: r})
+	}
+	res.Users = slices.DeleteFunc(res.Users, func(u api.UserRecord) bool { return u.User <= r.After || r.User != "" && u.User != r.User })
+	if r.Limit > 0 && len(res.Users) > r.Limit {
+		res.Users, res.Next = res.Users[:r.Limit], res.Users[r.Limit-1].User
+	}
+	return res, nil
 }
 
 // Whoami says which user the connection is, and what it may do.

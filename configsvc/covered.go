@@ -1,45 +1,102 @@
 package configsvc
 
 import (
-	"maps"
+	"iter"
 	"path"
 	"slices"
 	"strings"
+
+	"github.com/tidwall/btree"
+
+	"github.com/quorate/quorate/api"
 )
 
 // MaxCovered is how many stores [Users.Stores] has for one pattern: as many as subjects are written
 // out for a user.
 const MaxCovered = 3000
 
-const wildcards = `*?[\`
+// covered has the first stores that each of the users' patterns covers. The zero value is empty.
+type covered struct {
+	// stores has them by pattern, in name order. Users share the slices, so none is ever changed.
+	stores  btree.Map[string, []string]
+	holders map[string]map[string]struct{} // the names of the users that have each pattern
+	index   patternIndex                   // of the patterns in stores
+	fresh   []string                       // patterns that fill has yet to look up
+}
 
-// covered has the first stores that each of the users' patterns covers, in name order. A whole name
-// and the pattern for all stores need none: NATS can say those.
-type covered map[string][]string
-
-// of returns what the patterns of these users cover.
-func (c covered) of(users map[string]*User, o *order) covered {
-	next := make(covered)
-	for _, user := range users {
-		for _, grant := range user.Grants {
-			for _, pattern := range grant.Stores {
-				if _, done := next[pattern]; done || !strings.ContainsAny(pattern, wildcards) || strings.Trim(pattern, "*") == "" {
-					continue
+// writtenOut yields the patterns whose stores NATS has to be told by name. It can express a whole
+// name and the pattern for all stores, and a provisioner hears no store.
+func writtenOut(grants []api.Grant) iter.Seq[string] {
+	return func(yield func(string) bool) {
+		for _, g := range grants {
+			for _, pattern := range g.Stores {
+				if g.Role != api.Provisioner && strings.Contains(pattern, "*") && strings.Trim(pattern, "*") != "" && !yield(pattern) {
+					return
 				}
-				names, known := c[pattern]
-				if !known {
-					names = fillUp(nil, pattern, "", o)
-				}
-				next[pattern] = names
 			}
 		}
 	}
-	return next
 }
 
-// fillUp appends the stores behind a name that the pattern covers.
+// regrant takes a change of a user's grants.
+func (c *covered) regrant(user string, before, now []api.Grant) {
+	for pattern := range writtenOut(before) {
+		delete(c.holders[pattern], user)
+	}
+	for pattern := range writtenOut(now) {
+		if c.holders == nil {
+			c.holders = make(map[string]map[string]struct{})
+		}
+		if c.holders[pattern] == nil {
+			c.holders[pattern], c.fresh = make(map[string]struct{}), append(c.fresh, pattern)
+		}
+		c.holders[pattern][user] = struct{}{}
+	}
+	for pattern := range writtenOut(before) {
+		if len(c.holders[pattern]) == 0 {
+			delete(c.holders, pattern)
+			c.stores.Delete(pattern)
+			c.index.remove(pattern)
+		}
+	}
+}
+
+// fewPatterns is how many new patterns are looked up one by one. A start may bring thousands, which
+// share one pass over the stores.
+const fewPatterns = 16
+
+// fill looks up the stores of the patterns that have come since it was last called.
+func (c *covered) fill(o *order) {
+	fresh := slices.DeleteFunc(c.fresh, func(pattern string) bool { return c.holders[pattern] == nil })
+	c.fresh = nil
+	if len(fresh) <= fewPatterns {
+		for _, pattern := range fresh {
+			c.index.add(pattern)
+			c.stores.Set(pattern, fillUp(nil, pattern, "", o))
+		}
+		return
+	}
+	var sought patternIndex
+	for _, pattern := range fresh {
+		sought.add(pattern)
+	}
+	found := make(map[string][]string)
+	for e := range o.from("") {
+		for pattern := range sought.matching(e.name) {
+			if len(found[pattern]) < MaxCovered {
+				found[pattern] = append(found[pattern], e.name)
+			}
+		}
+	}
+	for _, pattern := range fresh {
+		c.index.add(pattern)
+		c.stores.Set(pattern, found[pattern])
+	}
+}
+
+// fillUp appends the stores after a name that the pattern covers.
 func fillUp(names []string, pattern, after string, o *order) []string {
-	prefix := pattern[:strings.IndexAny(pattern, wildcards)]
+	prefix, _, _ := strings.Cut(pattern, "*")
 	for e := range o.from(max(prefix, after)) {
 		if len(names) == MaxCovered || !strings.HasPrefix(e.name, prefix) {
 			break
@@ -51,33 +108,24 @@ func fillUp(names []string, pattern, after string, o *order) []string {
 	return names
 }
 
-// follow takes a store that was created or dropped, and reports whether that changes anything.
-func (c covered) follow(e *entry, o *order) (changed bool) {
-	for pattern, names := range c {
-		if ok, _ := path.Match(pattern, e.name); !ok {
-			continue
-		}
+// follow takes a store that was created or dropped, and returns the patterns whose stores that
+// changes.
+func (c *covered) follow(e *entry, o *order) (changed []string) {
+	for pattern := range c.index.matching(e.name) {
+		names, _ := c.stores.Get(pattern)
 		switch i, found := slices.BinarySearch(names, e.name); {
 		case found && e.deleted:
 			full, last := len(names) == MaxCovered, names[len(names)-1]
-			if names = slices.Delete(names, i, i+1); full {
+			if names = slices.Concat(names[:i], names[i+1:]); full {
 				names = fillUp(names, pattern, last, o)
 			}
 		case !found && !e.deleted && i < MaxCovered:
-			names = slices.Insert(names[:min(len(names), MaxCovered-1)], i, e.name)
+			names = slices.Concat(names[:i], []string{e.name}, names[i:min(len(names), MaxCovered-1)])
 		default:
 			continue
 		}
-		c[pattern], changed = names, true
+		c.stores.Set(pattern, names)
+		changed = append(changed, pattern)
 	}
 	return changed
-}
-
-// all returns the stores of all patterns, in name order.
-func (c covered) all() (names []string) {
-	for _, pattern := range slices.Sorted(maps.Keys(c)) { // which leaves little to sort
-		names = append(names, c[pattern]...)
-	}
-	slices.Sort(names)
-	return slices.Compact(names)
 }

@@ -23,7 +23,8 @@ func next(t testing.TB, p *projection, store, typ string, c change) {
 func TestListsFollowChanges(t *testing.T) {
 	r, p, exist := rand.New(rand.NewPCG(1, 1)), newProjection(three), make(map[string]bool)
 	s := &Service{view: p, cfg: Config{OnUsers: func(*Users) {}}}
-	p.members.users["u"] = &User{Grants: []api.Grant{{Stores: []string{"s*", "*7", "*", "s9998"}}}}
+	grants := readerOf("s*", "*7", "*", "s9998")
+	putUser(t, p, "u", &userChange{Grants: grants})
 	for round := range 20 {
 		before, touched := p.position, make(map[string]bool)
 		for range 1000 {
@@ -59,8 +60,8 @@ func TestListsFollowChanges(t *testing.T) {
 		if !slices.Equal(listed, shown) || s.Count() != len(exist) {
 			t.Fatalf("round %d: %d of %d are listed, want %d of %d", round, len(listed), s.Count(), len(shown), len(exist))
 		}
-		if s.announceUsers(); !slices.Equal(s.Users().Stores(), covered) {
-			t.Fatalf("round %d: %d are covered, want %d", round, len(s.Users().Stores()), len(covered))
+		if s.announceUsers(); !slices.Equal(s.Users().Stores(grants), covered) {
+			t.Fatalf("round %d: %d are covered, want %d", round, len(s.Users().Stores(grants)), len(covered))
 		}
 	}
 	users := s.Users()
@@ -85,7 +86,7 @@ func BenchmarkChange(b *testing.B) {
 		b.Run(fmt.Sprint(stores), func(b *testing.B) {
 			p := newProjection(three)
 			s := &Service{view: p, cfg: Config{OnUsers: func(*Users) {}}}
-			p.members.users["u"] = &User{Grants: []api.Grant{{Stores: []string{"s*"}}}}
+			putUser(b, p, "u", &userChange{Grants: readerOf("s*")})
 			for i := range stores {
 				next(b, p, fmt.Sprint("s", i), eventCreated, change{Members: three})
 			}

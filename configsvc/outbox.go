@@ -21,7 +21,7 @@ import (
 
 // Submission is a change that this node has accepted, to write it when it can.
 type Submission struct {
-	ID       string          `json:"id"`
+	ID       string          `json:"id"` // see RequestKey
 	Accepted time.Time       `json:"accepted"`
 	Change   api.StoreChange `json:"change"`
 	// Refused is why it was not written and never will be; Decided is when that was said.
@@ -116,7 +116,7 @@ func OpenOutbox(dir string, now func() time.Time, log *slog.Logger) (*Outbox, er
 }
 
 func checkSubmission(s *Submission) error {
-	if err := api.CheckRequestID(s.ID); err != nil {
+	if err := CheckRequestKey(s.ID); err != nil {
 		return err
 	}
 	if err := s.Change.Check(); err != nil {
@@ -143,7 +143,7 @@ func (o *Outbox) Add(id string, c api.StoreChange) (Submission, *api.Error) {
 	defer o.disk.Unlock()
 	if s, ok := o.Get(id); ok {
 		if !reflect.DeepEqual(s.Change, c) {
-			return s, api.ErrEventIDConflict.With("request_id %q was used before, for another change of store %s; give a new request a new one", id, s.Change.Store)
+			return s, api.ErrEventIDConflict.With("request_id %q was used before, for another change of store %s; give a new request a new one", RequestID(id), s.Change.Store)
 		}
 		return s, nil
 	}

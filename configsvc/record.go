@@ -34,7 +34,7 @@ type change struct {
 	Options     api.StoreOptions `json:"options"`
 	// SameAs is of a store that a backup is restored into, and stands where it was created.
 	SameAs []api.SameAs `json:"same_as,omitempty"`
-	// Request is the id of the submission or transaction that made the change, if one did.
+	// Request is the RequestKey of the submission or transaction that made the change, if one did.
 	Request string `json:"request,omitempty"`
 	// More counts the changes of the same transaction that follow, at the next positions.
 	More int `json:"more,omitempty"`
@@ -65,7 +65,6 @@ type projection struct {
 func newProjection(founders []string) *projection {
 	return &projection{
 		entries: make(map[string]*entry), places: make(map[string]*places), replicas: make(map[string]int), requests: make(map[string]Result), roster: FoundersRoster(founders),
-		members: members{users: make(map[string]*User), versions: make(map[string]uint64)},
 	}
 }
 
@@ -118,9 +117,7 @@ func (p *projection) apply(e api.Event) error {
 	now.version, now.updated = e.Version, e.Time
 	now.hadReaders = now.hadReaders || now.readerNames != ""
 	p.count(now, 1)
-	if p.members.covered.follow(now, &p.order) {
-		p.members.coversOthers = true
-	}
+	p.members.follow(now, &p.order)
 	p.position = e.Position
 	if c.Request != "" {
 		done := p.requests[c.Request]
@@ -195,7 +192,7 @@ func describe(e api.Event) (*api.ConfigEvent, error) {
 	}
 	said := &api.ConfigEvent{
 		Type: api.TypeConfigEvent, ID: e.ID, Time: e.Time, Kind: kindOf(e.Type), Store: e.Stream, Version: e.Version, Incarnation: c.Incarnation,
-		Position: e.Position, RequestID: c.Request, More: c.More, Erased: c.Erased,
+		Position: e.Position, RequestID: RequestID(c.Request), More: c.More, Erased: c.Erased,
 	}
 	if e.Type != eventDeleted {
 		said.Options, said.On = &c.Options, c.nodes()

@@ -39,7 +39,7 @@ func (s *Service) checkSame(ctx context.Context, id string, done *Result, wishes
 	if same {
 		return nil
 	}
-	return api.ErrEventIDConflict.With("request_id %q was used before, for another change of store %s; nothing was written; give a new request a new one", id, done.Changes[0].Store)
+	return api.ErrEventIDConflict.With("request_id %q was used before, for another change of store %s; nothing was written; give a new request a new one", RequestID(id), done.Changes[0].Store)
 }
 
 // madeBy reports whether the put can have made this change. One that has no options leaves those of

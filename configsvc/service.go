@@ -70,6 +70,7 @@ type Service struct {
 	view    *projection
 	parted  []api.Event  // the beginning of a transaction whose end has not been read yet
 	changed watch.Signal // view changes
+	waiting watchers     // requests for changes
 	opened  uint64       // position whose stores have been reconciled
 }
 
@@ -187,6 +188,7 @@ func (s *Service) apply(events []api.Event) error {
 		if err := s.view.apply(e); err != nil {
 			return err
 		}
+		s.waiting.wake(&e)
 	}
 	if s.users.Load() != nil { // else they are told once the local state is read
 		s.announceUsers()

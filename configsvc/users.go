@@ -1,15 +1,14 @@
 package configsvc
 
 import (
-	"cmp"
 	"crypto/sha256"
 	"encoding/hex"
-	"encoding/json"
-	"fmt"
-	"maps"
+	"iter"
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/tidwall/btree"
 
 	"github.com/quorate/quorate/api"
 )
@@ -59,9 +58,31 @@ type User struct {
 // IsAdmin reports whether the user may do everything.
 func (u *User) IsAdmin() bool { return u.Has(api.ClusterAdmin) }
 
-// Has reports whether the user has a role that is about the cluster.
+// Has reports whether the user has the role, for whichever stores.
 func (u *User) Has(role api.Role) bool {
 	return slices.ContainsFunc(u.Grants, func(g api.Grant) bool { return g.Role == role })
+}
+
+// canAdminister reports whether the user is a cluster admin who can prove it with a key or a token.
+func (u *User) canAdminister() bool { return u.IsAdmin() && len(u.Keys)+len(u.Tokens) > 0 }
+
+// record returns what may be told of the user.
+func (u *User) record() api.UserRecord {
+	return api.UserRecord{
+		User: u.Name, Version: u.Version, Keys: u.Keys, Tokens: len(u.Tokens), Certificates: u.Certificates, Grants: append([]api.Grant{}, u.Grants...), By: u.By, Updated: u.Updated,
+	}
+}
+
+// userTables are copy-on-write trees. A copy shares all that a later change does not touch, so one
+// change costs about the same however many users there are.
+type userTables struct {
+	names, keys, tokens, certificates btree.Map[string, *User]
+	versions                          btree.Map[string, uint64] // of the streams, also of users that are gone
+	admins                            int                       // users that canAdminister
+}
+
+func (t *userTables) copy() userTables {
+	return userTables{*t.names.Copy(), *t.keys.Copy(), *t.tokens.Copy(), *t.certificates.Copy(), *t.versions.Copy(), t.admins}
 }
 
 // Users is who may use the cluster, at one position of the config store. It never changes.
@@ -70,24 +91,30 @@ type Users struct {
 	Required  bool
 	NameUsers bool // events say who has appended them, where authentication is required
 
-	names, keys, tokens, certificates map[string]*User
-	stores                            []string
-	versions                          map[string]uint64
+	userTables
+	stores  btree.Map[string, []string] // see covered
+	serial  uint64                      // counts the values that the service has announced
+	touched touched                     // since the one before
 }
 
 // Empty reports whether there is no user.
-func (u *Users) Empty() bool { return len(u.names) == 0 }
+func (u *Users) Empty() bool { return u.names.Len() == 0 }
+
+func userIn(table *btree.Map[string, *User], key string) *User {
+	user, _ := table.Get(key)
+	return user
+}
 
 // Named returns the user of the name, or nil.
-func (u *Users) Named(name string) *User { return u.names[name] }
+func (u *Users) Named(name string) *User { return userIn(&u.names, name) }
 
 // WithKey returns the user who has the public key, or nil.
-func (u *Users) WithKey(key string) *User { return u.keys[key] }
+func (u *Users) WithKey(key string) *User { return userIn(&u.keys, key) }
 
 // WithToken returns the user who has the token, or nil. The name may be left out.
 func (u *Users) WithToken(name, token string) *User {
 	hash := sha256.Sum256([]byte(token))
-	if user := u.tokens[hex.EncodeToString(hash[:])]; user != nil && (name == "" || name == user.Name) {
+	if user := userIn(&u.tokens, hex.EncodeToString(hash[:])); user != nil && (name == "" || name == user.Name) {
 		return user
 	}
 	return nil
@@ -96,94 +123,85 @@ func (u *Users) WithToken(name, token string) *User {
 // WithCertificate returns the user who has a certificate with one of the names, or nil.
 func (u *Users) WithCertificate(names []string) *User {
 	for _, name := range names {
-		if user := u.certificates[name]; user != nil {
+		if user := userIn(&u.certificates, name); user != nil {
 			return user
 		}
 	}
 	return nil
 }
 
-// Keys returns all public keys.
-func (u *Users) Keys() []string { return slices.Sorted(maps.Keys(u.keys)) }
-
-// Stores returns the stores that have to be written out for the users' patterns, in name order.
-func (u *Users) Stores() []string { return u.stores }
-
-// All returns the users in name order.
-func (u *Users) All() []*User {
-	return slices.SortedFunc(maps.Values(u.names), func(x, y *User) int { return cmp.Compare(x.Name, y.Name) })
-}
-
-// List returns what may be told of the users.
-func (u *Users) List() []api.UserRecord {
-	list := make([]api.UserRecord, 0, len(u.names))
-	for _, user := range u.All() {
-		list = append(list, api.UserRecord{
-			User: user.Name, Version: user.Version, Keys: user.Keys, Tokens: len(user.Tokens), Certificates: user.Certificates, Grants: append([]api.Grant{}, user.Grants...), By: user.By, Updated: user.Updated,
-		})
+// Keys yields all public keys.
+func (u *Users) Keys() iter.Seq[string] {
+	return func(yield func(string) bool) {
+		u.keys.Scan(func(key string, _ *User) bool { return yield(key) })
 	}
-	return list
 }
 
-// members is the projection's part about users.
-type members struct {
-	users    map[string]*User
-	auth     authChange
-	decided  bool
-	versions map[string]uint64 // of the streams, also of users that are gone
-	changed  bool              // since table was called last
+// Stores returns the stores that have to be written out for the patterns of a user's grants, in name
+// order.
+func (u *Users) Stores(grants []api.Grant) (names []string) {
+	for pattern := range writtenOut(grants) {
+		covered, _ := u.stores.Get(pattern)
+		names = append(names, covered...)
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
+}
 
-	covered      covered
-	coversOthers bool // covered has changed since it was announced
+// Since returns the users whose records or Stores may differ from those of an earlier value. Without
+// ok, any may.
+func (u *Users) Since(old *Users) (names []string, ok bool) {
+	switch {
+	case old.serial == 0:
+		return nil, false
+	case old.serial == u.serial:
+		return nil, true
+	}
+	return u.touched.names, old.serial+1 == u.serial && !u.touched.many
+}
+
+// Page returns the users that a request asks for, in name order, and the name to continue after if
+// more follow. It stops soon after the records have more than so many bytes.
+func (u *Users) Page(q api.UsersRequest, bytes int) (page []api.UserRecord, next string) {
+	page = []api.UserRecord{}
+	if q.User != "" {
+		if user := u.Named(q.User); user != nil && user.Name > q.After {
+			page = append(page, user.record())
+		}
+		return page, ""
+	}
+	u.names.Ascend(q.After, func(name string, user *User) bool {
+		if name == q.After {
+			return true
+		}
+		if n := len(page); n > 0 && (n == q.Limit || bytes < 0) {
+			next = page[n-1].User
+			return false
+		}
+		page, bytes = append(page, user.record()), bytes-user.leastBytes()
+		return true
+	})
+	return page, next
+}
+
+// leastBytes is no more than the user's record has in a reply.
+func (u *User) leastBytes() int {
+	n := len(`{"user":"","version":0,"grants":[],"updated":"2006-01-02T15:04:05Z"}`) + len(u.Name)
+	add := func(texts []string) {
+		for _, text := range texts {
+			n += len(text) + len(`""`)
+		}
+	}
+	add(u.Keys)
+	add(u.Certificates)
+	for _, g := range u.Grants {
+		n += len(`{"role":""}`) + len(g.Role)
+		add(g.Stores)
+	}
+	return n
 }
 
 // AboutUsers reports whether a stream of the config store is about users, and not about a store.
 func AboutUsers(stream string) bool {
 	return stream == authStream || strings.HasPrefix(stream, userStream)
-}
-
-// apply is the projection's step for an event of such a stream.
-func (m *members) apply(e api.Event) error {
-	var err error
-	name := strings.TrimPrefix(e.Stream, userStream)
-	switch e.Type {
-	case eventUserChanged:
-		var c userChange
-		err = json.Unmarshal(e.Data, &c)
-		m.users[name] = &User{Name: name, Version: e.Version, Keys: c.Keys, Tokens: c.Tokens, Certificates: c.Certificates, Grants: c.Grants, By: c.By, Updated: e.Time}
-	case eventUserDeleted:
-		delete(m.users, name)
-	case eventAuthChanged:
-		m.decided = true
-		err = json.Unmarshal(e.Data, &m.auth)
-	default:
-		err = fmt.Errorf("the type %q is unknown: this node needs a newer version", e.Type)
-	}
-	if err != nil {
-		return fmt.Errorf("config event %d of %s: %w", e.Position, e.Stream, err)
-	}
-	m.versions[e.Stream] = e.Version
-	m.changed = true
-	return nil
-}
-
-// table returns the users as they are now.
-func (m *members) table() *Users {
-	u := &Users{
-		Decided: m.decided, Required: m.auth.Required, NameUsers: !m.auth.Unnamed, versions: maps.Clone(m.versions),
-		names: maps.Clone(m.users), keys: make(map[string]*User), tokens: make(map[string]*User), certificates: make(map[string]*User),
-	}
-	for _, user := range m.users {
-		for _, key := range user.Keys {
-			u.keys[key] = user
-		}
-		for _, hash := range user.Tokens {
-			u.tokens[hash] = user
-		}
-		for _, name := range user.Certificates {
-			u.certificates[name] = user
-		}
-	}
-	m.changed = false
-	return u
 }

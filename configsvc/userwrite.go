@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"slices"
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/stores/replica"
@@ -16,16 +15,11 @@ func (s *Service) Users() *Users { return s.users.Load() }
 // announceUsers tells who may use the cluster, after a change of users or of the stores that their
 // patterns cover. mu is held.
 func (s *Service) announceUsers() {
-	m, next := &s.view.members, s.users.Load()
-	switch {
-	case next == nil || m.changed:
-		next, m.covered = m.table(), m.covered.of(m.users, &s.view.order)
-	case m.coversOthers:
-		next = new(*next)
-	default:
+	m := &s.view.members
+	if s.users.Load() != nil && !m.changed {
 		return
 	}
-	next.stores, m.coversOthers = m.covered.all(), false
+	next := m.table(&s.view.order)
 	s.users.Store(next)
 	s.cfg.OnUsers(next)
 }
@@ -49,12 +43,12 @@ func (s *Service) PutUser(ctx context.Context, name string, r api.UserPutRequest
 			}
 		}
 		for _, hash := range r.Tokens {
-			if other := now.tokens[hash]; other != nil && other.Name != name {
+			if other := userIn(&now.tokens, hash); other != nil && other.Name != name {
 				return "", nil, api.ErrBadRequest.With("one of the tokens is that of user %s; each user has tokens of its own", other.Name)
 			}
 		}
 		for _, cert := range r.Certificates {
-			if other := now.certificates[cert]; other != nil && other.Name != name {
+			if other := userIn(&now.certificates, cert); other != nil && other.Name != name {
 				return "", nil, api.ErrBadRequest.With("certificates with the name %s are user %s's; each user has names of its own", cert, other.Name)
 			}
 		}
@@ -103,7 +97,7 @@ func (s *Service) SetAuth(ctx context.Context, r api.AuthRequest, by string) (_ 
 		if r.NameUsers != nil {
 			res.NameUsers = *r.NameUsers
 		}
-		if res.Required && !s.cfg.HasAdmin && !hasAdmin(now, "") {
+		if res.Required && !s.cfg.HasAdmin && now.admins == 0 {
 			return "", nil, api.ErrBadRequest.With("nobody could change anything any more: there is no cluster admin with a key; add one first: quorate auth add NAME --role cluster-admin")
 		}
 		return eventAuthChanged, authChange{Required: res.Required, Unnamed: !res.NameUsers, By: by}, nil
@@ -111,16 +105,11 @@ func (s *Service) SetAuth(ctx context.Context, r api.AuthRequest, by string) (_ 
 	return res, position, err
 }
 
-func hasAdmin(u *Users, except string) bool {
-	return slices.ContainsFunc(u.All(), func(user *User) bool {
-		return user.Name != except && user.IsAdmin() && len(user.Keys)+len(user.Tokens) > 0
-	})
-}
-
 // stillReachable refuses a change of a user after which there is no cluster admin where clients need
 // a user.
 func (s *Service) stillReachable(now *Users, name string, next *User) *api.Error {
-	if !now.Required || s.cfg.HasAdmin || !hasAdmin(now, "") || hasAdmin(now, name) || next.IsAdmin() && len(next.Keys)+len(next.Tokens) > 0 {
+	old := now.Named(name)
+	if last := now.admins == 1 && old != nil && old.canAdminister(); !now.Required || s.cfg.HasAdmin || !last || next.canAdminister() {
 		return nil
 	}
 	return api.ErrBadRequest.With("%s is the last cluster admin with a key, and clients need a user; add another one first", name)
@@ -154,7 +143,7 @@ func (s *Service) changeUsers(ctx context.Context, stream string, version *uint6
 			return 0, err
 		}
 		expected := int64(api.ExpectNoStream)
-		if v, ok := now.versions[stream]; ok {
+		if v, ok := now.versions.Get(stream); ok {
 			expected = int64(v)
 		}
 		data, merr := json.Marshal(change)

@@ -23,9 +23,34 @@ func (rs *reads) listStores(r *request) {
 	}), nil).read(rs, r)
 }
 
+func (rs *reads) listUsers(r *request) {
+	configRead(nameless(func(s *configsvc.Service, ctx context.Context, q api.UsersRequest) (*api.UsersResponse, *api.Error) {
+		if err := checkPage(q.Limit); err != nil {
+			return nil, err
+		}
+		if err := s.Catchup(ctx, q.ReadOptions); err != nil {
+			return nil, err
+		}
+		u := s.Users()
+		res := &api.UsersResponse{Reply: api.Reply{Type: api.TypeUsers}, Required: u.Required, NameUsers: u.NameUsers}
+		res.Users, res.Next = u.Page(q, r.most())
+		return res, nil
+	}), nil).read(rs, r)
+}
+
+func (rs *reads) readChanges(r *request) {
+	user := r.asker.Name
+	if r.asker.Sees(api.ClusterStore) { // and so all stores
+		user = ""
+	}
+	configRead(nameless(func(s *configsvc.Service, ctx context.Context, q api.ConfigChangesRequest) (*api.ConfigChangesResponse, *api.Error) {
+		return s.Changes(ctx, rs.polls, user, q)
+	}), func(q *api.ConfigChangesRequest) int { return q.WaitMS }).read(rs, r)
+}
+
 func (rs *reads) readSubmission(r *request) {
 	configRead(func(_ *configsvc.Service, ctx context.Context, id string, _ struct{}) (*api.SubmissionResponse, *api.Error) {
-		return rs.submissions.submission(ctx, id)
+		return rs.submissions.submissionOf(ctx, r.asker, id)
 	}, nil).read(rs, r)
 }
 

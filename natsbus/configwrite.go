@@ -94,7 +94,8 @@ func checkNamed(r *request) *api.Error {
 	return api.CheckStoreName(r.subject.Name)
 }
 
-// decodeTxn gives a transaction an id, so that every try, at any node, is the same one.
+// decodeTxn refuses a transaction with a store that the asker may not change. It gives the others
+// a key, so that every try, at any node, is the same one.
 func (w *configWrite) decodeTxn(r *request) *api.Error {
 	if err := r.checkNoName(); err != nil {
 		return err
@@ -102,10 +103,29 @@ func (w *configWrite) decodeTxn(r *request) *api.Error {
 	if err := api.Unmarshal(w.raw, &w.txn); err != nil {
 		return err
 	}
-	if err := w.txn.Check(); err != nil || w.txn.RequestID != "" {
+	key := w.txn.RequestID
+	if r.forwarded { // the client's node has made a key of the id
+		w.txn.RequestID = configsvc.RequestID(key)
+	}
+	if err := w.txn.Check(); err != nil {
 		return err
 	}
-	w.txn.RequestID = nuid.Next()
+	if r.forwarded && key != "" {
+		w.txn.RequestID = key
+		return nil
+	}
+	for _, c := range w.txn.Changes {
+		alone := api.Subject{Store: api.ConfigStore, Class: api.ClassWrite, Verb: "put", Name: c.Store}
+		if c.Delete {
+			alone.Verb = "delete"
+		}
+		if err := r.asker.Authorize(alone); err != nil {
+			return err
+		}
+	}
+	if w.txn.RequestID = r.asker.RequestKey(cmp.Or(key, nuid.Next())); w.txn.RequestID == key {
+		return nil
+	}
 	var err error
 	w.raw, err = api.Marshal(&w.txn)
 	return api.AsError(err)
@@ -121,7 +141,7 @@ func (w *configWrite) carryOut(ctx context.Context) (any, *api.Error) {
 		if late != nil {
 			return nil, late.With("the transaction is written (position %d), and not every node has followed yet: %s", res.Position, late.Description)
 		}
-		return &api.ConfigTxnResponse{Reply: api.Reply{Type: api.TypeConfigTxn}, RequestID: w.txn.RequestID, Position: res.Position, Changes: res.Changes}, nil
+		return &api.ConfigTxnResponse{Reply: api.Reply{Type: api.TypeConfigTxn}, RequestID: configsvc.RequestID(w.txn.RequestID), Position: res.Position, Changes: res.Changes}, nil
 	}
 	if late != nil {
 		return nil, late

@@ -9,10 +9,11 @@ import (
 	"github.com/quorate/quorate/natsbus/hub"
 )
 
-// Lists of all stores have pages: thousands of stores may not fit into a message.
+// Lists of all stores or users have pages: thousands may not fit into a message.
 
 func nameOfRecord(r *api.StoreRecord) string { return r.Store }
 func nameOfLeader(l *api.StoreLeader) string { return l.Store }
+func nameOfUser(u *api.UserRecord) string    { return u.User }
 
 func checkPage(limit int) *api.Error {
 	if limit < 0 {
@@ -36,7 +37,7 @@ func pageOf[T any](list []T, name func(*T) string, after string, limit int) (pag
 	return list[:limit], name(&list[limit-1])
 }
 
-// fitList is fit for a list of stores. with returns the answer with a part of the list, and the
+// fitList is fit for a list of stores or users. with returns the answer with a part of the list, and the
 // name to go on from.
 func fitList[T any](list []T, name func(*T) string, raw []byte, most int, with func(part []T, next string) any) []byte {
 	for n := len(list); len(raw) > most && n > 1; {
@@ -72,6 +73,12 @@ func fit(verb string, answer any, raw []byte, most int) []byte {
 		short := *v
 		return fitList(v.Stores, nameOfRecord, raw, most, func(part []api.StoreRecord, next string) any {
 			short.Stores, short.Next = part, next
+			return &short
+		})
+	case *api.UsersResponse:
+		short := *v
+		return fitList(v.Users, nameOfUser, raw, most, func(part []api.UserRecord, next string) any {
+			short.Users, short.Next = part, next
 			return &short
 		})
 	case *api.LeadersResponse:

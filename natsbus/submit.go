@@ -18,6 +18,7 @@ import (
 	"github.com/quorate/quorate/natsbus/form"
 	"github.com/quorate/quorate/natsbus/peer"
 	"github.com/quorate/quorate/natsbus/route"
+	"github.com/quorate/quorate/natsbus/server"
 	"github.com/quorate/quorate/raftnode"
 )
 
@@ -87,7 +88,7 @@ func submittedDelete(r *request) (string, api.StoreChange, *api.Error) {
 	return q.RequestID, api.StoreChange{Store: r.subject.Name, Delete: true, ExpectedVersion: q.ExpectedVersion}, err
 }
 
-// submitted decodes a request of the class submit.
+// submitted decodes a request of the class submit. The id is a configsvc.RequestKey.
 func submitted(r *request) (id string, change api.StoreChange, err *api.Error) {
 	if r.subject.Store != api.ConfigStore {
 		return "", change, api.ErrUnknownVerb.With("%s.submit is not known; only changes of the configuration are accepted for later: config.submit.put.<store> and config.submit.delete.<store>", r.subject.Store)
@@ -107,7 +108,7 @@ func submitted(r *request) (id string, change api.StoreChange, err *api.Error) {
 	} else if err == nil {
 		err = api.CheckRequestID(id)
 	}
-	return id, change, err
+	return r.asker.RequestKey(id), change, err
 }
 
 func (ss *submissions) pendingSubmission(s *configsvc.Submission) *api.SubmissionResponse {
@@ -116,12 +117,12 @@ func (ss *submissions) pendingSubmission(s *configsvc.Submission) *api.Submissio
 		state = api.SubmissionRefused
 	}
 	return &api.SubmissionResponse{
-		Reply: api.Reply{Type: api.TypeSubmission}, Submission: s.ID, State: state, Store: s.Change.Store, Node: ss.name, Accepted: s.Accepted, Reason: s.Reason(),
+		Reply: api.Reply{Type: api.TypeSubmission}, Submission: configsvc.RequestID(s.ID), State: state, Store: s.Change.Store, Node: ss.name, Accepted: s.Accepted, Reason: s.Reason(),
 	}
 }
 
 func doneSubmission(id string, done *configsvc.Result) *api.SubmissionResponse {
-	res := &api.SubmissionResponse{Reply: api.Reply{Type: api.TypeSubmission}, Submission: id, State: api.SubmissionDone, Position: done.Position}
+	res := &api.SubmissionResponse{Reply: api.Reply{Type: api.TypeSubmission}, Submission: configsvc.RequestID(id), State: api.SubmissionDone, Position: done.Position}
 	if len(done.Changes) > 1 {
 		res.Changes = done.Changes
 		return res
@@ -195,26 +196,39 @@ func (ss *submissions) onDeliver(raw []byte) (any, error) {
 	return api.Marshal(reply)
 }
 
-// submission says how far the submission or transaction is. What is written, every node knows. The
-// rest only the node that has accepted it, so all are asked.
-func (ss *submissions) submission(ctx context.Context, id string) (*api.SubmissionResponse, *api.Error) {
+// submissionOf says how far one of the asker's submissions or transactions is. Whoever may look at
+// the cluster also finds those of cluster admins, and a provisioner's as <user>.<id>.
+func (ss *submissions) submissionOf(ctx context.Context, asker *server.Asker, id string) (*api.SubmissionResponse, *api.Error) {
 	if id == "" {
 		return nil, api.ErrBadName.With("the submission's id is missing; put it behind the verb: %s.<id>", ss.subjects.Read(api.ConfigStore, "submission", ""))
 	}
-	if err := api.CheckRequestID(id); err != nil {
-		return nil, err
+	seesAll, invalid := asker.Sees(api.ClusterStore), api.CheckRequestID(id)
+	if invalid != nil && (!seesAll || configsvc.CheckRequestKey(id) != nil) {
+		return nil, invalid
 	}
-	if found := ss.submissionHere(id); found != nil {
+	if own := asker.RequestKey(id); invalid == nil && own != id {
+		if found, err := ss.submission(ctx, own); err == nil || !seesAll || !errors.Is(err, api.ErrSubmissionNotFound) {
+			return found, err
+		}
+	}
+	return ss.submission(ctx, id)
+}
+
+// submission says how far the submission or transaction with the key is. What is written, every node
+// knows. The rest only the node that has accepted it, so all are asked.
+func (ss *submissions) submission(ctx context.Context, key string) (*api.SubmissionResponse, *api.Error) {
+	id := configsvc.RequestID(key)
+	if found := ss.submissionHere(key); found != nil {
 		return found, nil
 	}
-	found, silent := ss.askSubmission(ctx, id)
+	found, silent := ss.askSubmission(ctx, key)
 	if found != nil {
 		return found, nil
 	}
 	if err := ss.backend.Load().Config.Catchup(ctx, api.ReadOptions{}); err != nil {
 		return nil, err.With("no node that answers has submission %s, and whether it is written cannot be told now: %s", id, err.Description)
 	}
-	if found := ss.submissionHere(id); found != nil { // it was delivered while we asked
+	if found := ss.submissionHere(key); found != nil { // it was delivered while we asked
 		return found, nil
 	}
 	if len(silent) > 0 {

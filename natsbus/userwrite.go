@@ -6,12 +6,12 @@ import (
 	"encoding/json"
 	"errors"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/nats-io/nkeys"
 
 	"github.com/quorate/quorate/api"
-	"github.com/quorate/quorate/configsvc"
 	"github.com/quorate/quorate/internal/base/watch"
 	"github.com/quorate/quorate/natsbus/server"
 	"github.com/quorate/quorate/raftnode"
@@ -89,6 +89,9 @@ func (w *userWrite) decode(r *request) *api.Error {
 
 func (w *userWrite) carryOut(ctx context.Context) (any, *api.Error) {
 	be := w.backend.Load()
+	if err := w.checkRolesKnown(); err != nil {
+		return nil, err
+	}
 	if err := be.Config.RaiseLevel(ctx); err != nil { // see the types of events in configsvc/users.go
 		return nil, err
 	}
@@ -114,13 +117,25 @@ func (w *userWrite) carryOut(ctx context.Context) (any, *api.Error) {
 	return res, nil
 }
 
-// users lists who may use the cluster.
-func users(s *configsvc.Service, ctx context.Context, o api.ReadOptions) (*api.UsersResponse, *api.Error) {
-	if err := s.Catchup(ctx, o); err != nil {
-		return nil, err
+// checkRolesKnown refuses to grant the role provisioner while a member is known to lack it.
+//
+// Compat 0.3.0: its nodes read such a record, and take the role for one that allows nothing. So a
+// provisioner would work or not, depending on which node gets its request.
+func (w *userWrite) checkRolesKnown() *api.Error {
+	be := w.backend.Load()
+	if !slices.ContainsFunc(w.put.Grants, func(g api.Grant) bool { return g.Role == api.Provisioner }) {
+		return nil
 	}
-	u := s.Users()
-	return &api.UsersResponse{Reply: api.Reply{Type: api.TypeUsers}, Required: u.Required, NameUsers: u.NameUsers, Users: u.List()}, nil
+	if old := be.Config.Users().Named(w.name); old != nil && old.Has(api.Provisioner) { // an admin can always take rights away
+		return nil
+	}
+	members, _ := be.Directory.Nodes()
+	for _, m := range members {
+		if strings.HasPrefix(m.Version, "0.3.") {
+			return api.ErrFeature.With("node %s runs %s, which does not know the role provisioner; upgrade it; nothing was written", m.Name, m.Version)
+		}
+	}
+	return nil
 }
 
 // whoami says who has asked.

@@ -136,10 +136,10 @@ func init() {
 		{config, r, "list"}:       {read: (*reads).listStores, work: 2 * longList},
 		{config, r, "history"}:    configRead((*configsvc.Service).History, nil),
 		{config, r, "backup"}:     configRead((*configsvc.Service).BackupStatus, nil),
-		{config, r, "changes"}:    configRead(nameless((*configsvc.Service).Changes), func(q *api.ConfigChangesRequest) int { return q.WaitMS }),
+		{config, r, "changes"}:    {read: (*reads).readChanges},
 		{config, r, "submission"}: {read: (*reads).readSubmission},
 		{config, r, "ticket"}:     {read: (*reads).issueTicket, traits: audited},
-		{config, r, "users"}:      configRead(nameless(users), nil).needs(longList),
+		{config, r, "users"}:      {read: (*reads).listUsers, work: longList},
 		{config, r, "whoami"}:     {read: (*reads).readWhoami},
 
 		{cluster, w, "transfer"}: {unrouted: func(ws *writes, r *request) { ws.leaderships.replyTransfer(r) }},

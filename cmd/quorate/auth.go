@@ -72,7 +72,7 @@ func (c *authSecretCmd) Run(e *env) error {
 
 // grantFlags say what a user may do.
 type grantFlags struct {
-	Role  string   `help:"reader, writer, consumer or admin of stores; monitor or cluster-admin." type:"name" placeholder:"ROLE"`
+	Role  string   `help:"reader, writer, consumer, admin or provisioner of stores; monitor or cluster-admin." type:"name" placeholder:"ROLE"`
 	Store []string `help:"A store, or a pattern such as 'tenant-*'; repeat for more, or separate them by commas." type:"name" placeholder:"STORE"`
 }
 
@@ -136,7 +136,10 @@ func (c *authAddCmd) Run(e *env) error {
 			if known == "" {
 				fmt.Fprintln(w, made.hint(c.Name))
 			}
-			if users, err := cl.Users(ctx); c.AccountKey != "" && (err != nil || !users.Required) {
+			if c.AccountKey == "" {
+				return
+			}
+			if who, err := cl.Whoami(ctx); err != nil || !who.Required {
 				fmt.Fprintln(w, "a node that was started before there were users does not take such credentials: restart the nodes, one after the other, before quorate auth require")
 			}
 		}))
@@ -373,16 +376,18 @@ func (c *authWhoamiCmd) Run(e *env) error {
 }
 
 func userNamed(ctx context.Context, cl *client.Client, name string) (*api.UserRecord, error) {
-	res, err := cl.Users(ctx)
+	res, err := cl.UsersPage(ctx, api.UsersRequest{User: name})
 	if err != nil {
 		return nil, err
 	}
+	if len(res.Users) > 0 && res.Users[0].User == name {
+		return &res.Users[0], nil
+	}
 	var names []string
-	for i := range res.Users {
-		if res.Users[i].User == name {
-			return &res.Users[i], nil
+	if all, err := cl.Users(ctx); err == nil {
+		for _, u := range all.Users {
+			names = append(names, u.User)
 		}
-		names = append(names, res.Users[i].User)
 	}
 	return nil, fmt.Errorf("there is no user %s%s", name, shell.DidYouMean(name, names))
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/alecthomas/kong"
 
+	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/client"
 )
 
@@ -238,6 +239,10 @@ func valuesOf(f *kong.Flag) []proposal {
 	case f.Enum != "":
 		for _, text := range f.EnumSlice() {
 			out = append(out, proposal{text: text})
+		}
+	case f.Name == "role":
+		for _, role := range api.AllRoles() {
+			out = append(out, proposal{text: string(role)})
 		}
 	case f.Name == "context":
 		for _, name := range knownContexts() {

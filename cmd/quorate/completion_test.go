@@ -42,6 +42,7 @@ func TestCompletion(t *testing.T) {
 		{"quorate --server nats://n1:4222 --json store l", []string{"list"}, true},
 		{"quorate read orders --consistency ", []string{"linearizable", "local"}, true},
 		{"quorate read orders --consistency=lo", []string{"local"}, true}, // bash takes = for the end of a word
+		{"quorate auth add signup --role p", []string{"provisioner"}, true},
 		{"quorate server --data ", []string{":files"}, true},
 		{"quorate backup orders ", []string{":files"}, true},
 		{"quorate --config ", []string{":files"}, true},

@@ -17,7 +17,7 @@ import (
 type configCmd struct {
 	Apply      configApplyCmd      `cmd:"" help:"Create, change and drop several stores together: all or none."`
 	History    configHistoryCmd    `cmd:"" help:"The changes of one store's record."`
-	Changes    configChangesCmd    `cmd:"" help:"The changes of all records; --follow goes on with what comes, and misses none."`
+	Changes    configChangesCmd    `cmd:"" help:"The changes of all stores that you have a role for; --follow goes on with what comes, and misses none."`
 	Submission configSubmissionCmd `cmd:"" help:"How far a change is that was made with --later."`
 }
 

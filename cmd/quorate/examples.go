@@ -43,7 +43,7 @@ var examples = map[string]string{
 	"cluster remove":      `cluster remove n4 --plan`,
 	"auth init":           `auth init > admin.pub`,
 	"auth secret":         `auth secret --out cluster.secret`,
-	"auth add":            `auth add shop --role writer --store orders; auth add till --role reader --store 'tenant-*' --token`,
+	"auth add":            `auth add shop --role writer --store orders; auth add till --role reader --store 'tenant-*' --token; auth add signup --role provisioner --store 'tenant-*'`,
 	"auth grant":          `auth grant shop --role reader --store bills`,
 	"auth rotate":         `auth rotate shop`,
 	"watch alerts":        `watch alerts`,

@@ -80,9 +80,12 @@ func whatIsMissing(refusal string) string {
 	user, store := m[1], m[5]
 	subject := api.Subject{Store: cmp.Or(m[2], store), Class: m[3], Verb: m[4]}
 	verb, known := api.FindVerb(subject)
+	if verb.Scope != api.ScopeStore && verb.Name != api.ScopeStore { // it names a submission, a user or a node
+		store = ""
+	}
 	role := api.ClusterAdmin
 	for _, r := range api.AllRoles() {
-		if known && verb.Roles.Has(r) {
+		if known && verb.Roles.Has(r) && (store != "" || !r.OfStores() || !verb.Roles.Has(api.Monitor)) {
 			role = r
 			break
 		}
@@ -90,6 +93,8 @@ func whatIsMissing(refusal string) string {
 	of, grant := "", "quorate auth grant "+user+" --role "+string(role)
 	if role.OfStores() && store != "" {
 		of, grant = " of store "+store, grant+" --store "+store
+	} else if role.OfStores() {
+		of, grant = " of the stores", grant+" --store STORE"
 	}
 	return fmt.Sprintf("user %s may not do this: it takes the role %s%s; a cluster admin gives it with: %s", user, role, of, grant)
 }

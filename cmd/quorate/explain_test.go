@@ -56,7 +56,10 @@ func TestWhatIsMissing(t *testing.T) {
 		"read.info of store orders":            "quorate auth grant ann --role reader --store orders",
 		"write.append of store orders":         "quorate auth grant ann --role writer --store orders",
 		"write.subscription.create of store a": "quorate auth grant ann --role writer --store a",
-		"config.write.put about orders":        "quorate auth grant ann --role cluster-admin",
+		"config.write.put about orders":        "quorate auth grant ann --role provisioner --store orders",
+		"config.write.txn":                     "quorate auth grant ann --role provisioner --store STORE",
+		"config.read.submission about r1":      "quorate auth grant ann --role monitor",
+		"config.write.user_put about bob":      "quorate auth grant ann --role cluster-admin",
 		"cluster.read.info":                    "quorate auth grant ann --role monitor",
 	} {
 		if got := whatIsMissing("user ann may not ask " + refusal + rest); !strings.HasSuffix(got, ": "+want) {

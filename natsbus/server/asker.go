@@ -133,6 +133,14 @@ func (a *Asker) Sees(store string) bool {
 	return slices.ContainsFunc(a.Grants, func(g api.Grant) bool { return !g.Role.OfStores() || g.Covers(store) })
 }
 
+// RequestKey returns the name under which the cluster knows the asker's submission or transaction.
+func (a *Asker) RequestKey(id string) string {
+	if u := (configsvc.User{Grants: a.Grants}); u.Has(api.Provisioner) && !u.IsAdmin() {
+		return configsvc.RequestKey(a.Name, id)
+	}
+	return id
+}
+
 // MayAdmin reports whether the asker may do with the store whatever can be done with one.
 func (a *Asker) MayAdmin(store string) bool {
 	return slices.ContainsFunc(a.Grants, func(g api.Grant) bool {

@@ -177,7 +177,7 @@ func (l *login) whois(c natsd.ClientAuthentication, o *natsd.ClientOpts, users *
 		users = &configsvc.Users{}
 	}
 	if u, until := l.identify(c, o, users); u != nil {
-		user := l.as(userAccount+u.Name, u.Name, u.Grants, users.Stores())
+		user := l.as(userAccount+u.Name, u.Name, u.Grants, users.Stores(u.Grants))
 		user.ConnectionDeadline = until
 		return user, true
 	}
@@ -244,11 +244,15 @@ func (l *login) keyOf(c natsd.ClientAuthentication, o *natsd.ClientOpts, users *
 	// node busy.
 	l.trying.Lock()
 	defer l.trying.Unlock()
-	keys := slices.Clone(l.admins)
-	if users != nil {
-		keys = append(keys, users.Keys()...)
+	for _, key := range l.admins {
+		if signed(key, c.GetNonce(), sig) {
+			return key
+		}
 	}
-	for _, key := range keys {
+	if users == nil {
+		return ""
+	}
+	for key := range users.Keys() {
 		if signed(key, c.GetNonce(), sig) {
 			return key
 		}

@@ -1,6 +1,7 @@
 package server
 
 import (
+	"maps"
 	"regexp"
 	"slices"
 	"strconv"
@@ -38,19 +39,13 @@ func includes(all, some []string) bool {
 	return !slices.ContainsFunc(some, func(s string) bool { return !slices.Contains(all, s) })
 }
 
-// mayHearMore returns what says whether a user may hear more than before: its record is another
-// one, or a store has come that it has a role for. There may be thousands of users, and each store
-// that is made is looked at for all of them.
-func mayHearMore(old, next []string) func(before, now *configsvc.User) bool {
-	var come []string
-	for _, name := range next {
-		if _, known := slices.BinarySearch(old, name); !known {
-			come = append(come, name)
-		}
-	}
-	return func(before, now *configsvc.User) bool {
-		return before.Version != now.Version || slices.ContainsFunc(now.Grants, func(g api.Grant) bool { return slices.ContainsFunc(come, g.Covers) })
-	}
+// mayHearMore reports whether a user may hear more than before: its record is another one, or a
+// store has come that its patterns cover. old and next are those stores.
+func mayHearMore(before, now *configsvc.User, old, next []string) bool {
+	return before.Version != now.Version || slices.ContainsFunc(next, func(name string) bool {
+		_, known := slices.BinarySearch(old, name)
+		return !known
+	})
 }
 
 // listen lets an open connection hear more than before. These have to connect again for it:
@@ -75,8 +70,9 @@ func (l *login) listen(c *natsd.ConnInfo, before, now *natsd.Permissions) {
 
 // refusals are the subscriptions that were refused, by connection.
 type refusals struct {
-	mu sync.Mutex // guards of
-	of map[uint64][]string
+	mu   sync.Mutex // guards what follows
+	of   map[uint64][]string
+	kept int // connections that retain has left
 }
 
 // Bounds of refusals: beyond them, who was refused connects again by itself.
@@ -120,20 +116,37 @@ func (r *refusals) allowed(id uint64, patterns []string) bool {
 	})
 }
 
-// retain forgets all connections but the open ones.
-func (r *refusals) retain(open []*natsd.ConnInfo) {
+// retain forgets the connections that are closed, once it has twice as many as it kept last time.
+func (r *refusals) retain(isOpen func(id uint64) bool) {
 	r.mu.Lock()
-	defer r.mu.Unlock()
-	if len(r.of) == 0 {
+	var ids []uint64
+	if len(r.of) >= min(2*r.kept, mostRefused) {
+		ids = slices.Collect(maps.Keys(r.of))
+	}
+	r.mu.Unlock()
+	if len(ids) == 0 {
 		return
 	}
-	of := make(map[uint64][]string)
-	for _, c := range open {
-		if subjects := r.of[c.Cid]; subjects != nil {
-			of[c.Cid] = subjects
-		}
+	closed := slices.DeleteFunc(ids, isOpen) // without mu: the server may hold its locks while it logs
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, id := range closed {
+		delete(r.of, id)
 	}
-	r.of = of
+	r.kept = len(r.of)
+}
+
+// affected returns the connections that a change of users may be about. Mostly those are one
+// user's, among thousands.
+func (l *login) affected(old, next *configsvc.Users) (conns []*natsd.ConnInfo) {
+	names, known := next.Since(old)
+	if !known || old.Required != next.Required {
+		return connections(l.server, natsd.ConnzOptions{})
+	}
+	for _, name := range slices.Compact(slices.Sorted(slices.Values(names))) {
+		conns = append(conns, connections(l.server, natsd.ConnzOptions{Account: userAccount + name})...)
+	}
+	return conns
 }
 
 // setUsers takes who may use the cluster. When it returns, no connection has rights that its user
@@ -146,10 +159,9 @@ func (l *login) setUsers(next *configsvc.Users) {
 	if old.Empty() && next.Empty() && old.Required == next.Required {
 		return
 	}
-	conns := connections(l.server, natsd.ConnzOptions{})
-	l.refusals.retain(conns)
-	hearsMore, heard := mayHearMore(old.Stores(), next.Stores()), make(map[*configsvc.User][2]*natsd.Permissions)
-	for _, c := range conns {
+	l.refusals.retain(func(id uint64) bool { return l.server.GetClient(id) != nil || l.server.GetLeafNode(id) != nil })
+	heard := make(map[*configsvc.User][]*natsd.Permissions) // before and now; nil: it hears no more
+	for _, c := range l.affected(old, next) {
 		name, isUser := strings.CutPrefix(c.Account, userAccount)
 		switch _, ours := l.ours.Load(c.Cid); {
 		case ours:
@@ -166,15 +178,16 @@ func (l *login) setUsers(next *configsvc.Users) {
 				l.server.DisconnectClientByID(c.Cid) // who is still a user comes back at once
 				continue
 			}
-			if !hearsMore(before, now) {
-				continue
-			}
 			hears, done := heard[now]
 			if !done { // with many stores it takes a while, and a user may have many connections
-				hears = [2]*natsd.Permissions{l.permissions(before.Grants, old.Stores()), l.permissions(now.Grants, next.Stores())}
+				if had, has := old.Stores(before.Grants), next.Stores(now.Grants); mayHearMore(before, now, had, has) {
+					hears = []*natsd.Permissions{l.permissions(before.Grants, had), l.permissions(now.Grants, has)}
+				}
 				heard[now] = hears
 			}
-			l.listen(c, hears[0], hears[1])
+			if hears != nil {
+				l.listen(c, hears[0], hears[1])
+			}
 		}
 	}
 }

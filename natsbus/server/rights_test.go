@@ -36,8 +36,8 @@ func TestRetainsRights(t *testing.T) {
 	}
 }
 
-// TestMayHearMore: only a store that comes is looked at, and for those who have a role for it. For one that
-// goes no connection of a user's server is closed.
+// TestMayHearMore: only a store that comes is looked at. For one that goes no
+// connection of a user's server is closed.
 func TestMayHearMore(t *testing.T) {
 	u := &configsvc.User{Version: 1, Grants: []api.Grant{{Role: api.Reader, Stores: []string{"orders", "tenant-*"}}}}
 	later := &configsvc.User{Version: 2, Grants: u.Grants}
@@ -47,14 +47,12 @@ func TestMayHearMore(t *testing.T) {
 		now       *configsvc.User
 		want      bool
 	}{
-		{"nothing has changed", []string{"bills", "tenant-a"}, []string{"bills", "tenant-a"}, u, false},
-		{"another store came", []string{"tenant-a"}, []string{"bills", "tenant-a"}, u, false},
-		{"another store went", []string{"bills", "tenant-a"}, []string{"tenant-a"}, u, false},
+		{"nothing has changed", []string{"tenant-a"}, []string{"tenant-a"}, u, false},
 		{"a store of the pattern came", []string{"tenant-a"}, []string{"tenant-a", "tenant-b"}, u, true},
-		{"a store of the pattern went", []string{"bills", "tenant-a"}, []string{"bills"}, u, false},
+		{"a store of the pattern went", []string{"tenant-a", "tenant-b"}, []string{"tenant-b"}, u, false},
 		{"the user has changed", nil, nil, later, true},
 	} {
-		if got := mayHearMore(c.old, c.next)(u, c.now); got != c.want {
+		if got := mayHearMore(u, c.now, c.old, c.next); got != c.want {
 			t.Errorf("%s: the user may hear more: %v, want %v", c.what, got, c.want)
 		}
 	}

@@ -92,6 +92,10 @@ func (n *Node) tellsGuarded() bool {
 func (n *Node) usersChanged(u *configsvc.Users) {
 	n.usersTurn.Lock()
 	defer n.usersTurn.Unlock()
+	n.setUsersLocked(u)
+}
+
+func (n *Node) setUsersLocked(u *configsvc.Users) {
 	n.bus.Server.SetUsers(u)
 	n.agreed.Store(u.Required)
 	if !n.upToDate && n.guard.Required && !u.Required {
@@ -149,8 +153,8 @@ func (n *Node) awaitUsers() (stop func()) {
 			}
 			n.usersTurn.Lock()
 			n.upToDate = true
+			n.setUsersLocked(n.config.Load().Users()) // read under the lock, or it could replace newer ones
 			n.usersTurn.Unlock()
-			n.usersChanged(n.config.Load().Users())
 			n.bus.Server.LetIn()
 			return
 		}

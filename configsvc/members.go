@@ -1,0 +1,123 @@
+package configsvc
+
+import (
+	"encoding/json"
+	"fmt"
+	"strings"
+
+	"github.com/tidwall/btree"
+
+	"github.com/quorate/quorate/api"
+)
+
+// members is the projection's part about users.
+type members struct {
+	userTables
+	auth    authChange
+	decided bool
+	covered covered
+	serial  uint64 // of the last table
+
+	// What has happened since table was called last.
+	changed bool
+	touched touched
+}
+
+// maxTouched bounds the names of a touched.
+const maxTouched = 1024
+
+// touched names the users that changes were about, unless they are many.
+type touched struct {
+	names []string
+	many  bool
+}
+
+func (t *touched) add(name string) {
+	if t.many = t.many || len(t.names) == maxTouched; !t.many {
+		t.names = append(t.names, name)
+	}
+}
+
+// apply is the projection's step for an event of a stream that is AboutUsers.
+func (m *members) apply(e api.Event) error {
+	var err error
+	name := strings.TrimPrefix(e.Stream, userStream)
+	switch e.Type {
+	case eventUserChanged:
+		var c userChange
+		err = json.Unmarshal(e.Data, &c)
+		m.replace(name, &User{Name: name, Version: e.Version, Keys: c.Keys, Tokens: c.Tokens, Certificates: c.Certificates, Grants: c.Grants, By: c.By, Updated: e.Time})
+	case eventUserDeleted:
+		m.replace(name, nil)
+	case eventAuthChanged:
+		m.decided = true
+		err = json.Unmarshal(e.Data, &m.auth)
+	default:
+		err = fmt.Errorf("the type %q is unknown: this node needs a newer version", e.Type)
+	}
+	if err != nil {
+		return fmt.Errorf("config event %d of %s: %w", e.Position, e.Stream, err)
+	}
+	m.versions.Set(e.Stream, e.Version)
+	m.changed = true
+	return nil
+}
+
+// replace sets the record of a user; nil removes it.
+func (m *members) replace(name string, user *User) {
+	before, now := &User{}, &User{}
+	if old := userIn(&m.names, name); old != nil {
+		before = old
+	}
+	if user == nil {
+		m.names.Delete(name)
+	} else {
+		now = user
+		m.names.Set(name, user)
+	}
+	reindex := func(table *btree.Map[string, *User], old, next []string) {
+		for _, proof := range old {
+			if userIn(table, proof) == before {
+				table.Delete(proof)
+			}
+		}
+		for _, proof := range next {
+			table.Set(proof, user)
+		}
+	}
+	reindex(&m.keys, before.Keys, now.Keys)
+	reindex(&m.tokens, before.Tokens, now.Tokens)
+	reindex(&m.certificates, before.Certificates, now.Certificates)
+	if before.canAdminister() {
+		m.admins--
+	}
+	if now.canAdminister() {
+		m.admins++
+	}
+	m.covered.regrant(name, before.Grants, now.Grants)
+	m.touched.add(name)
+}
+
+// follow is the projection's step for a change of a store's record.
+func (m *members) follow(e *entry, o *order) {
+	for _, pattern := range m.covered.follow(e, o) {
+		m.changed = true
+		for name := range m.covered.holders[pattern] {
+			if m.touched.add(name); m.touched.many {
+				break
+			}
+		}
+	}
+}
+
+// table returns the users as they are now.
+func (m *members) table(o *order) *Users {
+	m.covered.fill(o)
+	m.serial++
+	u := &Users{
+		Decided: m.decided, Required: m.auth.Required, NameUsers: !m.auth.Unnamed,
+		userTables: m.copy(), stores: *m.covered.stores.Copy(), serial: m.serial, touched: m.touched,
+	}
+	m.changed, m.touched = false, touched{}
+	return u
+}
