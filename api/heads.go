@@ -38,6 +38,7 @@ type Backlog struct {
 	Failing uint64    `json:"failing,omitempty"`
 	Pending bool      `json:"pending,omitempty"` // a fetch may get events
 	NextDue time.Time `json:"next_due,omitzero"` // of the first postponed event
+	View    bool      `json:"view,omitempty"`    // it is a view's, and delivers nothing
 	// Erasures is FollowerDone or FollowerOwing, or empty if it does not follow erasures.
 	Erasures string `json:"erasures,omitempty"`
 }

@@ -78,7 +78,7 @@ func (j *consumeJob) plan(st *tracked[consumed], now time.Time) time.Time {
 		return time.Time{}
 	case st.verify:
 		return now
-	case h.Backlog == nil, h.Backlog.Pending, j.Erasures && h.Backlog.Erasures != api.FollowerDone:
+	case h.Backlog == nil, h.Backlog.Pending, h.Backlog.View, j.Erasures && h.Backlog.Erasures != api.FollowerDone:
 	case due.IsZero() || due.After(now):
 		return due
 	}

@@ -30,7 +30,7 @@ func (s headSource) Row() (heads.Row, bool) {
 	for _, b := range g.Backlogs {
 		row.Backlogs = append(row.Backlogs, heads.Backlog{
 			Name: b.Name, Lag: g.Position - min(b.Floor, g.Position), Parked: b.Parked, Failing: b.Failing, NextDue: b.NextDue,
-			Pending: !b.View && (b.Floor < g.Position || b.Replayed), Follows: b.Follows, Owes: !b.OwedSince.IsZero(),
+			Pending: !b.View && (b.Floor < g.Position || b.Replayed), Follows: b.Follows, Owes: !b.OwedSince.IsZero(), View: b.View,
 		})
 	}
 	return row, err == nil
@@ -46,7 +46,7 @@ func (n *note) row() heads.Row {
 		rest, drained := n.Drained[b.Subscription]
 		row.Backlogs = append(row.Backlogs, heads.Backlog{
 			Name: b.Subscription, Lag: b.Lag, Parked: b.Parked, Failing: b.Failing, NextDue: rest.Until,
-			Pending: !b.View && !drained, Follows: b.Follows, Owes: b.OwedSince != 0,
+			Pending: !b.View && !drained, Follows: b.Follows, Owes: b.OwedSince != 0, View: b.View,
 		})
 	}
 	return row

@@ -35,9 +35,10 @@ type Backlog struct {
 	Pending bool   `json:"w,omitempty"` // a fetch may get events
 	Follows bool   `json:"e,omitempty"` // it follows erasures
 	Owes    bool   `json:"o,omitempty"` // it has not followed one
+	View    bool   `json:"v,omitempty"`
 }
 
-func (b *Backlog) idle() bool { return *b == Backlog{Name: b.Name, Follows: b.Follows} }
+func (b *Backlog) idle() bool { return *b == Backlog{Name: b.Name, Follows: b.Follows, View: b.View} }
 
 // beyond reports whether r is later than o.
 func (r *Row) beyond(o *Row) bool {
@@ -58,7 +59,7 @@ func (r *Row) Head(subscription string) api.Head {
 		return h
 	}
 	b := &r.Backlogs[i]
-	h.Backlog = &api.Backlog{Lag: b.Lag, Parked: b.Parked, Failing: b.Failing, Pending: b.Pending}
+	h.Backlog = &api.Backlog{Lag: b.Lag, Parked: b.Parked, Failing: b.Failing, Pending: b.Pending, View: b.View}
 	if b.NextDue != 0 {
 		h.Backlog.NextDue = time.UnixMicro(b.NextDue).UTC()
 	}

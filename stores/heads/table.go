@@ -4,6 +4,7 @@ import (
 	"context"
 	"iter"
 	"math/rand/v2"
+	"strconv"
 	"sync"
 	"time"
 
@@ -76,9 +77,7 @@ func (t *Table) share(list []Backlog) []Backlog {
 		if !list[i].idle() {
 			return list
 		}
-		if key = append(append(key, list[i].Name...), ' '); list[i].Follows {
-			key = append(key, ' ')
-		}
+		key = strconv.AppendBool(strconv.AppendBool(append(append(key, list[i].Name...), ' '), list[i].Follows), list[i].View)
 	}
 	if same, known := t.shared[string(key)]; known {
 		return same
