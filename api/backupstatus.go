@@ -13,6 +13,9 @@ type GoodBackup struct {
 	Time        time.Time `json:"time"` // when the store was in that state
 	Incarnation uint64    `json:"incarnation"`
 	Position    uint64    `json:"position"`
+	// Applied is as read.backup_keys has said it. With it, the backup does not age until the store
+	// changes. A node of 0.3.0 refuses the field.
+	Applied uint64 `json:"applied,omitempty"`
 }
 
 // BackupReportRequest tells the cluster of a store's backups. What is left out stays as it is.
@@ -40,19 +43,30 @@ type BackupStatus struct {
 	Store   string      `json:"store,omitempty"`
 	Last    *GoodBackup `json:"last,omitempty"` // of the store's present incarnation
 	EveryMS int64       `json:"every_ms,omitempty"`
-	// Since is from when on no backup has what was written: the time of Last, or the store's creation.
+	// Current says that the store has not changed since Last, as of a few seconds ago.
+	Current bool `json:"current,omitempty"`
+	// Since is from when on no backup has what was written: the store's first change after Last, or its
+	// creation. While it is Current, that is the time of the reply.
 	Since time.Time `json:"since,omitzero"`
 }
 
 // Every returns how often a backup is expected; 0: none is.
 func (s *BackupStatus) Every() time.Duration { return time.Duration(s.EveryMS) * time.Millisecond }
 
-// Intervals returns the age of the last backup as a multiple of Every; 0 if none is expected.
+// Age returns for how long the store has had changes that no backup has.
+func (s *BackupStatus) Age(now time.Time) time.Duration {
+	if s.Current {
+		return 0
+	}
+	return max(now.Sub(s.Since), 0)
+}
+
+// Intervals returns the Age as a multiple of Every; 0 if none is expected.
 func (s *BackupStatus) Intervals(now time.Time) float64 {
 	if s.EveryMS == 0 {
 		return 0
 	}
-	return float64(now.Sub(s.Since)) / float64(s.Every())
+	return float64(s.Age(now)) / float64(s.Every())
 }
 
 // BackupStatusResponse answers a report, and the question for the status.

@@ -194,7 +194,7 @@ func (j *backupJob) set(ctx context.Context) error {
 	if j.scavenged > keys.Applied {
 		return errSetOld
 	}
-	j.out.summary.Moment, j.out.summary.KeysAt = keys.Time, j.out.written
+	j.out.summary.Moment, j.out.summary.Applied, j.out.summary.KeysAt = keys.Time, keys.Applied, j.out.written
 	err = j.keys(ctx, keys)
 	switch {
 	case err == nil && j.out.summary.Keys != keys.Keys:

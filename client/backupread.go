@@ -33,6 +33,8 @@ type BackupFile struct {
 	// Moment is when the store was in this state, by the clock that stamps its events. Where an
 	// older release was at work, it is when the file was finished.
 	Moment time.Time `json:"moment"`
+	// Applied is that of the store's api.Head at that moment; 0 in a file of 0.3.0.
+	Applied uint64 `json:"applied,omitempty"`
 
 	file                *io.SectionReader
 	start, keysAt, stop int64 // of the compressed frames
@@ -104,6 +106,7 @@ func (f *BackupFile) readEnds() error {
 		}
 	}
 	f.Summary, f.Moment, f.last, f.keysAt = t.BackupSummary, cmp.Or(t.Moment, t.Time), t.Last, max(t.KeysAt, f.start)
+	f.Applied = t.Applied
 	return nil
 }
 

@@ -20,7 +20,8 @@ import (
 
 // backupList is the status of all stores that have one.
 type backupList struct {
-	turn sync.Mutex // held while a status changes
+	turn     sync.Mutex      // held while a status changes; guards reported
+	reported map[string]bool // stores that backupWatch has yet to look at
 
 	mu      sync.Mutex // guards what follows
 	list    []api.BackupStatus
@@ -52,11 +53,15 @@ func (s *Service) ReportBackup(ctx context.Context, store string, r api.BackupRe
 		if last.Time.After(now) { // it would keep the alert off
 			last.Time = now
 		}
-		if res.Last == nil || last.Time.After(res.Last.Time) || res.Last.Time.After(now) {
-			res.Last, res.Since = last, last.Time
+		if res.Last == nil || last.Time.After(res.Last.Time) || res.Last.Time.After(now) || last.Time.Equal(res.Last.Time) && last.Applied > res.Last.Applied {
+			res.Last, res.Since, res.Current = last, last.Time, last.Applied > 0
+			if s.backups.reported == nil {
+				s.backups.reported = make(map[string]bool)
+			}
+			s.backups.reported[store] = true
 		}
 	}
-	return res, s.putBackupStatus(store, api.BackupStatus{Last: res.Last, EveryMS: res.EveryMS})
+	return res, s.putBackupStatus(store, api.BackupStatus{Last: res.Last, EveryMS: res.EveryMS, Current: res.Current, Since: res.Since})
 }
 
 func (s *Service) putBackupStatus(store string, status api.BackupStatus) *api.Error {
@@ -128,9 +133,13 @@ func backupStatus(record *api.StoreRecord, noted []byte) (status api.BackupStatu
 		err = json.Unmarshal(noted, &status)
 	}
 	if status.Store = record.Store; status.Last != nil && status.Last.Incarnation == record.Incarnation {
-		status.Since = status.Last.Time
+		if status.Current {
+			status.Since = time.Now().UTC()
+		} else if status.Since.Before(status.Last.Time) { // Data of 0.3.0: it has no such time
+			status.Since = status.Last.Time
+		}
 	} else {
-		status.Last, status.Since = nil, record.Created
+		status.Last, status.Since, status.Current = nil, record.Created, false
 	}
 	return status, err
 }

@@ -185,7 +185,8 @@ func (b *Bus) Serve(backend Backend) error {
 	}
 	b.service.Store(service)
 	n.work.Go(b.submissions.run)
-	go n.turnActivity() // ends when the node closes
+	go n.turnActivity()                                    // ends when the node closes
+	go backend.Config.WatchBackups(n.polls, b.Heads.Known) // ends when the node stops
 	return n.hub.Serve(n.ctx, len(backend.Directory.Members()))
 }
 

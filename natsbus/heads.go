@@ -75,6 +75,12 @@ func (h *Heads) Gather(ctx context.Context) (_ *heads.Table, missing []string, _
 	return h.table, names(got.Missing), err
 }
 
+// Known is Gather for the node's own use. Nodes that keep no heads count as missing.
+func (h *Heads) Known(ctx context.Context) (*heads.Table, error) {
+	_, err := h.gatherer.Gather(ctx, false)
+	return h.table, err
+}
+
 func (h *Heads) gather(ctx context.Context, strict bool) (got heads.Gathered, _ *api.Error) {
 	if err := h.checkVersions(); err != nil {
 		return got, err

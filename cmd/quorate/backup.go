@@ -19,7 +19,7 @@ type backupCmd struct {
 	clientFlags
 	Store       string         `arg:"" optional:"" help:"The store."`
 	File        string         `arg:"" optional:"" help:"Where to; - for standard output. A file that is there is not replaced."`
-	Continue    string         `help:"Write what came since the backup in FILE to a new part beside it. Alone, behind --all DIR: for every store." placeholder:"FILE" alone:"-" env:"-"`
+	Continue    string         `help:"Write what came since the backup in FILE to a new part beside it. Alone, behind --all DIR: for every store that has changed." placeholder:"FILE" alone:"-" env:"-"`
 	All         string         `help:"Back up all stores into the folder. A run that was interrupted goes on." placeholder:"DIR" env:"-"`
 	Keep        *int           `help:"With --all: when a store has a new full backup, keep its newest N with their parts, and delete older ones." placeholder:"N" env:"-"`
 	ExpectEvery *time.Duration `help:"Have the cluster expect a good backup so often from now on, such as 24h, and raise an alert when it is late; 0 ends that." placeholder:"DURATION"`
@@ -43,17 +43,16 @@ func (c *backupCmd) Run(e *env) error {
 		fmt.Fprintf(e.stderr, "quorate: "+format+"\n", args...)
 	}}
 	reports := &backups.Reporter{Client: cl, Timeout: c.Timeout, Every: c.ExpectEvery}
-	err = c.write(e, w, func(store string, written *backups.Written, err error) {
+	tell := func(store string, written *backups.Written, err error) {
 		if show.end(); err != nil {
 			w.Warn("store %s: %v", store, err)
 		}
-		if written == nil {
-			reports.Report(e.ctx, store, nil)
-			return
+		if written != nil {
+			c.tell(e, written)
 		}
-		c.tell(e, written)
-		reports.Report(e.ctx, store, written.Backup)
-	})
+	}
+	report := func(store string, f *client.BackupFile) bool { return reports.Report(e.ctx, store, f) }
+	err = c.write(e, w, backups.Run{Dir: c.All, Continue: c.Continue != "", Every: c.ExpectEvery, Done: tell, Report: report})
 	show.end()
 	switch unnoted := reports.Err(); {
 	case err == nil && c.ExpectEvery != nil:
@@ -83,18 +82,21 @@ func (c *backupCmd) check() error {
 	return backups.Target{Path: c.File, Force: c.Force}.Check()
 }
 
-// write carries out the command's form, and calls done for each store.
-func (c *backupCmd) write(e *env, w *backups.Writer, done func(string, *backups.Written, error)) (err error) {
+// write carries out the command's form. Every form tells run of each store.
+func (c *backupCmd) write(e *env, w *backups.Writer, run backups.Run) (err error) {
 	var written *backups.Written
 	switch {
 	case c.All != "":
-		run := backups.Run{Dir: c.All, Continue: c.Continue != "", Done: done}
 		if c.Keep != nil {
 			run.Keep = *c.Keep
 		}
-		return w.All(e.ctx, run)
+		unchanged, err := w.All(e.ctx, run)
+		if unchanged > 0 && !c.Quiet {
+			fmt.Fprintf(e.stderr, "%s had no change since the last backup\n", shell.Count(unchanged, "store"))
+		}
+		return err
 	case c.File == "-":
-		return c.pipe(e, w, func() { done(c.Store, nil, nil) })
+		return c.pipe(e, w, func() { run.Done(c.Store, nil, nil); run.Report(c.Store, nil) })
 	case c.Continue != "":
 		written, err = w.Continue(e.ctx, c.Continue)
 	case c.File != "":
@@ -103,7 +105,8 @@ func (c *backupCmd) write(e *env, w *backups.Writer, done func(string, *backups.
 		return c.expect(e, w.Client)
 	}
 	if err == nil {
-		done(written.Store, written, nil)
+		run.Done(written.Store, written, nil)
+		run.Report(written.Store, written.Backup)
 	}
 	return err
 }
@@ -139,6 +142,9 @@ func backupStatus(s *api.BackupStatus) string {
 	last, expected := "none is known", "no alert"
 	if s.Last != nil {
 		last = fmt.Sprintf("%s, at position %d", rewind.Stamp(s.Last.Time.Truncate(time.Second)), s.Last.Position)
+	}
+	if s.Current {
+		last += ", and no change since"
 	}
 	if s.EveryMS > 0 {
 		expected = "expected every " + shell.Days(s.Every())

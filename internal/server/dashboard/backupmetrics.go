@@ -10,9 +10,9 @@ import (
 
 var (
 	descBackupsExpected = describe("stores_backup_expected", "Stores of the cluster of which backups are expected.")
-	descBackupOldest    = describe("stores_backup_oldest_seconds", "The highest age of a last good backup, among the stores of which backups are expected.")
+	descBackupOldest    = describe("stores_backup_oldest_seconds", "The highest such age among the stores of which backups are expected.")
 
-	descBackupAge   = describe("store_backup_age_seconds", "Age of the store's last good backup; of the store, if one is expected and there is none.", "store")
+	descBackupAge   = describe("store_backup_age_seconds", "For how long the store has had changes that no good backup has.", "store")
 	descBackupEvery = describe("store_backup_every_seconds", "How often a backup of the store is expected.", "store")
 )
 
@@ -21,16 +21,16 @@ func collectBackups(out sink, list []api.BackupStatus, now time.Time) {
 	var expected, oldest float64
 	for _, b := range list {
 		if b.EveryMS > 0 {
-			expected, oldest = expected+1, max(oldest, now.Sub(b.Since).Seconds())
+			expected, oldest = expected+1, max(oldest, b.Age(now).Seconds())
 		}
 	}
 	out.gauge(descBackupsExpected, expected)
 	out.gauge(descBackupOldest, oldest)
 	latest := func(a, b api.BackupStatus) int {
-		return cmp.Or(cmp.Compare(b.Intervals(now), a.Intervals(now)), a.Since.Compare(b.Since))
+		return cmp.Or(cmp.Compare(b.Intervals(now), a.Intervals(now)), cmp.Compare(b.Age(now), a.Age(now)))
 	}
 	for _, b := range worstFirst(slices.Clone(list), maxStores, latest) {
-		out.gauge(descBackupAge, max(0, now.Sub(b.Since).Seconds()), b.Store)
+		out.gauge(descBackupAge, b.Age(now).Seconds(), b.Store)
 		if b.EveryMS > 0 {
 			out.gauge(descBackupEvery, b.Every().Seconds(), b.Store)
 		}

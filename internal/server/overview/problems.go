@@ -346,7 +346,7 @@ func (s *Situation) backups(add adder, measured func(*Problem, float64)) {
 		}
 	}
 	if len(late) > 0 {
-		text := fmt.Sprintf("store %s has had no good backup since %s UTC, and one is expected every %s: look at the job that makes them, see docs/backup-schedule.md",
+		text := fmt.Sprintf("store %s has had no good backup of its changes since %s UTC, and one is expected every %s: look at the job that makes them, see docs/backup-schedule.md",
 			worst.Store, worst.Since.UTC().Format(time.DateTime), worst.Every())
 		measured(add(api.AlertBackup, "", late, text, ""), worst.Intervals(s.Now))
 	}

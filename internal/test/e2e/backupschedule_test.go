@@ -71,16 +71,31 @@ func TestAgeOfBackups(t *testing.T) {
 			return nil
 		})
 	}
-	for _, store := range []string{"never", "once", "often", "unused"} {
+	for _, store := range []string{"never", "once", "often", "unused", "idle"} {
 		c.CreateStore(cl, store)
 	}
 	sh.paste("quorate backup once once; quorate backup often often --expect-every 1s; quorate backup never - --expect-every 1s >/dev/null")
+	sh.paste("quorate append often s T 1")
 	was := lastBackup(t, cl, "often")
 	c.KillAll()
 	c.StartAll()
 	c.WaitReady()
 	cl = c.Client()
+	sh.paste("quorate append idle s T 1; quorate backup idle idle --expect-every 1s")
 	wantLate("never", "often")
+	testcluster.Eventually(t, "the backup of the idle store is old", func() error {
+		if age := time.Since(lastBackup(t, cl, "idle")); age < 5*time.Second { // more than its interval, and than two looks
+			return fmt.Errorf("it is %v old", age)
+		}
+		return nil
+	})
+	wantLate("never", "often")
+	sh.pasteSaying("quorate store info idle; quorate append idle s T 2", "no change since")
+	wantLate("idle", "never", "often")
+	if status, err := cl.BackupStatus(t.Context(), "idle", api.ReadOptions{}); err != nil || status.Since.Sub(status.Last.Time) < time.Second {
+		t.Errorf("it is late since its backup, and not since its change: %+v, %v", status, err)
+	}
+	sh.paste("quorate store delete idle")
 	if now := lastBackup(t, cl, "often"); was.IsZero() || !now.Equal(was) || !lastBackup(t, cl, "never").IsZero() {
 		t.Errorf("the last backup was at %v, and is at %v; or a pipe counts", was, now)
 	}
@@ -129,7 +144,7 @@ func TestRecipesForSchedules(t *testing.T) {
 		}
 	}
 	sh.paste("quorate append parcels p T 2\n" + recipe(t, page, "folder"))
-	sh.pasteSaying(`cd "$REMOTE/all/parcels"; ls; cat * | quorate restore copied -`, "part-0002")
+	sh.pasteSaying(`cd "$REMOTE/all/parcels"; ls; cat * | quorate restore copied -`, "part-0001")
 	wantStored(t, cl.Store("copied"), "p T 1", "p T 2")
 }
 

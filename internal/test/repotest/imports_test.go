@@ -42,7 +42,7 @@ var arrows = map[string]struct {
 	"stores/replica":            {[]string{"stores/scrub", "stores/fsm", "raftnode", "raftnode/wal", "api", "internal/base/timing"}, "joins group and state machine, and knows no other store; wal for the group's id"},
 	"stores/delivery":           {[]string{"stores/replica", "stores/fsm", "raftnode", "api", "internal/base/timing"}, "works on one open replica; raftnode for the type of a leadership"},
 	"stores":                    {[]string{"stores/delivery", "stores/heads", "stores/replica", "stores/scrub", "stores/fsm", "raftnode", "raftnode/wal", "api", "internal/base/timing"}, "opens and closes replicas; wal for the group's id, and for the log of a stopped node"},
-	"configsvc":                 {[]string{"stores", "stores/replica", "api", "raftnode"}, "a client of an ordinary store; raftnode for server ids and roles"},
+	"configsvc":                 {[]string{"stores", "stores/heads", "stores/replica", "api", "raftnode"}, "a client of an ordinary store; raftnode for server ids and roles"},
 	"internal/server/cluster":   {[]string{"configsvc", "raftnode", "api"}, "reaches peers through interfaces that natsbus provides"},
 	"internal/server/overview":  {[]string{"api"}, "learns of stores, nodes and leaderships through functions"},
 	"natsbus":                   {[]string{"natsbus/server", "natsbus/peer", "natsbus/route", "natsbus/form", "natsbus/hub", "natsbus/farewell", "stores", "stores/delivery", "stores/heads", "stores/replica", "configsvc", "internal/server/cluster", "internal/server/overview", "api", "raftnode", "internal/base/timing", "internal/base/activity", "internal/base/secrets"}, "joins its parts, of which none refers back; raftnode for the type of a leadership"},

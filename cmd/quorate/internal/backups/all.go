@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/client"
@@ -25,56 +26,82 @@ const (
 // Run is a backup of all stores into a folder.
 type Run struct {
 	Dir      string
-	Continue bool // a store gets a part, if it has a backup that can be continued
-	Keep     int  // full backups of a store; 0: all
-	// Done is told what has become of each store. Both may be set: old backups are deleted last.
+	Continue bool           // a store gets a part, if it has a backup that can be continued
+	Keep     int            // full backups of a store; 0: all
+	Every    *time.Duration // see Reporter
+	// Done is told what has become of each store that needs a file. Both may be set: old backups are
+	// deleted last.
 	Done func(store string, written *Written, err error)
+	// Report tells the cluster of the store's good backup, which may be nil, and reports whether that
+	// has worked.
+	Report func(store string, f *client.BackupFile) bool
 }
 
 // All backs up every store, whether or not others fail. After a run that was interrupted it begins
 // with the stores that were left. The others get a part, since that run may be long ago, or another
 // full backup if a stream was erased meanwhile.
-func (w *Writer) All(ctx context.Context, run Run) error {
+//
+// With Continue, it passes over the stores that have not changed, and returns their number.
+func (w *Writer) All(ctx context.Context, run Run) (unchanged int, _ error) {
 	stores, err := w.stores(ctx)
 	if err == nil {
 		err = makeFolder(run.Dir)
 	}
 	if err != nil {
-		return err
+		return 0, err
 	}
 	release, err := w.acquire(ctx, filepath.Join(run.Dir, lockFile), os.O_RDWR|os.O_CREATE)
 	if err != nil {
-		return err
+		return 0, err
 	}
 	defer release()
+	s, err := w.survey(ctx, run) // after the wait for the lock, which may have been long
+	if err != nil {
+		return 0, err
+	}
 	j, err := openJournal(run)
 	if err != nil {
-		return err
+		return 0, err
 	}
 	defer j.file.Close()
 	if len(j.done) > 0 {
 		w.Warn("going on with a run that was interrupted after %s", shell.Count(len(j.done), "store"))
 	}
 	failed := 0
-	for _, store := range j.leftFirst(stores) {
-		written, err := w.one(ctx, run, store, j)
-		if err != nil {
-			if lost := w.exists(ctx, store); errors.Is(lost, api.ErrConfigNotFound) { // deleted meanwhile
-				continue
-			} else if lost != nil { // every other store would take its time to fail, too
-				return lost
-			}
-			failed++
+	for _, record := range j.leftFirst(stores) {
+		store := record.Store
+		if s.settled(record) {
+			unchanged++
+			continue
 		}
-		run.Done(store, written, err)
+		good := s.current(ctx, record)
+		if good != nil {
+			unchanged++
+		} else {
+			written, err := w.one(ctx, run, store, j)
+			if err != nil {
+				if lost := w.exists(ctx, store); errors.Is(lost, api.ErrConfigNotFound) { // deleted meanwhile
+					continue
+				} else if lost != nil { // every other store would take its time to fail, too
+					return unchanged, lost
+				}
+				failed++
+			}
+			if run.Done(store, written, err); written != nil {
+				good = written.Backup
+			}
+		}
+		if run.Report(store, good) && good != nil {
+			s.note(record, good)
+		}
 	}
-	if err := j.end(); err != nil || failed == 0 {
-		return err
+	if err := errors.Join(j.end(), s.save()); err != nil || failed == 0 {
+		return unchanged, err
 	}
-	return fmt.Errorf("%d of %s failed", failed, shell.Count(len(stores), "store"))
+	return unchanged, fmt.Errorf("%d of %s failed", failed, shell.Count(len(stores), "store"))
 }
 
-func (w *Writer) stores(ctx context.Context) (names []string, err error) {
+func (w *Writer) stores(ctx context.Context) ([]api.StoreRecord, error) {
 	ctx, cancel := context.WithTimeout(ctx, w.Timeout)
 	defer cancel()
 	records, err := w.Client.Stores(ctx)
@@ -82,12 +109,11 @@ func (w *Writer) stores(ctx context.Context) (names []string, err error) {
 		if err := api.CheckStoreName(r.Store); err != nil { // it becomes part of a path
 			return nil, err
 		}
-		names = append(names, r.Store)
 	}
-	if err == nil && len(names) == 0 {
+	if err == nil && len(records) == 0 {
 		w.Warn("there is no store, or none that this user may see")
 	}
-	return names, err
+	return records, err
 }
 
 func (w *Writer) exists(ctx context.Context, store string) error {
@@ -201,10 +227,10 @@ func openJournal(run Run) (*journal, error) {
 	return j, err
 }
 
-func (j *journal) leftFirst(stores []string) []string {
-	byDone := make(map[bool][]string)
-	for _, store := range stores {
-		byDone[j.done[store]] = append(byDone[j.done[store]], store)
+func (j *journal) leftFirst(stores []api.StoreRecord) []*api.StoreRecord {
+	byDone := make(map[bool][]*api.StoreRecord)
+	for i, r := range stores {
+		byDone[j.done[r.Store]] = append(byDone[j.done[r.Store]], &stores[i])
 	}
 	return slices.Concat(byDone[false], byDone[true])
 }

@@ -36,10 +36,12 @@ type site struct {
 	Writer
 	t   *testing.T
 	dir string
+
+	reported []string // stores
 }
 
 func newSite(t *testing.T, stores ...string) *site {
-	return &site{Writer{Client: quoratetest.Start(t, quoratetest.WithStores(stores...)), Timeout: time.Minute, Warn: t.Logf}, t, t.TempDir()}
+	return &site{Writer{Client: quoratetest.Start(t, quoratetest.WithStores(stores...)), Timeout: time.Minute, Warn: t.Logf}, t, t.TempDir(), nil}
 }
 
 func noise(size int) []byte {
@@ -63,7 +65,11 @@ func (s *site) all(ctx context.Context, run Run) (all []*Written, err error) {
 			all = append(all, w)
 		}
 	}
-	err = s.All(ctx, run)
+	run.Report = func(store string, _ *client.BackupFile) bool {
+		s.reported = append(s.reported, store)
+		return true
+	}
+	_, err = s.All(ctx, run)
 	return all, err
 }
 
@@ -269,6 +275,7 @@ func TestKeep(t *testing.T) {
 	var last []*Written
 	for i := range 4 {
 		last = must(s.all(ctx, Run{}))
+		s.add("a", 1, 1)
 		files := []string{last[0].File, must(s.all(ctx, Run{Continue: true}))[0].File}
 		if i == 1 || i == 2 {
 			goes = append(goes, files...)
@@ -298,6 +305,46 @@ func TestKeep(t *testing.T) {
 		t.Errorf("there are\n%q, want\n%q; deleted %q", got, want, written[0].Deleted)
 	}
 	must(s.open(last[0].File))
+}
+
+func TestContinuePassesOverWhatHasNotChanged(t *testing.T) {
+	s, ctx := newSite(t, "a", "b", "empty"), t.Context()
+	s.add("a", 1, 1)
+	s.add("b", 1, 1)
+	first := must(s.all(ctx, Run{}))
+	for _, step := range []struct {
+		what              string
+		do                func()
+		every             time.Duration
+		written, reported string
+	}{
+		{"nothing", func() {}, 0, "", ""},
+		{"an event", func() { s.add("b", 1, 1) }, 0, "b 1", "b"},
+		{"a snapshot", func() { must(s.Client.Store("a").PutSnapshot(ctx, "x", api.SnapshotPutRequest{Data: []byte("1")})) }, 0, "a 1", "a"},
+		{"options", func() {
+			must(s.Client.CreateStore(ctx, "a", api.ConfigPutRequest{Options: &api.StoreOptions{Description: "paid"}}))
+		}, 0, "a 2", "a"},
+		{"a damaged index", func() { check(os.WriteFile(filepath.Join(s.dir, indexFile), []byte("{"), 0o600)) }, 0, "", "a b empty"},
+		{"another interval", func() {}, time.Hour, "", "a b empty"},
+		{"the same interval", func() {}, time.Hour, "", ""},
+		{"a lost full backup", func() { check(os.Remove(first[1].File)) }, 0, "b 0", "b"},
+		{"a new store of the name", func() {
+			must(s.Client.DeleteStore(ctx, "empty", api.ConfigDeleteRequest{}))
+			must(s.Client.CreateStore(ctx, "empty", api.ConfigPutRequest{}))
+		}, 0, "empty 0", "empty"},
+	} {
+		step.do()
+		run, written := Run{Continue: true}, []string{}
+		if s.reported = nil; step.every > 0 {
+			run.Every = &step.every
+		}
+		for _, w := range must(s.all(ctx, run)) {
+			written = append(written, w.Store, fmt.Sprint(w.Part))
+		}
+		if got := strings.Join(written, " "); got != step.written || strings.Join(s.reported, " ") != step.reported {
+			t.Errorf("after %s: %q is written and %q reported, want %q and %q", step.what, got, s.reported, step.written, step.reported)
+		}
+	}
 }
 
 func TestInFolder(t *testing.T) {

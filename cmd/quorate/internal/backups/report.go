@@ -2,6 +2,7 @@ package backups
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
@@ -22,15 +23,16 @@ type Reporter struct {
 // maxSilent bounds the time that reports take from backups, when the cluster does not answer them.
 const maxSilent = 3
 
-// Report tells of a backup that was read whole. Without one, only Every is told.
-func (r *Reporter) Report(ctx context.Context, store string, f *client.BackupFile) {
+// Report tells of a backup that was read whole. Without one, only Every is told. It reports whether
+// the cluster has noted all of it.
+func (r *Reporter) Report(ctx context.Context, store string, f *client.BackupFile) bool {
 	if f == nil && r.Every == nil || r.silent >= maxSilent {
-		return
+		return false
 	}
 	var q api.BackupReportRequest
 	if f != nil {
 		q.Cluster = f.Header.Cluster
-		q.Last = &api.GoodBackup{Time: f.Moment, Incarnation: f.Header.Incarnation, Position: f.Summary.Position}
+		q.Last = &api.GoodBackup{Time: f.Moment, Incarnation: f.Header.Incarnation, Position: f.Summary.Position, Applied: f.Applied}
 	}
 	if r.Every != nil {
 		ms := r.Every.Milliseconds()
@@ -39,12 +41,18 @@ func (r *Reporter) Report(ctx context.Context, store string, f *client.BackupFil
 	ctx, cancel := context.WithTimeout(ctx, r.Timeout)
 	defer cancel()
 	_, err := r.Client.ReportBackup(ctx, store, q)
+	whole := err == nil
+	if errors.Is(err, api.ErrBadRequest) && f != nil && f.Applied > 0 { // Compat 0.3.0: its nodes refuse the field
+		q.Last.Applied = 0
+		_, err = r.Client.ReportBackup(ctx, store, q)
+	}
 	if r.silent++; ctx.Err() == nil {
 		r.silent = 0
 	}
 	if r.err == nil && err != nil {
 		r.err = fmt.Errorf("the cluster has not noted the backup of %s: %w", store, err)
 	}
+	return whole
 }
 
 // Err returns why the first report has failed that did.

@@ -1,0 +1,127 @@
+package backups
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"os"
+	"path/filepath"
+	"time"
+
+	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/client"
+	"github.com/quorate/quorate/internal/base/disk"
+)
+
+// indexFile says, in the folder for all stores, how far each store's newest backup is. It only saves
+// opening the files: without it, they say the same.
+const indexFile = ".quorate-index"
+
+// index is the indexFile.
+type index struct {
+	Cluster string             `json:"cluster"`
+	Stores  map[string]indexed `json:"stores"`
+}
+
+// indexed is a backup of which the cluster was told.
+type indexed struct {
+	Incarnation uint64 `json:"incarnation"`
+	Applied     uint64 `json:"applied"`
+	Version     uint64 `json:"version"`            // of the store's record, whose options a backup has too
+	Folder      int64  `json:"folder"`             // when a file last came into the store's folder or left it, in Unix nanoseconds
+	EveryMS     int64  `json:"every_ms,omitempty"` // as the cluster was told; -1: it was told none
+}
+
+// survey finds the stores that have not changed since their newest backups.
+type survey struct {
+	run       Run
+	heads     map[string]api.Head // nil: the cluster cannot say
+	old, next index
+}
+
+func (w *Writer) survey(ctx context.Context, run Run) (*survey, error) {
+	ctx, cancel := context.WithTimeout(ctx, w.Timeout)
+	defer cancel()
+	s := &survey{run: run, next: index{Stores: map[string]indexed{}}}
+	heads, err := w.Client.Across("*").Heads(ctx)
+	if errors.Is(err, api.ErrFeature) { // Compat 0.3.0: every store gets a file
+		return s, nil
+	} else if err != nil {
+		return nil, err
+	}
+	who, err := w.Client.Whoami(ctx)
+	if err != nil {
+		return nil, err
+	}
+	s.heads, s.next.Cluster = heads, who.Cluster
+	if raw, err := os.ReadFile(filepath.Join(run.Dir, indexFile)); err != nil || json.Unmarshal(raw, &s.old) != nil || s.old.Cluster != who.Cluster {
+		s.old = index{}
+	}
+	return s, nil
+}
+
+// settled reports whether there is nothing to do for the store, without opening a file.
+func (s *survey) settled(r *api.StoreRecord) bool {
+	was := s.old.Stores[r.Store]
+	switch {
+	case !s.isAt(r.Store, was.Incarnation, was.Applied), was.Version != r.Version, was.Folder != s.touched(r.Store):
+		return false
+	case s.run.Every != nil && was.EveryMS != everyMS(s.run.Every):
+		return false
+	}
+	s.next.Stores[r.Store] = was
+	return true
+}
+
+func (s *survey) isAt(store string, incarnation, applied uint64) bool {
+	h := s.heads[store]
+	return s.run.Continue && !h.Unsure && h.Incarnation == incarnation && h.Applied == applied && applied > 0
+}
+
+// current returns the last file of the store's newest backup, if the store has not changed since.
+func (s *survey) current(ctx context.Context, record *api.StoreRecord) *client.BackupFile {
+	store := record.Store
+	fulls, _ := fullsIn(filepath.Join(s.run.Dir, store))
+	if len(fulls) == 0 || s.heads == nil || !s.run.Continue {
+		return nil
+	}
+	var r Reader
+	defer r.Close()
+	chain, err := r.Named(ctx, fulls[0])
+	if err != nil { // the next file's writer reports it
+		return nil
+	}
+	last := chain.Last()
+	if h := &last.Header; h.Store != store || h.Cluster != s.next.Cluster || h.Options != record.Options || !s.isAt(store, h.Incarnation, last.Applied) || chain.Check(len(chain)) != nil {
+		return nil
+	}
+	return last
+}
+
+// note remembers a backup of which the cluster was told.
+func (s *survey) note(r *api.StoreRecord, f *client.BackupFile) {
+	s.next.Stores[r.Store] = indexed{f.Header.Incarnation, f.Applied, r.Version, s.touched(r.Store), everyMS(s.run.Every)}
+}
+
+func (s *survey) touched(store string) int64 {
+	info, err := os.Stat(filepath.Join(s.run.Dir, store))
+	if err != nil {
+		return -1
+	}
+	return info.ModTime().UnixNano()
+}
+
+func everyMS(every *time.Duration) int64 {
+	if every == nil {
+		return -1
+	}
+	return every.Milliseconds()
+}
+
+// save writes the index for the next run.
+func (s *survey) save() error {
+	if s.heads == nil {
+		return nil
+	}
+	return disk.WriteJSON(filepath.Join(s.run.Dir, indexFile), &s.next)
+}
