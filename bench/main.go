@@ -121,6 +121,7 @@ func run(ctx context.Context, c config) error {
 	case c.onlySleeping:
 		b.cycle(ctx, b.most)
 		b.sleeping(ctx, b.most)
+		b.across(ctx, b.most)
 	case c.quick:
 		fmt.Println("\nleft out by -quick: 16 and 256 clients, a service of 1, 16 and 64 callers, 4 KiB, what users cost, a view, a feed, many stores (idle cost, failover, restart), a big store")
 	default:
@@ -131,6 +132,7 @@ func run(ctx context.Context, c config) error {
 		b.many(ctx, b.stores)
 		b.cycle(ctx, b.most)
 		b.sleeping(ctx, b.most)
+		b.across(ctx, b.most)
 		b.big(ctx)
 	}
 	if ctx.Err() != nil {

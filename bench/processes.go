@@ -138,6 +138,7 @@ func (p *processes) cores(ctx context.Context, while time.Duration) float64 {
 // Kinds of memory, as Linux names them.
 const (
 	resident  = "VmRSS:"
+	highest   = "VmHWM:"   // resident, since the process began
 	anonymous = "RssAnon:" // resident, without pages of files
 )
 

@@ -133,7 +133,7 @@ func (r *sleepRun) makeTenants(ctx context.Context) error {
 	for from, tenth := 0, (r.stores+9)/10; from < r.stores; from += tenth {
 		n, began := min(tenth, r.stores-from), time.Now()
 		err := all(n, b.makers, func(i int) error {
-			return eventually(ctx, "the store is made", func() error { return q.tenant(ctx, from+i) }, func(err error) bool {
+			return eventually(ctx, "the store is made", func() error { return q.tenant(ctx, from+i, "{}") }, func(err error) bool {
 				if retries.Add(1) <= 3 {
 					b.progress("%s: store b%d is tried again: %v", q.name(), from+i, err)
 				}
@@ -259,7 +259,7 @@ func (r *sleepRun) makeMore(ctx context.Context) error {
 }
 
 // tenant makes a store with events and a subscription. It may be repeated.
-func (q *quorate) tenant(ctx context.Context, n int) error {
+func (q *quorate) tenant(ctx context.Context, n int, subscription string) error {
 	ctx, cancel := context.WithTimeout(ctx, 20*time.Second)
 	defer cancel()
 	if err := q.store(ctx, n); err != nil {
@@ -269,7 +269,7 @@ func (q *quorate) tenant(ctx context.Context, n int) error {
 	if err := ask(ctx, q.admin, fmt.Sprintf("es.b%d.write.append.w0", n), fmt.Appendf(nil, events, payloadOf(256)), nil); err != nil {
 		return fmt.Errorf("append: %w", err)
 	}
-	if err := ask(ctx, q.admin, fmt.Sprintf("es.b%d.write.subscription.create.mail", n), nil, nil); err != nil {
+	if err := ask(ctx, q.admin, fmt.Sprintf("es.b%d.write.subscription.create.mail", n), []byte(subscription), nil); err != nil {
 		return fmt.Errorf("make its subscription: %w", err)
 	}
 	return nil

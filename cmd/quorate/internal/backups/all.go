@@ -87,11 +87,12 @@ func (w *Writer) All(ctx context.Context, run Run) (unchanged int, _ error) {
 				}
 				failed++
 			}
-			if run.Done(store, written, err); written != nil {
-				good = written.Backup
-			}
+			run.Done(store, written, err)
+			good = written
 		}
-		if run.Report(store, good) && good != nil {
+		if good == nil {
+			run.Report(store, nil)
+		} else if run.Report(store, good.Backup) {
 			s.note(record, good)
 		}
 	}

@@ -4,12 +4,13 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
+	"hash/fnv"
 	"os"
 	"path/filepath"
 	"time"
 
 	"github.com/quorate/quorate/api"
-	"github.com/quorate/quorate/client"
 	"github.com/quorate/quorate/internal/base/disk"
 )
 
@@ -28,7 +29,8 @@ type indexed struct {
 	Incarnation uint64 `json:"incarnation"`
 	Applied     uint64 `json:"applied"`
 	Version     uint64 `json:"version"`            // of the store's record, whose options a backup has too
-	Folder      int64  `json:"folder"`             // when a file last came into the store's folder or left it, in Unix nanoseconds
+	File        string `json:"file"`               // the name of the last one
+	Stamp       uint64 `json:"stamp"`              // see survey.stamp
 	EveryMS     int64  `json:"every_ms,omitempty"` // as the cluster was told; -1: it was told none
 }
 
@@ -64,7 +66,7 @@ func (w *Writer) survey(ctx context.Context, run Run) (*survey, error) {
 func (s *survey) settled(r *api.StoreRecord) bool {
 	was := s.old.Stores[r.Store]
 	switch {
-	case !s.isAt(r.Store, was.Incarnation, was.Applied), was.Version != r.Version, was.Folder != s.touched(r.Store):
+	case !s.isAt(r.Store, was.Incarnation, was.Applied), was.Version != r.Version, was.Stamp != s.stamp(r.Store, was.File):
 		return false
 	case s.run.Every != nil && was.EveryMS != everyMS(s.run.Every):
 		return false
@@ -79,7 +81,7 @@ func (s *survey) isAt(store string, incarnation, applied uint64) bool {
 }
 
 // current returns the last file of the store's newest backup, if the store has not changed since.
-func (s *survey) current(ctx context.Context, record *api.StoreRecord) *client.BackupFile {
+func (s *survey) current(ctx context.Context, record *api.StoreRecord) *Written {
 	store := record.Store
 	fulls, _ := fullsIn(filepath.Join(s.run.Dir, store))
 	if len(fulls) == 0 || s.heads == nil || !s.run.Continue {
@@ -95,20 +97,30 @@ func (s *survey) current(ctx context.Context, record *api.StoreRecord) *client.B
 	if h := &last.Header; h.Store != store || h.Cluster != s.next.Cluster || h.Options != record.Options || !s.isAt(store, h.Incarnation, last.Applied) || chain.Check(len(chain)) != nil {
 		return nil
 	}
-	return last
+	return &Written{File: last.Name, Backup: last}
 }
 
 // note remembers a backup of which the cluster was told.
-func (s *survey) note(r *api.StoreRecord, f *client.BackupFile) {
-	s.next.Stores[r.Store] = indexed{f.Header.Incarnation, f.Applied, r.Version, s.touched(r.Store), everyMS(s.run.Every)}
+func (s *survey) note(r *api.StoreRecord, last *Written) {
+	file := filepath.Base(last.File)
+	s.next.Stores[r.Store] = indexed{last.Backup.Header.Incarnation, last.Backup.Applied, r.Version, file, s.stamp(r.Store, file), everyMS(s.run.Every)}
 }
 
-func (s *survey) touched(store string) int64 {
-	info, err := os.Stat(filepath.Join(s.run.Dir, store))
-	if err != nil {
-		return -1
+// stamp changes when a file comes into the store's folder or leaves it, and when one of the backup
+// that ends with the last file is written to.
+func (s *survey) stamp(store, last string) uint64 {
+	dir, hash := filepath.Join(s.run.Dir, store), fnv.New64a()
+	full, parts := splitName(filepath.Join(dir, last))
+	paths := []string{dir, full}
+	for part := range min(parts, MaxParts) {
+		paths = append(paths, partName(full, part+1))
 	}
-	return info.ModTime().UnixNano()
+	for _, path := range paths {
+		if info, err := os.Stat(path); err == nil {
+			fmt.Fprint(hash, info.Size(), info.ModTime().UnixNano(), ";")
+		}
+	}
+	return hash.Sum64()
 }
 
 func everyMS(every *time.Duration) int64 {
