@@ -10,7 +10,8 @@
 // A [Client] creates and lists stores. A [Store] appends, reads, follows and keeps snapshots. A
 // [Subscription] shares events among several programs and remembers which are done. Three helpers
 // build on them: [Aggregates] for a state that is made of one stream, [Decide] for decisions
-// that depend on events of any stream, and [View] for read models.
+// that depend on events of any stream, and [View] for read models. [Across] is a handle on all
+// stores of a pattern, for [Subscriptions] and [Views].
 //
 // A call tries again until it has a definite answer or its context is done: through changes of
 // leader, nodes that die, and lost connections. So give it a context that ends.

@@ -1,0 +1,77 @@
+package e2e
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/quorate/quorate/internal/test/testcluster"
+)
+
+// TestTheTenantsPage follows docs/tenants.md, with its program.
+func TestTheTenantsPage(t *testing.T) {
+	const page, build = "tenants.md", "go build -o tenants ./examples/tenants\n"
+	program := filepath.Join(t.TempDir(), "tenants")
+	if out, err := testcluster.GoBuild("-o", program, "github.com/quorate/quorate/examples/tenants").CombinedOutput(); err != nil {
+		t.Fatalf("%v\n%s", err, out)
+	}
+	t.Parallel()
+	s := newViewShop(t, testcluster.Start(t, 3), testcluster.StartPostgres(t), "payroll")
+	source, err := os.ReadFile("../../../examples/tenants/main.go")
+	if s.must(err); strings.Count(string(source), "\n") >= 150 {
+		t.Error("the program is meant to have less than 150 lines")
+	}
+	sh := newReaderShell(t, "NATS_URL="+s.c.Nodes[0].URL(), "QUORATE_DATABASE="+s.url)
+	s.must(os.Symlink(program, filepath.Join(sh.dir, "tenants")))
+	sql := regexp.MustCompile("(?s)```sql\n(.*?)```").FindStringSubmatch(manualPage(t, page))[1]
+	s.must(os.WriteFile(filepath.Join(sh.dir, "billing.sql"), []byte(sql), 0o600))
+	leaveRunning := func(name string) {
+		script := fmt.Sprintf("{\n%s} >%s.log 2>&1", recipe(t, page, name), name)
+		background(t, func(ctx context.Context) { sh.command(ctx, script).Run() })
+	}
+	logs := func(name, text string) {
+		t.Helper()
+		testcluster.Eventually(t, name+" says "+text, func() error {
+			if log, _ := os.ReadFile(filepath.Join(sh.dir, name+".log")); !strings.Contains(string(log), text) {
+				return fmt.Errorf("it says:\n%s", log)
+			}
+			return nil
+		})
+	}
+	billed := func(want string) {
+		t.Helper()
+		testcluster.Eventually(t, "the table", func() error {
+			if got, err := s.try("select store, sum(events) from billing group by 1 order by 1"); got != want {
+				return fmt.Errorf("it has %q, want %q: %v", got, want, err)
+			}
+			return nil
+		})
+	}
+
+	signUp, builds := strings.CutPrefix(recipe(t, page, "signup"), build)
+	if !builds {
+		t.Fatal("the page does not begin with " + build)
+	}
+	sh.pasteSaying(signUp+recipe(t, page, "limits"), "tenant-acme has signed up", "tenant-bolt has signed up")
+	sh.pasteSaying("./tenants -creds signup.creds signup acme; quorate store info tenant-acme --json", "50000000000")
+	sh.pasteSaying("! quorate --creds signup.creds store delete payroll", "may not")
+	leaveRunning("react")
+	logs("react", "tenant-acme is at the end of its trial")
+	logs("react", "tenant-bolt is at the end of its trial")
+	wantStored(t, s.cl.Store("tenant-acme"), "account SignedUp ", "account TrialEnded ")
+	sh.pasteSaying(recipe(t, page, "usage")+"cat usage.csv", "tenant-acme,2,", "tenant-bolt,2,")
+	leaveRunning("billing")
+	billed("tenant-acme|2, tenant-bolt|2")
+	sh.paste("./tenants -creds signup.creds signup cato")
+	billed("tenant-acme|2, tenant-bolt|2, tenant-cato|2")
+
+	sh.pasteSaying(recipe(t, page, "leave"), "tenant-bolt is gone from every node", "billing, trials")
+	logs("react", "tenant-bolt has left")
+	if s.has("select count(*) from billing where store = 'tenant-bolt'", "0"); t.Failed() {
+		t.Log(sh.paste("cat *.log"))
+	}
+}
