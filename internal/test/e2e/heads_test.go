@@ -135,8 +135,8 @@ func TestHeads(t *testing.T) {
 		s.Nodes[2].Kill()
 		testcluster.Eventually(t, "a node that is alone says so", func() error {
 			var res api.HeadsResponse
-			if call(s.Nodes[0].Connect(), "es.cluster.read.heads", fmt.Sprintf(`{"stores":"t-*","after":%q,"wait_ms":100}`, r.ask.After), &res); !errors.Is(res.Error, api.ErrNotReady) {
-				return fmt.Errorf("it answers %+v", res)
+			if err := call(s.Nodes[0].Connect(), "es.cluster.read.heads", fmt.Sprintf(`{"stores":"t-*","after":%q,"wait_ms":100}`, r.ask.After), &res); !errors.Is(err, api.ErrNotReady) {
+				return fmt.Errorf("it answers %+v, %v", res, err)
 			}
 			return nil
 		})
@@ -156,9 +156,8 @@ func TestHeadsOfAUser(t *testing.T) {
 			`{"stores":"a.*"}`: api.ErrBadName, `{"limit":10001}`: api.ErrBadRequest, `{"wait_ms":-1}`: api.ErrBadRequest,
 			`{"after":7}`: api.ErrBadRequest, `{"subscription":"a b"}`: api.ErrBadName,
 		} {
-			var res api.HeadsResponse
-			if call(r.cl.Conn(), "es.cluster.read.heads", payload, &res); !errors.Is(res.Error, want) {
-				t.Errorf("%s: %+v", payload, res)
+			if err := call(r.cl.Conn(), "es.cluster.read.heads", payload, new(api.HeadsResponse)); !errors.Is(err, want) {
+				t.Errorf("%s: %v", payload, err)
 			}
 		}
 		for _, after := range []string{"nonsense", "1:ffffffffffffffff:n1", r.ask.After[:strings.IndexByte(r.ask.After, ':')] + ":ffffff:n1"} {
