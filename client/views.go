@@ -29,7 +29,7 @@ type Views struct {
 	Load func(ctx context.Context) (map[string]Progress, error)
 	// Apply changes the model by the batch's events, and keeps the checkpoint To for the batch's
 	// store, both or neither. If the checkpoint that is kept is not From, it returns
-	// ErrCheckpointMoved.
+	// ErrCheckpointMoved. If it keeps only the first events, it returns a *PartlyApplied.
 	Apply func(ctx context.Context, b StoreBatch) error
 	// ApplyAll is Apply for batches of several stores, all or none, which saves commits. After an error,
 	// each is given to Apply. Nil: all are.
@@ -78,6 +78,16 @@ type StoreBatch struct {
 // were told: another process has moved it, or a commit has succeeded that seemed to fail. All
 // checkpoints are then loaded again.
 var ErrCheckpointMoved = errors.New("the checkpoint that is kept is another one")
+
+// PartlyApplied is for the Apply of [Views] to return when it has kept the events before one that
+// fails. The store is stuck at the checkpoint To.
+type PartlyApplied struct {
+	To  Checkpoint
+	Err error
+}
+
+func (p *PartlyApplied) Error() string { return p.Err.Error() }
+func (p *PartlyApplied) Unwrap() error { return p.Err }
 
 // Run applies what the stores have, and then what comes. It continues through changes of leader and
 // lost connections.

@@ -22,6 +22,13 @@ type viewed struct {
 	told     *viewsTold // nil: the store was told nothing yet
 }
 
+func (s *viewed) moveTo(to Checkpoint) {
+	if to.Incarnation != s.Incarnation {
+		s.target, s.followed = 0, 0
+	}
+	s.Checkpoint = to
+}
+
 // headMark tells one head of a store from the next.
 type headMark struct {
 	incarnation, applied uint64
@@ -190,13 +197,13 @@ func (j *viewJob) applyPage(ctx context.Context, v *visit[viewed]) error {
 			if errors.Is(err, ErrCheckpointMoved) {
 				return err
 			}
+			if part, ok := errors.AsType[*PartlyApplied](err); ok {
+				j.t.change(func() { s.moveTo(part.To) })
+			}
 			return erasures.followStopped(ctx, to.Incarnation, err)
 		}
 		j.t.change(func() {
-			if to.Incarnation != at.Incarnation {
-				s.target, s.followed = 0, 0
-			}
-			s.Checkpoint = to
+			s.moveTo(to)
 			j.t.status.Events += uint64(len(page.Events))
 		})
 	}
