@@ -43,7 +43,7 @@ type Views struct {
 	// Nil: the model keeps what it has of a deleted store, and a new store of the name is stuck with
 	// ErrStoreRecreated.
 	Drop func(ctx context.Context, store string) error
-	// KeepsErased is as in View.
+	// KeepsErased is as in View. It is about streams, not about stores.
 	KeepsErased bool
 	// Name is as in View. A store is first told when it changes while Run follows it, or has erasures,
 	// so that building a model wakes no store. With Drop, the view also acknowledges erased stores.

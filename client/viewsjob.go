@@ -52,7 +52,7 @@ type viewJob struct {
 func newViewJob(v *Views, loaded map[string]Progress, reload context.CancelCauseFunc) *tracker[viewed] {
 	j := &viewJob{Views: v, reload: reload, kept: map[string]Progress{}}
 	j.t = newTracker(v.Stores, j, viewWorkers, v.OnStuck)
-	if j.t.subscription = v.Name; v.Drop != nil && !v.KeepsErased {
+	if j.t.subscription = v.Name; v.Drop != nil {
 		j.t.follower = v.Name
 	}
 	for store, p := range loaded {
