@@ -167,6 +167,9 @@ func (j *viewJob) advance(ctx context.Context, v *visit[viewed]) error {
 			j.t.change(func() { v.st.verify = true })
 			return j.drop(ctx, v)
 		}
+		if v.head.Erasures > 0 { // the model stays in use, and a restored store has its streams
+			return (&viewEraser{View: j.viewOf(ctx, v)}).followStopped(ctx, v.head.Incarnation, err)
+		}
 	}
 	return err
 }
