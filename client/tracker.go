@@ -19,6 +19,7 @@ const (
 	firstRetry    = 250 * time.Millisecond
 	longestRetry  = 30 * time.Second
 	mostDoublings = 8
+	heldGap       = 50 * time.Millisecond // between retries of the caller's own work, over all stores
 )
 
 // tracked is what a tracker knows of one store. The tracker's mu guards it.
@@ -242,6 +243,9 @@ func (t *tracker[S]) planLocked(st *tracked[S]) {
 	}
 	if st.stuck != nil {
 		at = st.stuck.last.Add(min(firstRetry<<min(max(st.stuck.tries-1, 0), mostDoublings), longestRetry))
+		if st.stuck.held && st.stuck.tries > 0 {
+			at = at.Add(time.Duration(len(t.stuck)-1) * heldGap)
+		}
 	}
 	t.turns.put(st, at, now)
 	if at.IsZero() && st.head.Dropped {
