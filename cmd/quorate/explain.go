@@ -108,7 +108,11 @@ func checkStore(ctx *kong.Context) error {
 	if name == "" || name == api.ConfigStore || name == api.ClusterStore { // the cluster says what those are
 		return nil
 	}
-	if err := api.CheckStoreName(name); err != nil {
+	check := api.CheckStoreName
+	if takesPattern(ctx) && api.IsPattern(name) {
+		check = api.CheckPattern
+	}
+	if err := check(name); err != nil {
 		return err
 	}
 	return nil

@@ -9,6 +9,7 @@
 //	dial.go         which cluster that is, and another node of it when the one that was named is dead
 //	session.go      the connection, from the first request to the last word about an error
 //	explain.go      errors of the cluster in the words of the command line
+//	unquoted.go     a pattern of stores that the shell has expanded
 //	completion.go   what a shell may complete
 //	output.go       standard output, which may be full, closed or a terminal
 //	hangup.go       what a closed terminal, and kill -HUP, do to a command
@@ -137,10 +138,14 @@ func run(e *env, args []string) int {
 		err = out.err
 	}
 	defer e.end(err)
-	if err != nil {
-		return report(e.stderr, e.explain(ctx, err))
+	if err == nil {
+		return exitDone
 	}
-	return exitDone
+	code = report(e.stderr, e.explain(ctx, err))
+	if advice := unquoted(ctx); advice != "" && (errors.Is(err, api.ErrBadName) || errors.Is(err, api.ErrStoreNotFound)) {
+		fmt.Fprintln(e.stderr, advice)
+	}
+	return code
 }
 
 func newParser(c *cli, options ...kong.Option) (*kong.Kong, error) {
@@ -191,6 +196,9 @@ func parse(parser *kong.Kong, args []string, exited *int) (ctx *kong.Context, co
 	fmt.Fprintf(parser.Stderr, "quorate: %s\n", blame(err))
 	var perr *kong.ParseError
 	if errors.As(err, &perr) && perr.Context != nil {
+		if advice := unquoted(perr.Context); advice != "" {
+			fmt.Fprintln(parser.Stderr, advice)
+		}
 		fmt.Fprintf(parser.Stderr, "Try: %s --help\n", perr.Context.Model.Name+commandPath(perr.Context))
 	}
 	return nil, exitUsage

@@ -18,9 +18,9 @@ import (
 )
 
 type viewCmd struct {
-	Run     viewRunCmd     `cmd:"" help:"Create the tables of a file of SQL, and keep them in step with a store. A second process stands by."`
+	Run     viewRunCmd     `cmd:"" help:"Create the tables of a file of SQL, and keep them in step with a store, or with all stores of a pattern. A second process stands by."`
 	Rebuild viewRebuildCmd `cmd:"" help:"Build the tables anew beside those in use, and replace these in one transaction."`
-	Status  viewStatusCmd  `cmd:"" help:"List the views of a store: position, lag, parked events, why one has stopped."`
+	Status  viewStatusCmd  `cmd:"" help:"List the views of a store or a pattern: position, lag, parked events, stuck stores, why one has stopped."`
 	Delete  viewDeleteCmd  `cmd:"" help:"Drop the tables of a view, and take it off the store's list of subscriptions."`
 }
 
@@ -33,7 +33,7 @@ type workerFlags struct {
 // viewFlags name a store and a database.
 type viewFlags struct {
 	clientFlags
-	Store    string `arg:""`
+	Store    string `arg:"" pattern:"" help:"A store, or a pattern in quotes, such as 'tenant-*'."`
 	Database string `required:"" secret:"" type:"name" help:"PostgreSQL, as postgres://user@host/database. PGPASSWORD and ~/.pgpass apply." placeholder:"URL"`
 }
 
@@ -57,7 +57,7 @@ type viewJobFlags struct {
 
 func (f *viewJobFlags) job(e *env) (j *sqlview.Job, err error) {
 	name := cmp.Or(f.Name, strings.TrimSuffix(filepath.Base(f.SQL), filepath.Ext(f.SQL)))
-	j = &sqlview.Job{Name: name, Schema: f.Schema, Park: f.OnError == "park", Report: !f.NoReport, Timeout: f.Timeout}
+	j = &sqlview.Job{Store: f.Store, Name: name, Schema: f.Schema, Park: f.OnError == "park", Report: !f.NoReport, Timeout: f.Timeout}
 	if j.File, err = sqlview.ReadFile(f.SQL); err != nil {
 		return nil, err
 	}
@@ -74,7 +74,7 @@ func (f *viewJobFlags) job(e *env) (j *sqlview.Job, err error) {
 	if err != nil {
 		return nil, err
 	}
-	j.Store = cl.Store(f.Store)
+	j.Client = cl
 	j.Monitor = &worker.Monitor{Kind: "view", Store: f.Store, Name: name, Log: f.logger(e).With("store", f.Store, "view", name)}
 	return j, nil
 }
@@ -92,13 +92,17 @@ func (c *viewRunCmd) Run(e *env) error {
 	return err
 }
 
-type viewRebuildCmd struct{ viewJobFlags }
+type viewRebuildCmd struct {
+	viewJobFlags
+	AllowStuck bool `help:"For a pattern: put the new tables into use although they lack events of stores that are stuck."`
+}
 
 func (c *viewRebuildCmd) Run(e *env) error {
 	j, err := c.job(e)
 	if err != nil {
 		return err
 	}
+	j.AllowStuck = c.AllowStuck
 	var built sqlview.Status
 	err = j.Monitor.Run(e.ctx, c.HTTP, func(ctx context.Context) (err error) {
 		built, err = j.Rebuild(ctx)
@@ -111,7 +115,11 @@ func (c *viewRebuildCmd) Run(e *env) error {
 		return err
 	}
 	return c.print(e, built, func(w *tabwriter.Writer) {
-		fmt.Fprintf(w, "view %s is rebuilt up to position %d, and its tables are in use\n", built.Name, built.Position)
+		reach := fmt.Sprint("up to position ", built.Position)
+		if api.IsPattern(c.Store) {
+			reach = "from " + shell.Count(built.Stores, "store")
+		}
+		fmt.Fprintf(w, "view %s is rebuilt %s, and its tables are in use\n", built.Name, reach)
 		showViewTroubles(w, built)
 	})
 }
@@ -124,33 +132,54 @@ func (c *viewStatusCmd) Run(e *env) error {
 		return err
 	}
 	return c.with(e, func(ctx context.Context, cl *client.Client) error {
-		list, err := db.Views(ctx, cl.Store(c.Store))
+		list, err := db.Views(ctx, cl, c.Store)
 		if err != nil {
 			return err
 		}
 		return c.print(e, list, func(w *tabwriter.Writer) {
-			fmt.Fprintln(w, "VIEW\tSTATE\tPOSITION\tLAG\tPARKED\tSCHEMA\tUPDATED")
+			heading, reach := "POSITION", func(s sqlview.Status) string { return fmt.Sprint(s.Position) }
+			if api.IsPattern(c.Store) {
+				heading, reach = "STORES\tSTUCK", func(s sqlview.Status) string { return fmt.Sprint(s.Stores, "\t", len(s.Stuck)) }
+			}
+			fmt.Fprintf(w, "VIEW\tSTATE\t%s\tLAG\tPARKED\tSCHEMA\tUPDATED\n", heading)
 			for _, s := range list {
-				if s.Rebuild {
-					s.Name += " (rebuild)"
-				}
-				fmt.Fprintf(w, "%s\t%s\t%d\t%d\t%d\t%s\t%s\n", s.Name, s.State, s.Position, s.Lag, s.Parked, shell.Cell(s.Schema), s.Updated.Format(time.DateTime))
+				fmt.Fprintf(w, "%s\t%s\t%s\t%d\t%d\t%s\t%s\n", viewTitle(s), s.State, reach(s), s.Lag, s.Parked, shell.Cell(s.Schema), s.Updated.Format(time.DateTime))
 			}
 			showViewTroubles(w, list...)
 		})
 	})
 }
 
+func viewTitle(s sqlview.Status) string {
+	if s.Rebuild {
+		return s.Name + " (rebuild)"
+	}
+	return s.Name
+}
+
+// mostStuckShown is how many stuck stores of a view the text names.
+const mostStuckShown = 20
+
 func showViewTroubles(w *tabwriter.Writer, list ...sqlview.Status) {
+	show := func(about, text string) {
+		fmt.Fprintf(w, "%s: ", about)
+		for line := range strings.SplitSeq(text, "\n") {
+			fmt.Fprintln(w, shell.Cell(line))
+		}
+	}
 	for _, s := range list {
+		s.Name = viewTitle(s)
 		if s.Parked > 0 {
 			fmt.Fprintf(w, "%s: %s parked; the table quorate.parked says why\n", s.Name, shell.Are(s.Parked, "event"))
 		}
 		if s.Error != "" {
-			fmt.Fprintf(w, "%s: ", s.Name)
-			for line := range strings.SplitSeq(s.Error, "\n") {
-				fmt.Fprintln(w, shell.Cell(line))
-			}
+			show(s.Name, s.Error)
+		}
+		for _, stuck := range s.Stuck[:min(len(s.Stuck), mostStuckShown)] {
+			show(fmt.Sprintf("%s: store %s is stuck since %s", s.Name, shell.Cell(stuck.Store), stuck.Since.Format(time.DateTime)), stuck.Reason)
+		}
+		if len(s.Stuck) > mostStuckShown {
+			show(s.Name, shell.Are(len(s.Stuck), "store")+" stuck; --json and the table quorate.stuck list all")
 		}
 	}
 }
@@ -173,13 +202,61 @@ func (c *viewDeleteCmd) Run(e *env) error {
 		if !deleted {
 			return fmt.Errorf("this database has no view %s of store %s; quorate view status lists those that it has", c.Name, c.Store)
 		}
-		if err := unlistView(ctx, cl.Store(c.Store).Subscription(c.Name)); err != nil {
-			return remarkf(err, "the tables are dropped; the store lists the view until: quorate subscription delete %s %s", c.Store, c.Name)
+		if err := c.unlist(e.ctx, cl); err != nil {
+			return err
 		}
 		return c.print(e, map[string]any{"store": c.Store, "view": c.Name, "deleted": true}, func(w *tabwriter.Writer) {
 			fmt.Fprintf(w, "view %s is deleted, with its tables\n", c.Name)
 		})
 	})
+}
+
+// unlist removes the view from the lists of its stores. Of a pattern, only those wake that list it.
+func (c *viewDeleteCmd) unlist(ctx context.Context, cl *client.Client) error {
+	stores := []string{c.Store}
+	if api.IsPattern(c.Store) {
+		var err error
+		if stores, err = c.listing(ctx, cl); err != nil {
+			return remarkf(err, "the tables are dropped; each store lists the view until: quorate subscription delete STORE %s", c.Name)
+		}
+	}
+	var first error
+	var left []string
+	for _, store := range stores {
+		asking, cancel := context.WithTimeout(ctx, c.Timeout)
+		err := unlistView(asking, cl.Store(store).Subscription(c.Name))
+		if cancel(); err != nil {
+			first, left = cmp.Or(first, err), append(left, store)
+		}
+	}
+	switch len(left) {
+	case 0:
+		return nil
+	case 1:
+		return remarkf(first, "the tables are dropped; the store lists the view until: quorate subscription delete %s %s", left[0], c.Name)
+	}
+	return remarkf(first, "the tables are dropped; %d stores list the view until: quorate subscription delete STORE %s; the first are %s",
+		len(left), c.Name, strings.Join(left[:min(len(left), mostStuckShown)], ", "))
+}
+
+// listing returns the stores of the pattern that have a subscription or a view of the name.
+func (c *viewDeleteCmd) listing(ctx context.Context, cl *client.Client) (stores []string, err error) {
+	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
+	defer cancel()
+	for r := (api.HeadsRequest{Stores: c.Store, Subscription: c.Name, Limit: api.MaxHeads}); ; {
+		page, err := cl.Heads(ctx, r)
+		if err != nil {
+			return nil, err
+		}
+		for _, h := range page.Heads {
+			if h.Backlog != nil && !h.Dropped {
+				stores = append(stores, h.Store)
+			}
+		}
+		if r.After = page.Next; page.End {
+			return stores, nil
+		}
+	}
 }
 
 // unlistView removes a view from its store's list. A subscription of that name stays.

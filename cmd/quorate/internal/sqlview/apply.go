@@ -4,7 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"time"
+	"iter"
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/client"
@@ -14,81 +14,89 @@ import (
 // table reads all of it, and PostgreSQL keeps it until the table is next analyzed.
 const replanAfter = 500
 
-// apply commits a batch. If an event is refused, it commits those before it, and tries that one
-// alone. The parts then grow again, so that many bad events cost no more than each by itself.
-func (s *session) apply(ctx context.Context, b client.Batch) error {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	defer func() { s.applied = time.Now() }()
-	for rest, size := b.Events, len(b.Events); s.record.checkpoint() != b.To; {
-		part, to := rest[:min(size, len(rest))], b.To
-		if len(part) < len(rest) {
-			to.Position = part[len(part)-1].Position
+// ledger keeps the checkpoints of a view.
+type ledger interface {
+	// commit moves the checkpoints over the batches and calls write, in one transaction.
+	commit(ctx context.Context, write func() error, batches ...client.StoreBatch) error
+	// parks is told of an event that was parked.
+	parks(store string, e api.Event, why error)
+}
+
+// refusedEvent is an event before which a store stops.
+type refusedEvent struct {
+	at  string
+	why error
+}
+
+func (r refusedEvent) Unwrap() error { return r.why }
+
+func (r refusedEvent) Error() string {
+	advice := "fix the cause and start it again; if you change the file, use quorate view rebuild"
+	if aboutEvent(r.why) {
+		advice = "fix the file and use quorate view rebuild, or set such events aside with --on-error park"
+	}
+	return fmt.Sprintf("stops before the event at %s\n  %v\n  %s", r.at, r.why, advice)
+}
+
+// apply commits a batch, at first size events of it, and returns the checkpoint that it has reached.
+// If an event is refused, it commits those before it, and tries that one alone. The parts then grow
+// again, so that many bad events cost no more than each by itself.
+func (s *session) apply(ctx context.Context, l ledger, b client.StoreBatch, size int) (client.Checkpoint, error) {
+	for b.From != b.To {
+		part := b
+		if size < len(b.Events) {
+			part.Events, part.To.Position = b.Events[:size], b.Events[size-1].Position
 		}
-		err := s.commit(ctx, part, to, func() error { return s.write(ctx, part) })
+		n := len(part.Events)
+		err := l.commit(ctx, func() error { return s.write(ctx, part) }, part)
 		switch {
 		case err == nil:
-			s.Monitor.Count(len(part), 0)
-			size = 2 * len(part)
-		case refusalIn(err) == nil || passes(err) || len(part) == 0:
-			return err
-		case len(part) > 1:
-			at := refused{index: len(part) / 2} // a deferred constraint does not say which
+			s.Monitor.Count(n, 0)
+			size = 2 * n
+		case refusalIn(err) == nil || passes(err) || n == 0:
+			return b.From, err
+		case n > 1:
+			at := refused{index: n / 2} // a deferred constraint does not say which
 			errors.As(err, &at)
 			size = max(at.index, 1)
 			continue
 		default:
-			if err := s.giveUp(ctx, part[0], to, err); err != nil {
-				return err
+			if err := s.giveUp(ctx, l, part, err); err != nil {
+				return b.From, err
 			}
 		}
-		rest = rest[len(part):]
+		b.From, b.Events = part.To, b.Events[n:]
 	}
-	return nil
+	return b.To, nil
 }
 
-// giveUp parks the event, or returns why the view stops before it.
-func (s *session) giveUp(ctx context.Context, e api.Event, to client.Checkpoint, why error) error {
+// giveUp parks the one event of the batch, or returns a refusedEvent.
+func (s *session) giveUp(ctx context.Context, l ledger, b client.StoreBatch, why error) error {
+	e := b.Events[0]
 	if !errors.As(why, new(refused)) {
 		why = inWords(why)
 	}
 	if !s.Park || !aboutEvent(why) {
-		advice := "fix the cause and start it again; if you change the file, use quorate view rebuild"
-		if aboutEvent(why) {
-			advice = "fix the file and use quorate view rebuild, or set such events aside with --on-error park"
-		}
-		return fmt.Errorf("view %s stops before the event at position %d (%s, stream %s, version %d)\n  %w\n  %s", s.Name, e.Position, e.Type, e.Stream, e.Version, why, advice)
+		return refusedEvent{fmt.Sprintf("position %d (%s, stream %s, version %d)", e.Position, e.Type, e.Stream, e.Version), why}
 	}
+	b.Events = nil
 	park := func(stream, typ, why string) error {
-		return s.commit(ctx, nil, to, func() error {
-			return s.db.exec(ctx, `insert into quorate.parked (view, position, stream, type, error) values ($1, $2, $3, $4, $5)`, s.record.ID, e.Position, stream, typ, why)
-		})
+		return l.commit(ctx, func() error {
+			return s.db.exec(ctx, `insert into quorate.parked (view, store, position, stream, type, error) values ($1, $2, $3, $4, $5, $6)`, s.record.ID, b.Store, e.Position, stream, typ, why)
+		}, b)
 	}
 	err := park(e.Stream, e.Type, why.Error())
 	if hasCode(err, "22P05") {
 		err = park(fmt.Sprintf("%x", api.StreamHash(e.Stream)), fmt.Sprintf("%+q", e.Type), "the event has a character that the database's encoding lacks")
 	}
 	if err == nil {
-		s.parked.Add(1)
 		s.Monitor.Count(0, 1)
-		s.Monitor.Log.Warn("event is parked in quorate.parked", "position", e.Position, "type", e.Type, "stream", e.Stream, "reason", why)
+		l.parks(b.Store, e, why)
 	}
 	return err
 }
 
-// commit moves the record over the events and calls write, in one transaction.
-func (s *session) commit(ctx context.Context, events []api.Event, to client.Checkpoint, write func() error) error {
-	next := *s.record
-	next.Incarnation, next.Position = to.Incarnation, to.Position
-	if n := len(events); n > 0 {
-		next.EventPosition, next.EventID = events[n-1].Position, events[n-1].ID
-	}
-	err := s.db.transact(ctx, func() error { return s.move(ctx, &next) }, write)
-	if err == nil {
-		*s.record = next
-	}
-	return err
-}
+const parkedWarning = "event is parked in quorate.parked"
 
 // move changes the record's row, if that is as this process knows it. It waits while a rebuild
 // replaces the tables.
@@ -107,11 +115,12 @@ func (s *session) move(ctx context.Context, next *record) error {
 
 // write runs the statements of the events, and checks what they have done besides writing rows.
 // A rebuild refuses what a view cannot keep exact. A view in use warns of it.
-func (s *session) write(ctx context.Context, events []api.Event) error {
-	if len(events) == 0 {
+func (s *session) write(ctx context.Context, batches ...client.StoreBatch) error {
+	events := countEvents(batches)
+	if events == 0 {
 		return nil
 	}
-	if s.planned += len(events); s.planned >= replanAfter {
+	if s.planned += events; s.planned >= replanAfter {
 		s.planned = 0
 		if err := s.db.exec(ctx, `discard plans`); err != nil {
 			return err
@@ -121,19 +130,39 @@ func (s *session) write(ctx context.Context, events []api.Event) error {
 	a.creates, a.old = s.File.creates, s.oldTables
 	if !s.record.Rebuilding {
 		a.inUse = true
-		return s.warnOf(a.check(ctx, func() error { return s.send(ctx, events) }))
+		return s.warnOf(a.check(ctx, func() error { return s.send(ctx, batches) }))
 	}
-	err := s.db.transact(ctx, func() error { return a.check(ctx, func() error { return s.send(ctx, events) }) })
+	err := s.db.transact(ctx, func() error { return a.check(ctx, func() error { return s.send(ctx, batches) }) })
 	if !errors.As(err, new(inexact)) {
 		return err
 	}
-	for i := range events { // once more, to find the line
-		if err := s.db.exec(ctx, setEvent.text, string(s.row(nil, &events[i]))); err != nil {
+	for store, e := range eventsOf(batches) { // once more, to find the line
+		if err := s.db.exec(ctx, setEvent.text, string(s.row(nil, store, e))); err != nil {
 			return err
 		}
-		if err := a.run(ctx, s.File, s.File.statementsOf(&events[i])); err != nil {
-			return fmt.Errorf("at the event at position %d: %w", events[i].Position, err)
+		if err := a.run(ctx, s.File, s.File.statementsOf(e)); err != nil {
+			return fmt.Errorf("in store %s, at the event at position %d: %w", store, e.Position, err)
 		}
 	}
 	return err
+}
+
+// eventsOf yields the events with their stores.
+func eventsOf(batches []client.StoreBatch) iter.Seq2[string, *api.Event] {
+	return func(yield func(string, *api.Event) bool) {
+		for _, b := range batches {
+			for i := range b.Events {
+				if !yield(b.Store, &b.Events[i]) {
+					return
+				}
+			}
+		}
+	}
+}
+
+func countEvents(batches []client.StoreBatch) (n int) {
+	for _, b := range batches {
+		n += len(b.Events)
+	}
+	return n
 }

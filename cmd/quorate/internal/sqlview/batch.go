@@ -8,6 +8,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/client"
 )
 
 // setEvent says what the row event is.
@@ -77,11 +78,11 @@ func (b *batch) run() error {
 }
 
 // row returns the argument of setEvent, in buffer.
-func (s *session) row(buffer []byte, e *api.Event) []byte {
-	buffer, changed := appendEvent(buffer[:0], s.Store.Name(), e)
-	if changed && e.Position > s.warnedOf {
-		s.warnedOf = e.Position
-		s.Monitor.Log.Warn("an event has a value that jsonb cannot hold, and the view gets a substitute; see docs/views.md", "position", e.Position)
+func (s *session) row(buffer []byte, store string, e *api.Event) []byte {
+	buffer, changed := appendEvent(buffer[:0], store, e)
+	if changed && e.Position > s.warnedOf[store] && len(s.warnedOf) < mostWarnings {
+		s.warnedOf[store] = e.Position
+		s.Monitor.Log.Warn("an event has a value that jsonb cannot hold, and the view gets a substitute; see docs/views.md", "position", e.Position, "of", store)
 	}
 	return buffer
 }
@@ -91,14 +92,16 @@ func (s *session) row(buffer []byte, e *api.Event) []byte {
 const flushEvery = 100
 
 // send runs the statements of the events.
-func (s *session) send(ctx context.Context, events []api.Event) error {
+func (s *session) send(ctx context.Context, batches []client.StoreBatch) error {
 	b, values := newBatch(ctx, s.db, s.File), make([][]byte, 1)
-	for i := range events {
-		statements := s.File.statementsOf(&events[i])
+	i := -1
+	for store, e := range eventsOf(batches) {
+		i++
+		statements := s.File.statementsOf(e)
 		if len(statements) == 0 {
 			continue
 		}
-		values[0] = s.row(values[0], &events[i])
+		values[0] = s.row(values[0], store, e)
 		b.add(step{i, statements[0], true}, setEvent, values)
 		for _, st := range statements {
 			b.add(step{i, st, false}, st, nil)

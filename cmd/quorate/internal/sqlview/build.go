@@ -26,7 +26,7 @@ func (s *session) build(ctx context.Context, schema string) error {
 	return s.db.transact(ctx,
 		func() error {
 			return s.db.QueryRow(ctx, `insert into quorate.views (store, name, rebuilding, schema, source, checked) values ($1, $2, $3, $4, $5, true) returning id`,
-				s.Store.Name(), s.Name, s.rebuilds, r.Schema, r.Source).Scan(&r.ID)
+				s.Store, s.Name, s.rebuilds, r.Schema, r.Source).Scan(&r.ID)
 		},
 		func() error { return s.lease().take(ctx, r) },
 		func() error { return createSchema(ctx, s.db, schema) },

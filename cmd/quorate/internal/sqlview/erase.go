@@ -3,6 +3,7 @@ package sqlview
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"slices"
 	"time"
 
@@ -10,10 +11,13 @@ import (
 	"github.com/quorate/quorate/client"
 )
 
-// statementsOf returns what is to run for an event or an erasure. An erasure is selected by its type's
-// full name only, and an event that merely has that type is not selected by it.
+// isNotice reports whether a heading with the type is for what has happened to a stream or a store.
+func isNotice(typ string) bool { return typ == api.ErasedType || typ == api.DroppedType }
+
+// statementsOf returns what is to run for an event or a notice, which has no position. A notice is
+// selected by its type's full name only, and an event that merely has that type is not selected by it.
 func (f *File) statementsOf(e *api.Event) (all []*statement) {
-	if e.Type != api.ErasedType {
+	if !isNotice(e.Type) {
 		return f.statementsFor(e.Type)
 	}
 	for _, h := range f.handlers {
@@ -24,51 +28,59 @@ func (f *File) statementsOf(e *api.Event) (all []*statement) {
 	return all
 }
 
-func (f *File) followsErasures() bool {
-	return len(f.statementsOf(&api.Event{Type: api.ErasedType})) > 0
+// follows reports whether the file has a heading for the type of notice.
+func (f *File) follows(notice string) bool { return len(f.statementsOf(&api.Event{Type: notice})) > 0 }
+
+const keepsErased = `streams were erased, and the tables keep what they have of them; add "-- on $erased" to the file, and rebuild`
+
+// keeps reports whether the tables may have rows of the streams, and no statement removes those.
+func (s *session) keeps(erased []api.Erasure) bool {
+	return !s.File.follows(api.ErasedType) && erased[len(erased)-1].Time.After(s.record.Created)
 }
 
-// erase runs the file's statements for erasures, and forgets what the view itself has noted of the
-// streams. An erasure is never parked.
-func (s *session) erase(ctx context.Context, erased []api.Erasure, to client.ErasureMark) error {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+// writeErasures runs the file's statements for erasures, within a transaction. It forgets the parked
+// events of the streams, and returns their number. An erasure is never parked.
+func (s *session) writeErasures(ctx context.Context, store string, erased []api.Erasure) (unparked uint64, err error) {
 	events, hashes := make([]api.Event, len(erased)), make([]string, len(erased))
 	for i := range erased {
 		events[i] = erased[i].Event()
 		hashes[i] = events[i].Stream
 	}
-	last := erased[len(erased)-1]
-	if !s.File.followsErasures() && last.Time.After(s.record.Created) {
-		s.Monitor.Log.Warn("streams were erased, and the tables keep what they have of them; add \"-- on $erased\" to the file, and rebuild")
+	if err := s.writeNotices(ctx, store, events...); err != nil {
+		return 0, err
 	}
-	if s.hidden != "" { // they are to come again at the next start
-		to = s.record.erasureMark()
+	done, err := s.db.Exec(ctx, `delete from quorate.parked where view = $1 and store in ($2, '')
+		and (quorate.hash(stream) = any($3::text[]) or stream = any($3::text[]))`, s.record.ID, store, hashes)
+	return uint64(done.RowsAffected()), err
+}
+
+// writeDrop runs the file's statements for a store that is gone, within a transaction. It forgets the
+// store's parked events.
+func (s *session) writeDrop(ctx context.Context, store string) error {
+	if err := s.writeNotices(ctx, store, api.Event{Type: api.DroppedType, Stream: store, ID: store, Time: time.Now()}); err != nil {
+		return fmt.Errorf("the statements for %s have failed: %w", api.DroppedType, err)
 	}
-	var unparked int64
-	if !s.outdated { // an outdated view may be recognized only by this id
-		s.record.EventPosition, s.record.EventID = 0, "" // it may be one of theirs
+	if s.hidden != "" {
+		return hiddenRows(s.hidden)
 	}
-	err := s.commit(ctx, nil, s.record.checkpoint(), func() error {
-		if hidden, err := s.hiddenTables(ctx); err != nil || hidden != s.hidden {
-			return cmp.Or[error](err, errMoved)
-		}
-		if err := s.write(ctx, events); err != nil {
-			return err
-		}
-		done, err := s.db.Exec(ctx, `with marked as (update quorate.views set erased_incarnation = $2, erased = $3, erased_at = now(), erased_last = $5 where id = $1)
-			delete from quorate.parked where view = $1 and (quorate.hash(stream) = any($4::text[]) or stream = any($4::text[]))`,
-			s.record.ID, to.Incarnation, to.Number, hashes, last.Number)
-		if unparked = done.RowsAffected(); err != nil {
-			return err
-		}
-		return s.dropStaleRebuild(ctx)
-	})
-	if s.applied = time.Now(); err == nil {
-		s.record.ErasedIncarnation, s.record.Erased = to.Incarnation, to.Number
-		s.parked.Add(-uint64(unparked))
+	return s.db.exec(ctx, `delete from quorate.parked where view = $1 and store in ($2, '')`, s.record.ID, store)
+}
+
+// hiddenRows names tables of which a view cannot know that a store's rows are gone.
+type hiddenRows string
+
+func (h hiddenRows) Error() string {
+	return "forced row security can hide rows of " + string(h) + " from the statements for $dropped; give the view's user a policy with USING (true), and start it again"
+}
+
+func (s *session) writeNotices(ctx context.Context, store string, notices ...api.Event) error {
+	if hidden, err := s.hiddenTables(ctx); err != nil || hidden != s.hidden {
+		return cmp.Or[error](err, errMoved)
 	}
-	return err
+	if err := s.write(ctx, client.StoreBatch{Store: store, Batch: client.Batch{Events: notices}}); err != nil {
+		return err
+	}
+	return s.db.exec(ctx, `update quorate.views set erased_at = now() where id = $1`, s.record.ID)
 }
 
 // hiddenTables names the view's tables in which an administrator's policy can keep a statement from
@@ -86,36 +98,16 @@ func (s *session) hiddenTables(ctx context.Context) (names string, err error) {
 	return names, err
 }
 
-// eraseOutdated follows the erasures of a store whose events the view cannot follow, since its
-// tables stay in use.
-func (s *session) eraseOutdated(ctx context.Context) error {
-	s.outdated = true
-	ctx, cancel := context.WithTimeout(ctx, s.Timeout)
-	defer cancel()
-	var all []api.Erasure
-	for e, err := range s.Store.Erasures(ctx, 0) {
-		if err != nil {
-			return err
-		}
-		all = append(all, e)
-	}
-	for some := range slices.Chunk(all, api.MaxErasures) {
-		if err := s.erase(ctx, some, s.record.erasureMark()); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// dropStaleRebuild drops an interrupted rebuild that has missed an erasure, since no process would
-// take the stream out of its tables.
-func (s *session) dropStaleRebuild(ctx context.Context) error {
+// dropRebuildIf drops an interrupted rebuild that has missed an erasure, since no process would take
+// the stream or the store out of its tables. missed is a condition on the rows v of the view and r of
+// the rebuild, whose arguments begin with $2.
+func (s *session) dropRebuildIf(ctx context.Context, missed string, args ...any) error {
 	if s.rebuilds {
 		return nil
 	}
 	var stale bool
 	err := s.db.QueryRow(ctx, `select exists (select from quorate.views v join quorate.views r using (store, name)
-		where v.id = $1 and r.rebuilding and r.created < v.erased_at and (r.erased < v.erased_last or r.incarnation <> v.incarnation))`, s.record.ID).Scan(&stale)
+		where v.id = $1 and r.rebuilding and r.created < v.erased_at and (`+missed+`))`, append([]any{s.record.ID}, args...)...).Scan(&stale)
 	if err != nil || !stale {
 		return err
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/rand"
 	"errors"
+	"fmt"
 	"strings"
 	"time"
 
@@ -16,9 +17,13 @@ import (
 // Pauses between a job's connections to the database.
 const firstPause, longestPause = 50 * time.Millisecond, 3 * time.Second
 
+// askFor bounds a request to the cluster during which a job does nothing else.
+const askFor = 5 * time.Second
+
 // Job runs or rebuilds one view, once.
 type Job struct {
-	Store    *client.Store
+	Client   *client.Client
+	Store    string // a name, or a pattern
 	Database *Database
 	Name     string
 	File     *File
@@ -27,22 +32,29 @@ type Job struct {
 	Report   bool          // the store is told how far the view is
 	Timeout  time.Duration // how long the first connection to the database is tried
 	Monitor  *worker.Monitor
+	// AllowStuck has a rebuild of a pattern put its tables into use although stores are stuck.
+	AllowStuck bool
 
 	rebuilds bool
 	order    lockOrder
-	worker   string          // its name in a lease
-	known    int64           // the id of the record that it has worked on; 0: none yet
-	warned   map[string]bool // see warnOf
-	warnedOf uint64          // the last position whose JSON had to be changed
+	worker   string            // its name in a lease
+	known    int64             // the id of the record that it has worked on; 0: none yet
+	warned   map[string]bool   // see warnOf
+	warnedOf map[string]uint64 // by store, the last position whose JSON had to be changed
+	absent   error             // the store did not exist at the start
 }
 
 // persist calls work with one session after the other, until it ends with no temporary error.
 func (j *Job) persist(ctx context.Context, work func(*session) error) error {
-	j.worker, j.warned = rand.Text(), map[string]bool{}
-	if err := j.Monitor.AwaitStore(ctx, j.Store); err != nil {
+	j.worker, j.warned, j.warnedOf = rand.Text(), map[string]bool{}, map[string]uint64{}
+	switch err := j.await(ctx); {
+	case errors.Is(err, api.ErrStoreNotFound) && j.File.follows(api.DroppedType) && !j.rebuilds:
+		j.absent = err // it may have been deleted while the view was away
+	case err != nil:
 		return err
+	case !api.IsPattern(j.Store): // a pattern's stores would wake
+		j.tellUnknownTypes(ctx)
 	}
-	j.tellUnknownTypes(ctx)
 	began, reached := time.Now(), false
 	for pause := firstPause; ; pause = min(2*pause, longestPause) {
 		tried, pooled := time.Now(), false
@@ -74,7 +86,38 @@ func (j *Job) persist(ctx context.Context, work func(*session) error) error {
 		if err := watch.Pause(ctx, pause); err != nil {
 			return err
 		}
-		j.Monitor.AwaitStore(ctx, j.Store) // its errors are met again when the store is read
+		j.await(ctx) // its errors are met again when the store is read
+	}
+}
+
+// await returns nil once the store answers, or for a pattern the cluster.
+func (j *Job) await(ctx context.Context) error {
+	if !api.IsPattern(j.Store) {
+		return j.Monitor.AwaitStore(ctx, j.Client.Store(j.Store))
+	}
+	for {
+		asking, cancel := context.WithTimeout(ctx, askFor)
+		page, err := j.Client.Heads(asking, api.HeadsRequest{Stores: j.Store, Limit: 1})
+		unanswered := asking.Err() != nil
+		cancel()
+		if err == nil && len(page.Heads) == 0 && page.End {
+			j.warnOnce("no store matches the pattern so far, or this user has no role for any")
+		}
+		refusal, refused := errors.AsType[*api.Error](err)
+		if err == nil || ctx.Err() != nil || errors.Is(err, api.ErrFeature) || !unanswered && !(refused && refusal.Retryable()) {
+			return err
+		}
+		j.Monitor.Failed(fmt.Errorf("the cluster does not answer: %w", err))
+		if err := watch.Pause(ctx, tryEvery); err != nil {
+			return err
+		}
+	}
+}
+
+func (j *Job) warnOnce(message string) {
+	if !j.warned[message] {
+		j.warned[message] = true
+		j.Monitor.Log.Warn(message)
 	}
 }
 
@@ -95,11 +138,11 @@ func (j *Job) tellUnknownTypes(ctx context.Context) {
 	var unknown []string
 	types, _ := j.File.selected()
 	for _, typ := range types {
-		if typ == api.ErasedType {
+		if isNotice(typ) {
 			continue
 		}
 		query, none := client.Select(api.QueryItem{Types: []string{typ}}), true
-		for range j.Store.ReadAll(ctx, client.ReadOptions{Query: &query, Limit: 1}) { // an error is met again later
+		for range j.Client.Store(j.Store).ReadAll(ctx, client.ReadOptions{Query: &query, Limit: 1}) { // an error is met again later
 			none = false
 		}
 		if none {

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/api"
-	"github.com/quorate/quorate/client"
 	"github.com/quorate/quorate/internal/base/watch"
 )
 
@@ -21,7 +20,8 @@ const (
 )
 
 // Rebuild builds the view's tables beside those in use, and replaces these in one transaction. It
-// resumes an interrupted rebuild from the same file. If it fails, it drops what it has built.
+// resumes an interrupted rebuild from the same file. If it fails, it drops what it has built, unless
+// only stuck stores are missing.
 func (j *Job) Rebuild(ctx context.Context) (built Status, err error) {
 	j.rebuilds = true
 	var r *record
@@ -31,12 +31,13 @@ func (j *Job) Rebuild(ctx context.Context) (built Status, err error) {
 		}
 		return s.db.transact(ctx, func() (err error) {
 			if r, err = s.find(ctx, false); r != nil {
-				built, err = r.status(ctx, s.db, s.Store.Name())
+				built, err = r.status(ctx, s.db, s.Store)
 			}
 			return err
 		})
 	})
-	if err == nil && j.Report && r != nil {
+	built.Stores = j.Monitor.Status().Stores
+	if err == nil && j.Report && r != nil && !api.IsPattern(j.Store) { // a pattern's stores would wake
 		j.Monitor.Reported(j.report(ctx, r))
 	}
 	return built, err
@@ -46,12 +47,20 @@ func (j *Job) Rebuild(ctx context.Context) (built Status, err error) {
 func (j *Job) report(ctx context.Context, r *record) error {
 	ctx, cancel := context.WithTimeout(ctx, j.Timeout)
 	defer cancel()
-	_, err := j.Store.ReportView(ctx, j.Name, api.ViewRequest{Position: r.Position, Incarnation: r.Incarnation, Parked: r.Parked})
-	if err == nil && j.File.followsErasures() {
+	store := j.Client.Store(j.Store)
+	_, err := store.ReportView(ctx, j.Name, api.ViewRequest{Position: r.Position, Incarnation: r.Incarnation, Parked: r.Parked})
+	if err == nil && j.File.follows(api.ErasedType) {
 		// A store without events lists no view, and a leader of 0.3.0 refuses the number 0.
-		j.Store.AckErased(ctx, j.Name, api.ErasedAckRequest{UpTo: r.Erased, Incarnation: r.Incarnation})
+		store.AckErased(ctx, j.Name, api.ErasedAckRequest{UpTo: r.Erased, Incarnation: r.Incarnation})
 	}
 	return err
+}
+
+// recreatedStore names a store of which a rebuild has events that the store lacks.
+type recreatedStore string
+
+func (r recreatedStore) Error() string {
+	return "store " + string(r) + " was recreated or restored since the rebuild began"
 }
 
 func (s *session) rebuild(ctx context.Context) error {
@@ -74,10 +83,13 @@ func (s *session) rebuild(ctx context.Context) error {
 	}
 	s.known = s.record.ID
 	err := s.fillAndReplace(ctx)
+	var recreated recreatedStore
 	switch {
-	case errors.Is(err, client.ErrStoreRecreated):
+	case errors.As(err, &recreated):
 		s.known = 0
-		return cmp.Or[error](s.discard(ctx), temporary{fmt.Errorf("store %s was recreated or restored since the rebuild began", s.Store.Name())})
+		return cmp.Or[error](s.discard(ctx), temporary{recreated})
+	case errors.As(err, new(incomplete)): // the other stores need not be read again
+		return err
 	case lasts(err) && ctx.Err() == nil && !s.db.IsClosed():
 		return errors.Join(inWordsIfBare(err), s.discard(ctx))
 	}
@@ -147,11 +159,11 @@ func (s *session) discard(ctx context.Context) error {
 }
 
 func (s *session) fillAndReplace(ctx context.Context) error {
-	v, err := s.newView(ctx)
+	r, err := s.newReader(ctx)
 	if err != nil {
 		return err
 	}
-	if err := s.read(ctx, v, v.CatchUp); err != nil {
+	if err := r.catchUp(ctx); err != nil {
 		return err
 	}
 	err = s.db.transact(ctx, func() error { return s.lease().renew(ctx, s.record) }, func() error {
@@ -161,10 +173,10 @@ func (s *session) fillAndReplace(ctx context.Context) error {
 	defer s.Monitor.HeldUp("")
 	began := time.Now()
 	for old, pause := new(snapshots), firstPause; err == nil; pause = min(2*pause, readersTurn) {
-		if err := s.comeClose(ctx, v); err != nil {
+		if err := comeClose(ctx, r); err != nil {
 			return err
 		}
-		if err := s.replace(ctx, v, old); !inUse(err) {
+		if err := s.replace(ctx, r, old); !inUse(err) {
 			return err
 		}
 		if time.Since(began) > readersTurn {
@@ -187,10 +199,10 @@ func (s *session) tellReaders(ctx context.Context, old *snapshots) error {
 	})
 }
 
-func (s *session) comeClose(ctx context.Context, v *client.View) error {
+func comeClose(ctx context.Context, r reader) error {
 	for range mostRounds {
 		began := time.Now()
-		if err := s.read(ctx, v, v.CatchUp); err != nil || time.Since(began) < shortRound {
+		if err := r.catchUp(ctx); err != nil || time.Since(began) < shortRound {
 			return err
 		}
 	}

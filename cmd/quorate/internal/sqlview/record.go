@@ -9,6 +9,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/client"
 )
 
@@ -20,14 +21,13 @@ var upgradeSQL string
 
 // record is a row of quorate.views: a view, or its rebuild.
 type record struct {
-	ID                        int64
-	Name                      string
-	Rebuilding                bool
-	Schema                    string
-	Incarnation               uint64
-	Position                  uint64
-	EventPosition             uint64
-	EventID                   string
+	ID          int64
+	Name        string
+	Rebuilding  bool
+	Schema      string
+	Incarnation uint64
+	Position    uint64
+	lastEvent
 	ErasedIncarnation, Erased uint64
 	Created                   time.Time
 	Updated                   time.Time
@@ -75,15 +75,35 @@ func (r *record) erasureMark() client.ErasureMark {
 	return client.ErasureMark{Incarnation: r.ErasedIncarnation, Number: r.Erased}
 }
 
+// followsDrops reports whether the view's file has the heading $dropped.
+func (r *record) followsDrops() bool {
+	built, err := parse("", r.Source)
+	return err == nil && built.follows(api.DroppedType)
+}
+
 func (r *record) builtFrom(f *File) bool {
 	built, err := parse("", r.Source)
 	return err == nil && built.same(f)
 }
 
+// lastEvent is the last event of a store that a view has selected.
+type lastEvent struct {
+	EventPosition uint64
+	EventID       string
+}
+
+// lastOf returns the zero value if there are no events.
+func lastOf(events []api.Event) lastEvent {
+	if n := len(events); n > 0 {
+		return lastEvent{events[n-1].Position, events[n-1].ID}
+	}
+	return lastEvent{}
+}
+
 // checkStore fails with client.ErrStoreRecreated if the store has another event where the view's
 // last one was. The incarnation alone does not tell: in a new cluster it is 1 again. Errors of the
 // read are left to the reader that follows.
-func (r *record) checkStore(ctx context.Context, store *client.Store) error {
+func (r lastEvent) checkStore(ctx context.Context, store *client.Store) error {
 	if r.EventPosition == 0 {
 		return nil
 	}
@@ -125,7 +145,7 @@ func install(ctx context.Context, db *conn) error {
 		}
 	}
 	if refusalIn(err) != nil {
-		return fmt.Errorf("add columns to quorate.views, which its owner has to do once: %w", inWords(err))
+		return fmt.Errorf("upgrade the tables of schema quorate, which their owner has to do once: %w", inWords(err))
 	}
 	return err
 }

@@ -4,13 +4,11 @@ import (
 	"context"
 	"slices"
 	"strings"
-
-	"github.com/quorate/quorate/client"
 )
 
 // replace puts the rebuild into use, in one transaction. The old tables stand still meanwhile. It
 // catches up once more, so that no reader sees the view go back.
-func (s *session) replace(ctx context.Context, v *client.View, old *snapshots) error {
+func (s *session) replace(ctx context.Context, r reader, old *snapshots) error {
 	before := *s.record
 	var used *record
 	var tell func()
@@ -24,9 +22,9 @@ func (s *session) replace(ctx context.Context, v *client.View, old *snapshots) e
 		},
 		func() error { return s.db.exec(ctx, waitForLocks(lockWait)) },
 		func() error { return s.lease().tables().take(ctx, s.db) },
-		func() error { return s.read(ctx, v, v.CatchUp) },
-		func() error { return s.db.exec(ctx, `set constraints all immediate`) },
 		func() (err error) { used, err = s.find(ctx, false); return err },
+		func() error { return r.reach(ctx, used) },
+		func() error { return s.db.exec(ctx, `set constraints all immediate`) },
 		func() error { return s.passLeaseOn(ctx, used) },
 		func() (err error) {
 			if used == nil {

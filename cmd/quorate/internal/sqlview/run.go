@@ -3,10 +3,7 @@ package sqlview
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
-
-	"github.com/quorate/quorate/client"
 )
 
 // Run creates the view's tables if they are not there, and keeps them in step with the store until
@@ -22,6 +19,9 @@ func (s *session) run(ctx context.Context) error {
 	}
 	schema := cmp.Or(s.Schema, s.defaultSchema)
 	if s.record == nil {
+		if s.absent != nil {
+			return s.absent
+		}
 		if err := s.mayBuild(ctx, schema); err != nil {
 			return err
 		}
@@ -49,18 +49,9 @@ func (s *session) run(ctx context.Context) error {
 	if s.known, s.record.Rebuilding = s.record.ID, false; created {
 		s.Monitor.Log.Info("tables are created", "schema", schema)
 	}
-	v, err := s.newView(ctx)
-	if err != nil {
-		return s.stopped(ctx, err)
-	}
-	if s.Report {
-		v.Name, v.Parked = s.Name, s.parked.Load
-	}
-	if err = s.read(ctx, v, v.Run); errors.Is(err, client.ErrStoreRecreated) {
-		err = s.record.errOutdated(s.Store.Name())
-		if failed := s.eraseOutdated(ctx); failed != nil {
-			err = fmt.Errorf("%w; following erasures failed too: %v", err, failed)
-		}
+	r, err := s.newReader(ctx)
+	if err == nil {
+		err = r.follow(ctx)
 	}
 	return s.stopped(ctx, err)
 }

@@ -52,23 +52,3 @@ offset 0;
 -- What stands for the name of an erased stream. It may be used in an index.
 create function quorate.hash(stream text) returns text language sql immutable strict parallel safe
 as $$ select encode(sha256(convert_to(stream, 'UTF8')), 'hex') $$;
-
-create function quorate.wait_for(store text, view text, "position" bigint, timeout interval default '5s')
-returns void language plpgsql as $$
-declare
-  deadline timestamptz := clock_timestamp() + timeout;
-  reached bigint;
-begin
-  loop
-    select v.position into reached from quorate.views v
-    where v.store = wait_for.store and v.name = wait_for.view and not v.rebuilding;
-    if not found then
-      raise 'store % has no view % in this database', store, view;
-    end if;
-    exit when reached >= "position";
-    if clock_timestamp() >= deadline then
-      raise 'view % is at position %, and has not reached % within %', view, reached, "position", timeout;
-    end if;
-    perform pg_sleep(0.005);
-  end loop;
-end $$;

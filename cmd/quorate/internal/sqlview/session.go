@@ -2,31 +2,21 @@ package sqlview
 
 import (
 	"context"
-	"errors"
-	"fmt"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/quorate/quorate/api"
-	"github.com/quorate/quorate/client"
-	"github.com/quorate/quorate/cmd/quorate/internal/worker"
 	"github.com/quorate/quorate/internal/base/watch"
 )
-
-// batchSize bounds the events of a transaction. Its checks take as long as some hundred events do.
-const batchSize = 4000
 
 // session is a job's work on one connection. Each begins by reading the record, so it does not
 // matter what became of the last commit of the one before.
 type session struct {
 	*Job
-	defaultSchema, defaultPath string // of the database's user
-	parked                     atomic.Uint64
+	defaultSchema, defaultPath string   // of the database's user
 	ddlLogs                    []string // see findDDLLogs
 	oldTables                  []string // see auditor.old
 	hidden                     string   // see hiddenTables
-	outdated                   bool     // the tables have events that the store lacks
 	afterEvent                 []*statement
 	rehearsed                  struct { // what the file of the view in use makes
 		id    int64
@@ -36,8 +26,7 @@ type session struct {
 	mu      sync.Mutex // guards what is below, while the store is read
 	db      *conn
 	record  *record
-	applied time.Time // when the last batch has ended
-	planned int       // events since the plans were made
+	planned int // events since the plans were made
 }
 
 func (j *Job) open(ctx context.Context, db *conn) (*session, error) {
@@ -54,13 +43,13 @@ func (j *Job) open(ctx context.Context, db *conn) (*session, error) {
 }
 
 func (j *Job) leaseAt(db *conn) lease {
-	return lease{db: db, store: j.Store.Name(), view: j.Name, rebuilding: j.rebuilds, worker: j.worker}
+	return lease{db: db, store: j.Store, view: j.Name, rebuilding: j.rebuilds, worker: j.worker}
 }
 
 func (s *session) lease() lease { return s.leaseAt(s.db) }
 
 func (s *session) find(ctx context.Context, rebuilding bool) (*record, error) {
-	return findRecord(ctx, s.db, s.Store.Name(), s.Name, rebuilding)
+	return findRecord(ctx, s.db, s.Store, s.Name, rebuilding)
 }
 
 // acquire stands by until the lease is vacant, and then runs the steps in the same transaction. They
@@ -103,8 +92,18 @@ func (s *session) acquire(ctx context.Context, steps ...func() error) error {
 	}
 }
 
-// newView returns what reads the store into the record's tables.
-func (s *session) newView(ctx context.Context) (*client.View, error) {
+// reader reads events into the record's tables: a oneStore or a manyStores.
+type reader interface {
+	// follow continues until ctx is done, or with an error.
+	follow(ctx context.Context) error
+	// catchUp applies all that was acknowledged before it began.
+	catchUp(ctx context.Context) error
+	// reach is catchUp that gets as far as the view in use, which stands still. That may be nil.
+	reach(ctx context.Context, used *record) error
+}
+
+// newReader checks that the file fits the record's tables.
+func (s *session) newReader(ctx context.Context) (reader, error) {
 	s.db.settings = s.path(s.record.place(), s.record.Schema) + s.File.settings()
 	check := s.checkInUse
 	if s.rebuilds {
@@ -125,29 +124,14 @@ func (s *session) newView(ctx context.Context) (*client.View, error) {
 	if s.hidden != "" {
 		s.Monitor.Log.Warn("forced row security can hide rows from the view's own statements, so it does not report erasures as done; give its user a policy with USING (true), and start it again", "tables", s.hidden)
 	}
-	s.parked.Store(s.record.Parked)
-	v := &client.View{Store: s.Store, Query: s.File.query(), BatchSize: batchSize, Erase: s.erase, KeepsErased: !s.File.followsErasures() || s.hidden != ""}
-	v.Load = func(ctx context.Context) (client.Checkpoint, error) {
-		v.Erased = s.record.erasureMark()
-		return s.record.checkpoint(), s.record.checkStore(ctx, s.Store)
+	if api.IsPattern(s.Store) {
+		return newManyStores(s), nil
 	}
-	var checked time.Time
-	v.Apply = func(ctx context.Context, b client.Batch) error {
-		if time.Since(checked) > beatEvery { // the connection may have come back to a new cluster
-			if err := s.record.checkStore(ctx, s.Store); err != nil {
-				return err
-			}
-			checked = time.Now()
-		}
-		return s.apply(ctx, b)
-	}
-	s.Monitor.Works(v.Status)
-	return v, nil
+	return newOneStore(s), nil
 }
 
-// read calls Run or CatchUp of the view, and meanwhile watches the database and the store.
-func (s *session) read(ctx context.Context, v *client.View, run func(context.Context) error) error {
-	s.applied = time.Now()
+// read calls run, and meanwhile beat once in beatEvery. An error of beat ends run.
+func read(ctx context.Context, run, beat func(context.Context) error) error {
 	reading, stop := context.WithCancel(ctx)
 	defer stop()
 	done := make(chan error, 1)
@@ -159,26 +143,11 @@ func (s *session) read(ctx context.Context, v *client.View, run func(context.Con
 		case err := <-done:
 			return err
 		case <-tick.C:
-			if err := s.beat(ctx, v); err != nil {
+			if err := beat(ctx); err != nil {
 				stop()
 				<-done
 				return err
 			}
 		}
 	}
-}
-
-// beat renews the lease, and finds out whether this process should continue. One that does not hear
-// the store lets another one try.
-func (s *session) beat(ctx context.Context, v *client.View) error {
-	if !s.mu.TryLock() { // a batch is under way
-		return nil
-	}
-	defer s.mu.Unlock()
-	switch status := v.Status(); {
-	case errors.Is(status.Err, api.ErrStoreNotFound), errors.Is(status.Err, api.ErrRestoring): // it answers
-	case min(time.Since(status.Heard), time.Since(s.applied)) > worker.SilentAfter:
-		return temporary{fmt.Errorf("store %s has not answered for %v", s.Store.Name(), worker.SilentAfter)}
-	}
-	return s.db.transact(ctx, func() error { return s.lease().renew(ctx, s.record) }, func() error { return s.dropStaleRebuild(ctx) })
 }

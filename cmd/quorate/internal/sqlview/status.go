@@ -8,7 +8,9 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/client"
+	"github.com/quorate/quorate/cmd/quorate/internal/worker"
 	"github.com/quorate/quorate/internal/base/watch"
 )
 
@@ -24,18 +26,26 @@ type Status struct {
 	Parked      uint64    `json:"parked"`
 	Updated     time.Time `json:"updated"` // when the position has last moved
 	Error       string    `json:"error,omitempty"`
+
+	// These are of a pattern, which has no incarnation and no position.
+	Stores int                 `json:"stores,omitempty"`
+	Stuck  []worker.StuckStore `json:"stuck_stores,omitempty"`
 }
 
-// Views lists the views of a store in name order.
-func (d *Database) Views(ctx context.Context, store *client.Store) ([]Status, error) {
+// Views lists the views of a store, or of a pattern, in name order.
+func (d *Database) Views(ctx context.Context, cl *client.Client, name string) ([]Status, error) {
 	list := []Status{}
 	var records []record
+	var kept []map[string]client.Progress
 	err := d.with(ctx, func(db *conn) error {
 		return db.transact(ctx, func() (err error) {
-			records, err = recordsOf(ctx, db, store.Name(), "")
+			records, err = recordsOf(ctx, db, name, "")
 			for i := 0; i < len(records) && err == nil; i++ {
 				list = append(list, Status{})
-				list[i], err = records[i].status(ctx, db, store.Name())
+				if list[i], err = records[i].status(ctx, db, name); err == nil && api.IsPattern(name) {
+					kept = append(kept, nil)
+					kept[i], err = positions{db, records[i].ID}.load(ctx)
+				}
 			}
 			return err
 		})
@@ -43,6 +53,14 @@ func (d *Database) Views(ctx context.Context, store *client.Store) ([]Status, er
 	if err != nil {
 		return nil, err
 	}
+	if api.IsPattern(name) {
+		heads, err := cl.Across(name).Heads(ctx)
+		for i := range list {
+			list[i].Stores, list[i].Lag = len(heads), lagOf(kept[i], heads)
+		}
+		return list, err
+	}
+	store := cl.Store(name)
 	info, err := store.Info(ctx)
 	if err != nil {
 		return nil, err
@@ -50,11 +68,22 @@ func (d *Database) Views(ctx context.Context, store *client.Store) ([]Status, er
 	for i, r := range records {
 		s := &list[i]
 		if s.Lag = info.LastPosition - min(s.Position, info.LastPosition); r.outdated(ctx, store) {
-			s.State, s.Lag = "failed", info.LastPosition
-			s.Error = r.errOutdated(store.Name()).Error()
+			if s.Lag = info.LastPosition; !r.followsDrops() {
+				s.State, s.Error = "failed", r.errOutdated(name).Error()
+			}
 		}
 	}
 	return list, nil
+}
+
+// lagOf sums up the positions that are left. A store of another incarnation counts as a whole.
+func lagOf(kept map[string]client.Progress, heads map[string]api.Head) (lag uint64) {
+	for store, h := range heads {
+		if lag += h.Position; kept[store].Incarnation == h.Incarnation {
+			lag -= min(kept[store].Position, h.Position)
+		}
+	}
+	return lag
 }
 
 // Delete drops a view's tables and its rebuild, and reports whether there was any.
@@ -127,6 +156,9 @@ func (r *record) status(ctx context.Context, db *conn, store string) (Status, er
 		s.State = "failed"
 	case running:
 		s.State = "running"
+	}
+	if err == nil && api.IsPattern(store) {
+		s.Stuck, err = stuckOf(ctx, db, r.ID)
 	}
 	return s, err
 }

@@ -1,0 +1,95 @@
+package sqlview
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/client"
+)
+
+// erase follows erasures of one store's streams.
+func (m *manyStores) erase(ctx context.Context, store string, erased []api.Erasure, to client.ErasureMark) error {
+	return m.work(func() error {
+		if m.keeps(erased) {
+			m.warnOnce(keepsErased)
+		}
+		if m.hidden != "" { // they are to come again at the next start
+			to.Number = 0
+		}
+		var unparked uint64
+		err := m.commitRemoval(ctx, store, func() (err error) {
+			if unparked, err = m.writeErasures(ctx, store, erased); err != nil {
+				return fmt.Errorf("the statements for %s have failed: %w", api.ErasedType, err)
+			}
+			// A store of another cluster may be recognized only by its last event.
+			return m.positions.mark(ctx, store, to, erased[len(erased)-1].Number, m.failing[store] == errOtherCluster)
+		})
+		if err == nil && unparked > 0 {
+			m.count(func() { m.parked[store] -= unparked })
+		}
+		return err
+	})
+}
+
+// drop takes a store out of the tables, with its checkpoint.
+func (m *manyStores) drop(ctx context.Context, store string) error {
+	return m.work(func() error {
+		err := m.commitRemoval(ctx, store, func() error {
+			if err := m.positions.forget(ctx, store); err != nil {
+				return err
+			}
+			return m.writeDrop(ctx, store)
+		})
+		if err == nil {
+			delete(m.failing, store)
+			delete(m.verified, store)
+			m.count(func() { delete(m.parked, store) })
+		}
+		return err
+	})
+}
+
+// commitRemoval calls remove, and in the same transaction takes the store's data out of other places:
+// why it is stuck may quote an event, and an interrupted rebuild has rows of it.
+func (m *manyStores) commitRemoval(ctx context.Context, store string, remove func() error) error {
+	err := m.commit(ctx, func() error {
+		if err := remove(); err != nil {
+			return err
+		}
+		if err := m.stuck.remove(ctx, store); err != nil {
+			return err
+		}
+		return m.dropRebuildIf(ctx, missedIn(`store = $2`), store)
+	})
+	if err == nil {
+		delete(m.stuck.reasons, store)
+	}
+	return err
+}
+
+// missedIn is the condition that the rebuild r has rows of a store that the view v has dropped, or has
+// followed fewer erasures there. It also holds if the view has not reached a store yet.
+func missedIn(stores string) string {
+	return `exists (select from quorate.positions where view in (v.id, r.id) and ` + stores + ` group by store
+		having bool_or(view = r.id) and (not bool_or(view = v.id)
+			or max(incarnation) filter (where view = v.id) > max(incarnation) filter (where view = r.id)
+			or max(array[erased_incarnation, erased_last]) filter (where view = v.id and erased_last > 0)
+				> max(array[erased_incarnation, erased]) filter (where view = r.id)))`
+}
+
+// dropStaleRebuild looks at all stores of a rebuild once it is interrupted. From then on,
+// commitRemoval looks at the one that it changes.
+func (m *manyStores) dropStaleRebuild(ctx context.Context) error {
+	if m.rebuilds {
+		return nil
+	}
+	var state string
+	err := m.db.QueryRow(ctx, `select coalesce(min(id || ' ' || extract(epoch from seen)), '') from quorate.views v
+		where store = $1 and name = $2 and rebuilding and not `+leased, m.Store, m.Name).Scan(&state)
+	if err != nil || state == "" || state == m.looked {
+		return err
+	}
+	m.looked = state
+	return m.dropRebuildIf(ctx, missedIn(`true`))
+}

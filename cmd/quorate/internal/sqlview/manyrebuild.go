@@ -1,0 +1,133 @@
+package sqlview
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/client"
+	"github.com/quorate/quorate/internal/base/watch"
+)
+
+// incomplete lists the stores that keep a rebuild from being put into use.
+type incomplete []client.StuckStore
+
+// mostListed is how many stores an incomplete names, and for how many it gives the reason.
+const mostListed, mostExplained = 20, 3
+
+func (list incomplete) Error() string {
+	var names []string
+	for _, s := range list[:min(len(list), mostListed)] {
+		names = append(names, s.Store)
+	}
+	text := "the new tables are not put into use, since they lack events of stores that are stuck: " + strings.Join(names, ", ")
+	if more := len(list) - len(names); more > 0 {
+		text += fmt.Sprintf(" and %d more, which quorate view status lists", more)
+	}
+	for _, s := range list[:min(len(list), mostExplained)] {
+		text += fmt.Sprintf("\n%s: %v", s.Store, s.Err)
+	}
+	return text + "\nThe rebuild is kept, and the same command resumes it. With --allow-stuck it puts the tables into use as they are."
+}
+
+// catchUp waits for up to Timeout for stores that cannot be read, as during an election.
+func (m *manyStores) catchUp(ctx context.Context) error {
+	err := m.round(ctx)
+	for began := time.Now(); m.mayPass(err) && time.Since(began) < m.Timeout; err = m.round(ctx) {
+		if err := watch.Pause(ctx, beatEvery); err != nil {
+			return err
+		}
+	}
+	if err != nil {
+		return err
+	}
+	var used *record
+	if err := m.db.transact(ctx, func() (err error) { used, err = m.find(ctx, false); return err }); err != nil {
+		return err
+	}
+	return m.explainGaps(ctx, used, false) // so that the view in use need not wait for that
+}
+
+// mayPass reports whether err lists stuck stores, and the database has refused none of them.
+func (m *manyStores) mayPass(err error) bool {
+	var stuck incomplete
+	return errors.As(err, &stuck) && !slices.ContainsFunc(stuck, func(s client.StuckStore) bool { return m.failing[s.Store] != nil })
+}
+
+// round catches up once. It fails with an incomplete if stores are stuck, unless that is allowed.
+func (m *manyStores) round(ctx context.Context) error {
+	if err := m.read(ctx, (*client.Views).CatchUp); err != nil && !errors.As(err, new(*client.StuckError)) {
+		return err
+	}
+	stuck := m.Stuck()
+	if i := slices.IndexFunc(stuck, func(s client.StuckStore) bool { return errors.Is(s.Err, client.ErrStoreRecreated) }); i >= 0 && !m.AllowStuck {
+		return recreatedStore(stuck[i].Store)
+	}
+	if err := m.db.transact(ctx, func() error { return m.noteStuck(ctx) }); err != nil || len(stuck) == 0 || m.AllowStuck {
+		return err
+	}
+	return incomplete(stuck)
+}
+
+// reach does not wait for a store, since the view in use would wait too. The next catchUp does.
+func (m *manyStores) reach(ctx context.Context, used *record) error {
+	err := m.round(ctx)
+	if m.mayPass(err) {
+		return errInUse
+	} else if err != nil {
+		return err
+	}
+	return m.explainGaps(ctx, used, true)
+}
+
+// explainGaps asks the stores in which the rebuild is not where the view in use is. A head can be
+// late, and a store is missing among the heads if this user has no role for it. Nothing is lost if
+// the store is deleted, or the rebuild has all of it.
+//
+// Unless the view stands still, it is expected to be ahead in the stores that both have.
+func (m *manyStores) explainGaps(ctx context.Context, used *record, still bool) error {
+	if used == nil {
+		return nil
+	}
+	var gaps []gap
+	if err := m.db.transact(ctx, func() (err error) { gaps, err = m.positions.behind(ctx, used.ID); return err }); err != nil {
+		return err
+	}
+	var unread incomplete
+	renewed := time.Now()
+	for _, g := range gaps {
+		if m.gaps[g] || m.stuck.reasons[g.store] != "" || !still && g.built.Incarnation == g.used.Incarnation {
+			continue
+		}
+		asking, cancel := context.WithTimeout(ctx, askFor)
+		info, err := m.Client.Store(g.store).Info(asking)
+		cancel()
+		switch {
+		case errors.Is(err, api.ErrStoreNotFound), err != nil && m.AllowStuck:
+			m.gaps[g] = true
+		case err != nil:
+			unread = append(unread, client.StuckStore{Store: g.store, Err: fmt.Errorf("the view in use has events of it, and the rebuild cannot read it: %w", err)})
+		case info.LastPosition == 0, g.built.Incarnation == info.Incarnation && g.built.Position >= min(g.used.Position, info.LastPosition):
+			m.gaps[g] = true
+		case still:
+			return errInUse
+		}
+		if time.Since(renewed) > beatEvery {
+			if err := m.db.transact(ctx, func() error { return m.lease().renew(ctx, m.record) }); err != nil {
+				return err
+			}
+			renewed = time.Now()
+		}
+		if len(unread) == mostExplained { // each may take askFor
+			break
+		}
+	}
+	if len(unread) > 0 {
+		return unread
+	}
+	return nil
+}

@@ -1,0 +1,105 @@
+package sqlview
+
+import (
+	"context"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/quorate/quorate/client"
+)
+
+// positions are the rows of quorate.positions that belong to a view, or to its rebuild. Its methods
+// run within a transaction.
+//
+// Each store has a statement of its own with the whole key. For a join, PostgreSQL may choose to read
+// all rows of a view that its statistics do not know yet.
+type positions struct {
+	db   *conn
+	view int64
+}
+
+func (p positions) load(ctx context.Context) (map[string]client.Progress, error) {
+	all := map[string]client.Progress{}
+	var store string
+	var at client.Progress
+	rows, _ := p.db.Query(ctx, `select store, incarnation, position, erased_incarnation, erased from quorate.positions where view = $1`, p.view)
+	_, err := pgx.ForEachRow(rows, []any{&store, &at.Incarnation, &at.Position, &at.Erased.Incarnation, &at.Erased.Number}, func() error {
+		all[store] = at
+		return nil
+	})
+	return all, err
+}
+
+// move fails with client.ErrCheckpointMoved unless each checkpoint is where its batch begins.
+func (p positions) move(ctx context.Context, batches []client.StoreBatch) error {
+	const set = ` set incarnation = $5, position = $6, event_position = greatest($7::bigint, p.event_position), event_id = case when $7::bigint > 0 then $8 else p.event_id end
+		where (p.view, p.store, p.incarnation, p.position) = ($1, $2, $3, $4)`
+	var all pgx.Batch
+	for _, b := range batches {
+		sql := `update quorate.positions p`
+		if b.From == (client.Checkpoint{}) {
+			sql = `insert into quorate.positions as p (view, store, incarnation, position, event_position, event_id)
+				values ($1, $2, $5, $6, $7::bigint, $8) on conflict (view, store) do update`
+		}
+		last := lastOf(b.Events)
+		all.Queue(sql+set, p.view, b.Store, b.From.Incarnation, b.From.Position, b.To.Incarnation, b.To.Position, last.EventPosition, last.EventID).Exec(oneRow)
+	}
+	return p.db.SendBatch(ctx, &all).Close()
+}
+
+func oneRow(done pgconn.CommandTag) error {
+	if done.RowsAffected() != 1 {
+		return client.ErrCheckpointMoved
+	}
+	return nil
+}
+
+// lastEvents returns one for each of the stores.
+func (p positions) lastEvents(ctx context.Context, stores []string) ([]lastEvent, error) {
+	last := make([]lastEvent, len(stores))
+	var all pgx.Batch
+	for i, store := range stores {
+		all.Queue(`select coalesce(min(event_position), 0), coalesce(min(event_id), '') from quorate.positions where view = $1 and store = $2`, p.view, store).
+			QueryRow(func(row pgx.Row) error { return row.Scan(&last[i].EventPosition, &last[i].EventID) })
+	}
+	return last, p.db.SendBatch(ctx, &all).Close()
+}
+
+// mark keeps a store's erasure mark, and the number of the last erasure that was run. Unless
+// keepsEvent is set, it forgets the last event, which may be of an erased stream.
+func (p positions) mark(ctx context.Context, store string, to client.ErasureMark, last uint64, keepsEvent bool) error {
+	return p.db.exec(ctx, `insert into quorate.positions as p (view, store, erased_incarnation, erased, erased_last) values ($1, $2, $3, $4, $5)
+		on conflict (view, store) do update set erased_incarnation = $3, erased = $4, erased_last = $5,
+			event_position = case when $6 then p.event_position else 0 end, event_id = case when $6 then p.event_id else '' end`,
+		p.view, store, to.Incarnation, to.Number, last, keepsEvent)
+}
+
+// forget fails with client.ErrCheckpointMoved if the store has no row.
+func (p positions) forget(ctx context.Context, store string) error {
+	done, err := p.db.Exec(ctx, `delete from quorate.positions where view = $1 and store = $2`, p.view, store)
+	if err != nil {
+		return err
+	}
+	return oneRow(done)
+}
+
+// gap is a store in which a rebuild is not where the view in use is.
+type gap struct {
+	store       string
+	used, built client.Checkpoint
+}
+
+// behind lists the stores in which another view is further, or at another incarnation.
+func (p positions) behind(ctx context.Context, other int64) ([]gap, error) {
+	// A join of rows that the statistics do not know yet could take quadratic time.
+	rows, _ := p.db.Query(ctx, `select store, used[1], used[2], built[1], built[2] from (
+			select store, max(array[incarnation, position]) filter (where view = $2) as used,
+				coalesce(max(array[incarnation, position]) filter (where view = $1), '{0,0}') as built
+			from quorate.positions where view in ($1, $2) group by store) s
+		where used[2] > 0 and (used[1] <> built[1] or used[2] > built[2])`, p.view, other)
+	return pgx.CollectRows(rows, func(row pgx.CollectableRow) (g gap, err error) {
+		err = row.Scan(&g.store, &g.used.Incarnation, &g.used.Position, &g.built.Incarnation, &g.built.Position)
+		return g, err
+	})
+}
