@@ -177,9 +177,10 @@ func (m *manyStores) load(ctx context.Context) (kept map[string]client.Progress,
 	return kept, nil
 }
 
-// holdRecord keeps a rebuild from replacing the record during the transaction.
+// holdRecord keeps a rebuild from deleting the record during the transaction. Waiting for the lock of
+// the tables instead could deadlock after a renewal, and would let the lease expire.
 func (m *manyStores) holdRecord(ctx context.Context) error {
-	if err := m.lease().tables().share(ctx, m.db); err != nil {
+	if err := m.db.exec(ctx, `select from quorate.views where id = $1 for key share`, m.record.ID); err != nil {
 		return err
 	}
 	return m.lease().renew(ctx, m.record)
