@@ -27,7 +27,7 @@ var examples = map[string]string{
 	"snapshot put":        `snapshot put orders order-42 7 '{"total":12}'`,
 	"subscription update": `subscription update orders mail --backoff 1s --max-attempts 20`,
 	"subscription create": `subscription create orders mail --type OrderPlaced`,
-	"view run":            `view run shop orders.sql --database postgres://app@127.0.0.1/shop`,
+	"view run":            `view run shop orders.sql --database postgres://app@127.0.0.1/shop; view run 'tenant-*' usage.sql --database postgres://app@127.0.0.1/billing`,
 	"view rebuild":        `view rebuild shop orders.sql --database postgres://app@127.0.0.1/shop`,
 	"console":             `console; console --page localhost:8222`,
 	"feed":                `feed shop --to nats://hub --stream SHOP; feed shop --to https://example.com/hooks --secret-file webhook.secret`,

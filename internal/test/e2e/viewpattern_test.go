@@ -339,6 +339,35 @@ func viewOfADroppedStore(s *viewShop) {
 	s.view("run", file, "--name", "other").Ends(1, "store_not_found")
 }
 
+// TestViewOfAPatternAsAUser: roles for the pattern are all that it needs, no store wakes, and
+// a rebuild does not lose the stores that its user cannot see.
+func TestViewOfAPatternAsAUser(t *testing.T) {
+	t.Parallel()
+	g := startGuarded(t, 1, sleepSoon...)
+	s, sleep := newViewShop(t, g.Cluster, testcluster.StartPostgres(t), "shop"), newSleepers(t, g.Cluster)
+	as := func(role api.Role, stores string, args ...string) []string {
+		return append(args, "--user", string(role), "--password", g.addWithToken(t, role, stores))
+	}
+	all, file := s.tenants(), s.file("sums", "create table sums (store text);\n-- on T\ninsert into sums select store from event;\n"+onDropped)
+	stores := sleep.createMany("shop", 3, api.StoreOptions{})
+	all.view("run", as(api.Writer, "shop-*", file)...).Says("caught up").Kill()
+	sleep.write(stores[2])
+	sleep.asleep(stores...)
+	wakes := sleep.metric(g.Nodes[0], "wakes_total")
+	all.view("status", as(api.Reader, "shop-*", "--json")...).Ends(0, `"lag":1`, `"stores":3`)
+	all.view("run", as(api.Writer, "shop-*", file)...).Says("caught up")
+	s.has("select count(*) from sums", "4")
+	if now := sleep.metric(g.Nodes[0], "wakes_total"); now != wakes {
+		t.Errorf("%d stores have woken", now-wakes)
+	}
+	all.view("rebuild", as(api.Reader, "shop-0", file)...).Ends(1, "stuck: shop-", "cannot read it")
+	s.has("select count(*) from sums", "4")
+	one := s.tenant(1)
+	one.eraseStore()
+	one.acknowledged("sums")
+	all.view("rebuild", as(api.Reader, "shop-*", file)...).Ends(0, "from 2 stores")
+}
+
 // TestViewOfAPatternThroughKills counts the events of several stores with two processes, while these,
 // a rebuild and the database are killed.
 func TestViewOfAPatternThroughKills(t *testing.T) {

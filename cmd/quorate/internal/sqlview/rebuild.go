@@ -111,7 +111,11 @@ func (s *session) resume(ctx context.Context, used *record, schema string) (err 
 		return fmt.Errorf("another process has dropped this rebuild of view %s meanwhile; start it again if you still need it", s.Name)
 	case r == nil:
 	case r.Checked && r.builtFrom(s.File) && r.Schema == schema && (s.Park || r.Parked == 0):
-		s.Monitor.Log.Info("going on with the rebuild that was begun", "position", r.Position)
+		log := s.Monitor.Log
+		if !api.IsPattern(s.Store) {
+			log = log.With("position", r.Position)
+		}
+		log.Info("going on with the rebuild that was begun")
 		return s.lease().take(ctx, r)
 	default:
 		if err := r.drop(ctx, s.db, &s.order); err != nil {
