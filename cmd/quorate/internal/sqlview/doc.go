@@ -6,11 +6,11 @@
 // counts once, whichever process dies. The lease of lease.go only decides who works.
 //
 // A reader brings the events: oneStore with a client.View, or manyStores with a client.Views. A
-// pattern has one row in quorate.views, for its lease and its file, and one in quorate.positions for
-// each store. Each commit checks the first and moves the second, and touches no other store's row.
-// What the database refuses of an event holds up only its store (stuck.go). Any other error ends the
-// session, and the next one loads all checkpoints again. A rebuild compares its checkpoints with
-// those in use before it replaces the tables (manyrebuild.go).
+// pattern has one row in quorate.views, for its lease and its file, and one in quorate.positions
+// for each store. Each commit checks the first and moves the second, and touches no other store's
+// row. What the database refuses of an event holds up only its store (stuck.go). Any other error
+// ends the session, and the next one loads all checkpoints again. A rebuild compares its
+// checkpoints with those in use before it replaces the tables (manyrebuild.go).
 //
 // Nothing lives in the database's session (database.go). Settings, locks and prepared statements
 // end with their transaction, so a restart and a pool change no row. A watchdog looks into every
