@@ -130,7 +130,7 @@ type AcrossStatus struct {
 }
 
 // StuckStore is a store whose last try has failed. It is tried again, after pauses that grow to 30 s.
-// If the caller's own function has failed, each other stuck store adds 50 ms to the pause.
+// Each other stuck store adds 50 ms to the pause, so that there are about 20 tries a second at most.
 type StuckStore struct {
 	Store string
 	Since time.Time

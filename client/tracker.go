@@ -19,7 +19,7 @@ const (
 	firstRetry    = 250 * time.Millisecond
 	longestRetry  = 30 * time.Second
 	mostDoublings = 8
-	heldGap       = 50 * time.Millisecond // between retries of the caller's own work, over all stores
+	retryGap      = 50 * time.Millisecond // between retries, over all stores
 )
 
 // tracked is what a tracker knows of one store. The tracker's mu guards it.
@@ -161,6 +161,9 @@ func (t *tracker[S]) listen(ctx context.Context, follow bool) error {
 }
 
 func (t *tracker[S]) takeLocked(page *api.HeadsResponse) {
+	if len(page.Missing) < len(t.status.Missing) { // a node is back, and stores that sleep do not change for that
+		t.retryLocked()
+	}
 	t.status.Heard, t.status.Missing, t.status.Err = time.Now(), page.Missing, nil
 	if page.Whole {
 		t.list++
@@ -180,6 +183,16 @@ func (t *tracker[S]) takeLocked(page *api.HeadsResponse) {
 	t.listing, t.listed = false, true
 }
 
+// retryLocked has the stores tried again that could not be asked.
+func (t *tracker[S]) retryLocked() {
+	for name, s := range t.stuck {
+		if st := t.stores[name]; st != nil && !s.held {
+			s.tries = 0
+			t.planLocked(st)
+		}
+	}
+}
+
 func (t *tracker[S]) raiseLocked(st *tracked[S], h api.Head) {
 	was := st.head
 	h.Store = was.Store // which the map's key keeps anyway
@@ -188,10 +201,16 @@ func (t *tracker[S]) raiseLocked(st *tracked[S], h api.Head) {
 		st.awaited = true
 		t.awaited++
 	}
-	if st.stuck != nil && (h.Incarnation != was.Incarnation || h.Dropped != was.Dropped || h.Erasures != was.Erasures || !st.stuck.held && h.Applied != was.Applied) {
+	if st.stuck != nil && (changedWhole(&was, &h) || !st.stuck.held && (h.Applied != was.Applied || h.Unsure != was.Unsure)) {
 		st.stuck.tries = 0
 	}
 	t.planLocked(st)
+}
+
+// changedWhole reports whether more has happened to a store than that it got events. A store that is
+// stuck follows that without delay.
+func changedWhole(was, now *api.Head) bool {
+	return now.Incarnation != was.Incarnation || now.Dropped != was.Dropped || now.Erasures != was.Erasures
 }
 
 // findLocked returns the store, which it adds if it is new.
@@ -243,8 +262,8 @@ func (t *tracker[S]) planLocked(st *tracked[S]) {
 	}
 	if st.stuck != nil {
 		at = st.stuck.last.Add(min(firstRetry<<min(max(st.stuck.tries-1, 0), mostDoublings), longestRetry))
-		if st.stuck.held && st.stuck.tries > 0 {
-			at = at.Add(time.Duration(len(t.stuck)-1) * heldGap)
+		if st.stuck.tries > 1 || st.stuck.held && st.stuck.tries > 0 {
+			at = at.Add(time.Duration(len(t.stuck)-1) * retryGap)
 		}
 	}
 	t.turns.put(st, at, now)
@@ -297,7 +316,7 @@ func (t *tracker[S]) end(ctx context.Context, v *visit[S], err error) {
 			}
 			s := st.stuck
 			s.Err, s.last, s.tries, s.held = err, time.Now(), s.tries+1, errors.As(err, new(held))
-			if st.erased != v.erased || st.head.Erasures != v.head.Erasures || st.head.Dropped != v.head.Dropped {
+			if st.erased != v.erased || changedWhole(&v.head, &st.head) {
 				s.tries = 0
 			}
 			t.caughtUpWithLocked(st)

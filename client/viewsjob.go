@@ -251,11 +251,24 @@ func (j *viewJob) deleted(ctx context.Context, v *visit[viewed]) error {
 	switch {
 	case s.Progress == Progress{}:
 	case j.Drop != nil:
+		if err := v.ask(ctx, func(ctx context.Context) error { return v.store.checkHad(ctx, s.Incarnation) }); err != nil {
+			return err
+		}
 		return j.drop(ctx, v)
 	default:
 		j.t.change(func() { j.kept[v.head.Store], *s = s.Progress, viewed{} })
 	}
 	return nil
+}
+
+// checkHad fails unless the cluster has had the store. A view that is pointed at another cluster must
+// not take all of its stores for deleted.
+func (s *Store) checkHad(ctx context.Context, incarnation uint64) error {
+	last, err := s.client.StoreHistory(ctx, s.name, api.ConfigHistoryRequest{Backward: true, Limit: 1})
+	if errors.Is(err, api.ErrConfigNotFound) || err == nil && (len(last.Changes) == 0 || last.Changes[0].Incarnation < incarnation) {
+		return errors.New("the read model has events of it, and the cluster has never had it, so this may be another cluster; if it is the right one, rebuild the model")
+	}
+	return err
 }
 
 func (j *viewJob) drop(ctx context.Context, v *visit[viewed]) error {
