@@ -80,7 +80,7 @@ func (a *audit) note(r *request, failed *api.Error) {
 
 // auditedName is what the log says of the name in a subject: of a stream that is erased, its hash.
 func auditedName(s api.Subject) string {
-	if s.Verb == "erase" || s.Verb == "erased" && s.Name != "" { // in any class, so also of a mistyped request
+	if s.Store != api.ConfigStore && (s.Verb == "erase" || s.Verb == "erased" && s.Name != "") { // in any class, so also of a mistyped request
 		return fmt.Sprintf("%x", api.StreamHash(s.Name))
 	}
 	return s.Name

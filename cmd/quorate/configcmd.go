@@ -94,7 +94,7 @@ func (c *configHistoryCmd) Run(e *env) error {
 		return c.print(e, res.Changes, func(w *tabwriter.Writer) {
 			fmt.Fprintln(w, "VERSION\tTIME\tCHANGE\tINCARNATION\tREPLICAS ON\tOPTIONS")
 			for _, s := range res.Changes {
-				fmt.Fprintf(w, "%d\t%s\t%s\t%d\t%s\t%s\n", s.Version, s.Time.Format(time.DateTime), s.Kind, s.Incarnation, strings.Join(s.On, ","), optionsText(s.Options))
+				fmt.Fprintf(w, "%d\t%s\t%s\t%d\t%s\t%s\n", s.Version, s.Time.Format(time.DateTime), changeText(&s), s.Incarnation, strings.Join(s.On, ","), optionsText(s.Options))
 			}
 		})
 	})
@@ -155,11 +155,19 @@ func (c *configChangesCmd) Run(e *env) error {
 	return nil
 }
 
+// changeText is the kind of a change, with what it erases.
+func changeText(change *api.ConfigEvent) string {
+	if change.Erased > 0 {
+		return fmt.Sprintf("%s, erased up to %d", change.Kind, change.Erased)
+	}
+	return change.Kind
+}
+
 func (c *configChangesCmd) say(e *env, change *api.ConfigEvent) error {
 	if c.JSON {
 		return printJSON(e, change)
 	}
-	_, err := fmt.Fprintf(e.stdout, "%d  %s  %s %s (version %d, incarnation %d)\n", change.Position, change.Time.Format(time.RFC3339), change.Store, change.Kind, change.Version, change.Incarnation)
+	_, err := fmt.Fprintf(e.stdout, "%d  %s  %s %s (version %d, incarnation %d)\n", change.Position, change.Time.Format(time.RFC3339), change.Store, changeText(change), change.Version, change.Incarnation)
 	return err
 }
 

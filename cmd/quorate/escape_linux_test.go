@@ -99,14 +99,14 @@ func TestUsersTextCannotControlATerminal(t *testing.T) {
 	quorate("restore", "t", file)
 }
 
-// onTerminal returns the little that write prints on a pseudo-terminal.
-func onTerminal(t *testing.T, write func(io.Writer)) string {
+// pseudoTerminal returns the user's side of one, and the program's.
+func pseudoTerminal(t *testing.T) (screen, terminal *os.File) {
 	t.Helper()
 	screen, err := os.OpenFile("/dev/ptmx", os.O_RDWR, 0)
 	if err != nil {
 		t.Skipf("NOT RUN: there is no pseudo-terminal: %v", err)
 	}
-	defer screen.Close()
+	t.Cleanup(func() { screen.Close() })
 	number, err := unix.IoctlGetInt(int(screen.Fd()), unix.TIOCGPTN)
 	if err == nil {
 		err = unix.IoctlSetPointerInt(int(screen.Fd()), unix.TIOCSPTLCK, 0)
@@ -114,10 +114,18 @@ func onTerminal(t *testing.T, write func(io.Writer)) string {
 	if err != nil {
 		t.Fatal(err)
 	}
-	terminal, err := os.OpenFile(fmt.Sprint("/dev/pts/", number), os.O_RDWR|unix.O_NOCTTY, 0)
+	terminal, err = os.OpenFile(fmt.Sprint("/dev/pts/", number), os.O_RDWR|unix.O_NOCTTY, 0)
 	if err != nil {
 		t.Fatal(err)
 	}
+	t.Cleanup(func() { terminal.Close() })
+	return screen, terminal
+}
+
+// onTerminal returns the little that write prints on a pseudo-terminal.
+func onTerminal(t *testing.T, write func(io.Writer)) string {
+	t.Helper()
+	screen, terminal := pseudoTerminal(t)
 	write(terminal)
 	terminal.Close()
 	shown, _ := io.ReadAll(screen) // a closed terminal ends with an error

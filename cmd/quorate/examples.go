@@ -17,6 +17,8 @@ var examples = map[string]string{
 	"store info":          `store info orders`,
 	"store update":        `store update orders --max-appends-per-second 200`,
 	"store delete":        `store delete orders`,
+	"store erase":         `store erase tenant-7; store erase --deleted tenant-7`,
+	"store erased":        `store erased tenant-7 --wait 1m`,
 	"stream list":         `stream list orders --begin order-`,
 	"stream info":         `stream info orders order-42`,
 	"stream delete":       `stream delete orders order-42`,

@@ -52,6 +52,7 @@ func (e *env) explain(ctx *kong.Context, err error) error {
 	if e.client != nil {
 		switch {
 		case store == "":
+		case strings.HasPrefix(commandOf(ctx), "store erase"): // a similar name is another tenant's
 		case errors.Is(known, api.ErrStoreNotFound), errors.Is(known, api.ErrConfigNotFound):
 			if meant := e.suggest(e.stores, store); meant != "" {
 				words = "there is no store " + store + meant

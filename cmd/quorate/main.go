@@ -78,6 +78,7 @@ type cli struct {
 type env struct {
 	ctx            context.Context
 	stdin          io.Reader
+	typed          bool // stdin is a terminal
 	stdout, stderr io.Writer
 	hangups        hangups
 	ignored        ignoredKeys
@@ -97,7 +98,8 @@ func run(e *env, args []string) int {
 	running, end := context.WithCancel(e.ctx)
 	defer end()
 	out := &printed{Writer: e.stdout}
-	e = &env{ctx: running, stdin: &interruptible{ctx: running, from: e.stdin}, stdout: escaping{out}, stderr: escaping{e.stderr}, hangups: e.hangups}
+	in, isFile := e.stdin.(*os.File)
+	e = &env{ctx: running, stdin: &interruptible{ctx: running, from: e.stdin}, typed: isFile && isTerminal(in), stdout: escaping{out}, stderr: escaping{e.stderr}, hangups: e.hangups}
 	if len(args) > 0 && args[0] == completeVerb {
 		return complete(e, args[1:])
 	}

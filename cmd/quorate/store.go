@@ -20,6 +20,8 @@ type storeCmd struct {
 	Info   storeInfoCmd   `cmd:"" help:"Describe a store."`
 	Update storeUpdateCmd `cmd:"" help:"Change a store's options."`
 	Delete storeDeleteCmd `cmd:"" help:"Drop a store; its files are moved aside on every node."`
+	Erase  storeEraseCmd  `cmd:"" help:"Delete a store for ever, and take it out of every file of every node."`
+	Erased storeErasedCmd `cmd:"" help:"Show how far each node is with a store's erasure, or list erased stores."`
 }
 
 type storeCreateCmd struct {
@@ -205,14 +207,21 @@ func (c *storeDeleteCmd) Run(e *env) error {
 		r := api.ConfigDeleteRequest{ExpectedVersion: c.ExpectedVersion}
 		if c.Later {
 			res, err := cl.SubmitDeleteStore(ctx, c.Name, api.ConfigSubmitDeleteRequest{ConfigDeleteRequest: r})
-			return c.left(e, res, err)
+			if err = c.left(e, res, err); err == nil && !c.JSON {
+				hintAtErasure(e, c.Name)
+			}
+			return err
 		}
 		res, err := cl.DeleteStore(ctx, c.Name, r)
 		if err != nil {
 			return err
 		}
-		return c.print(e, res, func(w *tabwriter.Writer) {
+		err = c.print(e, res, func(w *tabwriter.Writer) {
 			fmt.Fprintf(w, "store %s is deleted; every node keeps its files in DATA/removed\n", res.Store)
 		})
+		if !c.JSON {
+			hintAtErasure(e, res.Store)
+		}
+		return err
 	})
 }

@@ -220,11 +220,11 @@ func (s *Scrubber) Run(ctx context.Context) {
 // erasure after the other would never be done with any.
 func (s *Scrubber) plan() {
 	s.mu.Lock()
-	looks := s.looks
+	looks, stalled := s.looks, s.logError != nil
 	s.looks = map[Store]pace{}
 	s.mu.Unlock()
 	for store, p := range looks {
-		if j := s.jobs[store]; j != nil && (j.pace == urgent || p == routine) {
+		if j := s.jobs[store]; j != nil && (j.pace == urgent || p == routine) && !(stalled && outdated(j.work)) {
 			s.look(store, p) // afterwards
 		} else if w := s.workFor(store, p); w != nil {
 			s.jobs[store] = &job{pace: p, work: w, began: time.Now()}

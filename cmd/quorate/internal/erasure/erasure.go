@@ -1,5 +1,5 @@
-// Package erasure waits for the nodes to scrub an erased stream and for its followers, and says in
-// words how far they are.
+// Package erasure waits for the nodes to scrub an erased stream or store and for its followers, and
+// says in words how far they are.
 package erasure
 
 import (
@@ -75,7 +75,7 @@ func await(ctx context.Context, s *client.Store, r api.ErasedRequest, p Patience
 			before, r.After = append(before, res.Erasures...), r.After+n
 			continue
 		}
-		working := slices.ContainsFunc(res.Nodes, func(n api.ErasureNode) bool { return n.State == api.ErasurePending })
+		working := atWork(res.Nodes)
 		if !working && nodesDone.IsZero() {
 			nodesDone = time.Now()
 		}
@@ -84,6 +84,20 @@ func await(ctx context.Context, s *client.Store, r api.ErasedRequest, p Patience
 			return res, nil
 		}
 	}
+}
+
+func atWork(nodes []api.ErasureNode) bool {
+	return slices.ContainsFunc(nodes, func(n api.ErasureNode) bool { return n.State == api.ErasurePending })
+}
+
+// notGone names the nodes that are not done.
+func notGone(nodes []api.ErasureNode) (names []string) {
+	for _, n := range nodes {
+		if n.State != api.ErasureGone {
+			names = append(names, n.Name)
+		}
+	}
+	return names
 }
 
 // PrintList writes a store's erasures, and how far nodes and followers are with them.
@@ -140,12 +154,7 @@ func PrintBackups(w io.Writer, e api.Erasure) {
 
 // Unfinished returns an error unless every node is done.
 func Unfinished(res *api.ErasedResponse, stream string) error {
-	var names []string
-	for _, n := range res.Nodes {
-		if n.State != api.ErasureGone {
-			names = append(names, n.Name)
-		}
-	}
+	names := notGone(res.Nodes)
 	if len(names) == 0 {
 		return nil
 	}

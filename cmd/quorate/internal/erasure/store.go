@@ -1,0 +1,130 @@
+package erasure
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/client"
+	"github.com/quorate/quorate/internal/base/watch"
+)
+
+// StoreReport is the proof of a store's erasure, with the users that still name the store.
+type StoreReport struct {
+	*api.StoreErasedResponse
+	Users        []string `json:"users,omitzero"`
+	UsersUnknown string   `json:"users_unknown,omitempty"` // why they could not be listed
+}
+
+// StoreWait says what AwaitStore waits for.
+type StoreWait struct {
+	Wait      time.Duration
+	Followers []string      // that are to acknowledge the erasure
+	ListOnly  bool          // the nodes are not asked
+	Timeout   time.Duration // for each request
+}
+
+// AwaitStore asks until no node is at work and the followers have acknowledged, or the time is over.
+func AwaitStore(ctx context.Context, cl *client.Client, store string, p StoreWait) (*StoreReport, error) {
+	for end := time.Now().Add(p.Wait); ; {
+		ask, cancel := context.WithTimeout(ctx, p.Timeout)
+		res, err := cl.StoreErased(ask, store, api.StoreErasedRequest{ListOnly: p.ListOnly})
+		cancel()
+		if err != nil {
+			return nil, err
+		}
+		r := &StoreReport{StoreErasedResponse: res}
+		working := atWork(res.Nodes) || res.Followers != nil && len(r.missing(p.Followers)) > 0
+		if !working || !time.Now().Before(end) || watch.Pause(ctx, askAgain) != nil {
+			r.findUsers(ctx, cl, p.Timeout)
+			return r, nil
+		}
+	}
+}
+
+// findUsers looks for grants that name the store in full. A pattern is about other stores too.
+func (r *StoreReport) findUsers(ctx context.Context, cl *client.Client, timeout time.Duration) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	list, err := cl.Users(ctx)
+	switch {
+	case errors.Is(err, api.ErrForbidden):
+		r.UsersUnknown = "only a cluster admin may list users"
+	case err != nil:
+		r.UsersUnknown = err.Error()
+	default:
+		r.Users = []string{}
+		for _, u := range list.Users {
+			if slices.ContainsFunc(u.Grants, func(g api.Grant) bool { return slices.Contains(g.Stores, r.Erasure.Store) }) {
+				r.Users = append(r.Users, u.User)
+			}
+		}
+	}
+}
+
+// missing returns those of the followers that have not acknowledged.
+func (r *StoreReport) missing(followers []string) []string {
+	return slices.DeleteFunc(slices.Clone(followers), func(name string) bool { return slices.Contains(r.Followers, name) })
+}
+
+// PrintStoreErasure says what is erased.
+func PrintStoreErasure(w io.Writer, e api.StoreErasure) {
+	fmt.Fprintf(w, "Store %s is erased for ever, up to incarnation %d.\n", e.Store, e.Incarnation)
+}
+
+// Print writes how far the nodes are, and what still has the store or names it.
+func (r *StoreReport) Print(w io.Writer) {
+	PrintNodes(w, r.Nodes, time.Now())
+	switch {
+	case r.Exists:
+		fmt.Fprintf(w, "A later store of this name exists (incarnation %d), and is not erased.\n", r.Later)
+	case r.Later > 0:
+		fmt.Fprintf(w, "A later store of this name is deleted (incarnation %d), and is not erased.\n", r.Later)
+	}
+	if len(r.Followers) > 0 {
+		fmt.Fprintf(w, "Followers that have acknowledged it: %s.\n", strings.Join(r.Followers, ", "))
+	}
+	switch users := strings.Join(r.Users, ", "); {
+	case r.UsersUnknown != "":
+		fmt.Fprintf(w, "Users may still name it; that was not checked: %s.\n", r.UsersUnknown)
+	case users == "":
+		fmt.Fprintln(w, "No user names it.")
+	case r.Exists:
+		fmt.Fprintf(w, "Users that still name it: %s. Their roles apply to the later store.\n", users)
+	default:
+		fmt.Fprintf(w, "Users that still name it: %s. Remove them, or revoke their roles.\n", users)
+	}
+	PrintBackups(w, api.Erasure{Time: r.Erasure.Time})
+	if b := r.Backup; b != nil {
+		fmt.Fprintf(w, "The last one that was reported is of %s, at position %d.\n", b.Time.Local().Format(toMinute), b.Position)
+	} else if r.Later == 0 { // the report of a later store's backup replaces the one before
+		fmt.Fprintln(w, "None was reported to the cluster.")
+	}
+}
+
+// Unfinished returns an error unless every node is done, and the followers have acknowledged.
+func (r *StoreReport) Unfinished(followers []string) error {
+	again := "look again with: quorate store erased " + Argument(r.Erasure.Store)
+	switch nodes, missing := notGone(r.Nodes), r.missing(followers); {
+	case len(nodes) > 0:
+		return fmt.Errorf("not gone yet from the files of %s; %s", strings.Join(nodes, ", "), again)
+	case len(missing) > 0 && r.Followers == nil:
+		return errors.New("the reply does not list the followers: the user may neither erase the store nor list its subscriptions")
+	case len(missing) > 0:
+		return fmt.Errorf("not acknowledged yet by %s; %s", strings.Join(missing, ", "), again)
+	}
+	return nil
+}
+
+// Argument returns a store's name as the last word of a command line, where it is no flag.
+func Argument(store string) string {
+	if strings.HasPrefix(store, "-") {
+		return "-- " + store
+	}
+	return store
+}
