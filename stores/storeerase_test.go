@@ -3,6 +3,7 @@ package stores
 import (
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/quorate/quorate/api"
@@ -10,18 +11,56 @@ import (
 	"github.com/quorate/quorate/stores/replica"
 )
 
+// openWithConfig is openLone with a config store.
+func openWithConfig(t *testing.T, cfg Config) (*Manager, *Store) {
+	m, s := openLone(t, cfg)
+	if _, err := m.Open(replica.Spec{Name: api.ConfigStore, Incarnation: 1, Members: s.Spec().Members}); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { m.Close(); m.CloseConfig() })
+	return m, s
+}
+
+func saysOfErased(t *testing.T, m *Manager, store string, position uint64) api.ErasureNode {
+	nodes, _ := m.StoreErased(t.Context(), api.StoreErasure{Store: store, Position: position}, []api.NodeInfo{{ServerID: m.cfg.Node.ServerID(), Up: true}})
+	return nodes[0]
+}
+
+// A disk that is too full to scrub the log gets the room of each store that is erased.
+func TestErasingStoresMakesRoom(t *testing.T) {
+	t.Parallel()
+	const reserve = 1 << 20
+	d := newDisk(10<<20, 20<<20)
+	m, s := openWithConfig(t, Config{Space: d.measure, Reserve: reserve})
+	other, err := m.Open(replica.Spec{Name: "other", ID: 2, Incarnation: 1, Members: s.Spec().Members})
+	if err != nil {
+		t.Fatal(err)
+	}
+	appendTexts(t, s, "SECRET", "SECRET")
+	m.Reconcile(nil)
+	d.fill(m, reserve/4)
+	for i, store := range []*Store{other, s} {
+		position := uint64(7 + i)
+		m.Erase([]Erased{{Group: store.Spec().Group(), Name: store.Name(), Position: position}})
+		if !storetest.ComesTrue(t, func() bool {
+			left, _ := os.ReadDir(filepath.Join(m.cfg.Dir, "removed"))
+			return len(left) == 1-i && strings.Contains(saysOfErased(t, m, store.Name(), position).Reason, "too full")
+		}) {
+			t.Fatalf("of %s it says %+v, and %v have it", store.Name(), saysOfErased(t, m, store.Name(), position), filesWith(m, "SECRET"))
+		}
+	}
+	d.fill(m, 10<<20)
+	if !storetest.ComesTrue(t, func() bool { return saysOfErased(t, m, s.Name(), 8).State == api.ErasureGone }) || len(filesWith(m, "SECRET")) > 0 {
+		t.Errorf("with room it says %+v, and %v have it", saysOfErased(t, m, s.Name(), 8), filesWith(m, "SECRET"))
+	}
+}
+
 // A node looks at its folders each time that it says "gone" of a store, and deletes what it finds.
 func TestAnErasedStoreLeavesNoFolder(t *testing.T) {
 	t.Parallel()
-	m, s := openLone(t, Config{})
-	if _, err := m.Open(replica.Spec{Name: api.ConfigStore, Incarnation: 1, Members: []string{m.cfg.Node.ServerID()}}); err != nil {
-		t.Fatal(err)
-	}
+	m, s := openWithConfig(t, Config{})
 	spec := s.Spec()
-	says := func() api.ErasureNode {
-		nodes, _ := m.StoreErased(t.Context(), api.StoreErasure{Store: spec.Name, Position: 7}, []api.NodeInfo{{ServerID: m.cfg.Node.ServerID(), Up: true}})
-		return nodes[0]
-	}
+	says := func() api.ErasureNode { return saysOfErased(t, m, spec.Name, 7) }
 	gone := func() {
 		t.Helper()
 		if !storetest.ComesTrue(t, func() bool { return says().State == api.ErasureGone }) || len(filesWith(m, "SECRET")) > 0 {

@@ -10,6 +10,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/nats-io/nats.go"
+
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/client"
 	"github.com/quorate/quorate/internal/test/testcluster"
@@ -125,7 +127,7 @@ func TestEraseAStore(t *testing.T) {
 		n1.Start()
 		x.WaitReady()
 		x.run(0, "store erased live --wait 1m", "n1  gone", "A later store of this name exists")
-		if strings.Contains(n1.Log()[min(before, len(n1.Log())):], erasedLogLine) {
+		if strings.Contains(n1.Log()[before:], erasedLogLine) {
 			t.Error("the start has repeated an erasure")
 		}
 		x.run(0, "read live ANNA_name_", "ANNA_data_")
@@ -259,10 +261,10 @@ func TestEraseAStoreThroughAnUpgrade(t *testing.T) {
 	}
 	c.Nodes[0].Start()
 	c.Nodes[1].Start()
-	x.cl = client.New(c.Nodes[0].Connect())
+	x.cl = client.New(c.Nodes[0].Connect(nats.RetryOnFailedConnect(true)))
 	for _, store := range []string{"deleted", "again"} {
-		x.must(x.cl.EraseStore(x.ctx, store, api.StoreEraseRequest{Deleted: true}))
-		x.must(x.cl.AckStoreErased(x.ctx, store, api.StoreErasedAckRequest{Follower: "crm", Incarnation: 1}))
+		x.must(x.cl.EraseStore(patiently(t), store, api.StoreEraseRequest{Deleted: true}))
+		x.must(x.cl.AckStoreErased(patiently(t), store, api.StoreErasedAckRequest{Follower: "crm", Incarnation: 1}))
 	}
 	c.Use(old)
 	n3.Start()
