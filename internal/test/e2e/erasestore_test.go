@@ -256,9 +256,7 @@ func TestEraseAStoreThroughAnUpgrade(t *testing.T) {
 	}
 
 	// The others do not know what n3 runs, and it returns with the last release.
-	for _, n := range c.Nodes {
-		n.Stop()
-	}
+	c.KillAll()
 	c.Nodes[0].Start()
 	c.Nodes[1].Start()
 	x.cl = client.New(c.Nodes[0].Connect(nats.RetryOnFailedConnect(true)))
