@@ -124,7 +124,7 @@ func TestCommandLine(t *testing.T) {
 		{args: []string{"append", "small", "s", "--ndjson", "--expected-version", "-1"}, stdin: strings.Repeat(`{"type":"A"}`+"\n", 8), stdout: "8 events in 1 stream appended"},
 		{args: []string{"append", "small", "s", "--ndjson", "--expected-version", "-1"}, stdin: strings.Repeat(`{"type":"A"}`+"\n", 8), code: 1, stderr: "lines 1 to 8; 0 events"},
 		{args: []string{"store", "delete", "orders", "--expected-version", "0"}, code: 1, stderr: "wrong_expected_version:"},
-		{args: []string{"store", "delete", "orders"}, stdout: "deleted"},
+		{args: []string{"store", "delete", "orders"}, stdout: "deleted", stderr: "quorate store erase --deleted orders"},
 		{args: []string{"store", "info", "orders"}, code: 1, stderr: "store_not_found:"},
 		{args: []string{"store", "list", "--server", "nats://127.0.0.1:1"}, code: 1, stderr: "is a node up there?"},
 		{args: []string{"--help"}, stdout: "quorate dev"},
@@ -136,7 +136,7 @@ func TestCommandLine(t *testing.T) {
 		if code != r.code || !strings.Contains(stdout, r.stdout) || !strings.Contains(stderr, r.stderr) {
 			t.Errorf("quorate %s: exit code %d, wanted %d\nstdout %q\n  wanted %q\nstderr %q\n  wanted %q", strings.Join(r.args, " "), code, r.code, stdout, r.stdout, stderr, r.stderr)
 		}
-		if r.code == 0 && stderr != "" {
+		if r.code == 0 && r.stderr == "" && stderr != "" {
 			t.Errorf("quorate %s: it worked, but standard error says %q", strings.Join(r.args, " "), stderr)
 		}
 	}

@@ -112,7 +112,8 @@ func TestEraseAStore(t *testing.T) {
 		x.findsNothing("BERT", x.Nodes...)
 		x.finds("FRED", x.Nodes[0], "removed/")
 		x.run(0, "store erase deleted", "up to incarnation 3.")
-		x.findsNothing("(FRED|GERD)", x.Nodes...)
+		x.findsNothing("FRED", x.Nodes...)
+		x.findsNothing("GERD", x.Nodes...)
 		for _, n := range x.Nodes {
 			if left := x.folders(n, "removed/*"); len(left) > 0 {
 				t.Errorf("left: %v", left)
@@ -144,7 +145,7 @@ func TestEraseAStore(t *testing.T) {
 func TestEraseAStoreWhileANodeIsAway(t *testing.T) {
 	virtual(t, inSoak, func(t *testing.T) {
 		x := newEraser(t, testcluster.Start(t, 3, sleepSoon...))
-		tenants := map[string]string{"asleep": "ANNA", "moved": "BERT", "alone": "CARL", "read": "DORA", "again": "EMIL"}
+		tenants := map[string]string{"asleep": "GONEANNA", "moved": "GONEBERT", "alone": "GONECARL", "read": "GONEDORA", "again": "GONEEMIL"}
 		for store, who := range tenants {
 			x.tenant(store, who)
 		}
@@ -154,17 +155,17 @@ func TestEraseAStoreWhileANodeIsAway(t *testing.T) {
 		x.run(0, "store update moved --nodes n1,n2")
 		x.run(0, "store update alone --nodes n3")
 		x.run(0, "store update read --readers "+far.Name)
-		x.finds("BERT", n3, "removed/")
-		x.finds("CARL", x.Nodes[0], "removed/")
-		x.finds("CARL", x.Nodes[1], "removed/")
-		x.finds("DORA", far, "store.db")
+		x.finds("GONEBERT", n3, "removed/")
+		x.finds("GONECARL", x.Nodes[0], "removed/")
+		x.finds("GONECARL", x.Nodes[1], "removed/")
+		x.finds("GONEDORA", far, "store.db")
 		s := newSleepers(t, x.Cluster)
 		record, err := x.cl.StoreRecord(x.ctx, "asleep")
 		x.must(nil, err)
 		s.folders["asleep"] = fmt.Sprint(record.ID, "-1")
 		s.closed("asleep")
 
-		const all = "(ANNA|BERT|CARL|DORA|EMIL)"
+		const all = "GONE[A-Z]+" // a fixed beginning makes the search fast
 		n3.Kill()
 		for store := range tenants {
 			x.run(1, "store erase "+store, "n2  gone from every file\nn3  down", "look again with: quorate store erased "+store)
@@ -172,7 +173,7 @@ func TestEraseAStoreWhileANodeIsAway(t *testing.T) {
 		x.findsNothing(all, x.Nodes[0], x.Nodes[1], far)
 		x.CreateStore(x.cl, "again")
 		x.person("again", "STAYS")
-		x.finds("ANNA", n3, "store.db")
+		x.finds("GONEANNA", n3, "store.db")
 		n3.Start()
 		x.awaitNothing(all, n3)
 		for store := range tenants {
@@ -239,13 +240,13 @@ func TestEraseAStoreThroughAnUpgrade(t *testing.T) {
 	c.Use(old)
 	c.StartAll()
 	x, s, n3 := newEraser(t, c), newSleepers(t, c), c.Nodes[2]
-	for store, who := range map[string]string{"deleted": "ANNA", "again": "BERT"} {
+	for store, who := range map[string]string{"deleted": "GONEANNA", "again": "GONEBERT"} {
 		x.tenant(store, who)
 		x.must(x.cl.DeleteStore(x.ctx, store, api.ConfigDeleteRequest{}))
 	}
 	x.tenant("again", "STAYS")
 	x.emptyRemoved(c.Nodes[0])
-	x.finds("ANNA", c.Nodes[0], ".wal")
+	x.finds("GONEANNA", c.Nodes[0], ".wal")
 
 	c.Use(present)
 	s.restartEach(c.Nodes[:2], func(*testcluster.Node) {})
@@ -278,7 +279,7 @@ func TestEraseAStoreThroughAnUpgrade(t *testing.T) {
 	})
 	c.Use(present)
 	s.restartEach(c.Nodes[2:], func(*testcluster.Node) {})
-	x.awaitStoreGone("again", "(ANNA|BERT)")
+	x.awaitStoreGone("again", "GONE[A-Z]+")
 	x.run(0, "read again STAYS_name_", "STAYS_data_")
 	x.run(0, "store erased again --follower crm")
 }
