@@ -379,7 +379,7 @@ func TestFollowersOfErasedStores(t *testing.T) {
 			g.StartCommand(t, []string{"NATS_USER=" + string(role), "NATS_PASSWORD=" + tokens[role]}, strings.Fields(command)...).Ends(code, texts...)
 		}
 		as(api.ClusterAdmin, 0, "store erased tenant-2", "Users that still name it: app. Remove")
-		as(api.Provisioner, 0, "store erase --deleted tenant-3", "n3  gone", "that was not checked: only a cluster admin")
+		as(api.Provisioner, 0, "store erase tenant-3", "n3  gone", "that was not checked: only a cluster admin")
 		as(api.Provisioner, 1, "store erased tenant-2 --follower crm", "not acknowledged yet by crm")
 		as(api.Provisioner, 0, "store erased tenant-1 --follower crm")
 	})
