@@ -96,6 +96,7 @@ var Verbs = []Verb{
 	{ClusterStore, ClassWrite, "set", "", TypeMember, ""},
 	{ClusterStore, ClassWrite, "balance", "", TypeBalance, ""},
 	{ClusterStore, ClassRead, "alerts", "", TypeAlerts, "M"},
+	{ClusterStore, ClassRead, "usage", "", TypeUsage, Everybody},
 	{ClusterStore, ClassRead, "activity", "", TypeActivity, Everybody},
 	{ClusterStore, ClassRead, "heads", "", TypeHeads, Everybody},
 }

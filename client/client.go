@@ -119,6 +119,11 @@ func (c *Client) SetCluster(ctx context.Context, r api.ClusterSetRequest) (*api.
 	return call[api.MemberResponse](ctx, c, request{subject: c.subjects.Write(api.ClusterStore, "set", ""), body: r, try: adminTry})
 }
 
+// Health returns what the node that answers knows to be wrong.
+func (c *Client) Health(ctx context.Context) (*api.HealthResponse, error) {
+	return call[api.HealthResponse](ctx, c, request{subject: c.subjects.Read(api.ClusterStore, "health", ""), body: struct{}{}})
+}
+
 // Alerts returns what a person should look at.
 func (c *Client) Alerts(ctx context.Context) (*api.AlertsResponse, error) {
 	return call[api.AlertsResponse](ctx, c, request{subject: c.subjects.Read(api.ClusterStore, "alerts", ""), body: struct{}{}})

@@ -157,6 +157,7 @@ func init() {
 		{cluster, r, "activity"}: clusterRead(func(rs *reads, _ context.Context, r *request, q api.ActivityRequest) { rs.readActivity(r, q) }).needs(asksAll),
 		{cluster, r, "heads"}:    clusterRead((*reads).readHeads),
 		{cluster, r, "alerts"}:   clusterRead((*reads).readAlerts),
+		{cluster, r, "usage"}:    clusterRead(readUsage).needs(longList),
 		{cluster, r, "health"}:   clusterRead((*reads).readHealth),
 	}
 }

@@ -13,7 +13,7 @@ var examples = map[string]string{
 	"dev":                 `dev --port-offset 100`,
 	"health":              `health 10.0.0.1:8222`,
 	"store create":        `store create orders --description 'all that is sold' --max-bytes 10GB`,
-	"store list":          `store list`,
+	"store list":          `store list; store list --usage 'tenant-*' --sort bytes --limit 10; store list --usage --csv`,
 	"store info":          `store info orders`,
 	"store update":        `store update orders --max-appends-per-second 200`,
 	"store delete":        `store delete orders`,

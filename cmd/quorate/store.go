@@ -9,6 +9,8 @@ import (
 	"text/tabwriter"
 	"time"
 
+	"github.com/alecthomas/kong"
+
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/client"
 	"github.com/quorate/quorate/cmd/quorate/internal/shell"
@@ -16,7 +18,7 @@ import (
 
 type storeCmd struct {
 	Create storeCreateCmd `cmd:"" help:"Create a store; returns once a leader serves it."`
-	List   storeListCmd   `cmd:"" help:"List stores."`
+	List   storeListCmd   `cmd:"" help:"List stores, or their usage."`
 	Info   storeInfoCmd   `cmd:"" help:"Describe a store."`
 	Update storeUpdateCmd `cmd:"" help:"Change a store's options."`
 	Delete storeDeleteCmd `cmd:"" help:"Drop a store; its files are moved aside on every node."`
@@ -80,9 +82,15 @@ func (c *storeCreateCmd) exists(ctx context.Context, e *env, cl *client.Client, 
 	return c.print(e, res, func(w *tabwriter.Writer) { fmt.Fprintf(w, "store %s exists\n", c.Name) })
 }
 
-type storeListCmd struct{ clientFlags }
+type storeListCmd struct {
+	clientFlags
+	storeUsageFlags
+}
 
-func (c *storeListCmd) Run(e *env) error {
+func (c *storeListCmd) Run(e *env, line *kong.Context) error {
+	if c.asked(line) {
+		return c.listUsage(e, line, &c.clientFlags)
+	}
 	return c.with(e, func(ctx context.Context, cl *client.Client) error {
 		list, err := cl.Stores(ctx)
 		if err != nil {

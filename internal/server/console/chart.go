@@ -2,6 +2,7 @@ package console
 
 import (
 	"fmt"
+	"math"
 	"slices"
 	"strings"
 	"time"
@@ -12,10 +13,62 @@ import (
 // chart is the last hour of one measure. Its paths lie in a box that is 100 high and has a unit of
 // width for each second.
 type chart struct {
-	Title, Class     string
-	Now, Top, Median string // the last value, the highest, and the last one of the lower line
-	Line, Area, Low  string
-	Seconds          int64
+	Title, Class    string
+	Top             string // the highest value
+	Legend          []series
+	Scale           [3]string // the labels of the vertical axis, from the top
+	Line, Area, Low string
+	Seconds         int64
+}
+
+// series is a line of a chart, with its last value.
+type series struct {
+	Name, Now string
+	Low       bool // it is the lower, dotted line
+}
+
+// tick is a label of the time axis.
+type tick struct {
+	Percent int64
+	Label   string
+}
+
+// Ticks divides the time into five parts, each of whole minutes.
+func (c chart) Ticks() []tick {
+	ticks := make([]tick, 6)
+	for i := range int64(5) {
+		ticks[i] = tick{20 * i, fmt.Sprintf("−%d", c.Minutes()/5*(5-i))}
+	}
+	ticks[0].Label += " min"
+	ticks[5] = tick{100, "now"}
+	return ticks
+}
+
+// unit is how the values of a chart are written, and where its vertical axis ends.
+type unit struct {
+	write func(float32) string
+	end   func(top float64) float64
+}
+
+var (
+	perSecond    = unit{rate, roundDecimal}
+	milliseconds = unit{millis, roundDecimal}
+	diskBytes    = unit{func(n float32) string { return size(n) }, func(top float64) float64 { return math.Exp2(math.Ceil(math.Log2(top))) }}
+)
+
+// roundDecimal returns the next round number whose half is round too.
+func roundDecimal(top float64) float64 {
+	power := math.Pow(10, math.Floor(math.Log10(top)))
+	if top <= power {
+		return power
+	}
+	return 2 * power * math.Ceil(top/power/2)
+}
+
+// line is a measure with its name in the legend.
+type line struct {
+	name string
+	of   measure
 }
 
 // Minutes says how far back the chart goes.
@@ -31,7 +84,7 @@ type plot struct {
 }
 
 // charts draws the steps, which are in the order of time. Less than an hour gets the whole width.
-func charts(steps []api.Activity, step int64, now time.Time, disk string) []chart {
+func charts(steps []api.Activity, step int64, now time.Time, disk, diskLine string) []chart {
 	const hour, least = 3600, 300
 	end := now.Unix() / step * step
 	p := plot{steps: slices.DeleteFunc(steps, func(a api.Activity) bool { return a.At < end-hour }), step: step, width: least}
@@ -45,33 +98,45 @@ func charts(steps []api.Activity, step int64, now time.Time, disk string) []char
 		}
 	}
 	type a = api.Activity
+	counted := func(name string, of func(a) float32) line {
+		return line{name, func(s a) (float32, bool) { return of(s), true }}
+	}
+	measured := func(name string, of func(a) float32) line { // 0 stands for no measurement
+		return line{name, func(s a) (float32, bool) { return of(s), of(s) > 0 }}
+	}
 	return []chart{
-		p.draw("Appends a second", "", rate, func(s a) (float32, bool) { return s.Appends, true }, nil),
-		p.draw("Append time, 99 %", "", millis, func(s a) (float32, bool) { return s.AppendP99, s.AppendP99 > 0 }, func(s a) (float32, bool) { return s.AppendP50, s.AppendP50 > 0 }),
-		p.draw("Errors a second", "errors", rate, func(s a) (float32, bool) { return s.Errors, true }, nil),
-		p.draw("Reads a second", "reads", rate, func(s a) (float32, bool) { return s.Reads, true }, nil),
-		p.draw("Read time, 99 %", "reads", millis, func(s a) (float32, bool) { return s.ReadP99, s.ReadP99 > 0 }, func(s a) (float32, bool) { return s.ReadP50, s.ReadP50 > 0 }),
-		p.draw(disk, "disk", func(n float32) string { return size(n) }, func(s a) (float32, bool) { return float32(s.DiskBytes), s.DiskBytes > 0 }, nil),
+		p.draw("Appends a second", "", perSecond, counted("appends", func(s a) float32 { return s.Appends })),
+		p.draw("Append time", "", milliseconds, measured("99 %", func(s a) float32 { return s.AppendP99 }), measured("median", func(s a) float32 { return s.AppendP50 })),
+		p.draw("Errors a second", "errors", perSecond, counted("errors", func(s a) float32 { return s.Errors })),
+		p.draw("Reads a second", "reads", perSecond, counted("reads", func(s a) float32 { return s.Reads })),
+		p.draw("Read time", "reads", milliseconds, measured("99 %", func(s a) float32 { return s.ReadP99 }), measured("median", func(s a) float32 { return s.ReadP50 })),
+		p.draw(disk, "disk", diskBytes, measured(diskLine, func(s a) float32 { return float32(s.DiskBytes) })),
 	}
 }
 
-func (p plot) draw(title, class string, write func(float32) string, upper, lower measure) chart {
-	c := chart{Title: title, Class: class, Now: "–", Seconds: p.width}
+// draw takes one line, or an upper and a lower one.
+func (p plot) draw(title, class string, u unit, lines ...line) chart {
+	c := chart{Title: title, Class: class, Seconds: p.width, Scale: [3]string{2: "0"}}
 	var top float32
-	for _, s := range p.steps {
-		value, known := upper(s)
-		if top = max(top, value); known && s.At >= p.from+p.width-p.step {
-			if c.Now = write(value); lower != nil {
-				median, _ := lower(s)
-				c.Median = write(median)
+	for i, l := range lines {
+		now := "–"
+		for _, s := range p.steps {
+			value, known := l.of(s)
+			if top = max(top, value); known && s.At >= p.from+p.width-p.step {
+				now = u.write(value)
 			}
 		}
+		c.Legend = append(c.Legend, series{l.name, now, i > 0})
 	}
-	if c.Top = write(top); top == 0 {
-		c.Class, top = "none", 1
+	end := float32(1)
+	if c.Top = u.write(top); top > 0 {
+		end = float32(u.end(float64(top)))
+		c.Scale[0], c.Scale[1] = u.write(end), u.write(end/2)
+	} else {
+		c.Class = "none"
 	}
-	if c.Line, c.Area = p.paths(upper, top); lower != nil {
-		c.Low, _ = p.paths(lower, top)
+	if c.Line, c.Area = p.paths(lines[0].of, end); len(lines) > 1 {
+		c.Low, _ = p.paths(lines[1].of, end)
 	}
 	return c
 }

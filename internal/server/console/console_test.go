@@ -129,11 +129,26 @@ func TestBody(t *testing.T) {
 }
 
 func TestChartsHaveGapsWhereNothingIsKnown(t *testing.T) {
-	all := charts([]api.Activity{{At: 9000, Appends: 10, AppendP99: 4, DiskBytes: 2048}, {At: 9015, Appends: 20}, {At: 9300, Appends: 5}}, 15, time.Unix(9301, 0), "")
-	if c := all[0]; c.Line != "M0,50 15,0 h0M300,75 h0" || c.Now != "5" || c.Top != "20" || c.Minutes() != 5 {
+	all := charts([]api.Activity{{At: 9000, Appends: 10, AppendP99: 3.3, DiskBytes: 3072}, {At: 9015, Appends: 20}, {At: 9300, Appends: 5}}, 15, time.Unix(9301, 0), "", "free")
+	if c := all[0]; c.Line != "M0,50 15,0 h0M300,75 h0" || c.Legend[0].Now != "5" || c.Top != "20" || c.Minutes() != 5 {
 		t.Errorf("appends: %+v", c)
 	}
-	if took, disk := all[1], all[5]; took.Now != "–" || took.Top != "4 ms" || disk.Now != "2 KiB" {
+	if took, disk := all[1], all[5]; took.Legend[0].Now != "–" || took.Top != "3.3 ms" || disk.Legend[0] != (series{"free", "3 KiB", false}) {
 		t.Errorf("%+v\n%+v", took, disk)
+	}
+}
+
+func TestAxesAreRoundAndMatchTheLines(t *testing.T) {
+	all := charts([]api.Activity{{At: 8415, Appends: 0.07, AppendP99: 1500, AppendP50: 500, Reads: 100, DiskBytes: 3 << 30}}, 15, time.Unix(9000, 0), "", "")
+	for i, want := range []string{"0.08 0.04 0 M15,12", "2 s 1 s 0 M15,25", "  0 M15,100", "100 50 0 M15,0", "  0 ", "4 GiB 2 GiB 0 M15,25"} {
+		if got := strings.Join(all[i].Scale[:], " ") + " " + strings.TrimSuffix(all[i].Line, " h0"); got != want {
+			t.Errorf("%s: got %q, want %q", all[i].Title, got, want)
+		}
+	}
+	if got := all[1].Low; got != "M15,75 h0" {
+		t.Errorf("the median is at %s", got)
+	}
+	if got, want := all[0].Ticks(), []tick{{0, "−10 min"}, {20, "−8"}, {40, "−6"}, {60, "−4"}, {80, "−2"}, {100, "now"}}; !slices.Equal(got, want) {
+		t.Errorf("the time axis is %v", got)
 	}
 }

@@ -20,7 +20,7 @@ func activityPage(v *visit) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	return activityData{charts(res.Steps, res.StepSeconds, v.Now, "Size on disk"), res.Missing}, nil
+	return activityData{charts(res.Steps, res.StepSeconds, v.Now, "Size on disk", "one replica"), res.Missing}, nil
 }
 
 type nodesData struct {
@@ -60,7 +60,7 @@ func nodesPage(v *visit) (any, error) {
 			n.Leads = leaders.Nodes[i].Leads
 		}
 		if i := slices.IndexFunc(busy.Nodes, func(a api.NodeActivity) bool { return a.Node == n.Name }); i >= 0 {
-			n.Charts = charts(busy.Nodes[i].Steps, busy.StepSeconds, v.Now, "Free on the data disk")
+			n.Charts = charts(busy.Nodes[i].Steps, busy.StepSeconds, v.Now, "Data disk", "free")
 		}
 		d.Nodes = append(d.Nodes, n)
 	}

@@ -3,9 +3,7 @@ package console
 import (
 	"bytes"
 	"context"
-	"crypto/sha256"
 	"embed"
-	"encoding/base64"
 	"errors"
 	"html/template"
 	"net/http"
@@ -13,6 +11,7 @@ import (
 	"sync"
 
 	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/internal/server/site"
 )
 
 var (
@@ -23,24 +22,33 @@ var (
 	//go:embed pages/console.js
 	script string
 
-	// policy allows the style and the program above by their hashes, and nothing else.
-	policy = "default-src 'none'; style-src " + hashOf(style) + "; script-src " + hashOf(script) +
-		"; connect-src 'self'; img-src data:; form-action 'self'; base-uri 'none'; frame-ancestors 'none'"
+	look   = site.NewLook(style, script)
+	policy = look.Policy()
 )
 
 // templates are parsed for the first visitor, and not at the start of each command.
 var templates = sync.OnceValue(func() *template.Template {
-	return template.Must(template.New("").Funcs(template.FuncMap{
+	return template.Must(look.Templates().Funcs(template.FuncMap{
 		"n": number, "count": count, "size": size, "rate": rate, "ms": millis, "span": span, "preview": preview,
 		"address": address, "term": term, "join": strings.Join, "sentence": sentence, "words": strings.NewReplacer("_", " ").Replace,
-		"style":  func() template.HTML { return template.HTML("<style>" + style + "</style>") },
-		"script": func() template.HTML { return template.HTML("<script>" + script + "</script>") },
 	}).ParseFS(files, "pages/*.html"))
 })
 
-func hashOf(text string) string {
-	sum := sha256.Sum256([]byte(text))
-	return "'sha256-" + base64.StdEncoding.EncodeToString(sum[:]) + "'"
+// Header is what the site's header reads.
+func (v *visit) Header() site.Header {
+	h := site.Header{Node: v.Node, Console: "./", Root: "../", Current: v.Page, Stores: v.In(), Cluster: v.May(api.ClusterStore, "read.info")}
+	if v.Store != "" {
+		h.Current = "stores"
+	}
+	return h
+}
+
+// TabTitle names the page in the browser's tab.
+func (v *visit) TabTitle() string {
+	if v.Store == "" {
+		return v.Title
+	}
+	return v.Title + " · " + v.Store
 }
 
 // protect tells the browser what may not happen with an answer.

@@ -2,48 +2,198 @@ package console
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/quorate/quorate/api"
 )
 
 // How much stands beside the main thing of a page.
 const (
+	fewAlerts        = 3
 	fewBusiest       = 5
 	fewSubscriptions = 6
 	fewTypes         = 24
 )
 
+// usageWait is how long the first page waits for usage, before it lists names only.
+const usageWait = 4 * time.Second
+
 type storesData struct {
-	*api.ConfigListResponse
+	Stores   []api.StoreUsage // only names and descriptions without Totals
+	Next     string
+	Totals   *api.UsageTotals // nil: see NoUsage
+	NoUsage  string           // why the usage is not known
+	Silent   int              // nodes that have not reported usage
+	Columns  []column
+	Sort     api.UsageSort
+	Cluster  *clusterState // nil: the visitor may not know
+	Searched bool
+
 	Busiest       []api.StoreActivity
 	More, Missing int
+}
+
+// column is a heading of the table, by which it can be sorted.
+type column struct {
+	Title, Address string
+	Order          string // as aria-sort has it; empty: the table is not sorted by this column
+	Number         bool
 }
 
 // storesPage asks no store, so it wakes none.
 func storesPage(v *visit) (any, error) {
 	v.Title, v.Every = "Stores", 3
-	list, err := v.client.StoresPage(v.ctx, api.ConfigListRequest{
-		ReadOptions: api.ReadOptions{Consistency: api.Local}, Contains: strings.Trim(v.Param("q"), " *"), After: v.Param("after"), Limit: pageSize,
-	})
-	if err != nil {
+	r := usageRequest(v)
+	d := &storesData{Sort: r.Sort, Columns: columns(v, r), Searched: r.Contains+r.Stores != ""}
+	if err := d.list(v, r); err != nil || d.Searched {
+		return d, err
+	}
+	var err error
+	if d.Cluster, err = readClusterState(v); err != nil {
 		return nil, err
 	}
 	busy, err := v.client.Activity(v.ctx, api.ActivityRequest{})
 	if err != nil {
 		return nil, err
 	}
-	d := storesData{ConfigListResponse: list, Busiest: busy.Busiest, Missing: busy.Missing}
-	if v.Param("busiest") == "" {
+	if d.Busiest, d.Missing = busy.Busiest, busy.Missing; v.Param("busiest") == "" {
 		d.Busiest, d.More = first(d.Busiest, fewBusiest)
 	}
 	return d, nil
 }
 
+// usageRequest reads the address.
+func usageRequest(v *visit) api.UsageRequest {
+	r := api.UsageRequest{
+		Sort: api.UsageSort(v.Param("sort")), Reverse: v.Param("reverse") != "", After: v.Param("after"),
+		Contains: strings.Trim(v.Param("q"), " *"), Limit: pageSize, Descriptions: true, Consistency: api.Local,
+	}
+	if pattern := strings.TrimSpace(v.Param("q")); api.IsPattern(r.Contains) && api.CheckPattern(pattern) == nil {
+		r.Stores, r.Contains = pattern, ""
+	}
+	if r.After != "" { // an address with after alone continues a list of names
+		r.Sort = cmp.Or(r.Sort, api.SortName)
+	}
+	r.Sort = cmp.Or(r.Sort, api.SortTrouble)
+	return r
+}
+
+// list reads a page of stores. Without their usage it has their names, which every node knows.
+func (d *storesData) list(v *visit, r api.UsageRequest) error {
+	ctx, cancel := context.WithTimeout(v.ctx, usageWait)
+	defer cancel()
+	res, err := v.client.UsagePage(ctx, r)
+	var refusal *api.Error
+	switch {
+	case err == nil:
+		d.Stores, d.Next, d.Totals, d.Silent = res.Stores, res.Next, &res.Totals, len(res.Missing)
+		return nil
+	case errors.Is(err, api.ErrFeature):
+		d.NoUsage = "Usage and trouble appear here once all nodes are upgraded."
+	case errors.As(err, &refusal) && !refusal.Retryable():
+		return err
+	default:
+		d.NoUsage = "The nodes have not reported usage and trouble in time."
+	}
+	if d.Sort = api.SortName; r.Sort != api.SortName || r.Reverse {
+		r.After = ""
+	}
+	part, _, _ := strings.Cut(strings.Trim(v.Param("q"), " *"), "*")
+	list, err := v.client.StoresPage(v.ctx, api.ConfigListRequest{ReadOptions: api.ReadOptions{Consistency: api.Local}, Contains: part, After: r.After, Limit: pageSize})
+	if err != nil {
+		return err
+	}
+	for _, record := range list.Stores {
+		if r.Stores == "" || api.MatchStore(r.Stores, record.Store) {
+			d.Stores = append(d.Stores, api.StoreUsage{Store: record.Store, Description: record.Options.Description})
+		}
+	}
+	d.Next = list.Next
+	return nil
+}
+
+// columns returns the headings. That by which the table is sorted reverses the order.
+func columns(v *visit, r api.UsageRequest) (all []column) {
+	for _, c := range []struct {
+		title string
+		sort  api.UsageSort
+	}{
+		{"Store", api.SortName}, {"Trouble", api.SortTrouble}, {"Events", api.SortEvents}, {"Size", api.SortBytes},
+		{"Last write", api.SortLastWrite}, {"Lag", api.SortLag}, {"Parked", api.SortParked},
+	} {
+		order, reverse := "", ""
+		if c.sort == r.Sort {
+			if order = "descending"; r.Reverse != (c.sort == api.SortName) {
+				order = "ascending"
+			}
+			if !r.Reverse {
+				reverse = "yes"
+			}
+		}
+		all = append(all, column{c.title, v.Here("sort", c.sort, "reverse", reverse, "after", ""), order, c.sort != api.SortName && c.sort != api.SortTrouble})
+	}
+	return all
+}
+
+// troubleWords name each kind: of one store, and after a number of stores.
+var troubleWords = map[api.TroubleKind]struct{ one, many string }{
+	api.TroubleNoMajority: {"no majority", "without a majority"},
+	api.TroubleNoLeader:   {"no leader", "without a leader"},
+	api.TroubleErasure:    {"owes an erasure", "owing an erasure"},
+	api.TroubleParked:     {"parked", "with parked events"},
+	api.TroubleFailing:    {"failing", "with failing events"},
+	api.TroubleFarBehind:  {"far behind", "with a subscription far behind"},
+}
+
+// Troubles says how many stores have each kind, the worst first.
+func (d *storesData) Troubles() (all []string) {
+	for _, kind := range api.TroubleKinds {
+		if n := d.Totals.Troubles[kind]; n > 0 {
+			all = append(all, number(n)+" "+troubleWords[kind].many)
+		}
+	}
+	return all
+}
+
+// troubleLink is a trouble as the table shows it.
+type troubleLink struct {
+	Words, Subscription string
+	Address             string // where it can be looked into; empty: the visitor may not
+	Mild                bool   // it may pass by itself
+}
+
+// Trouble describes one of a store's troubles.
+func (v *visit) Trouble(store string, t api.Trouble) troubleLink {
+	l := troubleLink{
+		Words: cmp.Or(troubleWords[t.Kind].one, string(t.Kind)), Subscription: t.Subscription, Address: v.ToSubscription(store, t.Subscription),
+		Mild: t.Kind == api.TroubleFailing || t.Kind == api.TroubleFarBehind,
+	}
+	if slices.Contains([]api.TroubleKind{api.TroubleNoMajority, api.TroubleNoLeader}, t.Kind) {
+		if l.Address = ""; v.May(api.ClusterStore, "read.info") {
+			l.Address = "nodes"
+		}
+	}
+	return l
+}
+
+// ToSubscription returns the address of a subscription, or without a name that of all. It is empty
+// if the visitor may not look.
+func (v *visit) ToSubscription(store, name string) string {
+	switch {
+	case !v.May(store, "read.subscription"):
+		return ""
+	case name == "":
+		return address("subscriptions", "store", store)
+	}
+	return address("subscription", "store", store, "name", name)
+}
+
 // Share is the width of a store's bar, of 100.
-func (d storesData) Share(a api.StoreActivity) int {
+func (d *storesData) Share(a api.StoreActivity) int {
 	return int(100 * a.Appends / max(d.Busiest[0].Appends, 1e-6))
 }
 
@@ -61,61 +211,4 @@ func (v *visit) Home(store string) string {
 		return address("subscriptions", "store", store)
 	}
 	return address("activity", "store", store)
-}
-
-type eventsData struct {
-	Search                       *search
-	List                         *listing // nil: see Problem
-	Problem                      string
-	Streams                      []api.StreamInfo // that a pattern matches, when their events are further away
-	Types                        []string
-	Subscriptions                []api.SubscriptionInfo
-	MoreTypes, MoreSubscriptions int
-	MaxEvent                     int // bytes
-}
-
-func eventsPage(v *visit) (any, error) {
-	if err := v.openStore(); err != nil {
-		return nil, err
-	}
-	v.Title = "Events"
-	types, err := v.store.Types(v.ctx, api.TypesRequest{ReadOptions: v.options})
-	if err != nil {
-		return nil, err
-	}
-	d := &eventsData{Search: &search{visit: v, types: types}}
-	d.Types, d.MoreTypes = first(types.Types, fewTypes)
-	if v.Info != nil {
-		d.MaxEvent = cmp.Or(v.Info.Limits.MaxEventBytes, api.MaxEventData)
-	}
-	var refusal *api.Error
-	if err := d.find(v); errors.As(err, &refusal) && refusal.Code < 500 {
-		d.List, d.Problem = nil, refusal.Description
-	} else if err != nil {
-		return nil, err
-	}
-	if v.Stale {
-		return d, nil
-	}
-	all, err := v.subscriptions()
-	slices.SortStableFunc(all, worstFirst)
-	d.Subscriptions, d.MoreSubscriptions = first(all, fewSubscriptions)
-	return d, err
-}
-
-func (d *eventsData) find(v *visit) (err error) {
-	if err = d.Search.understand(v.Param("q")); err != nil {
-		return err
-	}
-	if d.List, err = d.Search.run(); err != nil {
-		return err
-	}
-	if prefixes := d.Search.request.StreamPrefixes; len(prefixes) > 0 && !d.List.End && !d.List.Full() {
-		res, err := v.store.StreamsPage(v.ctx, api.StreamsRequest{ReadOptions: v.options, Prefix: prefixes[0], Limit: fewTypes})
-		if err != nil {
-			return err
-		}
-		d.Streams = res.Streams
-	}
-	return nil
 }

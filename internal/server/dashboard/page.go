@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"crypto/sha256"
 	_ "embed"
-	"encoding/base64"
 	"encoding/hex"
 	"html/template"
 	"net/http"
@@ -13,37 +12,35 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/internal/server/site"
 )
 
-// The page is one file: it can be saved, and needs no second request of a node in trouble.
 var (
 	//go:embed page.css
 	style string
 	//go:embed page.js
 	script string
 
-	build = func() string {
-		sum := sha256.Sum256([]byte(pageText + style + script))
+	pageLook = site.NewLook(style, script)
+	policy   = pageLook.Policy()
+	build    = func() string {
+		sum := sha256.Sum256([]byte(pageText + pageLook.Source()))
 		return hex.EncodeToString(sum[:6])
 	}()
-	// policy allows the style and the program above by their hashes, and nothing else.
-	policy = "default-src 'none'; style-src " + hashOf(style) + "; script-src " + hashOf(script) +
-		"; connect-src 'self'; img-src data:; form-action 'self'; base-uri 'none'; frame-ancestors 'none'"
 )
-
-func hashOf(text string) string {
-	sum := sha256.Sum256([]byte(text))
-	return "'sha256-" + base64.StdEncoding.EncodeToString(sum[:]) + "'"
-}
 
 // whole is what the template of the page reads.
 type whole struct {
 	Node, Cluster, Version string
 	Now                    time.Time
 	Build, Event           string
-	Style, Script          template.HTML
 	Parts                  map[string]template.HTML
 	Found                  found
+}
+
+// Header is what the site's header reads. Who may see this page has a role for the cluster.
+func (p whole) Header() site.Header {
+	return site.Header{Node: p.Node, Console: "console/", Root: "./", Current: "leaderships", Stores: true, Cluster: true}
 }
 
 const shownFound = 20
@@ -81,7 +78,6 @@ func addPage(mux *http.ServeMux, r reader, led *leaderships, pace pacing) {
 		}
 		p := whole{
 			Node: r.Name(), Cluster: r.Cluster(), Version: api.Version, Now: s.now(), Build: build, Event: e.id(seq), Found: find(req), Parts: map[string]template.HTML{},
-			Style: template.HTML("<style>" + style + "</style>"), Script: template.HTML("<script>" + script + "</script>"),
 		}
 		for _, part := range parts {
 			p.Parts[part.ID] = part.HTML

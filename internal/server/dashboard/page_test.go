@@ -10,6 +10,7 @@ import (
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/internal/server/overview"
+	"github.com/quorate/quorate/internal/server/site"
 )
 
 // TestThePageOfAnOutageIsShort: with a thousand stores without a leader it names a few, and how many there are.
@@ -144,7 +145,7 @@ func TestPolicy(t *testing.T) {
 		t.Fatalf("%d blocks", len(blocks))
 	}
 	for _, b := range blocks {
-		if !strings.Contains(is, hashOf(b[1])) {
+		if !strings.Contains(is, site.Hash(b[1])) {
 			t.Errorf("the policy forbids %.60q", b[1])
 		}
 	}

@@ -24,7 +24,7 @@ const (
 //go:embed page.html
 var pageText string
 
-var page = template.Must(template.New("page").Funcs(template.FuncMap{
+var page = template.Must(pageLook.Templates().Funcs(template.FuncMap{
 	"n": overview.Number, "plural": overview.Plural, "sentence": sentence, "remedies": remedies, "words": func(code string) string { return strings.ReplaceAll(code, "_", " ") },
 	"about": func(p overview.Told, now time.Time) any {
 		return struct {

@@ -112,6 +112,7 @@ var costliest = map[string]costly{
 	"cluster.write.undrain.<node>":             {name: "n1"},
 	"cluster.write.set":                        {payload: `{"plan":true,"replicas":1}`},
 	"cluster.write.balance":                    {payload: `{"plan":true}`},
+	"cluster.read.usage":                       {payload: `{"limit":10000,"descriptions":true}`},
 	"cluster.read.alerts":                      {},
 	"cluster.read.heads":                       {payload: `{"limit":10000}`},
 	"cluster.read.activity":                    {payload: `{"nodes":true}`},

@@ -1,0 +1,186 @@
+package api
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+	"time"
+)
+
+// TypeUsage is the type of a UsageResponse.
+const TypeUsage = "io.quorate.v1.usage_response"
+
+// Bounds of a page of usage.
+const (
+	DefaultUsage = 1000
+	MaxUsage     = 10_000
+)
+
+// FarBehind is the lag, in events, from which a subscription or a view counts as a trouble.
+const FarBehind = 10_000
+
+// TroubleKind says what is wrong with a store.
+type TroubleKind string
+
+// Kinds of trouble.
+const (
+	TroubleNoMajority TroubleKind = "no_majority"  // too few of its replicas are available
+	TroubleNoLeader   TroubleKind = "no_leader"    // it is awake, and has had none for longer than an election
+	TroubleErasure    TroubleKind = "owes_erasure" // a subscription or a view has not followed an erasure
+	TroubleParked     TroubleKind = "parked"
+	TroubleFailing    TroubleKind = "failing"
+	TroubleFarBehind  TroubleKind = "far_behind" // see FarBehind
+)
+
+// TroubleKinds are all kinds, the worst first.
+var TroubleKinds = []TroubleKind{TroubleNoMajority, TroubleNoLeader, TroubleErasure, TroubleParked, TroubleFailing, TroubleFarBehind}
+
+// Trouble is one thing that is wrong with a store.
+type Trouble struct {
+	Kind TroubleKind `json:"kind"`
+	// Subscription is the subscription or view that has the most of it. It is empty if the trouble is
+	// the store's own, or if the asker may not list the store's subscriptions.
+	Subscription string `json:"subscription,omitempty"`
+}
+
+// StoreUsage is how much a store holds, and what its subscriptions and views have left to do.
+type StoreUsage struct {
+	Store     string    `json:"store"`
+	Events    uint64    `json:"events"`              // all that were appended, including deleted ones
+	Bytes     int64     `json:"bytes"`               // in use in one replica
+	LastWrite time.Time `json:"last_write,omitzero"` // when the last event was accepted; zero: none, or not known
+	// Lag is that of the subscription or view that is furthest behind. LagOf names it, unless the
+	// asker may not list the store's subscriptions.
+	Lag      uint64    `json:"lag"`
+	LagOf    string    `json:"lag_of,omitempty"`
+	Parked   uint64    `json:"parked"`             // of all subscriptions and views
+	Failing  uint64    `json:"failing"`            // of all subscriptions
+	Troubles []Trouble `json:"troubles,omitempty"` // the worst first
+	// Unsure says that the store may be further than these figures: see Head.Unsure.
+	Unsure      bool   `json:"unsure,omitempty"`
+	Description string `json:"description,omitempty"` // only with UsageRequest.Descriptions
+}
+
+// UsageSort is an order of stores. Names ascend; all other orders begin with the largest, newest
+// or worst, and stores that tie are in name order.
+type UsageSort string
+
+// Orders of stores.
+const (
+	SortName      UsageSort = "name"
+	SortEvents    UsageSort = "events"
+	SortBytes     UsageSort = "bytes"
+	SortLastWrite UsageSort = "last_write"
+	SortLag       UsageSort = "lag"
+	SortParked    UsageSort = "parked"
+	SortTrouble   UsageSort = "trouble"
+)
+
+// Rank returns the number by which the order places a store: the highest comes first.
+func (s UsageSort) Rank(u *StoreUsage) uint64 {
+	switch s {
+	case SortEvents:
+		return u.Events
+	case SortBytes:
+		return uint64(max(u.Bytes, 0))
+	case SortLastWrite:
+		return uint64(max(u.LastWrite.UnixMicro(), 0))
+	case SortLag:
+		return u.Lag
+	case SortParked:
+		return u.Parked
+	case SortTrouble:
+		return u.severity()
+	}
+	return 0
+}
+
+// severity has the kind of the worst trouble in its high bits, and how many events are stuck below.
+func (u *StoreUsage) severity() uint64 {
+	if len(u.Troubles) == 0 {
+		return 0
+	}
+	const low = 56
+	kind := len(TroubleKinds) - slices.Index(TroubleKinds, u.Troubles[0].Kind)
+	return uint64(kind)<<low | min(cmp.Or(u.Parked, u.Failing, u.Lag), 1<<low-1)
+}
+
+// UsageRequest asks for the usage of the stores that the asker has a role for.
+type UsageRequest struct {
+	Stores   string    `json:"stores,omitempty"`   // a pattern; default: *
+	Contains string    `json:"contains,omitempty"` // a part of the name, in letters of either case
+	Sort     UsageSort `json:"sort,omitempty"`     // default: SortName
+	Reverse  bool      `json:"reverse,omitempty"`
+	// After is the Next of the previous page. In name order the pages have each store exactly once.
+	// In another order, a store that changes between two pages may be on both or on neither.
+	After        string `json:"after,omitempty"`
+	Limit        int    `json:"limit,omitempty"` // 1 to MaxUsage; default DefaultUsage
+	Descriptions bool   `json:"descriptions,omitempty"`
+	// Consistency is Linearizable by default. With Local, a node that reaches no majority answers
+	// with what it knows.
+	Consistency string `json:"consistency,omitempty"`
+}
+
+// Check reports the first thing that is wrong with the request, apart from After.
+func (r *UsageRequest) Check() *Error {
+	switch {
+	case r.Limit < 0 || r.Limit > MaxUsage:
+		return ErrBadRequest.With("limit is %d; give 1 to %d, or leave it out", r.Limit, MaxUsage)
+	case !slices.Contains([]UsageSort{"", SortName, SortEvents, SortBytes, SortLastWrite, SortLag, SortParked, SortTrouble}, r.Sort):
+		return ErrBadRequest.With("sort is %.40q; give name, events, bytes, last_write, lag, parked or trouble", r.Sort)
+	case r.Consistency != "" && r.Consistency != Linearizable && r.Consistency != Local:
+		return ErrBadRequest.With("consistency is %.40q; give %s or %s", r.Consistency, Linearizable, Local)
+	case r.Stores != "":
+		return CheckPattern(r.Stores)
+	}
+	return nil
+}
+
+// Compare orders two stores as the request asks, for slices.SortFunc.
+func (r *UsageRequest) Compare(a, b StoreUsage) int {
+	if r.Reverse {
+		a, b = b, a
+	}
+	if c := cmp.Compare(r.Sort.Rank(&b), r.Sort.Rank(&a)); c != 0 {
+		return c
+	}
+	return strings.Compare(a.Store, b.Store)
+}
+
+// UsageTotals are sums over all stores that a request selects, on whichever page they are.
+type UsageTotals struct {
+	Stores    int                 `json:"stores"`
+	Events    uint64              `json:"events"`
+	Bytes     int64               `json:"bytes"`
+	InTrouble int                 `json:"in_trouble"`         // stores
+	Troubles  map[TroubleKind]int `json:"troubles,omitempty"` // stores with each kind
+	Unsure    int                 `json:"unsure,omitempty"`   // stores
+}
+
+// Add counts a store.
+func (t *UsageTotals) Add(u *StoreUsage) {
+	t.Stores++
+	t.Events += u.Events
+	t.Bytes += u.Bytes
+	if u.Unsure {
+		t.Unsure++
+	}
+	if len(u.Troubles) == 0 {
+		return
+	}
+	if t.InTrouble++; t.Troubles == nil {
+		t.Troubles = map[TroubleKind]int{}
+	}
+	for _, trouble := range u.Troubles {
+		t.Troubles[trouble.Kind]++
+	}
+}
+
+// UsageResponse is a page of stores.
+type UsageResponse struct {
+	Reply
+	Stores  []StoreUsage `json:"stores"`
+	Next    string       `json:"next,omitempty"` // the After of the page that follows; empty: there is none
+	Totals  UsageTotals  `json:"totals"`
+	Missing []string     `json:"missing,omitempty"` // voters that have not answered
+}

@@ -1,0 +1,44 @@
+package console
+
+import (
+	"slices"
+
+	"github.com/quorate/quorate/api"
+)
+
+// clusterState is whether the cluster is well, for a visitor who may know.
+type clusterState struct {
+	Nodes   int
+	Summary string      // what this node knows to be wrong, at once
+	Alerts  []api.Alert // what else the cluster has raised, the worst first
+	More    int         // alerts
+	Exposed bool
+}
+
+// Well reports whether nothing is wrong.
+func (s *clusterState) Well() bool { return s.Summary == "" && len(s.Alerts) == 0 && !s.Exposed }
+
+// readClusterState returns nil for a visitor without a role for the cluster. The node answers these
+// requests by itself, also without a majority.
+func readClusterState(v *visit) (*clusterState, error) {
+	if !v.May(api.ClusterStore, "read.health") {
+		return nil, nil
+	}
+	info, err := v.client.ClusterInfo(v.ctx)
+	if err != nil {
+		return nil, err
+	}
+	health, err := v.client.Health(v.ctx)
+	if err != nil {
+		return nil, err
+	}
+	raised, err := v.client.Alerts(v.ctx)
+	if err != nil {
+		return nil, err
+	}
+	s := &clusterState{Nodes: len(info.Nodes), Summary: health.Summary, Exposed: info.Exposed}
+	s.Alerts, s.More = first(slices.DeleteFunc(raised.Alerts, func(a api.Alert) bool { // the summary has these
+		return a.Kind == api.AlertNodeLost && slices.Contains(health.Down, a.Subject) || a.Kind == api.AlertNoLeader && health.Problems[a.Kind] > 0
+	}), fewAlerts)
+	return s, nil
+}
