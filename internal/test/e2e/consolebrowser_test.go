@@ -74,7 +74,7 @@ func TestConsoleInABrowser(t *testing.T) {
 	ticket, err := g.admin.Ticket(t.Context())
 	ok(nil, err)
 	b.do(chromedp.Navigate(at + "sign-in?ticket=" + ticket.Ticket))
-	b.enters("#stores a", "")
+	b.enters("#stores .lead a", "")
 	b.has("#live.on")
 	ok(shop.Append(t.Context(), "order-9", []api.NewEvent{{Type: "JustCame"}}, api.ExpectAny))
 	b.says(".events li", "JustCame")
