@@ -5,6 +5,7 @@
 // the search box, command.go says the same as a command line, and actions.go has all that changes
 // something. All pages lie side by side and link to one another by relative addresses, so a proxy
 // may serve them under any path. console.js loads the same pages again to keep them live.
+// Package site has the header and the style that they share with the leadership page.
 //
 // The invariant: it learns and does nothing but through a connection that has the visitor's rights.
 package console
