@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"iter"
+	"strings"
 	"time"
 
 	"github.com/quorate/quorate/api"
@@ -37,10 +38,16 @@ func (c *Client) Heads(ctx context.Context, r api.HeadsRequest) (*api.HeadsRespo
 		subject: c.subjects.Read(api.ClusterStore, "heads", ""), body: r, final: api.ErrFeature,
 		wait: time.Duration(r.WaitMS) * time.Millisecond, try: adminTry,
 	})
-	if errors.Is(err, api.ErrUnknownVerb) { // Compat 0.3.0
+	if lacksVerb(err) {
 		err = api.ErrFeature.With("the node runs a version that cannot say how far its stores are; upgrade all nodes to follow a pattern of stores")
 	}
 	return res, err
+}
+
+// lacksVerb reports whether a node does not know a verb of cluster.read. Compat 0.3.0: its nodes
+// refuse the fields of such a request before they look at the verb.
+func lacksVerb(err error) bool {
+	return errors.Is(err, api.ErrUnknownVerb) || errors.Is(err, api.ErrBadRequest) && strings.Contains(err.Error(), `bad_request: unknown field "`)
 }
 
 // Heads returns the heads of the stores that exist, by name. Unless a head is Unsure, it has every

@@ -2,9 +2,7 @@ package client
 
 import (
 	"context"
-	"errors"
 	"slices"
-	"strings"
 
 	"github.com/quorate/quorate/api"
 )
@@ -13,8 +11,7 @@ import (
 // that cannot answer, it fails at once with api.ErrFeature.
 func (c *Client) UsagePage(ctx context.Context, r api.UsageRequest) (*api.UsageResponse, error) {
 	res, err := call[api.UsageResponse](ctx, c, request{subject: c.subjects.Read(api.ClusterStore, "usage", ""), body: r, final: api.ErrFeature})
-	// Compat 0.3.0: its nodes refuse the fields of a request before they look at the verb.
-	if errors.Is(err, api.ErrUnknownVerb) || errors.Is(err, api.ErrBadRequest) && strings.Contains(err.Error(), `bad_request: unknown field "`) {
+	if lacksVerb(err) {
 		return nil, api.ErrFeature.With("the node that was asked runs a version that cannot report the usage of stores; upgrade all nodes")
 	}
 	return res, err

@@ -90,11 +90,11 @@ func (m *Manager) Standing() (st heads.Standing) {
 }
 
 // Named returns the set of the names of the stores with these IDs.
-func (m *Manager) Named(ids []uint64) map[string]bool {
+func (m *Manager) Named(ids map[uint64]bool) map[string]bool {
 	names := make(map[string]bool, len(ids))
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	for _, id := range ids {
+	for id := range ids {
 		if sl := m.byID[id]; sl != nil {
 			names[sl.spec.Name] = true
 		}

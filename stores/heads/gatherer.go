@@ -2,6 +2,7 @@ package heads
 
 import (
 	"context"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -10,10 +11,11 @@ import (
 )
 
 const (
-	pageWeight  = 10_000                // rows and backlogs in one answer to a node: 2 MB at most
-	followWait  = 10 * time.Second      // one question of a following node waits so long
-	followGap   = 10 * time.Millisecond // between two such questions, so that busy stores share them
-	answerAfter = 2 * time.Second       // beyond its wait, a node that has not answered is missing
+	pageWeight  = 10_000                 // rows and backlogs in one answer to a node: 2 MB at most
+	followWait  = 10 * time.Second       // one question of a following node waits so long
+	followGap   = 10 * time.Millisecond  // between two such questions, so that busy stores share them
+	answerAfter = 2 * time.Second        // beyond its wait, a node that has not answered is missing
+	lookTwice   = 100 * time.Millisecond // a store that falls asleep or wakes has no leader for a moment
 	askAgain    = 250 * time.Millisecond
 )
 
@@ -83,8 +85,8 @@ func (g *Gatherer) Answer(ctx context.Context, q Question) *Answer {
 
 // Gathered says how complete the table is.
 type Gathered struct {
-	Missing []string // server ids of the voters that have not answered
-	Unled   []uint64 // IDs of the stores that are not asleep, and that no node which has answered serves
+	Missing []string        // server ids of the voters that have not answered
+	Unled   map[uint64]bool // IDs of the stores that are not asleep, and that no node which has answered serves
 }
 
 // Gather returns once the table has all that the other voters had when it was called.
@@ -94,7 +96,16 @@ func (g *Gatherer) Gather(ctx context.Context, strict bool) (Gathered, error) {
 	if strict {
 		round = &g.strict
 	}
-	return round.Await(ctx, func() (Gathered, error) { return g.gather(strict), nil })
+	return round.Await(ctx, func() (Gathered, error) {
+		got := g.gather(strict)
+		if len(got.Unled) == 0 || watch.Pause(g.ctx, lookTwice) != nil {
+			return got, nil
+		}
+		// Either look vouches for the writes that came before the first.
+		first, again := got.Unled, g.gather(strict)
+		maps.DeleteFunc(again.Unled, func(id uint64, _ bool) bool { return !first[id] })
+		return again, nil
+	})
 }
 
 func (g *Gatherer) gather(strict bool) Gathered {
@@ -125,9 +136,7 @@ func (g *Gatherer) gather(strict bool) Gathered {
 			delete(unled, id)
 		}
 	}
-	for id := range unled {
-		got.Unled = append(got.Unled, id)
-	}
+	got.Unled = unled
 	return got
 }
 

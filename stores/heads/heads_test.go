@@ -106,8 +106,7 @@ func TestGather(t *testing.T) {
 		there.Raise(Row{Store: fmt.Sprint(i), Incarnation: 1})
 	}
 	got, err := here.Gather(t.Context(), true)
-	slices.Sort(got.Unled)
-	if rows := len(slices.Collect(here.cfg.Table.All())); err != nil || fmt.Sprint(got) != "{[down silent] [2 3]}" || rows != 2*pageWeight+1 {
+	if rows := len(slices.Collect(here.cfg.Table.All())); err != nil || fmt.Sprint(got) != "{[down silent] map[2:true 3:true]}" || rows != 2*pageWeight+1 {
 		t.Fatalf("%v with %d rows, %v", got, rows, err)
 	}
 
