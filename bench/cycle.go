@@ -49,7 +49,7 @@ func (b *bench) cycleOn(ctx context.Context, q quorate, nodes, stores int) (floa
 		return 0, err
 	}
 	err := all(stores, b.makers, func(i int) error {
-		return eventually(ctx, "the store is made", func() error { return q.tenant(ctx, i) })
+		return eventually(ctx, "the store is made", func() error { return q.tenant(ctx, i, "{}") })
 	})
 	if err != nil {
 		return 0, err
