@@ -21,7 +21,7 @@ import (
 
 type readCmd struct {
 	clientFlags
-	Store   string  `arg:""`
+	Store   string  `arg:"" pattern:"" help:"A store, or a pattern in quotes, such as 'tenant-*'."`
 	Stream  string  `arg:"" optional:"" help:"Left out: the whole store, in position order."`
 	From    *uint64 `help:"First version of the stream; of the whole store: the position after which to begin. Default: the beginning; with --backward the end." placeholder:"N"`
 	FromEnd bool    `help:"With --follow: only what comes from now on."`
@@ -48,6 +48,11 @@ type incarnationFlag struct {
 
 // Run prints events, one a line.
 func (c *readCmd) Run(e *env) error {
+	if api.IsPattern(c.Store) {
+		if err := c.checkPattern(); err != nil {
+			return err
+		}
+	}
 	if c.Position != nil || c.EventID != nil || c.EventSource != "" {
 		return c.one(e)
 	}
@@ -72,11 +77,12 @@ func (c *readCmd) Run(e *env) error {
 		return err
 	}
 	defer done()
+	if api.IsPattern(c.Store) {
+		return c.pattern(e, cl, from)
+	}
 	o := client.ReadOptions{
 		Backward: c.Backward, FromEnd: c.FromEnd || c.Backward && c.From == nil, Follow: c.Follow, Consistency: c.Consistency, Limit: c.Limit, FromTime: from, Incarnation: c.Incarnation,
-	}
-	if len(c.Type)+len(c.Tag)+len(c.TypePrefix)+len(c.StreamPrefix) > 0 {
-		o.Query = &api.Query{Items: []api.QueryItem{{Types: c.Type, TypePrefixes: c.TypePrefix, Tags: c.Tag, StreamPrefixes: c.StreamPrefix}}}
+		Query: c.query(),
 	}
 	if c.From != nil {
 		o.From = *c.From
@@ -89,6 +95,14 @@ func (c *readCmd) Run(e *env) error {
 		return err
 	}
 	return c.events(e, st, o)
+}
+
+// query returns what the flags select, or nil for all events.
+func (c *readCmd) query() *api.Query {
+	if len(c.Type)+len(c.Tag)+len(c.TypePrefix)+len(c.StreamPrefix) == 0 {
+		return nil
+	}
+	return &api.Query{Items: []api.QueryItem{{Types: c.Type, TypePrefixes: c.TypePrefix, Tags: c.Tag, StreamPrefixes: c.StreamPrefix}}}
 }
 
 // one prints the event that --position or --event-id names.
@@ -168,6 +182,11 @@ func (c *readCmd) show(e *env, event *api.Event) error {
 	if c.JSON {
 		return printJSON(e, event)
 	}
+	_, err := fmt.Fprintln(e.stdout, eventLine(event))
+	return err
+}
+
+func eventLine(event *api.Event) string {
 	data := string(event.Data)
 	if text, ok := readable(event.DataBase64); ok {
 		data = text
@@ -175,8 +194,7 @@ func (c *readCmd) show(e *env, event *api.Event) error {
 		raw, _ := json.Marshal(event.DataBase64)
 		data = "base64 " + string(raw)
 	}
-	_, err := fmt.Fprintf(e.stdout, "%8d  %s  %s@%d  %s  %s\n", event.Position, event.Time.Format(time.RFC3339), event.Stream, event.Version, event.Type, data)
-	return err
+	return fmt.Sprintf("%8d  %s  %s@%d  %s  %s", event.Position, event.Time.Format(time.RFC3339), event.Stream, event.Version, event.Type, data)
 }
 
 // readable returns bytes that are text as a line for people. A line end behind the text is not shown,
