@@ -1,6 +1,9 @@
 package api
 
-import "time"
+import (
+	"fmt"
+	"time"
+)
 
 // Types of replies about erased stores.
 const (
@@ -19,6 +22,14 @@ type StoreErasure struct {
 	Incarnation uint64    `json:"incarnation"` // this one and all before it
 	Position    uint64    `json:"position"`    // in the config store
 	Time        time.Time `json:"time"`
+}
+
+// Event returns the erasure as consumers and webhooks get it. Its stream is the store's name.
+func (e *StoreErasure) Event() Event {
+	return Event{
+		Type: DroppedType, Stream: e.Store, ID: fmt.Sprintf("%s/%s/%d", DroppedType, e.Store, e.Incarnation), Time: e.Time,
+		Data: fmt.Appendf(nil, `{"incarnation":%d}`, e.Incarnation),
+	}
 }
 
 // StoreEraseRequest has every node take the stores of a name out of its files. Without fields it

@@ -23,7 +23,7 @@ import (
 )
 
 type feedCmd struct {
-	Store     string `arg:""`
+	Store     string `arg:"" pattern:"" help:"A store, or a pattern in quotes, such as 'tenant-*'."`
 	To        string `type:"name" secret:"" help:"Where the events go: nats://HOST for JetStream, https://HOST/PATH for webhooks; see docs/feeds.md." env:"QUORATE_FEED_TO" placeholder:"URL"`
 	Name      string `type:"name" help:"Of the feed among the store's subscriptions; each feed needs its own. Default: that of the stream, or webhook." env:"QUORATE_FEED_NAME" placeholder:"NAME"`
 	ToTLSCA   string `name:"to-tlsca" type:"existingfile" help:"File with the CA certificates to trust there." placeholder:"FILE"`
@@ -50,13 +50,14 @@ type webhookFlags struct {
 	Secret     string `secret:"" help:"Signs the requests: whsec_…, or several with spaces between them." env:"QUORATE_WEBHOOK_SECRET" placeholder:"SECRET"`
 	SecretFile string `help:"The same in a file." env:"QUORATE_WEBHOOK_SECRET_FILE" placeholder:"FILE"`
 	FromEnd    bool   `help:"A new subscription begins behind the last event there is."`
-	Erasures   bool   `help:"Also send a webhook of the type $$erased for each stream that is erased from the store."`
+	FromTime   string `help:"A new subscription begins with the events of this time: 2026-03-04, 2026-03-04T05:06:07Z." env:"QUORATE_FEED_FROM_TIME" placeholder:"TIME"`
+	Erasures   bool   `help:"Also send a webhook of the type $$erased for each stream that is erased, and $$dropped for a store."`
 	filterFlags
 	Ordered        *bool          `help:"An event waits for those before it in its stream."`
 	Backoff        *time.Duration `help:"Pause after a first request in vain; it doubles with each further one. At first: 5s." placeholder:"DURATION"`
 	MaxBackoff     *time.Duration `help:"The longest such pause. At first: an hour." placeholder:"DURATION"`
 	MaxAttempts    *int           `help:"An event is parked after so many requests in vain; -1: never. At first: 80." placeholder:"N"`
-	Concurrency    int            `help:"Requests under way, at most." default:"8"`
+	Concurrency    *int           `help:"Requests under way, at most. Default: 8; for a pattern 32, of which one store gets a quarter." placeholder:"N"`
 	RequestTimeout time.Duration  `help:"How long the receiver may take to answer." default:"15s"`
 }
 
@@ -109,37 +110,39 @@ func (c *feedCmd) tls() (config *tls.Config, err error) {
 	return config, nil
 }
 
-// follow connects to the cluster, and does the work under a monitor once the store answers.
+// follow connects to the cluster, and does the work under a monitor.
 func (c *feedCmd) follow(e *env, name string, work func(context.Context, *client.Client, *worker.Monitor) error) error {
 	cl, _, err := c.connect(e)
 	if err != nil {
 		return err
 	}
 	m := &worker.Monitor{Kind: "feed", Store: c.Store, Name: name, Log: c.logger(e).With("store", c.Store, "feed", name)}
-	return m.Run(e.ctx, c.HTTP, func(ctx context.Context) error {
-		if err := m.AwaitStore(ctx, cl.Store(c.Store)); err != nil {
-			return err
-		}
-		return work(ctx, cl, m)
-	})
+	return m.Run(e.ctx, c.HTTP, func(ctx context.Context) error { return work(ctx, cl, m) })
 }
 
 func (c *feedCmd) toJetStream(e *env, _ *tls.Config) error {
 	switch own, _, _ := strings.Cut(c.Prefix, "."); {
 	case api.CheckSubscriptionName(c.Stream) != nil:
-		return usagef("name the stream of JetStream with 1 to %d of A-Z a-z 0-9 _ -, such as --stream %s", api.MaxStoreName, strings.ToUpper(c.Store))
+		return usagef("name the stream of JetStream with 1 to %d of A-Z a-z 0-9 _ -, such as --stream %s", api.MaxStoreName, cmp.Or(strings.ToUpper(strings.Trim(strings.ReplaceAll(c.Store, "*", ""), "-_")), "EVENTS"))
 	case c.Stream == own || strings.HasPrefix(c.Stream, "_"):
 		return usagef("a stream with the subjects %s.> could take requests or replies away from others; give another --stream", c.Stream)
 	case c.Replicas < 1 || c.Replicas > 5:
 		return usagef("--replicas: a stream of JetStream has 1 to 5")
 	case (c.ToUser == "") != (c.ToPassword == ""):
 		return usagef("--to-user and --to-password go together")
+	case c.NoReport && api.IsPattern(c.Store):
+		return usagef("--no-report does not go with a pattern: each store keeps how far the feed is; leave it out, and give the feed's user the roles reader and consumer")
 	}
 	t, err := c.destination(e)
 	if err != nil {
 		return err
 	}
 	return c.follow(e, cmp.Or(c.Name, c.Stream), func(ctx context.Context, cl *client.Client, m *worker.Monitor) error {
+		if !api.IsPattern(c.Store) {
+			if err := m.AwaitStore(ctx, cl.Store(c.Store)); err != nil {
+				return err
+			}
+		}
 		options := slices.Concat(t.opts, feed.ConnectOptions(), []nats.Option{nats.Name("quorate feed " + c.Store)})
 		nc, err := nats.Connect(strings.Join(t.urls, ","), options...)
 		if errors.Is(err, nats.ErrAuthorization) {
@@ -150,13 +153,17 @@ func (c *feedCmd) toJetStream(e *env, _ *tls.Config) error {
 		}
 		defer nc.Close()
 		m.Log.Info("connected", "to", t.String())
-		f := &feed.JetStream{Client: cl, Store: cl.Store(c.Store), Stream: c.Stream, Replicas: c.Replicas, Timeout: c.Timeout, Monitor: m}
+		f := &feed.JetStream{Client: cl, Stream: c.Stream, Replicas: c.Replicas, Timeout: c.Timeout, Monitor: m}
 		if !c.NoReport {
 			f.ReportAs = m.Name
 		}
 		if f.To, err = c.jetStream(nc); err != nil {
 			return err
 		}
+		if api.IsPattern(c.Store) {
+			return f.RunPattern(ctx, c.Store)
+		}
+		f.Store = cl.Store(c.Store)
 		return f.Run(ctx)
 	})
 }
@@ -198,8 +205,18 @@ func (c *feedCmd) jetStream(nc *nats.Conn) (_ jetstream.JetStream, err error) {
 }
 
 func (c *feedCmd) toWebhook(e *env, secure *tls.Config) error {
+	concurrency := feed.DefaultConcurrency
+	if c.Concurrency != nil {
+		concurrency = *c.Concurrency
+	} else if api.IsPattern(c.Store) {
+		concurrency = feed.PatternConcurrency
+	}
 	switch {
-	case c.Concurrency < 1 || c.Concurrency > feed.MaxConcurrency:
+	case c.FromEnd && c.FromTime != "":
+		return usagef("--from-end and --from-time do not go together")
+	case c.FromEnd && api.IsPattern(c.Store):
+		return usagef("--from-end does not go with a pattern: a store that is created later would lose its first events; give --from-time %s, and keep that time for later starts", time.Now().UTC().Format(time.RFC3339))
+	case concurrency < 1 || concurrency > feed.MaxConcurrency:
 		return usagef("--concurrency is 1 to %d", feed.MaxConcurrency)
 	case c.RequestTimeout < time.Millisecond || c.RequestTimeout > time.Hour:
 		return usagef("--request-timeout is 1ms to 1h")
@@ -210,7 +227,10 @@ func (c *feedCmd) toWebhook(e *env, secure *tls.Config) error {
 	if err != nil {
 		return err
 	}
-	w := &feed.Webhook{Name: c.Name, FromEnd: c.FromEnd, Erasures: c.Erasures, Concurrency: c.Concurrency, Timeout: c.Timeout}
+	w := &feed.Webhook{Stores: c.Store, Name: c.Name, FromEnd: c.FromEnd, Erasures: c.Erasures, Concurrency: concurrency, Timeout: c.Timeout}
+	if w.FromTime, err = (&whenFlags{FromTime: c.FromTime}).from(time.Now()); err != nil {
+		return err
+	}
 	if w.To, err = feed.NewReceiver(c.To, secrets, secure, c.RequestTimeout); err != nil {
 		return usagef("--to: %w", err)
 	}
@@ -218,7 +238,7 @@ func (c *feedCmd) toWebhook(e *env, secure *tls.Config) error {
 		return err
 	}
 	return c.follow(e, cmp.Or(c.Name, feed.DefaultName), func(ctx context.Context, cl *client.Client, m *worker.Monitor) error {
-		w.Client, w.Store, w.Monitor = cl, cl.Store(c.Store), m
+		w.Client, w.Monitor = cl, m
 		return w.Run(ctx)
 	})
 }

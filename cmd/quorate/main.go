@@ -51,12 +51,12 @@ type cli struct {
 	Store        storeCmd        `cmd:"" help:"Create, list, describe, change and delete stores."`
 	Stream       streamCmd       `cmd:"" help:"Describe, delete, truncate streams; set how old and how many events they keep."`
 	Append       appendCmd       `cmd:"" help:"Append events to a stream."`
-	Read         readCmd         `cmd:"" help:"Read a stream, or the whole store; --follow goes on with what comes."`
+	Read         readCmd         `cmd:"" help:"Read a stream, a whole store, or all stores of a pattern; --follow goes on with what comes."`
 	Snapshot     snapshotCmd     `cmd:"" help:"Keep, get, list and drop snapshots of aggregates."`
 	Subscription subscriptionCmd `cmd:"" help:"Durable subscriptions: create, list, describe, fetch, acknowledge, replay, delete."`
 	View         viewCmd         `cmd:"" help:"Keep tables of PostgreSQL in step with a store, from a file of SQL."`
 	Console      consoleCmd      `cmd:"" help:"Print the address of the console, a web page to find events. For a user it signs in once."`
-	Feed         feedCmd         `cmd:"" help:"Send a store's events into a stream of JetStream, or to a URL as webhooks."`
+	Feed         feedCmd         `cmd:"" help:"Send the events of a store, or of a pattern, into JetStream, or to a URL as webhooks."`
 	Backup       backupCmd       `cmd:"" help:"Write a store, or all, to files while they are in use; or what came since."`
 	Restore      restoreCmd      `cmd:"" help:"Restore a backup into a new store, of any name, in any cluster, up to any time."`
 	Export       exportCmd       `cmd:"" help:"Write a store's events as NDJSON, for people and other programs."`

@@ -28,14 +28,20 @@ func (s *feedShop) follower(name, state string, owed uint64) {
 	})
 }
 
-// feedErasesAcrossALeaf has more subjects than one answer may list, and a stream whose newest
-// events do not lead to its subject.
-func feedErasesAcrossALeaf(s *feedShop) {
+// useAcrossALeaf starts JetStream in the domain far, and returns a leaf node of it that is not started.
+func (s *feedShop) useAcrossALeaf() *hub {
 	h, leaf, port := newJetStream(s.T), newJetStream(s.T), testcluster.FreePorts(s.T, 1)[0]
 	h.opts.JetStreamDomain, h.opts.LeafNode = "far", server.LeafNodeOpts{Host: "127.0.0.1", Port: port}
 	leaf.opts.JetStream, h.opts.MaxPayload, leaf.opts.MaxPayload = false, 64<<10, 64<<10
 	leaf.opts.LeafNode.Remotes = []*server.RemoteLeafOpts{{URLs: []*url.URL{{Scheme: "nats-leaf", Host: fmt.Sprint("127.0.0.1:", port)}}}}
 	s.use(h.start().url())
+	return leaf
+}
+
+// feedErasesAcrossALeaf has more subjects than one answer may list, and a stream whose newest
+// events do not lead to its subject.
+func feedErasesAcrossALeaf(s *feedShop) {
+	leaf := s.useAcrossALeaf()
 	var lines []string
 	for i := range 1000 {
 		lines = append(lines, fmt.Sprintf("%0100d A 0", i))

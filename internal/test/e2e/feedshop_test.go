@@ -121,12 +121,14 @@ type webhook struct {
 	body          string
 	at            time.Time
 	attempt       int
+	number        int // among all requests
 }
 
 type webhookReceiver struct {
 	*httptest.Server
-	mu  sync.Mutex
-	got map[uint64][]webhook // by position
+	mu    sync.Mutex
+	got   map[uint64][]webhook // by position
+	count int
 }
 
 // newReceiver returns a server that is not started.
@@ -144,7 +146,8 @@ func (s *feedShop) newReceiver(answer func(http.ResponseWriter, webhook)) *webho
 			s.Errorf("%s %s: %v", req.URL, body, err)
 		}
 		r.mu.Lock()
-		h.attempt = len(r.got[h.Position]) + 1
+		r.count++
+		h.attempt, h.number = len(r.got[h.Position])+1, r.count
 		r.got[h.Position] = append(r.got[h.Position], h)
 		r.mu.Unlock()
 		answer(w, h)

@@ -6,8 +6,11 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/quorate/quorate/api"
 )
 
 // settings are a stream's configuration as its server has written it.
@@ -15,12 +18,13 @@ type settings map[string]json.RawMessage
 
 // streamConfig has all settings of a stream, and as fields those that a feed reads.
 type streamConfig struct {
-	settings settings
-	Subjects []string                          `json:"subjects"`
-	Metadata map[string]string                 `json:"metadata"`
-	FirstSeq uint64                            `json:"first_seq"`
-	NoPurge  bool                              `json:"deny_purge"`
-	Renames  *jetstream.SubjectTransformConfig `json:"subject_transform"`
+	settings   settings
+	Subjects   []string                          `json:"subjects"`
+	Metadata   map[string]string                 `json:"metadata"`
+	FirstSeq   uint64                            `json:"first_seq"`
+	Duplicates time.Duration                     `json:"duplicate_window"`
+	NoPurge    bool                              `json:"deny_purge"`
+	Renames    *jetstream.SubjectTransformConfig `json:"subject_transform"`
 }
 
 func (c *streamConfig) UnmarshalJSON(data []byte) error {
@@ -59,15 +63,21 @@ var harmfulSettings = map[string]string{
 	"subject_delete_marker_ttl": "writes delete markers, which would take the sequences of events",
 }
 
-// judge fails if the stream of this name cannot take the store's events. Otherwise it returns the
-// settings that are not known to be safe.
+// judge fails if the stream of this name cannot take the events of the store, or of the pattern.
+// Otherwise it returns the settings that are not known to be safe.
 func (c *streamConfig) judge(stream, store string) (unknown []string, _ error) {
 	refuse := func(why string) error { return fmt.Errorf("stream %s %s; give another --stream", stream, why) }
 	switch owner := c.Metadata[keyStore]; {
+	case owner != "" && api.IsPattern(owner) && owner != store:
+		return nil, refuse("has the events of the stores " + owner + ", at least once")
+	case owner != "" && api.IsPattern(store) && owner != store:
+		return nil, refuse("has the events of store " + owner + ", exactly once")
 	case owner != "" && owner != store:
 		return nil, refuse("has the events of store " + owner)
 	case slices.ContainsFunc(c.Subjects, func(subject string) bool { return subject != stream && subject != stream+".>" }):
 		return nil, refuse("has other subjects than " + stream + ".>")
+	case c.Renames != nil && api.IsPattern(store):
+		return nil, refuse("has a subject transform, and the feed of a pattern finds what is erased by its subject")
 	case c.Renames != nil && c.Renames.Destination == stream:
 		return nil, refuse("has a subject transform to " + stream + ", the subject that a feed purges")
 	}

@@ -15,4 +15,17 @@
 // restart nor a process that stands by repeats that work.
 //
 // Nats-Msg-Id is of no use here, since JetStream forgets ids after some minutes.
+//
+// # A pattern of stores
+//
+// A sequence cannot be the position of several stores, so [JetStream.RunPattern] publishes at least
+// once, with Nats-Msg-Id. It reads with a client.Views, and each store keeps its checkpoint as the
+// entry of a view (checkpoints.go). A subscription would not do: after a crash it delivers new
+// events before those that were in flight. Erased stores are followed apart from the checkpoints,
+// since the stream still has the messages of a store that was deleted long ago (patternerase.go).
+//
+// Webhooks have two loops over the same subscription, request and retry rules. That of one store
+// (webhookstore.go) works with nodes of 0.3.0, and pauses as a whole. That of a pattern
+// (webhookpattern.go) consumes a client.Subscriptions. It continues to take messages while a store
+// is slow, which max_in_flight makes safe, and lanes.go shares the requests among the stores.
 package feed

@@ -54,7 +54,7 @@ func (s *stream) purgeErased(ctx context.Context, erased []api.Erasure) (kept bo
 		s.Monitor.Log.Warn("the messages of an erased stream stay, since the stream of JetStream denies purges", "erasure", erased[len(erased)-1].Number)
 		return true, nil
 	}
-	p := &purger{stream: s, found: info}
+	p := &purger{stream: s, prefix: s.Stream + ".", found: info}
 	err = p.purge(ctx, erased)
 	return p.kept.Load(), err
 }

@@ -33,7 +33,7 @@ type temporary struct{ error }
 // storeAway is a temporary error of the store. A feed waits for its store at the start too.
 type storeAway struct{ error }
 
-// JetStream feeds a stream. Set the fields, and call Run once.
+// JetStream feeds a stream. Set the fields, and call Run or RunPattern once.
 type JetStream struct {
 	Client   *client.Client // of the store's cluster
 	Store    *client.Store
@@ -84,7 +84,7 @@ func (f *JetStream) Run(ctx context.Context) error {
 		case errors.Is(err, client.ErrStoreRecreated):
 			return fmt.Errorf("store %s does not have the events that are in stream %s: it was made anew, or restored from an older backup; %s", f.Store.Name(), f.Stream, beginAnew)
 		case f.To.Conn().IsClosed():
-			return fmt.Errorf("the server of stream %s has closed the connection: %v", f.Stream, f.To.Conn().LastError())
+			return f.closed()
 		case errors.As(err, new(storeAway)):
 			began = time.Now()
 		case !errors.As(err, new(temporary)), !f.reached && time.Since(began) >= f.Timeout:
@@ -97,6 +97,10 @@ func (f *JetStream) Run(ctx context.Context) error {
 			return err
 		}
 	}
+}
+
+func (f *JetStream) closed() error {
+	return fmt.Errorf("the server of stream %s has closed the connection: %v", f.Stream, f.To.Conn().LastError())
 }
 
 const beginAnew = "give another --stream, or delete the stream to have it filled anew"

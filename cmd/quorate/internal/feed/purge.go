@@ -20,8 +20,9 @@ const (
 // positions only, so the subject has to come from one of its messages.
 type purger struct {
 	*stream
-	found *streamInfo // when the purge began
-	kept  atomic.Bool // some messages cannot be purged
+	prefix string      // of the subjects of the store's streams
+	found  *streamInfo // when the purge began
+	kept   atomic.Bool // some messages cannot be purged
 }
 
 func (p *purger) purge(ctx context.Context, erased []api.Erasure) error {
@@ -49,7 +50,8 @@ func (p *purger) purge(ctx context.Context, erased []api.Erasure) error {
 	case p.canList():
 		return p.byList(ctx, rest)
 	}
-	return p.byScan(ctx, rest)
+	p.Monitor.Log.Warn("reading all messages to find those of erased streams; that is faster once all nodes are newer than 0.3.0", "messages", p.found.State.Msgs)
+	return p.byScan(ctx, rest, ">")
 }
 
 // byPositions usually reads one message, whatever else the stream has.
@@ -145,12 +147,12 @@ func (p *purger) canList() bool {
 }
 
 func (p *purger) byList(ctx context.Context, erased []api.Erasure) error {
-	info, err := p.api.info(ctx, p.Stream+".>")
+	subjects, err := p.api.subjects(ctx, p.prefix+">")
 	if err != nil {
 		return p.explain("list the subjects of", err)
 	}
 	numbers := numbersOf(erased)
-	for subject := range info.State.Subjects {
+	for _, subject := range subjects {
 		if number := numbers[p.hashOfSubject(subject)]; number > 0 {
 			if _, err := p.purgeSubject(ctx, number, subject, 0); err != nil {
 				return err
@@ -160,17 +162,16 @@ func (p *purger) byList(ctx context.Context, erased []api.Erasure) error {
 	return nil
 }
 
-// byScan reads every message, in several ranges at once. It is the last resort.
-func (p *purger) byScan(ctx context.Context, erased []api.Erasure) error {
+// byScan reads every message that the filter matches, in several ranges at once. It is the last resort.
+func (p *purger) byScan(ctx context.Context, erased []api.Erasure, filter string) error {
 	state, numbers := p.found.State, numbersOf(erased)
-	p.Monitor.Log.Warn("reading all messages to find those of erased streams; that is faster once all nodes are newer than 0.3.0", "messages", state.Msgs)
 	var mu sync.Mutex // guards renamed
 	renamed := renamedMessages{}
 	size := (state.LastSeq-state.FirstSeq)/readsAtOnce + 1
 	err := inParallel(ctx, readsAtOnce, func(ctx context.Context, i int) error {
 		from := state.FirstSeq + uint64(i)*size
 		for next := from; ; {
-			m, err := p.message(ctx, messageQuery{Sequence: next, NextOf: ">"})
+			m, err := p.message(ctx, messageQuery{Sequence: next, NextOf: filter})
 			if m == nil || m.sequence >= from+size {
 				return err
 			}
@@ -231,7 +232,7 @@ func (p *purger) purgeSubject(ctx context.Context, erasure uint64, subject strin
 
 // hashOfSubject returns the hash of the stream whose events a feed publishes to the subject.
 func (p *purger) hashOfSubject(subject string) api.Digest {
-	if name, ok := strings.CutPrefix(subject, p.Stream+"."); ok {
+	if name, ok := strings.CutPrefix(subject, p.prefix); ok {
 		return api.StreamHash(name)
 	}
 	return api.Digest{}

@@ -42,10 +42,10 @@ func TestErasuresWithoutPositions(t *testing.T) {
 		s.add(t, positions...)
 		info, err := s.api.info(t.Context(), "")
 		must(t, err)
-		if p := (&purger{stream: s, found: info}); way == "list" {
+		if p := (&purger{stream: s, prefix: "SHOP.", found: info}); way == "list" {
 			must(t, p.byList(t.Context(), erased))
 		} else {
-			must(t, p.byScan(t.Context(), erased))
+			must(t, p.byScan(t.Context(), erased, ">"))
 		}
 		info, err = s.api.info(t.Context(), ">")
 		must(t, err)

@@ -21,6 +21,8 @@ import (
 )
 
 const (
+	// DefaultConcurrency is for one store. With PatternConcurrency, each store may have as many.
+	DefaultConcurrency, PatternConcurrency = 8, 32
 	// MaxConcurrency bounds the requests that a process has under way.
 	MaxConcurrency = 256
 	maxAnswer      = 64 << 10 // bytes that are read of an answer's headers, and of its body
@@ -106,10 +108,24 @@ type failure struct {
 	reason     string
 	gone       bool // the receiver wants no more
 	busy       bool // other events would fare no better
+	away       bool // nor would those of other stores: the receiver cannot be reached
 	retryAfter time.Duration
 }
 
 func (f *failure) Error() string { return f.reason }
+
+// pause returns how long a receiver that is busy gets no request.
+func (f *failure) pause(c *api.SubscriptionConfig) time.Duration {
+	return max(min(busyPause, c.Backoff(1)), f.retryAfter)
+}
+
+// delay returns how long the event is to wait, or 0 if the subscription's backoff is enough.
+func (f *failure) delay(c *api.SubscriptionConfig, attempt int) time.Duration {
+	if f.retryAfter > c.Backoff(attempt) {
+		return f.retryAfter
+	}
+	return 0
+}
 
 // post sends the event once, and returns nil if the receiver has taken it.
 func (r *Receiver) post(ctx context.Context, store string, e *api.Event) *failure {
@@ -125,9 +141,11 @@ func (r *Receiver) post(ctx context.Context, store string, e *api.Event) *failur
 	case ctx.Err() != nil:
 		return &failure{reason: fmt.Sprintf("%s does not answer within %v", r, r.timeout)}
 	case errors.As(err, new(x509.UnknownAuthorityError)):
-		return &failure{reason: fmt.Sprintf("%s: %v; --to-tlsca names the CA to trust", r, err), busy: true}
+		return &failure{reason: fmt.Sprintf("%s: %v; --to-tlsca names the CA to trust", r, err), busy: true, away: true}
 	default:
-		return &failure{reason: fmt.Sprintf("%s: %v", r, err), busy: true}
+		failed, ok := errors.AsType[*net.OpError](err)
+		away := ok && failed.Op == "dial" || errors.As(err, new(*tls.CertificateVerificationError))
+		return &failure{reason: fmt.Sprintf("%s: %v", r, err), busy: true, away: away}
 	}
 	defer res.Body.Close()
 	// After 101 the body is the connection itself, which ctx does not limit.

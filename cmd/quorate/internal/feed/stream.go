@@ -94,10 +94,7 @@ func (f *JetStream) storeInfo(ctx context.Context) (*api.StoreInfoResponse, erro
 
 // create makes a stream that begins at the first event which the store still has.
 func (s *stream) create(ctx context.Context) (*streamInfo, error) {
-	config := jetstream.StreamConfig{
-		Name: s.Stream, Description: "The events of Quorate's store " + s.Store.Name(),
-		Subjects: s.subjects(), Replicas: s.Replicas, Metadata: map[string]string{keyStore: s.Store.Name()},
-	}
+	config := jetstream.StreamConfig{Description: "The events of Quorate's store " + s.Store.Name(), Metadata: map[string]string{keyStore: s.Store.Name()}}
 	first, err := s.eventAfter(ctx, 0)
 	if err != nil {
 		return nil, err
@@ -105,6 +102,11 @@ func (s *stream) create(ctx context.Context) (*streamInfo, error) {
 	if first.Position > 1 {
 		config.FirstSeq = first.Position
 	}
+	return s.createWith(ctx, config)
+}
+
+func (s *stream) createWith(ctx context.Context, config jetstream.StreamConfig) (*streamInfo, error) {
+	config.Name, config.Subjects, config.Replicas = s.Stream, s.subjects(), s.Replicas
 	info, err := s.api.create(ctx, config)
 	if err == nil {
 		s.Monitor.Log.Info("the stream is created", "subjects", config.Subjects[0])

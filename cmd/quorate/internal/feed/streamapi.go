@@ -6,6 +6,8 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 	"strings"
 	"time"
 
@@ -75,9 +77,28 @@ func refusalIn(answer []byte) error {
 
 // info also counts the messages of each subject that matches the filter, unless that is empty.
 func (a streamAPI) info(ctx context.Context, filter string) (*streamInfo, error) {
+	return a.infoFrom(ctx, filter, 0)
+}
+
+func (a streamAPI) infoFrom(ctx context.Context, filter string, offset int) (*streamInfo, error) {
 	return call[streamInfo](ctx, a, "INFO", struct {
 		Filter string `json:"subjects_filter,omitempty"`
-	}{filter})
+		Offset int    `json:"offset,omitempty"`
+	}{filter, offset})
+}
+
+// subjects lists those that match the filter.
+func (a streamAPI) subjects(ctx context.Context, filter string) (all []string, _ error) {
+	for {
+		// Pages overlap, since subjects before the offset may expire meanwhile.
+		info, err := a.infoFrom(ctx, filter, len(all)/maxListed*(maxListed/10*9))
+		if err != nil {
+			return nil, err
+		}
+		if all = slices.AppendSeq(all, maps.Keys(info.State.Subjects)); len(info.State.Subjects) < maxListed {
+			return all, nil
+		}
+	}
 }
 
 func (a streamAPI) create(ctx context.Context, config jetstream.StreamConfig) (*streamInfo, error) {

@@ -6,9 +6,9 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
+	"log/slog"
 	"reflect"
 	"strings"
-	"time"
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/client"
@@ -23,18 +23,17 @@ const (
 	describedAs                       = "webhooks to "
 )
 
-// awaitSubscription subscribes, and waits while the store has no leader or is restored.
-func (w *Webhook) awaitSubscription(ctx context.Context) (*api.SubscriptionInfo, error) {
-	for {
-		info, err := w.subscribe(ctx)
-		if ctx.Err() != nil || !isPassing(err) {
-			return info, err
-		}
-		w.Monitor.Failed(fmt.Errorf("subscribe to store %s: %w", w.Store.Name(), err))
-		if err := sleep(ctx, lookEvery); err != nil {
-			return nil, err
-		}
-	}
+// subscriber sees to a webhook's subscription in one store.
+type subscriber struct {
+	*Webhook
+	Store    *client.Store
+	sub      *client.Subscription
+	logLevel slog.Level // of what it changes
+	foundIn  uint64     // the incarnation of the store that has last had the subscription
+}
+
+func (w *Webhook) subscriber(store *client.Store, logLevel slog.Level) subscriber {
+	return subscriber{Webhook: w, Store: store, sub: store.Subscription(w.name()), logLevel: logLevel}
 }
 
 // errEmptyStore is passing, since a backup may yet bring the subscription back.
@@ -42,7 +41,7 @@ var errEmptyStore = api.ErrRestoring.With("the store was created again and is em
 
 // find returns the subscription. It fails with api.ErrSubscriptionNotFound only if no restore can
 // bring it back.
-func (w *Webhook) find(ctx context.Context) (*api.SubscriptionResponse, error) {
+func (w *subscriber) find(ctx context.Context) (*api.SubscriptionResponse, error) {
 	store, err := w.Store.Info(ctx)
 	if err != nil {
 		return nil, err
@@ -62,7 +61,7 @@ func (w *Webhook) find(ctx context.Context) (*api.SubscriptionResponse, error) {
 }
 
 // findAgain returns nil if the subscription is back.
-func (w *Webhook) findAgain(ctx context.Context) error {
+func (w *subscriber) findAgain(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, storeWait)
 	defer cancel()
 	_, err := w.find(ctx)
@@ -71,7 +70,7 @@ func (w *Webhook) findAgain(ctx context.Context) error {
 
 // subscribe creates the subscription, or changes it as the user has said. It writes nothing if all
 // is so already, for which the role consumer is enough.
-func (w *Webhook) subscribe(ctx context.Context) (*api.SubscriptionInfo, error) {
+func (w *subscriber) subscribe(ctx context.Context) (*api.SubscriptionInfo, error) {
 	ctx, cancel := context.WithTimeout(ctx, storeWait)
 	defer cancel()
 	found, err := w.find(ctx)
@@ -97,22 +96,30 @@ func (w *Webhook) subscribe(ctx context.Context) (*api.SubscriptionInfo, error) 
 	if err != nil {
 		return nil, err
 	}
-	w.Monitor.Log.Info("the subscription is updated", "to", w.To.String())
+	w.Monitor.Log.Log(ctx, w.logLevel, "the subscription is updated", "in", w.Store.Name(), "to", w.To.String())
 	return &updated.SubscriptionInfo, nil
 }
 
-func (w *Webhook) create(ctx context.Context) error {
-	config := api.SubscriptionConfig{FromEnd: w.FromEnd, MaxAttempts: defaultAttempts, Description: w.description()}
-	changes := w.changes(config)
-	config, wrong := changes.Apply(config)
+func (w *subscriber) create(ctx context.Context) error {
+	config, wrong := w.newConfig()
 	if wrong != nil {
 		return wrong
 	}
 	res, err := w.sub.Create(ctx, config)
 	if err == nil && res.Created {
-		w.Monitor.Log.Info("the subscription is created", "to", w.To.String(), "after", res.Cursor)
+		w.Monitor.Log.Log(ctx, w.logLevel, "the subscription is created", "in", w.Store.Name(), "to", w.To.String(), "after", res.Cursor)
 	}
 	return err
+}
+
+// newConfig returns the config of a subscription that has to be created.
+func (w *Webhook) newConfig() (api.SubscriptionConfig, *api.Error) {
+	config := api.SubscriptionConfig{FromEnd: w.FromEnd, MaxAttempts: defaultAttempts, Description: w.description()}
+	if !w.FromTime.IsZero() {
+		config.FromTime = &w.FromTime
+	}
+	changes := w.changes(config)
+	return changes.Apply(config)
 }
 
 // changes returns what the user has said, and what a webhook needs beyond the config.
@@ -134,38 +141,4 @@ func (w *Webhook) changes(c api.SubscriptionConfig) api.SubscriptionUpdateReques
 func (w *Webhook) description() string {
 	sum := sha256.Sum256([]byte(w.To.String() + w.To.url.RequestURI()))
 	return fmt.Sprintf("%s%.200s (%x)", describedAs, w.To, sum[:4])
-}
-
-// progress is what was last heard of the subscription.
-type progress struct {
-	status client.ViewStatus
-	config api.SubscriptionConfig
-}
-
-func progressOf(info *api.SubscriptionInfo, target uint64) *progress {
-	return &progress{config: info.Config, status: client.ViewStatus{
-		Checkpoint: client.Checkpoint{Position: info.Cursor}, LastPosition: info.Cursor + info.Lag,
-		Heard: time.Now(), CaughtUp: info.Cursor >= target || info.Lag == 0,
-	}}
-}
-
-func (w *Webhook) status() client.ViewStatus { return w.seen.Load().status }
-
-// watch asks how far the subscription is, until ctx is done. It has caught up at the target.
-func (w *Webhook) watch(ctx context.Context, target uint64) {
-	for sleep(ctx, lookEvery) == nil {
-		asking, cancel := context.WithTimeout(ctx, w.Timeout)
-		info, err := w.sub.Info(asking)
-		cancel()
-		if err != nil {
-			last := *w.seen.Load()
-			last.status.Err = err
-			w.seen.Store(&last)
-			continue
-		}
-		w.seen.Store(progressOf(&info.SubscriptionInfo, target))
-		if info.Lag+info.Postponed == 0 { // what has failed is parked, or another process has sent it
-			w.Monitor.Works(w.status)
-		}
-	}
 }

@@ -12,7 +12,7 @@ import (
 const clocksDiffer = time.Minute
 
 // tellErasures posts erasures in their order until ctx is done. None is ever given up.
-func (w *Webhook) tellErasures(ctx context.Context) {
+func (w *storeWebhook) tellErasures(ctx context.Context) {
 	release := func() {}
 	defer func() { release() }()
 	for pause, failures := time.Duration(0), 0; sleep(ctx, pause) == nil; {
@@ -40,7 +40,7 @@ func (w *Webhook) tellErasures(ctx context.Context) {
 
 // register has the store list the subscription among those that follow erasures, from the first one
 // on. A restored store has to be told again.
-func (w *Webhook) register(ctx context.Context, incarnation uint64) error {
+func (w *storeWebhook) register(ctx context.Context, incarnation uint64) error {
 	_, err := w.Store.AckErased(ctx, w.sub.Name(), api.ErasedAckRequest{Incarnation: incarnation})
 	if err != nil && !errors.Is(err, api.ErrBadRequest) { // as a leader of 0.3.0 answers
 		return err
@@ -50,7 +50,7 @@ func (w *Webhook) register(ctx context.Context, incarnation uint64) error {
 }
 
 // tellNextErasures posts one erasure. It passes over those from before the subscription's time.
-func (w *Webhook) tellNextErasures(ctx context.Context) (more bool, _ error) {
+func (w *storeWebhook) tellNextErasures(ctx context.Context) (more bool, _ error) {
 	ctx, cancel := context.WithTimeout(ctx, w.Timeout+w.To.timeout)
 	defer cancel()
 	page, err := w.Store.Erased(ctx, api.ErasedRequest{Subscription: w.sub.Name(), ListOnly: true})

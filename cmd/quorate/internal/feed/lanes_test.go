@@ -1,0 +1,92 @@
+package feed
+
+import (
+	"slices"
+	"strings"
+	"testing"
+	"time"
+)
+
+// road is lanes whose messages are the names of their stores, with a clock.
+type road struct {
+	lanes[string]
+	t   *testing.T
+	now time.Time
+}
+
+func newRoad(t *testing.T, concurrency int) *road {
+	return &road{lanes[string]{concurrency: concurrency, slowAfter: 5 * time.Second, patience: 15 * time.Second, byStore: map[string]*lane[string]{}}, t, time.Unix(1, 0)}
+}
+
+// come adds a message for each letter.
+func (r *road) come(stores string) {
+	for _, store := range strings.Split(stores, "") {
+		r.add(store, store, r.now)
+	}
+}
+
+// begin fails the test unless just these requests can begin.
+func (r *road) begin(want string) {
+	r.t.Helper()
+	got := ""
+	for next := r.next(r.now); next != nil; next = r.next(r.now) {
+		got += next.message
+	}
+	if got != want {
+		r.t.Fatalf("%q begin, want %q", got, want)
+	}
+}
+
+// answer ends the oldest request for each letter.
+func (r *road) answer(stores string, pause time.Duration) {
+	for _, store := range strings.Split(stores, "") {
+		r.end(r.running[slices.IndexFunc(r.running, func(q *request[string]) bool { return q.message == store })], pause, r.now)
+	}
+}
+
+func TestAStoreGetsItsShareOnceItIsAnswered(t *testing.T) {
+	r := newRoad(t, 8)
+	r.come("aaaabbb")
+	r.begin("ab")
+	r.answer("ab", 0)
+	r.begin("abab")
+	r.answer("aabb", 0)
+	r.begin("a")
+	if r.answer("a", 0); !r.idle() || r.waiting != 0 {
+		t.Errorf("left over: %v", r.byStore)
+	}
+}
+
+func TestSlowStoresLeaveHalfOfTheRequests(t *testing.T) {
+	r := newRoad(t, 4)
+	r.come("aabbccdd")
+	r.begin("abcd")
+	r.now = r.now.Add(5 * time.Second)
+	if !r.full() || len(r.overdue(r.now)) != 4 {
+		t.Error("four requests are to be overdue")
+	}
+	r.answer("abcd", 0)
+	r.come("xy")
+	r.begin("abxy")
+	r.answer("axy", 0)
+	r.begin("c")
+}
+
+func TestAPausedStoreGivesItsMessagesBack(t *testing.T) {
+	r := newRoad(t, 4)
+	r.come("aa")
+	r.begin("a")
+	r.answer("a", time.Minute)
+	r.come("b")
+	r.begin("b")
+	r.now = r.now.Add(r.patience)
+	if got := r.expire(r.now); !slices.Equal(got, []string{"a"}) {
+		t.Errorf("expired: %v", got)
+	}
+	r.now = r.now.Add(r.patience)
+	r.expire(r.now)
+	r.come("a")
+	r.begin("")
+	r.now = r.now.Add(30 * time.Second)
+	r.begin("a")
+}

@@ -1,0 +1,165 @@
+package feed
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/quorate/quorate/client"
+)
+
+const (
+	// patternBatch is small because a store's messages go one by one, while other stores wait.
+	patternBatch = 100
+	checkEvery   = 2 * time.Second // the stream of a pattern
+)
+
+// patternFeed publishes the events of all stores of a pattern, at least once.
+type patternFeed struct {
+	*JetStream
+	pattern     string
+	checkpoints *checkpoints
+
+	mu      sync.Mutex // guards what follows, and is held while messages are under way or purged
+	sender  *sender
+	sent    map[string]client.Checkpoint // of the stores whose batch has failed: how far it has come
+	dropped map[string]uint64            // the last incarnation of each store whose erasure was followed
+}
+
+// RunPattern is Run for all stores of a pattern. It needs ReportAs, and no Store. Several processes
+// each publish all events.
+func (f *JetStream) RunPattern(ctx context.Context, pattern string) (err error) {
+	f.api, f.holdUps.monitor = newStreamAPI(f.To, f.Stream), f.Monitor
+	p := &patternFeed{JetStream: f, pattern: pattern, sent: map[string]client.Checkpoint{}, dropped: map[string]uint64{}}
+	found, err := p.awaitStream(ctx)
+	if err != nil {
+		return err
+	}
+	if p.sender, err = newSender(f.To.Conn()); err != nil {
+		return f.explain("await the answers of", err)
+	}
+	defer p.sender.close()
+	f.Monitor.Log.Info("events are published at least once, in order within each store; JetStream drops a repeated Nats-Msg-Id only within the stream's duplicate window",
+		"subjects", f.Stream+".STORE.STREAM", "duplicate_window", found.Config.Duplicates.String())
+
+	// The views have no name, since they would acknowledge an erased store of which they have no
+	// checkpoint. The stream has its messages all the same if it was deleted before.
+	views := &client.Views{
+		Stores: f.Client.Across(pattern), BatchSize: patternBatch, OnStuck: f.Monitor.OnStuck,
+		Apply:    func(ctx context.Context, b client.StoreBatch) error { return p.apply(ctx, []client.StoreBatch{b}) },
+		ApplyAll: p.apply, Erase: p.eraseStreams, Drop: p.forget,
+		Load: func(context.Context) (map[string]client.Progress, error) { return p.checkpoints.all(), nil },
+	}
+	stuck := newTroubles(views, f.Monitor)
+	f.Monitor.WorksAcross(stuck)
+	p.checkpoints = &checkpoints{client: f.Client, name: f.ReportAs, troubles: stuck}
+	if known, err := p.checkpoints.load(ctx, pattern); err != nil {
+		return err
+	} else if known > 0 && found.State.LastSeq == 0 {
+		f.Monitor.Log.Warn("the stream is new, but stores have a checkpoint of this feed, and it continues from there; to publish all events, give another --name", "stores", known)
+	}
+
+	ctx, cancel := context.WithCancelCause(ctx)
+	var others sync.WaitGroup // all end with ctx
+	others.Go(func() { cancel(p.watch(ctx, stuck)) })
+	others.Go(func() { p.followErasedStores(ctx, stuck) })
+	others.Go(func() { p.checkpoints.keep(ctx) })
+	cancel(views.Run(ctx))
+	others.Wait()
+	last, done := context.WithTimeout(context.WithoutCancel(ctx), answerWait)
+	defer done()
+	p.checkpoints.save(last)
+	return context.Cause(ctx)
+}
+
+// awaitStream tries JetStream for as long as the user has said.
+func (p *patternFeed) awaitStream(ctx context.Context) (*streamInfo, error) {
+	for began, pause := time.Now(), firstPause; ; pause = min(2*pause, longestPause) {
+		info, err := p.open(ctx)
+		if !errors.As(err, new(temporary)) || time.Since(began) >= p.Timeout {
+			return info, err
+		}
+		p.Monitor.Failed(err)
+		if err := sleep(ctx, pause); err != nil {
+			return nil, err
+		}
+	}
+}
+
+// watch reports a stream that is away, and returns when it cannot be fed any more.
+func (p *patternFeed) watch(ctx context.Context, work *troubles) error {
+	for away := false; ; {
+		if err := sleep(ctx, checkEvery); err != nil {
+			return err
+		}
+		switch _, err := p.open(ctx); {
+		case p.To.Conn().IsClosed():
+			return p.closed()
+		case ctx.Err() == nil && errors.As(err, new(temporary)):
+			away = true
+			p.Monitor.Failed(err)
+		case err != nil:
+			return err
+		case away:
+			away = false
+			p.Monitor.WorksAcross(work)
+		}
+	}
+}
+
+// open checks the stream, and marks it as the pattern's. It creates one that has not been there.
+func (p *patternFeed) open(ctx context.Context) (*streamInfo, error) {
+	s, keys := &stream{JetStream: p.JetStream}, map[string]string{keyStore: p.pattern}
+	info, err := p.api.info(ctx, "")
+	if errors.Is(err, jetstream.ErrStreamNotFound) && !p.reached {
+		info, err = s.createWith(ctx, jetstream.StreamConfig{Description: "The events of Quorate's stores " + p.pattern + ", at least once", Metadata: keys})
+	} else {
+		err = p.explain("look at", err)
+	}
+	if err != nil {
+		return nil, err
+	}
+	s.config = info.Config
+	unknown, err := s.config.judge(p.Stream, p.pattern)
+	if err != nil {
+		return nil, err
+	}
+	fed := p.reached || s.config.Metadata[keyStore] != ""
+	if !fed && info.State.Msgs > 0 { // an edit of the stream may have lost its metadata
+		first, err := s.message(ctx, messageQuery{Sequence: 1, NextOf: ">"})
+		if err != nil {
+			return nil, err
+		} else if first != nil && first.header.Get(headerStore) == "" {
+			return nil, fmt.Errorf("stream %s has messages that are not known to be those of a pattern's feed; give another --stream", p.Stream)
+		}
+	}
+	if err := s.tolerate(strings.Join(unknown, ", "), fed); err != nil {
+		return nil, err
+	}
+	if s.config.with(s.subjects(), keys) != nil {
+		if err := s.note(ctx, keys); errors.Is(err, errChanged) {
+			return nil, temporary{err}
+		} else if err != nil {
+			return nil, err
+		}
+	}
+	p.reached = true
+	return info, nil
+}
+
+// forget is called for a store that was deleted, recreated or restored. Its messages stay.
+func (p *patternFeed) forget(_ context.Context, store string) error {
+	p.checkpoints.forget(store)
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	delete(p.sent, store)
+	return nil
+}
+
+// prefixOf returns what the subjects of a store's messages begin with.
+func (p *patternFeed) prefixOf(store string) string { return p.Stream + "." + store + "." }

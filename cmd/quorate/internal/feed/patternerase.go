@@ -1,0 +1,140 @@
+package feed
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/client"
+)
+
+// eraseStreams purges the subjects of a store's erased streams. Positions do not lead to messages
+// here, so it lists the store's subjects, or reads its messages where the list might be too large.
+func (p *patternFeed) eraseStreams(ctx context.Context, store string, erased []api.Erasure, to client.ErasureMark) error {
+	defer p.holdUps.ifSlow("stream " + p.Stream + " is searched for the messages of erased streams")()
+	search, err := p.purgerOf(ctx, store)
+	switch {
+	case err != nil:
+	case search.found.State.Msgs == 0:
+	case search.found.Config.NoPurge:
+		p.Monitor.Log.Warn("the messages of an erased stream stay, since the stream of JetStream denies purges", "of", store, "erasure", erased[len(erased)-1].Number)
+		search.kept.Store(true)
+	case !search.remote || search.canList():
+		err = search.byList(ctx, erased)
+	default:
+		err = search.byScan(ctx, erased, search.prefix+">")
+	}
+	if err == nil {
+		p.checkpoints.followed(store, to, search.kept.Load())
+	}
+	return err
+}
+
+func (p *patternFeed) purgerOf(ctx context.Context, store string) (*purger, error) {
+	info, err := p.api.info(ctx, "")
+	if err != nil {
+		return nil, p.explain("look at", err)
+	}
+	return &purger{stream: &stream{JetStream: p.JetStream, remote: p.api.isRemote(info)}, prefix: p.prefixOf(store), found: info}, nil
+}
+
+// errDenied says that the messages of an erased store have to stay.
+var errDenied = errors.New("the messages of the erased store stay, since the stream of JetStream denies purges")
+
+// followErasedStores purges the messages of erased stores, until ctx is done. One that fails is
+// named and tried again, and holds up no other.
+func (p *patternFeed) followErasedStores(ctx context.Context, stuck *troubles) {
+	owed := map[string]api.StoreErasure{}
+	for r := (api.StoreErasuresRequest{Stores: p.pattern, Follower: p.ReportAs, Limit: api.MaxErasures}); ctx.Err() == nil; {
+		if r.WaitMS = api.MaxWait; len(owed) > 0 {
+			r.WaitMS = int(answerWait.Milliseconds())
+		}
+		page, err := p.Client.StoreErasures(ctx, r)
+		if err != nil { // the views report a cluster that is away, or too old
+			sleep(ctx, longestPause)
+			continue
+		}
+		r.After = page.Next
+		for _, e := range page.Erasures {
+			owed[e.Store] = e
+		}
+		for store, e := range owed {
+			switch err := p.eraseStore(ctx, e); {
+			case ctx.Err() != nil:
+				return
+			case err == nil:
+				delete(owed, store)
+				stuck.succeeded(store, 0)
+			case errors.Is(err, errDenied):
+				delete(owed, store)
+				p.Monitor.Log.Warn(err.Error(), "of", store)
+			default:
+				stuck.note(store, fmt.Errorf("follow the store's erasure: %w", err), 0, time.Time{})
+			}
+		}
+	}
+}
+
+// eraseStore purges the messages of the erased incarnations, and acknowledges that.
+func (p *patternFeed) eraseStore(ctx context.Context, e api.StoreErasure) error {
+	p.mu.Lock() // and so no message of theirs is under way
+	p.dropped[e.Store] = max(p.dropped[e.Store], e.Incarnation)
+	p.mu.Unlock()
+	search, err := p.purgerOf(ctx, e.Store)
+	if err != nil {
+		return err
+	}
+	if search.found.State.Msgs > 0 {
+		if err := p.purgeStore(ctx, search, e); err != nil {
+			return err
+		}
+	}
+	ctx, cancel := context.WithTimeout(ctx, storeWait)
+	defer cancel()
+	_, err = p.Client.AckStoreErased(ctx, e.Store, api.StoreErasedAckRequest{Follower: p.ReportAs, Incarnation: e.Incarnation})
+	return err
+}
+
+func (p *patternFeed) purgeStore(ctx context.Context, search *purger, e api.StoreErasure) error {
+	if search.found.Config.NoPurge {
+		return errDenied
+	}
+	asking, cancel := context.WithTimeout(ctx, storeWait)
+	defer cancel()
+	// A later store that this does not know of has its messages after the sequence that was found.
+	proof, err := p.Client.StoreErased(asking, e.Store, api.StoreErasedRequest{ListOnly: true})
+	if err != nil {
+		return err
+	}
+	upTo := search.found.State.LastSeq
+	if proof.Later > 0 {
+		if upTo, err = search.lastOf(ctx, proof.Erasure.Incarnation); upTo == 0 || err != nil {
+			return err
+		}
+	}
+	purged, err := p.api.purge(ctx, search.prefix+">", upTo)
+	if purged > 0 {
+		p.Monitor.Log.Info("the messages of an erased store are purged", "of", e.Store, "messages", purged)
+	}
+	return p.explain("purge an erased store from", err)
+}
+
+// lastOf returns the sequence of the store's last message of the incarnation or an earlier one, or
+// 0. Those of later incarnations come after it, so a binary search finds it.
+func (p *purger) lastOf(ctx context.Context, incarnation uint64) (last uint64, _ error) {
+	for from, to := max(p.found.State.FirstSeq, 1), p.found.State.LastSeq; from <= to; {
+		middle := from + (to-from)/2
+		m, err := p.message(ctx, messageQuery{Sequence: middle, NextOf: p.prefix + ">"})
+		switch {
+		case err != nil:
+			return 0, err
+		case m == nil || number(m.header.Get(headerIncarnation)) > incarnation:
+			to = middle - 1
+		default:
+			last, from = m.sequence, m.sequence+1
+		}
+	}
+	return last, nil
+}

@@ -1,0 +1,109 @@
+package feed
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/client"
+	"github.com/quorate/quorate/natsbus/form"
+)
+
+// Headers that no event can set, unlike ce-source.
+const headerStore, headerIncarnation = "Quorate-Store", "Quorate-Incarnation"
+
+// apply publishes the batches. It waits while JetStream is away, and fails if it refuses an event.
+func (p *patternFeed) apply(ctx context.Context, batches []client.StoreBatch) error {
+	for _, b := range batches {
+		// A restored store begins at its first event, whether or not the feed has seen it deleted. The
+		// messages of an incarnation are then complete, and those of earlier ones can be erased.
+		if b.From.Incarnation != 0 && b.From.Incarnation != b.To.Incarnation {
+			p.forget(ctx, b.Store)
+			return client.ErrCheckpointMoved
+		}
+	}
+	release := func() {}
+	defer func() { release() }()
+	for pause := firstPause; ; pause = min(2*pause, longestPause) {
+		err := p.publish(ctx, batches)
+		if !errors.As(err, new(temporary)) {
+			return err
+		}
+		if _, away := p.api.info(ctx, ""); away == nil { // so it may be a matter of one store
+			return err
+		}
+		previous := release
+		release = p.holdUps.hold(err.Error())
+		previous()
+		if err := sleep(ctx, pause); err != nil {
+			return err
+		}
+	}
+}
+
+// publish has one message of each store under way at a time. With more, JetStream could lose or
+// refuse one and store the next, and no condition on a sequence can prevent that.
+func (p *patternFeed) publish(ctx context.Context, batches []client.StoreBatch) (failed error) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	defer p.holdUps.ifSlow("stream " + p.Stream + " is slow to take events")()
+	rest := slices.Clone(batches)
+	fail := func(b *client.StoreBatch, err error) {
+		if failed == nil {
+			failed = p.explain(fmt.Sprintf("publish the event at position %d of store %s to", b.Events[0].Position, b.Store), err)
+		}
+	}
+	for failed == nil {
+		if rest = p.unsent(rest); len(rest) == 0 {
+			break
+		}
+		for i := range rest {
+			if err := p.sender.send(p.message(&rest[i], &rest[i].Events[0])); err != nil {
+				fail(&rest[i], err)
+				break
+			}
+		}
+		for i, err := range p.sender.await(ctx) {
+			if b := &rest[i]; err != nil {
+				fail(b, err)
+			} else {
+				p.sent[b.Store] = client.Checkpoint{Incarnation: b.To.Incarnation, Position: b.Events[0].Position}
+				p.Monitor.Count(1, 0)
+			}
+		}
+	}
+	if failed == nil {
+		for _, b := range batches {
+			delete(p.sent, b.Store)
+			p.checkpoints.moved(b.Store, b.To)
+		}
+	}
+	return failed
+}
+
+// unsent takes out of the batches what is published, and what was read before its store was erased.
+func (p *patternFeed) unsent(batches []client.StoreBatch) []client.StoreBatch {
+	rest := batches[:0]
+	for _, b := range batches {
+		for sent := p.sent[b.Store]; len(b.Events) > 0 && sent.Incarnation == b.To.Incarnation && b.Events[0].Position <= sent.Position; {
+			b.Events = b.Events[1:]
+		}
+		if len(b.Events) > 0 && b.To.Incarnation > p.dropped[b.Store] {
+			rest = append(rest, b)
+		}
+	}
+	return rest
+}
+
+func (p *patternFeed) message(b *client.StoreBatch, e *api.Event) *nats.Msg {
+	h := form.EventHeaders(p.Client.Subjects(), b.Store, e)
+	h.Set(headerStore, b.Store)
+	h.Set(headerIncarnation, decimal(b.To.Incarnation))
+	h.Set(jetstream.MsgIDHeader, fmt.Sprintf("%s/%d/%d", b.Store, b.To.Incarnation, e.Position))
+	return &nats.Msg{Subject: p.prefixOf(b.Store) + e.Stream, Data: e.Body(), Header: h}
+}

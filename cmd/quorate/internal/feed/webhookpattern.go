@@ -1,0 +1,204 @@
+package feed
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"sync"
+	"time"
+
+	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/client"
+)
+
+const (
+	slowAnswer = 5 * time.Second        // or half of a request's time limit
+	tendEvery  = 100 * time.Millisecond // while there is work
+)
+
+// patternWebhook posts the events of all stores of a pattern.
+type patternWebhook struct {
+	*Webhook
+	wanted   api.SubscriptionConfig // of a new subscription
+	troubles *troubles
+
+	mu    sync.Mutex                         // guards other
+	other map[string]*api.SubscriptionConfig // of the stores whose subscriptions retry in another way
+
+	// Only dispatch uses these.
+	lanes lanes[*client.Message]
+	away  time.Time // until when the monitor shows that the receiver cannot be reached; zero: it does not
+}
+
+// answer is what came of a request. The failure is nil if the receiver has taken the event.
+type answer struct {
+	*request[*client.Message]
+	failure *failure
+}
+
+func (w *patternWebhook) run(ctx context.Context) error {
+	// The store's leader enforces this, so the messages of a slow store cannot pile up here.
+	w.Settings.MaxInFlight = new(2 * shareOf(w.Concurrency))
+	var wrong *api.Error
+	if w.wanted, wrong = w.newConfig(); wrong != nil {
+		return wrong
+	}
+	w.other = map[string]*api.SubscriptionConfig{}
+	w.lanes = lanes[*client.Message]{
+		concurrency: w.Concurrency, slowAfter: min(slowAnswer, w.To.timeout/2), patience: w.To.timeout,
+		byStore: map[string]*lane[*client.Message]{},
+	}
+	sub := w.Client.Across(w.Stores).Subscription(w.name(), w.wanted)
+	sub.Erasures, sub.Prepare, sub.OnStuck = w.Erasures, w.prepare, w.Monitor.OnStuck
+	w.troubles = newTroubles(sub, w.Monitor)
+	w.Monitor.WorksAcross(w.troubles)
+
+	// The loop over the messages outlasts ctx, since its end sends the last acknowledgements.
+	consuming, stop := context.WithCancel(context.WithoutCancel(ctx))
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	messages := make(chan *client.Message)
+	var loop sync.WaitGroup
+	loop.Go(func() { // ends with stop
+		for m, err := range sub.Messages(consuming, client.ConsumeOptions{Batch: 4 * shareOf(w.Concurrency), AckDelay: time.Millisecond}) {
+			if err != nil {
+				cancel(err)
+				return
+			}
+			select {
+			case messages <- m:
+			case <-consuming.Done():
+				m.Release()
+			}
+		}
+	})
+	w.dispatch(ctx, messages)
+	stop()
+	loop.Wait()
+	return context.Cause(ctx)
+}
+
+func (w *patternWebhook) prepare(ctx context.Context, store *client.Store) error {
+	s := w.subscriber(store, slog.LevelDebug)
+	info, err := s.subscribe(ctx)
+	if err != nil {
+		return err
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	delete(w.other, store.Name())
+	if a, b := &info.Config, &w.wanted; a.Ordered != b.Ordered || a.MaxAttempts != b.MaxAttempts || a.BackoffMS != b.BackoffMS || a.MaxBackoffMS != b.MaxBackoffMS {
+		w.other[store.Name()] = a
+	}
+	return nil
+}
+
+func (w *patternWebhook) configOf(m *client.Message) *api.SubscriptionConfig {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if c := w.other[m.Store().Name()]; c != nil {
+		return c
+	}
+	return &w.wanted
+}
+
+// dispatch posts messages until ctx is done. Then it gives back those that wait, and finishes the
+// requests that are under way.
+func (w *patternWebhook) dispatch(ctx context.Context, messages <-chan *client.Message) {
+	answers, finish := make(chan answer), context.WithoutCancel(ctx)
+	tend, expire := time.Tick(tendEvery), time.Tick(storeWait)
+	for ctx.Err() == nil {
+		for r := w.lanes.next(time.Now()); r != nil; r = w.lanes.next(time.Now()) {
+			go func() { answers <- answer{r, w.To.post(finish, r.message.Store().Name(), &r.message.Event)} }() // ends with its request
+		}
+		more, tending := messages, tend
+		if w.lanes.full() {
+			more = nil
+		}
+		if w.lanes.idle() {
+			tending = nil
+		}
+		select {
+		case m := <-more:
+			if !postpone(m, w.configOf(m)) {
+				w.lanes.add(m.Store().Name(), m, time.Now())
+			}
+		case a := <-answers:
+			w.settle(a)
+		case <-tending:
+			w.tend(time.Now())
+		case now := <-expire:
+			if w.troubles.expire(now); now.After(w.away) {
+				w.reached()
+			}
+		case <-ctx.Done():
+		}
+	}
+	w.giveBack(time.Now().Add(w.lanes.patience))
+	for len(w.lanes.running) > 0 {
+		w.settle(<-answers)
+	}
+}
+
+func (w *patternWebhook) tend(now time.Time) {
+	for _, r := range w.lanes.overdue(now) {
+		w.troubles.note(r.lane.store, fmt.Errorf("%s is slow to answer", w.To), 0, now.Add(w.ackWait()))
+	}
+	w.giveBack(now)
+}
+
+// giveBack releases the messages that have waited too long, before their time to be acknowledged is
+// over. They lose no attempt, and come again.
+func (w *patternWebhook) giveBack(now time.Time) {
+	for _, m := range w.lanes.expire(now) {
+		m.Release()
+	}
+}
+
+func (w *patternWebhook) ackWait() time.Duration {
+	return time.Duration(w.wanted.AckWaitMS) * time.Millisecond
+}
+
+// settle tells the subscription what came of a request.
+func (w *patternWebhook) settle(a answer) {
+	m, f, now := a.message, a.failure, time.Now()
+	if f == nil || !f.away {
+		w.reached()
+	}
+	if f == nil {
+		m.Ack()
+		w.Monitor.Count(1, 0)
+		if w.lanes.end(a.request, 0, now); !a.lane.slow {
+			w.troubles.succeeded(a.lane.store, m.Position)
+		}
+		return
+	}
+	config := w.configOf(m)
+	delay, pause := f.delay(config, m.Attempt), time.Duration(0)
+	again := now.Add(max(delay, config.Backoff(m.Attempt)) + w.ackWait()) // at the latest
+	switch {
+	case f.away:
+		w.lanes.resume, w.away = now.Add(f.pause(config)), again
+		w.Monitor.Failed(f)
+	case f.busy: // perhaps only for this store
+		pause = f.pause(config)
+		fallthrough
+	default:
+		w.troubles.note(a.lane.store, f, m.Position, again)
+	}
+	w.lanes.end(a.request, pause, now)
+	if m.Fail(delay, f) == nil && isLastAttempt(m, config) {
+		w.parked(m, f)
+		if !f.away {
+			w.troubles.note(a.lane.store, fmt.Errorf("an event is parked: %w", f), 0, now.Add(w.ackWait()))
+		}
+	}
+}
+
+// reached has the monitor no longer show that the receiver is away.
+func (w *patternWebhook) reached() {
+	if !w.away.IsZero() {
+		w.away = time.Time{}
+		w.Monitor.WorksAcross(w.troubles)
+	}
+}
