@@ -15,8 +15,9 @@ type Subscriptions struct {
 	// Erasures has Messages also yield what the consumer is to forget, until it is acknowledged:
 	//
 	//   - api.ErasedType, for an erased stream; see api.Erasure.Event.
-	//   - api.DroppedType, for an erased store. It comes before the events of a new store of the name.
-	//     A store that is only deleted has none, since it may be restored with its subscriptions.
+	//   - api.DroppedType, for an erased store; see api.StoreErasure.Event. It comes before the events
+	//     of a new store of the name. A store that is only deleted has none, since it may be restored
+	//     with its subscriptions.
 	//
 	// Their position is 0, and they cannot be parked. The proofs of erasures then list the
 	// subscription as a follower.

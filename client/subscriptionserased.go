@@ -3,9 +3,7 @@ package client
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
-	"fmt"
 	"time"
 
 	"github.com/quorate/quorate/api"
@@ -90,7 +88,7 @@ func (j *consumeJob) tellErasedStore(ctx context.Context, v *visit[consumed]) (w
 	if overtaken || busy {
 		return !overtaken, nil
 	}
-	return true, j.notify(ctx, v, droppedEvent(e), func(ctx context.Context) error {
+	return true, j.notify(ctx, v, e.Event(), func(ctx context.Context) error {
 		_, err := j.across.client.AckStoreErased(ctx, e.Store, api.StoreErasedAckRequest{Follower: j.name, Incarnation: e.Incarnation})
 		if err == nil {
 			j.t.change(forget)
@@ -117,14 +115,6 @@ func (j *consumeJob) owedErasure(ctx context.Context, v *visit[consumed]) (owed 
 		}
 	})
 	return owed, err
-}
-
-// droppedEvent returns the erasure of a store as consumers get it.
-func droppedEvent(e *api.StoreErasure) api.Event {
-	return api.Event{
-		Type: api.DroppedType, Stream: e.Store, ID: fmt.Sprintf("%s/%s/%d", api.DroppedType, e.Store, e.Incarnation), Time: e.Time,
-		Data: json.RawMessage(fmt.Sprintf(`{"incarnation":%d}`, e.Incarnation)),
-	}
 }
 
 // notify yields the event, unless the caller still has it or has asked for a delay.
