@@ -39,6 +39,7 @@ func openStore(m *Manager, sl *slot, spec replica.Spec, doze bool) (*Store, erro
 	s := &Store{slot: sl, dir: dir, heads: m.Heads}
 	if n := m.notes.readNote(spec); n != nil {
 		s.woke = true
+		s.heads.Raise(n.row()) // a start reads no notes if no store is to sleep, and a wake applies no entry
 		s.rebuilt.Store(!n.files.areIn(dir))
 		s.scrubBy.Store(n.Scrub)
 	}

@@ -143,6 +143,19 @@ func TestHeads(t *testing.T) {
 	})
 }
 
+// TestHeadsOfStoresThatSleepNoMore: a store that is opened at a start, though it has a note of its
+// sleep, applies no entry until it is written to.
+func TestHeadsOfStoresThatSleepNoMore(t *testing.T) {
+	virtual(t, inSoak, func(t *testing.T) {
+		s := newSleepers(t, testcluster.Start(t, 1, sleepSoon...))
+		s.asleep(s.createMany("t", 2, api.StoreOptions{})...)
+		s.Nodes[0].Stop()
+		s.Nodes[0].Flags("--sleep-after", "0")
+		s.Nodes[0].Start()
+		newHeadsReader(t, s.Client(), "t-*").comesTo("t-0=1 t-1=1")
+	})
+}
+
 // TestHeadsOfAUser: a user gets its stores and no others, and those of a role that it gets later.
 func TestHeadsOfAUser(t *testing.T) {
 	virtual(t, inSoak, func(t *testing.T) {
