@@ -122,7 +122,7 @@ func (t *tracker[S]) run(ctx context.Context, follow bool) error {
 		for st := range t.turns.due(time.Now()) {
 			t.planLocked(st)
 		}
-		for v := t.beginLocked(); v != nil; v = t.beginLocked() {
+		for v := t.beginLocked(follow); v != nil; v = t.beginLocked(follow) {
 			work.Go(func() { t.end(ctx, v, t.job.visit(ctx, v)) }) // ends with ctx
 		}
 		done, changed := !follow && t.caughtUpLocked() && t.turns.idle(), t.nextChangeLocked()
@@ -281,9 +281,14 @@ func (t *tracker[S]) caughtUpWithLocked(st *tracked[S]) {
 
 func (t *tracker[S]) caughtUpLocked() bool { return t.listed && t.awaited == 0 }
 
-// beginLocked returns the next visit, or nil if none can begin.
-func (t *tracker[S]) beginLocked() *visit[S] {
+// beginLocked returns the next visit, or nil if none can begin. Without follow, stuck stores are left
+// alone once the others have caught up: if they are many, one would always be under way.
+func (t *tracker[S]) beginLocked(follow bool) *visit[S] {
 	st, turn := t.turns.take()
+	for ; st != nil && st.stuck != nil && !follow && t.caughtUpLocked(); st, turn = t.turns.take() {
+		t.turns.release(turn)
+		st.busy = false
+	}
 	if st == nil {
 		return nil
 	}

@@ -1,0 +1,29 @@
+package client
+
+import (
+	"errors"
+	"testing"
+
+	"github.com/quorate/quorate/api"
+)
+
+// listedViews returns the tracker of a CatchUp that has got these heads. It has no cluster.
+func listedViews(loaded map[string]Progress, heads ...api.Head) *tracker[viewed] {
+	t := newViewJob(&Views{Stores: new(Client).Across("t-*"), OnStuck: func(string, error) {}}, loaded, nil)
+	t.takeLocked(&api.HeadsResponse{Heads: heads, Whole: true, End: true})
+	return t
+}
+
+// With hundreds of stores that have no leader, some try would always be under way.
+func TestCatchUpEndsWithoutTryingStuckStoresAgain(t *testing.T) {
+	for _, follow := range []bool{true, false} {
+		tr := listedViews(nil, api.Head{Store: "t-1", Incarnation: 1, Applied: 3, Position: 1})
+		tr.end(t.Context(), tr.beginLocked(follow), errors.New("it has no leader"))
+		st := tr.stores["t-1"]
+		st.stuck.last = st.stuck.last.Add(-longestRetry)
+		tr.planLocked(st)
+		if tried := tr.beginLocked(follow) != nil; tried != follow || tr.turns.idle() == follow {
+			t.Errorf("follow is %v, and tried again is %v", follow, tried)
+		}
+	}
+}
