@@ -252,7 +252,7 @@ func (t *tracker[S]) listenForErasures(ctx context.Context) {
 func (t *tracker[S]) planLocked(st *tracked[S]) {
 	lag := t.job.lag(st)
 	t.status.Lag, st.lag = t.status.Lag-st.lag+lag, lag
-	if st.busy || st.head.Incarnation == 0 && !st.head.Dropped { // the latter is loaded, and not listed yet
+	if st.busy || st.head.Incarnation == 0 && st.list == 0 { // the latter is loaded, and not listed yet
 		return
 	}
 	now := time.Now()

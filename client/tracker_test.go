@@ -27,3 +27,14 @@ func TestCatchUpEndsWithoutTryingStuckStoresAgain(t *testing.T) {
 		}
 	}
 }
+
+// A store may be created again just after a list that lacks it. A CatchUp gets no further head.
+func TestAStoreThatTheListLacksIsReadIfItExists(t *testing.T) {
+	tr := listedViews(map[string]Progress{"t-1": {Checkpoint: Checkpoint{Incarnation: 1, Position: 2}}})
+	v := tr.beginLocked(false)
+	v.st.head.Dropped, v.st.verify, v.st.state = false, true, viewed{} // as advance leaves it
+	tr.end(t.Context(), v, nil)
+	if tr.beginLocked(false) == nil {
+		t.Errorf("the store is not read; caught up: %v", tr.caughtUpLocked())
+	}
+}
