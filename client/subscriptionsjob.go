@@ -149,8 +149,14 @@ func (j *consumeJob) prepareStore(ctx context.Context, v *visit[consumed]) error
 			return err
 		}
 		r := api.ErasedAckRequest{Incarnation: v.head.Incarnation}
-		if b == nil && !v.head.Unsure { // streams that were erased before there was a subscription were never delivered
-			r.UpTo = v.head.Erasures
+		if b == nil && !v.head.Unsure && v.head.Erasures > 0 { // streams that were erased before there was a subscription were never delivered
+			info, err := v.store.Subscription(j.name).Info(ctx)
+			if err != nil {
+				return err
+			}
+			if info.Acked+info.Parked+info.Postponed == 0 { // otherwise a restore has just brought it
+				r.UpTo = v.head.Erasures
+			}
 		}
 		_, err := v.store.AckErased(ctx, j.name, r)
 		return err

@@ -226,14 +226,17 @@ func (t *tracker[S]) findLocked(name string) *tracked[S] {
 // listenForErasures takes in the erasures of whole stores that the follower has not acknowledged.
 func (t *tracker[S]) listenForErasures(ctx context.Context) {
 	r := api.StoreErasuresRequest{Stores: t.across.pattern, Follower: t.follower, Limit: api.MaxErasures, WaitMS: api.MaxWait}
-	for ctx.Err() == nil {
+	for list := uint32(1); ctx.Err() == nil; {
 		page, err := t.across.client.StoreErasures(ctx, r)
-		if err != nil { // as from a node of 0.3.0, of which listen reports
+		if err != nil { // as from a node of 0.3.0, of which listen reports, or after a recovery
+			r.After = 0
 			pause(ctx, longestAbsence)
 			continue
 		}
-		r.After = page.Next
 		t.change(func() {
+			if r.After = page.Next; t.list > list { // the user may see further stores
+				r.After, list = 0, t.list
+			}
 			for _, e := range page.Erasures {
 				st := t.findLocked(e.Store)
 				if st.erased = &e; st.head.Incarnation <= e.Incarnation {

@@ -16,7 +16,7 @@ type lane uint8
 
 const (
 	noLane     lane = iota
-	freshLane       // it has just changed
+	freshLane       // it has changed since the work began
 	behindLane      // it is catching up, or is tried again
 	lanes
 )
@@ -35,7 +35,7 @@ type turn struct {
 	lent, over bool
 }
 
-// turns decides which store is visited next. Within a lane, stores take turns. Those that have just
+// turns decides which store is visited next. Within a lane, stores take turns. Those that have
 // changed go first and always have a quarter of the workers, so that neither a long catch-up nor
 // stores that fail delay them. The others always have one worker.
 type turns[S any] struct {

@@ -54,6 +54,9 @@ func (s *Service) ReportBackup(ctx context.Context, store string, r api.BackupRe
 			last.Time = now
 		}
 		if res.Last == nil || last.Time.After(res.Last.Time) || res.Last.Time.After(now) || last.Time.Equal(res.Last.Time) && last.Applied > res.Last.Applied {
+			if res.Last != nil && last.Applied == 0 && last.Position >= res.Last.Position { // it has all that the earlier one has
+				last.Applied = res.Last.Applied
+			}
 			res.Last, res.Since, res.Current = last, last.Time, last.Applied > 0
 			if s.backups.reported == nil {
 				s.backups.reported = make(map[string]bool)

@@ -78,7 +78,6 @@ type Bus struct {
 	Hub         *hub.Hub
 	Publisher   *Publisher
 	Leaderships *Leaderships
-	Heads       *Heads // of use once Serve has returned
 
 	node        *node
 	reads       *reads
@@ -104,7 +103,7 @@ func Start(cfg Config) (_ *Bus, err error) {
 	if n.server, err = server.Start(cfg.Server); err != nil {
 		return nil, err
 	}
-	b := &Bus{Server: n.server, node: n, Publisher: &Publisher{n}, Leaderships: &Leaderships{n}, Heads: &Heads{node: n}, config: &configurator{n}}
+	b := &Bus{Server: n.server, node: n, Publisher: &Publisher{n}, Leaderships: &Leaderships{n}, config: &configurator{n}}
 	n.ctx, b.cancel = context.WithCancel(context.Background())
 	n.polls, b.endPolls = context.WithCancel(n.ctx)
 	if n.peers, err = peer.New(n.ctx, n.server, cfg.ServerID, &n.work); err == nil {
@@ -122,7 +121,7 @@ func Start(cfg Config) (_ *Bus, err error) {
 	n.requests.activity = activity.NewRing(time.Now(), n.diskBytes)
 	n.tickets = secrets.NewTable[*server.Pass](ticketLife, ticketsPerUser)
 	b.submissions = newSubmissions(n, b.config)
-	b.reads = &reads{n, b.Leaderships, b.submissions, b.Heads}
+	b.reads = &reads{n, b.Leaderships, b.submissions, &headsService{node: n}}
 	b.writes = &writes{n, b.config, b.Leaderships, b.Publisher}
 	n.routes = route.New(n.ctx, route.Config{
 		Self: cfg.ServerID, Server: n.server, Peers: n.peers, Handler: b.writes, Slots: n.requests.slots, Work: &n.work, Log: n.log,
@@ -165,7 +164,7 @@ func (b *Bus) Serve(backend Backend) error {
 		n.peers.Answer(askLeaders, func([]byte) (any, error) { return b.Leaderships.ownLeaders(), nil }),
 		n.peers.Answer(askDeliver, b.submissions.onDeliver),
 		n.peers.Answer(askSubmission, b.submissions.onSubmission),
-		b.Heads.serve(b, &backend), // before askActivity, see Heads.checkVersions
+		b.reads.heads.serve(b, &backend), // before askActivity, see checkAllKeepHeads
 		n.peers.Answer(askActivity, n.onActivity),
 		n.peers.Answer(askTicket, n.onTicket),
 		b.OnQuestion(askDrained, n.onDrained),
@@ -185,8 +184,8 @@ func (b *Bus) Serve(backend Backend) error {
 	}
 	b.service.Store(service)
 	n.work.Go(b.submissions.run)
-	go n.turnActivity()                                    // ends when the node closes
-	go backend.Config.WatchBackups(n.polls, b.Heads.Known) // ends when the node stops
+	go n.turnActivity()                                          // ends when the node closes
+	go backend.Config.WatchBackups(n.polls, b.reads.heads.known) // ends when the node stops
 	return n.hub.Serve(n.ctx, len(backend.Directory.Members()))
 }
 

@@ -48,6 +48,9 @@ func (co *configurator) backupWrite(r *request) (*write, *api.Error) {
 		if id := be.Directory.ClusterID(); q.Cluster != "" && q.Cluster != id {
 			return nil, api.ErrBadRequest.With("the backup is of cluster %.80q, and this is %s; tell that one", q.Cluster, id)
 		}
+		if q.Last != nil && co.checkAllKeepHeads() != nil { // Compat 0.3.0: a change might go unseen, so the backup ages
+			q.Last.Applied = 0
+		}
 		return be.Config.ReportBackup(ctx, store, q)
 	})
 	err := api.Unmarshal(r.msg.Data, &q)

@@ -20,15 +20,15 @@ import (
 // headBytes is more than a head takes in a reply.
 const headBytes = 400
 
-// Heads answers cluster.read.heads, from this node's table and those of the other voters.
-type Heads struct {
+// headsService answers cluster.read.heads, from this node's table and those of the other voters.
+type headsService struct {
 	*node
 	table    *heads.Table
 	gatherer *heads.Gatherer
 }
 
 // serve begins to answer the other nodes.
-func (h *Heads) serve(b *Bus, be *Backend) error {
+func (h *headsService) serve(b *Bus, be *Backend) error {
 	h.table = be.Stores.Heads
 	h.gatherer = heads.NewGatherer(h.ctx, heads.Config{Table: h.table, Standing: be.Stores.Standing, Voters: h.voters, Ask: h.ask})
 	if err := b.OnQuestion(askHeads, h.onQuestion); err != nil {
@@ -37,7 +37,7 @@ func (h *Heads) serve(b *Bus, be *Backend) error {
 	return b.OnQuestion(askHeadsFor, h.onRelayed)
 }
 
-func (h *Heads) voters() (up, down []string) {
+func (h *headsService) voters() (up, down []string) {
 	members, _ := h.backend.Load().Directory.Nodes()
 	for _, m := range members {
 		switch {
@@ -51,7 +51,7 @@ func (h *Heads) voters() (up, down []string) {
 	return up, down
 }
 
-func (h *Heads) ask(ctx context.Context, serverID string, q heads.Question) (*heads.Answer, error) {
+func (h *headsService) ask(ctx context.Context, serverID string, q heads.Question) (*heads.Answer, error) {
 	raw, err := h.peers.Ask(ctx, serverID, askHeads, q)
 	if err != nil {
 		return nil, err
@@ -60,7 +60,7 @@ func (h *Heads) ask(ctx context.Context, serverID string, q heads.Question) (*he
 	return answer, json.Unmarshal(raw, answer)
 }
 
-func (h *Heads) onQuestion(ctx context.Context, raw []byte) (any, error) {
+func (h *headsService) onQuestion(ctx context.Context, raw []byte) (any, error) {
 	var q heads.Question
 	if err := json.Unmarshal(raw, &q); err != nil {
 		return nil, err
@@ -68,21 +68,14 @@ func (h *Heads) onQuestion(ctx context.Context, raw []byte) (any, error) {
 	return h.gatherer.Answer(ctx, q), nil
 }
 
-// Gather returns the table once it has what the other voters have, and the names of those that have
-// not answered.
-func (h *Heads) Gather(ctx context.Context) (_ *heads.Table, missing []string, _ *api.Error) {
-	got, err := h.gather(ctx, false)
-	return h.table, names(got.Missing), err
-}
-
-// Known is Gather for the node's own use. Nodes that keep no heads count as missing.
-func (h *Heads) Known(ctx context.Context) (*heads.Table, error) {
+// known returns the table once it has what the other voters have, as far as they answer.
+func (h *headsService) known(ctx context.Context) (*heads.Table, error) {
 	_, err := h.gatherer.Gather(ctx, false)
 	return h.table, err
 }
 
-func (h *Heads) gather(ctx context.Context, strict bool) (got heads.Gathered, _ *api.Error) {
-	if err := h.checkVersions(); err != nil {
+func (h *headsService) gather(ctx context.Context, strict bool) (got heads.Gathered, _ *api.Error) {
+	if err := h.checkAllKeepHeads(); err != nil {
 		return got, err
 	}
 	got, err := h.gatherer.Gather(ctx, strict)
@@ -92,10 +85,10 @@ func (h *Heads) gather(ctx context.Context, strict bool) (got heads.Gathered, _ 
 	return got, nil
 }
 
-// checkVersions refuses to answer while a voter keeps no heads. Compat 0.3.0.
-func (h *Heads) checkVersions() *api.Error {
-	for _, id := range h.otherVoters() {
-		if h.peers.Knows(id, askActivity) && !h.peers.Knows(id, askHeads) {
+// checkAllKeepHeads fails while a voter keeps no heads. Compat 0.3.0.
+func (n *node) checkAllKeepHeads() *api.Error {
+	for _, id := range n.otherVoters() {
+		if n.peers.Knows(id, askActivity) && !n.peers.Knows(id, askHeads) {
 			return api.ErrFeature.With("node %s runs a version that cannot say how far its stores are; upgrade it", raftnode.ServerName(id))
 		}
 	}
@@ -103,7 +96,7 @@ func (h *Heads) checkVersions() *api.Error {
 }
 
 // checkReach refuses to answer at a node that is cut off: its silence would say that nothing changes.
-func (h *Heads) checkReach(missing []string) *api.Error {
+func (h *headsService) checkReach(missing []string) *api.Error {
 	if !mostOf(h.backend.Load().Directory.Voters(), missing) {
 		return nil
 	}
@@ -169,7 +162,7 @@ func (rs *reads) readHeads(ctx context.Context, r *request, asked api.HeadsReque
 
 // relay has the node answer that the request's mark is from. A hub gives each request to another
 // node, and each would begin a whole list. It returns nil if this node is to answer.
-func (h *Heads) relay(ctx context.Context, r *request, q headsQuestion) (res *api.HeadsResponse) {
+func (h *headsService) relay(ctx context.Context, r *request, q headsQuestion) (res *api.HeadsResponse) {
 	_, node := q.after()
 	if !r.fromHub || node == h.name {
 		return nil
@@ -185,7 +178,7 @@ func (h *Heads) relay(ctx context.Context, r *request, q headsQuestion) (res *ap
 	return res
 }
 
-func (h *Heads) onRelayed(ctx context.Context, raw []byte) (any, error) {
+func (h *headsService) onRelayed(ctx context.Context, raw []byte) (any, error) {
 	var q headsQuestion
 	if err := json.Unmarshal(raw, &q); err != nil {
 		return nil, err
@@ -200,7 +193,7 @@ func (h *Heads) onRelayed(ctx context.Context, raw []byte) (any, error) {
 }
 
 // answer takes the context's turn once it has nothing more to wait for.
-func (h *Heads) answer(ctx context.Context, q headsQuestion) (*api.HeadsResponse, *api.Error) {
+func (h *headsService) answer(ctx context.Context, q headsQuestion) (*api.HeadsResponse, *api.Error) {
 	after, _ := q.after()
 	query := heads.Query{After: after, Limit: q.Limit, Wanted: func(r *heads.Row) bool { return api.MatchStore(q.Stores, r.Store) && q.Asker.Sees(r.Store) }}
 	var page heads.Page
@@ -230,8 +223,8 @@ func (h *Heads) answer(ctx context.Context, q headsQuestion) (*api.HeadsResponse
 }
 
 // await waits for a change.
-func (h *Heads) await(ctx context.Context, q heads.Query, wait time.Duration) (page heads.Page, missing []string, _ *api.Error) {
-	if err := h.checkVersions(); err != nil {
+func (h *headsService) await(ctx context.Context, q heads.Query, wait time.Duration) (page heads.Page, missing []string, _ *api.Error) {
+	if err := h.checkAllKeepHeads(); err != nil {
 		return page, nil, err
 	}
 	defer h.gatherer.Follow()()
@@ -247,7 +240,7 @@ func (h *Heads) await(ctx context.Context, q heads.Query, wait time.Duration) (p
 
 // confirm brings the table up to every write that was acknowledged before. unsure reports the stores
 // of which that is not certain.
-func (h *Heads) confirm(ctx context.Context) (unsure func(store string) bool, missing []string, _ *api.Error) {
+func (h *headsService) confirm(ctx context.Context) (unsure func(store string) bool, missing []string, _ *api.Error) {
 	be := h.backend.Load()
 	got, err := h.gather(ctx, true)
 	if err == nil {

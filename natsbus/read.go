@@ -16,7 +16,7 @@ type reads struct {
 	*node
 	leaderships *Leaderships
 	submissions *submissions
-	heads       *Heads
+	heads       *headsService
 }
 
 func (rs *reads) onForwarded(m *nats.Msg) {

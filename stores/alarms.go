@@ -70,6 +70,7 @@ func (ns notes) setAlarms(sl *slot, spec replica.Spec, n *note) {
 	ns.tally.setVoters(sl, voters)
 	if n == nil {
 		sl.wants |= wakeLater
+		ns.tally.unnoted[sl] = true
 	} else {
 		ns.waking.set(sl, n)
 		ns.tally.add(sl, n)

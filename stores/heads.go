@@ -65,24 +65,22 @@ func (m *Manager) raiseHeads(stores []replica.Spec, dropped []*slot) {
 	}
 }
 
-// Standing lists the replicas that have no note to vouch for their heads. It opens none.
+// Standing lists the replicas that have no note to vouch for their heads. It opens none, and does not
+// look at those that sleep with a note.
 func (m *Manager) Standing() (st heads.Standing) {
-	var open []*Store
 	m.mu.Lock()
-	for id, sl := range m.byID {
-		switch {
-		case sl.phase == awake:
-			open = append(open, sl.open)
-		case sl.phase == absent && !sl.here:
-		case !sl.sleeps() || sl.phase == closing || sl.wants.has(wakeLater|wakeForRecord):
-			st.Other = append(st.Other, id)
-		}
+	open := m.openInLocked(awake)
+	for sl := range m.inLocked(closing, expected, joining, failed, damaged) {
+		st.Other = append(st.Other, sl.spec.ID)
+	}
+	for sl := range m.tally.unnoted {
+		st.Other = append(st.Other, sl.spec.ID)
 	}
 	m.mu.Unlock()
 	for _, s := range open {
 		if s.Leadership().Role == raftnode.Serving {
 			st.Led = append(st.Led, s.Spec().ID)
-		} else {
+		} else if s.Name() != api.ConfigStore {
 			st.Other = append(st.Other, s.Spec().ID)
 		}
 	}

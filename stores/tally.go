@@ -30,11 +30,12 @@ type tally struct {
 	named map[*slot]Sleeper // those that owe erasures, then by parked events, failing events and lag
 	debts map[*slot]Debt    // of all that have one
 
-	voters map[*slot]unique.Handle[string] // those that Holdings.Voters lists, with their keys
+	unnoted map[*slot]bool                  // those without a note, see Manager.Standing
+	voters  map[*slot]unique.Handle[string] // those that Holdings.Voters lists, with their keys
 }
 
 func newTally() tally {
-	return tally{named: map[*slot]Sleeper{}, debts: map[*slot]Debt{}, voters: map[*slot]unique.Handle[string]{}}
+	return tally{named: map[*slot]Sleeper{}, debts: map[*slot]Debt{}, unnoted: map[*slot]bool{}, voters: map[*slot]unique.Handle[string]{}}
 }
 
 func (t *tally) add(sl *slot, n *note) {
@@ -44,6 +45,7 @@ func (t *tally) add(sl *slot, n *note) {
 		sl.sum.Parked += int64(b.Parked)
 		sl.sum.Failing += int64(b.Failing)
 	}
+	delete(t.unnoted, sl)
 	delete(t.debts, sl)
 	if debt := debtOf(n.spec.Name, n.Backlogs); debt != (Debt{}) {
 		t.debts[sl] = debt
@@ -82,6 +84,7 @@ func (t *tally) setVoters(sl *slot, key string) {
 func (t *tally) remove(sl *slot) {
 	sl.sum = Sum{}
 	delete(t.named, sl)
+	delete(t.unnoted, sl)
 	delete(t.debts, sl)
 	delete(t.voters, sl)
 }

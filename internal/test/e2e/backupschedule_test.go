@@ -90,9 +90,16 @@ func TestAgeOfBackups(t *testing.T) {
 		return nil
 	})
 	wantLate("never", "often")
+	idle, err := cl.BackupStatus(t.Context(), "idle", api.ReadOptions{})
+	if err == nil { // a later backup, by a program that knows nothing of applied
+		_, err = cl.ReportBackup(t.Context(), "idle", api.BackupReportRequest{Last: &api.GoodBackup{Time: idle.Last.Time.Add(time.Second), Incarnation: 1, Position: 1}})
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
 	sh.pasteSaying("quorate store info idle; quorate append idle s T 2", "no change since")
 	wantLate("idle", "never", "often")
-	if status, err := cl.BackupStatus(t.Context(), "idle", api.ReadOptions{}); err != nil || status.Since.Sub(status.Last.Time) < time.Second {
+	if status, err := cl.BackupStatus(t.Context(), "idle", api.ReadOptions{}); err != nil || status.Since.Sub(idle.Last.Time) < time.Second {
 		t.Errorf("it is late since its backup, and not since its change: %+v, %v", status, err)
 	}
 	sh.paste("quorate store delete idle")
