@@ -19,6 +19,10 @@ const (
 // FarBehind is the lag, in events, from which a subscription or a view counts as a trouble.
 const FarBehind = 10_000
 
+// StalledAfter is how long an event may wait for a subscription or a view before that counts as a
+// trouble.
+const StalledAfter = time.Minute
+
 // TroubleKind says what is wrong with a store.
 type TroubleKind string
 
@@ -30,10 +34,11 @@ const (
 	TroubleParked     TroubleKind = "parked"
 	TroubleFailing    TroubleKind = "failing"
 	TroubleFarBehind  TroubleKind = "far_behind" // see FarBehind
+	TroubleStalled    TroubleKind = "stalled"    // see StalledAfter
 )
 
 // TroubleKinds are all kinds, the worst first.
-var TroubleKinds = []TroubleKind{TroubleNoMajority, TroubleNoLeader, TroubleErasure, TroubleParked, TroubleFailing, TroubleFarBehind}
+var TroubleKinds = []TroubleKind{TroubleNoMajority, TroubleNoLeader, TroubleErasure, TroubleParked, TroubleFailing, TroubleFarBehind, TroubleStalled}
 
 // Trouble is one thing that is wrong with a store.
 type Trouble struct {

@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"iter"
 	"time"
 
 	"github.com/quorate/quorate/api"
@@ -26,6 +27,36 @@ func (c *Client) StoreErasures(ctx context.Context, r api.StoreErasuresRequest) 
 	return call[api.StoreErasuresResponse](ctx, c, request{
 		subject: c.subjects.Read(api.ConfigStore, "erasures", ""), body: r, wait: time.Duration(r.WaitMS) * time.Millisecond,
 	})
+}
+
+// erasuresAgain is how long FollowStoreErasures waits before it lists from the beginning.
+const erasuresAgain = 20 * time.Second
+
+// FollowStoreErasures yields the erasures of the pattern's stores that the follower has not
+// acknowledged, until ctx is done. It waits out errors, including those of a node of 0.3.0.
+//
+// Whenever there was none for a while, it yields the unacknowledged ones again. So it also finds
+// those of stores for which the user has got a role meanwhile.
+func (c *Client) FollowStoreErasures(ctx context.Context, pattern, follower string) iter.Seq[api.StoreErasure] {
+	return func(yield func(api.StoreErasure) bool) {
+		r := api.StoreErasuresRequest{Stores: pattern, Follower: follower, Limit: api.MaxErasures, WaitMS: int(erasuresAgain.Milliseconds())}
+		for ctx.Err() == nil {
+			page, err := c.StoreErasures(ctx, r)
+			if err != nil {
+				r.After = 0
+				pause(ctx, longestAbsence)
+				continue
+			}
+			if r.After = page.Next; page.End && len(page.Erasures) == 0 {
+				r.After = 0
+			}
+			for _, e := range page.Erasures {
+				if !yield(e) {
+					return
+				}
+			}
+		}
+	}
 }
 
 // AckStoreErased notes that a follower has followed the store's erasures up to an incarnation.

@@ -225,28 +225,19 @@ func (t *tracker[S]) findLocked(name string) *tracked[S] {
 
 // listenForErasures takes in the erasures of whole stores that the follower has not acknowledged.
 func (t *tracker[S]) listenForErasures(ctx context.Context) {
-	r := api.StoreErasuresRequest{Stores: t.across.pattern, Follower: t.follower, Limit: api.MaxErasures, WaitMS: api.MaxWait}
-	for list := uint32(1); ctx.Err() == nil; {
-		page, err := t.across.client.StoreErasures(ctx, r)
-		if err != nil { // as from a node of 0.3.0, of which listen reports, or after a recovery
-			r.After = 0
-			pause(ctx, longestAbsence)
-			continue
-		}
+	for e := range t.across.client.FollowStoreErasures(ctx, t.across.pattern, t.follower) {
 		t.change(func() {
-			if r.After = page.Next; t.list > list { // the user may see further stores
-				r.After, list = 0, t.list
+			st := t.findLocked(e.Store)
+			if st.erased != nil && st.erased.Incarnation >= e.Incarnation {
+				return
 			}
-			for _, e := range page.Erasures {
-				st := t.findLocked(e.Store)
-				if st.erased = &e; st.head.Incarnation <= e.Incarnation {
-					st.head = api.Head{Store: st.head.Store, Incarnation: e.Incarnation, Dropped: true}
-				}
-				if st.stuck != nil {
-					st.stuck.tries = 0
-				}
-				t.planLocked(st)
+			if st.erased = &e; st.head.Incarnation <= e.Incarnation {
+				st.head = api.Head{Store: st.head.Store, Incarnation: e.Incarnation, Dropped: true}
 			}
+			if st.stuck != nil {
+				st.stuck.tries = 0
+			}
+			t.planLocked(st)
 		})
 	}
 }

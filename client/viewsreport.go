@@ -8,6 +8,9 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
+// fewStuck is up to how many stuck stores are woken to show their lag. More are the model's fault.
+const fewStuck = 100
+
 // viewsTold is the last report of a Views to a store.
 type viewsTold struct {
 	viewProgress
@@ -47,7 +50,7 @@ func (j *viewJob) tellAt(st *tracked[viewed], now time.Time) time.Time {
 	p, b := j.report(st), h.Backlog
 	follows := p.followed != ErasureMark{}
 	switch {
-	case b == nil && !st.news && (!follows || h.Erasures == 0):
+	case b == nil && !st.news && (st.stuck == nil || len(j.t.stuck) > fewStuck) && (!follows || h.Erasures == 0):
 		return time.Time{}
 	case b != nil && h.Position-b.Lag == p.Position && b.Parked == p.Parked && (!follows || b.Erasures == api.FollowerDone):
 		return time.Time{}

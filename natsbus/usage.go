@@ -14,7 +14,7 @@ import (
 
 // More bytes than a store and its description take in a reply. JSON may write a byte as six.
 const (
-	usageBytes       = 400 + api.MaxStoreName + 5*(api.MaxStoreName+30)
+	usageBytes       = 400 + api.MaxStoreName + 6*(api.MaxStoreName+30)
 	descriptionBytes = 6*api.MaxDescription + 20
 )
 
@@ -49,7 +49,7 @@ func (us usageReads) answer(ctx context.Context, q *usage.Query, asker *server.A
 	}
 	config := us.backend.Load().Config
 	res := q.Page(usage.Cluster{
-		Rows: us.heads.table.All(), Outage: outage, Unsure: unsure,
+		Rows: us.heads.table.All(), Outage: outage, Unsure: unsure, Now: time.Now(),
 		Shows: func(store string) bool { return asker.Sees(store) && config.Has(store) },
 	})
 	res.Missing = names(missing)

@@ -29,7 +29,7 @@ func (s headSource) Row() (heads.Row, bool) {
 	}
 	for _, b := range g.Backlogs {
 		row.Backlogs = append(row.Backlogs, heads.Backlog{
-			Name: b.Name, Lag: g.Position - min(b.Floor, g.Position), Parked: b.Parked, Failing: b.Failing, NextDue: b.NextDue,
+			Name: b.Name, Lag: g.Position - min(b.Floor, g.Position), Parked: b.Parked, Failing: b.Failing, Oldest: b.Oldest, NextDue: b.NextDue,
 			Pending: !b.View && (b.Floor < g.Position || b.Replayed), Follows: b.Follows, Owes: !b.OwedSince.IsZero(), View: b.View,
 		})
 	}
@@ -45,7 +45,7 @@ func (n *note) row() heads.Row {
 	for _, b := range n.Backlogs {
 		rest, drained := n.Drained[b.Subscription]
 		row.Backlogs = append(row.Backlogs, heads.Backlog{
-			Name: b.Subscription, Lag: b.Lag, Parked: b.Parked, Failing: b.Failing, NextDue: rest.Until,
+			Name: b.Subscription, Lag: b.Lag, Parked: b.Parked, Failing: b.Failing, Oldest: b.Oldest, NextDue: rest.Until,
 			Pending: !b.View && !drained, Follows: b.Follows, Owes: b.OwedSince != 0, View: b.View,
 		})
 	}

@@ -54,7 +54,9 @@ func (e *env) explain(ctx *kong.Context, err error) error {
 		case store == "":
 		case strings.HasPrefix(commandOf(ctx), "store erase"): // a similar name is another tenant's
 		case errors.Is(known, api.ErrStoreNotFound), errors.Is(known, api.ErrConfigNotFound):
-			if meant := e.suggest(e.stores, store); meant != "" {
+			if e.wasErased(store) {
+				words = "store " + store + " was erased"
+			} else if meant := e.suggest(e.stores, store); meant != "" {
 				words = "there is no store " + store + meant
 			}
 		case errors.Is(known, api.ErrSubscriptionNotFound):

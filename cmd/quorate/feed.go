@@ -161,6 +161,7 @@ func (c *feedCmd) toJetStream(e *env, _ *tls.Config) error {
 			return err
 		}
 		if api.IsPattern(c.Store) {
+			f.ReportAs = c.Name
 			return f.RunPattern(ctx, c.Store)
 		}
 		f.Store = cl.Store(c.Store)

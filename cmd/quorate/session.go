@@ -143,6 +143,14 @@ func (e *env) suggest(list func(ctx context.Context) ([]string, error), typed st
 	return shell.DidYouMean(typed, names)
 }
 
+// wasErased reports whether the last store of the name is known to be erased.
+func (e *env) wasErased(store string) bool {
+	ctx, cancel := context.WithTimeout(e.ctx, knownTimeout)
+	defer cancel()
+	proof, err := e.client.StoreErased(ctx, store, api.StoreErasedRequest{ListOnly: true})
+	return err == nil && proof.Later == 0
+}
+
 func (e *env) stores(ctx context.Context) ([]string, error) {
 	records, err := e.client.Stores(ctx)
 	names := make([]string, len(records))

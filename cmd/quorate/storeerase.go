@@ -74,10 +74,10 @@ func (c *storeEraseCmd) request(ctx context.Context, e *env, cl *client.Client) 
 		return r, nil
 	}
 	record, err := cl.StoreRecord(ctx, c.Name)
-	if r.Deleted = errors.Is(err, api.ErrConfigNotFound); r.Deleted {
+	if r.Deleted = errors.Is(err, api.ErrConfigNotFound) || errors.Is(err, api.ErrForbidden); r.Deleted { // the erasure's refusal names the role
 		return r, nil
 	} else if err != nil {
-		return r, err
+		return r, remarkf(err, "nothing was erased")
 	}
 	if r.Incarnation = cmp.Or(r.Incarnation, record.Incarnation); r.Incarnation != record.Incarnation || c.Yes || !e.typed {
 		return r, nil
@@ -96,7 +96,7 @@ func (c *storeEraseCmd) request(ctx context.Context, e *env, cl *client.Client) 
 type storeErasedCmd struct {
 	clientFlags
 	Name     string        `arg:"" optional:"" help:"Left out: list the erasures of all stores."`
-	Wait     time.Duration `help:"Wait so long for the nodes, and fail unless all are done." placeholder:"DURATION"`
+	Wait     time.Duration `help:"Wait so long for the nodes, also those that are down, and fail unless all are done." placeholder:"DURATION"`
 	Follower []string      `help:"Fail also unless this feed or consumer has acknowledged the erasure; --wait waits for it too." placeholder:"NAME"`
 }
 
@@ -112,7 +112,7 @@ func (c *storeErasedCmd) Run(e *env) error {
 		if c.Name == "" {
 			return c.list(ctx, e, cl)
 		}
-		report, err := erasure.AwaitStore(e.ctx, cl, c.Name, erasure.StoreWait{Wait: c.Wait, Followers: c.Follower, Timeout: c.Timeout})
+		report, err := erasure.AwaitStore(e.ctx, cl, c.Name, erasure.StoreWait{Wait: c.Wait, Followers: c.Follower, Down: true, Timeout: c.Timeout})
 		if err != nil {
 			return err
 		}

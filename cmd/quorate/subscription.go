@@ -415,21 +415,3 @@ func (c *subscriptionDropCmd) Run(e *env) error {
 		return p.Drop(ctx, api.SubscriptionDropRequest{Positions: c.Positions, All: c.All})
 	})
 }
-
-type subscriptionDeleteCmd struct{ subscriptionFlags }
-
-func (c *subscriptionDeleteCmd) Run(e *env) error {
-	return c.on(e, func(ctx context.Context, p *client.Subscription) error {
-		res, err := p.Delete(ctx)
-		if err != nil {
-			return err
-		}
-		return c.print(e, res, func(w *tabwriter.Writer) {
-			did := "is deleted"
-			if !res.Deleted {
-				did = "was not there"
-			}
-			fmt.Fprintf(w, "subscription %s %s\n", c.Name, did)
-		})
-	})
-}

@@ -216,8 +216,8 @@ func (c *viewDeleteCmd) unlist(ctx context.Context, cl *client.Client) error {
 	stores := []string{c.Store}
 	if api.IsPattern(c.Store) {
 		var err error
-		if stores, err = c.listing(ctx, cl); err != nil {
-			return remarkf(err, "the tables are dropped; each store lists the view until: quorate subscription delete STORE %s", c.Name)
+		if stores, err = storesWith(ctx, cl, c.Store, c.Name, c.Timeout); err != nil {
+			return remarkf(err, "the tables are dropped; the stores list the view until: quorate subscription delete '%s' %s", c.Store, c.Name)
 		}
 	}
 	var first error
@@ -237,26 +237,6 @@ func (c *viewDeleteCmd) unlist(ctx context.Context, cl *client.Client) error {
 	}
 	return remarkf(first, "the tables are dropped; %d stores list the view until: quorate subscription delete STORE %s; the first are %s",
 		len(left), c.Name, strings.Join(left[:min(len(left), mostStuckShown)], ", "))
-}
-
-// listing returns the stores of the pattern that have a subscription or a view of the name.
-func (c *viewDeleteCmd) listing(ctx context.Context, cl *client.Client) (stores []string, err error) {
-	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
-	defer cancel()
-	for r := (api.HeadsRequest{Stores: c.Store, Subscription: c.Name, Limit: api.MaxHeads}); ; {
-		page, err := cl.Heads(ctx, r)
-		if err != nil {
-			return nil, err
-		}
-		for _, h := range page.Heads {
-			if h.Backlog != nil && !h.Dropped {
-				stores = append(stores, h.Store)
-			}
-		}
-		if r.After = page.Next; page.End {
-			return stores, nil
-		}
-	}
 }
 
 // unlistView removes a view from its store's list. A subscription of that name stays.

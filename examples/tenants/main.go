@@ -77,7 +77,7 @@ func signUp(ctx context.Context, cl *client.Client, store string) error {
 	return nil
 }
 
-// react ends each tenant's trial when its time has come, and hears of tenants that have left.
+// react ends each tenant's trial when its time has come, and hears of stores that were erased.
 func react(ctx context.Context, cl *client.Client) error {
 	signups := client.Select(api.QueryItem{Types: []string{"SignedUp"}})
 	trials := cl.Across("tenant-*").Subscription("trials", api.SubscriptionConfig{Query: &signups})
@@ -88,7 +88,7 @@ func react(ctx context.Context, cl *client.Client) error {
 		}
 		switch left := time.Until(m.Time.Add(*trial)); {
 		case m.Type == api.DroppedType:
-			fmt.Println(m.Store().Name(), "has left: forget it elsewhere, too")
+			fmt.Println(m.Store().Name(), "was erased: forget what you have of it")
 			m.Ack()
 		case m.Type == api.ErasedType: // this program keeps nothing of a stream
 			m.Ack()

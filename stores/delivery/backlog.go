@@ -8,6 +8,7 @@ type Backlog struct {
 	Postponed    uint64 `json:"postponed,omitempty"`
 	Failing      uint64 `json:"failing,omitempty"`
 	OwedSince    int64  `json:"owed_since,omitempty"` // of erasures, in Unix microseconds; 0: it owes none
+	Oldest       int64  `json:"oldest,omitempty"`     // see fsm.Backlog
 	Follows      bool   `json:"follows,omitempty"`    // erasures
 	View         bool   `json:"view,omitempty"`
 	InFlight     int    `json:"-"`
@@ -24,7 +25,7 @@ func (s *Service) Backlogs() ([]Backlog, error) {
 	}
 	list := make([]Backlog, len(found))
 	for i, b := range found {
-		list[i] = Backlog{Subscription: b.Name, Lag: last - min(b.Floor, last), Parked: b.Parked, Postponed: b.Postponed, Failing: b.Failing, Follows: b.Follows, View: b.View}
+		list[i] = Backlog{Subscription: b.Name, Lag: last - min(b.Floor, last), Parked: b.Parked, Postponed: b.Postponed, Failing: b.Failing, Oldest: b.Oldest, Follows: b.Follows, View: b.View}
 		if !b.OwedSince.IsZero() {
 			list[i].OwedSince = b.OwedSince.UnixMicro()
 		}

@@ -17,7 +17,7 @@ func (f *FSM) Glance(now int64) (g Glance, err error) {
 	}
 	defer release()
 	err = f.viewOpen(nil, func(v *view, _ overlaid) (err error) {
-		g = Glance{Applied: v.st.applied, Position: v.st.position, Erasures: v.st.gone.Erasures, Bytes: f.used(v.disk.tx), Written: v.lastWritten()}
+		g = Glance{Applied: v.st.applied, Position: v.st.position, Erasures: v.st.gone.Erasures, Bytes: f.used(v.disk.tx), Written: v.accepted(v.st.position)}
 		if v.st.kinds >= kindSubscription {
 			g.Backlogs, err = v.backlogs(now)
 		}
@@ -26,15 +26,16 @@ func (f *FSM) Glance(now int64) (g Glance, err error) {
 	return g, err
 }
 
-// lastWritten leaves a damaged event to be found by a read, which has it repaired.
-func (v *view) lastWritten() int64 {
-	if v.st.position == 0 {
+// accepted returns when the event at the position was accepted, or 0 if there is none. It leaves a
+// damaged event to be found by a read, which has it repaired.
+func (v *view) accepted(position uint64) int64 {
+	if position == 0 || position > v.st.position {
 		return 0
 	}
-	value, err := v.record(v.st.position)
+	value, err := v.record(position)
 	if err != nil {
 		return 0
 	}
-	rec, _ := peekRecord(v.st.position, value)
+	rec, _ := peekRecord(position, value)
 	return rec.time
 }

@@ -150,6 +150,7 @@ type Backlog struct {
 	Postponed uint64
 	Failing   uint64
 	OwedSince time.Time // of erasures; zero: it owes none
+	Oldest    int64     // when the event after the floor was accepted, in Unix microseconds; 0: there is none
 	NextDue   int64     // see Subscription
 	Replayed  bool      // parked events are to be delivered again
 	Follows   bool      // it follows erasures
@@ -184,7 +185,7 @@ func (v *view) backlogs(now int64) (list []Backlog, err error) {
 		owed, err := v.owed(s, now)
 		list = append(list, Backlog{
 			Name: s.Name, Floor: s.Floor, Parked: s.Parked, Postponed: s.Postponed, Failing: owed.Failing, OwedSince: owed.Follower.Since,
-			NextDue: s.NextDue, Replayed: len(s.Again) > 0, View: s.Config.View,
+			Oldest: v.accepted(s.Floor + 1), NextDue: s.NextDue, Replayed: len(s.Again) > 0, View: s.Config.View,
 			Follows: owed.Follower.State == api.FollowerDone || owed.Follower.State == api.FollowerOwing,
 		})
 		return true, err

@@ -31,6 +31,7 @@ type Backlog struct {
 	Lag     uint64 `json:"l,omitempty"`
 	Parked  uint64 `json:"p,omitempty"`
 	Failing uint64 `json:"f,omitempty"`
+	Oldest  int64  `json:"t,omitempty"` // when the first event of the lag was accepted
 	NextDue int64  `json:"d,omitempty"`
 	Pending bool   `json:"w,omitempty"` // a fetch may get events
 	Follows bool   `json:"e,omitempty"` // it follows erasures

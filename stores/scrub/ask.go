@@ -205,7 +205,7 @@ func (s *Scrubber) says(store Store, since time.Time, kept []string, left error)
 		if len(kept) > 3 {
 			kept = append(kept[:3], fmt.Sprint(len(kept)-3, " more"))
 		}
-		return api.ErasureNode{State: api.ErasureKept, Reason: strings.Join(kept, ", ") + " may have it, beside events that are nowhere else; delete that by hand"}
+		return api.ErasureNode{State: api.ErasureKept, Reason: strings.Join(kept, ", ") + " may have it, beside events that are nowhere else; delete that by hand, or if the store was deleted, use quorate store erase --deleted"}
 	}
 	return api.ErasureNode{State: api.ErasureGone, Since: since}
 }

@@ -25,6 +25,7 @@ type Cluster struct {
 	// Outage returns api.TroubleNoMajority, api.TroubleNoLeader, or "" for a store that serves.
 	Outage func(store string) api.TroubleKind
 	Unsure func(store string) bool
+	Now    time.Time
 }
 
 // place is where a store stands in an order.
@@ -128,7 +129,7 @@ func (c *Cluster) describe(u *api.StoreUsage, row *heads.Row) {
 	if row.Written != 0 {
 		u.LastWrite = time.UnixMicro(row.Written).UTC()
 	}
-	var owing, parked, failing heads.Backlog // the worst of each
+	var owing, parked, failing, oldest heads.Backlog // the worst of each
 	for _, b := range row.Backlogs {
 		u.Parked += b.Parked
 		u.Failing += b.Failing
@@ -137,6 +138,9 @@ func (c *Cluster) describe(u *api.StoreUsage, row *heads.Row) {
 		}
 		if b.Owes && !owing.Owes {
 			owing = b
+		}
+		if b.Oldest != 0 && (oldest.Oldest == 0 || b.Oldest < oldest.Oldest) {
+			oldest = b
 		}
 		if b.Parked > parked.Parked {
 			parked = b
@@ -156,4 +160,6 @@ func (c *Cluster) describe(u *api.StoreUsage, row *heads.Row) {
 	add(u.Parked > 0, api.TroubleParked, parked.Name)
 	add(u.Failing > 0, api.TroubleFailing, failing.Name)
 	add(u.Lag >= api.FarBehind, api.TroubleFarBehind, u.LagOf)
+	stalled := oldest.Oldest != 0 && c.Now.Sub(time.UnixMicro(oldest.Oldest)) >= api.StalledAfter
+	add(stalled && oldest.Failing == 0 && oldest.Lag < api.FarBehind, api.TroubleStalled, oldest.Name) // those say more
 }

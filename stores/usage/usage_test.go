@@ -147,3 +147,18 @@ func BenchmarkPage(b *testing.B) {
 		})
 	}
 }
+
+func TestAnEventThatWaitsLongIsATrouble(t *testing.T) {
+	now := time.Now()
+	for waited, want := range map[time.Duration]string{time.Second: "[]", time.Hour: "[{stalled billing}]"} {
+		c := clusterOf(nil)
+		c.Now = now
+		var u api.StoreUsage
+		c.describe(&u, &heads.Row{Store: "a", Backlogs: []heads.Backlog{
+			{Name: "mail", Lag: 5, Oldest: now.UnixMicro()}, {Name: "billing", Lag: 2, Oldest: now.Add(-waited).UnixMicro()}, {Name: "idle"},
+		}})
+		if got := fmt.Sprint(u.Troubles); got != want {
+			t.Errorf("after %v: %s", waited, got)
+		}
+	}
+}

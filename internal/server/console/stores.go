@@ -147,6 +147,7 @@ var troubleWords = map[api.TroubleKind]struct{ one, many string }{
 	api.TroubleParked:     {"parked", "with parked events"},
 	api.TroubleFailing:    {"failing", "with failing events"},
 	api.TroubleFarBehind:  {"far behind", "with a subscription far behind"},
+	api.TroubleStalled:    {"stalled", "with a stalled subscription"},
 }
 
 // Troubles says how many stores have each kind, the worst first.
@@ -170,7 +171,7 @@ type troubleLink struct {
 func (v *visit) Trouble(store string, t api.Trouble) troubleLink {
 	l := troubleLink{
 		Words: cmp.Or(troubleWords[t.Kind].one, string(t.Kind)), Subscription: t.Subscription, Address: v.ToSubscription(store, t.Subscription),
-		Mild: t.Kind == api.TroubleFailing || t.Kind == api.TroubleFarBehind,
+		Mild: t.Kind == api.TroubleFailing || t.Kind == api.TroubleFarBehind || t.Kind == api.TroubleStalled,
 	}
 	if slices.Contains([]api.TroubleKind{api.TroubleNoMajority, api.TroubleNoLeader}, t.Kind) {
 		if l.Address = ""; v.May(api.ClusterStore, "read.info") {

@@ -168,7 +168,7 @@ func TestEraseAStoreWhileANodeIsAway(t *testing.T) {
 		const all = "GONE[A-Z]+" // a fixed beginning makes the search fast
 		n3.Kill()
 		for store := range tenants {
-			x.run(1, "store erase "+store, "n2  gone from every file\nn3  down", "look again with: quorate store erased "+store)
+			x.run(1, "store erase "+store, "n2  gone from every file\nn3  down", "quorate store erased --wait 1m "+store)
 		}
 		x.findsNothing(all, x.Nodes[0], x.Nodes[1], far)
 		x.CreateStore(x.cl, "again")

@@ -27,7 +27,7 @@ func TestFeedsOfAPattern(t *testing.T) {
 		}{
 			{"hooks", patternWebhooks}, {"trouble", patternWebhooksInTrouble}, {"away", patternWebhooksWait}, {"leave", patternWebhooksOfErasures},
 			{"one", webhookOfAnErasedStore}, {"js", patternToJetStream}, {"purge", patternPurges}, {"limits", patternAtLimits},
-			{"leaf", patternPurgesAcrossALeaf}, {"guards", patternGuards}, {"read", patternRead},
+			{"leaf", patternPurgesAcrossALeaf}, {"guards", patternGuards}, {"read", patternRead}, {"names", patternNames},
 		} {
 			t.Run(row.name, func(t *testing.T) { row.test(newFeedShop(t, c, row.name).use(h.url())) })
 		}
@@ -51,7 +51,7 @@ func (s *feedShop) all() *feedShop {
 }
 
 func (s *feedShop) feedAll(args ...string) *testcluster.Command {
-	return s.all().feed(append([]string{"--stream", s.name}, args...)...)
+	return s.all().feed(append([]string{"--stream", s.name, "--name", s.name}, args...)...)
 }
 
 func (s *feedShop) eraseStore(r api.StoreEraseRequest) {
@@ -411,6 +411,21 @@ func patternAtLimits(s *feedShop) {
 	b.follower(s.name, api.FollowerOwing, 1)
 	b.eraseStore(api.StoreEraseRequest{})
 	run.Says("the messages of the erased store stay")
+}
+
+// patternNames: without --name, the checkpoints are those of one stream, and of no view or other stream
+// that has its name.
+func patternNames(s *feedShop) {
+	a := s.tenant("a", "x A 1", "x A 2")
+	s.ok(a.store.ReportView(s.Context(), s.name, api.ViewRequest{Position: 2}))
+	s.ok(a.store.AckErased(s.Context(), s.name, api.ErasedAckRequest{}))
+	for range 2 {
+		run := s.all().feed("--stream", s.name).Says("caught up")
+		s.published(a, "x 1", "x 2")
+		run.Signal(syscall.SIGTERM)
+		run.Ends(0)
+		s.ok(nil, s.js.DeleteStream(s.Context(), s.name))
+	}
 }
 
 func patternGuards(s *feedShop) {

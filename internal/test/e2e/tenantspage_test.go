@@ -69,9 +69,13 @@ func TestTheTenantsPage(t *testing.T) {
 	sh.paste("./tenants -creds signup.creds signup cato")
 	billed("tenant-acme|2, tenant-bolt|2, tenant-cato|2")
 
+	sh.paste("quorate backup tenant-bolt bolt.backup")
 	sh.pasteSaying(recipe(t, page, "leave"), "tenant-bolt is gone from every node", "billing, trials")
-	logs("react", "tenant-bolt has left")
-	if s.has("select count(*) from billing where store = 'tenant-bolt'", "0"); t.Failed() {
-		t.Log(sh.paste("cat *.log"))
-	}
+	logs("react", "tenant-bolt was erased")
+	s.has("select count(*) from billing where store = 'tenant-bolt'", "0")
+	sh.pasteSaying("! quorate append tenant-bolt s T", "store tenant-bolt was erased")
+	sh.pasteSaying("! quorate --creds signup.creds store erase payroll", "--role provisioner")
+	sh.pasteSaying("quorate restore tenant-bolt bolt.backup", "and this brings it back")
+	sh.pasteSaying("quorate subscription create tenant-acme old; quorate subscription create payroll old; quorate subscription delete 'tenant-*' old", "deleted in 1 store")
+	sh.paste("quorate subscription info payroll old; ! quorate subscription info tenant-acme old")
 }

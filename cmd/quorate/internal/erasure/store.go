@@ -26,6 +26,7 @@ type StoreWait struct {
 	Wait      time.Duration
 	Followers []string      // that are to acknowledge the erasure
 	ListOnly  bool          // the nodes are not asked
+	Down      bool          // nodes that are down are waited for too
 	Timeout   time.Duration // for each request
 }
 
@@ -39,7 +40,8 @@ func AwaitStore(ctx context.Context, cl *client.Client, store string, p StoreWai
 			return nil, err
 		}
 		r := &StoreReport{StoreErasedResponse: res}
-		working := atWork(res.Nodes) || res.Followers != nil && len(r.missing(p.Followers)) > 0
+		down := slices.ContainsFunc(res.Nodes, func(n api.ErasureNode) bool { return n.State == api.ErasureDown })
+		working := atWork(res.Nodes) || p.Down && down || res.Followers != nil && len(r.missing(p.Followers)) > 0
 		if !working || !time.Now().Before(end) || watch.Pause(ctx, askAgain) != nil {
 			r.findUsers(ctx, cl, p.Timeout)
 			return r, nil
@@ -109,12 +111,14 @@ func (r *StoreReport) Print(w io.Writer) {
 
 // Unfinished returns an error unless every node is done, and the followers have acknowledged.
 func (r *StoreReport) Unfinished(followers []string) error {
-	again := "look again with: quorate store erased " + Argument(r.Erasure.Store)
+	again := "wait for that with: quorate store erased --wait 1m " + Argument(r.Erasure.Store)
 	switch nodes, missing := notGone(r.Nodes), r.missing(followers); {
 	case len(nodes) > 0:
 		return fmt.Errorf("not gone yet from the files of %s; %s", strings.Join(nodes, ", "), again)
 	case len(missing) > 0 && r.Followers == nil:
 		return errors.New("the reply does not list the followers: the user may neither erase the store nor list its subscriptions")
+	case len(missing) > 0 && r.Exists:
+		return fmt.Errorf("not acknowledged by %s; a consumer that already reads the later store is never told, so erase the earlier store's data there by hand", strings.Join(missing, ", "))
 	case len(missing) > 0:
 		return fmt.Errorf("not acknowledged yet by %s; %s", strings.Join(missing, ", "), again)
 	}

@@ -44,7 +44,7 @@ func (c *checkpoints) load(ctx context.Context, pattern string) (int, error) {
 		}
 		for _, h := range page.Heads {
 			delete(all, h.Store)
-			if b := h.Backlog; b != nil && b.Erasures != "" && !h.Dropped {
+			if b := h.Backlog; b != nil && b.View && b.Erasures != "" && !h.Dropped {
 				p := client.Progress{Checkpoint: client.Checkpoint{Incarnation: h.Incarnation, Position: h.Position - b.Lag}}
 				if b.Erasures == api.FollowerDone {
 					p.Erased = client.ErasureMark{Incarnation: h.Incarnation, Number: h.Erasures}

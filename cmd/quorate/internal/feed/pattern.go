@@ -1,7 +1,9 @@
 package feed
 
 import (
+	"cmp"
 	"context"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"strings"
@@ -10,6 +12,7 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/client"
 )
 
@@ -31,8 +34,8 @@ type patternFeed struct {
 	dropped map[string]uint64            // the last incarnation of each store whose erasure was followed
 }
 
-// RunPattern is Run for all stores of a pattern. It needs ReportAs, and no Store. Several processes
-// each publish all events.
+// RunPattern is Run for all stores of a pattern. It needs no Store. Without ReportAs, the feed is
+// named after the stream. Several processes each publish all events.
 func (f *JetStream) RunPattern(ctx context.Context, pattern string) (err error) {
 	f.api, f.holdUps.monitor = newStreamAPI(f.To, f.Stream), f.Monitor
 	p := &patternFeed{JetStream: f, pattern: pattern, sent: map[string]client.Checkpoint{}, dropped: map[string]uint64{}}
@@ -40,12 +43,13 @@ func (f *JetStream) RunPattern(ctx context.Context, pattern string) (err error) 
 	if err != nil {
 		return err
 	}
+	f.ReportAs = cmp.Or(f.ReportAs, feedName(f.Stream, found.Created))
 	if p.sender, err = newSender(f.To.Conn()); err != nil {
 		return f.explain("await the answers of", err)
 	}
 	defer p.sender.close()
 	f.Monitor.Log.Info("events are published at least once, in order within each store; JetStream drops a repeated Nats-Msg-Id only within the stream's duplicate window",
-		"subjects", f.Stream+".STORE.STREAM", "duplicate_window", found.Config.Duplicates.String())
+		"subjects", f.Stream+".STORE.STREAM", "name", f.ReportAs, "duplicate_window", found.Config.Duplicates.String())
 
 	// The views have no name, since they would acknowledge an erased store of which they have no
 	// checkpoint. The stream has its messages all the same if it was deleted before.
@@ -61,7 +65,7 @@ func (f *JetStream) RunPattern(ctx context.Context, pattern string) (err error) 
 	if known, err := p.checkpoints.load(ctx, pattern); err != nil {
 		return err
 	} else if known > 0 && found.State.LastSeq == 0 {
-		f.Monitor.Log.Warn("the stream is new, but stores have a checkpoint of this feed, and it continues from there; to publish all events, give another --name", "stores", known)
+		f.Monitor.Log.Warn("the stream is new, but stores have a checkpoint of this feed, and it continues from there; to publish all events, leave out --name", "stores", known)
 	}
 
 	ctx, cancel := context.WithCancelCause(ctx)
@@ -75,6 +79,13 @@ func (f *JetStream) RunPattern(ctx context.Context, pattern string) (err error) 
 	defer done()
 	p.checkpoints.save(last)
 	return context.Cause(ctx)
+}
+
+// feedName names a feed after one stream, and no other of that name. Stores keep the checkpoints under
+// it, so a feed that shared it with another, or with a view, would pass over events.
+func feedName(stream string, created time.Time) string {
+	sum := sha256.Sum256(fmt.Append(nil, created.UnixNano()))
+	return fmt.Sprintf("%.*s-%x", api.MaxStoreName-9, stream, sum[:4])
 }
 
 // awaitStream tries JetStream for as long as the user has said.

@@ -44,35 +44,20 @@ func (p *patternFeed) purgerOf(ctx context.Context, store string) (*purger, erro
 var errDenied = errors.New("the messages of the erased store stay, since the stream of JetStream denies purges")
 
 // followErasedStores purges the messages of erased stores, until ctx is done. One that fails is
-// named and tried again, and holds up no other.
+// named, holds up no other, and comes again.
 func (p *patternFeed) followErasedStores(ctx context.Context, stuck *troubles) {
-	owed := map[string]api.StoreErasure{}
-	for r := (api.StoreErasuresRequest{Stores: p.pattern, Follower: p.ReportAs, Limit: api.MaxErasures}); ctx.Err() == nil; {
-		if r.WaitMS = api.MaxWait; len(owed) > 0 {
-			r.WaitMS = int(answerWait.Milliseconds())
-		}
-		page, err := p.Client.StoreErasures(ctx, r)
-		if err != nil { // the views report a cluster that is away, or too old
-			sleep(ctx, longestPause)
-			continue
-		}
-		r.After = page.Next
-		for _, e := range page.Erasures {
-			owed[e.Store] = e
-		}
-		for store, e := range owed {
-			switch err := p.eraseStore(ctx, e); {
-			case ctx.Err() != nil:
-				return
-			case err == nil:
-				delete(owed, store)
-				stuck.succeeded(store, 0)
-			case errors.Is(err, errDenied):
-				delete(owed, store)
-				p.Monitor.Log.Warn(err.Error(), "of", store)
-			default:
-				stuck.note(store, fmt.Errorf("follow the store's erasure: %w", err), 0, time.Time{})
-			}
+	denied := map[string]bool{}
+	for e := range p.Client.FollowStoreErasures(ctx, p.pattern, p.ReportAs) {
+		switch err := p.eraseStore(ctx, e); {
+		case ctx.Err() != nil:
+			return
+		case err == nil:
+			stuck.succeeded(e.Store, 0)
+		case !errors.Is(err, errDenied):
+			stuck.note(e.Store, fmt.Errorf("follow the store's erasure: %w", err), 0, time.Time{})
+		case !denied[e.Store]:
+			denied[e.Store] = true
+			p.Monitor.Log.Warn(err.Error(), "of", e.Store)
 		}
 	}
 }

@@ -109,15 +109,7 @@ func (o *oneStore) followErasure(ctx context.Context) error {
 // watchErasures sets owed to the newest erasure of the store that the view has not acknowledged,
 // until ctx is done.
 func (o *oneStore) watchErasures(ctx context.Context) {
-	r := api.StoreErasuresRequest{Stores: o.Store, Follower: o.Name, WaitMS: api.MaxWait}
-	for ctx.Err() == nil {
-		page, err := o.Client.StoreErasures(ctx, r)
-		if err != nil { // Compat 0.3.0: its nodes do not know the request, and erase no store
-			watch.Pause(ctx, askFor)
-			continue
-		}
-		if r.After = page.Next; len(page.Erasures) > 0 {
-			o.owed.Store(&page.Erasures[len(page.Erasures)-1])
-		}
+	for e := range o.Client.FollowStoreErasures(ctx, o.Store, o.Name) {
+		o.owed.Store(&e)
 	}
 }
