@@ -435,8 +435,11 @@ func TestSleepKeepsLagInSight(t *testing.T) {
 	c.restart()
 	var sum Sum
 	named := c.nodes[0].Sleepers(func(_ uint64, s Sum) { sum = s })
-	if sum.Events != 1 || sum.Lag != 1 || sum.DiskBytes == 0 || len(named) != 1 || !slices.Equal(named[0].Backlogs, []delivery.Backlog{{Subscription: "mail", Lag: 1}}) {
-		t.Errorf("asleep: %+v, %+v", sum, named)
+	if sum.Events != 1 || sum.Lag != 1 || sum.DiskBytes == 0 || len(named) != 1 || len(named[0].Backlogs) != 1 {
+		t.Fatalf("asleep: %+v, %+v", sum, named)
+	}
+	if b := named[0].Backlogs[0]; b != (delivery.Backlog{Subscription: "mail", Lag: 1, Oldest: b.Oldest}) || b.Oldest == 0 {
+		t.Errorf("asleep: %+v", b)
 	}
 	c.write("orders", "second")
 	if named = c.nodes[0].Sleepers(func(_ uint64, s Sum) { t.Errorf("awake: %+v", s) }); len(named) > 0 {

@@ -19,10 +19,10 @@ import (
 type storeEraseCmd struct {
 	clientFlags
 	Name            string        `arg:""`
-	Deleted         bool          `help:"Erase only the deleted stores of this name; one that exists is not touched."`
-	Incarnation     *uint64       `help:"Erase this incarnation and the earlier ones; later ones are not touched."`
-	ExpectedVersion *int64        `help:"Erase only when this is the record's version."`
-	Yes             bool          `help:"Do not ask before erasing a store that exists. Only a terminal is asked."`
+	Deleted         bool          `help:"Erase only the deleted stores of this name; one that exists is not touched." env:"-"`
+	Incarnation     *uint64       `help:"Erase this incarnation and the earlier ones; later ones are not touched." env:"-"`
+	ExpectedVersion *int64        `help:"Erase only when this is the record's version." env:"-"`
+	Yes             bool          `help:"Do not ask before erasing a store that exists. Only a terminal is asked." env:"-"`
 	Wait            time.Duration `help:"How long to wait for the nodes; 0: do not ask them." default:"1m"`
 	Follower        []string      `help:"Wait also for this feed or consumer, and fail unless it has acknowledged the erasure." placeholder:"NAME"`
 }

@@ -23,11 +23,11 @@ import (
 // storeUsageFlags are what store list takes to show usage.
 type storeUsageFlags struct {
 	Pattern string `arg:"" optional:"" help:"With --usage: only these stores, such as 'tenant-*'."`
-	Usage   bool   `help:"Show events, bytes, last write, lag and parked events. No store is woken."`
-	Sort    string `help:"With --usage: name, or the largest first by events, bytes, last-write, lag, parked or trouble." enum:"name,events,bytes,last-write,lag,parked,trouble" default:"name"`
-	Reverse bool   `help:"With --usage: reverse the order."`
-	Limit   int    `help:"With --usage: only the first N stores. Default: all." placeholder:"N"`
-	CSV     bool   `name:"csv" help:"With --usage: print CSV, with exact numbers."`
+	Usage   bool   `help:"Show events, bytes, last write, lag and parked events. No store is woken." env:"-"`
+	Sort    string `help:"With --usage: name, or the largest first by events, bytes, last-write, lag, parked or trouble." enum:"name,events,bytes,last-write,lag,parked,trouble" default:"name" env:"-"`
+	Reverse bool   `help:"With --usage: reverse the order." env:"-"`
+	Limit   int    `help:"With --usage: only the first N stores. Default: all." placeholder:"N" env:"-"`
+	CSV     bool   `name:"csv" help:"With --usage: print CSV, with exact numbers." env:"-"`
 }
 
 // asked reports whether the command line is about usage.

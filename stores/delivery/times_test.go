@@ -41,8 +41,11 @@ func TestTimes(t *testing.T) {
 		}
 	}
 	backlogs, err := s.Backlogs()
-	if want := (Backlog{Subscription: "mail", Lag: 4, InFlight: 4}); err != nil || len(backlogs) != 1 || backlogs[0] != want {
-		t.Errorf("backlogs %+v, %v; want %+v", backlogs, err, want)
+	if err != nil || len(backlogs) != 1 {
+		t.Fatalf("backlogs %+v, %v", backlogs, err)
+	}
+	if want := (Backlog{Subscription: "mail", Lag: 4, InFlight: 4, Oldest: backlogs[0].Oldest}); backlogs[0] != want || want.Oldest == 0 {
+		t.Errorf("backlog %+v, want %+v with the time of its oldest event", backlogs[0], want)
 	}
 	waited := make(chan int, 1)
 	if err := s.FetchSubscription("mail", api.SubscriptionFetchRequest{Limit: 1}, time.Now().Add(time.Minute), nil, func(reply any, _ *api.Error) {

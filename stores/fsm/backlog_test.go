@@ -18,7 +18,7 @@ func TestBacklogs(t *testing.T) {
 		entry(1, cmd("s", -2, "a")), entry(2, cmd("s", -2, "b")),
 		{Index: 3, Term: 1, Type: raft.LogCommand, Data: EncodeBodies([]Body{ChangeBody(&SubscriptionCreate{Name: "mail", Time: testTime, Config: []byte(`{"after":1}`)})})},
 	})
-	want := []Backlog{{Name: "mail", Floor: 1}}
+	want := []Backlog{{Name: "mail", Floor: 1, Oldest: testTime}}
 	uses := f.Uses()
 	list, last, err := f.Backlogs(0)
 	if err != nil || last != 2 || !slices.Equal(list, want) {

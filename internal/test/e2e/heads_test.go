@@ -192,6 +192,26 @@ func TestHeadsOfAUser(t *testing.T) {
 	})
 }
 
+// TestAnErasureIsFollowedWhenTheRoleComes: the list of erased stores passes over those that the user
+// does not see, and a follower still gets them later.
+func TestAnErasureIsFollowedWhenTheRoleComes(t *testing.T) {
+	virtual(t, inSoak, func(t *testing.T) {
+		g, must := startGuarded(t, 1), answered(t)
+		must(g.admin.ChangeStoresOnce(patiently(t), putsOf("r", "a-1", "b-1")))
+		must(g.admin.EraseStore(patiently(t), "b-1", api.StoreEraseRequest{}))
+		must(g.admin.EraseStore(patiently(t), "a-1", api.StoreEraseRequest{}))
+		cl := client.New(g.Nodes[0].Connect(g.add("a", grantOf(api.Consumer, "a-*")).login()))
+		for e := range cl.FollowStoreErasures(patiently(t), "*", "crm") {
+			if e.Store == "b-1" {
+				return
+			}
+			must(cl.AckStoreErased(patiently(t), e.Store, api.StoreErasedAckRequest{Follower: "crm", Incarnation: e.Incarnation}))
+			must(g.admin.PutUser(patiently(t), "a", api.UserPutRequest{Grants: []api.Grant{grantOf(api.Consumer, "a-*", "b-*")}}))
+		}
+		t.Error("the erasure of b-1 has not come")
+	})
+}
+
 // TestHeadsThroughAHub: each request may reach another node, and the list still comes once.
 func TestHeadsThroughAHub(t *testing.T) {
 	virtual(t, inSoak, func(t *testing.T) {
