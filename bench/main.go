@@ -5,8 +5,9 @@
 //
 //	make bench-quick    the essential rows about appends, reads and disk, in less than five minutes
 //	make bench          all rows: also a thousand stores (throughput, idle cost, failover, restart),
-//	                    ten thousand that sleep, and a store of ten million events
-//	go run . -sleeping  only the stores that sleep: -most of them, on the binaries -quorate and -other
+//	                    ten thousand that sleep, one view across them, and a store of ten million events
+//	go run . -sleeping  only the stores that sleep: -most of them, on the binaries -quorate and -other,
+//	                    and the rows across them, on -quorate
 //
 // Every append that is counted was acknowledged. JetStream acknowledges before its fsync unless
 // sync_interval is always; both are measured. A row that fails for a system says so, and the run
