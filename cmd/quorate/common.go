@@ -120,18 +120,20 @@ func tellOrigins(w io.Writer, ctx *kong.Context) {
 // has one is refused, but what begins with QUORATE_ may also be somebody else's.
 func tellMistyped(w io.Writer, ctx *kong.Context, environ []string) {
 	const prefix = "QUORATE_"
-	var known []string
+	var known, read []string // a flag that must be typed has a variable that nothing reads
 	kong.Visit(ctx.Model, func(node kong.Visitable, next kong.Next) error {
 		if v, ok := node.(*kong.Value); ok {
-			known = append(known, prefix+strings.ToUpper(strings.ReplaceAll(v.Name, "-", "_")))
-			known = append(known, v.Tag.Envs...)
+			names := append([]string{prefix + strings.ToUpper(strings.ReplaceAll(v.Name, "-", "_"))}, v.Tag.Envs...)
+			if known = append(known, names...); v.Flag != nil && !typedOnly(v.Flag) {
+				read = append(read, names...)
+			}
 		}
 		return next(nil)
 	})
 	for _, variable := range environ {
 		name, _, _ := strings.Cut(variable, "=")
 		if typed, ours := strings.CutPrefix(name, prefix); ours && !slices.Contains(known, name) {
-			if meant := shell.Closest(name, known, len(typed)/4); meant != "" {
+			if meant := shell.Closest(name, read, len(typed)/4); meant != "" {
 				fmt.Fprintf(w, "quorate: the variable %s says nothing; did you mean %s?\n", name, meant)
 			}
 		}
