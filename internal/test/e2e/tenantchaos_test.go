@@ -168,6 +168,9 @@ func (k *tenantChaos) killNode() {
 }
 
 func (k *tenantChaos) killAll() {
+	for _, w := range k.workers { // a command that finds no node at its start exits, and it logs once it has one
+		w.Says("view=sums")
+	}
 	k.c.KillAll()
 	k.startNodes()
 	k.done["all nodes killed"]++
