@@ -181,7 +181,7 @@ func (v *View) recover(ctx context.Context, unread error, pause time.Duration) e
 }
 
 // checkRestore returns api.ErrRestoring if the store was created for a backup that reaches the
-// checkpoint. Until the restore begins, such a store is empty, and looks like one that was made anew.
+// checkpoint. Until the restore begins, such a store is empty, and looks like one that was recreated.
 func (s *Store) checkRestore(ctx context.Context, at Checkpoint) error {
 	record, err := s.client.StoreRecord(ctx, s.name)
 	if err != nil {

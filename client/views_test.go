@@ -141,7 +141,7 @@ func TestViewsFollowAPattern(t *testing.T) {
 	noError(t, err)
 	testcluster.Eventually(t, "the store is dropped", func() error { return m.are(all, 15, 7, -1, -1) })
 
-	stop() // while it is away, one store is deleted, one is made anew and gets further, and one begins
+	stop() // while it is away, one store is deleted, one is recreated and gets further, and one begins
 	_, err = cl.DeleteStore(ctxFor(t), all[0].Name(), api.ConfigDeleteRequest{})
 	noError(t, err, recreate(ctxFor(t), all[1], counts(20, 30)))
 	appendTo(t, all[2], counts(4)...)
@@ -200,7 +200,7 @@ func TestViewsWithoutDropKeepADeletedStore(t *testing.T) {
 	noError(t, err)
 	appendTo(t, all[0], counts(10, 20, 30)...)
 	if err := v.CatchUp(ctxFor(t)); !errors.Is(err, client.ErrStoreRecreated) {
-		t.Errorf("CatchUp of a store that was made anew: %v", err)
+		t.Errorf("CatchUp of a store that was recreated: %v", err)
 	}
 	noError(t, m.are(all, 3))
 }

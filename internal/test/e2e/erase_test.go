@@ -127,18 +127,27 @@ func (x *eraser) findsNothing(who string, nodes ...*testcluster.Node) {
 // awaitGone searches each node the moment that it says "gone".
 func (x *eraser) awaitGone(store, who string) {
 	x.t.Helper()
-	searched := map[string]bool{}
-	testcluster.Eventually(x.t, who+" is gone", func() error {
+	x.searchWhenGone(who, who, func() ([]api.ErasureNode, bool) {
 		res, err := x.cl.Store(store).Erased(x.ctx, api.ErasedRequest{Stream: who + "_name_"})
 		x.must(nil, err)
-		for _, n := range res.Nodes {
+		return res.Nodes, res.Gone
+	})
+}
+
+// searchWhenGone asks until all nodes say "gone", and searches each for who as soon as it does.
+func (x *eraser) searchWhenGone(what, who string, ask func() (nodes []api.ErasureNode, gone bool)) {
+	x.t.Helper()
+	searched := map[string]bool{}
+	testcluster.Eventually(x.t, what+" is gone", func() error {
+		nodes, gone := ask()
+		for _, n := range nodes {
 			if n.State == api.ErasureGone && !searched[n.Name] {
 				searched[n.Name] = true
 				x.findsNothing(who, x.Node(n.Name))
 			}
 		}
-		if !res.Gone || len(searched) != len(x.Nodes) {
-			return fmt.Errorf("%+v", res.Nodes)
+		if !gone || len(searched) != len(x.Nodes) {
+			return fmt.Errorf("%+v", nodes)
 		}
 		return nil
 	})

@@ -29,20 +29,10 @@ func (x *eraser) tenant(store, who string) {
 // awaitStoreGone searches each node the moment that it says "gone".
 func (x *eraser) awaitStoreGone(store, who string) {
 	x.t.Helper()
-	searched := map[string]bool{}
-	testcluster.Eventually(x.t, store+" is gone", func() error {
+	x.searchWhenGone(store, who, func() ([]api.ErasureNode, bool) {
 		res, err := x.cl.StoreErased(x.ctx, store, api.StoreErasedRequest{})
 		x.must(nil, err)
-		for _, n := range res.Nodes {
-			if n.State == api.ErasureGone && !searched[n.Name] {
-				searched[n.Name] = true
-				x.findsNothing(who, x.Node(n.Name))
-			}
-		}
-		if !res.Gone || len(searched) != len(x.Nodes) {
-			return fmt.Errorf("%+v", res.Nodes)
-		}
-		return nil
+		return res.Nodes, res.Gone
 	})
 }
 
