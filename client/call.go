@@ -246,7 +246,7 @@ func (c *Client) once(ctx context.Context, r request, limit time.Duration, paylo
 	if r.retry() != api.RetrySafe || r.inbox { // events that are fetched for nobody stay in flight
 		onLost = func(why error) { time.AfterFunc(lostWait, func() { lost(why) }) }
 	}
-	defer c.watch.add(onLost)()
+	defer c.losses.add(onLost)()
 	m, err := c.ask(try, r, payload)
 	if err != nil && context.Cause(try) == errLost {
 		return nil, errLost
@@ -334,9 +334,9 @@ func explain(r request, ended, last error, unknown bool) error {
 	return fmt.Errorf("%s: %w", r.subject, last)
 }
 
-// watch tells requests that wait when the connection they were sent on is lost, so that they are
+// losses tells requests that wait when the connection they were sent on is lost, so that they are
 // not waited for in vain.
-type watch struct {
+type losses struct {
 	mu      sync.Mutex // guards what is below
 	next    uint64
 	waiting map[uint64]context.CancelCauseFunc
@@ -344,7 +344,7 @@ type watch struct {
 
 // add has lost called with errLost when the connection is lost. The function it returns takes that
 // back.
-func (w *watch) add(lost context.CancelCauseFunc) (remove func()) {
+func (w *losses) add(lost context.CancelCauseFunc) (remove func()) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.next++
@@ -358,7 +358,7 @@ func (w *watch) add(lost context.CancelCauseFunc) (remove func()) {
 }
 
 // run ends when the connection is closed.
-func (w *watch) run(nc *nats.Conn) {
+func (w *losses) run(nc *nats.Conn) {
 	changes := nc.StatusChanged(nats.RECONNECTING, nats.CLOSED)
 	defer nc.RemoveStatusListener(changes)
 	if nc.IsClosed() { // before we listened

@@ -16,7 +16,7 @@ type Client struct {
 	nc       *nats.Conn
 	subjects api.Subjects
 	try      time.Duration
-	watch    watch
+	losses   losses
 	replies  replies
 
 	gatherers sync.Map // by store: *gatherer
@@ -38,12 +38,12 @@ func WithTryTimeout(d time.Duration) Option { return func(c *Client) { c.try = d
 // Connect with nats.MaxReconnects(-1) and the addresses of several nodes, so that the client finds
 // another node when its own dies.
 func New(nc *nats.Conn, opts ...Option) *Client {
-	c := &Client{nc: nc, try: 5 * time.Second, watch: watch{waiting: map[uint64]context.CancelCauseFunc{}}}
+	c := &Client{nc: nc, try: 5 * time.Second, losses: losses{waiting: map[uint64]context.CancelCauseFunc{}}}
 	c.replies.client = c
 	for _, o := range opts {
 		o(c)
 	}
-	go c.watch.run(nc) // ends when the connection is closed
+	go c.losses.run(nc) // ends when the connection is closed
 	return c
 }
 

@@ -58,7 +58,7 @@ func (a *replies) expect(m *nats.Msg, limit time.Duration, done func([]byte, err
 		done: done,
 		late: time.AfterFunc(limit, func() { a.end(token, nil, nats.ErrTimeout) }),
 		// Not called from there: the list of those that are told is locked.
-		forget: a.client.watch.add(func(why error) { go a.end(token, nil, why) }),
+		forget: a.client.losses.add(func(why error) { go a.end(token, nil, why) }),
 	}
 	m.Reply = a.inbox + token
 	return token, nil

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/internal/base/watch"
 )
 
 const (
@@ -42,7 +43,7 @@ type stuck struct {
 	StuckStore
 	tries int
 	last  time.Time
-	held  bool // the job's own work has failed, which a new event does not mend
+	held  bool // the job's own work has failed, which a new event does not fix
 }
 
 // job is what is done with the stores of a pattern.
@@ -79,7 +80,7 @@ type tracker[S any] struct {
 	listing bool   // one has begun, and not ended
 	listed  bool   // one has ended
 	awaited int
-	changed chan struct{} // closed at the next change; nil: no goroutine waits
+	changed watch.Signal
 }
 
 func newTracker[S any](a *Across, j job[S], workers int, onStuck func(string, error)) *tracker[S] {
@@ -125,7 +126,7 @@ func (t *tracker[S]) run(ctx context.Context, follow bool) error {
 		for v := t.beginLocked(follow); v != nil; v = t.beginLocked(follow) {
 			work.Go(func() { t.end(ctx, v, t.job.visit(ctx, v)) }) // ends with ctx
 		}
-		done, changed := !follow && t.caughtUpLocked() && t.turns.idle(), t.nextChangeLocked()
+		done, changed := !follow && t.caughtUpLocked() && t.turns.idle(), t.changed.Next()
 		timer.Reset(t.turns.untilNext())
 		t.mu.Unlock()
 		if done {
@@ -244,8 +245,7 @@ func (t *tracker[S]) listenForErasures(ctx context.Context) {
 
 // planLocked puts the store where it waits for its next visit. It is called after each change of it.
 func (t *tracker[S]) planLocked(st *tracked[S]) {
-	lag := t.job.lag(st)
-	t.status.Lag, st.lag = t.status.Lag-st.lag+lag, lag
+	t.countLagLocked(st)
 	if st.busy || st.head.Incarnation == 0 && st.list == 0 { // the latter is loaded, and not listed yet
 		return
 	}
@@ -264,6 +264,11 @@ func (t *tracker[S]) planLocked(st *tracked[S]) {
 	if at.IsZero() && st.head.Dropped {
 		delete(t.stores, st.head.Store)
 	}
+}
+
+func (t *tracker[S]) countLagLocked(st *tracked[S]) {
+	lag := t.job.lag(st)
+	t.status.Lag, st.lag = t.status.Lag-st.lag+lag, lag
 }
 
 func (t *tracker[S]) caughtUpWithLocked(st *tracked[S]) {
@@ -329,17 +334,7 @@ func (t *tracker[S]) change(do func()) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	do()
-	if t.changed != nil {
-		close(t.changed)
-		t.changed = nil
-	}
-}
-
-func (t *tracker[S]) nextChangeLocked() <-chan struct{} {
-	if t.changed == nil {
-		t.changed = make(chan struct{})
-	}
-	return t.changed
+	t.changed.Notify()
 }
 
 // Status may be called on nil, before the work has begun.
@@ -380,12 +375,21 @@ type visit[S any] struct {
 	retry  bool // the last visit has failed
 }
 
+// change is the tracker's change, for the state of the visited store. The lag follows in the same
+// step, so that a caller who has waited for a position sees a status that agrees with it.
+func (v *visit[S]) change(do func()) {
+	v.tracker.change(func() {
+		do()
+		v.countLagLocked(v.st)
+	})
+}
+
 // ask calls do, which sends requests about the store. While they take long, another visit gets the
 // turn: stores without a leader must not use up the workers.
 func (v *visit[S]) ask(ctx context.Context, do func(context.Context) error) error {
 	limited, cancel := context.WithTimeout(ctx, askAtMost)
 	defer cancel()
-	defer time.AfterFunc(slowAfter, func() { v.change(func() { v.turns.lend(v.turn) }) }).Stop()
+	defer time.AfterFunc(slowAfter, func() { v.tracker.change(func() { v.turns.lend(v.turn) }) }).Stop()
 	err := do(limited)
 	if errors.Is(err, context.DeadlineExceeded) && !isAnswer(err) && ctx.Err() == nil {
 		return fmt.Errorf("it has not answered for %v; it has no leader, or cannot be reached: %w", askAtMost, err)

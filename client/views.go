@@ -7,6 +7,7 @@ import (
 	"sync"
 
 	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/internal/base/watch"
 )
 
 // Views keeps one read model in step with all stores of a pattern. It is a [View] with a checkpoint
@@ -59,7 +60,7 @@ type Views struct {
 	tracker *tracker[viewed]
 	running bool
 	ended   error
-	changed chan struct{} // closed when one of the above changes; nil: no goroutine waits
+	changed watch.Signal
 }
 
 // Progress is how far a read model is with one store.
@@ -160,10 +161,7 @@ func (v *Views) change(do func()) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	do()
-	if v.changed != nil {
-		close(v.changed)
-		v.changed = nil
-	}
+	v.changed.Notify()
 }
 
 func (v *Views) current() *tracker[viewed] {
@@ -206,16 +204,13 @@ func (v *Views) WaitCaughtUp(ctx context.Context) error {
 func (v *Views) await(ctx context.Context, reached func(*tracker[viewed]) bool) error {
 	for {
 		v.mu.Lock()
-		if v.changed == nil {
-			v.changed = make(chan struct{})
-		}
-		t, running, ended, changed := v.tracker, v.running, v.ended, v.changed
+		t, running, ended, changed := v.tracker, v.running, v.ended, v.changed.Next()
 		v.mu.Unlock()
 		var moved <-chan struct{}
 		if t != nil {
 			t.mu.Lock()
 			done := reached(t)
-			moved = t.nextChangeLocked()
+			moved = t.changed.Next()
 			if t.mu.Unlock(); done {
 				return nil
 			}

@@ -118,7 +118,7 @@ func (j *viewJob) mustRead(st *tracked[viewed]) bool {
 
 func (j *viewJob) visit(ctx context.Context, v *visit[viewed]) error {
 	var reads bool
-	j.t.change(func() { reads = v.verify || v.retry || j.mustRead(v.st) })
+	v.change(func() { reads = v.verify || v.retry || j.mustRead(v.st) })
 	err := j.followErasedStore(ctx, v)
 	if err == nil && reads {
 		err = j.advance(ctx, v)
@@ -145,7 +145,7 @@ func (j *viewJob) advance(ctx context.Context, v *visit[viewed]) error {
 		} else if !exists {
 			return j.deleted(ctx, v)
 		}
-		j.t.change(func() { // the list was older than the store
+		v.change(func() { // the list was older than the store
 			if v.st.head.Dropped {
 				v.st.head.Dropped, v.st.verify = false, true
 			}
@@ -156,7 +156,7 @@ func (j *viewJob) advance(ctx context.Context, v *visit[viewed]) error {
 	case errors.As(err, new(held)):
 	case errors.Is(err, api.ErrStoreNotFound):
 		if exists, failed := v.exists(ctx); failed == nil && !exists {
-			j.t.change(func() { v.st.head.Dropped = v.st.head.Dropped || v.st.head.Incarnation == v.head.Incarnation })
+			v.change(func() { v.st.head.Dropped = v.st.head.Dropped || v.st.head.Incarnation == v.head.Incarnation })
 			return j.deleted(ctx, v)
 		}
 	case errors.Is(err, ErrStoreRecreated):
@@ -164,7 +164,7 @@ func (j *viewJob) advance(ctx context.Context, v *visit[viewed]) error {
 			return failed
 		}
 		if j.Drop != nil {
-			j.t.change(func() { v.st.verify = true })
+			v.change(func() { v.st.verify = true })
 			return j.drop(ctx, v)
 		}
 		if v.head.Erasures > 0 { // the model stays in use, and a restored store has its streams
@@ -193,7 +193,7 @@ func (j *viewJob) applyPage(ctx context.Context, v *visit[viewed]) error {
 	erasures := viewEraser{View: one}
 	defer func() {
 		_, followed, _ := one.state.progress()
-		j.t.change(func() { s.followed = max(s.followed, followed.Number) })
+		v.change(func() { s.followed = max(s.followed, followed.Number) })
 	}()
 	if to != at && (to.Position > 0 || at != Checkpoint{}) { // an empty store needs no checkpoint, and may yet be restored into
 		if err := j.apply(ctx, StoreBatch{v.head.Store, Batch{Events: page.Events, From: at, To: to}}); err != nil {
@@ -201,11 +201,11 @@ func (j *viewJob) applyPage(ctx context.Context, v *visit[viewed]) error {
 				return err
 			}
 			if part, ok := errors.AsType[*PartlyApplied](err); ok {
-				j.t.change(func() { s.moveTo(part.To) })
+				v.change(func() { s.moveTo(part.To) })
 			}
 			return erasures.followStopped(ctx, to.Incarnation, err)
 		}
-		j.t.change(func() {
+		v.change(func() {
 			s.moveTo(to)
 			j.t.status.Events += uint64(len(page.Events))
 		})
@@ -213,7 +213,7 @@ func (j *viewJob) applyPage(ctx context.Context, v *visit[viewed]) error {
 	if err := v.ask(ctx, func(ctx context.Context) error { return errors.Join(erasures.follow(ctx, to, page.Erasures)) }); err != nil {
 		return err
 	}
-	j.t.change(func() {
+	v.change(func() {
 		if s.target == 0 {
 			s.target = page.LastPosition
 		}
@@ -237,7 +237,7 @@ func (j *viewJob) viewOf(ctx context.Context, v *visit[viewed]) *View {
 		one.Erase = func(_ context.Context, erased []api.Erasure, to ErasureMark) error {
 			err := j.call(func() error { return j.Erase(ctx, v.head.Store, erased, to) })
 			if err == nil {
-				j.t.change(func() { v.st.state.Erased = to })
+				v.change(func() { v.st.state.Erased = to })
 			}
 			return err
 		}
@@ -256,7 +256,7 @@ func (j *viewJob) deleted(ctx context.Context, v *visit[viewed]) error {
 		}
 		return j.drop(ctx, v)
 	default:
-		j.t.change(func() { j.kept[v.head.Store], *s = s.Progress, viewed{} })
+		v.change(func() { j.kept[v.head.Store], *s = s.Progress, viewed{} })
 	}
 	return nil
 }
@@ -275,7 +275,7 @@ func (j *viewJob) drop(ctx context.Context, v *visit[viewed]) error {
 	if err := j.call(func() error { return j.Drop(ctx, v.head.Store) }); err != nil {
 		return fmt.Errorf("drop it from the read model: %w", err)
 	}
-	j.t.change(func() { v.st.state = viewed{} })
+	v.change(func() { v.st.state = viewed{} })
 	return nil
 }
 
@@ -297,7 +297,7 @@ func (j *viewJob) followErasedStore(ctx context.Context, v *visit[viewed]) error
 	if again, _ := retryable(err); again {
 		return err
 	}
-	j.t.change(func() {
+	v.change(func() {
 		if j.t.status.ReportErr = err; v.st.erased == e {
 			v.st.erased = nil
 		}

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"sync"
 	"time"
+
+	"github.com/quorate/quorate/internal/base/watch"
 )
 
 // ViewStatus is how far a View is.
@@ -46,10 +48,10 @@ type viewState struct {
 	mu sync.Mutex // guards what is below
 	ViewStatus
 	running   bool
-	confirmed bool          // the store has taken the checkpoint for one of its own
-	target    uint64        // the store's last position at that time
-	followed  ErasureMark   // how far Erase has come; after Apply has failed, it is ahead of View.Erased
-	changed   chan struct{} // closed at the next change; nil: no goroutine waits
+	confirmed bool        // the store has taken the checkpoint for one of its own
+	target    uint64      // the store's last position at that time
+	followed  ErasureMark // how far Erase has come; after Apply has failed, it is ahead of View.Erased
+	changed   watch.Signal
 }
 
 func (s *viewState) checkpoint() (at Checkpoint, confirmed bool) {
@@ -71,10 +73,7 @@ func (s *viewState) change(do func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	do()
-	if s.changed != nil {
-		close(s.changed)
-		s.changed = nil
-	}
+	s.changed.Notify()
 }
 
 func (s *viewState) begin() (ok bool) {
@@ -116,10 +115,7 @@ func (s *viewState) applied(at Checkpoint, events int) (caughtUp bool) {
 func (s *viewState) await(ctx context.Context, reached func(*viewState) bool) error {
 	for {
 		s.mu.Lock()
-		if s.changed == nil {
-			s.changed = make(chan struct{})
-		}
-		done, running, status, changed := reached(s), s.running, s.ViewStatus, s.changed
+		done, running, status, changed := reached(s), s.running, s.ViewStatus, s.changed.Next()
 		s.mu.Unlock()
 		switch {
 		case done:

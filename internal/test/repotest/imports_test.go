@@ -36,7 +36,7 @@ var arrows = map[string]struct {
 	"raftnode":                  {[]string{"raftnode/wal", "raftnode/transport", "internal/base/nodetls", "internal/base/timing"}, "the engine knows no events, no NATS"},
 	"stores/fsm/runs":           {nil, "sorted entries in bbolt; knows no command"},
 	"stores/fsm":                {[]string{"stores/fsm/runs", "api", "internal/base/boltfile"}, "pure: no network, no clock, no Raft engine"},
-	"client":                    {[]string{"api"}, "must not pull in the server"},
+	"client":                    {[]string{"api", "internal/base/watch"}, "must not pull in the server"},
 	"stores/scrub":              {[]string{"stores/fsm", "raftnode", "raftnode/wal", "api"}, "learns of the node's stores through an interface"},
 	"stores/heads":              {[]string{"api"}, "a table in memory; learns of replicas and other nodes through functions"},
 	"stores/usage":              {[]string{"api", "stores/heads"}, "selects a page from rows; learns of the cluster through functions"},
