@@ -32,7 +32,7 @@ func TestViewsOfAPattern(t *testing.T) {
 	viewTests(t, map[string]func(*viewShop){
 		"follows": patternFollows, "stuck": patternStuck, "parks": patternParks, "dropped": patternDropped, "kept": patternWithoutDropped,
 		"erased": patternErased, "rebuilt": patternRebuilt, "refused": patternRebuildRefused, "elsewhere": patternOfAnotherCluster,
-		"single": viewOfADroppedStore,
+		"single": viewOfADroppedStore, "typed": viewOfEventsTypedDropped,
 	})
 }
 
@@ -337,6 +337,17 @@ func viewOfADroppedStore(s *viewShop) {
 	s.acknowledged("sums")
 	s.has(sums, "0|0")
 	s.view("run", file, "--name", "other").Ends(1, "store_not_found")
+}
+
+// viewOfEventsTypedDropped: the heading selects such events as in 0.3.0, and the position tells them
+// from the end of the store.
+func viewOfEventsTypedDropped(s *viewShop) {
+	const seen = "select position from seen order by 1 desc"
+	s.add("a A 1", "a $dropped 2")
+	s.view("run", s.file("seen", "create table seen (position bigint);\n-- on $dropped\ninsert into seen select position from event;\n")).Says("caught up")
+	s.has(seen, "2")
+	s.deleteStore()
+	s.gets(seen, "2, 0")
 }
 
 // TestViewOfAPatternAsAUser: roles for the pattern are all that it needs, no store wakes, and

@@ -140,7 +140,7 @@ func (s *session) write(ctx context.Context, batches ...client.StoreBatch) error
 		if err := s.db.exec(ctx, setEvent.text, string(s.row(nil, store, e))); err != nil {
 			return err
 		}
-		if err := a.run(ctx, s.File, s.File.statementsOf(e)); err != nil {
+		if err := a.run(ctx, s.File, s.statementsOf(e)); err != nil {
 			return fmt.Errorf("in store %s, at the event at position %d: %w", store, e.Position, err)
 		}
 	}

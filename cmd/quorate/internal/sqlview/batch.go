@@ -97,7 +97,7 @@ func (s *session) send(ctx context.Context, batches []client.StoreBatch) error {
 	i := -1
 	for store, e := range eventsOf(batches) {
 		i++
-		statements := s.File.statementsOf(e)
+		statements := s.statementsOf(e)
 		if len(statements) == 0 {
 			continue
 		}

@@ -14,8 +14,18 @@ import (
 // isNotice reports whether a heading with the type is for what has happened to a stream or a store.
 func isNotice(typ string) bool { return typ == api.ErasedType || typ == api.DroppedType }
 
-// statementsOf returns what is to run for an event or a notice, which has no position. A notice is
-// selected by its type's full name only, and an event that merely has that type is not selected by it.
+// statementsOf returns what is to run for an event or a notice. In the view of one store, an event of
+// the type $dropped is an ordinary one, since files of 0.3.0 may select it. In a pattern's view it is
+// not: a tenant could take its own rows out of the tables.
+func (s *session) statementsOf(e *api.Event) []*statement {
+	if e.Type == api.DroppedType && e.Position > 0 && !api.IsPattern(s.Store) {
+		return s.File.statementsFor(e.Type)
+	}
+	return s.File.statementsOf(e)
+}
+
+// statementsOf tells notices, which have no position, from events. A notice is selected by its type's
+// full name only, and an event that merely has that type is not selected by it.
 func (f *File) statementsOf(e *api.Event) (all []*statement) {
 	if !isNotice(e.Type) {
 		return f.statementsFor(e.Type)
