@@ -80,7 +80,7 @@ var (
 	ErrWrongVersion         = def(409, 20409, "wrong_expected_version", "the stream is not at the expected version; actual_version says where it is")
 	ErrEventIDConflict      = def(409, 20410, "event_id_conflict", "an event id was used before for something else; give new events new ids")
 	ErrCondition            = def(409, 20411, "condition_failed", "conditions of the append do not hold; failed says which, and where the streams or the matching events are")
-	ErrPositionUnknown      = def(409, 20412, "position_unknown", "the position or version is not one of this store, which was made anew or restored since it was remembered; read anew")
+	ErrPositionUnknown      = def(409, 20412, "position_unknown", "the position or version is not one of this store, which was recreated or restored since it was remembered; read anew")
 	ErrTooLarge             = def(413, 20413, "payload_too_large", "the request or one of its events exceeds a limit; split it")
 	ErrOverloaded           = def(429, 20429, "overloaded", "too many requests are waiting at this node; slow down and retry")
 	ErrDiskBehind           = def(503, 20430, "disk_behind", "the store's leader has applied more than its disk has taken; nothing was written; slow down and retry")

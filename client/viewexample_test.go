@@ -43,7 +43,7 @@ func ExampleView() {
 			}
 			return nil
 		},
-		Reset: func(context.Context) error { // the store was made anew
+		Reset: func(context.Context) error { // the store was recreated
 			mu.Lock()
 			defer mu.Unlock()
 			clear(spent)

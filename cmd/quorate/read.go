@@ -43,7 +43,7 @@ type readCmd struct {
 
 // incarnationFlag says in which store a position was remembered.
 type incarnationFlag struct {
-	Incarnation uint64 `help:"The incarnation of the store when the position was remembered, as quorate store info says it. When the store was made anew or restored since, and has not the same events up to there, nothing is read." placeholder:"N"`
+	Incarnation uint64 `help:"The incarnation of the store when the position was remembered, as quorate store info says it. When the store was recreated or restored since, and has not the same events up to there, nothing is read." placeholder:"N"`
 }
 
 // Run prints events, one a line.

@@ -30,7 +30,7 @@ func (c *ViewReport) encode(b []byte) []byte {
 
 func (c *ViewReport) apply(a *applier) (any, *api.Error, error) {
 	if c.Position > a.st.position {
-		return nil, api.ErrPositionUnknown.With("position is %d, and the store's last event has position %d; if the store was made anew or restored, rebuild the view", c.Position, a.st.position), nil
+		return nil, api.ErrPositionUnknown.With("position is %d, and the store's last event has position %d; if the store was recreated or restored, rebuild the view", c.Position, a.st.position), nil
 	}
 	if a.st.position == 0 { // the store stays empty, as a restore needs it
 		return uint64(0), nil, nil

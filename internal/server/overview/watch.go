@@ -43,7 +43,7 @@ type watcher struct {
 	told   chan struct{}          // has room for one; filled when alarms changes
 }
 
-// moves is when a store's leader changed, within migrationWithin. One that was made anew is another
+// moves is when a store's leader changed, within migrationWithin. One that was recreated is another
 // one.
 type moves struct {
 	incarnation uint64

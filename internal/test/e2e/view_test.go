@@ -257,8 +257,8 @@ func viewOfAnotherStore(s *viewShop) {
 	}
 	s.store = s.cl.Store(s.name)
 	s.add("b B 1", "b B 2", "b B 3")
-	s.view("status").Ends(0, "was made anew")
-	s.view("run", file).Ends(1, "was made anew")
+	s.view("status").Ends(0, "was recreated")
+	s.view("run", file).Ends(1, "was recreated")
 }
 
 func viewDatabaseAway(s *viewShop) {

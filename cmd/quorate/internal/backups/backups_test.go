@@ -129,7 +129,7 @@ func TestParts(t *testing.T) {
 	must(s.Client.DeleteStore(ctx, "a", api.ConfigDeleteRequest{}))
 	must(s.Client.CreateStore(ctx, "a", api.ConfigPutRequest{}))
 	if _, err := s.Continue(ctx, file); !errors.Is(err, client.ErrBackupDiverged) {
-		t.Errorf("with a store that was made anew: %v", err)
+		t.Errorf("with a store that was recreated: %v", err)
 	}
 }
 

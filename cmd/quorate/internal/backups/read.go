@@ -234,7 +234,7 @@ func (r *Reader) around(ctx context.Context, fulls []string, point *rewind.Point
 			return chain, err
 		}
 		if !later.Header.SameStore(&chain[0].Header) {
-			return nil, UsageError{fmt.Errorf("the store was made anew or restored around that time; name %s for the store before, or %s for the one after", path, later.Name)}
+			return nil, UsageError{fmt.Errorf("the store was recreated or restored around that time; name %s for the store before, or %s for the one after", path, later.Name)}
 		}
 		return append(chain, later), nil
 	}

@@ -82,7 +82,7 @@ func (f *JetStream) Run(ctx context.Context) error {
 		case err == nil:
 			continue
 		case errors.Is(err, client.ErrStoreRecreated):
-			return fmt.Errorf("store %s does not have the events that are in stream %s: it was made anew, or restored from an older backup; %s", f.Store.Name(), f.Stream, beginAnew)
+			return fmt.Errorf("store %s does not have the events that are in stream %s: it was recreated, or restored from an older backup; %s", f.Store.Name(), f.Stream, beginAnew)
 		case f.To.Conn().IsClosed():
 			return f.closed()
 		case errors.As(err, new(storeAway)):

@@ -174,5 +174,5 @@ func (r *record) outdated(ctx context.Context, store *client.Store) bool {
 }
 
 func (r *record) errOutdated(store string) error {
-	return fmt.Errorf("store %s was made anew, or restored from an older backup: view %s, at position %d, has events that the store lacks; its tables stay as they are until you use quorate view rebuild", store, r.Name, r.Position)
+	return fmt.Errorf("store %s was recreated, or restored from an older backup: view %s, at position %d, has events that the store lacks; its tables stay as they are until you use quorate view rebuild", store, r.Name, r.Position)
 }
