@@ -49,6 +49,7 @@ type Node struct {
 	Name                    string
 	Data                    string
 	NATS, Route, Raft, HTTP string // host:port
+	API                     string // URL of the HTTP API, see ServeAPI
 	cluster                 *Cluster
 	place                   Place
 	args                    []string
@@ -175,6 +176,17 @@ func NewAt(t testing.TB, places []Place, extra ...string) *Cluster {
 func tail(s string, lines int) string {
 	all := strings.Split(s, "\n")
 	return strings.Join(all[max(0, len(all)-lines):], "\n")
+}
+
+// ServeAPI gives the nodes the HTTP API from their next start on, and returns its URLs.
+func (c *Cluster) ServeAPI() (urls []string) {
+	for i, port := range FreePorts(c.T, len(c.Nodes)) {
+		n, address := c.Nodes[i], fmt.Sprint("127.0.0.1:", port)
+		n.Flags("--api-listen", address)
+		n.API = "http://" + address
+		urls = append(urls, n.API)
+	}
+	return urls
 }
 
 // Use makes the cluster's nodes run another binary from their next start on.
