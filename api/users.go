@@ -37,6 +37,7 @@ type UserPutRequest struct {
 	Tokens          []string `json:"tokens,omitzero"`            // SHA-256 of tokens, in hexadecimal
 	Certificates    []string `json:"certificates,omitzero"`      // names in certificates of clients, where nodes have --tls-client-ca
 	Grants          []Grant  `json:"grants,omitzero"`            // all that the user has from then on; [] takes every role away
+	Signer          *Signer  `json:"signer,omitempty"`           // replaces the user's signer; one without keys removes it
 	ExpectedVersion *int64   `json:"expected_version,omitempty"` // of the user's record; -1: there must be no such user
 }
 
@@ -76,6 +77,7 @@ type UserRecord struct {
 	Keys         []string  `json:"keys,omitempty"`
 	Tokens       int       `json:"tokens,omitempty"`
 	Certificates []string  `json:"certificates,omitempty"`
+	Signer       *Signer   `json:"signer,omitempty"`
 	Grants       []Grant   `json:"grants"`
 	By           string    `json:"by,omitempty"` // the user who changed it last; empty: somebody without a user
 	Updated      time.Time `json:"updated"`
@@ -150,6 +152,11 @@ func (r *UserPutRequest) Check() *Error {
 	for _, t := range r.Tokens {
 		if len(t) != 64 || strings.Trim(t, "0123456789abcdef") != "" {
 			return ErrBadRequest.With("tokens holds what is no SHA-256 in lower-case hexadecimal")
+		}
+	}
+	if r.Signer != nil {
+		if err := r.Signer.Check(); err != nil {
+			return err
 		}
 	}
 	for i, g := range r.Grants {

@@ -46,7 +46,7 @@ func (m *members) apply(e api.Event) error {
 	case eventUserChanged:
 		var c userChange
 		err = json.Unmarshal(e.Data, &c)
-		m.replace(name, &User{Name: name, Version: e.Version, Keys: c.Keys, Tokens: c.Tokens, Certificates: c.Certificates, Grants: c.Grants, By: c.By, Updated: e.Time})
+		m.replace(name, &User{Name: name, Version: e.Version, Keys: c.Keys, Tokens: c.Tokens, Certificates: c.Certificates, Signer: m.signerAfter(name, c.Signer), Grants: c.Grants, By: c.By, Updated: e.Time})
 	case eventUserDeleted:
 		m.replace(name, nil)
 	case eventAuthChanged:
@@ -60,6 +60,17 @@ func (m *members) apply(e api.Event) error {
 	}
 	m.versions.Set(e.Stream, e.Version)
 	m.changed = true
+	return nil
+}
+
+// signerAfter returns the user's signer after a change, see userChange.
+func (m *members) signerAfter(name string, change *api.Signer) *api.Signer {
+	switch old := userIn(&m.names, name); {
+	case change != nil && len(change.Keys) > 0:
+		return change
+	case change == nil && old != nil:
+		return old.Signer
+	}
 	return nil
 }
 
@@ -88,6 +99,7 @@ func (m *members) replace(name string, user *User) {
 	reindex(&m.keys, before.Keys, now.Keys)
 	reindex(&m.tokens, before.Tokens, now.Tokens)
 	reindex(&m.certificates, before.Certificates, now.Certificates)
+	reindex(&m.signers, before.signerKeys(), now.signerKeys())
 	if before.canAdminister() {
 		m.admins--
 	}

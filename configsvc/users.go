@@ -19,7 +19,7 @@ const (
 	authStream = "auth.required" // whether clients need a user
 )
 
-// Types of their events. Each holds the whole record. Release 0.1.0 does not know them, and ends when
+// Types of their events. Each holds the whole record, but for its signer. Release 0.1.0 does not know them, and ends when
 // it meets one, so they are written at a roster's level of 1 or more only.
 const (
 	eventUserChanged = "UserChanged"
@@ -34,6 +34,9 @@ type userChange struct {
 	Certificates []string    `json:"certificates,omitempty"`
 	Grants       []api.Grant `json:"grants,omitempty"`
 	By           string      `json:"by,omitempty"`
+	// Signer is set only when it changes, and has no keys when it is removed. So a leader of 0.3.0,
+	// which does not know the field, leaves the signer as it is.
+	Signer *api.Signer `json:"signer,omitempty"`
 }
 
 // authChange is the data of an event about authentication.
@@ -47,9 +50,10 @@ type authChange struct {
 type User struct {
 	Name         string
 	Version      uint64
-	Keys         []string // public keys
-	Tokens       []string // SHA-256, in hexadecimal
-	Certificates []string // names in them
+	Keys         []string    // public keys
+	Tokens       []string    // SHA-256, in hexadecimal
+	Certificates []string    // names in them
+	Signer       *api.Signer // nil: it has none. Otherwise the audience is set
 	Grants       []api.Grant
 	By           string
 	Updated      time.Time
@@ -69,20 +73,20 @@ func (u *User) canAdminister() bool { return u.IsAdmin() && len(u.Keys)+len(u.To
 // record returns what may be told of the user.
 func (u *User) record() api.UserRecord {
 	return api.UserRecord{
-		User: u.Name, Version: u.Version, Keys: u.Keys, Tokens: len(u.Tokens), Certificates: u.Certificates, Grants: append([]api.Grant{}, u.Grants...), By: u.By, Updated: u.Updated,
+		User: u.Name, Version: u.Version, Keys: u.Keys, Tokens: len(u.Tokens), Certificates: u.Certificates, Signer: u.Signer, Grants: append([]api.Grant{}, u.Grants...), By: u.By, Updated: u.Updated,
 	}
 }
 
 // userTables are copy-on-write trees. A copy shares all that a later change does not touch, so one
 // change costs about the same however many users there are.
 type userTables struct {
-	names, keys, tokens, certificates btree.Map[string, *User]
-	versions                          btree.Map[string, uint64] // of the streams, also of users that are gone
-	admins                            int                       // users that canAdminister
+	names, keys, tokens, certificates, signers btree.Map[string, *User]
+	versions                                   btree.Map[string, uint64] // of the streams, also of users that are gone
+	admins                                     int                       // users that canAdminister
 }
 
 func (t *userTables) copy() userTables {
-	return userTables{*t.names.Copy(), *t.keys.Copy(), *t.tokens.Copy(), *t.certificates.Copy(), *t.versions.Copy(), t.admins}
+	return userTables{*t.names.Copy(), *t.keys.Copy(), *t.tokens.Copy(), *t.certificates.Copy(), *t.signers.Copy(), *t.versions.Copy(), t.admins}
 }
 
 // Users is who may use the cluster, at one position of the config store. It never changes.
@@ -128,6 +132,21 @@ func (u *Users) WithCertificate(names []string) *User {
 		}
 	}
 	return nil
+}
+
+// WithSigner returns the user whose signer has the issuer and the audience, or nil.
+func (u *Users) WithSigner(issuer, audience string) *User {
+	return userIn(&u.signers, signerKey(issuer, audience))
+}
+
+// signerKey is unambiguous, since a signer's names have no control characters.
+func signerKey(issuer, audience string) string { return issuer + "\n" + audience }
+
+func (u *User) signerKeys() []string {
+	if u.Signer == nil {
+		return nil
+	}
+	return []string{signerKey(u.Signer.Issuer, u.Signer.Audience)}
 }
 
 // Keys yields all public keys.
@@ -194,6 +213,11 @@ func (u *User) leastBytes() int {
 	}
 	add(u.Keys)
 	add(u.Certificates)
+	if u.Signer != nil {
+		for _, key := range u.Signer.Keys {
+			n += len(key)
+		}
+	}
 	for _, g := range u.Grants {
 		n += len(`{"role":""}`) + len(g.Role)
 		add(g.Stores)

@@ -1,6 +1,7 @@
 package configsvc
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -50,6 +51,12 @@ func (s *Service) PutUser(ctx context.Context, name string, r api.UserPutRequest
 		for _, cert := range r.Certificates {
 			if other := userIn(&now.certificates, cert); other != nil && other.Name != name {
 				return "", nil, api.ErrBadRequest.With("certificates with the name %s are user %s's; each user has names of its own", cert, other.Name)
+			}
+		}
+		if c.Signer = r.Signer; r.Signer != nil && len(r.Signer.Keys) > 0 {
+			c.Signer = &api.Signer{Issuer: r.Signer.Issuer, Audience: cmp.Or(r.Signer.Audience, api.DefaultAudience), Keys: r.Signer.Keys}
+			if other := now.WithSigner(c.Signer.Issuer, c.Signer.Audience); other != nil && other.Name != name {
+				return "", nil, api.ErrBadRequest.With("user %s has the signer with the issuer %q and the audience %q; choose another issuer or audience", other.Name, c.Signer.Issuer, c.Signer.Audience)
 			}
 		}
 		if r.Certificates != nil {

@@ -242,6 +242,12 @@ func (b *Bus) Meters() Meters { return b.node.requests.meter.snapshot() }
 // Forbidden returns how often each user was refused what it may not do.
 func (b *Bus) Forbidden() map[string]uint64 { return b.node.requests.audit.refusals() }
 
+// NoteForbidden counts and logs a request that was refused before it became a NATS request.
+func (b *Bus) NoteForbidden(user string, s api.Subject) {
+	q := b.node.requests
+	q.audit.note(&request{at: q, asker: &server.Asker{Name: user}, subject: s}, api.ErrForbidden)
+}
+
 // Traffic returns what waits in the server. It may be called once Serve has returned.
 func (b *Bus) Traffic() server.Traffic {
 	subs := b.node.routes.Subscriptions()

@@ -2,6 +2,7 @@ package natsbus
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -12,6 +13,8 @@ import (
 	"github.com/nats-io/nkeys"
 
 	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/configsvc"
+	"github.com/quorate/quorate/internal/base/signing"
 	"github.com/quorate/quorate/internal/base/watch"
 	"github.com/quorate/quorate/natsbus/server"
 	"github.com/quorate/quorate/raftnode"
@@ -84,12 +87,20 @@ func (w *userWrite) decode(r *request) *api.Error {
 			return api.ErrBadRequest.With("%.80q is no public key of a NATS user or account; such a key begins with U or A, and the secret one never leaves its owner", key)
 		}
 	}
-	return w.put.Check()
+	if err := w.put.Check(); err != nil || w.put.Signer == nil {
+		return err
+	}
+	for i, key := range w.put.Signer.Keys {
+		if err := signing.CheckKey(key); err != nil {
+			return api.ErrBadRequest.With("signer.keys[%d]: %v", i, err)
+		}
+	}
+	return nil
 }
 
 func (w *userWrite) carryOut(ctx context.Context) (any, *api.Error) {
 	be := w.backend.Load()
-	if err := w.checkRolesKnown(); err != nil {
+	if err := w.checkKnown(); err != nil {
 		return nil, err
 	}
 	if err := be.Config.RaiseLevel(ctx); err != nil { // see the types of events in configsvc/users.go
@@ -117,22 +128,27 @@ func (w *userWrite) carryOut(ctx context.Context) (any, *api.Error) {
 	return res, nil
 }
 
-// checkRolesKnown refuses to grant the role provisioner while a member is known to lack it.
+// checkKnown refuses the role provisioner and signers while a member is known to lack them. What a
+// user has already is never refused, so that an admin can always take rights and keys away.
 //
-// Compat 0.3.0: its nodes read such a record, and take the role for one that allows nothing. So a
-// provisioner would work or not, depending on which node gets its request.
-func (w *userWrite) checkRolesKnown() *api.Error {
+// Compat 0.3.0: its nodes take the role for one that allows nothing, and do not see a token's role.
+// So the result of a request would depend on the node that gets it.
+func (w *userWrite) checkKnown() *api.Error {
 	be := w.backend.Load()
-	if !slices.ContainsFunc(w.put.Grants, func(g api.Grant) bool { return g.Role == api.Provisioner }) {
-		return nil
-	}
-	if old := be.Config.Users().Named(w.name); old != nil && old.Has(api.Provisioner) { // an admin can always take rights away
+	old, next := cmp.Or(be.Config.Users().Named(w.name), &configsvc.User{}), configsvc.User{Grants: w.put.Grants}
+	var feature string
+	switch {
+	case next.Has(api.Provisioner) && !old.Has(api.Provisioner):
+		feature = "the role provisioner"
+	case w.put.Signer != nil && len(w.put.Signer.Keys) > 0 && old.Signer == nil:
+		feature = "signers"
+	default:
 		return nil
 	}
 	members, _ := be.Directory.Nodes()
 	for _, m := range members {
 		if strings.HasPrefix(m.Version, "0.3.") {
-			return api.ErrFeature.With("node %s runs %s, which does not know the role provisioner; upgrade it; nothing was written", m.Name, m.Version)
+			return api.ErrFeature.With("node %s runs %s, which does not know %s; upgrade it; nothing was written", m.Name, m.Version, feature)
 		}
 	}
 	return nil

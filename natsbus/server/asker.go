@@ -15,10 +15,15 @@ import (
 // The server replaces what a client has sent under this name; in other letters it is any header.
 const HeaderInfo = "Nats-Request-Info"
 
+// HeaderRole has the role of the signed token with which a request came over HTTP. It only takes
+// rights away, so it does not matter who else sends it.
+const HeaderRole = "Quorate-Token-Role"
+
 // Asker is who has sent a request.
 type Asker struct {
 	Name   string
 	Grants []api.Grant
+	only   api.Role // see HeaderRole; empty: the grants alone decide
 }
 
 // NoUser is a client without credentials, which may do everything while it is let in.
@@ -41,6 +46,9 @@ func (s *Server) Identify(header nats.Header) (_ *Asker, fromHub bool, _ *api.Er
 		return NoUser, false, nil
 	}
 	if a := askerOf(info, users); a != nil {
+		if a != NoUser {
+			a.only = api.Role(header.Get(HeaderRole))
+		}
 		return a, fromHub, nil
 	}
 	if _, isUser := userOf(accountOf(info[0])); isUser && len(info) == 1 { // added or removed a moment ago
@@ -52,10 +60,11 @@ func (s *Server) Identify(header nats.Header) (_ *Asker, fromHub bool, _ *api.Er
 // Authorize refuses a request that the asker's roles do not allow. It does not look whether the
 // store exists, so a user cannot try out the names of other users' stores.
 func (a *Asker) Authorize(s api.Subject) *api.Error {
-	if a == NoUser || api.May(a.Grants, s) {
+	verb, known := api.FindVerb(s)
+	if a == NoUser || api.May(a.Grants, s) && (a.only == "" || verb.Roles.Has(a.only)) {
 		return nil
 	}
-	if _, known := api.FindVerb(s); !known {
+	if !known {
 		return api.UnknownVerb(s)
 	}
 	return api.ErrForbidden.With("user %s may not %s; a cluster admin can allow it: quorate auth grant", a.Name, wish(s))
@@ -78,14 +87,14 @@ func askerOf(info []string, users *configsvc.Users) *Asker {
 		account = accountOf(info[0])
 	}
 	if account == adminAccount {
-		return &Asker{api.AdminUser, adminGrants}
+		return &Asker{Name: api.AdminUser, Grants: adminGrants}
 	}
 	if account == anyLeafAccount && !users.Required {
 		return NoUser
 	}
 	name, isUser := userOf(account)
 	if u := users.Named(name); isUser && u != nil {
-		return &Asker{u.Name, u.Grants}
+		return &Asker{Name: u.Name, Grants: u.Grants}
 	}
 	return nil
 }
@@ -143,7 +152,7 @@ func (a *Asker) RequestKey(id string) string {
 
 // MayAdmin reports whether the asker may do with the store whatever can be done with one.
 func (a *Asker) MayAdmin(store string) bool {
-	return slices.ContainsFunc(a.Grants, func(g api.Grant) bool {
+	return (a.only == "" || a.only == api.Admin) && slices.ContainsFunc(a.Grants, func(g api.Grant) bool {
 		return g.Role == api.ClusterAdmin || g.Role == api.Admin && g.Covers(store)
 	})
 }

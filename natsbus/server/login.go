@@ -15,6 +15,7 @@ import (
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/configsvc"
+	"github.com/quorate/quorate/internal/base/nodetls"
 )
 
 // loginWait is how long a client waits while this node does not know who may use the cluster. The
@@ -177,7 +178,11 @@ func (l *login) whois(c natsd.ClientAuthentication, o *natsd.ClientOpts, users *
 		users = &configsvc.Users{}
 	}
 	if u, until := l.identify(c, o, users); u != nil {
-		user := l.as(userAccount+u.Name, u.Name, u.Grants, users.Stores(u.Grants))
+		hears := u.Grants
+		if l.passOf(c) != nil { // a visitor only asks
+			hears = nil
+		}
+		user := l.as(userAccount+u.Name, u.Name, hears, users.Stores(hears))
 		user.ConnectionDeadline = until
 		return user, true
 	}
@@ -203,7 +208,7 @@ func (l *login) identify(c natsd.ClientAuthentication, o *natsd.ClientOpts, user
 		}
 	}
 	if u == nil {
-		u = users.WithCertificate(certified(c))
+		u = users.WithCertificate(nodetls.ClientNames(c.GetTLSConnectionState()))
 	}
 	if secret := o.Password + o.Token; u == nil && secret != "" && (o.Password == "" || o.Token == "") {
 		u = users.WithToken(o.Username, secret)
@@ -258,21 +263,6 @@ func (l *login) keyOf(c natsd.ClientAuthentication, o *natsd.ClientOpts, users *
 		}
 	}
 	return ""
-}
-
-// certified returns the names in the certificate that the client has shown, if an authority of
-// --tls-client-ca has signed it: the common name, host names, mail addresses and URIs.
-func certified(c natsd.ClientAuthentication) []string {
-	state := c.GetTLSConnectionState()
-	if state == nil || len(state.VerifiedChains) == 0 {
-		return nil
-	}
-	cert := state.PeerCertificates[0]
-	names := append(append([]string{cert.Subject.CommonName}, cert.DNSNames...), cert.EmailAddresses...)
-	for _, u := range cert.URIs {
-		names = append(names, u.String())
-	}
-	return names
 }
 
 func signed(key string, nonce, sig []byte) bool {

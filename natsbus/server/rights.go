@@ -1,6 +1,8 @@
 package server
 
 import (
+	"bytes"
+	"encoding/json"
 	"maps"
 	"regexp"
 	"slices"
@@ -30,8 +32,20 @@ func retainsRights(before, now *configsvc.User) bool {
 			return false
 		}
 	}
+	if !retainsSigner(before.Signer, now.Signer) {
+		return false
+	}
 	return now.IsAdmin() || !slices.ContainsFunc(before.Grants, func(old api.Grant) bool {
 		return !slices.ContainsFunc(now.Grants, func(g api.Grant) bool { return g.Role == old.Role && includes(g.Stores, old.Stores) })
+	})
+}
+
+func retainsSigner(before, now *api.Signer) bool {
+	if before == nil || now == nil {
+		return before == nil
+	}
+	return before.Issuer == now.Issuer && before.Audience == now.Audience && !slices.ContainsFunc(before.Keys, func(old json.RawMessage) bool {
+		return !slices.ContainsFunc(now.Keys, func(key json.RawMessage) bool { return bytes.Equal(key, old) })
 	})
 }
 
@@ -176,6 +190,9 @@ func (l *login) setUsers(next *configsvc.Users) {
 			}
 			if now == nil || !retainsRights(before, now) {
 				l.server.DisconnectClientByID(c.Cid) // who is still a user comes back at once
+				continue
+			}
+			if c.IP == "" { // a visitor, which hears only replies
 				continue
 			}
 			hears, done := heard[now]

@@ -12,7 +12,7 @@ import (
 	"github.com/quorate/quorate/configsvc"
 )
 
-// Pass says which user a visitor of the console has proved to be. It holds while the user has all
+// Pass says which user a visitor of the console or the HTTP API has proved to be. It holds while the user has all
 // of these proofs. It has no secret, and no rights: those are the user's at each connection.
 type Pass struct {
 	User         string   `json:"user"`
@@ -45,11 +45,11 @@ func (s *Server) PassWith(token string) *Pass {
 	return nil
 }
 
-// Visit makes a connection in this process that is a client like any other: the user of the pass,
-// or with nil a client without credentials. The error is nats.ErrAuthorization if the pass does not
-// hold.
+// Visit makes a connection in this process that asks like any other client: as the user of the pass,
+// or with nil as a client without credentials. The error is nats.ErrAuthorization if the pass does
+// not hold.
 func (s *Server) Visit(p *Pass) (*nats.Conn, error) {
-	options := []nats.Option{nats.InProcessServer(s.NATS), nats.Name("console"), nats.NoReconnect(), nats.Timeout(startTimeout)}
+	options := []nats.Option{nats.InProcessServer(s.NATS), nats.Name("visitor"), nats.NoReconnect(), nats.Timeout(startTimeout)}
 	if p != nil {
 		if !p.isAdmin(s.login.admins) && p.holder(s.Users()) == nil { // the login would just close the pipe
 			return nil, nats.ErrAuthorization

@@ -44,12 +44,28 @@ type either struct {
 	err   error
 }
 
-// Secured reports whether a connection that was read from is one of Listen, and has TLS.
-func Secured(c net.Conn) (secured bool) {
+// State returns the TLS of a connection of Listen that was read from, or nil if it has none.
+func State(c net.Conn) *tls.ConnectionState {
 	if e, ok := c.(*either); ok && e.above.Load() != nil {
-		_, secured = (*e.above.Load()).(*tls.Conn)
+		if secured, ok := (*e.above.Load()).(*tls.Conn); ok {
+			return new(secured.ConnectionState())
+		}
 	}
-	return secured
+	return nil
+}
+
+// ClientNames returns the names in the certificate that a client has shown, if a trusted authority
+// has signed it: the common name, host names, mail addresses and URIs. The state may be nil.
+func ClientNames(state *tls.ConnectionState) []string {
+	if state == nil || len(state.VerifiedChains) == 0 {
+		return nil
+	}
+	cert := state.PeerCertificates[0]
+	names := append(append([]string{cert.Subject.CommonName}, cert.DNSNames...), cert.EmailAddresses...)
+	for _, u := range cert.URIs {
+		names = append(names, u.String())
+	}
+	return names
 }
 
 // refusal is the answer to a browser or a program that does not begin with TLS.

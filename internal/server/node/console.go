@@ -32,7 +32,7 @@ func (n *Node) newHTTP() *http.Server {
 	}
 	mux.Handle(console.Path, console.New(console.Config{
 		Node: visitors{n}, Name: n.cfg.Name, Prefix: n.cfg.Prefix, Hosts: n.cfg.ConsoleHosts,
-		Secured: func(r *http.Request) bool { return nodetls.Secured(r.Context().Value(connKey{}).(net.Conn)) },
+		Secured: func(r *http.Request) bool { return nodetls.State(r.Context().Value(connKey{}).(net.Conn)) != nil },
 	}))
 	return &http.Server{
 		Handler: mux, ReadHeaderTimeout: 5 * time.Second, MaxHeaderBytes: maxHeaderBytes,

@@ -1,0 +1,54 @@
+package api
+
+import (
+	"encoding/json"
+	"strings"
+	"time"
+)
+
+// Signer is a program that signs tokens (JWTs) for the HTTP API. Such a token has the rights of the
+// signer's user, narrowed to one store and one role.
+type Signer struct {
+	Issuer   string            `json:"issuer,omitempty"`   // the claim iss of its tokens
+	Audience string            `json:"audience,omitempty"` // their claim aud; default DefaultAudience
+	Keys     []json.RawMessage `json:"keys"`               // public keys, each a JWK; none: the user has no signer
+}
+
+const (
+	// DefaultAudience is the audience of a signer that names none.
+	DefaultAudience = "quorate"
+	// MaxTokenLife is how far ahead a signed token may expire.
+	MaxTokenLife = 24 * time.Hour
+
+	maxSignerName = 256
+	maxSignerKey  = 16 << 10
+)
+
+// TokenRoles are the roles that a signed token may have.
+const TokenRoles Roles = "RWCA"
+
+// Check reports the first thing that is wrong with the signer. It does not parse the keys.
+func (s *Signer) Check() *Error {
+	if len(s.Keys) == 0 {
+		if s.Issuer+s.Audience != "" {
+			return ErrBadRequest.With(`signer.keys is empty; add a public key, or send "signer":{} to remove the signer`)
+		}
+		return nil
+	}
+	if len(s.Keys) > MaxUserKeys {
+		return ErrBadRequest.With("a signer has at most %d keys", MaxUserKeys)
+	}
+	for i, key := range s.Keys {
+		if len(key) > maxSignerKey {
+			return ErrBadRequest.With("signer.keys[%d] has %d bytes; at most %d are allowed", i, len(key), maxSignerKey)
+		}
+	}
+	err := checkField("signer.issuer", s.Issuer, maxSignerName)
+	if err == nil && s.Audience != "" {
+		err = checkField("signer.audience", s.Audience, maxSignerName)
+	}
+	if err == nil && (strings.TrimSpace(s.Issuer) != s.Issuer || strings.TrimSpace(s.Audience) != s.Audience) {
+		return ErrBadName.With("the signer's issuer or audience begins or ends with a space; write them exactly as its tokens do")
+	}
+	return err
+}

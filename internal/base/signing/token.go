@@ -1,0 +1,124 @@
+package signing
+
+import (
+	"crypto"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/go-jose/go-jose/v4"
+	"github.com/go-jose/go-jose/v4/jwt"
+
+	"github.com/quorate/quorate/api"
+)
+
+const (
+	// MaxToken is the most bytes of a token.
+	MaxToken = 8 << 10
+	// leeway allows for a signer whose clock is ahead. It never makes a token last beyond its exp.
+	leeway = time.Minute
+)
+
+var algorithms = []jose.SignatureAlgorithm{jose.EdDSA, jose.ES256, jose.RS256}
+
+// Claims are what a token says.
+type Claims struct {
+	Issuer, Audience string
+	Store            string
+	Role             api.Role
+	Expires          time.Time
+}
+
+// payload is a token's JSON. It leaves out the claims that do not count, so their form does not matter.
+type payload struct {
+	Issuer    string           `json:"iss"`
+	Audience  jwt.Audience     `json:"aud"`
+	Expiry    *jwt.NumericDate `json:"exp"`
+	NotBefore *jwt.NumericDate `json:"nbf,omitempty"`
+	Store     string           `json:"store"`
+	Role      api.Role         `json:"role"`
+}
+
+// IsToken reports whether the secret has the form of a signed token.
+func IsToken(secret string) bool { return strings.Count(secret, ".") == 2 }
+
+// Check reports what no node would accept at the time.
+func (c Claims) Check(now time.Time) error {
+	switch {
+	case !now.Before(c.Expires):
+		return fmt.Errorf("it expired at %s", c.Expires.UTC().Format(time.RFC3339))
+	case c.Expires.After(now.Add(api.MaxTokenLife + leeway)):
+		return errors.New("it expires more than 24 hours from now; exp is in seconds since 1970")
+	case api.CheckStoreName(c.Store) != nil:
+		return fmt.Errorf("its store is %.80q; it must be the name of one store", c.Store)
+	case c.Role == api.ClusterAdmin || !api.TokenRoles.Has(c.Role):
+		return fmt.Errorf("its role is %.80q; it must be reader, writer, consumer or admin", c.Role)
+	}
+	return nil
+}
+
+// Sign returns a token with the claims.
+func Sign(key crypto.Signer, c Claims) (string, error) {
+	algorithm, err := algorithmOf(key.Public())
+	if err != nil {
+		return "", err
+	}
+	signer, err := jose.NewSigner(jose.SigningKey{Algorithm: algorithm, Key: key}, new(jose.SignerOptions).WithType("JWT"))
+	if err != nil {
+		return "", err
+	}
+	return jwt.Signed(signer).Claims(payload{Issuer: c.Issuer, Audience: jwt.Audience{c.Audience}, Expiry: jwt.NewNumericDate(c.Expires), Store: c.Store, Role: c.Role}).Serialize()
+}
+
+// Verify returns the claims of a token that is valid at the time. find returns the signer with the
+// issuer and audience, or nil. An error continues the sentence "the token is refused:", and quotes no
+// secret.
+func Verify(token string, now time.Time, find func(issuer, audience string) *api.Signer) (Claims, error) {
+	if len(token) > MaxToken {
+		return Claims{}, fmt.Errorf("it has more than %d bytes", MaxToken)
+	}
+	parsed, err := jwt.ParseSigned(token, algorithms)
+	if wrong, is := errors.AsType[*jose.ErrUnexpectedSignatureAlgorithm](err); is {
+		return Claims{}, fmt.Errorf("its algorithm is %.20q; sign it with EdDSA, ES256 or RS256", wrong.Got)
+	} else if err != nil {
+		return Claims{}, errors.New("it is not a signed JWT")
+	}
+	var p payload
+	if parsed.UnsafeClaimsWithoutVerification(&p) != nil {
+		return Claims{}, errors.New("its claims cannot be read; iss, aud, store and role are strings, and exp and nbf are numbers")
+	}
+	c := Claims{Issuer: p.Issuer, Store: p.Store, Role: p.Role}
+	var signer *api.Signer
+	for i := 0; i < len(p.Audience) && signer == nil; i++ {
+		c.Audience, signer = p.Audience[i], find(p.Issuer, p.Audience[i])
+	}
+	switch {
+	case signer == nil:
+		return Claims{}, fmt.Errorf("no user has a signer with the issuer %.80q and the audience %.80q; quorate auth list shows the signers", p.Issuer, strings.Join(p.Audience, ", "))
+	case !signedBy(parsed, signer):
+		return Claims{}, fmt.Errorf("no key of the issuer %q has signed it", p.Issuer)
+	case p.Expiry == nil:
+		return Claims{}, errors.New("it has no claim exp")
+	case p.NotBefore != nil && timeOf(*p.NotBefore).After(now.Add(leeway)):
+		return Claims{}, errors.New("its claim nbf lies in the future; compare the signer's clock with the node's")
+	}
+	c.Expires = timeOf(*p.Expiry)
+	if err := c.Check(now); err != nil {
+		return Claims{}, err
+	}
+	return c, nil
+}
+
+// timeOf keeps absurd dates within what package time can compare.
+func timeOf(d jwt.NumericDate) time.Time { return time.Unix(min(max(int64(d), 0), 1<<40), 0) }
+
+func signedBy(token *jwt.JSONWebToken, signer *api.Signer) bool {
+	for _, raw := range signer.Keys {
+		key, algorithm, err := parsePublic(raw)
+		if err == nil && string(algorithm) == token.Headers[0].Algorithm && token.Claims(key) == nil {
+			return true
+		}
+	}
+	return false
+}
