@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -22,6 +23,7 @@ type authCmd struct {
 	Grant   authGrantCmd   `cmd:"" help:"Give a user another role, or other stores."`
 	Remove  authRemoveCmd  `cmd:"" help:"Remove a user, and end its connections."`
 	Rotate  authRotateCmd  `cmd:"" help:"Give a user a new key beside the old one, or instead of it."`
+	Sign    authSignCmd    `cmd:"" help:"Print a signed token for the HTTP API, to try it. Asks no cluster."`
 	List    authListCmd    `cmd:"" help:"List users and what they may do."`
 	Require authRequireCmd `cmd:"" help:"Let nobody in without a user."`
 	Whoami  authWhoamiCmd  `cmd:"" help:"Say which user you are here, and what you may do."`
@@ -91,8 +93,9 @@ type authAddCmd struct {
 	Key         string `help:"The user's public key, which begins with U, if there is one already. Default: a new pair is made here." type:"name" placeholder:"KEY" xor:"proof"`
 	AccountKey  string `help:"The public key of a NATS account, which begins with A: whoever has credentials that it has signed is this user. For teams that have nsc." type:"name" placeholder:"KEY" xor:"proof"`
 	Certificate string `help:"A name in the user's TLS certificate, which nodes with --tls-client-ca know it by." type:"name" placeholder:"NAME" xor:"proof"`
-	Token       bool   `help:"Print a token instead of making a key, for clients that know user and password only." xor:"proof"`
-	Out         string `help:"File for the credentials. Default: NAME.creds." placeholder:"FILE"`
+	Token       bool   `help:"Print a token instead of making a key, for HTTP, and for clients that know user and password only." xor:"proof"`
+	signerFlags
+	Out string `help:"File for the credentials. Default: NAME.creds." placeholder:"FILE"`
 }
 
 func (c *authAddCmd) Run(e *env) error {
@@ -104,8 +107,16 @@ func (c *authAddCmd) Run(e *env) error {
 	if known != "" && c.Out != "" {
 		return usagef("--out is for a new key, and this user has something already to show who it is")
 	}
+	if err := c.signerFlags.check(c.Out); err != nil {
+		return err
+	}
 	absent := client.NoStream
 	put := api.UserPutRequest{Grants: []api.Grant{g}, ExpectedVersion: &absent}
+	if c.signs() {
+		return c.with(e, func(ctx context.Context, cl *client.Client) error {
+			return c.explainExists(c.put(ctx, e, &c.clientFlags, cl, c.Name, c.Out, nil, put))
+		})
+	}
 	made := &secret{public: known}
 	if known == "" {
 		if c.Out == "" {
@@ -125,11 +136,8 @@ func (c *authAddCmd) Run(e *env) error {
 	}
 	return c.with(e, func(ctx context.Context, cl *client.Client) error {
 		res, err := cl.PutUser(ctx, c.Name, put)
-		if errors.Is(err, api.ErrWrongVersion) {
-			err = fmt.Errorf("user %s exists; quorate auth grant gives it other roles, and quorate auth rotate another key", c.Name)
-		}
 		if err != nil {
-			return unsaved(err, made)
+			return unsaved(c.explainExists(err), made)
 		}
 		return made.unshown(c.Name, c.print(e, made.with(res), func(w *tabwriter.Writer) {
 			fmt.Fprintf(w, "user %s is %s\n", c.Name, inGrants([]api.Grant{g}))
@@ -144,6 +152,13 @@ func (c *authAddCmd) Run(e *env) error {
 			}
 		}))
 	})
+}
+
+func (c *authAddCmd) explainExists(err error) error {
+	if errors.Is(err, api.ErrWrongVersion) {
+		return fmt.Errorf("user %s exists; quorate auth grant gives it other roles, and quorate auth rotate another key", c.Name)
+	}
+	return err
 }
 
 func makeSecret(user, file string, token bool) (*secret, error) {
@@ -229,13 +244,18 @@ type authRotateCmd struct {
 	clientFlags
 	Name    string `arg:""`
 	DropOld bool   `help:"Make no new key; end all but the newest one."`
-	Token   bool   `help:"Print a new token instead of making a key. It ends the old one at once."`
-	Out     string `help:"File for the credentials. Default: NAME.creds, or the next that is free." placeholder:"FILE"`
+	Token   bool   `help:"Print a new token instead of making a key. It ends the old one at once." xor:"proof"`
+	signerFlags
+	DropSigner bool   `help:"Remove the user's signer, which ends all of its tokens." xor:"proof"`
+	Out        string `help:"File for the credentials. Default: NAME.creds, or the next that is free." placeholder:"FILE"`
 }
 
 func (c *authRotateCmd) Run(e *env) error {
-	if c.DropOld && (c.Token || c.Out != "") {
-		return usagef("--drop-old makes nothing new; leave --token and --out out")
+	if (c.DropOld || c.DropSigner) && (c.Token || c.Out != "" || c.signs()) {
+		return usagef("--drop-old and --drop-signer create nothing; leave out --token, --signer, --new-signer and --out")
+	}
+	if err := c.signerFlags.check(c.Out); err != nil {
+		return err
 	}
 	return c.with(e, func(ctx context.Context, cl *client.Client) error {
 		user, err := userNamed(ctx, cl, c.Name)
@@ -244,21 +264,16 @@ func (c *authRotateCmd) Run(e *env) error {
 		}
 		version := int64(user.Version)
 		put := api.UserPutRequest{ExpectedVersion: &version}
-		if c.DropOld {
-			if len(user.Keys) < 2 {
-				return fmt.Errorf("user %s has %s, and no old one; quorate auth rotate %[1]s makes another", c.Name, shell.Count(len(user.Keys), "key"))
-			}
-			put.Keys = user.Keys[len(user.Keys)-1:]
-			res, err := cl.PutUser(ctx, c.Name, put)
-			if err != nil {
-				return err
-			}
-			return c.print(e, res, func(w *tabwriter.Writer) {
-				fmt.Fprintf(w, "user %s has its newest key only\n", c.Name)
-			})
+		switch {
+		case c.DropOld, c.DropSigner:
+			return c.drop(ctx, e, cl, user, put)
+		case c.signs():
+			return c.put(ctx, e, &c.clientFlags, cl, c.Name, c.Out, user.Signer, put)
+		case user.Signer != nil && len(user.Keys)+user.Tokens == 0 && !c.Token && c.Out == "":
+			return usagef("user %s has only a signer; give --new-signer or --signer to change its keys, or --out FILE to create NATS credentials too", c.Name)
 		}
 		if c.Out == "" {
-			c.Out = freeName(c.Name)
+			c.Out = freeName(c.Name, "-", ".creds")
 		}
 		made, err := makeSecret(c.Name, c.Out, c.Token)
 		if err != nil {
@@ -282,6 +297,29 @@ func (c *authRotateCmd) Run(e *env) error {
 	})
 }
 
+// drop takes the user's old keys away, or its signer.
+func (c *authRotateCmd) drop(ctx context.Context, e *env, cl *client.Client, user *api.UserRecord, put api.UserPutRequest) error {
+	signer, done := cmp.Or(user.Signer, &api.Signer{}), "has its newest key only"
+	if n := len(user.Keys); c.DropOld && n > 1 {
+		put.Keys = user.Keys[n-1:]
+	}
+	switch n := len(signer.Keys); {
+	case c.DropSigner && n == 0:
+		return fmt.Errorf("user %s has no signer", c.Name)
+	case c.DropSigner:
+		put.Signer, done = &api.Signer{}, "has no signer any more, and its signed tokens have ended"
+	case n > 1:
+		put.Signer = &api.Signer{Issuer: signer.Issuer, Audience: signer.Audience, Keys: signer.Keys[n-1:]}
+	case put.Keys == nil:
+		return fmt.Errorf("user %s has %s, and no old one; quorate auth rotate %[1]s makes another", c.Name, shell.Count(len(user.Keys)+n, "key"))
+	}
+	res, err := cl.PutUser(ctx, c.Name, put)
+	if err != nil {
+		return err
+	}
+	return c.print(e, res, func(w *tabwriter.Writer) { fmt.Fprintf(w, "user %s %s\n", c.Name, done) })
+}
+
 type authListCmd struct{ clientFlags }
 
 func (c *authListCmd) Run(e *env) error {
@@ -294,6 +332,13 @@ func (c *authListCmd) Run(e *env) error {
 			fmt.Fprintln(w, "USER\tIS\tKEYS\tTOKENS\tCHANGED\tBY")
 			for _, u := range res.Users {
 				fmt.Fprintf(w, "%s\t%s\t%d\t%d\t%s\t%s\n", u.User, inGrants(u.Grants), len(u.Keys), u.Tokens, u.Updated.Format(time.DateTime), u.By)
+			}
+			gap := "\n"
+			for _, u := range res.Users {
+				if u.Signer != nil {
+					fmt.Fprintf(w, "%suser %s has a signer: tokens with %s\n", gap, u.User, inSigner(u.Signer))
+					gap = ""
+				}
 			}
 			if !res.Required {
 				fmt.Fprintln(w, "\nclients without credentials may do everything, until: quorate auth require")

@@ -128,12 +128,13 @@ func (s *secret) hint(user string) string {
 	return fmt.Sprintf("its credentials are in %s; to use them: --creds %[1]s, or NATS_CREDS=%[1]s", s.file)
 }
 
-// freeName returns a name for a file of credentials that is not there yet.
-func freeName(user string) string {
+// freeName returns a name for a user's secret file that is not there yet. The separator comes before
+// its number.
+func freeName(user, separator, ending string) string {
 	for n := 1; ; n++ {
-		file := user + ".creds"
+		file := user + ending
 		if n > 1 {
-			file = fmt.Sprintf("%s-%d.creds", user, n)
+			file = fmt.Sprint(user, separator, n, ending)
 		}
 		if _, err := os.Lstat(file); errors.Is(err, fs.ErrNotExist) {
 			return file
