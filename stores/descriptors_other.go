@@ -2,5 +2,5 @@
 
 package stores
 
-// descriptorLimit returns little: the system has no such limit to ask for.
-func descriptorLimit() uint64 { return fewDescriptors }
+// DescriptorLimit returns little: the system has no such limit to ask for.
+func DescriptorLimit() uint64 { return fewDescriptors }

@@ -11,7 +11,7 @@ func TestTheSoftLimitIsTheHardOne(t *testing.T) {
 	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &limit); err != nil {
 		t.Fatal(err)
 	}
-	if limit.Cur != limit.Max || descriptorLimit() != limit.Max {
-		t.Errorf("soft limit %d, hard limit %d, taken for %d", limit.Cur, limit.Max, descriptorLimit())
+	if limit.Cur != limit.Max || DescriptorLimit() != limit.Max {
+		t.Errorf("soft limit %d, hard limit %d, taken for %d", limit.Cur, limit.Max, DescriptorLimit())
 	}
 }

@@ -4,9 +4,9 @@ package stores
 
 import "syscall"
 
-// descriptorLimit returns how many descriptors this process may have, and fewDescriptors where the
+// DescriptorLimit returns how many descriptors this process may have, and fewDescriptors where the
 // system does not say.
-func descriptorLimit() uint64 {
+func DescriptorLimit() uint64 {
 	var limit syscall.Rlimit
 	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &limit); err != nil {
 		return fewDescriptors

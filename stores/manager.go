@@ -62,7 +62,7 @@ const (
 func NewManager(cfg Config) *Manager {
 	cfg.setDefaults()
 	ctx, cancel := context.WithCancel(context.Background())
-	files := int(min(descriptorLimit(), mostFiles))
+	files := int(min(DescriptorLimit(), mostFiles))
 	m := &Manager{
 		Heads: heads.NewTable(), table: newTable(ctx, files), cfg: cfg, host: cfg.host(), cancel: cancel,
 		folders: &folders{data: cfg.Dir, now: cfg.Now, started: cfg.Now()}, leaders: leaders{cfg.Node, cfg.Peers},

@@ -13,9 +13,10 @@ import (
 )
 
 type devCmd struct {
-	Nodes      int    `help:"How many nodes." default:"3"`
-	Data       string `help:"Directory for all nodes' data." default:"dev-data" placeholder:"DIR"`
-	PortOffset int    `help:"Added to all ports: 4222…, 6222…, 7222…, 8222… Default: 0, or the first with which all are free." placeholder:"N"`
+	Nodes      int      `help:"How many nodes." default:"3"`
+	Data       string   `help:"Directory for all nodes' data." default:"dev-data" placeholder:"DIR"`
+	PortOffset int      `help:"Added to all ports: 4222…, 5222…, 6222…, 7222…, 8222… Default: 0, or the first with which all are free." placeholder:"N"`
+	APIOrigin  []string `name:"api-origin" type:"name" help:"A web site whose pages may use the HTTP API, as http://localhost:3000; repeat for more." placeholder:"URL"`
 	diskFlags
 	sleepFlags
 	patrolFlags
@@ -26,6 +27,9 @@ type devCmd struct {
 func (c *devCmd) Run(e *env) error {
 	if c.Nodes < 1 || c.Nodes > 9 {
 		return usagef("--nodes %d: 1 to 9 are possible; 3 or 5 are usual", c.Nodes)
+	}
+	if err := checkOrigins("--api-origin", c.APIOrigin); err != nil {
+		return err
 	}
 	if err := c.choosePorts(e); err != nil {
 		return err
@@ -43,6 +47,10 @@ func (c *devCmd) Run(e *env) error {
 		cfg := node.Config{
 			Name: fmt.Sprintf("n%d", i+1), Data: filepath.Join(c.Data, fmt.Sprintf("n%d", i+1)),
 			Listen: addr(4222, i), ClusterListen: addr(6222, i), RaftListen: addr(7222, i), HTTP: addr(8222, i), Expect: c.Nodes, Revision: revision(), Logger: log, DiskReserve: c.reserve(), SleepAfter: c.sleepAfter(), VerifyEvery: c.verifyEvery(),
+		}
+		if cfg.APIListen, cfg.Origins = addr(devAPIPort, i), c.APIOrigin; isBusy(cfg.APIListen) {
+			fmt.Fprintf(e.stderr, "quorate: %s is in use, so node %s has no HTTP API; --port-offset chooses other ports\n", cfg.APIListen, cfg.Name)
+			cfg.APIListen = ""
 		}
 		for j := range nodes {
 			if j != i {
@@ -109,9 +117,21 @@ func (c *devCmd) stop(nodes []*node.Node) error {
 }
 
 func (c *devCmd) welcome(e *env, nodes []*node.Node, urls []string, file string) {
-	var pages []string
+	var pages, apis []string
 	for _, n := range nodes {
-		pages = append(pages, "http://"+n.HTTPAddr())
+		if pages = append(pages, "http://"+n.HTTPAddr()); n.APIAddr() != "" {
+			apis = append(apis, "http://"+n.APIAddr())
+		}
+	}
+	listed, curl := "", ""
+	if len(apis) > 0 {
+		listed = "\n  HTTP API   " + strings.Join(apis, "  ")
+		curl = fmt.Sprintf(`
+or curl:
+
+  curl %s/v1/orders.write.append.order-42 -d '{"events":[{"type":"OrderShipped"}]}'
+  curl -N %[1]s/v1/orders.read.all -H 'Accept: text/event-stream'
+`, apis[0])
 	}
 	if file != "" {
 		file = "\n  . " + quoted(file) + "      # the same, also when the nats CLI has a context selected"
@@ -120,7 +140,7 @@ func (c *devCmd) welcome(e *env, nodes []*node.Node, urls []string, file string)
 %s up; data is in %s, every append is fsynced on a majority.
 
   console    %s/console/
-  dashboard  %s
+  dashboard  %s%s
 
 In another terminal, have the nats CLI and quorate ask these nodes:
 
@@ -137,7 +157,7 @@ or any NATS client:
   nats req es.orders.write.append.order-42 '{"events":[{"type":"OrderPaid"}]}'
   nats req es.orders.read.stream.order-42 ''
   nats sub 'es.orders.event.>'
-
+%s
 Ctrl-C stops all nodes.
-`, shell.Are(len(nodes), "node"), c.Data, pages[0], strings.Join(pages, "  "), strings.Join(urls, ","), file)
+`, shell.Are(len(nodes), "node"), c.Data, pages[0], strings.Join(pages, "  "), listed, strings.Join(urls, ","), file, curl)
 }

@@ -13,6 +13,9 @@ import (
 // devPorts are the first node's; each other node has the next ones.
 var devPorts = []int{4222, 6222, 7222, 8222}
 
+// devAPIPort is not among them: a program that has it must not move the NATS ports that clients know.
+const devAPIPort = 5222
+
 // portStep is between the offsets that are tried: more than there are nodes.
 const portStep = 10
 
@@ -41,20 +44,25 @@ func (c *devCmd) choosePorts(e *env) error {
 func (c *devCmd) busyPort(offset int) int {
 	for _, first := range devPorts {
 		for i := range c.Nodes {
-			port := first + offset + i
-			address := fmt.Sprintf("127.0.0.1:%d", port)
-			l, err := net.Listen("tcp", address)
-			if err != nil {
-				return port
-			}
-			l.Close()
-			if nc, err := net.Dial("tcp", address); err == nil { // some systems let two listen, on this address and on all
-				nc.Close()
+			if port := first + offset + i; isBusy(fmt.Sprintf("127.0.0.1:%d", port)) {
 				return port
 			}
 		}
 	}
 	return 0
+}
+
+func isBusy(address string) bool {
+	l, err := net.Listen("tcp", address)
+	if err != nil {
+		return true
+	}
+	l.Close()
+	nc, err := net.Dial("tcp", address) // some systems let two listen, on this address and on all
+	if err == nil {
+		nc.Close()
+	}
+	return err == nil
 }
 
 const (

@@ -53,6 +53,7 @@ type serverCmd struct {
 	Admin         []string `type:"name" help:"Public key of a user who may do everything, as quorate auth init prints it; repeat for more. A cluster that is formed with one lets nobody in without a user." placeholder:"KEY" protects:""`
 	Insecure      bool     `help:"It is meant that clients beyond this machine need no user: do not warn."`
 	Pprof         bool     `help:"Serve /debug/pprof/ on --http."`
+	apiFlags
 	advertiseFlags
 	tlsFlags
 	leafFlags
@@ -60,6 +61,11 @@ type serverCmd struct {
 	sleepFlags
 	patrolFlags
 	logFlags
+}
+
+type apiFlags struct {
+	APIListen string   `name:"api-listen" help:"Where the HTTP API listens; see docs/http.md. Default: it is off." placeholder:"HOST:PORT"`
+	APIHost   []string `name:"api-host" type:"name" help:"Without users, the HTTP API answers on this machine only. Under this host name it lets all who reach it do everything. Repeat for more." placeholder:"HOST"`
 }
 
 type diskFlags struct {
@@ -113,7 +119,7 @@ type advertiseFlags struct {
 func (c *serverCmd) config(log *slog.Logger) node.Config {
 	return node.Config{
 		Revision: revision(), Name: c.Name, Data: c.Data, Listen: c.Listen, ClusterListen: c.ClusterListen, RaftListen: c.RaftListen, RaftAdvertise: c.RaftAdvertise,
-		HTTP: c.HTTP, ConsoleHosts: c.ConsoleHost, Join: c.Join, Expect: c.Expect, ClusterName: c.ClusterName, Prefix: c.Prefix, Inboxes: c.InboxPrefix, Pprof: c.Pprof, Logger: log,
+		HTTP: c.HTTP, ConsoleHosts: c.ConsoleHost, APIListen: c.APIListen, APIHosts: c.APIHost, Join: c.Join, Expect: c.Expect, ClusterName: c.ClusterName, Prefix: c.Prefix, Inboxes: c.InboxPrefix, Pprof: c.Pprof, Logger: log,
 		Admins: c.Admin, Insecure: c.Insecure, DiskReserve: c.reserve(), SleepAfter: c.sleepAfter(), VerifyEvery: c.verifyEvery(), ClientAdvertise: c.ClientAdvertise, ClusterAdvertise: c.ClusterAdvertise,
 	}
 }

@@ -23,13 +23,13 @@ type tlsFlags struct {
 	RaftTLSCert     string `name:"raft-tls-cert" help:"This node's certificate for Raft connections alone, in PEM; with --raft-tls-key and --raft-tls-ca both sides must show one." placeholder:"FILE" protects:""`
 	RaftTLSKey      string `name:"raft-tls-key" help:"The certificate's private key, in PEM." placeholder:"FILE" protects:""`
 	RaftTLSCA       string `name:"raft-tls-ca" help:"The authority that signed every node's certificate, in PEM." placeholder:"FILE" protects:""`
-	TLSCert         string `name:"tls-cert" help:"The certificate that clients see, in PEM: they then need TLS, and so does --http beyond this machine." placeholder:"FILE" protects:""`
+	TLSCert         string `name:"tls-cert" help:"The certificate that clients see, in PEM: they then need TLS, and so do --http and --api-listen beyond this machine." placeholder:"FILE" protects:""`
 	TLSKey          string `name:"tls-key" help:"The certificate's private key, in PEM." placeholder:"FILE" protects:""`
 	TLSClientCA     string `name:"tls-client-ca" help:"An authority whose certificates say who a client is, in PEM; see quorate auth add --certificate." placeholder:"FILE" protects:""`
 	TLSOptional     bool   `name:"tls-optional" help:"Clients may come without TLS, too."`
 
 	WebsocketListen string   `help:"Where clients in browsers connect, with --tls-cert over TLS. Default: there is none." placeholder:"HOST:PORT"`
-	WebsocketOrigin []string `type:"name" help:"A web site whose pages may do so, as https://shop.example; repeat for more. Default: pages that come from the same host and port." placeholder:"URL"`
+	WebsocketOrigin []string `type:"name" aliases:"api-origin" help:"A web site whose pages may use WebSockets and the HTTP API, as https://shop.example; repeat for more. Also called --api-origin. Default: pages that come from the same host and port." placeholder:"URL"`
 
 	WebsocketAdvertise string `help:"Where browsers reach --websocket-listen, if elsewhere. They are told, and go there when their node dies." placeholder:"HOST[:PORT]"`
 }
@@ -69,13 +69,11 @@ func (f *tlsFlags) apply(cfg *node.Config, log *slog.Logger) error {
 		cfg.RaftNodes = &nodetls.Link{TLS: raft}
 	}
 	cfg.Websocket, cfg.Origins, cfg.WebsocketAdvertise = f.WebsocketListen, f.WebsocketOrigin, f.WebsocketAdvertise
-	if f.WebsocketListen == "" && len(f.WebsocketOrigin) > 0 {
-		return usagef("--websocket-origin says which pages may use --websocket-listen, which is not given")
+	if f.WebsocketListen == "" && cfg.APIListen == "" && len(f.WebsocketOrigin) > 0 {
+		return usagef("--websocket-origin (--api-origin) says which pages may use --websocket-listen and --api-listen, and neither is given")
 	}
-	for _, origin := range f.WebsocketOrigin {
-		if u, err := url.Parse(origin); err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "" || strings.Trim(u.Path, "/") != "" {
-			return usagef("--websocket-origin %q is no web site; write it as the browser does, like https://shop.example", origin)
-		}
+	if err := checkOrigins("--websocket-origin (--api-origin)", f.WebsocketOrigin); err != nil {
+		return err
 	}
 	if f.TLSCert == "" && f.TLSKey == "" {
 		if f.TLSOptional || f.TLSClientCA != "" {
@@ -97,6 +95,15 @@ func (f *tlsFlags) apply(cfg *node.Config, log *slog.Logger) error {
 			return usagef("--tls-client-ca: %w", err)
 		}
 		cfg.ClientTLS.ClientAuth = tls.VerifyClientCertIfGiven // others have keys
+	}
+	return nil
+}
+
+func checkOrigins(flag string, origins []string) error {
+	for _, origin := range origins {
+		if u, err := url.Parse(origin); err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "" || strings.Trim(u.Path, "/") != "" {
+			return usagef("%s %q is no web site; write it as the browser does, like https://shop.example", flag, origin)
+		}
 	}
 	return nil
 }

@@ -3,17 +3,15 @@ package console
 import (
 	"crypto/sha256"
 	"fmt"
-	"net"
 	"net/http"
-	"net/netip"
 	"regexp"
-	"slices"
 	"strings"
 	"time"
 
 	"github.com/nats-io/nats.go"
 
 	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/internal/base/hosts"
 )
 
 const (
@@ -33,8 +31,8 @@ func (c *console) admit(next http.Handler) http.HandlerFunc {
 		switch {
 		case !c.Node.Serves():
 			v.fail(api.ErrNotReady.With("node %s is starting or stopping; try again in a moment, or use another node", c.Name))
-		case !c.Node.AuthRequired() && !c.openTo(r):
-			v.Title, v.Data = "Not from here", hostOf(r.Host)
+		case !c.Node.AuthRequired() && !c.Hosts.Admits(r):
+			v.Title, v.Data = "Not from here", hosts.Of(r.Host)
 			v.render(http.StatusForbidden, "closed")
 		case len(r.URL.RawQuery) > maxRequest || r.ParseForm() != nil:
 			v.fail(api.ErrBadRequest.With("the address or the form is damaged, or has more than %s", size(maxRequest)))
@@ -42,46 +40,6 @@ func (c *console) admit(next http.Handler) http.HandlerFunc {
 			next.ServeHTTP(w, r)
 		}
 	}
-}
-
-// proxyHeaders tell that a request has come from further away than its connection.
-var proxyHeaders = []string{"Forwarded", "Via", "X-Forwarded-For", "X-Forwarded-Host", "X-Forwarded-Proto", "X-Real-Ip"}
-
-// openTo reports whether the request may be answered without a user. The Host counts because any
-// site can point its own name at loopback. HTTP/1.0 is what a proxy speaks, and no browser.
-func (c *console) openTo(r *http.Request) bool {
-	host := hostOf(r.Host)
-	if slices.ContainsFunc(c.Hosts, func(named string) bool { return hostOf(named) == host }) {
-		return true
-	}
-	proxied := !r.ProtoAtLeast(1, 1) || slices.ContainsFunc(proxyHeaders, func(name string) bool { return r.Header[name] != nil })
-	return !proxied && isLoopback(hostOf(r.RemoteAddr)) && isLoopback(host)
-}
-
-// hostOf returns the host of an address or a URL, without the port.
-func hostOf(address string) string {
-	if _, rest, isURL := strings.Cut(address, "://"); isURL {
-		address, _, _ = strings.Cut(rest, "/")
-	}
-	if host, _, err := net.SplitHostPort(address); err == nil {
-		address = host
-	}
-	return strings.ToLower(strings.TrimSuffix(strings.Trim(address, "[]"), "."))
-}
-
-var hostName = regexp.MustCompile(`^[a-z0-9_.:-]+$`)
-
-// CheckHost refuses what cannot be one of Config.Hosts.
-func CheckHost(host string) error {
-	if !hostName.MatchString(hostOf(host)) {
-		return fmt.Errorf("%q is not one host; write it as in the browser's address, such as quorate.internal or 10.0.0.1", host)
-	}
-	return nil
-}
-
-func isLoopback(host string) bool {
-	ip, err := netip.ParseAddr(host)
-	return host == "localhost" || err == nil && ip.IsLoopback()
 }
 
 // cookieName differs between nodes on one host, since cookies know no ports.
@@ -115,7 +73,7 @@ func (v *visit) connect() (*nats.Conn, error) {
 	if login, ok := c.sessions.Get(v.secret(), v.Now); ok {
 		return login()
 	}
-	if c.Node.AuthRequired() || !c.openTo(v.r) {
+	if c.Node.AuthRequired() || !c.Hosts.Admits(v.r) {
 		return nil, nats.ErrAuthorization
 	}
 	return c.Node.Anonymous()

@@ -14,6 +14,7 @@ import (
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/client"
 	"github.com/quorate/quorate/internal/base/budget"
+	"github.com/quorate/quorate/internal/base/hosts"
 	"github.com/quorate/quorate/internal/base/secrets"
 )
 
@@ -39,7 +40,7 @@ type Node interface {
 type Config struct {
 	Node         Node
 	Name, Prefix string                   // of the node, and of subjects
-	Hosts        []string                 // under which it answers without users, beyond loopback
+	Hosts        hosts.Open               // under which it answers without users, beyond loopback
 	Secured      func(*http.Request) bool // whether a request came with TLS
 }
 

@@ -32,6 +32,8 @@ type Vitals struct {
 
 	DiskFree, DiskSize uint64 // of the disk with the data directory
 
+	APIConnections, APIStreams int // of the HTTP API
+
 	// See Traffic in natsbus/server.
 	Clients, Routes, WaitingRequests int
 	Users                            map[string]int // connections of clients, by user
@@ -70,13 +72,15 @@ var (
 	descDiskFree = describe("disk_free_bytes", "Room on the disk with the data directory.")
 	descDiskSize = describe("disk_size_bytes", "Size of the disk with the data directory.")
 
-	descClients       = describe("client_connections", "Connections of clients to this node.")
-	descUsers         = describe("clients", "Connections of clients to this node, by user; those without one are anonymous.", "user")
-	descClientBytes   = describe("client_pending_bytes", "Bytes that wait in this node's NATS server for clients to take them.")
-	descSlowConsumers = describe("slow_consumers_total", "Connections that this node's NATS server has cut since start because the client did not take what waited for it.")
-	descRoutes        = describe("node_connections", "NATS connections of this node to other nodes.")
-	descWaiting       = describe("waiting_requests", "Requests of clients that have reached this node and that it has not begun to handle.")
-	descWaitingBytes  = describe("waiting_request_bytes", "Bytes of what waits for this node to handle it.")
+	descClients        = describe("client_connections", "Connections of clients to this node.")
+	descUsers          = describe("clients", "Connections of clients to this node, by user; those without one are anonymous.", "user")
+	descClientBytes    = describe("client_pending_bytes", "Bytes that wait in this node's NATS server for clients to take them.")
+	descAPIConnections = describe("api_connections", "Open connections of the HTTP API, without its streams.")
+	descAPIStreams     = describe("api_streams", "Clients that follow a store through the HTTP API.")
+	descSlowConsumers  = describe("slow_consumers_total", "Connections that this node's NATS server has cut since start because the client did not take what waited for it.")
+	descRoutes         = describe("node_connections", "NATS connections of this node to other nodes.")
+	descWaiting        = describe("waiting_requests", "Requests of clients that have reached this node and that it has not begun to handle.")
+	descWaitingBytes   = describe("waiting_request_bytes", "Bytes of what waits for this node to handle it.")
 )
 
 func (v *Vitals) collect(out sink) {
@@ -117,6 +121,8 @@ func (v *Vitals) collect(out sink) {
 		out.gauge(descUsers, float64(n), user)
 	}
 	out.gauge(descClientBytes, float64(v.ClientBytes))
+	out.gauge(descAPIConnections, float64(v.APIConnections))
+	out.gauge(descAPIStreams, float64(v.APIStreams))
 	out.counter(descSlowConsumers, float64(v.SlowConsumers))
 	out.gauge(descRoutes, float64(v.Routes))
 	out.gauge(descWaiting, float64(v.WaitingRequests))

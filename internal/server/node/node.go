@@ -2,16 +2,12 @@ package node
 
 import (
 	"context"
-	"crypto/tls"
 	"errors"
 	"fmt"
-	"log/slog"
 	"net"
 	"net/http"
-	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -20,8 +16,8 @@ import (
 	"github.com/quorate/quorate/configsvc"
 	"github.com/quorate/quorate/internal/base/nodetls"
 	"github.com/quorate/quorate/internal/server/cluster"
-	"github.com/quorate/quorate/internal/server/console"
 	"github.com/quorate/quorate/internal/server/dashboard"
+	"github.com/quorate/quorate/internal/server/httpapi"
 	"github.com/quorate/quorate/internal/server/overview"
 	"github.com/quorate/quorate/natsbus"
 	"github.com/quorate/quorate/natsbus/server"
@@ -29,144 +25,6 @@ import (
 	"github.com/quorate/quorate/stores"
 	"github.com/quorate/quorate/stores/replica"
 )
-
-// Config is everything a node can be told. The zero value of a field is its default.
-type Config struct {
-	Name          string // unique in the cluster; default: n1
-	Data          string // directory; default: data
-	Listen        string // NATS clients; default: 127.0.0.1:4222
-	ClusterListen string // NATS routes; default: 127.0.0.1:6222
-	RaftListen    string // Raft; default: 127.0.0.1:7222
-	// Where others reach the listeners, if elsewhere: a host, with another port where it is
-	// another.
-	ClientAdvertise  string // default: Listen, with all of the machine's addresses for 0.0.0.0
-	ClusterAdvertise string
-	RaftAdvertise    string // default: RaftListen, with the host's name for 0.0.0.0
-
-	WebsocketAdvertise, LeafAdvertise string // as ClientAdvertise, of the two listeners for browsers and leaf nodes
-
-	Nodes        *nodetls.Link // routes between nodes; nil: plain TCP
-	RaftNodes    *nodetls.Link // the same of the Raft listeners
-	ClientTLS    *tls.Config   // the certificate that clients see; nil: plain TCP
-	PlainClients bool          // clients may come without TLS, too
-	Websocket    string        // clients in browsers; default: none
-	Origins      []string      // of web pages that may use it; default: those of its own host and port
-	LeafListen   string        // leaf nodes of users; default: none
-
-	HTTP        string           // dashboard, health, metrics; default: none
-	Join        []string         // route addresses of other nodes
-	Expect      int              // how many nodes form the cluster; default: 1, and where Join names others none: the node waits to be let in
-	ClusterName string           // nodes of another name are refused; default: quorate
-	Prefix      string           // of all subjects; default: es
-	Inboxes     []string         // prefixes that replies may go to, beyond _INBOX; with or without a dot at the end
-	Admins      []string         // public keys of NATS users who may do everything; a cluster that is formed with one requires users
-	Insecure    bool             // it is meant that clients beyond this machine need no user: nothing is said about it
-	DiskReserve int64            // bytes of the data disk that are to stay free; default: by its size; -1: none
-	SleepAfter  time.Duration    // a store that is unused for so long sleeps; default: by their number; below 0: none does
-	VerifyEvery time.Duration    // how often each replica is verified; default: 30 days; below 0: never
-	Now         func() time.Time // this machine's clock; default: time.Now
-	Timing      raftnode.Timing
-	Pprof       bool
-	Embedded    bool        // the process is another program's, whose garbage collector is left alone
-	Revision    string      // of the source that the program was built from, for metrics
-	OnFatal     func(error) // the node must end, as when a disk failed; default: log and exit
-	Logger      *slog.Logger
-
-	Space func() (free, total uint64) // measures the data disk; default: the one under Data
-
-	ConsoleHosts []string // under which the console answers without users; default: loopback only
-
-	Leaf server.LeafConfig // another NATS system, whose clients the node serves; default: none
-
-	Certificates *nodetls.Files // those of all its connections that end one day; nil: none
-}
-
-// ConfigError is a mistake in a Config.
-type ConfigError struct{ error }
-
-func (c *Config) validate() error {
-	def := func(s *string, v string) {
-		if *s == "" {
-			*s = v
-		}
-	}
-	def(&c.Name, "n1")
-	def(&c.Data, "data")
-	def(&c.Listen, "127.0.0.1:4222")
-	def(&c.ClusterListen, "127.0.0.1:6222")
-	def(&c.RaftListen, "127.0.0.1:7222")
-	def(&c.ClusterName, "quorate")
-	def(&c.Prefix, api.DefaultPrefix)
-	if c.Expect == 0 && len(c.Join) == 0 {
-		c.Expect = 1
-	}
-	if c.Now == nil {
-		c.Now = time.Now
-	}
-	if c.Logger == nil {
-		c.Logger = slog.New(slog.DiscardHandler)
-	}
-	c.Logger = fold(c.Logger)
-	if c.OnFatal == nil {
-		c.OnFatal = func(err error) {
-			c.Logger.Error("the node ends: it cannot keep what it promises", "error", err)
-			if errors.Is(err, server.ErrOldPeer) {
-				os.Exit(1) // systemd restarts the node, which succeeds once the peer is stopped or upgraded
-			}
-			os.Exit(3)
-		}
-	}
-	if err := api.CheckNodeName(c.Name); err != nil {
-		return fmt.Errorf("--name: %s", err.Description)
-	}
-	if err := api.CheckPrefix(c.Prefix); err != nil {
-		return fmt.Errorf("--prefix: %s", err.Description)
-	}
-	if c.DiskReserve < -1 {
-		return fmt.Errorf("--disk-reserve %d: write how much is to stay free, such as 1GiB, or 0 for nothing", c.DiskReserve)
-	}
-	if c.Expect < 0 || c.Expect > api.MaxNodes {
-		return fmt.Errorf("--expect %d: a cluster has 1 to %d nodes; 3 or 5 are usual", c.Expect, api.MaxNodes)
-	}
-	if err := c.Leaf.Check(); err != nil {
-		return err
-	}
-	return c.validateAddresses()
-}
-
-func (c *Config) validateAddresses() error {
-	for _, host := range c.ConsoleHosts {
-		if err := console.CheckHost(host); err != nil {
-			return fmt.Errorf("--console-host: %w", err)
-		}
-	}
-	for flag, addr := range map[string]*string{"--client-advertise": &c.ClientAdvertise, "--cluster-advertise": &c.ClusterAdvertise, "--raft-advertise": &c.RaftAdvertise, "--websocket-advertise": &c.WebsocketAdvertise, "--leaf-advertise": &c.LeafAdvertise} {
-		var err error
-		if *addr, err = advertisedAs(*addr); err == nil && flag != "--raft-advertise" { // which may be of nodes on one machine
-			err = checkReachable(*addr)
-		}
-		if err != nil {
-			return fmt.Errorf("%s: %w", flag, err)
-		}
-	}
-	for flag, addr := range map[string]string{"--listen": c.Listen, "--cluster-listen": c.ClusterListen, "--raft-listen": c.RaftListen, "--http": c.HTTP, "--websocket-listen": c.Websocket, "--leaf-listen": c.LeafListen} {
-		if addr == "" { // there is no such listener; the others have a default
-			continue
-		}
-		if _, _, err := server.SplitAddr(addr); err != nil {
-			return fmt.Errorf("%s: %w", flag, err)
-		}
-	}
-	for _, addr := range c.Join {
-		if _, rest, isURL := strings.Cut(addr, "://"); isURL {
-			addr = rest[strings.LastIndex(rest, "@")+1:]
-		}
-		if _, _, err := server.SplitAddr(addr); err != nil {
-			return fmt.Errorf("--join: %w", err)
-		}
-	}
-	return nil
-}
 
 // Node is a running node.
 type Node struct {
@@ -181,6 +39,7 @@ type Node struct {
 	http      *http.Server
 	dashboard *dashboard.Dashboard
 	httpAddr  string
+	api       *httpapi.Server                // nil: there is none
 	opening   atomic.Pointer[stores.Manager] // stores, for those who ask before the node serves
 	apart     atomic.Bool                    // its stores are open, and it may not serve yet
 	serving   atomic.Bool
@@ -316,6 +175,9 @@ func (n *Node) listen() (err error) {
 	if err := n.answer(overview.AskHoldings); err != nil { // at once: silence means an earlier release
 		return err
 	}
+	if err := n.serveAPI(); err != nil { // first: the dashboard shows its figures
+		return err
+	}
 	if err := n.serveHTTP(); err != nil {
 		return err
 	}
@@ -413,6 +275,9 @@ func (n *Node) OpenStores() []*stores.Store {
 // time is left for the other steps when no member can take over.
 const handOverTime = 6 * time.Second
 
+// apiTime is how long Stop waits for the requests of the HTTP API, also for those that are still arriving.
+const apiTime = 12 * time.Second
+
 // standBy is how long the replicas stay open after leaderships were handed over. A follower that has
 // missed an entry when they moved gets it a second later. Until then the new leader needs this node for
 // a majority.
@@ -422,6 +287,9 @@ const standBy = 1500 * time.Millisecond
 // When ctx is done it stops waiting for others.
 func (n *Node) Stop(ctx context.Context) error {
 	n.stopping.Store(true)
+	if n.api != nil {
+		n.api.Drain()
+	}
 	if n.raft != nil {
 		n.raft.Retire()
 	}
@@ -437,6 +305,11 @@ func (n *Node) Stop(ctx context.Context) error {
 	serving, served := context.WithCancel(ctx)
 	var wg sync.WaitGroup
 	wg.Go(func() { n.stores.LeadNothing(serving) }) // ends with serving
+	if n.api != nil {                               // its clients cannot be sent to another node with a request under way
+		answering, cancel := context.WithTimeout(ctx, apiTime)
+		n.api.Shutdown(answering)
+		cancel()
+	}
 	err := n.bus.StopServing(ctx)
 	if handedOver > 0 {
 		select {
@@ -463,6 +336,9 @@ func (n *Node) close() error {
 	}
 	if n.forget != nil {
 		n.forget()
+	}
+	if n.api != nil {
+		n.api.Close()
 	}
 	var errs []error
 	n.overview.Close()

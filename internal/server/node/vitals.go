@@ -26,6 +26,9 @@ func (n *Node) Vitals() dashboard.Vitals {
 	v.Fetches, v.AppendStages = times.Fetches.Snapshot(), times.Stages()
 	v.Asleep, v.Wakes, v.Sleeps, v.WakeTimes = sleep.Asleep, sleep.Wakes, sleep.Sleeps, sleep.WakeTimes.Snapshot()
 	v.Replicas = replicaStates(m)
+	if n.api != nil {
+		v.APIConnections, v.APIStreams = n.api.Open()
+	}
 	if n.serving.Load() {
 		t := n.bus.Traffic()
 		v.Clients, v.Users, v.Routes, v.WaitingRequests = t.Clients, t.Users, t.Routes, t.Requests

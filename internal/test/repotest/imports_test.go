@@ -24,6 +24,9 @@ var arrows = map[string]struct {
 	"api":                       {nil, "clients in any program import it; it pulls in nothing"},
 	"internal/base/activity":    {[]string{"api", "internal/base/timing"}, "counts; is told the time, and knows no node"},
 	"internal/base/budget":      {[]string{"api"}, "counts bytes and slots; every package of the server may import it"},
+	"internal/base/signing":     {[]string{"api"}, "signs and verifies tokens; knows no user"},
+	"internal/base/hosts":       {nil, "judges an HTTP request by its addresses"},
+	"internal/server/httpapi":   {[]string{"api", "configsvc", "natsbus/form", "natsbus/server", "internal/base/hosts", "internal/base/nodetls", "internal/base/signing"}, "a client with its caller's rights; configsvc for the type of users"},
 	"internal/base/secrets":     {nil, "a table in memory"},
 	"internal/base/boltfile":    {nil, "what both users of bbolt need of it"},
 	"internal/base/disk":        {nil, "files that a crash leaves whole; every package of the server may import it"},
@@ -46,7 +49,7 @@ var arrows = map[string]struct {
 	"configsvc":                 {[]string{"stores", "stores/heads", "stores/replica", "api", "raftnode"}, "a client of an ordinary store; raftnode for server ids and roles"},
 	"internal/server/cluster":   {[]string{"configsvc", "raftnode", "api"}, "reaches peers through interfaces that natsbus provides"},
 	"internal/server/overview":  {[]string{"api"}, "learns of stores, nodes and leaderships through functions"},
-	"natsbus":                   {[]string{"natsbus/server", "natsbus/peer", "natsbus/route", "natsbus/form", "natsbus/hub", "natsbus/farewell", "stores", "stores/delivery", "stores/heads", "stores/usage", "stores/replica", "configsvc", "internal/server/cluster", "internal/server/overview", "api", "raftnode", "internal/base/timing", "internal/base/activity", "internal/base/secrets"}, "joins its parts, of which none refers back; raftnode for the type of a leadership"},
+	"natsbus":                   {[]string{"internal/base/signing", "natsbus/server", "natsbus/peer", "natsbus/route", "natsbus/form", "natsbus/hub", "natsbus/farewell", "stores", "stores/delivery", "stores/heads", "stores/usage", "stores/replica", "configsvc", "internal/server/cluster", "internal/server/overview", "api", "raftnode", "internal/base/timing", "internal/base/activity", "internal/base/secrets"}, "joins its parts, of which none refers back; raftnode for the type of a leadership"},
 	"natsbus/server":            {[]string{"api", "configsvc", "internal/base/nodetls"}, "knows no store; configsvc for the type of users"},
 	"natsbus/peer":              {[]string{"natsbus/server"}, "carries questions, and knows none"},
 	"natsbus/form":              {[]string{"api", "stores/replica", "internal/base/timing"}, "decodes and encodes; sends nothing"},
@@ -54,11 +57,11 @@ var arrows = map[string]struct {
 	"natsbus/hub":               {[]string{"natsbus/server", "natsbus/form", "api", "configsvc"}, "asks the cluster as any user does"},
 	"natsbus/farewell":          {[]string{"natsbus/server", "natsbus/form", "api"}, "knows connections, and writes by an interface"},
 	"internal/server/site":      {nil, "the header and the look of all pages; knows no cluster"},
-	"internal/server/console":   {[]string{"api", "client", "internal/base/secrets", "internal/server/site"}, "a client with its visitor's rights, so it cannot show more than these allow"},
+	"internal/server/console":   {[]string{"api", "client", "internal/base/hosts", "internal/base/secrets", "internal/server/site"}, "a client with its visitor's rights, so it cannot show more than these allow"},
 	"internal/server/dashboard": {[]string{"internal/server/cluster", "internal/server/overview", "stores", "stores/delivery", "stores/replica", "api", "raftnode", "internal/base/timing", "internal/server/console", "internal/server/site"}, "reads; console for links to its actions; raftnode for the type of a leadership only"},
-	"internal/server/node":      {[]string{"api", "internal/server/cluster", "configsvc", "internal/server/console", "internal/server/dashboard", "internal/base/nodetls", "internal/base/timing", "natsbus", "natsbus/server", "internal/server/overview", "raftnode", "stores", "stores/delivery", "stores/replica"}, "the start order: it alone knows all parts"},
+	"internal/server/node":      {[]string{"api", "internal/base/hosts", "internal/server/httpapi", "internal/server/cluster", "configsvc", "internal/server/console", "internal/server/dashboard", "internal/base/nodetls", "internal/base/timing", "natsbus", "natsbus/server", "internal/server/overview", "raftnode", "stores", "stores/delivery", "stores/replica"}, "the start order: it alone knows all parts"},
 	"internal/server/recovery":  {[]string{"api", "internal/server/cluster", "configsvc", "raftnode", "raftnode/wal", "stores"}, "reads and writes a stopped node's disk; nothing that runs knows it"},
-	"cmd/quorate":               {[]string{"cmd/quorate/internal/feed", "cmd/quorate/internal/erasure", "cmd/quorate/internal/shell", "cmd/quorate/internal/eventline", "cmd/quorate/internal/backups", "cmd/quorate/internal/rewind", "cmd/quorate/internal/sqlview", "cmd/quorate/internal/worker", "api", "client", "internal/server/console", "internal/server/node", "internal/base/nodetls", "internal/server/recovery"}, "a node, or a client of one; and the disk of a stopped one"},
+	"cmd/quorate":               {[]string{"cmd/quorate/internal/feed", "cmd/quorate/internal/erasure", "cmd/quorate/internal/shell", "cmd/quorate/internal/eventline", "cmd/quorate/internal/backups", "cmd/quorate/internal/rewind", "cmd/quorate/internal/sqlview", "cmd/quorate/internal/worker", "api", "client", "internal/server/console", "internal/server/node", "internal/base/nodetls", "internal/base/signing", "internal/server/recovery"}, "a node, or a client of one; and the disk of a stopped one"},
 	"internal/test/testcluster": {[]string{"api", "client", "internal/test/sim", "internal/test/testports"}, "tests clusters from outside"},
 	"internal/test/sim":         {nil, "processes and a network in memory; knows no node"},
 	"internal/test/sim/gotest":  {nil, "runs go test with the overlay that internal/test/sim needs"},
@@ -84,7 +87,7 @@ var arrows = map[string]struct {
 
 // outside says where a library may be imported.
 var outside = map[string][]string{
-	"github.com/nats-io/nats.go":          {"natsbus", "natsbus/server", "natsbus/peer", "natsbus/route", "natsbus/form", "natsbus/hub", "natsbus/farewell", "client", "internal/server/console", "internal/server/node", "quoratetest", "cmd/quorate", "cmd/quorate/internal/feed", "internal/test/testcluster"},
+	"github.com/nats-io/nats.go":          {"natsbus", "natsbus/server", "natsbus/peer", "natsbus/route", "natsbus/form", "natsbus/hub", "natsbus/farewell", "client", "internal/server/console", "internal/server/httpapi", "internal/server/node", "quoratetest", "cmd/quorate", "cmd/quorate/internal/feed", "internal/test/testcluster"},
 	"github.com/nats-io/nats-server/v2":   {"natsbus/server", "natsbus/hub", "natsbus/farewell"},
 	"go.etcd.io/bbolt":                    {"stores/fsm", "stores/fsm/runs", "raftnode/wal", "internal/base/boltfile"},
 	"github.com/hashicorp/raft":           {"raftnode", "raftnode/wal", "raftnode/transport", "stores/fsm"},
@@ -93,6 +96,9 @@ var outside = map[string][]string{
 	"github.com/alecthomas/kong":          {"cmd/quorate"},
 	"github.com/nats-io/nkeys":            {"cmd/quorate", "natsbus", "natsbus/server", "quoratetest"},
 	"github.com/nats-io/jwt/v2":           {"cmd/quorate", "natsbus/server"},
+	"github.com/go-jose/go-jose/v4":       {"internal/base/signing"},
+	"github.com/golang-jwt/jwt/v5":        nil, // tests only
+	"github.com/getkin/kin-openapi":       nil, // tests only
 	"github.com/cloudevents/sdk-go":       nil, // tests only
 }
 

@@ -1,0 +1,115 @@
+package httpapi
+
+import (
+	"net"
+	"net/http"
+	"strings"
+	"time"
+
+	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/configsvc"
+	"github.com/quorate/quorate/internal/base/hosts"
+	"github.com/quorate/quorate/internal/base/nodetls"
+	"github.com/quorate/quorate/internal/base/signing"
+)
+
+// caller is who has sent a request.
+type caller struct {
+	user  *configsvc.User // nil: a client without credentials
+	token *signing.Claims // of a signed token; nil: the caller has all of the user's rights
+}
+
+func (c caller) name() string {
+	if c.user == nil {
+		return ""
+	}
+	return c.user.Name
+}
+
+// share names the caller's part of the server's budgets. Each tenant of a signer has its own.
+func (c caller) share() string {
+	if c.token == nil {
+		return c.name()
+	}
+	return c.name() + " " + c.token.Store
+}
+
+// authorize refuses what a signed token does not allow. The node that gets the request checks the
+// user's roles.
+func (c caller) authorize(s api.Subject) *api.Error {
+	if c.token == nil {
+		return nil
+	}
+	if verb, _ := api.FindVerb(s); s.Store != c.token.Store || !verb.Roles.Has(c.token.Role) {
+		return api.ErrForbidden.With("the token is for a %s of store %s, who may not ask %s.%s.%s", c.token.Role, c.token.Store, s.Store, s.Class, s.Verb)
+	}
+	return nil
+}
+
+// identify returns who has sent the request. inURL is the token among its parameters, if any.
+func (s *Server) identify(r *http.Request, users *configsvc.Users, inURL string) (caller, *api.Error) {
+	name, secret, err := credentials(r, inURL)
+	if err != nil {
+		return caller{}, err
+	}
+	if secret != "" {
+		return withToken(users, name, secret, inURL != "")
+	}
+	if u := users.WithCertificate(nodetls.ClientNames(nodetls.State(r.Context().Value(connKey{}).(net.Conn)))); u != nil {
+		return caller{user: u}, nil
+	}
+	if users.Required || s.cfg.Node.AuthRequired() {
+		return caller{}, api.ErrUnauthorized.With("this cluster requires a user; send the header Authorization: Bearer TOKEN. An admin creates one with quorate auth add NAME --token")
+	}
+	if !s.cfg.Hosts.Admits(r) {
+		return caller{}, api.ErrForbidden.With("without a user, the API answers only on this machine and not through a proxy; send a user's token, or start the node with --api-host %.200s to let everybody in", hosts.Of(r.Host))
+	}
+	return caller{}, nil
+}
+
+// credentials returns the request's token, and the user's name if it has one.
+func credentials(r *http.Request, inURL string) (name, secret string, _ *api.Error) {
+	header := r.Header["Authorization"]
+	switch {
+	case len(header) == 0 && inURL != "" && r.Method != http.MethodGet:
+		return "", "", api.ErrBadRequest.With("%s is for GET; send the header Authorization: Bearer TOKEN", tokenParameter)
+	case len(header) == 0:
+		return "", inURL, nil
+	case len(header) > 1 || inURL != "":
+		return "", "", api.ErrBadRequest.With("the request has several tokens; send one")
+	}
+	if scheme, rest, _ := strings.Cut(header[0], " "); strings.EqualFold(scheme, "Bearer") {
+		secret = strings.Trim(rest, " \t\"'\ufeff")
+	} else if name, secret, _ = r.BasicAuth(); secret == "" {
+		name, secret = "", name // curl -u TOKEN:
+	}
+	if secret == "" {
+		return "", "", api.ErrUnauthorized.With("the header Authorization has no token; write Bearer TOKEN")
+	}
+	return name, secret, nil
+}
+
+func withToken(users *configsvc.Users, name, secret string, inURL bool) (caller, *api.Error) {
+	if !inURL {
+		if u := users.WithToken(name, secret); u != nil {
+			return caller{user: u}, nil
+		}
+	}
+	switch {
+	case signing.IsToken(secret):
+	case inURL: // URLs end up in logs
+		return caller{}, api.ErrUnauthorized.With("%s takes only a signed token, which expires; send a user's token in the header Authorization", tokenParameter)
+	default:
+		return caller{}, api.ErrUnauthorized.With("no user has this token")
+	}
+	claims, err := signing.Verify(secret, time.Now(), func(issuer, audience string) *api.Signer {
+		if u := users.WithSigner(issuer, audience); u != nil {
+			return u.Signer
+		}
+		return nil
+	})
+	if err != nil {
+		return caller{}, api.ErrUnauthorized.With("the token is refused: %v", err)
+	}
+	return caller{users.WithSigner(claims.Issuer, claims.Audience), &claims}, nil
+}

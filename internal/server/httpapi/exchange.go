@@ -1,0 +1,176 @@
+package httpapi
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"time"
+
+	"github.com/nats-io/nats.go"
+
+	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/internal/base/budget"
+	"github.com/quorate/quorate/natsbus/server"
+)
+
+const (
+	// answerTime is a little longer than a node takes to refuse a request. It runs out when the leader
+	// has died with the request.
+	answerTime = 11 * time.Second
+	// largeReply is the size from which a reply with events counts against the budget.
+	largeReply = 32 << 10
+
+	verbFetch = "subscription.fetch"
+)
+
+// exchange is one HTTP request on its way through NATS. It may outlive its handler, as a stream.
+type exchange struct {
+	server  *Server
+	subject string
+	asked   api.Subject // the same, parsed
+	header  nats.Header
+	caller  caller
+
+	// What it holds until end.
+	nc                  *nats.Conn
+	release             func()
+	body, reply, stream holding
+}
+
+// holding is what an exchange has of one budget.
+type holding struct {
+	of    *budget.Shares
+	share string
+	n     int
+}
+
+func (h *holding) grow(of *budget.Shares, share string, n int) bool {
+	_, ok := of.Acquire(share, n)
+	if ok {
+		*h = holding{of, share, h.n + n}
+	}
+	return ok
+}
+
+func (h *holding) free() {
+	if h.n > 0 {
+		h.of.Release(h.share, h.n)
+		h.n = 0
+	}
+}
+
+func (x *exchange) end() {
+	x.body.free()
+	x.reply.free()
+	x.stream.free()
+	x.disconnect()
+}
+
+func (x *exchange) disconnect() {
+	if x.release != nil {
+		x.release()
+		x.nc, x.release = nil, nil
+	}
+}
+
+// connect identifies the caller, and finds its NATS connection. A later change of the user closes
+// that connection. One that came in between has not, so the caller is then identified again.
+func (x *exchange) connect(r *http.Request, inURL string) (refused *api.Error) {
+	s := x.server
+	for users := s.cfg.Node.Users(); users != nil; {
+		if x.caller, refused = s.identify(r, users, inURL); refused != nil {
+			return refused
+		}
+		var err error
+		x.nc, x.release, err = s.links.get(x.caller.name())
+		if users = s.cfg.Node.Users(); users != nil && users.Named(x.caller.name()) == x.caller.user {
+			if err != nil {
+				break
+			}
+			return nil
+		}
+		x.disconnect()
+	}
+	return api.ErrNotReady.With("node %s is starting or stopping, or does not know yet who may use the cluster; nothing was written; retry shortly, or use another node", s.cfg.Name)
+}
+
+var errExpired = api.ErrUnauthorized.With("the token has expired; continue with a new one")
+
+// whileValid returns a context for waiting. It ends, with the error to report as its cause, when the
+// server stops or the caller's token expires.
+func (x *exchange) whileValid(ctx context.Context) (context.Context, context.CancelFunc) {
+	s, expire := x.server, func() {}
+	if x.caller.token != nil {
+		ctx, expire = context.WithDeadlineCause(ctx, x.caller.token.Expires, errExpired)
+	}
+	ctx, cancel := context.WithCancelCause(ctx)
+	stop := context.AfterFunc(s.serving, func() {
+		cancel(api.ErrShuttingDown.With("node %s is stopping; nothing was written; use another node", s.cfg.Name))
+	})
+	return ctx, func() { stop(); cancel(nil); expire() }
+}
+
+// ask sends the request once, and returns the node's reply, which may be a refusal.
+func (x *exchange) ask(ctx context.Context, payload []byte, waitMS int) (*nats.Msg, *api.Error) {
+	x.reply.free()
+	if waitMS > 0 {
+		var done func()
+		ctx, done = x.whileValid(ctx)
+		defer done()
+	}
+	ctx, cancel := context.WithTimeout(ctx, answerTime+time.Duration(waitMS)*time.Millisecond)
+	defer cancel()
+	m := &nats.Msg{Subject: x.subject, Header: x.header, Data: payload}
+	if x.caller.token != nil {
+		if m.Header == nil {
+			m.Header = nats.Header{}
+		}
+		m.Header.Set(server.HeaderRole, string(x.caller.token.Role))
+	}
+	reply, err := x.send(ctx, m)
+	if err != nil {
+		return nil, x.unanswered(ctx, err)
+	}
+	if n := len(reply.Data); n >= largeReply && x.changesNothing() && !x.reply.grow(x.server.replies, x.caller.share(), n) {
+		return nil, api.ErrOverloaded.With("node %s has too many replies that HTTP clients have not received yet; send fewer requests at once, and retry", x.server.cfg.Name)
+	}
+	return reply, nil
+}
+
+// send gives a fetch an inbox of its own, so that the leader notices when the client has gone.
+func (x *exchange) send(ctx context.Context, m *nats.Msg) (*nats.Msg, error) {
+	if x.asked.Verb != verbFetch {
+		return x.nc.RequestMsgWithContext(ctx, m)
+	}
+	m.Reply = x.nc.NewInbox()
+	inbox, err := x.nc.SubscribeSync(m.Reply)
+	if err != nil {
+		return nil, err
+	}
+	defer inbox.Unsubscribe()
+	if err := x.nc.PublishMsg(m); err != nil {
+		return nil, err
+	}
+	return inbox.NextMsgWithContext(ctx)
+}
+
+// changesNothing reports whether the reply may be lost without harm. Fetched events come again.
+func (x *exchange) changesNothing() bool {
+	return x.asked.Class == api.ClassRead || x.asked.Verb == verbFetch
+}
+
+// unanswered says what is known of a request that got no reply.
+func (x *exchange) unanswered(ctx context.Context, err error) *api.Error {
+	if ended, is := errors.AsType[*api.Error](context.Cause(ctx)); is {
+		return ended
+	}
+	switch {
+	case errors.Is(err, nats.ErrNoResponders):
+		return api.ErrNotReady.With("no node takes this request at the moment; nothing was written; retry shortly")
+	case !x.changesNothing():
+		return api.ErrOutcomeUnknown.With("no answer came, so the write may or may not take effect; repeat an append with the same event ids to find out")
+	case ctx.Err() == nil:
+		return api.ErrNotReady.With("the request was interrupted, since the user has changed or node %s is stopping; retry", x.server.cfg.Name)
+	}
+	return api.ErrTimeout.With("no answer came in time; retry")
+}

@@ -1,0 +1,108 @@
+package httpapi
+
+import (
+	"encoding/json"
+	"iter"
+	"maps"
+	"net/url"
+	"reflect"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+	"unicode/utf8"
+
+	"github.com/quorate/quorate/api"
+)
+
+// The parameters that are no fields of a request.
+const (
+	tokenParameter  = "access_token"  // RFC 6750, 2.3
+	resumeParameter = "last_event_id" // for a new EventSource, which cannot set the header
+)
+
+// field is a field of a message's JSON.
+type field struct {
+	name     string
+	of       reflect.Type // without pointers
+	optional bool         // a reply may leave it out
+}
+
+// fieldsOf yields the fields of a struct, with those of the structs that it embeds.
+func fieldsOf(t reflect.Type) iter.Seq[field] {
+	return func(yield func(field) bool) {
+		for _, f := range reflect.VisibleFields(t) {
+			name, options, _ := strings.Cut(f.Tag.Get("json"), ",")
+			of := f.Type
+			if of.Kind() == reflect.Pointer {
+				of = of.Elem()
+			}
+			if name != "" && name != "-" && !yield(field{name, of, options != ""}) {
+				return
+			}
+		}
+	}
+}
+
+// payloadOf returns the JSON object that a URL's parameters stand for. A parameter that the request
+// does not have is passed on, so that the node refuses it as it does over NATS.
+func payloadOf(request reflect.Type, parameters url.Values) ([]byte, *api.Error) {
+	fields := slices.Collect(fieldsOf(request))
+	object := make(map[string]json.RawMessage, len(parameters))
+	for _, name := range slices.Sorted(maps.Keys(parameters)) {
+		values, of := parameters[name], reflect.Type(nil)
+		if i := slices.IndexFunc(fields, func(f field) bool { return strings.EqualFold(f.name, name) }); i >= 0 { // as the node does
+			of = fields[i].of
+		}
+		switch {
+		case slices.ContainsFunc(values, func(v string) bool { return !utf8.ValidString(v) }):
+			return nil, api.ErrBadRequest.With("parameter %.80q is not UTF-8", name)
+		case of == nil && name == "token":
+			return nil, api.ErrBadRequest.With("a signed token goes into the parameter %s", tokenParameter)
+		case of == nil:
+			object[name] = []byte("null")
+		case of == reflect.TypeFor[[]string]():
+			object[name], _ = json.Marshal(values)
+		case len(values) > 1:
+			return nil, api.ErrBadRequest.With("parameter %s is given %d times; send it once", name, len(values))
+		case values[0] == "" && of.Kind() != reflect.Bool: // as if it were left out
+		default:
+			value, want := valueOf(of, values[0])
+			if value == nil {
+				return nil, api.ErrBadRequest.With("parameter %s is %.80q; it must be %s", name, values[0], want)
+			}
+			object[name] = value
+		}
+	}
+	payload, err := json.Marshal(object)
+	return payload, api.AsError(err)
+}
+
+// valueOf returns the JSON of a parameter, or nil and what it should have been.
+func valueOf(of reflect.Type, text string) (value []byte, want string) {
+	switch kind := of.Kind(); {
+	case of == reflect.TypeFor[time.Time]():
+		if zone := len(text) - len(" 01:00"); zone > len(time.DateOnly) && text[zone] == ' ' { // a + that was not escaped
+			text = text[:zone] + "+" + text[zone+1:]
+		}
+		fallthrough
+	case kind == reflect.String:
+		value, _ = json.Marshal(text)
+		return value, ""
+	case kind == reflect.Bool:
+		if on, err := strconv.ParseBool(text); err == nil || text == "" {
+			return strconv.AppendBool(nil, on || text == ""), ""
+		}
+		return nil, "true or false"
+	case kind >= reflect.Int && kind <= reflect.Uint64:
+		if n, err := strconv.ParseUint(text, 10, 64); err == nil {
+			return strconv.AppendUint(nil, n, 10), ""
+		} else if n, err := strconv.ParseInt(text, 10, 64); err == nil {
+			return strconv.AppendInt(nil, n, 10), ""
+		}
+		return nil, "a whole number"
+	case json.Valid([]byte(text)):
+		return []byte(text), ""
+	}
+	return nil, "JSON"
+}

@@ -1,0 +1,156 @@
+package httpapi
+
+import (
+	"context"
+	"crypto/tls"
+	"log/slog"
+	"net"
+	"net/http"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/nats-io/nats.go"
+	"golang.org/x/net/netutil"
+
+	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/configsvc"
+	"github.com/quorate/quorate/internal/base/budget"
+	"github.com/quorate/quorate/internal/base/hosts"
+	"github.com/quorate/quorate/internal/base/nodetls"
+	"github.com/quorate/quorate/internal/base/watch"
+)
+
+// Limits of the listener. docs/limits.md lists them.
+const (
+	maxConnections = 32_000 // three quarters are for streams
+	spare          = 64     // connections beyond those, which are only told that there are too many
+	maxHeaderBytes = 16 << 10
+	maxBodyBytes   = 128 << 20 // of all requests that are under way
+	maxReplyBytes  = 256 << 20 // that clients have not received yet
+
+	headerTime  = 10 * time.Second
+	requestTime = 30 * time.Second // for a whole request to arrive
+	replyTime   = 30 * time.Second // for a client to receive a reply, or a page of a stream
+	idleTime    = 2 * time.Minute  // longer than load balancers keep a connection, so that they close it first
+
+	// lastCall is how long a server that stops keeps idle connections. A busy client gets a reply that
+	// closes its connection meanwhile, and so sends nothing into one that is being closed.
+	lastCall = 250 * time.Millisecond
+)
+
+// Node is what the API needs of its node.
+type Node interface {
+	// Users returns who may use the cluster, or nil while the node does not serve.
+	Users() *configsvc.Users
+	AuthRequired() bool
+	// Connect returns a NATS connection of the user; "" is a client without credentials.
+	Connect(user string) (*nats.Conn, error)
+	// NoteForbidden counts and logs a request that the API has refused by itself.
+	NoteForbidden(user string, s api.Subject)
+}
+
+// Config is what a Server needs.
+type Config struct {
+	Node        Node
+	Name        string // of the node
+	Prefix      string
+	Hosts       hosts.Open  // under which it answers without a user, besides loopback
+	Origins     []string    // of other sites whose pages may use it
+	TLS         *tls.Config // nil: plain HTTP
+	OptionalTLS bool
+	Descriptors uint64 // how many the process may have; connections take at most half
+	Logger      *slog.Logger
+}
+
+// Server serves the API on one listener.
+type Server struct {
+	cfg      Config
+	subjects api.Subjects
+	origins  origins
+	links    *links
+	listener net.Listener
+	http     *http.Server
+
+	bodies, replies, streams *budget.Shares // divided among callers
+	mostConnections          int64          // that are no streams
+
+	serving   context.Context // done when the server begins to stop
+	drain     func()          // may be called again
+	drained   atomic.Int64    // when, in Unix nanoseconds
+	followers watch.Tasks
+
+	connections, following atomic.Int64
+}
+
+// connKey finds the connection in the context of a request.
+type connKey struct{}
+
+// Serve answers on the listener until Close.
+func Serve(l net.Listener, cfg Config) *Server {
+	most := int(min(maxConnections, cfg.Descriptors/2))
+	if l = netutil.LimitListener(l, most+spare); cfg.TLS != nil {
+		l = nodetls.Listen(l, cfg.TLS, cfg.OptionalTLS)
+	}
+	s := &Server{
+		cfg: cfg, subjects: api.Subjects{Prefix: cfg.Prefix}, origins: newOrigins(cfg.Origins), links: newLinks(cfg.Node.Connect), listener: l,
+		bodies: budget.NewShares(maxBodyBytes), replies: budget.NewShares(maxReplyBytes), streams: budget.NewShares(most - most/4), mostConnections: int64(most / 4),
+	}
+	s.http = &http.Server{
+		Handler: s, ReadHeaderTimeout: headerTime, ReadTimeout: requestTime, IdleTimeout: idleTime, MaxHeaderBytes: maxHeaderBytes,
+		ErrorLog: slog.NewLogLogger(cfg.Logger.Handler(), slog.LevelWarn), ConnState: s.count,
+		ConnContext: func(ctx context.Context, c net.Conn) context.Context { return context.WithValue(ctx, connKey{}, c) },
+	}
+	serving, stop := context.WithCancel(context.Background())
+	accepted := make(chan struct{})
+	s.serving, s.drain = serving, sync.OnceFunc(func() {
+		s.drained.Store(time.Now().UnixNano())
+		stop()
+		l.Close()
+		<-accepted
+	})
+	go func() { // ends when the listener is closed
+		defer close(accepted)
+		s.http.Serve(l)
+	}()
+	go s.links.sweep(serving)
+	return s
+}
+
+func (s *Server) count(_ net.Conn, state http.ConnState) {
+	switch state {
+	case http.StateNew:
+		s.connections.Add(1)
+	case http.StateClosed, http.StateHijacked:
+		s.connections.Add(-1)
+	}
+}
+
+// Addr returns where the server listens.
+func (s *Server) Addr() string { return s.listener.Addr().String() }
+
+// Open returns how many connections are open: those for requests, and streams.
+func (s *Server) Open() (connections, streams int) {
+	return int(s.connections.Load()), int(s.following.Load())
+}
+
+// Drain accepts no more connections, and ends streams and requests that wait for events. Other
+// requests are still carried out, and each reply closes its connection.
+func (s *Server) Drain() { s.drain() }
+
+// Shutdown drains the server, and returns when all requests are answered or ctx is done.
+func (s *Server) Shutdown(ctx context.Context) {
+	s.drain()
+	calling, cancel := context.WithDeadline(ctx, time.Unix(0, s.drained.Load()).Add(lastCall))
+	defer cancel()
+	watch.Poll(calling, time.Millisecond, func() bool { return s.connections.Load() == 0 })
+	s.http.Shutdown(ctx)
+}
+
+// Close ends all connections at once.
+func (s *Server) Close() {
+	s.drain()
+	s.http.Close()
+	s.links.close()
+	s.followers.Wait(context.Background())
+}

@@ -1,0 +1,153 @@
+package httpapi
+
+import (
+	"encoding/json"
+	"net/http"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+	"unicode"
+	"unicode/utf8"
+
+	"github.com/nats-io/nats.go"
+
+	"github.com/quorate/quorate/api"
+)
+
+// root begins the path of every request.
+const root = "/v1/"
+
+// subjectOf returns the subject that a decoded path stands for. It has no wildcard, space or control
+// character, and its verb exists.
+func subjectOf(subjects api.Subjects, path string) (string, api.Subject, *api.Error) {
+	const example = "/v1/orders.read.stream.order-42"
+	rest, ok := strings.CutPrefix(path, root)
+	if !ok || rest == "" {
+		return "", api.Subject{}, api.ErrUnknownVerb.With("a path is /v1/ and a subject without its prefix, as in %s; %s lists all", example, specPath)
+	}
+	subject := subjects.Of(rest)
+	s, err := subjects.Parse(subject)
+	if err != nil {
+		if _, withPrefix := subjects.Parse(rest); withPrefix == nil {
+			return "", s, api.ErrBadSubject.With("the path has the subject's prefix; leave it out, as in %s", example)
+		}
+		if first, _, _ := strings.Cut(rest, "."); strings.Contains(first, "/") {
+			return "", s, api.ErrBadSubject.With("dots separate the parts of a subject, as in %s", example)
+		}
+		return "", s, err
+	}
+	if _, known := api.FindVerb(s); !known {
+		if s.Class == api.ClassEvent {
+			return "", s, api.ErrUnknownVerb.With("live events are not served over HTTP; to follow a store, ask %s.read.all with Accept: %s", s.Store, eventStream)
+		}
+		return "", s, api.UnknownVerb(s)
+	}
+	if s.Name != "" { // the loosest grammar of names; each verb checks its own
+		if err := api.CheckStreamName(s.Name); err != nil {
+			return "", s, err
+		}
+	}
+	return subject, s, nil
+}
+
+// passed are the headers that keep their meaning, besides the attributes of a CloudEvent. No other
+// one gets through: the NATS server says in a header who asks.
+var passed = append([]string{"expected-version", "tags", "nats-msg-id"}, api.TraceHeaders[:]...)
+
+// headersOf returns the NATS headers of a request, or nil if it has none.
+func headersOf(h http.Header, body []byte) (out nats.Header, _ *api.Error) {
+	attributes := false
+	for name, values := range h {
+		key := strings.ToLower(name)
+		attribute := strings.HasPrefix(key, "ce-")
+		if !attribute && key != "idempotency-key" && !slices.Contains(passed, key) {
+			continue
+		}
+		if attributes = attributes || attribute; out == nil {
+			out = nats.Header{}
+		}
+		for _, value := range values {
+			to := key
+			if attribute {
+				value = decodeAttribute(value)
+			} else if key == "idempotency-key" {
+				to, value = "nats-msg-id", unquote(value)
+			}
+			if !utf8.ValidString(value) || strings.ContainsFunc(value, func(r rune) bool { return unicode.IsControl(r) && r != '\t' }) {
+				return nil, api.ErrBadRequest.With("header %s has a control character, or is not UTF-8; nothing was written", name)
+			}
+			out[to] = append(out[to], value)
+		}
+	}
+	if ids := out["nats-msg-id"]; len(slices.Compact(ids)) > 1 {
+		return nil, api.ErrBadRequest.With("the request has several idempotency keys; send one")
+	} else if len(ids) > 0 {
+		out["nats-msg-id"] = ids[:1]
+	}
+	contentType := h.Get("Content-Type")
+	switch lower := strings.ToLower(contentType); {
+	case lower == "application/x-www-form-urlencoded" && json.Valid(body): // what curl -d says of any body
+	case attributes && contentType != "", strings.HasPrefix(lower, "application/cloudevents"):
+		if out == nil {
+			out = nats.Header{}
+		}
+		out["content-type"] = []string{contentType}
+	}
+	return out, nil
+}
+
+// decodeAttribute reads the value of a ce- header as CloudEvents' HTTP binding 1.0.2 says (3.1.3.2).
+// Some SDKs do not encode values, so one that does not decode to UTF-8 is taken as it is.
+func decodeAttribute(value string) string {
+	value = unquote(value)
+	if decoded, err := url.PathUnescape(value); err == nil && utf8.ValidString(decoded) {
+		return decoded
+	}
+	return value
+}
+
+// unquote returns what a quoted string of HTTP stands for, and any other value as it is.
+func unquote(value string) string {
+	if len(value) < 2 || value[0] != '"' {
+		return value
+	}
+	var text []byte
+	for i := 1; i < len(value); i++ {
+		switch c := value[i]; {
+		case c == '"' && i == len(value)-1:
+			return string(text)
+		case c == '"':
+			return value
+		case c == '\\' && i+1 < len(value):
+			i++
+		}
+		text = append(text, value[i])
+	}
+	return value
+}
+
+// waitOf returns for how many milliseconds the request asks to wait for news.
+func waitOf(s api.Subject, payload []byte) int {
+	var asked struct {
+		WaitMS int `json:"wait_ms"`
+	}
+	if s.Class == api.ClassRead || s.Verb == verbFetch {
+		api.UnmarshalReply(payload, &asked) // the node reports what is wrong with it
+	}
+	return min(max(asked.WaitMS, 0), api.MaxWait)
+}
+
+// acceptsStream reports whether the request asks to follow.
+func acceptsStream(h http.Header) bool {
+	for _, list := range h["Accept"] {
+		for entry := range strings.SplitSeq(list, ",") {
+			media, weight, _ := strings.Cut(entry, ";")
+			if strings.EqualFold(strings.TrimSpace(media), eventStream) {
+				q, err := strconv.ParseFloat(strings.TrimPrefix(strings.TrimSpace(weight), "q="), 64)
+				return err != nil || q > 0
+			}
+		}
+	}
+	return false
+}

@@ -1,0 +1,63 @@
+package node
+
+import (
+	"fmt"
+	"net"
+
+	"github.com/nats-io/nats.go"
+
+	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/configsvc"
+	"github.com/quorate/quorate/internal/server/httpapi"
+	"github.com/quorate/quorate/natsbus/server"
+	"github.com/quorate/quorate/stores"
+)
+
+// serveAPI opens the HTTP API before the node is ready, so that a port in use fails the start at once.
+func (n *Node) serveAPI() error {
+	cfg := &n.cfg
+	if cfg.APIListen == "" {
+		return nil
+	}
+	l, err := net.Listen("tcp", cfg.APIListen)
+	if err != nil {
+		return fmt.Errorf("--api-listen: %w", err)
+	}
+	n.api = httpapi.Serve(l, httpapi.Config{
+		Node: apiNode{n}, Name: cfg.Name, Prefix: cfg.Prefix, Hosts: cfg.APIHosts, Origins: cfg.Origins,
+		TLS: cfg.ClientTLS, OptionalTLS: cfg.PlainClients, Descriptors: stores.DescriptorLimit(), Logger: cfg.Logger,
+	})
+	if cfg.ClientTLS == nil && !cfg.Insecure && beyondLoopback(cfg.APIListen) {
+		cfg.Logger.Warn("the HTTP API has no TLS, so tokens and events cross the network in clear text", "api_listen", cfg.APIListen,
+			"hint", "give --tls-cert and --tls-key; --insecure says that this is meant, as behind a proxy")
+	}
+	return nil
+}
+
+// APIAddr returns the address of the HTTP API; empty when there is none.
+func (n *Node) APIAddr() string {
+	if n.api == nil {
+		return ""
+	}
+	return n.api.Addr()
+}
+
+// apiNode is the node as the HTTP API sees it.
+type apiNode struct{ *Node }
+
+func (n apiNode) Users() *configsvc.Users {
+	if !n.serving.Load() || !n.bus.Server.KnowsUsers() {
+		return nil
+	}
+	return n.bus.Server.Users()
+}
+
+// Connect needs no proof in the pass, since the API checks one with each request.
+func (n apiNode) Connect(user string) (*nats.Conn, error) {
+	if user == "" {
+		return n.bus.Server.Visit(nil)
+	}
+	return n.bus.Server.Visit(&server.Pass{User: user})
+}
+
+func (n apiNode) NoteForbidden(user string, s api.Subject) { n.bus.NoteForbidden(user, s) }
