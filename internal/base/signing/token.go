@@ -100,18 +100,15 @@ func Verify(token string, now time.Time, find func(issuer, audience string) *api
 		return Claims{}, fmt.Errorf("no key of the issuer %q has signed it", p.Issuer)
 	case p.Expiry == nil:
 		return Claims{}, errors.New("it has no claim exp")
-	case p.NotBefore != nil && timeOf(*p.NotBefore).After(now.Add(leeway)):
+	case p.NotBefore != nil && p.NotBefore.Time().After(now.Add(leeway)):
 		return Claims{}, errors.New("its claim nbf lies in the future; compare the signer's clock with the node's")
 	}
-	c.Expires = timeOf(*p.Expiry)
+	c.Expires = p.Expiry.Time()
 	if err := c.Check(now); err != nil {
 		return Claims{}, err
 	}
 	return c, nil
 }
-
-// timeOf keeps absurd dates within what package time can compare.
-func timeOf(d jwt.NumericDate) time.Time { return time.Unix(min(max(int64(d), 0), 1<<40), 0) }
 
 func signedBy(token *jwt.JSONWebToken, signer *api.Signer) bool {
 	for _, raw := range signer.Keys {

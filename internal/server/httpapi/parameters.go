@@ -23,21 +23,20 @@ const (
 
 // field is a field of a message's JSON.
 type field struct {
-	name     string
-	of       reflect.Type // without pointers
-	optional bool         // a reply may leave it out
+	name string
+	of   reflect.Type // without pointers
 }
 
 // fieldsOf yields the fields of a struct, with those of the structs that it embeds.
 func fieldsOf(t reflect.Type) iter.Seq[field] {
 	return func(yield func(field) bool) {
 		for _, f := range reflect.VisibleFields(t) {
-			name, options, _ := strings.Cut(f.Tag.Get("json"), ",")
+			name, _, _ := strings.Cut(f.Tag.Get("json"), ",")
 			of := f.Type
 			if of.Kind() == reflect.Pointer {
 				of = of.Elem()
 			}
-			if name != "" && name != "-" && !yield(field{name, of, options != ""}) {
+			if name != "" && name != "-" && !yield(field{name, of}) {
 				return
 			}
 		}

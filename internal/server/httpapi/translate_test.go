@@ -1,0 +1,225 @@
+package httpapi
+
+import (
+	"bufio"
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"net/url"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/quorate/quorate/api"
+)
+
+// outcome is a result as a table has it: the text, or the error's name.
+func outcome(text string, err *api.Error) string {
+	if err != nil {
+		return err.Name
+	}
+	return text
+}
+
+var paths = map[string]string{
+	"/v1/orders.read.all":                     "a.b.orders.read.all",
+	"/v1/orders.read.stream.a/../b?#.é":       "bad_name",
+	"/v1/orders.read.stream.a/b?#%.é":         "a.b.orders.read.stream.a/b?#%.é",
+	"/v1/orders.write.subscription.ack.m.1.2": "a.b.orders.write.subscription.ack.m.1.2",
+	"/v1/orders.read.stream.a b":              "bad_name",
+	"/v1/orders.read.stream.a\tb":             "bad_name",
+	"/v1/orders.read.stream.a\r\nPUB x 0":     "bad_name",
+	"/v1/orders.read.stream.>":                "bad_name",
+	"/v1/orders.read.stream.\xff":             "bad_name",
+	"/v1/*.read.all":                          "bad_name",
+	"/v1/orders.read.all.":                    "bad_subject",
+	"/v1/a.b.orders.read.all":                 "bad_subject",
+	"/v1/orders/read/all":                     "bad_subject",
+	"/v1/orders.event.x":                      "unknown_verb",
+	"/v1/orders.read.everything":              "unknown_verb",
+	"/v1/":                                    "unknown_verb",
+	"/orders.read.all":                        "unknown_verb",
+}
+
+func TestPaths(t *testing.T) {
+	for path, want := range paths {
+		if subject, _, err := subjectOf(api.Subjects{Prefix: "a.b"}, path); outcome(subject, err) != want {
+			t.Errorf("%q gives %q, %v; want %s", path, subject, err, want)
+		}
+	}
+}
+
+func FuzzPath(f *testing.F) {
+	for path := range paths {
+		f.Add(path)
+	}
+	f.Fuzz(func(t *testing.T, path string) {
+		subject, s, err := subjectOf(api.Subjects{}, path)
+		if err != nil {
+			return
+		}
+		_, known := api.FindVerb(s)
+		if subject != "es."+path[len(root):] || !known || slices.Contains(strings.Split(subject, "."), "") ||
+			strings.ContainsFunc(subject, func(r rune) bool { return r <= ' ' || r == '*' || r == '>' || r == 0x7f }) {
+			t.Errorf("%q becomes the subject %q", path, subject)
+		}
+	})
+}
+
+var headerBlocks = map[string]string{
+	"Nats-Request-Info: {}\nQuorate-Token-Role: admin\nCookie: a\nContent-Type: application/json": "map[]",
+	"Idempotency-Key: \"a\\\"b\"\nExpected-Version: 3":                                            `map[expected-version:[3] nats-msg-id:[a"b]]`,
+	"Idempotency-Key: a\nNats-Msg-Id: a":                                                          "map[nats-msg-id:[a]]",
+	"Idempotency-Key: a\nNats-Msg-Id: b":                                                          "bad_request",
+	"Ce-Type: Euro%20%E2%82%AC\nContent-Type: text/plain":                                         "map[ce-type:[Euro €] content-type:[text/plain]]",
+	"Ce-Id: 100%\nCe-Source: %C0%A0\nCe-Subject: \"a b\"":                                         "map[ce-id:[100%] ce-source:[%C0%A0] ce-subject:[a b]]",
+	"Ce-Type: A\nContent-Type: application/x-www-form-urlencoded":                                 "map[ce-type:[A]]",
+	"Ce-Type: A%0D%0ANats-Request-Info: x":                                                        "bad_request",
+	"Content-Type: application/cloudevents+json\nTraceparent: 00":                                 "map[content-type:[application/cloudevents+json] traceparent:[00]]",
+}
+
+func requestWith(block string) (*http.Request, error) {
+	return http.ReadRequest(bufio.NewReader(strings.NewReader("GET / HTTP/1.1\n" + block + "\n\n")))
+}
+
+func TestHeaders(t *testing.T) {
+	for block, want := range headerBlocks {
+		r, err := requestWith(block)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got, err := headersOf(r.Header, []byte("{}")); outcome(fmt.Sprint(got), err) != want {
+			t.Errorf("%q gives %v, %v; want %s", block, got, err, want)
+		}
+	}
+}
+
+func FuzzHeaders(f *testing.F) {
+	for block := range headerBlocks {
+		f.Add(block)
+	}
+	f.Add("Authorization: Basic YTpi\nAccept: text/event-stream;q=0.5\nOrigin: null")
+	f.Fuzz(func(t *testing.T, block string) {
+		r, err := requestWith(block)
+		if err != nil {
+			return
+		}
+		credentials(r, "")
+		acceptsStream(r.Header)
+		out, _ := headersOf(r.Header, nil)
+		for name, values := range out {
+			meant := strings.HasPrefix(name, "ce-") || name == "content-type" || slices.Contains(passed, name)
+			if !meant || strings.ContainsAny(name+strings.Join(values, ""), "\r\n") || strings.Contains(name, ":") {
+				t.Errorf("%q becomes the header %q: %q", block, name, values)
+			}
+		}
+	})
+}
+
+var queries = map[string]string{
+	"after=007&Limit=5&backward&wait_ms=":       `{"Limit":5,"after":7,"backward":true}`,
+	"from_time=2026-03-04T06:00:00+01:00":       `{"from_time":"2026-03-04T06:00:00+01:00"}`,
+	`query={"all":true}&consistency=1`:          `{"consistency":"1","query":{"all":true}}`,
+	"aftr=1":                                    `{"aftr":null}`,
+	"after=1&after=2":                           "bad_request",
+	"after=1.5":                                 "bad_request",
+	"backward=no":                               "bad_request",
+	`query={},"limit":1`:                        "bad_request",
+	"consistency=%ff":                           "bad_request",
+	`consistency=","limit":"&after=-1&token=ey`: "bad_request",
+}
+
+func TestParameters(t *testing.T) {
+	for query, want := range queries {
+		parameters, _ := url.ParseQuery(query)
+		if got, err := payloadOf(messages["<store>.read.all"].request, parameters); outcome(string(got), err) != want {
+			t.Errorf("%s gives %s, %v; want %s", query, got, err, want)
+		}
+	}
+	got, _ := payloadOf(messages["<store>.read.search"].request, url.Values{"types": {"a,b", "1"}})
+	if want := `{"types":["a,b","1"]}`; string(got) != want {
+		t.Errorf("a list gives %s, want %s", got, want)
+	}
+}
+
+func FuzzParameters(f *testing.F) {
+	for query := range queries {
+		f.Add(query, uint8(19), "1-2")
+	}
+	f.Fuzz(func(t *testing.T, query string, verb uint8, lastID string) {
+		v := api.Verbs[int(verb)%len(api.Verbs)]
+		parameters, _ := url.ParseQuery(query)
+		payload, err := payloadOf(messages[v.Subject()].request, parameters)
+		if err != nil {
+			return
+		}
+		var fields map[string]json.RawMessage
+		if err := json.Unmarshal(payload, &fields); err != nil || len(fields) > len(parameters) {
+			t.Errorf("%q becomes %s", query, payload)
+		}
+		if c, err := newCursor(api.Subject{Store: "s", Class: v.Class, Verb: v.Verb}, payload, lastID); err == nil {
+			c.next(0)
+		}
+	})
+}
+
+func TestWhereAStreamBegins(t *testing.T) {
+	for _, row := range [][4]string{
+		{"all", "", "", `{"after":0,"limit":1000}`},
+		{"all", `{"after":9,"incarnation":1}`, "2-5", `{"after":5,"limit":1000,"incarnation":2}`},
+		{"all", `{"incarnation":1}`, "5", `{"after":5,"limit":1000,"incarnation":1}`},
+		{"stream", `{"from":9}`, "2-0", `{"from":1,"limit":1000,"incarnation":2}`},
+		{"stream", "", "1-18446744073709551615", "bad_request"},
+		{"all", "", "1-", "bad_request"},
+		{"all", `{"limit":1}`, "", "bad_request"},
+		{"info", "", "", "bad_request"},
+	} {
+		var first []byte
+		c, err := newCursor(api.Subject{Store: "s", Class: api.ClassRead, Verb: row[0]}, []byte(row[1]), row[2])
+		if err == nil {
+			first, err = c.next(0)
+		}
+		if outcome(string(first), err) != row[3] {
+			t.Errorf("%q gives %s, %v", row, first, err)
+		}
+	}
+}
+
+func TestAnEventIsOneMessage(t *testing.T) {
+	c, _ := newCursor(api.Subject{Store: "s", Class: api.ClassRead, Verb: "all"}, nil, "")
+	e := api.Event{Position: 3, Type: "\n\nid: 9", Data: []byte("{\r\n\n\"a\": 1}"), Metadata: []byte("{\r}")}
+	text, err := c.advance(nil, &api.ReadResponse{Incarnation: 2, Events: []api.Event{e}})
+	if !bytes.HasPrefix(text, []byte("id: 2-3\ndata: {")) || bytes.Count(text, []byte("\n")) != 3 || bytes.Contains(text, []byte("\r")) {
+		t.Errorf("%q, %v", text, err)
+	}
+}
+
+func TestOrigins(t *testing.T) {
+	o := newOrigins([]string{"https://Shop.example:443/", "http://localhost:3000"})
+	for _, row := range []struct {
+		origin, site string
+		admitted     bool
+	}{
+		{"", "", true},
+		{"", "none", true},
+		{"https://shop.example", "cross-site", true},
+		{"http://localhost:3000", "same-site", true},
+		{"https://api.example", "", true},
+		{"https://public.example", "same-origin", true}, // through a proxy that changes the host
+		{"http://shop.example", "cross-site", false},
+		{"https://shop.example.org", "", false},
+		{"http://api.example", "cross-site", false},
+		{"null", "", false},
+		{"", "cross-site", false},
+		{"", "same-site", false},
+	} {
+		r, reply := httptest.NewRequest("GET", "https://api.example/", nil), http.Header{}
+		r.Header = http.Header{"Origin": {row.origin}, "Sec-Fetch-Site": {row.site}}
+		err := o.admit(r, reply)
+		if readable := reply.Get("Access-Control-Allow-Origin") != ""; (err == nil) != row.admitted || readable != slices.Contains(o, row.origin) {
+			t.Errorf("%+v: %v, %v", row, err, reply)
+		}
+	}
+}

@@ -1,0 +1,220 @@
+package e2e
+
+import (
+	"crypto/ed25519"
+	"encoding/base64"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/chromedp/chromedp"
+	"github.com/golang-jwt/jwt/v5"
+
+	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/internal/test/testcluster"
+)
+
+// teamSigner is a team's program. It signs with another library than the node verifies with.
+type teamSigner struct{ key ed25519.PrivateKey }
+
+func newTeamSigner() teamSigner {
+	_, key, _ := ed25519.GenerateKey(nil)
+	return teamSigner{key}
+}
+
+func signerOf(signers ...teamSigner) *api.Signer {
+	all := &api.Signer{Issuer: "shop-app"}
+	for _, s := range signers {
+		x := base64.RawURLEncoding.EncodeToString(s.key.Public().(ed25519.PublicKey))
+		all.Keys = append(all.Keys, json.RawMessage(`{"kty":"OKP","crv":"Ed25519","x":"`+x+`"}`))
+	}
+	return all
+}
+
+func (s teamSigner) token(role api.Role, store string, valid time.Duration) string {
+	claims := jwt.MapClaims{"iss": "shop-app", "aud": "quorate", "exp": time.Now().Add(valid).Unix(), "store": store, "role": role}
+	token, _ := jwt.NewWithClaims(jwt.SigningMethodEdDSA, claims).SignedString(s.key)
+	return token
+}
+
+// startSigned starts a cluster with two tenants, whose admin is the user web with a signer.
+func startSigned(t *testing.T, nodes int, flags ...string) (*guarded, teamSigner, caller) {
+	boss, signer := newIdentity(t), newTeamSigner()
+	c := testcluster.New(t, nodes, append(flags, "--admin", boss.key)...)
+	c.ServeAPI()
+	c.StartAll()
+	c.Login = boss.login()
+	g := &guarded{c, boss, c.Client()}
+	for _, store := range []string{"tenant-mine", "tenant-rival", "bills"} {
+		g.CreateStore(g.admin, store)
+	}
+	succeeds(t)(g.admin.PutUser(patiently(t), "web", api.UserPutRequest{Signer: signerOf(signer), Grants: []api.Grant{grantOf(api.Admin, "tenant-*")}}))
+	return g, signer, callerAt(t, c.Nodes[0])
+}
+
+func TestASignedTokenHasOneStoreAndOneRole(t *testing.T) {
+	virtual(t, inSoak, func(t *testing.T) {
+		g, signer, at := startSigned(t, 3, "--log-level", "debug")
+		var secrets []string
+		for _, role := range []api.Role{api.Reader, api.Writer, api.Consumer, api.Admin} {
+			token := signer.token(role, "tenant-mine", time.Hour)
+			secrets = append(secrets, token[strings.LastIndex(token, "."):])
+			for _, v := range api.Verbs {
+				ask := func(store string) answer {
+					return at.as(token).ask(exampleNames.Replace(strings.Replace(v.Subject(), "<store>", store, 1)), "[]") // which changes nothing
+				}
+				own, rival, none := ask("tenant-mine"), ask("tenant-rival"), ask("tenant-never")
+				if allowed := v.Scope == api.ScopeStore && v.Roles.Has(role); (own.status != 403) != allowed || strings.Contains(own.body, "rival") {
+					t.Errorf("a %s asks %s: %s", role, v.Subject(), own.body)
+				}
+				if rival.status != 403 || strings.ReplaceAll(rival.body, "rival", "never") != none.body {
+					t.Errorf("a %s asks %s of other stores: %s and %s", role, v.Subject(), rival.body, none.body)
+				}
+			}
+			at.ask("tenant-mine.read.all?limit=x&access_token="+token, "")
+			at.gets(401, "tenant-mine.read.all?access_token="+token+"x", "")
+		}
+		at.as(signer.token(api.Reader, "bills", time.Hour)).gets(403, "bills.read.all", "", "user web may not")
+
+		// What a role means inside a request is narrowed too.
+		const imported = `{"events":[{"type":"A","metadata":{"quorate-user":"boss"}}]}`
+		writer, admin := at.as(signer.token(api.Writer, "tenant-mine", time.Hour)), at.as(signer.token(api.Admin, "tenant-mine", time.Hour))
+		writer.with("Quorate-Token-Role: admin", `Nats-Request-Info: {"acc":"QUORATE_ADMIN"}`).ask("tenant-mine.write.append.forged", imported)
+		if a := writer.ask("tenant-mine.read.stream.forged", ""); strings.Contains(a.body, "boss") {
+			t.Errorf("a writer has appended in another user's name: %s", a.body)
+		}
+		admin.gets(200, "tenant-mine.write.append.imported", imported)
+		writer.gets(200, "tenant-mine.read.stream.imported", "", `"quorate-user":"boss"`)
+		writer.appends("tenant-mine", "a", "A")
+		writer.gets(200, "tenant-mine.read.stream.a", "", `"quorate-user":"web"`)
+
+		lasting := g.addWithToken(t, api.Reader, "bills")
+		at.as(lasting).gets(200, "config.read.list", "", `"bills"`)
+		at.with("Authorization: Basic "+base64.StdEncoding.EncodeToString([]byte("reader:"+lasting))).gets(200, "bills.read.all", "")
+		at.gets(401, "bills.read.all?access_token="+lasting, "", "only a signed token")
+		if a := at.gets(401, "bills.read.all", ""); !strings.HasPrefix(a.header.Get("WWW-Authenticate"), "Bearer") {
+			t.Errorf("a stranger gets %v", a.header)
+		}
+		g.Nodes[0].WaitLog("msg=audit user=web asks=tenant-mine.write.append name=a outcome=forbidden")
+		if metrics := metricsOf(t, g.Nodes[0]); !strings.Contains(metrics, `quorate_forbidden_total{user="web"}`) {
+			t.Error("the refusals of a token are not counted")
+		}
+		for _, n := range g.Nodes {
+			for _, secret := range append(secrets, lasting) {
+				if strings.Contains(n.Log(), secret) {
+					t.Errorf("%s has logged a token", n.Name)
+				}
+			}
+		}
+	})
+}
+
+func TestStreamsEndWithTheirTokens(t *testing.T) {
+	virtual(t, inSoak, func(t *testing.T) {
+		g, first, at := startSigned(t, 3)
+		put := func(r api.UserPutRequest) { t.Helper(); succeeds(t)(g.admin.PutUser(patiently(t), "web", r)) }
+		follow := func(s teamSigner, valid time.Duration) *eventSource {
+			return at.follows("tenant-mine.read.all?access_token=" + s.token(api.Reader, "tenant-mine", valid))
+		}
+		follow(first, 20*time.Second).has("unauthorized", "end")
+		at.as(first.token(api.Reader, "tenant-mine", 10*time.Second)).gets(401, "tenant-mine.read.all?wait_ms=40000", "", "expired")
+
+		second, all := newTeamSigner(), follow(first, time.Hour)
+		put(api.UserPutRequest{Signer: signerOf(first, second)}) // more keys, rights and stores end nothing
+		put(api.UserPutRequest{Grants: []api.Grant{grantOf(api.Admin, "tenant-*"), grantOf(api.Reader, "*")}})
+		g.CreateStore(g.admin, "tenant-new")
+		at.as(second.token(api.Writer, "tenant-mine", time.Hour)).appends("tenant-mine", "a", "A")
+		all.has("1-1 A")
+
+		put(api.UserPutRequest{Signer: signerOf(second)})
+		all.has("not_ready", "end")
+		at.as(first.token(api.Reader, "tenant-mine", time.Hour)).gets(401, "tenant-mine.read.all", "", "no key")
+		if _, err := g.admin.PutUser(patiently(t), "other", api.UserPutRequest{Signer: signerOf(first)}); !errors.Is(err, api.ErrBadRequest) {
+			t.Errorf("a second user with the issuer: %v", err)
+		}
+
+		g.KillAll()
+		g.StartAll()
+		all = follow(second, time.Hour)
+		put(api.UserPutRequest{Signer: &api.Signer{}})
+		all.has("1-1 A", "not_ready", "end")
+		at.as(second.token(api.Reader, "tenant-mine", time.Hour)).gets(401, "tenant-mine.read.all", "", "no user has a signer")
+	})
+}
+
+// TestSignersThroughAnUpgrade: a signer needs all nodes, and a leader of the last release keeps it.
+func TestSignersThroughAnUpgrade(t *testing.T) {
+	old := testcluster.Released(t, testcluster.LastRelease)
+	t.Parallel()
+	c, must, signer := testcluster.New(t, 3), succeeds(t), newTeamSigner()
+	all := c.Nodes
+	c.Nodes = all[:2]
+	c.ServeAPI()
+	c.Nodes = all
+	all[0].Start()
+	all[1].Start()
+	c.Use(old)
+	all[2].Start()
+	c.WaitReady()
+	s, at := newSleepers(t, c), callerAt(t, all[0])
+	c.CreateStore(s.cl, "orders")
+	must(s.cl.Transfer(patiently(t), "orders", "n3"))
+	at.appends("orders", "a", "A")
+	must(s.cl.Transfer(patiently(t), api.ConfigStore, "n1"))
+	put := api.UserPutRequest{Signer: signerOf(signer), Grants: []api.Grant{grantOf(api.Reader, "orders")}}
+	if _, err := s.cl.PutUser(patiently(t), "web", put); !errors.Is(err, api.ErrFeature) || !strings.Contains(err.Error(), "n3") {
+		t.Fatalf("beside an old node: %v", err)
+	}
+	c.Use(testcluster.Binary(t))
+	s.restartEach(all[2:], func(*testcluster.Node) {})
+	must(s.cl.PutUser(patiently(t), "web", put))
+
+	c.Use(old)
+	s.restartEach(all[2:], func(*testcluster.Node) {})
+	must(s.cl.Transfer(patiently(t), api.ConfigStore, "n3"))
+	must(s.cl.PutUser(patiently(t), "web", api.UserPutRequest{Grants: []api.Grant{grantOf(api.Writer, "orders")}}))
+	at.as(signer.token(api.Writer, "orders", time.Hour)).appends("orders", "a", "B")
+	at.as(signer.token(api.Reader, "orders", time.Hour)).gets(403, "orders.write.append.a", "{}")
+}
+
+// TestABrowserFollowsItsStore: EventSource resumes by itself after a restart, and a page of another
+// site can do nothing even with a token.
+func TestABrowserFollowsItsStore(t *testing.T) {
+	t.Parallel()
+	browser := needBrowser(t)
+	page := http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		fmt.Fprint(w, `<!doctype html><pre id=log></pre><script>
+const given = new URLSearchParams(location.search), at = given.get('at'), token = given.get('token');
+const say = text => log.append(text + ';');
+const source = new EventSource(at + 'tenant-mine.read.all?access_token=' + token);
+source.onmessage = m => say(m.lastEventId + ' ' + JSON.parse(m.data).type);
+source.onerror = () => source.readyState == EventSource.CLOSED && say('closed');
+fetch(at + 'tenant-mine.write.append.a', {method: 'POST', headers: {Authorization: 'Bearer ' + token, 'Idempotency-Key': location.port},
+  body: '{"events":[{"type":"FromPage"}]}'}).catch(() => say('refused'));
+</script>`)
+	})
+	shop, stranger := httptest.NewServer(page), httptest.NewServer(page)
+	defer shop.Close()
+	defer stranger.Close()
+	g, signer, at := startSigned(t, 3, "--api-origin", shop.URL)
+	token := signer.token(api.Writer, "tenant-mine", time.Hour)
+	b, query := openTab(t, browser, 800), "/?at="+at.url+"&token="+token
+	b.do(chromedp.Navigate(stranger.URL + query))
+	b.says("#log", "refused;")
+	b.says("#log", "closed;")
+	b.do(chromedp.Navigate(shop.URL + query))
+	b.says("#log", "1-1 FromPage;")
+
+	g.Nodes[0].Kill()
+	other := callerAt(t, g.Nodes[1]).as(token)
+	other.appends("tenant-mine", "a", "Missed")
+	g.Nodes[0].Start()
+	b.says("#log", "1-1 FromPage;1-2 Missed;")
+	other.appends("tenant-mine", "a", "Live")
+	b.says("#log", "1-1 FromPage;1-2 Missed;1-3 Live;")
+}
