@@ -124,9 +124,10 @@ func run(ctx context.Context, c config) error {
 		b.sleeping(ctx, b.most)
 		b.across(ctx, b.most)
 	case c.quick:
-		fmt.Println("\nleft out by -quick: 16 and 256 clients, a service of 1, 16 and 64 callers, 4 KiB, what users cost, a view, a feed, many stores (idle cost, failover, restart), a big store")
+		fmt.Println("\nleft out by -quick: 16 and 256 clients, a service of 1, 16 and 64 callers, 4 KiB, what users cost, HTTP, a view, a feed, many stores (idle cost, failover, restart), a big store")
 	default:
 		b.users(ctx)
+		b.http(ctx)
 		b.view(ctx)
 		b.feed(ctx)
 		b.profile(ctx)

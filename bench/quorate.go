@@ -27,6 +27,7 @@ type quorate struct {
 	admin  *nats.Conn
 	reader *quorateclient.Client // on admin
 	pprof  bool                  // the nodes serve profiles
+	api    bool                  // and the HTTP API
 	boss   identity              // the admin of a cluster that requires users; without key: it requires none
 	user   identity              // whom the clients are
 }
@@ -42,7 +43,7 @@ func (p *processes) natsURLs() string {
 }
 
 func (q *quorate) start(ctx context.Context) error {
-	if err := q.prepare(4); err != nil {
+	if err := q.prepare(5); err != nil {
 		return err
 	}
 	for i := range q.cmds {
@@ -71,6 +72,9 @@ func (q *quorate) restart(i int) error {
 	}
 	if q.sleepsSoon {
 		args = append(args, "--sleep-after", "10s")
+	}
+	if q.api {
+		args = append(args, "--api-listen", q.addr(i, apiPort))
 	}
 	if q.pprof {
 		args = append(args, "--pprof")

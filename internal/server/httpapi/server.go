@@ -23,8 +23,9 @@ import (
 
 // Limits of the listener. docs/limits.md lists them.
 const (
-	maxConnections = 32_000 // three quarters are for streams
-	spare          = 64     // connections beyond those, which are only told that there are too many
+	maxStreams     = 24_000
+	maxConnections = 8_000 // that are not streams
+	spare          = 64    // connections beyond those, which are only told that there are too many
 	maxHeaderBytes = 16 << 10
 	maxBodyBytes   = 128 << 20 // of all requests that are under way
 	maxReplyBytes  = 256 << 20 // that clients have not received yet
@@ -59,7 +60,7 @@ type Config struct {
 	Origins     []string    // of other sites whose pages may use it
 	TLS         *tls.Config // nil: plain HTTP
 	OptionalTLS bool
-	Descriptors uint64 // how many the process may have; connections take at most half
+	Descriptors uint64 // how many the process may have; streams take at most five eighths, other connections one
 	Logger      *slog.Logger
 }
 
@@ -72,8 +73,9 @@ type Server struct {
 	listener net.Listener
 	http     *http.Server
 
-	bodies, replies, streams *budget.Shares // divided among callers
-	mostConnections          int64          // that are no streams
+	bodies, replies              *budget.Shares // divided among callers
+	streams                      *budget.Shares // among stores
+	mostStreams, mostConnections int64          // for which there are descriptors
 
 	serving   context.Context // done when the server begins to stop
 	drain     func()          // may be called again
@@ -88,13 +90,14 @@ type connKey struct{}
 
 // Serve answers on the listener until Close.
 func Serve(l net.Listener, cfg Config) *Server {
-	most := int(min(maxConnections, cfg.Descriptors/2))
-	if l = netutil.LimitListener(l, most+spare); cfg.TLS != nil {
+	mostStreams, mostConnections := int64(min(maxStreams, cfg.Descriptors/8*5)), int64(min(maxConnections, cfg.Descriptors/8))
+	if l = netutil.LimitListener(l, int(mostStreams+mostConnections)+spare); cfg.TLS != nil {
 		l = nodetls.Listen(l, cfg.TLS, cfg.OptionalTLS)
 	}
 	s := &Server{
 		cfg: cfg, subjects: api.Subjects{Prefix: cfg.Prefix}, origins: newOrigins(cfg.Origins), links: newLinks(cfg.Node.Connect), listener: l,
-		bodies: budget.NewShares(maxBodyBytes), replies: budget.NewShares(maxReplyBytes), streams: budget.NewShares(most - most/4), mostConnections: int64(most / 4),
+		bodies: budget.NewShares(maxBodyBytes), replies: budget.NewShares(maxReplyBytes), streams: budget.NewShares(maxStreams),
+		mostStreams: mostStreams, mostConnections: mostConnections,
 	}
 	s.http = &http.Server{
 		Handler: s, ReadHeaderTimeout: headerTime, ReadTimeout: requestTime, IdleTimeout: idleTime, MaxHeaderBytes: maxHeaderBytes,

@@ -80,25 +80,29 @@ func (m *mock) awaitOpen(connections, streams int) {
 const following = "Accept: text/event-stream\r\n\r\n"
 
 func TestStreamsAndConnectionsAreLimited(t *testing.T) {
-	m := startMock(t, 32) // 4 connections, and 12 streams of which a caller gets half
-	follow := func() net.Conn {
-		conn := m.send("GET /v1/s.read.all", following)
+	m := startMock(t, 32) // 4 connections and 20 streams
+	ask := func(headers string) net.Conn {
+		conn := m.send("GET /v1/s.read.all", headers+following)
 		(<-m.asked).Respond([]byte("{}"))
+		return conn
+	}
+	follow := func() net.Conn {
+		conn := ask("")
 		m.gets(conn, 200)
 		<-m.asked // it waits
 		return conn
 	}
 	var last net.Conn
-	for range 6 {
+	for range 20 {
 		last = follow()
 	}
-	m.gets(m.send("GET /v1/s.read.all", following), 429)
-	inBrowser := m.gets(m.send("GET /v1/s.read.all", "Sec-Fetch-Dest: empty\r\n"+following), 200)
+	m.gets(ask(""), 429)
+	inBrowser := m.gets(ask("Sec-Fetch-Dest: empty\r\n"), 200)
 	if text := string(must(io.ReadAll(inBrowser.Body))); !strings.Contains(text, "event: error\ndata: {") || !strings.Contains(text, "overloaded") {
 		t.Errorf("a browser gets %q", text)
 	}
 	last.Close()
-	m.awaitOpen(2, 5)
+	m.awaitOpen(2, 19)
 	follow()
 
 	m.gets(m.send("GET /", "\r\n"), 404)

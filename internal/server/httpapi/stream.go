@@ -46,9 +46,6 @@ func (x *exchange) follow(w http.ResponseWriter, r *http.Request, payload []byte
 	if err != nil {
 		return err
 	}
-	if !x.stream.grow(s.streams, x.caller.share(), 1) {
-		return api.ErrOverloaded.With("node %s has as many streams as it allows this client; close some, or use another node", s.cfg.Name)
-	}
 	st := &stream{exchange: x, cursor: cursor}
 	page, err := st.read(r.Context(), 0)
 	if page != nil {
@@ -56,6 +53,9 @@ func (x *exchange) follow(w http.ResponseWriter, r *http.Request, payload []byte
 	}
 	if err != nil && !errors.Is(err, api.ErrStreamNotFound) {
 		return err
+	}
+	if s.following.Load() >= s.mostStreams || !x.stream.grow(s.streams, x.asked.Store, 1) { // only for a store that the caller may read
+		return api.ErrOverloaded.With("node %s has no room for another stream of store %s; close some, or use another node", s.cfg.Name, x.asked.Store)
 	}
 	h := w.Header()
 	h.Set("Content-Type", eventStream)

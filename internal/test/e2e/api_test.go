@@ -68,8 +68,8 @@ func TestEveryVerbOverHTTP(t *testing.T) {
 					fields += fmt.Sprintf("%q:null,", name)
 				}
 			}
-			subject, body := exampleNames.Replace(v.Subject()), "{"+fields+`"last":1}`
-			a := at.gets(400, subject, body, `unknown field \"last\"`)
+			subject, body := exampleNames.Replace(v.Subject()), "{"+fields+`"zzz":1}`
+			a := at.gets(400, subject, body, `unknown field \"zzz\"`)
 			if m, err := nc.Request("es."+subject, []byte(body), testcluster.Patience); err != nil || string(m.Data)+"\n" != a.body {
 				t.Errorf("%s answers %s over HTTP, and otherwise over NATS: %v", subject, a.body, err)
 			}
@@ -210,7 +210,9 @@ func TestFollowingOverHTTP(t *testing.T) {
 		all.has("1-3 B1")
 		later.has("1-0 B1")
 		selected.has("1-3 B1")
-		s.oneNodeHas("quorate_api_streams", 3, 3)
+		if n := s.metric(c.Nodes[0], "api_streams"); n != 3 {
+			t.Errorf("the node counts %d streams", n)
+		}
 
 		c.Nodes[0].Kill()
 		at = callerAt(t, c.Nodes[1])
