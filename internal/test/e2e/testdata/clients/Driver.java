@@ -1,0 +1,99 @@
+import static java.nio.charset.StandardCharsets.UTF_8;
+
+import java.io.*;
+import java.time.Duration;
+import java.util.*;
+import java.util.concurrent.ConcurrentHashMap;
+
+/** Carries out the commands of clients_test.go, which describes them. */
+public record Driver(Map<String, Object> command) {
+  static final Map<Object, Quorate> clients = new ConcurrentHashMap<>();
+  static final Map<Object, Thread> threads = new ConcurrentHashMap<>();
+  static final PrintStream out = new PrintStream(System.out, true, UTF_8);
+
+  @SuppressWarnings("unchecked")
+  public static void main(String[] args) {
+    Thread.setDefaultUncaughtExceptionHandler((thread, e) -> { e.printStackTrace(); System.exit(1); });
+    new BufferedReader(new InputStreamReader(System.in, UTF_8)).lines().forEach(line -> {
+      Driver driver = new Driver((Map<String, Object>) Quorate.Json.read(line));
+      Thread thread = new Thread(driver::serve);
+      threads.put(driver.get("call"), thread);
+      thread.start();
+    });
+    System.exit(0);
+  }
+
+  void serve() {
+    try {
+      say("done", true, "result", run(clients.get(get("client", 0L))));
+    } catch (Quorate.QuorateException e) {
+      say("done", true, "unsent", e.events(), "error",
+          map("code", e.code(), "name", e.name(), "description", e.description(), "actual_version", e.actualVersion()));
+    }
+  }
+
+  Object run(Quorate q) {
+    switch (this.<String>get("op")) {
+      case "new" -> {
+        var options = new Quorate.Options().token(this.<String>get("token")).onRetry((e, url) -> say("retry", url));
+        List<String> tokens = get("tokens");
+        if (tokens != null) options.token(() -> tokens.remove(0));
+        if (get("timeout") instanceof Long ms) options.timeout(Duration.ofMillis(ms));
+        if (get("try_timeout") instanceof Long ms) options.tryTimeout(Duration.ofMillis(ms));
+        if (get("silence") instanceof Long ms) options.silence(Duration.ofMillis(ms));
+        clients.put(get("call"), new Quorate(get("urls"), options));
+      }
+      case "append" -> {
+        var a = q.append(get("store"), get("stream"), get("events"), get("expected", Quorate.ANY), get("conditions", List.of()));
+        return map("first_version", a.firstVersion(), "version", a.version(), "first_position", a.firstPosition(),
+            "position", a.position(), "duplicate", a.duplicate(), "ids", a.ids());
+      }
+      case "request" -> {
+        return q.request(get("subject"), get("body", Map.of()));
+      }
+      case "read" -> {
+        long take = get("take", 0L);
+        for (var event : q.read(get("store"), get("selection", Map.of()))) {
+          report(event);
+          if (--take == 0) break;
+        }
+      }
+      case "follow" -> q.follow(get("store"), get("selection", Map.of()), this::report);
+      case "consume" -> {
+        long[] failures = {get("failures", 0L)};
+        q.consume(get("store"), get("subscription"), event -> {
+          report(event);
+          if (event.type().equals("Last")) Thread.currentThread().interrupt();
+          if (event.type().equals("Fails") && failures[0]-- > 0) throw new IOException("\u20ac".repeat(200));
+        });
+      }
+      case "stop" -> threads.get(get("target")).interrupt();
+      default -> throw new IllegalArgumentException(command.toString());
+    }
+    return null;
+  }
+
+  void report(Quorate.Event e) {
+    var fields = new HashMap<>(e.fields());
+    fields.putAll(map("position", e.position(), "stream", e.stream(), "version", e.version(), "id", e.id(), "type", e.type()));
+    if (e.data() != null) fields.put("data", e.data());
+    say("event", fields);
+  }
+
+  void say(Object... pairs) {
+    var fields = map(pairs);
+    fields.put("call", get("call"));
+    out.println(Quorate.Json.write(fields));
+  }
+
+  <T> T get(String key) { return get(key, null); }
+
+  @SuppressWarnings("unchecked")
+  <T> T get(String key, T otherwise) { return (T) command.getOrDefault(key, otherwise); }
+
+  static Map<String, Object> map(Object... pairs) {
+    Map<String, Object> map = new HashMap<>();
+    for (int i = 0; i < pairs.length; i += 2) map.put((String) pairs[i], pairs[i + 1]);
+    return map;
+  }
+}
