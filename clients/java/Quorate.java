@@ -174,7 +174,8 @@ public final class Quorate {
   public void follow(String store, Map<String, ?> selection, Consumer<Event> action) {
     Map<String, Object> fields = new HashMap<>(selection);
     fields.remove("stream");
-    String subject = readSubject(store, selection), body = Json.write(fields), last = null;
+    String subject = readSubject(store, selection), last = null;
+    byte[] body = encode(fields);
     Tries tries = new Tries();
     boolean inAction = false;
     while (!stopped()) {
@@ -274,7 +275,7 @@ public final class Quorate {
   }
 
   private Map<String, Object> call(String subject, Map<String, ?> fields, Kind kind) {
-    String body = Json.write(fields);
+    byte[] body = encode(fields);
     long wait = number(fields, "wait_ms"), patience = kind == Kind.ONCE ? options.timeout : options.tryTimeout;
     Tries tries = new Tries();
     if (kind != Kind.FETCH) tries.deadline = now() + options.timeout + wait;
@@ -335,10 +336,10 @@ public final class Quorate {
     return true;
   }
 
-  private HttpRequest.Builder post(Tries tries, String subject, String body) {
+  private HttpRequest.Builder post(Tries tries, String subject, byte[] body) {
     URI uri = URI.create(urls.get(tries.node) + "/v1/" + URLEncoder.encode(subject, UTF_8).replace("+", "%20"));
     var request = HttpRequest.newBuilder(uri).header("Content-Type", "application/json")
-        .POST(HttpRequest.BodyPublishers.ofString(body, UTF_8));
+        .POST(HttpRequest.BodyPublishers.ofByteArray(body));
     return tries.token == null || tries.token.isEmpty() ? request : request.header("Authorization", "Bearer " + tries.token);
   }
 
@@ -414,6 +415,12 @@ public final class Quorate {
     response.headers().firstValue("Retry-After").filter(s -> s.matches("\\d{1,9}"))
         .ifPresent(s -> error.details.put("retry_after_ms", 1000 * Long.parseLong(s)));
     return error;
+  }
+
+  private static byte[] encode(Map<String, ?> fields) {
+    byte[] body = Json.write(fields).getBytes(UTF_8);
+    if (body.length > 4 << 20) throw failure(413, "payload_too_large", "the request has more than 4 MiB", null);
+    return body;
   }
 
   private static Map<String, Object> decode(String body) {

@@ -100,7 +100,7 @@ export class Quorate {
    * @returns {AsyncGenerator<Event>}
    */
   async *follow(store, { stream, signal, ...fields } = {}) {
-    const subject = readSubject(store, stream, fields), body = stringify(fields);
+    const subject = readSubject(store, stream, fields), body = encode(fields);
     const tries = { failures: 0, deadline: Infinity, signal }, headers = { Accept: "text/event-stream" };
     while (!signal?.aborted) {
       await this.#choose(tries);
@@ -182,7 +182,7 @@ export class Quorate {
 
   /** @param {"read" | "repeat" | "once"} kind "repeat" is a write that is safe to repeat */
   async #call(subject, fields, kind, signal = undefined, timeout = this.#timeout) {
-    const body = stringify(fields), wait = fields.wait_ms ?? 0;
+    const body = encode(fields), wait = fields.wait_ms ?? 0;
     const tries = { failures: 0, deadline: performance.now() + timeout + wait, signal };
     let patience = kind === "once" ? timeout : this.#tryTimeout, unknown = false;
     try {
@@ -311,6 +311,12 @@ function refusal({ status, headers }, reply) {
   const [code, name] = status >= 300 && status < 500 ? [status, "http_error"] : [504, "no_answer"];
   const description = `HTTP ${status} without a node's reply`;
   return new QuorateError({ code, name, description, retry_after_ms: 1e3 * headers.get("Retry-After") || 0 });
+}
+
+function encode(fields) {
+  const body = new TextEncoder().encode(stringify(fields));
+  if (body.length > 4 << 20) throw failure(413, "payload_too_large", "the request has more than 4 MiB");
+  return body;
 }
 
 function subjectOf(store, rest) {

@@ -11,6 +11,7 @@ import os
 import random
 import selectors
 import socket
+import ssl
 import threading
 import time
 import urllib.parse
@@ -279,7 +280,9 @@ class Quorate:
         try:
             with tries.stop._watching(connection.sock):
                 connection.sock.settimeout(seconds)
-                connection.request("POST", path, body, headers)
+                # A node may refuse a large request, and close, before it has read all of it.
+                with contextlib.suppress(ConnectionError, ssl.SSLEOFError):
+                    connection.request("POST", path, body, headers)
                 with connection.getresponse() as response:
                     yield response
         except BaseException:
@@ -352,7 +355,10 @@ def _selection(store: str, stream: str | None, fields: Json) -> tuple[str, Json]
 
 def _encode(value: Json) -> bytes:
     text = json.dumps(value, ensure_ascii=False, allow_nan=False, separators=(",", ":"))
-    return text.encode(errors="backslashreplace")  # which is JSON's escape for a lone surrogate
+    body = text.encode(errors="backslashreplace")  # which is JSON's escape for a lone surrogate
+    if len(body) > 4 << 20:
+        raise _failure(413, "payload_too_large", "the request has more than 4 MiB")
+    return body
 
 
 def _decode(body: bytes) -> Json:

@@ -24,6 +24,7 @@ import (
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/client"
+	"github.com/quorate/quorate/internal/base/signing"
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
@@ -359,7 +360,7 @@ func TestClients(t *testing.T) {
 		t.Run(l.name+"/verbs", func(t *testing.T) { clientVerbs(t, g, d, urls, token) })
 	}
 	if len(drivers) > 0 {
-		clientsThroughRestarts(t, g, drivers, urls, token)
+		clientsThroughRestarts(t, g, drivers, urls)
 	}
 }
 
@@ -416,7 +417,7 @@ func clientVerbs(t *testing.T, g *guarded, d *driver, urls []string, token strin
 	for how, e := range map[string]driverEvent{"stored": stored, "followed": follower.events[0], "read": read(obj{"stream": odd}).succeeds(t).reaches(t, 6).events[0]} {
 		mustEqual(t, how, []any{e.Stream, e.Type, e.Incarnation, exactJSON(t, e.Data)}, []any{odd, "Ödd", info.Incarnation, exactJSON(t, data)})
 	}
-	add("big", -2, []obj{{"type": "A", "data": strings.Repeat("x", 5<<20)}}).fails(t, 413, "payload_too_large")
+	add("big", -2, []obj{{"type": "A", "data": strings.Repeat("x", api.MaxAppendRequest)}}).fails(t, 413, "payload_too_large")
 
 	// Nothing comes again by itself within an hour, so each second delivery is the work of a nack.
 	work := g.admin.Store(store).Subscription("work")
@@ -451,7 +452,8 @@ func clientVerbs(t *testing.T, g *guarded, d *driver, urls []string, token strin
 		fields["store"] = store + ".write.delete.x"
 		q.start(op, fields).fails(t, 400, "bad_name")
 	}
-	d.connect(t, urls, obj{"tokens": []string{"wrong", token}}).start("read", obj{"store": store, "take": 1}).succeeds(t)
+	large := slices.Repeat([]obj{{"type": "A", "data": strings.Repeat("x", 1_000_000)}}, 4) // refused before the node has read it
+	d.connect(t, urls, obj{"tokens": []string{"wrong", token}}).start("append", obj{"store": store, "stream": "big", "events": large}).succeeds(t)
 
 	succeeds(t)(g.admin.DeleteStore(t.Context(), store, api.ConfigDeleteRequest{}))
 	g.CreateStore(g.admin, store)
@@ -459,14 +461,34 @@ func clientVerbs(t *testing.T, g *guarded, d *driver, urls []string, token strin
 	q.start("follow", obj{"store": store, "selection": obj{"after": 1, "incarnation": info.Incarnation}}).fails(t, 409, "position_unknown")
 }
 
+// expiringTokens returns a writer's signed token for each lifetime.
+func expiringTokens(t *testing.T, g *guarded, store string, lives ...time.Duration) (tokens []string) {
+	pem, err := signing.NewKey()
+	succeeds(t)(nil, err)
+	key, err := signing.PrivateKey(pem)
+	succeeds(t)(nil, err)
+	public, err := signing.PublicKeys(pem)
+	succeeds(t)(nil, err)
+	succeeds(t)(g.admin.PutUser(t.Context(), "signer", api.UserPutRequest{
+		Signer: &api.Signer{Issuer: "shop", Keys: public}, Grants: []api.Grant{{Role: api.Writer, Stores: []string{store}}},
+	}))
+	for _, life := range lives {
+		token, err := signing.Sign(key, signing.Claims{Issuer: "shop", Audience: api.DefaultAudience, Store: store, Role: api.Writer, Expires: time.Now().Add(life)})
+		succeeds(t)(nil, err)
+		tokens = append(tokens, token)
+	}
+	return tokens
+}
+
 // clientsThroughRestarts has all clients append, follow and consume in one store, while its leader is
-// killed and then every node is restarted.
-func clientsThroughRestarts(t *testing.T, g *guarded, drivers []*driver, urls []string, token string) {
+// killed, every node is restarted, and their first token expires.
+func clientsThroughRestarts(t *testing.T, g *guarded, drivers []*driver, urls []string) {
 	const store = "orders-shared"
 	g.CreateStore(g.admin, store)
 	leader := g.Node(g.Leader(g.admin, store).Leader)
 	at := slices.Index(g.Nodes, leader)
 	nodes, urls := slices.Concat(g.Nodes[at:], g.Nodes[:at]), slices.Concat(urls[at:], urls[:at])
+	tokens := expiringTokens(t, g, store, 4*time.Second, time.Hour)
 
 	type user struct {
 		*driver
@@ -484,7 +506,7 @@ func clientsThroughRestarts(t *testing.T, g *guarded, drivers []*driver, urls []
 		u := &user{driver: d}
 		users = append(users, u)
 		for range 3 {
-			u.clients = append(u.clients, d.connect(t, urls, obj{"token": token}))
+			u.clients = append(u.clients, d.connect(t, urls, obj{"tokens": tokens}))
 		}
 		succeeds(t)(g.admin.Store(store).Subscription(d.name).Create(t.Context(), api.SubscriptionConfig{
 			AckWaitMS: 2000, MaxAttempts: -1, Query: &api.Query{Items: []api.QueryItem{{Types: []string{"Fails"}, Tags: []string{d.name}}}},
@@ -535,6 +557,9 @@ func clientsThroughRestarts(t *testing.T, g *guarded, drivers []*driver, urls []
 		progress()
 		n.Start()
 		g.WaitReady()
+	}
+	for _, u := range users {
+		u.connect(t, urls, obj{"token": tokens[0]}).start("follow", obj{"store": store}).fails(t, 401, "unauthorized")
 	}
 	progress()
 	finish()
