@@ -108,10 +108,10 @@ export class Quorate {
       try {
         const response = await exchange.within(this.#silence, exchange.post(tries, subject, body, headers));
         if (!response.ok || !response.headers.get("Content-Type")?.startsWith("text/event-stream")) {
-          throw refusal(response, tryParse(await exchange.within(this.#silence, response.text())));
+          throw refusal(response, tryParse(await exchange.within(this.#silence, exchange.text())));
         }
         tries.renewed = false;
-        for await (const message of exchange.messages(response, this.#silence)) {
+        for await (const message of exchange.messages(this.#silence)) {
           if (signal?.aborted) return;
           if (message.event === "error") throw refusal(response, tryParse(message.data));
           if (message.id) headers["Last-Event-ID"] = message.id;
@@ -193,7 +193,7 @@ export class Quorate {
         const ms = Math.min(patience + wait, Math.max(tries.deadline - performance.now(), this.#tryTimeout));
         try {
           const [response, text] = await exchange.within(ms,
-            exchange.post(tries, subject, body).then(async (r) => [r, await r.text()]));
+            exchange.post(tries, subject, body).then(async (r) => [r, await exchange.text()]));
           const reply = tryParse(text);
           if (response.ok && reply?.type && !reply.error) return reply;
           throw refusal(response, reply);
@@ -244,7 +244,7 @@ export class Quorate {
 
 /** One HTTP exchange, which ends on a time-out, on the caller's signal, or when it is closed. */
 class Exchange {
-  #controller = new AbortController(); #signal; timedOut = false;
+  #controller = new AbortController(); #signal; #reader; #reject; timedOut = false;
 
   constructor(signal) {
     this.#signal = signal;
@@ -255,19 +255,35 @@ class Exchange {
   close = () => {
     this.#signal?.removeEventListener("abort", this.close);
     this.#controller.abort();
+    // After a garbage collection, the fetch of some versions of Node 18 ignores its signal.
+    this.#reject?.(new Error("closed"));
+    this.#reader?.cancel().catch(() => {});
   };
 
   post({ url, token }, subject, body, more = {}) {
     const headers = new Headers({ "Content-Type": "application/json", ...more });
     if (token) headers.set("Authorization", `Bearer ${token}`);
-    return fetch(`${url}/v1/${encodeURIComponent(subject)}`,
-      { method: "POST", headers, body, redirect: "manual", signal: this.#controller.signal });
+    const request = { method: "POST", headers, body, redirect: "manual", signal: this.#controller.signal };
+    return fetch(`${url}/v1/${encodeURIComponent(subject)}`, request).then((response) => {
+      this.#reader = response.body?.getReader();
+      if (this.#controller.signal.aborted) this.close();
+      return response;
+    });
+  }
+
+  async text() {
+    const decoder = new TextDecoder();
+    for (let text = ""; ;) {
+      const part = await this.#reader?.read();
+      if (!part?.value) return text;
+      text += decoder.decode(part.value, { stream: true });
+    }
   }
 
   async within(ms, promise) {
     const timer = setTimeout(() => { this.timedOut = true; this.close(); }, Math.min(ms, 2 ** 31 - 1));
     try {
-      return await promise;
+      return await new Promise((resolve, reject) => { this.#reject = reject; promise.then(resolve, reject); });
     } catch (error) {
       const cause = error?.cause?.errors?.[0] ?? error?.cause; // only Node says why fetch failed
       if (["connect", "getaddrinfo"].includes(cause?.syscall) || cause?.code === "UND_ERR_CONNECT_TIMEOUT") {
@@ -280,10 +296,10 @@ class Exchange {
   }
 
   /** Yields the complete messages of an event stream. */
-  async *messages(response, silence) {
-    const reader = response.body.getReader(), decoder = new TextDecoder();
+  async *messages(silence) {
+    const decoder = new TextDecoder();
     for (let rest = "", message = {}; ;) {
-      const { done, value } = await this.within(silence, reader.read());
+      const { done, value } = await this.within(silence, this.#reader.read());
       if (done) return;
       const lines = decoder.decode(value, { stream: true }).split("\n");
       lines[0] = rest + lines[0];

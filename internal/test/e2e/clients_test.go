@@ -75,7 +75,10 @@ func (l language) prepare(t *testing.T) string {
 
 func (l language) command(t *testing.T, dir, file string) *exec.Cmd {
 	args := []string{l.runtime, file}
-	if l.runtime == "javac" {
+	switch l.runtime {
+	case "node":
+		args = []string{"node", "--expose-gc", file}
+	case "javac":
 		args = []string{"java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-XX:-UsePerfData", "-cp", ".", strings.TrimSuffix(file, ".java")}
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 10*testcluster.Patience)
@@ -787,6 +790,9 @@ func clientFaults(t *testing.T, d *driver) {
 			call := connect(t, m.urls, obj{"try_timeout": 600_000, "timeout": 600_000, "silence": 600_000}).start(op, obj{"store": "s", "subscription": "w"})
 			m.await(t, 1)
 			call.stop(t)
+			if d.runtime == "node" && op == "consume" { // Node 18 may be unable to close it before the response begins
+				continue
+			}
 			select {
 			case <-closed:
 			case <-time.After(testcluster.Patience):

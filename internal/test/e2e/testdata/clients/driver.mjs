@@ -35,6 +35,7 @@ async function run(c, say) {
         if (event.type === "Fails" && c.failures-- > 0) throw new Error("€".repeat(200));
       }, { signal });
     case "stop":
+      globalThis.gc(); // after which Debian 12's Node 18 ignores the signal of a fetch
       return stops.get(c.target).abort();
   }
 }
