@@ -160,6 +160,23 @@ func (rs *reads) readHeads(ctx context.Context, r *request, asked api.HeadsReque
 	}
 }
 
+// Heads answers cluster.read.heads for a part of this node, which sees all stores. It and Head may be
+// called once Serve has returned.
+func (b *Bus) Heads(ctx context.Context, q api.HeadsRequest) (*api.HeadsResponse, *api.Error) {
+	ctx, cancel := context.WithTimeout(ctx, readLimit(q.WaitMS))
+	defer cancel()
+	q.Stores = "*"
+	return b.reads.heads.answer(ctx, headsQuestion{q, server.NoUser})
+}
+
+// Head returns what this node knows of the store, without asking another one.
+func (b *Bus) Head(store string) api.Head {
+	if row := b.reads.heads.table.Find(store); row != nil {
+		return row.Head("")
+	}
+	return api.Head{Store: store}
+}
+
 // relay has the node answer that the request's mark is from. A hub gives each request to another
 // node, and each would begin a whole list. It returns nil if this node is to answer.
 func (h *headsService) relay(ctx context.Context, r *request, q headsQuestion) (res *api.HeadsResponse) {

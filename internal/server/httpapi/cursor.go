@@ -46,6 +46,8 @@ func newCursor(s api.Subject, payload []byte, lastID string) (*cursor, *api.Erro
 		return nil, err
 	case q.Limit != 0 || q.Backward || q.WaitMS != 0 || q.Snapshot || q.SnapshotAt != nil:
 		return nil, api.ErrBadRequest.With("a stream goes forward and has no end; leave out limit, backward, wait_ms and snapshot, or ask without Accept: %s", eventStream)
+	case q.Consistency != "" && q.Consistency != api.Linearizable:
+		return nil, api.ErrBadRequest.With("a stream is always linearizable; leave out consistency")
 	case lastID != "":
 		return c, c.resumeAfter(lastID)
 	case q.From == nil:
@@ -73,27 +75,27 @@ func (c *cursor) resumeAfter(id string) *api.Error {
 }
 
 // next returns the request for the next page.
-func (c *cursor) next(waitMS int) ([]byte, *api.Error) {
+func (c *cursor) next() ([]byte, *api.Error) {
 	q := c.request
-	q.Limit, q.WaitMS = pageEvents, waitMS
+	q.Limit = pageEvents
 	if c.byVersion {
 		payload, err := api.Marshal(q)
 		return payload, api.AsError(err)
 	}
 	payload, err := api.Marshal(api.ReadAllRequest{
-		ReadOptions: q.ReadOptions, After: q.From, Limit: q.Limit, WaitMS: q.WaitMS, FromTime: q.FromTime, Query: q.Query, Incarnation: q.Incarnation,
+		ReadOptions: q.ReadOptions, After: q.From, Limit: q.Limit, FromTime: q.FromTime, Query: q.Query, Incarnation: q.Incarnation,
 	})
 	return payload, api.AsError(err)
 }
 
 // checkStart refuses a start that the store has not reached: the events up to there would be skipped
-// without notice. A local read cannot tell, since the node may lag.
+// without notice.
 func (c *cursor) checkStart(first *api.ReadResponse) *api.Error {
 	at, end, what := *c.request.From, first.LastPosition, "position"
 	if c.byVersion && first.LastVersion != nil {
 		end, what = uint64(*first.LastVersion+1), "version"
 	}
-	if at <= end || c.request.Consistency == api.Local {
+	if at <= end {
 		return nil
 	}
 	return api.ErrPositionUnknown.With("store %s has not reached that %s; if it was recreated or restored, follow it from the beginning", first.Store, what)

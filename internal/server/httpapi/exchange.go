@@ -32,9 +32,8 @@ type exchange struct {
 	caller  caller
 
 	// What it holds until end.
-	nc                  *nats.Conn
-	release             func()
-	body, reply, stream holding
+	link              *link
+	body, reply, slot holding
 }
 
 // holding is what an exchange has of one budget.
@@ -62,14 +61,14 @@ func (h *holding) free() {
 func (x *exchange) end() {
 	x.body.free()
 	x.reply.free()
-	x.stream.free()
+	x.slot.free()
 	x.disconnect()
 }
 
 func (x *exchange) disconnect() {
-	if x.release != nil {
-		x.release()
-		x.nc, x.release = nil, nil
+	if x.link != nil {
+		x.server.links.release(x.link)
+		x.link = nil
 	}
 }
 
@@ -82,7 +81,7 @@ func (x *exchange) connect(r *http.Request, inURL string) (refused *api.Error) {
 			return refused
 		}
 		var err error
-		x.nc, x.release, err = s.links.get(x.caller.name())
+		x.link, err = s.links.get(x.caller.name())
 		if users = s.cfg.Node.Users(); users != nil && users.Named(x.caller.name()) == x.caller.user {
 			if err != nil {
 				break
@@ -140,15 +139,15 @@ func (x *exchange) ask(ctx context.Context, payload []byte, waitMS int) (*nats.M
 // send gives a fetch an inbox of its own, so that the leader notices when the client has gone.
 func (x *exchange) send(ctx context.Context, m *nats.Msg) (*nats.Msg, error) {
 	if x.asked.Verb != verbFetch {
-		return x.nc.RequestMsgWithContext(ctx, m)
+		return x.link.nc.RequestMsgWithContext(ctx, m)
 	}
-	m.Reply = x.nc.NewInbox()
-	inbox, err := x.nc.SubscribeSync(m.Reply)
+	m.Reply = x.link.nc.NewInbox()
+	inbox, err := x.link.nc.SubscribeSync(m.Reply)
 	if err != nil {
 		return nil, err
 	}
 	defer inbox.Unsubscribe()
-	if err := x.nc.PublishMsg(m); err != nil {
+	if err := x.link.nc.PublishMsg(m); err != nil {
 		return nil, err
 	}
 	return inbox.NextMsgWithContext(ctx)
@@ -170,7 +169,7 @@ func (x *exchange) unanswered(ctx context.Context, err error) *api.Error {
 	case !x.changesNothing():
 		return api.ErrOutcomeUnknown.With("no answer came, so the write may or may not take effect; repeat an append with the same event ids to find out")
 	case ctx.Err() == nil:
-		return api.ErrNotReady.With("the request was interrupted, since the user has changed or node %s is stopping; retry", x.server.cfg.Name)
+		return errLinkClosed
 	}
 	return api.ErrTimeout.With("no answer came in time; retry")
 }

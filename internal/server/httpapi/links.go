@@ -2,12 +2,12 @@ package httpapi
 
 import (
 	"context"
-	"errors"
 	"sync"
 	"time"
 
 	"github.com/nats-io/nats.go"
 
+	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/internal/base/watch"
 )
 
@@ -25,22 +25,41 @@ type links struct {
 }
 
 type link struct {
-	conn  func() (*nats.Conn, error) // connects once
+	connect func() error // only the first call does
+	nc      *nats.Conn
+	open    context.Context // done when nc is closed
+
 	users int
 	used  bool // since the last sweep
+}
+
+var errLinkClosed = api.ErrNotReady.With("the request was interrupted, since the user has changed or the node is stopping; retry")
+
+func (ls *links) newLink(user string) *link {
+	open, closed := context.WithCancelCause(context.Background())
+	l := &link{open: open}
+	l.connect = sync.OnceValue(func() (err error) {
+		if l.nc, err = ls.connect(user); err != nil {
+			closed(err)
+			return err
+		}
+		l.nc.SetClosedHandler(func(*nats.Conn) { closed(errLinkClosed) })
+		return nil
+	})
+	return l
 }
 
 func newLinks(connect func(user string) (*nats.Conn, error)) *links {
 	return &links{connect: connect, of: map[string]*link{}}
 }
 
-// get returns the user's connection, which stays open until release is called.
-func (ls *links) get(user string) (_ *nats.Conn, release func(), _ error) {
+// get returns the user's link, which is not swept until it is released.
+func (ls *links) get(user string) (*link, error) {
 	for range 2 {
 		ls.mu.Lock()
 		l := ls.of[user]
 		if l == nil && !ls.closed {
-			l = &link{conn: sync.OnceValues(func() (*nats.Conn, error) { return ls.connect(user) })}
+			l = ls.newLink(user)
 			ls.of[user] = l
 		}
 		if l == nil {
@@ -49,9 +68,9 @@ func (ls *links) get(user string) (_ *nats.Conn, release func(), _ error) {
 		}
 		l.users, l.used = l.users+1, true
 		ls.mu.Unlock()
-		nc, err := l.conn()
-		if err == nil && !nc.IsClosed() {
-			return nc, func() { ls.release(l) }, nil
+		err := l.connect()
+		if err == nil && !l.nc.IsClosed() {
+			return l, nil
 		}
 		ls.mu.Lock()
 		if ls.of[user] == l {
@@ -59,10 +78,10 @@ func (ls *links) get(user string) (_ *nats.Conn, release func(), _ error) {
 		}
 		ls.mu.Unlock()
 		if err != nil {
-			return nil, nil, err
+			return nil, err
 		}
 	}
-	return nil, nil, errors.New("its connection was closed")
+	return nil, errLinkClosed
 }
 
 func (ls *links) release(l *link) {
@@ -100,8 +119,8 @@ func (ls *links) closeIf(ends func(*link) bool) {
 	}
 	ls.mu.Unlock()
 	for _, l := range ended {
-		if nc, err := l.conn(); err == nil {
-			nc.Close()
+		if l.connect() == nil {
+			l.nc.Close()
 		}
 	}
 }

@@ -47,6 +47,9 @@ type Node interface {
 	AuthRequired() bool
 	// Connect returns a NATS connection of the user; "" is a client without credentials.
 	Connect(user string) (*nats.Conn, error)
+	// Heads answers cluster.read.heads for all stores. Head is what the node knows of one at present.
+	Heads(ctx context.Context, q api.HeadsRequest) (*api.HeadsResponse, *api.Error)
+	Head(store string) api.Head
 	// NoteForbidden counts and logs a request that the API has refused by itself.
 	NoteForbidden(user string, s api.Subject)
 }
@@ -70,6 +73,7 @@ type Server struct {
 	subjects api.Subjects
 	origins  origins
 	links    *links
+	news     *news
 	listener net.Listener
 	http     *http.Server
 
@@ -77,10 +81,10 @@ type Server struct {
 	streams                      *budget.Shares // among stores
 	mostStreams, mostConnections int64          // for which there are descriptors
 
-	serving   context.Context // done when the server begins to stop
-	drain     func()          // may be called again
-	drained   atomic.Int64    // when, in Unix nanoseconds
-	followers watch.Tasks
+	serving context.Context // done when the server begins to stop
+	drain   func()          // may be called again
+	drained atomic.Int64    // when, in Unix nanoseconds
+	work    watch.Tasks     // of streams
 
 	connections, following atomic.Int64
 }
@@ -105,6 +109,7 @@ func Serve(l net.Listener, cfg Config) *Server {
 		ConnContext: func(ctx context.Context, c net.Conn) context.Context { return context.WithValue(ctx, connKey{}, c) },
 	}
 	serving, stop := context.WithCancel(context.Background())
+	s.news = &news{node: cfg.Node, ctx: serving, work: &s.work, of: map[string]*audience{}}
 	accepted := make(chan struct{})
 	s.serving, s.drain = serving, sync.OnceFunc(func() {
 		s.drained.Store(time.Now().UnixNano())
@@ -155,5 +160,5 @@ func (s *Server) Close() {
 	s.drain()
 	s.http.Close()
 	s.links.close()
-	s.followers.Wait(context.Background())
+	s.work.Wait(context.Background())
 }

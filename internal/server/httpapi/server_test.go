@@ -2,6 +2,7 @@ package httpapi
 
 import (
 	"bufio"
+	"context"
 	"fmt"
 	"io"
 	"log/slog"
@@ -25,11 +26,22 @@ type mock struct {
 	t     *testing.T
 	nats  *natsd.Server
 	asked chan *nats.Msg
+	heads chan api.Head
 }
 
 func (m *mock) Users() *configsvc.Users           { return &configsvc.Users{} }
 func (m *mock) AuthRequired() bool                { return false }
 func (m *mock) NoteForbidden(string, api.Subject) {}
+func (m *mock) Head(string) api.Head              { return api.Head{Incarnation: 1} }
+func (m *mock) Heads(ctx context.Context, _ api.HeadsRequest) (*api.HeadsResponse, *api.Error) {
+	select {
+	case h := <-m.heads:
+		return &api.HeadsResponse{Heads: []api.Head{h}}, nil
+	case <-ctx.Done():
+		return nil, api.ErrShuttingDown
+	}
+}
+
 func (m *mock) Connect(string) (*nats.Conn, error) {
 	return nats.Connect("", nats.InProcessServer(m.nats), nats.NoReconnect())
 }
@@ -42,7 +54,7 @@ func must[T any](v T, err error) T {
 }
 
 func startMock(t *testing.T, descriptors uint64) *mock {
-	m := &mock{t: t, nats: must(natsd.NewServer(&natsd.Options{DontListen: true, NoSigs: true, MaxPayload: api.MaxPayload})), asked: make(chan *nats.Msg, 1000)}
+	m := &mock{t: t, nats: must(natsd.NewServer(&natsd.Options{DontListen: true, NoSigs: true, MaxPayload: api.MaxPayload})), asked: make(chan *nats.Msg, 1000), heads: make(chan api.Head)}
 	m.nats.Start()
 	t.Cleanup(m.nats.Shutdown)
 	nc := must(m.Connect(""))
@@ -83,13 +95,12 @@ func TestStreamsAndConnectionsAreLimited(t *testing.T) {
 	m := startMock(t, 32) // 4 connections and 20 streams
 	ask := func(headers string) net.Conn {
 		conn := m.send("GET /v1/s.read.all", headers+following)
-		(<-m.asked).Respond([]byte("{}"))
+		(<-m.asked).Respond([]byte(`{"end":true}`))
 		return conn
 	}
 	follow := func() net.Conn {
 		conn := ask("")
 		m.gets(conn, 200)
-		<-m.asked // it waits
 		return conn
 	}
 	var last net.Conn
@@ -157,4 +168,31 @@ func TestStopping(t *testing.T) {
 	underWay.Respond([]byte("{}"))
 	m.gets(write, 200)
 	<-stopped
+}
+
+// TestAnEventWakesOnlyItsStreams: the others send no request.
+func TestAnEventWakesOnlyItsStreams(t *testing.T) {
+	m := startMock(t, 4096)
+	answer := func(subject, reply string) {
+		t.Helper()
+		asked := <-m.asked
+		if asked.Respond([]byte(reply)); asked.Subject != "es.s.read."+subject {
+			t.Fatalf("%s is asked, want %s", asked.Subject, subject)
+		}
+	}
+	follow := func(path string) {
+		conn := m.send("GET /v1/s.read."+path, following)
+		subject, _, _ := strings.Cut(path, "?")
+		answer(subject, `{"end":true}`)
+		m.gets(conn, 200)
+	}
+	for i := range fewStreams {
+		follow(fmt.Sprint("stream.", i))
+	}
+	follow(`query?query={"items":[{"tags":["vip"]}]}`)
+	for i, step := range [][2]string{{`{"stream":"3"}`, "stream.3"}, {`{"stream":"x","tags":["vip"]}`, "query"}, {`{"stream":"4"}`, "stream.4"}} {
+		m.heads <- api.Head{Store: "s", Incarnation: 1, Position: uint64(i + 1)}
+		answer("all", fmt.Sprintf(`{"events":[%s],"next":%d,"end":true}`, step[0], i+1))
+		answer(step[1], `{"end":true}`)
+	}
 }

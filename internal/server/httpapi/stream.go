@@ -4,11 +4,12 @@ import (
 	"bytes"
 	"context"
 	"errors"
-	"io"
 	"math/rand/v2"
 	"net"
 	"net/http"
 	"os"
+	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/quorate/quorate/api"
@@ -22,110 +23,160 @@ const (
 
 	// beatEvery keeps proxies from closing a stream that has nothing to send.
 	beatEvery = 15 * time.Second
-	// A stream waits for events between so many milliseconds and twice as many at a time. Each new
-	// request proves that the node still reaches a majority.
-	leastWaitMS = 20_000
-	// againAfter lies, on average, between two requests that the node has answered without a page.
-	againAfter = 500 * time.Millisecond
-	// lastWords is how long a client has to receive why its stream ends.
+	// againAfter is the longest pause of a stream whose node is overloaded.
+	againAfter = time.Second
+	// lastWords is how long a client has to receive the rest when its stream ends.
 	lastWords = time.Second
 )
 
-// stream sends a client the events of a store as they come.
+// stream sends a client the events of a store as they come. While it is idle, its one goroutine reads
+// from the connection, and so notices when the client goes. A deadline interrupts that read.
 type stream struct {
 	*exchange
 	cursor *cursor
-	conn   net.Conn
+	query  *api.Query // the cursor's, for other goroutines
+	conn   atomic.Pointer[net.Conn]
+	due    atomic.Bool // the store may have events beyond the cursor
+	broken bool        // a write has failed, and the connection is closed
 }
 
 // follow reads the first page, so that an error gets its status. It then takes over the connection
 // and the exchange, and continues in the background.
-func (x *exchange) follow(w http.ResponseWriter, r *http.Request, payload []byte, lastID string) *api.Error {
+func (x *exchange) follow(w http.ResponseWriter, r *http.Request, payload []byte, lastID string) (err *api.Error) {
 	s := x.server
 	cursor, err := newCursor(x.asked, payload, lastID)
 	if err != nil {
 		return err
 	}
-	st := &stream{exchange: x, cursor: cursor}
-	page, err := st.read(r.Context(), 0)
-	if page != nil {
-		err = cursor.checkStart(page)
-	}
-	if err != nil && !errors.Is(err, api.ErrStreamNotFound) {
-		return err
-	}
-	if s.following.Load() >= s.mostStreams || !x.stream.grow(s.streams, x.asked.Store, 1) { // only for a store that the caller may read
-		return api.ErrOverloaded.With("node %s has no room for another stream of store %s; close some, or use another node", s.cfg.Name, x.asked.Store)
-	}
-	h := w.Header()
-	h.Set("Content-Type", eventStream)
-	h.Set("Connection", "close")
-	h.Set("X-Accel-Buffering", "no") // nginx would hold events back
-	text := bytes.NewBufferString("HTTP/1.1 200 OK\r\n")
-	h.Write(text)
-	text.WriteString("\r\n" + streamBegins)
-	first := text.Bytes()
-	if page != nil {
-		if first, err = cursor.advance(first, page); err != nil {
-			return err
+	st := &stream{exchange: x, cursor: cursor, query: cursor.request.Query}
+	s.news.join(st)
+	task := s.work.Add() // while the HTTP server still waits for this request
+	first, err := st.begin(r.Context(), w.Header())
+	if err == nil {
+		conn, _, failed := http.NewResponseController(w).Hijack()
+		if err = api.AsError(failed); err == nil {
+			st.conn.Store(&conn)
 		}
 	}
-	task := s.followers.Add() // while the HTTP server still waits for this request
-	var failed error
-	if st.conn, _, failed = http.NewResponseController(w).Hijack(); failed != nil {
-		s.followers.Done(task)
-		return api.AsError(failed)
+	if err != nil {
+		s.news.leave(st)
+		s.work.Done(task)
+		return err
 	}
 	s.following.Add(1)
-	ctx, cancel := x.whileValid(context.Background())
-	context.AfterFunc(ctx, func() { st.conn.SetWriteDeadline(time.Now().Add(lastWords)) })
-	if st.send(ctx, first) != nil {
-		cancel()
-	}
-	go st.attend(ctx, cancel) // ends when the connection is closed
-	go func() {               // ends with ctx
-		defer s.followers.Done(task)
-		defer s.following.Add(-1)
-		defer x.end()
-		defer st.conn.Close()
-		defer cancel()
+	ctx, cancel := x.whileValid(x.link.open)
+	context.AfterFunc(ctx, func() {
+		st.wake()
+		(*st.conn.Load()).SetWriteDeadline(time.Now().Add(lastWords))
+	})
+	st.send(ctx, first)
+	go func() { // ends with ctx, or when the client has gone
 		if err := st.run(ctx); err != nil {
 			body, _ := form.Failure(x.asked, err)
 			st.send(ctx, appendError(nil, body))
 		}
+		cancel()
+		(*st.conn.Load()).Close()
+		s.news.leave(st)
+		x.end()
+		s.following.Add(-1)
+		s.work.Done(task)
 	}()
 	return nil
 }
 
-// run sends pages until ctx is done, and returns what the client is to be told. An error that may pass
-// ends the stream too: the client then resumes, perhaps at a node that is better off.
-func (st *stream) run(ctx context.Context) *api.Error {
-	for ctx.Err() == nil {
-		asked := time.Now()
-		page, err := st.read(ctx, leastWaitMS+rand.N(leastWaitMS))
-		switch {
-		case ctx.Err() != nil:
-		case errors.Is(err, api.ErrStreamNotFound), errors.Is(err, api.ErrOverloaded):
-			watch.Pause(ctx, againAfter/2+rand.N(againAfter)-time.Since(asked))
-		case err != nil:
-			return err
-		default:
-			text, err := st.cursor.advance(nil, page)
-			if err != nil || st.send(ctx, text) != nil {
-				return err
-			}
-		}
+// begin returns the start of the response, with the first page.
+func (st *stream) begin(ctx context.Context, h http.Header) ([]byte, *api.Error) {
+	s := st.server
+	page, err := st.read(ctx)
+	if page != nil {
+		err = st.cursor.checkStart(page)
 	}
-	ended, _ := errors.AsType[*api.Error](context.Cause(ctx))
-	return ended
+	if err != nil && !errors.Is(err, api.ErrStreamNotFound) {
+		return nil, err
+	}
+	if s.following.Load() >= s.mostStreams || !st.slot.grow(s.streams, st.asked.Store, 1) { // only for a store that the caller may read
+		return nil, api.ErrOverloaded.With("node %s has no room for another stream of store %s; close some, or use another node", s.cfg.Name, st.asked.Store)
+	}
+	text := bytes.NewBufferString("HTTP/1.1 200 OK\r\nContent-Type: " + eventStream + "\r\nConnection: close\r\nX-Accel-Buffering: no\r\n") // the last is for nginx
+	h.Write(text)
+	text.WriteString("\r\n" + streamBegins)
+	return st.advance(text.Bytes(), page)
 }
 
-func (st *stream) read(ctx context.Context, waitMS int) (*api.ReadResponse, *api.Error) {
-	payload, err := st.cursor.next(waitMS)
+// wake has the stream read. Any goroutine may call it.
+func (st *stream) wake() {
+	if st.due.Swap(true) {
+		return
+	}
+	if conn := st.conn.Load(); conn != nil {
+		(*conn).SetReadDeadline(time.Unix(1, 0))
+	}
+}
+
+// run returns what the client is to be told at the end; nil if it has gone.
+func (st *stream) run(ctx context.Context) *api.Error {
+	conn, beat := *st.conn.Load(), time.Now().Add(beatEvery)
+	for ignored := make([]byte, 2); ; {
+		conn.SetReadDeadline(beat) // before due is looked at, or it could undo a wake
+		due := st.due.Swap(false)
+		if ctx.Err() != nil {
+			return api.AsError(context.Cause(ctx))
+		}
+		if !time.Now().Before(beat) {
+			beat = time.Now().Add(beatEvery)
+			st.send(ctx, []byte(":\n\n"))
+		}
+		var err *api.Error
+		if due && !st.broken {
+			var reading sync.WaitGroup
+			reading.Go(func() { err = st.sendPage(ctx) }) // on a stack of its own, so that this one stays small
+			reading.Wait()
+		} else if _, failed := conn.Read(ignored); failed != nil && !errors.Is(failed, os.ErrDeadlineExceeded) {
+			return nil
+		}
+		if err != nil {
+			return err
+		}
+	}
+}
+
+// sendPage returns the error with which the stream ends. One that may pass ends it too: the client then
+// resumes, perhaps at a node that is better off.
+func (st *stream) sendPage(ctx context.Context) *api.Error {
+	page, err := st.read(ctx)
+	switch {
+	case errors.Is(err, api.ErrOverloaded):
+		st.due.Store(true)
+		watch.Pause(ctx, rand.N(againAfter))
+		return nil
+	case err != nil && !errors.Is(err, api.ErrStreamNotFound):
+		return err
+	}
+	text, err := st.advance(nil, page)
+	if err == nil {
+		st.send(ctx, text)
+	}
+	return err
+}
+
+// advance appends the events of a page, which is nil for a stream that does not exist yet.
+func (st *stream) advance(text []byte, page *api.ReadResponse) ([]byte, *api.Error) {
+	if page == nil {
+		return text, nil
+	}
+	if !page.End {
+		st.due.Store(true)
+	}
+	return st.cursor.advance(text, page)
+}
+
+func (st *stream) read(ctx context.Context) (*api.ReadResponse, *api.Error) {
+	payload, err := st.cursor.next()
 	if err != nil {
 		return nil, err
 	}
-	reply, err := st.ask(ctx, payload, waitMS)
+	reply, err := st.ask(ctx, payload, 0)
 	if err != nil {
 		return nil, err
 	}
@@ -138,33 +189,19 @@ func (st *stream) read(ctx context.Context, waitMS int) (*api.ReadResponse, *api
 	return &page, nil
 }
 
-// attend sends heartbeats, and cancels the stream when the client has gone.
-func (st *stream) attend(ctx context.Context, cancel func()) {
-	defer cancel()
-	for {
-		st.conn.SetReadDeadline(time.Now().Add(beatEvery))
-		_, err := io.CopyN(io.Discard, st.conn, 64) // some clients send a line break after the body
-		if !errors.Is(err, os.ErrDeadlineExceeded) || st.send(ctx, []byte(":\n\n")) != nil {
-			return
-		}
-	}
-}
-
-// send writes whole messages. Both goroutines of the stream call it: a connection takes one write at
-// a time. After a write that fails, no other one may follow.
-func (st *stream) send(ctx context.Context, text []byte) error {
-	if len(text) == 0 {
-		return nil
-	}
-	st.conn.SetWriteDeadline(time.Now().Add(replyTime))
+// send writes whole messages, and then frees the page that they are from. If that fails, it closes the
+// connection, since no message may follow a part of one.
+func (st *stream) send(ctx context.Context, text []byte) {
+	defer st.reply.free()
+	conn := *st.conn.Load()
+	conn.SetWriteDeadline(time.Now().Add(replyTime))
 	if ctx.Err() != nil {
-		st.conn.SetWriteDeadline(time.Now().Add(lastWords))
+		conn.SetWriteDeadline(time.Now().Add(lastWords))
 	}
-	_, err := st.conn.Write(text)
-	if err != nil {
-		st.conn.Close()
+	if _, err := conn.Write(text); err != nil {
+		conn.Close()
+		st.broken = true
 	}
-	return err
 }
 
 // appendError appends the message with which a stream ends.

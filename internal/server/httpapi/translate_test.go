@@ -160,7 +160,7 @@ func FuzzParameters(f *testing.F) {
 			t.Errorf("%q becomes %s", query, payload)
 		}
 		if c, err := newCursor(api.Subject{Store: "s", Class: v.Class, Verb: v.Verb}, payload, lastID); err == nil {
-			c.next(0)
+			c.next()
 		}
 	})
 }
@@ -179,7 +179,7 @@ func TestWhereAStreamBegins(t *testing.T) {
 		var first []byte
 		c, err := newCursor(api.Subject{Store: "s", Class: api.ClassRead, Verb: row[0]}, []byte(row[1]), row[2])
 		if err == nil {
-			first, err = c.next(0)
+			first, err = c.next()
 		}
 		if outcome(string(first), err) != row[3] {
 			t.Errorf("%q gives %s, %v", row, first, err)

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"context"
 	"fmt"
 	"net"
 
@@ -59,5 +60,11 @@ func (n apiNode) Connect(user string) (*nats.Conn, error) {
 	}
 	return n.bus.Server.Visit(&server.Pass{User: user})
 }
+
+func (n apiNode) Heads(ctx context.Context, q api.HeadsRequest) (*api.HeadsResponse, *api.Error) {
+	return n.bus.Heads(ctx, q)
+}
+
+func (n apiNode) Head(store string) api.Head { return n.bus.Head(store) }
 
 func (n apiNode) NoteForbidden(user string, s api.Subject) { n.bus.NoteForbidden(user, s) }

@@ -239,6 +239,30 @@ func TestFollowingOverHTTP(t *testing.T) {
 	})
 }
 
+// TestManyFollowersOfOneStore are at a node without a replica, which is cut off in the end.
+func TestManyFollowersOfOneStore(t *testing.T) {
+	virtual(t, inSoak, func(t *testing.T) {
+		c, at := startAPI(t, 3)
+		at.gets(200, "config.write.put.far", `{"options":{"nodes":["n2"]}}`)
+		var streams []*eventSource
+		for i := range 20 {
+			streams = append(streams, at.follows(fmt.Sprint("far.read.stream.s", i)))
+		}
+		near, vip := at.follows("orders.read.all"), at.follows("far.read.query?query="+url.QueryEscape(`{"items":[{"tags":["vip"]}]}`))
+		for i, s := range streams {
+			at.appends("far", fmt.Sprint("s", i), fmt.Sprint("A", i))
+			s.has(fmt.Sprint("1-0 A", i))
+		}
+		at.gets(200, "far.write.append", `{"events":[`+strings.Repeat(`{"stream":"x","type":"X"},`, 2500)+`{"stream":"s7","type":"Last","tags":["vip"]}]}`)
+		streams[7].has("1-1 Last")
+		vip.has("1-2521 Last")
+
+		c.Nodes[1].Kill()
+		c.Nodes[2].Kill()
+		near.has("no_leader", "end")
+	})
+}
+
 // TestAFollowerCatchesUpOverManyPages has events of the largest size, and many small ones.
 func TestAFollowerCatchesUpOverManyPages(t *testing.T) {
 	virtual(t, inSoak, func(t *testing.T) {

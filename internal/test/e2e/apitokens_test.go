@@ -164,7 +164,9 @@ func TestSignersThroughAnUpgrade(t *testing.T) {
 	s, at := newSleepers(t, c), callerAt(t, all[0])
 	c.CreateStore(s.cl, "orders")
 	must(s.cl.Transfer(patiently(t), "orders", "n3"))
+	follower := at.follows("orders.read.all")
 	at.appends("orders", "a", "A")
+	follower.has("1-1 A")
 	must(s.cl.Transfer(patiently(t), api.ConfigStore, "n1"))
 	put := api.UserPutRequest{Signer: signerOf(signer), Grants: []api.Grant{grantOf(api.Reader, "orders")}}
 	if _, err := s.cl.PutUser(patiently(t), "web", put); !errors.Is(err, api.ErrFeature) || !strings.Contains(err.Error(), "n3") {
