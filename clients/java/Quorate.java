@@ -183,8 +183,7 @@ public final class Quorate {
       var request = post(tries, subject, body).header("Accept", "text/event-stream");
       if (last != null) request.header("Last-Event-ID", last);
       try (Lines lines = new Lines(options.silence)) {
-        var response = await(http.sendAsync(request.build(), HttpResponse.BodyHandlers.ofPublisher()), options.silence);
-        response.body().subscribe(lines);
+        var response = await(http.sendAsync(request.build(), info -> lines.attach()), options.silence);
         if (response.statusCode() != 200
             || !response.headers().firstValue("Content-Type").orElse("").startsWith("text/event-stream")) {
           throw refusal(response, decode(lines.rest()));
@@ -370,6 +369,13 @@ public final class Quorate {
     @Override public void onError(Throwable error) { onComplete(); }
     @Override public void onComplete() { received.add(List.of()); }
     @Override public void close() { subscription.thenAccept(Flow.Subscription::cancel); }
+
+    /** Subscribes as soon as there is a body, so that close also ends a response that arrives after an interrupt. */
+    HttpResponse.BodySubscriber<Flow.Publisher<List<ByteBuffer>>> attach() {
+      var body = HttpResponse.BodySubscribers.ofPublisher();
+      body.getBody().thenAccept(publisher -> publisher.subscribe(this));
+      return body;
+    }
 
     /** Returns the next complete line, or null when the response ends or falls silent. */
     String next() {
