@@ -24,6 +24,9 @@ data: /var/lib/quorate
 # The web page, /healthz, /readyz and /metrics.
 #http: 127.0.0.1:8222
 
+# The HTTP API for clients. It is off unless you name an address.
+#api-listen: 10.0.0.1:5222
+
 # The public key that quorate auth init prints; the same on all nodes. A cluster that is formed
 # without one lets every client read and write everything.
 #admin: PUBLIC_KEY

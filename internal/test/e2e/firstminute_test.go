@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"context"
+	"fmt"
 	"net"
 	"os"
 	"os/exec"
@@ -44,6 +45,11 @@ func TestFirstMinute(t *testing.T) {
 	if l, err := net.Listen("tcp", "127.0.0.1:4222"); err == nil { // else it is in use
 		defer l.Close()
 	}
+	for offset := 10; offset <= 50; offset += 10 { // and so is the first node's port for the HTTP API
+		if l, err := net.Listen("tcp", fmt.Sprint("127.0.0.1:", 5222+offset)); err == nil {
+			defer l.Close()
+		}
+	}
 	company, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -67,15 +73,24 @@ func TestFirstMinute(t *testing.T) {
 
 	nodes := exec.Command(filepath.Join(dir, "bin/quorate"), "dev")
 	var said strings.Builder
-	nodes.Dir, nodes.Env, nodes.Stderr = dir, env, &said
+	welcome, err := os.Create(filepath.Join(dir, "welcome"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer welcome.Close()
+	nodes.Dir, nodes.Env, nodes.Stdout, nodes.Stderr = dir, env, welcome, &said
 	if err := nodes.Start(); err != nil {
 		t.Fatal(err)
 	}
 	ended := make(chan error, 1)
 	go func() { ended <- nodes.Wait() }() // ends with the process
 	t.Cleanup(func() { nodes.Process.Kill() })
+	var curl string
 	testcluster.Eventually(t, "the nodes say where they are", func() error {
-		_, err := os.Stat(filepath.Join(dir, "dev-data/env"))
+		text, err := os.ReadFile(welcome.Name())
+		if curl = regexp.MustCompile(`curl http.*`).FindString(string(text)); err == nil && curl == "" {
+			err = fmt.Errorf("they say %q", text)
+		}
 		return err
 	})
 
@@ -91,7 +106,7 @@ func TestFirstMinute(t *testing.T) {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), testcluster.Patience)
 	defer cancel()
-	paste := exec.CommandContext(ctx, "bash", "-e", "-c", script)
+	paste := exec.CommandContext(ctx, "bash", "-e", "-c", script+curl+" --fail --noproxy 127.0.0.1")
 	paste.Dir, paste.Env = dir, env
 	out, err := paste.CombinedOutput()
 	if err != nil || strings.Contains(string(out), `"error":`) || !strings.Contains(string(out), `"duplicate":true`) || !strings.Contains(string(out), "order-42@0") {
@@ -101,7 +116,7 @@ func TestFirstMinute(t *testing.T) {
 		t.Errorf("the system that the nats CLI has selected was asked %d times", n)
 	}
 	nodes.Process.Signal(os.Interrupt)
-	if err := <-ended; err != nil {
+	if err := <-ended; err != nil || !strings.Contains(said.String(), "node n1 has no HTTP API") {
 		t.Errorf("Ctrl-C: %v\n%s", err, &said)
 	}
 }
