@@ -196,8 +196,8 @@ func (ss *submissions) onDeliver(raw []byte) (any, error) {
 	return api.Marshal(reply)
 }
 
-// submissionOf says how far one of the asker's submissions or transactions is. Whoever may look at
-// the cluster also finds those of cluster admins, and a provisioner's as <user>.<id>.
+// submissionOf returns the state of one of the asker's submissions or transactions. A user with a role
+// for the cluster also finds those of cluster admins, and a provisioner's as <user>.<id>.
 func (ss *submissions) submissionOf(ctx context.Context, asker *server.Asker, id string) (*api.SubmissionResponse, *api.Error) {
 	if id == "" {
 		return nil, api.ErrBadName.With("the submission's id is missing; put it behind the verb: %s.<id>", ss.subjects.Read(api.ConfigStore, "submission", ""))

@@ -2,6 +2,7 @@ package httpapi
 
 import (
 	"context"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -13,7 +14,7 @@ import (
 const (
 	headsWait = 10_000 // milliseconds, after which a node that is cut off says so
 	// newsEvery lies between two looks at the heads, or at a store, so that busy stores share them.
-	newsEvery = 5 * time.Millisecond
+	newsEvery = 10 * time.Millisecond
 	// Without heads, all streams are woken after so long, and so much more for each of them.
 	pollEvery, pollEach = 250 * time.Millisecond, 500 * time.Microsecond
 	// fewStreams of a store are all woken by each change. For more, it pays to read the new events once
@@ -39,7 +40,8 @@ type news struct {
 
 // audience is the streams of one store.
 type audience struct {
-	streams    map[*stream]struct{}
+	byName     map[string]map[*stream]struct{} // the name of the store's stream that they follow; "": the whole store
+	count      int
 	told, head reach // up to told, the streams were woken
 	telling    bool
 }
@@ -58,9 +60,13 @@ func (n *news) join(st *stream) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.of[store] == nil {
-		n.of[store] = &audience{streams: map[*stream]struct{}{}, told: now, head: now}
+		n.of[store] = &audience{byName: map[string]map[*stream]struct{}{}, told: now, head: now}
 	}
-	n.of[store].streams[st] = struct{}{}
+	a := n.of[store]
+	if a.count++; a.byName[st.asked.Name] == nil {
+		a.byName[st.asked.Name] = map[*stream]struct{}{}
+	}
+	a.byName[st.asked.Name][st] = struct{}{}
 	if !n.listening {
 		n.listening = true
 		n.work.Go(n.listen)
@@ -71,7 +77,10 @@ func (n *news) leave(st *stream) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	a := n.of[st.asked.Store]
-	if delete(a.streams, st); len(a.streams) == 0 {
+	if delete(a.byName[st.asked.Name], st); len(a.byName[st.asked.Name]) == 0 {
+		delete(a.byName, st.asked.Name)
+	}
+	if a.count--; a.count == 0 {
 		delete(n.of, st.asked.Store)
 	}
 }
@@ -90,7 +99,7 @@ func (n *news) listen() {
 		} else { // the node is cut off, or a voter runs 0.3.0. Each stream finds out what that means for it
 			pause = pollEvery
 			for _, a := range n.of {
-				pause += time.Duration(len(a.streams)) * pollEach
+				pause += time.Duration(a.count) * pollEach
 				a.wakeAll()
 			}
 		}
@@ -120,7 +129,7 @@ func (n *news) tell(a *audience) {
 	defer n.mu.Unlock()
 	for a.told != a.head && n.ctx.Err() == nil {
 		from, to := a.told, a.head
-		if len(a.streams) <= fewStreams || to.dropped || to.incarnation != from.incarnation || to.position < from.position {
+		if a.count <= fewStreams || to.dropped || to.incarnation != from.incarnation || to.position < from.position {
 			a.wakeAll()
 			a.told = to
 			break
@@ -137,12 +146,13 @@ func (n *news) tell(a *audience) {
 		if !page.End {
 			a.told.position = min(page.Next, to.position)
 		}
-		streams := make([]*stream, 0, len(a.streams))
-		for st := range a.streams {
-			streams = append(streams, st)
-		}
+		streams := a.following(page.Events)
 		n.mu.Unlock()
-		wakeFor(page.Events, streams)
+		for _, st := range streams {
+			if q := st.query; q == nil || slices.ContainsFunc(page.Events, func(e api.Event) bool { return q.Matches(e.Type, e.Tags, e.Stream) }) {
+				st.wake()
+			}
+		}
 		if page.End {
 			watch.Pause(n.ctx, newsEvery)
 		}
@@ -154,7 +164,7 @@ func (n *news) tell(a *audience) {
 // scout returns a reader of all events after from, with the rights of one of the streams. Whoever may
 // read a part of a store may read all of it.
 func (a *audience) scout(from reach) *stream {
-	for st := range a.streams {
+	for st := range a.all {
 		asked := api.Subject{Store: st.asked.Store, Class: api.ClassRead, Verb: "all"}
 		return &stream{
 			exchange: &exchange{server: st.server, subject: st.server.subjects.Read(asked.Store, asked.Verb, ""), asked: asked, caller: st.caller, link: st.link},
@@ -165,22 +175,28 @@ func (a *audience) scout(from reach) *stream {
 }
 
 func (a *audience) wakeAll() {
-	for st := range a.streams {
+	for st := range a.all {
 		st.wake()
 	}
 }
 
-// wakeFor wakes the streams that may select one of the events.
-func wakeFor(events []api.Event, streams []*stream) {
-	written := make(map[string]bool, len(events))
-	for i := range events {
-		written[events[i].Stream] = true
-	}
-	for _, st := range streams {
-		switch q := st.query; {
-		case st.cursor.byVersion && !written[st.asked.Name]:
-		case q == nil || slices.ContainsFunc(events, func(e api.Event) bool { return q.Matches(e.Type, e.Tags, e.Stream) }):
-			st.wake()
+func (a *audience) all(yield func(*stream) bool) {
+	for _, streams := range a.byName {
+		for st := range streams {
+			if !yield(st) {
+				return
+			}
 		}
 	}
+}
+
+// following returns the streams that follow the whole store, or one of the events' streams.
+func (a *audience) following(events []api.Event) []*stream {
+	streams, seen := slices.Collect(maps.Keys(a.byName[""])), map[string]bool{}
+	for i := range events {
+		if name := events[i].Stream; a.byName[name] != nil && !seen[name] {
+			streams, seen[name] = slices.AppendSeq(streams, maps.Keys(a.byName[name])), true
+		}
+	}
+	return streams
 }
