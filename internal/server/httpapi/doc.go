@@ -8,12 +8,13 @@
 //
 // No request is ever repeated: only the client knows whether that is safe.
 //
-// A stream (stream.go) reads page after page. Every page names the incarnation and the position that
-// it continues, so a client resumes at any node. An idle stream is one small goroutine: its connection
-// is taken over from net/http, and the node's table of heads says when to read again (news.go).
+// A stream (stream.go) reads page after page. Every page names the incarnation and the position
+// that it continues, so a client resumes at any node. An idle stream is one small goroutine: its
+// connection is taken over from net/http, and the node's table of heads says when to read again
+// (news.go).
 //
-// Rejected: a read with wait_ms for each stream, as in package client. That takes 53 KB for a stream,
-// and each append to its store would wake it.
+// Rejected: a read with wait_ms for each stream, as in package client. That takes 53 KB for a
+// stream, and each append to its store would wake it.
 //
 // Rejected: REST resources, gRPC and the Durable Streams protocol, since each is a second contract.
 // Rejected: an auth callout, which is a service that must be up for each login.
