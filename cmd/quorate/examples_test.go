@@ -37,6 +37,10 @@ func TestExamplesOfHelp(t *testing.T) {
 			for i := range words {
 				words[i] = strings.Trim(words[i], "'")
 			}
+			parser, err := newParser(new(cli), kong.Bind(&env{})) // a parser remembers the flags that it has seen
+			if err != nil {
+				t.Fatal(err)
+			}
 			ctx, err := parser.Parse(words)
 			if err != nil || commandOf(ctx) != command {
 				t.Errorf("%s: %v", line, err)
