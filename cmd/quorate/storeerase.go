@@ -36,6 +36,9 @@ func (c *storeEraseCmd) Run(e *env) error {
 	case c.Incarnation != nil && *c.Incarnation == 0: // the request would take it for "all"
 		return usagef("--incarnation 0: incarnations are numbered from 1; quorate config history lists them")
 	}
+	if err := checkFollowers(c.Follower); err != nil {
+		return err
+	}
 	return c.with(e, func(ctx context.Context, cl *client.Client) error {
 		r, err := c.request(ctx, e, cl)
 		if err != nil {
@@ -52,7 +55,7 @@ func (c *storeEraseCmd) Run(e *env) error {
 		}
 		report, err := erasure.AwaitStore(e.ctx, cl, c.Name, erasure.StoreWait{Wait: c.Wait, Followers: c.Follower, ListOnly: c.Wait == 0, Timeout: c.Timeout})
 		if err != nil {
-			return fmt.Errorf("the erasure is recorded, and the nodes continue; look again with quorate store erased %s: %w", erasure.Argument(c.Name), err)
+			return fmt.Errorf("the erasure is recorded, and the nodes continue; look again with %s: %w", erasure.WaitCommand(c.Name, c.Follower), err)
 		}
 		res := struct {
 			*erasure.StoreReport
@@ -61,6 +64,16 @@ func (c *storeEraseCmd) Run(e *env) error {
 		}{report, erased.Changed, erased.Deleted}
 		return cmp.Or(c.print(e, res, func(w *tabwriter.Writer) { report.Print(w) }), report.Unfinished(c.Follower))
 	})
+}
+
+// checkFollowers refuses a name under which no erasure can be acknowledged.
+func checkFollowers(names []string) error {
+	for _, name := range names {
+		if err := api.CheckSubscriptionName(name); err != nil {
+			return usagef("--follower: %s", err.Description)
+		}
+	}
+	return nil
 }
 
 // request returns one that reaches no store but those that exist or are deleted at this moment. So it
@@ -107,6 +120,9 @@ func (c *storeErasedCmd) Run(e *env) error {
 		return usagef("--wait %s: it cannot be negative", c.Wait)
 	case c.Name == "" && judges:
 		return usagef("--wait and --follower are about one store; name it")
+	}
+	if err := checkFollowers(c.Follower); err != nil {
+		return err
 	}
 	return c.with(e, func(ctx context.Context, cl *client.Client) error {
 		if c.Name == "" {

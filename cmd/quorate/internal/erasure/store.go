@@ -111,7 +111,7 @@ func (r *StoreReport) Print(w io.Writer) {
 
 // Unfinished returns an error unless every node is done, and the followers have acknowledged.
 func (r *StoreReport) Unfinished(followers []string) error {
-	again := "wait for that with: quorate store erased --wait 1m " + Argument(r.Erasure.Store)
+	again := "wait for that with: " + WaitCommand(r.Erasure.Store, followers)
 	switch nodes, missing := notGone(r.Nodes), r.missing(followers); {
 	case len(nodes) > 0:
 		return fmt.Errorf("not gone yet from the files of %s; %s", strings.Join(nodes, ", "), again)
@@ -123,6 +123,15 @@ func (r *StoreReport) Unfinished(followers []string) error {
 		return fmt.Errorf("not acknowledged yet by %s; %s", strings.Join(missing, ", "), again)
 	}
 	return nil
+}
+
+// WaitCommand returns the command that waits for the nodes, and for these followers.
+func WaitCommand(store string, followers []string) string {
+	command := "quorate store erased --wait 1m "
+	for _, name := range followers {
+		command += "--follower=" + name + " "
+	}
+	return command + Argument(store)
 }
 
 // Argument returns a store's name as the last word of a command line, where it is no flag.
