@@ -19,8 +19,8 @@ const (
 	authStream = "auth.required" // whether clients need a user
 )
 
-// Types of their events. Each holds the whole record, but for its signer. Release 0.1.0 does not know them, and ends when
-// it meets one, so they are written at a roster's level of 1 or more only.
+// Types of their events. Each holds the whole record, except for its signer. Release 0.1.0 does not
+// know them, and ends when it meets one, so they are written at a roster's level of 1 or more only.
 const (
 	eventUserChanged = "UserChanged"
 	eventUserDeleted = "UserDeleted"

@@ -12,8 +12,9 @@ import (
 	"github.com/quorate/quorate/configsvc"
 )
 
-// Pass says which user a visitor of the console or the HTTP API has proved to be. It holds while the user has all
-// of these proofs. It has no secret, and no rights: those are the user's at each connection.
+// Pass says which user a visitor of the console or the HTTP API has proved to be. It holds while
+// the user has all of these proofs. It has no secret, and no rights: those are the user's at each
+// connection.
 type Pass struct {
 	User         string   `json:"user"`
 	Keys         []string `json:"keys,omitempty"`

@@ -161,8 +161,8 @@ func (n *news) tell(a *audience) {
 	a.telling = false
 }
 
-// scout returns a reader of all events after from, with the rights of one of the streams. Whoever may
-// read a part of a store may read all of it.
+// scout returns a reader of all events after from, with the rights of one of the streams. A user
+// who may read part of a store may read all of it.
 func (a *audience) scout(from reach) *stream {
 	for st := range a.all {
 		asked := api.Subject{Store: st.asked.Store, Class: api.ClassRead, Verb: "all"}
