@@ -57,14 +57,19 @@ func (s *Server) Identify(header nats.Header) (_ *Asker, fromHub bool, _ *api.Er
 	return NoUser, false, api.ErrForbidden.With("nobody knows who asks") // a reply that was sent where requests go
 }
 
+// RoleMay reports whether the role allows the subject's verb.
+func RoleMay(role api.Role, s api.Subject) bool {
+	verb, _ := api.FindVerb(s)
+	return verb.Roles.Has(role)
+}
+
 // Authorize refuses a request that the asker's roles do not allow. It does not look whether the
 // store exists, so a user cannot try out the names of other users' stores.
 func (a *Asker) Authorize(s api.Subject) *api.Error {
-	verb, known := api.FindVerb(s)
-	if a == NoUser || api.May(a.Grants, s) && (a.only == "" || verb.Roles.Has(a.only)) {
+	if a == NoUser || api.May(a.Grants, s) && (a.only == "" || RoleMay(a.only, s)) {
 		return nil
 	}
-	if !known {
+	if _, known := api.FindVerb(s); !known {
 		return api.UnknownVerb(s)
 	}
 	return api.ErrForbidden.With("user %s may not %s; a cluster admin can allow it: quorate auth grant", a.Name, wish(s))

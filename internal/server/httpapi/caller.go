@@ -11,6 +11,7 @@ import (
 	"github.com/quorate/quorate/internal/base/hosts"
 	"github.com/quorate/quorate/internal/base/nodetls"
 	"github.com/quorate/quorate/internal/base/signing"
+	"github.com/quorate/quorate/natsbus/server"
 )
 
 // caller is who has sent a request.
@@ -40,7 +41,7 @@ func (c caller) authorize(s api.Subject) *api.Error {
 	if c.token == nil {
 		return nil
 	}
-	if verb, _ := api.FindVerb(s); s.Store != c.token.Store || !verb.Roles.Has(c.token.Role) {
+	if s.Store != c.token.Store || !server.RoleMay(c.token.Role, s) {
 		return api.ErrForbidden.With("the token is for a %s of store %s, who may not ask %s.%s.%s", c.token.Role, c.token.Store, s.Store, s.Class, s.Verb)
 	}
 	return nil
