@@ -57,20 +57,36 @@ func changeWrite[Q api.WriteRequest](checkName func(*request) *api.Error, do cha
 type changeFunc[Q api.WriteRequest] = func(s *stores.Store, name string, q Q, done replica.Done) *api.Error
 
 // streamWrite is a change of a stream. expected returns the request's expected version, if it has
-// one. A header may give that. It goes into the payload, because a write is forwarded without its
-// headers.
+// one.
 func streamWrite[Q api.WriteRequest](do changeFunc[Q], expected func(*Q) **int64) verb {
 	return changeWrite((*request).checkName, do, func(r *request, w *write, q *Q) *api.Error {
 		if expected == nil {
 			return nil
 		}
-		version, err := form.ExpectedVersion(r.msg, *expected(q))
-		if err == nil && version != *expected(q) {
-			*expected(q) = version
-			w.Payload = func() ([]byte, error) { return api.Marshal(q) }
-		}
+		raw, err := expecting(r, r.msg.Data, q, expected(q))
+		w.Payload = func() ([]byte, error) { return raw, nil }
 		return err
 	})
+}
+
+// expecting sets version, a field of q, from the header Expected-Version. It returns raw, or q with
+// that version, because a write is forwarded without its headers.
+func expecting[Q any](r *request, raw []byte, q *Q, version **int64) ([]byte, *api.Error) {
+	expected, refused := form.ExpectedVersion(r.msg, *version)
+	if refused != nil || expected == *version {
+		return raw, refused
+	}
+	*version = expected
+	raw, err := api.Marshal(q)
+	return raw, api.AsError(err)
+}
+
+// decodeExpecting decodes raw into q, and continues as expecting does.
+func decodeExpecting[Q any](r *request, raw []byte, q *Q, version **int64) ([]byte, *api.Error) {
+	if err := api.Unmarshal(raw, q); err != nil {
+		return raw, err
+	}
+	return expecting(r, raw, q, version)
 }
 
 // subscriptionWrite is a change of a subscription.

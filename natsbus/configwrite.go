@@ -78,11 +78,13 @@ func (w *configWrite) decode(r *request) *api.Error {
 	var err *api.Error
 	if w.verb == "put" {
 		var q api.ConfigPutRequest
-		w.asked, err = &q, api.Unmarshal(w.raw, &q)
+		w.asked = &q
+		w.raw, err = decodeExpecting(r, w.raw, &q, &q.ExpectedVersion)
 		change.Put, change.ExpectedVersion = &api.StorePut{Options: q.Options, SameAs: q.SameAs}, q.ExpectedVersion
 	} else {
 		var q api.ConfigDeleteRequest
-		w.asked, err = &q, api.Unmarshal(w.raw, &q)
+		w.asked = &q
+		w.raw, err = decodeExpecting(r, w.raw, &q, &q.ExpectedVersion)
 		change.Delete, change.ExpectedVersion = true, q.ExpectedVersion
 	}
 	w.txn.Changes = []api.StoreChange{change}

@@ -12,7 +12,8 @@ import (
 func (co *configurator) eraseWrite(r *request) (*write, *api.Error) {
 	var q api.StoreEraseRequest
 	store := r.subject.Name
-	w := co.slowWrite(r.msg.Data, func(ctx context.Context) (any, *api.Error) {
+	raw, err := decodeExpecting(r, r.msg.Data, &q, &q.ExpectedVersion)
+	w := co.slowWrite(raw, func(ctx context.Context) (any, *api.Error) {
 		be := co.backend.Load()
 		if node, found := be.Directory.CannotEraseStores(); found { // Compat 0.3.0
 			return nil, api.ErrFeature.With("node %s runs a version that cannot erase a store; upgrade it; nothing was written", node)
@@ -23,7 +24,6 @@ func (co *configurator) eraseWrite(r *request) (*write, *api.Error) {
 		}
 		return res, err
 	})
-	err := api.Unmarshal(r.msg.Data, &q)
 	return w.of(q), cmp.Or(checkNamed(r), err)
 }
 

@@ -78,13 +78,13 @@ func (ss *submissions) onSubmit(m *nats.Msg, counted *tally) {
 
 func submittedPut(r *request) (string, api.StoreChange, *api.Error) {
 	var q api.ConfigSubmitPutRequest
-	err := api.Unmarshal(r.msg.Data, &q)
+	_, err := decodeExpecting(r, r.msg.Data, &q, &q.ExpectedVersion)
 	return q.RequestID, api.StoreChange{Store: r.subject.Name, Put: &api.StorePut{Options: q.Options, SameAs: q.SameAs}, ExpectedVersion: q.ExpectedVersion}, err
 }
 
 func submittedDelete(r *request) (string, api.StoreChange, *api.Error) {
 	var q api.ConfigSubmitDeleteRequest
-	err := api.Unmarshal(r.msg.Data, &q)
+	_, err := decodeExpecting(r, r.msg.Data, &q, &q.ExpectedVersion)
 	return q.RequestID, api.StoreChange{Store: r.subject.Name, Delete: true, ExpectedVersion: q.ExpectedVersion}, err
 }
 

@@ -58,7 +58,7 @@ func (co *configurator) userWrite(r *request) (*write, *api.Error) {
 	return w.of(u.auth), err
 }
 
-func (w *userWrite) decode(r *request) *api.Error {
+func (w *userWrite) decode(r *request) (err *api.Error) {
 	if r.forwarded {
 		if err := json.Unmarshal(r.msg.Data, &w.userOrder); err != nil {
 			return api.ErrBadRequest.With("a request about users as another node forwards it: %v", err)
@@ -77,9 +77,10 @@ func (w *userWrite) decode(r *request) *api.Error {
 		return err
 	}
 	if w.verb == "user_delete" {
-		return api.Unmarshal(w.Request, &w.drop)
+		w.Request, err = decodeExpecting(r, w.Request, &w.drop, &w.drop.ExpectedVersion)
+		return err
 	}
-	if err := api.Unmarshal(w.Request, &w.put); err != nil {
+	if w.Request, err = decodeExpecting(r, w.Request, &w.put, &w.put.ExpectedVersion); err != nil {
 		return err
 	}
 	for _, key := range w.put.Keys {

@@ -66,7 +66,7 @@ func Readable(m *nats.Msg) *api.Error {
 	return api.ErrBadRequest.With("the headers cannot be read, and nothing was written; each is a line of a name, a colon and a value")
 }
 
-// ExpectedVersion returns what the message expects of its stream: inPayload, or else its header.
+// ExpectedVersion returns what the message expects of its stream or record: inPayload, or else its header.
 func ExpectedVersion(m *nats.Msg, inPayload *int64) (*int64, *api.Error) {
 	if err := Readable(m); err != nil {
 		return nil, err

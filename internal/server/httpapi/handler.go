@@ -91,6 +91,9 @@ func (s *Server) serve(x *exchange, w http.ResponseWriter, r *http.Request) (err
 	if x.header, err = headersOf(r.Header, payload); err != nil {
 		return err
 	}
+	if x.header["expected-version"] != nil && x.asked.Class != api.ClassRead && !expects(x.asked) {
+		return api.ErrBadRequest.With("%s.%s has no version to compare; nothing was written; leave the header Expected-Version out", x.asked.Class, x.asked.Verb)
+	}
 	reply, err := x.ask(r.Context(), payload, waitOf(x.asked, payload))
 	if err != nil {
 		return err

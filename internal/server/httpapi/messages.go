@@ -101,3 +101,10 @@ var messages = map[string]message{
 	"cluster.read.activity": of[api.ActivityRequest, api.ActivityResponse](),
 	"cluster.read.heads":    of[api.HeadsRequest, api.HeadsResponse](),
 }
+
+// expects reports whether the subject's request has the field expected_version.
+func expects(s api.Subject) bool {
+	verb, _ := api.FindVerb(s)
+	_, has := messages[verb.Subject()].request.FieldByName("ExpectedVersion")
+	return has
+}

@@ -3,6 +3,7 @@ package e2e
 import (
 	"encoding/json"
 	"errors"
+	"strings"
 	"testing"
 
 	"github.com/nats-io/nats.go"
@@ -50,6 +51,30 @@ func TestTheHeaderGuardsStreamChanges(t *testing.T) {
 					t.Errorf("%s: %v", stream, err)
 				}
 			}
+		}
+	})
+}
+
+// The same holds for every change of a record of the configuration.
+func TestTheHeaderGuardsRecords(t *testing.T) {
+	virtual(t, inSoak, func(t *testing.T) {
+		c, _ := startAPI(t, 3)
+		for _, n := range c.Nodes {
+			at, user := callerAt(t, n), `{"grants":[{"role":"reader","stores":["*"]}],"certificates":["`+n.Name+`"]}`
+			for _, v := range []struct{ create, change, body string }{
+				{"put", "put", `{"options":{"description":"new"}}`}, {"put", "delete", "{}"}, {"put", "erase", "{}"},
+				{"user_put", "user_put", `{"grants":[]}`}, {"user_put", "user_delete", "{}"},
+			} {
+				name, first := "."+strings.ReplaceAll(v.change, "_", "")+n.Name, "{}"
+				if v.create == "user_put" {
+					first = strings.Replace(user, n.Name, name[1:], 1)
+				}
+				at.gets(200, "config.write."+v.create+name, first)
+				at.with("Expected-Version: 7").gets(409, "config.write."+v.change+name, v.body, "wrong_expected_version")
+				at.with("Expected-Version: 0").gets(200, "config.write."+v.change+name, v.body)
+			}
+			at.with("Expected-Version: 7").gets(400, "config.submit.delete.put"+n.Name, `{"expected_version":1}`, "send one")
+			at.with("Expected-Version: 7").gets(400, "config.write.txn", `{"changes":[{"store":"put`+n.Name+`","delete":true}]}`, "Expected-Version")
 		}
 	})
 }
