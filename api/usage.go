@@ -30,6 +30,7 @@ type TroubleKind string
 const (
 	TroubleNoMajority TroubleKind = "no_majority"  // too few of its replicas are available
 	TroubleNoLeader   TroubleKind = "no_leader"    // it is awake, and has had none for longer than an election
+	TroubleRestoring  TroubleKind = "restoring"    // a restore has begun and not ended
 	TroubleErasure    TroubleKind = "owes_erasure" // a subscription or a view has not followed an erasure
 	TroubleParked     TroubleKind = "parked"
 	TroubleFailing    TroubleKind = "failing"
@@ -38,7 +39,7 @@ const (
 )
 
 // TroubleKinds are all kinds, the worst first.
-var TroubleKinds = []TroubleKind{TroubleNoMajority, TroubleNoLeader, TroubleErasure, TroubleParked, TroubleFailing, TroubleFarBehind, TroubleStalled}
+var TroubleKinds = []TroubleKind{TroubleNoMajority, TroubleNoLeader, TroubleRestoring, TroubleErasure, TroubleParked, TroubleFailing, TroubleFarBehind, TroubleStalled}
 
 // Trouble is one thing that is wrong with a store.
 type Trouble struct {

@@ -25,7 +25,7 @@ func (s headSource) Row() (heads.Row, bool) {
 	g, err := s.Machine.Glance(s.Stamp())
 	row := heads.Row{
 		Store: s.Name(), Incarnation: s.Spec().Incarnation, Applied: g.Applied, Position: g.Position, Erasures: g.Erasures,
-		Bytes: g.Bytes, Written: g.Written,
+		Bytes: g.Bytes, Written: g.Written, Restoring: g.Restoring,
 	}
 	for _, b := range g.Backlogs {
 		row.Backlogs = append(row.Backlogs, heads.Backlog{
@@ -40,7 +40,7 @@ func (s headSource) Row() (heads.Row, bool) {
 func (n *note) row() heads.Row {
 	row := heads.Row{
 		Store: n.spec.Name, Incarnation: n.spec.Incarnation, Applied: n.Applied, Position: n.Position, Erasures: n.Erasures,
-		Bytes: cmp.Or(n.Used, n.Bytes), Written: n.Written,
+		Bytes: cmp.Or(n.Used, n.Bytes), Written: n.Written, Restoring: n.Restoring,
 	}
 	for _, b := range n.Backlogs {
 		rest, drained := n.Drained[b.Subscription]

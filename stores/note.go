@@ -17,17 +17,18 @@ import (
 // summary is what a node knows of a sleeping store without opening it. It is the owner's part of the
 // raftnode.Note. Times are Unix microseconds, and 0 is never.
 type summary struct {
-	Places   uint64             `json:"places"` // see Spec.places
-	Position uint64             `json:"position,omitempty"`
-	Erasures uint64             `json:"erasures,omitempty"`
-	Due      int64              `json:"due,omitempty"`     // an event becomes too old, or is to be pushed
-	Scrub    int64              `json:"scrub,omitempty"`   // of this replica
-	Pushes   []string           `json:"pushes,omitempty"`  // subjects for which events wait
-	Drained  map[string]drained `json:"drained,omitempty"` // by subscription
-	Bytes    int64              `json:"bytes,omitempty"`   // of this replica on the disk
-	Used     int64              `json:"used,omitempty"`    // see fsm.Info.Bytes; 0 in a note of 0.3.0
-	Written  int64              `json:"written,omitempty"` // when the last event was accepted; likewise
-	Backlogs []delivery.Backlog `json:"backlogs,omitempty"`
+	Places    uint64             `json:"places"` // see Spec.places
+	Position  uint64             `json:"position,omitempty"`
+	Erasures  uint64             `json:"erasures,omitempty"`
+	Due       int64              `json:"due,omitempty"`     // an event becomes too old, or is to be pushed
+	Scrub     int64              `json:"scrub,omitempty"`   // of this replica
+	Pushes    []string           `json:"pushes,omitempty"`  // subjects for which events wait
+	Drained   map[string]drained `json:"drained,omitempty"` // by subscription
+	Bytes     int64              `json:"bytes,omitempty"`   // of this replica on the disk
+	Used      int64              `json:"used,omitempty"`    // see fsm.Info.Bytes; 0 in a note of 0.3.0
+	Written   int64              `json:"written,omitempty"` // when the last event was accepted; likewise
+	Restoring bool               `json:"restoring,omitempty"`
+	Backlogs  []delivery.Backlog `json:"backlogs,omitempty"`
 	files
 }
 
@@ -82,7 +83,7 @@ func (s *Store) summarize() (*summary, error) {
 	}
 	s.measure(sum)
 	if g, err := s.Machine.Glance(s.Stamp()); err == nil {
-		sum.Used, sum.Written = g.Bytes, g.Written
+		sum.Used, sum.Written, sum.Restoring = g.Bytes, g.Written, g.Restoring
 	}
 	sum.Backlogs, _ = s.Backlogs()
 	for _, sub := range subs {

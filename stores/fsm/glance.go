@@ -5,6 +5,7 @@ type Glance struct {
 	Applied, Position, Erasures uint64
 	Bytes                       int64 // see Info
 	Written                     int64 // when the last event was accepted, in Unix microseconds; 0: not known
+	Restoring                   bool  // see Info
 	Backlogs                    []Backlog
 }
 
@@ -18,7 +19,7 @@ func (f *FSM) Glance(now int64) (g Glance, err error) {
 	defer release()
 	err = f.viewOpen(nil, func(v *view, _ overlaid) (err error) {
 		g = Glance{Applied: v.st.applied, Position: v.st.position, Erasures: v.st.gone.Erasures, Bytes: f.used(v.disk.tx), Written: v.accepted(v.st.position)}
-		if v.st.kinds >= kindSubscription {
+		if g.Restoring, err = v.isRestoring(); err == nil && v.st.kinds >= kindSubscription {
 			g.Backlogs, err = v.backlogs(now)
 		}
 		return err

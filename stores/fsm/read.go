@@ -391,13 +391,9 @@ func (f *FSM) Info() (info Info, err error) {
 
 // measure returns what of Info is in the file, which is open and held.
 func (f *FSM) measure() (bytes int64, restoring bool, err error) {
-	err = f.viewOpen(nil, func(v *view, _ overlaid) error {
+	err = f.viewOpen(nil, func(v *view, _ overlaid) (err error) {
 		bytes = f.used(v.disk.tx)
-		if v.st.kinds < kindRestore {
-			return nil
-		}
-		p, err := v.restore()
-		restoring = p != nil && !p.done
+		restoring, err = v.isRestoring()
 		return err
 	})
 	return bytes, restoring, err

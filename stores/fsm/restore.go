@@ -158,6 +158,15 @@ const (
 	restoringYes
 )
 
+// isRestoring reports whether a restore has begun and not ended.
+func (v *view) isRestoring() (bool, error) {
+	if v.st.kinds < kindRestore {
+		return false, nil
+	}
+	p, err := v.restore()
+	return p != nil && !p.done, err
+}
+
 // refuseRestoring refuses an append or change while a restore is under way.
 func (a *applier) refuseRestoring() (*api.Error, error) {
 	if a.st.kinds < kindRestore {

@@ -20,6 +20,7 @@ type Row struct {
 	Bytes       int64     `json:"b,omitempty"` // in use in one replica
 	Written     int64     `json:"w,omitempty"` // when the last event was accepted
 	Backlogs    []Backlog `json:"l,omitempty"` // of its subscriptions and views
+	Restoring   bool      `json:"r,omitempty"`
 	Dropped     bool      `json:"d,omitempty"`
 
 	change uint64 // its number in the table

@@ -156,6 +156,7 @@ func (c *Cluster) describe(u *api.StoreUsage, row *heads.Row) {
 	}
 	outage := c.Outage(row.Store)
 	add(outage != "", outage, "")
+	add(row.Restoring, api.TroubleRestoring, "")
 	add(owing.Owes, api.TroubleErasure, owing.Name)
 	add(u.Parked > 0, api.TroubleParked, parked.Name)
 	add(u.Failing > 0, api.TroubleFailing, failing.Name)

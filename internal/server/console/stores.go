@@ -143,6 +143,7 @@ func columns(v *visit, r api.UsageRequest) (all []column) {
 var troubleWords = map[api.TroubleKind]struct{ one, many string }{
 	api.TroubleNoMajority: {"no majority", "without a majority"},
 	api.TroubleNoLeader:   {"no leader", "without a leader"},
+	api.TroubleRestoring:  {"restoring", "not fully restored"},
 	api.TroubleErasure:    {"owes an erasure", "owing an erasure"},
 	api.TroubleParked:     {"parked", "with parked events"},
 	api.TroubleFailing:    {"failing", "with failing events"},
@@ -177,6 +178,8 @@ func (v *visit) Trouble(store string, t api.Trouble) troubleLink {
 		if l.Address = ""; v.May(api.ClusterStore, "read.info") {
 			l.Address = "nodes"
 		}
+	} else if t.Kind == api.TroubleRestoring {
+		l.Address = ""
 	}
 	return l
 }

@@ -376,6 +376,13 @@ func TestRestoreSurvivesItsLeader(t *testing.T) {
 			if info, failed := request[api.StoreInfoResponse](t, nc, "es.copy.read.info", ``); failed != nil || !info.Restoring {
 				t.Errorf("info while the store is being restored: %v %+v", failed, info)
 			}
+			testcluster.Eventually(t, "the usage shows the restore", func() error {
+				usage, failed := request[api.UsageResponse](t, nc, "es.cluster.read.usage", `{"stores":"copy"}`)
+				if failed != nil || usage.Totals.Troubles[api.TroubleRestoring] != 1 {
+					return fmt.Errorf("%+v, %v", usage, failed)
+				}
+				return nil
+			})
 			c.Node(c.Leader(cl, "copy").Leader).Kill()
 		}})
 		if err != nil {
