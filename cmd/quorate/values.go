@@ -225,12 +225,17 @@ func textFor(v *kong.Value, text string) (string, error) {
 // ofVariable finds where kong says that a value came from a variable.
 var ofVariable = regexp.MustCompile(`(?s)^--\S+: (.*) \(from envar (\w+)=.*\)$`)
 
-// blame names what the user typed: the variable and not the flag that it stands for.
+// secretText finds a user's token, a signed token or a private key.
+var secretText = regexp.MustCompile(`(?s)\b` + tokenPrefix + `[\w-]{20,}|\beyJ[\w-]+\.[\w-]+\.[\w-]+|-----BEGIN [A-Z ]*PRIVATE KEY-----.*-----`)
+
+// blame names what the user typed: the variable and not the flag that it stands for. It repeats no
+// secret that was typed in the wrong place.
 func blame(err error) string {
-	if m := ofVariable.FindStringSubmatch(err.Error()); m != nil {
-		return m[2] + ": " + m[1]
+	text := err.Error()
+	if m := ofVariable.FindStringSubmatch(text); m != nil {
+		text = m[2] + ": " + m[1]
 	}
-	return err.Error()
+	return secretText.ReplaceAllString(text, "(a secret)")
 }
 
 // origin says where the value of the flag comes from when it was not given on the command line, and

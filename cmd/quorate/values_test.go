@@ -209,3 +209,20 @@ func TestOneNameOneMeaning(t *testing.T) {
 		t.Errorf("%v, %d nodes", err, c.Dev.Nodes)
 	}
 }
+
+func TestAMisplacedSecretIsNotRepeated(t *testing.T) {
+	const secret = "c2VjcmV0LXNlY3JldC1zZWNyZXQ"
+	for _, args := range [][]string{
+		{"auth", "add", "x", "--token=" + tokenPrefix + secret},
+		{"auth", "sign", "web.key", "-----BEGIN PRIVATE KEY-----\n" + secret + "\n-----END PRIVATE KEY-----"},
+		{"auth", "whoami", "eyJhbGciOiJFZERTQSJ9.e30." + secret},
+	} {
+		parser, err := newParser(&cli{})
+		if err == nil {
+			_, err = parser.Parse(args)
+		}
+		if err == nil || strings.Contains(blame(err), secret) || !strings.Contains(blame(err), "(a secret)") {
+			t.Errorf("%q: %v", args, err)
+		}
+	}
+}
