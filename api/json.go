@@ -111,6 +111,9 @@ func explain(payload []byte, err error) string {
 	if strings.HasPrefix(text, "Time.UnmarshalJSON") {
 		return "a time is not a text; " + needTime
 	}
+	if text == `unknown field "type"` {
+		return text + `; an append has its events in a list, as in {"events":[{"type":"Paid"}]}, and subjects.md lists the fields of each request`
+	}
 	if strings.HasPrefix(text, "unknown field") {
 		return text + "; subjects.md lists the fields of each request"
 	}

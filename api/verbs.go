@@ -137,6 +137,9 @@ func UnknownVerb(s Subject) *Error {
 			known = append(known, v.Verb)
 		}
 	}
+	if len(known) == 0 {
+		return ErrUnknownVerb.With("%s.%s.%s is not a verb of this version; %s has no requests of the class %s", s.Store, s.Class, s.Verb, s.Store, s.Class)
+	}
 	return ErrUnknownVerb.With("%s.%s.%s is not a verb of this version; %s knows: %s", s.Store, s.Class, s.Verb, s.Class, strings.Join(known, ", "))
 }
 

@@ -10,17 +10,6 @@ import (
 	"github.com/quorate/quorate/natsbus/form"
 )
 
-// fetched is what the answer to a fetch says.
-type fetched struct {
-	Store        string `json:"store"`
-	Subscription string `json:"subscription"`
-	ID           uint64 `json:"id"`
-	Events       []struct {
-		Position uint64 `json:"position"`
-		Attempt  int    `json:"attempt"`
-	} `json:"events"`
-}
-
 // isFetched reports whether an answer is one to a fetch.
 func isFetched(answer []byte) bool {
 	var head api.Reply
@@ -38,24 +27,17 @@ func (f *Farewell) Fetched(request *nats.Msg, reply []byte) {
 // giveBack gives the events back that the answer to a fetch has, when no client can have received
 // it. They would be in flight until their time is over, and come as a second attempt then.
 func (f *Farewell) giveBack(answer []byte) {
-	var res fetched
-	if !isFetched(answer) || json.Unmarshal(answer, &res) != nil || len(res.Events) == 0 {
+	subject, nack := form.GiveBack(f.server.Subjects, answer)
+	if nack == nil {
 		return
-	}
-	nack := api.SubscriptionNackRequest{ID: res.ID, Unseen: true}
-	for _, e := range res.Events {
-		nack.Positions, nack.Attempts = append(nack.Positions, e.Position), append(nack.Attempts, e.Attempt)
 	}
 	ctx, cancel := context.WithTimeout(f.ctx, returnWait)
 	defer cancel()
-	raw, err := api.Marshal(nack)
-	if err == nil {
-		raw, err = f.writes.Send(ctx, f.server.Subjects.Write(res.Store, "subscription.nack", res.Subscription), raw)
-	}
+	raw, err := f.writes.Send(ctx, subject, nack)
 	if failed := form.ErrorOf(raw); err == nil && failed != nil {
 		err = failed
 	}
 	if err != nil {
-		f.log.Info("events that nobody has received come again when their time is over", "store", res.Store, "subscription", res.Subscription, "events", len(res.Events), "error", err)
+		f.log.Info("events that nobody has received come again when their time is over", "subject", subject, "error", err)
 	}
 }

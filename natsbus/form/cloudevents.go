@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/base64"
 	"encoding/json"
+	"errors"
 	"mime"
 	"strings"
 	"unicode/utf8"
@@ -159,8 +160,8 @@ func StructuredEvent(payload []byte) (*api.NewEvent, *api.Error) {
 		return nil, api.ErrBadRequest.With("the payload is not a CloudEvent as JSON: %s", flaw)
 	}
 	var attributes map[string]json.RawMessage
-	if err := json.Unmarshal(payload, &attributes); err != nil {
-		return nil, api.ErrBadRequest.With("the payload is not a CloudEvent as JSON: %v", err)
+	if json.Unmarshal(payload, &attributes) != nil {
+		return nil, api.ErrBadRequest.With("the payload is not a CloudEvent as JSON, which is one object; send an array of them as %s", batchedMode)
 	}
 	e := &api.NewEvent{}
 	metadata, trace := map[string]string{}, map[string]string{}
@@ -239,6 +240,9 @@ func StructuredEvent(payload []byte) (*api.NewEvent, *api.Error) {
 func batchedEvents(payload []byte) ([]api.NewEvent, *api.Error) {
 	var batch []json.RawMessage
 	if err := json.Unmarshal(payload, &batch); err != nil {
+		if _, other := errors.AsType[*json.UnmarshalTypeError](err); other {
+			return nil, api.ErrBadRequest.With("the payload is not a JSON array of CloudEvents, which %s says it is; send a single one as %s", batchedMode, StructuredMode)
+		}
 		return nil, api.ErrBadRequest.With("the payload is not a JSON array of CloudEvents, which %s says it is: %v", batchedMode, err)
 	}
 	if len(batch) > api.MaxAppendEvents {

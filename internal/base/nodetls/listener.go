@@ -1,6 +1,7 @@
 package nodetls
 
 import (
+	"context"
 	"crypto/tls"
 	"errors"
 	"io"
@@ -53,6 +54,16 @@ func State(c net.Conn) *tls.ConnectionState {
 	}
 	return nil
 }
+
+type connKey struct{}
+
+// WithConn is the ConnContext of an HTTP server whose handlers call StateOf.
+func WithConn(ctx context.Context, c net.Conn) context.Context {
+	return context.WithValue(ctx, connKey{}, c)
+}
+
+// StateOf is State for the context of an HTTP request.
+func StateOf(ctx context.Context) *tls.ConnectionState { return State(ctx.Value(connKey{}).(net.Conn)) }
 
 // ClientNames returns the names in the certificate that a client has shown, if a trusted authority
 // has signed it: the common name, host names, mail addresses and URIs. The state may be nil.

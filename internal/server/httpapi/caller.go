@@ -1,7 +1,6 @@
 package httpapi
 
 import (
-	"net"
 	"net/http"
 	"strings"
 	"time"
@@ -42,7 +41,7 @@ func (c caller) authorize(s api.Subject) *api.Error {
 		return nil
 	}
 	if s.Store != c.token.Store || !server.RoleMay(c.token.Role, s) {
-		return api.ErrForbidden.With("the token is for a %s of store %s, who may not ask %s.%s.%s", c.token.Role, c.token.Store, s.Store, s.Class, s.Verb)
+		return api.ErrForbidden.With("the token has the role %s in store %s, and does not allow %s.%s.%s", c.token.Role, c.token.Store, s.Store, s.Class, s.Verb)
 	}
 	return nil
 }
@@ -56,7 +55,7 @@ func (s *Server) identify(r *http.Request, users *configsvc.Users, inURL string)
 	if secret != "" {
 		return withToken(users, name, secret, inURL != "")
 	}
-	if u := users.WithCertificate(nodetls.ClientNames(nodetls.State(r.Context().Value(connKey{}).(net.Conn)))); u != nil {
+	if u := users.WithCertificate(nodetls.ClientNames(nodetls.StateOf(r.Context()))); u != nil {
 		return caller{user: u}, nil
 	}
 	if users.Required || s.cfg.Node.AuthRequired() {

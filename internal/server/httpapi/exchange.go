@@ -10,6 +10,7 @@ import (
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/internal/base/budget"
+	"github.com/quorate/quorate/natsbus/form"
 	"github.com/quorate/quorate/natsbus/server"
 )
 
@@ -90,7 +91,7 @@ func (x *exchange) connect(r *http.Request, inURL string) (refused *api.Error) {
 		}
 		x.disconnect()
 	}
-	return api.ErrNotReady.With("node %s is starting or stopping, or does not know yet who may use the cluster; nothing was written; retry shortly, or use another node", s.cfg.Name)
+	return api.ErrNotReady.With("node %s is starting or stopping, was removed, or does not know yet who may use the cluster; nothing was written; retry shortly, or use another node", s.cfg.Name)
 }
 
 var errExpired = api.ErrUnauthorized.With("the token has expired; continue with a new one")
@@ -136,7 +137,8 @@ func (x *exchange) ask(ctx context.Context, payload []byte, waitMS int) (*nats.M
 	return reply, nil
 }
 
-// send gives a fetch an inbox of its own, so that the leader notices when the client has gone.
+// send gives a fetch an inbox of its own, so that the leader notices when the client has gone. It
+// cannot see a user's inbox, so a user's fetch is seen to its end.
 func (x *exchange) send(ctx context.Context, m *nats.Msg) (*nats.Msg, error) {
 	if x.asked.Verb != verbFetch {
 		return x.link.nc.RequestMsgWithContext(ctx, m)
@@ -146,11 +148,26 @@ func (x *exchange) send(ctx context.Context, m *nats.Msg) (*nats.Msg, error) {
 	if err != nil {
 		return nil, err
 	}
-	defer inbox.Unsubscribe()
-	if err := x.link.nc.PublishMsg(m); err != nil {
-		return nil, err
+	var reply *nats.Msg
+	if err = x.link.nc.PublishMsg(m); err == nil {
+		reply, err = inbox.NextMsgWithContext(ctx)
 	}
-	return inbox.NextMsgWithContext(ctx)
+	if err == nil || ctx.Err() == nil || x.caller.user == nil {
+		inbox.Unsubscribe()
+		return reply, err
+	}
+	s, link := x.server, x.link
+	x.link = nil
+	s.work.Go(func() { // ends with the fetch, or when the link is closed
+		defer s.links.release(link)
+		defer inbox.Unsubscribe()
+		if late, err := inbox.NextMsg(answerTime + api.MaxWait*time.Millisecond); err == nil {
+			if subject, nack := form.GiveBack(s.subjects, late.Data); nack != nil {
+				link.nc.Request(subject, nack, answerTime) // if it fails, the events come again after ack_wait_ms
+			}
+		}
+	})
+	return nil, err
 }
 
 // changesNothing reports whether the reply may be lost without harm. Fetched events come again.

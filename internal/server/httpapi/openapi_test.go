@@ -15,6 +15,7 @@ import (
 	"github.com/getkin/kin-openapi/openapi3"
 
 	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/natsbus/form"
 )
 
 var update = flag.Bool("update", false, "write openapi.json")
@@ -63,10 +64,14 @@ func describe(t *testing.T) *openapi3.T {
 		},
 		Servers:  openapi3.Servers{{URL: "/"}},
 		Paths:    openapi3.NewPaths(),
-		Security: openapi3.SecurityRequirements{{"token": {}}, {}},
+		Security: openapi3.SecurityRequirements{{"token": {}}, {"basic": {}}, {}},
 		Components: &openapi3.Components{
-			Schemas:         openapi3.Schemas{},
-			SecuritySchemes: openapi3.SecuritySchemes{"token": {Value: &openapi3.SecurityScheme{Type: "http", Scheme: "bearer", Description: "A user's token, or a signed one."}}},
+			Schemas: openapi3.Schemas{},
+			SecuritySchemes: openapi3.SecuritySchemes{
+				"token":      {Value: &openapi3.SecurityScheme{Type: "http", Scheme: "bearer", Description: "A user's token, or a signed one."}},
+				"basic":      {Value: &openapi3.SecurityScheme{Type: "http", Scheme: "basic", Description: "A user's name and token."}},
+				"tokenInURL": {Value: &openapi3.SecurityScheme{Type: "apiKey", In: "query", Name: tokenParameter, Description: "A signed token, for GET."}},
+			},
 		},
 	}}
 	for _, v := range api.Verbs {
@@ -125,11 +130,18 @@ func (d document) post(v api.Verb, m message, summary string) *openapi3.Operatio
 	if v.Verb == "append" {
 		op.AddParameter(header("Idempotency-Key", "The id of events that have none, which makes a retry safe.", openapi3.NewStringSchema()))
 	}
+	if v.Verb == "append" && v.Name != "" {
+		op.RequestBody.Value.Content[form.StructuredMode] = openapi3.NewMediaType().WithSchema(openapi3.NewObjectSchema())
+	}
+	if _, has := m.request.FieldByName("ExpectedVersion"); has {
+		op.AddParameter(header("Expected-Version", "As the field expected_version.", openapi3.NewInt64Schema()))
+	}
 	return op
 }
 
 func (d document) get(v api.Verb, m message, summary string) *openapi3.Operation {
 	op := d.operation(v, m, summary)
+	op.Security = new(append(slices.Clone(d.Security), openapi3.SecurityRequirement{"tokenInURL": {}}))
 	for f := range fieldsOf(m.request) {
 		p := openapi3.NewQueryParameter(f.name)
 		if schema := d.schema(f.of); schema.Ref == "" {
@@ -141,6 +153,7 @@ func (d document) get(v api.Verb, m message, summary string) *openapi3.Operation
 	}
 	if follows(api.Subject{Store: v.Scope, Class: v.Class, Verb: v.Verb}) {
 		op.AddParameter(header("Last-Event-ID", "With Accept: text/event-stream, resume after this event.", openapi3.NewStringSchema()))
+		op.AddParameter(openapi3.NewQueryParameter(resumeParameter).WithDescription("As the header Last-Event-ID.").WithSchema(openapi3.NewStringSchema()))
 		op.Responses.Status(200).Value.Content[eventStream] = openapi3.NewMediaType().WithSchema(openapi3.NewStringSchema())
 	}
 	return op

@@ -1,6 +1,7 @@
 package httpapi
 
 import (
+	"cmp"
 	"net/http"
 	"slices"
 	"strings"
@@ -39,7 +40,7 @@ func (o origins) admit(r *http.Request, reply http.Header) *api.Error {
 	case site == "" && (origin == "" || strings.EqualFold(host, r.Host)):
 		return nil
 	}
-	return api.ErrForbidden.With("the request comes from a page of another site (%.200q); start the node with --api-origin to allow it", origin)
+	return api.ErrForbidden.With("the request comes from a page of another site (%.200s); start the node with --api-origin to allow it", cmp.Or(origin, "the browser does not name it"))
 }
 
 // preflight answers the question that a browser asks before a request to another site.

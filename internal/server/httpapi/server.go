@@ -89,9 +89,6 @@ type Server struct {
 	connections, following atomic.Int64
 }
 
-// connKey finds the connection in the context of a request.
-type connKey struct{}
-
 // Serve answers on the listener until Close.
 func Serve(l net.Listener, cfg Config) *Server {
 	mostStreams, mostConnections := int64(min(maxStreams, cfg.Descriptors/8*5)), int64(min(maxConnections, cfg.Descriptors/8))
@@ -106,7 +103,7 @@ func Serve(l net.Listener, cfg Config) *Server {
 	s.http = &http.Server{
 		Handler: s, ReadHeaderTimeout: headerTime, ReadTimeout: requestTime, IdleTimeout: idleTime, MaxHeaderBytes: maxHeaderBytes,
 		ErrorLog: slog.NewLogLogger(cfg.Logger.Handler(), slog.LevelWarn), ConnState: s.count,
-		ConnContext: func(ctx context.Context, c net.Conn) context.Context { return context.WithValue(ctx, connKey{}, c) },
+		ConnContext: nodetls.WithConn,
 	}
 	serving, stop := context.WithCancel(context.Background())
 	s.news = &news{node: cfg.Node, ctx: serving, work: &s.work, of: map[string]*audience{}}

@@ -28,6 +28,7 @@ func (n *Node) serveAPI() error {
 		Node: apiNode{n}, Name: cfg.Name, Prefix: cfg.Prefix, Hosts: cfg.APIHosts, Origins: cfg.Origins,
 		TLS: cfg.ClientTLS, OptionalTLS: cfg.PlainClients, Descriptors: stores.DescriptorLimit(), Logger: cfg.Logger,
 	})
+	cfg.Logger.Info("the HTTP API listens", "address", n.api.Addr())
 	if cfg.ClientTLS == nil && !cfg.Insecure && beyondLoopback(cfg.APIListen) {
 		cfg.Logger.Warn("the HTTP API has no TLS, so tokens and events cross the network in clear text", "api_listen", cfg.APIListen,
 			"hint", "give --tls-cert and --tls-key; --insecure says that this is meant, as behind a proxy")
@@ -47,7 +48,7 @@ func (n *Node) APIAddr() string {
 type apiNode struct{ *Node }
 
 func (n apiNode) Users() *configsvc.Users {
-	if !n.serving.Load() || !n.bus.Server.KnowsUsers() {
+	if !n.serving.Load() || !n.bus.Server.KnowsUsers() || n.directory.IsGone(n.identity.ServerID()) { // a removed node hears of no new user
 		return nil
 	}
 	return n.bus.Server.Users()

@@ -2,7 +2,6 @@ package node
 
 import (
 	"context"
-	"net"
 	"net/http"
 	"time"
 
@@ -19,9 +18,6 @@ const (
 	pageWait       = 30 * time.Second // for a turn, and for the browser
 )
 
-// connKey finds the connection in the context of an HTTP request.
-type connKey struct{}
-
 // newHTTP returns the server of the console and the dashboard. Each decides by itself who may look.
 func (n *Node) newHTTP() *http.Server {
 	mux := http.NewServeMux()
@@ -30,13 +26,16 @@ func (n *Node) newHTTP() *http.Server {
 	for _, path := range []string{"/{$}", "/found", "/metrics"} {
 		mux.Handle(path, inTurn(pages, path, n.dashboard))
 	}
+	mux.HandleFunc("/v1/", func(w http.ResponseWriter, _ *http.Request) {
+		http.Error(w, "this port (--http) serves the console; the HTTP API has its own, see --api-listen", http.StatusNotFound)
+	})
 	mux.Handle(console.Path, console.New(console.Config{
 		Node: visitors{n}, Name: n.cfg.Name, Prefix: n.cfg.Prefix, Hosts: n.cfg.ConsoleHosts,
-		Secured: func(r *http.Request) bool { return nodetls.State(r.Context().Value(connKey{}).(net.Conn)) != nil },
+		Secured: func(r *http.Request) bool { return nodetls.StateOf(r.Context()) != nil },
 	}))
 	return &http.Server{
 		Handler: mux, ReadHeaderTimeout: 5 * time.Second, MaxHeaderBytes: maxHeaderBytes,
-		ConnContext: func(ctx context.Context, c net.Conn) context.Context { return context.WithValue(ctx, connKey{}, c) },
+		ConnContext: nodetls.WithConn,
 	}
 }
 

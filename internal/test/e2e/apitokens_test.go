@@ -184,6 +184,49 @@ func TestSignersThroughAnUpgrade(t *testing.T) {
 	at.as(signer.token(api.Reader, "orders", time.Hour)).gets(403, "orders.write.append.a", "{}")
 }
 
+// A fetch whose client has left uses up no attempt, and delays no event until ack_wait_ms.
+func TestAnAbandonedFetchOfAUser(t *testing.T) {
+	virtual(t, inSoak, func(t *testing.T) {
+		g, signer, at := startSigned(t, 3)
+		token := signer.token(api.Admin, "tenant-mine", time.Hour)
+		at.as(token).gets(200, "tenant-mine.write.subscription.create.work", `{"ack_wait_ms":600000}`)
+		for i, n := range g.Nodes {
+			at := callerAt(t, n).as(token)
+			hasty := at
+			hasty.client = &http.Client{Timeout: time.Second}
+			if _, err := hasty.send("tenant-mine.write.subscription.fetch.work", `{"wait_ms":30000}`); err == nil {
+				t.Fatal("the fetch has not waited")
+			}
+			at.gets(200, "tenant-mine.write.subscription.fetch.work", `{"wait_ms":500}`, `"events":[]`) // the node sees meanwhile that the client has gone
+			at.appends("tenant-mine", n.Name, "For"+n.Name)
+			testcluster.Eventually(t, "the next fetch gets the event", func() error {
+				a := at.gets(200, "tenant-mine.write.subscription.fetch.work", `{"wait_ms":1000}`)
+				if !strings.Contains(a.body, "For"+n.Name) || !strings.Contains(a.body, `"attempt":1`) {
+					return errors.New(a.body)
+				}
+				return nil
+			})
+			at.gets(200, "tenant-mine.write.subscription.ack.work", fmt.Sprintf(`{"positions":[%d]}`, i+1))
+		}
+	})
+}
+
+// A removed node hears of no new user, so it must not say that there is none.
+func TestARemovedNodeSendsItsHTTPClientsAway(t *testing.T) {
+	virtual(t, inSoak, func(t *testing.T) {
+		g, _, _ := startSigned(t, 4)
+		succeeds(t)(g.admin.SetCluster(patiently(t), api.ClusterSetRequest{Replicas: 3}))
+		succeeds(t)(g.admin.ChangeMember(patiently(t), "remove", "n4", api.MemberRequest{}))
+		at := callerAt(t, g.Nodes[3]).as("a-later-token")
+		testcluster.Eventually(t, "n4 answers 503", func() error {
+			if a := at.ask("tenant-mine.read.all", ""); a.status != http.StatusServiceUnavailable {
+				return errors.New(a.body)
+			}
+			return nil
+		})
+	})
+}
+
 // TestABrowserFollowsItsStore: EventSource resumes by itself after a restart, and a page of another
 // site can do nothing even with a token.
 func TestABrowserFollowsItsStore(t *testing.T) {
