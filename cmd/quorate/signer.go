@@ -21,8 +21,8 @@ import (
 
 // signerFlags give a user a signer, whose tokens the HTTP API accepts.
 type signerFlags struct {
-	Signer    string `help:"File with the public keys of a program that signs tokens for the HTTP API: PEM, a JWK or a JWK set. They replace the signer's keys." placeholder:"FILE" xor:"proof"`
-	NewSigner bool   `help:"Create a key for signing such tokens, in NAME.key." xor:"proof"`
+	Signer    string `help:"File with the public keys of a program that signs tokens for the HTTP API: PEM, DER, a JWK or a JWK set. Of a private key, only the public part is sent. They replace the signer's keys." placeholder:"FILE" xor:"proof"`
+	NewSigner bool   `help:"Create a key for signing such tokens, in NAME.key, or if that exists in NAME.2.key and so on." xor:"proof"`
 	Issuer    string `help:"The claim iss of those tokens. Default: the user's name." type:"name" placeholder:"TEXT"`
 	Audience  string `help:"Their claim aud. Default: quorate." type:"name" placeholder:"TEXT"`
 }
@@ -40,7 +40,7 @@ func (f *signerFlags) check(out string) error {
 }
 
 // keys reads the signer's public keys, or creates a key in a file.
-func (f *signerFlags) keys(user, out string) ([]json.RawMessage, *secret, error) {
+func (f *signerFlags) keys(e *env, user, out string) ([]json.RawMessage, *secret, error) {
 	made, text, err := &secret{}, "", error(nil)
 	if !f.NewSigner {
 		text, err = readKeyFile(f.Signer)
@@ -55,14 +55,15 @@ func (f *signerFlags) keys(user, out string) ([]json.RawMessage, *secret, error)
 		keys, err = signing.PublicKeys(text)
 	}
 	if err != nil {
-		return nil, nil, usagef("--signer %s: %w", f.Signer, err)
+		return nil, nil, usagef("--signer %s: %w", shownKeyFile(f.Signer), err)
 	}
+	warnOfSkipped(e, f.Signer, text)
 	return keys, made, nil
 }
 
 // put writes the user with its signer. old is the signer that it has, or nil.
 func (f *signerFlags) put(ctx context.Context, e *env, flags *clientFlags, cl *client.Client, user, out string, old *api.Signer, put api.UserPutRequest) error {
-	keys, made, err := f.keys(user, out)
+	keys, made, err := f.keys(e, user, out)
 	if err != nil {
 		return err
 	}
@@ -111,6 +112,20 @@ func issuerOf(file string) string {
 	return name
 }
 
+func warnOfSkipped(e *env, path, text string) {
+	for _, why := range signing.Skipped(text) {
+		fmt.Fprintf(e.stderr, "quorate: %s: skipping %v\n", path, why)
+	}
+}
+
+// shownKeyFile returns the name of a key's file for an error, unless the key was given in its place.
+func shownKeyFile(path string) string {
+	if strings.Contains(path, "PRIVATE KEY") || strings.Contains(path, `"kty"`) {
+		return "(a key instead of the name of its file)"
+	}
+	return path
+}
+
 func readKeyFile(path string) (string, error) {
 	const most = 1 << 20
 	if strings.HasPrefix(path, "https://") || strings.HasPrefix(path, "http://") {
@@ -133,7 +148,7 @@ func readKeyFile(path string) (string, error) {
 }
 
 type authSignCmd struct {
-	Key      string        `arg:"" help:"File with the signer's private key: PEM or a JWK."`
+	Key      string        `arg:"" help:"File with the signer's private key: PEM, DER or a JWK."`
 	Role     string        `help:"reader, writer, consumer or admin." type:"name" required:"" placeholder:"ROLE"`
 	Store    string        `help:"The one store that the token is for." type:"name" required:"" placeholder:"STORE"`
 	For      time.Duration `help:"How long the token is valid; at most 24h." default:"10m" placeholder:"TIME"`
@@ -152,8 +167,9 @@ func (c *authSignCmd) Run(e *env) error {
 	}
 	text, err := readKeyFile(c.Key)
 	if err != nil {
-		return usagef("%s: %w", c.Key, err)
+		return usagef("%s: %w", shownKeyFile(c.Key), err)
 	}
+	warnOfSkipped(e, c.Key, text)
 	key, err := signing.PrivateKey(text)
 	if err != nil {
 		return usagef("%s: %w", c.Key, err)

@@ -11,7 +11,6 @@ import (
 	"encoding/pem"
 	"errors"
 	"fmt"
-	"strings"
 
 	"github.com/go-jose/go-jose/v4"
 )
@@ -44,7 +43,7 @@ func usable(k *jose.JSONWebKey) (jose.SignatureAlgorithm, error) {
 		return "", err
 	case k.Use != "" && k.Use != "sig":
 		return "", fmt.Errorf("the key's use is %.20q; it must be one for signatures", k.Use)
-	case k.Algorithm != "" && k.Algorithm != string(algorithm) && (algorithm != jose.EdDSA || k.Algorithm != "Ed25519"):
+	case k.Algorithm != "" && k.Algorithm != string(algorithm) && (algorithm != jose.EdDSA || k.Algorithm != string(ed25519Algorithm)):
 		return "", fmt.Errorf("the key's algorithm is %.20q; tokens are signed with EdDSA, ES256 or RS256", k.Algorithm)
 	}
 	return algorithm, nil
@@ -78,10 +77,10 @@ func NewKey() (string, error) {
 	return string(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: der})), err
 }
 
-// PublicKeys returns the public parts of the keys in a file, each as a JWK. It skips keys that cannot
-// sign tokens, such as the encryption keys in a provider's set.
+// PublicKeys returns the public parts of the keys in a file, each as a JWK. It leaves out the keys
+// that Skipped reports.
 func PublicKeys(file string) (jwks []json.RawMessage, _ error) {
-	keys, err := keysIn(file)
+	keys, _, err := keysIn(file)
 	for _, k := range keys {
 		jwk, err := jose.JSONWebKey{Key: k.Public().Key, KeyID: k.KeyID}.MarshalJSON()
 		if err != nil {
@@ -94,7 +93,7 @@ func PublicKeys(file string) (jwks []json.RawMessage, _ error) {
 
 // PrivateKey returns the first private key in a file.
 func PrivateKey(file string) (crypto.Signer, error) {
-	keys, err := keysIn(file)
+	keys, _, err := keysIn(file)
 	if err != nil {
 		return nil, err
 	}
@@ -106,68 +105,9 @@ func PrivateKey(file string) (crypto.Signer, error) {
 	return nil, errors.New("it has only a public key; signing takes the private one")
 }
 
-// keysIn returns the usable keys of a JWK, a JWK set or PEM. It fails if there is none.
-func keysIn(file string) (keys []jose.JSONWebKey, _ error) {
-	why := errors.New("it has no key; give PEM, a JWK or a JWK set")
-	add := func(k jose.JSONWebKey, err error) {
-		if err == nil {
-			_, err = usable(&k)
-		}
-		if err != nil {
-			why = err
-			return
-		}
-		keys = append(keys, k)
-	}
-	if strings.HasPrefix(strings.TrimSpace(file), "{") {
-		var set struct{ Keys []json.RawMessage }
-		if err := json.Unmarshal([]byte(file), &set); err != nil {
-			return nil, fmt.Errorf("it is not valid JSON: %w", err)
-		}
-		if set.Keys == nil {
-			set.Keys = []json.RawMessage{[]byte(file)}
-		}
-		for _, jwk := range set.Keys {
-			var k jose.JSONWebKey
-			if k.UnmarshalJSON(jwk) != nil || !k.Valid() {
-				add(k, errKeyType)
-			} else {
-				add(k, nil)
-			}
-		}
-	}
-	for block, rest := pem.Decode([]byte(file)); block != nil; block, rest = pem.Decode(rest) {
-		if block.Type != "EC PARAMETERS" { // openssl ecparam writes them before the key
-			add(keyOf(block))
-		}
-	}
-	if len(keys) == 0 {
-		return nil, why
-	}
-	return keys, nil
-}
-
-func keyOf(block *pem.Block) (k jose.JSONWebKey, err error) {
-	switch kind := block.Type; {
-	case kind == "ENCRYPTED PRIVATE KEY", block.Headers["DEK-Info"] != "":
-		err = errors.New("the key is encrypted; openssl pkey -in FILE decrypts it")
-	case kind == "PUBLIC KEY":
-		k.Key, err = x509.ParsePKIXPublicKey(block.Bytes)
-	case kind == "RSA PUBLIC KEY":
-		k.Key, err = x509.ParsePKCS1PublicKey(block.Bytes)
-	case kind == "PRIVATE KEY":
-		k.Key, err = x509.ParsePKCS8PrivateKey(block.Bytes)
-	case kind == "RSA PRIVATE KEY":
-		k.Key, err = x509.ParsePKCS1PrivateKey(block.Bytes)
-	case kind == "EC PRIVATE KEY":
-		k.Key, err = x509.ParseECPrivateKey(block.Bytes)
-	case kind == "CERTIFICATE":
-		var cert *x509.Certificate
-		if cert, err = x509.ParseCertificate(block.Bytes); err == nil {
-			k.Key = cert.PublicKey
-		}
-	default:
-		err = fmt.Errorf("its PEM block is of the type %.40q; openssl genpkey -algorithm ed25519 creates a suitable key", kind)
-	}
-	return k, err
+// Skipped reports each key in a file that is intact but cannot sign tokens, such as an encryption key
+// in a provider's set. It returns nil for a file that PublicKeys refuses.
+func Skipped(file string) []error {
+	_, skipped, _ := keysIn(file)
+	return skipped
 }

@@ -2,6 +2,7 @@ package signing
 
 import (
 	"crypto"
+	"crypto/ed25519"
 	"errors"
 	"fmt"
 	"strings"
@@ -18,9 +19,11 @@ const (
 	MaxToken = 8 << 10
 	// leeway allows for a signer whose clock is ahead. It never makes a token last beyond its exp.
 	leeway = time.Minute
+	// ed25519Algorithm is the newer name of EdDSA with an Ed25519 key. go-jose does not know it.
+	ed25519Algorithm jose.SignatureAlgorithm = "Ed25519"
 )
 
-var algorithms = []jose.SignatureAlgorithm{jose.EdDSA, jose.ES256, jose.RS256}
+var algorithms = []jose.SignatureAlgorithm{jose.EdDSA, ed25519Algorithm, jose.ES256, jose.RS256}
 
 // Claims are what a token says.
 type Claims struct {
@@ -111,11 +114,22 @@ func Verify(token string, now time.Time, find func(issuer, audience string) *api
 }
 
 func signedBy(token *jwt.JSONWebToken, signer *api.Signer) bool {
+	named := jose.SignatureAlgorithm(token.Headers[0].Algorithm)
 	for _, raw := range signer.Keys {
 		key, algorithm, err := parsePublic(raw)
-		if err == nil && string(algorithm) == token.Headers[0].Algorithm && token.Claims(key) == nil {
+		if ed, is := key.(ed25519.PublicKey); is && named == ed25519Algorithm {
+			key, algorithm = edVerifier(ed), named
+		}
+		if err == nil && algorithm == named && token.Claims(key) == nil {
 			return true
 		}
 	}
 	return false
+}
+
+// edVerifier is a jose.OpaqueVerifier for ed25519Algorithm.
+type edVerifier ed25519.PublicKey
+
+func (key edVerifier) VerifyPayload(payload, signature []byte, _ jose.SignatureAlgorithm) error {
+	return ed25519.VerifyWithOptions(ed25519.PublicKey(key), payload, signature, &ed25519.Options{})
 }
