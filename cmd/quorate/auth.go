@@ -243,7 +243,7 @@ func (c *authRemoveCmd) Run(e *env) error {
 type authRotateCmd struct {
 	clientFlags
 	Name    string `arg:""`
-	DropOld bool   `help:"Make no new key; end all but the newest one."`
+	DropOld bool   `help:"Make no new key; end all but the newest one. A signer's keys end only after --new-signer."`
 	Token   bool   `help:"Print a new token instead of making a key. It ends the old one at once." xor:"proof"`
 	signerFlags
 	DropSigner bool   `help:"Remove the user's signer, which ends all of its tokens." xor:"proof"`
@@ -308,10 +308,16 @@ func (c *authRotateCmd) drop(ctx context.Context, e *env, cl *client.Client, use
 		return fmt.Errorf("user %s has no signer", c.Name)
 	case c.DropSigner:
 		put.Signer, done = &api.Signer{}, "has no signer any more, and its signed tokens have ended"
-	case n > 1:
+	case hasOldKeys(signer):
 		put.Signer = &api.Signer{Issuer: signer.Issuer, Audience: signer.Audience, Keys: signer.Keys[n-1:]}
+	case n > 1 && put.Keys != nil:
+		done = fmt.Sprintf("has its newest NATS key only; its signer keeps all %d keys", n)
+	case n > 1:
+		return fmt.Errorf("user %s has no old key: its signer's %d keys were given together; quorate auth rotate %[1]s --signer FILE replaces them", c.Name, n)
+	case n == 1 && put.Keys == nil:
+		return fmt.Errorf("user %s has no old key; quorate auth rotate %[1]s --new-signer adds a key to its signer, and --signer FILE replaces the signer's key", c.Name)
 	case put.Keys == nil:
-		return fmt.Errorf("user %s has %s, and no old one; quorate auth rotate %[1]s makes another", c.Name, shell.Count(len(user.Keys)+n, "key"))
+		return fmt.Errorf("user %s has %s, and no old one; quorate auth rotate %[1]s makes another", c.Name, shell.Count(len(user.Keys), "key"))
 	}
 	res, err := cl.PutUser(ctx, c.Name, put)
 	if err != nil {

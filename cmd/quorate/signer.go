@@ -70,8 +70,8 @@ func (f *signerFlags) put(ctx context.Context, e *env, flags *clientFlags, cl *c
 	if old == nil {
 		old = &api.Signer{Issuer: user, Audience: api.DefaultAudience}
 	}
-	if f.NewSigner {
-		keys = append(old.Keys, keys...)
+	if f.NewSigner && len(old.Keys) > 0 {
+		keys = append(old.Keys, asSuccessor(keys[0]))
 	}
 	signer := &api.Signer{Issuer: cmp.Or(f.Issuer, old.Issuer), Audience: cmp.Or(f.Audience, old.Audience), Keys: keys}
 	put.Signer = signer
@@ -99,6 +99,20 @@ func (f *signerFlags) put(ctx context.Context, e *env, flags *clientFlags, cl *c
 			fmt.Fprintf(w, "the old key works too, until: quorate auth rotate %s --drop-old\n", user)
 		}
 	})
+}
+
+// asSuccessor marks a JWK as the one that --drop-old keeps. The order of a signer's keys is not enough,
+// because all keys of a file are current. Readers of a JWK ignore members that they do not know.
+func asSuccessor(jwk json.RawMessage) json.RawMessage {
+	return append([]byte(`{"quorate_successor":true,`), jwk[1:]...)
+}
+
+// hasOldKeys reports whether --new-signer has added the signer's last key to earlier ones.
+func hasOldKeys(s *api.Signer) bool {
+	var last struct {
+		Successor bool `json:"quorate_successor"`
+	}
+	return len(s.Keys) > 1 && json.Unmarshal(s.Keys[len(s.Keys)-1], &last) == nil && last.Successor
 }
 
 func inSigner(s *api.Signer) string {
