@@ -5,10 +5,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"slices"
 	"strings"
 	"text/tabwriter"
 	"time"
+
+	"github.com/alecthomas/kong"
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/client"
@@ -27,6 +30,17 @@ type authCmd struct {
 	List    authListCmd    `cmd:"" help:"List users and what they may do."`
 	Require authRequireCmd `cmd:"" help:"Let nobody in without a user."`
 	Whoami  authWhoamiCmd  `cmd:"" help:"Say which user you are here, and what you may do."`
+}
+
+// BeforeReset runs before kong reads variables. QUORATE_TOKEN stands for the switch --token only if it
+// says yes or no. Anything else is an application's token, which an error must not print.
+func (*authCmd) BeforeReset(ctx *kong.Context) error {
+	for _, f := range ctx.Flags() {
+		if _, err := shell.ParseBool(shell.Unquoted(os.Getenv(variableOf(f.Name)))); f.Name == "token" && err != nil {
+			f.Envs, f.Tag.Envs = nil, nil
+		}
+	}
+	return nil
 }
 
 type authInitCmd struct {

@@ -85,3 +85,16 @@ func TestSignerReportsKeysThatItCannotUse(t *testing.T) {
 		t.Errorf("the error has the private key: %s", said)
 	}
 }
+
+// The examples in clients/README.md have a user's token in QUORATE_TOKEN.
+func TestTokenInTheVariableOfTheSwitch(t *testing.T) {
+	auth := authAtNode(t)
+	t.Setenv("QUORATE_TOKEN", "qt_secret")
+	said := auth(exitDone, "shop.creds", "add shop --role reader --store a") + auth(exitDone, "shop-2.creds", "rotate shop") +
+		auth(exitDone, "its token", "rotate shop --token") + auth(exitDone, "web.key", "add web --role reader --store a --new-signer")
+	if strings.Contains(said, "qt_secret") || strings.Contains(said, "QUORATE_TOKEN") {
+		t.Errorf("the variable is not ignored: %s", said)
+	}
+	t.Setenv("QUORATE_TOKEN", "yes")
+	auth(exitDone, "its token", "add till --role reader --store a")
+}
