@@ -14,11 +14,12 @@ import java.util.*;
 import java.util.concurrent.*;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.function.*;
+import java.util.regex.Pattern;
 import java.util.stream.Stream;
 
 /**
- * A client that threads may share. JSON values are Map, List, String, Boolean, null and Number;
- * numbers are read as Long, BigInteger or BigDecimal. Interrupt a thread to stop its call.
+ * A client that threads may share. JSON values are Map, List, String, Boolean, null, Number and
+ * RawJson; numbers are read as Long, BigInteger or BigDecimal. Interrupt a thread to stop its call.
  */
 public final class Quorate {
   /** Expected versions other than a stream's last version. */
@@ -50,6 +51,9 @@ public final class Quorate {
 
   public record Appended(long firstVersion, long version, long firstPosition, long position,
       boolean duplicate, List<String> ids) {}
+
+  /** The JSON text of a value that is too deep, or of a number that is too long or out of range. */
+  public record RawJson(String text) {}
 
   public interface Handler { void handle(Event event) throws Exception; }
 
@@ -462,6 +466,9 @@ public final class Quorate {
 
   /** Reads and writes JSON. Both throw IllegalArgumentException for what is not JSON. */
   public static final class Json {
+    private static final int MAX_DEPTH = 200, MAX_DIGITS = 4300; // beyond these, a value is a RawJson
+    private static final Pattern NUMBER = Pattern.compile("-?\\d+(\\.\\d+)?([eE][+-]?\\d+)?");
+
     private final String text;
     private int at;
 
@@ -470,7 +477,7 @@ public final class Quorate {
     public static Object read(String text) {
       Json json = new Json(text);
       try {
-        Object value = json.value();
+        Object value = json.value(0);
         if (text.substring(json.at).isBlank()) return value;
       } catch (IndexOutOfBoundsException | NumberFormatException e) {
         // reported below
@@ -507,20 +514,23 @@ public final class Quorate {
         });
         return out.append('"');
       }
+      if (value instanceof RawJson raw) return out.append(raw.text());
+      if (value instanceof BigDecimal) return out.append(value);
       if (value instanceof Number) return out.append(new BigDecimal(value.toString())); // refuses NaN
       if (value == null || value instanceof Boolean) return out.append(value);
       throw new IllegalArgumentException("not a JSON value: " + value.getClass().getName());
     }
 
-    private Object value() {
+    private Object value(int depth) {
       if (take('"')) return string();
+      if (depth == MAX_DEPTH && "[{".indexOf(text.charAt(at)) >= 0) return raw();
       if (take('{')) {
         Map<String, Object> map = new LinkedHashMap<>();
         while (!take('}')) {
           if (!map.isEmpty() && !take(',') || !take('"')) throw invalid();
           String key = string();
           if (!take(':')) throw invalid();
-          map.put(key, value());
+          map.put(key, value(depth + 1));
         }
         return map;
       }
@@ -528,7 +538,7 @@ public final class Quorate {
         List<Object> list = new ArrayList<>();
         while (!take(']')) {
           if (!list.isEmpty() && !take(',')) throw invalid();
-          list.add(value());
+          list.add(value(depth + 1));
         }
         return list;
       }
@@ -537,9 +547,29 @@ public final class Quorate {
       String word = text.substring(start, at);
       if (word.equals("null")) return null;
       if (word.equals("true") || word.equals("false")) return Boolean.valueOf(word);
-      if (Stream.of(".", "e", "E").anyMatch(word::contains)) return new BigDecimal(word);
+      if (!NUMBER.matcher(word).matches()) throw invalid();
+      if (word.length() > MAX_DIGITS) return new RawJson(word); // converting it takes quadratic time
+      try {
+        if (Stream.of(".", "e", "E").anyMatch(word::contains)) return new BigDecimal(word);
+      } catch (NumberFormatException outOfRange) {
+        return new RawJson(word);
+      }
       BigInteger n = new BigInteger(word);
       return n.bitLength() < 64 ? (Object) n.longValue() : n;
+    }
+
+    /** Takes an array or an object without recursion. */
+    private RawJson raw() {
+      int start = at, open = 0;
+      do {
+        switch (text.charAt(at++)) {
+          case '"' -> string();
+          case '[', '{' -> open++;
+          case ']', '}' -> open--;
+          default -> {}
+        }
+      } while (open > 0);
+      return new RawJson(text.substring(start, at));
     }
 
     private String string() {

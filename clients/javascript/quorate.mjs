@@ -13,6 +13,12 @@
 /** Expected versions other than a stream's last version. */
 export const NO_STREAM = -1, ANY = -2, STREAM_EXISTS = -4;
 
+/** The JSON text of a value that is too deep, or of a number that is too long or out of range. */
+export class RawJson {
+  /** @param {string} text */
+  constructor(text) { this.text = text; }
+}
+
 export class QuorateError extends Error {
   /** @param {{code: number, name: string, description: string} & Record<string, any>} details */
   constructor(details, cause = undefined) {
@@ -358,21 +364,46 @@ const NODE_CRYPTO = "node:crypto"; // for Node 18; as a variable, so that bundle
 const random = globalThis.crypto ?? (await import(NODE_CRYPTO)).webcrypto;
 const randomId = () => Array.from(random.getRandomValues(new Uint8Array(16)), (b) => b.toString(16).padStart(2, "0")).join("");
 
-// Integers beyond 2^53 pass through JSON.parse and JSON.stringify as strings with this prefix.
-const BIG = randomId();
+// A BigInt or a RawJson passes through JSON.parse and JSON.stringify as this prefix and an index.
+const MARK = randomId();
+const MAX_DEPTH = 200, MAX_DIGITS = 4300; // beyond these, a value is a RawJson
 
-/** As JSON.stringify, and writes a BigInt as a number. */
+/** As JSON.stringify, and writes a BigInt as a number and a RawJson as its text. */
 export function stringify(value) {
-  return JSON.stringify(value, (_, v) => (typeof v === "bigint" ? BIG + v : v))
-    .replace(new RegExp(`"${BIG}(-?\\d+)"`, "g"), "$1");
+  const texts = [];
+  return JSON.stringify(value, (_, v) => {
+    return typeof v === "bigint" || v instanceof RawJson ? MARK + (texts.push(v.text ?? v) - 1) : v;
+  }).replace(new RegExp(`"${MARK}(\\d+)"`, "g"), (_, index) => texts[index]);
 }
 
-/** As JSON.parse, and returns a BigInt for an integer that a number cannot hold. */
+/** As JSON.parse, and returns a BigInt or a RawJson for what a plain value cannot hold. */
 export function parse(text) {
-  if (!/\d{16}/.test(text)) return JSON.parse(text);
-  const marked = text.replace(/"[^"\\]*(?:\\.[^"\\]*)*"|-?\d[\d.eE+-]*/g,
-    (token) => (/^-?\d+$/.test(token) && !Number.isSafeInteger(+token) ? `"${BIG}${token}"` : token));
-  return JSON.parse(marked, (_, v) => (typeof v === "string" && v.startsWith(BIG) ? BigInt(v.slice(BIG.length)) : v));
+  const values = [];
+  let marked = "", at = 0, depth = 0, opened;
+  const mark = (start, end, value) => {
+    marked += `${text.slice(at, start)}"${MARK}${values.push(value) - 1}"`;
+    at = end;
+  };
+  for (const { 0: token, index } of text.matchAll(/"[^"\\]*(?:\\.[^"\\]*)*"?|[[\]{}]|-?\d[\d.eE+-]*/g)) {
+    if (token === "[" || token === "{") {
+      if (depth++ === MAX_DEPTH) opened = index;
+    } else if (token === "]" || token === "}") {
+      if (--depth === MAX_DEPTH) mark(opened, index + 1, new RawJson(text.slice(opened, index + 1)));
+    } else if (token[0] !== '"' && depth <= MAX_DEPTH) {
+      const value = numberOf(token);
+      if (typeof value !== "number") mark(index, index + token.length, value);
+    }
+  }
+  if (!values.length) return JSON.parse(text);
+  return JSON.parse(marked + text.slice(at),
+    (_, v) => (typeof v === "string" && v.startsWith(MARK) ? values[v.slice(MARK.length)] : v));
+}
+
+function numberOf(token) {
+  const number = Number(token);
+  if (token.length > MAX_DIGITS) return new RawJson(token);
+  if (/^-?\d+$/.test(token)) return Number.isSafeInteger(number) ? number : BigInt(token);
+  return Math.abs(number) === Infinity || (number === 0 && /^[-0.]*[1-9]/.test(token)) ? new RawJson(token) : number;
 }
 
 function tryParse(text) {

@@ -4,11 +4,13 @@
 from __future__ import annotations
 
 import contextlib
+import dataclasses
 import http.client
 import json
 import math
 import os
 import random
+import re
 import selectors
 import socket
 import ssl
@@ -25,6 +27,16 @@ Json = dict[str, Any]
 _PASSING = (429, 503, 504)
 # The store looks for an append's ids before it reports these, so no earlier try was written.
 _CONFLICTS = ("wrong_expected_version", "condition_failed", "event_id_conflict")
+_MAX_DEPTH, _MAX_DIGITS = 200, 4300  # beyond these, a value is a RawJson
+# Skips to the next bracket that is not in a string.
+_BRACKET = re.compile(r'[^][{}"]*(?:"[^"\\]*(?:\\.[^"\\]*)*"?[^][{}"]*)*(.?)', re.DOTALL)
+
+
+@dataclasses.dataclass(frozen=True)
+class RawJson:
+    """The JSON text of a value that is too deep, or of a number that is too long or out of range."""
+
+    text: str
 
 
 class QuorateError(Exception):
@@ -161,7 +173,7 @@ class Quorate:
                         if b"data" in message:
                             tries.failures = 0
                             incarnation = int(message[b"id"].split(b"-")[0])
-                            yield {**json.loads(message[b"data"]), "incarnation": incarnation}
+                            yield {**loads(message[b"data"].decode()), "incarnation": incarnation}
                     raise _failure(504, "no_answer", "the node ended the stream")
             except QuorateError as error:
                 if not self._retry(tries, error) and not tries.stop.is_set():
@@ -353,9 +365,48 @@ def _selection(store: str, stream: str | None, fields: Json) -> tuple[str, Json]
     return _subject(store, f"read.{verb}"), fields
 
 
+def dumps(value: Any) -> str:
+    """As json.dumps, and writes a RawJson as its text."""
+    mark, texts = uuid.uuid4().hex, []
+
+    def raw(item: object) -> str:
+        if not isinstance(item, RawJson):
+            raise TypeError(f"not a JSON value: {type(item).__name__}")
+        texts.append(item.text)
+        return mark
+
+    text = json.dumps(value, ensure_ascii=False, allow_nan=False, separators=(",", ":"), default=raw)
+    return "".join(part + item for part, item in zip(text.split(f'"{mark}"'), [*texts, ""]))
+
+
+def loads(text: str) -> Any:
+    """As json.loads, and returns a RawJson where that would fail, or give infinity or a false 0."""
+    kept, deep, depth, at = [], [], 0, 0
+    for match in _BRACKET.finditer(text):
+        if match[1] in ("[", "{"):
+            depth += 1
+            if depth == _MAX_DEPTH + 1:
+                kept.append(text[at:match.start(1)])
+                at = match.start(1)
+        elif match[1]:
+            if depth == _MAX_DEPTH + 1:
+                deep.append(RawJson(text[at:match.end()]))
+                at = match.end()
+            depth -= 1
+    rest = iter(deep)  # NaN, which JSON does not have, stands in for each
+    return json.loads("NaN".join([*kept, text[at:]]), parse_constant=lambda word: next(rest, RawJson(word)),
+                      parse_int=lambda word: RawJson(word) if len(word) > _MAX_DIGITS else int(word),
+                      parse_float=_float)
+
+
+def _float(word: str) -> float | RawJson:
+    number = float(word)
+    lost = len(word) > _MAX_DIGITS or math.isinf(number) or (number == 0 and re.match(r"[-0.]*[1-9]", word))
+    return RawJson(word) if lost else number
+
+
 def _encode(value: Json) -> bytes:
-    text = json.dumps(value, ensure_ascii=False, allow_nan=False, separators=(",", ":"))
-    body = text.encode(errors="backslashreplace")  # which is JSON's escape for a lone surrogate
+    body = dumps(value).encode(errors="backslashreplace")  # which is JSON's escape for a lone surrogate
     if len(body) > 4 << 20:
         raise _failure(413, "payload_too_large", "the request has more than 4 MiB")
     return body
@@ -363,7 +414,7 @@ def _encode(value: Json) -> bytes:
 
 def _decode(body: bytes) -> Json:
     try:
-        reply = json.loads(body)
+        reply = loads(body.decode())
     except ValueError:
         return {}
     return reply if isinstance(reply, dict) else {}

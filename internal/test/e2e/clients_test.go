@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/client"
 	"github.com/quorate/quorate/internal/base/signing"
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
@@ -48,6 +49,7 @@ func TestClients(t *testing.T) {
 			}
 		})
 		t.Run(l.name+"/verbs", func(t *testing.T) { clientVerbs(t, g, d, urls, token) })
+		t.Run(l.name+"/odd events", func(t *testing.T) { clientOddEvents(t, g, d, urls, token) })
 	}
 	if len(drivers) > 0 {
 		clientsThroughRestarts(t, g, drivers, urls)
@@ -136,6 +138,45 @@ func clientVerbs(t *testing.T, g *guarded, d *driver, urls []string, token strin
 	g.CreateStore(g.admin, store)
 	add("order-1", -1, ofTypes("A", "B")).succeeds(t)
 	q.start("follow", obj{"store": store, "selection": obj{"after": 1, "incarnation": info.Incarnation}}).fails(t, 409, "position_unknown")
+}
+
+// clientOddEvents gives a client valid events that its language's JSON decoder fails at or changes.
+// They must arrive as they are, with their neighbours, and the client must be able to append them.
+func clientOddEvents(t *testing.T, g *guarded, d *driver, urls []string, token string) {
+	store := "orders-odd-" + d.name
+	g.CreateStore(g.admin, store)
+	var events []api.NewEvent
+	for _, data := range []string{
+		`1`,
+		`[` + strings.Repeat("7", 5000) + `,-` + strings.Repeat("7", 900_000) + `]`,
+		`[1e9999999999,-1.5E+99999999999999999999999,1e-9999999999,0]`,
+		strings.Repeat("[", api.MaxDepth) + `9007199254740993,"]\"[\\"` + strings.Repeat("]", api.MaxDepth),
+		`["[",` + strings.Repeat(strings.Repeat(`{"}":`, 5000)+`1e999`+strings.Repeat("}", 5000)+",", 2) + `"NaN"]`,
+		`"` + strings.Repeat(`\"[`, 300_000) + `"`,
+		`2`,
+	} {
+		events = append(events, api.NewEvent{Type: "A", Data: json.RawMessage(data)})
+	}
+	events[len(events)-1].Type = "Last"
+	succeeds(t)(g.admin.Store(store).Append(t.Context(), "odd", slices.Clone(events), client.NoStream)) // which gets ids
+	succeeds(t)(g.admin.Store(store).Subscription("work").Create(t.Context(), api.SubscriptionConfig{AckWaitMS: 3600_000}))
+	q, last := d.connect(t, urls, obj{"token": token}), uint64(len(events))
+	same := func(how string, i int, got json.RawMessage) {
+		t.Helper()
+		mustEqual(t, fmt.Sprint(how, " event ", i), string(got), string(events[i].Data))
+	}
+	for _, op := range []string{"read", "follow", "consume"} {
+		call := q.start(op, obj{"store": store, "subscription": "work"}).reaches(t, last)
+		call.stop(t)
+		mustEqual(t, "events of "+op, len(call.events), len(events))
+		for i, e := range call.events {
+			same(op, i, e.Data)
+		}
+	}
+	q.start("append", obj{"store": store, "stream": "copy", "events": events}).succeeds(t)
+	for i, e := range storedEvents(t, g.admin.Store(store))[last:] {
+		same("appended", i, e.Data)
+	}
 }
 
 // expiringTokens returns a writer's signed token for each lifetime.

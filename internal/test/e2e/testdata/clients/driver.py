@@ -1,12 +1,11 @@
 """Carries out the commands of clients_test.go, which describes them."""
 import itertools
-import json
 import os
 import sys
 import threading
 import traceback
 
-from quorate import ANY, Quorate, QuorateError, Stop
+from quorate import ANY, Quorate, QuorateError, Stop, dumps, loads
 
 clients, stops, output = {}, {}, threading.Lock()
 
@@ -46,7 +45,8 @@ def run(c, say):
 def serve(c):
     def say(**fields):
         with output:
-            print(json.dumps({"call": c["call"], **fields}), flush=True)
+            sys.stdout.buffer.write(dumps({"call": c["call"], **fields}).encode() + b"\n")
+            sys.stdout.flush()
 
     try:
         say(done=True, result=run(c, say))
@@ -59,6 +59,6 @@ def serve(c):
 
 
 for line in sys.stdin.buffer:
-    command = json.loads(line)
+    command = loads(line.decode())
     stops[command["call"]] = Stop()
     threading.Thread(target=serve, args=(command,), daemon=True).start()
