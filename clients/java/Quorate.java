@@ -9,6 +9,7 @@ import java.math.*;
 import java.net.*;
 import java.net.http.*;
 import java.nio.*;
+import java.security.cert.CertificateException;
 import java.time.Duration;
 import java.util.*;
 import java.util.concurrent.*;
@@ -105,8 +106,8 @@ public final class Quorate {
   /** The client uses the first URL until that node fails. */
   public Quorate(List<String> urls, Options options) {
     if (urls.isEmpty()) throw new IllegalArgumentException("urls must list at least one node");
-    urls.forEach(url -> HttpRequest.newBuilder(URI.create(url))); // refuses what is not an HTTP URL
-    this.urls = urls.stream().map(url -> url.replaceAll("/+$", "")).toList();
+    this.urls = urls.stream().map(url -> url.strip().replaceAll("/+$", "")).toList();
+    this.urls.forEach(url -> HttpRequest.newBuilder(URI.create(url))); // refuses what is not an HTTP URL
     this.options = options;
     token = options.token;
     http = HttpClient.newBuilder().version(HttpClient.Version.HTTP_1_1)
@@ -131,7 +132,7 @@ public final class Quorate {
       named.add(copy);
     }
     try {
-      var reply = call(subject(store, "write.append." + stream),
+      var reply = call(subject(store, "write.append." + name("stream", stream)),
           Map.of("events", named, "expected_version", expectedVersion, "conditions", conditions), Kind.REPEAT);
       return new Appended(number(reply, "first_version"), number(reply, "version"), number(reply, "first_position"),
           number(reply, "position"), Boolean.TRUE.equals(reply.get("duplicate")),
@@ -225,7 +226,7 @@ public final class Quorate {
    * limit events.
    */
   public void consume(String store, String subscription, int limit, Handler handler) {
-    UnaryOperator<String> subject = verb -> subject(store, "write.subscription." + verb + "." + subscription);
+    UnaryOperator<String> subject = verb -> subject(store, "write.subscription." + verb + "." + name("subscription", subscription));
     while (!stopped()) {
       Map<String, Object> batch;
       try {
@@ -314,6 +315,10 @@ public final class Quorate {
     }
     tries.token = token;
     tries.node = node.get();
+    if (token != null && !token.strip().matches("[ -~]*")) { // HttpRequest's exception would quote it
+      if (options.renew != null) token = null;
+      throw failure(401, "unauthorized", "the token has a line break or another invalid character", null);
+    }
   }
 
   /** Reports whether another try may help, after the pause that it needs. */
@@ -343,7 +348,7 @@ public final class Quorate {
     URI uri = URI.create(urls.get(tries.node) + "/v1/" + URLEncoder.encode(subject, UTF_8).replace("+", "%20"));
     var request = HttpRequest.newBuilder(uri).header("Content-Type", "application/json")
         .POST(HttpRequest.BodyPublishers.ofByteArray(body));
-    return tries.token == null || tries.token.isEmpty() ? request : request.header("Authorization", "Bearer " + tries.token);
+    return tries.token == null || tries.token.isBlank() ? request : request.header("Authorization", "Bearer " + tries.token.strip());
   }
 
   private static <T> T await(Future<T> future, long ms) {
@@ -351,6 +356,7 @@ public final class Quorate {
       return future.get(ms, MILLISECONDS);
     } catch (ExecutionException e) {
       boolean unsent = e.getCause() instanceof ConnectException || e.getCause() instanceof HttpConnectTimeoutException;
+      for (Throwable cause = e; cause != null; cause = cause.getCause()) unsent |= cause instanceof CertificateException;
       throw failure(unsent ? 503 : 504, unsent ? "unreachable" : "no_answer", e.getCause().toString(), e.getCause());
     } catch (TimeoutException | InterruptedException e) {
       future.cancel(true);
@@ -441,14 +447,20 @@ public final class Quorate {
     }
   }
 
+  private static String name(String what, Object name) {
+    if (name instanceof String s) return s;
+    throw failure(400, "bad_name", "the " + what + " name is " + name + "; it must be a string", null);
+  }
+
   private static String subject(String store, String rest) {
-    if (store.contains(".")) throw failure(400, "bad_name", "the store name " + store + " has a dot", null);
+    if (name("store", store).contains(".")) throw failure(400, "bad_name", "the store name " + store + " has a dot", null);
     return store + "." + rest;
   }
 
   private static String readSubject(String store, Map<String, ?> selection) {
     Object stream = selection.get("stream");
-    return subject(store, stream != null ? "read.stream." + stream : selection.get("query") != null ? "read.query" : "read.all");
+    if (stream != null) return subject(store, "read.stream." + name("stream", stream));
+    return subject(store, selection.get("query") != null ? "read.query" : "read.all");
   }
 
   private static Event event(Map<String, Object> e) {

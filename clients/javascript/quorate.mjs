@@ -52,7 +52,7 @@ export class Quorate {
     if (!Array.isArray(urls) || !urls.length) throw new TypeError("urls must list at least one node");
     this.#urls = urls.map((url) => {
       if (!/^https?:$/.test(new URL(url).protocol)) throw new TypeError(`${url} is not an HTTP URL`);
-      return url.replace(/\/+$/, "");
+      return url.trim().replace(/\/+$/, "");
     });
     this.#tokenSource = token;
     this.#timeout = timeoutMs;
@@ -71,10 +71,14 @@ export class Quorate {
    *   position: number, duplicate: boolean, ids: string[]}>}
    */
   async append(store, stream, events, expectedVersion = ANY, { conditions, signal } = {}) {
+    if (!Number.isInteger(expectedVersion) && typeof expectedVersion !== "bigint") {
+      throw failure(400, "bad_request", `the expected version is ${expectedVersion}; give an integer, or ANY`);
+    }
     events = events.map((event) => ({ ...event, id: event.id || randomId() }));
     const body = { events, expected_version: expectedVersion, conditions };
     try {
-      const reply = await this.#call(subjectOf(store, `write.append.${stream}`), body, "repeat", signal);
+      const subject = subjectOf(store, `write.append.${nameOf("stream", stream)}`);
+      const reply = await this.#call(subject, body, "repeat", signal);
       return { ...reply, ids: events.map((event) => event.id) };
     } catch (error) {
       if (error instanceof QuorateError) error.events = events;
@@ -144,7 +148,7 @@ export class Quorate {
    * @param {{limit?: number, signal?: AbortSignal}} [options] limit is how many events a fetch gets
    */
   async consume(store, subscription, handler, { limit = 10, signal } = {}) {
-    const subject = (verb) => subjectOf(store, `write.subscription.${verb}.${subscription}`);
+    const subject = (verb) => subjectOf(store, `write.subscription.${verb}.${nameOf("subscription", subscription)}`);
     // An outage here is no error: the subscription delivers the event again.
     const settle = (verb, body, kind = "repeat") => this.#call(subject(verb), body, kind).catch((error) => {
       if (!passing(error)) throw error;
@@ -223,10 +227,14 @@ export class Quorate {
     const source = this.#tokenSource;
     const asked = (this.#token ??= (async () => (typeof source === "function" ? source() : source))());
     try {
-      Object.assign(tries, { asked, token: await asked, node: this.#node, url: this.#urls[this.#node] });
+      Object.assign(tries, { asked, token: String((await asked) ?? "").trim(), node: this.#node, url: this.#urls[this.#node] });
     } catch (error) {
       this.#token = undefined;
       throw failure(401, "unauthorized", `the token function failed: ${error}`, error);
+    }
+    if (/[^ -~]/.test(tries.token)) { // the error of Headers would quote it
+      this.#token = undefined;
+      throw failure(401, "unauthorized", "the token has a line break or another invalid character");
     }
   }
 
@@ -292,7 +300,7 @@ class Exchange {
       return await new Promise((resolve, reject) => { this.#reject = reject; promise.then(resolve, reject); });
     } catch (error) {
       const cause = error?.cause?.errors?.[0] ?? error?.cause; // only Node says why fetch failed
-      if (["connect", "getaddrinfo"].includes(cause?.syscall) || cause?.code === "UND_ERR_CONNECT_TIMEOUT") {
+      if (["connect", "getaddrinfo"].includes(cause?.syscall) || UNSENT.test(cause?.code)) {
         throw failure(503, "unreachable", String(cause), error);
       }
       throw failure(504, "no_answer", this.timedOut ? "timed out" : String(cause ?? error), error);
@@ -323,6 +331,8 @@ class Exchange {
 
 // The store looks for an append's ids before it reports these, so no earlier try was written.
 const CONFLICTS = ["wrong_expected_version", "condition_failed", "event_id_conflict"];
+// Node's codes for a connection that timed out, or whose certificate it does not accept.
+const UNSENT = /^(UND_ERR_CONNECT_TIMEOUT|ERR_TLS_CERT_|CERT_|UNABLE_TO_|(DEPTH_ZERO_)?SELF_SIGNED_CERT|INVALID_(CA|PURPOSE))/;
 
 const failure = (code, name, description, cause) => new QuorateError({ code, name, description }, cause);
 const passing = (error) => error instanceof QuorateError && [429, 503, 504].includes(error.code);
@@ -341,13 +351,18 @@ function encode(fields) {
   return body;
 }
 
+function nameOf(what, name) {
+  if (typeof name !== "string") throw failure(400, "bad_name", `the ${what} name is ${name}; it must be a string`);
+  return name;
+}
+
 function subjectOf(store, rest) {
-  if (store.includes(".")) throw failure(400, "bad_name", `the store name ${store} has a dot`);
+  if (nameOf("store", store).includes(".")) throw failure(400, "bad_name", `the store name ${store} has a dot`);
   return `${store}.${rest}`;
 }
 
 function readSubject(store, stream, { query }) {
-  return subjectOf(store, stream != null ? `read.stream.${stream}` : query ? "read.query" : "read.all");
+  return subjectOf(store, stream != null ? `read.stream.${nameOf("stream", stream)}` : query ? "read.query" : "read.all");
 }
 
 function sleep(ms, signal) {
@@ -368,10 +383,13 @@ const randomId = () => Array.from(random.getRandomValues(new Uint8Array(16)), (b
 const MARK = randomId();
 const MAX_DEPTH = 200, MAX_DIGITS = 4300; // beyond these, a value is a RawJson
 
-/** As JSON.stringify, and writes a BigInt as a number and a RawJson as its text. */
+/** As JSON.stringify, and writes a BigInt as a number and a RawJson as its text. Refuses NaN. */
 export function stringify(value) {
   const texts = [];
-  return JSON.stringify(value, (_, v) => {
+  return JSON.stringify(value, (key, v) => {
+    if (typeof v === "number" && !Number.isFinite(v)) { // JSON.stringify would write null
+      throw failure(400, "bad_request", `${key || "the value"} is ${v}, which JSON cannot express`);
+    }
     return typeof v === "bigint" || v instanceof RawJson ? MARK + (texts.push(v.text ?? v) - 1) : v;
   }).replace(new RegExp(`"${MARK}(\\d+)"`, "g"), (_, index) => texts[index]);
 }

@@ -101,7 +101,7 @@ class Quorate:
     def __init__(self, urls: Iterable[str], token: str | Callable[[], str] | None = None, *,
                  timeout: float = 30, try_timeout: float = 3, silence: float = 45,
                  on_retry: Callable[[QuorateError, str], object] | None = None) -> None:
-        self._urls = [urllib.parse.urlsplit(url.rstrip("/")) for url in urls]
+        self._urls = [urllib.parse.urlsplit(url.strip().rstrip("/")) for url in urls]
         if not self._urls or any(u.scheme not in ("http", "https") or not u.hostname for u in self._urls):
             raise ValueError("urls must be a list of at least one HTTP URL")
         self._renew, self._token = (token, None) if callable(token) else (None, token)
@@ -127,10 +127,12 @@ class Quorate:
     def append(self, store: str, stream: str, events: Iterable[Json], expected_version: int = ANY,
                *, conditions: Iterable[Json] = ()) -> Json:
         """Appends atomically. Events without an id get one, so that retries never write twice."""
+        if not isinstance(expected_version, int):
+            raise _failure(400, "bad_request", f"the expected version is {expected_version!r}; give an integer, or ANY")
         events = [{**event, "id": event.get("id") or uuid.uuid4().hex} for event in events]
         body = {"events": events, "expected_version": expected_version, "conditions": list(conditions)}
         try:
-            reply = self._call(_subject(store, f"write.append.{stream}"), body, "repeat")
+            reply = self._call(_subject(store, f"write.append.{_name('stream', stream)}"), body, "repeat")
         except QuorateError as error:
             error.events = events
             raise
@@ -186,7 +188,7 @@ class Quorate:
         An event is acknowledged when the handler returns, and delivered again when it raises.
         """
         def subject(verb: str) -> str:
-            return _subject(store, f"write.subscription.{verb}.{subscription}")
+            return _subject(store, f"write.subscription.{verb}.{_name('subscription', subscription)}")
 
         def settle(verb: str, kind: str = "repeat", **body: Any) -> None:
             try:
@@ -258,6 +260,10 @@ class Quorate:
                 except Exception as cause:
                     raise _failure(401, "unauthorized", f"the token function failed: {cause!r}") from cause
             tries.token, tries.node = self._token, self._node
+            if not re.fullmatch(r"\s*[ -~]*\s*", tries.token or ""):  # http.client's error would quote it
+                if self._renew:
+                    self._token = None
+                raise _failure(401, "unauthorized", "the token has a line break or another invalid character")
 
     def _retry(self, tries: _Tries, error: QuorateError) -> bool:
         """Reports whether another try may help, after the pause that it needs."""
@@ -287,7 +293,7 @@ class Quorate:
         path = f"{self._urls[tries.node].path}/v1/{urllib.parse.quote(subject, safe='')}"
         headers = {"Content-Type": "application/json", **headers}
         if tries.token:
-            headers["Authorization"] = f"Bearer {tries.token}"
+            headers["Authorization"] = f"Bearer {tries.token.strip()}"
         connection = self._connect(tries.node, min(seconds, self._try_timeout))
         try:
             with tries.stop._watching(connection.sock):
@@ -353,15 +359,21 @@ def _messages(lines: Iterable[bytes]) -> Iterator[dict[bytes, bytes]]:
             message[field] = value.strip()
 
 
+def _name(what: str, name: object) -> str:
+    if not isinstance(name, str):
+        raise _failure(400, "bad_name", f"the {what} name is {name!r}; it must be a string")
+    return name
+
+
 def _subject(store: str, rest: str) -> str:
-    if "." in store:
+    if "." in _name("store", store):
         raise _failure(400, "bad_name", f"the store name {store} has a dot")
     return f"{store}.{rest}"
 
 
 def _selection(store: str, stream: str | None, fields: Json) -> tuple[str, Json]:
     fields = {name.rstrip("_"): value for name, value in fields.items() if value is not None}
-    verb = f"stream.{stream}" if stream is not None else "query" if "query" in fields else "all"
+    verb = f"stream.{_name('stream', stream)}" if stream is not None else "query" if "query" in fields else "all"
     return _subject(store, f"read.{verb}"), fields
 
 

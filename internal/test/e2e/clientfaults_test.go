@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"log"
 	"maps"
 	"net/http"
 	"net/http/httptest"
@@ -168,6 +169,45 @@ func clientFaults(t *testing.T, d *driver) {
 	t.Run("a node is down", func(t *testing.T) {
 		connect(t, []string{nobody, startMockNodes(t, ok).urls[0]}, nil).start("request", write).succeeds(t)
 		connect(t, []string{nobody}, obj{"timeout": 200}).start("append", one).fails(t, 503, "unreachable")
+	})
+	t.Run("a certificate is not trusted", func(t *testing.T) {
+		server := httptest.NewUnstartedServer(ok)
+		server.Config.ErrorLog = log.New(io.Discard, "", 0)
+		server.StartTLS()
+		defer server.Close()
+		connect(t, []string{server.URL, startMockNodes(t, ok).urls[0]}, nil).start("request", write).succeeds(t)
+		connect(t, []string{server.URL}, obj{"timeout": 200}).start("append", one).fails(t, 503, "unreachable")
+	})
+	t.Run("spaces around URLs and tokens", func(t *testing.T) {
+		m := startMockNodes(t, drop, unauthorized, ok)
+		urls := []string{m.urls[0] + " ", " " + m.urls[1] + "/\n"}
+		connect(t, urls, obj{"tokens": []string{"a\n", " b\r\n"}}).start("request", read).succeeds(t)
+		connect(t, urls, obj{"token": "c\n"}).start("request", read).succeeds(t)
+		mustEqual(t, "tokens", m.each(tokenOf), "a,a,b,c")
+		mustEqual(t, "nodes", m.each(nodeOf), "0,1,1,0")
+	})
+	t.Run("a broken token is not quoted", func(t *testing.T) {
+		q := connect(t, startMockNodes(t, ok).urls, obj{"tokens": []string{"secret\nsecret", "a"}})
+		if e := q.start("append", one).fails(t, 401, "unauthorized"); strings.Contains(e.Description, "secret") {
+			t.Error(e)
+		}
+		q.start("append", one).succeeds(t)
+	})
+	t.Run("missing names and versions are not sent", func(t *testing.T) {
+		m := startMockNodes(t, refuse(403, "forbidden"))
+		q := connect(t, m.urls, nil)
+		q.start("append", obj{"store": "s", "stream": nil, "events": ofTypes("A")}).fails(t, 400, "bad_name")
+		q.start("consume", obj{"store": "s", "subscription": nil}).fails(t, 400, "bad_name")
+		q.start("read", obj{"store": nil}).fails(t, 400, "bad_name")
+		if d.name != "java" { // whose expected version is a long
+			for _, version := range []any{nil, "NaN"} {
+				q.start("append", obj{"store": "s", "stream": "x", "events": ofTypes("A"), "expected": version}).fails(t, 400, "bad_request")
+			}
+		}
+		if d.name == "javascript" { // whose driver puts NaN into the body
+			q.start("request", obj{"subject": "s.write.delete.x", "body": "NaN"}).fails(t, 400, "bad_request")
+		}
+		mustEqual(t, "requests", len(m.requests()), 0)
 	})
 	t.Run("an unknown outcome has the ids", func(t *testing.T) {
 		m := startMockNodes(t, drop, refuse(503, "no_leader"))

@@ -16,9 +16,9 @@ async function run(c, say) {
       return;
     }
     case "append":
-      return q.append(c.store, c.stream, c.events, c.expected, { conditions: c.conditions });
+      return q.append(c.store, c.stream, c.events, c.expected === "NaN" ? NaN : c.expected, { conditions: c.conditions });
     case "request":
-      return q.request(c.subject, c.body);
+      return q.request(c.subject, c.body === "NaN" ? { expected_version: NaN } : c.body);
     case "read":
       for await (const event of q.read(c.store, c.selection)) {
         say({ event });
