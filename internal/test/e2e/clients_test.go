@@ -29,8 +29,9 @@ func TestClients(t *testing.T) {
 	c.Login = boss.login()
 	g := &guarded{c, boss, c.Client()}
 	token := g.addWithToken(t, api.Writer, "orders*")
+	g.CreateStore(g.admin, "orders") // for all examples, as a reader tries one after the other
 	var drivers []*driver
-	for _, l := range languages {
+	for i, l := range languages {
 		if _, err := exec.LookPath(l.runtime); err != nil {
 			t.Run(l.name, l.skip)
 			continue
@@ -38,13 +39,11 @@ func TestClients(t *testing.T) {
 		d := startDriver(t, l)
 		drivers = append(drivers, d)
 		t.Run(l.name+"/example", func(t *testing.T) {
-			g.CreateStore(g.admin, "orders")
-			defer g.admin.DeleteStore(t.Context(), "orders", api.ConfigDeleteRequest{})
 			cmd := l.command(t, d.dir, l.example)
 			cmd.Env = append(os.Environ(), "QUORATE_API="+strings.Join(urls, ","), "QUORATE_TOKEN="+token)
 			var stderr bytes.Buffer
 			cmd.Stderr = &stderr
-			if out, err := cmd.Output(); err != nil || string(out) != "0 OrderPlaced 12\nmail for order-1\n" {
+			if out, err := cmd.Output(); err != nil || string(out) != fmt.Sprintf("0 OrderPlaced 12\nmail for order-%d\n", i+1) {
 				t.Errorf("%v\n%s%s", err, out, &stderr)
 			}
 		})
