@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
+	"slices"
 	"strings"
 	"text/tabwriter"
 	"time"
@@ -195,14 +196,27 @@ func (c *viewDeleteCmd) Run(e *env) error {
 		return err
 	}
 	return c.with(e, func(ctx context.Context, cl *client.Client) error {
-		deleted, err := db.Delete(ctx, c.Store, c.Name)
+		sources, err := db.Sources(ctx, c.Name)
 		if err != nil {
 			return err
 		}
-		if !deleted {
-			return fmt.Errorf("this database has no view %s of store %s; quorate view status lists those that it has", c.Name, c.Store)
+		missing := fmt.Errorf("this database has no view %s of store %s; quorate view status lists those that it has", c.Name, c.Store)
+		if !slices.Contains(sources, c.Store) {
+			return missing
 		}
-		if err := c.unlist(e.ctx, cl); err != nil {
+		stores, err := c.listedIn(ctx, cl, sources)
+		if err == nil {
+			err = c.mayUnlist(ctx, cl, stores)
+		}
+		if err != nil {
+			return remarkf(err, "nothing was deleted")
+		}
+		ctx, cancel := context.WithTimeout(e.ctx, c.Timeout) // a store without a leader may have used up the time
+		defer cancel()
+		if deleted, err := db.Delete(ctx, c.Store, c.Name); err != nil || !deleted {
+			return cmp.Or(err, missing)
+		}
+		if err := c.unlist(e.ctx, cl, stores); err != nil {
 			return err
 		}
 		return c.print(e, map[string]any{"store": c.Store, "view": c.Name, "deleted": true}, func(w *tabwriter.Writer) {
@@ -211,15 +225,36 @@ func (c *viewDeleteCmd) Run(e *env) error {
 	})
 }
 
-// unlist removes the view from the lists of its stores. Of a pattern, only those wake that list it.
-func (c *viewDeleteCmd) unlist(ctx context.Context, cl *client.Client) error {
-	stores := []string{c.Store}
-	if api.IsPattern(c.Store) {
-		var err error
-		if stores, err = storesWith(ctx, cl, c.Store, c.Name, c.Timeout); err != nil {
-			return remarkf(err, "the tables are dropped; the stores list the view until: quorate subscription delete '%s' %s", c.Store, c.Name)
+// listedIn returns the stores that may list the view. A store has one entry for a name, so those are
+// left out that another of the sources covers.
+func (c *viewDeleteCmd) listedIn(ctx context.Context, cl *client.Client, sources []string) (stores []string, err error) {
+	if stores = []string{c.Store}; api.IsPattern(c.Store) {
+		stores, err = storesWith(ctx, cl, c.Store, c.Name, c.Timeout)
+	}
+	return slices.DeleteFunc(stores, func(store string) bool {
+		return slices.ContainsFunc(sources, func(other string) bool { return other != c.Store && api.MatchStore(other, store) })
+	}), err
+}
+
+// mayUnlist fails if the user is known to lack the role to remove one of the view's entries.
+func (c *viewDeleteCmd) mayUnlist(ctx context.Context, cl *client.Client, stores []string) error {
+	who, err := cl.Whoami(ctx)
+	if err != nil || who.User == "" {
+		return nil
+	}
+	for _, store := range stores {
+		if api.May(who.Grants, api.Subject{Store: store, Class: api.ClassWrite, Verb: "subscription.delete", Name: c.Name}) {
+			continue
+		}
+		if info, err := cl.Store(store).Subscription(c.Name).Info(ctx); err == nil && info.Config.View || errors.Is(err, api.ErrForbidden) {
+			return api.ErrForbidden.With("user %s may not remove the view from the list of store %s; a cluster admin allows it with: quorate auth grant %[1]s --role admin --store '%[3]s'", who.User, store, c.Store)
 		}
 	}
+	return nil
+}
+
+// unlist removes the view from the lists of the stores, which wakes them.
+func (c *viewDeleteCmd) unlist(ctx context.Context, cl *client.Client, stores []string) error {
 	var first error
 	var left []string
 	for _, store := range stores {

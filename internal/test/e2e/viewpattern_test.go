@@ -110,6 +110,11 @@ func patternFollows(s *viewShop) {
 			s.Errorf("waiting for %s: %v", store, err)
 		}
 	}
+	wider := *all
+	wider.name = "follows*"
+	wider.view("rebuild", file, "--schema", "wider").Ends(0)
+	wider.view("delete", "sums").Ends(0)
+	s.tenant(2).listed("sums", 3, 0) // the entry of the other pattern's view
 	all.view("delete", "sums").Ends(0)
 	s.has("select to_regclass('sums'), (select count(*) from quorate.positions)", "|0")
 	s.c.StartCommand(s.T, nil, "subscription", "list", "follows-2", "--json").Ends(0, "[]")
@@ -377,6 +382,13 @@ func TestViewOfAPatternAsAUser(t *testing.T) {
 	one.eraseStore()
 	one.acknowledged("sums")
 	all.view("rebuild", as(api.Reader, "shop-*", file)...).Ends(0, "from 2 stores")
+
+	two := s.tenant(2)
+	two.add("a A 1")
+	_, err := two.store.ReportView(s.Context(), "sums", api.ViewRequest{Position: 1, Incarnation: 1})
+	s.must(err)
+	all.view("delete", as(api.Reader, "shop-*", "sums")...).Ends(1, "--role admin --store 'shop-*'", "nothing was deleted")
+	s.has("select to_regclass('sums')", "sums")
 }
 
 // TestViewOfAPatternThroughKills counts the events of several stores with two processes, while these,

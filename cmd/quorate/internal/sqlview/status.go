@@ -76,6 +76,20 @@ func (d *Database) Views(ctx context.Context, cl *client.Client, name string) ([
 	return list, nil
 }
 
+// Sources lists the stores and patterns that have a view of the name, or any view if that is empty.
+func (d *Database) Sources(ctx context.Context, name string) (list []string, err error) {
+	err = d.with(ctx, func(db *conn) error {
+		return db.transact(ctx, func() error {
+			is, _, err := installed(ctx, db)
+			if is {
+				list, err = db.texts(ctx, `select distinct store from quorate.views where $1 in (name, '') order by 1`, name)
+			}
+			return err
+		})
+	})
+	return list, err
+}
+
 // lagOf sums up the positions that are left. A store of another incarnation counts as a whole.
 func lagOf(kept map[string]client.Progress, heads map[string]api.Head) (lag uint64) {
 	for store, h := range heads {
