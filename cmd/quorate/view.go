@@ -62,6 +62,11 @@ func (f *viewJobFlags) job(e *env) (j *sqlview.Job, err error) {
 	if j.File, err = sqlview.ReadFile(f.SQL); err != nil {
 		return nil, err
 	}
+	if api.IsPattern(f.Store) {
+		if err := j.File.CheckForPattern(); err != nil {
+			return nil, err
+		}
+	}
 	if api.CheckSubscriptionName(name) != nil {
 		return nil, usagef("%q cannot be the name of a view; give --name with 1 to %d of A-Z a-z 0-9 _ -", name, api.MaxStoreName)
 	}

@@ -167,8 +167,10 @@ func patternDropped(s *viewShop) {
 	}
 	s.quorate("backup", "dropped-1", backup)
 	s.tenant(1).add("a A 100")
+	all.view("run", s.file("bare", sumsSQL+"-- on $dropped\ndelete from sums;")).Ends(1, "bare.sql:5", "event.store")
 	run := all.view("run", file).Says("caught up")
 	s.tenant(2).deleteStore()
+	run.Says("gone=dropped-2")
 	s.gets(sumsByTenant, "1|101, 3|3, 4|4, 5|5, 6|6")
 	s.tenant(2).add("b A 20")
 	three := s.tenant(3)

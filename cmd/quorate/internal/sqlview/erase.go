@@ -4,7 +4,9 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"regexp"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/quorate/quorate/api"
@@ -40,6 +42,29 @@ func (f *File) statementsOf(e *api.Event) (all []*statement) {
 
 // follows reports whether the file has a heading for the type of notice.
 func (f *File) follows(notice string) bool { return len(f.statementsOf(&api.Event{Type: notice})) > 0 }
+
+var (
+	changesRows = regexp.MustCompile(`(?i)\b(delete|update|merge|truncate)\b`)
+	namesStore  = regexp.MustCompile(`(?is)\bevent\b.*\bstore\b|\bstore\b.*\bevent\b`)
+)
+
+// CheckForPattern refuses statements for a notice that would change the rows of all stores. It goes
+// by their words, so it does not see what a function does.
+func (f *File) CheckForPattern() error {
+	for _, notice := range []string{api.DroppedType, api.ErasedType} {
+		statements, all := f.statementsOf(&api.Event{Type: notice}), ""
+		for _, st := range statements {
+			all += strings.Join(st.words, " ") + ";"
+		}
+		for _, st := range statements {
+			empties := st.begins("truncate") || st.begins("delete") && !slices.Contains(st.words, "where")
+			if empties || changesRows.MatchString(strings.Join(st.words, " ")) && !namesStore.MatchString(all) {
+				return f.at(st, st.line, fmt.Errorf("in the view of a pattern, %s concerns one store, and this statement would change the rows of all; limit it to event.store, as in: delete from orders using event where orders.store = event.store", notice))
+			}
+		}
+	}
+	return nil
+}
 
 const keepsErased = `streams were erased, and the tables keep what they have of them; add "-- on $erased" to the file, and rebuild`
 

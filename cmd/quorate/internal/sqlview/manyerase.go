@@ -45,6 +45,7 @@ func (m *manyStores) drop(ctx context.Context, store string) error {
 			delete(m.failing, store)
 			delete(m.verified, store)
 			m.count(func() { delete(m.parked, store) })
+			m.Monitor.Log.Info("a store is gone, and the statements for $dropped have run", "gone", store)
 		}
 		return err
 	})

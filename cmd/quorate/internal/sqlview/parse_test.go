@@ -129,3 +129,24 @@ func FuzzParse(f *testing.F) {
 		}
 	})
 }
+
+func TestNoticesOfAPatternNameTheStore(t *testing.T) {
+	const limited = "delete from a using event where a.store = event.store;"
+	for section, refused := range map[string]bool{
+		"$dropped\ndelete from a; -- event.store":                               true,
+		"$dropped\ndelete from a using event where event.position = 0":          true,
+		"$dropped\ndo $$ begin DELETE from a; end $$":                           true,
+		"$dropped\n" + limited + "truncate b":                                   true,
+		"$dropped\n" + limited + "delete from b":                                true,
+		"$erased\ndelete from a using event where quorate.hash(id) = stream":    true,
+		"$dropped\n" + limited + "delete from totals where n = 0":               false,
+		"$dropped\nupdate a set n = 0 where tenant = (select store from event)": false,
+		"$dropped\nselect forget(event) from event":                             false,
+		"$erased\nselect 1": false,
+		"*\ndelete from a":  false,
+	} {
+		if err := mustParse(t, "-- on "+section).CheckForPattern(); (err != nil) != refused {
+			t.Errorf("%s: %v", section, err)
+		}
+	}
+}
