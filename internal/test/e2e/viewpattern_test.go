@@ -373,7 +373,7 @@ func TestViewOfAPatternAsAUser(t *testing.T) {
 	sleep.asleep(stores...)
 	wakes := sleep.metric(g.Nodes[0], "wakes_total")
 	all.view("status", as(api.Reader, "shop-*", "--json")...).Ends(0, `"lag":1`, `"stores":3`)
-	all.view("run", as(api.Writer, "shop-*", file)...).Says("caught up")
+	run := all.view("run", as(api.Writer, "shop-*", file)...).Says("caught up")
 	s.has("select count(*) from sums", "4")
 	if now := sleep.metric(g.Nodes[0], "wakes_total"); now != wakes {
 		t.Errorf("%d stores have woken", now-wakes)
@@ -386,11 +386,22 @@ func TestViewOfAPatternAsAUser(t *testing.T) {
 	all.view("rebuild", as(api.Reader, "shop-*", file)...).Ends(0, "from 2 stores")
 
 	two := s.tenant(2)
-	two.add("a A 1")
+	run.Kill()
 	_, err := two.store.ReportView(s.Context(), "sums", api.ViewRequest{Position: 1, Incarnation: 1})
 	s.must(err)
 	all.view("delete", as(api.Reader, "shop-*", "sums")...).Ends(1, "--role admin --store 'shop-*'", "nothing was deleted")
 	s.has("select to_regclass('sums')", "sums")
+
+	for n := 10; n < 32; n++ {
+		s.tenant(n).add("a A 1")
+	}
+	all.view("rebuild", as(api.Reader, "shop-*", file)...).Ends(0, "from 24 stores")
+	all.view("rebuild", as(api.Reader, "shop-0", file)...).Ends(1, "stuck: shop-10, shop-11, ", " and 3 more")
+	all.view("status", as(api.Reader, "shop-*")...).Ends(0, "sums (rebuild): 23 stores are stuck")
+	allowed := all.view("rebuild", as(api.Reader, "shop-0", file, "--allow-stuck")...).Ends(0, "23 stores are stuck")
+	if strings.Contains(allowed.Output(), "stuck=0") {
+		t.Error(allowed.Output())
+	}
 }
 
 // TestViewOfAPatternThroughKills counts the events of several stores with two processes, while these,

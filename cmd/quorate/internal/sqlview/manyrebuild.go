@@ -63,7 +63,7 @@ func (m *manyStores) round(ctx context.Context) error {
 	if err := m.read(ctx, (*client.Views).CatchUp); err != nil && !errors.As(err, new(*client.StuckError)) {
 		return err
 	}
-	stuck := m.Stuck()
+	stuck := m.stuckInRead()
 	if i := slices.IndexFunc(stuck, func(s client.StuckStore) bool { return errors.Is(s.Err, client.ErrStoreRecreated) }); i >= 0 && !m.AllowStuck {
 		return recreatedStore(stuck[i].Store)
 	}
@@ -88,33 +88,39 @@ func (m *manyStores) reach(ctx context.Context, used *record) error {
 // late, and a store is missing among the heads if this user has no role for it. Nothing is lost if
 // the store is deleted, or the rebuild has all of it.
 //
-// Unless the view stands still, it is expected to be ahead in the stores that both have.
+// Unless the view stands still, it is expected to be ahead in the stores that both have. Stores that
+// cannot be read count as stuck.
 func (m *manyStores) explainGaps(ctx context.Context, used *record, still bool) error {
-	if used == nil {
-		return nil
-	}
 	var gaps []gap
-	if err := m.db.transact(ctx, func() (err error) { gaps, err = m.positions.behind(ctx, used.ID); return err }); err != nil {
-		return err
+	if used != nil {
+		if err := m.db.transact(ctx, func() (err error) { gaps, err = m.positions.behind(ctx, used.ID); return err }); err != nil {
+			return err
+		}
 	}
 	var unread incomplete
-	renewed := time.Now()
+	stuck, renewed, unanswered := m.stuckInRead(), time.Now(), 0
 	for _, g := range gaps {
-		if m.gaps[g] || m.stuck.reasons[g.store] != "" || !still && g.built.Incarnation == g.used.Incarnation {
+		if _, is := slices.BinarySearchFunc(stuck, client.StuckStore{Store: g.store}, byStore); is || !still && g.built.Incarnation == g.used.Incarnation {
 			continue
 		}
-		asking, cancel := context.WithTimeout(ctx, askFor)
-		info, err := m.Client.Store(g.store).Info(asking)
-		cancel()
+		why, known := m.gaps[g]
 		switch {
-		case errors.Is(err, api.ErrStoreNotFound), err != nil && m.AllowStuck:
-			m.gaps[g] = true
-		case err != nil:
-			unread = append(unread, client.StuckStore{Store: g.store, Err: fmt.Errorf("the view in use has events of it, and the rebuild cannot read it: %w", err)})
-		case info.LastPosition == 0, g.built.Incarnation == info.Incarnation && g.built.Position >= min(g.used.Position, info.LastPosition):
-			m.gaps[g] = true
-		case still:
-			return errInUse
+		case known:
+		case unanswered == mostExplained: // each may take askFor
+			why = errNotAsked
+		default:
+			var open bool
+			if open, why = m.askAbout(ctx, g); errors.Is(why, context.DeadlineExceeded) {
+				unanswered++
+			}
+			if open && still {
+				return errInUse
+			} else if !open && (why == nil || m.AllowStuck) {
+				m.gaps[g] = why
+			}
+		}
+		if why != nil {
+			unread = append(unread, client.StuckStore{Store: g.store, Since: time.Now(), Err: withAdvice(why)})
 		}
 		if time.Since(renewed) > beatEvery {
 			if err := m.db.transact(ctx, func() error { return m.lease().renew(ctx, m.record) }); err != nil {
@@ -122,12 +128,27 @@ func (m *manyStores) explainGaps(ctx context.Context, used *record, still bool) 
 			}
 			renewed = time.Now()
 		}
-		if len(unread) == mostExplained { // each may take askFor
-			break
-		}
 	}
-	if len(unread) > 0 {
-		return unread
+	slices.SortFunc(unread, byStore)
+	m.unread.Store(&unread)
+	if err := m.db.transact(ctx, func() error { return m.noteStuck(ctx) }); err != nil || len(unread) == 0 || m.AllowStuck {
+		return err
 	}
-	return nil
+	return unread
+}
+
+var errNotAsked = errors.New("the view in use has events of it, and the rebuild has not asked for it, since other stores do not answer")
+
+// askAbout reports whether the store has events that close the gap.
+func (m *manyStores) askAbout(ctx context.Context, g gap) (open bool, _ error) {
+	ctx, cancel := context.WithTimeout(ctx, askFor)
+	defer cancel()
+	info, err := m.Client.Store(g.store).Info(ctx)
+	switch {
+	case errors.Is(err, api.ErrStoreNotFound):
+		return false, nil
+	case err != nil:
+		return false, fmt.Errorf("the view in use has events of it, and the rebuild cannot read it: %w", err)
+	}
+	return info.LastPosition > 0 && (g.built.Incarnation != info.Incarnation || g.built.Position < min(g.used.Position, info.LastPosition)), nil
 }

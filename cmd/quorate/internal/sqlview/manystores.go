@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -27,7 +28,8 @@ type manyStores struct {
 	views     atomic.Pointer[client.Views] // of the present read
 	worked    atomic.Int64                 // when the database was last written, in Unix nanoseconds
 	parkLog   *rate.Limiter
-	gaps      map[gap]bool // that the rebuild need not close
+	gaps      map[gap]error              // that the rebuild need not close; an error: although it cannot read the store
+	unread    atomic.Pointer[incomplete] // see explainGaps; nil until that has run
 
 	// The session's mu guards these.
 	stuck     stuckTable
@@ -48,7 +50,7 @@ func newManyStores(s *session) *manyStores {
 	}
 	return &manyStores{
 		session: s, positions: positions{s.db, s.record.ID}, stuck: stuckTable{db: s.db, view: s.record.ID},
-		parkLog: rate.NewLimiter(rate.Every(time.Second), mostWarnings), gaps: map[gap]bool{}, verified: map[string]bool{},
+		parkLog: rate.NewLimiter(rate.Every(time.Second), mostWarnings), gaps: map[gap]error{}, verified: map[string]bool{},
 	}
 }
 
@@ -100,11 +102,28 @@ func (m *manyStores) Status() client.AcrossStatus {
 	if errors.As(s.Err, new(*client.StuckError)) {
 		s.Err = nil
 	}
+	if m.unread.Load() != nil {
+		s.Stuck = len(m.Stuck())
+	} else if m.rebuilds {
+		s.CaughtUp = false
+	}
 	return s
 }
 
 // Stuck lists the stores that are stuck, in name order.
 func (m *manyStores) Stuck() []client.StuckStore {
+	list := m.stuckInRead()
+	if unread := m.unread.Load(); unread != nil {
+		list = append(list, *unread...)
+		slices.SortStableFunc(list, byStore)
+	}
+	return slices.CompactFunc(list, func(a, b client.StuckStore) bool { return a.Store == b.Store })
+}
+
+func byStore(a, b client.StuckStore) int { return cmp.Compare(a.Store, b.Store) }
+
+// stuckInRead leaves out the stores that only the view in use knows.
+func (m *manyStores) stuckInRead() []client.StuckStore {
 	list := m.views.Load().Stuck()
 	for i := range list {
 		list[i].Err = withAdvice(list[i].Err)
