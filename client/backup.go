@@ -85,7 +85,7 @@ func (s *Store) backupHeader(ctx context.Context, before BackupChain) (*BackupHe
 		return h, s.markErasures(ctx, h)
 	}
 	if was := &before.Last().Header; !was.SameStore(h) {
-		return nil, fmt.Errorf("%w: it is of %s, and this is %s; make a full backup", ErrBackupDiverged, was.store(), h.store())
+		return nil, fmt.Errorf("%w: it is of %s, and this is %s", ErrBackupDiverged, was.store(), h.store())
 	}
 	h.Format, h.Continues = partFormat, before.Last().SHA256
 	return h, before.linked()
@@ -98,7 +98,7 @@ func (s *Store) hasLast(ctx context.Context, t *backupTrailer) error {
 	}
 	return s.backupPages(ctx, t.Position-1, t.Position, func(res *api.BackupResponse) error {
 		if events, err := api.DecodeBackupEvents(res.Page); err != nil || markOf(&events[0]) != t.Last {
-			return fmt.Errorf("%w: store %s does not have its event %d any more, as after a recovery; keep it, and make a full backup", ErrBackupDiverged, s.name, t.Position)
+			return fmt.Errorf("%w: store %s does not have its event %d any more, as after a recovery", ErrBackupDiverged, s.name, t.Position)
 		}
 		return nil
 	})

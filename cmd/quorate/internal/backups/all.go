@@ -74,7 +74,14 @@ func (w *Writer) All(ctx context.Context, run Run) (unchanged int, _ error) {
 			unchanged++
 			continue
 		}
-		good := s.current(ctx, record)
+		var good *Written
+		run := run
+		if bad := s.damage(ctx, store); bad != nil {
+			w.Warn(getsFull, store, bad)
+			run.Continue = false
+		} else {
+			good = s.current(ctx, record)
+		}
 		if good != nil {
 			unchanged++
 		} else {
@@ -175,6 +182,8 @@ func (w *Writer) knowsErasures(ctx context.Context, dir, store string) bool {
 	return err == nil && res.Last == uint64(len(known))
 }
 
+const getsFull = "%s gets a full backup: %v"
+
 // continueNewest writes a part. It returns neither that nor an error if a full backup is needed.
 func (w *Writer) continueNewest(ctx context.Context, dir, store string) (*Written, error) {
 	fulls, err := fullsIn(dir)
@@ -184,10 +193,10 @@ func (w *Writer) continueNewest(ctx context.Context, dir, store string) (*Writte
 	if f := peek(fulls[0]); f != nil && f.Header.Store != store { // as where names ignore case
 		return nil, nil
 	}
-	written, err := w.Continue(ctx, fulls[0])
+	written, err := w.addPart(ctx, fulls[0])
 	switch {
 	case errors.Is(err, client.ErrBackupDiverged) || errors.As(err, new(*client.BackupFileError)) || errors.Is(err, errManyParts):
-		w.Warn("%s gets a full backup: %v", store, err)
+		w.Warn(getsFull, store, err)
 		return nil, nil
 	case err != nil:
 		return nil, err

@@ -312,6 +312,17 @@ func TestContinuePassesOverWhatHasNotChanged(t *testing.T) {
 	s.add("a", 1, 1)
 	s.add("b", 1, 1)
 	first := must(s.all(ctx, Run{}))
+	overwrite := func(store string, when time.Duration) { // of the newest full backup; a file's time may be coarse
+		path := must(fullsIn(filepath.Join(s.dir, store)))[0]
+		raw, was := must(os.ReadFile(path)), must(os.Stat(path)).ModTime()
+		raw[bytes.IndexByte(raw, '\n')+30] ^= 1
+		check(errors.Join(os.WriteFile(path, raw, 0o600), os.Chtimes(path, was, was.Add(when))))
+	}
+	s.Warn = func(format string, args ...any) {
+		if text := fmt.Sprintf(format, args...); strings.Contains(text, "make a full backup") {
+			t.Errorf("the warning asks for what the run does: %s", text)
+		}
+	}
 	for _, step := range []struct {
 		what              string
 		do                func()
@@ -328,6 +339,10 @@ func TestContinuePassesOverWhatHasNotChanged(t *testing.T) {
 		{"another interval", func() {}, time.Hour, "", "a b empty"},
 		{"the same interval", func() {}, time.Hour, "", ""},
 		{"a lost full backup", func() { check(os.Remove(first[1].File)) }, 0, "b 0", "b"},
+		{"an overwritten byte", func() { overwrite("b", time.Second) }, 0, "b 0", "b"},
+		{"an overwritten byte and an event", func() { overwrite("b", time.Second); s.add("b", 1, 1) }, 0, "b 0", "b"},
+		{"damage that leaves size and time", func() { overwrite("b", 0) }, 0, "", ""},
+		{"the loss of the index", func() { check(os.Remove(filepath.Join(s.dir, indexFile))) }, 0, "b 0", "a b empty"},
 		{"a new store of the name", func() {
 			must(s.Client.DeleteStore(ctx, "empty", api.ConfigDeleteRequest{}))
 			must(s.Client.CreateStore(ctx, "empty", api.ConfigPutRequest{}))

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/client"
 	"github.com/quorate/quorate/internal/base/disk"
 )
 
@@ -78,6 +79,26 @@ func (s *survey) settled(r *api.StoreRecord) bool {
 func (s *survey) isAt(store string, incarnation, applied uint64) bool {
 	h := s.heads[store]
 	return s.run.Continue && !h.Unsure && h.Incarnation == incarnation && h.Applied == applied && applied > 0
+}
+
+// damage reads the store's newest backup whole, unless its files are as the index has them. It returns
+// what is wrong with one of them.
+func (s *survey) damage(ctx context.Context, store string) *client.BackupFileError {
+	if was, known := s.old.Stores[store]; s.heads == nil || !s.run.Continue || known && was.Stamp == s.stamp(store, was.File) {
+		return nil
+	}
+	fulls, _ := fullsIn(filepath.Join(s.run.Dir, store))
+	if len(fulls) == 0 {
+		return nil
+	}
+	var r Reader
+	defer r.Close()
+	chain, err := r.Named(ctx, fulls[0])
+	if err == nil {
+		err = chain.Check(0)
+	}
+	bad, _ := errors.AsType[*client.BackupFileError](err) // the next file's writer reports other errors
+	return bad
 }
 
 // current returns the last file of the store's newest backup, if the store has not changed since.

@@ -39,7 +39,7 @@ type Written struct {
 // MaxParts bounds the parts of a backup, since all are open while the next one is written.
 const MaxParts = 999
 
-var errManyParts = fmt.Errorf("a backup has %d parts at most; make a full backup", MaxParts)
+var errManyParts = fmt.Errorf("a backup has %d parts at most", MaxParts)
 
 // Full writes a full backup to the target.
 func (w *Writer) Full(ctx context.Context, store string, to Target) (*Written, error) {
@@ -84,6 +84,14 @@ func dropAbandoned(dir string) {
 
 // Continue writes the next part of the backup that the file belongs to.
 func (w *Writer) Continue(ctx context.Context, path string) (*Written, error) {
+	written, err := w.addPart(ctx, path)
+	if errors.Is(err, client.ErrBackupDiverged) || errors.Is(err, errManyParts) {
+		err = fmt.Errorf("%w; keep it, and make a full backup", err)
+	}
+	return written, err
+}
+
+func (w *Writer) addPart(ctx context.Context, path string) (*Written, error) {
 	var r Reader
 	defer r.Close()
 	chain, err := r.Named(ctx, path)
