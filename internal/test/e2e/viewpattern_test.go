@@ -32,7 +32,7 @@ func TestViewsOfAPattern(t *testing.T) {
 	viewTests(t, map[string]func(*viewShop){
 		"follows": patternFollows, "stuck": patternStuck, "parks": patternParks, "dropped": patternDropped, "kept": patternWithoutDropped,
 		"erased": patternErased, "rebuilt": patternRebuilt, "refused": patternRebuildRefused, "elsewhere": patternOfAnotherCluster,
-		"single": viewOfADroppedStore, "typed": viewOfEventsTypedDropped,
+		"single": viewOfADroppedStore, "typed": viewOfEventsTypedDropped, "moved": viewOfAnotherCluster,
 	})
 }
 
@@ -305,14 +305,55 @@ func patternRebuildRefused(s *viewShop) {
 }
 
 func patternOfAnotherCluster(s *viewShop) {
-	file := s.file("sums", sumsSQL)
+	file := s.file("sums", sumsSQL+onDropped)
 	s.tenant(1).add("a A 1")
+	s.tenant(2).add("a A 2")
 	s.tenants().view("rebuild", file).Ends(0)
 	s.c = testcluster.Start(s.T, 1)
 	s.cl = s.c.Client()
-	s.tenant(1).add("a A 10", "a A 20")
-	s.tenants().view("run", file).Says("another cluster")
-	s.has(sumsByTenant, "1|1")
+	s.tenant(1).add("a A 10") // the same incarnation and position
+	s.tenant(2).deleteStore()
+	s.tenants().view("run", file).Ends(1, "another cluster")
+	s.has(sumsByTenant, "1|1, 2|2")
+	s.tenants().view("rebuild", file).Ends(0)
+	s.tenants().view("run", file).Says("caught up")
+	s.has(sumsByTenant, "1|10")
+}
+
+// viewOfAnotherCluster: only a copy of the store takes the view to another cluster.
+func viewOfAnotherCluster(s *viewShop) {
+	file, backup := s.file("sums", sumsSQL+onDropped), filepath.Join(s.dir, "backup")
+	refused := func() {
+		s.view("run", file).Ends(1, "another cluster")
+		s.has("select n from sums", "1")
+	}
+	move := func() {
+		s.c = testcluster.Start(s.T, 1)
+		s.cl = s.c.Client()
+		s.store = s.cl.Store(s.name)
+	}
+	s.add("a A 1")
+	s.view("rebuild", file).Ends(0)
+	plain := s.file("plain", sumsSQL+onErased)
+	s.view("rebuild", plain, "--schema", "plain").Ends(0)
+	s.quorate("backup", s.name, backup)
+	move()
+	refused() // it has no such store
+	s.c.CreateStore(s.cl, s.name)
+	s.add("b A 10", "a A 10")
+	refused()
+	s.erase("a")
+	s.view("run", plain).Ends(1, "another cluster")
+	s.has("select n from plain.sums", "1")
+	s.eraseStore()
+	refused()
+
+	move()
+	s.quorate("restore", s.name, backup)
+	s.view("run", file).Says("caught up")
+	s.has("select n from sums", "1")
+	s.deleteStore()
+	s.gets("select n from sums", "")
 }
 
 func viewOfADroppedStore(s *viewShop) {

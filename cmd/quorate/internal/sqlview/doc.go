@@ -12,6 +12,9 @@
 // ends the session, and the next one loads all checkpoints again. A rebuild compares its
 // checkpoints with those in use before it replaces the tables (manyrebuild.go).
 //
+// The row also names the cluster whose events the tables have, so that the deletion of a store in
+// another one drops nothing (cluster.go).
+//
 // Nothing lives in the database's session (database.go). Settings, locks and prepared statements
 // end with their transaction, so a restart and a pool change no row. A watchdog looks into every
 // transaction that takes long.

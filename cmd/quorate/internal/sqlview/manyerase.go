@@ -10,7 +10,7 @@ import (
 
 // erase follows erasures of one store's streams.
 func (m *manyStores) erase(ctx context.Context, store string, erased []api.Erasure, to client.ErasureMark) error {
-	return m.work(func() error {
+	return m.work(ctx, func() error {
 		if m.keeps(erased) {
 			m.warnOnce(keepsErased)
 		}
@@ -34,7 +34,7 @@ func (m *manyStores) erase(ctx context.Context, store string, erased []api.Erasu
 
 // drop takes a store out of the tables, with its checkpoint.
 func (m *manyStores) drop(ctx context.Context, store string) error {
-	return m.work(func() error {
+	return m.work(ctx, func() error {
 		err := m.commitRemoval(ctx, store, func() error {
 			if err := m.positions.forget(ctx, store); err != nil {
 				return err

@@ -188,6 +188,9 @@ func (m *manyStores) load(ctx context.Context) (kept map[string]client.Progress,
 			return err
 		},
 	)
+	if err == nil {
+		err = m.enterCluster(ctx, len(kept) == 0)
+	}
 	if err != nil {
 		return nil, m.fail(err)
 	}
@@ -218,11 +221,14 @@ func (m *manyStores) noteStuck(ctx context.Context) error {
 
 // work runs what a function of the Views does in the database. An error that is not one store's ends
 // the read.
-func (m *manyStores) work(do func() error) error {
+func (m *manyStores) work(ctx context.Context, do func() error) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.failure != nil {
 		return m.failure
+	}
+	if err := m.checkCluster(ctx); err != nil { // the connection may have come back to a new cluster
+		return m.fail(err)
 	}
 	err := do()
 	m.worked.Store(time.Now().UnixNano())
@@ -273,7 +279,7 @@ var errTryAlone = errors.New("a store that has failed would undo the work of the
 
 func (m *manyStores) applyAll(ctx context.Context, batches []client.StoreBatch) error {
 	var alone bool
-	err := m.work(func() error {
+	err := m.work(ctx, func() error {
 		if err := m.verify(ctx, batches...); err != nil {
 			return err
 		}
@@ -296,7 +302,7 @@ func (m *manyStores) applyAll(ctx context.Context, batches []client.StoreBatch) 
 
 func (m *manyStores) applyOne(ctx context.Context, b client.StoreBatch) error {
 	reached := b.From
-	err := m.work(func() (err error) {
+	err := m.work(ctx, func() (err error) {
 		size := len(b.Events)
 		if m.failing[b.Store] != nil {
 			size = 1

@@ -74,6 +74,11 @@ func (o *oneStore) drop(ctx context.Context) error {
 	if o.record.checkpoint() == (client.Checkpoint{}) {
 		return nil
 	}
+	if o.record.Position > 0 {
+		if err := o.checkCluster(ctx); err != nil {
+			return err
+		}
+	}
 	next := *o.record
 	next.Incarnation, next.Position, next.lastEvent, next.ErasedIncarnation, next.Erased = 0, 0, lastEvent{}, 0, 0
 	err := o.commitAs(ctx, next, func() error { return o.writeDrop(ctx, o.Store) }, func() error { return o.mark(ctx, &next, 0) })

@@ -102,7 +102,12 @@ func (o *oneStore) dropStaleRebuild(ctx context.Context) error {
 }
 
 func (o *oneStore) load(ctx context.Context) (client.Checkpoint, error) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
 	o.view.Erased = o.record.erasureMark()
+	if err := o.followCluster(ctx); err != nil {
+		return client.Checkpoint{}, err
+	}
 	return o.record.checkpoint(), o.record.checkStore(ctx, o.store)
 }
 
@@ -115,6 +120,9 @@ func (o *oneStore) applyBatch(ctx context.Context, b client.Batch) error {
 	}
 	o.mu.Lock()
 	defer o.mu.Unlock()
+	if err := o.enterCluster(ctx); err != nil {
+		return err
+	}
 	_, err := o.apply(ctx, o, client.StoreBatch{Store: o.Store, Batch: b}, len(b.Events))
 	if o.applied = time.Now(); errors.As(err, new(refusedEvent)) {
 		return fmt.Errorf("view %s %w", o.Name, err)
@@ -150,6 +158,9 @@ func (o *oneStore) parks(_ string, e api.Event, why error) {
 func (o *oneStore) erase(ctx context.Context, erased []api.Erasure, to client.ErasureMark) error {
 	o.mu.Lock()
 	defer o.mu.Unlock()
+	if err := o.mayErase(ctx); err != nil {
+		return err
+	}
 	if o.keeps(erased) {
 		o.Monitor.Log.Warn(keepsErased)
 	}

@@ -35,12 +35,13 @@ type record struct {
 	Source                    string
 	Parked                    uint64
 	Checked                   bool
+	Cluster                   string // see cluster.go
 }
 
 // selectRecords reads times as JSON, whatever the DateStyle is. It also works before upgrade.sql.
 const selectRecords = `select id, name, rebuilding, schema, incarnation, position, event_position, event_id,
 	erased_incarnation, erased, to_json(created), to_json(updated), error, source, (select count(*) from quorate.parked where view = id),
-	to_jsonb(v) @> '{"checked":true}'
+	to_jsonb(v) @> '{"checked":true}', coalesce(to_jsonb(v)->>'cluster', '')
 	from quorate.views v where store = $1 `
 
 // findRecord returns nil if there is none.

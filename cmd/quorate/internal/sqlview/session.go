@@ -26,6 +26,7 @@ type session struct {
 	mu      sync.Mutex // guards what is below, while the store is read
 	db      *conn
 	record  *record
+	cluster heardCluster
 	planned int // events since the plans were made
 }
 

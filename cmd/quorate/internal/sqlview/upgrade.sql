@@ -2,6 +2,7 @@
 alter table quorate.views
   add column checked boolean not null default false, -- the catalog was asked what the file does
   add column made text[] not null default '{}', -- the indexes, columns and so on that events have made
+  add column cluster text not null default '', -- the id of the one whose events the tables have
   add column worker text not null default '', -- the process that has the lease
   add column worker_pid integer, -- its session; null behind a pool
   add column seen timestamptz not null default now(), -- when it has last renewed the lease

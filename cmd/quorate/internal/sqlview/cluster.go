@@ -1,0 +1,122 @@
+package sqlview
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/client"
+)
+
+// heardCluster is the id of the cluster, as of a number of reconnections.
+type heardCluster struct {
+	id         string
+	reconnects uint64
+}
+
+// inOwnCluster reports whether the client is connected to the cluster of the record. Names,
+// incarnations and positions cannot tell, since every cluster counts from 1.
+func (s *session) inOwnCluster(ctx context.Context) (bool, error) {
+	if n := s.Client.Conn().Stats().Reconnects; s.cluster.id == "" || s.cluster.reconnects != n {
+		ctx, cancel := context.WithTimeout(ctx, askFor)
+		defer cancel()
+		who, err := s.Client.Whoami(ctx)
+		if err != nil {
+			return false, temporary{fmt.Errorf("find out which cluster this is: %w", err)}
+		}
+		s.cluster = heardCluster{who.Cluster, n}
+	}
+	return s.cluster.id == s.record.Cluster, nil
+}
+
+// takeCluster makes the cluster that inOwnCluster has found the record's.
+func (s *session) takeCluster(ctx context.Context) error {
+	err := s.db.transact(ctx, func() error { return s.lease().renew(ctx, s.record) }, func() error {
+		return s.db.exec(ctx, `update quorate.views set cluster = $2 where id = $1`, s.record.ID, s.cluster.id)
+	})
+	if err == nil {
+		s.record.Cluster = s.cluster.id
+	}
+	return err
+}
+
+// checkCluster fails unless the client is connected to the cluster of the record.
+func (s *session) checkCluster(ctx context.Context) error {
+	switch own, err := s.inOwnCluster(ctx); {
+	case own || err != nil:
+		return err
+	case s.rebuilds:
+		return recreatedStore(s.Store)
+	}
+	return fmt.Errorf("view %s has events of another cluster than this one (%s), so its tables stay as they are; check --server, and if this cluster is the right one, use quorate view rebuild", s.Name, s.cluster.id)
+}
+
+// followCluster takes the cluster for the record's if the view has read nothing, or if the store is a
+// copy of the one that it has read. Otherwise the record stays as it is.
+func (o *oneStore) followCluster(ctx context.Context) error {
+	own, err := o.inOwnCluster(ctx)
+	if own || err != nil || o.record.Position > 0 && !o.isCopy(ctx) {
+		return err
+	}
+	return o.takeCluster(ctx)
+}
+
+// isCopy reports whether the store has the view's last event. If that event is gone, the store must
+// have been restored from a backup that reaches the checkpoint.
+func (o *oneStore) isCopy(ctx context.Context) bool {
+	ctx, cancel := context.WithTimeout(ctx, askFor)
+	defer cancel()
+	r := o.record
+	if r.EventPosition > 0 {
+		for e, err := range o.store.ReadAll(ctx, client.ReadOptions{From: r.EventPosition - 1, Limit: 1}) {
+			if err != nil || e.Position == r.EventPosition {
+				return err == nil && e.ID == r.EventID
+			}
+		}
+	}
+	return o.isRestored(ctx, r.Position)
+}
+
+// isRestored reports whether the store comes from a backup of the view's incarnation that reaches the
+// position.
+func (o *oneStore) isRestored(ctx context.Context, position uint64) bool {
+	ctx, cancel := context.WithTimeout(ctx, askFor)
+	defer cancel()
+	store, err := o.Client.StoreRecord(ctx, o.Store)
+	return err == nil && slices.ContainsFunc(store.SameAs, func(s api.SameAs) bool { return s.Incarnation == o.record.Incarnation && s.Position >= position })
+}
+
+// mayErase fails if the erasures are of an unrelated store in another cluster. A copy that is older
+// than the tables has the same streams.
+func (o *oneStore) mayErase(ctx context.Context) error {
+	if err := o.followCluster(ctx); err != nil || o.record.Cluster == "" { // Data of 0.3.0
+		return err
+	}
+	if err := o.checkCluster(ctx); err != nil && !o.isRestored(ctx, 0) {
+		return err
+	}
+	return nil
+}
+
+// enterCluster is called before events are applied.
+func (o *oneStore) enterCluster(ctx context.Context) error {
+	if err := o.followCluster(ctx); err != nil {
+		return err
+	}
+	if o.record.Cluster == "" { // Data of 0.3.0
+		return o.takeCluster(ctx)
+	}
+	return o.checkCluster(ctx)
+}
+
+// enterCluster binds a view that has read nothing to the cluster. Any other must be in its own:
+// finding out whether its stores are copies would wake all of them.
+func (m *manyStores) enterCluster(ctx context.Context, empty bool) error {
+	if own, err := m.inOwnCluster(ctx); own || err != nil {
+		return err
+	} else if empty {
+		return m.takeCluster(ctx)
+	}
+	return m.checkCluster(ctx)
+}
