@@ -32,7 +32,7 @@ func TestViewsOfAPattern(t *testing.T) {
 	viewTests(t, map[string]func(*viewShop){
 		"follows": patternFollows, "stuck": patternStuck, "parks": patternParks, "dropped": patternDropped, "kept": patternWithoutDropped,
 		"erased": patternErased, "rebuilt": patternRebuilt, "refused": patternRebuildRefused, "elsewhere": patternOfAnotherCluster,
-		"single": viewOfADroppedStore, "typed": viewOfEventsTypedDropped, "moved": viewOfAnotherCluster,
+		"single": viewOfADroppedStore, "typed": viewOfEventsTypedDropped, "moved": viewOfAnotherCluster, "unparks": parkedOfErasedStores,
 	})
 }
 
@@ -157,6 +157,21 @@ func patternParks(s *viewShop) {
 	two.eraseStore()
 	two.acknowledged("sums") // although the file does not follow the erasures of streams
 	s.has(parked, "parks-1|2|b")
+}
+
+// parkedOfErasedStores: without $dropped the rows stay, and the parked events do not.
+func parkedOfErasedStores(s *viewShop) {
+	const parked = "select v.store, p.store from quorate.parked p join quorate.views v on id = view order by 1, 2"
+	one, two := s.tenant(1), s.tenant(2)
+	one.add("a A 1", `a A "secret"`)
+	two.add(`a A "x"`)
+	file := s.file("sums", sumsSQL)
+	s.tenants().view("run", file, "--on-error", "park").Says("caught up")
+	one.view("run", file, "--on-error", "park", "--name", "one", "--schema", "one").Says("caught up")
+	s.has("select count(*) from quorate.parked", "3")
+	one.eraseStore()
+	s.gets(parked, "unparks-*|unparks-2")
+	s.has(sumsByTenant, "1|1")
 }
 
 func patternDropped(s *viewShop) {

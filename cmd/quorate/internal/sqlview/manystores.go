@@ -160,6 +160,13 @@ func (m *manyStores) beat(ctx context.Context) error {
 	if min(time.Since(m.Status().Heard), time.Since(time.Unix(0, m.worked.Load()))) > worker.SilentAfter {
 		return temporary{fmt.Errorf("the cluster has not answered for %v", worker.SilentAfter)}
 	}
+	unparked, err := m.unparkErased(ctx)
+	if err != nil {
+		return err
+	}
+	for _, store := range unparked {
+		m.count(func() { delete(m.parked, store) })
+	}
 	return m.db.transact(ctx,
 		func() error { return m.lease().renew(ctx, m.record) },
 		func() error { return m.dropStaleRebuild(ctx) },

@@ -90,6 +90,11 @@ func (o *oneStore) beat(ctx context.Context) error {
 	case min(time.Since(status.Heard), time.Since(o.applied)) > worker.SilentAfter:
 		return temporary{fmt.Errorf("store %s has not answered for %v", o.Store, worker.SilentAfter)}
 	}
+	if unparked, err := o.unparkErased(ctx); err != nil {
+		return err
+	} else if len(unparked) > 0 {
+		o.parked.Store(0)
+	}
 	return o.renew(ctx)
 }
 

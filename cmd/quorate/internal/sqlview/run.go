@@ -51,6 +51,7 @@ func (s *session) run(ctx context.Context) error {
 	}
 	r, err := s.newReader(ctx)
 	if err == nil {
+		defer s.watchErasedStores(ctx)()
 		err = r.follow(ctx)
 	}
 	return s.stopped(ctx, err)

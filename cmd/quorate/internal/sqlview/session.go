@@ -13,10 +13,11 @@ import (
 // matter what became of the last commit of the one before.
 type session struct {
 	*Job
-	defaultSchema, defaultPath string   // of the database's user
-	ddlLogs                    []string // see findDDLLogs
-	oldTables                  []string // see auditor.old
-	hidden                     string   // see hiddenTables
+	defaultSchema, defaultPath string                // of the database's user
+	ddlLogs                    []string              // see findDDLLogs
+	oldTables                  []string              // see auditor.old
+	hidden                     string                // see hiddenTables
+	erasedStores               chan api.StoreErasure // see watchErasedStores
 	afterEvent                 []*statement
 	rehearsed                  struct { // what the file of the view in use makes
 		id    int64
