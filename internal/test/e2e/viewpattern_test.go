@@ -255,8 +255,13 @@ func patternErased(s *viewShop) {
 		}
 		return err
 	})
-	three.erase("p") // a store that is stuck follows erasures too
+	s.gets("select store from quorate.stuck", "erased-3")
+	s.sql(`create sequence unstuck;
+		create function count_unstuck() returns trigger language plpgsql as 'begin perform nextval(''unstuck''); return null; end';
+		create trigger counts after delete on quorate.stuck for each row execute function count_unstuck()`)
+	three.erase("p") // a store that is stuck follows erasures too, and stays listed
 	s.gets(sumsByTenant, "1|2, 2|30")
+	s.has("select is_called from unstuck", "f")
 	three.erase("q")
 	s.gets(sumsByTenant, "1|2, 2|30, 3|200")
 	s.gets("select count(*) from quorate.stuck", "0")

@@ -18,13 +18,21 @@ func (m *manyStores) erase(ctx context.Context, store string, erased []api.Erasu
 			to.Number = 0
 		}
 		var unparked uint64
+		var redacted bool
+		last := erased[len(erased)-1].Number
 		err := m.commitRemoval(ctx, store, func() (err error) {
 			if unparked, err = m.writeErasures(ctx, store, erased); err != nil {
 				return fmt.Errorf("the statements for %s have failed: %w", api.ErasedType, err)
 			}
+			if redacted, err = m.stuck.redact(ctx, store, to.Incarnation, last); err != nil {
+				return err
+			}
 			// A store of another cluster may be recognized only by its last event.
-			return m.positions.mark(ctx, store, to, erased[len(erased)-1].Number, m.failing[store] == errOtherCluster)
+			return m.positions.mark(ctx, store, to, last, m.failing[store] == errOtherCluster)
 		})
+		if err == nil && redacted {
+			m.stuck.reasons[store] = redactedReason
+		}
 		if err == nil && unparked > 0 {
 			m.count(func() { m.parked[store] -= unparked })
 		}
@@ -39,9 +47,13 @@ func (m *manyStores) drop(ctx context.Context, store string) error {
 			if err := m.positions.forget(ctx, store); err != nil {
 				return err
 			}
+			if err := m.stuck.remove(ctx, store); err != nil {
+				return err
+			}
 			return m.writeDrop(ctx, store)
 		})
 		if err == nil {
+			delete(m.stuck.reasons, store)
 			delete(m.failing, store)
 			delete(m.verified, store)
 			m.count(func() { delete(m.parked, store) })
@@ -51,22 +63,15 @@ func (m *manyStores) drop(ctx context.Context, store string) error {
 	})
 }
 
-// commitRemoval calls remove, and in the same transaction takes the store's data out of other places:
-// why it is stuck may quote an event, and an interrupted rebuild has rows of it.
+// commitRemoval calls remove, and in the same transaction drops an interrupted rebuild that has rows of
+// what is removed.
 func (m *manyStores) commitRemoval(ctx context.Context, store string, remove func() error) error {
-	err := m.commit(ctx, func() error {
+	return m.commit(ctx, func() error {
 		if err := remove(); err != nil {
-			return err
-		}
-		if err := m.stuck.remove(ctx, store); err != nil {
 			return err
 		}
 		return m.dropRebuildIf(ctx, missedIn(`store = $2`), store)
 	})
-	if err == nil {
-		delete(m.stuck.reasons, store)
-	}
-	return err
 }
 
 // missedIn is the condition that the rebuild r has rows of a store that the view v has dropped, or has

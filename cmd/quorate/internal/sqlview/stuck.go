@@ -78,6 +78,17 @@ func (t *stuckTable) remove(ctx context.Context, stores ...string) error {
 	return t.db.exec(ctx, `delete from quorate.stuck where view = $1 and store = any($2::text[])`, t.view, stores)
 }
 
+const redactedReason = "the reason is removed, since it may quote a stream that was erased; the next try gives it again"
+
+// redact replaces a store's reason, unless the erasure was run before: a store that is stuck gets its
+// erasures again at each try. It must come before positions.mark.
+func (t *stuckTable) redact(ctx context.Context, store string, incarnation, erasure uint64) (done bool, _ error) {
+	tag, err := t.db.Exec(ctx, `update quorate.stuck set error = $5 where view = $1 and store = $2 and not exists (
+		select from quorate.positions where view = $1 and store = $2 and erased_incarnation = $3 and erased_last >= $4)`,
+		t.view, store, incarnation, erasure, redactedReason)
+	return tag.RowsAffected() > 0, err
+}
+
 // stuckOf returns a view's stuck stores in name order.
 func stuckOf(ctx context.Context, db *conn, view int64) ([]worker.StuckStore, error) {
 	rows, _ := db.Query(ctx, `select store, to_json(since), error from quorate.stuck where view = $1 order by store collate "C"`, view)
