@@ -44,7 +44,11 @@ func (c *Client) Restore(ctx context.Context, store string, b *Backup, o Restore
 	defer cancel()
 	record, err := c.StoreRecord(first, store)
 	if errors.Is(err, api.ErrConfigNotFound) {
-		err = c.createFor(first, store, b, &b.Header.Options)
+		if c.mayNot(first, api.Subject{Store: store, Class: api.ClassWrite, Verb: "restore"}) { // the store would stay behind, empty
+			err = api.ErrForbidden
+		} else {
+			err = c.createFor(first, store, b, &b.Header.Options)
+		}
 	} else if err == nil {
 		err = c.renew(first, record, b)
 	}
@@ -84,8 +88,7 @@ func (c *Client) renew(ctx context.Context, record *api.StoreRecord, b *Backup) 
 	if n := len(record.SameAs); n > 0 && record.SameAs[n-1] == b.origin() {
 		return nil
 	}
-	drop := api.Subject{Store: api.ConfigStore, Class: api.ClassWrite, Verb: "delete", Name: record.Store}
-	if who, err := c.Whoami(ctx); err == nil && who.User != "" && !api.May(who.Grants, drop) {
+	if c.mayNot(ctx, api.Subject{Store: api.ConfigStore, Class: api.ClassWrite, Verb: "delete", Name: record.Store}) {
 		return nil
 	}
 	st := c.Store(record.Store)

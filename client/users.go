@@ -65,6 +65,12 @@ func (c *Client) Whoami(ctx context.Context) (*api.WhoamiResponse, error) {
 	return call[api.WhoamiResponse](ctx, c, request{subject: c.subjects.Read(api.ConfigStore, "whoami", ""), body: api.ReadOptions{}})
 }
 
+// mayNot reports whether the user is known to lack the role for the request.
+func (c *Client) mayNot(ctx context.Context, s api.Subject) bool {
+	who, err := c.Whoami(ctx)
+	return err == nil && who.User != "" && !api.May(who.Grants, s)
+}
+
 // Ticket says where the console is, and returns a secret that signs the user in there once.
 func (c *Client) Ticket(ctx context.Context) (*api.TicketResponse, error) {
 	return call[api.TicketResponse](ctx, c, request{subject: c.subjects.Read(api.ConfigStore, "ticket", ""), body: struct{}{}})

@@ -374,5 +374,11 @@ func TestFollowersOfErasedStores(t *testing.T) {
 		as(api.Provisioner, 2, "store erase tenant-2 --follower crm!", "--follower: ")
 		as(api.Provisioner, 2, "store erased tenant-2 --follower crm!", "--follower: ")
 		as(api.Provisioner, 0, "store erased tenant-1 --follower crm")
+
+		backup := filepath.Join(t.TempDir(), "backup")
+		g.CreateStore(g.admin, "tenant-4")
+		as(api.ClusterAdmin, 0, "backup tenant-4 "+backup)
+		as(api.Provisioner, 1, "restore tenant-5 "+backup, "takes the role admin")
+		refused(api.ErrConfigNotFound)(g.admin.StoreRecord(x.ctx, "tenant-5"))
 	})
 }
