@@ -138,10 +138,8 @@ func (c *feedCmd) toJetStream(e *env, _ *tls.Config) error {
 		return err
 	}
 	return c.follow(e, cmp.Or(c.Name, c.Stream), func(ctx context.Context, cl *client.Client, m *worker.Monitor) error {
-		if !api.IsPattern(c.Store) {
-			if err := m.AwaitStore(ctx, cl.Store(c.Store)); err != nil {
-				return err
-			}
+		if err := m.Await(ctx, cl); err != nil {
+			return err
 		}
 		options := slices.Concat(t.opts, feed.ConnectOptions(), []nats.Option{nats.Name("quorate feed " + c.Store)})
 		nc, err := nats.Connect(strings.Join(t.urls, ","), options...)

@@ -430,6 +430,8 @@ func patternNames(s *feedShop) {
 
 func patternGuards(s *feedShop) {
 	s.add("x A 1")
+	s.feedAll("--stream", "NONE").Says("no store matches").Kill()
+	s.all().webhooks(strings.Replace(s.url, "nats", "http", 1)).Says("no store matches").Kill()
 	a := s.tenant("a", "x A 1")
 	s.feed("--stream", "EXACT").Says("caught up").Kill()
 	s.feedAll("--stream", "EXACT").Ends(1, "store guards, exactly once")

@@ -37,6 +37,9 @@ func (w *Webhook) Run(ctx context.Context) error {
 		w.Monitor.Log.Warn("events cross the network unencrypted; use https://", "to", w.To.String())
 	}
 	if api.IsPattern(w.Stores) {
+		if err := w.Monitor.Await(ctx, w.Client); err != nil {
+			return err
+		}
 		return (&patternWebhook{Webhook: w}).run(ctx)
 	}
 	return (&storeWebhook{subscriber: w.subscriber(w.Client.Store(w.Stores), slog.LevelInfo)}).run(ctx)

@@ -4,7 +4,6 @@ import (
 	"context"
 	"crypto/rand"
 	"errors"
-	"fmt"
 	"strings"
 	"time"
 
@@ -47,7 +46,7 @@ type Job struct {
 // persist calls work with one session after the other, until it ends with no temporary error.
 func (j *Job) persist(ctx context.Context, work func(*session) error) error {
 	j.worker, j.warned, j.warnedOf = rand.Text(), map[string]bool{}, map[string]uint64{}
-	switch err := j.await(ctx); {
+	switch err := j.Monitor.Await(ctx, j.Client); {
 	case errors.Is(err, api.ErrStoreNotFound) && j.File.follows(api.DroppedType) && !j.rebuilds:
 		j.absent = err // it may have been deleted while the view was away
 	case err != nil:
@@ -86,31 +85,7 @@ func (j *Job) persist(ctx context.Context, work func(*session) error) error {
 		if err := watch.Pause(ctx, pause); err != nil {
 			return err
 		}
-		j.await(ctx) // its errors are met again when the store is read
-	}
-}
-
-// await returns nil once the store answers, or for a pattern the cluster.
-func (j *Job) await(ctx context.Context) error {
-	if !api.IsPattern(j.Store) {
-		return j.Monitor.AwaitStore(ctx, j.Client.Store(j.Store))
-	}
-	for {
-		asking, cancel := context.WithTimeout(ctx, askFor)
-		page, err := j.Client.Heads(asking, api.HeadsRequest{Stores: j.Store, Limit: 1})
-		unanswered := asking.Err() != nil
-		cancel()
-		if err == nil && len(page.Heads) == 0 && page.End {
-			j.warnOnce("no store matches the pattern so far, or this user has no role for any")
-		}
-		refusal, refused := errors.AsType[*api.Error](err)
-		if err == nil || ctx.Err() != nil || errors.Is(err, api.ErrFeature) || !unanswered && !(refused && refusal.Retryable()) {
-			return err
-		}
-		j.Monitor.Failed(fmt.Errorf("the cluster does not answer: %w", err))
-		if err := watch.Pause(ctx, tryEvery); err != nil {
-			return err
-		}
+		j.Monitor.Await(ctx, j.Client) // its errors are met again when the store is read
 	}
 }
 

@@ -35,6 +35,8 @@ type Monitor struct {
 	Store, Name string // Store may be a pattern
 	Log         *slog.Logger
 
+	unmatched sync.Once // see Await
+
 	mu               sync.Mutex // guards what is below
 	standby          bool
 	source           func() client.ViewStatus // nil: the worker does not read
