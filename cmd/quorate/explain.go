@@ -1,7 +1,6 @@
 package main
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"regexp"
@@ -15,6 +14,7 @@ import (
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/cmd/quorate/internal/shell"
+	"github.com/quorate/quorate/cmd/quorate/internal/worker"
 )
 
 // explained is an error of the cluster in the words of the command line.
@@ -47,7 +47,7 @@ func (e *env) explain(ctx *kong.Context, err error) error {
 	}
 	words := inWords(known, store, name, ctx.Flags())
 	if errors.Is(known, api.ErrForbidden) {
-		words = whatIsMissing(known.Description)
+		words = worker.WhatIsMissing(known.Description)
 	}
 	if e.client != nil {
 		switch {
@@ -69,37 +69,6 @@ func (e *env) explain(ctx *kong.Context, err error) error {
 		return err
 	}
 	return explained{err, known.With("%s", words)}
-}
-
-// mayNot is how the cluster refuses what a user may not do.
-var mayNot = regexp.MustCompile(`^user (\S+) may not ask (?:(config|cluster)\.)?(\w+)\.([\w.]+)(?: (?:about|of store) (\S+))?;`)
-
-// whatIsMissing says of a refusal which role the user needs, and how it gets it.
-func whatIsMissing(refusal string) string {
-	m := mayNot.FindStringSubmatch(refusal)
-	if m == nil {
-		return refusal
-	}
-	user, store := m[1], m[5]
-	subject := api.Subject{Store: cmp.Or(m[2], store), Class: m[3], Verb: m[4]}
-	verb, known := api.FindVerb(subject)
-	if verb.Scope != api.ScopeStore && verb.Name != api.ScopeStore { // it names a submission, a user or a node
-		store = ""
-	}
-	role := api.ClusterAdmin
-	for _, r := range api.AllRoles() {
-		if known && verb.Roles.Has(r) && (store != "" || !r.OfStores() || !verb.Roles.Has(api.Monitor)) {
-			role = r
-			break
-		}
-	}
-	of, grant := "", "quorate auth grant "+user+" --role "+string(role)
-	if role.OfStores() && store != "" {
-		of, grant = " of store "+store, grant+" --store "+store
-	} else if role.OfStores() {
-		of, grant = " of the stores", grant+" --store STORE"
-	}
-	return fmt.Sprintf("user %s may not do this: it takes the role %s%s; a cluster admin gives it with: %s", user, role, of, grant)
 }
 
 // checkStore refuses what cannot be a store's name before anything is asked.

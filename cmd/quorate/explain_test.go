@@ -8,6 +8,7 @@ import (
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/cmd/quorate/internal/shell"
+	"github.com/quorate/quorate/cmd/quorate/internal/worker"
 )
 
 // TestInWords: what the cluster says to programs is said in commands and flags to who typed one.
@@ -62,11 +63,11 @@ func TestWhatIsMissing(t *testing.T) {
 		"config.write.user_put about bob":      "quorate auth grant ann --role cluster-admin",
 		"cluster.read.info":                    "quorate auth grant ann --role monitor",
 	} {
-		if got := whatIsMissing("user ann may not ask " + refusal + rest); !strings.HasSuffix(got, ": "+want) {
+		if got := worker.WhatIsMissing("user ann may not ask " + refusal + rest); !strings.HasSuffix(got, ": "+want) {
 			t.Errorf("%s: %s, wanted %s", refusal, got, want)
 		}
 	}
-	if other := "whoever you are, no"; whatIsMissing(other) != other {
+	if other := "whoever you are, no"; worker.WhatIsMissing(other) != other {
 		t.Error("another refusal is changed")
 	}
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/client"
+	"github.com/quorate/quorate/cmd/quorate/internal/worker"
 )
 
 const (
@@ -184,7 +185,7 @@ func (r *patternRead) showOf(store string, event *api.Event) error {
 
 func (r *patternRead) onStuck(store string, err error) {
 	if err != nil {
-		r.note("store %s cannot be read; the others continue: %v", store, err)
+		r.note("store %s cannot be read; the others continue: %v", store, worker.WithRole(err))
 	} else {
 		r.note("store %s can be read again", store)
 	}

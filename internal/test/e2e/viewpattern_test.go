@@ -439,7 +439,7 @@ func TestViewOfAPatternAsAUser(t *testing.T) {
 	if now := sleep.metric(g.Nodes[0], "wakes_total"); now != wakes {
 		t.Errorf("%d stores have woken", now-wakes)
 	}
-	all.view("rebuild", as(api.Reader, "shop-0", file)...).Ends(1, "stuck: shop-", "cannot read it")
+	all.view("rebuild", as(api.Reader, "shop-0", file)...).Ends(1, "stuck: shop-", "cannot read it", "quorate auth grant reader --role reader --store shop-1")
 	s.has("select count(*) from sums", "4")
 	one := s.tenant(1)
 	one.eraseStore()

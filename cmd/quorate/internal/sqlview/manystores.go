@@ -146,7 +146,7 @@ func withAdvice(err error) error {
 	if errors.Is(err, client.ErrStoreRecreated) && !errors.As(err, new(outdatedStore)) {
 		return errRecreated
 	}
-	return err
+	return worker.WithRole(err)
 }
 
 // beat renews the lease, and notes the stuck stores. A process that does not hear the cluster lets

@@ -48,7 +48,7 @@ func (m *Monitor) OnStuck(store string, err error) {
 		m.Log.Warn("more stores get stuck or continue; they are not logged for a minute")
 	case m.named > mostNamed:
 	case err != nil:
-		m.Log.Warn("a store is stuck; the others continue", "stuck", store, "reason", err)
+		m.Log.Warn("a store is stuck; the others continue", "stuck", store, "reason", WithRole(err))
 	default:
 		m.Log.Info("a store is no longer stuck", "stuck", store)
 	}
@@ -64,7 +64,7 @@ func (m *Monitor) stuck() (list []StuckStore) {
 	}
 	all := source.Stuck()
 	for _, s := range all[:min(len(all), mostNamed)] {
-		list = append(list, StuckStore{s.Store, s.Since.UTC(), s.Err.Error()})
+		list = append(list, StuckStore{s.Store, s.Since.UTC(), WithRole(s.Err).Error()})
 	}
 	return list
 }

@@ -1,10 +1,13 @@
 package worker
 
 import (
+	"context"
+	"log/slog"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/client"
 )
 
@@ -28,4 +31,14 @@ func TestReadyMeansProgress(t *testing.T) {
 	is(false, "a lock")
 	m.HeldUp("")
 	is(true, "")
+}
+
+func TestOnlyARefusedReportBlamesTheRole(t *testing.T) {
+	for err, blames := range map[error]bool{api.ErrForbidden: true, api.ErrOutcomeUnknown: false, api.ErrNotLeader: false, context.DeadlineExceeded: false} {
+		var log strings.Builder
+		(&Monitor{Log: slog.New(slog.NewTextHandler(&log, nil))}).Reported(err)
+		if strings.Contains(log.String(), "the role consumer") != blames {
+			t.Errorf("%v: %s", err, &log)
+		}
+	}
 }
