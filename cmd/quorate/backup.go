@@ -45,7 +45,7 @@ func (c *backupCmd) Run(e *env) error {
 	reports := &backups.Reporter{Client: cl, Timeout: c.Timeout, Every: c.ExpectEvery}
 	tell := func(store string, written *backups.Written, err error) {
 		if show.end(); err != nil {
-			w.Warn("store %s: %v", store, err)
+			w.Warn("store %s: %v", store, explainSilence(err))
 		}
 		if written != nil {
 			c.tell(e, written)
@@ -285,24 +285,26 @@ func (c *restoreCmd) restore(e *env, backup *client.Backup, o client.RestoreOpti
 	if err := c.reaches(e, cl); err != nil {
 		return false, err
 	}
-	c.warnIfErased(e, cl, backup)
 	show := newBackupShown(e, c.Quiet, "restored")
 	o.Progress, o.NoVerify, o.RestoredBefore = show.progress, c.NoVerify, func() { before = true }
 	err = cl.Restore(e.ctx, c.Store, backup, o)
 	show.end()
+	if err == nil && !before {
+		c.noteIfErased(e, cl, backup)
+	}
 	if p := show.progressed; err != nil && p.Events > 0 && !p.Check {
 		err = remarkf(err, "the restore is at position %d of %d; start it again to go on", p.Events, p.Target)
 	}
 	return before, err
 }
 
-// warnIfErased says so if the backup is of a store that was erased since.
-func (c *restoreCmd) warnIfErased(e *env, cl *client.Client, b *client.Backup) {
+// noteIfErased says so if the backup is of a store that was erased since.
+func (c *restoreCmd) noteIfErased(e *env, cl *client.Client, b *client.Backup) {
 	ctx, cancel := context.WithTimeout(e.ctx, c.Timeout)
 	defer cancel()
 	proof, err := cl.StoreErased(ctx, b.Header.Store, api.StoreErasedRequest{ListOnly: true})
 	if err == nil && proof.Erasure.Incarnation >= b.Header.Incarnation && proof.Erasure.Time.After(b.Header.Time) {
-		fmt.Fprintf(e.stderr, "quorate: store %s was erased at %s, and this brings it back. Consumers and webhooks that have forgotten it continue at their places in the backup; delete their subscriptions to have all events delivered again\n",
+		fmt.Fprintf(e.stderr, "quorate: note: the restore has succeeded, and has brought back the events of store %s, which was erased at %s. Consumers and webhooks that have forgotten it continue at their places in the backup; delete their subscriptions to have all events delivered again\n",
 			b.Header.Store, rewind.Stamp(proof.Erasure.Time.Truncate(time.Second)))
 	}
 }

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"regexp"
@@ -39,6 +40,9 @@ func (x explained) As(target any) bool {
 func (e *env) explain(ctx *kong.Context, err error) error {
 	var known *api.Error
 	if !errors.As(err, &known) {
+		if command := commandOf(ctx); !strings.HasPrefix(command, "view ") && command != "feed" { // those wait for other servers too
+			err = explainSilence(err)
+		}
 		return e.explainOther(err)
 	}
 	store, name := argument(ctx, "store"), argument(ctx, "name")
@@ -48,6 +52,9 @@ func (e *env) explain(ctx *kong.Context, err error) error {
 	words := inWords(known, store, name, ctx.Flags())
 	if errors.Is(known, api.ErrForbidden) {
 		words = worker.WhatIsMissing(known.Description)
+	}
+	if known.Description == api.ErrOutcomeUnknown.Description && commandOf(ctx) != "append" && commandOf(ctx) != "import" { // which speaks of event ids
+		words = "there was no answer in time, so the change may or may not take effect; check its result before you repeat it"
 	}
 	if e.client != nil {
 		switch {
@@ -80,14 +87,27 @@ func checkStore(ctx *kong.Context) error {
 	if name == "" || name == api.ConfigStore || name == api.ClusterStore { // the cluster says what those are
 		return nil
 	}
-	check := api.CheckStoreName
+	check, more := api.CheckStoreName, ""
 	if takesPattern(ctx) && api.IsPattern(name) {
 		check = api.CheckPattern
+	} else if takesPattern(ctx) {
+		more = ", and * in a pattern"
 	}
 	if err := check(name); err != nil {
-		return err
+		return err.With("%s%s", err.Description, more)
 	}
 	return nil
+}
+
+// explainSilence says what it means that a request to the cluster has run out of time.
+func explainSilence(err error) error {
+	if !errors.Is(err, context.DeadlineExceeded) || errors.As(err, new(*api.Error)) {
+		return err
+	}
+	if beside, has := errors.AsType[*remark](err); has { // so that both remarks share the brackets
+		err = beside
+	}
+	return remarkf(err, "the cluster has not answered within --timeout, as when it has no majority; quorate cluster info shows which nodes are up")
 }
 
 // explainOther does the same for an error that is no answer of the cluster.

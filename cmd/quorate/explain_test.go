@@ -1,6 +1,9 @@
 package main
 
 import (
+	"context"
+	"errors"
+	"io"
 	"strings"
 	"testing"
 
@@ -76,6 +79,47 @@ func TestHowMany(t *testing.T) {
 	for n, want := range map[int]string{0: "0 stores, 0 stores are, 0 stores were", 1: "1 store, 1 store is, 1 store was, which was there already", 2: "2 stores, 2 stores are, 2 stores were, 2 of them were there already"} {
 		if got := shell.Count(n, "store") + ", " + shell.Are(n, "store") + ", " + shell.Were(n, "store") + shell.Already(n, n); got != want {
 			t.Errorf("%d: %s", n, got)
+		}
+	}
+}
+
+func TestMistakesAreNamed(t *testing.T) {
+	const secret = " --secret whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw"
+	for line, want := range map[string]string{
+		"feed shop --to htp://127.0.0.1:1" + secret:                    "--to takes",
+		"feed shop --to http://127.0.0.1:1 --max-attempts -5" + secret: "leave it out for 80",
+		"store erase shop --incarnation -1":                            "numbered from 1",
+	} {
+		var said strings.Builder
+		code := run(&env{ctx: t.Context(), stdout: io.Discard, stderr: &said}, append(strings.Fields(line), "-s", "127.0.0.1:1"))
+		if code == exitDone || !strings.Contains(said.String(), want) {
+			t.Errorf("%s: exit code %d: %s", line, code, &said)
+		}
+	}
+}
+
+func TestSilenceIsExplained(t *testing.T) {
+	parser, err := newParser(new(cli), kong.Bind(&env{}))
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, row := range []struct {
+		command string
+		err     error
+		want    string
+	}{
+		{"backup --all dir", context.DeadlineExceeded, "no majority"},
+		{"store erase shop", errors.Join(remarkf(context.DeadlineExceeded, "nothing was erased")), "nothing was erased; the cluster has not answered"},
+		{"store create shop", api.ErrOutcomeUnknown, "check its result"},
+		{"append shop s T", api.ErrOutcomeUnknown, "event ids"},
+	} {
+		ctx, err := parser.Parse(strings.Fields(row.command))
+		if err != nil {
+			t.Fatal(err)
+		}
+		var said strings.Builder
+		if report(&said, new(env).explain(ctx, row.err)); !strings.Contains(said.String(), row.want) {
+			t.Errorf("%s: %s", row.command, &said)
 		}
 	}
 }

@@ -68,6 +68,10 @@ func (c *feedCmd) Run(e *env, parsed *kong.Context) error {
 		run, others = c.toWebhook, "JetStream"
 	case !has && c.ToContext == "" && (c.To == "" || c.Stream == ""):
 		return usagef("say where the events go: --to nats://HOST --stream NAME, or --to https://HOST/PATH")
+	default: // a mistyped scheme is not the fault of the other flags
+		if _, err := c.servers(); err != nil {
+			return err
+		}
 	}
 	for _, p := range parsed.Path {
 		if p.Flag != nil && !p.Resolved && p.Flag.Group != nil && p.Flag.Group.Key == others {
@@ -167,14 +171,23 @@ func (c *feedCmd) toJetStream(e *env, _ *tls.Config) error {
 	})
 }
 
-// destination says where JetStream is. The cluster's credentials never go there.
-func (c *feedCmd) destination(e *env) (*target, error) {
+// servers returns those of --to.
+func (c *feedCmd) servers() ([]string, error) {
 	urls := strings.FieldsFunc(c.To, separates)
 	for i := range urls {
 		var err error
 		if urls[i], err = shell.ServerURL(urls[i]); err != nil { // which may show a password
 			return nil, usagef("--to takes nats://HOST:PORT, also with tls://, ws:// or wss://, or https://HOST/PATH")
 		}
+	}
+	return urls, nil
+}
+
+// destination says where JetStream is. The cluster's credentials never go there.
+func (c *feedCmd) destination(e *env) (*target, error) {
+	urls, err := c.servers()
+	if err != nil {
+		return nil, err
 	}
 	if c.ToContext != "" {
 		if _, err := loadContext(c.ToContext); err != nil {
@@ -234,6 +247,9 @@ func (c *feedCmd) toWebhook(e *env, secure *tls.Config) error {
 		return usagef("--to: %w", err)
 	}
 	if w.Settings, err = c.settings(); err != nil {
+		return err
+	}
+	if err := feed.CheckAttempts(c.MaxAttempts); err != nil {
 		return err
 	}
 	return c.follow(e, cmp.Or(c.Name, feed.DefaultName), func(ctx context.Context, cl *client.Client, m *worker.Monitor) error {

@@ -20,7 +20,7 @@ type storeEraseCmd struct {
 	clientFlags
 	Name            string        `arg:""`
 	Deleted         bool          `help:"Erase only the deleted stores of this name; one that exists is not touched." env:"-"`
-	Incarnation     *uint64       `help:"Erase this incarnation and the earlier ones; later ones are not touched." env:"-"`
+	Incarnation     *int64        `help:"Erase this incarnation and the earlier ones; later ones are not touched." env:"-"`
 	ExpectedVersion *int64        `help:"Erase only when this is the record's version." env:"-"`
 	Yes             bool          `help:"Do not ask before erasing a store that exists. Only a terminal is asked." env:"-"`
 	Wait            time.Duration `help:"How long to wait for the nodes; 0: do not ask them." default:"1m"`
@@ -33,8 +33,8 @@ func (c *storeEraseCmd) Run(e *env) error {
 		return usagef("--wait %s: it cannot be negative", c.Wait)
 	case c.Wait == 0 && len(c.Follower) > 0:
 		return usagef("--follower needs time to wait; leave out --wait 0")
-	case c.Incarnation != nil && *c.Incarnation == 0: // the request would take it for "all"
-		return usagef("--incarnation 0: incarnations are numbered from 1; quorate config history lists them")
+	case c.Incarnation != nil && *c.Incarnation < 1: // the request would take 0 for "all"
+		return usagef("--incarnation %d: incarnations are numbered from 1; quorate config history lists them", *c.Incarnation)
 	}
 	if err := checkFollowers(c.Follower); err != nil {
 		return err
@@ -69,8 +69,8 @@ func (c *storeEraseCmd) Run(e *env) error {
 // checkFollowers refuses a name under which no erasure can be acknowledged.
 func checkFollowers(names []string) error {
 	for _, name := range names {
-		if err := api.CheckSubscriptionName(name); err != nil {
-			return usagef("--follower: %s", err.Description)
+		if err := (&api.StoreErasedAckRequest{Follower: name, Incarnation: 1}).Check(); err != nil {
+			return usagef("--%s", err.Description)
 		}
 	}
 	return nil
@@ -81,7 +81,7 @@ func checkFollowers(names []string) error {
 func (c *storeEraseCmd) request(ctx context.Context, e *env, cl *client.Client) (api.StoreEraseRequest, error) {
 	r := api.StoreEraseRequest{Deleted: c.Deleted, ExpectedVersion: c.ExpectedVersion}
 	if c.Incarnation != nil {
-		r.Incarnation = *c.Incarnation
+		r.Incarnation = uint64(*c.Incarnation)
 	}
 	if c.Deleted {
 		return r, nil

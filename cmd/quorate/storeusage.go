@@ -22,7 +22,7 @@ import (
 
 // storeUsageFlags are what store list takes to show usage.
 type storeUsageFlags struct {
-	Pattern string `arg:"" optional:"" help:"With --usage: only these stores, such as 'tenant-*'."`
+	Pattern string `arg:"" optional:"" pattern:"" help:"With --usage: only these stores, such as 'tenant-*'."`
 	Usage   bool   `help:"Show events, bytes, last write, lag and parked events. No store is woken." env:"-"`
 	Sort    string `help:"With --usage: name, or the largest first by events, bytes, last-write, lag, parked or trouble." enum:"name,events,bytes,last-write,lag,parked,trouble" default:"name" env:"-"`
 	Reverse bool   `help:"With --usage: reverse the order." env:"-"`

@@ -22,6 +22,8 @@ func TestPatternsThatAreRefused(t *testing.T) {
 		{"view status tenant-c.txt", "bad_name", true},
 		{"view run shop a.sql b.sql", "unexpected argument", false},
 		{"view status tenant.*", "names no stores", false},
+		{"view status tenant-?", "and * in a pattern", false},
+		{"store list --usage tenant-a tenant-b", "unexpected argument", true},
 	} {
 		var said strings.Builder
 		args := append(strings.Fields(row.args), "--database", "postgres://127.0.0.1:1/none", "-s", "127.0.0.1:1")

@@ -370,9 +370,9 @@ func TestFollowersOfErasedStores(t *testing.T) {
 		}
 		as(api.ClusterAdmin, 0, "store erased tenant-2", "Users that still name it: app. Remove")
 		as(api.Provisioner, 0, "store erase tenant-3", "n3  gone", "that was not checked: only a cluster admin")
-		as(api.Provisioner, 1, "store erased tenant-2 --follower crm", "not acknowledged yet by crm", "quorate store erased --wait 1m --follower=crm tenant-2")
-		as(api.Provisioner, 2, "store erase tenant-2 --follower crm!", "--follower: ")
-		as(api.Provisioner, 2, "store erased tenant-2 --follower crm!", "--follower: ")
+		as(api.Provisioner, 1, "store erased tenant-2 --follower crm", "not acknowledged yet by crm; check the spelling", "quorate store erased --wait 1m --follower=crm tenant-2")
+		as(api.Provisioner, 2, "store erase tenant-2 --follower crm!", `--follower "crm!": `)
+		as(api.Provisioner, 2, "store erased tenant-2 --follower crm!", `--follower "crm!": `)
 		as(api.Provisioner, 0, "store erased tenant-1 --follower crm")
 
 		backup := filepath.Join(t.TempDir(), "backup")

@@ -75,7 +75,7 @@ func TestTheTenantsPage(t *testing.T) {
 	s.has("select count(*) from billing where store = 'tenant-bolt'", "0")
 	sh.pasteSaying("! quorate append tenant-bolt s T", "store tenant-bolt was erased")
 	sh.pasteSaying("! quorate --creds signup.creds store erase payroll", "--role provisioner")
-	sh.pasteSaying("quorate restore tenant-bolt bolt.backup", "and this brings it back")
+	sh.pasteSaying("quorate restore tenant-bolt bolt.backup", "has brought back the events of store tenant-bolt")
 	sh.pasteSaying("quorate subscription create tenant-acme old; quorate subscription create payroll old; quorate subscription delete 'tenant-*' old", "deleted in 1 store")
 	sh.paste("quorate subscription info payroll old; ! quorate subscription info tenant-acme old")
 }

@@ -118,9 +118,9 @@ func (r *StoreReport) Unfinished(followers []string) error {
 	case len(missing) > 0 && r.Followers == nil:
 		return errors.New("the reply does not list the followers: the user may neither erase the store nor list its subscriptions")
 	case len(missing) > 0 && r.Exists:
-		return fmt.Errorf("not acknowledged by %s; a consumer that already reads the later store is never told, so erase the earlier store's data there by hand", strings.Join(missing, ", "))
+		return fmt.Errorf("not acknowledged by %s; check the spelling, and that it runs; if it is a consumer that already reads the later store, it is not told of this erasure, and keeps the earlier store's data until you remove it", strings.Join(missing, ", "))
 	case len(missing) > 0:
-		return fmt.Errorf("not acknowledged yet by %s; %s", strings.Join(missing, ", "), again)
+		return fmt.Errorf("not acknowledged yet by %s; check the spelling, and that it runs; %s", strings.Join(missing, ", "), again)
 	}
 	return nil
 }

@@ -23,6 +23,17 @@ const (
 	describedAs                       = "webhooks to "
 )
 
+// CheckAttempts refuses what a subscription would, and names a webhook's default in place of that of
+// subscriptions.
+func CheckAttempts(n *int) error {
+	if _, err := (&api.SubscriptionUpdateRequest{MaxAttempts: n}).Apply(api.SubscriptionConfig{}); err != nil {
+		const orDefault = ", or leave it out for "
+		wrong, _, _ := strings.Cut(err.Description, orDefault)
+		return err.With("%s%s%d", wrong, orDefault, defaultAttempts)
+	}
+	return nil
+}
+
 // subscriber sees to a webhook's subscription in one store.
 type subscriber struct {
 	*Webhook
