@@ -142,6 +142,9 @@ func (c *viewStatusCmd) Run(e *env) error {
 		if err != nil {
 			return err
 		}
+		if len(list) == 0 {
+			c.hintAtOthers(ctx, e, db)
+		}
 		return c.print(e, list, func(w *tabwriter.Writer) {
 			heading, reach := "POSITION", func(s sqlview.Status) string { return fmt.Sprint(s.Position) }
 			if api.IsPattern(c.Store) {
@@ -154,6 +157,18 @@ func (c *viewStatusCmd) Run(e *env) error {
 			showViewTroubles(w, list...)
 		})
 	})
+}
+
+// hintAtOthers names the stores and patterns whose views the user may have meant.
+func (c *viewStatusCmd) hintAtOthers(ctx context.Context, e *env, db *sqlview.Database) {
+	sources, _ := db.Sources(ctx, "") // it is only a hint
+	sources = slices.DeleteFunc(sources, func(other string) bool {
+		return !api.MatchStore(other, c.Store) && !api.MatchStore(c.Store, other) && !(api.IsPattern(other) && api.IsPattern(c.Store))
+	})
+	if len(sources) > 0 {
+		fmt.Fprintf(e.stderr, "quorate: a view belongs to its store or pattern as that was written, and %s has none in this database; try quorate view status with '%s'\n",
+			c.Store, strings.Join(sources[:min(len(sources), mostStuckShown)], "', '"))
+	}
 }
 
 func viewTitle(s sqlview.Status) string {

@@ -112,6 +112,9 @@ func patternFollows(s *viewShop) {
 	}
 	wider := *all
 	wider.name = "follows*"
+	wider.view("status").Ends(0, "quorate view status with 'follows-*'")
+	s.tenant(3).view("status").Ends(0, "quorate view status with 'follows-*'")
+	wider.view("rebuild", file).Ends(1, "already exists", "it belongs to view sums of 'follows-*'")
 	wider.view("rebuild", file, "--schema", "wider").Ends(0)
 	wider.view("delete", "sums").Ends(0)
 	s.tenant(2).listed("sums", 3, 0) // the entry of the other pattern's view

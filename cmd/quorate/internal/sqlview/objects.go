@@ -48,8 +48,22 @@ func createSchema(ctx context.Context, db *conn, name string) error {
 	return db.exec(ctx, `create schema if not exists `+quote(name))
 }
 
+// checkUnclaimed fails if a table in the workshop has the name of another view's.
+func (r *record) checkUnclaimed(ctx context.Context, db *conn) error {
+	taken, err := db.texts(ctx, `select format('table "%s" already exists in schema "%s", and it belongs to view %s of %L', relname, v.schema, v.name, v.store)
+		from pg_class, quorate.views v where relnamespace = $1::text::regnamespace and v.schema = $2 and not v.rebuilding
+		and v.objects ? format('table %I.%I', v.schema, relname) and to_regclass(format('%I.%I', v.schema, relname)) is not null`, r.workshop(), r.Schema)
+	if err != nil || len(taken) == 0 {
+		return err
+	}
+	return fmt.Errorf("%s; if you mean that view, give its store or pattern and its --name exactly so; otherwise use another name in the file, or give the view a --schema of its own", taken[0])
+}
+
 // moveIn moves the objects from the workshop to their schema, and makes the record the view's.
 func (r *record) moveIn(ctx context.Context, db *conn) error {
+	if err := r.checkUnclaimed(ctx, db); err != nil {
+		return err
+	}
 	var classes, ids []int64
 	err := db.QueryRow(ctx, `select array_agg(classid::bigint), array_agg(objid::bigint) from (`+inSchema(r.workshop())+`) w`).Scan(&classes, &ids)
 	for i := 0; err == nil && i < len(ids); i++ { // one by one: a function's name has those of its arguments' types
