@@ -45,12 +45,15 @@ func (o *StoreOptions) Check() *Error {
 	if len(o.Description) > MaxDescription {
 		return ErrTooLarge.With("options.description has %d bytes; at most %d are allowed", len(o.Description), MaxDescription)
 	}
-	if o.Replicas < 0 || o.Replicas > MaxNodes {
-		return ErrBadRequest.With("options.replicas is %d; a store has 1 to %d replicas, and 0 leaves it to the cluster", o.Replicas, MaxNodes)
+	if o.Replicas < 0 || o.Replicas > MaxReplicas {
+		return ErrBadRequest.With("options.replicas is %d; a store has 1 to %d replicas, and 0 leaves it to the cluster", o.Replicas, MaxReplicas)
 	}
 	nodes := o.Nodes.List()
 	if err := cmp.Or(checkNodes("nodes", nodes), checkNodes("readers", o.Readers.List())); err != nil {
 		return err
+	}
+	if len(nodes) > MaxReplicas {
+		return ErrBadRequest.With("options.nodes names %d nodes; a store has at most %d replicas", len(nodes), MaxReplicas)
 	}
 	if len(nodes) > 0 && o.Replicas > 0 && o.Replicas != len(nodes) {
 		return ErrBadRequest.With("options.replicas is %d, and options.nodes names another number of nodes, %d; leave one of the two out", o.Replicas, len(nodes))

@@ -344,6 +344,7 @@ type NodeInfo struct {
 	Up       bool      `json:"up"`
 	Seen     time.Time `json:"seen"`
 	Note     string    `json:"note,omitempty"` // what else there is to say, for people: who reaches it when not all do
+	Zone     string    `json:"zone,omitempty"`
 	// State is drained or leaving; left out: the node is an ordinary member.
 	State string `json:"state,omitempty"`
 	// Replicas counts the replicas of stores that the node has, and Copying those that are on their
@@ -375,6 +376,9 @@ type ClusterInfoResponse struct {
 	// and nobody has said that this is meant.
 	AuthRequired bool `json:"auth_required"`
 	Exposed      bool `json:"exposed,omitempty"`
+
+	ZoneRisks []ZoneRisk `json:"zone_risks,omitempty"`
+	Spreading *Spreading `json:"spreading,omitempty"` // nil: no replica is to move
 }
 
 // HealthResponse says whether the answering node is ready, and what is not.
@@ -476,6 +480,9 @@ type MemberResponse struct {
 	// first thousand of them.
 	Ends  int      `json:"ends,omitempty"`
 	Ended []string `json:"ended,omitempty"`
+	// Spreads counts the replicas that move later, to spread them. ZoneRisks are those that remain then.
+	Spreads   int        `json:"spreads,omitempty"`
+	ZoneRisks []ZoneRisk `json:"zone_risks,omitempty"`
 }
 
 // ClusterSetRequest changes what holds for all stores.

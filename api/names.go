@@ -39,7 +39,8 @@ const (
 	MaxReason             = 256             // bytes of why an event was given up, and of a subscription's description
 	MaxDescription        = 256             // bytes of a store's description
 	MaxAppendRate         = 1_000_000       // appends a second that a store's own limit may say
-	MaxNodes              = 9               // of a cluster
+	MaxNodes              = 15              // of a cluster
+	MaxReplicas           = 9               // of a store, that vote
 )
 
 // Names of stores that belong to the cluster itself.

@@ -57,11 +57,12 @@ const (
 	AlertBackup          = "backup_late"       // a store lacks a backup that is expected
 	AlertVerification    = "verification_late" // a node's patrol is overdue
 	AlertErasure         = "erasure_owed"      // a view, a feed or a subscription has not followed an erasure
+	AlertZone            = "zone_at_risk"      // the loss of a zone would stop stores
 )
 
 // AlertKinds are all kinds, the worst first.
 var AlertKinds = []string{
-	AlertNoLeader, AlertFull, AlertDiffering, AlertDamaged, AlertDisk, AlertNodeLost, AlertTrouble, AlertUnderReplicated, AlertBehind, AlertClocks, AlertCertificate, AlertHub,
+	AlertNoLeader, AlertFull, AlertDiffering, AlertDamaged, AlertDisk, AlertNodeLost, AlertTrouble, AlertUnderReplicated, AlertZone, AlertBehind, AlertClocks, AlertCertificate, AlertHub,
 	AlertBackup, AlertErasure, AlertVerification, AlertMigration, AlertConcentration, AlertVersions,
 }
 
@@ -112,12 +113,12 @@ type Move struct {
 	Why   string `json:"why"`
 }
 
-// BalanceRequest asks for leaderships to be spread now.
+// BalanceRequest asks for leaderships and replicas to be spread at once.
 type BalanceRequest struct {
 	Plan bool `json:"plan,omitempty"` // say which would move, and move none
 }
 
-// BalanceResponse says which leaderships move, or would.
+// BalanceResponse says which leaderships and replicas move, or would.
 type BalanceResponse struct {
 	Reply
 	Planned bool   `json:"planned,omitempty"`
@@ -126,6 +127,11 @@ type BalanceResponse struct {
 	Homes int `json:"homes,omitempty"`
 	// Reason says why none moves now though some should; empty: nothing is in the way.
 	Reason string `json:"reason,omitempty"`
+	// Replicas counts the replicas that move. ReplicaMoves has the first 1,000 stores, and ReplicaReason
+	// is their Reason.
+	Replicas      int           `json:"replicas,omitempty"`
+	ReplicaMoves  []ReplicaMove `json:"replica_moves,omitempty"`
+	ReplicaReason string        `json:"replica_reason,omitempty"`
 }
 
 // Values of ClusterSettings.Balance.
@@ -136,9 +142,9 @@ const (
 
 // ClusterSettings are what a cluster has set. Zero values are the defaults.
 type ClusterSettings struct {
-	Balance string `json:"balance,omitempty"` // whether leaderships are spread over the nodes by themselves
-	// BalanceAfterMS is how long a node must be up before it gets leaderships; a store that has a
-	// new leader keeps it for twice as long. Default: five minutes.
+	Balance string `json:"balance,omitempty"` // whether leaderships and replicas are spread over the nodes by themselves
+	// BalanceAfterMS is how long a node must be up before it gets leaderships and replicas; a store
+	// that has a new leader keeps it for twice as long. Default: five minutes.
 	BalanceAfterMS int64 `json:"balance_after_ms,omitempty"`
 	// Thresholds are the values from which on there is an alert, by kind.
 	Thresholds map[string]float64 `json:"thresholds,omitempty"`

@@ -33,7 +33,7 @@ func (b *bench) cycle(ctx context.Context, stores int) {
 	for _, s := range b.quorates(func(q *quorate) system { return q }) {
 		three, errThree := b.cycleOn(ctx, *s.(*quorate), 3, min(stores, firstRequests))
 		r.three.took(ctx, s, three, errThree)
-		most, errMost := b.cycleOn(ctx, *s.(*quorate), api.MaxNodes, min(stores, firstRequests))
+		most, errMost := b.cycleOn(ctx, *s.(*quorate), 9, min(stores, firstRequests))
 		r.most.took(ctx, s, most, errMost)
 		r.growth.took(ctx, s, most/three, cmp.Or(errThree, errMost))
 	}

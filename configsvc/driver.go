@@ -2,6 +2,7 @@ package configsvc
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"sync"
 	"time"
@@ -48,6 +49,7 @@ func (s *Service) drive(ctx context.Context) {
 			continue
 		}
 		s.promoteSurvivors(ctx)
+		s.settle(ctx)
 		s.mu.Lock()
 		position := s.view.position
 		s.mu.Unlock()
@@ -56,6 +58,14 @@ func (s *Service) drive(ctx context.Context) {
 		}
 		s.letGo(ctx)
 		able = s.raise(ctx, able, time.Now())
+	}
+}
+
+func (s *Service) settle(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, tidyTimeout)
+	defer cancel()
+	if err := s.Placer.Settle(ctx); err != nil && !errors.Is(ctx.Err(), context.Canceled) {
+		s.cfg.Logger.Warn("the nodes' zones are not recorded yet", "error", err)
 	}
 }
 
@@ -100,31 +110,41 @@ func (s *Service) placeStores(ctx context.Context, placed uint64) (all bool) {
 		return true
 	}
 	s.cfg.Logger.Info("replicas of stores get other places", "stores", len(moves))
+	s.moveAll(ctx, moves)
+	return false
+}
+
+// moveAll returns when this node's view has the moves that could be written.
+func (s *Service) moveAll(ctx context.Context, moves []move) {
 	var wg sync.WaitGroup
 	slots := make(chan struct{}, driveParallel)
 	for _, m := range moves {
 		slots <- struct{}{}
 		wg.Go(func() { // ends with the write
 			defer func() { <-slots }()
-			if err := s.move(ctx, m); err != nil && ctx.Err() == nil {
+			if err := s.move(ctx, m); err != nil && err != errOvertaken && ctx.Err() == nil {
 				s.cfg.Logger.Warn("a store's replicas are not moved yet", "store", m.store, "error", err)
 			}
 		})
 	}
 	wg.Wait()
-	return false
 }
+
+var errOvertaken = api.ErrWrongVersion.With("the store was changed or dropped meanwhile")
 
 func (s *Service) move(ctx context.Context, m move) *api.Error {
 	ctx, cancel := context.WithTimeout(ctx, tidyTimeout)
 	defer cancel()
-	_, err := s.write(ctx, "", []wish{{store: m.store, decide: func(old entry, exists bool, _ map[string]int) (string, change, *api.Error) {
-		if !exists {
-			return "", change{}, api.ErrConfigNotFound.With("store %s was dropped meanwhile", m.store)
+	res, err := s.write(ctx, "", []wish{{store: m.store, decide: func(old entry, exists bool, _ map[string]int) (string, change, *api.Error) {
+		if !exists || !m.holds(&old) {
+			return "", change{}, errOvertaken
 		}
 		return eventUpdated, change{Incarnation: old.incarnation, Members: old.first, On: m.on, Options: old.options()}, nil
 	}}})
-	return err
+	if err != nil {
+		return err
+	}
+	return s.waitFor(ctx, func() bool { return s.view.position >= res.Position })
 }
 
 // letGo takes out nodes that leave and have no replica of a store any more.
@@ -159,7 +179,7 @@ func (s *Service) letGo(ctx context.Context) {
 
 // place fills in where a store that is created or changed gets its replicas, and refuses options
 // that cannot be met. load counts the replicas that each node is to have, and is kept up to date.
-func (s *Service) place(c *change, exists bool, load map[string]int) *api.Error {
+func (s *Service) place(store string, c *change, exists bool, load map[string]int) *api.Error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	r := &s.view.roster
@@ -184,7 +204,7 @@ func (s *Service) place(c *change, exists bool, load map[string]int) *api.Error 
 	for _, name := range c.On {
 		load[name]--
 	}
-	c.On = place(r, c.Options, len(s.cfg.Founders), c.On, load, s.down())
+	c.On = place(r, store, c.Options, len(s.cfg.Founders), c.On, load, s.down())
 	for _, name := range c.On {
 		load[name]++
 	}

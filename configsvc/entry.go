@@ -58,9 +58,11 @@ type places struct {
 	readerNames api.NodeNames
 
 	voters, readers []string // server ids, which follow the roster
+	set             nodeSet  // of on; likewise
 }
 
 func (at *places) follow(r *Roster) {
+	at.set = r.setOf(at.on)
 	at.voters, at.readers = slices.Clip(r.IDsOf(at.on)), slices.Clip(r.readersOf(api.StoreOptions{Readers: at.readerNames}, at.on))
 }
 

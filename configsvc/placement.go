@@ -1,7 +1,7 @@
 package configsvc
 
 import (
-	"cmp"
+	"hash/crc32"
 	"iter"
 	"maps"
 	"slices"
@@ -13,7 +13,8 @@ import (
 const usualReplicas = 3
 
 // replicas returns how many replicas a store is to have. founders is how many nodes formed the
-// cluster: each store has a replica on every one of them, unless somebody says otherwise.
+// cluster: each store has a replica on every one of them, unless they were manyFounders or the
+// roster says otherwise.
 func (r *Roster) replicas(o api.StoreOptions, founders int) int {
 	switch {
 	case o.Nodes != "":
@@ -23,19 +24,19 @@ func (r *Roster) replicas(o api.StoreOptions, founders int) int {
 	case r.Replicas > 0:
 		return r.Replicas
 	}
-	return max(usualReplicas, founders)
+	return min(max(usualReplicas, founders), api.MaxReplicas)
 }
 
 // place returns the nodes that are to have a replica of a store which has them on the nodes of on,
-// a pure function. What is there stays as far as it can. A store gets replicas on the nodes that
-// have the fewest, and loses them on those that have the most, or are down. load counts replicas by
-// node.
+// a pure function. What is there stays as far as it can. A store gets replicas in the zones
+// where it has the fewest, and there on the nodes that have the fewest. It loses them likewise, and
+// first on nodes that are down. load counts replicas by node.
 //
 // A node that is drained keeps its replicas and gets no new ones. One that leaves loses them, as
 // soon as there is another node for each: a store never has fewer replicas for it. Nodes that the
 // store's options name come first; for those that leave or have left there are others.
 // These replicas vote, so a reader is like a node that leaves.
-func place(r *Roster, o api.StoreOptions, founders int, on []string, load map[string]int, down func(name string) bool) []string {
+func place(r *Roster, store string, o api.StoreOptions, founders int, on []string, load map[string]int, down func(name string) bool) []string {
 	want := r.replicas(o, founders)
 	named := slices.DeleteFunc(o.Nodes.List(), func(name string) bool {
 		n := r.Find(name)
@@ -57,34 +58,55 @@ func place(r *Roster, o api.StoreOptions, founders int, on []string, load map[st
 			spare = append(spare, n.Name)
 		}
 	}
-	asNamed := func(name string) int {
-		if slices.Contains(named, name) {
-			return 0
+	var to []string
+	// rank puts a zone that is down before a second replica in another zone, as long as the store has a
+	// majority without it.
+	rank := func(name string) []int {
+		together, downs := 0, 1
+		for _, other := range to {
+			if zone := r.Find(name).Zone; zone != "" && zone == r.Find(other).Zone {
+				together++
+			}
+			downs += count(down(other))
 		}
-		return 1
+		return []int{count(!slices.Contains(named, name)), count(down(name) && 2*downs >= want), together, count(down(name)), load[name], r.tie(store, name)}
 	}
-	isDown := func(name string) int {
-		if down(name) {
-			return 1
+	for _, from := range [][]string{stay, spare} {
+		if len(to)+len(from) <= want {
+			to = append(to, from...)
+			continue
 		}
-		return 0
+		for len(to) < want {
+			best := slices.MinFunc(from, func(a, b string) int { return slices.Compare(rank(a), rank(b)) })
+			to, from = append(to, best), slices.DeleteFunc(from, func(name string) bool { return name == best })
+		}
 	}
-	fewestFirst := func(a, b string) int {
-		return cmp.Or(cmp.Compare(asNamed(a), asNamed(b)), cmp.Compare(isDown(a), isDown(b)), cmp.Compare(load[a], load[b]), cmp.Compare(a, b))
-	}
-	slices.SortFunc(stay, fewestFirst)
-	slices.SortFunc(spare, fewestFirst)
-	to := stay[:min(len(stay), want)]
-	to = append(to, spare[:min(len(spare), want-len(to))]...)
 	to = append(to, leaving[:min(len(leaving), want-len(to))]...)
 	slices.Sort(to)
 	return to
+}
+
+func count(is bool) int {
+	if is {
+		return 1
+	}
+	return 0
+}
+
+// tie decides between nodes that are equally good; 0 leaves it to their names. By names, many nodes
+// would fall into groups that share no store, and a dead node's load would go to two others alone.
+func (r *Roster) tie(store, node string) int {
+	if len(r.Nodes) < manyFounders {
+		return 0
+	}
+	return int(mix(uint64(crc32.ChecksumIEEE([]byte(store+" "+node)))) >> 33)
 }
 
 // move is a store whose replicas are to be elsewhere.
 type move struct {
 	store string
 	on    []string
+	holds func(*entry) bool // whether the record is still the one for which it was chosen
 }
 
 // moves returns those of the stores whose replicas are not where they are to be with the roster.
@@ -102,7 +124,7 @@ func (p *projection) moves(of iter.Seq[*entry], r *Roster, founders int, down fu
 		if stays[its] {
 			continue
 		}
-		on := place(r, o, founders, e.on, load, down)
+		on := place(r, e.name, o, founders, e.on, load, down)
 		if slices.Equal(on, slices.Sorted(slices.Values(e.on))) {
 			stays[its] = true
 			continue
@@ -113,7 +135,8 @@ func (p *projection) moves(of iter.Seq[*entry], r *Roster, founders int, down fu
 		for _, name := range on {
 			load[name]++
 		}
-		all = append(all, move{e.name, on})
+		version := e.version
+		all = append(all, move{e.name, on, func(e *entry) bool { return e.version == version }})
 	}
 	return all
 }

@@ -49,7 +49,7 @@ func TestPlace(t *testing.T) {
 	}
 	for _, r := range rows {
 		t.Run(r.name, func(t *testing.T) {
-			got := place(rosterOf(r.nodes), r.options, r.founders, strings.Fields(r.on), load, nobodyDown)
+			got := place(rosterOf(r.nodes), "s", r.options, r.founders, strings.Fields(r.on), load, nobodyDown)
 			if strings.Join(got, " ") != r.want {
 				t.Errorf("got %v, want %s", got, r.want)
 			}

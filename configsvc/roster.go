@@ -33,6 +33,9 @@ type Roster struct {
 	Replicas int `json:"replicas,omitempty"`
 	// Settings are what the cluster has set beside.
 	Settings api.ClusterSettings `json:"settings,omitzero"`
+	// Spreads says that replicas spread by themselves. That begins when a node is added, a zone is named,
+	// or an operator asks, so that an upgrade alone moves nothing.
+	Spreads bool `json:"spreads,omitempty"`
 	// Gone are the server ids of disks that have left, and are refused for ever.
 	Gone []string `json:"gone,omitempty"`
 }
@@ -41,6 +44,7 @@ type Roster struct {
 type RosterNode struct {
 	Name     string `json:"name"`
 	ServerID string `json:"server_id"`
+	Zone     string `json:"zone,omitempty"`
 	Drained  bool   `json:"drained,omitempty"` // it leads nothing and gets no new replicas
 	Leaving  bool   `json:"leaving,omitempty"` // it is removed as soon as no store needs it
 	Reader   bool   `json:"reader,omitempty"`  // it never votes, and has only the stores that name it
@@ -48,7 +52,7 @@ type RosterNode struct {
 
 // rosterChange is the data of an event.
 type rosterChange struct {
-	Change string `json:"change"` // added, replaced, drained, undrained, leaving, removed, set, level
+	Change string `json:"change"` // added, replaced, drained, undrained, leaving, removed, set, level, balance
 	Node   string `json:"node,omitempty"`
 	Roster Roster `json:"roster"`
 }
@@ -151,6 +155,7 @@ func (s *Service) ChangeRoster(ctx context.Context, change, node string, decide 
 		}
 		now := s.Roster()
 		next := now.Clone()
+		s.complete(&next)
 		if err := decide(&next); err != nil {
 			return now, err
 		}

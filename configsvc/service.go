@@ -35,6 +35,8 @@ type Config struct {
 	// Holds returns how many replicas of stores the node with the server id says that it has; false
 	// while that is not known.
 	Holds func(serverID string) (replicas int, known bool)
+	// Zone returns the zone that the node last named, if it has been heard. Nil: none has.
+	Zone func(serverID string) (zone string, heard bool)
 	// Lost reports whether the disk with the server id was declared lost: a new store does not begin
 	// there. Nil: none was.
 	Lost func(serverID string) bool
@@ -52,6 +54,7 @@ type Config struct {
 // Service answers for the records and keeps the node's stores in step with them.
 type Service struct {
 	Eraser *Eraser
+	Placer *Placer
 
 	cfg    Config
 	cancel context.CancelFunc
@@ -84,13 +87,16 @@ func Start(cfg Config) (*Service, error) {
 	if cfg.OnRoster == nil {
 		cfg.OnRoster = func(Roster) {}
 	}
+	if cfg.Zone == nil {
+		cfg.Zone = func(string) (string, bool) { return "", false }
+	}
 	if cfg.OnUsers == nil {
 		cfg.OnUsers = func(*Users) {}
 	}
 	s := &Service{
 		cfg: cfg, ctx: ctx, cancel: cancel, view: newProjection(cfg.Founders), look: make(chan struct{}, 1),
 	}
-	s.Eraser = &Eraser{s: s}
+	s.Eraser, s.Placer = &Eraser{s: s}, &Placer{s: s}
 	s.view.members.auth.Required = cfg.RequireUsers
 	feed := cfg.Store.Feed(0)
 	if err := s.load(ctx, feed); err != nil {

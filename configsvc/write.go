@@ -42,6 +42,9 @@ func (s *Service) Write(ctx context.Context, id string, changes []api.StoreChang
 			return nil, err
 		}
 	}
+	if err := s.Placer.Settle(ctx); err != nil { // the first store may come before the driver has looked
+		return nil, err
+	}
 	return s.write(ctx, id, s.wishes(changes))
 }
 
@@ -52,13 +55,13 @@ func (s *Service) wishes(changes []api.StoreChange) []wish {
 			if c.Delete {
 				return drop(c.Store, old, exists, load)
 			}
-			return s.put(c.Put, old, exists, load)
+			return s.put(c.Store, c.Put, old, exists, load)
 		}, c}
 	}
 	return wishes
 }
 
-func (s *Service) put(p *api.StorePut, old entry, exists bool, load map[string]int) (string, change, *api.Error) {
+func (s *Service) put(store string, p *api.StorePut, old entry, exists bool, load map[string]int) (string, change, *api.Error) {
 	options := p.Options
 	if err := s.checkNames(options, old, exists); err != nil {
 		return "", change{}, err
@@ -77,7 +80,7 @@ func (s *Service) put(p *api.StorePut, old entry, exists bool, load map[string]i
 	if options != nil {
 		c.Options = *options
 	}
-	err := s.place(&c, exists, load)
+	err := s.place(store, &c, exists, load)
 	return typ, c, err
 }
 

@@ -87,8 +87,14 @@ func (w *memberWrite) decode(r *request) *api.Error {
 
 func (w *memberWrite) carryOut(ctx context.Context) (any, *api.Error) {
 	be := w.backend.Load()
+	if err := be.Config.Placer.Settle(ctx); err != nil { // so that a plan knows the zones
+		return nil, err
+	}
 	if w.verb == "balance" {
 		res, err := be.Overview.Balance(w.spread.Plan)
+		if err == nil && !res.Planned && res.Replicas > 0 {
+			err = be.Config.Placer.Begin(ctx)
+		}
 		if err != nil {
 			return nil, err
 		}
@@ -136,10 +142,40 @@ func (w *memberWrite) carryOut(ctx context.Context) (any, *api.Error) {
 	if err != nil {
 		return nil, err
 	}
-	return &api.MemberResponse{
+	res := &api.MemberResponse{
 		Reply: api.Reply{Type: api.TypeMember}, Node: w.name, Planned: plan, Replicas: effect.copies, Steps: w.steps(&before, &after, effect),
 		Ends: len(effect.ends), Ended: effect.ends[:min(len(effect.ends), mostEnded)],
-	}, nil
+	}
+	if w.verb != "drain" && (w.verb != "set" || w.set.Replicas > 0 || w.set.Balance == api.BalanceOn) {
+		w.outlook(res, after)
+	}
+	return res, nil
+}
+
+// outlook adds which replicas move later, and on which zones the cluster depends after that.
+func (w *memberWrite) outlook(res *api.MemberResponse, after configsvc.Roster) {
+	var moves []api.ReplicaMove
+	moves, res.ZoneRisks = w.backend.Load().Config.Placer.Outlook(after)
+	here, when := 0, fmt.Sprintf("once every node has been up for %v; quorate cluster balance does not wait", after.Settings.BalanceAfter())
+	for _, m := range moves {
+		if res.Spreads += len(m.To); slices.Contains(m.To, w.name) {
+			here++
+		}
+	}
+	if after.Settings.Balance == api.BalanceOff {
+		when = "after quorate cluster set --balance on"
+	}
+	switch replicas := overview.Plural(res.Spreads, "replica"); {
+	case here > 0 && here == res.Spreads:
+		res.Steps = append(res.Steps, fmt.Sprintf("%s will move to node %s %s", replicas, w.name, when))
+	case here > 0:
+		res.Steps = append(res.Steps, fmt.Sprintf("%s will move, %d of them to node %s, %s", replicas, here, w.name, when))
+	case res.Spreads > 0:
+		res.Steps = append(res.Steps, fmt.Sprintf("%s will move %s", replicas, when))
+	}
+	for _, risk := range res.ZoneRisks {
+		res.Steps = append(res.Steps, "after that, "+risk.Text())
+	}
 }
 
 // mostEnded bounds api.MemberResponse.Ended.
@@ -197,7 +233,7 @@ func (w *memberWrite) steps(before, after *configsvc.Roster, e effect) (steps []
 			say("stores that set no number of their own get %d replicas", w.set.Replicas)
 		}
 		if w.set.Balance != "" || w.set.BalanceAfterMS > 0 {
-			say("leaderships are spread by themselves: %s; a node gets some when it has been up for %v", cmp.Or(after.Settings.Balance, api.BalanceOn), after.Settings.BalanceAfter())
+			say("leaderships and replicas are spread by themselves: %s; a node gets some when it has been up for %v", cmp.Or(after.Settings.Balance, api.BalanceOn), after.Settings.BalanceAfter())
 		}
 		for _, kind := range slices.Sorted(maps.Keys(w.set.Thresholds)) {
 			say("the alert %s is raised from %g on", kind, w.set.Thresholds[kind])
@@ -215,6 +251,8 @@ func (w *memberWrite) steps(before, after *configsvc.Roster, e effect) (steps []
 		say("node %s gets a vote, and replicas as any other node", w.name)
 	case w.verb == "add" && old != nil:
 		say("%s is a node of the cluster already", w.name)
+	case w.verb == "add" && now.Zone != "":
+		say("node %s (%s) becomes a member in zone %s; the cluster then has %d nodes", w.name, now.ServerID, now.Zone, len(after.Nodes))
 	case w.verb == "add":
 		say("node %s (%s) becomes a member; the cluster then has %d nodes", w.name, now.ServerID, len(after.Nodes))
 	case w.verb == "replace":
@@ -253,8 +291,8 @@ func checkSettings(q *api.ClusterSetRequest) *api.Error {
 	switch {
 	case q.Replicas == 0 && q.Balance == "" && q.BalanceAfterMS == 0 && len(q.Thresholds) == 0:
 		return api.ErrBadRequest.With("nothing is to be set; give replicas, balance, balance_after_ms or thresholds")
-	case q.Replicas < 0 || q.Replicas > api.MaxNodes:
-		return api.ErrBadRequest.With("replicas is %d; stores can have 1 to %d", q.Replicas, api.MaxNodes)
+	case q.Replicas < 0 || q.Replicas > api.MaxReplicas:
+		return api.ErrBadRequest.With("replicas is %d; stores can have 1 to %d", q.Replicas, api.MaxReplicas)
 	case q.Balance != "" && q.Balance != api.BalanceOn && q.Balance != api.BalanceOff:
 		return api.ErrBadRequest.With("balance is %q; it can be %s or %s", q.Balance, api.BalanceOn, api.BalanceOff)
 	case q.BalanceAfterMS < 0 || q.BalanceAfterMS > 86_400_000:

@@ -46,6 +46,10 @@ type Config struct {
 	SleepAfter time.Duration
 	// VerifyEvery is how often the patrol verifies each replica; 0: the constant, below 0: never.
 	VerifyEvery time.Duration
+	// KeepMoved is how long a replica that has moved away is kept; 0: scrub.KeepMoved. It also stays
+	// until Whole reports that all replicas of its store are up and sound; nil: they never are.
+	KeepMoved time.Duration
+	Whole     func(store string) bool
 	// Will returns how much this node should want to lead a store when it wakes; nil: as any other.
 	Will func(store string) raftnode.Will
 	// Withdraw is called before a store that this node leads falls asleep. With an error it does not.

@@ -15,13 +15,14 @@ import (
 	"github.com/quorate/quorate/internal/base/watch"
 	"github.com/quorate/quorate/raftnode/wal"
 	"github.com/quorate/quorate/stores/replica"
+	"github.com/quorate/quorate/stores/scrub"
 )
 
 // folders is the part of the data directory that holds replicas:
 //
 //	stores/<group>          a replica
 //	copies/<group>          the copy that is to replace a damaged one, while it grows
-//	removed/<group>-<time>  what was set aside
+//	removed/<group>-<time>  what was set aside; the name ends with .moved if other nodes have taken it over
 type folders struct {
 	data    string
 	now     func() time.Time
@@ -38,8 +39,6 @@ const (
 	// store's state yet. Such a replica answers no request, and never writes the store's first members.
 	joinFile     = "join.json"
 	snapshotFile = "snapshot.json" // raftnode's
-	// asideTime is how the names of folders in removed/ say when they came there.
-	asideTime = "20060102T150405.000000000"
 )
 
 func (f *folders) of(id wal.GroupID) string     { return folderOnDisk(f.data, id) }
@@ -121,7 +120,10 @@ func endJoin(dir string) error {
 }
 
 // setAside moves a folder from stores/ to removed/, if it is there.
-func (f *folders) setAside(folder string) error {
+func (f *folders) setAside(folder string) error { return f.setAsideAs(folder, "") }
+
+// setAsideAs appends the suffix to the folder's new name.
+func (f *folders) setAsideAs(folder, suffix string) error {
 	from := filepath.Join(f.data, "stores", folder)
 	if _, err := os.Stat(from); errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -130,11 +132,13 @@ func (f *folders) setAside(folder string) error {
 	if err := os.MkdirAll(aside, 0o750); err != nil {
 		return err
 	}
-	to := filepath.Join(aside, folder+"-"+f.now().UTC().Format(asideTime))
+	to := filepath.Join(aside, folder+"-"+f.now().UTC().Format(scrub.AsideTime)+suffix)
 	if err := os.Rename(from, to); err != nil {
 		return err
 	}
-	f.onAside()
+	if suffix != scrub.MovedSuffix { // its store lives
+		f.onAside()
+	}
 	if err := disk.SyncDir(aside); err != nil {
 		return err
 	}
@@ -197,7 +201,7 @@ func (f *folders) repairs(id wal.GroupID) (n int, err error) {
 		if !ok || !exists(filepath.Join(f.data, "removed", e.Name(), replica.DamagedFile)) {
 			continue
 		}
-		if at, err := time.Parse(asideTime, stamp); err == nil && at.After(since) {
+		if at, err := time.Parse(scrub.AsideTime, stamp); err == nil && at.After(since) {
 			n++
 		}
 	}

@@ -1,6 +1,7 @@
 package stores
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -79,7 +80,7 @@ func NewManager(cfg Config) *Manager {
 	if err := m.folders.finishCopies(); err != nil {
 		cfg.Logger.Error("copies of replicas stay where they are", "error", err)
 	}
-	m.scrubber = scrub.New(scrub.Config{Host: scrubHost{m}, Node: cfg.Node, Dir: cfg.Dir, Now: cfg.Now, Logger: cfg.Logger})
+	m.scrubber = scrub.New(scrub.Config{Host: scrubHost{m}, Node: cfg.Node, Dir: cfg.Dir, KeepMoved: cmp.Or(cfg.KeepMoved, scrub.KeepMoved), Now: cfg.Now, Logger: cfg.Logger})
 	m.debts.m = m
 	m.folders.onAside = m.scrubber.LookDeleted
 	m.wg.Go(func() { m.scrubber.Run(ctx) }) // ends with Close

@@ -27,6 +27,7 @@ type summary struct {
 	Bytes     int64              `json:"bytes,omitempty"`   // of this replica on the disk
 	Used      int64              `json:"used,omitempty"`    // see fsm.Info.Bytes; 0 in a note of 0.3.0
 	Written   int64              `json:"written,omitempty"` // when the last event was accepted; likewise
+	Cut       *bool              `json:"cut,omitempty"`     // something has gone from the store; nil in a note of 0.3.0
 	Restoring bool               `json:"restoring,omitempty"`
 	Backlogs  []delivery.Backlog `json:"backlogs,omitempty"`
 	files
@@ -82,6 +83,7 @@ func (s *Store) summarize() (*summary, error) {
 		sum.Due, err = s.Machine.NextExpiry(s.AgedBy())
 	}
 	s.measure(sum)
+	sum.Cut = new(s.Machine.Gone().Last() > 0)
 	if g, err := s.Machine.Glance(s.Stamp()); err == nil {
 		sum.Used, sum.Written, sum.Restoring = g.Bytes, g.Written, g.Restoring
 	}

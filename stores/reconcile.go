@@ -3,10 +3,12 @@ package stores
 import (
 	"context"
 	"errors"
+	"path/filepath"
 	"slices"
 
 	"github.com/quorate/quorate/raftnode/wal"
 	"github.com/quorate/quorate/stores/replica"
+	"github.com/quorate/quorate/stores/scrub"
 )
 
 // Reconcile has the node keep its part of all data stores: what is no longer named, or is named with
@@ -200,14 +202,18 @@ func (m *Manager) drop(t task) {
 }
 
 // remove closes the replica unless s is nil, moves its files aside, and has the log forget the group.
-// Nothing is deleted: the state file holds every event.
+// Nothing is deleted: the state file holds every event. An open replica of a store that lives is marked
+// for the scrubber to delete.
 func (m *Manager) remove(spec replica.Spec, s *Store, why replica.CloseReason) {
 	var err error
+	suffix := ""
 	if s != nil {
 		m.beginClose(s, why)
-		err = s.close(true)
+		if err = s.close(true); why != replica.Dropped && !exists(filepath.Join(s.dir, replica.DamagedFile)) {
+			suffix = scrub.MovedSuffix
+		}
 	}
-	err = errors.Join(err, m.folders.setAside(spec.Group().String()), m.cfg.Node.RemoveLog(spec.Group()))
+	err = errors.Join(err, m.folders.setAsideAs(spec.Group().String(), suffix), m.cfg.Node.RemoveLog(spec.Group()))
 	if err != nil {
 		m.cfg.Logger.Error("a replica is removed, but not cleanly", "store", spec.Name, "error", err)
 	}

@@ -127,3 +127,33 @@ func (h scrubHost) Differed(folder string) bool {
 }
 
 func (h scrubHost) Full() bool { return h.m.DataDisk.Full() }
+
+// Short does not wait until the disk is below its reserve, where stores refuse appends.
+func (h scrubHost) Short() bool {
+	d := h.m.DataDisk.Now()
+	return d.Free < 2*d.Reserve || len(h.m.NoRoom()) > 0
+}
+
+func (h scrubHost) Whole(store scrub.Store) bool {
+	return h.m.cfg.Whole != nil && h.m.cfg.Whole(store.Name)
+}
+
+func (h scrubHost) Cut(id wal.GroupID) (cut, known bool) {
+	m := h.m
+	m.mu.Lock()
+	sl := m.groupLocked(id)
+	if sl == nil || !sl.phase.serves() && !sl.phase.sleeps() {
+		m.mu.Unlock()
+		return false, false
+	}
+	spec, open := sl.spec, sl.open
+	m.mu.Unlock()
+	if open != nil {
+		return open.Machine.Gone().Last() > 0, true
+	}
+	if n := m.notes.readNote(spec); n != nil && n.Cut != nil {
+		return *n.Cut, true
+	}
+	r := h.Replica(scrubbed(spec))
+	return r != nil && r.Machine.Gone().Last() > 0, r != nil
+}

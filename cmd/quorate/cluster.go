@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -28,7 +29,7 @@ type clusterCmd struct {
 	Drain    clusterDrainCmd    `cmd:"" help:"Have a node lead nothing, for maintenance."`
 	Undrain  clusterUndrainCmd  `cmd:"" help:"Have a drained node lead again."`
 	Set      clusterSetCmd      `cmd:"" help:"Change what holds for all stores."`
-	Balance  clusterBalanceCmd  `cmd:"" help:"Spread leaderships over the nodes now."`
+	Balance  clusterBalanceCmd  `cmd:"" help:"Spread leaderships and replicas over the nodes at once."`
 	Alerts   clusterAlertsCmd   `cmd:"" help:"What a person should look at."`
 }
 
@@ -40,12 +41,22 @@ func (c *clusterInfoCmd) Run(e *env) error {
 		if err != nil {
 			return err
 		}
+		zoned := slices.ContainsFunc(slices.Concat(info.Nodes, info.Unlisted), func(n api.NodeInfo) bool { return n.Zone != "" })
+		zone := func(name string) string { // the last column, and none in a cluster without zones
+			if !zoned {
+				return ""
+			}
+			return "\t" + cmp.Or(name, "-")
+		}
 		return c.print(e, info, func(w *tabwriter.Writer) {
-			fmt.Fprintf(w, "cluster %s, %s, as %s sees it\n\nNODE\tUP\tVERSION\tRAFT\tMEMBER\tREPLICAS\n", info.Cluster, shell.Count(info.Stores, "store"), info.Node)
+			fmt.Fprintf(w, "cluster %s, %s, as %s sees it\n\nNODE\tUP\tVERSION\tRAFT\tMEMBER\tREPLICAS%s\n", info.Cluster, shell.Count(info.Stores, "store"), info.Node, zone("ZONE"))
 			for _, n := range info.Nodes {
 				replicas, state := fmt.Sprint(n.Replicas), ""
 				if n.Copying > n.Lost {
 					replicas += fmt.Sprintf(" (%d on the way)", n.Copying-n.Lost)
+				}
+				if info.Spreading != nil && info.Spreading.ToCome[n.Name] > 0 {
+					replicas += fmt.Sprintf(" (%d to come)", info.Spreading.ToCome[n.Name])
 				}
 				if n.Lost > 0 {
 					replicas += fmt.Sprintf(" (%d lost)", n.Lost)
@@ -57,10 +68,14 @@ func (c *clusterInfoCmd) Run(e *env) error {
 					state += ", reader"
 					replicas += ", " + n.LagText()
 				}
-				fmt.Fprintf(w, "%s\t%v\t%s\t%s\t%s%s\t%s\n", n.Name, n.Up, n.Version, n.Raft, n.ServerID, state, replicas)
+				fmt.Fprintf(w, "%s\t%v\t%s\t%s\t%s%s\t%s%s\n", n.Name, n.Up, n.Version, n.Raft, n.ServerID, state, replicas, zone(n.Zone))
 			}
 			for _, n := range info.Unlisted {
-				fmt.Fprintf(w, "%s\t%v\t%s\t%s\tnot a member (%s)\n", n.Name, n.Up, n.Version, n.Raft, n.ServerID)
+				rest := zone(n.Zone)
+				if zoned {
+					rest = "\t" + rest
+				}
+				fmt.Fprintf(w, "%s\t%v\t%s\t%s\tnot a member (%s)%s\n", n.Name, n.Up, n.Version, n.Raft, n.ServerID, rest)
 			}
 			before := "\n"
 			for _, n := range info.Nodes {
@@ -68,6 +83,14 @@ func (c *clusterInfoCmd) Run(e *env) error {
 					fmt.Fprintf(w, "%s%s: %s\n", before, n.Name, n.Note)
 					before = ""
 				}
+			}
+			if info.Spreading != nil {
+				fmt.Fprintf(w, "%s%s\n", before, info.Spreading.Text())
+				before = ""
+			}
+			for _, risk := range info.ZoneRisks {
+				fmt.Fprintf(w, "%s%s\n", before, risk.Text())
+				before = ""
 			}
 			if info.Exposed {
 				fmt.Fprintf(w, "%sWARNING: whoever reaches %s may do everything: clients need no user. %s explains users;\nstart nodes with --insecure if this is meant\n", before, info.Node, documentURL("docs/users.md"))
@@ -235,8 +258,8 @@ func (f *clientFlags) watch(e *env, subject string, line func([]byte) string) er
 type clusterSetCmd struct {
 	memberFlags
 	Replicas     int           `help:"How many replicas stores have that set no number of their own." placeholder:"N"`
-	Balance      string        `help:"Whether leaderships are spread over the nodes by themselves: on or off." placeholder:"on|off"`
-	BalanceAfter time.Duration `help:"How long a node must be up before it gets leaderships. Default: 5m." placeholder:"TIME"`
+	Balance      string        `help:"Whether leaderships and replicas are spread over the nodes by themselves: on or off." placeholder:"on|off"`
+	BalanceAfter time.Duration `help:"How long a node must be up before it gets leaderships and replicas. Default: 5m." placeholder:"TIME"`
 	Threshold    []string      `help:"From which value on there is an alert, as in disk_nearly_full=80 or node_lost=5m; quorate cluster alerts lists them." placeholder:"ALERT=VALUE"`
 }
 

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/cmd/quorate/internal/shell"
 	"github.com/quorate/quorate/internal/server/node"
 )
@@ -25,8 +26,8 @@ type devCmd struct {
 
 // Run starts the nodes, prints what to try and serves until the process is told to stop.
 func (c *devCmd) Run(e *env) error {
-	if c.Nodes < 1 || c.Nodes > 9 {
-		return usagef("--nodes %d: 1 to 9 are possible; 3 or 5 are usual", c.Nodes)
+	if c.Nodes < 1 || c.Nodes > api.MaxNodes {
+		return usagef("--nodes %d: 1 to %d are possible; 3 or 5 are usual", c.Nodes, api.MaxNodes)
 	}
 	if err := checkOrigins("--api-origin", c.APIOrigin); err != nil {
 		return err

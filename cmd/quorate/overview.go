@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"io"
 	"maps"
 	"slices"
 	"strconv"
@@ -18,7 +19,7 @@ import (
 
 type clusterBalanceCmd struct {
 	clientFlags
-	Plan bool `help:"Say which leaderships would move, and move none."`
+	Plan bool `help:"Say which leaderships and replicas would move, and move none."`
 }
 
 func (c *clusterBalanceCmd) Run(e *env) error {
@@ -28,8 +29,11 @@ func (c *clusterBalanceCmd) Run(e *env) error {
 			return err
 		}
 		return c.print(e, res, func(w *tabwriter.Writer) {
-			if len(res.Moves) == 0 {
+			defer printReplicaMoves(w, res)
+			if len(res.Moves) == 0 && res.Replicas == 0 {
 				fmt.Fprintln(w, "leaderships are spread; nothing moves")
+			}
+			if len(res.Moves) == 0 {
 				return
 			}
 			fmt.Fprintln(w, "STORE\tFROM\tTO\tWHY")
@@ -44,6 +48,37 @@ func (c *clusterBalanceCmd) Run(e *env) error {
 			}
 		})
 	})
+}
+
+// listedMoves is how many stores whose replicas move have a row each.
+const listedMoves = 50
+
+func printReplicaMoves(w io.Writer, res *api.BalanceResponse) {
+	if res.Replicas == 0 {
+		return
+	} else if len(res.Moves) > 0 {
+		fmt.Fprintln(w)
+	}
+	fmt.Fprintln(w, "REPLICAS OF\tFROM\tTO\tWHY")
+	more := res.Replicas
+	for _, m := range res.ReplicaMoves[:min(len(res.ReplicaMoves), listedMoves)] {
+		why := "to even out the nodes"
+		if more -= len(m.To); m.Zones {
+			why = "too many are in one zone"
+		}
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", m.Store, strings.Join(m.From, ","), strings.Join(m.To, ","), why)
+	}
+	if more > 0 {
+		fmt.Fprintf(w, "and %d more\n", more)
+	}
+	switch all := shell.Count(res.Replicas, "replica"); {
+	case res.ReplicaReason != "":
+		fmt.Fprintf(w, "\n%s to move; %s\n", all, res.ReplicaReason)
+	case res.Planned:
+		fmt.Fprintf(w, "\n%s would move\n", all)
+	default:
+		fmt.Fprintf(w, "\nmoving %s in the background; quorate cluster info shows the progress\n", all)
+	}
 }
 
 type clusterAlertsCmd struct{ clientFlags }

@@ -30,6 +30,8 @@ type Question struct {
 	List *fsm.ErasureQuery `json:"list,omitempty"`
 	// Survey asks instead what the node has of each of these deleted stores.
 	Survey []wal.GroupID `json:"survey,omitempty"`
+	// Cuts asks instead from which of these stores something has gone.
+	Cuts []wal.GroupID `json:"cuts,omitempty"`
 	// Deleted says that the store is. Unsure says that it may have had further erasures.
 	Deleted bool `json:"deleted,omitempty"`
 	Unsure  bool `json:"unsure,omitempty"`
@@ -39,15 +41,16 @@ type Question struct {
 }
 
 type answer struct {
-	Open     bool            `json:"open"` // the node has a replica; of List: one that can be read
-	Cut      bool            `json:"cut"`  // something has gone from it
-	Node     api.ErasureNode `json:"node"`
-	Erasures []api.Erasure   `json:"erasures,omitempty"`
-	Last     uint64          `json:"last,omitempty"`
-	Partial  bool            `json:"partial,omitempty"` // of List: its replicas were damaged, or still on their way
-	Busy     bool            `json:"busy,omitempty"`    // of List: its replica is not in removed/ yet
-	Found    []found         `json:"found,omitempty"`   // of Survey
-	Deleted  bool            `json:"deleted,omitempty"` // Node is about a deleted store
+	Open     bool                 `json:"open"` // the node has a replica; of List: one that can be read
+	Cut      bool                 `json:"cut"`  // something has gone from it
+	Node     api.ErasureNode      `json:"node"`
+	Erasures []api.Erasure        `json:"erasures,omitempty"`
+	Last     uint64               `json:"last,omitempty"`
+	Partial  bool                 `json:"partial,omitempty"` // of List: its replicas were damaged, or still on their way
+	Busy     bool                 `json:"busy,omitempty"`    // of List: its replica is not in removed/ yet
+	Found    []found              `json:"found,omitempty"`   // of Survey
+	Deleted  bool                 `json:"deleted,omitempty"` // Node is about a deleted store
+	Cuts     map[wal.GroupID]bool `json:"cuts,omitzero"`     // of the stores that the node has
 	err      error
 }
 
@@ -137,6 +140,8 @@ func (s *Scrubber) onCall(body []byte) ([]byte, error) {
 	switch {
 	case q.ErasedAt > 0:
 		return json.Marshal(answer{Node: s.stateOfErased(q.Name, q.ErasedAt)})
+	case q.Cuts != nil:
+		return json.Marshal(answer{Cuts: s.cuts(q.Cuts)})
 	case q.List != nil:
 		return json.Marshal(s.listAside(q))
 	case q.Survey != nil:

@@ -35,12 +35,16 @@ func (s *Scrubber) list(path ...string) ([]fs.DirEntry, error) {
 // aside returns the folders in removed/ that have a byte of the groups that wanted accepts, as paths
 // within the data directory.
 func (s *Scrubber) aside(wanted func(wal.GroupID) bool) (map[wal.GroupID][]string, error) {
+	return s.asideWhere(func(id wal.GroupID, _ string) bool { return wanted(id) })
+}
+
+func (s *Scrubber) asideWhere(wanted func(id wal.GroupID, folder string) bool) (map[wal.GroupID][]string, error) {
 	all, err := s.list(removedDir)
 	folders := make(map[wal.GroupID][]string)
 	for _, e := range all {
 		name := e.Name()
 		id, ok := groupOfAside(name)
-		if !ok || !e.IsDir() || !wanted(id) {
+		if !ok || !e.IsDir() || !wanted(id, name) {
 			continue
 		}
 		files, err := s.list(removedDir, name)
@@ -82,7 +86,11 @@ func (s *Scrubber) asideOf(group wal.GroupID) (spare, differed []string, err err
 // LookAside has the replicas in removed/ scrubbed whose stores have lost something.
 func (s *Scrubber) LookAside() {
 	s.LookDeleted()
-	folders, err := s.aside(func(id wal.GroupID) bool { _, lives := s.Host.Store(id); return lives })
+	s.look(allMoved, routine)
+	folders, err := s.asideWhere(func(id wal.GroupID, name string) bool {
+		_, lives := s.Host.Store(id)
+		return lives && !strings.HasSuffix(name, MovedSuffix)
+	})
 	if err != nil {
 		s.Logger.Error("replicas that were set aside are not scrubbed", "error", err)
 	}

@@ -60,15 +60,23 @@ type Host interface {
 	Differed(folder string) bool
 	// Full reports whether the disk has no room for scrubbing the log.
 	Full() bool
+	// Short reports whether the disk needs the room of replicas that have moved away.
+	Short() bool
+	// Whole reports whether all replicas of the store are known to be up and sound.
+	Whole(Store) bool
+	// Cut reports whether something has gone from the store, if this node has a replica. It opens
+	// none whose note of sleep says that.
+	Cut(wal.GroupID) (cut, known bool)
 }
 
 // Config is what a Scrubber needs.
 type Config struct {
-	Host   Host
-	Node   *raftnode.Node
-	Dir    string // the data directory
-	Now    func() time.Time
-	Logger *slog.Logger
+	Host      Host
+	Node      *raftnode.Node
+	Dir       string        // the data directory
+	KeepMoved time.Duration // see moved.go
+	Now       func() time.Time
+	Logger    *slog.Logger
 }
 
 // PassEvery is how long what is deleted may wait for a scrub.
@@ -104,6 +112,7 @@ type Scrubber struct {
 	jobs      map[Store]*job
 	logScrubs uint64
 	logTried  time.Time
+	movedDue  time.Time // see lookMoved
 
 	mu       sync.Mutex // guards what follows
 	looks    map[Store]pace
@@ -194,11 +203,15 @@ func (s *Scrubber) Pass() {
 func (s *Scrubber) Run(ctx context.Context) {
 	pass := time.NewTicker(PassEvery)
 	defer pass.Stop()
+	moved := time.NewTicker(min(movedLook, s.KeepMoved))
+	defer moved.Stop()
 	defer s.closeOpened()
 	for watch.Pause(ctx, roundPause) == nil {
 		select {
 		case <-pass.C:
 			s.Pass()
+		case <-moved.C:
+			s.lookMoved()
 		case <-s.wake:
 		case <-ctx.Done():
 			return
@@ -238,6 +251,8 @@ func (s *Scrubber) workFor(store Store, p pace) work {
 		return s.newSurvey()
 	} else if store == allErased {
 		return s.newErasing()
+	} else if store == allMoved {
+		return &movedAway{Scrubber: s}
 	} else if store.Name == "" {
 		return &deleted{Scrubber: s, group: store.Group}
 	}

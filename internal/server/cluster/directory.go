@@ -33,6 +33,7 @@ type Config struct {
 	Dir      string // the node's data directory; cluster.json lies there
 	Name     string
 	ServerID string
+	Zone     string
 	Raft     string // address at which other nodes reach this node's Raft listener
 	Prefix   string // of the subjects that the node answers
 	Admins   string // the AdminsMark of the keys that the node was started with
@@ -392,7 +393,7 @@ func (d *Directory) hello() Hello {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	h := Hello{
-		Name: d.cfg.Name, ServerID: d.cfg.ServerID, Raft: d.cfg.Raft, Version: api.Version, Level: Level, ErasesStores: true,
+		Name: d.cfg.Name, ServerID: d.cfg.ServerID, Zone: d.cfg.Zone, Raft: d.cfg.Raft, Version: api.Version, Level: Level, ErasesStores: true,
 		Commands: d.cfg.Commands, Prefix: d.cfg.Prefix, Admins: d.cfg.Admins, Expect: d.cfg.Expect, State: d.disk.State, Plan: d.disk.Plan,
 	}
 	if d.roster.Epoch > 0 {

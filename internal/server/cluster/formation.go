@@ -48,6 +48,7 @@ type Hello struct {
 	ServerID string `json:"server_id"`
 	Raft     string `json:"raft"` // address of its Raft listener
 	Version  string `json:"version"`
+	Zone     string `json:"zone,omitempty"`
 	// Commands is the highest kind of command in a store's log that the node can apply; 0 from
 	// nodes that do not say it yet, which is 1.
 	Commands int    `json:"commands,omitempty"`

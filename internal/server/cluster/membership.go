@@ -16,13 +16,16 @@ func (d *Directory) Decide(r *configsvc.Roster, verb, name string, q api.MemberR
 		return err
 	}
 	self, heard := d.hello(), d.heard()
-	if err := decide(r, verb, name, q.Lost, self, heard); err != nil || verb != "add" || q.Reader == nil {
+	voters := len(r.Voters())
+	if err := decide(r, verb, name, q.Lost, self, heard); err != nil || verb != "add" {
 		return err
 	}
-	if *q.Reader {
+	if q.Reader != nil && *q.Reader {
 		return makeReader(r, name, self)
+	} else if q.Reader != nil {
+		r.Find(name).Reader = false
 	}
-	r.Find(name).Reader = false
+	r.Spreads = r.Spreads || len(r.Voters()) > voters
 	return nil
 }
 
@@ -61,11 +64,12 @@ func decide(r *configsvc.Roster, verb, name string, lost bool, self Hello, heard
 		if err != nil {
 			return err
 		}
-		drained, reader := member.Drained, member.Reader
+		old, zone := *member, heard[fresh].hello.Zone
 		r.Remove(name)
 		r.Add(name, fresh)
-		r.Find(name).Drained = drained // it is still being looked after
-		r.Find(name).Reader = reader
+		n := r.Find(name)
+		n.Drained, n.Reader, n.Zone = old.Drained, old.Reader, zone // a drained one is still being looked after
+		r.Spreads = r.Spreads || zone != old.Zone && !old.Reader
 	case "remove":
 		return leave(r, member, lost, self, heard)
 	case "drain":
@@ -93,13 +97,14 @@ func add(r *configsvc.Roster, name string, self Hello, heard map[string]seen) *a
 		return nil
 	}
 	if len(r.Nodes) >= api.MaxNodes {
-		return api.ErrBadRequest.With("the cluster has %d nodes, and more are not possible", len(r.Nodes))
+		return api.ErrBadRequest.With("the cluster has %d nodes, which is the limit; docs/sizing.md says when to run a second cluster", len(r.Nodes))
 	}
 	fresh, err := blank(name, r, self, heard)
 	if err != nil {
 		return err
 	}
 	r.Add(name, fresh)
+	r.Find(name).Zone = heard[fresh].hello.Zone
 	return nil
 }
 

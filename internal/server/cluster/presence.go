@@ -122,6 +122,7 @@ func (d *Directory) Nodes() (members, unlisted []api.NodeInfo) {
 	defer d.mu.Unlock()
 	for _, id := range d.membersLocked() {
 		info := api.NodeInfo{Name: raftnode.ServerName(id), ServerID: id, State: d.stateLocked(id)}
+		info.Zone, _ = d.zoneLocked(id)
 		if id == self.ServerID {
 			info.Raft, info.Version, info.Up, info.Seen = self.Raft, self.Version, true, now
 			info.Replicas, info.Copying, info.Note = self.Replicas, self.Copying, self.NoRoom
@@ -142,7 +143,7 @@ func (d *Directory) Nodes() (members, unlisted []api.NodeInfo) {
 	}
 	for id, s := range d.seen {
 		if !slices.Contains(d.membersLocked(), id) && s.up {
-			unlisted = append(unlisted, api.NodeInfo{Name: s.hello.Name, ServerID: id, Raft: s.hello.Raft, Version: s.hello.Version, Up: s.up, Seen: s.at.UTC()})
+			unlisted = append(unlisted, api.NodeInfo{Name: s.hello.Name, ServerID: id, Zone: s.hello.Zone, Raft: s.hello.Raft, Version: s.hello.Version, Up: s.up, Seen: s.at.UTC()})
 		}
 	}
 	sort.Slice(unlisted, func(i, j int) bool { return unlisted[i].ServerID < unlisted[j].ServerID })

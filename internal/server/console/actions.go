@@ -154,7 +154,7 @@ func (v *visit) drainAction(do string) (*action, error) {
 }
 
 func (v *visit) balanceAction() *action {
-	a := &action{Question: "Spread leaderships over the nodes now?", Button: "Balance", Command: v.Command("cluster balance"), Back: "nodes"}
+	a := &action{Question: "Spread leaderships and replicas over the nodes now?", Button: "Balance", Command: v.Command("cluster balance"), Back: "nodes"}
 	a.plan = func() (steps []string, err error) {
 		res, err := v.client.Balance(v.ctx, api.BalanceRequest{Plan: true})
 		if err != nil {
@@ -163,7 +163,10 @@ func (v *visit) balanceAction() *action {
 		for _, m := range res.Moves {
 			steps = append(steps, m.Store+" from "+m.From+" to "+m.To)
 		}
-		a.Effect = count(len(steps), "leadership") + " would move."
+		for _, m := range res.ReplicaMoves {
+			steps = append(steps, "replicas of "+m.Store+" from "+strings.Join(m.From, ", ")+" to "+strings.Join(m.To, ", "))
+		}
+		a.Effect = moving(len(res.Moves), res.Replicas) + " would move."
 		return steps, nil
 	}
 	a.run = func() (string, error) {
@@ -171,10 +174,19 @@ func (v *visit) balanceAction() *action {
 		switch {
 		case err != nil:
 			return "", err
-		case res.Reason != "":
+		case res.ReplicaReason != "":
+			return count(res.Replicas, "replica") + " to move; " + res.ReplicaReason, nil
+		case res.Reason != "" && res.Replicas == 0:
 			return "Nothing moves now: " + res.Reason, nil
 		}
-		return count(len(res.Moves), "leadership") + " will move.", nil
+		return moving(len(res.Moves), res.Replicas) + " will move.", nil
 	}
 	return a
+}
+
+func moving(leaderships, replicas int) string {
+	if replicas == 0 {
+		return count(leaderships, "leadership")
+	}
+	return count(leaderships, "leadership") + " and " + count(replicas, "replica")
 }

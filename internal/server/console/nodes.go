@@ -24,9 +24,11 @@ func activityPage(v *visit) (any, error) {
 }
 
 type nodesData struct {
-	Nodes  []nodeData
-	Alerts []api.Alert
-	Asleep int // stores
+	Nodes     []nodeData
+	Alerts    []api.Alert
+	Asleep    int // stores
+	Spreading *api.Spreading
+	Risks     []api.ZoneRisk // that are no alerts
 }
 
 type nodeData struct {
@@ -53,7 +55,10 @@ func nodesPage(v *visit) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	d := nodesData{Alerts: alerts.Alerts, Asleep: leaders.Asleep}
+	d := nodesData{Alerts: alerts.Alerts, Asleep: leaders.Asleep, Spreading: info.Spreading}
+	if !slices.ContainsFunc(d.Alerts, func(a api.Alert) bool { return a.Kind == api.AlertZone }) {
+		d.Risks = info.ZoneRisks
+	}
 	for _, member := range info.Nodes {
 		n := nodeData{NodeInfo: member}
 		if i := slices.IndexFunc(leaders.Nodes, func(l api.NodeLeads) bool { return l.Node == n.Name }); i >= 0 {

@@ -17,6 +17,7 @@ const (
 // column is a node on the map, with the stores that it leads.
 type column struct {
 	Name, State, Version string
+	Zone                 string
 	Up                   bool
 	Lag                  string   // of a reader; empty: it is none
 	Notes                []string // what else there is to say; empty: nothing is wrong with it
@@ -44,7 +45,7 @@ func columns(members []api.NodeInfo, problems []overview.Problem, stores map[str
 	for _, m := range members {
 		c := &nodes[add(m.Name)]
 		c.State, c.Version, c.Up, c.Replicas = m.State, m.Version, m.Up, m.Replicas
-		if m.Reader {
+		if c.Zone = m.Zone; m.Reader {
 			c.Lag = m.LagText()
 		}
 		if m.Note != "" {

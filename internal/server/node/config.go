@@ -19,6 +19,7 @@ import (
 // Config is everything a node can be told. The zero value of a field is its default.
 type Config struct {
 	Name          string // unique in the cluster; default: n1
+	Zone          string // of nodes that may fail together, in any case; default: the node is one of its own
 	Data          string // directory; default: data
 	Listen        string // NATS clients; default: 127.0.0.1:4222
 	ClusterListen string // NATS routes; default: 127.0.0.1:6222
@@ -49,6 +50,7 @@ type Config struct {
 	Insecure    bool             // it is meant that clients beyond this machine need no user: nothing is said about it
 	DiskReserve int64            // bytes of the data disk that are to stay free; default: by its size; -1: none
 	SleepAfter  time.Duration    // a store that is unused for so long sleeps; default: by their number; below 0: none does
+	KeepMoved   time.Duration    // how long a replica that has moved away is kept; default: a day
 	VerifyEvery time.Duration    // how often each replica is verified; default: 30 days; below 0: never
 	Now         func() time.Time // this machine's clock; default: time.Now
 	Timing      raftnode.Timing
@@ -106,6 +108,11 @@ func (c *Config) validate() error {
 	}
 	if err := api.CheckNodeName(c.Name); err != nil {
 		return fmt.Errorf("--name: %s", err.Description)
+	}
+	if c.Zone = strings.ToLower(c.Zone); c.Zone != "" {
+		if err := api.CheckZoneName(c.Zone); err != nil {
+			return fmt.Errorf("--zone: %s", err.Description)
+		}
 	}
 	if err := api.CheckPrefix(c.Prefix); err != nil {
 		return fmt.Errorf("--prefix: %s", err.Description)

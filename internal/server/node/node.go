@@ -121,7 +121,7 @@ func Start(ctx context.Context, cfg Config) (_ *Node, err error) {
 func (n *Node) listen() (err error) {
 	cfg := &n.cfg
 	n.directory, err = cluster.Load(cluster.Config{
-		Dir: cfg.Data, Name: cfg.Name, ServerID: n.identity.ServerID(), Prefix: cfg.Prefix, Admins: cluster.AdminsMark(cfg.Admins), Expect: cfg.Expect, Commands: replica.Commands, Logger: cfg.Logger,
+		Dir: cfg.Data, Name: cfg.Name, Zone: cfg.Zone, ServerID: n.identity.ServerID(), Prefix: cfg.Prefix, Admins: cluster.AdminsMark(cfg.Admins), Expect: cfg.Expect, Commands: replica.Commands, Logger: cfg.Logger,
 		OnMember: n.memberSeen, Reach: func(serverID string) raftnode.Reach { return n.raft.Reach(serverID) }, Holds: n.holds, Patrol: n.patrol, Disk: n.shortDisk, Now: cfg.Now,
 		OnHeard: func(serverID string) { n.raft.Heard(serverID) }, Guarded: n.tellsGuarded, OnGuarded: func() { n.bus.Server.Guard() }, OnFatal: cfg.OnFatal,
 		Lags: func() map[string]time.Duration { return n.raft.ReaderLags() },
@@ -190,7 +190,7 @@ func (n *Node) openStores(ctx context.Context) error {
 	n.stores = stores.NewManager(stores.Config{
 		Node: n.raft, Dir: cfg.Data, OnLeadership: func(s *stores.Store, l raftnode.Leadership) { n.bus.OnLeadership(s, l); n.leads(s, l) }, OnCommitted: n.bus.Publisher.Committed, Listens: n.bus.Publisher.Listens, AwaitTurn: n.bus.Publisher.AwaitTurn, Push: n.bus.Publisher, OnClosing: n.bus.OnClosing,
 		Commands: n.directory.Commands, Peers: n.directory.Members, OnArrived: func(s *stores.Store) { n.bus.OnArrived(s); n.leads(s, s.Leadership()) }, OnFatal: cfg.OnFatal, Logger: cfg.Logger,
-		SleepAfter: cfg.SleepAfter, VerifyEvery: cfg.VerifyEvery, Withdraw: n.bus.Withdraw, Will: n.will,
+		SleepAfter: cfg.SleepAfter, VerifyEvery: cfg.VerifyEvery, KeepMoved: cfg.KeepMoved, Whole: n.overview.Whole, Withdraw: n.bus.Withdraw, Will: n.will,
 		Reserve: cfg.DiskReserve, Space: cfg.Space, Disk: n.diskOf, Now: cfg.Now, Clock: n.directory.SlowestClock, Stamp: clock.Now,
 	})
 	n.opening.Store(n.stores)
@@ -204,7 +204,7 @@ func (n *Node) openStores(ctx context.Context) error {
 	}
 	service, err := configsvc.Start(configsvc.Config{
 		OnUsers: n.usersChanged, HasAdmin: len(cfg.Admins) > 0, RequireUsers: n.guard.Formed && slices.Contains(founders, n.identity.ServerID()),
-		Store: config, Manager: n.stores, Founders: founders, OnRoster: n.rosterChanged, Holds: n.directory.Holds, Lost: n.directory.IsLost, OnFatal: cfg.OnFatal, Logger: cfg.Logger,
+		Store: config, Manager: n.stores, Founders: founders, OnRoster: n.rosterChanged, Holds: n.directory.Holds, Zone: n.directory.Zone, Lost: n.directory.IsLost, OnFatal: cfg.OnFatal, Logger: cfg.Logger,
 	})
 	n.config.Store(service)
 	if err == nil {

@@ -68,6 +68,7 @@ func (n *Node) startOverview() error {
 		Publish: func(tokens []string, event any) {
 			n.bus.Publisher.Publish(api.Subjects{Prefix: n.cfg.Prefix}.Of(tokens...), event)
 		},
+		Placer:   n.config.Load().Placer,
 		Move:     n.bus.Leaderships.Move,
 		Settings: func() api.ClusterSettings { return n.config.Load().Roster().Settings },
 		Logger:   n.cfg.Logger,

@@ -17,6 +17,7 @@ var Thresholds = map[string]float64{
 	api.AlertNoLeader:        30,         // seconds
 	api.AlertDamaged:         30,         // seconds; repair takes less
 	api.AlertUnderReplicated: 600,        // seconds
+	api.AlertZone:            600,        // seconds
 	api.AlertDisk:            90,         // per cent in use
 	api.AlertConcentration:   1.5,        // times a node's share, and concentrationLeast stores more than it
 	api.AlertMigration:       4,          // leaders of one store in ten minutes

@@ -47,6 +47,10 @@ func TestAlerts(t *testing.T) {
 		api.AlertTrouble:         {func(s *Situation) { s.Facts["n2"] = Facts{Trouble: "it runs twice"} }, 30 * time.Second, "it runs twice"},
 		api.AlertHub:             {func(s *Situation) { s.Facts["n2"] = Facts{Hub: "refused"} }, time.Minute, "refused"},
 		api.AlertClocks:          {func(s *Situation) { s.Clocks = map[string]time.Duration{"n2": time.Second, "n3": -2 * time.Hour} }, 0, "2h0m0s behind"},
+		api.AlertZone: {func(s *Situation) {
+			s.Nodes[0].Zone, s.Nodes[1].Zone = "a", "a"
+			s.Watched.Risks = []api.ZoneRisk{{Zone: "a", Stores: 1, First: []string{"orders"}}}
+		}, 10 * time.Minute, "the loss of zone a would stop 1 store (orders)"},
 		api.AlertBackup: {func(s *Situation) {
 			const day = 86400_000
 			s.Watched.Backups = []api.BackupStatus{
@@ -179,5 +183,12 @@ func TestView(t *testing.T) {
 	v.begin(4)
 	if res := v.get(&got.Revision); res.Changes || len(res.Stores) != len(want.Stores) {
 		t.Errorf("after the one that watches is another one: %+v", res)
+	}
+}
+
+func TestASingleZoneIsNoAlert(t *testing.T) {
+	s := Situation{Nodes: []api.NodeInfo{{Name: "n1", Zone: "a"}, {Name: "far", Zone: "b", Reader: true}}, Watched: &Watched{Risks: []api.ZoneRisk{{Zone: "a", Config: true}}}}
+	if slices.ContainsFunc(s.Problems(), func(p Problem) bool { return p.Kind == api.AlertZone }) {
+		t.Error("it is one")
 	}
 }

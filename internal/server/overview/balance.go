@@ -3,6 +3,7 @@ package overview
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -13,6 +14,7 @@ import (
 // nodeState is a node as far as leaderships are concerned.
 type nodeState struct {
 	name  string
+	zone  string
 	unfit string // why it is to get none now; empty: it is fit
 }
 
@@ -72,38 +74,73 @@ func balance(nodes []nodeState, stores []storeState, slack float64) (moves []api
 	if fit == 0 {
 		return moves
 	}
-	most := float64(led) / float64(fit) * (1 + slack)
-	looked := make(map[[2]string]int)
-	for range stores {
-		if !even(stores, looked, leads, most, may, move) {
-			break
+	share := float64(led) / float64(fit) * (1 + slack)
+	for _, reason := range []reason{byNodes(leads, share), byZones(nodes, leads, share)} {
+		looked := make(map[[2]string]int)
+		for even(stores, looked, leads, reason, may, move) {
 		}
 	}
 	return moves
 }
 
-// even moves one leadership from a node that leads more than most to one that leads few, if there is one.
-// looked says for a pair of nodes how many stores were looked at: what cannot move from the one to
-// the other cannot later.
-func even(stores []storeState, looked map[[2]string]int, leads map[string]int, most float64, may func(*storeState, string) bool, move func(*storeState, string, string)) bool {
-	byLeads := make([]string, 0, len(leads))
-	for name := range leads {
-		byLeads = append(byLeads, name)
-	}
-	slices.SortFunc(byLeads, func(a, b string) int { return cmp.Or(leads[b]-leads[a], strings.Compare(a, b)) })
-	for _, from := range byLeads {
-		if float64(leads[from]) <= most {
-			return false
+// reason says why a leadership is to move from one node to another, or nothing if none is.
+type reason func(from, to string) string
+
+// byNodes has a node give leaderships away while it leads more than share.
+func byNodes(leads map[string]int, share float64) reason {
+	return func(from, to string) string {
+		if float64(leads[from]) <= share || leads[from]-leads[to] < 2 {
+			return ""
 		}
-		for _, to := range slices.Backward(byLeads) {
-			if leads[from]-leads[to] < 2 {
-				break
+		return fmt.Sprintf("%s leads %d stores and %s %d", from, leads[from], to, leads[to])
+	}
+}
+
+// byZones does the same for a zone, whose share is that of its fit nodes together. It matters when
+// stores are few: two nodes that differ by one are even, but two zones of such nodes are not.
+func byZones(nodes []nodeState, leads map[string]int, share float64) reason {
+	zones := make(map[string]string)
+	for _, n := range nodes {
+		zones[n.name] = n.zone
+	}
+	sum := func(zone string) (led, fit int) {
+		for _, n := range nodes {
+			if n.zone == zone && n.unfit == "" {
+				led, fit = led+leads[n.name], fit+1
 			}
-			for i := looked[[2]string{from, to}]; i < len(stores); i++ {
-				looked[[2]string{from, to}] = i + 1
-				s := &stores[i]
-				if s.Leader == from && !s.rests && may(s, to) && !slices.Contains(s.prefer, from) {
-					move(s, to, fmt.Sprintf("%s leads %d stores and %s %d", from, leads[from], to, leads[to]))
+		}
+		return led, fit
+	}
+	return func(from, to string) string {
+		a, b := zones[from], zones[to]
+		if a == "" || b == "" || a == b || leads[from] <= leads[to] {
+			return ""
+		}
+		ledA, fitA := sum(a)
+		ledB, fitB := sum(b)
+		if float64(ledA) <= share*float64(fitA) || (2*ledA-1)*fitB <= (2*ledB+1)*fitA { // or they would be no closer
+			return ""
+		}
+		return fmt.Sprintf("zone %s leads %d stores and zone %s %d", a, ledA, b, ledB)
+	}
+}
+
+// even moves one leadership for the reason, from a node that leads many to one that leads few, if there
+// is one. looked says for a pair of nodes how many stores were looked at: what cannot move from the one
+// to the other cannot later.
+func even(stores []storeState, looked map[[2]string]int, leads map[string]int, reason reason, may func(*storeState, string) bool, move func(*storeState, string, string)) bool {
+	byLeads := slices.SortedFunc(maps.Keys(leads), func(a, b string) int { return cmp.Or(leads[b]-leads[a], strings.Compare(a, b)) })
+	for _, from := range byLeads {
+		for _, to := range slices.Backward(byLeads) {
+			pair := [2]string{from, to}
+			if looked[pair] == len(stores) {
+				continue
+			}
+			why := reason(from, to)
+			for i := looked[pair]; why != "" && i < len(stores); i++ {
+				looked[pair] = i + 1
+				if s := &stores[i]; s.Leader == from && !s.rests && may(s, to) && !slices.Contains(s.prefer, from) {
+					move(s, to, why)
 					return true
 				}
 			}

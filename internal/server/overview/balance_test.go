@@ -140,3 +140,25 @@ func TestBalanceIsNeverWorse(t *testing.T) {
 		}
 	}
 }
+
+// Few stores are even among the nodes long before they are among the zones.
+func TestLeadershipsSpreadOverZones(t *testing.T) {
+	var all []nodeState
+	for _, name := range []string{"a1", "a2", "b1", "b2", "c1", "c2"} {
+		all = append(all, nodeState{name: name, zone: name[:1]})
+	}
+	for count := range 14 {
+		stores := make([]storeState, count)
+		for i := range stores {
+			stores[i].Store, stores[i].Leader, stores[i].Members = fmt.Sprint(i), all[i%6].name, []string{"a1", "a2", "b1", "b2", "c1", "c2"}
+		}
+		leads := after(stores, balance(all, stores, slack))
+		zones := []int{leads["a1"] + leads["a2"], leads["b1"] + leads["b2"], leads["c1"] + leads["c2"]}
+		if slices.Max(zones)-slices.Min(zones) > 1 {
+			t.Errorf("%d stores are led by %v", count, leads)
+		}
+		if even := (&homeCount{byNode: after(stores, nil)}).isEven(all); even != (len(balance(all, stores, homeSlack)) == 0) {
+			t.Errorf("%d homes: isEven says %v", count, even)
+		}
+	}
+}

@@ -101,7 +101,7 @@ func (s *Service) nodeStates(w *watcher, at bool) (nodes []nodeState, hindrance 
 	copying := 0
 	w.mu.Lock()
 	for _, n := range s.cfg.Nodes() {
-		st := nodeState{name: n.Name}
+		st := nodeState{name: n.Name, zone: n.Zone}
 		r := w.nodes[n.Name]
 		switch {
 		case n.Reader:
@@ -162,7 +162,7 @@ func (s *Service) plan(w *watcher, at bool) (moves []api.Move, reason string) {
 // mostHomesListed bounds the sleeping stores in api.BalanceResponse.Moves.
 const mostHomesListed = 1000
 
-// Balance spreads leaderships now, or says which would move. Only the node that watches can.
+// Balance spreads leaderships and replicas at once, or says which would move. Only the node that watches can.
 func (s *Service) Balance(plan bool) (*api.BalanceResponse, *api.Error) {
 	w := s.watcher()
 	if w == nil || !w.whole() {
@@ -185,5 +185,7 @@ func (s *Service) Balance(plan bool) (*api.BalanceResponse, *api.Error) {
 		}
 	}
 	moves = append(append([]api.Move{}, moves...), homes[:min(len(homes), mostHomesListed)]...)
-	return &api.BalanceResponse{Reply: api.Reply{Type: api.TypeBalance}, Planned: plan, Moves: moves, Homes: len(homes), Reason: reason}, nil
+	res := &api.BalanceResponse{Reply: api.Reply{Type: api.TypeBalance}, Planned: plan, Moves: moves, Homes: len(homes), Reason: reason}
+	w.mover.balance(res)
+	return res, nil
 }

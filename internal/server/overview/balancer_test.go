@@ -13,9 +13,9 @@ func TestBalanceIsNotWaitedFor(t *testing.T) {
 	w := &watcher{wish: make(chan struct{}, 1)}
 	w.settled.Store(true)
 	s := New()
-	s.watch = w
+	s.watch, w.mover = w, &mover{s: s, w: w}
 	s.cfg = Config{
-		Now: time.Now, Nodes: func() []api.NodeInfo { return nil }, Count: func() int { return 0 },
+		Placer: unplaced{}, Now: time.Now, Nodes: func() []api.NodeInfo { return nil }, Count: func() int { return 0 },
 		Settings: func() api.ClusterSettings { return api.ClusterSettings{} },
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)

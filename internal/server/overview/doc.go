@@ -1,5 +1,5 @@
 // Package overview has the cluster's one view of who leads what, the same at every node, and what
-// follows from it: what is wrong, and leaderships that are spread over the nodes.
+// follows from it: what is wrong, and leaderships and replicas that are spread over the nodes.
 //
 //	every node          says what it leads, and how it is (Report)
 //	config's leader     merges that into the view, numbers each change, raises alerts and moves
@@ -20,6 +20,9 @@
 // Whether a store could wake is counted in one place (roll.go), from the replicas that exist. Every
 // node asks the others which of their replicas differ from the records (holdings.go), and keeps the
 // list of stores that lack replicas (census.go). That needs no leader, and opens no store.
+//
+// The node that watches also moves replicas (mover.go). configsvc plans where to; this package knows
+// when, from the nodes' reports and holdings.
 //
 // While config has no leader, no node watches. Then each one says what it knows itself (alone.go).
 //

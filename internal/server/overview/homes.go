@@ -2,7 +2,6 @@ package overview
 
 import (
 	"context"
-	"math"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -320,12 +319,22 @@ func (h *Homes) plan(nodes []nodeState) (moves []api.Move, final bool) {
 
 // isEven reports whether balance would find no move.
 func (c *homeCount) isEven(nodes []nodeState) bool {
-	all, most, least, fit := 0, 0, math.MaxInt, 0
+	all, fit := 0, 0
 	for _, n := range nodes {
-		homes := c.byNode[n.name]
-		if all, most = all+homes, max(most, homes); n.unfit == "" {
-			least, fit = min(least, homes), fit+1
+		if all += c.byNode[n.name]; n.unfit == "" {
+			fit++
 		}
 	}
-	return fit == 0 || most-least < 2 || float64(most) <= float64(all)/float64(fit)*(1+homeSlack)
+	if fit == 0 {
+		return true
+	}
+	share := float64(all) / float64(fit) * (1 + homeSlack)
+	for _, reason := range []reason{byNodes(c.byNode, share), byZones(nodes, c.byNode, share)} {
+		for _, from := range nodes {
+			if slices.ContainsFunc(nodes, func(to nodeState) bool { return to.unfit == "" && reason(from.name, to.name) != "" }) {
+				return false
+			}
+		}
+	}
+	return true
 }

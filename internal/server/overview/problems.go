@@ -45,6 +45,7 @@ type Watched struct {
 	Moved   map[string]int // leaders that a store has had within migrationWithin, of those with more than one
 
 	Backups []api.BackupStatus
+	Risks   []api.ZoneRisk
 }
 
 // Problem is something that is wrong. It is an alert when it has lasted.
@@ -100,6 +101,7 @@ func (s *Situation) Problems() (all []Problem) {
 	if s.Watched != nil {
 		s.watched(add, measured)
 		s.backups(add, measured)
+		s.zones(add)
 		s.debts(add)
 		s.patrols(add, measured)
 	}
@@ -220,7 +222,7 @@ func (s *Situation) told(add adder, measured func(*Problem, float64)) {
 		if f.Hub != "" {
 			add(api.AlertHub, name, nil, "it does not serve the hub's clients: "+f.Hub, "").Since = f.HubSince
 		}
-		if used := 100 * (1 - float64(f.Free)/float64(f.Total)); f.Total > 0 && used >= s.Limits[api.AlertDisk] {
+		if used := f.used(); f.Total > 0 && used >= s.Limits[api.AlertDisk] {
 			measured(add(api.AlertDisk, name, nil, fmt.Sprintf("its data disk is %.0f %% full; make room: removed/ in its data directory holds what was set aside", used), ""), used)
 		}
 		if c, left := f.nextEnd(s.Now); left.Seconds() < s.Limits[api.AlertCertificate] {
@@ -332,6 +334,17 @@ func (s *Situation) owed(node string) []string {
 		}
 	}
 	return nil
+}
+
+// zones finds the zones whose loss would stop stores. A cluster in a single zone is not meant to
+// survive that.
+func (s *Situation) zones(add adder) {
+	for _, risk := range s.Watched.Risks {
+		if slices.ContainsFunc(Voters(s.Nodes), func(n api.NodeInfo) bool { return n.Zone != risk.Zone }) {
+			text := risk.Text() + ". It takes three zones, each with fewer than half of the nodes, and three replicas of each store; see docs/zones.md. To see whether replicas can move:"
+			add(api.AlertZone, "zone "+risk.Zone, nil, text, "quorate cluster balance --plan").Value = float64(risk.Stores)
+		}
+	}
 }
 
 // backups finds the stores whose last good backup is older than is expected.

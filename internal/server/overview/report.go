@@ -45,6 +45,14 @@ type Facts struct {
 	Debts        []Debt              `json:"debts,omitempty"` // the oldest of its stores
 }
 
+// used returns how full the data disk is, in per cent; 0 if that is not known.
+func (f *Facts) used() float64 {
+	if f.Total == 0 {
+		return 0
+	}
+	return 100 * (1 - float64(f.Free)/float64(f.Total))
+}
+
 // Debt names the follower that has owed an erasure for longest in its store.
 type Debt struct {
 	Store        string    `json:"store"`

@@ -47,6 +47,7 @@ type Config struct {
 	Ask          func(ctx context.Context, serverID, what string, question []byte) ([]byte, error)
 	Publish      func(subject []string, event any)                 // tokens behind the prefix
 	Move         func(ctx context.Context, store, to string) error // a leadership, if the node is close behind
+	Placer       Placer
 	// Settings are what the cluster has set; zero values are the defaults.
 	Settings func() api.ClusterSettings
 	Now      func() time.Time
@@ -80,11 +81,12 @@ type Service struct {
 	cancel context.CancelFunc
 	wg     sync.WaitGroup
 
-	started  atomic.Bool // cfg is set
-	counted  atomic.Bool // the other nodes were asked for their holdings
-	own      ownInventory
-	census   census
-	reported struct {
+	started   atomic.Bool // cfg is set
+	counted   atomic.Bool // the other nodes were asked for their holdings
+	spreading atomic.Pointer[api.Spreading]
+	own       ownInventory
+	census    census
+	reported  struct {
 		sync.Mutex
 		facts Facts
 		at    time.Time
@@ -184,6 +186,8 @@ type viewAnswer struct {
 	Alarms  alarms               `json:"alarms"`
 	By      string               `json:"by"`
 	Homes   *assignments         `json:"homes,omitempty"` // nil: the node has them
+
+	Spreading *api.Spreading `json:"spreading,omitempty"`
 }
 
 // follow copies what has changed at the node that watches.
@@ -217,6 +221,7 @@ func (s *Service) follow(ctx context.Context, leader string) {
 				s.Homes.assigned.Store(a.Homes)
 			}
 			s.view.copyFrom(a.Leaders)
+			s.spreading.Store(a.Spreading)
 			s.mu.Lock()
 			s.alarms, s.private, s.heard, s.by = a.Alarms, nil, s.cfg.Now(), a.By
 			s.mu.Unlock()
@@ -296,7 +301,7 @@ func (s *Service) Answer(ctx context.Context, what string, question []byte) (any
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return viewAnswer{Leaders: res, Alarms: s.alarms, By: s.cfg.Self, Homes: assigned}, nil
+	return viewAnswer{Leaders: res, Alarms: s.alarms, By: s.cfg.Self, Homes: assigned, Spreading: s.spreading.Load()}, nil
 }
 
 // watcher returns nil unless this node watches.

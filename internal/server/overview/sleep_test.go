@@ -1,6 +1,7 @@
 package overview
 
 import (
+	"context"
 	"fmt"
 	"iter"
 	"slices"
@@ -55,7 +56,16 @@ func (s *shelf) listed() (list []api.StoreRecord) {
 	return list
 }
 
+// unplaced is a Placer that moves nothing.
+type unplaced struct{}
+
+func (unplaced) Wanted() (bool, uint64)                             { return false, 0 }
+func (unplaced) Plan([]string, func(uint64) bool) []api.ReplicaMove { return nil }
+func (unplaced) Move(context.Context, []api.ReplicaMove)            {}
+func (unplaced) Risks() []api.ZoneRisk                              { return nil }
+
 func (s *shelf) into(c Config) Config {
+	c.Placer = unplaced{}
 	c.Records = func(after string) iter.Seq[api.StoreRecord] {
 		return func(yield func(api.StoreRecord) bool) {
 			for _, r := range s.listed() {

@@ -28,6 +28,7 @@ var titles = []struct{ kind, text string }{
 	{notOpen, "Replicas that are not open on %"},
 	{api.AlertDisk, "Disk nearly full on %"},
 	{api.AlertUnderReplicated, "* with too few replicas"},
+	{api.AlertZone, "The cluster depends on %"},
 	{api.AlertBehind, "Replicas far behind on %"},
 	{api.AlertClocks, "Wrong clock on %"},
 	{api.AlertCertificate, "A certificate ends soon on %"},

@@ -26,6 +26,7 @@ const (
 // watcher is what the node that watches knows beyond the view.
 type watcher struct {
 	began    time.Time
+	mover    *mover
 	settled  atomic.Bool                 // each node that is up has reported once
 	heir     chan struct{}               // closed when the alerts are inherited; until then followers keep theirs
 	position uint64                      // up to which changes of the records are merged; lead's own
@@ -105,7 +106,7 @@ func (s *Service) lead(ctx context.Context, term uint64) {
 	s.view.begin(term)
 	s.spoke = false
 	w := newWatcher()
-	w.position = s.cfg.Version()
+	w.position, w.mover = s.cfg.Version(), &mover{s: s, w: w, wish: make(chan struct{}, 1)}
 	s.mu.Lock()
 	s.watch, s.by = w, s.cfg.Self
 	s.mu.Unlock()
@@ -132,6 +133,7 @@ func (s *Service) lead(ctx context.Context, term uint64) {
 	tick := time.NewTicker(lookEvery)
 	defer tick.Stop()
 	wg.Go(func() { s.balancer(ctx, w) }) // ends with ctx
+	wg.Go(func() { w.mover.run(ctx) })   // the same
 	before := ""                         // which nodes were up when all stores were merged last
 	for {
 		nodes := s.cfg.Nodes()
@@ -317,7 +319,7 @@ func (s *Service) alert(ctx context.Context, w *watcher) {
 }
 
 func (s *Service) watched() *Watched {
-	w := &Watched{Passing: s.passing(), Moved: make(map[string]int)}
+	w := &Watched{Passing: s.passing(), Moved: make(map[string]int), Risks: s.cfg.Placer.Risks()}
 	if s.cfg.Backups != nil {
 		w.Backups = s.cfg.Backups()
 	}

@@ -1,0 +1,79 @@
+package api
+
+import (
+	"fmt"
+	"regexp"
+	"strings"
+	"time"
+)
+
+var zoneName = regexp.MustCompile(`^[a-z0-9][a-z0-9._/-]{0,62}$`)
+
+// CheckZoneName returns nil when name may name a zone.
+func CheckZoneName(name string) *Error {
+	if !zoneName.MatchString(name) {
+		return ErrBadName.With("zone name %.80q: needs 1 to 63 of a-z 0-9 . _ / -, and begins with a letter or a digit, as in eu-west-1a", name)
+	}
+	return nil
+}
+
+// ZoneRisk is a zone whose loss would leave stores without a majority.
+type ZoneRisk struct {
+	Zone   string   `json:"zone"`
+	Config bool     `json:"config,omitempty"` // the zone has at least half of the nodes that vote
+	Stores int      `json:"stores,omitempty"`
+	First  []string `json:"first,omitempty"` // the names of up to ten of them
+}
+
+// Text describes the risk for people.
+func (r ZoneRisk) Text() string {
+	var stops []string
+	if r.Stores > 0 {
+		names := strings.Join(r.First, ", ")
+		if r.Stores > len(r.First) {
+			names += ", …"
+		}
+		stops = append(stops, fmt.Sprintf("%s (%s)", counted(r.Stores, "store"), names))
+	}
+	if r.Config {
+		stops = append(stops, "all changes of the configuration")
+	}
+	return fmt.Sprintf("the loss of zone %s would stop %s", r.Zone, strings.Join(stops, " and "))
+}
+
+// ReplicaMove is a store whose replicas are to be on other nodes.
+type ReplicaMove struct {
+	Store string   `json:"store"`
+	On    []string `json:"on"`              // the nodes that have its replicas
+	From  []string `json:"from"`            // those of them that lose theirs
+	To    []string `json:"to"`              // as many nodes, which get one
+	Zones bool     `json:"zones,omitempty"` // a zone has too many of them; otherwise a node has too many replicas
+}
+
+// Spreading says how far the cluster is with spreading replicas over its nodes and zones.
+type Spreading struct {
+	Left   int            `json:"left"`              // replicas that have yet to move, or are on their way
+	Moved  int            `json:"moved,omitempty"`   // since the moves last began or resumed
+	LeftMS int64          `json:"left_ms,omitempty"` // an estimate from the pace so far; 0: there is none
+	ToCome map[string]int `json:"to_come,omitempty"` // by node: replicas whose move to it has not begun
+	Reason string         `json:"reason,omitempty"`  // why no further move begins; empty: nothing is in the way
+}
+
+// Text describes the progress for people.
+func (s *Spreading) Text() string {
+	left := counted(s.Left, "replica") + " to move"
+	switch {
+	case s.Reason != "":
+		return left + "; " + s.Reason
+	case s.LeftMS > 0:
+		return fmt.Sprintf("%s, %d moved, about %v left", left, s.Moved, (time.Duration(s.LeftMS)*time.Millisecond + time.Second).Truncate(time.Second))
+	}
+	return left
+}
+
+func counted(n int, noun string) string {
+	if n != 1 {
+		noun += "s"
+	}
+	return fmt.Sprint(n, " ", noun)
+}

@@ -1,0 +1,166 @@
+package configsvc
+
+import (
+	"cmp"
+	"context"
+	"reflect"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/quorate/quorate/api"
+)
+
+// Placer knows how replicas lie in nodes and zones, and how they should. It moves none by itself: the
+// node that watches the cluster knows when that is safe.
+type Placer struct {
+	s *Service
+
+	mu    sync.Mutex // guards what follows
+	risks []api.ZoneRisk
+	at    uint64 // the position for which they were counted
+}
+
+// Risks returns the zones whose loss would stop stores, by their records. Do not change the list.
+func (p *Placer) Risks() []api.ZoneRisk {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.s.mu.Lock()
+	defer p.s.mu.Unlock()
+	if view := p.s.view; p.at != view.position {
+		p.at, p.risks = view.position, view.roster.risks(func(yield func(string, nodeSet) bool) {
+			for e := range view.order.from("") {
+				if !yield(e.name, e.set) {
+					return
+				}
+			}
+		})
+	}
+	return p.risks
+}
+
+// Wanted reports whether replicas are to spread, and the epoch of the roster that says so.
+func (p *Placer) Wanted() (wanted bool, epoch uint64) {
+	r := p.s.Roster()
+	return r.Spreads, r.Epoch
+}
+
+// Plan returns the moves that would spread the replicas, in the order in which they are to happen.
+// Only the nodes in takes get replicas. stays is asked with the IDs of records, and must not block.
+func (p *Placer) Plan(takes []string, stays func(id uint64) bool) []api.ReplicaMove {
+	p.s.mu.Lock()
+	r := p.s.view.roster
+	stores := p.s.view.layout(&r, nil, stays)
+	p.s.mu.Unlock()
+	return spread(&r, stores, r.setOf(takes))
+}
+
+// Outlook returns the moves that follow if next becomes the roster, and the risks that they leave.
+// Nodes that are leaving count as gone.
+func (p *Placer) Outlook(next Roster) (moves []api.ReplicaMove, _ []api.ZoneRisk) {
+	s := p.s
+	s.mu.Lock()
+	needed := s.view.moves(s.view.order.from(""), &next, len(s.cfg.Founders), s.down())
+	next.Nodes = slices.DeleteFunc(slices.Clone(next.Nodes), func(n RosterNode) bool { return n.Leaving })
+	stores := s.view.layout(&next, needed, func(uint64) bool { return false })
+	s.mu.Unlock()
+	if next.Spreads {
+		moves = spread(&next, stores, ^nodeSet(0))
+	}
+	slices.SortFunc(stores, func(a, b placed) int { return strings.Compare(a.store, b.store) })
+	return moves, next.risks(func(yield func(string, nodeSet) bool) {
+		for _, s := range stores {
+			if !yield(s.store, s.on) {
+				return
+			}
+		}
+	})
+}
+
+// layout returns the stores as they lie on the roster's nodes after the moves.
+func (p *projection) layout(r *Roster, after []move, stays func(id uint64) bool) []placed {
+	moved, sets := make(map[string]nodeSet, len(after)), make(map[*places]nodeSet)
+	for _, m := range after {
+		moved[m.store] = r.setOf(m.on)
+	}
+	stores := make([]placed, 0, p.stores)
+	for e := range p.order.from("") {
+		if sets[e.places] == 0 {
+			sets[e.places] = r.setOf(e.on)
+		}
+		// A store that has moved is last to move again. The others are shuffled, since age and name
+		// go with how busy a tenant is.
+		s := placed{store: e.name, turn: e.version<<40 | mix(e.id)>>24, on: cmp.Or(moved[e.name], sets[e.places])}
+		if o := e.otherOptions.Value(); o.Nodes != "" || stays(e.id) {
+			s.fixed = s.on
+		} else if o.Leaders != "" {
+			s.fixed = r.setOf(o.Leaders.List())
+		}
+		stores = append(stores, s)
+	}
+	return stores
+}
+
+// mix is the finalizer of SplitMix64.
+func mix(x uint64) uint64 {
+	x = (x ^ x>>30) * 0xbf58476d1ce4e5b9
+	x = (x ^ x>>27) * 0x94d049bb133111eb
+	return x ^ x>>31
+}
+
+// Move writes moves of a plan into the records. It passes over a store whose replicas are not where
+// the plan saw them, or whose options have tied them since.
+func (p *Placer) Move(ctx context.Context, planned []api.ReplicaMove) {
+	moves := make([]move, len(planned))
+	for i, m := range planned {
+		on := slices.DeleteFunc(slices.Concat(m.On, m.To), func(name string) bool { return slices.Contains(m.From, name) })
+		slices.Sort(on)
+		moves[i] = move{store: m.Store, on: on, holds: func(e *entry) bool {
+			o := e.options()
+			return slices.Equal(slices.Sorted(slices.Values(e.on)), m.On) && o.Nodes == "" &&
+				!slices.ContainsFunc(o.Leaders.List(), func(name string) bool { return slices.Contains(m.From, name) })
+		}}
+	}
+	p.s.moveAll(ctx, moves)
+}
+
+// Begin has replicas spread from here on.
+func (p *Placer) Begin(ctx context.Context) *api.Error {
+	_, err := p.s.ChangeRoster(ctx, "balance", "", func(r *Roster) *api.Error { r.Spreads = true; return nil })
+	return err
+}
+
+// manyFounders is the number of nodes from which a new cluster does not put each store on all of them.
+const manyFounders = 6
+
+// complete adds to a roster what follows from the nodes themselves. Every change of the roster begins
+// with it.
+//
+// Compat 0.3.0: zones need no level. Its nodes drop them from a roster that they write, and they are
+// put back here.
+func (s *Service) complete(r *Roster) {
+	for i := range r.Nodes {
+		n := &r.Nodes[i]
+		if zone, heard := s.cfg.Zone(n.ServerID); heard && zone != n.Zone {
+			n.Zone, r.Spreads = zone, r.Spreads || !n.Reader
+			r.Raise()
+		}
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if r.Epoch == 0 && len(s.view.entries) == 0 && len(r.Nodes) >= manyFounders {
+		r.Replicas = usualReplicas
+		r.Raise()
+	}
+}
+
+// Settle writes what complete adds, if anything. Only the config store's leader can.
+func (p *Placer) Settle(ctx context.Context) *api.Error {
+	now := p.s.Roster()
+	next := now.Clone()
+	if p.s.complete(&next); reflect.DeepEqual(now, next) {
+		return nil
+	}
+	_, err := p.s.ChangeRoster(ctx, "set", "", func(*Roster) *api.Error { return nil })
+	return err
+}

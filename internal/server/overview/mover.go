@@ -1,0 +1,265 @@
+package overview
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/quorate/quorate/api"
+)
+
+// Placer plans and records where replicas are to be; see configsvc.Placer.
+type Placer interface {
+	Wanted() (wanted bool, epoch uint64)
+	Plan(takes []string, stays func(id uint64) bool) []api.ReplicaMove
+	Move(ctx context.Context, moves []api.ReplicaMove)
+	Risks() []api.ZoneRisk
+}
+
+const (
+	// movesAtOnce bounds the stores whose replicas are on their way. The records are no further ahead
+	// of the replicas, so moves stop as soon as something is in the way.
+	movesAtOnce = 16
+	movesLook   = 100 * time.Millisecond // between looks at those
+)
+
+// mover spreads replicas, a few stores at a time, as long as its node watches. It keeps nothing that
+// the next one needs: the plan follows from the records, and the nodes say what is on its way.
+type mover struct {
+	s     *Service
+	w     *watcher
+	asked atomic.Bool   // an operator does not want to wait for nodes that were just started
+	wish  chan struct{} // has room for one; filled when asked is set
+
+	// run's own.
+	plan    []api.ReplicaMove // what is left of it
+	of      string            // the roster and the nodes for which it was made
+	version uint64            // of the records then; 0: it has left stores out
+	next    time.Time         // before which it is not made again for other records
+	written uint64            // the Version with the last move that has begun
+	began   time.Time         // when moves began or resumed; zero: none does
+	begun   int               // replicas since then
+}
+
+func (m *mover) run(ctx context.Context) {
+	m.written = m.s.cfg.Version()
+	for ctx.Err() == nil {
+		var progress *api.Spreading
+		if wanted, epoch := m.s.cfg.Placer.Wanted(); wanted && m.w.whole() && m.s.counted.Load() {
+			progress = m.step(ctx, epoch)
+		} else if wanted {
+			progress = m.s.spreading.Load() // as the last one that watched has left it
+		}
+		m.s.spreading.Store(progress)
+		if progress != nil && progress.Reason == "" {
+			pause(ctx, movesLook)
+			continue
+		}
+		m.began, m.begun = time.Time{}, 0
+		await(ctx, m.wish, idleLook)
+	}
+}
+
+// step begins as many moves as may be on their way. It returns nil when nothing is left to move.
+func (m *mover) step(ctx context.Context, epoch uint64) *api.Spreading {
+	asked := m.asked.Load()
+	takes, hindrance := m.targets(asked)
+	moving := !m.began.IsZero()
+	if moving {
+		m.s.gather(ctx, true)
+	}
+	t := m.s.transit(m.written)
+	m.replan(fmt.Sprint(epoch, takes), takes, t)
+	if hindrance != "" || len(m.plan) == 0 && m.version == m.s.cfg.Version() {
+		m.asked.CompareAndSwap(asked, false)
+	}
+	if len(m.plan) == 0 && (!moving || t.known && t.stores == 0) {
+		return nil
+	}
+	if hindrance == "" && !moving {
+		m.began = m.s.cfg.Now()
+		m.s.cfg.Logger.Info("replicas begin to move, to spread them over nodes and zones", "stores", len(m.plan))
+	} else if hindrance == "" && t.known {
+		t.replicas += m.begin(ctx, t)
+	}
+	p := &api.Spreading{Left: t.replicas, Moved: max(m.begun-t.replicas, 0), ToCome: make(map[string]int), Reason: hindrance}
+	for _, move := range m.plan {
+		for _, node := range move.To {
+			p.Left++
+			p.ToCome[node]++
+		}
+	}
+	if p.Moved > 0 && hindrance == "" {
+		p.LeftMS = m.s.cfg.Now().Sub(m.began).Milliseconds() * int64(p.Left) / int64(p.Moved)
+	}
+	return p
+}
+
+// replan makes the plan again at once for other nodes, and now and then for other records.
+func (m *mover) replan(of string, takes []string, t transit) {
+	version, began := m.s.cfg.Version(), time.Now()
+	if of == m.of && (version == m.version || began.Before(m.next)) {
+		return
+	}
+	m.plan, m.of, m.version = m.s.cfg.Placer.Plan(takes, t.stays), of, version
+	if m.next = began.Add(censusShare * time.Since(began)); len(t.unsettled) > 0 {
+		m.version = 0
+	}
+}
+
+// begin writes the next moves of the plan, and returns how many replicas they have.
+func (m *mover) begin(ctx context.Context, t transit) (replicas int) {
+	var batch []api.ReplicaMove
+	for ; len(m.plan) > 0 && t.stores+len(batch) < movesAtOnce; m.plan = m.plan[1:] {
+		if r, ok := m.s.cfg.Record(m.plan[0].Store); ok && !t.stays(r.ID) {
+			batch, replicas, t.unsettled[r.ID] = append(batch, m.plan[0]), replicas+len(m.plan[0].To), true
+		}
+		m.version = 0 // also if it was passed over, or cannot be written
+	}
+	if len(batch) > 0 {
+		m.s.cfg.Placer.Move(ctx, batch)
+		m.written, m.begun = m.s.cfg.Version(), m.begun+replicas
+	}
+	return replicas
+}
+
+// targets returns the nodes that may get replicas, and why none may move at present. asked leaves out
+// the waiting time.
+//
+// All nodes must have been up for that time, since nodes are added, or restarted with their zones,
+// one after the other. A plan for a part of them would move replicas twice.
+func (m *mover) targets(asked bool) (takes []string, hindrance string) {
+	s := m.s
+	settings, nodes, fullest := s.cfg.Settings(), Voters(s.cfg.Nodes()), s.limits()[api.AlertDisk]
+	var down, leaving []string
+	var wait time.Duration
+	m.w.mu.Lock()
+	for _, n := range nodes {
+		reported := m.w.nodes[n.Name]
+		if n.State == api.NodeLeaving {
+			leaving = append(leaving, n.Name)
+		}
+		if !n.Up || reported == nil { // the plan is for when it is back
+			takes, down = append(takes, n.Name), append(down, n.Name)
+			continue
+		}
+		f := &reported.facts
+		if !f.Full && f.used() < fullest && len(f.Damaged) == 0 && f.Trouble == "" && n.Note == "" {
+			takes = append(takes, n.Name)
+		}
+		wait = max(wait, f.Started.Add(settings.BalanceAfter()).Sub(s.cfg.Now()))
+	}
+	m.w.mu.Unlock()
+	switch {
+	case settings.Balance == api.BalanceOff:
+		hindrance = "none moves until quorate cluster set --balance on"
+	case len(down) > 0:
+		hindrance = "none moves while a node is down: " + strings.Join(down, ", ")
+	case len(leaving) > 0:
+		hindrance = "none moves while a node is being removed: " + strings.Join(leaving, ", ")
+	case slices.ContainsFunc(nodes, func(n api.NodeInfo) bool { return n.Version != nodes[0].Version }) || s.withheld(nodes):
+		hindrance = "none moves until all nodes run the same version"
+	case wait > 0 && !asked:
+		hindrance = fmt.Sprintf("they begin in %v, when every node has been up for %v, or at once with quorate cluster balance", wait.Round(time.Second), settings.BalanceAfter())
+	}
+	return takes, hindrance
+}
+
+// withheld reports whether one of the nodes does not say which replicas it has.
+//
+// Compat 0.3.0.
+func (s *Service) withheld(nodes []api.NodeInfo) bool {
+	s.census.mu.Lock()
+	defer s.census.mu.Unlock()
+	return slices.ContainsFunc(nodes, func(n api.NodeInfo) bool {
+		has := s.census.inventories[n.ServerID]
+		return has != nil && has.withheld
+	})
+}
+
+// transit is what the nodes that vote report of replicas that are not where their records put them.
+type transit struct {
+	known     bool            // all have reported since the last move began
+	unsettled map[uint64]bool // by the ID of the record: a replica is moving, lost or damaged
+	stores    int             // those of them that can be expected to settle
+	replicas  int             // that these wait for
+}
+
+func (t transit) stays(id uint64) bool { return t.unsettled[id] }
+
+// transit goes by the last inventories. written is the Version that they should have.
+func (s *Service) transit(written uint64) transit {
+	nodes := Voters(s.cfg.Nodes())
+	t, stuck := transit{known: true, unsettled: make(map[uint64]bool)}, make(map[uint64]bool)
+	s.census.mu.Lock()
+	inventories, stranded := s.census.inventories, s.census.found.NoMajority
+	s.census.mu.Unlock()
+	for _, name := range stranded {
+		r, _ := s.cfg.Record(name)
+		stuck[r.ID] = true
+	}
+	var joining []uint64
+	for _, n := range nodes {
+		has := inventories[n.ServerID]
+		if has == nil || has.Starting {
+			t.known = false
+			continue
+		}
+		t.known, joining = t.known && has.Position >= written, append(joining, has.Joining...)
+		for _, id := range has.Joining {
+			if t.unsettled[id] = true; n.Note != "" { // such as that it has no room
+				stuck[id] = true
+			}
+		}
+		for _, ids := range has.Voters {
+			for _, id := range ids {
+				t.unsettled[id] = true
+			}
+		}
+		for _, id := range has.Failed {
+			stuck[id] = true
+		}
+	}
+	maps.Copy(t.unsettled, stuck)
+	t.stores, t.replicas = len(t.unsettled)-len(stuck), len(slices.DeleteFunc(joining, func(id uint64) bool { return stuck[id] }))
+	return t
+}
+
+// mostMovesListed bounds api.BalanceResponse.ReplicaMoves.
+const mostMovesListed = 1000
+
+// balance adds to the reply which replicas are to move. Unless that is a plan, they do not wait.
+func (m *mover) balance(res *api.BalanceResponse) {
+	takes, hindrance := m.targets(true)
+	moves := m.s.cfg.Placer.Plan(takes, m.s.transit(0).stays)
+	if len(moves) == 0 {
+		return
+	}
+	for _, move := range moves {
+		res.Replicas += len(move.To)
+	}
+	res.ReplicaMoves, res.ReplicaReason = moves[:min(len(moves), mostMovesListed)], hindrance
+	if !res.Planned {
+		m.asked.Store(true)
+		select {
+		case m.wish <- struct{}{}:
+		default: // there is one already
+		}
+	}
+}
+
+// Spreading returns how far the replicas are spread, or nil if none is to move.
+func (s *Service) Spreading() *api.Spreading { return s.spreading.Load() }
+
+// Whole reports whether each replica that the store is to have is known to be up and sound.
+func (s *Service) Whole(store string) bool {
+	if !s.started.Load() || !s.counted.Load() {
+		return false
+	}
+	r, ok := s.cfg.Record(store)
+	return ok && len(r.Members) == s.census.latest.Load().tally(&r, r.Members, func(d *disk, has replica) bool { return d.up && has == sound })
+}

@@ -1,0 +1,457 @@
+package e2e
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/client"
+	"github.com/quorate/quorate/internal/test/testcluster"
+)
+
+// zoneOf puts n1, n4, … into zone a, n2, n5, … into b, and the others into c.
+func zoneOf(i int) string { return string(rune('a' + i%3)) }
+
+func startZoned(t *testing.T, nodes int, flags ...string) *sleepers {
+	c := testcluster.New(t, nodes, flags...)
+	for i, n := range c.Nodes {
+		n.Flags("--zone", zoneOf(i))
+	}
+	c.StartAll()
+	return newSleepers(t, c)
+}
+
+// grow starts a node in each of the zones, which may be "", and lets it in.
+func (s *sleepers) grow(zones []string, flags ...string) {
+	for _, zone := range zones {
+		n := s.Add(flags...)
+		if zone != "" {
+			n.Flags("--zone", zone)
+		}
+		n.Start()
+		s.Change(s.cl, "add", n.Name, api.MemberRequest{})
+	}
+	s.WaitReady()
+}
+
+func (s *sleepers) info() *api.ClusterInfoResponse {
+	s.t.Helper()
+	info, err := s.cl.ClusterInfo(patiently(s.t))
+	s.must(info, err)
+	return info
+}
+
+// balance asks until a node watches the cluster.
+func (s *sleepers) balance(plan bool) (res *api.BalanceResponse) {
+	s.t.Helper()
+	testcluster.Eventually(s.t, "a node watches the cluster", func() (err error) {
+		res, err = s.cl.Balance(patiently(s.t), api.BalanceRequest{Plan: plan})
+		return err
+	})
+	return res
+}
+
+// awaitSpread waits until no replica is left to move, and returns how many each node has. It is
+// patient as long as moves go on.
+func (s *sleepers) awaitSpread() (replicas []int) {
+	s.t.Helper()
+	for left := -1; left != 0; {
+		before := left
+		testcluster.Eventually(s.t, "replicas move", func() error {
+			info, planned := s.info(), s.balance(true).Replicas
+			replicas, left = nil, planned
+			recorded := strings.Join(slices.Collect(maps.Values(s.places())), ",") + ","
+			for _, n := range info.Nodes {
+				differs := n.Replicas - strings.Count(recorded, n.Name+",")
+				replicas, left = append(replicas, n.Replicas), left+max(differs, -differs)
+			}
+			if info.Spreading != nil {
+				left++
+			}
+			if left == before {
+				return fmt.Errorf("the nodes have %v, and %d are planned: %+v", replicas, planned, info.Spreading)
+			}
+			return nil
+		})
+	}
+	return replicas
+}
+
+// awaitReason waits until the cluster says why its replicas do not move.
+func (s *sleepers) awaitReason(text string) *api.Spreading {
+	s.t.Helper()
+	var p *api.Spreading
+	testcluster.Eventually(s.t, "the reason is "+text, func() error {
+		if p = s.info().Spreading; p == nil || !strings.Contains(p.Reason, text) {
+			return fmt.Errorf("%+v", p)
+		}
+		return nil
+	})
+	return p
+}
+
+// places returns the names of the nodes of each store, by its record.
+func (s *sleepers) places() map[string]string {
+	s.t.Helper()
+	records, err := s.cl.Stores(patiently(s.t))
+	s.must(records, err)
+	on := make(map[string]string)
+	for _, r := range records {
+		var names []string
+		for _, id := range r.Members {
+			name, _, _ := strings.Cut(id, "~")
+			names = append(names, name)
+		}
+		on[r.Store] = strings.Join(names, ",")
+	}
+	return on
+}
+
+func (s *sleepers) says(want string, args ...string) {
+	s.t.Helper()
+	testcluster.Eventually(s.t, fmt.Sprintf("quorate %v says %q", args, want), func() error {
+		if out, errs, code := s.Run(s.t, "", args...); code != 0 || !strings.Contains(out, want) {
+			return fmt.Errorf("exit code %d: %s%s", code, out, errs)
+		}
+		return nil
+	})
+}
+
+// tenantWriters appends to each store, one event at a time with a pause between them.
+type tenantWriters struct {
+	s    *sleepers
+	stop context.CancelFunc
+	wg   sync.WaitGroup
+
+	mu    sync.Mutex // guards what follows
+	acked map[string]int
+	began map[string]time.Time // of the last append that was acknowledged
+	worst time.Duration        // of an append
+}
+
+func (s *sleepers) keepWriting(stores []string, pause time.Duration) *tenantWriters {
+	ctx, stop := context.WithCancel(s.t.Context())
+	w := &tenantWriters{s: s, stop: stop, acked: map[string]int{}, began: map[string]time.Time{}}
+	var clients []*client.Client
+	for range 6 {
+		clients = append(clients, s.Client())
+	}
+	for i, store := range stores {
+		w.wg.Go(func() {
+			for n := 0; ; n++ {
+				began := time.Now()
+				try, cancel := context.WithTimeout(context.Background(), testcluster.Patience) // one that has begun is seen through
+				_, err := clients[i%len(clients)].Store(store).Append(try, "w", []api.NewEvent{{ID: fmt.Sprint("e", n), Type: "T"}}, int64(n-1))
+				if cancel(); err != nil {
+					s.t.Errorf("append %d to %s: %v", n, store, err)
+					return
+				}
+				w.mu.Lock()
+				w.acked[store], w.began[store], w.worst = n+1, began, max(w.worst, time.Since(began))
+				w.mu.Unlock()
+				select {
+				case <-ctx.Done():
+					return
+				case <-time.After(pause):
+				}
+			}
+		})
+	}
+	s.t.Cleanup(func() { stop(); w.wg.Wait() })
+	w.await(stores)
+	return w
+}
+
+// await waits until each store has acknowledged an append that began after the call. It returns the
+// longest time that an append has taken since the last call.
+func (w *tenantWriters) await(stores []string) (worst time.Duration) {
+	w.s.t.Helper()
+	since := time.Now()
+	testcluster.Eventually(w.s.t, "all stores take writes", func() error {
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		if i := slices.IndexFunc(stores, func(store string) bool { return !w.began[store].After(since) }); i >= 0 {
+			return errors.New(stores[i] + " does not")
+		}
+		worst, w.worst = w.worst, 0
+		return nil
+	})
+	return worst
+}
+
+// judge ends the writers, and wants each acknowledged event once and in order.
+func (w *tenantWriters) judge() (events int) {
+	w.stop()
+	w.wg.Wait()
+	for store, acked := range w.acked {
+		n := 0
+		for e, err := range w.s.cl.Store(store).ReadAll(patiently(w.s.t), client.ReadOptions{}) {
+			if w.s.must(e, err); e.Stream == "w" {
+				if e.ID != fmt.Sprint("e", n) {
+					w.s.t.Errorf("%s has %s as its event %d", store, e.ID, n)
+				}
+				n++
+			}
+		}
+		if events += n; n != acked {
+			w.s.t.Errorf("%s has %d of %d acknowledged events", store, n, acked)
+		}
+	}
+	return events
+}
+
+// Six nodes in three zones lose each zone in turn, and then share their replicas with three more.
+func TestZones(t *testing.T) {
+	virtual(t, aloneInSoak, func(t *testing.T) {
+		count, pause := 200, 250*time.Millisecond
+		if testcluster.Virtual() && !soaking {
+			count, pause = 45, time.Second
+		}
+		s := startZoned(t, 6)
+		stores := s.createMany("tenant", count, api.StoreOptions{})
+		if risks := s.info().ZoneRisks; risks != nil {
+			t.Fatalf("%+v", risks)
+		}
+		w := s.keepWriting(stores, pause)
+		for i := range 3 {
+			s.Nodes[i].Kill()
+			s.Nodes[i+3].Kill()
+			worst := w.await(stores)
+			t.Logf("without zone %s, the slowest append took %v", zoneOf(i), worst.Round(time.Millisecond))
+			if testcluster.Virtual() && worst > 2*time.Second {
+				t.Errorf("without zone %s, an append took %v", zoneOf(i), worst)
+			}
+			s.create("made-without-"+zoneOf(i), api.StoreOptions{})
+			s.Nodes[i].Start()
+			s.Nodes[i+3].Start()
+			s.WaitReady()
+			s.must(s.cl.Balance(patiently(t), api.BalanceRequest{}))
+			w.await(stores)
+		}
+		s.grow([]string{"a", "b", "c"})
+		s.must(s.cl.SetCluster(patiently(t), api.ClusterSetRequest{BalanceAfterMS: 3000}))
+		w.await(stores)
+		began := time.Now()
+		replicas := s.awaitSpread()
+		t.Logf("after %v the nodes have %v; the slowest append took %v", time.Since(began).Round(time.Second), replicas, w.await(stores).Round(time.Millisecond))
+		if 10*slices.Max(replicas) > 11*slices.Min(replicas) {
+			t.Errorf("the nodes have %v replicas", replicas)
+		}
+		if risks := s.info().ZoneRisks; risks != nil {
+			t.Errorf("%+v", risks)
+		}
+		for store, on := range s.places() {
+			s.WaitReplicas(s.cl, store, strings.Split(on, ",")...)
+		}
+		t.Logf("%d events are there", w.judge())
+	})
+}
+
+// Naming zones shows which stores depend on one, and then mends those that may move.
+func TestNamingZones(t *testing.T) {
+	virtual(t, inSoak, func(t *testing.T) {
+		s := newSleepers(t, testcluster.Start(t, 6, sleepSoon...))
+		s.createMany("tenant", 20, api.StoreOptions{})
+		s.create("tied", api.StoreOptions{Nodes: "n1,n2,n4"})
+		for store, on := range s.places() {
+			if strings.Count(on, ",") != 2 {
+				t.Fatalf("six founders put %s on %s", store, on)
+			}
+		}
+		s.must(s.cl.SetCluster(patiently(t), api.ClusterSetRequest{Thresholds: map[string]float64{api.AlertZone: 1}}))
+		before := s.places()
+		for i, n := range s.Nodes {
+			n.Flags("--zone", strings.ToUpper(zoneOf(i)))
+		}
+		s.restartEach(s.Nodes, func(*testcluster.Node) {})
+		s.awaitReason("when every node has been up for 5m0s")
+		s.says("the loss of zone b would stop", "cluster", "info")
+		s.says("too many are in one zone", "cluster", "balance", "--plan")
+		if now := s.places(); !maps.Equal(now, before) {
+			t.Fatalf("replicas have moved while the nodes were restarted: %v, and before %v", now, before)
+		}
+		s.says("in the background", "cluster", "balance")
+		s.awaitSpread()
+		const left = "the loss of zone a would stop 1 store (tied)"
+		testcluster.Eventually(t, "one alert is left", func() error {
+			res, err := s.cl.Alerts(patiently(t))
+			if err == nil && (len(res.Alerts) != 1 || res.Alerts[0].Kind != api.AlertZone || !strings.Contains(res.Alerts[0].Text, left)) {
+				err = fmt.Errorf("%+v", res.Alerts)
+			}
+			return err
+		})
+		s.must(s.cl.DeleteStore(patiently(t), "tied", api.ConfigDeleteRequest{}))
+		s.grow([]string{"a"})
+		s.Add("--zone", "a").Start()
+		s.says("after that, the loss of zone a would stop all changes of the configuration", "cluster", "add", "n8", "--plan")
+	})
+}
+
+// Moves wait for nodes that are down, stop when they are switched off, and outlive their driver.
+func TestSpreadingStopsAndResumes(t *testing.T) {
+	virtual(t, inSoak, func(t *testing.T) {
+		s := newSleepers(t, testcluster.Start(t, 3, sleepSoon...))
+		stores := s.createMany("tenant", 120, api.StoreOptions{})
+		s.create("tied", api.StoreOptions{Nodes: "n1,n2,n3"})
+		s.create("led", api.StoreOptions{Leaders: "n1,n2"})
+		set := func(r api.ClusterSetRequest) { s.must(s.cl.SetCluster(patiently(t), r)) }
+		set(api.ClusterSetRequest{Balance: api.BalanceOff, BalanceAfterMS: 1000})
+		s.grow([]string{"", "", ""}, sleepSoon...)
+		all := s.awaitReason("--balance on")
+		if res := s.balance(false); res.Replicas != all.Left || res.ReplicaReason == "" || all.ToCome["n4"] < 55 {
+			t.Fatalf("%+v, and %d to move: %q", all, res.Replicas, res.ReplicaReason)
+		}
+		underWay := func() {
+			before := s.info().Spreading.Left
+			testcluster.Eventually(t, "replicas move", func() error {
+				if p := s.info().Spreading; p == nil || p.Left >= before || p.LeftMS == 0 {
+					return fmt.Errorf("%+v", p)
+				}
+				return nil
+			})
+		}
+		stands := func(reason string) {
+			s.awaitReason(reason)
+			before := s.places()
+			s.write(stores...) // which takes a while
+			if now := s.places(); !maps.Equal(now, before) {
+				t.Fatalf("replicas have moved, although %s", reason)
+			}
+		}
+		stands("--balance on")
+		set(api.ClusterSetRequest{Balance: api.BalanceOn})
+		underWay()
+		driver := s.Node(s.Leader(s.cl, api.ConfigStore).Leader)
+		driver.Kill()
+		stands("a node is down: " + driver.Name)
+		driver.Start()
+		s.WaitReady()
+		if replicas := s.awaitSpread(); 10*slices.Max(replicas) > 11*slices.Min(replicas) {
+			t.Errorf("the nodes have %v replicas", replicas)
+		}
+		if on := s.places(); on["tied"] != "n1,n2,n3" || !strings.HasPrefix(on["led"], "n1,n2,") {
+			t.Errorf("tied is on %s, and led on %s", on["tied"], on["led"])
+		}
+		s.have(3, stores[:10]...)
+	})
+}
+
+func movedAway(n *testcluster.Node) []string {
+	folders, _ := filepath.Glob(filepath.Join(n.Data, "removed", "*.moved")) // the pattern is sound
+	return folders
+}
+
+// A replica that has moved away is deleted in time, but not while its store lacks one. Until then it
+// costs the other nodes nothing.
+func TestMovedReplicasAreDeleted(t *testing.T) {
+	virtual(t, never, func(t *testing.T) {
+		s := newSleepers(t, testcluster.Start(t, 4, append([]string{"--keep-moved", "1m"}, sleepSoon[:2]...)...))
+		n1, stores := s.Nodes[0], []string{"whole", "lacking", "cut", "deleted"}
+		for i, store := range stores {
+			s.create(store, api.StoreOptions{Nodes: "n1,n2"})
+			to := []api.NodeNames{"n2,n3", "n2,n3,n4", "n2,n3", "n2,n3"}[i]
+			s.must(s.cl.CreateStore(patiently(t), store, api.ConfigPutRequest{Options: &api.StoreOptions{Nodes: to}}))
+			s.WaitReplicas(s.cl, store, to.List()...)
+		}
+		keeps := func(stores ...string) {
+			t.Helper()
+			testcluster.Eventually(t, fmt.Sprint("n1 keeps ", stores), func() error {
+				folders := movedAway(n1)
+				if len(folders) != len(stores) || slices.ContainsFunc(stores, func(store string) bool {
+					return !slices.ContainsFunc(folders, func(f string) bool { return strings.HasPrefix(filepath.Base(f), s.folders[store]+"-") })
+				}) {
+					return fmt.Errorf("it has %v", folders)
+				}
+				return nil
+			})
+		}
+		keeps(stores...)
+		s.must(s.cl.DeleteStore(patiently(t), "deleted", api.ConfigDeleteRequest{}))
+		n1.Kill()
+		s.asks(s.Nodes[1], "cut.write.delete.s", "")
+		s.closed(stores...)
+		n1.Start()
+		testcluster.Eventually(t, "n1 has asked what is gone", func() error {
+			if slices.Contains(s.Nodes[1].OpenStores(), s.folders["whole"]) {
+				t.Fatal("n2 has opened a replica to answer")
+			}
+			if folders := movedAway(n1); len(folders) > 3 {
+				return fmt.Errorf("it has %v", folders)
+			}
+			return nil
+		})
+		keeps("whole", "lacking", "deleted")
+		s.Nodes[3].Kill()
+		time.Sleep(2 * time.Minute) // of virtual time
+		keeps("lacking", "deleted")
+		s.Nodes[3].Start()
+		time.Sleep(time.Minute) // likewise
+		keeps("deleted")
+		s.have(1, "whole", "lacking")
+		if _, err := os.Stat(filepath.Join(movedAway(n1)[0], "store.db")); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
+// A disk that is short does not wait for a day.
+func TestAShortDiskDeletesMovedReplicas(t *testing.T) {
+	virtual(t, inSoak, func(t *testing.T) {
+		s := newSleepers(t, testcluster.Start(t, 3))
+		n1 := s.Nodes[0]
+		s.create("orders", api.StoreOptions{Nodes: "n1"})
+		s.must(s.cl.CreateStore(patiently(t), "orders", api.ConfigPutRequest{Options: &api.StoreOptions{Nodes: "n2"}}))
+		for _, want := range []int{1, 0} {
+			testcluster.Eventually(t, fmt.Sprint("n1 keeps ", want), func() error {
+				if folders := movedAway(n1); len(folders) != want {
+					return fmt.Errorf("it has %v", folders)
+				}
+				return nil
+			})
+			n1.Stop()
+			n1.Flags("--disk-reserve", "1000TiB")
+			n1.Start()
+		}
+		s.have(1, "orders")
+	})
+}
+
+// An upgrade moves no replica, and six founders keep their six, until an operator asks.
+func TestAnUpgradeMovesNoReplica(t *testing.T) {
+	old := testcluster.Released(t, testcluster.LastRelease)
+	t.Parallel()
+	c := testcluster.New(t, 6)
+	c.Use(old)
+	c.StartAll()
+	s := newSleepers(t, c)
+	s.create("everywhere", api.StoreOptions{})
+	for _, store := range s.createMany("tenant", 6, api.StoreOptions{Nodes: "n1,n2,n3"}) {
+		s.must(s.cl.CreateStore(patiently(t), store, api.ConfigPutRequest{Options: &api.StoreOptions{Replicas: 3}}))
+	}
+	s.must(s.cl.SetCluster(patiently(t), api.ClusterSetRequest{BalanceAfterMS: 1}))
+	before := s.places()
+	c.Use(testcluster.Binary(t))
+	s.restartEach(s.Nodes[:5], func(*testcluster.Node) {})
+	s.must(s.cl.Transfer(patiently(t), api.ConfigStore, "n1"))
+	s.says("until all nodes run the same version", "cluster", "balance", "--plan")
+	s.restartEach(s.Nodes[5:], func(*testcluster.Node) {})
+	s.says("9 replicas would move", "cluster", "balance", "--plan")
+	s.create("later", api.StoreOptions{})
+	before["later"] = before["everywhere"]
+	if now := s.places(); !maps.Equal(now, before) || s.info().Spreading != nil {
+		t.Fatalf("the stores were on %v, and are on %v", before, now)
+	}
+	s.balance(false)
+	if replicas := s.awaitSpread(); slices.Max(replicas) != 5 {
+		t.Errorf("the nodes have %v replicas", replicas)
+	}
+}
