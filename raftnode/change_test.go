@@ -190,3 +190,17 @@ func TestWhoResignsIsNotPromoted(t *testing.T) {
 		t.Errorf("%v, once it asks to be let in", next(s))
 	}
 }
+
+// A store that moves within two zones gives up the voter of the zone that has just got a new one.
+func TestAZoneGivesUpItsSecondVoter(t *testing.T) {
+	no := func(string) bool { return false }
+	for self, want := range map[string]change{"c1": {remove, "b1"}, "a1": {remove, "b1"}, "b1": {yield, "c1"}} {
+		got := next(situation{
+			self: self, voters: []string{"a1", "b1", "c1", "b2"}, wanted: []string{"a2", "b2", "c1"},
+			gone: no, resigns: no, asks: no, sound: func(string) bool { return true }, zone: func(id string) string { return id[:1] },
+		})
+		if got != want {
+			t.Errorf("at %s: %v, want %v", self, got, want)
+		}
+	}
+}

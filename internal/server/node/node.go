@@ -141,6 +141,7 @@ func (n *Node) listen() (err error) {
 	n.raft, err = raftnode.Open(raftnode.Config{
 		Identity: n.identity, Listen: cfg.RaftListen, ClusterID: n.directory.HandshakeID, Resolve: n.directory.Resolve,
 		Link: cfg.RaftNodes, HasData: n.directory.IsFormed(), Timing: cfg.Timing, OnReach: n.directory.Look, OnFatal: cfg.OnFatal, Logger: cfg.Logger,
+		Zone: func(serverID string) string { zone, _ := n.directory.Zone(serverID); return zone },
 		Gone: n.directory.IsGone, Refresh: n.refresh, Segment: replica.SegmentSize(cfg.Data),
 	})
 	if err != nil {
