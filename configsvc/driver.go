@@ -110,41 +110,37 @@ func (s *Service) placeStores(ctx context.Context, placed uint64) (all bool) {
 		return true
 	}
 	s.cfg.Logger.Info("replicas of stores get other places", "stores", len(moves))
-	s.moveAll(ctx, moves)
-	return false
-}
-
-// moveAll returns when this node's view has the moves that could be written.
-func (s *Service) moveAll(ctx context.Context, moves []move) {
 	var wg sync.WaitGroup
 	slots := make(chan struct{}, driveParallel)
 	for _, m := range moves {
 		slots <- struct{}{}
 		wg.Go(func() { // ends with the write
 			defer func() { <-slots }()
-			if err := s.move(ctx, m); err != nil && err != errOvertaken && ctx.Err() == nil {
-				s.cfg.Logger.Warn("a store's replicas are not moved yet", "store", m.store, "error", err)
-			}
+			s.move(ctx, m)
 		})
 	}
 	wg.Wait()
+	return false
 }
 
 var errOvertaken = api.ErrWrongVersion.With("the store was changed or dropped meanwhile")
 
-func (s *Service) move(ctx context.Context, m move) *api.Error {
-	ctx, cancel := context.WithTimeout(ctx, tidyTimeout)
+// move returns when this node's view has the move, or it has failed. The next look finds what is left.
+func (s *Service) move(ctx context.Context, m move) {
+	try, cancel := context.WithTimeout(ctx, tidyTimeout)
 	defer cancel()
-	res, err := s.write(ctx, "", []wish{{store: m.store, decide: func(old entry, exists bool, _ map[string]int) (string, change, *api.Error) {
+	res, err := s.write(try, "", []wish{{store: m.store, decide: func(old entry, exists bool, _ map[string]int) (string, change, *api.Error) {
 		if !exists || !m.holds(&old) {
 			return "", change{}, errOvertaken
 		}
 		return eventUpdated, change{Incarnation: old.incarnation, Members: old.first, On: m.on, Options: old.options()}, nil
 	}}})
-	if err != nil {
-		return err
+	if err == nil {
+		err = s.waitFor(try, func() bool { return s.view.position >= res.Position })
 	}
-	return s.waitFor(ctx, func() bool { return s.view.position >= res.Position })
+	if err != nil && err != errOvertaken && ctx.Err() == nil {
+		s.cfg.Logger.Warn("a store's replicas are not moved yet", "store", m.store, "error", err)
+	}
 }
 
 // letGo takes out nodes that leave and have no replica of a store any more.

@@ -108,20 +108,16 @@ func mix(x uint64) uint64 {
 	return x ^ x>>31
 }
 
-// Move writes moves of a plan into the records. It passes over a store whose replicas are not where
-// the plan saw them, or whose options have tied them since.
-func (p *Placer) Move(ctx context.Context, planned []api.ReplicaMove) {
-	moves := make([]move, len(planned))
-	for i, m := range planned {
-		on := slices.DeleteFunc(slices.Concat(m.On, m.To), func(name string) bool { return slices.Contains(m.From, name) })
-		slices.Sort(on)
-		moves[i] = move{store: m.Store, on: on, holds: func(e *entry) bool {
-			o := e.options()
-			return slices.Equal(slices.Sorted(slices.Values(e.on)), m.On) && o.Nodes == "" &&
-				!slices.ContainsFunc(o.Leaders.List(), func(name string) bool { return slices.Contains(m.From, name) })
-		}}
-	}
-	p.s.moveAll(ctx, moves)
+// Move writes a move of a plan into its store's record. It passes over a store whose replicas are not
+// where the plan saw them, or whose options have tied them since.
+func (p *Placer) Move(ctx context.Context, m api.ReplicaMove) {
+	leaves := func(name string) bool { return slices.Contains(m.From, name) }
+	on := slices.DeleteFunc(slices.Concat(m.On, m.To), leaves)
+	slices.Sort(on)
+	p.s.move(ctx, move{m.Store, on, func(e *entry) bool {
+		o := e.options()
+		return slices.Equal(slices.Sorted(slices.Values(e.on)), m.On) && o.Nodes == "" && !slices.ContainsFunc(o.Leaders.List(), leaves)
+	}})
 }
 
 // Begin has replicas spread from here on.

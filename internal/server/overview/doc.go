@@ -21,8 +21,8 @@
 // node asks the others which of their replicas differ from the records (holdings.go), and keeps the
 // list of stores that lack replicas (census.go). That needs no leader, and opens no store.
 //
-// The node that watches also moves replicas (mover.go). configsvc plans where to; this package knows
-// when, from the nodes' reports and holdings.
+// The node that watches also moves replicas (mover.go). configsvc plans where to; this package
+// knows when, from the nodes' reports and holdings.
 //
 // While config has no leader, no node watches. Then each one says what it knows itself (alone.go).
 //

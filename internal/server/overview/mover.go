@@ -16,7 +16,7 @@ import (
 type Placer interface {
 	Wanted() (wanted bool, epoch uint64)
 	Plan(takes []string, stays func(id uint64) bool) []api.ReplicaMove
-	Move(ctx context.Context, moves []api.ReplicaMove)
+	Move(ctx context.Context, move api.ReplicaMove)
 	Risks() []api.ZoneRisk
 }
 
@@ -25,6 +25,7 @@ const (
 	// of the replicas, so moves stop as soon as something is in the way.
 	movesAtOnce = 16
 	movesLook   = 100 * time.Millisecond // between looks at those
+	movesRest   = 3                      // after a move is written, so many times as long as that took
 )
 
 // mover spreads replicas, a few stores at a time, as long as its node watches. It keeps nothing that
@@ -84,7 +85,7 @@ func (m *mover) step(ctx context.Context, epoch uint64) *api.Spreading {
 		m.began = m.s.cfg.Now()
 		m.s.cfg.Logger.Info("replicas begin to move, to spread them over nodes and zones", "stores", len(m.plan))
 	} else if hindrance == "" && t.known {
-		t.replicas += m.begin(ctx, t)
+		t.replicas += m.begin(ctx, t, epoch)
 	}
 	p := &api.Spreading{Left: t.replicas, Moved: max(m.begun-t.replicas, 0), ToCome: make(map[string]int), Reason: hindrance}
 	for _, move := range m.plan {
@@ -112,17 +113,23 @@ func (m *mover) replan(of string, takes []string, t transit) {
 }
 
 // begin writes the next moves of the plan, and returns how many replicas they have.
-func (m *mover) begin(ctx context.Context, t transit) (replicas int) {
-	var batch []api.ReplicaMove
-	for ; len(m.plan) > 0 && t.stores+len(batch) < movesAtOnce; m.plan = m.plan[1:] {
-		if r, ok := m.s.cfg.Record(m.plan[0].Store); ok && !t.stays(r.ID) {
-			batch, replicas, t.unsettled[r.ID] = append(batch, m.plan[0]), replicas+len(m.plan[0].To), true
+//
+// A record is written like any append, on the disks and processors that clients wait for. So the time
+// that this takes sets the pace: the busier the nodes are, the longer the rest between two moves.
+func (m *mover) begin(ctx context.Context, t transit, epoch uint64) (replicas int) {
+	for len(m.plan) > 0 && t.stores < movesAtOnce && ctx.Err() == nil {
+		if _, now := m.s.cfg.Placer.Wanted(); now != epoch {
+			break
 		}
-		m.version = 0 // also if it was passed over, or cannot be written
-	}
-	if len(batch) > 0 {
-		m.s.cfg.Placer.Move(ctx, batch)
-		m.written, m.begun = m.s.cfg.Version(), m.begun+replicas
+		move := m.plan[0]
+		m.plan, m.version = m.plan[1:], 0 // also if it is passed over, or cannot be written
+		if r, ok := m.s.cfg.Record(move.Store); ok && !t.stays(r.ID) {
+			began := time.Now()
+			m.s.cfg.Placer.Move(ctx, move)
+			t.unsettled[r.ID], t.stores = true, t.stores+1
+			m.written, m.begun, replicas = m.s.cfg.Version(), m.begun+len(move.To), replicas+len(move.To)
+			pause(ctx, min(movesRest*time.Since(began), time.Second))
+		}
 	}
 	return replicas
 }

@@ -61,7 +61,7 @@ type unplaced struct{}
 
 func (unplaced) Wanted() (bool, uint64)                             { return false, 0 }
 func (unplaced) Plan([]string, func(uint64) bool) []api.ReplicaMove { return nil }
-func (unplaced) Move(context.Context, []api.ReplicaMove)            {}
+func (unplaced) Move(context.Context, api.ReplicaMove)              {}
 func (unplaced) Risks() []api.ZoneRisk                              { return nil }
 
 func (s *shelf) into(c Config) Config {
