@@ -241,7 +241,7 @@ func TestPictures(t *testing.T) {
 
 // TestTextsFit: no figure is so long that its text leaves the picture. A letter is taken to be 7 wide, a bold one 7.5.
 func TestTextsFit(t *testing.T) {
-	for _, rows := range [][]*result{newManyRows(1000).all(), newSleepRows(100_000, 16).all(), newCycleRows().all(), newBigRows(10_000_000).all(), newReadRows(300_000).all(), {appendRow(topicAppends, 64, 64, 256)}} {
+	for _, rows := range [][]*result{newManyRows(1000).all(), newSleepRows(100_000, 16).all(), newCycleRows().all(), newGrowRows(20_000).all(), newBigRows(10_000_000).all(), newReadRows(300_000).all(), {appendRow(topicAppends, 64, 64, 256)}} {
 		r := &report{Systems: []string{nameQuorate, nameAlways, nameDefault, nameEtcd}}
 		for _, row := range rows {
 			for i, s := range r.Systems {

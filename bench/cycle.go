@@ -5,8 +5,6 @@ import (
 	"context"
 	"fmt"
 	"time"
-
-	"github.com/quorate/quorate/api"
 )
 
 // cycleRows are the processor time of a wake, one write and the next sleep.
@@ -24,7 +22,7 @@ func newCycleRows() cycleRows {
 
 func (r cycleRows) all() []*result { return []*result{r.three, r.most, r.growth} }
 
-// cycle measures what a wake costs on the smallest cluster and on the largest.
+// cycle measures what a wake costs on three nodes and on nine.
 func (b *bench) cycle(ctx context.Context, stores int) {
 	r := newCycleRows()
 	if stores == 0 || ctx.Err() != nil || !b.wanted(r.all()...) || b.late(r.all()...) {

@@ -18,7 +18,8 @@ type workload struct {
 	node          int  // of the first connection; the next ones go to the next nodes
 	first, stores int  // the stores from first on
 	size          int
-	half          bool // also measure how long appends take at half of the rate that is reached
+	half          bool   // also measure how long appends take at half of the rate that is reached
+	during        func() // it is measured while this runs, instead of for a length of time
 }
 
 // measured is what a workload has come to.
@@ -119,7 +120,11 @@ func (w workload) run(ctx context.Context, s system, conns []client, length time
 	wait(ctx, length/4) // until it runs evenly
 	counting.Store(true)
 	began, nodes, own := time.Now(), s.nodes().cpu(), ownCPU()
-	wait(ctx, length)
+	if w.during != nil {
+		w.during()
+	} else {
+		wait(ctx, length)
+	}
 	counting.Store(false)
 	lasted := time.Since(began)
 	nodes, own = s.nodes().cpu()-nodes, ownCPU()-own

@@ -5,7 +5,8 @@
 //
 //	make bench-quick    the essential rows about appends, reads and disk, in less than five minutes
 //	make bench          all rows: also a thousand stores (throughput, idle cost, failover, restart),
-//	                    ten thousand that sleep, one view across them, and a store of ten million events
+//	                    ten thousand that sleep, one view across them, a cluster that grows with
+//	                    twice as many, and a store of ten million events
 //	go run . -sleeping  only the stores that sleep: -most of them, on the binaries -quorate and -other,
 //	                    and the rows across them, on -quorate
 //
@@ -70,7 +71,7 @@ func main() {
 	flag.DurationVar(&c.rest, "rest", 30*time.Second, "how long many stores are left alone before their idle cost is measured")
 	flag.DurationVar(&c.idle, "idle", 20*time.Second, "how long their idle cost is measured")
 	flag.IntVar(&c.big, "big", 10_000_000, "events in the rows about a big store; 0: none. Needs about 1.5 GB of disk a million")
-	flag.DurationVar(&c.limit, "limit", 30*time.Minute, "begin no row after so long, those about a big store apart")
+	flag.DurationVar(&c.limit, "limit", 30*time.Minute, "begin no row after so long, except those about a big store and a cluster that grows")
 	flag.BoolVar(&c.quick, "quick", false, "only the essential rows, three rounds, 60,000 events, none begun after four minutes")
 	flag.StringVar(&c.out, "json", "", "write the raw results here")
 	flag.StringVar(&c.markdown, "markdown", "", "put the tables between the markers in this file")
@@ -123,6 +124,7 @@ func run(ctx context.Context, c config) error {
 		b.cycle(ctx, b.most)
 		b.sleeping(ctx, b.most)
 		b.across(ctx, b.most)
+		b.grow(ctx, 2*b.most)
 	case c.quick:
 		fmt.Println("\nleft out by -quick: 16 and 256 clients, a service of 1, 16 and 64 callers, 4 KiB, what users cost, HTTP, a view, a feed, many stores (idle cost, failover, restart), a big store")
 	default:
@@ -135,6 +137,7 @@ func run(ctx context.Context, c config) error {
 		b.cycle(ctx, b.most)
 		b.sleeping(ctx, b.most)
 		b.across(ctx, b.most)
+		b.grow(ctx, 2*b.most)
 		b.big(ctx)
 	}
 	if ctx.Err() != nil {

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -21,6 +22,7 @@ import (
 // client, as JetStream is with its own.
 type quorate struct {
 	sleepsSoon bool // from the next start on
+	founders   int  // the other nodes are added later; 0: all are
 	processes
 	binary string
 	title  string
@@ -46,12 +48,13 @@ func (q *quorate) start(ctx context.Context) error {
 	if err := q.prepare(5); err != nil {
 		return err
 	}
-	for i := range q.cmds {
+	founders := cmp.Or(q.founders, len(q.cmds))
+	for i := range founders {
 		if err := q.restart(i); err != nil {
 			return err
 		}
 	}
-	for i := range q.cmds {
+	for i := range founders {
 		if err := eventually(ctx, "quorate is ready", func() error { return q.ready(ctx, i) }); err != nil {
 			return err
 		}
@@ -66,7 +69,13 @@ func (q *quorate) start(ctx context.Context) error {
 
 func (q *quorate) restart(i int) error {
 	args := []string{"server", "--name", fmt.Sprintf("n%d", i+1), "--data", q.data(i), "--listen", q.addr(i, 0), "--cluster-listen", q.addr(i, 1),
-		"--raft-listen", q.addr(i, 2), "--http", q.addr(i, 3), "--expect", fmt.Sprint(len(q.cmds)), "--log-level", "warn"}
+		"--raft-listen", q.addr(i, 2), "--http", q.addr(i, 3), "--log-level", "warn"}
+	if founders := cmp.Or(q.founders, len(q.cmds)); i < founders {
+		args = append(args, "--expect", fmt.Sprint(founders))
+	}
+	if q.founders > 0 {
+		args = append(args, "--keep-moved", "30s")
+	}
 	if q.boss.key != "" {
 		args = append(args, "--admin", q.boss.key)
 	}
@@ -141,7 +150,7 @@ func refusal(m *nats.Msg) error {
 
 func (q *quorate) store(ctx context.Context, n int) error {
 	var options []byte
-	if len(q.cmds) > 3 {
+	if cmp.Or(q.founders, len(q.cmds)) > 3 {
 		options = []byte(`{"options":{"replicas":3}}`)
 	}
 	return ask(ctx, q.admin, fmt.Sprintf("es.config.write.put.b%d", n), options, nil)
