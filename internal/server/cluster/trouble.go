@@ -37,33 +37,32 @@ func troubleOf(self Hello, others []Hello) trouble {
 		return trouble{reason: fmt.Sprintf("the disk of this node, %s, was taken out of the cluster, which goes on without it; stop the node. To bring the machine back, move its data directory away, start it, and let it in: quorate cluster add %s", self.Name, self.Name)}
 	}
 	t := trouble{admins: otherAdmins(self, others)}
-	ours := strength(self, others)
 	for _, h := range others {
 		if h.State != Formed || h.Plan.Cluster == self.Plan.Cluster {
 			continue
 		}
 		what := fmt.Sprintf("node %s (%s) of the cluster %s (%s) is connected to this one, %s (%s): a --join of one names a node of the other; remove it and restart that node, or, if its disk is a left-over, move its data directory away. Until then the cluster of which fewer nodes are there refuses requests, or both; clusters that share a network should each have a --cluster-name",
 			h.Name, h.Raft, h.Plan.Cluster, strings.Join(names(h.members()), ", "), self.Plan.Cluster, strings.Join(names(self.members()), ", "))
-		if slices.Compare(ours, strength(h, append([]Hello{self}, others...))) <= 0 {
+		if slices.Compare(strength(self, others), strength(h, append([]Hello{self}, others...))) <= 0 {
 			return trouble{foreign: true, stray: true, reason: what, admins: t.admins}
 		}
 		if t.warning == "" {
 			t.warning = what
 		}
 	}
-	agree := 1
+	agree, voters, members := 1, self.voters(), self.members()
 	if self.Roster != nil && slices.Contains(self.Roster.Readers(), self.ServerID) {
 		agree = 0
 	}
 	for _, h := range others {
-		if slices.Contains(self.voters(), h.ServerID) && !otherPrefix(self, h) {
+		if !otherPrefix(self, h) && slices.Contains(voters, h.ServerID) {
 			agree++
 		}
 	}
 	for _, h := range others {
-		if slices.Contains(self.members(), h.ServerID) && otherPrefix(self, h) {
+		if otherPrefix(self, h) && slices.Contains(members, h.ServerID) {
 			what := fmt.Sprintf("node %s uses --prefix %s and this node, %s, uses %s: writes to stores that the other leads get no answer; restart the one that is wrong with the same --prefix as the others", h.Name, h.Prefix, self.Name, self.Prefix)
-			if agree <= len(self.voters())/2 {
+			if agree <= len(voters)/2 {
 				return trouble{warning: t.warning, reason: what, admins: t.admins}
 			}
 			if t.warning == "" { // the other one is the odd one, and says so: it is not ready
@@ -114,7 +113,7 @@ func AdminsMark(keys []string) string {
 func otherAdmins(self Hello, others []Hello) string {
 	var nodes []string
 	for _, h := range others {
-		if slices.Contains(self.members(), h.ServerID) && h.Admins != "" && self.Admins != "" && h.Admins != self.Admins {
+		if h.Admins != "" && self.Admins != "" && h.Admins != self.Admins && slices.Contains(self.members(), h.ServerID) {
 			nodes = append(nodes, h.Name)
 		}
 	}
@@ -137,6 +136,7 @@ func (d *Directory) look() {
 	}()
 	d.mu.Lock()
 	defer d.mu.Unlock()
+	others = make([]Hello, 0, len(d.seen))
 	for _, s := range d.seen {
 		if s.up {
 			others = append(others, s.hello)
