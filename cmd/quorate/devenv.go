@@ -16,7 +16,7 @@ var devPorts = []int{4222, 6222, 7222, 8222}
 // devAPIPort is not among them: a program that has it must not move the NATS ports that clients know.
 const devAPIPort = 5222
 
-// portStep is between the offsets that are tried: more than there are nodes.
+// portStep is between the offsets that are tried. A cluster of more nodes takes two steps.
 const portStep = 10
 
 // choosePorts finds ports that nobody uses, since whoever tries this may run NATS. Those that were
