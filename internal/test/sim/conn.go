@@ -179,6 +179,9 @@ func (c *conn) send(data []byte) {
 	if c.net.holds(p.link, c.local, c.remote) {
 		c.net.dropped++
 	}
+	if c.net.tap != nil {
+		c.net.tap(c.local, c.remote, data)
+	}
 	p.packets = append(p.packets, packet{time.Now().Add(c.net.delay(p.link)), data})
 	if p.unread += len(data); len(p.packets) == 1 { // otherwise the reader waits for an earlier packet
 		notify(p.readable)

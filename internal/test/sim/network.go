@@ -39,6 +39,8 @@ type Network struct {
 	loss            float64
 	random          *rand.Rand
 	dropped         int
+
+	tap func(from, to netip.AddrPort, data []byte)
 }
 
 // link is one direction between two hosts.
@@ -113,6 +115,12 @@ func (n *Network) SetLatency(latency, jitter time.Duration, seed uint64) {
 // MoveAway adds a delay to every packet between the host and other hosts, each way.
 func (n *Network) MoveAway(host netip.Addr, delay time.Duration) {
 	n.change(func() { n.distances[host] = delay })
+}
+
+// Tap has see called with all that is sent from now on, in the order of each connection. It must
+// not wait, use the network or keep the data.
+func (n *Network) Tap(see func(from, to netip.AddrPort, data []byte)) {
+	n.change(func() { n.tap = see })
 }
 
 // delay draws the time that a packet takes. The caller holds mu.

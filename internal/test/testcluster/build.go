@@ -6,9 +6,12 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"sync"
 	"testing"
+
+	"github.com/quorate/quorate/api"
 )
 
 var build struct {
@@ -96,6 +99,16 @@ func BinaryWith(t testing.TB, edits ...Edit) string {
 		t.Fatalf("go build: %v\n%s", err, out)
 	}
 	return binary
+}
+
+// BinaryAs returns the present build under another version, which its nodes report to their peers.
+// Unlike that of Released, it runs in virtual time too.
+func BinaryAs(t testing.TB, version string) string {
+	t.Helper()
+	if Virtual() {
+		return Binary(t) + " as " + version
+	}
+	return BinaryWith(t, Edit{"api/doc.go", strconv.Quote(api.Version), strconv.Quote(version)})
 }
 
 var small struct {

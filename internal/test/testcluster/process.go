@@ -38,6 +38,9 @@ func (p program) start(t testing.TB) process {
 	t.Helper()
 	env := append(os.Environ(), p.env...)
 	if Virtual() {
+		if version, other := strings.CutPrefix(p.binary, Binary(t)+" as "); other {
+			p.binary, env = Binary(t), append(env, "QUORATE_SIM_VERSION="+version)
+		}
 		if p.binary != Binary(t) || p.place.In != nil {
 			t.Fatalf("%v %s cannot run in virtual time", p.place.In, p.binary)
 		}

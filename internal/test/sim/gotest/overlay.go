@@ -47,6 +47,12 @@ var edits = []edit{
 	{"testing/testing.go", "isSynctest: true,", "isSynctest: true, w: os.Stdout,"},
 }
 
+// moduleEdits are the same for files of this module.
+var moduleEdits = []edit{
+	// A node can report another version to its peers.
+	{"internal/server/cluster/directory.go", "Version: api.Version,", "Version: simVersion(api.Version),"},
+}
+
 // added has the files that the overlay adds to Go's library or to this module, or puts in the
 // place of one. The first line of each says where: "// goroot: path" or "// module: path".
 //
@@ -59,7 +65,10 @@ const programFrom, programTo = "cmd/quorate", "cmd/quorate/program"
 // writeOverlay writes the overlay into dir, and returns the path of its index.
 func writeOverlay(dir, goroot, module string) (string, error) {
 	files := map[string][]byte{}
-	if err := applyEdits(files, filepath.Join(goroot, "src")); err != nil {
+	if err := applyEdits(files, filepath.Join(goroot, "src"), edits); err != nil {
+		return "", fmt.Errorf("%w, or set GOTOOLCHAIN to the version in go.mod", err)
+	}
+	if err := applyEdits(files, module, moduleEdits); err != nil {
 		return "", err
 	}
 	if err := addFiles(files, map[string]string{"goroot": filepath.Join(goroot, "src"), "module": module}); err != nil {
@@ -83,7 +92,7 @@ func writeOverlay(dir, goroot, module string) (string, error) {
 	return path, writeIfChanged(path, index)
 }
 
-func applyEdits(files map[string][]byte, src string) (err error) {
+func applyEdits(files map[string][]byte, src string, edits []edit) (err error) {
 	for _, e := range edits {
 		path := filepath.Join(src, e.file)
 		if files[path] == nil {
@@ -92,7 +101,7 @@ func applyEdits(files map[string][]byte, src string) (err error) {
 			}
 		}
 		if n := bytes.Count(files[path], []byte(e.old)); n != 1 {
-			return fmt.Errorf("%s has %q %d times, not once; adapt the edit, or set GOTOOLCHAIN to the version in go.mod", e.file, e.old, n)
+			return fmt.Errorf("%s has %q %d times, not once; adapt the edit in gotest/overlay.go", e.file, e.old, n)
 		}
 		files[path] = bytes.Replace(files[path], []byte(e.old), []byte(e.new), 1)
 	}
