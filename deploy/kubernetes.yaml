@@ -66,7 +66,7 @@ spec:
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile: {type: RuntimeDefault}
       affinity:
-        podAntiAffinity: # never two on a machine, and in different zones where there are some
+        podAntiAffinity: # never two on a machine, and preferably in the zone that has the fewest
           requiredDuringSchedulingIgnoredDuringExecution:
             - topologyKey: kubernetes.io/hostname
               labelSelector:
@@ -102,6 +102,8 @@ spec:
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
             - name: POD_IP
               valueFrom: {fieldRef: {fieldPath: status.podIP}}
+            - name: QUORATE_ZONE # Kubernetes sets the label since 1.35; without it, this is empty
+              valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}
             - name: QUORATE_ADMIN # with it, each client needs a user
               valueFrom: {secretKeyRef: {name: quorate, key: admin.pub}}
             - name: GOMEMLIMIT # three quarters of the limit below; the rest caches files

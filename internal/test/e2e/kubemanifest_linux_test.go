@@ -55,7 +55,13 @@ type kubePodSpec struct {
 	SecurityContext               struct{ RunAsUser, RunAsGroup, FSGroup uint32 }
 	Affinity                      struct {
 		PodAntiAffinity struct {
-			Required [1]struct{ LabelSelector kubeSelector } `json:"requiredDuringSchedulingIgnoredDuringExecution"`
+			Required  [1]struct{ LabelSelector kubeSelector } `json:"requiredDuringSchedulingIgnoredDuringExecution"`
+			Preferred [1]struct {
+				PodAffinityTerm struct {
+					TopologyKey   string
+					LabelSelector kubeSelector
+				}
+			} `json:"preferredDuringSchedulingIgnoredDuringExecution"`
 		}
 	}
 	Containers [1]kubeContainer
@@ -142,8 +148,10 @@ func TestKubernetesManifest(t *testing.T) {
 	t.Parallel()
 	m := readKubeManifest(t, "../../../deploy/kubernetes.yaml")
 	pod := m.set.Template.Spec
+	apart := pod.Affinity.PodAntiAffinity.Preferred[0].PodAffinityTerm
 	selectors := []map[string]string{
 		m.set.Selector.MatchLabels, m.budget.Selector.MatchLabels, pod.Affinity.PodAntiAffinity.Required[0].LabelSelector.MatchLabels,
+		apart.LabelSelector.MatchLabels,
 	}
 	for name, s := range m.services {
 		selectors = append(selectors, s.Selector)
@@ -158,6 +166,7 @@ func TestKubernetesManifest(t *testing.T) {
 	for what, holds := range map[string]bool{
 		"all selectors find the pods":           !slices.ContainsFunc(selectors, misses),
 		"pods have names before they are ready": nodes != nil && nodes.ClusterIP == "None" && nodes.PublishNotReadyAddresses,
+		"pods are spread over zones":            apart.TopologyKey == kubeZoneLabel,
 		"pods start together":                   m.set.PodManagementPolicy == "Parallel",
 		"pods are evicted one at a time":        m.budget.MaxUnavailable == 1,
 		"services add no variables":             pod.EnableServiceLinks != nil && !*pod.EnableServiceLinks,

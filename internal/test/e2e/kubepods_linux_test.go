@@ -33,6 +33,12 @@ type kubePod struct {
 	cmd               *exec.Cmd
 }
 
+const kubeZoneLabel = "topology.kubernetes.io/zone"
+
+// kubeZones has that label of each pod. quorate-4 lacks it, as all do before Kubernetes 1.35, and the
+// downward API then gives an empty value.
+var kubeZones = map[string]string{"quorate-0": "eu-1a", "quorate-1": "eu-1b", "quorate-2": "eu-1c", "quorate-3": "eu-1a"}
+
 // newKube takes the program of each image.
 func newKube(t *testing.T, images map[string]string) *kube {
 	k := &kube{
@@ -144,12 +150,16 @@ func (k *kube) command(p *kubePod) *exec.Cmd {
 	cmd := &exec.Cmd{Path: "/quorate", Dir: "/", Args: []string{"/quorate"}}
 	var references []string
 	for _, v := range k.container().Env {
+		known := v.Value != ""
 		if field := v.ValueFrom.FieldRef; field != nil {
-			v.Value = map[string]string{"metadata.name": p.name, "status.podIP": p.host.IP}[field.FieldPath]
+			v.Value, known = map[string]string{
+				"metadata.name": p.name, "status.podIP": p.host.IP, "metadata.labels['" + kubeZoneLabel + "']": kubeZones[p.name],
+			}[field.FieldPath]
 		} else if secret := v.ValueFrom.SecretKeyRef; secret != nil {
 			v.Value = string(k.secrets[secret.Name][secret.Key])
+			known = v.Value != ""
 		}
-		if v.Value == "" {
+		if !known {
 			k.t.Fatalf("the variable %s has no value", v.Name)
 		}
 		cmd.Env, references = append(cmd.Env, v.Name+"="+v.Value), append(references, "$("+v.Name+")", v.Value)

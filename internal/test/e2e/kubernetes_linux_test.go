@@ -63,7 +63,12 @@ func TestKubernetes(t *testing.T) {
 		t.Error("quorate-2 still has its first disk")
 	}
 	k.follow("grow")
-	k.awaitMembers(5)
+	for name, n := range k.awaitMembers(5) {
+		if n.Zone != kubeZones[name] {
+			t.Errorf("%s is in the zone %q, want %q", name, n.Zone, kubeZones[name])
+		}
+	}
+	k.do("quorate cluster info | grep 'quorate-3 .*" + kubeZones["quorate-3"] + "'")
 	k.follow("shrink")
 	k.awaitMembers(3)
 	k.checkEvents(stopWriting())
