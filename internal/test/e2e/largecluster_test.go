@@ -60,8 +60,16 @@ func TestFifteenNodes(t *testing.T) {
 				n.Kill()
 			}
 			began := time.Now()
-			s.write(stores...)
+			var wg sync.WaitGroup
+			for _, store := range stores { // all at once: the writers may pause through a failover
+				wg.Go(func() {
+					if _, err := s.cl.Store(store).Append(patiently(t), "s", []api.NewEvent{{Type: "T"}}, client.Any); err != nil {
+						t.Errorf("without %s, %s: %v", what, store, err)
+					}
+				})
+			}
 			s.create("without-"+what, api.StoreOptions{})
+			wg.Wait()
 			took := max(time.Since(began), w.await(stores))
 			t.Logf("without %s, all stores and a new one took writes within %v", what, took.Round(time.Millisecond))
 			if testcluster.Virtual() && took > 2*time.Second {
