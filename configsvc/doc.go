@@ -9,9 +9,10 @@
 //	               Service: all records as they are now  ◄────────┘
 //	                  └─► stores.Manager.Reconcile: open, close, set aside
 //
-// Where replicas go is decided in two places. placement.go gives a store the nodes that it must have:
-// at its creation, and when its options or the roster demand others. The driver writes that at once.
-// spread.go plans the moves that are only an improvement, which the [Placer]'s caller paces.
+// Where replicas go is decided in two places. placement.go gives a store the nodes that it must
+// have: at its creation, and when its options or the roster demand others. The driver writes that
+// at once. spread.go plans the moves that are only an improvement, and the [Placer]'s caller
+// paces them.
 //
 // Rejected: moves by load or by bytes, which need measurements, damping and a memory; leaderships
 // follow load at less cost. Also copying a dead node's replicas unasked: a reboot would set off
