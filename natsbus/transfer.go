@@ -34,11 +34,30 @@ type transferMessage struct {
 }
 
 // Move has another node lead a store, to spread leaderships: only one that is close behind.
-func (ls *Leaderships) Move(ctx context.Context, store, to string) error {
-	if _, err := ls.transferTo(ctx, store, to, true); err != nil {
+func (ls *Leaderships) Move(ctx context.Context, m api.Move) error {
+	_, err := ls.transferTo(ctx, m.Store, m.To, true)
+	if err != nil && errors.Is(err, api.ErrReplicaDamaged) {
+		err = ls.moveElsewhere(ctx, m)
+	}
+	if err != nil {
 		return err
 	}
 	return nil
+}
+
+// moveElsewhere is Move for a store of which this node has no sound replica.
+func (ls *Leaderships) moveElsewhere(ctx context.Context, m api.Move) *api.Error {
+	be := ls.backend.Load()
+	roster := be.Config.Roster()
+	ids := roster.IDsOf([]string{m.From, m.To})
+	if len(ids) < 2 {
+		return api.ErrUnknownNode.With("node %s or %s has left the cluster", m.From, m.To)
+	}
+	err := ls.askLeader(ctx, ids[0], transferMessage{Store: m.Store, To: ids[1], Near: true})
+	if err == nil {
+		be.Overview.Homes.Assign(ctx, m.Store, m.To)
+	}
+	return err
 }
 
 // transferTo moves a leadership, and returns once the new leader owns the write subscription.
@@ -123,9 +142,13 @@ func (ls *Leaderships) transferFrom(ctx context.Context, s *stores.Store, view r
 	if view.Leader == ls.cfg.ServerID {
 		return transferHere(s, t)
 	}
-	raw, err := ls.peers.Ask(ctx, view.Leader, askTransfer, t)
+	return ls.askLeader(ctx, view.Leader, t)
+}
+
+func (ls *Leaderships) askLeader(ctx context.Context, leader string, t transferMessage) *api.Error {
+	raw, err := ls.peers.Ask(ctx, leader, askTransfer, t)
 	if err != nil {
-		return api.ErrTransferFailed.With("%s, which leads store %s, did not answer: %v", raftnode.ServerName(view.Leader), t.Store, err)
+		return api.ErrTransferFailed.With("%s, which leads store %s, did not answer: %v", raftnode.ServerName(leader), t.Store, err)
 	}
 	return form.ErrorOf(raw)
 }

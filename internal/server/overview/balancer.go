@@ -42,7 +42,7 @@ func (s *Service) balancer(ctx context.Context, w *watcher) {
 				await(ctx, w.wish, min(max(idleLook, lookShare*took), seldomLook))
 				break
 			}
-			if !s.move(ctx, moves[:atOneLook(len(moves))]) || !at {
+			if !s.move(ctx, moves, atOneLook(len(moves))) || !at {
 				break
 			}
 			pause(ctx, 50*time.Millisecond) // the view hears of it
@@ -54,22 +54,31 @@ func (s *Service) balancer(ctx context.Context, w *watcher) {
 // and of thousands as many that it takes minutes, not hours.
 func atOneLook(moves int) int { return 1 + (moves-1)/100 }
 
-// move moves leaderships, one after the other, until one does not.
-func (s *Service) move(ctx context.Context, moves []api.Move) bool {
-	for _, m := range moves {
+// mostRefused is how many leaderships may refuse to move before the balancer waits for its next look.
+const mostRefused = 8
+
+// move moves so many of the leaderships, one after the other, and reports whether none has refused.
+// One that does is passed over, or it would hold up all others.
+func (s *Service) move(ctx context.Context, moves []api.Move, count int) bool {
+	refused := 0
+	for i, m := range moves {
+		if i-refused == count || refused == mostRefused || ctx.Err() != nil {
+			break
+		}
 		if l, _ := s.view.leaderOf(m.Store); l.Leader == "" { // it may have fallen asleep, and would wake
 			continue
 		}
 		move, cancel := context.WithTimeout(ctx, askWithin)
-		err := s.cfg.Move(move, m.Store, m.To)
+		err := s.cfg.Move(move, m)
 		cancel()
 		if err != nil {
 			s.cfg.Logger.Info("a leadership stays where it is", "store", m.Store, "to", m.To, "error", err)
-			return false
+			refused++
+			continue
 		}
 		s.cfg.Logger.Info("a leadership was moved to spread them", "store", m.Store, "from", m.From, "to", m.To, "why", m.Why)
 	}
-	return true
+	return refused == 0
 }
 
 // moveHomes gives sleeping stores other homes, all at once.

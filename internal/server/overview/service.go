@@ -45,8 +45,8 @@ type Config struct {
 	Certificates func() []Certificate            // that this node shows others, or trusts; nil: none
 	Backups      func() []api.BackupStatus       // of the stores that have one; nil: none
 	Ask          func(ctx context.Context, serverID, what string, question []byte) ([]byte, error)
-	Publish      func(subject []string, event any)                 // tokens behind the prefix
-	Move         func(ctx context.Context, store, to string) error // a leadership, if the node is close behind
+	Publish      func(subject []string, event any)     // tokens behind the prefix
+	Move         func(context.Context, api.Move) error // a leadership, if the node is close behind
 	Placer       Placer
 	// Settings are what the cluster has set; zero values are the defaults.
 	Settings func() api.ClusterSettings

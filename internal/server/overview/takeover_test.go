@@ -56,7 +56,7 @@ func (c *company) start(name string, s *Service) {
 		Survey: func(context.Context) []api.StoreLeader {
 			return []api.StoreLeader{{Store: api.ConfigStore, Since: yesterday}}
 		},
-		Publish: func(_ []string, event any) { c.publish(name, event) }, Move: func(context.Context, string, string) error { return nil },
+		Publish: func(_ []string, event any) { c.publish(name, event) }, Move: func(context.Context, api.Move) error { return nil },
 		Settings: func() api.ClusterSettings {
 			return api.ClusterSettings{Thresholds: map[string]float64{api.AlertFull: 0.001, api.AlertNodeLost: 3600, api.AlertNoLeader: 3600}}
 		},
