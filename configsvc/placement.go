@@ -29,8 +29,8 @@ func (r *Roster) replicas(o api.StoreOptions, founders int) int {
 
 // place returns the nodes that are to have a replica of a store which has them on the nodes of on,
 // a pure function. What is there stays as far as it can. A store gets replicas in the zones
-// where it has the fewest, and there on the nodes that have the fewest. It loses them likewise, and
-// first on nodes that are down. load counts replicas by node.
+// where it has the fewest, and there on its preferred leaders, or the nodes that have the fewest. It
+// loses them likewise, and first on nodes that are down. load counts replicas by node.
 //
 // A node that is drained keeps its replicas and gets no new ones. One that leaves loses them, as
 // soon as there is another node for each: a store never has fewer replicas for it. Nodes that the
@@ -59,8 +59,8 @@ func place(r *Roster, store string, o api.StoreOptions, founders int, on []strin
 		}
 	}
 	var to []string
-	// rank puts a zone that is down before a second replica in another zone, as long as the store has a
-	// majority without it.
+	// A new store gets a replica in a zone that is down, as long as it has a majority without that. For
+	// one that exists, a copy must not wait: the planner corrects its zones later.
 	rank := func(name string) []int {
 		together, downs := 0, 1
 		for _, other := range to {
@@ -69,7 +69,10 @@ func place(r *Roster, store string, o api.StoreOptions, founders int, on []strin
 			}
 			downs += count(down(other))
 		}
-		return []int{count(!slices.Contains(named, name)), count(down(name) && 2*downs >= want), together, count(down(name)), load[name], r.tie(store, name)}
+		return []int{
+			count(!slices.Contains(named, name)), count(down(name) && (len(on) > 0 || 2*downs >= want)), together,
+			count(down(name)), count(!slices.Contains(o.Leaders.List(), name)), load[name], r.tie(store, name),
+		}
 	}
 	for _, from := range [][]string{stay, spare} {
 		if len(to)+len(from) <= want {

@@ -33,6 +33,7 @@ func TestPlace(t *testing.T) {
 		want            string
 	}{
 		{"a new store goes to the emptiest nodes", "n1 n2 n3 n4 n5", "", api.StoreOptions{}, 3, "n3 n4 n5"},
+		{"and to its preferred leaders", "n1 n2 n3 n4 n5", "", api.StoreOptions{Leaders: "n1"}, 3, "n1 n4 n5"},
 		{"what is there stays", "n1 n2 n3 n4 n5", "n1 n2 n3", api.StoreOptions{}, 3, "n1 n2 n3"},
 		{"five founders have five replicas", "n1 n2 n3 n4 n5", "n1 n2 n3 n4 n5", api.StoreOptions{}, 5, "n1 n2 n3 n4 n5"},
 		{"one node grows to three", "n1 n2 n3", "n1", api.StoreOptions{}, 1, "n1 n2 n3"},

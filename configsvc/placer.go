@@ -157,6 +157,11 @@ func (p *Placer) Settle(ctx context.Context) *api.Error {
 	if p.s.complete(&next); reflect.DeepEqual(now, next) {
 		return nil
 	}
+	for i, n := range next.Nodes {
+		if was := now.Nodes[i].Zone; was != "" && was != n.Zone {
+			p.s.cfg.Logger.Warn("a node was started in another zone, so replicas may move", "node", n.Name, "zone", n.Zone, "was", was)
+		}
+	}
 	_, err := p.s.ChangeRoster(ctx, "set", "", func(*Roster) *api.Error { return nil })
 	return err
 }

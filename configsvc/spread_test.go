@@ -83,6 +83,7 @@ func TestPlaceInZones(t *testing.T) {
 		{"one of its nodes is", "a1 a2 b1 b2 c1 c2", "", "c2", 3, "a1 b2 c1"},
 		{"two zones are down: the store needs a majority", "a1 a2 a3 b1 c1", "", "b1 c1", 3, "a1 a2 b1"},
 		{"a node leaves: its zone keeps the replica", "a1 a2 b1 c1 c2!", "a1 b1 c2", "", 3, "a1 b1 c1"},
+		{"unless that is down", "a1 a2 b1 c1 c2!", "a1 b1 c2", "c1", 3, "a1 a2 b1"},
 		{"fewer are wanted: each zone keeps one", "a1 a2 b1 b2 c1", "a1 a2 b1 b2 c1", "", 3, "a1 b2 c1"},
 		{"what is there stays, until it is spread", "a1 a2 a3 b1 c1", "a1 a2 a3", "", 3, "a1 a2 a3"},
 		{"nodes without a zone do not share one", "a1 a2 n1 n2", "", "", 3, "a1 n1 n2"},
