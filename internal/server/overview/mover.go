@@ -6,7 +6,6 @@ import (
 	"maps"
 	"slices"
 	"strings"
-	"sync/atomic"
 	"time"
 
 	"github.com/quorate/quorate/api"
@@ -31,10 +30,9 @@ const (
 // mover spreads replicas, a few stores at a time, as long as its node watches. It keeps nothing that
 // the next one needs: the plan follows from the records, and the nodes say what is on its way.
 type mover struct {
-	s     *Service
-	w     *watcher
-	asked atomic.Bool   // an operator does not want to wait for nodes that were just started
-	wish  chan struct{} // has room for one; filled when asked is set
+	s    *Service
+	w    *watcher
+	wish chan struct{} // has room for one; filled when an operator asks for the balance
 
 	// run's own.
 	plan    []api.ReplicaMove // what is left of it
@@ -67,17 +65,13 @@ func (m *mover) run(ctx context.Context) {
 
 // step begins as many moves as may be on their way. It returns nil when nothing is left to move.
 func (m *mover) step(ctx context.Context, epoch uint64) *api.Spreading {
-	asked := m.asked.Load()
-	takes, hindrance := m.targets(asked)
+	takes, hindrance := m.targets(false)
 	moving := !m.began.IsZero()
 	if moving {
 		m.s.gather(ctx, true)
 	}
 	t := m.s.transit(m.written)
 	m.replan(fmt.Sprint(epoch, takes), takes, t)
-	if hindrance != "" || len(m.plan) == 0 && m.version == m.s.cfg.Version() {
-		m.asked.CompareAndSwap(asked, false)
-	}
 	if len(m.plan) == 0 && (!moving || t.known && t.stores == 0) {
 		return nil
 	}
@@ -144,6 +138,7 @@ func (m *mover) targets(asked bool) (takes []string, hindrance string) {
 	settings, nodes, fullest := s.cfg.Settings(), Voters(s.cfg.Nodes()), s.limits()[api.AlertDisk]
 	var down, leaving []string
 	var wait time.Duration
+	unheard := false
 	m.w.mu.Lock()
 	for _, n := range nodes {
 		reported := m.w.nodes[n.Name]
@@ -151,14 +146,18 @@ func (m *mover) targets(asked bool) (takes []string, hindrance string) {
 			leaving = append(leaving, n.Name)
 		}
 		if !n.Up || reported == nil { // the plan is for when it is back
-			takes, down = append(takes, n.Name), append(down, n.Name)
+			if takes, unheard = append(takes, n.Name), true; !n.Up {
+				down = append(down, n.Name)
+			}
 			continue
 		}
 		f := &reported.facts
 		if !f.Full && f.used() < fullest && len(f.Damaged) == 0 && f.Trouble == "" && n.Note == "" {
 			takes = append(takes, n.Name)
 		}
-		wait = max(wait, f.Started.Add(settings.BalanceAfter()).Sub(s.cfg.Now()))
+		if !reported.hurried {
+			wait = max(wait, f.Started.Add(settings.BalanceAfter()).Sub(s.cfg.Now()))
+		}
 	}
 	m.w.mu.Unlock()
 	switch {
@@ -166,6 +165,8 @@ func (m *mover) targets(asked bool) (takes []string, hindrance string) {
 		hindrance = "none moves until quorate cluster set --balance on"
 	case len(down) > 0:
 		hindrance = "none moves while a node is down: " + strings.Join(down, ", ")
+	case unheard:
+		hindrance = "none moves until all nodes have reported"
 	case len(leaving) > 0:
 		hindrance = "none moves while a node is being removed: " + strings.Join(leaving, ", ")
 	case slices.ContainsFunc(nodes, func(n api.NodeInfo) bool { return n.Version != nodes[0].Version }) || s.withheld(nodes):
@@ -251,7 +252,11 @@ func (m *mover) balance(res *api.BalanceResponse) {
 	}
 	res.ReplicaMoves, res.ReplicaReason = moves[:min(len(moves), mostMovesListed)], hindrance
 	if !res.Planned {
-		m.asked.Store(true)
+		m.w.mu.Lock()
+		for _, n := range m.w.nodes {
+			n.hurried = true
+		}
+		m.w.mu.Unlock()
 		select {
 		case m.wish <- struct{}{}:
 		default: // there is one already
