@@ -132,6 +132,7 @@ type BalanceResponse struct {
 	Replicas      int           `json:"replicas,omitempty"`
 	ReplicaMoves  []ReplicaMove `json:"replica_moves,omitempty"`
 	ReplicaReason string        `json:"replica_reason,omitempty"`
+	ZoneRisks     []ZoneRisk    `json:"zone_risks,omitempty"` // that no move removes
 }
 
 // Values of ClusterSettings.Balance.

@@ -98,6 +98,10 @@ func (w *memberWrite) carryOut(ctx context.Context) (any, *api.Error) {
 		if err != nil {
 			return nil, err
 		}
+		if spread := be.Config.Roster(); len(be.Config.Placer.Risks()) > 0 {
+			spread.Spreads = true
+			_, res.ZoneRisks = be.Config.Placer.Outlook(spread)
+		}
 		return res, nil
 	}
 	plan := w.member.Plan || w.set.Plan
@@ -249,6 +253,8 @@ func (w *memberWrite) steps(before, after *configsvc.Roster, e effect) (steps []
 		say("to give it a store: quorate store update STORE --readers %s", w.name)
 	case w.verb == "add" && old != nil && old.Reader && !now.Reader:
 		say("node %s gets a vote, and replicas as any other node", w.name)
+	case w.verb == "add" && old != nil && old.Leaving:
+		say("node %s stays in the cluster; replicas that were assigned to other nodes still move there", w.name)
 	case w.verb == "add" && old != nil:
 		say("%s is a node of the cluster already", w.name)
 	case w.verb == "add" && now.Zone != "":

@@ -29,7 +29,15 @@ func (c *clusterBalanceCmd) Run(e *env) error {
 			return err
 		}
 		return c.print(e, res, func(w *tabwriter.Writer) {
-			defer printReplicaMoves(w, res)
+			defer func() {
+				printReplicaMoves(w, res)
+				for _, risk := range res.ZoneRisks {
+					fmt.Fprintf(w, "no move can change that %s\n", risk.Text())
+				}
+				if len(res.ZoneRisks) > 0 {
+					fmt.Fprintln(w, "for the causes, see", documentURL("docs/zones.md#zones-at-risk"))
+				}
+			}()
 			if len(res.Moves) == 0 && res.Replicas == 0 {
 				fmt.Fprintln(w, "leaderships are spread; nothing moves")
 			}

@@ -37,24 +37,24 @@ func (f *logFlags) logger(e *env) *slog.Logger {
 }
 
 type serverCmd struct {
-	Name          string        `type:"name" help:"The node's name; unique in the cluster, and the same at every start." default:"n1"`
-	Zone          string        `type:"name" help:"The rack, room or availability zone that the node is in. A zone gets as few replicas of a store as possible; see docs/zones.md. Default: the node is a zone of its own." placeholder:"NAME"`
-	Data          string        `help:"Directory for everything the node keeps." default:"data" placeholder:"DIR"`
-	Listen        string        `help:"Where NATS clients connect." default:"127.0.0.1:4222" placeholder:"HOST:PORT"`
-	ClusterListen string        `help:"Where other nodes connect their NATS routes." default:"127.0.0.1:6222" placeholder:"HOST:PORT"`
-	RaftListen    string        `help:"Where other nodes connect for Raft." default:"127.0.0.1:7222" placeholder:"HOST:PORT"`
-	RaftAdvertise string        `help:"Where other nodes reach --raft-listen, if elsewhere." placeholder:"HOST[:PORT]"`
-	HTTP          string        `name:"http" help:"Dashboard, console, /healthz, /readyz and /metrics; empty or none: there is none." default:"127.0.0.1:8222" emptyisvalue:"" placeholder:"HOST:PORT"`
-	ConsoleHost   []string      `type:"name" help:"Without users, the console answers on this machine only. Under this host name it answers all who reach --http, and shows them every event. Repeat for more." placeholder:"HOST"`
-	Join          []string      `port:"6222" help:"--cluster-listen of another node; repeat for more, or separate them by commas." placeholder:"HOST:PORT"`
-	Expect        int           `help:"How many nodes form the cluster. Matters until it is formed. Default: 1; with --join the node waits until quorate cluster add lets it in." placeholder:"N"`
-	ClusterName   string        `type:"name" help:"Nodes of another cluster name are refused." default:"quorate"`
-	Prefix        string        `type:"name" aliases:"subject-prefix" help:"What all subjects begin with." default:"es"`
-	InboxPrefix   []string      `type:"name" help:"Prefix that reply subjects may begin with, beyond _INBOX.; repeat for more, or separate them by commas." placeholder:"PREFIX"`
-	Admin         []string      `type:"name" help:"Public key of a user who may do everything, as quorate auth init prints it; repeat for more. A cluster that is formed with one lets nobody in without a user." placeholder:"KEY" protects:""`
-	Insecure      bool          `help:"It is meant that clients beyond this machine need no user: do not warn."`
-	Pprof         bool          `help:"Serve /debug/pprof/ on --http."`
-	KeepMoved     time.Duration `help:"How long a replica that has moved to another node stays in removed/, unless the disk is short." default:"24h" placeholder:"TIME"`
+	Name          string   `type:"name" help:"The node's name; unique in the cluster, and the same at every start." default:"n1"`
+	Zone          string   `type:"name" help:"The rack, room or availability zone that the node is in. A zone gets as few replicas of a store as possible; see docs/zones.md. Default: the node is a zone of its own." placeholder:"NAME"`
+	Data          string   `help:"Directory for everything the node keeps." default:"data" placeholder:"DIR"`
+	Listen        string   `help:"Where NATS clients connect." default:"127.0.0.1:4222" placeholder:"HOST:PORT"`
+	ClusterListen string   `help:"Where other nodes connect their NATS routes." default:"127.0.0.1:6222" placeholder:"HOST:PORT"`
+	RaftListen    string   `help:"Where other nodes connect for Raft." default:"127.0.0.1:7222" placeholder:"HOST:PORT"`
+	RaftAdvertise string   `help:"Where other nodes reach --raft-listen, if elsewhere." placeholder:"HOST[:PORT]"`
+	HTTP          string   `name:"http" help:"Dashboard, console, /healthz, /readyz and /metrics; empty or none: there is none." default:"127.0.0.1:8222" emptyisvalue:"" placeholder:"HOST:PORT"`
+	ConsoleHost   []string `type:"name" help:"Without users, the console answers on this machine only. Under this host name it answers all who reach --http, and shows them every event. Repeat for more." placeholder:"HOST"`
+	Join          []string `port:"6222" help:"--cluster-listen of another node; repeat for more, or separate them by commas." placeholder:"HOST:PORT"`
+	Expect        int      `help:"How many nodes form the cluster. Matters until it is formed. Default: 1; with --join the node waits until quorate cluster add lets it in." placeholder:"N"`
+	ClusterName   string   `type:"name" help:"Nodes of another cluster name are refused." default:"quorate"`
+	Prefix        string   `type:"name" aliases:"subject-prefix" help:"What all subjects begin with." default:"es"`
+	InboxPrefix   []string `type:"name" help:"Prefix that reply subjects may begin with, beyond _INBOX.; repeat for more, or separate them by commas." placeholder:"PREFIX"`
+	Admin         []string `type:"name" help:"Public key of a user who may do everything, as quorate auth init prints it; repeat for more. A cluster that is formed with one lets nobody in without a user." placeholder:"KEY" protects:""`
+	Insecure      bool     `help:"It is meant that clients beyond this machine need no user: do not warn."`
+	Pprof         bool     `help:"Serve /debug/pprof/ on --http."`
+	movedFlags
 	apiFlags
 	advertiseFlags
 	tlsFlags
@@ -97,6 +97,16 @@ func (f *sleepFlags) sleepAfter() time.Duration {
 	return cmp.Or(*f.SleepAfter, -1)
 }
 
+type movedFlags struct {
+	KeepMoved time.Duration `help:"How long a replica that has moved to another node stays in removed/; 0: until the disk is short." default:"24h" placeholder:"TIME"`
+}
+
+// keepMoved returns what node.Config.KeepMoved takes.
+func (f *movedFlags) keepMoved() time.Duration {
+	const never = 100 * 365 * 24 * time.Hour
+	return max(cmp.Or(f.KeepMoved, never), time.Second)
+}
+
 type patrolFlags struct {
 	VerifyEvery time.Duration `help:"How often each replica is read in the background, compared with the others, and repaired if it is damaged; 0: never." default:"30d" placeholder:"TIME"`
 }
@@ -120,7 +130,7 @@ type advertiseFlags struct {
 
 func (c *serverCmd) config(log *slog.Logger) node.Config {
 	return node.Config{
-		Revision: revision(), Name: c.Name, Zone: c.Zone, KeepMoved: max(c.KeepMoved, time.Second), Data: c.Data, Listen: c.Listen, ClusterListen: c.ClusterListen, RaftListen: c.RaftListen, RaftAdvertise: c.RaftAdvertise,
+		Revision: revision(), Name: c.Name, Zone: c.Zone, KeepMoved: c.keepMoved(), Data: c.Data, Listen: c.Listen, ClusterListen: c.ClusterListen, RaftListen: c.RaftListen, RaftAdvertise: c.RaftAdvertise,
 		HTTP: c.HTTP, ConsoleHosts: c.ConsoleHost, APIListen: c.APIListen, APIHosts: c.APIHost, Join: c.Join, Expect: c.Expect, ClusterName: c.ClusterName, Prefix: c.Prefix, Inboxes: c.InboxPrefix, Pprof: c.Pprof, Logger: log,
 		Admins: c.Admin, Insecure: c.Insecure, DiskReserve: c.reserve(), SleepAfter: c.sleepAfter(), VerifyEvery: c.verifyEvery(), ClientAdvertise: c.ClientAdvertise, ClusterAdvertise: c.ClusterAdvertise,
 	}
@@ -130,6 +140,9 @@ func (c *serverCmd) config(log *slog.Logger) node.Config {
 // requests are finished, and the exit code is 0.
 func (c *serverCmd) Run(e *env) error {
 	abortOnCrash()
+	if c.KeepMoved < 0 {
+		return usagef("--keep-moved is negative; give a time such as 1h, or 0 to keep replicas until the disk is short")
+	}
 	log := c.logger(e)
 	cfg := c.config(log)
 	for _, key := range c.Admin {

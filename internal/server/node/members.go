@@ -26,6 +26,7 @@ func (n *Node) memberSeen(c cluster.Change) {
 		n.cfg.Logger.Info("member seen", "member", c.Name, "up", c.Up)
 		return
 	}
+	n.config.Load().Look() // it may be in another zone
 	now := time.Now()
 	subject := api.Subjects{Prefix: n.cfg.Prefix}.MemberEvent(c.Name)
 	n.bus.Publisher.Publish(subject, cluster.NewMemberEvent(c.Name, n.cfg.Name, c.Up, now))

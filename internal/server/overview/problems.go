@@ -341,7 +341,7 @@ func (s *Situation) owed(node string) []string {
 func (s *Situation) zones(add adder) {
 	for _, risk := range s.Watched.Risks {
 		if slices.ContainsFunc(Voters(s.Nodes), func(n api.NodeInfo) bool { return n.Zone != risk.Zone }) {
-			text := risk.Text() + ". It takes three zones, each with fewer than half of the nodes, and three replicas of each store; see docs/zones.md. To see whether replicas can move:"
+			text := risk.Text() + ". Each zone must have fewer than half of the nodes, and of each store's replicas; docs/zones.md lists the causes. To see what moving replicas can change:"
 			add(api.AlertZone, "zone "+risk.Zone, nil, text, "quorate cluster balance --plan").Value = float64(risk.Stores)
 		}
 	}

@@ -289,6 +289,7 @@ func TestNamingZones(t *testing.T) {
 			}
 			return err
 		})
+		s.says("no move can change that "+left, "cluster", "balance", "--plan")
 		s.must(s.cl.DeleteStore(patiently(t), "tied", api.ConfigDeleteRequest{}))
 		s.grow([]string{"a"})
 		s.Add("--zone", "a").Start()
@@ -306,10 +307,16 @@ func TestSpreadingStopsAndResumes(t *testing.T) {
 		set := func(r api.ClusterSetRequest) { s.must(s.cl.SetCluster(patiently(t), r)) }
 		set(api.ClusterSetRequest{Balance: api.BalanceOff, BalanceAfterMS: 1000})
 		s.grow([]string{"", "", ""}, sleepSoon...)
-		all := s.awaitReason("--balance on")
-		if res := s.balance(false); res.Replicas != all.Left || res.ReplicaReason == "" || all.ToCome["n4"] < 55 {
-			t.Fatalf("%+v, and %d to move: %q", all, res.Replicas, res.ReplicaReason)
+		plan := s.balance(false)
+		if plan.Replicas < 3*55 || plan.ReplicaReason == "" {
+			t.Fatalf("%d to move: %q", plan.Replicas, plan.ReplicaReason)
 		}
+		testcluster.Eventually(t, "the progress counts all new nodes", func() error {
+			if p := s.awaitReason("--balance on"); p.Left != plan.Replicas || p.ToCome["n4"] < 55 {
+				return fmt.Errorf("%+v, and the plan has %d", p, plan.Replicas)
+			}
+			return nil
+		})
 		underWay := func() {
 			before := s.info().Spreading.Left
 			testcluster.Eventually(t, "replicas move", func() error {
@@ -342,6 +349,30 @@ func TestSpreadingStopsAndResumes(t *testing.T) {
 			t.Errorf("tied is on %s, and led on %s", on["tied"], on["led"])
 		}
 		s.have(3, stores[:10]...)
+	})
+}
+
+// Leaderships spread also where the node that watches has no replica.
+func TestLeadershipsSpreadOverZones(t *testing.T) {
+	virtual(t, inSoak, func(t *testing.T) {
+		s := startZoned(t, 6)
+		s.must(s.cl.Transfer(patiently(t), api.ConfigStore, "n1"))
+		stores := s.createMany("tenant", 6, api.StoreOptions{Nodes: "n4,n5,n6"})
+		for _, store := range stores {
+			s.must(s.cl.Transfer(patiently(t), store, "n4"))
+		}
+		testcluster.Eventually(t, "each zone leads two", func() error {
+			s.balance(false)
+			leads := make(map[string]int)
+			for _, store := range stores {
+				leads[s.Leader(s.cl, store).Leader]++
+			}
+			if !maps.Equal(leads, map[string]int{"n4": 2, "n5": 2, "n6": 2}) {
+				return fmt.Errorf("%v", leads)
+			}
+			return nil
+		})
+		s.write(stores...)
 	})
 }
 
