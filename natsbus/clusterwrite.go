@@ -222,7 +222,7 @@ func (w *memberWrite) effectOf(ctx context.Context, before, after *configsvc.Ros
 func (w *memberWrite) loss(stores []string) string {
 	text := fmt.Sprintf("without the disk of node %s, %s can never have a majority of replicas again: %s", w.name, overview.Plural(len(stores), "store"), overview.Some(stores))
 	if w.member.AcceptLoss {
-		return text + "; see docs/members.md#stores-that-are-lost"
+		return text + "; see docs/recovering.md#stores-that-are-lost"
 	}
 	return text + ". If the disk can be read, start the node with it and move these stores first (quorate store update STORE --nodes). If other replicas are being copied or repaired, wait for them. To give these stores up, add --accept-loss"
 }

@@ -122,19 +122,19 @@ func (m *machine) checkConfined() {
 	says(m.t, got, "user=quorate", "NoNewPrivs:\t1", "CapBnd:\t0000000000000000", " / / ro,", " /var/lib/quorate rw,")
 }
 
-// readme types README's commands up to its first append, as a user who may use sudo.
+// readme installs the package as the manual says, and types README's commands up to its first append,
+// as a user who may use sudo.
 func (r *trial) readme(t *testing.T) {
 	m := r.boot(t)
 	m.sh("useradd --create-home reader; chown reader .; echo 'reader ALL=NOPASSWD: ALL' > /etc/sudoers.d/reader")
-	script := ""
+	install := strings.ReplaceAll(sh(t, r.clone, "grep '^sudo apt install' docs/installing.md"), "amd64", host.arch)
+	// The reader goes to another terminal when the nodes say what to try.
+	script := install + "\nquorate dev > dev.log 2>&1 & until grep -qs 'dev-data/env' dev.log; do sleep 0.1; done\n"
 	for _, block := range regexp.MustCompile("(?s)```sh\n(.*?)```").FindAllStringSubmatch(sh(t, r.clone, "cat README.md"), -1) {
 		if forAClone := strings.HasPrefix(block[1], "make "); !forAClone && !strings.Contains(script, "quorate append") {
-			script += strings.ReplaceAll(block[1], "amd64", host.arch)
+			script += block[1]
 		}
 	}
-	// The reader goes to another terminal when the nodes say what to try.
-	script = regexp.MustCompile(`(?m)^quorate dev\b.*`).ReplaceAllString(script,
-		"quorate dev > dev.log 2>&1 & until grep -qs 'dev-data/env' dev.log; do sleep 0.1; done")
 	began := time.Now()
 	out := sh(t, ".", `docker exec --user reader "$1" timeout 180 bash -exc "$2"`, m.id, script)
 	t.Logf("%s\nall of it took %v", out, time.Since(began).Round(100*time.Millisecond))

@@ -189,7 +189,7 @@ func waitsFor(ctx context.Context, cl *client.Client, nodes []api.NodeInfo) stri
 	}
 	if res, err := cl.Alerts(ctx); err == nil {
 		if i := slices.IndexFunc(res.Alerts, func(a api.Alert) bool { return a.Kind == api.AlertDiffering }); i >= 0 {
-			return "; there may be no sound replica to copy of " + strings.Join(res.Alerts[i].Stores, ", ") + ", see docs/failures.md#a-damaged-store"
+			return "; there may be no sound replica to copy of " + strings.Join(res.Alerts[i].Stores, ", ") + ", see docs/verifying.md#if-no-replica-is-sound"
 		}
 	}
 	return ""

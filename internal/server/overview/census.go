@@ -160,7 +160,7 @@ func (s *Service) NoMajority(store string) (why string, lost bool) {
 	}
 }
 
-const lostAdvice = "restore a backup, or see docs/members.md#stores-that-are-lost"
+const lostAdvice = "restore a backup, or see docs/recovering.md#stores-that-are-lost"
 
 // Impact is what a change of the cluster's nodes has to know about the stores. The lists are in name
 // order.

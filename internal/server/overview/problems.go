@@ -230,7 +230,7 @@ func (s *Situation) told(add adder, measured func(*Problem, float64)) {
 		}
 	}
 	if slices.Sort(differing); len(differing) > 0 {
-		add(api.AlertDiffering, "", slices.Compact(differing), "no majority of their replicas agrees, or none is sound: stop writing to them, and see docs/failures.md#replicas-that-differ", "")
+		add(api.AlertDiffering, "", slices.Compact(differing), "no majority of their replicas agrees, or none is sound: stop writing to them, and see docs/verifying.md#replicas-that-differ", "")
 	}
 }
 
@@ -359,7 +359,7 @@ func (s *Situation) backups(add adder, measured func(*Problem, float64)) {
 		}
 	}
 	if len(late) > 0 {
-		text := fmt.Sprintf("store %s has had no good backup of its changes since %s UTC, and one is expected every %s: look at the job that makes them, see docs/backup-schedule.md",
+		text := fmt.Sprintf("store %s has had no good backup of its changes since %s UTC, and one is expected every %s: look at the job that makes them, see docs/backup.md#know-when-it-fails",
 			worst.Store, worst.Since.UTC().Format(time.DateTime), worst.Every())
 		measured(add(api.AlertBackup, "", late, text, ""), worst.Intervals(s.Now))
 	}

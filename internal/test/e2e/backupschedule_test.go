@@ -138,7 +138,7 @@ func lastBackup(t *testing.T, cl *client.Client, store string) time.Time {
 func TestRecipesForSchedules(t *testing.T) {
 	t.Parallel()
 	needs(t, "rclone")
-	const page = "backup-schedule.md"
+	const page = "backup.md"
 	c := testcluster.Start(t, 1)
 	cl, sh := c.Client(), newReaderShell(t, "NATS_URL="+c.Nodes[0].URL(), "REMOTE="+t.TempDir())
 	sh.paste("quorate store create parcels; quorate append parcels p T 1\n" + recipe(t, page, "objects"))

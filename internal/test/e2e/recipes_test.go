@@ -71,7 +71,7 @@ func TestRecipesForPostgres(t *testing.T) {
 			sh.paste("quorate store create shop")
 			for _, statements := range []string{sql.first, sql.later} {
 				sh.paste(fmt.Sprintf("psql $DATABASE_URL -v ON_ERROR_STOP=1 -v stream=%s -v time=%s -v data='%s' <<'END'\n%s\nEND", stream, when, awkward, statements))
-				sh.paste(recipe(t, "moving-in.md", name))
+				sh.paste(recipe(t, "importing.md", name))
 			}
 			first := wantStored(t, c.Client().Store("shop"), stream+" placed "+awkward, stream+" paid [1,2]", stream+" shipped {}")[0]
 			if first.Time.UTC().Format(time.RFC3339Nano) != when || !strings.Contains(string(first.Metadata), "Shop") {
@@ -126,7 +126,7 @@ func TestRecipeForJetStream(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		sh.paste(recipe(t, "moving-in.md", "jetstream"))
+		sh.paste(recipe(t, "importing.md", "jetstream"))
 	}
 	first := wantStored(t, c.Client().Store("shop"), "orders.1 Placed "+awkward, "orders.2 Scanned \x89\x00", "orders.1 Message ")[0]
 	stored, err := js.GetMsg("ORDERS", 41)
@@ -142,7 +142,7 @@ func TestRecipeForJetStream(t *testing.T) {
 func TestRecipeForCloudEvents(t *testing.T) {
 	t.Parallel()
 	c := testcluster.Start(t, 1)
-	sh, commands := newReaderShell(t, "NATS_URL="+c.Nodes[0].URL()), recipe(t, "moving-in.md", "cloudevents")
+	sh, commands := newReaderShell(t, "NATS_URL="+c.Nodes[0].URL()), recipe(t, "importing.md", "cloudevents")
 	sh.paste("for store in shop tills all; do quorate store create $store; done")
 	first := strings.Split(commands, "\n")[1] // the import knows an event that was appended
 	if reply, err := c.Connect().Request("es.shop.write.append.order-1", []byte(first), testcluster.Patience); err != nil || strings.Contains(string(reply.Data), `"error"`) {
@@ -160,7 +160,7 @@ func TestRecipeForReactions(t *testing.T) {
 	t.Parallel()
 	needs(t, "jq")
 	c := testcluster.Start(t, 1)
-	out := newReaderShell(t, "NATS_URL="+c.Nodes[0].URL()).paste(recipe(t, "reactions.md", "reaction"))
+	out := newReaderShell(t, "NATS_URL="+c.Nodes[0].URL()).paste(recipe(t, "retries.md", "reaction"))
 	events := wantStored(t, c.Client().Store("billing"), `order-1 OrderPaid {"total":12}`, `invoices InvoiceIssued {"total":12}`)
 	if events[1].ID != "invoice/"+events[0].ID || !strings.Contains(out, "already") {
 		t.Errorf("%s has caused %s:\n%s", events[0].ID, events[1].ID, out)
