@@ -286,7 +286,7 @@ func (r *pageReader) bytes() []byte {
 
 func (r *pageReader) end() error {
 	if r.err == nil && len(r.rest) > 0 {
-		r.fail("there are bytes behind its end")
+		r.fail("there are bytes after its end")
 	}
 	return r.err
 }

@@ -25,7 +25,7 @@ type Erasure struct {
 // StreamHash returns what stands for the name of an erased stream: its SHA-256.
 func StreamHash(stream string) Digest { return sha256.Sum256([]byte(stream)) }
 
-// EraseRequest deletes a stream for ever, and has every node take it out of its files.
+// EraseRequest deletes a stream forever, and has every node take it out of its files.
 type EraseRequest struct {
 	ExpectedVersion *int64 `json:"expected_version,omitempty"` // the stream's last version, or ExpectExists
 }

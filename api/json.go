@@ -88,7 +88,7 @@ func unmarshalAny(payload []byte, v any) *Error {
 		return ErrBadRequest.With("%s", explain(trimmed, err))
 	}
 	if _, err := dec.Token(); !errors.Is(err, io.EOF) {
-		return ErrBadRequest.With("there is more text behind the JSON object, at byte %d", dec.InputOffset())
+		return ErrBadRequest.With("there is more text after the JSON object, at byte %d", dec.InputOffset())
 	}
 	return nil
 }

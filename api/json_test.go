@@ -38,9 +38,9 @@ func TestUnmarshal(t *testing.T) {
 		{"cut off", `{"limit":`, &ReadStreamRequest{}, "not valid JSON"},
 		{"cut off in a text", `{"consistency":"lo`, &ReadStreamRequest{}, "not valid JSON"},
 		{"syntax", `{limit:1}`, &ReadStreamRequest{}, "not valid JSON"},
-		{"trailing object", `{}{}`, &ReadStreamRequest{}, "more text behind the JSON object"},
-		{"trailing bracket", `{} }`, &ReadStreamRequest{}, "more text behind the JSON object"},
-		{"trailing word", `{} x`, &ReadStreamRequest{}, "more text behind the JSON object"},
+		{"trailing object", `{}{}`, &ReadStreamRequest{}, "more text after the JSON object"},
+		{"trailing bracket", `{} }`, &ReadStreamRequest{}, "more text after the JSON object"},
+		{"trailing word", `{} x`, &ReadStreamRequest{}, "more text after the JSON object"},
 	}
 	for _, r := range rows {
 		t.Run(r.name, func(t *testing.T) {

@@ -275,7 +275,7 @@ type ConfigPutResponse struct {
 // StoreRecord is what the config store keeps of a store.
 type StoreRecord struct {
 	Store       string       `json:"store"`
-	ID          uint64       `json:"id"` // position of the record's creation; unique for ever
+	ID          uint64       `json:"id"` // position of the record's creation; unique forever
 	Version     uint64       `json:"version"`
 	Incarnation uint64       `json:"incarnation"`
 	SameAs      []SameAs     `json:"same_as,omitempty"` // of a store that was created to restore a backup into it
@@ -459,7 +459,7 @@ const (
 // MemberRequest changes a node's place in the cluster.
 type MemberRequest struct {
 	Plan bool `json:"plan,omitempty"` // say what would be done, and do nothing
-	Lost bool `json:"lost,omitempty"` // of remove: the node's disk is gone for ever
+	Lost bool `json:"lost,omitempty"` // of remove: the node's disk is gone forever
 	// Reader is of add: whether the node never votes. Left out, a new node votes, and a member stays
 	// as it is.
 	Reader *bool `json:"reader,omitempty"`

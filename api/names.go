@@ -77,7 +77,7 @@ func checkStoreToken(name string) *Error {
 // separated by single dots, none of them empty, with no wildcard (* >), space or control character.
 func CheckStreamName(name string) *Error {
 	if name == "" {
-		return ErrBadName.With("the stream name is missing; put it behind the verb, as in es.orders.write.append.order-42")
+		return ErrBadName.With("the stream name is missing; put it after the verb, as in es.orders.write.append.order-42")
 	}
 	if len(name) > MaxStreamName {
 		return ErrBadName.With("stream name has %d bytes; at most %d are allowed", len(name), MaxStreamName)
@@ -101,7 +101,7 @@ func CheckStreamName(name string) *Error {
 // CheckSubscriptionName returns nil when name may name a subscription: the grammar of store names.
 func CheckSubscriptionName(name string) *Error {
 	if name == "" {
-		return ErrBadName.With("the subscription's name is missing; put it behind the verb, as in es.orders.write.subscription.fetch.mail")
+		return ErrBadName.With("the subscription's name is missing; put it after the verb, as in es.orders.write.subscription.fetch.mail")
 	}
 	if err := checkStoreToken(name); err != nil {
 		return ErrBadName.With("subscription name %q: needs 1 to %d of A-Z a-z 0-9 _ -", name, MaxStoreName)

@@ -157,13 +157,13 @@ func remedy(text []byte, at int, problem string) string {
 	case strings.Contains(problem, "escape"):
 		return `a backslash in a text is written \\`
 	case strings.HasSuffix(problem, "after top-level value"):
-		return "there is more behind the JSON value"
+		return "there is more after the JSON value"
 	case (c == '}' || c == ']') && bytes.HasSuffix(before, []byte(",")):
 		return fmt.Sprintf("there is a comma before %c; take it away", c)
 	case c == '\'':
-		return "names and texts stand in double quotes, not in single ones"
+		return "names and strings belong in double quotes, not in single ones"
 	case bytes.HasPrefix(rest, []byte("“")), bytes.HasPrefix(rest, []byte("”")), bytes.HasPrefix(rest, []byte("„")):
-		return `names and texts stand in plain quotation marks, ", not in typographic ones`
+		return `names and strings belong in plain quotation marks, ", not in typographic ones`
 	case c == '/', c == '#':
 		return "JSON has no comments"
 	case c == '\\' || bytes.HasSuffix(before, []byte(`\\"`)):
@@ -176,5 +176,5 @@ func remedy(text []byte, at int, problem string) string {
 			return word + " is not JSON, which has true, false, null and numbers"
 		}
 	}
-	return "names and texts stand in double quotes; a shell may have taken them away, as Windows PowerShell does unless each is written \\\""
+	return "names and strings belong in double quotes; a shell may have taken them away, as Windows PowerShell does unless each is written \\\""
 }

@@ -31,7 +31,7 @@ func TestReadJSON(t *testing.T) {
 		{"UTF-16, big-endian", asUTF16(binary.BigEndian, "[1]"), `[1]`, "", true},
 		{"a number", "12\n", "12", "", false},
 
-		{"PowerShell took the quotes", `{total:12}`, "", `it breaks at character 2, at "total:12}": names and texts stand in double quotes; a shell may have taken them away`, true},
+		{"PowerShell took the quotes", `{total:12}`, "", `it breaks at character 2, at "total:12}": names and strings belong in double quotes; a shell may have taken them away`, true},
 		{"and those of a value", `{"city":Bern}`, "", `character 9, at "Bern}": names and texts`, true},
 		{"a comma too many", `{"total":12,}`, "", "a comma before }; take it away", true},
 		{"a comma too many in an array", "[1,\n2,\n]", "", `line 3, character 1, at "]": there is a comma before ]`, true},
@@ -45,7 +45,7 @@ func TestReadJSON(t *testing.T) {
 		{"a line break in a text", "{\"a\":\"x\ny\"}", "", `which is written \n`, true},
 		{"colours of a terminal", "{\"a\":\"\x1b[31m\"}", "", `written \u001b`, true},
 		{"a comment", "{\n // total\n \"a\":1}", "", "no comments", true},
-		{"two values", `{"a":1}{"b":2}`, "", "more behind", true},
+		{"two values", `{"a":1}{"b":2}`, "", "more after", true},
 		{"as psql's COPY writes it", `{"a":"x \\"y\\""}`, "", "a backslash too many", true},
 		{"as a shell quotes it", `{\"a\":1}`, "", "a backslash too many", true},
 		{"Latin-1", "{\"name\":\"J\xfcrg\"}", "", `at "\xfcrg\"}": byte 0xfc is not UTF-8`, true},
@@ -55,7 +55,7 @@ func TestReadJSON(t *testing.T) {
 
 		{"a line of a log", "[12:01] started\n", "", "breaks", false},
 		{"one with more brackets", "[12:01] started [worker 3]", "", "breaks", false},
-		{"one that looks like a value and more", "[1] see [2]", "", "more behind", false},
+		{"one that looks like a value and more", "[1] see [2]", "", "more after", false},
 		{"a template", "{{.Name}} left", "", "breaks", false},
 		{"a bracket in a text", `{"a":"}",b:1}`, "", "double quotes", true},
 		{"a smiley", "[", "", "too early", false},

@@ -33,7 +33,7 @@ type StreamState struct {
 	FirstVersion uint64          `json:"first_version"`    // of the first event that is not gone; version+1 when all are
 	Version      int64           `json:"version"`          // of the last event that was ever written; -1: none was
 	Deleted      bool            `json:"deleted"`          // by delete; the next append brings the stream back, at version+1
-	Tombstoned   bool            `json:"tombstoned"`       // by a hard delete; appends are refused for ever
+	Tombstoned   bool            `json:"tombstoned"`       // by a hard delete; appends are refused forever
 	Erased       bool            `json:"erased,omitempty"` // and so tombstoned too
 	MaxAge       uint64          `json:"max_age,omitempty"`
 	MaxCount     uint64          `json:"max_count,omitempty"`

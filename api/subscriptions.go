@@ -247,7 +247,7 @@ const (
 func (c *SubscriptionConfig) Complete(prefix string) *Error {
 	c.fillDefaults()
 	if c.View {
-		return ErrBadRequest.With("view is set by the store; leave it out, or tell how far a view is with write.view")
+		return ErrBadRequest.With("view is set by the store; leave it out, or report a view's position with write.view")
 	}
 	if c.FromTime != nil && (c.FromEnd || c.After != 0) { // not in Check: what is kept has both
 		return ErrBadRequest.With("from_time is given with after or from_end; a subscription begins at one place")

@@ -143,7 +143,7 @@ func (r *UserPutRequest) Check() *Error {
 	}
 	for _, name := range r.Certificates {
 		if name == "" || len(name) > maxCertificateName || strings.TrimSpace(name) != name {
-			return ErrBadRequest.With("certificates holds %.100q; needs the name that stands in one, of at most %d characters", name, maxCertificateName)
+			return ErrBadRequest.With("certificates holds %.100q; needs a name from a certificate, of at most %d characters", name, maxCertificateName)
 		}
 	}
 	if len(r.Grants) > MaxUserGrants {

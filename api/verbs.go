@@ -10,7 +10,7 @@ type Verb struct {
 	Scope string // ScopeStore for every store, or ConfigStore or ClusterStore
 	Class string // ClassWrite, ClassRead or ClassSubmit
 	Verb  string
-	Name  string // what stands behind the verb, as subjects.md writes it; empty: nothing
+	Name  string // what stands after the verb, as subjects.md writes it; empty: nothing
 	Reply string // type of the reply
 	Roles Roles  // who may ask it, beside cluster admins
 }

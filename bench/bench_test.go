@@ -313,7 +313,7 @@ func TestMeasure(t *testing.T) {
 	b.measure(over, []system{named{title: "A"}}, row, func(system) (float64, error) { t.Error("measured after an interrupt"); return 0, nil })
 }
 
-// flaky fails its first appends; one is kept waiting for ever.
+// flaky fails its first appends; one is kept waiting forever.
 type flaky struct {
 	client
 	tries chan int

@@ -35,7 +35,7 @@ type Aggregates[S any] struct {
 	// SnapshotFailed is told when a snapshot could not be kept or used. The events are written and
 	// nothing is lost, so it is no error of Save.
 	SnapshotFailed func(stream string, err error)
-	// Attempts bounds how often Update decides anew because somebody else wrote the stream.
+	// Attempts bounds how often Update decides anew because another client wrote the stream.
 	// Default: 30.
 	Attempts int
 }
@@ -66,7 +66,7 @@ func (a *Aggregates[S]) Load(ctx context.Context, stream string) (*Aggregate[S],
 			return g, err
 		}
 		if attempt == loadAttempts {
-			return nil, fmt.Errorf("aggregate %s: %w, %d times in a row; load it again when nobody cuts it", stream, err, attempt)
+			return nil, fmt.Errorf("aggregate %s: %w, %d times in a row; load it again when it is not being truncated", stream, err, attempt)
 		}
 		giveWay(ctx, attempt)
 	}
@@ -130,7 +130,7 @@ func (a *Aggregates[S]) firstPage(ctx context.Context, stream string) (*Aggregat
 			continue
 		}
 		if err == nil {
-			err = fmt.Errorf("behind the snapshot of version %d events are gone up to version %d; the events are read instead; keep a snapshot before events are cut", version, begins(res))
+			err = fmt.Errorf("after the snapshot of version %d events are gone up to version %d; the events are read instead; keep a snapshot before events are cut", version, begins(res))
 		}
 		a.snapshotFailed(stream, err)
 		break
@@ -243,7 +243,7 @@ func (a *Aggregates[S]) Update(ctx context.Context, stream string, decide func(S
 			return g, err
 		}
 		if attempt == attempts {
-			return nil, fmt.Errorf("decided %d times, and each time somebody else wrote the stream meanwhile: %w", attempts, err)
+			return nil, fmt.Errorf("decided %d times, and each time another client wrote the stream meanwhile: %w", attempts, err)
 		}
 		giveWay(ctx, attempt)
 	}

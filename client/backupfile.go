@@ -202,11 +202,11 @@ func (s *BackupSummary) addEvents(h *api.Digester, page []byte) ([]api.BackupEve
 		return nil, err
 	}
 	if s.Keys > 0 {
-		return nil, errors.New("events stand behind keys")
+		return nil, errors.New("events follow keys")
 	}
 	for i := range events {
 		if events[i].Position != s.Position+1 {
-			return nil, fmt.Errorf("event %d stands behind event %d", events[i].Position, s.Position)
+			return nil, fmt.Errorf("event %d comes after event %d", events[i].Position, s.Position)
 		}
 		s.Position, s.Events = s.Position+1, s.Events+1
 		s.EventsDigest = h.Event(s.EventsDigest, &events[i])
@@ -220,7 +220,7 @@ func (s *BackupSummary) addKeys(h *api.Digester, page []byte) ([]api.BackupKey, 
 		return nil, err
 	}
 	if first != s.Keys {
-		return nil, fmt.Errorf("key %d stands behind %d keys", first, s.Keys)
+		return nil, fmt.Errorf("key %d comes after %d keys", first, s.Keys)
 	}
 	for i := range keys {
 		s.KeysDigest = h.Key(s.KeysDigest, &keys[i])

@@ -127,7 +127,7 @@ func (f *BackupFile) readHeader() error {
 	case err != nil:
 		return fmt.Errorf("its header cannot be read: %w", err)
 	case h.Format < backupFormat || f.IsPart() && h.Format != partFormat:
-		return fmt.Errorf("it is damaged: its header is none of format %d", h.Format)
+		return fmt.Errorf("it is damaged: its header is not in format %d", h.Format)
 	}
 	return nil
 }

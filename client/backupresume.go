@@ -41,7 +41,7 @@ func (s *Store) ResumeBackup(ctx context.Context, file *os.File, o BackupOptions
 	return s.backUp(ctx, b, h, o)
 }
 
-// resumed returns a writer that stands behind the file's last whole page of events; nil: the file
+// resumed returns a writer that comes after the file's last whole page of events; nil: the file
 // has nothing that is of use.
 func (s *Store) resumed(ctx context.Context, file *os.File, h *BackupHeader, before BackupChain) (*backupWriter, error) {
 	f := &BackupFile{file: io.NewSectionReader(file, 0, math.MaxInt64)}

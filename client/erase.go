@@ -8,7 +8,7 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// EraseStream deletes the stream for ever, and has every node take its data, metadata, tags, ids and
+// EraseStream deletes the stream forever, and has every node take its data, metadata, tags, ids and
 // name out of all files. It returns when the stream is gone for readers; Erased tells of the files.
 // It may be called again.
 func (s *Store) EraseStream(ctx context.Context, stream string, r api.EraseRequest) (*api.EraseResponse, error) {

@@ -29,14 +29,14 @@ const (
 //
 // A store remembers the ids of events that were deleted, so that no retry brings them back; no
 // import does either. Deleted counts them, and with Undelete they are written again. Events of a
-// stream that is erased or deleted for ever are skipped, and counted there too.
+// stream that is erased or deleted forever are skipped, and counted there too.
 type Importer struct {
 	store *Store
 	batch []api.NewEvent            // that were added and are not appended yet
 	bytes int                       // of the batch, at most
 	trace Trace                     // of the batch
 	known map[string]importedStream // as they were when the import met them
-	final map[string]bool           // streams that the store has refused as deleted for ever
+	final map[string]bool           // streams that the store has refused as deleted forever
 
 	// Undelete has events written again whose stream was deleted, under ids that are made of their
 	// own and the stream's first version. So the import can be repeated like any other, then also
@@ -48,7 +48,7 @@ type Importer struct {
 
 	Events     int    // that were appended, by this import or an earlier one, or skipped
 	Duplicates int    // of them, that were appended before
-	Skipped    int    // of them, that the store refuses: their stream is erased or deleted for ever
+	Skipped    int    // of them, that the store refuses: their stream is erased or deleted forever
 	Deleted    int    // the skipped ones, and duplicates that were deleted or cut off, and are not back
 	Undeleted  int    // of the duplicates, that were deleted and are back
 	Position   uint64 // the highest of all
@@ -166,7 +166,7 @@ func (im *Importer) append(ctx context.Context, events []api.NewEvent, done func
 		im.final[batch[0].Stream] = true
 		return done(nil, len(events), &api.AppendSeveralResponse{})
 	case half > 0 && (final || errors.Is(err, api.ErrEventIDConflict) || errors.Is(err, api.ErrTooLarge)):
-		// One of the streams is deleted for ever, a part is there already, from an import that was
+		// One of the streams is deleted forever, a part is there already, from an import that was
 		// cut off or had other neighbours, or the store takes less at once: halves are told apart.
 		if err := im.append(ctx, events[:half], done); err != nil {
 			return err

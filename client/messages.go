@@ -137,7 +137,7 @@ type consumer struct {
 	ended bool
 }
 
-// Messages yields events of the subscription for ever, until ctx is done or an error comes that
+// Messages yields events of the subscription forever, until ctx is done or an error comes that
 // trying again does not help; either is yielded last. Each event is to be acknowledged, or it is
 // delivered again. When the loop ends, what was said is sent, and events that were fetched and not
 // yielded go back as if they had not been; so does what a fetch brings that is still under way, for

@@ -53,7 +53,7 @@ var ErrStoreRecreated = errors.New("the store was dropped and created again")
 
 // recreated is ErrStoreRecreated with both incarnations.
 func recreated(now, before uint64) error {
-	return fmt.Errorf("%w meanwhile: this is incarnation %d, and it began with %d, whose positions and versions say nothing any more; begin anew", ErrStoreRecreated, now, before)
+	return fmt.Errorf("%w meanwhile: this is incarnation %d, and it began with %d, whose positions and versions no longer apply; start over", ErrStoreRecreated, now, before)
 }
 
 // ReadStream yields the stream's events. It ends with the first error. A stream that does not exist

@@ -263,7 +263,7 @@ func (r *restorer) send(ctx context.Context, kind byte) error {
 		case <-timer.C:
 		case <-ctx.Done():
 			timer.Stop()
-			return fmt.Errorf("%w (last: %w); the restore is at position %d; start it again to go on", ctx.Err(), err, r.at.Position)
+			return fmt.Errorf("%w (last: %w); the restore is at position %d; run it again to resume", ctx.Err(), err, r.at.Position)
 		}
 		at, err := r.step(ctx, api.RestoreRequest{Step: api.RestoreBegin})
 		if err != nil {
@@ -360,7 +360,7 @@ func (r *restorer) verify(ctx context.Context) error {
 		}
 	}
 	if got.Events != want.Events || got.Position != want.Position || got.EventsDigest != want.EventsDigest {
-		return fmt.Errorf("the store has %d events up to position %d with the digest %x, the backup has %d up to %d with %x; delete the store and restore anew",
+		return fmt.Errorf("the store has %d events up to position %d with the digest %x, the backup has %d up to %d with %x; delete the store and restore again",
 			got.Events, got.Position, got.EventsDigest, want.Events, want.Position, want.EventsDigest)
 	}
 	return nil

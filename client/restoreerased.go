@@ -89,7 +89,7 @@ func (r *restorer) erasedSince(ctx context.Context) (found []api.Erasure, unknow
 	}
 	if lives && h.Store != r.store.name {
 		if err := list(api.ErasedRequest{}); err != nil {
-			unknown = append(unknown, fmt.Sprintf("store %s does not tell its latest erasures (%v)", h.Store, err))
+			unknown = append(unknown, fmt.Sprintf("store %s does not report its latest erasures (%v)", h.Store, err))
 			_ = list(api.ErasedRequest{ReadOptions: local}) // one replica may know some
 		}
 	}

@@ -13,7 +13,7 @@ import (
 	"github.com/quorate/quorate/client"
 )
 
-// TestStreams: a stream is bounded, cut, deleted, brought back and deleted for ever, and an aggregate goes on where it can.
+// TestStreams: a stream is bounded, cut, deleted, brought back and deleted forever, and an aggregate goes on where it can.
 func TestStreams(t *testing.T) {
 	ctx, st := ctxFor(t), newStore(t, "lifecycle")
 	read := func(name string, o client.ReadOptions) (versions []uint64, err error) {
@@ -137,7 +137,7 @@ func TestDeleteRetried(t *testing.T) {
 			v := client.Exists
 			return api.DeleteStreamRequest{ExpectedVersion: &v}
 		}, client.ErrOutcomeUnknown},
-		{"for ever", true, func(last int64) api.DeleteStreamRequest {
+		{"forever", true, func(last int64) api.DeleteStreamRequest {
 			return api.DeleteStreamRequest{ExpectedVersion: &last, Hard: true}
 		}, nil},
 	} {
@@ -148,7 +148,7 @@ func TestDeleteRetried(t *testing.T) {
 			}
 			lost, happened := lossy(t, st, func() {
 				if row.meanwhile {
-					_, _ = st.Append(ctx, "a", numbered(6, 1), client.Any) // a stream that is deleted for ever takes none
+					_, _ = st.Append(ctx, "a", numbered(6, 1), client.Any) // a stream that is deleted forever takes none
 				}
 			})
 			if _, err := lost.DeleteStream(ctx, "a", row.request(5)); !errors.Is(err, row.want) {

@@ -144,7 +144,7 @@ func (n *notice) queue(v verdict) error {
 	case j.ended:
 		return ErrConsumerEnded
 	case v.how.Park:
-		return errors.New("an erasure cannot be parked; acknowledge it, or have it come again with Nack")
+		return errors.New("an erasure cannot be parked; acknowledge it, or have it redelivered with Nack")
 	case v.nack:
 		delay := max(time.Duration(v.how.DelayMS)*time.Millisecond, j.config.Backoff(n.attempts), noticeAgain)
 		for _, ms := range v.how.LaterMS {

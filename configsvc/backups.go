@@ -13,7 +13,7 @@ import (
 
 // What is known of a store's backups is the one snapshot of its stream in the config store. So every
 // node has it, the store itself is not touched, and a report replaces the last one, where events
-// would pile up for ever. Nodes of earlier releases keep such a snapshot without looking at it.
+// would pile up forever. Nodes of earlier releases keep such a snapshot without looking at it.
 //
 // The stream outlives the store, and so a store that is restored under its name is still expected to
 // be backed up.

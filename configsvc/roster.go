@@ -36,7 +36,7 @@ type Roster struct {
 	// Spreads says that replicas spread by themselves. That begins when a node is added, a zone is named,
 	// or an operator asks, so that an upgrade alone moves nothing.
 	Spreads bool `json:"spreads,omitempty"`
-	// Gone are the server ids of disks that have left, and are refused for ever.
+	// Gone are the server ids of disks that have left, and are refused forever.
 	Gone []string `json:"gone,omitempty"`
 }
 

@@ -105,7 +105,7 @@ func (s *Service) SetAuth(ctx context.Context, r api.AuthRequest, by string) (_ 
 			res.NameUsers = *r.NameUsers
 		}
 		if res.Required && !s.cfg.HasAdmin && now.admins == 0 {
-			return "", nil, api.ErrBadRequest.With("nobody could change anything any more: there is no cluster admin with a key; add one first: quorate auth add NAME --role cluster-admin")
+			return "", nil, api.ErrBadRequest.With("no user could change anything afterwards: there is no cluster admin with a key; add one first: quorate auth add NAME --role cluster-admin")
 		}
 		return eventAuthChanged, authChange{Required: res.Required, Unnamed: !res.NameUsers, By: by}, nil
 	})

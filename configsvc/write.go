@@ -67,7 +67,7 @@ func (s *Service) put(store string, p *api.StorePut, old entry, exists bool, loa
 		return "", change{}, err
 	}
 	if exists && len(p.SameAs) > 0 && !slices.Equal(p.SameAs, old.sameAs) {
-		return "", change{}, api.ErrBadRequest.With("same_as is of a store that is created, and this one is there; delete it first, or leave same_as out")
+		return "", change{}, api.ErrBadRequest.With("same_as applies to a new store, and this one exists; delete it first, or leave same_as out")
 	}
 	typ, c := eventCreated, change{Incarnation: old.incarnation + 1, SameAs: p.SameAs}
 	if exists {

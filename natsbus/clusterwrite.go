@@ -68,7 +68,7 @@ func (w *memberWrite) decode(r *request) *api.Error {
 		}
 		return checkSettings(&w.set)
 	case w.name == "":
-		return api.ErrBadName.With("the node's name is missing; put it behind the verb: %s.<node>", r.asked)
+		return api.ErrBadName.With("the node's name is missing; put it after the verb: %s.<node>", r.asked)
 	}
 	if err := api.Unmarshal(w.raw, &w.member); err != nil {
 		return err
@@ -268,7 +268,7 @@ func (w *memberWrite) steps(before, after *configsvc.Roster, e effect) (steps []
 	case w.verb == "undrain":
 		say("node %s may lead stores and get replicas again", w.name)
 	case w.member.Lost:
-		say("node %s and its disk leave the cluster for ever", w.name)
+		say("node %s and its disk leave the cluster forever", w.name)
 	case old.Reader:
 		say("the reader %s gives its replicas up, and leaves the cluster", w.name)
 	default:
@@ -276,9 +276,9 @@ func (w *memberWrite) steps(before, after *configsvc.Roster, e effect) (steps []
 	}
 	switch {
 	case e.copies == 1:
-		say("one replica of a store is copied between nodes, while writes go on")
+		say("one replica of a store is copied between nodes, while writes continue")
 	case e.copies > 1:
-		say("%d replicas of stores are copied between nodes, while writes go on", e.copies)
+		say("%d replicas of stores are copied between nodes, while writes continue", e.copies)
 	}
 	if len(e.ends) > 0 {
 		say("%s", w.loss(e.ends))
@@ -296,7 +296,7 @@ func (w *memberWrite) steps(before, after *configsvc.Roster, e effect) (steps []
 func checkSettings(q *api.ClusterSetRequest) *api.Error {
 	switch {
 	case q.Replicas == 0 && q.Balance == "" && q.BalanceAfterMS == 0 && len(q.Thresholds) == 0:
-		return api.ErrBadRequest.With("nothing is to be set; give replicas, balance, balance_after_ms or thresholds")
+		return api.ErrBadRequest.With("there is nothing to set; give replicas, balance, balance_after_ms or thresholds")
 	case q.Replicas < 0 || q.Replicas > api.MaxReplicas:
 		return api.ErrBadRequest.With("replicas is %d; stores can have 1 to %d", q.Replicas, api.MaxReplicas)
 	case q.Balance != "" && q.Balance != api.BalanceOn && q.Balance != api.BalanceOff:

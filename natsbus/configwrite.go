@@ -46,7 +46,7 @@ func (co *configurator) backupWrite(r *request) (*write, *api.Error) {
 	w := co.slowWrite(r.msg.Data, func(ctx context.Context) (any, *api.Error) {
 		be := co.backend.Load()
 		if id := be.Directory.ClusterID(); q.Cluster != "" && q.Cluster != id {
-			return nil, api.ErrBadRequest.With("the backup is of cluster %.80q, and this is %s; tell that one", q.Cluster, id)
+			return nil, api.ErrBadRequest.With("the backup is of cluster %.80q, and this is %s; report it to that one", q.Cluster, id)
 		}
 		if q.Last != nil && co.checkAllKeepHeads() != nil { // Compat 0.3.0: a change might go unseen, so the backup ages
 			q.Last.Applied = 0
@@ -94,7 +94,7 @@ func (w *configWrite) decode(r *request) *api.Error {
 // checkNamed refuses a request about a store that names none.
 func checkNamed(r *request) *api.Error {
 	if r.subject.Name == "" {
-		return api.ErrBadName.With("the store name is missing; put it behind the verb: %s.<store>", r.asked)
+		return api.ErrBadName.With("the store name is missing; put it after the verb: %s.<store>", r.asked)
 	}
 	return api.CheckStoreName(r.subject.Name)
 }

@@ -18,7 +18,7 @@ func (n *node) knows(ctx context.Context, store string) (bool, *api.Error) {
 		return true, nil
 	}
 	if err := be.Config.Catchup(ctx, api.ReadOptions{}); err != nil {
-		return false, err.With("whether store %s exists cannot be told now: %s", store, err.Description)
+		return false, err.With("whether store %s exists cannot be determined now: %s", store, err.Description)
 	}
 	return be.Config.Has(store), nil
 }
@@ -31,7 +31,7 @@ func (n *node) storeNotFound(store string) *api.Error {
 func (n *node) checkStoreOf(verb, store string) *api.Error {
 	switch store {
 	case "":
-		return api.ErrBadName.With("the store name is missing; put it behind the verb: %s.<store>", n.subjects.Write(api.ClusterStore, verb, ""))
+		return api.ErrBadName.With("the store name is missing; put it after the verb: %s.<store>", n.subjects.Write(api.ClusterStore, verb, ""))
 	case api.ConfigStore:
 		return nil
 	}

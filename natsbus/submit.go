@@ -200,7 +200,7 @@ func (ss *submissions) onDeliver(raw []byte) (any, error) {
 // for the cluster also finds those of cluster admins, and a provisioner's as <user>.<id>.
 func (ss *submissions) submissionOf(ctx context.Context, asker *server.Asker, id string) (*api.SubmissionResponse, *api.Error) {
 	if id == "" {
-		return nil, api.ErrBadName.With("the submission's id is missing; put it behind the verb: %s.<id>", ss.subjects.Read(api.ConfigStore, "submission", ""))
+		return nil, api.ErrBadName.With("the submission's id is missing; put it after the verb: %s.<id>", ss.subjects.Read(api.ConfigStore, "submission", ""))
 	}
 	seesAll, invalid := asker.Sees(api.ClusterStore), api.CheckRequestID(id)
 	if invalid != nil && (!seesAll || configsvc.CheckRequestKey(id) != nil) {
@@ -226,7 +226,7 @@ func (ss *submissions) submission(ctx context.Context, key string) (*api.Submiss
 		return found, nil
 	}
 	if err := ss.backend.Load().Config.Catchup(ctx, api.ReadOptions{}); err != nil {
-		return nil, err.With("no node that answers has submission %s, and whether it is written cannot be told now: %s", id, err.Description)
+		return nil, err.With("no node that answers has submission %s, and whether it is written cannot be determined now: %s", id, err.Description)
 	}
 	if found := ss.submissionHere(key); found != nil { // it was delivered while we asked
 		return found, nil

@@ -71,7 +71,7 @@ func (w *userWrite) decode(r *request) (err *api.Error) {
 		return api.Unmarshal(w.Request, &w.auth)
 	}
 	if w.name == "" {
-		return api.ErrBadName.With("the user's name is missing; put it behind the verb: %s.<user>", r.asked)
+		return api.ErrBadName.With("the user's name is missing; put it after the verb: %s.<user>", r.asked)
 	}
 	if err := api.CheckUserName(w.name); err != nil {
 		return err
@@ -85,7 +85,7 @@ func (w *userWrite) decode(r *request) (err *api.Error) {
 	}
 	for _, key := range w.put.Keys {
 		if !nkeys.IsValidPublicUserKey(key) && !nkeys.IsValidPublicAccountKey(key) {
-			return api.ErrBadRequest.With("%.80q is no public key of a NATS user or account; such a key begins with U or A, and the secret one never leaves its owner", key)
+			return api.ErrBadRequest.With("%.80q is not the public key of a NATS user or account; such a key begins with U or A, and the secret one never leaves its owner", key)
 		}
 	}
 	if err := w.put.Check(); err != nil || w.put.Signer == nil {

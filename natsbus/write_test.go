@@ -25,7 +25,7 @@ func TestAClosedStoreIsForgotten(t *testing.T) {
 	if !known("dropped") {
 		t.Error("the route of a dropped store goes before other nodes know")
 	}
-	await(t, func() bool { return !known("dropped") }, "the route of a dropped store stays for ever")
+	await(t, func() bool { return !known("dropped") }, "the route of a dropped store stays forever")
 	again := open("dropped", 3)
 	if err := m.Close(); err != nil {
 		t.Fatal(err)

@@ -226,7 +226,7 @@ func (d *detector) lookAtDiskLocked() (changed bool) {
 		if hangs {
 			d.node.cfg.Logger.Error("the disk of the raft log hangs: a write has not ended; others lead what this node led, where they are a majority", "after", took)
 		} else {
-			d.node.cfg.Logger.Warn("the disk of the raft log goes on")
+			d.node.cfg.Logger.Warn("the disk of the raft log responds again")
 		}
 	}
 	return changed

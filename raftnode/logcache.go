@@ -19,7 +19,7 @@ const (
 // logCache keeps a group's newest entries in memory, in front of its log: a leader reads each to
 // send it, and every replica to apply it, soon after it was written. raft.LogCache does so too, but
 // counts entries only, and one of ours may be a megabyte and more: sixty-four of them in each of a
-// thousand groups. And it keeps them for ever, where a group that nobody writes to needs none
+// thousand groups. And it keeps them forever, where a group that nobody writes to needs none
 // (forget).
 //
 // An entry's data are a part of the message that it came in (see transport/DESIGN.md). Where only

@@ -8,7 +8,7 @@ import (
 )
 
 // Found by a test: askLeader looked at its context only while it waited for a leader. With a leader in view that does not answer it asks again and again without a pause
-// once the context is done, and Close waits for it for ever.
+// once the context is done, and Close waits for it forever.
 func TestAReadRoundEndsWithItsContext(t *testing.T) {
 	sideBySide(t)
 	c := newCluster(t, 3).start()

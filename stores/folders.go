@@ -185,7 +185,7 @@ func (f *folders) finishCopies() error {
 	return err
 }
 
-// repairs counts how often the replica was copied anew since the node was started, a day ago at
+// repairs counts how often the replica was recopied since the node was started, a day ago at
 // most: the damaged ones are in removed/.
 func (f *folders) repairs(id wal.GroupID) (n int, err error) {
 	aside, err := os.ReadDir(filepath.Join(f.data, "removed"))

@@ -13,7 +13,7 @@ const (
 	expected              // is to be copied from other nodes
 	joining               // open, and being copied; it answers no request
 	failed                // could not be opened
-	damaged               // set aside until it is copied anew
+	damaged               // set aside until it is recopied
 
 	phases
 )

@@ -73,11 +73,11 @@ func (r repairer) repair(ctx context.Context, t task) {
 	f.irreparable = why != ""
 	m.mu.Unlock()
 	if why != "" {
-		r.report(t, "it is not copied anew: "+why)
+		r.report(t, "it is not recopied: "+why)
 		return
 	}
 	if first { // later tries leave the reason why the last one failed
-		r.report(t, "it is being copied anew from another node")
+		r.report(t, "it is being recopied from another node")
 	}
 	to := m.folders.copyOf(id)
 	err := errors.Join(os.RemoveAll(to), os.MkdirAll(to, 0o750))
@@ -92,11 +92,11 @@ func (r repairer) repair(ctx context.Context, t task) {
 	}
 	if err != nil {
 		if ctx.Err() == nil {
-			r.report(t, fmt.Sprintf("it could not be copied anew yet: %v", err))
+			r.report(t, fmt.Sprintf("it could not be recopied yet: %v", err))
 		}
 		return
 	}
-	m.cfg.Logger.Warn("a damaged replica was copied anew from another node; what was damaged is in removed/", "store", spec.Name)
+	m.cfg.Logger.Warn("a damaged replica was recopied from another node; what was damaged is in removed/", "store", spec.Name)
 	m.want(t.slot, unconfirmed)
 	m.reopen(t.slot, spec)
 }
@@ -134,7 +134,7 @@ func (r repairer) irreparable(spec replica.Spec) string {
 	}
 	if free, total := disk.Space(r.m.cfg.Dir); total > 0 {
 		if info, err := os.Stat(filepath.Join(r.m.folders.of(spec.Group()), replica.StateFile)); err == nil && free < repairRoom*uint64(info.Size()) {
-			return fmt.Sprintf("the disk has %d MB free, and it takes %d MB; make room (removed/ holds what was set aside)", free>>20, repairRoom*info.Size()>>20)
+			return fmt.Sprintf("the disk has %d MB free, and it needs %d MB; free space (removed/ holds what was set aside)", free>>20, repairRoom*info.Size()>>20)
 		}
 	}
 	return ""

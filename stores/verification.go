@@ -145,7 +145,7 @@ func (vs *Verifications) verify(ctx context.Context, sl *slot, repairing func(ap
 			case s == damaged:
 				r.Action = "the damaged events were taken from other replicas"
 			case r.Problem != "":
-				r.Action = "it was copied anew from another node; the damaged files are in removed/"
+				r.Action = "it was recopied from another node; the damaged files are in removed/"
 			case s.rebuilt.Swap(false):
 				r.Problem, r.Action = "its files were missing or cut short", "they were rebuilt from the log"
 			default:

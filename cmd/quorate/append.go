@@ -15,16 +15,16 @@ import (
 type appendCmd struct {
 	clientFlags
 	Store           string   `arg:"" help:"The store."`
-	Stream          string   `arg:"" help:"The stream; - with --ndjson: every line names its own."`
+	Stream          string   `arg:"" help:"The stream; with --ndjson, - means that each line names its own."`
 	Type            string   `arg:"" optional:"" help:"The event's type."`
-	Data            *string  `arg:"" optional:"" emptyisvalue:"" help:"The event's data: JSON, or any text, which is kept byte for byte; - for standard input. Left out, or empty: the event has none. Behind -- when it begins with a dash."`
-	Bytes           bool     `help:"Keep DATA byte for byte, whatever it looks like. Without it, what stands in the brackets of JSON, {…} or […], has to be JSON."`
+	Data            *string  `arg:"" optional:"" emptyisvalue:"" help:"The event's data: JSON, or any text, stored byte for byte; - for standard input. If omitted or empty, the event has none. Put -- before data that begins with a dash."`
+	Bytes           bool     `help:"Store DATA byte for byte, whatever it looks like. Otherwise, data in {…} or […] must be valid JSON."`
 	ExpectedVersion int64    `help:"The stream's last version; -1 must not exist, -2 anything, -4 must exist. With --ndjson: before its first line." default:"-2"`
-	ID              *string  `name:"id" emptyisvalue:"" help:"The event's id; drawn when left out, or empty. Not with --ndjson."`
-	Tag             []string `emptyisvalue:"" help:"A tag; repeat for more. An empty one is left out. Not with --ndjson." sep:"none" placeholder:"T"`
+	ID              *string  `name:"id" emptyisvalue:"" help:"The event's id; generated if omitted or empty. Not with --ndjson."`
+	Tag             []string `emptyisvalue:"" help:"A tag; repeat for more. Empty tags are ignored. Not with --ndjson." sep:"none" placeholder:"T"`
 	Metadata        *string  `emptyisvalue:"" help:"A JSON object. Not with --ndjson."`
-	Condition       []string `help:"What must hold besides, as subjects.md has it, such as {\"stream\":\"audit\",\"version\":3}; repeat for more. Not with --ndjson." sep:"none" placeholder:"JSON"`
-	NDJSON          bool     `name:"ndjson" help:"Read events from standard input, as quorate import does: {\"stream\":…,\"type\":…,\"data\":…,\"id\":…,\"time\":…,\"tags\":…,\"metadata\":…}, a line each or in an array. Neighbours of one stream go into one append, and into several where the store takes less at once."`
+	Condition       []string `help:"A condition as described in subjects.md, such as {\"stream\":\"audit\",\"version\":3}; repeat for more. Not with --ndjson." sep:"none" placeholder:"JSON"`
+	NDJSON          bool     `name:"ndjson" help:"Read events from standard input, as quorate import does: {\"stream\":…,\"type\":…,\"data\":…,\"id\":…,\"time\":…,\"tags\":…,\"metadata\":…}, one per line or in an array. Consecutive events of a stream share an append, up to the store's limits."`
 	importFlags
 }
 
@@ -141,7 +141,7 @@ func (c *appendCmd) appendLines(e *env) error {
 		}
 	}
 	if err == nil && l.Skipped > 0 && c.Stream != "-" { // the command has no other stream to write to
-		err = api.ErrStreamDeleted.With("stream %s is erased or deleted for ever; use another name", c.Stream)
+		err = api.ErrStreamDeleted.With("stream %s is erased or deleted forever; use another name", c.Stream)
 	}
 	if err != nil {
 		return remarkf(err, "%s appended before", shell.Were(l.events()-l.Skipped, "event"))

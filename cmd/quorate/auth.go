@@ -20,16 +20,16 @@ import (
 )
 
 type authCmd struct {
-	Init    authInitCmd    `cmd:"" help:"Make the key of a cluster's first admin. Asks no cluster."`
-	Secret  authSecretCmd  `cmd:"" help:"Make the secret that a cluster's nodes share, for --cluster-secret. Asks no cluster."`
+	Init    authInitCmd    `cmd:"" help:"Create the key of a cluster's first admin. Needs no cluster."`
+	Secret  authSecretCmd  `cmd:"" help:"Create the secret that a cluster's nodes share, for --cluster-secret. Needs no cluster."`
 	Add     authAddCmd     `cmd:"" help:"Add a user, and write its credentials."`
 	Grant   authGrantCmd   `cmd:"" help:"Give a user another role, or other stores."`
-	Remove  authRemoveCmd  `cmd:"" help:"Remove a user, and end its connections."`
-	Rotate  authRotateCmd  `cmd:"" help:"Give a user a new key beside the old one, or instead of it."`
-	Sign    authSignCmd    `cmd:"" help:"Print a signed token for the HTTP API, to try it. Asks no cluster."`
+	Remove  authRemoveCmd  `cmd:"" help:"Remove a user, and close its connections."`
+	Rotate  authRotateCmd  `cmd:"" help:"Give a user an additional key, or replace the old one."`
+	Sign    authSignCmd    `cmd:"" help:"Print a signed token for the HTTP API, for testing. Needs no cluster."`
 	List    authListCmd    `cmd:"" help:"List users and what they may do."`
-	Require authRequireCmd `cmd:"" help:"Let nobody in without a user."`
-	Whoami  authWhoamiCmd  `cmd:"" help:"Say which user you are here, and what you may do."`
+	Require authRequireCmd `cmd:"" help:"Require a user of every client."`
+	Whoami  authWhoamiCmd  `cmd:"" help:"Show your user and its roles."`
 }
 
 // BeforeReset runs before kong reads variables. QUORATE_TOKEN stands for the switch --token only if it
@@ -57,7 +57,7 @@ func (c *authInitCmd) Run(e *env) error {
 	}
 	if _, err := fmt.Fprintln(e.stdout, s.public); err != nil {
 		s.discard()
-		return fmt.Errorf("the public key cannot be printed, so no key is made: %w", err)
+		return fmt.Errorf("the public key cannot be printed, so no key is created: %w", err)
 	}
 	fmt.Fprintf(e.stderr, "the admin's credentials are in %s: keep that file safe, and do not share it\nstart every node with --admin and the public key that is printed\n", c.Out)
 	return nil
@@ -104,10 +104,10 @@ type authAddCmd struct {
 	clientFlags
 	Name string `arg:"" help:"1 to 64 of A-Z a-z 0-9 _ -"`
 	grantFlags
-	Key         string `help:"The user's public key, which begins with U, if there is one already. Default: a new pair is made here." type:"name" placeholder:"KEY" xor:"proof"`
-	AccountKey  string `help:"The public key of a NATS account, which begins with A: whoever has credentials that it has signed is this user. For teams that have nsc." type:"name" placeholder:"KEY" xor:"proof"`
-	Certificate string `help:"A name in the user's TLS certificate, which nodes with --tls-client-ca know it by." type:"name" placeholder:"NAME" xor:"proof"`
-	Token       bool   `help:"Print a token instead of making a key, for HTTP, and for clients that know user and password only." xor:"proof"`
+	Key         string `help:"An existing public key, which begins with U. Default: a new key pair is generated locally." type:"name" placeholder:"KEY" xor:"proof"`
+	AccountKey  string `help:"The public key of a NATS account, which begins with A. Any credentials that it has signed, as with nsc, log in as this user." type:"name" placeholder:"KEY" xor:"proof"`
+	Certificate string `help:"A name in the user's TLS certificate, for nodes with --tls-client-ca." type:"name" placeholder:"NAME" xor:"proof"`
+	Token       bool   `help:"Print a token instead of creating a key, for HTTP and for clients that support only user and password." xor:"proof"`
 	signerFlags
 	Out string `help:"File for the credentials. Default: NAME.creds." placeholder:"FILE"`
 }
@@ -186,7 +186,7 @@ func makeSecret(user, file string, token bool) (*secret, error) {
 // stays.
 func unsaved(err error, made *secret) error {
 	if errors.Is(err, client.ErrOutcomeUnknown) {
-		return remarkf(err, "quorate auth list tells whether it was done; the credentials are kept")
+		return remarkf(err, "quorate auth list shows whether it was done; the credentials are kept")
 	}
 	made.discard()
 	return err
@@ -196,7 +196,7 @@ type authGrantCmd struct {
 	clientFlags
 	Name string `arg:""`
 	grantFlags
-	Only bool `help:"The user loses all other roles."`
+	Only bool `help:"Remove all other roles of the user."`
 }
 
 func (c *authGrantCmd) Run(e *env) error {
@@ -257,10 +257,10 @@ func (c *authRemoveCmd) Run(e *env) error {
 type authRotateCmd struct {
 	clientFlags
 	Name    string `arg:""`
-	DropOld bool   `help:"Make no new key; end all but the newest one. A signer's keys end only after --new-signer."`
-	Token   bool   `help:"Print a new token instead of making a key. It ends the old one at once." xor:"proof"`
+	DropOld bool   `help:"Revoke all keys but the newest, and create none. A signer's keys are revoked only after --new-signer."`
+	Token   bool   `help:"Print a new token instead of creating a key. The old token stops working at once." xor:"proof"`
 	signerFlags
-	DropSigner bool   `help:"Remove the user's signer, which ends all of its tokens." xor:"proof"`
+	DropSigner bool   `help:"Remove the user's signer, which revokes all of its tokens." xor:"proof"`
 	Out        string `help:"File for the credentials. Default: NAME.creds, or the next that is free." placeholder:"FILE"`
 }
 
@@ -331,7 +331,7 @@ func (c *authRotateCmd) drop(ctx context.Context, e *env, cl *client.Client, use
 	case n == 1 && put.Keys == nil:
 		return fmt.Errorf("user %s has no old key; quorate auth rotate %[1]s --new-signer adds a key to its signer, and --signer FILE replaces the signer's key", c.Name)
 	case put.Keys == nil:
-		return fmt.Errorf("user %s has %s, and no old one; quorate auth rotate %[1]s makes another", c.Name, shell.Count(len(user.Keys), "key"))
+		return fmt.Errorf("user %s has %s, and no old one; quorate auth rotate %[1]s creates another", c.Name, shell.Count(len(user.Keys), "key"))
 	}
 	res, err := cl.PutUser(ctx, c.Name, put)
 	if err != nil {
@@ -369,8 +369,8 @@ func (c *authListCmd) Run(e *env) error {
 
 type authRequireCmd struct {
 	clientFlags
-	Off       bool   `help:"Let everybody in again, with every right."`
-	NameUsers string `help:"Whether events say in their metadata who has appended them: on or off. Default: as it is, at first on." type:"name" placeholder:"on|off"`
+	Off       bool   `help:"Accept clients without a user again, with full rights."`
+	NameUsers string `help:"Whether events record their user in their metadata: on or off. Default: unchanged; initially on." type:"name" placeholder:"on|off"`
 }
 
 func (c *authRequireCmd) Run(e *env) error {
@@ -419,7 +419,7 @@ func (c *authRequireCmd) stillIn(ctx context.Context, cl *client.Client) error {
 	if err != nil || me.User != "" {
 		return err
 	}
-	return errors.New("you are nobody here, and would be shut out; connect as a cluster admin, with --creds: quorate auth add NAME --role cluster-admin makes one")
+	return errors.New("you are not logged in, and would be locked out; connect as a cluster admin, with --creds: quorate auth add NAME --role cluster-admin creates one")
 }
 
 type authWhoamiCmd struct{ clientFlags }

@@ -18,13 +18,13 @@ import (
 type backupCmd struct {
 	clientFlags
 	Store       string         `arg:"" optional:"" help:"The store."`
-	File        string         `arg:"" optional:"" help:"Where to; - for standard output. A file that is there is not replaced."`
-	Continue    string         `help:"Write what came since the backup in FILE to a new part beside it. Alone, behind --all DIR: for every store that has changed." placeholder:"FILE" alone:"-" env:"-"`
-	All         string         `help:"Back up all stores into the folder. A run that was interrupted goes on." placeholder:"DIR" env:"-"`
+	File        string         `arg:"" optional:"" help:"The file to write; - for standard output. An existing file is not replaced."`
+	Continue    string         `help:"Write the changes since the backup in FILE to a new part next to it. After --all DIR, without a FILE: do so for every store that has changed." placeholder:"FILE" alone:"-" env:"-"`
+	All         string         `help:"Back up all stores into this folder. An interrupted run resumes." placeholder:"DIR" env:"-"`
 	Keep        *int           `help:"With --all: when a store has a new full backup, keep its newest N with their parts, and delete older ones." placeholder:"N" env:"-"`
-	ExpectEvery *time.Duration `help:"Have the cluster expect a good backup so often from now on, such as 24h, and raise an alert when it is late; 0 ends that." placeholder:"DURATION"`
-	Force       bool           `help:"Replace the file when it is there. Only a regular file is ever replaced."`
-	Quiet       bool           `help:"Do not say how far it is." short:"q"`
+	ExpectEvery *time.Duration `help:"Raise an alert unless there is a good backup this often, such as 24h; 0 turns that off." placeholder:"DURATION"`
+	Force       bool           `help:"Replace an existing file. Only regular files are replaced."`
+	Quiet       bool           `help:"Do not print progress." short:"q"`
 }
 
 // Run writes backups, and tells the cluster of those that it has read back.
@@ -175,14 +175,14 @@ func asUsage(err error) error {
 
 type restoreCmd struct {
 	clientFlags
-	Store    string   `arg:"" help:"The store; created unless it is there, and then it must be empty."`
-	File     []string `arg:"" sep:"none" help:"The backup, whose parts are found beside it; or a folder of backup --all; or - for standard input. For --up-to, the backups before and behind that point."`
-	UpTo     string   `help:"Restore the store as it was at a time, such as '2026-03-04 14:00', or right behind the event at a position. Without a zone it is this machine's time." placeholder:"TIME|POSITION" env:"-"`
-	Check    bool     `help:"Only say whether the backup is whole, and what would be restored. It needs no cluster, and STORE is not touched."`
-	Report   bool     `help:"With --check: tell the cluster that STORE has this good backup. For backups that went through a pipe." env:"-"`
-	Erased   string   `type:"existingfile" help:"Leave these erased streams out too: what quorate stream erased --json has printed." placeholder:"FILE"`
-	NoVerify bool     `help:"Do not read the restored events again."`
-	Quiet    bool     `help:"Do not say how far it is." short:"q"`
+	Store    string   `arg:"" help:"The store, which must be empty or not exist yet."`
+	File     []string `arg:"" sep:"none" help:"The backup file, whose parts are found automatically; a folder of backup --all; or - for standard input. For --up-to, the backups from before and after that point."`
+	UpTo     string   `help:"Restore the store as it was at a time, such as '2026-03-04 14:00', or at a position. A time without a zone is local." placeholder:"TIME|POSITION" env:"-"`
+	Check    bool     `help:"Only verify the backup, and show what would be restored. Needs no cluster, and does not touch STORE."`
+	Report   bool     `help:"With --check: report this to the cluster as a good backup of STORE. For backups that went through a pipe." env:"-"`
+	Erased   string   `type:"existingfile" help:"Also omit the erased streams in this file, which is the output of quorate stream erased --json." placeholder:"FILE"`
+	NoVerify bool     `help:"Do not read the restored events back."`
+	Quiet    bool     `help:"Do not print progress." short:"q"`
 }
 
 // Run reads the whole backup before it sends anything.
@@ -293,7 +293,7 @@ func (c *restoreCmd) restore(e *env, backup *client.Backup, o client.RestoreOpti
 		c.noteIfErased(e, cl, backup)
 	}
 	if p := show.progressed; err != nil && p.Events > 0 && !p.Check {
-		err = remarkf(err, "the restore is at position %d of %d; start it again to go on", p.Events, p.Target)
+		err = remarkf(err, "the restore is at position %d of %d; run it again to resume", p.Events, p.Target)
 	}
 	return before, err
 }

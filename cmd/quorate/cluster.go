@@ -20,17 +20,17 @@ import (
 )
 
 type clusterCmd struct {
-	Info     clusterInfoCmd     `cmd:"" help:"Who is here."`
-	Leaders  clusterLeadersCmd  `cmd:"" help:"Who leads what."`
+	Info     clusterInfoCmd     `cmd:"" help:"List the nodes."`
+	Leaders  clusterLeadersCmd  `cmd:"" help:"List the leaders of stores."`
 	Transfer clusterTransferCmd `cmd:"" help:"Move a store's leadership."`
-	Add      clusterAddCmd      `cmd:"" help:"Let a new node in."`
-	Replace  clusterReplaceCmd  `cmd:"" help:"Let in the new disk of a node whose old one is lost."`
-	Remove   clusterRemoveCmd   `cmd:"" help:"Take a node out, once other nodes have its replicas."`
-	Drain    clusterDrainCmd    `cmd:"" help:"Have a node lead nothing, for maintenance."`
-	Undrain  clusterUndrainCmd  `cmd:"" help:"Have a drained node lead again."`
-	Set      clusterSetCmd      `cmd:"" help:"Change what holds for all stores."`
+	Add      clusterAddCmd      `cmd:"" help:"Add a node."`
+	Replace  clusterReplaceCmd  `cmd:"" help:"Accept the new disk of a node whose old one is lost."`
+	Remove   clusterRemoveCmd   `cmd:"" help:"Remove a node, once other nodes have its replicas."`
+	Drain    clusterDrainCmd    `cmd:"" help:"Move all leaderships away from a node, for maintenance."`
+	Undrain  clusterUndrainCmd  `cmd:"" help:"Let a drained node lead again."`
+	Set      clusterSetCmd      `cmd:"" help:"Change settings of the whole cluster."`
 	Balance  clusterBalanceCmd  `cmd:"" help:"Spread leaderships and replicas over the nodes at once."`
-	Alerts   clusterAlertsCmd   `cmd:"" help:"What a person should look at."`
+	Alerts   clusterAlertsCmd   `cmd:"" help:"List the current alerts."`
 }
 
 type clusterInfoCmd struct{ clientFlags }
@@ -93,7 +93,7 @@ func (c *clusterInfoCmd) Run(e *env) error {
 				before = ""
 			}
 			if info.Exposed {
-				fmt.Fprintf(w, "%sWARNING: whoever reaches %s may do everything: clients need no user. %s explains users;\nstart nodes with --insecure if this is meant\n", before, info.Node, documentURL("docs/users.md"))
+				fmt.Fprintf(w, "%sWARNING: anyone who reaches %s may do everything: clients need no user. %s explains users;\nstart nodes with --insecure if this is intended\n", before, info.Node, documentURL("docs/users.md"))
 			}
 		})
 	})
@@ -102,7 +102,7 @@ func (c *clusterInfoCmd) Run(e *env) error {
 type clusterLeadersCmd struct {
 	clientFlags
 	Store string `arg:"" optional:"" help:"Only this store."`
-	All   bool   `help:"A row for each store that sleeps, however many do. --json always has all."`
+	All   bool   `help:"List every sleeping store, however many there are. --json always does."`
 }
 
 // listedAsleep is how many stores may sleep and still have a row each.
@@ -169,7 +169,7 @@ func (c *clusterLeadersCmd) Run(e *env) error {
 type clusterTransferCmd struct {
 	clientFlags
 	Store string `arg:""`
-	To    string `type:"name" help:"The node to lead; left out: the most up-to-date follower." placeholder:"NODE"`
+	To    string `type:"name" help:"The new leader. Default: the most up-to-date follower." placeholder:"NODE"`
 }
 
 func (c *clusterTransferCmd) Run(e *env) error {
@@ -186,7 +186,7 @@ func (c *clusterTransferCmd) Run(e *env) error {
 
 type watchCmd struct {
 	Leaders watchLeadersCmd `cmd:"" help:"Elections and losses of leadership."`
-	Members watchMembersCmd `cmd:"" help:"Nodes coming and going, as every other node sees it."`
+	Members watchMembersCmd `cmd:"" help:"Nodes that go down or come up, as each other node sees it."`
 	Alerts  watchAlertsCmd  `cmd:"" help:"Alerts that are raised and cleared."`
 	Config  watchConfigCmd  `cmd:"" help:"Stores created, changed and deleted."`
 }
@@ -257,10 +257,10 @@ func (f *clientFlags) watch(e *env, subject string, line func([]byte) string) er
 
 type clusterSetCmd struct {
 	memberFlags
-	Replicas     int           `help:"How many replicas stores have that set no number of their own." placeholder:"N"`
-	Balance      string        `help:"Whether leaderships and replicas are spread over the nodes by themselves: on or off." placeholder:"on|off"`
+	Replicas     int           `help:"The default number of replicas of a store." placeholder:"N"`
+	Balance      string        `help:"Whether leaderships and replicas are spread over the nodes automatically: on or off." placeholder:"on|off"`
 	BalanceAfter time.Duration `help:"How long a node must be up before it gets leaderships and replicas. Default: 5m." placeholder:"TIME"`
-	Threshold    []string      `help:"From which value on there is an alert, as in disk_nearly_full=80 or node_lost=5m; quorate cluster alerts lists them." placeholder:"ALERT=VALUE"`
+	Threshold    []string      `help:"The threshold of an alert, as in disk_nearly_full=80 or node_lost=5m; quorate cluster alerts lists them." placeholder:"ALERT=VALUE"`
 }
 
 func (c *clusterSetCmd) Run(e *env) error {

@@ -70,7 +70,7 @@ type completionCmd struct {
 // Help says where the script belongs.
 func (c *completionCmd) Help() string {
 	return `bash: quorate completion bash > ~/.local/share/bash-completion/completions/quorate
-zsh:  quorate completion zsh > a directory of $fpath, as _quorate; or in ~/.zshrc, behind compinit: source <(quorate completion zsh)
+zsh:  quorate completion zsh > a directory of $fpath, as _quorate; or in ~/.zshrc, after compinit: source <(quorate completion zsh)
 fish: quorate completion fish > ~/.config/fish/completions/quorate.fish`
 }
 

@@ -50,7 +50,7 @@ func loadYAML(r io.Reader) (fileConfig, error) {
 		return c, fmt.Errorf("%s is not YAML with a key a line: %w", c.file, err)
 	}
 	if err == nil && !errors.Is(documents.Decode(new(any)), io.EOF) {
-		return c, fmt.Errorf("%s has a second document, behind ---; put all keys into one", c.file)
+		return c, fmt.Errorf("%s has a second document, after ---; put all keys into one", c.file)
 	}
 	for _, key := range slices.Sorted(maps.Keys(values)) {
 		name := strings.ReplaceAll(strings.ToLower(strings.TrimSpace(key)), "_", "-")

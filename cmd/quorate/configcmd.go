@@ -15,15 +15,15 @@ import (
 )
 
 type configCmd struct {
-	Apply      configApplyCmd      `cmd:"" help:"Create, change and drop several stores together: all or none."`
-	History    configHistoryCmd    `cmd:"" help:"The changes of one store's record."`
-	Changes    configChangesCmd    `cmd:"" help:"The changes of all stores that you have a role for; --follow goes on with what comes, and misses none."`
-	Submission configSubmissionCmd `cmd:"" help:"How far a change is that was made with --later."`
+	Apply      configApplyCmd      `cmd:"" help:"Create, change and delete several stores together: all or none."`
+	History    configHistoryCmd    `cmd:"" help:"List the changes of one store's record."`
+	Changes    configChangesCmd    `cmd:"" help:"List the changes of all stores that you have a role for; --follow waits for more, and misses none."`
+	Submission configSubmissionCmd `cmd:"" help:"Show the state of a change that was submitted with --later."`
 }
 
 type configApplyCmd struct {
 	clientFlags
-	Changes string `arg:"" help:"A JSON array, or - for standard input: [{\"store\":\"a\",\"put\":{}},{\"store\":\"b\",\"delete\":true}]. Each may have an expected_version. Or a whole request, {\"request_id\":\"deploy-7\",\"changes\":[…]}, which is carried out once however often it is sent."`
+	Changes string `arg:"" help:"A JSON array, or - for standard input: [{\"store\":\"a\",\"put\":{}},{\"store\":\"b\",\"delete\":true}]. Each may have an expected_version. Or a whole request, {\"request_id\":\"deploy-7\",\"changes\":[…]}, which is applied once however often it is sent."`
 }
 
 func (c *configApplyCmd) Run(e *env) error {
@@ -113,8 +113,8 @@ func optionsText(o *api.StoreOptions) string {
 
 type configChangesCmd struct {
 	clientFlags
-	After  uint64 `help:"Begin behind this position." placeholder:"POSITION"`
-	Follow bool   `help:"Go on with what comes."`
+	After  uint64 `help:"Begin after this position." placeholder:"POSITION"`
+	Follow bool   `help:"Wait for further changes."`
 }
 
 func (c *configChangesCmd) Run(e *env) error {
@@ -173,7 +173,7 @@ func (c *configChangesCmd) say(e *env, change *api.ConfigEvent) error {
 
 type configSubmissionCmd struct {
 	clientFlags
-	ID string `arg:"" name:"id" help:"What the command with --later has printed."`
+	ID string `arg:"" name:"id" help:"The id that the command with --later printed."`
 }
 
 func (c *configSubmissionCmd) Run(e *env) error {
@@ -201,7 +201,7 @@ func (c *configSubmissionCmd) Run(e *env) error {
 
 // laterFlag is that of commands that can leave a change with a node.
 type laterFlag struct {
-	Later bool `help:"Leave it with a node, which does it as soon as a majority is up, and return at once."`
+	Later bool `help:"Return at once; a node saves the change, and applies it as soon as a majority is up."`
 }
 
 // left says what a node has accepted.

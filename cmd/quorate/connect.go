@@ -28,9 +28,9 @@ type clientFlags struct {
 	TLSCA    string        `group:"cluster" name:"tlsca" help:"File with the CA certificates to trust." env:"QUORATE_TLSCA,NATS_CA" type:"existingfile" placeholder:"FILE"`
 	TLSCert  string        `group:"cluster" name:"tlscert" help:"Client certificate." env:"QUORATE_TLSCERT,NATS_CERT" type:"existingfile" placeholder:"FILE"`
 	TLSKey   string        `group:"cluster" name:"tlskey" help:"Key of the client certificate." env:"QUORATE_TLSKEY,NATS_KEY" type:"existingfile" placeholder:"FILE"`
-	Prefix   string        `group:"cluster" help:"What the cluster's subjects begin with, as its nodes were started; not the name of a stream. Also --subject-prefix." aliases:"subject-prefix" type:"name" default:"es"`
-	Timeout  time.Duration `group:"cluster" help:"How long to try a request before giving up; of backup, restore, import and --follow: the first one." default:"15s"`
-	JSON     bool          `group:"cluster" name:"json" help:"Print JSON for machines."`
+	Prefix   string        `group:"cluster" help:"The cluster's subject prefix, as given to its nodes; not the name of a stream. Also --subject-prefix." aliases:"subject-prefix" type:"name" default:"es"`
+	Timeout  time.Duration `group:"cluster" help:"How long to retry a request. For backup, restore, import and --follow, it applies only to the first request." default:"15s"`
+	JSON     bool          `group:"cluster" name:"json" help:"Print JSON."`
 
 	beside bool // User comes from a variable, which may be about another system
 }
@@ -88,7 +88,7 @@ func (f *clientFlags) with(e *env, fn func(ctx context.Context, c *client.Client
 }
 
 // answers reports, within the time limit, why a store cannot be read. What follows may take as long
-// as there are events, and a client tries for ever.
+// as there are events, and a client tries forever.
 func (f *clientFlags) answers(e *env, s *client.Store) error {
 	ctx, cancel := context.WithTimeout(e.ctx, f.Timeout)
 	defer cancel()

@@ -48,7 +48,7 @@ func consoleURL(at string, t *api.TicketResponse, connected string) (string, err
 	}
 	u, err := url.Parse(base)
 	if err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" {
-		return "", usagef("--page is no address of a web page; write it as localhost:8222 or https://quorate.internal/")
+		return "", usagef("--page is not the address of a web page; write it as localhost:8222 or https://quorate.internal/")
 	}
 	if node, err := url.Parse(connected); err == nil && (u.Hostname() == "" || net.ParseIP(u.Hostname()).IsUnspecified()) {
 		u.Host = net.JoinHostPort(node.Hostname(), u.Port())

@@ -62,7 +62,7 @@ func (c *devCmd) Run(e *env) error {
 		go func() { // ends when the node serves or has failed
 			defer wg.Done()
 			if nodes[i], errs[i] = node.Start(ctx, cfg); errs[i] != nil {
-				cancel() // the others would wait for it for ever
+				cancel() // the others would wait for it forever
 			}
 		}()
 	}
@@ -135,7 +135,7 @@ or curl:
 `, apis[0])
 	}
 	if file != "" {
-		file = "\n  . " + quoted(file) + "      # the same, also when the nats CLI has a context selected"
+		file = "\n  . " + quoted(file) + "      # the same, even if the nats CLI has a context selected"
 	}
 	fmt.Fprintf(e.stdout, `
 %s up; data is in %s, every append is fsynced on a majority.

@@ -145,7 +145,7 @@ func argument(ctx *kong.Context, name string) string {
 
 // advice has the command line's own sentence for errors whose last clause recommends a subject. A row
 // depends on the error's code and the subject, so the cluster's wording may change. NAME is the name
-// behind the verb, and STORE the store of the command.
+// after the verb, and STORE the store of the command.
 var advice = []struct {
 	err               *api.Error
 	subject, sentence string

@@ -20,8 +20,8 @@ import (
 type exportCmd struct {
 	clientFlags
 	Store string `arg:"" help:"The store."`
-	File  string `arg:"" optional:"" default:"-" help:"Where to; left out or - for standard output."`
-	After uint64 `help:"Only events behind this position: what an earlier export had not yet." placeholder:"P"`
+	File  string `arg:"" optional:"" default:"-" help:"The file to write. Default, or -: standard output."`
+	After uint64 `help:"Only events after this position, to continue an earlier export." placeholder:"P"`
 	incarnationFlag
 }
 
@@ -98,9 +98,9 @@ func (c *exportCmd) unwritten(err error) error {
 func (c *exportCmd) cutOff(err error, n int, position uint64) error {
 	switch {
 	case n > 0 && c.File != "-":
-		return remarkf(err, "%s written; go on with: quorate export %s --after %d >> %s", shell.Were(n, "event"), c.Store, position, c.File)
+		return remarkf(err, "%s written; resume with: quorate export %s --after %d >> %s", shell.Were(n, "event"), c.Store, position, c.File)
 	case n > 0:
-		return remarkf(err, "%s written; go on with --after %d", shell.Were(n, "event"), position)
+		return remarkf(err, "%s written; resume with --after %d", shell.Were(n, "event"), position)
 	case c.File != "-":
 		os.Remove(c.File)
 	}

@@ -21,9 +21,9 @@ func TestExportCutOff(t *testing.T) {
 		says   string
 		stays  bool
 	}{
-		{file, 7, "7 events were written; go on with: quorate export orders --after 9 >> " + file, true},
+		{file, 7, "7 events were written; resume with: quorate export orders --after 9 >> " + file, true},
 		{file, 0, "", false},
-		{"-", 7, "7 events were written; go on with --after 9", true},
+		{"-", 7, "7 events were written; resume with --after 9", true},
 		{"-", 0, "", true},
 	} {
 		if err := os.WriteFile(file, nil, 0o600); err != nil {

@@ -25,9 +25,9 @@ import (
 type feedCmd struct {
 	Store     string `arg:"" pattern:"" help:"A store, or a pattern in quotes, such as 'tenant-*'."`
 	To        string `type:"name" secret:"" help:"Where the events go: nats://HOST for JetStream, https://HOST/PATH for webhooks; see docs/feeds.md." env:"QUORATE_FEED_TO" placeholder:"URL"`
-	Name      string `type:"name" help:"Of the feed among the store's subscriptions; each feed needs its own. Default: that of the stream, or webhook." env:"QUORATE_FEED_NAME" placeholder:"NAME"`
-	ToTLSCA   string `name:"to-tlsca" type:"existingfile" help:"File with the CA certificates to trust there." placeholder:"FILE"`
-	ToTLSCert string `name:"to-tlscert" type:"existingfile" help:"Client certificate to show there." placeholder:"FILE"`
+	Name      string `type:"name" help:"The feed's name among the store's subscriptions; each feed needs its own. Default: the stream's name, or webhook." env:"QUORATE_FEED_NAME" placeholder:"NAME"`
+	ToTLSCA   string `name:"to-tlsca" type:"existingfile" help:"File with the CA certificates to trust for the target." placeholder:"FILE"`
+	ToTLSCert string `name:"to-tlscert" type:"existingfile" help:"Client certificate for the target." placeholder:"FILE"`
 	ToTLSKey  string `name:"to-tlskey" type:"existingfile" help:"Key of that certificate." placeholder:"FILE"`
 	workerFlags
 	jetStreamFlags `group:"JetStream"`
@@ -36,28 +36,28 @@ type feedCmd struct {
 }
 
 type jetStreamFlags struct {
-	Stream     string `type:"name" help:"The stream of JetStream, with the subjects NAME.>; it is created if it is not there." env:"QUORATE_FEED_STREAM" placeholder:"NAME"`
-	Replicas   int    `help:"Of a stream that is created." default:"1" env:"QUORATE_FEED_REPLICAS"`
-	ToContext  string `type:"name" help:"A saved context of the nats CLI, instead of --to or beside it." placeholder:"NAME"`
+	Stream     string `type:"name" help:"The JetStream stream, with the subjects NAME.>; it is created if necessary." env:"QUORATE_FEED_STREAM" placeholder:"NAME"`
+	Replicas   int    `help:"The number of replicas, if the stream is created." default:"1" env:"QUORATE_FEED_REPLICAS"`
+	ToContext  string `type:"name" help:"A saved context of the nats CLI, instead of --to or in addition to it." placeholder:"NAME"`
 	ToCreds    string `type:"existingfile" help:"NATS credentials file." placeholder:"FILE"`
-	ToUser     string `type:"name" help:"Name of a user there." placeholder:"NAME"`
+	ToUser     string `type:"name" help:"The user's name at the target." placeholder:"NAME"`
 	ToPassword string `type:"name" secret:"" help:"That user's password." placeholder:"PASSWORD"`
 	ToDomain   string `type:"name" help:"JetStream's domain." placeholder:"NAME"`
-	NoReport   bool   `help:"Do not tell the store how far the feed is."`
+	NoReport   bool   `help:"Do not report the feed's position to the store."`
 }
 
 type webhookFlags struct {
 	Secret     string `secret:"" help:"Signs the requests: whsec_…, or several with spaces between them." env:"QUORATE_WEBHOOK_SECRET" placeholder:"SECRET"`
 	SecretFile string `help:"The same in a file." env:"QUORATE_WEBHOOK_SECRET_FILE" placeholder:"FILE"`
-	FromEnd    bool   `help:"A new subscription begins behind the last event there is."`
+	FromEnd    bool   `help:"A new subscription begins after the last existing event."`
 	FromTime   string `help:"A new subscription begins with the events of this time: 2026-03-04, 2026-03-04T05:06:07Z." env:"QUORATE_FEED_FROM_TIME" placeholder:"TIME"`
 	Erasures   bool   `help:"Also send a webhook of the type $$erased for each stream that is erased, and $$dropped for a store."`
 	filterFlags
 	Ordered        *bool          `help:"An event waits for those before it in its stream."`
-	Backoff        *time.Duration `help:"Pause after a first request in vain; it doubles with each further one. At first: 5s." placeholder:"DURATION"`
-	MaxBackoff     *time.Duration `help:"The longest such pause. At first: an hour." placeholder:"DURATION"`
-	MaxAttempts    *int           `help:"An event is parked after so many requests in vain; -1: never. At first: 80." placeholder:"N"`
-	Concurrency    *int           `help:"Requests under way, at most. Default: 8; for a pattern 32, of which one store gets a quarter." placeholder:"N"`
+	Backoff        *time.Duration `help:"The pause after the first failed request; it doubles with each further one. Initially 5s." placeholder:"DURATION"`
+	MaxBackoff     *time.Duration `help:"The longest such pause. Initially an hour." placeholder:"DURATION"`
+	MaxAttempts    *int           `help:"Park an event after this many failed requests; -1: never. Initially 80." placeholder:"N"`
+	Concurrency    *int           `help:"The most concurrent requests. Default: 8; for a pattern 32, of which one store gets a quarter." placeholder:"N"`
 	RequestTimeout time.Duration  `help:"How long the receiver may take to answer." default:"15s"`
 }
 

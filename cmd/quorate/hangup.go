@@ -65,7 +65,7 @@ func (e *env) renewOnHangup(files *nodetls.Files, log *slog.Logger) {
 		select {
 		case <-e.hangups.signals:
 			files.Renew()
-			log.Info("SIGHUP: the files of certificates were read again; the node goes on")
+			log.Info("SIGHUP: the files of certificates were read again; the node continues")
 		case <-e.ctx.Done():
 			return
 		}

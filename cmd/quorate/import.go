@@ -17,8 +17,8 @@ import (
 
 // importFlags are what commands take that append the events of a text.
 type importFlags struct {
-	Undelete bool `help:"Write events again whose stream was deleted since they were written, under new ids. Without it they stay away: a store remembers the ids of deleted events, so that no retry brings them back."`
-	NoTimes  bool `help:"Do not keep when events happened: they get the time at which the store takes them."`
+	Undelete bool `help:"Write the events of deleted streams again, with new ids. Otherwise they are skipped: a store remembers the ids of deleted events, so that no retry brings them back."`
+	NoTimes  bool `help:"Ignore the times of events, and use the time of the import."`
 
 	StreamAttribute string `help:"The attribute of a CloudEvent that names its stream. Default: subject." placeholder:"NAME"`
 }
@@ -36,8 +36,8 @@ type importCmd struct {
 	clientFlags
 	importFlags
 	Store string `arg:"" help:"The store."`
-	File  string `arg:"" optional:"" default:"-" help:"What quorate export writes, CloudEvents, or JSON objects like {\"stream\":…,\"type\":…,\"data\":…,\"id\":…,\"time\":…,\"tags\":…,\"metadata\":…}, a line each or in an array; also packed with gzip or zstd. Left out or - for standard input."`
-	Quiet bool   `help:"Do not say how far it is." short:"q"`
+	File  string `arg:"" optional:"" default:"-" help:"The output of quorate export, CloudEvents, or JSON objects like {\"stream\":…,\"type\":…,\"data\":…,\"id\":…,\"time\":…,\"tags\":…,\"metadata\":…}, one per line or in an array; may be compressed with gzip or zstd. Default, or -: standard input."`
+	Quiet bool   `help:"Do not print progress." short:"q"`
 }
 
 // Run appends every event. Positions and versions of an export are not kept: the events get those
@@ -81,7 +81,7 @@ func (c *importCmd) Run(e *env) error {
 	}
 	show.end()
 	if err != nil {
-		return remarkf(err, "%s in the store; import again to go on", shell.Are(im.Events, "event"))
+		return remarkf(err, "%s in the store; import again to resume", shell.Are(im.Events, "event"))
 	}
 	return c.print(e, im.summary(), func(w *tabwriter.Writer) {
 		if im.Events == 0 {
@@ -205,7 +205,7 @@ func (im *ingest) explainDeleted(w io.Writer) {
 		fmt.Fprintf(w, "%s back that had been deleted, under new ids\n", shell.Are(im.Undeleted, "event"))
 	}
 	if im.Skipped > 0 {
-		fmt.Fprintf(w, "%s NOT written: their streams are erased or deleted for ever\n", shell.Are(im.Skipped, "event"))
+		fmt.Fprintf(w, "%s NOT written: their streams are erased or deleted forever\n", shell.Are(im.Skipped, "event"))
 	}
 	if im.Deleted == im.Skipped {
 		return
@@ -215,7 +215,7 @@ func (im *ingest) explainDeleted(w io.Writer) {
 		fmt.Fprintln(w, "to have the events of deleted streams again, under new ids, repeat the command with --undelete")
 		return
 	}
-	fmt.Fprintln(w, "their streams are deleted for ever, or still there without their beginning; another store takes them")
+	fmt.Fprintln(w, "their streams are deleted forever, or still there without their beginning; another store takes them")
 }
 
 // checkEvent refuses what no store takes. The sentences of package api are about an append of

@@ -15,8 +15,8 @@ type limitFlags struct {
 	MaxAppendBytes      *int   `type:"size" help:"Data and metadata of all events of one append; 0: the cluster-wide limit." placeholder:"SIZE"`
 	MaxAppendEvents     *int   `help:"Events in one append; 0: the cluster-wide limit." placeholder:"N"`
 	MaxStreams          *int64 `help:"Streams in the store; 0: no limit." placeholder:"N"`
-	MaxBytes            *int64 `type:"size" help:"What the store takes on its leader's disk; 0: no limit." placeholder:"SIZE"`
-	MaxAppendsPerSecond *int   `help:"On average; 0: no limit." placeholder:"N"`
+	MaxBytes            *int64 `type:"size" help:"The store's size on its leader's disk; 0: no limit." placeholder:"SIZE"`
+	MaxAppendsPerSecond *int   `help:"The average rate of appends; 0: no limit." placeholder:"N"`
 }
 
 func (f *limitFlags) change(l *api.Limits) {
@@ -32,7 +32,7 @@ func (f *limitFlags) change(l *api.Limits) {
 type placeFlags struct {
 	Replicas *int    `help:"How many nodes have a replica; 0: as many as the cluster's other stores." placeholder:"N"`
 	Nodes    *string `help:"The nodes that have a replica, separated by commas. To have the cluster choose again, give --replicas." placeholder:"NODE,…" env:"-"`
-	Leaders  *string `emptyisvalue:"" help:"The nodes that are to lead the store, the first one first, separated by commas; \"\": any." placeholder:"NODE,…"`
+	Leaders  *string `emptyisvalue:"" help:"The preferred leaders, in order, separated by commas; \"\": any node." placeholder:"NODE,…"`
 	Readers  *string `emptyisvalue:"" help:"The readers that have a further replica, which never votes, separated by commas; \"\": none." placeholder:"NODE,…" env:"-"`
 }
 

@@ -46,29 +46,29 @@ type cli struct {
 	File    kong.ConfigFlag  `name:"config" help:"YAML file with the same names as the flags." type:"existingfile" placeholder:"FILE" env:"QUORATE_CONFIG"`
 	Version kong.VersionFlag `help:"Print the version and exit." env:"-"`
 
-	Server       serverCmd       `cmd:"" help:"Run a node. Without flags: one node, data in ./data, the default ports; a real store, fsynced."`
-	Dev          devCmd          `cmd:"" help:"Run three nodes in one process to try things, and print what to try."`
+	Server       serverCmd       `cmd:"" help:"Run a node. Without flags: a durable cluster of one, with its data in ./data, on the default ports."`
+	Dev          devCmd          `cmd:"" help:"Run three nodes in one process for experiments, and print what to try."`
 	Store        storeCmd        `cmd:"" help:"Create, list, describe, change and delete stores."`
-	Stream       streamCmd       `cmd:"" help:"Describe, delete, truncate streams; set how old and how many events they keep."`
+	Stream       streamCmd       `cmd:"" help:"Describe, truncate, limit, delete and erase streams."`
 	Append       appendCmd       `cmd:"" help:"Append events to a stream."`
-	Read         readCmd         `cmd:"" help:"Read a stream, a whole store, or all stores of a pattern; --follow goes on with what comes."`
+	Read         readCmd         `cmd:"" help:"Read a stream, a whole store, or all stores of a pattern; --follow waits for new events."`
 	Snapshot     snapshotCmd     `cmd:"" help:"Keep, get, list and drop snapshots of aggregates."`
 	Subscription subscriptionCmd `cmd:"" help:"Durable subscriptions: create, list, describe, fetch, acknowledge, replay, delete."`
 	View         viewCmd         `cmd:"" help:"Keep tables of PostgreSQL in step with a store, from a file of SQL."`
-	Console      consoleCmd      `cmd:"" help:"Print the address of the console, a web page to find events. For a user it signs in once."`
+	Console      consoleCmd      `cmd:"" help:"Print the address of the web console. For a user, the address is a one-time sign-in."`
 	Feed         feedCmd         `cmd:"" help:"Send the events of a store, or of a pattern, into JetStream, or to a URL as webhooks."`
-	Backup       backupCmd       `cmd:"" help:"Write a store, or all, to files while they are in use; or what came since."`
+	Backup       backupCmd       `cmd:"" help:"Back up a store, or all stores, while they are in use."`
 	Restore      restoreCmd      `cmd:"" help:"Restore a backup into a new store, of any name, in any cluster, up to any time."`
 	Export       exportCmd       `cmd:"" help:"Write a store's events as NDJSON, for people and other programs."`
-	Import       importCmd       `cmd:"" help:"Append the events of NDJSON in their order; what is there already is not written twice."`
+	Import       importCmd       `cmd:"" help:"Append events from NDJSON in their order; events that exist already are skipped."`
 	Verify       verifyCmd       `cmd:"" help:"Check every replica of stores against its checksums and the other replicas, and repair damage."`
-	Recover      recoverCmd      `cmd:"" help:"Bring a cluster back that has lost most of its disks for good. For stopped nodes."`
-	Config       configCmd       `cmd:"" help:"Change several stores together; what was changed and when; changes that are made later."`
-	Cluster      clusterCmd      `cmd:"" help:"Who is here, who leads what, and nodes that come and go."`
-	Auth         authCmd         `cmd:"" help:"Users: who may use the cluster, and do what with which stores."`
-	Watch        watchCmd        `cmd:"" help:"Print what the cluster publishes about itself, as it happens."`
+	Recover      recoverCmd      `cmd:"" help:"Recover a cluster that has lost most of its disks. Run it on stopped nodes."`
+	Config       configCmd       `cmd:"" help:"Change several stores together, and show the history of changes."`
+	Cluster      clusterCmd      `cmd:"" help:"Show nodes, leaders and alerts; add, remove and replace nodes."`
+	Auth         authCmd         `cmd:"" help:"Manage users and their roles."`
+	Watch        watchCmd        `cmd:"" help:"Print the cluster's own events as they happen."`
 	Build        versionCmd      `cmd:"" name:"version" help:"Print the version, and the commit it was built from."`
-	Completion   completionCmd   `cmd:"" help:"Print what has a shell complete commands, flags and names of stores."`
+	Completion   completionCmd   `cmd:"" help:"Print a shell script that completes commands, flags and names of stores."`
 	Health       healthCmd       `cmd:"" help:"Ask a node's /readyz; exit code 0 when it is ready. For container health checks."`
 
 	settings fileConfig // the content of File

@@ -16,13 +16,13 @@ import (
 // memberFlags are those of the commands that change which nodes are in the cluster.
 type memberFlags struct {
 	clientFlags
-	Plan   bool `help:"Say what would be done, and do nothing."`
-	NoWait bool `help:"Do not wait until it is done. The cluster goes on by itself."`
+	Plan   bool `help:"Show what would be done, and do nothing."`
+	NoWait bool `help:"Do not wait until it is done. The cluster continues in the background."`
 }
 
 type clusterAddCmd struct {
 	memberFlags
-	Node   string `arg:"" help:"The name of a node that was started with --join and waits."`
+	Node   string `arg:"" help:"The name of a node that was started with --join and is waiting."`
 	Reader bool   `help:"The node never votes, and has only the stores that name it with --readers. Also for a node that is a member." xor:"role" env:"-"`
 	Voter  bool   `help:"Give a reader a vote." xor:"role" env:"-"`
 }
@@ -37,7 +37,7 @@ func (c *clusterAddCmd) Run(e *env) error {
 
 type clusterReplaceCmd struct {
 	memberFlags
-	Node       string `arg:"" help:"The node whose disk is lost. It was started with an empty one, and waits."`
+	Node       string `arg:"" help:"The node whose disk is lost. Start it with an empty data directory first."`
 	AcceptLoss bool   `help:"Go ahead even if some stores never have a majority again without the old disk." env:"-"`
 }
 
@@ -48,7 +48,7 @@ func (c *clusterReplaceCmd) Run(e *env) error {
 type clusterRemoveCmd struct {
 	memberFlags
 	Node       string `arg:""`
-	Lost       bool   `help:"The node's disk is gone for ever."`
+	Lost       bool   `help:"The node's disk is permanently lost."`
 	AcceptLoss bool   `help:"With --lost: go ahead even if some stores never have a majority again without the disk." env:"-"`
 }
 
@@ -123,7 +123,7 @@ func (f *memberFlags) finish(ctx context.Context, e *env, cl *client.Client, res
 		}
 		switch {
 		case time.Since(known) > notLongerThan:
-			return fmt.Errorf("the change is made, and its work does not go on: %w", err)
+			return fmt.Errorf("the change is recorded, but its work is stuck: %w", err)
 		case err != nil: // the next answer may come from another node
 			calm = 0
 		case text == "":
@@ -138,7 +138,7 @@ func (f *memberFlags) finish(ctx context.Context, e *env, cl *client.Client, res
 		select {
 		case <-tick.C:
 		case <-e.ctx.Done():
-			return fmt.Errorf("not waited for any more; the cluster goes on by itself, and quorate cluster info tells how far it is")
+			return fmt.Errorf("no longer waiting; the cluster continues in the background, and quorate cluster info shows its progress")
 		}
 	}
 }

@@ -142,7 +142,7 @@ func (s *objects) object() ([]byte, error) {
 			if value, flaw := api.ReadJSON(buf); value == nil && !strings.HasPrefix(flaw, "it ends") { // what was not closed has taken all that follows
 				return s.consume(len(buf)), nil
 			}
-			return nil, api.ErrTooLarge.With("an object has more than %d bytes; it is to hold one event", maxObject)
+			return nil, api.ErrTooLarge.With("an object has more than %d bytes; it must hold one event", maxObject)
 		case err != nil: // what was read of the object is not all of it
 			return nil, err
 		}

@@ -19,7 +19,7 @@ import (
 
 type clusterBalanceCmd struct {
 	clientFlags
-	Plan bool `help:"Say which leaderships and replicas would move, and move none."`
+	Plan bool `help:"Show which leaderships and replicas would move, and move none."`
 }
 
 func (c *clusterBalanceCmd) Run(e *env) error {

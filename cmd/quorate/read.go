@@ -22,28 +22,28 @@ import (
 type readCmd struct {
 	clientFlags
 	Store   string  `arg:"" pattern:"" help:"A store, or a pattern in quotes, such as 'tenant-*'."`
-	Stream  string  `arg:"" optional:"" help:"Left out: the whole store, in position order."`
+	Stream  string  `arg:"" optional:"" help:"Default: the whole store, in position order."`
 	From    *uint64 `help:"First version of the stream; of the whole store: the position after which to begin. Default: the beginning; with --backward the end." placeholder:"N"`
-	FromEnd bool    `help:"With --follow: only what comes from now on."`
+	FromEnd bool    `help:"With --follow: only new events."`
 	incarnationFlag
 	whenFlags
 	Backward     bool     `help:"Newest first."`
 	Limit        int      `help:"How many events at most; 0: all." default:"0"`
 	Type         []string `help:"Only events of this type; repeat for more." sep:"none" placeholder:"T"`
 	Tag          []string `help:"Only events with this tag; repeated: with all of them." sep:"none" placeholder:"T"`
-	TypePrefix   []string `help:"Only events whose type begins so; repeat for more." sep:"none" placeholder:"P"`
-	StreamPrefix []string `help:"Of the whole store: only events of streams whose names begin so; repeat for more." sep:"none" placeholder:"P"`
-	Contains     []string `help:"Only events with this text in stream, id, type, tags, data or metadata, in any case and however JSON escapes it. Repeated: with all of them. No index helps." sep:"none" placeholder:"TEXT"`
+	TypePrefix   []string `help:"Only events whose type has this prefix; repeat for more." sep:"none" placeholder:"P"`
+	StreamPrefix []string `help:"When reading a whole store: only streams with this prefix; repeat for more." sep:"none" placeholder:"P"`
+	Contains     []string `help:"Only events with this text in stream, id, type, tags, data or metadata, ignoring case and JSON escapes. If repeated, all must match. This scans every event." sep:"none" placeholder:"TEXT"`
 	Position     *uint64  `help:"Only the event at this position." env:"-" placeholder:"N"`
 	EventID      *string  `help:"Only the event with this id." env:"-" placeholder:"ID"`
 	EventSource  string   `help:"With --event-id: the source of a CloudEvent." env:"-" placeholder:"URI"`
-	Follow       bool     `help:"Print what is there and go on with events as they come." short:"f"`
+	Follow       bool     `help:"Print existing events, and wait for new ones." short:"f"`
 	Consistency  string   `help:"linearizable or local." enum:"linearizable,local" default:"linearizable"`
 }
 
 // incarnationFlag says in which store a position was remembered.
 type incarnationFlag struct {
-	Incarnation uint64 `help:"The incarnation of the store when the position was remembered, as quorate store info says it. When the store was recreated or restored since, and has not the same events up to there, nothing is read." placeholder:"N"`
+	Incarnation uint64 `help:"The store's incarnation when you saved the position, from quorate store info. Fails if the store has been recreated or restored with other events up to that position." placeholder:"N"`
 }
 
 // Run prints events, one a line.
@@ -215,7 +215,7 @@ func readable(data []byte) (text string, ok bool) {
 // whenFlags say from which time on events are wanted.
 type whenFlags struct {
 	Since    *time.Duration `help:"Only events of the last hours or days, such as 1h or 30d." placeholder:"DURATION"`
-	FromTime string         `help:"Only events from this time on: 2026-03-04, 2026-03-04 05:06, 2026-03-04T05:06:07Z. Without a zone it is this machine's time." placeholder:"TIME"`
+	FromTime string         `help:"Only events from this time on: 2026-03-04, 2026-03-04 05:06, 2026-03-04T05:06:07Z. A time without a zone is local." placeholder:"TIME"`
 }
 
 // from returns the time; zero when none is given.
@@ -236,7 +236,7 @@ func (w *whenFlags) from(now time.Time) (time.Time, error) {
 	}
 	if _, zoned := api.ParseTime(w.FromTime, nil); !zoned {
 		if tz := os.Getenv("TZ"); unknownZone(tz, now.Location()) {
-			return t, usagef("--from-time %q names no zone, and the one of this machine, TZ=%s, is none that is known here; write a zone behind the time, such as 2026-03-04T05:06:07+01:00, or name one in TZ, such as Europe/Paris", w.FromTime, tz)
+			return t, usagef("--from-time %q names no zone, and the one of this machine, TZ=%s, is unknown; write a zone after the time, such as 2026-03-04T05:06:07+01:00, or name one in TZ, such as Europe/Paris", w.FromTime, tz)
 		}
 	}
 	return t, nil

@@ -14,8 +14,8 @@ import (
 type recoverCmd struct {
 	Data       string   `help:"The stopped node's directory." default:"data" placeholder:"DIR"`
 	Lost       []string `type:"name" help:"Nodes whose disks are gone for good; repeat for more, or separate them by commas." placeholder:"NAME" env:"-"`
-	Survey     []string `help:"Alone: print what this disk has, for the other disks. With a file: what another disk has; repeat for more." placeholder:"FILE" alone:"-" env:"-"`
-	AcceptLoss bool     `help:"Do it. Without this flag the command only says what it would do." env:"-"`
+	Survey     []string `help:"Without a value: print this disk's survey. With a file: another disk's survey; repeat for more." placeholder:"FILE" alone:"-" env:"-"`
+	AcceptLoss bool     `help:"Carry out the recovery. Without this flag, the command only shows what it would do." env:"-"`
 }
 
 // Help says more than the flags do.
@@ -90,7 +90,7 @@ func tellLoss(w io.Writer, d *recovery.Decision) {
 	if len(d.Recovery.Lost) > 0 {
 		without = ", without the lost disks of " + nodeNames(d.Recovery.Lost)
 	}
-	fmt.Fprintf(w, "The cluster goes on with %s%s. This cannot be undone:\n\n", nodeNames(d.Left), without)
+	fmt.Fprintf(w, "The cluster continues with %s%s. This cannot be undone:\n\n", nodeNames(d.Left), without)
 	fmt.Fprintln(w, "- Writes that were acknowledged are gone if only lost disks had them.")
 	fmt.Fprintln(w, "- Writes that were never acknowledged may appear.")
 	fmt.Fprintln(w, "- The lost disks must never be started with their data again. Their nodes refuse to serve when they hear of this.")
@@ -99,7 +99,7 @@ func tellLoss(w io.Writer, d *recovery.Decision) {
 		words  string
 	}{
 		{d.Gone, "no disk that is left has it: delete it, and restore a backup"},
-		{d.Damaged, "only a damaged replica is left, which goes on alone: export what can be read, and restore a backup"},
+		{d.Damaged, "only a damaged replica is left, which continues alone: export what can be read, and restore a backup"},
 		{d.Newer, "a damaged replica, which is left out, has newer entries, and those are gone"},
 	} {
 		for _, store := range l.stores {
@@ -118,7 +118,7 @@ func tellLoss(w io.Writer, d *recovery.Decision) {
 				where = append(where, fmt.Sprintf("%d on %s", n, nodeNames([]string{id})))
 			}
 		}
-		fmt.Fprintf(w, "%s without a majority. Each goes on with the newest log that is left: %s.\n", shell.Are(len(d.Changes), "store"), strings.Join(where, ", "))
+		fmt.Fprintf(w, "%s without a majority. Each continues with the newest log that is left: %s.\n", shell.Are(len(d.Changes), "store"), strings.Join(where, ", "))
 	}
 	if d.Kept > 0 {
 		fmt.Fprintf(w, "%s left as they are, with their majority.\n", shell.Are(d.Kept, "store"))

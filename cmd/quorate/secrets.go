@@ -117,7 +117,7 @@ func (s *secret) unshown(user string, err error) error {
 	if err == nil || s.token == "" {
 		return err
 	}
-	return remarkf(err, "the user is there, and its token is lost; for another: quorate auth rotate %s --token", user)
+	return remarkf(err, "the user exists, but its token is lost; for another: quorate auth rotate %s --token", user)
 }
 
 // hint says how to use the secret.
@@ -142,13 +142,13 @@ func freeName(user, separator, ending string) string {
 	}
 }
 
-// checkAdminKey refuses what is no public key of a user: above all a secret one.
+// checkAdminKey refuses what is not the public key of a user: above all a secret one.
 func checkAdminKey(key string) error {
 	switch {
 	case nkeys.IsValidPublicUserKey(key):
 		return nil
 	case strings.HasPrefix(key, "S"):
-		return usagef("--admin takes a public key, which begins with U; what it was given looks like a secret one: it belongs into no command line, so make a new pair with quorate auth init")
+		return usagef("--admin takes a public key, which begins with U; what it was given looks like a secret one: it must not be on a command line, so create a new pair with quorate auth init")
 	}
-	return usagef("--admin %q is no public key of a NATS user; quorate auth init makes one and prints it", key)
+	return usagef("--admin %q is not the public key of a NATS user; quorate auth init creates one and prints it", key)
 }

@@ -44,15 +44,15 @@ type serverCmd struct {
 	ClusterListen string   `help:"Where other nodes connect their NATS routes." default:"127.0.0.1:6222" placeholder:"HOST:PORT"`
 	RaftListen    string   `help:"Where other nodes connect for Raft." default:"127.0.0.1:7222" placeholder:"HOST:PORT"`
 	RaftAdvertise string   `help:"Where other nodes reach --raft-listen, if elsewhere." placeholder:"HOST[:PORT]"`
-	HTTP          string   `name:"http" help:"Dashboard, console, /healthz, /readyz and /metrics; empty or none: there is none." default:"127.0.0.1:8222" emptyisvalue:"" placeholder:"HOST:PORT"`
-	ConsoleHost   []string `type:"name" help:"Without users, the console answers on this machine only. Under this host name it answers all who reach --http, and shows them every event. Repeat for more." placeholder:"HOST"`
+	HTTP          string   `name:"http" help:"Where the console, /healthz, /readyz and /metrics are served; empty or none turns them off." default:"127.0.0.1:8222" emptyisvalue:"" placeholder:"HOST:PORT"`
+	ConsoleHost   []string `type:"name" help:"Without users, the console serves only this machine. Under this host name, it shows every event to anyone who reaches --http. Repeat for more." placeholder:"HOST"`
 	Join          []string `port:"6222" help:"--cluster-listen of another node; repeat for more, or separate them by commas." placeholder:"HOST:PORT"`
-	Expect        int      `help:"How many nodes form the cluster. Matters until it is formed. Default: 1; with --join the node waits until quorate cluster add lets it in." placeholder:"N"`
+	Expect        int      `help:"How many nodes form the cluster; ignored once it is formed. Default: 1; with --join, the node waits for quorate cluster add." placeholder:"N"`
 	ClusterName   string   `type:"name" help:"Nodes of another cluster name are refused." default:"quorate"`
 	Prefix        string   `type:"name" aliases:"subject-prefix" help:"What all subjects begin with." default:"es"`
 	InboxPrefix   []string `type:"name" help:"Prefix that reply subjects may begin with, beyond _INBOX.; repeat for more, or separate them by commas." placeholder:"PREFIX"`
-	Admin         []string `type:"name" help:"Public key of a user who may do everything, as quorate auth init prints it; repeat for more. A cluster that is formed with one lets nobody in without a user." placeholder:"KEY" protects:""`
-	Insecure      bool     `help:"It is meant that clients beyond this machine need no user: do not warn."`
+	Admin         []string `type:"name" help:"Public key of a cluster admin, as printed by quorate auth init; repeat for more. A cluster that is formed with one requires users." placeholder:"KEY" protects:""`
+	Insecure      bool     `help:"Do not warn that clients on other machines need no user."`
 	Pprof         bool     `help:"Serve /debug/pprof/ on --http."`
 	movedFlags
 	apiFlags
@@ -67,11 +67,11 @@ type serverCmd struct {
 
 type apiFlags struct {
 	APIListen string   `name:"api-listen" help:"Where the HTTP API listens; see docs/http.md. Default: it is off." placeholder:"HOST:PORT"`
-	APIHost   []string `name:"api-host" type:"name" help:"Without users, the HTTP API answers on this machine only. Under this host name it lets all who reach it do everything. Repeat for more." placeholder:"HOST"`
+	APIHost   []string `name:"api-host" type:"name" help:"Without users, the HTTP API serves only this machine. Under this host name, anyone who reaches it may do everything. Repeat for more." placeholder:"HOST"`
 }
 
 type diskFlags struct {
-	DiskReserve *int64 `type:"size" help:"What is to stay free of the data disk: below it, appends are refused; 0: nothing. Default: 512MiB, or a fifth of a small disk." placeholder:"SIZE"`
+	DiskReserve *int64 `type:"size" help:"Refuse appends when less than this is free on the data disk; 0: no reserve. Default: 512MiB, or a fifth of a small disk." placeholder:"SIZE"`
 }
 
 // reserve returns what node.Config.DiskReserve takes.
@@ -86,7 +86,7 @@ func (f *diskFlags) reserve() int64 {
 }
 
 type sleepFlags struct {
-	SleepAfter *time.Duration `help:"A store that nobody has used for so long is closed, until a request wakes it; 0: never. Default: never with up to 500 stores, otherwise 5m, or 10s while a node has more than 1,000 awake." placeholder:"TIME"`
+	SleepAfter *time.Duration `help:"Close a store that has been unused for this long, until a request wakes it; 0: never. Default: never with up to 500 stores, otherwise 5m, or 10s while a node has more than 1,000 awake." placeholder:"TIME"`
 }
 
 // sleepAfter returns what node.Config.SleepAfter takes.
@@ -124,7 +124,7 @@ func (f *patrolFlags) verifyEvery() time.Duration { return cmp.Or(f.VerifyEvery,
 // advertiseFlags say where others reach the listeners whose own addresses they cannot use: behind
 // port mapping, a proxy or NAT.
 type advertiseFlags struct {
-	ClientAdvertise  string `help:"Where clients reach --listen, if elsewhere. They are told, and go there when their node dies." placeholder:"HOST[:PORT]"`
+	ClientAdvertise  string `help:"Where clients reach --listen, if elsewhere. They use it to reconnect when their node dies." placeholder:"HOST[:PORT]"`
 	ClusterAdvertise string `help:"Where other nodes reach --cluster-listen, if elsewhere." placeholder:"HOST[:PORT]"`
 }
 
@@ -188,13 +188,13 @@ func (c *serverCmd) Run(e *env) error {
 // leafFlags make the node a leaf of a NATS system that a team has: its clients use the cluster
 // where they are.
 type leafFlags struct {
-	LeafRemote     []string `help:"Where a NATS system that you have listens for leaf nodes: its clients use this cluster where they are. Repeat for its other servers. See docs/hub.md" placeholder:"URL"`
+	LeafRemote     []string `help:"The leaf node address of your NATS system, whose clients can then use this cluster. Repeat for its other servers. See docs/hub.md" placeholder:"URL"`
 	LeafCreds      []string `help:"Credentials of a user of that system; repeat for other accounts." type:"existingfile" placeholder:"FILE" protects:""`
-	LeafUser       []string `help:"The user of this cluster whose rights the clients there have; one for each --leaf-creds." type:"name" placeholder:"NAME" protects:""`
+	LeafUser       []string `help:"The user of this cluster whose rights that system's clients get; one for each --leaf-creds." type:"name" placeholder:"NAME" protects:""`
 	LeafCA         string   `name:"leaf-ca" help:"The authority that signed the certificate of that system, in PEM, if this machine does not trust it." placeholder:"FILE" protects:""`
-	LeafListen     string   `help:"Where NATS servers of users connect as leaf nodes, with the user's credentials. Default: there is none." placeholder:"HOST:PORT"`
-	LeafAdvertise  string   `help:"Where those servers reach --leaf-listen, if elsewhere. They are told, and go there when their node dies." placeholder:"HOST[:PORT]"`
-	LeafMaxPayload int      `help:"max_payload of that system's servers. Default: 1MiB, as theirs." type:"size" placeholder:"SIZE"`
+	LeafListen     string   `help:"Where users' NATS servers connect as leaf nodes, with the user's credentials. Default: off." placeholder:"HOST:PORT"`
+	LeafAdvertise  string   `help:"Where those servers reach --leaf-listen, if elsewhere. They use it to reconnect when their node dies." placeholder:"HOST[:PORT]"`
+	LeafMaxPayload int      `help:"max_payload of that system's servers. Default: 1MiB, as in NATS." type:"size" placeholder:"SIZE"`
 }
 
 func (f *leafFlags) set(cfg *node.Config) {

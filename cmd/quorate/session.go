@@ -112,7 +112,7 @@ func otherPrefix(real, given string) error {
 	if real == api.DefaultPrefix {
 		do = "leave --prefix out"
 	}
-	return fmt.Errorf("nobody answers, since the subjects of this cluster begin with %s, not with %s: %s", real, given, do)
+	return fmt.Errorf("no node answers, since the subjects of this cluster begin with %s, not with %s: %s", real, given, do)
 }
 
 // prefixOf returns what the cluster's subjects begin with, as its nodes tell whoever asks for

@@ -11,7 +11,7 @@ import (
 )
 
 type snapshotCmd struct {
-	Put    snapshotPutCmd    `cmd:"" help:"Keep the state of an aggregate as it is after a version of its stream."`
+	Put    snapshotPutCmd    `cmd:"" help:"Save the state of an aggregate at a version of its stream."`
 	Get    snapshotGetCmd    `cmd:"" help:"Print the newest snapshot's data, or the newest at a version."`
 	List   snapshotListCmd   `cmd:"" help:"List a stream's snapshots, newest first."`
 	Delete snapshotDeleteCmd `cmd:"" help:"Drop one snapshot, those up to a version, or all."`
@@ -26,12 +26,12 @@ type streamArgs struct {
 type snapshotPutCmd struct {
 	clientFlags
 	streamArgs
-	SnapshotVersion uint64 `arg:"" name:"version" help:"Of the last event that is in it."`
+	SnapshotVersion uint64 `arg:"" name:"version" help:"The version of the last event that the snapshot includes."`
 	Data            string `arg:"" help:"JSON, or any text, which is kept byte for byte; - for standard input."`
-	Bytes           bool   `help:"Keep DATA byte for byte, whatever it looks like. Without it, what stands in the brackets of JSON, {…} or […], has to be JSON."`
-	Type            string `help:"What it is a snapshot of, and in which format, as Cart/1."`
+	Bytes           bool   `help:"Store DATA byte for byte, whatever it looks like. Otherwise, data in {…} or […] must be valid JSON."`
+	Type            string `help:"The snapshot's type and format, such as Cart/1."`
 	Metadata        string `help:"A JSON object." placeholder:"JSON"`
-	Keep            int    `help:"So many of the newest stay; 0: all." default:"0"`
+	Keep            int    `help:"Keep only this many of the newest snapshots; 0: all." default:"0"`
 }
 
 func (c *snapshotPutCmd) Run(e *env) error {

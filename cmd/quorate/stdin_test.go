@@ -86,7 +86,7 @@ func TestPayload(t *testing.T) {
 }
 
 // TestNothingPiped: without DATA, what is on standard input is neither lost nor read, and a pipe
-// that nobody writes to does not hold an append up for ever.
+// that nobody writes to does not hold an append up forever.
 func TestNothingPiped(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "body.json")
 	write(t, file, "{}")

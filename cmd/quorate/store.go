@@ -21,9 +21,9 @@ type storeCmd struct {
 	List   storeListCmd   `cmd:"" help:"List stores, or their usage."`
 	Info   storeInfoCmd   `cmd:"" help:"Describe a store."`
 	Update storeUpdateCmd `cmd:"" help:"Change a store's options."`
-	Delete storeDeleteCmd `cmd:"" help:"Drop a store; its files are moved aside on every node."`
-	Erase  storeEraseCmd  `cmd:"" help:"Delete a store for ever, and take it out of every file of every node."`
-	Erased storeErasedCmd `cmd:"" help:"Show how far each node is with a store's erasure, or list erased stores."`
+	Delete storeDeleteCmd `cmd:"" help:"Delete a store; its files are moved to removed/ on every node."`
+	Erase  storeEraseCmd  `cmd:"" help:"Delete a store permanently, and remove it from every file of every node."`
+	Erased storeErasedCmd `cmd:"" help:"Show each node's progress with a store's erasure, or list erased stores."`
 }
 
 type storeCreateCmd struct {
@@ -159,7 +159,7 @@ type storeUpdateCmd struct {
 	clientFlags
 	Name            string  `arg:""`
 	Description     *string `help:"Free text."`
-	ExpectedVersion *int64  `help:"The record's version. Default: the one that is there when the command begins."`
+	ExpectedVersion *int64  `help:"The record's version. Default: its version when the command starts."`
 	laterFlag
 	placeFlags
 	limitFlags
@@ -167,7 +167,7 @@ type storeUpdateCmd struct {
 
 func (c *storeUpdateCmd) Run(e *env) error {
 	if c.Description == nil && c.limitFlags == (limitFlags{}) && c.placeFlags == (placeFlags{}) {
-		return usagef("nothing is to be changed; give --description, --replicas, --nodes, --readers or a limit")
+		return usagef("there is nothing to change; give --description, --replicas, --nodes, --readers or a limit")
 	}
 	return c.with(e, func(ctx context.Context, cl *client.Client) error {
 		read := cl.StoreRecord

@@ -24,7 +24,7 @@ type storeEraseCmd struct {
 	ExpectedVersion *int64        `help:"Erase only when this is the record's version." env:"-"`
 	Yes             bool          `help:"Do not ask before erasing a store that exists. Only a terminal is asked." env:"-"`
 	Wait            time.Duration `help:"How long to wait for the nodes; 0: do not ask them." default:"1m"`
-	Follower        []string      `help:"Wait also for this feed or consumer, and fail unless it has acknowledged the erasure." placeholder:"NAME"`
+	Follower        []string      `help:"Also wait for this feed or consumer, and fail unless it has acknowledged the erasure." placeholder:"NAME"`
 }
 
 func (c *storeEraseCmd) Run(e *env) error {
@@ -108,9 +108,9 @@ func (c *storeEraseCmd) request(ctx context.Context, e *env, cl *client.Client) 
 
 type storeErasedCmd struct {
 	clientFlags
-	Name     string        `arg:"" optional:"" help:"Left out: list the erasures of all stores."`
-	Wait     time.Duration `help:"Wait so long for the nodes, also those that are down, and fail unless all are done." placeholder:"DURATION"`
-	Follower []string      `help:"Fail also unless this feed or consumer has acknowledged the erasure; --wait waits for it too." placeholder:"NAME"`
+	Name     string        `arg:"" optional:"" help:"Default: list the erasures of all stores."`
+	Wait     time.Duration `help:"Wait this long for the nodes, including those that are down, and fail unless all are done." placeholder:"DURATION"`
+	Follower []string      `help:"Also fail unless this feed or consumer has acknowledged the erasure; --wait waits for it too." placeholder:"NAME"`
 }
 
 func (c *storeErasedCmd) Run(e *env) error {

@@ -17,18 +17,18 @@ import (
 
 type streamCmd struct {
 	List     streamListCmd     `cmd:"" help:"List streams in name order."`
-	Info     streamInfoCmd     `cmd:"" help:"What there is of a stream beside its events: first and last version, limits, metadata."`
-	Delete   streamDeleteCmd   `cmd:"" help:"Delete a stream; an append brings it back at the next version. --hard: for ever."`
-	Erase    streamEraseCmd    `cmd:"" help:"Delete a stream for ever, and take it out of every file of every node."`
-	Erased   streamErasedCmd   `cmd:"" help:"List erasures, and how far each node and each follower is with them."`
+	Info     streamInfoCmd     `cmd:"" help:"Show a stream's first and last version, limits and metadata."`
+	Delete   streamDeleteCmd   `cmd:"" help:"Delete a stream; an append recreates it at the next version. --hard: permanently."`
+	Erase    streamEraseCmd    `cmd:"" help:"Delete a stream permanently, and remove it from every file of every node."`
+	Erased   streamErasedCmd   `cmd:"" help:"List erasures, with the progress of each node and follower."`
 	Truncate streamTruncateCmd `cmd:"" help:"Cut off the events below a version."`
-	Metadata streamMetadataCmd `cmd:"" help:"Replace a stream's limits and metadata; what is left out is no limit."`
+	Metadata streamMetadataCmd `cmd:"" help:"Replace a stream's limits and metadata; an omitted limit is removed."`
 }
 
 type streamListCmd struct {
 	clientFlags
 	Store string `arg:""`
-	Begin string `type:"name" help:"Only streams whose names begin so." placeholder:"TEXT"`
+	Begin string `type:"name" help:"Only streams with this prefix." placeholder:"TEXT"`
 	Limit int    `help:"How many at most; 0: all." default:"0"`
 }
 
@@ -93,7 +93,7 @@ func printStream(w *tabwriter.Writer, s *api.StreamState) {
 	case s.Erased:
 		state = "erased"
 	case s.Tombstoned:
-		state = "deleted for ever"
+		state = "deleted forever"
 	case s.Deleted:
 		state = "deleted; an append brings it back"
 	case s.Version < 0:
@@ -132,7 +132,7 @@ func (c *streamInfoCmd) Run(e *env) error {
 
 type streamDeleteCmd struct {
 	streamFlags
-	Hard            bool   `help:"For ever: nothing can be written to the stream again."`
+	Hard            bool   `help:"Delete it permanently: the stream can never be written again."`
 	ExpectedVersion *int64 `help:"Delete only when this is the last version."`
 }
 
@@ -146,7 +146,7 @@ type streamEraseCmd struct {
 	streamFlags
 	ExpectedVersion *int64        `help:"Erase only when this is the last version."`
 	Wait            time.Duration `help:"How long to wait for the nodes; 0: do not ask them." default:"1m"`
-	Followers       bool          `help:"Wait also for views, feeds and subscriptions, and fail unless all have followed."`
+	Followers       bool          `help:"Also wait for views, feeds and subscriptions, and fail unless all have followed."`
 }
 
 // followersGrace is how long stream erase waits for followers without --followers.
@@ -178,7 +178,7 @@ func (c *streamEraseCmd) Run(e *env) error {
 			return err
 		}
 		if !c.JSON {
-			fmt.Fprintf(e.stdout, "%s is deleted for ever.\n", c.Stream)
+			fmt.Fprintf(e.stdout, "%s is deleted forever.\n", c.Stream)
 		}
 		subs, _ := s.Subscriptions(ctx) // a hint only
 		for _, sub := range subs {
@@ -207,9 +207,9 @@ func (c *streamEraseCmd) Run(e *env) error {
 type streamErasedCmd struct {
 	clientFlags
 	Store     string        `arg:""`
-	Stream    string        `arg:"" optional:"" help:"Left out: all erasures."`
-	Wait      time.Duration `help:"Wait so long for the nodes, and fail unless all are done." placeholder:"DURATION"`
-	Followers bool          `help:"Fail also unless all views, feeds and subscriptions have followed; --wait waits for them too."`
+	Stream    string        `arg:"" optional:"" help:"Default: all erasures."`
+	Wait      time.Duration `help:"Wait this long for the nodes, and fail unless all are done." placeholder:"DURATION"`
+	Followers bool          `help:"Also fail unless all views, feeds and subscriptions have followed; --wait waits for them too."`
 }
 
 func (c *streamErasedCmd) Run(e *env) error {
@@ -255,8 +255,8 @@ func (c *streamTruncateCmd) Run(e *env) error {
 
 type streamMetadataCmd struct {
 	streamFlags
-	MaxAge          time.Duration `help:"Older events are gone, such as 30d or 12h; whole seconds."`
-	MaxCount        uint64        `help:"Only so many of the last events stay."`
+	MaxAge          time.Duration `help:"Remove events older than this, such as 30d or 12h; whole seconds."`
+	MaxCount        uint64        `help:"Keep only this many of the newest events."`
 	Custom          string        `help:"A JSON object of your own."`
 	ExpectedVersion *int64        `help:"Set it only when this is the last version; -1: the stream must not exist."`
 }

@@ -14,15 +14,15 @@ import (
 
 type subscriptionCmd struct {
 	Create subscriptionCreateCmd `cmd:"" help:"Create a durable subscription."`
-	Update subscriptionUpdateCmd `cmd:"" help:"Change the filter or settings of a subscription, which stays at its place."`
+	Update subscriptionUpdateCmd `cmd:"" help:"Change the filter or settings of a subscription, which keeps its position."`
 	List   subscriptionListCmd   `cmd:"" help:"List the subscriptions of a store."`
 	Info   subscriptionInfoCmd   `cmd:"" help:"Describe a subscription: cursor, lag, parked and failing events, erasures owed."`
-	Fetch  subscriptionFetchCmd  `cmd:"" help:"Get events; they come again unless they are acknowledged."`
-	Ack    subscriptionAckCmd    `cmd:"" help:"Say that events are processed."`
-	Nack   subscriptionNackCmd   `cmd:"" help:"Say that events were not processed: again, later, or park them."`
-	Parked subscriptionParkedCmd `cmd:"" help:"List the events that were given up."`
-	Replay subscriptionReplayCmd `cmd:"" help:"Have parked events delivered again."`
-	Drop   subscriptionDropCmd   `cmd:"" help:"Forget parked events for good. They stay in the store."`
+	Fetch  subscriptionFetchCmd  `cmd:"" help:"Fetch events; they are redelivered unless they are acknowledged."`
+	Ack    subscriptionAckCmd    `cmd:"" help:"Acknowledge events."`
+	Nack   subscriptionNackCmd   `cmd:"" help:"Reject events: redeliver, postpone or park them."`
+	Parked subscriptionParkedCmd `cmd:"" help:"List parked events."`
+	Replay subscriptionReplayCmd `cmd:"" help:"Redeliver parked events."`
+	Drop   subscriptionDropCmd   `cmd:"" help:"Remove parked events from the subscription. They stay in the store."`
 	Delete subscriptionDeleteCmd `cmd:"" help:"Delete a subscription and what it parked."`
 }
 
@@ -44,7 +44,7 @@ func (c *subscriptionFlags) on(e *env, fn func(ctx context.Context, p *client.Su
 type filterFlags struct {
 	Type         []string `help:"Only events of this type; repeat for more." sep:"none" placeholder:"T"`
 	Tag          []string `help:"Only events with this tag; repeated: with all of them." sep:"none" placeholder:"T"`
-	StreamPrefix []string `help:"Only events of streams that begin so; repeat for more." sep:"none" placeholder:"P"`
+	StreamPrefix []string `help:"Only streams with this prefix; repeat for more." sep:"none" placeholder:"P"`
 	Query        string   `help:"Only what this query selects, as JSON; instead of the three flags above." placeholder:"JSON"`
 }
 
@@ -68,18 +68,18 @@ func (c *filterFlags) query() (*api.Query, error) {
 
 type subscriptionCreateCmd struct {
 	subscriptionFlags
-	After   uint64 `help:"Begin behind this position." placeholder:"N"`
-	FromEnd bool   `help:"Begin behind the last event there is now."`
+	After   uint64 `help:"Begin after this position." placeholder:"N"`
+	FromEnd bool   `help:"Begin after the last existing event."`
 	whenFlags
 	filterFlags
-	AckWait        time.Duration `help:"An event that is not acknowledged so long is delivered again." default:"30s"`
-	MaxInFlight    int           `help:"Events delivered and not acknowledged, at most." default:"1000"`
-	MaxAttempts    int           `help:"An event that was delivered so often in vain is parked; -1: never." default:"10"`
-	Backoff        time.Duration `help:"Pause after a first delivery in vain; it doubles with each further one." placeholder:"DURATION"`
-	MaxBackoff     time.Duration `help:"The longest such pause; left out: an hour." placeholder:"DURATION"`
+	AckWait        time.Duration `help:"Redeliver an event that is not acknowledged within this time." default:"30s"`
+	MaxInFlight    int           `help:"The most events that may be delivered and not yet acknowledged." default:"1000"`
+	MaxAttempts    int           `help:"Park an event after this many failed deliveries; -1: never." default:"10"`
+	Backoff        time.Duration `help:"The pause after the first failed delivery; it doubles with each further one." placeholder:"DURATION"`
+	MaxBackoff     time.Duration `help:"The longest such pause. Default: an hour." placeholder:"DURATION"`
 	Ordered        bool          `help:"An event waits until those before it in its stream are acknowledged or parked."`
-	DeliverSubject string        `type:"name" help:"Push: publish events there while somebody is subscribed." placeholder:"SUBJECT"`
-	NoAck          bool          `help:"Delivered is acknowledged."`
+	DeliverSubject string        `type:"name" help:"Push events to this subject while a consumer is subscribed." placeholder:"SUBJECT"`
+	NoAck          bool          `help:"Treat events as acknowledged on delivery."`
 	Description    string        `help:"Free text."`
 }
 
@@ -116,7 +116,7 @@ func (c *subscriptionCreateCmd) Run(e *env) error {
 			if res.Lag == 1 {
 				follow = "follows"
 			}
-			fmt.Fprintf(w, "subscription %s %s; it begins behind position %d, and %d %s\n", res.Name, did, res.Cursor, res.Lag, follow)
+			fmt.Fprintf(w, "subscription %s %s; it begins after position %d, and %d %s\n", res.Name, did, res.Cursor, res.Lag, follow)
 		})
 	})
 }
@@ -124,15 +124,15 @@ func (c *subscriptionCreateCmd) Run(e *env) error {
 type subscriptionUpdateCmd struct {
 	subscriptionFlags
 	filterFlags
-	All            bool           `help:"Every event: no filter any more."`
-	AckWait        *time.Duration `help:"An event that is not acknowledged so long is delivered again." placeholder:"DURATION"`
-	MaxInFlight    *int           `help:"Events delivered and not acknowledged, at most." placeholder:"N"`
-	MaxAttempts    *int           `help:"An event that was delivered so often in vain is parked; -1: never." placeholder:"N"`
-	Backoff        *time.Duration `help:"Pause after a first delivery in vain; it doubles with each further one. 0: none." placeholder:"DURATION"`
+	All            bool           `help:"Remove the filter."`
+	AckWait        *time.Duration `help:"Redeliver an event that is not acknowledged within this time." placeholder:"DURATION"`
+	MaxInFlight    *int           `help:"The most events that may be delivered and not yet acknowledged." placeholder:"N"`
+	MaxAttempts    *int           `help:"Park an event after this many failed deliveries; -1: never." placeholder:"N"`
+	Backoff        *time.Duration `help:"The pause after the first failed delivery; it doubles with each further one. 0: none." placeholder:"DURATION"`
 	MaxBackoff     *time.Duration `help:"The longest such pause." placeholder:"DURATION"`
 	Ordered        *bool          `help:"An event waits for those before it in its stream; --ordered=no: it does not."`
-	DeliverSubject *string        `type:"name" emptyisvalue:"" help:"Push events there; empty: push no more." placeholder:"SUBJECT"`
-	NoAck          *bool          `help:"Delivered is acknowledged; --no-ack=no: consumers acknowledge."`
+	DeliverSubject *string        `type:"name" emptyisvalue:"" help:"Push events to this subject; empty stops pushing." placeholder:"SUBJECT"`
+	NoAck          *bool          `help:"Treat events as acknowledged on delivery; --no-ack=no turns that off."`
 	Description    *string        `emptyisvalue:"" help:"Free text."`
 }
 
@@ -159,7 +159,7 @@ func (c *subscriptionUpdateCmd) request() (r api.SubscriptionUpdateRequest, err 
 	case c.All:
 		r.Query = new(client.SelectAll())
 	case r == api.SubscriptionUpdateRequest{}:
-		err = usagef("say what is to change, such as --type OrderPaid or --max-attempts 20")
+		err = usagef("name what to change, such as --type OrderPaid or --max-attempts 20")
 	}
 	return r, err
 }
@@ -262,8 +262,8 @@ func showSubscription(w *tabwriter.Writer, res *api.SubscriptionResponse) {
 
 type subscriptionFetchCmd struct {
 	subscriptionFlags
-	Limit int           `help:"Events at most." default:"10"`
-	Wait  time.Duration `help:"Wait so long for a first event." default:"0s"`
+	Limit int           `help:"How many events at most." default:"10"`
+	Wait  time.Duration `help:"Wait this long for the first event." default:"0s"`
 	Ack   bool          `help:"Acknowledge what was printed."`
 }
 
@@ -309,7 +309,7 @@ func (c *subscriptionFetchCmd) show(e *env, event *api.DeliveredEvent) error {
 
 type subscriptionAckCmd struct {
 	subscriptionFlags
-	Positions []uint64 `arg:"" optional:"" help:"Of the events that are processed."`
+	Positions []uint64 `arg:"" optional:"" help:"The positions of the events."`
 	UpTo      uint64   `help:"Every event in flight up to this position." placeholder:"N"`
 }
 
@@ -348,11 +348,11 @@ func (c *subscriptionFlags) report(e *env, did string, send func(ctx context.Con
 
 type subscriptionNackCmd struct {
 	subscriptionFlags
-	Positions []uint64       `arg:"" help:"Of the events that were not processed."`
-	Delay     time.Duration  `help:"Not again before so long."`
-	Postpone  *time.Duration `help:"Postpone them for up to 90d. That is durable, counts as no attempt, and holds up no other event." placeholder:"DURATION"`
-	Park      bool           `help:"Give them up at once."`
-	Reason    string         `help:"Kept with parked events."`
+	Positions []uint64       `arg:"" help:"The positions of the events."`
+	Delay     time.Duration  `help:"Wait this long before redelivering them."`
+	Postpone  *time.Duration `help:"Postpone them for up to 90d. This is durable, uses no attempt, and blocks no other event." placeholder:"DURATION"`
+	Park      bool           `help:"Park them at once."`
+	Reason    string         `help:"The reason, which is saved with parked events."`
 }
 
 func (c *subscriptionNackCmd) Run(e *env) error {
@@ -368,8 +368,8 @@ func (c *subscriptionNackCmd) Run(e *env) error {
 
 type subscriptionParkedCmd struct {
 	subscriptionFlags
-	After uint64 `help:"Only behind this position." placeholder:"N"`
-	Limit int    `help:"Events at most." default:"100"`
+	After uint64 `help:"Only after this position." placeholder:"N"`
+	Limit int    `help:"How many events at most." default:"100"`
 }
 
 func (c *subscriptionParkedCmd) Run(e *env) error {
@@ -392,7 +392,7 @@ func (c *subscriptionParkedCmd) Run(e *env) error {
 
 type subscriptionReplayCmd struct {
 	subscriptionFlags
-	Positions []uint64 `arg:"" optional:"" help:"Of the events; left out: all that are parked."`
+	Positions []uint64 `arg:"" optional:"" help:"The positions of the events. Default: all parked events."`
 }
 
 func (c *subscriptionReplayCmd) Run(e *env) error {
@@ -403,8 +403,8 @@ func (c *subscriptionReplayCmd) Run(e *env) error {
 
 type subscriptionDropCmd struct {
 	subscriptionFlags
-	Positions []uint64 `arg:"" optional:"" help:"Of the events."`
-	All       bool     `help:"All that are parked." env:"-"`
+	Positions []uint64 `arg:"" optional:"" help:"The positions of the events."`
+	All       bool     `help:"All parked events." env:"-"`
 }
 
 func (c *subscriptionDropCmd) Run(e *env) error {

@@ -15,23 +15,23 @@ import (
 
 // tlsFlags say how a node's connections are secured.
 type tlsFlags struct {
-	ClusterSecret   string `help:"File with a secret that all nodes share, as quorate auth secret prints it: nodes then speak TLS with each other." placeholder:"FILE" protects:""`
+	ClusterSecret   string `help:"File with the secret from quorate auth secret, the same on all nodes. It turns on TLS between them." placeholder:"FILE" protects:""`
 	NodeTLSCert     string `name:"node-tls-cert" help:"This node's certificate for connections between nodes, in PEM, in place of --cluster-secret." placeholder:"FILE" protects:""`
 	NodeTLSKey      string `name:"node-tls-key" help:"The certificate's private key, in PEM." placeholder:"FILE" protects:""`
 	NodeTLSCA       string `name:"node-tls-ca" help:"The authority that signed every node's certificate, in PEM." placeholder:"FILE" protects:""`
-	NodeTLSOptional bool   `name:"node-tls-optional" help:"Speak with nodes that have no TLS yet, too. For the first of the two rolling restarts that switch it on."`
+	NodeTLSOptional bool   `name:"node-tls-optional" help:"Also accept nodes without TLS, for the first of the two rolling restarts that turn it on."`
 	RaftTLSCert     string `name:"raft-tls-cert" help:"This node's certificate for Raft connections alone, in PEM; with --raft-tls-key and --raft-tls-ca both sides must show one." placeholder:"FILE" protects:""`
 	RaftTLSKey      string `name:"raft-tls-key" help:"The certificate's private key, in PEM." placeholder:"FILE" protects:""`
 	RaftTLSCA       string `name:"raft-tls-ca" help:"The authority that signed every node's certificate, in PEM." placeholder:"FILE" protects:""`
 	TLSCert         string `name:"tls-cert" help:"The certificate that clients see, in PEM: they then need TLS, and so do --http and --api-listen beyond this machine." placeholder:"FILE" protects:""`
 	TLSKey          string `name:"tls-key" help:"The certificate's private key, in PEM." placeholder:"FILE" protects:""`
-	TLSClientCA     string `name:"tls-client-ca" help:"An authority whose certificates say who a client is, in PEM; see quorate auth add --certificate." placeholder:"FILE" protects:""`
-	TLSOptional     bool   `name:"tls-optional" help:"Clients may come without TLS, too."`
+	TLSClientCA     string `name:"tls-client-ca" help:"The authority that signs client certificates, in PEM; see quorate auth add --certificate." placeholder:"FILE" protects:""`
+	TLSOptional     bool   `name:"tls-optional" help:"Also accept clients without TLS."`
 
-	WebsocketListen string   `help:"Where clients in browsers connect, with --tls-cert over TLS. Default: there is none." placeholder:"HOST:PORT"`
+	WebsocketListen string   `help:"Where browsers connect by WebSocket; with --tls-cert, over TLS. Default: off." placeholder:"HOST:PORT"`
 	WebsocketOrigin []string `type:"name" aliases:"api-origin" help:"A web site whose pages may use WebSockets and the HTTP API, as https://shop.example; repeat for more. Also called --api-origin. Default: pages that come from the same host and port." placeholder:"URL"`
 
-	WebsocketAdvertise string `help:"Where browsers reach --websocket-listen, if elsewhere. They are told, and go there when their node dies." placeholder:"HOST[:PORT]"`
+	WebsocketAdvertise string `help:"Where browsers reach --websocket-listen, if elsewhere. They use it to reconnect when their node dies." placeholder:"HOST[:PORT]"`
 }
 
 // apply reads the files, and puts what they say into the configuration.

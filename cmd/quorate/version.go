@@ -71,7 +71,7 @@ func revision() string {
 }
 
 type versionCmd struct {
-	JSON bool `name:"json" help:"Print JSON for machines."`
+	JSON bool `name:"json" help:"Print JSON."`
 }
 
 func (c *versionCmd) Run(e *env) error {

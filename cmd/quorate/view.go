@@ -20,9 +20,9 @@ import (
 
 type viewCmd struct {
 	Run     viewRunCmd     `cmd:"" help:"Create the tables of a file of SQL, and keep them in step with a store, or with all stores of a pattern. A second process stands by."`
-	Rebuild viewRebuildCmd `cmd:"" help:"Build the tables anew beside those in use, and replace these in one transaction."`
+	Rebuild viewRebuildCmd `cmd:"" help:"Build new tables alongside those in use, and switch to them in one transaction."`
 	Status  viewStatusCmd  `cmd:"" help:"List the views of a store or a pattern: position, lag, parked events, stuck stores, why one has stopped."`
-	Delete  viewDeleteCmd  `cmd:"" help:"Drop the tables of a view, and take it off the store's list of subscriptions."`
+	Delete  viewDeleteCmd  `cmd:"" help:"Drop a view's tables, and remove it from the store's list of subscriptions."`
 }
 
 // workerFlags are those of a command that follows a store for as long as it runs.
@@ -48,11 +48,11 @@ func (f *viewFlags) database() (*sqlview.Database, error) {
 
 type viewJobFlags struct {
 	viewFlags
-	SQL      string `arg:"" name:"file" type:"path" help:"What creates the tables, and under each line \"-- on TYPE\" what an event does to them; see docs/views.md."`
-	Name     string `type:"name" help:"Of the view. Default: that of the file, without its ending." env:"QUORATE_VIEW_NAME" placeholder:"NAME"`
-	Schema   string `type:"name" help:"Where the tables go. Default: where they are, at first the user's own schema or public." placeholder:"NAME"`
-	OnError  string `enum:"stop,park" default:"stop" help:"When the database refuses an event: stop, or park it in the table quorate.parked and go on."`
-	NoReport bool   `help:"Do not tell the store how far the view is, as for a trial on your own machine."`
+	SQL      string `arg:"" name:"file" type:"path" help:"The SQL file: statements that create the tables, then those for each event under headings \"-- on TYPE\"; see docs/views.md."`
+	Name     string `type:"name" help:"The view's name. Default: the file's name without its extension." env:"QUORATE_VIEW_NAME" placeholder:"NAME"`
+	Schema   string `type:"name" help:"The schema of the tables. Default: unchanged; initially the user's own schema or public." placeholder:"NAME"`
+	OnError  string `enum:"stop,park" default:"stop" help:"When the database refuses an event: stop, or park it in the table quorate.parked and continue."`
+	NoReport bool   `help:"Do not report the view's position to the store, for example in a local test."`
 	workerFlags
 }
 
@@ -115,7 +115,7 @@ func (c *viewRebuildCmd) Run(e *env) error {
 		return err
 	})
 	if err != nil && e.ctx.Err() != nil {
-		return remarkf(context.Canceled, "the same command goes on from there")
+		return remarkf(context.Canceled, "the same command resumes from there")
 	}
 	if err != nil {
 		return err
@@ -207,7 +207,7 @@ func showViewTroubles(w *tabwriter.Writer, list ...sqlview.Status) {
 
 type viewDeleteCmd struct {
 	viewFlags
-	Name string `arg:"" help:"Of the view."`
+	Name string `arg:"" help:"The view's name."`
 }
 
 func (c *viewDeleteCmd) Run(e *env) error {

@@ -38,6 +38,6 @@ func (f *Farewell) giveBack(answer []byte) {
 		err = failed
 	}
 	if err != nil {
-		f.log.Info("events that nobody has received come again when their time is over", "subject", subject, "error", err)
+		f.log.Info("events that no client has received are redelivered after their time-out", "subject", subject, "error", err)
 	}
 }

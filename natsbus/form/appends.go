@@ -22,7 +22,7 @@ type Appends struct {
 // Appends decodes a request of several appends.
 func (r *Request) Appends() (*Appends, *api.Error) {
 	if r.Subject.Name != "" {
-		return nil, api.ErrBadSubject.With("write.appends takes no name behind it: each of appends names its stream; leave %q out", r.Subject.Name)
+		return nil, api.ErrBadSubject.With("write.appends takes no name after it: each of appends names its stream; leave %q out", r.Subject.Name)
 	}
 	trace, err := headersOfAppends(r)
 	if err != nil {

@@ -101,7 +101,7 @@ func (h *Hub) Withdraw(ctx context.Context) {
 	}
 }
 
-// lastReply stands behind the answers that are to be passed on before the bus closes.
+// lastReply comes after the answers that are to be passed on before the bus closes.
 const lastReply = "last"
 
 // Flush returns when the hub's clients are sent the answers that were given so far, or ctx is

@@ -114,9 +114,9 @@ func (l *leaf) refusal() *api.Error {
 	case users == nil || !l.server.KnowsUsers():
 		return api.ErrNotReady.With("node %s does not know yet who may use the cluster; nothing was written; retry shortly", l.node)
 	case l.user == "" && users.Required:
-		return api.ErrForbidden.With("this cluster requires a user, and clients of this NATS system have none; start the nodes with --leaf-user NAME, the user whose rights they are to have")
+		return api.ErrForbidden.With("this cluster requires a user, and clients of this NATS system have none; start the nodes with --leaf-user NAME, the user whose rights they should have")
 	case l.user != "" && users.Named(l.user) == nil:
-		return api.ErrForbidden.With("clients of this NATS system are to have the rights of user %s, who does not exist; a cluster admin can make it: quorate auth add %s", l.user, l.user)
+		return api.ErrForbidden.With("clients of this NATS system should have the rights of user %s, who does not exist; a cluster admin can create it: quorate auth add %s", l.user, l.user)
 	}
 	return nil
 }

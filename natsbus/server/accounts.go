@@ -79,7 +79,7 @@ const MarkerPrefix = "$QUORATE.post."
 // No subject is denied that requests travel on. A subscription such as es.orders.> is wider than a
 // denied es.*.write.>, so the server accepts it, tells the other servers, and refuses each message
 // that comes for it; of a queue group the message then goes to a member at another server, and with
-// two such clients it went to and fro for ever.
+// two such clients it went to and fro forever.
 func clientPermissions(prefix string) *natsd.Permissions {
 	return &natsd.Permissions{
 		Publish:   &natsd.SubjectPermission{Deny: []string{MarkerPrefix + ">", prefix + ".*.event.>", prefix + ".*.cloudevent.>"}},

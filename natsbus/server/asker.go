@@ -41,7 +41,7 @@ func (s *Server) Identify(header nats.Header) (_ *Asker, fromHub bool, _ *api.Er
 	delete(header, HeaderInfo)
 	if len(info) == 0 {
 		if users.Required {
-			return NoUser, false, api.ErrForbidden.With("this cluster requires a user, and nobody knows who asks; connect with credentials")
+			return NoUser, false, api.ErrForbidden.With("this cluster requires a user, and the sender is unknown; connect with credentials")
 		}
 		return NoUser, false, nil
 	}
@@ -54,7 +54,7 @@ func (s *Server) Identify(header nats.Header) (_ *Asker, fromHub bool, _ *api.Er
 	if _, isUser := userOf(accountOf(info[0])); isUser && len(info) == 1 { // added or removed a moment ago
 		return NoUser, false, api.ErrNotReady.With("node %s does not know the user who asks yet, or not any more; nothing was written; retry shortly", s.cfg.Name)
 	}
-	return NoUser, false, api.ErrForbidden.With("nobody knows who asks") // a reply that was sent where requests go
+	return NoUser, false, api.ErrForbidden.With("the sender is unknown") // a reply that was sent where requests go
 }
 
 // RoleMay reports whether the role allows the subject's verb.

@@ -65,7 +65,7 @@ func (c *LeafConfig) remotes() ([]*natsd.RemoteLeafOpts, error) {
 		return nil, nil
 	}
 	if len(c.Users) != 0 && len(c.Users) != c.Accounts() {
-		return nil, fmt.Errorf("--leaf-user is there %d times and --leaf-creds %d times; give one user for each credentials file, in the same order, or none", len(c.Users), len(c.Creds))
+		return nil, fmt.Errorf("--leaf-user is given %d times and --leaf-creds %d times; give one user for each credentials file, in the same order, or none", len(c.Users), len(c.Creds))
 	}
 	if c.MaxPayload < 0 {
 		return nil, fmt.Errorf("--leaf-max-payload %d: give the max_payload of the hub's servers, in bytes", c.MaxPayload)
@@ -91,7 +91,7 @@ func (c *LeafConfig) remotes() ([]*natsd.RemoteLeafOpts, error) {
 				return nil, fmt.Errorf("--leaf-creds %s: %w", c.Creds[i], err)
 			}
 			if slices.Contains(c.Creds[:i], c.Creds[i]) {
-				return nil, fmt.Errorf("--leaf-creds %s is there twice; the clients of one account of the hub act as one user", c.Creds[i])
+				return nil, fmt.Errorf("--leaf-creds %s is given twice; the clients of one account of the hub act as one user", c.Creds[i])
 			}
 			r.Credentials = c.Creds[i]
 		}
@@ -114,7 +114,7 @@ func hubURL(text string) (*url.URL, error) {
 	case u.Scheme != "nats-leaf" && u.Scheme != "nats" && u.Scheme != "tls":
 		return nil, fmt.Errorf("--leaf-remote %s: %s:// is for something else; %s", u.Redacted(), u.Scheme, forms)
 	case u.Hostname() == "" || u.Path != "" && u.Path != "/" || u.RawQuery != "":
-		return nil, fmt.Errorf("--leaf-remote %s is no address of a server; %s", u.Redacted(), forms)
+		return nil, fmt.Errorf("--leaf-remote %s is not the address of a server; %s", u.Redacted(), forms)
 	}
 	if u.Path = ""; u.Port() == "" {
 		u.Host += ":" + hubPort

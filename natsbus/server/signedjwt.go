@@ -47,7 +47,7 @@ func unfit(claims *jwt.UserClaims, now time.Time) string {
 	case claims.NotBefore > at:
 		return "the JWT is not valid yet"
 	case claims.BearerToken:
-		return "it is a bearer token, which whoever has seen it can use"
+		return "it is a bearer token, which anyone who has seen it can use"
 	case claims.ProxyRequired, claims.HasEmptyPermissions(): // of a signing key with a scope, whose limits stand elsewhere
 		return limited
 	}

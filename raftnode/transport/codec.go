@@ -156,7 +156,7 @@ func (d *decoder) int() int {
 // end returns the first error; bytes that are left over are one.
 func (d *decoder) end() error {
 	if d.err == nil && len(d.b) > 0 {
-		d.fail("it goes on after its end")
+		d.fail("it has data after its end")
 	}
 	return d.err
 }

@@ -113,7 +113,7 @@ type accepted struct {
 // lastWords is how long Close waits until answers that raft has given are written. One that gets
 // lost costs the peer a repetition, and hashicorp/raft 1.8.0 more: a leader that missed the answer
 // names an entry as predecessor that the follower may have compacted, and then sends it snapshots
-// for ever.
+// forever.
 const lastWords = 500 * time.Millisecond
 
 // ErrClosed means that the transport or the group's part of it is closed.

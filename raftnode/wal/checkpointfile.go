@@ -257,7 +257,7 @@ func isUnreadable(err error) bool {
 }
 
 func (l *checkpointFile) close() error {
-	if isUnreadable(l.err()) { // bbolt may hold its locks for ever; the process is about to end, and the file is closed with it
+	if isUnreadable(l.err()) { // bbolt may hold its locks forever; the process is about to end, and the file is closed with it
 		return nil
 	}
 	if err := l.db.Close(); err != nil {

@@ -11,7 +11,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// GroupID names one Raft group for ever. Store is the number of the event
+// GroupID names one Raft group forever. Store is the number of the event
 // store, never used again for another one; Incarnation counts how often the
 // group of that store was started afresh.
 type GroupID struct{ Store, Incarnation uint64 }

@@ -42,7 +42,7 @@ type lane struct {
 }
 
 // insert puts the item before those with higher positions. One that was postponed goes to the end,
-// or events that come due again and again would hold up their stream for ever.
+// or events that come due again and again would hold up their stream forever.
 func (l *lane) insert(it *item) {
 	at := len(l.items)
 	for i := at - 1; i >= 0 && it.due == 0; i-- {

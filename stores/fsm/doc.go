@@ -25,5 +25,5 @@
 // [ErrFormat]. DESIGN.md has the reasons.
 //
 // The invariant: positions have no gaps from 1, versions none from 0 in each stream, and an event
-// id stands for one event for ever.
+// id stands for one event forever.
 package fsm

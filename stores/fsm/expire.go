@@ -219,7 +219,7 @@ func (v *view) arrivedBy(position uint64, time, now int64) (int64, error) {
 }
 
 // Misdated returns up to which version a stream is to be truncated because of its first event: it is
-// too old at now, and its own time does not say so. A StreamExpire would stop at it, for ever maybe. 0:
+// too old at now, and its own time does not say so. A StreamExpire would stop at it, forever maybe. 0:
 // there is no such event.
 func (f *FSM) Misdated(stream string, now int64) (before uint64, err error) {
 	err = f.viewStream(stream, func(v *view, h head) error {

@@ -216,7 +216,7 @@ func (d *disk) verifyKeys() error {
 	var last []byte
 	for k, sealed := cursor.First(); k != nil && err == nil; k, sealed = cursor.Next() {
 		if n++; last != nil && bytes.Compare(last, k) >= 0 {
-			return fmt.Errorf("%w: keys: %q stands behind %q", ErrDamaged, k, last)
+			return fmt.Errorf("%w: keys: %q comes after %q", ErrDamaged, k, last)
 		}
 		last = bytes.Clone(k)
 		_, err = unseal(k, sealed)

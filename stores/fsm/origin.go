@@ -97,7 +97,7 @@ func sumSource(source string) (s sourceSum) {
 	return s
 }
 
-// identity is what tells an event from all others, for ever.
+// identity is what tells an event from all others, forever.
 type identity struct {
 	id      string
 	source  sourceSum

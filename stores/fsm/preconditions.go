@@ -62,7 +62,7 @@ func checkAppend(c *Append, ids []identity) *api.Error {
 
 // duplicate finds out whether the append was made before: all its ids, in these streams, one after
 // the other, with the same types and data. Then its first result is returned again, whatever
-// version the stream is at now; so a retry is safe for ever. Anything in between is refused:
+// version the stream is at now; so a retry is safe forever. Anything in between is refused:
 // writing it would lose or double an event.
 func (a *applier) duplicate(c *Append) (dup *AppendResult, refused *api.Error, err error) {
 	known := 0
@@ -158,7 +158,7 @@ func (a *applier) expect(c *Append) (refused *api.Error, err error) {
 		position, err := v.last(cond.Query, cond.After, c.Time, &w, &types)
 		switch {
 		case errors.Is(err, errSpent):
-			return api.ErrBadRequest.With("conditions[%d]: too many events behind position %d have some of the types and tags and not all; "+
+			return api.ErrBadRequest.With("conditions[%d]: too many events after position %d have some of the types and tags and not all; "+
 				"read what you decide on, and give the position it was read at as after; nothing was written", i, cond.After), nil
 		case errors.Is(err, errManyTypes):
 			return api.ErrBadRequest.With("conditions[%d]: its type_prefixes stand for more types than the %d that an append may ask for; name types, or use longer prefixes; nothing was written", i, maxTypes), nil
@@ -172,7 +172,7 @@ func (a *applier) expect(c *Append) (refused *api.Error, err error) {
 	if len(failed) == 0 {
 		return refused, nil
 	}
-	e := api.ErrCondition.With("%s; nothing was written; read again and decide anew", describeFailed(failed))
+	e := api.ErrCondition.With("%s; nothing was written; read again and decide again", describeFailed(failed))
 	if refused != nil {
 		want := c.Expected
 		e.Description = refused.Description + "; and " + e.Description
@@ -246,7 +246,7 @@ func (a *applier) expectVersion(c *Append) (*api.Error, error) {
 	if ok || err != nil {
 		return nil, err
 	}
-	e := api.ErrWrongVersion.With("stream %s %s; the append expected %s; read the stream again and decide anew", c.Stream, describeVersion(last), wanted(c.Expected))
+	e := api.ErrWrongVersion.With("stream %s %s; the append expected %s; read the stream again and decide again", c.Stream, describeVersion(last), wanted(c.Expected))
 	e.ActualVersion = &last
 	return e, nil
 }

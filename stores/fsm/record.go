@@ -262,7 +262,7 @@ func looksLikeStub(position uint64, value []byte) bool {
 	return len(r.rest) > 0 && r.rest[0] == flagStub
 }
 
-// readStub takes what stands behind a stub's time off the reader.
+// readStub takes what comes after a stub's time off the reader.
 func (rec *record) readStub(r *reader) {
 	r.byte()
 	rec.stub = true

@@ -234,7 +234,7 @@ func (c *RestoreChange) begin(a *applier, last *restoreState) (*restoreState, *a
 	if last != nil {
 		own = 1
 		if !last.done {
-			return nil, api.ErrRestoring.With("another restore (%s) is under way in the store, at position %d; finish it, or delete the store and create it anew", last.id, a.st.position), nil
+			return nil, api.ErrRestoring.With("another restore (%s) is under way in the store, at position %d; finish it, or delete the store and recreate it", last.id, a.st.position), nil
 		}
 	}
 	if a.st.position > 0 || a.st.keys > own {
@@ -330,7 +330,7 @@ func (a *applier) checkRestored(page []api.BackupEvent, origins bool) (writes []
 			return nil, api.ErrRestoreRefused.With("event %d cannot be read: %v", e.Position, err), nil
 		}
 		if err := rec.checkRestored(); err != nil && !isAlias(e.Stream) {
-			return nil, api.ErrRestoreRefused.With("event %d is none that this cluster takes: %s", e.Position, err.Description), nil
+			return nil, api.ErrRestoreRefused.With("event %d is not acceptable to this cluster: %s", e.Position, err.Description), nil
 		}
 		writes[i] = restored{BackupEvent: e, record: rec, name: name}
 	}
@@ -397,9 +397,9 @@ func (c *RestoreChange) end(a *applier, p *restoreState) (*api.Error, error) {
 	case err != nil:
 		return nil, err
 	case c.Events != a.st.position:
-		return api.ErrRestoreRefused.With("the store has %d events, the backup has %d; go on at position %d", a.st.position, c.Events, a.st.position+1), nil
+		return api.ErrRestoreRefused.With("the store has %d events, the backup has %d; resume at position %d", a.st.position, c.Events, a.st.position+1), nil
 	case c.Keys != p.keys:
-		return api.ErrRestoreRefused.With("the store has %d keys, the backup has %d; go on with key %d", p.keys, c.Keys, p.keys), nil
+		return api.ErrRestoreRefused.With("the store has %d keys, the backup has %d; resume with key %d", p.keys, c.Keys, p.keys), nil
 	case c.Keys != a.st.keys-1-notes.extra:
 		return api.ErrRestoreRefused.With("the backup has keys twice: the store has %d of %d; the backup is not one, delete the store", a.st.keys-1-notes.extra, c.Keys), nil
 	case c.EventsDigest != p.eventsDigest:
@@ -440,7 +440,7 @@ func (c *RestoreChange) Check() *api.Error {
 			c.Origins = c.Origins || !plainBody(page[i].Body)
 			c.Extended = c.Extended || isAlias(page[i].Stream)
 			if !writable(page[i].Time) {
-				return api.ErrRestoreRefused.With("event %d has a time that no clock of a cluster shows: %d µs from 1970 on; this is no backup of one store", page[i].Position, page[i].Time)
+				return api.ErrRestoreRefused.With("event %d has a time that no clock of a cluster shows: %d µs from 1970 on; this is not the backup of a single store", page[i].Position, page[i].Time)
 			}
 		}
 	case RestoreKeys:

@@ -94,7 +94,7 @@ func (a *applier) admitStream(k *api.BackupKey) (*api.Error, error) {
 		return nil, err
 	}
 	if s.first > h.count || (s.deleted || s.tombstoned) && s.first != h.count {
-		return api.ErrRestoreRefused.With("stream %s has %d events, and its first one is said to be version %d; this is no backup of one store, delete the store", name, h.count, s.first), nil
+		return api.ErrRestoreRefused.With("stream %s has %d events, and its first one is said to be version %d; this is not the backup of a single store, delete the store", name, h.count, s.first), nil
 	}
 	return nil, nil
 }

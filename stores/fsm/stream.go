@@ -25,7 +25,7 @@ const keyStream = 's'
 // What a StreamChange does.
 const (
 	StreamDelete    = 1 // until the next append
-	StreamTombstone = 2 // for ever
+	StreamTombstone = 2 // forever
 	StreamTruncate  = 3 // of versions below Before
 	StreamMetadata  = 4 // is replaced
 	StreamExpire    = 5 // of events that are too old at Time, expireStep of them at most
@@ -248,7 +248,7 @@ func (a *applier) written(stream string, h *head) error {
 	return a.putStream(stream, &s)
 }
 
-// tombstoned refuses an append to a stream that is deleted for ever.
+// tombstoned refuses an append to a stream that is deleted forever.
 func (a *applier) tombstoned(c *Append) (*api.Error, error) {
 	if a.st.trimmed == 0 {
 		return nil, nil
@@ -266,7 +266,7 @@ func (a *applier) tombstoned(c *Append) (*api.Error, error) {
 }
 
 func tombstoned(stream string) *api.Error {
-	return api.ErrStreamDeleted.With("stream %s was deleted for ever by a hard delete; nothing was written; use another name", stream)
+	return api.ErrStreamDeleted.With("stream %s was deleted forever by a hard delete; nothing was written; use another name", stream)
 }
 
 // missing says that the stream is not there for readers, and why; nil: it is.
@@ -275,7 +275,7 @@ func missing(stream string, s *streamState, count uint64) *api.Error {
 	case s.erasure > 0:
 		return api.ErrStreamNotFound.With("stream %s was erased", stream)
 	case s.tombstoned:
-		return api.ErrStreamNotFound.With("stream %s was deleted for ever by a hard delete", stream)
+		return api.ErrStreamNotFound.With("stream %s was deleted forever by a hard delete", stream)
 	case count == 0:
 		return api.ErrStreamNotFound.With("stream %s has no events; append one, or check the name", stream)
 	case s.deleted:
@@ -335,7 +335,7 @@ func (c *StreamChange) apply(a *applier) (any, *api.Error, error) {
 // unexpected says that a stream of so many events is not at the expected version.
 func (c *StreamChange) unexpected(s *streamState, count uint64) *api.Error {
 	last := s.last(count)
-	e := api.ErrWrongVersion.With("stream %s %s; expected was %s; nothing was changed; look at the stream again and decide anew", c.Stream, describeVersion(last), wanted(c.Expected))
+	e := api.ErrWrongVersion.With("stream %s %s; the request expected %s; nothing was changed; look at the stream again and decide again", c.Stream, describeVersion(last), wanted(c.Expected))
 	e.ActualVersion = &last
 	return e
 }

@@ -299,7 +299,7 @@ func (c *SubscriptionCreate) apply(a *applier) (any, *api.Error, error) {
 		floor = a.st.position
 	}
 	if floor > a.st.position {
-		return nil, api.ErrBadRequest.With("after is %d, and the store's last event has position %d; use from_end to begin with what comes", floor, a.st.position), nil
+		return nil, api.ErrBadRequest.With("after is %d, and the store's last event has position %d; use from_end to begin with new events", floor, a.st.position), nil
 	}
 	n := 0
 	err = a.scanKeys(subscriptionKey(""), "", func(key string, _ []byte) (bool, error) {

@@ -66,7 +66,7 @@ func (a *Append) checkStream(i int) *api.Error {
 	stream := a.Events[i].Stream
 	switch {
 	case a.Stream == "" && stream == "":
-		return api.ErrBadName.With("events[%d]: the stream is missing; give every event its stream, or name one stream behind the verb, as in es.orders.write.append.order-42", i)
+		return api.ErrBadName.With("events[%d]: the stream is missing; give every event its stream, or name one stream after the verb, as in es.orders.write.append.order-42", i)
 	case a.Stream == "":
 		if err := api.CheckStreamName(stream); err != nil {
 			return err.With("events[%d]: %s", i, err.Description)

@@ -67,14 +67,14 @@ func (s *reader) BackupKeys(ctx context.Context, r api.BackupKeysRequest) (*api.
 	}
 	set := s.keySets.find(r.Set)
 	if set == nil {
-		return nil, api.ErrBackupSetGone.With("this node does not keep the set %q; it is kept for %v after its last use, by the node that gave it; begin anew without set", r.Set, keySetLife)
+		return nil, api.ErrBackupSetGone.With("this node does not keep the set %q; it is kept for %v after its last use, by the node that gave it; start over without set", r.Set, keySetLife)
 	}
 	if r.Page < 0 || r.Page >= len(set.ends) {
 		return nil, api.ErrBadRequest.With("page %d is out of range; the set has %d pages, from 0", r.Page, len(set.ends))
 	}
 	page, err := set.page(r.Page)
 	if err != nil {
-		return nil, api.ErrBackupSetGone.With("page %d of the set %q cannot be read (%v); begin anew without set", r.Page, r.Set, err)
+		return nil, api.ErrBackupSetGone.With("page %d of the set %q cannot be read (%v); start over without set", r.Page, r.Set, err)
 	}
 	res := set.head
 	res.Page = page
@@ -99,7 +99,7 @@ func (s *reader) newKeySet() (res *api.BackupKeysResponse, err error) {
 		}
 		b = api.BackupKeys{First: keys}
 		if d := s.host.Space.Now(); d.Spent() {
-			return api.ErrNotReady.With("%s: a backup's keys would need more; make room there, or ask again to reach another node", d.Describe(raftnode.ServerName(s.self)))
+			return api.ErrNotReady.With("%s: a backup's keys would need more; free space there, or ask again to reach another node", d.Describe(raftnode.ServerName(s.self)))
 		}
 		return set.add(s.cfg.Dir, page)
 	}

@@ -176,7 +176,7 @@ func (s *writer) openStreams(a *Append, l *api.Limits) (release func(), refused 
 			return nil, s.APIError(err)
 		}
 		if ours > 0 && streams+uint64(missing) > uint64(l.MaxStreams) {
-			return nil, api.ErrStoreFull.With("store %s has %d streams, and its limit max_streams is %d; nothing was written; append to a stream that is there, or raise the limit (%s)",
+			return nil, api.ErrStoreFull.With("store %s has %d streams, and its limit max_streams is %d; nothing was written; append to an existing stream, or raise the limit (%s)",
 				s.Name(), streams, l.MaxStreams, s.raise("max-streams"))
 		}
 	}

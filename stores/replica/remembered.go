@@ -80,9 +80,9 @@ func (s *core) unknownPosition(position, incarnation uint64) *api.Error {
 		if position == math.MaxUint64 {
 			what = "the version"
 		}
-		return api.ErrPositionUnknown.With("%s lies behind the end of store %s, whose last event has position %d; if the store was recreated or restored since it was remembered, read anew, or go on behind what you know to be there", what, s.Name(), last)
+		return api.ErrPositionUnknown.With("%s is beyond the end of store %s, whose last event has position %d; if the store was recreated or restored since you saved it, read from the beginning, or resume after a position that you know it has", what, s.Name(), last)
 	case same > 0:
-		return api.ErrPositionUnknown.With("store %s is a restored one, incarnation %d, and has the events of incarnation %d up to position %d only; go on behind that position and undo what you have made of later ones, or read anew", s.Name(), now, incarnation, same)
+		return api.ErrPositionUnknown.With("store %s is a restored one, incarnation %d, and has the events of incarnation %d up to position %d only; resume after that position and undo the effects of later events, or read from the beginning", s.Name(), now, incarnation, same)
 	}
-	return api.ErrPositionUnknown.With("store %s was recreated since: it is incarnation %d by now, and positions and versions of incarnation %d say nothing of it; read anew", s.Name(), now, incarnation)
+	return api.ErrPositionUnknown.With("store %s was recreated since: it is incarnation %d by now, and positions and versions of incarnation %d do not apply to it; read from the beginning", s.Name(), now, incarnation)
 }

@@ -51,7 +51,7 @@ func (s *writer) admitSnapshot(c *fsm.SnapshotChange) *api.Error {
 		case c.Version >= state.FirstVersion || state.Deleted || state.Tombstoned: // the last two are refused when it is applied
 			return nil
 		}
-		refused = api.ErrWrongVersion.With("the snapshot is of version %d, and of stream %s there are the versions %d to %d: what it was made of is gone; make one of what is there", c.Version, c.Stream, state.FirstVersion, state.Version)
+		refused = api.ErrWrongVersion.With("the snapshot is of version %d, and of stream %s there are the versions %d to %d: its events are gone; base it on a version that exists", c.Version, c.Stream, state.FirstVersion, state.Version)
 		refused.ActualVersion = &state.Version
 	}
 	there, _, err := s.Machine.AggregateSnapshot(c.Stream, c.Version)
@@ -119,7 +119,7 @@ func withSnapshot(r *api.ReadStreamRequest, q *fsm.StreamQuery) *api.Error {
 	case r.SnapshotAt != nil && !r.Snapshot:
 		return api.ErrBadRequest.With("snapshot_at goes with \"snapshot\":true")
 	case r.Snapshot && r.Backward:
-		return api.ErrBadRequest.With("snapshot and backward do not go together: the events behind a snapshot are read forward")
+		return api.ErrBadRequest.With("snapshot and backward do not go together: the events after a snapshot are read forward")
 	}
 	q.Snapshot, q.SnapshotAt, q.Behind = r.Snapshot, atMost(r.SnapshotAt), r.From == nil
 	return nil

@@ -265,7 +265,7 @@ func (s *writer) tooShort(bytes int64) *api.Error {
 		e.RetryAfterMS = 10
 		return e
 	}
-	return api.ErrStoreFull.With("%s; nothing was written; make room there: delete events or stores, empty removed/ in its data directory, or give it a larger disk; store %s then goes on by itself", says, s.Name())
+	return api.ErrStoreFull.With("%s; nothing was written; free space there: delete events or stores, empty removed/ in its data directory, or give it a larger disk; store %s then continues automatically", says, s.Name())
 }
 
 // judgeDisks applies judge to the disks of the store's voters, and describes one that is short.

@@ -10,7 +10,7 @@ import (
 // Spec says which store to open.
 type Spec struct {
 	Name        string
-	ID          uint64   // unique for ever; names files, never the store's name
+	ID          uint64   // unique forever; names files, never the store's name
 	Incarnation uint64   // how often the name was created
 	Members     []string // server ids of the first replicas
 	Wanted      []string // server ids that are to have a replica; nil: Members

@@ -130,7 +130,7 @@ func (s *writer) AckErased(name string, r api.ErasedAckRequest, done Done) *api.
 	}, done)
 }
 
-// refuseErased keeps a command out of the log that names an erased stream. That lasts for ever, so
+// refuseErased keeps a command out of the log that names an erased stream. That lasts forever, so
 // the refusal needs no proof of leadership.
 func (s *writer) refuseErased(command any) *api.Error {
 	refused, err := s.Machine.RefuseErased(command)

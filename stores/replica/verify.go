@@ -14,7 +14,7 @@ import (
 )
 
 // Damage seldom comes alone, so any sign of it has the whole replica examined. See stores/DESIGN.md, "A
-// damaged replica is copied anew".
+// damaged replica is recopied".
 const (
 	FewEvents     = 8    // damaged events are patched one by one; a replica with more is copied
 	patchAtOnce   = 1024 // while no replica is sound

@@ -8,7 +8,7 @@ import (
 // ReportView notes how far a view is. The result is an *api.ViewResponse.
 func (s *writer) ReportView(name string, r api.ViewRequest, done Done) *api.Error {
 	if api.CheckSubscriptionName(name) != nil {
-		return api.ErrBadName.With("view name %q: needs 1 to %d of A-Z a-z 0-9 _ -, behind the verb", name, api.MaxStoreName)
+		return api.ErrBadName.With("view name %q: needs 1 to %d of A-Z a-z 0-9 _ -, after the verb", name, api.MaxStoreName)
 	}
 	if r.Incarnation != 0 && r.Incarnation != s.spec.Incarnation && r.Position > s.sameUpTo(r.Incarnation) {
 		return s.Refuse(s.Leadership(), s.unknownPosition(r.Position, r.Incarnation), done)

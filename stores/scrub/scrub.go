@@ -333,7 +333,7 @@ func (s *Scrubber) scrubLog() {
 	if !due {
 		return
 	}
-	err := errors.New("its disk is too full to scrub the log; make room")
+	err := errors.New("its disk is too full to scrub the log; free space")
 	if !s.Host.Full() {
 		err = s.Node.ScrubLog()
 	}

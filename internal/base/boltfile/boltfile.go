@@ -135,7 +135,7 @@ func isMeta(page []byte) bool {
 var ErrHeader = errors.New("the header of the file is destroyed")
 
 // Begin is db.Begin, to be called in Guard. bbolt reads the header while it holds its locks, and holds
-// them for ever if that faults or panics: nobody could end a transaction any more, or close the file.
+// them forever if that faults or panics: nobody could end a transaction any more, or close the file.
 // So the header is read first. The map must not be replaced meanwhile.
 func Begin(db *bolt.DB, writable bool) (*bolt.Tx, error) {
 	info := db.Info()

@@ -98,7 +98,7 @@ func (s *Shares) takeLocked(store string, n int) bool {
 }
 
 // starvesLocked reports whether a store waits that has nothing. What becomes free is kept for it,
-// or small requests could hold a large one up for ever.
+// or small requests could hold a large one up forever.
 func (s *Shares) starvesLocked() bool {
 	for e := s.order.Front(); e != nil; e = e.Next() {
 		if s.used[e.Value.(*queue).store] == 0 {

@@ -109,7 +109,7 @@ func (p *Pair) Now() *tls.Certificate {
 func (p *Pair) renew() {
 	before := p.pair
 	if err := p.read(); err != nil {
-		p.files.log.Warn("a new certificate cannot be used, and the one before goes on", "cert", p.cert, "key", p.key, "error", err)
+		p.files.log.Warn("a new certificate cannot be used, so the previous one stays in use", "cert", p.cert, "key", p.key, "error", err)
 		return
 	}
 	if !slices.EqualFunc(before.Certificate, p.pair.Certificate, slices.Equal) {

@@ -157,7 +157,7 @@ func TestReadSecrets(t *testing.T) {
 		"\xff\xfe" + s[0]:                      "error: save it as UTF-8",
 		"-----BEGIN CERTIFICATE-----\n" + s[0]: "error: holds a certificate",
 		strings.Repeat(s[0]+"\n", 9):           "error: 9 secrets",
-		strings.Repeat(s[0]+"\n", 500):         "error: it is to have one secret",
+		strings.Repeat(s[0]+"\n", 500):         "error: it must have one secret",
 	} {
 		file := filepath.Join(t.TempDir(), "secret")
 		if err := os.WriteFile(file, []byte(content), 0o600); err != nil {

@@ -54,7 +54,7 @@ func ReadSecrets(file string) ([]string, error) {
 		return nil, err
 	}
 	if info.Size() > mostSecrets*(mostSecret+2) {
-		return nil, fmt.Errorf("%s has %d bytes; it is to have one secret, or two while one replaces the other", file, info.Size())
+		return nil, fmt.Errorf("%s has %d bytes; it must have one secret, or two while one replaces the other", file, info.Size())
 	}
 	raw, err := os.ReadFile(file)
 	if err != nil {
@@ -82,7 +82,7 @@ func ReadSecrets(file string) ([]string, error) {
 		return nil, fmt.Errorf("%s: %w", file, err)
 	}
 	if len(secrets) > mostSecrets {
-		return nil, fmt.Errorf("%s has %d secrets; it is to have one, or two while one replaces the other", file, len(secrets))
+		return nil, fmt.Errorf("%s has %d secrets; it must have one, or two while one replaces the other", file, len(secrets))
 	}
 	if len(secrets) == 0 {
 		return nil, fmt.Errorf("there is no secret in %s; quorate auth secret prints one", file)

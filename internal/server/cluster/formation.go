@@ -16,7 +16,7 @@ import (
 // State is how far a disk has come in forming its cluster.
 type State string
 
-// A disk is blank, has promised to be in a plan (prepared), or belongs to a cluster for ever
+// A disk is blank, has promised to be in a plan (prepared), or belongs to a cluster forever
 // (formed).
 const (
 	Blank    State = "blank"
@@ -213,7 +213,7 @@ func besideFormed(self Hello, others []Hello) (s step, is bool) {
 		}
 		if reason = of + fmt.Sprintf(" is new to it, and waits; let it in: quorate cluster %s %s", let, self.Name); promised {
 			reason = fmt.Sprintf("%s has promised since to be in cluster %s, which may be formed too, and joins this one when a majority is in it without it; "+
-				"when nobody is in that other one, nothing has been written: move the data directories of all nodes away and start anew", of, self.Plan.Cluster)
+				"if that other one has no node, nothing has been written: move the data directories of all nodes away and start over", of, self.Plan.Cluster)
 		}
 	}
 	return step{wait: reason}, reason != ""

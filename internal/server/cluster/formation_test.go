@@ -138,7 +138,7 @@ type world struct {
 	up     []bool
 	heard  []map[string]Hello // by node: fresh hellos by server id; lost in a crash
 	swaps  int
-	formed map[string]Plan // what a disk formed, for ever
+	formed map[string]Plan // what a disk formed, forever
 }
 
 func (w *world) step(i int) {

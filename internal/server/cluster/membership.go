@@ -58,7 +58,7 @@ func decide(r *configsvc.Roster, verb, name string, lost bool, self Hello, heard
 			if _, err := blank(name, r, self, heard); err != nil && hadDisk(r, name) {
 				return nil // it was replaced before
 			}
-			return api.ErrBadRequest.With("the disk that node %s has (%s) is up; nothing is to be replaced. If it is to go, stop the node, and start it with an empty --data", name, member.ServerID)
+			return api.ErrBadRequest.With("the disk that node %s has (%s) is up; there is nothing to replace. To discard it, stop the node, and start it with an empty --data", name, member.ServerID)
 		}
 		fresh, err := blank(name, r, self, heard)
 		if err != nil {
@@ -148,7 +148,7 @@ func leave(r *configsvc.Roster, member *configsvc.RosterNode, lost bool, self He
 		r.Remove(name)
 	case member.Leaving: // it goes by itself, and while it is down too, where the others have what is needed
 	case !up:
-		return api.ErrBadRequest.With("node %s is down; start it, so that its replicas are there while others are made, or, if its disk is gone for ever: quorate cluster remove %s --lost", name, name)
+		return api.ErrBadRequest.With("node %s is down; start it, so that its replicas are available while they are copied, or, if its disk is gone forever: quorate cluster remove %s --lost", name, name)
 	default:
 		member.Leaving = true
 	}

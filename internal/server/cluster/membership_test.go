@@ -45,7 +45,7 @@ func TestDecide(t *testing.T) {
 		{"a roster of level 0, and a member is down", with(func(r *configsvc.Roster) { r.Level = 0 }), []Hello{b, fresh}, "add", "d", false, "a~1 b~1 c~1 d~1"},
 		{"a new disk, added", as, []Hello{b, hello("c~2", able)}, "add", "c", false, "quorate cluster replace c"},
 		{"a new disk", as, []Hello{b, hello("c~2", able)}, "replace", "c", false, "a~1 b~1 c~2"},
-		{"the old disk is up", as, []Hello{b, c, hello("c~2", able)}, "replace", "c", false, "is up; nothing is to be replaced"},
+		{"the old disk is up", as, []Hello{b, c, hello("c~2", able)}, "replace", "c", false, "is up; there is nothing to replace"},
 		{"it was replaced", replaced, []Hello{b, member("c~2")}, "replace", "c", false, "a~1 b~1 c~2"},
 		{"an unknown node", as, []Hello{b, c}, "replace", "d", false, "its nodes are a, b, c"},
 		{"a node that is up", as, []Hello{b, c}, "remove", "c", false, "a~1 b~1 c~1 leaving"},

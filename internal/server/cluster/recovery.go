@@ -76,7 +76,7 @@ func declares(h, self Hello) bool {
 		(theirs.Count > ours.Count || !slices.Contains(ours.Lost, h.ServerID))
 }
 
-// learnFor is how long after its start a node remembers for ever that its disk was declared lost.
+// learnFor is how long after its start a node remembers forever that its disk was declared lost.
 // Those who say so may be gone at its next start. A node that hears it later has served until then:
 // it refuses while it hears it, for it may be the other one that was recovered by mistake.
 const learnFor = 10 * time.Second
@@ -148,7 +148,7 @@ func recoveryTrouble(self Hello, others []Hello) (t trouble) {
 		theirs, lost := h.Plan.Recovery, slices.Contains(ours.Lost, h.ServerID)
 		switch {
 		case declares(h, self):
-			return refuse("the cluster was recovered without the disk of this node, %s, which was declared lost, says %s: "+replaceDisk+". If that was a mistake, stop %s, and this node goes on", self.ServerID, h.Name, name, h.Name)
+			return refuse("the cluster was recovered without the disk of this node, %s, which was declared lost, says %s: "+replaceDisk+". If that was a mistake, stop %s, and this node continues", self.ServerID, h.Name, name, h.Name)
 		case slices.Contains(theirs.Lost, self.ServerID) && theirs.Count == ours.Count:
 			return refuse("%s and %s were each recovered without the other, and both have gone on: stop the one that is not to", name, h.Name)
 		case theirs.Count > ours.Count:

@@ -69,7 +69,7 @@ func (d *Directory) Founders() []string {
 	return slices.Clone(d.disk.Plan.Members)
 }
 
-// IsGone reports whether the disk with the server id has left the cluster for ever.
+// IsGone reports whether the disk with the server id has left the cluster forever.
 func (d *Directory) IsGone(serverID string) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -78,7 +78,7 @@ func (v *visit) parkedAction(do string) (*action, error) {
 	}
 	a := &action{
 		Question: "Deliver " + which + " to " + name + " again?", Button: "Deliver again",
-		Effect:  "Attempts begin anew. What fails as often as before is parked again.",
+		Effect:  "The count of attempts starts over. What fails as often as before is parked again.",
 		Command: v.Command("subscription "+do, v.Store, name, v.Param("position")), Back: v.To("subscription", "name", name),
 	}
 	sub, done := v.store.Subscription(name), "%s will be delivered again."

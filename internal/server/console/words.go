@@ -39,7 +39,7 @@ func split(typed string) (words []word, _ error) {
 		}
 		rest = w.read(rest)
 		if w.text == "" {
-			return nil, api.ErrBadRequest.With("something is missing behind a colon or between quotes; write tag:vip or since:1h, for example")
+			return nil, api.ErrBadRequest.With("something is missing after a colon or between quotes; write tag:vip or since:1h, for example")
 		}
 		if words = append(words, w); len(words) > maxWords {
 			return nil, api.ErrBadRequest.With("a search has at most %d words; put a longer text in quotes", maxWords)

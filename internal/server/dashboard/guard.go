@@ -38,7 +38,7 @@ func (g *guard) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "user "+name+" may not see this: it takes the role "+string(need), http.StatusForbidden)
 	default:
 		w.Header().Set("WWW-Authenticate", `Basic realm="quorate", charset="UTF-8"`)
-		http.Error(w, "this takes a user's name and token. An admin makes them: quorate auth add NAME --role "+string(need)+" --token", http.StatusUnauthorized)
+		http.Error(w, "this needs a user's name and token. An admin creates them: quorate auth add NAME --role "+string(need)+" --token", http.StatusUnauthorized)
 	}
 }
 

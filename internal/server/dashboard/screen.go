@@ -199,7 +199,7 @@ func remedies(t overview.Told) (all []console.Remedy) {
 	return all
 }
 
-// sentence makes one of what stands behind a colon elsewhere.
+// sentence makes one of what comes after a colon elsewhere.
 func sentence(text string) string {
 	if text == "" {
 		return ""

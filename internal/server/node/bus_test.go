@@ -40,7 +40,7 @@ func ask(t *testing.T, nc *nats.Conn, subject, data string) string {
 }
 
 // Clients may watch requests in queue groups of theirs, whatever they name them and however wide their subjects are. Each group gets each request once, and the cluster answers all of them. With permissions that
-// denied clients the cluster's subjects, two clients on the two nodes that do not lead had the servers send requests to and fro for ever, and those of a group named as the store were lost.
+// denied clients the cluster's subjects, two clients on the two nodes that do not lead had the servers send requests to and fro forever, and those of a group named as the store were lost.
 func TestClientsInQueueGroups(t *testing.T) {
 	c := start(t, 3)
 	ask(t, c.conn(0), "es.config.write.put.orders", "")

@@ -118,7 +118,7 @@ func (c *Config) validate() error {
 		return fmt.Errorf("--prefix: %s", err.Description)
 	}
 	if c.DiskReserve < -1 {
-		return fmt.Errorf("--disk-reserve %d: write how much is to stay free, such as 1GiB, or 0 for nothing", c.DiskReserve)
+		return fmt.Errorf("--disk-reserve %d: write how much must stay free, such as 1GiB, or 0 for nothing", c.DiskReserve)
 	}
 	if c.Expect < 0 || c.Expect > api.MaxNodes {
 		return fmt.Errorf("--expect %d: a cluster has 1 to %d nodes; 3 or 5 are usual", c.Expect, api.MaxNodes)

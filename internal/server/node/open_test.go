@@ -10,7 +10,7 @@ import (
 	"github.com/quorate/quorate/internal/base/nodetls"
 )
 
-// TestOpenToOthers has a node say at its start that whoever reaches it may do everything, where that may not be meant, and start all the same.
+// TestOpenToOthers has a node say at its start that anyone who reaches it may do everything, where that may not be meant, and start all the same.
 func TestOpenToOthers(t *testing.T) {
 	for _, row := range []struct {
 		listen             string

@@ -197,14 +197,14 @@ func (c *Config) exposed() bool { return !c.Insecure && beyondLoopback(c.Listen)
 // warnOpen says that strangers can do harm where that may not be meant.
 func (n *Node) warnOpen() {
 	if !n.cfg.Insecure && (!n.cfg.Nodes.Secures() && beyondLoopback(n.cfg.ClusterListen) || !n.cfg.RaftNodes.Secures() && beyondLoopback(n.cfg.RaftListen)) {
-		n.cfg.Logger.Warn("whoever reaches the ports between nodes can do harm: they speak without TLS", "cluster_listen", n.cfg.ClusterListen, "raft_listen", n.cfg.RaftListen,
-			"hint", "give all nodes one --cluster-secret (quorate auth secret); --insecure says that this is meant")
+		n.cfg.Logger.Warn("anyone who reaches the ports between nodes can do harm: they do not use TLS", "cluster_listen", n.cfg.ClusterListen, "raft_listen", n.cfg.RaftListen,
+			"hint", "give all nodes one --cluster-secret (quorate auth secret); --insecure confirms that this is intended")
 	}
 	if !n.Exposed() {
 		return
 	}
 	n.cfg.Logger.Warn("WHOEVER REACHES THIS NODE MAY DO EVERYTHING: clients need no user", "listen", n.cfg.Listen,
-		"hint", "make users (quorate auth add) and require them (quorate auth require), or start a new cluster with --admin; --insecure says that this is meant")
+		"hint", "create users (quorate auth add) and require them (quorate auth require), or start a new cluster with --admin; --insecure confirms that this is intended")
 }
 
 // Guarded reports whether those who look at the node over HTTP need a user.

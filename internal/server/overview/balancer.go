@@ -139,7 +139,7 @@ func (s *Service) nodeStates(w *watcher, at bool) (nodes []nodeState, hindrance 
 	case len(missed) > 0:
 		hindrance = fmt.Sprintf("%s: nothing moves while a node is down", strings.Join(missed, ", "))
 	case copying > 0:
-		hindrance = fmt.Sprintf("%d replicas are on their way; leaderships move when they are there", copying)
+		hindrance = fmt.Sprintf("%d replicas are on their way; leaderships move when they have arrived", copying)
 	}
 	return nodes, hindrance
 }

@@ -35,7 +35,7 @@ type Own struct {
 	Closed    []string          // stores whose replicas are not open, and will be tried again
 	Arriving  []string          // stores whose replicas are on their way to it
 	Why       map[string]string // by store: why its replica is damaged or closed
-	Exposed   bool              // whoever reaches it may do everything
+	Exposed   bool              // anyone who reaches it may do everything
 	Strangers []api.NodeInfo    // that are connected and not in the cluster
 }
 
@@ -212,10 +212,10 @@ func (s *Situation) told(add adder, measured func(*Problem, float64)) {
 			add(api.AlertTrouble, name, nil, f.Trouble, "")
 		}
 		if f.Full {
-			add(api.AlertFull, name, nil, "its data disk is below its reserve. Stores refuse appends once most of their disks are; deletes and truncations go on. Enlarge it, delete what removed/ in its data directory holds, or shorten streams", "")
+			add(api.AlertFull, name, nil, "its data disk is below its reserve. Stores refuse appends once most of their disks are; deletes and truncations still work. Enlarge it, delete what removed/ in its data directory holds, or shorten streams", "")
 		}
 		if len(f.Damaged) > 0 {
-			p := add(api.AlertDamaged, name, f.Damaged, "replicas there are damaged, and not copied anew yet. Other nodes answer for them meanwhile. What is in the way, this says on that machine:", "quorate health")
+			p := add(api.AlertDamaged, name, f.Damaged, "replicas there are damaged, and not repaired yet. Other nodes serve them meanwhile. To see what is in the way, run this on that machine:", "quorate health")
 			p.Details = s.reasons(f.Damaged)
 		}
 		differing = append(differing, f.Differing...)
@@ -223,7 +223,7 @@ func (s *Situation) told(add adder, measured func(*Problem, float64)) {
 			add(api.AlertHub, name, nil, "it does not serve the hub's clients: "+f.Hub, "").Since = f.HubSince
 		}
 		if used := f.used(); f.Total > 0 && used >= s.Limits[api.AlertDisk] {
-			measured(add(api.AlertDisk, name, nil, fmt.Sprintf("its data disk is %.0f %% full; make room: removed/ in its data directory holds what was set aside", used), ""), used)
+			measured(add(api.AlertDisk, name, nil, fmt.Sprintf("its data disk is %.0f %% full; free space: removed/ in its data directory holds what was set aside", used), ""), used)
 		}
 		if c, left := f.nextEnd(s.Now); left.Seconds() < s.Limits[api.AlertCertificate] {
 			measured(add(api.AlertCertificate, name, nil, fmt.Sprintf("its certificate %s ends at %s, and is refused from then on: renew it, see docs/tls.md", c.Name, c.Until.UTC().Format(time.DateTime)), ""), left.Seconds())
@@ -257,7 +257,7 @@ func (s *Situation) own(add adder) {
 		add(notOpen, s.Self, o.Closed, "other nodes answer for them meanwhile, and the node tries again by itself, about once a minute", "").Details = s.reasons(o.Closed)
 	}
 	if o.Exposed {
-		add(exposed, s.Self, nil, "clients need no user. docs/users.md says how to make users and require them. If this is meant, start the nodes with --insecure", "")
+		add(exposed, s.Self, nil, "clients need no user. docs/users.md explains how to create users and require them. If this is intended, start the nodes with --insecure", "")
 	}
 	for _, n := range s.Nodes {
 		if n.Copying > n.Lost {
@@ -265,7 +265,7 @@ func (s *Situation) own(add adder) {
 			if n.Name == s.Self {
 				stores = slices.DeleteFunc(slices.Clone(o.Arriving), func(name string) bool { return includes(s.Shortage.Lost, name) })
 			}
-			p := add(copying, n.Name, stores, "nothing to do: other nodes answer for them until they are there", "")
+			p := add(copying, n.Name, stores, "nothing to do: other nodes serve them until they have arrived", "")
 			p.Details = []Detail{{Name: n.Name, Text: Plural(n.Copying-n.Lost, "replica")}}
 		}
 	}

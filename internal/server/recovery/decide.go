@@ -139,7 +139,7 @@ func (d *decider) earlier() error {
 	for _, id := range d.Left {
 		r := d.surveys[id].Plan.Recovery
 		if r.Count > 0 && r.Count == d.known.Count && !r.Equal(d.known) {
-			return fmt.Errorf("%s was recovered without another disk that has a survey, and that one without it: leave out the survey of the one that is not to go on", id)
+			return fmt.Errorf("%s was recovered without another disk that has a survey, and that one without it: leave out the survey of the one that should not continue", id)
 		}
 		if r.Count > d.known.Count {
 			d.known = r
@@ -258,7 +258,7 @@ func (d *decider) refuse(verdicts []verdict) error {
 	}
 	if len(unknown) > 0 {
 		missing := Names(slices.Sorted(maps.Keys(unknown)))
-		return fmt.Errorf("%s: neither lost nor surveyed. Where the disk is there, stop its node, run quorate recover --data DIR --survey > %s.json, and add --survey %s.json here; where it is gone for good, add it to --lost",
+		return fmt.Errorf("%s: neither lost nor surveyed. If the disk exists, stop its node, run quorate recover --data DIR --survey > %s.json, and add --survey %s.json here; if it is gone for good, add it to --lost",
 			strings.Join(missing, ", "), missing[0], missing[0])
 	}
 	return nil

@@ -34,7 +34,7 @@ func allEvents(t *testing.T, cl *client.Client, store string, upTo uint64) []str
 			break
 		}
 		if e.Position <= last {
-			t.Fatalf("read %s: event %d stands behind event %d", store, e.Position, last)
+			t.Fatalf("read %s: event %d comes after event %d", store, e.Position, last)
 		}
 		last = e.Position
 		raw, err := api.Marshal(e)
@@ -267,7 +267,7 @@ func kept(line string) string {
 	return string(raw)
 }
 
-// beside makes what a store has beside its events: streams that are cut, deleted and deleted for ever, and snapshots that fill several pages of a backup.
+// beside makes what a store has beside its events: streams that are cut, deleted and deleted forever, and snapshots that fill several pages of a backup.
 func beside(t *testing.T, nc *nats.Conn) {
 	t.Helper()
 	must := func(subject, payload string) {
@@ -312,7 +312,7 @@ func stillBeside(t *testing.T, nc *nats.Conn, store string) {
 		t.Errorf("%s: the deleted stream comes back: %v %+v", store, failed, res)
 	}
 	if _, failed := request[api.Reply](t, nc, "es."+store+".write.append.tomb", `{"events":[{"type":"T"}]}`); wantError(failed, api.ErrStreamDeleted) != nil {
-		t.Errorf("%s: the stream that was deleted for ever: %v", store, failed)
+		t.Errorf("%s: the stream that was deleted forever: %v", store, failed)
 	}
 	mail, failed := request[api.SubscriptionInfo](t, nc, "es."+store+".read.subscription.mail", ``)
 	if failed != nil || mail.Acked != 2 || mail.Parked != 1 || mail.Cursor < 8 || mail.Config.Query == nil {

@@ -93,7 +93,7 @@ func TestDamagedReplica(t *testing.T) {
 		testcluster.Eventually(t, "the replica is named as damaged", func() error {
 			h, err := n.Health()
 			if err == nil && (h.Ready || len(h.Stores) == 0 || h.Stores[0].Store != "orders" || h.Stores[0].Status != "damaged" ||
-				!strings.Contains(h.Stores[0].Reason, "could not be copied anew")) {
+				!strings.Contains(h.Stores[0].Reason, "could not be recopied")) {
 				return fmt.Errorf("%+v", h)
 			}
 			return err

@@ -188,7 +188,7 @@ func TestErase(t *testing.T) {
 		x.run(1, "stream erase people mistyped", "nothing was erased")
 		x.run(1, "stream erase people ANNA_name_ --expected-version 4", "is at version 0")
 		x.run(1, "stream erased people ANNA_name_", "was not erased")
-		x.run(0, "stream erase people ANNA_name_", "ANNA_name_ is deleted for ever.\nn1  gone from every file\nn2  gone from every file\nn3  gone from every file\nBackups that were made before 20")
+		x.run(0, "stream erase people ANNA_name_", "ANNA_name_ is deleted forever.\nn1  gone from every file\nn2  gone from every file\nn3  gone from every file\nBackups that were made before 20")
 		x.findsNothing("ANNA", x.Nodes...)
 
 		// What comes late reaches no file.

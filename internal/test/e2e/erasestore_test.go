@@ -65,7 +65,7 @@ func TestEraseAStore(t *testing.T) {
 		for _, n := range x.Nodes {
 			x.finds("ANNA", n, ".wal", "store.db")
 		}
-		x.run(0, "store erase live", "Store live is erased for ever, up to incarnation 1.\nn1  gone from every file\nn2  gone from every file\nn3  gone from every file\nNo user names it.\nBackups that were made before 20", "The last one that was reported is of 20")
+		x.run(0, "store erase live", "Store live is erased forever, up to incarnation 1.\nn1  gone from every file\nn2  gone from every file\nn3  gone from every file\nNo user names it.\nBackups that were made before 20", "The last one that was reported is of 20")
 		x.findsNothing("ANNA", x.Nodes...)
 		x.run(1, "store info live")
 		x.run(0, "store erase live --json", `"changed":false`, `"gone":true`)

@@ -147,7 +147,7 @@ func TestTwoDamagedReplicas(t *testing.T) {
 			load.Check(t, client.New(n.Connect()), api.Local)
 		}
 		for _, n := range c.Nodes[:2] {
-			n.WaitLog("was copied anew")
+			n.WaitLog("was recopied")
 		}
 	})
 }

@@ -170,7 +170,7 @@ func TestARefusalIsTrue(t *testing.T) {
 }
 
 // TestALeaderThatOnlyRaftReaches: the cluster port of the leader's host is closed, and its Raft port is not, so it goes on to lead. What is asked at other nodes is answered all the
-// same, and they end when they are told to. They looked for the leader without a pause, and for ever.
+// same, and they end when they are told to. They looked for the leader without a pause, and forever.
 func TestALeaderThatOnlyRaftReaches(t *testing.T) {
 	virtual(t, inSoak, func(t *testing.T) {
 		nw := testcluster.NewNetwork(t, 3)

@@ -111,7 +111,7 @@ func TestErasureProof(t *testing.T) {
 		v.sees("subscription?store=people&name=crm", "Erasures owed 1 since")
 		v.sees("subscription?store=people&name=table", "Erasures owed 0")
 
-		waits := s.StartCommand(t, nil, "stream", "erase", "people", "s", "--followers").Says("deleted for ever")
+		waits := s.StartCommand(t, nil, "stream", "erase", "people", "s", "--followers").Says("deleted forever")
 		s.must(st.AckErased(patiently(t), "crm", api.ErasedAckRequest{UpTo: 1}))
 		waits.Ends(0, "done")
 

@@ -13,7 +13,7 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// streamLifecycle: streams are truncated, deleted, brought back, bounded and deleted for ever, and every kind of read agrees at every node.
+// streamLifecycle: streams are truncated, deleted, brought back, bounded and deleted forever, and every kind of read agrees at every node.
 func streamLifecycle(t *testing.T, c *testcluster.Cluster, nc *nats.Conn) {
 	for _, row := range []struct {
 		name, subject, payload string

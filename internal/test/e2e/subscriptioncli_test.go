@@ -30,7 +30,7 @@ func TestSubscriptionCommands(t *testing.T) {
 			code           int
 			stdout, stderr string // must be contained
 		}{
-			{args: []string{"create", "orders", "mail", "--type", "Placed", "--max-attempts", "2", "--description", "letters"}, stdout: "subscription mail is created; it begins behind position 0, and 3 follow"},
+			{args: []string{"create", "orders", "mail", "--type", "Placed", "--max-attempts", "2", "--description", "letters"}, stdout: "subscription mail is created; it begins after position 0, and 3 follow"},
 			{args: []string{"create", "orders", "mail", "--type", "Placed", "--max-attempts", "2", "--description", "letters"}, stdout: "was there already"},
 			{args: []string{"create", "orders", "mail"}, code: 1, stderr: "subscription_exists:"},
 			{args: []string{"create", "orders", "x", "--type", "T", "--query", "{}"}, code: 2, stderr: "--query"},

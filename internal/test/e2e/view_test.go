@@ -161,7 +161,7 @@ func viewRebuild(s *viewShop) {
 	s.view("status").Ends(0, "counts (rebuild)  running")
 	long.Close(s.Context())
 	rebuild.Ends(0, "view counts is rebuilt")
-	run.Says("going on with the SQL of the rebuild")
+	run.Says("continuing with the SQL of the rebuild")
 	stopWrites()
 	s.add("last OrderPlaced {}")
 	s.await("counts")
@@ -191,9 +191,9 @@ func viewRebuildGoesOn(s *viewShop) {
 	first := s.view("rebuild", file).Says("catching up", "of=4201")
 	s.awaitBlocked()
 	first.Signal(syscall.SIGINT)
-	first.Ends(1, "the same command goes on")
+	first.Ends(1, "the same command resumes")
 	gate.Close(s.Context())
-	s.view("rebuild", file).Ends(0, "going on", "position=4000")
+	s.view("rebuild", file).Ends(0, "resuming", "position=4000")
 	s.has(countedSQL, "4201|4201")
 }
 

@@ -321,7 +321,7 @@ func patternRebuildRefused(s *viewShop) {
 	s.tenant(2).erase("b") // which the rebuild's tables would keep
 	s.gets("select count(*) from quorate.views", "1")
 	refused()
-	all.view("rebuild", strict, "--allow-stuck").Ends(0, "going on with the rebuild", "store refused-1 is stuck")
+	all.view("rebuild", strict, "--allow-stuck").Ends(0, "resuming the interrupted rebuild", "store refused-1 is stuck")
 	s.has(sumsByTenant, "1|1, 2|5")
 	all.view("rebuild", strict, "--on-error", "park").Ends(0, "1 event is parked")
 	s.has(sumsByTenant, "1|3, 2|5")

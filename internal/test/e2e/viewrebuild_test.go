@@ -208,7 +208,7 @@ select 1`)
 		first, second = second, first
 	}
 	second.Kill()
-	first.Says("going on with the SQL of the rebuild", "caught up")
+	first.Says("continuing with the SQL of the rebuild", "caught up")
 }
 
 // viewRestoresDefinitions: tables are refilled only if they are what the file makes.

@@ -65,7 +65,7 @@ func (w *Writer) All(ctx context.Context, run Run) (unchanged int, _ error) {
 	}
 	defer j.file.Close()
 	if len(j.done) > 0 {
-		w.Warn("going on with a run that was interrupted after %s", shell.Count(len(j.done), "store"))
+		w.Warn("resuming a run that was interrupted after %s", shell.Count(len(j.done), "store"))
 	}
 	failed := 0
 	for _, record := range j.leftFirst(stores) {

@@ -23,7 +23,7 @@ func (w *Writer) prune(newest *Written, keep int) error {
 		switch f := peek(path); {
 		case path == newest.File:
 		case f == nil || f.IsPart() || fullName(f) != filepath.Base(path) || f.Header.Store != newest.Store || f.Header.Cluster != newest.Backup.Header.Cluster:
-			w.Warn("%s stays: it is damaged, or no backup that --all has made of this store in this cluster", path)
+			w.Warn("%s stays: it is damaged, or not a backup that --all wrote of this store in this cluster", path)
 		case !f.Header.SameStore(store): // the last backup of a deleted store that had the name
 			store, keep = &f.Header, keep-1
 		case keep > 1:

@@ -205,7 +205,7 @@ func fullsOf(dir, store string) ([]string, error) {
 		return nil, err
 	}
 	if len(fulls) == 0 {
-		return nil, UsageError{fmt.Errorf("%s is not a regular file, and has no backup of %s that --all has made; name a file, or the folder of the store that was backed up", dir, store)}
+		return nil, UsageError{fmt.Errorf("%s is not a regular file, and has no backup of %s that --all wrote; name a file, or the folder of the store that was backed up", dir, store)}
 	}
 	return fulls, nil
 }

@@ -245,7 +245,7 @@ func (t Target) free() error {
 	case !info.Mode().IsRegular():
 		return UsageError{fmt.Errorf("%s is not a regular file; give another name, or - and send standard output there", t.Path)}
 	case !t.Force:
-		return UsageError{fmt.Errorf("%s is there already; give another name, or --force", t.Path)}
+		return UsageError{fmt.Errorf("%s exists already; give another name, or --force", t.Path)}
 	}
 	return nil
 }
@@ -265,7 +265,7 @@ func (t Target) rename(tmp string) error {
 			return os.Remove(tmp)
 		}
 		if errors.Is(err, fs.ErrExist) {
-			return fmt.Errorf("%s was made meanwhile, by another program; give another name, or --force", t.Path)
+			return fmt.Errorf("%s was created meanwhile by another program; give another name, or --force", t.Path)
 		}
 		// The file system has no links.
 	}

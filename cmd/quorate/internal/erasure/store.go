@@ -76,7 +76,7 @@ func (r *StoreReport) missing(followers []string) []string {
 
 // PrintStoreErasure says what is erased.
 func PrintStoreErasure(w io.Writer, e api.StoreErasure) {
-	fmt.Fprintf(w, "Store %s is erased for ever, up to incarnation %d.\n", e.Store, e.Incarnation)
+	fmt.Fprintf(w, "Store %s is erased forever, up to incarnation %d.\n", e.Store, e.Incarnation)
 }
 
 // Print writes how far the nodes are, and what still has the store or names it.

@@ -103,7 +103,7 @@ func (f *JetStream) closed() error {
 	return fmt.Errorf("the server of stream %s has closed the connection: %v", f.Stream, f.To.Conn().LastError())
 }
 
-const beginAnew = "give another --stream, or delete the stream to have it filled anew"
+const beginAnew = "give another --stream, or delete the stream to have it filled again"
 
 // work publishes from the stream's end on, until something comes between.
 func (f *JetStream) work(ctx context.Context) error {
@@ -209,7 +209,7 @@ func (f *JetStream) explain(doing string, err error) error {
 	case code == codeNotClustered:
 		return say(words + "; leave --replicas out")
 	case code == codeHeaderTooLarge:
-		return say(words + "; the feed can go on when the event is deleted from the store")
+		return say(words + "; the feed can continue when the event is deleted from the store")
 	case errors.Is(err, jetstream.ErrStreamNotFound):
 		words = "it is gone; create it, or start the feed again to have it created"
 	case !f.To.Conn().IsConnected():

@@ -20,7 +20,7 @@ const (
 )
 
 // HowToMakeASecret ends errors about a secret.
-const HowToMakeASecret = `this makes one: echo "whsec_$(openssl rand -base64 32)"`
+const HowToMakeASecret = `this creates one: echo "whsec_$(openssl rand -base64 32)"`
 
 // Secrets sign webhooks. There are several while one replaces another.
 type Secrets [][]byte

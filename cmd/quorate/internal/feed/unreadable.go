@@ -11,7 +11,7 @@ var errUnreadable = errors.New("the message cannot be read")
 
 // unreadable remembers the reads of a remote stream that were not answered. Nothing reveals the size
 // of an erased event, and an answer above max_payload makes a leaf node close its connection, so such
-// a read must not be repeated for ever.
+// a read must not be repeated forever.
 type unreadable struct {
 	mu       sync.Mutex     // guards failures
 	failures map[uint64]int // by sequence

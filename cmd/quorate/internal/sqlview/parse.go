@@ -39,7 +39,7 @@ func parse(path, source string) (*File, error) {
 	}
 	for _, h := range p.handlers {
 		if len(h.statements) == 0 {
-			return nil, fmt.Errorf("%s:%d: no statement follows the heading; types that share statements stand in one line, as in \"-- on A, B\"", path, h.line)
+			return nil, fmt.Errorf("%s:%d: no statement follows the heading; types that share statements belong on one line, as in \"-- on A, B\"", path, h.line)
 		}
 	}
 	p.creates = p.mayCreateLater()
@@ -117,7 +117,7 @@ func parseTypes(list string) (selects api.QueryItem, _ error) {
 		}
 		switch prefix, isPrefix := strings.CutSuffix(m[3], "*"); {
 		case strings.Contains(prefix, "*"):
-			return selects, fmt.Errorf("%s: a * may stand at the end of a type only", typ)
+			return selects, fmt.Errorf("%s: a * is allowed only at the end of a type", typ)
 		case isPrefix:
 			selects.TypePrefixes = append(selects.TypePrefixes, prefix)
 		default:

@@ -115,7 +115,7 @@ func (s *session) resume(ctx context.Context, used *record, schema string) (err 
 		if !api.IsPattern(s.Store) {
 			log = log.With("position", r.Position)
 		}
-		log.Info("going on with the rebuild that was begun")
+		log.Info("resuming the interrupted rebuild")
 		return s.lease().take(ctx, r)
 	default:
 		if err := r.drop(ctx, s.db, &s.order); err != nil {
