@@ -29,9 +29,9 @@ type BackupReportRequest struct {
 func (r *BackupReportRequest) Check() *Error {
 	switch most := MaxBackupEvery.Milliseconds(); {
 	case r.Last == nil && r.EveryMS == nil:
-		return ErrBadRequest.With("the request says nothing; give last, every_ms or both")
+		return ErrBadRequest.With("the request is empty; give last, every_ms or both")
 	case r.Last != nil && (r.Last.Time.Unix() <= 0 || r.Last.Incarnation == 0):
-		return ErrBadRequest.With("last needs time and incarnation, as read.backup_keys has said them")
+		return ErrBadRequest.With("last needs time and incarnation, as returned by read.backup_keys")
 	case r.EveryMS != nil && *r.EveryMS != 0 && (*r.EveryMS < 1000 || *r.EveryMS > most):
 		return ErrBadRequest.With("every_ms is %d; give 1000 to %d, or 0 if no backup is expected", *r.EveryMS, most)
 	}

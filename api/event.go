@@ -59,7 +59,7 @@ func (e *NewEvent) Check(i int) *Error {
 		return err
 	}
 	if what := notText(e.Data, e.Metadata); what != "" { // one such event would make every page it is on something else than JSON
-		return ErrBadRequest.With("events[%d]: %s is not valid UTF-8, and so no JSON; send bytes as data_base64", i, what)
+		return ErrBadRequest.With("events[%d]: %s is not valid UTF-8, and so not JSON; send bytes as data_base64", i, what)
 	}
 	if err := checkDepth(e.Data, e.Metadata); err != nil {
 		return err.With("events[%d]: %s", i, err.Description)
@@ -81,7 +81,7 @@ func CheckEventTime(t, now time.Time) *Error {
 	var why string
 	switch year := t.UTC().Year(); {
 	case t.IsZero():
-		why = "0001-01-01T00:00:00Z is what programs write that have no time"
+		why = "0001-01-01T00:00:00Z is what programs write for a missing time"
 	case year < 1 || year > 9999:
 		why = fmt.Sprintf("lies in the year %d; 1 to 9999 are possible", year)
 	case t.After(now.Add(MaxAhead)):

@@ -109,7 +109,7 @@ func explain(payload []byte, err error) string {
 	}
 	text := strings.TrimPrefix(err.Error(), "json: ")
 	if strings.HasPrefix(text, "Time.UnmarshalJSON") {
-		return "a time is not a text; " + needTime
+		return "a time must be a string; " + needTime
 	}
 	if text == `unknown field "type"` {
 		return text + `; an append has its events in a list, as in {"events":[{"type":"Paid"}]}, and subjects.md lists the fields of each request`

@@ -106,7 +106,7 @@ func (r *SnapshotPutRequest) Check() *Error {
 		return ErrBadRequest.With("metadata must be a JSON object")
 	}
 	if what := notText(r.Data, r.Metadata); what != "" {
-		return ErrBadRequest.With("%s is not valid UTF-8, and so no JSON; send bytes as data_base64", what)
+		return ErrBadRequest.With("%s is not valid UTF-8, and so not JSON; send bytes as data_base64", what)
 	}
 	if err := checkDepth(r.Data, r.Metadata); err != nil {
 		return err

@@ -159,7 +159,7 @@ func remedy(text []byte, at int, problem string) string {
 	case strings.HasSuffix(problem, "after top-level value"):
 		return "there is more after the JSON value"
 	case (c == '}' || c == ']') && bytes.HasSuffix(before, []byte(",")):
-		return fmt.Sprintf("there is a comma before %c; take it away", c)
+		return fmt.Sprintf("there is a comma before %c; remove it", c)
 	case c == '\'':
 		return "names and strings belong in double quotes, not in single ones"
 	case bytes.HasPrefix(rest, []byte("“")), bytes.HasPrefix(rest, []byte("”")), bytes.HasPrefix(rest, []byte("„")):
@@ -167,7 +167,7 @@ func remedy(text []byte, at int, problem string) string {
 	case c == '/', c == '#':
 		return "JSON has no comments"
 	case c == '\\' || bytes.HasSuffix(before, []byte(`\\"`)):
-		return "there is a backslash too many; shells and psql's COPY double them"
+		return "there is one backslash too many; shells and psql's COPY double them"
 	case strings.Contains(problem, "after object key:value pair"), strings.Contains(problem, "after array element"):
 		return "a comma or a closing bracket is missing before it"
 	}

@@ -364,11 +364,11 @@ func (r *SubscriptionNackRequest) Check() *Error {
 	case len(r.Attempts) != 0 && len(r.Attempts) != len(r.Positions):
 		return ErrBadRequest.With("there are %d attempts for %d positions; one for each, or none", len(r.Attempts), len(r.Positions))
 	case r.Unseen && (r.Park || r.DelayMS != 0 || r.Reason != ""):
-		return ErrBadRequest.With("unseen goes with no park, delay_ms or reason: it says that nothing was tried")
+		return ErrBadRequest.With("unseen cannot be combined with park, delay_ms or reason: it means that nothing was tried")
 	case len(r.Reason) > MaxReason:
 		return ErrTooLarge.With("reason has %d bytes; at most %d are allowed", len(r.Reason), MaxReason)
 	case len(r.LaterMS) > 0 && (r.Park || r.Unseen || r.DelayMS != 0 || r.Reason != ""):
-		return ErrBadRequest.With("later_ms goes with no park, unseen, delay_ms or reason: it says that it is too early for the events")
+		return ErrBadRequest.With("later_ms cannot be combined with park, unseen, delay_ms or reason: it means that it is too early for the events")
 	case len(r.LaterMS) > 1 && len(r.LaterMS) != len(r.Positions):
 		return ErrBadRequest.With("later_ms has %d delays for %d positions; one for each, or one for all", len(r.LaterMS), len(r.Positions))
 	}

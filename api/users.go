@@ -118,7 +118,7 @@ func CheckUserName(name string) *Error {
 	case checkStoreToken(name) != nil:
 		return ErrBadName.With("user name %q: needs 1 to %d of A-Z a-z 0-9 _ -", name, MaxStoreName)
 	case name == AdminUser:
-		return ErrReservedName.With("%q is who has a key that the nodes were started with (--admin); choose another name", name)
+		return ErrReservedName.With("%q is reserved for the keys of --admin; choose another name", name)
 	}
 	return nil
 }
@@ -151,7 +151,7 @@ func (r *UserPutRequest) Check() *Error {
 	}
 	for _, t := range r.Tokens {
 		if len(t) != 64 || strings.Trim(t, "0123456789abcdef") != "" {
-			return ErrBadRequest.With("tokens holds what is no SHA-256 in lower-case hexadecimal")
+			return ErrBadRequest.With("tokens holds a value that is not a SHA-256 in lower-case hexadecimal")
 		}
 	}
 	if r.Signer != nil {

@@ -53,7 +53,7 @@ func (c *Client) Restore(ctx context.Context, store string, b *Backup, o Restore
 		err = c.renew(first, record, b)
 	}
 	if errors.Is(err, api.ErrForbidden) {
-		return api.ErrForbidden.With("a restore takes the role admin of store %s, which must exist and be empty, or the role provisioner as well, which creates it", store)
+		return api.ErrForbidden.With("a restore needs the role admin of store %s, which must exist and be empty, or the role provisioner as well, which creates it", store)
 	}
 	if err != nil {
 		return err

@@ -21,7 +21,7 @@ func (ws *writes) writeCluster(r *request) {
 	} else if to := ws.routes.Get(api.ConfigStore); to != nil {
 		ws.write(r, to)
 	} else {
-		r.fail(api.ErrNotReady.With("node %s has the configuration not open yet; retry shortly", ws.name))
+		r.fail(api.ErrNotReady.With("node %s has not opened the configuration yet; retry shortly", ws.name))
 	}
 }
 
@@ -74,13 +74,13 @@ func (w *memberWrite) decode(r *request) *api.Error {
 		return err
 	}
 	if w.member.Lost && w.verb != "remove" {
-		return api.ErrBadRequest.With("lost is about a node that is removed; leave it out")
+		return api.ErrBadRequest.With("lost applies only to remove; leave it out")
 	}
 	if w.member.AcceptLoss && w.verb != "replace" && !w.member.Lost {
 		return api.ErrBadRequest.With("accept_loss applies to replace, and to remove with lost; leave it out")
 	}
 	if w.member.Reader != nil && w.verb != "add" {
-		return api.ErrBadRequest.With("reader is about a node that is added; leave it out")
+		return api.ErrBadRequest.With("reader applies only to add; leave it out")
 	}
 	return api.CheckNodeName(w.name)
 }

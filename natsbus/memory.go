@@ -128,7 +128,7 @@ func (r *request) acquire(bytes int) *api.Error {
 		return nil
 	}
 	if used, ok := r.at.memory.Acquire(r.share, bytes); !ok {
-		return api.ErrOverloaded.With("node %s has requests to store %s with %d bytes under way, as many as there is room for all other stores; slow down and retry", r.at.name, r.subject.Store, used)
+		return api.ErrOverloaded.With("node %s has requests to store %s with %d bytes under way, which is its share; slow down and retry", r.at.name, r.subject.Store, used)
 	}
 	r.acquired += bytes
 	return nil

@@ -65,7 +65,7 @@ func newPushAck(r *request) (*write, *api.Error) {
 	for i, token := range strings.Split(last, ".") {
 		n, err := strconv.ParseUint(token, 10, 63)
 		if err != nil || i == len(of) {
-			return nil, api.ErrBadSubject.With("%q is no position with, or without, a subscription's id and an attempt; a subject that acknowledges one event is …write.subscription.ack.<name>.<position>.<id>.<attempt>", last)
+			return nil, api.ErrBadSubject.With("%q is not a position, with or without a subscription's id and an attempt; a subject that acknowledges one event is …write.subscription.ack.<name>.<position>.<id>.<attempt>", last)
 		}
 		of[i] = n
 	}

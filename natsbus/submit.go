@@ -138,7 +138,7 @@ func (ss *submissions) deliver(ctx context.Context, s configsvc.Submission) *api
 	be := ss.backend.Load()
 	store, ok := be.Stores.Get(api.ConfigStore)
 	if !ok {
-		return api.ErrNotReady.With("node %s has the configuration not open", ss.name)
+		return api.ErrNotReady.With("node %s has not opened the configuration", ss.name)
 	}
 	hold, stop := context.WithTimeout(ctx, route.LeaderWait)
 	view, err := store.WaitLeadership(hold, route.Known)

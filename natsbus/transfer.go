@@ -175,7 +175,7 @@ func (ls *Leaderships) onTransfer(raw []byte) (any, error) {
 	if err := json.Unmarshal(raw, &t); err != nil {
 		reply.Error = api.ErrBadRequest.With("%v", err)
 	} else if s, ok := ls.backend.Load().Stores.Get(t.Store); !ok {
-		reply.Error = api.ErrNotLeader.With("node %s has store %s not open", ls.name, t.Store)
+		reply.Error = api.ErrNotLeader.With("node %s has not opened store %s", ls.name, t.Store)
 	} else {
 		reply.Error = transferHere(s, t)
 	}

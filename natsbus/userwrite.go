@@ -174,7 +174,7 @@ func (co *configurator) requireUsers(ctx context.Context) error {
 			try, cancel := context.WithTimeout(ctx, writeTimeout)
 			defer cancel()
 			if _, err := w.carryOut(try); err != nil && !errors.Is(err, api.ErrTimeout) {
-				co.log.Debug("it is not written down yet that clients need a user", "error", err)
+				co.log.Debug("it is not saved yet that clients need a user", "error", err)
 			}
 		}
 		return be.Config.Users().Decided

@@ -73,7 +73,7 @@ func (ws *writes) Write(m *nats.Msg, forwarded bool, to *route.Route) {
 		}
 	case to == nil && forwarded:
 		ws.backend.Load().Stores.WakeAsync(r.subject.Store) // the other node has not heard that it sleeps
-		r.fail(api.ErrNotLeader.With("node %s has store %s not open; nothing was written; retry", ws.name, r.subject.Store))
+		r.fail(api.ErrNotLeader.With("node %s has not opened store %s; nothing was written; retry", ws.name, r.subject.Store))
 	case to == nil:
 		ws.ifExists(r, ws.writeNew)
 	case to.Dropped():

@@ -32,18 +32,18 @@ type appendCmd struct {
 func (c *appendCmd) Run(e *env) error {
 	if c.NDJSON {
 		if c.Type != "" {
-			return usagef("with --ndjson every line says its type; leave TYPE and DATA out")
+			return usagef("with --ndjson every line has its own type; leave TYPE and DATA out")
 		}
 		if c.ID != nil || c.Metadata != nil || len(c.Tag) > 0 || c.Bytes {
-			return usagef("with --ndjson every line says its id, metadata and tags; leave --id, --metadata, --tag and --bytes out")
+			return usagef("with --ndjson every line has its own id, metadata and tags; leave --id, --metadata, --tag and --bytes out")
 		}
 		if len(c.Condition) > 0 {
-			return usagef("--condition is about one append, and --ndjson makes many")
+			return usagef("--condition applies to one append, and --ndjson sends many")
 		}
 		return c.appendLines(e)
 	}
 	if c.importFlags != (importFlags{}) {
-		return usagef("--undelete and --no-times are about events that come with --ndjson")
+		return usagef("--undelete and --no-times apply only to --ndjson")
 	}
 	if c.Type == "" {
 		return usagef("the event's TYPE is missing: quorate append %s %s TYPE DATA", c.Store, c.Stream)

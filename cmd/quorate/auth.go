@@ -119,7 +119,7 @@ func (c *authAddCmd) Run(e *env) error {
 	}
 	known := c.Key + c.AccountKey + c.Certificate // at most one is given
 	if known != "" && c.Out != "" {
-		return usagef("--out is for a new key, and this user has something already to show who it is")
+		return usagef("--out is for a new key, and this user has another way to log in")
 	}
 	if err := c.signerFlags.check(c.Out); err != nil {
 		return err
@@ -321,7 +321,7 @@ func (c *authRotateCmd) drop(ctx context.Context, e *env, cl *client.Client, use
 	case c.DropSigner && n == 0:
 		return fmt.Errorf("user %s has no signer", c.Name)
 	case c.DropSigner:
-		put.Signer, done = &api.Signer{}, "has no signer any more, and its signed tokens have ended"
+		put.Signer, done = &api.Signer{}, "has no signer any more, and its signed tokens are revoked"
 	case hasOldKeys(signer):
 		put.Signer = &api.Signer{Issuer: signer.Issuer, Audience: signer.Audience, Keys: signer.Keys[n-1:]}
 	case n > 1 && put.Keys != nil:

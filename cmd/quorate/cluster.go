@@ -115,7 +115,7 @@ func (c *clusterLeadersCmd) ask(ctx context.Context, cl *client.Client) (*api.Le
 		return nil, err
 	}
 	if c.Store != "" && len(res.Stores) == 0 {
-		return nil, api.ErrStoreNotFound.With("there is no store %q; quorate store list shows which there are", c.Store)
+		return nil, api.ErrStoreNotFound.With("there is no store %q; quorate store list lists the stores", c.Store)
 	}
 	if others := res.Asleep + res.Stranded; r.Awake && others > 0 && others <= listedAsleep {
 		return cl.Leaders(ctx)

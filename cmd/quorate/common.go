@@ -134,7 +134,7 @@ func tellMistyped(w io.Writer, ctx *kong.Context, environ []string) {
 		name, _, _ := strings.Cut(variable, "=")
 		if typed, ours := strings.CutPrefix(name, prefix); ours && !slices.Contains(known, name) {
 			if meant := shell.Closest(name, read, len(typed)/4); meant != "" {
-				fmt.Fprintf(w, "quorate: the variable %s says nothing; did you mean %s?\n", name, meant)
+				fmt.Fprintf(w, "quorate: the variable %s is unknown; did you mean %s?\n", name, meant)
 			}
 		}
 	}

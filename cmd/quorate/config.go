@@ -55,7 +55,7 @@ func loadYAML(r io.Reader) (fileConfig, error) {
 	for _, key := range slices.Sorted(maps.Keys(values)) {
 		name := strings.ReplaceAll(strings.ToLower(strings.TrimSpace(key)), "_", "-")
 		if other, twice := c.keys[name]; twice {
-			return c, fmt.Errorf("%s says %s twice, as %s and %s; leave one", c.file, name, other, key)
+			return c, fmt.Errorf("%s sets %s twice, as %s and %s; leave one", c.file, name, other, key)
 		}
 		c.values[name], c.keys[name] = values[key], key
 	}

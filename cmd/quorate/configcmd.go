@@ -210,6 +210,6 @@ func (f *clientFlags) left(e *env, res *api.SubmissionResponse, err error) error
 		return err
 	}
 	return f.print(e, res, func(w *tabwriter.Writer) {
-		fmt.Fprintf(w, "node %s has it; how far it is: quorate config submission %s\n", res.Node, res.Submission)
+		fmt.Fprintf(w, "node %s has saved it; to see its state: quorate config submission %s\n", res.Node, res.Submission)
 	})
 }

@@ -138,7 +138,7 @@ func (f *clientFlags) dial(e *env, t *target) (*client.Client, error) {
 		return client.New(nc, client.WithPrefix(f.Prefix)), nil
 	}
 	if errors.Is(err, nats.ErrAuthorization) {
-		how := "this cluster lets in users only: give your credentials with --creds or NATS_CREDS, or a token with --user and --password"
+		how := "this cluster requires a user: give your credentials with --creds or NATS_CREDS, or a token with --user and --password"
 		switch {
 		case f.Creds != "":
 			how = "the cluster does not know the user of " + f.Creds + ", or not any more"

@@ -135,7 +135,7 @@ func (c *feedCmd) toJetStream(e *env, _ *tls.Config) error {
 	case (c.ToUser == "") != (c.ToPassword == ""):
 		return usagef("--to-user and --to-password go together")
 	case c.NoReport && api.IsPattern(c.Store):
-		return usagef("--no-report does not go with a pattern: each store keeps how far the feed is; leave it out, and give the feed's user the roles reader and consumer")
+		return usagef("--no-report does not go with a pattern: each store keeps the feed's position; leave it out, and give the feed's user the roles reader and consumer")
 	}
 	t, err := c.destination(e)
 	if err != nil {

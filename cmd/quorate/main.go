@@ -167,7 +167,7 @@ func newParser(c *cli, options ...kong.Option) (*kong.Kong, error) {
 		kong.Vars{"version": "quorate " + api.Version},
 		kong.WithHyphenPrefixedParameters(true), // --expected-version -1
 		kong.UsageOnError(),
-		kong.ExplicitGroups([]kong.Group{{Key: commonGroup, Title: "Which cluster, and how it is asked; also before the command:"}}),
+		kong.ExplicitGroups([]kong.Group{{Key: commonGroup, Title: "Connection flags, which may also come before the command:"}}),
 		kong.ConfigureHelp(kong.HelpOptions{Compact: true, NoExpandSubcommands: true}),
 	}, options...)...)
 }

@@ -232,7 +232,7 @@ func (w *whenFlags) from(now time.Time) (time.Time, error) {
 	}
 	t, ok := api.ParseTime(w.FromTime, now.Location())
 	if !ok {
-		return t, usagef("--from-time %q is no time; write it as %s", w.FromTime, fmt.Sprintf("2026-03-04, %q or 2026-03-04T05:06:07Z", "2026-03-04 05:06"))
+		return t, usagef("--from-time %q is not a time; write it as %s", w.FromTime, fmt.Sprintf("2026-03-04, %q or 2026-03-04T05:06:07Z", "2026-03-04 05:06"))
 	}
 	if _, zoned := api.ParseTime(w.FromTime, nil); !zoned {
 		if tz := os.Getenv("TZ"); unknownZone(tz, now.Location()) {

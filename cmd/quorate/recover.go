@@ -129,7 +129,7 @@ func whatNext(d *recovery.Decision) string {
 	if len(d.Left) == 1 {
 		return "Start its node as ever."
 	}
-	return fmt.Sprintf("Start the nodes as ever when the command has been run on %s, each time with that disk's --data.", nodeNames(d.Left))
+	return fmt.Sprintf("Start the nodes as usual once the command has been run on %s, each time with that disk's --data.", nodeNames(d.Left))
 }
 
 // nodeNames lists nodes by name, as in a sentence.

@@ -62,7 +62,7 @@ func TestPayload(t *testing.T) {
 		{"only a line end", "\n", "", ""},
 		{"nothing", "", "", ""},
 		{"PowerShell took the quotes away", "{total:12}", "", "double quotes"},
-		{"a comma too many", "[1,]", "", "take it away"},
+		{"a comma too many", "[1,]", "", "remove it"},
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			for _, from := range []struct{ arg, stdin string }{{row.in, ""}, {"-", row.in}} {

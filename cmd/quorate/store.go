@@ -130,7 +130,7 @@ func (c *storeInfoCmd) Run(e *env) error {
 		return c.print(e, info, func(w *tabwriter.Writer) {
 			fmt.Fprintf(w, "store\t%s\n", info.Store)
 			if info.Restoring {
-				fmt.Fprintf(w, "state\ta backup is being restored; it takes and answers nothing else\n")
+				fmt.Fprintf(w, "state\ta backup is being restored; it refuses all other requests\n")
 			}
 			fmt.Fprintf(w, "incarnation\t%d\n", info.Incarnation)
 			if info.Asleep {
@@ -190,7 +190,7 @@ func (c *storeUpdateCmd) Run(e *env) error {
 		if options == record.Options && expected == int64(record.Version) { // a version more would say that something was changed
 			res := api.ConfigPutResponse{Reply: api.Reply{Type: api.TypeConfigPut}, Store: c.Name, Version: record.Version, Incarnation: record.Incarnation}
 			return c.print(e, res, func(w *tabwriter.Writer) {
-				fmt.Fprintf(w, "store %s is at version %d; it was so already\n", res.Store, res.Version)
+				fmt.Fprintf(w, "store %s is at version %d; nothing has changed\n", res.Store, res.Version)
 			})
 		}
 		put := api.ConfigPutRequest{Options: &options, ExpectedVersion: &expected}

@@ -80,7 +80,7 @@ func (f *streamFlags) change(e *env, send func(ctx context.Context, s *client.St
 		}
 		return f.print(e, res, func(w *tabwriter.Writer) {
 			if !res.Changed {
-				fmt.Fprintln(w, "it was so already")
+				fmt.Fprintln(w, "nothing has changed")
 			}
 			printStream(w, &res.StreamState)
 		})

@@ -53,7 +53,7 @@ func (c *filterFlags) query() (*api.Query, error) {
 	filtered := len(c.Type)+len(c.Tag)+len(c.StreamPrefix) > 0
 	switch {
 	case filtered && c.Query != "":
-		return nil, usagef("--query says it all; leave out --type, --tag and --stream-prefix")
+		return nil, usagef("--query replaces the other filters; leave out --type, --tag and --stream-prefix")
 	case filtered:
 		return &api.Query{Items: []api.QueryItem{{Types: c.Type, Tags: c.Tag, StreamPrefixes: c.StreamPrefix}}}, nil
 	case c.Query == "":

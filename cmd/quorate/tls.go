@@ -44,7 +44,7 @@ func (f *tlsFlags) apply(cfg *node.Config, log *slog.Logger) error {
 	}
 	switch {
 	case f.ClusterSecret != "" && own != nil:
-		return usagef("--cluster-secret and --node-tls-cert are two ways to the same end: give one of them")
+		return usagef("--cluster-secret and --node-tls-cert are alternatives: give one of them")
 	case f.ClusterSecret != "":
 		secrets, err := nodetls.ReadSecrets(f.ClusterSecret)
 		if err != nil {
@@ -55,7 +55,7 @@ func (f *tlsFlags) apply(cfg *node.Config, log *slog.Logger) error {
 			return err
 		}
 	case own == nil && f.NodeTLSOptional:
-		return usagef("--node-tls-optional says that nodes without TLS are spoken with, too; give --cluster-secret or --node-tls-cert as well")
+		return usagef("--node-tls-optional makes TLS between nodes optional; give --cluster-secret or --node-tls-cert as well")
 	}
 	if own != nil {
 		cfg.Nodes = &nodetls.Link{TLS: own, Optional: f.NodeTLSOptional}
@@ -102,7 +102,7 @@ func (f *tlsFlags) apply(cfg *node.Config, log *slog.Logger) error {
 func checkOrigins(flag string, origins []string) error {
 	for _, origin := range origins {
 		if u, err := url.Parse(origin); err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "" || strings.Trim(u.Path, "/") != "" {
-			return usagef("%s %q is no web site; write it as the browser does, like https://shop.example", flag, origin)
+			return usagef("%s %q is not a web site; write it as the browser does, like https://shop.example", flag, origin)
 		}
 	}
 	return nil

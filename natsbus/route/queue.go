@@ -282,5 +282,5 @@ func (q *queue) reply(w *Write, o Outcome) {
 
 // NoSlot refuses a request of a store that has used up its share of a node's slots.
 func NoSlot(node, store string, used int) *api.Error {
-	return api.ErrOverloaded.With("node %s has %d requests of store %s under way, as many as there is room for all other stores; retry, or reach another node", node, used, store)
+	return api.ErrOverloaded.With("node %s has %d requests of store %s under way, which is its share; retry, or reach another node", node, used, store)
 }

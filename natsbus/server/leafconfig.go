@@ -108,7 +108,7 @@ func hubURL(text string) (*url.URL, error) {
 	}
 	u, err := url.Parse(text)
 	if err != nil {
-		return nil, errors.New("--leaf-remote is no URL; what is special in a user's name or password is written as %XX; " + forms)
+		return nil, errors.New("--leaf-remote is not a URL; write special characters in a user's name or password as %XX; " + forms)
 	}
 	switch {
 	case u.Scheme != "nats-leaf" && u.Scheme != "nats" && u.Scheme != "tls":

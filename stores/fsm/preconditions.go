@@ -172,7 +172,7 @@ func (a *applier) expect(c *Append) (refused *api.Error, err error) {
 	if len(failed) == 0 {
 		return refused, nil
 	}
-	e := api.ErrCondition.With("%s; nothing was written; read again and decide again", describeFailed(failed))
+	e := api.ErrCondition.With("%s; nothing was written; read and decide again", describeFailed(failed))
 	if refused != nil {
 		want := c.Expected
 		e.Description = refused.Description + "; and " + e.Description
@@ -190,7 +190,7 @@ func describeFailed(failed []api.FailedCondition) string {
 	if f.After != nil {
 		what = fmt.Sprintf("conditions[%d] does not hold: event %d matches and lies after position %d", f.Index, f.Position, *f.After)
 	} else {
-		what = fmt.Sprintf("conditions[%d] does not hold: stream %s %s; wanted was %s", f.Index, f.Stream, describeVersion(*f.ActualVersion), wanted(*f.ExpectedVersion))
+		what = fmt.Sprintf("conditions[%d] does not hold: stream %s %s; expected %s", f.Index, f.Stream, describeVersion(*f.ActualVersion), wanted(*f.ExpectedVersion))
 	}
 	if n := len(failed) - 1; n > 0 {
 		what += fmt.Sprintf("; %d more do not hold either, see failed", n)
@@ -246,7 +246,7 @@ func (a *applier) expectVersion(c *Append) (*api.Error, error) {
 	if ok || err != nil {
 		return nil, err
 	}
-	e := api.ErrWrongVersion.With("stream %s %s; the append expected %s; read the stream again and decide again", c.Stream, describeVersion(last), wanted(c.Expected))
+	e := api.ErrWrongVersion.With("stream %s %s; the append expected %s; read the stream and decide again", c.Stream, describeVersion(last), wanted(c.Expected))
 	e.ActualVersion = &last
 	return e, nil
 }

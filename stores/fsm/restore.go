@@ -238,7 +238,7 @@ func (c *RestoreChange) begin(a *applier, last *restoreState) (*restoreState, *a
 		}
 	}
 	if a.st.position > 0 || a.st.keys > own {
-		return nil, api.ErrStoreNotEmpty.With("the store has %d events; a backup is restored into a store that is empty; create another one", a.st.position), nil
+		return nil, api.ErrStoreNotEmpty.With("the store has %d events; a backup can be restored only into an empty store; create another one", a.st.position), nil
 	}
 	p := &restoreState{id: strings.Clone(c.Restore)}
 	a.f.restoring.Store(restoringUnknown)
@@ -356,7 +356,7 @@ func (rec *record) checkRestored() *api.Error {
 	}
 	switch {
 	case e.Timed && !writable(e.Happened):
-		return api.ErrBadRequest.With("it happened at a time that no text can say")
+		return api.ErrBadRequest.With("it happened at a time that cannot be represented")
 	case len(n.Data) > 0 && !json.Valid(n.Data):
 		return api.ErrBadRequest.With("its data is not JSON, and says that it is")
 	case len(n.Metadata) > 0 && !json.Valid(n.Metadata):

@@ -335,7 +335,7 @@ func (c *StreamChange) apply(a *applier) (any, *api.Error, error) {
 // unexpected says that a stream of so many events is not at the expected version.
 func (c *StreamChange) unexpected(s *streamState, count uint64) *api.Error {
 	last := s.last(count)
-	e := api.ErrWrongVersion.With("stream %s %s; the request expected %s; nothing was changed; look at the stream again and decide again", c.Stream, describeVersion(last), wanted(c.Expected))
+	e := api.ErrWrongVersion.With("stream %s %s; the request expected %s; nothing was changed; read the stream and decide again", c.Stream, describeVersion(last), wanted(c.Expected))
 	e.ActualVersion = &last
 	return e
 }

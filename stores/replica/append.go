@@ -197,7 +197,7 @@ func (s *writer) writable() *api.Error {
 		return s.NotLeader(l)
 	}
 	if s.Machine.Pressure() > maxPressure {
-		return api.ErrDiskBehind.With("the node that leads store %s has applied more than its disk has taken yet; nothing was written; slow down and retry", s.Name())
+		return api.ErrDiskBehind.With("the node that leads store %s has applied more than its disk has written; nothing was written; slow down and retry", s.Name())
 	}
 	return nil
 }

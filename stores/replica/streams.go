@@ -36,7 +36,7 @@ func (s *writer) PutStreamMetadata(stream string, r api.StreamMetadataRequest, d
 		return err
 	}
 	if !utf8.Valid(r.Custom) { // not in Check, which members of an older version ask too when they apply it
-		return api.ErrBadRequest.With("custom is not valid UTF-8, and so no JSON")
+		return api.ErrBadRequest.With("custom is not valid UTF-8, and so not JSON")
 	}
 	c := &fsm.StreamChange{
 		Op: fsm.StreamMetadata, Stream: stream, Expected: orAny(r.ExpectedVersion), MaxAge: r.MaxAge, MaxCount: r.MaxCount, Custom: api.CompactJSON(r.Custom),

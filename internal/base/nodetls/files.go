@@ -253,7 +253,7 @@ func (f *Files) InUse() (all []Certificate) {
 			case left <= 0:
 				f.log.Error("a certificate of this node has expired: clients and nodes that check it refuse to connect; replace its file", "certificate", c.Name, "until", c.Until.UTC())
 			case left < endsSoon:
-				f.log.Warn("a certificate of this node ends soon; replace its file", "certificate", c.Name, "until", c.Until.UTC(), "days_left", int(left/(24*time.Hour)))
+				f.log.Warn("a certificate of this node expires soon; replace its file", "certificate", c.Name, "until", c.Until.UTC(), "days_left", int(left/(24*time.Hour)))
 			}
 		}
 	}

@@ -61,7 +61,7 @@ func ReadSecrets(file string) ([]string, error) {
 		return nil, err
 	}
 	if !utf8.Valid(raw) || bytes.IndexByte(raw, 0) >= 0 {
-		return nil, fmt.Errorf("%s is no text; save it as UTF-8", file)
+		return nil, fmt.Errorf("%s is not text; save it as UTF-8", file)
 	}
 	if bytes.Contains(raw, []byte("-----BEGIN ")) {
 		return nil, fmt.Errorf("%s holds a certificate or a key; those go into --node-tls-cert, --node-tls-key and --node-tls-ca", file)
@@ -74,7 +74,7 @@ func ReadSecrets(file string) ([]string, error) {
 			continue
 		}
 		if len(s) < leastSecret || len(s) > mostSecret {
-			return nil, fmt.Errorf("line %d of %s has %d characters; a secret has %d or more, and is drawn, not thought up: quorate auth secret prints one", n, file, len(s), leastSecret)
+			return nil, fmt.Errorf("line %d of %s has %d characters; a secret has %d or more, and must be random: quorate auth secret prints one", n, file, len(s), leastSecret)
 		}
 		secrets = append(secrets, s)
 	}

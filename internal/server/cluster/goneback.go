@@ -39,7 +39,7 @@ func (d *Directory) keepGoneBackLocked(g goneBack) {
 		return
 	}
 	if err := disk.WriteJSON(filepath.Join(d.cfg.Dir, goneBackFile), g); err != nil {
-		d.cfg.Logger.Error("that this disk has gone back in time is not written down; do not restart the node with it", "error", err)
+		d.cfg.Logger.Error("that this disk has gone back in time could not be saved; do not restart the node with it", "error", err)
 	}
 	select {
 	case <-d.past.behind:

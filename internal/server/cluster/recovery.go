@@ -125,7 +125,7 @@ func (d *Directory) learnLocked(self *Hello, others []Hello) {
 }
 
 // replaceDisk is what to do with a disk that must not come back; it has a place for the node's name.
-const replaceDisk = "what is on it is old. Stop this node, move its data directory away, start it blank, and let the new disk in with quorate cluster replace %s"
+const replaceDisk = "what is on it is old. Stop this node, move its data directory away, start it with an empty one, and let the new disk in with quorate cluster replace %s"
 
 // recoveryTrouble is a pure function, as troubleOf, about a cluster that was recovered. Who was
 // declared lost, or has not been recovered with the others, must not serve: it has an old state, or
@@ -150,12 +150,12 @@ func recoveryTrouble(self Hello, others []Hello) (t trouble) {
 		case declares(h, self):
 			return refuse("the cluster was recovered without the disk of this node, %s, which was declared lost, says %s: "+replaceDisk+". If that was a mistake, stop %s, and this node continues", self.ServerID, h.Name, name, h.Name)
 		case slices.Contains(theirs.Lost, self.ServerID) && theirs.Count == ours.Count:
-			return refuse("%s and %s were each recovered without the other, and both have gone on: stop the one that is not to", name, h.Name)
+			return refuse("%s and %s were each recovered without the other, and both have continued: stop the one that should not", name, h.Name)
 		case theirs.Count > ours.Count:
 			return refuse("the cluster was recovered from the loss of most disks, says %s, and the disk of this node, %s, was not recovered with it: stop this node, and run the same quorate recover … --accept-loss on its data directory", h.Name, self.ServerID)
 		case t.warning != "":
 		case lost:
-			t.warning = fmt.Sprintf("node %s runs with the disk %s, which was declared lost when the cluster was recovered: stop it, move its data directory away, start it blank, and let the new disk in with quorate cluster replace %s", h.Name, h.ServerID, h.Name)
+			t.warning = fmt.Sprintf("node %s runs with the disk %s, which was declared lost when the cluster was recovered: stop it, move its data directory away, start it with an empty one, and let the new disk in with quorate cluster replace %s", h.Name, h.ServerID, h.Name)
 		case theirs.Count < ours.Count:
 			t.warning = fmt.Sprintf("node %s does not know that the cluster was recovered from the loss of most disks: stop it, and run the same quorate recover … --accept-loss on its data directory, with this release", h.Name)
 		}

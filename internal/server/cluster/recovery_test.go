@@ -28,7 +28,7 @@ func TestTroubleAfterARecovery(t *testing.T) {
 		reason, warning string // a part; empty: there is none
 	}{
 		{"both know", hello("a~1", in(Formed, without(p, "c~1"))), hello("b~1", in(Formed, without(p, "c~1"))), "", ""},
-		{"a lost disk comes back", hello("c~1", in(Formed, p)), hello("a~1", in(Formed, without(p, "c~1"))), "start it blank, and let the new disk in with quorate cluster replace c", ""},
+		{"a lost disk comes back", hello("c~1", in(Formed, p)), hello("a~1", in(Formed, without(p, "c~1"))), "start it with an empty one, and let the new disk in with quorate cluster replace c", ""},
 		{"… and is heard", hello("a~1", in(Formed, without(p, "c~1"))), hello("c~1", in(Formed, p)), "", "node c runs with the disk c~1, which was declared lost"},
 		{"… and has learnt it", hello("a~1", in(Formed, without(p, "c~1"))), hello("c~1", in(Formed, without(p, "c~1"))), "", "node c runs with the disk c~1"},
 		{"it knows without being told", hello("c~1", in(Formed, without(p, "c~1"))), hello("d~1"), "c~1, which was declared lost: what is on it is old", ""},

@@ -101,5 +101,5 @@ func since(text string, now time.Time) (from time.Time, ago string, _ error) {
 	if t, ok := api.ParseTime(text, time.UTC); ok {
 		return t.UTC(), "", nil
 	}
-	return from, "", api.ErrBadRequest.With("%.40q is no time; write since:15m, since:2d, since:yesterday or since:2026-03-04T05:06", text)
+	return from, "", api.ErrBadRequest.With("%.40q is not a time; write since:15m, since:2d, since:yesterday or since:2026-03-04T05:06", text)
 }

@@ -35,7 +35,7 @@ func advertisedAs(given string) (string, error) {
 func checkReachable(advertised string) error {
 	host, _, err := net.SplitHostPort(advertised)
 	if ip := net.ParseIP(host); err == nil && (host == "" || ip != nil && ip.IsUnspecified()) {
-		return fmt.Errorf("%q is no address that others can connect to; name this machine's", host)
+		return fmt.Errorf("%q is not an address that others can connect to; name this machine's", host)
 	}
 	return nil
 }

@@ -203,7 +203,7 @@ func (n *Node) warnOpen() {
 	if !n.Exposed() {
 		return
 	}
-	n.cfg.Logger.Warn("WHOEVER REACHES THIS NODE MAY DO EVERYTHING: clients need no user", "listen", n.cfg.Listen,
+	n.cfg.Logger.Warn("ANYONE WHO REACHES THIS NODE MAY DO EVERYTHING: clients need no user", "listen", n.cfg.Listen,
 		"hint", "create users (quorate auth add) and require them (quorate auth require), or start a new cluster with --admin; --insecure confirms that this is intended")
 }
 

@@ -35,7 +35,7 @@ func TestAlerts(t *testing.T) {
 		says   string
 	}{
 		api.AlertNodeLost:        {func(s *Situation) { s.Nodes[2].Up = false }, 10 * time.Minute, "quorate cluster replace n3"},
-		api.AlertNoLeader:        {func(s *Situation) { s.Leaders[0].Leader, s.Leaders[0].Since = "", noon }, 30 * time.Second, "no writes are taken"},
+		api.AlertNoLeader:        {func(s *Situation) { s.Leaders[0].Leader, s.Leaders[0].Since = "", noon }, 30 * time.Second, "no writes are accepted"},
 		api.AlertUnderReplicated: {func(s *Situation) { s.Shortage.Under = []string{"n1-0"} }, 10 * time.Minute, "fewer failures"},
 		api.AlertDamaged:         {func(s *Situation) { s.Facts["n2"] = Facts{Damaged: []string{"orders"}} }, 30 * time.Second, "quorate health"},
 		api.AlertDisk:            {func(s *Situation) { s.Facts["n2"] = Facts{Free: 5, Total: 100} }, 0, "removed/"},

@@ -180,7 +180,7 @@ func (s *Situation) leaderless(add adder) {
 		details = append(details, Detail{Name: name, Since: s.Shortage.Since})
 	}
 	if len(names)+count > 0 {
-		text := "no writes are taken there until a majority of the replicas is up and sound: start the nodes that are down"
+		text := "no writes are accepted there until a majority of the replicas is up and sound: start the nodes that are down"
 		if lost := s.lost(); len(lost) >= len(names)+count {
 			text = "too many of their replicas are lost for good: " + lostAdvice
 		} else if len(lost) > 0 {
@@ -200,7 +200,7 @@ func (s *Situation) told(add adder, measured func(*Problem, float64)) {
 	for _, name := range slices.Sorted(maps.Keys(off)) {
 		if d := off[name]; d.Abs().Seconds() >= s.Limits[api.AlertClocks] && d != 0 {
 			is := map[bool]string{true: "ahead of", false: "behind"}[d > 0]
-			measured(add(api.AlertClocks, name, nil, fmt.Sprintf("its clock is %s %s those of the others: set it, and have it kept right. On that machine:", d.Abs().Round(time.Second), is), "timedatectl"), d.Abs().Seconds())
+			measured(add(api.AlertClocks, name, nil, fmt.Sprintf("its clock is %s %s those of the others: set it, and keep it synchronized. On that machine:", d.Abs().Round(time.Second), is), "timedatectl"), d.Abs().Seconds())
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(s.Facts)) {
@@ -320,7 +320,7 @@ func (s *Situation) watched(add adder, measured func(*Problem, float64)) {
 	share := float64(counted) / float64(max(s.votersUp(), 1))
 	for _, n := range s.Nodes {
 		if more := float64(leads[n.Name]); s.votersUp() > 1 && more >= s.Limits[api.AlertConcentration]*share && more >= share+concentrationLeast {
-			p := add(api.AlertConcentration, n.Name, nil, fmt.Sprintf("it leads %d of %d stores. What would move, and what is in the way, says:", leads[n.Name], counted), "quorate cluster balance --plan")
+			p := add(api.AlertConcentration, n.Name, nil, fmt.Sprintf("it leads %d of %d stores. To see what would move, and what prevents it:", leads[n.Name], counted), "quorate cluster balance --plan")
 			p.Value, p.lasts = more/share, concentrationFor
 		}
 	}

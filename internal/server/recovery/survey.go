@@ -92,7 +92,7 @@ func ReadSurvey(r io.Reader) (*Survey, error) {
 		return nil, errors.New("it is empty: the command that was to write it has failed, and said why")
 	}
 	if err != nil || s.Disk == "" || s.Plan.Cluster == "" {
-		return nil, fmt.Errorf("it is no survey, or not all of it (%v): write it again with quorate recover --data DIR --survey", err)
+		return nil, fmt.Errorf("it is not a complete survey (%v): write it again with quorate recover --data DIR --survey", err)
 	}
 	if s.Format != surveyFormat {
 		return nil, fmt.Errorf("it has format %d, and this release reads %d: use the same release of quorate on all disks", s.Format, surveyFormat)

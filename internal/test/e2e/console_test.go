@@ -63,7 +63,7 @@ func TestConsoleSearch(t *testing.T) {
 			t.Errorf("%s: all pages have %d events, want %d different ones", query, len(all), want)
 		}
 	}
-	v.sees("events?store=shop&q=since:soon", "is no time", "!No match")
+	v.sees("events?store=shop&q=since:soon", "is not a time", "!No match")
 	v.sees("event?store=shop&position=6", "Caused by OrderCancelled in order-3")
 	v.sees("event?store=shop&position=10", "image/png", "89 50 4e 47")
 	v.sees("stream?store=shop&name=order-1", `"kept"`, "OrderCancelled after the snapshot", "!OrderPlaced after")

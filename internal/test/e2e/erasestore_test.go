@@ -378,7 +378,7 @@ func TestFollowersOfErasedStores(t *testing.T) {
 		backup := filepath.Join(t.TempDir(), "backup")
 		g.CreateStore(g.admin, "tenant-4")
 		as(api.ClusterAdmin, 0, "backup tenant-4 "+backup)
-		as(api.Provisioner, 1, "restore tenant-5 "+backup, "takes the role admin")
+		as(api.Provisioner, 1, "restore tenant-5 "+backup, "needs the role admin")
 		refused(api.ErrConfigNotFound)(g.admin.StoreRecord(x.ctx, "tenant-5"))
 	})
 }

@@ -192,5 +192,5 @@ func feedGuards(s *feedShop) {
 	web := strings.Replace(s.url, "nats", "http", 1)
 	s.quorate("feed", s.name, "--to", web).Ends(2, "--secret-file", "openssl")
 	s.webhooks(web, "--stream", "A").Ends(2, "--stream does not go")
-	s.webhooks(web+"x").Ends(2, "no URL")
+	s.webhooks(web+"x").Ends(2, "not a URL")
 }

@@ -78,7 +78,7 @@ func TestRecover(t *testing.T) {
 		say(1, `no member is named "n7"`, with(left[0], "--lost", "n7")...)
 		say(1, "n2 is said to be lost, and there is a survey", with(left[0], "--lost", "n2,n3,n4,n5")...)
 		say(1, "holds no node's data", "--data", dir, "--survey")
-		say(1, "it is no survey", "--data", left[0].Data, "--survey", filepath.Join(left[0].Data, "node.json"))
+		say(1, "not a complete survey", "--data", left[0].Data, "--survey", filepath.Join(left[0].Data, "node.json"))
 		say(2, "takes no other flags", "--data", left[0].Data, "--survey", "--accept-loss")
 		t.Log(say(0, "Nothing was changed", with(left[0], "--lost", "n3,n4,n5")...))
 		for _, n := range left {

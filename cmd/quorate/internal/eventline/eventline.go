@@ -54,7 +54,7 @@ func Read(line int, raw []byte, o Options) (api.NewEvent, error) {
 				return api.NewEvent{}, err.With("this is an answer or a request with events inside, not an event; take them out first: jq -c '.events[]'")
 			}
 			field, _, _ = strings.Cut(field, ";")
-			err = err.With("unknown field %s; an event has stream, type, data or data_base64, id, time, tags and metadata: give what is called otherwise these names, with jq for instance, and put the rest into data or metadata; a CloudEvent needs its specversion", field)
+			err = err.With("unknown field %s; an event has stream, type, data or data_base64, id, time, tags and metadata: rename other fields to these, with jq for instance, and put the rest into data or metadata; a CloudEvent needs its specversion", field)
 		}
 		return api.NewEvent{}, err
 	}

@@ -91,7 +91,7 @@ func (s *stream) missesErasures(ctx context.Context) bool {
 }
 
 // errNoPositions says that the positions of an erased stream do not lead to its messages.
-var errNoPositions = errors.New("the positions of the erased stream are of no use")
+var errNoPositions = errors.New("the positions of the erased stream cannot be used")
 
 // positionsOf returns the positions of an erased stream's events from one position up to another,
 // newest first.

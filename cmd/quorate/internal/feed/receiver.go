@@ -42,7 +42,7 @@ type Receiver struct {
 func NewReceiver(address string, secrets Secrets, secure *tls.Config, timeout time.Duration) (*Receiver, error) {
 	u, err := url.Parse(address)
 	if err != nil || u.Hostname() == "" || number(u.Port()) > 65535 || strings.Contains(u.RawQuery, " ") {
-		return nil, errors.New("that is no URL like https://example.com/hooks; write special characters as %XX")
+		return nil, errors.New("that is not a URL like https://example.com/hooks; write special characters as %XX")
 	}
 	return &Receiver{url: u, secrets: secrets, timeout: timeout, transport: &http.Transport{
 		DialContext: (&net.Dialer{Timeout: timeout}).DialContext, TLSHandshakeTimeout: timeout,

@@ -51,7 +51,7 @@ func (r *Report) Print(w io.Writer) {
 	}
 	switch {
 	case r.After.IsZero() && r.Time.After(r.Before):
-		fmt.Fprintf(w, "NOT EXACT: the backup ends earlier, at %s. What came since is missing.\n", Stamp(r.Before))
+		fmt.Fprintf(w, "NOT EXACT: the backup ends earlier, at %s. Later events are missing.\n", Stamp(r.Before))
 	case r.After.IsZero():
 		fmt.Fprintf(w, "Everything is as in the backup of %s.\n", Stamp(r.Before))
 	case r.Before.IsZero():
@@ -60,7 +60,7 @@ func (r *Report) Print(w io.Writer) {
 	default:
 		fmt.Fprintf(w, "Subscriptions and snapshots are as in the backup of %s.\n", Stamp(r.Before))
 	}
-	list(w, r.Undone, "NOT EXACT: these changes were made by "+Stamp(r.After)+", and no file says when.\nThey are undone; repeat those that were meant:",
+	list(w, r.Undone, "NOT EXACT: these changes were made by "+Stamp(r.After)+", and no file says when.\nThey are undone; repeat those that were intended:",
 		func(c Change) string { return c.Stream + "\t" + c.Kind })
 	list(w, r.Lost, "NOT EXACT: these events were gone before one of the files could take them, and are missing:",
 		func(l Loss) string { return l.Stream + "\t" + shell.Count(l.Events, "event") })

@@ -127,7 +127,7 @@ func (r *rewinder) readEvents() error {
 		}
 	}
 	if report.Position == 0 && len(r.before) == 0 {
-		return fmt.Errorf("the backup has no event up to %s: it begins at %s; what counts is when the store took an event", Stamp(r.point.Time), Stamp(first))
+		return fmt.Errorf("the backup has no event up to %s: it begins at %s; the time refers to when the store accepted an event", Stamp(r.point.Time), Stamp(first))
 	}
 	return nil
 }

@@ -117,7 +117,7 @@ func ServerURL(text string) (string, error) {
 	}
 	server := scheme + "://" + user + address
 	if _, err := url.Parse(server); err != nil {
-		return "", fmt.Errorf("the address of %s is no URL; what is special in a user's name or password is written as %%XX", address)
+		return "", fmt.Errorf("the address of %s is not a URL; write special characters in a user's name or password as %%XX", address)
 	}
 	return server, nil
 }

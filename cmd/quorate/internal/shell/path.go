@@ -52,7 +52,7 @@ func ExpandPath(text string) (string, error) {
 		}
 	}
 	if err != nil || home == "" {
-		return "", fmt.Errorf("%s: whose home directory is not known here; write the whole path, or ./%s for a name that begins with ~", text, text)
+		return "", fmt.Errorf("%s: that user's home directory is unknown; write the whole path, or ./%s for a name that begins with ~", text, text)
 	}
 	return filepath.Join(home, rest), nil
 }

@@ -67,7 +67,7 @@ func ParseDuration(text string) (time.Duration, error) {
 		unit, known := timeUnits[strings.ToLower(m[2])]
 		switch {
 		case m[2] == "":
-			return 0, fmt.Errorf("%q does not say seconds, hours or days; %s", text, DurationForms)
+			return 0, fmt.Errorf("%q has no unit; %s", text, DurationForms)
 		case m[2] == "M" || !known && strings.HasPrefix(strings.ToLower(m[2]), "mo"):
 			return 0, fmt.Errorf("%q: months differ in length; write days, such as 30d, or m for minutes", text)
 		case !known:

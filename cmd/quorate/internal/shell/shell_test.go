@@ -19,7 +19,7 @@ func TestDurations(t *testing.T) {
 			t.Errorf("%q: %v, %v; wanted %v", text, got, err, want)
 		}
 	}
-	for text, says := range map[string]string{"30": "seconds, hours or days", "1,5h": "seconds, hours or days", "5M": "months", "2 months": "months", "3x": "no unit x", "": "not a length", "d": "not a length", "400y": "292 years", "30d x": "not a length"} {
+	for text, says := range map[string]string{"30": "has no unit", "1,5h": "has no unit", "5M": "months", "2 months": "months", "3x": "no unit x", "": "not a length", "d": "not a length", "400y": "292 years", "30d x": "not a length"} {
 		if got, err := ParseDuration(text); err == nil || !strings.Contains(err.Error(), says) {
 			t.Errorf("%q: %v, %v; wanted %q", text, got, err, says)
 		}

@@ -38,7 +38,7 @@ func WhatIsMissing(refusal string) string {
 	} else if role.OfStores() {
 		of, grant = " of the stores", grant+" --store STORE"
 	}
-	return fmt.Sprintf("user %s may not do this: it takes the role %s%s; a cluster admin gives it with: %s", user, role, of, grant)
+	return fmt.Sprintf("user %s may not do this: it needs the role %s%s; a cluster admin gives it with: %s", user, role, of, grant)
 }
 
 // WithRole returns the error with WhatIsMissing in place of a refusal. It is for the errors of single
