@@ -155,7 +155,7 @@ func bounds(log *bolt.Bucket) (first, last uint64) {
 	c := log.Cursor()
 	k, _ := c.First()
 	if len(k) != 8 {
-		return 0, 0 // and Last would not return: bbolt 1.5.0 goes round forever among pages that this transaction has emptied
+		return 0, 0 // and Last would not return: bbolt 1.5 goes round forever among pages that this transaction has emptied
 	}
 	first = binary.BigEndian.Uint64(k)
 	if k, _ := c.Last(); len(k) == 8 {
