@@ -205,16 +205,10 @@ func (f *clientFlags) dialKnown(e *env, t *target, named, address, id string) *c
 	host := u.Hostname()
 	u.Host = address
 	opts := append(slices.Clone(t.opts), nats.Timeout(knownTimeout))
-	if net.ParseIP(host) == nil { // the certificates are for the name that the user knows
-		opts = append(opts, func(o *nats.Options) error {
-			if o.TLSConfig == nil {
-				o.TLSConfig = &tls.Config{MinVersion: tls.VersionTLS12}
-			}
-			o.TLSConfig.ServerName = host
-			return nil
-		})
+	nc, err := nats.Connect(u.String(), append(opts, certifiedAs(host))...)
+	if errors.Is(err, nats.ErrSecureConnWanted) { // naming a certificate asks for TLS, which the user may not have
+		nc, err = nats.Connect(u.String(), opts...)
 	}
-	nc, err := nats.Connect(u.String(), opts...)
 	if err != nil {
 		return nil
 	}
@@ -226,4 +220,18 @@ func (f *clientFlags) dialKnown(e *env, t *target, named, address, id string) *c
 		return nil
 	}
 	return cl
+}
+
+// certifiedAs expects a certificate for the host name that the user knows, whichever address is dialed.
+func certifiedAs(host string) nats.Option {
+	return func(o *nats.Options) error {
+		if net.ParseIP(host) != nil {
+			return nil
+		}
+		if o.TLSConfig == nil {
+			o.TLSConfig = &tls.Config{MinVersion: tls.VersionTLS12}
+		}
+		o.TLSConfig.ServerName = host
+		return nil
+	}
 }

@@ -15,12 +15,19 @@ import (
 // when that one is dead, as soon as it was reached there once, and never another cluster.
 func TestAnotherNode(t *testing.T) {
 	t.Parallel()
+	for _, host := range []string{"127.0.0.1", "localhost"} {
+		t.Run(host, func(t *testing.T) { reachAnotherNode(t, host) })
+	}
+}
+
+func reachAnotherNode(t *testing.T, host string) {
 	c := testcluster.Start(t, 3)
+	server := strings.Replace(c.Nodes[0].URL(), "127.0.0.1", host, 1)
 	cache := t.TempDir()
 	command := func(args ...string) (string, error) {
 		ctx, cancel := context.WithTimeout(context.Background(), testcluster.Patience)
 		defer cancel()
-		cmd := exec.CommandContext(ctx, testcluster.Binary(t), append([]string{"--server", c.Nodes[0].URL()}, args...)...)
+		cmd := exec.CommandContext(ctx, testcluster.Binary(t), append([]string{"--server", server}, args...)...)
 		cmd.Env = append(os.Environ(), "XDG_CACHE_HOME="+cache)
 		var out bytes.Buffer
 		cmd.Stdout, cmd.Stderr = &out, &out
