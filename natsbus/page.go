@@ -1,8 +1,6 @@
 package natsbus
 
 import (
-	"cmp"
-	"slices"
 	"strconv"
 
 	"github.com/quorate/quorate/api"
@@ -20,21 +18,6 @@ func checkPage(limit int) *api.Error {
 		return api.ErrBadRequest.With("limit is %d; give 1 or more, or leave it out", limit)
 	}
 	return nil
-}
-
-// pageOf returns those of a list in name order that come after the name, limit of them, and the
-// name to go on from, if more follow. The list stays as it is.
-func pageOf[T any](list []T, name func(*T) string, after string, limit int) (page []T, next string) {
-	if after != "" {
-		i, found := slices.BinarySearchFunc(list, after, func(v T, after string) int { return cmp.Compare(name(&v), after) })
-		if list = list[i:]; found {
-			list = list[1:]
-		}
-	}
-	if limit == 0 || len(list) <= limit {
-		return list, ""
-	}
-	return list[:limit], name(&list[limit-1])
 }
 
 // fitList is fit for a list of stores or users. with returns the answer with a part of the list, and the
