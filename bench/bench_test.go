@@ -47,8 +47,8 @@ func TestGoals(t *testing.T) {
 		{atMost(2.9), "goal ≤ 2.9: 3.00, missed"},
 		{goal{AtMost: 3, Every: true}, "goal ≤ 3: 10.0, missed"},
 		{goal{AtLeast: 3, Every: true}, "goal ≥ 3: 2.00, missed"},
-		{goal{Than: nameDefault, AtMost: 1.5, Below: true}, "goal < 1.5× JetStream, default: 1.50×, missed"},
-		{goal{Than: nameDefault, AtMost: 1.6, Below: true}, "goal < 1.6× JetStream, default: 1.50×, met"},
+		{goal{AtMost: 3, Below: true}, "goal < 3: 3.00, missed"},
+		{goal{AtMost: 3.1, Below: true}, "goal < 3.1: 3.00, met"},
 		{atLeast(2, nameAlways), "goal ≥ 2× JetStream, sync always: not measured"},
 	} {
 		got, met := (&result{Values: values}).judgeOne(c.goal)
@@ -71,7 +71,7 @@ func TestGoalsOfRows(t *testing.T) {
 		{appendRow(topicAppends, 64, 64, 4096), ""},
 		{newReadRows(10).whole, "≥ 1× JetStream, default"}, {newReadRows(10).disk, "≤ 512"},
 		{many.idle, "≤ 0.05"}, {many.memory, "≤ 150"},
-		{many.most, "≤ 1.5; < 1× JetStream, sync always; < 1× JetStream, default"},
+		{many.most, "≤ 1.5; ≥ 1× JetStream, sync always; ≥ 1× JetStream, default"},
 		{big.against, "≥ 0.9"}, {big.ready, "≤ 2"}, {big.disk, "≤ 512"},
 	} {
 		lines, _ := c.row.judge()
@@ -133,7 +133,7 @@ func TestTables(t *testing.T) {
 		"| a &lt; b | x/s | 5.00 | 2.50 (×2.00) **2 errors** | **failed** |\n",
 		"| a &lt; b | 120 + 44 | – | – |\n",
 		"| | Quorate | JetStream, sync always | etcd |\n|---|---|---|---|\n| a &lt; b | 2.00 / 5.00 | – | – |\n| a &lt; b, half as many | 0.50 / 2.00 | – | – |\n",
-		"| time | s | 0.50 | 8.00 (×0.06) | – |\n",
+		"| time | s | 0.50 | 8.00 (×16.00) | – |\n",
 		"- *a &lt; b*: etcd failed: it \\| broke\n",
 		"- *time*: tried often.\n- etcd is left out: one group.\n",
 		"- JetStream, default: no port\n- late row: no time\n",

@@ -46,8 +46,8 @@ func tables(r *report) string {
 	var b strings.Builder
 	b.WriteString("\n" + wrap(fmt.Sprintf("Measured on %s.", cell(r.Machine)), ""))
 	fmt.Fprintf(&b, "\nCommand: `%s`\n\n", r.Command)
-	b.WriteString(wrap("Figures are medians, and the pictures also have the lowest and the highest. In brackets is how Quorate compares with that system: ×2 means twice its figure. "+
-		"Pairs of measurements are compared that were taken one after the other.", ""))
+	b.WriteString(wrap("Figures are medians, and the pictures also have the lowest and the highest. "+
+		"In brackets is Quorate's lead over that system, as the ratio of the medians. Above 1, Quorate is better: ×2 means twice the rate, or half the time or size.", ""))
 	for _, t := range topics {
 		rows := r.of(t.id)
 		if len(rows) == 0 {
@@ -152,8 +152,8 @@ func (r *result) cell(system string) string {
 	if v := r.Values[system]; len(v) > 0 {
 		parts = append(parts, figure(median(v)))
 		if system != nameQuorate {
-			if pairs := pairs(r.Values[nameQuorate], v); len(pairs) > 0 {
-				parts = append(parts, fmt.Sprintf("(×%.2f)", median(pairs)))
+			if a, b := r.lead(system); len(a) > 0 && len(b) > 0 && median(b) != 0 {
+				parts = append(parts, fmt.Sprintf("(×%.2f)", median(a)/median(b)))
 			}
 		}
 	}

@@ -62,12 +62,11 @@ func delays(list []delay) string {
 	return figure(median(middle)) + " / " + figure(median(most))
 }
 
-// goal is what Quorate is to reach in a row: as a multiple of another system's figure, or in the
-// row's unit.
+// goal is what Quorate is to reach in a row: a lead over another system, or a figure in the row's unit.
 type goal struct {
 	Than            string // a system's name, or empty
 	AtLeast, AtMost float64
-	Below           bool // than that system: less than AtMost, not equal
+	Below           bool // less than AtMost, not equal
 	Every           bool // every value counts, not their median
 }
 
@@ -103,6 +102,15 @@ func (r *result) note(text string) *result { r.Note = text; return r }
 
 func (r *result) goal(g ...goal) *result { r.Goals = append(r.Goals, g...); return r }
 
+// lead returns Quorate's figures and another system's, in the order in which their quotient is above 1
+// where Quorate is better.
+func (r *result) lead(system string) (dividends, divisors []float64) {
+	if r.LowerBetter {
+		return r.Values[system], r.Values[nameQuorate]
+	}
+	return r.Values[nameQuorate], r.Values[system]
+}
+
 // judge says for each goal what was reached, and whether that is enough.
 func (r *result) judge() (lines []string, met bool) {
 	met = true
@@ -116,7 +124,7 @@ func (r *result) judge() (lines []string, met bool) {
 func (r *result) judgeOne(g goal) (string, bool) {
 	values, unit := r.Values[nameQuorate], ""
 	if g.Than != "" {
-		values, unit = pairs(r.Values[nameQuorate], r.Values[g.Than]), "×"
+		values, unit = pairs(r.lead(g.Than)), "×"
 	}
 	want := "≥ " + short(g.AtLeast)
 	if g.AtMost > 0 {
@@ -179,7 +187,7 @@ func (r *result) text(systems []string) string {
 		case len(v) > 0:
 			fmt.Fprintf(&b, "  %-24s %s", s, spread(v))
 			if s != nameQuorate && len(r.Values[nameQuorate]) > 0 {
-				fmt.Fprintf(&b, "   Quorate/this: %s", ratios(r.Values[nameQuorate], v))
+				fmt.Fprintf(&b, "   Quorate's lead: %s", ratios(r.lead(s)))
 			}
 		case r.LeftOut[s] != "":
 			fmt.Fprintf(&b, "  %-24s left out: %s", s, r.LeftOut[s])
