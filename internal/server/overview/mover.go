@@ -25,6 +25,9 @@ const (
 	movesAtOnce = 16
 	movesLook   = 100 * time.Millisecond // between looks at those
 	movesRest   = 3                      // after a move is written, so many times as long as that took
+	// askedCovers is how much later than an operator's request a node may say that it has started: one
+	// that was just added is still starting, and clocks differ.
+	askedCovers = 10 * time.Second
 )
 
 // mover spreads replicas, a few stores at a time, as long as its node watches. It keeps nothing that
@@ -33,6 +36,9 @@ type mover struct {
 	s    *Service
 	w    *watcher
 	wish chan struct{} // has room for one; filled when an operator asks for the balance
+	// asked is when that was last done. No replica waits for a node that had started by then, even if
+	// it had yet to report. w.mu guards it.
+	asked time.Time
 
 	// run's own.
 	plan    []api.ReplicaMove // what is left of it
@@ -155,7 +161,7 @@ func (m *mover) targets(asked bool) (takes []string, hindrance string) {
 		if !f.Full && f.used() < fullest && len(f.Damaged) == 0 && f.Trouble == "" && n.Note == "" {
 			takes = append(takes, n.Name)
 		}
-		if !reported.hurried {
+		if f.Started.After(m.asked.Add(askedCovers)) {
 			wait = max(wait, f.Started.Add(settings.BalanceAfter()).Sub(s.cfg.Now()))
 		}
 	}
@@ -253,9 +259,7 @@ func (m *mover) balance(res *api.BalanceResponse) {
 	res.ReplicaMoves, res.ReplicaReason = moves[:min(len(moves), mostMovesListed)], hindrance
 	if !res.Planned {
 		m.w.mu.Lock()
-		for _, n := range m.w.nodes {
-			n.hurried = true
-		}
+		m.asked = m.s.cfg.Now()
 		m.w.mu.Unlock()
 		select {
 		case m.wish <- struct{}{}:

@@ -68,7 +68,6 @@ type watched struct {
 	leads   map[string]Claim
 	unled   map[string]unled
 	facts   Facts
-	hurried bool // an operator has asked for the balance since its start, so no replica waits for it
 }
 
 // unled is how a store is among a node's Unled.
