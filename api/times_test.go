@@ -77,7 +77,7 @@ func TestEventTimes(t *testing.T) {
 	now := time.Date(2026, 3, 4, 5, 6, 7, 0, time.UTC)
 	for text, says := range map[string]string{
 		`"2015-01-02T03:04:05Z"`: "", `"2015-01-02T03:04:05.123456789+01:00"`: "", `"1970-01-01T00:00:00Z"`: "", `"0001-01-02T00:00:00Z"`: "", `null`: "", `"2026-03-05T05:06:07Z"`: "",
-		`"0001-01-01T00:00:00Z"`: "no time", `"0000-12-31T00:00:00Z"`: "year 0", `"9999-12-31T23:59:59-02:00"`: "year 10000", `"2026-03-05T05:06:08Z"`: "a day ahead of the clock",
+		`"0001-01-01T00:00:00Z"`: "a missing time", `"0000-12-31T00:00:00Z"`: "year 0", `"9999-12-31T23:59:59-02:00"`: "year 10000", `"2026-03-05T05:06:08Z"`: "a day ahead of the clock",
 		`"yesterday"`: "yesterday is not a time; times are RFC 3339", `"2015-01-02"`: "2015-01-02 is not a time", `"2015-01-02T03:04:05"`: "zone", `1420167845`: "must be a string", `""`: "RFC 3339",
 	} {
 		for _, more := range []string{"", `,"tags":null`} { // the second is left to encoding/json

@@ -152,7 +152,7 @@ func TestReadSecrets(t *testing.T) {
 		"\ufeff" + s[0] + "\r\n":               s[0],
 		"# ours\n\n  " + s[1] + " \n" + s[0]:   s[1] + " " + s[0],
 		"":                                     "error: no secret",
-		"hunter2":                              "error: drawn, not thought up",
+		"hunter2":                              "error: must be random",
 		s[0][:23]:                              "error: 23 characters",
 		"\xff\xfe" + s[0]:                      "error: save it as UTF-8",
 		"-----BEGIN CERTIFICATE-----\n" + s[0]: "error: holds a certificate",
