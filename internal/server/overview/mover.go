@@ -172,7 +172,7 @@ func (m *mover) targets(asked bool) (takes []string, hindrance string) {
 	case len(down) > 0:
 		hindrance = "none moves while a node is down: " + strings.Join(down, ", ")
 	case unheard:
-		hindrance = "none moves until all nodes have reported"
+		hindrance = "none moves until all nodes have reported their state"
 	case len(leaving) > 0:
 		hindrance = "none moves while a node is being removed: " + strings.Join(leaving, ", ")
 	case slices.ContainsFunc(nodes, func(n api.NodeInfo) bool { return n.Version != nodes[0].Version }) || s.withheld(nodes):
@@ -257,7 +257,7 @@ func (m *mover) balance(res *api.BalanceResponse) {
 		res.Replicas += len(move.To)
 	}
 	res.ReplicaMoves, res.ReplicaReason = moves[:min(len(moves), mostMovesListed)], hindrance
-	if !res.Planned {
+	if !res.Planned && m.s.cfg.Settings().Balance != api.BalanceOff {
 		m.w.mu.Lock()
 		m.asked = m.s.cfg.Now()
 		m.w.mu.Unlock()

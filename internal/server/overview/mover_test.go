@@ -17,9 +17,10 @@ func (onePlan) Plan([]string, func(uint64) bool) []api.ReplicaMove {
 
 // An operator's request covers a node that reports only afterwards, but not one that starts much later.
 func TestBalanceCoversANodeThatHasYetToReport(t *testing.T) {
+	var settings api.ClusterSettings
 	s := &Service{cfg: Config{
 		Placer: onePlan{}, Now: func() time.Time { return noon },
-		Settings: func() api.ClusterSettings { return api.ClusterSettings{} },
+		Settings: func() api.ClusterSettings { return settings },
 		Nodes:    func() []api.NodeInfo { return []api.NodeInfo{{Name: "n2", Up: true}} },
 	}}
 	m := &mover{s: s, w: newWatcher(), wish: make(chan struct{}, 1)}
@@ -30,6 +31,11 @@ func TestBalanceCoversANodeThatHasYetToReport(t *testing.T) {
 	}
 	if m.balance(&api.BalanceResponse{Planned: true}); !waits(-time.Second) {
 		t.Error("a plan has ended the waiting time")
+	}
+	settings.Balance = api.BalanceOff
+	m.balance(&api.BalanceResponse{})
+	if settings.Balance = api.BalanceOn; !waits(-time.Second) {
+		t.Error("a request while balancing was off has ended the waiting time")
 	}
 	clear(m.w.nodes)
 	m.balance(&api.BalanceResponse{})
