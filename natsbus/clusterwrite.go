@@ -1,7 +1,6 @@
 package natsbus
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -174,6 +173,8 @@ func (w *memberWrite) outlook(res *api.MemberResponse, after configsvc.Roster) {
 		res.Steps = append(res.Steps, fmt.Sprintf("%s will move to node %s %s", replicas, w.name, when))
 	case here > 0:
 		res.Steps = append(res.Steps, fmt.Sprintf("%s will move, %d of them to node %s, %s", replicas, here, w.name, when))
+	case res.Spreads > 0 && res.Replicas > 0:
+		res.Steps = append(res.Steps, fmt.Sprintf("to even out the nodes, %s will also move %s", replicas, when))
 	case res.Spreads > 0:
 		res.Steps = append(res.Steps, fmt.Sprintf("%s will move %s", replicas, when))
 	}
@@ -187,10 +188,11 @@ const mostEnded = 1000
 
 // effect is what a change of the roster does to the stores. The lists are in name order.
 type effect struct {
-	copies int      // of replicas
-	ends   []string // never have a majority again
-	stops  []string // have no majority while the drained node is down
-	stuck  []string // have no majority now, so their replicas stay where they are
+	copies  int      // of replicas
+	ends    []string // never have a majority again
+	stops   []string // have no majority while the drained node is down
+	fragile []string // the same, as long as they lack other replicas
+	stuck   []string // have no majority now, so their replicas stay where they are
 }
 
 func (w *memberWrite) effectOf(ctx context.Context, before, after *configsvc.Roster) (e effect) {
@@ -208,7 +210,7 @@ func (w *memberWrite) effectOf(ctx context.Context, before, after *configsvc.Ros
 	if leaves {
 		e.ends = impact.Needed
 	} else if w.verb == "drain" {
-		e.stops = impact.Needed
+		e.stops, e.fragile = impact.Needed, impact.Fragile
 	}
 	e.stuck = slices.DeleteFunc(impact.Stranded, func(store string) bool {
 		_, ends := slices.BinarySearch(e.ends, store)
@@ -236,14 +238,18 @@ func (w *memberWrite) steps(before, after *configsvc.Roster, e effect) (steps []
 		if w.set.Replicas > 0 {
 			say("stores that set no number of their own get %d replicas", w.set.Replicas)
 		}
-		if w.set.Balance != "" || w.set.BalanceAfterMS > 0 {
-			say("leaderships and replicas are spread by themselves: %s; a node gets some when it has been up for %v", cmp.Or(after.Settings.Balance, api.BalanceOn), after.Settings.BalanceAfter())
+		switch {
+		case w.set.Balance == "" && w.set.BalanceAfterMS == 0:
+		case after.Settings.Balance == api.BalanceOff:
+			say("balancing is off: leaderships and replicas stay where they are")
+		default:
+			say("balancing is on: a node gets leaderships and replicas when it has been up for %v", after.Settings.BalanceAfter())
 		}
 		for _, kind := range slices.Sorted(maps.Keys(w.set.Thresholds)) {
 			say("the alert %s is raised from %g on", kind, w.set.Thresholds[kind])
 		}
 	case w.verb == "replace" && old.ServerID == now.ServerID:
-		say("node %s has its new disk (%s) already; if that one is lost too, start the node with an empty --data before", w.name, now.ServerID)
+		say("node %s has its new disk (%s) already; if that one is lost too, first start the node with an empty --data", w.name, now.ServerID)
 	case w.verb == "remove" && old == nil:
 		say("node %s has left the cluster already", w.name)
 	case w.verb == "remove" && old.Leaving && !w.member.Lost:
@@ -285,6 +291,9 @@ func (w *memberWrite) steps(before, after *configsvc.Roster, e effect) (steps []
 	}
 	if len(e.stops) > 0 {
 		say("while node %s is down, %s will have no majority and take no writes: %s; for more replicas: quorate store update STORE --replicas 3", w.name, overview.Plural(len(e.stops), "store"), overview.Some(e.stops))
+	}
+	if len(e.fragile) > 0 {
+		say("do not stop node %s yet: other replicas are down or damaged, so %s would have no majority: %s", w.name, overview.Plural(len(e.fragile), "store"), overview.Some(e.fragile))
 	}
 	if len(e.stuck) > 0 {
 		say("no replica is copied or moved for %s without a majority: %s", overview.Plural(len(e.stuck), "store"), overview.Some(e.stuck))

@@ -80,7 +80,7 @@ func (ls *Leaderships) transferTo(ctx context.Context, store, to string, near bo
 	if to != "" {
 		i := slices.IndexFunc(s.Members(), func(id string) bool { return raftnode.ServerName(id) == to })
 		if i < 0 {
-			return nil, api.ErrUnknownNode.With("node %q is not a member of store %s; its members are %v", to, store, names(s.Members()))
+			return nil, api.ErrUnknownNode.With("node %q has no voting replica of store %s, and cannot lead it; its members are %v", to, store, names(s.Members()))
 		}
 		target = s.Members()[i]
 	}

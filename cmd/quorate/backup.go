@@ -155,7 +155,7 @@ func backupStatus(s *api.BackupStatus) string {
 // tell prints what was written. Standard output remembers its errors, so other stores go on.
 func (c *backupCmd) tell(e *env, b *backups.Written) {
 	c.print(e, b, func(w *tabwriter.Writer) {
-		holds := shell.Count(b.Events, "event") + ", " + shell.Count(b.Keys, "key") + " beside them"
+		holds := shell.Count(b.Events, "event") + ", " + shell.Count(b.Keys, "key")
 		if b.Part > 0 {
 			holds = shell.Count(b.NewEvents, "new event")
 		}
@@ -233,7 +233,7 @@ func (c *restoreCmd) tell(w *tabwriter.Writer, verdict string, b *client.Backup,
 	if rewound == nil {
 		of = ", of " + b.Files.Last().Moment.Format(time.RFC3339)
 	}
-	fmt.Fprintf(w, "%s store %s of cluster %s at position %d%s: %s, %s beside them\n", verdict, h.Store, h.Cluster, sum.Position, of, shell.Count(sum.Events, "event"), shell.Count(sum.Keys, "key"))
+	fmt.Fprintf(w, "%s store %s of cluster %s at position %d%s: %s, %s\n", verdict, h.Store, h.Cluster, sum.Position, of, shell.Count(sum.Events, "event"), shell.Count(sum.Keys, "key"))
 	switch {
 	case rewound != nil:
 		rewound.Print(w)

@@ -87,7 +87,13 @@ func (f *memberFlags) change(e *env, verb, node string, r api.MemberRequest) err
 		done := nothingCopied
 		switch verb {
 		case "add", "replace":
-			done = func(ctx context.Context, cl *client.Client) (string, error) { return isThere(ctx, cl, node) }
+			done = func(ctx context.Context, cl *client.Client) (string, error) {
+				left, err := isThere(ctx, cl, node)
+				if left == "" && err == nil && r.Reader != nil && res.Replicas > 0 { // its own go to other nodes
+					return nothingCopied(ctx, cl)
+				}
+				return left, err
+			}
 		case "remove":
 			done = func(ctx context.Context, cl *client.Client) (string, error) { return isAway(ctx, cl, node) }
 		case "drain":

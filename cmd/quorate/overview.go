@@ -110,7 +110,7 @@ func (c *clusterAlertsCmd) Run(e *env) error {
 					fmt.Fprintf(w, "\t\t\t%s\n", strings.Join(a.Stores, ", "))
 				}
 			}
-			fmt.Fprintln(w, "\nALERT\tFROM")
+			fmt.Fprintln(w, "\nALERT\tTHRESHOLD (seconds, percent or a factor)")
 			for _, kind := range slices.Sorted(maps.Keys(res.Thresholds)) {
 				fmt.Fprintf(w, "%s\t%s\n", kind, strconv.FormatFloat(res.Thresholds[kind], 'f', -1, 64))
 			}

@@ -121,7 +121,7 @@ func tellLoss(w io.Writer, d *recovery.Decision) {
 		fmt.Fprintf(w, "%s without a majority. Each continues with the newest log that is left: %s.\n", shell.Are(len(d.Changes), "store"), strings.Join(where, ", "))
 	}
 	if d.Kept > 0 {
-		fmt.Fprintf(w, "%s left as they are, with their majority.\n", shell.Are(d.Kept, "store"))
+		fmt.Fprintf(w, "%s unaffected: a majority of the replicas is left.\n", shell.Are(d.Kept, "store"))
 	}
 }
 

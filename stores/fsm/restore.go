@@ -238,7 +238,7 @@ func (c *RestoreChange) begin(a *applier, last *restoreState) (*restoreState, *a
 		}
 	}
 	if a.st.position > 0 || a.st.keys > own {
-		return nil, api.ErrStoreNotEmpty.With("the store has %d events; a backup can be restored only into an empty store; create another one", a.st.position), nil
+		return nil, api.ErrStoreNotEmpty.With("the store has events up to position %d; a backup can be restored only into an empty store; create another one", a.st.position), nil
 	}
 	p := &restoreState{id: strings.Clone(c.Restore)}
 	a.f.restoring.Store(restoringUnknown)

@@ -166,6 +166,7 @@ const lostAdvice = "restore a backup, or see docs/recovering.md#stores-that-are-
 // order.
 type Impact struct {
 	Needed   []string // have no majority without the disk, even when all other nodes are up
+	Fragile  []string // others that would lose theirs without it, since they lack replicas at present
 	Stranded []string // have no majority now, so none of their replicas can be copied or moved
 }
 
@@ -175,11 +176,14 @@ func (s *Service) Impact(ctx context.Context, serverID string) (im Impact) {
 	s.gather(ctx, true)
 	c, _ := s.count(s.cfg.Nodes())
 	for r := range s.cfg.Records("") {
-		if c.needs(&r, serverID) {
+		needed := c.needs(&r, serverID)
+		if needed {
 			im.Needed = append(im.Needed, r.Store)
 		}
 		if !c.standing(&r).majority() {
 			im.Stranded = append(im.Stranded, r.Store)
+		} else if !needed && !c.standing(&r, nodeOf(serverID)).majority() {
+			im.Fragile = append(im.Fragile, r.Store)
 		}
 	}
 	return im
