@@ -129,7 +129,7 @@ func TestCommandLine(t *testing.T) {
 		{args: []string{"store", "list", "--server", "nats://127.0.0.1:1"}, code: 1, stderr: "is a node up there?"},
 		{args: []string{"--help"}, stdout: "quorate dev"},
 		{args: []string{"stroe"}, code: 2, stderr: "did you mean"},
-		{args: []string{"server", "--expect", "12"}, code: 2, stderr: "--expect 12"},
+		{args: []string{"server", "--expect", "16"}, code: 2, stderr: "--expect 16"},
 		{args: []string{"server", "--name", "a b"}, code: 2, stderr: "--name"},
 	} {
 		stdout, stderr, code := quorate(t, c, r.stdin, r.args...)
