@@ -59,6 +59,7 @@ func place(r *Roster, store string, o api.StoreOptions, founders int, on []strin
 		}
 	}
 	var to []string
+	leaders := o.Leaders.List()
 	// A new store gets a replica in a zone that is down, as long as it has a majority without that. For
 	// one that exists, a copy must not wait: the planner corrects its zones later.
 	rank := func(name string) []int {
@@ -71,7 +72,7 @@ func place(r *Roster, store string, o api.StoreOptions, founders int, on []strin
 		}
 		return []int{
 			count(!slices.Contains(named, name)), count(down(name) && (len(on) > 0 || 2*downs >= want)), together,
-			count(down(name)), count(!slices.Contains(o.Leaders.List(), name)), load[name], r.tie(store, name),
+			count(down(name)), count(!slices.Contains(leaders, name)), load[name], r.tie(store, name),
 		}
 	}
 	for _, from := range [][]string{stay, spare} {

@@ -29,15 +29,8 @@ func (c *clusterBalanceCmd) Run(e *env) error {
 			return err
 		}
 		return c.print(e, res, func(w *tabwriter.Writer) {
-			defer func() {
-				printReplicaMoves(w, res)
-				for _, risk := range res.ZoneRisks {
-					fmt.Fprintf(w, "no move can change that %s\n", risk.Text())
-				}
-				if len(res.ZoneRisks) > 0 {
-					fmt.Fprintln(w, "for the causes, see", documentURL("docs/zones.md#zones-at-risk"))
-				}
-			}()
+			defer printZoneRisks(w, res.ZoneRisks)
+			defer printReplicaMoves(w, res)
 			if len(res.Moves) == 0 && res.Replicas == 0 {
 				fmt.Fprintln(w, "leaderships are spread; nothing moves")
 			}
@@ -86,6 +79,16 @@ func printReplicaMoves(w io.Writer, res *api.BalanceResponse) {
 		fmt.Fprintf(w, "\n%s would move\n", all)
 	default:
 		fmt.Fprintf(w, "\nmoving %s in the background; quorate cluster info shows the progress\n", all)
+	}
+}
+
+// printZoneRisks lists the risks that no move removes.
+func printZoneRisks(w *tabwriter.Writer, risks []api.ZoneRisk) {
+	for _, risk := range risks {
+		fmt.Fprintf(w, "no move can change that %s\n", risk.Text())
+	}
+	if len(risks) > 0 {
+		fmt.Fprintln(w, "for the causes, see", documentURL("docs/zones.md#zones-at-risk"))
 	}
 }
 

@@ -152,7 +152,8 @@ func (m *mover) targets(asked bool) (takes []string, hindrance string) {
 			leaving = append(leaving, n.Name)
 		}
 		if !n.Up || reported == nil { // the plan is for when it is back
-			if takes, unheard = append(takes, n.Name), true; !n.Up {
+			takes, unheard = append(takes, n.Name), true
+			if !n.Up {
 				down = append(down, n.Name)
 			}
 			continue
