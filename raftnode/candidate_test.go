@@ -42,3 +42,24 @@ func TestACandidateTakesOver(t *testing.T) {
 	}
 	loser.mustWrite("third")
 }
+
+// Members ask at different moments, so two may each conclude that it is their turn. The slower one
+// must not depose the faster one.
+func TestACampaignOnOldAnswersIsDropped(t *testing.T) {
+	sideBySide(t)
+	c := newCluster(t, 3).start()
+	a, slow, fast := c.members[0], c.members[1], c.members[2]
+	c.moveTo(t, a)
+	c.heard(t, a, a.mustWrite("first"))
+	answers := []replicaStatus{slow.group.status()}
+	c.moveTo(t, fast)
+	c.heard(t, fast, fast.mustWrite("second"))
+	term := fast.group.Term()
+
+	slow.group.campaignOn(answers)
+	if state, now := slow.group.raft.State(), slow.group.Term(); state != raft.Follower || now != term {
+		t.Fatalf("after old answers the replica is %v in term %d, want a follower in term %d", state, now, term)
+	}
+	slow.group.campaignOn([]replicaStatus{slow.group.status()})
+	eventually(t, "new answers start an election", func() bool { return slow.group.Term() > term })
+}

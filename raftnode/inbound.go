@@ -1,6 +1,7 @@
 package raftnode
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"time"
@@ -22,6 +23,7 @@ func (l *parallelLog) arrives(req any) (answer any, err error) {
 	}
 	switch req := req.(type) {
 	case *raft.AppendEntriesRequest:
+		l.group.election.heardOf(req.Term)
 		if len(req.Entries) == 0 {
 			return nil, nil
 		}
@@ -111,6 +113,8 @@ func checkSnapshot(req *raft.InstallSnapshotRequest) error {
 // 1.8.0 refuses one that has no vote in the newest configuration that the voter knows. The candidate
 // may have one in a newer configuration, and may need this vote for a majority of that (Ongaro 2014,
 // §4.2.2: servers process requests without consulting their configuration).
+//
+// A candidate whose log is no worse is recorded as a rival; see campaignOn.
 func (l *parallelLog) judgeByLog(req *raft.RequestVoteRequest) error {
 	last, err := l.LastIndex()
 	if err != nil {
@@ -127,7 +131,11 @@ func (l *parallelLog) judgeByLog(req *raft.RequestVoteRequest) error {
 	case m != nil:
 		last, term = m.Index, m.Term
 	}
-	if req.LastLogTerm > term || req.LastLogTerm == term && req.LastLogIndex > last {
+	ahead := cmp.Or(cmp.Compare(req.LastLogTerm, term), cmp.Compare(req.LastLogIndex, last))
+	if ahead >= 0 {
+		l.group.election.heardOf(req.Term)
+	}
+	if ahead > 0 {
 		req.ID = nil // raft takes it for one of its configuration
 	}
 	return nil

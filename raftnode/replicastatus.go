@@ -139,13 +139,15 @@ type replicaStatus struct {
 	term      uint64 // the newest it knows
 	lastTerm  uint64 // of its last entry
 	lastIndex uint64
+	rival     uint64 // see electionMarks; it is not sent
 }
 
 // status returns how far this replica is.
 func (g *Group) status() replicaStatus {
+	rival := g.election.rival.Load()
 	view := g.Leadership()
 	state := g.raft.State()
-	s := replicaStatus{member: g.node.ServerID(), open: true, leads: view.Role != Follower,
+	s := replicaStatus{member: g.node.ServerID(), open: true, leads: view.Role != Follower, rival: rival,
 		campaigns: state == raft.Candidate || state == raft.Leader, candidate: state == raft.Candidate, queued: g.election.queued.Load(), term: g.raft.CurrentTerm(), lastIndex: g.raft.LastIndex()}
 	if s.leads {
 		s.term = view.Term
