@@ -92,7 +92,7 @@ func (c *testCluster) costs() (syncs, writes, frames uint64) {
 // BenchmarkCommit commits entries of 256 bytes on three nodes of one process, each client with one under way. What a commit costs all three together in processor
 // time says more on a busy machine than how many there are a second.
 func BenchmarkCommit(b *testing.B) {
-	for _, load := range []struct{ groups, clients int }{{1, 1}, {1, 64}, {64, 64}} {
+	for _, load := range []struct{ groups, clients int }{{1, 1}, {1, 64}, {64, 64}, {1000, 64}} {
 		b.Run(fmt.Sprintf("groups=%d/clients=%d", load.groups, load.clients), func(b *testing.B) {
 			c := newCluster(b, 3)
 			c.direct = true
@@ -136,8 +136,8 @@ func BenchmarkCommit(b *testing.B) {
 				wg.Add(1)
 				go func() { // ends when enough was written
 					defer wg.Done()
-					for left.Add(-1) >= 0 {
-						p, err := leaders[i%load.groups].Propose(payload)
+					for n := i; left.Add(-1) >= 0; n += load.clients {
+						p, err := leaders[n%load.groups].Propose(payload)
 						if err == nil {
 							_, err = p.Wait()
 						}
