@@ -1,6 +1,10 @@
 package api
 
-import "time"
+import (
+	"encoding/json"
+	"strings"
+	"time"
+)
 
 // Types of the replies below.
 const (
@@ -194,4 +198,138 @@ type ConfigChangesResponse struct {
 	Next    uint64        `json:"next"` // the after of the next page
 	End     bool          `json:"end"`
 	Applied uint64        `json:"applied"`
+}
+
+// StoreOptions are a store's options. A put replaces all of them.
+type StoreOptions struct {
+	Description string `json:"description,omitempty"` // free text, at most MaxDescription bytes
+	Limits      Limits `json:"limits,omitzero"`
+	// Replicas is how many nodes have a replica; left out: as many as the cluster's other stores.
+	Replicas int `json:"replicas,omitempty"`
+	// Nodes names the nodes that have a replica; left out: the cluster chooses.
+	Nodes NodeNames `json:"nodes,omitempty"`
+	// Leaders names the nodes that are to lead the store, the first one first, when they can.
+	Leaders NodeNames `json:"leaders,omitempty"`
+	// Readers names the nodes that have a further replica, which never votes.
+	Readers NodeNames `json:"readers,omitempty"`
+}
+
+// NodeNames are names of nodes, joined by commas; in JSON they are an array. So options can be
+// compared.
+type NodeNames string
+
+// List returns the names.
+func (n NodeNames) List() []string {
+	if n == "" {
+		return nil
+	}
+	return strings.Split(string(n), ",")
+}
+
+// MarshalJSON implements json.Marshaler.
+func (n NodeNames) MarshalJSON() ([]byte, error) { return json.Marshal(n.List()) }
+
+// UnmarshalJSON implements json.Unmarshaler.
+func (n *NodeNames) UnmarshalJSON(raw []byte) error {
+	var names []string
+	if err := json.Unmarshal(raw, &names); err != nil {
+		return err
+	}
+	*n = NodeNames(strings.Join(names, ","))
+	return nil
+}
+
+// SameAs names a store that a backup was taken from: its events up to the position are also those of
+// the store that the backup was restored into.
+type SameAs struct {
+	Incarnation uint64 `json:"incarnation"`
+	Position    uint64 `json:"position"`
+}
+
+// ConfigPutRequest creates a store or changes its options.
+type ConfigPutRequest struct {
+	Options         *StoreOptions `json:"options,omitempty"`
+	ExpectedVersion *int64        `json:"expected_version,omitempty"` // of the record; -1: the store must not exist
+	// SameAs is of a store that is created to restore a backup into it. It gets a higher incarnation
+	// than these have.
+	SameAs []SameAs `json:"same_as,omitempty"`
+}
+
+// ConfigDeleteRequest drops a store.
+type ConfigDeleteRequest struct {
+	ExpectedVersion *int64 `json:"expected_version,omitempty"`
+}
+
+// ConfigPutResponse is the result of a put or delete.
+type ConfigPutResponse struct {
+	Reply
+	Store       string `json:"store,omitempty"`
+	Version     uint64 `json:"version"`     // of the record
+	Incarnation uint64 `json:"incarnation"` // numbers the stores that have had the name
+	Created     bool   `json:"created,omitempty"`
+	Deleted     bool   `json:"deleted,omitempty"`
+	Leader      string `json:"leader,omitempty"` // who serves the store, after a create
+}
+
+// StoreRecord is what the config store keeps of a store.
+type StoreRecord struct {
+	Store       string       `json:"store"`
+	ID          uint64       `json:"id"` // position of the record's creation; unique forever
+	Version     uint64       `json:"version"`
+	Incarnation uint64       `json:"incarnation"`
+	SameAs      []SameAs     `json:"same_as,omitempty"` // of a store that was created to restore a backup into it
+	Options     StoreOptions `json:"options"`
+	Members     []string     `json:"members"`           // server ids: name~disk
+	Readers     []string     `json:"readers,omitempty"` // the same of replicas that never vote
+	Created     time.Time    `json:"created"`
+	Updated     time.Time    `json:"updated"`
+}
+
+// ConfigGetResponse is one record.
+type ConfigGetResponse struct {
+	Reply
+	*StoreRecord
+	Applied uint64 `json:"applied"`
+}
+
+// ConfigListRequest asks for the records of all stores, or for a page of them.
+type ConfigListRequest struct {
+	ReadOptions
+	After string `json:"after,omitempty"` // exclusive name to go on from
+	Limit int    `json:"limit,omitempty"` // 0: as many as a message holds
+	// Contains leaves out the stores that do not have it in their names, in letters of either case.
+	Contains string `json:"contains,omitempty"`
+}
+
+// ConfigListResponse is all records, in name order, or a page of them.
+type ConfigListResponse struct {
+	Reply
+	Stores  []StoreRecord `json:"stores"`
+	Next    string        `json:"next,omitempty"` // after of the page that follows; empty: there is none
+	Applied uint64        `json:"applied"`
+	// Position is that of the last change that the records show: read.changes goes on behind it.
+	Position uint64 `json:"position,omitempty"`
+}
+
+// ConfigEvent is a change of a record. It is published on es.config.event.<store>, and read.history
+// and read.changes give it.
+type ConfigEvent struct {
+	Type        string    `json:"type"`
+	ID          string    `json:"id"`
+	Time        time.Time `json:"time"`
+	Kind        string    `json:"kind"` // created, updated, deleted
+	Store       string    `json:"store"`
+	Version     uint64    `json:"version"`
+	Incarnation uint64    `json:"incarnation"`
+
+	Position uint64        `json:"position,omitempty"` // among the changes of all records: read.changes goes on behind it
+	Options  *StoreOptions `json:"options,omitempty"`  // as they are from then on; not of a deletion
+	On       []string      `json:"on,omitempty"`       // names of the nodes that have a replica from then on
+	// RequestID is the id of the submission or transaction that made the change.
+	RequestID string `json:"request_id,omitempty"`
+	// More counts the changes of the same transaction that follow.
+	More int `json:"more,omitempty"`
+	// Erased is the incarnation up to which the change erases the stores of the name. Kind is then
+	// deleted, also if the store was deleted before, or updated if a later store has the name.
+	Erased uint64 `json:"erased,omitempty"`
 }

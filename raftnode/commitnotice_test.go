@@ -32,7 +32,7 @@ func TestWhatAnEntryToldIsNotNoticed(t *testing.T) {
 	group, peer := leader.group, c.followers(leader)[0].node.ServerID()
 	first := leader.mustWrite("x")
 	last := leader.mustWrite("y")
-	eventually(t, "the second entry told of the first", func() bool { return group.carriedTo(peer) >= first })
+	eventually(t, "the second entry told of the first", func() bool { return group.commits.carriedTo(peer) >= first })
 
 	var sent []commit
 	hook := func(_ string, list []commit) bool {
@@ -41,12 +41,12 @@ func TestWhatAnEntryToldIsNotNoticed(t *testing.T) {
 	}
 	own := newNotices(leader.node) // not running: only what this test sends
 	own.hookSend.Store(&hook)
-	group.carry(peer, last-1)
+	group.commits.carry(peer, last-1)
 	own.send(peer, map[*Group]bool{group: true}, false)
 	if len(sent) != 1 || sent[0].index != last {
 		t.Fatalf("the second entry is not noticed: %v", sent)
 	}
-	group.carry(peer, last)
+	group.commits.carry(peer, last)
 	own.send(peer, map[*Group]bool{group: true}, false)
 	if len(sent) != 1 {
 		t.Errorf("what an entry told is noticed again: %v", sent[1:])

@@ -352,7 +352,7 @@ func TestAnEntryThatComesLateIsCommittedToo(t *testing.T) {
 		late.commits.missing, late.commits.missingSince = index, time.Now().Add(-2*laggingFor)
 		late.commits.mu.Unlock()
 		late.node.elections.lookAgain()
-		_, behind := late.lagging(time.Now())
+		_, behind := late.commits.lagging(time.Now())
 		if late.raft.CommitIndex() >= index { // raft told by itself, with a message that was due anyway: once more
 			return false
 		}

@@ -37,6 +37,7 @@ func newGroup(n *Node, cfg GroupConfig) *Group {
 	g := &Group{node: n, cfg: cfg, key: cfg.ID.String(), machine: cfg.Machine, log: n.cfg.Logger.With("store", cfg.Name)}
 	g.ctx, g.cancel = context.WithCancel(context.Background())
 	g.leadership = newLeadership(g)
+	g.commits.group = g
 	g.wishes.all = make(map[string]wished)
 	g.retention.written, g.retention.log = g.growth.all, g.log
 	g.reads.group, g.reads.ask = g, g.askLeader
@@ -99,7 +100,7 @@ func (g *Group) startRaft() (err error) {
 	g.sender = &boundedTransport{Group: g.trans, group: g, logs: logs}
 	g.applying = &groupMachine{
 		Machine: g.machine, log: g.store, logs: g.logs, snapshots: g.snapshots,
-		restored: g.restored, applied: g.applied, grew: g.grew, closing: g.ctx.Done(),
+		restored: g.restored, applied: g.commits.applied, grew: g.grew, closing: g.ctx.Done(),
 	}
 	conf := g.raftConfig()
 	if err := g.bootstrap(conf); err != nil {

@@ -130,7 +130,7 @@ func (e *elections) carryOut(now time.Time, g *Group, f groupFacts) (ask bool) {
 	case dutyAwaitDisk:
 		e.lagging = true // looked at again soon
 	case dutyFollow:
-		misses, long := g.lagging(now)
+		misses, long := g.commits.lagging(now)
 		e.lagging = e.lagging || misses
 		ask = long && !g.lacksRoom(now)
 	}

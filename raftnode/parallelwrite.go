@@ -187,7 +187,7 @@ func (t *boundedTransport) bound(to raft.ServerAddress, req *raft.AppendEntriesR
 	if shown := req.PrevLogEntry + uint64(len(req.Entries)); req.LeaderCommitIndex > shown {
 		req.LeaderCommitIndex = shown
 	}
-	t.group.carry(string(to), req.LeaderCommitIndex)
+	t.group.commits.carry(string(to), req.LeaderCommitIndex)
 }
 
 // AppendEntries implements raft.Transport.

@@ -216,7 +216,7 @@ func TestWhatARequestSaysOfCommits(t *testing.T) {
 		b := &boundedTransport{group: &Group{machine: &lines{state: linesState{Index: applied}}}, logs: &parallelLog{}}
 		b.logs.command.Store(row.command)
 		b.bound("b", &row.req)
-		if carried := b.group.carriedTo("b"); row.req.LeaderCommitIndex != row.want || carried != row.want {
+		if carried := b.group.commits.carriedTo("b"); row.req.LeaderCommitIndex != row.want || carried != row.want {
 			t.Errorf("%s: it says %d, and %d is noted; want %d", row.name, row.req.LeaderCommitIndex, carried, row.want)
 		}
 	}

@@ -59,7 +59,7 @@ func (g *Group) LinearizableRead(ctx context.Context) error {
 		}
 		// The leader has applied the entry, but this replica has not heard that it is committed: the
 		// notice was lost. The leader repeats it when it is asked.
-		g.miss(index)
+		g.commits.miss(index)
 		g.node.elections.lookAt(g)
 	}
 }
@@ -170,7 +170,7 @@ func (g *Group) callReadIndex(ctx context.Context, leader string) (uint64, error
 		return 0, fmt.Errorf("read index of %s: %w", leader, err)
 	}
 	for _, c := range commits {
-		g.onCommit(leader, c)
+		g.commits.onCommit(leader, c)
 	}
 	return binary.BigEndian.Uint64(raw), nil
 }
@@ -187,7 +187,7 @@ func (g *Group) answerReadIndex(ctx context.Context) ([]byte, error) {
 		return nil, err
 	}
 	var commits []commit
-	if c, ok := g.lastCommit(); ok {
+	if c, ok := g.commits.lastCommit(); ok {
 		commits = append(commits, c)
 	}
 	return append(binary.BigEndian.AppendUint64(nil, index), encodeCommits(commits)...), nil

@@ -227,7 +227,7 @@ func (n *Node) answerSleep(from string, method byte, body []byte) error {
 	case !g.isAt(note) && (*owner).Spent():
 		return errNoRoom
 	case !g.isAt(note):
-		g.onCommit(from, commit{key, note.Term, note.Index, note.Term}) // it asks for what it lacks
+		g.commits.onCommit(from, commit{key, note.Term, note.Index, note.Term}) // it asks for what it lacks
 		return errors.New("this replica is behind")
 	}
 	g.sleep.ready.Store(true)

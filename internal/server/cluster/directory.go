@@ -14,19 +14,10 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/configsvc"
 	"github.com/quorate/quorate/internal/base/disk"
 	"github.com/quorate/quorate/raftnode"
 )
-
-// Peers carries hellos between nodes.
-type Peers interface {
-	// SendHello gives the text to every other node that can be reached now.
-	SendHello(hello []byte) error
-	// OnHello calls fn, from one goroutine, with what other nodes send.
-	OnHello(fn func(hello []byte)) error
-}
 
 // Config is what a Directory needs.
 type Config struct {
@@ -70,15 +61,6 @@ type Config struct {
 	// something new. It must not block.
 	OnHeard func(serverID string)
 }
-
-// Times of hellos.
-const (
-	helloForming = 100 * time.Millisecond
-	helloMissing = 500 * time.Millisecond // while a member is not heard: one that starts waits for ours
-	helloFormed  = time.Second
-	helloFirst   = 3 * time.Second // after its start a node sends as many as if it were forming: if it is connected to a cluster that is not its own, both must know soon
-	downAfter    = 3 * time.Second // without a hello a node counts as down
-)
 
 const clusterFile = "cluster.json"
 
@@ -165,185 +147,6 @@ func (d *Directory) SetExpect(nodes int) {
 	d.cfg.Expect = nodes
 }
 
-// Start begins to send and hear hellos, until Close.
-func (d *Directory) Start(peers Peers) error {
-	d.peers, d.past.began = peers, d.logEnd()
-	ctx, cancel := context.WithCancel(context.Background())
-	heard := make(chan struct{}, 1)
-	answer := func(news bool) {
-		if news {
-			select {
-			case heard <- struct{}{}:
-			default:
-			}
-		}
-	}
-	err := peers.OnHello(func(raw []byte) {
-		var h Hello
-		if json.Unmarshal(raw, &h) != nil {
-			return
-		}
-		if h.ServerID == d.cfg.ServerID || h.SameDisk == d.cfg.ServerID {
-			answer(d.meet(h))
-			return
-		}
-		if d.passOn(h); h.ServerID == "" {
-			return
-		}
-		if h.Guarded && d.cfg.OnGuarded != nil && (!d.IsFormed() || h.Plan.Cluster == d.ClusterID()) {
-			d.cfg.OnGuarded()
-		}
-		answer(d.hear(h))
-	})
-	if err != nil {
-		cancel()
-		return err // Close has nothing to wait for
-	}
-	d.stop, d.done = cancel, make(chan struct{})
-	go d.run(ctx, heard) // ends when ctx is cancelled
-	return nil
-}
-
-// Close says goodbye and stops.
-func (d *Directory) Close() {
-	if d.stop == nil {
-		return
-	}
-	d.stop()
-	<-d.done
-	h := d.hello()
-	h.Leaving = true
-	d.send(h)
-	d.savePast(true)
-}
-
-func (d *Directory) run(ctx context.Context, heard <-chan struct{}) {
-	defer close(d.done)
-	first := time.Now().Add(helloFirst)
-	joined := d.past.joined // others remember this start from the first hello after that
-	for {
-		select {
-		case <-joined:
-			joined = nil
-		default:
-		}
-		d.decide()
-		d.send(d.hello())
-		d.age()
-		d.look()
-		d.savePast(false)
-		pace := d.pace()
-		if time.Now().Before(first) {
-			pace = helloForming
-		}
-		if !d.waitHello(ctx, heard, joined, pace) {
-			return
-		}
-	}
-}
-
-// waitHello returns when the next hello is due, and false when ctx is done.
-func (d *Directory) waitHello(ctx context.Context, heard, joined <-chan struct{}, pace time.Duration) bool {
-	pause := time.NewTimer(pace)
-	defer pause.Stop()
-	for {
-		select {
-		case <-heard:
-			return true
-		case <-joined:
-			return true
-		case <-pause.C:
-			return true
-		case <-d.reached:
-			d.tell()
-		case <-ctx.Done():
-			return false
-		}
-	}
-}
-
-// pace is how long the next hello may wait.
-func (d *Directory) pace() time.Duration {
-	if !d.IsFormed() {
-		return helloForming
-	}
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	for _, id := range d.membersLocked() {
-		if id != d.cfg.ServerID && !d.seen[id].up {
-			return helloMissing
-		}
-	}
-	return helloFormed
-}
-
-// hear reports whether the hello says something new that should be acted on at once.
-func (d *Directory) hear(h Hello) bool {
-	defer d.look() // at once: what a client asks for next may be refused
-	d.mu.Lock()
-	old, known := d.seen[h.ServerID]
-	d.rememberLocked(h)
-	another := processOf(h) != processOf(old.hello)
-	if old.up && another && h.Apart { // a copy, perhaps; the process before it may live
-		defer d.mu.Unlock()
-		return !d.past.apart
-	}
-	if h.Leaving {
-		d.mu.Unlock()
-		if known && old.up && !another {
-			d.setUp(h.ServerID, false, true)
-		}
-		return false
-	}
-	now := d.cfg.Now()
-	if !old.up {
-		old.ahead = nil
-	}
-	d.seen[h.ServerID] = seen{hello: h, at: now, up: old.up, told: old.told, ahead: compared(old.ahead, h, now)}
-	// A node drops what it does not know of a roster above its own level.
-	if h.State == Formed && h.Roster != nil && h.Plan.Cluster == d.disk.Plan.Cluster && h.Roster.Level <= max(h.Level, usualLevel) {
-		d.adoptLocked(*h.Roster)
-	}
-	d.mu.Unlock()
-	if d.cfg.OnHeard != nil && (!known || !old.up || another || old.hello.Apart && !h.Apart || old.hello.Raft != h.Raft) {
-		d.cfg.OnHeard(h.ServerID)
-	}
-	if !known || !old.up {
-		d.setUp(h.ServerID, true, false)
-	}
-	return !known || !old.up || h.Apart && !d.isApart() || old.hello.State != h.State || !old.hello.Plan.equal(h.Plan) || epochOf(old.hello) != epochOf(h)
-}
-
-// setUp notes that a node's hellos come, or do not any more; left says that it has said goodbye.
-func (d *Directory) setUp(serverID string, up, left bool) {
-	d.mu.Lock()
-	s := d.seen[serverID]
-	s.up, s.left = up, left
-	d.seen[serverID] = s
-	member := slices.Contains(d.membersLocked(), serverID)
-	d.mu.Unlock()
-	if !member {
-		d.cfg.Logger.Info("node seen", "node", s.hello.Name, "server_id", serverID, "up", up)
-	}
-	d.tell()
-}
-
-// age marks nodes that have fallen silent.
-func (d *Directory) age() {
-	d.mu.Lock()
-	var gone []string
-	for id, s := range d.seen {
-		if s.up && d.cfg.Now().Sub(s.at) > downAfter {
-			gone = append(gone, id)
-		}
-	}
-	d.mu.Unlock()
-	for _, id := range gone {
-		d.setUp(id, false, false)
-	}
-	d.tell()
-}
-
 // decide carries out formation's next step, if there is one.
 func (d *Directory) decide() {
 	if d.IsFormed() {
@@ -381,51 +184,6 @@ func (d *Directory) decide() {
 	if st.state == Formed {
 		d.cfg.Logger.Info("cluster is formed", "cluster", st.plan.Cluster, "members", st.plan.Members)
 		close(d.formed)
-	}
-}
-
-func (d *Directory) hello() Hello {
-	var short *ShortDisk
-	var noRoom string
-	if d.cfg.Disk != nil {
-		short, noRoom = d.cfg.Disk() // before the lock: a disk may hang
-	}
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	h := Hello{
-		Name: d.cfg.Name, ServerID: d.cfg.ServerID, Zone: d.cfg.Zone, Raft: d.cfg.Raft, Version: api.Version, Level: Level, ErasesStores: true,
-		Commands: d.cfg.Commands, Prefix: d.cfg.Prefix, Admins: d.cfg.Admins, Expect: d.cfg.Expect, State: d.disk.State, Plan: d.disk.Plan,
-	}
-	if d.roster.Epoch > 0 {
-		r := d.roster
-		h.Roster = &r
-	}
-	if d.cfg.Guarded != nil {
-		h.Guarded = d.cfg.Guarded()
-	}
-	if d.cfg.Holds != nil {
-		h.Replicas, h.Copying = d.cfg.Holds()
-	}
-	if d.cfg.Patrol != nil {
-		oldest, every := d.cfg.Patrol()
-		h.Verified, h.VerifyEveryMS = oldest, every.Milliseconds()
-	}
-	if d.cfg.Lags != nil && d.roster.Level >= configsvc.ReadersLevel {
-		h.Lags = d.cfg.Lags()
-	}
-	h.Short, h.NoRoom = short, noRoom
-	return h
-}
-
-func (d *Directory) send(h Hello) {
-	h.Clock = d.cfg.Now().UTC()
-	d.tellPast(&h)
-	raw, err := json.Marshal(h)
-	if err == nil {
-		err = d.peers.SendHello(raw)
-	}
-	if err != nil {
-		d.cfg.Logger.Debug("hello was not sent", "error", err)
 	}
 }
 

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/quorate/quorate/api"
@@ -17,32 +18,37 @@ const (
 	seldomLook = time.Minute // … and are not seldomer than this
 )
 
-// balancer moves leaderships, one after the other, as long as this node watches.
-func (s *Service) balancer(ctx context.Context, w *watcher) {
+// balancer moves leaderships, one after the other, as long as its node watches.
+type balancer struct {
+	s     *Service
+	w     *watcher
+	wish  chan struct{} // has room for one; filled when an operator asks for the balance
+	asked atomic.Bool   // leaderships move without waiting, until none is left to move
+}
+
+func (b *balancer) run(ctx context.Context) {
 	var looked homeLook
 	for ctx.Err() == nil {
 		pause(ctx, lookEvery)
-		if !w.whole() || s.cfg.Settings().Balance == api.BalanceOff && !w.asked() {
+		if !b.w.whole() || b.s.cfg.Settings().Balance == api.BalanceOff && !b.asked.Load() {
 			continue
 		}
 		for {
 			began := time.Now()
-			moves, reason := s.plan(w, w.asked())
-			if nodes, hindrance := s.nodeStates(w, false); hindrance == "" && s.cfg.Settings().Balance != api.BalanceOff {
-				s.moveHomes(s.Homes.look(nodes, &looked))
+			moves, reason := b.plan(b.asked.Load())
+			if nodes, hindrance := b.nodeStates(false); hindrance == "" && b.s.cfg.Settings().Balance != api.BalanceOff {
+				b.moveHomes(b.s.Homes.look(nodes, &looked))
 			}
 			took := time.Since(began)
-			w.mu.Lock()
 			if len(moves) == 0 {
-				w.now = false
+				b.asked.Store(false)
 			}
-			at := w.now
-			w.mu.Unlock()
+			at := b.asked.Load()
 			if len(moves) == 0 || reason != "" {
-				await(ctx, w.wish, min(max(idleLook, lookShare*took), seldomLook))
+				await(ctx, b.wish, min(max(idleLook, lookShare*took), seldomLook))
 				break
 			}
-			if !s.move(ctx, moves, atOneLook(len(moves))) || !at {
+			if !b.move(ctx, moves, atOneLook(len(moves))) || !at {
 				break
 			}
 			pause(ctx, 50*time.Millisecond) // the view hears of it
@@ -59,33 +65,33 @@ const mostRefused = 8
 
 // move moves so many of the leaderships, one after the other, and reports whether none has refused.
 // One that does is passed over, or it would hold up all others.
-func (s *Service) move(ctx context.Context, moves []api.Move, count int) bool {
+func (b *balancer) move(ctx context.Context, moves []api.Move, count int) bool {
 	refused := 0
 	for i, m := range moves {
 		if i-refused == count || refused == mostRefused || ctx.Err() != nil {
 			break
 		}
-		if l, _ := s.view.leaderOf(m.Store); l.Leader == "" { // it may have fallen asleep, and would wake
+		if l, _ := b.s.view.leaderOf(m.Store); l.Leader == "" { // it may have fallen asleep, and would wake
 			continue
 		}
 		move, cancel := context.WithTimeout(ctx, askWithin)
-		err := s.cfg.Move(move, m)
+		err := b.s.cfg.Move(move, m)
 		cancel()
 		if err != nil {
-			s.cfg.Logger.Info("a leadership stays where it is", "store", m.Store, "to", m.To, "error", err)
+			b.s.cfg.Logger.Info("a leadership stays where it is", "store", m.Store, "to", m.To, "error", err)
 			refused++
 			continue
 		}
-		s.cfg.Logger.Info("a leadership was moved to spread them", "store", m.Store, "from", m.From, "to", m.To, "why", m.Why)
+		b.s.cfg.Logger.Info("a leadership was moved to spread them", "store", m.Store, "from", m.From, "to", m.To, "why", m.Why)
 	}
 	return refused == 0
 }
 
 // moveHomes gives sleeping stores other homes, all at once.
-func (s *Service) moveHomes(moves []api.Move) {
+func (b *balancer) moveHomes(moves []api.Move) {
 	if len(moves) > 0 {
-		s.Homes.move(moves, true)
-		s.cfg.Logger.Info("sleeping stores got other homes to spread them", "stores", len(moves), "why", moves[0].Why)
+		b.s.Homes.move(moves, true)
+		b.s.cfg.Logger.Info("sleeping stores got other homes to spread them", "stores", len(moves), "why", moves[0].Why)
 	}
 }
 
@@ -97,21 +103,15 @@ func (s *Service) passing() time.Duration {
 	return restTimes * s.cfg.Settings().BalanceAfter()
 }
 
-func (w *watcher) asked() bool {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	return w.now
-}
-
 // nodeStates returns the nodes, and why nothing may move now. at leaves out the waiting times.
-func (s *Service) nodeStates(w *watcher, at bool) (nodes []nodeState, hindrance string) {
-	now, after := s.cfg.Now(), s.cfg.Settings().BalanceAfter()
+func (b *balancer) nodeStates(at bool) (nodes []nodeState, hindrance string) {
+	now, after := b.s.cfg.Now(), b.s.cfg.Settings().BalanceAfter()
 	var missed []string
 	copying := 0
-	w.mu.Lock()
-	for _, n := range s.cfg.Nodes() {
+	b.w.mu.Lock()
+	for _, n := range b.s.cfg.Nodes() {
 		st := nodeState{name: n.Name, zone: n.Zone}
-		r := w.nodes[n.Name]
+		r := b.w.nodes[n.Name]
 		switch {
 		case n.Reader:
 			st.unfit = "it is a reader"
@@ -122,7 +122,7 @@ func (s *Service) nodeStates(w *watcher, at bool) (nodes []nodeState, hindrance 
 			st.unfit = "it is " + n.State
 		case !at && now.Sub(r.facts.Started) < after:
 			st.unfit = "it was started a moment ago"
-		case !at && len(within(w.starts[n.Name], now, time.Hour)) > startsAtOne:
+		case !at && len(within(b.w.starts[n.Name], now, time.Hour)) > startsAtOne:
 			st.unfit = "it restarts again and again"
 		case len(r.facts.Damaged) > 0:
 			st.unfit = "it has damaged replicas"
@@ -134,7 +134,7 @@ func (s *Service) nodeStates(w *watcher, at bool) (nodes []nodeState, hindrance 
 		}
 		nodes = append(nodes, st)
 	}
-	w.mu.Unlock()
+	b.w.mu.Unlock()
 	switch {
 	case len(missed) > 0:
 		hindrance = fmt.Sprintf("%s: nothing moves while a node is down", strings.Join(missed, ", "))
@@ -146,25 +146,25 @@ func (s *Service) nodeStates(w *watcher, at bool) (nodes []nodeState, hindrance 
 
 // plan says which leaderships are to move. reason says why none may now. at leaves out the waiting
 // times, as somebody asks for it.
-func (s *Service) plan(w *watcher, at bool) (moves []api.Move, reason string) {
-	now, after := s.cfg.Now(), s.cfg.Settings().BalanceAfter()
-	nodes, hindrance := s.nodeStates(w, at)
+func (b *balancer) plan(at bool) (moves []api.Move, reason string) {
+	now, after := b.s.cfg.Now(), b.s.cfg.Settings().BalanceAfter()
+	nodes, hindrance := b.nodeStates(at)
 	var stores []storeState
-	passing := s.passing()
-	for _, l := range s.view.list() {
+	passing := b.s.passing()
+	for _, l := range b.s.view.list() {
 		if l.Store != api.ConfigStore && (at || !passes(l, passing, now)) {
-			r, _ := s.cfg.Record(l.Store)
+			r, _ := b.s.cfg.Record(l.Store)
 			stores = append(stores, storeState{StoreLeader: l, prefer: r.Options.Leaders.List(), rests: !at && rests(l, after, now)})
 		}
 	}
 	if moves = balance(nodes, stores, slack); len(moves) > 0 {
 		reason = hindrance
 	}
-	s.mu.Lock()
-	if slices.ContainsFunc(s.alarms.Raised, func(a api.Alert) bool { return a.Kind == api.AlertMigration }) && !at && len(moves) > 0 && reason == "" {
+	b.s.mu.Lock()
+	if slices.ContainsFunc(b.s.alarms.Raised, func(a api.Alert) bool { return a.Kind == api.AlertMigration }) && !at && len(moves) > 0 && reason == "" {
 		reason = "leaderships have moved too often; see the alert migration"
 	}
-	s.mu.Unlock()
+	b.s.mu.Unlock()
 	return moves, reason
 }
 
@@ -177,24 +177,27 @@ func (s *Service) Balance(plan bool) (*api.BalanceResponse, *api.Error) {
 	if w == nil || !w.whole() {
 		return nil, api.ErrNotReady.With("node %s has just begun to watch the cluster; retry in a moment", s.cfg.Self)
 	}
-	moves, reason := s.plan(w, true)
-	nodes, hindrance := s.nodeStates(w, true)
-	homes, _ := s.Homes.plan(nodes)
+	res := w.balancer.balance(plan)
+	w.mover.balance(res)
+	return res, nil
+}
+
+// balance replies which leaderships and homes are to move. Unless that is a plan, they do not wait.
+func (b *balancer) balance(plan bool) *api.BalanceResponse {
+	moves, reason := b.plan(true)
+	nodes, hindrance := b.nodeStates(true)
+	homes, _ := b.s.Homes.plan(nodes)
 	if len(homes) > 0 {
 		reason = hindrance
 	}
 	if !plan && reason == "" {
-		s.moveHomes(homes)
-		w.mu.Lock()
-		w.now = len(moves) > 0
-		w.mu.Unlock()
+		b.moveHomes(homes)
+		b.asked.Store(len(moves) > 0)
 		select {
-		case w.wish <- struct{}{}:
+		case b.wish <- struct{}{}:
 		default: // there is one already
 		}
 	}
 	moves = append(append([]api.Move{}, moves...), homes[:min(len(homes), mostHomesListed)]...)
-	res := &api.BalanceResponse{Reply: api.Reply{Type: api.TypeBalance}, Planned: plan, Moves: moves, Homes: len(homes), Reason: reason}
-	w.mover.balance(res)
-	return res, nil
+	return &api.BalanceResponse{Reply: api.Reply{Type: api.TypeBalance}, Planned: plan, Moves: moves, Homes: len(homes), Reason: reason}
 }

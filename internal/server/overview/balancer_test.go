@@ -10,9 +10,10 @@ import (
 
 // Who asks for the balance gets it at once, however seldom it is looked at otherwise.
 func TestBalanceIsNotWaitedFor(t *testing.T) {
-	w := &watcher{wish: make(chan struct{}, 1)}
+	w := &watcher{}
 	w.settled.Store(true)
 	s := New()
+	w.balancer = &balancer{s: s, w: w, wish: make(chan struct{}, 1)}
 	s.watch, w.mover = w, &mover{s: s, w: w}
 	s.cfg = Config{
 		Placer: unplaced{}, Now: time.Now, Nodes: func() []api.NodeInfo { return nil }, Count: func() int { return 0 },
@@ -23,7 +24,7 @@ func TestBalanceIsNotWaitedFor(t *testing.T) {
 	if _, err := s.Balance(false); err != nil {
 		t.Fatal(err)
 	}
-	if await(ctx, w.wish, time.Hour); ctx.Err() != nil {
+	if await(ctx, w.balancer.wish, time.Hour); ctx.Err() != nil {
 		t.Error("it is waited for")
 	}
 }

@@ -295,11 +295,11 @@ func TestStoresThatJustWokeMoveNoOthers(t *testing.T) {
 			c.wake("n1", nameOf(6+i), 1)
 		}
 		s := c.all["n1"]
-		if moves, _ := s.plan(s.watch, false); len(moves) > 0 {
+		if moves, _ := (&balancer{s: s, w: s.watch}).plan(false); len(moves) > 0 {
 			t.Errorf("moves: %+v", moves)
 		}
 		time.Sleep(11 * time.Minute)
-		if moves, _ := s.plan(s.watch, false); len(moves) == 0 {
+		if moves, _ := (&balancer{s: s, w: s.watch}).plan(false); len(moves) == 0 {
 			t.Error("those that stay awake are not spread")
 		}
 	})

@@ -26,6 +26,7 @@ const (
 // watcher is what the node that watches knows beyond the view.
 type watcher struct {
 	began    time.Time
+	balancer *balancer
 	mover    *mover
 	settled  atomic.Bool                 // each node that is up has reported once
 	heir     chan struct{}               // closed when the alerts are inherited; until then followers keep theirs
@@ -36,10 +37,8 @@ type watcher struct {
 	nodes  map[string]*watched
 	dirty  map[string]news // by store, for the next merge
 	kick   chan struct{}
-	wish   chan struct{}          // somebody asks for the balance
 	moved  map[string]moves       // by store
 	starts map[string][]time.Time // by node: when it was started, within an hour
-	now    bool                   // leaderships are to be spread without waiting, as somebody asked
 	alarms map[string]uint64      // by node: the version of the alerts that it has
 	told   chan struct{}          // has room for one; filled when alarms changes
 }
@@ -95,7 +94,7 @@ func newWatcher() *watcher {
 	return &watcher{
 		began: time.Now(), nodes: make(map[string]*watched), dirty: make(map[string]news),
 		moved: make(map[string]moves), alarms: make(map[string]uint64), told: make(chan struct{}, 1), starts: make(map[string][]time.Time),
-		heir: make(chan struct{}), kick: make(chan struct{}, 1), wish: make(chan struct{}, 1),
+		heir: make(chan struct{}), kick: make(chan struct{}, 1),
 	}
 }
 
@@ -106,6 +105,7 @@ func (s *Service) lead(ctx context.Context, term uint64) {
 	s.view.begin(term)
 	s.spoke = false
 	w := newWatcher()
+	w.balancer = &balancer{s: s, w: w, wish: make(chan struct{}, 1)}
 	w.position, w.mover = s.cfg.Version(), &mover{s: s, w: w, wish: make(chan struct{}, 1)}
 	s.mu.Lock()
 	s.watch, s.by = w, s.cfg.Self
@@ -132,9 +132,9 @@ func (s *Service) lead(ctx context.Context, term uint64) {
 	ticked := true                  // records are looked at once a second: by then most new stores are led
 	tick := time.NewTicker(lookEvery)
 	defer tick.Stop()
-	wg.Go(func() { s.balancer(ctx, w) }) // ends with ctx
-	wg.Go(func() { w.mover.run(ctx) })   // the same
-	before := ""                         // which nodes were up when all stores were merged last
+	wg.Go(func() { w.balancer.run(ctx) }) // ends with ctx
+	wg.Go(func() { w.mover.run(ctx) })    // the same
+	before := ""                          // which nodes were up when all stores were merged last
 	for {
 		nodes := s.cfg.Nodes()
 		for _, n := range nodes {

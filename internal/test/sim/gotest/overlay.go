@@ -50,7 +50,7 @@ var edits = []edit{
 // moduleEdits are the same for files of this module.
 var moduleEdits = []edit{
 	// A node can report another version to its peers.
-	{"internal/server/cluster/directory.go", "Version: api.Version,", "Version: simVersion(api.Version),"},
+	{"internal/server/cluster/hellos.go", "Version: api.Version,", "Version: simVersion(api.Version),"},
 }
 
 // added has the files that the overlay adds to Go's library or to this module, or puts in the

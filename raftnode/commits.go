@@ -1,0 +1,244 @@
+package raftnode
+
+import (
+	"sync"
+	"time"
+
+	"github.com/hashicorp/raft"
+)
+
+// commits is what one replica knows to be committed.
+type commits struct {
+	group *Group
+
+	mu           sync.Mutex // guards what follows
+	appliedIndex uint64     // of the last command that raft has applied
+	appliedTerm  uint64
+
+	// As leader.
+	barrierIndex uint64 // of the entry after which this replica began to serve in barrierTerm
+	barrierTerm  uint64
+	carried      map[string]uint64 // by peer: see carry
+
+	// As follower.
+	noticed      notice // the newest one that is not with raft yet
+	injecting    bool
+	missing      uint64 // committed, says the leader; this replica did not have it when it was told
+	missingSince time.Time
+	missedAt     uint64 // what was committed here then
+	awaited      uint64 // a reader waits until this is applied
+}
+
+// lastCommit returns what this replica can say as leader: the newest entry of its own term that it
+// knows to be committed. What it says stays true when it leads no longer: it was the leader of that
+// term, and the entry was committed.
+func (k *commits) lastCommit() (commit, bool) {
+	view := k.group.Leadership()
+	if view.Role != Serving {
+		return commit{}, false
+	}
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	c := commit{key: k.group.key, term: view.Term, entryTerm: view.Term}
+	switch view.Term {
+	case k.appliedTerm:
+		c.index = k.appliedIndex
+	case k.barrierTerm:
+		c.index = k.barrierIndex
+	default:
+		return commit{}, false
+	}
+	return c, true
+}
+
+// carry notes that a request to the peer says that entries up to the index are committed. It may
+// get lost; raft then sends another one, and the echo tells as well.
+func (k *commits) carry(peer string, index uint64) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if k.carried == nil {
+		k.carried = make(map[string]uint64)
+	}
+	k.carried[peer] = index
+}
+
+// carriedTo returns the newest index of carry.
+func (k *commits) carriedTo(peer string) uint64 {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return k.carried[peer]
+}
+
+// forgetCarried undoes carry: the requests to the peer may have been lost.
+func (k *commits) forgetCarried(peer string) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	delete(k.carried, peer)
+}
+
+// serves notes the barrier with which this replica began to serve, and tells followers: it commits
+// what earlier leaders left.
+func (k *commits) serves(term, barrier uint64) {
+	k.mu.Lock()
+	k.barrierTerm, k.barrierIndex = term, barrier
+	k.mu.Unlock()
+	k.group.node.lags.committed(k.group, term, barrier)
+	k.group.node.notices.committed(k.group)
+}
+
+// applied is called by raft's goroutine after entries were applied.
+func (k *commits) applied(last *raft.Log) {
+	k.mu.Lock()
+	k.appliedIndex, k.appliedTerm = last.Index, last.Term
+	k.mu.Unlock()
+	if last.Index >= k.group.growth.snapshotDue.Load() {
+		k.group.grown()
+	}
+	if view := k.group.Leadership(); view.Role == Serving && view.Term == last.Term {
+		k.group.node.lags.committed(k.group, last.Term, last.Index)
+		k.group.node.notices.committed(k.group)
+	}
+}
+
+// onCommit hands the newest notice to raft, one at a time: raft may be busy with its disk.
+func (k *commits) onCommit(from string, c commit) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if c.index > 0 && c.index <= k.appliedIndex && k.group.Leadership().Leader == from {
+		return // it is known
+	}
+	if n := k.noticed; n.from != "" && (n.c.term > c.term || n.c.term == c.term && n.c.index > c.index) {
+		return
+	}
+	k.noticed = notice{from: from, c: c}
+	if k.injecting || !k.group.enter() {
+		return
+	}
+	k.injecting = true
+	go k.inject() // ends when no notice is left
+}
+
+type notice struct {
+	from string // the leader's server id
+	c    commit
+}
+
+// A notice often overtakes the entry, which goes over another connection and is written to the
+// disk. It is tried again until it is believed, the leader is another one, or the pauses have
+// reached lastRetry; from then on the leader is asked to send the entry (see
+// elections.findOrphans), and says again what is committed.
+const (
+	firstRetry = time.Millisecond
+	lastRetry  = 256 * time.Millisecond
+)
+
+func (k *commits) inject() {
+	defer k.group.inflight.Done()
+	pause := firstRetry
+	for {
+		k.mu.Lock()
+		n := k.noticed
+		k.mu.Unlock()
+		done := k.tell(n)
+		k.mu.Lock()
+		switch newer := k.noticed != n; {
+		case newer:
+			pause = firstRetry
+		case done || pause > lastRetry:
+			k.noticed, k.injecting = notice{}, false
+			k.mu.Unlock()
+			return
+		}
+		k.mu.Unlock()
+		if done {
+			continue
+		}
+		timer := time.NewTimer(pause)
+		select {
+		case <-timer.C:
+		case <-k.group.ctx.Done():
+		}
+		timer.Stop()
+		if k.group.ctx.Err() != nil {
+			return
+		}
+		pause *= 2
+	}
+}
+
+// tell hands a notice to raft. done is false when the entry is not here yet.
+func (k *commits) tell(n notice) (done bool) {
+	id := raft.ServerID(k.group.node.ServerID())
+	req := &raft.AppendEntriesRequest{
+		RPCHeader: raft.RPCHeader{
+			ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(n.from), Addr: k.group.trans.EncodePeer(raft.ServerID(n.from), raft.ServerAddress(n.from)),
+		},
+		Term: n.c.term, PrevLogEntry: n.c.index, PrevLogTerm: n.c.entryTerm, LeaderCommitIndex: n.c.index,
+	}
+	var res raft.AppendEntriesResponse
+	err := k.group.trans.AppendEntries(id, raft.ServerAddress(id), req, &res)
+	if err == nil && (res.Success || res.Term != n.c.term) {
+		return true
+	}
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if n.c.index > k.missing {
+		// A far reader of a busy store always lacks an entry. It needs no help while it gets on.
+		has := k.group.raft.CommitIndex()
+		if k.missing == 0 || has >= k.missing || has > k.missedAt && k.group.isReader(string(id)) {
+			k.missingSince, k.missedAt = time.Now(), has
+		}
+		k.missing = n.c.index
+	}
+	k.group.node.elections.lookAgain()
+	return false
+}
+
+// lagging reports whether an entry that the leader has committed is missing here, and whether it
+// has been for a while, or a reader waits for it.
+func (k *commits) lagging(now time.Time) (misses, ask bool) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if k.awaited == 0 && k.missing == 0 {
+		return false, false
+	}
+	if applied, _ := k.group.machine.Applied(); applied >= k.awaited {
+		k.awaited = 0
+	}
+	if k.awaited > 0 {
+		return true, true
+	}
+	misses = k.missesLocked()
+	return misses, misses && now.Sub(k.missingSince) > laggingFor
+}
+
+// missesLocked reports whether an entry is missing still. To have it is not enough: that it is
+// committed was said when it was not here yet. mu is held.
+func (k *commits) missesLocked() bool {
+	if k.missing != 0 && k.group.raft.CommitIndex() >= k.missing {
+		k.missing = 0
+	}
+	return k.missing != 0
+}
+
+// MissesSince returns since when this replica lacks an entry of which its leader has told that it is
+// committed; zero: it lacks none.
+func (g *Group) MissesSince() time.Time {
+	g.commits.mu.Lock()
+	defer g.commits.mu.Unlock()
+	if !g.commits.missesLocked() { // a replica that leads by now is not looked at by elections
+		return time.Time{}
+	}
+	return g.commits.missingSince
+}
+
+// miss says that a reader waits for an entry that the leader has applied.
+func (k *commits) miss(index uint64) {
+	if applied, _ := k.group.machine.Applied(); applied >= index {
+		return
+	}
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.awaited = max(k.awaited, index)
+	k.group.node.elections.lookAgain()
+}
