@@ -305,7 +305,7 @@ func (w *memberWrite) steps(before, after *configsvc.Roster, e effect) (steps []
 func checkSettings(q *api.ClusterSetRequest) *api.Error {
 	switch {
 	case q.Replicas == 0 && q.Balance == "" && q.BalanceAfterMS == 0 && len(q.Thresholds) == 0:
-		return api.ErrBadRequest.With("there is nothing to set; give replicas, balance, balance_after_ms or thresholds")
+		return api.ErrBadRequest.With("there is nothing to set; give replicas (1 to %d), balance, balance_after_ms (above 0) or thresholds", api.MaxReplicas)
 	case q.Replicas < 0 || q.Replicas > api.MaxReplicas:
 		return api.ErrBadRequest.With("replicas is %d; stores can have 1 to %d", q.Replicas, api.MaxReplicas)
 	case q.Balance != "" && q.Balance != api.BalanceOn && q.Balance != api.BalanceOff:

@@ -28,24 +28,24 @@ const (
 // Audit holds this replica against the other voters that are in reach. It returns a place where no
 // majority is known to have the same, or nil, and the number of replicas that it was compared with.
 // A member that is outvoted is left to its own audit. pause is called between questions.
-func (g *Group) Audit(ctx context.Context, pause func()) (differs *Place, compared int, err error) {
-	m, ok := g.machine.(Comparable)
+func (c *Comparison) Audit(ctx context.Context, pause func()) (differs *Place, compared int, err error) {
+	m, ok := c.group.machine.(Comparable)
 	if !ok {
 		return nil, 0, errIncomparable
 	}
-	peers := slices.DeleteFunc(g.others(g.Members()), func(id string) bool { return !g.node.detector.reachable(id) })
+	peers := slices.DeleteFunc(c.group.others(c.group.Members()), func(id string) bool { return !c.group.node.detector.reachable(id) })
 	for after, last := uint64(0), m.LastPosition(); after < last && len(peers) > 0; pause() {
 		own, err := m.Sums(after, int(min(last-after, auditItems)))
 		if err != nil {
 			return nil, 0, err
 		}
-		answers := g.askSums(ctx, peers, sumsQuestion{flags: flagDoze, after: after, limit: uint64(len(own))})
+		answers := c.askSums(ctx, peers, sumsQuestion{flags: flagDoze, after: after, limit: uint64(len(own))})
 		answers = slices.DeleteFunc(answers, func(a memberSums) bool { return a.err != nil || len(a.rest) == 0 })
 		for _, a := range answers {
 			own = own[:min(len(own), len(a.rest)/4)]
 		}
 		for i, sum := range own {
-			if g.disputed(sum, answers, i) {
+			if c.disputed(sum, answers, i) {
 				return &Place{At: after + uint64(i) + 1}, len(answers), nil
 			}
 		}
@@ -60,8 +60,8 @@ func (g *Group) Audit(ctx context.Context, pause func()) (differs *Place, compar
 	if len(peers) == 0 {
 		return nil, 0, nil
 	}
-	own, answers, err := g.digests(ctx, peers)
-	if err == nil && g.disputed(own, answers, 0) {
+	own, answers, err := c.digests(ctx, peers)
+	if err == nil && c.disputed(own, answers, 0) {
 		differs = &Place{Digest: true}
 	}
 	compared = len(peers)
@@ -74,25 +74,25 @@ func (g *Group) Audit(ctx context.Context, pause func()) (differs *Place, compar
 }
 
 // disputed reports whether a member has another sum at the index, and no majority has this replica's.
-func (g *Group) disputed(own uint32, answers []memberSums, i int) bool {
+func (c *Comparison) disputed(own uint32, answers []memberSums, i int) bool {
 	if own == 0 || !slices.ContainsFunc(answers, func(a memberSums) bool { return a.at(i) != 0 && a.at(i) != own }) {
 		return false
 	}
-	return g.verdictOn(own, answers, i) != Sound
+	return c.verdictOn(own, answers, i) != Sound
 }
 
-func (g *Group) verdictOn(own uint32, answers []memberSums, i int) Verdict {
-	others, voters := make([]uint32, len(answers)), g.Members()
+func (c *Comparison) verdictOn(own uint32, answers []memberSums, i int) Verdict {
+	others, voters := make([]uint32, len(answers)), c.group.Members()
 	for j := range answers {
 		others[j] = answers[j].at(i)
 	}
-	return judge(own, slices.Contains(voters, g.node.ServerID()), others, len(voters))
+	return judge(own, slices.Contains(voters, c.group.node.ServerID()), others, len(voters))
 }
 
 // digests returns this replica's digest and those of the members. A member that has applied other
 // entries answers none, so a group that is written to all the time has only its items compared.
-func (g *Group) digests(ctx context.Context, members []string) (own uint32, _ []memberSums, _ error) {
-	m, ok := g.machine.(Digestible)
+func (c *Comparison) digests(ctx context.Context, members []string) (own uint32, _ []memberSums, _ error) {
+	m, ok := c.group.machine.(Digestible)
 	if !ok {
 		return 0, nil, nil
 	}
@@ -100,30 +100,30 @@ func (g *Group) digests(ctx context.Context, members []string) (own uint32, _ []
 	if err != nil {
 		return 0, nil, err
 	}
-	return own, g.askSums(ctx, members, sumsQuestion{flags: flagDoze | flagDigest, after: applied}), nil
+	return own, c.askSums(ctx, members, sumsQuestion{flags: flagDoze | flagDigest, after: applied}), nil
 }
 
 // judgeDigest is Judge for the digest.
-func (g *Group) judgeDigest(ctx context.Context) (Verdict, error) {
-	own, answers, err := g.digests(ctx, g.others(g.Members()))
+func (c *Comparison) judgeDigest(ctx context.Context) (Verdict, error) {
+	own, answers, err := c.digests(ctx, c.group.others(c.group.Members()))
 	if err != nil || !slices.ContainsFunc(answers, func(a memberSums) bool { return a.at(0) != 0 }) {
 		return Undecided, err // until they are at the same entry
 	}
-	if !g.disputed(own, answers, 0) {
+	if !c.disputed(own, answers, 0) {
 		return Sound, nil
 	}
-	return g.verdictOn(own, answers, 0), nil
+	return c.verdictOn(own, answers, 0), nil
 }
 
 // answerDigest appends the digest, if this replica is at the entry.
-func (g *Group) answerDigest(ctx context.Context, b []byte, at uint64) ([]byte, error) {
-	m, ok := g.machine.(Digestible)
-	if applied, _ := g.machine.Applied(); !ok || applied != at {
+func (c *Comparison) answerDigest(ctx context.Context, b []byte, at uint64) ([]byte, error) {
+	m, ok := c.group.machine.(Digestible)
+	if applied, _ := c.group.machine.Applied(); !ok || applied != at {
 		return b, nil
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	defer context.AfterFunc(g.ctx, cancel)()
+	defer context.AfterFunc(c.group.ctx, cancel)()
 	applied, sum, err := m.Digest(ctx)
 	if applied == at {
 		b = binary.BigEndian.AppendUint32(b, sum)

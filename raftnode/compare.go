@@ -1,7 +1,6 @@
 package raftnode
 
 import (
-	"bytes"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -138,7 +137,7 @@ func (n *Node) answerSums(ctx context.Context, body []byte) ([]byte, error) {
 	}
 	defer g.inflight.Done()
 	if q.flags&flagDoubt != 0 {
-		g.doubt(Place{Entry: q.flags&flagEntries != 0, At: q.after + 1})
+		g.comparison.doubt(Place{Entry: q.flags&flagEntries != 0, At: q.after + 1})
 	}
 	if q.flags&flagItem != 0 {
 		m, ok := g.machine.(Comparable)
@@ -149,14 +148,14 @@ func (n *Node) answerSums(ctx context.Context, body []byte) ([]byte, error) {
 		item = item[min(q.from, uint64(len(item))):]
 		return append([]byte{0}, item[:min(len(item), itemPart)]...), err
 	}
-	b := binary.AppendUvarint(nil, g.compared.note(q.from, q.to))
+	b := binary.AppendUvarint(nil, g.comparison.compared.note(q.from, q.to))
 	if q.flags&flagDigest != 0 {
-		return g.answerDigest(ctx, b, q.after)
+		return g.comparison.answerDigest(ctx, b, q.after)
 	}
 	if q.limit == 0 { // the asker has compared all there is
-		return b, g.compared.save(g.store)
+		return b, g.comparison.compared.save(g.store)
 	}
-	sums, err := g.sums(q.flags&flagEntries != 0, q.after, int(min(q.limit, maxSums)))
+	sums, err := g.comparison.sums(q.flags&flagEntries != 0, q.after, int(min(q.limit, maxSums)))
 	if err != nil && len(sums) == 0 {
 		return nil, err
 	}
@@ -168,25 +167,34 @@ func (n *Node) answerSums(ctx context.Context, body []byte) ([]byte, error) {
 
 var errIncomparable = errors.New("the group's machine cannot be compared")
 
-func (g *Group) doubt(p Place) {
-	if g.cfg.OnDoubt != nil {
-		g.cfg.OnDoubt(p)
+// Comparison compares one replica with the others of its group.
+type Comparison struct {
+	group    *Group
+	compared compared
+}
+
+// Comparison returns the part that compares this replica with the others.
+func (g *Group) Comparison() *Comparison { return &g.comparison }
+
+func (c *Comparison) doubt(p Place) {
+	if c.group.cfg.OnDoubt != nil {
+		c.group.cfg.OnDoubt(p)
 	}
 }
 
 // sums returns checksums of what this replica has.
-func (g *Group) sums(entries bool, after uint64, limit int) (sums []uint32, err error) {
+func (c *Comparison) sums(entries bool, after uint64, limit int) (sums []uint32, err error) {
 	if !entries {
-		if m, ok := g.machine.(Comparable); ok {
+		if m, ok := c.group.machine.(Comparable); ok {
 			return m.Sums(after, limit)
 		}
 		return nil, errIncomparable
 	}
-	applied, _ := g.machine.Applied()
+	applied, _ := c.group.machine.Applied()
 	for index := after + 1; index <= min(applied, after+uint64(limit)); index++ {
 		var e raft.Log
 		sum := uint32(0)
-		if g.store.GetLog(index, &e) == nil { // else it was cut off, and says nothing
+		if c.group.store.GetLog(index, &e) == nil { // else it was cut off, and says nothing
 			sum = entrySum(&e)
 		}
 		sums = append(sums, sum)
@@ -215,14 +223,14 @@ func (a *memberSums) at(i int) uint32 {
 }
 
 // askSums asks members at the same time.
-func (g *Group) askSums(ctx context.Context, members []string, q sumsQuestion) []memberSums {
+func (c *Comparison) askSums(ctx context.Context, members []string, q sumsQuestion) []memberSums {
 	wait := compareWait
 	if q.flags&flagDigest != 0 {
 		wait = digestWait
 	}
 	ctx, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()
-	q.key = g.key
+	q.key = c.group.key
 	body := q.encode()
 	answers := make([]memberSums, len(members))
 	var wg sync.WaitGroup
@@ -231,7 +239,7 @@ func (g *Group) askSums(ctx context.Context, members []string, q sumsQuestion) [
 			a := &answers[i]
 			a.id = id
 			var raw []byte
-			if raw, a.err = g.node.transport.Call(ctx, id, methodSums, body); a.err != nil {
+			if raw, a.err = c.group.node.transport.Call(ctx, id, methodSums, body); a.err != nil {
 				return
 			}
 			s := scanner{rest: raw}
@@ -245,31 +253,27 @@ func (g *Group) askSums(ctx context.Context, members []string, q sumsQuestion) [
 	return answers
 }
 
-func (g *Group) others(ids []string) []string {
-	return slices.DeleteFunc(slices.Clone(ids), func(id string) bool { return id == g.node.ServerID() })
-}
-
 // Uncompared reports whether this replica has items that are not known to be the same everywhere.
-func (g *Group) Uncompared() bool {
-	m, ok := g.machine.(Comparable)
-	return ok && m.LastPosition() > g.compared.upTo() && len(g.Replicas()) > 1
+func (c *Comparison) Uncompared() bool {
+	m, ok := c.group.machine.(Comparable)
+	return ok && m.LastPosition() > c.compared.upTo() && len(c.group.Replicas()) > 1
 }
 
 // Complete reports whether this node reaches all members that a comparison needs.
-func (g *Group) Complete() bool {
-	return !slices.ContainsFunc(g.comparedWith(), func(id string) bool { return !g.node.detector.reachable(id) })
+func (c *Comparison) Complete() bool {
+	return !slices.ContainsFunc(c.group.comparedWith(), func(id string) bool { return !c.group.node.detector.reachable(id) })
 }
 
 // Compare holds the next items, limit at most, against those of all other members. It returns the
 // first place where one has something else, and whether another call should follow. What all have is
 // not compared again, by any of them.
-func (g *Group) Compare(ctx context.Context, limit int) (differs *Place, more bool, err error) {
-	if !g.enter() {
+func (c *Comparison) Compare(ctx context.Context, limit int) (differs *Place, more bool, err error) {
+	if !c.group.enter() {
 		return nil, false, ErrClosed
 	}
-	defer g.inflight.Done()
-	from, after := g.compared.step()
-	own, err := g.sums(false, after, min(limit, maxSums))
+	defer c.group.inflight.Done()
+	from, after := c.compared.step()
+	own, err := c.sums(false, after, min(limit, maxSums))
 	if err != nil {
 		if len(own) == 0 || own[len(own)-1] == 0 { // it cannot be read here
 			return &Place{At: after + uint64(max(len(own), 1))}, false, nil
@@ -277,12 +281,12 @@ func (g *Group) Compare(ctx context.Context, limit int) (differs *Place, more bo
 		return nil, false, err
 	}
 	same := len(own)
-	for _, a := range g.askSums(ctx, g.comparedWith(), sumsQuestion{after: after, limit: uint64(len(own)), from: from, to: after}) {
+	for _, a := range c.askSums(ctx, c.group.comparedWith(), sumsQuestion{after: after, limit: uint64(len(own)), from: from, to: after}) {
 		if a.err != nil {
 			return nil, false, fmt.Errorf("compare with %s: %w", ServerName(a.id), a.err)
 		}
 		if a.compared < after { // its disk is new, or has gone back
-			g.compared.begin(a.compared, a.compared)
+			c.compared.begin(a.compared, a.compared)
 			return nil, true, nil
 		}
 		for i := range same {
@@ -298,26 +302,26 @@ func (g *Group) Compare(ctx context.Context, limit int) (differs *Place, more bo
 	}
 	if same == 0 {
 		if from < after { // the others have yet to hear how far they are the same
-			g.compared.begin(after, after)
+			c.compared.begin(after, after)
 		}
-		return nil, false, g.compared.save(g.store)
+		return nil, false, c.compared.save(c.group.store)
 	}
-	g.compared.begin(after, after+uint64(same))
+	c.compared.begin(after, after+uint64(same))
 	return nil, true, nil
 }
 
 // Judge asks the members what they have at the place, and says who is right. Those who are wrong are
 // told to look for themselves. An item that cannot be read here is taken from a member that can.
-func (g *Group) Judge(ctx context.Context, p Place) (Verdict, error) {
-	if !g.enter() {
+func (c *Comparison) Judge(ctx context.Context, p Place) (Verdict, error) {
+	if !c.group.enter() {
 		return Undecided, ErrClosed
 	}
-	defer g.inflight.Done()
+	defer c.group.inflight.Done()
 	if p.Digest {
-		return g.judgeDigest(ctx)
+		return c.judgeDigest(ctx)
 	}
 	own := uint32(0)
-	sums, damage := g.sums(p.Entry, p.At-1, 1)
+	sums, damage := c.sums(p.Entry, p.At-1, 1)
 	if len(sums) > 0 && damage == nil {
 		own = sums[0]
 	}
@@ -325,15 +329,15 @@ func (g *Group) Judge(ctx context.Context, p Place) (Verdict, error) {
 	if p.Entry {
 		q.flags = flagEntries
 	}
-	answers := g.askSums(ctx, g.others(g.Members()), q)
-	if damage != nil && !p.Entry && g.heal(ctx, p, answers) {
-		g.suspect()
+	answers := c.askSums(ctx, c.group.others(c.group.Members()), q)
+	if damage != nil && !p.Entry && c.heal(ctx, p, answers) {
+		c.group.suspect()
 		return Sound, nil
 	}
 	if own == 0 && damage == nil { // it is behind, or has cut that off: nothing here is wrong
 		return Sound, nil
 	}
-	verdict := g.verdictOn(own, answers, 0)
+	verdict := c.verdictOn(own, answers, 0)
 	if verdict == Sound {
 		var wrong []string
 		for _, a := range answers {
@@ -342,41 +346,41 @@ func (g *Group) Judge(ctx context.Context, p Place) (Verdict, error) {
 			}
 		}
 		q.flags |= flagDoubt
-		g.askSums(ctx, wrong, q)
+		c.askSums(ctx, wrong, q)
 	}
 	return verdict, damage
 }
 
 // Heal replaces an item that cannot be read here by another replica's, and reports whether it has.
-func (g *Group) Heal(ctx context.Context, position uint64) bool {
-	if !g.enter() {
+func (c *Comparison) Heal(ctx context.Context, position uint64) bool {
+	if !c.group.enter() {
 		return false
 	}
-	defer g.inflight.Done()
-	return g.heal(ctx, Place{At: position}, g.askSums(ctx, g.others(g.Replicas()), sumsQuestion{after: position - 1, limit: 1}))
+	defer c.group.inflight.Done()
+	return c.heal(ctx, Place{At: position}, c.askSums(ctx, c.group.others(c.group.Replicas()), sumsQuestion{after: position - 1, limit: 1}))
 }
 
-func (g *Group) heal(ctx context.Context, p Place, answers []memberSums) bool {
+func (c *Comparison) heal(ctx context.Context, p Place, answers []memberSums) bool {
 	for i := range answers {
 		if answers[i].at(0) == 0 {
 			continue
 		}
-		item, err := g.fetchItem(ctx, answers[i].id, p.At)
+		item, err := c.fetchItem(ctx, answers[i].id, p.At)
 		if err == nil {
-			err = g.machine.(Comparable).Heal(p.At, item)
+			err = c.group.machine.(Comparable).Heal(p.At, item)
 		}
 		if err == nil {
-			g.log.Warn("a damaged event was taken from another replica", "position", p.At, "from", ServerName(answers[i].id))
+			c.group.log.Warn("a damaged event was taken from another replica", "position", p.At, "from", ServerName(answers[i].id))
 			return true
 		}
-		g.log.Warn("a damaged event could not be taken from another replica", "position", p.At, "from", ServerName(answers[i].id), "error", err)
+		c.group.log.Warn("a damaged event could not be taken from another replica", "position", p.At, "from", ServerName(answers[i].id), "error", err)
 	}
 	return false
 }
 
-func (g *Group) fetchItem(ctx context.Context, member string, position uint64) (item []byte, err error) {
+func (c *Comparison) fetchItem(ctx context.Context, member string, position uint64) (item []byte, err error) {
 	for {
-		part := g.askSums(ctx, []string{member}, sumsQuestion{flags: flagItem, after: position - 1, from: uint64(len(item))})[0]
+		part := c.askSums(ctx, []string{member}, sumsQuestion{flags: flagItem, after: position - 1, from: uint64(len(item))})[0]
 		if item = append(item, part.rest...); part.err != nil || len(part.rest) < itemPart {
 			return item, part.err
 		}
@@ -441,21 +445,4 @@ func (c *compared) note(from, to uint64) uint64 {
 		c.from, c.to = to, to
 	}
 	return c.to
-}
-
-// contradicts returns the first of the entries that this replica has applied, and has otherwise; 0 is
-// none. What is applied is committed, and whoever leads has it (Raft §5.4.3), unless a disk has lost
-// what it had acknowledged.
-func (l *parallelLog) contradicts(entries []*raft.Log) uint64 {
-	applied, _ := l.group.machine.Applied()
-	for _, e := range entries {
-		if e.Index > applied { // nearly always the first one
-			return 0
-		}
-		var own raft.Log
-		if l.Store.GetLog(e.Index, &own) == nil && (own.Term != e.Term || own.Type != e.Type || !bytes.Equal(own.Data, e.Data)) {
-			return e.Index
-		}
-	}
-	return 0
 }

@@ -110,7 +110,7 @@ func TestADiskThatWentBackIsFoundOut(t *testing.T) {
 	}
 	for m, want := range map[*member]Verdict{n1: Contradicted, n2: Sound, n3: Sound} {
 		eventually(t, m.name+" has its verdict", func() bool {
-			got, err := m.group.Judge(testContext(t), place)
+			got, err := m.group.comparison.Judge(testContext(t), place)
 			if err != nil || got != Undecided && got != want {
 				t.Fatalf("%s at %v: %d %v, want %d", m.name, place, got, err, want)
 			}
@@ -130,7 +130,7 @@ func TestCompare(t *testing.T) {
 		leader := c.leader(t)
 		for more := true; more && differs == nil; {
 			var err error
-			if differs, more, err = leader.group.Compare(testContext(t), 2); err != nil {
+			if differs, more, err = leader.group.comparison.Compare(testContext(t), 2); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -140,7 +140,7 @@ func TestCompare(t *testing.T) {
 		t.Fatalf("the same replicas differ in %v", at)
 	}
 	for _, m := range c.members {
-		if m.group.Uncompared() {
+		if m.group.comparison.Uncompared() {
 			t.Errorf("%s does not know that all is the same", m.name)
 		}
 		m.stop()
@@ -151,7 +151,7 @@ func TestCompare(t *testing.T) {
 	state.save()
 	for _, m := range c.members {
 		m.start()
-		if m.group.Uncompared() {
+		if m.group.comparison.Uncompared() {
 			t.Errorf("%s has forgotten that all is the same", m.name)
 		}
 	}
@@ -160,7 +160,7 @@ func TestCompare(t *testing.T) {
 		t.Errorf("what was compared is compared again: %v", at)
 	}
 	for _, m := range c.members { // as an upgrade finds them
-		m.group.compared.begin(0, 0)
+		m.group.comparison.compared.begin(0, 0)
 	}
 	if at := compare(); at == nil || *at != (Place{At: 4}) {
 		t.Fatalf("the difference is said to be at %v", at)
@@ -170,7 +170,7 @@ func TestCompare(t *testing.T) {
 		if m == odd {
 			want = Contradicted
 		}
-		if got, err := m.group.Judge(testContext(t), Place{At: 4}); got != want || err != nil {
+		if got, err := m.group.comparison.Judge(testContext(t), Place{At: 4}); got != want || err != nil {
 			t.Errorf("%s: %d %v, want %d", m.name, got, err, want)
 		}
 	}
@@ -196,7 +196,7 @@ func TestWhoHasNothingIsNotWrong(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, p := range []Place{{Entry: true, At: applied - 1}, {At: 4}} {
-		if got, err := m.group.Judge(testContext(t), p); got != Sound || err != nil {
+		if got, err := m.group.comparison.Judge(testContext(t), p); got != Sound || err != nil {
 			t.Errorf("%v: %d %v, want %d", p, got, err, Sound)
 		}
 	}

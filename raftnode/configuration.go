@@ -154,3 +154,7 @@ func (g *Group) watch() {
 	g.node.detector.watch(now)
 	g.node.detector.unwatch(before)
 }
+
+func (g *Group) others(ids []string) []string {
+	return slices.DeleteFunc(slices.Clone(ids), func(id string) bool { return id == g.node.ServerID() })
+}

@@ -1,6 +1,7 @@
 package raftnode
 
 import (
+	"bytes"
 	"cmp"
 	"errors"
 	"fmt"
@@ -31,7 +32,7 @@ func (l *parallelLog) arrives(req any) (answer any, err error) {
 			return nil, err
 		}
 		if at := l.contradicts(req.Entries); at > 0 {
-			l.group.doubt(Place{Entry: true, At: at})
+			l.group.comparison.doubt(Place{Entry: true, At: at})
 			return nil, fmt.Errorf("%w: entry %d, which this replica has applied, is to be another one", errForeign, at)
 		}
 		if err := l.skipKnown(req); err != nil {
@@ -223,4 +224,21 @@ func (l *parallelLog) knownSnapshot(req *raft.InstallSnapshotRequest) (answer an
 		return nil, nil
 	}
 	return &raft.InstallSnapshotResponse{Term: req.Term, Success: true}, nil
+}
+
+// contradicts returns the first of the entries that this replica has applied, and has otherwise; 0 is
+// none. What is applied is committed, and whoever leads has it (Raft §5.4.3), unless a disk has lost
+// what it had acknowledged.
+func (l *parallelLog) contradicts(entries []*raft.Log) uint64 {
+	applied, _ := l.group.machine.Applied()
+	for _, e := range entries {
+		if e.Index > applied { // nearly always the first one
+			return 0
+		}
+		var own raft.Log
+		if l.Store.GetLog(e.Index, &own) == nil && (own.Term != e.Term || own.Type != e.Type || !bytes.Equal(own.Data, e.Data)) {
+			return e.Index
+		}
+	}
+	return 0
 }

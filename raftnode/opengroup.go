@@ -37,7 +37,7 @@ func newGroup(n *Node, cfg GroupConfig) *Group {
 	g := &Group{node: n, cfg: cfg, key: cfg.ID.String(), machine: cfg.Machine, log: n.cfg.Logger.With("store", cfg.Name)}
 	g.ctx, g.cancel = context.WithCancel(context.Background())
 	g.leadership = newLeadership(g)
-	g.commits.group = g
+	g.commits.group, g.comparison.group = g, g
 	g.wishes.all = make(map[string]wished)
 	g.retention.written, g.retention.log = g.growth.all, g.log
 	g.reads.group, g.reads.ask = g, g.askLeader
@@ -76,7 +76,7 @@ func (g *Group) readDisk() (err error) {
 	if m := g.snapshots.current(); m != nil {
 		g.members.snapshot(m)
 	}
-	g.compared.load(g.store)
+	g.comparison.compared.load(g.store)
 	if g.sleep.last = g.node.Note(g.cfg.ID); g.sleep.last != nil && g.cfg.Doze {
 		applied, _ := g.machine.Applied()
 		g.sleep.dozes.Store(applied == g.sleep.last.Applied)

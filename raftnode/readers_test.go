@@ -50,7 +50,7 @@ func TestAReaderThatIsAway(t *testing.T) {
 		last = leader.mustWrite(fmt.Sprint("line ", i))
 	}
 	eventually(t, "it lags, and comparisons go on without it", func() bool {
-		return leader.node.ReaderLags()[id] > 0 && !leader.node.detector.reachable(id) && g.Complete()
+		return leader.node.ReaderLags()[id] > 0 && !leader.node.detector.reachable(id) && g.comparison.Complete()
 	})
 	for term, want := range map[uint64]uint64{g.Term(): last - 1, g.Term() - 1: maxAppendEntries} {
 		req := raft.AppendEntriesRequest{Term: term, LeaderCommitIndex: last - 1, Entries: slices.Repeat([]*raft.Log{{}}, maxAppendEntries)}

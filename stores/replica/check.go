@@ -23,7 +23,7 @@ func (s *Replica) Check(ctx context.Context, pause func()) (compared int, err er
 	defer cancel()
 	defer context.AfterFunc(s.life, cancel)()
 	if err = s.Machine.VerifySlowly(ctx, pause); err == nil {
-		differs, compared, auditErr := s.Group.Audit(ctx, pause)
+		differs, compared, auditErr := s.Group.Comparison().Audit(ctx, pause)
 		if differs != nil {
 			s.Doubt(*differs)
 			return compared, fmt.Errorf("%w in %v", ErrDiffers, *differs)

@@ -35,17 +35,17 @@ func (s *Replica) compare(every time.Duration) (more bool) {
 	c := &s.comparing
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if !c.busy && !s.Group.Uncompared() { // nearly always
+	if !c.busy && !s.Group.Comparison().Uncompared() { // nearly always
 		return false
 	}
-	if s.Leadership().Role != raftnode.Serving || !s.Group.Complete() {
+	if s.Leadership().Role != raftnode.Serving || !s.Group.Comparison().Complete() {
 		c.last, c.busy = time.Time{}, false
 		return false
 	}
 	if !c.busy && time.Since(c.last) < every {
 		return false
 	}
-	differs, more, err := s.Group.Compare(s.life, compareEvents)
+	differs, more, err := s.Group.Comparison().Compare(s.life, compareEvents)
 	switch {
 	case err != nil: // a member is of an earlier build, say
 		s.Log.Debug("replicas are not compared", "error", err)
@@ -106,7 +106,7 @@ func (d *doubts) resolve(p raftnode.Place) bool {
 	s, began := d.store, time.Now()
 	ctx, cancel := context.WithTimeout(s.life, doubtWait)
 	defer cancel()
-	verdict, damage := s.Group.Judge(ctx, p)
+	verdict, damage := s.Group.Comparison().Judge(ctx, p)
 	switch {
 	case s.IsClosing(), verdict == raftnode.Sound:
 		return true

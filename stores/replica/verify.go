@@ -177,7 +177,7 @@ func (e *examiner) mayReplace(ctx context.Context) error {
 // patch takes events from other replicas, and returns how many it got.
 func (e *examiner) patch(ctx context.Context, positions []uint64) (patched int) {
 	for _, position := range positions {
-		if e.store.Group.Heal(ctx, position) {
+		if e.store.Group.Comparison().Heal(ctx, position) {
 			patched++
 		}
 	}
