@@ -41,7 +41,7 @@ func newAcrossRows(stores int) acrossRows {
 	row := func(name, unit string) *result {
 		return newResult(topicStores, "across "+thousands(stores)+" stores: "+name, unit).lower()
 	}
-	none := goal{AtMost: 1, Below: true}
+	none := goal{AtMost: 1, Strict: true}
 	return acrossRows{
 		stores:  stores,
 		build:   row("a view is built", "s").note("two events a store; all stores sleep"),

@@ -47,8 +47,9 @@ func TestGoals(t *testing.T) {
 		{atMost(2.9), "goal ≤ 2.9: 3.00, missed"},
 		{goal{AtMost: 3, Every: true}, "goal ≤ 3: 10.0, missed"},
 		{goal{AtLeast: 3, Every: true}, "goal ≥ 3: 2.00, missed"},
-		{goal{AtMost: 3, Below: true}, "goal < 3: 3.00, missed"},
-		{goal{AtMost: 3.1, Below: true}, "goal < 3.1: 3.00, met"},
+		{goal{AtMost: 3, Strict: true}, "goal < 3: 3.00, missed"},
+		{goal{AtLeast: 3, Strict: true}, "goal > 3: 3.00, missed"},
+		{goal{AtMost: 3.1, Strict: true}, "goal < 3.1: 3.00, met"},
 		{atLeast(2, nameAlways), "goal ≥ 2× JetStream, sync always: not measured"},
 	} {
 		got, met := (&result{Values: values}).judgeOne(c.goal)

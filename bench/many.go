@@ -22,7 +22,7 @@ type manyRows struct {
 func newManyRows(stores int) manyRows {
 	n := thousands(stores) + " stores"
 	killed, back := n+", kill -9 of the node that leads most: ", n+", that node starts again: "
-	faster := func(than string) goal { return atLeast(1, than) }
+	faster := func(than string) goal { return goal{Than: than, AtLeast: 1, Strict: true} }
 	m := manyRows{
 		stores: stores,
 		create: newResult(topicStores, n+": making them, 16 at once", "stores/s"),

@@ -76,13 +76,23 @@ func (b *bench) profile(ctx context.Context) {
 }
 
 func (b *bench) profileOf(ctx context.Context, q *quorate, row *result) error {
-	if err := makeStores(ctx, q, 0, busy, 4); err != nil {
-		return err
-	}
+	made := 0
 	for _, k := range []struct {
 		clients, stores int
 		service         bool
-	}{{1, 1, false}, {256, 1, true}, {64, 1, false}, {64, busy, false}} {
+	}{{1, 1, false}, {256, 1, true}, {64, 1, false}, {64, busy, false}, {64, b.stores, false}} {
+		if k.stores == 0 {
+			continue
+		}
+		if k.stores > made {
+			if err := makeStores(ctx, q, made, k.stores, 16); err != nil {
+				return err
+			}
+			made = k.stores
+		}
+		if err := wake(ctx, q, 0, k.stores); err != nil { // before the samples begin
+			return err
+		}
 		name := fmt.Sprintf("%s, %s", count(k.clients, "client"), count(k.stores, "store"))
 		from := system(q)
 		if k.service {

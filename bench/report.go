@@ -66,7 +66,7 @@ func delays(list []delay) string {
 type goal struct {
 	Than            string // a system's name, or empty
 	AtLeast, AtMost float64
-	Below           bool // less than AtMost, not equal
+	Strict          bool // a value equal to the bound misses it
 	Every           bool // every value counts, not their median
 }
 
@@ -126,14 +126,14 @@ func (r *result) judgeOne(g goal) (string, bool) {
 	if g.Than != "" {
 		values, unit = pairs(r.lead(g.Than)), "×"
 	}
-	want := "≥ " + short(g.AtLeast)
+	sign, strict, bound := "≥ ", "> ", g.AtLeast
 	if g.AtMost > 0 {
-		want = "≤ " + short(g.AtMost)
+		sign, strict, bound = "≤ ", "< ", g.AtMost
 	}
-	if g.Below {
-		want = "< " + short(g.AtMost)
+	if g.Strict {
+		sign = strict
 	}
-	want += unit
+	want := sign + short(bound) + unit
 	if g.Than != "" {
 		want += " " + g.Than
 	}
@@ -147,13 +147,11 @@ func (r *result) judgeOne(g goal) (string, bool) {
 	case g.Every:
 		got = slices.Min(values)
 	}
-	ok := got >= g.AtLeast
+	ok := got > bound
 	if g.AtMost > 0 {
-		ok = got <= g.AtMost
+		ok = got < bound
 	}
-	if g.Below {
-		ok = got < g.AtMost
-	}
+	ok = ok || got == bound && !g.Strict
 	verdict := "missed"
 	if ok {
 		verdict = "met"

@@ -53,7 +53,7 @@ func newSleepRows(stores, makers int) sleepRows {
 		},
 		appends: first("append"), reads: first("read"),
 		burst:   asleep(atOnce+"the last answer", "s").goal(atMost(10)),
-		refused: asleep(atOnce+"refused or unanswered", "appends").goal(goal{AtMost: 1, Below: true}).note("none is sent again"),
+		refused: asleep(atOnce+"refused or unanswered", "appends").goal(goal{AtMost: 1, Strict: true}).note("none is sent again"),
 		load:    newResult(topicStores, used+"64 clients", "acknowledged appends/s"),
 		busy:    newResult(topicStores, used+"resident memory of each node", "MB").lower(),
 		killed:  newResult(topicFailover, used+"kill -9 of a node: 99 % accept writes", "s").lower().goal(atMost(1)),
