@@ -72,7 +72,7 @@ func TestGoalsOfRows(t *testing.T) {
 		{appendRow(topicAppends, 64, 64, 4096), ""},
 		{newReadRows(10).whole, "≥ 1× JetStream, default"}, {newReadRows(10).disk, "≤ 512"},
 		{many.idle, "≤ 0.05"}, {many.memory, "≤ 150"},
-		{many.most, "≤ 1.5; ≥ 1× JetStream, sync always; ≥ 1× JetStream, default"},
+		{many.most, "≤ 1.5; > 1× JetStream, sync always; > 1× JetStream, default"},
 		{big.against, "≥ 0.9"}, {big.ready, "≤ 2"}, {big.disk, "≤ 512"},
 	} {
 		lines, _ := c.row.judge()
