@@ -88,7 +88,7 @@ func CheckExpected(expected *int64) *Error {
 // checkWritten is CheckExpected for what needs a stream that was written.
 func checkWritten(expected *int64) *Error {
 	if expected != nil && *expected == ExpectNoStream {
-		return ErrBadRequest.With("expected_version -1 (must not exist) makes no sense here: there must be a stream; use n, -2 (any) or -4 (must exist)")
+		return ErrBadRequest.With("expected_version -1 (must not exist) cannot be used here, because the stream must exist; use n, -2 (any) or -4 (must exist)")
 	}
 	return CheckExpected(expected)
 }

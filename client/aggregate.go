@@ -243,7 +243,7 @@ func (a *Aggregates[S]) Update(ctx context.Context, stream string, decide func(S
 			return g, err
 		}
 		if attempt == attempts {
-			return nil, fmt.Errorf("decided %d times, and each time another client wrote the stream meanwhile: %w", attempts, err)
+			return nil, fmt.Errorf("gave up after %d tries, because another client wrote to the stream each time: %w", attempts, err)
 		}
 		giveWay(ctx, attempt)
 	}

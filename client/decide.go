@@ -67,7 +67,7 @@ func Decide[S any](ctx context.Context, s *Store, d Decision[S]) (S, *api.Append
 			return known.state, res, err
 		}
 		if attempt == attempts {
-			return known.state, nil, fmt.Errorf("decided %d times, and each time something was written meanwhile: %w", attempts, err)
+			return known.state, nil, fmt.Errorf("gave up after %d tries, because a matching event was written each time: %w", attempts, err)
 		}
 		giveWay(ctx, attempt)
 	}

@@ -132,7 +132,7 @@ func (r *request) mayHavePushed(subject string) *api.Error {
 	err := r.at.mayPush(r.subject.Store, subject)
 	own := r.at.subjects.Push(r.subject.Store, "")
 	if err == nil && (r.fromHub || r.asker != server.NoUser) && !strings.HasPrefix(subject, own) {
-		return api.ErrBadRequest.With("deliver_subject %q is heard by no user, and by no client of a hub; choose one under %s, as in %smail", subject, own, own)
+		return api.ErrBadRequest.With("deliver_subject %q cannot be received by any user or by any client of a hub; choose one under %s, as in %smail", subject, own, own)
 	}
 	return err
 }

@@ -106,7 +106,7 @@ func (ls *Leaderships) transferTo(ctx context.Context, store, to string, near bo
 	for {
 		view, err = s.WaitLeadership(ctx, func(l raftnode.Leadership) bool { return l.Leader != "" && (l.Leader != from || target == from) })
 		if err != nil {
-			return nil, api.ErrOutcomeUnknown.With("%s gave up store %s, but no new leader is known yet; it will be shortly; look at cluster.read.leaders before you transfer again", raftnode.ServerName(from), store)
+			return nil, api.ErrOutcomeUnknown.With("%s gave up store %s, but no new leader is known yet; it will be shortly; check cluster.read.leaders before you transfer again", raftnode.ServerName(from), store)
 		}
 		if target == from && view.Leader != target { // it was falling asleep, and has woken at its home
 			return ls.transferTo(ctx, store, to, near)
@@ -118,7 +118,7 @@ func (ls *Leaderships) transferTo(ctx context.Context, store, to string, near bo
 		s.WaitLeadership(again, func(l raftnode.Leadership) bool { return l != view })
 		stop()
 		if ctx.Err() != nil || s.IsClosing() {
-			return nil, api.ErrOutcomeUnknown.With("store %s is led by %s now, which does not take its requests yet; look at cluster.read.leaders before you transfer again", store, raftnode.ServerName(view.Leader))
+			return nil, api.ErrOutcomeUnknown.With("store %s is led by %s now, which does not take its requests yet; check cluster.read.leaders before you transfer again", store, raftnode.ServerName(view.Leader))
 		}
 	}
 	ls.backend.Load().Overview.Homes.Assign(ctx, store, raftnode.ServerName(view.Leader))
@@ -164,7 +164,7 @@ func transferHere(s *stores.Store, t transferMessage) *api.Error {
 	case err == nil:
 		return nil
 	case errors.Is(err, raftnode.ErrNotLeader):
-		return api.ErrNotLeader.With("leadership of store %s moved by itself meanwhile; look at cluster.read.leaders and try again", t.Store)
+		return api.ErrNotLeader.With("leadership of store %s moved by itself meanwhile; check cluster.read.leaders and try again", t.Store)
 	}
 	return api.ErrTransferFailed.With("store %s stays where it is: %v; is the new leader up and in touch?", t.Store, err)
 }

@@ -96,7 +96,7 @@ func (g *Group) follower(to string) (successor, error) {
 		case err != nil || !target.candidate:
 			return target, err
 		case time.Now().After(latest):
-			return target, fmt.Errorf("%s has not heard yet who leads; try again", ServerName(target.id))
+			return target, fmt.Errorf("%s does not know the leader yet; try again", ServerName(target.id))
 		}
 		select {
 		case <-again.C:

@@ -96,7 +96,7 @@ func (r repairer) repair(ctx context.Context, t task) {
 		}
 		return
 	}
-	m.cfg.Logger.Warn("a damaged replica was recopied from another node; what was damaged is in removed/", "store", spec.Name)
+	m.cfg.Logger.Warn("a damaged replica was recopied from another node; the damaged copy is in removed/", "store", spec.Name)
 	m.want(t.slot, unconfirmed)
 	m.reopen(t.slot, spec)
 }
@@ -130,11 +130,11 @@ func (r repairer) irreparable(spec replica.Spec) string {
 		return err.Error()
 	}
 	if repairs >= repairsAtMost {
-		return fmt.Sprintf("that was done %d times in a day; look at the disk, then restart the node", repairs)
+		return fmt.Sprintf("it was recopied %d times in a day; check the disk, then restart the node", repairs)
 	}
 	if free, total := disk.Space(r.m.cfg.Dir); total > 0 {
 		if info, err := os.Stat(filepath.Join(r.m.folders.of(spec.Group()), replica.StateFile)); err == nil && free < repairRoom*uint64(info.Size()) {
-			return fmt.Sprintf("the disk has %d MB free, and it needs %d MB; free space (removed/ holds what was set aside)", free>>20, repairRoom*info.Size()>>20)
+			return fmt.Sprintf("the disk has %d MB free, and it needs %d MB; free space (removed/ holds replicas that are no longer used)", free>>20, repairRoom*info.Size()>>20)
 		}
 	}
 	return ""

@@ -184,7 +184,7 @@ func (z sleeper) ready(s *Store, unused time.Duration) error {
 	case s.InDoubt() || unsettled && !s.Asleep():
 		return errors.New("its replica is being checked or moved")
 	case z.m.scrubs(s) || !s.Asleep() && !s.Machine.Tidy():
-		return errors.New("what is gone is being taken out of its files")
+		return errors.New("deleted data is being scrubbed from its files")
 	}
 	return s.Machine.Flush()
 }

@@ -432,7 +432,7 @@ func (c *authWhoamiCmd) Run(e *env) error {
 		}
 		return c.print(e, res, func(w *tabwriter.Writer) {
 			if res.User == "" {
-				fmt.Fprintln(w, "nobody in particular: this cluster lets everybody do everything")
+				fmt.Fprintln(w, "no user: this cluster does not require one, and every client may do everything")
 				return
 			}
 			fmt.Fprintf(w, "%s, %s\n", res.User, inGrants(res.Grants))

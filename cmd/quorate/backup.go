@@ -220,7 +220,7 @@ func (c *restoreCmd) Run(e *env) error {
 	}
 	return c.print(e, what, func(w *tabwriter.Writer) {
 		if before {
-			fmt.Fprintf(w, "%s was restored from this backup before, and nothing was done now: what was written, deleted or truncated there since stays so; to have the backup's state, restore into another store\n", c.Store)
+			fmt.Fprintf(w, "%s was restored from this backup before, so nothing was changed: later appends, deletes and truncations remain; to get the backup's state, restore into another store\n", c.Store)
 			return
 		}
 		c.tell(w, verdict, backup, rewound)

@@ -155,8 +155,8 @@ var advice = []struct {
 	{api.ErrSubscriptionNotFound, "write.subscription.create.", "; create it with quorate subscription create STORE NAME"},
 	{api.ErrSnapshotNotFound, "write.snapshot.", "; keep one with quorate snapshot put STORE NAME"},
 	{api.ErrRestoring, "read.info", "; ask quorate store info STORE how far it is, or delete the store if it was given up"},
-	{api.ErrOutcomeUnknown, "cluster.read.leaders", "; look at quorate cluster leaders before you transfer again"},
-	{api.ErrNotLeader, "cluster.read.leaders", "; look at quorate cluster leaders and try again"},
+	{api.ErrOutcomeUnknown, "cluster.read.leaders", "; check quorate cluster leaders before you transfer again"},
+	{api.ErrNotLeader, "cluster.read.leaders", "; check quorate cluster leaders and try again"},
 	{api.ErrBadName, "write.append.", "; give every event its stream"},
 	{api.ErrBadName, "write.subscription.fetch.", ""},
 }

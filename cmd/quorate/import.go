@@ -169,7 +169,7 @@ func aboutLines(err error, lines []textLine) error {
 		}
 	}
 	if errors.Is(err, client.ErrOutcomeUnknown) && unnamed > 0 {
-		err = remarkf(err, "%d of these lines have no id and may be written twice when they are sent again; look at their streams first", unnamed)
+		err = remarkf(err, "%d of these lines have no id and may be written twice when they are sent again; check their streams first", unnamed)
 	}
 	if errors.Is(err, api.ErrFeature) {
 		err = remarkf(err, "to have the events without the times at which they happened, give --no-times")

@@ -154,7 +154,7 @@ func (c *natsContext) servers(ctx context.Context) (urls, remark string, err err
 		}
 	}
 	if urls == "" && len(c.unknown) > 0 { // one of them may say where the cluster is
-		return "", "", fmt.Errorf("it names no server, and says %s, which this program does not know; say the server with --server beside --context", strings.Join(c.unknown, ", "))
+		return "", "", fmt.Errorf("it names no server, and has the setting %s, which this program does not know; add --server", strings.Join(c.unknown, ", "))
 	}
 	if urls == "" {
 		return shell.DefaultURL, fmt.Sprintf("the context %s names no server; as for the nats CLI that is %s", c.name, shell.DefaultURL), nil

@@ -20,7 +20,7 @@ type recoverCmd struct {
 
 // Help says more than the flags do.
 func (c *recoverCmd) Help() string {
-	return "Nothing is lost while most disks are there: start their nodes. See " + documentURL("docs/recovering.md") + "."
+	return "Nothing is lost while a majority of the disks survives: start their nodes. See " + documentURL("docs/recovering.md") + "."
 }
 
 // Run works on a stopped node's disk, and asks no cluster.
@@ -127,7 +127,7 @@ func tellLoss(w io.Writer, d *recovery.Decision) {
 
 func whatNext(d *recovery.Decision) string {
 	if len(d.Left) == 1 {
-		return "Start its node as ever."
+		return "Start its node as usual."
 	}
 	return fmt.Sprintf("Start the nodes as usual once the command has been run on %s, each time with that disk's --data.", nodeNames(d.Left))
 }

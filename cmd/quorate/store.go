@@ -55,7 +55,7 @@ func (c *storeCreateCmd) Run(e *env) error {
 			return c.exists(ctx, e, cl, options, err)
 		}
 		if errors.Is(err, api.ErrOutcomeUnknown) {
-			return remarkf(err, "the store may exist, and have no leader until most of its nodes are up; look at quorate store list and quorate cluster info")
+			return remarkf(err, "the store may exist, and have no leader until most of its nodes are up; check quorate store list and quorate cluster info")
 		}
 		if err != nil {
 			return err

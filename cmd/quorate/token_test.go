@@ -68,7 +68,7 @@ func TestTokenAsTheCommandSays(t *testing.T) {
 	}
 
 	start()
-	if said, code := quorate("auth", "whoami"); code != exitDone || !strings.HasPrefix(said, "nobody in particular") {
+	if said, code := quorate("auth", "whoami"); code != exitDone || !strings.HasPrefix(said, "no user: ") {
 		t.Errorf("where everybody is let in: exit code %d, %s", code, said)
 	}
 	if said, code := quorate(append([]string{"auth", "whoami"}, flags...)...); code != exitRefused {

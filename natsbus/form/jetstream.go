@@ -26,8 +26,8 @@ var instead = []struct{ prefix, hint string }{
 	{headerExpectedSubject, "versions count inside a stream here: send Expected-Version with the version that the last append or read answered"},
 	{"nats-expected-last-", "send Expected-Version, or conditions"},
 	{headerTTL, "set max_age with write.metadata.<stream>"},
-	{"nats-rollup", "cut off what is older with write.truncate.<stream>, or keep a snapshot"},
-	{"nats-incr", "append an event that says by how much, and add up when you read"},
+	{"nats-rollup", "remove older events with write.truncate.<stream>, or keep a snapshot"},
+	{"nats-incr", "append an event with the increment, and add the increments up when you read"},
 	{"nats-batch-", "send all events in one append: it writes all of them or none"},
 	{headerSchedule, "send the event when it is due"},
 }
@@ -64,7 +64,7 @@ func forJetStream(h map[string]string, to api.Subject, expected *int64) (*int64,
 		}
 		for _, i := range instead {
 			if strings.HasPrefix(name, i.prefix) && (i.prefix != headerSchedule || name == headerSchedule) {
-				return nil, api.ErrBadRequest.With("header %s is for JetStream, and an append cannot do what it says; nothing was written; %s", name, i.hint)
+				return nil, api.ErrBadRequest.With("header %s is for JetStream, and has no equivalent in an append; nothing was written; %s", name, i.hint)
 			}
 		}
 	}

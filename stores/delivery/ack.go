@@ -20,7 +20,7 @@ func (d *delivery) ack(r *api.SubscriptionAckRequest, done func(n int, cursor ui
 		}
 	}
 	if early > 0 && len(d.order)+len(d.skip)+early > fsm.MaxDone { // never what an earlier leader delivered: that is max_in_flight at most, of what it had room for
-		done(0, 0, api.ErrOverloaded.With("%d events above the cursor of subscription %s are acknowledged or wait, and %d of the positions were not delivered; acknowledge what was; nothing was written",
+		done(0, 0, api.ErrOverloaded.With("%d events above the cursor of subscription %s are acknowledged or wait, and %d of the positions were not delivered; acknowledge only delivered events; nothing was written",
 			len(d.order)+len(d.skip), d.name, early))
 		return nil
 	}

@@ -81,6 +81,6 @@ func (s *Service) underWay(ctx context.Context, name string, choose func(*delive
 	case list := <-answer:
 		return list, nil
 	case <-ctx.Done():
-		return nil, api.ErrTimeout.With("subscription %s has not said in time what is in flight; ask again", name)
+		return nil, api.ErrTimeout.With("subscription %s did not report its events in flight in time; retry", name)
 	}
 }

@@ -403,9 +403,9 @@ func (c *RestoreChange) end(a *applier, p *restoreState) (*api.Error, error) {
 	case c.Keys != a.st.keys-1-notes.extra:
 		return api.ErrRestoreRefused.With("the backup has keys twice: the store has %d of %d; the backup is not one, delete the store", a.st.keys-1-notes.extra, c.Keys), nil
 	case c.EventsDigest != p.eventsDigest:
-		return api.ErrRestoreRefused.With("the events have the digest %x, the backup's are %x; this is not what was backed up, delete the store", p.eventsDigest, c.EventsDigest), nil
+		return api.ErrRestoreRefused.With("the events have the digest %x, the backup's are %x; the restored data differs from the backup; delete the store", p.eventsDigest, c.EventsDigest), nil
 	case c.KeysDigest != p.keysDigest:
-		return api.ErrRestoreRefused.With("the keys have the digest %x, the backup's are %x; this is not what was backed up, delete the store", p.keysDigest, c.KeysDigest), nil
+		return api.ErrRestoreRefused.With("the keys have the digest %x, the backup's are %x; the restored data differs from the backup; delete the store", p.keysDigest, c.KeysDigest), nil
 	}
 	if refused, err := a.checkRestoredKeys(); refused != nil || err != nil {
 		return refused, err

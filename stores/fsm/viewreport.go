@@ -50,5 +50,5 @@ func (s *Subscription) RefuseView() *api.Error {
 	if s == nil || !s.Config.View {
 		return nil
 	}
-	return api.ErrBadRequest.With("%s is a view, which keeps its position and its parked events itself; here it can only be looked at and deleted", s.Name)
+	return api.ErrBadRequest.With("%s is a view, which keeps its position and its parked events itself; here it can only be inspected and deleted", s.Name)
 }

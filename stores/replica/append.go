@@ -252,7 +252,7 @@ func (s *writer) CheckSupported(kind int) *api.Error {
 		if can, heard := s.host.Commands(member); can < kind && (heard || kind > s.Machine.Kinds()) {
 			name := raftnode.ServerName(member)
 			if !heard {
-				return api.ErrFeature.With("node %s has not said yet whether it can carry out %s; start it, or retry in a moment; nothing was written", name, fsm.Feature(kind))
+				return api.ErrFeature.With("node %s has not reported yet whether it supports %s; start it, or retry in a moment; nothing was written", name, fsm.Feature(kind))
 			}
 			return api.ErrFeature.With("node %s runs a version that cannot carry out %s; upgrade it; nothing was written", name, fsm.Feature(kind))
 		}

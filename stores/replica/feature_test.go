@@ -44,7 +44,7 @@ func TestFeatureWaitsForAllMembers(t *testing.T) {
 			t.Errorf("a plain append: %v", err)
 		}
 	}
-	refused("has not said yet")
+	refused("has not reported yet")
 	heard.Store(true)
 	refused("upgrade it")
 	can.Store(1)

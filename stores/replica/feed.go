@@ -161,7 +161,7 @@ func (f *liveFeed) run() {
 		}
 		for i := range events {
 			if !f.proven(todo.term) { // asked between any two: this process may stand still at any time
-				f.store.Log.Info("events are not published live: this node led when they were appended, and another one went on since", "from", events[i].Position, "to", todo.last)
+				f.store.Log.Info("events are not published live: this node led when they were appended, but another node has taken over since", "from", events[i].Position, "to", todo.last)
 				f.advance(todo.last)
 				break
 			}

@@ -105,7 +105,7 @@ func (s *Scrubber) LookAside() {
 func (s *Scrubber) emptyAside(store Store) error {
 	folders, _, err := s.asideOf(store.Group)
 	for _, folder := range folders {
-		s.Logger.Info("a replica that was set aside is deleted: it may have what is gone from its store", "store", store.Name, "folder", folder)
+		s.Logger.Info("a replica that was set aside is deleted: it may hold data that was deleted from its store", "store", store.Name, "folder", folder)
 		err = errors.Join(err, empty(filepath.Join(s.Dir, folder)))
 	}
 	// A recovery keeps why a replica was damaged, and that may name a stream.

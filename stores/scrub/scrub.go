@@ -316,7 +316,7 @@ func (s *Scrubber) advance(ctx context.Context, store Store, j *job) {
 		s.why[store], j.again = err.Error(), time.Now().Add(min(time.Since(j.began)/10, retryMost))
 		if !j.warned && time.Since(j.began) > j.patience+time.Minute {
 			j.warned = true
-			s.Logger.Warn("what is gone from a store is still in this node's files", "store", store.Name, "why", err)
+			s.Logger.Warn("deleted data of a store is still in this node's files", "store", store.Name, "why", err)
 		}
 	}
 }
@@ -342,7 +342,7 @@ func (s *Scrubber) scrubLog() {
 	if err == nil {
 		s.logScrubs++
 	} else if s.logError == nil {
-		s.Logger.Warn("what is gone from stores is still in this node's log", "why", err)
+		s.Logger.Warn("deleted data of stores is still in this node's log", "why", err)
 	}
 	s.logTried, s.logError = time.Now(), err
 }

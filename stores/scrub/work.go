@@ -44,7 +44,7 @@ func (p *present) prepare(ctx context.Context, impatient bool) error {
 		return err
 	}
 	if !p.EndBackups(p.scrub.Last(), impatient) {
-		return errors.New("it waits a moment for a backup that is being made")
+		return errors.New("it is waiting for a backup in progress")
 	}
 	if applied, _ := p.Machine.Applied(); applied <= p.scrub.Last() {
 		return errors.New("it waits for the store's leader")

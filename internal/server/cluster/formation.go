@@ -131,7 +131,7 @@ func next(self Hello, others []Hello) step {
 		return s
 	}
 	if self.Expect == 0 {
-		return step{wait: fmt.Sprintf("hears no node of a cluster yet; once it does, quorate cluster add %s lets it in; to form a new cluster, start the nodes with --expect", self.Name)}
+		return step{wait: fmt.Sprintf("has not reached a node of a cluster yet; once it has, quorate cluster add %s lets it in; to form a new cluster, start the nodes with --expect", self.Name)}
 	}
 	all, aside := []Hello{self}, ""
 	for _, h := range others {

@@ -37,7 +37,7 @@ func TestDecide(t *testing.T) {
 		want       string // the nodes' disks then, with their state; or a part of the refusal
 	}{
 		{"a new node", as, []Hello{b, c, fresh}, "add", "d", false, "a~1 b~1 c~1 d~1"},
-		{"nobody waits", as, []Hello{b, c}, "add", "d", false, "no new node d is heard; start it"},
+		{"nobody waits", as, []Hello{b, c}, "add", "d", false, "no new node d is connected; start it"},
 		{"it is there", as, []Hello{b, c}, "add", "c", false, "a~1 b~1 c~1"},
 		{"a removal is taken back", cLeaves, []Hello{b, c}, "add", "c", false, "a~1 b~1 c~1"},
 		{"two of one name", as, []Hello{b, c, fresh, hello("d~2", able)}, "add", "d", false, "two new nodes are named d"},
@@ -53,7 +53,7 @@ func TestDecide(t *testing.T) {
 		{"a node that is down and leaves already", cLeaves, []Hello{b}, "remove", "c", false, "a~1 b~1 c~1 leaving"},
 		{"it is kept", cLeaves, []Hello{b}, "add", "c", false, "a~1 b~1 c~1"},
 		{"it is lost", cLeaves, []Hello{b}, "remove", "c", true, "a~1 b~1"},
-		{"it was replaced, and is down", replaced, []Hello{b}, "replace", "c", false, "no new node c is heard"}, // its next disk may just be starting
+		{"it was replaced, and is down", replaced, []Hello{b}, "replace", "c", false, "no new node c is connected"}, // its next disk may just be starting
 		{"a new disk during maintenance", with(func(r *configsvc.Roster) { r.Find("c").Drained = true }), []Hello{b, hello("c~2", able)}, "replace", "c", false, "a~1 b~1 c~2 drained"},
 		{"maintenance that has begun, and nobody else could lead", with(func(r *configsvc.Roster) {
 			r.Find("a").Drained, r.Find("b").Leaving, r.Find("c").Drained = true, true, true

@@ -76,7 +76,7 @@ func presenceOf(hellos bool, r raftnode.Reach, self string, members int) (up boo
 	case len(r.Heard) > 0:
 		return hellos && len(r.Missed) <= members/2, fmt.Sprintf("its Raft port does not answer %s; it answers %s", missed, heard)
 	case len(r.Missed) == 1 && members > 2:
-		return false, fmt.Sprintf("only %s says so, which reaches no other node", raftnode.ServerName(self))
+		return false, fmt.Sprintf("reported only by %s, which reaches no other node", raftnode.ServerName(self))
 	}
 	return false, ""
 }

@@ -125,7 +125,7 @@ func (d *Directory) learnLocked(self *Hello, others []Hello) {
 }
 
 // replaceDisk is what to do with a disk that must not come back; it has a place for the node's name.
-const replaceDisk = "what is on it is old. Stop this node, move its data directory away, start it with an empty one, and let the new disk in with quorate cluster replace %s"
+const replaceDisk = "its data is outdated. Stop this node, move its data directory away, start it with an empty one, and let the new disk in with quorate cluster replace %s"
 
 // recoveryTrouble is a pure function, as troubleOf, about a cluster that was recovered. Who was
 // declared lost, or has not been recovered with the others, must not serve: it has an old state, or

@@ -41,7 +41,7 @@ func troubleOf(self Hello, others []Hello) trouble {
 		if h.State != Formed || h.Plan.Cluster == self.Plan.Cluster {
 			continue
 		}
-		what := fmt.Sprintf("node %s (%s) of the cluster %s (%s) is connected to this one, %s (%s): a --join of one names a node of the other; remove it and restart that node, or, if its disk is a left-over, move its data directory away. Until then the cluster of which fewer nodes are there refuses requests, or both; clusters that share a network should each have a --cluster-name",
+		what := fmt.Sprintf("node %s (%s) of the cluster %s (%s) is connected to this one, %s (%s): a --join of one names a node of the other; remove it and restart that node, or, if its disk is a left-over, move its data directory away. Until then the cluster with fewer connected nodes refuses requests, or both do if they have the same number; clusters that share a network should each have a --cluster-name",
 			h.Name, h.Raft, h.Plan.Cluster, strings.Join(names(h.members()), ", "), self.Plan.Cluster, strings.Join(names(self.members()), ", "))
 		if slices.Compare(strength(self, others), strength(h, append([]Hello{self}, others...))) <= 0 {
 			return trouble{foreign: true, stray: true, reason: what, admins: t.admins}

@@ -85,7 +85,7 @@ func (v *visit) parkedAction(do string) (*action, error) {
 	send := func() (*api.SubscriptionAckResponse, error) { return sub.Replay(v.ctx, positions...) }
 	if do == "drop" {
 		a.Question, a.Button, a.Final = "Drop "+which+" from "+name+"?", "Drop", true
-		a.Effect = "This subscription never delivers what is dropped. Events stay in the store."
+		a.Effect = "This subscription never delivers dropped events. Events stay in the store."
 		send = func() (*api.SubscriptionAckResponse, error) {
 			return sub.Drop(v.ctx, api.SubscriptionDropRequest{Positions: positions, All: positions == nil})
 		}

@@ -19,7 +19,7 @@ func (v *visit) openLed() error {
 	if err := v.openStore(); err != nil || !v.Stale {
 		return err
 	}
-	return api.ErrNoLeader.With("subscriptions deliver nothing while their store has no leader; look at the nodes")
+	return api.ErrNoLeader.With("subscriptions deliver nothing while their store has no leader; check the nodes")
 }
 
 type subscriptionsData struct {

@@ -14,9 +14,9 @@ import (
 var (
 	descReady     = describe("ready", "1 when the node is ready, else 0.")
 	descNodes     = describe("cluster_nodes", "Members of the cluster, without readers.")
-	descNodesUp   = describe("cluster_nodes_up", "Members of the cluster that this node hears, itself among them, without readers.")
+	descNodesUp   = describe("cluster_nodes_up", "Members of the cluster that are up as this node sees it, including itself and excluding readers.")
 	descReaderLag = describe("reader_lag_seconds", "Age of the oldest write that the reader lacks, in any of its stores.", "member")
-	descUp        = describe("member_up", "1 when this node hears the member, else 0.", "member")
+	descUp        = describe("member_up", "1 if the member is up as this node sees it, otherwise 0.", "member")
 	descAlerts    = describe("alerts", "Alerts that the cluster raises now, by kind, as this node knows them. All nodes say the same.", "kind")
 	descFull      = describe("disk_full", "1 when the disk with the data directory is below its reserve, else 0. Stores refuse appends once most of their disks are.")
 	descDiffering = describe("replicas_differing", "Stores whose replicas differ, and no majority agrees, as this node knows.")

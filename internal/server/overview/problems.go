@@ -134,9 +134,9 @@ func (s *Situation) down(add adder) {
 		}
 		text, run := "the node is down: start it again. Other nodes lead its stores meanwhile. If its disk is lost, start it with an empty one, and then:", "quorate cluster replace "+n.Name
 		if n.Reader {
-			text = "the reader is down or cut off: start it again, or look at its network. No write waits for it. If its disk is lost, start it with an empty one, and then:"
+			text = "the reader is down or cut off: start it again, or check its network. No write waits for it. If its disk is lost, start it with an empty one, and then:"
 		} else if !isMajority(s.votersUp(), len(Voters(s.Nodes))) {
-			text, run = "the node is down, as most are: start them again, in any order. Stores without a majority of their replicas take no writes. If the disks are lost, see docs/recovering.md", ""
+			text, run = "this node and most others are down: start them again, in any order. Stores without a majority of their replicas take no writes. If the disks are lost, see docs/recovering.md", ""
 		}
 		p := add(api.AlertNodeLost, n.Name, nil, text, run)
 		p.Since, p.Details = n.Seen, []Detail{{n.Name, n.Note, n.Seen}}
@@ -215,7 +215,7 @@ func (s *Situation) told(add adder, measured func(*Problem, float64)) {
 			add(api.AlertFull, name, nil, "its data disk is below its reserve. Stores refuse appends once most of their disks are; deletes and truncations still work. Enlarge it, delete what removed/ in its data directory holds, or shorten streams", "")
 		}
 		if len(f.Damaged) > 0 {
-			p := add(api.AlertDamaged, name, f.Damaged, "replicas there are damaged, and not repaired yet. Other nodes serve them meanwhile. To see what is in the way, run this on that machine:", "quorate health")
+			p := add(api.AlertDamaged, name, f.Damaged, "replicas there are damaged, and not repaired yet. Other nodes serve them meanwhile. To see what prevents the repair, run this on that machine:", "quorate health")
 			p.Details = s.reasons(f.Damaged)
 		}
 		differing = append(differing, f.Differing...)
@@ -223,7 +223,7 @@ func (s *Situation) told(add adder, measured func(*Problem, float64)) {
 			add(api.AlertHub, name, nil, "it does not serve the hub's clients: "+f.Hub, "").Since = f.HubSince
 		}
 		if used := f.used(); f.Total > 0 && used >= s.Limits[api.AlertDisk] {
-			measured(add(api.AlertDisk, name, nil, fmt.Sprintf("its data disk is %.0f %% full; free space: removed/ in its data directory holds what was set aside", used), ""), used)
+			measured(add(api.AlertDisk, name, nil, fmt.Sprintf("its data disk is %.0f %% full; free space: removed/ in its data directory holds replicas that are no longer used", used), ""), used)
 		}
 		if c, left := f.nextEnd(s.Now); left.Seconds() < s.Limits[api.AlertCertificate] {
 			measured(add(api.AlertCertificate, name, nil, fmt.Sprintf("its certificate %s ends at %s, and is refused from then on: renew it, see docs/tls.md", c.Name, c.Until.UTC().Format(time.DateTime)), ""), left.Seconds())
@@ -270,7 +270,7 @@ func (s *Situation) own(add adder) {
 		}
 	}
 	for _, n := range o.Strangers {
-		add(strangers, n.Name, nil, "a new node waits to be let in. For one whose disk was replaced, say replace instead of add:", "quorate cluster add "+n.Name)
+		add(strangers, n.Name, nil, "a new node waits to be let in. If it replaces a lost disk, use replace instead of add:", "quorate cluster add "+n.Name)
 	}
 }
 
@@ -289,7 +289,7 @@ func (s *Situation) watched(add adder, measured func(*Problem, float64)) {
 	for _, n := range s.Nodes {
 		versions[n.Version] = true
 		if behind := s.Facts[n.Name].Behind; n.Up && (len(behind) > 0 || n.LagMS > readerBehind.Milliseconds()) {
-			add(api.AlertBehind, n.Name, behind, "replicas there are far behind their leaders: look at its disk and network", "")
+			add(api.AlertBehind, n.Name, behind, "replicas there are far behind their leaders: check its disk and network", "")
 		} else if owed := s.owed(n.Name); n.Up && len(owed) > 0 {
 			add(api.AlertBehind, n.Name, owed, "stores that slept while it was down are still catching up there: stop no other node until this ends", "")
 		}
@@ -359,7 +359,7 @@ func (s *Situation) backups(add adder, measured func(*Problem, float64)) {
 		}
 	}
 	if len(late) > 0 {
-		text := fmt.Sprintf("store %s has had no good backup of its changes since %s UTC, and one is expected every %s: look at the job that makes them, see docs/backup.md#know-when-it-fails",
+		text := fmt.Sprintf("store %s has had no good backup of its changes since %s UTC, and one is expected every %s: check the backup job; see docs/backup.md#know-when-it-fails",
 			worst.Store, worst.Since.UTC().Format(time.DateTime), worst.Every())
 		measured(add(api.AlertBackup, "", late, text, ""), worst.Intervals(s.Now))
 	}

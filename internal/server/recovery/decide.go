@@ -118,7 +118,7 @@ func (d *decider) name(lost []string) error {
 				continue
 			}
 			if d.surveys[id] != nil {
-				return fmt.Errorf("%s is said to be lost, and there is a survey of its disk: leave it out of the lost ones, or the survey if the disk is gone since", name)
+				return fmt.Errorf("%s is listed as lost, but there is a survey of its disk: do not list it as lost, or leave out the survey if the disk has been lost since", name)
 			}
 			found = true
 			d.Lost = append(d.Lost, id)
@@ -147,7 +147,7 @@ func (d *decider) earlier() error {
 	}
 	old := slices.DeleteFunc(slices.Clone(d.Left), func(id string) bool { return !slices.Contains(d.known.Lost, id) })
 	if len(old) > 0 && len(old) < len(d.Left) {
-		return fmt.Errorf("%s was declared lost in an earlier recovery, and what is on its disk is old: leave its survey out", old[0])
+		return fmt.Errorf("%s was declared lost in an earlier recovery, and its data is outdated: leave its survey out", old[0])
 	}
 	if d.revived = len(old) > 0; d.revived {
 		d.known.Lost = nil

@@ -87,7 +87,7 @@ func TestDecide(t *testing.T) {
 		{"an unknown name", []*Survey{has("n1~a", five, at(2, 9))}, []string{"n9"}, `no member is named "n9"; the members are n1, n2, n3, n4, n5`},
 		{"two clusters", []*Survey{has("n1~a", five, at(2, 9)), with(has("n2~b", five, at(2, 9)), func(s *Survey) { s.Plan.Cluster = "d" })}, three, "are of two clusters"},
 		{"two surveys of one disk", []*Survey{has("n1~a", five, at(2, 9)), has("n1~a", five, at(2, 10))}, five[1:], "there are two surveys of n1~a, which differ"},
-		{"a lost disk with a survey", []*Survey{has("n1~a", five, at(2, 9)), has("n2~b", five, at(2, 9))}, five[1:], "n2~b is said to be lost, and there is a survey"},
+		{"a lost disk with a survey", []*Survey{has("n1~a", five, at(2, 9)), has("n2~b", five, at(2, 9))}, five[1:], "n2~b is listed as lost, but there is a survey"},
 		{"a disk that was declared lost", []*Survey{with(has("n1~a", five, at(2, 9)), func(s *Survey) { s.Plan.Recovery = cluster.Recovery{Count: 1, Lost: five[1:]} }), has("n2~b", five, at(2, 9))}, three, "n2~b was declared lost in an earlier recovery"},
 		{"two that were recovered without each other", []*Survey{
 			with(has("n1~a", five, at(2, 9)), func(s *Survey) { s.Plan.Recovery = cluster.Recovery{Count: 1, Lost: five[1:]} }),

@@ -89,7 +89,7 @@ func ReadSurvey(r io.Reader) (*Survey, error) {
 	s := new(Survey)
 	err := d.Decode(s)
 	if errors.Is(err, io.EOF) {
-		return nil, errors.New("it is empty: the command that was to write it has failed, and said why")
+		return nil, errors.New("it is empty: the command that should have written it failed; see that command's output")
 	}
 	if err != nil || s.Disk == "" || s.Plan.Cluster == "" {
 		return nil, fmt.Errorf("it is not a complete survey (%v): write it again with quorate recover --data DIR --survey", err)

@@ -261,7 +261,7 @@ func webhookOfAnErasedStore(s *feedShop) {
 	s.sent(r, "1")
 	s.eraseStore(api.StoreEraseRequest{})
 	again("x A 2")
-	run.Ends(1, "the receiver has been told", "is gone")
+	run.Ends(1, "the receiver has been notified", "is gone")
 	s.sent(r, "1 $dropped $dropped")
 	s.provesFollower("webhook")
 

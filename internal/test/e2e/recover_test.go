@@ -76,7 +76,7 @@ func TestRecover(t *testing.T) {
 		say(1, "n2, n3, n4, n5: neither lost nor surveyed", "--data", left[0].Data)
 		say(1, "the surveys are of two clusters", "--data", left[0].Data, "--lost", "n3,n4,n5", "--survey", foreign)
 		say(1, `no member is named "n7"`, with(left[0], "--lost", "n7")...)
-		say(1, "n2 is said to be lost, and there is a survey", with(left[0], "--lost", "n2,n3,n4,n5")...)
+		say(1, "n2 is listed as lost, but there is a survey", with(left[0], "--lost", "n2,n3,n4,n5")...)
 		say(1, "holds no node's data", "--data", dir, "--survey")
 		say(1, "not a complete survey", "--data", left[0].Data, "--survey", filepath.Join(left[0].Data, "node.json"))
 		say(2, "takes no other flags", "--data", left[0].Data, "--survey", "--accept-loss")

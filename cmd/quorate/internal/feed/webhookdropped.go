@@ -15,7 +15,7 @@ func (w *storeWebhook) tellDropped(ctx context.Context) error {
 		err, pause := w.tryTellDropped(ctx), lookEvery
 		switch f, failed := errors.AsType[*failure](err); {
 		case failed && f.gone:
-			return fmt.Errorf("%w, and so wants no more webhooks; it has not been told that store %s is erased", f, w.Store.Name())
+			return fmt.Errorf("%w, which asks for no more webhooks; it has not been notified that store %s is erased", f, w.Store.Name())
 		case failed:
 			config, _ := w.newConfig() // the subscription has gone with the store
 			pause = max(pause, config.Backoff(failures), f.retryAfter)
@@ -45,7 +45,7 @@ func (w *storeWebhook) tryTellDropped(ctx context.Context) error {
 	if _, err := w.Client.AckStoreErased(ctx, e.Store, api.StoreErasedAckRequest{Follower: w.name(), Incarnation: e.Incarnation}); err != nil {
 		return fmt.Errorf("acknowledge the erasure of store %s: %w", e.Store, err)
 	}
-	w.Monitor.Log.Info("the store is erased, and the receiver has been told", "incarnation", e.Incarnation)
+	w.Monitor.Log.Info("the store is erased, and the receiver has been notified", "incarnation", e.Incarnation)
 	return nil
 }
 

@@ -64,7 +64,7 @@ func (r *Report) Print(w io.Writer) {
 		func(c Change) string { return c.Stream + "\t" + c.Kind })
 	list(w, r.Lost, "NOT EXACT: these events were gone before one of the files could take them, and are missing:",
 		func(l Loss) string { return l.Stream + "\t" + shell.Count(l.Events, "event") })
-	list(w, r.Aging, "These streams have a max_age, and lose what is too old today:", func(name string) string { return name })
+	list(w, r.Aging, "These streams have a max_age, and lose the events that have expired by today:", func(name string) string { return name })
 	if r.Misdated > 0 {
 		fmt.Fprintf(w, "NOT EXACT: times are out of order there: %s left out, though stamped earlier.\n", shell.Are(r.Misdated, "later event"))
 	}
