@@ -151,6 +151,23 @@ func TestALostNodeKeepsItsTime(t *testing.T) {
 	}
 }
 
+// After a recovery, the advice for a lost disk is to replace it, and not to start it again.
+func TestADiskThatWasDeclaredLostIsToBeReplaced(t *testing.T) {
+	s := calm()
+	s.Nodes[1].Up, s.Nodes[2].Up = false, false
+	s.GivenUp = []string{s.Nodes[1].Name, s.Nodes[2].Name}
+	var advised []string
+	s.down(func(_, node string, _ []string, text, run string) *Problem {
+		if strings.Contains(text, "with an empty one") && run == "quorate cluster replace "+node {
+			advised = append(advised, node)
+		}
+		return new(Problem)
+	})
+	if !slices.Equal(advised, s.GivenUp) {
+		t.Errorf("a new disk is advised for %v, want %v", advised, s.GivenUp)
+	}
+}
+
 // TestView: a copy that is told of changes is like one that is told all, and a revision that is not
 // known any more gives the whole view.
 func TestView(t *testing.T) {

@@ -16,6 +16,7 @@ type Situation struct {
 	Now      time.Time
 	Self     string // who knows it
 	Nodes    []api.NodeInfo
+	GivenUp  []string                 // those of them whose disks a recovery has declared lost
 	Facts    map[string]Facts         // of those nodes that have told
 	Clocks   map[string]time.Duration // by node: how far its clock is ahead of this node's
 	Leaders  []api.StoreLeader        // of the stores that are awake: those without a leader or a majority at least
@@ -133,9 +134,12 @@ func (s *Situation) down(add adder) {
 			continue
 		}
 		text, run := "the node is down: start it again. Other nodes lead its stores meanwhile. If its disk is lost, start it with an empty one, and then:", "quorate cluster replace "+n.Name
-		if n.Reader {
+		switch {
+		case slices.Contains(s.GivenUp, n.Name):
+			text = "the cluster was recovered without this node's disk: start the node with an empty one, and then:"
+		case n.Reader:
 			text = "the reader is down or cut off: start it again, or check its network. No write waits for it. If its disk is lost, start it with an empty one, and then:"
-		} else if !isMajority(s.votersUp(), len(Voters(s.Nodes))) {
+		case !isMajority(s.votersUp(), len(Voters(s.Nodes))):
 			text, run = "this node and most others are down: start them again, in any order. Stores without a majority of their replicas take no writes. If the disks are lost, see docs/recovering.md", ""
 		}
 		p := add(api.AlertNodeLost, n.Name, nil, text, run)

@@ -359,6 +359,11 @@ func (s *Service) Situation() Situation {
 func (s *Service) situation() Situation {
 	at := Situation{Now: s.cfg.Now(), Self: s.cfg.Self, Facts: make(map[string]Facts), Limits: s.limits()}
 	at.Nodes, at.Shortage = s.Census()
+	for _, n := range at.Nodes {
+		if s.cfg.Lost(n.ServerID) {
+			at.GivenUp = append(at.GivenUp, n.Name)
+		}
+	}
 	if s.cfg.Clocks != nil {
 		at.Clocks = s.cfg.Clocks()
 	}
