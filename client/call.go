@@ -317,7 +317,7 @@ func retryAfter(err error) time.Duration {
 // errors.Is, and the last answer of the cluster too.
 func explain(r request, ended, last error, unknown bool) error {
 	if errors.Is(last, nats.ErrNoResponders) {
-		last = fmt.Errorf("%w: no node answers on %q; is this a Quorate cluster, and is it up?", last, r.subject)
+		last = fmt.Errorf("%w: no node answers on %q; is this a Quorate cluster, and is it up? If it is still forming, quorate health shows what it is waiting for", last, r.subject)
 	}
 	if r.reads() && errors.Is(last, api.ErrOutcomeUnknown) { // as the leader says of a fetch that it did not finish; nothing is unknown to the caller
 		last = errors.New(last.Error())

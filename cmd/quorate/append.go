@@ -19,7 +19,7 @@ type appendCmd struct {
 	Type            string   `arg:"" optional:"" help:"The event's type."`
 	Data            *string  `arg:"" optional:"" emptyisvalue:"" help:"The event's data: JSON, or any text, stored byte for byte; - for standard input. If omitted or empty, the event has none. Put -- before data that begins with a dash."`
 	Bytes           bool     `help:"Store DATA byte for byte, whatever it looks like. Otherwise, data in {…} or […] must be valid JSON."`
-	ExpectedVersion int64    `help:"The stream's last version; -1 must not exist, -2 anything, -4 must exist. With --ndjson: before its first line." default:"-2"`
+	ExpectedVersion int64    `help:"Append only if the stream is at this version. none (-1): it must not exist; exists (-4): it must exist; any (-2): no check. With --ndjson, it applies to the first line." default:"-2"`
 	ID              *string  `name:"id" emptyisvalue:"" help:"The event's id; generated if omitted or empty. Not with --ndjson."`
 	Tag             []string `emptyisvalue:"" help:"A tag; repeat for more. Empty tags are ignored. Not with --ndjson." sep:"none" placeholder:"T"`
 	Metadata        *string  `emptyisvalue:"" help:"A JSON object. Not with --ndjson."`
@@ -49,7 +49,7 @@ func (c *appendCmd) Run(e *env) error {
 		return usagef("the event's TYPE is missing: quorate append %s %s TYPE DATA", c.Store, c.Stream)
 	}
 	if c.Data == nil && api.MeantAsJSON([]byte(c.Type)) {
-		return usagef("TYPE is %s, which looks like DATA; is an argument before it missing, a variable that is not set?", c.Type)
+		return usagef("TYPE is %s, which looks like DATA; an argument before it may be missing, such as a variable that is not set", c.Type)
 	}
 	event, err := c.event(e)
 	if err != nil {

@@ -183,9 +183,9 @@ func (t *target) absent(err error, tried []string, seen time.Time) error {
 	case !seen.IsZero():
 		return fmt.Errorf("connect to %s: %w; a node was there at %s: does it run?", t, err, seen.Format(time.DateTime))
 	case t.def && knownFile() != "":
-		return fmt.Errorf("connect to %s: %w; is a node up there? --server names another; to try things: quorate dev", t, err)
+		return fmt.Errorf("connect to %s: %w; is a node up there? Choose another with --server; to try things: quorate dev", t, err)
 	}
-	return fmt.Errorf("connect to %s: %w; is a node up there? --server and --context name another", t, err)
+	return fmt.Errorf("connect to %s: %w; is a node up there? Choose another with --server or --context", t, err)
 }
 
 // isAbsence reports whether nobody answered. Who answers and refuses is there.

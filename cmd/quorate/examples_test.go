@@ -89,8 +89,10 @@ func TestWhatPeopleType(t *testing.T) {
 		t.Errorf("a pipe is read as %q, %v", got, err)
 	}
 	var c cli
-	if err := parseInto(t, &c, "append", "orders", "s", "T", "1", "--expected-version", "none"); err != nil || c.Append.ExpectedVersion != -1 {
-		t.Errorf("%v, %d", err, c.Append.ExpectedVersion)
+	for word, want := range map[string]int64{"none": -1, "Any": -2, "exists": -4, "-4": -4, "7": 7} {
+		if err := parseInto(t, &c, "append", "orders", "s", "T", "1", "--expected-version", word); err != nil || c.Append.ExpectedVersion != want {
+			t.Errorf("%s: %v, %d", word, err, c.Append.ExpectedVersion)
+		}
 	}
 	if err := parseInto(t, &c, "read", "orders", "--since", "2026-12-24"); err == nil || !strings.Contains(err.Error(), "--from-time") {
 		t.Errorf("%v", err)

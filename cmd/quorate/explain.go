@@ -107,7 +107,7 @@ func explainSilence(err error) error {
 	if beside, has := errors.AsType[*remark](err); has { // so that both remarks share the brackets
 		err = beside
 	}
-	return remarkf(err, "the cluster has not answered within --timeout, as when it has no majority; quorate cluster info shows which nodes are up")
+	return remarkf(err, "the cluster has not answered within --timeout and may have no majority; quorate cluster info shows which nodes are up")
 }
 
 // explainOther does the same for an error that is no answer of the cluster.
@@ -120,7 +120,7 @@ func (e *env) explainOther(err error) error {
 		return err
 	}
 	ours := e.client.Subjects().Prefix
-	said := fmt.Errorf("there is a NATS server at %s, and no Quorate node answers there: is this a Quorate cluster, and is it up?", e.target)
+	said := fmt.Errorf("there is a NATS server at %s, and no Quorate node answers there: is this a Quorate cluster, and is it up? If it is still forming, quorate health shows what it is waiting for", e.target)
 	if real := prefixOf(e.client.Conn()); real != "" && real != ours {
 		said = otherPrefix(real, ours)
 	}

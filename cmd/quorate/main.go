@@ -43,8 +43,8 @@ const (
 // cli is every subcommand. Flags, QUORATE_* environment variables and a YAML file say the same
 // things.
 type cli struct {
-	File    kong.ConfigFlag  `name:"config" help:"YAML file with the same names as the flags." type:"existingfile" placeholder:"FILE" env:"QUORATE_CONFIG"`
-	Version kong.VersionFlag `help:"Print the version and exit." env:"-"`
+	File    kong.ConfigFlag `name:"config" help:"YAML file with the same names as the flags." type:"existingfile" placeholder:"FILE" env:"QUORATE_CONFIG"`
+	Version versionFlag     `help:"Print the version and exit." env:"-"`
 
 	Server       serverCmd       `cmd:"" help:"Run a node. Without flags: a durable cluster of one, with its data in ./data, on the default ports."`
 	Dev          devCmd          `cmd:"" help:"Run three nodes in one process for experiments, and print what to try."`

@@ -38,7 +38,7 @@ func (c *clusterAddCmd) Run(e *env) error {
 type clusterReplaceCmd struct {
 	memberFlags
 	Node       string `arg:"" help:"The node whose disk is lost. Start it with an empty data directory first."`
-	AcceptLoss bool   `help:"Go ahead even if some stores never have a majority again without the old disk." env:"-"`
+	AcceptLoss bool   `help:"Go ahead even if some stores are lost with the old disk." env:"-"`
 }
 
 func (c *clusterReplaceCmd) Run(e *env) error {
@@ -49,7 +49,7 @@ type clusterRemoveCmd struct {
 	memberFlags
 	Node       string `arg:""`
 	Lost       bool   `help:"The node's disk is permanently lost."`
-	AcceptLoss bool   `help:"With --lost: go ahead even if some stores never have a majority again without the disk." env:"-"`
+	AcceptLoss bool   `help:"With --lost: go ahead even if some stores are lost with the disk." env:"-"`
 }
 
 func (c *clusterRemoveCmd) Run(e *env) error {

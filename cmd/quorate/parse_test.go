@@ -22,6 +22,7 @@ func TestExitCodes(t *testing.T) {
 		args []string
 		code int
 	}{{[]string{"--version"}, 0}, {[]string{"--help"}, 0}, {[]string{"server", "--help"}, 0}, {nil, 2}, {[]string{"nosuch"}, 2}, {[]string{"append"}, 2},
+		{[]string{"append", "--version"}, 0}, {[]string{"append", "s", "o", "T", "--version", "1"}, 2},
 		{[]string{"append", "orders", "-", "--ndjson", "--tag", "vip"}, 2}, {[]string{"read", "orders", "--from-end"}, 2}, {[]string{"read", "orders", "--follow", "--from-end", "--from", "3"}, 2},
 		{[]string{"store", "update", "orders"}, 2}, {[]string{"dev", "--nodes", "0"}, 2}, {[]string{"server", "--data", t.TempDir(), "--listen", "foo:bar"}, 2}, {[]string{"server", "--data", t.TempDir(), "--raft-advertise", "foo bar"}, 2},
 		{[]string{"server", "--data", t.TempDir(), "--join", "n2:x"}, 2}} {

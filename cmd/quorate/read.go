@@ -23,7 +23,7 @@ type readCmd struct {
 	clientFlags
 	Store   string  `arg:"" pattern:"" help:"A store, or a pattern in quotes, such as 'tenant-*'."`
 	Stream  string  `arg:"" optional:"" help:"Default: the whole store, in position order."`
-	From    *uint64 `help:"First version of the stream; of the whole store: the position after which to begin. Default: the beginning; with --backward the end." placeholder:"N"`
+	From    *uint64 `help:"With a stream: start at this version. Without one: start after this position. Default: the beginning; with --backward the end." placeholder:"N"`
 	FromEnd bool    `help:"With --follow: only new events."`
 	incarnationFlag
 	whenFlags
@@ -63,7 +63,7 @@ func (c *readCmd) Run(e *env) error {
 		return usagef("--from-end goes with --follow, and without --from")
 	}
 	if c.Limit < 0 {
-		return usagef("--limit %d: 0 or more", c.Limit)
+		return usagef("--limit %d: it must be 0 or more", c.Limit)
 	}
 	if c.Stream != "" && len(c.StreamPrefix) > 0 {
 		return usagef("--stream-prefix is about the whole store; leave STREAM out")

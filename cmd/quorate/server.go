@@ -45,7 +45,7 @@ type serverCmd struct {
 	RaftListen    string   `help:"Where other nodes connect for Raft." default:"127.0.0.1:7222" placeholder:"HOST:PORT"`
 	RaftAdvertise string   `help:"Where other nodes reach --raft-listen, if elsewhere." placeholder:"HOST[:PORT]"`
 	HTTP          string   `name:"http" help:"Where the console, /healthz, /readyz and /metrics are served; empty or none turns them off." default:"127.0.0.1:8222" emptyisvalue:"" placeholder:"HOST:PORT"`
-	ConsoleHost   []string `type:"name" help:"Without users, the console serves only this machine. Under this host name, it shows every event to anyone who reaches --http. Repeat for more." placeholder:"HOST"`
+	ConsoleHost   []string `type:"name" help:"Without users, the console serves only this machine. This also serves it under the host name, which shows every event to anyone who can reach --http. Repeat for more." placeholder:"HOST"`
 	Join          []string `port:"6222" help:"--cluster-listen of another node; repeat for more, or separate them by commas." placeholder:"HOST:PORT"`
 	Expect        int      `help:"How many nodes form the cluster; ignored once it is formed. Default: 1; with --join, the node waits for quorate cluster add." placeholder:"N"`
 	ClusterName   string   `type:"name" help:"Nodes of another cluster name are refused." default:"quorate"`

@@ -7,6 +7,7 @@ import (
 	"io"
 	"io/fs"
 	"os"
+	"regexp"
 	"sync"
 
 	"github.com/quorate/quorate/api"
@@ -59,9 +60,15 @@ func payload(e *env, arg string, wantBytes bool) (asJSON json.RawMessage, asByte
 		return value, nil, nil
 	case api.MeantAsJSON(data):
 		return nil, nil, usagef("%s looks like JSON and is not valid: %s; to keep it as it is, give --bytes", what, flaw)
+	case beginsLikeJSON.Match(data):
+		fmt.Fprintf(e.stderr, "quorate: note: %s begins like JSON and is not valid (%s), so it is treated as text\n", what, flaw)
 	}
 	return nil, data, nil
 }
+
+// beginsLikeJSON matches the start of an object or an array, but not that of a log line such as
+// "[12:01] started".
+var beginsLikeJSON = regexp.MustCompile(`^\s*(\{\s*"|\[\s*(["{]|-?[\d.]+\s*,))`)
 
 // jsonFlag returns what a flag says in JSON.
 func jsonFlag(name, text string) (json.RawMessage, error) {

@@ -66,7 +66,7 @@ func TestPayload(t *testing.T) {
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			for _, from := range []struct{ arg, stdin string }{{row.in, ""}, {"-", row.in}} {
-				asJSON, asBytes, err := payload(&env{stdin: strings.NewReader(from.stdin)}, from.arg, false)
+				asJSON, asBytes, err := payload(&env{stdin: strings.NewReader(from.stdin), stderr: io.Discard}, from.arg, false)
 				if row.refused != "" {
 					if err == nil || !strings.Contains(err.Error(), row.refused) || !strings.Contains(err.Error(), "--bytes") {
 						t.Errorf("%q: %v", from.arg, err)
@@ -74,7 +74,7 @@ func TestPayload(t *testing.T) {
 				} else if err != nil || string(asJSON) != row.json || row.json == "" && string(asBytes) != row.in || row.json != "" && asBytes != nil {
 					t.Errorf("%q: JSON %q, bytes %q, %v", from.arg, asJSON, asBytes, err)
 				}
-				if asJSON, asBytes, err := payload(&env{stdin: strings.NewReader(from.stdin)}, from.arg, true); err != nil || asJSON != nil || string(asBytes) != row.in {
+				if asJSON, asBytes, err := payload(&env{stdin: strings.NewReader(from.stdin), stderr: io.Discard}, from.arg, true); err != nil || asJSON != nil || string(asBytes) != row.in {
 					t.Errorf("%q with --bytes: JSON %q, bytes %q, %v", from.arg, asJSON, asBytes, err)
 				}
 			}
@@ -153,5 +153,16 @@ func TestLeftOut(t *testing.T) {
 	event, err := c.event(&env{stderr: &errs})
 	if err != nil || event.ID != "" || len(event.Tags) != 1 || event.Tags[0] != "vip" || event.Metadata != nil || strings.Count(errs.String(), "\n") != 3 {
 		t.Errorf("%+v, %v, %s", event, err, &errs)
+	}
+}
+
+// Text that begins like JSON is accepted, since it may be meant as text. It is probably a typo, though.
+func TestBrokenJSONGetsANote(t *testing.T) {
+	for data, want := range map[string]bool{`{"total":12`: true, `{"a":1}}`: true, `{"a":1},`: true, `[1,2`: true, `[12:01] started`: false, `plain`: false} {
+		var note strings.Builder
+		_, text, err := payload(&env{stderr: &note}, data, false)
+		if err != nil || string(text) != data || (note.Len() > 0) != want {
+			t.Errorf("%s: stored as %q with the note %q, %v", data, text, note.String(), err)
+		}
 	}
 }

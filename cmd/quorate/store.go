@@ -69,7 +69,7 @@ func (c *storeCreateCmd) Run(e *env) error {
 // exists says that the store is there: an error, unless it was to be created only if it is missing.
 func (c *storeCreateCmd) exists(ctx context.Context, e *env, cl *client.Client, wanted api.StoreOptions, refused error) error {
 	if !c.IfMissing {
-		return fmt.Errorf("store %s exists; with --if-missing that is no error, and quorate store update changes it (%s)", c.Name, api.ErrWrongVersion.Name)
+		return fmt.Errorf("store %s exists; use --if-missing to ignore that, or quorate store update to change it (%s)", c.Name, api.ErrWrongVersion.Name)
 	}
 	record, err := cl.StoreRecord(ctx, c.Name)
 	if errors.Is(err, api.ErrConfigNotFound) { // it was deleted meanwhile

@@ -206,14 +206,14 @@ func (c *streamEraseCmd) Run(e *env) error {
 
 type streamErasedCmd struct {
 	clientFlags
-	Store     string        `arg:""`
-	Stream    string        `arg:"" optional:"" help:"Default: all erasures."`
-	Wait      time.Duration `help:"Wait this long for the nodes, and fail unless all are done." placeholder:"DURATION"`
+	Store     string        `arg:"" help:"The store."`
+	Stream    string        `arg:"" optional:"" help:"The stream. Default: all erasures."`
+	Wait      time.Duration `help:"Wait this long for the nodes, including those that are down, and fail unless all are done." placeholder:"DURATION"`
 	Followers bool          `help:"Also fail unless all views, feeds and subscriptions have followed; --wait waits for them too."`
 }
 
 func (c *streamErasedCmd) Run(e *env) error {
-	patience := erasure.Patience{Wait: c.Wait, Timeout: c.Timeout}
+	patience := erasure.Patience{Wait: c.Wait, Down: true, Timeout: c.Timeout}
 	if c.Followers {
 		patience.Followers, patience.Unknown = c.Wait, true
 	}

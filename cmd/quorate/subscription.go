@@ -112,11 +112,7 @@ func (c *subscriptionCreateCmd) Run(e *env) error {
 			if !res.Created {
 				did = "was there already"
 			}
-			follow := "follow"
-			if res.Lag == 1 {
-				follow = "follows"
-			}
-			fmt.Fprintf(w, "subscription %s %s; it begins after position %d, and %d %s\n", res.Name, did, res.Cursor, res.Lag, follow)
+			fmt.Fprintf(w, "subscription %s %s; it begins after position %d, with a lag of %d\n", res.Name, did, res.Cursor, res.Lag)
 		})
 	})
 }
@@ -315,7 +311,7 @@ type subscriptionAckCmd struct {
 
 func (c *subscriptionAckCmd) Run(e *env) error {
 	if len(c.Positions) == 0 && c.UpTo == 0 {
-		return usagef("name positions, or --up-to")
+		return usagef("give the positions to acknowledge, or --up-to")
 	}
 	return c.report(e, "acknowledged", func(ctx context.Context, p *client.Subscription) (*api.SubscriptionAckResponse, error) {
 		before := 0
@@ -357,7 +353,10 @@ type subscriptionNackCmd struct {
 
 func (c *subscriptionNackCmd) Run(e *env) error {
 	request := api.SubscriptionNackRequest{Positions: c.Positions, DelayMS: int(c.Delay.Milliseconds()), Park: c.Park, Reason: c.Reason}
-	did := "not processed"
+	did := "rejected"
+	if c.Park {
+		did = "parked"
+	}
 	if c.Postpone != nil {
 		did, request.LaterMS = "postponed", api.Delays{c.Postpone.Milliseconds()}
 	}
@@ -396,7 +395,7 @@ type subscriptionReplayCmd struct {
 }
 
 func (c *subscriptionReplayCmd) Run(e *env) error {
-	return c.report(e, "are delivered again", func(ctx context.Context, p *client.Subscription) (*api.SubscriptionAckResponse, error) {
+	return c.report(e, "to be delivered again", func(ctx context.Context, p *client.Subscription) (*api.SubscriptionAckResponse, error) {
 		return p.Replay(ctx, c.Positions...)
 	})
 }
@@ -409,7 +408,7 @@ type subscriptionDropCmd struct {
 
 func (c *subscriptionDropCmd) Run(e *env) error {
 	if c.All == (len(c.Positions) > 0) {
-		return usagef("name positions, or --all")
+		return usagef("give the positions to drop, or --all")
 	}
 	return c.report(e, "dropped", func(ctx context.Context, p *client.Subscription) (*api.SubscriptionAckResponse, error) {
 		return p.Drop(ctx, api.SubscriptionDropRequest{Positions: c.Positions, All: c.All})

@@ -3,6 +3,7 @@ package main
 import (
 	"errors"
 	"fmt"
+	"math/big"
 	"os"
 	"reflect"
 	"regexp"
@@ -12,6 +13,7 @@ import (
 
 	"github.com/alecthomas/kong"
 
+	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/cmd/quorate/internal/shell"
 )
 
@@ -151,8 +153,8 @@ func understand(v *kong.Value, text string, target reflect.Value) error {
 		if v.Tag.Type == "size" {
 			parse = shell.ParseSize
 		}
-		if v.Name == "expected-version" && strings.EqualFold(plain, "none") { // as the error of the cluster may say
-			plain = "-1"
+		if v.Name == "expected-version" {
+			parse = parseExpectedVersion
 		}
 		n, err := parse(plain)
 		if err != nil {
@@ -165,6 +167,19 @@ func understand(v *kong.Value, text string, target reflect.Value) error {
 		return err
 	}
 	return fmt.Errorf("no text is understood as %s", target.Type())
+}
+
+// parseExpectedVersion reads a version, or the word for one of the special values.
+func parseExpectedVersion(text string) (*big.Int, error) {
+	special := map[string]int64{"none": api.ExpectNoStream, "any": api.ExpectAny, "exists": api.ExpectExists}
+	if n, ok := special[strings.ToLower(text)]; ok {
+		return big.NewInt(n), nil
+	}
+	n, err := shell.ParseCount(text)
+	if err != nil {
+		return nil, fmt.Errorf("%q is not a version; write a whole number, none, exists or any", text)
+	}
+	return n, nil
 }
 
 // aDay begins a point in time.

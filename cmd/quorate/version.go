@@ -5,8 +5,10 @@ import (
 	"regexp"
 	"runtime"
 	"runtime/debug"
+	"slices"
 	"text/tabwriter"
 
+	"github.com/alecthomas/kong"
 	"github.com/quorate/quorate/api"
 )
 
@@ -102,4 +104,16 @@ func documentURL(name string) string {
 		}
 	}
 	return "https://github.com/quorate/quorate/blob/" + at + "/" + name
+}
+
+// versionFlag prints the version of the program, unless it is a slip for --expected-version. Exit
+// code 0 would then report a write that was never sent.
+type versionFlag kong.VersionFlag
+
+func (v versionFlag) BeforeReset(ctx *kong.Context, vars kong.Vars) error {
+	writes := slices.ContainsFunc(ctx.Flags(), func(f *kong.Flag) bool { return f.Name == "expected-version" })
+	if writes && slices.ContainsFunc(ctx.Path, func(p *kong.Path) bool { return p.Positional != nil }) {
+		return usagef("--version prints the version of quorate; did you mean --expected-version?")
+	}
+	return kong.VersionFlag(v).BeforeReset(ctx.Kong, vars)
 }

@@ -188,7 +188,7 @@ func describeFailed(failed []api.FailedCondition) string {
 	f := &failed[0]
 	var what string
 	if f.After != nil {
-		what = fmt.Sprintf("conditions[%d] does not hold: event %d matches and lies after position %d", f.Index, f.Position, *f.After)
+		what = fmt.Sprintf("conditions[%d] does not hold: the event at position %d matches its query, after position %d", f.Index, f.Position, *f.After)
 	} else {
 		what = fmt.Sprintf("conditions[%d] does not hold: stream %s %s; expected %s", f.Index, f.Stream, describeVersion(*f.ActualVersion), wanted(*f.ExpectedVersion))
 	}

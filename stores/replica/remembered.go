@@ -84,5 +84,5 @@ func (s *core) unknownPosition(position, incarnation uint64) *api.Error {
 	case same > 0:
 		return api.ErrPositionUnknown.With("store %s is a restored one, incarnation %d, and has the events of incarnation %d up to position %d only; resume after that position and undo the effects of later events, or read from the beginning", s.Name(), now, incarnation, same)
 	}
-	return api.ErrPositionUnknown.With("store %s was recreated since: it is incarnation %d by now, and positions and versions of incarnation %d do not apply to it; read from the beginning", s.Name(), now, incarnation)
+	return api.ErrPositionUnknown.With("store %s was recreated since: it is incarnation %d, and positions and versions of incarnation %d do not apply to it; read from the beginning", s.Name(), now, incarnation)
 }

@@ -123,7 +123,7 @@ func blank(name string, r *configsvc.Roster, self Hello, heard map[string]seen) 
 	}
 	switch {
 	case len(found) == 0:
-		return "", api.ErrUnknownNode.With("no new node %s is connected; start it with an empty --data, --name %s and --join of a node of this cluster, without --expect", name, name)
+		return "", api.ErrUnknownNode.With("no new node %s is connected; start it with an empty --data, --name %s and --join of a node of this cluster", name, name)
 	case len(found) > 1:
 		return "", api.ErrBadRequest.With("two new nodes are named %s (%s and %s); stop one of them, or give it another --name", name, found[0].ServerID, found[1].ServerID)
 	case otherPrefix(found[0], self):

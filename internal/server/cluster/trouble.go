@@ -34,7 +34,7 @@ func troubleOf(self Hello, others []Hello) trouble {
 		return trouble{} // formation waits, and says why
 	}
 	if self.Roster != nil && slices.Contains(self.Roster.Gone, self.ServerID) {
-		return trouble{reason: fmt.Sprintf("the disk of this node, %s, was taken out of the cluster, which continues without it; stop the node. To bring the machine back, move its data directory away, start it, and let it in: quorate cluster add %s", self.Name, self.Name)}
+		return trouble{reason: fmt.Sprintf("the disk of this node, %s, was taken out of the cluster, which continues without it; stop the node. To bring the machine back, move its data directory away, start it, and let it in: quorate cluster add %s (or replace, if the node is a member with another disk)", self.Name, self.Name)}
 	}
 	t := trouble{admins: otherAdmins(self, others)}
 	for _, h := range others {

@@ -40,7 +40,7 @@ func TestCommandLine(t *testing.T) {
 	}
 	for _, r := range []row{
 		{args: []string{"store", "create", "orders", "--description", "tea"}, stdout: "store orders is created, led by n1"},
-		{args: []string{"store", "create", "orders"}, code: 1, stderr: "store orders exists; with --if-missing that is no error"},
+		{args: []string{"store", "create", "orders"}, code: 1, stderr: "store orders exists; use --if-missing to ignore that"},
 		{args: []string{"store", "create", "orders", "--if-missing"}, stdout: "store orders exists"},
 		{args: []string{"store", "create", "orders", "--if-missing", "--description", "tea"}, stdout: "store orders exists"},
 		{args: []string{"store", "info", "ordres"}, code: 1, stderr: "store_not_found: there is no store ordres; did you mean orders?"},

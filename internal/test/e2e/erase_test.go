@@ -269,7 +269,11 @@ func TestEraseAndDeleteWhileANodeIsAway(t *testing.T) {
 		}
 		x.run(0, "store create recreated")
 		x.awaitNothing("(ANNA|BERT|CARL|DORA)", x.Nodes[:2]...)
-		x.run(1, "stream erased deleted ANNA_name_ --wait 1m", "n2  gone", "n3  down")
+		asked := time.Now()
+		x.run(1, "stream erased deleted ANNA_name_ --wait 20s", "n2  gone", "n3  down")
+		if waited := time.Since(asked); waited < 20*time.Second {
+			t.Errorf("stream erased gave up on the node that is down after %v", waited)
+		}
 		if said := x.run(0, "restore known "+backup); strings.Contains(said, "may be back") {
 			t.Errorf("with two of three replicas: %s", said)
 		}
@@ -287,7 +291,7 @@ func TestEraseAndDeleteWhileANodeIsAway(t *testing.T) {
 		}
 		x.run(0, "stream erased deleted ANNA_name_ --wait 1m", "n3  gone")
 		x.run(1, "stream erased recreated BERT_name_ --wait 1m", "n3  gone")
-		x.run(1, "stream erased forgotten DORA_name_ --wait 1m", fmt.Sprint("n3  not yet: removed/", forgotten.ID, "-"))
+		x.run(1, "stream erased forgotten DORA_name_ --wait 1m", fmt.Sprint("n3  kept: removed/", forgotten.ID, "-"))
 		var left struct {
 			LeftOut client.LeftOut `json:"left_out"`
 		}
@@ -424,7 +428,7 @@ func TestEraseAndRestore(t *testing.T) {
 		x.awaitGone("beside", "ANNA")
 		x.must(x.cl.DeleteStore(x.ctx, "people", api.ConfigDeleteRequest{}))
 		restores(x, "people", old, "CARL", false)
-		x.run(1, "stream erase people CARL_name_", "not yet: removed/", "delete that by hand")
+		x.run(1, "stream erase people CARL_name_", "kept: removed/", "delete that by hand")
 
 		y := newEraser(t, testcluster.Start(t, 1))
 		restores(y, "full", full, "BERT CARL", true)

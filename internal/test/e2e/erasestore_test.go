@@ -65,7 +65,7 @@ func TestEraseAStore(t *testing.T) {
 		for _, n := range x.Nodes {
 			x.finds("ANNA", n, ".wal", "store.db")
 		}
-		x.run(0, "store erase live", "Store live is erased forever, up to incarnation 1.\nn1  gone from every file\nn2  gone from every file\nn3  gone from every file\nNo user names it.\nBackups that were made before 20", "The last one that was reported is of 20")
+		x.run(0, "store erase live", "Store live is erased forever, up to incarnation 1.\nn1  gone from every file\nn2  gone from every file\nn3  gone from every file\nNo user has a role that names it.\nBackups that were made before 20", "The last one that was reported is of 20")
 		x.findsNothing("ANNA", x.Nodes...)
 		x.run(1, "store info live")
 		x.run(0, "store erase live --json", `"changed":false`, `"gone":true`)
@@ -75,7 +75,7 @@ func TestEraseAStore(t *testing.T) {
 		x.run(0, "store delete emptied")
 		x.emptyRemoved(x.Nodes...)
 		x.finds("CARL", x.Nodes[0], "raft.db")
-		x.run(0, "store erase emptied", "None was reported")
+		x.run(0, "store erase emptied", "The cluster knows of no backup")
 		x.findsNothing("CARL", x.Nodes...)
 
 		// The hint of store delete is followed after the name was given out again.

@@ -30,7 +30,7 @@ func TestSubscriptionCommands(t *testing.T) {
 			code           int
 			stdout, stderr string // must be contained
 		}{
-			{args: []string{"create", "orders", "mail", "--type", "Placed", "--max-attempts", "2", "--description", "letters"}, stdout: "subscription mail is created; it begins after position 0, and 3 follow"},
+			{args: []string{"create", "orders", "mail", "--type", "Placed", "--max-attempts", "2", "--description", "letters"}, stdout: "subscription mail is created; it begins after position 0, with a lag of 3"},
 			{args: []string{"create", "orders", "mail", "--type", "Placed", "--max-attempts", "2", "--description", "letters"}, stdout: "was there already"},
 			{args: []string{"create", "orders", "mail"}, code: 1, stderr: "subscription_exists:"},
 			{args: []string{"create", "orders", "x", "--type", "T", "--query", "{}"}, code: 2, stderr: "--query"},
@@ -39,11 +39,11 @@ func TestSubscriptionCommands(t *testing.T) {
 			{args: []string{"list", "orders"}, stdout: "letters"},
 			{args: []string{"fetch", "orders", "mail", "--limit", "1", "--json"}, stdout: `"position":1,`},
 			{args: []string{"info", "orders", "mail"}, stdout: "in flight        1 of 1000"},
-			{args: []string{"nack", "orders", "mail", "1"}, stdout: "1 not processed; the cursor is at 0"},
+			{args: []string{"nack", "orders", "mail", "1"}, stdout: "1 rejected; the cursor is at 0"},
 			{args: []string{"fetch", "orders", "mail", "--limit", "1"}, stdout: "attempt 2:"},
-			{args: []string{"nack", "orders", "mail", "1", "--reason", "no paper"}, stdout: "1 not processed; the cursor is at 2"},
+			{args: []string{"nack", "orders", "mail", "1", "--reason", "no paper"}, stdout: "1 rejected; the cursor is at 2"},
 			{args: []string{"parked", "orders", "mail"}, stdout: "no paper"},
-			{args: []string{"replay", "orders", "mail"}, stdout: "1 are delivered again"},
+			{args: []string{"replay", "orders", "mail"}, stdout: "1 to be delivered again"},
 			{args: []string{"fetch", "orders", "mail", "--ack"}, stdout: "o-3@0  Placed  3"},
 			{args: []string{"fetch", "orders", "mail", "--wait", "10ms"}},
 			{args: []string{"fetch", "orders", "mail", "--wait", "2m"}, code: 2, stderr: "--wait"},

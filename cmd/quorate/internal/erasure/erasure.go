@@ -24,6 +24,7 @@ type Patience struct {
 	Wait      time.Duration // in all
 	Followers time.Duration // of that for followers that are owing, once no node is at work
 	Unknown   bool          // those that are unknown are waited for too, as they are for a moment after a restore
+	Down      bool          // so are nodes that are down
 	Timeout   time.Duration // for each request
 }
 
@@ -75,7 +76,7 @@ func await(ctx context.Context, s *client.Store, r api.ErasedRequest, p Patience
 			before, r.After = append(before, res.Erasures...), r.After+n
 			continue
 		}
-		working := atWork(res.Nodes)
+		working := atWork(res.Nodes) || p.Down && slices.ContainsFunc(res.Nodes, func(n api.ErasureNode) bool { return n.State == api.ErasureDown })
 		if !working && nodesDone.IsZero() {
 			nodesDone = time.Now()
 		}
@@ -128,6 +129,8 @@ func PrintNodes(w io.Writer, nodes []api.ErasureNode, now time.Time) {
 		switch n.State {
 		case api.ErasureGone:
 			says = "gone from every file"
+		case api.ErasureKept:
+			says = "kept: " + n.Reason
 		case api.ErasureDown:
 			says = "down" + since(n.Since.In(now.Location()), now) + "; it erases when it is back"
 		}
@@ -158,7 +161,7 @@ func Unfinished(res *api.ErasedResponse, stream string) error {
 	if len(names) == 0 {
 		return nil
 	}
-	return fmt.Errorf("not gone yet from the files of %s; look again with: quorate stream erased %s", strings.Join(names, ", "), strings.TrimSpace(res.Store+" "+stream))
+	return fmt.Errorf("not gone yet from the files of %s; check again with: quorate stream erased %s", strings.Join(names, ", "), strings.TrimSpace(res.Store+" "+stream))
 }
 
 // Mentions reports whether a subscription's name or config has the stream's name in it.

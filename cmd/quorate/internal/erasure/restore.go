@@ -59,6 +59,6 @@ func PrintLeftOut(w io.Writer, l *client.LeftOut, made time.Time) {
 		fmt.Fprintf(w, "Streams that were erased after %s may be back: %s.\n", made.Local().Format(toMinute), why)
 	}
 	if len(l.Unknown) > 0 {
-		fmt.Fprintln(w, "If there are any that --erased has not named, erase them again.")
+		fmt.Fprintln(w, "If you erased streams after this backup and did not list them with --erased, erase them again.")
 	}
 }

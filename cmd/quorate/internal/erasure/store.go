@@ -95,7 +95,7 @@ func (r *StoreReport) Print(w io.Writer) {
 	case r.UsersUnknown != "":
 		fmt.Fprintf(w, "Users may still name it; that was not checked: %s.\n", r.UsersUnknown)
 	case users == "":
-		fmt.Fprintln(w, "No user names it.")
+		fmt.Fprintln(w, "No user has a role that names it.")
 	case r.Exists:
 		fmt.Fprintf(w, "Users that still name it: %s. Their roles apply to the later store.\n", users)
 	default:
@@ -105,7 +105,7 @@ func (r *StoreReport) Print(w io.Writer) {
 	if b := r.Backup; b != nil {
 		fmt.Fprintf(w, "The last one that was reported is of %s, at position %d.\n", b.Time.Local().Format(toMinute), b.Position)
 	} else if r.Later == 0 { // the report of a later store's backup replaces the one before
-		fmt.Fprintln(w, "None was reported to the cluster.")
+		fmt.Fprintln(w, "The cluster knows of no backup.")
 	}
 }
 
