@@ -130,7 +130,8 @@ func Small(t testing.TB) string {
 			Edit{"raftnode/opengroup.go", "trailingLogs      = 8192", "trailingLogs      = 16"},
 			Edit{"raftnode/opengroup.go", "snapshotThreshold = 1024", "snapshotThreshold = 32"},
 			Edit{"raftnode/opengroup.go", "snapshotInterval  = 30 * time.Second", "snapshotInterval  = 300 * time.Millisecond"},
-			Edit{"internal/server/node/node.go", "\ttuneGC()\n", `	if ahead, err := time.ParseDuration(os.Getenv("` + wrongClock + `")); err == nil && ahead != 0 {
+			Edit{"internal/server/node/node.go", "import (\n", "import (\n\tprocess \"os\"\n"},
+			Edit{"internal/server/node/node.go", "\ttuneGC()\n", `	if ahead, err := time.ParseDuration(process.Getenv("` + wrongClock + `")); err == nil && ahead != 0 {
 		cfg.Now = func() time.Time { return time.Now().Add(ahead) }
 	}
 	tuneGC()
