@@ -42,3 +42,12 @@ func TestStaleReadsBite(t *testing.T) {
 	}
 	t.Fatal("no stale read was found")
 }
+
+// Only the long suites use the small node. A change that breaks its edits should not wait for them.
+func TestTheSmallNodeStarts(t *testing.T) {
+	t.Parallel()
+	c := testcluster.New(t, 1)
+	c.Use(testcluster.Small(t))
+	c.StartAll()
+	c.CreateStore(c.Client(), "orders")
+}
