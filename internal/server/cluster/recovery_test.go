@@ -31,7 +31,7 @@ func TestTroubleAfterARecovery(t *testing.T) {
 		{"a lost disk comes back", hello("c~1", in(Formed, p)), hello("a~1", in(Formed, without(p, "c~1"))), "start it with an empty one, and let the new disk in with quorate cluster replace c", ""},
 		{"… and is heard", hello("a~1", in(Formed, without(p, "c~1"))), hello("c~1", in(Formed, p)), "", "node c runs with the disk c~1, which was declared lost"},
 		{"… and has learnt it", hello("a~1", in(Formed, without(p, "c~1"))), hello("c~1", in(Formed, without(p, "c~1"))), "", "node c runs with the disk c~1"},
-		{"it knows without being told", hello("c~1", in(Formed, without(p, "c~1"))), hello("d~1"), "c~1, which was declared lost: what is on it is old", ""},
+		{"it knows without being told", hello("c~1", in(Formed, without(p, "c~1"))), hello("d~1"), "c~1, which was declared lost: its data is outdated", ""},
 		{"a disk on which the command was not run", hello("b~1", in(Formed, p)), hello("a~1", in(Formed, without(p, "c~1"))), "run the same quorate recover … --accept-loss on its data directory", ""},
 		{"… and is heard", hello("a~1", in(Formed, without(p, "c~1"))), hello("b~1", in(Formed, p)), "", "node b does not know that the cluster was recovered"},
 		{"each without the other", hello("a~1", in(Formed, without(p, "b~1", "c~1"))), hello("b~1", in(Formed, without(p, "a~1", "c~1"))), "a and b were each recovered without the other", ""},
