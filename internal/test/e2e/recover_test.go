@@ -189,7 +189,7 @@ func TestRecover(t *testing.T) {
 		lost[0].Kill()
 
 		say(1, "its node was started since", with(left[0], "--lost", "n3,n4,n5")...)
-		t.Log(say(0, "n1 is recovered. Start its node as ever", "--data", left[0].Data, "--lost", "n2", "--accept-loss"))
+		t.Log(say(0, "n1 is recovered. Start its node as usual", "--data", left[0].Data, "--lost", "n2", "--accept-loss"))
 		left[0].Start()
 		left = left[:1]
 		testcluster.Eventually(t, "n1 is ready alone", func() error {
