@@ -1,11 +1,15 @@
 package e2e
 
 import (
+	"bufio"
 	"fmt"
+	"io"
+	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	"github.com/quorate/quorate/internal/test/testcluster"
@@ -29,12 +33,20 @@ func TestAClientInAnotherLanguage(t *testing.T) {
 		quorateIn(t, dir, append(strings.Fields(args), server)...)
 	}
 	quorateIn(t, dir, "auth", "require", server, "--creds=boss.creds")
+	// nats.c 3.4 leaves out a signature that begins with a zero byte, which one in 256 does. No server
+	// can accept that login, so it says nothing about the node. Every other refusal counts.
 	run := func() (string, error) {
-		out, err := exec.CommandContext(t.Context(), program, c.Nodes[0].URL(), filepath.Join(dir, "shop.creds")).CombinedOutput()
-		if err != nil {
-			err = fmt.Errorf("%w\n%s", err, out)
+		unsignedLogins := 0
+		for {
+			url, unsigned := watchLogin(t, c.Nodes[0].URL())
+			out, err := exec.CommandContext(t.Context(), program, url, filepath.Join(dir, "shop.creds")).CombinedOutput()
+			if err == nil {
+				return string(out), nil
+			}
+			if unsignedLogins++; !unsigned.Load() || unsignedLogins > 4 {
+				return string(out), fmt.Errorf("%w\n%s", err, out)
+			}
 		}
-		return string(out), err
 	}
 	out, err := run()
 	if err != nil {
@@ -51,4 +63,32 @@ func TestAClientInAnotherLanguage(t *testing.T) {
 		_, err := run()
 		return err
 	})
+}
+
+// watchLogin relays one connection to a node, and notes if the client's CONNECT has no signature.
+func watchLogin(t *testing.T, nodeURL string) (url string, unsigned *atomic.Bool) {
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { listener.Close() })
+	unsigned = new(atomic.Bool)
+	go func() { // ends with the client's connection, or with the test
+		client, err := listener.Accept()
+		if err != nil {
+			return
+		}
+		defer client.Close()
+		node, err := net.Dial("tcp", strings.TrimPrefix(nodeURL, "nats://"))
+		if err != nil {
+			return
+		}
+		defer node.Close()
+		go io.Copy(client, node) // ends with the connections
+		sent := bufio.NewReader(client)
+		connect, err := sent.ReadString('\n')
+		unsigned.Store(err == nil && !strings.Contains(connect, `"sig":`))
+		io.Copy(node, io.MultiReader(strings.NewReader(connect), sent))
+	}()
+	return "nats://" + listener.Addr().String(), unsigned
 }
