@@ -76,7 +76,7 @@ func await(ctx context.Context, s *client.Store, r api.ErasedRequest, p Patience
 			before, r.After = append(before, res.Erasures...), r.After+n
 			continue
 		}
-		working := atWork(res.Nodes) || p.Down && slices.ContainsFunc(res.Nodes, func(n api.ErasureNode) bool { return n.State == api.ErasureDown })
+		working := awaitsNodes(res.Nodes, p.Down)
 		if !working && nodesDone.IsZero() {
 			nodesDone = time.Now()
 		}
@@ -87,8 +87,11 @@ func await(ctx context.Context, s *client.Store, r api.ErasedRequest, p Patience
 	}
 }
 
-func atWork(nodes []api.ErasureNode) bool {
-	return slices.ContainsFunc(nodes, func(n api.ErasureNode) bool { return n.State == api.ErasurePending })
+// awaitsNodes reports whether a node is still at work. With down, a node that is down counts too.
+func awaitsNodes(nodes []api.ErasureNode, down bool) bool {
+	return slices.ContainsFunc(nodes, func(n api.ErasureNode) bool {
+		return n.State == api.ErasurePending || down && n.State == api.ErasureDown
+	})
 }
 
 // notGone names the nodes that are not done.

@@ -40,8 +40,7 @@ func AwaitStore(ctx context.Context, cl *client.Client, store string, p StoreWai
 			return nil, err
 		}
 		r := &StoreReport{StoreErasedResponse: res}
-		down := slices.ContainsFunc(res.Nodes, func(n api.ErasureNode) bool { return n.State == api.ErasureDown })
-		working := atWork(res.Nodes) || p.Down && down || res.Followers != nil && len(r.missing(p.Followers)) > 0
+		working := awaitsNodes(res.Nodes, p.Down) || res.Followers != nil && len(r.missing(p.Followers)) > 0
 		if !working || !time.Now().Before(end) || watch.Pause(ctx, askAgain) != nil {
 			r.findUsers(ctx, cl, p.Timeout)
 			return r, nil
