@@ -70,7 +70,7 @@ func (e *Error) Retryable() bool { return e.Code == 503 || e.Code == 504 || e.Co
 var (
 	ErrBadRequest           = def(400, 20400, "bad_request", "the request is not valid; the description says which field and why")
 	ErrBadSubject           = def(400, 20401, "bad_subject", "the subject is not valid; see subjects.md")
-	ErrBadName              = def(400, 20402, "bad_name", "a name holds characters that are not allowed, is empty, reserved or too long")
+	ErrBadName              = def(400, 20402, "bad_name", "a name contains characters that are not allowed, is empty, reserved or too long")
 	ErrUnknownVerb          = def(404, 20403, "unknown_verb", "no such verb; the description lists the valid ones")
 	ErrUnauthorized         = def(401, 20461, "unauthorized", "over HTTP: the token is missing, wrong or expired")
 	ErrMethod               = def(405, 20462, "method_not_allowed", "over HTTP: use POST, or GET for a read")

@@ -67,7 +67,7 @@ func checkStoreToken(name string) *Error {
 	}
 	for _, c := range name {
 		if c != '_' && c != '-' && (c < '0' || c > '9') && (c < 'A' || c > 'Z') && (c < 'a' || c > 'z') {
-			return ErrBadName.With("store name %q holds %q; allowed are A-Z a-z 0-9 _ -", name, c)
+			return ErrBadName.With("store name %q contains %q; use only A-Z a-z 0-9 _ -", name, c)
 		}
 	}
 	return nil

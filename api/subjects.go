@@ -126,7 +126,7 @@ func (s Subjects) Parse(subject string) (Subject, *Error) {
 			return Subject{}, ErrBadSubject.With("subject %q ends in a dot", subject)
 		}
 		if err := checkStoreToken(verb); err != nil {
-			return Subject{}, ErrBadSubject.With("verb subscription.%q holds characters that no verb has", verb)
+			return Subject{}, ErrBadSubject.With("verb subscription.%q contains characters that are not allowed", verb)
 		}
 		p.Verb, p.Name = verbSubscription+"."+verb, name
 	}
@@ -137,7 +137,7 @@ func (s Subjects) Parse(subject string) (Subject, *Error) {
 		return Subject{}, ErrBadSubject.With("class %q is not one of write, read, submit, event", p.Class)
 	}
 	if err := checkStoreToken(parts[2]); err != nil {
-		return Subject{}, ErrBadSubject.With("verb %q holds characters that no verb has", p.Verb)
+		return Subject{}, ErrBadSubject.With("verb %q contains characters that are not allowed", p.Verb)
 	}
 	return p, nil
 }

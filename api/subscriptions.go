@@ -374,7 +374,7 @@ func (r *SubscriptionNackRequest) Check() *Error {
 	}
 	for _, ms := range r.LaterMS {
 		if ms < 0 || ms > MaxLater {
-			return ErrBadRequest.With("later_ms %d is out of range; 0 to %d, which is 90 days; an event can be postponed again when it is due", ms, int64(MaxLater))
+			return ErrBadRequest.With("later_ms %d is out of range; 0 to %d; an event can be postponed again when it is due", ms, int64(MaxLater))
 		}
 	}
 	return checkPositions(r.Positions)

@@ -172,7 +172,7 @@ func beyond(page *api.ReadResponse, next uint64) error {
 	switch {
 	case len(page.Events) > 0 || !page.End:
 	case page.LastVersion != nil && int64(next) > *page.LastVersion+1:
-		return api.ErrPositionUnknown.With("version %d was to be the next, and the last event of stream %s has version %d; if the store was recreated or restored since, read from the beginning, or resume after a version that you know it has", next, page.Stream, *page.LastVersion)
+		return api.ErrPositionUnknown.With("the read was to resume at version %d, but the last event of stream %s has version %d; if the store was recreated or restored since, read from the beginning, or resume after a version that you know it has", next, page.Stream, *page.LastVersion)
 	case page.LastVersion == nil && next > page.LastPosition:
 		return api.ErrPositionUnknown.With("position %d is beyond the end of store %s, whose last event has position %d; if the store was recreated or restored since you saved it, read from the beginning, or resume after a position that you know it has", next, page.Store, page.LastPosition)
 	}

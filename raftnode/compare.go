@@ -261,7 +261,7 @@ func (c *Comparison) Uncompared() bool {
 
 // Complete reports whether this node reaches all members that a comparison needs.
 func (c *Comparison) Complete() bool {
-	return !slices.ContainsFunc(c.group.comparedWith(), func(id string) bool { return !c.group.node.detector.reachable(id) })
+	return !slices.ContainsFunc(c.peers(), func(id string) bool { return !c.group.node.detector.reachable(id) })
 }
 
 // Compare holds the next items, limit at most, against those of all other members. It returns the
@@ -281,7 +281,7 @@ func (c *Comparison) Compare(ctx context.Context, limit int) (differs *Place, mo
 		return nil, false, err
 	}
 	same := len(own)
-	for _, a := range c.askSums(ctx, c.group.comparedWith(), sumsQuestion{after: after, limit: uint64(len(own)), from: from, to: after}) {
+	for _, a := range c.askSums(ctx, c.peers(), sumsQuestion{after: after, limit: uint64(len(own)), from: from, to: after}) {
 		if a.err != nil {
 			return nil, false, fmt.Errorf("compare with %s: %w", ServerName(a.id), a.err)
 		}
@@ -445,4 +445,11 @@ func (c *compared) note(from, to uint64) uint64 {
 		c.from, c.to = to, to
 	}
 	return c.to
+}
+
+// peers returns the replicas that a comparison needs. A reader that is away catches up with the first
+// comparison after its return.
+func (c *Comparison) peers() []string {
+	g := c.group
+	return slices.DeleteFunc(g.others(g.Replicas()), func(id string) bool { return g.isReader(id) && !g.node.detector.reachable(id) })
 }

@@ -147,7 +147,7 @@ func (l *parallelLog) judgeByLog(req *raft.RequestVoteRequest) error {
 // off since; raft 1.8.0 refuses that, and then the leader's snapshot too, since this replica's own
 // is newer. If its vote is needed for a majority, the store took no writes.
 //
-// What is up to the snapshot's end is committed, so whoever leads has the same entries there (Raft
+// What is up to the snapshot's end is committed, so any leader has the same entries there (Raft
 // §5.4.3, leader completeness), and the rest of the request is one that a leader sends to who has
 // them. That the log changes meanwhile does no harm: what is left is judged by raft, as ever.
 func (l *parallelLog) skipKnown(req *raft.AppendEntriesRequest) error {
@@ -227,7 +227,7 @@ func (l *parallelLog) knownSnapshot(req *raft.InstallSnapshotRequest) (answer an
 }
 
 // contradicts returns the first of the entries that this replica has applied, and has otherwise; 0 is
-// none. What is applied is committed, and whoever leads has it (Raft §5.4.3), unless a disk has lost
+// none. What is applied is committed, and any leader has it (Raft §5.4.3), unless a disk has lost
 // what it had acknowledged.
 func (l *parallelLog) contradicts(entries []*raft.Log) uint64 {
 	applied, _ := l.group.machine.Applied()

@@ -32,12 +32,6 @@ func (g *Group) Readers() []string {
 
 func (g *Group) isReader(id string) bool { return slices.Contains(g.Readers(), id) }
 
-// comparedWith returns the replicas that a comparison needs. A reader that is away catches up with
-// the first comparison after its return.
-func (g *Group) comparedWith() []string {
-	return slices.DeleteFunc(g.others(g.Replicas()), func(id string) bool { return g.isReader(id) && !g.node.detector.reachable(id) })
-}
-
 // extend adds later entries to a full request for a reader. raft 1.8.0 takes from the request how
 // far the follower is afterwards (updateLastAppended).
 func (t *boundedTransport) extend(to string, req *raft.AppendEntriesRequest) {

@@ -194,7 +194,7 @@ func unsaved(err error, made *secret) error {
 
 type authGrantCmd struct {
 	clientFlags
-	Name string `arg:""`
+	Name string `arg:"" help:"The user's name."`
 	grantFlags
 	Only bool `help:"Remove all other roles of the user."`
 }
@@ -239,7 +239,7 @@ func added(grants []api.Grant, g api.Grant) []api.Grant {
 
 type authRemoveCmd struct {
 	clientFlags
-	Name string `arg:""`
+	Name string `arg:"" help:"The user's name."`
 }
 
 func (c *authRemoveCmd) Run(e *env) error {
@@ -256,7 +256,7 @@ func (c *authRemoveCmd) Run(e *env) error {
 
 type authRotateCmd struct {
 	clientFlags
-	Name    string `arg:""`
+	Name    string `arg:"" help:"The user's name."`
 	DropOld bool   `help:"Revoke all keys but the newest, and create none. A signer's keys are revoked only after --new-signer."`
 	Token   bool   `help:"Print a new token instead of creating a key. The old token stops working at once." xor:"proof"`
 	signerFlags

@@ -208,7 +208,7 @@ func (c *restoreCmd) Run(e *env) error {
 	for _, bad := range files.Skipped {
 		fmt.Fprintf(e.stderr, "quorate: skipped %v\n", bad)
 	}
-	verdict, before := c.File[0]+" is whole:", false
+	verdict, before := c.File[0]+" is intact:", false
 	if !c.Check {
 		before, err = c.restore(e, backup, o)
 		verdict, what["restored_before"] = c.Store+" is restored from", before
@@ -224,6 +224,9 @@ func (c *restoreCmd) Run(e *env) error {
 			return
 		}
 		c.tell(w, verdict, backup, rewound)
+		if c.Check && len(o.Erased) > 0 {
+			fmt.Fprintf(w, "A restore would leave out %s that --erased or later backups list.\n", shell.Count(erasure.CountStreams(o.Erased), "erased stream"))
+		}
 		erasure.PrintLeftOut(w, &leftOut, backup.Files.Last().Moment)
 	})
 }

@@ -7,6 +7,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/quorate/quorate/quoratetest"
 )
 
 func write(t *testing.T, path, text string) {
@@ -42,5 +44,18 @@ func TestBackupUsage(t *testing.T) {
 		if code := run(&env{ctx: t.Context(), stdout: io.Discard, stderr: &errs}, args); code != exitUsage || !strings.Contains(errs.String(), want) {
 			t.Errorf("%s: exit code %d, %s", line, code, &errs)
 		}
+	}
+}
+
+func TestBackupIntoAMissingFolder(t *testing.T) {
+	cluster, folder := quoratetest.StartCluster(t, 1), filepath.Join(t.TempDir(), "missing")
+	var errs bytes.Buffer
+	e := &env{ctx: t.Context(), stdout: io.Discard, stderr: &errs}
+	if code := run(e, []string{"store", "create", "orders", "--server", cluster.URL()}); code != exitDone {
+		t.Fatal(&errs)
+	}
+	code := run(e, []string{"backup", "orders", filepath.Join(folder, "orders.backup"), "--server", cluster.URL()})
+	if code != exitRefused || !strings.Contains(errs.String(), "there is no folder "+folder+";") {
+		t.Errorf("exit code %d, %s", code, &errs)
 	}
 }

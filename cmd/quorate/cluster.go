@@ -168,7 +168,7 @@ func (c *clusterLeadersCmd) Run(e *env) error {
 
 type clusterTransferCmd struct {
 	clientFlags
-	Store string `arg:""`
+	Store string `arg:"" help:"The store."`
 	To    string `type:"name" help:"The new leader. Default: the most up-to-date follower." placeholder:"NODE"`
 }
 

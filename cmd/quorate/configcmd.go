@@ -80,7 +80,7 @@ func shorten(text string) string {
 
 type configHistoryCmd struct {
 	clientFlags
-	Store    string `arg:""`
+	Store    string `arg:"" help:"The store."`
 	Backward bool   `help:"Newest first."`
 	Limit    int    `help:"How many changes at most." default:"100"`
 }

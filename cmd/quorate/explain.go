@@ -153,6 +153,7 @@ var advice = []struct {
 	{api.ErrStoreNotFound, "config.write.put.", "; create it: quorate store create NAME"},
 	{api.ErrConfigNotFound, "config.write.put.", "; create it with quorate store create NAME"},
 	{api.ErrSubscriptionNotFound, "write.subscription.create.", "; create it with quorate subscription create STORE NAME"},
+	{api.ErrSubscriptionExists, "subscription.update", "; choose another name, or change it with quorate subscription update"},
 	{api.ErrSnapshotNotFound, "write.snapshot.", "; keep one with quorate snapshot put STORE NAME"},
 	{api.ErrRestoring, "read.info", "; ask quorate store info STORE how far it is, or delete the store if it was given up"},
 	{api.ErrOutcomeUnknown, "cluster.read.leaders", "; check quorate cluster leaders before you transfer again"},
@@ -164,8 +165,9 @@ var advice = []struct {
 var (
 	documents = regexp.MustCompile(`\b(?:subjects|README|ARCHITECTURE|CHANGELOG|docs/[a-z-]+)\.md\b`)
 	numbers   = regexp.MustCompile(`\b\d+\b`)
-	// fieldNames are ack_wait_ms at the beginning of a text, and options.limits.max_bytes anywhere.
-	fieldNames = regexp.MustCompile(`^[a-z]+(?:_[a-z]+)+\b|\b(?:options\.limits|options|config)\.[a-z_]+`)
+	// fieldNames are ack_wait_ms at the beginning of a text, and options.limits.max_bytes anywhere. So
+	// are two fields that advice names.
+	fieldNames = regexp.MustCompile(`^[a-z]+(?:_[a-z]+)+\b|\b(?:options\.limits|options|config)\.[a-z_]+|\b(?:from_end|later_ms)\b`)
 )
 
 // inWords describes an error of the cluster with commands, flags and places to read instead of
@@ -194,10 +196,13 @@ func withFlags(text string, flags []*kong.Flag) string {
 	millis := false
 	named := fieldNames.ReplaceAllStringFunc(text, func(field string) string {
 		name, ms := strings.CutSuffix(strings.ReplaceAll(field[strings.LastIndexByte(field, '.')+1:], "_", "-"), "-ms")
+		if name == "later" {
+			name = "postpone"
+		}
 		if !slices.ContainsFunc(flags, func(f *kong.Flag) bool { return f.Name == name }) {
 			return field
 		}
-		millis = millis || ms && !strings.Contains(field, ".")
+		millis = millis || ms && strings.HasPrefix(text, field) && !strings.Contains(field, ".")
 		return "--" + name
 	})
 	if !millis {

@@ -33,7 +33,9 @@ func (c *healthCmd) Run(e *env) error {
 		return err
 	}
 	res, err := (&http.Client{Transport: &http.Transport{Proxy: unlessHere(http.ProxyFromEnvironment)}}).Do(req)
-	if err != nil {
+	if err != nil && strings.Contains(err.Error(), "server_id") { // the greeting of a NATS server, in place of a status
+		return fmt.Errorf("%s is a NATS port; give the node's --http address, such as 127.0.0.1:8222", req.URL.Host)
+	} else if err != nil {
 		return fmt.Errorf("the node does not answer: %w", err)
 	}
 	defer res.Body.Close()

@@ -3,6 +3,7 @@ package main
 import (
 	"bytes"
 	"encoding/json"
+	"io"
 	"net/http"
 	"net/http/httptest"
 	"net/url"
@@ -10,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/quoratetest"
 )
 
 func TestReadyURL(t *testing.T) {
@@ -72,5 +74,13 @@ func TestHealthExits0Or1(t *testing.T) {
 	t.Setenv("QUORATE_CONFIG", "/no/such/file")
 	if code, _, _ := health(node.URL); code != 1 {
 		t.Errorf("a file that is not there: exit code %d", code)
+	}
+}
+
+func TestHealthAtTheNATSPort(t *testing.T) {
+	address := strings.TrimPrefix(quoratetest.StartCluster(t, 1).URL(), "nats://")
+	var errs bytes.Buffer
+	if code := run(&env{ctx: t.Context(), stdout: io.Discard, stderr: &errs}, []string{"health", address}); code != 1 || !strings.Contains(errs.String(), "is a NATS port") {
+		t.Errorf("exit code %d, %s", code, &errs)
 	}
 }

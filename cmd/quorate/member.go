@@ -47,7 +47,7 @@ func (c *clusterReplaceCmd) Run(e *env) error {
 
 type clusterRemoveCmd struct {
 	memberFlags
-	Node       string `arg:""`
+	Node       string `arg:"" help:"The node's name."`
 	Lost       bool   `help:"The node's disk is permanently lost."`
 	AcceptLoss bool   `help:"With --lost: go ahead even if some stores are lost with the disk." env:"-"`
 }
@@ -58,7 +58,7 @@ func (c *clusterRemoveCmd) Run(e *env) error {
 
 type clusterDrainCmd struct {
 	memberFlags
-	Node string `arg:""`
+	Node string `arg:"" help:"The node's name."`
 }
 
 func (c *clusterDrainCmd) Run(e *env) error {
@@ -67,7 +67,7 @@ func (c *clusterDrainCmd) Run(e *env) error {
 
 type clusterUndrainCmd struct {
 	memberFlags
-	Node string `arg:""`
+	Node string `arg:"" help:"The node's name."`
 }
 
 func (c *clusterUndrainCmd) Run(e *env) error {

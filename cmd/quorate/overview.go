@@ -102,7 +102,7 @@ func (c *clusterAlertsCmd) Run(e *env) error {
 		}
 		return c.print(e, res, func(w *tabwriter.Writer) {
 			if res.By == "" {
-				fmt.Fprintln(w, "no node watches the cluster now, since the store config has no leader; what follows is what the node that answers knows itself")
+				fmt.Fprintln(w, "no node is monitoring the cluster, because the store config has no leader; this is only what the answering node knows")
 			}
 			if len(res.Alerts) == 0 {
 				fmt.Fprintln(w, "there are no alerts")
@@ -113,9 +113,9 @@ func (c *clusterAlertsCmd) Run(e *env) error {
 					fmt.Fprintf(w, "\t\t\t%s\n", strings.Join(a.Stores, ", "))
 				}
 			}
-			fmt.Fprintln(w, "\nALERT\tTHRESHOLD (seconds, percent or a factor)")
+			fmt.Fprintln(w, "\nThresholds at which alerts are raised, in seconds, percent or as a factor:")
 			for _, kind := range slices.Sorted(maps.Keys(res.Thresholds)) {
-				fmt.Fprintf(w, "%s\t%s\n", kind, strconv.FormatFloat(res.Thresholds[kind], 'f', -1, 64))
+				fmt.Fprintf(w, "  %s\t%s\n", kind, strconv.FormatFloat(res.Thresholds[kind], 'f', -1, 64))
 			}
 		})
 	})

@@ -172,7 +172,7 @@ func (c *serverCmd) Run(e *env) error {
 		if errors.As(err, &mistake) {
 			return usageError{err}
 		}
-		return err
+		return c.explainListen(err)
 	}
 	<-e.ctx.Done()
 	log.Info("stopping: leaderships are handed over, requests are finished", "node", c.Name)

@@ -19,8 +19,8 @@ type snapshotCmd struct {
 
 // streamArgs name a stream.
 type streamArgs struct {
-	Store  string `arg:""`
-	Stream string `arg:""`
+	Store  string `arg:"" help:"The store."`
+	Stream string `arg:"" help:"The stream."`
 }
 
 type snapshotPutCmd struct {

@@ -118,7 +118,7 @@ func memberNames(ids []string) string {
 
 type storeInfoCmd struct {
 	clientFlags
-	Name string `arg:""`
+	Name string `arg:"" help:"The store."`
 }
 
 func (c *storeInfoCmd) Run(e *env) error {
@@ -157,7 +157,7 @@ func (c *storeInfoCmd) Run(e *env) error {
 
 type storeUpdateCmd struct {
 	clientFlags
-	Name            string  `arg:""`
+	Name            string  `arg:"" help:"The store."`
 	Description     *string `help:"Free text."`
 	ExpectedVersion *int64  `help:"The record's version. Default: its version when the command starts."`
 	laterFlag
@@ -208,7 +208,7 @@ func (c *storeUpdateCmd) Run(e *env) error {
 
 type storeDeleteCmd struct {
 	clientFlags
-	Name            string `arg:""`
+	Name            string `arg:"" help:"The store."`
 	ExpectedVersion *int64 `help:"Delete only this version of the record."`
 	laterFlag
 }

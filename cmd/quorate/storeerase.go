@@ -18,7 +18,7 @@ import (
 
 type storeEraseCmd struct {
 	clientFlags
-	Name            string        `arg:""`
+	Name            string        `arg:"" help:"The store."`
 	Deleted         bool          `help:"Erase only the deleted stores of this name; one that exists is not touched." env:"-"`
 	Incarnation     *int64        `help:"Erase this incarnation and the earlier ones; later ones are not touched." env:"-"`
 	ExpectedVersion *int64        `help:"Erase only when this is the record's version." env:"-"`
@@ -95,7 +95,9 @@ func (c *storeEraseCmd) request(ctx context.Context, e *env, cl *client.Client) 
 	if r.Incarnation = cmp.Or(r.Incarnation, record.Incarnation); r.Incarnation != record.Incarnation || c.Yes || !e.typed {
 		return r, nil
 	}
-	fmt.Fprintf(e.stderr, "Store %s exists (incarnation %d, created %s). No node will keep a copy of it.\nTo erase it, type its name: ", c.Name, record.Incarnation, record.Created.Local().Format(time.DateTime))
+	fmt.Fprintf(e.stderr, "Store %s exists (incarnation %d, created %s). No node will keep a copy of it.\n"+
+		"Its list of erased streams goes too. If you keep backups, first save: quorate stream erased %s --json\nTo erase it, type its name: ",
+		c.Name, record.Incarnation, record.Created.Local().Format(time.DateTime), erasure.Argument(c.Name))
 	answer, err := bufio.NewReader(e.stdin).ReadString('\n')
 	if err != nil && err != io.EOF {
 		return r, err

@@ -27,7 +27,7 @@ type streamCmd struct {
 
 type streamListCmd struct {
 	clientFlags
-	Store string `arg:""`
+	Store string `arg:"" help:"The store."`
 	Begin string `type:"name" help:"Only streams with this prefix." placeholder:"TEXT"`
 	Limit int    `help:"How many at most; 0: all." default:"0"`
 }
@@ -67,8 +67,8 @@ func (c *streamListCmd) Run(e *env) error {
 // streamFlags are what the other subcommands take.
 type streamFlags struct {
 	clientFlags
-	Store  string `arg:""`
-	Stream string `arg:""`
+	Store  string `arg:"" help:"The store."`
+	Stream string `arg:"" help:"The stream."`
 }
 
 // change sends a change and prints what it left.

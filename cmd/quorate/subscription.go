@@ -29,7 +29,7 @@ type subscriptionCmd struct {
 // subscriptionFlags name a subscription.
 type subscriptionFlags struct {
 	clientFlags
-	Store string `arg:""`
+	Store string `arg:"" help:"The store."`
 	Name  string `arg:"" help:"1 to 64 of A-Z a-z 0-9 _ -"`
 }
 
@@ -183,7 +183,7 @@ func (c *subscriptionUpdateCmd) Run(e *env) error {
 
 type subscriptionListCmd struct {
 	clientFlags
-	Store string `arg:""`
+	Store string `arg:"" help:"The store."`
 }
 
 func (c *subscriptionListCmd) Run(e *env) error {

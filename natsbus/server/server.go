@@ -164,7 +164,7 @@ func Start(cfg Config) (_ *Server, err error) {
 	if err := awaitListening(srv, logger.fatal); err != nil {
 		srv.Shutdown()
 		srv.WaitForShutdown()
-		return nil, fmt.Errorf("nats server does not listen on %s and %s: %w; is another process using a port?", cfg.Listen, cfg.ClusterListen, err)
+		return nil, fmt.Errorf("the NATS server did not start: %w", err)
 	}
 	s := &Server{NATS: srv, Subjects: api.Subjects{Prefix: cfg.Prefix}, cfg: cfg, front: front, login: l, said: logger.said, trouble: logger.trouble, closed: make(chan struct{})}
 	front.serve(srv.ClusterAddr())

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"encoding/hex"
 	"fmt"
@@ -131,7 +132,7 @@ func next(self Hello, others []Hello) step {
 		return s
 	}
 	if self.Expect == 0 {
-		return step{wait: fmt.Sprintf("has not reached a node of a cluster yet; once it has, quorate cluster add %s lets it in; to form a new cluster, start the nodes with --expect", self.Name)}
+		return step{wait: fmt.Sprintf("has not reached a node of a cluster yet; once it has, quorate cluster add %s lets it in; if this lasts, %s; to form a new cluster, start the nodes with --expect", self.Name, checkJoin)}
 	}
 	all, aside := []Hello{self}, ""
 	for _, h := range others {
@@ -157,7 +158,7 @@ func next(self Hello, others []Hello) step {
 	}
 	switch {
 	case len(all) < self.Expect:
-		return step{wait: fmt.Sprintf("sees %d of %d nodes: %s%s", len(all), self.Expect, strings.Join(names(ids), ", "), aside)}
+		return step{wait: fmt.Sprintf("sees %d of %d nodes: %s%s", len(all), self.Expect, strings.Join(names(ids), ", "), cmp.Or(aside, "; if the others are running, "+checkJoin))}
 	case len(all) > self.Expect:
 		return step{wait: fmt.Sprintf("sees %d nodes (%s) where --expect says %d", len(all), strings.Join(names(ids), ", "), self.Expect)}
 	}
@@ -236,3 +237,7 @@ func names(ids []string) []string {
 	}
 	return out
 }
+
+// checkJoin has the usual reasons why running nodes do not hear each other. NATS refuses a route
+// between two servers of the same name.
+const checkJoin = "check that --join has another node's --cluster-listen address, and that no two nodes have the same --name"

@@ -33,7 +33,7 @@ func TestNext(t *testing.T) {
 		plan   Plan   //
 		wait   string // or part of the reason to wait
 	}{
-		{"alone", hello("a~1"), nil, "", Plan{}, "sees 1 of 3 nodes: a"},
+		{"alone", hello("a~1"), nil, "", Plan{}, "sees 1 of 3 nodes: a; if the others are running, check that --join"},
 		{"one is missing", hello("b~1"), []Hello{hello("a~1")}, "", Plan{}, "sees 2 of 3 nodes: a, b"},
 		{"too many", hello("a~1"), []Hello{hello("b~1"), hello("c~1"), hello("d~1")}, "", Plan{}, "sees 4 nodes (a, b, c, d) where --expect says 3"},
 		{"two of one name", hello("a~1"), []Hello{hello("b~1"), hello("b~2")}, "", Plan{}, "two nodes are named b (b~"},

@@ -47,7 +47,7 @@ func TestBackToBeforeTheMistake(t *testing.T) {
 	sh.paste("quorate backup back - | quorate restore again -")
 	wantStored(t, cl.Store("again"), "a T 1", "b T 2", "c T 4", "b T 6")
 	c.Nodes[0].Kill()
-	sh.pasteSaying("quorate restore s all --check --up-to 3", "is whole", "3 events")
+	sh.pasteSaying("quorate restore s all --check --up-to 3", "is intact", "3 events")
 }
 
 func TestAgeOfBackups(t *testing.T) {

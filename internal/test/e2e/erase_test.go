@@ -415,9 +415,10 @@ func TestEraseAndRestore(t *testing.T) {
 		x.run(0, "restore people --check --json "+full, `"format":2`)
 		x.run(0, "stream erase people BERT_name_ --wait 0s")
 		x.must(nil, os.WriteFile(record, []byte("\ufeff"+x.run(0, "stream erased people --json")), 0o600))
+		x.run(0, "restore people --check "+old+" --erased "+record, "would leave out 2 erased streams")
 		restores := func(x *eraser, store, from, want string, unsure bool) {
 			t.Helper()
-			said := x.run(0, "restore "+store+" "+from, "Left out: ")
+			said := x.run(0, "restore "+store+" "+from, "The restore left out ")
 			got := regexp.MustCompile(`[A-Z]{4}`).FindAllString(x.run(0, "stream list "+store), -1)
 			if strings.Join(got, " ") != want || strings.Contains(said, "may be back") != unsure || strings.Contains(said, "ANNA") {
 				t.Errorf("%s has %v, want %s; the restore has said:\n%s", store, got, want, said)

@@ -48,7 +48,11 @@ func (w *Writer) Full(ctx context.Context, store string, to Target) (*Written, e
 	}
 	dropAbandoned(filepath.Dir(to.Path))
 	tmp, err := os.CreateTemp(filepath.Dir(to.Path), "."+filepath.Base(to.Path)+".*"+temporary)
-	if err != nil {
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, fmt.Errorf("there is no folder %s; create it first", filepath.Dir(to.Path))
+	} else if cause, ok := errors.AsType[*fs.PathError](err); ok { // whose path is that of the temporary file
+		return nil, fmt.Errorf("cannot write %s: %w", to.Path, cause.Err)
+	} else if err != nil {
 		return nil, err
 	}
 	_ = disk.TryLock(tmp) // where there are no locks, dropAbandoned gets none either
@@ -253,7 +257,7 @@ func (t Target) free() error {
 // place gives the finished backup its name. It may have taken long: what is there by now counts.
 func (t Target) place(tmp string) error {
 	if err := t.rename(tmp); err != nil {
-		return fmt.Errorf("%w (the backup is whole; it is in %s)", err, tmp)
+		return fmt.Errorf("%w (the backup is complete, and is in %s)", err, tmp)
 	}
 	return SyncFolder(filepath.Dir(t.Path))
 }

@@ -6,6 +6,7 @@ import (
 	"io"
 	"os"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/quorate/quorate/api"
@@ -50,15 +51,22 @@ func ReadFile(path string, stores ...string) (all []api.Erasure, _ error) {
 	}
 }
 
+// CountStreams returns how many different streams the erasures are of.
+func CountStreams(erasures []api.Erasure) int {
+	streams := make(map[api.Digest]bool)
+	for _, e := range erasures {
+		streams[e.Hash] = true
+	}
+	return len(streams)
+}
+
 // PrintLeftOut says what a restore has done about erasures. made is the moment of its newest file.
 func PrintLeftOut(w io.Writer, l *client.LeftOut, made time.Time) {
 	if n := l.InBackup + l.Since; n > 0 {
-		fmt.Fprintf(w, "Left out: %s, %d of them erased since the backup.\n", shell.Count(n, "erased stream"), l.Since)
-	}
-	for _, why := range l.Unknown {
-		fmt.Fprintf(w, "Streams that were erased after %s may be back: %s.\n", made.Local().Format(toMinute), why)
+		fmt.Fprintf(w, "The restore left out %s, %d of them erased since the backup.\n", shell.Count(n, "erased stream"), l.Since)
 	}
 	if len(l.Unknown) > 0 {
+		fmt.Fprintf(w, "Streams that were erased after %s may be back: %s.\n", made.Local().Format(toMinute), strings.Join(l.Unknown, "; "))
 		fmt.Fprintln(w, "If you erased streams after this backup and did not list them with --erased, erase them again.")
 	}
 }
