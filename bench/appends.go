@@ -117,8 +117,8 @@ var serviceCases = []struct {
 
 // serviceRow is a row about callers that share a process and a connection.
 func serviceRow(callers int) *result {
-	r := newResult(topicAppends, fmt.Sprintf("a service: one process, one connection, %s", count(callers, "caller")), "acknowledged appends/s").
-		note("256 bytes, one store; each system's own Go client, connected to another node each time; Quorate's sends appends together that come at the same time")
+	r := newResult(topicAppends, fmt.Sprintf("a service with %s", count(callers, "caller")), "acknowledged appends/s").
+		note("256 bytes, one store. Each system's own Go client connects to another node in each round; Quorate's client batches concurrent appends")
 	if callers >= 64 {
 		r.goal(atLeast(2, nameAlways), atLeast(1, nameDefault))
 	}
@@ -144,8 +144,8 @@ func (b *bench) service(ctx context.Context, row *result, callers int) {
 
 // floorRow is a row about what an append cannot be cheaper than.
 func floorRow(clients int) *result {
-	return newResult(topicAppends, fmt.Sprintf("%s, the floor: requests that another node answers at once", count(clients, "client")), "answers/s").
-		note("256 bytes to a node that is not the client's, and a reply: what NATS costs an append to a leader elsewhere, without Raft, log, and state; the service's own PING")
+	return newResult(topicAppends, fmt.Sprintf("%s, a bare request to another node", count(clients, "client")), "answers/s").
+		note("a PING of 256 bytes, which shows what NATS alone costs when the leader is on another node")
 }
 
 // nearCases are the rows about clients that look for the leader.
@@ -154,7 +154,7 @@ var nearCases = []struct{ clients, stores int }{{1, 1}, {64, 1}, {64, busy}}
 // nearRow is a row about what a client would gain that knows who leads.
 func nearRow(clients, stores int) *result {
 	return newResult(topicAppends, fmt.Sprintf("%s, %s, at the leader's node", count(clients, "client"), count(stores, "store")), "acknowledged appends/s").
-		note("256 bytes; as the row above of as many clients and stores, whose clients are spread over the nodes, but each connected to the node that leads its store")
+		note("256 bytes. Each client connects to the node that leads its store")
 }
 
 // quorates are the builds of Quorate that are measured, each as the function has it.

@@ -72,7 +72,7 @@ func (e *etcd) stop() {
 	e.processes.stop()
 }
 
-func (e *etcd) store(context.Context, int) error { return leftOut("a prefix needs no making") }
+func (e *etcd) store(context.Context, int) error { return leftOut("a prefix need not be created") }
 
 func (e *etcd) connect(nodes ...int) (*clientv3.Client, error) {
 	var urls []string

@@ -18,7 +18,7 @@ import (
 // feed measures quorate feed beside a publisher that has the same messages in memory.
 func (b *bench) feed(ctx context.Context) {
 	feed := newResult(topicOut, "feed: "+thousands(viewEvents)+" events into a stream of JetStream", "events/s").
-		note("quorate feed from its start to the last message; 256 bytes and a subject an event; three replicas, with JetStream's default settings")
+		note("quorate feed from its start to the last message; 256 bytes and one subject per event; three replicas, with JetStream's default settings")
 	limit := newResult(topicOut, "feed: its limit, a plain publisher of the finished messages", "events/s")
 	if ctx.Err() != nil || !b.wanted(feed, limit) || b.late(feed, limit) {
 		return

@@ -20,11 +20,11 @@ const (
 type growRows struct{ time, cpu, latency, refused, freed *result }
 
 func newGrowRows(stores int) growRows {
-	name := fmt.Sprintf("from three nodes to six with %d stores: ", stores)
+	name := fmt.Sprintf("from three nodes to six with %s stores: ", thousands(stores))
 	return growRows{
 		time: newResult(topicStores, name+"until the replicas are spread", "s").lower().
 			note(fmt.Sprintf("%d clients append to as many stores as fast as they can; the others sleep", growClients)),
-		cpu:     newResult(topicStores, name+"processor time a move", "ms").lower().goal(atMost(15)).note("of all nodes for one replica, beyond what the appends take"),
+		cpu:     newResult(topicStores, name+"processor time per move", "ms").lower().goal(atMost(15)).note("of all nodes for one replica, beyond what the appends take"),
 		latency: newResult(topicStores, name+"99 % of appends take", "times as long").lower().goal(atMost(2)).note("as on average before the moves and after them"),
 		refused: newResult(topicStores, name+"appends that fail", "appends").lower(),
 		freed:   newResult(topicStores, name+"freed on the first three", "MB").note("with --keep-moved 30s"),

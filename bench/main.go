@@ -71,7 +71,7 @@ func main() {
 	flag.DurationVar(&c.rest, "rest", 30*time.Second, "how long many stores are left alone before their idle cost is measured")
 	flag.DurationVar(&c.idle, "idle", 20*time.Second, "how long their idle cost is measured")
 	flag.IntVar(&c.big, "big", 10_000_000, "events in the rows about a big store; 0: none. Needs about 1.5 GB of disk a million")
-	flag.DurationVar(&c.limit, "limit", 30*time.Minute, "begin no row after so long, except those about a big store and a cluster that grows")
+	flag.DurationVar(&c.limit, "limit", 3*time.Hour, "start no row after this time, except those about a big store and a cluster that grows")
 	flag.BoolVar(&c.quick, "quick", false, "only the essential rows, three rounds, 60,000 events, none begun after four minutes")
 	flag.StringVar(&c.out, "json", "", "write the raw results here")
 	flag.StringVar(&c.markdown, "markdown", "", "put the tables between the markers in this file")

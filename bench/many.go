@@ -21,22 +21,22 @@ type manyRows struct {
 
 func newManyRows(stores int) manyRows {
 	n := thousands(stores) + " stores"
-	killed, back := n+", kill -9 of the node that leads most: ", n+", that node starts again: "
+	killed, back := n+", kill -9 of the busiest leader: ", n+", that node restarts: "
 	faster := func(than string) goal { return goal{Than: than, AtLeast: 1, Strict: true} }
 	m := manyRows{
 		stores: stores,
-		create: newResult(topicStores, n+": making them, 16 at once", "stores/s"),
+		create: newResult(topicStores, n+": creating them, 16 at once", "stores/s"),
 		idle:   newResult(topicStores, n+", idle: all three nodes", "cores").lower().note("after one append to each"),
 		memory: newResult(topicStores, n+", idle: resident memory of each node", "MB").lower().note("the median of the three nodes"),
-		load:   appendRow(topicAppends, 64, stores, 256).note("each client goes round the stores; unlike the other rows measured while no other system runs"),
+		load:   appendRow(topicAppends, 64, stores, 256).note("each client writes to the stores in turn, and no other system runs"),
 		half:   newResult(topicFailover, killed+"half accept writes", "s").lower(),
 		most: newResult(topicFailover, killed+"99 % accept writes", "s").lower().
-			note("the first of three kills hits all stores that the node leads; a node that has come back leads little, so the later ones hit half of the stores"),
+			note("three kills, each of the node that leads the most stores. A restarted node leads few, so the later kills hit half of the stores"),
 		last:  newResult(topicFailover, killed+"all accept writes", "s").lower(),
-		ready: newResult(topicFailover, back+"it says that it is ready", "s").lower().note("it has missed a write to every store"),
+		ready: newResult(topicFailover, back+"ready", "s").lower().note("it has missed a write to every store"),
 		caughtUp: newResult(topicFailover, back+"all its replicas have caught up", "s").lower().
-			note("Quorate: every store was read there, linearizably. JetStream: /healthz is well. etcd: a linearizable read"),
-		whole: newResult(topicFailover, n+", all nodes are killed and start again: all are ready", "s").lower(),
+			note("Quorate: every store was read there, linearizably. JetStream: /healthz succeeds. etcd: a linearizable read"),
+		whole: newResult(topicFailover, n+", all nodes are killed and restart: ready", "s").lower(),
 	}
 	m.idle.goal(atMost(0.05))
 	m.memory.goal(goal{AtMost: 150, Every: true})

@@ -20,9 +20,9 @@ func newReadRows(events int) readRows {
 		}
 	}
 	n := thousands(events)
-	r.disk = newResult(topicRead, "disk a 256 B event and node, settled", "bytes").lower().goal(atMost(512)).
-		note(n + " events, each an append of its own; log and state. Segments of the log are of fixed size, whatever is in them")
-	r.state = newResult(topicRead, "disk a 256 B event and node, without the log", "bytes").lower()
+	r.disk = newResult(topicRead, "disk per 256 B event and node, settled", "bytes").lower().goal(atMost(512)).
+		note(n + " events, each an append of its own; log and state. Log segments have a fixed size")
+	r.state = newResult(topicRead, "disk per 256 B event and node, without the log", "bytes").lower()
 	r.stream = newResult(topicRead, "read a stream of "+thousands(r.inStream)+" events, 1 client", "events/s")
 	r.whole = newResult(topicRead, "catch up with a store of "+n+" events, 1 client", "events/s").goal(atLeast(1, nameDefault)).
 		note("JetStream: an ordered consumer. etcd: ranges of keys; the events of a stream are in order, those of a store are not")

@@ -33,32 +33,32 @@ func newSleepRows(stores, makers int) sleepRows {
 	inUse := min(stores, mostWriters)
 	n := thousands(stores) + " stores"
 	making := func(which string) *result {
-		return newResult(topicStores, n+": making the "+which+" tenth", "stores/s").goal(atLeast(100, "")).
+		return newResult(topicStores, n+": creating the "+which+" tenth", "stores/s").goal(atLeast(100, "")).
 			note(fmt.Sprintf("%d at once, each with two events and a subscription", makers))
 	}
 	asleep := func(name, unit string) *result { return newResult(topicStores, n+", asleep: "+name, unit).lower() }
 	first := func(request string) latencyRows {
 		return latencyRows{asleep("the first "+request+", median", "ms").note("one store after the other"), asleep("the first "+request+", 99 %", "ms")}
 	}
-	const beyond = "beyond that of a node without stores, so with what Go keeps of those that were awake together"
+	const beyond = "beyond that of a node without stores. It includes memory that Go keeps from when the stores were awake"
 	atOnce, used := thousands(inUse)+" are written to at once, ", n+", "+thousands(inUse)+" in use, "
 	r := sleepRows{
 		stores: stores, inUse: inUse, early: making("first"), late: making("last"),
-		more: newResult(topicStores, n+": making more, empty, 16 at once", "stores/s"),
+		more: newResult(topicStores, n+": creating more, empty, 16 at once", "stores/s"),
 		idle: asleep("all three nodes", "cores").goal(atMost(0.05)),
-		disk: asleep("disk a store and node", "KB").note("with the log"),
-		made: memoryRows{asleep("resident memory a store and node", "KB").note(beyond), asleep("the same without pages of files", "KB")},
+		disk: asleep("disk per store and node", "KB").note("with the log"),
+		made: memoryRows{asleep("resident memory per store and node", "KB").note(beyond), asleep("the same without mapped files", "KB")},
 		restarted: memoryRows{
-			asleep("resident memory a store and node, after a restart", "KB"), asleep("the same without pages of files, after a restart", "KB"),
+			asleep("resident memory per store and node, after a restart", "KB"), asleep("the same without mapped files, after a restart", "KB"),
 		},
 		appends: first("append"), reads: first("read"),
 		burst:   asleep(atOnce+"the last answer", "s").goal(atMost(10)),
-		refused: asleep(atOnce+"refused or unanswered", "appends").goal(goal{AtMost: 1, Strict: true}).note("none is sent again"),
+		refused: asleep(atOnce+"refused or unanswered", "appends").goal(goal{AtMost: 1, Strict: true}).note("none is retried"),
 		load:    newResult(topicStores, used+"64 clients", "acknowledged appends/s"),
 		busy:    newResult(topicStores, used+"resident memory of each node", "MB").lower(),
 		killed:  newResult(topicFailover, used+"kill -9 of a node: 99 % accept writes", "s").lower().goal(atMost(1)),
-		whole:   newResult(topicFailover, used+"all nodes are killed and start again: ready", "s").lower().goal(atMost(7)),
-		quiet:   newResult(topicFailover, n+", asleep, all nodes are killed and start again: ready", "s").lower(),
+		whole:   newResult(topicFailover, used+"all nodes are killed and restart: ready", "s").lower().goal(atMost(7)),
+		quiet:   newResult(topicFailover, n+", asleep, all nodes are killed and restart: ready", "s").lower(),
 	}
 	r.appends.median.goal(atMost(30))
 	r.appends.most.goal(atMost(100))

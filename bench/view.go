@@ -30,7 +30,7 @@ insert into orders select stream, data->>'customer', (data->>'total')::numeric, 
 // view measures quorate view beside a COPY of the rows that it makes.
 func (b *bench) view(ctx context.Context) {
 	view := newResult(topicOut, "view: "+thousands(viewEvents)+" events into a table of PostgreSQL", "s").lower().goal(atMost(5)).
-		note("quorate view rebuild from its start to its end; 256 bytes and one insert an event; PostgreSQL with its default settings")
+		note("quorate view rebuild from its start to its end; 256 bytes and one insert per event; PostgreSQL with its default settings")
 	limit := newResult(topicOut, "view: its limit, a plain COPY of the finished rows", "s").lower()
 	if ctx.Err() != nil || !b.wanted(view, limit) || b.late(view, limit) {
 		return
