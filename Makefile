@@ -146,7 +146,7 @@ fmt: ## Format all Go files.
 BENCH = cd bench && $(GO) build -o ../bin/bench . && exec ../bin/bench -nats-server $(NATSSERVER)/nats-server -etcd $(ETCD)/etcd
 BIG  ?= 10000000
 
-bench: build $(NATSSERVER) $(ETCD) ## Measure beside JetStream and etcd, as ratios within one run, into docs/benchmarks.md: some 30 minutes, 50 for a cluster that grows, and 30 for a store of ten million events (BIG=0: without).
+bench: build $(NATSSERVER) $(ETCD) ## Measure beside JetStream and etcd, as ratios within one run, into docs/benchmarks.md: about two hours. BIG=0 leaves out the store of ten million events.
 	$(BENCH) -command "$(strip make bench BIG=$(BIG) $(if $(BENCHFLAGS),BENCHFLAGS='$(BENCHFLAGS)'))" -big $(BIG) -json ../bin/bench.json -markdown ../docs/benchmarks.md -svg ../docs $(BENCHFLAGS)
 
 bench-quick: build $(NATSSERVER) $(ETCD) ## The same for the essential rows, printed only: less than five minutes.

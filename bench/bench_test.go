@@ -123,7 +123,9 @@ func sample() *report {
 	f := newResult(topicFailover, "time", "s").lower().goal(atMost(1.5)).note("tried often")
 	f.Values = map[string][]float64{nameQuorate: {0.5}, nameAlways: {8}}
 	f.LeftOut[nameEtcd] = "one group"
-	r.Rows = []*result{a, f}
+	own := newResult(topicFailover, "own", "s")
+	own.Values[nameQuorate] = []float64{3}
+	r.Rows = []*result{a, f, own}
 	return r
 }
 
@@ -133,10 +135,10 @@ func TestTables(t *testing.T) {
 		"### Appends\n\n![Appends, as bars](bench-appends.svg)\n",
 		"| a &lt; b | x/s | 5.00 | 2.50 (×2.00) **2 errors** | **failed** |\n",
 		"| a &lt; b | 120 + 44 | – | – |\n",
-		"| | Quorate | JetStream, sync always | etcd |\n|---|---|---|---|\n| a &lt; b | 2.00 / 5.00 | – | – |\n| a &lt; b, half as many | 0.50 / 2.00 | – | – |\n",
-		"| time | s | 0.50 | 8.00 (×16.00) | – |\n",
+		"| | Quorate | JetStream, sync always | etcd |\n|---|---|---|---|\n| a &lt; b | 2.00 / 5.00 | – | – |\n| a &lt; b, half the rate | 0.50 / 2.00 | – | – |\n",
+		"| time | s | 0.50 | 8.00 (×16.00) |\n\n| | unit | Quorate |\n|---|---|---|\n| own | s | 3.00 |\n",
 		"- *a &lt; b*: etcd failed: it \\| broke\n",
-		"- *time*: tried often.\n- etcd is left out: one group.\n",
+		"- *time*: tried often.\n- *time*: etcd is left out: one group.\n",
 		"- JetStream, default: no port\n- late row: no time\n",
 		"Command: `bench -x`",
 	} {

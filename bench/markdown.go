@@ -46,18 +46,26 @@ func tables(r *report) string {
 	var b strings.Builder
 	b.WriteString("\n" + wrap(fmt.Sprintf("Measured on %s.", cell(r.Machine)), ""))
 	fmt.Fprintf(&b, "\nCommand: `%s`\n\n", r.Command)
-	b.WriteString(wrap("Figures are medians, and the pictures also have the lowest and the highest. "+
-		"In brackets is Quorate's lead over that system, as the ratio of the medians. Above 1, Quorate is better: ×2 means twice the rate, or half the time or size.", ""))
+	b.WriteString(wrap("Figures are medians; the pictures also show the range. "+
+		"Brackets have Quorate's lead over that system, as the ratio of the medians. Above 1, Quorate is better: ×2 means twice the rate, or half the time or size.", ""))
 	for _, t := range topics {
 		rows := r.of(t.id)
 		if len(rows) == 0 {
 			continue
 		}
-		fmt.Fprintf(&b, "\n### %s\n\n![%s, as bars](%s)\n\n", t.title, t.title, pictureName(t.id))
-		tableOf(&b, rows, r.Systems, "unit", (*result).cell)
+		fmt.Fprintf(&b, "\n### %s\n", t.title)
+		compared, alone := splitByPeers(rows)
+		if len(compared) > 0 {
+			fmt.Fprintf(&b, "\n![%s, as bars](%s)\n\n", t.title, pictureName(t.id))
+			tableOf(&b, compared, r.Systems, "unit", (*result).cell)
+		}
+		if len(alone) > 0 {
+			b.WriteString("\n")
+			tableOf(&b, alone, r.Systems, "unit", (*result).cell)
+		}
 		costly := slices.DeleteFunc(slices.Clone(rows), func(row *result) bool { return len(row.Costs) == 0 })
 		if len(costly) > 0 {
-			b.WriteString("\nProcessor time of one append, in microseconds: of the three nodes + of the clients.\n\n")
+			b.WriteString("\nProcessor time per append, in microseconds, of the three nodes + of the clients:\n\n")
 			tableOf(&b, costly, r.Systems, "", func(row *result, system string) string { return cmp.Or(row.costs(system), "–") })
 		}
 		b.WriteString(delayTable(rows, r.Systems))
@@ -90,11 +98,11 @@ func delayTable(rows []*result, systems []string) string {
 		return ""
 	}
 	var b strings.Builder
-	b.WriteString("\n" + wrap("How long an append takes, in milliseconds: the median / what 99 % do not exceed. As many appends as the clients can do, and half as many.", "") + "\n")
+	b.WriteString("\n" + wrap("Latency of an append in milliseconds, as the median / the 99th percentile, at the highest rate and at half of it:", "") + "\n")
 	var both []*result
 	for _, row := range rows {
 		half := *row
-		half.Name, half.Full = row.Name+", half as many", row.Half
+		half.Name, half.Full = row.Name+", half the rate", row.Half
 		both = append(both, row, &half)
 	}
 	tableOf(&b, both, systems, "", func(row *result, system string) string { return cmp.Or(delays(row.Full[system]), "–") })
@@ -102,8 +110,11 @@ func delayTable(rows []*result, systems []string) string {
 }
 
 // tableOf writes a line for each row, with what the function says of each system, and its unit when
-// there is a head for that.
+// there is a head for that. A system that is in none of the rows gets no column.
 func tableOf(b *strings.Builder, rows []*result, systems []string, unit string, of func(*result, string) string) {
+	systems = slices.DeleteFunc(slices.Clone(systems), func(s string) bool {
+		return !slices.ContainsFunc(rows, func(row *result) bool { return row.has(s) })
+	})
 	head := systems
 	if unit != "" {
 		head = append([]string{unit}, systems...)
@@ -146,6 +157,22 @@ func (r *report) of(topic string) (rows []*result) {
 	return rows
 }
 
+// has reports whether the system was measured in the row, or has failed in it.
+func (r *result) has(system string) bool { return len(r.Values[system]) > 0 || r.Failed[system] != "" }
+
+// splitByPeers separates the rows that compare systems from those that have only Quorate.
+func splitByPeers(rows []*result) (compared, alone []*result) {
+	for _, row := range rows {
+		systems := slices.Concat(slices.Collect(maps.Keys(row.Values)), slices.Collect(maps.Keys(row.Failed)))
+		if slices.ContainsFunc(systems, func(s string) bool { return s != nameQuorate }) {
+			compared = append(compared, row)
+		} else {
+			alone = append(alone, row)
+		}
+	}
+	return compared, alone
+}
+
 // cell is a system's figure in the row, and how Quorate's compares.
 func (r *result) cell(system string) string {
 	var parts []string
@@ -182,7 +209,11 @@ func remarksOn(rows []*result) (lines []string) {
 		}
 	}
 	for _, note := range notes {
-		lines = append(lines, strings.Join(about[note], " and ")+": "+note+".")
+		names := about[note][0]
+		if len(about[note]) > 1 {
+			names += " and similar rows"
+		}
+		lines = append(lines, names+": "+note+".")
 	}
 	for _, row := range rows {
 		for _, s := range slices.Sorted(maps.Keys(row.Failed)) {

@@ -158,7 +158,7 @@ func profileTable(profiles []profiled) string {
 		return ""
 	}
 	var b strings.Builder
-	b.WriteString("\n### Where Quorate's processor time goes\n\n" + wrap("Microseconds an append, of all three nodes together, by what is on the stack. "+
+	b.WriteString("\n### Where Quorate's processor time goes\n\n" + wrap("Microseconds per append, of all three nodes together, by what is on the stack. "+
 		"These are CPU profiles of the nodes under load (`quorate server --pprof`), without the clients' own time.", "") + "\n| |")
 	var names []string
 	for _, p := range profiles {

@@ -22,13 +22,13 @@ const style = `<style>
 // pictureName is the file of a topic's picture.
 func pictureName(topic string) string { return "bench-" + topic + ".svg" }
 
-// draw makes a picture a topic.
+// draw makes a picture of each topic, with the rows that compare systems.
 func draw(dir string, r *report) error {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return err
 	}
 	for _, t := range topics {
-		if rows := r.of(t.id); len(rows) > 0 {
+		if rows, _ := splitByPeers(r.of(t.id)); len(rows) > 0 {
 			if err := os.WriteFile(filepath.Join(dir, pictureName(t.id)), []byte(picture(t.title, r, rows)), 0o644); err != nil {
 				return err
 			}
