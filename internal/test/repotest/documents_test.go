@@ -256,8 +256,23 @@ func (r *repository) text(file, anchor string) string {
 var (
 	termLink = regexp.MustCompile(`\[([a-z]{4})[a-z]{2,}\]\(([\w./-]+\.md)#([\w-]+)\)`)
 	pageLink = regexp.MustCompile(`\]\(([\w./-]+\.md)`)
-	figure   = regexp.MustCompile(`\b\d[\d,.]* (?:[KMG]i?B|ms|core)\b`)
+	figure   = regexp.MustCompile(`\b\d[\d,.]* (?:[KMG]i?B|ms|s|core)\b`)
+	unitRow  = regexp.MustCompile(`(?m)\| ([KMG]i?B|ms|s|core)s? \|(.*)$`)
 )
+
+// figuresOf returns the figures of a page, including those of table rows that have the unit in a cell
+// of its own.
+func figuresOf(page string) []string {
+	found := figure.FindAllString(page, -1)
+	for _, row := range unitRow.FindAllStringSubmatch(page, -1) {
+		for cell := range strings.SplitSeq(row[2], "|") {
+			if words := strings.Fields(cell); len(words) > 0 {
+				found = append(found, words[0]+" "+row[1])
+			}
+		}
+	}
+	return found
+}
 
 // emptyReferences returns a fault where a reader is sent to a place that lacks what was promised: a
 // link of one word to a section without that word's stem, or a figure of the README that is on none
@@ -276,7 +291,7 @@ func (r *repository) emptyReferences() (faults []string) {
 	figures := r.text("README.md", "figures")
 	var cited []string
 	for _, m := range pageLink.FindAllStringSubmatch(figures, -1) {
-		cited = append(cited, figure.FindAllString(r.text(m[1], ""), -1)...)
+		cited = append(cited, figuresOf(r.text(m[1], ""))...)
 	}
 	for _, f := range figure.FindAllString(strings.Join(strings.Fields(figures), " "), -1) {
 		if !slices.Contains(cited, f) {
