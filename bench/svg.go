@@ -79,10 +79,10 @@ func (r *result) bars(b *strings.Builder, systems []string, y int) int {
 	}
 	x := func(v float64) float64 { return barLeft + v/max(top, 1e-9)*(barRight-barLeft) }
 	for i, s := range systems {
-		v := r.Values[s]
-		if len(v) == 0 && r.Failed[s] == "" {
+		if !r.has(s) {
 			continue
 		}
+		v := r.Values[s]
 		base := y + barHeight - 4
 		fmt.Fprintf(b, `<text class="text" x="%d" y="%d" text-anchor="end">%s</text>`, barLeft-8, base, html.EscapeString(s))
 		if len(v) == 0 {
