@@ -282,7 +282,7 @@ func (q *quorate) awaitSleep(ctx context.Context) error {
 		if err != nil || slices.Max(awake) <= 1 { // config never sleeps
 			return err
 		}
-		if time.Since(began) > 20*time.Minute { // a store whose sleep has failed waits another five
+		if time.Since(began) > 10*time.Minute {
 			return fmt.Errorf("stores do not fall asleep: the nodes have %v awake", awake)
 		}
 	}
