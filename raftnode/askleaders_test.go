@@ -85,3 +85,20 @@ func TestALeaderThatIsAskedTellsOfCommits(t *testing.T) {
 		})
 	}
 }
+
+// A question that reaches the leader while it closes would wake the group again.
+func TestAFollowerThatHasAgreedToSleepAsksARoundLater(t *testing.T) {
+	sideBySide(t)
+	all := newOwners(t)
+	eventually(t, "the leader is not asked after the agreement", func() bool { // a round of the node's own may come between
+		all.agree(t)
+		all[1].node.askLeaders() // it notes where the log ends
+		all.agree(t)
+		all[1].node.askLeaders()
+		return all[0].current().sleep.ready.Load()
+	})
+	eventually(t, "the leader is asked, since it has not closed", func() bool {
+		all[1].node.askLeaders()
+		return !all[0].current().sleep.ready.Load()
+	})
+}

@@ -231,6 +231,7 @@ func (n *Node) answerSleep(from string, method byte, body []byte) error {
 		return errors.New("this replica is behind")
 	}
 	g.sleep.ready.Store(true)
+	g.election.checked.Store(0) // askLeaders skips a round: its question would wake a leader that closes
 	if err := (*owner).Ready(g.cfg.ID, unused); err != nil {
 		return err
 	}
