@@ -3,12 +3,13 @@ package api
 import (
 	"testing"
 	"time"
+	_ "time/tzdata" // for a machine that has no zones
 )
 
 func TestParseTime(t *testing.T) {
 	paris, err := time.LoadLocation("Europe/Paris")
 	if err != nil {
-		t.Skip(err)
+		t.Fatal(err)
 	}
 	for _, r := range []struct {
 		text, want string // in UTC; empty: refused

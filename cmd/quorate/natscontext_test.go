@@ -63,7 +63,7 @@ func greeted(t *testing.T) (address string, greetings <-chan greeting) {
 // them from.
 func TestContextFields(t *testing.T) {
 	if runtime.GOOS == "windows" {
-		t.Skip("nsc and op are shell scripts here")
+		t.Skip("NOT RUN: nsc and op are shell scripts here")
 	}
 	address, greetings := greeted(t)
 	dir := t.TempDir()

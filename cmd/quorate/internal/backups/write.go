@@ -50,10 +50,8 @@ func (w *Writer) Full(ctx context.Context, store string, to Target) (*Written, e
 	tmp, err := os.CreateTemp(filepath.Dir(to.Path), "."+filepath.Base(to.Path)+".*"+temporary)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("there is no folder %s; create it first", filepath.Dir(to.Path))
-	} else if cause, ok := errors.AsType[*fs.PathError](err); ok { // whose path is that of the temporary file
-		return nil, fmt.Errorf("cannot write %s: %w", to.Path, cause.Err)
-	} else if err != nil {
-		return nil, err
+	} else if err != nil { // a *fs.PathError, whose path is that of the temporary file
+		return nil, fmt.Errorf("cannot write %s: %w", to.Path, errors.Unwrap(err))
 	}
 	_ = disk.TryLock(tmp) // where there are no locks, dropAbandoned gets none either
 	done, err := w.write(ctx, store, tmp, nil)
