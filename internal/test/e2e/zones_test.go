@@ -451,6 +451,7 @@ func TestAShortDiskDeletesMovedReplicas(t *testing.T) {
 			n1.Stop()
 			n1.Flags("--disk-reserve", "1000TiB")
 			n1.Start()
+			s.WaitReady()
 		}
 		s.have(1, "orders")
 	})
