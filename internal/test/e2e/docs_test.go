@@ -121,9 +121,14 @@ func prepare(t *testing.T, c *testcluster.Cluster, steps string) {
 				if err != nil {
 					return err
 				}
-				i := slices.IndexFunc(info.Nodes, func(n api.NodeInfo) bool { return n.Name == name })
-				if has := info.Nodes[i].Replicas; has < info.Stores {
-					return fmt.Errorf("%d of %d", has, info.Stores)
+				stores, err := cl.Stores(ctx)
+				if err != nil {
+					return err
+				}
+				told := info.Nodes[slices.IndexFunc(info.Nodes, func(n api.NodeInfo) bool { return n.Name == name })]
+				placed := slices.DeleteFunc(stores, func(s api.StoreRecord) bool { return !slices.Contains(s.Members, told.ServerID) })
+				if told.Replicas < len(placed) {
+					return fmt.Errorf("%d of %d", told.Replicas, len(placed))
 				}
 				return nil
 			})

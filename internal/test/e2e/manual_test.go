@@ -9,8 +9,8 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// TestManual reads the whole manual on one cluster, in the order of README's list, as somebody does
-// who has begun with README and goes on.
+// TestManual reads the whole manual on one cluster, in the order of its index, as somebody does who
+// has begun with README and goes on.
 func TestManual(t *testing.T) {
 	soak(t)
 	t.Parallel()
@@ -18,7 +18,7 @@ func TestManual(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	readme, err := os.ReadFile(filepath.Join(root, "README.md"))
+	index, err := os.ReadFile(filepath.Join(root, "docs/README.md"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -32,11 +32,11 @@ func TestManual(t *testing.T) {
 	}
 	c := testcluster.Start(t, 3)
 	pages := []string{"README.md"}
-	for _, row := range regexp.MustCompile(`(?m)^\| \[[^]]+\]\(((?:docs/)?[\w-]+\.md)\)`).FindAllStringSubmatch(string(readme), -1) {
-		pages = append(pages, row[1])
+	for _, link := range regexp.MustCompile(`\]\(([\w./-]+\.md)\)`).FindAllStringSubmatch(string(index), -1) {
+		pages = append(pages, filepath.Join("docs", link[1]))
 	}
 	if len(pages) < 20 {
-		t.Fatalf("README's list has %d pages", len(pages))
+		t.Fatalf("the index has %d pages", len(pages))
 	}
 	for _, page := range pages {
 		if blocks := examples(t, filepath.Join(root, page)); len(blocks) > 0 {
