@@ -50,7 +50,7 @@ E2E_PROGRAMS += /usr/lib/postgresql/*/bin/initdb:postgresql /usr/sbin/pgbouncer:
 # The commits of the releases that tests build, the last one last; see internal/test/testcluster/released.go.
 RELEASES := f78ee51 1969993
 
-.PHONY: help run build test unit race virtual e2e e2e-programs soak compat history chaos-long lint lint-systems lint-api notice vuln fmt bench bench-quick fuzz docker release release-test tools clean
+.PHONY: help run build test unit race virtual e2e e2e-programs soak soak-virtual soak-processes compat history chaos-long lint lint-systems lint-api notice vuln fmt bench bench-quick fuzz docker release release-test tools clean
 
 help: ## Print what there is to make.
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "  %-12s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -87,8 +87,13 @@ e2e-programs: # Without root, or without apt-get, the tests that need them say t
 	test -e /usr/include/nats/nats.h || missing="$$missing gcc libc6-dev libnats-dev"; \
 	test -z "$$missing" || { apt-get update -qq && DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends $$missing; } || echo "could not install$$missing: tests that need them are not run"
 
-soak: $(NATSCLI) e2e-programs ## All end-to-end tests, of both kinds, with those that take too long for make test: whole sweeps, 2,000 seeds, floods, chaos, more power cuts. Over an hour.
-	QUORATE_SOAK=1 $(SIM_TEST) -timeout 3h ./internal/test/e2e/
+soak: soak-virtual soak-processes ## All end-to-end tests, of both kinds, with those that take too long for make test: whole sweeps, 2,000 seeds, floods, chaos, more power cuts. Two hours or more; make -j2 soak runs the two kinds side by side.
+	@echo "make soak: all of it passed"
+
+soak-virtual: # A busy machine does not disturb virtual time, so these tests yield to the others.
+	QUORATE_SOAK=1 $(IN_MEMORY) nice $(GO) run ./internal/test/sim/gotest -count=1 -v -timeout 3h ./internal/test/e2e/
+
+soak-processes: $(NATSCLI) e2e-programs
 	QUORATE_SOAK=1 NATS_CLI=$(NATSCLI)/nats $(GO) test -count=1 -v -timeout 90m ./internal/test/e2e/
 	$(GO) test -count=1 -timeout 60m ./raftnode/wal -rapid.checks=2000
 	QUORATE_SOAK=1 $(GO) test -count=1 ./cmd/quorate/internal/rewind
