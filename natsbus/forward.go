@@ -31,30 +31,35 @@ func (n *node) askForAMoment(ask func() bool) bool {
 	return watch.Poll(ctx, askAgain, ask) == nil
 }
 
-// forwardToMembers asks the nodes one after the other, first those that have the store and are up,
-// and passes an answer on. It is for requests that may be asked twice.
+// forwardToMembers asks the other nodes, and passes an answer on. It is for requests that may be asked
+// twice.
 func (n *node) forwardToMembers(r *request, what string, limit time.Duration) (answered bool) {
 	store := r.subject.Store
 	if store == api.ClusterStore {
 		store = r.subject.Name
 	}
-	members, _ := n.backend.Load().Directory.Nodes()
-	has := n.storeNodes(store)
-	rank := func(m api.NodeInfo) (n int) {
-		if !m.Up {
-			n += 2
-		}
-		if !slices.Contains(has, m.ServerID) {
-			n++
-		}
-		return n
+	return n.forwardToAny(r, n.candidates(store), what, limit)
+}
+
+// forwardFromFullDisk has a node with more room reply to a read, and reports whether one did. The
+// replicas on a full disk may stay behind until it has room. A local read stays here, unless it asks
+// for a position or waits for events.
+func (n *node) forwardFromFullDisk(r *request, limit time.Duration) bool {
+	own := shortageOf(n.backend.Load().Stores.DataDisk.Now())
+	if own == noShortage || r.forwarded || r.subject.Store == api.ConfigStore {
+		return false
 	}
-	slices.SortStableFunc(members, func(x, y api.NodeInfo) int { return rank(x) - rank(y) })
-	for _, member := range members {
-		if member.ServerID == n.cfg.ServerID {
-			continue
-		}
-		answer, failed, err := n.forwardTo(r, member.ServerID, what, limit)
+	if o := r.readOptions(); o.Consistency == api.Local && o.MinPosition == 0 && !r.waits {
+		return false
+	}
+	better := slices.DeleteFunc(n.candidates(r.subject.Store), func(c candidate) bool { return c.down || c.elsewhere || c.shortage >= own })
+	return n.forwardToAny(r, better, askRead, limit)
+}
+
+// forwardToAny asks the nodes one after the other, until one can answer.
+func (n *node) forwardToAny(r *request, nodes []candidate, what string, limit time.Duration) (answered bool) {
+	for _, node := range nodes {
+		answer, failed, err := n.forwardTo(r, node.serverID, what, limit)
 		if err != nil || failed != nil && (errors.Is(failed, api.ErrReplicaDamaged) || errors.Is(failed, api.ErrShuttingDown)) {
 			continue // a read changes nothing: the next member may be asked
 		}
@@ -105,10 +110,8 @@ func (n *node) forwardToLeader(r *request, s *stores.Store) bool {
 	if !r.verb.has(atLeader) || r.msg.Header.Get(headerLast) != "" {
 		return false
 	}
-	var o api.ReadOptions
-	json.Unmarshal(r.msg.Data, &o) // it is checked already, and may be empty
 	leader := s.Seen().Leader
-	if o.Consistency == api.Local || leader == "" || leader == n.cfg.ServerID {
+	if r.readOptions().Consistency == api.Local || leader == "" || leader == n.cfg.ServerID {
 		return false
 	}
 	ctx, cancel := context.WithTimeout(n.ctx, leaderWait)
@@ -119,4 +122,10 @@ func (n *node) forwardToLeader(r *request, s *stores.Store) bool {
 	}
 	r.passOn(answer, nil)
 	return true
+}
+
+// readOptions returns those of a read that is decoded already.
+func (r *request) readOptions() (o api.ReadOptions) {
+	json.Unmarshal(r.msg.Data, &o) // it may be empty
+	return o
 }

@@ -134,6 +134,9 @@ func (rs *reads) whileClosing(ctx context.Context, store string, gone *api.Error
 
 // openRead finds the request's store. When it returns none, the request is answered.
 func (rs *reads) openRead(ctx context.Context, r *request, limit time.Duration) *stores.Store {
+	if rs.forwardFromFullDisk(r, limit) {
+		return nil
+	}
 	s, err := rs.store(ctx, r.subject.Store)
 	if errors.Is(err, api.ErrReplicaDamaged) && !r.forwarded {
 		answered := false

@@ -1,6 +1,7 @@
 package node_test
 
 import (
+	"encoding/json"
 	"fmt"
 	"strings"
 	"sync/atomic"
@@ -18,8 +19,8 @@ const (
 	spent = 10 << 20
 )
 
-// disks are the free bytes of three nodes.
-type disks [3]atomic.Uint64
+// disks are the free bytes of up to four nodes.
+type disks [4]atomic.Uint64
 
 func (d *disks) use(cfg *node.Config) {
 	free := &d[cfg.Name[1]-'1']
@@ -61,6 +62,51 @@ func TestNoAppendIsRefusedWhileAMajorityHasRoom(t *testing.T) {
 	if refused := c.appendOnce(first, "orders"); refused != "" {
 		t.Fatalf("room is back: %s", refused)
 	}
+}
+
+// The replica on n3 stays behind, so the others answer, also when their disks are short too.
+func TestReadsAtAFullDisk(t *testing.T) {
+	t.Parallel()
+	var d disks
+	c := start(t, 3, d.use)
+	c.setFree(&d, 2, spent)
+	c.fill(c.client(0), "orders", "")
+	nc := c.conn(2)
+	wantEvents := func(payload string, want int) {
+		t.Helper()
+		m, err := nc.Request("es.orders.read.all", []byte(payload), testcluster.Patience)
+		if err != nil {
+			t.Fatal(err)
+		}
+		var res api.ReadResponse
+		if err := json.Unmarshal(m.Data, &res); err != nil || res.Failure() != nil || len(res.Events) != want {
+			t.Errorf("%s: got %s, want %d events", payload, m.Data, want)
+		}
+	}
+	wantEvents(`{}`, 1)
+	wantEvents(`{"consistency":"local","min_position":1}`, 1)
+	wantEvents(`{"consistency":"local","wait_ms":1000}`, 1)
+	wantEvents(`{"consistency":"local"}`, 0)
+	c.setFree(&d, 0, short)
+	c.setFree(&d, 1, short)
+	wantEvents(`{}`, 1)
+}
+
+// A node without a replica asks one that is not behind.
+func TestForwardedReadsAvoidAFullDisk(t *testing.T) {
+	t.Parallel()
+	var d disks
+	c := start(t, 4, d.use)
+	c.setFree(&d, 0, spent)
+	c.fill(c.client(1), "orders", "n1,n2,n3")
+	nc := c.conn(3)
+	testcluster.Eventually(t, "n4 reads the event", func() error { // it hears of the disk within a second
+		m, err := nc.Request("es.orders.read.all", nil, testcluster.Patience)
+		if err == nil && !strings.Contains(string(m.Data), `"type":"T"`) {
+			err = fmt.Errorf("got %s", m.Data)
+		}
+		return err
+	})
 }
 
 func TestStoresSleepBesideAFullDisk(t *testing.T) {
