@@ -29,7 +29,8 @@ type Option func(*Client)
 func WithPrefix(prefix string) Option { return func(c *Client) { c.subjects.Prefix = prefix } }
 
 // WithTryTimeout bounds one try of a request; the context bounds them all. Default: 5 s. What may be
-// sent twice is, when there is no answer after 1.5 s.
+// sent twice is, when there is no answer after 1.5 s. A try of a change of stores, users or nodes
+// has 12 s, and among those only ChangeStores is sent again early.
 func WithTryTimeout(d time.Duration) Option { return func(c *Client) { c.try = d } }
 
 // New returns a client on the connection. There is nothing to close: what it keeps ends with the
@@ -57,7 +58,8 @@ func (c *Client) Subjects() api.Subjects { return c.subjects }
 // Conn returns the NATS connection.
 func (c *Client) Conn() *nats.Conn { return c.nc }
 
-// adminTry bounds one try of a request that the cluster takes longer for.
+// adminTry bounds one try of a request that the cluster takes longer for. Without a request id, no
+// second try may go sooner: it would repeat a change that is only slow, or be refused because of it.
 const adminTry = 12 * time.Second
 
 // CreateStore creates the store, or changes its options when it exists; with an ExpectedVersion of

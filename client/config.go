@@ -24,7 +24,9 @@ func (c *Client) ChangeStoresOnce(ctx context.Context, r api.ConfigTxnRequest) (
 	if r.RequestID == "" {
 		r.RequestID = nuid.Next()
 	}
-	return call[api.ConfigTxnResponse](ctx, c, request{subject: c.subjects.Write(api.ConfigStore, "txn", ""), body: r, try: adminTry})
+	return call[api.ConfigTxnResponse](ctx, c, request{
+		subject: c.subjects.Write(api.ConfigStore, "txn", ""), body: r, try: adminTry, first: firstTry,
+	})
 }
 
 // SubmitStore leaves a put of the store's record with a node, which writes it as soon as the

@@ -8,7 +8,9 @@ import (
 	"path/filepath"
 	"slices"
 	"sync"
+	"syscall"
 	"testing"
+	"time"
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/client"
@@ -265,6 +267,28 @@ func TestWatchingMissesNothing(t *testing.T) {
 			if next["first"] != 25 || next["second"] != 24 { // each transaction once, whoever died
 				t.Errorf("watcher %d: %v", i, next)
 			}
+		}
+	})
+}
+
+// A transaction that is at the leader when it dies gets no reply. The client sends it again as early
+// as it would an append.
+func TestATransactionAtALeaderThatDies(t *testing.T) {
+	virtual(t, never, func(t *testing.T) {
+		c := testcluster.Start(t, 3)
+		cl, leader := client.New(c.Nodes[0].Connect()), c.Nodes[1]
+		if _, err := cl.Transfer(patiently(t), api.ConfigStore, leader.Name); err != nil {
+			t.Fatal(err)
+		}
+		leader.Signal(syscall.SIGSTOP)
+		defer time.AfterFunc(10*time.Millisecond, leader.Kill).Stop() // of virtual time: the request has arrived
+		began := time.Now()
+		res, err := cl.ChangeStores(patiently(t), api.StoreChange{Store: "orders", Put: &api.StorePut{}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if took := time.Since(began); took > 2*time.Second || res.Changes[0].Version != 0 {
+			t.Errorf("after %v: %+v", took, res.Changes)
 		}
 	})
 }

@@ -68,7 +68,9 @@ func TestFifteenNodes(t *testing.T) {
 					}
 				})
 			}
-			s.create("without-"+what, api.StoreOptions{})
+			// The request may reach the dead leader, so it has to be one that the client repeats early.
+			s.must(s.cl.ChangeStores(patiently(t), api.StoreChange{Store: "without-" + what, Put: &api.StorePut{}}))
+			s.write("without-" + what)
 			wg.Wait()
 			took := max(time.Since(began), w.await(stores))
 			t.Logf("without %s, all stores and a new one took writes within %v", what, took.Round(time.Millisecond))
