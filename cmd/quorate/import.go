@@ -81,7 +81,7 @@ func (c *importCmd) Run(e *env) error {
 	}
 	show.end()
 	if err != nil {
-		return remarkf(err, "%s in the store; import again to resume", shell.Are(im.Events, "event"))
+		return remarkf(err, "%s imported so far; import again to resume", shell.Count(im.Events, "event"))
 	}
 	return c.print(e, im.summary(), func(w *tabwriter.Writer) {
 		if im.Events == 0 {

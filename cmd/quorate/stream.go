@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"iter"
+	"math"
 	"text/tabwriter"
 	"time"
 
@@ -103,8 +104,10 @@ func printStream(w *tabwriter.Writer, s *api.StreamState) {
 	fmt.Fprintf(w, "state\t%s\n", state)
 	fmt.Fprintf(w, "first version\t%d\n", s.FirstVersion)
 	fmt.Fprintf(w, "last version\t%d\n", s.Version)
-	if s.MaxAge > 0 {
-		age := time.Duration(min(s.MaxAge, api.MaxMaxAge/2)) * time.Second
+	if s.MaxAge > math.MaxInt64/uint64(time.Second) { // more than a time.Duration holds
+		fmt.Fprintf(w, "max age\t%ds\n", s.MaxAge)
+	} else if s.MaxAge > 0 {
+		age := time.Duration(s.MaxAge) * time.Second
 		fmt.Fprintf(w, "max age\t%s\n", age)
 		if age >= 24*time.Hour {
 			fmt.Fprintf(w, "\tthat is %s\n", shell.Days(age))

@@ -75,7 +75,7 @@ func TestCommandLine(t *testing.T) {
 		{args: []string{"append", "orders", "-", "--ndjson"}, stdin: `{"stream":"a","type":"A"}` + "\n" + `{"stream":"b","type":"B","data":1,"id":"b1"}` + "\n\n", stdout: "2 events in 2 streams"},
 		{args: []string{"append", "orders", "-", "--ndjson"}, stdin: `{"stream":"b","type":"B","data":1,"id":"b1"}`, stdout: "1 event in 1 stream appended to orders, which was there already; the last has position"},
 		{args: []string{"append", "orders", "-", "--ndjson"}, stdin: `{"stream":"a","type":"A"}` + "\n" + `{"stream":"a","typ":"A"}`, code: 1, stderr: "(line 2; 0 events were appended before)"},
-		{args: []string{"import", "orders"}, stdin: `{"stream":"a","type":"A","id":"a1"}` + "\n\n" + `{"stream":"a","typ":"A"}`, code: 1, stderr: "(line 3; 0 events are in the store; import again to resume)"},
+		{args: []string{"import", "orders"}, stdin: `{"stream":"a","type":"A","id":"a1"}` + "\n\n" + `{"stream":"a","typ":"A"}`, code: 1, stderr: "(line 3; 0 events imported so far; import again to resume)"},
 		{args: []string{"export", "nosuch", exported}, code: 1, stderr: "store_not_found:"},
 		{args: []string{"export", "orders", exported}, stdout: "5 events of orders written"},
 		{args: []string{"read", "orders", "order-1"}, stdout: `order-1@0  Placed  {"total":12}`},
