@@ -73,10 +73,10 @@ race: ## Those of them that have goroutines, with the race detector.
 	$(IN_MEMORY) $(SEEDED) CGO_ENABLED=1 $(GO) test -vet=off -race -timeout 20m $(filter-out $(NO_RACE),$(UNIT))
 
 # go test, with the overlay that package sim needs.
-SIM_TEST = $(IN_MEMORY) $(GO) run ./internal/test/sim/gotest -count=1
+SIM_TEST = $(GO) run ./internal/test/sim/gotest -count=1
 
 virtual: ## Clusters in virtual time: cuts, kills and pauses, also at random and at chosen moments of a wake, a sleep, a transfer, a move and an erasure.
-	$(SIM_TEST) -timeout 30m ./internal/test/e2e/
+	$(IN_MEMORY) $(SIM_TEST) -timeout 30m ./internal/test/e2e/
 
 e2e: $(NATSCLI) e2e-programs history ## Clusters of real processes: kill -9, partitions, power cuts, full disks, rolling restarts; and every marked example of the documents.
 	$(IN_MEMORY) NATS_CLI=$(NATSCLI)/nats $(GO) test -count=1 -timeout 30m ./internal/test/e2e/
@@ -87,11 +87,11 @@ e2e-programs: # Without root, or without apt-get, the tests that need them say t
 	test -e /usr/include/nats/nats.h || missing="$$missing gcc libc6-dev libnats-dev"; \
 	test -z "$$missing" || { apt-get update -qq && DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends $$missing; } || echo "could not install$$missing: tests that need them are not run"
 
-soak: soak-virtual soak-processes ## All end-to-end tests, of both kinds, with those that take too long for make test: whole sweeps, 2,000 seeds, floods, chaos, more power cuts. Two hours or more; make -j2 soak runs the two kinds side by side.
+soak: soak-virtual soak-processes ## All end-to-end tests, of both kinds, with those that take too long for make test: whole sweeps, 2,000 seeds, floods, chaos, more power cuts. make -j2 soak runs the two kinds side by side, in about an hour.
 	@echo "make soak: all of it passed"
 
 soak-virtual: # A busy machine does not disturb virtual time, so these tests yield to the others.
-	QUORATE_SOAK=1 $(IN_MEMORY) nice $(GO) run ./internal/test/sim/gotest -count=1 -v -timeout 3h ./internal/test/e2e/
+	QUORATE_SOAK=1 $(IN_MEMORY) nice $(SIM_TEST) -v -timeout 3h ./internal/test/e2e/
 
 soak-processes: $(NATSCLI) e2e-programs
 	QUORATE_SOAK=1 NATS_CLI=$(NATSCLI)/nats $(GO) test -count=1 -v -timeout 90m ./internal/test/e2e/
