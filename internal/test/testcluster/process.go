@@ -73,7 +73,14 @@ type realProcess struct {
 	exited chan struct{}
 }
 
-func (p *realProcess) Signal(s syscall.Signal) { p.cmd.Process.Signal(s) }
+// Signal returns from SIGSTOP when the process has stopped. On a busy machine its threads go on for
+// long enough to answer a request.
+func (p *realProcess) Signal(s syscall.Signal) {
+	if p.cmd.Process.Signal(s) == nil && s == syscall.SIGSTOP {
+		awaitStop(p.cmd.Process.Pid)
+	}
+}
+
 func (p *realProcess) Exited() <-chan struct{} { return p.exited }
 func (p *realProcess) ExitCode() int           { return p.cmd.ProcessState.ExitCode() }
 

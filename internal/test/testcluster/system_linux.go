@@ -12,6 +12,13 @@ import (
 // withTest makes a process end with the test that started it, however that ends.
 func withTest() *syscall.SysProcAttr { return &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL} }
 
+// awaitStop returns when all threads of the child have stopped, or it has ended. Its status is left for
+// exec.Cmd.Wait.
+func awaitStop(pid int) {
+	for unix.Waitid(unix.P_PID, pid, new(unix.Siginfo), unix.WSTOPPED|unix.WEXITED|unix.WNOWAIT, nil) == unix.EINTR {
+	}
+}
+
 // reserve takes room on the disk for a part of the file.
 func reserve(f *os.File, at, size int64) error { return syscall.Fallocate(int(f.Fd()), 0, at, size) }
 

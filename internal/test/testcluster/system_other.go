@@ -12,6 +12,9 @@ import (
 // withTest does nothing: only Linux ends a process with its parent.
 func withTest() *syscall.SysProcAttr { return nil }
 
+// awaitStop does nothing: package unix has waitid only for Linux.
+func awaitStop(int) {}
+
 // reserve is needed by disks of their own, which only Linux has.
 func reserve(*os.File, int64, int64) error { return errors.ErrUnsupported }
 
