@@ -228,6 +228,7 @@ func patternWithoutDropped(s *viewShop) {
 	s.quorate("restore", "kept-2", filepath.Join(s.dir, "2"))
 	s.tenant(1).add("a A 1000")
 	s.gets(sumsByTenant, "1|1011, 2|112, 3|13")
+	s.gets("select store from quorate.stuck where error like '%older backup%'", "kept-2") // at first it may be stuck on the restore
 	s.gets("select store from quorate.stuck", "kept-2")
 	all.view("status").Ends(0, "restored from an older backup", "quorate view rebuild", "-- on $dropped")
 	s.tenant(2).erase("b")
