@@ -176,5 +176,5 @@ func remedy(text []byte, at int, problem string) string {
 			return word + " is not JSON, which has true, false, null and numbers"
 		}
 	}
-	return "names and strings belong in double quotes; a shell may have taken them away, as Windows PowerShell does unless each is written \\\""
+	return "names and strings belong in double quotes; on a command line, the shell may have removed them, as Windows PowerShell does unless each is written \\\""
 }

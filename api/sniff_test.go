@@ -31,7 +31,7 @@ func TestReadJSON(t *testing.T) {
 		{"UTF-16, big-endian", asUTF16(binary.BigEndian, "[1]"), `[1]`, "", true},
 		{"a number", "12\n", "12", "", false},
 
-		{"PowerShell took the quotes", `{total:12}`, "", `it breaks at character 2, at "total:12}": names and strings belong in double quotes; a shell may have taken them away`, true},
+		{"PowerShell took the quotes", `{total:12}`, "", `it breaks at character 2, at "total:12}": names and strings belong in double quotes; on a command line, the shell may have removed them`, true},
 		{"and those of a value", `{"city":Bern}`, "", `character 9, at "Bern}": names and strings`, true},
 		{"a comma too many", `{"total":12,}`, "", "a comma before }; remove it", true},
 		{"a comma too many in an array", "[1,\n2,\n]", "", `line 3, character 1, at "]": there is a comma before ]`, true},
