@@ -10,6 +10,7 @@ import (
 	"net/url"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/quorate/quorate/api"
@@ -32,7 +33,8 @@ func (c *healthCmd) Run(e *env) error {
 	if err != nil {
 		return err
 	}
-	res, err := (&http.Client{Transport: &http.Transport{Proxy: unlessHere(http.ProxyFromEnvironment)}}).Do(req)
+	transport := &http.Transport{Proxy: unlessHere(http.ProxyFromEnvironment), DialContext: dialWriteFirst, ForceAttemptHTTP2: true}
+	res, err := (&http.Client{Transport: transport}).Do(req)
 	if err != nil && strings.Contains(err.Error(), "server_id") { // the greeting of a NATS server, in place of a status
 		return fmt.Errorf("%s is a NATS port; give the node's --http address, such as 127.0.0.1:8222", req.URL.Host)
 	} else if err != nil {
@@ -60,6 +62,38 @@ func (c *healthCmd) Run(e *env) error {
 		fmt.Fprintf(e.stdout, "%s is ready\n", h.Node)
 	}
 	return nil
+}
+
+// writeFirstConn holds back reads until the first write. A NATS server greets unasked, and net/http
+// drops what arrives ahead of its request, with an error that does not say what it was.
+type writeFirstConn struct {
+	net.Conn
+	readable   <-chan struct{}
+	allowReads func()
+}
+
+func dialWriteFirst(ctx context.Context, network, address string) (net.Conn, error) {
+	conn, err := new(net.Dialer).DialContext(ctx, network, address)
+	if err != nil {
+		return nil, err
+	}
+	readable := make(chan struct{})
+	return &writeFirstConn{conn, readable, sync.OnceFunc(func() { close(readable) })}, nil
+}
+
+func (c *writeFirstConn) Read(p []byte) (int, error) {
+	<-c.readable
+	return c.Conn.Read(p)
+}
+
+func (c *writeFirstConn) Write(p []byte) (int, error) {
+	defer c.allowReads()
+	return c.Conn.Write(p)
+}
+
+func (c *writeFirstConn) Close() error {
+	defer c.allowReads()
+	return c.Conn.Close()
 }
 
 // healthCode is the exit code of a command line that cannot be run. Docker reserves 2 for its own

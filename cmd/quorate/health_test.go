@@ -6,9 +6,13 @@ import (
 	"io"
 	"net/http"
 	"net/http/httptest"
+	"net/http/httptrace"
 	"net/url"
 	"strings"
 	"testing"
+	"time"
+
+	"github.com/nats-io/nats.go"
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/quoratetest"
@@ -77,10 +81,22 @@ func TestHealthExits0Or1(t *testing.T) {
 	}
 }
 
+// TestHealthAtTheNATSPort: the server's greeting may arrive before or after the request is sent.
 func TestHealthAtTheNATSPort(t *testing.T) {
 	address := strings.TrimPrefix(quoratetest.StartCluster(t, 1).URL(), "nats://")
-	var errs bytes.Buffer
-	if code := run(&env{ctx: t.Context(), stdout: io.Discard, stderr: &errs}, []string{"health", address}); code != 1 || !strings.Contains(errs.String(), "is a NATS port") {
-		t.Errorf("exit code %d, %s", code, &errs)
+	awaitGreeting := func(httptrace.GotConnInfo) { // until a later client has finished its handshake
+		nc, err := nats.Connect(address, nats.Timeout(time.Minute))
+		if err != nil {
+			t.Error(err)
+			return
+		}
+		nc.Close()
+	}
+	for name, trace := range map[string]*httptrace.ClientTrace{"prompt request": {}, "late request": {GotConn: awaitGreeting}} {
+		var errs bytes.Buffer
+		e := &env{ctx: httptrace.WithClientTrace(t.Context(), trace), stdout: io.Discard, stderr: &errs}
+		if code := run(e, []string{"health", address}); code != 1 || !strings.Contains(errs.String(), "is a NATS port") {
+			t.Errorf("%s: exit code %d, %s", name, code, &errs)
+		}
 	}
 }
