@@ -139,6 +139,7 @@ func (g *Group) raftConfig() *raft.Config {
 	conf.SnapshotThreshold = snapshotThreshold
 	conf.SnapshotInterval = lookAtLog    // see compact.go
 	conf.NoSnapshotRestoreOnStart = true // the machine is on disk already; a snapshot is only a marker
+	conf.ShutdownOnRemove = false        // an outgoing voter that had to lead goes on as a follower
 	conf.NoLegacyTelemetry = true
 	conf.Logger = newRaftLogger(g.log)
 	return conf

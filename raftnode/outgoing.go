@@ -1,0 +1,38 @@
+package raftnode
+
+import (
+	"cmp"
+	"slices"
+)
+
+// votes reports whether this replica has a vote in the newest configuration in its log.
+func (g *Group) votes() bool { return slices.Contains(g.Members(), g.node.ServerID()) }
+
+// strandedOutgoing reports whether this replica has lost its vote by an entry that the members lack.
+// They may still need that vote and cannot get it, since their logs are shorter. So it has to campaign
+// itself (Ongaro 2014, §4.2.2). See DESIGN.md, "Who campaigns".
+func (g *Group) strandedOutgoing(answers []replicaStatus) bool {
+	self, newest := g.node.ServerID(), g.members.current()
+	if slices.Contains(newest.voters, self) || newest.index <= g.raft.CommitIndex() {
+		return false
+	}
+	earlier, known := g.members.asOf(newest.index - 1)
+	return known && slices.Contains(earlier.voters, self) &&
+		majorityLacks(newest.voters, answers, g.entryTerm(newest.index), newest.index)
+}
+
+// majorityLacks reports whether a majority of the voters has answered, and the log of every voter that
+// has ends before the entry.
+func majorityLacks(voters []string, answers []replicaStatus, term, index uint64) bool {
+	behind := 0
+	for _, a := range answers {
+		if !a.open || !slices.Contains(voters, a.member) {
+			continue
+		}
+		if cmp.Or(cmp.Compare(a.lastTerm, term), cmp.Compare(a.lastIndex, index)) >= 0 {
+			return false
+		}
+		behind++
+	}
+	return behind >= majority(len(voters))
+}
