@@ -7,16 +7,17 @@ import (
 	"time"
 )
 
-// Found by a test: askLeader looked at its context only while it waited for a leader. With a leader in view that does not answer it asks again and again without a pause
-// once the context is done, and Close waits for it forever.
+// A round must end with its context even if the leader in view does not answer, or Close would wait
+// for it forever.
 func TestAReadRoundEndsWithItsContext(t *testing.T) {
 	sideBySide(t)
 	c := newCluster(t, 3).start()
-	leader := c.leader(t)
-	f := c.followers(leader)[0]
-	if _, err := f.group.WaitLeadership(testContext(t), func(l Leadership) bool { return l.Leader == leader.node.ServerID() }); err != nil {
+	f := c.followers(c.allTake(t, "a"))[0]
+	if err := f.group.LinearizableRead(testContext(t)); err != nil { // connects to the leader
 		t.Fatal(err)
 	}
+	c.silence(f, true)
+	defer c.silence(f, false)
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
 	got := make(chan error, 1)
