@@ -108,7 +108,8 @@ type SubscriptionFetchResponse struct {
 	Reply
 	Store        string           `json:"store,omitempty"`
 	Subscription string           `json:"subscription,omitempty"`
-	ID           uint64           `json:"id,omitempty"` // of the subscription that delivers; see SubscriptionAckRequest
+	ID           uint64           `json:"id,omitempty"`          // of the subscription that delivers; see SubscriptionAckRequest
+	Incarnation  uint64           `json:"incarnation,omitempty"` // of the store, likewise
 	Events       []DeliveredEvent `json:"events"`
 	Lag          uint64           `json:"lag"`
 }
@@ -121,15 +122,19 @@ type SubscriptionAckRequest struct {
 	// request is refused, and does nothing to one that was created under its name. 0: whichever has
 	// the name now.
 	ID uint64 `json:"id,omitempty"`
+	// Incarnation is that of the store that delivered them. A store that was restored or recreated
+	// since uses the same ids and positions, and refuses the request. 0: the present one.
+	Incarnation uint64 `json:"incarnation,omitempty"`
 }
 
 // SubscriptionNackRequest says that events were not processed.
 type SubscriptionNackRequest struct {
-	Positions []uint64 `json:"positions"`
-	DelayMS   int      `json:"delay_ms,omitempty"` // not again before so long; 0 to one hour
-	Park      bool     `json:"park,omitempty"`     // give it up at once: it is parked, and the others go on
-	Reason    string   `json:"reason,omitempty"`   // kept with a parked event; at most 256 bytes
-	ID        uint64   `json:"id,omitempty"`       // as in SubscriptionAckRequest
+	Positions   []uint64 `json:"positions"`
+	DelayMS     int      `json:"delay_ms,omitempty"`    // not again before so long; 0 to one hour
+	Park        bool     `json:"park,omitempty"`        // give it up at once: it is parked, and the others go on
+	Reason      string   `json:"reason,omitempty"`      // kept with a parked event; at most 256 bytes
+	ID          uint64   `json:"id,omitempty"`          // as in SubscriptionAckRequest
+	Incarnation uint64   `json:"incarnation,omitempty"` // likewise
 	// Attempts are those of the deliveries that are meant, one for each position: a later delivery
 	// of the event, which somebody else may be at work on, is left alone, and so the request may be
 	// sent twice. Left out: whichever is in flight.

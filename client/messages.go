@@ -49,7 +49,7 @@ var ErrConsumerEnded = errors.New("the loop over Messages has ended")
 // over Messages; of what is refused, nothing else is held back.
 type Message struct {
 	api.DeliveredEvent
-	from     uint64 // id of the subscription that delivered it
+	from     deliverer
 	consumer verdicts
 	store    *Store
 }
@@ -111,7 +111,7 @@ func (m *Message) nack(how api.SubscriptionNackRequest) error {
 
 // verdict is what the caller says of one event.
 type verdict struct {
-	from     uint64 // id of the subscription that delivered it
+	from     deliverer
 	position uint64
 	attempt  int
 	nack     bool
@@ -177,9 +177,16 @@ func (p *Subscription) Messages(ctx context.Context, o ConsumeOptions) iter.Seq2
 	}
 }
 
-// batch is what one fetch got, from the subscription with the id.
+// deliverer tells a subscription from all others that have had its name and its store's name.
+type deliverer struct{ id, incarnation uint64 }
+
+func delivererOf(res *api.SubscriptionFetchResponse) deliverer {
+	return deliverer{res.ID, res.Incarnation}
+}
+
+// batch is what one fetch got.
 type batch struct {
-	from   uint64
+	from   deliverer
 	events []api.DeliveredEvent
 }
 
@@ -199,7 +206,7 @@ func (c *consumer) fetch(ctx context.Context, batches chan<- batch) {
 		if len(res.Events) == 0 {
 			continue
 		}
-		got := batch{res.ID, res.Events}
+		got := batch{delivererOf(res), res.Events}
 		select {
 		case batches <- got:
 		case <-ctx.Done():
@@ -305,10 +312,10 @@ func (p *Subscription) flush(ctx context.Context, said []verdict) (left []verdic
 		}
 		var err error
 		if nack {
-			how.Positions, how.Attempts, how.LaterMS, how.ID = positions, attempts, later, from
+			how.Positions, how.Attempts, how.LaterMS, how.ID, how.Incarnation = positions, attempts, later, from.id, from.incarnation
 			_, err = p.Nack(ctx, how)
 		} else {
-			_, err = p.report(ctx, "ack", api.SubscriptionAckRequest{Positions: positions, ID: from})
+			_, err = p.ack(ctx, from, positions)
 		}
 		if errors.Is(err, api.ErrSubscriptionNotFound) { // deleted since, and what it remembered with it; if no other has its name, the next fetch says so
 			err = nil

@@ -2,7 +2,9 @@ package client
 
 import (
 	"context"
+	"errors"
 	"iter"
+	"strings"
 	"time"
 
 	"github.com/quorate/quorate/api"
@@ -72,7 +74,26 @@ func (p *Subscription) Fetch(ctx context.Context, limit int, wait time.Duration)
 // Ack says that events were processed. Done in the reply is how many of them were in flight until
 // now: one that was acknowledged before, or is delivered again already, is not.
 func (p *Subscription) Ack(ctx context.Context, positions ...uint64) (*api.SubscriptionAckResponse, error) {
-	return p.report(ctx, "ack", api.SubscriptionAckRequest{Positions: positions})
+	return p.ack(ctx, deliverer{}, positions)
+}
+
+// AckFetched is Ack for events of a fetch. If the subscription or its store was replaced since, it
+// fails with api.ErrSubscriptionNotFound, where Ack would acknowledge the new one's events.
+func (p *Subscription) AckFetched(ctx context.Context, fetched *api.SubscriptionFetchResponse, positions ...uint64) (*api.SubscriptionAckResponse, error) {
+	return p.ack(ctx, delivererOf(fetched), positions)
+}
+
+func (p *Subscription) ack(ctx context.Context, from deliverer, positions []uint64) (*api.SubscriptionAckResponse, error) {
+	res, err := p.report(ctx, "ack", api.SubscriptionAckRequest{Positions: positions, ID: from.id, Incarnation: from.incarnation})
+	if from.incarnation != 0 && lacksIncarnation(err) {
+		return p.ack(ctx, deliverer{id: from.id}, positions)
+	}
+	return res, err
+}
+
+// lacksIncarnation reports whether a node has refused that field of an ack or nack. Compat 0.3.0.
+func lacksIncarnation(err error) bool {
+	return errors.Is(err, api.ErrBadRequest) && strings.Contains(err.Error(), `unknown field "incarnation"`)
 }
 
 // AckUpTo says that every event in flight up to the position was processed.
@@ -86,7 +107,12 @@ func (p *Subscription) AckUpTo(ctx context.Context, position uint64) (*api.Subsc
 func (p *Subscription) Nack(ctx context.Context, r api.SubscriptionNackRequest) (*api.SubscriptionAckResponse, error) {
 	nack := p.write("nack", r)
 	nack.final = api.ErrFeature // an upgrade takes longer than events stay in flight
-	return call[api.SubscriptionAckResponse](ctx, p.store.client, nack)
+	res, err := call[api.SubscriptionAckResponse](ctx, p.store.client, nack)
+	if r.Incarnation != 0 && lacksIncarnation(err) {
+		r.Incarnation = 0
+		return p.Nack(ctx, r)
+	}
+	return res, err
 }
 
 // Replay has parked events delivered again, all of them without positions. Then it is not retried

@@ -197,8 +197,8 @@ func (j *consumeJob) fetch(ctx context.Context, v *visit[consumed]) error {
 	})
 	for i, e := range res.Events {
 		j.t.change(func() { out.open, out.yielded = out.open+1, time.Now() })
-		if !j.hand(ctx, &Message{e, res.ID, out, v.store}) {
-			sub.giveBack(j.through, batch{res.ID, res.Events[i:]})
+		if !j.hand(ctx, &Message{e, delivererOf(res), out, v.store}) {
+			sub.giveBack(j.through, batch{delivererOf(res), res.Events[i:]})
 			return context.Cause(ctx)
 		}
 		j.t.change(func() { j.t.status.Events++ })

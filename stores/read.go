@@ -150,6 +150,7 @@ func (m *Manager) FetchAtEnd(ctx, wait context.Context, name, subscription strin
 		return nil
 	}
 	return &api.SubscriptionFetchResponse{
-		Reply: api.Reply{Type: api.TypeSubscriptionFetch}, Store: name, Subscription: subscription, ID: sub.ID, Events: []api.DeliveredEvent{},
+		Reply: api.Reply{Type: api.TypeSubscriptionFetch}, Store: name, Subscription: subscription, ID: sub.ID,
+		Incarnation: n.spec.Incarnation, Events: []api.DeliveredEvent{},
 	}
 }

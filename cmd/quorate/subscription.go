@@ -283,7 +283,7 @@ func (c *subscriptionFetchCmd) Run(e *env) error {
 		if !c.Ack || len(shown) == 0 {
 			return nil
 		}
-		_, err = p.Ack(ctx, shown...)
+		_, err = p.AckFetched(ctx, res, shown...)
 		return err
 	})
 }

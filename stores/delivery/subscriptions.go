@@ -199,7 +199,8 @@ func (s *Service) FetchSubscription(name string, r api.SubscriptionFetchRequest,
 			events = []api.DeliveredEvent{}
 		}
 		done(&api.SubscriptionFetchResponse{
-			Reply: api.Reply{Type: api.TypeSubscriptionFetch}, Store: s.replica.Name(), Subscription: name, ID: id, Events: events, Lag: lag,
+			Reply: api.Reply{Type: api.TypeSubscriptionFetch}, Store: s.replica.Name(), Subscription: name, ID: id,
+			Incarnation: s.replica.Spec().Incarnation, Events: events, Lag: lag,
 		}, nil)
 	}
 	return s.dispatcher.tell(name, message{
@@ -224,7 +225,7 @@ func (s *Service) AckSubscription(name string, r api.SubscriptionAckRequest, don
 	if err := r.Check(); err != nil {
 		return err
 	}
-	return s.tellAck(name, r.ID, done, func(d *delivery, now time.Time, done func(int, uint64, *api.Error)) error { return d.ack(&r, done) })
+	return s.tellAck(name, r.ID, r.Incarnation, done, func(d *delivery, now time.Time, done func(int, uint64, *api.Error)) error { return d.ack(&r, done) })
 }
 
 // NackSubscription says that events were not processed. When that is committed, the result is an
@@ -238,7 +239,7 @@ func (s *Service) NackSubscription(name string, r api.SubscriptionNackRequest, d
 			return err
 		}
 	}
-	return s.tellAck(name, r.ID, done, func(d *delivery, now time.Time, done func(int, uint64, *api.Error)) error {
+	return s.tellAck(name, r.ID, r.Incarnation, done, func(d *delivery, now time.Time, done func(int, uint64, *api.Error)) error {
 		d.nack(now, &r, done)
 		return nil
 	})
@@ -247,16 +248,27 @@ func (s *Service) NackSubscription(name string, r api.SubscriptionNackRequest, d
 // ExtendSubscription gives the consumer of an event in flight more time. id is as in
 // api.SubscriptionAckRequest. The result is an *api.SubscriptionAckResponse.
 func (s *Service) ExtendSubscription(name string, id, position uint64, done replica.Done) *api.Error {
-	return s.tellAck(name, id, done, func(d *delivery, now time.Time, done func(int, uint64, *api.Error)) error {
+	return s.tellAck(name, id, 0, done, func(d *delivery, now time.Time, done func(int, uint64, *api.Error)) error {
 		n, cursor := d.extend(now, position), d.floor
 		d.say(func(err *api.Error) { done(n, cursor, err) })
 		return nil
 	})
 }
 
-// tellAck tells the subscription's worker of an acknowledgement. It refuses one whose id is not
-// that of the present subscription. Id 0 means any subscription of the name.
-func (s *Service) tellAck(name string, id uint64, answer replica.Done, do func(d *delivery, now time.Time, done func(n int, cursor uint64, err *api.Error)) error) *api.Error {
+// checkDeliverer refuses an acknowledgement of events that another subscription of d's name has
+// delivered, in this store or in another incarnation. An id or incarnation of 0 matches any.
+func (s *Service) checkDeliverer(d *delivery, id, incarnation uint64) *api.Error {
+	switch present := s.replica.Spec().Incarnation; {
+	case incarnation != 0 && incarnation != present:
+		return api.ErrSubscriptionNotFound.With("store %s was restored or recreated: it is incarnation %d, and the events came from incarnation %d; nothing was done; fetch from subscription %s again", s.replica.Name(), present, incarnation, d.name)
+	case id != 0 && id != d.id:
+		return api.ErrSubscriptionNotFound.With("the subscription %s of store %s that has the id %d was deleted, and the one that was created under its name has the id %d; nothing was done", d.name, s.replica.Name(), id, d.id)
+	}
+	return nil
+}
+
+// tellAck tells the subscription's worker of an acknowledgement, unless checkDeliverer refuses it.
+func (s *Service) tellAck(name string, id, incarnation uint64, answer replica.Done, do func(d *delivery, now time.Time, done func(n int, cursor uint64, err *api.Error)) error) *api.Error {
 	done, refused := answer, func() {}
 	if w, _ := s.dispatcher.find(name); w != nil {
 		if w.acks.Add(1) > maxAcks {
@@ -271,8 +283,7 @@ func (s *Service) tellAck(name string, id uint64, answer replica.Done, do func(d
 	}
 	err := s.dispatcher.tell(name, message{
 		do: func(d *delivery, now time.Time) *api.Error {
-			if id != 0 && id != d.id {
-				refusal := api.ErrSubscriptionNotFound.With("the subscription %s of store %s that has the id %d was deleted, and the one that was created under its name has the id %d; nothing was done", name, s.replica.Name(), id, d.id)
+			if refusal := s.checkDeliverer(d, id, incarnation); refusal != nil {
 				d.say(func(err *api.Error) { done(nil, cmp.Or(err, refusal)) })
 				return nil
 			}
