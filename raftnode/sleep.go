@@ -24,7 +24,7 @@ import (
 // Sleeper is the owner of a node's groups, as far as they sleep.
 type Sleeper interface {
 	// Wake has a replica opened if it is closed, and Group.Wake called. It does not wait, and
-	// reports whether there is such a replica.
+	// reports whether the replica is awake or will be soon.
 	Wake(id wal.GroupID) bool
 	// Doze returns when a closed replica is open for reads, or cannot be. It stays open until done
 	// is called.
@@ -73,7 +73,7 @@ var errBusy = errors.New("entries or a change of members are under way")
 // errNoRoom is how a replica asks to be left out.
 const errNoRoom = transport.Refusal("this replica is behind, and has no room to catch up")
 
-// wake has the owner wake a group, and reports whether this node has a replica of it.
+// wake has the owner wake a group, and reports whether its replica here is awake or will be soon.
 func (n *Node) wake(key string) bool {
 	var id wal.GroupID
 	owner := n.sleeper.Load()

@@ -204,6 +204,20 @@ func TestSleepLastsOverAStartAndARead(t *testing.T) {
 	c.woken(0, 2)
 }
 
+// Members delay their election for a replica that says it is waking.
+func TestANodeThatClosesPromisesNoWake(t *testing.T) {
+	t.Parallel()
+	c := newSleepers(t, 1, Config{})
+	c.sleep()
+	m := c.nodes[0]
+	if err := m.Close(); err != nil {
+		t.Fatal(err)
+	}
+	if (sleeper{m}).Wake(c.specs[0].Group()) {
+		t.Error("the replica is reported as waking, though it will never open")
+	}
+}
+
 func TestSleepEndsWhenItIsTurnedOff(t *testing.T) {
 	t.Parallel()
 	c := newSleepers(t, 1, Config{})

@@ -62,7 +62,8 @@ func (m *Manager) wakeAsync(sl *slot) bool {
 	if p == dozing && m.cfg.OnArrived != nil {
 		m.cfg.OnArrived(s)
 	}
-	return p == awake || p.sleeps()
+	// A closed manager opens nothing, and the members must not delay their election for it.
+	return p == awake || p.sleeps() && !m.closed()
 }
 
 // wake is the step. It returns nil if the replica has failed, or need not wake after all.
