@@ -55,8 +55,8 @@ func choose(members []string, store uint64, self string, answers []replicaStatus
 		if !slices.Contains(members, a.member) {
 			continue
 		}
-		if best == nil || cmp.Or(cmp.Compare(a.lastTerm, best.lastTerm), cmp.Compare(a.lastIndex, best.lastIndex),
-			cmp.Compare(a.will, best.will), slices.Index(order, best.member)-slices.Index(order, a.member)) > 0 {
+		if best == nil || cmp.Or(a.compareLog(*best), cmp.Compare(a.will, best.will),
+			slices.Index(order, best.member)-slices.Index(order, a.member)) > 0 {
 			best = a
 		}
 	}

@@ -1,9 +1,6 @@
 package raftnode
 
-import (
-	"cmp"
-	"slices"
-)
+import "slices"
 
 // votes reports whether this replica has a vote in the newest configuration in its log.
 func (g *Group) votes() bool { return slices.Contains(g.Members(), g.node.ServerID()) }
@@ -29,7 +26,7 @@ func majorityLacks(voters []string, answers []replicaStatus, term, index uint64)
 		if !a.open || !slices.Contains(voters, a.member) {
 			continue
 		}
-		if cmp.Or(cmp.Compare(a.lastTerm, term), cmp.Compare(a.lastIndex, index)) >= 0 {
+		if a.compareLog(replicaStatus{lastTerm: term, lastIndex: index}) >= 0 {
 			return false
 		}
 		behind++

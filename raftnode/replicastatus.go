@@ -1,6 +1,7 @@
 package raftnode
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -140,6 +141,12 @@ type replicaStatus struct {
 	lastTerm  uint64 // of its last entry
 	lastIndex uint64
 	rival     uint64 // see electionMarks; it is not sent
+}
+
+// compareLog is positive if this replica's log is more up to date than the other's, as Raft defines
+// it, and negative if it is less so.
+func (s replicaStatus) compareLog(other replicaStatus) int {
+	return cmp.Or(cmp.Compare(s.lastTerm, other.lastTerm), cmp.Compare(s.lastIndex, other.lastIndex))
 }
 
 // status returns how far this replica is.

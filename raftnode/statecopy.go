@@ -223,7 +223,7 @@ func (n *Node) bestFirst(ctx context.Context, key string, servers []string) []st
 			}
 			return 1
 		}
-		return cmp.Or(cmp.Compare(b.lastTerm, a.lastTerm), cmp.Compare(b.lastIndex, a.lastIndex), cmp.Compare(a.member, b.member))
+		return cmp.Or(b.compareLog(a), cmp.Compare(a.member, b.member))
 	})
 	out := make([]string, len(all))
 	for i, s := range all {
