@@ -73,8 +73,10 @@ try {
   // The subscription remembers what was acknowledged, so each run gets only its own payment.
   const mail = (verb, body) => ask(`es.jsshop.write.subscription.${verb}.mail`, body);
   await mail("create", { query: { items: [{ types: ["OrderPaid"] }] } });
-  const { events } = await mail("fetch", { limit: 10, wait_ms: 5000 });
-  const { done } = await mail("ack", { positions: events.map((event) => event.position) });
+  const { events, id, incarnation } = await mail("fetch", { limit: 10, wait_ms: 5000 });
+  // With id and incarnation, a late ack cannot settle the events of a restored store.
+  const positions = events.map((event) => event.position);
+  const { done } = await mail("ack", { positions, id, incarnation });
   console.log("acknowledged", done);
 } finally {
   await nc.close();

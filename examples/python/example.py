@@ -97,7 +97,9 @@ async def main():
         await ask(nc, f"es.pyshop.write.subscription.create.{name}", {"after": result["position"] - 1, "query": {"items": [{"types": ["OrderPaid"]}]}})
         batch = await ask(nc, f"es.pyshop.write.subscription.fetch.{name}", {"limit": 10, "wait_ms": 5000}, timeout=12)
         positions = [event["position"] for event in batch["events"] if event["stream"] == order]
-        done = await ask(nc, f"es.pyshop.write.subscription.ack.{name}", {"positions": positions})
+        # With id and incarnation, a late ack cannot settle the events of a restored store.
+        ack = {"positions": positions, "id": batch["id"], "incarnation": batch["incarnation"]}
+        done = await ask(nc, f"es.pyshop.write.subscription.ack.{name}", ack)
         print("acknowledged", done["done"])
         await ask(nc, f"es.pyshop.write.subscription.delete.{name}")
     finally:
