@@ -192,7 +192,10 @@ func (n *Node) Retire() { n.stops.Store(true) }
 // for.
 func (n *Node) Addr() string { return n.transport.Addr().String() }
 
-// Log returns the shared log's counters.
+// WasClosed reports whether the node's previous run ended with Close, rather than a crash.
+func (n *Node) WasClosed() bool { return n.log.WasClosed() }
+
+// LogStats returns the shared log's counters.
 func (n *Node) LogStats() wal.Stats { return n.log.Stats() }
 
 // TransportStats returns the transport's counters since the node was opened.

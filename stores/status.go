@@ -53,6 +53,20 @@ func (m *Manager) Replicas() (here, copying int) {
 	return here, copying
 }
 
+// reopenWait bounds Reopening, because the backlog crawls while stores cannot fall asleep.
+const reopenWait = 20 * time.Second
+
+// Reopening counts the replicas that were awake at a planned stop, and have yet to open. It returns 0
+// after a crash, and from reopenWait after the start. See DESIGN.md, "Stores that sleep".
+func (m *Manager) Reopening() int {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if !m.cfg.Node.WasClosed() || m.uptimeLocked() >= reopenWait {
+		return 0
+	}
+	return len(m.tally.unnoted)
+}
+
 // Lagging names the stores whose replicas here have missed entries for a while, and some of those
 // that Resync has not reached.
 func (m *Manager) Lagging() (names []string) {

@@ -83,6 +83,9 @@ type Log interface {
 	// Stats returns counters since the log was opened.
 	Stats() Stats
 
+	// WasClosed reports whether the log's previous use ended with Close.
+	WasClosed() bool
+
 	// Writing returns for how long the write that is under way has been; 0: none
 	// is. It does not wait for that write.
 	Writing() time.Duration

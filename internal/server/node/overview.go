@@ -212,6 +212,9 @@ func (n *Node) waits() string {
 	if copying > 0 {
 		return fmt.Sprintf("%d replicas are being copied to this node", copying)
 	}
+	if closed := n.stores.Reopening(); closed > 0 {
+		return fmt.Sprintf("the node is opening its stores: %d to go", closed)
+	}
 	n.whole.Store(true)
 	return ""
 }

@@ -58,6 +58,22 @@ func TestRollingRestart(t *testing.T) {
 	})
 }
 
+// TestReadyAfterAPlannedStop: a node that is ready has reopened its stores, so the next one may stop.
+func TestReadyAfterAPlannedStop(t *testing.T) {
+	virtual(t, never, func(t *testing.T) {
+		const stores = 400 // far more than open before the node serves
+		c := testcluster.Start(t, 3)
+		startTraffic(t, c, stores, 0, 0).stop()
+		n := c.Nodes[0]
+		n.Stop()
+		n.Start()
+		c.WaitReady()
+		if open := len(n.OpenStores()) - 1; open != stores { // without config
+			t.Errorf("the node is ready with %d of %d stores open", open, stores)
+		}
+	})
+}
+
 // TestRollingUpgrade upgrades a cluster of the last release node by node to the present build. Under
 // make compat it also goes back, several times. Clients that try again notice nothing. Then
 // the cluster gets users, one program after the other, and requires them.
