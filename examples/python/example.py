@@ -98,7 +98,8 @@ async def main():
         batch = await ask(nc, f"es.pyshop.write.subscription.fetch.{name}", {"limit": 10, "wait_ms": 5000}, timeout=12)
         positions = [event["position"] for event in batch["events"] if event["stream"] == order]
         # With id and incarnation, a late ack cannot settle the events of a restored store.
-        ack = {"positions": positions, "id": batch["id"], "incarnation": batch["incarnation"]}
+        ack = {key: batch[key] for key in ("id", "incarnation") if key in batch}
+        ack["positions"] = positions
         done = await ask(nc, f"es.pyshop.write.subscription.ack.{name}", ack)
         print("acknowledged", done["done"])
         await ask(nc, f"es.pyshop.write.subscription.delete.{name}")
