@@ -63,7 +63,7 @@ func TestReadyAfterAPlannedStop(t *testing.T) {
 	virtual(t, never, func(t *testing.T) {
 		const stores = 400 // far more than open before the node serves
 		c := testcluster.Start(t, 3)
-		startTraffic(t, c, stores, 0, 0).stop()
+		newSleepers(t, c).createMany("store", stores, api.StoreOptions{})
 		n := c.Nodes[0]
 		n.Stop()
 		n.Start()
