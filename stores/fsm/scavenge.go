@@ -40,7 +40,7 @@ type sweep struct {
 
 	found atomic.Pointer[expiry] // by the last look at all streams; it does not change any more
 
-	mu    sync.Mutex // held for a step of scavenging or expiry; guards what follows. Taken before file
+	mu    sync.Mutex // held for a step of scavenging or expiry, and by Heal; guards what follows. Taken before file
 	after string     // the stream that the last step came to; empty: from the first one
 	round uint64     // cuts when the round began
 	done  uint64     // cuts at the beginning of the last round that was completed
@@ -259,7 +259,7 @@ func (v *view) cuts(name string, from, first uint64, limit int, cuts []cut, did 
 	return cuts, to, nil
 }
 
-// replace writes a step.
+// replace writes a step. sweep.mu is held.
 func (f *FSM) replace(cuts []cut, swept map[string]uint64) error {
 	slices.SortFunc(cuts, func(a, b cut) int { return cmp.Compare(a.position, b.position) })
 	f.flushing.Lock()

@@ -74,6 +74,8 @@ func (f *FSM) Heal(position uint64, item []byte) error {
 	if _, err := decodeRecord(position, item); err != nil {
 		return fmt.Errorf("another replica's record: %w", err)
 	}
+	f.sweep.mu.Lock() // or the record could replace a stub that is written after the look below
+	defer f.sweep.mu.Unlock()
 	release, err := f.acquire()
 	if err != nil {
 		return err

@@ -66,7 +66,9 @@ func TestHeal(t *testing.T) {
 		if err := f.Heal(3, other); err == nil {
 			t.Fatalf("byte %d: another event's record is taken", i)
 		}
-		if err := f.Heal(3, item); err != nil {
+		maintained := make(chan error)
+		go func() { _, _, err := f.GiveBack(); maintained <- err }() // for the race detector
+		if err := errors.Join(f.Heal(3, item), <-maintained); err != nil {
 			t.Fatalf("byte %d: %v", i, err)
 		}
 		if err := f.Verify(context.Background()); err != nil || hashOf(t, f) != want {
