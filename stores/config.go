@@ -68,6 +68,8 @@ type Config struct {
 	// Stamp returns the time that events get. Default: Now.
 	Stamp  func() time.Time
 	Logger *slog.Logger
+
+	maintainEvery time.Duration // for tests; 0: the constant
 }
 
 func (c *Config) setDefaults() {

@@ -26,7 +26,8 @@ func openThree(t *testing.T) (managers [3]*Manager, replicas [3]*Store, leads in
 	t.Helper()
 	nodes, ids := storetest.Nodes(t, 3)
 	for i, node := range nodes {
-		managers[i] = NewManager(Config{Node: node.Node, Dir: node.Dir, OnFatal: func(err error) { t.Error(err) }})
+		// Maintenance compares the replicas, and could repair damage before the test meets it.
+		managers[i] = NewManager(Config{Node: node.Node, Dir: node.Dir, maintainEvery: time.Hour, OnFatal: func(err error) { t.Error(err) }})
 		var err error
 		t.Cleanup(func() { managers[i].Close() })
 		if replicas[i], err = managers[i].Open(replica.Spec{Name: "orders", ID: 1, Incarnation: 1, Members: ids}); err != nil {

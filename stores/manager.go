@@ -183,7 +183,7 @@ const maintainEvery = 5 * time.Second
 // maintain frees the space of the stores that are awake, one after the other, until the manager
 // closes.
 func (m *Manager) maintain() {
-	tick := time.NewTicker(maintainEvery)
+	tick := time.NewTicker(cmp.Or(m.cfg.maintainEvery, maintainEvery))
 	defer tick.Stop()
 	for {
 		select {

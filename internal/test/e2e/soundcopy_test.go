@@ -30,6 +30,13 @@ func (s *sleepers) cutLog(store *client.Store) {
 	s.t.Helper()
 	s.must(store.Append(patiently(s.t), "other", []api.NewEvent{{Type: "T"}}, client.Any))
 	s.must(store.EraseStream(patiently(s.t), "other", api.EraseRequest{}))
+	testcluster.Eventually(s.t, "all nodes have finished the erasure", func() error {
+		res, err := store.Erased(patiently(s.t), api.ErasedRequest{})
+		if err == nil && !res.Gone {
+			err = fmt.Errorf("%+v", res.Nodes)
+		}
+		return err
+	})
 }
 
 // TestAFlippedBitIsNotCopied: the leader's file of a sleeping store has a wrong bit, and the other

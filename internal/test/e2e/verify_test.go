@@ -81,6 +81,9 @@ func TestVerify(t *testing.T) {
 						if store != kind {
 							s.cutLog(s.cl.Store(store))
 						}
+						if flags == nil { // maintenance compares new events once, and might meet the damage first
+							time.Sleep(6 * time.Second) // of virtual time
+						}
 						s.verifies(store, 0, store+": sound; 3 replicas")
 						if flags != nil {
 							s.closed(store)
