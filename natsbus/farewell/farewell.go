@@ -87,9 +87,9 @@ func (f *Farewell) Part(ctx context.Context, endWaits func()) {
 	f.server.LameDuck()
 	f.part()
 	f.holding.Store(true)
-	f.Asked()
 	endWaits()
 	undo := f.writes.DivertAll(ctx)
+	f.Asked() // the hush counts from the last reply that was not held: a request may follow it
 	f.awaitHush(ctx)
 	f.server.Flush(ctx) // replies that were not held
 	f.server.DisconnectAll(ctx)

@@ -50,9 +50,23 @@ func (s *Server) ClientConns(o natsd.ConnzOptions) []*natsd.ConnInfo {
 	})
 }
 
-// IsOpen reports whether the server still has the connection.
-func (s *Server) IsOpen(c *natsd.ConnInfo) bool {
-	return s.NATS.GetClient(c.Cid) != nil || s.NATS.GetLeafNode(c.Cid) != nil
+// areGone reports whether the server has removed the connections and their subscriptions. It takes a
+// connection off its own list before it removes the subscriptions, and off the account's afterwards.
+func (s *Server) areGone(conns []*natsd.ConnInfo) bool {
+	ids, accounts := make(map[uint64]bool), make(map[string]bool)
+	for _, c := range conns {
+		if s.NATS.GetClient(c.Cid) != nil || s.NATS.GetLeafNode(c.Cid) != nil {
+			return false
+		}
+		ids[c.Cid], accounts[c.Account] = true, true
+	}
+	for account := range accounts {
+		listed := connections(s.NATS, natsd.ConnzOptions{Account: account})
+		if slices.ContainsFunc(listed, func(c *natsd.ConnInfo) bool { return ids[c.Cid] }) {
+			return false
+		}
+	}
+	return true
 }
 
 // RefuseClients lets no more clients log in.
@@ -88,15 +102,20 @@ func (s *Server) disconnect(ctx context.Context, conns []*natsd.ConnInfo, socket
 	if err := endStreams(sockets); err != nil {
 		s.cfg.Logger.Warn("clients' connections are closed at once", "error", err)
 	} else {
-		closing, cancel := context.WithTimeout(ctx, closeAtMost)
-		defer cancel()
-		watch.Poll(closing, time.Millisecond, func() bool { return !slices.ContainsFunc(conns, s.IsOpen) })
+		s.awaitGone(ctx, conns)
 	}
 	if ctx.Err() == nil {
 		for _, c := range conns {
 			s.NATS.DisconnectClientByID(c.Cid) // most have closed it
 		}
+		s.awaitGone(ctx, conns) // that call does not wait for a connection that is closing already
 	}
+}
+
+func (s *Server) awaitGone(ctx context.Context, conns []*natsd.ConnInfo) {
+	ctx, cancel := context.WithTimeout(ctx, closeAtMost)
+	defer cancel()
+	watch.Poll(ctx, time.Millisecond, func() bool { return s.areGone(conns) })
 }
 
 // clientPorts returns where clients connect, those in browsers and servers of users too.
