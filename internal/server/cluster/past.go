@@ -100,6 +100,7 @@ type past struct {
 	began   LogEnd            // where this node's log was when it was started
 	apart   bool              // it takes no part yet
 	joined  chan struct{}     // closed when it does
+	since   time.Time         // when it stopped being apart
 	served  bool              // WaitJoined has let it serve
 	alone   bool              // it serves, and has heard nobody
 	reason  string            // why it will not; empty: nothing speaks against it
@@ -243,6 +244,7 @@ func (d *Directory) joinLocked(self Hello, others []Hello) bool {
 		p.reason = d.staysApart()
 	}
 	if p.apart = !s.joins; s.joins {
+		p.since = d.cfg.Now()
 		close(p.joined)
 	}
 	return s.joins

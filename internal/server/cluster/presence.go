@@ -37,6 +37,10 @@ func (d *Directory) Look() {
 	}
 }
 
+// firstAnswerTime is how long members have to answer a node that has just begun to speak Raft. Its
+// earlier probes have failed, whether they were up or not.
+const firstAnswerTime = time.Second
+
 // presence says whether a member is up, when it last gave a sign of life, and what else there is to
 // say of it. d.mu is held.
 func (d *Directory) presence(id string, s seen) (up bool, last time.Time, note string) {
@@ -50,6 +54,9 @@ func (d *Directory) presence(id string, s seen) (up bool, last time.Time, note s
 		return s.up, s.at, ""
 	}
 	r := d.cfg.Reach(id)
+	if r.Last.IsZero() && d.cfg.Now().Sub(d.past.since) < firstAnswerTime {
+		return s.up, s.at, ""
+	}
 	if last = s.at; r.Last.After(last) {
 		last = r.Last
 	}

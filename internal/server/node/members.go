@@ -30,14 +30,40 @@ func (n *Node) memberSeen(c cluster.Change) {
 	now := time.Now()
 	subject := api.Subjects{Prefix: n.cfg.Prefix}.MemberEvent(c.Name)
 	n.bus.Publisher.Publish(subject, cluster.NewMemberEvent(c.Name, n.cfg.Name, c.Up, now))
-	go n.logMember(c, now) // ends within movesWithin, and soon when the node stops
+	n.memberLines.add(c.Name, func() { n.logMember(c, now) }) // ends within movesWithin, and soon when the node stops
+}
+
+// memberLines keeps the log's lines about each member in order, so that the last one tells its state.
+// Changes are reported one at a time, so it needs no lock.
+type memberLines struct {
+	last map[string]chan struct{} // by member; closed when the line is written
+}
+
+// add calls write in the background, once the member's earlier lines are written.
+func (l *memberLines) add(member string, write func()) {
+	if l.last == nil {
+		l.last = make(map[string]chan struct{})
+	}
+	earlier, written := l.last[member], make(chan struct{})
+	l.last[member] = written
+	go func() {
+		defer close(written)
+		if earlier != nil {
+			<-earlier
+		}
+		write()
+	}()
 }
 
 // logMember logs one line about a member that has gone or come back, for people who look for the
 // cause of trouble: as soon as the stores concerned have leaders again.
 func (n *Node) logMember(c cluster.Change, when time.Time) {
+	if n.stopping.Load() {
+		return
+	}
+	looked := time.Now()
 	m, last := movesOf(n.leaderships(), c, when), when
-	took := time.Since(when)
+	took := time.Since(looked)
 	for m.waiting > 0 && time.Since(when) < movesWithin && time.Since(last) < movesPause {
 		time.Sleep(max(movesLook, 50*took))
 		if n.stopping.Load() {

@@ -2,6 +2,7 @@ package node
 
 import (
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/quorate/quorate/internal/server/cluster"
@@ -31,4 +32,19 @@ func TestMovesOf(t *testing.T) {
 	if got, want := movesOf(all, cluster.Change{Name: "c", Up: true}, when), (moves{moved: 2, leaderless: 1, waiting: 1}); got != want {
 		t.Errorf("back: got %+v, want %+v", got, want)
 	}
+}
+
+func TestLinesAboutAMemberKeepTheirOrder(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var lines memberLines
+		logged := make(chan string)
+		lines.add("b", func() { time.Sleep(movesPause); logged <- "b is down" })
+		lines.add("b", func() { logged <- "b is back" })
+		lines.add("c", func() { time.Sleep(movesLook); logged <- "c is down" })
+		for _, want := range []string{"c is down", "b is down", "b is back"} {
+			if got := <-logged; got != want {
+				t.Errorf("got %q, want %q", got, want)
+			}
+		}
+	})
 }

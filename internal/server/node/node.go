@@ -48,6 +48,8 @@ type Node struct {
 	epoch     atomic.Uint64      // of the roster by which the members of stores were looked at last
 	undrain   context.CancelFunc // ends drain; nil before the node serves
 
+	memberLines memberLines
+
 	usersTurn sync.Mutex  // guards guard and upToDate once the configuration is open
 	guard     guard       // what the file says
 	upToDate  bool        // the newest users are known

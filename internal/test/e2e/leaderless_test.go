@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/client"
@@ -99,6 +100,27 @@ func TestWhatCannotBeWrittenHasNoLeader(t *testing.T) {
 			if now := c.Leader(cl, was.Store); now.Leader != was.Leader || now.Term != was.Term {
 				t.Errorf("after the outage %+v, before it %+v", now, was)
 			}
+		}
+	})
+}
+
+// A node that starts alone speaks no Raft, so all of its probes fail. That says nothing about the first
+// member to come.
+func TestTheSecondNodeToStartIsNotCalledDown(t *testing.T) {
+	virtual(t, never, func(t *testing.T) {
+		c := testcluster.Start(t, 3)
+		for _, n := range c.Nodes {
+			n.Stop()
+		}
+		n1 := c.Node("n1")
+		earlier := len(n1.Log())
+		for _, n := range c.Nodes[:2] {
+			n.Start()
+			time.Sleep(10 * time.Second) // of virtual time
+		}
+		log := n1.Log()[earlier:]
+		if strings.Count(log, `"a member is back" member=n2`) != 1 || strings.Contains(log, `"a member is down" member=n2`) {
+			t.Errorf("n1 should say once that n2 is back:\n%s", log)
 		}
 	})
 }
