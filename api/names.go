@@ -77,7 +77,7 @@ func checkStoreToken(name string) *Error {
 // separated by single dots, none of them empty, with no wildcard (* >), space or control character.
 func CheckStreamName(name string) *Error {
 	if name == "" {
-		return ErrBadName.With("the stream name is missing; put it after the verb, as in es.orders.write.append.order-42")
+		return ErrBadName.With("the stream name is missing; put it after the verb, as in es.orders.read.stream.order-42 or es.orders.write.append.order-42")
 	}
 	if len(name) > MaxStreamName {
 		return ErrBadName.With("stream name has %d bytes; at most %d are allowed", len(name), MaxStreamName)

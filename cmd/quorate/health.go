@@ -118,6 +118,9 @@ func readyURL(at string) (string, error) {
 	if err != nil {
 		return "", err
 	}
+	if u.Scheme != "http" && u.Scheme != "https" {
+		return "", fmt.Errorf("health needs HTTP, not %s://; give the node's --http address, such as 127.0.0.1:8222", u.Scheme)
+	}
 	if ip, port := net.ParseIP(u.Hostname()), u.Port(); u.Hostname() == "" || ip != nil && ip.IsUnspecified() {
 		own := "127.0.0.1"
 		if ip != nil && ip.To4() == nil {

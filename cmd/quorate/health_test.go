@@ -27,6 +27,7 @@ func TestReadyURL(t *testing.T) {
 		"[::]:8222":                "http://[::1]:8222/readyz",
 		"http://0.0.0.0":           "http://127.0.0.1/readyz",
 		"[2001:db8::1]:8222":       "http://[2001:db8::1]:8222/readyz",
+		"nats://127.0.0.1:4222":    "",
 		"http://a b":               "",
 	} {
 		if got, err := readyURL(given); got != want || (err == nil) != (want != "") {

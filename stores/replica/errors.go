@@ -58,7 +58,7 @@ func (s *core) APIError(err error) *api.Error {
 	case errors.Is(err, raftnode.ErrNotLeader):
 		return s.NotLeader(s.Group.Leadership())
 	case errors.Is(err, context.DeadlineExceeded), errors.Is(err, context.Canceled):
-		return api.ErrTimeout.With("store %s did not answer in time", s.Name())
+		return api.ErrTimeout.With("store %s did not answer in time; check that a majority of its nodes is up", s.Name())
 	}
 	s.Log.Error("request failed", "error", err)
 	if errors.Is(err, fsm.ErrDamaged) {
