@@ -112,7 +112,8 @@ func (s *Space) besideLocked(bytes int64) Disk {
 	if s.short { // a little more than it missed, or leaderships would come and go
 		d.Reserve += d.Reserve / 8
 	}
-	if owed := uint64(max(s.owed()+Amplification*(s.ongoing.Load()-bytes), 0)); owed < s.free {
+	ongoing := s.ongoing.Load() - bytes // first, or an append that is applied meanwhile is in neither
+	if owed := uint64(max(s.owed()+Amplification*ongoing, 0)); owed < s.free {
 		d.Free = s.free - owed
 	}
 	s.short = d.Short()

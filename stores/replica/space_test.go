@@ -1,9 +1,10 @@
 package replica
 
 import (
-	"sync"
-	"sync/atomic"
+	"errors"
 	"testing"
+
+	"github.com/quorate/quorate/api"
 )
 
 func TestJudge(t *testing.T) {
@@ -38,23 +39,52 @@ func TestJudge(t *testing.T) {
 	}
 }
 
-// TestAppendsTogetherKeepTheReserve: what is under way counts before it is written.
+// TestAppendsTogetherKeepTheReserve: what is under way counts before it is written, so the append
+// that reaches into the reserve is the last one accepted.
 func TestAppendsTogetherKeepTheReserve(t *testing.T) {
-	const reserve, each = 1 << 20, 100 << 10
-	forTen := func() (free, total uint64) { return reserve + 10*Amplification*each, 20 << 20 }
-	s := openLone(t, options{Space: forTen, Reserve: reserve})
-	var wg sync.WaitGroup
-	var taken atomic.Int64
-	for range 40 {
-		wg.Go(func() { // ends with the answer
-			if appendTo(s, "cart", "", each) == nil {
-				taken.Add(1)
-			}
-		})
+	const reserve, each, sent = 1 << 20, 100 << 10, 40
+	const room = 9.5 * Amplification * each
+	s := openLone(t, options{Space: func() (free, total uint64) { return reserve + room, 20 << 20 }, Reserve: reserve})
+	resume := s.batcher.pause()
+	answers := make(chan *api.Error, sent)
+	for range sent {
+		a := &Append{Stream: "cart", Expected: api.ExpectAny, Events: []api.NewEvent{{Type: "T", DataBase64: make([]byte, each)}}}
+		if err := s.Begin(a, func(_ any, err *api.Error) { answers <- err }); err != nil {
+			answers <- err
+		}
 	}
-	wg.Wait()
-	// The disk of this test never fills, so what is in the state file counts no more. What is not there yet does.
-	if held := s.host.Space.owed(); taken.Load() == 0 || held > 10*Amplification*each {
-		t.Errorf("%d were taken, and %d bytes are owed to a disk that has %d", taken.Load(), held, 10*Amplification*each)
+	resume()
+	accepted := 0
+	for range sent {
+		if err := <-answers; err == nil {
+			accepted++
+		} else if !errors.Is(err, api.ErrStoreFull) {
+			t.Errorf("got %v, want store_full", err)
+		}
+	}
+	if accepted != 10 {
+		t.Errorf("%d appends were accepted, want 10", accepted)
+	}
+	if n := s.host.Space.ongoing.Load(); n != 0 {
+		t.Errorf("%d bytes count as under way after the last answer", n)
+	}
+}
+
+// TestAnAppendCountsWhileItIsApplied: its bytes pass from one counter to another, and must not be
+// missed in both.
+func TestAnAppendCountsWhileItIsApplied(t *testing.T) {
+	const size, bytes = 1000, 100
+	s := &Space{measure: func() (free, total uint64) { return size, size }}
+	s.begin(bytes)
+	s.owed = func() int64 { // the append is applied and answered right after this reading
+		s.ongoing.Add(-bytes)
+		return 0
+	}
+	if got, want := s.Now().Free, uint64(size-Amplification*bytes); got != want {
+		t.Errorf("%d bytes are free while it is under way, want %d", got, want)
+	}
+	s.owed = func() int64 { return bytes }
+	if got, want := s.Now().Free, uint64(size-bytes); got != want {
+		t.Errorf("%d bytes are free once it is applied, want %d", got, want)
 	}
 }
