@@ -22,6 +22,10 @@ type gate struct {
 	wrote time.Time // when the last diverted write came
 }
 
+// outdates reports whether a leader of a later term has closed the gate. That can be known before
+// the replica reports the end of its own term, since Raft writes to the disk first.
+func (g *gate) outdates(term uint64) bool { return term < g.term }
+
 // heldAtMost is how long a leader may hold writes at a gate: for the rounds close and relieve.
 const heldAtMost = 2 * roundWait
 
@@ -59,7 +63,7 @@ func (r *Route) setGateLocked(to gateState) error {
 func (r *Route) closeGate(q question, to gateState) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if q.Term < r.gate.term {
+	if r.gate.outdates(q.Term) {
 		return errLaterLeader
 	}
 	r.gate.closer, r.gate.term, r.gate.since = q.Leader, q.Term, time.Now()
@@ -80,7 +84,7 @@ func (r *Route) releaseGate() {
 func (r *Route) openGate(term uint64) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if term < r.gate.term {
+	if r.gate.outdates(term) {
 		return errLaterLeader
 	}
 	return r.setGateLocked(open)

@@ -236,7 +236,7 @@ func (r *Route) onRelieve(ctx context.Context, q question) error {
 	outdated := func() bool {
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		return q.Term < r.gate.term || r.view.Role != raftnode.Follower && r.view.Term >= q.Term
+		return r.gate.outdates(q.Term) || r.view.Role != raftnode.Follower && r.view.Term >= q.Term
 	}
 	if q.Leader == r.router.cfg.Self || outdated() {
 		return nil

@@ -159,7 +159,9 @@ func (r *Route) leadsIn(term uint64) bool {
 		return false
 	}
 	view := replica.Leadership()
-	return view.Role != raftnode.Follower && view.Term == term
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return view.Role != raftnode.Follower && view.Term == term && !r.gate.outdates(term)
 }
 
 // look has the route look at its facts.
@@ -197,7 +199,8 @@ func (r *Route) facts() (facts, raftnode.Leadership) {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	f.gate, f.sub, f.leads = r.gate.state, r.subStateLocked(), r.view.Role == raftnode.Serving && !r.withdrawn
+	f.gate, f.sub = r.gate.state, r.subStateLocked()
+	f.leads = r.view.Role == raftnode.Serving && !r.withdrawn && !r.gate.outdates(r.view.Term)
 	f.quiet = r.view.Reason == raftnode.ReasonWake && r.publishes == r.view.Term && r.demand.Load() < SubscribeAfter
 	if f.lapsed = time.Since(r.gate.since) > heldAtMost; f.gate == held {
 		// While a relay is left it may have earlier writes, and the next leader opens the gate

@@ -299,6 +299,42 @@ func TestAHandOverWaitsForSlowNodes(t *testing.T) {
 	w.awaitDirect(w.all...)
 }
 
+// lagging is a replica that has yet to notice the end of its term, as when Raft waits for the disk.
+type lagging struct {
+	*member
+	view raftnode.Leadership
+}
+
+func (l *lagging) Leadership() raftnode.Leadership { return l.view }
+
+// A second subscription would get some of each client's writes, and the others would overtake them.
+func TestARelievedLeaderDoesNotSubscribeAgain(t *testing.T) {
+	w := newWorld(t)
+	a, b, c := w.all[0], w.all[1], w.all[2]
+	old := &lagging{a, a.Leadership()}
+	a.Lead(orders, old, old.Leadership)
+	w.mu.Lock()
+	w.leader = "b"
+	w.term++
+	w.mu.Unlock()
+	b.Lead(orders, b, b.Leadership)
+	w.await("the hand-over ends", func() bool { return b.Owns(t.Context(), "b", orders) })
+	r := a.Get(orders.Name)
+	w.await("the last leader has nothing left to do", func() bool {
+		f, _ := r.facts()
+		return next(f) == rest
+	})
+	if r.sub.exists() {
+		t.Fatal("the last leader has subscribed again")
+	}
+	if r.leadsIn(old.view.Term) {
+		t.Fatal("a hand-over that the last leader has begun would go on to subscribe")
+	}
+	client := c.connect()
+	client.send()
+	client.check()
+}
+
 // No node subscribes in a dead leader's place. Writes wait at their clients' nodes.
 func TestWritesWaitForTheNextLeader(t *testing.T) {
 	w := newWorld(t)
