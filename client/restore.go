@@ -30,6 +30,10 @@ type RestoreOptions struct {
 	Erased []api.Erasure
 	// LeftOut is told of them all, right before the restore ends.
 	LeftOut func(LeftOut)
+
+	// OptionDropped is called for each of the options "nodes", "replicas", "leaders" and "readers" that
+	// the store was created without, because it does not fit the cluster.
+	OptionDropped func(option string, why *api.Error)
 }
 
 // Restore restores the backup into the store, which must be empty, or is created with the options
@@ -47,10 +51,10 @@ func (c *Client) Restore(ctx context.Context, store string, b *Backup, o Restore
 		if c.mayNot(first, api.Subject{Store: store, Class: api.ClassWrite, Verb: "restore"}) { // the store would stay behind, empty
 			err = api.ErrForbidden
 		} else {
-			err = c.createFor(first, store, b, &b.Header.Options)
+			err = c.createFor(first, store, b, b.Header.Options, o)
 		}
 	} else if err == nil {
-		err = c.renew(first, record, b)
+		err = c.renew(first, record, b, o)
 	}
 	if errors.Is(err, api.ErrForbidden) {
 		return api.ErrForbidden.With("a restore needs the role admin of store %s, which must exist and be empty, or the role provisioner as well, which creates it", store)
@@ -66,25 +70,48 @@ func (c *Client) Restore(ctx context.Context, store string, b *Backup, o Restore
 
 // createFor creates the store such that readers of the one that was backed up can tell them apart,
 // and go on as far as both are the same.
-func (c *Client) createFor(ctx context.Context, store string, b *Backup, options *api.StoreOptions) error {
+func (c *Client) createFor(ctx context.Context, store string, b *Backup, options api.StoreOptions, o RestoreOptions) error {
 	same, err := c.sameAs(ctx, store, b)
 	if err != nil {
 		return err
 	}
-	_, err = c.CreateStore(ctx, store, api.ConfigPutRequest{Options: options, SameAs: same})
-	if (errors.Is(err, api.ErrBadRequest) || errors.Is(err, api.ErrUnknownNode)) && options.Readers != "" { // they may be another cluster's
-		without := *options
-		without.Readers = ""
-		return c.createFor(ctx, store, b, &without)
+	_, err = c.CreateStore(ctx, store, api.ConfigPutRequest{Options: &options, SameAs: same})
+	var why *api.Error
+	if !errors.As(err, &why) || !errors.Is(why, api.ErrBadRequest) && !errors.Is(why, api.ErrUnknownNode) {
+		return err
+	}
+	rest, dropped := withoutRefused(options, why)
+	if rest == options {
+		return err
+	}
+	if err = c.createFor(ctx, store, b, rest, o); err == nil && o.OptionDropped != nil {
+		o.OptionDropped(dropped, why)
 	}
 	return err
+}
+
+// withoutRefused clears the placement option that the cluster has refused. The backup may be another
+// cluster's, or name a node that has left.
+func withoutRefused(options api.StoreOptions, why *api.Error) (rest api.StoreOptions, dropped string) {
+	dropped, _, _ = strings.Cut(strings.TrimPrefix(why.Description, "options."), ":")
+	switch dropped {
+	case "nodes":
+		options.Nodes = ""
+	case "replicas":
+		options.Replicas = 0
+	case "leaders":
+		options.Leaders = ""
+	default: // a release without readers refuses them in other words
+		options.Readers, dropped = "", "readers"
+	}
+	return options, dropped
 }
 
 // renew creates an empty store anew unless that was done for this backup: what remembers its
 // incarnation, or that of the backup, is not to take it for the restored one. The restore has begun
 // in it then, so nobody has written to it, and nobody does. Who may restore and not create stores
 // leaves it as it is.
-func (c *Client) renew(ctx context.Context, record *api.StoreRecord, b *Backup) error {
+func (c *Client) renew(ctx context.Context, record *api.StoreRecord, b *Backup, o RestoreOptions) error {
 	if n := len(record.SameAs); n > 0 && record.SameAs[n-1] == b.origin() {
 		return nil
 	}
@@ -104,7 +131,7 @@ func (c *Client) renew(ctx context.Context, record *api.StoreRecord, b *Backup) 
 	if err != nil {
 		return err
 	}
-	return c.createFor(ctx, record.Store, b, &record.Options)
+	return c.createFor(ctx, record.Store, b, record.Options, o)
 }
 
 // origin is the store that was backed up, as far as it is in the backup.

@@ -2,6 +2,8 @@ package client_test
 
 import (
 	"bytes"
+	"fmt"
+	"slices"
 	"testing"
 
 	"github.com/nats-io/nats.go"
@@ -41,5 +43,48 @@ func TestRestoreAgain(t *testing.T) {
 	}
 	for e := range cl.Store(name).ReadAll(ctx, client.ReadOptions{}) {
 		t.Errorf("%+v is back", e)
+	}
+}
+
+// A restore drops the placement options that do not fit the cluster, and no others.
+func TestRestoreWithAnotherClustersPlacement(t *testing.T) {
+	ctx, st := ctxFor(t), newStore(t, "placed")
+	var file bytes.Buffer
+	if _, err := st.Backup(ctx, &file, client.BackupOptions{}); err != nil {
+		t.Fatal(err)
+	}
+	backup, err := client.OpenBackup(bytes.NewReader(file.Bytes()), int64(file.Len()))
+	if err != nil {
+		t.Fatal(err)
+	}
+	nc, err := nats.Connect(serverURL)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer nc.Close()
+	cl, limits := client.New(nc), api.Limits{MaxBytes: 1 << 30}
+	for i, c := range []struct {
+		had, want api.StoreOptions
+		dropped   []string
+	}{
+		{api.StoreOptions{Replicas: 1}, api.StoreOptions{Replicas: 1}, nil},
+		{api.StoreOptions{Nodes: "gone", Replicas: 1}, api.StoreOptions{Replicas: 1}, []string{"nodes"}},
+		{api.StoreOptions{Leaders: "gone", Limits: limits}, api.StoreOptions{Limits: limits}, []string{"leaders"}},
+		{
+			api.StoreOptions{Nodes: "a,b,c,d,e", Replicas: 5, Leaders: "a", Readers: "f", Description: "paid"},
+			api.StoreOptions{Description: "paid"}, []string{"leaders", "nodes", "readers", "replicas"},
+		},
+	} {
+		var dropped []string
+		name := fmt.Sprint(st.Name(), "-", i)
+		backup.Header.Options = c.had
+		o := client.RestoreOptions{OptionDropped: func(option string, _ *api.Error) { dropped = append(dropped, option) }}
+		if err := cl.Restore(ctx, name, backup, o); err != nil {
+			t.Fatalf("with %+v: %v", c.had, err)
+		}
+		record, err := cl.StoreRecord(ctx, name)
+		if slices.Sort(dropped); err != nil || record.Options != c.want || !slices.Equal(dropped, c.dropped) {
+			t.Errorf("with %+v: dropped %v, and the record is %+v (%v)", c.had, dropped, record, err)
+		}
 	}
 }

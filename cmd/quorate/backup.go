@@ -290,6 +290,9 @@ func (c *restoreCmd) restore(e *env, backup *client.Backup, o client.RestoreOpti
 	}
 	show := newBackupShown(e, c.Quiet, "restored")
 	o.Progress, o.NoVerify, o.RestoredBefore = show.progress, c.NoVerify, func() { before = true }
+	o.OptionDropped = func(option string, why *api.Error) {
+		fmt.Fprintf(e.stderr, "quorate: created %s without --%s (%s); set it with quorate store update\n", c.Store, option, why.Description)
+	}
 	err = cl.Restore(e.ctx, c.Store, backup, o)
 	show.end()
 	if err == nil && !before {
