@@ -2,8 +2,10 @@ package client_test
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/nats-io/nats.go"
@@ -12,14 +14,11 @@ import (
 	"github.com/quorate/quorate/client"
 )
 
-// TestRestoreAgain: a store that was restored from the backup before is left alone, and the caller is told.
-func TestRestoreAgain(t *testing.T) {
-	ctx, st := ctxFor(t), newStore(t, "restored")
-	if _, err := st.Append(ctx, "a", numbered(0, 5), client.Any); err != nil {
-		t.Fatal(err)
-	}
+// readyToRestore returns a client, and a backup of the store.
+func readyToRestore(t *testing.T, st *client.Store) (*client.Client, *client.Backup) {
+	t.Helper()
 	var file bytes.Buffer
-	if _, err := st.Backup(ctx, &file, client.BackupOptions{}); err != nil {
+	if _, err := st.Backup(ctxFor(t), &file, client.BackupOptions{}); err != nil {
 		t.Fatal(err)
 	}
 	backup, err := client.OpenBackup(bytes.NewReader(file.Bytes()), int64(file.Len()))
@@ -30,8 +29,17 @@ func TestRestoreAgain(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer nc.Close()
-	cl := client.New(nc)
+	t.Cleanup(nc.Close)
+	return client.New(nc), backup
+}
+
+// TestRestoreAgain: a store that was restored from the backup before is left alone, and the caller is told.
+func TestRestoreAgain(t *testing.T) {
+	ctx, st := ctxFor(t), newStore(t, "restored")
+	if _, err := st.Append(ctx, "a", numbered(0, 5), client.Any); err != nil {
+		t.Fatal(err)
+	}
+	cl, backup := readyToRestore(t, st)
 	name, before := st.Name()+"-copy", 0
 	for i := range 2 {
 		if err := cl.Restore(ctx, name, backup, client.RestoreOptions{RestoredBefore: func() { before++ }}); err != nil || before != i {
@@ -49,20 +57,8 @@ func TestRestoreAgain(t *testing.T) {
 // A restore drops the placement options that do not fit the cluster, and no others.
 func TestRestoreWithAnotherClustersPlacement(t *testing.T) {
 	ctx, st := ctxFor(t), newStore(t, "placed")
-	var file bytes.Buffer
-	if _, err := st.Backup(ctx, &file, client.BackupOptions{}); err != nil {
-		t.Fatal(err)
-	}
-	backup, err := client.OpenBackup(bytes.NewReader(file.Bytes()), int64(file.Len()))
-	if err != nil {
-		t.Fatal(err)
-	}
-	nc, err := nats.Connect(serverURL)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer nc.Close()
-	cl, limits := client.New(nc), api.Limits{MaxBytes: 1 << 30}
+	cl, backup := readyToRestore(t, st)
+	limits := api.Limits{MaxBytes: 1 << 30}
 	for i, c := range []struct {
 		had, want api.StoreOptions
 		dropped   []string
@@ -86,5 +82,17 @@ func TestRestoreWithAnotherClustersPlacement(t *testing.T) {
 		if slices.Sort(dropped); err != nil || record.Options != c.want || !slices.Equal(dropped, c.dropped) {
 			t.Errorf("with %+v: dropped %v, and the record is %+v (%v)", c.had, dropped, record, err)
 		}
+	}
+}
+
+func TestRestoreIntoAStoreWithOnlyASubscription(t *testing.T) {
+	ctx, st := ctxFor(t), newStore(t, "subscribed")
+	cl, backup := readyToRestore(t, st)
+	if _, err := st.Subscription("mail").Create(ctx, api.SubscriptionConfig{}); err != nil {
+		t.Fatal(err)
+	}
+	err := cl.Restore(ctx, st.Name(), backup, client.RestoreOptions{})
+	if !errors.Is(err, api.ErrStoreNotEmpty) || !strings.Contains(err.Error(), "subscriptions") {
+		t.Errorf("the refusal does not say what is in the way: %v", err)
 	}
 }

@@ -52,12 +52,12 @@ func (c *snapshotPutCmd) Run(e *env) error {
 			return err
 		}
 		return c.print(e, res, func(w *tabwriter.Writer) {
-			fmt.Fprintf(w, "snapshot of %s/%s at version %d is kept", c.Store, c.Stream, res.Version)
+			fmt.Fprintf(w, "snapshot of %s/%s at version %d is written", c.Store, c.Stream, res.Version)
 			if res.Replaced {
 				fmt.Fprint(w, "; the one before it of that version is replaced")
 			}
 			if res.Dropped > 0 {
-				fmt.Fprintf(w, "; older ones dropped: %d", res.Dropped)
+				fmt.Fprintf(w, "; oldest snapshots dropped: %d", res.Dropped)
 			}
 			fmt.Fprintln(w)
 		})

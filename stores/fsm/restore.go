@@ -237,7 +237,10 @@ func (c *RestoreChange) begin(a *applier, last *restoreState) (*restoreState, *a
 			return nil, api.ErrRestoring.With("another restore (%s) is under way in the store, at position %d; finish it, or delete the store and recreate it", last.id, a.st.position), nil
 		}
 	}
-	if a.st.position > 0 || a.st.keys > own {
+	if a.st.position == 0 && a.st.keys > own {
+		return nil, api.ErrStoreNotEmpty.With("the store has no events, but other records such as subscriptions or stream metadata; a backup can be restored only into an empty store; create another one"), nil
+	}
+	if a.st.position > 0 {
 		return nil, api.ErrStoreNotEmpty.With("the store has events up to position %d; a backup can be restored only into an empty store; create another one", a.st.position), nil
 	}
 	p := &restoreState{id: strings.Clone(c.Restore)}
