@@ -3,6 +3,7 @@ package raftnode
 import (
 	"context"
 	"math"
+	"slices"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -15,8 +16,8 @@ import (
 type Room struct {
 	Tight func() bool // whether the disk has little room: the log then takes no more than it must
 	// Entry is asked before a command is stored that a leader sends, behind so many bytes that are
-	// stored with it.
-	Entry func(id wal.GroupID, data []byte, behind int) error
+	// stored with it. voters are the group's if a commit may be waiting for this replica, else nil.
+	Entry func(id wal.GroupID, data []byte, behind int, voters []string) error
 	// State is asked before a state of so many bytes is received. done is called when it has become
 	// the group's, or will not.
 	State func(id wal.GroupID, bytes int64) (done func(), err error)
@@ -36,15 +37,19 @@ func (n *Node) receives(key string, bytes int64) (done func(), err error) {
 
 func (g *Group) hasRoom(req *raft.AppendEntriesRequest) error {
 	r := g.node.room.Load()
-	if r == nil {
+	if r == nil || len(req.Entries) == 0 {
 		return nil
+	}
+	voters := g.Members()
+	if req.Entries[len(req.Entries)-1].Index <= req.LeaderCommitIndex || !slices.Contains(voters, g.node.ServerID()) {
+		voters = nil
 	}
 	behind := 0
 	for _, e := range req.Entries {
 		if e.Type != raft.LogCommand {
 			continue
 		}
-		if err := r.Entry(g.cfg.ID, e.Data, behind); err != nil {
+		if err := r.Entry(g.cfg.ID, e.Data, behind, voters); err != nil {
 			g.noRoom.Store(time.Now().UnixNano())
 			return err
 		}

@@ -17,6 +17,7 @@ type room struct {
 	table   *table
 	space   *replica.Space
 	leaders leaders
+	full    func(voters []string) bool // see Config.Full
 }
 
 // arrival is the room of a replica that comes to this node.
@@ -28,7 +29,10 @@ type arrival struct {
 // admitEntry refuses an entry of another node that makes a store larger when this node has no room for it,
 // and for what is taken together with it. The store goes on with other replicas, and this one gets the
 // entry when there is room. A replica that is on its way here has to leave the whole reserve.
-func (r room) admitEntry(id wal.GroupID, entry []byte, behind int) error {
+//
+// If the store cannot go on with other voters, the entry would block all later ones, deletes too. So
+// it may take more of the reserve once the leader has stopped accepting appends.
+func (r room) admitEntry(id wal.GroupID, entry []byte, behind int, voters []string) error {
 	if id.Store == 0 {
 		return nil
 	}
@@ -41,6 +45,9 @@ func (r room) admitEntry(id wal.GroupID, entry []byte, behind int) error {
 		return errors.New(lacks(d, r.node(), needs+d.Reserve))
 	}
 	if d.Free >= needs+d.Reserve/2 {
+		return nil
+	}
+	if d.Free >= needs+d.Reserve/4 && voters != nil && r.full != nil && r.full(voters) {
 		return nil
 	}
 	return fmt.Errorf("no room for an entry of %d bytes: %s", len(entry), d.Describe(r.node()))

@@ -80,6 +80,7 @@ type Directory struct {
 	done  chan struct{} // closed when run has ended
 
 	trouble atomic.Pointer[trouble] // nil until look is called
+	short   atomic.Bool             // the last hello reported the data disk as short
 	reached chan struct{}           // has room for one; filled by Look
 	telling sync.Mutex              // held while OnMember is told, so that changes are told in order
 	keeping sync.Mutex              // held while pastFile is written

@@ -15,3 +15,17 @@ func (d *Directory) Disk(serverID string) (short *ShortDisk, up bool) {
 	s := d.seen[serverID]
 	return s.hello.Short, s.up
 }
+
+// Full reports whether no majority of the voters is up and has room. It judges this node by its last
+// hello too, since that is all that a leader knows of it.
+func (d *Directory) Full(voters []string) bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	room := 0
+	for _, id := range voters {
+		if s := d.seen[id]; s.up && s.hello.Short == nil || id == d.cfg.ServerID && !d.short.Load() {
+			room++
+		}
+	}
+	return room <= len(voters)/2
+}

@@ -248,5 +248,7 @@ func (d *Directory) send(h Hello) {
 	}
 	if err != nil {
 		d.cfg.Logger.Debug("hello was not sent", "error", err)
+		return
 	}
+	d.short.Store(h.Short != nil)
 }

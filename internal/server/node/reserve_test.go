@@ -10,13 +10,14 @@ import (
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/internal/server/node"
 	"github.com/quorate/quorate/internal/test/testcluster"
+	"github.com/quorate/quorate/stores/replica"
 )
 
 // Free bytes of a disk whose reserve is 100 MiB.
 const (
 	roomy = 1 << 30
 	short = 90 << 20
-	spent = 10 << 20
+	spent = 40 << 20
 )
 
 // disks are the free bytes of up to four nodes.
@@ -61,6 +62,43 @@ func TestNoAppendIsRefusedWhileAMajorityHasRoom(t *testing.T) {
 	d[other].Store(roomy)
 	if refused := c.appendOnce(first, "orders"); refused != "" {
 		t.Fatalf("room is back: %s", refused)
+	}
+}
+
+// A leader accepts an append before it hears that its followers have no room. If they refused the
+// entry for good, no later one could commit, not even a delete.
+func TestAnAcceptedAppendDoesNotBlockFullDisks(t *testing.T) {
+	t.Parallel()
+	for name, oneDies := range map[string]bool{"both followers are full": false, "one is full and one dies": true} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			var d disks
+			c := start(t, 3, d.use)
+			c.fill(c.client(0), "orders", "")
+			c.sameState("orders")
+			leader := c.leads("orders")
+			c.nodes[leader].Stores().DataDisk.AskOthersWith(func(string) replica.Disk {
+				return replica.Disk{Up: true} // outdated, whenever the hellos arrive
+			})
+			c.setFree(&d, (leader+1)%3, spent)
+			if other := (leader + 2) % 3; oneDies {
+				c.kill(other)
+			} else {
+				c.setFree(&d, other, spent)
+			}
+			// The entry waits for hellos, which may take longer than a request does.
+			if refused := c.appendOnce(leader, "orders"); refused != "" && !strings.HasPrefix(refused, api.ErrOutcomeUnknown.Name) {
+				t.Fatal(refused)
+			}
+			nc := c.conn(leader)
+			testcluster.Eventually(t, "the stream is deleted with both events", func() error {
+				m, err := nc.Request("es.orders.write.delete.s", []byte(`{"expected_version":1}`), testcluster.Patience)
+				if err == nil && m.Header.Get(api.HeaderError) != "" {
+					err = fmt.Errorf("got %s", m.Data)
+				}
+				return err
+			})
+		})
 	}
 }
 

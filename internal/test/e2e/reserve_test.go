@@ -36,11 +36,14 @@ func smallDisk(t *testing.T, n *testcluster.Node, size string) {
 func bigAppend(t *testing.T, nc *nats.Conn, store string) *api.Error {
 	t.Helper()
 	body := fmt.Sprintf(`{"events":[{"type":"Big","data":%q}]}`, strings.Repeat("x", 200_000))
-	for {
-		if _, failed := request[api.AppendResponse](t, nc, "es."+store+".write.append.big", body); failed == nil || !failed.Retryable() {
+	var failed *api.Error
+	testcluster.Eventually(t, "an append to "+store+" is taken or refused", func() error {
+		if _, failed = request[api.AppendResponse](t, nc, "es."+store+".write.append.big", body); failed != nil && failed.Retryable() {
 			return failed
 		}
-	}
+		return nil
+	})
+	return failed
 }
 
 // TestSmallDisksOfAllNodes: one store fills the disks of all nodes in the same moment. It is refused, no node ends, nor at a restart, and deleting what has filled the disks lets the others go on.
