@@ -2,6 +2,7 @@ package node_test
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"strings"
 	"sync/atomic"
@@ -65,6 +66,38 @@ func TestNoAppendIsRefusedWhileAMajorityHasRoom(t *testing.T) {
 	}
 }
 
+// unawareLeader creates a store with one event. Its leader accepts appends as if it had not heard of
+// any short disk yet.
+func (c *cluster) unawareLeader(store string) int {
+	c.t.Helper()
+	c.fill(c.client(0), store, "")
+	c.sameState(store)
+	leader := c.leads(store)
+	c.nodes[leader].Stores().DataDisk.AskOthersWith(func(string) replica.Disk { return replica.Disk{Up: true} })
+	return leader
+}
+
+func TestAnAppendThatFitsNoFollowerIsAnswered(t *testing.T) {
+	t.Parallel()
+	var d disks
+	c := start(t, 3, d.use)
+	leader := c.unawareLeader("orders")
+	c.setFree(&d, (leader+1)%3, 1<<20)
+	c.setFree(&d, (leader+2)%3, 1<<20)
+	for _, want := range []string{api.ErrOutcomeUnknown.Name, api.ErrNoLeader.Name} {
+		if got := c.appendOnce(leader, "orders"); !strings.HasPrefix(got, want) {
+			t.Fatalf("got %q, want %s", got, want)
+		}
+	}
+	c.setFree(&d, (leader+1)%3, roomy)
+	testcluster.Eventually(t, "the store continues", func() error {
+		if refused := c.appendOnce(leader, "orders"); refused != "" {
+			return errors.New(refused)
+		}
+		return nil
+	})
+}
+
 // A leader accepts an append before it hears that its followers have no room. If they refused the
 // entry for good, no later one could commit, not even a delete.
 func TestAnAcceptedAppendDoesNotBlockFullDisks(t *testing.T) {
@@ -74,19 +107,14 @@ func TestAnAcceptedAppendDoesNotBlockFullDisks(t *testing.T) {
 			t.Parallel()
 			var d disks
 			c := start(t, 3, d.use)
-			c.fill(c.client(0), "orders", "")
-			c.sameState("orders")
-			leader := c.leads("orders")
-			c.nodes[leader].Stores().DataDisk.AskOthersWith(func(string) replica.Disk {
-				return replica.Disk{Up: true} // outdated, whenever the hellos arrive
-			})
+			leader := c.unawareLeader("orders")
 			c.setFree(&d, (leader+1)%3, spent)
 			if other := (leader + 2) % 3; oneDies {
 				c.kill(other)
 			} else {
 				c.setFree(&d, other, spent)
 			}
-			// The entry waits for hellos, which may take longer than a request does.
+			// The leader steps down if the hellos take long.
 			if refused := c.appendOnce(leader, "orders"); refused != "" && !strings.HasPrefix(refused, api.ErrOutcomeUnknown.Name) {
 				t.Fatal(refused)
 			}

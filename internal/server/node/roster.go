@@ -97,14 +97,16 @@ func (n *Node) retire(ctx context.Context) {
 	}
 }
 
-// drain hands over what this node leads while it is drained, or its disk is short. It ends when the node stops, or is taken
-// out of the cluster.
+// drain hands over what this node leads while it is drained, or its disk is short. It also gives up
+// stores that the others' disks have stalled. It ends when the node stops, or is taken out of the cluster.
 func (n *Node) drain(ctx context.Context) {
 	tick := time.NewTicker(drainEvery)
 	defer tick.Stop()
+	stalls := raftnode.Stalls{Node: n.raft, Full: n.directory.Full}
 	for {
 		select {
 		case <-tick.C:
+			stalls.Check()
 		case <-n.stores.DataDisk.Pressed():
 		case <-ctx.Done():
 			return
