@@ -16,7 +16,7 @@ import (
 type Room struct {
 	Tight func() bool // whether the disk has little room: the log then takes no more than it must
 	// Entry is asked before a command is stored that a leader sends, behind so many bytes that are
-	// stored with it. voters are the group's if a commit may be waiting for this replica, else nil.
+	// stored with it. voters are the group's, or nil if this replica is not among them.
 	Entry func(id wal.GroupID, data []byte, behind int, voters []string) error
 	// State is asked before a state of so many bytes is received. done is called when it has become
 	// the group's, or will not.
@@ -37,11 +37,11 @@ func (n *Node) receives(key string, bytes int64) (done func(), err error) {
 
 func (g *Group) hasRoom(req *raft.AppendEntriesRequest) error {
 	r := g.node.room.Load()
-	if r == nil || len(req.Entries) == 0 {
+	if r == nil {
 		return nil
 	}
 	voters := g.Members()
-	if req.Entries[len(req.Entries)-1].Index <= req.LeaderCommitIndex || !slices.Contains(voters, g.node.ServerID()) {
+	if !slices.Contains(voters, g.node.ServerID()) {
 		voters = nil
 	}
 	behind := 0

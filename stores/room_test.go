@@ -104,7 +104,7 @@ func TestWhatAFullFollowerTakes(t *testing.T) {
 		t.Errorf("an append that cannot commit otherwise: %v", err)
 	}
 	if err := m.room.admitEntry(id, grows, 0, nil); err == nil {
-		t.Error("an append is taken for which no commit waits")
+		t.Error("a replica without a vote takes an append")
 	}
 	d.fill(m, reserve/4)
 	if err := m.room.admitEntry(id, grows, 0, voters); err == nil {

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/client"
 	"github.com/quorate/quorate/internal/server/node"
 	"github.com/quorate/quorate/internal/test/testcluster"
 	"github.com/quorate/quorate/stores/replica"
@@ -18,7 +19,8 @@ import (
 const (
 	roomy = 1 << 30
 	short = 90 << 20
-	spent = 40 << 20
+	scant = 40 << 20 // enough for entries that a store cannot do without
+	spent = 10 << 20
 )
 
 // disks are the free bytes of up to four nodes.
@@ -82,8 +84,8 @@ func TestAnAppendThatFitsNoFollowerIsAnswered(t *testing.T) {
 	var d disks
 	c := start(t, 3, d.use)
 	leader := c.unawareLeader("orders")
-	c.setFree(&d, (leader+1)%3, 1<<20)
-	c.setFree(&d, (leader+2)%3, 1<<20)
+	c.setFree(&d, (leader+1)%3, spent)
+	c.setFree(&d, (leader+2)%3, spent)
 	for _, want := range []string{api.ErrOutcomeUnknown.Name, api.ErrNoLeader.Name} {
 		if got := c.appendOnce(leader, "orders"); !strings.HasPrefix(got, want) {
 			t.Fatalf("got %q, want %s", got, want)
@@ -108,26 +110,49 @@ func TestAnAcceptedAppendDoesNotBlockFullDisks(t *testing.T) {
 			var d disks
 			c := start(t, 3, d.use)
 			leader := c.unawareLeader("orders")
-			c.setFree(&d, (leader+1)%3, spent)
+			c.setFree(&d, (leader+1)%3, scant)
 			if other := (leader + 2) % 3; oneDies {
 				c.kill(other)
 			} else {
-				c.setFree(&d, other, spent)
+				c.setFree(&d, other, scant)
 			}
 			// The leader steps down if the hellos take long.
 			if refused := c.appendOnce(leader, "orders"); refused != "" && !strings.HasPrefix(refused, api.ErrOutcomeUnknown.Name) {
 				t.Fatal(refused)
 			}
-			nc := c.conn(leader)
-			testcluster.Eventually(t, "the stream is deleted with both events", func() error {
-				m, err := nc.Request("es.orders.write.delete.s", []byte(`{"expected_version":1}`), testcluster.Patience)
-				if err == nil && m.Header.Get(api.HeaderError) != "" {
-					err = fmt.Errorf("got %s", m.Data)
-				}
-				return err
-			})
+			c.awaitDelete(leader, "orders", 1)
 		})
 	}
+}
+
+func TestAFullFollowerCatchesUpWhenItIsNeeded(t *testing.T) {
+	t.Parallel()
+	var d disks
+	c := start(t, 3, d.use)
+	c.setFree(&d, 2, scant)
+	cl := c.client(2)
+	c.fill(cl, "orders", "")
+	for range 100 { // more than one request of Raft carries
+		if _, err := cl.Store("orders").Append(t.Context(), "s", []api.NewEvent{{Type: "T"}}, client.Any); err != nil {
+			t.Fatal(err)
+		}
+	}
+	c.kill(c.leads("orders"))
+	c.leads("orders")
+	c.awaitDelete(2, "orders", 100)
+}
+
+// awaitDelete deletes the stream of fill, which must have the version, through node i.
+func (c *cluster) awaitDelete(i int, store string, version int) {
+	c.t.Helper()
+	nc := c.conn(i)
+	testcluster.Eventually(c.t, "the stream is deleted", func() error {
+		m, err := nc.Request("es."+store+".write.delete.s", fmt.Appendf(nil, `{"expected_version":%d}`, version), testcluster.Patience)
+		if err == nil && m.Header.Get(api.HeaderError) != "" {
+			err = fmt.Errorf("got %s", m.Data)
+		}
+		return err
+	})
 }
 
 // The replica on n3 stays behind, so the others answer, also when their disks are short too.
