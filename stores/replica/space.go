@@ -80,6 +80,7 @@ type Space struct {
 
 	mu          sync.Mutex                 // guards what follows
 	ask         func(serverID string) Disk // see AskOthersWith
+	onShort     func()                     // see OnShort
 	rechecked   time.Time                  // see recheck
 	at          time.Time                  // when the disk was measured
 	measuring   bool                       // a disk that hangs holds up one who asks
@@ -115,6 +116,9 @@ func (s *Space) besideLocked(bytes int64) Disk {
 	ongoing := s.ongoing.Load() - bytes // first, or an append that is applied meanwhile is in neither
 	if owed := uint64(max(s.owed()+Amplification*ongoing, 0)); owed < s.free {
 		d.Free = s.free - owed
+	}
+	if d.Short() && !s.short && s.onShort != nil {
+		s.onShort()
 	}
 	s.short = d.Short()
 	return d
@@ -226,6 +230,14 @@ func (s *Space) AskOthersWith(ask func(serverID string) Disk) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.ask = ask
+}
+
+// OnShort sets a function that is called when the disk is found to have become short. It must neither
+// block nor use s.
+func (s *Space) OnShort(fn func()) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.onShort = fn
 }
 
 // Pressed returns a channel that is closed when a write next waits for this node to hand a

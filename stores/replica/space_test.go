@@ -88,3 +88,19 @@ func TestAnAppendCountsWhileItIsApplied(t *testing.T) {
 		t.Errorf("%d bytes are free once it is applied, want %d", got, want)
 	}
 }
+
+func TestEachShortageIsReportedOnce(t *testing.T) {
+	var free uint64
+	reports := 0
+	s := &Space{measure: func() (uint64, uint64) { return free, 1000 }, reserve: 100, owed: func() int64 { return 0 }}
+	s.OnShort(func() { reports++ })
+	for _, step := range []struct {
+		free uint64
+		want int
+	}{{100, 0}, {99, 1}, {10, 1}, {105, 1}, {99, 1}, {200, 1}, {99, 2}} {
+		free = step.free
+		if s.Measure(); reports != step.want {
+			t.Fatalf("with %d bytes free: %d reports, want %d", free, reports, step.want)
+		}
+	}
+}

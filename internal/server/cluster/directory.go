@@ -81,6 +81,7 @@ type Directory struct {
 
 	trouble atomic.Pointer[trouble] // nil until look is called
 	short   atomic.Bool             // the last hello reported the data disk as short
+	news    chan struct{}           // has room for one; filled by Announce
 	reached chan struct{}           // has room for one; filled by Look
 	telling sync.Mutex              // held while OnMember is told, so that changes are told in order
 	keeping sync.Mutex              // held while pastFile is written
@@ -112,7 +113,7 @@ func Load(cfg Config) (*Directory, error) {
 	if cfg.Logger == nil {
 		cfg.Logger = slog.New(slog.DiscardHandler)
 	}
-	d := &Directory{cfg: cfg, seen: make(map[string]seen), formed: make(chan struct{}), reached: make(chan struct{}, 1), disk: clusterState{Format: 1, State: Blank}}
+	d := &Directory{cfg: cfg, seen: make(map[string]seen), formed: make(chan struct{}), news: make(chan struct{}, 1), reached: make(chan struct{}, 1), disk: clusterState{Format: 1, State: Blank}}
 	path := filepath.Join(cfg.Dir, clusterFile)
 	raw, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {

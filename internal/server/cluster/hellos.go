@@ -31,13 +31,9 @@ const (
 func (d *Directory) Start(peers Peers) error {
 	d.peers, d.past.began = peers, d.logEnd()
 	ctx, cancel := context.WithCancel(context.Background())
-	heard := make(chan struct{}, 1)
 	answer := func(news bool) {
 		if news {
-			select {
-			case heard <- struct{}{}:
-			default:
-			}
+			d.Announce()
 		}
 	}
 	err := peers.OnHello(func(raw []byte) {
@@ -62,7 +58,7 @@ func (d *Directory) Start(peers Peers) error {
 		return err // Close has nothing to wait for
 	}
 	d.stop, d.done = cancel, make(chan struct{})
-	go d.run(ctx, heard) // ends when ctx is cancelled
+	go d.run(ctx) // ends when ctx is cancelled
 	return nil
 }
 
@@ -79,7 +75,15 @@ func (d *Directory) Close() {
 	d.savePast(true)
 }
 
-func (d *Directory) run(ctx context.Context, heard <-chan struct{}) {
+// Announce has the next hello sent at once. It does not block.
+func (d *Directory) Announce() {
+	select {
+	case d.news <- struct{}{}:
+	default:
+	}
+}
+
+func (d *Directory) run(ctx context.Context) {
 	defer close(d.done)
 	first := time.Now().Add(helloFirst)
 	joined := d.past.joined // others remember this start from the first hello after that
@@ -98,19 +102,19 @@ func (d *Directory) run(ctx context.Context, heard <-chan struct{}) {
 		if time.Now().Before(first) {
 			pace = helloForming
 		}
-		if !d.waitHello(ctx, heard, joined, pace) {
+		if !d.waitHello(ctx, joined, pace) {
 			return
 		}
 	}
 }
 
 // waitHello returns when the next hello is due, and false when ctx is done.
-func (d *Directory) waitHello(ctx context.Context, heard, joined <-chan struct{}, pace time.Duration) bool {
+func (d *Directory) waitHello(ctx context.Context, joined <-chan struct{}, pace time.Duration) bool {
 	pause := time.NewTimer(pace)
 	defer pause.Stop()
 	for {
 		select {
-		case <-heard:
+		case <-d.news:
 			return true
 		case <-joined:
 			return true

@@ -43,8 +43,10 @@ const (
 	diskWithin = 500 * time.Millisecond
 )
 
-// exchangeDisks lets the nodes have one another measure their disks.
+// exchangeDisks has this node report a short disk at once, and lets the nodes have one another measure
+// their disks.
 func (n *Node) exchangeDisks() error {
+	n.stores.DataDisk.OnShort(n.directory.Announce)
 	n.stores.DataDisk.AskOthersWith(n.measuredDiskOf)
 	return n.bus.OnQuestion(askDisk, func(context.Context, []byte) (any, error) {
 		d := n.stores.DataDisk.Measure()
