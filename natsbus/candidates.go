@@ -13,7 +13,7 @@ type shortage int
 const (
 	noShortage shortage = iota
 	diskShort           // it may refuse large entries, and states
-	diskSpent           // it refuses all that makes a store larger
+	diskSpent           // it refuses what makes a store larger, while others can commit it
 )
 
 func shortageOf(d replica.Disk) shortage {

@@ -3,7 +3,6 @@ package raftnode
 import (
 	"context"
 	"math"
-	"slices"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -16,8 +15,11 @@ import (
 type Room struct {
 	Tight func() bool // whether the disk has little room: the log then takes no more than it must
 	// Entry is asked before a command is stored that a leader sends, behind so many bytes that are
-	// stored with it. voters are the group's, or nil if this replica is not among them.
-	Entry func(id wal.GroupID, data []byte, behind int, voters []string) error
+	// stored with it. If it refuses, and the group has no majority with room, a voter asks again with
+	// needed set.
+	Entry func(id wal.GroupID, data []byte, behind int, needed bool) error
+	// OutOfRoom reports whether a leader has been told that too few of the voters are up and have room.
+	OutOfRoom func(voters []string) bool
 	// State is asked before a state of so many bytes is received. done is called when it has become
 	// the group's, or will not.
 	State func(id wal.GroupID, bytes int64) (done func(), err error)
@@ -40,22 +42,28 @@ func (g *Group) hasRoom(req *raft.AppendEntriesRequest) error {
 	if r == nil {
 		return nil
 	}
-	voters := g.Members()
-	if !slices.Contains(voters, g.node.ServerID()) {
-		voters = nil
-	}
 	behind := 0
 	for _, e := range req.Entries {
 		if e.Type != raft.LogCommand {
 			continue
 		}
-		if err := r.Entry(g.cfg.ID, e.Data, behind, voters); err != nil {
+		err := r.Entry(g.cfg.ID, e.Data, behind, false)
+		if err != nil && g.votes() && g.outOfRoom() {
+			err = r.Entry(g.cfg.ID, e.Data, behind, true)
+		}
+		if err != nil {
 			g.noRoom.Store(time.Now().UnixNano())
 			return err
 		}
 		behind += len(e.Data)
 	}
 	return nil
+}
+
+// outOfRoom reports whether no majority of the group's voters has room.
+func (g *Group) outOfRoom() bool {
+	r := g.node.room.Load()
+	return r != nil && r.OutOfRoom != nil && r.OutOfRoom(g.Members())
 }
 
 // roomAgain is how long a leader is not asked to send what this node had no room for.

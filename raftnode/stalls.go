@@ -10,7 +10,6 @@ const stallLimit = 4 * time.Second
 // a leader would keep its callers waiting for ever. It is for use by one goroutine.
 type Stalls struct {
 	Node *Node
-	Full func(voters []string) bool // whether no majority of them has room
 
 	known map[*Group]stall
 }
@@ -26,7 +25,7 @@ func (s *Stalls) Check() {
 	now, stalled := time.Now(), make(map[*Group]stall)
 	for _, g := range s.Node.openGroups() {
 		commit := g.raft.CommitIndex()
-		if commit >= g.raft.LastIndex() || g.Leadership().Role != Serving || len(g.Members()) < 2 || !s.Full(g.Members()) {
+		if commit >= g.raft.LastIndex() || g.Leadership().Role != Serving || len(g.Members()) < 2 || !g.outOfRoom() {
 			continue
 		}
 		st, known := s.known[g]

@@ -58,9 +58,9 @@ type Config struct {
 	// Reserve is how many bytes of the data disk are to stay free; 0: by the disk's size, below 0:
 	// none.
 	Reserve int64
-	// Full reports whether a store's leader has been told that no majority of its voters has room;
+	// OutOfRoom reports whether a store's leader has been told that no majority of its voters has room;
 	// nil: never.
-	Full func(voters []string) bool
+	OutOfRoom func(voters []string) bool
 	// Disk returns what another node says of its data disk; nil: all have room.
 	Disk  func(serverID string) replica.Disk
 	Space func() (free, total uint64) // measures the data disk; default: the one under Dir

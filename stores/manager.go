@@ -75,8 +75,8 @@ func NewManager(cfg Config) *Manager {
 	m.Patrol = &Patrol{m: m, kick: make(chan struct{}, 1)}
 	m.Verifications = &Verifications{m: m, turns: make(chan struct{}, checksAtOnce), runs: map[runKey]*verification{}}
 	m.notes = notes{table: m.table, cfg: &m.cfg, folders: m.folders, heads: m.Heads}
-	m.room = room{table: m.table, space: m.DataDisk, leaders: m.leaders, full: cfg.Full}
-	cfg.Node.SetRoom(raftnode.Room{Tight: m.DataDisk.Tight, Entry: m.room.admitEntry, State: m.room.admitState})
+	m.room = room{table: m.table, space: m.DataDisk, leaders: m.leaders}
+	cfg.Node.SetRoom(raftnode.Room{Tight: m.DataDisk.Tight, Entry: m.room.admitEntry, State: m.room.admitState, OutOfRoom: cfg.OutOfRoom})
 	if err := m.folders.finishCopies(); err != nil {
 		cfg.Logger.Error("copies of replicas stay where they are", "error", err)
 	}

@@ -17,7 +17,6 @@ type room struct {
 	table   *table
 	space   *replica.Space
 	leaders leaders
-	full    func(voters []string) bool // see Config.Full
 }
 
 // arrival is the room of a replica that comes to this node.
@@ -30,9 +29,9 @@ type arrival struct {
 // and for what is taken together with it. The store goes on with other replicas, and this one gets the
 // entry when there is room. A replica that is on its way here has to leave the whole reserve.
 //
-// If the store cannot go on with other voters, the entry would block all later ones, deletes too. So
-// it may take more of the reserve once the leader has stopped accepting appends.
-func (r room) admitEntry(id wal.GroupID, entry []byte, behind int, voters []string) error {
+// needed says that the store cannot go on with other voters. The entry would then block all later
+// ones, deletes too, so it may take more of the reserve.
+func (r room) admitEntry(id wal.GroupID, entry []byte, behind int, needed bool) error {
 	if id.Store == 0 {
 		return nil
 	}
@@ -44,10 +43,7 @@ func (r room) admitEntry(id wal.GroupID, entry []byte, behind int, voters []stri
 	if r.misses(id, needs+d.Reserve) {
 		return errors.New(lacks(d, r.node(), needs+d.Reserve))
 	}
-	if d.Free >= needs+d.Reserve/2 {
-		return nil
-	}
-	if d.Free >= needs+d.Reserve/4 && voters != nil && r.full != nil && r.full(voters) {
+	if d.Free >= needs+d.Reserve/2 || needed && d.Free >= needs+d.Reserve/4 {
 		return nil
 	}
 	return fmt.Errorf("no room for an entry of %d bytes: %s", len(entry), d.Describe(r.node()))

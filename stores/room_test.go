@@ -76,38 +76,29 @@ func TestReserve(t *testing.T) {
 func TestWhatAFullFollowerTakes(t *testing.T) {
 	const reserve = 1 << 20
 	d := newDisk(10<<20, 20<<20)
-	full := false
-	m, s := openLone(t, Config{Space: d.measure, Reserve: reserve, Full: func([]string) bool { return full }})
+	m, s := openLone(t, Config{Space: d.measure, Reserve: reserve})
 	entry := func(b fsm.Body) []byte { return fsm.EncodeBodies([]fsm.Body{b}) }
 	event := fsm.Append{Stream: "a", Expected: api.ExpectAny, Events: []fsm.EventRecord{{ID: "e", Type: "T"}}}
 	grows, frees := entry(event.Body()), entry(fsm.ChangeBody(&fsm.StreamChange{Op: fsm.StreamDelete, Stream: "a", Expected: api.ExpectAny}))
 	id, config := s.Spec().Group(), replica.Spec{Name: api.ConfigStore, Incarnation: 1}.Group()
-	if err := m.room.admitEntry(id, grows, 0, nil); err != nil {
+	if err := m.room.admitEntry(id, grows, 0, false); err != nil {
 		t.Errorf("with room: %v", err)
 	}
-	if err := m.room.admitEntry(id, grows, 5<<20, nil); err == nil {
+	if err := m.room.admitEntry(id, grows, 5<<20, false); err == nil {
 		t.Error("an append is taken behind others that leave no room for it")
 	}
 	d.fill(m, reserve/2-1)
-	if err := m.room.admitEntry(id, grows, 0, nil); err == nil {
+	if err := m.room.admitEntry(id, grows, 0, false); err == nil {
 		t.Error("an append is taken without room")
 	}
-	if err := errors.Join(m.room.admitEntry(id, frees, 0, nil), m.room.admitEntry(config, grows, 0, nil)); err != nil {
+	if err := errors.Join(m.room.admitEntry(id, frees, 0, false), m.room.admitEntry(config, grows, 0, false)); err != nil {
 		t.Errorf("without room: %v", err)
 	}
-	voters := []string{"n1", "n2", "n3"}
-	if err := m.room.admitEntry(id, grows, 0, voters); err == nil {
-		t.Error("an append is taken while the leader accepts more")
-	}
-	full = true
-	if err := m.room.admitEntry(id, grows, 0, voters); err != nil {
+	if err := m.room.admitEntry(id, grows, 0, true); err != nil {
 		t.Errorf("an append that cannot commit otherwise: %v", err)
 	}
-	if err := m.room.admitEntry(id, grows, 0, nil); err == nil {
-		t.Error("a replica without a vote takes an append")
-	}
 	d.fill(m, reserve/4)
-	if err := m.room.admitEntry(id, grows, 0, voters); err == nil {
+	if err := m.room.admitEntry(id, grows, 0, true); err == nil {
 		t.Error("an append takes the last quarter of the reserve")
 	}
 }

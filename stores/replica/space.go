@@ -58,7 +58,7 @@ type Disk struct {
 func (d Disk) Short() bool { return d.Free < d.Reserve }
 
 // Spent reports whether half of the reserve is gone: the node takes nothing more that makes a store
-// larger.
+// larger, unless the store cannot commit without it.
 func (d Disk) Spent() bool { return d.Free < d.Reserve/2 }
 
 // Describe says how much is free on the disk of the node, for people.

@@ -16,9 +16,9 @@ func (d *Directory) Disk(serverID string) (short *ShortDisk, up bool) {
 	return s.hello.Short, s.up
 }
 
-// Full reports whether no majority of the voters is up and has room. It judges this node by its last
-// hello too, since that is all that a leader knows of it.
-func (d *Directory) Full(voters []string) bool {
+// OutOfRoom reports whether no majority of the voters is up and has room. It judges this node by its
+// last hello too, since that is all that a leader knows of it.
+func (d *Directory) OutOfRoom(voters []string) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	room := 0

@@ -13,7 +13,7 @@ func TestFullGoesByWhatALeaderHasHeard(t *testing.T) {
 	d.peers = deaf{}
 	want := func(full bool, when string) {
 		t.Helper()
-		if got := d.Full([]string{"a~1", "b~1", "c~1"}); got != full {
+		if got := d.OutOfRoom([]string{"a~1", "b~1", "c~1"}); got != full {
 			t.Errorf("%s: full is %v", when, got)
 		}
 	}

@@ -102,7 +102,7 @@ func (n *Node) retire(ctx context.Context) {
 func (n *Node) drain(ctx context.Context) {
 	tick := time.NewTicker(drainEvery)
 	defer tick.Stop()
-	stalls := raftnode.Stalls{Node: n.raft, Full: n.directory.Full}
+	stalls := raftnode.Stalls{Node: n.raft}
 	for {
 		select {
 		case <-tick.C:
