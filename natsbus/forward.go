@@ -41,9 +41,9 @@ func (n *node) forwardToMembers(r *request, what string, limit time.Duration) (a
 	return n.forwardToAny(r, n.candidates(store), what, limit)
 }
 
-// forwardFromFullDisk has a node with more room reply to a read, and reports whether one did. The
-// replicas on a full disk may stay behind until it has room. A local read stays here, unless it asks
-// for a position or waits for events.
+// forwardFromFullDisk has the leader or a node with more room reply to a read, and reports whether one
+// did. The followers on a full disk may stay behind until it has room. A local read stays here, unless
+// it asks for a position or waits for events.
 func (n *node) forwardFromFullDisk(r *request, limit time.Duration) bool {
 	own := shortageOf(n.backend.Load().Stores.DataDisk.Now())
 	if own == noShortage || r.forwarded || r.subject.Store == api.ConfigStore {
@@ -52,7 +52,13 @@ func (n *node) forwardFromFullDisk(r *request, limit time.Duration) bool {
 	if o := r.readOptions(); o.Consistency == api.Local && o.MinPosition == 0 && !r.waits {
 		return false
 	}
-	better := slices.DeleteFunc(n.candidates(r.subject.Store), func(c candidate) bool { return c.down || c.elsewhere || c.shortage >= own })
+	leader := ""
+	if s, open := n.backend.Load().Stores.Get(r.subject.Store); open {
+		leader = s.Seen().Leader
+	}
+	better := slices.DeleteFunc(n.candidates(r.subject.Store), func(c candidate) bool {
+		return c.down || c.elsewhere || c.shortage >= own && c.serverID != leader
+	})
 	return n.forwardToAny(r, better, askRead, limit)
 }
 

@@ -63,7 +63,7 @@ func (d Disk) Spent() bool { return d.Free < d.Reserve/2 }
 
 // Describe says how much is free on the disk of the node, for people.
 func (d Disk) Describe(node string) string {
-	return fmt.Sprintf("the data disk of node %s has %s free, and %s are its reserve", node, Megabytes(d.Free), Megabytes(d.Reserve))
+	return fmt.Sprintf("the data disk of node %s has %s free, and must keep %s free", node, Megabytes(d.Free), Megabytes(d.Reserve))
 }
 
 // Megabytes formats a number of bytes for people.
@@ -278,7 +278,7 @@ func (s *writer) tooShort(bytes int64) *api.Error {
 		e.RetryAfterMS = 10
 		return e
 	}
-	return api.ErrStoreFull.With("%s; nothing was written; free space there: delete events or stores, empty removed/ in its data directory, or give it a larger disk; store %s then continues automatically", says, s.Name())
+	return api.ErrStoreFull.With("%s; nothing was written; free space on the full disk: delete events or stores, empty removed/ in the data directory, or enlarge it; store %s then continues automatically", says, s.Name())
 }
 
 // judgeDisks applies judge to the disks of the store's voters, and describes one that is short.
@@ -286,6 +286,7 @@ func (s *writer) judgeDisks(bytes int64, diskOf func(serverID string) Disk) (v v
 	own := s.host.Space.beside(bytes)
 	others := make([]Disk, 0, api.MaxNodes)
 	short, node := own, s.self // the one to name
+	var down string
 	for _, id := range s.Members() {
 		if id == s.self {
 			continue
@@ -294,6 +295,9 @@ func (s *writer) judgeDisks(bytes int64, diskOf func(serverID string) Disk) (v v
 		if diskOf != nil {
 			d = diskOf(id)
 		}
+		if !d.Up {
+			down = id
+		}
 		if others = append(others, d); d.Up && d.Short() && !short.Short() {
 			short, node = d, id
 		}
@@ -301,5 +305,8 @@ func (s *writer) judgeDisks(bytes int64, diskOf func(serverID string) Disk) (v v
 	if !short.Short() {
 		return grows, ""
 	}
-	return judge(own, others), short.Describe(raftnode.ServerName(node))
+	if says = short.Describe(raftnode.ServerName(node)); down != "" {
+		says += "; node " + raftnode.ServerName(down) + " is down"
+	}
+	return judge(own, others), says
 }

@@ -181,6 +181,33 @@ func TestReadsAtAFullDisk(t *testing.T) {
 	c.setFree(&d, 0, short)
 	c.setFree(&d, 1, short)
 	wantEvents(`{}`, 1)
+	d[0].Store(spent)
+	d[1].Store(spent)
+	testcluster.Eventually(t, "n3 hears that no disk has more room", func() error {
+		for _, id := range c.nodes[2].Directory().Members() {
+			if said, _ := c.nodes[2].Directory().Disk(id); said != nil && said.Free > spent {
+				return fmt.Errorf("%s has %d bytes", id, said.Free)
+			}
+		}
+		return nil
+	})
+	wantEvents(`{}`, 1)
+}
+
+func TestStoreFullNamesANodeThatIsDown(t *testing.T) {
+	t.Parallel()
+	var d disks
+	c := start(t, 3, d.use)
+	c.fill(c.client(0), "orders", "")
+	c.sameState("orders")
+	c.setFree(&d, 1, short)
+	c.kill(2)
+	testcluster.Eventually(t, "an append is refused", func() error {
+		if got := c.appendOnce(0, "orders"); !strings.Contains(got, "and must keep 118.0 MB free; node n3 is down") {
+			return fmt.Errorf("got %q", got)
+		}
+		return nil
+	})
 }
 
 // A node without a replica asks one that is not behind.

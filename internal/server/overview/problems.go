@@ -216,7 +216,7 @@ func (s *Situation) told(add adder, measured func(*Problem, float64)) {
 			add(api.AlertTrouble, name, nil, f.Trouble, "")
 		}
 		if f.Full {
-			add(api.AlertFull, name, nil, "its data disk is below its reserve. Stores refuse appends once most of their disks are; deletes and truncations still work. Enlarge it, delete what removed/ in its data directory holds, or shorten streams", "")
+			add(api.AlertFull, name, nil, "its data disk is below its reserve. Stores refuse appends once most of their disks are; deletes and truncations work while the reserve lasts. Enlarge it, delete what removed/ in its data directory holds, or shorten streams", "")
 		}
 		if len(f.Damaged) > 0 {
 			p := add(api.AlertDamaged, name, f.Damaged, "replicas there are damaged, and not repaired yet. Other nodes serve them meanwhile. To see what prevents the repair, run this on that machine:", "quorate health")
