@@ -207,6 +207,9 @@ func (n *Node) RemoveLog(id wal.GroupID) error { return n.log.Remove(id) }
 // ScrubLog takes every byte of what was cut off or removed out of the log's files.
 func (n *Node) ScrubLog() error { return n.log.Scrub() }
 
+// LogScrubCost estimates how many more bytes of the disk the log takes during ScrubLog.
+func (n *Node) LogScrubCost() uint64 { return n.log.ScrubCost() }
+
 // LogTraces reports whether a file of the log may have something of the group.
 func (n *Node) LogTraces(id wal.GroupID) bool { return n.log.Traces(id) }
 

@@ -76,6 +76,10 @@ type Log interface {
 	// deleted before the call. Writers go on meanwhile.
 	Scrub() error
 
+	// ScrubCost estimates how many more bytes of the disk the log takes during
+	// a Scrub.
+	ScrubCost() uint64
+
 	// Traces reports whether a file may have something of the group. It is
 	// false for a removed one from the next Scrub on.
 	Traces(id GroupID) bool

@@ -3,6 +3,8 @@ package wal
 import (
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 
 	"github.com/quorate/quorate/internal/base/boltfile"
 )
@@ -42,6 +44,29 @@ func (l *SegmentLog) Scrub() error {
 		l.drained.Wait()
 	}
 	return s.err
+}
+
+// groupCost is what a checkpoint takes for a group, beside its entries: a few pages.
+const groupCost = 16 << 10
+
+// ScrubCost implements [Log]. The bbolt file may take twice the size of the entries that move to it,
+// and their segments give half of that back, one at a time. A new segment is begun too.
+func (l *SegmentLog) ScrubCost() uint64 {
+	l.mu.Lock()
+	groups, checkpointed := slices.Collect(maps.Values(l.groups)), l.checkpointed
+	l.mu.Unlock()
+	cost := 2 * uint64(l.cfg.SegmentSize)
+	for _, g := range groups {
+		g.mu.RLock()
+		if g.newest > checkpointed {
+			cost += groupCost
+		}
+		for _, at := range g.recent {
+			cost += uint64(at.size)
+		}
+		g.mu.RUnlock()
+	}
+	return cost
 }
 
 // Traces implements [Log].

@@ -142,16 +142,11 @@ func (s *Scrubber) newErasing() work {
 	return w
 }
 
-// outdated reports whether stores were erased since the work began. While the log cannot be scrubbed,
-// new work takes its place: deleting their folders may make the room that is missing.
-func outdated(w work) bool {
-	old, ok := w.(*erasing)
-	if !ok {
-		return false
-	}
-	old.erased.mu.Lock()
-	defer old.erased.mu.Unlock()
-	return old.erased.known > old.upTo
+// outdated reports whether stores were erased since the work began.
+func (w *erasing) outdated() bool {
+	w.erased.mu.Lock()
+	defer w.erased.mu.Unlock()
+	return w.erased.known > w.upTo
 }
 
 func (w *erasing) prepare(context.Context, bool) error {

@@ -22,8 +22,7 @@ const (
 	// KeepMoved is how long that is kept by default.
 	KeepMoved = 24 * time.Hour
 
-	movedLook = 10 * time.Second // between looks at whether one is due, or the disk is short
-	cutsAsked = 1000             // stores in one question
+	cutsAsked = 1000 // stores in one question
 )
 
 // allMoved is the key of the job that deletes replicas which have moved away. No store has this name.

@@ -58,8 +58,10 @@ type Host interface {
 	Peers() []string
 	// Differed reports whether a folder was set aside because it had other events than the majority.
 	Differed(folder string) bool
-	// Full reports whether the disk has no room for scrubbing the log.
+	// Full reports whether the disk is below its reserve.
 	Full() bool
+	// Spares reports whether a full disk can spare so many bytes.
+	Spares(bytes uint64) bool
 	// Short reports whether the disk needs the room of replicas that have moved away.
 	Short() bool
 	// Whole reports whether all replicas of the store are known to be up and sound.
@@ -84,7 +86,8 @@ const PassEvery = 15 * time.Minute
 
 const (
 	roundPause = 100 * time.Millisecond
-	roundTime  = 2 * time.Second // after which a round begins nothing more, so that new erasures get their turn
+	roundTime  = 2 * time.Second  // after which a round begins nothing more, so that new erasures get their turn
+	lookEvery  = 10 * time.Second // whether the disk is short, or a moved replica is due
 	retryMost  = 5 * time.Second
 	askWithin  = 2 * time.Second
 	workers    = 4
@@ -109,16 +112,17 @@ type Scrubber struct {
 	wake   chan struct{}
 
 	// Run's own.
-	jobs      map[Store]*job
-	logScrubs uint64
-	logTried  time.Time
-	movedDue  time.Time // see lookMoved
+	jobs       map[Store]*job
+	logScrubs  uint64
+	logTried   time.Time
+	logWritten uint64    // wal.Stats.Bytes when the last scrub began
+	movedDue   time.Time // see lookMoved
 
 	mu       sync.Mutex // guards what follows
 	looks    map[Store]pace
 	busy     map[Store]bool   // has a look or a job
 	why      map[Store]string // what jobs wait for
-	logDue   bool             // for a store that was deleted
+	logDue   bool             // for a store that was deleted, or for a full disk
 	logError error            // of the last try
 }
 
@@ -183,13 +187,18 @@ func (s *Scrubber) rouse() {
 	}
 }
 
-// Pass has the stores scrubbed that are awake, and from which something has gone.
-func (s *Scrubber) Pass() {
+// lookAwake has the stores scrubbed that are awake, and from which something has gone.
+func (s *Scrubber) lookAwake() {
 	for _, store := range s.Host.Awake() {
 		if r := s.Host.Replica(store); r != nil && r.Machine.Gone().Last() > r.Machine.Scrubbed().Entry {
 			s.look(store, routine)
 		}
 	}
+}
+
+// Pass looks for work in the stores that are awake, and in removed/.
+func (s *Scrubber) Pass() {
+	s.lookAwake()
 	s.mu.Lock()
 	maps.DeleteFunc(s.surveyed, func(_ wal.GroupID, settled bool) bool { return !settled })
 	s.mu.Unlock()
@@ -203,15 +212,16 @@ func (s *Scrubber) Pass() {
 func (s *Scrubber) Run(ctx context.Context) {
 	pass := time.NewTicker(PassEvery)
 	defer pass.Stop()
-	moved := time.NewTicker(min(movedLook, s.KeepMoved))
-	defer moved.Stop()
+	look := time.NewTicker(min(lookEvery, s.KeepMoved))
+	defer look.Stop()
 	defer s.closeOpened()
 	for watch.Pause(ctx, roundPause) == nil {
 		select {
 		case <-pass.C:
 			s.Pass()
-		case <-moved.C:
+		case <-look.C:
 			s.lookMoved()
+			s.reclaim()
 		case <-s.wake:
 		case <-ctx.Done():
 			return
@@ -237,9 +247,14 @@ func (s *Scrubber) plan() {
 	s.looks = map[Store]pace{}
 	s.mu.Unlock()
 	for store, p := range looks {
-		if j := s.jobs[store]; j != nil && (j.pace == urgent || p == routine) && !(stalled && outdated(j.work)) {
-			s.look(store, p) // afterwards
-		} else if w := s.workFor(store, p); w != nil {
+		if j := s.jobs[store]; j != nil && (j.pace == urgent || p == routine) {
+			if !stalled || !j.outdated() {
+				s.look(store, p) // afterwards
+				continue
+			}
+			p = j.pace
+		}
+		if w := s.workFor(store, p); w != nil {
 			s.jobs[store] = &job{pace: p, work: w, began: time.Now()}
 		}
 	}
@@ -334,7 +349,8 @@ func (s *Scrubber) scrubLog() {
 		return
 	}
 	err := errors.New("its disk is too full to scrub the log; free space")
-	if !s.Host.Full() {
+	if s.hasRoom() {
+		s.logWritten = s.Node.LogStats().Bytes
 		err = s.Node.ScrubLog()
 	}
 	s.mu.Lock()

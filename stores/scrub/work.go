@@ -1,6 +1,7 @@
 package scrub
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -47,15 +48,24 @@ func (p *present) prepare(ctx context.Context, impatient bool) error {
 		return errors.New("it is waiting for a backup in progress")
 	}
 	if applied, _ := p.Machine.Applied(); applied <= p.scrub.Last() {
-		return errors.New("it waits for the store's leader")
+		var err error
+		if p.Host.Full() && p.Group.Logs(applied-1) { // a leader with room adds no entry before its next pass
+			err = p.cutLog(ctx, applied-1, impatient)
+		}
+		return cmp.Or(err, errors.New("it waits for the store's leader"))
 	}
-	if !impatient && p.Group.Logs(p.scrub.Last()) {
-		if behind := p.Group.Behind(ctx, p.scrub.Last()+1); len(behind) > 0 {
+	return p.cutLog(ctx, p.scrub.Last(), impatient)
+}
+
+// cutLog cuts the log up to an entry, once no member needs it or patience is over.
+func (p *present) cutLog(ctx context.Context, upTo uint64, impatient bool) error {
+	if !impatient && p.Group.Logs(upTo) {
+		if behind := p.Group.Behind(ctx, upTo+1); len(behind) > 0 {
 			return fmt.Errorf("it waits a moment for %s to catch up", strings.Join(behind, " and "))
 		}
 	}
 	p.tell(ctx) // once more, for those that have missed it
-	return p.Group.CutLog(p.scrub.Last())
+	return p.Group.CutLog(upTo)
 }
 
 // begin makes sure that a majority has the store, and this replica all of it. Then the replicas that
