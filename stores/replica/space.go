@@ -32,9 +32,12 @@ const (
 	recheckShare  = 10
 	recheckWindow = 10 * time.Second
 
-	// Amplification is how many times the disk takes what is appended: in the log and in the state
-	// file.
+	// Amplification is how many times the disk usually takes what is appended: in the log and in the
+	// state file.
 	Amplification = 2
+	// pageWaste is how many times their size events can take in a state file. Two events of a little
+	// more than half a page take two pages.
+	pageWaste = 2
 )
 
 // SegmentSize returns how large segments of the log are to be on the disk under the directory.
@@ -114,7 +117,7 @@ func (s *Space) besideLocked(bytes int64) Disk {
 		d.Reserve += d.Reserve / 8
 	}
 	ongoing := s.ongoing.Load() - bytes // first, or an append that is applied meanwhile is in neither
-	if owed := uint64(max(s.owed()+Amplification*ongoing, 0)); owed < s.free {
+	if owed := uint64(max(pageWaste*(s.owed()+ongoing)+ongoing, 0)); owed < s.free {
 		d.Free = s.free - owed
 	}
 	if d.Short() && !s.short && s.onShort != nil {

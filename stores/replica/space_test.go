@@ -2,6 +2,7 @@ package replica
 
 import (
 	"errors"
+	"slices"
 	"testing"
 
 	"github.com/quorate/quorate/api"
@@ -43,7 +44,7 @@ func TestJudge(t *testing.T) {
 // that reaches into the reserve is the last one accepted.
 func TestAppendsTogetherKeepTheReserve(t *testing.T) {
 	const reserve, each, sent = 1 << 20, 100 << 10, 40
-	const room = 9.5 * Amplification * each
+	const room = 9.5 * (1 + pageWaste) * each
 	s := openLone(t, options{Space: func() (free, total uint64) { return reserve + room, 20 << 20 }, Reserve: reserve})
 	resume := s.batcher.pause()
 	answers := make(chan *api.Error, sent)
@@ -80,12 +81,36 @@ func TestAnAppendCountsWhileItIsApplied(t *testing.T) {
 		s.ongoing.Add(-bytes)
 		return 0
 	}
-	if got, want := s.Now().Free, uint64(size-Amplification*bytes); got != want {
+	if got, want := s.Now().Free, uint64(size-(1+pageWaste)*bytes); got != want {
 		t.Errorf("%d bytes are free while it is under way, want %d", got, want)
 	}
 	s.owed = func() int64 { return bytes }
-	if got, want := s.Now().Free, uint64(size-bytes); got != want {
+	if got, want := s.Now().Free, uint64(size-pageWaste*bytes); got != want {
 		t.Errorf("%d bytes are free once it is applied, want %d", got, want)
+	}
+}
+
+func TestAFlushTakesNoMoreThanWasCounted(t *testing.T) {
+	const free = 1 << 30
+	for _, size := range []int{100, 1400, 2100, 4200} {
+		s := openLone(t, options{Space: func() (uint64, uint64) { return free, free }})
+		before, _ := s.Machine.Bytes()
+		release := make([]func(), flushSlots) // no flush begins meanwhile
+		for i := range release {
+			release[i] = s.host.Shared.Slot()
+		}
+		events := slices.Repeat([]api.NewEvent{{Type: "T", DataBase64: make([]byte, size)}}, 200)
+		_, refused := s.Append(&Append{Stream: "cart", Expected: api.ExpectAny, Events: events})
+		counted := int64(free - s.host.Space.Now().Free)
+		for _, done := range release {
+			done()
+		}
+		if err := s.Machine.Flush(); err != nil || refused != nil {
+			t.Fatal(err, refused)
+		}
+		if after, err := s.Machine.Bytes(); err != nil || after-before > counted {
+			t.Errorf("events of %d bytes take %d, and %d were counted (%v)", size, after-before, counted, err)
+		}
 	}
 }
 
