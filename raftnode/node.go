@@ -207,6 +207,9 @@ func (n *Node) RemoveLog(id wal.GroupID) error { return n.log.Remove(id) }
 // ScrubLog takes every byte of what was cut off or removed out of the log's files.
 func (n *Node) ScrubLog() error { return n.log.Scrub() }
 
+// TrimLog frees as much of their space as it can without taking any.
+func (n *Node) TrimLog() error { return n.log.Trim() }
+
 // LogScrubCost estimates how many more bytes of the disk the log takes during ScrubLog.
 func (n *Node) LogScrubCost() uint64 { return n.log.ScrubCost() }
 

@@ -39,3 +39,19 @@ func TestAFullDiskScrubsItsLogWhenItCanAffordTo(t *testing.T) {
 		t.Errorf("the first scrub has left deleted events in %v", left)
 	}
 }
+
+func TestAFullDiskTrimsALogThatItCannotScrub(t *testing.T) {
+	t.Parallel()
+	d := newDisk(1<<30, 2<<30)
+	m, s := openLone(t, Config{Space: d.measure, Reserve: 100 << 20})
+	m.Reconcile([]replica.Spec{s.Spec()})
+	appendTexts(t, s, "old", "GONE")
+	if err := m.cfg.Node.ScrubLog(); err != nil || len(filesWith(m, "GONE")) == 0 { // moves it to raft.db
+		t.Fatalf("the event is in no file (%v)", err)
+	}
+	d.fill(m, 20<<20)
+	storetest.MustChange(t, func(done replica.Done) *api.Error { return s.DeleteStream("old", api.DeleteStreamRequest{}, done) })
+	if !storetest.ComesTrue(t, func() bool { return len(filesWith(m, "GONE")) == 0 }) || s.Machine.Scrubbed().Entry > 0 {
+		t.Errorf("the event is left in %v; scrubbed: %+v", filesWith(m, "GONE"), s.Machine.Scrubbed())
+	}
+}

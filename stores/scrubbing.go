@@ -128,10 +128,9 @@ func (h scrubHost) Differed(folder string) bool {
 
 func (h scrubHost) Full() bool { return h.m.DataDisk.Full() }
 
-// Spares leaves half of the reserve, as entries from other nodes do.
-func (h scrubHost) Spares(bytes uint64) bool {
+func (h scrubHost) Disk() (free, reserve uint64) {
 	d := h.m.DataDisk.Measure()
-	return d.Free >= bytes+d.Reserve/2
+	return d.Free, d.Reserve
 }
 
 // Short does not wait until the disk is below its reserve, where stores refuse appends.

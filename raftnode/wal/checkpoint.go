@@ -120,7 +120,9 @@ type move struct {
 	size    int64
 }
 
-func (l *SegmentLog) checkpoint(s *segment) error {
+// moveOut writes what the segment's groups need of it to the bbolt file, and deletes there what they
+// no longer need.
+func (l *SegmentLog) moveOut(s *segment) error {
 	var moves []*move
 	for g := range s.groups {
 		l.mu.Lock()
@@ -160,6 +162,13 @@ func (l *SegmentLog) checkpoint(s *segment) error {
 		for _, m := range chunk {
 			m.done(s)
 		}
+	}
+	return nil
+}
+
+func (l *SegmentLog) checkpoint(s *segment) error {
+	if err := l.moveOut(s); err != nil {
+		return err
 	}
 	err := l.file.update(func(b *checkpointTx) error {
 		return putMeta(b.tx, checkpointedKey, binary.BigEndian.AppendUint64(nil, s.number))

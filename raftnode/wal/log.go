@@ -76,6 +76,10 @@ type Log interface {
 	// deleted before the call. Writers go on meanwhile.
 	Scrub() error
 
+	// Trim returns the space of deleted entries and groups to the file system,
+	// as far as it can without moving others. So it needs hardly any room.
+	Trim() error
+
 	// ScrubCost estimates how many more bytes of the disk the log takes during
 	// a Scrub.
 	ScrubCost() uint64

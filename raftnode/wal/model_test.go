@@ -68,6 +68,7 @@ func testModel(t *testing.T, open opener) {
 			"delete": m.delete,
 			"remove": m.remove,
 			"reopen": m.reopen,
+			"trim":   m.trim,
 		})
 	})
 }
@@ -154,6 +155,12 @@ func (m *model) remove(t *rapid.T) {
 		t.Fatal(err)
 	}
 	m.stores[g] = s
+}
+
+func (m *model) trim(t *rapid.T) {
+	if err := m.log.Trim(); err != nil {
+		t.Fatal(err)
+	}
 }
 
 func (m *model) reopen(t *rapid.T) {

@@ -3,15 +3,15 @@ package wal
 import (
 	"errors"
 	"fmt"
-	"maps"
-	"slices"
 
 	"github.com/quorate/quorate/internal/base/boltfile"
 )
 
-// scrub is a call of Scrub that is under way. Meanwhile no file is used again. fullMu guards it.
+// scrub is a call of Scrub or Trim that is under way. Meanwhile no file is used again. fullMu guards
+// it.
 type scrub struct {
 	upTo uint64 // the segment that it has ended; 0: none yet
+	trim bool   // it ends no segment
 	done bool
 	err  error
 }
@@ -36,6 +36,26 @@ func (l *SegmentLog) Scrub() error {
 		return err
 	}
 	s.upTo = r.ended
+	return l.awaitLocked(s)
+}
+
+// Trim implements [Log]. A checkpoint deletes from the bbolt file on the word of later segments too,
+// so a crash leaves nothing new.
+func (l *SegmentLog) Trim() error {
+	if l.cfg.ReadOnly {
+		return ErrReadOnly
+	}
+	l.scrubbing.Lock()
+	defer l.scrubbing.Unlock()
+	l.fullMu.Lock()
+	defer l.fullMu.Unlock()
+	defer func() { l.scrub = nil }()
+	l.scrub = &scrub{trim: true}
+	return l.awaitLocked(l.scrub)
+}
+
+// awaitLocked has the checkpointer finish the scrub.
+func (l *SegmentLog) awaitLocked(s *scrub) error {
 	l.drained.Broadcast()
 	for !s.done {
 		if err := l.err(); err != nil {
@@ -52,21 +72,31 @@ const groupCost = 16 << 10
 // ScrubCost implements [Log]. The bbolt file may take twice the size of the entries that move to it,
 // and their segments give half of that back, one at a time. A new segment is begun too.
 func (l *SegmentLog) ScrubCost() uint64 {
-	l.mu.Lock()
-	groups, checkpointed := slices.Collect(maps.Values(l.groups)), l.checkpointed
-	l.mu.Unlock()
 	cost := 2 * uint64(l.cfg.SegmentSize)
-	for _, g := range groups {
+	for g := range l.inSegments() {
+		cost += groupCost
 		g.mu.RLock()
-		if g.newest > checkpointed {
-			cost += groupCost
-		}
 		for _, at := range g.recent {
 			cost += uint64(at.size)
 		}
 		g.mu.RUnlock()
 	}
 	return cost
+}
+
+// inSegments returns the sound groups that have records in segments.
+func (l *SegmentLog) inSegments() map[*group]bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	groups := make(map[*group]bool)
+	for _, g := range l.groups {
+		g.mu.RLock()
+		if g.damaged == nil && g.newest > l.checkpointed {
+			groups[g] = true
+		}
+		g.mu.RUnlock()
+	}
+	return groups
 }
 
 // Traces implements [Log].
@@ -100,21 +130,47 @@ func (l *SegmentLog) endsEarly(reqs []*segmentRequest) (ends bool, err error) {
 }
 
 // scrubsLocked reports whether a scrub waits for the checkpointer.
-func (l *SegmentLog) scrubsLocked() bool { return l.scrub != nil && l.scrub.upTo > 0 && !l.scrub.done }
+func (l *SegmentLog) scrubsLocked() bool {
+	return l.scrub != nil && (l.scrub.upTo > 0 || l.scrub.trim) && !l.scrub.done
+}
 
 // finishScrub is the checkpointer's last step of a scrub, whose segments are gone.
 func (l *SegmentLog) finishScrub(s *scrub) {
 	err := l.dropSpare()
+	if err == nil && s.trim {
+		err = l.trim()
+	}
 	if err == nil {
 		err = l.file.wipe()
 	}
 	l.mu.Lock()
-	l.wiped = err == nil
+	l.wiped = err == nil && (l.wiped || !s.trim)
 	l.mu.Unlock()
 	l.fullMu.Lock()
 	s.done, s.err = true, err
 	l.fullMu.Unlock()
 	l.drained.Broadcast()
+}
+
+// trimGroups is how many groups are trimmed before their space is returned. Each may rewrite a few
+// large entries that stay.
+const trimGroups = 16
+
+// trim deletes from the bbolt file what is no longer needed. The caller wipes it once more.
+func (l *SegmentLog) trim() error {
+	empty := &segment{groups: make(map[*group]bool)} // has nothing to move
+	for g := range l.inSegments() {
+		if g.plan(empty) == nil {
+			continue
+		}
+		if empty.groups[g] = true; len(empty.groups) == trimGroups {
+			if err := errors.Join(l.moveOut(empty), l.file.wipe()); err != nil {
+				return err
+			}
+			clear(empty.groups)
+		}
+	}
+	return l.moveOut(empty)
 }
 
 // dropSpare removes the spare, if there is one. A failure ends the log.

@@ -2,6 +2,7 @@ package wal
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"os"
@@ -18,13 +19,15 @@ func succeed(t *testing.T, err error) {
 	}
 }
 
-// The power goes at every operation on the segments, in a log that is scrubbed again and again.
+// The power goes at every operation on the segments, in a log that is trimmed and scrubbed again and again.
 func TestPowerCutInScrub(t *testing.T) {
 	t.Parallel()
 	var steps []crashStep
 	for i, s := range crashScenario()[:48] {
 		if steps = append(steps, s); i%12 == 11 {
 			steps = append(steps, crashStep{s.group, func(l *SegmentLog, _ Store) error { return l.Scrub() }, func(*content) {}})
+		} else {
+			steps = append(steps, crashStep{s.group, func(l *SegmentLog, _ Store) error { return l.Trim() }, func(*content) {}})
 		}
 	}
 	at := 0
@@ -72,6 +75,52 @@ func kindsWith(dir, text string, kinds map[string]bool) map[string]bool {
 		}
 	}
 	return kinds
+}
+
+func TestTrimFreesTheFileAndMovesNothing(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	cfg := Config{Path: filepath.Join(dir, "raft.db"), NodeID: "n", OnFatal: func(err error) { t.Error(err) }}
+	l, err := OpenSegments(cfg)
+	succeed(t, err)
+	cutID, removedID := GroupID{1, 1}, GroupID{2, 1}
+	cut, err := l.Open(cutID)
+	succeed(t, err)
+	write := func(s Store, index uint64, text string) {
+		succeed(t, s.StoreLog(&raft.Log{Index: index, Term: 1, Data: []byte(text)}))
+	}
+	write(cut, 1, "DELETED")
+	write(cut, 2, "older")
+	const many = trimGroups + 2
+	for i := range uint64(many) {
+		s, err := l.Open(GroupID{2 + i, 1})
+		succeed(t, err)
+		write(s, 1, "DELETED")
+		succeed(t, s.Close())
+	}
+	succeed(t, l.Scrub())
+	write(cut, 3, "newest")
+	succeed(t, errors.Join(cut.DeleteRange(1, 1), cut.Close()))
+	for i := range uint64(many) {
+		succeed(t, l.Remove(GroupID{2 + i, 1}))
+	}
+	inFile := func(text string) bool { return kindsWith(dir, text, map[string]bool{})[".db"] }
+	if !inFile("DELETED") {
+		t.Fatal("there is nothing to trim")
+	}
+	succeed(t, l.Trim())
+	if inFile("DELETED") || inFile("newest") || !l.Traces(removedID) {
+		t.Errorf("deleted entries stay: %v; the newest was moved: %v; traces: %v", inFile("DELETED"), inFile("newest"), l.Traces(removedID))
+	}
+	succeed(t, l.Close())
+	l, err = OpenSegments(cfg)
+	succeed(t, err)
+	defer l.Close()
+	for id, want := range map[GroupID]content{cutID: {entries: map[uint64]string{2: "older", 3: "newest"}}, removedID: {}} {
+		if got := holds(t, l, id); !same(got, want) {
+			t.Errorf("group %s has %v, want %v", id, got, want)
+		}
+	}
 }
 
 // The rounds end at different points of a segment, so the next file is a spare, prepared, or neither.

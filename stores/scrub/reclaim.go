@@ -1,22 +1,39 @@
 package scrub
 
+import "fmt"
+
 // reclaim frees the space that deleted events and stores take in the log of a full disk, without
 // waiting for the next pass. Only Run calls it.
 func (s *Scrubber) reclaim() {
-	if !s.Host.Full() {
+	free, reserve := s.Host.Disk()
+	if free >= reserve {
 		return
 	}
 	s.lookAwake()
-	if s.Node.LogStats().Bytes != s.logWritten && s.hasRoom() {
+	written := s.Node.LogStats().Bytes
+	if written != s.logTrimmed && free >= reserve/8 {
+		s.logTrimmed = written
+		if err := s.Node.TrimLog(); err != nil {
+			s.Logger.Warn("the log's unused space cannot be freed", "error", err)
+		}
+	}
+	if written != s.logWritten && s.Host.Full() && s.checkRoom() == nil {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		s.logDue = true
 	}
 }
 
-// hasRoom reports whether the disk has room for a scrub of the log.
-func (s *Scrubber) hasRoom() bool {
-	return !s.Host.Full() || s.Host.Spares(s.Node.LogScrubCost())
+// checkRoom returns nil if the disk has room for a scrub of the log.
+func (s *Scrubber) checkRoom() error {
+	free, reserve := s.Host.Disk()
+	if free >= reserve {
+		return nil
+	}
+	if needs := min(s.Node.LogScrubCost()+reserve/2, reserve); free < needs {
+		return fmt.Errorf("its disk is too full to scrub the log; free %d MB", (needs-free)/1e6+1)
+	}
+	return nil
 }
 
 // outdated reports whether more has gone since the job began. While the log cannot be scrubbed, a new

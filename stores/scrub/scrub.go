@@ -60,8 +60,8 @@ type Host interface {
 	Differed(folder string) bool
 	// Full reports whether the disk is below its reserve.
 	Full() bool
-	// Spares reports whether a full disk can spare so many bytes.
-	Spares(bytes uint64) bool
+	// Disk measures the disk, in bytes.
+	Disk() (free, reserve uint64)
 	// Short reports whether the disk needs the room of replicas that have moved away.
 	Short() bool
 	// Whole reports whether all replicas of the store are known to be up and sound.
@@ -116,6 +116,7 @@ type Scrubber struct {
 	logScrubs  uint64
 	logTried   time.Time
 	logWritten uint64    // wal.Stats.Bytes when the last scrub began
+	logTrimmed uint64    // the same of the last trim
 	movedDue   time.Time // see lookMoved
 
 	mu       sync.Mutex // guards what follows
@@ -348,8 +349,8 @@ func (s *Scrubber) scrubLog() {
 	if !due {
 		return
 	}
-	err := errors.New("its disk is too full to scrub the log; free space")
-	if s.hasRoom() {
+	err := s.checkRoom()
+	if err == nil {
 		s.logWritten = s.Node.LogStats().Bytes
 		err = s.Node.ScrubLog()
 	}
