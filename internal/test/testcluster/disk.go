@@ -10,6 +10,8 @@ import (
 	"syscall"
 	"testing"
 	"unsafe"
+
+	"github.com/quorate/quorate/internal/base/disk"
 )
 
 // Disk is a file system of its own, in a file, whose power can be cut: from then on nothing reaches
@@ -154,8 +156,10 @@ func (d *Disk) Fill() error {
 	return nil
 }
 
-// Free makes room again.
-func (d *Disk) Free() error { return os.Remove(filepath.Join(d.Dir, ballast)) }
+// Free makes room again, durably: otherwise a power cut would bring the ballast back.
+func (d *Disk) Free() error {
+	return errors.Join(os.Remove(filepath.Join(d.Dir, ballast)), disk.SyncDir(d.Dir))
+}
 
 var diskOf = regexp.MustCompile(`/quorate-disk-(\d+)-[^/]+$`)
 
