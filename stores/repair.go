@@ -134,7 +134,7 @@ func (r repairer) irreparable(spec replica.Spec) string {
 	}
 	if free, total := disk.Space(r.m.cfg.Dir); total > 0 {
 		if info, err := os.Stat(filepath.Join(r.m.folders.of(spec.Group()), replica.StateFile)); err == nil && free < repairRoom*uint64(info.Size()) {
-			return fmt.Sprintf("the disk has %d MB free, and it needs %d MB; free space (removed/ holds replicas that are no longer used)", free>>20, repairRoom*info.Size()>>20)
+			return fmt.Sprintf("the disk has %d MB free, and it needs %d MB; free space (removed/ may hold replicas that are no longer used)", free>>20, repairRoom*info.Size()>>20)
 		}
 	}
 	return ""

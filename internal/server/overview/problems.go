@@ -227,7 +227,7 @@ func (s *Situation) told(add adder, measured func(*Problem, float64)) {
 			add(api.AlertHub, name, nil, "it does not serve the hub's clients: "+f.Hub, "").Since = f.HubSince
 		}
 		if used := f.used(); f.Total > 0 && used >= s.Limits[api.AlertDisk] {
-			measured(add(api.AlertDisk, name, nil, fmt.Sprintf("its data disk is %.0f %% full; free space: removed/ in its data directory holds replicas that are no longer used", used), ""), used)
+			measured(add(api.AlertDisk, name, nil, fmt.Sprintf("its data disk is %.0f %% full; enlarge it, or free space: delete events or stores, or empty removed/ in its data directory", used), ""), used)
 		}
 		if c, left := f.nextEnd(s.Now); left.Seconds() < s.Limits[api.AlertCertificate] {
 			measured(add(api.AlertCertificate, name, nil, fmt.Sprintf("its certificate %s ends at %s, and is refused from then on: renew it, see docs/tls.md", c.Name, c.Until.UTC().Format(time.DateTime)), ""), left.Seconds())
