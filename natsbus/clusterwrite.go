@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/quorate/quorate/api"
@@ -246,7 +247,7 @@ func (w *memberWrite) steps(before, after *configsvc.Roster, e effect) (steps []
 			say("balancing is on: a node gets leaderships and replicas when it has been up for %v", after.Settings.BalanceAfter())
 		}
 		for _, kind := range slices.Sorted(maps.Keys(w.set.Thresholds)) {
-			say("the alert %s is raised from %g on", kind, w.set.Thresholds[kind])
+			say("the threshold of the alert %s is %s", kind, decimal(w.set.Thresholds[kind]))
 		}
 	case w.verb == "replace" && old.ServerID == now.ServerID:
 		say("node %s has its new disk (%s) already; if that one is lost too, first start the node with an empty --data", w.name, now.ServerID)
@@ -318,7 +319,7 @@ func checkSettings(q *api.ClusterSetRequest) *api.Error {
 			return api.ErrBadRequest.With("thresholds: there is no alert %q; there are %s", kind, strings.Join(slices.Sorted(maps.Keys(overview.Thresholds)), ", "))
 		}
 		if !(value > 0) {
-			return api.ErrBadRequest.With("thresholds: %s is %g; give a number above 0", kind, value)
+			return api.ErrBadRequest.With("thresholds: %s is %s; give a number above 0", kind, decimal(value))
 		}
 	}
 	return nil
@@ -342,3 +343,6 @@ func applySettings(r *configsvc.Roster, q *api.ClusterSetRequest) {
 		r.Settings.Thresholds[kind] = value
 	}
 }
+
+// decimal formats a threshold without an exponent.
+func decimal(value float64) string { return strconv.FormatFloat(value, 'f', -1, 64) }
