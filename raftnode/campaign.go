@@ -99,6 +99,8 @@ type orphan struct {
 	partial    time.Time // when a majority has first answered without all members
 	tries      int       // how many elections it has begun; one that campaigns once more to break a tie goes on with the same
 	patient    time.Time // until then another replica, the better one, is to campaign
+	rival      uint64    // see electionMarks
+	rivalSince time.Time // when that last grew; zero: not since the group is an orphan
 }
 
 const (
@@ -106,6 +108,7 @@ const (
 	moreTime      = 3                      // times: 8 s. A vote is waited for IOTimeout, behind four syncs of one's own: what takes longer cannot be won, and only keeps the next one waiting
 	tieBreak      = 150 * time.Millisecond // sooner, when another one campaigns in the same term: votes of others have come by then
 	betterFirst   = 400 * time.Millisecond // for the better replica to campaign, up to twice
+	rivalFirst    = 2 * time.Second        // for a candidate that has asked for this replica's vote to get it, and win
 	queueAtMost   = 3 * time.Second        // one that says that it is queued is waited for: its node has many elections, and gets on with them
 )
 
@@ -124,9 +127,19 @@ func (o *orphan) hasSlot(now time.Time) bool {
 	return o.underWay(now) && now.Sub(o.campaigned) < queueAtMost
 }
 
+// hears notes the newest term of a rival.
+func (o *orphan) hears(rival uint64, now time.Time) {
+	if rival > o.rival {
+		o.rival, o.rivalSince = rival, now
+	}
+}
+
 // yields reports whether an election of another replica is to be left alone. That is seen as a
 // candidate long after it has failed, so the wait ends; like one's own it grows.
 func (o *orphan) yields(now time.Time) bool {
+	if now.Sub(o.rivalSince) < rivalFirst {
+		return true
+	}
 	if o.tries > 1 {
 		return now.Sub(o.campaigned) < o.given()*3/2
 	}

@@ -147,7 +147,7 @@ func (e *elections) found(g *Group) {
 // orphaned lists the group as an orphan, and reports whether it is time to ask its members.
 func (e *elections) orphaned(now time.Time, g *Group, leaderless bool) (ask bool) {
 	if e.orphans[g] == nil {
-		e.orphans[g] = &orphan{since: now, restarted: g.Leadership().Changes == 0 && g.raft.CurrentTerm() > 1}
+		e.orphans[g] = &orphan{since: now, rival: g.election.rival.Load(), restarted: g.Leadership().Changes == 0 && g.raft.CurrentTerm() > 1}
 		if leaderless && g.raft.State() == raft.Candidate { // it was told to campaign, and has just begun
 			e.orphans[g].begin(now)
 		}

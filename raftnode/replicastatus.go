@@ -134,7 +134,7 @@ type replicaStatus struct {
 	waking    bool   // is about to be open
 	will      Will   // to lead after a wake
 	leads     bool   // was elected, whether it serves yet or not
-	campaigns bool   // is a candidate, or was elected
+	campaigns bool   // is a candidate or about to be one, or was elected
 	candidate bool   // is a candidate
 	queued    bool   // it is its turn to campaign, and it does as soon as fewer elections are under way
 	term      uint64 // the newest it knows
@@ -153,9 +153,10 @@ func (s replicaStatus) compareLog(other replicaStatus) int {
 func (g *Group) status() replicaStatus {
 	rival := g.election.rival.Load()
 	view := g.Leadership()
+	asked := g.election.asked.Load() // a candidate that tries again is a follower for one sync
 	state := g.raft.State()
 	s := replicaStatus{member: g.node.ServerID(), open: true, leads: view.Role != Follower, rival: rival,
-		campaigns: state == raft.Candidate || state == raft.Leader, candidate: state == raft.Candidate, queued: g.election.queued.Load(), term: g.raft.CurrentTerm(), lastIndex: g.raft.LastIndex()}
+		campaigns: asked || state == raft.Candidate || state == raft.Leader, candidate: state == raft.Candidate, queued: g.election.queued.Load(), term: g.raft.CurrentTerm(), lastIndex: g.raft.LastIndex()}
 	if s.leads {
 		s.term = view.Term
 	}

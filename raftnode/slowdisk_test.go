@@ -1,6 +1,7 @@
 package raftnode
 
 import (
+	"log/slog"
 	"testing"
 	"time"
 )
@@ -81,5 +82,52 @@ func TestALongElectionEnds(t *testing.T) {
 				stands[i] = true
 			}
 		}
+	}
+}
+
+// On slow disks, the request for a vote arrives just before the voter would campaign itself.
+func TestAVoterWaitsForItsCandidate(t *testing.T) {
+	for _, row := range []struct {
+		name      string
+		after     time.Duration // the request
+		campaigns bool          // the candidate, by then
+		waits     bool
+	}{
+		{"the vote is being written", rivalFirst - 1, true, true},
+		{"the candidate does not win", rivalFirst, true, false},
+		{"the candidate has given up", orphanRound, false, false},
+	} {
+		n := &Node{cfg: Config{Identity: &Identity{Name: "a"}}}
+		self, e, asked := n.ServerID(), newElections(n), time.Now()
+		g := &Group{node: n, log: slog.New(slog.DiscardHandler)}
+		g.members.newest.Store(&configuration{all: []string{self, "z"}, voters: []string{self, "z"}})
+		e.orphans[g] = &orphan{since: asked.Add(orphanRound - campaignAgain)}
+		waits := func(now time.Time, campaigns bool) bool {
+			answers := []replicaStatus{{member: self, open: true}, {member: "z", open: true, campaigns: campaigns}}
+			return len(e.decide(now, []*Group{g}, map[*Group][]replicaStatus{g: answers})) == 0
+		}
+		g.election.heardOf(2)
+		if !waits(asked, true) {
+			t.Fatal("the voter campaigns as the request arrives")
+		}
+		if got := waits(asked.Add(row.after), row.campaigns); got != row.waits {
+			t.Errorf("%s: the voter waits: %v", row.name, got)
+		}
+	}
+}
+
+// A candidate that tries again steps down first. Its voters must not take that for giving up.
+func TestACampaignCountsWhileItWaitsForRaft(t *testing.T) {
+	sideBySide(t)
+	m := newCluster(t, 3).members[0]
+	m.start()
+	if m.group.status().campaigns {
+		t.Fatal("a replica that is alone campaigns")
+	}
+	synced := make(chan struct{})
+	defer close(synced)
+	m.group.aside(func() { <-synced })
+	if s := m.group.status(); !s.campaigns || s.candidate {
+		t.Errorf("got %+v", s)
 	}
 }
