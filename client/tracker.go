@@ -34,7 +34,7 @@ type tracked[S any] struct {
 	place
 	lag     uint64 // its part of AcrossStatus.Lag
 	list    uint32 // the last whole list that had it
-	news    bool   // its head came as a change, and not in a whole list
+	news    bool   // it has changed during this run
 	verify  bool   // its head may be old: the job has to ask the store
 	awaited bool   // AcrossStatus.CaughtUp waits for it
 }
@@ -197,7 +197,8 @@ func (t *tracker[S]) retryLocked() {
 func (t *tracker[S]) raiseLocked(st *tracked[S], h api.Head) {
 	was := st.head
 	h.Store = was.Store // which the map's key keeps anyway
-	st.head, st.list, st.news, st.verify = h, t.list, st.news || !t.listing, st.verify || h.Unsure
+	st.news = st.news || !t.listing || st.list != 0 && advanced(&was, &h)
+	st.head, st.list, st.verify = h, t.list, st.verify || h.Unsure
 	if !t.listed && !st.awaited {
 		st.awaited = true
 		t.awaited++
@@ -206,6 +207,12 @@ func (t *tracker[S]) raiseLocked(st *tracked[S], h api.Head) {
 		st.stuck.tries = 0
 	}
 	t.planLocked(st)
+}
+
+// advanced reports whether a store has got events, or was created again. A whole list, as after a
+// reconnect, does not say which stores have changed.
+func advanced(was, now *api.Head) bool {
+	return now.Incarnation > was.Incarnation || !was.Dropped && now.Position > was.Position
 }
 
 // changedWhole reports whether more has happened to a store than that it got events. A store that is

@@ -3,6 +3,7 @@ package client
 import (
 	"errors"
 	"testing"
+	"time"
 
 	"github.com/quorate/quorate/api"
 )
@@ -36,5 +37,34 @@ func TestAStoreThatTheListLacksIsReadIfItExists(t *testing.T) {
 	tr.end(t.Context(), v, nil)
 	if tr.beginLocked(false) == nil {
 		t.Errorf("the store is not read; caught up: %v", tr.caughtUpLocked())
+	}
+}
+
+// After a reconnect, another node lists all stores again. That list has the changes of the meantime.
+func TestAChangeInALaterListIsReported(t *testing.T) {
+	first := api.Head{Store: "t-1", Incarnation: 1, Position: 2}
+	hidden := api.Head{Store: "t-1", Incarnation: 1, Dropped: true}
+	for name, c := range map[string]struct {
+		lists    []api.Head
+		reported bool
+	}{
+		"first list":    {[]api.Head{first}, false},
+		"unchanged":     {[]api.Head{first, first}, false},
+		"visible again": {[]api.Head{first, hidden, first}, false},
+		"appended":      {[]api.Head{first, {Store: "t-1", Incarnation: 1, Position: 3}}, true},
+		"recreated":     {[]api.Head{first, {Store: "t-1", Incarnation: 2, Position: 1}}, true},
+	} {
+		tr := listedViews(nil)
+		j := tr.job.(*viewJob)
+		j.Name = "sums"
+		for _, h := range c.lists {
+			tr.takeLocked(&api.HeadsResponse{Heads: []api.Head{h}, Whole: true, End: true})
+			if !h.Dropped {
+				tr.stores["t-1"].state.moveTo(Checkpoint{Incarnation: h.Incarnation, Position: h.Position})
+			}
+		}
+		if got := !j.tellAt(tr.stores["t-1"], time.Now()).IsZero(); got != c.reported {
+			t.Errorf("%s: a report is due: %v, want %v", name, got, c.reported)
+		}
 	}
 }
