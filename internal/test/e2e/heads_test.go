@@ -336,8 +336,16 @@ func TestPatternsAndSleep(t *testing.T) {
 				}
 			}
 		}
+		built := v.Status().Heard
 		stop := follow()
 		wantConsumed(stores...)
+		// A write that is in the view's first list is no change to it, and is not reported.
+		testcluster.Eventually(t, "the view follows the stores", func() error {
+			if status := v.Status(); !status.Heard.After(built) || !status.CaughtUp {
+				return fmt.Errorf("%+v", status)
+			}
+			return nil
+		})
 		s.write("t-1")
 		wantConsumed("t-1")
 		testcluster.Eventually(t, "the view has told the store", func() error {
