@@ -195,7 +195,8 @@ func (v *Views) WaitFor(ctx context.Context, store string, position uint64) erro
 }
 
 // WaitCaughtUp returns nil once the read model has all that was acknowledged before Run began, except
-// of stores that are stuck. It fails as WaitFor does.
+// of stores that are stuck. It fails as WaitFor does. If Run is called again, it answers for the
+// earlier run until the new one has loaded its checkpoints.
 func (v *Views) WaitCaughtUp(ctx context.Context) error {
 	return v.await(ctx, (*tracker[viewed]).caughtUpLocked)
 }
