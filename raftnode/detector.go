@@ -116,6 +116,9 @@ func (d *detector) wasLate(by time.Duration) {
 			if !p.asked.IsZero() {
 				p.asked = p.asked.Add(by)
 			}
+			if !p.failing.IsZero() {
+				p.failing = time.Now()
+			}
 		}
 	}
 	if d.late = max(by, d.late*9/10); d.late < lateEnough {
@@ -288,7 +291,7 @@ func (d *detector) probed(id string, p *peerState, sent time.Time, raw []byte, e
 	default:
 		p.troubled = true
 		if !errors.Is(err, context.DeadlineExceeded) && p.failing.IsZero() {
-			p.failing = sent
+			p.failing = time.Now() // not since it was sent: this process may have been paused
 			d.probeAll()
 		}
 	}

@@ -1,6 +1,7 @@
 package raftnode
 
 import (
+	"io"
 	"log/slog"
 	"testing"
 	"time"
@@ -35,6 +36,24 @@ func TestAPauseIsNoHangingDisk(t *testing.T) {
 		d.wasLate(step.late)
 		if d.lookAtDiskLocked(); d.hangs != step.hangs {
 			t.Errorf("%s: hangs is %v", step.what, d.hangs)
+		}
+	}
+}
+
+// One failed probe, just before or after a pause of this process, does not show that the peer has
+// refused connections all that time.
+func TestAPauseIsNoRefusal(t *testing.T) {
+	const pause = 12 * time.Second
+	continued := time.Now()
+	paused := continued.Add(-pause)
+	d := newDetector(&Node{cfg: Config{Timing: DefaultTiming}}, func() {})
+	d.peers["before"] = &peerState{asked: paused, failing: paused}
+	d.peers["after"] = &peerState{asked: paused, probing: 1}
+	d.wasLate(pause)
+	d.probed("after", d.peers["after"], paused, nil, io.EOF)
+	for when, p := range d.peers {
+		if !p.failing.IsZero() && p.failing.Before(continued) {
+			t.Errorf("a failure %s the pause counts as %v of failures", when, continued.Sub(p.failing))
 		}
 	}
 }

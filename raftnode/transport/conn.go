@@ -165,6 +165,10 @@ func (c *conn) sweep() {
 	}
 	ping := silent >= limit/2 && !c.pinged
 	c.pinged = c.pinged || ping
+	if ping && silent > limit*3/4 { // this process was paused: the ping still gets its time
+		silent = limit / 2
+		c.asked = now.Add(-silent)
+	}
 	if c.broken == nil && (len(c.waiting) > 0 || !c.asked.IsZero()) {
 		c.arm()
 	}
