@@ -26,7 +26,8 @@ import (
 	"github.com/quorate/quorate/raftnode/wal"
 )
 
-// disksOf runs a cluster of n nodes until it has the stores orders and letters with an event each, and returns their data directories. The nodes end as if killed.
+// disksOf runs a cluster of n nodes until n1 has the stores orders and letters with an event each,
+// and returns their data directories. The nodes end as if killed.
 func disksOf(t *testing.T, n int) (dirs []string) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), testcluster.Patience)
@@ -77,6 +78,17 @@ func disksOf(t *testing.T, n int) (dirs []string) {
 		if _, err := cl.Store(store).Append(ctx, "s", []api.NewEvent{{Type: "A"}}, client.Any); err != nil {
 			t.Fatal(err)
 		}
+		// The majority that acknowledged the event need not include n1.
+		testcluster.Eventually(t, "n1 has the event of "+store, func() error {
+			info, err := cl.Store(store).LocalInfo(ctx)
+			if err != nil {
+				return err
+			}
+			if info.Node != "n1" || info.Events != 1 {
+				return fmt.Errorf("%s answers with %d events", info.Node, info.Events)
+			}
+			return nil
+		})
 	}
 	return dirs
 }
