@@ -129,7 +129,7 @@ func TestAcknowledgementsAheadAreBounded(t *testing.T) {
 	w.fill(14_000)
 	var refused *api.Error
 	acked := 0
-	for position := uint64(1); refused == nil; position += api.MaxFetch {
+	for position := uint64(2); refused == nil && position < 34_000; position += api.MaxFetch { // the first holds the floor
 		r := api.SubscriptionAckRequest{}
 		for i := range uint64(api.MaxFetch) {
 			r.Positions = append(r.Positions, position+i)
@@ -144,7 +144,9 @@ func TestAcknowledgementsAheadAreBounded(t *testing.T) {
 	}
 	storetest.Want(t, "acknowledged", acked, fsm.MaxDone/api.MaxFetch*api.MaxFetch)
 	storetest.Want(t, "in the state", len(w.state().Done), acked)
-	storetest.Want(t, "it goes on with what is left", w.fetch(1), fmt.Sprintf("%d/1 ", acked+1))
+	storetest.Want(t, "the first is delivered", w.fetch(1), "1/1 ")
+	storetest.Want(t, "and acknowledged", w.ack(1), 1)
+	storetest.Want(t, "it goes on with what is left", w.fetch(1), fmt.Sprintf("%d/1 ", acked+2))
 }
 
 // The lag of a fetch is that of the moment, also when its events were read before.

@@ -427,6 +427,22 @@ func TestCursorFollowsWhatIsNotSelected(t *testing.T) {
 	}
 }
 
+// The cursor passes what an earlier leader delivered once it is acknowledged, without another fetch.
+func TestCursorFollowsAcksAtANewLeader(t *testing.T) {
+	w := newWorld(t, api.SubscriptionConfig{})
+	w.append("a", "a", "a", "a")
+	storetest.Want(t, "all", w.fetch(4), "1/1 2/1 3/1 4/1 ")
+	w.fail()
+	storetest.Want(t, "ack the first two", w.ack(1, 2), 2)
+	storetest.Want(t, "floor", w.state().Floor, 2)
+	w.fail()
+	storetest.Want(t, "ack the last", w.ack(4), 1)
+	storetest.Want(t, "floor", w.state().Floor, 2)
+	w.fail()
+	storetest.Want(t, "ack the third", w.ack(3), 1)
+	storetest.Want(t, "floor", w.state().Floor, 4)
+}
+
 // One event that is never acknowledged lets the others go on only so far, also over many leaders.
 func TestOneStuckEventBoundsTheRest(t *testing.T) {
 	w := newWorld(t, api.SubscriptionConfig{MaxInFlight: 1000, MaxAttempts: -1})

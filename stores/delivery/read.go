@@ -25,7 +25,11 @@ func (d *delivery) room() int {
 }
 
 // hungry reports whether new events would be read.
-func (d *delivery) hungry() bool { return d.room() > 0 && d.lacking() > 0 }
+func (d *delivery) hungry() bool { return d.room() > 0 && d.lacking() > 0 || d.trails() }
+
+// trails reports whether the floor may be able to rise over acknowledged events that this delivery
+// has not looked at. It must not wait for a fetch, which may never come.
+func (d *delivery) trails() bool { return len(d.order) == 0 && len(d.skip) > 0 && !d.outdated }
 
 // readable reports whether read has something to do.
 func (d *delivery) readable() bool { return d.hungry() && !d.end || d.overdue() && d.lacking() > 0 }
