@@ -81,11 +81,11 @@ func (c *importCmd) Run(e *env) error {
 	}
 	show.end()
 	if err != nil {
-		return remarkf(err, "%s imported so far; import again to resume", shell.Count(im.Events, "event"))
+		return remarkf(err, "%s imported so far; %s", shell.Count(im.Events, "event"), im.howToResume())
 	}
 	return c.print(e, im.summary(), func(w *tabwriter.Writer) {
 		if im.Events == 0 {
-			fmt.Fprintf(w, "no event came, and nothing was written to %s\n", c.Store)
+			fmt.Fprintf(w, "the input has no events; nothing was written to %s\n", c.Store)
 			return
 		}
 		fmt.Fprintf(w, "%s in %s%s; the last has position %d\n", shell.Are(im.Events-im.Deleted, "event"), c.Store, im.already(im.Events), im.Position)
@@ -114,6 +114,7 @@ type ingest struct {
 
 	waiting []textLine // of events that were added and are not appended
 	counted int        // events of the Importer that are not in waiting any more
+	unnamed int        // those of them without an id
 }
 
 type textLine struct {
@@ -152,27 +153,39 @@ func (im *ingest) flush(ctx context.Context) error { return im.forgetAppended(im
 
 // forgetAppended forgets the lines that are appended, and says of an error which ones it is about.
 func (im *ingest) forgetAppended(err error) error {
-	im.waiting = im.waiting[im.Events-im.counted:]
-	im.counted = im.Events
+	appended := im.Events - im.counted
+	im.unnamed += countUnnamed(im.waiting[:appended])
+	im.waiting, im.counted = im.waiting[appended:], im.Events
 	if err == nil || len(im.waiting) == 0 {
 		return err
 	}
 	return aboutLines(err, im.waiting)
 }
 
-// aboutLines says what is to be known of the lines whose append failed.
-func aboutLines(err error, lines []textLine) error {
-	unnamed := 0
+// howToResume returns the advice after a failure. The store recognizes only events that have an id.
+func (im *ingest) howToResume() string {
+	if im.unnamed == 0 {
+		return "import again to resume"
+	}
+	return fmt.Sprintf("%d without an id would be written twice, so remove the first %d from the input before you import again", im.unnamed, im.Events)
+}
+
+func countUnnamed(lines []textLine) (n int) {
 	for _, l := range lines {
 		if !l.named {
-			unnamed++
+			n++
 		}
 	}
-	if errors.Is(err, client.ErrOutcomeUnknown) && unnamed > 0 {
+	return n
+}
+
+// aboutLines says what is to be known of the lines whose append failed.
+func aboutLines(err error, lines []textLine) error {
+	if unnamed := countUnnamed(lines); unnamed > 0 && errors.Is(err, client.ErrOutcomeUnknown) {
 		err = remarkf(err, "%d of these lines have no id and may be written twice when they are sent again; check their streams first", unnamed)
 	}
 	if errors.Is(err, api.ErrFeature) {
-		err = remarkf(err, "to have the events without the times at which they happened, give --no-times")
+		err = remarkf(err, "use --no-times to import the events without their times")
 	}
 	if len(lines) == 1 {
 		return remarkf(err, "line %d", lines[0].number)
@@ -202,20 +215,20 @@ func (im *ingest) already(events int) string {
 // explainDeleted says what became of events that were deleted.
 func (im *ingest) explainDeleted(w io.Writer) {
 	if im.Undeleted > 0 {
-		fmt.Fprintf(w, "%s back that had been deleted, under new ids\n", shell.Are(im.Undeleted, "event"))
+		fmt.Fprintf(w, "%s written again with a new id\n", shell.Were(im.Undeleted, "deleted event"))
 	}
 	if im.Skipped > 0 {
-		fmt.Fprintf(w, "%s NOT written: their streams are erased or deleted forever\n", shell.Are(im.Skipped, "event"))
+		fmt.Fprintf(w, "%s NOT written: an erased or hard-deleted stream accepts no events\n", shell.Were(im.Skipped, "event"))
 	}
 	if im.Deleted == im.Skipped {
 		return
 	}
-	fmt.Fprintf(w, "%s NOT back: written before, and deleted or cut off since; a store remembers the ids of deleted events, so that no retry brings them back\n", shell.Are(im.Deleted-im.Skipped, "event"))
+	fmt.Fprintf(w, "%s NOT written again: the store remembers the ids of deleted and truncated events, so that a retry cannot bring them back\n", shell.Were(im.Deleted-im.Skipped, "event"))
 	if !im.flags.Undelete {
-		fmt.Fprintln(w, "to have the events of deleted streams again, under new ids, repeat the command with --undelete")
+		fmt.Fprintln(w, "to write the events of deleted streams again with new ids, repeat the command with --undelete")
 		return
 	}
-	fmt.Fprintln(w, "their streams are deleted forever, or still there without their beginning; another store takes them")
+	fmt.Fprintln(w, "events of truncated or hard-deleted streams can be imported only into another store")
 }
 
 // checkEvent refuses what no store takes. The sentences of package api are about an append of

@@ -16,6 +16,7 @@ import (
 
 	"github.com/quorate/quorate/cmd/quorate/internal/eventline"
 	"github.com/quorate/quorate/cmd/quorate/internal/shell"
+	"github.com/quorate/quorate/quoratetest"
 )
 
 func utf16Text(order binary.AppendByteOrder, mark bool, text string) string {
@@ -179,5 +180,31 @@ func TestImportWithoutTimes(t *testing.T) {
 	}
 	if e, err := eventline.Read(1, []byte(line), eventline.Options{NoTimes: true}); err != nil || e.Time != nil || e.Stream != "s" || string(e.Data) != "1" {
 		t.Errorf("%+v, %v", e, err)
+	}
+}
+
+// A failed import advises a plain repetition only if that writes nothing twice.
+func TestAdviceAfterAFailedImport(t *testing.T) {
+	c := quoratetest.StartCluster(t, 1, quoratetest.WithStores("named", "unnamed"))
+	for store, row := range map[string]struct {
+		unnamedLine int
+		want        string
+	}{
+		"named":   {1200, "1000 events imported so far; import again to resume"},
+		"unnamed": {7, "1000 events imported so far; 1 without an id would be written twice, so remove the first 1000 from the input"},
+	} {
+		var input, errs bytes.Buffer
+		for line := 1; line < 1500; line++ {
+			if line == row.unnamedLine {
+				fmt.Fprintln(&input, `{"stream":"s","type":"T"}`)
+			} else {
+				fmt.Fprintf(&input, `{"stream":"s","type":"T","id":"%d"}`+"\n", line)
+			}
+		}
+		fmt.Fprintln(&input, `{"stream":"s","typ":"T"}`)
+		code := run(&env{ctx: t.Context(), stdin: &input, stdout: io.Discard, stderr: &errs}, []string{"import", store, "--server", c.URL()})
+		if code != exitRefused || !strings.Contains(errs.String(), row.want) {
+			t.Errorf("%s: exit code %d, %s", store, code, &errs)
+		}
 	}
 }
