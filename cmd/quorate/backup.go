@@ -297,6 +297,7 @@ func (c *restoreCmd) restore(e *env, backup *client.Backup, o client.RestoreOpti
 	show.end()
 	if err == nil && !before {
 		c.noteIfErased(e, cl, backup)
+		c.noteSharedPushes(e, cl, backup.Header.Store)
 	}
 	if p := show.progressed; err != nil && p.Events > 0 && !p.Check {
 		err = remarkf(err, "the restore is at position %d of %d; run it again to resume", p.Events, p.Target)
@@ -312,6 +313,24 @@ func (c *restoreCmd) noteIfErased(e *env, cl *client.Client, b *client.Backup) {
 	if err == nil && proof.Erasure.Incarnation >= b.Header.Incarnation && proof.Erasure.Time.After(b.Header.Time) {
 		fmt.Fprintf(e.stderr, "quorate: note: the restore has succeeded, and has brought back the events of store %s, which was erased at %s. Consumers and webhooks that have dropped its data resume from their positions in the backup; delete their subscriptions to have all events delivered again\n",
 			b.Header.Store, rewind.Stamp(proof.Erasure.Time.Truncate(time.Second)))
+	}
+}
+
+// noteSharedPushes names the subscriptions of a copy that push to the consumers of its original.
+func (c *restoreCmd) noteSharedPushes(e *env, cl *client.Client, original string) {
+	if original == c.Store {
+		return
+	}
+	ctx, cancel := context.WithTimeout(e.ctx, c.Timeout)
+	defer cancel()
+	subs, err := cl.Store(c.Store).Subscriptions(ctx)
+	if err != nil {
+		fmt.Fprintf(e.stderr, "quorate: note: the restore has succeeded, but its subscriptions could not be listed (%v); check whether they push to the consumers of store %s\n", err, original)
+	}
+	for _, s := range subs {
+		if subject := s.Config.DeliverSubject; subject != "" {
+			fmt.Fprintf(e.stderr, "quorate: note: subscription %s pushes to %s, as it did in store %s, so consumers there may get events again; to stop that, run quorate subscription delete %s %[1]s\n", s.Name, subject, original, c.Store)
+		}
 	}
 }
 

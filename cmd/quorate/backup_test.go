@@ -59,3 +59,28 @@ func TestBackupIntoAMissingFolder(t *testing.T) {
 		t.Errorf("exit code %d, %s", code, &errs)
 	}
 }
+
+// A copy under another name pushes to the subjects of its original, and restore reports that.
+func TestRestoreNamesSharedPushes(t *testing.T) {
+	c := quoratetest.StartCluster(t, 1, quoratetest.WithStores("shop"))
+	file := filepath.Join(t.TempDir(), "shop.backup")
+	command := func(args ...string) string {
+		t.Helper()
+		var errs bytes.Buffer
+		if code := run(&env{ctx: t.Context(), stdout: io.Discard, stderr: &errs}, append(args, "--server", c.URL())); code != 0 {
+			t.Fatalf("%v: exit code %d, %s", args, code, &errs)
+		}
+		return errs.String()
+	}
+	command("subscription", "create", "shop", "mail", "--deliver-subject", "mailer")
+	command("subscription", "create", "shop", "fetched")
+	command("backup", "shop", file)
+	said := command("restore", "copy", file)
+	if !strings.Contains(said, "subscription mail pushes to mailer, as it did in store shop") || !strings.Contains(said, "quorate subscription delete copy mail\n") || strings.Contains(said, "fetched") {
+		t.Errorf("under another name: %s", said)
+	}
+	command("store", "delete", "shop")
+	if said := command("restore", "shop", file); strings.Contains(said, "pushes") {
+		t.Errorf("under its own name: %s", said)
+	}
+}
