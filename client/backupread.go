@@ -117,7 +117,7 @@ func (f *BackupFile) readHeader() error {
 	}
 	raw, ok := bytes.CutPrefix(line, []byte(backupMagic))
 	if !ok || err != nil {
-		return fmt.Errorf("it does not begin with %q; is it a file of quorate backup?", backupMagic)
+		return fmt.Errorf("it does not begin with %q, as the files of quorate backup do", backupMagic)
 	}
 	f.Header, f.start = BackupHeader{}, int64(len(line))
 	err = json.Unmarshal(raw, &f.Header)

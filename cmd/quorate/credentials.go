@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"crypto/tls"
 	"crypto/x509"
+	"fmt"
 	"os"
 	"strings"
 
@@ -34,7 +35,7 @@ func credentials(file string) nats.Option {
 		}
 		pair, err := nkeys.ParseDecoratedNKey(raw)
 		if err != nil {
-			return nil, err
+			return nil, fmt.Errorf("%s is not a credentials file, such as quorate auth add writes: %w", file, err)
 		}
 		defer pair.Wipe()
 		return pair.Sign(nonce)

@@ -47,6 +47,18 @@ func TestCredentials(t *testing.T) {
 	}
 }
 
+func TestAnotherFileAsCredentials(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "events.ndjson")
+	write(t, file, `{"type":"T"}`)
+	var o nats.Options
+	if err := credentials(file)(&o); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := o.SignatureCB([]byte("nonce")); err == nil || !strings.Contains(err.Error(), file+" is not a credentials file") {
+		t.Errorf("got %v", err)
+	}
+}
+
 // TestWhoAsks: what is said nearer wins, of credentials and of a user with a token. Said alike, the
 // credentials do.
 func TestWhoAsks(t *testing.T) {

@@ -40,7 +40,7 @@ func (x explained) As(target any) bool {
 func (e *env) explain(ctx *kong.Context, err error) error {
 	var known *api.Error
 	if !errors.As(err, &known) {
-		if command := commandOf(ctx); !strings.HasPrefix(command, "view ") && command != "feed" { // those wait for other servers too
+		if command := commandOf(ctx); !strings.HasPrefix(command, "view ") && command != "feed" && command != "health" { // those wait for other servers too, or for one node
 			err = explainSilence(err)
 		}
 		return e.explainOther(err)

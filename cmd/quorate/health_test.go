@@ -2,6 +2,7 @@ package main
 
 import (
 	"bytes"
+	"context"
 	"encoding/json"
 	"io"
 	"net/http"
@@ -79,6 +80,17 @@ func TestHealthExits0Or1(t *testing.T) {
 	t.Setenv("QUORATE_CONFIG", "/no/such/file")
 	if code, _, _ := health(node.URL); code != 1 {
 		t.Errorf("a file that is not there: exit code %d", code)
+	}
+}
+
+// A node that does not answer in time is no evidence about the majority.
+func TestHealthOfASilentNode(t *testing.T) {
+	ctx, cancel := context.WithTimeout(t.Context(), 0)
+	defer cancel()
+	var errs bytes.Buffer
+	code := run(&env{ctx: ctx, stdout: io.Discard, stderr: &errs}, []string{"health", "127.0.0.1:1"})
+	if said := errs.String(); code != 1 || !strings.Contains(said, "the node does not answer") || strings.Contains(said, "majority") {
+		t.Errorf("exit code %d, %s", code, said)
 	}
 }
 

@@ -122,7 +122,7 @@ func (c *readCmd) one(e *env) error {
 		case found:
 			return c.show(e, &event)
 		case r.ID != "":
-			return fmt.Errorf("store %s has no event with the id %q; that of a CloudEvent needs its --event-source, or --contains", c.Store, r.ID)
+			return fmt.Errorf("store %s has no event with the id %q; to find a CloudEvent, add --event-source, or search with --contains", c.Store, r.ID)
 		}
 		return fmt.Errorf("store %s has no event at position %d", c.Store, r.Position)
 	})

@@ -96,7 +96,7 @@ func printStream(w *tabwriter.Writer, s *api.StreamState) {
 	case s.Tombstoned:
 		state = "deleted forever"
 	case s.Deleted:
-		state = "deleted; an append brings it back"
+		state = "deleted; an append continues it without the old events"
 	case s.Version < 0:
 		state = "not written yet"
 	}

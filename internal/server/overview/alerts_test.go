@@ -40,7 +40,7 @@ func TestAlerts(t *testing.T) {
 		api.AlertDamaged:         {func(s *Situation) { s.Facts["n2"] = Facts{Damaged: []string{"orders"}} }, 30 * time.Second, "quorate health"},
 		api.AlertDisk:            {func(s *Situation) { s.Facts["n2"] = Facts{Free: 5, Total: 100} }, 0, "removed/"},
 		api.AlertBehind:          {func(s *Situation) { s.Facts["n2"] = Facts{Behind: []string{"orders"}} }, time.Minute, "disk and network"},
-		api.AlertMigration:       {func(s *Situation) { s.Watched.Moved["n1-0"] = 4 }, 0, "again and again"},
+		api.AlertMigration:       {func(s *Situation) { s.Watched.Moved["n1-0"] = 4 }, 0, "leadership keeps moving"},
 		api.AlertVersions:        {func(s *Situation) { s.Nodes[1].Version = "0.1.0" }, 24 * time.Hour, "0.1.0 and 0.2.0"},
 		api.AlertFull:            {func(s *Situation) { s.Facts["n2"] = Facts{Full: true} }, 5 * time.Second, "refuse appends"},
 		api.AlertDiffering:       {func(s *Situation) { s.Facts["n2"] = Facts{Differing: []string{"orders"}} }, 30 * time.Second, "stop writing"},

@@ -319,7 +319,7 @@ func (s *Situation) watched(add adder, measured func(*Problem, float64)) {
 		add(api.AlertUnderReplicated, "", under, "they tolerate fewer failures than they should: start or replace the nodes that are down, and wait for replicas that are being copied", "")
 	}
 	if len(moving) > 0 {
-		measured(add(api.AlertMigration, "", moving, "their leaderships move again and again: look for a node that is slow, restarts, or has a bad network", ""), 0)
+		measured(add(api.AlertMigration, "", moving, "leadership keeps moving: look for a node that is slow, restarts, or has a bad network", ""), 0)
 	}
 	share := float64(counted) / float64(max(s.votersUp(), 1))
 	for _, n := range s.Nodes {

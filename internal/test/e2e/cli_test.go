@@ -111,7 +111,7 @@ func TestCommandLine(t *testing.T) {
 		{args: []string{"stream", "truncate", "orders", "order-1", "1"}, stdout: "nothing has changed"},
 		{args: []string{"append", "orders", "gone", "A"}, stdout: "version 0"},
 		{args: []string{"stream", "delete", "orders", "gone", "--expected-version", "1"}, code: 1, stderr: "wrong_expected_version:"},
-		{args: []string{"stream", "delete", "orders", "gone", "--expected-version", "0"}, stdout: "an append brings it back"},
+		{args: []string{"stream", "delete", "orders", "gone", "--expected-version", "0"}, stdout: "an append continues it without the old events"},
 		{args: []string{"stream", "delete", "orders", "gone", "--hard"}, stdout: "deleted forever"},
 		{args: []string{"append", "orders", "gone", "A"}, code: 1, stderr: "stream_deleted:"},
 		{args: []string{"stream", "info", "orders", "nosuch"}, code: 1, stderr: "stream_not_found:"},

@@ -96,7 +96,7 @@ func TestUsersComeToAClusterThatRuns(t *testing.T) {
 		}
 	}
 	said := quorateIn(t, dir, "auth", "require", server, boss)
-	if !strings.Contains(said, "subscription mail of store orders pushes to shop.mail, where no user can receive it") || strings.Contains(said, "bill") {
+	if !strings.Contains(said, "subscription mail of store orders pushes to shop.mail, where no user can receive it; run quorate subscription update orders mail --deliver-subject es.orders.push.mail") || strings.Contains(said, "bill") {
 		t.Errorf("auth require says %q, want that subscription mail is heard by nobody", said)
 	}
 	if !strings.Contains(metricsOf(t, c.Nodes[1]), "\nquorate_auth_required 1\n") {
