@@ -11,6 +11,7 @@ import (
 	"github.com/quorate/quorate/internal/base/watch"
 	"github.com/quorate/quorate/natsbus/route"
 	"github.com/quorate/quorate/stores"
+	"github.com/quorate/quorate/stores/delivery"
 	"github.com/quorate/quorate/stores/replica"
 )
 
@@ -52,8 +53,26 @@ func decodeFetch(_ *writes, r *request, _ *route.Route) (*write, *api.Error) {
 		w.enter = f.enter
 	}
 	return w.begins(func(s *stores.Store, done replica.Done) *api.Error {
-		return s.FetchSubscription(r.subject.Name, q, f.until, r.askerGone(), done)
+		return s.FetchSubscription(r.subject.Name, q, f.until, r.window(), done)
 	}), err
+}
+
+// window returns how much the client of a fetch can receive, or nil if this node cannot tell. It is
+// asked before events are handed out, because admitReply would refuse them too late.
+func (r *request) window() delivery.Window {
+	gone := r.askerGone()
+	if gone == nil {
+		return nil
+	}
+	return func() int {
+		switch {
+		case gone():
+			return 0
+		case r.at.server.Behind(r.asker, r.msg.Reply):
+			return largeReply
+		}
+		return delivery.Unbounded
+	}
 }
 
 // enter sends the fetch on its way. Only a fetch that may get something wakes the store.

@@ -185,3 +185,24 @@ func TestPageCountsTags(t *testing.T) {
 		}
 	}
 }
+
+// A consumer that is behind gets what fits into its window. The rest is not handed out, which would
+// lose it if events count as acknowledged when they are delivered.
+func TestFetchWithASmallWindow(t *testing.T) {
+	w := newWorld(t, api.SubscriptionConfig{Ack: api.AckNone})
+	w.fill(2)
+	w.fill(1, slices.Repeat([]string{strings.Repeat("t", api.MaxTag)}, api.MaxTags)...)
+	behind := func() (got string) {
+		w.d.fetch(&fetch{limit: 10, until: w.now, window: func() int { return api.MaxTag * api.MaxTags }, done: func(events []api.DeliveredEvent, _ uint64, err *api.Error) {
+			if got = fmt.Sprint(len(events), " events"); err != nil {
+				got = err.Name
+			}
+		}})
+		w.turn()
+		return got
+	}
+	storetest.Want(t, "the small ones", behind(), "2 events")
+	storetest.Want(t, "the large one", behind(), api.ErrOverloaded.Name)
+	storetest.Want(t, "floor", w.state().Floor, 2)
+	storetest.Want(t, "another consumer", w.fetch(10), "3/1 ")
+}

@@ -195,8 +195,9 @@ func (d *delivery) pushable() bool { return d.pushing && d.capacity() > 0 && d.f
 // waits reports whether there may be an event to deliver, whoever wants it.
 func (d *delivery) waits() bool { return d.first() != nil || !d.end || d.overdue() }
 
-// deliverPage delivers up to limit events, and a page's bytes, at least one event if there is one.
-func (d *delivery) deliverPage(now time.Time, limit int) ([]api.DeliveredEvent, error) {
+// deliverPage delivers up to limit events, and a page's bytes. The first event may exceed the page,
+// but not the window.
+func (d *delivery) deliverPage(now time.Time, limit, window int) ([]api.DeliveredEvent, error) {
 	d.dropStale()
 	var events []api.DeliveredEvent
 	size := 0
@@ -217,7 +218,7 @@ func (d *delivery) deliverPage(now time.Time, limit int) ([]api.DeliveredEvent, 
 			d.markDone(it)
 			continue
 		}
-		if size += replica.EventBytes(e); size > api.MaxPageBytes && len(events) > 0 {
+		if size += replica.EventBytes(e); size > window || size > api.MaxPageBytes && len(events) > 0 {
 			break
 		}
 		d.ready.remove(it)

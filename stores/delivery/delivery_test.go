@@ -306,7 +306,7 @@ func TestFetchOfWhoHasGone(t *testing.T) {
 	w := newWorld(t, api.SubscriptionConfig{})
 	var told []api.DeliveredEvent
 	answered := false
-	w.d.fetch(&fetch{limit: 1, until: w.now.Add(time.Minute), gone: func() bool { return true }, done: func(events []api.DeliveredEvent, _ uint64, err *api.Error) {
+	w.d.fetch(&fetch{limit: 1, until: w.now.Add(time.Minute), window: func() int { return 0 }, done: func(events []api.DeliveredEvent, _ uint64, err *api.Error) {
 		told, answered = events, err == nil
 	}})
 	stays := w.wait(1, time.Minute)

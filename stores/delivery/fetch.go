@@ -1,18 +1,26 @@
 package delivery
 
 import (
+	"math"
 	"time"
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/internal/base/timing"
 )
 
+// Window reports how many bytes of events a consumer can receive at the moment: 0 if it has stopped
+// listening. It must not block. A nil Window sets no bound.
+type Window func() int
+
+// Unbounded is the window of a consumer that keeps up with its replies.
+const Unbounded = math.MaxInt
+
 // fetch is a consumer that waits for events.
 type fetch struct {
-	limit int
-	until time.Time
-	done  func(events []api.DeliveredEvent, lag uint64, err *api.Error)
-	gone  func() bool // whether nobody would get the answer any more; nil: that cannot be told
+	limit  int
+	until  time.Time
+	done   func(events []api.DeliveredEvent, lag uint64, err *api.Error)
+	window Window
 
 	came   timing.Moment
 	waited bool // see noteWaiting
@@ -21,23 +29,30 @@ type fetch struct {
 // fetch adds a consumer that waits.
 func (d *delivery) fetch(f *fetch) { d.fetches = append(d.fetches, f) }
 
-// serve answers the fetches that wait, in their order, as far as there are events. One whose
-// consumer has gone gets none: they would be in flight until their time is over.
+// serve answers the fetches that wait, in their order, as far as there are events. A consumer
+// gets no events that it cannot receive: they would be in flight until their time is over.
 func (d *delivery) serve(now time.Time) error {
 	for d.servable() {
-		f := d.fetches[0]
-		if f.gone != nil && f.gone() {
+		f, window := d.fetches[0], Unbounded
+		if f.window != nil {
+			window = f.window()
+		}
+		if window == 0 {
 			d.fetches = d.fetches[1:]
 			f.done(nil, d.lag(), nil)
 			continue
 		}
-		events, err := d.deliverPage(now, f.limit)
+		events, err := d.deliverPage(now, f.limit, window)
 		if err != nil {
 			return err
 		}
-		if len(events) > 0 { // none: what was ready is gone from the store
+		switch { // neither: what was ready is gone from the store
+		case len(events) > 0:
 			d.fetches = d.fetches[1:]
 			f.done(events, d.lag(), nil)
+		case d.servable(): // the next event does not fit
+			d.fetches = d.fetches[1:]
+			f.done(nil, 0, api.ErrOverloaded.With("too many replies have not been received yet, so subscription %s has delivered nothing; send fewer requests at once, and retry", d.name))
 		}
 	}
 	return nil

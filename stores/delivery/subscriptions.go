@@ -166,9 +166,8 @@ func (s *Service) tellWorker(name string, do func(*delivery) *api.Error) {
 
 // FetchSubscription asks for events. If there are none, it waits for one until the given time. done
 // is called once, with an *api.SubscriptionFetchResponse, when there are events or the wait is
-// over. gone reports whether the client has stopped listening; it must not block, and is nil when
-// that cannot be told. FetchSubscription writes nothing.
-func (s *Service) FetchSubscription(name string, r api.SubscriptionFetchRequest, until time.Time, gone func() bool, done replica.Done) *api.Error {
+// over. FetchSubscription writes nothing.
+func (s *Service) FetchSubscription(name string, r api.SubscriptionFetchRequest, until time.Time, window Window, done replica.Done) *api.Error {
 	if err := r.Check(); err != nil {
 		return err
 	}
@@ -186,7 +185,7 @@ func (s *Service) FetchSubscription(name string, r api.SubscriptionFetchRequest,
 		}()
 	}
 	id := uint64(0)
-	f := &fetch{limit: r.Limit, until: until, gone: gone, came: timing.Now()}
+	f := &fetch{limit: r.Limit, until: until, window: window, came: timing.Now()}
 	f.done = func(events []api.DeliveredEvent, lag uint64, err *api.Error) {
 		if !f.waited && len(events) > 0 {
 			defer func() { s.fetchTimes.Observe(timing.Now().Since(f.came)) }()

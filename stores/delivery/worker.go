@@ -297,7 +297,7 @@ func (w *worker) turn(d *delivery) (failed *api.Error, idle bool) {
 
 // push publishes one page of events, so that other work can come between pages.
 func (w *worker) push(d *delivery, last replica.Proof) error {
-	events, err := d.deliverPage(w.in.store.Now(), prefetch)
+	events, err := d.deliverPage(w.in.store.Now(), prefetch, Unbounded)
 	for i := range events {
 		if !last.Holds(w.term) { // this process stood still: another leader may have gone on
 			if err := w.confirm(); err != nil {
