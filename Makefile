@@ -157,9 +157,12 @@ bench: build $(NATSSERVER) $(ETCD) ## Measure beside JetStream and etcd, as rati
 bench-quick: build $(NATSSERVER) $(ETCD) ## The same for the essential rows, printed only: less than five minutes.
 	$(BENCH) -quick $(BENCHFLAGS)
 
+# Go's fuzzing engine sometimes reports the end of -fuzztime as a failure, in place of its result.
+# It has then saved any failing input in testdata, so the saved inputs decide (go.dev/issue/75804).
 fuzz: ## Fuzz every decoder for a while each (FUZZTIME=30s).
 	@for pkg in $$($(GO) list ./...); do for f in $$($(GO) test -list '^Fuzz' $$pkg | grep ^Fuzz || true); do \
-	  echo "$$pkg $$f"; $(GO) test -run '^$$' -fuzz "^$$f$$" -fuzztime $${FUZZTIME:-30s} $$pkg || exit 1; done; done
+	  echo "$$pkg $$f"; code=0; out=$$($(GO) test -run '^$$' -fuzz "^$$f$$" -fuzztime $${FUZZTIME:-30s} $$pkg 2>&1) || code=1; echo "$$out"; \
+	  test $$code = 0 || { grep -qx ' *context deadline exceeded' <<<"$$out" && $(GO) test -count=1 -run "^$$f$$" $$pkg; } || exit 1; done; done
 
 docker: ## Build the container image quorate:dev from scratch.
 	docker/build.sh
