@@ -443,6 +443,32 @@ func TestCursorFollowsAcksAtANewLeader(t *testing.T) {
 	storetest.Want(t, "floor", w.state().Floor, 4)
 }
 
+// It stops just below the first open event, even if the leader reads several pages to get there.
+func TestCursorFollowsManyAcksAtANewLeader(t *testing.T) {
+	for _, acked := range []int{prefetch - 1, prefetch, prefetch + 50, 2*prefetch + 1} {
+		w := newWorld(t, api.SubscriptionConfig{MaxInFlight: 1000})
+		w.fill(acked + 10)
+		var positions []uint64
+		for _, e := range w.take(acked) {
+			positions = append(positions, e.Position)
+		}
+		w.fail()
+		if err := w.d.ack(&api.SubscriptionAckRequest{Positions: positions}, func(int, uint64, *api.Error) {}); err != nil {
+			t.Fatal(err)
+		}
+		for w.d.readable() { // like the worker, which writes after each page
+			if err := w.d.read(); err != nil {
+				t.Fatal(err)
+			}
+			w.d.expire(w.now)
+			w.commit()
+		}
+		w.pass(lazyAfter)
+		storetest.Want(t, "floor", w.state().Floor, uint64(acked))
+		storetest.Want(t, "idle", w.d.idle(), true)
+	}
+}
+
 // One event that is never acknowledged lets the others go on only so far, also over many leaders.
 func TestOneStuckEventBoundsTheRest(t *testing.T) {
 	w := newWorld(t, api.SubscriptionConfig{MaxInFlight: 1000, MaxAttempts: -1})

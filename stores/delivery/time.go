@@ -40,12 +40,20 @@ func (d *delivery) expire(now time.Time) {
 		}
 		return over
 	})
-	if len(d.order) == 0 && d.scanned > d.floor {
-		// The filter selects nothing of it, and what comes behind need not be known for that: who
-		// asks seldom, and does not wait long, gets to an event that is rare only if the next look
-		// begins where this one ended. While a catch-up goes on it is written once in lazyAfter.
+	if d.passed() > d.floor {
+		// No acknowledgement will raise the floor over these events. A client that asks seldom, and
+		// does not wait long, gets to a rare event only if the next look begins where this one ended.
+		// During a catch-up, the floor is written once in lazyAfter.
 		d.writeSoon(now)
 	}
+}
+
+// passed returns the position up to which every event is done or not selected.
+func (d *delivery) passed() uint64 {
+	if len(d.order) == 0 {
+		return d.scanned
+	}
+	return d.order[0].position - 1
 }
 
 // writeSoon has what is only good to know written in a while.
