@@ -101,14 +101,7 @@ func (s *Server) inboxesOf(cid uint64) (inboxes []string) {
 // expireWrite has the server cut a connection as a slow consumer. DisconnectClientByID would keep
 // what is pending until the write that is under way times out.
 func expireWrite(srv *natsd.Server, cid uint64) {
-	v := reflect.ValueOf(srv).Elem()
-	serverMu, clients := field[sync.RWMutex](v, "mu"), v.FieldByName("clients")
-	if serverMu == nil || clients.Kind() != reflect.Map {
-		return
-	}
-	serverMu.RLock()
-	client := reflect.Indirect(clients.MapIndex(reflect.ValueOf(cid)))
-	serverMu.RUnlock()
+	client := connection(srv, cid)
 	if mu, conn := field[sync.RWMutex](client, "mu"), field[net.Conn](client, "nc"); mu != nil && conn != nil {
 		mu.Lock()
 		defer mu.Unlock()

@@ -1,18 +1,14 @@
 package server
 
 import (
-	"context"
 	"net"
-	"net/netip"
 	"slices"
 	"strings"
-	"time"
 
 	natsd "github.com/nats-io/nats-server/v2/server"
 	"github.com/nats-io/nats.go"
 
 	"github.com/quorate/quorate/api"
-	"github.com/quorate/quorate/internal/base/watch"
 )
 
 // Anonymous stands for clients without a user.
@@ -50,25 +46,6 @@ func (s *Server) ClientConns(o natsd.ConnzOptions) []*natsd.ConnInfo {
 	})
 }
 
-// areGone reports whether the server has removed the connections and their subscriptions. It takes a
-// connection off its own list before it removes the subscriptions, and off the account's afterwards.
-func (s *Server) areGone(conns []*natsd.ConnInfo) bool {
-	ids, accounts := make(map[uint64]bool), make(map[string]bool)
-	for _, c := range conns {
-		if s.NATS.GetClient(c.Cid) != nil || s.NATS.GetLeafNode(c.Cid) != nil {
-			return false
-		}
-		ids[c.Cid], accounts[c.Account] = true, true
-	}
-	for account := range accounts {
-		listed := connections(s.NATS, natsd.ConnzOptions{Account: account})
-		if slices.ContainsFunc(listed, func(c *natsd.ConnInfo) bool { return ids[c.Cid] }) {
-			return false
-		}
-	}
-	return true
-}
-
 // RefuseClients lets no more clients log in.
 func (s *Server) RefuseClients() { s.login.parting.Store(true) }
 
@@ -76,46 +53,6 @@ func (s *Server) RefuseClients() { s.login.parting.Store(true) }
 // to their clients.
 func (s *Server) LameDuck() {
 	go s.NATS.LameDuckShutdown() // returns when the server is closed, long before its own time is over
-}
-
-// closeAtMost is how long clients have to close their side of a connection.
-const closeAtMost = 500 * time.Millisecond
-
-// Disconnect ends the connections. It ends the sending first, so the node receives all that a
-// client has sent before it notices. It stops early when ctx is done.
-func (s *Server) Disconnect(ctx context.Context, conns []*natsd.ConnInfo) {
-	remotes := make(map[netip.AddrPort]bool, len(conns))
-	for _, c := range conns {
-		if ip, err := netip.ParseAddr(c.IP); err == nil {
-			remotes[netip.AddrPortFrom(ip.Unmap(), uint16(c.Port))] = true
-		}
-	}
-	s.disconnect(ctx, conns, func(_, remote netip.AddrPort) bool { return remotes[remote] })
-}
-
-// DisconnectAll is Disconnect for all clients, and for the leaf servers of users.
-func (s *Server) DisconnectAll(ctx context.Context) {
-	s.disconnect(ctx, s.ClientConns(natsd.ConnzOptions{}), func(local, _ netip.AddrPort) bool { return slices.Contains(s.ports, int(local.Port())) })
-}
-
-func (s *Server) disconnect(ctx context.Context, conns []*natsd.ConnInfo, sockets func(local, remote netip.AddrPort) bool) {
-	if err := endStreams(sockets); err != nil {
-		s.cfg.Logger.Warn("clients' connections are closed at once", "error", err)
-	} else {
-		s.awaitGone(ctx, conns)
-	}
-	if ctx.Err() == nil {
-		for _, c := range conns {
-			s.NATS.DisconnectClientByID(c.Cid) // most have closed it
-		}
-		s.awaitGone(ctx, conns) // that call does not wait for a connection that is closing already
-	}
-}
-
-func (s *Server) awaitGone(ctx context.Context, conns []*natsd.ConnInfo) {
-	ctx, cancel := context.WithTimeout(ctx, closeAtMost)
-	defer cancel()
-	watch.Poll(ctx, time.Millisecond, func() bool { return s.areGone(conns) })
 }
 
 // clientPorts returns where clients connect, those in browsers and servers of users too.

@@ -6,7 +6,8 @@
 //	accounts.go, rights.go, inbox.go      where a connection may listen, and where replies may go
 //	conn.go, pending.go                   the node's own connections
 //	mapping.go                            diverts requests of this server's clients to this node
-//	clients.go, sockets_unix.go           lists and ends clients' connections
+//	clients.go                            lists the connections of clients
+//	disconnect.go, sockets_unix.go        ends them
 //
 // The promise: a connection hears only what its user may hear, and cannot speak for the cluster.
 package server

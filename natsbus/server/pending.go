@@ -29,8 +29,27 @@ func setMaxPending(c natsd.ClientAuthentication, bytes int64) {
 	}
 }
 
-// missingFields names the private fields that this file and backlog.go use, and that the type of a
-// server lacks.
+// connection returns the server's own struct for a client or a leaf server, or the zero Value.
+func connection(srv *natsd.Server, cid uint64) reflect.Value {
+	v := reflect.ValueOf(srv).Elem()
+	mu := field[sync.RWMutex](v, "mu")
+	if mu == nil {
+		return reflect.Value{}
+	}
+	mu.RLock()
+	defer mu.RUnlock()
+	for _, name := range []string{"clients", "leafs"} {
+		if all := v.FieldByName(name); all.Kind() == reflect.Map {
+			if c := all.MapIndex(reflect.ValueOf(cid)); c.IsValid() {
+				return reflect.Indirect(c)
+			}
+		}
+	}
+	return reflect.Value{}
+}
+
+// missingFields names the private fields that this package uses, and that the type of a server
+// lacks.
 func missingFields(server reflect.Type) (missing []string) {
 	srv, client := reflect.New(server).Elem(), reflect.Value{}
 	if f, ok := server.FieldByName("clients"); ok && f.Type.Kind() == reflect.Map && f.Type.Elem().Kind() == reflect.Pointer {
@@ -39,9 +58,11 @@ func missingFields(server reflect.Type) (missing []string) {
 	for name, found := range map[string]bool{
 		"Server.mu":             field[sync.RWMutex](srv, "mu") != nil,
 		"Server.stats.outBytes": field[int64](srv, "stats", "outBytes") != nil,
+		"Server.leafs":          srv.FieldByName("leafs").Kind() == reflect.Map,
 		"client.mu":             field[sync.RWMutex](client, "mu") != nil,
 		"client.nc":             field[net.Conn](client, "nc") != nil,
 		"client.out.mp":         field[int64](client, "out", "mp") != nil,
+		"client.out.pb":         field[int64](client, "out", "pb") != nil,
 	} {
 		if !found {
 			missing = append(missing, name)

@@ -31,7 +31,7 @@ var copiesChecked atomic.Bool
 // correctness, and a check that cannot be carried out, as on a machine without loopback.
 func checkServer(log *slog.Logger) error {
 	if missing := missingFields(reflect.TypeFor[natsd.Server]()); len(missing) > 0 {
-		log.Warn("this version of nats-server lacks fields that the node uses; a flood may cost requests or too much memory",
+		log.Warn("this version of nats-server lacks fields that the node uses; requests may be lost, and a flood may take too much memory",
 			"version", natsd.VERSION, "fields", missing, "hint", "build with the version that Quorate's go.mod names")
 	}
 	if copiesChecked.Load() {

@@ -27,7 +27,7 @@ func TestAStartChecksTheFieldsOfTheServer(t *testing.T) {
 	}
 	type client struct{ out struct{ mp int32 } }
 	other := struct{ clients map[uint64]*client }{map[uint64]*client{1: {out: struct{ mp int32 }{1}}}}
-	if missing := missingFields(reflect.TypeOf(other)); len(missing) != 5 {
+	if missing := missingFields(reflect.TypeOf(other)); len(missing) != 7 {
 		t.Errorf("of a server with other fields, these are missed: %v", missing)
 	}
 }
