@@ -34,6 +34,8 @@ type Writes interface {
 	DivertAll(ctx context.Context) (undo func())
 	// Drain returns when the writes that came before the call are replied to.
 	Drain(ctx context.Context) error
+	// AwaitSent returns after a round trip to each of the other nodes.
+	AwaitSent(ctx context.Context)
 	// Send makes a write in the node's own name, and returns the reply.
 	Send(ctx context.Context, subject string, data []byte) ([]byte, error)
 }

@@ -51,14 +51,17 @@ func (f *Farewell) renew(account string, conns []*natsd.ConnInfo) {
 	var ending atomic.Pointer[[]*natsd.ConnInfo]
 	held, release := context.WithCancel(f.ctx)
 	defer release()
-	u, err := f.holdInTurn(account, func(u *userConn, m *nats.Msg) {
-		if conns := ending.Load(); conns != nil && listens(*conns, m.Subject) {
-			f.work.Go(func() { // ends after returnWait at the latest
-				<-held.Done()
-				f.sendLate(&way{u, m.Subject}, m)
-			})
-		}
-	})
+	u, err := f.awaitTurn(account)
+	if err == nil {
+		err = f.holdInboxes(u, func(m *nats.Msg) {
+			if conns := ending.Load(); conns != nil && listens(*conns, m.Subject) {
+				f.work.Go(func() { // ends after returnWait at the latest
+					<-held.Done()
+					f.sendLate(&way{u, m.Subject}, m)
+				})
+			}
+		})
+	}
 	if err != nil {
 		f.log.Warn("answers to a user can be lost while it connects again", "account", account, "error", err)
 	} else {
@@ -68,10 +71,11 @@ func (f *Farewell) renew(account string, conns []*natsd.ConnInfo) {
 		return !slices.ContainsFunc(conns, func(x *natsd.ConnInfo) bool { return x.Cid == c.Cid })
 	})
 	ending.Store(&conns)
+	f.awaitDelivered(f.serving)
 	if f.server.Disconnect(f.serving, conns); f.serving.Err() != nil { // the node parts with all its clients
 		return
 	}
-	if u != nil {
+	if err == nil {
 		if _, late := f.noteWays(f.ctx, map[string]*userConn{account: u}); late != nil {
 			defer late.Unsubscribe()
 		}
@@ -93,14 +97,15 @@ const (
 	turnAtMost = 30 * time.Second       // for this node's turn to come
 )
 
-// holdInTurn is holdInboxes once no other node does so.
-func (f *Farewell) holdInTurn(account string, heard func(*userConn, *nats.Msg)) (u *userConn, err error) {
+// awaitTurn joins the account once no other node has. The inboxes must be held only after that: a
+// node that comes second would be taken for the clients that the first one is waiting for.
+func (f *Farewell) awaitTurn(account string) (u *userConn, err error) {
 	for until := time.Now().Add(turnAtMost); ; watch.Pause(f.serving, rand.N(4*turnSeen)) {
 		late := time.Now().After(until) || f.serving.Err() != nil
 		if a, err := f.server.NATS.LookupAccount(account); err == nil && a.Interest(heldMark) > 0 && !late {
 			continue
 		}
-		if u, err = f.holdInboxes(account, heard); err != nil || late {
+		if u, err = f.join(account); err != nil || late {
 			return u, err
 		}
 		if watch.Pause(f.serving, turnSeen); u.Interest(heldMark) == 1 {

@@ -46,7 +46,10 @@ func (f *Farewell) holdWays() map[string]*userConn {
 		if c.Account == server.ClientAccount || held[c.Account] != nil {
 			continue
 		}
-		u, err := f.holdInboxes(c.Account, func(*userConn, *nats.Msg) {}) // this node holds its replies
+		u, err := f.join(c.Account)
+		if err == nil {
+			err = f.holdInboxes(u, func(*nats.Msg) {}) // this node holds its replies
+		}
 		if err != nil {
 			f.log.Warn("answers to a user can be lost while this node stops", "account", c.Account, "error", err)
 			continue
@@ -56,25 +59,41 @@ func (f *Farewell) holdWays() map[string]*userConn {
 	return held
 }
 
-// holdInboxes listens to all inboxes of an account, until noteWays.
-func (f *Farewell) holdInboxes(account string, heard func(*userConn, *nats.Msg)) (*userConn, error) {
+// join connects to an account, and listens to its heldMark as long as there is the connection.
+func (f *Farewell) join(account string) (*userConn, error) {
 	nc, err := f.server.Connect(account, "quorate farewell")
 	if err != nil {
 		return nil, err
 	}
-	u := &userConn{Conn: nc}
-	_, err = nc.Subscribe(heldMark, func(*nats.Msg) {}) // as long as there is the connection
+	_, err = nc.Subscribe(heldMark, func(*nats.Msg) {})
+	if err = errors.Join(err, nc.Flush(f.ctx)); err != nil {
+		nc.Close()
+		return nil, err
+	}
+	return &userConn{Conn: nc}, nil
+}
+
+// holdInboxes listens to all inboxes of u's account, until noteWays. If it fails, it closes u.
+func (f *Farewell) holdInboxes(u *userConn, heard nats.MsgHandler) (err error) {
 	for _, prefix := range f.server.Inboxes() {
 		if prefix != server.ImportedInbox && err == nil {
 			var sub *nats.Subscription
-			sub, err = nc.Subscribe(prefix+">", func(m *nats.Msg) { heard(u, m) })
+			sub, err = u.Subscribe(prefix+">", heard)
 			u.held = append(u.held, sub)
 		}
 	}
-	if err = errors.Join(err, nc.Flush(f.ctx)); err != nil {
-		nc.Close()
+	if err = errors.Join(err, u.Flush(f.ctx)); err != nil {
+		u.Close()
 	}
-	return u, err
+	return err
+}
+
+// awaitDelivered returns when the server has finished with the replies that it was passing on. It
+// chooses a message's subscribers first, so such a reply misses a subscription that was just made.
+// It handles each connection's messages in order, so a round trip on each connection is enough.
+func (f *Farewell) awaitDelivered(ctx context.Context) {
+	f.server.Flush(ctx)
+	f.writes.AwaitSent(ctx)
 }
 
 // noteWays returns the ways of all requests of those accounts that are not answered yet, by the
@@ -115,6 +134,9 @@ func (f *Farewell) noteWays(ctx context.Context, held map[string]*userConn) (way
 		if to.Interest(to.inbox) < 2 { // the client may be back just after the server has forgotten the way
 			away[reply] = to
 		}
+	}
+	if late != nil {
+		f.awaitDelivered(ctx)
 	}
 	for _, u := range held {
 		for _, sub := range u.held {

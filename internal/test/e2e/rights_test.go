@@ -6,6 +6,7 @@ import (
 	"net"
 	"net/url"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -77,8 +78,33 @@ func TestRightsThatGrow(t *testing.T) {
 	})
 }
 
-// TestStoresComeWhileUsersWork: whose connections end because a store has come that the user may hear has an answer to each request, at whichever nodes they are. One in many thousands may be on its way in the very moment in which a
-// connection ends.
+// recordingDialer makes connections that note the ids of the events that a client tries to write to them.
+type recordingDialer struct{ sent sync.Map }
+
+func (d *recordingDialer) Dial(network, address string) (net.Conn, error) {
+	conn, err := net.Dial(network, address)
+	if err != nil {
+		return nil, err
+	}
+	return recordingConn{conn, d}, nil
+}
+
+type recordingConn struct {
+	net.Conn
+	dialer *recordingDialer
+}
+
+var requestID = regexp.MustCompile(`request-\d+`)
+
+func (c recordingConn) Write(p []byte) (int, error) {
+	for _, id := range requestID.FindAll(p, -1) {
+		c.dialer.sent.Store(string(id), true)
+	}
+	return c.Conn.Write(p)
+}
+
+// TestStoresComeWhileUsersWork: a user's connections end because a store has come that it may hear. Every request that it has sent is answered, at whichever node. Its library drops the
+// few that it still buffers at that moment.
 func TestStoresComeWhileUsersWork(t *testing.T) {
 	virtual(t, aloneInSoak, func(t *testing.T) {
 		g := startGuarded(t, 3)
@@ -88,15 +114,22 @@ func TestStoresComeWhileUsersWork(t *testing.T) {
 		ctx, stop := context.WithCancel(t.Context())
 		defer stop()
 		back := make(chan struct{}, 1000)
-		var lost atomic.Int64
+		var ids, unsent atomic.Int64
+		dialer := new(recordingDialer)
 		for i := range 12 {
-			nc := g.Nodes[i%3].Connect(shop.login(), nats.MaxReconnects(-1), nats.ReconnectHandler(func(*nats.Conn) { back <- struct{}{} }))
+			nc := g.Nodes[i%3].Connect(shop.login(), nats.SetCustomDialer(dialer), nats.MaxReconnects(-1), nats.ReconnectHandler(func(*nats.Conn) { back <- struct{}{} }))
 			for range 3 {
 				busy.Go(func() {
 					for ctx.Err() == nil {
-						if _, err := nc.Request(fmt.Sprint("es.orders.write.append.s", i), []byte(`{"events":[{"type":"T"}]}`), requestTimeout); err != nil {
-							t.Logf("a request has no answer: %v", err)
-							lost.Add(1)
+						id := fmt.Sprint("request-", ids.Add(1))
+						_, err := nc.Request(fmt.Sprint("es.orders.write.append.s", i), fmt.Appendf(nil, `{"events":[{"id":%q,"type":"T"}]}`, id), requestTimeout)
+						switch _, sent := dialer.sent.LoadAndDelete(id); {
+						case sent && err != nil:
+							t.Errorf("%s was sent, and has no answer: %v", id, err)
+						case err != nil:
+							unsent.Add(1)
+						case !sent:
+							t.Errorf("%s was answered, but the dialer has not seen it", id)
 						}
 					}
 				})
@@ -114,8 +147,8 @@ func TestStoresComeWhileUsersWork(t *testing.T) {
 		}
 		stop()
 		busy.Wait()
-		if n := lost.Load(); n > 5 {
-			t.Errorf("%d requests have no answer", n)
+		if n := unsent.Load(); n > 5 {
+			t.Errorf("%d requests were never sent", n)
 		}
 	})
 }
