@@ -62,6 +62,9 @@ func TestEveryVerbIsWithinTheBudgets(t *testing.T) {
 			if subject, _, _ = strings.Cut(subject, "<"); v.Name != "" {
 				subject += "b"
 			}
+			if v.Verb == "subscription.create" { // not the one that is fetched: that would wait for its turn
+				subject += "2"
+			}
 			if v.Verb == "event" || v.Verb == "outcomes" {
 				payload = `{"position":1}`
 			}
@@ -93,6 +96,21 @@ func TestEveryVerbIsWithinTheBudgets(t *testing.T) {
 		return v.Class == api.ClassRead && !slices.Contains([]string{"whoami", "ticket"}, v.Verb)
 	})
 	release()
+
+	// A subscription is not refused its turn. Its fetch is answered when there is memory again.
+	if got := ask("a.write.subscription.create.c", ""); got != nil {
+		t.Fatal(got)
+	}
+	release = useUp(natsbus.WorkBytes)
+	fetched := make(chan *api.Error, 1)
+	go func() { fetched <- ask("a.write.subscription.fetch.c", "") }() // ends with the answer
+	if got := ask("a.read.all", ""); got == nil || !errors.Is(got, api.ErrOverloaded) || len(fetched) > 0 {
+		t.Errorf("without working memory, a read gets %v, and %d fetches are answered", got, len(fetched))
+	}
+	release()
+	if got := <-fetched; got != nil {
+		t.Errorf("a fetch that has waited for its turn: %v", got)
+	}
 
 	release = useUp(natsbus.Waiting)
 	askAll("without room to wait", func(v api.Verb) bool { return v.Verb == "subscription.fetch" })
