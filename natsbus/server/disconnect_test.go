@@ -3,7 +3,6 @@ package server
 import (
 	"bufio"
 	"bytes"
-	"context"
 	"fmt"
 	"io"
 	"net"
@@ -12,8 +11,6 @@ import (
 
 	natsd "github.com/nats-io/nats-server/v2/server"
 	"github.com/nats-io/nats.go"
-
-	"github.com/quorate/quorate/internal/base/watch"
 )
 
 // A subscription that outlives its connection would be taken for the client's return.
@@ -90,18 +87,9 @@ func (c *slowClient) listed() []*natsd.ConnInfo {
 	return c.server.ClientConns(natsd.ConnzOptions{Subscriptions: true})
 }
 
-func (c *slowClient) await(what string, ok func() bool) {
-	c.t.Helper()
-	ctx, cancel := context.WithTimeout(c.t.Context(), time.Minute)
-	defer cancel()
-	if watch.Poll(ctx, time.Millisecond, ok) != nil {
-		c.t.Fatalf("waited in vain until %s", what)
-	}
-}
-
 func (c *slowClient) endSending() {
 	c.t.Helper()
-	c.await("the sending ends", func() bool { return len(c.server.endSending(c.listed())) == 0 })
+	await(c.t, "the sending ends", func() bool { return len(c.server.endSending(c.listed())) == 0 })
 }
 
 // A reply that comes after the end of the sending must not cost the client its last requests.
@@ -112,12 +100,12 @@ func TestTheNodeStillReceivesAfterALateReply(t *testing.T) {
 		t.Fatal(err)
 	}
 	c.reply([]byte("late"))
-	c.await("the server has tried to write the reply", func() bool {
+	await(t, "the server has tried to write the reply", func() bool {
 		conns := c.listed()
 		return len(conns) == 0 || conns[0].Pending == 0
 	})
 	c.write("SUB _INBOX.last 2\r\n")
-	c.await("the server has read the client's last line", func() bool {
+	await(t, "the server has read the client's last line", func() bool {
 		if len(c.listed()) == 0 {
 			t.Fatal("the server has closed the connection")
 		}

@@ -78,7 +78,8 @@ func TestRightsThatGrow(t *testing.T) {
 	})
 }
 
-// recordingDialer makes connections that note the ids of the events that a client tries to write to them.
+// recordingDialer makes connections that note the ids of the events that a client tries to
+// write to them.
 type recordingDialer struct{ sent sync.Map }
 
 func (d *recordingDialer) Dial(network, address string) (net.Conn, error) {
@@ -103,8 +104,9 @@ func (c recordingConn) Write(p []byte) (int, error) {
 	return c.Conn.Write(p)
 }
 
-// TestStoresComeWhileUsersWork: a user's connections end because a store has come that it may hear. Every request that it has sent is answered, at whichever node. Its library drops the
-// few that it still buffers at that moment.
+// TestStoresComeWhileUsersWork: a user's connections end because a store has come that it may
+// hear. Every request that it has sent is answered, at whichever node. Its library drops the few
+// that it still buffers at that moment.
 func TestStoresComeWhileUsersWork(t *testing.T) {
 	virtual(t, aloneInSoak, func(t *testing.T) {
 		g := startGuarded(t, 3)
