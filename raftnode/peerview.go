@@ -85,6 +85,19 @@ func (v peerView) replaceable(members []string) bool {
 	return v.count(members, func(p peerFacts) bool { return p.reached }) >= majority(len(members))
 }
 
+// inTouch reports whether the peer and enough members for a majority hear each other. Otherwise it
+// cannot stay leader: it would step down, or the others would agree that it is gone.
+func (v peerView) inTouch(id string, members []string) bool {
+	about := v.of(id)
+	n := 1 + v.count(members, func(p peerFacts) bool {
+		return p.id != id && p.reached && !slices.Contains(p.misses, id) && !slices.Contains(about.misses, p.id)
+	})
+	if slices.Contains(members, v.self) && !slices.Contains(about.misses, v.self) {
+		n++
+	}
+	return about.reached && n >= majority(len(members))
+}
+
 // isolatedSince returns when this node last heard a majority of the members, or began if that is
 // later.
 func (v peerView) isolatedSince(members []string, began time.Time) time.Time {

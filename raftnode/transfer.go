@@ -15,29 +15,30 @@ import (
 const (
 	transferWait   = 3 * time.Second       // how long the leader waits for its successor to catch up and to win, or for its own election
 	successorWait  = time.Second           // bounds how long members are asked whether they can take over
-	candidateAgain = 20 * time.Millisecond // between two questions whether a member has heard of the next term
+	successorAgain = 20 * time.Millisecond // between two such questions
 )
 
 // Transfer moves leadership to the member with the id, or to the one that has applied most when it
 // is empty. It returns when the old leader has stepped down or the attempt has failed; who leads
 // then, WaitLeadership tells.
 //
-// Only a member that answers is asked to take over. hashicorp/raft waits for the target to catch up
-// and to win, and the leader refuses all writes meanwhile, for Timing.Election at worst: so after
-// transferWait this replica steps down by itself, and whoever is the most up to date takes over.
+// Only a member that answers and is in touch with a majority is asked to take over. hashicorp/raft
+// waits for the target to catch up and to win, and the leader refuses all writes meanwhile, for
+// Timing.Election at worst: so after transferWait this replica steps down by itself, and whoever is
+// the most up to date takes over.
 func (g *Group) Transfer(to string) error {
 	if !g.enter() {
 		return ErrClosed
 	}
 	defer g.inflight.Done()
-	target, err := g.successor(to)
+	target, err := g.awaitSuccessor(to, successor.couldStay)
 	if err == nil && g.cfg.Quiesce != nil {
 		resume := g.cfg.Quiesce()
 		defer resume()
 	}
 	if err == nil && target.candidate {
 		if err = g.renew(); err == nil {
-			target, err = g.follower(to)
+			target, err = g.awaitSuccessor(to, successor.wouldCampaign)
 		}
 	}
 	if err != nil {
@@ -86,17 +87,17 @@ func (g *Group) renew() error {
 	return nil
 }
 
-// follower is successor once the next term has reached it.
-func (g *Group) follower(to string) (successor, error) {
-	again := time.NewTicker(candidateAgain)
+// awaitSuccessor asks for a successor until ready accepts it, for successorWait at most.
+func (g *Group) awaitSuccessor(to string, ready func(successor) error) (successor, error) {
+	again := time.NewTicker(successorAgain)
 	defer again.Stop()
 	for latest := time.Now().Add(successorWait); ; {
 		target, err := g.successor(to)
-		switch {
-		case err != nil || !target.candidate:
+		if err != nil {
 			return target, err
-		case time.Now().After(latest):
-			return target, fmt.Errorf("%s does not know the leader yet; try again", ServerName(target.id))
+		}
+		if err := ready(target); err == nil || time.Now().After(latest) {
+			return target, err
 		}
 		select {
 		case <-again.C:
@@ -127,14 +128,34 @@ type successor struct {
 	id        string
 	applied   uint64
 	candidate bool // raft ignores there that it should
+	inTouch   bool // see peerView.inTouch
 }
 
-// better says whether a should rather take over than b.
-func (a successor) better(b successor) bool {
-	if a.candidate != b.candidate {
-		return b.candidate
+// couldStay returns an error if the member would lose leadership as soon as it has won it.
+func (s successor) couldStay() error {
+	if !s.inTouch {
+		return fmt.Errorf("%s is not in touch with a majority of the members", ServerName(s.id))
 	}
-	return a.applied > b.applied
+	return nil
+}
+
+// wouldCampaign returns an error until the next term has reached the member; see renew.
+func (s successor) wouldCampaign() error {
+	if s.candidate {
+		return fmt.Errorf("%s does not know the leader yet; try again", ServerName(s.id))
+	}
+	return s.couldStay()
+}
+
+// better reports whether s should take over rather than the other.
+func (s successor) better(other successor) bool {
+	if s.inTouch != other.inTouch {
+		return s.inTouch
+	}
+	if s.candidate != other.candidate {
+		return other.candidate
+	}
+	return s.applied > other.applied
 }
 
 // successor returns the member with the id if it answers, or the best of all others that answer.
@@ -146,15 +167,16 @@ func (g *Group) successor(to string) (successor, error) {
 		err error
 	}
 	var asked int
-	answers := make(chan answer, len(g.Members()))
-	for _, id := range g.Members() {
+	members, peers := g.Members(), g.node.detector.view()
+	answers := make(chan answer, len(members))
+	for _, id := range members {
 		if id == g.node.ServerID() || to != "" && id != to {
 			continue
 		}
 		asked++
 		go func() { // ends with the answer, or with ctx
 			raw, err := g.node.transport.Call(ctx, id, methodIsOpen, []byte(g.key))
-			a := answer{successor{id: id}, err}
+			a := answer{successor{id: id, inTouch: peers.inTouch(id, members)}, err}
 			if err == nil {
 				a.applied, a.candidate, a.err = decodeIsOpen(raw)
 			}
