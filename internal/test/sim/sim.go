@@ -12,6 +12,7 @@ import (
 	"runtime/debug"
 	"strings"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -172,14 +173,26 @@ func panicking() bool {
 	}
 }
 
-// stuckAfter is how much real time a tenth of a virtual second may take.
+// stuckAfter is how much processor time a tenth of a virtual second may take. Real time would not
+// do: on a busy machine, a test with a low priority gets only seconds out of minutes.
 const stuckAfter = 3 * time.Minute
 
 // watchClock ends the process if the bubble's clock stands still. It runs outside the bubble.
 func watchClock(ticks *atomic.Int64) {
-	for seen := int64(-1); ticks.Load() != seen; time.Sleep(stuckAfter) {
-		seen = ticks.Load()
+	for seen, since := int64(-1), processorTime(); processorTime()-since < stuckAfter; time.Sleep(10 * time.Second) {
+		if now := ticks.Load(); now != seen {
+			seen, since = now, processorTime()
+		}
 	}
 	debug.SetTraceback("all")
 	panic("the virtual clock stands still: a goroutine below that is running or runnable loops without waiting")
+}
+
+// processorTime returns how long this process of the system has computed.
+func processorTime() time.Duration {
+	var usage syscall.Rusage
+	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &usage); err != nil {
+		panic(err)
+	}
+	return time.Duration(usage.Utime.Nano() + usage.Stime.Nano())
 }
