@@ -28,6 +28,7 @@ func TestFeedsOfAPattern(t *testing.T) {
 			{"hooks", patternWebhooks}, {"trouble", patternWebhooksInTrouble}, {"away", patternWebhooksWait}, {"leave", patternWebhooksOfErasures},
 			{"one", webhookOfAnErasedStore}, {"js", patternToJetStream}, {"purge", patternPurges}, {"limits", patternAtLimits},
 			{"leaf", patternPurgesAcrossALeaf}, {"guards", patternGuards}, {"read", patternRead}, {"names", patternNames},
+			{"stop", patternStopsInABatch},
 		} {
 			t.Run(row.name, func(t *testing.T) { row.test(newFeedShop(t, c, row.name).use(h.url())) })
 		}
@@ -351,6 +352,25 @@ func patternToJetStream(s *feedShop) {
 	b.add("x A 4")
 	s.ok(s.js.CreateStream(s.Context(), config))
 	s.published(b, "x 4")
+}
+
+// patternStopsInABatch: after SIGTERM the checkpoint covers every message that the stream has.
+func patternStopsInABatch(s *feedShop) {
+	a := s.tenant("a", slices.Repeat([]string{"x A 1"}, 250)...)
+	messages, err := s.js.Conn().SubscribeSync(s.name + ".>")
+	s.must(err)
+	s.must(s.js.Conn().Flush())
+	run := s.feedAll()
+	for range 30 {
+		s.ok(messages.NextMsg(testcluster.Patience))
+	}
+	run.Signal(syscall.SIGTERM)
+	run.Ends(0)
+	info, err := a.store.Subscription(s.name).Info(s.Context())
+	s.must(err)
+	if stored := s.stream().CachedInfo().State.Msgs; info.Cursor != stored {
+		s.Errorf("the checkpoint is at %d, and the stream has %d messages", info.Cursor, stored)
+	}
 }
 
 func patternPurges(s *feedShop) {

@@ -30,7 +30,7 @@ type patternFeed struct {
 
 	mu      sync.Mutex // guards what follows, and is held while messages are under way or purged
 	sender  *sender
-	sent    map[string]client.Checkpoint // of the stores whose batch has failed: how far it has come
+	sent    map[string]client.Checkpoint // of the stores whose batch is unfinished: how far it has come
 	dropped map[string]uint64            // the last incarnation of each store whose erasure was followed
 }
 
@@ -75,6 +75,7 @@ func (f *JetStream) RunPattern(ctx context.Context, pattern string) (err error) 
 	others.Go(func() { p.checkpoints.keep(ctx) })
 	cancel(views.Run(ctx))
 	others.Wait()
+	p.closeBatches()
 	last, done := context.WithTimeout(context.WithoutCancel(ctx), answerWait)
 	defer done()
 	p.checkpoints.save(last)

@@ -47,7 +47,8 @@ func (p *patternFeed) apply(ctx context.Context, batches []client.StoreBatch) er
 }
 
 // publish has one message of each store under way at a time. With more, JetStream could lose or
-// refuse one and store the next, and no condition on a sequence can prevent that.
+// refuse one and store the next, and no condition on a sequence can prevent that. When ctx ends,
+// the answers to those under way are still awaited, so that the next start does not repeat them.
 func (p *patternFeed) publish(ctx context.Context, batches []client.StoreBatch) (failed error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -61,6 +62,8 @@ func (p *patternFeed) publish(ctx context.Context, batches []client.StoreBatch) 
 	for failed == nil {
 		if rest = p.unsent(rest); len(rest) == 0 {
 			break
+		} else if ctx.Err() != nil {
+			return context.Cause(ctx)
 		}
 		for i := range rest {
 			if err := p.sender.send(p.message(&rest[i], &rest[i].Events[0])); err != nil {
@@ -68,7 +71,7 @@ func (p *patternFeed) publish(ctx context.Context, batches []client.StoreBatch) 
 				break
 			}
 		}
-		for i, err := range p.sender.await(ctx) {
+		for i, err := range p.sender.await(context.WithoutCancel(ctx)) {
 			if b := &rest[i]; err != nil {
 				fail(b, err)
 			} else {
@@ -84,6 +87,15 @@ func (p *patternFeed) publish(ctx context.Context, batches []client.StoreBatch) 
 		}
 	}
 	return failed
+}
+
+// closeBatches moves the checkpoints into the batches that were begun and will not be finished.
+func (p *patternFeed) closeBatches() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for store, at := range p.sent {
+		p.checkpoints.moved(store, at)
+	}
 }
 
 // unsent takes out of the batches what is published, and what was read before its store was erased.
