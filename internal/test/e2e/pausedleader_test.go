@@ -195,13 +195,9 @@ func TestPausedLeaderPublishesNothingOld(t *testing.T) {
 		c := testcluster.Start(t, 3)
 		cl := c.Client()
 		c.CreateStore(cl, "orders")
-		old := c.Node(c.Leader(cl, "orders").Leader)
-		var rest []*testcluster.Node
-		for _, node := range c.Nodes {
-			if node != old {
-				rest = append(rest, node)
-			}
-		}
+		old, rest := c.Nodes[0], c.Nodes[1:]
+		// This awaits the end of the hand-over, in which a leader holds writes until all nodes answer.
+		lead(t, c, cl, "orders", old.Name)
 		subs := map[string]*nats.Subscription{}
 		for _, node := range c.Nodes {
 			nc := node.Connect()
