@@ -24,8 +24,8 @@ const (
 //
 // Only a member that answers and is in touch with a majority is asked to take over. hashicorp/raft
 // waits for the target to catch up and to win, and the leader refuses all writes meanwhile, for
-// Timing.Election at worst: so after transferWait this replica steps down by itself, and whoever is
-// the most up to date takes over.
+// Timing.Election at worst: so after transferWait this replica steps down by itself, and the
+// members hold an election.
 func (g *Group) Transfer(to string) error {
 	if !g.enter() {
 		return ErrClosed

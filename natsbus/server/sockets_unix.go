@@ -12,8 +12,8 @@ import (
 // endStreams ends the sending on every connection that is selected. The peer reads the end of the
 // stream and closes the connection, and what it has sent until then still comes.
 //
-// nats-server closes both directions at once and has no call for closing one, so the sockets are
-// looked for among what the process has open.
+// nats-server cannot close just one direction of a connection, so this looks for the sockets among
+// the files that the process has open.
 func endStreams(selected func(local, remote netip.AddrPort) bool) error {
 	return eachSocket(func(fd int, local, remote netip.AddrPort) {
 		if selected(local, remote) {
