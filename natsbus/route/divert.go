@@ -257,13 +257,12 @@ func (g *gates) divertAll(why reason) {
 	if !g.router.serving.Load() {
 		return
 	}
-	if g.all.Load() == 0 {
+	if g.all.Or(why) == 0 { // ahead of the mapping, whose writes must not count as late
 		if err := g.router.cfg.Server.Divert(server.AllStores, api.ClassWrite); err != nil {
 			g.router.cfg.Log.Warn("clients' writes do not go by way of this node", "error", err)
-			return
+			g.all.Store(0)
 		}
 	}
-	g.all.Or(why)
 }
 
 // undivertAll takes a reason back, and removes the mapping with the last one.

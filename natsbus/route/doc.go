@@ -18,6 +18,7 @@
 //	queue.go          a write waits here while no leader is known
 //	write.go          what a write is, and how it is forwarded
 //	handover.go       moves the subscription to a new leader, and opens gates
+//	late.go           keeps the order of a write that was diverted just before its gate opened
 //	owner.go          finds the node that has the subscription
 //	stop.go           what a node needs to stop without a loss
 //	reach.go          notices lost routes, nodes that hang, and a lost majority

@@ -19,7 +19,8 @@ type gate struct {
 	term   uint64
 	since  time.Time
 
-	wrote time.Time // when the last diverted write came
+	wrote  time.Time // when the last diverted write came
+	opened time.Time // when the last round open came
 }
 
 // outdates reports whether a leader of a later term has closed the gate. That can be known before

@@ -31,6 +31,7 @@ const (
 	askClose      = "close"
 	askRelieve    = "leave"
 	askOpen       = "open"
+	askLate       = "late"     // does the leader have your late writes? Compat 0.3.0: no node answers
 	askDivert     = "divert"   // the first subscription comes, or the last one goes
 	askUndivert   = "undivert" // it is gone
 	askWake       = "wake"
@@ -91,6 +92,7 @@ func (rr *Router) answerLeaders() error {
 		on(askWake, rr.Find, errNo, (*Route).onWake),
 		on(askRelieve, rr.Get, nil, (*Route).onRelieve),
 		on(askOpen, rr.Get, nil, (*Route).onOpen),
+		on(askLate, rr.Get, nil, (*Route).onLate),
 		on(askSubscribed, rr.Get, errNo, func(r *Route, _ context.Context, _ question) error { return yesIf(r.sub.exists()) }),
 	)
 }
@@ -200,6 +202,7 @@ func (r *Route) handOver(ctx context.Context, view raftnode.Leadership, claimant
 		r.sub.awaitReceived(rr.ctx) // sent before the gates were diverted
 		r.direct.hold()
 		rr.round(nodes, askOpen, q)
+		r.lateUntil.Store(new(time.Now().Add(settleFor)))
 		r.direct.release(r.outlet(&r.direct))
 	}
 	r.mu.Lock()
@@ -296,8 +299,11 @@ func (r *Route) onOpen(ctx context.Context, q question) error {
 	if err := r.openGate(q.Term); err != nil {
 		return err
 	}
+	r.mu.Lock()
+	r.gate.opened = time.Now()
+	r.mu.Unlock()
 	defer r.follow(q.Leader)()
-	// Twice: the server may have mapped a write just before the gate opened, and deliver it late.
+	// Compat 0.3.0: twice, since such a leader does not ask for late writes.
 	for range 2 {
 		r.router.gates.fence(ctx)
 		r.diverted.drain(ctx, false)

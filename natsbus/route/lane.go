@@ -118,9 +118,12 @@ func (l *lane) drain(ctx context.Context, withHeld bool) error {
 
 // outlet returns where one of the route's lanes leads. A client may have sent writes straight to
 // this node's subscription just before its node began to divert them, so those go first.
+// Only late writes go ahead of them, see late.go.
 func (r *Route) outlet(l *lane) outlet {
 	return outlet{r.router.cfg.Work, func(batch []*nats.Msg) {
-		if l != &r.direct {
+		if l == &r.direct {
+			r.awaitLate()
+		} else if !r.allLate(batch, l == &r.forwarded) {
 			r.sub.awaitReceived(r.router.ctx)
 		}
 		for _, m := range batch {

@@ -41,6 +41,8 @@ type Route struct {
 	woken                       atomic.Int64 // when it had it, in Unix nanoseconds
 	demand                      atomic.Int32 // for the subscription, while this node leads; see SubscribeAfter
 
+	lateUntil atomic.Pointer[time.Time] // the direct lane waits for late writes until then
+
 	replica atomic.Pointer[Replica] // nil while the store sleeps, or only other nodes have one
 	dropped atomic.Bool
 	closed  atomic.Bool

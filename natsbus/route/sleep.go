@@ -15,7 +15,8 @@ import (
 // are diverted, so that no copy is under way then.
 const (
 	// settleFor is how long all gates are diverted before that. A server may wait for a processor
-	// between looking for a mapping and delivering the message. No write waits for it.
+	// between looking for a mapping and delivering the message. No write waits for it. It is
+	// also how long a write may be late when gates open, see late.go.
 	settleFor     = 100 * time.Millisecond
 	divertsAtOnce = 16 // for the stores that one node leads; each costs every server a mapping
 	// wakeWait is how long a write waits for its store's turn to wake, beyond LeaderWait.

@@ -127,7 +127,7 @@ func (s *subscription) receive(m *nats.Msg) {
 	r := s.route
 	if _, bytes, err := m.Sub.Pending(); err == nil && bytes > laneBytes {
 		r.router.refuseFlood(m, false, r.store.Name)
-	} else if r.direct.free() {
+	} else if r.direct.free() && !r.awaitsLate() {
 		r.router.cfg.Handler.Write(m, false, r)
 	} else {
 		r.put(&r.direct, m)

@@ -50,7 +50,7 @@ func (b *burster) onAnswer(m *nats.Msg) {
 	if json.Unmarshal(m.Data, &res) != nil {
 		res.Error = api.ErrNotReady.With("NATS says %v %q", m.Header, m.Data)
 	}
-	i, _ := strconv.Atoi(m.Subject[len(b.inbox):]) // send has written it
+	i, _ := strconv.Atoi(m.Subject[len(b.inbox):]) // publish has written it
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.writes[i].answers = append(b.writes[i].answers, res); len(b.writes[i].answers) == 1 {
@@ -59,16 +59,21 @@ func (b *burster) onAnswer(m *nats.Msg) {
 	b.acked = max(b.acked, res.Position)
 }
 
+// publish sends the next write, with the prefix in front of its subject. One that is not sent has no
+// answer.
+func (b *burster) publish(prefix string) {
+	b.mu.Lock()
+	i := strconv.Itoa(len(b.writes))
+	b.writes = append(b.writes, burstWrite{sent: time.Now()})
+	b.mu.Unlock()
+	b.nc.PublishRequest(prefix+"es."+b.store+".write.append."+b.stream, b.inbox+i, []byte(`{"events":[{"type":"T","data":`+i+`}]}`))
+}
+
 // send has each connection send so many writes, and waits for no answer.
 func (all bursters) send(count int, pace time.Duration) {
 	for range count {
 		for _, b := range all {
-			b.mu.Lock()
-			i := strconv.Itoa(len(b.writes))
-			b.writes = append(b.writes, burstWrite{sent: time.Now()})
-			b.mu.Unlock()
-			// One that is not sent has no answer.
-			b.nc.PublishRequest("es."+b.store+".write.append."+b.stream, b.inbox+i, []byte(`{"events":[{"type":"T","data":`+i+`}]}`))
+			b.publish("")
 		}
 		time.Sleep(pace)
 	}
