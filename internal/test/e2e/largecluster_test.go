@@ -296,7 +296,7 @@ func TestMessagesBetweenNodes(t *testing.T) {
 				}{
 					{"an idle second", idle, chatter{8 * pairs, 12 * pairs, (1700 + 250*n) * pairs}},
 					{"a wake", wake, chatter{6 + 1.3*n, 70, 4000 + 800*n}},
-					{"a second of failover", failover, chatter{200 + 15*pairs, 500 + 20*pairs, 100_000 + (3000+400*n)*pairs}},
+					{"a second of failover", failover, chatter{40 + 10*pairs + 7*countedStores*(n-2), 500 + 20*pairs, 100_000 + (3000+400*n)*pairs}},
 				} {
 					got, most := row.got, row.most
 					table += fmt.Sprintf("\n%5d  %-22s %6.0f %6.0f %6.0f", nodes, row.what, got.nats, got.raft, got.bytes/1000)
