@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"net"
 	"sync"
 	"time"
 
@@ -297,10 +298,17 @@ func retryable(err error) (again, maybe bool) {
 	case errors.Is(err, nats.ErrConnectionClosed):
 		return false, true
 	case errors.Is(err, context.Canceled), errors.Is(err, context.DeadlineExceeded), errors.Is(err, nats.ErrTimeout), errors.Is(err, errLost),
-		errors.Is(err, nats.ErrDisconnected), errors.Is(err, nats.ErrConnectionReconnecting):
+		errors.Is(err, nats.ErrDisconnected), errors.Is(err, nats.ErrConnectionReconnecting), failedToWrite(err):
 		return true, true
 	}
 	return false, false
+}
+
+// failedToWrite reports whether the connection broke under a request. nats.go writes a request that
+// fills its buffer at once, and then returns the error of the socket.
+func failedToWrite(err error) bool {
+	op, ok := errors.AsType[*net.OpError](err)
+	return ok && op.Op == "write"
 }
 
 // retryAfter returns how long the cluster says to wait.

@@ -1,9 +1,11 @@
 package client_test
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"net"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -84,4 +86,71 @@ func TestAFetchThatIsGivenUpGetsNothing(t *testing.T) {
 	if res, err := sub.Fetch(ctx, 1, 5*time.Second); err != nil || len(res.Events) != 1 || res.Events[0].Attempt != 1 {
 		t.Errorf("the next fetch: %+v, %v", res, err)
 	}
+}
+
+// breaker makes connections that break at a write of more than 32 KiB, once it is armed.
+type breaker struct{ armed atomic.Bool }
+
+type breakingConn struct {
+	*net.TCPConn
+	by *breaker
+}
+
+func (b *breaker) Dial(network, address string) (net.Conn, error) {
+	c, err := net.Dial(network, address)
+	if err != nil {
+		return nil, err
+	}
+	return breakingConn{c.(*net.TCPConn), b}, nil
+}
+
+func (c breakingConn) Write(p []byte) (int, error) {
+	if len(p) > 32<<10 && c.by.armed.Swap(false) {
+		c.CloseWrite()
+	}
+	return c.TCPConn.Write(p)
+}
+
+// TestALargeRequestMeetsABrokenConnection: nats.go writes such a request at once, and returns the
+// error of the socket. The request is sent again, like a small one that is lost in the buffer.
+func TestALargeRequestMeetsABrokenConnection(t *testing.T) {
+	ctx, b := ctxFor(t), new(breaker)
+	nc, err := nats.Connect(serverURL, nats.SetCustomDialer(b), nats.ReconnectWait(time.Millisecond))
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(nc.Close)
+	cl := client.New(nc)
+	st := cl.Store(newStore(t, "broken-pipe").Name())
+	large := api.NewEvent{Stream: "s", Type: "T", Data: []byte(`"` + strings.Repeat("x", 100<<10) + `"`)}
+	survives := func(what, store string, events uint64, do func() error) {
+		b.armed.Store(true)
+		if err := do(); err != nil {
+			t.Fatalf("%s: %v", what, err)
+		}
+		if b.armed.Load() {
+			t.Errorf("%s: the connection did not break", what)
+		}
+		if info, err := cl.Store(store).Info(ctx); err != nil || info.LastPosition != events {
+			t.Errorf("%s: %+v, %v; want %d events", what, info, err, events)
+		}
+	}
+	survives("an append", st.Name(), 1, func() error {
+		_, err := st.Append(ctx, "s", []api.NewEvent{large}, client.Any)
+		return err
+	})
+	survives("an import", st.Name(), 2, func() error {
+		im := st.Import()
+		return errors.Join(im.Add(ctx, large), im.Flush(ctx))
+	})
+	var file bytes.Buffer
+	if _, err := st.Backup(ctx, &file, client.BackupOptions{}); err != nil {
+		t.Fatal(err)
+	}
+	backup, err := client.OpenBackup(bytes.NewReader(file.Bytes()), int64(file.Len()))
+	if err != nil {
+		t.Fatal(err)
+	}
+	restored := st.Name() + "-restored"
+	survives("a restore", restored, 2, func() error { return cl.Restore(ctx, restored, backup, client.RestoreOptions{}) })
 }
