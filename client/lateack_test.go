@@ -34,11 +34,7 @@ func TestLateAckSparesARestoredStore(t *testing.T) {
 	cl, _, all := tenants(t, 1)
 	ctx, st := ctxFor(t), all[0]
 	sub := withMail(t, st)
-	var file bytes.Buffer
-	_, err := st.Backup(ctx, &file, client.BackupOptions{})
-	noError(t, err)
-	backup, err := client.OpenBackup(bytes.NewReader(file.Bytes()), int64(file.Len()))
-	noError(t, err)
+	backup := backupOf(t, st)
 	appendTo(t, st, counts(1)...)
 	for m, err := range sub.Messages(ctx, client.ConsumeOptions{}) {
 		noError(t, err)

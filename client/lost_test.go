@@ -1,7 +1,6 @@
 package client_test
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"net"
@@ -143,14 +142,7 @@ func TestALargeRequestMeetsABrokenConnection(t *testing.T) {
 		im := st.Import()
 		return errors.Join(im.Add(ctx, large), im.Flush(ctx))
 	})
-	var file bytes.Buffer
-	if _, err := st.Backup(ctx, &file, client.BackupOptions{}); err != nil {
-		t.Fatal(err)
-	}
-	backup, err := client.OpenBackup(bytes.NewReader(file.Bytes()), int64(file.Len()))
-	if err != nil {
-		t.Fatal(err)
-	}
+	backup := backupOf(t, st)
 	restored := st.Name() + "-restored"
 	survives("a restore", restored, 2, func() error { return cl.Restore(ctx, restored, backup, client.RestoreOptions{}) })
 }

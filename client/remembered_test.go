@@ -1,7 +1,6 @@
 package client_test
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"slices"
@@ -32,14 +31,7 @@ func TestReadersOfARestoredStore(t *testing.T) {
 		}
 	}
 	appended(1, 3)
-	var file bytes.Buffer
-	if _, err := st.Backup(ctx, &file, client.BackupOptions{}); err != nil {
-		t.Fatal(err)
-	}
-	backup, err := client.OpenBackup(bytes.NewReader(file.Bytes()), int64(file.Len()))
-	if err != nil {
-		t.Fatal(err)
-	}
+	backup := backupOf(t, st)
 	appended(4, 2) // lost
 	if _, err := cl.DeleteStore(ctx, st.Name(), api.ConfigDeleteRequest{}); err != nil {
 		t.Fatal(err)
@@ -96,14 +88,7 @@ func TestFollowersOfARestoredStore(t *testing.T) {
 	if _, err := st.Append(ctx, "a", numbered(1, 4), client.Any); err != nil {
 		t.Fatal(err)
 	}
-	var file bytes.Buffer
-	if _, err := st.Backup(ctx, &file, client.BackupOptions{}); err != nil {
-		t.Fatal(err)
-	}
-	backup, err := client.OpenBackup(bytes.NewReader(file.Bytes()), int64(file.Len()))
-	if err != nil {
-		t.Fatal(err)
-	}
+	backup := backupOf(t, st)
 	slow := betweenPages(t, st, func() error {
 		if _, err := cl.DeleteStore(ctx, st.Name(), api.ConfigDeleteRequest{}); err != nil {
 			return err

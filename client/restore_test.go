@@ -14,17 +14,21 @@ import (
 	"github.com/quorate/quorate/client"
 )
 
+// backupOf backs the store up into memory and opens the backup.
+func backupOf(t *testing.T, st *client.Store) *client.Backup {
+	t.Helper()
+	var file bytes.Buffer
+	_, err := st.Backup(ctxFor(t), &file, client.BackupOptions{})
+	noError(t, err)
+	backup, err := client.OpenBackup(bytes.NewReader(file.Bytes()), int64(file.Len()))
+	noError(t, err)
+	return backup
+}
+
 // readyToRestore returns a client, and a backup of the store.
 func readyToRestore(t *testing.T, st *client.Store) (*client.Client, *client.Backup) {
 	t.Helper()
-	var file bytes.Buffer
-	if _, err := st.Backup(ctxFor(t), &file, client.BackupOptions{}); err != nil {
-		t.Fatal(err)
-	}
-	backup, err := client.OpenBackup(bytes.NewReader(file.Bytes()), int64(file.Len()))
-	if err != nil {
-		t.Fatal(err)
-	}
+	backup := backupOf(t, st)
 	nc, err := nats.Connect(serverURL)
 	if err != nil {
 		t.Fatal(err)

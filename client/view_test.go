@@ -1,7 +1,6 @@
 package client_test
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -141,12 +140,11 @@ func TestViewOfARestoredStore(t *testing.T) {
 	ctx, st, cl := ctxFor(t), newStore(t, "view"), cluster.Client()
 	within, beyond := &numbers{}, &numbers{}
 	appendTo(t, st, numbered(1, 2)...)
-	var file bytes.Buffer
-	_, err := st.Backup(ctx, &file, client.BackupOptions{})
-	noError(t, err, within.view(st).CatchUp(ctx))
+	backup := backupOf(t, st)
+	noError(t, within.view(st).CatchUp(ctx))
 	appendTo(t, st, numbered(3, 1)...)
 	noError(t, beyond.view(st).CatchUp(ctx))
-	_, err = cl.DeleteStore(ctx, st.Name(), api.ConfigDeleteRequest{})
+	_, err := cl.DeleteStore(ctx, st.Name(), api.ConfigDeleteRequest{})
 	noError(t, err)
 
 	v := within.view(st)
@@ -157,8 +155,6 @@ func TestViewOfARestoredStore(t *testing.T) {
 		}
 		return nil
 	})
-	backup, err := client.OpenBackup(bytes.NewReader(file.Bytes()), int64(file.Len()))
-	noError(t, err)
 	noError(t, cl.Restore(ctx, st.Name(), backup, client.RestoreOptions{}))
 	noError(t, v.WaitFor(ctx, appendTo(t, st, numbered(13, 2)...)), within.is("[1 2 13 14] at {2 4}, 0 resets"))
 	noError(t, beyond.view(st).CatchUp(ctx), beyond.is("[1 2 13 14] at {2 4}, 1 resets"))

@@ -1,7 +1,6 @@
 package client_test
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -85,12 +84,8 @@ func TestARunningViewRegistersAgain(t *testing.T) {
 	appendTo(t, st, numbered(1, 1)...)
 	registered("after its entry was deleted")
 
-	var file bytes.Buffer
-	_, err = st.Backup(ctx, &file, client.BackupOptions{})
-	noError(t, err)
+	backup := backupOf(t, st)
 	_, err = cl.DeleteStore(ctx, st.Name(), api.ConfigDeleteRequest{})
-	noError(t, err)
-	backup, err := client.OpenBackup(bytes.NewReader(file.Bytes()), int64(file.Len()))
 	noError(t, err)
 	noError(t, cl.Restore(ctx, st.Name(), backup, client.RestoreOptions{}))
 	registered("after a restore")
