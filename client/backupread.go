@@ -116,8 +116,13 @@ func (f *BackupFile) readHeader() error {
 		return err
 	}
 	raw, ok := bytes.CutPrefix(line, []byte(backupMagic))
-	if !ok || err != nil {
+	switch {
+	case len(line) == 0:
+		return errors.New("it is empty")
+	case !ok:
 		return fmt.Errorf("it does not begin with %q, as the files of quorate backup do", backupMagic)
+	case err != nil:
+		return errors.New("its header has no end: it is truncated or damaged")
 	}
 	f.Header, f.start = BackupHeader{}, int64(len(line))
 	err = json.Unmarshal(raw, &f.Header)

@@ -133,6 +133,62 @@ func TestParts(t *testing.T) {
 	}
 }
 
+// A part of a damaged backup could never be restored, yet would count as the store's last good backup.
+func TestADamagedBackupIsNotContinued(t *testing.T) {
+	s, ctx := newSite(t, "a"), t.Context()
+	for i, row := range []struct {
+		parts, damaged int
+		advice         string // of a restore
+	}{{0, 0, ""}, {2, 0, ""}, {2, 1, "move the parts away"}, {2, 2, ".part-0001 to restore up to that part"}} {
+		files := []string{filepath.Join(s.dir, fmt.Sprint(i))}
+		s.add("a", 1, 20_000)
+		must(s.Full(ctx, "a", Target{Path: files[0]}))
+		for range row.parts {
+			s.add("a", 1, 20_000)
+			files = append(files, must(s.Continue(ctx, files[0])).File)
+		}
+		raw := must(os.ReadFile(files[row.damaged]))
+		raw[len(raw)/2] ^= 1
+		check(os.WriteFile(files[row.damaged], raw, 0o600))
+		_, err := s.Continue(ctx, files[0])
+		if bad, _ := errors.AsType[*client.BackupFileError](err); bad == nil || bad.Name != files[row.damaged] || !strings.Contains(err.Error(), "make a full backup") {
+			t.Errorf("%+v: %v", row, err)
+		}
+		if parts := must(Parts(files[0])); len(parts) != row.parts {
+			t.Errorf("%+v: the parts are %v", row, parts)
+		}
+		var r Reader
+		if _, err := r.Open(ctx, "a", files[:1], nil); !errors.Is(err, client.ErrNotBackup) || !strings.Contains(err.Error(), row.advice) {
+			t.Errorf("%+v: a restore says %v", row, err)
+		}
+		r.Close()
+	}
+}
+
+func TestContinueRereadsOnlyWhatMayHaveChanged(t *testing.T) {
+	for want, minutes := range [][]int{{4, 2, 3}, {1, 3, 3}, {1, 2, 3}} {
+		var chain client.BackupChain
+		for _, minute := range minutes {
+			path := filepath.Join(t.TempDir(), "file")
+			check(os.WriteFile(path, nil, 0o600))
+			check(os.Chtimes(path, time.Time{}, time.Date(2026, 1, 1, 0, minute, 0, 0, time.UTC)))
+			chain = append(chain, &client.BackupFile{Name: path})
+		}
+		if got := firstUnchecked(chain); got != want {
+			t.Errorf("modified in minutes %v: got %d, want %d", minutes, got, want)
+		}
+	}
+}
+
+func TestAShortFileIsNamedAsSuch(t *testing.T) {
+	for start, want := range map[string]string{"": "it is empty", `QUORATE-BACKUP {"format":1,`: "truncated", "a,b\n": "does not begin with"} {
+		r := Reader{Stdin: strings.NewReader(start)}
+		if _, err := r.Named(t.Context(), "-"); !errors.Is(err, client.ErrNotBackup) || !strings.Contains(err.Error(), want) {
+			t.Errorf("%q: %v", start, err)
+		}
+	}
+}
+
 func TestDamagedPart(t *testing.T) {
 	s := newSite(t, "a")
 	full := must(os.ReadFile(must(s.all(t.Context(), Run{}))[0].File))

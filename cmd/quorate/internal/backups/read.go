@@ -49,6 +49,8 @@ func (r *Reader) Open(ctx context.Context, store string, paths []string, point *
 			continue
 		case point == nil && IsFolder(paths[0]) && errors.As(err, new(*client.BackupFileError)):
 			return nil, fmt.Errorf("%w; to restore an earlier backup, name its file or give --up-to", err)
+		case point == nil && errors.Is(err, client.ErrNotBackup):
+			return nil, fmt.Errorf("%w%s", err, instead(err))
 		case err != nil || len(r.Skipped) == 0:
 			return b, err
 		}
@@ -57,6 +59,22 @@ func (r *Reader) Open(ctx context.Context, store string, paths []string, point *
 		}
 		return b, nil
 	}
+}
+
+// instead says what can be restored in place of the unusable file that the error is about.
+func instead(err error) string {
+	bad, ok := errors.AsType[*client.BackupFileError](err)
+	if !ok {
+		return ""
+	}
+	full, part := splitName(bad.Name)
+	if _, missing := os.Stat(partName(full, part-1)); part > 1 && missing == nil {
+		return "; use another copy of it, or name " + partName(full, part-1) + " to restore up to that part"
+	}
+	if _, missing := os.Stat(full); part == 1 && missing == nil { // its name would bring its parts along
+		return "; use another copy of it, or move the parts away to restore " + full + " alone"
+	}
+	return ""
 }
 
 func (r *Reader) choose(ctx context.Context, store string, paths []string, point *rewind.Point) (_ *client.Backup, err error) {

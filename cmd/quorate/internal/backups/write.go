@@ -86,11 +86,35 @@ func dropAbandoned(dir string) {
 
 // Continue writes the next part of the backup that the file belongs to.
 func (w *Writer) Continue(ctx context.Context, path string) (*Written, error) {
+	const startOver = "%w; keep it, and make a full backup"
+	var r Reader
+	chain, err := r.Named(ctx, path)
+	if err == nil {
+		if err = chain.Check(firstUnchecked(chain)); err != nil {
+			err = fmt.Errorf(startOver, err)
+		}
+	}
+	if r.Close(); err != nil {
+		return nil, err
+	}
 	written, err := w.addPart(ctx, path)
 	if errors.Is(err, client.ErrBackupDiverged) || errors.Is(err, errManyParts) {
-		err = fmt.Errorf("%w; keep it, and make a full backup", err)
+		err = fmt.Errorf(startOver, err)
 	}
 	return written, err
+}
+
+// firstUnchecked returns the index of the first file that may have changed since it was last read
+// whole: the newest one, or an earlier one that was modified after it.
+func firstUnchecked(chain client.BackupChain) int {
+	newest, err := os.Stat(chain.Last().Name)
+	if err != nil {
+		return 0
+	}
+	return max(0, slices.IndexFunc(chain, func(f *client.BackupFile) bool {
+		info, err := os.Stat(f.Name)
+		return err != nil || !info.ModTime().Before(newest.ModTime())
+	}))
 }
 
 func (w *Writer) addPart(ctx context.Context, path string) (*Written, error) {
