@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/cmd/quorate/internal/shell"
 )
 
 type healthCmd struct {
@@ -23,45 +24,88 @@ type healthCmd struct {
 // Run exits 0 when the node is ready and 1 when not, whatever the reason. People get one line,
 // programs what the node answers.
 func (c *healthCmd) Run(e *env) error {
-	ctx, cancel := context.WithTimeout(e.ctx, 5*time.Second)
-	defer cancel()
-	at, err := readyURL(c.URL)
+	urls, err := readyURLs(c.URL)
 	if err != nil {
 		return err
 	}
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, at, nil)
+	h, err := askAny(e.ctx, urls)
 	if err != nil {
 		return err
 	}
-	transport := &http.Transport{Proxy: unlessHere(http.ProxyFromEnvironment), DialContext: dialWriteFirst, ForceAttemptHTTP2: true}
-	res, err := (&http.Client{Transport: transport}).Do(req)
-	if err != nil && strings.Contains(err.Error(), "server_id") { // the greeting of a NATS server, in place of a status
-		return fmt.Errorf("%s is a NATS port; give the node's --http address, such as 127.0.0.1:8222", req.URL.Host)
-	} else if err != nil {
-		return fmt.Errorf("the node does not answer: %w", err)
-	}
-	defer res.Body.Close()
-	body, err := io.ReadAll(io.LimitReader(res.Body, 1<<20))
-	if err != nil {
-		return err
-	}
-	var h api.HealthResponse
-	known := json.Unmarshal(body, &h) == nil && h.Node != ""
-	person := known && isTerminal(e.stdout)
+	person := h.ofNode() && isTerminal(e.stdout)
 	if !person {
-		fmt.Fprint(e.stdout, string(body))
+		fmt.Fprint(e.stdout, string(h.body))
 	}
 	switch {
-	case res.StatusCode != http.StatusOK && known:
+	case !h.ok && h.ofNode():
 		return fmt.Errorf("%s is not ready: %s", h.Node, h.Summary)
-	case res.StatusCode != http.StatusOK:
-		return fmt.Errorf("the node is not ready: %s", res.Status)
+	case !h.ok:
+		return fmt.Errorf("the node is not ready: %s", h.status)
 	case person && h.Summary != "":
 		fmt.Fprintf(e.stdout, "%s is ready, but %s\n", h.Node, h.Summary)
 	case person:
 		fmt.Fprintf(e.stdout, "%s is ready\n", h.Node)
 	}
 	return nil
+}
+
+// readiness is what a server answers at /readyz.
+type readiness struct {
+	api.HealthResponse // empty unless the server is a node
+	ok                 bool
+	status             string
+	body               []byte
+}
+
+func (r *readiness) ofNode() bool { return r.Node != "" }
+
+// ofQuorate reports whether the server is a node, a view or a feed, and not some other web server.
+func (r *readiness) ofQuorate() bool {
+	var said struct{ Ready *bool }
+	return json.Unmarshal(r.body, &said) == nil && said.Ready != nil
+}
+
+// askAny asks all URLs at once. It returns the answer of the first one in the list that is served by
+// Quorate, or else the outcome of the first URL.
+func askAny(ctx context.Context, urls []string) (*readiness, error) {
+	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
+	defer cancel()
+	answers, failures, done := make([]*readiness, len(urls)), make([]error, len(urls)), make([]sync.WaitGroup, len(urls))
+	for i, at := range urls {
+		done[i].Go(func() { answers[i], failures[i] = askReady(ctx, at) })
+	}
+	for i := range urls {
+		if done[i].Wait(); answers[i] != nil && answers[i].ofQuorate() {
+			return answers[i], nil
+		}
+	}
+	if answers[0] == nil {
+		return nil, failures[0]
+	}
+	return answers[0], nil
+}
+
+func askReady(ctx context.Context, at string) (*readiness, error) {
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, at, nil)
+	if err != nil {
+		return nil, err
+	}
+	transport := &http.Transport{Proxy: unlessHere(http.ProxyFromEnvironment), DialContext: dialWriteFirst, ForceAttemptHTTP2: true}
+	res, err := (&http.Client{Transport: transport}).Do(req)
+	if err != nil && strings.Contains(err.Error(), "server_id") { // the greeting of a NATS server, in place of a status
+		return nil, fmt.Errorf("%s is a NATS port; give the node's --http address, such as %s", req.URL.Host, usualHTTP)
+	} else if err != nil {
+		return nil, fmt.Errorf("the node does not answer: %w", err)
+	}
+	defer res.Body.Close()
+	r := &readiness{ok: res.StatusCode == http.StatusOK, status: res.Status}
+	if r.body, err = io.ReadAll(io.LimitReader(res.Body, 1<<20)); err != nil {
+		return nil, err
+	}
+	if json.Unmarshal(r.body, &r.HealthResponse) != nil {
+		r.HealthResponse = api.HealthResponse{}
+	}
+	return r, nil
 }
 
 // writeFirstConn holds back reads until the first write. A NATS server greets unasked, and net/http
@@ -105,11 +149,36 @@ func healthCode(args []string, code int) int {
 	return code
 }
 
+// usualHTTP is the default of a node's --http.
+const usualHTTP = "127.0.0.1:8222"
+
+// readyURLs returns where to ask, the likelier place first. Without a port, the text has two
+// readings: port 8222 as a node's --http, and port 80 as a URL.
+func readyURLs(at string) ([]string, error) {
+	asURL, err := readyURL(at)
+	address, notAddress := shell.ParseAddress(at, usualHTTP, "http")
+	if notAddress != nil || at == "" {
+		return []string{asURL}, err
+	}
+	asAddress, notURL := readyURL(address)
+	switch {
+	case notURL != nil || asAddress == asURL:
+		return []string{asURL}, err
+	case strings.Contains(at, "://") && err == nil:
+		return []string{asURL, asAddress}, nil
+	}
+	host, _, _ := net.SplitHostPort(address)
+	if err == nil && (at == host && !strings.Contains(host, ":") || at == "["+host+"]") {
+		return []string{asAddress, asURL}, nil
+	}
+	return []string{asAddress}, nil
+}
+
 // readyURL returns where a node's --http, or a URL, answers whether the node is ready. One that
 // listens on all addresses is asked at this machine's own.
 func readyURL(at string) (string, error) {
 	if at == "" { // a variable that is not set
-		at = "127.0.0.1:8222"
+		at = usualHTTP
 	}
 	if !strings.Contains(at, "://") {
 		at = "http://" + at
@@ -119,7 +188,7 @@ func readyURL(at string) (string, error) {
 		return "", err
 	}
 	if u.Scheme != "http" && u.Scheme != "https" {
-		return "", fmt.Errorf("health needs HTTP, not %s://; give the node's --http address, such as 127.0.0.1:8222", u.Scheme)
+		return "", fmt.Errorf("health needs HTTP, not %s://; give the node's --http address, such as %s", u.Scheme, usualHTTP)
 	}
 	if ip, port := net.ParseIP(u.Hostname()), u.Port(); u.Hostname() == "" || ip != nil && ip.IsUnspecified() {
 		own := "127.0.0.1"

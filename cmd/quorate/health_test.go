@@ -37,6 +37,46 @@ func TestReadyURL(t *testing.T) {
 	}
 }
 
+// Health takes every form of --http, since a container gives both the same QUORATE_HTTP.
+func TestHealthTakesWhatTheNodeTakes(t *testing.T) {
+	for given, want := range map[string]string{
+		"":                   "127.0.0.1:8222",
+		"n1:9000":            "n1:9000",
+		"n1":                 "n1:8222 n1",
+		"0.0.0.0":            "127.0.0.1:8222 127.0.0.1",
+		"http://n1":          "n1 n1:8222",
+		"http://n1/node":     "n1/node",
+		"9000":               "127.0.0.1:9000",
+		"*:9000":             "127.0.0.1:9000",
+		"::1":                "[::1]:8222",
+		"[2001:db8::1]":      "[2001:db8::1]:8222 [2001:db8::1]",
+		"https://n1.example": "https://n1.example",
+	} {
+		urls, err := readyURLs(given)
+		if got := strings.NewReplacer("http://", "", "/readyz", "").Replace(strings.Join(urls, " ")); got != want || err != nil {
+			t.Errorf("%q: got %q, %v, want %q", given, got, err, want)
+		}
+	}
+}
+
+func TestHealthPrefersTheAnswerOfQuorate(t *testing.T) {
+	serve := func(body string) string {
+		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, body) }))
+		t.Cleanup(server.Close)
+		return server.URL
+	}
+	const ofNode, ofView = `{"node":"n1","ready":false}`, `{"ready":true}`
+	node, view, other, unusable := serve(ofNode), serve(ofView), serve("hello"), "http://a b"
+	for want, urls := range map[string][]string{ofNode: {node, view}, ofView: {other, unusable, view}, "hello": {other, unusable}} {
+		if got, err := askAny(t.Context(), urls); err != nil || string(got.body) != want {
+			t.Errorf("got %+v, %v, want %s", got, err, want)
+		}
+	}
+	if got, err := askAny(t.Context(), []string{unusable, other}); err == nil {
+		t.Errorf("another server has answered for a node: %+v", got)
+	}
+}
+
 // TestHealthAsksNoProxyForThisMachine: HTTP_PROXY is set in many containers, and no proxy reaches their own addresses.
 func TestHealthAsksNoProxyForThisMachine(t *testing.T) {
 	proxy := &url.URL{Scheme: "http", Host: "proxy.invalid:3128"}
