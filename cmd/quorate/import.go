@@ -81,7 +81,7 @@ func (c *importCmd) Run(e *env) error {
 	}
 	show.end()
 	if err != nil {
-		return remarkf(err, "%s imported so far; %s", shell.Count(im.Events, "event"), im.howToResume())
+		return remarkf(err, "%s imported so far; %s", shell.Count(im.Events, "event"), im.howToResume(err))
 	}
 	return c.print(e, im.summary(), func(w *tabwriter.Writer) {
 		if im.Events == 0 {
@@ -159,11 +159,21 @@ func (im *ingest) forgetAppended(err error) error {
 	if err == nil || len(im.waiting) == 0 {
 		return err
 	}
+	if errors.Is(err, api.ErrEventIDConflict) && !im.Undelete { // the Importer has narrowed it down to the next event
+		return aboutLines(err, im.waiting[:1])
+	}
 	return aboutLines(err, im.waiting)
 }
 
 // howToResume returns the advice after a failure. The store recognizes only events that have an id.
-func (im *ingest) howToResume() string {
+func (im *ingest) howToResume(err error) string {
+	if countUnnamed(im.waiting) > 0 && errors.Is(err, client.ErrOutcomeUnknown) {
+		remove := "those of these lines that were written"
+		if im.unnamed > 0 {
+			remove = fmt.Sprintf("the first %s and %s", shell.Count(im.Events, "event"), remove)
+		}
+		return "before you import again, remove " + remove + " from the input"
+	}
 	if im.unnamed == 0 {
 		return "import again to resume"
 	}
@@ -182,6 +192,7 @@ func countUnnamed(lines []textLine) (n int) {
 // aboutLines says what is to be known of the lines whose append failed.
 func aboutLines(err error, lines []textLine) error {
 	if unnamed := countUnnamed(lines); unnamed > 0 && errors.Is(err, client.ErrOutcomeUnknown) {
+		err = explained{err, api.ErrOutcomeUnknown.With("the write may or may not take effect")} // there are no ids to retry with
 		err = remarkf(err, "%d of these lines have no id and may be written twice when they are sent again; check their streams first", unnamed)
 	}
 	if errors.Is(err, api.ErrFeature) {

@@ -14,6 +14,7 @@ import (
 
 	"github.com/klauspost/compress/zstd"
 
+	"github.com/quorate/quorate/client"
 	"github.com/quorate/quorate/cmd/quorate/internal/eventline"
 	"github.com/quorate/quorate/cmd/quorate/internal/shell"
 	"github.com/quorate/quorate/quoratetest"
@@ -206,5 +207,44 @@ func TestAdviceAfterAFailedImport(t *testing.T) {
 		if code != exitRefused || !strings.Contains(errs.String(), row.want) {
 			t.Errorf("%s: exit code %d, %s", store, code, &errs)
 		}
+	}
+}
+
+// Lines that were under way when an import ended may be in the store, so the advice must cover them.
+func TestAdviceAfterAnUnknownOutcome(t *testing.T) {
+	for _, row := range []struct {
+		imported, unnamed int
+		named             bool // the lines under way
+		want              string
+	}{
+		{0, 0, false, "; before you import again, remove those of these lines that were written from the input)"},
+		{4000, 0, false, "; before you import again, remove those of these lines that were written from the input)"},
+		{4000, 1, false, "remove the first 4000 events and those of these lines that were written from the input)"},
+		{4000, 1, true, "remove the first 4000 from the input"},
+		{4000, 0, true, "import again to resume"},
+	} {
+		im := &ingest{Importer: &client.Importer{Events: row.imported}, counted: row.imported, unnamed: row.unnamed, waiting: []textLine{{4001, true}, {4002, row.named}}}
+		err := im.forgetAppended(client.ErrOutcomeUnknown)
+		var said strings.Builder
+		report(&said, remarkf(err, "%s", im.howToResume(err)))
+		if got := said.String(); !strings.HasPrefix(got, "outcome_unknown: ") || !strings.Contains(got, row.want) || strings.Contains(got, "same event ids") != row.named {
+			t.Errorf("%+v: %s", row, got)
+		}
+	}
+}
+
+func TestImportNamesTheLineOfAConflict(t *testing.T) {
+	c := quoratetest.StartCluster(t, 1, quoratetest.WithStores("shop"))
+	var input, errs bytes.Buffer
+	for line := 1; line <= 100; line++ {
+		fmt.Fprintf(&input, `{"stream":"s","type":"T","id":"%d"}`+"\n", line)
+	}
+	for want, in := range []io.Reader{exitDone: strings.NewReader(`{"stream":"other","type":"T","id":"37"}`), exitRefused: &input} {
+		if code := run(&env{ctx: t.Context(), stdin: in, stdout: io.Discard, stderr: &errs}, []string{"import", "shop", "--server", c.URL()}); code != want {
+			t.Fatalf("exit code %d, %s", code, &errs)
+		}
+	}
+	if !strings.Contains(errs.String(), "(line 37; 36 events imported so far") {
+		t.Error(&errs)
 	}
 }
