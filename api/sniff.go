@@ -160,6 +160,8 @@ func remedy(text []byte, at int, problem string) string {
 		return "there is more after the JSON value"
 	case (c == '}' || c == ']') && bytes.HasSuffix(before, []byte(",")):
 		return fmt.Sprintf("there is a comma before %c; remove it", c)
+	case strings.Contains("}],", string(c)) && bytes.HasSuffix(before, []byte(":")):
+		return "a value is missing after the colon"
 	case c == '\'':
 		return "names and strings belong in double quotes, not in single ones"
 	case bytes.HasPrefix(rest, []byte("“")), bytes.HasPrefix(rest, []byte("”")), bytes.HasPrefix(rest, []byte("„")):

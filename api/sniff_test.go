@@ -35,6 +35,8 @@ func TestReadJSON(t *testing.T) {
 		{"and those of a value", `{"city":Bern}`, "", `character 9, at "Bern}": names and strings`, true},
 		{"a comma too many", `{"total":12,}`, "", "a comma before }; remove it", true},
 		{"a comma too many in an array", "[1,\n2,\n]", "", `line 3, character 1, at "]": there is a comma before ]`, true},
+		{"a missing value", `{"total":}`, "", "a value is missing", true},
+		{"an unset variable", `{"total": ,"a":1}`, "", "a value is missing", true},
 		{"single quotes", `{'total':12}`, "", "not in single ones", true},
 		{"typographic quotes", `{“total”:12}`, "", "not in typographic ones", true},
 		{"cut off", `{"total":`, "", "it ends too early", false},

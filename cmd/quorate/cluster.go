@@ -179,6 +179,10 @@ func (c *clusterTransferCmd) Run(e *env) error {
 			return err
 		}
 		return c.print(e, res, func(w *tabwriter.Writer) {
+			if res.From == res.Leader {
+				fmt.Fprintf(w, "store %s is already led by %s (term %d)\n", res.Store, res.Leader, res.Term)
+				return
+			}
 			fmt.Fprintf(w, "store %s moved from %s to %s (term %d)\n", res.Store, res.From, res.Leader, res.Term)
 		})
 	})

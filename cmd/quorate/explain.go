@@ -65,6 +65,8 @@ func (e *env) explain(ctx *kong.Context, err error) error {
 				words = "store " + store + " was erased"
 			} else if meant := e.suggest(e.stores, store); meant != "" {
 				words = "there is no store " + store + meant
+			} else if command := commandOf(ctx); command == "backup" || command == "export" { // an empty store would not help
+				words = "there is no store " + store + "; quorate store list shows the stores"
 			}
 		case errors.Is(known, api.ErrSubscriptionNotFound):
 			if meant := e.suggest(e.subscriptions(store), name); meant != "" {
@@ -101,7 +103,7 @@ func checkStore(ctx *kong.Context) error {
 
 // explainSilence says what it means that a request to the cluster has run out of time.
 func explainSilence(err error) error {
-	if !errors.Is(err, context.DeadlineExceeded) || errors.As(err, new(*api.Error)) {
+	if !errors.Is(err, context.DeadlineExceeded) || errors.As(err, new(*api.Error)) || errors.Is(err, nats.ErrNoResponders) {
 		return err
 	}
 	if beside, has := errors.AsType[*remark](err); has { // so that both remarks share the brackets

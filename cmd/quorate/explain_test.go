@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/alecthomas/kong"
+	"github.com/nats-io/nats.go"
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/cmd/quorate/internal/shell"
@@ -98,6 +99,13 @@ func TestMistakesAreNamed(t *testing.T) {
 		if code == exitDone || !strings.Contains(said.String(), want) {
 			t.Errorf("%s: exit code %d: %s", line, code, &said)
 		}
+	}
+}
+
+// That nobody listens says nothing about the majority: a node without one answers no_leader.
+func TestNoRespondersIsNoSilence(t *testing.T) {
+	if err := explainSilence(errors.Join(nats.ErrNoResponders, context.DeadlineExceeded)); strings.Contains(err.Error(), "majority") {
+		t.Error(err)
 	}
 }
 

@@ -102,7 +102,7 @@ func (c *clusterAlertsCmd) Run(e *env) error {
 		}
 		return c.print(e, res, func(w *tabwriter.Writer) {
 			if res.By == "" {
-				fmt.Fprintln(w, "no node is monitoring the cluster, because the store config has no leader; this is only what the answering node knows")
+				fmt.Fprintln(w, "no node is monitoring the cluster, because the store config has no leader; this is only what the answering node knows, and quorate health shows which nodes are down")
 			}
 			if len(res.Alerts) == 0 {
 				fmt.Fprintln(w, "there are no alerts")

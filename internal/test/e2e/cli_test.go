@@ -45,6 +45,7 @@ func TestCommandLine(t *testing.T) {
 		{args: []string{"store", "create", "orders", "--if-missing", "--description", "tea"}, stdout: "store orders exists"},
 		{args: []string{"store", "info", "ordres"}, code: 1, stderr: "store_not_found: there is no store ordres; did you mean orders?"},
 		{args: []string{"append", "shop", "s", "T"}, code: 1, stderr: "create it: quorate store create shop"},
+		{args: []string{"export", "shop"}, code: 1, stderr: "there is no store shop; quorate store list"},
 		{args: []string{"subscription", "info", "orders", "mail"}, code: 1, stderr: "create it with quorate subscription create orders mail"},
 		{args: []string{"stream", "list", "orders", "--prefix", "order-"}, code: 1, stderr: "quorate stream list orders --begin order-"},
 		{args: []string{"store", "create", "a.b"}, code: 1, stderr: "bad_name:"},
