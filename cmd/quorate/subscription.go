@@ -305,7 +305,7 @@ func (c *subscriptionFetchCmd) show(e *env, event *api.DeliveredEvent) error {
 
 type subscriptionAckCmd struct {
 	subscriptionFlags
-	Positions []uint64 `arg:"" optional:"" help:"The positions of the events."`
+	Positions []uint64 `arg:"" optional:"" help:"The positions of the events. One that is already acknowledged or does not exist is ignored, and is not counted."`
 	UpTo      uint64   `help:"Every event in flight up to this position." placeholder:"N"`
 }
 
