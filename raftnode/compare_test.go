@@ -7,6 +7,8 @@ import (
 	"path/filepath"
 	"slices"
 	"testing"
+
+	"github.com/hashicorp/raft"
 )
 
 func TestJudge(t *testing.T) {
@@ -199,5 +201,28 @@ func TestWhoHasNothingIsNotWrong(t *testing.T) {
 		if got, err := m.group.comparison.Judge(testContext(t), p); got != Sound || err != nil {
 			t.Errorf("%v: %d %v, want %d", p, got, err, Sound)
 		}
+	}
+}
+
+// A deposed leader may still send an entry that it never committed, and that its successor has
+// replaced. That says nothing against the follower, and the sender must hear of the newer term.
+func TestADeposedLeaderRaisesNoDoubt(t *testing.T) {
+	c := newComparableCluster(t)
+	leader := c.allTake(t, "one")
+	index := leader.mustWrite("two")
+	c.heard(t, leader, index)
+	f := c.followers(leader)[0]
+	send := func(term uint64) (res raft.AppendEntriesResponse, err error) {
+		other := &raft.Log{Index: index, Term: term, Type: raft.LogCommand, Data: []byte("other")}
+		req := &raft.AppendEntriesRequest{RPCHeader: leader.group.header(), Term: term, PrevLogEntry: index - 1, PrevLogTerm: term, Entries: []*raft.Log{other}}
+		err = leader.group.trans.AppendEntries("", f.group.trans.LocalAddr(), req, &res)
+		return res, err
+	}
+	term := f.group.raft.CurrentTerm()
+	if res, err := send(term - 1); err != nil || res.Success || res.Term < term || len(f.doubts) > 0 {
+		t.Fatalf("in the term before %d: %+v, %v, %d doubts", term, res, err, len(f.doubts))
+	}
+	if _, err := send(term + 100); err == nil || len(f.doubts) == 0 {
+		t.Errorf("in a later term: %v, %d doubts", err, len(f.doubts))
 	}
 }

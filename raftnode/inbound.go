@@ -32,8 +32,7 @@ func (l *parallelLog) arrives(req any) (answer any, err error) {
 			return nil, err
 		}
 		if at := l.contradicts(req.Entries); at > 0 {
-			l.group.comparison.doubt(Place{Entry: true, At: at})
-			return nil, fmt.Errorf("%w: entry %d, which this replica has applied, is to be another one", errForeign, at)
+			return nil, l.onContradiction(req.Term, at)
 		}
 		if err := l.skipKnown(req); err != nil {
 			return nil, err
@@ -227,8 +226,7 @@ func (l *parallelLog) knownSnapshot(req *raft.InstallSnapshotRequest) (answer an
 }
 
 // contradicts returns the first of the entries that this replica has applied, and has otherwise; 0 is
-// none. What is applied is committed, and any leader has it (Raft §5.4.3), unless a disk has lost
-// what it had acknowledged.
+// none.
 func (l *parallelLog) contradicts(entries []*raft.Log) uint64 {
 	applied, _ := l.group.machine.Applied()
 	for _, e := range entries {
@@ -241,4 +239,20 @@ func (l *parallelLog) contradicts(entries []*raft.Log) uint64 {
 		}
 	}
 	return 0
+}
+
+// onContradiction judges a request of the term that contradicts an applied entry. What is applied is
+// committed, so a leader of this replica's term or a later one has it (Raft §5.4.3), unless a disk has
+// lost what it had acknowledged. A deposed leader need not have it: raft refuses its request, and
+// tells it the newer term.
+func (l *parallelLog) onContradiction(term, index uint64) error {
+	r := l.raft.Load()
+	if r == nil {
+		return errors.New("the replica is opening") // a leader tries again
+	}
+	if term < r.CurrentTerm() {
+		return nil
+	}
+	l.group.comparison.doubt(Place{Entry: true, At: index})
+	return fmt.Errorf("%w: entry %d, which this replica has applied, is to be another one", errForeign, index)
 }
