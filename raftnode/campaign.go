@@ -66,6 +66,17 @@ func choose(members []string, store uint64, self string, answers []replicaStatus
 	return v
 }
 
+// firstIsClosed reports whether, of the members that have answered, the first in the order has no
+// open replica. In a new group all logs are equal, so it will choose itself as soon as it has one.
+func firstIsClosed(order []string, answers []replicaStatus) bool {
+	for _, member := range order {
+		if i := slices.IndexFunc(answers, func(a replicaStatus) bool { return a.member == member }); i >= 0 {
+			return !answers[i].open
+		}
+	}
+	return false
+}
+
 // Turns orders the members for a store: which is first goes round with the store's number, and so
 // does, among the stores that have the same first, which of the others is next. So leaderships
 // spread over all nodes, and those of a node that dies over all the others.

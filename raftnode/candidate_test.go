@@ -1,7 +1,9 @@
 package raftnode
 
 import (
+	"slices"
 	"testing"
+	"time"
 
 	"github.com/hashicorp/raft"
 )
@@ -62,4 +64,42 @@ func TestACampaignOnOldAnswersIsDropped(t *testing.T) {
 	}
 	slow.group.campaignOn([]replicaStatus{slow.group.status()})
 	eventually(t, "new answers start an election", func() bool { return slow.group.Term() > term })
+}
+
+// Nodes open a new group at different moments. If the second in turn went ahead, the first would
+// campaign as well once it is open, and one of them could depose the other.
+func TestANewGroupAwaitsTheFirstInTurn(t *testing.T) {
+	sideBySide(t)
+	c := newCluster(t, 3)
+	order := Turns(c.ids, testGroup.Store)
+	second := c.members[slices.Index(c.ids, order[1])]
+	second.start() // alone, so its own rounds find no majority
+	g := second.group
+	closed := replicaStatus{member: order[0]}
+	own, third := g.status(), g.status()
+	third.member = order[2]
+	for _, row := range []struct {
+		name    string
+		answers []replicaStatus
+		waits   bool
+	}{
+		{"the first is not open yet", []replicaStatus{closed, own, third}, true},
+		{"the first is down", []replicaStatus{own, third}, false},
+	} {
+		e, began := newElections(g.node), time.Now()
+		e.orphans[g] = &orphan{since: began}
+		campaigns := func(after time.Duration) bool {
+			return len(e.decide(began.Add(after), []*Group{g}, map[*Group][]replicaStatus{g: row.answers})) > 0
+		}
+		if got := campaigns(0); got == row.waits {
+			t.Errorf("%s: the second campaigns at once: %v", row.name, got)
+		} else if row.waits && !campaigns(askStatusWithin) {
+			t.Errorf("%s: the second still waits after %v", row.name, askStatusWithin)
+		}
+	}
+	first := g.status()
+	first.member = order[0]
+	if firstIsClosed(order, []replicaStatus{first, own, {member: order[2]}}) {
+		t.Error("the group waits for the last in turn")
+	}
 }
