@@ -68,10 +68,10 @@ func instead(err error) string {
 		return ""
 	}
 	full, part := splitName(bad.Name)
-	if _, missing := os.Stat(partName(full, part-1)); part > 1 && missing == nil {
+	if _, err := os.Stat(partName(full, part-1)); part > 1 && err == nil {
 		return "; use another copy of it, or name " + partName(full, part-1) + " to restore up to that part"
 	}
-	if _, missing := os.Stat(full); part == 1 && missing == nil { // its name would bring its parts along
+	if _, err := os.Stat(full); part == 1 && err == nil { // its name would bring its parts along
 		return "; use another copy of it, or move the parts away to restore " + full + " alone"
 	}
 	return ""
