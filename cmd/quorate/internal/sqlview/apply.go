@@ -42,9 +42,9 @@ func (r refusedEvent) Error() string {
 // If an event is refused, it commits those before it, and tries that one alone. The parts then grow
 // again, so that many bad events cost no more than each by itself.
 func (s *session) apply(ctx context.Context, l ledger, b client.StoreBatch, size int) (client.Checkpoint, error) {
-	for b.From != b.To {
+	for most := s.File.mostAtOnce(); b.From != b.To; {
 		part := b
-		if size < len(b.Events) {
+		if size = min(size, most); size < len(b.Events) {
 			part.Events, part.To.Position = b.Events[:size], b.Events[size-1].Position
 		}
 		n := len(part.Events)
@@ -53,6 +53,9 @@ func (s *session) apply(ctx context.Context, l ledger, b client.StoreBatch, size
 		case err == nil:
 			s.Monitor.Count(n, 0)
 			size = 2 * n
+		case s.splits(err, n):
+			most = n / 2
+			continue
 		case refusalIn(err) == nil || passes(err) || n == 0:
 			return b.From, err
 		case n > 1:

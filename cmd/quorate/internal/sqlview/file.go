@@ -23,8 +23,9 @@ type File struct {
 	setup    []*statement // before the first heading, without extensions
 	handlers []*handler
 
-	extensions []*statement
-	creates    bool // see mayCreateLater
+	extensions  []*statement
+	creates     bool // see mayCreateLater
+	temporaries bool // it uses temporary tables
 	// inexact is what a build refuses. A view that 0.3.0 has built from such a file continues.
 	inexact []error
 }

@@ -17,27 +17,31 @@ func (m *manyStores) erase(ctx context.Context, store string, erased []api.Erasu
 		if m.hidden != "" { // they are to come again at the next start
 			to.Number = 0
 		}
-		var unparked uint64
-		var redacted bool
-		last := erased[len(erased)-1].Number
-		err := m.commitRemoval(ctx, store, func() (err error) {
-			if unparked, err = m.writeErasures(ctx, store, erased); err != nil {
-				return fmt.Errorf("the statements for %s have failed: %w", api.ErasedType, err)
-			}
-			if redacted, err = m.stuck.redact(ctx, store, to.Incarnation, last); err != nil {
-				return err
-			}
-			// A store of another cluster may be recognized only by its last event.
-			return m.positions.mark(ctx, store, to, last, m.failing[store] == errOtherCluster)
-		})
-		if err == nil && redacted {
-			m.stuck.reasons[store] = redactedReason
-		}
-		if err == nil && unparked > 0 {
-			m.count(func() { m.parked[store] -= unparked })
-		}
-		return err
+		return m.eraseInParts(erased, to, func(part []api.Erasure, to client.ErasureMark) error { return m.commitErasures(ctx, store, part, to) })
 	})
+}
+
+func (m *manyStores) commitErasures(ctx context.Context, store string, erased []api.Erasure, to client.ErasureMark) error {
+	var unparked uint64
+	var redacted bool
+	last := erased[len(erased)-1].Number
+	err := m.commitRemoval(ctx, store, func() (err error) {
+		if unparked, err = m.writeErasures(ctx, store, erased); err != nil {
+			return fmt.Errorf("the statements for %s have failed: %w", api.ErasedType, err)
+		}
+		if redacted, err = m.stuck.redact(ctx, store, to.Incarnation, last); err != nil {
+			return err
+		}
+		// A store of another cluster may be recognized only by its last event.
+		return m.positions.mark(ctx, store, to, last, m.failing[store] == errOtherCluster)
+	})
+	if err == nil && redacted {
+		m.stuck.reasons[store] = redactedReason
+	}
+	if err == nil && unparked > 0 {
+		m.count(func() { m.parked[store] -= unparked })
+	}
+	return err
 }
 
 // drop takes a store out of the tables, with its checkpoint.

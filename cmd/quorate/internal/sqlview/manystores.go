@@ -282,22 +282,29 @@ func (m *manyStores) commit(ctx context.Context, write func() error, batches ...
 	}, write)
 }
 
-var errTryAlone = errors.New("a store that has failed would undo the work of the others")
+var errTryAlone = errors.New("the store needs a transaction of its own")
 
 func (m *manyStores) applyAll(ctx context.Context, batches []client.StoreBatch) error {
+	events := countEvents(batches)
+	if events > m.File.mostAtOnce() {
+		return errTryAlone
+	}
 	var alone bool
 	err := m.work(ctx, func() error {
 		if err := m.verify(ctx, batches...); err != nil {
 			return err
 		}
 		for _, b := range batches {
-			if alone = m.failing[b.Store] != nil; alone {
+			if alone = m.failing[b.Store] != nil; alone { // it would undo the work of the others
 				return nil
 			}
 		}
 		err := m.commit(ctx, func() error { return m.write(ctx, batches...) }, batches...)
+		if alone = m.splits(err, events); alone {
+			return nil
+		}
 		if err == nil {
-			m.Monitor.Count(countEvents(batches), 0)
+			m.Monitor.Count(events, 0)
 		}
 		return err
 	})

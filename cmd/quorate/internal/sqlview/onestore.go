@@ -169,6 +169,10 @@ func (o *oneStore) erase(ctx context.Context, erased []api.Erasure, to client.Er
 	if o.keeps(erased) {
 		o.Monitor.Log.Warn(keepsErased)
 	}
+	return o.eraseInParts(erased, to, func(part []api.Erasure, to client.ErasureMark) error { return o.commitErasures(ctx, part, to) })
+}
+
+func (o *oneStore) commitErasures(ctx context.Context, erased []api.Erasure, to client.ErasureMark) error {
 	next := *o.record
 	if o.hidden == "" { // otherwise they are to come again at the next start
 		next.ErasedIncarnation, next.Erased = to.Incarnation, to.Number

@@ -42,7 +42,7 @@ func parse(path, source string) (*File, error) {
 			return nil, fmt.Errorf("%s:%d: no statement follows the heading; types that share statements belong on one line, as in \"-- on A, B\"", path, h.line)
 		}
 	}
-	p.creates = p.mayCreateLater()
+	p.creates, p.temporaries = p.mayCreateLater(), temporaryUse.MatchString(p.source)
 	return p.File, nil
 }
 

@@ -108,7 +108,7 @@ func (s *session) findAfterEvent(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if temporaryUse.MatchString(s.File.source) {
+	if s.File.temporaries {
 		texts = append(texts, `discard temp`)
 	}
 	var names []string
