@@ -43,6 +43,7 @@ func TestRollingRestart(t *testing.T) {
 		}
 		c := testcluster.Start(t, 3)
 		tr := startTraffic(t, c, stores, 12, 4)
+		standstills := watchStandstills(t, tr.began)
 		tr.waitCalls(500)
 		for range rounds {
 			roll(t, c, tr, testcluster.Binary(t), "restart")
@@ -52,7 +53,7 @@ func TestRollingRestart(t *testing.T) {
 		if lost, refused := tr.tries(); lost+refused > 0 {
 			t.Errorf("%d tries got no answer and %d were refused", lost, refused)
 		}
-		if slowest := tr.slowest(); compat && slowest > time.Second {
+		if slowest := tr.slowest(standstills()); compat && slowest > time.Second {
 			t.Errorf("a request took %v", slowest)
 		}
 	})

@@ -426,13 +426,17 @@ func (tr *traffic) tries() (lost, refused int) {
 	return lost, refused
 }
 
-// slowest returns the longest time that a call took.
-func (tr *traffic) slowest() time.Duration {
+// slowest returns the longest time that a call took outside the standstills.
+func (tr *traffic) slowest(standstills []standstill) time.Duration {
 	tr.mu.Lock()
 	defer tr.mu.Unlock()
 	var most time.Duration
 	for _, c := range tr.calls {
-		most = max(most, c.took)
+		took := c.took
+		for _, s := range standstills {
+			took -= max(0, min(s.to, c.at+c.took)-max(s.from, c.at))
+		}
+		most = max(most, took)
 	}
 	return most
 }
