@@ -7,6 +7,7 @@ import (
 	"maps"
 	"math/rand/v2"
 	"slices"
+	"strings"
 	"testing"
 )
 
@@ -65,6 +66,9 @@ func TestTheRuleEnds(t *testing.T) {
 		}
 		leader := leads()
 		var trace []string
+		var pending []change // what the leader has decided on, and has yet to carry out
+		zones := 1 + r.IntN(4)
+		zone := func(id string) string { return fmt.Sprint(int(id[1]) % zones) }
 		faults := r.IntN(4)
 		for n := 0; ; n++ {
 			if n > 200 {
@@ -72,6 +76,7 @@ func TestTheRuleEnds(t *testing.T) {
 			}
 			if faults > 0 && r.IntN(4) == 0 { // something happens, but never so that the majority is lost
 				faults--
+				pending = nil // a fault between two changes is one after both
 				id := voters[r.IntN(len(voters))]
 				left := 0
 				for _, v := range voters {
@@ -102,6 +107,7 @@ func TestTheRuleEnds(t *testing.T) {
 				}
 			}
 			if leader == "" || !canLead(leader) || r.IntN(8) == 0 {
+				pending = nil
 				if leader = leads(); leader == "" {
 					for _, p := range all { // everybody that is down comes back, as operators see to
 						p.down = false
@@ -111,12 +117,17 @@ func TestTheRuleEnds(t *testing.T) {
 					}
 				}
 			}
-			c := next(situation{
-				self: leader, voters: voters, learners: learners, wanted: wanted(), gone: func(id string) bool { return gone[id] },
+			decided := next(situation{
+				zone: zone, self: leader, voters: voters, learners: learners, wanted: wanted(), gone: func(id string) bool { return gone[id] },
 				resigns: func(id string) bool { return !gone[id] && !all[id].down && all[id].damaged },
 				asks:    func(id string) bool { return !gone[id] && !all[id].down && !all[id].damaged },
 				sound:   func(id string) bool { return alive(id) && all[id].has },
 			})
+			if len(pending) == 0 {
+				pending = append(decided, change{})[:max(len(decided), 1)]
+			}
+			c := pending[0]
+			pending = pending[1:]
 			trace = append(trace, fmt.Sprint(leader, " ", c))
 			if c.kind != noChange && c.id == leader {
 				t.Fatalf("seed %d: a leader changes itself\n%v", seed, trace)
@@ -183,10 +194,10 @@ func TestWhoResignsIsNotPromoted(t *testing.T) {
 	all := []string{"n1", "n2", "n3"}
 	yes, no := func(string) bool { return true }, func(string) bool { return false }
 	s := situation{self: "n1", voters: all[:2], learners: all[2:], wanted: all, gone: no, asks: no, resigns: func(id string) bool { return id == "n3" }, sound: yes}
-	if c := next(s); c != (change{}) {
+	if c := next(s); c != nil {
 		t.Errorf("%v", c)
 	}
-	if s.resigns = no; next(s) != (change{promote, "n3"}) {
+	if s.resigns = no; !slices.Equal(next(s), []change{{promote, "n3"}}) {
 		t.Errorf("%v, once it asks to be let in", next(s))
 	}
 }
@@ -199,8 +210,109 @@ func TestAZoneGivesUpItsSecondVoter(t *testing.T) {
 			self: self, voters: []string{"a1", "b1", "c1", "b2"}, wanted: []string{"a2", "b2", "c1"},
 			gone: no, resigns: no, asks: no, sound: func(string) bool { return true }, zone: func(id string) string { return id[:1] },
 		})
-		if got != want {
+		if !slices.Equal(got, []change{want}) {
 			t.Errorf("at %s: %v, want %v", self, got, want)
+		}
+	}
+}
+
+// mover follows the rule for a group in which nothing fails. Its servers are named by their zones.
+type mover struct {
+	situation
+	copied []string // the learners that have caught up
+}
+
+func (m *mover) survives(voters []string, zone string) bool {
+	return count(voters, func(id string) bool { return id[:1] != zone }) >= majority(len(voters))
+}
+
+func (m *mover) apply(c change) {
+	switch c.kind {
+	case letIn:
+		m.learners = with(m.learners, c.id)
+	case yield:
+		m.self = c.id
+	default:
+		m.situation = m.after(c)
+	}
+}
+
+// Whatever the leader waits for, the group survives the loss of each zone that it survives both before
+// and after the move. Between two changes that follow each other, the leader is outside such a zone.
+func TestAMoveKeepsEveryZoneDispensable(t *testing.T) {
+	servers := strings.Fields("a1 a2 a3 b1 b2 b3 c1 c2 c3 d1")
+	no, windows := func(string) bool { return false }, 0
+	for seed := range 30_000 {
+		r := rand.New(rand.NewPCG(uint64(seed), 8))
+		pick := func() (ids []string) {
+			for _, i := range r.Perm(len(servers))[:[]int{1, 3, 3, 3, 5, 5, 7}[r.IntN(7)]] {
+				ids = append(ids, servers[i])
+			}
+			return ids
+		}
+		first, m := pick(), new(mover)
+		m.situation = situation{
+			self: first[0], voters: first, wanted: pick(), gone: no, resigns: no, zone: func(id string) string { return id[:1] },
+			asks:  func(string) bool { return true },
+			sound: func(id string) bool { return slices.Contains(first, id) || slices.Contains(m.copied, id) },
+		}
+		exposed := func() string {
+			for _, zone := range []string{"a", "b", "c", "d"} {
+				if m.survives(first, zone) && m.survives(m.wanted, zone) && !m.survives(m.voters, zone) {
+					return zone
+				}
+			}
+			return ""
+		}
+		for round := 0; len(m.learners) > 0 || !m.converged(); round++ {
+			steps := next(m.situation)
+			for i, c := range steps {
+				m.apply(c)
+				zone := exposed()
+				if zone != "" && (i == len(steps)-1 || m.self[:1] == zone) {
+					t.Fatalf("from %v to %v: after %v, the voters %v of leader %s need zone %s", first, m.wanted, steps[:i+1], m.voters, m.self, zone)
+				}
+				if zone != "" {
+					windows++
+				}
+			}
+			if len(m.learners) > 0 && r.IntN(2) == 0 {
+				m.copied = with(m.copied, m.learners[r.IntN(len(m.learners))])
+			}
+			if round > 500 {
+				t.Fatalf("from %v to %v: it does not get past %v and %v", first, m.wanted, m.voters, m.learners)
+			}
+		}
+		if !slices.Equal(slices.Sorted(slices.Values(m.voters)), slices.Sorted(slices.Values(m.wanted))) {
+			t.Fatalf("from %v to %v: it ends with %v", first, m.wanted, m.voters)
+		}
+	}
+	if windows == 0 {
+		t.Error("no move had two voters of four in one zone")
+	}
+}
+
+func TestTheOrderOfChanges(t *testing.T) {
+	for name, c := range map[string]struct {
+		self, voters, learners, wanted, down string
+		want                                 []change
+		converged                            bool
+	}{
+		"the leader that is to go hands over first": {"a1", "a1 b1 c1", "a2", "a2 b1 c1", "", []change{{yield, "b1"}}, false},
+		"its successor exchanges the votes":         {"b1", "a1 b1 c1", "a2", "a2 b1 c1", "", []change{{promote, "a2"}, {remove, "a1"}}, false},
+		"a silent voter of another zone stays":      {"c1", "a1 b1 c1", "a2", "a2 b2 c1", "b1", []change{{promote, "a2"}, {remove, "a1"}}, false},
+		"the only replica hands over at once":       {"a1", "a1", "b1", "b1", "", []change{{promote, "b1"}, {yield, "b1"}}, false},
+		"one replica does not become two of three":  {"a1", "a1", "b1", "a1 b1 c1", "c1", nil, true},
+		"one replica becomes three":                 {"a1", "a1", "b1 c1", "a1 b1 c1", "", []change{{promote, "b1"}, {promote, "c1"}}, false},
+		"three replicas wait for their successor":   {"a1", "a1 b1 c1", "", "d1", "d1", nil, true},
+	} {
+		no, up := func(string) bool { return false }, func(id string) bool { return id != c.down }
+		s := situation{
+			self: c.self, voters: strings.Fields(c.voters), learners: strings.Fields(c.learners), wanted: strings.Fields(c.wanted),
+			gone: no, resigns: no, asks: up, sound: up, zone: func(id string) string { return id[:1] },
+		}
+		if got := next(s); !slices.Equal(got, c.want) || s.converged() != c.converged {
+			t.Errorf("%s: %v, converged: %v", name, got, s.converged())
 		}
 	}
 }

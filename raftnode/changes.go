@@ -177,14 +177,13 @@ func (c *changes) step(g *Group, answers []replicaStatus) {
 		return
 	}
 	s := g.situation(soundOf(g.node.ServerID(), view.Term, had, answers))
-	ch := next(s)
-	switch {
-	case ch.kind == noChange && s.converged():
+	switch steps := next(s); {
+	case steps != nil:
+		c.begin(g, steps)
+	case s.converged():
 		c.drop(g)
-	case ch.kind == noChange:
-		c.pause(g, 0)
 	default:
-		c.begin(g, ch, s)
+		c.pause(g, 0)
 	}
 }
 
@@ -244,8 +243,8 @@ func (c *changes) pause(g *Group, wait time.Duration) {
 	p.look = time.Now().Add(wait)
 }
 
-// begin has raft carry out a change.
-func (c *changes) begin(g *Group, ch change, s situation) {
+// begin has raft carry out the changes, one right after the other.
+func (c *changes) begin(g *Group, steps []change) {
 	if !g.enter() {
 		c.drop(g)
 		return
@@ -258,13 +257,8 @@ func (c *changes) begin(g *Group, ch change, s situation) {
 	c.node.wg.Add(1)
 	go func() { // ends with raft's answer: a commit, or the loss of leadership
 		defer c.node.wg.Done()
-		err := g.carryOut(ch)
+		err := g.carryOutAll(steps)
 		g.inflight.Done()
-		level := g.log.Info
-		if err != nil {
-			level = g.log.Debug
-		}
-		level("the members of a store change", "change", string(ch.kind), "server", ch.id, "voters", len(s.voters), "error", err)
 		c.mu.Lock()
 		if p := c.list[g]; p != nil {
 			p.busy = false
@@ -278,6 +272,19 @@ func (c *changes) begin(g *Group, ch change, s situation) {
 		c.mu.Unlock()
 		c.poke()
 	}()
+}
+
+// carryOutAll stops at the first change that fails.
+func (g *Group) carryOutAll(steps []change) error {
+	for _, ch := range steps {
+		facts := []any{"change", string(ch.kind), "server", ch.id, "voters", len(g.Members())}
+		if err := g.carryOut(ch); err != nil {
+			g.log.Debug("the members of a store do not change", append(facts, "error", err)...)
+			return err
+		}
+		g.log.Info("the members of a store change", facts...)
+	}
+	return nil
 }
 
 func (g *Group) carryOut(ch change) error {

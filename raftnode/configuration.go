@@ -156,5 +156,5 @@ func (g *Group) watch() {
 }
 
 func (g *Group) others(ids []string) []string {
-	return slices.DeleteFunc(slices.Clone(ids), func(id string) bool { return id == g.node.ServerID() })
+	return without(ids, g.node.ServerID())
 }

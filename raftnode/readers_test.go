@@ -27,7 +27,7 @@ func TestTheRuleForReaders(t *testing.T) {
 			self: row.voters[:1], voters: strings.Fields(row.voters), reading: strings.Fields(row.reading), wanted: strings.Fields(row.wanted),
 			readers: []string{"r"}, gone: no, resigns: no, asks: yes, sound: yes,
 		}
-		if got := next(s); got != row.want || s.converged() != (got == change{}) {
+		if got := append(next(s), change{})[0]; got != row.want || s.converged() != (got == change{}) {
 			t.Errorf("%s: got %v, converged %v; want %v", row.name, got, s.converged(), row.want)
 		}
 	}
