@@ -2,10 +2,12 @@ package configsvc
 
 import (
 	"slices"
+	"strings"
 	"time"
 	"unique"
 
 	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/raftnode"
 	"github.com/quorate/quorate/stores/replica"
 )
 
@@ -19,6 +21,7 @@ type entry struct {
 	sameAs                   []api.SameAs
 	description              string
 	otherOptions             unique.Handle[api.StoreOptions]
+	former                   unique.Handle[string] // see formerNodes
 	*places
 
 	deleted    bool
@@ -47,8 +50,43 @@ func (e *entry) record() api.StoreRecord {
 func (e *entry) spec() replica.Spec {
 	return replica.Spec{
 		Name: e.name, ID: e.id, Incarnation: e.incarnation, SameAs: e.sameAs, Limits: e.options().Limits,
-		Members: e.first, Wanted: e.voters, Moved: e.moved, Readers: e.readers, HadReaders: e.hadReaders,
+		Members: e.first, Wanted: e.voters, Moved: e.moved, Stayed: e.stayed(),
+		Readers: e.readers, HadReaders: e.hadReaders,
 	}
+}
+
+// moveTo notes that the replicas are to be on these nodes.
+func (e *entry) moveTo(on []string) {
+	if slices.Equal(e.on, on) {
+		return
+	}
+	former := e.formerNodes()
+	for _, name := range e.on {
+		if !slices.Contains(on, name) {
+			former = append(former, name)
+		}
+	}
+	slices.Sort(former)
+	e.former, e.moved = unique.Make(strings.Join(slices.Compact(former), " ")), true
+}
+
+// formerNodes returns the nodes that the store has left at some time, whether it is back there or not.
+func (e *entry) formerNodes() []string {
+	if !e.moved {
+		return nil
+	}
+	return strings.Fields(e.former.Value())
+}
+
+// stayed is replica.Spec.Stayed.
+func (e *entry) stayed() (bits uint16) {
+	former := e.formerNodes()
+	for i, id := range e.first {
+		if e.moved && !slices.Contains(former, raftnode.ServerName(id)) {
+			bits |= 1 << i
+		}
+	}
+	return bits
 }
 
 // places says where some stores have their replicas. Nobody writes into its slices.

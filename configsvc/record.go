@@ -3,7 +3,6 @@ package configsvc
 import (
 	"encoding/json"
 	"fmt"
-	"slices"
 	"strings"
 	"weak"
 
@@ -100,7 +99,7 @@ func (p *projection) apply(e api.Event) error {
 		*now = entry{name: now.name, id: e.Position, incarnation: c.Incarnation, sameAs: c.SameAs, created: e.Time}
 		now.places = p.placesOf(c.Members, on, c.Options.Readers)
 	case eventUpdated:
-		now.moved = now.moved || !slices.Equal(now.on, on)
+		now.moveTo(on)
 		now.places = p.placesOf(now.first, on, c.Options.Readers)
 	case eventDeleted:
 		if !now.deleted {

@@ -44,7 +44,7 @@ func TestProjection(t *testing.T) {
 			nil, []replica.Spec{{Name: "orders", ID: 1, Incarnation: 1, Members: three, Wanted: three}}},
 		{"an update keeps id, incarnation and time of creation", []api.Event{created, updated},
 			[]api.StoreRecord{{Store: "orders", ID: 1, Version: 1, Incarnation: 1, Options: api.StoreOptions{Description: "e"}, Members: two, Created: at(1), Updated: at(2)}},
-			nil, []replica.Spec{{Name: "orders", ID: 1, Incarnation: 1, Members: three, Wanted: two, Moved: true}}},
+			nil, []replica.Spec{{Name: "orders", ID: 1, Incarnation: 1, Members: three, Wanted: two, Moved: true, Stayed: 0b011}}},
 		{"deleted", []api.Event{created, updated, deleted}, []api.StoreRecord{},
 			&api.StoreRecord{Store: "orders", ID: 1, Version: 2, Incarnation: 1, Options: api.StoreOptions{Description: "e"}, Members: two, Created: at(1), Updated: at(3)}, nil},
 		{"created again: another id, the next incarnation, the version goes on", []api.Event{created, updated, deleted, again},

@@ -261,6 +261,14 @@ func (s *Service) Record(name string) (api.StoreRecord, bool) {
 	return s.view.get(name)
 }
 
+// WasOn reports whether the store's record has ever put a voting replica on the node.
+func (s *Service) WasOn(store, node string) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	e := s.view.find(store)
+	return e != nil && (slices.Contains(e.on, node) || slices.Contains(e.formerNodes(), node))
+}
+
 // Raise brings the roster to level 1, which every node has. A new cluster and the data of 0.1.0
 // begin at level 0.
 func (r *Roster) Raise() { r.Level = max(r.Level, 1) }

@@ -31,6 +31,7 @@ func (l *parallelLog) arrives(req any) (answer any, err error) {
 		if err := checkEntries(req); err != nil {
 			return nil, err
 		}
+		l.group.newcomer.hears(req.LeaderCommitIndex)
 		if at := l.contradicts(req.Entries); at > 0 {
 			return nil, l.onContradiction(req.Term, at)
 		}
@@ -130,6 +131,9 @@ func (l *parallelLog) judgeByLog(req *raft.RequestVoteRequest) error {
 		term = e.Term
 	case m != nil:
 		last, term = m.Index, m.Term
+	}
+	if l.group.cfg.Join && !l.group.newcomer.canJudge(last, req.LastLogIndex) {
+		return errNewcomer
 	}
 	ahead := cmp.Or(cmp.Compare(req.LastLogTerm, term), cmp.Compare(req.LastLogIndex, last))
 	if ahead >= 0 {

@@ -6,7 +6,6 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -92,7 +91,7 @@ func (f *folders) joins(spec replica.Spec, self string) bool {
 			return false
 		}
 	}
-	return spec.Moved || !slices.Contains(spec.Members, self)
+	return !spec.Founds(self)
 }
 
 // beginJoin creates the folder of a replica that comes from other nodes.

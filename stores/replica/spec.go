@@ -17,7 +17,9 @@ type Spec struct {
 	Readers     []string // server ids that are to have one more, which never votes
 	HadReaders  bool     // now or earlier
 	// Moved says that the replicas were elsewhere once: whoever has none gets one from the others.
-	Moved  bool
+	Moved bool
+	// Stayed has a bit for each of the Members, from the lowest, that was to have a replica all along.
+	Stayed uint16
 	SameAs []api.SameAs // what it has in common with the stores that its backup comes from
 	Limits api.Limits
 }
@@ -39,6 +41,13 @@ func (s Spec) Holders() []string { return append(slices.Clip(s.Voters()), s.Read
 // SamePlaces reports whether both specs put the replicas on the same servers.
 func (s Spec) SamePlaces(o Spec) bool {
 	return slices.Equal(s.Voters(), o.Voters()) && slices.Equal(s.Readers, o.Readers)
+}
+
+// Founds reports whether a replica on the server may begin with nothing, as one of the store's first
+// members. Any other has to be copied: the server is new, or has forgotten a replica that has left.
+func (s Spec) Founds(serverID string) bool {
+	i := slices.Index(s.Members, serverID)
+	return i >= 0 && (!s.Moved || s.Stayed&(1<<i) != 0)
 }
 
 // MayHaveLeft reports whether the store's leader may have taken the server's replica out.
