@@ -132,8 +132,8 @@ type MemberRequest struct {
 	// Reader is of add: whether the node never votes. Left out, a new node votes, and a member stays
 	// as it is.
 	Reader *bool `json:"reader,omitempty"`
-	// AcceptLoss lets replace, or remove with Lost, give up a disk without which some stores never
-	// have a majority again.
+	// AcceptLoss lets replace, or remove with Lost, give up a disk although no live replicas prove that
+	// every store continues without it.
 	AcceptLoss bool `json:"accept_loss,omitempty"`
 }
 
@@ -145,13 +145,29 @@ type MemberResponse struct {
 	Planned  bool     `json:"planned,omitempty"` // nothing was done
 	Steps    []string `json:"steps,omitempty"`   // what is done, or would be, for people
 	Replicas int      `json:"replicas"`          // of stores that are copied to other places
-	// Ends counts the stores that the change leaves without a majority for good. Ended names the
-	// first thousand of them.
-	Ends  int      `json:"ends,omitempty"`
-	Ended []string `json:"ended,omitempty"`
+	// Ends counts the stores that the change may leave without a majority for good. Ended names the
+	// first thousand of them, and Copies says what is left of those.
+	Ends   int           `json:"ends,omitempty"`
+	Ended  []string      `json:"ended,omitempty"`
+	Copies []StoreCopies `json:"copies,omitempty"`
 	// Spreads counts the replicas that move later, to spread them. ZoneRisks are those that remain then.
 	Spreads   int        `json:"spreads,omitempty"`
 	ZoneRisks []ZoneRisk `json:"zone_risks,omitempty"`
+}
+
+// StoreCopies is what the other nodes have of a store that may end with a disk. The lists name nodes.
+type StoreCopies struct {
+	Store   string         `json:"store"`
+	Sound   []string       `json:"sound,omitempty"` // they have a replica in which no damage is known
+	Damaged []string       `json:"damaged,omitempty"`
+	Unknown []string       `json:"unknown,omitempty"` // they may have a replica, and do not answer
+	Moved   []MovedReplica `json:"moved,omitempty"`
+}
+
+// MovedReplica is a replica that has left its node, as it was then.
+type MovedReplica struct {
+	Node   string `json:"node"`
+	Folder string `json:"folder"` // within the node's data directory
 }
 
 // ClusterSetRequest changes what holds for all stores.

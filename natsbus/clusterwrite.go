@@ -104,6 +104,9 @@ func (w *memberWrite) carryOut(ctx context.Context) (any, *api.Error) {
 		}
 		return res, nil
 	}
+	if err := w.checkAbsent(ctx); err != nil {
+		return nil, err
+	}
 	plan := w.member.Plan || w.set.Plan
 	var effect effect
 	var before configsvc.Roster
@@ -124,8 +127,8 @@ func (w *memberWrite) carryOut(ctx context.Context) (any, *api.Error) {
 		if err == nil {
 			effect = w.effectOf(ctx, &before, r)
 		}
-		if err == nil && len(effect.ends) > 0 && !plan && !w.member.AcceptLoss {
-			err = api.ErrBadRequest.With("nothing was changed: %s", w.loss(effect.ends))
+		if err == nil && len(effect.loss.Stores) > 0 && !plan && !w.member.AcceptLoss {
+			err = api.ErrBadRequest.With("%s", effect.loss.refusal())
 		}
 		return err
 	}
@@ -148,7 +151,7 @@ func (w *memberWrite) carryOut(ctx context.Context) (any, *api.Error) {
 	}
 	res := &api.MemberResponse{
 		Reply: api.Reply{Type: api.TypeMember}, Node: w.name, Planned: plan, Replicas: effect.copies, Steps: w.steps(&before, &after, effect),
-		Ends: len(effect.ends), Ended: effect.ends[:min(len(effect.ends), mostEnded)],
+		Ends: len(effect.loss.Stores), Ended: effect.loss.Stores[:len(effect.loss.Copies)], Copies: effect.loss.Copies,
 	}
 	if w.verb != "drain" && (w.verb != "set" || w.set.Replicas > 0 || w.set.Balance == api.BalanceOn) {
 		w.outlook(res, after)
@@ -184,13 +187,10 @@ func (w *memberWrite) outlook(res *api.MemberResponse, after configsvc.Roster) {
 	}
 }
 
-// mostEnded bounds api.MemberResponse.Ended.
-const mostEnded = 1000
-
 // effect is what a change of the roster does to the stores. The lists are in name order.
 type effect struct {
-	copies  int      // of replicas
-	ends    []string // never have a majority again
+	copies  int // of replicas
+	loss    lossReport
 	stops   []string // have no majority while the drained node is down
 	fragile []string // the same, as long as they lack other replicas
 	stuck   []string // have no majority now, so their replicas stay where they are
@@ -207,27 +207,33 @@ func (w *memberWrite) effectOf(ctx context.Context, before, after *configsvc.Ros
 	} else if w.verb != "remove" && be.Config.Copies(*after, nil) == 0 {
 		return e
 	}
-	impact := be.Overview.Impact(ctx, disk)
 	if leaves {
-		e.ends = impact.Needed
-	} else if w.verb == "drain" {
+		e.loss = lossReport{be.Overview.Loss(ctx, disk), w.name}
+	}
+	impact := be.Overview.Impact(ctx, disk)
+	if w.verb == "drain" {
 		e.stops, e.fragile = impact.Needed, impact.Fragile
 	}
 	e.stuck = slices.DeleteFunc(impact.Stranded, func(store string) bool {
-		_, ends := slices.BinarySearch(e.ends, store)
+		_, ends := slices.BinarySearch(e.loss.Stores, store)
 		return ends
 	})
-	e.copies = be.Config.Copies(*after, slices.Sorted(slices.Values(slices.Concat(e.ends, e.stuck))))
+	e.copies = be.Config.Copies(*after, slices.Sorted(slices.Values(slices.Concat(e.loss.Stores, e.stuck))))
 	return e
 }
 
-// loss names the stores that the change ends, and says what to do unless that is accepted.
-func (w *memberWrite) loss(stores []string) string {
-	text := fmt.Sprintf("without the disk of node %s, %s can never have a majority of replicas again: %s", w.name, overview.Plural(len(stores), "store"), overview.Some(stores))
-	if w.member.AcceptLoss {
-		return text + "; see docs/recovering.md#stores-that-are-lost"
+// checkAbsent refuses, for the moment, to give up a disk that counts as up and does not answer: its node
+// has just died, or is about to answer again.
+func (w *memberWrite) checkAbsent(ctx context.Context) *api.Error {
+	roster := w.backend.Load().Config.Roster()
+	member := roster.Find(w.name)
+	if member == nil || w.verb != "replace" && !w.member.Lost || !slices.Contains(w.others(), member.ServerID) {
+		return nil
 	}
-	return text + ". If the disk can be read, start the node with it and move these stores first (quorate store update STORE --nodes). If other replicas are being copied or repaired, wait for them. To give these stores up, add --accept-loss"
+	if len(w.awaitNodes(ctx, []string{member.ServerID}, askConverged, convergedQuestion{})) > 0 {
+		return nil
+	}
+	return api.ErrNotReady.With("the disk %s of node %s does not answer, but does not count as down yet; retry shortly", member.ServerID, w.name)
 }
 
 // steps says for people what the change brings about.
@@ -287,9 +293,7 @@ func (w *memberWrite) steps(before, after *configsvc.Roster, e effect) (steps []
 	case e.copies > 1:
 		say("%d replicas of stores are copied between nodes, while writes continue", e.copies)
 	}
-	if len(e.ends) > 0 {
-		say("%s", w.loss(e.ends))
-	}
+	steps = append(steps, e.loss.steps(w.member.AcceptLoss)...)
 	if len(e.stops) > 0 {
 		say("while node %s is down, %s will have no majority and take no writes: %s; for more replicas: quorate store update STORE --replicas 3", w.name, overview.Plural(len(e.stops), "store"), overview.Some(e.stops))
 	}

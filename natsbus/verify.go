@@ -39,6 +39,23 @@ func (n *node) replyVerify(r *request) {
 	r.reply(n.verify(ctx, r.subject.Name, q))
 }
 
+// Verify has every replica of a store verified, and waits for the results. It returns nil if there are
+// none to be had.
+func (b *Bus) Verify(ctx context.Context, store string) []api.VerifiedReplica {
+	for q := (api.VerifyRequest{Run: nuid.Next()}); ctx.Err() == nil && b.node.backend.Load() != nil; {
+		try, cancel := context.WithTimeout(ctx, readTimeout)
+		res, err := b.node.verify(try, store, q)
+		cancel()
+		if err != nil {
+			break
+		}
+		if res.Done {
+			return res.Replicas
+		}
+	}
+	return nil
+}
+
 func (n *node) verify(ctx context.Context, store string, q api.VerifyRequest) (*api.VerifyResponse, *api.Error) {
 	if len(q.Run) > maxRunName {
 		return nil, api.ErrBadRequest.With("run has %d bytes, and may have %d; leave it out, or send that of the last reply", len(q.Run), maxRunName)

@@ -33,7 +33,7 @@ func (c *Comparison) Audit(ctx context.Context, pause func()) (differs *Place, c
 	if !ok {
 		return nil, 0, errIncomparable
 	}
-	peers := slices.DeleteFunc(c.group.others(c.group.Members()), func(id string) bool { return !c.group.node.detector.reachable(id) })
+	peers := c.reachable()
 	for after, last := uint64(0), m.LastPosition(); after < last && len(peers) > 0; pause() {
 		own, err := m.Sums(after, int(min(last-after, auditItems)))
 		if err != nil {
@@ -71,6 +71,25 @@ func (c *Comparison) Audit(ctx context.Context, pause func()) (differs *Place, c
 		}
 	}
 	return differs, compared, errors.Join(err, ctx.Err())
+}
+
+// Ahead returns a member in reach that has more items than this replica, or "". It wakes no group.
+func (c *Comparison) Ahead(ctx context.Context) string {
+	m, ok := c.group.machine.(Comparable)
+	if !ok {
+		return ""
+	}
+	for _, a := range c.askSums(ctx, c.reachable(), sumsQuestion{flags: flagDoze, after: m.LastPosition(), limit: 1}) {
+		if a.err == nil && len(a.rest) > 0 {
+			return a.id
+		}
+	}
+	return ""
+}
+
+// reachable returns the other voters that answer this node.
+func (c *Comparison) reachable() []string {
+	return slices.DeleteFunc(c.group.others(c.group.Members()), func(id string) bool { return !c.group.node.detector.reachable(id) })
 }
 
 // disputed reports whether a member has another sum at the index, and no majority has this replica's.

@@ -36,9 +36,9 @@ type Comparable interface {
 
 // Place is where replicas may differ.
 type Place struct {
-	Entry  bool   // an entry of the log that this replica has applied; else an item of the machine
-	Digest bool   // the machine's state beside its items; see Digestible
-	At     uint64 // its index, or the item's position
+	Entry  bool   `json:"entry,omitempty"`  // an applied entry of the log; else an item of the machine
+	Digest bool   `json:"digest,omitempty"` // the machine's state beside its items; see Digestible
+	At     uint64 `json:"at,omitempty"`     // its index, or the item's position
 }
 
 func (p Place) String() string {

@@ -182,6 +182,33 @@ func RecoverOnDisk(log wal.Log, id wal.GroupID, dir, self string, entry EntryID,
 	return store.StoreLog(&raft.Log{Index: entry.Index, Term: entry.Term, Type: raft.LogConfiguration, Data: raft.EncodeConfiguration(configurationOf(voters, learners))})
 }
 
+// EndOnDisk returns the last entry of a replica that has no log any more, and whose state has applied the
+// given one.
+func EndOnDisk(dir string, applied EntryID) (EntryID, error) {
+	m, err := readMarker(dir)
+	switch {
+	case err != nil:
+		return EntryID{}, err
+	case m != nil && (m.Incoming != "" || m.Machine > applied.Index):
+		return EntryID{}, fmt.Errorf("%w: the state is older than its snapshot marker", ErrDamaged)
+	case m != nil && m.Index > applied.Index:
+		return EntryID{m.Index, m.Term}, nil
+	}
+	return applied, nil
+}
+
+// MarkOnDisk gives such a replica a snapshot marker, so that RecoverOnDisk can begin a log after it.
+func MarkOnDisk(dir string, applied EntryID, voters, learners []string) error {
+	end, err := EndOnDisk(dir, applied)
+	if err != nil {
+		return err
+	}
+	return disk.WriteJSON(filepath.Join(dir, markerFile), &marker{
+		Format: 1, Index: end.Index, Term: end.Term, Machine: applied.Index,
+		Configuration: configurationOf(voters, learners), ConfigurationIndex: end.Index,
+	})
+}
+
 func configurationOf(voters, learners []string) (c raft.Configuration) {
 	for _, id := range voters {
 		c.Servers = append(c.Servers, raft.Server{ID: raft.ServerID(id), Address: raft.ServerAddress(id)})

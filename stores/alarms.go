@@ -55,7 +55,7 @@ func (w *wakeConditions) clear(sl *slot) {
 }
 
 // setAlarms keeps in memory what has to be known of a sleeping replica. n is what readNote has returned
-// for the spec. A replica without a note is woken when the node has time.
+// for the spec. A replica without a note, or with a finding, is woken when the node has time.
 func (ns notes) setAlarms(sl *slot, spec replica.Spec, n *note) {
 	voters := ns.unexpectedAsleep(spec, n)
 	if n != nil {
@@ -68,8 +68,10 @@ func (ns notes) setAlarms(sl *slot, spec replica.Spec, n *note) {
 	}
 	ns.waking.clear(sl)
 	ns.tally.setVoters(sl, voters)
-	if n == nil {
+	if n == nil || ns.findings.has(spec.Group()) {
 		sl.wants |= wakeLater
+	}
+	if n == nil {
 		ns.tally.unnoted[sl] = true
 	} else {
 		ns.waking.set(sl, n)
@@ -154,6 +156,6 @@ func (ns notes) policy() sleepPolicy { return sleepPolicy{ns.cfg.SleepAfter, !ns
 
 // mustWake reports whether a replica has to wake though its note counts.
 func (ns notes) mustWake(n *note) bool {
-	return ns.policy().keepsAwake() || !n.files.areIn(ns.folders.of(n.spec.Group())) ||
+	return ns.policy().keepsAwake() || ns.findings.has(n.spec.Group()) || !n.files.areIn(ns.folders.of(n.spec.Group())) ||
 		ns.isDue(n.spec.Name, n.summary, 0) || slices.ContainsFunc(n.Absent, ns.canCatchUp)
 }

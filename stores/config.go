@@ -1,6 +1,7 @@
 package stores
 
 import (
+	"context"
 	"log/slog"
 	"time"
 
@@ -47,9 +48,11 @@ type Config struct {
 	// VerifyEvery is how often the patrol verifies each replica; 0: the constant, below 0: never.
 	VerifyEvery time.Duration
 	// KeepMoved is how long a replica that has moved away is kept; 0: scrub.KeepMoved. It also stays
-	// until Whole reports that all replicas of its store are up and sound; nil: they never are.
+	// until Whole reports that all replicas of its store are up, and Verify has found them sound. If
+	// either is nil, it stays for ever.
 	KeepMoved time.Duration
 	Whole     func(store string) bool
+	Verify    func(ctx context.Context, store string) []api.VerifiedReplica
 	// Will returns how much this node should want to lead a store when it wakes; nil: as any other.
 	Will func(store string) raftnode.Will
 	// Withdraw is called before a store that this node leads falls asleep. With an error it does not.

@@ -1,11 +1,13 @@
 package stores
 
 import (
+	"path/filepath"
 	"slices"
 	"strings"
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/stores/replica"
+	"github.com/quorate/quorate/stores/scrub"
 )
 
 // Holdings lists the replicas of a node that are not what the records of their stores say. Stores
@@ -13,6 +15,7 @@ import (
 type Holdings struct {
 	Joining []uint64 // still on their way to this node
 	Failed  []uint64 // damaged, or cannot be opened
+	Suspect []uint64 // they may be damaged or differ from the others, and may still vote
 	// Voters lists the sound replicas that are to leave this node, or whose voters differ from the
 	// record. The key is the server ids of their voters, sorted and separated by spaces.
 	Voters map[string][]uint64
@@ -35,6 +38,11 @@ func (m *Manager) Holdings() Holdings {
 			h.Voters[voters.Value()] = append(h.Voters[voters.Value()], sl.spec.ID)
 		}
 	}
+	for _, id := range m.findings.groups() {
+		if sl := m.groupLocked(id); sl != nil && sl.phase != absent {
+			h.Suspect = append(h.Suspect, id.Store)
+		}
+	}
 	open := m.openInLocked(dozing, awake)
 	m.mu.Unlock()
 	for _, s := range open {
@@ -44,10 +52,27 @@ func (m *Manager) Holdings() Holdings {
 	}
 	slices.Sort(h.Joining)
 	slices.Sort(h.Failed)
+	slices.Sort(h.Suspect)
 	for _, ids := range h.Voters {
 		slices.Sort(ids)
 	}
 	return h
+}
+
+// MovedAway returns, for those of the stores that have one, the folder of the last replica that has left
+// this node. Stores are identified by Spec.ID.
+func (m *Manager) MovedAway(stores []uint64) map[uint64]string {
+	moved, err := scrub.ListMoved(m.cfg.Dir)
+	if err != nil {
+		m.cfg.Logger.Warn("the replicas that have moved away cannot be listed", "error", err)
+	}
+	stores, folders := slices.Sorted(slices.Values(stores)), make(map[uint64]string)
+	for _, r := range moved {
+		if _, asked := slices.BinarySearch(stores, r.Group.Store); asked && !exists(filepath.Join(m.cfg.Dir, r.Folder, joinFile)) {
+			folders[r.Group.Store] = r.Folder
+		}
+	}
+	return folders
 }
 
 // unexpected returns the key of a sound replica in Holdings.Voters, or "" if it is not listed there.

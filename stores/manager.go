@@ -26,12 +26,13 @@ type Manager struct {
 	Verifications *Verifications
 
 	*table
-	cfg     Config
-	host    *replica.Host
-	cancel  context.CancelFunc
-	wg      sync.WaitGroup // the steps under way, and the manager's own goroutines
-	folders *folders
-	leaders leaders
+	cfg      Config
+	host     *replica.Host
+	cancel   context.CancelFunc
+	wg       sync.WaitGroup // the steps under way, and the manager's own goroutines
+	folders  *folders
+	findings *findings
+	leaders  leaders
 
 	notes    notes
 	sleeper  sleeper
@@ -67,14 +68,14 @@ func NewManager(cfg Config) *Manager {
 	m := &Manager{
 		Heads: heads.NewTable(), table: newTable(ctx, files), cfg: cfg, host: cfg.host(), cancel: cancel,
 		folders: &folders{data: cfg.Dir, now: cfg.Now, started: cfg.Now()}, leaders: leaders{cfg.Node, cfg.Peers},
-		stats: SleepStats{WakeTimes: new(timing.Histogram)},
+		findings: loadFindings(cfg.Dir, cfg.Logger), stats: SleepStats{WakeTimes: new(timing.Histogram)},
 	}
 	m.DataDisk = m.host.Space
 	m.files.Store(int64(files))
 	m.sleeper, m.intake, m.repairer = sleeper{m}, intake{m}, repairer{m}
 	m.Patrol = &Patrol{m: m, kick: make(chan struct{}, 1)}
 	m.Verifications = &Verifications{m: m, turns: make(chan struct{}, checksAtOnce), runs: map[runKey]*verification{}}
-	m.notes = notes{table: m.table, cfg: &m.cfg, folders: m.folders, heads: m.Heads}
+	m.notes = notes{table: m.table, cfg: &m.cfg, folders: m.folders, findings: m.findings, heads: m.Heads}
 	m.room = room{table: m.table, space: m.DataDisk, leaders: m.leaders}
 	cfg.Node.SetRoom(raftnode.Room{Tight: m.DataDisk.Tight, Entry: m.room.admitEntry, State: m.room.admitState, OutOfRoom: cfg.OutOfRoom})
 	if err := m.folders.finishCopies(); err != nil {

@@ -109,9 +109,10 @@ func (s *Store) summarize() (*summary, error) {
 // opens no replica.
 type notes struct {
 	*table
-	cfg     *Config
-	folders *folders
-	heads   *heads.Table
+	cfg      *Config
+	folders  *folders
+	findings *findings
+	heads    *heads.Table
 }
 
 // readNote returns nil unless the replica has a note that counts, and the store's places are the same.

@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"time"
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/internal/base/disk"
@@ -13,6 +14,7 @@ import (
 	"github.com/quorate/quorate/raftnode/wal"
 	"github.com/quorate/quorate/stores/fsm"
 	"github.com/quorate/quorate/stores/replica"
+	"github.com/quorate/quorate/stores/scrub"
 )
 
 // This file looks at the stores of a node that does not run.
@@ -20,8 +22,11 @@ import (
 // ReplicaOnDisk is a store's replica in the data directory of a stopped node.
 type ReplicaOnDisk struct {
 	raftnode.ReplicaOnDisk
-	Marked string // why the node has set it aside; empty: it has not
-	Broken string // why no node could open it; empty: one can
+	Marked   string // why the node has set it aside; empty: it has not
+	Broken   string // why no node could open it; empty: one can
+	Unmarked bool   // a recovery has let it open although it was set aside
+	Suspect  bool   // it stays open although it may be damaged
+	Joining  bool   // it was being copied to the node
 }
 
 // FoldersOnDisk lists the groups that have a folder in the data directory.
@@ -46,7 +51,10 @@ func folderOnDisk(dir string, id wal.GroupID) string {
 // ReadOnDisk reads what the disk has of a store. It changes nothing.
 func ReadOnDisk(dir string, log wal.Log, id wal.GroupID) (*ReplicaOnDisk, error) {
 	folder := folderOnDisk(dir, id)
-	r := new(ReplicaOnDisk)
+	r := &ReplicaOnDisk{
+		Unmarked: exists(filepath.Join(folder, "was-"+replica.DamagedFile)), Joining: exists(filepath.Join(folder, joinFile)),
+		Suspect: exists(findingsIn(dir).path(id)),
+	}
 	reason, err := os.ReadFile(filepath.Join(folder, replica.DamagedFile))
 	if err == nil {
 		r.Marked = strings.TrimSpace(string(reason))
@@ -56,10 +64,10 @@ func ReadOnDisk(dir string, log wal.Log, id wal.GroupID) (*ReplicaOnDisk, error)
 	} else if !errors.Is(err, os.ErrNotExist) {
 		return nil, err
 	}
-	applied, err := fsm.AppliedOnDisk(filepath.Join(folder, replica.StateFile), id.Store, id.Incarnation)
+	state, err := fsm.ExtentOnDisk(filepath.Join(folder, replica.StateFile), id.Store, id.Incarnation)
 	if err == nil {
 		var found *raftnode.ReplicaOnDisk
-		if found, err = raftnode.ReadOnDisk(log, id, folder, applied); err == nil {
+		if found, err = raftnode.ReadOnDisk(log, id, folder, state.Applied); err == nil {
 			r.ReplicaOnDisk = *found
 		}
 	}
@@ -85,6 +93,78 @@ func UnmarkOnDisk(dir string, id wal.GroupID) error {
 // RecoverOnDisk is raftnode.RecoverOnDisk for a store.
 func RecoverOnDisk(dir string, log wal.Log, id wal.GroupID, self string, entry raftnode.EntryID, voters, learners []string) error {
 	return raftnode.RecoverOnDisk(log, id, folderOnDisk(dir, id), self, entry, voters, learners)
+}
+
+// MovedOnDisk is a replica that has moved away from a stopped node.
+type MovedOnDisk struct {
+	scrub.Moved
+	Last     raftnode.EntryID // it was committed
+	Position uint64           // of its last event
+}
+
+// ListMovedOnDisk returns the replicas that have moved away, except those that are empty or cannot be
+// opened. It changes nothing.
+func ListMovedOnDisk(dir string) (all []MovedOnDisk, _ error) {
+	moved, err := scrub.ListMoved(dir)
+	if err != nil {
+		return nil, err
+	}
+	for _, m := range moved {
+		folder, found := filepath.Join(dir, m.Folder), MovedOnDisk{Moved: m}
+		state, err := fsm.ExtentOnDisk(filepath.Join(folder, replica.StateFile), m.Group.Store, m.Group.Incarnation)
+		if err == nil {
+			found.Last, err = raftnode.EndOnDisk(folder, raftnode.EntryID{Index: state.Applied, Term: state.Term})
+		}
+		if err != nil && !lasts(err) {
+			return nil, err
+		}
+		if err == nil && state.Applied > 0 {
+			found.Position = state.Position
+			all = append(all, found)
+		}
+	}
+	return all, nil
+}
+
+// SetAsideOnDisk moves a replica to removed/ and forgets its log, so that the node gets a new one from the
+// others. After a crash it is to be done again.
+func SetAsideOnDisk(dir string, log wal.Log, id wal.GroupID) error {
+	f := &folders{data: dir, now: time.Now, onAside: func() {}}
+	if err := log.Remove(id); err != nil {
+		return err
+	}
+	if err := f.setAside(id.String()); err != nil {
+		return err
+	}
+	return f.beginJoin(replica.Spec{ID: id.Store, Incarnation: id.Incarnation})
+}
+
+// BringBackOnDisk makes a replica that has moved away the node's own again, in place of what the node has
+// of the store, and then is RecoverOnDisk. moved is its folder within dir. After a crash it is to be done
+// again, unless that folder is gone.
+func BringBackOnDisk(dir string, log wal.Log, id wal.GroupID, moved, self string, entry raftnode.EntryID, voters, learners []string) error {
+	from, to := filepath.Join(dir, moved), folderOnDisk(dir, id)
+	if !exists(from) {
+		return RecoverOnDisk(dir, log, id, self, entry, voters, learners)
+	}
+	state, err := fsm.ExtentOnDisk(filepath.Join(from, replica.StateFile), id.Store, id.Incarnation)
+	if err != nil {
+		return err
+	}
+	for _, step := range []func() error{
+		func() error { return SetAsideOnDisk(dir, log, id) },
+		func() error { return errors.Join(os.RemoveAll(to), endJoin(from)) },
+		func() error {
+			return raftnode.MarkOnDisk(from, raftnode.EntryID{Index: state.Applied, Term: state.Term}, voters, learners)
+		},
+		func() error { return raftnode.RecoverOnDisk(log, id, from, self, entry, voters, learners) },
+		func() error { return os.Rename(from, to) },
+	} {
+		if err := step(); err != nil {
+			return err
+		}
+	}
+	return errors.Join(disk.SyncDir(filepath.Dir(to)), disk.SyncDir(filepath.Dir(from)))
 }
 
 // ConfigOnDisk returns the events of the store config that a stopped node's disk has, committed or

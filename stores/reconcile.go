@@ -3,7 +3,6 @@ package stores
 import (
 	"context"
 	"errors"
-	"path/filepath"
 	"slices"
 
 	"github.com/quorate/quorate/raftnode/wal"
@@ -203,17 +202,19 @@ func (m *Manager) drop(t task) {
 
 // remove closes the replica unless s is nil, moves its files aside, and has the log forget the group.
 // Nothing is deleted: the state file holds every event. An open replica of a store that lives is marked
-// for the scrubber to delete.
+// for the scrubber to delete, unless it may be damaged.
 func (m *Manager) remove(spec replica.Spec, s *Store, why replica.CloseReason) {
 	var err error
 	suffix := ""
 	if s != nil {
 		m.beginClose(s, why)
-		if err = s.close(true); why != replica.Dropped && !exists(filepath.Join(s.dir, replica.DamagedFile)) {
+		err = s.close(true)
+		if why != replica.Dropped && !m.findings.has(spec.Group()) {
 			suffix = scrub.MovedSuffix
 		}
 	}
 	err = errors.Join(err, m.folders.setAsideAs(spec.Group().String(), suffix), m.cfg.Node.RemoveLog(spec.Group()))
+	m.findings.forget(spec.Group())
 	if err != nil {
 		m.cfg.Logger.Error("a replica is removed, but not cleanly", "store", spec.Name, "error", err)
 	}
@@ -236,6 +237,11 @@ func (m *Manager) SetAsideUnknown(known []replica.Spec) error {
 		}
 	}
 	m.mu.Unlock()
+	for _, id := range m.findings.groups() {
+		if !keep[id.String()] {
+			m.findings.forget(id)
+		}
+	}
 	names, err := m.folders.names()
 	if names == nil || err != nil {
 		return err

@@ -96,6 +96,7 @@ func (r repairer) repair(ctx context.Context, t task) {
 		}
 		return
 	}
+	m.findings.forget(id)
 	m.cfg.Logger.Warn("a damaged replica was recopied from another node; the damaged copy is in removed/", "store", spec.Name)
 	m.want(t.slot, unconfirmed)
 	m.reopen(t.slot, spec)
@@ -123,7 +124,7 @@ func (r repairer) beginAnew(ctx context.Context, spec replica.Spec, to string) e
 // irreparable says why a damaged replica is left as it is; empty: it can be copied.
 func (r repairer) irreparable(spec replica.Spec) string {
 	if len(spec.Holders()) < 2 {
-		return "the store has no other replica; restore a backup under another name"
+		return "the store has no other replica; see docs/verifying.md#if-no-replica-is-sound"
 	}
 	repairs, err := r.m.folders.repairs(spec.Group())
 	if err != nil {
@@ -134,7 +135,7 @@ func (r repairer) irreparable(spec replica.Spec) string {
 	}
 	if free, total := disk.Space(r.m.cfg.Dir); total > 0 {
 		if info, err := os.Stat(filepath.Join(r.m.folders.of(spec.Group()), replica.StateFile)); err == nil && free < repairRoom*uint64(info.Size()) {
-			return fmt.Sprintf("the disk has %d MB free, and it needs %d MB; free space (removed/ may hold replicas that are no longer used)", free>>20, repairRoom*info.Size()>>20)
+			return fmt.Sprintf("the disk has %d MB free, and it needs %d MB; free space, see docs/failures.md#a-full-disk", free>>20, repairRoom*info.Size()>>20)
 		}
 	}
 	return ""

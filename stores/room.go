@@ -104,7 +104,7 @@ func (r room) node() string { return raftnode.ServerName(r.leaders.node.ServerID
 
 // lacks says what is to be free for a replica.
 func lacks(d replica.Disk, node string, needs uint64) string {
-	return fmt.Sprintf("its replica has no room: %s; %s must be free; free space there (removed/ in its data directory may hold replicas that are no longer used), or give it a larger disk; the copy then continues automatically", d.Describe(node), replica.Megabytes(needs))
+	return fmt.Sprintf("its replica has no room: %s; %s must be free; free space there (see docs/failures.md#a-full-disk), or give it a larger disk; the copy then continues automatically", d.Describe(node), replica.Megabytes(needs))
 }
 
 // misses notes how much must be free before a replica can come; false: it is here.

@@ -143,6 +143,22 @@ func (h scrubHost) Whole(store scrub.Store) bool {
 	return h.m.cfg.Whole != nil && h.m.cfg.Whole(store.Name)
 }
 
+func (h scrubHost) Verify(ctx context.Context, store scrub.Store) (sound, replicas int) {
+	if h.m.cfg.Verify == nil {
+		return 0, 0
+	}
+	all := h.m.cfg.Verify(ctx, store.Name)
+	if sl, _, _ := h.find(store.Group); sl == nil { // another store has the name by now
+		return 0, 0
+	}
+	for _, r := range all {
+		if r.Sound() {
+			sound++
+		}
+	}
+	return sound, len(all)
+}
+
 func (h scrubHost) Cut(id wal.GroupID) (cut, known bool) {
 	m := h.m
 	m.mu.Lock()

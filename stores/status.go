@@ -89,15 +89,21 @@ func (m *Manager) Lagging() (names []string) {
 // laggingAfter is how long a replica may take to get an entry that its leader has committed.
 const laggingAfter = 5 * time.Second
 
-// Differing names the stores whose replicas differ or are damaged, where no majority has the same.
-func (m *Manager) Differing() (names []string) {
+// Differing names the stores whose open replicas differ or are damaged, where no majority has the same.
+// alone names those of them that have no other replica to differ from.
+func (m *Manager) Differing() (names, alone []string) {
 	for _, s := range m.openIn(dozing, awake, joining) {
-		if s.Differs() {
-			names = append(names, s.Name())
+		if !s.Differs() {
+			continue
+		}
+		names = append(names, s.Name())
+		if len(s.Members())+len(s.Readers()) == 1 {
+			alone = append(alone, s.Name())
 		}
 	}
 	slices.Sort(names)
-	return names
+	slices.Sort(alone)
+	return names, alone
 }
 
 // SleepStats counts a node's replicas, without that of config.

@@ -46,6 +46,7 @@ func openStore(m *Manager, sl *slot, spec replica.Spec, doze bool) (*Store, erro
 	s.silent.Store(exists(filepath.Join(dir, joinFile)))
 	c := replica.Config{
 		Spec: spec, Dir: dir, Join: s.silent.Load(), Doze: doze && s.woke,
+		Finding: m.findings.of(spec.Group()), OnFinding: func(f replica.Finding) { m.findings.set(spec.Group(), f) },
 		OnLeadership: func(l raftnode.Leadership) {
 			s.Leads(l)
 			if cfg.OnLeadership != nil && !s.silent.Load() && !s.Group.Dozes() {
@@ -58,6 +59,9 @@ func openStore(m *Manager, sl *slot, spec replica.Spec, doze bool) (*Store, erro
 		OnErasure:   func() { m.scrubber.Look(scrubbed(spec)) },
 		OnDamage:    func() { m.repairer.onDamage(s) },
 		Irreparable: func() string { return m.repairer.irreparable(s.Placed()) },
+		MovedItems: func(ctx context.Context, position uint64) ([][]byte, bool) {
+			return m.scrubber.MovedItems(ctx, spec.Group(), position)
+		},
 		Ask: func(ctx context.Context, wish raftnode.Wish) (raftnode.Standing, error) {
 			return m.leaders.ask(ctx, s.Placed(), wish)
 		},

@@ -10,6 +10,7 @@ import (
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/internal/base/watch"
+	"github.com/quorate/quorate/raftnode"
 	"github.com/quorate/quorate/stores/replica"
 )
 
@@ -181,19 +182,29 @@ func (vs *Verifications) check(ctx context.Context, sl *slot) (_ *Store, compare
 	return vs.m.Patrol.check(ctx, sl, func() {})
 }
 
-// catchUp fails if the replica is awake and lacks what its leader has acknowledged. Without a
-// majority, one that has kept its files is verified as it is.
+// catchUp fails if the replica lacks what its store has acknowledged. One that sleeps wakes its store if
+// it has slept through a write. Without a majority, the others that are up have the last word.
 func (vs *Verifications) catchUp(ctx context.Context, sl *slot) error {
 	vs.m.mu.Lock()
 	s, _ := vs.m.openLocked(ctx, sl) // the check meets the error again
 	vs.m.mu.Unlock()
-	if s == nil || s.Asleep() || !s.rebuilt.Load() && vs.m.cfg.Node.CutOff(s.Members()) {
+	if s == nil {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, catchUpWait)
-	defer cancel()
-	if err := s.Group.LinearizableRead(ctx); err != nil && (s.rebuilt.Load() || s.Seen().Leader != "") {
-		return fmt.Errorf("it has not caught up with its leader: %w", err)
+	defer s.KeepOpen()()
+	if s.rebuilt.Load() && !s.Asleep() || !vs.m.cfg.Node.CutOff(s.Members()) {
+		wait, cancel := context.WithTimeout(ctx, catchUpWait)
+		defer cancel()
+		err := s.Group.LinearizableRead(wait)
+		if err == nil {
+			return nil
+		}
+		if s.rebuilt.Load() || s.Seen().Leader != "" {
+			return fmt.Errorf("it has not caught up with its leader: %w", err)
+		}
+	}
+	if ahead := s.Group.Comparison().Ahead(ctx); ahead != "" {
+		return fmt.Errorf("it lacks events that node %s has", raftnode.ServerName(ahead))
 	}
 	return nil
 }

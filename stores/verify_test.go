@@ -24,6 +24,11 @@ func examined(t *testing.T, s *Store) {
 	}
 }
 
+func differs(m *Manager) bool {
+	names, _ := m.Differing()
+	return slices.Contains(names, "orders")
+}
+
 // numbered appends events with the texts MARK-0. to MARK-<n-1>., and has all replicas flush them.
 func numbered(t *testing.T, leader *Store, replicas []*Store, n int) {
 	t.Helper()
@@ -115,7 +120,7 @@ func TestSharedDamageClosesNoReplica(t *testing.T) {
 		flip(t, s, 0, 20)
 	}
 	replicas[leads].Examine()
-	if !storetest.ComesTrue(t, func() bool { return slices.Contains(managers[leads].Differing(), "orders") }) {
+	if !storetest.ComesTrue(t, func() bool { return differs(managers[leads]) }) {
 		t.Error("the damage is not reported")
 	}
 	for _, s := range replicas {
@@ -149,7 +154,7 @@ func TestDeletingADamagedEvent(t *testing.T) {
 				if !storetest.ComesTrue(t, func() bool {
 					s.Maintain(nil)
 					events, _ := s.Scavenged()
-					return s.IsClosing() || events == 4 || slices.Contains(managers[i].Differing(), "orders")
+					return s.IsClosing() || events == 4 || differs(managers[i])
 				}) || s.IsClosing() {
 					t.Fatalf("replica %d is closed, or has neither scavenged nor reported the damage", i)
 				}

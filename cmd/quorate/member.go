@@ -38,7 +38,7 @@ func (c *clusterAddCmd) Run(e *env) error {
 type clusterReplaceCmd struct {
 	memberFlags
 	Node       string `arg:"" help:"The node whose disk is lost. Start it with an empty data directory first."`
-	AcceptLoss bool   `help:"Go ahead even if some stores are lost with the old disk." env:"-"`
+	AcceptLoss bool   `help:"Go ahead even if some stores may be lost with the old disk." env:"-"`
 }
 
 func (c *clusterReplaceCmd) Run(e *env) error {
@@ -49,7 +49,7 @@ type clusterRemoveCmd struct {
 	memberFlags
 	Node       string `arg:"" help:"The node's name."`
 	Lost       bool   `help:"The node's disk is permanently lost."`
-	AcceptLoss bool   `help:"With --lost: go ahead even if some stores are lost with the disk." env:"-"`
+	AcceptLoss bool   `help:"With --lost: go ahead even if some stores may be lost with the disk." env:"-"`
 }
 
 func (c *clusterRemoveCmd) Run(e *env) error {
@@ -140,6 +140,7 @@ func (f *memberFlags) finish(ctx context.Context, e *env, cl *client.Client, res
 		default:
 			calm = 0
 			progress.say(func() string { return text })
+			progress.explain(text)
 		}
 		select {
 		case <-tick.C:
@@ -164,7 +165,7 @@ func nothingCopied(ctx context.Context, cl *client.Client) (string, error) {
 	if err != nil || missing == 0 {
 		return "", err
 	}
-	return shell.Count(missing, "replica") + " on the way" + waitsFor(ctx, cl, info.Nodes), nil
+	return shell.Count(missing, "replica") + " on the way" + waitsFor(ctx, cl, info.Nodes, info.Nodes), nil
 }
 
 func isThere(ctx context.Context, cl *client.Client, node string) (string, error) {
@@ -183,22 +184,36 @@ func isThere(ctx context.Context, cl *client.Client, node string) (string, error
 	if err != nil || missing == 0 {
 		return "", err
 	}
-	return fmt.Sprintf("%d of %s copied to node %s", has, shell.Count(has+missing, "replica"), node) + waitsFor(ctx, cl, info.Nodes[i:i+1]), nil
+	return fmt.Sprintf("%d of %s copied to node %s", has, shell.Count(has+missing, "replica"), node) + waitsFor(ctx, cl, info.Nodes[i:i+1], info.Nodes), nil
 }
 
-// waitsFor says what is in the way of the nodes' new replicas, as far as that is known.
-func waitsFor(ctx context.Context, cl *client.Client, nodes []api.NodeInfo) string {
+// waitsFor says what is in the way of the nodes' new replicas, as far as that is known. all are the
+// cluster's nodes.
+func waitsFor(ctx context.Context, cl *client.Client, nodes, all []api.NodeInfo) string {
 	for _, n := range nodes {
 		if n.Up && n.Copying > 0 && n.Note != "" {
 			return "; " + n.Name + ": " + n.Note
 		}
 	}
-	if res, err := cl.Alerts(ctx); err == nil {
-		if i := slices.IndexFunc(res.Alerts, func(a api.Alert) bool { return a.Kind == api.AlertDiffering }); i >= 0 {
-			return "; there may be no sound replica to copy of " + strings.Join(res.Alerts[i].Stores, ", ") + ", see docs/verifying.md#if-no-replica-is-sound"
+	why := ""
+	if res, err := cl.LeadersSince(ctx, api.LeadersRequest{Awake: true}); err == nil {
+		stranded := res.Stranded + len(slices.DeleteFunc(res.Stores, func(s api.StoreLeader) bool { return s.Leader != "" }))
+		if stranded > 0 {
+			why = "; nothing can be copied of " + shell.Count(stranded, "store") + " without a leader, see quorate cluster alerts"
 		}
 	}
-	return ""
+	if res, err := cl.Alerts(ctx); err == nil && why == "" {
+		unsound := func(a api.Alert) bool { return a.Kind == api.AlertDiffering || a.Kind == api.AlertDamaged }
+		if i := slices.IndexFunc(res.Alerts, unsound); i >= 0 {
+			why = "; there may be no sound replica to copy of " + strings.Join(res.Alerts[i].Stores, ", ") + ", see docs/verifying.md#if-no-replica-is-sound"
+		}
+	}
+	for _, n := range all {
+		if !n.Up {
+			why += "; node " + n.Name + " is down"
+		}
+	}
+	return why
 }
 
 func isAway(ctx context.Context, cl *client.Client, node string) (string, error) {
@@ -214,7 +229,7 @@ func isAway(ctx context.Context, cl *client.Client, node string) (string, error)
 		case n.State != api.NodeLeaving:
 			return "", fmt.Errorf("node %s stays in the cluster: its removal was taken back", node)
 		default:
-			return fmt.Sprintf("node %s still has %s", node, shell.Count(n.Replicas, "replica")), nil
+			return fmt.Sprintf("node %s still has %s", node, shell.Count(n.Replicas, "replica")) + waitsFor(ctx, cl, info.Nodes, info.Nodes), nil
 		}
 	}
 	return nothingCopied(ctx, cl) // a lost node's replicas are made on others

@@ -20,12 +20,19 @@ type shown struct {
 	began time.Time
 	last  time.Time
 	width int // of the line that stands there
+
+	log       io.Writer // standard error if it is no terminal; else nil
+	explained time.Time
+	reason    string
 }
 
 func newShown(e *env, quiet bool) *shown {
 	s := &shown{out: unescaped(e.stderr), began: time.Now(), last: time.Now()} // for its \r
 	if quiet || !isTerminal(e.stderr) {
 		s.out = io.Discard
+	}
+	if !isTerminal(e.stderr) {
+		s.log, s.explained = e.stderr, s.began
 	}
 	return s
 }
@@ -45,6 +52,17 @@ func (s *shown) say(line func() string) {
 	text := shell.Cell(line())
 	fmt.Fprintf(s.out, "\r%-*s", s.width, text)
 	s.last, s.width = now, len(text)
+}
+
+// explainEvery is how long a command may wait before the log of a script says why.
+const explainEvery = 5 * time.Second
+
+// explain says what a command waits for where say is silent: in a line of its own, when that has changed.
+func (s *shown) explain(reason string) {
+	if s.log != nil && reason != s.reason && time.Since(s.explained) >= explainEvery {
+		fmt.Fprintln(s.log, "waiting:", shell.Cell(reason))
+		s.explained, s.reason = time.Now(), reason
+	}
 }
 
 // rate is how many a second there were of n.

@@ -146,19 +146,25 @@ func check(tx *bolt.Tx, store, incarnation uint64) error {
 	return nil
 }
 
-// AppliedOnDisk returns the last entry whose effects are in a state file that is not open; 0
-// when there is no file. It changes nothing. The errors are those of Open.
-func AppliedOnDisk(path string, store, incarnation uint64) (applied uint64, err error) {
+// Extent says how far a state is.
+type Extent struct {
+	Applied, Term uint64 // of the last entry whose effects it has
+	Position      uint64 // of its last event
+}
+
+// ExtentOnDisk returns how far a state file is that is not open; the zero value when there is no file.
+// It changes nothing. The errors are those of Open.
+func ExtentOnDisk(path string, store, incarnation uint64) (e Extent, err error) {
 	info, err := os.Stat(path)
 	if errors.Is(err, os.ErrNotExist) || err == nil && info.Size() == 0 { // we died while it was made
-		return 0, nil
+		return e, nil
 	}
 	if err != nil {
-		return 0, err
+		return e, err
 	}
 	db, err := openBolt(path, &bolt.Options{ReadOnly: true})
 	if err != nil {
-		return 0, err
+		return e, err
 	}
 	defer db.Close()
 	err = within(db, false, func(tx *bolt.Tx) error {
@@ -170,12 +176,12 @@ func AppliedOnDisk(path string, store, incarnation uint64) (applied uint64, err 
 		}
 		d, err := openDisk(tx)
 		if err == nil {
-			applied = d.st.applied
+			e = Extent{d.st.applied, d.st.term, d.st.position}
 		}
 		return err
 	})
 	if err != nil {
-		return 0, fmt.Errorf("%s: %w", path, err)
+		return Extent{}, fmt.Errorf("%s: %w", path, err)
 	}
-	return applied, nil
+	return e, nil
 }

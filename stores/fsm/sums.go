@@ -50,18 +50,31 @@ func (f *FSM) DamagedEvents(ctx context.Context, after uint64, limit int) (posit
 
 // Item returns the record of an event, for a replica whose own is damaged.
 func (f *FSM) Item(position uint64) (item []byte, err error) {
-	err = f.view(func(v *view) error {
-		if position == 0 || position > v.st.position {
-			return fmt.Errorf("there is no event %d yet", position)
-		}
-		value, err := v.record(position)
-		if err == nil {
-			_, err = checkRecord(position, value)
-		}
-		item = bytes.Clone(value)
+	err = f.view(func(v *view) (err error) {
+		item, err = v.item(position)
 		return err
 	})
 	return item, err
+}
+
+// ItemOnDisk is Item of a state file that is not open. It changes nothing.
+func ItemOnDisk(path string, position uint64) (item []byte, err error) {
+	err = readOnDisk(path, func(d *disk) (err error) {
+		item, err = (&view{st: d.st, disk: d}).item(position)
+		return err
+	})
+	return item, err
+}
+
+func (v *view) item(position uint64) ([]byte, error) {
+	if position == 0 || position > v.st.position {
+		return nil, fmt.Errorf("there is no event %d yet", position)
+	}
+	value, err := v.record(position)
+	if err == nil {
+		_, err = checkRecord(position, value)
+	}
+	return bytes.Clone(value), err
 }
 
 // errOtherEvent means that a record is not the one that was damaged here.

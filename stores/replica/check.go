@@ -17,8 +17,7 @@ import (
 // An error that matches fsm.ErrDamaged describes damage, whose repair has begun: see Repairing. After
 // any other error nothing is known.
 func (s *Replica) Check(ctx context.Context, pause func()) (compared int, err error) {
-	s.holds.Add(1)
-	defer s.holds.Add(-1)
+	defer s.KeepOpen()()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(s.life, cancel)()

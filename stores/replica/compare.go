@@ -93,6 +93,7 @@ func (d *doubts) begin(p raftnode.Place) {
 		return
 	}
 	d.running = d.store.checks.start(func() { // ends with an answer, or when the replica closes
+		d.store.note(func(f *Finding) { f.Doubt, f.Place = true, p })
 		for !d.resolve(p) && watch.Pause(d.store.life, doubtAgain) == nil {
 		}
 		d.mu.Lock()
@@ -108,7 +109,10 @@ func (d *doubts) resolve(p raftnode.Place) bool {
 	defer cancel()
 	verdict, damage := s.Group.Comparison().Judge(ctx, p)
 	switch {
-	case s.IsClosing(), verdict == raftnode.Sound:
+	case s.IsClosing():
+		return true
+	case verdict == raftnode.Sound:
+		s.note(func(f *Finding) { f.Doubt, f.Place = false, raftnode.Place{} })
 		return true
 	case damage != nil && !errors.Is(damage, fsm.ErrDamaged): // it cannot be read now: too many files are open, say
 		return true
@@ -130,7 +134,7 @@ func (d *doubts) resolve(p raftnode.Place) bool {
 	lasts := d.asked == doubtLasts
 	d.mu.Unlock()
 	if lasts {
-		s.Log.Error("the store's replicas differ, and no majority has the same; nothing is changed. See docs/failures.md", "place", p, "error", damage)
+		s.Log.Error("the store's replicas differ, and no majority has the same; nothing is changed. See docs/verifying.md#replicas-that-differ", "place", p, "error", damage)
 	}
 	return false
 }

@@ -46,6 +46,12 @@ func (l *lifetime) KeepAwake() (done func()) {
 	}
 }
 
+// KeepOpen is KeepAwake for work that does not count as a use.
+func (l *lifetime) KeepOpen() (done func()) {
+	l.holds.Add(1)
+	return func() { l.holds.Add(-1) }
+}
+
 // Unused returns the time since the last use, which is negative during KeepAwake.
 func (l *lifetime) Unused() time.Duration {
 	if l.holds.Load() > 0 {

@@ -57,6 +57,10 @@ type Config struct {
 	Join bool   // it gets its state from other nodes, and never writes the store's first members
 	Doze bool   // it opens for reads only, if its store sleeps
 
+	// Finding is the last one that OnFinding has received. OnFinding may be nil.
+	Finding   Finding
+	OnFinding func(Finding)
+
 	// OnLeadership receives every change of leadership, in order.
 	OnLeadership func(raftnode.Leadership)
 	// OnCommitted receives the events appended while this replica leads, in position order; it may
@@ -77,6 +81,9 @@ type Config struct {
 	OnDamage func()
 	// Irreparable returns why the owner could not replace a damaged replica, or "".
 	Irreparable func() string
+	// MovedItems returns the records of an event in replicas that have moved away, and whether there is
+	// such a replica. It may be nil.
+	MovedItems func(ctx context.Context, position uint64) (items [][]byte, exists bool)
 	// Ask sends a wish about this replica's membership to the store's leader.
 	Ask func(context.Context, raftnode.Wish) (raftnode.Standing, error)
 }
@@ -121,6 +128,7 @@ type core struct {
 	checks   checks
 	examiner examiner
 	doubts   doubts
+	finding  finding
 	damaged  sync.Once
 	damage   atomic.Pointer[error]
 }
@@ -145,6 +153,7 @@ func New(host *Host, cfg Config) *Replica {
 	c := &core{Log: host.Logger.With("store", cfg.Spec.Name), host: host, cfg: cfg, spec: cfg.Spec, self: host.Node.ServerID()}
 	c.lifetime.begin()
 	c.examiner.store, c.doubts.store = c, c
+	c.finding.now = cfg.Finding
 	c.place.Store(&c.spec)
 	s := &Replica{core: c, reader: &reader{core: c, looking: make(chan struct{}, lookAgain)}, writer: &writer{core: c}}
 	s.batcher = newBatcher(s.writer, func(entry []byte) (proposal, error) { return c.Group.Propose(entry) })
@@ -182,6 +191,7 @@ func (s *Replica) Open() error {
 		return err
 	}
 	s.checks.allow(true)
+	s.resumeChecks()
 	if !isConfig { // its places come from its own events, see Want
 		s.Place(s.spec)
 	}

@@ -281,7 +281,7 @@ func (s *writer) tooShort(bytes int64) *api.Error {
 		e.RetryAfterMS = 10
 		return e
 	}
-	return api.ErrStoreFull.With("%s; nothing was written; free space on the full disk: delete events or stores, empty removed/ in the data directory, or enlarge it; store %s then continues automatically", says, s.Name())
+	return api.ErrStoreFull.With("%s; nothing was written; free space on the full disk: delete events or stores, or enlarge it (see docs/failures.md#a-full-disk); store %s then continues automatically", says, s.Name())
 }
 
 // judgeDisks applies judge to the disks of the store's voters, and describes one that is short.

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync"
 	"time"
 
@@ -74,6 +75,7 @@ func (s *core) SetAside(reason error) {
 	s.damaged.Do(func() {
 		s.damage.Store(&reason)
 		s.Log.Error("a replica is damaged and set aside", "error", reason)
+		s.note(func(f *Finding) { f.Damage = true })
 		if err := os.WriteFile(filepath.Join(s.cfg.Dir, DamagedFile), []byte(reason.Error()), 0o640); err != nil {
 			s.Log.Error("the damage is not written down", "error", err)
 		}
@@ -96,6 +98,7 @@ type examiner struct {
 	mu        sync.Mutex // guards what follows
 	running   bool
 	again     bool      // there was another sign of damage since the run began
+	resumed   bool      // the next run continues one from before the replica was opened
 	tries     int       // that found damage and no remedy
 	hindrance error     // of the last one
 	tried     time.Time // when that began
@@ -115,6 +118,15 @@ func (e *examiner) begin() {
 	}
 }
 
+// resume examines a replica that had a sign of damage when it was closed. One try in vain shows that the
+// damage lasts.
+func (e *examiner) resume() {
+	e.mu.Lock()
+	e.resumed = true
+	e.mu.Unlock()
+	e.begin()
+}
+
 func (e *examiner) run() {
 	for e.next() {
 		e.examine(e.store.life)
@@ -126,12 +138,16 @@ func (e *examiner) next() bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.running, e.again, e.tries = e.again, false, 0
+	if e.resumed {
+		e.tries, e.resumed = examineLasts-1, false
+	}
 	return e.running
 }
 
 // examine returns when the replica is sound or set aside, or ctx is done.
 func (e *examiner) examine(ctx context.Context) {
 	s := e.store
+	s.note(func(f *Finding) { f.Damage = true })
 	if damaged, _ := s.Machine.DamagedEvents(ctx, 0, FewEvents+1); len(damaged) <= FewEvents {
 		e.patch(ctx, damaged)
 	}
@@ -139,6 +155,7 @@ func (e *examiner) examine(ctx context.Context) {
 		began := time.Now()
 		err := s.Group.Verify(ctx)
 		if err == nil {
+			s.note(func(f *Finding) { f.Damage = s.Damage() != nil })
 			return
 		}
 		if errors.Is(err, fsm.ErrDamaged) { // else it cannot be read at the moment
@@ -174,10 +191,22 @@ func (e *examiner) mayReplace(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// patch takes events from other replicas, and returns how many it got.
+// patch takes events from other replicas, or else from those that have moved away, and returns how many
+// it got.
 func (e *examiner) patch(ctx context.Context, positions []uint64) (patched int) {
+	s := e.store
+	askMoved := s.cfg.MovedItems != nil
 	for _, position := range positions {
-		if e.store.Group.Comparison().Heal(ctx, position) {
+		healed := s.Group.Comparison().Heal(ctx, position)
+		if !healed && askMoved {
+			var items [][]byte
+			items, askMoved = s.cfg.MovedItems(ctx, position)
+			healed = slices.ContainsFunc(items, func(item []byte) bool { return s.Machine.Heal(position, item) == nil })
+			if healed {
+				s.Log.Warn("a damaged event was taken from a replica that has moved away", "position", position)
+			}
+		}
+		if healed {
 			patched++
 		}
 	}
@@ -202,7 +231,7 @@ func (e *examiner) failed(began time.Time, damage, hindrance error) {
 	report := e.tries == examineLasts
 	e.mu.Unlock()
 	if report {
-		e.store.Log.Error("a replica is damaged and cannot be replaced; it stays open, and is copied to no other node. See docs/failures.md", "error", damage, "why", hindrance)
+		e.store.Log.Error("a replica is damaged and cannot be replaced; it stays open, and is copied to no other node. See docs/verifying.md#if-no-replica-is-sound", "error", damage, "why", hindrance)
 	}
 }
 

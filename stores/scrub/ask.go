@@ -32,6 +32,8 @@ type Question struct {
 	Survey []wal.GroupID `json:"survey,omitempty"`
 	// Cuts asks instead from which of these stores something has gone.
 	Cuts []wal.GroupID `json:"cuts,omitempty"`
+	// Item asks instead for an event of the store's replicas that have moved away.
+	Item *itemQuestion `json:"item,omitempty"`
 	// Deleted says that the store is. Unsure says that it may have had further erasures.
 	Deleted bool `json:"deleted,omitempty"`
 	Unsure  bool `json:"unsure,omitempty"`
@@ -51,6 +53,8 @@ type answer struct {
 	Found    []found              `json:"found,omitempty"`   // of Survey
 	Deleted  bool                 `json:"deleted,omitempty"` // Node is about a deleted store
 	Cuts     map[wal.GroupID]bool `json:"cuts,omitzero"`     // of the stores that the node has
+	Moved    bool                 `json:"moved,omitempty"`   // of Item: the node has such a replica
+	Item     []byte               `json:"item,omitempty"`
 	err      error
 }
 
@@ -142,6 +146,8 @@ func (s *Scrubber) onCall(body []byte) ([]byte, error) {
 		return json.Marshal(answer{Node: s.stateOfErased(q.Name, q.ErasedAt)})
 	case q.Cuts != nil:
 		return json.Marshal(answer{Cuts: s.cuts(q.Cuts)})
+	case q.Item != nil:
+		return json.Marshal(s.movedItem(q))
 	case q.List != nil:
 		return json.Marshal(s.listAside(q))
 	case q.Survey != nil:

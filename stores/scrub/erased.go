@@ -99,7 +99,7 @@ func (s *Scrubber) foldersOf(wanted func(wal.GroupID) bool) (map[wal.GroupID][]s
 	folders := make(map[wal.GroupID][]string)
 	aside, err := s.list(removedDir)
 	for _, e := range aside {
-		if id, ok := groupOfAside(e.Name()); ok && wanted(id) {
+		if id, ok := GroupOfAside(e.Name()); ok && wanted(id) {
 			folders[id] = append(folders[id], filepath.Join(removedDir, e.Name()))
 		}
 	}

@@ -43,7 +43,7 @@ func (s *Scrubber) asideWhere(wanted func(id wal.GroupID, folder string) bool) (
 	folders := make(map[wal.GroupID][]string)
 	for _, e := range all {
 		name := e.Name()
-		id, ok := groupOfAside(name)
+		id, ok := GroupOfAside(name)
 		if !ok || !e.IsDir() || !wanted(id, name) {
 			continue
 		}
@@ -58,8 +58,8 @@ func (s *Scrubber) asideWhere(wanted func(id wal.GroupID, folder string) bool) (
 	return folders, err
 }
 
-// groupOfAside reads the name of a folder in removed/: group, "-", time.
-func groupOfAside(name string) (id wal.GroupID, ok bool) {
+// GroupOfAside reads the name of a folder in removed/: group, "-", time.
+func GroupOfAside(name string) (id wal.GroupID, ok bool) {
 	err := id.UnmarshalText([]byte(name[:max(0, strings.LastIndexByte(name, '-'))]))
 	return id, err == nil
 }
@@ -101,10 +101,15 @@ func (s *Scrubber) LookAside() {
 	}
 }
 
-// emptyAside deletes the store's replicas in removed/. Durable on return.
-func (s *Scrubber) emptyAside(store Store) error {
+// emptyAside deletes the store's replicas in removed/. Those that have moved away go only for an erasure:
+// otherwise movedAway first makes sure that the store has a sound replica. Durable on return.
+func (s *Scrubber) emptyAside(store Store, erases bool) error {
 	folders, _, err := s.asideOf(store.Group)
 	for _, folder := range folders {
+		if !erases && strings.HasSuffix(folder, MovedSuffix) {
+			s.look(allMoved, routine)
+			continue
+		}
 		s.Logger.Info("a replica that was set aside is deleted: it may hold data that was deleted from its store", "store", store.Name, "folder", folder)
 		err = errors.Join(err, empty(filepath.Join(s.Dir, folder)))
 	}

@@ -1,8 +1,11 @@
 package scrub
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"io/fs"
+	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"slices"
@@ -10,6 +13,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/internal/base/disk"
+	"github.com/quorate/quorate/internal/base/watch"
 	"github.com/quorate/quorate/raftnode/wal"
 )
 
@@ -22,23 +26,52 @@ const (
 	// KeepMoved is how long that is kept by default.
 	KeepMoved = 24 * time.Hour
 
-	cutsAsked = 1000 // stores in one question
+	cutsAsked = 1000        // stores in one question
+	proveFor  = time.Minute // stores are verified for so long before their folders are deleted
 )
 
 // allMoved is the key of the job that deletes replicas which have moved away. No store has this name.
 var allMoved = Store{Name: "(moved replicas)"}
 
-// movedAway is that job. There may be as many such replicas as stores, so it lists removed/ once, asks
-// about many stores at a time, and has none opened.
+// movedAway is that job. There may be as many such replicas as stores, so it lists removed/ once, and asks
+// about many stores at a time. It opens only the stores of folders that are due, to verify them.
 type movedAway struct {
 	*Scrubber
-	due []movedFolder
+	proof chan struct{} // closed when prove has ended; nil: it has not begun
+	due   []movedFolder // prove's own until then, as what follows
+	again time.Time     // when to look at the folders that prove has left; zero: there are none
+	vain  time.Duration // spent on stores that did not pass
+}
+
+// Moved is a replica that has moved away.
+type Moved struct {
+	Folder string // its path within the data directory
+	Group  wal.GroupID
+	Since  time.Time
 }
 
 type movedFolder struct {
-	name  string // in removed/
+	Moved
 	store Store
-	since time.Time
+	cut   bool // something has gone from the store
+}
+
+// ListMoved returns the replicas in a data directory that have moved away. Those of one store are in the
+// order in which they left.
+func ListMoved(dir string) (all []Moved, _ error) {
+	entries, err := os.ReadDir(filepath.Join(dir, removedDir))
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	}
+	for _, e := range entries {
+		name, moved := strings.CutSuffix(e.Name(), MovedSuffix)
+		id, ok := GroupOfAside(name)
+		since, err := time.Parse(AsideTime, name[strings.LastIndexByte(name, '-')+1:])
+		if moved && ok && err == nil {
+			all = append(all, Moved{filepath.Join(removedDir, e.Name()), id, since})
+		}
+	}
+	return all, err
 }
 
 // lookMoved has the job run if it cannot wait for the next pass. Only Run calls it.
@@ -50,51 +83,33 @@ func (s *Scrubber) lookMoved() {
 
 // listMoved leaves out the folders of deleted stores, which are kept like their other replicas.
 func (s *Scrubber) listMoved() (all []movedFolder, _ error) {
-	entries, err := s.list(removedDir)
-	for _, e := range entries {
-		name, moved := strings.CutSuffix(e.Name(), MovedSuffix)
-		id, ok := groupOfAside(name)
-		since, err := time.Parse(AsideTime, name[strings.LastIndexByte(name, '-')+1:])
-		if store, lives := s.Host.Store(id); moved && ok && err == nil && lives {
-			all = append(all, movedFolder{e.Name(), store, since})
+	moved, err := ListMoved(s.Dir)
+	for _, m := range moved {
+		if store, lives := s.Host.Store(m.Group); lives {
+			all = append(all, movedFolder{Moved: m, store: store})
 		}
 	}
 	return all, err
 }
 
-// prepare selects the folders that are old enough, that have what is gone from their stores, or whose
-// room is needed. One stays while its store lacks a replica.
+// prepare finds the folders that are due, and waits until their stores are verified.
 func (m *movedAway) prepare(ctx context.Context, _ bool) error {
-	now, short := m.Now(), m.Host.Short()
-	folders, err := m.listMoved()
-	if err != nil {
-		return err
-	}
-	logged, err := m.Node.LoggedGroups()
-	if err != nil {
-		return err
-	}
-	inLog := make(map[wal.GroupID]bool, len(logged))
-	for _, id := range logged {
-		inLog[id] = true
-	}
-	cut := m.cutOf(ctx, folders)
-	m.due, m.movedDue = nil, now.Add(m.KeepMoved)
-	for _, f := range folders {
-		lost, answered := cut[f.store.Group]
-		if !answered { // as at a start
-			m.movedDue = now
+	if m.proof == nil {
+		folders, err := m.selectDue(ctx)
+		if err != nil || len(folders) == 0 {
+			return cmp.Or(err, errOver)
 		}
-		switch {
-		case now.Sub(f.since) < m.KeepMoved && !short && !lost:
-		case !m.Host.Whole(f.store):
-			if lost {
-				m.look(f.store, routine) // for which a majority is enough
-			}
-		case inLog[f.store.Group] && m.Host.Elsewhere(f.store) && m.Host.Leave(ctx, f.store) != nil: // a crash has left its log
-		default:
-			m.due = append(m.due, f)
-		}
+		m.proof = make(chan struct{})
+		m.proving.Go(func() { m.prove(ctx, folders) }) // ends with ctx
+	}
+	select {
+	case <-m.proof:
+	default:
+		return errMore
+	}
+	m.proveAgain = time.Now().Add(4 * m.vain)
+	if !m.again.IsZero() && m.again.Before(m.movedDue) {
+		m.movedDue = m.again
 	}
 	switch {
 	case len(m.due) == 0:
@@ -105,12 +120,71 @@ func (m *movedAway) prepare(ctx context.Context, _ bool) error {
 	return nil
 }
 
+// selectDue returns the folders that are old enough, that have what is gone from their stores, or whose
+// room is needed. Except for what is gone, one stays while its store lacks a replica.
+func (m *movedAway) selectDue(ctx context.Context) (due []movedFolder, _ error) {
+	now, short := m.Now(), m.Host.Short()
+	if time.Now().Before(m.proveAgain) {
+		m.movedDue = now
+		return nil, nil
+	}
+	folders, err := m.listMoved()
+	if err != nil {
+		return nil, err
+	}
+	logged, err := m.Node.LoggedGroups()
+	if err != nil {
+		return nil, err
+	}
+	inLog := make(map[wal.GroupID]bool, len(logged))
+	for _, id := range logged {
+		inLog[id] = true
+	}
+	cut := m.cutOf(ctx, folders)
+	m.movedDue = now.Add(m.KeepMoved)
+	for _, f := range folders {
+		var answered bool
+		f.cut, answered = cut[f.Group]
+		if !answered { // as at a start
+			m.movedDue = now
+		}
+		switch {
+		case !f.cut && (now.Sub(f.Since) < m.KeepMoved && !short || !m.Host.Whole(f.store)):
+		case inLog[f.Group] && m.Host.Elsewhere(f.store) && m.Host.Leave(ctx, f.store) != nil: // a crash has left its log
+		default:
+			due = append(due, f)
+		}
+	}
+	return due, nil
+}
+
+// prove verifies the stores of the folders, for half of the time, and keeps in due the folders that
+// their stores do not need. One sound replica is enough if something has to go.
+func (m *movedAway) prove(ctx context.Context, folders []movedFolder) {
+	defer close(m.proof)
+	first := time.Now()
+	for _, i := range rand.Perm(len(folders)) { // so that none is in the way for ever
+		f := folders[i]
+		if time.Since(first) > proveFor || ctx.Err() != nil {
+			m.again = m.Now()
+			return
+		}
+		began := time.Now()
+		if sound, replicas := m.Host.Verify(ctx, f.store); sound > 0 && (f.cut || sound == replicas) {
+			m.due = append(m.due, f)
+		} else {
+			m.again, m.vain = m.Now().Add(min(m.KeepMoved, proveFor)), m.vain+time.Since(began)
+		}
+		watch.Pause(ctx, min(time.Since(began), time.Second))
+	}
+}
+
 // finish comes after the log's scrub, since only the folder tells that the log may have what is gone.
 func (m *movedAway) finish() (err error) {
 	deleted := 0
 	for _, f := range m.due {
-		if m.Host.Whole(f.store) {
-			err = errors.Join(err, os.RemoveAll(filepath.Join(m.Dir, removedDir, f.name)))
+		if f.cut || m.Host.Whole(f.store) {
+			err = errors.Join(err, os.RemoveAll(filepath.Join(m.Dir, f.Folder)))
 			deleted++
 		}
 	}
@@ -124,23 +198,16 @@ func (m *movedAway) finish() (err error) {
 // cutOf returns whether something has gone from each store. It leaves out those of which no replica
 // answers.
 func (s *Scrubber) cutOf(ctx context.Context, folders []movedFolder) map[wal.GroupID]bool {
-	cut, older := make(map[wal.GroupID]bool, len(folders)), false
+	cut := make(map[wal.GroupID]bool, len(folders))
 	for some := range slices.Chunk(folders, cutsAsked) {
 		var q Question
 		for _, f := range some {
-			q.Cuts = append(q.Cuts, f.store.Group)
+			q.Cuts = append(q.Cuts, f.Group)
 		}
 		for _, a := range s.askAll(ctx, s.Host.Peers(), q) {
-			older = older || a.err == nil && a.Cuts == nil
 			for id, is := range a.Cuts {
 				cut[id] = cut[id] || is
 			}
-		}
-	}
-	for _, f := range folders {
-		if _, answered := cut[f.store.Group]; !answered && older { // Compat 0.3.0: it is asked about one store at a time
-			cut[f.store.Group] = false
-			s.look(f.store, routine)
 		}
 	}
 	return cut

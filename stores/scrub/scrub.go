@@ -64,8 +64,10 @@ type Host interface {
 	Disk() (free, reserve uint64)
 	// Short reports whether the disk needs the room of replicas that have moved away.
 	Short() bool
-	// Whole reports whether all replicas of the store are known to be up and sound.
+	// Whole reports whether all replicas of the store are up, and none is known to be damaged.
 	Whole(Store) bool
+	// Verify verifies every replica of the store, on any node, and counts those that are sound.
+	Verify(context.Context, Store) (sound, replicas int)
 	// Cut reports whether something has gone from the store, if this node has a replica. It opens
 	// none whose note of sleep says that.
 	Cut(wal.GroupID) (cut, known bool)
@@ -118,6 +120,8 @@ type Scrubber struct {
 	logWritten uint64    // wal.Stats.Bytes when the last scrub began
 	logTrimmed uint64    // the same of the last trim
 	movedDue   time.Time // see lookMoved
+	proveAgain time.Time // no store is verified earlier, see movedAway.prove
+	proving    sync.WaitGroup
 
 	mu       sync.Mutex // guards what follows
 	looks    map[Store]pace
@@ -216,6 +220,7 @@ func (s *Scrubber) Run(ctx context.Context) {
 	look := time.NewTicker(min(lookEvery, s.KeepMoved))
 	defer look.Stop()
 	defer s.closeOpened()
+	defer s.proving.Wait()
 	for watch.Pause(ctx, roundPause) == nil {
 		select {
 		case <-pass.C:
@@ -277,7 +282,7 @@ func (s *Scrubber) workFor(store Store, p pace) work {
 		if !s.Host.Elsewhere(store) || p == urgent && s.leftOfFormer(store) == nil {
 			return nil
 		}
-		return &former{Scrubber: s, store: store, sure: p == urgent}
+		return &former{Scrubber: s, store: store, erases: p == urgent, sure: p == urgent}
 	}
 	entry := r.Machine.Gone().Last()
 	if p == urgent {

@@ -119,7 +119,7 @@ func (p *present) finish() error {
 	if p.closed() {
 		return errOver
 	}
-	if err := p.emptyAside(p.store); err != nil {
+	if err := p.emptyAside(p.store, p.tells); err != nil {
 		return err
 	}
 	err := p.scrub.Finish(p.Now())
@@ -132,8 +132,9 @@ func (p *present) finish() error {
 // former is the work for a store of which this node may have had a replica.
 type former struct {
 	*Scrubber
-	store Store
-	sure  bool // that something has gone from the store
+	store  Store
+	erases bool // the work is for an erasure
+	sure   bool // that something has gone from the store
 }
 
 func (f *former) prepare(ctx context.Context, impatient bool) error {
@@ -159,5 +160,5 @@ func (f *former) finish() error {
 	if !f.Host.Elsewhere(f.store) {
 		return errOver
 	}
-	return f.emptyAside(f.store)
+	return f.emptyAside(f.store, f.erases)
 }

@@ -193,7 +193,8 @@ func (n *Node) openStores(ctx context.Context) error {
 	n.stores = stores.NewManager(stores.Config{
 		Node: n.raft, Dir: cfg.Data, OnLeadership: func(s *stores.Store, l raftnode.Leadership) { n.bus.OnLeadership(s, l); n.leads(s, l) }, OnCommitted: n.bus.Publisher.Committed, Listens: n.bus.Publisher.Listens, AwaitTurn: n.bus.Publisher.AwaitTurn, Push: n.bus.Publisher, OnClosing: n.bus.OnClosing,
 		Commands: n.directory.Commands, Peers: n.directory.Members, OnArrived: func(s *stores.Store) { n.bus.OnArrived(s); n.leads(s, s.Leadership()) }, OnFatal: cfg.OnFatal, Logger: cfg.Logger,
-		SleepAfter: cfg.SleepAfter, VerifyEvery: cfg.VerifyEvery, KeepMoved: cfg.KeepMoved, Whole: n.overview.Whole, Withdraw: n.bus.Withdraw, Will: n.will,
+		SleepAfter: cfg.SleepAfter, VerifyEvery: cfg.VerifyEvery, KeepMoved: cfg.KeepMoved, Whole: n.overview.Whole, Verify: n.bus.Verify,
+		Withdraw: n.bus.Withdraw, Will: n.will,
 		Reserve: cfg.DiskReserve, Space: cfg.Space, Disk: n.diskOf, OutOfRoom: n.directory.OutOfRoom, Now: cfg.Now, Clock: n.directory.SlowestClock, Stamp: clock.Now,
 	})
 	n.opening.Store(n.stores)

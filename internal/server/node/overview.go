@@ -30,6 +30,7 @@ func (n *Node) startOverview() error {
 			position := n.config.Load().Converged() // first: the holdings are at least as new
 			return overview.Holdings(n.stores.Holdings()), position
 		},
+		MovedAway: n.stores.MovedAway, WasOn: n.config.Load().WasOn,
 		Config: func() (string, uint64) {
 			s, ok := n.stores.Get(api.ConfigStore)
 			if !ok {
@@ -48,8 +49,9 @@ func (n *Node) startOverview() error {
 		},
 		Facts: func() overview.Facts {
 			reach.look()
-			f := overview.Facts{Started: started, Behind: n.stores.Lagging(), Trouble: n.directory.Trouble(), Differing: n.stores.Differing(), Full: n.stores.DataDisk.Full()}
+			f := overview.Facts{Started: started, Behind: n.stores.Lagging(), Trouble: n.directory.Trouble(), Full: n.stores.DataDisk.Full()}
 			f.Owed = n.stores.Owed()
+			f.Differing, f.DamagedAlone = n.stores.Differing()
 			for _, debt := range n.stores.Debts() {
 				f.Debts = append(f.Debts, overview.Debt(debt))
 			}
@@ -73,7 +75,7 @@ func (n *Node) startOverview() error {
 		Settings: func() api.ClusterSettings { return n.config.Load().Roster().Settings },
 		Logger:   n.cfg.Logger,
 	})
-	return n.answer(overview.AskReport, overview.AskView, overview.AskAlerts, overview.AskHomes)
+	return n.answer(overview.AskReport, overview.AskView, overview.AskAlerts, overview.AskHomes, overview.AskMoved)
 }
 
 // answer has the overview answer these questions of other nodes.

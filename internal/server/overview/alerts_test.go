@@ -38,7 +38,7 @@ func TestAlerts(t *testing.T) {
 		api.AlertNoLeader:        {func(s *Situation) { s.Leaders[0].Leader, s.Leaders[0].Since = "", noon }, 30 * time.Second, "no writes are accepted"},
 		api.AlertUnderReplicated: {func(s *Situation) { s.Shortage.Under = []string{"n1-0"} }, 10 * time.Minute, "fewer failures"},
 		api.AlertDamaged:         {func(s *Situation) { s.Facts["n2"] = Facts{Damaged: []string{"orders"}} }, 30 * time.Second, "quorate health"},
-		api.AlertDisk:            {func(s *Situation) { s.Facts["n2"] = Facts{Free: 5, Total: 100} }, 0, "removed/"},
+		api.AlertDisk:            {func(s *Situation) { s.Facts["n2"] = Facts{Free: 5, Total: 100} }, 0, "free space"},
 		api.AlertBehind:          {func(s *Situation) { s.Facts["n2"] = Facts{Behind: []string{"orders"}} }, time.Minute, "disk and network"},
 		api.AlertMigration:       {func(s *Situation) { s.Watched.Moved["n1-0"] = 4 }, 0, "leadership keeps moving"},
 		api.AlertVersions:        {func(s *Situation) { s.Nodes[1].Version = "0.1.0" }, 24 * time.Hour, "0.1.0 and 0.2.0"},

@@ -154,13 +154,15 @@ func (s *Service) NoMajority(store string) (why string, lost bool) {
 	case !ok || st.majority():
 		return "", false
 	case st.lost:
-		return st.reason() + "; " + lostAdvice, true
+		return st.reason() + "; " + LostAdvice, true
 	default:
 		return st.reason() + "; quorate cluster alerts shows what is missing", false
 	}
 }
 
-const lostAdvice = "restore a backup, or see docs/recovering.md#stores-that-are-lost"
+// LostAdvice says what to do about stores that cannot get a majority back.
+const LostAdvice = "quorate recover continues with any copy that is left, and only without one restore a backup: " +
+	"see docs/recovering.md#stores-that-are-lost"
 
 // Impact is what a change of the cluster's nodes has to know about the stores. The lists are in name
 // order.

@@ -18,12 +18,15 @@ import (
 type Holdings struct {
 	Joining []uint64 `json:"joining,omitempty"` // still on their way to the node
 	Failed  []uint64 `json:"failed,omitempty"`  // damaged, or cannot be opened
+	Suspect []uint64 `json:"suspect,omitempty"` // they may be damaged or differ from the others, and may still vote
 	// Voters lists the sound replicas that are to leave the node, or whose voters differ from the
 	// record. The key is the server ids of their voters, sorted and separated by spaces.
 	Voters map[string][]uint64 `json:"voters,omitempty"`
 }
 
-func (h *Holdings) empty() bool { return len(h.Joining)+len(h.Failed)+len(h.Voters) == 0 }
+func (h *Holdings) empty() bool {
+	return len(h.Joining)+len(h.Failed)+len(h.Suspect)+len(h.Voters) == 0
+}
 
 // inventory is a node's answer to AskHoldings.
 type inventory struct {
@@ -79,15 +82,15 @@ func (s *Service) keepCount(ctx context.Context) {
 	}
 }
 
-// gather asks the nodes that are up for their inventories. The last one of a node that is down, or
-// does not answer, is kept.
-func (s *Service) gather(ctx context.Context, fresh bool) {
+// gather asks the nodes that are up for their inventories, and returns the server ids of those that have
+// answered. The last inventory of any other node is kept.
+func (s *Service) gather(ctx context.Context, fresh bool) (answered map[string]bool) {
 	c, nodes := &s.census, s.cfg.Nodes()
 	c.mu.Lock()
 	before := c.inventories
 	c.mu.Unlock()
-	var mu sync.Mutex // guards news
-	news := make(map[string]*inventory)
+	var mu sync.Mutex // guards news and answered
+	news, answered := make(map[string]*inventory), make(map[string]bool)
 	askEach(ctx, nodes, func(ctx context.Context, n api.NodeInfo) {
 		id := n.ServerID
 		last := before[id]
@@ -104,18 +107,19 @@ func (s *Service) gather(ctx context.Context, fresh bool) {
 			}
 			now = inventory{withheld: true} // Compat 0.3.0: its nodes do not know the question.
 		}
-		if now.release = n.Version; last != nil && now.Digest == last.Digest {
+		mu.Lock()
+		defer mu.Unlock()
+		now.release, answered[id] = n.Version, !now.withheld
+		if last != nil && now.Digest == last.Digest {
 			if now.Position == last.Position && now.Starting == last.Starting && now.withheld == last.withheld && now.release == last.release {
 				return
 			}
 			now.Holdings = last.Holdings
 		}
-		mu.Lock()
-		defer mu.Unlock()
 		news[id] = &now
 	})
 	if len(news) == 0 {
-		return
+		return answered
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -129,6 +133,7 @@ func (s *Service) gather(ctx context.Context, fresh bool) {
 	if !maps.Equal(news, c.inventories) {
 		c.inventories, c.roll = news, nil
 	}
+	return answered
 }
 
 // gatherWithin is how long the nodes have to answer a question that goes to all of them.

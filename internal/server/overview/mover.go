@@ -272,11 +272,13 @@ func (m *mover) balance(res *api.BalanceResponse) {
 // Spreading returns how far the replicas are spread, or nil if none is to move.
 func (s *Service) Spreading() *api.Spreading { return s.spreading.Load() }
 
-// Whole reports whether each replica that the store is to have is known to be up and sound.
+// Whole reports whether each replica that the store is to have is up, and none is known to be damaged.
 func (s *Service) Whole(store string) bool {
 	if !s.started.Load() || !s.counted.Load() {
 		return false
 	}
 	r, ok := s.cfg.Record(store)
-	return ok && len(r.Members) == s.census.latest.Load().tally(&r, r.Members, func(d *disk, has replica) bool { return d.up && has == sound })
+	return ok && len(r.Members) == s.census.latest.Load().tally(&r, r.Members, func(d *disk, has replica) bool {
+		return d.up && has == sound && !d.suspects(&r)
+	})
 }

@@ -186,9 +186,9 @@ func (s *Situation) leaderless(add adder) {
 	if len(names)+count > 0 {
 		text := "no writes are accepted there until a majority of the replicas is up and sound: start the nodes that are down"
 		if lost := s.lost(); len(lost) >= len(names)+count {
-			text = "too many of their replicas are lost for good: " + lostAdvice
+			text = "too many of their replicas are lost for good: " + LostAdvice
 		} else if len(lost) > 0 {
-			text += ". Lost for good: " + Some(lost) + "; " + lostAdvice
+			text += ". Lost for good: " + Some(lost) + "; " + LostAdvice
 		}
 		p := add(api.AlertNoLeader, "", append(names, more...), text, "")
 		p.Since, p.Details, p.exact = cmp.Or(since, s.Shortage.Since), details, count == 0
@@ -216,18 +216,21 @@ func (s *Situation) told(add adder, measured func(*Problem, float64)) {
 			add(api.AlertTrouble, name, nil, f.Trouble, "")
 		}
 		if f.Full {
-			add(api.AlertFull, name, nil, "its data disk is below its reserve. Stores refuse appends once most of their disks are; deletes and truncations work while the reserve lasts. Enlarge it, delete what removed/ in its data directory holds, or shorten streams", "")
+			add(api.AlertFull, name, nil, "its data disk is below its reserve. Stores refuse appends once most of their disks are; deletes and truncations work while the reserve lasts. Enlarge it, or free space: see docs/failures.md#a-full-disk", "")
 		}
-		if len(f.Damaged) > 0 {
-			p := add(api.AlertDamaged, name, f.Damaged, "replicas there are damaged, and not repaired yet. Other nodes serve them meanwhile. To see what prevents the repair, run this on that machine:", "quorate health")
-			p.Details = s.reasons(f.Damaged)
+		if damaged := slices.Concat(f.Damaged, f.DamagedAlone); len(damaged) > 0 {
+			text, run := "replicas there are damaged, and not repaired yet. Other nodes serve them meanwhile. To see what prevents the repair, run this on that machine:", "quorate health"
+			if len(f.DamagedAlone) > 0 {
+				text, run = "replicas there are damaged, and "+Some(f.DamagedAlone)+" cannot be repaired for lack of another one: see docs/verifying.md#if-no-replica-is-sound", ""
+			}
+			add(api.AlertDamaged, name, damaged, text, run).Details = s.reasons(damaged)
 		}
-		differing = append(differing, f.Differing...)
+		differing = append(differing, slices.DeleteFunc(slices.Clone(f.Differing), func(store string) bool { return includes(f.DamagedAlone, store) })...)
 		if f.Hub != "" {
 			add(api.AlertHub, name, nil, "it does not serve the hub's clients: "+f.Hub, "").Since = f.HubSince
 		}
 		if used := f.used(); f.Total > 0 && used >= s.Limits[api.AlertDisk] {
-			measured(add(api.AlertDisk, name, nil, fmt.Sprintf("its data disk is %.0f %% full; enlarge it, or free space: delete events or stores, or empty removed/ in its data directory", used), ""), used)
+			measured(add(api.AlertDisk, name, nil, fmt.Sprintf("its data disk is %.0f %% full; enlarge it, or free space: see docs/failures.md#a-full-disk", used), ""), used)
 		}
 		if c, left := f.nextEnd(s.Now); left.Seconds() < s.Limits[api.AlertCertificate] {
 			measured(add(api.AlertCertificate, name, nil, fmt.Sprintf("its certificate %s ends at %s, and is refused from then on: renew it, see docs/tls.md", c.Name, c.Until.UTC().Format(time.DateTime)), ""), left.Seconds())

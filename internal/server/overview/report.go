@@ -35,12 +35,13 @@ type Facts struct {
 	Copying int       `json:"copying,omitempty"` // replicas on their way to it
 
 	// Nodes of earlier builds do not say what follows.
-	Owed         map[string][]string `json:"owed,omitempty"`         // by node: stores that slept without it, and have yet to wake
-	Full         bool                `json:"full,omitempty"`         // the data disk is below its reserve
-	Differing    []string            `json:"differing,omitempty"`    // stores whose replicas differ, and no majority agrees
-	Trouble      string              `json:"trouble,omitempty"`      // what keeps it from serving
-	Certificates []Certificate       `json:"certificates,omitempty"` // that it shows others, or trusts
-	Hub          string              `json:"hub,omitempty"`          // why it has no connection to the hub
+	Owed         map[string][]string `json:"owed,omitempty"`          // by node: stores that slept without it, and have yet to wake
+	Full         bool                `json:"full,omitempty"`          // the data disk is below its reserve
+	Differing    []string            `json:"differing,omitempty"`     // stores whose replicas differ, and no majority agrees
+	DamagedAlone []string            `json:"damaged_alone,omitempty"` // those of them that have one replica, which stays open
+	Trouble      string              `json:"trouble,omitempty"`       // what keeps it from serving
+	Certificates []Certificate       `json:"certificates,omitempty"`  // that it shows others, or trusts
+	Hub          string              `json:"hub,omitempty"`           // why it has no connection to the hub
 	HubSince     time.Time           `json:"hub_since,omitzero"`
 	Debts        []Debt              `json:"debts,omitempty"` // the oldest of its stores
 }

@@ -72,6 +72,9 @@ func (d *disk) replicaOf(r *api.StoreRecord) (replica, []string) {
 	return absent, nil
 }
 
+// suspects reports whether the disk's replica of a store may be damaged, though it votes.
+func (d *disk) suspects(r *api.StoreRecord) bool { return includes(d.Suspect, r.ID) }
+
 // voters returns the voters of a store as its replicas on the disks that are asked name them.
 // Replicas move towards the record, so of several answers the one closest to it is the newest.
 // Without an answer it returns the members of the record.
@@ -165,10 +168,13 @@ func (s standing) reason() string {
 	return fmt.Sprintf("only %d of its %d replicas can be used", s.available, s.voters)
 }
 
-// needs reports whether a store would be without a majority if the disk were gone, even with all
-// other nodes up. A replica that a running node has not confirmed does not count.
+// needs reports whether a store is without a majority while the disk is down, even with all other
+// nodes up. It is a forecast; giving a disk up takes proof, see endangers.
 func (c *roll) needs(r *api.StoreRecord, serverID string) bool {
-	voters, named := c.voters(r, func(*disk) bool { return true })
+	voters, named := c.voters(r, func(d *disk) bool { return d.up })
+	if !named {
+		voters, named = c.voters(r, func(*disk) bool { return true })
+	}
 	involved := c.anyDisk(r, func(d *disk, has replica) bool {
 		votes := slices.Contains(voters, d.id)
 		return d.id == serverID && (votes && (named || has != joining) || !named && has != absent && has != joining)

@@ -15,6 +15,7 @@ func TestStanding(t *testing.T) {
 		asRecorded = Holdings{}
 		joins      = Holdings{Joining: one}
 		damaged    = Holdings{Failed: one}
+		suspect    = Holdings{Suspect: one}
 		votes      = func(ids string) Holdings { return Holdings{Voters: map[string][]uint64{ids: one}} }
 		up         = func(id string, h Holdings) disk {
 			d := disk{id: id, up: true, inventory: &inventory{Holdings: h}}
@@ -23,7 +24,12 @@ func TestStanding(t *testing.T) {
 			}
 			return d
 		}
-		down     = func(id string) disk { return disk{id: id, inventory: new(inventory), behind: true} }
+		down = func(id string) disk { return disk{id: id, inventory: new(inventory), behind: true} }
+		died = func(id string, last Holdings) disk {
+			d := up(id, last)
+			d.up = false
+			return d
+		}
 		starting = func(id string) disk { return disk{id: id, up: true, inventory: new(inventory), behind: true} }
 		earlier  = func(id string) disk { return disk{id: id, up: true, inventory: &inventory{withheld: true}} }
 	)
@@ -68,6 +74,36 @@ func TestStanding(t *testing.T) {
 		}
 		if got != row.want || !slices.Equal(needs, strings.Fields(row.needs)) {
 			t.Errorf("%s: %s, and needs %v; want %s, and [%s]", what, got, needs, row.want, row.needs)
+		}
+	}
+
+	// Each row asks whether the store may end with the disk x, which is down.
+	four := votes("a b x y")
+	for what, row := range map[string]struct {
+		members string
+		disks   []disk
+		ends    bool
+	}{
+		"the others are sound":          {"a b x", []disk{up("a", asRecorded), up("b", asRecorded), down("x")}, false},
+		"another one is down":           {"a b x", []disk{up("a", asRecorded), died("b", asRecorded), down("x")}, true},
+		"another one may be damaged":    {"a b x", []disk{up("a", asRecorded), up("b", suspect), down("x")}, true},
+		"another one does not report":   {"a b x", []disk{up("a", asRecorded), earlier("b"), down("x")}, true},
+		"it has no replica":             {"a b c", []disk{up("a", asRecorded), down("b"), down("c"), down("x")}, false},
+		"it was never named":            {"a b c", []disk{up("a", votes("a b")), down("b"), up("c", joins), down("x")}, false},
+		"it was named once":             {"a b c", []disk{up("a", votes("a b")), down("b"), up("c", joins), down("x")}, true},
+		"the move had four voters":      {"a b y", []disk{up("a", four), up("b", four), died("x", votes("a b x")), died("y", joins)}, true},
+		"one replica knows of them":     {"a b x", []disk{up("a", four), up("b", votes("a b y")), died("x", joins), died("y", votes("a b y"))}, true},
+		"the move had not got so far":   {"a b x", []disk{up("a", votes("a b y")), up("b", votes("a b y")), died("x", joins), down("y")}, false},
+		"the others are between steps":  {"a b y", []disk{up("a", four), up("b", asRecorded), up("y", four), down("x")}, false},
+		"a replica missed its leave":    {"a b x", []disk{up("a", asRecorded), up("b", asRecorded), up("c", votes("c x y")), down("x")}, false},
+		"the only one was on its way":   {"x", []disk{up("a", votes("a")), died("x", joins)}, false},
+		"the only one may have arrived": {"x", []disk{died("a", votes("a")), died("x", joins)}, true},
+		"it waited for a lost store":    {"x", []disk{up("a", asRecorded), died("x", joins)}, false},
+	} {
+		r := api.StoreRecord{Store: "s", ID: 1, Members: strings.Fields(row.members)}
+		c := hearing{row.disks, func(_, node string) bool { return node != "x" || what != "it was never named" }}
+		if got := c.endangers(&r, "x"); got != row.ends {
+			t.Errorf("%s: it may end: %v", what, got)
 		}
 	}
 }

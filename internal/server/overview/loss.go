@@ -1,0 +1,200 @@
+package overview
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/quorate/quorate/api"
+)
+
+// A disk is given up for good, so that takes proof: what a node said before it died counts against a
+// store, and never for it.
+
+// Loss is what giving up a disk may cost. The lists are in name order.
+type Loss struct {
+	Stores []string          // no live replicas prove that they continue without the disk
+	Copies []api.StoreCopies // what is left of the first ones
+}
+
+const (
+	// MostCopies bounds Loss.Copies.
+	MostCopies = 1000
+	// Replicas that move, and records that change, are between two states for a moment.
+	lossRounds = 4
+	lossAgain  = 100 * time.Millisecond
+)
+
+// Loss asks the nodes what they have at this moment, and finds the stores that may end with the disk.
+func (s *Service) Loss(ctx context.Context, serverID string) (loss Loss) {
+	c := s.hear(ctx)
+	var doubtful []api.StoreRecord
+	for r := range s.cfg.Records("") {
+		if c.endangers(&r, serverID) {
+			doubtful = append(doubtful, r)
+		}
+	}
+	for round := 1; round < lossRounds && len(doubtful) > 0 && ctx.Err() == nil; round++ {
+		pause(ctx, lossAgain)
+		c = s.hear(ctx)
+		doubtful = slices.DeleteFunc(doubtful, func(r api.StoreRecord) bool {
+			now, exists := s.cfg.Record(r.Store)
+			return !exists || !c.endangers(&now, serverID)
+		})
+	}
+	for _, r := range doubtful {
+		loss.Stores = append(loss.Stores, r.Store)
+	}
+	first := doubtful[:min(len(doubtful), MostCopies)]
+	moved := s.askMoved(ctx, first)
+	for _, r := range first {
+		copies := c.copies(&r, serverID)
+		copies.Moved = moved[r.ID]
+		loss.Copies = append(loss.Copies, copies)
+	}
+	return loss
+}
+
+// hearing is a roll in which only the nodes are up that have answered just now.
+type hearing struct {
+	disks []disk
+	wasOn func(store, node string) bool
+}
+
+func (s *Service) hear(ctx context.Context) hearing {
+	answered := s.gather(ctx, true)
+	c, _ := s.count(s.cfg.Nodes())
+	h := hearing{slices.Clone(c.disks), s.cfg.WasOn}
+	for i := range h.disks {
+		h.disks[i].up = h.disks[i].up && answered[h.disks[i].id]
+	}
+	return h
+}
+
+// endangers reports whether a store may end with the disk.
+func (c hearing) endangers(r *api.StoreRecord, serverID string) bool {
+	return c.involves(r, serverID) && !c.continuesWithout(r, serverID)
+}
+
+// involves reports whether the disk may have a replica of the store that votes.
+func (c hearing) involves(r *api.StoreRecord, serverID string) bool {
+	own, named, settled, others := absent, false, false, false
+	for i := range c.disks {
+		d := &c.disks[i]
+		has, voters := d.replicaOf(r)
+		named = named || slices.Contains(voters, serverID)
+		if d.id == serverID {
+			own = has
+			continue
+		}
+		settled = settled || d.up && has == sound && sameSet(voters, r.Members)
+		others = others || has != absent && has != joining && (has != outdated || c.wasOn(r.Store, nodeOf(d.id)))
+	}
+	switch {
+	case own == absent, slices.Contains(r.Readers, serverID) && !named:
+		return false
+	case own == joining: // it may have arrived since, unless there was nothing to copy
+		return others
+	case own == outdated || own == unreported:
+		return named || !settled && c.wasOn(r.Store, nodeOf(serverID))
+	}
+	return true
+}
+
+// continuesWithout reports whether live replicas prove that the store has a majority without the disk.
+// They may name different voters, and do not say which are the newest. So either they are a majority
+// of each list, or a majority of one list names that very list: then no newer one is committed.
+func (c hearing) continuesWithout(r *api.StoreRecord, serverID string) bool {
+	type witness struct {
+		id     string
+		voters []string
+		sound  bool
+	}
+	var live []witness
+	for i := range c.disks {
+		d := &c.disks[i]
+		if has, voters := d.replicaOf(r); has == sound && d.up && d.id != serverID {
+			live = append(live, witness{d.id, voters, !d.suspects(r)})
+		}
+	}
+	ofEach := len(live) > 0
+	for _, w := range live {
+		present, agreeing := 0, 0
+		for _, other := range live {
+			if other.sound && slices.Contains(w.voters, other.id) {
+				present++
+				if sameSet(other.voters, w.voters) {
+					agreeing++
+				}
+			}
+		}
+		if isMajority(agreeing, len(w.voters)) {
+			return true
+		}
+		ofEach = ofEach && isMajority(present, len(w.voters))
+	}
+	return ofEach
+}
+
+func sameSet(a, b []string) bool {
+	return len(a) == len(b) && !slices.ContainsFunc(a, func(id string) bool { return !slices.Contains(b, id) })
+}
+
+// copies lists what the other disks have of a store.
+func (c hearing) copies(r *api.StoreRecord, serverID string) api.StoreCopies {
+	copies := api.StoreCopies{Store: r.Store}
+	for i := range c.disks {
+		d := &c.disks[i]
+		switch has, _ := d.replicaOf(r); {
+		case d.id == serverID:
+		case !d.up || has == outdated || has == unreported:
+			if c.involves(r, d.id) {
+				copies.Unknown = append(copies.Unknown, nodeOf(d.id))
+			}
+		case has == failed || d.suspects(r):
+			copies.Damaged = append(copies.Damaged, nodeOf(d.id))
+		case has == sound:
+			copies.Sound = append(copies.Sound, nodeOf(d.id))
+		}
+	}
+	return copies
+}
+
+// movedQuestion is the question of AskMoved. The answer has the folder of each store's newest such
+// replica, by the ID of its record.
+type movedQuestion struct {
+	Stores []uint64 `json:"stores"`
+}
+
+// askMoved asks the nodes that are up for the replicas of the stores that have moved away from them.
+func (s *Service) askMoved(ctx context.Context, records []api.StoreRecord) map[uint64][]api.MovedReplica {
+	if len(records) == 0 {
+		return nil
+	}
+	var q movedQuestion
+	for _, r := range records {
+		q.Stores = append(q.Stores, r.ID)
+	}
+	nodes := s.cfg.Nodes()
+	var mu sync.Mutex // guards answers
+	answers := make(map[string]map[uint64]string)
+	askEach(ctx, nodes, func(ctx context.Context, n api.NodeInfo) {
+		var folders map[uint64]string
+		if n.ServerID == s.cfg.Server {
+			folders = s.cfg.MovedAway(q.Stores)
+		} else if s.ask(ctx, n.ServerID, AskMoved, q, &folders) != nil {
+			return
+		}
+		mu.Lock()
+		defer mu.Unlock()
+		answers[n.Name] = folders
+	})
+	moved := make(map[uint64][]api.MovedReplica)
+	for _, n := range nodes {
+		for id, folder := range answers[n.Name] {
+			moved[id] = append(moved[id], api.MovedReplica{Node: n.Name, Folder: folder})
+		}
+	}
+	return moved
+}

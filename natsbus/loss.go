@@ -1,0 +1,111 @@
+package natsbus
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/internal/server/overview"
+)
+
+// lossReport puts into words what giving up a node's disk may cost, and how to avoid that.
+type lossReport struct {
+	overview.Loss
+	node string
+}
+
+// mostRefused is how many stores a refusal names. It travels in a header too.
+const mostRefused = 50
+
+// refusal is the description of the error.
+func (l lossReport) refusal() string {
+	copies := l.Copies[:min(len(l.Copies), mostRefused)]
+	text := fmt.Sprintf("nothing was changed: %s: %s", l.headline(), strings.Join(describeCopies(copies), "; "))
+	if more := len(l.Stores) - len(copies); more > 0 {
+		text += fmt.Sprintf("; and %s more, see --plan", overview.Number(more))
+	}
+	for _, remedy := range l.remedies() {
+		text += ". " + strings.ToUpper(remedy[:1]) + remedy[1:]
+	}
+	return text
+}
+
+// steps are the lines of a plan, or of a change whose loss is accepted.
+func (l lossReport) steps(accepted bool) []string {
+	if len(l.Stores) == 0 {
+		return nil
+	}
+	steps := []string{l.headline() + ":"}
+	for _, line := range describeCopies(l.Copies) {
+		steps = append(steps, "  "+line)
+	}
+	if more := len(l.Stores) - len(l.Copies); more > 0 {
+		steps = append(steps, fmt.Sprintf("  and %s more", overview.Number(more)))
+	}
+	if !accepted {
+		return append(steps, l.remedies()...)
+	}
+	return append(steps, "if they do not continue, "+overview.LostAdvice)
+}
+
+func (l lossReport) headline() string {
+	others := ""
+	if l.some(func(c api.StoreCopies) bool { return len(c.Unknown)+len(c.Damaged) > 0 }) {
+		others = ", unless other replicas return or are repaired"
+	}
+	return fmt.Sprintf("without the disk of node %s, %s can never have a majority of replicas again%s", l.node, overview.Plural(len(l.Stores), "store"), others)
+}
+
+func (l lossReport) some(holds func(api.StoreCopies) bool) bool {
+	return slices.ContainsFunc(l.Copies, holds)
+}
+
+// remedies begin with the one that loses least.
+func (l lossReport) remedies() []string {
+	all := []string{
+		"if the disk can be read, start the node with it and move these stores first (quorate store update STORE --nodes)",
+		"if other replicas are down, being copied or being repaired, start their nodes or wait for them",
+	}
+	if l.some(func(c api.StoreCopies) bool { return len(c.Sound)+len(c.Moved)+len(c.Damaged) > 0 }) {
+		all = append(all, fmt.Sprintf("if the disk is gone, the stores can continue with the copies that are left: "+
+			"stop all nodes, and run quorate recover --data DIR --lost %s, see docs/recovering.md#stores-that-are-lost", l.node))
+	}
+	return append(all, "only to give these stores up, add --accept-loss")
+}
+
+// describeCopies returns one text for all stores that have the same copies.
+func describeCopies(all []api.StoreCopies) []string {
+	var texts []string
+	stores := make(map[string][]string)
+	for _, c := range all {
+		text := describeCopy(c)
+		if stores[text] == nil {
+			texts = append(texts, text)
+		}
+		stores[text] = append(stores[text], c.Store)
+	}
+	for i, text := range texts {
+		texts[i] = fmt.Sprintf("%s (%s)", strings.Join(stores[text], ", "), text)
+	}
+	return texts
+}
+
+func describeCopy(c api.StoreCopies) string {
+	var parts []string
+	on := func(what string, nodes []string) {
+		if len(nodes) > 0 {
+			parts = append(parts, what+" "+strings.Join(nodes, " and "))
+		}
+	}
+	on("sound on", c.Sound)
+	for _, m := range c.Moved {
+		parts = append(parts, fmt.Sprintf("an older copy in %s on %s", m.Folder, m.Node))
+	}
+	on("damaged on", c.Damaged)
+	on("not known of", c.Unknown)
+	if parts == nil {
+		return "no other copy was found"
+	}
+	return strings.Join(parts, ", ")
+}
