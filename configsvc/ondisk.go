@@ -1,14 +1,21 @@
 package configsvc
 
-import "github.com/quorate/quorate/api"
+import (
+	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/stores/replica"
+)
 
-// RecordsOf returns the records that the events of the store config make, in name order.
-func RecordsOf(founders []string, events []api.Event) ([]api.StoreRecord, error) {
+// Replay returns the roster and the stores that the events of the store config make, in name order.
+func Replay(founders []string, events []api.Event) (Roster, []replica.Spec, error) {
 	p := newProjection(founders)
 	for _, e := range events {
 		if err := p.apply(e); err != nil {
-			return nil, err
+			return Roster{}, nil, err
 		}
 	}
-	return p.list(), nil
+	var specs []replica.Spec
+	for _, r := range p.list() {
+		specs = append(specs, p.find(r.Store).spec())
+	}
+	return p.roster, specs, nil
 }

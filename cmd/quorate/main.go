@@ -62,7 +62,7 @@ type cli struct {
 	Export       exportCmd       `cmd:"" help:"Write a store's events as NDJSON, for people and other programs."`
 	Import       importCmd       `cmd:"" help:"Append events from NDJSON in their order; events that exist already are skipped."`
 	Verify       verifyCmd       `cmd:"" help:"Check every replica of stores against its checksums and the other replicas, and repair damage."`
-	Recover      recoverCmd      `cmd:"" help:"Recover a cluster that has lost most of its disks. Run it on stopped nodes."`
+	Recover      recoverCmd      `cmd:"" help:"Recover stores that have lost most of their replicas. Run it on stopped nodes."`
 	Config       configCmd       `cmd:"" help:"Change several stores together, and show the history of changes."`
 	Cluster      clusterCmd      `cmd:"" help:"Show nodes, leaders and alerts; add, remove and replace nodes."`
 	Auth         authCmd         `cmd:"" help:"Manage users and their roles."`

@@ -15,18 +15,19 @@ type recoverCmd struct {
 	Data       string   `help:"The stopped node's directory." default:"data" placeholder:"DIR"`
 	Lost       []string `type:"name" help:"Nodes whose disks are gone for good; repeat for more, or separate them by commas." placeholder:"NAME" env:"-"`
 	Survey     []string `help:"Without a value: print this disk's survey. With a file: another disk's survey; repeat for more." placeholder:"FILE" alone:"-" env:"-"`
+	BringBack  []string `type:"name" help:"Stores that go back to a replica that has moved away, even if they have newer ones; repeat for more." placeholder:"STORE" env:"-"`
 	AcceptLoss bool     `help:"Carry out the recovery. Without this flag, the command only shows what it would do." env:"-"`
 }
 
 // Help says more than the flags do.
 func (c *recoverCmd) Help() string {
-	return "Nothing is lost while a majority of the disks survives: start their nodes. See " + documentURL("docs/recovering.md") + "."
+	return "It is needed only for stores that have lost the majority of their replicas. See " + documentURL("docs/recovering.md") + "."
 }
 
 // Run works on a stopped node's disk, and asks no cluster.
 func (c *recoverCmd) Run(e *env) error {
 	write := slices.Contains(c.Survey, "-")
-	if write && (len(c.Survey) > 1 || len(c.Lost) > 0 || c.AcceptLoss) {
+	if write && (len(c.Survey) > 1 || len(c.Lost)+len(c.BringBack) > 0 || c.AcceptLoss) {
 		return usagef("--survey without a file prints what this disk has, and takes no other flags than --data; to recover, name the files: --survey n1.json")
 	}
 	disk, err := recovery.Open(c.Data)
@@ -47,7 +48,7 @@ func (c *recoverCmd) Run(e *env) error {
 			return fmt.Errorf("survey %s: %w", file, err)
 		}
 	}
-	decision, err := disk.Decide(surveys, c.Lost)
+	decision, err := disk.Decide(surveys, c.Lost, c.BringBack...)
 	if err != nil {
 		return err
 	}
@@ -84,6 +85,8 @@ func readSurvey(file string) (*recovery.Survey, error) {
 	return recovery.ReadSurvey(text)
 }
 
+const namesInALine = 8
+
 // tellLoss says what a recovery costs, and then what it does.
 func tellLoss(w io.Writer, d *recovery.Decision) {
 	without := ""
@@ -91,25 +94,35 @@ func tellLoss(w io.Writer, d *recovery.Decision) {
 		without = ", without the lost disks of " + nodeNames(d.Recovery.Lost)
 	}
 	fmt.Fprintf(w, "The cluster continues with %s%s. This cannot be undone:\n\n", nodeNames(d.Left), without)
-	fmt.Fprintln(w, "- Writes that were acknowledged are gone if only lost disks had them.")
-	fmt.Fprintln(w, "- Writes that were never acknowledged may appear.")
-	fmt.Fprintln(w, "- The lost disks must never be started with their data again. Their nodes refuse to serve when they hear of this.")
+	if len(d.Recovery.Lost) > 0 || slices.ContainsFunc(d.Changes, func(c recovery.Change) bool { return c.From == nil }) {
+		fmt.Fprintln(w, "- Writes that were acknowledged are gone if only lost disks had them.")
+		fmt.Fprintln(w, "- Writes that were never acknowledged may appear.")
+		fmt.Fprintln(w, "- The lost disks must never be started with their data again. Their nodes refuse to serve when they hear of this.")
+	}
 	for _, l := range []struct {
 		stores []string
 		words  string
 	}{
 		{d.Gone, "no disk that is left has it: delete it, and restore a backup"},
-		{d.Damaged, "only a damaged replica is left, which continues alone: export what can be read, and restore a backup"},
-		{d.Newer, "a damaged replica, which is left out, has newer entries, and those are gone"},
+		{d.Damaged, "it continues with a damaged replica, since no sound one has as much: run quorate verify afterwards"},
+		{d.Partial, "it continues with a replica that was still being copied, and may lack any number of events"},
+		{d.Newer, "a damaged replica, which is left out and goes to removed/, has newer entries, and those are gone"},
 	} {
 		for _, store := range l.stores {
 			fmt.Fprintf(w, "- Store %s: %s.\n", store, l.words)
 		}
 	}
+	for _, c := range d.Changes {
+		if c.From != nil {
+			fmt.Fprintf(w, "- Store %s: it continues at position %d, with the replica that had moved away from %s. Later writes are gone, deletes too.\n",
+				c.Name, c.From.Position, nodeNames([]string{c.On}))
+		}
+	}
 	fmt.Fprintln(w)
-	if len(d.Changes) > 0 {
+	changes := slices.DeleteFunc(slices.Clone(d.Changes), func(c recovery.Change) bool { return c.From != nil })
+	if len(changes) > 0 {
 		best := map[string]int{}
-		for _, c := range d.Changes {
+		for _, c := range changes {
 			best[c.On]++
 		}
 		var where []string
@@ -118,7 +131,14 @@ func tellLoss(w io.Writer, d *recovery.Decision) {
 				where = append(where, fmt.Sprintf("%d on %s", n, nodeNames([]string{id})))
 			}
 		}
-		fmt.Fprintf(w, "%s without a majority. Each continues with the newest log that is left: %s.\n", shell.Are(len(d.Changes), "store"), strings.Join(where, ", "))
+		fmt.Fprintf(w, "%s without a majority. Each continues with the newest log that is left: %s.\n", shell.Are(len(changes), "store"), strings.Join(where, ", "))
+		for some := range slices.Chunk(changes, namesInALine) {
+			var names []string
+			for _, c := range some {
+				names = append(names, c.Name)
+			}
+			fmt.Fprintf(w, "  %s\n", strings.Join(names, " "))
+		}
 	}
 	if d.Kept > 0 {
 		fmt.Fprintf(w, "%s unaffected: a majority of the replicas is left.\n", shell.Are(d.Kept, "store"))

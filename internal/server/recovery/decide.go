@@ -21,8 +21,9 @@ type Decision struct {
 	Changes  []Change         // config first
 	Kept     int              // stores that have their majority, and stay as they are
 	Gone     []string         // names of the stores that no disk has, or can open
-	Damaged  []string         // of those of which only a damaged replica is left; it goes on alone
+	Damaged  []string         // of those that continue with a damaged replica
 	Newer    []string         // of those of which a damaged replica, which is left out, has the newest log
+	Partial  []string         // of those that continue with a replica that was still being copied
 	Done     bool             // this disk has its part of it already; set by Disk.Decide
 }
 
@@ -34,7 +35,9 @@ type Change struct {
 	Entry    raftnode.EntryID // which one that is
 	Voters   []string
 	Learners []string
-	Unmark   bool // the replica was set aside as damaged, and is the only one
+	Unmark   bool     // the replica was set aside as damaged, and has entries that no other has
+	From     *Moved   // the replica has moved away, and comes back; nil: it is in its place
+	SetAside []string // disks whose replicas are left out
 }
 
 // ErrNothingLost means that there is nothing to recover from.
@@ -44,9 +47,10 @@ var configGroup = wal.GroupID{Store: 0, Incarnation: 1}
 
 // Decide is a pure function of the surveys of all disks that are left, in any order, and of the
 // names or server ids of the lost ones. A decision without changes is of a cluster that was
-// recovered already.
-func Decide(surveys []*Survey, lost []string) (*Decision, error) {
-	d := &decider{surveys: map[string]*Survey{}}
+// recovered already. The stores in bringBack continue with a replica that has moved away, whatever else
+// is left of them.
+func Decide(surveys []*Survey, lost []string, bringBack ...string) (*Decision, error) {
+	d := &decider{bringBack: bringBack, surveys: map[string]*Survey{}, gone: map[string]bool{}}
 	for _, s := range surveys {
 		if err := d.add(s); err != nil {
 			return nil, err
@@ -74,14 +78,21 @@ func Decide(surveys []*Survey, lost []string) (*Decision, error) {
 	for _, v := range verdicts {
 		d.record(v)
 	}
+	for _, store := range bringBack {
+		if !slices.ContainsFunc(d.Changes, func(c Change) bool { return c.Name == store && c.From != nil }) {
+			return nil, fmt.Errorf("no disk has a replica of a store %q that has moved away: it was deleted, or has been brought back already", store)
+		}
+	}
 	return &d.Decision, d.count()
 }
 
 type decider struct {
 	Decision
-	surveys map[string]*Survey // by server id
-	known   cluster.Recovery   // the last one that any of them knows
-	revived bool               // the disks that are left are those that it was without
+	bringBack []string
+	surveys   map[string]*Survey // by server id
+	known     cluster.Recovery   // the last one that any of them knows
+	gone      map[string]bool    // disks that have left the cluster
+	revived   bool               // the disks that are left are those that it was without
 }
 
 func (d *decider) add(s *Survey) error {
@@ -94,6 +105,9 @@ func (d *decider) add(s *Survey) error {
 		}
 	}
 	d.surveys[s.Disk] = s
+	for _, id := range s.Gone {
+		d.gone[id] = true
+	}
 	return nil
 }
 
@@ -104,6 +118,9 @@ func (d *decider) name(lost []string) error {
 		for _, id := range s.Plan.Members {
 			known[id] = true
 		}
+		for _, id := range s.Gone {
+			known[id] = true
+		}
 		for _, r := range s.Replicas {
 			for _, id := range slices.Concat(r.Voters, r.Learners) {
 				known[id] = true
@@ -112,20 +129,15 @@ func (d *decider) name(lost []string) error {
 	}
 	all := slices.Sorted(maps.Keys(known))
 	for _, name := range lost {
-		found := false
-		for _, id := range all {
-			if id != name && raftnode.ServerName(id) != name {
-				continue
-			}
-			if d.surveys[id] != nil {
-				return fmt.Errorf("%s is listed as lost, but there is a survey of its disk: do not list it as lost, or leave out the survey if the disk has been lost since", name)
-			}
-			found = true
-			d.Lost = append(d.Lost, id)
-		}
-		if !found {
+		ids := slices.DeleteFunc(slices.Clone(all), func(id string) bool { return id != name && raftnode.ServerName(id) != name })
+		if len(ids) == 0 {
 			return fmt.Errorf("no member is named %q; the members are %s", name, strings.Join(Names(all), ", "))
 		}
+		ids = slices.DeleteFunc(ids, func(id string) bool { return d.surveys[id] != nil }) // it has replaced a lost one
+		if len(ids) == 0 {
+			return fmt.Errorf("%s is listed as lost, but there is a survey of its disk: do not list it as lost, or leave out the survey if the disk has been lost since", name)
+		}
+		d.Lost = append(d.Lost, ids...)
 	}
 	slices.Sort(d.Lost)
 	d.Lost = slices.Compact(d.Lost)
@@ -155,103 +167,19 @@ func (d *decider) earlier() error {
 	return nil
 }
 
-// isLost reports whether the disk is lost, now or since an earlier recovery.
+// isLost reports whether the disk is lost, now or since an earlier recovery, or has left the cluster.
 func (d *decider) isLost(id string) bool {
-	return slices.Contains(d.Lost, id) || slices.Contains(d.known.Lost, id)
-}
-
-// verdict is what is found out of one store.
-type verdict struct {
-	name    string
-	unknown []string // members that are neither lost nor surveyed
-	reached int      // voters that are not lost
-	voters  int
-	damaged bool // a replica that is left is
-	newer   bool // … and has a newer log than the best one
-	change  *Change
-	gone    bool
-}
-
-// judge looks at one store, and returns whose replica is the best; nil: there is none.
-func (d *decider) judge(s Store) (v verdict, from *Survey) {
-	v.name = s.Name
-	var best *Replica
-	term := uint64(0)
-	for _, wanted := range []func(*Replica) bool{(*Replica).sound, func(r *Replica) bool { return r.Broken == "" }} { // a marked one only if there is no other
-		for _, id := range d.Left {
-			r := d.surveys[id].replica(s.Group)
-			if r == nil || r.Last.Index == 0 || !wanted(r) || best != nil && !r.better(best) { // among equals the first name
-				continue
-			}
-			best, from = r, d.surveys[id]
-		}
-		if best != nil {
-			break
-		}
-	}
-	members, learners := s.Members, []string(nil)
-	if best != nil {
-		members, learners = best.Voters, best.Learners
-	}
-	usable := func(id string) bool { // a member that has nothing yet opens its replica when it starts
-		survey := d.surveys[id]
-		if survey == nil {
-			return false
-		}
-		r := survey.replica(s.Group)
-		return r == nil || r.sound() || r == best
-	}
-	voters := []string{}
-	for _, id := range members {
-		if !d.isLost(id) {
-			v.reached++
-		}
-		if usable(id) {
-			voters = append(voters, id)
-		}
-	}
-	for _, id := range slices.Concat(members, learners) {
-		if d.surveys[id] == nil && !d.isLost(id) {
-			v.unknown = append(v.unknown, id)
-		}
-	}
-	for _, id := range d.Left {
-		if r := d.surveys[id].replica(s.Group); r != nil {
-			term = max(term, r.Term, r.Last.Term)
-			v.damaged = v.damaged || !r.sound()
-			v.newer = v.newer || best != nil && r != best && !r.sound() && r.better(best)
-		}
-	}
-	v.voters = len(members)
-	switch majority := len(members)/2 + 1; {
-	case best == nil:
-		v.gone = len(voters) < majority // else it was just created, and its members begin it
-		return v, nil
-	case len(voters) >= majority && best.sound():
-		return v, from
-	}
-	if !best.sound() {
-		voters, learners = nil, nil
-	}
-	if !slices.Contains(voters, from.Disk) {
-		voters = append(voters, from.Disk)
-	}
-	slices.Sort(voters)
-	v.change = &Change{
-		Name: s.Name, Group: s.Group, On: from.Disk, Entry: raftnode.EntryID{Index: best.Last.Index + 1, Term: term + 1}, Voters: voters,
-		Learners: slices.DeleteFunc(slices.Clone(learners), func(id string) bool { return id == from.Disk || !usable(id) }), Unmark: !best.sound(),
-	}
-	return v, from
+	return slices.Contains(d.Lost, id) || slices.Contains(d.known.Lost, id) || d.gone[id] && d.surveys[id] == nil
 }
 
 // refuse says why nothing can be decided, or need be.
 func (d *decider) refuse(verdicts []verdict) error {
-	unknown, enough := map[string]bool{}, true
+	unknown, enough := map[string]bool{}, len(d.bringBack) == 0
 	for _, v := range verdicts {
 		for _, id := range v.unknown {
 			unknown[id] = true
 		}
-		enough = enough && v.reached > v.voters/2 && !v.damaged
+		enough = enough && v.safe
 	}
 	if enough && !d.revived && slices.ContainsFunc(d.Lost, func(id string) bool { return !slices.Contains(d.known.Lost, id) }) {
 		return fmt.Errorf("%w: every store has a majority without %s; start the nodes that are left", ErrNothingLost, strings.Join(Names(d.Lost), ", "))
@@ -272,8 +200,11 @@ func (d *decider) record(v verdict) {
 		d.Kept++
 	default:
 		d.Changes = append(d.Changes, *v.change)
-		if v.change.Unmark {
+		if v.damaged {
 			d.Damaged = append(d.Damaged, v.name)
+		}
+		if v.partial {
+			d.Partial = append(d.Partial, v.name)
 		}
 		if v.newer {
 			d.Newer = append(d.Newer, v.name)
@@ -288,8 +219,10 @@ func (d *decider) count() error {
 	slices.Sort(d.Recovery.Lost)
 	d.Recovery.Lost = slices.Compact(d.Recovery.Lost)
 	switch grows := len(d.Recovery.Lost) > len(d.known.Lost); {
-	case d.revived, grows && len(d.Changes) > 0:
+	case d.revived, grows && len(d.Changes) > 0, len(d.bringBack) > 0: // a node that is left out then refuses to serve
 		d.Recovery.Count++
+	case len(d.Changes) == 0 && len(d.Gone) > 0 && (grows || d.known.Count == 0):
+		return fmt.Errorf("nothing can be recovered: no disk that is left has a copy of %s. The other stores have their majorities: start the nodes, and see docs/recovering.md#stores-that-are-lost", strings.Join(d.Gone, ", "))
 	case len(d.Changes) == 0 && (grows || d.known.Count == 0):
 		return fmt.Errorf("%w that could be recovered: every store that is left has its majority; start the nodes", ErrNothingLost)
 	}

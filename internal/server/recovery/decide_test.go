@@ -50,6 +50,14 @@ func TestDecide(t *testing.T) {
 		s.Replicas[0].Voters, s.Replicas[0].Learners = []string{"n1~a", "n3~c", "n4~d", "n5~e"}, []string{"n2~b"}
 		return s
 	}
+	tried := func(s *Survey) { s.Replicas[1].Unmarked = true }
+	joins := func(s *Survey) { s.Replicas[1].Joining, s.Replicas[1].Voters = true, s.Stores[0].Members }
+	movedFrom := func(first ...string) func(*Survey) {
+		return func(s *Survey) { s.Stores[0].Members, s.Stores[0].Moved, s.Stores[0].Left = first, true, first[:1] }
+	}
+	left := func(last raftnode.EntryID) func(*Survey) {
+		return func(s *Survey) { s.Moved = []Moved{{Group: s.Stores[0].Group, Folder: "removed/1", Last: last}} }
+	}
 	three := five[2:]
 	old := func(disk string) *Survey {
 		return with(has(disk, five, at(2, 9)), func(s *Survey) { s.Plan.Recovery = cluster.Recovery{Count: 1, Lost: five[2:]} })
@@ -70,10 +78,37 @@ func TestDecide(t *testing.T) {
 		{"config says which stores there are", []*Survey{has("n1~a", five, at(2, 9), at(2, 9)), has("n2~b", five, at(3, 9))}, three, "config: n2~b 10/4 n1~a n2~b"},
 		{"a store without a replica", []*Survey{has("n1~a", five, at(2, 9), at(0, 0), at(1, 1))}, five[1:], "config: n1~a 10/3 n1~a; s2: n1~a 2/2 n1~a; gone s1"},
 		{"one that its members are about to open", []*Survey{with(has("n1~a", five, at(2, 9), at(0, 0)), func(s *Survey) { s.Stores[0].Members = five[:3] }), has("n2~b", five, at(2, 9))}, three, "config: n1~a 10/3 n1~a n2~b; kept 1"},
-		{"a damaged replica is none", []*Survey{has("n1~a", five, at(2, 9), at(2, 5)), with(has("n2~b", five, at(2, 9), at(2, 9)), mark(1))}, three, "config: n1~a 10/3 n1~a n2~b; s1: n1~a 6/3 n1~a; newer s1"},
-		{"unless there is no other", []*Survey{with(has("n1~a", five, at(2, 9), at(2, 5)), mark(1)), with(has("n2~b", five, at(2, 9), at(2, 9)), mark(1))}, three, "config: n1~a 10/3 n1~a n2~b; s1: n2~b 10/3 n2~b; damaged s1"},
+		{"a damaged replica is none", []*Survey{has("n1~a", five, at(2, 9), at(2, 9)), with(has("n2~b", five, at(2, 9), at(2, 9)), mark(1))}, three,
+			"config: n1~a 10/3 n1~a n2~b; s1: n1~a 10/3 n1~a aside: n2~b"},
+		{"unless it has more", []*Survey{has("n1~a", five, at(2, 9), at(2, 5)), with(has("n2~b", five, at(2, 9), at(2, 9)), mark(1))}, three,
+			"config: n1~a 10/3 n1~a n2~b; s1: n2~b 10/3 n2~b learns: n1~a; damaged s1"},
+		{"which is tried once", []*Survey{has("n1~a", five, at(2, 9), at(2, 5)), with(with(has("n2~b", five, at(2, 9), at(2, 9)), mark(1)), tried)}, three,
+			"config: n1~a 10/3 n1~a n2~b; s1: n1~a 6/3 n1~a aside: n2~b; newer s1"},
+		{"a store whose copy has not begun", []*Survey{with(has("n1~a", five[:3], at(2, 9), at(0, 0)), movedFrom("n3~c"))}, five[1:3],
+			"config: n1~a 10/3 n1~a; gone s1"},
+		{"or has not ended", []*Survey{with(with(has("n1~a", five[:3], at(2, 9), at(1, 2)), movedFrom("n3~c")), joins)}, five[1:3],
+			"config: n1~a 10/3 n1~a; s1: n1~a 3/2 n1~a; partial s1"},
+		{"a replica that has moved away comes back", []*Survey{with(with(has("n1~a", five[:3], at(2, 9), at(0, 0)), movedFrom("n1~a")), left(at(2, 7))), has("n2~b", five[:3], at(2, 9))}, five[2:3],
+			"s1: n1~a 8/3 n1~a from removed/1; kept 1"},
+		{"also where a stale one still counts its vote", []*Survey{
+			with(with(has("n1~a", five[:3], at(2, 9), at(0, 0)), movedFrom(five[:3]...)), left(at(2, 7))), has("n2~b", five[:3], at(2, 9), at(2, 3)),
+		}, five[2:3], "s1: n1~a 8/3 n1~a n2~b from removed/1; kept 1"},
+		{"but not in the place of a newer one", []*Survey{
+			with(with(has("n1~a", five[:3], at(2, 9), at(0, 0)), movedFrom(five[:3]...)), left(at(2, 7))), has("n2~b", five[:3], at(2, 9), at(2, 8)),
+		}, five[2:3], "s1: n2~b 9/3 n2~b; kept 1"},
+		{"it replaces one that cannot be opened", []*Survey{
+			with(with(has("n1~a", five[:2], at(2, 9), at(0, 0)), movedFrom("n1~a")), left(at(2, 7))), with(has("n2~b", five[:2], at(2, 9), at(2, 8)), wreck(1)),
+		}, nil, "s1: n1~a 8/3 n1~a from removed/1 aside: n2~b; kept 1"},
+		{"a disk that has left the cluster is lost", []*Survey{with(with(has("n1~a", five[:1], at(2, 9), at(2, 9)), of(1, "n1~a", "n2~b")), func(s *Survey) { s.Gone = five[1:2] })}, nil,
+			"s1: n1~a 10/3 n1~a; kept 1"},
+		{"and its name does not mean its successor", []*Survey{
+			with(with(has("n1~a", []string{"n1~a", "n2~new"}, at(2, 9), at(2, 9)), of(1, "n1~a", "n2~b")), func(s *Survey) { s.Gone = five[1:2] }), has("n2~new", []string{"n1~a", "n2~new"}, at(2, 9)),
+		}, []string{"n2"}, "s1: n1~a 10/3 n1~a; kept 1"},
+		{"a store that has moved needs all surveys", []*Survey{with(has("n1~a", five, at(2, 9), at(2, 9)), movedFrom(five...))}, []string{"n5"}, "n2, n3, n4: neither lost nor surveyed"},
+		{"the only lost store is named", []*Survey{with(has("n1~a", five[:3], at(2, 9), at(0, 0)), movedFrom("n3~c")), has("n2~b", five[:3], at(2, 9))}, five[2:3], "has a copy of s1"},
+		{"two damaged replicas", []*Survey{with(has("n1~a", five, at(2, 9), at(2, 5)), mark(1)), with(has("n2~b", five, at(2, 9), at(2, 9)), mark(1))}, three, "config: n1~a 10/3 n1~a n2~b; s1: n2~b 10/3 n2~b aside: n1~a; damaged s1"},
 		{"one that cannot be opened never is", []*Survey{with(has("n1~a", five, at(2, 9), at(2, 5)), wreck(1)), with(has("n2~b", five, at(2, 9), at(2, 9)), wreck(1))}, three, "config: n1~a 10/3 n1~a n2~b; gone s1"},
-		{"damage alone takes a majority", []*Survey{has("n1~a", five[:3], at(2, 9), at(2, 9)), with(has("n2~b", five[:3], at(2, 9), at(2, 9)), mark(1)), with(has("n3~c", five[:3], at(2, 9), at(2, 9)), wreck(1))}, nil, "s1: n1~a 10/3 n1~a; kept 1"},
+		{"damage alone takes a majority", []*Survey{has("n1~a", five[:3], at(2, 9), at(2, 9)), with(has("n2~b", five[:3], at(2, 9), at(2, 9)), mark(1)), with(has("n3~c", five[:3], at(2, 9), at(2, 9)), wreck(1))}, nil, "s1: n1~a 10/3 n1~a aside: n2~b n3~c; kept 1"},
 		{"learners stay learners", []*Survey{learn(has("n1~a", five, at(2, 9))), has("n2~b", five, at(2, 8))}, three, "config: n1~a 10/3 n1~a learns: n2~b"},
 		{"but for the one with the best log", []*Survey{learn(has("n1~a", five, at(2, 8))), learn(has("n2~b", five, at(2, 9)))}, three, "config: n2~b 10/3 n1~a n2~b"},
 		{"an entry of a recovery with an old survey does not count", []*Survey{has("n1~a", five, at(2, 12)), with(has("n2~b", five, at(3, 10)), func(s *Survey) {
@@ -121,11 +156,17 @@ func say(d *Decision) string {
 		if len(c.Learners) > 0 {
 			all[len(all)-1] += " learns: " + strings.Join(c.Learners, " ")
 		}
+		if c.From != nil {
+			all[len(all)-1] += " from " + c.From.Folder
+		}
+		if len(c.SetAside) > 0 {
+			all[len(all)-1] += " aside: " + strings.Join(c.SetAside, " ")
+		}
 	}
 	if d.Kept > 0 {
 		all = append(all, fmt.Sprint("kept ", d.Kept))
 	}
-	for what, stores := range map[string][]string{"gone ": d.Gone, "damaged ": d.Damaged, "newer ": d.Newer} {
+	for what, stores := range map[string][]string{"gone ": d.Gone, "damaged ": d.Damaged, "newer ": d.Newer, "partial ": d.Partial} {
 		if len(stores) > 0 {
 			all = append(all, what+strings.Join(stores, " "))
 		}

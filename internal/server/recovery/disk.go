@@ -1,6 +1,7 @@
 package recovery
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"path/filepath"
@@ -75,35 +76,53 @@ func (d *Disk) Survey() (s *Survey, err error) {
 		if err != nil {
 			return nil, fmt.Errorf("read store %s: %w", id, err)
 		}
-		s.Replicas = append(s.Replicas, Replica{Group: id, Term: r.Term, Last: r.Last, Before: r.Before, Voters: r.Voters, Learners: r.Learners, Marked: r.Marked, Broken: r.Broken})
+		s.Replicas = append(s.Replicas, Replica{
+			Group: id, Term: r.Term, Last: r.Last, Before: r.Before, Voters: r.Voters, Learners: r.Learners,
+			Marked: r.Marked, Broken: r.Broken, Unmarked: r.Unmarked, Suspect: r.Suspect, Joining: r.Joining,
+		})
 	}
 	if config := s.replica(configGroup); config != nil && config.Broken == "" {
-		if s.Stores, err = d.records(log); err != nil {
+		if err := d.readConfig(log, s); err != nil {
 			config.Broken = fmt.Sprintf("its records cannot be read: %v", err)
 		}
 	}
-	return s, nil
+	s.Moved, err = d.moved()
+	return s, err
 }
 
-func (d *Disk) records(log wal.Log) ([]Store, error) {
+// readConfig adds what the store config says to the survey.
+func (d *Disk) readConfig(log wal.Log, s *Survey) error {
 	events, err := stores.ConfigOnDisk(d.identity.Dir(), log)
 	if err != nil {
-		return nil, err
+		return err
 	}
-	records, err := configsvc.RecordsOf(d.plan.Members, events)
-	if err != nil {
-		return nil, err
+	roster, specs, err := configsvc.Replay(d.plan.Members, events)
+	s.Gone = roster.Gone
+	for _, spec := range specs {
+		store := Store{Name: spec.Name, Group: spec.Group(), Members: spec.Members, Moved: spec.Moved}
+		for _, id := range spec.Members {
+			if !spec.Founds(id) {
+				store.Left = append(store.Left, id)
+			}
+		}
+		s.Stores = append(s.Stores, store)
 	}
-	found := make([]Store, len(records))
-	for i, r := range records {
-		found[i] = Store{Name: r.Store, Group: wal.GroupID{Store: r.ID, Incarnation: r.Incarnation}, Members: r.Members}
+	return err
+}
+
+// moved returns the furthest replica of each store that has moved away.
+func (d *Disk) moved() (furthest []Moved, _ error) {
+	all, err := stores.ListMovedOnDisk(d.identity.Dir())
+	for _, m := range all {
+		furthest = append(furthest, Moved{Group: m.Group, Folder: m.Folder, Last: m.Last, Position: m.Position})
 	}
-	return found, nil
+	slices.SortFunc(furthest, func(a, b Moved) int { return cmp.Or(compareGroups(a.Group, b.Group), b.Last.Compare(a.Last)) })
+	return slices.CompactFunc(furthest, func(a, b Moved) bool { return a.Group == b.Group }), err
 }
 
 // Decide is the function Decide of the surveys and of this disk, which need not be among them. It
 // refuses a survey of this disk that is older than what is there now.
-func (d *Disk) Decide(surveys []*Survey, lost []string) (*Decision, error) {
+func (d *Disk) Decide(surveys []*Survey, lost []string, bringBack ...string) (*Decision, error) {
 	now, err := d.Survey()
 	if err != nil {
 		return nil, err
@@ -112,17 +131,24 @@ func (d *Disk) Decide(surveys []*Survey, lost []string) (*Decision, error) {
 	if own < 0 {
 		own, surveys = len(surveys), append(slices.Clone(surveys), now)
 	}
-	decision, err := Decide(surveys, lost)
+	decision, err := Decide(surveys, lost, bringBack...)
 	if err != nil {
 		return nil, err
 	}
 	if !decision.fits(surveys[own], now) {
 		return nil, fmt.Errorf("the survey of %s is not what its disk has now: its node was started since. Stop all nodes that are left, write the surveys of all of them again, and start none until every disk is recovered", now.Disk)
 	}
-	decision.Done = now.Plan.Recovery.Equal(decision.Recovery) && !slices.ContainsFunc(decision.Changes, func(c Change) bool {
-		return c.On == now.Disk && (now.replica(c.Group).Last != c.Entry || now.replica(c.Group).Marked != "")
-	})
+	decision.Done = now.Plan.Recovery.Equal(decision.Recovery) && !slices.ContainsFunc(decision.Changes, func(c Change) bool { return !c.isDone(now) })
 	return decision, nil
+}
+
+// isDone reports whether the disk has its part of the change.
+func (c *Change) isDone(disk *Survey) bool {
+	r := disk.replica(c.Group)
+	if c.On == disk.Disk {
+		return r != nil && r.Last == c.Entry && r.sound()
+	}
+	return !slices.Contains(c.SetAside, disk.Disk) || r != nil && r.Joining && r.sound() && r.Last.Index == 0
 }
 
 // fits reports whether the disk has what the survey says, but for what was written to it by this
@@ -131,12 +157,21 @@ func (d *Decision) fits(survey, now *Survey) bool {
 	if is := now.Plan.Recovery; !is.Equal(survey.Plan.Recovery) && !is.Equal(d.Recovery) {
 		return false
 	}
-	return slices.EqualFunc(survey.Replicas, now.Replicas, func(was, is Replica) bool {
-		i := slices.IndexFunc(d.Changes, func(c Change) bool { return c.Group == was.Group && c.On == now.Disk })
-		if i < 0 {
+	changes := make(map[wal.GroupID]Change)
+	for _, c := range d.Changes {
+		changes[c.Group] = c
+	}
+	kept := func(all []Replica) []Replica {
+		return slices.DeleteFunc(slices.Clone(all), func(r Replica) bool {
+			c := changes[r.Group]
+			return c.On == now.Disk && c.From != nil || slices.Contains(c.SetAside, now.Disk)
+		})
+	}
+	return slices.EqualFunc(kept(survey.Replicas), kept(now.Replicas), func(was, is Replica) bool {
+		c := changes[was.Group]
+		if c.On != now.Disk {
 			return is.equal(&was)
 		}
-		c := d.Changes[i]
 		if c.Unmark && is.Marked == "" {
 			was.Marked = ""
 		}
@@ -172,12 +207,7 @@ func (d *Disk) Recover(decision *Decision) (err error) {
 		log = d.hookLog(log)
 	}
 	write := func(c Change) error {
-		if c.Unmark {
-			if err := stores.UnmarkOnDisk(dir, c.Group); err != nil {
-				return fmt.Errorf("store %s: %w", c.Name, err)
-			}
-		}
-		if err := stores.RecoverOnDisk(dir, log, c.Group, self, c.Entry, c.Voters, c.Learners); err != nil {
+		if err := d.write(log, c); err != nil {
 			return fmt.Errorf("store %s: %w", c.Name, err)
 		}
 		return nil
@@ -185,7 +215,7 @@ func (d *Disk) Recover(decision *Decision) (err error) {
 	var wg sync.WaitGroup
 	errs, slots := make([]error, len(decision.Changes)), make(chan struct{}, writeParallel)
 	for i, c := range decision.Changes {
-		if c.On != self {
+		if c.On != self && !slices.Contains(c.SetAside, self) {
 			continue
 		}
 		if c.Group == configGroup { // it names the others
@@ -202,6 +232,22 @@ func (d *Disk) Recover(decision *Decision) (err error) {
 	}
 	wg.Wait()
 	return errors.Join(errs...)
+}
+
+// write carries out this disk's part of a change.
+func (d *Disk) write(log wal.Log, c Change) error {
+	dir, self := d.identity.Dir(), d.ServerID()
+	switch {
+	case c.On != self:
+		return stores.SetAsideOnDisk(dir, log, c.Group)
+	case c.From != nil:
+		return stores.BringBackOnDisk(dir, log, c.Group, c.From.Folder, self, c.Entry, c.Voters, c.Learners)
+	case c.Unmark:
+		if err := stores.UnmarkOnDisk(dir, c.Group); err != nil {
+			return err
+		}
+	}
+	return stores.RecoverOnDisk(dir, log, c.Group, self, c.Entry, c.Voters, c.Learners)
 }
 
 // writeParallel stores are written to at once: they share the log's syncs.

@@ -13,22 +13,39 @@ import (
 	"github.com/quorate/quorate/raftnode/wal"
 )
 
-const surveyFormat = 1
+const surveyFormat = 2
 
 // Survey is what one disk has. It goes to the other disks as a file.
 type Survey struct {
 	Format   int          `json:"format"`
 	Disk     string       `json:"disk"` // server id
 	Plan     cluster.Plan `json:"plan"`
-	Stores   []Store      `json:"stores"`   // as the store config is here
-	Replicas []Replica    `json:"replicas"` // by group
+	Stores   []Store      `json:"stores"`          // as the store config is here
+	Replicas []Replica    `json:"replicas"`        // by group
+	Moved    []Moved      `json:"moved,omitempty"` // by group: the last replica of each that has left the disk
+	Gone     []string     `json:"gone,omitempty"`  // server ids of the disks that have left the cluster
+}
+
+// Moved is a replica in removed/ that other nodes had taken over.
+type Moved struct {
+	Group    wal.GroupID      `json:"group"`
+	Folder   string           `json:"folder"`   // within the data directory
+	Last     raftnode.EntryID `json:"last"`     // it was committed
+	Position uint64           `json:"position"` // of its last event
+}
+
+// beyond reports whether the moved replica has an entry that a log with this end lacks.
+func (m *Moved) beyond(end raftnode.EntryID) bool {
+	return m.Last.Index > end.Index || m.Last.Term > end.Term
 }
 
 // Store is a store's record.
 type Store struct {
 	Name    string      `json:"name"`
 	Group   wal.GroupID `json:"group"`
-	Members []string    `json:"members"` // the first ones
+	Members []string    `json:"members"`         // the first ones
+	Moved   bool        `json:"moved,omitempty"` // its replicas were to be elsewhere at some time
+	Left    []string    `json:"left,omitempty"`  // the first members that may have given their replicas up
 }
 
 // Replica is what the disk has of a group.
@@ -39,8 +56,11 @@ type Replica struct {
 	Before   raftnode.EntryID `json:"before,omitzero"` // see raftnode.ReplicaOnDisk
 	Voters   []string         `json:"voters"`
 	Learners []string         `json:"learners,omitempty"`
-	Marked   string           `json:"marked,omitempty"` // why the node has set it aside as damaged
-	Broken   string           `json:"broken,omitempty"` // why no node could open it
+	Marked   string           `json:"marked,omitempty"`   // why the node has set it aside as damaged
+	Broken   string           `json:"broken,omitempty"`   // why no node could open it
+	Unmarked bool             `json:"unmarked,omitempty"` // an earlier recovery has let it open although it was set aside
+	Suspect  bool             `json:"suspect,omitempty"`  // it is open although it may be damaged
+	Joining  bool             `json:"joining,omitempty"`  // it was being copied to the disk
 }
 
 // sound reports whether a node would open the replica.
@@ -49,14 +69,10 @@ func (r *Replica) sound() bool { return r.Marked == "" && r.Broken == "" }
 // better reports whether the log has more than the other's. An entry that only a recovery has given
 // does not count: it may have been decided with an old survey, and nobody has gone on from there.
 func (r *Replica) better(o *Replica) bool {
-	end := func(r *Replica) raftnode.EntryID {
-		if r.Before != (raftnode.EntryID{}) {
-			return r.Before
-		}
-		return r.Last
-	}
-	return cmp.Or(end(r).Compare(end(o)), r.Last.Compare(o.Last)) > 0
+	return cmp.Or(r.end().Compare(o.end()), r.Last.Compare(o.Last)) > 0
 }
+
+func (r *Replica) end() raftnode.EntryID { return cmp.Or(r.Before, r.Last) }
 
 func (r *Replica) equal(o *Replica) bool {
 	return r.Group == o.Group && r.Term == o.Term && r.Last == o.Last && r.Before == o.Before && slices.Equal(r.Voters, o.Voters) && slices.Equal(r.Learners, o.Learners) &&
@@ -70,6 +86,15 @@ func (s *Survey) replica(id wal.GroupID) *Replica {
 		return nil
 	}
 	return &s.Replicas[i]
+}
+
+// moved returns the disk's last replica of the group that has moved away, or nil.
+func (s *Survey) moved(id wal.GroupID) *Moved {
+	i, found := slices.BinarySearchFunc(s.Moved, id, func(m Moved, id wal.GroupID) int { return compareGroups(m.Group, id) })
+	if !found {
+		return nil
+	}
+	return &s.Moved[i]
 }
 
 func compareGroups(a, b wal.GroupID) int {
@@ -98,5 +123,6 @@ func ReadSurvey(r io.Reader) (*Survey, error) {
 		return nil, fmt.Errorf("it has format %d, and this release reads %d: use the same release of quorate on all disks", s.Format, surveyFormat)
 	}
 	slices.SortFunc(s.Replicas, func(a, b Replica) int { return compareGroups(a.Group, b.Group) })
+	slices.SortFunc(s.Moved, func(a, b Moved) int { return compareGroups(a.Group, b.Group) })
 	return s, nil
 }

@@ -1,0 +1,177 @@
+package recovery
+
+import (
+	"slices"
+
+	"github.com/quorate/quorate/raftnode"
+)
+
+// verdict is what is found out of one store.
+type verdict struct {
+	name    string
+	unknown []string // members that are neither lost nor surveyed
+	safe    bool     // it needs no recovery, whatever those have
+	change  *Change
+	gone    bool
+	damaged bool // it continues with such a replica
+	partial bool // it continues with one that was being copied
+	newer   bool // a replica that is left out has a newer log
+}
+
+// held is a replica, and the disk that has it.
+type held struct {
+	*Replica
+	on *Survey
+}
+
+// judgement looks at one store.
+type judgement struct {
+	*decider
+	store    Store
+	replicas []held // in the order of their disks' names
+}
+
+// judge looks at one store, and returns the disk with which it continues; nil: there is none.
+func (d *decider) judge(s Store) (verdict, *Survey) {
+	j := judgement{decider: d, store: s}
+	for _, id := range d.Left {
+		if r := d.surveys[id].replica(s.Group); r != nil {
+			j.replicas = append(j.replicas, held{r, d.surveys[id]})
+		}
+	}
+	best := j.best((*Replica).sound)
+	if best == nil || !j.hasMajority(best.Voters) {
+		best = j.bestOfAll(best)
+	}
+	members, learners := s.Members, []string(nil)
+	if best != nil {
+		members, learners = best.Voters, best.Learners
+	}
+	v := verdict{name: s.Name}
+	for _, id := range slices.Concat(members, learners) {
+		if j.isUnknown(id) {
+			v.unknown = append(v.unknown, id)
+		}
+	}
+	v.safe = j.isSafe(members)
+	moved, on := j.furthestMoved()
+	if moved != nil && slices.Contains(d.bringBack, s.Name) {
+		v.change = j.change(on, moved.Last, nil, nil)
+		v.change.From, v.change.SetAside = moved, j.disks(func(r held) bool { return r.on != on })
+		return v, on
+	}
+	if j.hasMajority(members) && (best == nil || best.sound()) { // without a log it is new, and its members begin it
+		if best == nil {
+			return v, nil
+		}
+		return v, best.on
+	}
+	switch {
+	case moved != nil && (best == nil || moved.beyond(best.end())):
+		v.change = j.change(on, moved.Last, members, learners)
+		v.change.From = moved
+	case best == nil:
+		v.gone = true
+		return v, nil
+	case best.sound():
+		v.change, on = j.change(best.on, best.Last, members, learners), best.on
+		v.partial = best.Joining && !slices.Contains(members, on.Disk)
+		v.damaged = best.Suspect && j.best(func(r *Replica) bool { return r.sound() && !r.Suspect }) == nil
+	default: // the others vote again once they have its entries
+		v.change, on = j.change(best.on, best.Last, nil, slices.Concat(members, learners)), best.on
+		v.change.Unmark, v.damaged = true, true
+	}
+	v.newer = slices.ContainsFunc(j.replicas, func(r held) bool {
+		return !r.sound() && r.on != on && r.Last.Index >= v.change.Entry.Index
+	})
+	return v, on
+}
+
+// best returns the accepted replica with the best log, the first among equals, or nil.
+func (j *judgement) best(accept func(*Replica) bool) (best *held) {
+	for i, r := range j.replicas {
+		if r.Last.Index > 0 && accept(r.Replica) && (best == nil || r.better(best.Replica)) {
+			best = &j.replicas[i]
+		}
+	}
+	return best
+}
+
+// bestOfAll prefers a damaged replica to the best sound one, which may be nil, if it has more entries. That
+// is tried once: one that was set aside again counts only if there is no other.
+func (j *judgement) bestOfAll(sound *held) *held {
+	marked := j.best(func(r *Replica) bool { return r.Marked != "" && r.Broken == "" && (sound == nil || !r.Unmarked) })
+	if marked != nil && (sound == nil || marked.better(sound.Replica)) {
+		return marked
+	}
+	return sound
+}
+
+// furthestMoved returns the best of the replicas that have moved away, and its disk.
+func (j *judgement) furthestMoved() (best *Moved, on *Survey) {
+	for _, id := range j.Left {
+		if m := j.surveys[id].moved(j.store.Group); m != nil && (best == nil || m.beyond(best.Last)) {
+			best, on = m, j.surveys[id]
+		}
+	}
+	return best, on
+}
+
+// votes reports whether the disk is left, and its node would vote. One that has nothing does so only as
+// a first member that has never had anything: any other has given its replica up, or is yet to get one.
+func (j *judgement) votes(id string) bool {
+	survey := j.surveys[id]
+	if survey == nil {
+		return false
+	}
+	founds := slices.Contains(j.store.Members, id) && !slices.Contains(j.store.Left, id)
+	if r := survey.replica(j.store.Group); r != nil {
+		return r.sound() && (r.Last.Index > 0 || founds && !r.Joining)
+	}
+	return founds
+}
+
+func (j *judgement) isUnknown(id string) bool { return j.surveys[id] == nil && !j.isLost(id) }
+
+func (j *judgement) hasMajority(voters []string) bool { return isMajority(voters, j.votes) }
+
+// isSafe reports whether the store has a majority if the disks without a survey are sound. Those may know
+// other voters of a store that has moved.
+func (j *judgement) isSafe(voters []string) bool {
+	return !slices.ContainsFunc(j.replicas, func(r held) bool { return !r.sound() }) &&
+		isMajority(voters, func(id string) bool { return j.votes(id) || j.isUnknown(id) && !j.store.Moved })
+}
+
+func isMajority(voters []string, counts func(id string) bool) bool {
+	return len(only(voters, counts)) > len(voters)/2
+}
+
+func only(ids []string, keep func(id string) bool) []string {
+	return slices.DeleteFunc(slices.Clone(ids), func(id string) bool { return !keep(id) })
+}
+
+// change continues a store on a disk whose replica ends with the entry, with those of its members that are
+// left.
+func (j *judgement) change(on *Survey, last raftnode.EntryID, voters, learners []string) *Change {
+	other := func(id string) bool { return id != on.Disk && j.votes(id) }
+	c := &Change{
+		Name: j.store.Name, Group: j.store.Group, On: on.Disk, Entry: raftnode.EntryID{Index: last.Index + 1, Term: last.Term + 1},
+		Voters: append(only(voters, other), on.Disk), Learners: only(learners, other),
+	}
+	slices.Sort(c.Voters)
+	for _, r := range j.replicas {
+		c.Entry.Term = max(c.Entry.Term, r.Term+1, r.Last.Term+1)
+	}
+	c.SetAside = j.disks(func(r held) bool { return !r.sound() && r.on != on })
+	return c
+}
+
+// disks returns the disks of the replicas that are accepted.
+func (j *judgement) disks(accept func(held) bool) (ids []string) {
+	for _, r := range j.replicas {
+		if accept(r) {
+			ids = append(ids, r.on.Disk)
+		}
+	}
+	return ids
+}

@@ -1,0 +1,92 @@
+package e2e
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+
+	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/client"
+	"github.com/quorate/quorate/internal/test/testcluster"
+)
+
+// operator deals with lost disks as the product advises.
+type operator struct {
+	*sleepers
+	lost      []string
+	recovered string // the plan of the recovery, if there was one
+}
+
+// lose kills the nodes at the same moment, for good.
+func (s *sleepers) lose(names ...string) *operator {
+	for _, name := range names {
+		s.Node(name).Kill()
+	}
+	s.Nodes = slices.DeleteFunc(slices.Clone(s.Nodes), func(n *testcluster.Node) bool { return slices.Contains(names, n.Name) })
+	s.cl = s.Client()
+	return &operator{sleepers: s, lost: names}
+}
+
+// remove asks once to give up a lost disk.
+func (o *operator) remove(node string, r api.MemberRequest) (*api.MemberResponse, error) {
+	r.Lost = true
+	return o.cl.ChangeMember(patiently(o.t), "remove", node, r)
+}
+
+// removeAll removes the lost nodes. It accepts a loss only if the refusal names no command that saves
+// anything, and returns the stores that it has given up.
+func (o *operator) removeAll() (givenUp []string) {
+	o.t.Helper()
+	for _, node := range o.lost {
+		_, err := o.remove(node, api.MemberRequest{})
+		if errors.Is(err, api.ErrBadRequest) && strings.Contains(err.Error(), "quorate recover") && o.recovered == "" {
+			o.recover()
+			_, err = o.remove(node, api.MemberRequest{})
+		}
+		if errors.Is(err, api.ErrBadRequest) {
+			o.t.Log(err)
+			var res *api.MemberResponse
+			res, err = o.remove(node, api.MemberRequest{AcceptLoss: true})
+			o.must(res, err)
+			givenUp = append(givenUp, res.Ended...)
+		}
+		o.must(nil, err)
+	}
+	return givenUp
+}
+
+// recover follows docs/recovering.md.
+func (o *operator) recover(flags ...string) {
+	o.t.Helper()
+	args := append([]string{"recover", "--accept-loss"}, flags...)
+	if len(o.lost) > 0 {
+		args = append(args, "--lost", strings.Join(o.lost, ","))
+	}
+	for _, n := range o.running() {
+		n.Signal(syscall.SIGTERM)
+	}
+	for _, n := range o.Nodes {
+		n.WaitExit()
+		file := filepath.Join(o.t.TempDir(), n.Name+".json")
+		o.must(nil, os.WriteFile(file, []byte(o.command("recover", "--data", n.Data, "--survey")), 0o600))
+		args = append(args, "--survey", file)
+	}
+	for _, n := range o.Nodes {
+		o.recovered += o.command(append(args, "--data", n.Data)...)
+	}
+	o.StartAll()
+	o.cl = client.New(o.Nodes[0].Connect())
+}
+
+// command runs a command that has to succeed, and returns its output.
+func (s *sleepers) command(args ...string) string {
+	s.t.Helper()
+	stdout, stderr, code := s.Run(s.t, "", args...)
+	if code != 0 {
+		s.t.Fatalf("%v: exit code %d\n%s%s", args, code, stdout, stderr)
+	}
+	return stdout
+}

@@ -1,0 +1,308 @@
+package e2e
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/client"
+	"github.com/quorate/quorate/internal/test/testcluster"
+)
+
+// findable creates a store whose second event and snapshot can be found in its files.
+func (s *sleepers) findable(store string, nodes api.NodeNames) replicaFiles {
+	s.t.Helper()
+	st := s.create(store, api.StoreOptions{Nodes: nodes})
+	s.must(st.Append(patiently(s.t), "s", []api.NewEvent{{Type: "T", Data: []byte(`"MARK-event"`)}}, client.Any))
+	s.must(st.PutSnapshot(patiently(s.t), "s", api.SnapshotPutRequest{Data: []byte(`"MARK-snapshot"`)}))
+	return filesOfStore(s.t, s.cl, store)
+}
+
+// place asks for a store's replicas to move, and does not wait for them.
+func (s *sleepers) place(store string, nodes api.NodeNames) {
+	s.t.Helper()
+	s.must(s.cl.CreateStore(patiently(s.t), store, api.ConfigPutRequest{Options: &api.StoreOptions{Nodes: nodes}}))
+}
+
+// keepsMoved waits until the node has so many replicas that have moved away.
+func (s *sleepers) keepsMoved(n *testcluster.Node, want int) {
+	s.t.Helper()
+	testcluster.Eventually(s.t, fmt.Sprintf("%s keeps %d moved replicas", n.Name, want), func() error {
+		if folders := movedAway(n); len(folders) != want {
+			return fmt.Errorf("it has %v", folders)
+		}
+		return nil
+	})
+}
+
+func (f replicaFiles) mustFlip(n *testcluster.Node, text string) {
+	f.t.Helper()
+	if f.flip(n, text) == 0 {
+		f.t.Fatalf("%s is not in the file of %s", text, n.Name)
+	}
+}
+
+// alertsAbout waits until the kinds of the alerts that name the store are these.
+func (s *sleepers) alertsAbout(store string, kinds ...string) {
+	s.t.Helper()
+	testcluster.Eventually(s.t, fmt.Sprintf("%s has the alerts %v", store, kinds), func() error {
+		res, err := s.cl.Alerts(patiently(s.t))
+		if err != nil {
+			return err
+		}
+		var got []string
+		for _, a := range res.Alerts {
+			if slices.Contains(a.Stores, store) {
+				got = append(got, a.Kind)
+			}
+		}
+		if !slices.Equal(got, kinds) {
+			return fmt.Errorf("the alerts are %+v", res.Alerts)
+		}
+		return nil
+	})
+}
+
+// The new replica is damaged, and no request meets that. The old one repairs an event. It stays for
+// other damage, also if events are deleted, and a command brings it back.
+func TestTheLastSoundCopyIsKept(t *testing.T) {
+	virtual(t, never, func(t *testing.T) {
+		s := newSleepers(t, testcluster.Start(t, 2, "--keep-moved", "1m", "--sleep-after", "1s"))
+		n1, n2 := s.Nodes[0], s.Nodes[1]
+		damage := map[string]string{"event": "MARK-event", "snapshot": "MARK-snapshot", "cut": "MARK-snapshot"}
+		files := map[string]replicaFiles{}
+		for store := range damage {
+			files[store] = s.findable(store, "n1")
+			s.place(store, "n2")
+		}
+		s.keepsMoved(n1, 3)
+		s.closed("event", "snapshot", "cut")
+		for store, text := range damage {
+			files[store].mustFlip(n2, text)
+		}
+		s.must(s.cl.Store("cut").Append(patiently(t), "other", []api.NewEvent{{Type: "T"}}, client.Any))
+		s.asks(n2, "cut.write.delete.other", "")
+		s.write("snapshot")
+		time.Sleep(40 * time.Minute) // of virtual time
+		files["event"].awaitEvents(2, n2)
+		s.keepsMoved(n1, 2)
+		s.alertsAbout("snapshot", api.AlertDamaged)
+
+		later := s.command("export", "snapshot", "--after", "2")
+		o := s.lose()
+		o.recover("--bring-back", "snapshot")
+		if _, stderr, code := s.Run(t, later, "import", "snapshot", "-"); code != 0 {
+			t.Fatal(stderr)
+		}
+		s.have(3, "snapshot")
+		s.WaitReplicas(s.cl, "snapshot", "n2")
+		files["snapshot"].awaitEvents(3, n2)
+		s.alertsAbout("snapshot")
+	})
+}
+
+// Damage in the only replica is known after a restart, though the store sleeps and no request comes.
+func TestDamageOutlivesARestart(t *testing.T) {
+	virtual(t, never, func(t *testing.T) {
+		s := newSleepers(t, testcluster.Start(t, 1, sleepSoon[:2]...))
+		n1, files := s.Nodes[0], s.findable("orders", "n1")
+		s.closed("orders")
+		files.mustFlip(n1, "MARK-event")
+		if stdout, _, code := s.Run(t, "", "verify", "orders"); code != 1 {
+			t.Fatalf("exit code %d: %s", code, stdout)
+		}
+		n1.Kill()
+		n1.Start()
+		s.WaitReady()
+		time.Sleep(10 * time.Minute) // of virtual time
+		s.alertsAbout("orders", api.AlertDamaged)
+		s.WaitReady()
+
+		n1.Kill()
+		files.mustFlip(n1, "LARK-event") // back again
+		n1.Start()
+		s.WaitReady()
+		s.closed("orders")
+		s.alertsAbout("orders")
+		if left, _ := filepath.Glob(filepath.Join(n1.Data, "findings", "*")); len(left) > 0 {
+			t.Errorf("the node still has %v", left)
+		}
+	})
+}
+
+// A replica has slept through writes, and has no room to catch up.
+func TestAStaleSleeperIsNotSound(t *testing.T) {
+	virtual(t, inSoak, func(t *testing.T) {
+		s := newSleepers(t, testcluster.Start(t, 3, sleepSoon[:2]...))
+		n1 := s.Nodes[0]
+		s.create("orders", api.StoreOptions{Leaders: "n2"})
+		s.closed("orders")
+		n1.Stop()
+		s.write("orders")
+		s.closed("orders")
+		n1.Flags("--disk-reserve", "900000GiB")
+		n1.Start()
+		s.WaitReady()
+		s.closed("orders")
+		var res *api.VerifyResponse
+		for q := (api.VerifyRequest{}); res == nil || !res.Done; q.Run = res.Run {
+			var err error
+			res, err = s.cl.Verify(patiently(t), "orders", q)
+			s.must(res, err)
+		}
+		for _, r := range res.Replicas {
+			if r.Sound() != (r.Events == 2) || r.Node != "n1" && !r.Sound() {
+				t.Errorf("%+v", r)
+			}
+		}
+	})
+}
+
+// Only live replicas prove that a store can do without a disk, and the refusal says what is left.
+func TestGivingUpADiskTakesProof(t *testing.T) {
+	virtual(t, inSoak, func(t *testing.T) {
+		s := newSleepers(t, testcluster.Start(t, 5))
+		n1, n2 := s.Nodes[0], s.Nodes[1]
+		s.create("shared", api.StoreOptions{Nodes: "n2,n3,n4"})
+		s.create("pair", api.StoreOptions{Nodes: "n3,n4"})
+		s.create("moved", api.StoreOptions{Nodes: "n1"})
+		s.place("moved", "n4")
+		s.keepsMoved(n1, 1)
+		n2.Stop()
+		o := s.lose("n4")
+		plan, err := o.remove("n4", api.MemberRequest{Plan: true})
+		s.must(plan, err)
+		if want := []string{"moved", "pair", "shared"}; !slices.Equal(plan.Ended, want) {
+			t.Fatalf("the plan ends %v, want %v", plan.Ended, want)
+		}
+		folder, _ := filepath.Rel(n1.Data, movedAway(n1)[0])
+		want := fmt.Sprint([]api.StoreCopies{
+			{Store: "moved", Moved: []api.MovedReplica{{Node: "n1", Folder: folder}}},
+			{Store: "pair", Sound: []string{"n3"}},
+			{Store: "shared", Sound: []string{"n3"}, Unknown: []string{"n2"}},
+		})
+		if got := fmt.Sprint(plan.Copies); got != want {
+			t.Errorf("the copies are %s, want %s", got, want)
+		}
+		if _, err := o.remove("n4", api.MemberRequest{}); !errors.Is(err, api.ErrBadRequest) || !strings.Contains(err.Error(), folder) {
+			t.Fatalf("the removal answers %v", err)
+		}
+
+		n2.Start() // even a loss that was accepted can be made good
+		s.WaitReady()
+		s.must(o.remove("n4", api.MemberRequest{AcceptLoss: true}))
+		o.recover()
+		s.have(1, "moved", "pair", "shared")
+		s.write("moved", "pair", "shared")
+	})
+}
+
+// A store is recorded on a node that has not got it, and its source is lost.
+func TestRecoverNamesAStoreThatNeverArrived(t *testing.T) {
+	virtual(t, inSoak, func(t *testing.T) {
+		s := newSleepers(t, testcluster.Start(t, 3))
+		s.create("orders", api.StoreOptions{Nodes: "n3"})
+		s.Nodes[2].Stop()
+		s.cl.CreateStore(patiently(t), "orders", api.ConfigPutRequest{Options: &api.StoreOptions{Nodes: "n1"}}) // it finds no leader
+		testcluster.Eventually(t, "n1 expects the replica", func() error {
+			_, err := os.Stat(filepath.Join(s.Nodes[0].Data, "stores", s.folders["orders"]))
+			return err
+		})
+		s.KillAll()
+		if plan := s.command("recover", "--data", s.Nodes[0].Data, "--lost", "n2,n3"); !strings.Contains(plan, "orders") {
+			t.Errorf("the plan does not name the store:\n%s", plan)
+		}
+	})
+}
+
+// A store returns to a node that has forgotten it. A replica that was down all the while still counts
+// that node's vote.
+func TestAnEmptyReplicaElectsNoStaleOne(t *testing.T) {
+	virtual(t, inSoak, func(t *testing.T) {
+		s := newSleepers(t, testcluster.Start(t, 5))
+		n1, n2, n3, n4 := s.Nodes[0], s.Nodes[1], s.Nodes[2], s.Nodes[3]
+		s.cl = client.New(s.Nodes[4].Connect())
+		s.create("orders", api.StoreOptions{Nodes: "n1,n2,n3"})
+		n2.Stop()
+		s.place("orders", "n2,n3,n4")
+		s.keepsMoved(n1, 1)
+		s.write("orders")
+		n3.Stop()
+		n4.Stop()
+		n2.Start()
+		testcluster.Eventually(t, "the store is to return", func() error {
+			s.cl.CreateStore(patiently(t), "orders", api.ConfigPutRequest{Options: &api.StoreOptions{Nodes: "n1,n2,n3"}}) // it may find no leader
+			_, err := os.Stat(filepath.Join(n1.Data, "stores", s.folders["orders"], "store.db"))
+			return err
+		})
+		for range 3 {
+			if call(s.at(n2), "es.orders.write.append.s", `{"events":[{"type":"T"}]}`, new(api.AppendResponse)) == nil {
+				t.Fatal("a write is acknowledged without the replicas that have the last event")
+			}
+		}
+		n3.Start()
+		n4.Start()
+		s.WaitReplicas(s.cl, "orders", "n1", "n2", "n3")
+		s.have(2, "orders")
+	})
+}
+
+// A first member that was down when its store was created still votes once the store is to move.
+func TestALateFirstMemberVotes(t *testing.T) {
+	virtual(t, inSoak, func(t *testing.T) {
+		s := newSleepers(t, testcluster.Start(t, 5))
+		s.cl = client.New(s.Nodes[4].Connect())
+		s.Nodes[2].Stop()
+		s.create("orders", api.StoreOptions{Nodes: "n1,n2,n3"})
+		s.Nodes[0].Stop()
+		s.cl.CreateStore(patiently(t), "orders", api.ConfigPutRequest{Options: &api.StoreOptions{Nodes: "n2,n3,n4"}}) // it finds no leader
+		s.Nodes[2].Start()
+		s.WaitReplicas(s.cl, "orders", "n2", "n3", "n4")
+		s.have(1, "orders")
+	})
+}
+
+// A disk that has just died still counts as up. The command waits for that to end.
+func TestGivingUpADiskRightAfterItsDeath(t *testing.T) {
+	virtual(t, never, func(t *testing.T) {
+		s := newSleepers(t, testcluster.Start(t, 5))
+		n4, n5 := s.Nodes[3], s.Nodes[4]
+		s.cl = client.New(s.Nodes[0].Connect())
+		s.create("orders", api.StoreOptions{})
+		lead(t, s.Cluster, s.cl, api.ConfigStore, "n1")
+		for range 2 { // the second time, the name has had another disk
+			before := s.info().Nodes[4].ServerID
+			n5.Kill()
+			n5.Wipe()
+			n5.Start()
+			s.must(s.cl.ChangeMember(patiently(t), "replace", "n5", api.MemberRequest{}))
+			if s.info().Nodes[4].ServerID == before {
+				t.Fatal("the disk is not replaced")
+			}
+			s.WaitReady()
+		}
+		n4.Signal(syscall.SIGSTOP)
+		s.must(s.cl.ChangeMember(patiently(t), "remove", "n4", api.MemberRequest{Lost: true}))
+	})
+}
+
+// A removal that waits says for which node, also where no terminal shows its progress.
+func TestARemovalSaysWhatItWaitsFor(t *testing.T) {
+	virtual(t, inSoak, func(t *testing.T) {
+		s := newSleepers(t, testcluster.Start(t, 6))
+		s.create("orders", api.StoreOptions{Nodes: "n2,n3"})
+		s.Nodes[1].Stop()
+		s.cl.CreateStore(patiently(t), "orders", api.ConfigPutRequest{Options: &api.StoreOptions{Nodes: "n1,n2,n3"}}) // it finds no leader
+		s.Nodes[5].Kill()
+		removal := s.StartCommand(t, nil, "cluster", "remove", "n6", "--lost").Says("n2")
+		s.Nodes[1].Start()
+		removal.Ends(0)
+	})
+}
