@@ -103,7 +103,8 @@ func (s *Service) placeStores(ctx context.Context, placed uint64) (all bool) {
 	s.mu.Lock()
 	var moves []move
 	if s.view.roster.Level > 0 { // at level 0 every store is on all nodes, see place
-		moves = s.view.moves(s.view.changedAfter(placed), &s.view.roster, len(s.cfg.Founders), s.down())
+		r := &s.view.roster
+		moves = s.view.moves(s.view.changedAfter(placed), r, len(s.cfg.Founders), s.conditions(r))
 	}
 	s.mu.Unlock()
 	if len(moves) == 0 {
@@ -126,7 +127,7 @@ func (s *Service) placeStores(ctx context.Context, placed uint64) (all bool) {
 var errOvertaken = api.ErrWrongVersion.With("the store was changed or dropped meanwhile")
 
 // move returns when this node's view has the move, or it has failed. The next look finds what is left.
-func (s *Service) move(ctx context.Context, m move) {
+func (s *Service) move(ctx context.Context, m move) (written bool) {
 	try, cancel := context.WithTimeout(ctx, tidyTimeout)
 	defer cancel()
 	res, err := s.write(try, "", []wish{{store: m.store, decide: func(old entry, exists bool, _ map[string]int) (string, change, *api.Error) {
@@ -141,6 +142,7 @@ func (s *Service) move(ctx context.Context, m move) {
 	if err != nil && err != errOvertaken && ctx.Err() == nil {
 		s.cfg.Logger.Warn("a store's replicas are not moved yet", "store", m.store, "error", err)
 	}
+	return err == nil
 }
 
 // letGo takes out nodes that leave and have no replica of a store any more.
@@ -200,7 +202,7 @@ func (s *Service) place(store string, c *change, exists bool, load map[string]in
 	for _, name := range c.On {
 		load[name]--
 	}
-	c.On = place(r, store, c.Options, len(s.cfg.Founders), c.On, load, s.down())
+	c.On = place(r, store, c.Options, len(s.cfg.Founders), c.On, load, s.conditions(r))
 	for _, name := range c.On {
 		load[name]++
 	}
@@ -211,18 +213,6 @@ func (s *Service) place(store string, c *change, exists bool, load map[string]in
 		c.Members = r.IDsOf(c.On)
 	}
 	return nil
-}
-
-// down tells which nodes are down, as far as this one knows. mu is held.
-func (s *Service) down() func(name string) bool {
-	down := make(map[string]bool)
-	for _, n := range s.view.roster.Nodes {
-		if s.cfg.Holds != nil {
-			_, up := s.cfg.Holds(n.ServerID)
-			down[n.Name] = !up
-		}
-	}
-	return func(name string) bool { return down[name] }
 }
 
 // Names returns the names of the nodes.

@@ -94,7 +94,7 @@ func BenchmarkChange(b *testing.B) {
 			for b.Loop() {
 				next(b, p, "sz", []string{eventCreated, eventDeleted}[p.position%2], change{Members: three})
 				s.announceUsers()
-				p.moves(p.changedAfter(p.position-1), &p.roster, 3, nobodyDown)
+				p.moves(p.changedAfter(p.position-1), &p.roster, 3, nil)
 			}
 		})
 	}

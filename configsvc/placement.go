@@ -32,11 +32,17 @@ func (r *Roster) replicas(o api.StoreOptions, founders int) int {
 // where it has the fewest, and there on its preferred leaders, or the nodes that have the fewest. It
 // loses them likewise, and first on nodes that are down. load counts replicas by node.
 //
+// Room counts before zones: a replica on a full disk takes no appends, so it would not carry the store
+// through the loss of a zone either. The planner corrects the zones when there is room again.
+//
 // A node that is drained keeps its replicas and gets no new ones. One that leaves loses them, as
 // soon as there is another node for each: a store never has fewer replicas for it. Nodes that the
 // store's options name come first; for those that leave or have left there are others.
 // These replicas vote, so a reader is like a node that leaves.
-func place(r *Roster, store string, o api.StoreOptions, founders int, on []string, load map[string]int, down func(name string) bool) []string {
+func place(
+	r *Roster, store string, o api.StoreOptions, founders int, on []string, load map[string]int,
+	nodes map[string]condition,
+) []string {
 	want := r.replicas(o, founders)
 	named := slices.DeleteFunc(o.Nodes.List(), func(name string) bool {
 		n := r.Find(name)
@@ -68,11 +74,16 @@ func place(r *Roster, store string, o api.StoreOptions, founders int, on []strin
 			if zone := r.Find(name).Zone; zone != "" && zone == r.Find(other).Zone {
 				together++
 			}
-			downs += count(down(other))
+			downs += count(nodes[other].down)
+		}
+		n := nodes[name]
+		lacks := n.short
+		if lacks == tight && slices.Contains(on, name) { // a replica that is there and works is worth its zone
+			lacks = hasRoom
 		}
 		return []int{
-			count(!slices.Contains(named, name)), count(down(name) && (len(on) > 0 || 2*downs >= want)), together,
-			count(down(name)), count(!slices.Contains(leaders, name)), load[name], r.tie(store, name),
+			count(!slices.Contains(named, name)), count(n.down && (len(on) > 0 || 2*downs >= want)), int(lacks), together,
+			count(n.down), int(n.short), count(!slices.Contains(leaders, name)), load[name], r.tie(store, name),
 		}
 	}
 	for _, from := range [][]string{stay, spare} {
@@ -114,8 +125,8 @@ type move struct {
 }
 
 // moves returns those of the stores whose replicas are not where they are to be with the roster.
-func (p *projection) moves(of iter.Seq[*entry], r *Roster, founders int, down func(name string) bool) (all []move) {
-	// Load and who is down decide where replicas go, not whether: a store stays if its like does.
+func (p *projection) moves(of iter.Seq[*entry], r *Roster, founders int, nodes map[string]condition) (all []move) {
+	// Load and conditions decide where replicas go, not whether: a store stays if its like does.
 	type like struct {
 		at       *places
 		replicas int
@@ -128,7 +139,7 @@ func (p *projection) moves(of iter.Seq[*entry], r *Roster, founders int, down fu
 		if stays[its] {
 			continue
 		}
-		on := place(r, e.name, o, founders, e.on, load, down)
+		on := place(r, e.name, o, founders, e.on, load, nodes)
 		if slices.Equal(on, slices.Sorted(slices.Values(e.on))) {
 			stays[its] = true
 			continue

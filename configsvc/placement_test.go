@@ -22,8 +22,6 @@ func rosterOf(names string) *Roster {
 	return r
 }
 
-func nobodyDown(string) bool { return false }
-
 func TestPlace(t *testing.T) {
 	load := map[string]int{"n1": 5, "n2": 4, "n3": 3, "n4": 2, "n5": 1}
 	rows := []struct {
@@ -50,7 +48,7 @@ func TestPlace(t *testing.T) {
 	}
 	for _, r := range rows {
 		t.Run(r.name, func(t *testing.T) {
-			got := place(rosterOf(r.nodes), "s", r.options, r.founders, strings.Fields(r.on), load, nobodyDown)
+			got := place(rosterOf(r.nodes), "s", r.options, r.founders, strings.Fields(r.on), load, nil)
 			if strings.Join(got, " ") != r.want {
 				t.Errorf("got %v, want %s", got, r.want)
 			}
@@ -81,10 +79,10 @@ func TestPlacementEnds(t *testing.T) {
 			default:
 				p.roster.Replicas = r.IntN(6)
 			}
-			for _, m := range p.moves(p.order.from(""), &p.roster, 3, nobodyDown) {
+			for _, m := range p.moves(p.order.from(""), &p.roster, 3, nil) {
 				next(t, p, m.store, eventUpdated, change{On: m.on})
 			}
-			if left := p.moves(p.order.from(""), &p.roster, 3, nobodyDown); len(left) > 0 {
+			if left := p.moves(p.order.from(""), &p.roster, 3, nil); len(left) > 0 {
 				t.Fatalf("seed %d: a second look moves %v", seed, left)
 			}
 			stay := 0

@@ -45,6 +45,12 @@ func (p *Placer) Wanted() (wanted bool, epoch uint64) {
 	return r.Spreads, r.Epoch
 }
 
+// WithRoom returns the names of the nodes that are not short of space.
+func (p *Placer) WithRoom() []string {
+	r := p.s.Roster()
+	return r.namesOf(p.s.withRoom(&r))
+}
+
 // Plan returns the moves that would spread the replicas, in the order in which they are to happen.
 // Only the nodes in takes get replicas. stays is asked with the IDs of records, and must not block.
 func (p *Placer) Plan(takes []string, stays func(id uint64) bool) []api.ReplicaMove {
@@ -60,12 +66,12 @@ func (p *Placer) Plan(takes []string, stays func(id uint64) bool) []api.ReplicaM
 func (p *Placer) Outlook(next Roster) (moves []api.ReplicaMove, _ []api.ZoneRisk) {
 	s := p.s
 	s.mu.Lock()
-	needed := s.view.moves(s.view.order.from(""), &next, len(s.cfg.Founders), s.down())
+	needed := s.view.moves(s.view.order.from(""), &next, len(s.cfg.Founders), s.conditions(&next))
 	next.Nodes = slices.DeleteFunc(slices.Clone(next.Nodes), func(n RosterNode) bool { return n.Leaving })
 	stores := s.view.layout(&next, needed, func(uint64) bool { return false })
 	s.mu.Unlock()
 	if next.Spreads {
-		moves = spread(&next, stores, ^nodeSet(0))
+		moves = spread(&next, stores, s.withRoom(&next))
 	}
 	slices.SortFunc(stores, func(a, b placed) int { return strings.Compare(a.store, b.store) })
 	return moves, next.risks(func(yield func(string, nodeSet) bool) {
@@ -118,6 +124,52 @@ func (p *Placer) Move(ctx context.Context, m api.ReplicaMove) {
 		o := e.options()
 		return slices.Equal(slices.Sorted(slices.Values(e.on)), m.On) && o.Nodes == "" && !slices.ContainsFunc(o.Leaders.List(), leaves)
 	}})
+}
+
+// Redirect assigns a replica that has found no room on the node from to another node, and reports
+// whether it has. The first choice is one of the holders, which still have the store. Any other node
+// must be up, have room, and not be among those that have refused the store. A replica stays on a node
+// that the store's options name.
+func (p *Placer) Redirect(ctx context.Context, store, from string, holders, refused []string) bool {
+	s := p.s
+	s.mu.Lock()
+	r, load := s.view.roster, s.view.load()
+	found := s.view.find(store)
+	if found == nil {
+		s.mu.Unlock()
+		return false
+	}
+	e := *found
+	s.mu.Unlock()
+	on := redirect(&r, &e, len(s.cfg.Founders), from, holders, refused, load, s.conditions(&r))
+	return on != nil && s.move(ctx, move{store, on, func(now *entry) bool { return now.version == e.version }})
+}
+
+// redirect returns the nodes of the store after Placer.Redirect, or nil if there is no better place.
+func redirect(
+	r *Roster, e *entry, founders int, from string, holders, refused []string, load map[string]int,
+	nodes map[string]condition,
+) []string {
+	o := e.options()
+	if !slices.Contains(e.on, from) || slices.Contains(o.Nodes.List(), from) {
+		return nil
+	}
+	eligible := r.Clone()
+	eligible.Nodes = slices.DeleteFunc(eligible.Nodes, func(n RosterNode) bool {
+		switch {
+		case slices.Contains(e.on, n.Name):
+			return n.Name == from
+		case n.Leaving || n.Reader:
+			return true
+		}
+		unfit := nodes[n.Name].down || nodes[n.Name].short != hasRoom || slices.Contains(refused, n.Name)
+		return unfit && !slices.Contains(holders, n.Name)
+	})
+	on := place(&eligible, e.name, o, founders, slices.Concat(e.on, holders), load, nodes)
+	if len(on) < len(e.on) {
+		return nil
+	}
+	return on
 }
 
 // Begin has replicas spread from here on.

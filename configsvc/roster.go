@@ -185,7 +185,7 @@ func (s *Service) CanLeave(next Roster, node string) *api.Error {
 	defer s.mu.Unlock()
 	moved := make(map[string]bool)
 	var bound []string
-	for _, m := range s.view.moves(s.view.order.from(""), &next, len(s.cfg.Founders), s.down()) {
+	for _, m := range s.view.moves(s.view.order.from(""), &next, len(s.cfg.Founders), s.conditions(&next)) {
 		if moved[m.store] = true; slices.Contains(m.on, node) {
 			bound = append(bound, m.store)
 		}
@@ -212,7 +212,7 @@ func (s *Service) Copies(next Roster, except []string) (copies int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	places := make(map[string][]string)
-	for _, m := range s.view.moves(s.view.order.from(""), &next, len(s.cfg.Founders), s.down()) {
+	for _, m := range s.view.moves(s.view.order.from(""), &next, len(s.cfg.Founders), s.conditions(&next)) {
 		places[m.store] = m.on
 	}
 	for name, e := range s.view.entries {

@@ -35,6 +35,10 @@ type Config struct {
 	// Holds returns how many replicas of stores the node with the server id says that it has; false
 	// while that is not known.
 	Holds func(serverID string) (replicas int, known bool)
+	// Disk returns what the node has last reported of its data disk. Nil: all have room.
+	Disk func(serverID string) DiskUse
+	// NearlyFull is the threshold of the alert api.AlertDisk, unless the roster sets another.
+	NearlyFull float64
 	// Zone returns the zone that the node last named, if it has been heard. Nil: none has.
 	Zone func(serverID string) (zone string, heard bool)
 	// Lost reports whether the disk with the server id was declared lost: a new store does not begin

@@ -26,7 +26,7 @@ func filled(r *Roster, stores int, replicas func() int) (all []placed) {
 	load := make(map[string]int)
 	for i := range stores {
 		name := fmt.Sprint("s", i)
-		on := place(r, name, api.StoreOptions{Replicas: replicas()}, 3, nil, load, nobodyDown)
+		on := place(r, name, api.StoreOptions{Replicas: replicas()}, 3, nil, load, nil)
 		for _, node := range on {
 			load[node]++
 		}
@@ -88,7 +88,7 @@ func TestPlaceInZones(t *testing.T) {
 		{"what is there stays, until it is spread", "a1 a2 a3 b1 c1", "a1 a2 a3", "", 3, "a1 a2 a3"},
 		{"nodes without a zone do not share one", "a1 a2 n1 n2", "", "", 3, "a1 n1 n2"},
 	} {
-		down := func(name string) bool { return slices.Contains(strings.Fields(r.down), name) }
+		down := conditionsOf(r.down, "", "")
 		if got := place(zonedRoster(r.nodes), "s", api.StoreOptions{Replicas: r.replicas}, 3, strings.Fields(r.on), load, down); strings.Join(got, " ") != r.want {
 			t.Errorf("%s: got %v, want %s", r.name, got, r.want)
 		}

@@ -45,7 +45,7 @@ type Host struct {
 func NewHost(node *raftnode.Node, measure func() (free, total uint64), reserve int64) *Host {
 	shared := fsm.NewShared(fsm.Bounds{Flushes: flushSlots, Unflushed: unflushed})
 	return &Host{
-		Node: node, Shared: shared, Space: &Space{measure: measure, reserve: reserve, owed: shared.Unflushed},
+		Node: node, Shared: shared, Space: NewSpace(measure, reserve, shared.Unflushed),
 		Now: time.Now, Stamp: time.Now, Logger: slog.New(slog.DiscardHandler),
 	}
 }

@@ -92,6 +92,19 @@ type Space struct {
 	coming      uint64 // bytes of states that other nodes are sending
 }
 
+// NewSpace returns a Space. NewHost explains measure and reserve. owed returns the bytes that are applied,
+// and not in the state files yet.
+func NewSpace(measure func() (free, total uint64), reserve int64, owed func() int64) *Space {
+	return &Space{measure: measure, reserve: reserve, owed: owed}
+}
+
+// Used returns how full the disk was when it was last measured, in per cent.
+func (s *Space) Used() float64 {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return disk.Used(s.free, s.total)
+}
+
 // Now returns the disk as it will be when what was accepted is written. It is measured again after a
 // while, or when a part of the reserve may be gone.
 func (s *Space) Now() Disk { return s.beside(0) }

@@ -40,9 +40,8 @@ type Config struct {
 	// Log returns where the log of this disk is: the numbers of the segment that is written, and of the
 	// next batch. nil: it is not known, and nobody can tell whether the disk has gone back in time.
 	Log func() (segment, batch uint64)
-	// Disk returns how short this node's data disk is, and why a replica cannot come to it; nil: there
-	// is room.
-	Disk   func() (short *ShortDisk, noRoom string)
+	// Disk returns what the hello says in Short, NoRoom and Used; nil: there is room.
+	Disk   func() (short *ShortDisk, noRoom string, used float64)
 	Now    func() time.Time
 	Logger *slog.Logger
 	// OnFatal is told that this process must end: it has taken part with another node's disk.
@@ -79,13 +78,13 @@ type Directory struct {
 	stop  context.CancelFunc
 	done  chan struct{} // closed when run has ended
 
-	trouble atomic.Pointer[trouble] // nil until look is called
-	short   atomic.Bool             // the last hello reported the data disk as short
-	news    chan struct{}           // has room for one; filled by Announce
-	reached chan struct{}           // has room for one; filled by Look
-	telling sync.Mutex              // held while OnMember is told, so that changes are told in order
-	keeping sync.Mutex              // held while pastFile is written
-	looked  time.Time               // when recoveredLocked was first called; guarded by mu
+	trouble atomic.Pointer[trouble]           // nil until look is called
+	sent    atomic.Pointer[configsvc.DiskUse] // what the last hello has said of the data disk
+	news    chan struct{}                     // has room for one; filled by Announce
+	reached chan struct{}                     // has room for one; filled by Look
+	telling sync.Mutex                        // held while OnMember is told, so that changes are told in order
+	keeping sync.Mutex                        // held while pastFile is written
+	looked  time.Time                         // when recoveredLocked was first called; guarded by mu
 
 	mu     sync.Mutex // guards what follows
 	disk   clusterState
@@ -114,6 +113,7 @@ func Load(cfg Config) (*Directory, error) {
 		cfg.Logger = slog.New(slog.DiscardHandler)
 	}
 	d := &Directory{cfg: cfg, seen: make(map[string]seen), formed: make(chan struct{}), news: make(chan struct{}, 1), reached: make(chan struct{}, 1), disk: clusterState{Format: 1, State: Blank}}
+	d.sent.Store(new(configsvc.DiskUse))
 	path := filepath.Join(cfg.Dir, clusterFile)
 	raw, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {

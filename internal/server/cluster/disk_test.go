@@ -5,7 +5,7 @@ import "testing"
 func TestFullGoesByWhatALeaderHasHeard(t *testing.T) {
 	short := &ShortDisk{Free: 1, Reserve: 2}
 	cfg := newStation(t, "a~1", 3).cfg
-	cfg.Disk = func() (*ShortDisk, string) { return short, "" }
+	cfg.Disk = func() (*ShortDisk, string, float64) { return short, "", 0 }
 	d, err := Load(cfg)
 	if err != nil {
 		t.Fatal(err)

@@ -81,6 +81,8 @@ type Hello struct {
 	// come.
 	Short  *ShortDisk `json:"short_disk,omitempty"`
 	NoRoom string     `json:"no_room,omitempty"`
+	// Used is how full the data disk is, in per cent. Compat 0.4.0: its nodes do not say it.
+	Used float64 `json:"disk_used,omitempty"`
 	// Clock is what the node's clock showed when it sent this; zero from nodes that do not say it yet.
 	Clock time.Time `json:"clock,omitzero"`
 

@@ -213,8 +213,9 @@ func (d *Directory) age() {
 func (d *Directory) hello() Hello {
 	var short *ShortDisk
 	var noRoom string
+	var used float64
 	if d.cfg.Disk != nil {
-		short, noRoom = d.cfg.Disk() // before the lock: a disk may hang
+		short, noRoom, used = d.cfg.Disk() // before the lock: a disk may hang
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -239,7 +240,7 @@ func (d *Directory) hello() Hello {
 	if d.cfg.Lags != nil && d.roster.Level >= configsvc.ReadersLevel {
 		h.Lags = d.cfg.Lags()
 	}
-	h.Short, h.NoRoom = short, noRoom
+	h.Short, h.NoRoom, h.Used = short, noRoom, used
 	return h
 }
 
@@ -254,5 +255,6 @@ func (d *Directory) send(h Hello) {
 		d.cfg.Logger.Debug("hello was not sent", "error", err)
 		return
 	}
-	d.short.Store(h.Short != nil)
+	use := h.diskUse()
+	d.sent.Store(&use)
 }

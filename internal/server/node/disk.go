@@ -8,24 +8,43 @@ import (
 	"slices"
 	"time"
 
+	"github.com/quorate/quorate/internal/base/disk"
 	"github.com/quorate/quorate/internal/server/cluster"
+	"github.com/quorate/quorate/internal/server/overview"
 	"github.com/quorate/quorate/stores/replica"
 )
 
 // shortDisk is what other nodes are told of this one's data disk.
-func (n *Node) shortDisk() (short *cluster.ShortDisk, noRoom string) {
-	m := n.opening.Load()
-	if m == nil {
-		return nil, ""
+func (n *Node) shortDisk() (short *cluster.ShortDisk, noRoom string, used float64) {
+	var space *replica.Space
+	var why map[string]string
+	if m := n.opening.Load(); m != nil {
+		space, why = m.DataDisk, m.NoRoom()
+	} else { // a node that is added gets replicas before it has opened any
+		space = replica.NewSpace(n.measureDisk, n.cfg.DiskReserve, func() int64 { return 0 })
 	}
-	if d := m.DataDisk.Now(); d.Short() {
+	if d := space.Now(); d.Short() {
 		short = &cluster.ShortDisk{Free: d.Free, Reserve: d.Reserve}
 	}
-	if why := m.NoRoom(); len(why) > 0 {
+	if len(why) > 0 {
 		first := slices.Sorted(maps.Keys(why))[0]
 		noRoom = fmt.Sprintf("store %s: %s", first, why[first])
 	}
-	return short, noRoom
+	return short, noRoom, space.Used()
+}
+
+func (n *Node) measureDisk() (free, total uint64) {
+	if n.cfg.Space != nil {
+		return n.cfg.Space()
+	}
+	return disk.Space(n.cfg.Data)
+}
+
+// refusedStores names some of the stores whose replicas have no room on this node. The choice is random,
+// so those that cannot go elsewhere do not hide the others.
+func (n *Node) refusedStores() []string {
+	names := slices.Collect(maps.Keys(n.stores.NoRoom()))
+	return names[:min(len(names), overview.MostRefused)]
 }
 
 // diskOf returns what another node has said of its data disk.

@@ -208,6 +208,7 @@ func (n *Node) openStores(ctx context.Context) error {
 	}
 	service, err := configsvc.Start(configsvc.Config{
 		OnUsers: n.usersChanged, HasAdmin: len(cfg.Admins) > 0, RequireUsers: n.guard.Formed && slices.Contains(founders, n.identity.ServerID()),
+		Disk: n.directory.DiskUse, NearlyFull: overview.Thresholds[api.AlertDisk],
 		Store: config, Manager: n.stores, Founders: founders, OnRoster: n.rosterChanged, Holds: n.directory.Holds, Zone: n.directory.Zone, Lost: n.directory.IsLost, OnFatal: cfg.OnFatal, Logger: cfg.Logger,
 	})
 	n.config.Store(service)

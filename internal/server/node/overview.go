@@ -50,7 +50,7 @@ func (n *Node) startOverview() error {
 		Facts: func() overview.Facts {
 			reach.look()
 			f := overview.Facts{Started: started, Behind: n.stores.Lagging(), Trouble: n.directory.Trouble(), Full: n.stores.DataDisk.Full()}
-			f.Owed = n.stores.Owed()
+			f.Owed, f.Refused = n.stores.Owed(), n.refusedStores()
 			f.Differing, f.DamagedAlone = n.stores.Differing()
 			for _, debt := range n.stores.Debts() {
 				f.Debts = append(f.Debts, overview.Debt(debt))

@@ -14,6 +14,8 @@ import (
 // Placer plans and records where replicas are to be; see configsvc.Placer.
 type Placer interface {
 	Wanted() (wanted bool, epoch uint64)
+	WithRoom() []string
+	Redirect(ctx context.Context, store, from string, holders, refused []string) bool
 	Plan(takes []string, stays func(id uint64) bool) []api.ReplicaMove
 	Move(ctx context.Context, move api.ReplicaMove)
 	Risks() []api.ZoneRisk
@@ -38,7 +40,10 @@ type mover struct {
 	wish chan struct{} // has room for one; filled when an operator asks for the balance
 	// asked is when that was last done. No replica waits for a node that had started by then, even if
 	// it had yet to report. w.mu guards it.
-	asked time.Time
+	asked   time.Time
+	refused map[uint64]refusal // by the ID of the record; w.mu guards it
+
+	lacking map[string]time.Time // by node: since when it has had no room for a replica; run's own
 
 	// run's own.
 	plan    []api.ReplicaMove // what is left of it
@@ -53,6 +58,9 @@ type mover struct {
 func (m *mover) run(ctx context.Context) {
 	m.written = m.s.cfg.Version()
 	for ctx.Err() == nil {
+		if m.s.counted.Load() {
+			m.redirect(ctx)
+		}
 		var progress *api.Spreading
 		if wanted, epoch := m.s.cfg.Placer.Wanted(); wanted && m.w.whole() && m.s.counted.Load() {
 			progress = m.step(ctx, epoch)
@@ -77,7 +85,10 @@ func (m *mover) step(ctx context.Context, epoch uint64) *api.Spreading {
 		m.s.gather(ctx, true)
 	}
 	t := m.s.transit(m.written)
-	m.replan(fmt.Sprint(epoch, takes), takes, t)
+	m.w.mu.Lock()
+	redirected := len(m.refused)
+	m.w.mu.Unlock()
+	m.replan(fmt.Sprint(epoch, takes, redirected), takes, t)
 	if len(m.plan) == 0 && (!moving || t.known && t.stores == 0) {
 		return nil
 	}
@@ -106,16 +117,13 @@ func (m *mover) replan(of string, takes []string, t transit) {
 	if of == m.of && (version == m.version || began.Before(m.next)) {
 		return
 	}
-	m.plan, m.of, m.version = m.s.cfg.Placer.Plan(takes, t.stays), of, version
+	m.plan, m.of, m.version = m.s.cfg.Placer.Plan(takes, m.staying(t)), of, version
 	if m.next = began.Add(censusShare * time.Since(began)); len(t.unsettled) > 0 {
 		m.version = 0
 	}
 }
 
 // begin writes the next moves of the plan, and returns how many replicas they have.
-//
-// A record is written like any append, on the disks and processors that clients wait for. So the time
-// that this takes sets the pace: the busier the nodes are, the longer the rest between two moves.
 func (m *mover) begin(ctx context.Context, t transit, epoch uint64) (replicas int) {
 	for len(m.plan) > 0 && t.stores < movesAtOnce && ctx.Err() == nil {
 		if _, now := m.s.cfg.Placer.Wanted(); now != epoch {
@@ -128,10 +136,18 @@ func (m *mover) begin(ctx context.Context, t transit, epoch uint64) (replicas in
 			m.s.cfg.Placer.Move(ctx, move)
 			t.unsettled[r.ID], t.stores = true, t.stores+1
 			m.written, m.begun, replicas = m.s.cfg.Version(), m.begun+len(move.To), replicas+len(move.To)
-			pause(ctx, min(movesRest*time.Since(began), time.Second))
+			rest(ctx, began)
 		}
 	}
 	return replicas
+}
+
+// rest pauses after the write of a move, which began then.
+//
+// A record is written like any append, on the disks and processors that clients wait for. So the time
+// that this takes sets the pace: the busier the nodes are, the longer the rest between two moves.
+func rest(ctx context.Context, began time.Time) {
+	pause(ctx, min(movesRest*time.Since(began), time.Second))
 }
 
 // targets returns the nodes that may get replicas, and why none may move at present. asked leaves out
@@ -141,7 +157,7 @@ func (m *mover) begin(ctx context.Context, t transit, epoch uint64) (replicas in
 // one after the other. A plan for a part of them would move replicas twice.
 func (m *mover) targets(asked bool) (takes []string, hindrance string) {
 	s := m.s
-	settings, nodes, fullest := s.cfg.Settings(), Voters(s.cfg.Nodes()), s.limits()[api.AlertDisk]
+	settings, nodes, withRoom := s.cfg.Settings(), Voters(s.cfg.Nodes()), s.cfg.Placer.WithRoom()
 	var down, leaving []string
 	var wait time.Duration
 	unheard := false
@@ -159,7 +175,7 @@ func (m *mover) targets(asked bool) (takes []string, hindrance string) {
 			continue
 		}
 		f := &reported.facts
-		if !f.Full && f.used() < fullest && len(f.Damaged) == 0 && f.Trouble == "" && n.Note == "" {
+		if slices.Contains(withRoom, n.Name) && len(f.Damaged) == 0 && f.Trouble == "" && n.Note == "" {
 			takes = append(takes, n.Name)
 		}
 		if f.Started.After(m.asked.Add(askedCovers)) {
@@ -248,7 +264,13 @@ func (s *Service) transit(written uint64) transit {
 const mostMovesListed = 1000
 
 // balance adds to the reply which replicas are to move. Unless that is a plan, they do not wait.
+// An operator who asks may have made room, so stores that were redirected take part.
 func (m *mover) balance(res *api.BalanceResponse) {
+	if !res.Planned {
+		m.w.mu.Lock()
+		clear(m.refused)
+		m.w.mu.Unlock()
+	}
 	takes, hindrance := m.targets(true)
 	moves := m.s.cfg.Placer.Plan(takes, m.s.transit(0).stays)
 	if len(moves) == 0 {

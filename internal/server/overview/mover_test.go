@@ -9,7 +9,7 @@ import (
 )
 
 // onePlan is a Placer that always has a replica to move.
-type onePlan struct{ Placer }
+type onePlan struct{ unplaced }
 
 func (onePlan) Plan([]string, func(uint64) bool) []api.ReplicaMove {
 	return []api.ReplicaMove{{Store: "orders", To: []string{"n2"}}}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/api"
+	datadisk "github.com/quorate/quorate/internal/base/disk"
 	"github.com/quorate/quorate/internal/base/watch"
 )
 
@@ -44,15 +45,12 @@ type Facts struct {
 	Hub          string              `json:"hub,omitempty"`           // why it has no connection to the hub
 	HubSince     time.Time           `json:"hub_since,omitzero"`
 	Debts        []Debt              `json:"debts,omitempty"` // the oldest of its stores
+	// Refused names some of the stores that are assigned to the node and do not fit on its disk.
+	Refused []string `json:"refused,omitempty"`
 }
 
 // used returns how full the data disk is, in per cent; 0 if that is not known.
-func (f *Facts) used() float64 {
-	if f.Total == 0 {
-		return 0
-	}
-	return 100 * (1 - float64(f.Free)/float64(f.Total))
-}
+func (f *Facts) used() float64 { return datadisk.Used(f.Free, f.Total) }
 
 // Debt names the follower that has owed an erasure for longest in its store.
 type Debt struct {

@@ -59,10 +59,12 @@ func (s *shelf) listed() (list []api.StoreRecord) {
 // unplaced is a Placer that moves nothing.
 type unplaced struct{}
 
-func (unplaced) Wanted() (bool, uint64)                             { return false, 0 }
-func (unplaced) Plan([]string, func(uint64) bool) []api.ReplicaMove { return nil }
-func (unplaced) Move(context.Context, api.ReplicaMove)              {}
-func (unplaced) Risks() []api.ZoneRisk                              { return nil }
+func (unplaced) Wanted() (bool, uint64)                                            { return false, 0 }
+func (unplaced) Plan([]string, func(uint64) bool) []api.ReplicaMove                { return nil }
+func (unplaced) Move(context.Context, api.ReplicaMove)                             {}
+func (unplaced) WithRoom() []string                                                { return nil }
+func (unplaced) Redirect(context.Context, string, string, []string, []string) bool { return false }
+func (unplaced) Risks() []api.ZoneRisk                                             { return nil }
 
 func (s *shelf) into(c Config) Config {
 	c.Placer = unplaced{}

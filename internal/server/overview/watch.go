@@ -106,7 +106,8 @@ func (s *Service) lead(ctx context.Context, term uint64) {
 	s.spoke = false
 	w := newWatcher()
 	w.balancer = &balancer{s: s, w: w, wish: make(chan struct{}, 1)}
-	w.position, w.mover = s.cfg.Version(), &mover{s: s, w: w, wish: make(chan struct{}, 1)}
+	w.position = s.cfg.Version()
+	w.mover = &mover{s: s, w: w, wish: make(chan struct{}, 1), refused: make(map[uint64]refusal)}
 	s.mu.Lock()
 	s.watch, s.by = w, s.cfg.Self
 	s.mu.Unlock()
