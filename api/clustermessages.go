@@ -14,6 +14,8 @@ type NodeInfo struct {
 	Seen     time.Time `json:"seen"`
 	Note     string    `json:"note,omitempty"` // what else there is to say, for people: who reaches it when not all do
 	Zone     string    `json:"zone,omitempty"`
+	// ZoneMissing says that the node was started without a zone. Zone is the one that it had, and keeps.
+	ZoneMissing bool `json:"zone_missing,omitempty"`
 	// State is drained or leaving; left out: the node is an ordinary member.
 	State string `json:"state,omitempty"`
 	// Replicas counts the replicas of stores that the node has, and Copying those that are on their

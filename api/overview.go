@@ -58,11 +58,13 @@ const (
 	AlertVerification    = "verification_late" // a node's patrol is overdue
 	AlertErasure         = "erasure_owed"      // a view, a feed or a subscription has not followed an erasure
 	AlertZone            = "zone_at_risk"      // the loss of a zone would stop stores
+	AlertZoneMissing     = "zone_missing"      // a node was started without the zone that it is in
 )
 
 // AlertKinds are all kinds, the worst first.
 var AlertKinds = []string{
-	AlertNoLeader, AlertFull, AlertDiffering, AlertDamaged, AlertDisk, AlertNodeLost, AlertTrouble, AlertUnderReplicated, AlertZone, AlertBehind, AlertClocks, AlertCertificate, AlertHub,
+	AlertNoLeader, AlertFull, AlertDiffering, AlertDamaged, AlertDisk, AlertNodeLost, AlertTrouble, AlertUnderReplicated, AlertZone,
+	AlertZoneMissing, AlertBehind, AlertClocks, AlertCertificate, AlertHub,
 	AlertBackup, AlertErasure, AlertVerification, AlertMigration, AlertConcentration, AlertVersions,
 }
 

@@ -17,6 +17,12 @@ func CheckZoneName(name string) *Error {
 	return nil
 }
 
+// ZoneMissingText tells people what ZoneMissing means, and what to do.
+func (n NodeInfo) ZoneMissingText() string {
+	return fmt.Sprintf("it was started without --zone, and still counts as part of zone %s. "+
+		"Restart it with --zone %[1]s, or with --zone=- to take it out of that zone", n.Zone)
+}
+
 // ZoneRisk is a zone whose loss would leave stores without a majority.
 type ZoneRisk struct {
 	Zone   string   `json:"zone"`

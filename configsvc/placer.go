@@ -189,7 +189,8 @@ const manyFounders = 6
 func (s *Service) complete(r *Roster) {
 	for i := range r.Nodes {
 		n := &r.Nodes[i]
-		if zone, heard := s.cfg.Zone(n.ServerID); heard && zone != n.Zone {
+		zone, named := s.cfg.Zone(n.ServerID)
+		if named && zone != n.Zone {
 			n.Zone, r.Spreads = zone, r.Spreads || !n.Reader
 			r.Raise()
 		}

@@ -39,8 +39,8 @@ type Config struct {
 	Disk func(serverID string) DiskUse
 	// NearlyFull is the threshold of the alert api.AlertDisk, unless the roster sets another.
 	NearlyFull float64
-	// Zone returns the zone that the node last named, if it has been heard. Nil: none has.
-	Zone func(serverID string) (zone string, heard bool)
+	// Zone returns the zone that the node has named. One that has named none keeps the roster's. Nil: none has.
+	Zone func(serverID string) (zone string, named bool)
 	// Lost reports whether the disk with the server id was declared lost: a new store does not begin
 	// there. Nil: none was.
 	Lost func(serverID string) bool

@@ -83,6 +83,10 @@ func (c *clusterInfoCmd) Run(e *env) error {
 					fmt.Fprintf(w, "%s%s: %s\n", before, n.Name, n.Note)
 					before = ""
 				}
+				if n.ZoneMissing {
+					fmt.Fprintf(w, "%s%s: %s\n", before, n.Name, n.ZoneMissingText())
+					before = ""
+				}
 			}
 			if info.Spreading != nil {
 				fmt.Fprintf(w, "%s%s\n", before, info.Spreading.Text())

@@ -38,7 +38,7 @@ func (f *logFlags) logger(e *env) *slog.Logger {
 
 type serverCmd struct {
 	Name          string   `type:"name" help:"The node's name; unique in the cluster, and the same at every start." default:"n1"`
-	Zone          string   `type:"name" help:"The rack, room or availability zone that the node is in. A zone gets as few replicas of a store as possible; see docs/zones.md. Default: the node is a zone of its own." placeholder:"NAME"`
+	Zone          string   `type:"name" help:"The rack, room or availability zone that the node is in. A zone gets as few replicas of a store as possible; see docs/zones.md. Default: the zone that the node was in, or else a zone of its own. --zone=- takes it out of its zone." placeholder:"NAME"`
 	Data          string   `help:"Directory for everything the node keeps." default:"data" placeholder:"DIR"`
 	Listen        string   `help:"Where NATS clients connect." default:"127.0.0.1:4222" placeholder:"HOST:PORT"`
 	ClusterListen string   `help:"Where other nodes connect their NATS routes." default:"127.0.0.1:6222" placeholder:"HOST:PORT"`

@@ -24,7 +24,7 @@ type Config struct {
 	Dir      string // the node's data directory; cluster.json lies there
 	Name     string
 	ServerID string
-	Zone     string
+	Zone     string // a name, NoZone, or empty: the one that the roster has
 	Raft     string // address at which other nodes reach this node's Raft listener
 	Prefix   string // of the subjects that the node answers
 	Admins   string // the AdminsMark of the keys that the node was started with

@@ -50,6 +50,8 @@ type Hello struct {
 	Raft     string `json:"raft"` // address of its Raft listener
 	Version  string `json:"version"`
 	Zone     string `json:"zone,omitempty"`
+	// NoZone: the node is in no zone on purpose. An empty Zone alone leaves it where it was.
+	NoZone bool `json:"no_zone,omitempty"`
 	// Commands is the highest kind of command in a store's log that the node can apply; 0 from
 	// nodes that do not say it yet, which is 1.
 	Commands int    `json:"commands,omitempty"`

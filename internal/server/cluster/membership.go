@@ -64,7 +64,7 @@ func decide(r *configsvc.Roster, verb, name string, lost bool, self Hello, heard
 		if err != nil {
 			return err
 		}
-		old, zone := *member, heard[fresh].hello.Zone
+		old, zone := *member, heard[fresh].hello.zoneOr(member.Zone)
 		r.Remove(name)
 		r.Add(name, fresh)
 		n := r.Find(name)

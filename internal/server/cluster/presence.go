@@ -129,7 +129,9 @@ func (d *Directory) Nodes() (members, unlisted []api.NodeInfo) {
 	defer d.mu.Unlock()
 	for _, id := range d.membersLocked() {
 		info := api.NodeInfo{Name: raftnode.ServerName(id), ServerID: id, State: d.stateLocked(id)}
-		info.Zone, _ = d.zoneLocked(id)
+		zone, named := d.zoneLocked(id)
+		_, heard := d.seen[id]
+		info.Zone, info.ZoneMissing = zone, zone != "" && !named && (heard || id == self.ServerID)
 		if id == self.ServerID {
 			info.Raft, info.Version, info.Up, info.Seen = self.Raft, self.Version, true, now
 			info.Replicas, info.Copying, info.Note = self.Replicas, self.Copying, self.NoRoom

@@ -5,7 +5,6 @@ import (
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/configsvc"
-	"github.com/quorate/quorate/raftnode"
 )
 
 // Level says what this program can do that nodes of a cluster must all be able to do before any may
@@ -94,25 +93,6 @@ func (d *Directory) Holds(serverID string) (replicas int, up bool) {
 	defer d.mu.Unlock()
 	s := d.seen[serverID]
 	return s.hello.Replicas + s.hello.Copying, s.up
-}
-
-// Zone returns the zone that the node last named, and whether it has been heard.
-func (d *Directory) Zone(serverID string) (zone string, heard bool) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	return d.zoneLocked(serverID)
-}
-
-// zoneLocked returns what the roster says of a node that has not been heard.
-func (d *Directory) zoneLocked(serverID string) (zone string, heard bool) {
-	if serverID == d.cfg.ServerID {
-		return d.cfg.Zone, true
-	} else if s, heard := d.seen[serverID]; heard {
-		return s.hello.Zone, true
-	} else if n := d.roster.Find(raftnode.ServerName(serverID)); n != nil {
-		return n.Zone, false
-	}
-	return "", false
 }
 
 func (d *Directory) stateLocked(serverID string) string {

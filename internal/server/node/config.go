@@ -12,6 +12,7 @@ import (
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/internal/base/hosts"
 	"github.com/quorate/quorate/internal/base/nodetls"
+	"github.com/quorate/quorate/internal/server/cluster"
 	"github.com/quorate/quorate/natsbus/server"
 	"github.com/quorate/quorate/raftnode"
 )
@@ -19,7 +20,7 @@ import (
 // Config is everything a node can be told. The zero value of a field is its default.
 type Config struct {
 	Name          string // unique in the cluster; default: n1
-	Zone          string // of nodes that may fail together, in any case; default: the node is one of its own
+	Zone          string // of nodes that may fail together, in any case; see cluster.Config.Zone
 	Data          string // directory; default: data
 	Listen        string // NATS clients; default: 127.0.0.1:4222
 	ClusterListen string // NATS routes; default: 127.0.0.1:6222
@@ -109,7 +110,8 @@ func (c *Config) validate() error {
 	if err := api.CheckNodeName(c.Name); err != nil {
 		return fmt.Errorf("--name: %s", err.Description)
 	}
-	if c.Zone = strings.ToLower(c.Zone); c.Zone != "" {
+	c.Zone = strings.ToLower(c.Zone)
+	if c.Zone != "" && c.Zone != cluster.NoZone {
 		if err := api.CheckZoneName(c.Zone); err != nil {
 			return fmt.Errorf("--zone: %s", err.Description)
 		}

@@ -18,6 +18,7 @@ var Thresholds = map[string]float64{
 	api.AlertDamaged:         30,         // seconds; repair takes less
 	api.AlertUnderReplicated: 600,        // seconds
 	api.AlertZone:            600,        // seconds
+	api.AlertZoneMissing:     30,         // seconds
 	api.AlertDisk:            90,         // per cent in use
 	api.AlertConcentration:   1.5,        // times a node's share, and concentrationLeast stores more than it
 	api.AlertMigration:       4,          // leaders of one store in ten minutes

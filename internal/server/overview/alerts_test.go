@@ -51,6 +51,9 @@ func TestAlerts(t *testing.T) {
 			s.Nodes[0].Zone, s.Nodes[1].Zone = "a", "a"
 			s.Watched.Risks = []api.ZoneRisk{{Zone: "a", Stores: 1, First: []string{"orders"}}}
 		}, 10 * time.Minute, "the loss of zone a would stop 1 store (orders)"},
+		api.AlertZoneMissing: {func(s *Situation) {
+			s.Nodes[1].Zone, s.Nodes[1].ZoneMissing = "b", true
+		}, 30 * time.Second, "--zone b"},
 		api.AlertBackup: {func(s *Situation) {
 			const day = 86400_000
 			s.Watched.Backups = []api.BackupStatus{

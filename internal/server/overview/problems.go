@@ -344,8 +344,13 @@ func (s *Situation) owed(node string) []string {
 }
 
 // zones finds the zones whose loss would stop stores. A cluster in a single zone is not meant to
-// survive that.
+// survive that. It also finds the nodes that were started without their zones.
 func (s *Situation) zones(add adder) {
+	for _, n := range s.Nodes {
+		if n.Up && n.ZoneMissing {
+			add(api.AlertZoneMissing, n.Name, nil, n.ZoneMissingText(), "")
+		}
+	}
 	for _, risk := range s.Watched.Risks {
 		if slices.ContainsFunc(Voters(s.Nodes), func(n api.NodeInfo) bool { return n.Zone != risk.Zone }) {
 			text := risk.Text() + ". Each zone must have fewer than half of the nodes, and of each store's replicas; docs/zones.md lists the causes. To see what moving replicas can change:"

@@ -29,6 +29,7 @@ var titles = []struct{ kind, text string }{
 	{api.AlertDisk, "Disk nearly full on %"},
 	{api.AlertUnderReplicated, "* with too few replicas"},
 	{api.AlertZone, "The cluster depends on %"},
+	{api.AlertZoneMissing, "Started without a zone: %"},
 	{api.AlertBehind, "Replicas far behind on %"},
 	{api.AlertClocks, "Wrong clock on %"},
 	{api.AlertCertificate, "A certificate ends soon on %"},
