@@ -67,6 +67,9 @@ func (ls *Leaderships) transferTo(ctx context.Context, store, to string, near bo
 	if err := ls.checkStoreOf("transfer", store); err != nil {
 		return nil, err
 	}
+	if err := ls.checkMayLead(to); err != nil {
+		return nil, err
+	}
 	s, aerr := ls.store(ctx, store)
 	if aerr != nil {
 		return nil, aerr
@@ -99,7 +102,7 @@ func (ls *Leaderships) transferTo(ctx context.Context, store, to string, near bo
 	}
 	from := view.Leader
 	if target != from {
-		if aerr := ls.transferFrom(ctx, s, view, transferMessage{Store: store, To: target, Near: near}); aerr != nil {
+		if aerr := ls.transferToFit(ctx, s, view, transferMessage{Store: store, To: target, Near: near}); aerr != nil {
 			return nil, aerr
 		}
 	}
@@ -125,6 +128,45 @@ func (ls *Leaderships) transferTo(ctx context.Context, store, to string, near bo
 	return &api.TransferResponse{
 		Reply: api.Reply{Type: api.TypeTransfer}, Store: store, From: raftnode.ServerName(from), Leader: raftnode.ServerName(view.Leader), Term: view.Term,
 	}, nil
+}
+
+// checkMayLead refuses a node that is to lead nothing. It would hand the store on within seconds.
+func (ls *Leaderships) checkMayLead(node string) *api.Error {
+	roster := ls.backend.Load().Config.Roster()
+	switch n := roster.Find(node); {
+	case n == nil:
+	case n.Reader:
+		return api.ErrUnknownNode.With("node %s is a reader, which neither votes nor leads; "+
+			"name another node, or give it a vote: quorate cluster add %[1]s --voter", node)
+	case n.Leaving:
+		return api.ErrBadRequest.With("node %s is being removed, and leads no stores; "+
+			"name another node, or keep it: quorate cluster add %[1]s", node)
+	case n.Drained:
+		return api.ErrBadRequest.With("node %s is drained, and leads no stores; "+
+			"name another node, or undrain it first: quorate cluster undrain %[1]s", node)
+	}
+	return nil
+}
+
+// transferToFit is transferFrom, but does not leave the choice to the leader if that might pick a node
+// that is drained or leaving.
+func (ls *Leaderships) transferToFit(
+	ctx context.Context, s *stores.Store, view raftnode.Leadership, t transferMessage,
+) *api.Error {
+	followers := slices.DeleteFunc(slices.Clone(s.Members()), func(id string) bool { return id == view.Leader })
+	drained := ls.backend.Load().Directory.IsDrained
+	if t.To != "" || !slices.ContainsFunc(followers, drained) {
+		return ls.transferFrom(ctx, s, view, t)
+	}
+	err := api.ErrBadRequest.With("store %s stays where it is: its other replicas are on nodes that are drained "+
+		"or being removed; undrain one first: quorate cluster undrain NODE", t.Store)
+	for _, id := range slices.DeleteFunc(followers, drained) {
+		t.To = id
+		if err = ls.transferFrom(ctx, s, view, t); err == nil || !errors.Is(err, api.ErrTransferFailed) {
+			break
+		}
+	}
+	return err
 }
 
 // stillLeads makes sure of the view: a leader that stood still says that it serves until it hears
