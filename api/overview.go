@@ -63,8 +63,8 @@ const (
 
 // AlertKinds are all kinds, the worst first.
 var AlertKinds = []string{
-	AlertNoLeader, AlertFull, AlertDiffering, AlertDamaged, AlertDisk, AlertNodeLost, AlertTrouble, AlertUnderReplicated, AlertZone,
-	AlertZoneMissing, AlertBehind, AlertClocks, AlertCertificate, AlertHub,
+	AlertNoLeader, AlertFull, AlertDiffering, AlertDamaged, AlertDisk, AlertNodeLost, AlertTrouble,
+	AlertUnderReplicated, AlertZone, AlertZoneMissing, AlertBehind, AlertClocks, AlertCertificate, AlertHub,
 	AlertBackup, AlertErasure, AlertVerification, AlertMigration, AlertConcentration, AlertVersions,
 }
 

@@ -69,7 +69,8 @@ func TestRedirect(t *testing.T) {
 		e := &entry{name: "s", places: &places{on: []string{"a1", "b1", "c1"}}}
 		e.setOptions(api.StoreOptions{Nodes: r.named})
 		nodes := conditionsOf(r.down, r.tight, "")
-		got := redirect(zonedRoster(r.nodes), e, 3, "c1", strings.Fields(r.holders), strings.Fields(r.refused), nil, nodes)
+		holders, refused := strings.Fields(r.holders), strings.Fields(r.refused)
+		got := redirect(zonedRoster(r.nodes), e, 3, "c1", holders, refused, nil, nodes)
 		if strings.Join(got, " ") != r.want {
 			t.Errorf("%s: got %v, want %s", r.name, got, r.want)
 		}

@@ -220,8 +220,9 @@ func (d *Directory) hello() Hello {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	h := Hello{
-		Name: d.cfg.Name, ServerID: d.cfg.ServerID, Raft: d.cfg.Raft, Version: api.Version, Level: Level, ErasesStores: true,
-		Commands: d.cfg.Commands, Prefix: d.cfg.Prefix, Admins: d.cfg.Admins, Expect: d.cfg.Expect, State: d.disk.State, Plan: d.disk.Plan,
+		Name: d.cfg.Name, ServerID: d.cfg.ServerID, Raft: d.cfg.Raft, Version: api.Version, Level: Level,
+		ErasesStores: true,
+		Commands:     d.cfg.Commands, Prefix: d.cfg.Prefix, Admins: d.cfg.Admins, Expect: d.cfg.Expect, State: d.disk.State, Plan: d.disk.Plan,
 	}
 	h.setZone(d.cfg.Zone)
 	if d.roster.Epoch > 0 {

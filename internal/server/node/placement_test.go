@@ -58,7 +58,8 @@ func TestAMoveThatDoesNotFitIsTakenBack(t *testing.T) {
 			if err != nil {
 				return err
 			}
-			if n4 := info.Nodes[3]; onN4() != replicas || n4.Replicas != replicas || n4.Copying > 0 || info.Spreading != nil {
+			n4 := info.Nodes[3]
+			if onN4() != replicas || n4.Replicas != replicas || n4.Copying > 0 || info.Spreading != nil {
 				return fmt.Errorf("%+v, %+v", n4, info.Spreading)
 			}
 			return nil

@@ -44,7 +44,7 @@ func (m *mover) redirect(ctx context.Context) {
 			if !m.s.cfg.Placer.Redirect(ctx, store, node, holders, refused) {
 				continue
 			}
-			m.s.cfg.Logger.Info("a replica goes to another node, since its node has no room for it", "store", store, "node", node)
+			m.s.cfg.Logger.Info("a replica that has no room goes to another node", "store", store, "node", node)
 			m.w.mu.Lock()
 			m.refused[r.ID] = refusal{refused, m.s.cfg.Now()}
 			m.w.mu.Unlock()

@@ -56,7 +56,7 @@ func TestNoReplicaGoesToAFullNode(t *testing.T) {
 		for _, store := range stores {
 			s.WaitReplicas(s.cl, store, "n2", "n3", "n4", "n5")
 		}
-		s.must(s.cl.CreateStore(patiently(t), "named", api.ConfigPutRequest{Options: &api.StoreOptions{Nodes: "n4,n5,n6"}}))
+		s.create("named", api.StoreOptions{Nodes: "n4,n5,n6"})
 		if on := s.places()["named"]; on != "n4,n5,n6" {
 			t.Errorf("a store that names its nodes is on %s", on)
 		}
