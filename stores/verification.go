@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -183,7 +184,8 @@ func (vs *Verifications) check(ctx context.Context, sl *slot) (_ *Store, compare
 }
 
 // catchUp fails if the replica lacks what its store has acknowledged. One that sleeps wakes its store if
-// it has slept through a write. Without a majority, the others that are up have the last word.
+// it has slept through a write. Without a majority it is held against the others that are up; those that
+// are down keep the store as a whole from being called sound.
 func (vs *Verifications) catchUp(ctx context.Context, sl *slot) error {
 	vs.m.mu.Lock()
 	s, _ := vs.m.openLocked(ctx, sl) // the check meets the error again
@@ -201,6 +203,11 @@ func (vs *Verifications) catchUp(ctx context.Context, sl *slot) error {
 		}
 		if s.rebuilt.Load() || s.Seen().Leader != "" {
 			return fmt.Errorf("it has not caught up with its leader: %w", err)
+		}
+	}
+	for _, id := range s.Members() {
+		if !slices.Contains(s.Placed().Holders(), id) { // no run asks that node
+			return fmt.Errorf("it has no leader, and the replica that is leaving node %s may have more", raftnode.ServerName(id))
 		}
 	}
 	if ahead := s.Group.Comparison().Ahead(ctx); ahead != "" {

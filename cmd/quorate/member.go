@@ -134,7 +134,8 @@ func (f *memberFlags) finish(ctx context.Context, e *env, cl *client.Client, res
 			calm = 0
 		case text == "":
 			if calm++; calm == 3 {
-				fmt.Fprintln(e.stderr, "done")
+				progress.end()
+				fmt.Fprintln(e.stderr, outcome(e.ctx, cl))
 				return nil
 			}
 		default:
@@ -148,6 +149,29 @@ func (f *memberFlags) finish(ctx context.Context, e *env, cl *client.Client, res
 			return fmt.Errorf("no longer waiting; the cluster continues in the background, and quorate cluster info shows its progress")
 		}
 	}
+}
+
+// outcome is the last line of a command once the nodes that are up have their replicas.
+func outcome(ctx context.Context, cl *client.Client) string {
+	ctx, cancel := context.WithTimeout(ctx, notLongerThan)
+	defer cancel()
+	info, err := cl.ClusterInfo(ctx)
+	if err != nil {
+		return "done on the nodes that are up"
+	}
+	var lacking []string
+	for _, n := range info.Nodes {
+		if n.Up {
+			continue
+		}
+		if stores, err := cl.Stores(ctx); err != nil || wantedOn(stores, n) > n.Replicas {
+			lacking = append(lacking, n.Name)
+		}
+	}
+	if lacking != nil {
+		return "done on the nodes that are up; replicas may be missing on " + strings.Join(lacking, ", ")
+	}
+	return "done"
 }
 
 // notLongerThan is how long a command bears that it cannot know how far the cluster is, or that the
@@ -251,17 +275,21 @@ func replicasOf(ctx context.Context, cl *client.Client, nodes []api.NodeInfo) (h
 		return 0, 0, err
 	}
 	for _, n := range nodes {
-		wanted := 0
-		for _, s := range stores {
-			if slices.Contains(s.Members, n.ServerID) || slices.Contains(s.Readers, n.ServerID) {
-				wanted++
-			}
-		}
 		if n.Up {
-			missing += max(0, wanted-n.Replicas-n.Lost)
+			missing += max(0, wantedOn(stores, n)-n.Replicas-n.Lost)
 		}
 	}
 	return has, missing, nil
+}
+
+// wantedOn counts the replicas that the records put on the node.
+func wantedOn(stores []api.StoreRecord, n api.NodeInfo) (wanted int) {
+	for _, s := range stores {
+		if slices.Contains(s.Members, n.ServerID) || slices.Contains(s.Readers, n.ServerID) {
+			wanted++
+		}
+	}
+	return wanted
 }
 
 // leadsNothing does not wait for stores that no other node can lead.

@@ -306,3 +306,18 @@ func TestARemovalSaysWhatItWaitsFor(t *testing.T) {
 		removal.Ends(0)
 	})
 }
+
+// A change is not done while a node that is down lacks its replicas, and a store is not sound while one
+// that is down may have more.
+func TestANodeThatIsDownIsNoEvidence(t *testing.T) {
+	virtual(t, inSoak, func(t *testing.T) {
+		s := newSleepers(t, testcluster.Start(t, 5))
+		s.must(s.cl.SetCluster(patiently(t), api.ClusterSetRequest{Replicas: 3}))
+		s.create("pair", api.StoreOptions{Nodes: "n1,n5"})
+		s.Nodes[4].Stop()
+		s.create("orders", api.StoreOptions{})
+		s.StartCommand(t, nil, "cluster", "set", "--replicas", "5").Ends(0, "n5")
+		s.cl.CreateStore(patiently(t), "pair", api.ConfigPutRequest{Options: &api.StoreOptions{Nodes: "n1"}}) // it finds no leader
+		s.StartCommand(t, nil, "verify", "pair").Ends(1, api.ReplicaUnknown)
+	})
+}
