@@ -27,6 +27,8 @@ type BackupResponse struct {
 	End          bool   `json:"end"`            // nothing that was asked for lay beyond the page
 	LastPosition uint64 `json:"last_position"`
 	Applied      uint64 `json:"applied"`
+	// Follows identifies the events up to BackupRequest.After.
+	Follows History `json:"follows,omitempty"`
 }
 
 // BackupKeysRequest asks for what the store keeps beside its events, as of one moment.
@@ -49,6 +51,7 @@ type BackupKeysResponse struct {
 	Position    uint64    `json:"position"`       // the last event's at that moment: events up to here and these keys are one state
 	Time        time.Time `json:"time,omitzero"`  // right after that moment, by the clock that stamps events
 	Applied     uint64    `json:"applied"`
+	History     History   `json:"history,omitempty"` // of that state
 }
 
 // Steps of a restore.

@@ -176,7 +176,11 @@ type StreamsResponse struct {
 }
 
 // InfoRequest asks what a store is.
-type InfoRequest struct{ ReadOptions }
+type InfoRequest struct {
+	ReadOptions
+	// At is the position whose History is wanted; 0: the last one. A node of 0.4.0 refuses the field.
+	At uint64 `json:"at,omitempty"`
+}
 
 // StoreInfoResponse describes a store as the serving node sees it.
 type StoreInfoResponse struct {
@@ -197,6 +201,8 @@ type StoreInfoResponse struct {
 	Limits       Limits   `json:"limits,omitzero"`
 	Restoring    bool     `json:"restoring,omitempty"` // a backup is being restored; the store takes nothing else and answers no other reads
 	Applied      uint64   `json:"applied"`
+	// History identifies the events up to InfoRequest.At. It is unknown beyond LastPosition.
+	History History `json:"history,omitempty"`
 }
 
 // Marshal encodes v as JSON without escaping HTML characters, so that event data comes back as it

@@ -192,6 +192,21 @@ func (s *Store) Info(ctx context.Context) (*api.StoreInfoResponse, error) {
 	return call[api.StoreInfoResponse](ctx, s.client, request{subject: s.client.subjects.Read(s.name, "info", ""), body: api.InfoRequest{}})
 }
 
+// HistoryAt identifies the store's events up to the position, also if they were deleted since. A reader
+// compares it with the api.Event.History of the last event that it has read. It is unknown beyond the
+// store's end. A node of 0.4.0 answers api.ErrBadRequest.
+func (s *Store) HistoryAt(ctx context.Context, position uint64) (api.History, error) {
+	if position == 0 {
+		return api.HistoryAt(0, 0, 0), nil
+	}
+	r := request{subject: s.client.subjects.Read(s.name, "info", ""), body: api.InfoRequest{At: position}}
+	res, err := call[api.StoreInfoResponse](ctx, s.client, r)
+	if err != nil {
+		return "", err
+	}
+	return res.History, nil
+}
+
 // LocalInfo describes the store as one replica has it. It works without a leader, and may be
 // behind.
 func (s *Store) LocalInfo(ctx context.Context) (*api.StoreInfoResponse, error) {

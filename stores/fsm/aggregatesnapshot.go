@@ -164,19 +164,20 @@ func (c *SnapshotChange) drop(a *applier) (int, error) {
 // them.
 func (a *applier) dropKeys(prefix, from string, keep int) (dropped int, err error) {
 	var keys []string
-	err = a.scanKeys(prefix, from, func(key string, _ []byte) (bool, error) {
+	var values [][]byte
+	err = a.scanKeys(prefix, from, func(key string, sealed []byte) (bool, error) {
 		if keep > 0 {
 			keep--
 		} else {
-			keys = append(keys, key)
+			keys, values = append(keys, key), append(values, sealed)
 		}
 		return true, nil
 	})
 	if err != nil {
 		return 0, err
 	}
-	for _, key := range keys {
-		a.dropKnownKey(key)
+	for i, key := range keys {
+		a.dropKnownKey(key, values[i])
 	}
 	return len(keys), nil
 }

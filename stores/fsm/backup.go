@@ -16,6 +16,7 @@ type BackupPage struct {
 	End          bool
 	LastPosition uint64
 	Applied      uint64
+	Follows      api.History // of the events before the page
 }
 
 // BackupEvents returns the events behind after and up to upTo, as many as go into a page of
@@ -24,6 +25,7 @@ func (f *FSM) BackupEvents(after, upTo uint64, maxBytes int) (page BackupPage, e
 	err = f.view(func(v *view) error {
 		last := min(upTo, v.st.position)
 		page = BackupPage{Next: max(after, last), End: true, LastPosition: v.st.position, Applied: v.st.applied}
+		page.Follows = v.historyAt(after)
 		if after >= last {
 			page.Next = after
 			return nil
@@ -68,14 +70,20 @@ func backupEvent(position uint64, value []byte) (e api.BackupEvent, stream uint6
 	return e, f.stream, r.err
 }
 
+// BackupState is the state whose keys a backup holds.
+type BackupState struct {
+	Position, Applied uint64
+	History           api.History
+}
+
 // BackupKeys calls fn with every key that a backup holds, in order, and the unsealed value, both
-// only valid in the call. It returns the position of the last event in the same state.
-func (f *FSM) BackupKeys(fn func(key, value []byte) error) (position, applied uint64, err error) {
+// only valid in the call.
+func (f *FSM) BackupKeys(fn func(key, value []byte) error) (at BackupState, err error) {
 	err = f.view(func(v *view) error {
 		if err := v.whole(); err != nil {
 			return err
 		}
-		position, applied = v.st.position, v.st.applied
+		at = BackupState{v.st.position, v.st.applied, v.history()}
 		return v.scan("", "", func(key string, sealed []byte) (bool, error) {
 			if omitted := familyOf(key).omitted; omitted != nil && omitted(key) {
 				return true, nil
@@ -87,7 +95,7 @@ func (f *FSM) BackupKeys(fn func(key, value []byte) error) (position, applied ui
 			return true, fn([]byte(key), value)
 		})
 	})
-	return position, applied, err
+	return at, err
 }
 
 // KeyOwner is what a key of a backup belongs to.

@@ -94,6 +94,7 @@ func (f *FSM) flushFrozen(frozen *memtable, st state) error {
 	f.dropReader()        // the next batch must not look into what was before the flush, and what the flush freed must not be kept
 	f.applier = applier{} // an idle machine keeps no memory for the next batch
 	f.applying.Unlock()
+	f.cfg.OnApplied()
 	return f.hook("dropped")
 }
 

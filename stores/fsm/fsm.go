@@ -36,7 +36,8 @@ type Config struct {
 	// OnErasure is called when Gone().Urgent() has moved, or the file was replaced. It must not block,
 	// nor call the machine.
 	OnErasure func()
-	// OnApplied is called when entries were applied, or the file was replaced. The same holds for it.
+	// OnApplied is called whenever Glance may have changed: entries were applied, or the file was
+	// written to or replaced. It must not block, nor call the machine.
 	OnApplied func()
 	// Shared is what the node's machines have together: its flushes take turns with theirs.
 	// Default: the machine stands alone, and waits for no other.
@@ -117,6 +118,9 @@ func Open(cfg Config) (*FSM, error) {
 	if cfg.OnErasure == nil {
 		cfg.OnErasure = func() {}
 	}
+	if cfg.OnApplied == nil {
+		cfg.OnApplied = func() {}
+	}
 	// A restore that was cut off leaves its half behind; the state file is still the old one.
 	if err := os.Remove(cfg.Path + restoreSuffix); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return nil, err
@@ -189,6 +193,7 @@ func openFile(path string, cfg Config) (file stateFile, err error) {
 		d, err := openDisk(tx)
 		if err == nil {
 			st, file.scrubbed = d.st, readScrubbed(tx.Bucket(bucketMeta), cfg.Disk)
+			st.keySum = d.keySum()
 		}
 		return err
 	})
@@ -340,9 +345,7 @@ func (f *FSM) announce(st state) {
 	}
 	f.state = st
 	f.moved.Notify()
-	if f.cfg.OnApplied != nil {
-		f.cfg.OnApplied()
-	}
+	f.cfg.OnApplied()
 }
 
 // Snapshot returns a marker that says, once it is persisted, that the state is synced: raft may

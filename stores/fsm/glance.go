@@ -1,8 +1,11 @@
 package fsm
 
+import "github.com/quorate/quorate/api"
+
 // Glance is how far a state is, at one entry.
 type Glance struct {
 	Applied, Position, Erasures uint64
+	History                     api.History
 	Bytes                       int64 // see Info
 	Written                     int64 // when the last event was accepted, in Unix microseconds; 0: not known
 	Restoring                   bool  // see Info
@@ -19,6 +22,7 @@ func (f *FSM) Glance(now int64) (g Glance, err error) {
 	defer release()
 	err = f.viewOpen(nil, func(v *view, _ overlaid) (err error) {
 		g = Glance{Applied: v.st.applied, Position: v.st.position, Erasures: v.st.gone.Erasures, Bytes: f.used(v.disk.tx), Written: v.accepted(v.st.position)}
+		g.History = v.history()
 		if g.Restoring, err = v.isRestoring(); err == nil && v.st.kinds >= kindSubscription {
 			g.Backlogs, err = v.backlogs(now)
 		}
@@ -27,16 +31,22 @@ func (f *FSM) Glance(now int64) (g Glance, err error) {
 	return g, err
 }
 
-// accepted returns when the event at the position was accepted, or 0 if there is none. It leaves a
-// damaged event to be found by a read, which has it repaired.
+// accepted returns when the event at the position was accepted, or 0 if there is none.
 func (v *view) accepted(position uint64) int64 {
+	rec, _ := v.peek(position)
+	return rec.time
+}
+
+// peek returns the event at the position, and reports whether there is a sound one. It leaves a
+// damaged event to be found by a read, which has it repaired.
+func (v *view) peek(position uint64) (record, bool) {
 	if position == 0 || position > v.st.position {
-		return 0
+		return record{}, false
 	}
 	value, err := v.record(position)
 	if err != nil {
-		return 0
+		return record{}, false
 	}
-	rec, _ := peekRecord(position, value)
-	return rec.time
+	rec, err := peekRecord(position, value)
+	return rec, err == nil
 }

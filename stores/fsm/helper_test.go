@@ -111,6 +111,7 @@ func readAll(t testing.TB, f *FSM) []api.Event {
 
 func hashOf(t testing.TB, f *FSM) string {
 	t.Helper()
+	f.checkKeySum(t.Fatalf)
 	h, err := f.Hash()
 	if err != nil {
 		t.Fatal(err)

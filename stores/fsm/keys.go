@@ -178,31 +178,37 @@ func (a *applier) putKey(key string, value []byte) error {
 		return err
 	}
 	a.cut = a.cut || key[0] == keyStream
-	if v.sealed(key) == nil {
+	old := v.sealed(key)
+	if old == nil {
 		a.st.keys++
 		if key[0] == keyStream {
 			a.st.trimmed++
 		}
 	}
 	key = strings.Clone(key)
-	sealed := make([]byte, 0, len(value)+4)
-	a.o.put(key, seal([]byte(key), append(sealed, value...)))
+	sealed := seal([]byte(key), append(make([]byte, 0, len(value)+4), value...))
+	a.st.keySum += keyHash(sealed) - keyHash(old)
+	a.o.put(key, sealed)
 	return nil
 }
 
 // dropKey takes the key away and reports whether it was there.
 func (a *applier) dropKey(key string) (was bool, err error) {
 	v, err := a.view(true)
-	if err != nil || v.sealed(key) == nil {
+	if err != nil {
 		return false, err
 	}
-	a.dropKnownKey(strings.Clone(key))
-	return true, nil
+	sealed := v.sealed(key)
+	if sealed != nil {
+		a.dropKnownKey(strings.Clone(key), sealed)
+	}
+	return sealed != nil, nil
 }
 
-// dropKnownKey takes away a key that is there. It keeps the string.
-func (a *applier) dropKnownKey(key string) {
+// dropKnownKey takes away a key that is there with the value. It keeps the string.
+func (a *applier) dropKnownKey(key string, sealed []byte) {
 	a.st.keys--
+	a.st.keySum -= keyHash(sealed)
 	if key[0] == keyStream {
 		a.st.trimmed--
 	}

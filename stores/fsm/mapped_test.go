@@ -101,7 +101,7 @@ func TestAFileCutShortInUse(t *testing.T) {
 		"Hash":       func(f *FSM) error { _, err := f.Hash(); return err },
 		"Verify":     func(f *FSM) error { return f.Verify(context.Background()) },
 		"Backup":     func(f *FSM) error { _, err := f.BackupEvents(0, 400, noLimit); return err },
-		"BackupKeys": func(f *FSM) error { _, _, err := f.BackupKeys(func(_, _ []byte) error { return nil }); return err },
+		"BackupKeys": func(f *FSM) error { _, err := f.BackupKeys(func(_, _ []byte) error { return nil }); return err },
 		"Scavenge":   func(f *FSM) error { _, err := f.Scavenge(); return err },
 		"GiveBack":   func(f *FSM) error { _, _, err := f.GiveBack(); return err },
 		"OpenSnapshot": func(f *FSM) error {

@@ -52,6 +52,7 @@ type state struct {
 	keys          uint64 // how many there are, see keys.go
 	trimmed       uint64 // how many streams have a state beside their events, see stream.go; 0: nothing is hidden anywhere
 	gone          Gone   // under a key of its own, see scrub.go
+	keySum        uint64 // likewise, and read only when the file is opened; see history.go
 }
 
 const stateSize = 7*8 + 4
@@ -75,7 +76,7 @@ func (s *state) write(tx *bolt.Tx) error {
 			return err
 		}
 	}
-	if err := s.writeGone(tx.Bucket(bucketMeta)); err != nil {
+	if err := errors.Join(s.writeGone(tx.Bucket(bucketMeta)), s.writeKeySum(tx.Bucket(bucketMeta))); err != nil {
 		return err
 	}
 	b := make([]byte, 0, stateSize)

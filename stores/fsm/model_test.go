@@ -443,6 +443,7 @@ func (m *machine) check(t *rapid.T) {
 }
 
 func (m *machine) hash(t *rapid.T) string {
+	m.f.checkKeySum(t.Fatalf)
 	h, err := m.f.Hash()
 	if err != nil {
 		t.Fatal(err)

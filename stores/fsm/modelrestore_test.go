@@ -39,7 +39,7 @@ func (m *machine) restore(t *rapid.T) {
 		}
 	}
 	var page api.BackupKeys
-	if _, _, err := m.f.BackupKeys(func(key, value []byte) error {
+	if _, err := m.f.BackupKeys(func(key, value []byte) error {
 		end.KeysDigest = d.Key(end.KeysDigest, &api.BackupKey{Key: key, Value: value})
 		page.Add(key, value)
 		end.Keys++

@@ -46,7 +46,7 @@ func backUp(t *testing.T, f *FSM, id string, pageBytes int) (b backedUp) {
 		}
 	}
 	var page api.BackupKeys
-	_, _, err := f.BackupKeys(func(key, value []byte) error {
+	_, err := f.BackupKeys(func(key, value []byte) error {
 		k := api.BackupKey{Key: key, Value: value}
 		b.end.KeysDigest = d.Key(b.end.KeysDigest, &k)
 		page.Add(key, value)
@@ -121,7 +121,7 @@ func TestNobodyReadsAPart(t *testing.T) {
 		"subscription":  func() error { _, _, err := f.Subscription("x"); return err },
 		"subscriptions": func() error { _, _, err := f.Subscriptions(); return err },
 		"parked":        func() error { _, _, _, err := f.Parked("x", 0, 1); return err },
-		"backup_keys":   func() error { _, _, err := f.BackupKeys(func(_, _ []byte) error { return nil }); return err },
+		"backup_keys":   func() error { _, err := f.BackupKeys(func(_, _ []byte) error { return nil }); return err },
 		"query": func() error {
 			_, err := f.ReadAll(AllQuery{Limit: 1, MaxBytes: noLimit, Query: &api.Query{Items: []api.QueryItem{{Types: []string{"B"}}}}})
 			return err

@@ -309,6 +309,7 @@ func (f *FSM) writeStubs(cuts []cut, swept map[string]uint64) error {
 	f.dropReader() // it keeps pages from being used again
 	f.applying.Unlock()
 	f.sweep.settled = false
+	f.cfg.OnApplied()
 	return f.hook("swept and committed")
 }
 

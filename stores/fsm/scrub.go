@@ -199,6 +199,7 @@ func (s *Scrub) update(step string, fn func(d *disk, tx *bolt.Tx) error) error {
 		}
 		return within(f.db, true, func(tx *bolt.Tx) error { return errors.Join(fn(d, tx), f.hook(step)) })
 	})
+	f.cfg.OnApplied()
 	if err != nil {
 		f.fail(err)
 	}

@@ -44,6 +44,7 @@ func (s *reader) BackupEvents(ctx context.Context, r api.BackupRequest) (*api.Ba
 	return &api.BackupResponse{
 		Reply: api.Reply{Type: api.TypeBackup}, Store: s.Name(), Incarnation: s.spec.Incarnation,
 		Page: page.Page, Events: page.Events, Next: page.Next, End: page.End, LastPosition: page.LastPosition, Applied: page.Applied,
+		Follows: page.Follows,
 	}, nil
 }
 
@@ -103,7 +104,7 @@ func (s *reader) newKeySet() (res *api.BackupKeysResponse, err error) {
 		}
 		return set.add(s.cfg.Dir, page)
 	}
-	position, applied, err := s.Machine.BackupKeys(func(key, value []byte) error {
+	at, err := s.Machine.BackupKeys(func(key, value []byte) error {
 		if b.Count() > 0 && b.Len()+len(key)+len(value) > backupPage {
 			if err := flush(); err != nil {
 				return err
@@ -123,7 +124,9 @@ func (s *reader) newKeySet() (res *api.BackupKeysResponse, err error) {
 		return nil, err
 	}
 	set.head = api.BackupKeysResponse{
-		Reply: api.Reply{Type: api.TypeBackupKeys}, Store: s.Name(), Incarnation: s.spec.Incarnation, Pages: max(len(set.ends), min(len(first), 1)), Keys: keys, Position: position, Applied: applied,
+		Reply: api.Reply{Type: api.TypeBackupKeys}, Store: s.Name(), Incarnation: s.spec.Incarnation,
+		Pages: max(len(set.ends), min(len(first), 1)), Keys: keys,
+		Position: at.Position, Applied: at.Applied, History: at.History,
 		Time: moment().UTC().Truncate(time.Microsecond),
 	}
 	if len(set.ends) > 0 {

@@ -295,13 +295,17 @@ func (s *Replica) Info(ctx context.Context, r api.InfoRequest) (*api.StoreInfoRe
 	if err != nil {
 		return nil, s.APIError(err)
 	}
+	history, err := s.Machine.HistoryAt(cmp.Or(r.At, info.LastPosition))
+	if err != nil {
+		return nil, s.APIError(err)
+	}
 	l := s.Leadership()
 	if r.Consistency == api.Local { // no majority has confirmed it
 		l = s.Seen()
 	}
 	res := &api.StoreInfoResponse{
 		Reply: api.Reply{Type: api.TypeStoreInfo}, Store: s.Name(), Incarnation: s.spec.Incarnation,
-		Leader: raftnode.ServerName(l.Leader), Term: l.Term, Asleep: s.Asleep(),
+		Leader: raftnode.ServerName(l.Leader), Term: l.Term, Asleep: s.Asleep(), History: history,
 		Streams: info.Streams, Events: info.Events, LastPosition: info.LastPosition, DiskBytes: info.DiskBytes, Bytes: info.Bytes, Limits: s.Limits(), Restoring: info.Restoring, Applied: info.Applied,
 	}
 	if res.Asleep {
