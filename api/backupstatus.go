@@ -16,6 +16,8 @@ type GoodBackup struct {
 	// Applied is as read.backup_keys has said it. With it, the backup does not age until the store
 	// changes. A node of 0.3.0 refuses the field.
 	Applied uint64 `json:"applied,omitempty"`
+	// History comes from read.backup_keys too. A node of 0.4.0 refuses the field.
+	History History `json:"history,omitempty"`
 }
 
 // BackupReportRequest tells the cluster of a store's backups. What is left out stays as it is.
@@ -32,6 +34,8 @@ func (r *BackupReportRequest) Check() *Error {
 		return ErrBadRequest.With("the request is empty; give last, every_ms or both")
 	case r.Last != nil && (r.Last.Time.Unix() <= 0 || r.Last.Incarnation == 0):
 		return ErrBadRequest.With("last needs time and incarnation, as returned by read.backup_keys")
+	case r.Last != nil && len(r.Last.History) > maxHistory:
+		return ErrBadRequest.With("last.history is too long; give it as returned by read.backup_keys")
 	case r.EveryMS != nil && *r.EveryMS != 0 && (*r.EveryMS < 1000 || *r.EveryMS > most):
 		return ErrBadRequest.With("every_ms is %d; give 1000 to %d, or 0 if no backup is expected", *r.EveryMS, most)
 	}

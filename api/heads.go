@@ -24,6 +24,9 @@ type Head struct {
 	Position uint64 `json:"position,omitempty"` // of the last event
 	Erasures uint64 `json:"erasures,omitempty"` // the number of the last erasure
 	Dropped  bool   `json:"dropped,omitempty"`  // the store was deleted
+	// History identifies the store's contents at Applied. Equal numbers alone do not prove that a store
+	// is unchanged.
+	History History `json:"history,omitempty"`
 	// Unsure says that the store may be further: it has no leader, or too few of its replicas have
 	// answered. Only a reply that has not waited says so.
 	Unsure bool `json:"unsure,omitempty"`

@@ -53,9 +53,9 @@ func (s *Service) ReportBackup(ctx context.Context, store string, r api.BackupRe
 		if last.Time.After(now) { // it would keep the alert off
 			last.Time = now
 		}
-		if res.Last == nil || last.Time.After(res.Last.Time) || res.Last.Time.After(now) || last.Time.Equal(res.Last.Time) && last.Applied > res.Last.Applied {
+		if res.Last == nil || res.Last.Time.After(now) || replaces(last, res.Last) {
 			if res.Last != nil && last.Applied == 0 && last.Position >= res.Last.Position { // it has all that the earlier one has
-				last.Applied = res.Last.Applied
+				last.Applied, last.History = res.Last.Applied, res.Last.History
 			}
 			res.Last, res.Since, res.Current = last, last.Time, last.Applied > 0
 			if s.backups.reported == nil {
@@ -65,6 +65,12 @@ func (s *Service) ReportBackup(ctx context.Context, store string, r api.BackupRe
 		}
 	}
 	return res, s.putBackupStatus(store, api.BackupStatus{Last: res.Last, EveryMS: res.EveryMS, Current: res.Current, Since: res.Since})
+}
+
+// replaces reports whether a backup is later than the known one, or says more of the same one.
+func replaces(b, known *api.GoodBackup) bool {
+	saysMore := b.Applied > known.Applied || b.Applied == known.Applied && b.History != "" && known.History == ""
+	return b.Time.After(known.Time) || b.Time.Equal(known.Time) && saysMore
 }
 
 func (s *Service) putBackupStatus(store string, status api.BackupStatus) *api.Error {

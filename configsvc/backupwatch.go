@@ -2,6 +2,7 @@ package configsvc
 
 import (
 	"context"
+	"maps"
 	"math"
 	"time"
 
@@ -14,20 +15,36 @@ import (
 // backupLookEvery lies between two comparisons of backups with heads.
 const backupLookEvery = 2 * time.Second
 
+// confirmWithin bounds the wait for confirmed heads, and for noting what they show.
+const confirmWithin = time.Minute
+
+// clockSlack is by how much the clocks of two nodes may differ before their times contradict a backup.
+const clockSlack = time.Minute
+
+// Heads are the heads of the whole cluster.
+type Heads interface {
+	// Known returns the table once it has what the other voters have, as far as they answer.
+	Known(context.Context) (*heads.Table, error)
+	// Confirm returns once the table has every acknowledged write, except in rows that are unsure.
+	Confirm(context.Context) (unsure func(*heads.Row) bool, _ error)
+}
+
 // backupWatch notes when a store first changes after its last good backup, so that a store which has
 // not changed needs neither a new backup nor a report. The time is written to the store's status,
 // where every node finds it, also after a restart. Only the config store's leader watches.
 type backupWatch struct {
 	s      *Service
-	gather func(context.Context) (*heads.Table, error)
+	heads  Heads
 	mark   heads.Mark // zero: all stores are to be looked at
 	looked time.Time  // when the look began that has got the mark
+	// behind has the stores whose rows are behind their backups, with the Applied of those. Either the row
+	// is late, or the store has gone back.
+	behind map[string]uint64
 }
 
-// WatchBackups compares backups with their stores until ctx is done. gather returns the heads of the
-// whole cluster.
-func (s *Service) WatchBackups(ctx context.Context, gather func(context.Context) (*heads.Table, error)) {
-	w := backupWatch{s: s, gather: gather}
+// WatchBackups compares backups with their stores until ctx is done.
+func (s *Service) WatchBackups(ctx context.Context, all Heads) {
+	w := backupWatch{s: s, heads: all, behind: map[string]uint64{}}
 	for watch.Pause(ctx, backupLookEvery) == nil {
 		s.backups.turn.Lock()
 		reported := s.backups.reported
@@ -45,7 +62,7 @@ func (s *Service) WatchBackups(ctx context.Context, gather func(context.Context)
 // look compares the stores that have changed or were reported since the last look.
 func (w *backupWatch) look(ctx context.Context, reported map[string]bool) error {
 	began := time.Now()
-	table, err := w.gather(ctx)
+	table, err := w.heads.Known(ctx)
 	if err != nil {
 		return err
 	}
@@ -55,23 +72,61 @@ func (w *backupWatch) look(ctx context.Context, reported map[string]bool) error 
 	}
 	for store := range reported { // it may have changed at any time since the backup's moment
 		if row := table.Find(store); row != nil {
-			if err := w.compare(ctx, row, time.Time{}); err != nil {
+			if err := w.compare(ctx, row, time.Time{}, 0); err != nil {
 				return err
 			}
 		}
 	}
 	for _, row := range page.Rows {
-		if err := w.compare(ctx, row, w.looked.UTC()); err != nil {
+		if err := w.compare(ctx, row, w.looked.UTC(), 0); err != nil {
 			return err
 		}
+	}
+	if err := w.confirm(ctx, table); err != nil {
+		return err
 	}
 	w.mark, w.looked = page.Next, began
 	return nil
 }
 
-// compare notes a change that the store's backup lacks. It has happened after since.
-func (w *backupWatch) compare(ctx context.Context, row *heads.Row, since time.Time) error {
+// confirm finds out which of the stores that are behind have gone back.
+func (w *backupWatch) confirm(ctx context.Context, table *heads.Table) error {
+	if len(w.behind) == 0 {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, confirmWithin)
+	defer cancel()
+	unsure, err := w.heads.Confirm(ctx)
+	if err != nil {
+		return err
+	}
+	for store, applied := range maps.Clone(w.behind) {
+		row := table.Find(store)
+		if unsure(row) && !row.Dropped {
+			continue
+		}
+		if err := w.compare(ctx, row, w.looked.UTC(), applied); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// differs reports whether the store has moved on since the backup, or has other contents at the same
+// Raft index. Position and time show that where a history is unknown.
+func differs(row *heads.Row, last *api.GoodBackup) bool {
+	if row.Applied != last.Applied || row.History.Same(last.History) {
+		return row.Applied > last.Applied
+	}
+	return row.History.Differs(last.History) || row.Position != last.Position ||
+		row.Written > last.Time.Add(clockSlack).UnixMicro()
+}
+
+// compare notes a change that the store's backup lacks. It has happened after since. If the row is
+// confirmed, reached is a Raft index that the store had reached before that, and otherwise 0.
+func (w *backupWatch) compare(ctx context.Context, row *heads.Row, since time.Time, reached uint64) error {
 	s := w.s
+	delete(w.behind, row.Store)
 	s.backups.turn.Lock()
 	defer s.backups.turn.Unlock()
 	record, exists := s.Record(row.Store)
@@ -83,8 +138,16 @@ func (w *backupWatch) compare(ctx context.Context, row *heads.Row, since time.Ti
 		return err
 	}
 	status, err := backupStatus(&record, noted[row.Store])
-	if err != nil || !status.Current || row.Applied <= status.Last.Applied {
+	if err != nil || !status.Current {
 		return err
+	}
+	behind := row.Applied < status.Last.Applied
+	if behind && reached != status.Last.Applied {
+		w.behind[row.Store] = status.Last.Applied
+		return nil
+	}
+	if !behind && !differs(row, status.Last) {
+		return nil
 	}
 	if err := s.putBackupStatus(row.Store, api.BackupStatus{Last: status.Last, EveryMS: status.EveryMS, Since: since}); err != nil {
 		return err

@@ -184,8 +184,8 @@ func (b *Bus) Serve(backend Backend) error {
 	}
 	b.service.Store(service)
 	n.work.Go(b.submissions.run)
-	go n.turnActivity()                                          // ends when the node closes
-	go backend.Config.WatchBackups(n.polls, b.reads.heads.known) // ends when the node stops
+	go n.turnActivity()                                    // ends when the node closes
+	go backend.Config.WatchBackups(n.polls, b.reads.heads) // ends when the node stops
 	return n.hub.Serve(n.ctx, len(backend.Directory.Members()))
 }
 

@@ -18,7 +18,7 @@ import (
 )
 
 // headBytes is more than a head takes in a reply.
-const headBytes = 400
+const headBytes = 450
 
 // headsService answers cluster.read.heads, from this node's table and those of the other voters.
 type headsService struct {
@@ -68,10 +68,19 @@ func (h *headsService) onQuestion(ctx context.Context, raw []byte) (any, error) 
 	return h.gatherer.Answer(ctx, q), nil
 }
 
-// known returns the table once it has what the other voters have, as far as they answer.
-func (h *headsService) known(ctx context.Context) (*heads.Table, error) {
+// Known implements configsvc.Heads.
+func (h *headsService) Known(ctx context.Context) (*heads.Table, error) {
 	_, err := h.gatherer.Gather(ctx, false)
 	return h.table, err
+}
+
+// Confirm implements configsvc.Heads.
+func (h *headsService) Confirm(ctx context.Context) (unsure func(*heads.Row) bool, _ error) {
+	unsure, _, err := h.confirm(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return unsure, nil
 }
 
 func (h *headsService) gather(ctx context.Context, strict bool) (got heads.Gathered, _ *api.Error) {
@@ -216,7 +225,7 @@ func (h *headsService) answer(ctx context.Context, q headsQuestion) (*api.HeadsR
 	var page heads.Page
 	var missing []string
 	var err *api.Error
-	unsure := func(string) bool { return false }
+	unsure := func(*heads.Row) bool { return false }
 	if q.WaitMS > 0 && h.table.Knows(after) {
 		page, missing, err = h.await(ctx, query, time.Duration(q.WaitMS)*time.Millisecond)
 	} else if unsure, missing, err = h.confirm(ctx); err == nil {
@@ -234,7 +243,7 @@ func (h *headsService) answer(ctx context.Context, q headsQuestion) (*api.HeadsR
 	}
 	for i, row := range page.Rows {
 		res.Heads[i] = row.Head(q.Subscription)
-		res.Heads[i].Unsure = !row.Dropped && unsure(row.Store)
+		res.Heads[i].Unsure = !row.Dropped && unsure(row)
 	}
 	return res, nil
 }
@@ -257,7 +266,7 @@ func (h *headsService) await(ctx context.Context, q heads.Query, wait time.Durat
 
 // confirm brings the table up to every write that was acknowledged before. unsure reports the stores
 // of which that is not certain.
-func (h *headsService) confirm(ctx context.Context) (unsure func(store string) bool, missing []string, _ *api.Error) {
+func (h *headsService) confirm(ctx context.Context) (unsure func(*heads.Row) bool, missing []string, _ *api.Error) {
 	be := h.backend.Load()
 	got, err := h.gather(ctx, true)
 	if err == nil {
@@ -267,7 +276,10 @@ func (h *headsService) confirm(ctx context.Context) (unsure func(store string) b
 		err = be.Config.Catchup(budget.WithTurn(ctx, nil), api.ReadOptions{})
 	}
 	unled := be.Stores.Named(got.Unled)
-	return func(store string) bool {
-		return unled[store] || len(got.Missing) > 0 && mostOf(h.storeNodes(store), got.Missing)
-	}, got.Missing, err
+	return func(r *heads.Row) bool { return unled[r.Store] || h.unheard(r, got.Missing) }, got.Missing, err
+}
+
+// unheard reports whether too few replicas vouch for the row.
+func (h *headsService) unheard(r *heads.Row, missing []string) bool {
+	return r.Doubtful() || len(missing) > 0 && mostOf(h.storeNodes(r.Store), missing)
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/quorate/quorate/internal/base/budget"
 	"github.com/quorate/quorate/internal/server/overview"
 	"github.com/quorate/quorate/natsbus/server"
+	"github.com/quorate/quorate/stores/heads"
 	"github.com/quorate/quorate/stores/usage"
 )
 
@@ -76,12 +77,14 @@ func knowsSubscriptions(a *server.Asker, store string) bool {
 }
 
 // gather brings the table of heads up to date. missing has server ids.
-func (us usageReads) gather(ctx context.Context, consistency string) (unsure func(store string) bool, missing []string, _ *api.Error) {
+func (us usageReads) gather(ctx context.Context, consistency string) (
+	unsure func(*heads.Row) bool, missing []string, _ *api.Error,
+) {
 	if consistency != api.Local {
 		return us.heads.confirm(ctx)
 	}
 	got, err := us.heads.gather(ctx, false)
-	return func(store string) bool { return len(got.Missing) > 0 && mostOf(us.storeNodes(store), got.Missing) }, got.Missing, err
+	return func(r *heads.Row) bool { return us.heads.unheard(r, got.Missing) }, got.Missing, err
 }
 
 // outages says which stores take no writes, from the same facts as the alerts. A store that is

@@ -73,7 +73,14 @@ func (n *Node) Note(id wal.GroupID) *Note {
 }
 
 // ForgetNote deletes the note of a group that is closed.
-func (n *Node) ForgetNote(id wal.GroupID) error {
+func (n *Node) ForgetNote(id wal.GroupID) error { return n.replaceNote(id, []byte{0}) }
+
+// AmendNote replaces the note of a group that is closed by the same one with another Owner.
+func (n *Node) AmendNote(id wal.GroupID, note *Note) error {
+	return n.replaceNote(id, note.append(nil))
+}
+
+func (n *Node) replaceNote(id wal.GroupID, raw []byte) error {
 	if n.Note(id) == nil {
 		return nil
 	}
@@ -81,7 +88,7 @@ func (n *Node) ForgetNote(id wal.GroupID) error {
 	if err != nil {
 		return err
 	}
-	return errors.Join(store.Set(noteKey, []byte{0}), store.Close())
+	return errors.Join(store.Set(noteKey, raw), store.Close())
 }
 
 // StillAsleep reports whether the note's entry was the group's last committed one at some time

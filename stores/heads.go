@@ -2,9 +2,11 @@ package stores
 
 import (
 	"cmp"
+	"errors"
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/raftnode"
+	"github.com/quorate/quorate/stores/fsm"
 	"github.com/quorate/quorate/stores/heads"
 	"github.com/quorate/quorate/stores/replica"
 )
@@ -12,8 +14,8 @@ import (
 // headSource is an open replica as the table of heads sees it.
 type headSource struct{ *Store }
 
-// touchHead is called whenever the replica has applied entries. All but the first call since the
-// row was last read cost one atomic load.
+// touchHead is called whenever the replica has applied entries or written to its file. All but the
+// first call since the row was last read cost one atomic load.
 func (s *Store) touchHead() {
 	if !s.headOutdated.Load() && !s.headOutdated.Swap(true) && s.Name() != api.ConfigStore {
 		s.heads.Touch(headSource{s})
@@ -25,7 +27,10 @@ func (s headSource) Row() (heads.Row, bool) {
 	g, err := s.Machine.Glance(s.Stamp())
 	row := heads.Row{
 		Store: s.Name(), Incarnation: s.Spec().Incarnation, Applied: g.Applied, Position: g.Position, Erasures: g.Erasures,
-		Bytes: g.Bytes, Written: g.Written, Restoring: g.Restoring,
+		Bytes: g.Bytes, Written: g.Written, Restoring: g.Restoring, History: g.History,
+	}
+	if err != nil { // an earlier row must not pass for the present one
+		row.Applied, row.Position, row.Unsure = s.Applied(), s.Machine.LastPosition(), true
 	}
 	for _, b := range g.Backlogs {
 		row.Backlogs = append(row.Backlogs, heads.Backlog{
@@ -33,14 +38,14 @@ func (s headSource) Row() (heads.Row, bool) {
 			Pending: !b.View && (b.Floor < g.Position || b.Replayed), Follows: b.Follows, Owes: !b.OwedSince.IsZero(), View: b.View,
 		})
 	}
-	return row, err == nil
+	return row, !errors.Is(err, fsm.ErrClosed)
 }
 
 // row describes the sleeping store.
 func (n *note) row() heads.Row {
 	row := heads.Row{
 		Store: n.spec.Name, Incarnation: n.spec.Incarnation, Applied: n.Applied, Position: n.Position, Erasures: n.Erasures,
-		Bytes: cmp.Or(n.Used, n.Bytes), Written: n.Written, Restoring: n.Restoring,
+		Bytes: cmp.Or(n.Used, n.Bytes), Written: n.Written, Restoring: n.Restoring, History: n.History,
 	}
 	for _, b := range n.Backlogs {
 		rest, drained := n.Drained[b.Subscription]

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/raftnode"
 	"github.com/quorate/quorate/stores/delivery"
 	"github.com/quorate/quorate/stores/heads"
@@ -28,6 +29,7 @@ type summary struct {
 	Used      int64              `json:"used,omitempty"`    // see fsm.Info.Bytes; 0 in a note of 0.3.0
 	Written   int64              `json:"written,omitempty"` // when the last event was accepted; likewise
 	Cut       *bool              `json:"cut,omitempty"`     // something has gone from the store; nil in a note of 0.3.0
+	History   api.History        `json:"history,omitempty"` // unknown in a note of 0.4.0
 	Restoring bool               `json:"restoring,omitempty"`
 	Backlogs  []delivery.Backlog `json:"backlogs,omitempty"`
 	files
@@ -84,9 +86,7 @@ func (s *Store) summarize() (*summary, error) {
 	}
 	s.measure(sum)
 	sum.Cut = new(s.Machine.Gone().Last() > 0)
-	if g, err := s.Machine.Glance(s.Stamp()); err == nil {
-		sum.Used, sum.Written, sum.Restoring = g.Bytes, g.Written, g.Restoring
-	}
+	s.glance(sum)
 	sum.Backlogs, _ = s.Backlogs()
 	for _, sub := range subs {
 		waits := sub.Floor < sum.Position || len(sub.Again) > 0 || sub.NextDue != 0 && sub.NextDue <= s.Stamp()
@@ -103,6 +103,13 @@ func (s *Store) summarize() (*summary, error) {
 		}
 	}
 	return sum, err
+}
+
+// glance adds to the summary what the state machine says of itself, if it can be read.
+func (s *Store) glance(sum *summary) {
+	if g, err := s.Machine.Glance(s.Stamp()); err == nil {
+		sum.Used, sum.Written, sum.Restoring, sum.History = g.Bytes, g.Written, g.Restoring, g.History
+	}
 }
 
 // notes answers from the notes of sleeping stores, and decides by them when a store has to wake. It
@@ -126,6 +133,18 @@ func (ns notes) readNote(spec replica.Spec) *note {
 		return nil
 	}
 	return &note{n, sum, spec}
+}
+
+// completed returns the note of a dozing replica with the history that it lacks, or nil if there is
+// nothing to add. Data of 0.4.0: otherwise each backup would open the store until it is written to.
+func (ns notes) completed(s *Store) *raftnode.Note {
+	n := ns.readNote(s.Placed())
+	if n == nil || n.History != "" || n.Applied != s.Applied() {
+		return nil
+	}
+	s.glance(n.summary)
+	n.Owner = n.encode()
+	return n.Note
 }
 
 // noteOf returns nil unless the store sleeps, as far as this node knows.

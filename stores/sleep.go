@@ -215,7 +215,11 @@ func (z sleeper) close(s *Store, leftOut bool, may func() bool) bool {
 	m.beginClose(s, replica.Sleeping)
 	s.Group.Close() // first: writes that have come meanwhile are refused, and wake the store
 	resume()
+	completed := m.notes.completed(s)
 	err := s.close(true)
+	if err == nil && completed != nil {
+		err = m.cfg.Node.AmendNote(s.Spec().Group(), completed)
+	}
 	if err != nil || s.Damage() != nil { // it is opened again, which shows what is wrong
 		err = errors.Join(err, m.cfg.Node.ForgetNote(s.Spec().Group()))
 	}
@@ -286,6 +290,9 @@ func (z sleeper) Sleep(id wal.GroupID, note *raftnode.Note) {
 		default:
 			sum.Scrub = s.scrubDue()
 			s.measure(sum)
+			if sum.History == "" { // Compat 0.4.0: its leaders send none
+				s.glance(sum)
+			}
 			note.Owner = sum.encode()
 			z.close(s, false, func() bool { return s.Group.FallAsleep(note) })
 		}

@@ -37,7 +37,8 @@ func openStore(m *Manager, sl *slot, spec replica.Spec, doze bool) (*Store, erro
 		return nil, err
 	}
 	s := &Store{slot: sl, dir: dir, heads: m.Heads}
-	if n := m.notes.readNote(spec); n != nil {
+	n := m.notes.readNote(spec)
+	if n != nil {
 		s.woke = true
 		s.heads.Raise(n.row()) // a start reads no notes if no store is to sleep, and a wake applies no entry
 		s.rebuilt.Store(!n.files.areIn(dir))
@@ -81,7 +82,7 @@ func openStore(m *Manager, sl *slot, spec replica.Spec, doze bool) (*Store, erro
 		s.heads.Forget(headSource{s})
 		return nil, err
 	}
-	if !s.woke {
+	if n == nil || n.History == "" || s.rebuilt.Load() {
 		s.touchHead()
 	}
 	if s.rebuilt.Load() {

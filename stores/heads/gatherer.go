@@ -48,7 +48,7 @@ type Config struct {
 	Ask    func(ctx context.Context, serverID string, q Question) (*Answer, error)
 }
 
-// Gatherer raises a node's table with those of the other voters, as long as clients ask. Its
+// Gatherer fills a node's table with the rows of the other voters, as long as clients ask. Its
 // methods may be called concurrently.
 type Gatherer struct {
 	cfg           Config
@@ -61,7 +61,6 @@ type Gatherer struct {
 }
 
 type peer struct {
-	mark     Mark
 	followed bool // a goroutine follows it
 	silent   bool // its last question has failed
 }
@@ -79,7 +78,9 @@ func (g *Gatherer) Answer(ctx context.Context, q Question) *Answer {
 	}
 	ctx, cancel := context.WithTimeout(ctx, min(q.Wait, followWait))
 	defer cancel()
-	a.Page = g.cfg.Table.Await(ctx, Query{After: q.After, Limit: pageWeight, Weight: func(r *Row) int { return 1 + len(r.Backlogs) }})
+	a.Page = g.cfg.Table.Await(ctx, Query{
+		After: q.After, Limit: pageWeight, Weight: func(r *Row) int { return 1 + len(r.Backlogs) }, own: true,
+	})
 	return a
 }
 
@@ -109,7 +110,7 @@ func (g *Gatherer) Gather(ctx context.Context, strict bool) (Gathered, error) {
 }
 
 func (g *Gatherer) gather(strict bool) Gathered {
-	up, down := g.cfg.Voters()
+	up, down := g.voters()
 	standings, errs := make([]Standing, len(up)+1), make([]error, len(up))
 	var wg sync.WaitGroup
 	for i, id := range up {
@@ -140,25 +141,22 @@ func (g *Gatherer) gather(strict bool) Gathered {
 	return got
 }
 
-// pull raises the table with a node's changes, up to their end.
+// voters returns the other voters, and tells the table of them.
+func (g *Gatherer) voters() (up, down []string) {
+	up, down = g.cfg.Voters()
+	g.cfg.Table.hear(up, down)
+	return up, down
+}
+
+// pull gives the table a node's changes, up to their end.
 func (g *Gatherer) pull(id string, q Question) (standing Standing, _ error) {
-	g.mu.Lock()
-	p := g.peerLocked(id)
-	q.After = p.mark
-	g.mu.Unlock()
 	for {
+		q.After = g.cfg.Table.markOf(id)
 		ctx, cancel := context.WithTimeout(g.ctx, q.Wait+answerAfter)
 		a, err := g.cfg.Ask(ctx, id, q)
 		cancel()
-		if err == nil {
-			for _, r := range a.Rows {
-				g.cfg.Table.Raise(*r)
-			}
-		}
 		g.mu.Lock()
-		if p.silent = err != nil; err == nil && (a.Next.Table != p.mark.Table || a.Next.Change > p.mark.Change) {
-			p.mark = a.Next
-		}
+		g.peerLocked(id).silent = err != nil
 		g.mu.Unlock()
 		if err != nil {
 			return Standing{}, err
@@ -166,9 +164,10 @@ func (g *Gatherer) pull(id string, q Question) (standing Standing, _ error) {
 		if q.Standing {
 			standing = a.Standing
 		}
-		if q = (Question{After: a.Next}); a.End {
+		if g.cfg.Table.take(id, q.After, a.Page) && a.End {
 			return standing, nil
 		}
+		q = Question{}
 	}
 }
 
@@ -212,7 +211,7 @@ func (g *Gatherer) follow(id string, p *peer) {
 			pause = askAgain
 		}
 		closed := watch.Pause(g.ctx, pause) != nil
-		up, down := g.cfg.Voters()
+		up, down := g.voters()
 		g.mu.Lock()
 		again := !closed && g.waiters > 0 && slices.Contains(slices.Concat(up, down), id)
 		p.followed = again

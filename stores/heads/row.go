@@ -2,6 +2,7 @@ package heads
 
 import (
 	"cmp"
+	"reflect"
 	"slices"
 	"time"
 
@@ -23,7 +24,8 @@ type Row struct {
 	Restoring   bool      `json:"r,omitempty"`
 	Dropped     bool      `json:"d,omitempty"`
 
-	change uint64 // its number in the table
+	History api.History `json:"h,omitempty"`
+	Unsure  bool        `json:"u,omitempty"` // the replica could not be read, or none describes the store any more
 }
 
 // Backlog is what a subscription or a view has left to do.
@@ -42,20 +44,58 @@ type Backlog struct {
 
 func (b *Backlog) idle() bool { return *b == Backlog{Name: b.Name, Follows: b.Follows, View: b.View} }
 
-// beyond reports whether r is later than o.
-func (r *Row) beyond(o *Row) bool {
+// compareLife orders rows by what the configuration says of their stores.
+func (r *Row) compareLife(o *Row) int {
+	return cmp.Or(cmp.Compare(r.Incarnation, o.Incarnation), compareBool(r.Dropped, o.Dropped))
+}
+
+// compare orders the rows of several replicas. The last one is the furthest, and among those the one
+// that knows most, and that has freed the most space.
+func (r *Row) compare(o *Row) int {
+	return cmp.Or(r.compareLife(o), r.compareKnown(o), cmp.Compare(o.Bytes, r.Bytes))
+}
+
+// compareKnown orders rows of one incarnation by how far they are, and then by how much they know.
+func (r *Row) compareKnown(o *Row) int {
+	return cmp.Or(
+		cmp.Compare(r.Applied, o.Applied), compareBool(!r.Unsure, !o.Unsure),
+		compareBool(r.History != "", o.History != ""), // Data of 0.4.0: a note has none
+		cmp.Compare(r.Written, o.Written),             // Data of 0.3.0: nor a time
+	)
+}
+
+func compareBool(a, b bool) int {
 	switch {
-	case r.Incarnation != o.Incarnation:
-		return r.Incarnation > o.Incarnation
-	case r.Dropped || o.Dropped:
-		return !o.Dropped
+	case a == b:
+		return 0
+	case a:
+		return 1
 	}
-	return cmp.Or(cmp.Compare(r.Applied, o.Applied), cmp.Compare(r.Written, o.Written)) > 0 // Data of 0.3.0: a note has no time
+	return -1
+}
+
+// bare reports whether the row has only what the configuration says.
+func (r *Row) bare() bool { return r.Applied == 0 && r.History == "" && r.Bytes == 0 }
+
+// Doubtful reports whether no replica that is sound vouches for the row.
+func (r *Row) Doubtful() bool { return r.Unsure || r.bare() }
+
+// equal reports whether o, which may be nil, says the same.
+func (r *Row) equal(o *Row) bool {
+	return r == o || o != nil && r.Applied == o.Applied && r.Bytes == o.Bytes && reflect.DeepEqual(r, o)
+}
+
+// sameHead reports whether readers of heads see no difference between the rows.
+func (r *Row) sameHead(o *Row) bool {
+	c := *r
+	c.Bytes = o.Bytes
+	return c.equal(o)
 }
 
 // Head returns the row as clients see it, with the backlog of one subscription.
 func (r *Row) Head(subscription string) api.Head {
 	h := api.Head{Store: r.Store, Incarnation: r.Incarnation, Applied: r.Applied, Position: r.Position, Erasures: r.Erasures, Dropped: r.Dropped}
+	h.History = r.History
 	i := slices.IndexFunc(r.Backlogs, func(b Backlog) bool { return b.Name == subscription })
 	if i < 0 {
 		return h

@@ -25,44 +25,70 @@ type Mark struct {
 	Change uint64 `json:"change"`
 }
 
-// Table has the furthest row of each store that this node has heard of, in the order of their
-// changes. Its methods may be called concurrently.
+// Table has a row for each store, chosen from what each replica has last reported, in the order of
+// their changes. Its methods may be called concurrently.
 type Table struct {
 	id      uint64
-	changed watch.Signal // a row is raised, or becomes outdated
+	changed watch.Signal // a row has changed, or becomes outdated
 
 	refreshing sync.Mutex // held while sources are asked; taken before the others
 	touching   sync.Mutex // guards outdated. Raft's goroutines take it, so nothing long happens under it
 	outdated   map[Source]struct{}
 
-	mu     sync.Mutex // guards what follows
-	last   uint64     // the number of the last change
-	rows   map[string]*Row
-	order  btree.Map[uint64, *Row]
-	shared map[string][]Backlog // see share
+	mu         sync.Mutex // guards what follows
+	last       uint64     // the number of the last change
+	stores     map[string]*entry
+	shown, own order                // the rows that clients get; those of this node's replicas, which other nodes get
+	origins    map[string]*origin   // by server id
+	shared     map[string][]Backlog // see share
+}
+
+// order has rows by the numbers of their changes.
+type order = btree.Map[uint64, *Row]
+
+// listed is a row in an order.
+type listed struct {
+	row    *Row
+	change uint64
 }
 
 // NewTable returns an empty table.
 func NewTable() *Table {
-	return &Table{id: rand.Uint64() | 1, outdated: map[Source]struct{}{}, rows: map[string]*Row{}, shared: map[string][]Backlog{}}
+	return &Table{
+		id: rand.Uint64() | 1, outdated: map[Source]struct{}{}, stores: map[string]*entry{},
+		origins: map[string]*origin{}, shared: map[string][]Backlog{},
+	}
 }
 
-// Raise takes a row, unless the table has it or a later one.
+// Raise takes a row from this node's configuration or notes, unless its replica has reported a
+// further one.
 func (t *Table) Raise(r Row) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if old := t.rows[r.Store]; old != nil {
-		if !r.beyond(old) {
+	t.takeOwnLocked(r, 0)
+}
+
+// takeOwnLocked takes a row of this node. If it is behind the earlier one, it replaces that only if the
+// earlier one is not newer than the change asOf.
+func (t *Table) takeOwnLocked(r Row, asOf uint64) {
+	e := t.entryLocked(r.Store)
+	if old := e.own.row; old != nil {
+		life, behind := r.compareLife(old), r.compareKnown(old) < 0 || r.bare()
+		if life < 0 || life == 0 && behind && e.own.change > asOf || r.equal(old) {
 			return
 		}
-		r.Store = old.Store // which the map's key keeps anyway
-		t.order.Delete(old.change)
 	}
+	row := t.keepLocked(e, r)
+	t.listLocked(&t.own, &e.own, row)
+	t.chooseLocked(e, row)
+}
+
+// listLocked puts the row at the end of the order.
+func (t *Table) listLocked(o *order, l *listed, row *Row) {
+	o.Delete(l.change)
 	t.last++
-	kept := new(r)
-	kept.change, kept.Backlogs = t.last, t.share(r.Backlogs)
-	t.rows[r.Store] = kept
-	t.order.Set(t.last, kept)
+	*l = listed{row, t.last}
+	o.Set(t.last, row)
 	t.changed.Notify()
 }
 
@@ -116,9 +142,14 @@ func (t *Table) refresh() {
 	}
 	t.outdated = map[Source]struct{}{}
 	t.touching.Unlock()
+	t.mu.Lock()
+	began := t.last // a note that comes later may be newer than what its replica says
+	t.mu.Unlock()
 	for s := range outdated {
 		if r, ok := s.Row(); ok {
-			t.Raise(r)
+			t.mu.Lock()
+			t.takeOwnLocked(r, began)
+			t.mu.Unlock()
 		}
 	}
 }
@@ -128,14 +159,17 @@ func (t *Table) Find(store string) *Row {
 	t.refresh()
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.rows[store]
+	if e := t.stores[store]; e != nil {
+		return e.shown.row
+	}
+	return nil
 }
 
 // All yields the rows of the stores that exist, each once, in no useful order.
 func (t *Table) All() iter.Seq[*Row] {
 	return func(yield func(*Row) bool) {
 		t.refresh()
-		for _, r := range t.snapshot().Values() {
+		for _, r := range t.snapshot(&t.shown).Values() {
 			if !r.Dropped && !yield(r) {
 				return
 			}
@@ -144,10 +178,10 @@ func (t *Table) All() iter.Seq[*Row] {
 }
 
 // snapshot returns the rows as they are. The tree copies a node only when it is written to.
-func (t *Table) snapshot() *btree.Map[uint64, *Row] {
+func (t *Table) snapshot(o *order) *order {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.order.Copy()
+	return o.Copy()
 }
 
 // Query asks for the rows that have changed.
@@ -156,6 +190,8 @@ type Query struct {
 	Wanted func(*Row) bool // nil: all
 	Weight func(*Row) int  // how much a row counts against Limit; nil: 1
 	Limit  int
+
+	own bool // it asks for the rows of this node's replicas
 }
 
 // Page is the rows that have changed after a mark.
@@ -180,8 +216,11 @@ func (t *Table) Since(q Query) Page {
 	if !t.Knows(q.After) {
 		p.Next, p.Whole = Mark{Table: t.id}, true
 	}
-	room := q.Limit
-	t.snapshot().Ascend(p.Next.Change+1, func(change uint64, r *Row) bool {
+	room, rows := q.Limit, &t.shown
+	if q.own {
+		rows = &t.own
+	}
+	t.snapshot(rows).Ascend(p.Next.Change+1, func(change uint64, r *Row) bool {
 		if q.Wanted == nil || q.Wanted(r) {
 			if room <= 0 {
 				p.End = false

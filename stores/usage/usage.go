@@ -24,7 +24,7 @@ type Cluster struct {
 	Shows func(store string) bool // the store exists, and the asker may see it
 	// Outage returns api.TroubleNoMajority, api.TroubleNoLeader, or "" for a store that serves.
 	Outage func(store string) api.TroubleKind
-	Unsure func(store string) bool
+	Unsure func(*heads.Row) bool
 	Now    time.Time
 }
 
@@ -125,7 +125,9 @@ func (q *Query) Page(c Cluster) *api.UsageResponse {
 
 // describe overwrites u, and reuses its list of troubles.
 func (c *Cluster) describe(u *api.StoreUsage, row *heads.Row) {
-	*u = api.StoreUsage{Store: row.Store, Events: row.Position, Bytes: row.Bytes, Unsure: c.Unsure(row.Store), Troubles: u.Troubles[:0]}
+	*u = api.StoreUsage{
+		Store: row.Store, Events: row.Position, Bytes: row.Bytes, Unsure: c.Unsure(row), Troubles: u.Troubles[:0],
+	}
 	if row.Written != 0 {
 		u.LastWrite = time.UnixMicro(row.Written).UTC()
 	}

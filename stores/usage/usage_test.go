@@ -18,7 +18,7 @@ import (
 func clusterOf(rows []*heads.Row) Cluster {
 	return Cluster{
 		Rows: slices.Values(rows), Shows: func(store string) bool { return !strings.HasSuffix(store, "x") },
-		Unsure: func(store string) bool { return strings.HasSuffix(store, "7") },
+		Unsure: func(r *heads.Row) bool { return strings.HasSuffix(r.Store, "7") },
 		Outage: func(store string) api.TroubleKind {
 			if strings.HasSuffix(store, "7") {
 				return api.TroubleNoLeader
