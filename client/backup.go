@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -62,10 +63,6 @@ func (s *Store) Backup(ctx context.Context, w io.Writer, o BackupOptions) (*Back
 	return s.backUp(ctx, b, h, o)
 }
 
-// ErrBackupDiverged says that a backup cannot be continued: the store is another one, or has lost
-// events that the backup has.
-var ErrBackupDiverged = errors.New("the backup cannot be continued")
-
 // backupHeader returns the header of the file that follows the chain, which may be empty.
 func (s *Store) backupHeader(ctx context.Context, before BackupChain) (*BackupHeader, error) {
 	ctx, cancel := context.WithTimeout(ctx, askPatience)
@@ -91,26 +88,13 @@ func (s *Store) backupHeader(ctx context.Context, before BackupChain) (*BackupHe
 	return h, before.linked()
 }
 
-// hasLast returns ErrBackupDiverged unless the store has the event with which a backup ends so far.
-func (s *Store) hasLast(ctx context.Context, t *backupTrailer) error {
-	if t.Position == 0 {
-		return nil
-	}
-	return s.backupPages(ctx, t.Position-1, t.Position, func(res *api.BackupResponse) error {
-		if events, err := api.DecodeBackupEvents(res.Page); err != nil || markOf(&events[0]) != t.Last {
-			return fmt.Errorf("%w: store %s does not have its event %d any more, as after a recovery", ErrBackupDiverged, s.name, t.Position)
-		}
-		return nil
-	})
-}
-
 // backUp writes what the file lacks.
 func (s *Store) backUp(ctx context.Context, b *backupWriter, h *BackupHeader, o BackupOptions) (*BackupSummary, error) {
 	if len(o.Continue) > 0 {
 		b.changes = newKeyChanges(b, o.Continue)
 		defer b.changes.old.stop()
 	}
-	job := &backupJob{store: s, out: b, incarnation: h.Incarnation, progress: o.Progress}
+	job := &backupJob{store: s, out: b, before: o.Continue, incarnation: h.Incarnation, progress: o.Progress}
 	if err := job.run(ctx); err != nil {
 		return nil, fmt.Errorf("back up %s: %w", s.name, err)
 	}
@@ -124,6 +108,7 @@ func (s *Store) backUp(ctx context.Context, b *backupWriter, h *BackupHeader, o 
 type backupJob struct {
 	store       *Store
 	out         *backupWriter
+	before      BackupChain // that the file continues
 	incarnation uint64
 	scavenged   uint64 // the newest state, as the index that was applied, of which a page has a scavenged event
 	progress    func(BackupProgress)
@@ -183,6 +168,9 @@ func (j *backupJob) set(ctx context.Context) error {
 	if err := j.same(keys.Incarnation); err != nil {
 		return err
 	}
+	if len(j.before) > 0 && j.before.Last().LostBy(keys.Applied, keys.History) {
+		return fmt.Errorf("%w: the store has lost writes that the backup has, as after a recovery", ErrBackupDiverged)
+	}
 	if keys.Position < j.out.summary.Position { // another node gave the events, and was a moment ahead
 		return errSetOld
 	}
@@ -191,10 +179,14 @@ func (j *backupJob) set(ctx context.Context) error {
 			return err
 		}
 	}
+	if err := j.follows(keys.History); err != nil {
+		return err
+	}
 	if j.scavenged > keys.Applied {
 		return errSetOld
 	}
 	j.out.summary.Moment, j.out.summary.Applied, j.out.summary.KeysAt = keys.Time, keys.Applied, j.out.written
+	j.out.summary.History = keys.History
 	err = j.keys(ctx, keys)
 	switch {
 	case err == nil && j.out.summary.Keys != keys.Keys:
@@ -221,7 +213,7 @@ func (j *backupJob) same(incarnation uint64) error {
 func (j *backupJob) events(ctx context.Context, upTo uint64) (last uint64, err error) {
 	err = j.store.backupPages(ctx, j.out.summary.Position, upTo, func(res *api.BackupResponse) error {
 		last = res.LastPosition
-		if err := j.same(res.Incarnation); err != nil {
+		if err := cmp.Or(j.same(res.Incarnation), j.follows(res.Follows)); err != nil {
 			return err
 		}
 		if res.Events == 0 {

@@ -99,7 +99,8 @@ func (c BackupChain) linked() error {
 			return f.notWhole(fmt.Errorf("it does not continue %s: a part between them is missing, or one of them is of another backup", before.Name))
 		case !f.Header.SameStore(&before.Header):
 			return fmt.Errorf("%s is of %s, and %s of %s; give backups of one store", before.Name, before.Header.store(), f.Name, f.Header.store())
-		case f.Summary.Position < before.Summary.Position:
+		case f.Summary.Position < before.Summary.Position,
+			f.Summary.Position == before.Summary.Position && f.endsWith().Differs(before.endsWith()):
 			return diverged(before, f)
 		}
 	}

@@ -82,21 +82,13 @@ type BackupSummary struct {
 // backupTrailer ends a file. Data of 0.2.0: its files have the summary only.
 type backupTrailer struct {
 	BackupSummary
-	Moment  time.Time `json:"moment,omitzero"`   // see BackupFile
-	Applied uint64    `json:"applied,omitempty"` // likewise
-	Last    eventMark `json:"last,omitzero"`
-	KeysAt  int64     `json:"keys_at,omitempty"` // where in the file the events end
-	At      int64     `json:"at,omitempty"`      // where in the file this trailer begins
+	Moment  time.Time   `json:"moment,omitzero"`   // see BackupFile
+	Applied uint64      `json:"applied,omitempty"` // likewise
+	History api.History `json:"history,omitempty"` // likewise
+	Last    eventMark   `json:"last,omitzero"`
+	KeysAt  int64       `json:"keys_at,omitempty"` // where in the file the events end
+	At      int64       `json:"at,omitempty"`      // where in the file this trailer begins
 }
-
-// eventMark tells an event from another one that has got its position, as after a recovery. It is
-// the same when the event is gone.
-type eventMark struct {
-	Version uint64 `json:"version"`
-	Time    int64  `json:"time_us"`
-}
-
-func markOf(e *api.BackupEvent) eventMark { return eventMark{e.Version, e.Time} }
 
 // backupWriter writes a backup file and keeps its sums.
 type backupWriter struct {

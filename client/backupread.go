@@ -35,6 +35,8 @@ type BackupFile struct {
 	Moment time.Time `json:"moment"`
 	// Applied is that of the store's api.Head at that moment; 0 in a file of 0.3.0.
 	Applied uint64 `json:"applied,omitempty"`
+	// History is that of the store at that moment; unknown where 0.4.0 was at work.
+	History api.History `json:"history,omitempty"`
 
 	file                *io.SectionReader
 	start, keysAt, stop int64 // of the compressed frames
@@ -106,7 +108,7 @@ func (f *BackupFile) readEnds() error {
 		}
 	}
 	f.Summary, f.Moment, f.last, f.keysAt = t.BackupSummary, cmp.Or(t.Moment, t.Time), t.Last, max(t.KeysAt, f.start)
-	f.Applied = t.Applied
+	f.Applied, f.History = t.Applied, t.History
 	return nil
 }
 

@@ -155,7 +155,7 @@ func (w *Writer) one(ctx context.Context, run Run, store string, j *journal) (*W
 		return nil, err
 	}
 	if run.Keep > 0 {
-		err = w.prune(written, run.Keep)
+		err = w.prune(ctx, written, run.Keep)
 	}
 	return written, errors.Join(err, j.add(store))
 }

@@ -210,7 +210,44 @@ func (r *Reader) InFolder(ctx context.Context, dir, store string, point *rewind.
 	if point == nil {
 		return r.Named(ctx, fulls[0])
 	}
-	return r.around(ctx, fulls, point)
+	for {
+		chain, err := r.around(ctx, fulls, point)
+		if err != nil || point.Position == 0 {
+			return chain, err
+		}
+		newer := fulls[:max(slices.Index(fulls, chain[0].Name), 0)]
+		if lost, err := r.lost(ctx, chain, newer, point.Position); !lost || err != nil {
+			return chain, err
+		}
+		fulls = newer
+	}
+}
+
+// lost reports whether the chain has other events up to the position than the newest of the later full
+// backups, as from before a recovery. A position is one of the newest history.
+func (r *Reader) lost(ctx context.Context, chain client.BackupChain, newer []string, position uint64) (bool, error) {
+	i := slices.IndexFunc(newer, func(path string) bool { return r.skipped(path) == nil })
+	if i < 0 {
+		return false, nil
+	}
+	newest, err := r.read(ctx, newer[i])
+	if err != nil {
+		return false, err
+	}
+	differs := func(c client.BackupChain) (bool, error) {
+		at := min(position, c.Last().Summary.Position)
+		has, err := c.HistoryAt(at)
+		if err != nil {
+			return false, err
+		}
+		want, err := newest.HistoryAt(at)
+		return has.Differs(want), err
+	}
+	last := chain.Newest()
+	if lost, err := differs(last); lost || err != nil || len(last) == len(chain) {
+		return lost, err
+	}
+	return differs(chain[:len(chain)-len(last)])
 }
 
 // fullsOf is fullsIn of dir, or of the store's folder in it. It returns at least one.

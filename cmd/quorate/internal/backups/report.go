@@ -32,7 +32,10 @@ func (r *Reporter) Report(ctx context.Context, store string, f *client.BackupFil
 	var q api.BackupReportRequest
 	if f != nil {
 		q.Cluster = f.Header.Cluster
-		q.Last = &api.GoodBackup{Time: f.Moment, Incarnation: f.Header.Incarnation, Position: f.Summary.Position, Applied: f.Applied}
+		q.Last = &api.GoodBackup{
+			Time: f.Moment, Incarnation: f.Header.Incarnation, Position: f.Summary.Position,
+			Applied: f.Applied, History: f.History,
+		}
 	}
 	if r.Every != nil {
 		ms := r.Every.Milliseconds()
@@ -42,6 +45,10 @@ func (r *Reporter) Report(ctx context.Context, store string, f *client.BackupFil
 	defer cancel()
 	_, err := r.Client.ReportBackup(ctx, store, q)
 	whole := err == nil
+	if errors.Is(err, api.ErrBadRequest) && f != nil && f.History != "" { // Compat 0.4.0: its nodes refuse the field
+		q.Last.History = ""
+		_, err = r.Client.ReportBackup(ctx, store, q)
+	}
 	if errors.Is(err, api.ErrBadRequest) && f != nil && f.Applied > 0 { // Compat 0.3.0: its nodes refuse the field
 		q.Last.Applied = 0
 		_, err = r.Client.ReportBackup(ctx, store, q)

@@ -1,6 +1,7 @@
 package backups
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -27,17 +28,20 @@ type index struct {
 
 // indexed is a backup of which the cluster was told.
 type indexed struct {
-	Incarnation uint64 `json:"incarnation"`
-	Applied     uint64 `json:"applied"`
-	Version     uint64 `json:"version"`            // of the store's record, whose options a backup has too
-	File        string `json:"file"`               // the name of the last one
-	Stamp       uint64 `json:"stamp"`              // see survey.stamp
-	EveryMS     int64  `json:"every_ms,omitempty"` // as the cluster was told; -1: it was told none
+	Incarnation uint64      `json:"incarnation"`
+	Applied     uint64      `json:"applied"`
+	History     api.History `json:"history,omitempty"`  // unknown where 0.4.0 was at work
+	Version     uint64      `json:"version"`            // of the store's record, whose options a backup has too
+	Updated     int64       `json:"updated,omitempty"`  // when the record was written, in Unix µs: a version can repeat
+	File        string      `json:"file"`               // the name of the last one
+	Stamp       uint64      `json:"stamp"`              // see survey.stamp
+	EveryMS     int64       `json:"every_ms,omitempty"` // as the cluster was told; -1: it was told none
 }
 
 // survey finds the stores that have not changed since their newest backups.
 type survey struct {
 	run       Run
+	client    *client.Client
 	heads     map[string]api.Head // nil: the cluster cannot say
 	old, next index
 }
@@ -45,7 +49,7 @@ type survey struct {
 func (w *Writer) survey(ctx context.Context, run Run) (*survey, error) {
 	ctx, cancel := context.WithTimeout(ctx, w.Timeout)
 	defer cancel()
-	s := &survey{run: run, next: index{Stores: map[string]indexed{}}}
+	s := &survey{run: run, client: w.Client, next: index{Stores: map[string]indexed{}}}
 	heads, err := w.Client.Across("*").Heads(ctx)
 	if errors.Is(err, api.ErrFeature) { // Compat 0.3.0: every store gets a file
 		return s, nil
@@ -67,7 +71,9 @@ func (w *Writer) survey(ctx context.Context, run Run) (*survey, error) {
 func (s *survey) settled(r *api.StoreRecord) bool {
 	was := s.old.Stores[r.Store]
 	switch {
-	case !s.isAt(r.Store, was.Incarnation, was.Applied), was.Version != r.Version, was.Stamp != s.stamp(r.Store, was.File):
+	case !s.isAt(r.Store, was.Incarnation, was.Applied), !was.History.Same(s.heads[r.Store].History):
+		return false
+	case was.Version != r.Version, was.Updated != r.Updated.UnixMicro(), was.Stamp != s.stamp(r.Store, was.File):
 		return false
 	case s.run.Every != nil && was.EveryMS != everyMS(s.run.Every):
 		return false
@@ -76,6 +82,7 @@ func (s *survey) settled(r *api.StoreRecord) bool {
 	return true
 }
 
+// isAt reports whether the store's head has these numbers. Another history can have them too.
 func (s *survey) isAt(store string, incarnation, applied uint64) bool {
 	h := s.heads[store]
 	return s.run.Continue && !h.Unsure && h.Incarnation == incarnation && h.Applied == applied && applied > 0
@@ -101,7 +108,8 @@ func (s *survey) damage(ctx context.Context, store string) *client.BackupFileErr
 	return bad
 }
 
-// current returns the last file of the store's newest backup, if the store has not changed since.
+// current returns the last file of the store's newest backup, if the store has not changed since. Where
+// a history is unknown, it compares the file with the store.
 func (s *survey) current(ctx context.Context, record *api.StoreRecord) *Written {
 	store := record.Store
 	fulls, _ := fullsIn(filepath.Join(s.run.Dir, store))
@@ -118,13 +126,28 @@ func (s *survey) current(ctx context.Context, record *api.StoreRecord) *Written 
 	if h := &last.Header; h.Store != store || h.Cluster != s.next.Cluster || h.Options != record.Options || !s.isAt(store, h.Incarnation, last.Applied) || chain.Check(len(chain)) != nil {
 		return nil
 	}
+	head := s.heads[store].History
+	if head.Differs(last.History) {
+		return nil
+	}
+	if !head.Same(last.History) {
+		same, history, err := s.client.Store(store).Unchanged(ctx, chain)
+		if !same || err != nil { // the next file's writer reports it
+			return nil
+		}
+		last.History = cmp.Or(history, last.History)
+	}
 	return &Written{File: last.Name, Backup: last}
 }
 
 // note remembers a backup of which the cluster was told.
 func (s *survey) note(r *api.StoreRecord, last *Written) {
 	file := filepath.Base(last.File)
-	s.next.Stores[r.Store] = indexed{last.Backup.Header.Incarnation, last.Backup.Applied, r.Version, file, s.stamp(r.Store, file), everyMS(s.run.Every)}
+	s.next.Stores[r.Store] = indexed{
+		Incarnation: last.Backup.Header.Incarnation, Applied: last.Backup.Applied, History: last.Backup.History,
+		Version: r.Version, Updated: r.Updated.UnixMicro(),
+		File: file, Stamp: s.stamp(r.Store, file), EveryMS: everyMS(s.run.Every),
+	}
 }
 
 // stamp changes when a file comes into the store's folder or leaves it, and when one of the backup

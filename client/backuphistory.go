@@ -1,0 +1,119 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+
+	"github.com/quorate/quorate/api"
+)
+
+// ErrBackupDiverged says that a backup cannot be continued: the store is another one, or has lost
+// writes that the backup has.
+var ErrBackupDiverged = errors.New("the backup cannot be continued")
+
+// eventMark is what a file notes of its last event, from which api.HistoryAt follows.
+type eventMark struct {
+	Version uint64 `json:"version"`
+	Time    int64  `json:"time_us"`
+}
+
+func markOf(e *api.BackupEvent) eventMark { return eventMark{e.Version, e.Time} }
+
+// history identifies the events up to the marked one, which has the position.
+func (m eventMark) history(position uint64) api.History {
+	if m == (eventMark{}) && position > 0 { // Data of 0.2.0: its trailer has no mark
+		return ""
+	}
+	return api.HistoryAt(position, m.Version, m.Time)
+}
+
+// endsWith identifies the events up to the file's last one.
+func (f *BackupFile) endsWith() api.History { return f.last.history(f.Summary.Position) }
+
+// HistoryAt identifies the events up to the position. It is unknown if the files end before it. It reads
+// the files up to there, unless one of them ends there.
+func (c BackupChain) HistoryAt(position uint64) (api.History, error) {
+	if position == 0 {
+		return api.HistoryAt(0, 0, 0), nil
+	}
+	for _, f := range c {
+		if f.Summary.Position == position && f.endsWith() != "" {
+			return f.endsWith(), nil
+		}
+	}
+	if len(c) == 0 || position > c.Last().Summary.Position {
+		return "", nil
+	}
+	for e, err := range c.Events() {
+		if err != nil {
+			return "", err
+		}
+		if e.Position == position {
+			return markOf(e).history(position), nil
+		}
+	}
+	return "", nil
+}
+
+// LostBy reports whether a later state of the store cannot have come from the file's: it is at an
+// earlier Raft index, or has other contents at the same one. False proves nothing.
+func (f *BackupFile) LostBy(applied uint64, h api.History) bool {
+	return applied > 0 && applied < f.Applied || applied == f.Applied && h.Differs(f.History)
+}
+
+// Unchanged reports whether the store holds exactly what the chain ends with. It compares the last event
+// and all keys, and so needs no History of the files. It returns the store's, if the node knows it. A
+// store that sleeps is not woken.
+func (s *Store) Unchanged(ctx context.Context, c BackupChain) (same bool, _ api.History, _ error) {
+	if err := c.linked(); err != nil {
+		return false, "", err
+	}
+	b, err := newBackupWriter(io.Discard, c)
+	if err != nil {
+		return false, "", err
+	}
+	f, job := c.Last(), &backupJob{store: s, out: b}
+	keys, err := job.page(ctx, api.BackupKeysRequest{})
+	if err != nil {
+		return false, "", err
+	}
+	if keys.Incarnation != f.Header.Incarnation || keys.Position != f.Summary.Position || keys.Keys != f.Summary.Keys {
+		return false, keys.History, nil
+	}
+	if err = job.keys(ctx, keys); err == nil {
+		err = s.hasLast(ctx, &b.summary)
+	}
+	if errors.Is(err, ErrBackupDiverged) {
+		return false, keys.History, nil
+	}
+	return err == nil && b.summary.KeysDigest == f.Summary.KeysDigest, keys.History, err
+}
+
+// hasLast returns ErrBackupDiverged unless the store has the event with which a backup ends so far.
+func (s *Store) hasLast(ctx context.Context, t *backupTrailer) error {
+	if t.Position == 0 {
+		return nil
+	}
+	return s.backupPages(ctx, t.Position-1, t.Position, func(res *api.BackupResponse) error {
+		if events, err := api.DecodeBackupEvents(res.Page); err != nil || markOf(&events[0]) != t.Last {
+			return s.lostEvent(t.Position)
+		}
+		return nil
+	})
+}
+
+// follows returns ErrBackupDiverged if a reply is of other events than the file has so far. The cluster
+// may be recovered between two requests.
+func (j *backupJob) follows(h api.History) error {
+	if t := &j.out.summary; h.Events().Differs(t.Last.history(t.Position)) {
+		return j.store.lostEvent(t.Position)
+	}
+	return nil
+}
+
+func (s *Store) lostEvent(position uint64) error {
+	return fmt.Errorf("%w: store %s does not have its event %d any more, as after a recovery",
+		ErrBackupDiverged, s.name, position)
+}
