@@ -48,7 +48,7 @@ E2E_PROGRAMS += python3:python3 javac:default-jdk-headless
 E2E_PROGRAMS += /usr/lib/postgresql/*/bin/initdb:postgresql /usr/sbin/pgbouncer:pgbouncer
 
 # The commits of the releases that tests build, the last one last; see internal/test/testcluster/released.go.
-RELEASES := f78ee51 1969993
+RELEASES := f78ee51 1969993 b74e3a06
 
 .PHONY: help run build test unit race virtual e2e e2e-programs soak soak-virtual soak-processes compat history chaos-long lint lint-systems lint-api notice vuln fmt bench bench-quick fuzz docker release release-test tools clean
 

@@ -11,4 +11,4 @@ package api
 const ServiceName = "quorate"
 
 // Version is the release this source belongs to, as semantic versioning writes it.
-const Version = "0.4.0"
+const Version = "0.5.0-dev"

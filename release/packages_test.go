@@ -9,7 +9,7 @@ import (
 )
 
 // The release that packages are upgraded from.
-const earlierCommit, earlierVersion = "1969993", "0.3.0"
+const earlierCommit, earlierVersion = "b74e3a06", "0.4.0"
 
 // A manager has the commands for the package in the present directory.
 type manager struct{ install, purge string }

@@ -147,9 +147,9 @@ func TestStreamsEndWithTheirTokens(t *testing.T) {
 	})
 }
 
-// TestSignersThroughAnUpgrade: a signer needs all nodes, and a leader of the last release keeps it.
+// TestSignersThroughAnUpgrade: a signer needs all nodes, and a leader of 0.3.0 keeps it.
 func TestSignersThroughAnUpgrade(t *testing.T) {
-	old := testcluster.Released(t, testcluster.LastRelease)
+	old := testcluster.Released(t, testcluster.Release030)
 	t.Parallel()
 	c, must, signer := testcluster.New(t, 3), succeeds(t), newTeamSigner()
 	all := c.Nodes

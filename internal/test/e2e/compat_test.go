@@ -4,6 +4,7 @@ import (
 	"archive/tar"
 	"bytes"
 	"cmp"
+	"crypto/ed25519"
 	"crypto/sha256"
 	"encoding/json"
 	"errors"
@@ -18,6 +19,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/golang-jwt/jwt/v5"
 	"github.com/klauspost/compress/zstd"
 	"github.com/nats-io/nats.go"
 
@@ -40,6 +42,8 @@ type earlier struct {
 		Flags        []string
 	}
 	Erased []string // texts that are in no file of a node
+	Zones  []string // of the nodes, in their order
+	Seed   string   // of the Ed25519 key with which the user web signs tokens
 }
 
 type exchange struct {
@@ -79,13 +83,19 @@ func TestOpensEarlierData(t *testing.T) {
 				places = append(places, testcluster.Place{Data: filepath.Join(dir, name)})
 			}
 			c := testcluster.NewAt(t, places)
+			for i, zone := range was.Zones {
+				c.Nodes[i].Flags("--zone", zone)
+			}
+			c.ServeAPI()
 			c.StartAll()
 			var last *nats.Conn
 			for _, node := range c.Nodes {
 				last = node.Connect()
 				for _, e := range was.Reads {
 					answers(t, last, e.with(t, api.Linearizable))
-					answers(t, last, e.with(t, api.Local))
+					if e.Subject != "es.cluster.read.usage" { // a node's own figures may lag
+						answers(t, last, e.with(t, api.Local))
+					}
 				}
 			}
 			for _, e := range was.Writes {
@@ -98,6 +108,12 @@ func TestOpensEarlierData(t *testing.T) {
 				})
 			}
 			restoreEarlier(t, c, filepath.Join(dir, was.Backup), last, was.Reads)
+			if was.Seed != "" { // from 0.4.0 on
+				keepsZones(t, c, was.Zones)
+				acceptsSigner(t, c, was.Seed)
+				finishesErasures(t, c)
+				t.Run("view of a pattern", func(t *testing.T) { continuePatternView(t, c, dir) })
+			}
 			if len(was.Chain) > 0 { // from 0.3.0 on
 				staysErased(t, c, was.Erased)
 				restoreChain(t, c, dir, was)
@@ -167,6 +183,51 @@ func continueView(t *testing.T, c *testcluster.Cluster, dir string) {
 	s.view("run", filepath.Join(dir, "balances.sql"), "--on-error", "park")
 	s.await("balances")
 	s.has("table balances order by account", "a|290, b|68, c|136, e|512")
+}
+
+// continuePatternView does the same for the view of a pattern.
+func continuePatternView(t *testing.T, c *testcluster.Cluster, dir string) {
+	needs(t, "psql")
+	s := &viewShop{T: t, c: c, name: "tenant-*", url: testcluster.StartPostgres(t).URL}
+	run(t, "psql", "--no-psqlrc", "--set", "ON_ERROR_STOP=1", "--file", filepath.Join(dir, "tenants.dump.sql"), s.url)
+	s.view("run", filepath.Join(dir, "tenants.sql"), "--on-error", "park").Says("caught up")
+	s.gets(`select * from tenants order by store collate "C"`, "tenant-a|66, tenant-b|4, tenant-back|128")
+}
+
+func keepsZones(t *testing.T, c *testcluster.Cluster, zones []string) {
+	t.Helper()
+	var got []string
+	for _, n := range newSleepers(t, c).info().Nodes {
+		got = append(got, n.Zone)
+	}
+	if !slices.Equal(got, zones) {
+		t.Errorf("the nodes are in the zones %q, want %q", got, zones)
+	}
+}
+
+// acceptsSigner checks that a token of the stored signer reaches its own store and no other.
+func acceptsSigner(t *testing.T, c *testcluster.Cluster, seed string) {
+	t.Helper()
+	claims := jwt.MapClaims{
+		"iss": "web", "aud": "quorate", "exp": time.Now().Add(time.Hour).Unix(), "store": "tenant-a", "role": api.Reader,
+	}
+	token, err := jwt.NewWithClaims(jwt.SigningMethodEdDSA, claims).SignedString(ed25519.NewKeyFromSeed([]byte(seed)))
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, n := range c.Nodes {
+		at := callerAt(t, n).as(token)
+		at.gets(200, "tenant-a.read.all", "", `"Booked"`)
+		at.gets(403, "tenant-b.read.all", "")
+	}
+}
+
+// finishesErasures waits for the erased stores. The last was erased just before the cluster ended.
+func finishesErasures(t *testing.T, c *testcluster.Cluster) {
+	t.Helper()
+	for _, store := range []string{"tenant-left", "tenant-deleted", "tenant-back", "last-leaver"} {
+		c.StartCommand(t, nil, "store", "erased", store, "--wait", "1m").Ends(0)
+	}
 }
 
 // answers sends the request and holds the answer against what is wanted.

@@ -222,9 +222,9 @@ func TestEraseAStoreThroughPowerCuts(t *testing.T) {
 	}
 }
 
-// The last release has deleted the stores. Its nodes delay an erasure, and can read its record.
+// 0.3.0 has deleted the stores. Its nodes delay an erasure, and can read its record.
 func TestEraseAStoreThroughAnUpgrade(t *testing.T) {
-	old, present := testcluster.Released(t, testcluster.LastRelease), testcluster.Binary(t)
+	old, present := testcluster.Released(t, testcluster.Release030), testcluster.Binary(t)
 	t.Parallel()
 	c := testcluster.New(t, 3)
 	c.Use(old)
@@ -243,10 +243,10 @@ func TestEraseAStoreThroughAnUpgrade(t *testing.T) {
 	x.cl = client.New(c.Nodes[0].Connect())
 	x.must(x.cl.Transfer(x.ctx, api.ConfigStore, "n1"))
 	if _, err := x.cl.EraseStore(x.ctx, "deleted", api.StoreEraseRequest{}); !errors.Is(err, api.ErrFeature) || !strings.Contains(err.Error(), "n3") {
-		t.Fatalf("beside a node of the last release: %v", err)
+		t.Fatalf("beside a node of 0.3.0: %v", err)
 	}
 
-	// The others do not know what n3 runs, and it returns with the last release.
+	// The others do not know what n3 runs, and it returns with 0.3.0.
 	c.KillAll()
 	c.Nodes[0].Start()
 	c.Nodes[1].Start()
@@ -259,7 +259,7 @@ func TestEraseAStoreThroughAnUpgrade(t *testing.T) {
 	n3.Start()
 	c.WaitReady()
 	if list, err := client.New(n3.Connect()).Stores(x.ctx); err != nil || len(list) != 1 || list[0].Incarnation != 2 {
-		t.Fatalf("the last release lists %+v, %v", list, err)
+		t.Fatalf("0.3.0 lists %+v, %v", list, err)
 	}
 	testcluster.Eventually(t, "n3 is to be upgraded", func() error {
 		if res, err := x.cl.StoreErased(x.ctx, "deleted", api.StoreErasedRequest{}); err != nil || res.Gone || !strings.Contains(res.Nodes[2].Reason, "upgrade it") {

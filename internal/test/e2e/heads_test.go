@@ -231,10 +231,10 @@ func TestHeadsThroughAHub(t *testing.T) {
 	})
 }
 
-// TestHeadsThroughAnUpgrade: there are none beside a node of the last release, and then also those of
+// TestHeadsThroughAnUpgrade: there are none beside a node of 0.3.0, and then also those of
 // stores that fell asleep under it.
 func TestHeadsThroughAnUpgrade(t *testing.T) {
-	old := testcluster.Released(t, testcluster.LastRelease)
+	old := testcluster.Released(t, testcluster.Release030)
 	t.Parallel()
 	c := testcluster.New(t, 3, sleepSoon...)
 	c.Use(old)

@@ -111,12 +111,12 @@ func TestFifteenNodes(t *testing.T) {
 	})
 }
 
-// A rolling upgrade of the largest cluster costs no request. No release before 0.4.0 allows so many
-// nodes, so they begin with the present build under another version. Without time, only the leaders
+// A rolling upgrade of the largest cluster costs no request. Virtual time cannot run an earlier
+// build, so the nodes begin with the present one under another version. Without time, only the leaders
 // of the configuration and of a store with consumers are upgraded.
 func TestRollingUpgradeOfFifteenNodes(t *testing.T) {
 	virtual(t, aloneInSoak, func(t *testing.T) {
-		const before = "0.4.0-before"
+		const before = "0.5.0-before"
 		c := testcluster.New(t, api.MaxNodes)
 		for i, n := range c.Nodes {
 			n.Flags("--zone", zoneOf(i))
@@ -153,11 +153,11 @@ func TestRollingUpgradeOfFifteenNodes(t *testing.T) {
 	})
 }
 
-// The largest cluster of the last release is upgraded, gets zones, and grows to the present limit.
-func TestFromNineNodesOfTheLastReleaseToFifteen(t *testing.T) {
+// The largest cluster of 0.3.0 is upgraded, gets zones, and grows to the present limit.
+func TestFromNineNodesOf030ToFifteen(t *testing.T) {
 	soak(t)
 	c := testcluster.New(t, 9)
-	c.Use(testcluster.Released(t, testcluster.LastRelease))
+	c.Use(testcluster.Released(t, testcluster.Release030))
 	c.StartAll()
 	s := newSleepers(t, c)
 	stores := s.createMany("tenant", 15, api.StoreOptions{Replicas: 3})

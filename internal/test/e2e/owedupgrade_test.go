@@ -9,10 +9,10 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// TestFollowersThroughAnUpgrade: a view works with nodes of the last release, and what it has
+// TestFollowersThroughAnUpgrade: a view works with nodes of 0.3.0, and what it has
 // reported there counts after the upgrade. A replica of that release applies a registration too.
 func TestFollowersThroughAnUpgrade(t *testing.T) {
-	old := testcluster.Released(t, testcluster.LastRelease)
+	old := testcluster.Released(t, testcluster.Release030)
 	t.Parallel()
 	c := testcluster.New(t, 3)
 	c.Use(old)

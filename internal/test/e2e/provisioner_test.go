@@ -220,9 +220,9 @@ func TestUsersBeyondOneMessage(t *testing.T) {
 }
 
 // TestProvisionerThroughAnUpgrade: the role is granted only when all nodes know it, and a node that
-// goes back to the last release still serves, and lets a provisioner do no more than it may.
+// goes back to 0.3.0 still serves, and lets a provisioner do no more than it may.
 func TestProvisionerThroughAnUpgrade(t *testing.T) {
-	old := testcluster.Released(t, testcluster.LastRelease)
+	old := testcluster.Released(t, testcluster.Release030)
 	t.Parallel()
 	c, must := testcluster.New(t, 3), answered(t)
 	c.Use(old)

@@ -114,9 +114,21 @@ func TestRollingUpgrade(t *testing.T) {
 }
 
 // TestSleepBesideTheLastRelease: stores wake and sleep, with and without a write subscription, whichever
-// release leads them and whichever takes the write. A verification says which replicas it cannot judge.
+// release leads them and whichever takes the write. Replicas of both releases are verified.
 func TestSleepBesideTheLastRelease(t *testing.T) {
-	old := testcluster.Released(t, testcluster.LastRelease)
+	sleepBeside(t, testcluster.LastRelease).verifies("new shared", 0, "new: sound", "shared: sound")
+}
+
+// TestSleepBeside030: the same holds beside 0.3.0, but a verification cannot judge its replicas.
+func TestSleepBeside030(t *testing.T) {
+	s := sleepBeside(t, testcluster.Release030)
+	s.verifies("new shared", 1, "new: sound", "shared on n2: unknown", "older than 0.4.0",
+		"2 sound, 0 repaired, 0 damaged, 2 unknown")
+}
+
+// sleepBeside writes to sleeping stores of a cluster in which n2 and n3 run the release.
+func sleepBeside(t *testing.T, release string) *sleepers {
+	old := testcluster.Released(t, release)
 	t.Parallel()
 	c := testcluster.New(t, 3, sleepSoon...)
 	for i, binary := range []string{testcluster.Binary(t), old, old} {
@@ -142,7 +154,7 @@ func TestSleepBesideTheLastRelease(t *testing.T) {
 		}
 	}
 	s.have(events, stores...)
-	s.verifies("new shared", 1, "new: sound", "shared on n2: unknown", "older than 0.4.0", "2 sound, 0 repaired, 0 damaged, 2 unknown")
+	return s
 }
 
 // TestSkippingARelease: a node ends when it meets one of a release that is too old, and leaves that

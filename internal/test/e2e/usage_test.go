@@ -144,10 +144,10 @@ func TestUsageOfUsers(t *testing.T) {
 	})
 }
 
-// TestUsageThroughAnUpgrade: while a node runs the last release, the command says so at once, and
+// TestUsageThroughAnUpgrade: while a node runs 0.3.0, the command says so at once, and
 // the console lists names.
 func TestUsageThroughAnUpgrade(t *testing.T) {
-	old := testcluster.Released(t, testcluster.LastRelease)
+	old := testcluster.Released(t, testcluster.Release030)
 	t.Parallel()
 	c := testcluster.New(t, 3)
 	c.Use(old)

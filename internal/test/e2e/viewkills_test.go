@@ -172,9 +172,14 @@ func (s *viewShop) awaitBlocked() {
 
 // TestViewBesideTheLastRelease: processes of both releases stand by for each other and rebuild for
 // each other, under writes.
-func TestViewBesideTheLastRelease(t *testing.T) {
+func TestViewBesideTheLastRelease(t *testing.T) { viewBeside(t, testcluster.LastRelease) }
+
+// TestViewBeside030: the same holds for processes of 0.3.0, which have no lease.
+func TestViewBeside030(t *testing.T) { viewBeside(t, testcluster.Release030) }
+
+func viewBeside(t *testing.T, commit string) {
 	t.Parallel()
-	release := testcluster.Released(t, testcluster.LastRelease)
+	release := testcluster.Released(t, commit)
 	s := newViewShop(t, testcluster.Start(t, 1), testcluster.StartPostgres(t), "shop")
 	file := s.file("counts", countsSQL)
 	older := func(verb string) *testcluster.Command {
@@ -188,7 +193,12 @@ func TestViewBesideTheLastRelease(t *testing.T) {
 	first.Kill()
 	second.Says("caught up")
 	older("rebuild").Ends(0)
-	older("run").Says("caught up")
+	third := older("run")
+	if commit != testcluster.Release030 { // which knows no lease, and takes over at once
+		third.Says("standing by")
+		second.Kill()
+	}
+	third.Says("caught up")
 	stop()
 	s.await("counts")
 	s.has("select position - (select sum(n) from counts) from quorate.views", "0")

@@ -459,7 +459,7 @@ func TestAShortDiskDeletesMovedReplicas(t *testing.T) {
 
 // An upgrade moves no replica, and six founders keep their six, until an operator asks.
 func TestAnUpgradeMovesNoReplica(t *testing.T) {
-	old := testcluster.Released(t, testcluster.LastRelease)
+	old := testcluster.Released(t, testcluster.Release030)
 	t.Parallel()
 	c := testcluster.New(t, 6)
 	c.Use(old)
