@@ -74,18 +74,25 @@ func unmarshalAny(payload []byte, v any) *Error {
 		first, _ := utf8.DecodeRune(trimmed)
 		return ErrBadRequest.With("the payload must be a JSON object or empty; it begins with %q", first)
 	}
-	dec := json.NewDecoder(bytes.NewReader(trimmed))
+	if err := checkStrings(trimmed, v); err != nil {
+		return err
+	}
+	return decodeObject(trimmed, v)
+}
+
+func decodeObject(object []byte, v any) *Error {
+	dec := json.NewDecoder(bytes.NewReader(object))
 	dec.DisallowUnknownFields()
 	err := dec.Decode(v)
 	if errors.As(err, new(*time.ParseError)) {
-		if plain, ok := plainTimes(trimmed, v); ok {
+		if plain, ok := plainTimes(object, v); ok {
 			dec = json.NewDecoder(bytes.NewReader(plain))
 			dec.DisallowUnknownFields()
 			err = dec.Decode(v)
 		}
 	}
 	if err != nil {
-		return ErrBadRequest.With("%s", explain(trimmed, err))
+		return ErrBadRequest.With("%s", explain(object, err))
 	}
 	if _, err := dec.Token(); !errors.Is(err, io.EOF) {
 		return ErrBadRequest.With("there is more text after the JSON object, at byte %d", dec.InputOffset())

@@ -118,7 +118,7 @@ func call[T any, P interface {
 	if err := c.check(r.subject); err != nil {
 		return nil, fmt.Errorf("%s: %w", r.subject, err)
 	}
-	payload, err := api.Marshal(r.body)
+	payload, err := api.MarshalRequest(r.body)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", r.subject, err)
 	}

@@ -3,6 +3,7 @@ package client
 import (
 	"context"
 	"encoding/json"
+	"unicode/utf8"
 
 	"github.com/nats-io/nats.go"
 
@@ -71,12 +72,18 @@ func CausedBy(ctx context.Context, e api.Event) context.Context {
 
 func traceHeader(ctx context.Context) nats.Header { return TraceFrom(ctx).header() }
 
-// sound leaves out the invalid parts of the W3C trace context, so that they are not passed on.
+// sound leaves out the invalid parts of the trace, so that they are not passed on.
 func (t Trace) sound() Trace {
 	if t.Parent != "" && api.CheckTraceHeader(api.HeaderTraceparent, t.Parent) != nil {
 		t.Parent, t.State = "", "" // a state belongs to its parent
 	}
 	t.State = api.FitTracestate(t.State)
+	if !utf8.ValidString(t.Correlation) {
+		t.Correlation = ""
+	}
+	if !utf8.ValidString(t.Causation) {
+		t.Causation = ""
+	}
 	return t
 }
 

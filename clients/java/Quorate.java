@@ -345,6 +345,7 @@ public final class Quorate {
   }
 
   private HttpRequest.Builder post(Tries tries, String subject, byte[] body) {
+    if (!UTF_8.newEncoder().canEncode(subject)) throw failure(400, "bad_name", "a name has half of a surrogate pair", null);
     URI uri = URI.create(urls.get(tries.node) + "/v1/" + URLEncoder.encode(subject, UTF_8).replace("+", "%20"));
     var request = HttpRequest.newBuilder(uri).header("Content-Type", "application/json")
         .POST(HttpRequest.BodyPublishers.ofByteArray(body));

@@ -44,6 +44,9 @@ func binaryEvent(h map[string]string, body []byte) (*api.NewEvent, *api.Error) {
 		switch {
 		case k == "ce-id", k == "ce-type", k == "ce-specversion", k == "ce-tags", k == "ce-datacontenttype", isTrace(k):
 		case strings.HasPrefix(k, "ce-"):
+			if strings.ContainsRune(k, utf8.RuneError) {
+				return nil, api.ErrBadRequest.With("the name of header %q is not valid UTF-8; use a-z and 0-9", k)
+			}
 			metadata[k] = v
 		}
 	}
@@ -145,7 +148,7 @@ func setMetadata(e *api.NewEvent, metadata map[string]string) *api.Error {
 	if len(metadata) == 0 {
 		return nil
 	}
-	raw, err := api.Marshal(metadata)
+	raw, err := api.MarshalRequest(metadata)
 	if err != nil {
 		return api.AsError(err)
 	}
@@ -176,9 +179,14 @@ func StructuredEvent(payload []byte) (*api.NewEvent, *api.Error) {
 		if string(raw) == "null" { // as if it were not there (CloudEvents' JSON format 1.0.2, 2.1)
 			continue
 		}
+		if strings.ContainsRune(name, utf8.RuneError) {
+			return nil, api.ErrBadRequest.With("the name of attribute %q is not valid Unicode; use a-z and 0-9", name)
+		}
 		var text string
 		if json.Unmarshal(raw, &text) != nil {
 			text = string(raw) // CloudEvents attributes may also be numbers or booleans
+		} else if err := checkUnchanged(name, text, raw); err != nil {
+			return nil, err
 		}
 		switch name {
 		case "id":
@@ -213,6 +221,9 @@ func StructuredEvent(payload []byte) (*api.NewEvent, *api.Error) {
 	var text string
 	switch {
 	case data != nil && !declaresJSON(mediaTypeOf(contentType)) && json.Unmarshal(data, &text) == nil:
+		if err := checkUnchanged("data", text, data); err != nil {
+			return nil, err
+		}
 		e.DataBase64 = []byte(text) // the text itself, which JSON only carried
 	case data != nil:
 		e.Data = data
@@ -234,6 +245,18 @@ func StructuredEvent(payload []byte) (*api.NewEvent, *api.Error) {
 	}
 	addTrace(e, traceOf(trace))
 	return e, nil
+}
+
+// checkUnchanged refuses the string raw of an attribute if decoding it to text has lost something.
+func checkUnchanged(name, text string, raw json.RawMessage) *api.Error {
+	if !strings.ContainsRune(text, utf8.RuneError) {
+		return nil
+	}
+	object, err := api.Marshal(map[string]json.RawMessage{name: raw})
+	if err != nil {
+		return api.AsError(err)
+	}
+	return api.Unmarshal(object, new(map[string]string))
 }
 
 // batchedEvents reads a JSON array of CloudEvents (JSON format 1.0.2, 4).

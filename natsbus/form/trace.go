@@ -4,7 +4,7 @@ import (
 	"bytes"
 	"encoding/json"
 	"slices"
-	"strings"
+	"unicode/utf8"
 
 	"github.com/quorate/quorate/api"
 )
@@ -21,7 +21,7 @@ const severalParents = ","
 // does not look into a traceparent (W3C Trace Context, "Versioning of traceparent": pass-through
 // services only disallow prohibitively large headers). One that is too long is left out, with its
 // tracestate; a tracestate that is too long is cut between its entries. Correlation and causation
-// are kept whole: a part of one would stand for something else.
+// are kept whole, or left out if they are not UTF-8: a changed one would stand for something else.
 func traceOf(h map[string]string) map[string]string {
 	if !hasTrace(h) {
 		return nil
@@ -32,8 +32,8 @@ func traceOf(h map[string]string) map[string]string {
 		if value == "" {
 			value = h[name]
 		}
-		if value != "" {
-			trace[name] = strings.ToValidUTF8(value, "\uFFFD")
+		if value != "" && utf8.ValidString(value) {
+			trace[name] = value
 		}
 	}
 	parent, state := h["ce-"+api.HeaderTraceparent], h["ce-"+api.HeaderTracestate]

@@ -48,7 +48,7 @@ func TestTraceHeadersRefuseNothing(t *testing.T) {
 		"the same parent twice":            {map[string][]string{"traceparent": {parent}, "Traceparent": {parent}}, map[string][]string{"traceparent": {parent}}},
 		"a state of another parent":        {map[string][]string{"ce-traceparent": {parent}, "ce-type": {"T"}, "traceparent": {other}, "tracestate": {"a=1"}}, map[string][]string{"traceparent": {parent}}},
 		"correlation is kept whole":        {map[string][]string{"correlation-id": {long}, "causation-id": {"a\tb"}}, map[string][]string{"correlation-id": {long}, "causation-id": {"a\tb"}}},
-		"correlation that is no UTF-8":     {map[string][]string{"correlation-id": {"\xfc"}}, map[string][]string{"correlation-id": {"\uFFFD"}}},
+		"correlation that is no UTF-8":     {map[string][]string{"correlation-id": {"\xfc"}}, nil},
 		"what is empty is as if not there": {map[string][]string{"traceparent": {""}, "tracestate": {""}, "correlation-id": {""}}, nil},
 	} {
 		data := `{"events":[{"type":"T"}]}`

@@ -176,6 +176,11 @@ func clientOddEvents(t *testing.T, g *guarded, d *driver, urls []string, token s
 	for i, e := range storedEvents(t, g.admin.Store(store))[last:] {
 		same("appended", i, e.Data)
 	}
+	half := json.RawMessage(`"a\ud83d"`) // of a surrogate pair
+	q.start("append", obj{"store": store, "stream": "s", "events": []obj{{"type": half}}}).fails(t, 400, "bad_request")
+	if strings.EqualFold(d.name, "java") { // the URL encoders of the other languages refuse it themselves
+		q.start("append", obj{"store": store, "stream": half, "events": []obj{{"type": "A"}}}).fails(t, 400, "bad_name")
+	}
 }
 
 // expiringTokens returns a writer's signed token for each lifetime.

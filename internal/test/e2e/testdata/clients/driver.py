@@ -45,7 +45,7 @@ def run(c, say):
 def serve(c):
     def say(**fields):
         with output:
-            sys.stdout.buffer.write(dumps({"call": c["call"], **fields}).encode() + b"\n")
+            sys.stdout.buffer.write(dumps({"call": c["call"], **fields}).encode(errors="backslashreplace") + b"\n")
             sys.stdout.flush()
 
     try:

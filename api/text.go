@@ -1,0 +1,157 @@
+package api
+
+import (
+	"bytes"
+	"reflect"
+	"strconv"
+	"strings"
+	"unicode/utf16"
+	"unicode/utf8"
+)
+
+// encoding/json replaces whatever is not Unicode in a string with U+FFFD, both when it decodes and
+// when it encodes. Two different ids or stream names could become one, so such requests are refused.
+// JSON that is kept as sent, such as an event's data, is not changed and not looked at here.
+
+// MarshalRequest is Marshal for a request. It refuses a string that is not UTF-8 with ErrBadRequest,
+// where Marshal would change it.
+func MarshalRequest(v any) ([]byte, error) {
+	raw, err := marshal(v)
+	if err != nil || !bytes.Contains(raw, []byte(`\ufffd`)) && !bytes.ContainsRune(raw, utf8.RuneError) {
+		return raw, err
+	}
+	if field, found := findString(reflect.ValueOf(v), func(s string) bool { return !utf8.ValidString(s) }); found {
+		return nil, ErrBadRequest.With("field %q is not valid UTF-8; convert the text to UTF-8", field)
+	}
+	return raw, nil
+}
+
+// brokenMark stands for a string that is not Unicode. It consists of noncharacters, which Unicode
+// reserves for such internal use.
+const brokenMark = "\ufdd0\uffff\ufdef"
+
+// checkStrings refuses an object that would lose text if it were decoded into v. Only the decoder
+// knows which strings it keeps as sent, so v first gets the object with its broken strings marked.
+func checkStrings(object []byte, v any) *Error {
+	if isUnicode(object) {
+		return nil
+	}
+	_ = decodeObject(markBroken(object), v) // the caller finds other errors in the original
+	field, found := findString(reflect.ValueOf(v), func(s string) bool { return strings.Contains(s, brokenMark) })
+	if !found {
+		return nil
+	}
+	return ErrBadRequest.With(`field %q has bytes that are not UTF-8, or half of a surrogate pair such as \ud83d; `+
+		"encode the request as UTF-8, and cut text only between characters", strings.ReplaceAll(field, brokenMark, "?"))
+}
+
+// markBroken returns a copy of the JSON text with brokenMark in place of each string that is not
+// Unicode.
+func markBroken(text []byte) []byte {
+	marked := make([]byte, 0, len(text))
+	for s := (scanner{text: text}); ; {
+		skipped := bytes.IndexByte(text[s.at:], '"')
+		if skipped < 0 {
+			return append(marked, text[s.at:]...)
+		}
+		start := s.at + skipped
+		marked, s.at = append(marked, text[s.at:start]...), start
+		switch {
+		case !s.string():
+			return append(marked, text[start:]...)
+		case isUnicode(text[start:s.at]):
+			marked = append(marked, text[start:s.at]...)
+		default:
+			marked = append(marked, `"`+brokenMark+`"`...)
+		}
+	}
+}
+
+// isUnicode reports whether JSON text is UTF-8, and escapes surrogates only in pairs.
+func isUnicode(text []byte) bool {
+	if !utf8.Valid(text) {
+		return false
+	}
+	for {
+		at := bytes.IndexByte(text, '\\')
+		if at < 0 {
+			return true
+		}
+		text = text[at:]
+		switch first := surrogateAt(text); {
+		case first == 0:
+			text = text[min(2, len(text)):]
+		case utf16.DecodeRune(first, surrogateAt(text[escapeSize:])) == utf8.RuneError:
+			return false
+		default:
+			text = text[2*escapeSize:]
+		}
+	}
+}
+
+const escapeSize = len(`\ud800`)
+
+// surrogateAt returns the surrogate whose escape begins the text, or 0.
+func surrogateAt(text []byte) rune {
+	if len(text) < escapeSize || text[0] != '\\' || text[1] != 'u' || text[2] != 'd' && text[2] != 'D' {
+		return 0
+	}
+	code, err := strconv.ParseUint(string(text[2:escapeSize]), 16, 16)
+	if err != nil || !utf16.IsSurrogate(rune(code)) {
+		return 0
+	}
+	return rune(code)
+}
+
+// findString returns the JSON path, such as events[1].id, of a string in v that matches.
+func findString(v reflect.Value, matches func(string) bool) (path string, found bool) {
+	switch v.Kind() {
+	case reflect.String:
+		return "", matches(v.String())
+	case reflect.Pointer, reflect.Interface:
+		return findString(v.Elem(), matches)
+	case reflect.Slice:
+		if v.Type().Elem().Kind() == reflect.Uint8 { // bytes, or JSON that is kept as sent
+			return "", false
+		}
+		for i := range v.Len() {
+			if rest, found := findString(v.Index(i), matches); found {
+				return joinPath("["+strconv.Itoa(i)+"]", rest), true
+			}
+		}
+	case reflect.Map:
+		for key, value := range v.Seq2() {
+			if _, found := findString(key, matches); found {
+				return key.String(), true
+			}
+			if rest, found := findString(value, matches); found {
+				return joinPath(key.String(), rest), true
+			}
+		}
+	case reflect.Struct:
+		return findInFields(v, matches)
+	}
+	return "", false
+}
+
+// findInFields passes over the reason of a nack. That is an error message for people, and refusing
+// the nack because of it would have the event delivered again.
+func findInFields(v reflect.Value, matches func(string) bool) (path string, found bool) {
+	for field, value := range v.Fields() {
+		name, _, _ := strings.Cut(field.Tag.Get("json"), ",")
+		if name == "-" || name == "reason" || !field.IsExported() && !field.Anonymous {
+			continue
+		}
+		if rest, found := findString(value, matches); found {
+			return joinPath(name, rest), true
+		}
+	}
+	return "", false
+}
+
+func joinPath(name, rest string) string {
+	if name == "" || rest == "" || rest[0] == '[' {
+		return name + rest
+	}
+	return name + "." + rest
+}
