@@ -181,6 +181,10 @@ func (k *kubeOperator) kubectl(command string) (output string, ok bool) {
 		return k.field(m[1]), true
 	case is(`get pod/(\S+) -o jsonpath=\{.metadata.labels.controller-revision-hash\}`):
 		return k.pods[m[1]].image, true
+	case is(`get pod/(\S+) -o jsonpath=\{.status.containerStatuses\[\?\(@.name=="quorate"\)\].started\}`):
+		return strconv.FormatBool(k.pods[m[1]].cmd.ProcessState == nil), true
+	case is(`config view --minify -o jsonpath=\{.clusters\[0\].cluster.server\}`):
+		return "https://kubernetes.example:6443", true
 	case is(`exec (\S+) -- /quorate (.+)`):
 		return "", k.exec(k.pods[m[1]], strings.Fields(m[2])...)
 	case is(`create --raw /api/v1/namespaces/default/pods/(\S+)/eviction -f - (.+)`):
@@ -219,6 +223,8 @@ func (k *kubeOperator) field(path string) string {
 		return "default"
 	case ".metadata.generation", ".status.observedGeneration", ".status.updateRevision":
 		return k.container().Image
+	case ".status.readyReplicas":
+		return strconv.Itoa(len(k.pods) - k.unready(nil))
 	case ".status.availableReplicas":
 		k.awaitReady() // the page asks for it only to wait for all
 		fallthrough
