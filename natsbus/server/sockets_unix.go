@@ -33,12 +33,18 @@ func endConnection(to netip.AddrPort) error {
 
 // eachSocket calls do with every connection of the process that is open.
 func eachSocket(do func(fd int, local, remote netip.AddrPort)) error {
-	open, err := os.ReadDir("/dev/fd")
+	dir, err := os.Open("/dev/fd")
 	if err != nil {
 		return err
 	}
-	for _, entry := range open {
-		fd, err := strconv.Atoi(entry.Name())
+	defer dir.Close()
+	// Only the names: on macOS, ReadDir also looks each entry up, which fails for a kqueue (go.dev/issue/80143).
+	names, err := dir.Readdirnames(-1)
+	if err != nil {
+		return err
+	}
+	for _, name := range names {
+		fd, err := strconv.Atoi(name)
 		if err != nil {
 			continue
 		}
