@@ -101,17 +101,24 @@ func plainText(raw []byte) (text []byte, ok bool) {
 	return []byte(string(runes)), slices.Equal(utf16.Encode(runes), units) // half a character would be lost
 }
 
+// pastFlaw is how far the offset of a syntax error lies after the wrong byte: 1, or 0 where
+// encoding/json is built on json/v2.
+var pastFlaw = func() int64 {
+	broken, _ := errors.AsType[*json.SyntaxError](json.Unmarshal([]byte("x"), new(json.RawMessage)))
+	return broken.Offset
+}()
+
 // flawOf says in words what keeps text from being one JSON value; empty when nothing does.
 func flawOf(text []byte) string {
 	var broken *json.SyntaxError
 	if err := json.Unmarshal(text, new(json.RawMessage)); errors.As(err, &broken) {
-		at := int(broken.Offset) - 1
 		if len(bytes.TrimSpace(text)) == 0 {
 			return "it is empty"
 		}
 		if strings.HasPrefix(broken.Error(), "unexpected end") {
 			return "it ends too early: a closing bracket or quotation mark is missing, or the rest was cut off"
 		}
+		at := min(max(int(broken.Offset-pastFlaw), 0), len(text)-1)
 		return placeOf(text, at) + ": " + remedy(text, at, broken.Error())
 	}
 	for i := 0; i < len(text); {
