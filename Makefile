@@ -52,7 +52,7 @@ E2E_PROGRAMS += /usr/lib/postgresql/*/bin/initdb:postgresql /usr/sbin/pgbouncer:
 # The commits of the releases that tests build, the last one last; see internal/test/testcluster/released.go.
 RELEASES := f78ee51 1969993 b74e3a06
 
-.PHONY: help run build test unit race virtual e2e e2e-programs soak soak-virtual soak-processes compat history chaos-long lint lint-systems lint-api notice vuln fmt bench bench-quick fuzz docker release release-test tools clean
+.PHONY: help run build test unit race virtual e2e c-compiler e2e-programs soak soak-virtual soak-processes compat history chaos-long lint lint-systems lint-api notice vuln fmt bench bench-quick fuzz docker release release-test tools clean
 
 help: ## Print what there is to make.
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "  %-12s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -63,7 +63,7 @@ run: build ## Build, start three nodes in one process, print what to try. Ctrl-C
 build: ## Build the one binary, static, into bin/.
 	$(GO) build -ldflags "-X main.commit=$$(git describe --tags --long --always --dirty 2>/dev/null)" -o $(BIN) ./cmd/quorate
 
-test: tools build lint unit race virtual e2e vuln ## Run everything: lint, unit and property tests, the race detector, clusters in virtual time and of processes, the examples of the documents.
+test: c-compiler e2e-programs tools build lint unit race virtual e2e vuln ## Run everything: lint, unit and property tests, the race detector, clusters in virtual time and of processes, the examples of the documents.
 	@echo "make test: all of it passed"
 
 unit: ## Unit, property and in-process tests of all packages, for a quick look.
@@ -71,7 +71,7 @@ unit: ## Unit, property and in-process tests of all packages, for a quick look.
 	cd bench && $(GO) test -vet=off ./...
 	cd release && $(GO) test -vet=off ./...
 
-race: ## Those of them that have goroutines, with the race detector.
+race: c-compiler ## Those of them that have goroutines, with the race detector.
 	$(IN_MEMORY) $(SEEDED) CGO_ENABLED=1 $(GO) test -vet=off -race -timeout 20m $(filter-out $(NO_RACE),$(UNIT))
 
 # go test, with the overlay that package sim needs.
@@ -83,11 +83,18 @@ virtual: ## Clusters in virtual time: cuts, kills and pauses, also at random and
 e2e: $(NATSCLI) e2e-programs history ## Clusters of real processes: kill -9, partitions, power cuts, full disks, rolling restarts; and every marked example of the documents.
 	$(IN_MEMORY) NATS_CLI=$(NATSCLI)/nats $(GO) test -count=1 -timeout 30m ./internal/test/e2e/
 
+APT_INSTALL = apt-get update -qq && DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends
+HAS_CC      = echo '\#include <stdlib.h>' | $$($(GO) env CC) -E - >/dev/null 2>&1
+
+c-compiler: # The race detector needs one, except on macOS.
+	@test "$$(uname)" = Darwin || $(HAS_CC) || { test "$$(id -u)" = 0 && command -v apt-get >/dev/null && $(APT_INSTALL) gcc libc6-dev; } || \
+	{ echo "the race detector needs a C compiler; on Debian: sudo apt-get install gcc libc6-dev"; exit 1; }
+
 e2e-programs: # Without root, or without apt-get, the tests that need them say that they are not run.
 	@test "$$(id -u)" = 0 && command -v apt-get >/dev/null || exit 0; missing=; \
 	for p in $(E2E_PROGRAMS); do command -v $${p%%:*} >/dev/null || missing="$$missing $${p##*:}"; done; \
 	test -e /usr/include/nats/nats.h || missing="$$missing gcc libc6-dev libnats-dev"; \
-	test -z "$$missing" || { apt-get update -qq && DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends $$missing; } || echo "could not install$$missing: tests that need them are not run"
+	test -z "$$missing" || { $(APT_INSTALL) $$missing; } || echo "could not install$$missing: tests that need them are not run"
 
 soak: soak-virtual soak-processes ## All end-to-end tests, of both kinds, with those that take too long for make test: whole sweeps, 2,000 seeds, floods, chaos, more power cuts. make -j2 soak runs the two kinds side by side, in about an hour.
 	@echo "make soak: all of it passed"
@@ -177,17 +184,20 @@ release-test: ## Make a release twice and compare; install, upgrade and remove i
 
 tools: $(STATICCHECK) $(APIDIFF) $(GOVULNCHECK) $(NATSCLI) ## Build the pinned tools that the tests need.
 
+# go install ignores this module's toolchain line, and a tool cannot read code that is newer than the Go that built it.
+INSTALL_TOOL = GOBIN=$@ "$$($(GO) env GOROOT)/bin/go" install
+
 $(STATICCHECK):
-	GOBIN=$@ $(GO) install honnef.co/go/tools/cmd/staticcheck@$(STATICCHECK_VERSION)
+	$(INSTALL_TOOL) honnef.co/go/tools/cmd/staticcheck@$(STATICCHECK_VERSION)
 
 $(GOVULNCHECK):
-	GOBIN=$@ $(GO) install golang.org/x/vuln/cmd/govulncheck@$(GOVULNCHECK_VERSION)
+	$(INSTALL_TOOL) golang.org/x/vuln/cmd/govulncheck@$(GOVULNCHECK_VERSION)
 
 $(APIDIFF):
-	GOBIN=$@ $(GO) install golang.org/x/exp/cmd/apidiff@$(APIDIFF_VERSION)
+	$(INSTALL_TOOL) golang.org/x/exp/cmd/apidiff@$(APIDIFF_VERSION)
 
 $(NATSCLI):
-	GOBIN=$@ $(GO) install github.com/nats-io/natscli/nats@$(NATSCLI_VERSION)
+	$(INSTALL_TOOL) github.com/nats-io/natscli/nats@$(NATSCLI_VERSION)
 
 $(NATSSERVER): # its version, as etcd's, is in its own go.mod
 	cd bench/nats && $(GO) build -o $@/nats-server github.com/nats-io/nats-server/v2

@@ -2,6 +2,8 @@ module github.com/quorate/quorate/bench
 
 go 1.26.0
 
+toolchain go1.26.8
+
 require (
 	github.com/google/pprof v0.0.0-20261207092506-5fc685c84086
 	github.com/jackc/pgx/v5 v5.13.0

@@ -2,6 +2,8 @@ module github.com/quorate/quorate/bench/etcd
 
 go 1.26.0
 
+toolchain go1.26.8
+
 require go.etcd.io/etcd/server/v3 v3.7.5
 
 require (

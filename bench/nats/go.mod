@@ -3,6 +3,8 @@ module github.com/quorate/quorate/bench/nats
 
 go 1.26.0
 
+toolchain go1.26.8
+
 tool github.com/nats-io/nats-server/v2
 
 require (

@@ -3,6 +3,8 @@ module github.com/quorate/quorate/release/nfpm
 
 go 1.26.4
 
+toolchain go1.26.8
+
 tool github.com/goreleaser/nfpm/v2/cmd/nfpm
 
 require (
