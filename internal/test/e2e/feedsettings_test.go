@@ -54,7 +54,7 @@ func feedOfOddEvents(s *feedShop) {
 	names := []string{strings.Repeat("<", api.MaxStreamName), strings.Repeat("a.", 255) + "a", "\u00a0a\u2003", `"\%$`, "{{wildcard(1)}}", "\ufffd", s.name}
 	for _, name := range names {
 		s.ok(s.store.AppendSeveral(s.Context(), []api.NewEvent{{
-			Stream: name, Type: "Nats-Rollup: all", ID: "Nats-Expected-Last-Sequence: 0" + fmt.Sprint(len(name), name[:1]), Data: json.RawMessage(`"\u0000"`),
+			Stream: name, Type: "Nats-Rollup: all", ID: "Nats-Expected-Last-Sequence: 0" + fmt.Sprintf("%d%.1s", len(name), name), Data: json.RawMessage(`"\u0000"`),
 			Metadata: json.RawMessage(`{"Nats-TTL":"1s","ce-":"x","ce-subject":"other","ce-a":"Nats-Msg-Id: 1","ce-b":"\u001b\ud800","traceparent":"00-1-2-01"}`),
 		}}))
 	}

@@ -314,7 +314,8 @@ func TestANodeThatIsDownIsNoEvidence(t *testing.T) {
 		s := newSleepers(t, testcluster.Start(t, 5))
 		s.must(s.cl.SetCluster(patiently(t), api.ClusterSetRequest{Replicas: 3}))
 		s.create("pair", api.StoreOptions{Nodes: "n1,n5"})
-		s.Nodes[4].Stop()
+		lead(t, s.Cluster, s.cl, "pair", "n5")
+		s.Nodes[4].Kill()
 		s.create("orders", api.StoreOptions{})
 		s.StartCommand(t, nil, "cluster", "set", "--replicas", "5").Ends(0, "n5")
 		s.cl.CreateStore(patiently(t), "pair", api.ConfigPutRequest{Options: &api.StoreOptions{Nodes: "n1"}}) // it finds no leader
