@@ -20,7 +20,7 @@ func CheckZoneName(name string) *Error {
 // ZoneMissingText tells people what ZoneMissing means, and what to do.
 func (n NodeInfo) ZoneMissingText() string {
 	return fmt.Sprintf("it was started without --zone, and still counts as part of zone %s. "+
-		"Restart it with --zone %[1]s, or with --zone=- to take it out of that zone", n.Zone)
+		"Restart it with --zone %[1]s; from 0.5.0, --zone=- takes it out of that zone", n.Zone)
 }
 
 // ZoneRisk is a zone whose loss would leave stores without a majority.

@@ -2,6 +2,8 @@ package configsvc
 
 import (
 	"cmp"
+	"math"
+	"slices"
 
 	"github.com/quorate/quorate/api"
 )
@@ -44,6 +46,9 @@ type condition struct {
 func (s *Service) conditions(r *Roster) map[string]condition {
 	all := make(map[string]condition, len(r.Nodes))
 	nearlyFull := cmp.Or(r.Settings.Thresholds[api.AlertDisk], s.cfg.NearlyFull)
+	if s.cfg.Disk != nil && slices.ContainsFunc(r.Nodes, func(n RosterNode) bool { return s.withholdsUse(n.ServerID) }) {
+		nearlyFull = math.Inf(1)
+	}
 	for _, n := range r.Nodes {
 		var c condition
 		if s.cfg.Holds != nil {
@@ -56,6 +61,18 @@ func (s *Service) conditions(r *Roster) map[string]condition {
 		all[n.Name] = c
 	}
 	return all
+}
+
+// withholdsUse reports whether a node is up and does not say how full its disk is. The percentages of the
+// others then do not count, or it would seem to have more room than all of them.
+//
+// Compat 0.4.0.
+func (s *Service) withholdsUse(serverID string) bool {
+	if s.cfg.Holds == nil {
+		return false
+	}
+	_, up := s.cfg.Holds(serverID)
+	return up && s.cfg.Disk(serverID).Percent == 0
 }
 
 // withRoom returns the roster's nodes that are not short of space.

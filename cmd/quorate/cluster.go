@@ -173,7 +173,7 @@ func (c *clusterLeadersCmd) Run(e *env) error {
 type clusterTransferCmd struct {
 	clientFlags
 	Store string `arg:"" help:"The store."`
-	To    string `type:"name" help:"The new leader. Default: the most up-to-date follower." placeholder:"NODE"`
+	To    string `type:"name" help:"The new leader. Default: a follower that is up to date and not drained." placeholder:"NODE"`
 }
 
 func (c *clusterTransferCmd) Run(e *env) error {
