@@ -50,15 +50,14 @@ func (l lossReport) steps(accepted bool) []string {
 }
 
 func (l lossReport) headline() string {
+	if l.Stopped == 0 {
+		return fmt.Sprintf("without the disk of node %s, %s would depend on damaged replicas", l.node, overview.Plural(len(l.Stores), "store"))
+	}
 	others := ""
-	if l.some(func(c api.StoreCopies) bool { return len(c.Unknown)+len(c.Damaged) > 0 }) {
+	if slices.ContainsFunc(l.Copies, func(c api.StoreCopies) bool { return len(c.Unknown)+len(c.Damaged) > 0 }) {
 		others = ", unless other replicas return or are repaired"
 	}
 	return fmt.Sprintf("without the disk of node %s, %s can never have a majority of replicas again%s", l.node, overview.Plural(len(l.Stores), "store"), others)
-}
-
-func (l lossReport) some(holds func(api.StoreCopies) bool) bool {
-	return slices.ContainsFunc(l.Copies, holds)
 }
 
 // remedies begin with the one that loses least.
@@ -67,9 +66,12 @@ func (l lossReport) remedies() []string {
 		"if the disk can be read, start the node with it and move these stores first (quorate store update STORE --nodes)",
 		"if other replicas are down, being copied or being repaired, start their nodes or wait for them",
 	}
-	if l.some(func(c api.StoreCopies) bool { return len(c.Sound)+len(c.Moved)+len(c.Damaged) > 0 }) {
+	if l.Recoverable {
 		all = append(all, fmt.Sprintf("if the disk is gone, the stores can continue with the copies that are left: "+
 			"stop all nodes, and run quorate recover --data DIR --lost %s, see docs/recovering.md#stores-that-are-lost", l.node))
+	}
+	if l.Stopped == 0 {
+		return append(all, "if the disk is gone, add --accept-loss: the stores continue, see docs/verifying.md#if-no-replica-is-sound")
 	}
 	return append(all, "only to give these stores up, add --accept-loss")
 }

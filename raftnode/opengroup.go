@@ -77,6 +77,9 @@ func (g *Group) readDisk() (err error) {
 		g.members.snapshot(m)
 	}
 	g.comparison.compared.load(g.store)
+	if g.cfg.Join {
+		g.newcomer.load(g.store)
+	}
 	if g.sleep.last = g.node.Note(g.cfg.ID); g.sleep.last != nil && g.cfg.Doze {
 		applied, _ := g.machine.Applied()
 		g.sleep.dozes.Store(applied == g.sleep.last.Applied)

@@ -62,6 +62,11 @@ func (l *parallelLog) StoreLogs(logs []*raft.Log) error {
 }
 
 func (l *parallelLog) storeLogs(logs []*raft.Log) error {
+	if l.group.cfg.Join {
+		if err := l.group.newcomer.save(l.Store); err != nil {
+			return err
+		}
+	}
 	r := l.raft.Load()
 	if r == nil || r.State() != raft.Leader || len(logs) == 0 {
 		return l.Store.StoreLogs(logs)

@@ -139,20 +139,15 @@ func SetAsideOnDisk(dir string, log wal.Log, id wal.GroupID) error {
 	return f.beginJoin(replica.Spec{ID: id.Store, Incarnation: id.Incarnation})
 }
 
-// BringBackOnDisk makes a replica that has moved away the node's own again, in place of what the node has
-// of the store, and then is RecoverOnDisk. moved is its folder within dir. After a crash it is to be done
-// again, unless that folder is gone.
+// BringBackOnDisk is RecoverOnDisk for a replica that has moved away, and makes it the node's own again.
+// moved is its folder within dir, which is renamed last. SetAsideOnDisk comes first, also after a crash.
 func BringBackOnDisk(dir string, log wal.Log, id wal.GroupID, moved, self string, entry raftnode.EntryID, voters, learners []string) error {
 	from, to := filepath.Join(dir, moved), folderOnDisk(dir, id)
-	if !exists(from) {
-		return RecoverOnDisk(dir, log, id, self, entry, voters, learners)
-	}
 	state, err := fsm.ExtentOnDisk(filepath.Join(from, replica.StateFile), id.Store, id.Incarnation)
 	if err != nil {
 		return err
 	}
 	for _, step := range []func() error{
-		func() error { return SetAsideOnDisk(dir, log, id) },
 		func() error { return errors.Join(os.RemoveAll(to), endJoin(from)) },
 		func() error {
 			return raftnode.MarkOnDisk(from, raftnode.EntryID{Index: state.Applied, Term: state.Term}, voters, learners)

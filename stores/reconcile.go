@@ -202,14 +202,14 @@ func (m *Manager) drop(t task) {
 
 // remove closes the replica unless s is nil, moves its files aside, and has the log forget the group.
 // Nothing is deleted: the state file holds every event. An open replica of a store that lives is marked
-// for the scrubber to delete, unless it may be damaged.
+// for the scrubber to delete.
 func (m *Manager) remove(spec replica.Spec, s *Store, why replica.CloseReason) {
 	var err error
 	suffix := ""
 	if s != nil {
 		m.beginClose(s, why)
 		err = s.close(true)
-		if why != replica.Dropped && !m.findings.has(spec.Group()) {
+		if why != replica.Dropped && s.Damage() == nil {
 			suffix = scrub.MovedSuffix
 		}
 	}

@@ -90,12 +90,12 @@ const namesInALine = 8
 // tellLoss says what a recovery costs, and then what it does.
 func tellLoss(w io.Writer, d *recovery.Decision) {
 	without := ""
-	if len(d.Recovery.Lost) > 0 {
-		without = ", without the lost disks of " + nodeNames(d.Recovery.Lost)
+	if len(d.LostDisks()) > 0 {
+		without = ", without the lost disks of " + nodeNames(d.LostDisks())
 	}
 	fmt.Fprintf(w, "The cluster continues with %s%s. This cannot be undone:\n\n", nodeNames(d.Left), without)
-	if len(d.Recovery.Lost) > 0 || slices.ContainsFunc(d.Changes, func(c recovery.Change) bool { return c.From == nil }) {
-		fmt.Fprintln(w, "- Writes that were acknowledged are gone if only lost disks had them.")
+	if len(d.LostDisks()) > 0 || slices.ContainsFunc(d.Changes, func(c recovery.Change) bool { return c.On != "" && c.From == nil }) {
+		fmt.Fprintln(w, "- Writes that were acknowledged are gone if only lost disks had them. So are deletes and erasures: repeat them.")
 		fmt.Fprintln(w, "- Writes that were never acknowledged may appear.")
 		fmt.Fprintln(w, "- The lost disks must never be started with their data again. Their nodes refuse to serve when they hear of this.")
 	}
@@ -113,13 +113,16 @@ func tellLoss(w io.Writer, d *recovery.Decision) {
 		}
 	}
 	for _, c := range d.Changes {
-		if c.From != nil {
-			fmt.Fprintf(w, "- Store %s: it continues at position %d, with the replica that had moved away from %s. Later writes are gone, deletes too.\n",
-				c.Name, c.From.Position, nodeNames([]string{c.On}))
+		switch {
+		case c.From != nil:
+			fmt.Fprintf(w, "- Store %s: it continues at position %d, with the replica that had moved away from %s. Later writes are gone. "+
+				"Repeat later deletes and erasures, and run quorate verify.\n", c.Name, c.From.Position, nodeNames([]string{c.On}))
+		case c.On == "" && len(c.SetAside) > 0:
+			fmt.Fprintf(w, "- Store %s: it has gone back to an old replica, so that of %s goes to removed/.\n", c.Name, nodeNames(c.SetAside))
 		}
 	}
 	fmt.Fprintln(w)
-	changes := slices.DeleteFunc(slices.Clone(d.Changes), func(c recovery.Change) bool { return c.From != nil })
+	changes := slices.DeleteFunc(slices.Clone(d.Changes), func(c recovery.Change) bool { return c.On == "" || c.From != nil })
 	if len(changes) > 0 {
 		best := map[string]int{}
 		for _, c := range changes {

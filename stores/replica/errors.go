@@ -82,7 +82,9 @@ func (s *core) LeaderError(err error) *api.Error {
 // read which is sent on would close one replica after the other.
 func (s *core) metDamage(err error) *api.Error {
 	if s.Lone() {
-		return api.ErrInternal.With("store %s has no other replica than this damaged one (%v); what can still be read is left as it is; restore a backup under another name", s.Name(), err)
+		s.Examine() // a replica that has moved away may have the event
+		return api.ErrInternal.With("store %s has no other replica than this damaged one (%v); what can still be read is left as it is; "+
+			"run quorate verify %[1]s, and if it stays damaged, see docs/verifying.md#if-no-replica-is-sound", s.Name(), err)
 	}
 	if event, ok := errors.AsType[*fsm.DamagedEvent](err); ok { // another replica's may do, sooner than all is read
 		s.Doubt(raftnode.Place{At: event.Position})

@@ -17,8 +17,11 @@ import (
 // recovery). It is part of the plan, so cluster.json keeps it, hellos tell it, and whoever takes
 // the plan of others takes it too. Nodes of builds that do not know it say nothing, which is none.
 type Recovery struct {
-	Count int      `json:"count"` // how often the cluster was recovered
-	Lost  []string `json:"lost"`  // server ids of the disks that were declared lost, sorted
+	Count int `json:"count"` // how often the cluster was recovered
+	// Lost has the server ids of the disks that were declared lost, sorted. It also has a mark for each
+	// store that went back to an old replica, which no server id equals: disks that disagree on that must
+	// stay apart just the same. See package recovery.
+	Lost []string `json:"lost"`
 	// Heard is the highest count that the node has heard of. Whoever is lost by a later one, and knows
 	// it, does not serve. Compat 0.3.0: only its nodes read this.
 	Heard int `json:"heard,omitempty"`

@@ -16,6 +16,11 @@ import (
 type Loss struct {
 	Stores []string          // no live replicas prove that they continue without the disk
 	Copies []api.StoreCopies // what is left of the first ones
+	// Stopped counts those of the stores that have no majority. The others have one, but with replicas
+	// that may be damaged.
+	Stopped int
+	// Recoverable says that a copy is left of a store that has no majority.
+	Recoverable bool
 }
 
 const (
@@ -43,15 +48,18 @@ func (s *Service) Loss(ctx context.Context, serverID string) (loss Loss) {
 			return !exists || !c.endangers(&now, serverID)
 		})
 	}
-	for _, r := range doubtful {
-		loss.Stores = append(loss.Stores, r.Store)
-	}
-	first := doubtful[:min(len(doubtful), MostCopies)]
-	moved := s.askMoved(ctx, first)
-	for _, r := range first {
+	moved := s.askMoved(ctx, doubtful[:min(len(doubtful), MostCopies)])
+	for i, r := range doubtful {
 		copies := c.copies(&r, serverID)
 		copies.Moved = moved[r.ID]
-		loss.Copies = append(loss.Copies, copies)
+		loss.Stores = append(loss.Stores, r.Store)
+		if i < MostCopies {
+			loss.Copies = append(loss.Copies, copies)
+		}
+		if !c.continuesWithout(&r, serverID, true) {
+			loss.Stopped++
+			loss.Recoverable = loss.Recoverable || len(copies.Sound)+len(copies.Moved)+len(copies.Damaged) > 0
+		}
 	}
 	return loss
 }
@@ -74,55 +82,57 @@ func (s *Service) hear(ctx context.Context) hearing {
 
 // endangers reports whether a store may end with the disk.
 func (c hearing) endangers(r *api.StoreRecord, serverID string) bool {
-	return c.involves(r, serverID) && !c.continuesWithout(r, serverID)
+	return c.involves(r, serverID) && !c.continuesWithout(r, serverID, false)
 }
 
-// involves reports whether the disk may have a replica of the store that votes.
+// involves reports whether the disk may have a replica of the store that votes. One that was on its way may
+// have arrived since.
 func (c hearing) involves(r *api.StoreRecord, serverID string) bool {
-	own, named, settled, others := absent, false, false, false
+	own, named, settled := absent, false, false
 	for i := range c.disks {
 		d := &c.disks[i]
 		has, voters := d.replicaOf(r)
 		named = named || slices.Contains(voters, serverID)
 		if d.id == serverID {
 			own = has
-			continue
+		} else {
+			settled = settled || d.up && has == sound && sameSet(voters, r.Members)
 		}
-		settled = settled || d.up && has == sound && sameSet(voters, r.Members)
-		others = others || has != absent && has != joining && (has != outdated || c.wasOn(r.Store, nodeOf(d.id)))
 	}
 	switch {
-	case own == absent, slices.Contains(r.Readers, serverID) && !named:
+	case own == absent:
 		return false
-	case own == joining: // it may have arrived since, unless there was nothing to copy
-		return others
+	case named:
+		return true
 	case own == outdated || own == unreported:
-		return named || !settled && c.wasOn(r.Store, nodeOf(serverID))
+		return !settled && c.wasOn(r.Store, nodeOf(serverID))
 	}
-	return true
+	return c.wasOn(r.Store, nodeOf(serverID)) // or else it is a reader
 }
 
 // continuesWithout reports whether live replicas prove that the store has a majority without the disk.
+// Those that may be damaged count only withSuspects.
+//
 // They may name different voters, and do not say which are the newest. So either they are a majority
 // of each list, or a majority of one list names that very list: then no newer one is committed.
-func (c hearing) continuesWithout(r *api.StoreRecord, serverID string) bool {
+func (c hearing) continuesWithout(r *api.StoreRecord, serverID string, withSuspects bool) bool {
 	type witness struct {
 		id     string
 		voters []string
-		sound  bool
+		counts bool
 	}
 	var live []witness
 	for i := range c.disks {
 		d := &c.disks[i]
 		if has, voters := d.replicaOf(r); has == sound && d.up && d.id != serverID {
-			live = append(live, witness{d.id, voters, !d.suspects(r)})
+			live = append(live, witness{d.id, voters, withSuspects || !d.suspects(r)})
 		}
 	}
 	ofEach := len(live) > 0
 	for _, w := range live {
 		present, agreeing := 0, 0
 		for _, other := range live {
-			if other.sound && slices.Contains(w.voters, other.id) {
+			if other.counts && slices.Contains(w.voters, other.id) {
 				present++
 				if sameSet(other.voters, w.voters) {
 					agreeing++

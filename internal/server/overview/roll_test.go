@@ -98,10 +98,13 @@ func TestStanding(t *testing.T) {
 		"a replica missed its leave":    {"a b x", []disk{up("a", asRecorded), up("b", asRecorded), up("c", votes("c x y")), down("x")}, false},
 		"the only one was on its way":   {"x", []disk{up("a", votes("a")), died("x", joins)}, false},
 		"the only one may have arrived": {"x", []disk{died("a", votes("a")), died("x", joins)}, true},
-		"it waited for a lost store":    {"x", []disk{up("a", asRecorded), died("x", joins)}, false},
+		"its source has left since":     {"x", []disk{up("a", asRecorded), died("x", joins)}, true},
+		"it is a reader":                {"a b", []disk{up("a", asRecorded), down("b"), died("x", joins)}, false},
 	} {
 		r := api.StoreRecord{Store: "s", ID: 1, Members: strings.Fields(row.members)}
-		c := hearing{row.disks, func(_, node string) bool { return node != "x" || what != "it was never named" }}
+		c := hearing{row.disks, func(_, node string) bool {
+			return node != "x" || what != "it was never named" && what != "it is a reader"
+		}}
 		if got := c.endangers(&r, "x"); got != row.ends {
 			t.Errorf("%s: it may end: %v", what, got)
 		}

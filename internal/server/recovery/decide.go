@@ -31,7 +31,7 @@ type Decision struct {
 type Change struct {
 	Name     string
 	Group    wal.GroupID
-	On       string           // the disk whose log gets the entry
+	On       string           // the disk whose log gets the entry; empty: none needs one
 	Entry    raftnode.EntryID // which one that is
 	Voters   []string
 	Learners []string
@@ -79,8 +79,8 @@ func Decide(surveys []*Survey, lost []string, bringBack ...string) (*Decision, e
 		d.record(v)
 	}
 	for _, store := range bringBack {
-		if !slices.ContainsFunc(d.Changes, func(c Change) bool { return c.Name == store && c.From != nil }) {
-			return nil, fmt.Errorf("no disk has a replica of a store %q that has moved away: it was deleted, or has been brought back already", store)
+		if !slices.ContainsFunc(d.Changes, func(c Change) bool { return c.Name == store && (c.From != nil || c.On == "") }) {
+			return nil, fmt.Errorf("no disk has a replica of a store %q that has moved away: there is no such folder in removed/", store)
 		}
 	}
 	return &d.Decision, d.count()
@@ -219,7 +219,7 @@ func (d *decider) count() error {
 	slices.Sort(d.Recovery.Lost)
 	d.Recovery.Lost = slices.Compact(d.Recovery.Lost)
 	switch grows := len(d.Recovery.Lost) > len(d.known.Lost); {
-	case d.revived, grows && len(d.Changes) > 0, len(d.bringBack) > 0: // a node that is left out then refuses to serve
+	case d.revived, grows && len(d.Changes) > 0:
 		d.Recovery.Count++
 	case len(d.Changes) == 0 && len(d.Gone) > 0 && (grows || d.known.Count == 0):
 		return fmt.Errorf("nothing can be recovered: no disk that is left has a copy of %s. The other stores have their majorities: start the nodes, and see docs/recovering.md#stores-that-are-lost", strings.Join(d.Gone, ", "))

@@ -177,6 +177,56 @@ func say(d *Decision) string {
 	return strings.Join(all, "; ")
 }
 
+// A store goes back to the replica that has left n1. However far each disk is, and whichever surveys it
+// is given, the command decides the same.
+func TestBringBack(t *testing.T) {
+	two := five[:2]
+	surveys := func() (n1, n2 *Survey) {
+		n1, n2 = has("n1~a", two, at(2, 9), at(0, 0)), has("n2~b", two, at(2, 9), at(3, 20))
+		n1.Stores[0].Members, n1.Stores[0].Moved, n1.Stores[0].Left = two[:1], true, two[:1]
+		n1.Moved, n2.Replicas[1].Voters = []Moved{{Group: n1.Stores[0].Group, Folder: "removed/2", Last: at(2, 7)}}, two[1:]
+		return n1, n2
+	}
+	n1, n2 := surveys()
+	first, err := Decide([]*Survey{n1, n2}, nil, "s1")
+	if want := "s1: n1~a 8/4 n1~a from removed/2 aside: n2~b; kept 1"; err != nil || say(first) != want || len(first.LostDisks()) > 0 {
+		t.Fatalf("%+v, %v", first, err)
+	}
+	begun := func(s *Survey) { s.Plan.Recovery = first.Recovery }
+	back := func(s *Survey) { // an older folder is left
+		begun(s)
+		s.Moved[0].Folder, s.Moved[0].Last = "removed/1", at(1, 3)
+		s.Replicas = append(s.Replicas, Replica{Group: s.Moved[0].Group, Term: 4, Last: at(4, 8), Before: at(2, 7), Voters: two[:1]})
+	}
+	aside := func(s *Survey) {
+		begun(s)
+		s.Replicas[1] = Replica{Group: s.Replicas[1].Group, Joining: true}
+	}
+	asBefore := func(*Survey) {}
+	for name, row := range map[string]struct {
+		n1, n2   func(*Survey)
+		from     bool
+		setAside []string
+	}{
+		"n1 was interrupted": {begun, asBefore, true, two[1:]},
+		"n1 is done":         {back, asBefore, false, two[1:]},
+		"n2 is done":         {asBefore, aside, true, nil},
+		"both are done":      {back, aside, false, nil},
+	} {
+		for _, flag := range [][]string{{"s1"}, nil} {
+			n1, n2 := surveys()
+			d, err := Decide([]*Survey{with(n1, row.n1), with(n2, row.n2)}, nil, flag...)
+			if err != nil {
+				t.Fatalf("%s, with %v: %v", name, flag, err)
+			}
+			c := append(d.Changes, Change{})[0]
+			if !d.Recovery.Equal(first.Recovery) || (c.From != nil) != row.from || !slices.Equal(c.SetAside, row.setAside) {
+				t.Errorf("%s, with %v: %s; %+v", name, flag, say(d), d.Recovery)
+			}
+		}
+	}
+}
+
 // history is a store of five members as Raft would have it: each log is the terms of its entries.
 type history struct {
 	logs      [5][]uint64

@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"io/fs"
+	"os"
 	"path/filepath"
 	"slices"
 	"sync"
@@ -188,16 +190,11 @@ func (d *Decision) fits(survey, now *Survey) bool {
 // Recover writes what the decision has for this disk. After an error, or a crash, it is to be done
 // again before the node starts.
 //
-// What keeps lost disks apart comes first: a node that is started too early then has no majority,
-// and not one with a disk that was declared lost.
+// What keeps lost disks apart comes before the entries: a node that is started too early then has no
+// majority, and not one with a disk that was declared lost. It comes after the replicas are set aside,
+// which it would let back in.
 func (d *Disk) Recover(decision *Decision) (err error) {
 	dir, self := d.identity.Dir(), d.ServerID()
-	if !d.plan.Recovery.Equal(decision.Recovery) {
-		if err := cluster.RecoverOnDisk(dir, self, decision.Recovery); err != nil {
-			return err
-		}
-		d.plan.Recovery = decision.Recovery
-	}
 	log, err := d.openLog(false)
 	if err != nil {
 		return err
@@ -205,6 +202,19 @@ func (d *Disk) Recover(decision *Decision) (err error) {
 	defer func() { err = errors.Join(err, log.Close()) }()
 	if d.hookLog != nil {
 		log = d.hookLog(log)
+	}
+	for _, c := range decision.Changes {
+		if slices.Contains(c.SetAside, self) || c.On == self && c.From != nil && c.From.isIn(dir) {
+			if err := stores.SetAsideOnDisk(dir, log, c.Group); err != nil {
+				return fmt.Errorf("store %s: %w", c.Name, err)
+			}
+		}
+	}
+	if !d.plan.Recovery.Equal(decision.Recovery) {
+		if err := cluster.RecoverOnDisk(dir, self, decision.Recovery); err != nil {
+			return err
+		}
+		d.plan.Recovery = decision.Recovery
 	}
 	write := func(c Change) error {
 		if err := d.write(log, c); err != nil {
@@ -215,7 +225,7 @@ func (d *Disk) Recover(decision *Decision) (err error) {
 	var wg sync.WaitGroup
 	errs, slots := make([]error, len(decision.Changes)), make(chan struct{}, writeParallel)
 	for i, c := range decision.Changes {
-		if c.On != self && !slices.Contains(c.SetAside, self) {
+		if c.On != self {
 			continue
 		}
 		if c.Group == configGroup { // it names the others
@@ -234,13 +244,17 @@ func (d *Disk) Recover(decision *Decision) (err error) {
 	return errors.Join(errs...)
 }
 
-// write carries out this disk's part of a change.
+// isIn reports whether the replica has yet to be brought back.
+func (m *Moved) isIn(dir string) bool {
+	_, err := os.Lstat(filepath.Join(dir, m.Folder))
+	return !errors.Is(err, fs.ErrNotExist)
+}
+
+// write gives this disk's replica the entry of a change.
 func (d *Disk) write(log wal.Log, c Change) error {
 	dir, self := d.identity.Dir(), d.ServerID()
 	switch {
-	case c.On != self:
-		return stores.SetAsideOnDisk(dir, log, c.Group)
-	case c.From != nil:
+	case c.From != nil && c.From.isIn(dir):
 		return stores.BringBackOnDisk(dir, log, c.Group, c.From.Folder, self, c.Entry, c.Voters, c.Learners)
 	case c.Unmark:
 		if err := stores.UnmarkOnDisk(dir, c.Group); err != nil {

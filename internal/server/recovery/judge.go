@@ -54,10 +54,8 @@ func (d *decider) judge(s Store) (verdict, *Survey) {
 		}
 	}
 	v.safe = j.isSafe(members)
-	moved, on := j.furthestMoved()
-	if moved != nil && slices.Contains(d.bringBack, s.Name) {
-		v.change = j.change(on, moved.Last, nil, nil)
-		v.change.From, v.change.SetAside = moved, j.disks(func(r held) bool { return r.on != on })
+	if c, on := j.goBack(); c != nil {
+		v.change, v.safe = c, false
 		return v, on
 	}
 	if j.hasMajority(members) && (best == nil || best.sound()) { // without a log it is new, and its members begin it
@@ -66,6 +64,7 @@ func (d *decider) judge(s Store) (verdict, *Survey) {
 		}
 		return v, best.on
 	}
+	moved, on := j.furthestMoved()
 	switch {
 	case moved != nil && (best == nil || moved.beyond(best.end())):
 		v.change = j.change(on, moved.Last, members, learners)
@@ -76,7 +75,7 @@ func (d *decider) judge(s Store) (verdict, *Survey) {
 	case best.sound():
 		v.change, on = j.change(best.on, best.Last, members, learners), best.on
 		v.partial = best.Joining && !slices.Contains(members, on.Disk)
-		v.damaged = best.Suspect && j.best(func(r *Replica) bool { return r.sound() && !r.Suspect }) == nil
+		v.damaged = best.Suspect && j.best(func(r *Replica) bool { return r.sound() && !r.Suspect && !best.better(r) }) == nil
 	default: // the others vote again once they have its entries
 		v.change, on = j.change(best.on, best.Last, nil, slices.Concat(members, learners)), best.on
 		v.change.Unmark, v.damaged = true, true

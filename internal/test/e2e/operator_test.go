@@ -6,7 +6,6 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"syscall"
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/client"
@@ -17,7 +16,8 @@ import (
 type operator struct {
 	*sleepers
 	lost      []string
-	recovered string // the plan of the recovery, if there was one
+	forgets   *testcluster.Node // it is surveyed, but neither recovered nor started
+	recovered string            // the plan of the recovery, if there was one
 }
 
 // lose kills the nodes at the same moment, for good.
@@ -66,18 +66,21 @@ func (o *operator) recover(flags ...string) {
 		args = append(args, "--lost", strings.Join(o.lost, ","))
 	}
 	for _, n := range o.running() {
-		n.Signal(syscall.SIGTERM)
+		n.Stop()
 	}
 	for _, n := range o.Nodes {
-		n.WaitExit()
 		file := filepath.Join(o.t.TempDir(), n.Name+".json")
 		o.must(nil, os.WriteFile(file, []byte(o.command("recover", "--data", n.Data, "--survey")), 0o600))
 		args = append(args, "--survey", file)
 	}
-	for _, n := range o.Nodes {
+	nodes := slices.DeleteFunc(slices.Clone(o.Nodes), func(n *testcluster.Node) bool { return n == o.forgets })
+	for _, n := range nodes {
 		o.recovered += o.command(append(args, "--data", n.Data)...)
 	}
-	o.StartAll()
+	for _, n := range nodes {
+		n.Start()
+	}
+	o.WaitReady()
 	o.cl = client.New(o.Nodes[0].Connect())
 }
 

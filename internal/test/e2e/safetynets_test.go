@@ -322,3 +322,42 @@ func TestANodeThatIsDownIsNoEvidence(t *testing.T) {
 		s.StartCommand(t, nil, "verify", "pair").Ends(1, api.ReplicaUnknown)
 	})
 }
+
+// The node whose replica is abandoned was left out of the recovery. It harms nobody, and is recovered later.
+func TestANodeIsLeftOutWhenAStoreGoesBack(t *testing.T) {
+	virtual(t, inSoak, func(t *testing.T) {
+		s := newSleepers(t, testcluster.Start(t, 3))
+		n1, n2 := s.Nodes[0], s.Nodes[1]
+		s.create("orders", api.StoreOptions{Nodes: "n1"})
+		s.place("orders", "n2")
+		s.keepsMoved(n1, 1)
+		s.write("orders", "orders")
+		o := s.lose()
+		o.forgets = n2
+		o.recover("--bring-back", "orders")
+		s.write("orders")
+		n2.Start()
+		says(t, n2, "quorate recover")
+		s.must(s.cl.Store("orders").Append(patiently(t), "s", []api.NewEvent{{ID: "last", Type: "T"}}, 1))
+		o.forgets = nil
+		o.recover()
+		s.WaitReplicas(s.cl, "orders", "n2")
+		if events := s.events(n2, "orders"); len(events) != 3 || events[2].ID != "last" {
+			t.Errorf("the events are %+v", events)
+		}
+	})
+}
+
+// A read that meets damage in the only replica has it repaired from the one that has moved away.
+func TestAReadHasTheOnlyReplicaRepaired(t *testing.T) {
+	virtual(t, inSoak, func(t *testing.T) {
+		s := newSleepers(t, testcluster.Start(t, 2, "--sleep-after", "1s"))
+		n2, files := s.Nodes[1], s.findable("orders", "n1")
+		s.place("orders", "n2")
+		s.keepsMoved(s.Nodes[0], 1)
+		s.closed("orders")
+		files.mustFlip(n2, "MARK-event")
+		call(s.at(n2), "es.orders.read.all", `{}`, new(api.ReadResponse)) // whatever it answers
+		files.awaitEvents(2, n2)
+	})
+}
