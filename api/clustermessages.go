@@ -162,8 +162,9 @@ type StoreCopies struct {
 	Store   string         `json:"store"`
 	Sound   []string       `json:"sound,omitempty"` // they have a replica in which no damage is known
 	Damaged []string       `json:"damaged,omitempty"`
-	Unknown []string       `json:"unknown,omitempty"` // they may have a replica, and do not answer
+	Unknown []string       `json:"unknown,omitempty"` // they may have a copy, and do not answer
 	Moved   []MovedReplica `json:"moved,omitempty"`
+	Backup  uint64         `json:"backup,omitempty"` // the position of the store's last good backup
 }
 
 // MovedReplica is a replica that has left its node, as it was then.

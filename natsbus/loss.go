@@ -64,7 +64,7 @@ func (l lossReport) headline() string {
 func (l lossReport) remedies() []string {
 	all := []string{
 		"if the disk can be read, start the node with it and move these stores first (quorate store update STORE --nodes)",
-		"if other replicas are down, being copied or being repaired, start their nodes or wait for them",
+		"if nodes that may have a copy are down, start them; if replicas are being copied or repaired, wait for them",
 	}
 	if l.Recoverable {
 		all = append(all, fmt.Sprintf("if the disk is gone, the stores can continue with the copies that are left: "+
@@ -106,6 +106,9 @@ func describeCopy(c api.StoreCopies) string {
 	}
 	on("damaged on", c.Damaged)
 	on("not known of", c.Unknown)
+	if c.Backup > 0 {
+		parts = append(parts, fmt.Sprintf("a backup up to position %d", c.Backup))
+	}
 	if parts == nil {
 		return "no other copy was found"
 	}

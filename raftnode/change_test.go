@@ -303,6 +303,7 @@ func TestTheOrderOfChanges(t *testing.T) {
 		"a silent voter of another zone stays":      {"c1", "a1 b1 c1", "a2", "a2 b2 c1", "b1", []change{{promote, "a2"}, {remove, "a1"}}, false},
 		"the only replica hands over at once":       {"a1", "a1", "b1", "b1", "", []change{{promote, "b1"}, {yield, "b1"}}, false},
 		"one replica does not become two of three":  {"a1", "a1", "b1", "a1 b1 c1", "c1", nil, true},
+		"unless the third disk is lost":             {"a1", "a1", "b1", "a1 b1 lost", "lost", []change{{promote, "b1"}}, false},
 		"one replica becomes three":                 {"a1", "a1", "b1 c1", "a1 b1 c1", "", []change{{promote, "b1"}, {promote, "c1"}}, false},
 		"three replicas wait for their successor":   {"a1", "a1 b1 c1", "", "d1", "d1", nil, true},
 	} {
@@ -310,6 +311,7 @@ func TestTheOrderOfChanges(t *testing.T) {
 		s := situation{
 			self: c.self, voters: strings.Fields(c.voters), learners: strings.Fields(c.learners), wanted: strings.Fields(c.wanted),
 			gone: no, resigns: no, asks: up, sound: up, zone: func(id string) string { return id[:1] },
+			lost: func(id string) bool { return id == "lost" },
 		}
 		if got := next(s); !slices.Equal(got, c.want) || s.converged() != c.converged {
 			t.Errorf("%s: %v, converged: %v", name, got, s.converged())

@@ -200,7 +200,8 @@ func soundOf(self string, term, committed uint64, answers []replicaStatus) func(
 func (g *Group) situation(sound func(string) bool) situation {
 	now := g.members.current()
 	s := situation{
-		self: g.node.ServerID(), voters: now.voters, gone: g.node.cfg.Gone, sound: sound, zone: g.node.cfg.Zone,
+		self: g.node.ServerID(), voters: now.voters, gone: g.node.cfg.Gone, lost: g.node.cfg.Lost,
+		sound: sound, zone: g.node.cfg.Zone,
 		resigns: func(id string) bool { return g.wishes.has(id, Resign) },
 		asks:    func(id string) bool { return g.wishes.has(id, Join) },
 	}

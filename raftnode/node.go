@@ -31,6 +31,7 @@ type Config struct {
 	ioTimeout time.Duration                         // tests shorten it; 0: the transport's default
 	OnReach   func()                                // what Reach returns may have changed; must not block
 	Gone      func(serverID string) bool            // whether the server has left the cluster forever; nil: none has
+	Lost      func(serverID string) bool            // whether a recovery has declared its disk lost; nil: none is
 	Zone      func(serverID string) string          // of the server; nil or empty: it has none
 	Refresh   func(ctx context.Context) error       // brings what Group.Want was told up to date, before members change; nil: it is
 	OnFatal   func(error)                           // a failed write or fsync; must not return to normal work; default: panic

@@ -249,7 +249,7 @@ func (vs *Verifications) look(sl *slot) (_ *Store, busy bool, hindrance error) {
 	case sl.phase == damaged && (sl.failure.irreparable || inVain) && sl.failure.Note != "":
 		return nil, false, errors.New(sl.failure.Note)
 	case sl.arrival != nil && inVain:
-		return nil, false, errors.New("its copy does not arrive; see quorate cluster alerts")
+		return nil, false, errors.New("its copy does not arrive; see quorate cluster info and quorate cluster alerts")
 	}
 	return nil, !sl.phase.sleeps(), nil
 }

@@ -91,7 +91,7 @@ const namesInALine = 8
 func tellLoss(w io.Writer, d *recovery.Decision) {
 	without := ""
 	if len(d.LostDisks()) > 0 {
-		without = ", without the lost disks of " + nodeNames(d.LostDisks())
+		without = ", without the lost disks of " + lostNames(d)
 	}
 	fmt.Fprintf(w, "The cluster continues with %s%s. This cannot be undone:\n\n", nodeNames(d.Left), without)
 	if len(d.LostDisks()) > 0 || slices.ContainsFunc(d.Changes, func(c recovery.Change) bool { return c.On != "" && c.From == nil }) {
@@ -116,7 +116,7 @@ func tellLoss(w io.Writer, d *recovery.Decision) {
 		switch {
 		case c.From != nil:
 			fmt.Fprintf(w, "- Store %s: it continues at position %d, with the replica that had moved away from %s. Later writes are gone. "+
-				"Repeat later deletes and erasures, and run quorate verify.\n", c.Name, c.From.Position, nodeNames([]string{c.On}))
+				"Restore a backup instead if it is newer. Otherwise repeat later deletes and erasures.\n", c.Name, c.From.Position, nodeNames([]string{c.On}))
 		case c.On == "" && len(c.SetAside) > 0:
 			fmt.Fprintf(w, "- Store %s: it has gone back to an old replica, so that of %s goes to removed/.\n", c.Name, nodeNames(c.SetAside))
 		}
@@ -155,9 +155,23 @@ func whatNext(d *recovery.Decision) string {
 	return fmt.Sprintf("Start the nodes as usual once the command has been run on %s, each time with that disk's --data.", nodeNames(d.Left))
 }
 
+// lostNames names the lost disks by their nodes, or by their ids where a node has another disk by now.
+func lostNames(d *recovery.Decision) string {
+	var names []string
+	for _, id := range d.LostDisks() {
+		name := recovery.Names([]string{id})[0]
+		if slices.Contains(recovery.Names(d.Left), name) {
+			name = id
+		}
+		names = append(names, name)
+	}
+	return sentence(slices.Compact(names))
+}
+
 // nodeNames lists nodes by name, as in a sentence.
-func nodeNames(ids []string) string {
-	all := recovery.Names(ids)
+func nodeNames(ids []string) string { return sentence(recovery.Names(ids)) }
+
+func sentence(all []string) string {
 	last := len(all) - 1
 	if last < 1 {
 		return strings.Join(all, "")

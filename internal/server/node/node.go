@@ -144,7 +144,7 @@ func (n *Node) listen() (err error) {
 		Identity: n.identity, Listen: cfg.RaftListen, ClusterID: n.directory.HandshakeID, Resolve: n.directory.Resolve,
 		Link: cfg.RaftNodes, HasData: n.directory.IsFormed(), Timing: cfg.Timing, OnReach: n.directory.Look, OnFatal: cfg.OnFatal, Logger: cfg.Logger,
 		Zone: func(serverID string) string { zone, _ := n.directory.Zone(serverID); return zone },
-		Gone: n.directory.IsGone, Refresh: n.refresh, Segment: replica.SegmentSize(cfg.Data),
+		Gone: n.directory.IsGone, Lost: n.directory.IsLost, Refresh: n.refresh, Segment: replica.SegmentSize(cfg.Data),
 	})
 	if err != nil {
 		return err

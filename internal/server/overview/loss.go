@@ -48,10 +48,11 @@ func (s *Service) Loss(ctx context.Context, serverID string) (loss Loss) {
 			return !exists || !c.endangers(&now, serverID)
 		})
 	}
-	moved := s.askMoved(ctx, doubtful[:min(len(doubtful), MostCopies)])
+	moved, asked := s.askMoved(ctx, doubtful[:min(len(doubtful), MostCopies)])
+	backups := s.backupPositions()
 	for i, r := range doubtful {
-		copies := c.copies(&r, serverID)
-		copies.Moved = moved[r.ID]
+		copies := c.copies(&r, serverID, asked)
+		copies.Moved, copies.Backup = moved[r.ID], backups[r.Store]
 		loss.Stores = append(loss.Stores, r.Store)
 		if i < MostCopies {
 			loss.Copies = append(loss.Copies, copies)
@@ -62,6 +63,20 @@ func (s *Service) Loss(ctx context.Context, serverID string) (loss Loss) {
 		}
 	}
 	return loss
+}
+
+// backupPositions returns how far the last good backup of each store is.
+func (s *Service) backupPositions() map[string]uint64 {
+	positions := make(map[string]uint64)
+	if s.cfg.Backups == nil {
+		return positions
+	}
+	for _, b := range s.cfg.Backups() {
+		if b.Last != nil {
+			positions[b.Store] = b.Last.Position
+		}
+	}
+	return positions
 }
 
 // hearing is a roll in which only the nodes are up that have answered just now.
@@ -151,15 +166,16 @@ func sameSet(a, b []string) bool {
 	return len(a) == len(b) && !slices.ContainsFunc(a, func(id string) bool { return !slices.Contains(b, id) })
 }
 
-// copies lists what the other disks have of a store.
-func (c hearing) copies(r *api.StoreRecord, serverID string) api.StoreCopies {
+// copies lists what the other disks have of a store. asked has the nodes that have listed the replicas
+// which have moved away from them.
+func (c hearing) copies(r *api.StoreRecord, serverID string, asked map[string]bool) api.StoreCopies {
 	copies := api.StoreCopies{Store: r.Store}
 	for i := range c.disks {
 		d := &c.disks[i]
 		switch has, _ := d.replicaOf(r); {
 		case d.id == serverID:
-		case !d.up || has == outdated || has == unreported:
-			if c.involves(r, d.id) {
+		case !d.up || has == outdated || has == unreported || has == absent && !asked[nodeOf(d.id)]:
+			if c.involves(r, d.id) || c.wasOn(r.Store, nodeOf(d.id)) {
 				copies.Unknown = append(copies.Unknown, nodeOf(d.id))
 			}
 		case has == failed || d.suspects(r):
@@ -178,9 +194,10 @@ type movedQuestion struct {
 }
 
 // askMoved asks the nodes that are up for the replicas of the stores that have moved away from them.
-func (s *Service) askMoved(ctx context.Context, records []api.StoreRecord) map[uint64][]api.MovedReplica {
+// It also returns the names of the nodes that have answered.
+func (s *Service) askMoved(ctx context.Context, records []api.StoreRecord) (map[uint64][]api.MovedReplica, map[string]bool) {
 	if len(records) == 0 {
-		return nil
+		return nil, nil
 	}
 	var q movedQuestion
 	for _, r := range records {
@@ -200,11 +217,12 @@ func (s *Service) askMoved(ctx context.Context, records []api.StoreRecord) map[u
 		defer mu.Unlock()
 		answers[n.Name] = folders
 	})
-	moved := make(map[uint64][]api.MovedReplica)
+	moved, answered := make(map[uint64][]api.MovedReplica), make(map[string]bool)
 	for _, n := range nodes {
+		_, answered[n.Name] = answers[n.Name]
 		for id, folder := range answers[n.Name] {
 			moved[id] = append(moved[id], api.MovedReplica{Node: n.Name, Folder: folder})
 		}
 	}
-	return moved
+	return moved, answered
 }

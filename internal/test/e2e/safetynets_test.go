@@ -172,19 +172,24 @@ func TestGivingUpADiskTakesProof(t *testing.T) {
 		n1, n2 := s.Nodes[0], s.Nodes[1]
 		s.create("shared", api.StoreOptions{Nodes: "n2,n3,n4"})
 		s.create("pair", api.StoreOptions{Nodes: "n3,n4"})
-		s.create("moved", api.StoreOptions{Nodes: "n1"})
-		s.place("moved", "n4")
-		s.keepsMoved(n1, 1)
+		for _, store := range []string{"hidden", "moved"} {
+			from := map[string]*testcluster.Node{"hidden": n2, "moved": n1}[store]
+			s.create(store, api.StoreOptions{Nodes: api.NodeNames(from.Name)})
+			s.place(store, "n4")
+			s.keepsMoved(from, 1)
+		}
+		s.command("backup", "moved", filepath.Join(t.TempDir(), "moved.backup"))
 		n2.Stop()
 		o := s.lose("n4")
 		plan, err := o.remove("n4", api.MemberRequest{Plan: true})
 		s.must(plan, err)
-		if want := []string{"moved", "pair", "shared"}; !slices.Equal(plan.Ended, want) {
+		if want := []string{"hidden", "moved", "pair", "shared"}; !slices.Equal(plan.Ended, want) {
 			t.Fatalf("the plan ends %v, want %v", plan.Ended, want)
 		}
 		folder, _ := filepath.Rel(n1.Data, movedAway(n1)[0])
 		want := fmt.Sprint([]api.StoreCopies{
-			{Store: "moved", Moved: []api.MovedReplica{{Node: "n1", Folder: folder}}},
+			{Store: "hidden", Unknown: []string{"n2"}},
+			{Store: "moved", Moved: []api.MovedReplica{{Node: "n1", Folder: folder}}, Backup: 1},
 			{Store: "pair", Sound: []string{"n3"}},
 			{Store: "shared", Sound: []string{"n3"}, Unknown: []string{"n2"}},
 		})
@@ -199,7 +204,7 @@ func TestGivingUpADiskTakesProof(t *testing.T) {
 		s.WaitReady()
 		s.must(o.remove("n4", api.MemberRequest{AcceptLoss: true}))
 		o.recover()
-		s.have(1, "moved", "pair", "shared")
+		s.have(1, "hidden", "moved", "pair", "shared")
 		s.write("moved", "pair", "shared")
 	})
 }
