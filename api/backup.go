@@ -40,8 +40,33 @@ type BackupEvent struct {
 // was made. The keys of an earlier moment may say that it is there.
 func (e *BackupEvent) Scavenged() bool { return len(e.Body) > 0 && e.Body[0] == backupScavenged }
 
+// Erased returns the StreamHash of the event's stream, if that was erased when the page was made. Stream
+// is then a zero byte and the hash.
+func (e *BackupEvent) Erased() (hash Digest, ok bool) {
+	if len(e.Stream) != 1+len(hash) || e.Stream[0] != 0 {
+		return hash, false
+	}
+	return Digest([]byte(e.Stream[1:])), true
+}
+
 // BackupKey is a key of a page.
 type BackupKey struct{ Key, Value []byte }
+
+// streamStateKey begins the key of a stream's state. Its value begins with a byte of flags and the first
+// version that is not gone (uvarint).
+const streamStateKey = 's'
+
+// FirstVersion returns the stream whose state the key holds, if it is such a key, and the version below
+// which its events are gone. Within one History that version never decreases, until the stream is erased.
+func (k BackupKey) FirstVersion() (stream string, first uint64, ok bool) {
+	if len(k.Key) < 2 || k.Key[0] != streamStateKey {
+		return "", 0, false
+	}
+	r := pageReader{rest: k.Value}
+	r.byte()
+	first = r.uvarint()
+	return string(k.Key[1:]), first, r.err == nil
+}
 
 // Digest is a chain of SHA-256 sums, one an event or key in order, so it does not depend on how
 // they are cut into pages. The zero value is that of nothing.

@@ -2,8 +2,11 @@ package client_test
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
+	"os"
+	"path/filepath"
 	"strings"
 	"sync"
 	"testing"
@@ -23,6 +26,7 @@ type backedUp struct {
 	sets   []func() (keys string, position, applied uint64)
 	asked  int // for sets
 	at     uint64
+	key    string // of each set; empty: k
 }
 
 func (n *backedUp) answer(_ *nats.Conn, m *nats.Msg) []byte {
@@ -51,7 +55,7 @@ func (n *backedUp) answer(_ *nats.Conn, m *nats.Msg) []byte {
 		n.asked++
 		value, position, applied := set()
 		var page api.BackupKeys
-		page.Add([]byte("k"), []byte(value))
+		page.Add([]byte(cmp.Or(n.key, "k")), []byte(value))
 		return reply(n.t, &api.BackupKeysResponse{Incarnation: 1, Pages: 1, Page: page.Encode(), Keys: 1, Position: position, Applied: applied})
 	}
 	n.t.Errorf("a request to %s", m.Subject)
@@ -179,6 +183,44 @@ func TestBackupAfterLostEvents(t *testing.T) {
 		}
 		if !strings.Contains(fmt.Sprint(err), "does not have event 2") {
 			t.Errorf("a full backup with events of %v: %v", times, err)
+		}
+	}
+}
+
+// A recovery may bring back events of which an interrupted backup has only stubs.
+func TestAResumedBackupKeepsOnlyStubsOfEventsThatAreGone(t *testing.T) {
+	for _, row := range []struct {
+		first    byte // the stream's first version when the backup is resumed
+		wantStub bool
+	}{{0, false}, {1, false}, {2, true}} {
+		n, first := &backedUp{t: t, key: "sa"}, byte(2)
+		n.append("\x04stub")
+		n.append("\x04stub")
+		n.sets = append(n.sets, func() (string, uint64, uint64) { return string([]byte{0, first, 0, 0, 0}), 2, n.at })
+		st := answered(t, fmt.Sprint("resumed-stubs-", row.first), n.answer).Store("s")
+		file, err := os.Create(filepath.Join(t.TempDir(), "backup"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer file.Close()
+		if _, err := st.ResumeBackup(ctxFor(t), file, client.BackupOptions{}); err != nil {
+			t.Fatal(err)
+		}
+		n.mu.Lock()
+		first, n.events[1].Body = row.first, []byte("\x00whole") // which shows whether it is fetched again
+		n.mu.Unlock()
+		if _, err := st.ResumeBackup(ctxFor(t), file, client.BackupOptions{}); err != nil {
+			t.Fatal(err)
+		}
+		raw, _ := os.ReadFile(file.Name())
+		b, err := client.OpenBackup(bytes.NewReader(raw), int64(len(raw)))
+		if err != nil {
+			t.Fatal(err)
+		}
+		for e, err := range b.Files.Events() {
+			if err != nil || e.Position == 2 && e.Scavenged() != row.wantStub {
+				t.Errorf("%+v: got %+v, %v", row, e, err)
+			}
 		}
 	}
 }

@@ -99,7 +99,8 @@ type backupWriter struct {
 	plain, packed []byte // of the last frame
 	digests       api.Digester
 	summary       backupTrailer
-	changes       *keyChanges // of a part
+	changes       *keyChanges  // of a part
+	adopted       adoptedStubs // of a file that is resumed
 }
 
 // Write implements io.Writer for the file's bytes.
@@ -151,8 +152,9 @@ func (b *backupWriter) keys(page []byte) error {
 	if err != nil {
 		return err
 	}
+	b.adopted.confirm(keys)
 	if b.changes != nil {
-		return b.changes.add(keys)
+		return b.changes.addPage(keys)
 	}
 	return b.frame(frameKeys, page)
 }
@@ -166,6 +168,9 @@ func (b *backupWriter) frame(kind byte, page []byte) error {
 
 // finish writes trailer and end.
 func (b *backupWriter) finish() error {
+	if len(b.adopted) > 0 {
+		return errStaleStubs
+	}
 	if b.changes != nil {
 		if err := b.changes.finish(); err != nil {
 			return err

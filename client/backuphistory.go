@@ -63,6 +63,22 @@ func (f *BackupFile) LostBy(applied uint64, h api.History) bool {
 	return applied > 0 && applied < f.Applied || applied == f.Applied && h.Differs(f.History)
 }
 
+// UndoneBy reports whether a later backup of the store lacks a delete, a truncation or an erasure that
+// the chain has. The store has then gone back in time between them, and the chain may have only stubs
+// of events that the later backup has. It reads the keys of both.
+func (c BackupChain) UndoneBy(later BackupChain) (bool, error) {
+	d := newKeyDiff(c, func(_, _ []byte) {})
+	defer d.old.stop()
+	for k, err := range later.Keys() {
+		if err != nil {
+			return false, err
+		}
+		d.add(k)
+	}
+	d.end()
+	return d.undone != nil && d.old.err == nil, d.old.err
+}
+
 // Unchanged reports whether the store holds exactly what the chain ends with. It compares the last event
 // and all keys, and so needs no History of the files. It returns the store's, if the node knows it. A
 // store that sleeps is not woken.

@@ -146,34 +146,90 @@ func emitKeys(keys iter.Seq2[api.BackupKey, error], emit func(backupPage) error)
 	return pages.err
 }
 
+// keyDiff compares the keys of a backup with later ones of its store.
+//
+// Within one history, an erasure is never taken back, and events that are gone stay gone. Later keys
+// that show otherwise are of another history, and the backup may have only stubs of their events.
+type keyDiff struct {
+	old     *keyCursor
+	changed func(key, value []byte)
+	erased  map[api.Digest]bool // since the backup. Erasures sort before the states of streams
+	undone  error
+}
+
+func newKeyDiff(before BackupChain, changed func(key, value []byte)) *keyDiff {
+	return &keyDiff{old: pullKeys(before.Keys()), changed: changed, erased: make(map[api.Digest]bool)}
+}
+
+// add takes the next of the later keys.
+func (d *keyDiff) add(k api.BackupKey) {
+	for d.old.before(k.Key) {
+		d.drop()
+	}
+	if d.old.at(k.Key) {
+		old := d.old.take()
+		if bytes.Equal(old.Value, k.Value) {
+			return
+		}
+		d.check(old, k)
+	} else if e, ok := k.Erasure(); ok {
+		d.erased[e.Hash] = true
+	}
+	d.changed(k.Key, append([]byte{keyPut}, k.Value...))
+}
+
+// end is called after the last of the later keys.
+func (d *keyDiff) end() {
+	for d.old.more {
+		d.drop()
+	}
+}
+
+// drop takes the backup's next key, which the later keys lack.
+func (d *keyDiff) drop() {
+	old := d.old.take()
+	d.check(old, api.BackupKey{})
+	d.changed(old.Key, nil)
+}
+
+// check notes if a key has changed as it cannot within one history.
+func (d *keyDiff) check(old, later api.BackupKey) {
+	if d.undone != nil {
+		return
+	}
+	if e, ok := old.Erasure(); ok {
+		d.undone = fmt.Errorf("%w: the store has lost its erasure %d, as after a recovery", ErrBackupDiverged, e.Number)
+	}
+	stream, was, ok := old.FirstVersion()
+	if _, is, _ := later.FirstVersion(); ok && is < was && !d.erased[api.StreamHash(stream)] {
+		d.undone = fmt.Errorf("%w: the store has lost a delete or a truncation of stream %s, as after a recovery",
+			ErrBackupDiverged, stream)
+	}
+}
+
 // keyChanges writes how the store's keys differ from those of the backup that is continued.
 type keyChanges struct {
-	old   *keyCursor
+	*keyDiff
 	pages keyPager
 }
 
 func newKeyChanges(out *backupWriter, before BackupChain) *keyChanges {
 	emit := func(page backupPage) error { return out.frame(frameChanges, page.data) }
-	return &keyChanges{pullKeys(before.Keys()), keyPager{emit: emit}}
+	c := &keyChanges{pages: keyPager{emit: emit}}
+	c.keyDiff = newKeyDiff(before, c.pages.add)
+	return c
 }
 
-// add takes the store's next keys.
-func (c *keyChanges) add(keys []api.BackupKey) error {
+// addPage takes the store's next keys.
+func (c *keyChanges) addPage(keys []api.BackupKey) error {
 	for _, k := range keys {
-		for c.old.before(k.Key) {
-			c.pages.add(c.old.take().Key, nil)
-		}
-		if !c.old.at(k.Key) || !bytes.Equal(c.old.take().Value, k.Value) {
-			c.pages.add(k.Key, append([]byte{keyPut}, k.Value...))
-		}
+		c.add(k)
 	}
-	return cmp.Or(c.old.err, c.pages.err)
+	return cmp.Or(c.old.err, c.undone, c.pages.err)
 }
 
 func (c *keyChanges) finish() error {
-	for c.old.more {
-		c.pages.add(c.old.take().Key, nil)
-	}
+	c.end()
 	c.pages.flush()
-	return cmp.Or(c.old.err, c.pages.err)
+	return cmp.Or(c.old.err, c.undone, c.pages.err)
 }

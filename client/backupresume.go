@@ -15,7 +15,8 @@ import (
 
 // ResumeBackup is Backup into a file that may hold the beginning of the same backup, from a call
 // that was interrupted. The events that are whole there are not fetched again, up to the first page
-// with a stream that has been erased since. Whatever else the file holds is overwritten.
+// with a stream that has been erased since. Whatever else the file holds is overwritten. It starts over
+// if the file has only stubs of events that the store has again, as after a recovery.
 func (s *Store) ResumeBackup(ctx context.Context, file *os.File, o BackupOptions) (*BackupSummary, error) {
 	h, err := s.backupHeader(ctx, o.Continue)
 	if err != nil {
@@ -25,20 +26,52 @@ func (s *Store) ResumeBackup(ctx context.Context, file *os.File, o BackupOptions
 	if err != nil {
 		return nil, err
 	}
-	kept := int64(0)
 	if b != nil {
-		kept = b.written
+		if err := cutAt(file, b.written); err != nil {
+			return nil, err
+		}
+		if summary, err := s.backUp(ctx, b, h, o); !errors.Is(err, errStaleStubs) {
+			return summary, err
+		}
 	}
-	if err := file.Truncate(kept); err != nil {
+	if err := cutAt(file, 0); err != nil {
 		return nil, err
 	}
-	if _, err := file.Seek(kept, io.SeekStart); err != nil {
-		return nil, err
+	return s.Backup(ctx, file, o)
+}
+
+// cutAt truncates the file, and has the next write continue there.
+func cutAt(file *os.File, size int64) error {
+	if err := file.Truncate(size); err != nil {
+		return err
 	}
-	if b == nil {
-		return s.Backup(ctx, file, o)
+	_, err := file.Seek(size, io.SeekStart)
+	return err
+}
+
+// adoptedStubs has, for each stream, the version of the last stub that an interrupted call has written.
+// The store may have gone back in time since, so its keys must confirm that these events are gone.
+type adoptedStubs map[string]uint64
+
+var errStaleStubs = errors.New("the resumed file has stubs of events that the store may have")
+
+// add notes the stubs of a page. Those of streams that are still erased need no key to confirm them.
+func (a adoptedStubs) add(events []api.BackupEvent, erased map[api.Digest]bool) {
+	for i := range events {
+		e := &events[i]
+		if hash, aliased := e.Erased(); e.Scavenged() && !(aliased && erased[hash]) {
+			a[e.Stream] = e.Version
+		}
 	}
-	return s.backUp(ctx, b, h, o)
+}
+
+// confirm forgets the stubs that the keys have as gone.
+func (a adoptedStubs) confirm(keys []api.BackupKey) {
+	for i := 0; i < len(keys) && len(a) > 0; i++ {
+		if stream, first, ok := keys[i].FirstVersion(); ok && a[stream] < first {
+			delete(a, stream)
+		}
+	}
 }
 
 // resumed returns a writer that comes after the file's last whole page of events; nil: the file
@@ -93,6 +126,7 @@ func (b *backupWriter) adopt(f *BackupFile, erased map[api.Digest]bool) (err err
 		return err
 	}
 	defer frames.Close()
+	b.adopted = make(adoptedStubs)
 	for {
 		page, err := readFrame(frames)
 		if err != nil || page.kind != frameEvents || slices.ContainsFunc(page.events, isErased) {
@@ -101,6 +135,7 @@ func (b *backupWriter) adopt(f *BackupFile, erased map[api.Digest]bool) (err err
 		if _, err := b.summary.addEvents(&b.digests, page.data); err != nil {
 			break
 		}
+		b.adopted.add(page.events, erased)
 		b.summary.Last = markOf(&page.events[len(page.events)-1])
 		if b.written, err = f.file.Seek(0, io.SeekCurrent); err != nil {
 			return err

@@ -19,7 +19,7 @@ import (
 // Versions below first are gone for good: first never moves back, and what is gone by a maximal
 // count or by a delete lies below it. Events may also be too old, which depends on the time of
 // whoever asks; now and then the leader proposes an expiry, which moves first behind them. See
-// sight.
+// sight. The writer of a backup relies on that, and reads first with api.BackupKey.FirstVersion.
 const keyStream = 's'
 
 // What a StreamChange does.
