@@ -154,6 +154,10 @@ func (w *Writer) one(ctx context.Context, run Run, store string, j *journal) (*W
 	if err := (Target{Path: written.File}).place(tmp); err != nil {
 		return nil, err
 	}
+	if fulls, _ := fullsIn(dir); len(fulls) > 0 && fulls[0] != written.File {
+		w.Warn("%s is dated after the new backup %s, so a restore of the folder takes it for the newest; "+
+			"check the clocks of the nodes, and move it and its parts out of the folder", fulls[0], written.File)
+	}
 	if run.Keep > 0 {
 		err = w.prune(ctx, written, run.Keep)
 	}

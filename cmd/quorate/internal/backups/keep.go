@@ -2,11 +2,15 @@ package backups
 
 import (
 	"context"
+	"errors"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 
 	"github.com/quorate/quorate/client"
+	"github.com/quorate/quorate/internal/base/disk"
 )
 
 // prune deletes the store's full backups with their parts, but for the one that was just written
@@ -32,14 +36,23 @@ func (w *Writer) prune(ctx context.Context, newest *Written, keep int) error {
 			store, keep = &f.Header, keep-1
 		case keep > 1:
 			keep--
-		case !w.superseded(ctx, f, newer):
-			w.Warn("%s stays: it may have writes that later backups lack, as after a recovery; "+
-				"delete it with its parts once you do not need them", path)
 		default:
-			old = append(old, f)
+			switch lost, err := w.isLost(ctx, f, newer); {
+			case err != nil:
+				w.Warn("%s stays for now: it cannot be compared with later backups: %v", path, err)
+			case !lost:
+				old = append(old, f)
+			default:
+				if err := markLost(f); err != nil { // before the backup that proves it is deleted
+					return err
+				}
+				w.Warn("%s stays: it may have writes that later backups lack, as after a recovery; "+
+					"delete it with its parts once you do not need them", path)
+			}
 		}
 		newer = path
 	}
+	dropUnusedMarks(filepath.Dir(newest.File), fulls)
 	for _, f := range old {
 		if err := w.drop(f, &newest.Deleted); err != nil {
 			return err
@@ -48,32 +61,70 @@ func (w *Writer) prune(ctx context.Context, newest *Written, keep int) error {
 	return nil
 }
 
-// superseded reports whether the store, or else the next full backup, is known to continue the history
-// with which the backup ends.
-func (w *Writer) superseded(ctx context.Context, full *client.BackupFile, next string) bool {
+// isLost reports whether the backup ends with a history that neither the store nor the next full backup
+// continues, or whether an earlier run has found that.
+func (w *Writer) isLost(ctx context.Context, full *client.BackupFile, next string) (bool, error) {
+	if _, err := os.Lstat(lostMark(full.Name)); !errors.Is(err, fs.ErrNotExist) {
+		return err == nil, err
+	}
 	var r Reader
 	defer r.Close()
 	chain, err := r.Named(ctx, full.Name)
 	if err != nil {
-		return false
+		return false, err
 	}
 	newer, err := r.read(ctx, next)
 	if err != nil {
-		return false
+		return false, err
 	}
 	last := chain.Last()
-	if last.Moment.Before(newer[0].Moment) && last.LostBy(newer[0].Applied, newer[0].History) {
-		return false
+	if last.Moment.Before(newer[0].Moment) && (last.LostBy(newer[0].Applied, newer[0].History) || undone(chain, newer)) {
+		return true, nil
 	}
-	end, _ := chain.HistoryAt(last.Summary.Position) // an error leaves a history unknown, here and below
+	end, err := chain.HistoryAt(last.Summary.Position)
+	if err != nil {
+		return false, err
+	}
 	asking, cancel := context.WithTimeout(ctx, w.Timeout)
 	defer cancel()
+	// An error leaves the history unknown.
 	inStore, _ := w.Client.Store(full.Header.Store).HistoryAt(asking, last.Summary.Position)
 	if end.Same(inStore) { // which saves reading the next backup
-		return true
+		return false, nil
 	}
-	inNewer, _ := newer.HistoryAt(last.Summary.Position)
-	return end.Same(inNewer)
+	inNewer, err := newer.HistoryAt(last.Summary.Position)
+	return !end.Same(inNewer), err
+}
+
+// lostSuffix ends the name of a hidden file that marks a full backup as one of a lost history. Often
+// only the next full backup proves that, and it is deleted in its turn.
+const lostSuffix = ".quorate-lost"
+
+func lostMark(full string) string {
+	return filepath.Join(filepath.Dir(full), "."+filepath.Base(full)+lostSuffix)
+}
+
+func markLost(full *client.BackupFile) error {
+	if _, err := os.Lstat(lostMark(full.Name)); err == nil {
+		return nil
+	}
+	return disk.WriteJSON(lostMark(full.Name), struct{}{})
+}
+
+// dropUnusedMarks removes the marks of backups that the user has deleted.
+func dropUnusedMarks(dir string, fulls []string) {
+	used := make(map[string]bool)
+	for _, path := range fulls {
+		stem, _ := splitName(path)
+		used[lostMark(stem)] = true
+	}
+	entries, _ := os.ReadDir(dir) // a mark that is left does no harm
+	for _, e := range entries {
+		path := filepath.Join(dir, e.Name())
+		if strings.HasPrefix(e.Name(), ".") && strings.HasSuffix(path, lostSuffix) && !used[path] {
+			os.Remove(path)
+		}
+	}
 }
 
 // drop deletes a full backup and its parts, the last one first: what an interruption leaves is a
@@ -117,4 +168,11 @@ func peek(path string) *client.BackupFile {
 		return files[0]
 	}
 	return nil
+}
+
+// undone is BackupChain.UndoneBy, where keys that cannot be read prove nothing. A restore reports the
+// damage if it needs them.
+func undone(chain, later client.BackupChain) bool {
+	is, _ := chain.UndoneBy(later)
+	return is
 }

@@ -210,44 +210,22 @@ func (r *Reader) InFolder(ctx context.Context, dir, store string, point *rewind.
 	if point == nil {
 		return r.Named(ctx, fulls[0])
 	}
-	for {
-		chain, err := r.around(ctx, fulls, point)
-		if err != nil || point.Position == 0 {
-			return chain, err
-		}
-		newer := fulls[:max(slices.Index(fulls, chain[0].Name), 0)]
-		if lost, err := r.lost(ctx, chain, newer, point.Position); !lost || err != nil {
-			return chain, err
-		}
-		fulls = newer
-	}
-}
-
-// lost reports whether the chain has other events up to the position than the newest of the later full
-// backups, as from before a recovery. A position is one of the newest history.
-func (r *Reader) lost(ctx context.Context, chain client.BackupChain, newer []string, position uint64) (bool, error) {
-	i := slices.IndexFunc(newer, func(path string) bool { return r.skipped(path) == nil })
-	if i < 0 {
-		return false, nil
-	}
-	newest, err := r.read(ctx, newer[i])
-	if err != nil {
-		return false, err
-	}
-	differs := func(c client.BackupChain) (bool, error) {
-		at := min(position, c.Last().Summary.Position)
-		has, err := c.HistoryAt(at)
+	for lost := make(map[string]bool); ; {
+		chain, err := r.around(ctx, fulls, point, lost)
 		if err != nil {
-			return false, err
+			return nil, err
 		}
-		want, err := newest.HistoryAt(at)
-		return has.Differs(want), err
+		var other *client.BackupFile
+		if point.Position > 0 {
+			other, err = r.lostAtPosition(ctx, chain, fulls, point.Position)
+		} else {
+			chain, other, err = lostAtTime(chain, point.Time)
+		}
+		if other == nil || err != nil || lost[other.SHA256] { // the last: a file that holds several backups
+			return chain, err
+		}
+		lost[other.SHA256] = true
 	}
-	last := chain.Newest()
-	if lost, err := differs(last); lost || err != nil || len(last) == len(chain) {
-		return lost, err
-	}
-	return differs(chain[:len(chain)-len(last)])
 }
 
 // fullsOf is fullsIn of dir, or of the store's folder in it. It returns at least one.
@@ -266,25 +244,37 @@ func fullsOf(dir, store string) ([]string, error) {
 }
 
 // around returns the last backup that begins before the point, and the next one if it ends before it.
-func (r *Reader) around(ctx context.Context, fulls []string, point *rewind.Point) (client.BackupChain, error) {
+// It leaves out the files whose SHA-256 is in lost, and the parts after them.
+func (r *Reader) around(
+	ctx context.Context, fulls []string, point *rewind.Point, lost map[string]bool,
+) (client.BackupChain, error) {
+	isLost := func(f *client.BackupFile) bool { return lost[f.SHA256] }
 	var later *client.BackupFile
 	var missed error // of a file that is older than later, and may be from before the point
 	for _, path := range fulls {
-		if missed = r.skipped(path); missed != nil {
+		if err := r.skipped(path); err != nil {
+			missed = err
 			continue
 		}
 		files, err := r.read(ctx, path)
 		if err != nil {
 			return nil, err
 		}
-		if later != nil && point.Position > 0 && !later.Header.SameStore(&files[0].Header) { // another store's positions
-			break
+		if isLost(files[0]) {
+			continue
+		}
+		missed = nil
+		if later != nil && (point.Position > 0 || len(lost) > 0) && !later.Header.SameStore(&files[0].Header) {
+			break // the point is known to be one of the later store
 		}
 		if !point.Follows(files[0]) {
 			later = files[0]
 			continue
 		}
 		chain, err := r.Named(ctx, path)
+		if i := slices.IndexFunc(chain, isLost); i > 0 {
+			chain = chain[:i]
+		}
 		if err != nil || later == nil || !point.Follows(chain.Last()) {
 			return chain, err
 		}
