@@ -24,6 +24,9 @@ func (s *Store) touchHead() {
 
 func (s headSource) Row() (heads.Row, bool) {
 	s.headOutdated.Store(false)
+	if s.silent.Load() { // a replica that is still being copied vouches for nothing
+		return heads.Row{Store: s.Name(), Incarnation: s.Spec().Incarnation}, true
+	}
 	g, err := s.Machine.Glance(s.Stamp())
 	row := heads.Row{
 		Store: s.Name(), Incarnation: s.Spec().Incarnation, Applied: g.Applied, Position: g.Position, Erasures: g.Erasures,

@@ -48,6 +48,7 @@ func (in intake) join(ctx context.Context, s *Store) {
 	arrived := s.slot.phase == joining && ctx.Err() == nil
 	if arrived {
 		s.silent.Store(false)
+		s.touchHead()
 		s.Use()
 		m.enterLocked(s.slot, awake)
 	}
