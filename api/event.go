@@ -64,6 +64,10 @@ func (e *NewEvent) Check(i int) *Error {
 	if err := checkDepth(e.Data, e.Metadata); err != nil {
 		return err.With("events[%d]: %s", i, err.Description)
 	}
+	if hasBrokenSource(e.Metadata) {
+		return ErrBadRequest.With(`events[%d]: metadata %q has half of a surrogate pair such as \ud83d; `+
+			"it identifies the event, so cut text only between characters", i, metadataSource)
+	}
 	if e.Time != nil {
 		if err := CheckEventTime(*e.Time, *e.Time); err != nil { // the leader knows what is ahead
 			return err.With("events[%d]: %s", i, err.Description)

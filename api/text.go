@@ -2,6 +2,7 @@ package api
 
 import (
 	"bytes"
+	"encoding/json"
 	"reflect"
 	"strconv"
 	"strings"
@@ -11,7 +12,8 @@ import (
 
 // encoding/json replaces whatever is not Unicode in a string with U+FFFD, both when it decodes and
 // when it encodes. Two different ids or stream names could become one, so such requests are refused.
-// JSON that is kept as sent, such as an event's data, is not changed and not looked at here.
+// JSON that is kept as sent, such as an event's data, is not changed. Only an event's source is
+// decoded from it, and so checked.
 
 // MarshalRequest is Marshal for a request. It refuses a string that is not UTF-8 with ErrBadRequest,
 // where Marshal would change it.
@@ -43,6 +45,23 @@ func checkStrings(object []byte, v any) *Error {
 	}
 	return ErrBadRequest.With(`field %q has bytes that are not UTF-8, or half of a surrogate pair such as \ud83d; `+
 		"encode the request as UTF-8, and cut text only between characters", strings.ReplaceAll(field, brokenMark, "?"))
+}
+
+// metadataSource names the text in an event's metadata that identifies it together with its id.
+const metadataSource = "ce-source"
+
+// hasBrokenSource reports whether a store would lose text when it decodes the source in the metadata.
+// It finds the source as the state machine does, which cannot change how it decodes.
+func hasBrokenSource(metadata []byte) bool {
+	if !bytes.Contains(metadata, []byte(metadataSource)) || isUnicode(metadata) {
+		return false
+	}
+	var members map[string]json.RawMessage
+	if json.Unmarshal(metadata, &members) != nil {
+		return false
+	}
+	source := members[metadataSource]
+	return bytes.HasPrefix(source, []byte(`"`)) && !isUnicode(source)
 }
 
 // markBroken returns a copy of the JSON text with brokenMark in place of each string that is not

@@ -80,3 +80,24 @@ func FuzzBrokenStrings(f *testing.F) {
 		}
 	})
 }
+
+func TestOnlyASourceInMetadataMustBeUnicode(t *testing.T) {
+	for metadata, refused := range map[string]bool{
+		`{"ce-source":"x\ud83d"}`:                       true,
+		`{ "a":1, "ce-source" : "\uDE00x" }`:            true,
+		`{"ce-source":"x","ce\u002dsource":"\ud83d"}`:   true,
+		`{"ce-source":"\ud83d","ce-source":"x"}`:        false,
+		`{"ce-source":"\ud83d\ude00 \ufffd \\ud83d"}`:   false,
+		`{"ce-source":"x","a":"\ud83d","\ud83d":1}`:     false,
+		`{"a":{"ce-source":"\ud83d"}}`:                  false,
+		`{"ce-source":["\ud83d"],"CE-SOURCE":"\ud83d"}`: false,
+	} {
+		e := NewEvent{ID: "1", Type: "T", Metadata: json.RawMessage(metadata)}
+		if err := e.Check(0); (err != nil) != refused || refused && !errors.Is(err, ErrBadRequest) {
+			t.Errorf("%s: %v", metadata, err)
+		}
+		if err := e.CheckKept(0); err != nil {
+			t.Errorf("%s cannot be restored: %v", metadata, err)
+		}
+	}
+}
