@@ -162,6 +162,7 @@ type StoreCopies struct {
 	Store   string         `json:"store"`
 	Sound   []string       `json:"sound,omitempty"` // they have a replica in which no damage is known
 	Damaged []string       `json:"damaged,omitempty"`
+	Partial []string       `json:"partial,omitempty"` // a replica was being copied to them
 	Unknown []string       `json:"unknown,omitempty"` // they may have a copy, and do not answer
 	Moved   []MovedReplica `json:"moved,omitempty"`
 	Backup  uint64         `json:"backup,omitempty"` // the position of the store's last good backup

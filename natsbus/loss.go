@@ -105,6 +105,7 @@ func describeCopy(c api.StoreCopies) string {
 		parts = append(parts, fmt.Sprintf("an older copy in %s on %s", m.Folder, m.Node))
 	}
 	on("damaged on", c.Damaged)
+	on("an unfinished copy on", c.Partial)
 	on("not known of", c.Unknown)
 	if c.Backup > 0 {
 		parts = append(parts, fmt.Sprintf("a backup up to position %d", c.Backup))

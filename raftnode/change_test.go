@@ -304,6 +304,7 @@ func TestTheOrderOfChanges(t *testing.T) {
 		"the only replica hands over at once":       {"a1", "a1", "b1", "b1", "", []change{{promote, "b1"}, {yield, "b1"}}, false},
 		"one replica does not become two of three":  {"a1", "a1", "b1", "a1 b1 c1", "c1", nil, true},
 		"unless the third disk is lost":             {"a1", "a1", "b1", "a1 b1 lost", "lost", []change{{promote, "b1"}}, false},
+		"a lost learner makes room":                 {"a1", "a1 b1", "lost", "b1 c1 lost", "lost", []change{{remove, "lost"}}, false},
 		"one replica becomes three":                 {"a1", "a1", "b1 c1", "a1 b1 c1", "", []change{{promote, "b1"}, {promote, "c1"}}, false},
 		"three replicas wait for their successor":   {"a1", "a1 b1 c1", "", "d1", "d1", nil, true},
 	} {

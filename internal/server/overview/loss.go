@@ -59,7 +59,7 @@ func (s *Service) Loss(ctx context.Context, serverID string) (loss Loss) {
 		}
 		if !c.continuesWithout(&r, serverID, true) {
 			loss.Stopped++
-			loss.Recoverable = loss.Recoverable || len(copies.Sound)+len(copies.Moved)+len(copies.Damaged) > 0
+			loss.Recoverable = loss.Recoverable || len(copies.Sound)+len(copies.Moved)+len(copies.Damaged)+len(copies.Partial) > 0
 		}
 	}
 	return loss
@@ -180,6 +180,8 @@ func (c hearing) copies(r *api.StoreRecord, serverID string, asked map[string]bo
 			}
 		case has == failed || d.suspects(r):
 			copies.Damaged = append(copies.Damaged, nodeOf(d.id))
+		case has == joining:
+			copies.Partial = append(copies.Partial, nodeOf(d.id))
 		case has == sound:
 			copies.Sound = append(copies.Sound, nodeOf(d.id))
 		}

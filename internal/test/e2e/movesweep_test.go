@@ -68,7 +68,8 @@ func TestLossesDuringAMove(t *testing.T) {
 	}
 	if !soaking {
 		rand.New(rand.NewPCG(seed(), 74)).Shuffle(len(trials), func(i, j int) { trials[i], trials[j] = trials[j], trials[i] })
-		trials = append(trials[:8], moveTrial{"n1,n4", 21 * time.Millisecond, false}, moveTrial{"n3,n4", movesTake, true})
+		trials = append(trials[:8], moveTrial{"n1,n4", 21 * time.Millisecond, false}, moveTrial{"n3,n4", movesTake, true},
+			moveTrial{"n1", 16 * time.Millisecond, true}, moveTrial{"n3,n4", 15 * time.Millisecond, false})
 	}
 	for _, trial := range trials {
 		name := fmt.Sprintf("%s-%v-stale=%v", strings.ReplaceAll(trial.lost, ",", ""), trial.at, trial.stale)
