@@ -149,6 +149,9 @@ func (s replicaStatus) compareLog(other replicaStatus) int {
 	return cmp.Or(cmp.Compare(s.lastTerm, other.lastTerm), cmp.Compare(s.lastIndex, other.lastIndex))
 }
 
+// IsEmpty reports whether this replica has received neither an entry nor a snapshot.
+func (g *Group) IsEmpty() bool { return g.raft.LastIndex() == 0 }
+
 // status returns how far this replica is.
 func (g *Group) status() replicaStatus {
 	rival := g.election.rival.Load()

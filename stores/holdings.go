@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/raftnode/wal"
 	"github.com/quorate/quorate/stores/replica"
 	"github.com/quorate/quorate/stores/scrub"
 )
@@ -59,20 +60,42 @@ func (m *Manager) Holdings() Holdings {
 	return h
 }
 
-// MovedAway returns, for those of the stores that have one, the folder of the last replica that has left
-// this node. Stores are identified by Spec.ID.
-func (m *Manager) MovedAway(stores []uint64) map[uint64]string {
+// Remnants are copies that a node has of stores, and that are no replicas of them. Stores are identified by
+// Spec.ID.
+type Remnants struct {
+	Moved   map[uint64]string // the folder of the last replica that has left the node
+	Partial []uint64          // something has arrived of a replica that is on its way; in ascending order
+}
+
+// Remnants returns those of the stores.
+func (m *Manager) Remnants(stores []uint64) Remnants {
+	stores = slices.Sorted(slices.Values(stores))
+	asked := func(id uint64) bool { _, is := slices.BinarySearch(stores, id); return is }
+	found := Remnants{Moved: make(map[uint64]string)}
 	moved, err := scrub.ListMoved(m.cfg.Dir)
 	if err != nil {
 		m.cfg.Logger.Warn("the replicas that have moved away cannot be listed", "error", err)
 	}
-	stores, folders := slices.Sorted(slices.Values(stores)), make(map[uint64]string)
 	for _, r := range moved {
-		if _, asked := slices.BinarySearch(stores, r.Group.Store); asked && !exists(filepath.Join(m.cfg.Dir, r.Folder, joinFile)) {
-			folders[r.Group.Store] = r.Folder
+		if asked(r.Group.Store) && !exists(filepath.Join(m.cfg.Dir, r.Folder, joinFile)) {
+			found.Moved[r.Group.Store] = r.Folder
 		}
 	}
-	return folders
+	coming := make(map[wal.GroupID]*Store)
+	m.mu.Lock()
+	for sl := range m.inLocked(expected, joining) {
+		if asked(sl.spec.ID) {
+			coming[sl.spec.Group()] = sl.open
+		}
+	}
+	m.mu.Unlock()
+	for id, s := range coming {
+		if s != nil && !s.Group.IsEmpty() || s == nil && exists(filepath.Join(m.folders.of(id), replica.StateFile)) {
+			found.Partial = append(found.Partial, id.Store)
+		}
+	}
+	slices.Sort(found.Partial)
+	return found
 }
 
 // unexpected returns the key of a sound replica in Holdings.Voters, or "" if it is not listed there.

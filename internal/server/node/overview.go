@@ -30,7 +30,8 @@ func (n *Node) startOverview() error {
 			position := n.config.Load().Converged() // first: the holdings are at least as new
 			return overview.Holdings(n.stores.Holdings()), position
 		},
-		MovedAway: n.stores.MovedAway, WasOn: n.config.Load().WasOn,
+		Remnants: func(stores []uint64) overview.Remnants { return overview.Remnants(n.stores.Remnants(stores)) },
+		WasOn:    n.config.Load().WasOn,
 		Config: func() (string, uint64) {
 			s, ok := n.stores.Get(api.ConfigStore)
 			if !ok {
@@ -75,7 +76,7 @@ func (n *Node) startOverview() error {
 		Settings: func() api.ClusterSettings { return n.config.Load().Roster().Settings },
 		Logger:   n.cfg.Logger,
 	})
-	return n.answer(overview.AskReport, overview.AskView, overview.AskAlerts, overview.AskHomes, overview.AskMoved)
+	return n.answer(overview.AskReport, overview.AskView, overview.AskAlerts, overview.AskHomes, overview.AskRemnants)
 }
 
 // answer has the overview answer these questions of other nodes.

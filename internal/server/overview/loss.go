@@ -48,11 +48,11 @@ func (s *Service) Loss(ctx context.Context, serverID string) (loss Loss) {
 			return !exists || !c.endangers(&now, serverID)
 		})
 	}
-	moved, asked := s.askMoved(ctx, doubtful[:min(len(doubtful), MostCopies)])
+	remnants := s.askRemnants(ctx, doubtful[:min(len(doubtful), MostCopies)])
 	backups := s.backupPositions()
 	for i, r := range doubtful {
-		copies := c.copies(&r, serverID, asked)
-		copies.Moved, copies.Backup = moved[r.ID], backups[r.Store]
+		copies := c.copies(&r, serverID, remnants)
+		copies.Backup = backups[r.Store]
 		loss.Stores = append(loss.Stores, r.Store)
 		if i < MostCopies {
 			loss.Copies = append(loss.Copies, copies)
@@ -166,21 +166,24 @@ func sameSet(a, b []string) bool {
 	return len(a) == len(b) && !slices.ContainsFunc(a, func(id string) bool { return !slices.Contains(b, id) })
 }
 
-// copies lists what the other disks have of a store. asked has the nodes that have listed the replicas
-// which have moved away from them.
-func (c hearing) copies(r *api.StoreRecord, serverID string, asked map[string]bool) api.StoreCopies {
+// copies lists what the other disks have of a store.
+func (c hearing) copies(r *api.StoreRecord, serverID string, remnants map[string]Remnants) api.StoreCopies {
 	copies := api.StoreCopies{Store: r.Store}
 	for i := range c.disks {
 		d := &c.disks[i]
+		other, answered := remnants[d.id]
+		if folder := other.Moved[r.ID]; folder != "" {
+			copies.Moved = append(copies.Moved, api.MovedReplica{Node: nodeOf(d.id), Folder: folder})
+		}
 		switch has, _ := d.replicaOf(r); {
 		case d.id == serverID:
-		case !d.up || has == outdated || has == unreported || has == absent && !asked[nodeOf(d.id)]:
+		case !d.up || has == outdated || has == unreported || (has == absent || has == joining) && !answered:
 			if c.involves(r, d.id) || c.wasOn(r.Store, nodeOf(d.id)) {
 				copies.Unknown = append(copies.Unknown, nodeOf(d.id))
 			}
 		case has == failed || d.suspects(r):
 			copies.Damaged = append(copies.Damaged, nodeOf(d.id))
-		case has == joining:
+		case includes(other.Partial, r.ID):
 			copies.Partial = append(copies.Partial, nodeOf(d.id))
 		case has == sound:
 			copies.Sound = append(copies.Sound, nodeOf(d.id))
@@ -189,42 +192,39 @@ func (c hearing) copies(r *api.StoreRecord, serverID string, asked map[string]bo
 	return copies
 }
 
-// movedQuestion is the question of AskMoved. The answer has the folder of each store's newest such
-// replica, by the ID of its record.
-type movedQuestion struct {
+// Remnants are copies that a node has of stores, and that are no replicas of them. Stores are identified by
+// the IDs of their records.
+type Remnants struct {
+	Moved   map[uint64]string `json:"moved,omitempty"`   // the folder of the last replica that has left the node
+	Partial []uint64          `json:"partial,omitempty"` // something has arrived of a replica that is on its way
+}
+
+// remnantsQuestion is the question of AskRemnants.
+type remnantsQuestion struct {
 	Stores []uint64 `json:"stores"`
 }
 
-// askMoved asks the nodes that are up for the replicas of the stores that have moved away from them.
-// It also returns the names of the nodes that have answered.
-func (s *Service) askMoved(ctx context.Context, records []api.StoreRecord) (map[uint64][]api.MovedReplica, map[string]bool) {
+// askRemnants returns those of the stores, by the server ids of the nodes that have answered.
+func (s *Service) askRemnants(ctx context.Context, records []api.StoreRecord) map[string]Remnants {
 	if len(records) == 0 {
-		return nil, nil
+		return nil
 	}
-	var q movedQuestion
+	var q remnantsQuestion
 	for _, r := range records {
 		q.Stores = append(q.Stores, r.ID)
 	}
-	nodes := s.cfg.Nodes()
 	var mu sync.Mutex // guards answers
-	answers := make(map[string]map[uint64]string)
-	askEach(ctx, nodes, func(ctx context.Context, n api.NodeInfo) {
-		var folders map[uint64]string
+	answers := make(map[string]Remnants)
+	askEach(ctx, s.cfg.Nodes(), func(ctx context.Context, n api.NodeInfo) {
+		var found Remnants
 		if n.ServerID == s.cfg.Server {
-			folders = s.cfg.MovedAway(q.Stores)
-		} else if s.ask(ctx, n.ServerID, AskMoved, q, &folders) != nil {
+			found = s.cfg.Remnants(q.Stores)
+		} else if s.ask(ctx, n.ServerID, AskRemnants, q, &found) != nil {
 			return
 		}
 		mu.Lock()
 		defer mu.Unlock()
-		answers[n.Name] = folders
+		answers[n.ServerID] = found
 	})
-	moved, answered := make(map[uint64][]api.MovedReplica), make(map[string]bool)
-	for _, n := range nodes {
-		_, answered[n.Name] = answers[n.Name]
-		for id, folder := range answers[n.Name] {
-			moved[id] = append(moved[id], api.MovedReplica{Node: n.Name, Folder: folder})
-		}
-	}
-	return moved, answered
+	return answers
 }

@@ -35,11 +35,10 @@ type Config struct {
 	Closed  func() []string                               // stores whose replicas cannot be opened on this node
 	// Holdings returns this node's holdings, and the Version of the records that it has carried out.
 	Holdings func() (Holdings, uint64)
-	WasOn    func(store, node string) bool // whether the record has ever named the node
-	// MovedAway returns the folders of the replicas of these stores that have left this node, by record ID.
-	MovedAway func(stores []uint64) map[uint64]string
-	Lost      func(serverID string) bool // whether a recovery has declared the disk lost
-	Short     func(serverID string) bool // whether the disk is below its reserve; nil: none is
+	WasOn    func(store, node string) bool  // whether the record has ever named the node
+	Remnants func(stores []uint64) Remnants // this node's, of the stores with these record IDs
+	Lost     func(serverID string) bool     // whether a recovery has declared the disk lost
+	Short    func(serverID string) bool     // whether the disk is below its reserve; nil: none is
 	// Turns orders the members of the store with the ID as elections do among equals.
 	Turns func(members []string, id uint64) []string
 	// Survey says who leads the stores that are awake on the nodes that this one reaches.
@@ -63,7 +62,7 @@ const (
 	AskView     = "overview" // what has changed in the view?
 	AskAlerts   = "alerts"   // which alerts do you know of?
 	AskHomes    = "homes"    // which stores are assigned to which nodes? Or: assign this one
-	AskMoved    = "moved"    // which replicas of these stores have moved away from you?
+	AskRemnants = "remnants" // what else than replicas do you have of these stores?
 	AskHoldings = "holdings" // which of your replicas differ from the records? Answered before Start, too
 )
 
@@ -256,12 +255,12 @@ func (s *Service) Answer(ctx context.Context, what string, question []byte) (any
 			return nil, err
 		}
 		return s.inventory(q), nil
-	case AskMoved:
-		var q movedQuestion
+	case AskRemnants:
+		var q remnantsQuestion
 		if err := json.Unmarshal(question, &q); err != nil {
 			return nil, err
 		}
-		return s.cfg.MovedAway(q.Stores), nil
+		return s.cfg.Remnants(q.Stores), nil
 	case AskAlerts:
 		s.mu.Lock()
 		defer s.mu.Unlock()
