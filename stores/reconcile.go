@@ -215,6 +215,9 @@ func (m *Manager) remove(spec replica.Spec, s *Store, why replica.CloseReason) {
 	}
 	err = errors.Join(err, m.folders.setAsideAs(spec.Group().String(), suffix), m.cfg.Node.RemoveLog(spec.Group()))
 	m.findings.forget(spec.Group())
+	if why != replica.Dropped {
+		m.Heads.Withdraw(spec.Name, spec.Incarnation)
+	}
 	if err != nil {
 		m.cfg.Logger.Error("a replica is removed, but not cleanly", "store", spec.Name, "error", err)
 	}

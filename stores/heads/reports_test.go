@@ -61,6 +61,18 @@ func TestARowOfALostHistoryGoes(t *testing.T) {
 	c.shows("when it is removed", present)
 }
 
+func TestAReplicaThatHasLeftVouchesForNothing(t *testing.T) {
+	c, moved := newTrio(t), Row{Applied: 9, History: "b.1"}
+	c.says("n2", Row{Applied: 4, History: "a.1"})
+	c.says("n3", moved)
+	c.shows("during the move", moved)
+	c.others["n2"].Withdraw("s", 1)
+	c.shows("after it", moved)
+	c.others["n3"] = NewTable()
+	moved.Unsure = true
+	c.shows("once the new replica does not open", moved)
+}
+
 func TestReplicasAtOneEntry(t *testing.T) {
 	c := newTrio(t)
 	c.says("n2", Row{Applied: 4, Bytes: 900})

@@ -68,6 +68,15 @@ func (t *Table) Raise(r Row) {
 	t.takeOwnLocked(r, 0)
 }
 
+// Withdraw takes back what this node's replica has reported, once that is closed and has left.
+func (t *Table) Withdraw(store string, incarnation uint64) {
+	t.refreshing.Lock() // a row that was read earlier must not come later
+	defer t.refreshing.Unlock()
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.takeOwnLocked(Row{Store: store, Incarnation: incarnation}, t.last)
+}
+
 // takeOwnLocked takes a row of this node. If it is behind the earlier one, it replaces that only if the
 // earlier one is not newer than the change asOf.
 func (t *Table) takeOwnLocked(r Row, asOf uint64) {

@@ -77,10 +77,10 @@ func (w *Writer) isLost(ctx context.Context, full *client.BackupFile, next strin
 	if err != nil {
 		return false, err
 	}
-	last := chain.Last()
-	if last.Moment.Before(newer[0].Moment) && (last.LostBy(newer[0].Applied, newer[0].History) || undone(chain, newer)) {
+	if keysLost(chain, newer) {
 		return true, nil
 	}
+	last := chain.Last()
 	end, err := chain.HistoryAt(last.Summary.Position)
 	if err != nil {
 		return false, err
@@ -168,11 +168,4 @@ func peek(path string) *client.BackupFile {
 		return files[0]
 	}
 	return nil
-}
-
-// undone is BackupChain.UndoneBy, where keys that cannot be read prove nothing. A restore reports the
-// damage if it needs them.
-func undone(chain, later client.BackupChain) bool {
-	is, _ := chain.UndoneBy(later)
-	return is
 }

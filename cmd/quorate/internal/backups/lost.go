@@ -65,43 +65,53 @@ func splitNewest(chain client.BackupChain) (earlier, last client.BackupChain) {
 	return chain[:len(chain)-len(last)], last
 }
 
-// firstLost returns the first file of the chain that the later backup does not continue, or nil. What
-// was lost after the position does not count, unless it has cost the file events up to there.
+// firstLost returns the first file of the chain that the later backup does not continue, or nil. Such
+// files have keys that the store has lost, so they count only if the position cannot do without them.
 func firstLost(chain, later client.BackupChain, position uint64) (_ *client.BackupFile, err error) {
-	before := sort.Search(len(chain), func(i int) bool { return chain[i].Summary.Position >= position })
-	isLost := func(i int) bool {
-		at := min(position, chain[i].Summary.Position)
-		if at > later.Last().Summary.Position {
-			return true
-		}
-		has, ofChain := chain.HistoryAt(at)
-		want, ofLater := later.HistoryAt(at)
-		if err = cmp.Or(err, ofChain, ofLater); has.Differs(want) {
-			return true
-		}
-		if !undone(chain[:i+1], later) {
-			return false
-		}
-		return i < before || before > 0 && undone(chain[:before], later) || lacksEvents(chain[:i+1], later, at)
+	differsAt := func(position uint64) bool {
+		has, ofChain := chain.HistoryAt(position)
+		want, ofLater := later.HistoryAt(position)
+		err = cmp.Or(err, ofChain, ofLater)
+		return position > later.Last().Summary.Position || has.Differs(want)
 	}
+	isLost := func(i int) bool { return differsAt(chain[i].Summary.Position) || keysLost(chain[:i+1], later) }
 	if len(chain) == 0 || !isLost(len(chain)-1) {
 		return nil, err
 	}
 	first := sort.Search(len(chain)-1, isLost)
+	reaches := func(i int) bool { return i >= 0 && chain[i].Summary.Position >= position }
+	if !reaches(first-1) && reaches(len(chain)-1) && !differsAt(position) &&
+		lacksEvents(later, chain, position) && !lacksEvents(chain, later, position) {
+		return nil, err
+	}
 	return chain[first], err
 }
 
-// lacksEvents reports whether the chain has only a stub of an event up to the position that the later
+// keysLost reports whether a later backup of the store shows that it has lost writes of the chain that
+// are no events. Keys that cannot be read prove nothing; a restore reports the damage if it needs them.
+func keysLost(chain, later client.BackupChain) bool {
+	last, next := chain.Last(), later[0]
+	if !last.Header.SameStore(&next.Header) || !last.Moment.Before(next.Moment) {
+		return false
+	}
+	if last.LostBy(next.Applied, next.History) {
+		return true
+	}
+	undone, _ := chain.UndoneBy(later)
+	return undone
+}
+
+// lacksEvents reports whether the chain has only a stub of an event up to the position that the other
 // backup has whole. A restore reports files that cannot be read.
-func lacksEvents(chain, later client.BackupChain, position uint64) bool {
-	next, stop := iter.Pull2(later.Events())
+func lacksEvents(chain, other client.BackupChain, position uint64) bool {
+	next, stop := iter.Pull2(other.Events())
 	defer stop()
 	for e, err := range chain.Events() {
-		other, ofLater, more := next()
-		if err != nil || ofLater != nil || !more || e.Position > position {
+		twin, ofOther, more := next()
+		if err != nil || ofOther != nil || !more || e.Position > position {
 			break
 		}
-		if e.Scavenged() && !other.Scavenged() {
+		if e.Scavenged() && !twin.Scavenged() {
 			return true
 		}
 	}

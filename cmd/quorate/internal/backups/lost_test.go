@@ -51,10 +51,12 @@ func (s *site) truncate(store, stream string, before uint64) {
 }
 
 // chosen returns where the files end that a restore of store a to the point uses.
-func (s *site) chosen(point rewind.Point) string {
+func (s *site) chosen(point rewind.Point) string { return s.chosenOf("a", point) }
+
+func (s *site) chosenOf(store string, point rewind.Point) string {
 	var r Reader
 	defer r.Close()
-	b, err := r.Open(s.t.Context(), "a", []string{s.dir}, &point)
+	b, err := r.Open(s.t.Context(), store, []string{s.dir}, &point)
 	if err == nil {
 		_, _, err = rewind.To(b, point)
 	}
@@ -164,7 +166,7 @@ func TestPointsInAFolderWithTwoHistories(t *testing.T) {
 	afterRecovery := time.Now()
 	grow(3, Run{Continue: true})
 	for point, want := range map[rewind.Point]string{
-		{Position: 3}: "[2 3 4 5]", {Position: 4}: "[2 3 8]", {Position: 6}: "[2 3 8]", {Position: 7}: "[2 3 8]",
+		{Position: 3}: "[2 3]", {Position: 4}: "[2 3 8]", {Position: 6}: "[2 3 8]", {Position: 7}: "[2 3 8]",
 		{Time: beforeRecovery}: "[6]", {Time: afterRecovery}: "[2 3 8]",
 	} {
 		if got := m.chosen(point); got != want {
@@ -185,9 +187,40 @@ func TestAPositionLeavesOutAFileThatLacksWhatIsBack(t *testing.T) {
 	restore()
 	m.add("a", 5, 1)
 	must(m.all(ctx, Run{Continue: true}))
-	for position, want := range map[uint64]string{2: "[1 3]", 3: "[1 8]", 5: "[1 8]"} {
+	for position, want := range map[uint64]string{2: "[1 8]", 3: "[1 8]", 5: "[1 8]"} {
 		if got := m.chosen(rewind.Point{Position: position}); got != want {
 			t.Errorf("position %d: files that end at %s, want %s", position, got, want)
+		}
+	}
+}
+
+func TestAFileWithLostKeysCountsOnlyForEventsThatNoOtherHas(t *testing.T) {
+	m, ctx := newMachine(t, "complete", "deleted"), t.Context()
+	stores := []string{"complete", "deleted"}
+	for _, store := range stores {
+		m.add(store, 1, 1)
+	}
+	must(m.all(ctx, Run{}))
+	for _, store := range stores {
+		m.register(store, "p")
+		m.register(store, "q")
+	}
+	restore := m.snapshot()
+	for _, store := range stores {
+		for count := range uint64(9) {
+			must(m.Client.Store(store).SetStreamMetadata(ctx, "x", api.StreamMetadataRequest{MaxCount: 100 + count}))
+		}
+	}
+	must(m.all(ctx, Run{Continue: true}))
+	restore()
+	m.erase("deleted", "p")
+	for _, store := range stores {
+		m.add(store, 1, 1)
+	}
+	must(m.all(ctx, Run{Continue: true}))
+	for store, want := range map[string]string{"complete": "[1 4]", "deleted": "[1 3]"} {
+		if got := m.chosenOf(store, rewind.Point{Position: 2}); got != want {
+			t.Errorf("%s: files that end at %s, want %s", store, got, want)
 		}
 	}
 }
