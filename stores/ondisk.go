@@ -3,6 +3,7 @@ package stores
 import (
 	"errors"
 	"io"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"strings"
@@ -128,15 +129,39 @@ func ListMovedOnDisk(dir string) (all []MovedOnDisk, _ error) {
 
 // SetAsideOnDisk moves a replica to removed/ and forgets its log, so that the node gets a new one from the
 // others. After a crash it is to be done again.
+//
+// The folder stays, and is marked first: a first member without one would begin an empty store.
 func SetAsideOnDisk(dir string, log wal.Log, id wal.GroupID) error {
-	f := &folders{data: dir, now: time.Now, onAside: func() {}}
+	f := &folders{data: dir}
+	if err := f.beginJoin(replica.Spec{ID: id.Store, Incarnation: id.Incarnation}); err != nil {
+		return err
+	}
 	if err := log.Remove(id); err != nil {
 		return err
 	}
-	if err := f.setAside(id.String()); err != nil {
+	if err := os.Remove(findingsIn(dir).path(id)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	return f.beginJoin(replica.Spec{ID: id.Store, Incarnation: id.Incarnation})
+	from, to := f.of(id), filepath.Join(dir, "removed", id.String()+"-"+time.Now().UTC().Format(scrub.AsideTime))
+	files, err := os.ReadDir(from)
+	if err != nil || len(files) == 1 {
+		return err
+	}
+	if err := os.MkdirAll(to, 0o750); err != nil {
+		return err
+	}
+	move := func(name string) error { return os.Rename(filepath.Join(from, name), filepath.Join(to, name)) }
+	for _, file := range files {
+		if name := file.Name(); name != joinFile && name != replica.DamagedFile {
+			if err := move(name); err != nil {
+				return err
+			}
+		}
+	}
+	if err := move(replica.DamagedFile); err != nil && !errors.Is(err, fs.ErrNotExist) { // last: it warns of the others
+		return err
+	}
+	return errors.Join(disk.SyncDir(to), disk.SyncDir(filepath.Dir(to)), disk.SyncDir(from))
 }
 
 // BringBackOnDisk is RecoverOnDisk for a replica that has moved away, and makes it the node's own again.

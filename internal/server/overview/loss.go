@@ -122,7 +122,7 @@ func (c hearing) involves(r *api.StoreRecord, serverID string) bool {
 	case own == outdated || own == unreported:
 		return !settled && c.wasOn(r.Store, nodeOf(serverID))
 	}
-	return c.wasOn(r.Store, nodeOf(serverID)) // or else it is a reader
+	return c.wasOn(r.Store, nodeOf(serverID))
 }
 
 // continuesWithout reports whether live replicas prove that the store has a majority without the disk.

@@ -99,11 +99,10 @@ func TestStanding(t *testing.T) {
 		"the only one was on its way":   {"x", []disk{up("a", votes("a")), died("x", joins)}, false},
 		"the only one may have arrived": {"x", []disk{died("a", votes("a")), died("x", joins)}, true},
 		"its source has left since":     {"x", []disk{up("a", asRecorded), died("x", joins)}, true},
-		"it is a reader":                {"a b", []disk{up("a", asRecorded), down("b"), died("x", joins)}, false},
 	} {
 		r := api.StoreRecord{Store: "s", ID: 1, Members: strings.Fields(row.members)}
 		c := hearing{row.disks, func(_, node string) bool {
-			return node != "x" || what != "it was never named" && what != "it is a reader"
+			return node != "x" || what != "it was never named"
 		}}
 		if got := c.endangers(&r, "x"); got != row.ends {
 			t.Errorf("%s: it may end: %v", what, got)

@@ -35,7 +35,7 @@ type Config struct {
 	Closed  func() []string                               // stores whose replicas cannot be opened on this node
 	// Holdings returns this node's holdings, and the Version of the records that it has carried out.
 	Holdings func() (Holdings, uint64)
-	WasOn    func(store, node string) bool  // whether the record has ever named the node
+	WasOn    func(store, node string) bool  // whether the record has named the node, see configsvc
 	Remnants func(stores []uint64) Remnants // this node's, of the stores with these record IDs
 	Lost     func(serverID string) bool     // whether a recovery has declared the disk lost
 	Short    func(serverID string) bool     // whether the disk is below its reserve; nil: none is

@@ -3,51 +3,79 @@ package recovery
 import (
 	"fmt"
 	"slices"
+	"strconv"
 	"strings"
-
-	"github.com/quorate/quorate/raftnode"
 )
 
 // A store that goes back to an old replica abandons its newer ones, whose disks are not lost. Its mark in
 // cluster.Recovery.Lost keeps a disk that still has one apart from the others, and tells a repeated
 // command what has been decided:
 //
-//	back <group> <server id of the disk that has the old replica> <its folder>
+//	back <group> <server id of the disk that has the old replica> <its folder> <the term of its last entry>
 const markPrefix = "back "
 
 func markOf(on *Survey, m *Moved) string {
-	return fmt.Sprintf("%s%s %s %s", markPrefix, m.Group, on.Disk, m.Folder)
+	return fmt.Sprintf("%s%s %s %s %d", markPrefix, m.Group, on.Disk, m.Folder, m.Last.Term)
+}
+
+func isMark(s string) bool { return strings.HasPrefix(s, markPrefix) }
+
+func withoutMarks(lost []string) []string {
+	return only(lost, func(s string) bool { return !isMark(s) })
 }
 
 // LostDisks returns the server ids of the disks that this recovery or an earlier one has declared lost.
-func (d *Decision) LostDisks() []string {
-	return only(d.Recovery.Lost, func(id string) bool { return !strings.HasPrefix(id, markPrefix) })
+func (d *Decision) LostDisks() []string { return withoutMarks(d.Recovery.Lost) }
+
+// marks are those of one store.
+type marks []string
+
+func (d *decider) marksOf(s Store) marks {
+	prefix := fmt.Sprint(markPrefix, s.Group, " ")
+	return only(d.known.Lost, func(m string) bool { return strings.HasPrefix(m, prefix) })
 }
 
-// goBack returns the change by which the store goes back to an old replica, or completes that; nil if
-// there is none to make.
+// missedBy reports whether the store has gone back without the disk.
+func (ms marks) missedBy(disk *Survey) bool {
+	return slices.ContainsFunc(ms, func(m string) bool { return !slices.Contains(disk.Plan.Recovery.Lost, m) })
+}
+
+// precede reports whether the replica has left after the store last went back. That began a later term
+// than any replica had that had left by then.
+func (ms marks) precede(moved *Moved) bool {
+	return !slices.ContainsFunc(ms, func(m string) bool {
+		term, _ := strconv.ParseUint(m[strings.LastIndexByte(m, ' ')+1:], 10, 64)
+		return moved.Last.Term <= term
+	})
+}
+
+// goBack returns the change by which the store goes back to an old replica, and the disk that has it. It
+// returns nil if that is not asked for, or has happened on that disk.
 func (j *judgement) goBack() (*Change, *Survey) {
-	marks := only(j.known.Lost, func(m string) bool { return strings.HasPrefix(m, fmt.Sprint(markPrefix, j.store.Group, " ")) })
 	moved, on := j.furthestMoved()
-	outdated := func(r held) bool {
-		return slices.ContainsFunc(marks, func(m string) bool { return !slices.Contains(r.on.Plan.Recovery.Lost, m) })
+	if moved == nil {
+		return nil, nil
 	}
-	unfinished := moved != nil && slices.Contains(marks, markOf(on, moved))
-	switch {
-	case unfinished:
-	case slices.ContainsFunc(j.replicas, outdated):
-		return &Change{Name: j.store.Name, Group: j.store.Group, SetAside: j.disks(outdated)}, nil
-	case !slices.Contains(j.bringBack, j.store.Name):
-		return nil, nil
-	case len(marks) > 0 && slices.ContainsFunc(j.replicas, func(r held) bool { return r.Before != raftnode.EntryID{} }):
-		return &Change{Name: j.store.Name, Group: j.store.Group}, nil // it has not been started since
-	case moved == nil:
-		return nil, nil
-	default:
-		marks = append(marks, markOf(on, moved))
-		j.Lost = append(j.Lost, markOf(on, moved))
+	if mark := markOf(on, moved); !slices.Contains(j.marks, mark) {
+		completes := slices.ContainsFunc(j.Left, func(id string) bool { return j.marks.missedBy(j.surveys[id]) })
+		if !slices.Contains(j.bringBack, j.store.Name) || completes || !j.marks.precede(moved) {
+			return nil, nil
+		}
+		j.marks, j.Lost = append(j.marks, mark), append(j.Lost, mark)
 	}
 	c := j.change(on, moved.Last, nil, nil)
-	c.From, c.SetAside = moved, j.disks(func(r held) bool { return r.on != on && outdated(r) })
+	c.From, c.SetAside = moved, j.disks(func(r held) bool { return r.on != on && j.marks.missedBy(r.on) })
 	return c, on
+}
+
+// abandon leaves out the replicas of disks that the store has gone back without. If no other is left they
+// stay, and it reports that the store has to continue with one of them after all.
+func (j *judgement) abandon() (needed bool) {
+	missed := func(r held) bool { return j.marks.missedBy(r.on) }
+	if !slices.ContainsFunc(j.replicas, func(r held) bool { return !missed(r) && r.Last.Index > 0 }) {
+		return slices.ContainsFunc(j.replicas, missed)
+	}
+	j.abandoned = j.disks(missed)
+	j.replicas = slices.DeleteFunc(j.replicas, missed)
+	return false
 }

@@ -79,7 +79,8 @@ func Decide(surveys []*Survey, lost []string, bringBack ...string) (*Decision, e
 		d.record(v)
 	}
 	for _, store := range bringBack {
-		if !slices.ContainsFunc(d.Changes, func(c Change) bool { return c.Name == store && (c.From != nil || c.On == "") }) {
+		goes := slices.ContainsFunc(d.Changes, func(c Change) bool { return c.Name == store && c.From != nil })
+		if !goes && !slices.ContainsFunc(from.Stores, func(s Store) bool { return s.Name == store && len(d.marksOf(s)) > 0 }) {
 			return nil, fmt.Errorf("no disk has a replica of a store %q that has moved away: there is no such folder in removed/", store)
 		}
 	}
@@ -150,11 +151,16 @@ func (d *decider) name(lost []string) error {
 func (d *decider) earlier() error {
 	for _, id := range d.Left {
 		r := d.surveys[id].Plan.Recovery
-		if r.Count > 0 && r.Count == d.known.Count && !r.Equal(d.known) {
+		if r.Count > 0 && r.Count == d.known.Count && !slices.Equal(withoutMarks(r.Lost), withoutMarks(d.known.Lost)) {
 			return fmt.Errorf("%s was recovered without another disk that has a survey, and that one without it: leave out the survey of the one that should not continue", id)
 		}
 		if r.Count > d.known.Count {
 			d.known = r
+		}
+	}
+	for _, id := range d.Left { // the command may have named other stores on each disk
+		if r := d.surveys[id].Plan.Recovery; r.Count == d.known.Count {
+			d.known.Lost = slices.Compact(slices.Sorted(slices.Values(slices.Concat(d.known.Lost, r.Lost))))
 		}
 	}
 	old := slices.DeleteFunc(slices.Clone(d.Left), func(id string) bool { return !slices.Contains(d.known.Lost, id) })

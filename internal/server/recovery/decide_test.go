@@ -225,6 +225,37 @@ func TestBringBack(t *testing.T) {
 			}
 		}
 	}
+
+	wrote := func(s *Survey) { back(s); s.Replicas[1].Last, s.Replicas[1].Before = at(5, 12), at(0, 0) }
+	leftAgain := func(s *Survey) { begun(s); s.Moved[0].Folder, s.Moved[0].Last = "removed/3", at(5, 12) }
+	recovered := func(s *Survey) { begun(s); s.Replicas[1].Last, s.Replicas[1].Before = at(7, 21), at(6, 20) }
+	another := func(s *Survey) { aside(s); s.Plan.Recovery.Lost = append([]string{"back 0-0"}, first.Recovery.Lost...) }
+	for name, row := range map[string]struct {
+		n1, n2 func(*Survey)
+		want   string
+	}{
+		"it was written to since":      {wrote, aside, "kept 2"},
+		"it has moved away again":      {leftAgain, recovered, "s1: n1~a 13/8 n1~a from removed/3 aside: n2~b; kept 1"},
+		"n2 was given a further store": {back, another, "kept 2"},
+	} {
+		n1, n2 := surveys()
+		if d, err := Decide([]*Survey{with(n1, row.n1), with(n2, row.n2)}, nil, "s1"); err != nil || !strings.HasPrefix(say(d), row.want) {
+			t.Errorf("%s: %v, %v", name, d, err)
+		}
+	}
+
+	_, n2 = surveys()
+	n3 := with(has("n3~c", two, at(2, 9)), begun)
+	if d, err := Decide([]*Survey{n2, n3}, []string{"n1"}); err != nil || !strings.Contains(say(d), "s1: n2~b 21/4 n2~b;") {
+		t.Errorf("the old replica is lost, and the abandoned one is all that is left: %v, %v", d, err)
+	}
+}
+
+func TestAMovedReplicaOfAnAbandonedHistory(t *testing.T) {
+	moved := Moved{Last: at(2, 30)}
+	if !moved.beyond(at(2, 29)) || !moved.beyond(at(1, 40)) || moved.beyond(at(3, 10)) {
+		t.Error("only a log of a later term, or a longer one of the same, is preferred to it")
+	}
 }
 
 // history is a store of five members as Raft would have it: each log is the terms of its entries.

@@ -24,6 +24,7 @@ import (
 	"github.com/quorate/quorate/internal/server/node"
 	"github.com/quorate/quorate/internal/test/testcluster"
 	"github.com/quorate/quorate/raftnode/wal"
+	"github.com/quorate/quorate/stores"
 )
 
 // disksOf runs a cluster of n nodes until n1 has the stores orders and letters with an event each,
@@ -272,6 +273,29 @@ func TestOldSurvey(t *testing.T) {
 }
 
 // TestRecoverADamagedReplica: of one store only a replica is left that its node has set aside. It is opened again, alone, for what can be read.
+// A first member without a folder would begin an empty store, so no crash may leave it without one.
+func TestAReplicaThatIsSetAsideIsMarkedFirst(t *testing.T) {
+	dir := disksOf(t, 3)[0]
+	d := open(t, dir)
+	group := survey(t, d).Stores[0].Group
+	log, err := d.openLog(false)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := os.WriteFile(filepath.Join(dir, "removed"), nil, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if stores.SetAsideOnDisk(dir, log, group) == nil {
+		t.Error("it has not been interrupted")
+	}
+	if r, err := stores.ReadOnDisk(dir, log, group); err != nil || !r.Joining {
+		t.Errorf("it is %+v: %v", r, err)
+	}
+	if err := log.Close(); err != nil {
+		t.Error(err)
+	}
+}
+
 func TestRecoverADamagedReplica(t *testing.T) {
 	dirs := disksOf(t, 3)
 	d := open(t, dirs[0])

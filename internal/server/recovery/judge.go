@@ -27,18 +27,22 @@ type held struct {
 // judgement looks at one store.
 type judgement struct {
 	*decider
-	store    Store
-	replicas []held // in the order of their disks' names
+	store     Store
+	replicas  []held // in the order of their disks' names
+	marks     marks
+	abandoned []string // disks; see abandon
 }
 
 // judge looks at one store, and returns the disk with which it continues; nil: there is none.
 func (d *decider) judge(s Store) (verdict, *Survey) {
-	j := judgement{decider: d, store: s}
+	j := judgement{decider: d, store: s, marks: d.marksOf(s)}
 	for _, id := range d.Left {
 		if r := d.surveys[id].replica(s.Group); r != nil {
 			j.replicas = append(j.replicas, held{r, d.surveys[id]})
 		}
 	}
+	back, backOn := j.goBack()
+	returns := back == nil && j.abandon()
 	best := j.best((*Replica).sound)
 	if best == nil || !j.hasMajority(best.Voters) {
 		best = j.bestOfAll(best)
@@ -53,12 +57,15 @@ func (d *decider) judge(s Store) (verdict, *Survey) {
 			v.unknown = append(v.unknown, id)
 		}
 	}
-	v.safe = j.isSafe(members)
-	if c, on := j.goBack(); c != nil {
-		v.change, v.safe = c, false
-		return v, on
+	v.safe = back == nil && !returns && j.abandoned == nil && j.isSafe(members)
+	if back != nil {
+		v.change = back
+		return v, backOn
 	}
-	if j.hasMajority(members) && (best == nil || best.sound()) { // without a log it is new, and its members begin it
+	if !returns && j.hasMajority(members) && (best == nil || best.sound()) { // without a log it is new, and its members begin it
+		if j.abandoned != nil {
+			v.change = &Change{Name: s.Name, Group: s.Group, SetAside: j.abandoned}
+		}
 		if best == nil {
 			return v, nil
 		}
@@ -120,7 +127,7 @@ func (j *judgement) furthestMoved() (best *Moved, on *Survey) {
 // a first member that has never had anything: any other has given its replica up, or is yet to get one.
 func (j *judgement) votes(id string) bool {
 	survey := j.surveys[id]
-	if survey == nil {
+	if survey == nil || slices.Contains(j.abandoned, id) {
 		return false
 	}
 	founds := slices.Contains(j.store.Members, id) && !slices.Contains(j.store.Left, id)
@@ -161,7 +168,7 @@ func (j *judgement) change(on *Survey, last raftnode.EntryID, voters, learners [
 	for _, r := range j.replicas {
 		c.Entry.Term = max(c.Entry.Term, r.Term+1, r.Last.Term+1)
 	}
-	c.SetAside = j.disks(func(r held) bool { return !r.sound() && r.on != on })
+	c.SetAside = append(j.disks(func(r held) bool { return !r.sound() && r.on != on }), j.abandoned...)
 	return c
 }
 

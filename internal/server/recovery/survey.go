@@ -34,10 +34,9 @@ type Moved struct {
 	Position uint64           `json:"position"` // of its last event
 }
 
-// beyond reports whether the moved replica has an entry that a log with this end lacks.
-func (m *Moved) beyond(end raftnode.EntryID) bool {
-	return m.Last.Index > end.Index || m.Last.Term > end.Term
-}
+// beyond reports whether the moved replica has an entry that a log with this end needs. A shorter log
+// of a later term is that of a recovery, which has given those entries up.
+func (m *Moved) beyond(end raftnode.EntryID) bool { return m.Last.Compare(end) > 0 }
 
 // Store is a store's record.
 type Store struct {

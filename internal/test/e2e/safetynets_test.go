@@ -366,3 +366,20 @@ func TestAReadHasTheOnlyReplicaRepaired(t *testing.T) {
 		files.awaitEvents(2, n2)
 	})
 }
+
+// A reader that is down may have the last copy of a store.
+func TestAReaderCountsAsACopy(t *testing.T) {
+	virtual(t, never, func(t *testing.T) {
+		r := addReader(t, testcluster.Start(t, 3), testcluster.Place{})
+		s := newSleepers(t, r.Cluster)
+		s.create("single", api.StoreOptions{Nodes: "n1", Readers: api.NodeNames(r.far.Name)})
+		o := s.lose("n1", r.far.Name)
+		res, err := o.remove("n1", api.MemberRequest{Plan: true})
+		if err != nil || len(res.Copies) != 1 || !slices.Equal(res.Copies[0].Unknown, []string{r.far.Name}) {
+			t.Errorf("without n1: %+v, %v", res, err)
+		}
+		if res, err := o.remove(r.far.Name, api.MemberRequest{Plan: true}); err != nil || !slices.Equal(res.Ended, []string{"single"}) {
+			t.Errorf("without the reader: %+v, %v", res, err)
+		}
+	})
+}
