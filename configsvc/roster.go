@@ -261,14 +261,13 @@ func (s *Service) Record(name string) (api.StoreRecord, bool) {
 	return s.view.get(name)
 }
 
-// WasOn reports whether the store's record has ever put a voting replica on the node, or has a reader there.
-// A recovery may have given that the only vote.
+// WasOn reports whether the node may have had a vote: the store's record has ever put it there, or has had readers.
+// A recovery may have given one of those the only vote.
 func (s *Service) WasOn(store, node string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	e := s.view.find(store)
-	reads := func(id string) bool { return raftnode.ServerName(id) == node }
-	return e != nil && (slices.Contains(slices.Concat(e.on, e.formerNodes()), node) || slices.ContainsFunc(e.readers, reads))
+	return e != nil && (slices.Contains(e.on, node) || slices.Contains(e.formerNodes(), node) || e.hadReaders)
 }
 
 // Raise brings the roster to level 1, which every node has. A new cluster and the data of 0.1.0

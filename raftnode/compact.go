@@ -135,9 +135,8 @@ func (g *Group) compact() {
 	}
 	kept := retainedBytes(state)
 	defer g.growth.cut(kept)
-	conf := g.raft.ReloadableConfig()
-	conf.TrailingLogs = uint64(min(max(kept/g.growth.average(), keepEntries), trailingLogs))
-	if err := g.raft.ReloadConfig(conf); err != nil {
+	trailing := uint64(min(max(kept/g.growth.average(), keepEntries), trailingLogs))
+	if err := g.reload(g.raft, func(conf *raft.ReloadableConfig) { conf.TrailingLogs = trailing }); err != nil {
 		g.log.Error("the log is kept longer than it should be", "error", err)
 		return
 	}

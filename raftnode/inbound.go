@@ -31,7 +31,6 @@ func (l *parallelLog) arrives(req any) (answer any, err error) {
 		if err := checkEntries(req); err != nil {
 			return nil, err
 		}
-		l.group.newcomer.hears(req.LeaderCommitIndex)
 		if at := l.contradicts(req.Entries); at > 0 {
 			return nil, l.onContradiction(req.Term, at)
 		}
@@ -47,6 +46,9 @@ func (l *parallelLog) arrives(req any) (answer any, err error) {
 		}
 		return l.knownSnapshot(req)
 	case *raft.TimeoutNowRequest:
+		if l.group.newcomer.partial.Load() {
+			return nil, errNewcomer
+		}
 		if r := l.raft.Load(); r != nil {
 			if _, leader := r.LeaderWithID(); leader != "" && string(leader) == string(req.ID) { // others ask when there is no leader
 				l.group.leadership.handedOver.Store(r.CurrentTerm())

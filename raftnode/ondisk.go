@@ -50,6 +50,7 @@ func (e EntryID) Compare(f EntryID) int {
 
 // ReplicaOnDisk is what a stopped node's disk has of a group.
 type ReplicaOnDisk struct {
+	Partial  bool     // if it is being copied, its members may be those of long ago; see newcomer
 	Term     uint64   // the newest that this replica has heard of
 	Last     EntryID  // the end of its log, or of its state when the log has nothing behind that
 	Voters   []string // server ids, by the newest configuration here, committed or not
@@ -83,7 +84,7 @@ func ReadOnDisk(log wal.Log, id wal.GroupID, dir string, applied uint64) (*Repli
 		r.Last = EntryID{m.Index, m.Term}
 		r.members(m.Configuration)
 	}
-	return r, eachBehind(store, m, func(e *raft.Log) error {
+	err = eachBehind(store, m, func(e *raft.Log) error {
 		before := r.Last
 		r.Last, r.Before = EntryID{e.Index, e.Term}, EntryID{}
 		if e.Type != raft.LogConfiguration {
@@ -98,6 +99,8 @@ func ReadOnDisk(log wal.Log, id wal.GroupID, dir string, applied uint64) (*Repli
 		r.members(raft.DecodeConfiguration(e.Data))
 		return nil
 	})
+	r.Partial = isPartial(store, r.Last.Index)
+	return r, err
 }
 
 func (r *ReplicaOnDisk) members(c raft.Configuration) {
@@ -165,7 +168,7 @@ func RecoverOnDisk(log wal.Log, id wal.GroupID, dir, self string, entry EntryID,
 	}
 	switch {
 	case last == entry:
-		return nil
+		return admit(store)
 	case last.Index+1 != entry.Index || last.Term >= entry.Term:
 		return fmt.Errorf("group %s: the log ends with entry %d of term %d, and is to get entry %d of term %d", id, last.Index, last.Term, entry.Index, entry.Term)
 	}
@@ -179,7 +182,11 @@ func RecoverOnDisk(log wal.Log, id wal.GroupID, dir, self string, entry EntryID,
 	if err := errors.Join(vote.SetUint64([]byte(lastVoteTerm), entry.Term), vote.Set([]byte(lastVoteCand), []byte(self))); err != nil {
 		return err
 	}
-	return store.StoreLog(&raft.Log{Index: entry.Index, Term: entry.Term, Type: raft.LogConfiguration, Data: raft.EncodeConfiguration(configurationOf(voters, learners))})
+	members := raft.EncodeConfiguration(configurationOf(voters, learners))
+	if err := store.StoreLog(&raft.Log{Index: entry.Index, Term: entry.Term, Type: raft.LogConfiguration, Data: members}); err != nil {
+		return err
+	}
+	return admit(store)
 }
 
 // EndOnDisk returns the last entry of a replica that has no log any more, and whose state has applied the

@@ -78,7 +78,9 @@ func (g *Group) readDisk() (err error) {
 	}
 	g.comparison.compared.load(g.store)
 	if g.cfg.Join {
-		g.newcomer.load(g.store)
+		if err := g.newcomer.load(g.store, g.snapshots.current()); err != nil {
+			return err
+		}
 	}
 	if g.sleep.last = g.node.Note(g.cfg.ID); g.sleep.last != nil && g.cfg.Doze {
 		applied, _ := g.machine.Applied()
@@ -111,6 +113,9 @@ func (g *Group) startRaft() (err error) {
 	}
 	g.raft, err = newRaft(conf, g.applying, g.logs, &votes{StableStore: g.store}, sentSnapshots{g.snapshots, g.sender}, g.sender)
 	logs.raft.Store(g.raft)
+	if err == nil && g.cfg.Join { // its log may have become complete before it knew raft
+		err = g.reload(g.raft, nil)
+	}
 	return err
 }
 
@@ -131,8 +136,7 @@ func (g *Group) raftConfig() *raft.Config {
 	t := g.node.cfg.Timing
 	conf := raft.DefaultConfig()
 	conf.LocalID = raft.ServerID(g.node.ServerID())
-	conf.HeartbeatTimeout = t.Heartbeat
-	conf.ElectionTimeout = t.Election
+	conf.HeartbeatTimeout, conf.ElectionTimeout = g.timeouts()
 	conf.LeaderLeaseTimeout = t.Lease
 	conf.CommitTimeout = t.Commit
 	conf.NotifyCh = g.leadership.notify

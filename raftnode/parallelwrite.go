@@ -58,15 +58,15 @@ func (l *parallelLog) StoreLogs(logs []*raft.Log) error {
 			l.group.reconfigured()
 		}
 	}
+	if len(logs) > 0 && l.group.newcomer.completes(logs[len(logs)-1].Index) {
+		if r := l.raft.Load(); r != nil {
+			return l.group.reload(r, nil)
+		}
+	}
 	return nil
 }
 
 func (l *parallelLog) storeLogs(logs []*raft.Log) error {
-	if l.group.cfg.Join {
-		if err := l.group.newcomer.save(l.Store); err != nil {
-			return err
-		}
-	}
 	r := l.raft.Load()
 	if r == nil || r.State() != raft.Leader || len(logs) == 0 {
 		return l.Store.StoreLogs(logs)

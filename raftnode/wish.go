@@ -68,7 +68,8 @@ func (w *wishes) note(id string, wish Wish) {
 // servers in turn until one leads. It returns ErrNoLeader when none does.
 func (n *Node) Ask(ctx context.Context, id wal.GroupID, servers []string, wish Wish) (Standing, error) {
 	key, has := id.String(), uint64(0)
-	if g := n.group(key); g != nil {
+	g := n.group(key)
+	if g != nil {
 		has = g.raft.LastIndex()
 	}
 	body := appendText(nil, key)
@@ -91,7 +92,10 @@ func (n *Node) Ask(ctx context.Context, id wal.GroupID, servers []string, wish W
 			var st Standing
 			var leader string
 			if st, leader, err = decodeStanding(raw); err == nil && leader == "" {
-				return st, nil
+				if g != nil && wish == Join {
+					err = g.joined(st)
+				}
+				return st, err
 			}
 			if err == nil {
 				err = fmt.Errorf("%s does not lead", ServerName(to))

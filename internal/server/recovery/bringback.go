@@ -68,11 +68,13 @@ func (j *judgement) goBack() (*Change, *Survey) {
 	return c, on
 }
 
-// abandon leaves out the replicas of disks that the store has gone back without. If no other is left they
+// abandon leaves out the replicas of disks that the store has gone back without. If no other copy is left they
 // stay, and it reports that the store has to continue with one of them after all.
 func (j *judgement) abandon() (needed bool) {
 	missed := func(r held) bool { return j.marks.missedBy(r.on) }
-	if !slices.ContainsFunc(j.replicas, func(r held) bool { return !missed(r) && r.Last.Index > 0 }) {
+	moved, on := j.furthestMoved()
+	later := moved != nil && j.marks.precede(moved) && !j.marks.missedBy(on)
+	if !later && !slices.ContainsFunc(j.replicas, func(r held) bool { return !missed(r) && r.Last.Index > 0 }) {
 		return slices.ContainsFunc(j.replicas, missed)
 	}
 	j.abandoned = j.disks(missed)

@@ -81,6 +81,7 @@ func (d *Disk) Survey() (s *Survey, err error) {
 		s.Replicas = append(s.Replicas, Replica{
 			Group: id, Term: r.Term, Last: r.Last, Before: r.Before, Voters: r.Voters, Learners: r.Learners,
 			Marked: r.Marked, Broken: r.Broken, Unmarked: r.Unmarked, Suspect: r.Suspect, Joining: r.Joining,
+			Partial: r.Joining && r.Partial,
 		})
 	}
 	if config := s.replica(configGroup); config != nil && config.Broken == "" {

@@ -81,7 +81,7 @@ func (d *decider) judge(s Store) (verdict, *Survey) {
 		return v, nil
 	case best.sound():
 		v.change, on = j.change(best.on, best.Last, members, learners), best.on
-		v.partial = best.Joining && !slices.Contains(members, on.Disk)
+		v.partial = best.Partial || best.Joining && !slices.Contains(members, on.Disk)
 		v.damaged = best.Suspect && j.best(func(r *Replica) bool { return r.sound() && !r.Suspect && !best.better(r) }) == nil
 	default: // the others vote again once they have its entries
 		v.change, on = j.change(best.on, best.Last, nil, slices.Concat(members, learners)), best.on
@@ -132,7 +132,7 @@ func (j *judgement) votes(id string) bool {
 	}
 	founds := slices.Contains(j.store.Members, id) && !slices.Contains(j.store.Left, id)
 	if r := survey.replica(j.store.Group); r != nil {
-		return r.sound() && (r.Last.Index > 0 || founds && !r.Joining)
+		return r.sound() && !r.Partial && (r.Last.Index > 0 || founds && !r.Joining)
 	}
 	return founds
 }

@@ -60,6 +60,7 @@ type Replica struct {
 	Unmarked bool             `json:"unmarked,omitempty"` // an earlier recovery has let it open although it was set aside
 	Suspect  bool             `json:"suspect,omitempty"`  // it is open although it may be damaged
 	Joining  bool             `json:"joining,omitempty"`  // it was being copied to the disk
+	Partial  bool             `json:"partial,omitempty"`  // so little has arrived that its voters may be those of long ago
 }
 
 // sound reports whether a node would open the replica.

@@ -383,3 +383,43 @@ func TestAReaderCountsAsACopy(t *testing.T) {
 		}
 	})
 }
+
+// The log begins with n1 as the only voter. That must not count when n1 gets the log a second time, and
+// its source fails meanwhile.
+func TestAnInterruptedCopyDoesNotLead(t *testing.T) {
+	t.Parallel()
+	for _, lost := range []bool{false, true} {
+		t.Run(fmt.Sprint("lost=", lost), func(t *testing.T) {
+			virtual(t, never, func(t *testing.T) {
+				const events = 600
+				s := newSleepers(t, testcluster.Start(t, 3))
+				n1, n2 := s.Node("n1"), s.Node("n2")
+				s.cl = client.New(s.Node("n3").Connect())
+				store := s.create("orders", api.StoreOptions{Nodes: "n1"})
+				for range events - 1 { // it has one already
+					s.must(store.Append(patiently(t), "s", []api.NewEvent{{Type: "T"}}, client.Any))
+				}
+				s.place("orders", "n2")
+				s.keepsMoved(n1, 1)
+				s.place("orders", "n1")
+				for !strings.Contains(n2.Log(), `store=orders change="let in"`) {
+					time.Sleep(sweepStep)
+				}
+				time.Sleep(4 * time.Millisecond) // some of the log has arrived
+				if lost {
+					o := s.lose("n2")
+					time.Sleep(10 * time.Second)
+					o.removeAll()
+				} else {
+					n2.Kill()
+					time.Sleep(10 * time.Second)
+					n2.Start()
+					s.keepsMoved(n2, 1)
+				}
+				if got := len(s.events(n1, "orders")); got != events {
+					t.Errorf("the store has %d of its %d events", got, events)
+				}
+			})
+		})
+	}
+}
