@@ -34,9 +34,6 @@ func isPartial(store wal.Store, last uint64) bool {
 	return needs == 0 || last < needs
 }
 
-// admit has the replica count as whole, whatever it lacks.
-func admit(store wal.Store) error { return store.SetUint64(newcomerKey, 1) }
-
 // load reads the disk. marker may be nil.
 func (n *newcomer) load(store wal.Store, marker *marker) error {
 	last, err := store.LastIndex()

@@ -168,7 +168,7 @@ func RecoverOnDisk(log wal.Log, id wal.GroupID, dir, self string, entry EntryID,
 	}
 	switch {
 	case last == entry:
-		return admit(store)
+		return nil
 	case last.Index+1 != entry.Index || last.Term >= entry.Term:
 		return fmt.Errorf("group %s: the log ends with entry %d of term %d, and is to get entry %d of term %d", id, last.Index, last.Term, entry.Index, entry.Term)
 	}
@@ -183,10 +183,7 @@ func RecoverOnDisk(log wal.Log, id wal.GroupID, dir, self string, entry EntryID,
 		return err
 	}
 	members := raft.EncodeConfiguration(configurationOf(voters, learners))
-	if err := store.StoreLog(&raft.Log{Index: entry.Index, Term: entry.Term, Type: raft.LogConfiguration, Data: members}); err != nil {
-		return err
-	}
-	return admit(store)
+	return store.StoreLog(&raft.Log{Index: entry.Index, Term: entry.Term, Type: raft.LogConfiguration, Data: members})
 }
 
 // EndOnDisk returns the last entry of a replica that has no log any more, and whose state has applied the

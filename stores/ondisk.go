@@ -93,7 +93,14 @@ func UnmarkOnDisk(dir string, id wal.GroupID) error {
 
 // RecoverOnDisk is raftnode.RecoverOnDisk for a store.
 func RecoverOnDisk(dir string, log wal.Log, id wal.GroupID, self string, entry raftnode.EntryID, voters, learners []string) error {
-	return raftnode.RecoverOnDisk(log, id, folderOnDisk(dir, id), self, entry, voters, learners)
+	folder := folderOnDisk(dir, id)
+	if err := raftnode.RecoverOnDisk(log, id, folder, self, entry, voters, learners); err != nil {
+		return err
+	}
+	if !exists(filepath.Join(folder, joinFile)) {
+		return nil
+	}
+	return endJoin(folder) // the store continues with what has arrived
 }
 
 // MovedOnDisk is a replica that has moved away from a stopped node.

@@ -149,7 +149,7 @@ func (d *Disk) Decide(surveys []*Survey, lost []string, bringBack ...string) (*D
 func (c *Change) isDone(disk *Survey) bool {
 	r := disk.replica(c.Group)
 	if c.On == disk.Disk {
-		return r != nil && r.Last == c.Entry && r.sound()
+		return r != nil && r.Last == c.Entry && r.sound() && !r.Joining
 	}
 	return !slices.Contains(c.SetAside, disk.Disk) || r != nil && r.Joining && r.sound() && r.Last.Index == 0
 }
