@@ -242,6 +242,13 @@ func TestEraseAStoreThroughAnUpgrade(t *testing.T) {
 	s.restartEach(c.Nodes[:2], func(*testcluster.Node) {})
 	x.cl = client.New(c.Nodes[0].Connect())
 	x.must(x.cl.Transfer(x.ctx, api.ConfigStore, "n1"))
+	testcluster.Eventually(t, "n1 has heard that n2 is upgraded", func() error {
+		info, err := x.cl.ClusterInfo(x.ctx)
+		if err == nil && (info.Node != "n1" || info.Nodes[1].Version != api.Version) {
+			err = fmt.Errorf("%s knows %+v", info.Node, info.Nodes[1])
+		}
+		return err
+	})
 	if _, err := x.cl.EraseStore(x.ctx, "deleted", api.StoreEraseRequest{}); !errors.Is(err, api.ErrFeature) || !strings.Contains(err.Error(), "n3") {
 		t.Fatalf("beside a node of 0.3.0: %v", err)
 	}

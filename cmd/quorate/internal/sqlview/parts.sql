@@ -32,7 +32,8 @@ parts (step, name, host, recipe, outside, blocks_refill, shape) as (
     ('default value for', case when attgenerated = '' then 'set default ' || expression end),
     ('not null of', case when attnotnull then 'set not null' end),
     ('statistics target of', case when attstattarget >= 0 then 'set statistics ' || attstattarget end),
-    ('options of', 'set (' || array_to_string(attoptions, ', ') || ')'),
+    -- PostgreSQL sets pg_attver itself, to another value in each table.
+    ('options of', 'set (' || (select string_agg(o, ', ') from unnest(attoptions) o where split_part(o, '=', 1) <> 'pg_attver') || ')'),
     ('compression of', 'set compression ' || case to_jsonb(columns)->>'attcompression' when 'l' then 'lz4' when 'p' then 'pglz' end),
     ('storage of', 'set storage ' || case nullif(attstorage, (select typstorage from pg_type where oid = atttypid))
       when 'p' then 'plain' when 'e' then 'external' when 'm' then 'main' when 'x' then 'extended' end)
