@@ -24,7 +24,7 @@ UNIT = $(filter-out %/internal/test/e2e %/examples/tutorial,$(shell $(GO) list .
 # These start no goroutine, and neither do their tests.
 NO_RACE := %/repotest %/api %/internal/base/boltfile
 # These work in one goroutine. Their tests start whole nodes, which other packages check.
-NO_RACE += %/internal/backups %/internal/rewind
+NO_RACE += %/internal/backups %/internal/backups/rewind
 
 # Tools are built from the Go module proxy, pinned, into .tools.
 STATICCHECK_VERSION := v0.8.2
@@ -105,7 +105,7 @@ soak-virtual: # A busy machine does not disturb virtual time, so these tests yie
 soak-processes: $(NATSCLI) e2e-programs
 	QUORATE_SOAK=1 NATS_CLI=$(NATSCLI)/nats $(GO) test -count=1 -v -timeout 90m ./internal/test/e2e/
 	$(GO) test -count=1 -timeout 60m ./raftnode/wal -rapid.checks=2000
-	QUORATE_SOAK=1 $(GO) test -count=1 ./cmd/quorate/internal/rewind
+	QUORATE_SOAK=1 $(GO) test -count=1 ./internal/backups/rewind
 
 compat: history ## Rolling restarts, and rolling upgrades from the last release and back, under traffic: many rounds, up to 1,000 stores. Some minutes.
 	QUORATE_SOAK=1 QUORATE_COMPAT=1 $(GO) test -count=1 -v -parallel 1 -timeout 30m -run 'TestRolling' ./internal/test/e2e/

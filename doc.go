@@ -6,11 +6,14 @@
 //	api              what server and clients share: requests, replies, errors, subjects
 //	client           the Go client
 //	quoratetest      nodes in the process of a user's test
-//	cmd/quorate      the program: server and command line
+//	cmd/quorate      the program's main function
 //	natsbus          the NATS side of a node: server, requests, answers, live events
 //	configsvc        which stores exist
 //	stores           the event stores of a node
 //	raftnode         the multi-Raft engine, with its log (wal) and transport
+//	internal/cli     the commands
+//	internal/sink    SQL views and feeds
+//	internal/backups backup files and folders
 //	internal/server  the top of a node: start order, members, overview, web pages, recovery
 //	internal/base    what the server's packages rest on: files, waits, budgets, TLS
 //	internal/test    test tools, end-to-end tests, and tests of the repository

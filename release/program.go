@@ -33,7 +33,7 @@ func (s *source) compile(ctx context.Context, work string, on platform) (p *prog
 	if on.os == "windows" {
 		p.path += ".exe"
 	}
-	described := s.commit // as cmd/quorate/version.go takes it
+	described := s.commit // as internal/cli/version.go takes it
 	if s.tag != "" {
 		described = s.tag + "-0-g" + s.commit
 	}

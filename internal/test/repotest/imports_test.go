@@ -61,7 +61,8 @@ var arrows = map[string]struct {
 	"internal/server/dashboard": {[]string{"internal/server/cluster", "internal/server/overview", "stores", "stores/delivery", "stores/replica", "api", "raftnode", "internal/base/timing", "internal/server/console", "internal/server/site"}, "reads; console for links to its actions; raftnode for the type of a leadership only"},
 	"internal/server/node":      {[]string{"api", "internal/base/hosts", "internal/server/httpapi", "internal/server/cluster", "configsvc", "internal/server/console", "internal/server/dashboard", "internal/base/nodetls", "internal/base/timing", "natsbus", "natsbus/server", "internal/server/overview", "raftnode", "stores", "stores/delivery", "stores/replica"}, "the start order: it alone knows all parts"},
 	"internal/server/recovery":  {[]string{"api", "internal/server/cluster", "configsvc", "raftnode", "raftnode/wal", "stores"}, "reads and writes a stopped node's disk; nothing that runs knows it"},
-	"cmd/quorate":               {[]string{"cmd/quorate/internal/feed", "cmd/quorate/internal/erasure", "cmd/quorate/internal/shell", "cmd/quorate/internal/eventline", "cmd/quorate/internal/backups", "cmd/quorate/internal/rewind", "cmd/quorate/internal/sqlview", "cmd/quorate/internal/worker", "api", "client", "internal/server/console", "internal/server/node", "internal/base/nodetls", "internal/base/signing", "internal/server/recovery"}, "a node, or a client of one; and the disk of a stopped one"},
+	"internal/cli":              {[]string{"internal/sink/feed", "internal/cli/erasure", "internal/base/shell", "internal/cli/eventline", "internal/backups", "internal/backups/rewind", "internal/sink/sqlview", "internal/sink", "api", "client", "internal/server/console", "internal/server/node", "internal/base/nodetls", "internal/base/signing", "internal/server/recovery"}, "a node, or a client of one; and the disk of a stopped one"},
+	"cmd/quorate":               {[]string{"internal/cli"}, "only main"},
 	"internal/test/testcluster": {[]string{"api", "client", "internal/test/sim", "internal/test/testports"}, "tests clusters from outside"},
 	"internal/test/sim":         {nil, "processes and a network in memory; knows no node"},
 	"internal/test/sim/gotest":  {nil, "runs go test with the overlay that internal/test/sim needs"},
@@ -71,31 +72,31 @@ var arrows = map[string]struct {
 
 	"stores/internal/storetest": {[]string{"api", "raftnode"}, "the tests of stores/replica import it, so it knows no replica"},
 
-	"cmd/quorate/internal/worker":  {[]string{"api", "client"}, "knows how far a command is, and not where its events go"},
-	"cmd/quorate/internal/sqlview": {[]string{"api", "client", "cmd/quorate/internal/shell", "cmd/quorate/internal/worker"}, "a client; no node knows a database"},
-	"cmd/quorate/internal/feed":    {[]string{"api", "client", "cmd/quorate/internal/shell", "cmd/quorate/internal/worker", "natsbus/form"}, "a client; form for the headers of live events"},
+	"internal/sink":         {[]string{"api", "client"}, "knows how far a command is, and not where its events go"},
+	"internal/sink/sqlview": {[]string{"api", "client", "internal/base/shell", "internal/sink"}, "a client; no node knows a database"},
+	"internal/sink/feed":    {[]string{"api", "client", "internal/base/shell", "internal/sink", "natsbus/form"}, "a client; form for the headers of live events"},
 
-	"cmd/quorate/internal/shell": {[]string{"api"}, "knows no command and no cluster"},
+	"internal/base/shell": {[]string{"api"}, "knows no command and no cluster"},
 
-	"cmd/quorate/internal/erasure": {[]string{"api", "client", "cmd/quorate/internal/shell"}, "a client"},
+	"internal/cli/erasure": {[]string{"api", "client", "internal/base/shell"}, "a client"},
 
-	"cmd/quorate/internal/eventline": {[]string{"api", "natsbus/form"}, "reads a CloudEvent as a node does"},
+	"internal/cli/eventline": {[]string{"api", "natsbus/form"}, "reads a CloudEvent as a node does"},
 
-	"cmd/quorate/internal/backups": {[]string{"api", "client", "cmd/quorate/internal/rewind", "cmd/quorate/internal/shell"}, "names and folders; client knows what is in the files"},
-	"cmd/quorate/internal/rewind":  {[]string{"api", "client", "stores/fsm", "cmd/quorate/internal/shell"}, "needs no cluster; stores/fsm, which client must not import, reads the keys"},
+	"internal/backups":        {[]string{"api", "client", "internal/backups/rewind", "internal/base/shell"}, "names and folders; client knows what is in the files"},
+	"internal/backups/rewind": {[]string{"api", "client", "stores/fsm", "internal/base/shell"}, "needs no cluster; stores/fsm, which client must not import, reads the keys"},
 }
 
 // outside says where a library may be imported.
 var outside = map[string][]string{
-	"github.com/nats-io/nats.go":          {"natsbus", "natsbus/server", "natsbus/peer", "natsbus/route", "natsbus/form", "natsbus/hub", "natsbus/farewell", "client", "internal/server/console", "internal/server/httpapi", "internal/server/node", "quoratetest", "cmd/quorate", "cmd/quorate/internal/feed", "internal/test/testcluster"},
+	"github.com/nats-io/nats.go":          {"natsbus", "natsbus/server", "natsbus/peer", "natsbus/route", "natsbus/form", "natsbus/hub", "natsbus/farewell", "client", "internal/server/console", "internal/server/httpapi", "internal/server/node", "quoratetest", "internal/cli", "internal/sink/feed", "internal/test/testcluster"},
 	"github.com/nats-io/nats-server/v2":   {"natsbus/server", "natsbus/hub", "natsbus/farewell"},
 	"go.etcd.io/bbolt":                    {"stores/fsm", "stores/fsm/runs", "raftnode/wal", "internal/base/boltfile"},
 	"github.com/hashicorp/raft":           {"raftnode", "raftnode/wal", "raftnode/transport", "stores/fsm"},
-	"github.com/prometheus/client_golang": {"internal/server/dashboard", "cmd/quorate/internal/worker"},
-	"github.com/jackc/pgx/v5":             {"cmd/quorate/internal/sqlview"},
-	"github.com/alecthomas/kong":          {"cmd/quorate"},
-	"github.com/nats-io/nkeys":            {"cmd/quorate", "natsbus", "natsbus/server", "quoratetest"},
-	"github.com/nats-io/jwt/v2":           {"cmd/quorate", "natsbus/server"},
+	"github.com/prometheus/client_golang": {"internal/server/dashboard", "internal/sink"},
+	"github.com/jackc/pgx/v5":             {"internal/sink/sqlview"},
+	"github.com/alecthomas/kong":          {"internal/cli"},
+	"github.com/nats-io/nkeys":            {"internal/cli", "natsbus", "natsbus/server", "quoratetest"},
+	"github.com/nats-io/jwt/v2":           {"internal/cli", "natsbus/server"},
 	"github.com/go-jose/go-jose/v4":       {"internal/base/signing"},
 	"github.com/golang-jwt/jwt/v5":        nil, // tests only
 	"github.com/getkin/kin-openapi":       nil, // tests only

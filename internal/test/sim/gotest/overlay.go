@@ -59,9 +59,6 @@ var moduleEdits = []edit{
 //go:embed added/*.txt
 var added embed.FS
 
-// The overlay repeats cmd/quorate as a package that a test can import.
-const programFrom, programTo = "cmd/quorate", "cmd/quorate/program"
-
 // writeOverlay writes the overlay into dir, and returns the path of its index.
 func writeOverlay(dir, goroot, module string) (string, error) {
 	files := map[string][]byte{}
@@ -72,9 +69,6 @@ func writeOverlay(dir, goroot, module string) (string, error) {
 		return "", err
 	}
 	if err := addFiles(files, map[string]string{"goroot": filepath.Join(goroot, "src"), "module": module}); err != nil {
-		return "", err
-	}
-	if err := copyProgram(files, module); err != nil {
 		return "", err
 	}
 	replace := map[string]string{}
@@ -124,25 +118,6 @@ func addFiles(files map[string][]byte, roots map[string]string) error {
 			return fmt.Errorf("the first line of %s does not say where the file goes", entry.Name())
 		}
 		files[filepath.Join(roots[root], path)] = text
-	}
-	return nil
-}
-
-func copyProgram(files map[string][]byte, module string) error {
-	entries, err := os.ReadDir(filepath.Join(module, programFrom))
-	if err != nil {
-		return err
-	}
-	for _, entry := range entries {
-		name := entry.Name()
-		if !strings.HasSuffix(name, ".go") || strings.HasSuffix(name, "_test.go") {
-			continue
-		}
-		text, err := os.ReadFile(filepath.Join(module, programFrom, name))
-		if err != nil {
-			return err
-		}
-		files[filepath.Join(module, programTo, name)] = bytes.Replace(text, []byte("package main\n"), []byte("package program\n"), 1)
 	}
 	return nil
 }

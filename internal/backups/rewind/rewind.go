@@ -1,0 +1,133 @@
+// Package rewind makes of backups the state of their store at a point between two of them.
+//
+// Events have positions and times, so they are cut exactly. Deletes, truncations and metadata have
+// neither: a file has only their outcome, in its keys. So the state is made of the keys of the last
+// file before the point, and of what appends did to them since. The first file behind the point
+// shows what else has happened between the two. What cannot be shown to lie before the point is
+// undone, since a delete can be repeated, and the Report names it.
+package rewind
+
+import (
+	"fmt"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/client"
+	"github.com/quorate/quorate/internal/base/shell"
+)
+
+// Point is a time, or the moment right behind the event at a position.
+type Point struct {
+	Time     time.Time
+	Position uint64 // 0: Time counts
+}
+
+// ParsePoint reads a position or a time. A time without a zone is one of here.
+func ParsePoint(text string, here *time.Location) (Point, error) {
+	text = shell.Unquoted(text)
+	if n, err := strconv.ParseUint(text, 10, 64); err == nil && n > 0 {
+		return Point{Position: n}, nil
+	}
+	if t, ok := api.ParseTime(text, here); ok {
+		return Point{Time: t}, nil
+	}
+	return Point{}, fmt.Errorf("%q is neither a position, from 1, nor a time; write 4711, %q or 2026-03-04T05:06:07Z", text, "2026-03-04 05:06")
+}
+
+// Follows reports whether all that the file holds lies before the point. One that ends with the
+// point's event may know of a delete behind it.
+func (p Point) Follows(f *client.BackupFile) bool {
+	if p.Position > 0 {
+		return f.Summary.Position < p.Position
+	}
+	return !f.Moment.After(p.Time)
+}
+
+// To returns the store at the point, and how exact that is.
+func To(b *client.Backup, p Point) (*client.Backup, *Report, error) {
+	r := &rewinder{point: p, streams: make(map[string]*stream), subscriptions: make(map[string]*subscription)}
+	next := slices.IndexFunc(b.Files, func(f *client.BackupFile) bool { return !p.Follows(f) })
+	switch {
+	case next < 0 && p.Position > 0:
+		return nil, nil, fmt.Errorf("the backup ends at position %d, before %d; continue it first, or give a later one", b.Summary.Position, p.Position)
+	case next < 0:
+		return r.asOf(b, b.Files)
+	case next > 0 && b.Files[next-1].Moment.Equal(p.Time):
+		return r.asOf(b, b.Files[:next])
+	}
+	r.before, r.after = b.Files[:next], b.Files[:next+1]
+	for _, step := range []func() error{r.readStreams, r.dropErased, r.readEvents, r.readSubscriptions} {
+		if err := step(); err != nil {
+			return nil, nil, err
+		}
+	}
+	if differs := r.settleStreams(); !differs && p.Position > 0 && p.Position == r.after.Last().Summary.Position {
+		return r.asOf(b, r.after)
+	}
+	r.report.Time, r.report.After = p.Time, r.after.Last().Moment
+	cut, err := b.Cut(r.report.Position, r.keys)
+	if err == nil && next > 0 {
+		r.report.Before, cut.Header.Options = r.before.Last().Moment, r.before.Last().Header.Options
+	}
+	return cut, &r.report, err
+}
+
+// rewinder holds what it takes to make one state. It remembers streams only if they have keys.
+type rewinder struct {
+	point         Point
+	before, after client.BackupChain // up to the last file before the point, if any; and with the next
+	time          int64              // of the point, Unix µs
+	streams       map[string]*stream
+	subscriptions map[string]*subscription // of the later file, where there is no earlier one
+	report        Report
+}
+
+// asOf returns the state with which the files end.
+func (r *rewinder) asOf(b *client.Backup, files client.BackupChain) (*client.Backup, *Report, error) {
+	f := files.Last()
+	report := &Report{Time: r.point.Time, Position: f.Summary.Position, Before: f.Moment, Lost: r.report.Lost}
+	cut, err := b.Cut(report.Position, files.Keys())
+	if err == nil {
+		cut.Header.Options = f.Header.Options
+	}
+	return cut, report, err
+}
+
+// readEvents finds the last event before the point, and counts the streams' events.
+func (r *rewinder) readEvents() error {
+	known := uint64(0) // events that lie before the point, whatever their times say
+	if len(r.before) > 0 {
+		known = r.before.Last().Summary.Position
+	}
+	byTime, report := r.point.Position == 0, &r.report
+	r.time = r.point.Time.UnixMicro()
+	first := r.after.Last().Moment
+	for e, err := range r.after.Events() {
+		if err != nil {
+			return err
+		}
+		if e.Position == 1 {
+			first = time.UnixMicro(e.Time)
+		}
+		follows := e.Position == report.Position+1
+		switch {
+		case e.Position <= r.point.Position:
+			report.Position, r.time = e.Position, e.Time
+		case !byTime:
+			report.Parted = report.Parted || follows && e.Time == r.time
+		case follows && (e.Position <= known || e.Time <= r.time):
+			report.Position = e.Position
+		case e.Time <= r.time:
+			report.Misdated++
+		}
+		if s := r.streams[e.Stream]; s != nil {
+			s.add(e, e.Position <= known, e.Position <= report.Position)
+		}
+	}
+	if report.Position == 0 && len(r.before) == 0 {
+		return fmt.Errorf("the backup has no event up to %s: it begins at %s; the time refers to when the store accepted an event", Stamp(r.point.Time), Stamp(first))
+	}
+	return nil
+}

@@ -1,0 +1,148 @@
+package cli
+
+import (
+	"fmt"
+	"io"
+	"reflect"
+	"slices"
+	"strings"
+
+	"github.com/alecthomas/kong"
+
+	"github.com/quorate/quorate/internal/base/shell"
+)
+
+// commonGroup is the group of the flags of clientFlags.
+const commonGroup = "cluster"
+
+// isCommon reports whether the flag is one of clientFlags.
+func isCommon(f *kong.Flag) bool { return f.Group != nil && f.Group.Key == commonGroup }
+
+// anyCommon returns a command that has the common flags, and no others of its own.
+func anyCommon(app *kong.Node) *kong.Node {
+	for _, leaf := range app.Leaves(false) {
+		if len(leaf.Flags) > 0 && !slices.ContainsFunc(leaf.Flags, func(f *kong.Flag) bool { return !isCommon(f) }) {
+			return leaf
+		}
+	}
+	return &kong.Node{}
+}
+
+// flagAt returns the flag that the words begin with, if it is a common or a general one, and how
+// many of them are it and its value.
+func flagAt(any *kong.Node, words []string) (f *kong.Flag, n int) {
+	name, _, valued := strings.Cut(words[0], "=")
+	if len(name) > 2 && name[0] == '-' && name[1] != '-' { // -sURL
+		name, valued = name[:2], true
+	}
+	if f = flagOf(any, name); f != nil && !valued && !f.IsBool() {
+		return f, min(2, len(words))
+	}
+	return f, 1
+}
+
+// splitCommon parts the common flags, with their values, from the other words.
+func splitCommon(app *kong.Node, args []string) (common, rest []string) {
+	any := anyCommon(app)
+	for len(args) > 0 && args[0] != "--" {
+		f, n := flagAt(any, args)
+		if f != nil && isCommon(f) {
+			common = append(common, args[:n]...)
+		} else {
+			rest = append(rest, args[:n]...) // also --config FILE
+		}
+		args = args[n:]
+	}
+	return common, append(rest, args...)
+}
+
+// commonBehind moves the common flags that stand before the command, or between its words, behind
+// it, where kong looks for them: quorate --server URL store list.
+func commonBehind(app *kong.Node, args []string) []string {
+	any, node, end := anyCommon(app), app, 0
+	for end < len(args) && len(node.Children) > 0 {
+		_, n := flagAt(any, args[end:])
+		if i := slices.IndexFunc(node.Children, func(c *kong.Node) bool { return c.Name == args[end] || slices.Contains(c.Aliases, args[end]) }); i >= 0 {
+			node = node.Children[i]
+		}
+		end += n
+	}
+	common, words := splitCommon(app, args[:end])
+	return slices.Concat(words, common, args[end:])
+}
+
+// emptyLeftOut takes the common flags that are given and empty, as -s "$URL" is when nobody has set
+// it, for left out, and says so. Scripts pass on what they have, and variables that are empty say
+// nothing either.
+func emptyLeftOut(w io.Writer, app *kong.Node, args []string) (kept []string) {
+	any := anyCommon(app)
+	for len(args) > 0 && args[0] != "--" {
+		f, n := flagAt(any, args)
+		_, value, given := strings.Cut(args[0], "=")
+		if n == 2 {
+			value, given = args[1], true
+		}
+		if f != nil && isCommon(f) && f.Target.Kind() == reflect.String && given && shell.Unquoted(value) == "" {
+			fmt.Fprintf(w, "quorate: --%s is empty, and counts as left out\n", f.Name)
+		} else {
+			kept = append(kept, args[:n]...)
+		}
+		args = args[n:]
+	}
+	return append(kept, args...)
+}
+
+func commandOf(ctx *kong.Context) string {
+	if node := ctx.Selected(); node != nil {
+		return node.FullPath()[len(ctx.Model.Name)+1:]
+	}
+	return ""
+}
+
+// tellOrigins says which flags of a command were not typed, when it asks a cluster: a variable that
+// was left in a shell would change what is written, or read, without a word. Where the cluster is
+// may be in variables, which is what those are for. It also says where an older meaning of ~ was
+// kept.
+func tellOrigins(w io.Writer, ctx *kong.Context) {
+	asks := slices.ContainsFunc(ctx.Flags(), isCommon)
+	for _, flag := range ctx.Flags() {
+		if from := origin(ctx, flag); asks && from != "" && !isCommon(flag) && flag.Name != "config" {
+			fmt.Fprintf(w, "quorate: --%s %v applies; it comes from %s\n", flag.Name, shownValue(flag), from)
+		}
+		if path, ok := flag.Target.Interface().(string); ok && flag.Tag.Type == "path" && strings.HasPrefix(path, "~") {
+			meant, _ := shell.ExpandPath(path)
+			fmt.Fprintf(w, "quorate: --%s is the directory named %q here, as for earlier versions; move it to %s, which the name stands for\n", flag.Name, path, meant)
+		}
+	}
+}
+
+// tellMistyped says which variables probably have a typing error: a flag or a key of the file that
+// has one is refused, but what begins with QUORATE_ may also be somebody else's.
+func tellMistyped(w io.Writer, ctx *kong.Context, environ []string) {
+	const prefix = "QUORATE_"
+	var known, read []string // a flag that must be typed has a variable that nothing reads
+	kong.Visit(ctx.Model, func(node kong.Visitable, next kong.Next) error {
+		if v, ok := node.(*kong.Value); ok {
+			names := append([]string{prefix + strings.ToUpper(strings.ReplaceAll(v.Name, "-", "_"))}, v.Tag.Envs...)
+			if known = append(known, names...); v.Flag != nil && !typedOnly(v.Flag) {
+				read = append(read, names...)
+			}
+		}
+		return next(nil)
+	})
+	for _, variable := range environ {
+		name, _, _ := strings.Cut(variable, "=")
+		if typed, ours := strings.CutPrefix(name, prefix); ours && !slices.Contains(known, name) {
+			if meant := shell.Closest(name, read, len(typed)/4); meant != "" {
+				fmt.Fprintf(w, "quorate: the variable %s is unknown; did you mean %s?\n", name, meant)
+			}
+		}
+	}
+}
+
+func shownValue(flag *kong.Flag) any {
+	if flag.Tag.Has("secret") {
+		return "…"
+	}
+	return reflect.Indirect(flag.Target).Interface()
+}

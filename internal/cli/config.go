@@ -1,0 +1,163 @@
+package cli
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"os"
+	"slices"
+	"strings"
+
+	"github.com/alecthomas/kong"
+	"go.yaml.in/yaml/v3"
+
+	"github.com/quorate/quorate/internal/base/shell"
+)
+
+// fileConfig is a YAML file whose keys are the names of the server's flags:
+//
+//	name: n1
+//	data: /var/lib/quorate
+//	join: [10.0.0.2:6222, 10.0.0.3:6222]
+//
+// What is said nearer wins: a flag over the environment, the environment over the file, the file
+// over the default.
+type fileConfig struct {
+	file   string
+	values map[string]yaml.Node // by the flag's name
+	keys   map[string]string    // as the file spells them
+}
+
+var _ kong.Resolver = fileConfig{}
+
+// fileValue is what the file says of a flag, as it stands there: YAML's own types would make
+// another text of 007 or 1.10.
+type fileValue struct {
+	texts     []string
+	key, file string
+}
+
+func loadYAML(r io.Reader) (fileConfig, error) {
+	c := fileConfig{file: "the configuration file", values: map[string]yaml.Node{}, keys: map[string]string{}}
+	if f, ok := r.(*os.File); ok {
+		c.file = f.Name()
+	}
+	var values map[string]yaml.Node
+	documents := yaml.NewDecoder(r)
+	err := documents.Decode(&values)
+	if err != nil && !errors.Is(err, io.EOF) { // an empty file says nothing
+		return c, fmt.Errorf("%s is not YAML with a key a line: %w", c.file, err)
+	}
+	if err == nil && !errors.Is(documents.Decode(new(any)), io.EOF) {
+		return c, fmt.Errorf("%s has a second document, after ---; put all keys into one", c.file)
+	}
+	for _, key := range slices.Sorted(maps.Keys(values)) {
+		name := strings.ReplaceAll(strings.ToLower(strings.TrimSpace(key)), "_", "-")
+		if other, twice := c.keys[name]; twice {
+			return c, fmt.Errorf("%s sets %s twice, as %s and %s; leave one", c.file, name, other, key)
+		}
+		c.values[name], c.keys[name] = values[key], key
+	}
+	return c, nil
+}
+
+// nothing is a resolver that knows nothing. With one, kong has a flag win over a variable also when
+// the variable's value cannot be understood.
+var nothing = kong.ResolverFunc(func(*kong.Context, *kong.Path, *kong.Flag) (any, error) { return nil, nil })
+
+// emptyIsUnset has a variable that is set and empty say nothing, as compose files and scripts leave
+// them, but where a flag's tag says that empty is a value, or that the flag protects. A flag's other
+// names have their variables too.
+func emptyIsUnset(k *kong.Kong) error {
+	return kong.Visit(k.Model, func(node kong.Visitable, next kong.Next) error {
+		if f, ok := node.(*kong.Flag); ok {
+			for _, alias := range f.Aliases {
+				if len(f.Envs) > 0 {
+					f.Envs = append(f.Envs, variableOf(alias))
+				}
+			}
+			if !f.Tag.Has("emptyisvalue") && !f.Tag.Has("protects") {
+				f.Envs = slices.DeleteFunc(f.Envs, func(name string) bool { v, set := os.LookupEnv(name); return set && shell.Unquoted(v) == "" })
+			}
+			f.Tag.Envs = f.Envs
+		}
+		return next(nil)
+	})
+}
+
+func variableOf(flag string) string {
+	return "QUORATE_" + strings.ToUpper(strings.ReplaceAll(flag, "-", "_"))
+}
+
+// typedOnly reports whether the flag can be given on the command line only, since its variable would
+// do harm, or mean another command's flag of the same name.
+func typedOnly(f *kong.Flag) bool { return f.Tag.Get("env") == "-" }
+
+// Validate refuses keys that no flag has: a misspelt one would otherwise pass unseen.
+func (c fileConfig) Validate(app *kong.Application) error {
+	known := map[string]bool{}
+	kong.Visit(app, func(node kong.Visitable, next kong.Next) error {
+		if f, ok := node.(*kong.Flag); ok && !typedOnly(f) {
+			known[f.Name] = true
+			for _, alias := range f.Aliases {
+				known[alias] = true
+			}
+		}
+		return next(nil)
+	})
+	for _, name := range slices.Sorted(maps.Keys(c.keys)) {
+		if !known[name] {
+			return fmt.Errorf("%s has the key %q, which no flag has%s; see quorate server --help", c.file, c.keys[name], shell.DidYouMean(name, slices.Collect(maps.Keys(known))))
+		}
+	}
+	return nil
+}
+
+// Resolve returns what the file says of the flag.
+func (c fileConfig) Resolve(_ *kong.Context, _ *kong.Path, flag *kong.Flag) (any, error) {
+	if typedOnly(flag) || slices.ContainsFunc(flag.Envs, func(name string) bool { _, set := os.LookupEnv(name); return set }) {
+		return nil, nil
+	}
+	for _, name := range append([]string{flag.Name}, flag.Aliases...) {
+		node, said := c.values[name]
+		if !said {
+			continue
+		}
+		texts, err := textsOf(&node, flag)
+		if err != nil {
+			return nil, fmt.Errorf("%w (%s in %s)", err, c.keys[name], c.file)
+		}
+		if texts == nil && !flag.Tag.Has("protects") { // which an empty place in a template is not to switch off
+			return nil, nil
+		}
+		return fileValue{texts: texts, key: c.keys[name], file: c.file}, nil
+	}
+	return nil, nil
+}
+
+// textsOf returns the text of a YAML value, or those of a list, as the flag would be given them.
+// Nothing behind a key says nothing.
+func textsOf(node *yaml.Node, flag *kong.Flag) ([]string, error) {
+	switch node.Kind {
+	case yaml.AliasNode:
+		return textsOf(node.Alias, flag)
+	case yaml.ScalarNode:
+		home := node.Value == "~" && flag.Tag.Type == "path" // which is null in YAML
+		if node.Tag == "!!null" && !home {
+			return nil, nil
+		}
+		return []string{node.Value}, nil
+	case yaml.SequenceNode:
+		texts := []string{}
+		for _, item := range node.Content {
+			more, err := textsOf(item, flag)
+			if err != nil {
+				return nil, err
+			}
+			texts = append(texts, more...)
+		}
+		return texts, nil
+	}
+	return nil, errors.New("needs a value or a list, not a section")
+}

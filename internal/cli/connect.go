@@ -1,0 +1,171 @@
+package cli
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"iter"
+	"strings"
+	"sync"
+	"text/tabwriter"
+	"time"
+
+	"github.com/alecthomas/kong"
+	"github.com/nats-io/nats.go"
+
+	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/client"
+)
+
+// clientFlags are what every command that speaks with a cluster takes.
+type clientFlags struct {
+	Server   string        `group:"cluster" help:"Address of a node, or several separated by commas. Default: the context that the nats CLI has selected; if none is, nats://127.0.0.1:4222." env:"QUORATE_SERVER,NATS_URL" type:"servers" placeholder:"URL" short:"s"`
+	Context  string        `group:"cluster" help:"A saved context of the nats CLI: its name, or a file." env:"QUORATE_CONTEXT,NATS_CONTEXT" type:"name" placeholder:"NAME"`
+	Creds    string        `group:"cluster" help:"NATS credentials file." env:"QUORATE_CREDS,NATS_CREDS" type:"existingfile" placeholder:"FILE"`
+	User     string        `group:"cluster" help:"Name of a user who has a token; see quorate auth add --token." env:"QUORATE_USER,NATS_USER" type:"name" placeholder:"NAME"`
+	Password string        `group:"cluster" help:"The user's token." env:"QUORATE_PASSWORD,NATS_PASSWORD" type:"name" placeholder:"TOKEN"`
+	TLSCA    string        `group:"cluster" name:"tlsca" help:"File with the CA certificates to trust." env:"QUORATE_TLSCA,NATS_CA" type:"existingfile" placeholder:"FILE"`
+	TLSCert  string        `group:"cluster" name:"tlscert" help:"Client certificate." env:"QUORATE_TLSCERT,NATS_CERT" type:"existingfile" placeholder:"FILE"`
+	TLSKey   string        `group:"cluster" name:"tlskey" help:"Key of the client certificate." env:"QUORATE_TLSKEY,NATS_KEY" type:"existingfile" placeholder:"FILE"`
+	Prefix   string        `group:"cluster" help:"The cluster's subject prefix, as given to its nodes; not the name of a stream. Also --subject-prefix." aliases:"subject-prefix" type:"name" default:"es"`
+	Timeout  time.Duration `group:"cluster" help:"How long to retry a request. For backup, restore, import and --follow, it applies only to the first request." default:"15s"`
+	JSON     bool          `group:"cluster" name:"json" help:"Print JSON."`
+
+	beside bool // User comes from a variable, which may be about another system
+}
+
+// AfterApply has the nearer of --server and --context win, as everywhere: a flag over a variable, a
+// variable over the file. Said in the same way both hold: the address is the server's and the rest
+// the context's, as for the nats CLI. So it is with --creds and --user, of which one holds.
+func (f *clientFlags) AfterApply(ctx *kong.Context) error {
+	far := map[string]int{}
+	for _, flag := range ctx.Flags() {
+		if isCommon(flag) {
+			switch from := origin(ctx, flag); {
+			case strings.HasPrefix(from, "the variable"):
+				far[flag.Name] = 1
+			case from != "":
+				far[flag.Name] = 2
+			}
+		}
+	}
+	if f.Server != "" && f.Context != "" {
+		switch {
+		case far["server"] < far["context"]:
+			f.Context = ""
+		case far["context"] < far["server"]:
+			f.Server = ""
+		}
+	}
+	if (f.User == "") != (f.Password == "") {
+		if f.User != "" && far["user"] == 0 || f.Password != "" && far["password"] == 0 {
+			return errors.New("--user and --password go together")
+		}
+		f.User, f.Password = "", "" // a variable alone is about something else
+	}
+	f.beside = f.User != "" && far["user"] > 0
+	if f.Creds != "" && f.User != "" {
+		if far["creds"] <= far["user"] {
+			f.User, f.Password = "", ""
+		} else {
+			f.Creds = ""
+		}
+	}
+	return nil
+}
+
+// with connects and runs fn within the time limit.
+func (f *clientFlags) with(e *env, fn func(ctx context.Context, c *client.Client) error) error {
+	c, done, err := f.connect(e)
+	if err != nil {
+		return err
+	}
+	defer done()
+	ctx, cancel := context.WithTimeout(e.ctx, f.Timeout)
+	defer cancel()
+	return fn(ctx, c)
+}
+
+// answers reports, within the time limit, why a store cannot be read. What follows may take as long
+// as there are events, and a client tries forever.
+func (f *clientFlags) answers(e *env, s *client.Store) error {
+	ctx, cancel := context.WithTimeout(e.ctx, f.Timeout)
+	defer cancel()
+	_, err := s.Info(ctx)
+	return err
+}
+
+// unanswered is a read that patiently has given up. Of its cause it matches only nats.ErrNoResponders,
+// and not context.Canceled: the user did not interrupt it.
+type unanswered struct {
+	limit time.Duration
+	last  error
+}
+
+func (u unanswered) Error() string { return fmt.Sprintf("no answer within %v: %v", u.limit, u.last) }
+
+func (u unanswered) Is(target error) bool {
+	return target == nats.ErrNoResponders && errors.Is(u.last, target)
+}
+
+// patiently yields what is read, and gives up when nothing comes within the limit: neither the next
+// item nor, which read says by calling answered, an answer without any. What the caller does with
+// an item takes as long as it takes: a pager may stand still.
+func patiently[T any](e *env, limit time.Duration, read func(ctx context.Context, answered func()) iter.Seq2[T, error]) iter.Seq2[T, error] {
+	return func(yield func(T, error) bool) {
+		ctx, cancel := context.WithCancelCause(e.ctx)
+		defer cancel(nil)
+		timer := time.AfterFunc(limit, func() { cancel(context.DeadlineExceeded) })
+		defer timer.Stop()
+		var mu sync.Mutex // guards waiting
+		waiting := true   // for an item; the caller works on one otherwise
+		wait := func(now bool) {
+			mu.Lock()
+			defer mu.Unlock()
+			if waiting = now; now {
+				timer.Reset(limit)
+			} else {
+				timer.Stop()
+			}
+		}
+		answered := func() {
+			mu.Lock()
+			defer mu.Unlock()
+			if waiting {
+				timer.Reset(limit)
+			}
+		}
+		for item, err := range read(ctx, answered) {
+			wait(false)
+			var known *api.Error
+			if err != nil && context.Cause(ctx) == context.DeadlineExceeded && !errors.As(err, &known) {
+				err = unanswered{limit, err}
+			}
+			if !yield(item, err) {
+				return
+			}
+			wait(true)
+		}
+	}
+}
+
+// print writes v as JSON, or calls table for people.
+func (f *clientFlags) print(e *env, v any, table func(w *tabwriter.Writer)) error {
+	if f.JSON {
+		return printJSON(e, v)
+	}
+	w := tabwriter.NewWriter(e.stdout, 0, 0, 2, ' ', 0)
+	table(w)
+	return w.Flush()
+}
+
+func printJSON(e *env, v any) error {
+	raw, err := api.Marshal(v) // it writes times in one form
+	if err != nil {
+		return err
+	}
+	enc := json.NewEncoder(e.stdout)
+	enc.SetEscapeHTML(false)
+	return enc.Encode(json.RawMessage(raw))
+}

@@ -1,0 +1,6 @@
+//go:build !unix
+
+package cli
+
+// abortOnCrash does nothing: nodes do not run on these systems.
+func abortOnCrash() {}

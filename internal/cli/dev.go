@@ -1,0 +1,164 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"strings"
+	"sync"
+
+	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/internal/base/shell"
+	"github.com/quorate/quorate/internal/server/node"
+)
+
+type devCmd struct {
+	Nodes      int      `help:"How many nodes." default:"3"`
+	Data       string   `help:"Directory for all nodes' data." default:"dev-data" placeholder:"DIR"`
+	PortOffset int      `help:"Added to all ports: 4222…, 5222…, 6222…, 7222…, 8222… Default: 0, or the first with which all are free." placeholder:"N"`
+	APIOrigin  []string `name:"api-origin" type:"name" help:"A web site whose pages may use the HTTP API, as http://localhost:3000; repeat for more." placeholder:"URL"`
+	diskFlags
+	sleepFlags
+	patrolFlags
+	logFlags
+}
+
+// Run starts the nodes, prints what to try and serves until the process is told to stop.
+func (c *devCmd) Run(e *env) error {
+	if c.Nodes < 1 || c.Nodes > api.MaxNodes {
+		return usagef("--nodes %d: 1 to %d are possible; 3 or 5 are usual", c.Nodes, api.MaxNodes)
+	}
+	if err := checkOrigins("--api-origin", c.APIOrigin); err != nil {
+		return err
+	}
+	if err := c.choosePorts(e); err != nil {
+		return err
+	}
+	outliveReaders()
+	log := c.logger(e)
+	e.ignored.warn(log)
+	addr := func(base, i int) string { return fmt.Sprintf("127.0.0.1:%d", base+c.PortOffset+i) }
+	nodes := make([]*node.Node, c.Nodes)
+	errs := make([]error, c.Nodes)
+	ctx, cancel := context.WithCancel(e.ctx)
+	defer cancel()
+	var wg sync.WaitGroup
+	for i := range nodes {
+		cfg := node.Config{
+			Name: fmt.Sprintf("n%d", i+1), Data: filepath.Join(c.Data, fmt.Sprintf("n%d", i+1)),
+			Listen: addr(4222, i), ClusterListen: addr(6222, i), RaftListen: addr(7222, i), HTTP: addr(8222, i), Expect: c.Nodes, Revision: revision(), Logger: log, DiskReserve: c.reserve(), SleepAfter: c.sleepAfter(), VerifyEvery: c.verifyEvery(),
+		}
+		if cfg.APIListen, cfg.Origins = addr(devAPIPort, i), c.APIOrigin; isBusy(cfg.APIListen) {
+			fmt.Fprintf(e.stderr, "quorate: %s is in use, so node %s has no HTTP API; --port-offset chooses other ports\n", cfg.APIListen, cfg.Name)
+			cfg.APIListen = ""
+		}
+		for j := range nodes {
+			if j != i {
+				cfg.Join = append(cfg.Join, addr(6222, j))
+			}
+		}
+		wg.Add(1)
+		go func() { // ends when the node serves or has failed
+			defer wg.Done()
+			if nodes[i], errs[i] = node.Start(ctx, cfg); errs[i] != nil {
+				cancel() // the others would wait for it forever
+			}
+		}()
+	}
+	wg.Wait()
+	started := func() error {
+		for _, err := range errs {
+			if err != nil && !errors.Is(err, context.Canceled) {
+				return err
+			}
+		}
+		return errors.Join(errs...)
+	}()
+	if started == nil {
+		var urls []string
+		for _, n := range nodes {
+			urls = append(urls, n.ClientURL())
+		}
+		file, err := writeDevEnv(c.Data, strings.Join(urls, ","))
+		if err != nil {
+			log.Warn("no file says how to reach the nodes", "error", err)
+		}
+		c.welcome(e, nodes, urls, file)
+		<-e.ctx.Done()
+		removeDevEnv(c.Data)
+	}
+	if err := c.stop(nodes); started == nil && err != nil {
+		return err
+	}
+	if e.ctx.Err() != nil {
+		return nil
+	}
+	return started
+}
+
+// stop ends the nodes one after the other, so that those which remain can take over what each led;
+// the last ones have nobody to hand over to.
+func (c *devCmd) stop(nodes []*node.Node) error {
+	ctx, cancel := context.WithTimeout(context.Background(), drainTime)
+	defer cancel()
+	var errs []error
+	for i, n := range nodes {
+		if n == nil {
+			continue
+		}
+		if majority := c.Nodes/2 + 1; c.Nodes-i-1 < majority {
+			cancel()
+		}
+		if err := n.Stop(ctx); err != nil && ctx.Err() == nil {
+			errs = append(errs, err)
+		}
+	}
+	return errors.Join(errs...)
+}
+
+func (c *devCmd) welcome(e *env, nodes []*node.Node, urls []string, file string) {
+	var pages, apis []string
+	for _, n := range nodes {
+		if pages = append(pages, "http://"+n.HTTPAddr()); n.APIAddr() != "" {
+			apis = append(apis, "http://"+n.APIAddr())
+		}
+	}
+	listed, curl := "", ""
+	if len(apis) > 0 {
+		listed = "\n  HTTP API   " + strings.Join(apis, "  ")
+		curl = fmt.Sprintf(`
+or curl:
+
+  curl %s/v1/orders.write.append.order-42 -d '{"events":[{"type":"OrderShipped"}]}'
+  curl -N %[1]s/v1/orders.read.all -H 'Accept: text/event-stream'
+`, apis[0])
+	}
+	if file != "" {
+		file = "\n  . " + quoted(file) + "      # the same, even if the nats CLI has a context selected"
+	}
+	fmt.Fprintf(e.stdout, `
+%s up; data is in %s, every append is fsynced on a majority.
+
+  console    %s/console/
+  dashboard  %s%s
+
+In another terminal, have the nats CLI and quorate ask these nodes:
+
+  export NATS_URL=%s%s
+
+and try:
+
+  quorate store create orders
+  quorate append orders order-42 OrderPlaced '{"total":12}'
+  quorate read orders
+
+or any NATS client:
+
+  nats req es.orders.write.append.order-42 '{"events":[{"type":"OrderPaid"}]}'
+  nats req es.orders.read.stream.order-42 ''
+  nats sub 'es.orders.event.>'
+%s
+Ctrl-C stops all nodes.
+`, shell.Are(len(nodes), "node"), c.Data, pages[0], strings.Join(pages, "  "), listed, strings.Join(urls, ","), file, curl)
+}

@@ -1,0 +1,121 @@
+package cli
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"path/filepath"
+	"strings"
+)
+
+// devPorts are the first node's; each other node has the next ones.
+var devPorts = []int{4222, 6222, 7222, 8222}
+
+// devAPIPort is not among them: a program that has it must not move the NATS ports that clients know.
+const devAPIPort = 5222
+
+// portStep is between the offsets that are tried. A cluster of more nodes takes two steps.
+const portStep = 10
+
+// choosePorts finds ports that nobody uses, since whoever tries this may run NATS. Those that were
+// asked for are taken or refused.
+func (c *devCmd) choosePorts(e *env) error {
+	taken := c.busyPort(c.PortOffset)
+	if taken == 0 {
+		return nil
+	}
+	free := c.PortOffset + portStep
+	for c.busyPort(free) != 0 {
+		if free += portStep; free > 50_000 {
+			return fmt.Errorf("port %d is in use, and there are no free ones", taken)
+		}
+	}
+	if c.PortOffset != 0 {
+		return fmt.Errorf("port %d is in use; --port-offset %d is free", taken, free)
+	}
+	c.PortOffset = free
+	fmt.Fprintf(e.stderr, "quorate: port %d is in use, so all ports are %d higher; --port-offset chooses others\n", taken, free)
+	return nil
+}
+
+// busyPort returns a port that is in use, or 0.
+func (c *devCmd) busyPort(offset int) int {
+	for _, first := range devPorts {
+		for i := range c.Nodes {
+			if port := first + offset + i; isBusy(fmt.Sprintf("127.0.0.1:%d", port)) {
+				return port
+			}
+		}
+	}
+	return 0
+}
+
+func isBusy(address string) bool {
+	l, err := net.Listen("tcp", address)
+	if err != nil {
+		return true
+	}
+	l.Close()
+	nc, err := net.Dial("tcp", address) // some systems let two listen, on this address and on all
+	if err == nil {
+		nc.Close()
+	}
+	return err == nil
+}
+
+const (
+	devEnv     = "env"          // for a shell
+	devContext = "context.json" // for the nats CLI
+)
+
+// writeDevEnv writes a file that a shell reads to have its commands ask these nodes, and returns its
+// name. A context that the nats CLI has selected would bring its credentials along, so there is
+// another one, which has none.
+func writeDevEnv(dir, urls string) (string, error) {
+	whole, err := filepath.Abs(dir)
+	if err != nil {
+		return "", err
+	}
+	context := filepath.Join(whole, devContext)
+	raw, err := json.Marshal(map[string]string{"description": "quorate dev", "url": urls})
+	if err != nil {
+		return "", err
+	}
+	text := fmt.Sprintf("export NATS_URL=%s\nexport NATS_CONTEXT=%s\nunset %s\n", urls, quoted(context), strings.Join([]string{
+		"QUORATE_SERVER", "QUORATE_CONTEXT", "QUORATE_CREDS", "QUORATE_USER", "QUORATE_PASSWORD", "QUORATE_TLSCA", "QUORATE_TLSCERT", "QUORATE_TLSKEY", "QUORATE_PREFIX", "QUORATE_SUBJECT_PREFIX",
+		"NATS_CREDS", "NATS_NKEY", "NATS_JWT", "NATS_SEED", "NATS_USER", "NATS_PASSWORD", "NATS_TOKEN", "NATS_CA", "NATS_CERT", "NATS_KEY", "NATS_SOCKS_PROXY",
+	}, " "))
+	text += pathToProgram()
+	file := filepath.Join(dir, devEnv)
+	if !strings.ContainsRune(file, filepath.Separator) { // else a shell looks for it elsewhere
+		file = "." + string(filepath.Separator) + file
+	}
+	return file, errors.Join(os.WriteFile(context, raw, 0o644), os.WriteFile(file, []byte(text), 0o644))
+}
+
+// pathToProgram returns a line that lets a shell find this program unless it has a quorate, as
+// after make run. The folder comes last, so that it hides no other command.
+func pathToProgram() string {
+	program, err := os.Executable()
+	if err != nil {
+		return ""
+	}
+	return fmt.Sprintf("command -v quorate >/dev/null || export PATH=\"$PATH\":%s\n", quoted(filepath.Dir(program)))
+}
+
+func removeDevEnv(dir string) {
+	os.Remove(filepath.Join(dir, devEnv))
+	os.Remove(filepath.Join(dir, devContext))
+}
+
+// quoted returns the text as one word of a shell.
+func quoted(text string) string {
+	if !strings.ContainsFunc(text, func(r rune) bool {
+		return r < 'A' && !strings.ContainsRune("0123456789/.-_,:", r) || strings.ContainsRune("[]\\^`{|}~", r)
+	}) {
+		return text
+	}
+	return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'"
+}

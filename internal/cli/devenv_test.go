@@ -1,0 +1,43 @@
+package cli
+
+import (
+	"os"
+	"reflect"
+	"strings"
+	"testing"
+
+	"github.com/alecthomas/kong"
+)
+
+// TestDevEnv: a shell that has read the file of quorate dev asks these nodes, whatever variables say of another cluster.
+func TestDevEnv(t *testing.T) {
+	file, err := writeDevEnv(t.TempDir(), "nats://127.0.0.1:1")
+	if err != nil {
+		t.Fatal(err)
+	}
+	text, err := os.ReadFile(file)
+	if err != nil {
+		t.Fatal(err)
+	}
+	words := strings.FieldsFunc(string(text), func(r rune) bool { return r == ' ' || r == '=' || r == '\n' })
+	said := map[string]bool{}
+	for _, word := range words {
+		said[word] = true
+	}
+	var c commandLine
+	parser, err := newParser(&c)
+	if err != nil {
+		t.Fatal(err)
+	}
+	kong.Visit(parser.Model, func(node kong.Visitable, next kong.Next) error {
+		if f, ok := node.(*kong.Flag); ok && isCommon(f) && f.Target.Kind() == reflect.String {
+			for _, name := range f.Envs {
+				if !said[name] {
+					t.Errorf("%s may still name another cluster", name)
+					said[name] = true
+				}
+			}
+		}
+		return next(nil)
+	})
+}

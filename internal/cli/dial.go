@@ -1,0 +1,237 @@
+package cli
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/url"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/nats-io/nats.go"
+
+	"github.com/quorate/quorate/client"
+	"github.com/quorate/quorate/internal/base/nodetls"
+	"github.com/quorate/quorate/internal/base/shell"
+)
+
+const (
+	connectTimeout = 5 * time.Second
+	knownTimeout   = 2 * time.Second // for a node that is only known from before, and for what it says of itself
+)
+
+// target is where a command is to go.
+type target struct {
+	urls    []string // what the user named, by a flag, a variable, the file or a context
+	context string   // the context that names them, if one does
+	def     bool     // nothing was named
+	opts    []nats.Option
+}
+
+func (t *target) String() string {
+	shown := make([]string, len(t.urls))
+	for i, text := range t.urls {
+		shown[i] = text
+		if u, err := url.Parse(text); err == nil {
+			if _, has := u.User.Password(); u.User != nil && !has { // a token
+				u.User = url.User("xxxxx")
+			}
+			shown[i] = u.Redacted()
+		}
+	}
+	where := strings.Join(shown, ",")
+	if t.context != "" {
+		return where + ", as the nats CLI's context " + t.context + " says"
+	}
+	return where
+}
+
+// connect opens a connection as the flags, the environment or a saved context say. It is closed
+// when the command has ended: what there is to say of an error may need it.
+func (f *clientFlags) connect(e *env) (*client.Client, func(), error) {
+	t, err := f.target(e)
+	if err != nil {
+		return nil, nil, err
+	}
+	cl, err := f.dial(e, t)
+	if f.beside && errors.Is(err, nats.ErrAuthorization) { // a cluster without users takes none, and lets everybody in
+		f.User, f.Password = "", ""
+		if anybody, asked := f.target(e); asked == nil {
+			if as, refused := f.dial(e, anybody); refused == nil {
+				cl, t, err = as, anybody, nil
+			}
+		}
+	}
+	if err != nil {
+		return nil, nil, err
+	}
+	e.begin(cl, t)
+	return cl, func() {}, nil
+}
+
+// target finds out where to connect, and how. Only who named and selected nothing is connected to
+// the default: whoever selected a context means that cluster, and must not change another one
+// because it cannot be reached.
+func (f *clientFlags) target(e *env) (*target, error) {
+	t := &target{context: f.Context, opts: []nats.Option{
+		nats.Name("quorate CLI"), nats.MaxReconnects(-1), nats.ReconnectWait(200 * time.Millisecond), nats.Timeout(connectTimeout),
+		nats.ErrorHandler(func(_ *nats.Conn, _ *nats.Subscription, err error) { fmt.Fprintln(e.stderr, "quorate:", err) }),
+	}}
+	if f.Server == "" && f.Context == "" {
+		var err error
+		if t.context, err = selectedContext(); err != nil {
+			return nil, fmt.Errorf("which context the nats CLI has selected: %w", err)
+		}
+	}
+	servers := f.Server
+	if t.context != "" {
+		c, err := loadContext(t.context)
+		if err != nil {
+			return nil, fmt.Errorf("%w; --server and --context name another cluster", err)
+		}
+		opts, err := c.options(e.ctx)
+		if err == nil && servers == "" {
+			remark := ""
+			if servers, remark, err = c.servers(e.ctx); remark != "" {
+				fmt.Fprintln(e.stderr, "quorate:", remark)
+			}
+		}
+		if err != nil {
+			return nil, fmt.Errorf("the nats CLI's context %s: %w", t.context, err)
+		}
+		t.opts = append(t.opts, opts...)
+	}
+	if servers == "" {
+		servers, t.def = shell.DefaultURL, true
+	}
+	t.urls = strings.Split(servers, ",")
+	if f.Creds != "" {
+		t.opts = append(t.opts, credentials(f.Creds))
+	}
+	if f.User != "" {
+		t.opts = append(t.opts, userWithToken(f.User, f.Password))
+	}
+	if f.TLSCA != "" {
+		t.opts = append(t.opts, trusting(f.TLSCA))
+	}
+	if (f.TLSCert == "") != (f.TLSKey == "") {
+		return nil, usagef("--tlscert and --tlskey go together")
+	}
+	if f.TLSCert != "" {
+		if _, err := nodetls.ReadPair(f.TLSCert, f.TLSKey); err != nil {
+			return nil, usagef("--tlscert, --tlskey: %w", err)
+		}
+		t.opts = append(t.opts, clientCertificate(f.TLSCert, f.TLSKey))
+	}
+	return t, nil
+}
+
+// dial connects to one of the servers that were named, or to another node of the cluster that was
+// reached there before.
+func (f *clientFlags) dial(e *env, t *target) (*client.Client, error) {
+	nc, err := nats.Connect(strings.Join(t.urls, ","), t.opts...)
+	if err == nil {
+		return client.New(nc, client.WithPrefix(f.Prefix)), nil
+	}
+	if errors.Is(err, nats.ErrAuthorization) {
+		how := "this cluster requires a user: give your credentials with --creds or NATS_CREDS, or a token with --user and --password"
+		switch {
+		case f.Creds != "":
+			how = "the cluster does not know the user of " + f.Creds + ", or not any more"
+		case f.User != "":
+			how = "the cluster does not know the user " + f.User + " with this token, or not any more"
+		}
+		return nil, fmt.Errorf("connect to %s: %w; %s", t, err, how)
+	}
+	if !isAbsence(err) {
+		return nil, fmt.Errorf("connect to %s: %w", t, err)
+	}
+	var tried []string
+	var seen time.Time
+	all := loadKnown()
+	for _, named := range t.urls {
+		before, reached := all.find(hostPort(named))
+		if !reached {
+			continue
+		}
+		seen = before.Seen
+		for _, address := range others(hostPort(named), before.Servers) {
+			if slices.Contains(tried, address) || slices.ContainsFunc(t.urls, func(u string) bool { return hostPort(u) == address }) {
+				continue
+			}
+			tried = append(tried, address)
+			if cl := f.dialKnown(e, t, named, address, before.ID); cl != nil {
+				fmt.Fprintf(e.stderr, "quorate: %s does not answer; %s is asked, which belongs to the same cluster\n", t, address)
+				return cl, nil
+			}
+		}
+	}
+	return nil, t.absent(err, tried, seen)
+}
+
+// absent says that nobody answers. Who reached a cluster there before has an outage, and is not
+// told to try things.
+func (t *target) absent(err error, tried []string, seen time.Time) error {
+	switch {
+	case len(tried) > 0:
+		return fmt.Errorf("connect to %s: %w; nor does another of its nodes answer, %s; the cluster was there at %s: is the network up, and do its nodes run?",
+			t, err, strings.Join(tried, ", "), seen.Format(time.DateTime))
+	case !seen.IsZero():
+		return fmt.Errorf("connect to %s: %w; a node was there at %s: does it run?", t, err, seen.Format(time.DateTime))
+	case t.def && knownFile() != "":
+		return fmt.Errorf("connect to %s: %w; is a node up there? Choose another with --server; to try things: quorate dev", t, err)
+	}
+	return fmt.Errorf("connect to %s: %w; is a node up there? Choose another with --server or --context", t, err)
+}
+
+// isAbsence reports whether nobody answered. Who answers and refuses is there.
+func isAbsence(err error) bool {
+	var network net.Error
+	return errors.Is(err, nats.ErrNoServers) || errors.Is(err, nats.ErrTimeout) || errors.Is(err, io.EOF) || errors.As(err, &network)
+}
+
+// dialKnown connects to an address that the user did not name, but whose node belonged to the
+// cluster reached at the one that was named. By now it may belong to another, so before anything
+// else is asked it says which it is.
+func (f *clientFlags) dialKnown(e *env, t *target, named, address, id string) *client.Client {
+	u, err := url.Parse(named)
+	if err != nil {
+		return nil
+	}
+	host := u.Hostname()
+	u.Host = address
+	opts := append(slices.Clone(t.opts), nats.Timeout(knownTimeout))
+	nc, err := nats.Connect(u.String(), append(opts, certifiedAs(host))...)
+	if errors.Is(err, nats.ErrSecureConnWanted) { // naming a certificate asks for TLS, which the user may not have
+		nc, err = nats.Connect(u.String(), opts...)
+	}
+	if err != nil {
+		return nil
+	}
+	cl := client.New(nc, client.WithPrefix(f.Prefix))
+	ctx, cancel := context.WithTimeout(e.ctx, knownTimeout)
+	defer cancel()
+	if info, err := cl.ClusterInfo(ctx); err != nil || info.Cluster != id {
+		nc.Close()
+		return nil
+	}
+	return cl
+}
+
+// certifiedAs expects a certificate for the host name that the user knows, whichever address is dialed.
+func certifiedAs(host string) nats.Option {
+	return func(o *nats.Options) error {
+		if net.ParseIP(host) != nil {
+			return nil
+		}
+		if o.TLSConfig == nil {
+			o.TLSConfig = &tls.Config{MinVersion: tls.VersionTLS12}
+		}
+		o.TLSConfig.ServerName = host
+		return nil
+	}
+}

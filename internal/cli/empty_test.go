@@ -1,0 +1,81 @@
+//go:build !race
+
+package cli
+
+import (
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/alecthomas/kong"
+)
+
+// TestEmptyProtection: what protects a node is given or left out. Empty, as "$(cat admin.pub)" is
+// without the file, it is refused, however it was said.
+func TestEmptyProtection(t *testing.T) {
+	parser, err := newParser(new(commandLine), kong.Writers(io.Discard, io.Discard), kong.Bind(&env{}))
+	if err != nil {
+		t.Fatal(err)
+	}
+	refused := func(t *testing.T, names string, args ...string) {
+		t.Helper()
+		if _, err := parser.Parse(append([]string{"server"}, args...)); err == nil || !strings.HasPrefix(blame(err), names) {
+			t.Errorf("%q: %v", args, err)
+		}
+	}
+	file := filepath.Join(t.TempDir(), "q.yaml")
+	for _, flag := range []string{
+		"admin", "cluster-secret", "node-tls-cert", "node-tls-key", "node-tls-ca", "raft-tls-cert", "raft-tls-key", "raft-tls-ca",
+		"tls-cert", "tls-key", "tls-client-ca", "leaf-creds", "leaf-user", "leaf-ca",
+	} {
+		for _, empty := range []string{"", " ", `""`, "\r"} {
+			refused(t, "--"+flag, "--"+flag+"="+empty)
+			refused(t, "--"+flag, "--"+flag, empty)
+		}
+		for _, empty := range []string{"", " null", ` ""`, " []", ` [""]`} {
+			if err := os.WriteFile(file, []byte(flag+":"+empty+"\n"), 0o600); err != nil {
+				t.Fatal(err)
+			}
+			refused(t, "--"+flag, "--config", file)
+		}
+		t.Run(flag, func(t *testing.T) {
+			variable := "QUORATE_" + strings.ToUpper(strings.ReplaceAll(flag, "-", "_"))
+			t.Setenv(variable, "")
+			own, err := newParser(new(commandLine), kong.Writers(io.Discard, io.Discard), kong.Bind(&env{})) // it reads the variables
+			if err != nil {
+				t.Fatal(err)
+			}
+			if _, err := own.Parse([]string{"server"}); err == nil || !strings.HasPrefix(blame(err), variable) {
+				t.Errorf("%v", err)
+			}
+			if _, err := own.Parse([]string{"store", "list"}); err != nil {
+				t.Errorf("a command that has no such flag: %v", err)
+			}
+		})
+	}
+	refused(t, "--config", "--config", "")
+	refused(t, "--config", "--config=")
+}
+
+// TestEmptyServer: where the cluster is, and how it is asked, is what it is without the flag when
+// the flag is empty, and the command says so.
+func TestEmptyServer(t *testing.T) {
+	t.Setenv("NATS_URL", "nats://n7:4222")
+	for _, args := range [][]string{{"-s", ""}, {"--server="}, {"--server", " "}, {"--context", "", "--creds=", "--tlsca", "", "--prefix", ""}} {
+		for _, words := range [][]string{slices.Concat([]string{"store", "list"}, args), slices.Concat(args, []string{"store", "list"})} {
+			var c commandLine
+			var errs strings.Builder
+			parser, err := newParser(&c, kong.Writers(io.Discard, &errs), kong.Bind(&env{}))
+			if err != nil {
+				t.Fatal(err)
+			}
+			ctx, _ := parse(parser, words, new(int))
+			if got := c.Store.List; ctx == nil || got.Server != "nats://n7:4222" || got.Prefix != "es" || !strings.Contains(errs.String(), "is empty") {
+				t.Errorf("%q: %+v, %s", words, got, &errs)
+			}
+		}
+	}
+}

@@ -1,0 +1,108 @@
+package cli
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"iter"
+	"os"
+	"path/filepath"
+	"text/tabwriter"
+	"time"
+
+	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/client"
+	"github.com/quorate/quorate/internal/backups"
+	"github.com/quorate/quorate/internal/base/shell"
+)
+
+type exportCmd struct {
+	clientFlags
+	Store string `arg:"" help:"The store."`
+	File  string `arg:"" optional:"" default:"-" help:"The file to write. Default, or -: standard output."`
+	After uint64 `help:"Only events after this position, to continue an earlier export." placeholder:"P"`
+	incarnationFlag
+}
+
+// Run writes an event a line, in position order, as read.all answers them.
+func (c *exportCmd) Run(e *env) (err error) {
+	cl, done, err := c.connect(e)
+	if err != nil {
+		return err
+	}
+	defer done()
+	st := cl.Store(c.Store)
+	if err := c.answers(e, st); err != nil { // before there is a FILE
+		return err
+	}
+	out := e.stdout
+	if c.File != "-" {
+		file, err := os.OpenFile(c.File, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o640)
+		if err != nil {
+			return err
+		}
+		defer file.Close()
+		out = file
+	}
+	w := bufio.NewWriterSize(out, 1<<20)
+	n, position := 0, c.After
+	events := patiently(e, c.Timeout, func(ctx context.Context, answered func()) iter.Seq2[api.Event, error] {
+		return st.ReadAll(ctx, client.ReadOptions{From: c.After, PageSize: 2000, OnPage: answered, Incarnation: c.Incarnation})
+	})
+	for event, err := range events {
+		if err != nil {
+			if err := w.Flush(); err != nil {
+				return c.unwritten(err)
+			}
+			return c.cutOff(err, n, position)
+		}
+		event.Taken = time.Time{} // no store takes it, and older versions would refuse the line
+		line, err := api.Marshal(event)
+		if err != nil {
+			return err
+		}
+		if len(line) >= w.Available() { // a terminal needs whole characters
+			w.Flush() // the next write returns its error
+		}
+		if _, err := w.Write(append(line, '\n')); err != nil {
+			return c.unwritten(err)
+		}
+		n, position = n+1, event.Position
+	}
+	if err := w.Flush(); err != nil {
+		return c.unwritten(err)
+	}
+	if file, ok := out.(*os.File); ok && c.File != "-" {
+		if err := errors.Join(file.Sync(), backups.SyncFolder(filepath.Dir(c.File))); err != nil {
+			return c.unwritten(err)
+		}
+		return c.print(e, map[string]any{"store": c.Store, "events": n, "position": position}, func(w *tabwriter.Writer) {
+			fmt.Fprintf(w, "%s of %s written to %s, up to position %d\n", shell.Count(n, "event"), c.Store, c.File, position)
+		})
+	}
+	return nil
+}
+
+// unwritten removes a FILE that could not be written, to a full disk for instance: its last line
+// may be half an event.
+func (c *exportCmd) unwritten(err error) error {
+	if c.File != "-" {
+		os.Remove(c.File)
+	}
+	return err
+}
+
+// cutOff says how to go on. A FILE without an event is of no use, and would be in the way of the
+// next try.
+func (c *exportCmd) cutOff(err error, n int, position uint64) error {
+	switch {
+	case n > 0 && c.File != "-":
+		return remarkf(err, "%s written; resume with: quorate export %s --after %d >> %s", shell.Were(n, "event"), c.Store, position, c.File)
+	case n > 0:
+		return remarkf(err, "%s written; resume with --after %d", shell.Were(n, "event"), position)
+	case c.File != "-":
+		os.Remove(c.File)
+	}
+	return err
+}

@@ -1,0 +1,125 @@
+package cli
+
+import (
+	"cmp"
+	"encoding/json"
+	"maps"
+	"net/netip"
+	"net/url"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+)
+
+// known remembers, by the address that a user gave, which cluster was reached there and what other
+// addresses its nodes have. With them a command reaches another node when the one that was named is
+// dead. It is a cache: what cannot be read is not there, and what cannot be written is not kept.
+type known map[string]cluster
+
+// cluster is what was reached at an address.
+type cluster struct {
+	ID      string    `json:"id"`
+	Servers []string  `json:"servers,omitempty"` // host:port, sorted, without the address itself
+	Seen    time.Time `json:"seen"`
+}
+
+// maxKnown bounds the file.
+const maxKnown = 200
+
+// knownFile returns where it is kept, or nothing where there is no place.
+func knownFile() string {
+	dir, err := os.UserCacheDir()
+	if err != nil {
+		return ""
+	}
+	return filepath.Join(dir, "quorate", "clusters.json")
+}
+
+func loadKnown() known {
+	k := known{}
+	raw, err := os.ReadFile(knownFile())
+	if err != nil || json.Unmarshal(raw, &k) != nil || k == nil {
+		return known{}
+	}
+	return k
+}
+
+// find returns the cluster that was reached at the address, or else the newest one whose nodes said
+// that it is one of theirs.
+func (k known) find(address string) (cluster, bool) {
+	if c, ok := k[address]; ok {
+		return c, true
+	}
+	var newest cluster
+	for at, c := range k {
+		if slices.Contains(c.Servers, address) && c.Seen.After(newest.Seen) {
+			newest = cluster{ID: c.ID, Servers: append(slices.Clone(c.Servers), at), Seen: c.Seen}
+		}
+	}
+	return newest, newest.ID != ""
+}
+
+// save replaces the file as a whole, so that a command which reads meanwhile finds one or the
+// other.
+func (k known) save() {
+	if len(k) > maxKnown {
+		byAge := slices.SortedFunc(maps.Keys(k), func(a, b string) int { return cmp.Or(k[a].Seen.Compare(k[b].Seen), cmp.Compare(a, b)) })
+		for _, address := range byAge[:len(k)-maxKnown] {
+			delete(k, address)
+		}
+	}
+	path := knownFile()
+	raw, err := json.Marshal(k)
+	if path == "" || err != nil || os.MkdirAll(filepath.Dir(path), 0o700) != nil {
+		return
+	}
+	tmp, err := os.CreateTemp(filepath.Dir(path), ".clusters-*")
+	if err != nil {
+		return
+	}
+	_, err = tmp.Write(raw)
+	if cerr := tmp.Close(); err == nil {
+		err = cerr
+	}
+	if err != nil || os.Rename(tmp.Name(), path) != nil {
+		os.Remove(tmp.Name())
+	}
+}
+
+// others returns the other nodes' addresses that belong to the address: this machine's only for one
+// of this machine, since what is behind a tunnel or a published port has other neighbours than the
+// user means.
+func others(address string, servers []string) []string {
+	var out []string
+	for _, server := range servers {
+		host := hostOf(server)
+		if host != "" && hostPort(server) != address && isLocal(host) == isLocal(hostOf(address)) {
+			out = append(out, hostPort(server))
+		}
+	}
+	slices.Sort(out)
+	return slices.Compact(out)
+}
+
+// hostPort returns the address of a URL without what is secret in it.
+func hostPort(server string) string {
+	if u, err := url.Parse(server); err == nil && u.Host != "" {
+		return u.Host
+	}
+	return server
+}
+
+func hostOf(server string) string {
+	u, err := url.Parse("nats://" + hostPort(server))
+	if err != nil {
+		return ""
+	}
+	return u.Hostname()
+}
+
+func isLocal(host string) bool {
+	address, err := netip.ParseAddr(host)
+	return strings.EqualFold(host, "localhost") || err == nil && address.IsLoopback()
+}

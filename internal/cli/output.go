@@ -1,0 +1,85 @@
+package cli
+
+import (
+	"errors"
+	"io"
+	"os"
+
+	"github.com/alecthomas/kong"
+
+	"github.com/quorate/quorate/internal/base/shell"
+)
+
+// escaping keeps users' text from controlling a terminal, also one behind a pipe. Standard output
+// and standard error pass through it. A write must not end in the middle of a character.
+type escaping struct{ io.Writer }
+
+func (w escaping) Write(text []byte) (int, error) {
+	if _, err := w.Writer.Write(shell.Escape(text)); err != nil {
+		return 0, err
+	}
+	return len(text), nil
+}
+
+// unescaped returns the writer that w escapes for, or w itself.
+func unescaped(w io.Writer) io.Writer {
+	if e, ok := w.(escaping); ok {
+		return e.Writer
+	}
+	return w
+}
+
+// printsData reports whether the command's output must reach a file or a pipe byte for byte.
+func printsData(ctx *kong.Context) bool {
+	switch c := ctx.Selected().Target.Addr().Interface().(type) {
+	case *backupCmd:
+		return c.File == "-"
+	case *exportCmd:
+		return c.File == "-"
+	case *snapshotGetCmd:
+		return !c.JSON
+	}
+	return false
+}
+
+// printed is standard output. It remembers that something could not be written, so that no command
+// ends with 0 when what it has printed is lost.
+type printed struct {
+	io.Writer
+	err error
+}
+
+func (p *printed) Write(text []byte) (int, error) {
+	n, err := p.Writer.Write(text)
+	if err != nil && p.err == nil {
+		p.err = err
+	}
+	return n, err
+}
+
+// isClosed reports whether the process was started without a standard output. Go opens the null device
+// in its place, for reading too, and what is printed there is lost without an error. It is for
+// commands whose output is a secret, which nobody throws away.
+func isClosed(w io.Writer) bool {
+	f, ok := fileOf(w)
+	if !ok {
+		return false
+	}
+	is, err := f.Stat()
+	null, nullErr := os.Stat(os.DevNull)
+	if err != nil || nullErr != nil || !os.SameFile(is, null) {
+		return false
+	}
+	_, err = f.Read(make([]byte, 1))
+	return errors.Is(err, io.EOF)
+}
+
+// fileOf returns the file that is written to, if it is one.
+func fileOf(w io.Writer) (*os.File, bool) {
+	w = unescaped(w)
+	if p, ok := w.(*printed); ok {
+		w = p.Writer
+	}
+	f, ok := w.(*os.File)
+	return f, ok
+}

@@ -1,0 +1,180 @@
+package cli
+
+import (
+	"fmt"
+	"io"
+	"os"
+	"slices"
+	"strings"
+
+	"github.com/quorate/quorate/internal/base/shell"
+	"github.com/quorate/quorate/internal/server/recovery"
+)
+
+type recoverCmd struct {
+	Data       string   `help:"The stopped node's directory." default:"data" placeholder:"DIR"`
+	Lost       []string `type:"name" help:"Nodes whose disks are gone for good; repeat for more, or separate them by commas." placeholder:"NAME" env:"-"`
+	Survey     []string `help:"Without a value: print this disk's survey. With a file: another disk's survey; repeat for more." placeholder:"FILE" alone:"-" env:"-"`
+	BringBack  []string `type:"name" help:"Stores that go back to a replica that has moved away, even if they have newer ones; repeat for more." placeholder:"STORE" env:"-"`
+	AcceptLoss bool     `help:"Carry out the recovery. Without this flag, the command only shows what it would do." env:"-"`
+}
+
+// Help says more than the flags do.
+func (c *recoverCmd) Help() string {
+	return "It is needed only for stores that have lost the majority of their replicas. See " + documentURL("docs/recovering.md") + "."
+}
+
+// Run works on a stopped node's disk, and asks no cluster.
+func (c *recoverCmd) Run(e *env) error {
+	write := slices.Contains(c.Survey, "-")
+	if write && (len(c.Survey) > 1 || len(c.Lost)+len(c.BringBack) > 0 || c.AcceptLoss) {
+		return usagef("--survey without a file prints what this disk has, and takes no other flags than --data; to recover, name the files: --survey n1.json")
+	}
+	disk, err := recovery.Open(c.Data)
+	if err != nil {
+		return err
+	}
+	defer disk.Close()
+	if write {
+		s, err := disk.Survey()
+		if err != nil {
+			return err
+		}
+		return s.Write(e.stdout)
+	}
+	surveys := make([]*recovery.Survey, len(c.Survey))
+	for i, file := range c.Survey {
+		if surveys[i], err = readSurvey(file); err != nil {
+			return fmt.Errorf("survey %s: %w", file, err)
+		}
+	}
+	decision, err := disk.Decide(surveys, c.Lost, c.BringBack...)
+	if err != nil {
+		return err
+	}
+	self := recovery.Names([]string{disk.ServerID()})[0]
+	if decision.Done {
+		fmt.Fprintf(e.stdout, "%s is recovered already, and nothing was changed. %s\n", self, whatNext(decision))
+		return nil
+	}
+	tellLoss(e.stdout, decision)
+	if !c.AcceptLoss {
+		fmt.Fprintf(e.stdout, "\nNothing was changed. To do it, run the same command with --accept-loss on %s.\n", nodeNames(decision.Left))
+		return nil
+	}
+	if err := disk.Recover(decision); err != nil {
+		return fmt.Errorf("%w; run the same command again before you start the node", err)
+	}
+	fmt.Fprintf(e.stdout, "\n%s is recovered. %s\n", self, whatNext(decision))
+	return nil
+}
+
+// maxSurvey leaves 10 KiB for each of 100,000 stores.
+const maxSurvey = 1 << 30
+
+func readSurvey(file string) (*recovery.Survey, error) {
+	f, err := os.Open(file)
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+	text, err := shell.OpenRecord(f, maxSurvey) // some shells write UTF-16
+	if err != nil {
+		return nil, err
+	}
+	return recovery.ReadSurvey(text)
+}
+
+const namesInALine = 8
+
+// tellLoss says what a recovery costs, and then what it does.
+func tellLoss(w io.Writer, d *recovery.Decision) {
+	without := ""
+	if len(d.LostDisks()) > 0 {
+		without = ", without the lost disks of " + lostNames(d)
+	}
+	fmt.Fprintf(w, "The cluster continues with %s%s. This cannot be undone:\n\n", nodeNames(d.Left), without)
+	if len(d.LostDisks()) > 0 || slices.ContainsFunc(d.Changes, func(c recovery.Change) bool { return c.On != "" && c.From == nil }) {
+		fmt.Fprintln(w, "- Writes that were acknowledged are gone if only lost disks had them. So are deletes and erasures: repeat them.")
+		fmt.Fprintln(w, "- Writes that were never acknowledged may appear.")
+		fmt.Fprintln(w, "- The lost disks must never be started with their data again. Their nodes refuse to serve when they hear of this.")
+	}
+	for _, l := range []struct {
+		stores []string
+		words  string
+	}{
+		{d.Gone, "no disk that is left has it: delete it, and restore a backup"},
+		{d.Damaged, "it continues with a damaged replica, since no sound one has as much: run quorate verify afterwards"},
+		{d.Partial, "it continues with a replica that was still being copied, and may lack any number of events"},
+		{d.Newer, "a damaged replica, which is left out and goes to removed/, has newer entries, and those are gone"},
+	} {
+		for _, store := range l.stores {
+			fmt.Fprintf(w, "- Store %s: %s.\n", store, l.words)
+		}
+	}
+	for _, c := range d.Changes {
+		switch {
+		case c.From != nil:
+			fmt.Fprintf(w, "- Store %s: it continues at position %d, with the replica that had moved away from %s. Later writes are gone. "+
+				"Restore a backup instead if it is newer. Otherwise repeat later deletes and erasures.\n", c.Name, c.From.Position, nodeNames([]string{c.On}))
+		case c.On == "" && len(c.SetAside) > 0:
+			fmt.Fprintf(w, "- Store %s: it has gone back to an old replica, so that of %s goes to removed/.\n", c.Name, nodeNames(c.SetAside))
+		}
+	}
+	fmt.Fprintln(w)
+	changes := slices.DeleteFunc(slices.Clone(d.Changes), func(c recovery.Change) bool { return c.On == "" || c.From != nil })
+	if len(changes) > 0 {
+		best := map[string]int{}
+		for _, c := range changes {
+			best[c.On]++
+		}
+		var where []string
+		for _, id := range d.Left {
+			if n := best[id]; n > 0 {
+				where = append(where, fmt.Sprintf("%d on %s", n, nodeNames([]string{id})))
+			}
+		}
+		fmt.Fprintf(w, "%s without a majority. Each continues with the newest log that is left: %s.\n", shell.Are(len(changes), "store"), strings.Join(where, ", "))
+		for some := range slices.Chunk(changes, namesInALine) {
+			var names []string
+			for _, c := range some {
+				names = append(names, c.Name)
+			}
+			fmt.Fprintf(w, "  %s\n", strings.Join(names, " "))
+		}
+	}
+	if d.Kept > 0 {
+		fmt.Fprintf(w, "%s unaffected: a majority of the replicas is left.\n", shell.Are(d.Kept, "store"))
+	}
+}
+
+func whatNext(d *recovery.Decision) string {
+	if len(d.Left) == 1 {
+		return "Start its node as usual."
+	}
+	return fmt.Sprintf("Start the nodes as usual once the command has been run on %s, each time with that disk's --data.", nodeNames(d.Left))
+}
+
+// lostNames names the lost disks by their nodes, or by their ids where a node has another disk by now.
+func lostNames(d *recovery.Decision) string {
+	var names []string
+	for _, id := range d.LostDisks() {
+		name := recovery.Names([]string{id})[0]
+		if slices.Contains(recovery.Names(d.Left), name) {
+			name = id
+		}
+		names = append(names, name)
+	}
+	return sentence(slices.Compact(names))
+}
+
+// nodeNames lists nodes by name, as in a sentence.
+func nodeNames(ids []string) string { return sentence(recovery.Names(ids)) }
+
+func sentence(all []string) string {
+	last := len(all) - 1
+	if last < 1 {
+		return strings.Join(all, "")
+	}
+	return strings.Join(all[:last], ", ") + " and " + all[last]
+}

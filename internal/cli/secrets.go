@@ -1,0 +1,154 @@
+package cli
+
+import (
+	"crypto/rand"
+	"crypto/sha256"
+	"encoding/base64"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"strings"
+
+	"github.com/nats-io/jwt/v2"
+	"github.com/nats-io/nkeys"
+
+	"github.com/quorate/quorate/api"
+)
+
+// tokenPrefix begins tokens, so that programs that look for secrets in files find them.
+const tokenPrefix = "qt_"
+
+// secret is what a user proves with who it is. It is made here; the cluster gets to know public only.
+type secret struct {
+	file   string // where it is; empty: it is printed
+	token  string // or none, and the file has a key pair
+	public string // the public key, or the token's SHA-256
+}
+
+// newCredentials makes a key pair and writes it to a new file, which every NATS client takes.
+func newCredentials(name, file string) (*secret, error) {
+	pair, err := nkeys.CreateUser()
+	if err != nil {
+		return nil, err
+	}
+	defer pair.Wipe()
+	key, err := pair.PublicKey()
+	if err != nil {
+		return nil, err
+	}
+	seed, err := pair.Seed()
+	if err != nil {
+		return nil, err
+	}
+	// The form wants a signed token. The cluster reads the public key out of it, and asks its own
+	// records who that is, so nobody needs to know who has signed.
+	signer, err := nkeys.CreateAccount()
+	if err != nil {
+		return nil, err
+	}
+	defer signer.Wipe()
+	claims := jwt.NewUserClaims(key)
+	claims.Name = name
+	token, err := claims.Encode(signer)
+	if err != nil {
+		return nil, err
+	}
+	content, err := jwt.FormatUserConfig(token, seed)
+	if err != nil {
+		return nil, err
+	}
+	return &secret{file: file, public: key}, writeSecret(file, content)
+}
+
+// newToken draws a token, for clients that know users and passwords only.
+func newToken() (*secret, error) {
+	var raw [32]byte
+	if _, err := rand.Read(raw[:]); err != nil {
+		return nil, err
+	}
+	s := &secret{token: tokenPrefix + base64.RawURLEncoding.EncodeToString(raw[:])}
+	hash := sha256.Sum256([]byte(s.token))
+	s.public = hex.EncodeToString(hash[:])
+	return s, nil
+}
+
+// writeSecret writes a file that only its owner can read. It replaces none.
+func writeSecret(file string, content []byte) error {
+	f, err := os.OpenFile(file, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+	if errors.Is(err, fs.ErrExist) {
+		return fmt.Errorf("%s exists, and may be the only copy of a key; move it away, or name another file with --out", file)
+	}
+	if err != nil {
+		return err
+	}
+	_, err = f.Write(content)
+	if err == nil {
+		err = f.Sync()
+	}
+	if err = errors.Join(err, f.Close()); err != nil {
+		os.Remove(file) // half a secret would be in the way of the next try
+	}
+	return err
+}
+
+// discard removes the file of a secret that the cluster did not take.
+func (s *secret) discard() {
+	if s.file != "" {
+		os.Remove(s.file)
+	}
+}
+
+// with returns the cluster's answer, with the token if there is one: it is shown once, also to
+// programs.
+func (s *secret) with(res *api.UserResponse) any {
+	if s.token == "" {
+		return res
+	}
+	return struct {
+		*api.UserResponse
+		Token string `json:"token"`
+	}{res, s.token}
+}
+
+// unshown says what is left to do when the user is changed, and its token could not be printed.
+func (s *secret) unshown(user string, err error) error {
+	if err == nil || s.token == "" {
+		return err
+	}
+	return remarkf(err, "the user exists, but its token is lost; for another: quorate auth rotate %s --token", user)
+}
+
+// hint says how to use the secret.
+func (s *secret) hint(user string) string {
+	if s.token != "" {
+		return fmt.Sprintf("its token, which is not shown again: %s\nto use it: --user %s --password TOKEN", s.token, user)
+	}
+	return fmt.Sprintf("its credentials are in %s; to use them: --creds %[1]s, or NATS_CREDS=%[1]s", s.file)
+}
+
+// freeName returns a name for a user's secret file that is not there yet. The separator comes before
+// its number.
+func freeName(user, separator, ending string) string {
+	for n := 1; ; n++ {
+		file := user + ending
+		if n > 1 {
+			file = fmt.Sprint(user, separator, n, ending)
+		}
+		if _, err := os.Lstat(file); errors.Is(err, fs.ErrNotExist) {
+			return file
+		}
+	}
+}
+
+// checkAdminKey refuses what is not the public key of a user: above all a secret one.
+func checkAdminKey(key string) error {
+	switch {
+	case nkeys.IsValidPublicUserKey(key):
+		return nil
+	case strings.HasPrefix(key, "S"):
+		return usagef("--admin takes a public key, which begins with U; what it was given looks like a secret one: it must not be on a command line, so create a new pair with quorate auth init")
+	}
+	return usagef("--admin %q is not the public key of a NATS user; quorate auth init creates one and prints it", key)
+}

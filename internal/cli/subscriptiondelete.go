@@ -1,0 +1,86 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"text/tabwriter"
+	"time"
+
+	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/client"
+	"github.com/quorate/quorate/internal/base/shell"
+)
+
+type subscriptionDeleteCmd struct {
+	clientFlags
+	Store string `arg:"" pattern:"" help:"A store, or a pattern in quotes, such as 'tenant-*'."`
+	Name  string `arg:"" help:"1 to 64 of A-Z a-z 0-9 _ -"`
+}
+
+func (c *subscriptionDeleteCmd) Run(e *env) error {
+	return c.with(e, func(ctx context.Context, cl *client.Client) error {
+		if api.IsPattern(c.Store) {
+			return c.inAll(e, cl)
+		}
+		res, err := cl.Store(c.Store).Subscription(c.Name).Delete(ctx)
+		if err != nil {
+			return err
+		}
+		return c.print(e, res, func(w *tabwriter.Writer) {
+			did := "is deleted"
+			if !res.Deleted {
+				did = "was not there"
+			}
+			fmt.Fprintf(w, "subscription %s %s\n", c.Name, did)
+		})
+	})
+}
+
+// inAll wakes only the stores that have the subscription. One that fails does not stop the others.
+func (c *subscriptionDeleteCmd) inAll(e *env, cl *client.Client) error {
+	stores, err := storesWith(e.ctx, cl, c.Store, c.Name, c.Timeout)
+	if err != nil {
+		return err
+	}
+	deleted := []string{}
+	for _, store := range stores {
+		ctx, cancel := context.WithTimeout(e.ctx, c.Timeout)
+		_, failed := cl.Store(store).Subscription(c.Name).Delete(ctx)
+		switch cancel(); {
+		case failed == nil:
+			deleted = append(deleted, store)
+		case e.ctx.Err() != nil:
+			return failed
+		case err == nil:
+			err = failed
+		}
+	}
+	if err != nil {
+		return remarkf(err, "it is deleted in %d of %s; run the command again for the others", len(deleted), shell.Count(len(stores), "store"))
+	}
+	return c.print(e, map[string][]string{"deleted_in": deleted}, func(w *tabwriter.Writer) {
+		fmt.Fprintf(w, "subscription %s is deleted in %s\n", c.Name, shell.Count(len(deleted), "store"))
+	})
+}
+
+// storesWith returns the stores of the pattern that have a subscription or a view of the name.
+func storesWith(ctx context.Context, cl *client.Client, pattern, name string, timeout time.Duration) (stores []string, err error) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	for r := (api.HeadsRequest{Stores: pattern, Subscription: name, Limit: api.MaxHeads}); ; {
+		page, err := cl.Heads(ctx, r)
+		if err != nil {
+			return nil, err
+		}
+		for _, h := range page.Heads {
+			if h.Backlog != nil && !h.Dropped {
+				stores = append(stores, h.Store)
+			}
+		}
+		if r.After = page.Next; page.End {
+			slices.Sort(stores)
+			return slices.Compact(stores), nil
+		}
+	}
+}

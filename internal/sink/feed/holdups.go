@@ -1,0 +1,52 @@
+package feed
+
+import (
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/quorate/quorate/internal/sink"
+)
+
+// slowAfter is when work in hand counts as held up. That is before the monitor would blame the store.
+const slowAfter = sink.SilentAfter - 2*time.Second
+
+// holdUps gives the monitor the oldest of the reasons for which a feed is held up.
+type holdUps struct {
+	monitor *sink.Monitor
+
+	mu      sync.Mutex // guards reasons
+	reasons []string
+}
+
+// hold reports the reason until release is called.
+func (h *holdUps) hold(reason string) (release func()) {
+	h.change(func() { h.reasons = append(h.reasons, reason) })
+	return func() {
+		h.change(func() {
+			i := slices.Index(h.reasons, reason)
+			h.reasons = slices.Delete(h.reasons, i, i+1)
+		})
+	}
+}
+
+// ifSlow reports the reason from slowAfter on, until done is called.
+func (h *holdUps) ifSlow(reason string) (done func()) {
+	held := make(chan func(), 1)
+	timer := time.AfterFunc(slowAfter, func() { held <- h.hold(reason) })
+	return func() {
+		if !timer.Stop() {
+			(<-held)()
+		}
+	}
+}
+
+func (h *holdUps) change(do func()) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if do(); len(h.reasons) > 0 {
+		h.monitor.HeldUp(h.reasons[0])
+	} else {
+		h.monitor.HeldUp("")
+	}
+}

@@ -1,0 +1,239 @@
+package feed
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/client"
+	"github.com/quorate/quorate/internal/sink"
+)
+
+const (
+	firstPause, longestPause = 50 * time.Millisecond, 2 * time.Second // between attempts
+	lookEvery                = 500 * time.Millisecond                 // at how far other processes are
+	answerWait               = 5 * time.Second
+	reportAtRest             = 4 // looks
+)
+
+var (
+	// errOvertaken says that the stream does not end where this process has left it.
+	errOvertaken = errors.New("another process has published to the stream")
+	errChanged   = errors.New("the stream's settings have changed")
+)
+
+// temporary is an error that waiting may fix.
+type temporary struct{ error }
+
+// storeAway is a temporary error of the store. A feed waits for its store at the start too.
+type storeAway struct{ error }
+
+// JetStream feeds a stream. Set the fields, and call Run or RunPattern once.
+type JetStream struct {
+	Client   *client.Client // of the store's cluster
+	Store    *client.Store
+	To       jetstream.JetStream
+	Stream   string
+	ReportAs string        // the name under which the store is told how far the feed is; empty: it is not
+	Replicas int           // of a stream that has to be created
+	Timeout  time.Duration // how long JetStream is tried at first
+	Monitor  *sink.Monitor
+
+	api        streamAPI
+	holdUps    holdUps
+	unreadable unreadable
+	reached    bool   // the stream was there, and is not created again
+	tolerated  string // the unknown settings of the last warning
+	// passed is how far this process has followed erasures, once the messages of one have had to stay.
+	passed *client.ErasureMark
+}
+
+// ConnectOptions are for the connection to JetStream. With them a request fails at once while the
+// connection is lost, and a server that falls silent is left for another one within 20 s.
+func ConnectOptions() []nats.Option {
+	return []nats.Option{
+		nats.ReconnectBufSize(-1), nats.PingInterval(answerWait), nats.MaxPingsOutstanding(3),
+		nats.FlusherTimeout(2 * answerWait), nats.ReconnectOnFlusherError(),
+	}
+}
+
+// Run publishes the store's events until ctx is done. While another process does that, it stands
+// by.
+func (f *JetStream) Run(ctx context.Context) error {
+	f.api, f.holdUps.monitor = newStreamAPI(f.To, f.Stream), f.Monitor
+	began := time.Now()
+	for pause := firstPause; ; pause = min(2*pause, longestPause) {
+		tried := time.Now()
+		err := f.work(ctx)
+		if errors.Is(err, errOvertaken) {
+			err = f.standBy(ctx)
+		}
+		switch {
+		case ctx.Err() != nil:
+			return context.Cause(ctx)
+		case errors.Is(err, errChanged), errors.Is(err, errKeeps):
+			f.Monitor.Works(nil) // the view has ended with no failure
+			continue
+		case err == nil:
+			continue
+		case errors.Is(err, client.ErrStoreRecreated):
+			return fmt.Errorf("store %s does not have the events that are in stream %s: it was recreated, or restored from an older backup; %s", f.Store.Name(), f.Stream, beginAnew)
+		case f.To.Conn().IsClosed():
+			return f.closed()
+		case errors.As(err, new(storeAway)):
+			began = time.Now()
+		case !errors.As(err, new(temporary)), !f.reached && time.Since(began) >= f.Timeout:
+			return err
+		case time.Since(tried) > longestPause:
+			pause = firstPause
+		}
+		f.Monitor.Failed(err)
+		if err := sleep(ctx, pause); err != nil {
+			return err
+		}
+	}
+}
+
+func (f *JetStream) closed() error {
+	return fmt.Errorf("the server of stream %s has closed the connection: %v", f.Stream, f.To.Conn().LastError())
+}
+
+const beginAnew = "give another --stream, or delete the stream to have it filled again"
+
+// work publishes from the stream's end on, until something comes between.
+func (f *JetStream) work(ctx context.Context) error {
+	s, err := f.open(ctx)
+	if err != nil {
+		return err
+	}
+	p := &publisher{stream: s, composer: composer{subjects: f.Client.Subjects(), store: f.Store.Name(), stream: f.Stream}}
+	if p.sender, err = newSender(f.To.Conn()); err != nil {
+		return f.explain("await the answers of", err)
+	}
+	defer p.sender.close()
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	from := s.checkpoint()
+	v := &client.View{
+		Store: f.Store, Name: f.ReportAs, BatchSize: window, Apply: p.apply,
+		Erase: s.erase, Erased: s.erasedMark(), KeepsErased: s.keepsErased(),
+		Load: func(context.Context) (client.Checkpoint, error) { return from, nil },
+	}
+	f.Monitor.Works(v.Status)
+	go func() { cancel(s.watch(ctx)) }() // ends with ctx
+	cancel(v.Run(ctx))
+	return context.Cause(ctx)
+}
+
+// standBy returns nil when the store has events that no process publishes.
+func (f *JetStream) standBy(ctx context.Context) error {
+	f.Monitor.StandsBy()
+	var last client.Checkpoint
+	var erased client.ErasureMark
+	for stalled, atRest := false, 0; ; atRest++ {
+		s, err := f.open(ctx)
+		if err != nil {
+			return err
+		}
+		if s.checkpoint() != last || s.erased != erased {
+			last, erased, atRest = s.checkpoint(), s.erased, 0
+		} else if stalled {
+			return nil
+		}
+		if s.strangers > 0 { // and so it was no other feed
+			return nil
+		}
+		if atRest == reportAtRest && f.ReportAs != "" && !s.report(ctx) {
+			atRest = 0
+		}
+		stalled = s.position < s.store.LastPosition || s.incarnation != s.store.Incarnation || s.missesErasures(ctx)
+		if err := sleep(ctx, lookEvery); err != nil {
+			return err
+		}
+	}
+}
+
+// report tells the store how far the stream is, since the process that has done the work may have
+// died before it did. It returns false if that is to be tried again soon.
+func (s *stream) report(ctx context.Context) bool {
+	ctx, cancel := context.WithTimeout(ctx, answerWait)
+	defer cancel()
+	_, err := s.Store.ReportView(ctx, s.ReportAs, api.ViewRequest{Position: s.position, Incarnation: s.incarnation})
+	if err == nil && !s.keepsErased() {
+		done := api.ErasedAckRequest{Incarnation: s.incarnation}
+		if s.erased.Incarnation == s.incarnation {
+			done.UpTo = s.erased.Number
+		}
+		_, err = s.Store.AckErased(ctx, s.ReportAs, done)
+	}
+	return !isPassing(err)
+}
+
+// Codes of JetStream's errors that nats.go has no names for.
+const (
+	codeMessageTooLarge jetstream.ErrorCode = 10054
+	codeSubjectsOverlap jetstream.ErrorCode = 10065
+	codeNotClustered    jetstream.ErrorCode = 10074
+	codeHeaderTooLarge  jetstream.ErrorCode = 10097
+)
+
+func codeOf(err error) jetstream.ErrorCode {
+	if refusal, ok := errors.AsType[*jetstream.APIError](err); ok {
+		return refusal.ErrorCode
+	}
+	return 0
+}
+
+// explain puts an error of JetStream into words, and says whether it is temporary.
+func (f *JetStream) explain(doing string, err error) error {
+	if err == nil {
+		return nil
+	}
+	say := func(words string) error { return fmt.Errorf("%s stream %s: %s", doing, f.Stream, words) }
+	words := err.Error()
+	if refusal, ok := errors.AsType[*jetstream.APIError](err); ok {
+		words = refusal.Description
+	}
+	switch code := codeOf(err); {
+	case errors.Is(err, nats.ErrMaxPayload):
+		return say(fmt.Sprintf("the server takes %d bytes a message; raise its max_payload", f.To.Conn().MaxPayload()))
+	case code == codeMessageTooLarge:
+		return say(words + "; raise the stream's max_msg_size")
+	case code == codeSubjectsOverlap:
+		return say(words + "; give another --stream")
+	case code == codeNotClustered:
+		return say(words + "; leave --replicas out")
+	case code == codeHeaderTooLarge:
+		return say(words + "; the feed can continue when the event is deleted from the store")
+	case errors.Is(err, jetstream.ErrStreamNotFound):
+		words = "it is gone; create it, or start the feed again to have it created"
+	case !f.To.Conn().IsConnected():
+		words = "the connection to its server is lost"
+	case errors.Is(err, nats.ErrNoResponders), errors.Is(err, context.DeadlineExceeded):
+		words = "JetStream does not answer; is it enabled there, and may this user ask it?"
+	}
+	return temporary{say(words)}
+}
+
+// unread says whether an error of the store is temporary.
+func (f *JetStream) unread(err error) error {
+	if err == nil || errors.Is(err, api.ErrForbidden) || errors.Is(err, nats.ErrConnectionClosed) {
+		return err
+	}
+	return storeAway{fmt.Errorf("read store %s: %w", f.Store.Name(), err)}
+}
+
+// sleep waits for so long, or until ctx is done.
+func sleep(ctx context.Context, d time.Duration) error {
+	select {
+	case <-time.After(d):
+		return nil
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+}

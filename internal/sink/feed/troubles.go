@@ -1,0 +1,100 @@
+package feed
+
+import (
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/quorate/quorate/client"
+	"github.com/quorate/quorate/internal/sink"
+)
+
+// troubles is work on a pattern, with the stores added that are stuck at the feed's own part of it.
+type troubles struct {
+	sink.Across
+	monitor *sink.Monitor
+
+	mu     sync.Mutex // guards stores; the monitor is not called while it is held
+	stores map[string]trouble
+}
+
+type trouble struct {
+	client.StuckStore
+	position uint64    // of the event whose success ends it; 0: any success does
+	until    time.Time // when it is forgotten, unless it has happened again; zero: never
+}
+
+func newTroubles(source sink.Across, m *sink.Monitor) *troubles {
+	return &troubles{Across: source, monitor: m, stores: map[string]trouble{}}
+}
+
+// note names the store as stuck.
+func (t *troubles) note(store string, why error, position uint64, until time.Time) {
+	t.mu.Lock()
+	was, known := t.stores[store]
+	if !known {
+		was.Since = time.Now()
+	}
+	t.stores[store] = trouble{client.StuckStore{Store: store, Since: was.Since, Err: why}, position, until}
+	t.mu.Unlock()
+	if !known {
+		t.monitor.OnStuck(store, why)
+	}
+}
+
+// succeeded ends the store's trouble, unless that is with another event.
+func (t *troubles) succeeded(store string, position uint64) {
+	t.mu.Lock()
+	was, ends := t.stores[store]
+	if ends = ends && (was.position == position || was.position == 0 || position == 0); ends {
+		delete(t.stores, store)
+	}
+	t.mu.Unlock()
+	if ends {
+		t.monitor.OnStuck(store, nil)
+	}
+}
+
+// expire forgets what has not happened again: another process may have done the work, or the store
+// is gone.
+func (t *troubles) expire(now time.Time) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	maps.DeleteFunc(t.stores, func(_ string, s trouble) bool { return !s.until.IsZero() && s.until.Before(now) })
+}
+
+func (t *troubles) Status() client.AcrossStatus {
+	s := t.Across.Status()
+	var others []client.StuckStore
+	if s.Stuck > 0 && t.count() > 0 {
+		others = t.Across.Stuck()
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	s.Stuck += len(t.stores)
+	for _, other := range others {
+		if _, both := t.stores[other.Store]; both {
+			s.Stuck--
+		}
+	}
+	return s
+}
+
+func (t *troubles) count() int {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return len(t.stores)
+}
+
+func (t *troubles) Stuck() []client.StuckStore {
+	list := t.Across.Stuck()
+	t.mu.Lock()
+	for _, s := range t.stores {
+		list = append(list, s.StuckStore)
+	}
+	t.mu.Unlock()
+	slices.SortStableFunc(list, func(a, b client.StuckStore) int { return strings.Compare(a.Store, b.Store) })
+	return slices.CompactFunc(list, func(a, b client.StuckStore) bool { return a.Store == b.Store })
+}

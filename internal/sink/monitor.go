@@ -1,0 +1,223 @@
+// Package sink has what SQL views and feeds share. Each runs as a worker: a process that follows
+// stores and writes their events elsewhere. Its [Monitor] logs progress and errors, and serves
+// health and metrics.
+package sink
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"sync"
+	"time"
+
+	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/client"
+)
+
+// The states of a worker.
+const (
+	Starting   = "starting"
+	Standby    = "standby" // another process does the work
+	CatchingUp = "catching_up"
+	Following  = "following"
+	Waiting    = "waiting" // for the store, or for where the events go
+)
+
+const (
+	lookEvery     = 100 * time.Millisecond
+	progressEvery = 2 * time.Second
+	remindEvery   = time.Minute
+)
+
+// Monitor knows how a worker is. Its methods may be called concurrently.
+type Monitor struct {
+	Kind        string // "view" gives the metrics quorate_view_…, with the label view
+	Store, Name string // Store may be a pattern
+	Log         *slog.Logger
+
+	unmatched sync.Once // see Await
+
+	mu               sync.Mutex // guards what is below
+	standby          bool
+	source           func() client.ViewStatus // nil: the worker does not read
+	since            time.Time                // when the source was set
+	trouble          error
+	heldUp           string // by what the work in hand is delayed
+	unlisted         bool   // the last report to the store has failed
+	events, failures uint64
+	parked           uint64
+
+	across     Across // nil unless the worker reads a pattern
+	named      int    // calls of OnStuck
+	namedSince time.Time
+}
+
+// Status is how a worker is, and what /readyz answers.
+type Status struct {
+	Store    string `json:"store"`
+	Name     string `json:"name"`
+	Ready    bool   `json:"ready"`
+	State    string `json:"state"`
+	Reason   string `json:"reason,omitempty"` // why it waits
+	Position uint64 `json:"position"`
+	Lag      uint64 `json:"lag"`
+	// These count since the process has started.
+	Events   uint64 `json:"events"`
+	Parked   uint64 `json:"parked"`
+	Failures uint64 `json:"failures"`
+
+	// These are of a pattern, which has no position. Only /readyz names the stuck stores.
+	Stores      int          `json:"stores,omitempty"`
+	Stuck       int          `json:"stuck,omitempty"`
+	StuckStores []StuckStore `json:"stuck_stores,omitempty"`
+
+	reportErr error
+}
+
+// StandsBy says that another process does the work.
+func (m *Monitor) StandsBy() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.standby, m.source, m.across, m.trouble = true, nil, nil, nil
+}
+
+// Works says that this process does the work, and who knows how far it is.
+func (m *Monitor) Works(source func() client.ViewStatus) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.standby, m.source, m.trouble, m.since = false, source, nil, time.Now()
+}
+
+// Failed says why the worker has to try again. That holds until it works or stands by.
+func (m *Monitor) Failed(why error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.trouble == nil || m.trouble.Error() != why.Error() {
+		m.Log.Warn("trying again", "reason", why)
+	}
+	m.trouble = why
+	m.failures++
+}
+
+// HeldUp says what delays the work in hand. The empty text says that nothing does any more.
+func (m *Monitor) HeldUp(by string) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.heldUp = by
+}
+
+// Reported takes the result of telling the store how far the worker is. It warns once.
+func (m *Monitor) Reported(err error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if err != nil && !m.unlisted {
+		advice := "that needs a name of its own, and the role consumer or writer"
+		if refusal, refused := errors.AsType[*api.Error](err); !refused || refusal.Retryable() || errors.Is(err, context.DeadlineExceeded) {
+			advice = "the store cannot take the report at present, as when it has no majority"
+		}
+		m.Log.Warn("the work continues, but the store shows neither its lag nor which erasures it has followed; "+advice, "reason", WithRole(err))
+	}
+	m.unlisted = err != nil
+}
+
+// Count adds events that are done, and events that are parked.
+func (m *Monitor) Count(done, parked int) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.events += uint64(done)
+	m.parked += uint64(parked)
+}
+
+// Status says how the worker is. It is ready when it stands by, or has caught up and continues to
+// read the store.
+func (m *Monitor) Status() Status {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	var read client.ViewStatus
+	if m.source != nil {
+		read = m.source()
+	}
+	s := Status{
+		Store: m.Store, Name: m.Name, State: Starting, Position: read.Position, Lag: read.Lag(),
+		Events: m.events, Parked: m.parked, Failures: m.failures, reportErr: read.ReportErr,
+	}
+	if m.across != nil {
+		all := m.across.Status()
+		s.Stores, s.Stuck = all.Stores, all.Stuck
+	}
+	switch {
+	case m.heldUp != "":
+		s.State, s.Reason = Waiting, m.heldUp
+	case m.trouble != nil:
+		s.State, s.Reason = Waiting, m.trouble.Error()
+	case m.standby:
+		s.State, s.Ready = Standby, true
+	case errors.Is(read.Err, context.Canceled): // the worker has ended it, and begins anew
+		s.State = Starting
+	case read.Err != nil:
+		s.State, s.Reason = Waiting, read.Err.Error()
+	case m.source != nil && read.Heard.IsZero() && time.Since(m.since) > askFor:
+		s.State, s.Reason = Waiting, fmt.Sprintf("store %s does not answer: it has no leader, or cannot be reached", m.Store)
+	case !read.Heard.IsZero() && time.Since(read.Heard) > SilentAfter:
+		s.State, s.Reason = Waiting, fmt.Sprintf("nothing was read from store %s for more than %v: it has no leader, or cannot be reached", m.Store, SilentAfter)
+	case read.CaughtUp:
+		s.State, s.Ready = Following, true
+	case !read.Heard.IsZero():
+		s.State = CatchingUp
+	}
+	return s
+}
+
+// Run calls work. Meanwhile it logs changes and progress, and serves HTTP if there is an address.
+func (m *Monitor) Run(ctx context.Context, address string, work func(context.Context) error) error {
+	if address != "" {
+		stop, err := m.serve(address)
+		if err != nil {
+			return fmt.Errorf("--http: %w; give each process an address of its own", err)
+		}
+		defer stop()
+	}
+	done := make(chan error, 1)
+	go func() { done <- work(ctx) }()
+	tick := time.NewTicker(lookEvery)
+	defer tick.Stop()
+	for told, at := (Status{State: Starting}), time.Now(); ; {
+		select {
+		case err := <-done:
+			return err
+		case <-tick.C:
+			s := m.Status()
+			m.Reported(s.reportErr)
+			if ctx.Err() == nil && m.tell(told, s, time.Since(at)) {
+				told, at = s, time.Now()
+			}
+		}
+	}
+}
+
+// tell logs what is new since the status that was told last, and reports whether there was any.
+func (m *Monitor) tell(told, s Status, since time.Duration) bool {
+	if api.IsPattern(m.Store) && (s.State == Following || s.State == CatchingUp) {
+		return m.tellAcross(told, s, since)
+	}
+	changed := s.State != told.State
+	switch {
+	case s.State == Standby && changed:
+		m.Log.Info("standing by: another process does the work")
+	case s.State == Following && changed:
+		m.Log.Info("caught up", "position", s.Position)
+	case s.State == CatchingUp && changed:
+		m.Log.Info("catching up", "position", s.Position, "of", s.Position+s.Lag)
+	case s.State == CatchingUp && since >= progressEvery && s.Position > told.Position:
+		rate := float64(s.Position-told.Position) / since.Seconds()
+		left := time.Duration(float64(s.Lag)/rate+1) * time.Second
+		m.Log.Info("catching up", "position", s.Position, "of", s.Position+s.Lag, "per_second", int(rate), "left", left.String())
+	case s.State == Waiting && changed && s.Failures > told.Failures: // Failed has said it
+	case s.State == Waiting && (changed || since >= remindEvery):
+		m.Log.Warn("waiting", "reason", s.Reason)
+	default:
+		return false
+	}
+	return true
+}

@@ -1,0 +1,59 @@
+package sink
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"regexp"
+	"strings"
+
+	"github.com/quorate/quorate/api"
+)
+
+// mayNot is how the cluster refuses what a user may not do.
+var mayNot = regexp.MustCompile(`^user (\S+) may not ask (?:(config|cluster)\.)?(\w+)\.([\w.]+)(?: (?:about|of store) (\S+))?;`)
+
+// WhatIsMissing says of a refusal which role the user needs, and how it gets it.
+func WhatIsMissing(refusal string) string {
+	m := mayNot.FindStringSubmatch(refusal)
+	if m == nil {
+		return refusal
+	}
+	user, store := m[1], m[5]
+	subject := api.Subject{Store: cmp.Or(m[2], store), Class: m[3], Verb: m[4]}
+	verb, known := api.FindVerb(subject)
+	if verb.Scope != api.ScopeStore && verb.Name != api.ScopeStore { // it names a submission, a user or a node
+		store = ""
+	}
+	role := api.ClusterAdmin
+	for _, r := range api.AllRoles() {
+		if known && verb.Roles.Has(r) && (store != "" || !r.OfStores() || !verb.Roles.Has(api.Monitor)) {
+			role = r
+			break
+		}
+	}
+	of, grant := "", "quorate auth grant "+user+" --role "+string(role)
+	if role.OfStores() && store != "" {
+		of, grant = " of store "+store, grant+" --store "+store
+	} else if role.OfStores() {
+		of, grant = " of the stores", grant+" --store STORE"
+	}
+	return fmt.Sprintf("user %s may not do this: it needs the role %s%s; a cluster admin gives it with: %s", user, role, of, grant)
+}
+
+// WithRole returns the error with WhatIsMissing in place of a refusal. It is for the errors of single
+// stores of a pattern, which do not end the command.
+func WithRole(err error) error {
+	if refusal, refused := errors.AsType[*api.Error](err); refused && errors.Is(refusal, api.ErrForbidden) {
+		return reworded{err, strings.Replace(err.Error(), refusal.Description, WhatIsMissing(refusal.Description), 1)}
+	}
+	return err
+}
+
+type reworded struct {
+	error
+	text string
+}
+
+func (r reworded) Error() string { return r.text }
+func (r reworded) Unwrap() error { return r.error }

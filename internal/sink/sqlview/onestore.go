@@ -1,0 +1,222 @@
+package sqlview
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/client"
+	"github.com/quorate/quorate/internal/sink"
+)
+
+// batchSize bounds the events of a transaction. Its checks take as long as some hundred events do.
+const batchSize = 4000
+
+// oneStore reads a store into the tables. Its checkpoint is in the view's record.
+type oneStore struct {
+	*session
+	store  *client.Store
+	view   *client.View
+	parked atomic.Uint64
+	owed   atomic.Pointer[api.StoreErasure] // see watchErasures
+
+	// The session's mu guards these.
+	applied  time.Time // when the last batch has ended
+	checked  time.Time // when the store was last compared with the record
+	outdated bool      // the tables have events that the store lacks
+}
+
+func newOneStore(s *session) *oneStore {
+	o := &oneStore{session: s, store: s.Client.Store(s.Store)}
+	o.parked.Store(s.record.Parked)
+	o.view = &client.View{
+		Store: o.store, Query: s.File.query(), BatchSize: batchSize, Load: o.load, Apply: o.applyBatch, Erase: o.erase,
+		KeepsErased: !s.File.follows(api.ErasedType) || s.hidden != "",
+	}
+	if s.Report && !s.rebuilds {
+		o.view.Name, o.view.Parked = s.Name, o.parked.Load
+	}
+	s.Monitor.Works(o.view.Status)
+	return o
+}
+
+func (o *oneStore) follow(ctx context.Context) error {
+	if o.File.follows(api.DroppedType) {
+		return o.followThroughDrops(ctx)
+	}
+	err := o.read(ctx, o.view.Run)
+	if errors.Is(err, client.ErrStoreRecreated) {
+		err = o.record.errOutdated(o.Store)
+		if failed := o.eraseOutdated(ctx); failed != nil {
+			err = fmt.Errorf("%w; following erasures failed too: %v", err, failed)
+		}
+	}
+	return err
+}
+
+func (o *oneStore) catchUp(ctx context.Context) error {
+	err := o.read(ctx, o.view.CatchUp)
+	if errors.Is(err, client.ErrStoreRecreated) {
+		return recreatedStore(o.Store)
+	}
+	return err
+}
+
+// reach has nothing to add, since the first read of a catch-up is linearizable.
+func (o *oneStore) reach(ctx context.Context, _ *record) error { return o.catchUp(ctx) }
+
+func (o *oneStore) read(ctx context.Context, run func(context.Context) error) error {
+	o.applied = time.Now()
+	return read(ctx, run, o.beat)
+}
+
+// beat renews the lease, and finds out whether this process should continue. One that does not hear
+// the store lets another one try.
+func (o *oneStore) beat(ctx context.Context) error {
+	if !o.mu.TryLock() { // a batch is under way
+		return nil
+	}
+	defer o.mu.Unlock()
+	switch status := o.view.Status(); {
+	case o.owed.Load() != nil:
+		return errMayBeGone
+	case errors.Is(status.Err, api.ErrStoreNotFound) && o.File.follows(api.DroppedType) && !o.rebuilds:
+		return errMayBeGone
+	case errors.Is(status.Err, api.ErrStoreNotFound), errors.Is(status.Err, api.ErrRestoring): // it answers
+	case min(time.Since(status.Heard), time.Since(o.applied)) > sink.SilentAfter:
+		return temporary{fmt.Errorf("store %s has not answered for %v", o.Store, sink.SilentAfter)}
+	}
+	if unparked, err := o.unparkErased(ctx); err != nil {
+		return err
+	} else if len(unparked) > 0 {
+		o.parked.Store(0)
+	}
+	return o.renew(ctx)
+}
+
+func (o *oneStore) renew(ctx context.Context) error {
+	return o.db.transact(ctx, func() error { return o.lease().renew(ctx, o.record) }, func() error { return o.dropStaleRebuild(ctx) })
+}
+
+func (o *oneStore) dropStaleRebuild(ctx context.Context) error {
+	return o.dropRebuildIf(ctx, `r.erased < v.erased_last or r.incarnation <> v.incarnation`)
+}
+
+func (o *oneStore) load(ctx context.Context) (client.Checkpoint, error) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.view.Erased = o.record.erasureMark()
+	if err := o.followCluster(ctx); err != nil {
+		return client.Checkpoint{}, err
+	}
+	return o.record.checkpoint(), o.record.checkStore(ctx, o.store)
+}
+
+func (o *oneStore) applyBatch(ctx context.Context, b client.Batch) error {
+	if time.Since(o.checked) > beatEvery { // the connection may have come back to a new cluster
+		if err := o.record.checkStore(ctx, o.store); err != nil {
+			return err
+		}
+		o.checked = time.Now()
+	}
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if err := o.enterCluster(ctx); err != nil {
+		return err
+	}
+	_, err := o.apply(ctx, o, client.StoreBatch{Store: o.Store, Batch: b}, len(b.Events))
+	if o.applied = time.Now(); errors.As(err, new(refusedEvent)) {
+		return fmt.Errorf("view %s %w", o.Name, err)
+	}
+	return err
+}
+
+func (o *oneStore) commit(ctx context.Context, write func() error, batches ...client.StoreBatch) error {
+	next := *o.record
+	for _, b := range batches {
+		if next.Incarnation, next.Position = b.To.Incarnation, b.To.Position; len(b.Events) > 0 {
+			next.lastEvent = lastOf(b.Events)
+		}
+	}
+	return o.commitAs(ctx, next, write)
+}
+
+// commitAs moves the record and runs the steps, in one transaction.
+func (o *oneStore) commitAs(ctx context.Context, next record, steps ...func() error) error {
+	err := o.db.transact(ctx, append([]func() error{func() error { return o.move(ctx, &next) }}, steps...)...)
+	if err == nil {
+		*o.record = next
+	}
+	return err
+}
+
+func (o *oneStore) parks(_ string, e api.Event, why error) {
+	o.parked.Add(1)
+	o.Monitor.Log.Warn(parkedWarning, "position", e.Position, "type", e.Type, "stream", e.Stream, "reason", why)
+}
+
+// erase follows erasures, and forgets what the view itself has noted of the streams.
+func (o *oneStore) erase(ctx context.Context, erased []api.Erasure, to client.ErasureMark) error {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if err := o.mayErase(ctx); err != nil {
+		return err
+	}
+	if o.keeps(erased) {
+		o.Monitor.Log.Warn(keepsErased)
+	}
+	return o.eraseInParts(erased, to, func(part []api.Erasure, to client.ErasureMark) error { return o.commitErasures(ctx, part, to) })
+}
+
+func (o *oneStore) commitErasures(ctx context.Context, erased []api.Erasure, to client.ErasureMark) error {
+	next := *o.record
+	if o.hidden == "" { // otherwise they are to come again at the next start
+		next.ErasedIncarnation, next.Erased = to.Incarnation, to.Number
+	}
+	if !o.outdated { // an outdated view may be recognized only by this id
+		next.lastEvent = lastEvent{} // it may be one of theirs
+	}
+	var unparked uint64
+	err := o.commitAs(ctx, next,
+		func() (err error) { unparked, err = o.writeErasures(ctx, o.Store, erased); return err },
+		func() error { return o.mark(ctx, &next, erased[len(erased)-1].Number) },
+	)
+	if o.applied = time.Now(); err == nil {
+		o.parked.Add(-unparked)
+	}
+	return err
+}
+
+// mark keeps the record's erasure mark, and the number of the last erasure that was run.
+func (o *oneStore) mark(ctx context.Context, r *record, last uint64) error {
+	err := o.db.exec(ctx, `update quorate.views set erased_incarnation = $2, erased = $3, erased_last = $4 where id = $1`, r.ID, r.ErasedIncarnation, r.Erased, last)
+	if err != nil {
+		return err
+	}
+	return o.dropStaleRebuild(ctx)
+}
+
+// eraseOutdated follows the erasures of a store whose events the view cannot follow, since its
+// tables stay in use.
+func (o *oneStore) eraseOutdated(ctx context.Context) error {
+	o.outdated = true
+	ctx, cancel := context.WithTimeout(ctx, o.Timeout)
+	defer cancel()
+	var all []api.Erasure
+	for e, err := range o.store.Erasures(ctx, 0) {
+		if err != nil {
+			return err
+		}
+		all = append(all, e)
+	}
+	for some := range slices.Chunk(all, api.MaxErasures) {
+		if err := o.erase(ctx, some, o.record.erasureMark()); err != nil {
+			return err
+		}
+	}
+	return nil
+}

@@ -1,0 +1,100 @@
+package sqlview
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/quorate/quorate/client"
+	"github.com/quorate/quorate/internal/sink"
+)
+
+const (
+	stuckAtOnce = 1000                   // rows of one statement
+	stuckPause  = 100 * time.Microsecond // between two updates of the table, for each of its rows
+)
+
+// stuckTable keeps a view's rows of quorate.stuck, from which quorate view status names stores. Its
+// methods run within a transaction. After one that is undone, reset must come next.
+type stuckTable struct {
+	db      *conn
+	view    int64
+	reasons map[string]string // that the table has, by store
+	updated time.Time
+}
+
+func (t *stuckTable) reset(ctx context.Context) error {
+	t.reasons = map[string]string{}
+	return t.db.exec(ctx, `delete from quorate.stuck where view = $1`, t.view)
+}
+
+func (t *stuckTable) due() bool {
+	return time.Since(t.updated) >= time.Duration(len(t.reasons))*stuckPause
+}
+
+// update writes what has changed.
+func (t *stuckTable) update(ctx context.Context, stuck []client.StuckStore) error {
+	gone := t.reasons
+	t.reasons, t.updated = make(map[string]string, len(stuck)), time.Now()
+	var changed []client.StuckStore
+	for _, s := range stuck {
+		if t.reasons[s.Store] = s.Err.Error(); t.reasons[s.Store] != gone[s.Store] {
+			changed = append(changed, s)
+		}
+		delete(gone, s.Store)
+	}
+	for some := range slices.Chunk(changed, stuckAtOnce) {
+		err := t.db.transact(ctx, func() error { return t.write(ctx, some, func(reason string) string { return reason }) })
+		if hasCode(err, "22P05") { // the database's encoding lacks a character
+			err = t.write(ctx, some, func(reason string) string { return fmt.Sprintf("%+q", reason) })
+		}
+		if err != nil {
+			return err
+		}
+	}
+	if len(gone) == 0 {
+		return nil
+	}
+	return t.remove(ctx, slices.Collect(maps.Keys(gone))...)
+}
+
+func (t *stuckTable) write(ctx context.Context, stuck []client.StuckStore, encode func(string) string) error {
+	var stores, since, reasons []string
+	for _, s := range stuck {
+		stores, since = append(stores, s.Store), append(since, s.Since.Format(time.RFC3339Nano))
+		reasons = append(reasons, encode(strings.ToValidUTF8(t.reasons[s.Store], "\ufffd")))
+	}
+	return t.db.exec(ctx, `insert into quorate.stuck (view, store, since, error)
+		select $1, store, since::timestamptz, error from unnest($2::text[], $3::text[], $4::text[]) s (store, since, error)
+		on conflict (view, store) do update set since = excluded.since, error = excluded.error`, t.view, stores, since, reasons)
+}
+
+func (t *stuckTable) remove(ctx context.Context, stores ...string) error {
+	return t.db.exec(ctx, `delete from quorate.stuck where view = $1 and store = any($2::text[])`, t.view, stores)
+}
+
+const redactedReason = "the reason is removed, since it may quote a stream that was erased; the next try gives it again"
+
+// redact replaces a store's reason, unless the erasure was run before: a store that is stuck gets its
+// erasures again at each try. It must come before positions.mark.
+func (t *stuckTable) redact(ctx context.Context, store string, incarnation, erasure uint64) (done bool, _ error) {
+	tag, err := t.db.Exec(ctx, `update quorate.stuck set error = $5 where view = $1 and store = $2 and not exists (
+		select from quorate.positions where view = $1 and store = $2 and erased_incarnation = $3 and erased_last >= $4)`,
+		t.view, store, incarnation, erasure, redactedReason)
+	return tag.RowsAffected() > 0, err
+}
+
+// stuckOf returns a view's stuck stores in name order.
+func stuckOf(ctx context.Context, db *conn, view int64) ([]sink.StuckStore, error) {
+	rows, _ := db.Query(ctx, `select store, to_json(since), error from quorate.stuck where view = $1 order by store collate "C"`, view)
+	list, err := pgx.CollectRows(rows, pgx.RowToStructByPos[sink.StuckStore])
+	for i := range list {
+		list[i].Since = list[i].Since.UTC()
+	}
+	return list, err
+}
