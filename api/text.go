@@ -112,14 +112,10 @@ const escapeSize = len(`\ud800`)
 
 // surrogateAt returns the surrogate whose escape begins the text, or 0.
 func surrogateAt(text []byte) rune {
-	if len(text) < escapeSize || text[0] != '\\' || text[1] != 'u' || text[2] != 'd' && text[2] != 'D' {
-		return 0
+	if unit, ok := codeUnit(text); ok && utf16.IsSurrogate(unit) {
+		return unit
 	}
-	code, err := strconv.ParseUint(string(text[2:escapeSize]), 16, 16)
-	if err != nil || !utf16.IsSurrogate(rune(code)) {
-		return 0
-	}
-	return rune(code)
+	return 0
 }
 
 // findString returns the JSON path, such as events[1].id, of a string in v that matches.

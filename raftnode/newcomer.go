@@ -11,42 +11,44 @@ import (
 	"github.com/quorate/quorate/raftnode/wal"
 )
 
-// newcomer keeps a replica that is being copied from electing a candidate that is out of date, itself
-// included.
+// newcomer keeps a replica that is being copied from electing an outdated candidate, itself included.
 //
-// Its server may have had a replica before the store moved away. A member that has been down since
-// still counts that vote, and so does the beginning of the log that is being copied. Either would make
-// a majority of a configuration that is long over, without any of the entries since.
+// Its node may have had a replica of the store before, which then moved away. A member that has been down
+// since still counts that node's vote, and so does the first configuration in the log that is being copied.
+// Either could form a majority of an obsolete configuration, which lacks all later entries.
 type newcomer struct {
 	saving sync.Mutex // held while needs is written
-	// needs is what was committed when a leader first answered this replica's wish to join: more than its
-	// server has ever had. Requests with entries do not tell that, see bound. 0: none has answered.
+	// needs is the commit index in the first answer to this replica's join request, or 0 if no leader has
+	// answered. It exceeds every entry that the node had before. AppendEntries requests cannot provide it,
+	// see bound.
 	needs   atomic.Uint64
 	partial atomic.Bool // the log has yet to reach needs, so the replica must not campaign
 }
 
 var newcomerKey = []byte("Committed")
 
-// isPartial reports whether the log of a newcomer, which ends with last, may lack the entry that has
-// taken an earlier vote from its server.
-func isPartial(store wal.Store, last uint64) bool {
-	needs, _ := store.GetUint64(newcomerKey) // 0 without one
-	return needs == 0 || last < needs
+// storedNeeds returns newcomer.needs as it is on disk.
+func storedNeeds(store wal.Store) uint64 {
+	needs, _ := store.GetUint64(newcomerKey) // 0 if it is missing
+	return needs
 }
 
-// load reads the disk. marker may be nil.
+// reaches reports whether a log that ends at last has the entry that took an earlier vote from the node.
+func reaches(last, needs uint64) bool { return needs > 0 && last >= needs }
+
+// load reads the state from disk. marker may be nil.
 func (n *newcomer) load(store wal.Store, marker *marker) error {
 	last, err := store.LastIndex()
 	if marker != nil {
 		last = max(last, marker.Index)
 	}
-	needs, _ := store.GetUint64(newcomerKey)
+	needs := storedNeeds(store)
 	n.needs.Store(needs)
-	n.partial.Store(isPartial(store, last))
+	n.partial.Store(!reaches(last, needs))
 	return err
 }
 
-// learn notes a leader's commit index, unless the replica has one.
+// learn stores a leader's commit index as needs, unless that is set already.
 func (n *newcomer) learn(store wal.Store, committed uint64) error {
 	n.saving.Lock()
 	defer n.saving.Unlock()
@@ -60,13 +62,12 @@ func (n *newcomer) learn(store wal.Store, committed uint64) error {
 	return err
 }
 
-// completes reports, once, that a log with this end is no longer partial.
+// completes clears partial if a log that ends at last is complete, and reports whether this call did so.
 func (n *newcomer) completes(last uint64) bool {
-	needs := n.needs.Load()
-	return needs > 0 && last >= needs && n.partial.CompareAndSwap(true, false)
+	return reaches(last, n.needs.Load()) && n.partial.CompareAndSwap(true, false)
 }
 
-// joined takes a leader's answer to this replica's wish to join.
+// joined handles a leader's answer to this replica's join request.
 func (g *Group) joined(st Standing) error {
 	if !g.newcomer.partial.Load() || !g.enter() {
 		return nil
@@ -82,10 +83,10 @@ func (g *Group) joined(st Standing) error {
 	return err
 }
 
-// noTimeout keeps raft from campaigning by itself. A sole voter asks nobody, so no refusal could stop it.
+// noTimeout keeps raft from starting an election. Refusing votes is not enough, since a sole voter asks for none.
 const noTimeout = 10 * 365 * 24 * time.Hour
 
-// timeouts returns raft's for heartbeats and elections.
+// timeouts returns the heartbeat and election timeouts for raft.
 func (g *Group) timeouts() (heartbeat, election time.Duration) {
 	if g.newcomer.partial.Load() {
 		return noTimeout, noTimeout
@@ -110,6 +111,5 @@ var errNewcomer = errors.New("this replica is being copied, and cannot tell whet
 // canJudge reports whether a replica whose log ends with own may consider a candidate whose log ends
 // with theirs.
 func (n *newcomer) canJudge(own, theirs uint64) bool {
-	needs := n.needs.Load()
-	return own > 0 && needs > 0 && theirs >= needs
+	return own > 0 && reaches(theirs, n.needs.Load())
 }

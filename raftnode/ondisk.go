@@ -99,7 +99,7 @@ func ReadOnDisk(log wal.Log, id wal.GroupID, dir string, applied uint64) (*Repli
 		r.members(raft.DecodeConfiguration(e.Data))
 		return nil
 	})
-	r.Partial = isPartial(store, r.Last.Index)
+	r.Partial = !reaches(r.Last.Index, storedNeeds(store))
 	return r, err
 }
 

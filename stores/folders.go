@@ -127,11 +127,11 @@ func (f *folders) setAsideAs(folder, suffix string) error {
 	if _, err := os.Stat(from); errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
-	aside := filepath.Join(f.data, "removed")
+	to := f.asidePath(folder) + suffix
+	aside := filepath.Dir(to)
 	if err := os.MkdirAll(aside, 0o750); err != nil {
 		return err
 	}
-	to := filepath.Join(aside, folder+"-"+f.now().UTC().Format(scrub.AsideTime)+suffix)
 	if err := os.Rename(from, to); err != nil {
 		return err
 	}
@@ -142,6 +142,11 @@ func (f *folders) setAsideAs(folder, suffix string) error {
 		return err
 	}
 	return disk.SyncDir(filepath.Dir(from))
+}
+
+// asidePath returns the path in removed/ for a folder that is set aside at this moment.
+func (f *folders) asidePath(folder string) string {
+	return filepath.Join(f.data, "removed", folder+"-"+f.now().UTC().Format(scrub.AsideTime))
 }
 
 // putInPlace replaces a damaged replica by its copy.

@@ -7,6 +7,7 @@ import (
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/raftnode/wal"
+	"github.com/quorate/quorate/stores/fsm"
 	"github.com/quorate/quorate/stores/replica"
 	"github.com/quorate/quorate/stores/scrub"
 )
@@ -77,7 +78,12 @@ func (m *Manager) Remnants(stores []uint64) Remnants {
 		m.cfg.Logger.Warn("the replicas that have moved away cannot be listed", "error", err)
 	}
 	for _, r := range moved {
-		if asked(r.Group.Store) && !exists(filepath.Join(m.cfg.Dir, r.Folder, joinFile)) {
+		if !asked(r.Group.Store) {
+			continue
+		}
+		// A recovery can also use an unfinished copy, but a complete one is named first.
+		folder := filepath.Join(m.cfg.Dir, r.Folder)
+		if !exists(filepath.Join(folder, joinFile)) || found.Moved[r.Group.Store] == "" && hasEntries(folder, r.Group) {
 			found.Moved[r.Group.Store] = r.Folder
 		}
 	}
@@ -120,4 +126,10 @@ func (ns notes) unexpectedAsleep(spec replica.Spec, n *note) string {
 		voters = slices.DeleteFunc(slices.Clone(spec.Voters()), func(id string) bool { return !slices.Contains(left, id) })
 	}
 	return ns.unexpected(spec, voters)
+}
+
+// hasEntries reports whether the state file in the folder has applied any entry.
+func hasEntries(folder string, id wal.GroupID) bool {
+	state, err := fsm.ExtentOnDisk(filepath.Join(folder, replica.StateFile), id.Store, id.Incarnation)
+	return err == nil && state.Applied > 0
 }

@@ -28,6 +28,7 @@ type ReplicaOnDisk struct {
 	Unmarked bool   // a recovery has let it open although it was set aside
 	Suspect  bool   // it stays open although it may be damaged
 	Joining  bool   // it was being copied to the node
+	Written  int64  // see fsm.Extent
 }
 
 // FoldersOnDisk lists the groups that have a folder in the data directory.
@@ -69,7 +70,7 @@ func ReadOnDisk(dir string, log wal.Log, id wal.GroupID) (*ReplicaOnDisk, error)
 	if err == nil {
 		var found *raftnode.ReplicaOnDisk
 		if found, err = raftnode.ReadOnDisk(log, id, folder, state.Applied); err == nil {
-			r.ReplicaOnDisk = *found
+			r.ReplicaOnDisk, r.Written = *found, state.Written
 		}
 	}
 	if lasts(err) {
@@ -108,6 +109,7 @@ type MovedOnDisk struct {
 	scrub.Moved
 	Last     raftnode.EntryID // it was committed
 	Position uint64           // of its last event
+	Written  int64            // see fsm.Extent
 }
 
 // ListMovedOnDisk returns the replicas that have moved away, except those that are empty or cannot be
@@ -127,7 +129,7 @@ func ListMovedOnDisk(dir string) (all []MovedOnDisk, _ error) {
 			return nil, err
 		}
 		if err == nil && state.Applied > 0 {
-			found.Position = state.Position
+			found.Position, found.Written = state.Position, state.Written
 			all = append(all, found)
 		}
 	}
@@ -139,7 +141,7 @@ func ListMovedOnDisk(dir string) (all []MovedOnDisk, _ error) {
 //
 // The folder stays, and is marked first: a first member without one would begin an empty store.
 func SetAsideOnDisk(dir string, log wal.Log, id wal.GroupID) error {
-	f := &folders{data: dir}
+	f := &folders{data: dir, now: time.Now}
 	if err := f.beginJoin(replica.Spec{ID: id.Store, Incarnation: id.Incarnation}); err != nil {
 		return err
 	}
@@ -149,7 +151,7 @@ func SetAsideOnDisk(dir string, log wal.Log, id wal.GroupID) error {
 	if err := os.Remove(findingsIn(dir).path(id)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	from, to := f.of(id), filepath.Join(dir, "removed", id.String()+"-"+time.Now().UTC().Format(scrub.AsideTime))
+	from, to := f.of(id), f.asidePath(id.String())
 	files, err := os.ReadDir(from)
 	if err != nil || len(files) == 1 {
 		return err

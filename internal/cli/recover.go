@@ -53,6 +53,10 @@ func (c *recoverCmd) Run(e *env) error {
 		return err
 	}
 	self := recovery.Names([]string{disk.ServerID()})[0]
+	for _, store := range decision.WentBack {
+		fmt.Fprintf(e.stdout, "Store %s has gone back already, and no replica has moved away since. "+
+			"To go further back, restore a backup.\n", store)
+	}
 	if decision.Done {
 		fmt.Fprintf(e.stdout, "%s is recovered already, and nothing was changed. %s\n", self, whatNext(decision))
 		return nil
@@ -107,6 +111,8 @@ func tellLoss(w io.Writer, d *recovery.Decision) {
 		{d.Damaged, "it continues with a damaged replica, since no sound one has as much: run quorate verify afterwards"},
 		{d.Partial, "it continues with a replica that was still being copied, and may lack any number of events"},
 		{d.Newer, "a damaged replica, which is left out and goes to removed/, has newer entries, and those are gone"},
+		{d.Forked, "a replica that has moved away has other events, from before an earlier recovery, and is left out; " +
+			"--bring-back would continue with that one instead"},
 	} {
 		for _, store := range l.stores {
 			fmt.Fprintf(w, "- Store %s: %s.\n", store, l.words)

@@ -151,6 +151,7 @@ func check(tx *bolt.Tx, store, incarnation uint64) error {
 type Extent struct {
 	Applied, Term uint64 // of the last entry whose effects it has
 	Position      uint64 // of its last event
+	Written       int64  // when that event was accepted, in Unix microseconds; 0 if it is unknown
 }
 
 // ExtentOnDisk returns how far a state file is that is not open; the zero value when there is no file.
@@ -177,7 +178,7 @@ func ExtentOnDisk(path string, store, incarnation uint64) (e Extent, err error) 
 		}
 		d, err := openDisk(tx)
 		if err == nil {
-			e = Extent{d.st.applied, d.st.term, d.st.position}
+			e = Extent{d.st.applied, d.st.term, d.st.position, (&view{st: d.st, disk: d}).accepted(d.st.position)}
 		}
 		return err
 	})

@@ -52,7 +52,7 @@ func (ms marks) precede(moved *Moved) bool {
 // goBack returns the change by which the store goes back to an old replica, and the disk that has it. It
 // returns nil if that is not asked for, or has happened on that disk.
 func (j *judgement) goBack() (*Change, *Survey) {
-	moved, on := j.furthestMoved()
+	moved, on := j.moved, j.movedFrom
 	if moved == nil {
 		return nil, nil
 	}
@@ -72,7 +72,7 @@ func (j *judgement) goBack() (*Change, *Survey) {
 // stay, and it reports that the store has to continue with one of them after all.
 func (j *judgement) abandon() (needed bool) {
 	missed := func(r held) bool { return j.marks.missedBy(r.on) }
-	moved, on := j.furthestMoved()
+	moved, on := j.moved, j.movedFrom
 	later := moved != nil && j.marks.precede(moved) && !j.marks.missedBy(on)
 	if !later && !slices.ContainsFunc(j.replicas, func(r held) bool { return !missed(r) && r.Last.Index > 0 }) {
 		return slices.ContainsFunc(j.replicas, missed)

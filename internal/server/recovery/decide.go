@@ -24,6 +24,8 @@ type Decision struct {
 	Damaged  []string         // of those that continue with a damaged replica
 	Newer    []string         // of those of which a damaged replica, which is left out, has the newest log
 	Partial  []string         // of those that continue with a replica that was still being copied
+	Forked   []string         // of those whose replica that has moved away is left out, although it has other events
+	WentBack []string         // of those that were to be brought back, and have gone back before
 	Done     bool             // this disk has its part of it already; set by Disk.Decide
 }
 
@@ -79,8 +81,11 @@ func Decide(surveys []*Survey, lost []string, bringBack ...string) (*Decision, e
 		d.record(v)
 	}
 	for _, store := range bringBack {
-		goes := slices.ContainsFunc(d.Changes, func(c Change) bool { return c.Name == store && c.From != nil })
-		if !goes && !slices.ContainsFunc(from.Stores, func(s Store) bool { return s.Name == store && len(d.marksOf(s)) > 0 }) {
+		switch {
+		case slices.ContainsFunc(d.Changes, func(c Change) bool { return c.Name == store && c.From != nil }):
+		case slices.ContainsFunc(from.Stores, func(s Store) bool { return s.Name == store && len(d.marksOf(s)) > 0 }):
+			d.WentBack = append(d.WentBack, store)
+		default:
 			return nil, fmt.Errorf("no disk has a replica of a store %q that has moved away: there is no such folder in removed/", store)
 		}
 	}
@@ -211,6 +216,9 @@ func (d *decider) record(v verdict) {
 		}
 		if v.partial {
 			d.Partial = append(d.Partial, v.name)
+		}
+		if v.forked {
+			d.Forked = append(d.Forked, v.name)
 		}
 		if v.newer {
 			d.Newer = append(d.Newer, v.name)

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/quorate/quorate/internal/server/cluster"
 	"github.com/quorate/quorate/raftnode"
@@ -58,6 +59,15 @@ func TestDecide(t *testing.T) {
 	left := func(last raftnode.EntryID) func(*Survey) {
 		return func(s *Survey) { s.Moved = []Moved{{Group: s.Stores[0].Group, Folder: "removed/1", Last: last}} }
 	}
+	wrote := func(at time.Duration) func(*Survey) { // the last event of s1
+		return func(s *Survey) {
+			if len(s.Moved) > 0 {
+				s.Moved[0].Written = at.Microseconds()
+			} else {
+				s.Replicas[1].Written = at.Microseconds()
+			}
+		}
+	}
 	three := five[2:]
 	old := func(disk string) *Survey {
 		return with(has(disk, five, at(2, 9)), func(s *Survey) { s.Plan.Recovery = cluster.Recovery{Count: 1, Lost: five[2:]} })
@@ -96,6 +106,18 @@ func TestDecide(t *testing.T) {
 		{"but not in the place of a newer one", []*Survey{
 			with(with(has("n1~a", five[:3], at(2, 9), at(0, 0)), movedFrom(five[:3]...)), left(at(2, 7))), has("n2~b", five[:3], at(2, 9), at(2, 8)),
 		}, five[2:3], "s1: n2~b 9/3 n2~b; kept 1"},
+		{"nor of one with a later event, whatever its term", []*Survey{
+			with(with(with(has("n1~a", five[:3], at(2, 9), at(0, 0)), movedFrom(five[:3]...)), left(at(5, 30))), wrote(time.Hour)),
+			with(has("n2~b", five[:3], at(2, 9), at(3, 8)), wrote(time.Hour+time.Minute)),
+		}, five[2:3], "s1: n2~b 9/4 n2~b; kept 1; forked s1"},
+		{"unless the leaders' clocks explain that", []*Survey{
+			with(with(with(has("n1~a", five[:3], at(2, 9), at(0, 0)), movedFrom(five[:3]...)), left(at(5, 30))), wrote(time.Hour)),
+			with(has("n2~b", five[:3], at(2, 9), at(3, 8)), wrote(time.Hour+time.Second)),
+		}, five[2:3], "s1: n1~a 31/6 n1~a n2~b from removed/1; kept 1"},
+		{"of two that have moved away, the later event counts first", []*Survey{
+			with(with(with(has("n1~a", five[:3], at(2, 9), at(0, 0)), movedFrom("n3~c")), left(at(5, 30))), wrote(time.Hour)),
+			with(with(has("n2~b", five[:3], at(2, 9), at(0, 0)), left(at(3, 8))), wrote(2*time.Hour)),
+		}, five[2:3], "s1: n2~b 9/4 n2~b from removed/1; kept 1"},
 		{"it replaces one that cannot be opened", []*Survey{
 			with(with(has("n1~a", five[:2], at(2, 9), at(0, 0)), movedFrom("n1~a")), left(at(2, 7))), with(has("n2~b", five[:2], at(2, 9), at(2, 8)), wreck(1)),
 		}, nil, "s1: n1~a 8/3 n1~a from removed/1 aside: n2~b; kept 1"},
@@ -166,7 +188,7 @@ func say(d *Decision) string {
 	if d.Kept > 0 {
 		all = append(all, fmt.Sprint("kept ", d.Kept))
 	}
-	for what, stores := range map[string][]string{"gone ": d.Gone, "damaged ": d.Damaged, "newer ": d.Newer, "partial ": d.Partial} {
+	for what, stores := range map[string][]string{"gone ": d.Gone, "damaged ": d.Damaged, "newer ": d.Newer, "partial ": d.Partial, "forked ": d.Forked} {
 		if len(stores) > 0 {
 			all = append(all, what+strings.Join(stores, " "))
 		}
@@ -242,6 +264,19 @@ func TestBringBack(t *testing.T) {
 		if d, err := Decide([]*Survey{with(n1, row.n1), with(n2, row.n2)}, nil, "s1"); err != nil || !strings.HasPrefix(say(d), row.want) {
 			t.Errorf("%s: %v, %v", name, d, err)
 		}
+	}
+
+	// The store has gone back without n2, has left n1 again, and its new node is lost. The abandoned replica
+	// of n2 has the later term, and is set aside all the same.
+	n1, n2 = surveys()
+	d, err := Decide([]*Survey{with(n1, leftAgain), with(n2, func(s *Survey) { s.Replicas[1].Last = at(9, 40) })}, nil)
+	if want := "s1: n1~a 13/6 n1~a from removed/3 aside: n2~b; kept 1"; err != nil || say(d) != want {
+		t.Errorf("an abandoned replica beside one that has moved away since: %+v, %v", d, err)
+	}
+
+	n1, n2 = surveys()
+	if d, err := Decide([]*Survey{with(n1, wrote), with(n2, aside)}, nil, "s1"); err != nil || len(d.WentBack) != 1 {
+		t.Errorf("only an older folder is left: %+v, %v", d, err)
 	}
 
 	_, n2 = surveys()

@@ -1,7 +1,6 @@
 package recovery
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -81,7 +80,7 @@ func (d *Disk) Survey() (s *Survey, err error) {
 		s.Replicas = append(s.Replicas, Replica{
 			Group: id, Term: r.Term, Last: r.Last, Before: r.Before, Voters: r.Voters, Learners: r.Learners,
 			Marked: r.Marked, Broken: r.Broken, Unmarked: r.Unmarked, Suspect: r.Suspect, Joining: r.Joining,
-			Partial: r.Joining && r.Partial,
+			Partial: r.Joining && r.Partial, Written: r.Written,
 		})
 	}
 	if config := s.replica(configGroup); config != nil && config.Broken == "" {
@@ -113,14 +112,19 @@ func (d *Disk) readConfig(log wal.Log, s *Survey) error {
 	return err
 }
 
-// moved returns the furthest replica of each store that has moved away.
-func (d *Disk) moved() (furthest []Moved, _ error) {
+// moved returns, for each store, the best of the replicas that have moved away from this disk.
+func (d *Disk) moved() (best []Moved, _ error) {
 	all, err := stores.ListMovedOnDisk(d.identity.Dir())
-	for _, m := range all {
-		furthest = append(furthest, Moved{Group: m.Group, Folder: m.Folder, Last: m.Last, Position: m.Position})
+	slices.SortStableFunc(all, func(a, b stores.MovedOnDisk) int { return compareGroups(a.Group, b.Group) })
+	for _, found := range all {
+		m := Moved{Group: found.Group, Folder: found.Folder, Last: found.Last, Position: found.Position, Written: found.Written}
+		if last := len(best) - 1; last < 0 || best[last].Group != m.Group {
+			best = append(best, m)
+		} else if m.better(&best[last]) {
+			best[last] = m
+		}
 	}
-	slices.SortFunc(furthest, func(a, b Moved) int { return cmp.Or(compareGroups(a.Group, b.Group), b.Last.Compare(a.Last)) })
-	return slices.CompactFunc(furthest, func(a, b Moved) bool { return a.Group == b.Group }), err
+	return best, err
 }
 
 // Decide is the function Decide of the surveys and of this disk, which need not be among them. It

@@ -16,6 +16,7 @@ type verdict struct {
 	damaged bool // it continues with such a replica
 	partial bool // it continues with one that was being copied
 	newer   bool // a replica that is left out has a newer log
+	forked  bool // a replica that has moved away has other, older events, and is left out
 }
 
 // held is a replica, and the disk that has it.
@@ -28,7 +29,9 @@ type held struct {
 type judgement struct {
 	*decider
 	store     Store
-	replicas  []held // in the order of their disks' names
+	replicas  []held  // in the order of their disks' names
+	moved     *Moved  // the best of the replicas that have moved away, or nil
+	movedFrom *Survey // the disk that has it
 	marks     marks
 	abandoned []string // disks; see abandon
 }
@@ -39,6 +42,9 @@ func (d *decider) judge(s Store) (verdict, *Survey) {
 	for _, id := range d.Left {
 		if r := d.surveys[id].replica(s.Group); r != nil {
 			j.replicas = append(j.replicas, held{r, d.surveys[id]})
+		}
+		if m := d.surveys[id].moved(s.Group); m != nil && (j.moved == nil || m.better(j.moved)) {
+			j.moved, j.movedFrom = m, d.surveys[id]
 		}
 	}
 	back, backOn := j.goBack()
@@ -71,9 +77,11 @@ func (d *decider) judge(s Store) (verdict, *Survey) {
 		}
 		return v, best.on
 	}
-	moved, on := j.furthestMoved()
+	moved, on := j.moved, j.movedFrom
+	further := moved != nil && (best == nil || moved.beyond(best.end()))
+	v.forked = further && best != nil && moved.predates(best.Written)
 	switch {
-	case moved != nil && (best == nil || moved.beyond(best.end())):
+	case further && !v.forked:
 		v.change = j.change(on, moved.Last, members, learners)
 		v.change.From = moved
 	case best == nil:
@@ -111,16 +119,6 @@ func (j *judgement) bestOfAll(sound *held) *held {
 		return marked
 	}
 	return sound
-}
-
-// furthestMoved returns the best of the replicas that have moved away, and its disk.
-func (j *judgement) furthestMoved() (best *Moved, on *Survey) {
-	for _, id := range j.Left {
-		if m := j.surveys[id].moved(j.store.Group); m != nil && (best == nil || m.beyond(best.Last)) {
-			best, on = m, j.surveys[id]
-		}
-	}
-	return best, on
 }
 
 // votes reports whether the disk is left, and its node would vote. One that has nothing does so only as

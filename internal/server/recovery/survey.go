@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"time"
 
 	"github.com/quorate/quorate/internal/server/cluster"
 	"github.com/quorate/quorate/raftnode"
@@ -29,14 +30,32 @@ type Survey struct {
 // Moved is a replica in removed/ that other nodes had taken over.
 type Moved struct {
 	Group    wal.GroupID      `json:"group"`
-	Folder   string           `json:"folder"`   // within the data directory
-	Last     raftnode.EntryID `json:"last"`     // it was committed
-	Position uint64           `json:"position"` // of its last event
+	Folder   string           `json:"folder"`            // within the data directory
+	Last     raftnode.EntryID `json:"last"`              // it was committed
+	Position uint64           `json:"position"`          // of its last event
+	Written  int64            `json:"written,omitempty"` // when that event was accepted, in Unix microseconds; 0 if it is unknown
 }
 
-// beyond reports whether the moved replica has an entry that a log with this end needs. A shorter log
-// of a later term is that of a recovery, which has given those entries up.
+// beyond reports whether the moved replica has entries that a log with this end lacks. A shorter log of a
+// later term results from a recovery, which has given those entries up.
 func (m *Moved) beyond(end raftnode.EntryID) bool { return m.Last.Compare(end) > 0 }
+
+// maxClockSkew is how far the clocks of two leaders may differ without raising an alert.
+const maxClockSkew = 10 * time.Second
+
+// predates reports whether the moved replica ends clearly before an event that was accepted at the given
+// time. Then it lacks that event, however far its log reaches.
+//
+// Data of 0.4.0: its recoveries ignore moved replicas, so their terms can be later than those of the
+// history with which the store has continued.
+func (m *Moved) predates(written int64) bool {
+	return m.Written > 0 && written > m.Written+maxClockSkew.Microseconds()
+}
+
+// better reports whether a store should continue with m rather than with other.
+func (m *Moved) better(other *Moved) bool {
+	return other.predates(m.Written) || m.beyond(other.Last) && !m.predates(other.Written)
+}
 
 // Store is a store's record.
 type Store struct {
@@ -61,6 +80,7 @@ type Replica struct {
 	Suspect  bool             `json:"suspect,omitempty"`  // it is open although it may be damaged
 	Joining  bool             `json:"joining,omitempty"`  // it was being copied to the disk
 	Partial  bool             `json:"partial,omitempty"`  // so little has arrived that its voters may be those of long ago
+	Written  int64            `json:"written,omitempty"`  // see Moved; only the state file counts
 }
 
 // sound reports whether a node would open the replica.

@@ -384,6 +384,65 @@ func TestAReaderCountsAsACopy(t *testing.T) {
 	})
 }
 
+// A recovery has given a reader the only vote. Its disk is needed, even if the store's record does not name it.
+func TestAFormerReaderMayHaveTheOnlyVote(t *testing.T) {
+	virtual(t, never, func(t *testing.T) {
+		r := addReader(t, testcluster.Start(t, 5), testcluster.Place{})
+		s := newSleepers(t, r.Cluster)
+		s.create("single", api.StoreOptions{Nodes: "n1", Readers: api.NodeNames(r.far.Name)})
+		filesOfStore(t, s.cl, "single").awaitEvents(1, r.far)
+		s.lose("n1").recover()
+		s.have(1, "single")
+		s.must(s.cl.CreateStore(patiently(t), "single", api.ConfigPutRequest{Options: &api.StoreOptions{Nodes: "n1"}}))
+		o := s.lose(r.far.Name)
+		for _, n := range s.Nodes { // they forget what it has reported
+			n.Stop()
+		}
+		s.StartAll()
+		s.cl = s.Client()
+		res, err := o.remove(r.far.Name, api.MemberRequest{Plan: true})
+		if err != nil || !slices.Contains(res.Ended, "single") {
+			t.Errorf("without the former reader: %+v, %v", res, err)
+		}
+	})
+}
+
+// A recovery of 0.4.0 ignores replicas that have moved away. Such a replica must not replace the history with
+// which the store has continued since, though it has a later term.
+func TestAnAbandonedHistoryDoesNotReturn(t *testing.T) {
+	virtual(t, never, func(t *testing.T) {
+		r := addReader(t, testcluster.Start(t, 5), testcluster.Place{})
+		s := newSleepers(t, r.Cluster)
+		n2, far := s.Node("n2"), api.NodeNames(r.far.Name)
+		s.create("t", api.StoreOptions{Nodes: "n1", Readers: far})
+		files := filesOfStore(t, s.cl, "t")
+		files.awaitEvents(1, r.far)
+		r.far.Stop()
+		for _, node := range []string{"n2", "n1", "n2", "n1", "n2", "n1"} { // each move takes a term
+			options := &api.StoreOptions{Nodes: api.NodeNames(node), Readers: far}
+			s.must(s.cl.CreateStore(patiently(t), "t", api.ConfigPutRequest{Options: options}))
+			s.WaitReplicas(s.cl, "t", node)
+			s.write("t")
+		}
+		s.keepsMoved(n2, 3)
+		removed := filepath.Join(n2.Data, "removed")
+		s.must(nil, os.Rename(removed, removed+".hidden"))
+		o := s.lose("n1")
+		o.recover()
+		time.Sleep(time.Minute) // of virtual time
+		s.write("t")
+		s.have(2, "t")
+
+		// The reader has the only vote. Its damage forces another recovery.
+		s.must(s.cl.Store("t").PutSnapshot(patiently(t), "s", api.SnapshotPutRequest{Data: []byte(`1`)}))
+		r.far.Stop()
+		s.must(nil, os.WriteFile(filepath.Join(filepath.Dir(files.path(r.far)), "damaged.txt"), []byte("a test"), 0o600))
+		s.must(nil, errors.Join(os.RemoveAll(removed), os.Rename(removed+".hidden", removed)))
+		o.recover()
+		s.have(2, "t")
+	})
+}
+
 // The log begins with n1 as the only voter. That must not count when n1 gets the log a second time, and
 // its source fails meanwhile.
 func TestAnInterruptedCopyDoesNotLead(t *testing.T) {
