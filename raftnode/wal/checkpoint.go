@@ -8,20 +8,19 @@ import (
 	"time"
 )
 
-// How much one transaction of the bbolt file takes over. Each group costs it a page or more.
+// Limits of one bbolt transaction of a checkpoint. Each group costs it a page or more.
 const (
 	checkpointBytes  = 4 << 20
 	checkpointGroups = 512
 )
 
-// runCheckpoints moves what is still needed of full segments into the bbolt file, the oldest first,
-// and removes them.
+// runCheckpoints moves the live records of full segments into the bbolt file, oldest segment first, and
+// removes the segments.
 //
-// We may die at any step. What is in the segments is replayed over the bbolt file in order, and
-// replaying says everything again that a segment said: a record that was moved already is found in
-// its segment first; what the bbolt file has too much was deleted by a record in the same or a
-// later segment, which is replayed as well. A segment goes after the bbolt file says, synced, that
-// it is checkpointed.
+// A crash at any step is safe, because a start replays the segments over the bbolt file in order. A record
+// that was already moved is found in its segment first. Any stale record in the bbolt file was deleted by a
+// record in the same or a later segment, which is replayed too. A segment is removed only after the bbolt
+// file durably records that it is checkpointed.
 func (l *SegmentLog) runCheckpoints() {
 	defer l.checkpointer.Done()
 	for {
@@ -39,7 +38,7 @@ func (l *SegmentLog) runCheckpoints() {
 			l.finishScrub(scrub)
 			continue
 		}
-		if !scrubs && len(l.full) <= l.restingLocked() { // it is calm, and nothing needs a spare soon
+		if !scrubs && len(l.full) <= l.restingLocked() { // the log is idle, so the spare is not needed soon
 			l.fullMu.Unlock()
 			if l.dropSpare() != nil {
 				return
@@ -64,15 +63,15 @@ func (l *SegmentLog) runCheckpoints() {
 			return
 		}
 		l.fullMu.Lock()
-		l.full = slices.Clone(l.full[1:]) // lets the segment go, and its groups
+		l.full = slices.Clone(l.full[1:]) // lets the segment and its groups be garbage collected
 		l.fullMu.Unlock()
 		l.drained.Broadcast()
 	}
 }
 
-// costsRoom reports whether checkpointing the segment would take room that the disk does not have
-// to spare: most of it is still needed, and the bbolt file may take twice that before the segment
-// goes.
+// costsRoom reports whether checkpointing the segment would take space that the disk cannot spare. That is so
+// if more than a quarter of the segment is live, since the bbolt file may grow by twice the live size before
+// the segment is removed.
 func (l *SegmentLog) costsRoom(s *segment) bool {
 	if l.cfg.Tight == nil || !l.cfg.Tight() {
 		return false
@@ -92,7 +91,7 @@ func (l *SegmentLog) costsRoom(s *segment) bool {
 	return live > s.end/4
 }
 
-// restingLocked returns how many full segments are left alone for now.
+// restingLocked returns how many full segments may currently rest, that is, wait without being checkpointed.
 func (l *SegmentLog) restingLocked() int {
 	if l.cfg.Tight != nil && l.cfg.Tight() {
 		return 0 // but see costsRoom
@@ -106,29 +105,29 @@ func (l *SegmentLog) restingLocked() int {
 	return min(restingCalm, l.cfg.Resting)
 }
 
-// busyLocked reports whether a segment has become full a short while ago.
+// busyLocked reports whether a segment has filled up recently.
 func (l *SegmentLog) busyLocked() bool { return time.Since(l.filling) < calmAfter }
 
-// move is what has to be done for one group.
+// move is the work that a checkpoint has to do for one group.
 type move struct {
 	group   *group
-	drop    bool // everything that the bbolt file holds of it
+	drop    bool // delete everything that the bbolt file holds of the group
 	removes int
-	dead    spans // of what the bbolt file holds
+	dead    spans // ranges to delete from the bbolt file
 	entries []location
 	stable  map[string][]byte
 	size    int64
 }
 
-// moveOut writes what the segment's groups need of it to the bbolt file, and deletes there what they
-// no longer need.
+// moveOut copies the segment's live records to the bbolt file, and deletes from that file what the segment's
+// groups do not need any more.
 func (l *SegmentLog) moveOut(s *segment) error {
 	var moves []*move
 	for g := range s.groups {
 		l.mu.Lock()
 		damaged := g.damaged
 		l.mu.Unlock()
-		if damaged != nil { // it is set aside; adding to what is damaged helps nobody
+		if damaged != nil { // the group is set aside, so adding records to it is pointless
 			l.cfg.Logger.Warn("a damaged group's newest records are not kept", "group", g.id.String(), "damage", damaged)
 			continue
 		}
@@ -136,7 +135,8 @@ func (l *SegmentLog) moveOut(s *segment) error {
 			moves = append(moves, m)
 		}
 	}
-	slices.SortFunc(moves, func(a, b *move) int { return a.group.id.compare(b.group.id) }) // neighbours share pages of the directory
+	// Neighbours share pages of the directory.
+	slices.SortFunc(moves, func(a, b *move) int { return a.group.id.compare(b.group.id) })
 	for len(moves) > 0 {
 		n, size := 0, int64(0)
 		for n < min(len(moves), checkpointGroups) && (n == 0 || size+moves[n].size <= checkpointBytes) {
@@ -185,8 +185,8 @@ func (l *SegmentLog) checkpoint(s *segment) error {
 	return l.retire(s)
 }
 
-// retire removes a checkpointed segment, or keeps its file for the next one: its blocks are
-// written, so it needs no zeroes.
+// retire removes a checkpointed segment, or keeps its file as the spare for the next segment. The file's
+// blocks are already written, so it need not be filled with zeroes.
 func (l *SegmentLog) retire(s *segment) error {
 	l.fullMu.Lock()
 	again := l.spare == nil && l.scrub == nil && l.busyLocked() && s.size == l.cfg.SegmentSize
@@ -204,8 +204,8 @@ func (l *SegmentLog) retire(s *segment) error {
 	return nil
 }
 
-// forget lets go of a group if it is closed and no segment has a record of it. Then the bbolt file
-// says all about it, as after a start.
+// forget drops a group from memory if it is closed and no segment has a record of it. The bbolt file then
+// holds everything about it, as after a start.
 func (l *SegmentLog) forget(g *group) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -230,8 +230,8 @@ func (l *SegmentLog) stopping() bool {
 	return l.stop
 }
 
-// plan says what must be done so that the group does not need the segment. What is dead now stays
-// dead: only the checkpointer makes entries of the bbolt file live.
+// plan returns the work that makes the group independent of the segment, or nil if there is none. Entries
+// that are dead now stay dead, because only the checkpointer makes entries of the bbolt file live.
 func (g *group) plan(s *segment) *move {
 	g.mu.RLock()
 	defer g.mu.RUnlock()
@@ -257,7 +257,7 @@ func (g *group) plan(s *segment) *move {
 	return m
 }
 
-// apply does it inside of a transaction.
+// apply carries out the move within a transaction.
 func (m *move) apply(b *checkpointTx) error {
 	g := m.group
 	if m.drop {
@@ -284,8 +284,8 @@ func (m *move) apply(b *checkpointTx) error {
 		if _, err := at.seg.file.ReadAt(record, at.at); err != nil {
 			return err
 		}
-		// The segment's checksum was right when it was read or written; this one goes with the
-		// entry.
+		// The segment's checksum was verified when the batch was read or written. Check the entry's own
+		// checksum, which moves with it.
 		if _, err := unseal(domainLog, g.id, indexKey(at.index), record); err != nil {
 			return err
 		}
@@ -301,8 +301,8 @@ func (m *move) apply(b *checkpointTx) error {
 	return nil
 }
 
-// done makes what was moved known. An entry that was deleted or replaced meanwhile is not live in
-// the bbolt file; a later checkpoint deletes it there.
+// done updates the group's in-memory index after the move is committed. An entry that was deleted or replaced
+// in the meantime is not marked live in the bbolt file, and a later checkpoint deletes it there.
 func (m *move) done(s *segment) {
 	g := m.group
 	g.mu.Lock()
@@ -311,7 +311,7 @@ func (m *move) done(s *segment) {
 		g.removed = false
 	}
 	if g.removes == m.removes {
-		var run span // of indexes that follow one another
+		var run span // consecutive indexes
 		flush := func() {
 			if run.lo > 0 {
 				g.live = g.live.add(run.lo, run.hi)
@@ -335,7 +335,7 @@ func (m *move) done(s *segment) {
 			run = span{at.index, at.index}
 		}
 		flush()
-		clear(g.recent[len(kept):]) // lets the segment go
+		clear(g.recent[len(kept):]) // lets the segment be garbage collected
 		g.recent = kept
 	}
 	for key := range m.stable {

@@ -32,9 +32,9 @@ type checkpointFile struct {
 	opened    time.Time
 	onFatal   func(error)
 	viewing   sync.RWMutex          // held for reading by every read transaction; see wipe
-	failed    atomic.Pointer[error] // set once: why the file is not touched any more
+	failed    atomic.Pointer[error] // set once, to the error that made the file unusable
 	touched   atomic.Int64          // transactions since the pages were released last
-	failpoint func() error          // tests: ends every transaction, which fails with its error
+	failpoint func() error          // set by tests; called at the end of each update, which fails with its error
 }
 
 // openCheckpointFile opens the file, or creates it unless cfg.MustExist. The groups are
@@ -180,15 +180,15 @@ func checkGroup(tx *bolt.Tx, id GroupID) (head, error) {
 	return want, err
 }
 
-// view runs f in a read transaction unless the log is closed or failed. Damage
-// is its group's affair. A file that cannot be read at all, since it was cut short
-// or the disk fails, has all groups' votes in it, and ends the log.
+// view runs f in a read transaction unless the log is closed or has failed. Damage within a group affects
+// only that group. But if the file cannot be read at all, because it was truncated or the disk fails, the
+// whole log fails, since the file holds the votes of all groups.
 func (l *checkpointFile) view(f func(*bolt.Tx) error) error {
 	defer l.touch()
 	return l.read(f)
 }
 
-// read is view for what touches no pages.
+// read is like view, for transactions that touch no pages.
 func (l *checkpointFile) read(f func(*bolt.Tx) error) error {
 	if err := l.err(); err != nil {
 		return err
@@ -215,7 +215,8 @@ func (l *checkpointFile) update(fn func(b *checkpointTx) error) error {
 	b := &checkpointTx{groups: make(map[GroupID]*groupTx)}
 	err := guard(func() error {
 		return l.db.Update(func(tx *bolt.Tx) error {
-			if info, err := os.Stat(l.db.Path()); err != nil || info.Size() < tx.Size() { // else it would be as long as before, with zeros where something was
+			// Writing would regrow a truncated file, with zeros in place of the lost data.
+			if info, err := os.Stat(l.db.Path()); err != nil || info.Size() < tx.Size() {
 				return errors.Join(err, &CorruptError{Item: "file", Detail: boltfile.ErrShort.Error(), unreadable: true})
 			}
 			b.tx = tx
@@ -235,7 +236,7 @@ func (l *checkpointFile) update(fn func(b *checkpointTx) error) error {
 	return nil
 }
 
-// fail ends the log, and returns the first failure: a reader and the writer may both meet one.
+// fail marks the log as failed and returns the first failure. A reader and the writer may both hit one.
 func (l *checkpointFile) fail(err error) error {
 	err = fmt.Errorf("raft log: the file failed, nothing is acknowledged any more: %w", err)
 	if l.failed.CompareAndSwap(nil, &err) {
@@ -257,7 +258,7 @@ func isUnreadable(err error) bool {
 }
 
 func (l *checkpointFile) close() error {
-	if isUnreadable(l.err()) { // bbolt may hold its locks forever; the process is about to end, and the file is closed with it
+	if isUnreadable(l.err()) { // bbolt may hold its locks forever. The process is about to end, which closes the file
 		return nil
 	}
 	if err := l.db.Close(); err != nil {

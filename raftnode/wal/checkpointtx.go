@@ -13,7 +13,7 @@ import (
 //
 //	meta/            format, node, groups (their number), each sealed
 //	<16-byte id>/    a bucket a group
-//	    head         what must be there
+//	    head         the header: bounds and counts of what must be there
 //	    log/         index as 8 bytes → entry
 //	    stable/      key → value
 var (
@@ -30,17 +30,17 @@ var (
 type checkpointTx struct {
 	tx      *bolt.Tx
 	groups  map[GroupID]*groupTx
-	created int // group buckets made, less those removed
+	created int // group buckets created, minus those removed
 }
 
 // groupTx is a group inside of one transaction.
 type groupTx struct {
 	bucket, log, stable *bolt.Bucket
 	head                head
-	store               *checkpointedGroup // told the new head after the commit
+	store               *checkpointedGroup // receives the new header after the commit
 }
 
-// group returns the group of a store, made if it is not there yet.
+// group returns the transaction's state for s, creating the group's buckets if necessary.
 func (b *checkpointTx) group(s *checkpointedGroup) (*groupTx, error) {
 	if g := b.groups[s.id]; g != nil {
 		return g, nil
@@ -155,7 +155,7 @@ func bounds(log *bolt.Bucket) (first, last uint64) {
 	c := log.Cursor()
 	k, _ := c.First()
 	if len(k) != 8 {
-		return 0, 0 // and Last would not return: bbolt 1.5 goes round forever among pages that this transaction has emptied
+		return 0, 0 // do not call Last: bbolt 1.5 loops forever over pages that this transaction has emptied
 	}
 	first = binary.BigEndian.Uint64(k)
 	if k, _ := c.Last(); len(k) == 8 {
@@ -194,7 +194,7 @@ func metaUint64(tx *bolt.Tx, key []byte) (uint64, error) {
 // damaged page makes no sense, and faults when it points outside of the file.
 func guard(f func() error) error {
 	err := boltfile.Guard(f)
-	if p, panicked := err.(*boltfile.PanicError); panicked { // no other error has one in it
+	if p, panicked := err.(*boltfile.PanicError); panicked { // other errors never wrap a PanicError
 		return &CorruptError{Item: "file", Detail: fmt.Sprintf("bbolt failed on it: %v", p), unreadable: p.Fault()}
 	}
 	return err

@@ -13,9 +13,8 @@ type Config struct {
 	// Path of the bbolt file. Its folder must exist. Required.
 	Path string
 
-	// NodeID is the disk id. It is stored when the file is created; a file with
-	// another one is refused with [ErrWrongNode], for it came from another disk
-	// and its votes are not ours. Required.
+	// NodeID is the disk id. It is stored when the file is created. A file with another id is refused with
+	// [ErrWrongNode], because it came from another disk and its votes are not ours. Required.
 	NodeID string
 
 	// MustExist refuses to create the file. Set it for a disk that had a log:
@@ -26,25 +25,24 @@ type Config struct {
 	// looked at. Writes fail with [ErrReadOnly]. MustExist must be set.
 	ReadOnly bool
 
-	// SegmentSize is the size of a segment file in bytes; default 8 MiB. Larger
-	// ones let more entries be cut before their segment is checkpointed, and take longer to read at
-	// start.
+	// SegmentSize is the size of a segment file in bytes; default 8 MiB. With larger segments, more entries
+	// are compacted before their segment is checkpointed, but a start takes longer to read them.
 	SegmentSize int64
 
-	// Resting is how many full segments OpenSegments leaves alone while others fill; default 14, at
-	// least 1. More let more entries be cut before their segment is checkpointed, and take longer
-	// to read at start.
+	// Resting is how many full segments are left without a checkpoint while the log is busy; default 14, at
+	// least 1. With a higher number, more entries are compacted before their segment is checkpointed, but a
+	// start takes longer to read them.
 	Resting int
 
-	// Tight reports whether the disk has little room; nil: it never has. Then segments of which
-	// much is needed rest: the bbolt file would take more for it.
+	// Tight reports whether the disk is nearly full; nil means never. While it is, segments with many live
+	// records are not checkpointed, because those records would take more space in the bbolt file.
 	Tight func() bool
 
-	// Segments is where OpenSegments keeps the segment files; default the folder of
-	// Path. It is for tests, with one that fails and forgets.
+	// Segments is where OpenSegments keeps the segment files; default the folder of Path. Tests set it to a
+	// folder that fails and loses writes.
 	Segments Folder
 
-	// Writes counts how long writes take, each with its fsync; nil: they are not counted.
+	// Writes records how long writes take, including their fsync. It may be nil.
 	Writes *timing.Histogram
 
 	// OnFatal is called once, when a write or fsync failed or the file cannot be
@@ -52,7 +50,7 @@ type Config struct {
 	// call the log. The default panics.
 	OnFatal func(error)
 
-	// Logger for what an operator should know. The default says nothing.
+	// Logger receives messages for the operator. The default discards them.
 	Logger *slog.Logger
 }
 

@@ -7,10 +7,10 @@ import (
 	bolt "go.etcd.io/bbolt"
 )
 
-// The directory is the names of the groups' buckets in the bbolt file. A group that cannot be found
-// there would come back as one that never voted. A name has no checksum but that of its group's
-// header, which lies on a page of its own. So a start only counts the names, and findGroup checks
-// those that it depends on.
+// The directory is the list of the groups' bucket names in the bbolt file. A group that is missing from it
+// would come back as if it had never voted. A name is covered only by the checksum of its group's header,
+// which is on a separate page. So a start only counts the names, and findGroup verifies the ones that it
+// depends on.
 
 func damagedDirectory(format string, args ...any) error {
 	return &CorruptError{Item: "directory", Detail: fmt.Sprintf(format, args...)}
@@ -35,7 +35,7 @@ func eachGroup(tx *bolt.Tx, f func(GroupID) error) error {
 	return nil
 }
 
-// findGroup returns a group's bucket and header, or nil if the file is sure to have none.
+// findGroup returns a group's bucket and header, or nil if the file certainly does not have the group.
 func findGroup(tx *bolt.Tx, id GroupID) (*bolt.Bucket, head, error) {
 	b := tx.Bucket(id.bytes())
 	if b == nil {
@@ -45,8 +45,8 @@ func findGroup(tx *bolt.Tx, id GroupID) (*bolt.Bucket, head, error) {
 	return b, h, err
 }
 
-// checkAbsent checks the two names between which the group's would be. A damaged name stays in its
-// place, so it would be one of them.
+// checkAbsent verifies the two names on either side of where the group's name would be. A damaged name keeps
+// its position, so if the group's name were damaged, it would be one of those two.
 func checkAbsent(tx *bolt.Tx, id GroupID) error {
 	name, c := id.bytes(), tx.Cursor()
 	next, _ := c.Seek(name)

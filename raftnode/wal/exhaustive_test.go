@@ -109,7 +109,7 @@ func TestFlippedBits(t *testing.T) {
 		}
 		refused, short := 0, 0
 		for at := 0; at < last; at++ {
-			if at == 64 { // the rest of the head is zeroes that nobody reads
+			if at == 64 { // the rest of the head is zeroes that are never read
 				at = segmentHead
 			}
 			damaged := slices.Clone(original)

@@ -35,8 +35,8 @@ type item struct {
 	lo, hi uint64 // delete
 	key    string // stable
 	value  []byte // stable: sealed
-	at     int64  // entry: of the sealed record
-	size   int    // entry: of the sealed record
+	at     int64  // entry: offset of the sealed record
+	size   int    // entry: size of the sealed record
 }
 
 func appendItemHead(b []byte, kind byte, id GroupID) []byte {
@@ -77,8 +77,8 @@ func appendRemoveItem(b []byte, id GroupID) ([]byte, item) {
 	return appendItemHead(b, kindRemove, id), item{kind: kindRemove, id: id}
 }
 
-// parseItems reads the records of a payload whose checksum is right. What it returns shares no
-// memory with the payload. A record that does not fit is an error: whoever wrote it was not us.
+// parseItems reads the records of a payload whose checksum is correct. The result shares no memory with the
+// payload. A record that does not fit is an error, since this package never writes one.
 func parseItems(payload []byte) (items []item, err error) {
 	for at := 0; at < len(payload) && payload[at] != 0; {
 		rest := payload[at:]

@@ -54,13 +54,12 @@ func groupIDFrom(b []byte) GroupID {
 // Log holds the log records and votes of all Raft groups of one node. All
 // methods may be called concurrently.
 type Log interface {
-	// Open returns the store of one group, empty if the group was never
-	// written. A group has one opener: [ErrOpen] while it is open. [ErrCorrupt]
-	// if what the group must hold is not there.
+	// Open returns the store of one group, which is empty if the group was never written. It returns
+	// [ErrOpen] if the group is already open, and [ErrCorrupt] if data that the group must have is missing.
 	Open(id GroupID) (Store, error)
 
-	// Value reads a stable value of a group, open or closed, and leaves nothing
-	// in memory: [ErrKeyNotFound] itself if there is none.
+	// Value reads a stable value of a group, open or closed, without loading the group into memory. It
+	// returns [ErrKeyNotFound], unwrapped, if there is no such value.
 	Value(id GroupID, key []byte) ([]byte, error)
 
 	// Remove forgets all log records and votes of a group; it is durable on
@@ -72,8 +71,8 @@ type Log interface {
 	// incarnation.
 	Groups() ([]GroupID, error)
 
-	// Scrub returns when no file has a byte of the entries and groups that were
-	// deleted before the call. Writers go on meanwhile.
+	// Scrub returns once no file contains a byte of the entries and groups that were deleted before the call.
+	// Writes continue in the meantime.
 	Scrub() error
 
 	// Trim returns the space of deleted entries and groups to the file system,
@@ -84,8 +83,8 @@ type Log interface {
 	// a Scrub.
 	ScrubCost() uint64
 
-	// Traces reports whether a file may have something of the group. It is
-	// false for a removed one from the next Scrub on.
+	// Traces reports whether any file may contain data of the group. For a removed group it is false after
+	// the next Scrub.
 	Traces(id GroupID) bool
 
 	// Stats returns counters since the log was opened.
@@ -94,8 +93,8 @@ type Log interface {
 	// WasClosed reports whether the log's previous use ended with Close.
 	WasClosed() bool
 
-	// Writing returns for how long the write that is under way has been; 0: none
-	// is. It does not wait for that write.
+	// Writing returns how long the current write has been running, or 0 if there is none. It does not wait
+	// for that write.
 	Writing() time.Duration
 
 	// Close finishes the writes already accepted, closes every store and ends
@@ -118,19 +117,18 @@ type Store interface {
 	raft.LogStore
 	raft.StableStore
 
-	// Begin appends entries, which must be dense and follow the last one, and
-	// does not wait for the disk: on return they can be read and are not
-	// durable. They become so in the order of the calls, before anything that is
-	// written later, and all together. What was begun before is waited for, so
-	// one call's entries at most are pending. Their data must not change.
+	// Begin appends entries, which must be consecutive and follow the last one, without waiting for the disk.
+	// On return they can be read but are not durable yet. They become durable all together, in the order of
+	// the calls, and before anything that is written later. Begin first waits for the entries of the previous
+	// call, so at most one call's entries are pending. Their data must not change.
 	Begin(logs []*raft.Log) error
 
-	// Pending returns the index of the first entry that is not durable; 0:
-	// there is none. Entries below it are durable.
+	// Pending returns the index of the first entry that is not durable, or 0 if there is none. Entries below
+	// it are durable.
 	Pending() uint64
 
-	// AwaitDurable returns once all entries up to the index are durable, or
-	// with ctx's error, or with why the log has failed.
+	// AwaitDurable returns nil once all entries up to index are durable. Otherwise it returns ctx's error or
+	// the error with which the log failed.
 	AwaitDurable(ctx context.Context, index uint64) error
 
 	// Close waits for the calls under way and for what is pending, and lets the
@@ -148,9 +146,9 @@ type Stats struct {
 	Bytes    uint64 // bytes of records and stable values written, before the store's own overhead
 	MaxBatch uint64 // most requests that shared one batch
 
-	// Where the log is. Both only grow, also over starts, and are on the disk: each start begins a
-	// segment.
-	Segment uint64 // the one that is written
+	// The log's position. Both values are stored on disk and only grow, also across restarts. Each start
+	// begins a new segment.
+	Segment uint64 // the number of the current segment
 	Next    uint64 // the number of the next batch
 }
 

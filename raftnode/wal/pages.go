@@ -2,17 +2,17 @@ package wal
 
 import "time"
 
-// Pages of the bbolt file count as the process's memory once they were read, and each group has one
-// at least. So they are released soon. While many groups are read that is put off: the system maps
-// a page with its neighbours, and would do so again and again.
+// Pages of the bbolt file count toward the process's memory once they have been read, and each group has at
+// least one. So they are released soon. The release is postponed while many groups are being read, because
+// the system maps a page together with its neighbours, and would do so over and over.
 const (
 	releaseAfter = 250 * time.Millisecond
-	manyReads    = 500 // in that time
-	mostPutOff   = 20  // times
+	manyReads    = 500 // reads within releaseAfter that postpone the release
+	mostPutOff   = 20  // most postponements in a row
 )
 
-// readAheadFor is how long the file is read in large pieces after a start. A value of each group is
-// asked for then, which takes six times as long page by page when the system's cache is empty.
+// readAheadFor is how long the file is read in large chunks after a start. A value of every group is read
+// then, which with a cold page cache takes six times as long page by page.
 const readAheadFor = time.Minute
 
 // touch counts a transaction, and has its pages released.

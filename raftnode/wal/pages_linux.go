@@ -10,7 +10,7 @@ import (
 // and readers notice nothing.
 func releasePages(tx *bolt.Tx) error { return advise(tx, syscall.MADV_DONTNEED) }
 
-// readAhead has the system read a page with those around it. readSingly is how bbolt maps a file.
+// readAhead makes the system read neighbouring pages too. readSingly restores bbolt's own setting.
 func readAhead(tx *bolt.Tx) error  { return advise(tx, syscall.MADV_NORMAL) }
 func readSingly(tx *bolt.Tx) error { return advise(tx, syscall.MADV_RANDOM) }
 

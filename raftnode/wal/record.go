@@ -57,7 +57,8 @@ const (
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 func checksum(domain byte, id GroupID, key, payload []byte) uint32 {
-	var room [1 + groupIDSize + 2 + 64]byte // keys are short; crc32.Update makes what it is given escape, so one array for all of it
+	// Keys are short. crc32.Update makes its argument escape, so use one array for everything.
+	var room [1 + groupIDSize + 2 + 64]byte
 	ctx := append(room[:0], domain)
 	ctx = binary.BigEndian.AppendUint64(ctx, id.Store)
 	ctx = binary.BigEndian.AppendUint64(ctx, id.Incarnation)

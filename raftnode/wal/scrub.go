@@ -7,19 +7,18 @@ import (
 	"github.com/quorate/quorate/internal/base/boltfile"
 )
 
-// scrub is a call of Scrub or Trim that is under way. Meanwhile no file is used again. fullMu guards
-// it.
+// scrub is a running call of Scrub or Trim. No segment file is reused while it runs. fullMu guards it.
 type scrub struct {
-	upTo uint64 // the segment that it has ended; 0: none yet
-	trim bool   // it ends no segment
+	upTo uint64 // the segment that it has ended, or 0 if none yet
+	trim bool   // a Trim, which ends no segment
 	done bool
 	err  error
 }
 
-// Scrub implements [Log]. The current segment ends early. It and all before it are checkpointed and
-// removed, and so are the files that were to be used again. Then the bbolt file is wiped.
+// Scrub implements [Log]. It ends the current segment early. That segment and all earlier ones are
+// checkpointed and removed, and the files kept for reuse are removed too. Then the bbolt file is wiped.
 //
-// A busy log does all but the last step all the time, so a crash leaves nothing new.
+// A busy log performs all but the last step routinely, so Scrub adds no new crash states.
 func (l *SegmentLog) Scrub() error {
 	l.scrubbing.Lock()
 	defer l.scrubbing.Unlock()
@@ -39,8 +38,8 @@ func (l *SegmentLog) Scrub() error {
 	return l.awaitLocked(s)
 }
 
-// Trim implements [Log]. A checkpoint deletes from the bbolt file on the word of later segments too,
-// so a crash leaves nothing new.
+// Trim implements [Log]. An ordinary checkpoint also applies deletions from later segments to the bbolt file,
+// so Trim adds no new crash states.
 func (l *SegmentLog) Trim() error {
 	if l.cfg.ReadOnly {
 		return ErrReadOnly
@@ -69,8 +68,8 @@ func (l *SegmentLog) awaitLocked(s *scrub) error {
 // groupCost is what a checkpoint takes for a group, beside its entries: a few pages.
 const groupCost = 16 << 10
 
-// ScrubCost implements [Log]. The bbolt file may take twice the size of the entries that move to it,
-// and their segments give half of that back, one at a time. A new segment is begun too.
+// ScrubCost implements [Log]. The bbolt file may grow by twice the size of the entries that move to it.
+// Removing their segments, one at a time, frees half of that. A new segment is started too.
 func (l *SegmentLog) ScrubCost() uint64 {
 	cost := 2 * uint64(l.cfg.SegmentSize)
 	for g := range l.inSegments() {
@@ -110,8 +109,8 @@ func (l *SegmentLog) Traces(id GroupID) bool {
 	return found || err != nil
 }
 
-// endsEarly reports whether one of the requests ends the current segment. The next one must then be
-// in a file that has never been another's.
+// endsEarly reports whether one of the requests ends the current segment. If so, the next segment must not be
+// in a reused file.
 func (l *SegmentLog) endsEarly(reqs []*segmentRequest) (ends bool, err error) {
 	for _, r := range reqs {
 		if r.ends {
@@ -189,10 +188,9 @@ func (l *SegmentLog) dropSpare() error {
 	return err
 }
 
-// wipe makes zeroes of the file's free pages. Only the checkpointer calls it, so nothing is committed
-// meanwhile.
+// wipe zeroes the file's free pages. Only the checkpointer calls it, so nothing is committed in the meantime.
 func (l *checkpointFile) wipe() error {
-	l.viewing.Lock() // waits for those that read an earlier commit
+	l.viewing.Lock() // waits for readers of earlier commits
 	err := l.err()
 	l.viewing.Unlock()
 	if err != nil {

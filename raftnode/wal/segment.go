@@ -17,10 +17,11 @@ import (
 
 // A segment file, all numbers big-endian:
 //
-//	0     head (4096)     magic "QSEG", or "QNEW" of a segment that is not begun · format (4) · number (8) · number of its first batch (8) · salt (8) · length of node id (2) · node id · CRC32C of
-//	                      what is before (4) · zeroes
+//	0     head (4096)     magic "QSEG", or "QNEW" if the segment is not begun · format (4) · number (8) ·
+//	                      number of its first batch (8) · salt (8) · length of node id (2) · node id · CRC32C of
+//	                      the preceding bytes (4) · zeroes
 //	4096  batch, batch, …
-//	      zeroes, or what the file held when it was another segment, or what a crash left of a batch that was never acknowledged
+//	      zeroes, or old contents of a reused file, or the torn remains of a batch that was never acknowledged
 //
 // and a batch:
 //
@@ -31,8 +32,8 @@ import (
 //	20  4  CRC32C of salt and bytes 0 to 20
 //	24  .  payload: records (see item), padded with zeroes to a multiple of 8
 //
-// The salt is random, so that neither what the file held before nor a client's data look like a
-// batch. The head is within the disk's smallest block, so it is there or not.
+// The salt is random, so that neither the file's old contents nor a client's data can look like a batch. The
+// head fits in the disk's smallest block, so it is written atomically.
 const (
 	segmentMagic  = "QSEG"
 	preparedMagic = "QNEW"
@@ -43,7 +44,7 @@ const (
 	batchAlign    = 8
 
 	segmentPrefix, segmentSuffix = "raft-", ".wal"
-	spareSuffix                  = ".spare" // behind the name of a segment whose file is to be another one's
+	spareSuffix                  = ".spare" // appended to the name of a segment whose file is kept for reuse
 )
 
 func segmentName(number uint64) string {
@@ -72,15 +73,15 @@ type File interface {
 	Close() error
 }
 
-// Folder is the directory of the segments. Unlike a disk.Folder it syncs each change of a name, and
-// its files are written in place. Tests put one in its place that fails and forgets.
+// Folder is the directory of the segments. Unlike a disk.Folder it syncs each change of a name, and its files
+// are written in place. Tests substitute one that fails and loses writes.
 type Folder interface {
-	// Create makes a file of zeroes; file, name and size are durable on return.
+	// Create creates a file filled with zeroes. File, name and size are durable on return.
 	Create(name string, size int64) (File, error)
 	Open(name string) (File, error)
 	// Remove is durable on return.
 	Remove(name string) error
-	// Rename gives a file a name that no other has; durable on return.
+	// Rename renames a file to a name that is not in use. It is durable on return.
 	Rename(from, to string) error
 	List() ([]string, error)
 }
@@ -153,14 +154,14 @@ func (d osFolder) Rename(from, to string) error {
 
 func (d osFolder) List() ([]string, error) { return disk.Dir(d).List() }
 
-// spare is the file of a checkpointed segment, for the next one. Its name has the checkpointed
-// one's number, so no two are ever the same.
+// spare is the file of a checkpointed segment, kept for reuse by the next one. Its name contains the old
+// segment's number, so names never repeat.
 type spare struct {
 	name string
 	file File
 }
 
-// segment is one file of the log. Only the writer writes to it; anybody reads what is acknowledged.
+// segment is one file of the log. Only the writer writes to it; any goroutine may read acknowledged records.
 type segment struct {
 	number uint64
 	name   string
@@ -169,12 +170,12 @@ type segment struct {
 	first  uint64          // number of its first batch
 	size   int64           // of the file
 	end    int64           // where the next batch goes
-	reused bool            // the file was another segment, and has its bytes behind end
-	groups map[*group]bool // that have records here; the writer's, then the checkpointer's
+	reused bool            // the file held another segment, whose bytes remain after end
+	groups map[*group]bool // groups with records here; owned by the writer, then by the checkpointer
 }
 
-// mark makes a file that was another segment one that is not begun, which takes the same salt when
-// it is. Durable on return.
+// mark marks a reused file as a segment that is not begun. begin later keeps the salt chosen here. The mark
+// is durable on return.
 func (s *segment) mark(node string) error {
 	if err := s.newSalt(); err != nil {
 		return err
@@ -194,7 +195,7 @@ func (s *segment) begin(node string, first uint64) error {
 	return s.writeHead(segmentMagic, node)
 }
 
-// newSalt draws a salt, which is not 0.
+// newSalt picks a random, non-zero salt.
 func (s *segment) newSalt() error {
 	var salt [8]byte
 	if _, err := rand.Read(salt[:]); err != nil {
@@ -226,8 +227,8 @@ func (s *segment) corrupt(at int64, format string, args ...any) error {
 	return &CorruptError{Item: fmt.Sprintf("%s at byte %d", s.name, at), Detail: fmt.Sprintf(format, args...)}
 }
 
-// readHead reads the head. unused means that the file is all zeroes, or marked: we died before it
-// was begun.
+// readHead reads the head. unused means that the file is all zeroes or marked as not begun, because the
+// process ended before the segment was begun.
 func (s *segment) readHead(node string) (unused bool, err error) {
 	if s.size, err = s.file.Size(); err != nil {
 		return false, err
@@ -320,8 +321,8 @@ func (s *segment) payloadSum(number, payload []byte) uint32 {
 	return crc32.Update(crc32.Update(s.salted(), castagnoli, number), castagnoli, payload)
 }
 
-// batchAt returns the number and the payload of the batch at the place in data, the segment's
-// content; whole is false if there is none, or not all of it.
+// batchAt returns the number and the payload of the batch at offset at in data, the segment's content. whole
+// is false if there is no complete batch there.
 func (s *segment) batchAt(data []byte, at int64) (number uint64, payload []byte, whole bool) {
 	if at+batchHead > int64(len(data)) || string(data[at:at+4]) != batchMagic {
 		return 0, nil, false
@@ -341,10 +342,10 @@ func (s *segment) batchAt(data []byte, at int64) (number uint64, payload []byte,
 	return binary.BigEndian.Uint64(head[8:]), payload, true
 }
 
-// scan gives every batch to apply, in order, and returns the number that the next one would have.
-// It stops at the first place without the batch that should be there: the end, or what a crash left
-// of a batch that nobody was told of. A batch behind that place is none of both, since a batch is
-// only begun when the one before is on the disk: it is damage.
+// scan passes every batch to apply, in order, and returns the number that the next batch would have. It stops
+// where the expected batch is missing, which is either the end or the torn remains of a batch that was never
+// acknowledged. A valid batch after that point means damage, because a batch is only begun once the previous
+// one is on disk.
 func (s *segment) scan(apply func(at int64, payload []byte) error) (next uint64, err error) {
 	data, err := s.content()
 	if err != nil {
@@ -378,7 +379,7 @@ func (s *segment) content() ([]byte, error) {
 	return data[:n], nil
 }
 
-// nextWhole finds the first whole batch from the place on.
+// nextWhole finds the first complete batch at or after offset from.
 func (s *segment) nextWhole(data []byte, from int64) (number uint64, at int64, found bool) {
 	for at = from; at+batchHead <= int64(len(data)); at += batchAlign {
 		if number, _, whole := s.batchAt(data, at); whole {

@@ -118,7 +118,8 @@ func TestBegunEntriesAreWaitedFor(t *testing.T) {
 	}
 }
 
-// The power goes while entries are pending: whoever waits for them hears that they are not durable, and after the restart they are gone.
+// The power goes while entries are pending: a caller that waits for them learns that they are not durable,
+// and after the restart they are gone.
 func TestPowerCutWithBegunEntries(t *testing.T) {
 	dir := &memFolder{left: -1, files: map[string]*memFile{}}
 	l := openHeld(t, dir)

@@ -206,7 +206,8 @@ type crashStep struct {
 	model func(*content)
 }
 
-// crashScenario is what raft does to a log: terms, entries, suffixes cut off and written anew, heads cut off, a group dropped and started again.
+// crashScenario is what raft does to a log: terms, entries, suffixes cut off and rewritten, heads cut off, a
+// group dropped and started again.
 func crashScenario() (steps []crashStep) {
 	groups := []GroupID{{1, 1}, {2, 1}, {3, 1}}
 	next := map[GroupID]uint64{}

@@ -228,7 +228,7 @@ func testDeleteRange(t *testing.T, open opener) {
 			})
 		}
 	}
-	// A log that was emptied goes on wherever it is told to.
+	// A log that was emptied can continue at any index.
 	s := mustStore(t, l, wal.GroupID{Store: 99, Incarnation: 1})
 	check(t, s.StoreLogs(entriesOf(1, 5, 1)))
 	check(t, s.DeleteRange(1, 5))

@@ -9,7 +9,8 @@ import (
 // read that.
 func syncData(f *os.File) error {
 	for {
-		if err := syscall.Fdatasync(int(f.Fd())); err != syscall.EINTR { // a signal is no failed write; some file systems stop for one
+		// EINTR is not a failed write; some file systems return it on a signal.
+		if err := syscall.Fdatasync(int(f.Fd())); err != syscall.EINTR {
 			return err
 		}
 	}
