@@ -6,8 +6,8 @@ import (
 	"fmt"
 )
 
-// RemoteError is what the peer's Handler returned, or why the peer's transport or raft did not take
-// a question.
+// RemoteError is the error that the peer's Handler returned, or the reason why the peer's transport or raft
+// refused a request.
 type RemoteError struct{ Text string }
 
 func (e *RemoteError) Error() string { return e.Text }
@@ -26,9 +26,11 @@ func (r Refusal) Error() string { return string(r) }
 var ErrOutcomeUnknown = errors.New("the connection broke before the answer came")
 
 const (
-	maxCallBody     = 1 << 20
-	maxCalls        = 256  // that are answered at once
-	maxCallsWaiting = 8192 // and wait for it; more are refused. As many that wait for other calls are answered at once: a goroutine each
+	maxCallBody = 1 << 20
+	maxCalls    = 256 // calls that are handled concurrently
+	// maxCallsWaiting is how many calls may be queued; more are refused. Calls that wait for other calls (see
+	// Config.Waits) are handled with this concurrency, a goroutine each.
+	maxCallsWaiting = 8192
 	maxNotesWaiting = 1024
 	callLane        = "\x00call"
 	waitLane        = "\x00wait"
@@ -86,7 +88,7 @@ func (t *Transport) Call(ctx context.Context, to string, method byte, body []byt
 	return nil, fmt.Errorf("call to %s: %w: %w", to, ErrOutcomeUnknown, e.err)
 }
 
-// callBox is where calls wait for their handler, and the lane in which they and their answers go.
+// callBox is the inbox in which calls wait for their handler, plus the lane that carries them and their answers.
 type callBox struct {
 	*inbox[call]
 	lane string
@@ -127,7 +129,7 @@ func (t *Transport) answerCall(c call) {
 	c.conn.answer(t.callsOf(c.method).lane, c.id, m)
 }
 
-// note is what a peer gave to Send: method and body.
+// note is a one-way message that a peer passed to Send: method and body.
 type note struct {
 	from string
 	body []byte
@@ -141,10 +143,9 @@ func (t *Transport) newNotes() *inbox[note] {
 	}}
 }
 
-// Send hands a message to the server's OnMessage, at most once: nobody hears whether it came. body
-// is at most 1 MiB. Messages to one server that come, come in order. Send never waits: without a
-// connection it has one dialled and returns an error, as it does when the queue is full
-// (ErrOverloaded).
+// Send delivers a message to the server's OnMessage at most once, without confirmation. body is at most 1
+// MiB. Messages to one server that do arrive, arrive in order. Send never blocks. If there is no connection,
+// it starts dialling and returns an error. If the queue is full, it returns ErrOverloaded.
 func (t *Transport) Send(to string, method byte, body []byte) error {
 	if len(body) > maxCallBody {
 		return fmt.Errorf("message to %s: %d bytes, at most %d are allowed", to, len(body), maxCallBody)

@@ -16,9 +16,9 @@ import (
 //	ident    0 (none) | 1 (the sender's own server id) | 2 · bytes (any other)
 //	time     seconds since 1970, zigzag, as number · nanoseconds below 10^9 as number
 //
-// Each value has one encoding, and a decoder takes no other: what is understood, encoded again,
-// gives the same bytes. Almost every ident in raft's messages is the sender's id, which the
-// handshake told, so it costs one byte.
+// Each value has exactly one encoding, and the decoder accepts no other, so re-encoding a decoded message
+// gives the same bytes. Almost every ident in raft's messages is the sender's id, which is known from the
+// handshake, so it costs one byte.
 const (
 	identNone = iota
 	identSender
@@ -54,11 +54,10 @@ func appendTime(b []byte, t time.Time) []byte {
 	return binary.AppendUvarint(b, uint64(t.Nanosecond()))
 }
 
-// decoder takes a message apart. The first thing that is not as it must be sets err, and everything
-// after it reads as zero.
+// decoder parses a message. The first invalid value sets err, and everything after it reads as zero.
 type decoder struct {
 	b      []byte
-	sender []byte // the id of who sent it; shared by all messages of a connection, never changed
+	sender []byte // the sender's id; shared by all messages of a connection, and never changed
 	err    error
 }
 
@@ -137,7 +136,8 @@ func (d *decoder) time() time.Time {
 		return time.Time{}
 	}
 	t := time.Unix(int64(zz>>1)^-int64(zz&1), int64(nanos))
-	if t.Unix() != int64(zz>>1)^-int64(zz&1) || t.IsZero() { // out of time.Time's range; the zero time is left out instead
+	// Out of time.Time's range, or the zero time, which the encoder omits instead.
+	if t.Unix() != int64(zz>>1)^-int64(zz&1) || t.IsZero() {
 		d.fail("a time is out of range")
 		return time.Time{}
 	}

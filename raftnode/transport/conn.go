@@ -20,10 +20,10 @@ var errSilent = errors.New("nothing was heard from the peer for a whole timeout"
 // exchange is one question and its answer.
 type exchange struct {
 	resp     any       // where the answer goes
-	deadline time.Time // zero: the one who waits sees to it
+	deadline time.Time // zero if the caller enforces its own timeout
 	pooled   bool
 
-	// done tells that err and resp are final: by one value when pooled, else by being closed.
+	// done signals that err and resp are final, by receiving one value if pooled and otherwise by being closed.
 	done chan struct{}
 	err  error
 }
@@ -39,8 +39,8 @@ func (e *exchange) finish(err error) {
 	}
 }
 
-// conn is a connection that this node dialled: it asks, the peer answers. Who takes an exchange out
-// of waiting finishes it, nobody else does.
+// conn is a connection that this node dialled: this node asks, and the peer answers. Only the goroutine that
+// removes an exchange from waiting finishes it.
 type conn struct {
 	net.Conn
 	transport *Transport
@@ -53,9 +53,9 @@ type conn struct {
 	next    uint64
 	waiting map[uint64]*exchange // nil when the connection is broken
 	broken  error
-	asked   time.Time   // when the first question was sent since anything was heard; zero: the peer owes nothing
+	asked   time.Time   // when the first question was sent since the peer's last frame; zero if no answer is due
 	pinged  bool        // since asked
-	check   *time.Timer // runs while the peer owes anything
+	check   *time.Timer // runs while any answer is due
 	armed   bool
 
 	failed chan struct{} // closed when the first fail is over
@@ -71,11 +71,11 @@ func newConn(l *link, nc net.Conn, r *bufio.Reader) *conn {
 	return c
 }
 
-// maxAnswer is what a long answer may have: that of a call is the longest.
+// maxAnswer is the size limit of a multi-frame answer. The answer to a call is the largest kind.
 const maxAnswer = maxCallBody + 4<<10
 
-// admit lets a long message in that somebody waits for, and that an answer can be: a peer, or
-// whoever answers in its place, decides about no more of our memory.
+// admit accepts a multi-frame message only if it is an awaited answer of a possible size. So neither a peer
+// nor an impostor can make this node allocate more memory than that.
 func (c *conn) admit(in incoming, total int) (*ticket, bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -110,7 +110,7 @@ func (c *conn) ask(e *exchange, key string, m *message) (uint64, error) {
 	return id, nil
 }
 
-// tell sends the message; nobody answers.
+// tell sends a message that gets no answer.
 func (c *conn) tell(key string, m *message) error {
 	c.mu.Lock()
 	c.next++
@@ -119,7 +119,7 @@ func (c *conn) tell(key string, m *message) error {
 	return c.out.put(key, m)
 }
 
-// forget gives up an exchange; false: it has been finished, or is about to be.
+// forget abandons an exchange. It returns false if the exchange has been finished, or is about to be.
 func (c *conn) forget(id uint64) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -143,9 +143,9 @@ func (c *conn) arm() {
 	}
 }
 
-// sweep ends exchanges whose time has come, asks a silent peer whether it lives, and breaks the
-// connection when it does not say so. One timer a connection does for all its exchanges; it does
-// not run while none waits.
+// sweep ends exchanges that are past their deadline, pings a silent peer, and breaks the connection if the
+// peer stays silent. One timer per connection serves all its exchanges, and does not run while none is
+// waiting.
 func (c *conn) sweep() {
 	defer c.transport.wg.Done()
 	now := time.Now()
@@ -220,13 +220,13 @@ func (c *conn) run() {
 	}
 }
 
-// fail breaks the connection: every exchange ends now, and the next question dials anew.
+// fail breaks the connection. Every exchange ends at once, and the next question dials again.
 func (c *conn) fail(err error) {
-	c.link.lost(c) // first: who hears that it is broken finds it no more
+	c.link.lost(c) // first, so that a caller that sees the error cannot get this connection again
 	c.mu.Lock()
 	if c.broken != nil {
 		c.mu.Unlock()
-		<-c.failed // so that who returns from here leaves nothing behind
+		<-c.failed // so that cleanup is complete when any call of fail returns
 		return
 	}
 	defer close(c.failed)
@@ -252,7 +252,7 @@ func (c *conn) fail(err error) {
 	}
 }
 
-// hangUp closes a connection without saying goodbye: TLS would wait for room to do so.
+// hangUp closes a connection without a TLS close notification, which could block on a full send buffer.
 func hangUp(nc net.Conn) {
 	if tc, ok := nc.(*tls.Conn); ok {
 		nc = tc.NetConn()

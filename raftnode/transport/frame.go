@@ -15,17 +15,17 @@ import (
 //	kind      payload
 //	question  a question; the answer carries the same exchange
 //	answer    an answer
-//	note      method (1) · body; nobody answers
-//	ping      nothing; whoever reads it sends a pong, ahead of everything that waits
+//	note      method (1) · body; a one-way message that gets no answer
+//	ping      nothing; the receiver sends a pong, ahead of all queued messages
 //	pong      nothing
 //	begin     kind of the message (1) · its length (4) · its first piece
 //	piece     the next piece of the message that began under this exchange
 //	data      a piece of a snapshot; exchange is how many bytes of it came before
 //	end       nothing; exchange is the length of the snapshot
 //
-// A payload is at most 64 KiB; a message that is longer goes as begin and pieces, between which
-// frames of others are sent. A message is at most 64 MiB. Numbers are big-endian. A frame whose
-// length or checksum is wrong ends the connection: nothing behind it can be trusted.
+// A payload is at most 64 KiB. A longer message is sent as a begin frame and pieces, interleaved with frames
+// of other messages. A message is at most 64 MiB. Numbers are big-endian. A frame with a wrong length or
+// checksum ends the connection, because nothing after it can be trusted.
 const (
 	frameHead     = 4 + 4
 	frameFixed    = 1 + 8
@@ -61,14 +61,14 @@ func appendFrame(b []byte, kind byte, exchange uint64, part1, part2 []byte) []by
 type incoming struct {
 	kind     byte
 	exchange uint64
-	payload  []byte  // of questions and notes: the receiver's own; of others: until the next read
-	ticket   *ticket // room that was reserved for it; nil: none yet
+	payload  []byte  // owned by the receiver for questions and notes; otherwise valid until the next read
+	ticket   *ticket // inbox room reserved for it, or nil
 }
 
 // partial is a message that is being put together.
 type partial struct {
 	kind   byte
-	buf    []byte // nil: refused, its pieces are thrown away
+	buf    []byte // nil if the message was refused; its pieces are then discarded
 	got    int
 	total  int
 	ticket *ticket
@@ -81,8 +81,8 @@ type frames struct {
 	parts   map[uint64]*partial
 	bytes   int // read since the last call of next
 
-	// admit decides, by the first piece of a long message, whether it is put together here. When it
-	// is not, admit has answered it.
+	// admit decides from the first piece of a long message whether to reassemble it. If it refuses, it has
+	// already sent any answer that is due.
 	admit func(in incoming, total int) (*ticket, bool)
 }
 

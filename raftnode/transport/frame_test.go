@@ -184,7 +184,7 @@ func TestWhatIsUrgentGoesFirstAndLanesTakeTurns(t *testing.T) {
 	}
 }
 
-// What has patience goes with the next message, or when its patience ends, or when somebody waits until all is written.
+// What has patience goes with the next message, or when its patience ends, or when a caller waits until all is written.
 func TestPatientMessages(t *testing.T) {
 	const patience = 50 * time.Millisecond
 	woken := func(o *outbox) bool {
@@ -245,7 +245,8 @@ func TestPatientMessages(t *testing.T) {
 	}
 }
 
-// A peer that was dialled makes this node keep nothing that nobody has asked for, and no more of an answer than one can be.
+// A peer that was dialled makes this node keep nothing that it has not asked for, and no more of an answer
+// than one can be.
 func TestAnswersThatNobodyAskedFor(t *testing.T) {
 	c := newConn(&link{transport: &Transport{}}, nil, nil)
 	c.waiting[7] = &exchange{}

@@ -13,15 +13,16 @@ import (
 )
 
 const (
-	inboxItems = 512      // requests of one group that wait for raft, of each sort
-	inboxBytes = 64 << 20 // of those; a single one may be larger
+	inboxItems = 512      // requests of one group that wait for raft, per inbox
+	inboxBytes = 64 << 20 // their total size; a single request may be larger
 	splitBytes = 8 << 20  // of entries in one message; more go as several requests
 )
 
-// Inspect is given what a peer asks of a group, before raft is. It may change the request; with an
-// answer, raft's response to it, or an error it is answered and raft does not see it. What a server
-// asks itself is not inspected. It is called for one request at a time of those that come with
-// entries, and for others beside them; it may read the log and must not wait for raft.
+// Inspect is called with each request from a peer before raft sees it, and may change the request. If it
+// returns an answer, which must be of raft's response type, or an error, that is sent back and raft does not
+// see the request. Requests that a server sends to itself are not inspected. Calls for requests with entries
+// are made one at a time, but other requests are inspected concurrently with them. Inspect may read the log,
+// and must not wait for raft.
 type Inspect func(req any) (answer any, err error)
 
 // Group is raft's transport for one group. The address of a server is its id.
@@ -29,13 +30,12 @@ type Inspect func(req any) (answer any, err error)
 // What comes for the group waits in three inboxes, so that neither a vote nor a heartbeat waits
 // behind entries, and each is fed to raft one at a time, in order.
 type Group struct {
-	// Acknowledged, unless it is nil, is told that a peer has accepted a request, and which is the
-	// last entry that the request shows the peer to have. It must not block, and is set before the
-	// first request.
+	// Acknowledged, if not nil, is called when a peer has accepted a request, with the last index that the
+	// request proves the peer to have. It must not block, and must be set before the first request.
 	Acknowledged func(peer string, index uint64)
 
-	inspect     Inspect      // nil: nobody does
-	refusalSaid atomic.Int64 // when a refused request was last told of, in Unix nanoseconds
+	inspect     Inspect      // may be nil
+	refusalSaid atomic.Int64 // when a refused request was last logged, in Unix nanoseconds
 	transport   *Transport
 	key         string
 	consumer    chan raft.RPC
@@ -45,7 +45,7 @@ type Group struct {
 	done        chan struct{}  // closed by Close
 	wg          sync.WaitGroup // the inboxes' workers
 
-	transfers    context.Context // of the snapshots under way, in both directions; done: there are none any more
+	transfers    context.Context // context of snapshot transfers in both directions; done after EndSnapshots
 	endTransfers context.CancelFunc
 
 	mu     sync.Mutex // guards what follows
@@ -84,13 +84,13 @@ func (g *Group) EncodePeer(_ raft.ServerID, addr raft.ServerAddress) []byte { re
 // DecodePeer returns what EncodePeer was given.
 func (g *Group) DecodePeer(b []byte) raft.ServerAddress { return raft.ServerAddress(b) }
 
-// SetHeartbeatHandler is told raft's fast path for heartbeats and does not use it: it runs beside
-// raft's own goroutine, and a heartbeat between two statements of a replica that is told to
-// campaign (raft 1.8.0, timeoutNow) makes it a follower again. The leader that told it then waits,
-// refusing writes, for an election time-out. Heartbeats take raft's main loop, in their turn.
+// SetHeartbeatHandler ignores raft's fast path for heartbeats. That path runs concurrently with raft's main
+// goroutine, and a heartbeat that arrives between two statements of timeoutNow (raft 1.8.0) turns a replica
+// that was told to campaign back into a follower. The transferring leader would then refuse writes for a
+// whole election timeout. So heartbeats go through raft's main loop like other requests.
 func (g *Group) SetHeartbeatHandler(func(raft.RPC)) {}
 
-// isHeartbeat knows a request that only says that the leader is there.
+// isHeartbeat reports whether the request only announces that the leader is alive.
 func isHeartbeat(m *raft.AppendEntriesRequest) bool {
 	return m.Term != 0 && len(m.Entries) == 0 && m.PrevLogEntry == 0 && m.PrevLogTerm == 0 && m.LeaderCommitIndex == 0
 }
@@ -106,9 +106,9 @@ func (g *Group) admit(r request, size int) error {
 	return box.offer(r, size)
 }
 
-// serve has raft answer a request. answer is the inbox's own and empty.
+// serve has raft answer a request. answer belongs to the inbox, and is empty.
 func (g *Group) serve(r request, answer chan raft.RPCResponse) {
-	if time.Since(r.at) > g.transport.cfg.IOTimeout { // the one who asked has given up
+	if time.Since(r.at) > g.transport.cfg.IOTimeout { // the sender has given up
 		r.reply(nil, ErrTimeout)
 		return
 	}
@@ -126,7 +126,7 @@ func (g *Group) serve(r request, answer chan raft.RPCResponse) {
 	select {
 	case a := <-answer:
 		r.reply(a.Response, a.Error)
-	case <-g.done: // raft that shuts down answers nobody, but it may have answered before
+	case <-g.done: // raft does not answer once it shuts down, but it may have answered before
 		select {
 		case a := <-answer:
 			r.reply(a.Response, a.Error)
@@ -277,8 +277,8 @@ func (g *Group) deadline(size int) time.Time {
 	return time.Now().Add(g.transport.cfg.IOTimeout * time.Duration(1+size/splitBytes))
 }
 
-// askSelf gives raft a request of this server's own: at once, since whoever asks waits for the
-// answer anyway.
+// askSelf hands raft a request from this server itself. It bypasses the inboxes, since the caller waits for
+// the answer anyway.
 func (g *Group) askSelf(req, resp any) error {
 	to := g.transport.cfg.LocalID
 	answer := make(chan raft.RPCResponse, 1)
@@ -334,9 +334,9 @@ func copyAs[T any](to *T, from any) error {
 	return nil
 }
 
-// EndSnapshots ends the snapshots that are on their way from and to this server, with ErrClosed,
-// and refuses others from now on; everything else goes on. raft waits for its snapshots when it
-// shuts down, and closes its transport only then: so whoever shuts it down ends them first.
+// EndSnapshots aborts the snapshots in transit from and to this server with ErrClosed, and refuses new ones.
+// All other traffic continues. When raft shuts down, it waits for its snapshots before it closes its
+// transport, so call EndSnapshots before shutting raft down.
 func (g *Group) EndSnapshots() { g.endTransfers() }
 
 // Close ends everything that waits for the group, here and at peers, waits for the group's
@@ -369,9 +369,9 @@ func (g *Group) Close() error {
 // SnapshotRate, and waits until its raft has it. At most SnapshotsOut do so at once; the others
 // wait an IOTimeout for a place and then give up with ErrOverloaded.
 //
-// It ends with an error when nothing is heard from the peer for an IOTimeout, and in any case after
-// one for each 256 KiB of the snapshot and the time that the rate takes, and when EndSnapshots is
-// called.
+// It fails when the peer is silent for an IOTimeout, when EndSnapshots is called, or when an overall deadline
+// passes. That deadline allows an IOTimeout for each 256 KiB of the snapshot, plus the time that the rate
+// limit requires.
 func (g *Group) InstallSnapshot(_ raft.ServerID, to raft.ServerAddress, req *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader) error {
 	return g.wrapNil(string(to), g.sendSnapshot(string(to), req, resp, data))
 }

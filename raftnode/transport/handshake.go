@@ -7,7 +7,7 @@ import (
 	"io"
 )
 
-// The first bytes of every connection, from the one who dials:
+// The first bytes of every connection, sent by the dialler:
 //
 //	magic (4) · version (1) · kind (1) · cluster (text) · from (text) · to (text)
 //
@@ -32,7 +32,7 @@ const (
 // ErrRefused is what a peer's refusal is wrapped in; its text says why.
 var ErrRefused = errors.New("the peer refused the connection")
 
-// errVersion tells a member of another version from a stranger.
+// errVersion distinguishes a member that speaks another protocol version from an unrelated client.
 var errVersion = errors.New("another version")
 
 type handshake struct {

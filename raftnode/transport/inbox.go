@@ -5,14 +5,13 @@ import (
 	"sync/atomic"
 )
 
-// inbox is a queue between the readers of connections and one consumer of what they read. Offering
-// never blocks: what finds no room is refused. A goroutine works while something waits, and none
-// when nothing does.
+// inbox is a queue between the goroutines that read connections and one consumer. Offering never blocks; an
+// item for which there is no room is refused. Worker goroutines run only while items are waiting.
 type inbox[T any] struct {
 	handle   func(T)
-	workers  int           // at once; with 1, items are handled in the order of put
-	maxItems int           // that wait or are handled
-	maxBytes int           // of those; a single item may be larger
+	workers  int           // concurrency; with 1, items are handled in the order of put
+	maxItems int           // limit of the items that wait or are being handled
+	maxBytes int           // limit of their total size; a single item may be larger
 	all      *atomic.Int64 // bytes in every inbox of the transport
 	wg       *sync.WaitGroup
 
@@ -44,8 +43,8 @@ func (t *ticket) release() {
 	}
 }
 
-// reserve takes room for an item, and put or free must follow. ErrOverloaded: there is no room.
-// ErrClosed: the inbox is closed.
+// reserve takes room for an item; put or free must follow. It returns ErrOverloaded if there is no room, and
+// ErrClosed if the inbox is closed.
 func (b *inbox[T]) reserve(size int) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -73,7 +72,7 @@ func (b *inbox[T]) free(size int) {
 	b.all.Add(int64(-size))
 }
 
-// put queues an item in reserved room. ErrClosed: the inbox is closed, and the room is given back.
+// put queues an item in reserved room. If the inbox is closed, it frees the room and returns ErrClosed.
 func (b *inbox[T]) put(item T, size int) error {
 	b.mu.Lock()
 	if b.closed {
@@ -115,7 +114,7 @@ func (b *inbox[T]) work() {
 	}
 }
 
-// close returns what waits and admits no more. What is being handled goes on.
+// close returns the waiting items and refuses new ones. Items that are being handled run to completion.
 func (b *inbox[T]) close() (waiting []T) {
 	b.mu.Lock()
 	b.closed = true

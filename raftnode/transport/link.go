@@ -17,20 +17,19 @@ const (
 	lastBackoff  = time.Second
 )
 
-// link is where the connection of one kind to one peer is found: at most one at a time, dialled
-// when somebody asks for it.
+// link holds the connection of one kind to one peer. There is at most one at a time, dialled on demand.
 //
-// While the peer is not known to be gone, who asks waits for the attempt. After a failed attempt
-// everybody gets its error at once, except for one who tries again when the pause is over: 20 ms,
-// doubled with each failure up to 1 s, less a random part of up to a half. Transport.Retry ends it.
+// Unless the last attempt failed, callers wait for the dial. After a failed attempt all callers get its error
+// at once, except that one caller retries when the backoff is over. The backoff starts at 20 ms and doubles
+// with each failure up to 1 s, less a random part of up to half. Transport.Retry ends it.
 type link struct {
 	transport *Transport
 	to        string
 	kind      byte
 
 	mu       sync.Mutex    // guards what follows
-	conn     *conn         // nil: none
-	attempt  chan struct{} // closed when the attempt that is under way ends; nil: there is none
+	conn     *conn         // nil if not connected
+	attempt  chan struct{} // closed when the current attempt ends; nil if there is none
 	failures int           // since the last success
 	err      error         // of the last attempt
 	notYet   time.Time     // no attempt before
@@ -62,7 +61,7 @@ func (l *link) get(stop <-chan struct{}) (*conn, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.conn == nil {
-		if l.err == nil { // it was made and is broken already
+		if l.err == nil { // it was established and has already broken
 			return nil, fmt.Errorf("the connection to %s broke at once", l.to)
 		}
 		return nil, l.err
@@ -70,8 +69,8 @@ func (l *link) get(stop <-chan struct{}) (*conn, error) {
 	return l.conn, nil
 }
 
-// now returns the connection if there is one. If not, it has one dialled, when it is time, and does
-// not wait.
+// now returns the connection if there is one. Otherwise it starts dialling, unless it is backing off, and
+// returns an error without waiting.
 func (l *link) now() (*conn, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -87,8 +86,8 @@ func (l *link) now() (*conn, error) {
 	return nil, fmt.Errorf("not connected to %s yet", l.to)
 }
 
-// Retry lets the next who needs a connection to the server try at once, as if none had failed: there
-// is reason to think that it listens.
+// Retry resets the backoff for the server, so that the next caller dials at once. Call it when there is
+// reason to think that the server is listening.
 func (t *Transport) Retry(to string) {
 	for _, kind := range []byte{kindControl, kindLog} {
 		l := t.link(to, kind)
@@ -131,7 +130,7 @@ func (l *link) start() bool {
 	return ok
 }
 
-// lost tells that the connection is broken.
+// lost forgets a broken connection.
 func (l *link) lost(c *conn) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -177,8 +176,8 @@ func (t *Transport) dial(ctx context.Context, to string, kind byte) (net.Conn, *
 	return nc, r, nil
 }
 
-// keepAlive finds accepted connections whose dialler lost its power; dialled ones notice by
-// themselves.
+// keepAlive detects accepted connections whose dialler has lost power. Dialled connections detect that on
+// their own, with pings.
 var keepAlive = net.KeepAliveConfig{Enable: true, Idle: 10 * time.Second, Interval: 5 * time.Second, Count: 3}
 
 const readBuffer = 64 << 10

@@ -12,14 +12,16 @@ import (
 //
 //	question           op (1) · group (bytes) · one of
 //	  header           protocol version (number) · id (ident) · address (ident)
-//	  AppendEntries    header · term · previous index · previous term · commit index (numbers) · count (number) · entries
-//	    entry          1 extensions, 2 time (1) · type (1) · index − (index before + 1) · term − term before (numbers, mod 2^64)
+//	  AppendEntries    header · term · previous index · previous term · commit index (numbers)
+//	                   · count (number) · entries
+//	    entry          1 extensions, 2 time (1) · type (1)
+//	                   · index − (index before + 1) · term − term before (numbers, mod 2^64)
 //	                   · data (bytes) · extensions (bytes, if any) · appended at (time, if any)
 //	  RequestVote      header · term · last index · last term (numbers) · leadership transfer (flag)
 //	  RequestPreVote   header · term · last index · last term (numbers)
 //	  TimeoutNow       header
-//	  InstallSnapshot  header · version · term (numbers) · leader (ident) · last index · last term (numbers) · peers (bytes)
-//	                   · configuration (bytes) · its index · size (numbers)
+//	  InstallSnapshot  header · version · term (numbers) · leader (ident) · last index · last term (numbers)
+//	                   · peers (bytes) · configuration (bytes) · its index · size (numbers)
 //	  Call             method (1) · body to the end; no group
 //	answer             status (1: 0 = as asked) · one of
 //	  AppendEntries    header · term · last index (numbers) · success · no backoff (flags)
@@ -136,14 +138,14 @@ func appendEntry(b []byte, e *raft.Log, index, term uint64) []byte {
 	return b
 }
 
-// address reads whom a question is for.
+// address reads a question's operation and the group that it is for.
 func (d *decoder) address() (op byte, group []byte) {
 	op = d.byte()
 	return op, d.bytes()
 }
 
-// request reads what follows the address. Data and extensions of entries are parts of the message's
-// buffer, which is then theirs.
+// request reads what follows the address. The entries' data and extensions point into the message's buffer,
+// which they own from then on.
 func (d *decoder) request(op byte) (any, error) {
 	var req any
 	switch op {
@@ -178,7 +180,7 @@ func (d *decoder) entries(index, term uint64) []*raft.Log {
 		d.fail("there are fewer entries than it says")
 		return nil
 	}
-	if n > maxEntries { // an entry takes some twenty times the memory that the smallest takes in the message
+	if n > maxEntries { // a decoded entry takes about twenty times the memory of the smallest encoded one
 		d.fail("there are more entries than raft sends")
 		return nil
 	}

@@ -131,7 +131,7 @@ func TestRepliesComeBackAsTheyWere(t *testing.T) {
 	}
 }
 
-// The form of the common message is part of the protocol: whoever changes it changes the version.
+// The form of the common message is part of the protocol: changing it requires a new version.
 func TestTheHeartbeatIsShort(t *testing.T) {
 	raw, _ := appendQuestion(nil, sender, "7-1", requests()["heartbeat"])
 	if got, want := fmt.Sprintf("%x", raw), "0103372d310301010700000000"; got != want {

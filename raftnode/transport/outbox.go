@@ -15,12 +15,12 @@ import (
 var ErrOverloaded = errors.New("the queue is full")
 
 const (
-	batchBytes  = 256 << 10 // of one write; what is urgent waits for one write at most
+	batchBytes  = 256 << 10 // size of one write; an urgent message waits for at most one write
 	laneItems   = 4096      // messages that wait in one lane
-	laneBytes   = 64 << 20  // of those; a single message may be larger
+	laneBytes   = 64 << 20  // their total size; a single message may be larger
 	outboxBytes = 256 << 20 // that wait on one connection
 	turnBytes   = pieceBytes
-	pooledBytes = 512 << 10 // of a message whose memory is used again
+	pooledBytes = 512 << 10 // largest message buffer that is reused
 )
 
 // message is one message on its way out.
@@ -72,12 +72,12 @@ type lane struct {
 	bytes int
 }
 
-// outbox is what waits to be written to one connection. Lanes take turns of at most 64 KiB, so that
-// one group's bulk delays another by a turn of each lane and not by its length; what is urgent goes
-// before all of them.
+// outbox holds the messages that wait to be written to one connection. Lanes take turns of at most 64 KiB, so
+// one group's bulk data delays another group by one turn per lane, however large it is. Urgent messages go
+// before all lanes.
 type outbox struct {
 	counts   *counters
-	patience time.Duration // how long what is in patientLane may wait for company; 0: not at all
+	patience time.Duration // how long a message in patientLane may wait to share a write; may be 0
 	wake     chan struct{} // has room for one; filled when something is to be written
 
 	mu     sync.Mutex // guards what follows
@@ -88,25 +88,25 @@ type outbox struct {
 	bytes  int
 	err    error         // why nothing more is taken
 	busy   bool          // something waits or is being written
-	late   *time.Timer   // wakes the writer when patience ends; nil: never needed yet
-	timed  bool          // late runs
-	quiet  chan struct{} // closed when busy ends; nil: nobody waits for it
+	late   *time.Timer   // wakes the writer when patience ends; nil until first needed
+	timed  bool          // late is running
+	quiet  chan struct{} // closed when busy ends; nil if no caller is waiting
 }
 
 func newOutbox(c *counters, patience time.Duration) *outbox {
 	return &outbox{counts: c, patience: patience, wake: make(chan struct{}, 1), lanes: make(map[string]*lane)}
 }
 
-// Names of lanes that are no group's. What is in urgentLane goes before all others. So does what is
-// in patientLane, but it waits for another message to go with, for as long as the outbox has
-// patience: a thousand idle groups' heartbeats cost no writes of their own.
+// Lanes that belong to no group. Messages in urgentLane go before all others. So do those in patientLane, but
+// they wait up to outbox.patience to share a write with another message, so the heartbeats of a thousand idle
+// groups cost no writes of their own.
 const (
 	urgentLane  = ""
 	patientLane = "\x00"
 )
 
-// put queues the message, which is then the outbox's. It does not block; ErrOverloaded: there is no
-// room.
+// put queues the message and takes ownership of it. It does not block, and returns ErrOverloaded if there is
+// no room.
 func (o *outbox) put(key string, m *message) error {
 	size := len(m.payload)
 	o.mu.Lock()
@@ -151,7 +151,7 @@ func (o *outbox) wakeLater() {
 	case o.timed:
 		return
 	case o.late == nil:
-		o.late = time.AfterFunc(o.patience, o.wakeUp) // ends with rest, or by waking the writer
+		o.late = time.AfterFunc(o.patience, o.wakeUp) // stopped by rest, or ends by waking the writer
 	default:
 		o.late.Reset(o.patience)
 	}
@@ -178,7 +178,7 @@ func (o *outbox) queue(key string, m *message) error {
 	return nil
 }
 
-// fail makes the outbox take and give nothing more.
+// fail makes the outbox drop its messages and refuse new ones.
 func (o *outbox) fail(err error) {
 	o.mu.Lock()
 	if o.err == nil {
@@ -196,7 +196,7 @@ type slice struct {
 	from, to int
 }
 
-// nextWrite appends what the next write shall carry; nothing: nothing waits.
+// nextWrite appends the slices for the next write to out. It appends none if nothing is waiting.
 func (o *outbox) nextWrite(out []slice) ([]slice, error) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -249,7 +249,7 @@ func (o *outbox) nextWrite(out []slice) ([]slice, error) {
 	return out, nil
 }
 
-// rest tells that everything has been written, or never will be; o.mu is held.
+// rest records that everything has been written, or never will be. o.mu must be held.
 func (o *outbox) rest() {
 	o.busy = false
 	if o.timed {
@@ -273,7 +273,7 @@ func (o *outbox) drained() <-chan struct{} {
 	if !o.busy || o.err != nil {
 		o.rest()
 	} else {
-		o.wakeUp() // whoever waits here has no patience
+		o.wakeUp() // do not make the caller wait for patientLane's delay
 	}
 	return quiet
 }
@@ -293,7 +293,7 @@ func (o *outbox) run(conn net.Conn, timeout time.Duration) error {
 	var buf []byte
 	for range o.wake {
 		for {
-			runtime.Gosched() // those who are about to put something come first, at no cost when there are none
+			runtime.Gosched() // let goroutines that are about to put a message go first; this is free if there are none
 			var err error
 			if batch, err = o.nextWrite(batch[:0]); err != nil {
 				return err

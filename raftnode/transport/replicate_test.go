@@ -48,7 +48,8 @@ func (l *lines) wait(ctx context.Context, n int) ([]string, error) {
 	}
 }
 
-// replicate has the group's replica on the first transport stand, applies entries there and shuts the group down. Nobody else stands: the timers are
+// replicate has the group's replica on the first transport stand, applies entries there and shuts the group
+// down. No other replica campaigns: the timers are
 // too long for it, so a machine under load changes nothing but the time this takes.
 func replicate(t *testing.T, ts []*Transport, key string, entries int) {
 	t.Helper()

@@ -27,13 +27,13 @@ type served struct {
 // request is a question that raft shall answer.
 type request struct {
 	cmd any
-	at  time.Time // when it came; after an IOTimeout nobody waits any more
+	at  time.Time // when it arrived; the sender stops waiting after an IOTimeout
 
 	conn *served // to answer on, with id
 	id   uint64
 }
 
-// reply sends raft's answer to whoever asked.
+// reply sends raft's answer to the requesting peer.
 func (r *request) reply(resp any, err error) {
 	m := newMessage(frameAnswer)
 	m.payload = appendReply(m.payload, r.conn.transport.cfg.LocalID, resp, err)
@@ -44,8 +44,7 @@ func (r *request) reply(resp any, err error) {
 	r.conn.answer(lane, r.id, m)
 }
 
-// answer sends an answer. When there is no room for it the peer does not read, and the connection
-// ends.
+// answer sends an answer. If the outbox is full, the peer is not reading, so the connection is closed.
 func (s *served) answer(key string, id uint64, m *message) {
 	m.exchange = id
 	if err := s.out.put(key, m); errors.Is(err, ErrOverloaded) {
@@ -78,7 +77,7 @@ func (t *Transport) serve(nc net.Conn, r *bufio.Reader, from string, out *outbox
 		}
 		t.counts.framesIn.Add(1)
 		t.counts.bytesIn.Add(uint64(in.bytes))
-		m.ticket.release() // its place is taken again at once
+		m.ticket.release() // the room is reserved again right below
 		switch m.kind {
 		case frameQuestion:
 			s.question(m)
@@ -104,7 +103,7 @@ func (t *Transport) serve(nc net.Conn, r *bufio.Reader, from string, out *outbox
 func (s *served) box(d *decoder) (op byte, g *Group, box room, err error) {
 	if len(d.b) > 0 && d.b[0] == opCall {
 		op, method := d.byte(), byte(0)
-		if len(d.b) > 0 { // it stays: what follows the operation is read by question
+		if len(d.b) > 0 { // only peek: question reads what follows the operation
 			method = d.b[0]
 		}
 		return op, nil, s.transport.callsOf(method), nil
@@ -247,8 +246,8 @@ func (t *Transport) welcome(nc net.Conn) {
 	t.serve(nc, r, h.from, out)
 }
 
-// only closes an earlier connection of the same kind from the same server, which has given it up:
-// it dials one at a time.
+// only registers the connection, and closes any earlier one of the same kind from the same server. A server
+// dials one at a time, so it has abandoned the earlier one.
 func (t *Transport) only(h handshake, a *accepted) (done func()) {
 	key := acceptedKey{h.from, h.kind}
 	t.mu.Lock()
@@ -266,7 +265,7 @@ func (t *Transport) only(h handshake, a *accepted) (done func()) {
 	}
 }
 
-// judge says why a connection is refused; empty: it is welcome.
+// judge returns the reason for refusing a connection, or "" to accept it.
 func (t *Transport) judge(h handshake) string {
 	switch own := t.cfg.ClusterID(); {
 	case own == "":

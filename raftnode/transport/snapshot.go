@@ -13,13 +13,12 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// A snapshot's connection carries, from the one who dials, one question (InstallSnapshot), data
-// frames and an end frame; from the other, a ping every quarter of an IOTimeout, 250 ms at most, as
-// long as it lives and has not answered, and one answer. Each data frame has its checksum and says
-// at what offset it belongs; without the end frame, or with another length than was announced, the
-// reader that raft gets ends in an error.
+// On a snapshot's connection the dialler sends one question (InstallSnapshot), data frames and an end frame.
+// The receiver sends one answer and, until then, a ping every quarter of an IOTimeout, but at least every 250
+// ms. Each data frame has a checksum and its offset. If the end frame is missing or the length is not the
+// announced one, the reader that raft gets returns an error.
 
-// pingEvery lets two nodes with different timeouts get along.
+// pingEvery caps the ping interval, so that nodes with different timeouts work together.
 const pingEvery = 250 * time.Millisecond
 
 // errSource means that the snapshot to send is at fault, not the peer.
@@ -85,7 +84,7 @@ func (g *Group) sendSnapshot(to string, req *raft.InstallSnapshotRequest, resp *
 	switch {
 	case errors.Is(err, errSource):
 		return err
-	case answer == nil, errors.As(answer, &remote): // what the peer says explains more than that the stream broke
+	case answer == nil, errors.As(answer, &remote): // the peer's error explains more than the broken stream does
 		return answer
 	case g.transfers.Err() != nil:
 		return ErrClosed
@@ -151,14 +150,14 @@ func (t *Transport) stream(ctx context.Context, nc net.Conn, question []byte, si
 	}
 }
 
-// A snapshot keeps to the rate so that entries get through, and are soon on the disks. While hardly
-// any are on their way it goes as fast as it can.
+// Snapshots are rate-limited so that entries get through and reach the disks quickly. While there is hardly
+// any other traffic, a snapshot is sent at full speed.
 const (
 	calmLook  = 50 * time.Millisecond
-	calmBytes = 16 << 10 // of ordinary messages between two looks: probes and heartbeats are less
+	calmBytes = 16 << 10 // limit of other traffic between two checks; probes and heartbeats stay below it
 )
 
-// calm remembers when it looked last, and what had gone through the transport by then.
+// calm detects whether the transport is idle. It remembers the time and the byte count of its last check.
 type calm struct {
 	at    time.Time
 	bytes uint64
@@ -197,7 +196,8 @@ func (t *Transport) serveSnapshot(nc net.Conn, r *bufio.Reader, from string) {
 	if _, err := nc.Write(appendFrame(nil, frameAnswer, 0, nil, appendReply(nil, t.cfg.LocalID, resp, err))); err != nil {
 		return
 	}
-	nc.SetReadDeadline(time.Now().Add(t.cfg.IOTimeout)) // until the peer has read it and hangs up; a close with bytes unread would take it back
+	// Wait until the peer has read the answer and hangs up. Closing with unread bytes could discard the answer.
+	nc.SetReadDeadline(time.Now().Add(t.cfg.IOTimeout))
 	io.Copy(io.Discard, r)
 }
 
@@ -265,7 +265,7 @@ func (t *Transport) installSnapshot(nc net.Conn, in *frames, question []byte, fr
 		return nil, ErrClosed
 	}
 	select {
-	case a := <-answer: // soon, when it is cut off: raft reads no further
+	case a := <-answer: // arrives soon after an abort, because raft stops reading
 		return a.Response, a.Error
 	case <-g.done:
 		return nil, ErrClosed
@@ -287,8 +287,8 @@ type snapshotReader struct {
 	ended bool       // cut off by end
 }
 
-// end makes who waits for data, now or later, get ErrClosed. The connection stays: the sender is to
-// be told.
+// end makes current and future reads fail with ErrClosed. The connection stays open, so that the sender can
+// be sent the error.
 func (s *snapshotReader) end() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -344,6 +344,6 @@ func (s *snapshotReader) next() error {
 	return nil
 }
 
-// nothingLong is the admit of connections for snapshots: nothing but the data is long there, and
-// that comes in frames of its own.
+// nothingLong is the admit function of snapshot connections. It refuses all long messages, because only the
+// data is long there, and that has its own frames.
 func nothingLong(incoming, int) (*ticket, bool) { return nil, false }

@@ -222,7 +222,7 @@ func TestAnInstallMayTakeLong(t *testing.T) {
 	})
 }
 
-// A group that closes has raft let go of snapshots first; until it has closed, everything else goes on.
+// A group that closes has raft let go of snapshots first; until it has closed, everything else continues.
 func TestSnapshotsAreEndedByEitherSide(t *testing.T) {
 	const size = 1 << 30
 	for _, who := range []string{"the sender", "the receiver"} {

@@ -21,40 +21,42 @@ type Handler func(ctx context.Context, from string, method byte, body []byte) ([
 
 // Config is what a Transport needs.
 type Config struct {
-	Listen    string                                // host:port; port 0 chooses one
-	ClusterID func() string                         // checked in both directions; empty before the cluster is formed: everybody is refused
+	Listen string // host:port; port 0 chooses one
+	// ClusterID is checked in both directions. It is empty before the cluster is formed, and all connections
+	// are refused then.
+	ClusterID func() string
 	LocalID   string                                // this server's id, at most 255 bytes
 	Resolve   func(serverID string) (string, error) // where that server listens now; asked before each dial
 	Handler   Handler                               // answers Call
 
-	// Waits reports the methods whose Handler waits for answers to calls of its own. They have
-	// places and workers of their own: if they could take all of those of the others, the calls
-	// that they wait for would wait for them. Nil: none does.
+	// Waits reports whether a method's Handler waits for answers to calls of its own. Such methods get their
+	// own queue and workers. If they could occupy all of the shared ones, the calls they wait for would in
+	// turn wait for them. If Waits is nil, no method waits.
 	Waits func(method byte) bool
 
-	// OnMessage gets what a peer gave to Send: in order for one peer, concurrently for several. It
-	// should not block: while it does, at most 1,024 messages of that peer wait and the others are
-	// dropped. body is the callee's. Nil: messages are dropped.
+	// OnMessage receives the messages that peers pass to Send: in order for one peer, concurrently for
+	// several. It should not block. While it does, at most 1,024 messages of that peer are queued and the
+	// rest are dropped. OnMessage owns body. If it is nil, messages are dropped.
 	OnMessage func(from string, method byte, body []byte)
 
-	// OnBroken is told that the connection for Call and Send to a server has broken. It must not
-	// block.
+	// OnBroken is called when the connection for Call and Send to a server has broken. It must not block.
 	OnBroken func(to string)
 
-	// OnClosed is told of a request for a group that is not open. The request is refused. It may be
-	// nil, and must not block.
+	// OnClosed is called when a request arrives for a group that is not open. The request is refused.
+	// OnClosed may be nil, and must not block.
 	OnClosed func(key string)
 
-	// Receives is asked before a snapshot of so many bytes is taken. With an error it is refused, and
-	// comes again; done is called when it has been taken, or has failed. Nil: all are taken.
+	// Receives is called before a snapshot of the given size is accepted. If it returns an error, the
+	// snapshot is refused and will be sent again. done is called when the snapshot has been installed or has
+	// failed. If Receives is nil, all snapshots are accepted.
 	Receives func(key string, bytes int64) (done func(), err error)
 
 	// HeartbeatWait is how long a heartbeat, and the answer to one, may wait at each end for
 	// another message to be written with. Zero: it goes at once.
 	HeartbeatWait time.Duration
 
-	Link *nodetls.Link // how servers speak with each other; nil: plain TCP
-	// Named returns what certificates call a server; nil: its id.
+	Link *nodetls.Link // how connections between servers are secured; nil means plain TCP
+	// Named returns a server's name in certificates. If it is nil, the server's id is used.
 	Named       func(serverID string) string
 	DialTimeout time.Duration // including the handshake; default 2 s
 
@@ -64,8 +66,8 @@ type Config struct {
 	IOTimeout time.Duration
 
 	SnapshotRate int // bytes a second of all outgoing snapshots together, while entries are sent too; default 64 MiB
-	SnapshotsOut int // outgoing at once; who finds no place waits an IOTimeout; default 2
-	SnapshotsIn  int // incoming at once; others are refused and come again; default 4
+	SnapshotsOut int // concurrent outgoing snapshots; others wait up to an IOTimeout; default 2
+	SnapshotsIn  int // concurrent incoming snapshots; others are refused and retried; default 4
 
 	Logger *slog.Logger
 }
@@ -110,16 +112,15 @@ type accepted struct {
 	out  *outbox
 }
 
-// lastWords is how long Close waits until answers that raft has given are written. One that gets
-// lost costs the peer a repetition, and hashicorp/raft 1.8.0 more: a leader that missed the answer
-// names an entry as predecessor that the follower may have compacted, and then sends it snapshots
-// forever.
+// lastWords is how long Close waits for raft's pending answers to be written. A lost answer costs the peer a
+// retry. With hashicorp/raft 1.8.0 it can cost more: a leader that missed the answer may name a previous
+// entry that the follower has compacted, and then sends it snapshots forever.
 const lastWords = 500 * time.Millisecond
 
 // ErrClosed means that the transport or the group's part of it is closed.
 var ErrClosed = errors.New("transport is closed")
 
-// errStopped means that the one who waited went away.
+// errStopped means that the caller stopped waiting.
 var errStopped = errors.New("given up")
 
 // Listen begins to accept connections.
@@ -165,7 +166,7 @@ func Listen(cfg Config) (*Transport, error) {
 	return t, nil
 }
 
-// spawn runs f in a goroutine that Close waits for; false: the transport is closed.
+// spawn runs f in a goroutine that Close waits for. It returns false if the transport is closed.
 func (t *Transport) spawn(f func()) bool {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
@@ -173,7 +174,7 @@ func (t *Transport) spawn(f func()) bool {
 		return false
 	}
 	t.wg.Add(1)
-	go func() { // ends with f, whose caller says when
+	go func() { // ends with f; each caller documents when
 		defer t.wg.Done()
 		f()
 	}()
@@ -198,7 +199,7 @@ type Stats struct {
 	Broken   uint64 // connections this node dialled that ended before Close
 	Inbound  int64  // bytes that wait for raft or a handler now
 
-	Strangers uint64 // connections that did not speak the protocol, or not with a certificate that is asked for
+	Strangers uint64 // connections that did not speak the protocol or lacked the required certificate
 }
 
 // Stats returns the counters. It is cheap.
@@ -216,7 +217,7 @@ func (t *Transport) Stats() Stats {
 // key.
 func (t *Transport) Group(key string) (*Group, error) { return t.InspectedGroup(key, nil) }
 
-// InspectedGroup is Group, and what peers ask of it is inspected before raft is given it.
+// InspectedGroup is like Group, but passes peers' requests to inspect before raft sees them.
 func (t *Transport) InspectedGroup(key string, inspect Inspect) (*Group, error) {
 	if len(key) == 0 || len(key) > 255 || key[0] == 0 {
 		return nil, fmt.Errorf("%q cannot be a group's key", key)

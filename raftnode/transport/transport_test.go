@@ -25,7 +25,7 @@ func testContext(t testing.TB) context.Context {
 	return ctx
 }
 
-// eventually waits for a condition that tells nobody when it comes true.
+// eventually waits for a condition that signals nothing when it becomes true.
 func eventually(t testing.TB, what string, ok func() bool) {
 	t.Helper()
 	tick := time.NewTicker(2 * time.Millisecond)
@@ -240,7 +240,7 @@ func TestCall(t *testing.T) {
 		}
 	})
 	listen(t, &b, "n3~c", func(c *Config) { c.ClusterID = func() string { return "c2" } })
-	b.set("n4~d", "127.0.0.1:1") // nobody listens there
+	b.set("n4~d", "127.0.0.1:1") // nothing listens there
 
 	t.Run("answer", func(t *testing.T) {
 		got, err := a.Call(ctx, "n2~b", 1, []byte("hi"))
