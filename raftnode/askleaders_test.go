@@ -11,13 +11,13 @@ func (g *Group) follows(server string) bool {
 	return string(leader) == server
 }
 
-// A leader's replica was closed, and the peers were not told: its process lives, so nobody misses it.
+// A leader's replica was closed, and the peers were not told: its process lives, so no peer misses it.
 func TestALeaderThatClosedUnheardIsReplaced(t *testing.T) {
 	sideBySide(t)
 	c := newCluster(t, 3).start()
 	leader := c.leader(t)
 	leader.mustWrite("x")
-	leader.group.members.watched = nil // nobody is told
+	leader.group.members.watched = nil // no peer is notified
 	if err := leader.group.Close(); err != nil {
 		t.Fatal(err)
 	}

@@ -10,24 +10,24 @@ import (
 	"github.com/quorate/quorate/raftnode/wal"
 )
 
-// Compare looks at each item once, when it is new. An audit looks at all of them again, and at the
-// rest of the state. Any replica may run one, and it wakes no group.
+// Compare checks each item once, when it is new. An audit checks all items again, and also the rest of the
+// state. Any replica may run an audit, and doing so does not wake the group.
 
-// Digestible is a Machine with state beside its items.
+// Digestible is a Machine that has other state besides its items.
 type Digestible interface {
-	// Digest returns a checksum of that state, never 0, and the entry up to which it is applied.
-	// Replicas that have applied the same entries return the same.
+	// Digest returns a checksum of that state, never 0, and the index of the last applied entry. Replicas
+	// that have applied the same entries return the same checksum.
 	Digest(ctx context.Context) (applied uint64, sum uint32, err error)
 }
 
 const (
-	auditItems = 4096             // in one question
+	auditItems = 4096             // items per request
 	digestWait = 10 * time.Minute // for a member's digest, which may cover millions of keys
 )
 
-// Audit holds this replica against the other voters that are in reach. It returns a place where no
-// majority is known to have the same, or nil, and the number of replicas that it was compared with.
-// A member that is outvoted is left to its own audit. pause is called between questions.
+// Audit compares this replica with the other reachable voters. It returns a place where no majority is known
+// to agree with this replica, or nil, and the number of replicas it was compared with. If another member is
+// outvoted, that member's own audit will find out. pause is called between requests.
 func (c *Comparison) Audit(ctx context.Context, pause func()) (differs *Place, compared int, err error) {
 	m, ok := c.group.machine.(Comparable)
 	if !ok {
@@ -73,7 +73,7 @@ func (c *Comparison) Audit(ctx context.Context, pause func()) (differs *Place, c
 	return differs, compared, errors.Join(err, ctx.Err())
 }
 
-// Ahead returns a member in reach that has more items than this replica, or "". It wakes no group.
+// Ahead returns a reachable member that has more items than this replica, or "". It does not wake the group.
 func (c *Comparison) Ahead(ctx context.Context) string {
 	m, ok := c.group.machine.(Comparable)
 	if !ok {
@@ -92,7 +92,7 @@ func (c *Comparison) reachable() []string {
 	return slices.DeleteFunc(c.group.others(c.group.Members()), func(id string) bool { return !c.group.node.detector.reachable(id) })
 }
 
-// disputed reports whether a member has another sum at the index, and no majority has this replica's.
+// disputed reports whether some member has a different checksum at index i and no majority has this replica's.
 func (c *Comparison) disputed(own uint32, answers []memberSums, i int) bool {
 	if own == 0 || !slices.ContainsFunc(answers, func(a memberSums) bool { return a.at(i) != 0 && a.at(i) != own }) {
 		return false
@@ -108,8 +108,8 @@ func (c *Comparison) verdictOn(own uint32, answers []memberSums, i int) Verdict 
 	return judge(own, slices.Contains(voters, c.group.node.ServerID()), others, len(voters))
 }
 
-// digests returns this replica's digest and those of the members. A member that has applied other
-// entries answers none, so a group that is written to all the time has only its items compared.
+// digests returns this replica's digest and those of the members. A member at a different applied index
+// returns no digest, so in a group that is written to constantly only the items are compared.
 func (c *Comparison) digests(ctx context.Context, members []string) (own uint32, _ []memberSums, _ error) {
 	m, ok := c.group.machine.(Digestible)
 	if !ok {
@@ -126,7 +126,7 @@ func (c *Comparison) digests(ctx context.Context, members []string) (own uint32,
 func (c *Comparison) judgeDigest(ctx context.Context) (Verdict, error) {
 	own, answers, err := c.digests(ctx, c.group.others(c.group.Members()))
 	if err != nil || !slices.ContainsFunc(answers, func(a memberSums) bool { return a.at(0) != 0 }) {
-		return Undecided, err // until they are at the same entry
+		return Undecided, err // undecided until the replicas have applied the same entry
 	}
 	if !c.disputed(own, answers, 0) {
 		return Sound, nil
@@ -134,7 +134,7 @@ func (c *Comparison) judgeDigest(ctx context.Context) (Verdict, error) {
 	return c.verdictOn(own, answers, 0), nil
 }
 
-// answerDigest appends the digest, if this replica is at the entry.
+// answerDigest appends the digest to b if at is this replica's last applied entry.
 func (c *Comparison) answerDigest(ctx context.Context, b []byte, at uint64) ([]byte, error) {
 	m, ok := c.group.machine.(Digestible)
 	if applied, _ := c.group.machine.Applied(); !ok || applied != at {
@@ -150,8 +150,8 @@ func (c *Comparison) answerDigest(ctx context.Context, b []byte, at uint64) ([]b
 	return b, err
 }
 
-// readable returns the group, which is open for reads at least until done is called, or nil. It does
-// not wake one that sleeps.
+// readable returns the group, or nil. The group stays open for reads at least until done is called. A
+// sleeping group is not woken.
 func (n *Node) readable(ctx context.Context, key string) (g *Group, done func()) {
 	done = func() {}
 	var id wal.GroupID

@@ -20,7 +20,7 @@ import (
 type counter struct {
 	mu          sync.Mutex // guards what follows
 	index, term uint64
-	applied     chan struct{} // closed by the next apply; nil: nobody waits
+	applied     chan struct{} // closed by the next apply; nil if no caller is waiting
 }
 
 func (m *counter) Apply(l *raft.Log) any { return m.ApplyBatch([]*raft.Log{l})[0] }

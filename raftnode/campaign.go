@@ -8,16 +8,16 @@ import (
 )
 
 type verdict struct {
-	leader    string // a member that says it leads
-	candidate string // or the one that should campaign; empty: too few have answered
-	queued    bool   // that one has its turn, and will
-	busy      bool   // another one campaigns already
-	tied      bool   // this one campaigns and another one too, in the same term: most likely neither gets a majority
+	leader    string // a member that reports being the leader
+	candidate string // otherwise the member that should campaign; empty if too few have answered
+	queued    bool   // the candidate is queued to campaign, and will do so
+	busy      bool   // another replica is already campaigning
+	tied      bool   // this replica and another campaign in the same term, so probably neither will win
 }
 
-// choose decides for a group from the answers of its members, this one's own among them: with an
-// answer from a majority, and no leader, the replica with the best log campaigns, and among
-// equals the most willing. Otherwise the members take turns by the store's number (see Turns).
+// choose picks a group's candidate from the answers of its members, including this replica's own. If a
+// majority has answered and there is no leader, the replica with the best log campaigns. Ties go to the
+// replica with the highest Will, and then follow the order that Turns derives from the store's number.
 func choose(members []string, store uint64, self string, answers []replicaStatus) verdict {
 	open, newest, leader := 0, uint64(0), replicaStatus{}
 	var own replicaStatus
@@ -60,14 +60,14 @@ func choose(members []string, store uint64, self string, answers []replicaStatus
 			best = a
 		}
 	}
-	if best != nil { // else no member has answered, but strangers
+	if best != nil { // nil if only non-members have answered
 		v.candidate, v.queued = best.member, best.queued
 	}
 	return v
 }
 
-// firstIsClosed reports whether, of the members that have answered, the first in the order has no
-// open replica. In a new group all logs are equal, so it will choose itself as soon as it has one.
+// firstIsClosed reports whether the first member in order that has answered has no open replica. In a new
+// group all logs are equal, so that member will choose itself as soon as it opens its replica.
 func firstIsClosed(order []string, answers []replicaStatus) bool {
 	for _, member := range order {
 		if i := slices.IndexFunc(answers, func(a replicaStatus) bool { return a.member == member }); i >= 0 {
@@ -77,9 +77,9 @@ func firstIsClosed(order []string, answers []replicaStatus) bool {
 	return false
 }
 
-// Turns orders the members for a store: which is first goes round with the store's number, and so
-// does, among the stores that have the same first, which of the others is next. So leaderships
-// spread over all nodes, and those of a node that dies over all the others.
+// Turns returns the order in which a store's members get to campaign. The first member rotates with the
+// store's number. Among stores with the same first member, the second rotates too. This spreads leaderships
+// over all nodes, and spreads those of a dead node over all the others.
 func Turns(members []string, store uint64) []string {
 	sorted := slices.Sorted(slices.Values(members))
 	n := uint64(len(sorted))
@@ -101,52 +101,63 @@ func rotate(list []string, n uint64) []string {
 	return list
 }
 
-// orphan is what is remembered of a group between two rounds.
+// orphan is the election state of a leaderless group that is kept between rounds.
 type orphan struct {
 	since      time.Time
-	asked      time.Time // when its members were asked last
-	campaigned time.Time // when this replica campaigned last
-	restarted  bool      // it has known no leader since it was opened, and the group is not new
-	partial    time.Time // when a majority has first answered without all members
-	tries      int       // how many elections it has begun; one that campaigns once more to break a tie goes on with the same
-	patient    time.Time // until then another replica, the better one, is to campaign
+	asked      time.Time // when the members were last asked
+	campaigned time.Time // when this replica last campaigned
+	restarted  bool      // the group is not new, and no leader has been seen since it was opened
+	partial    time.Time // when a majority first answered while some members did not
+	tries      int       // elections started; campaigning again to break a tie does not count as a new one
+	patient    time.Time // until this time, a better replica is given the chance to campaign
 	rival      uint64    // see electionMarks
-	rivalSince time.Time // when that last grew; zero: not since the group is an orphan
+	rivalSince time.Time // when rival last increased; zero if it has not since the group became leaderless
 }
 
 const (
-	campaignAgain = time.Second            // when the first election has not succeeded; each later one is given twice as long
-	moreTime      = 3                      // times: 8 s. A vote is waited for IOTimeout, behind four syncs of one's own: what takes longer cannot be won, and only keeps the next one waiting
-	tieBreak      = 150 * time.Millisecond // sooner, when another one campaigns in the same term: votes of others have come by then
-	betterFirst   = 400 * time.Millisecond // for the better replica to campaign, up to twice
-	rivalFirst    = 2 * time.Second        // for a candidate that has asked for this replica's vote to get it, and win
-	queueAtMost   = 3 * time.Second        // one that says that it is queued is waited for: its node has many elections, and gets on with them
+	// campaignAgain is the time allowed for the first election. Each later one gets twice as long.
+	campaignAgain = time.Second
+	// moreTime is how often that time doubles, which gives 8 s. A vote is awaited for IOTimeout, after four
+	// local syncs. An election that takes longer cannot be won and only delays the next one.
+	moreTime = 3
+	// tieBreak is the shorter wait when another replica campaigns in the same term. The other members' votes
+	// have arrived by then.
+	tieBreak = 150 * time.Millisecond
+	// betterFirst is how long to wait for a better replica to campaign, randomly up to twice that.
+	betterFirst = 400 * time.Millisecond
+	// rivalFirst is how long a candidate that has asked for this replica's vote gets to receive it and win.
+	rivalFirst = 2 * time.Second
+	// queueAtMost is how long to wait for a replica that reports being queued. Its node has many elections to
+	// run and is working through them.
+	queueAtMost = 3 * time.Second
 )
 
-// given is how long the newest election of this replica has. One takes four to eight syncs of two
-// disks in a row, so where a sync takes 200 ms none ends within a second; to campaign again ends
-// the earlier one (see campaign), and who does so every second is never elected, though a majority
-// lives and writes. The first ones stay short, since most that fail have failed by then.
+// given returns the time allowed for this replica's latest election. An election takes four to eight
+// consecutive syncs on two disks, so if a sync takes 200 ms, none finishes within a second. Campaigning again
+// aborts the previous election (see campaign), so a replica that did so every second would never be elected,
+// even with a working majority. The first timeouts stay short because most failing elections have failed by
+// then.
 func (o *orphan) given() time.Duration { return campaignAgain << min(max(o.tries-1, 0), moreTime) }
 
-// underWay reports whether an election of this replica has had no time to fail.
+// underWay reports whether this replica has started an election that has not timed out yet.
 func (o *orphan) underWay(now time.Time) bool { return now.Sub(o.campaigned) < o.given() }
 
-// hasSlot reports whether it counts among those that a node has under way. One that takes longer
-// waits for disks, and lets others have its place.
+// hasSlot reports whether the election counts toward the node's limit of concurrent elections. An election
+// that outlasts queueAtMost is waiting for disks, and gives up its place to others.
 func (o *orphan) hasSlot(now time.Time) bool {
 	return o.underWay(now) && now.Sub(o.campaigned) < queueAtMost
 }
 
-// hears notes the newest term of a rival.
+// hears records the newest term of a rival.
 func (o *orphan) hears(rival uint64, now time.Time) {
 	if rival > o.rival {
 		o.rival, o.rivalSince = rival, now
 	}
 }
 
-// yields reports whether an election of another replica is to be left alone. That is seen as a
-// candidate long after it has failed, so the wait ends; like one's own it grows.
+// yields reports whether this replica should let another replica's election run undisturbed. The other
+// replica still appears as a candidate long after its election has failed, so the wait is bounded. It grows
+// with each try, like the time allowed for this replica's own elections.
 func (o *orphan) yields(now time.Time) bool {
 	if now.Sub(o.rivalSince) < rivalFirst {
 		return true
@@ -157,7 +168,7 @@ func (o *orphan) yields(now time.Time) bool {
 	return now.Sub(o.since) < campaignAgain
 }
 
-// awaitsRest reports whether the members that have not answered are still waited for.
+// awaitsRest reports whether to keep waiting for the members that have not answered.
 func (o *orphan) awaitsRest(v verdict, now time.Time) bool {
 	if v.candidate == "" {
 		return false
@@ -168,7 +179,7 @@ func (o *orphan) awaitsRest(v verdict, now time.Time) bool {
 	return now.Sub(o.partial) < askStatusWithin
 }
 
-// begin notes that this replica campaigns now, for the first time or once more.
+// begin records that this replica starts a campaign, whether its first or a repeat.
 func (o *orphan) begin(now time.Time) {
 	if !o.underWay(now) {
 		o.tries++
@@ -176,9 +187,9 @@ func (o *orphan) begin(now time.Time) {
 	o.campaigned, o.patient = now, time.Time{}
 }
 
-// turn reports whether this replica is to campaign now. The better one campaigns at once; if it
-// does not, another one does after a while. When both do and split the votes, the better one
-// campaigns once more, and the other keeps still meanwhile.
+// turn reports whether this replica should campaign now. The better replica campaigns at once; if it does
+// not, another one does after a while. If both campaign and split the vote, the better one campaigns again
+// while the other waits.
 func (o *orphan) turn(v verdict, self string, now time.Time) bool {
 	campaign := v.candidate == self
 	if o.underWay(now) {

@@ -149,5 +149,5 @@ func TestElectionsAreStaggered(t *testing.T) {
 		e.found(g)
 	}
 	round(orphanRound, maxElections-20, 10)
-	round(campaignAgain, maxElections, 10) // nobody was elected: they are stood for again
+	round(campaignAgain, maxElections, 10) // no leader was elected, so they campaign again
 }

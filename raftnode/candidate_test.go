@@ -8,7 +8,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Two stand in the same term and one wins. The other takes its entries and remains a candidate, which raft lets nobody tell to take over: it can take over all the same.
+// Two stand in the same term and one wins. The other takes its entries and remains a candidate, in which
+// state raft ignores a request to take over. It can take over all the same.
 func TestACandidateTakesOver(t *testing.T) {
 	sideBySide(t)
 	c := newCluster(t, 3).start()
@@ -16,7 +17,7 @@ func TestACandidateTakesOver(t *testing.T) {
 	c.moveTo(t, a)
 	c.heard(t, a, a.mustWrite("first"))
 	term := a.group.raft.CurrentTerm()
-	c.silence(loser, true) // nobody hears that it asks for votes
+	c.silence(loser, true) // its vote requests are lost
 	if err := loser.group.campaign(); err != nil {
 		t.Fatal(err)
 	}

@@ -10,13 +10,13 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// changes carries out what is wanted of the members of the groups that this node leads, one change
-// a group at a time (see next). A group is on the list from an event that may call for a change
-// until nothing is left to do: what is wanted has changed, this node has begun to lead, a server
-// has asked for something, or the members have changed.
+// changes moves the groups that this node leads toward their wanted members, one change per group at a time
+// (see next). A group is put on the list by any event that may call for a change, and stays there until
+// nothing is left to do. The events are: the wanted members change, this node becomes leader, a server sends
+// a Wish, or the members change.
 type changes struct {
 	node *Node
-	wake chan struct{} // the list has changed; the value says nothing
+	wake chan struct{} // signals that the list has changed
 
 	mu   sync.Mutex // guards what follows
 	list map[*Group]*changing
@@ -24,18 +24,18 @@ type changes struct {
 
 // changing is a group whose members may have to change.
 type changing struct {
-	look      time.Time     // not looked at before
-	pause     time.Duration // after the last look
-	again     bool          // something has happened since the last look
+	look      time.Time     // earliest time of the next check
+	pause     time.Duration // the pause after the last check
+	again     bool          // something has happened since the last check
 	busy      bool          // a change is under way
-	committed uint64        // at the last look
+	committed uint64        // commit index at the last check
 }
 
 const (
-	maxChanging  = 128 // groups that are looked at together
+	maxChanging  = 128 // groups checked in one round
 	changePause  = 20 * time.Millisecond
-	changeAtMost = 2 * time.Second // between two looks at a group that waits for others
-	// A change that raft has not taken so long after it was asked is decided anew.
+	changeAtMost = 2 * time.Second // longest pause between checks of a group that waits for other servers
+	// A change that raft has not accepted within this time is decided again.
 	changeEnqueue = 2 * time.Second
 	refreshWithin = 5 * time.Second
 )
@@ -44,9 +44,9 @@ func newChanges(n *Node) *changes {
 	return &changes{node: n, wake: make(chan struct{}, 1), list: make(map[*Group]*changing)}
 }
 
-// Want says which servers are to have a replica of the group. Its leader, here or elsewhere, makes
-// it so, once those that come ask (Node.Ask). Every member is to be told, since any may lead.
-// Readers get a replica too, and no vote.
+// Want sets the servers that should have a replica of the group. The leader, on this node or another, makes
+// the changes once the new servers ask to join (Node.Ask). Call Want on every member, since any of them may
+// become leader. Readers get a replica too, but no vote.
 func (g *Group) Want(servers []string, readers ...string) {
 	g.wishes.mu.Lock()
 	same := slices.Equal(g.wishes.wanted, servers) && slices.Equal(g.wishes.readers, readers)
@@ -73,8 +73,8 @@ func (c *changes) look(g *Group) {
 	c.poke()
 }
 
-// LookAtMembers has the members of all groups that this node leads looked at: which servers are gone
-// may have changed.
+// LookAtMembers schedules a membership check of all groups that this node leads. Call it when the set of
+// servers that have left the cluster may have changed.
 func (n *Node) LookAtMembers() {
 	for _, g := range n.openGroups() {
 		n.changes.look(g)
@@ -108,7 +108,7 @@ func (c *changes) run(ctx context.Context) {
 	}
 }
 
-// due returns the groups to look at now, or the time until there is one.
+// due returns the groups to check now, or the time until the next one is due.
 func (c *changes) due(now time.Time) (due []*Group, next time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -142,7 +142,7 @@ func (c *changes) round(ctx context.Context, due []*Group) {
 		fresh, cancel := context.WithTimeout(ctx, refreshWithin)
 		err := c.node.cfg.Refresh(fresh)
 		cancel()
-		if err != nil { // what is wanted is not known, so no members change
+		if err != nil { // the wanted members are unknown, so change nothing
 			c.node.cfg.Logger.Debug("members do not change: what is wanted is not known", "error", err)
 			for _, g := range due {
 				c.pause(g, changeAtMost)
@@ -165,7 +165,7 @@ func (c *changes) step(g *Group, answers []replicaStatus) {
 		c.mu.Unlock()
 		return
 	}
-	// Sound is who has what was committed at the last look: others are always a little behind.
+	// A replica is sound if it has what was committed at the previous check. Followers always lag a little.
 	had := committed
 	if p.committed > 0 {
 		had = min(had, p.committed)
@@ -187,8 +187,8 @@ func (c *changes) step(g *Group, answers []replicaStatus) {
 	}
 }
 
-// soundOf tells which replicas answer and have what is committed up to the index, in the term of
-// their leader: then their log is its log.
+// soundOf returns a function that reports whether a replica has answered and has the log up to committed. Its
+// last entry must be of the leader's term, which proves that its log matches the leader's.
 func soundOf(self string, term, committed uint64, answers []replicaStatus) func(id string) bool {
 	return func(id string) bool {
 		i := slices.IndexFunc(answers, func(a replicaStatus) bool { return a.member == id })
@@ -196,7 +196,7 @@ func soundOf(self string, term, committed uint64, answers []replicaStatus) func(
 	}
 }
 
-// situation is what this replica knows as leader; sound is nil while nobody was asked.
+// situation returns what this replica knows as leader. sound is nil if the members have not been asked.
 func (g *Group) situation(sound func(string) bool) situation {
 	now := g.members.current()
 	s := situation{
@@ -220,7 +220,7 @@ func (g *Group) situation(sound func(string) bool) situation {
 	return s
 }
 
-// drop takes a group off the list, unless something has happened since it was looked at.
+// drop takes a group off the list, unless something has happened since its last check.
 func (c *changes) drop(g *Group) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -229,7 +229,7 @@ func (c *changes) drop(g *Group) {
 	}
 }
 
-// pause lets a group wait for so long; 0: longer each time.
+// pause postpones the group's next check by wait. If wait is 0, the pause grows with each call.
 func (c *changes) pause(g *Group, wait time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -290,7 +290,7 @@ func (g *Group) carryOutAll(steps []change) error {
 
 func (g *Group) carryOut(ch change) error {
 	id, addr := raft.ServerID(ch.id), raft.ServerAddress(ch.id)
-	at := g.members.current().index // no other change comes between
+	at := g.members.current().index // makes raft refuse the change if another one gets in first
 	switch ch.kind {
 	case remove:
 		return g.raft.RemoveServer(id, at, changeEnqueue).Error()

@@ -9,15 +9,14 @@ import (
 	"time"
 )
 
-// notices tells followers what is committed. hashicorp/raft tells them with the next entry, or
-// after Timing.Commit, which is long; until then followers could not apply what is acknowledged,
-// and reads there would be old. A leader that has applied entries puts its group on a list, and at
-// most every few milliseconds each peer gets one small message for all groups on it, but for those
-// of which the next entry has told it meanwhile: a busy group needs no notices.
+// notices notifies followers of commits. hashicorp/raft does so only with the next entry or after
+// Timing.Commit, which is long. Until then followers could not apply acknowledged entries, and would serve
+// stale reads. A leader that has applied entries puts its group on a list. At most every few milliseconds,
+// each peer gets one small message for all groups on the list. A group is left out if a later entry has
+// carried the commit index to that peer in the meantime, so a busy group needs no notices.
 //
-// A follower hands the notice to its own raft as what it is: an AppendEntries of the leader without
-// entries, whose previous entry is the committed one. Raft checks that it has that very entry
-// before it believes the commit index.
+// A follower passes the notice to its own raft as an empty AppendEntries from the leader, whose previous
+// entry is the committed one. Raft checks that it has exactly that entry before it accepts the commit index.
 type notices struct {
 	node     *Node
 	wake     chan struct{}
@@ -27,7 +26,7 @@ type notices struct {
 	dirty groupsOf
 }
 
-// groupsOf is groups to speak of, by peer.
+// groupsOf maps each peer to the groups for which it is due a notice.
 type groupsOf map[string]map[*Group]bool
 
 func (m groupsOf) add(peer string, g *Group) {
@@ -37,18 +36,18 @@ func (m groupsOf) add(peer string, g *Group) {
 	m[peer][g] = true
 }
 
-// commit is what a leader says: in its term, the entry at index is committed, and is of entryTerm.
+// commit is a notice from the leader of term: the entry at index, whose term is entryTerm, is committed.
 type commit struct {
 	key                    string
 	term, index, entryTerm uint64
 }
 
-// noticeWindow lies between two messages, and gathers commits of many groups for the second. The
-// first after a pause goes at once. Followers are at most about so much behind.
+// noticeWindow is the minimum time between two messages, during which the commits of many groups are
+// collected. The first message after a pause is sent at once. Followers lag by about this much at most.
 const noticeWindow = 8 * time.Millisecond
 
-// echoAfter is how long after a notice it is given once more: a message can be lost, and when no
-// entry follows nothing else would tell for minutes.
+// echoAfter is the delay after which a notice is repeated. A message can be lost, and if no entry follows,
+// the follower would not learn of the commit for minutes.
 const echoAfter = time.Second
 
 // maxCommits is how many groups one message names.
@@ -63,7 +62,8 @@ func (s *notices) committed(g *Group) {
 	s.add(g, g.Replicas()...)
 }
 
-// remind puts the group on one peer's list, whatever entries have told it: they may have been lost.
+// remind puts the group on one peer's list, even if entries have already carried the commit index to that
+// peer. Those entries may have been lost.
 func (s *notices) remind(g *Group, peer string) {
 	g.commits.forgetCarried(peer)
 	s.add(g, peer)
@@ -104,7 +104,7 @@ func (s *notices) run() {
 	defer echo.Stop()
 	roll := time.NewTimer(s.nextCheck())
 	defer roll.Stop()
-	said := make(groupsOf) // since the last echo; echo runs while there are any
+	said := make(groupsOf) // notices sent since the last echo; the echo timer runs while there are any
 	for {
 		select {
 		case <-s.wake:
@@ -117,7 +117,7 @@ func (s *notices) run() {
 		case <-roll.C:
 			s.node.wg.Go(s.node.askLeaders) // ends with the answers
 			for _, g := range s.node.openGroups() {
-				g.logs.forget() // what nobody wrote for as long as that need not be at hand
+				g.logs.forget() // a group without writes for this long needs no cached entries
 				g.cutLate()
 			}
 			roll.Reset(s.nextCheck())
@@ -148,14 +148,14 @@ func (s *notices) run() {
 	}
 }
 
-// nextCheck spreads the questions of nodes that were started together.
+// nextCheck returns a randomized delay, so that nodes that started together do not query leaders in step.
 func (s *notices) nextCheck() time.Duration {
 	every := s.node.cfg.Timing.Check
 	return every + rand.N(every)
 }
 
-// send tells the peer what is committed in the groups; unless it is an echo, without what entries
-// have told it.
+// send notifies the peer of the groups' commits. Unless echo is set, it omits commits that entries have
+// already carried to the peer.
 func (s *notices) send(peer string, groups map[*Group]bool, echo bool) {
 	var list []commit
 	for g := range groups {
@@ -197,7 +197,7 @@ func decodeCommits(raw []byte) ([]commit, error) {
 	return list, s.end()
 }
 
-// onCommits takes a leader's message.
+// onCommits handles a message with commit notices from a leader.
 func (n *Node) onCommits(from string, body []byte) error {
 	list, err := decodeCommits(body)
 	if err != nil {

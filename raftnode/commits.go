@@ -21,17 +21,17 @@ type commits struct {
 	carried      map[string]uint64 // by peer: see carry
 
 	// As follower.
-	noticed      notice // the newest one that is not with raft yet
+	noticed      notice // the newest notice that raft has not accepted yet
 	injecting    bool
-	missing      uint64 // committed, says the leader; this replica did not have it when it was told
+	missing      uint64 // index that the leader reported as committed and this replica did not have then
 	missingSince time.Time
-	missedAt     uint64 // what was committed here then
+	missedAt     uint64 // the local commit index at missingSince
 	awaited      uint64 // a reader waits until this is applied
 }
 
-// lastCommit returns what this replica can say as leader: the newest entry of its own term that it
-// knows to be committed. What it says stays true when it leads no longer: it was the leader of that
-// term, and the entry was committed.
+// lastCommit returns the notice that this replica can send as leader: the newest entry of its own term that
+// it knows to be committed. The notice stays true after the replica loses leadership, because the replica was
+// the leader of that term and the entry was committed.
 func (k *commits) lastCommit() (commit, bool) {
 	view := k.group.Leadership()
 	if view.Role != Serving {
@@ -51,8 +51,8 @@ func (k *commits) lastCommit() (commit, bool) {
 	return c, true
 }
 
-// carry notes that a request to the peer says that entries up to the index are committed. It may
-// get lost; raft then sends another one, and the echo tells as well.
+// carry records that a request to the peer carries index as its commit index. If the request is lost, raft
+// sends another, and the repeated notice (see echoAfter) also reports the commit.
 func (k *commits) carry(peer string, index uint64) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -62,7 +62,7 @@ func (k *commits) carry(peer string, index uint64) {
 	k.carried[peer] = index
 }
 
-// carriedTo returns the newest index of carry.
+// carriedTo returns the index that carry last recorded for the peer.
 func (k *commits) carriedTo(peer string) uint64 {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -76,8 +76,8 @@ func (k *commits) forgetCarried(peer string) {
 	delete(k.carried, peer)
 }
 
-// serves notes the barrier with which this replica began to serve, and tells followers: it commits
-// what earlier leaders left.
+// serves records the barrier with which this replica began to serve, and notifies followers, because the
+// barrier commits the entries that earlier leaders left.
 func (k *commits) serves(term, barrier uint64) {
 	k.mu.Lock()
 	k.barrierTerm, k.barrierIndex = term, barrier
@@ -105,7 +105,7 @@ func (k *commits) onCommit(from string, c commit) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if c.index > 0 && c.index <= k.appliedIndex && k.group.Leadership().Leader == from {
-		return // it is known
+		return // already known
 	}
 	if n := k.noticed; n.from != "" && (n.c.term > c.term || n.c.term == c.term && n.c.index > c.index) {
 		return
@@ -123,10 +123,10 @@ type notice struct {
 	c    commit
 }
 
-// A notice often overtakes the entry, which goes over another connection and is written to the
-// disk. It is tried again until it is believed, the leader is another one, or the pauses have
-// reached lastRetry; from then on the leader is asked to send the entry (see
-// elections.findOrphans), and says again what is committed.
+// A notice often overtakes its entry, which travels over another connection and must be written to disk. The
+// notice is retried until raft accepts it, the leader changes, or the pause has reached lastRetry. After that
+// the follower asks the leader to send the entry (see elections.findOrphans), and the leader repeats the
+// notice.
 const (
 	firstRetry = time.Millisecond
 	lastRetry  = 256 * time.Millisecond
@@ -166,7 +166,7 @@ func (k *commits) inject() {
 	}
 }
 
-// tell hands a notice to raft. done is false when the entry is not here yet.
+// tell hands a notice to raft. done is false if the entry has not arrived yet.
 func (k *commits) tell(n notice) (done bool) {
 	id := raft.ServerID(k.group.node.ServerID())
 	req := &raft.AppendEntriesRequest{
@@ -183,7 +183,7 @@ func (k *commits) tell(n notice) (done bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if n.c.index > k.missing {
-		// A far reader of a busy store always lacks an entry. It needs no help while it gets on.
+		// A distant reader of a busy store always lacks some entry. It needs no help while it makes progress.
 		has := k.group.raft.CommitIndex()
 		if k.missing == 0 || has >= k.missing || has > k.missedAt && k.group.isReader(string(id)) {
 			k.missingSince, k.missedAt = time.Now(), has
@@ -194,8 +194,8 @@ func (k *commits) tell(n notice) (done bool) {
 	return false
 }
 
-// lagging reports whether an entry that the leader has committed is missing here, and whether it
-// has been for a while, or a reader waits for it.
+// lagging reports whether this replica lacks an entry that the leader has committed, and whether to ask the
+// leader for it, because it has been missing for a while or a read is waiting for it.
 func (k *commits) lagging(now time.Time) (misses, ask bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -212,8 +212,8 @@ func (k *commits) lagging(now time.Time) (misses, ask bool) {
 	return misses, misses && now.Sub(k.missingSince) > laggingFor
 }
 
-// missesLocked reports whether an entry is missing still. To have it is not enough: that it is
-// committed was said when it was not here yet. mu is held.
+// missesLocked reports whether an entry is still missing. Having the entry is not enough: raft must also know
+// that it is committed, and the notice came before the entry did. mu must be held.
 func (k *commits) missesLocked() bool {
 	if k.missing != 0 && k.group.raft.CommitIndex() >= k.missing {
 		k.missing = 0
@@ -221,18 +221,18 @@ func (k *commits) missesLocked() bool {
 	return k.missing != 0
 }
 
-// MissesSince returns since when this replica lacks an entry of which its leader has told that it is
-// committed; zero: it lacks none.
+// MissesSince returns the time since which this replica has lacked an entry that its leader reported as
+// committed, or the zero time if it lacks none.
 func (g *Group) MissesSince() time.Time {
 	g.commits.mu.Lock()
 	defer g.commits.mu.Unlock()
-	if !g.commits.missesLocked() { // a replica that leads by now is not looked at by elections
+	if !g.commits.missesLocked() { // recheck here: elections does not check a replica that has become leader
 		return time.Time{}
 	}
 	return g.commits.missingSince
 }
 
-// miss says that a reader waits for an entry that the leader has applied.
+// miss records that a read is waiting for an entry that the leader has applied.
 func (k *commits) miss(index uint64) {
 	if applied, _ := k.group.machine.Applied(); applied >= index {
 		return

@@ -13,30 +13,31 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// How much log a replica keeps. hashicorp/raft counts entries, but an entry of ours is all that
-// waited in the batcher, from a hundred bytes to a megabyte: 8,192 of them may be 100 MB behind a
-// state that is no larger. So each replica also counts bytes, and has raft take a snapshot, which
-// is only a marker, and cut the log behind it when the log has grown by half of what it keeps.
+// These constants set how much log a replica keeps. hashicorp/raft counts entries, but one of our entries
+// holds everything that waited in the batcher, from a hundred bytes to a megabyte. So 8,192 entries may be
+// 100 MB of log for a state that is no larger. Each replica therefore also counts bytes. When the log has
+// grown by half of the amount to keep, the replica has raft take a snapshot, which writes only a snapshot
+// marker, and compact the log.
 //
-// What it keeps decides how long a follower may be away and still be sent entries instead of the
-// state. Sending the state costs the more the larger it is, so a large one keeps more: a sixteenth
-// of the state, between keepAtLeast and keepAtMost. A follower that is sent the state is not cut
-// off from what is written meanwhile, see logretention.go.
+// The amount kept determines how long a follower can be away and still be sent entries instead of the whole
+// state. A larger state costs more to send, so it keeps more log: a sixteenth of its size, between
+// keepAtLeast and keepAtMost. While a follower is being sent the state, the entries written in the meantime
+// are retained for it; see logretention.go.
 const (
 	keepAtLeast = 8 << 20
 	keepAtMost  = 64 << 20
 	keepShare   = 16
-	keepEntries = 16 // at least, however fat they are
+	keepEntries = 16 // minimum, however large the entries are
 )
 
 // growth is what a replica has applied since its log was last cut.
 type growth struct {
-	snapshotDue atomic.Uint64 // the entry whose application makes a snapshot due; never: one is planned
+	snapshotDue atomic.Uint64 // applying this index makes a snapshot due; never while one is scheduled
 
 	mu      sync.Mutex // guards what follows
 	entries uint64
 	bytes   int64
-	limit   int64 // bytes at which the log is cut; 0: raft cannot be asked yet
+	limit   int64 // bytes at which the log is cut; 0 until start is called
 	cutting bool
 	typical int64 // what average last returned
 
@@ -44,15 +45,15 @@ type growth struct {
 	allBytes   int64
 }
 
-// start is called when raft can be asked: it may apply entries before its owner has it.
+// start enables compaction once raft can be called. raft may apply entries before Group.raft is set.
 func (w *growth) start() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.limit = keepAtLeast / 2
 }
 
-// grew counts entries that were applied and reports whether the log is to be cut now. Until cut is
-// called the answer is then no.
+// grew counts applied entries and reports whether the log should be cut now. After returning true, it returns
+// false until cut is called.
 func (w *growth) grew(logs []*raft.Log) bool {
 	bytes := 0
 	for _, l := range logs {
@@ -71,8 +72,8 @@ func (w *growth) grew(logs []*raft.Log) bool {
 	return true
 }
 
-// due reports whether the log is to be cut now, however little it has grown. It is not while it is
-// being cut.
+// due reports whether a cut may start now, however little the log has grown. It returns false while a cut is
+// in progress.
 func (w *growth) due() bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -90,8 +91,8 @@ func (w *growth) all() (entries uint64, bytes int64) {
 	return w.allEntries, w.allBytes
 }
 
-// average returns the bytes of an entry, and begins to count anew. When hardly any were counted
-// they are what they were.
+// average returns the average size of an entry in bytes, and resets the counts. If too few entries were
+// counted, it returns the previous average.
 func (w *growth) average() int64 {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -102,17 +103,17 @@ func (w *growth) average() int64 {
 	return w.typical
 }
 
-// cut notes that the log was cut, or could not be, and how much a replica keeps.
+// cut records that a cut has finished or failed, and how many bytes of log the replica keeps.
 func (w *growth) cut(keep int64) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.limit, w.cutting = keep/2, false
 }
 
-// retainedBytes returns how many bytes of log to keep behind a state of so many bytes.
+// retainedBytes returns how many bytes of log to keep for a state of the given size.
 func retainedBytes(state int64) int64 { return min(max(state/keepShare, keepAtLeast), keepAtMost) }
 
-// grew is told of entries that were applied.
+// grew is called with entries that have been applied.
 func (g *Group) grew(logs []*raft.Log) {
 	if g.growth.grew(logs) {
 		g.startCompact()
@@ -125,8 +126,8 @@ func (g *Group) startCompact() {
 	}
 }
 
-// compact has raft take a snapshot and cut the log so that about as many bytes are left as are to
-// be kept, judged by the entries since the last time.
+// compact has raft take a snapshot and cut the log down to about the number of bytes to keep. It estimates
+// the size of an entry from those applied since the last cut.
 func (g *Group) compact() {
 	defer g.inflight.Done()
 	state, err := g.machine.Bytes()
@@ -145,17 +146,16 @@ func (g *Group) compact() {
 	}
 }
 
-// raft itself looks at every group's log once in an interval, and a thousand idle groups are then
-// looked at twenty times a second, for nothing: a log grows only when entries are stored. So raft's
-// interval is long (lookAtLog), and a group whose log has grown plans its snapshot when it applies
-// the entry that makes it due.
+// lookAtLog is raft's SnapshotInterval. raft checks every group's log once per interval, which for a thousand
+// idle groups would be twenty useless checks a second: a log grows only when entries are stored. So the
+// interval is long, and a group schedules its snapshot when it applies the entry that makes one due.
 const lookAtLog = 24 * time.Hour
 
 // never is an index that no entry has.
 const never = math.MaxUint64
 
-// armSnapshot has the next snapshot planned when the log has grown by snapshotThreshold entries
-// since the newest one; at once when it has already.
+// armSnapshot arranges for the next snapshot to be scheduled once the log has grown by snapshotThreshold
+// entries since the newest snapshot. If it already has, the snapshot is scheduled at once.
 func (g *Group) armSnapshot() {
 	due := uint64(snapshotThreshold)
 	if m := g.snapshots.current(); m != nil {
@@ -167,9 +167,9 @@ func (g *Group) armSnapshot() {
 	}
 }
 
-// grown plans a snapshot unless one is planned. It is taken after snapshotInterval, up to twice, so
-// that a busy group takes no more than one in that time, and that many that grow together do not
-// take theirs together.
+// grown schedules a snapshot unless one is already scheduled. The random delay of one to two
+// snapshotIntervals limits a busy group to one snapshot per interval, and keeps groups that grow together
+// from taking their snapshots at the same time.
 func (g *Group) grown() {
 	if g.growth.snapshotDue.Swap(never) == never {
 		return
@@ -181,12 +181,13 @@ func (g *Group) planSnapshot() {
 	g.gate.Lock()
 	defer g.gate.Unlock()
 	if !g.closing {
-		g.snapshotPlan = time.AfterFunc(snapshotInterval+rand.N(snapshotInterval), g.snapshot) // ends with the snapshot; Close stops it or waits
+		// Ends with the snapshot; Close stops the timer or waits for the snapshot.
+		g.snapshotPlan = time.AfterFunc(snapshotInterval+rand.N(snapshotInterval), g.snapshot)
 	}
 }
 
-// snapshot takes a snapshot, unless a leader's has come meanwhile, and waits for the log to grow
-// again. One that fails is tried again.
+// snapshot takes a snapshot, unless one has arrived from a leader in the meantime, and then arms the next
+// one. A failed snapshot is retried.
 func (g *Group) snapshot() {
 	if !g.enter() {
 		return
@@ -204,7 +205,7 @@ func (g *Group) snapshot() {
 	g.armSnapshot()
 }
 
-// snapshotNow has raft take a snapshot and cut its log. That there is nothing new is no error.
+// snapshotNow has raft take a snapshot and cut its log. Having nothing new to snapshot is not an error.
 func (g *Group) snapshotNow() error {
 	err := g.raft.Snapshot().Error()
 	if errors.Is(err, raft.ErrNothingNewToSnapshot) {
@@ -213,13 +214,14 @@ func (g *Group) snapshotNow() error {
 	return err
 }
 
-// Logs reports whether the log has the entry, or one before it, or cannot tell.
+// Logs reports whether the log still holds the entry at index or an earlier one. It also returns true if the
+// log cannot be read.
 func (g *Group) Logs(index uint64) bool {
 	first, err := g.store.FirstIndex()
 	return err != nil || first != 0 && first <= index
 }
 
-// Behind names the replicas that do not say that they have the entry.
+// Behind returns the names of the replicas that do not confirm having the entry at index.
 func (g *Group) Behind(ctx context.Context, index uint64) (names []string) {
 	all, _ := g.node.askStatusOf(ctx, []*Group{g}, (*Group).Replicas, askStatusWithin)
 	for _, id := range g.Replicas() {
@@ -230,8 +232,9 @@ func (g *Group) Behind(ctx context.Context, index uint64) (names []string) {
 	return names
 }
 
-// CutLog cuts off the entries up to the index, however short the log is. A later one must be applied.
-// A member that misses them is sent the state. It returns nil when they are cut off, durably.
+// CutLog deletes the entries up to and including upTo, however short the log is. A later entry must have been
+// applied. A member that lacks the deleted entries is sent the state. CutLog returns nil once the deletion is
+// durable.
 //
 // These are the steps of raft's own cut: a snapshot, and then the deletion of what it covers.
 func (g *Group) CutLog(upTo uint64) error {

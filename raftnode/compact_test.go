@@ -30,7 +30,7 @@ func TestGrowthAsksOnceUntilTheLogIsCut(t *testing.T) {
 	if w.grew(entry(keepAtLeast)) {
 		t.Fatal("the log is cut before raft is there")
 	}
-	w.average() // counts anew
+	w.average() // resets the counts
 	w.start()
 	if w.grew(entry(keepAtLeast / 4)) {
 		t.Fatal("a log that has grown little is cut")

@@ -15,29 +15,29 @@ import (
 	"github.com/quorate/quorate/raftnode/wal"
 )
 
-// Raft keeps replicas the same only as long as disks keep what they have synced. A disk that was put
-// back in time breaks that: others go on without what it has forgotten, and the logs need not even
-// contradict each other, since terms are given a second time. So replicas are compared, and DESIGN.md
-// says how.
+// Raft keeps replicas identical only as long as disks keep what they have synced. A disk that is rolled back
+// in time breaks that assumption. The other members continue without the entries it has lost, and the logs
+// need not even conflict, because the same terms are used a second time. So replicas are compared; DESIGN.md
+// describes how.
 
 // Comparable is a Machine that holds a sequence of items, which never change and are the same bytes
 // on every replica.
 type Comparable interface {
 	// LastPosition returns the number of the last item; the first one is 1.
 	LastPosition() uint64
-	// Sums returns a checksum for each item behind after, of limit at most; 0: it says nothing. With
-	// an error it returns those before the item that cannot be read.
+	// Sums returns the checksums of up to limit items that follow position after. A checksum of 0 carries no
+	// information. On error, Sums returns the checksums of the items before the unreadable one.
 	Sums(after uint64, limit int) ([]uint32, error)
 	// Item returns an item, for Heal of another replica's machine.
 	Item(position uint64) ([]byte, error)
-	// Heal takes another replica's item for one that cannot be read here.
+	// Heal replaces an item that cannot be read here with another replica's copy.
 	Heal(position uint64, item []byte) error
 }
 
 // Place is where replicas may differ.
 type Place struct {
 	Entry  bool   `json:"entry,omitempty"`  // an applied entry of the log; else an item of the machine
-	Digest bool   `json:"digest,omitempty"` // the machine's state beside its items; see Digestible
+	Digest bool   `json:"digest,omitempty"` // the machine's state other than its items; see Digestible
 	At     uint64 `json:"at,omitempty"`     // its index, or the item's position
 }
 
@@ -51,17 +51,18 @@ func (p Place) String() string {
 	return fmt.Sprintf("event %d", p.At)
 }
 
-// Verdict is what the members together say of this replica.
+// Verdict is the result of comparing this replica with the other members.
 type Verdict int
 
 const (
-	Undecided    Verdict = iota // no majority has the same
-	Sound                       // this replica has what a majority has, or nothing there that could differ
-	Contradicted                // a majority has the same, and this replica something else, or nothing that can be read
+	Undecided    Verdict = iota // no majority agrees
+	Sound                       // this replica agrees with a majority, or has nothing there that could differ
+	Contradicted                // a majority agrees, and this replica's data differs or is unreadable
 )
 
-// judge is a pure function. own is this replica's sum, which counts as one of the voters' if it votes;
-// others are the sums of the other voters that have answered. 0 is no answer.
+// judge returns the verdict on own, this replica's checksum, which counts toward a majority only if votes is
+// set. others are the checksums of the other voters that have answered; 0 means no answer. judge is a pure
+// function.
 func judge(own uint32, votes bool, others []uint32, voters int) Verdict {
 	count := make(map[uint32]int)
 	for _, sum := range others {
@@ -82,17 +83,17 @@ func judge(own uint32, votes bool, others []uint32, voters int) Verdict {
 	return Undecided
 }
 
-// What is asked of a member's replica, and its answer:
+// A methodSums request and its response:
 //
-//	key (text) · flags · after · limit · from · to (numbers): all members are known to be the same behind from, up to to
-//	compared (number): how far this member knows that · checksums, 4 bytes each; or, with flagItem, the item's bytes
+//	key (text) · flags · after · limit · from · to (numbers): all members are known to agree in (from, to]
+//	compared (number): up to where this member knows that all agree ·
+//	checksums, 4 bytes each; or, with flagItem, the item's bytes
 const (
-	flagEntries = 1 << 0 // of the log, and not of the machine
-	flagDoubt   = 1 << 1 // others have something else here: the member should look for itself
-	flagItem    = 1 << 2 // the item's bytes behind from, and no checksum; part of them, if they are many
-	// Compat 0.3.0: its nodes ignore these two. They wake, and answer no digest.
-	flagDoze   = 1 << 3 // a replica that sleeps answers without waking
-	flagDigest = 1 << 4 // the machine's digest, if after is its last applied entry; limit is 0
+	flagEntries = 1 << 0 // checksums of log entries instead of the machine's items
+	flagDoubt   = 1 << 1 // other members differ here, so the receiver should check its own replica
+	flagItem    = 1 << 2 // the item's bytes from offset from instead of a checksum; at most itemPart
+	flagDoze    = 1 << 3 // a replica that sleeps answers without waking
+	flagDigest  = 1 << 4 // the machine's digest, if after is its last applied entry; limit is 0
 )
 
 type sumsQuestion struct {
@@ -152,7 +153,7 @@ func (n *Node) answerSums(ctx context.Context, body []byte) ([]byte, error) {
 	if q.flags&flagDigest != 0 {
 		return g.comparison.answerDigest(ctx, b, q.after)
 	}
-	if q.limit == 0 { // the asker has compared all there is
+	if q.limit == 0 { // the caller has compared everything
 		return b, g.comparison.compared.save(g.store)
 	}
 	sums, err := g.comparison.sums(q.flags&flagEntries != 0, q.after, int(min(q.limit, maxSums)))
@@ -194,7 +195,7 @@ func (c *Comparison) sums(entries bool, after uint64, limit int) (sums []uint32,
 	for index := after + 1; index <= min(applied, after+uint64(limit)); index++ {
 		var e raft.Log
 		sum := uint32(0)
-		if c.group.store.GetLog(index, &e) == nil { // else it was cut off, and says nothing
+		if c.group.store.GetLog(index, &e) == nil { // otherwise the entry was compacted, and 0 means unknown
 			sum = entrySum(&e)
 		}
 		sums = append(sums, sum)
@@ -207,7 +208,7 @@ func entrySum(e *raft.Log) uint32 {
 	return max(1, crc32.Update(crc32.ChecksumIEEE(head), crc32.IEEETable, e.Data))
 }
 
-// member is another replica's answer.
+// memberSums is another replica's answer.
 type memberSums struct {
 	id       string
 	compared uint64
@@ -222,7 +223,7 @@ func (a *memberSums) at(i int) uint32 {
 	return binary.BigEndian.Uint32(a.rest[4*i:])
 }
 
-// askSums asks members at the same time.
+// askSums sends q to the members concurrently.
 func (c *Comparison) askSums(ctx context.Context, members []string, q sumsQuestion) []memberSums {
 	wait := compareWait
 	if q.flags&flagDigest != 0 {
@@ -264,9 +265,9 @@ func (c *Comparison) Complete() bool {
 	return !slices.ContainsFunc(c.peers(), func(id string) bool { return !c.group.node.detector.reachable(id) })
 }
 
-// Compare holds the next items, limit at most, against those of all other members. It returns the
-// first place where one has something else, and whether another call should follow. What all have is
-// not compared again, by any of them.
+// Compare compares the next items, at most limit, with those of all other members. It returns the first place
+// where a member differs, and whether the caller should call again. Items on which all members agree are not
+// compared again by any member.
 func (c *Comparison) Compare(ctx context.Context, limit int) (differs *Place, more bool, err error) {
 	if !c.group.enter() {
 		return nil, false, ErrClosed
@@ -285,7 +286,7 @@ func (c *Comparison) Compare(ctx context.Context, limit int) (differs *Place, mo
 		if a.err != nil {
 			return nil, false, fmt.Errorf("compare with %s: %w", ServerName(a.id), a.err)
 		}
-		if a.compared < after { // its disk is new, or has gone back
+		if a.compared < after { // the member's disk is new or was rolled back
 			c.compared.begin(a.compared, a.compared)
 			return nil, true, nil
 		}
@@ -301,7 +302,7 @@ func (c *Comparison) Compare(ctx context.Context, limit int) (differs *Place, mo
 		}
 	}
 	if same == 0 {
-		if from < after { // the others have yet to hear how far they are the same
+		if from < after { // the others have yet to learn how far all agree
 			c.compared.begin(after, after)
 		}
 		return nil, false, c.compared.save(c.group.store)
@@ -310,8 +311,9 @@ func (c *Comparison) Compare(ctx context.Context, limit int) (differs *Place, mo
 	return nil, true, nil
 }
 
-// Judge asks the members what they have at the place, and says who is right. Those who are wrong are
-// told to look for themselves. An item that cannot be read here is taken from a member that can.
+// Judge asks the members what they have at p, and returns the verdict on this replica. If this replica is
+// sound, members that differ are asked to check themselves. An item that cannot be read here is fetched from
+// a member that can read it.
 func (c *Comparison) Judge(ctx context.Context, p Place) (Verdict, error) {
 	if !c.group.enter() {
 		return Undecided, ErrClosed
@@ -334,7 +336,7 @@ func (c *Comparison) Judge(ctx context.Context, p Place) (Verdict, error) {
 		c.group.suspect()
 		return Sound, nil
 	}
-	if own == 0 && damage == nil { // it is behind, or has cut that off: nothing here is wrong
+	if own == 0 && damage == nil { // this replica lags or has compacted the entry, so nothing here is wrong
 		return Sound, nil
 	}
 	verdict := c.verdictOn(own, answers, 0)
@@ -387,11 +389,11 @@ func (c *Comparison) fetchItem(ctx context.Context, member string, position uint
 	}
 }
 
-// compared is up to where all members' items are known to be the same. It lies beside the group's
-// votes, so a disk that goes back in time forgets that too.
+// compared is the position up to which all members' items are known to be identical. It is stored with the
+// group's votes, so a disk that is rolled back loses it too.
 type compared struct {
 	mu     sync.Mutex // guards what follows
-	from   uint64     // what is behind from, up to to, was found the same last, and the others have not heard it
+	from   uint64     // (from, to] is the range last found identical; the others do not know that yet
 	to     uint64
 	stored uint64
 }
@@ -423,7 +425,7 @@ func (c *compared) begin(from, to uint64) {
 	c.from, c.to = from, to
 }
 
-// save writes it down, unless it was.
+// save persists the position if it has changed.
 func (c *compared) save(store wal.Store) error {
 	c.mu.Lock()
 	to := c.to
@@ -436,8 +438,8 @@ func (c *compared) save(store wal.Store) error {
 	return store.SetUint64(comparedKey, to)
 }
 
-// note takes what another member has found out, if it follows on what is known here. It returns what
-// is known now.
+// note accepts a range that another member has found identical, if it continues the range known here. It
+// returns the resulting position.
 func (c *compared) note(from, to uint64) uint64 {
 	c.mu.Lock()
 	defer c.mu.Unlock()

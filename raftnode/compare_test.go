@@ -68,7 +68,9 @@ func newComparableCluster(t *testing.T) *testCluster {
 	return c.start()
 }
 
-// A disk that was put back in time helps to elect a leader that lacks what was acknowledged, and others go on without it. Who has it still is told to throw away what it has applied: it does not, and finds out that it is
+// A disk that was put back in time helps to elect a leader that lacks what was acknowledged, and others
+// continue without it. A replica that still has it is told to throw away what it has applied: it does not,
+// and finds out that it is
 // the one that a majority contradicts.
 func TestADiskThatWentBackIsFoundOut(t *testing.T) {
 	c := newComparableCluster(t)

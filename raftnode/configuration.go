@@ -8,12 +8,12 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// configurations are the newest configuration in this replica's log, committed or not, and the one
-// before it, which counts again when a leader takes the newest back. Raft decides by the newest
-// one, and so does every other part that counts members.
+// configurations holds the newest configuration in this replica's log, committed or not, and the previous
+// one, which applies again if a leader overwrites the newest. Raft uses the newest configuration, and so does
+// all other code that counts members.
 //
-// The log's own layer keeps them (see parallelLog): it sees every entry that is read when the group
-// opens, stored, or cut off. To ask raft each time would cost a copy.
+// parallelLog keeps them up to date, since it sees every entry that is stored, deleted, or read when the
+// group opens. Asking raft each time would cost a copy.
 type configurations struct {
 	newest atomic.Pointer[configuration]
 
@@ -24,7 +24,7 @@ type configurations struct {
 	watched  []string   // the servers that were given to the detector
 }
 
-// configuration is who is in a group, by server id.
+// configuration lists a group's members by server id.
 type configuration struct {
 	index  uint64 // of its entry
 	all    []string
@@ -55,8 +55,8 @@ func (c *configurations) current() *configuration {
 	return noMembers
 }
 
-// asOf returns the newest configuration that is not behind the entry; false when it is not known any
-// more.
+// asOf returns the newest configuration at or before index. It returns false if that configuration is not
+// known any more.
 func (c *configurations) asOf(index uint64) (*configuration, bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -81,7 +81,7 @@ func (c *configuration) encode() []byte {
 	return raft.EncodeConfiguration(conf)
 }
 
-// found takes a configuration that is in the log. They come in any order while the group opens.
+// found records a configuration entry of the log. While the group opens, they may be found in any order.
 func (c *configurations) found(index uint64, conf raft.Configuration) (changed bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -97,8 +97,7 @@ func (c *configurations) found(index uint64, conf raft.Configuration) (changed b
 	return false
 }
 
-// snapshot takes the configuration of a snapshot: it replaces what the log had up to the snapshot's
-// end.
+// snapshot records the configuration of a snapshot, which replaces those in the log up to the snapshot's end.
 func (c *configurations) snapshot(m *marker) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -111,7 +110,7 @@ func (c *configurations) snapshot(m *marker) {
 	c.newest.Store(n)
 }
 
-// cutOff is told that the log has lost its end, from the entry on.
+// cutOff is called when the log's entries from first to the end have been deleted.
 func (c *configurations) cutOff(first uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -125,23 +124,22 @@ func (c *configurations) cutOff(first uint64) {
 // replica's log. The caller must not change them.
 func (g *Group) Members() []string { return g.members.current().voters }
 
-// Replicas returns the server ids of all that have a replica, learners too. The caller must not
-// change them.
+// Replicas returns the server ids of all replicas, including learners. The caller must not change them.
 func (g *Group) Replicas() []string { return g.members.current().all }
 
-// reconfigured has everything follow the newest configuration that has to know it.
+// reconfigured updates everything that depends on the newest configuration.
 func (g *Group) reconfigured() {
 	g.watch()
 	g.node.changes.look(g)
 }
 
-// restored takes the members of a state that a leader has sent.
+// restored adopts the members of a snapshot that a leader has sent.
 func (g *Group) restored(m *marker) {
 	g.members.snapshot(m)
 	g.reconfigured()
 }
 
-// watch has the detector watch the replicas that there are now.
+// watch points the detector at the group's current replicas.
 func (g *Group) watch() {
 	g.members.watching.Lock()
 	defer g.members.watching.Unlock()

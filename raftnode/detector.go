@@ -14,20 +14,20 @@ import (
 	"github.com/quorate/quorate/raftnode/transport"
 )
 
-// detector tells which nodes can be reached, once for all groups. So the groups' own timers can be
-// long, and idle groups cost nothing.
+// detector is the failure detector: it tracks which nodes are reachable, once for all groups. That lets the
+// groups' own timers be long, so idle groups cost nothing.
 //
 // It sends every peer a probe each Timing.Probe, and when a connection breaks. A peer is gone after
 // Timing.Silence without an answer, or sooner when its process refuses connections. Only answers to
 // our own probes count as signs of life. So a peer that can send but not receive is gone too.
 //
-// Probes carry the sender's view of the other nodes. One node's silence may be that node's own
-// trouble. So a leader is replaced only when a majority of its group's members agrees that it is
-// gone (see peerView.agreed). A node whose disk hangs, and neither writes nor fails, reports itself
-// as gone.
+// Probes carry the list of nodes that the sender considers gone. If only one node gets no answers, the fault
+// may lie with that node. So a leader is replaced only when a majority of its group's members agrees that it
+// is gone (see peerView.agreed). A node whose disk hangs, neither completing nor failing a write, reports
+// itself as gone.
 type detector struct {
 	node *Node
-	// The number of this process: a peer that restarts leads nothing any more, however fast it was.
+	// process identifies this run of the process. A peer that restarts, however quickly, loses all its leaderships.
 	process uint64
 	changed func()       // called after every change of a peer's state; must not block
 	missing atomic.Bool  // some peer is gone
@@ -36,30 +36,30 @@ type detector struct {
 
 	mu    sync.Mutex // guards what follows, and what peers point to
 	peers map[string]*peerState
-	hangs bool          // this node's own disk takes a write for longer than Timing.Hang
-	stood time.Duration // how long this process stood still during that write
-	// late is by how much this process has lately been behind its own timers. On a machine that is
-	// short of processor time answers are there and not read yet, so peers get as much longer.
+	hangs bool          // a write to this node's own disk has been running for longer than Timing.Hang
+	stood time.Duration // how long this process was paused during that write
+	// late is how late this process's own timers have recently fired. On a machine that is short of CPU,
+	// answers may have arrived but not been read yet, so peers get correspondingly more time.
 	late time.Duration
 }
 
 type peerState struct {
 	groups   int       // open groups that have it as a member
-	gone     bool      // true until it is heard for the first time
-	since    time.Time // when it began to be watched, or a new process of it said so
+	gone     bool      // true until the peer first answers
+	since    time.Time // when watching began, or when a new process of the peer first probed this node
 	heard    time.Time // when the last answered probe was sent
-	asked    time.Time // when it was first probed since it has answered; zero: not yet
+	asked    time.Time // when the first probe since its last answer was sent; zero if none was
 	failing  time.Time // since when its connections fail; zero when they do not
 	troubled bool      // a probe was not answered; messages may have been lost as well
-	process  uint64    // as it last said
-	view     []string  // the nodes that it thinks gone
-	viewed   time.Time // when it said so
+	process  uint64    // the process number it last reported
+	view     []string  // the nodes that it considers gone
+	viewed   time.Time // when it reported view
 	probing  int       // probes that are not answered yet
 }
 
 const (
-	// refusedFor is how long a peer's connections must fail until the peer is gone. A process that
-	// has ended refuses them. One that restarts its listener does not for so long.
+	// refusedFor is how long connections to a peer must fail before the peer counts as gone. A process that
+	// has exited keeps refusing them; one that only restarts its listener recovers sooner.
 	refusedFor = 150 * time.Millisecond
 	maxProbing = 3
 )
@@ -93,18 +93,18 @@ func (d *detector) run(ctx context.Context) {
 }
 
 const (
-	// A peer gets so many times longer than this process is late: a probe and its answer wait for a
-	// processor here and there, some six times.
+	// lateTimes multiplies this process's lateness to give a peer's extra time. A probe and its answer wait
+	// for a CPU about six times along the way.
 	lateTimes  = 6
-	lateAtMost = 10 * time.Second // and no more than this
+	lateAtMost = 10 * time.Second // upper bound of the extra time
 	lateEnough = 20 * time.Millisecond
 )
 
-// wasLate notes by how much a timer of this process was late. It is forgotten within seconds.
+// wasLate records how late a timer of this process fired. The value decays within seconds.
 //
-// Of a process that stood still, as one whose machine was moved, the peers were not silent: their
-// answers were not read. Nor did its disk hang. That time does not count, or it would give up all
-// that it leads.
+// If this process was paused, for example while its machine was migrated, its peers were not silent and its
+// disk did not hang; it just did not read the answers. That time is not counted, because otherwise the node
+// would give up all its leaderships.
 func (d *detector) wasLate(by time.Duration) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -140,8 +140,8 @@ func (d *detector) probeAll() {
 	}
 }
 
-// Heard tells that the server is there, or has another address than before. It is probed at once if it
-// is gone: a node that has just been started takes part as soon as its peers hear it.
+// Heard reports to the node that a server is up or has a new address. If the server counts as gone, it is
+// probed at once, so a node that has just started takes part as soon as its peers learn of it.
 func (n *Node) Heard(serverID string) {
 	n.transport.Retry(serverID)
 	d := n.detector
@@ -183,8 +183,8 @@ func (d *detector) unwatch(members []string) {
 	}
 }
 
-// round counts silent peers as gone and sends every peer a probe, which says so. It returns the
-// time until the next round, which is shorter while a peer's connections fail.
+// round marks silent peers as gone and sends every peer a probe with the result. It returns the time until
+// the next round, which is shorter while connections to a peer fail.
 func (d *detector) round(ctx context.Context) (wait time.Duration) {
 	d.mu.Lock()
 	t := d.node.cfg.Timing
@@ -243,7 +243,7 @@ func (d *detector) probeLocked(ctx context.Context, id string, p *peerState) {
 	body := d.encodeLocked()
 	d.node.wg.Add(1)
 	within := d.silence()
-	go func() { // ends with the answer, or then
+	go func() { // ends with the answer or the timeout
 		defer d.node.wg.Done()
 		d.probe(ctx, id, p, body, within)
 	}()
@@ -257,7 +257,7 @@ func (d *detector) probe(ctx context.Context, id string, p *peerState, body []by
 	d.probed(id, p, sent, raw, err)
 }
 
-// probed notes the outcome of a probe, and when the probe was sent.
+// probed records the outcome of a probe that was sent at the given time.
 func (d *detector) probed(id string, p *peerState, sent time.Time, raw []byte, err error) {
 	var process uint64
 	var view []string
@@ -274,16 +274,16 @@ func (d *detector) probed(id string, p *peerState, sent time.Time, raw []byte, e
 		healed, p.troubled = p.troubled, false
 		if hangs := slices.Contains(view, id); p.gone != hangs {
 			p.gone, changed = hangs, true
-			d.probeAll() // others should not go on counting this node among those that miss it
+			d.probeAll() // so that the others learn at once of this node's changed opinion
 		}
 		if p.process != process {
 			p.process, changed = process, true
 		}
 		changed = d.viewedLocked(p, view) || changed
-	case errors.As(err, &refusal): // it lives, and has more to do than it can
+	case errors.As(err, &refusal): // the peer is alive but overloaded
 		p.answeredLocked(sent)
 		p.troubled = true
-	case errors.Is(err, transport.ErrOverloaded): // this node has; nothing was asked
+	case errors.Is(err, transport.ErrOverloaded): // this node is overloaded, and the probe was not sent
 		p.troubled = true
 		if p.probing == 0 {
 			p.asked = time.Time{}
@@ -291,7 +291,7 @@ func (d *detector) probed(id string, p *peerState, sent time.Time, raw []byte, e
 	default:
 		p.troubled = true
 		if !errors.Is(err, context.DeadlineExceeded) && p.failing.IsZero() {
-			p.failing = time.Now() // not since it was sent: this process may have been paused
+			p.failing = time.Now() // not the send time, because this process may have been paused
 			d.probeAll()
 		}
 	}
@@ -306,7 +306,7 @@ func (d *detector) probed(id string, p *peerState, sent time.Time, raw []byte, e
 	}
 }
 
-// countLocked notes whether some peer is gone.
+// countLocked records whether any peer is gone.
 func (d *detector) countLocked() {
 	missing := false
 	for _, p := range d.peers {
@@ -315,18 +315,18 @@ func (d *detector) countLocked() {
 	d.missing.Store(missing)
 }
 
-// answeredLocked notes a sign of life: an answer to a probe that was sent at the time.
+// answeredLocked records a sign of life: an answer to the probe that was sent at the given time.
 func (p *peerState) answeredLocked(sent time.Time) {
 	p.failing, p.asked = time.Time{}, time.Time{}
 	if p.probing > 0 {
-		p.asked = time.Now() // of the others, at the latest
+		p.asked = time.Now() // the outstanding probes were sent no later than this
 	}
 	if sent.After(p.heard) {
 		p.heard = sent
 	}
 }
 
-// answer is the handler of methodProbe. A peer that was gone and asks is probed at once.
+// answer is the handler of methodProbe. If the sender counts as gone, it is probed back at once.
 func (d *detector) answer(from string, body []byte) ([]byte, error) {
 	process, view, err := decodeProbe(body)
 	if err != nil {
@@ -339,7 +339,9 @@ func (d *detector) answer(from string, body []byte) ([]byte, error) {
 		if p.process != process { // a new process is not missed before it had the time to answer
 			p.process, p.since, changed = process, time.Now(), true
 		}
-		hangs := slices.Contains(view, from) // such a one is gone though it answers; two would probe each other without a pause
+		// A peer whose disk hangs stays gone although it answers. Two such peers must not probe each other
+		// back in an endless loop.
+		hangs := slices.Contains(view, from)
 		if p.gone && !hangs && p.probing < maxProbing {
 			d.probeLocked(d.node.ctx, from, p)
 		}
@@ -401,14 +403,13 @@ func (d *detector) reachable(id string) bool {
 	return p != nil && !p.gone
 }
 
-// missedLocked reports whether the peer should answer and does not. A process that this node has
-// never heard is not missed before it had the time to answer.
+// missedLocked reports whether the peer should answer and does not. A process that has never answered this
+// node is not missed until it has had time to answer.
 func (d *detector) missedLocked(p *peerState) bool {
 	return p.gone && (p.heard.After(p.since) || time.Since(p.since) > d.node.cfg.Timing.Silence)
 }
 
-// processOf returns a number that changes when the node's process is started anew. It is 0 while it
-// is not known.
+// processOf returns a number that changes when the node's process restarts, or 0 while it is unknown.
 func (d *detector) processOf(id string) uint64 {
 	d.mu.Lock()
 	defer d.mu.Unlock()

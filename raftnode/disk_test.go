@@ -38,7 +38,7 @@ func (d *testDisk) hold() {
 	d.held = make(chan struct{})
 }
 
-// release lets them go on.
+// release lets them continue.
 func (d *testDisk) release() {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -168,12 +168,12 @@ func TestAFollowerThatMissedEntriesIsSentThem(t *testing.T) {
 	}
 }
 
-// A leader whose process was started anew so fast that nobody missed it leads nothing, and the others see that.
+// A leader whose process restarted so fast that no peer missed it leads nothing, and the others see that.
 func TestALeaderThatRestartsAtOnceIsReplaced(t *testing.T) {
 	sideBySide(t)
 	c := newCluster(t, 3)
 	for _, m := range c.members {
-		m.timing.Silence = time.Hour // nobody misses it
+		m.timing.Silence = time.Hour // no peer misses it
 	}
 	c.start()
 	leader := c.leader(t)
@@ -254,7 +254,7 @@ func TestWhoIsHeardIsProbed(t *testing.T) {
 	}
 }
 
-// A leader whose replica alone is closed, as one that met damage is, is replaced, though its node goes on.
+// A leader whose replica alone is closed, as one that met damage is, is replaced, though its node stays up.
 func TestALeaderThatClosesIsReplaced(t *testing.T) {
 	sideBySide(t)
 	c := newCluster(t, 3).start()
@@ -279,7 +279,7 @@ func TestCommitNotices(t *testing.T) {
 }
 
 // loseNotices makes every message about commits that the member sends get lost. told waits until each of the others would have heard of the entry; heal ends it, and reports
-// whether somebody would have heard of the last one more than once: then its echo is lost too.
+// whether a follower would have been notified of the last one more than once: then its echo is lost too.
 func (m *member) loseNotices() (told func(index uint64), heal func() (more bool)) {
 	var mu sync.Mutex // guards lost and times
 	lost, times := map[string]uint64{}, map[string]int{}
@@ -370,7 +370,7 @@ func TestALeaderWithoutFollowersCloses(t *testing.T) {
 	sideBySide(t)
 	c := newCluster(t, 3)
 	for _, m := range c.members {
-		m.timing.Silence = time.Hour // the nodes go on, so nobody is missed
+		m.timing.Silence = time.Hour // the nodes stay up, so none is missed
 	}
 	c.start()
 	leader := c.leader(t)
@@ -431,7 +431,7 @@ func TestATransferThatIsNotTakenEnds(t *testing.T) {
 	leader := c.leader(t)
 	leader.mustWrite("a")
 	to := c.followers(leader)[0]
-	c.silence(to, true) // it is told to stand, and nobody hears that it does
+	c.silence(to, true) // it is told to campaign, and its vote requests are lost
 	if err := leader.group.Transfer(to.node.ServerID()); err != nil {
 		t.Fatal(err)
 	}

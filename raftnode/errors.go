@@ -19,8 +19,8 @@ var (
 	ErrAllStop        = errors.New("no member stays that could take over: nodes stop together")
 )
 
-// applyError sorts raft's errors into the ones above. An error before the entry entered the
-// leader's log is definite; once it is there, only a commit tells.
+// applyError maps raft's errors to the ones above. An error that occurs before the entry is in the leader's
+// log is definite. After that, only a commit settles the outcome.
 func applyError(err error) error {
 	switch {
 	case err == nil:

@@ -65,7 +65,7 @@ func (s *sum) ApplyBatch(entries []*raft.Log) []any {
 
 func (s *sum) save() {
 	if err := disk.WriteJSON(s.path, s.state); err != nil {
-		panic(err) // a replica that cannot apply must not go on
+		panic(err) // a replica that cannot apply must not continue
 	}
 	close(s.applied)
 	s.applied = make(chan struct{})

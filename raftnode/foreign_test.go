@@ -11,7 +11,7 @@ import (
 )
 
 // F has an entry that was never committed, then receives a snapshot that covers it. raft would keep F's old log below the snapshot, and F, once it leads, would send it to a member that is
-// far behind, with a commit index beyond it: that member would apply the entry, and nothing would ever mend it.
+// far behind, with a commit index beyond it: that member would apply the entry, and nothing would ever repair it.
 func TestWhatASnapshotCoversIsNotSentToOthers(t *testing.T) {
 	sideBySide(t)
 	c := newCluster(t, 5).start()
@@ -125,7 +125,7 @@ func TestBootstrapThatWasCutOff(t *testing.T) {
 	}
 }
 
-// What a replica is told to do as leader, when it leads no longer, costs nobody a term.
+// What a replica is told to do as leader, when it leads no longer, does not cause a new term.
 func TestOnlyALeaderStepsDown(t *testing.T) {
 	sideBySide(t)
 	c := newCluster(t, 3).start()
@@ -146,7 +146,7 @@ func TestALeaderThatIsElectedAgainDuringATransferServes(t *testing.T) {
 	c := newCluster(t, 3).start()
 	leader := c.allTake(t, "a")
 	to := c.followers(leader)[0]
-	c.isolate(to, true) // swallows what is sent; nobody is told
+	c.isolate(to, true) // swallows what is sent, without an error
 	id := raft.ServerID(to.node.ServerID())
 	leader.group.raft.LeadershipTransferToServer(id, raft.ServerAddress(id)) // what Group.Transfer does once successor has answered
 	eventually(t, "raft hands over", func() bool {

@@ -386,7 +386,8 @@ func TestAGroupIsOpenOnce(t *testing.T) {
 	}
 }
 
-// A follower that was away while the log was compacted gets the state, keeps it over a restart, and goes on from there.
+// A follower that was away while the log was compacted gets the state, keeps it over a restart, and continues
+// from there.
 func TestAFollowerThatWasAwayGetsASnapshot(t *testing.T) {
 	sideBySide(t)
 	c := newCluster(t, 3).start()
@@ -397,7 +398,7 @@ func TestAFollowerThatWasAwayGetsASnapshot(t *testing.T) {
 	for i := range 50 {
 		leader.mustWrite(fmt.Sprint(i))
 	}
-	for _, m := range c.members { // whoever leads then has no old entries to send
+	for _, m := range c.members { // so that any leader has no old entries to send
 		if m.group != nil {
 			if err := m.group.LinearizableRead(testContext(t)); err != nil {
 				t.Fatal(err)
@@ -432,7 +433,7 @@ func TestAFollowerThatWasAwayGetsASnapshot(t *testing.T) {
 	}
 }
 
-// A node that is about to stop takes nothing over, and when all others are, nobody waits for them.
+// A node that is about to stop takes nothing over, and when all others are, the leader does not wait for them.
 func TestNobodyHandsOverToWhoStops(t *testing.T) {
 	sideBySide(t)
 	c := newCluster(t, 3).start()

@@ -134,7 +134,8 @@ func (m *member) removeLog() {
 	}
 }
 
-// Found by a test: with the log and the vote lost and a snapshot marker there, the replica opened with the marker as its whole log, and votes anew in terms it
+// Found by a test: with the log and the vote lost and a snapshot marker there, the replica opened with the
+// marker as its whole log, and votes again in terms it
 // has voted in. Entries behind the marker that it has acknowledged are gone.
 func TestALostLogBehindASnapshotIsDamage(t *testing.T) {
 	m := single(t, true)

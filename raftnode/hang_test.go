@@ -20,7 +20,7 @@ func hanging(t *testing.T) (c *testCluster, leader *member) {
 }
 
 // The leader's disk takes nothing any more and returns no error either, as network storage does that has lost its other end. The others, which are a majority and well, elect another one, and this one's owner
-// hears that it leads no longer, though raft's main loop waits for the disk. When the disk goes on it follows.
+// hears that it leads no longer, though raft's main loop waits for the disk. When the disk resumes, it follows.
 func TestALeaderWhoseDiskHangsIsReplaced(t *testing.T) {
 	sideBySide(t)
 	c, leader := hanging(t)
@@ -49,7 +49,7 @@ func TestALeaderWhoseDiskHangsIsReplaced(t *testing.T) {
 	}
 }
 
-// A leader whose disk hangs goes on leading while the others are no majority without it: nobody would take its place.
+// A leader whose disk hangs keeps leading while the others are no majority without it: no replica could take its place.
 func TestALeaderWhoseDiskHangsStaysWhenNobodyCanFollowIt(t *testing.T) {
 	sideBySide(t)
 	c, leader := hanging(t)
@@ -68,7 +68,8 @@ func TestALeaderWhoseDiskHangsStaysWhenNobodyCanFollowIt(t *testing.T) {
 	leader.mustWrite("third")
 }
 
-// The disk goes on before anybody else is elected: raft, which still leads, steps down, so that somebody leads for the owner too.
+// The disk resumes before another replica is elected: raft, which still leads, steps down, so that the owner
+// sees a leader again.
 func TestALeaderThatGaveUpForNothing(t *testing.T) {
 	sideBySide(t)
 	c := newCluster(t, 3).start()

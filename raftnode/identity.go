@@ -21,21 +21,21 @@ const (
 	identityFormat = 1
 )
 
-// Identity is who this disk is. A server's id is its name and the id of its disk, so a machine that
-// comes back with an empty disk is a new member: it cannot vote under the old one's identity and so
-// cannot help elect a leader that lacks acknowledged entries.
+// Identity identifies a data directory. A server's id is its name plus the id of its disk, so a machine that
+// comes back with an empty disk is a new member. It cannot vote under the old identity, and so cannot help
+// elect a leader that lacks acknowledged entries.
 type Identity struct {
 	Format  int       `json:"format"`
 	Name    string    `json:"name"`
-	DiskID  string    `json:"disk_id"` // 16 hex digits, drawn when the directory was first used
+	DiskID  string    `json:"disk_id"` // 16 random hex digits, chosen when the directory was first used
 	Created time.Time `json:"created"`
 
 	dir  string
 	lock *os.File
 }
 
-// OpenIdentity locks dir for this process and reads who it is, drawing an identity for an empty
-// directory. It creates dir when missing.
+// OpenIdentity locks dir for this process and reads its identity, generating one if the directory is empty.
+// It creates dir if it is missing.
 //
 // It refuses a directory that another process uses, that belongs to another name, or that holds
 // data without an identity.
@@ -68,7 +68,7 @@ func (id *Identity) ServerID() string { return id.Name + "~" + id.DiskID }
 // Dir returns the data directory.
 func (id *Identity) Dir() string { return id.dir }
 
-// Close gives the directory free for another process.
+// Close unlocks the directory, so that another process can use it.
 func (id *Identity) Close() error { return id.lock.Close() }
 
 // ServerName returns the name part of a server id.

@@ -10,9 +10,9 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// What peers ask of a group is looked at here before raft is given it; see transport.Inspect. raft
-// 1.8.0 stores what a leader sends before it looks at it, and it refuses what it has cut off and
-// could know that it has.
+// This file inspects requests from peers before raft receives them; see transport.Inspect. That is needed for
+// two reasons: raft 1.8.0 stores what a leader sends before validating it, and it rejects requests that refer
+// to entries it has compacted, although it could know that it has them.
 
 // errForeign means that a peer sent something that no leader sends.
 var errForeign = errors.New("no leader sends this")
@@ -50,7 +50,8 @@ func (l *parallelLog) arrives(req any) (answer any, err error) {
 			return nil, errNewcomer
 		}
 		if r := l.raft.Load(); r != nil {
-			if _, leader := r.LeaderWithID(); leader != "" && string(leader) == string(req.ID) { // others ask when there is no leader
+			// A request from any other sender is not a transfer.
+			if _, leader := r.LeaderWithID(); leader != "" && string(leader) == string(req.ID) {
 				l.group.leadership.handedOver.Store(r.CurrentTerm())
 			}
 		}
@@ -58,8 +59,8 @@ func (l *parallelLog) arrives(req any) (answer any, err error) {
 	return nil, nil
 }
 
-// checkEntries refuses entries over which raft panics when it applies them, or reads them at its
-// next start: it has stored them by then, so the process would end at each start.
+// checkEntries refuses entries that would make raft panic when it applies them or reads them at its next
+// start. raft has stored them by then, so the process would crash at every start.
 func checkEntries(req *raft.AppendEntriesRequest) error {
 	if req.PrevLogEntry+uint64(len(req.Entries)) < req.PrevLogEntry {
 		return fmt.Errorf("%w: entries that follow entry %d", errForeign, req.PrevLogEntry)
@@ -79,15 +80,14 @@ func checkEntries(req *raft.AppendEntriesRequest) error {
 			if err := checkConfiguration(e.Data); err != nil {
 				return fmt.Errorf("entry %d: %w", e.Index, err)
 			}
-		default: // deprecated ones too: they are of clusters that this program cannot be in
+		default: // includes the deprecated types, which no cluster of this program uses
 			return fmt.Errorf("%w: entry %d of type %d", errForeign, e.Index, e.Type)
 		}
 	}
 	return nil
 }
 
-// checkConfiguration refuses what raft cannot read, over which it panics, and a group without
-// members.
+// checkConfiguration refuses a configuration that raft would panic on when decoding it, or that has no members.
 func checkConfiguration(encoded []byte) (err error) {
 	defer func() {
 		if p := recover(); p != nil {
@@ -100,8 +100,8 @@ func checkConfiguration(encoded []byte) (err error) {
 	return nil
 }
 
-// checkSnapshot refuses a state of no bytes too: a snapshot to which nothing is written is a marker
-// of what this replica has itself (see sink).
+// checkSnapshot validates a snapshot request. It also refuses an empty state, because a sink to which nothing
+// is written creates a snapshot marker for this replica's own state (see sink).
 func checkSnapshot(req *raft.InstallSnapshotRequest) error {
 	if req.Size <= 0 {
 		return fmt.Errorf("%w: a state of %d bytes", errForeign, req.Size)
@@ -128,7 +128,7 @@ func (l *parallelLog) judgeByLog(req *raft.RequestVoteRequest) error {
 	case last > 0 && (m == nil || last >= m.Index):
 		var e raft.Log
 		if l.Store.GetLog(last, &e) != nil {
-			return nil // raft judges as ever
+			return nil // leave the decision to raft
 		}
 		term = e.Term
 	case m != nil:
@@ -142,19 +142,19 @@ func (l *parallelLog) judgeByLog(req *raft.RequestVoteRequest) error {
 		l.group.election.heardOf(req.Term)
 	}
 	if ahead > 0 {
-		req.ID = nil // raft takes it for one of its configuration
+		req.ID = nil // without an id, raft skips its membership check
 	}
 	return nil
 }
 
-// skipKnown takes out of a request what this replica's state contains and its log does not any
-// more. A leader to which answers were lost names a predecessor that this replica has, and has cut
-// off since; raft 1.8.0 refuses that, and then the leader's snapshot too, since this replica's own
-// is newer. If its vote is needed for a majority, the store took no writes.
+// skipKnown strips from a request the entries that this replica's state contains but its log has compacted.
+// If responses were lost, a leader may name a previous entry that this replica has compacted since. raft
+// 1.8.0 rejects that request, and then rejects the leader's snapshot too, because this replica's own is
+// newer. If this replica were needed for a majority, the store would accept no writes.
 //
-// What is up to the snapshot's end is committed, so any leader has the same entries there (Raft
-// §5.4.3, leader completeness), and the rest of the request is one that a leader sends to who has
-// them. That the log changes meanwhile does no harm: what is left is judged by raft, as ever.
+// Everything up to the snapshot's end is committed, so every leader has the same entries there (Raft §5.4.3,
+// leader completeness), and the remaining request is one that a leader could send to a follower that has
+// them. A concurrent change of the log does no harm, because raft still checks the remaining request.
 func (l *parallelLog) skipKnown(req *raft.AppendEntriesRequest) error {
 	r, m := l.raft.Load(), l.group.snapshots.current()
 	if r == nil || m == nil || m.Incoming != "" || req.PrevLogEntry > m.Index { // nearly always
@@ -165,7 +165,8 @@ func (l *parallelLog) skipKnown(req *raft.AppendEntriesRequest) error {
 		return err
 	}
 	last, err := l.LastIndex()
-	if err != nil || r.LastIndex() != max(last, m.Index) { // raft believes in a log that discardForeign took out: it needs a newer state
+	// raft still counts entries that discardForeign deleted, and needs a newer snapshot.
+	if err != nil || r.LastIndex() != max(last, m.Index) {
 		return err
 	}
 	skipTo(req, m, first, last, func(index uint64) (uint64, error) {
@@ -176,18 +177,21 @@ func (l *parallelLog) skipKnown(req *raft.AppendEntriesRequest) error {
 	return nil
 }
 
-// skipTo makes a request that begins before the log, which has the entries from first to last (0:
-// none), begin with an entry that raft knows.
+// skipTo trims a request that starts before the log, so that its previous entry is one that raft knows. The
+// log holds the entries from first to last; both are 0 if it is empty.
 func skipTo(req *raft.AppendEntriesRequest, m *marker, first, last uint64, termOf func(index uint64) (uint64, error)) {
-	known, term := m.Index, m.Term // raft's last entry, when the log has none behind it
+	known, term := m.Index, m.Term // raft's last entry, if the log has none after the snapshot
 	if last > m.Index || last == m.Index && first > 0 {
 		known = first
 	}
 	end := req.PrevLogEntry + uint64(len(req.Entries))
 	switch {
-	case known > m.Index+1 || req.PrevLogEntry >= known, end < known && known > m.Index: // a log that begins behind the snapshot may contradict its leader there
+	// A log that starts after the snapshot may conflict with the leader's there.
+	case known > m.Index+1 || req.PrevLogEntry >= known, end < known && known > m.Index:
 		return
-	case end < known: // nothing is new: a request that says who leads, and what its sender takes the answer to mean is true
+	// Nothing is new, so send raft a heartbeat. The leader will take success to mean that this replica has
+	// the entries, which is true.
+	case end < known:
 		req.PrevLogEntry, req.PrevLogTerm, req.Entries, req.LeaderCommitIndex = 0, 0, nil, 0
 		return
 	}
@@ -198,20 +202,21 @@ func skipTo(req *raft.AppendEntriesRequest, m *marker, first, last uint64, termO
 		}
 	}
 	at := known - req.PrevLogEntry - 1
-	if req.Entries[at].Term != term { // it is behind the snapshot, and not committed
+	if req.Entries[at].Term != term { // the entry is after the snapshot, and not committed
 		return
 	}
 	req.PrevLogEntry, req.PrevLogTerm, req.Entries = known, term, req.Entries[at+1:]
 }
 
-// knownAgain is how soon a leader is not believed to need the same answer: raft must have refused
-// what follows the state, and without a pause the two would go on like that.
+// knownAgain is the minimum time between two snapshots that knownSnapshot accepts. If a leader resends
+// sooner, raft must have rejected the entries after the snapshot, and without a pause the two nodes would
+// loop.
 const knownAgain = time.Second
 
-// knownSnapshot says yes to a state that ends before this replica's own snapshot, without taking
-// it: it is contained there, as in skipKnown, and the store would refuse it when all of it has
-// come. The same goes for one that ends before what is committed here, such as a second copy for a
-// damaged replica: raft would take the machine back, and apply nothing until the next commit.
+// knownSnapshot acknowledges, without receiving it, a snapshot that ends before this replica's own. This
+// replica already has its contents, as in skipKnown, and the snapshot store would refuse it once it had
+// arrived. The same applies to a snapshot that ends before the local commit index, such as a second copy for
+// a damaged replica: raft would roll the machine back and apply nothing until the next commit.
 func (l *parallelLog) knownSnapshot(req *raft.InstallSnapshotRequest) (answer any, err error) {
 	r, m := l.raft.Load(), l.group.snapshots.current()
 	if r == nil || m == nil || m.Incoming != "" || req.LastLogIndex >= max(m.Index, r.CommitIndex()) || req.Term < r.CurrentTerm() {
@@ -231,8 +236,8 @@ func (l *parallelLog) knownSnapshot(req *raft.InstallSnapshotRequest) (answer an
 	return &raft.InstallSnapshotResponse{Term: req.Term, Success: true}, nil
 }
 
-// contradicts returns the first of the entries that this replica has applied, and has otherwise; 0 is
-// none.
+// contradicts returns the index of the first entry that differs from the one this replica has applied at that
+// index, or 0 if there is none.
 func (l *parallelLog) contradicts(entries []*raft.Log) uint64 {
 	applied, _ := l.group.machine.Applied()
 	for _, e := range entries {
@@ -247,10 +252,10 @@ func (l *parallelLog) contradicts(entries []*raft.Log) uint64 {
 	return 0
 }
 
-// onContradiction judges a request of the term that contradicts an applied entry. What is applied is
-// committed, so a leader of this replica's term or a later one has it (Raft §5.4.3), unless a disk has
-// lost what it had acknowledged. A deposed leader need not have it: raft refuses its request, and
-// tells it the newer term.
+// onContradiction handles a request of the given term that conflicts with an applied entry. Applied entries
+// are committed, so a leader of this replica's term or a later one has them (Raft §5.4.3), unless a disk has
+// lost acknowledged data. A deposed leader need not have them; raft rejects its request and returns the newer
+// term.
 func (l *parallelLog) onContradiction(term, index uint64) error {
 	r := l.raft.Load()
 	if r == nil {

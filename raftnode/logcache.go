@@ -13,28 +13,28 @@ import (
 const (
 	cachedEntries = 64
 	cachedBytes   = 1 << 20
-	restingBytes  = 512 // in a group that nobody writes to
+	restingBytes  = 512 // largest entry kept in a group without writes
 )
 
-// logCache keeps a group's newest entries in memory, in front of its log: a leader reads each to
-// send it, and every replica to apply it, soon after it was written. raft.LogCache does so too, but
-// counts entries only, and one of ours may be a megabyte and more: sixty-four of them in each of a
-// thousand groups. And it keeps them forever, where a group that nobody writes to needs none
-// (forget).
+// logCache keeps a group's newest entries in memory, in front of its log. Soon after an entry is written, the
+// leader reads it to send it, and every replica reads it to apply it. raft.LogCache does the same job, but it
+// limits only the number of entries, and ours can exceed a megabyte: sixty-four of them in each of a thousand
+// groups would be too much. It also keeps them forever, whereas a group without writes needs none (see
+// forget).
 //
-// An entry's data are a part of the message that it came in (see transport/DESIGN.md). Where only
-// some of a message's entries are kept they are copied: a hundred bytes would keep up to 8 MiB.
+// An entry's data points into the message it arrived in (see transport/DESIGN.md). If only some of a
+// message's entries are cached, they are copied, because otherwise a hundred bytes could pin up to 8 MiB.
 type logCache struct {
 	raft.LogStore
-	leads func() bool // whether what is stored is this replica's own; nil: it never is
-	// Nothing has been written since the group was opened. raft reads the log then, some entries many
-	// times, and what it reads is kept too.
+	leads func() bool // whether stored entries were created here, not received; nil means never
+	// reading is set until the first write after the group is opened. raft reads the log during that time,
+	// some entries repeatedly, so entries that it reads are cached too.
 	reading atomic.Bool
 
 	mu      sync.RWMutex             // guards what follows
-	entries [cachedEntries]*raft.Log // by index, modulo; those from low to high
+	entries [cachedEntries]*raft.Log // ring buffer of the entries from low to high
 	low     uint64
-	high    uint64 // below low: there are none
+	high    uint64 // less than low if the cache is empty
 	bytes   int
 	written bool // since forget was last called
 }
@@ -55,7 +55,7 @@ func (c *logCache) GetLog(index uint64, into *raft.Log) error {
 	if !c.reading.Load() {
 		return c.LogStore.GetLog(index, into)
 	}
-	c.mu.Lock() // who writes waits for this, so what is kept is what is there
+	c.mu.Lock() // writers wait for this lock, so the cached entry matches the log
 	defer c.mu.Unlock()
 	err := c.LogStore.GetLog(index, into)
 	if err == nil && c.reading.Load() {
@@ -65,7 +65,7 @@ func (c *logCache) GetLog(index uint64, into *raft.Log) error {
 	return err
 }
 
-// writes ends the reading.
+// writes clears reading. It is called before each write.
 func (c *logCache) writes() {
 	if c.reading.Load() {
 		c.mu.Lock()
@@ -99,9 +99,9 @@ func (c *logCache) StoreLogs(logs []*raft.Log) error {
 	return nil
 }
 
-// add adds an entry behind the others. mu is held.
+// add appends an entry to the cache. mu must be held.
 func (c *logCache) add(e *raft.Log) {
-	if e.Index != c.high+1 { // the first one, or what follows a snapshot, or takes the place of others
+	if e.Index != c.high+1 { // the first entry, the first after a snapshot, or one that overwrites others
 		c.drop(c.low, c.high)
 		c.low = e.Index
 	}
@@ -131,8 +131,7 @@ func (c *logCache) DeleteRange(first, last uint64) error {
 	return c.LogStore.DeleteRange(first, last)
 }
 
-// drop lets go of the entries from first to last, which are the oldest ones, or the newest. mu is
-// held.
+// drop evicts the entries from first to last, which must be the oldest or the newest ones. mu must be held.
 func (c *logCache) drop(first, last uint64) {
 	for i := first; i <= last; i++ {
 		at := &c.entries[i%cachedEntries]
@@ -146,8 +145,8 @@ func (c *logCache) drop(first, last uint64) {
 	}
 }
 
-// forget lets go of all but a small newest entry, unless something was written since it was last
-// called. That one is needed when the leader changes, in thousands of groups at once.
+// forget empties the cache if nothing was written since the last call. It keeps the newest entry if that is
+// small, because a change of leader needs it, in thousands of groups at once.
 func (c *logCache) forget() {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -7,45 +7,45 @@ import (
 	"time"
 )
 
-// A peer that is too far behind is sent the state, and then the entries from the snapshot's end on:
-// those are written while the state is on its way, which takes minutes for a large one.
-// logRetention keeps them from being cut off; without it, a peer of a busy store would be sent the
-// state again and again.
+// A peer that lags too far is sent the state, and then the entries after the snapshot. Those entries are
+// written while the state is in transit, which takes minutes for a large one. logRetention keeps them from
+// being compacted. Without it, a peer of a busy store would be sent the state over and over.
 //
-// A peer is held from when its snapshot begins until it is nearly as far as the log. It is let go
-// of sooner, and then may be sent the state once more, when the snapshot fails, when more log is
-// kept for it than retainBytes or its state, whichever is more (it would never get there, or the
-// disk would be full of log), or when it takes no entry for retainPatience.
+// The log is retained for a peer from the start of its snapshot until it has nearly caught up. Retention ends
+// early, and the peer may be sent the state again, in three cases: the snapshot fails; the retained log
+// exceeds both retainBytes and the size of the state (the peer would never catch up, or the log would fill
+// the disk); or the peer accepts no entry for retainPatience.
 const (
 	retainBytes    = 256 << 20
 	retainPatience = time.Minute
-	retainEntry    = 64 // bytes that an entry costs beside its data, in the log and in the log's index in memory
+	retainEntry    = 64 // overhead of an entry in bytes, in the log and in the log's in-memory index
 )
 
 // logRetention is what this replica keeps of its log for peers.
 type logRetention struct {
-	written func() (entries uint64, bytes int64) // to the log, ever
+	written func() (entries uint64, bytes int64) // totals written to the log
 	log     *slog.Logger
 
-	some  atomic.Bool // peers has any
+	some  atomic.Bool // peers is not empty
 	short atomic.Bool // the last cut left entries for peers that it would not have left otherwise
 
 	mu    sync.Mutex // guards what follows
 	peers map[string]*peerRetention
 }
 
-// peerRetention is one peer's.
+// peerRetention is the retention state of one peer.
 type peerRetention struct {
-	acked   uint64    // its newest entry, as far as is known. raft names an entry's predecessor, so the peer needs this one too
+	// acked is the peer's newest known entry. It is retained too, because raft names each entry's predecessor.
+	acked   uint64
 	sending bool      // the state is on its way
-	heard   time.Time // when acked grew, or the state had arrived
+	heard   time.Time // when acked last increased, or the state arrived
 	limit   int64     // bytes
-	entries uint64    // written, when it began
+	entries uint64    // totals written when retention began
 	bytes   int64
 }
 
-// begin holds the log from the entry on, which is the last one of a snapshot of so many bytes that
-// is sent to the peer.
+// begin retains the log for the peer from index on. index is the last entry of the snapshot being sent, and
+// state is the snapshot's size in bytes.
 func (r *logRetention) begin(peer string, index uint64, state int64) *peerRetention {
 	h := &peerRetention{acked: index, sending: true, limit: max(state, retainBytes)}
 	h.entries, h.bytes = r.written()
@@ -66,7 +66,7 @@ func (r *logRetention) arrived(h *peerRetention) {
 	h.sending, h.heard = false, time.Now()
 }
 
-// failed is called when it is not, and will not be.
+// failed is called when the snapshot could not be installed.
 func (r *logRetention) failed(peer string, h *peerRetention) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -80,7 +80,7 @@ func (r *logRetention) drop(peer string) {
 	r.some.Store(len(r.peers) > 0)
 }
 
-// acknowledged is told that the peer has the entries up to the index.
+// acknowledged records that the peer has the entries up to index.
 func (r *logRetention) acknowledged(peer string, index uint64) {
 	if !r.some.Load() {
 		return
@@ -92,9 +92,9 @@ func (r *logRetention) acknowledged(peer string, index uint64) {
 	}
 }
 
-// cut returns up to which entry a log that ends with last is to be cut, where no peer counted it
-// would be up to want. It lets go of peers that need no hold any more, or are not to have one: a
-// peer that is in the newer half of what is left without a hold is like one that was never away.
+// cut returns the index up to which the log may be cut. last is the log's last index, and want is where it
+// would be cut without retention. cut also ends retention for peers that have exceeded its limits or have
+// caught up. A peer has caught up once it is in the newer half of the log that would be kept anyway.
 func (r *logRetention) cut(want, last uint64, now time.Time) uint64 {
 	if !r.some.Load() {
 		r.short.Store(false)
@@ -108,7 +108,8 @@ func (r *logRetention) cut(want, last uint64, now time.Time) uint64 {
 		kept := int64(0)
 		if n := entries - h.entries; n > 0 && last > h.acked {
 			behind := int64(last - h.acked)
-			// Not all of what is behind are commands, and all of those were written since.
+			// Not all entries that the peer lacks are commands, and all the commands were written since
+			// retention began.
 			kept = min((bytes-h.bytes)/int64(n)*behind, bytes-h.bytes) + retainEntry*behind
 		}
 		switch {
@@ -128,11 +129,11 @@ func (r *logRetention) cut(want, last uint64, now time.Time) uint64 {
 	return upTo
 }
 
-// cutLate cuts a log of which a peer's hold has kept more than is kept otherwise, if nothing holds
-// it any more: nobody may write to the store now, and have it cut.
+// cutLate cuts a log that was kept longer for a peer, once retention has ended. The store may get no more
+// writes that would trigger the cut.
 func (g *Group) cutLate() {
 	if g.retention.short.Load() && g.growth.due() {
-		g.retention.short.Store(false) // until a cut says so again
+		g.retention.short.Store(false) // until a cut sets it again
 		g.startCompact()
 	}
 }

@@ -63,7 +63,7 @@ func TestAReplicaOfABusyGroupCatchesUp(t *testing.T) {
 		leader.mustWrite(fmt.Sprint("before ", i, strings.Repeat(".", 20<<10)))
 	}
 	const left = 4                // entries, by a cut
-	for _, m := range c.members { // whoever leads then has no old entries to send
+	for _, m := range c.members { // so that any leader has no old entries to send
 		if m.group != nil {
 			if err := m.group.LinearizableRead(testContext(t)); err != nil {
 				t.Fatal(err)
@@ -218,7 +218,7 @@ func TestAnOldTransferEndsNoNewHold(t *testing.T) {
 	}
 }
 
-// Nobody writes any more, and so has the log cut, once the peer is gone.
+// Once the peer is gone, there are no more writes that would trigger a cut of the log.
 func TestALogThatWasHeldIsCutLate(t *testing.T) {
 	sideBySide(t)
 	m := newCluster(t, 1).start().leader(t)

@@ -23,19 +23,22 @@ type Config struct {
 	Listen    string                                // address of the Raft listener, host:port
 	ClusterID func() string                         // checked in every handshake
 	Resolve   func(serverID string) (string, error) // where a member's Raft listener is now
-	Link      *nodetls.Link                         // how members speak with each other; nil: plain TCP
-	HasData   bool                                  // this disk belongs to a cluster: a missing log is damage, not a blank disk
+	Link      *nodetls.Link                         // how connections between members are secured; nil means plain TCP
+	HasData   bool                                  // this disk belongs to a cluster, so a missing log is damage
 	Timing    Timing                                // zero: DefaultTiming
 	Segment   int64                                 // size of the log's files; 0: the log's default
-	segments  wal.Folder                            // tests put one here that forgets; nil: the identity's directory
-	ioTimeout time.Duration                         // tests shorten it; 0: the transport's default
-	OnReach   func()                                // what Reach returns may have changed; must not block
-	Gone      func(serverID string) bool            // whether the server has left the cluster forever; nil: none has
-	Lost      func(serverID string) bool            // whether a recovery has declared its disk lost; nil: none is
-	Zone      func(serverID string) string          // of the server; nil or empty: it has none
-	Refresh   func(ctx context.Context) error       // brings what Group.Want was told up to date, before members change; nil: it is
-	OnFatal   func(error)                           // a failed write or fsync; must not return to normal work; default: panic
-	Logger    *slog.Logger                          // default: discard
+	// Set by tests to a folder that loses writes; default: the identity's directory.
+	segments  wal.Folder
+	ioTimeout time.Duration                // tests shorten it; 0: the transport's default
+	OnReach   func()                       // called when the result of Reach may have changed; must not block
+	Gone      func(serverID string) bool   // whether the server has left the cluster permanently; may be nil
+	Lost      func(serverID string) bool   // whether a recovery has declared its disk lost; may be nil
+	Zone      func(serverID string) string // the server's zone, or "" if it has none; may be nil
+	// Refresh, if not nil, is called before members change, to bring the servers passed to Group.Want up to date.
+	Refresh func(ctx context.Context) error
+	// OnFatal is called when a write or fsync fails, and must not resume normal work. The default panics.
+	OnFatal func(error)
+	Logger  *slog.Logger // default: discard
 }
 
 // Timing bounds how long nodes and groups wait.
@@ -43,14 +46,28 @@ type Config struct {
 // Nodes watch each other (see detector), so groups need not: their own timers are the safety net,
 // and long, since each costs messages for every group.
 type Timing struct {
-	Probe     time.Duration // between two probes of a peer whose connection holds
-	Silence   time.Duration // a peer that has not answered for so long is gone; a leader that reaches no majority for so long steps down, if it is asked for something
-	Heartbeat time.Duration // a follower campaigns after this much silence of its leader, up to twice; a leader speaks ten times as often
-	Election  time.Duration // a candidate tries again after this, up to twice; at least Heartbeat
-	Lease     time.Duration // a leader that has not heard from a majority of the group for so long steps down; at most Heartbeat, and more than two of its tenths
-	Commit    time.Duration // longest time until raft itself tells followers of a commit, or sends again what was lost; notices do the one within milliseconds, resend.go the other within a second
-	Check     time.Duration // between two questions to the leaders of groups that are open and quiet, up to twice; 0: DefaultTiming's. It does for followers what Heartbeat and Commit do
-	Hang      time.Duration // when a write to the log takes longer, the node's disk hangs, and others lead what it leads, if they can; 0: DefaultTiming's
+	Probe time.Duration // between two probes of a peer whose connection holds
+	// Silence is how long a peer may fail to answer before it counts as gone. A leader that has reached no
+	// majority for this long steps down if it gets a request.
+	Silence time.Duration
+	// Heartbeat is how long a follower waits for its leader before it campaigns, randomly up to twice that. A
+	// leader sends ten heartbeats in this time.
+	Heartbeat time.Duration
+	// Election is how long a candidate waits before it retries, randomly up to twice that. It must be at
+	// least Heartbeat.
+	Election time.Duration
+	// Lease is how long a leader may get no answer from a majority of the group before it steps down. It must
+	// be at most Heartbeat, and more than two tenths of Heartbeat.
+	Lease time.Duration
+	// Commit is the longest time until raft itself notifies followers of a commit or resends lost entries.
+	// Commit notices do the former within milliseconds, and resend.go the latter within a second.
+	Commit time.Duration
+	// Check is the time between queries to the leaders of open, idle groups, randomly up to twice that. For
+	// followers it does the job of Heartbeat and Commit. If 0, DefaultTiming's value is used.
+	Check time.Duration
+	// Hang is how long a write to the log may take before the disk counts as hung. Other nodes then take over
+	// this node's leaderships if they can. If 0, DefaultTiming's value is used.
+	Hang time.Duration
 }
 
 // DefaultTiming replaces a leader that was killed in less than half a second and one that hangs in
@@ -63,7 +80,9 @@ var DefaultTiming = Timing{
 	Lease:     24 * time.Minute,
 	Commit:    time.Hour,
 	Check:     2 * time.Minute,
-	Hang:      10 * time.Second, // far above the seconds that busy disks, snapshots of volumes and a controller's resets take, after which a leader had better go on; below the 30 s after which kernels give up
+	// Hang is far above the few seconds for which a busy disk, a volume snapshot or a controller reset
+	// stalls, after which a leader should simply continue. It is below the 30 s after which kernels give up.
+	Hang: 10 * time.Second,
 }
 
 // Node owns what the groups of this machine share.
@@ -83,7 +102,7 @@ type Node struct {
 	cancel context.CancelFunc
 	wg     sync.WaitGroup // everything the node has started
 
-	stops   atomic.Bool // it takes no leadership over, see Retire
+	stops   atomic.Bool // the node accepts no leadership transfers, see Retire
 	room    *atomic.Pointer[Room]
 	owner   atomic.Pointer[func([]byte) ([]byte, error)] // see OnOwnerCall
 	sleeper atomic.Pointer[Sleeper]
@@ -150,7 +169,7 @@ func Open(cfg Config) (*Node, error) {
 		Handler:   n.handleCall,
 		Waits: func(method byte) bool {
 			return method == methodReadIndex || method == methodWish || method == methodSums || method == methodReady || method == methodAsleep || method == methodVerify
-		}, // for members' terms, or a disk
+		}, // these wait for members' terms or for a disk
 		OnMessage: n.handleMessage,
 		OnBroken:  func(string) { n.detector.probeAll() },
 		Receives:  n.receives,
@@ -185,8 +204,8 @@ func Open(cfg Config) (*Node, error) {
 // ServerID returns the id under which this node is a member of groups.
 func (n *Node) ServerID() string { return n.cfg.Identity.ServerID() }
 
-// Retire has the node take over no leadership that another one hands over: it is about to stop. When
-// a whole cluster is stopped, nodes would otherwise hand their leaderships round.
+// Retire makes the node refuse leadership transfers, because it is about to stop. Otherwise the nodes of a
+// cluster that is being stopped would pass their leaderships around.
 func (n *Node) Retire() { n.stops.Store(true) }
 
 // Addr returns the address of the Raft listener, with the port that was chosen when 0 was asked
@@ -205,16 +224,16 @@ func (n *Node) TransportStats() transport.Stats { return n.transport.Stats() }
 // RemoveLog forgets everything the log holds of a group that is closed here. Durable on return.
 func (n *Node) RemoveLog(id wal.GroupID) error { return n.log.Remove(id) }
 
-// ScrubLog takes every byte of what was cut off or removed out of the log's files.
+// ScrubLog removes every byte of compacted entries and removed groups from the log's files.
 func (n *Node) ScrubLog() error { return n.log.Scrub() }
 
-// TrimLog frees as much of their space as it can without taking any.
+// TrimLog frees as much of the log's disk space as it can without needing extra space.
 func (n *Node) TrimLog() error { return n.log.Trim() }
 
 // LogScrubCost estimates how many more bytes of the disk the log takes during ScrubLog.
 func (n *Node) LogScrubCost() uint64 { return n.log.ScrubCost() }
 
-// LogTraces reports whether a file of the log may have something of the group.
+// LogTraces reports whether any file of the log may still contain data of the group.
 func (n *Node) LogTraces(id wal.GroupID) bool { return n.log.Traces(id) }
 
 // LoggedGroups lists the groups the log has records of.
@@ -282,7 +301,7 @@ func (n *Node) openGroups() []*Group {
 	return open
 }
 
-// send gives a peer a message that may be lost.
+// send sends a peer a message, which may be lost.
 func (n *Node) send(peer string, method byte, body []byte) {
 	if err := n.transport.Send(peer, method, body); err != nil {
 		n.cfg.Logger.Debug("a message to a peer is lost", "error", err)

@@ -9,26 +9,26 @@ import (
 	"github.com/quorate/quorate/raftnode/wal"
 )
 
-// Note is what a replica writes beside its votes when its group falls asleep. It says that the
-// leader of Term has closed, and that all of its log was committed. So nothing is written until
-// there is a later term, and the note counts for as long as the replica knows none.
+// Note is the sleep record that a replica stores with its votes when its group falls asleep. It states that
+// the leader of Term has closed with its whole log committed. Nothing can be written until there is a later
+// term, so the record is valid as long as the replica knows of none.
 type Note struct {
 	Term    uint64
 	Index   uint64 // of the last entry
-	Applied uint64 // what the Machine says once it has all entries
+	Applied uint64 // the Machine's applied index once it has all entries
 	Since   time.Time
 	Leader  string // a server id, like those below
 	Voters  []string
-	Absent  []string // were down, and may lack entries
+	Absent  []string // members that were down and may lack entries
 	Owner   []byte   // what the owner wants to know without opening the replica
 }
 
 var noteKey = []byte("Asleep")
 
-// A note, on the disk and on the wire. One that cannot be read counts as none.
+// The encoding of a sleep record, on disk and on the wire. An unreadable record is treated as missing.
 //
 //	term · index · applied · since, in Unix seconds (numbers) · leader (text) ·
-//	voters · absent (each a number, and so many texts) · the owner's part (text)
+//	voters · absent (each a count, then that many texts) · the owner's part (text)
 func (n *Note) append(b []byte) []byte {
 	for _, v := range []uint64{n.Term, n.Index, n.Applied, uint64(n.Since.Unix())} {
 		b = binary.AppendUvarint(b, v)
@@ -57,7 +57,7 @@ func (s *scanner) note() *Note {
 	}
 }
 
-// Note returns the group's note, or nil if it has none that counts. The group need not be open.
+// Note returns the group's sleep record, or nil if it has no valid one. The group need not be open.
 func (n *Node) Note(id wal.GroupID) *Note {
 	raw, err := n.log.Value(id, noteKey)
 	s := scanner{rest: raw}
@@ -72,10 +72,10 @@ func (n *Node) Note(id wal.GroupID) *Note {
 	return note
 }
 
-// ForgetNote deletes the note of a group that is closed.
+// ForgetNote deletes the sleep record of a closed group.
 func (n *Node) ForgetNote(id wal.GroupID) error { return n.replaceNote(id, []byte{0}) }
 
-// AmendNote replaces the note of a group that is closed by the same one with another Owner.
+// AmendNote replaces the sleep record of a closed group with note, which must differ only in Owner.
 func (n *Node) AmendNote(id wal.GroupID, note *Note) error {
 	return n.replaceNote(id, note.append(nil))
 }
@@ -91,8 +91,8 @@ func (n *Node) replaceNote(id wal.GroupID, raw []byte) error {
 	return errors.Join(store.Set(noteKey, raw), store.Close())
 }
 
-// StillAsleep reports whether the note's entry was the group's last committed one at some time
-// after the call. It wakes no replica.
+// StillAsleep reports whether the sleep record's entry was the group's last committed entry at some time
+// after the call began. It does not wake sleeping replicas.
 func (n *Node) StillAsleep(ctx context.Context, id wal.GroupID, note *Note) bool {
 	return n.terms.confirm(ctx, id.String(), note.Term, note.Voters) == nil
 }

@@ -32,7 +32,7 @@ func (n *Node) OpenGroup(cfg GroupConfig) (*Group, error) {
 	return g, nil
 }
 
-// newGroup makes all parts that need no disk. raft calls them as soon as it exists.
+// newGroup creates all parts of a group that need no disk. raft calls them as soon as it is created.
 func newGroup(n *Node, cfg GroupConfig) *Group {
 	g := &Group{node: n, cfg: cfg, key: cfg.ID.String(), machine: cfg.Machine, log: n.cfg.Logger.With("store", cfg.Name)}
 	g.ctx, g.cancel = context.WithCancel(context.Background())
@@ -67,7 +67,7 @@ func (g *Group) open() (err error) {
 	return nil
 }
 
-// readDisk reads and checks what the group has beside its entries.
+// readDisk reads and checks the group's persistent state other than its entries.
 func (g *Group) readDisk() (err error) {
 	if g.snapshots, err = openSnapshots(g.cfg.Dir, g.machine); err != nil {
 		return err
@@ -95,7 +95,8 @@ func (g *Group) startRaft() (err error) {
 	g.logs = newLogCache(logs)
 	g.logs.leads = logs.leads
 	g.logs.reading.Store(true)
-	if err := discardForeign(g.logs, g.snapshots.current()); err != nil { // we died between a restore and this
+	// In case of a crash between a restore and this step.
+	if err := discardForeign(g.logs, g.snapshots.current()); err != nil {
 		return err
 	}
 	if g.trans, err = g.node.transport.InspectedGroup(g.key, logs.arrives); err != nil {
@@ -113,21 +114,21 @@ func (g *Group) startRaft() (err error) {
 	}
 	g.raft, err = newRaft(conf, g.applying, g.logs, &votes{StableStore: g.store}, sentSnapshots{g.snapshots, g.sender}, g.sender)
 	logs.raft.Store(g.raft)
-	if err == nil && g.cfg.Join { // its log may have become complete before it knew raft
+	if err == nil && g.cfg.Join { // the log may have become complete before logs.raft was set
 		err = g.reload(g.raft, nil)
 	}
 	return err
 }
 
-// maxAppendEntries is what one request takes of the log. Entries are batches, and raft keeps
-// channels of this size for every group.
+// maxAppendEntries is the most entries in one request. It is small because entries are batches, and because
+// raft allocates channels of this size for every group.
 const maxAppendEntries = 64
 
-// trailingLogs are kept behind a snapshot at most, so that a follower that was away for a moment
-// needs no copy of the state; see compact for large ones.
+// trailingLogs is the most entries kept before a snapshot's end, so that a follower that was briefly away
+// needs no copy of the state. See compact for large entries.
 const (
 	trailingLogs      = 8192
-	snapshotThreshold = 1024 // a start reads what is behind a snapshot
+	snapshotThreshold = 1024 // a start reads the entries after the snapshot
 	snapshotInterval  = 30 * time.Second
 	applyEnqueue      = 2 * time.Second
 )
@@ -145,15 +146,15 @@ func (g *Group) raftConfig() *raft.Config {
 	conf.TrailingLogs = trailingLogs
 	conf.SnapshotThreshold = snapshotThreshold
 	conf.SnapshotInterval = lookAtLog    // see compact.go
-	conf.NoSnapshotRestoreOnStart = true // the machine is on disk already; a snapshot is only a marker
-	conf.ShutdownOnRemove = false        // an outgoing voter that had to lead goes on as a follower
+	conf.NoSnapshotRestoreOnStart = true // the machine is already on disk; raft has only a snapshot marker
+	conf.ShutdownOnRemove = false        // an outgoing voter that had to lead continues as a follower
 	conf.NoLegacyTelemetry = true
 	conf.Logger = newRaftLogger(g.log)
 	return conf
 }
 
-// checkDisk compares the log, the snapshot marker and the machine. Each can be lost alone (a
-// deleted file, a restored backup of one of them); the others then tell.
+// checkDisk checks the log, the snapshot marker and the machine against each other. If one of them is lost
+// (its file was deleted, or restored from a backup), the other two reveal it.
 func (g *Group) checkDisk() error {
 	first, err := g.store.FirstIndex()
 	if err != nil {
@@ -180,9 +181,10 @@ func (g *Group) checkDisk() error {
 	return nil
 }
 
-// bootstrap writes the first members, when there is nothing of the group yet. raft writes the term
-// before the entry, each with a sync of its own: a node that died between the two has a term, maybe
-// by now of an election that it voted in, and no entry, and would never know of any member.
+// bootstrap writes the initial members if this disk has nothing of the group yet. raft writes the term before
+// the first entry, each with its own sync. A node that crashed between the two has a term, possibly from an
+// election it has voted in since, but no entry. It would never learn of any member, so bootstrap writes the
+// entry in that case too.
 func (g *Group) bootstrap(conf *raft.Config) error {
 	has, err := raft.HasExistingState(g.store, g.store, g.snapshots)
 	if err != nil {
@@ -212,9 +214,9 @@ func (g *Group) bootstrap(conf *raft.Config) error {
 	return raft.BootstrapCluster(conf, g.store, g.store, g.snapshots, g.trans, members)
 }
 
-// newRaft is raft.NewRaft, which panics over an entry that cannot be read, is missing, or holds a
-// configuration that is none, and does not say what is wrong with the last one: of a replica that
-// is damaged, and the node's others are not.
+// newRaft wraps raft.NewRaft, which panics on an unreadable or missing entry or an invalid configuration, and
+// does not report why it cannot read the last entry. newRaft returns ErrDamaged in these cases, because only
+// this replica is damaged, not the node's others.
 func newRaft(conf *raft.Config, machine raft.FSM, logs raft.LogStore, stable raft.StableStore, snapshots raft.SnapshotStore, trans raft.Transport) (r *raft.Raft, err error) {
 	defer func() {
 		p := recover()

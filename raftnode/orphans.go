@@ -10,13 +10,13 @@ import (
 
 // groupFacts is what a round of elections knows of one replica.
 type groupFacts struct {
-	leads  bool // for its owner
-	gaveUp bool // its raft leads, and its owner was told otherwise, see giveUp
+	leads  bool // as reported to the owner
+	gaveUp bool // raft leads, but the owner sees a follower; see giveUp
 	leader leaderFact
 
 	isolated    bool // this node reaches no majority, and the group is not spared
 	alone       bool // this node reaches no other member
-	hangs       bool // this node's disk
+	hangs       bool // this node's disk hangs
 	replaceable bool // the other members that this node reaches are a majority
 }
 
@@ -27,7 +27,7 @@ const (
 	leaderNone leaderFact = iota
 	leaderSelf            // elected a moment ago
 	leaderOther
-	leaderGone // a majority misses it, it has resigned, or its process was started anew
+	leaderGone // a majority misses it, it has resigned, or its process has restarted
 )
 
 // duty is what a round does about one replica.
@@ -54,7 +54,7 @@ func (f groupFacts) duty() duty {
 	switch {
 	case f.leads && f.isolated:
 		return dutyStepDown
-	case f.leads && f.hangs && f.replaceable: // raft may wait for the disk, and hear nothing
+	case f.leads && f.hangs && f.replaceable: // raft may be blocked on the disk and process no messages
 		return dutyGiveUp
 	case f.leads:
 		return dutyLead
@@ -64,7 +64,7 @@ func (f groupFacts) duty() duty {
 		return dutyStepDownLate
 	case f.leader != leaderNone && !f.lost():
 		return dutyFollow
-	case f.hangs || f.alone: // it could not write its vote, or get another; both end with an event
+	case f.hangs || f.alone: // it could not write its vote or get another's; an event will signal the end of either
 		return dutyAwaitChange
 	}
 	return dutyElect
@@ -91,7 +91,7 @@ func (g *Group) facts(peers peerView, members []string) groupFacts {
 	return f
 }
 
-// findOrphans carries out each group's duty, and lists the groups whose members must be asked.
+// findOrphans carries out each group's duty, and returns the groups whose members must be asked.
 func (e *elections) findOrphans(now time.Time, groups []*Group) (asking []*Group) {
 	peers := e.node.detector.view()
 	for _, g := range groups {
@@ -138,13 +138,13 @@ func (e *elections) carryOut(now time.Time, g *Group, f groupFacts) (ask bool) {
 	return ask
 }
 
-// found forgets a group that is no orphan.
+// found removes a group from the leaderless groups.
 func (e *elections) found(g *Group) {
 	delete(e.orphans, g)
 	g.election.queued.Store(false)
 }
 
-// orphaned lists the group as an orphan, and reports whether it is time to ask its members.
+// orphaned records the group as leaderless, and reports whether it is time to ask its members.
 func (e *elections) orphaned(now time.Time, g *Group, leaderless bool) (ask bool) {
 	if e.orphans[g] == nil {
 		e.orphans[g] = &orphan{since: now, rival: g.election.rival.Load(), restarted: g.Leadership().Changes == 0 && g.raft.CurrentTerm() > 1}
@@ -156,12 +156,12 @@ func (e *elections) orphaned(now time.Time, g *Group, leaderless bool) (ask bool
 	return !leaderless || view.Changes == 0 || now.Sub(view.Since) >= electionGrace
 }
 
-// resigned, as the value of followed, means that the process which raft takes for the leader's
-// leads this group no longer.
-const resigned = 1 << 1 // a process is an odd number
+// resigned, as the value of followed, means that the process that raft considers the leader has stopped
+// leading this group.
+const resigned = 1 << 1 // cannot collide with a process number, which is odd
 
-// leaderRestarted reports whether the leader's process was started anew since this replica began to
-// follow it, or the leader has closed.
+// leaderRestarted reports whether the leader's process has restarted since this replica began to follow it,
+// or the leader has closed its replica.
 func (g *Group) leaderRestarted(leader string) bool {
 	now := g.node.detector.processOf(leader)
 	if g.election.followed.Load() == resigned || g.sleep.last != nil && g.sleep.last.Term == g.raft.CurrentTerm() {
@@ -173,7 +173,7 @@ func (g *Group) leaderRestarted(leader string) bool {
 	return g.election.followed.Load() != now
 }
 
-// leaderResigned notes that the server does not lead, if raft takes it for the leader.
+// leaderResigned records that the server has stopped leading, if raft considers it the leader.
 func (g *Group) leaderResigned(server string) {
 	if _, id := g.raft.LeaderWithID(); string(id) == server {
 		g.election.followed.Store(resigned)
@@ -181,8 +181,8 @@ func (g *Group) leaderResigned(server string) {
 	}
 }
 
-// askLeaders is the safety net for lost messages. Followers that have had no entry since the last
-// time ask their leader. If it leads, it says again what is committed. If it sleeps, it wakes.
+// askLeaders is the safety net for lost messages. Followers that have received no entry since the last call
+// query their leader. If it still leads, it repeats its commit notice. If it is asleep, it wakes.
 func (n *Node) askLeaders() {
 	asked := make(map[*Group]Leadership)
 	for _, g := range n.openGroups() {

@@ -18,8 +18,8 @@ func (g *Group) strandedOutgoing(answers []replicaStatus) bool {
 		majorityLacks(newest.voters, answers, g.entryTerm(newest.index), newest.index)
 }
 
-// majorityLacks reports whether a majority of the voters has answered, and the log of every voter that
-// has ends before the entry.
+// majorityLacks reports whether a majority of the voters has answered, and all of their logs end before the
+// given entry.
 func majorityLacks(voters []string, answers []replicaStatus, term, index uint64) bool {
 	behind := 0
 	for _, a := range answers {

@@ -14,24 +14,25 @@ import (
 	"github.com/quorate/quorate/raftnode/wal"
 )
 
-// A leader writes its entries to its own disk while followers write them to theirs (Ongaro 2014,
-// §10.2.1): a lone append waits for one fsync, not for two in a row. raft knows nothing of it: it
-// is told that entries are stored when they are only begun, and so may count this disk too early.
-// Three things in this file make up for it, and DESIGN.md says why they are enough:
+// A leader writes its entries to its own disk while followers write them to theirs (Ongaro 2014, §10.2.1), so
+// a lone append waits for one fsync instead of two in a row. raft is unaware of this: it is told that entries
+// are stored when their write has only begun, and so may count this disk too early. Three things in this file
+// compensate, and DESIGN.md explains why they are enough:
 //
-//   - [parallelLog] begins nothing but a leader's commands;
-//   - [boundedTransport] tells followers of no command that is not applied here;
+//   - [parallelLog] writes only a leader's commands asynchronously;
+//   - [boundedTransport] reports no command as committed before it is applied here;
 //   - [groupMachine] applies no entry that is not on this disk.
 
 // parallelLog is the log as raft sees it. raft and peers call it while the group opens, so it reads
 // its own field raft, never the group's.
 type parallelLog struct {
 	wal.Store
-	group      *Group
-	raft       atomic.Pointer[raft.Raft] // nil until it runs
-	command    atomic.Uint64             // the last one that was stored in the term in which this replica leads, or led; 0: none
-	damageSaid atomic.Int64              // when a damaged entry was last told of, in Unix nanoseconds; 0: never
-	knownSaid  atomic.Int64              // when a state was last called known, or would have been; the same
+	group *Group
+	raft  atomic.Pointer[raft.Raft] // nil until it runs
+	// Index of the last command stored in the term that this replica leads or led, or 0.
+	command    atomic.Uint64
+	damageSaid atomic.Int64 // when a damaged entry was last logged, in Unix nanoseconds, or 0
+	knownSaid  atomic.Int64 // when knownSnapshot last accepted a snapshot, in Unix nanoseconds
 }
 
 // leads reports whether this replica leads, and is not just being opened.
@@ -40,14 +41,14 @@ func (l *parallelLog) leads() bool {
 	return r != nil && r.State() == raft.Leader
 }
 
-// StoreLogs returns before the entries are on the disk when this replica leads and all of them are
-// commands. raft 1.8.0 stores entries as a leader in dispatchLogs only, on its main goroutine,
-// which is also the one that stops leading. A term's first entry is no command, so it is on the
-// disk before any that is begun.
+// StoreLogs returns before the entries are on disk if this replica leads and all of them are commands. As a
+// leader, raft 1.8.0 stores entries only in dispatchLogs, on its main goroutine, which is also the goroutine
+// that gives up leadership. A term's first entry is not a command, so it is on disk before any entry that is
+// written asynchronously.
 //
-// While earlier entries wait for their majority it is better to wait for the disk too: what comes
-// meanwhile then goes in one batch, which costs less processor time than it gains when many clients
-// write to one store.
+// While earlier entries are waiting for their majority, StoreLogs waits for the disk as usual. Entries that
+// arrive in the meantime then form one batch, which saves processor time when many clients write to one
+// store.
 func (l *parallelLog) StoreLogs(logs []*raft.Log) error {
 	err := l.storeLogs(logs)
 	if err != nil {
@@ -88,10 +89,10 @@ func (l *parallelLog) storeLogs(logs []*raft.Log) error {
 // StoreLog implements raft.LogStore.
 func (l *parallelLog) StoreLog(e *raft.Log) error { return l.StoreLogs([]*raft.Log{e}) }
 
-// GetLog implements raft.LogStore. A damaged entry that the snapshot contains is one that a leader
-// no longer has: raft 1.8.0 sends the state in the place of entries when one is not found, and
-// after any other error nothing, to a follower that would stay behind for good. Who does not lead
-// is told of the damage; discardForeign could take out more than it should.
+// GetLog implements raft.LogStore. On a leader, a damaged entry that the snapshot covers is reported as not
+// found. raft 1.8.0 then sends the state instead, whereas after any other error it sends nothing, and the
+// follower would lag forever. A replica that does not lead gets the real error, because otherwise
+// discardForeign could delete more than it should.
 func (l *parallelLog) GetLog(index uint64, out *raft.Log) error {
 	err := l.Store.GetLog(index, out)
 	if err == nil && out.Type == raft.LogConfiguration && l.raft.Load() == nil { // raft reads the log before it runs
@@ -118,13 +119,13 @@ func (l *parallelLog) GetLog(index uint64, out *raft.Log) error {
 // entry is read as often as a follower asks for it, until it is cut off.
 const damageAgain = 10 * time.Minute
 
-// DeleteRange leaves what peers are held for when this replica leads: raft 1.8.0 then deletes only
-// to cut off what its newest snapshot covers. It takes out what contradicts a leader
-// (appendEntries) or a snapshot (discardForeign) only after it has ceased to lead, and on its main
-// goroutine, or while that waits; those entries must go.
+// DeleteRange spares the entries that are retained for peers if this replica leads, since raft 1.8.0 then
+// deletes only to compact what its newest snapshot covers. Entries that conflict with a leader
+// (appendEntries) or a snapshot (discardForeign) must always be deleted. That happens only after raft has
+// stopped leading, and either on its main goroutine or while that goroutine waits.
 //
-// The snapshot's last entry stays too. raft would cut it off if many are written while the snapshot
-// is taken, and a peer that is sent the state goes on from there; so does a follower whose leader
+// The snapshot's last entry is kept too. raft would delete it if many entries are written while the snapshot
+// is taken, but a peer that is sent the state continues from that entry, and so does a follower whose leader
 // names an older one (see skipTo).
 func (l *parallelLog) DeleteRange(first, last uint64) error {
 	if r := l.raft.Load(); r != nil && r.State() == raft.Leader {
@@ -144,7 +145,8 @@ func (l *parallelLog) DeleteRange(first, last uint64) error {
 			return err
 		}
 		var e raft.Log
-		if last < end && l.Store.GetLog(m.Index, &e) == nil && e.Term == m.Term { // a cut: it takes the log's beginning only, and nothing that contradicts the snapshot
+		// A compaction: it deletes only a prefix of the log, and nothing that conflicts with the snapshot.
+		if last < end && l.Store.GetLog(m.Index, &e) == nil && e.Term == m.Term {
 			if last = m.Index - 1; last < first {
 				return nil
 			}
@@ -172,13 +174,13 @@ type boundedTransport struct {
 	group *Group
 	logs  *parallelLog
 
-	stalled atomic.Uint64 // resendState goes on until this entry is committed; 0: it does not run
-	nudged  atomic.Int64  // when a follower's question last made a barrier, in Unix nanoseconds
+	stalled atomic.Uint64 // resendState keeps retrying until this entry is committed; 0 if it is not running
+	nudged  atomic.Int64  // when a follower's query last caused a barrier, in Unix nanoseconds
 }
 
-// bound keeps a request from saying that a command of this term is committed before it is applied here.
-// Until then it may not be on this disk. And a follower that applied it first would show a client
-// what the leader's reads and refusals do not know yet.
+// bound lowers a request's commit index so that it covers no command of this term that has not been applied
+// here. Until then the command may not be on this disk. Also, a follower that applied it first would show
+// clients a write that the leader's reads and refusals do not reflect yet.
 func (t *boundedTransport) bound(to raft.ServerAddress, req *raft.AppendEntriesRequest) {
 	if req.LeaderCommitIndex == 0 { // a heartbeat, which must not wait for the machine
 		return
@@ -186,9 +188,10 @@ func (t *boundedTransport) bound(to raft.ServerAddress, req *raft.AppendEntriesR
 	if applied, _ := t.group.machine.Applied(); applied < t.logs.command.Load() {
 		req.LeaderCommitIndex = min(req.LeaderCommitIndex, applied)
 	}
-	// Nor may it speak of a commit beyond what it shows the follower to have: raft 1.8.0 commits up to
-	// the follower's own end, where entries of another term may be. raft itself reads the log's end
-	// before the commit index, and the first entry of a term may be committed in between.
+	// The commit index must also not exceed the request's last entry, because raft 1.8.0 commits up to the
+	// end of the follower's log, which may hold entries of another term. raft itself can build such a
+	// request: it reads the log's end before the commit index, and a term's first entry may be committed in
+	// between.
 	if shown := req.PrevLogEntry + uint64(len(req.Entries)); req.LeaderCommitIndex > shown {
 		req.LeaderCommitIndex = shown
 	}
@@ -229,12 +232,11 @@ func (t *boundedTransport) InstallSnapshot(id raft.ServerID, to raft.ServerAddre
 	return err
 }
 
-// notDurable is what entries are answered with that will never be known to be on this disk. See
-// Proposal.Wait.
+// notDurable is the result of an entry whose write to this disk will never be confirmed. See Proposal.Wait.
 type notDurable struct{ err error }
 
-// awaitDurable has the entries on this disk before they are applied. When that fails, the log is
-// over, and with it this process or at least this replica.
+// awaitDurable waits until the entries are on this disk, before they are applied. If that fails, the log is
+// unusable, which ends this process or at least this replica.
 func (m *groupMachine) awaitDurable(logs []*raft.Log) (lost []any) {
 	err := m.log.AwaitDurable(context.Background(), logs[len(logs)-1].Index)
 	if err == nil {

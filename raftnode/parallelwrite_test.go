@@ -70,7 +70,8 @@ func (c *testCluster) writeHeldUp(t *testing.T, leader, near, far *member, line 
 	return index, answer
 }
 
-// The leader loses its power when a follower has the entry and its own disk has not. Nobody has applied the entry, nobody was told of it, and the others
+// The leader loses its power when a follower has the entry and its own disk has not. No replica has applied
+// the entry, no caller was told of it, and the others
 // may decide without it.
 func TestALeaderLosesWhatItsDiskHasNot(t *testing.T) {
 	sideBySide(t)

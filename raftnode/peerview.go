@@ -5,21 +5,21 @@ import (
 	"time"
 )
 
-// peerView is a copy of what the detector knows at one moment. Its questions are pure, so their
-// answers fit one another.
+// peerView is a copy of what the detector knows at one moment. Its methods are pure functions of that copy,
+// so their results are consistent with each other.
 type peerView struct {
 	self    string
-	hangs   bool          // this node's own disk
-	silence time.Duration // Timing.Silence: what a peer has said counts for so long
+	hangs   bool          // this node's own disk hangs
+	silence time.Duration // Timing.Silence, which is how long a peer's report stays valid
 	peers   []peerFacts
 }
 
 type peerFacts struct {
 	id      string
 	reached bool          // it answers this node
-	missed  bool          // it does not, and had the time to
+	missed  bool          // it does not answer, although it has had time to
 	heard   time.Time     // when the last answered probe was sent
-	misses  []string      // the nodes that it thinks gone; itself if its disk hangs
+	misses  []string      // the nodes that it considers gone, including itself if its disk hangs
 	age     time.Duration // of misses
 }
 
@@ -85,7 +85,7 @@ func (v peerView) replaceable(members []string) bool {
 	return v.count(members, func(p peerFacts) bool { return p.reached }) >= majority(len(members))
 }
 
-// inTouch reports whether the peer and enough members for a majority hear each other. Otherwise it
+// inTouch reports whether the peer and enough members for a majority can reach each other. Otherwise the peer
 // cannot stay leader: it would step down, or the others would agree that it is gone.
 func (v peerView) inTouch(id string, members []string) bool {
 	about := v.of(id)

@@ -6,15 +6,15 @@ import (
 	"time"
 )
 
-// ProveLeadership returns nil when this replica led its group in the term at some time after the
-// call. Then no other leader had anything acknowledged before the call that this replica does not
-// know. A leader needs it for whatever it says without an entry that is committed: its process may
-// have stood still while others went on, and until it hears of their term it takes itself for the
-// leader.
+// ProveLeadership returns nil if this replica led its group in the term at some time after the call began. In
+// that case this replica knows every write that any leader acknowledged before the call. A leader needs this
+// proof for every response that is not backed by a committed entry: its process may have been paused while
+// the others elected a new leader, and it considers itself the leader until it sees their term.
 //
-// A majority of the members is asked, as for a linearizable read; who waits shares rounds, also
-// with the reads of other members. While no majority answers it asks again, until ctx is done
-// (ErrNoLeader). ErrNotLeader: this replica does not lead in the term, or not any more.
+// It asks a majority of the members, as for a linearizable read. Concurrent callers share rounds, with each
+// other and with the reads of other members. While no majority answers it retries until ctx is done, and then
+// returns ErrNoLeader. It returns ErrNotLeader if this replica does not, or does not any more, lead in the
+// term.
 func (g *Group) ProveLeadership(ctx context.Context, term uint64) error {
 	for slow := false; ; {
 		if err := g.servesIn(term); err != nil {
@@ -24,9 +24,9 @@ func (g *Group) ProveLeadership(ctx context.Context, term uint64) error {
 		_, err := g.answers.await(ctx)
 		switch {
 		case err == nil && time.Since(began) > stoodStill && !slow:
-			slow = true // the process may have stood still with the answers on their way
+			slow = true // the process may have been paused while the answers were in transit
 			continue
-		case err == nil: // the round began in the term, if it is the term still
+		case err == nil: // if the term is unchanged, the round began in it
 			return g.servesIn(term)
 		case ctx.Err() != nil:
 			return fmt.Errorf("%w: %w", ErrNoLeader, err)
@@ -43,8 +43,8 @@ func (g *Group) ProveLeadership(ctx context.Context, term uint64) error {
 const (
 	proveAgain = 50 * time.Millisecond // between two rounds, when one has no majority
 
-	// stoodStill is how long a healthy round never takes. It is less than others need to replace a
-	// leader that is silent (Timing.Silence).
+	// stoodStill is longer than any healthy round takes, and shorter than the others need to replace a silent
+	// leader (Timing.Silence).
 	stoodStill = 250 * time.Millisecond
 )
 
@@ -59,16 +59,16 @@ func (g *Group) servesIn(term uint64) error {
 	return nil
 }
 
-// BegunAt returns when the leader of the entries that the Machine is just applying began them. It
-// is for the Machine, and for those whom it calls from ApplyBatch.
+// BegunAt returns when the leader appended the entries that the Machine is currently applying. Only the
+// Machine, and code that it calls from ApplyBatch, may call it.
 //
-// Of entries of the term in which this replica leads, or led, it is a proof of leadership that
-// costs nothing: a majority took them after they were begun, and had another leader committed
-// anything before that, they would have been lost.
+// For entries of a term in which this replica leads or led, the time is a free proof of leadership. A
+// majority accepted the entries after that time, and they would have been lost if another leader had
+// committed anything before it.
 func (g *Group) BegunAt() time.Time { return g.applying.begun }
 
-// HandedOver reports for how long the term has been over, when this replica led in it and ended it
-// by a hand-over: what it had committed then is all that there was.
+// HandedOver reports whether this replica led in the term and ended it with a leadership transfer, and how
+// long ago. At that moment, this replica had every committed entry.
 func (g *Group) HandedOver(term uint64) (since time.Duration, ok bool) {
 	l := g.leadership
 	l.mu.Lock()

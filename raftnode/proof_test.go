@@ -44,7 +44,7 @@ func TestProveLeadership(t *testing.T) {
 	}
 }
 
-// A leader from which the others have gone on, and which has not heard of it, proves nothing.
+// A leader that the others have replaced, and that does not know it, proves nothing.
 func TestADeposedLeaderProvesNothing(t *testing.T) {
 	sideBySide(t)
 	c := newCluster(t, 3)

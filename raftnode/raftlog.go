@@ -10,9 +10,9 @@ import (
 	"github.com/hashicorp/go-hclog"
 )
 
-// raftLogger passes hashicorp/raft's log on to slog. What raft calls info is debug here: with
-// thousands of groups it is noise. So is what it fails to send to a peer. Any other error is passed
-// on once in ten seconds.
+// raftLogger forwards hashicorp/raft's log to slog. raft's info and warning messages are logged at debug
+// level, because with thousands of groups they are noise. So are failures to send to a peer. Any other error
+// is logged as a warning at most once in ten seconds.
 type raftLogger struct {
 	hclog.Logger // the rest of a wide interface, doing nothing
 	log          *slog.Logger
@@ -33,7 +33,8 @@ func (l *raftLogger) Info(msg string, args ...any)  { l.log.Debug("raft: "+msg, 
 func (l *raftLogger) Warn(msg string, args ...any)  { l.log.Debug("raft: "+msg, plain(args)...) }
 
 func (l *raftLogger) Error(msg string, args ...any) {
-	if strings.HasPrefix(msg, "failed to") || strings.HasPrefix(msg, "peer has newer term") { // a peer that is down or not there yet, of which the cluster's directory tells, once; or an election
+	// Either a peer is down or not up yet, which the cluster's directory logs once, or there is an election.
+	if strings.HasPrefix(msg, "failed to") || strings.HasPrefix(msg, "peer has newer term") {
 		l.Debug(msg, args...)
 		return
 	}

@@ -5,18 +5,18 @@ import (
 	"time"
 )
 
-// Reach is what is known of another member's Raft port: who gets answers there. It says more than
-// one node's own experience, which may be that node's own trouble.
+// Reach describes which nodes get answers from another member's Raft port. That is more reliable than one
+// node's own observation, since the fault may lie with the observer.
 type Reach struct {
 	Known  bool      // the member is watched, and had the time to answer
-	Last   time.Time // when it lived for sure, by what it last answered here
-	Hangs  bool      // it lives, and its disk does not end a write: others lead what it led
-	Missed []string  // server ids of those whom it does not answer, this node's among them
-	Heard  []string  // server ids of those whom it answers
+	Last   time.Time // when it was last known to be alive, from its answers to this node
+	Hangs  bool      // it is alive but a disk write hangs, so others take over its leaderships
+	Missed []string  // ids of the servers that get no answer from it, possibly including this one
+	Heard  []string  // ids of the servers that get answers from it
 }
 
-// Reach returns what is known of a member of the groups that are open here. Config.OnReach tells
-// when it may have changed.
+// Reach returns what is known about a member of the groups that are open here. Config.OnReach is called when
+// the result may have changed.
 func (n *Node) Reach(serverID string) Reach { return n.detector.view().reach(serverID) }
 
 // Reaches reports whether the member answers this node.
@@ -27,7 +27,7 @@ func (n *Node) CutOff(servers []string) bool {
 	return n.detector.missing.Load() && n.detector.view().isolated(servers)
 }
 
-// Missed returns the server ids of those whom this node should hear and does not, in order.
+// Missed returns the sorted ids of the servers that should answer this node and do not.
 func (n *Node) Missed() (ids []string) {
 	d := n.detector
 	if !d.missing.Load() {
@@ -42,9 +42,9 @@ func (n *Node) Missed() (ids []string) {
 	return ids
 }
 
-// Replaced returns those of the servers that a majority of them misses, so that others lead what they
-// led, and when each of them answered last. One whose disk hangs is not among them: it answers.
-// Readers can be missed too, and do not count for the majority.
+// Replaced returns the servers that a majority of servers misses, so that others take over their leaderships,
+// and when each last answered. A server whose disk hangs is not included, because it answers. Readers can be
+// missed too, but do not count toward the majority.
 func (n *Node) Replaced(servers []string, readers ...string) (gone map[string]time.Time) {
 	d := n.detector
 	if !d.missing.Load() {
@@ -73,10 +73,10 @@ func (g *Group) Seen() Leadership {
 	return view
 }
 
-// CutOff reports whether this node reaches no majority of the members, so that nothing gets to the
-// group's leader, or a leader here gets nothing done. Call it before you wait for the leader.
-// Without that call the group is left as it is: of thousands, most are asked for nothing during an
-// outage, and after it the same replica leads, unless others have elected one.
+// CutOff reports whether this node reaches no majority of the members, in which case requests cannot reach
+// the group's leader, or a local leader cannot commit. Call it before waiting for the leader. Without that
+// call the group is left as it is: most of a node's thousands of groups get no requests during an outage, and
+// keep their leader afterwards unless the others have elected a new one.
 func (g *Group) CutOff() bool {
 	if !g.node.CutOff(g.Members()) {
 		return false

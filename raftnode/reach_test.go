@@ -51,7 +51,7 @@ func TestReach(t *testing.T) {
 	}
 }
 
-// TestReachIsTold: whoever asks OnReach need not look again and again.
+// TestReachIsTold: a user of OnReach need not poll.
 func TestReachIsTold(t *testing.T) {
 	sideBySide(t)
 	c := newCluster(t, 3)
@@ -69,7 +69,7 @@ func TestReachIsTold(t *testing.T) {
 	}
 }
 
-// awaitCutOff returns when a leader that reaches nobody has been asked for something, and leads no
+// awaitCutOff returns when a leader that reaches no peer has been asked for something, and leads no
 // more.
 func awaitCutOff(t *testing.T, m *member) {
 	t.Helper()
@@ -79,7 +79,7 @@ func awaitCutOff(t *testing.T, m *member) {
 	}
 }
 
-// A leader of whom nobody wants anything goes on in its term when an outage is over. One that is
+// A leader that gets no requests continues in its term when an outage is over. One that is
 // asked meanwhile leads no longer.
 func TestAnOutageCostsAnIdleGroupNothing(t *testing.T) {
 	sideBySide(t)
@@ -89,7 +89,7 @@ func TestAnOutageCostsAnIdleGroupNothing(t *testing.T) {
 	before := leader.group.Leadership()
 	outage := func(meanwhile func()) {
 		for _, f := range c.followers(leader) {
-			c.isolate(f, true) // each of them reaches nobody either
+			c.isolate(f, true) // each of them reaches no peer either
 		}
 		eventually(t, "the leader reaches nobody", func() bool { return leader.node.CutOff(c.ids) })
 		meanwhile()

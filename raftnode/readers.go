@@ -10,14 +10,14 @@ import (
 
 // A reader is a learner that never gets a vote. It may be far away, and nothing waits for it.
 
-// What one request to a reader carries. A leader has one under way, so raft's own 64 entries would
-// be all that a reader gets in a round trip.
+// Limits of one request to a reader. A leader has only one request in flight, so with raft's own limit a
+// reader would get just 64 entries per round trip.
 const (
 	readerEntries = 1024 // the most that the transport takes
 	readerBytes   = 4 << 20
 )
 
-// Readers returns the server ids of the replicas that have no vote, and are to get none.
+// Readers returns the server ids of the replicas that have no vote and are not meant to get one.
 func (g *Group) Readers() []string {
 	now := g.members.current()
 	if len(now.all) == len(now.voters) {
@@ -32,8 +32,8 @@ func (g *Group) Readers() []string {
 
 func (g *Group) isReader(id string) bool { return slices.Contains(g.Readers(), id) }
 
-// extend adds later entries to a full request for a reader. raft 1.8.0 takes from the request how
-// far the follower is afterwards (updateLastAppended).
+// extend adds later entries to a full request for a reader. This works because raft 1.8.0 derives the
+// follower's progress from the request (updateLastAppended).
 func (t *boundedTransport) extend(to string, req *raft.AppendEntriesRequest) {
 	r := t.logs.raft.Load()
 	if len(req.Entries) < maxAppendEntries || r == nil || !t.group.isReader(to) {
@@ -43,7 +43,7 @@ func (t *boundedTransport) extend(to string, req *raft.AppendEntriesRequest) {
 	for _, e := range entries {
 		bytes += len(e.Data)
 	}
-	// Only committed ones: they are the same in every log, also if this replica leads no more.
+	// Add only committed entries. They are identical in every log, even if this replica has lost leadership.
 	next := req.PrevLogEntry + uint64(len(entries)) + 1
 	for ; next <= req.LeaderCommitIndex && len(entries) < readerEntries && bytes < readerBytes; next++ {
 		e := new(raft.Log)
@@ -57,7 +57,7 @@ func (t *boundedTransport) extend(to string, req *raft.AppendEntriesRequest) {
 	}
 }
 
-// readerLags knows how far the readers of the groups are that this node leads.
+// readerLags tracks how far readers lag in the groups that this node leads.
 type readerLags struct {
 	mu     sync.Mutex             // guards behind, and Group.readersAt
 	behind map[readerOf]readerLag // only readers that lack a committed entry
@@ -73,7 +73,7 @@ type readerLag struct {
 	since time.Time // of the oldest entry that it lacks
 }
 
-// committed is told that the group's leader, here, has committed the entry.
+// committed records that the group's leader, which is on this node, has committed the entry at index.
 func (l *readerLags) committed(g *Group, term, index uint64) {
 	for _, id := range g.Readers() {
 		l.mu.Lock()
@@ -92,13 +92,13 @@ func (l *readerLags) committed(g *Group, term, index uint64) {
 	}
 }
 
-// acknowledged is told that a replica has the log of the term's leader up to the index.
+// acknowledged records that a replica has the log of the term's leader up to index.
 func (l *readerLags) acknowledged(g *Group, id string, term, index uint64) {
 	if !g.isReader(id) {
 		return
 	}
 	var next raft.Log
-	g.store.GetLog(index+1, &next) // without it, the time stays as it is
+	g.store.GetLog(index+1, &next) // on failure, since is left unchanged
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if g.readersAt == nil {

@@ -17,9 +17,9 @@ const readRoundTimeout = 3 * time.Second
 // readIndex gives linearizable reads on any node (Raft, Ongaro 2014, §6.4). It finds an index such
 // that a state which has applied it contains every write acknowledged before the read began.
 //
-// A round must begin after the read did. So reads that arrive during a round wait for the next one,
-// and share it. In a round the leader notes the index that it has applied, and then asks the
-// members whether they are still in its term (see termChecks). It writes nothing.
+// A round must begin after the read did. So reads that arrive during a round wait for the next one, and share
+// it. In a round the leader records its applied index, and then asks the members whether they are still in
+// its term (see termChecks). It writes nothing.
 //
 // The applied index is enough. The leader acknowledges no entry before it has applied it, and no
 // follower applies one sooner (boundedTransport.bound). It applied everything that earlier leaders
@@ -57,15 +57,15 @@ func (g *Group) LinearizableRead(ctx context.Context) error {
 		if !g.isMember() || g.ctx.Err() != nil { // it gets no more entries
 			return ErrClosed
 		}
-		// The leader has applied the entry, but this replica has not heard that it is committed: the
-		// notice was lost. The leader repeats it when it is asked.
+		// The leader has applied the entry, but this replica does not know that it is committed, because the
+		// notice was lost. The leader repeats the notice when it is asked.
 		g.commits.miss(index)
 		g.node.elections.lookAt(g)
 	}
 }
 
-// isMember reports whether the leader sends entries to this replica. One that has moved to another node
-// is still there for a moment, and would wait for them.
+// isMember reports whether the leader sends entries to this replica. A replica that has moved to another node
+// stays open for a moment, and would wait for entries that never come.
 func (g *Group) isMember() bool { return slices.Contains(g.Replicas(), g.node.ServerID()) }
 
 // noticeLost is how long a commit notice may take. It usually takes milliseconds.
@@ -91,8 +91,8 @@ func (r *readIndex) run() (uint64, error) {
 	return r.ask(ctx)
 }
 
-// askLeader carries out one round: here when this node serves, or else by a call to the leader.
-// When leadership moves, it asks the new leader. A group that sleeps needs none.
+// askLeader carries out one round: locally if this node serves, or else by a call to the leader. When
+// leadership moves, it asks the new leader. A sleeping group needs no leader.
 func (g *Group) askLeader(ctx context.Context) (uint64, error) {
 	if g.Dozes() {
 		if g.node.StillAsleep(ctx, g.cfg.ID, g.sleep.last) {
@@ -107,7 +107,7 @@ func (g *Group) askLeader(ctx context.Context) (uint64, error) {
 		view, err := g.WaitLeadership(ctx, func(l Leadership) bool {
 			return l.Role == Serving || l.Role == Follower && l.Leader != "" || !g.isMember()
 		})
-		if err == nil && !g.isMember() { // nobody tells it who leads
+		if err == nil && !g.isMember() { // a removed replica is not notified of leaders
 			return 0, ErrClosed
 		}
 		if err != nil {
@@ -119,8 +119,8 @@ func (g *Group) askLeader(ctx context.Context) (uint64, error) {
 			}
 			return 0, ErrNoLeader
 		}
-		// A node that no longer leads in our view may hang. The next leader is asked in the same
-		// round.
+		// A node that has stopped being the leader in our view may hang, so cancel the call then, and ask the
+		// next leader in the same round.
 		asking, cancel := g.leadership.during(ctx, view)
 		var index uint64
 		if view.Role == Serving {

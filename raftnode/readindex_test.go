@@ -37,7 +37,8 @@ func TestAReadRoundEndsWithItsContext(t *testing.T) {
 	}
 }
 
-// The leader hangs while a follower asks it for a read index. The read goes on with the next leader; once it ended with the round, after three seconds, though another one served long before.
+// The leader hangs while a follower asks it for a read index. The read continues with the next leader; once
+// it ended with the round, after three seconds, though another one served long before.
 func TestAReadWhoseLeaderHangsAsksTheNextOne(t *testing.T) {
 	sideBySide(t)
 	c := newCluster(t, 3)

@@ -13,9 +13,10 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// A question how far the asked node's replicas are, and its answer:
+// A methodStatus request, which asks for the progress of a node's replicas, and its response:
 //
-//	number of groups · for each: key (text) · flags (1 byte) · term · term of the last entry · index of the last entry (numbers)
+//	number of groups · for each: key (text) · flags (1 byte) ·
+//	term · term of the last entry · index of the last entry (numbers)
 //
 // In the question the values are those of the asking replica.
 const (
@@ -24,7 +25,7 @@ const (
 	flagCampaigns = 1 << 2
 	flagQueued    = 1 << 3
 	flagCandidate = 1 << 4
-	flagEager     = 1 << 5 // with flagOpen; without, the replica is waking
+	flagEager     = 1 << 5 // with flagOpen: Eager; without flagOpen: the replica is waking
 	flagShy       = 1 << 6
 )
 
@@ -94,8 +95,8 @@ func decodeStatuses(raw []byte) ([]keyedStatus, error) {
 	return out, s.end()
 }
 
-// answerStatus is the handler of methodStatus. A leader that is asked sends the asker what it
-// misses: who asks does not know it, or is behind. A replica that sleeps wakes.
+// answerStatus is the handler of methodStatus. If this node leads a group, it also sends the caller what it
+// lacks, because a caller either does not know the leader or is lagging. A sleeping replica wakes.
 func (n *Node) answerStatus(from string, body []byte) ([]byte, error) {
 	asked, err := decodeStatuses(body)
 	if err != nil {
@@ -115,19 +116,19 @@ func (n *Node) answerStatus(from string, body []byte) ([]byte, error) {
 			case leader == "":
 				orphans = append(orphans, g)
 			case string(leader) == from && !q.s.leads && !q.s.campaigns && q.s.term >= g.raft.CurrentTerm():
-				// Whom this replica takes for the leader looks for one. With an earlier term, it asked
-				// before it was elected.
+				// The node we believe to be leader is itself looking for a leader. A request with an earlier
+				// term does not count, because it was sent before that node was elected.
 				g.election.followed.Store(resigned)
 				orphans = append(orphans, g)
 			}
 		}
 		b = appendStatus(b, q.key, s)
 	}
-	n.elections.lookAt(orphans...) // they are ready; so are we
+	n.elections.lookAt(orphans...) // the caller is ready for an election, so start ours too
 	return b, nil
 }
 
-// replicaStatus is what a member says of its replica of a group.
+// replicaStatus is what a member reports about its replica of a group.
 type replicaStatus struct {
 	member    string
 	open      bool
@@ -136,7 +137,7 @@ type replicaStatus struct {
 	leads     bool   // was elected, whether it serves yet or not
 	campaigns bool   // is a candidate or about to be one, or was elected
 	candidate bool   // is a candidate
-	queued    bool   // it is its turn to campaign, and it does as soon as fewer elections are under way
+	queued    bool   // it will campaign as soon as fewer elections are under way
 	term      uint64 // the newest it knows
 	lastTerm  uint64 // of its last entry
 	lastIndex uint64
@@ -152,7 +153,7 @@ func (s replicaStatus) compareLog(other replicaStatus) int {
 // IsEmpty reports whether this replica has received neither an entry nor a snapshot.
 func (g *Group) IsEmpty() bool { return g.raft.LastIndex() == 0 }
 
-// status returns how far this replica is.
+// status returns this replica's own status.
 func (g *Group) status() replicaStatus {
 	rival := g.election.rival.Load()
 	view := g.Leadership()
@@ -184,8 +185,8 @@ func (g *Group) entryTerm(index uint64) uint64 {
 	return 0
 }
 
-// askStatusOf asks every reachable one of the groups' servers, each once for all of them, and adds what
-// is known here. late says that one has not answered in time.
+// askStatusOf asks the groups' reachable servers for their status, with one request per server for all
+// groups, and adds this node's own status. late reports that some server did not answer in time.
 func (n *Node) askStatusOf(ctx context.Context, groups []*Group, servers func(*Group) []string, within time.Duration) (all map[*Group][]replicaStatus, late bool) {
 	ctx, cancel := context.WithTimeout(ctx, within)
 	defer cancel()

@@ -28,8 +28,8 @@ const (
 	insistGone  = time.Second            // a node that does not answer
 )
 
-// insist has a request to the peer sent again until it is answered, or the leader of the term need
-// not send it any more. Then it returns the last error.
+// insist resends a failed request until the peer answers or the leader of the term has no reason to send it
+// any more. In the latter case it returns the last error.
 func (t *boundedTransport) insist(peer string, term uint64, err error, send func() error) error {
 	g, pause := t.group, insistFirst
 	for err != nil {
@@ -56,7 +56,7 @@ func (t *boundedTransport) insist(peer string, term uint64, err error, send func
 	return nil
 }
 
-// owes reports whether this replica leads in the term, and the peer is to have its entries.
+// owes reports whether this replica leads in the term and the peer is one of its replicas.
 func (g *Group) owes(r *raft.Raft, peer string, term uint64) bool {
 	return r != nil && r.State() == raft.Leader && r.CurrentTerm() == term && slices.Contains(g.Replicas(), peer)
 }
@@ -86,8 +86,8 @@ func (t *boundedTransport) resendState() {
 	}()
 }
 
-// mayNudge reports whether a barrier can help. With a late disk raft would wait for it, and votes
-// too.
+// mayNudge reports whether a barrier can help. If the disk is slow, raft would block on the barrier's write,
+// and vote requests would have to wait too.
 func (g *Group) mayNudge() bool { return !g.node.CutOff(g.Members()) && g.store.Pending() == 0 }
 
 // sentSnapshots is the snapshot store as raft sees it.
@@ -107,8 +107,8 @@ func (s sentSnapshots) Open(id string) (meta *raft.SnapshotMeta, state io.ReadCl
 	return meta, state, err
 }
 
-// remind tells a follower that this replica leads. For a lagging one it also proposes a barrier: a
-// new entry makes raft send each follower all that it misses.
+// remind sends a follower a commit notice, which also shows that this replica leads. For a lagging follower
+// it also proposes a barrier, because a new entry makes raft send each follower everything it lacks.
 func (g *Group) remind(follower string, lagging bool) {
 	g.node.notices.remind(g, follower)
 	now, last := time.Now().UnixNano(), g.sender.nudged.Load()
@@ -121,9 +121,9 @@ func (g *Group) remind(follower string, lagging bool) {
 	}()
 }
 
-// sendRemoval follows a request that a server has accepted. If the server was removed from the
-// group meanwhile, raft sends it nothing more, and reads there would wait for entries. So the
-// request is sent once more, extended up to the entry that removes the server.
+// sendRemoval is called after a server has accepted a request. If the server has been removed from the group
+// in the meantime, raft sends it nothing more, and reads there would wait for entries. So the request is sent
+// again, extended up to the entry that removes the server.
 func (t *boundedTransport) sendRemoval(id raft.ServerID, to raft.ServerAddress, sent *raft.AppendEntriesRequest) {
 	members, has := t.group.members.current(), sent.PrevLogEntry+uint64(len(sent.Entries))
 	if members.index <= has || members.index > has+maxAppendEntries || slices.Contains(members.all, string(id)) {
@@ -141,6 +141,7 @@ func (t *boundedTransport) sendRemoval(id raft.ServerID, to raft.ServerAddress, 
 	// Only the leader of a later term replaces entries, so in the same term these are this
 	// leader's.
 	if r := t.logs.raft.Load(); r != nil && r.CurrentTerm() == req.Term {
-		t.Group.AppendEntries(id, to, &req, new(raft.AppendEntriesResponse)) // if it is lost, the server's owner asks (Leave)
+		// If this is lost, the server's owner asks the leader (see Leave).
+		t.Group.AppendEntries(id, to, &req, new(raft.AppendEntriesResponse))
 	}
 }

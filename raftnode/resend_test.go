@@ -124,7 +124,9 @@ func TestAnEntryThatWasAnsweredLateIsSentAgain(t *testing.T) {
 	mustAnswer(t, answer)
 }
 
-// One member of three is down, and the new leader does not get the answers to its first entries; who has them knows its leader, and so asks nobody. When answers get through, the entries are sent again, and the leader
+// One member of three is down, and the new leader does not get the answers to its first entries; a follower
+// that has them knows its leader, and so does not ask. When answers get through, the entries are sent again,
+// and the leader
 // serves.
 func TestALeaderWhoseFirstEntriesWereAnsweredLateServes(t *testing.T) {
 	sideBySide(t)
@@ -219,7 +221,7 @@ func TestTheLastEntryOfABurstIsSent(t *testing.T) {
 	for !full() {
 	}
 	more := make(chan chan error)
-	go func() { more <- leader.begin("one more") }() // ends when the disk goes on
+	go func() { more <- leader.begin("one more") }() // ends when the disk resumes
 	full()                                           // by now it waits too
 	for _, m := range c.members {
 		m.disk.release()

@@ -10,22 +10,23 @@ import (
 	"github.com/quorate/quorate/raftnode/wal"
 )
 
-// Room decides whether this disk has room for what other nodes send. What is refused comes again, and
-// groups go on meanwhile with members that have room.
+// Room decides whether this disk has room for what other nodes send. Refused data is sent again later, and
+// meanwhile groups continue with the members that have room.
 type Room struct {
-	Tight func() bool // whether the disk has little room: the log then takes no more than it must
-	// Entry is asked before a command is stored that a leader sends, behind so many bytes that are
-	// stored with it. If it refuses, and the group has no majority with room, a voter asks again with
-	// needed set.
+	Tight func() bool // whether the disk is nearly full, so that the log should use as little as it can
+	// Entry is called before a command from a leader is stored. behind is the size in bytes of the commands
+	// that precede it in the same request. If Entry refuses and no majority of the group has room, a voter
+	// calls it again with needed set.
 	Entry func(id wal.GroupID, data []byte, behind int, needed bool) error
 	// OutOfRoom reports whether a leader has been told that too few of the voters are up and have room.
 	OutOfRoom func(voters []string) bool
-	// State is asked before a state of so many bytes is received. done is called when it has become
-	// the group's, or will not.
+	// State is called before a state of the given size is received. done is called once the group has
+	// installed the state or the transfer has failed.
 	State func(id wal.GroupID, bytes int64) (done func(), err error)
 }
 
-// SetRoom has other nodes' entries and states taken only if there is room. Without it all are.
+// SetRoom makes the node accept entries and states from other nodes only if r allows it. By default all are
+// accepted.
 func (n *Node) SetRoom(r Room) { n.room.Store(&r) }
 
 func (n *Node) receives(key string, bytes int64) (done func(), err error) {
@@ -66,7 +67,7 @@ func (g *Group) outOfRoom() bool {
 	return r != nil && r.OutOfRoom != nil && r.OutOfRoom(g.Members())
 }
 
-// roomAgain is how long a leader is not asked to send what this node had no room for.
+// roomAgain is how long this node waits before it asks a leader to resend entries that it had no room for.
 const roomAgain = 10 * time.Second
 
 // lacksRoom reports whether this replica misses entries because it has just refused some.
@@ -74,8 +75,8 @@ func (g *Group) lacksRoom(now time.Time) bool {
 	return now.Sub(time.Unix(0, g.noRoom.Load())) < roomAgain
 }
 
-// StateBytes asks the servers how large a group's state is, one after the other until one knows; 0:
-// none does, or they run a version that does not say it.
+// StateBytes returns the size of a group's state, asking the servers one after the other until one knows. It
+// returns 0 if none does, or if they run a version that does not report it.
 func (n *Node) StateBytes(ctx context.Context, id wal.GroupID, servers []string) int64 {
 	for _, to := range servers {
 		if to == n.ServerID() || !n.detector.reachable(to) {

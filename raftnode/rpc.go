@@ -7,12 +7,12 @@ import (
 	"fmt"
 )
 
-// Methods of control calls and messages between nodes. Texts are a length (uvarint) and so many
-// bytes, numbers are uvarints. Method 8 is retired.
+// Methods of control calls and messages between nodes. A text is a length (uvarint) followed by that many
+// bytes, and a number is a uvarint. Method 8 is retired.
 const (
-	methodReadIndex    byte = 1  // call: a group's key; answers an index, 8 bytes
-	methodIsOpen       byte = 2  // call: a group's key; answered once the group is open and could take over: see transfer.go
-	methodProbe        byte = 3  // call: see encodeProbe; answers the same
+	methodReadIndex    byte = 1  // call: a group's key; answers an index, 8 bytes, and commit notices
+	methodIsOpen       byte = 2  // call: a group's key; answered if the group could take over, see transfer.go
+	methodProbe        byte = 3  // call: see detector.encodeLocked; the answer has the same format
 	methodStatus       byte = 4  // call: see replicastatus.go
 	methodTerms        byte = 5  // call: see termcheck.go
 	methodCommits      byte = 6  // message: see commitnotice.go
@@ -23,12 +23,12 @@ const (
 	methodBytes        byte = 12 // call: a group's key; answers how large its state is, a number
 	methodOwner        byte = 13 // call: see CallOwner
 	methodReady        byte = 14 // call: see sleep.go
-	methodAsleep       byte = 15 // call: the same
+	methodAsleep       byte = 15 // call: see sleep.go
 	methodRequestSleep byte = 16 // message: see Group.RequestSleep
 	methodVerify       byte = 17 // call: see verify.go
 )
 
-// OnOwnerCall sets what answers CallOwner. It is called concurrently.
+// OnOwnerCall sets the function that answers CallOwner. The function is called concurrently.
 func (n *Node) OnOwnerCall(answer func(body []byte) ([]byte, error)) { n.owner.Store(&answer) }
 
 // CallOwner asks the owner of the groups on a server, which may be this one.
@@ -82,7 +82,7 @@ func (n *Node) handleCall(ctx context.Context, from string, method byte, body []
 	return nil, fmt.Errorf("unknown control method %d: the caller is of another version", method)
 }
 
-// handleMessage takes what a peer sends without waiting for an answer.
+// handleMessage handles a one-way message from a peer.
 func (n *Node) handleMessage(from string, method byte, body []byte) {
 	switch method {
 	case methodCommits:

@@ -16,33 +16,35 @@ import (
 	"github.com/quorate/quorate/raftnode/wal"
 )
 
-// A group falls asleep in two rounds, which its leader's owner begins. DESIGN.md has the argument.
+// A group falls asleep in two rounds, which the leader's owner starts. DESIGN.md explains why this is safe.
 //
 //	AskSleep           every replica that is up has all entries, and its owner agrees
-//	FallAsleep, Close  the leader closes and writes its note. Then the others do
+//	FallAsleep, Close  the leader closes and writes its sleep record, then the others do
 
-// Sleeper is the owner of a node's groups, as far as they sleep.
+// Sleeper is the part of the groups' owner that puts them to sleep and wakes them.
 type Sleeper interface {
-	// Wake has a replica opened if it is closed, and Group.Wake called. It does not wait, and
-	// reports whether the replica is awake or will be soon.
+	// Wake opens the replica if it is closed, and calls Group.Wake. It does not wait for that, and reports
+	// whether the replica is awake or will be soon.
 	Wake(id wal.GroupID) bool
-	// Doze returns when a closed replica is open for reads, or cannot be. It stays open until done
-	// is called.
+	// Doze opens a closed replica read-only, and returns when that has succeeded or failed. The replica stays
+	// open until done is called.
 	Doze(ctx context.Context, id wal.GroupID) (done func())
-	// Ready returns nil if the replica could be closed now, and was unused for about so long.
+	// Ready returns nil if the replica could be closed now and has been unused for about the given time.
 	Ready(id wal.GroupID, unused time.Duration) error
-	// Sleep closes the replica if Group.FallAsleep agrees, or if the note lists it as absent and
-	// Spent holds.
+	// Sleep closes the replica if Group.FallAsleep agrees, or if the sleep record lists it as absent and
+	// Spent is true.
 	Sleep(id wal.GroupID, note *Note)
 	// Spent reports whether this node refuses entries for lack of room, and so cannot catch up.
 	Spent() bool
-	// RequestSleep is told that another member wants the group to sleep once it is unused for so long.
+	// RequestSleep is called when another member wants the group to sleep once it has been unused for the
+	// given time.
 	RequestSleep(id wal.GroupID, unused time.Duration)
 	// Will returns how much this node should want to lead the group when it wakes.
 	Will(id wal.GroupID) Will
 }
 
-// Will decides which of the replicas with the best log campaigns after a wake.
+// Will is a replica's willingness to lead. After a wake, it decides which of the replicas with the best log
+// campaigns.
 type Will int8
 
 const (
@@ -54,23 +56,24 @@ const (
 // SetSleeper names the owner. Without one no group sleeps.
 func (n *Node) SetSleeper(s Sleeper) { n.sleeper.Store(&s) }
 
-// sleep is how far a replica is with sleeping and waking.
+// sleep is a replica's progress in falling asleep and waking.
 type sleep struct {
-	last    *Note                // that counted when the replica was opened, or nil
+	last    *Note                // the sleep record that was valid when the replica was opened, or nil
 	dozes   atomic.Bool          // see GroupConfig.Doze
 	ready   atomic.Bool          // it has agreed to sleep, and no member has looked for a leader since
-	falling atomic.Pointer[Note] // Close writes it
+	falling atomic.Pointer[Note] // the sleep record that Close will write
 }
 
 const (
 	sleepWait = 5 * time.Second // for a member's answer, which may take a flush
-	// markEntries is how many entries a replica may sleep with behind its marker. A wake reads them.
+	// markEntries is how many entries may follow the snapshot marker when a replica falls asleep. A wake has
+	// to read them.
 	markEntries = 16
 )
 
 var errBusy = errors.New("entries or a change of members are under way")
 
-// errNoRoom is how a replica asks to be left out.
+// errNoRoom is the answer with which a replica asks to be left out of the agreement to sleep.
 const errNoRoom = transport.Refusal("this replica is behind, and has no room to catch up")
 
 // wake has the owner wake a group, and reports whether its replica here is awake or will be soon.
@@ -80,8 +83,8 @@ func (n *Node) wake(key string) bool {
 	return owner != nil && id.UnmarshalText([]byte(key)) == nil && (*owner).Wake(id)
 }
 
-// wanted returns the group that a peer asks for, awake. If it is closed, waking says that it is
-// being opened.
+// wanted returns the group that a peer asks for, and wakes it. If the group is closed, g is nil and waking
+// reports whether it is being opened.
 func (n *Node) wanted(key string) (g *Group, waking bool) {
 	if g = n.group(key); g != nil && g.Dozes() {
 		n.wake(key)
@@ -92,8 +95,8 @@ func (n *Node) wanted(key string) (g *Group, waking bool) {
 	return g, false
 }
 
-// awaitAwake is wanted, and gives a group that wakes a moment to find its leader. Who asks seldom
-// would otherwise find it asleep each time.
+// awaitAwake is like wanted, but gives a waking group a moment to find its leader. Otherwise a peer that asks
+// rarely would find the group asleep every time.
 func (n *Node) awaitAwake(ctx context.Context, key string) (g *Group) {
 	ctx, cancel := context.WithTimeout(ctx, askStatusWithin)
 	defer cancel()
@@ -111,8 +114,8 @@ func (n *Node) awaitAwake(ctx context.Context, key string) (g *Group) {
 // Dozes reports whether the replica is open for reads only, while its group sleeps.
 func (g *Group) Dozes() bool { return g.sleep.dozes.Load() }
 
-// Wake has a replica that dozes look for a leader, which wakes the others. It does not wait, and
-// reports whether the replica dozed.
+// Wake makes a read-only replica (see Dozes) look for a leader, which wakes the other replicas. It does not
+// wait, and reports whether the replica was read-only.
 func (g *Group) Wake() bool {
 	if !g.sleep.dozes.Swap(false) {
 		return false
@@ -130,10 +133,9 @@ func (g *Group) wakes() bool {
 	return g.sleep.last != nil && g.raft.CurrentTerm() <= g.sleep.last.Term+1 && g.Leadership().Changes == 0
 }
 
-// RequestSleep asks the group's leader to let it sleep once it is unused for so long.
+// RequestSleep asks the group's leader to put the group to sleep once it has been unused for the given time.
 //
 // The message is the group's key, then a space and the time if that is a second or more.
-// Compat 0.3.0: its nodes ignore a message with a time.
 func (g *Group) RequestSleep(unused time.Duration) {
 	message := g.key
 	if unused >= time.Second {
@@ -146,15 +148,15 @@ func (g *Group) RequestSleep(unused time.Duration) {
 
 func (n *Node) onRequestSleep(message string) {
 	key, text, _ := strings.Cut(message, " ")
-	unused, _ := time.ParseDuration(text) // 0 without one
+	unused, _ := time.ParseDuration(text) // 0 if the message has no time
 	if g, owner := n.group(key), n.sleeper.Load(); g != nil && owner != nil {
 		(*owner).RequestSleep(g.cfg.ID, unused)
 	}
 }
 
-// AskSleep asks the other replicas whether the group may sleep. Those on nodes that are down, or
-// have no room to catch up, are left out if a majority remains. The caller fills in the
-// note's Owner.
+// AskSleep asks the other replicas whether the group may sleep, and returns the sleep record if so. Replicas
+// on nodes that are down, or that have no room to catch up, are left out as long as a majority remains. The
+// caller fills in the record's Owner.
 func (g *Group) AskSleep(ctx context.Context, unused time.Duration) (*Note, error) {
 	view, s := g.Leadership(), g.situation(nil)
 	note := &Note{Term: view.Term, Index: g.raft.LastIndex(), Since: time.Now(), Leader: s.self, Voters: s.voters}
@@ -171,7 +173,8 @@ func (g *Group) AskSleep(ctx context.Context, unused time.Duration) (*Note, erro
 	}
 	var present []string
 	for _, id := range slices.Compact(slices.Sorted(slices.Values(g.others(slices.Concat(g.Replicas(), s.wanted, s.readers))))) {
-		if p := peers.of(id); p.missed || p.id == "" && !slices.Contains(g.Replicas(), id) { // a lost disk is no peer
+		// A lost disk is not among the detector's peers.
+		if p := peers.of(id); p.missed || p.id == "" && !slices.Contains(g.Replicas(), id) {
 			note.Absent = append(note.Absent, id)
 		} else {
 			present = append(present, id)
@@ -193,7 +196,7 @@ func (g *Group) AskSleep(ctx context.Context, unused time.Duration) (*Note, erro
 	return note, nil
 }
 
-// callAll asks the servers side by side: key (text) · milliseconds unused (number) · note.
+// callAll calls the servers concurrently. The request is: key (text) · milliseconds unused (number) · sleep record.
 func (g *Group) callAll(ctx context.Context, servers []string, method byte, note *Note, unused time.Duration) []error {
 	ctx, cancel := context.WithTimeout(ctx, sleepWait)
 	defer cancel()
@@ -221,17 +224,18 @@ func (n *Node) answerSleep(from string, method byte, body []byte) error {
 		return fmt.Errorf("group %q is not open here", key)
 	case method == methodAsleep:
 		if (*owner).Sleep(g.cfg.ID, note); g.ctx.Err() == nil && g.raft.CurrentTerm() == note.Term {
-			g.leaderResigned(from) // it stays awake, and wakes the others
+			g.leaderResigned(from) // this replica stays awake, and will wake the others
 		}
 		return nil
 	case !g.isAt(note) && (*owner).Spent():
 		return errNoRoom
 	case !g.isAt(note):
-		g.commits.onCommit(from, commit{key, note.Term, note.Index, note.Term}) // it asks for what it lacks
+		// Makes this replica ask for what it lacks.
+		g.commits.onCommit(from, commit{key, note.Term, note.Index, note.Term})
 		return errors.New("this replica is behind")
 	}
 	g.sleep.ready.Store(true)
-	g.election.checked.Store(0) // askLeaders skips a round: its question would wake a leader that closes
+	g.election.checked.Store(0) // make askLeaders skip a round; its query would wake the closing leader
 	if err := (*owner).Ready(g.cfg.ID, unused); err != nil {
 		return err
 	}
@@ -239,14 +243,14 @@ func (n *Node) answerSleep(from string, method byte, body []byte) error {
 	return nil
 }
 
-// isAt reports whether this replica has the note's entries, applied, and no others.
+// isAt reports whether this replica has applied exactly the entries that the sleep record names, and has no others.
 func (g *Group) isAt(note *Note) bool {
 	applied, _ := g.machine.Applied()
 	return g.raft.CurrentTerm() == note.Term && g.raft.LastIndex() == note.Index && g.entryTerm(note.Index) == note.Term && applied == note.Applied
 }
 
-// mark takes a snapshot, unless the newest one is nearly as far as the log. Without it a wake only
-// reads more.
+// mark takes a snapshot, unless the newest one is close to the end of the log. Failure is harmless: the next
+// wake just reads more entries.
 func (g *Group) mark() {
 	marked := uint64(0)
 	if m := g.snapshots.current(); m != nil {
@@ -261,8 +265,8 @@ func (g *Group) mark() {
 	}
 }
 
-// FallAsleep reports whether nothing has happened since the replica agreed to sleep. If so, the
-// caller must call Close. The group sleeps if Node.Note says so afterwards.
+// FallAsleep reports whether nothing has happened since the replica agreed to sleep. If so, the caller must
+// call Close. The group is asleep if Node.Note returns a sleep record afterwards.
 func (g *Group) FallAsleep(note *Note) bool {
 	if g.election.proposed.Load() > 0 || !g.isAt(note) || !g.sleep.ready.Load() {
 		return false
@@ -271,8 +275,8 @@ func (g *Group) FallAsleep(note *Note) bool {
 	return true
 }
 
-// noteSleep is called when raft has shut down, so its log cannot grow any more. It reports whether
-// the replica sleeps. A leader then has the others close.
+// noteSleep writes the sleep record, and reports whether the replica is asleep. It is called after raft has
+// shut down, so the log cannot grow any more. A leader then asks the other replicas to close.
 func (g *Group) noteSleep() bool {
 	note := g.sleep.falling.Load()
 	if note == nil || !g.isAt(note) || g.store.Set(noteKey, note.append(nil)) != nil {
@@ -284,7 +288,7 @@ func (g *Group) noteSleep() bool {
 		})
 		ctx, cancel := context.WithTimeout(g.node.ctx, askStatusWithin) // a wake may wait for this
 		defer cancel()
-		g.callAll(ctx, present, methodAsleep, note, 0) // who misses it wakes the group, see askLeaders
+		g.callAll(ctx, present, methodAsleep, note, 0) // a replica that misses this wakes the group, see askLeaders
 	}
 	return true
 }

@@ -78,7 +78,7 @@ func (o *owner) cutPower() {
 	o.stop()
 }
 
-// own makes this the node's Sleeper. The node goes on watching the others, as the group of the
+// own makes this the node's Sleeper. The node keeps watching the others, as the group of the
 // config store has it do: a leader is gone only when a majority misses it.
 func (o *owner) own() {
 	o.node.SetSleeper(o)

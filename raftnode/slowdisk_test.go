@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// pulse lets syncs that wait go on, and holds those that come after.
+// pulse releases the waiting syncs, and holds those that come after.
 func (d *testDisk) pulse() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -16,7 +16,8 @@ func (d *testDisk) pulse() {
 	d.held = make(chan struct{})
 }
 
-// A majority lives, writes and reaches each other, and every sync of a disk takes 200 ms. Once each replica ended its own election after a second, and nobody was ever elected.
+// A majority lives, writes and reaches each other, and every sync of a disk takes 200 ms. Once each replica
+// ended its own election after a second, and no leader was ever elected.
 func TestSomebodyIsElectedOnSlowDisks(t *testing.T) {
 	sideBySide(t)
 	c := newCluster(t, 3)

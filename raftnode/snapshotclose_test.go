@@ -48,7 +48,7 @@ func TestCloseWaitsForNoSnapshot(t *testing.T) {
 			for range 5 {
 				leader.mustWrite("what the one who is away does not have")
 			}
-			for _, m := range c.members { // whoever leads then has no old entries to send
+			for _, m := range c.members { // so that any leader has no old entries to send
 				if m.group != nil {
 					if err := m.group.LinearizableRead(testContext(t)); err != nil {
 						t.Fatal(err)

@@ -33,7 +33,7 @@ func TestADeposedLeaderAnswersNoStaleRead(t *testing.T) {
 func deposedLeaderIsDeceived(t *testing.T) bool {
 	c := newCluster(t, 3)
 	for _, m := range c.members {
-		m.timing.Silence = time.Hour // nobody is missed: the old leader is in the second before it would notice
+		m.timing.Silence = time.Hour // no peer is missed: the old leader is in the second before it would notice
 	}
 	old, held := c.members[0], c.members[1]
 	ids := c.ids

@@ -2,8 +2,8 @@ package raftnode
 
 import "time"
 
-// stallLimit leaves time for the news of a full or dead node, after which followers may take an entry
-// that they have refused.
+// stallLimit leaves time for followers to learn that a node is full or dead, after which they may accept an
+// entry that they had refused.
 const stallLimit = 4 * time.Second
 
 // Stalls finds leaders whose entries a majority has no room for. The followers still answer, so such
@@ -19,8 +19,8 @@ type stall struct {
 	since  time.Time
 }
 
-// Check has the leaders step down that have been stalled for stallLimit, which answers their callers.
-// One that is elected again does not serve until it can commit. Call it every few seconds.
+// Check makes leaders that have been stalled for stallLimit step down, which answers their callers. If such a
+// leader is reelected, it does not serve until it can commit. Call Check every few seconds.
 func (s *Stalls) Check() {
 	now, stalled := time.Now(), make(map[*Group]stall)
 	for _, g := range s.Node.openGroups() {

@@ -17,24 +17,23 @@ import (
 	"github.com/quorate/quorate/raftnode/wal"
 )
 
-// A replica whose state is damaged takes another member's, and keeps its log and its votes. To Raft
-// that is a snapshot like one that a leader sends, so any member can give it, and the group needs
-// neither a leader nor a change of its members. Until it has come the replica is closed, and votes
-// for nobody.
+// A replica whose state is damaged copies another member's state, and keeps its own log and votes. To Raft
+// this is just like a snapshot from a leader, so any member can send it, and the group needs neither a leader
+// nor a membership change. Until the state has arrived, the replica is closed and does not vote.
 //
-// What this replica has acknowledged must not get lost: the state has to reach at least to where
-// the log, as far as it can be read, goes on. DESIGN.md has the argument.
+// Entries that this replica has acknowledged must not be lost, so the state must reach at least to where the
+// readable part of the log begins. DESIGN.md has the argument.
 
-// ErrVotesLost means that the log does not know how this replica has voted. Its vote must be taken
-// from it (Resign) before it may begin anew.
+// ErrVotesLost means that the log has no record of how this replica voted. The replica must give up its vote
+// (Resign) before it may start over.
 var ErrVotesLost = errors.New("this replica has forgotten its votes")
 
 // stateWait is how long a member that has agreed to send its state may take to begin.
 const stateWait = 20 * time.Second
 
-// FetchState has another member send its state of a group that is closed here. dir is empty, and is
-// what OpenGroup is given next. One server after the other is tried, the best first, until a
-// state passes the verifier.
+// FetchState copies another member's state of a group that is closed here. dir must be empty, and is the
+// directory to pass to OpenGroup next. The servers are tried one after the other, best first, until a state
+// passes the verifier.
 func (n *Node) FetchState(ctx context.Context, id wal.GroupID, dir string, servers []string, v Verifier) error {
 	key := id.String()
 	if err := n.register(&Group{key: key}); err != nil {
@@ -79,10 +78,10 @@ func (n *Node) FetchState(ctx context.Context, id wal.GroupID, dir string, serve
 	return fmt.Errorf("the state of group %s is not copied: %w", key, last)
 }
 
-// errRepairing answers what raft would have to: a replica without a state takes part in nothing.
+// errRepairing is the answer to requests that need raft: a replica without a state takes part in nothing.
 var errRepairing = errors.New("this replica is damaged, and is being copied from another one")
 
-// stateReceiver takes one state.
+// stateReceiver receives one state.
 type stateReceiver struct {
 	snapshots *snapshotStore
 	atLeast   uint64
@@ -150,7 +149,7 @@ func (r *stateReceiver) await(ctx context.Context) error {
 	}
 }
 
-// logGoesOn returns the entry that a state must reach to, so that the log goes on from there.
+// logGoesOn returns the index that a copied state must reach, so that the readable log continues from there.
 func (n *Node) logGoesOn(id wal.GroupID) (uint64, error) {
 	log, err := n.log.Open(id)
 	if err != nil {
@@ -269,9 +268,10 @@ func (g *Group) canSend(atLeast uint64) error {
 	return g.verified.damage()
 }
 
-// stateReaches returns the entry up to which a state is complete that has applied the given one. It
-// looks no further than needed. The machine sees no barriers and no-ops, and the log of an idle
-// store may be cut among them. The snapshot must be older than the state; it may be nil.
+// stateReaches returns the index and term up to which a state is complete, given the last entry it has
+// applied. It looks no further than needed. The two can differ because the machine does not see barriers and
+// no-ops, and the log of an idle store may be cut in the middle of those. The snapshot must be older than the
+// state, and may be nil.
 func (g *Group) stateReaches(snapshot *marker, index, term, needed uint64) (uint64, uint64) {
 	if index < needed && snapshot != nil && snapshot.Incoming == "" && snapshot.Index > index {
 		index, term = snapshot.Index, snapshot.Term
@@ -286,8 +286,8 @@ func (g *Group) stateReaches(snapshot *marker, index, term, needed uint64) (uint
 	return index, term
 }
 
-// sendState sends this replica's present state as a snapshot, as a leader's raft does. The state may
-// contain more than raft knows to be committed, when there is no leader: it was committed once.
+// sendState sends this replica's current state as a snapshot, as a leader's raft does. Without a leader, the
+// state may contain more than raft knows to be committed. That is safe, because it was committed earlier.
 func (g *Group) sendState(to string, atLeast uint64) error {
 	snapshot := g.snapshots.current()
 	index, term, size, data, err := g.machine.OpenSnapshot()

@@ -13,14 +13,14 @@ import (
 	"github.com/quorate/quorate/raftnode/wal"
 )
 
-// termChecks asks peers whether they are still in the term in which a replica here leads, for all
-// groups that read at the same time in one call: one call a peer is under way, and what is asked
-// meanwhile goes with the next one.
+// termChecks asks peers whether they are still in the term in which a local replica leads. One call covers
+// all groups that read at the same time: each peer has at most one call in flight, and checks that arrive in
+// the meantime go with the next call.
 //
-// This is the exchange of heartbeats of the read index (Ongaro 2014, §6.4). A yes is given after it
-// was asked, and whoever is elected in a later term has taken a majority of the members into that
-// term before it commits anything; so with a majority of yes, nothing was acknowledged in a later
-// term when the question was asked.
+// This is the heartbeat exchange of the read index (Ongaro 2014, §6.4). Each yes is given after the question
+// was asked, and a leader of a later term moves a majority of the members into that term before it commits
+// anything. So if a majority answers yes, nothing had been acknowledged in a later term when the question was
+// asked.
 type termChecks struct {
 	node *Node
 
@@ -31,7 +31,7 @@ type termChecks struct {
 // termCheckTimeout bounds one call; a peer that needs longer counts as no answer.
 const termCheckTimeout = 2 * time.Second
 
-// maxTermChecks are in one call, whose question has 1 MiB at most.
+// maxTermChecks is the most checks in one call, whose request is limited to 1 MiB.
 const maxTermChecks = 8192
 
 type termQueue struct {
@@ -49,7 +49,7 @@ func newTermChecks(n *Node) *termChecks {
 	return &termChecks{node: n, peers: make(map[string]*termQueue)}
 }
 
-// ask has the peer asked; the check's answer is called when it is known.
+// ask queues a check for the peer. c.answer is called with the result.
 func (t *termChecks) ask(peer string, c *termCheck) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -139,7 +139,7 @@ func (n *Node) termOf(key string) uint64 {
 			return note.Term
 		}
 	}
-	n.wake(key) // after a start, a leader elsewhere may need it before it has had its turn
+	n.wake(key) // after a start, a leader elsewhere may need this replica before its turn to be opened
 	return 0
 }
 

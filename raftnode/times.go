@@ -9,13 +9,13 @@ import (
 // LogWrites returns how long the writes of the shared log have taken, each with its fsync.
 func (n *Node) LogWrites() *timing.Histogram { return n.logWrites }
 
-// applied is what the Machine has made of an entry, as raft gives it to whoever proposed it.
+// applied is the Machine's result for an entry, as raft returns it to the proposer.
 type applied struct {
 	result any
 	took   time.Duration // to apply the entries that were applied together
 }
 
-// timed notes how long the entries took that have these results.
+// timed wraps each result with the time that applying the batch took.
 func timed(results []any, took time.Duration) []any {
 	notes := make([]applied, len(results))
 	for i, result := range results {

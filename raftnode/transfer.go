@@ -13,19 +13,18 @@ import (
 )
 
 const (
-	transferWait   = 3 * time.Second       // how long the leader waits for its successor to catch up and to win, or for its own election
+	transferWait   = 3 * time.Second       // for the successor to catch up and win, or for the leader's reelection
 	successorWait  = time.Second           // bounds how long members are asked whether they can take over
 	successorAgain = 20 * time.Millisecond // between two such questions
 )
 
-// Transfer moves leadership to the member with the id, or to the one that has applied most when it
-// is empty. It returns when the old leader has stepped down or the attempt has failed; who leads
-// then, WaitLeadership tells.
+// Transfer moves leadership to the member with the given id or, if to is empty, to the member that has
+// applied the most. It returns when the old leader has stepped down or the attempt has failed. Use
+// WaitLeadership to learn the new leader.
 //
-// Only a member that answers and is in touch with a majority is asked to take over. hashicorp/raft
-// waits for the target to catch up and to win, and the leader refuses all writes meanwhile, for
-// Timing.Election at worst: so after transferWait this replica steps down by itself, and the
-// members hold an election.
+// Only a member that answers and is in touch with a majority is asked to take over. hashicorp/raft waits for
+// the target to catch up and win, for up to Timing.Election, and the leader refuses all writes meanwhile. So
+// after transferWait this replica steps down anyway, and the members hold an election.
 func (g *Group) Transfer(to string) error {
 	if !g.enter() {
 		return ErrClosed
@@ -59,10 +58,9 @@ func (g *Group) Transfer(to string) error {
 	return err
 }
 
-// renew has this leader elected once more, in the next term. A member that lost the election of
-// this term to it may be a candidate still: raft 1.8.0 keeps one that was told to campaign in that
-// state until it hears of a later term or Timing.Election is over. It takes the leader's entries
-// meanwhile, but ignores that it should take over.
+// renew has this leader reelected in the next term. A member that lost this term's election may still be a
+// candidate: once raft 1.8.0 is told to campaign, it stays in that state until it sees a later term or
+// Timing.Election expires. Meanwhile it accepts the leader's entries, but ignores requests to take over.
 func (g *Group) renew() error {
 	before := g.Leadership()
 	if before.Role != Serving {
@@ -107,8 +105,8 @@ func (g *Group) awaitSuccessor(to string, ready func(successor) error) (successo
 	}
 }
 
-// nearEntries is how far behind a successor may be so that writes are hardly held up: raft takes none
-// until it has caught up.
+// nearEntries is how far a successor may lag without noticeably delaying writes. raft accepts no writes until
+// the successor has caught up.
 const nearEntries = 1024
 
 // Near returns nil when the member answers and is close behind this replica, which leads.
@@ -127,7 +125,7 @@ func (g *Group) Near(member string) error {
 type successor struct {
 	id        string
 	applied   uint64
-	candidate bool // raft ignores there that it should
+	candidate bool // its raft is a candidate, and would ignore a request to take over
 	inTouch   bool // see peerView.inTouch
 }
 
@@ -210,7 +208,7 @@ func (g *Group) successor(to string) (successor, error) {
 	return best.successor, nil
 }
 
-// errStops is what a node answers that is about to stop.
+// errStops is the answer of a node that is about to stop.
 const errStops = transport.Refusal("this node stops, and takes over no leadership")
 
 // answerIsOpen is the handler of methodIsOpen: the applied index, 8 bytes, and a byte more from a

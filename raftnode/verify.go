@@ -24,10 +24,10 @@ type Verifier struct {
 // verifiesAtOnce bounds the open machines that a node verifies at the same time.
 const verifiesAtOnce = 2
 
-// verified is what a replica knows of its own state.
+// verified is the result of verifying a replica's own state.
 type verified struct {
 	round watch.Round[struct{}]
-	flaw  atomic.Pointer[error] // what the last run has found; nil: nothing
+	flaw  atomic.Pointer[error] // the damage that the last run found, or nil
 }
 
 // damage returns why the state must not be sent, or nil.
@@ -67,8 +67,8 @@ func (g *Group) Verify(ctx context.Context) error {
 	return err
 }
 
-// SoundPeer returns another replica that has verified its state just now, and that is far enough
-// for FetchState. It returns an error if there is none.
+// SoundPeer returns another replica that has just verified its state, and whose state is recent enough for
+// FetchState. It returns an error if there is none.
 func (g *Group) SoundPeer(ctx context.Context) (string, error) {
 	first, err := g.store.FirstIndex()
 	if err != nil {
@@ -109,8 +109,8 @@ func (n *Node) answerVerify(ctx context.Context, body []byte) error {
 	return err
 }
 
-// sentState notices whether a state was read to its end. A peer that refuses it then has found
-// fault with its content.
+// sentState records whether a state was read to its end. If the peer refuses the state after that, it has
+// found a fault in the content.
 type sentState struct {
 	io.Reader
 	whole atomic.Bool

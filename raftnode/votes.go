@@ -10,19 +10,18 @@ const (
 	lastVoteCand = "LastVoteCand"
 )
 
-// votes is a group's StableStore. raft 1.8.0 writes a vote in two steps, first in which term it was
-// given, then to whom, and takes a request of the candidate that is there in the term that is there
-// for a duplicate, which it grants before it compares the logs. Whoever died between the two had
-// the new term beside the candidate of an earlier vote, and would have voted for that one whatever
-// its log: an acknowledged entry could be lost. So the term is held back until the candidate is
-// written. Who dies in between has the new candidate beside the term of the earlier vote, which is
-// below the current term: raft writes that before any vote, and answers no request of an earlier
-// one.
+// votes is a group's StableStore. raft 1.8.0 writes a vote in two steps: first the term, then the candidate.
+// It treats a request that matches the stored term and candidate as a duplicate, and grants it without
+// comparing logs. A crash between the two steps would leave the new term with the candidate of an earlier
+// vote. The replica would then vote for that candidate whatever its log, and an acknowledged entry could be
+// lost. So votes holds the term back until the candidate is written. A crash in between then leaves the new
+// candidate with the term of the earlier vote. That is harmless, because that term is below the current term,
+// which raft writes before any vote, and raft grants no request of an earlier term.
 //
 // Only raft's main loop writes votes.
 type votes struct {
 	raft.StableStore
-	term uint64 // held back; 0: none is
+	term uint64 // the term that is held back, or 0
 }
 
 // SetUint64 implements raft.StableStore.

@@ -92,7 +92,8 @@ func TestVotesAreWritten(t *testing.T) {
 	}
 }
 
-// One byte of one entry is damaged in raft.db, where entries go that outlive their segment. raft panics over it when it starts; the replica is damaged, and the process goes on.
+// One byte of one entry is damaged in raft.db, where entries go that outlive their segment. raft panics over
+// it when it starts; the replica is damaged, and the process survives.
 func TestADamagedEntryIsMetAtTheStart(t *testing.T) {
 	t.Run("in the middle", func(t *testing.T) { damagedAtTheStart(t, func(uint64) uint64 { return 5 }) })
 	t.Run("the last one", func(t *testing.T) { damagedAtTheStart(t, func(last uint64) uint64 { return last }) })

@@ -18,24 +18,24 @@ type Wish byte
 const (
 	Join   Wish = 1 // to be let in, with an empty replica
 	Resign Wish = 2 // to lose its vote, since its replica is damaged
-	Leave  Wish = 3 // to know whether it is out
+	Leave  Wish = 3 // to learn whether it has been removed
 )
 
-// Standing is what the leader says of the server that asks. What it says of one without a vote is
-// committed, and the leader has proved that it leads: the server may forget its replica.
+// Standing is the leader's answer about the server that asks. If it reports that the server has no vote, that
+// configuration is committed and the leader has proved its leadership, so the server may discard its replica.
 type Standing struct {
 	Member    bool   // a voter or a learner
 	Votes     bool   // a voter, or the leader cannot tell now
 	Committed uint64 // a replica that has applied this has all that was acknowledged before the answer
 }
 
-// wishFor is how long a wish holds. Who has it asks again.
+// wishFor is how long a wish stays valid. A server that still has the wish asks again.
 const wishFor = 15 * time.Second
 
 // wishes is what the owner and other servers want of a group's members.
 type wishes struct {
 	mu      sync.Mutex // guards what follows
-	wanted  []string   // server ids, see Group.Want; nil: nothing is known
+	wanted  []string   // server ids, see Group.Want; nil if unknown
 	readers []string
 	all     map[string]wished
 }
@@ -62,7 +62,7 @@ func (w *wishes) note(id string, wish Wish) {
 //
 //	key (text) · wish · index of the last entry that the replica has (numbers)
 //	1 · flags (1: member, 2: votes) · committed index (numbers)
-//	0 · whom the asked server takes for the leader (text)
+//	0 · the leader, as far as the asked server knows (text)
 
 // Ask tells the leader of a group, which need not be open here, what this server wants. It asks the
 // servers in turn until one leads. It returns ErrNoLeader when none does.
@@ -113,7 +113,7 @@ func (n *Node) Ask(ctx context.Context, id wal.GroupID, servers []string, wish W
 }
 
 const (
-	noServer    = "-"                    // where a leader's id stands, when none is known
+	noServer    = "-"                    // stands in for the leader's id when none is known
 	proveWithin = 500 * time.Millisecond // for a leader to prove that it leads
 )
 
@@ -171,8 +171,8 @@ func (n *Node) answerWish(ctx context.Context, from string, body []byte) ([]byte
 	return binary.AppendUvarint(binary.AppendUvarint([]byte{1}, flags), committed), nil
 }
 
-// surelyVoteless reports whether the configuration, in which a server has no vote, is committed and
-// the newest, and this replica leads. Then the server may forget what it has.
+// surelyVoteless reports whether c, in which a server has no vote, is the newest configuration and is
+// committed, and this replica still leads. Only then may the server discard its replica.
 func (g *Group) surelyVoteless(ctx context.Context, view Leadership, c *configuration) bool {
 	if g.raft.CommitIndex() < c.index {
 		return false
