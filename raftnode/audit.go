@@ -39,7 +39,7 @@ func (c *Comparison) Audit(ctx context.Context, pause func()) (differs *Place, c
 		if err != nil {
 			return nil, 0, err
 		}
-		answers := c.askSums(ctx, peers, sumsQuestion{flags: flagDoze, after: after, limit: uint64(len(own))})
+		answers := c.askSums(ctx, peers, sumsQuestion{flags: flagReadOnly, after: after, limit: uint64(len(own))})
 		answers = slices.DeleteFunc(answers, func(a memberSums) bool { return a.err != nil || len(a.rest) == 0 })
 		for _, a := range answers {
 			own = own[:min(len(own), len(a.rest)/4)]
@@ -79,7 +79,7 @@ func (c *Comparison) Ahead(ctx context.Context) string {
 	if !ok {
 		return ""
 	}
-	for _, a := range c.askSums(ctx, c.reachable(), sumsQuestion{flags: flagDoze, after: m.LastPosition(), limit: 1}) {
+	for _, a := range c.askSums(ctx, c.reachable(), sumsQuestion{flags: flagReadOnly, after: m.LastPosition(), limit: 1}) {
 		if a.err == nil && len(a.rest) > 0 {
 			return a.id
 		}
@@ -119,7 +119,7 @@ func (c *Comparison) digests(ctx context.Context, members []string) (own uint32,
 	if err != nil {
 		return 0, nil, err
 	}
-	return own, c.askSums(ctx, members, sumsQuestion{flags: flagDoze | flagDigest, after: applied}), nil
+	return own, c.askSums(ctx, members, sumsQuestion{flags: flagReadOnly | flagDigest, after: applied}), nil
 }
 
 // judgeDigest is Judge for the digest.

@@ -101,8 +101,8 @@ func rotate(list []string, n uint64) []string {
 	return list
 }
 
-// orphan is the election state of a leaderless group that is kept between rounds.
-type orphan struct {
+// leaderlessGroup is the election state of a leaderless group that is kept between rounds.
+type leaderlessGroup struct {
 	since      time.Time
 	asked      time.Time // when the members were last asked
 	campaigned time.Time // when this replica last campaigned
@@ -137,19 +137,21 @@ const (
 // aborts the previous election (see campaign), so a replica that did so every second would never be elected,
 // even with a working majority. The first timeouts stay short because most failing elections have failed by
 // then.
-func (o *orphan) given() time.Duration { return campaignAgain << min(max(o.tries-1, 0), moreTime) }
+func (o *leaderlessGroup) given() time.Duration {
+	return campaignAgain << min(max(o.tries-1, 0), moreTime)
+}
 
 // underWay reports whether this replica has started an election that has not timed out yet.
-func (o *orphan) underWay(now time.Time) bool { return now.Sub(o.campaigned) < o.given() }
+func (o *leaderlessGroup) underWay(now time.Time) bool { return now.Sub(o.campaigned) < o.given() }
 
 // hasSlot reports whether the election counts toward the node's limit of concurrent elections. An election
 // that outlasts queueAtMost is waiting for disks, and gives up its place to others.
-func (o *orphan) hasSlot(now time.Time) bool {
+func (o *leaderlessGroup) hasSlot(now time.Time) bool {
 	return o.underWay(now) && now.Sub(o.campaigned) < queueAtMost
 }
 
-// hears records the newest term of a rival.
-func (o *orphan) hears(rival uint64, now time.Time) {
+// recordRival records the newest term of a rival.
+func (o *leaderlessGroup) recordRival(rival uint64, now time.Time) {
 	if rival > o.rival {
 		o.rival, o.rivalSince = rival, now
 	}
@@ -158,7 +160,7 @@ func (o *orphan) hears(rival uint64, now time.Time) {
 // yields reports whether this replica should let another replica's election run undisturbed. The other
 // replica still appears as a candidate long after its election has failed, so the wait is bounded. It grows
 // with each try, like the time allowed for this replica's own elections.
-func (o *orphan) yields(now time.Time) bool {
+func (o *leaderlessGroup) yields(now time.Time) bool {
 	if now.Sub(o.rivalSince) < rivalFirst {
 		return true
 	}
@@ -169,7 +171,7 @@ func (o *orphan) yields(now time.Time) bool {
 }
 
 // awaitsRest reports whether to keep waiting for the members that have not answered.
-func (o *orphan) awaitsRest(v verdict, now time.Time) bool {
+func (o *leaderlessGroup) awaitsRest(v verdict, now time.Time) bool {
 	if v.candidate == "" {
 		return false
 	}
@@ -180,7 +182,7 @@ func (o *orphan) awaitsRest(v verdict, now time.Time) bool {
 }
 
 // begin records that this replica starts a campaign, whether its first or a repeat.
-func (o *orphan) begin(now time.Time) {
+func (o *leaderlessGroup) begin(now time.Time) {
 	if !o.underWay(now) {
 		o.tries++
 	}
@@ -190,7 +192,7 @@ func (o *orphan) begin(now time.Time) {
 // turn reports whether this replica should campaign now. The better replica campaigns at once; if it does
 // not, another one does after a while. If both campaign and split the vote, the better one campaigns again
 // while the other waits.
-func (o *orphan) turn(v verdict, self string, now time.Time) bool {
+func (o *leaderlessGroup) turn(v verdict, self string, now time.Time) bool {
 	campaign := v.candidate == self
 	if o.underWay(now) {
 		return campaign && v.tied && now.Sub(o.campaigned) >= tieBreak

@@ -80,28 +80,28 @@ func TestTurn(t *testing.T) {
 	ago := func(d time.Duration) time.Time { return now.Add(-d) }
 	for _, row := range []struct {
 		name string
-		o    orphan
+		o    leaderlessGroup
 		v    verdict
 		want bool
 	}{
-		{"too few have answered", orphan{since: now}, verdict{}, false},
-		{"it is the best: at once", orphan{since: now}, verdict{candidate: "a"}, true},
-		{"another one stands: it may succeed", orphan{since: ago(100 * ms)}, verdict{candidate: "a", busy: true}, false},
-		{"another one has stood for long", orphan{since: ago(campaignAgain)}, verdict{candidate: "a", busy: true}, true},
-		{"it stood a moment ago", orphan{since: ago(500 * ms), campaigned: ago(500 * ms)}, verdict{candidate: "a"}, false},
-		{"it stood, in vain", orphan{since: ago(2 * campaignAgain), campaigned: ago(campaignAgain)}, verdict{candidate: "a"}, true},
-		{"it stood twice: the second election is given two seconds", orphan{since: ago(3 * campaignAgain), campaigned: ago(2*campaignAgain - 1), tries: 2}, verdict{candidate: "a"}, false},
-		{"it stood twice, in vain", orphan{since: ago(3 * campaignAgain), campaigned: ago(2 * campaignAgain), tries: 2}, verdict{candidate: "a"}, true},
-		{"it stood twice, and now another one stands", orphan{since: ago(3 * campaignAgain), campaigned: ago(2 * campaignAgain), tries: 2}, verdict{candidate: "a", busy: true}, false},
-		{"another one has stood for long, after it stood twice", orphan{since: ago(4 * campaignAgain), campaigned: ago(3 * campaignAgain), tries: 2}, verdict{candidate: "a", busy: true}, true},
-		{"it stood often: there is an end to it", orphan{since: ago(time.Hour), campaigned: ago(campaignAgain << moreTime), tries: 40}, verdict{candidate: "a"}, true},
-		{"both have just stood", orphan{since: ago(200 * ms), campaigned: ago(100 * ms)}, verdict{candidate: "a", busy: true, tied: true}, false},
-		{"both stood and split the votes: the better one stands again", orphan{since: ago(200 * ms), campaigned: ago(tieBreak)}, verdict{candidate: "a", busy: true, tied: true}, true},
-		{"both stood and split the votes: the worse one keeps still", orphan{since: ago(200 * ms), campaigned: ago(tieBreak)}, verdict{candidate: "b", busy: true, tied: true}, false},
-		{"a better one is first", orphan{since: now}, verdict{candidate: "b"}, false},
-		{"a better one has not come", orphan{since: ago(500 * ms), patient: ago(1)}, verdict{candidate: "b"}, true},
-		{"a better one has not come, and has much to do", orphan{since: ago(900 * ms), patient: ago(1)}, verdict{candidate: "b", queued: true}, false},
-		{"a better one says for too long that it has much to do", orphan{since: ago(queueAtMost), patient: ago(1)}, verdict{candidate: "b", queued: true}, true},
+		{"too few have answered", leaderlessGroup{since: now}, verdict{}, false},
+		{"it is the best: at once", leaderlessGroup{since: now}, verdict{candidate: "a"}, true},
+		{"another one stands: it may succeed", leaderlessGroup{since: ago(100 * ms)}, verdict{candidate: "a", busy: true}, false},
+		{"another one has stood for long", leaderlessGroup{since: ago(campaignAgain)}, verdict{candidate: "a", busy: true}, true},
+		{"it stood a moment ago", leaderlessGroup{since: ago(500 * ms), campaigned: ago(500 * ms)}, verdict{candidate: "a"}, false},
+		{"it stood, in vain", leaderlessGroup{since: ago(2 * campaignAgain), campaigned: ago(campaignAgain)}, verdict{candidate: "a"}, true},
+		{"it stood twice: the second election is given two seconds", leaderlessGroup{since: ago(3 * campaignAgain), campaigned: ago(2*campaignAgain - 1), tries: 2}, verdict{candidate: "a"}, false},
+		{"it stood twice, in vain", leaderlessGroup{since: ago(3 * campaignAgain), campaigned: ago(2 * campaignAgain), tries: 2}, verdict{candidate: "a"}, true},
+		{"it stood twice, and now another one stands", leaderlessGroup{since: ago(3 * campaignAgain), campaigned: ago(2 * campaignAgain), tries: 2}, verdict{candidate: "a", busy: true}, false},
+		{"another one has stood for long, after it stood twice", leaderlessGroup{since: ago(4 * campaignAgain), campaigned: ago(3 * campaignAgain), tries: 2}, verdict{candidate: "a", busy: true}, true},
+		{"it stood often: there is an end to it", leaderlessGroup{since: ago(time.Hour), campaigned: ago(campaignAgain << moreTime), tries: 40}, verdict{candidate: "a"}, true},
+		{"both have just stood", leaderlessGroup{since: ago(200 * ms), campaigned: ago(100 * ms)}, verdict{candidate: "a", busy: true, tied: true}, false},
+		{"both stood and split the votes: the better one stands again", leaderlessGroup{since: ago(200 * ms), campaigned: ago(tieBreak)}, verdict{candidate: "a", busy: true, tied: true}, true},
+		{"both stood and split the votes: the worse one keeps still", leaderlessGroup{since: ago(200 * ms), campaigned: ago(tieBreak)}, verdict{candidate: "b", busy: true, tied: true}, false},
+		{"a better one is first", leaderlessGroup{since: now}, verdict{candidate: "b"}, false},
+		{"a better one has not come", leaderlessGroup{since: ago(500 * ms), patient: ago(1)}, verdict{candidate: "b"}, true},
+		{"a better one has not come, and has much to do", leaderlessGroup{since: ago(900 * ms), patient: ago(1)}, verdict{candidate: "b", queued: true}, false},
+		{"a better one says for too long that it has much to do", leaderlessGroup{since: ago(queueAtMost), patient: ago(1)}, verdict{candidate: "b", queued: true}, true},
 	} {
 		if got := row.o.turn(row.v, "a", now); got != row.want {
 			t.Errorf("%s: got %v", row.name, got)
@@ -119,7 +119,7 @@ func TestElectionsAreStaggered(t *testing.T) {
 	for i := range 2*maxElections + 10 {
 		g := &Group{node: n, cfg: GroupConfig{ID: wal.GroupID{Store: uint64(2 * i)}}, key: fmt.Sprint(i), log: slog.New(slog.DiscardHandler)}
 		g.members.newest.Store(&configuration{all: members, voters: members})
-		asking, e.orphans[g] = append(asking, g), &orphan{since: now}
+		asking, e.leaderless[g] = append(asking, g), &leaderlessGroup{since: now}
 		answers[g] = []replicaStatus{{member: self, open: true}, {member: "z", open: true}}
 	}
 	queued := func() (n int) {
@@ -140,14 +140,14 @@ func TestElectionsAreStaggered(t *testing.T) {
 		return stand
 	}
 	first := round(0, maxElections, maxElections+10)
-	round(orphanRound, 0, maxElections+10)
+	round(leaderlessRound, 0, maxElections+10)
 	for _, g := range first[:20] {
-		e.found(g) // elected
+		e.unmarkLeaderless(g) // elected
 	}
-	round(orphanRound, 20, maxElections-10)
+	round(leaderlessRound, 20, maxElections-10)
 	for _, g := range first[20:] {
-		e.found(g)
+		e.unmarkLeaderless(g)
 	}
-	round(orphanRound, maxElections-20, 10)
+	round(leaderlessRound, maxElections-20, 10)
 	round(campaignAgain, maxElections, 10) // no leader was elected, so they campaign again
 }

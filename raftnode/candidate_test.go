@@ -88,7 +88,7 @@ func TestANewGroupAwaitsTheFirstInTurn(t *testing.T) {
 		{"the first is down", []replicaStatus{own, third}, false},
 	} {
 		e, began := newElections(g.node), time.Now()
-		e.orphans[g] = &orphan{since: began}
+		e.leaderless[g] = &leaderlessGroup{since: began}
 		campaigns := func(after time.Duration) bool {
 			return len(e.decide(began.Add(after), []*Group{g}, map[*Group][]replicaStatus{g: row.answers})) > 0
 		}

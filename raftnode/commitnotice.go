@@ -104,15 +104,15 @@ func (s *notices) run() {
 	defer echo.Stop()
 	roll := time.NewTimer(s.nextCheck())
 	defer roll.Stop()
-	said := make(groupsOf) // notices sent since the last echo; the echo timer runs while there are any
+	sent := make(groupsOf) // notices sent since the last echo; the echo timer runs while there are any
 	for {
 		select {
 		case <-s.wake:
 		case <-echo.C:
-			for peer, groups := range said {
+			for peer, groups := range sent {
 				s.send(peer, groups, true)
 			}
-			said = make(groupsOf)
+			sent = make(groupsOf)
 			continue
 		case <-roll.C:
 			s.node.wg.Go(s.node.askLeaders) // ends with the answers
@@ -136,13 +136,13 @@ func (s *notices) run() {
 		dirty := s.dirty
 		s.dirty = make(groupsOf)
 		s.mu.Unlock()
-		if len(said) == 0 {
+		if len(sent) == 0 {
 			echo.Reset(echoAfter)
 		}
 		for peer, groups := range dirty {
 			s.send(peer, groups, false)
 			for g := range groups {
-				said.add(peer, g)
+				sent.add(peer, g)
 			}
 		}
 	}

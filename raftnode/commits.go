@@ -125,7 +125,7 @@ type notice struct {
 
 // A notice often overtakes its entry, which travels over another connection and must be written to disk. The
 // notice is retried until raft accepts it, the leader changes, or the pause has reached lastRetry. After that
-// the follower asks the leader to send the entry (see elections.findOrphans), and the leader repeats the
+// the follower asks the leader to send the entry (see elections.findLeaderless), and the leader repeats the
 // notice.
 const (
 	firstRetry = time.Millisecond
@@ -139,7 +139,7 @@ func (k *commits) inject() {
 		k.mu.Lock()
 		n := k.noticed
 		k.mu.Unlock()
-		done := k.tell(n)
+		done := k.deliver(n)
 		k.mu.Lock()
 		switch newer := k.noticed != n; {
 		case newer:
@@ -166,8 +166,8 @@ func (k *commits) inject() {
 	}
 }
 
-// tell hands a notice to raft. done is false if the entry has not arrived yet.
-func (k *commits) tell(n notice) (done bool) {
+// deliver hands a notice to raft. done is false if the entry has not arrived yet.
+func (k *commits) deliver(n notice) (done bool) {
 	id := raft.ServerID(k.group.node.ServerID())
 	req := &raft.AppendEntriesRequest{
 		RPCHeader: raft.RPCHeader{

@@ -89,11 +89,11 @@ func judge(own uint32, votes bool, others []uint32, voters int) Verdict {
 //	compared (number): up to where this member knows that all agree ·
 //	checksums, 4 bytes each; or, with flagItem, the item's bytes
 const (
-	flagEntries = 1 << 0 // checksums of log entries instead of the machine's items
-	flagDoubt   = 1 << 1 // other members differ here, so the receiver should check its own replica
-	flagItem    = 1 << 2 // the item's bytes from offset from instead of a checksum; at most itemPart
-	flagDoze    = 1 << 3 // a replica that sleeps answers without waking
-	flagDigest  = 1 << 4 // the machine's digest, if after is its last applied entry; limit is 0
+	flagEntries  = 1 << 0 // checksums of log entries instead of the machine's items
+	flagDoubt    = 1 << 1 // other members differ here, so the receiver should check its own replica
+	flagItem     = 1 << 2 // the item's bytes from offset from instead of a checksum; at most itemPart
+	flagReadOnly = 1 << 3 // a replica that sleeps answers without waking
+	flagDigest   = 1 << 4 // the machine's digest, if after is its last applied entry; limit is 0
 )
 
 type sumsQuestion struct {
@@ -123,7 +123,7 @@ func (n *Node) answerSums(ctx context.Context, body []byte) ([]byte, error) {
 		return nil, err
 	}
 	var g *Group
-	if q.flags&flagDoze != 0 {
+	if q.flags&flagReadOnly != 0 {
 		var done func()
 		g, done = n.readable(ctx, q.key)
 		defer done()

@@ -448,7 +448,7 @@ func TestALeaderIsBelievedSoon(t *testing.T) {
 	answers := []replicaStatus{{member: g.node.ServerID(), open: true, term: 1}, {member: leader.node.ServerID(), open: true, leads: true, campaigns: true, term: g.raft.CurrentTerm()}}
 	for _, tries := range []int{1, 3, 6} {
 		now := time.Now()
-		e.orphans[g] = &orphan{since: now.Add(-time.Minute), campaigned: now.Add(-campaignAgain), tries: tries}
+		e.leaderless[g] = &leaderlessGroup{since: now.Add(-time.Minute), campaigned: now.Add(-campaignAgain), tries: tries}
 		g.election.followed.Store(resigned)
 		e.decide(now, []*Group{g}, map[*Group][]replicaStatus{g: answers})
 		if g.election.followed.Load() == resigned {
@@ -462,8 +462,8 @@ func TestARestartedReplicaAwaitsAllMembers(t *testing.T) {
 	sideBySide(t)
 	m := newCluster(t, 3).members[0]
 	m.start()
-	o := &orphan{restarted: true}
-	e := &elections{node: m.node, orphans: map[*Group]*orphan{m.group: o}}
+	o := &leaderlessGroup{restarted: true}
+	e := &elections{node: m.node, leaderless: map[*Group]*leaderlessGroup{m.group: o}}
 	began, chosen := time.Now(), verdict{candidate: "a"}
 	for _, step := range []struct {
 		after    time.Duration

@@ -24,7 +24,7 @@ func (l *parallelLog) arrives(req any) (answer any, err error) {
 	}
 	switch req := req.(type) {
 	case *raft.AppendEntriesRequest:
-		l.group.election.heardOf(req.Term)
+		l.group.election.recordRival(req.Term)
 		if len(req.Entries) == 0 {
 			return nil, nil
 		}
@@ -139,7 +139,7 @@ func (l *parallelLog) judgeByLog(req *raft.RequestVoteRequest) error {
 	}
 	ahead := cmp.Or(cmp.Compare(req.LastLogTerm, term), cmp.Compare(req.LastLogIndex, last))
 	if ahead >= 0 {
-		l.group.election.heardOf(req.Term)
+		l.group.election.recordRival(req.Term)
 	}
 	if ahead > 0 {
 		req.ID = nil // without an id, raft skips its membership check
@@ -230,7 +230,7 @@ func (l *parallelLog) knownSnapshot(req *raft.InstallSnapshotRequest) (answer an
 		return nil, nil
 	}
 	now := time.Now().UnixNano()
-	if said := l.knownSaid.Load(); now-said < int64(knownAgain) || !l.knownSaid.CompareAndSwap(said, now) {
+	if at := l.knownAccepted.Load(); now-at < int64(knownAgain) || !l.knownAccepted.CompareAndSwap(at, now) {
 		return nil, nil
 	}
 	return &raft.InstallSnapshotResponse{Term: req.Term, Success: true}, nil

@@ -124,12 +124,12 @@ func TestAKnownStateIsCalledKnownNowAndThen(t *testing.T) {
 	ask := func(ago time.Duration, want bool) {
 		t.Helper()
 		said := time.Now().Add(-ago).UnixNano()
-		l.knownSaid.Store(said)
+		l.knownAccepted.Store(said)
 		answer, err := l.knownSnapshot(req)
 		if err != nil || (answer != nil) != want {
 			t.Errorf("%v after it was said: %v, %v", ago, answer, err)
 		}
-		if again := l.knownSaid.Load() != said; again != want {
+		if again := l.knownAccepted.Load() != said; again != want {
 			t.Errorf("%v after it was said, it is noted anew: %t", ago, again)
 		}
 	}

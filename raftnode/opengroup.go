@@ -84,7 +84,7 @@ func (g *Group) readDisk() (err error) {
 	}
 	if g.sleep.last = g.node.Note(g.cfg.ID); g.sleep.last != nil && g.cfg.Doze {
 		applied, _ := g.machine.Applied()
-		g.sleep.dozes.Store(applied == g.sleep.last.Applied)
+		g.sleep.readOnly.Store(applied == g.sleep.last.Applied)
 	}
 	return g.checkDisk()
 }

@@ -30,9 +30,9 @@ type parallelLog struct {
 	group *Group
 	raft  atomic.Pointer[raft.Raft] // nil until it runs
 	// Index of the last command stored in the term that this replica leads or led, or 0.
-	command    atomic.Uint64
-	damageSaid atomic.Int64 // when a damaged entry was last logged, in Unix nanoseconds, or 0
-	knownSaid  atomic.Int64 // when knownSnapshot last accepted a snapshot, in Unix nanoseconds
+	command       atomic.Uint64
+	damageLogged  atomic.Int64 // when a damaged entry was last logged, in Unix nanoseconds, or 0
+	knownAccepted atomic.Int64 // when knownSnapshot last accepted a snapshot, in Unix nanoseconds
 }
 
 // leads reports whether this replica leads, and is not just being opened.
@@ -109,7 +109,7 @@ func (l *parallelLog) GetLog(index uint64, out *raft.Log) error {
 		return err
 	}
 	now := time.Now().UnixNano()
-	if said := l.damageSaid.Load(); (said == 0 || now-said >= int64(damageAgain)) && l.damageSaid.CompareAndSwap(said, now) {
+	if last := l.damageLogged.Load(); (last == 0 || now-last >= int64(damageAgain)) && l.damageLogged.CompareAndSwap(last, now) {
 		l.group.log.Warn("an entry of the log is damaged; followers that miss it are sent the state, which contains it", "index", index, "error", err)
 	}
 	return raft.ErrLogNotFound
@@ -219,7 +219,7 @@ func (t *boundedTransport) InstallSnapshot(id raft.ServerID, to raft.ServerAddre
 	h := t.group.retention.begin(string(to), req.LastLogIndex, req.Size)
 	state := &sentState{Reader: data}
 	err := t.Group.InstallSnapshot(id, to, req, resp, state)
-	if errors.As(err, new(*transport.RemoteError)) && state.whole.Load() {
+	if errors.As(err, new(*transport.RemoteError)) && state.complete.Load() {
 		t.group.suspect()
 	}
 	if err == nil && resp.Success {

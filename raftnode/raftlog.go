@@ -17,14 +17,14 @@ type raftLogger struct {
 	hclog.Logger // the rest of a wide interface, doing nothing
 	log          *slog.Logger
 
-	mu   *sync.Mutex // guards said
-	said map[string]time.Time
+	mu     *sync.Mutex // guards logged
+	logged map[string]time.Time
 }
 
 const repeatAfter = 10 * time.Second
 
 func newRaftLogger(log *slog.Logger) hclog.Logger {
-	return &raftLogger{Logger: hclog.NewNullLogger(), log: log, mu: new(sync.Mutex), said: make(map[string]time.Time)}
+	return &raftLogger{Logger: hclog.NewNullLogger(), log: log, mu: new(sync.Mutex), logged: make(map[string]time.Time)}
 }
 
 func (l *raftLogger) Trace(string, ...any)          {}
@@ -40,9 +40,9 @@ func (l *raftLogger) Error(msg string, args ...any) {
 	}
 	l.mu.Lock()
 	now := time.Now()
-	repeated := now.Sub(l.said[msg]) < repeatAfter
+	repeated := now.Sub(l.logged[msg]) < repeatAfter
 	if !repeated {
-		l.said[msg] = now
+		l.logged[msg] = now
 	}
 	l.mu.Unlock()
 	if repeated {

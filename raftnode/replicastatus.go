@@ -103,7 +103,7 @@ func (n *Node) answerStatus(from string, body []byte) ([]byte, error) {
 		return nil, err
 	}
 	b := binary.AppendUvarint(nil, uint64(len(asked)))
-	var orphans []*Group
+	var leaderless []*Group
 	for _, q := range asked {
 		g, waking := n.wanted(q.key)
 		s := replicaStatus{waking: waking}
@@ -114,17 +114,17 @@ func (n *Node) answerStatus(from string, body []byte) ([]byte, error) {
 			case s.leads:
 				g.remind(from, q.s.lastIndex < s.lastIndex)
 			case leader == "":
-				orphans = append(orphans, g)
+				leaderless = append(leaderless, g)
 			case string(leader) == from && !q.s.leads && !q.s.campaigns && q.s.term >= g.raft.CurrentTerm():
 				// The node we believe to be leader is itself looking for a leader. A request with an earlier
 				// term does not count, because it was sent before that node was elected.
 				g.election.followed.Store(resigned)
-				orphans = append(orphans, g)
+				leaderless = append(leaderless, g)
 			}
 		}
 		b = appendStatus(b, q.key, s)
 	}
-	n.elections.lookAt(orphans...) // the caller is ready for an election, so start ours too
+	n.elections.lookAt(leaderless...) // the caller is ready for an election, so start ours too
 	return b, nil
 }
 

@@ -58,10 +58,10 @@ func (n *Node) SetSleeper(s Sleeper) { n.sleeper.Store(&s) }
 
 // sleep is a replica's progress in falling asleep and waking.
 type sleep struct {
-	last    *Note                // the sleep record that was valid when the replica was opened, or nil
-	dozes   atomic.Bool          // see GroupConfig.Doze
-	ready   atomic.Bool          // it has agreed to sleep, and no member has looked for a leader since
-	falling atomic.Pointer[Note] // the sleep record that Close will write
+	last     *Note                // the sleep record that was valid when the replica was opened, or nil
+	readOnly atomic.Bool          // see GroupConfig.Doze
+	ready    atomic.Bool          // it has agreed to sleep, and no member has looked for a leader since
+	falling  atomic.Pointer[Note] // the sleep record that Close will write
 }
 
 const (
@@ -112,12 +112,12 @@ func (n *Node) awaitAwake(ctx context.Context, key string) (g *Group) {
 }
 
 // Dozes reports whether the replica is open for reads only, while its group sleeps.
-func (g *Group) Dozes() bool { return g.sleep.dozes.Load() }
+func (g *Group) Dozes() bool { return g.sleep.readOnly.Load() }
 
 // Wake makes a read-only replica (see Dozes) look for a leader, which wakes the other replicas. It does not
 // wait, and reports whether the replica was read-only.
 func (g *Group) Wake() bool {
-	if !g.sleep.dozes.Swap(false) {
+	if !g.sleep.readOnly.Swap(false) {
 		return false
 	}
 	g.leadership.mu.Lock()
@@ -275,11 +275,11 @@ func (g *Group) FallAsleep(note *Note) bool {
 	return true
 }
 
-// noteSleep writes the sleep record, and reports whether the replica is asleep. It is called after raft has
+// writeSleepRecord writes the sleep record, and reports whether the replica is asleep. It is called after raft has
 // shut down, so the log cannot grow any more. A leader then asks the other replicas to close.
-func (g *Group) noteSleep() bool {
+func (g *Group) writeSleepRecord() bool {
 	note := g.sleep.falling.Load()
-	if note == nil || !g.isAt(note) || g.store.Set(noteKey, note.append(nil)) != nil {
+	if note == nil || !g.isAt(note) || g.store.Set(sleepRecordKey, note.append(nil)) != nil {
 		return false
 	}
 	if note.Leader == g.node.ServerID() {

@@ -63,10 +63,10 @@ func TestALongElectionEnds(t *testing.T) {
 		{4 * time.Second, 30 * time.Second},
 	} {
 		began := time.Now()
-		replicas := []*orphan{{since: began}, {since: began}}
+		replicas := []*leaderlessGroup{{since: began}, {since: began}}
 		stands, term, last, stood := [2]bool{}, uint64(0), -1, time.Time{}
 		now := began
-		for ; last < 0 || now.Sub(stood) < row.election; now = now.Add(orphanRound) {
+		for ; last < 0 || now.Sub(stood) < row.election; now = now.Add(leaderlessRound) {
 			if now.Sub(began) > row.within {
 				t.Errorf("elections of %v: none has ended after %v, in term %d", row.election, row.within, term)
 				break
@@ -96,18 +96,18 @@ func TestAVoterWaitsForItsCandidate(t *testing.T) {
 	}{
 		{"the vote is being written", rivalFirst - 1, true, true},
 		{"the candidate does not win", rivalFirst, true, false},
-		{"the candidate has given up", orphanRound, false, false},
+		{"the candidate has given up", leaderlessRound, false, false},
 	} {
 		n := &Node{cfg: Config{Identity: &Identity{Name: "a"}}}
 		self, e, asked := n.ServerID(), newElections(n), time.Now()
 		g := &Group{node: n, log: slog.New(slog.DiscardHandler)}
 		g.members.newest.Store(&configuration{all: []string{self, "z"}, voters: []string{self, "z"}})
-		e.orphans[g] = &orphan{since: asked.Add(orphanRound - campaignAgain)}
+		e.leaderless[g] = &leaderlessGroup{since: asked.Add(leaderlessRound - campaignAgain)}
 		waits := func(now time.Time, campaigns bool) bool {
 			answers := []replicaStatus{{member: self, open: true}, {member: "z", open: true, campaigns: campaigns}}
 			return len(e.decide(now, []*Group{g}, map[*Group][]replicaStatus{g: answers})) == 0
 		}
-		g.election.heardOf(2)
+		g.election.recordRival(2)
 		if !waits(asked, true) {
 			t.Fatal("the voter campaigns as the request arrives")
 		}

@@ -40,7 +40,7 @@ func (n *Node) FetchState(ctx context.Context, id wal.GroupID, dir string, serve
 		return err
 	}
 	defer n.unregister(&Group{key: key})
-	atLeast, err := n.logGoesOn(id)
+	atLeast, err := n.minStateIndex(id)
 	if err != nil {
 		return err
 	}
@@ -149,8 +149,8 @@ func (r *stateReceiver) await(ctx context.Context) error {
 	}
 }
 
-// logGoesOn returns the index that a copied state must reach, so that the readable log continues from there.
-func (n *Node) logGoesOn(id wal.GroupID) (uint64, error) {
+// minStateIndex returns the index that a copied state must reach, so that the readable log continues from there.
+func (n *Node) minStateIndex(id wal.GroupID) (uint64, error) {
 	log, err := n.log.Open(id)
 	if err != nil {
 		return 0, err

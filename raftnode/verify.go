@@ -113,13 +113,13 @@ func (n *Node) answerVerify(ctx context.Context, body []byte) error {
 // found a fault in the content.
 type sentState struct {
 	io.Reader
-	whole atomic.Bool
+	complete atomic.Bool
 }
 
 func (s *sentState) Read(p []byte) (int, error) {
 	n, err := s.Reader.Read(p)
 	if err == io.EOF {
-		s.whole.Store(true)
+		s.complete.Store(true)
 	}
 	return n, err
 }

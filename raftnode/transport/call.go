@@ -161,7 +161,7 @@ func (t *Transport) Send(to string, method byte, body []byte) error {
 	if err == nil {
 		m := newMessage(frameNote)
 		m.payload = append(append(m.payload, method), body...)
-		err = c.tell(noteLane, m)
+		err = c.send(noteLane, m)
 	} else {
 		t.counts.dropped.Add(1)
 	}

@@ -110,8 +110,8 @@ func (c *conn) ask(e *exchange, key string, m *message) (uint64, error) {
 	return id, nil
 }
 
-// tell sends a message that gets no answer.
-func (c *conn) tell(key string, m *message) error {
+// send sends a message that gets no answer.
+func (c *conn) send(key string, m *message) error {
 	c.mu.Lock()
 	c.next++
 	m.exchange = c.next
@@ -245,8 +245,8 @@ func (c *conn) fail(err error) {
 	}
 	if c.transport.ctx.Err() == nil {
 		c.transport.counts.broken.Add(1)
-		if told := c.transport.cfg.OnBroken; told != nil && c.link.kind == kindControl {
-			told(c.link.to)
+		if onBroken := c.transport.cfg.OnBroken; onBroken != nil && c.link.kind == kindControl {
+			onBroken(c.link.to)
 		}
 		c.transport.cfg.Logger.Info("raft connection", "peer", c.link.to, "error", err)
 	}

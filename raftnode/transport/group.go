@@ -34,16 +34,16 @@ type Group struct {
 	// request proves the peer to have. It must not block, and must be set before the first request.
 	Acknowledged func(peer string, index uint64)
 
-	inspect     Inspect      // may be nil
-	refusalSaid atomic.Int64 // when a refused request was last logged, in Unix nanoseconds
-	transport   *Transport
-	key         string
-	consumer    chan raft.RPC
-	beats       *inbox[request]
-	votes       *inbox[request]
-	log         *inbox[request]
-	done        chan struct{}  // closed by Close
-	wg          sync.WaitGroup // the inboxes' workers
+	inspect       Inspect      // may be nil
+	refusalLogged atomic.Int64 // when a refused request was last logged, in Unix nanoseconds
+	transport     *Transport
+	key           string
+	consumer      chan raft.RPC
+	beats         *inbox[request]
+	votes         *inbox[request]
+	log           *inbox[request]
+	done          chan struct{}  // closed by Close
+	wg            sync.WaitGroup // the inboxes' workers
 
 	transfers    context.Context // context of snapshot transfers in both directions; done after EndSnapshots
 	endTransfers context.CancelFunc
@@ -145,7 +145,7 @@ func (g *Group) inspected(req any) (answer any, err error) {
 	}
 	answer, err = g.inspect(req)
 	now := time.Now().UnixNano()
-	if said := g.refusalSaid.Load(); err != nil && now-said >= int64(refusalAgain) && g.refusalSaid.CompareAndSwap(said, now) {
+	if last := g.refusalLogged.Load(); err != nil && now-last >= int64(refusalAgain) && g.refusalLogged.CompareAndSwap(last, now) {
 		g.transport.cfg.Logger.Warn("a peer's request is refused", "group", g.key, "error", err)
 	}
 	return answer, err

@@ -113,8 +113,8 @@ func (s *served) box(d *decoder) (op byte, g *Group, box room, err error) {
 		return op, nil, nil, d.err
 	}
 	if g = s.transport.group(key); g == nil {
-		if tell := s.transport.cfg.OnClosed; tell != nil {
-			tell(string(key))
+		if onClosed := s.transport.cfg.OnClosed; onClosed != nil {
+			onClosed(string(key))
 		}
 		return op, nil, nil, fmt.Errorf("group %s is not open here", key)
 	}

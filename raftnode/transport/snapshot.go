@@ -56,10 +56,10 @@ func (g *Group) sendSnapshot(to string, req *raft.InstallSnapshotRequest, resp *
 	if err != nil {
 		return err
 	}
-	whole := t.cfg.IOTimeout*time.Duration(2+req.Size/(256<<10)) + time.Duration(float64(req.Size)/float64(t.cfg.SnapshotRate)*float64(cap(t.outgoing)+1)*float64(time.Second))
+	timeout := t.cfg.IOTimeout*time.Duration(2+req.Size/(256<<10)) + time.Duration(float64(req.Size)/float64(t.cfg.SnapshotRate)*float64(cap(t.outgoing)+1)*float64(time.Second))
 	var wg sync.WaitGroup
 	defer wg.Wait()
-	ctx, cancel := context.WithTimeout(g.transfers, whole)
+	ctx, cancel := context.WithTimeout(g.transfers, timeout)
 	defer cancel()
 	nc, r, err := t.dial(ctx, to, kindSnapshot)
 	if err != nil {

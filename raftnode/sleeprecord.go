@@ -23,7 +23,7 @@ type Note struct {
 	Owner   []byte   // what the owner wants to know without opening the replica
 }
 
-var noteKey = []byte("Asleep")
+var sleepRecordKey = []byte("Asleep")
 
 // The encoding of a sleep record, on disk and on the wire. An unreadable record is treated as missing.
 //
@@ -59,7 +59,7 @@ func (s *scanner) note() *Note {
 
 // Note returns the group's sleep record, or nil if it has no valid one. The group need not be open.
 func (n *Node) Note(id wal.GroupID) *Note {
-	raw, err := n.log.Value(id, noteKey)
+	raw, err := n.log.Value(id, sleepRecordKey)
 	s := scanner{rest: raw}
 	note := s.note()
 	if err != nil || s.end() != nil {
@@ -73,14 +73,14 @@ func (n *Node) Note(id wal.GroupID) *Note {
 }
 
 // ForgetNote deletes the sleep record of a closed group.
-func (n *Node) ForgetNote(id wal.GroupID) error { return n.replaceNote(id, []byte{0}) }
+func (n *Node) ForgetNote(id wal.GroupID) error { return n.replaceSleepRecord(id, []byte{0}) }
 
 // AmendNote replaces the sleep record of a closed group with note, which must differ only in Owner.
 func (n *Node) AmendNote(id wal.GroupID, note *Note) error {
-	return n.replaceNote(id, note.append(nil))
+	return n.replaceSleepRecord(id, note.append(nil))
 }
 
-func (n *Node) replaceNote(id wal.GroupID, raw []byte) error {
+func (n *Node) replaceSleepRecord(id wal.GroupID, raw []byte) error {
 	if n.Note(id) == nil {
 		return nil
 	}
@@ -88,7 +88,7 @@ func (n *Node) replaceNote(id wal.GroupID, raw []byte) error {
 	if err != nil {
 		return err
 	}
-	return errors.Join(store.Set(noteKey, raw), store.Close())
+	return errors.Join(store.Set(sleepRecordKey, raw), store.Close())
 }
 
 // StillAsleep reports whether the sleep record's entry was the group's last committed entry at some time

@@ -91,8 +91,8 @@ func (g *Group) facts(peers peerView, members []string) groupFacts {
 	return f
 }
 
-// findOrphans carries out each group's duty, and returns the groups whose members must be asked.
-func (e *elections) findOrphans(now time.Time, groups []*Group) (asking []*Group) {
+// findLeaderless carries out each group's duty, and returns the groups whose members must be asked.
+func (e *elections) findLeaderless(now time.Time, groups []*Group) (asking []*Group) {
 	peers := e.node.detector.view()
 	for _, g := range groups {
 		members := g.Members()
@@ -108,7 +108,7 @@ func (e *elections) findOrphans(now time.Time, groups []*Group) (asking []*Group
 		}
 	}
 	// Closed groups are forgotten.
-	maps.DeleteFunc(e.orphans, func(g *Group, _ *orphan) bool { return g.ctx.Err() != nil })
+	maps.DeleteFunc(e.leaderless, func(g *Group, _ *leaderlessGroup) bool { return g.ctx.Err() != nil })
 	return asking
 }
 
@@ -119,7 +119,7 @@ func (e *elections) carryOut(now time.Time, g *Group, f groupFacts) (ask bool) {
 	}
 	switch f.duty() {
 	case dutyElect:
-		return e.orphaned(now, g, f.leader == leaderNone)
+		return e.markLeaderless(now, g, f.leader == leaderNone)
 	case dutyStepDown:
 		g.aside(func() { g.stepDown("isolated") })
 	case dutyGiveUp:
@@ -134,26 +134,26 @@ func (e *elections) carryOut(now time.Time, g *Group, f groupFacts) (ask bool) {
 		e.lagging = e.lagging || misses
 		ask = long && !g.lacksRoom(now)
 	}
-	e.found(g)
+	e.unmarkLeaderless(g)
 	return ask
 }
 
-// found removes a group from the leaderless groups.
-func (e *elections) found(g *Group) {
-	delete(e.orphans, g)
+// unmarkLeaderless removes a group from the leaderless groups.
+func (e *elections) unmarkLeaderless(g *Group) {
+	delete(e.leaderless, g)
 	g.election.queued.Store(false)
 }
 
-// orphaned records the group as leaderless, and reports whether it is time to ask its members.
-func (e *elections) orphaned(now time.Time, g *Group, leaderless bool) (ask bool) {
-	if e.orphans[g] == nil {
-		e.orphans[g] = &orphan{since: now, rival: g.election.rival.Load(), restarted: g.Leadership().Changes == 0 && g.raft.CurrentTerm() > 1}
-		if leaderless && g.raft.State() == raft.Candidate { // it was told to campaign, and has just begun
-			e.orphans[g].begin(now)
+// markLeaderless records the group as leaderless, and reports whether it is time to ask its members.
+func (e *elections) markLeaderless(now time.Time, g *Group, noLeader bool) (ask bool) {
+	if e.leaderless[g] == nil {
+		e.leaderless[g] = &leaderlessGroup{since: now, rival: g.election.rival.Load(), restarted: g.Leadership().Changes == 0 && g.raft.CurrentTerm() > 1}
+		if noLeader && g.raft.State() == raft.Candidate { // it was told to campaign, and has just begun
+			e.leaderless[g].begin(now)
 		}
 	}
 	view := g.Leadership()
-	return !leaderless || view.Changes == 0 || now.Sub(view.Since) >= electionGrace
+	return !noLeader || view.Changes == 0 || now.Sub(view.Since) >= electionGrace
 }
 
 // resigned, as the value of followed, means that the process that raft considers the leader has stopped
