@@ -188,13 +188,13 @@ func encodeCommits(list []commit) []byte {
 }
 
 func decodeCommits(raw []byte) ([]commit, error) {
-	s := scanner{rest: raw}
-	n := s.count()
+	d := newDecoder(raw)
+	n := d.Count(1)
 	list := make([]commit, 0, n)
 	for range n {
-		list = append(list, commit{key: s.text(), term: s.number(), index: s.number(), entryTerm: s.number()})
+		list = append(list, commit{key: d.Text(), term: d.Uvarint(), index: d.Uvarint(), entryTerm: d.Uvarint()})
 	}
-	return list, s.end()
+	return list, d.End()
 }
 
 // onCommits handles a message with commit notices from a leader.

@@ -117,9 +117,9 @@ const (
 
 // answerSums is the handler of methodSums.
 func (n *Node) answerSums(ctx context.Context, body []byte) ([]byte, error) {
-	s := scanner{rest: body}
-	q := sumsQuestion{key: s.text(), flags: s.number(), after: s.number(), limit: s.number(), from: s.number(), to: s.number()}
-	if err := s.end(); err != nil {
+	d := newDecoder(body)
+	q := sumsQuestion{key: d.Text(), flags: d.Uvarint(), after: d.Uvarint(), limit: d.Uvarint(), from: d.Uvarint(), to: d.Uvarint()}
+	if err := d.End(); err != nil {
 		return nil, err
 	}
 	var g *Group
@@ -243,11 +243,9 @@ func (c *Comparison) askSums(ctx context.Context, members []string, q sumsQuesti
 			if raw, a.err = c.group.node.transport.Call(ctx, id, methodSums, body); a.err != nil {
 				return
 			}
-			s := scanner{rest: raw}
-			a.compared, a.rest = s.number(), s.rest
-			if s.bad {
-				a.err = errShortMessage
-			}
+			d := newDecoder(raw)
+			a.compared = d.Uvarint()
+			a.rest, a.err = d.Rest(), d.Err()
 		})
 	}
 	wg.Wait()

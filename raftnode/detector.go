@@ -384,12 +384,12 @@ func (d *detector) encodeLocked() []byte {
 }
 
 func decodeProbe(raw []byte) (process uint64, gone []string, err error) {
-	s := scanner{rest: raw}
-	process = s.number()
-	for range s.count() {
-		gone = append(gone, s.text())
+	d := newDecoder(raw)
+	process = d.Uvarint()
+	for range d.Count(1) {
+		gone = append(gone, d.Text())
 	}
-	return process, gone, s.end()
+	return process, gone, d.End()
 }
 
 // reachable reports whether the node answers this one.

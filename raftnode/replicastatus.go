@@ -73,15 +73,15 @@ func encodeStatuses(groups []*Group, of map[*Group]replicaStatus) []byte {
 }
 
 func decodeStatuses(raw []byte) ([]keyedStatus, error) {
-	s := scanner{rest: raw}
-	n := s.count()
+	d := newDecoder(raw)
+	n := d.Count(1)
 	out := make([]keyedStatus, 0, n)
 	for range n {
 		var k keyedStatus
-		k.key = s.text()
-		flags := s.number()
+		k.key = d.Text()
+		flags := d.Uvarint()
 		k.s = replicaStatus{open: flags&flagOpen != 0, leads: flags&flagLeads != 0, campaigns: flags&flagCampaigns != 0, queued: flags&flagQueued != 0, candidate: flags&flagCandidate != 0,
-			term: s.number(), lastTerm: s.number(), lastIndex: s.number()}
+			term: d.Uvarint(), lastTerm: d.Uvarint(), lastIndex: d.Uvarint()}
 		switch {
 		case !k.s.open:
 			k.s.waking = flags&flagEager != 0
@@ -92,7 +92,7 @@ func decodeStatuses(raw []byte) ([]keyedStatus, error) {
 		}
 		out = append(out, k)
 	}
-	return out, s.end()
+	return out, d.End()
 }
 
 // answerStatus is the handler of methodStatus. If this node leads a group, it also sends the caller what it

@@ -85,8 +85,8 @@ func (n *Node) StateBytes(ctx context.Context, id wal.GroupID, servers []string)
 		ask, cancel := context.WithTimeout(ctx, askStatusWithin)
 		raw, err := n.transport.Call(ask, to, methodBytes, []byte(id.String()))
 		cancel()
-		if s := (scanner{rest: raw}); err == nil {
-			if bytes := s.number(); s.end() == nil {
+		if d := newDecoder(raw); err == nil {
+			if bytes := d.Uvarint(); d.End() == nil {
 				return int64(min(bytes, math.MaxInt64))
 			}
 		}

@@ -5,6 +5,8 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+
+	"github.com/quorate/quorate/internal/base/wire"
 )
 
 // Methods of control calls and messages between nodes. A text is a length (uvarint) followed by that many
@@ -106,43 +108,5 @@ func appendText(b []byte, s string) []byte {
 	return append(binary.AppendUvarint(b, uint64(len(s))), s...)
 }
 
-// scanner reads a control message; the first mistake makes everything after it zero.
-type scanner struct {
-	rest []byte
-	bad  bool
-}
-
-func (s *scanner) number() uint64 {
-	v, n := binary.Uvarint(s.rest)
-	if n <= 0 {
-		s.rest, s.bad = nil, true
-		return 0
-	}
-	s.rest = s.rest[n:]
-	return v
-}
-
-func (s *scanner) text() string {
-	n := s.count()
-	v := string(s.rest[:n])
-	s.rest = s.rest[n:]
-	return v
-}
-
-// count reads how many bytes, or items of at least one byte, follow, so that a forged count cannot
-// make us allocate.
-func (s *scanner) count() int {
-	n := s.number()
-	if n > uint64(len(s.rest)) {
-		s.rest, s.bad = nil, true
-		return 0
-	}
-	return int(n)
-}
-
-func (s *scanner) end() error {
-	if s.bad || len(s.rest) > 0 {
-		return errShortMessage
-	}
-	return nil
-}
+// newDecoder returns a decoder for a control message or a sleep record.
+func newDecoder(b []byte) wire.Decoder { return wire.NewDecoder(b, errShortMessage) }

@@ -212,9 +212,9 @@ func (g *Group) callAll(ctx context.Context, servers []string, method byte, note
 
 // answerSleep is the handler of methodReady and methodAsleep.
 func (n *Node) answerSleep(from string, method byte, body []byte) error {
-	s := scanner{rest: body}
-	key, unused, note := s.text(), time.Duration(s.number())*time.Millisecond, s.note()
-	if err := s.end(); err != nil {
+	d := newDecoder(body)
+	key, unused, note := d.Text(), time.Duration(d.Uvarint())*time.Millisecond, decodeSleepRecord(&d)
+	if err := d.End(); err != nil {
 		return err
 	}
 	g, _ := n.wanted(key)

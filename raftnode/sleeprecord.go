@@ -6,6 +6,7 @@ import (
 	"errors"
 	"time"
 
+	"github.com/quorate/quorate/internal/base/wire"
 	"github.com/quorate/quorate/raftnode/wal"
 )
 
@@ -43,26 +44,26 @@ func (n *Note) append(b []byte) []byte {
 	return appendText(b, string(n.Owner))
 }
 
-func (s *scanner) note() *Note {
+func decodeSleepRecord(d *wire.Decoder) *Note {
 	texts := func() []string {
-		list := make([]string, s.count())
+		list := make([]string, d.Count(1))
 		for i := range list {
-			list[i] = s.text()
+			list[i] = d.Text()
 		}
 		return list
 	}
 	return &Note{
-		Term: s.number(), Index: s.number(), Applied: s.number(), Since: time.Unix(int64(s.number()), 0),
-		Leader: s.text(), Voters: texts(), Absent: texts(), Owner: []byte(s.text()),
+		Term: d.Uvarint(), Index: d.Uvarint(), Applied: d.Uvarint(), Since: time.Unix(int64(d.Uvarint()), 0),
+		Leader: d.Text(), Voters: texts(), Absent: texts(), Owner: []byte(d.Text()),
 	}
 }
 
 // Note returns the group's sleep record, or nil if it has no valid one. The group need not be open.
 func (n *Node) Note(id wal.GroupID) *Note {
 	raw, err := n.log.Value(id, sleepRecordKey)
-	s := scanner{rest: raw}
-	note := s.note()
-	if err != nil || s.end() != nil {
+	d := newDecoder(raw)
+	note := decodeSleepRecord(&d)
+	if err != nil || d.End() != nil {
 		return nil
 	}
 	term, err := n.log.Value(id, []byte(currentTerm))

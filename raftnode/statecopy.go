@@ -234,9 +234,9 @@ func (n *Node) bestFirst(ctx context.Context, key string, servers []string) []st
 // answerState is the handler of methodState: key (text) · the entry that the state must reach to
 // (number). The state then comes as a snapshot.
 func (n *Node) answerState(from string, body []byte) ([]byte, error) {
-	s := scanner{rest: body}
-	key, atLeast := s.text(), s.number()
-	if err := s.end(); err != nil {
+	d := newDecoder(body)
+	key, atLeast := d.Text(), d.Uvarint()
+	if err := d.End(); err != nil {
 		return nil, err
 	}
 	g := n.group(key)

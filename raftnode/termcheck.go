@@ -113,18 +113,18 @@ func (t *termChecks) call(peer string, batch []*termCheck) ([]bool, error) {
 
 // answerTerms is the handler of methodTerms.
 func (n *Node) answerTerms(body []byte) ([]byte, error) {
-	s := scanner{rest: body}
-	count := s.count()
+	d := newDecoder(body)
+	count := d.Count(1)
 	out := make([]byte, 0, count)
 	for range count {
-		key, term := s.text(), s.number()
+		key, term := d.Text(), d.Uvarint()
 		yes := byte(0)
 		if n.termOf(key) == term {
 			yes = 1
 		}
 		out = append(out, yes)
 	}
-	return out, s.end()
+	return out, d.End()
 }
 
 // termOf returns the term of a replica that is open or sleeps, and otherwise 0. A term is on the

@@ -90,9 +90,9 @@ func (g *Group) SoundPeer(ctx context.Context) (string, error) {
 
 // answerVerify is the handler of methodVerify, whose question is that of methodState.
 func (n *Node) answerVerify(ctx context.Context, body []byte) error {
-	s := scanner{rest: body}
-	key, atLeast := s.text(), s.number()
-	if err := s.end(); err != nil {
+	d := newDecoder(body)
+	key, atLeast := d.Text(), d.Uvarint()
+	if err := d.End(); err != nil {
 		return err
 	}
 	g := n.awaitAwake(ctx, key)

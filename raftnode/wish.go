@@ -118,23 +118,23 @@ const (
 )
 
 func decodeStanding(raw []byte) (st Standing, leader string, err error) {
-	s := scanner{rest: raw}
-	if s.number() == 0 {
-		if leader = s.text(); leader == "" {
+	d := newDecoder(raw)
+	if d.Uvarint() == 0 {
+		if leader = d.Text(); leader == "" {
 			leader = noServer
 		}
-		return st, leader, s.end()
+		return st, leader, d.End()
 	}
-	flags := s.number()
-	st = Standing{Member: flags&1 != 0, Votes: flags&2 != 0, Committed: s.number()}
-	return st, "", s.end()
+	flags := d.Uvarint()
+	st = Standing{Member: flags&1 != 0, Votes: flags&2 != 0, Committed: d.Uvarint()}
+	return st, "", d.End()
 }
 
 // answerWish is the handler of methodWish.
 func (n *Node) answerWish(ctx context.Context, from string, body []byte) ([]byte, error) {
-	s := scanner{rest: body}
-	key, wish, has := s.text(), Wish(s.number()), s.number()
-	if err := s.end(); err != nil {
+	d := newDecoder(body)
+	key, wish, has := d.Text(), Wish(d.Uvarint()), d.Uvarint()
+	if err := d.End(); err != nil {
 		return nil, err
 	}
 	g := n.awaitAwake(ctx, key)

@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"math"
 	"time"
+
+	"github.com/quorate/quorate/internal/base/wire"
 )
 
 // The parts that messages are made of:
@@ -54,65 +56,42 @@ func appendTime(b []byte, t time.Time) []byte {
 	return binary.AppendUvarint(b, uint64(t.Nanosecond()))
 }
 
-// decoder parses a message. The first invalid value sets err, and everything after it reads as zero.
+// decoder parses a message. After the first invalid value, everything reads as zero and Err returns an error
+// that matches errMessage.
 type decoder struct {
-	b      []byte
+	wire.Decoder
 	sender []byte // the sender's id; shared by all messages of a connection, and never changed
-	err    error
 }
 
+func newDecoder(b, sender []byte) *decoder {
+	return &decoder{wire.NewStrictDecoder(b, errMessage), sender}
+}
+
+// fail is like Fail, but adds the reason and the offset to the error.
 func (d *decoder) fail(what string) {
-	if d.err == nil {
-		d.err = fmt.Errorf("%w: %s, %d bytes before its end", errMessage, what, len(d.b))
+	if d.Err() == nil {
+		d.FailWith(fmt.Errorf("%w: %s, %d bytes before its end", errMessage, what, len(d.Rest())))
 	}
-	d.b = nil
-}
-
-func (d *decoder) byte() byte {
-	if len(d.b) == 0 {
-		d.fail("cut off")
-		return 0
-	}
-	v := d.b[0]
-	d.b = d.b[1:]
-	return v
 }
 
 func (d *decoder) flag() bool {
-	v := d.byte()
+	v := d.Byte()
 	if v > 1 {
 		d.fail("a flag is neither 0 nor 1")
 	}
 	return v == 1
 }
 
-func (d *decoder) number() uint64 {
-	v, n := binary.Uvarint(d.b)
-	if n <= 0 || n > 1 && d.b[n-1] == 0 {
-		d.fail("a number is not well-formed")
-		return 0
-	}
-	d.b = d.b[n:]
-	return v
-}
-
-// bytes returns a part of the message's own buffer.
+// bytes is like Bytes, but returns nil for an empty value.
 func (d *decoder) bytes() []byte {
-	n := d.number()
-	if n > uint64(len(d.b)) {
-		d.fail("bytes are cut off")
-		return nil
+	if v := d.Bytes(); len(v) > 0 {
+		return v
 	}
-	if n == 0 {
-		return nil
-	}
-	v := d.b[:n:n]
-	d.b = d.b[n:]
-	return v
+	return nil
 }
 
 func (d *decoder) ident() []byte {
-	switch d.byte() {
+	switch d.Byte() {
 	case identNone:
 		return nil
 	case identSender:
@@ -129,8 +108,8 @@ func (d *decoder) ident() []byte {
 }
 
 func (d *decoder) time() time.Time {
-	zz := d.number()
-	nanos := d.number()
+	zz := d.Uvarint()
+	nanos := d.Uvarint()
 	if nanos >= uint64(time.Second) {
 		d.fail("a time has too many nanoseconds")
 		return time.Time{}
@@ -145,18 +124,10 @@ func (d *decoder) time() time.Time {
 }
 
 func (d *decoder) int() int {
-	v := d.number()
+	v := d.Uvarint()
 	if v > math.MaxInt {
 		d.fail("a number is too large")
 		return 0
 	}
 	return int(v)
-}
-
-// end returns the first error; bytes that are left over are one.
-func (d *decoder) end() error {
-	if d.err == nil && len(d.b) > 0 {
-		d.fail("it has data after its end")
-	}
-	return d.err
 }

@@ -211,7 +211,7 @@ func (c *conn) run() {
 		c.mu.Unlock()
 		switch {
 		case in.kind == frameAnswer && e != nil:
-			d := decoder{b: in.payload, sender: c.peer}
+			d := newDecoder(in.payload, c.peer)
 			e.finish(d.reply(e.resp))
 		case in.kind != frameAnswer && in.kind != framePong:
 			c.fail(fmt.Errorf("a frame of kind %d where answers are expected", in.kind))

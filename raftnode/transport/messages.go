@@ -140,7 +140,7 @@ func appendEntry(b []byte, e *raft.Log, index, term uint64) []byte {
 
 // address reads a question's operation and the group that it is for.
 func (d *decoder) address() (op byte, group []byte) {
-	op = d.byte()
+	op = d.Byte()
 	return op, d.bytes()
 }
 
@@ -151,32 +151,32 @@ func (d *decoder) request(op byte) (any, error) {
 	switch op {
 	case opAppendEntries:
 		m := &raft.AppendEntriesRequest{
-			RPCHeader: d.header(), Term: d.number(), PrevLogEntry: d.number(), PrevLogTerm: d.number(), LeaderCommitIndex: d.number(),
+			RPCHeader: d.header(), Term: d.Uvarint(), PrevLogEntry: d.Uvarint(), PrevLogTerm: d.Uvarint(), LeaderCommitIndex: d.Uvarint(),
 		}
 		m.Entries = d.entries(m.PrevLogEntry, m.PrevLogTerm)
 		req = m
 	case opRequestVote:
 		req = &raft.RequestVoteRequest{
-			RPCHeader: d.header(), Term: d.number(), LastLogIndex: d.number(), LastLogTerm: d.number(), LeadershipTransfer: d.flag(),
+			RPCHeader: d.header(), Term: d.Uvarint(), LastLogIndex: d.Uvarint(), LastLogTerm: d.Uvarint(), LeadershipTransfer: d.flag(),
 		}
 	case opRequestPreVote:
-		req = &raft.RequestPreVoteRequest{RPCHeader: d.header(), Term: d.number(), LastLogIndex: d.number(), LastLogTerm: d.number()}
+		req = &raft.RequestPreVoteRequest{RPCHeader: d.header(), Term: d.Uvarint(), LastLogIndex: d.Uvarint(), LastLogTerm: d.Uvarint()}
 	case opTimeoutNow:
 		req = &raft.TimeoutNowRequest{RPCHeader: d.header()}
 	case opInstallSnapshot:
 		req = &raft.InstallSnapshotRequest{
-			RPCHeader: d.header(), SnapshotVersion: raft.SnapshotVersion(d.int()), Term: d.number(), Leader: d.ident(), LastLogIndex: d.number(), LastLogTerm: d.number(),
-			Peers: d.bytes(), Configuration: d.bytes(), ConfigurationIndex: d.number(), Size: int64(d.int()),
+			RPCHeader: d.header(), SnapshotVersion: raft.SnapshotVersion(d.int()), Term: d.Uvarint(), Leader: d.ident(), LastLogIndex: d.Uvarint(), LastLogTerm: d.Uvarint(),
+			Peers: d.bytes(), Configuration: d.bytes(), ConfigurationIndex: d.Uvarint(), Size: int64(d.int()),
 		}
 	default:
 		return nil, fmt.Errorf("%w: no question is of kind %d", errMessage, op)
 	}
-	return req, d.end()
+	return req, d.End()
 }
 
 func (d *decoder) entries(index, term uint64) []*raft.Log {
-	n := d.number()
-	if n > uint64(len(d.b)/entrySmallest) {
+	n := d.Uvarint()
+	if n > uint64(len(d.Rest())/entrySmallest) {
 		d.fail("there are fewer entries than it says")
 		return nil
 	}
@@ -190,13 +190,13 @@ func (d *decoder) entries(index, term uint64) []*raft.Log {
 	logs, entries := make([]raft.Log, n), make([]*raft.Log, n)
 	for i := range logs {
 		e := &logs[i]
-		has := d.byte()
+		has := d.Byte()
 		if has > entryExtensions|entryTime {
 			d.fail("an entry has unknown parts")
 		}
-		e.Type = raft.LogType(d.byte())
-		e.Index = d.number() + index + 1
-		e.Term = d.number() + term
+		e.Type = raft.LogType(d.Byte())
+		e.Index = d.Uvarint() + index + 1
+		e.Term = d.Uvarint() + term
 		e.Data = d.bytes()
 		if has&entryExtensions != 0 {
 			if e.Extensions = d.bytes(); e.Extensions == nil {
@@ -248,38 +248,38 @@ func appendError(b []byte, err error) []byte {
 // reply reads an answer into resp, a pointer to raft's response or to a Call's bytes. resp is as it
 // was when there is an error. Nothing of the message's buffer is kept.
 func (d *decoder) reply(resp any) error {
-	switch status := d.byte(); {
-	case d.err != nil:
-		return d.err
+	switch status := d.Byte(); {
+	case d.Err() != nil:
+		return d.Err()
 	case status == statusError:
-		return &RemoteError{Text: string(d.b)}
+		return &RemoteError{Text: string(d.Rest())}
 	case status != statusOK:
 		return fmt.Errorf("%w: status %d", errMessage, status)
 	}
 	switch m := resp.(type) {
 	case *raft.AppendEntriesResponse:
-		v := raft.AppendEntriesResponse{RPCHeader: d.ownHeader(), Term: d.number(), LastLog: d.number(), Success: d.flag(), NoRetryBackoff: d.flag()}
+		v := raft.AppendEntriesResponse{RPCHeader: d.ownHeader(), Term: d.Uvarint(), LastLog: d.Uvarint(), Success: d.flag(), NoRetryBackoff: d.flag()}
 		return put(d, m, v)
 	case *raft.RequestVoteResponse:
-		v := raft.RequestVoteResponse{RPCHeader: d.ownHeader(), Term: d.number(), Peers: clone(d.bytes()), Granted: d.flag()}
+		v := raft.RequestVoteResponse{RPCHeader: d.ownHeader(), Term: d.Uvarint(), Peers: clone(d.bytes()), Granted: d.flag()}
 		return put(d, m, v)
 	case *raft.RequestPreVoteResponse:
-		v := raft.RequestPreVoteResponse{RPCHeader: d.ownHeader(), Term: d.number(), Granted: d.flag()}
+		v := raft.RequestPreVoteResponse{RPCHeader: d.ownHeader(), Term: d.Uvarint(), Granted: d.flag()}
 		return put(d, m, v)
 	case *raft.TimeoutNowResponse:
 		return put(d, m, raft.TimeoutNowResponse{RPCHeader: d.ownHeader()})
 	case *raft.InstallSnapshotResponse:
-		v := raft.InstallSnapshotResponse{RPCHeader: d.ownHeader(), Term: d.number(), Success: d.flag()}
+		v := raft.InstallSnapshotResponse{RPCHeader: d.ownHeader(), Term: d.Uvarint(), Success: d.flag()}
 		return put(d, m, v)
 	case *[]byte:
-		*m = clone(d.b)
+		*m = clone(d.Rest())
 		return nil
 	}
 	return errors.New("nobody knows what this answers")
 }
 
 func put[T any](d *decoder, to *T, v T) error {
-	if err := d.end(); err != nil {
+	if err := d.End(); err != nil {
 		return err
 	}
 	*to = v
@@ -292,7 +292,7 @@ func (d *decoder) ownHeader() raft.RPCHeader {
 }
 
 func (d *decoder) ownIdent() []byte {
-	sender := len(d.b) > 0 && d.b[0] == identSender
+	sender := len(d.Rest()) > 0 && d.Rest()[0] == identSender
 	v := d.ident()
 	if sender {
 		return v

@@ -71,10 +71,10 @@ func utc(req any) any {
 }
 
 func decodeQuestion(b []byte) (op byte, group string, req any, err error) {
-	d := decoder{b: b, sender: []byte(sender)}
+	d := newDecoder(b, []byte(sender))
 	op, key := d.address()
-	if d.err != nil {
-		return op, "", nil, d.err
+	if d.Err() != nil {
+		return op, "", nil, d.Err()
 	}
 	req, err = d.request(op)
 	return op, string(key), req, err
@@ -111,22 +111,22 @@ func TestRepliesComeBackAsTheyWere(t *testing.T) {
 			untouched := reflect.New(reflect.TypeOf(want).Elem()).Interface()
 			raw := appendReply(nil, sender, want, nil)
 			for cut := range raw {
-				if err := (&decoder{b: raw[:cut:cut], sender: []byte(sender)}).reply(got); !errors.Is(err, errMessage) || !reflect.DeepEqual(got, untouched) {
+				if err := newDecoder(raw[:cut:cut], []byte(sender)).reply(got); !errors.Is(err, errMessage) || !reflect.DeepEqual(got, untouched) {
 					t.Fatalf("cut off after %d bytes: got %+v, %v", cut, got, err)
 				}
 			}
-			if err := (&decoder{b: raw, sender: []byte(sender)}).reply(got); err != nil || !reflect.DeepEqual(got, want) {
+			if err := newDecoder(raw, []byte(sender)).reply(got); err != nil || !reflect.DeepEqual(got, want) {
 				t.Fatalf("got %+v, %v, want %+v", got, err, want)
 			}
 			var remote *RemoteError
 			raw = appendReply(nil, sender, want, errors.New("not me"))
-			if err := (&decoder{b: raw}).reply(untouched); !errors.As(err, &remote) || remote.Text != "not me" {
+			if err := newDecoder(raw, nil).reply(untouched); !errors.As(err, &remote) || remote.Text != "not me" {
 				t.Fatalf("got %v, want raft's error", err)
 			}
 		})
 	}
 	raw := appendReply([]byte("before"), sender, nil, nil)
-	if err := (&decoder{b: raw[6:]}).reply(new(raft.TimeoutNowResponse)); err == nil || !strings.Contains(err.Error(), "cannot be sent") {
+	if err := newDecoder(raw[6:], nil).reply(new(raft.TimeoutNowResponse)); err == nil || !strings.Contains(err.Error(), "cannot be sent") {
 		t.Fatalf("raft answers nothing: %v", err)
 	}
 }
@@ -189,7 +189,7 @@ func FuzzReply(f *testing.F) {
 	f.Add(byte(0), []byte{statusError, 'n', 'o'})
 	f.Fuzz(func(t *testing.T, kind byte, in []byte) {
 		resp := reflect.New(reflect.TypeOf(kinds[int(kind)%len(kinds)]).Elem()).Interface()
-		err := (&decoder{b: bytes.Clone(in), sender: []byte(sender)}).reply(resp)
+		err := newDecoder(bytes.Clone(in), []byte(sender)).reply(resp)
 		var remote *RemoteError
 		if err != nil && !errors.As(err, &remote) {
 			return

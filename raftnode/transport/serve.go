@@ -101,16 +101,16 @@ func (t *Transport) serve(nc net.Conn, r *bufio.Reader, from string, out *outbox
 
 // box finds the inbox that a question is for, by its first bytes.
 func (s *served) box(d *decoder) (op byte, g *Group, box room, err error) {
-	if len(d.b) > 0 && d.b[0] == opCall {
-		op, method := d.byte(), byte(0)
-		if len(d.b) > 0 { // only peek: question reads what follows the operation
-			method = d.b[0]
+	if len(d.Rest()) > 0 && d.Rest()[0] == opCall {
+		op, method := d.Byte(), byte(0)
+		if len(d.Rest()) > 0 { // only peek: question reads what follows the operation
+			method = d.Rest()[0]
 		}
 		return op, nil, s.transport.callsOf(method), nil
 	}
 	op, key := d.address()
-	if d.err != nil {
-		return op, nil, nil, d.err
+	if d.Err() != nil {
+		return op, nil, nil, d.Err()
 	}
 	if g = s.transport.group(key); g == nil {
 		if onClosed := s.transport.cfg.OnClosed; onClosed != nil {
@@ -131,8 +131,8 @@ type room interface {
 func (s *served) admit(in incoming, total int) (*ticket, bool) {
 	var box room = s.notes
 	if in.kind == frameQuestion {
-		d := decoder{b: in.payload, sender: s.peer}
-		op, g, found, err := s.box(&d)
+		d := newDecoder(in.payload, s.peer)
+		op, g, found, err := s.box(d)
 		if err != nil {
 			s.refuse(in.exchange, err)
 			return nil, false
@@ -154,16 +154,16 @@ func (s *served) admit(in incoming, total int) (*ticket, bool) {
 
 func (s *served) question(in incoming) {
 	t := s.transport
-	d := decoder{b: in.payload, sender: s.peer}
-	op, g, _, err := s.box(&d)
+	d := newDecoder(in.payload, s.peer)
+	op, g, _, err := s.box(d)
 	if err != nil {
 		s.refuse(in.exchange, err)
 		return
 	}
 	var cmd any
 	if op == opCall {
-		method := d.byte()
-		err = t.callsOf(method).offer(call{conn: s, id: in.exchange, method: method, body: d.b}, len(in.payload))
+		method := d.Byte()
+		err = t.callsOf(method).offer(call{conn: s, id: in.exchange, method: method, body: d.Rest()}, len(in.payload))
 	} else if cmd, err = d.request(op); err != nil {
 		t.cfg.Logger.Warn("raft message", "from", s.from, "error", err)
 	} else {

@@ -107,7 +107,7 @@ func (t *Transport) awaitSnapshot(nc net.Conn, r *bufio.Reader, to string, resp 
 		case framePing:
 			nc.SetDeadline(time.Now().Add(t.cfg.IOTimeout))
 		case frameAnswer:
-			d := decoder{b: m.payload, sender: []byte(to)}
+			d := newDecoder(m.payload, []byte(to))
 			return d.reply(resp)
 		default:
 			return fmt.Errorf("snapshot: a frame of kind %d where the answer is expected", m.kind)
@@ -219,12 +219,12 @@ func (t *Transport) pings(nc net.Conn, stop <-chan struct{}) {
 }
 
 func (t *Transport) installSnapshot(nc net.Conn, in *frames, question []byte, from string) (any, error) {
-	d := decoder{b: question, sender: []byte(from)}
+	d := newDecoder(question, []byte(from))
 	op, key := d.address()
 	g := t.group(key)
 	switch {
-	case d.err != nil:
-		return nil, d.err
+	case d.Err() != nil:
+		return nil, d.Err()
 	case op != opInstallSnapshot:
 		return nil, fmt.Errorf("%w: question of kind %d on a snapshot's connection", errMessage, op)
 	case g == nil:
