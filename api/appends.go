@@ -2,37 +2,37 @@ package api
 
 import "encoding/json"
 
-// MaxAppends is how many appends go into one AppendsRequest.
+// MaxAppends is the maximum number of appends in one AppendsRequest.
 const MaxAppends = 1000
 
-// AppendsRequest carries appends to one store that have nothing else to do with one another: each
-// is written or refused by itself. They take effect in their order.
+// AppendsRequest carries independent appends to one store. Each is written or refused separately. They take
+// effect in the order given.
 type AppendsRequest struct {
-	// Appends has a OneAppend each, encoded by itself: one that is not understood harms no other.
+	// Appends holds OneAppend values. Each is encoded separately, so a malformed one does not affect the others.
 	Appends []json.RawMessage `json:"appends"`
 }
 
 // OneAppend is an append among several in one request.
 type OneAppend struct {
-	Stream string `json:"stream,omitempty"` // empty: every event names its own
-	Trace  *Trace `json:"trace,omitempty"`  // nil: the headers of the request hold
+	Stream string `json:"stream,omitempty"` // empty if every event names its own stream
+	Trace  *Trace `json:"trace,omitempty"`  // if nil, the headers of the request apply
 	AppendRequest
 }
 
-// Among makes a OneAppend of an append that is encoded already, as an object with a field at least.
+// Among turns an encoded AppendRequest, which must have at least one field, into an encoded OneAppend.
 func Among(encoded []byte, stream string, trace *Trace) json.RawMessage {
 	b := append(make([]byte, 0, len(encoded)+len(stream)+32), '{')
 	if stream != "" {
 		b = append(appendText(append(b, `"stream":`...), stream), ',')
 	}
 	if trace != nil {
-		raw, _ := marshalAny(trace) // texts always become JSON
+		raw, _ := marshalAny(trace) // encoding strings cannot fail
 		b = append(append(append(b, `"trace":`...), raw...), ',')
 	}
 	return append(b, encoded[1:]...)
 }
 
-// Trace says what caused an append. It means what the headers of these names mean.
+// Trace identifies what caused an append. Its fields have the same meaning as the headers of the same names.
 type Trace struct {
 	Parent      string `json:"traceparent,omitempty"`
 	State       string `json:"tracestate,omitempty"`
@@ -43,7 +43,7 @@ type Trace struct {
 // AppendsResponse has a result for each append of an AppendsRequest, in their order.
 type AppendsResponse struct {
 	Reply
-	// Results are what each append would be answered alone: an AppendResponse, an
+	// Results holds the reply that each append would get on its own: an AppendResponse, an
 	// AppendSeveralResponse, or a Reply with an error.
 	Results []json.RawMessage `json:"results"`
 }
@@ -67,7 +67,7 @@ func (r *AppendsRequest) decode(payload []byte) bool {
 	return true
 }
 
-// raws takes an array and keeps its values as they stand.
+// raws consumes an array and keeps its values undecoded.
 func (s *scanner) raws(into *[]json.RawMessage) bool {
 	if *into != nil {
 		return false
@@ -123,13 +123,13 @@ func (s *scanner) trace(t *Trace) bool {
 	})
 }
 
-// encode writes what encoding/json does, without looking at each append again.
+// encode produces the same bytes as encoding/json, without validating each append again.
 func (r *AppendsRequest) encode() []byte {
 	return append(appendRaws([]byte(`{"appends":`), r.Appends), '}')
 }
 
-// encode writes what encoding/json does, without looking at each result again. ok is false for an
-// error, which is left to it.
+// encode produces the same bytes as encoding/json, without validating each result again. ok is false for an
+// error reply, which is left to encoding/json.
 func (r *AppendsResponse) encode() (_ []byte, ok bool) {
 	if r.Error != nil {
 		return nil, false
@@ -137,8 +137,8 @@ func (r *AppendsResponse) encode() (_ []byte, ok bool) {
 	return append(appendRaws(append(appendText([]byte(`{"type":`), r.Type), `,"results":`...), r.Results), '}'), true
 }
 
-// decodeReply keeps slices of the data. It reports false at anything but what encode writes, and is
-// then as it was.
+// decodeReply keeps slices of the data. For anything that encode would not write, it reports false and leaves
+// r unchanged.
 func (r *AppendsResponse) decodeReply(data []byte) bool {
 	if r.Type != "" || r.Error != nil || r.Results != nil {
 		return false

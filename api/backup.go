@@ -8,20 +8,19 @@ import (
 	"strconv"
 )
 
-// A backup is logical: every event with its position, and what the store keeps beside its events as
-// keys and values that only the store reads. Both come in pages, which are what a backup file holds
-// and what a restore sends back:
+// A backup is logical. It has every event with its position, and the rest of the store's state as keys and
+// values that only the store interprets. Both come in pages, which a backup file holds and a restore sends
+// back:
 //
 //	events  1 · first position (uvarint) · streams (uvarint) · name (text)… · events (uvarint) · event…
 //	event   flags (1, all 0) · stream (uvarint: its place in the list) · version (uvarint) · time (varint, Unix µs) · body (bytes)
 //	keys    1 · place of the first (uvarint) · keys (uvarint) · key (bytes) value (bytes)…
 //
-// text and bytes are a uvarint length and so many bytes. A body is id, type, data, metadata and
-// tags as the store encodes them; it begins with a byte of flags, which is backupScavenged when
-// only the id and a sum are left of the event. Flags of a later version say more: a store whose
-// program does not know them refuses the page with ErrRestoreRefused and writes nothing of it. The
-// first release does so with events that have a source or a time of their own. Time is when the
-// event came to the store.
+// text and bytes are a uvarint length followed by that many bytes. A body is id, type, data, metadata and
+// tags as the store encodes them. It begins with a byte of flags, which is backupScavenged when only the id
+// and a checksum are left of the event. Later releases may add flags. A node that does not know a flag
+// refuses the page with ErrRestoreRefused and writes none of it. The first release does so for events that
+// have their own source or time. The field time is when the store accepted the event.
 const (
 	backupPageFormat = 1
 	backupScavenged  = 4
@@ -36,12 +35,12 @@ type BackupEvent struct {
 	Body     []byte
 }
 
-// Scavenged reports whether the event was gone for readers and its space given back when the page
-// was made. The keys of an earlier moment may say that it is there.
+// Scavenged reports whether the event had been deleted and its space freed when the page was created. Keys
+// from an earlier moment may still show the event as present.
 func (e *BackupEvent) Scavenged() bool { return len(e.Body) > 0 && e.Body[0] == backupScavenged }
 
-// Erased returns the StreamHash of the event's stream, if that was erased when the page was made. Stream
-// is then a zero byte and the hash.
+// Erased returns the StreamHash of the event's stream, if the stream had been erased when the page was
+// created. Stream is then a zero byte followed by the hash.
 func (e *BackupEvent) Erased() (hash Digest, ok bool) {
 	if len(e.Stream) != 1+len(hash) || e.Stream[0] != 0 {
 		return hash, false
@@ -52,12 +51,13 @@ func (e *BackupEvent) Erased() (hash Digest, ok bool) {
 // BackupKey is a key of a page.
 type BackupKey struct{ Key, Value []byte }
 
-// streamStateKey begins the key of a stream's state. Its value begins with a byte of flags and the first
-// version that is not gone (uvarint).
+// streamStateKey is the first byte of the key of a stream's state. The value begins with a byte of flags and
+// the first version that is not deleted (uvarint).
 const streamStateKey = 's'
 
-// FirstVersion returns the stream whose state the key holds, if it is such a key, and the version below
-// which its events are gone. Within one History that version never decreases, until the stream is erased.
+// FirstVersion returns the stream whose state the key holds, if it is such a key, and the version below which
+// the stream's events are deleted. Within one History that version never decreases, until the stream is
+// erased.
 func (k BackupKey) FirstVersion() (stream string, first uint64, ok bool) {
 	if len(k.Key) < 2 || k.Key[0] != streamStateKey {
 		return "", 0, false
@@ -68,8 +68,8 @@ func (k BackupKey) FirstVersion() (stream string, first uint64, ok bool) {
 	return string(k.Key[1:]), first, r.err == nil
 }
 
-// Digest is a chain of SHA-256 sums, one an event or key in order, so it does not depend on how
-// they are cut into pages. The zero value is that of nothing.
+// Digest is a chain of SHA-256 sums, one for each event or key in order, so it does not depend on page
+// boundaries. The zero value is the digest of an empty sequence.
 type Digest [sha256.Size]byte
 
 // MarshalText implements encoding.TextMarshaler, as lower-case hexadecimal.
@@ -90,10 +90,10 @@ func (d *Digest) UnmarshalText(text []byte) error {
 	return nil
 }
 
-// A Digester makes Digests. It keeps its memory from one to the next.
+// A Digester computes Digests. It reuses its buffer between calls.
 type Digester struct{ buf []byte }
 
-// Event adds an event.
+// Event returns d extended by an event.
 func (h *Digester) Event(d Digest, e *BackupEvent) Digest {
 	b := append(h.buf[:0], d[:]...)
 	b = binary.BigEndian.AppendUint64(b, e.Position)
@@ -104,7 +104,7 @@ func (h *Digester) Event(d Digest, e *BackupEvent) Digest {
 	return sha256.Sum256(h.buf)
 }
 
-// Key adds a key.
+// Key returns d extended by a key.
 func (h *Digester) Key(d Digest, k *BackupKey) Digest {
 	b := append(h.buf[:0], d[:]...)
 	b = appendBytes(b, k.Key)
@@ -117,7 +117,7 @@ func appendBytes[T string | []byte](b []byte, v T) []byte {
 	return append(b, v...)
 }
 
-// BackupEvents builds a page of events that follow one another.
+// BackupEvents builds a page of consecutive events.
 type BackupEvents struct {
 	first, n uint64
 	names    []byte
@@ -144,7 +144,7 @@ func (p *BackupEvents) Add(e *BackupEvent) {
 	p.events = appendBytes(p.events, e.Body)
 }
 
-// Len returns how many bytes the page has, nearly.
+// Len returns the approximate size of the page in bytes.
 func (p *BackupEvents) Len() int { return len(p.names) + len(p.events) }
 
 // Count returns how many events the page has.
@@ -166,18 +166,18 @@ func (p *BackupEvents) Encode() []byte {
 
 // BackupKeys builds a page of keys.
 type BackupKeys struct {
-	First uint64 // how many keys are on the pages before
+	First uint64 // number of keys on the preceding pages
 	n     uint64
 	keys  []byte
 }
 
-// Add adds a key. It copies both.
+// Add adds a key. It copies both key and value.
 func (p *BackupKeys) Add(key, value []byte) {
 	p.n++
 	p.keys = appendBytes(appendBytes(p.keys, key), value)
 }
 
-// Len returns how many bytes the page has, nearly.
+// Len returns the approximate size of the page in bytes.
 func (p *BackupKeys) Len() int { return len(p.keys) }
 
 // Count returns how many keys the page has.
@@ -194,7 +194,7 @@ func (p *BackupKeys) Encode() []byte {
 	return append(b, p.keys...)
 }
 
-// DecodeBackupEvents reads a page of events. Bodies lie in the page's memory.
+// DecodeBackupEvents decodes a page of events. Their bodies share the page's memory.
 func DecodeBackupEvents(page []byte) ([]BackupEvent, error) {
 	r := pageReader{rest: page}
 	r.format()
@@ -222,8 +222,8 @@ func DecodeBackupEvents(page []byte) ([]BackupEvent, error) {
 	return events, r.end()
 }
 
-// DecodeBackupKeys reads a page of keys and returns how many are on the pages before. Keys and
-// values lie in the page's memory.
+// DecodeBackupKeys decodes a page of keys. first is the number of keys on the preceding pages. Keys and
+// values share the page's memory.
 func DecodeBackupKeys(page []byte) (first uint64, keys []BackupKey, err error) {
 	r := pageReader{rest: page}
 	r.format()
@@ -238,7 +238,7 @@ func DecodeBackupKeys(page []byte) (first uint64, keys []BackupKey, err error) {
 	return first, keys, r.end()
 }
 
-// pageReader takes values off a page. After the first error it gives zero values.
+// pageReader reads values from a page. After the first error it returns zero values.
 type pageReader struct {
 	rest []byte
 	err  error

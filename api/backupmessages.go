@@ -9,11 +9,11 @@ const (
 	TypeRestore    = "io.quorate.v1.restore_response"
 )
 
-// BackupRequest asks for a page of events as a backup holds them, hidden ones too.
+// BackupRequest asks for a page of events in the form in which a backup holds them, including hidden events.
 type BackupRequest struct {
 	ReadOptions
 	After uint64 `json:"after,omitempty"` // exclusive position
-	UpTo  uint64 `json:"up_to,omitempty"` // the last position that is asked for; 0: the last there is
+	UpTo  uint64 `json:"up_to,omitempty"` // last position to return; 0 means the store's last position
 }
 
 // BackupResponse is a page of events.
@@ -23,32 +23,31 @@ type BackupResponse struct {
 	Incarnation  uint64 `json:"incarnation"`
 	Page         []byte `json:"page,omitempty"` // see DecodeBackupEvents
 	Events       int    `json:"events"`         // on the page
-	Next         uint64 `json:"next"`           // after of the page that follows
-	End          bool   `json:"end"`            // nothing that was asked for lay beyond the page
+	Next         uint64 `json:"next"`           // the After of the next page
+	End          bool   `json:"end"`            // no requested event comes after this page
 	LastPosition uint64 `json:"last_position"`
 	Applied      uint64 `json:"applied"`
 	// Follows identifies the events up to BackupRequest.After.
 	Follows History `json:"follows,omitempty"`
 }
 
-// BackupKeysRequest asks for what the store keeps beside its events, as of one moment.
+// BackupKeysRequest asks for a store's state other than its events, as of one moment.
 type BackupKeysRequest struct {
 	ReadOptions
-	Set  string `json:"set,omitempty"`  // of the first reply; left out: a new moment
+	Set  string `json:"set,omitempty"`  // from the first reply; if empty, a new set of keys is taken
 	Page int    `json:"page,omitempty"` // from 0
 }
 
-// BackupKeysResponse is a page of keys. The node keeps the set for a minute after the last page
-// that was asked for.
+// BackupKeysResponse is a page of keys. The node keeps the set for a minute after the last request for a page.
 type BackupKeysResponse struct {
 	Reply
 	Store       string    `json:"store,omitempty"`
 	Incarnation uint64    `json:"incarnation"`
-	Set         string    `json:"set,omitempty"` // left out: there are no more pages
+	Set         string    `json:"set,omitempty"` // empty if there are no more pages
 	Pages       int       `json:"pages"`
 	Page        []byte    `json:"page,omitempty"` // see DecodeBackupKeys
-	Keys        uint64    `json:"keys"`           // of all pages
-	Position    uint64    `json:"position"`       // the last event's at that moment: events up to here and these keys are one state
+	Keys        uint64    `json:"keys"`           // total of all pages
+	Position    uint64    `json:"position"`       // of the last event then; the keys match the events up to it
 	Time        time.Time `json:"time,omitzero"`  // right after that moment, by the clock that stamps events
 	Applied     uint64    `json:"applied"`
 	History     History   `json:"history,omitempty"` // of that state
@@ -57,31 +56,32 @@ type BackupKeysResponse struct {
 // Steps of a restore.
 const (
 	RestoreBegin  = "begin"  // the store must be empty
-	RestoreEvents = "events" // a page, which must follow what is there
-	RestoreKeys   = "keys"   // a page, which must follow what is there
-	RestoreErased = "erased" // erasures that the end is to carry out
-	RestoreEnd    = "end"    // counts and digests must be right; the store takes appends again
+	RestoreEvents = "events" // a page, which must follow the events restored so far
+	RestoreKeys   = "keys"   // a page, which must follow the keys restored so far
+	RestoreErased = "erased" // erasures that the end step carries out
+	RestoreEnd    = "end"    // counts and digests must match; the store accepts appends again
 )
 
-// RestoreRequest carries out a step of a restore. Each may be sent again: what is there already is
-// not written twice.
+// RestoreRequest carries out a step of a restore. Any step may be sent again, and nothing is written twice.
 type RestoreRequest struct {
-	Restore      string    `json:"restore"` // 1 to 64 of A-Z a-z 0-9 _ -; the same in all steps; another restore has another one
+	// Restore identifies the restore: 1 to 64 of A-Z a-z 0-9 _ -. All steps of a restore use the same id, and
+	// no other restore uses it.
+	Restore      string    `json:"restore"`
 	Step         string    `json:"step"`
-	Page         []byte    `json:"page,omitempty"`         // of events and keys
-	Events       uint64    `json:"events,omitempty"`       // end: how many there are, which is the last position too
-	Keys         uint64    `json:"keys,omitempty"`         // end: how many there are
-	Erased       []Erasure `json:"erased,omitempty"`       // of that step: 1 to MaxErasures
-	EventsDigest Digest    `json:"events_digest,omitzero"` // end
-	KeysDigest   Digest    `json:"keys_digest,omitzero"`   // end
+	Page         []byte    `json:"page,omitempty"`         // for RestoreEvents and RestoreKeys
+	Events       uint64    `json:"events,omitempty"`       // for RestoreEnd: the count, which is also the last position
+	Keys         uint64    `json:"keys,omitempty"`         // for RestoreEnd: the count
+	Erased       []Erasure `json:"erased,omitempty"`       // for RestoreErased: 1 to MaxErasures
+	EventsDigest Digest    `json:"events_digest,omitzero"` // for RestoreEnd
+	KeysDigest   Digest    `json:"keys_digest,omitzero"`   // for RestoreEnd
 }
 
-// RestoreResponse says how far the restore is. A page that does not follow what is there changes
-// nothing, and this says where to go on.
+// RestoreResponse reports the progress of a restore. A page that does not follow the data restored so far
+// changes nothing, and the response shows where to resume.
 type RestoreResponse struct {
 	Reply
 	Store    string `json:"store,omitempty"`
-	Position uint64 `json:"position"` // of the last event that is there
-	Keys     uint64 `json:"keys"`     // that are there
-	Done     bool   `json:"done"`     // end was carried out
+	Position uint64 `json:"position"` // of the last event restored so far
+	Keys     uint64 `json:"keys"`     // number of keys restored so far
+	Done     bool   `json:"done"`     // the end step was carried out
 }

@@ -8,23 +8,23 @@ const TypeBackupStatus = "io.quorate.v1.backup_status_response"
 // MaxBackupEvery bounds the interval in which backups are expected.
 const MaxBackupEvery = 3650 * 24 * time.Hour
 
-// GoodBackup is a backup that was read back whole.
+// GoodBackup describes a backup that was read back and found intact.
 type GoodBackup struct {
 	Time        time.Time `json:"time"` // when the store was in that state
 	Incarnation uint64    `json:"incarnation"`
 	Position    uint64    `json:"position"`
-	// Applied is as read.backup_keys has said it. With it, the backup does not age until the store
-	// changes. A node of 0.3.0 refuses the field.
+	// Applied is the value that read.backup_keys returned. If it is set, the backup does not age until the
+	// store changes. A node of 0.3.0 refuses the field.
 	Applied uint64 `json:"applied,omitempty"`
 	// History comes from read.backup_keys too. A node of 0.4.0 refuses the field.
 	History History `json:"history,omitempty"`
 }
 
-// BackupReportRequest tells the cluster of a store's backups. What is left out stays as it is.
+// BackupReportRequest informs the cluster about a store's backups. Omitted fields keep their values.
 type BackupReportRequest struct {
-	Last    *GoodBackup `json:"last,omitempty"`     // an older one than the cluster knows changes nothing
-	Cluster string      `json:"cluster,omitempty"`  // of which Last was made; another one is refused
-	EveryMS *int64      `json:"every_ms,omitempty"` // how often one is expected; 0: none is
+	Last    *GoodBackup `json:"last,omitempty"`     // ignored if the cluster knows of a newer backup
+	Cluster string      `json:"cluster,omitempty"`  // where Last was taken; any other cluster refuses the request
+	EveryMS *int64      `json:"every_ms,omitempty"` // how often a backup is expected; 0 means never
 }
 
 // Check reports the first thing that is wrong with the request.
@@ -49,12 +49,12 @@ type BackupStatus struct {
 	EveryMS int64       `json:"every_ms,omitempty"`
 	// Current says that the store has not changed since Last, as of a few seconds ago.
 	Current bool `json:"current,omitempty"`
-	// Since is from when on no backup has what was written: the store's first change after Last, or its
-	// creation. While it is Current, that is the time of the reply.
+	// Since is the time from which writes are in no backup: the store's first change after Last, or its
+	// creation. If Current is true, Since is the time of the reply.
 	Since time.Time `json:"since,omitzero"`
 }
 
-// Every returns how often a backup is expected; 0: none is.
+// Every returns how often a backup is expected, or 0 if none is expected.
 func (s *BackupStatus) Every() time.Duration { return time.Duration(s.EveryMS) * time.Millisecond }
 
 // Age returns for how long the store has had changes that no backup has.
@@ -73,7 +73,7 @@ func (s *BackupStatus) Intervals(now time.Time) float64 {
 	return float64(s.Age(now)) / float64(s.Every())
 }
 
-// BackupStatusResponse answers a report, and the question for the status.
+// BackupStatusResponse is the reply to a BackupReportRequest, and to a request for the backup status.
 type BackupStatusResponse struct {
 	Reply
 	BackupStatus

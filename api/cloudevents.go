@@ -7,23 +7,23 @@ import (
 	"strings"
 )
 
-// Headers of an append that say what caused it. They are kept in the metadata of its events under
-// the same names, unless an event has its own, and go out with live events again. CloudEvents'
-// extensions for them have the same names without the hyphen.
+// Headers of an append that identify what caused it. They are stored under the same names in the metadata of
+// its events, unless an event has its own values, and are published again with live events. The corresponding
+// CloudEvents extensions have the same names without the hyphen.
 const (
 	HeaderTraceparent = "traceparent" // W3C Trace Context
 	HeaderTracestate  = "tracestate"
-	HeaderCorrelation = "correlation-id" // what all events of one conversation share
+	HeaderCorrelation = "correlation-id" // shared by all events of one conversation
 	HeaderCausation   = "causation-id"   // the id of the event or command that caused this one
 )
 
-// TraceHeaders lists them.
+// TraceHeaders lists the headers that identify what caused an append.
 var TraceHeaders = []string{HeaderTraceparent, HeaderTracestate, HeaderCorrelation, HeaderCausation}
 
-// MaxTraceHeader bounds the value of a header that says what caused an append.
+// MaxTraceHeader is the maximum length, in bytes, of the value of a trace header.
 const MaxTraceHeader = 512
 
-// ExtensionOf returns the CloudEvents extension of a header that says what caused an append.
+// ExtensionOf returns the name of the CloudEvents extension for a trace header.
 func ExtensionOf(header string) string { return strings.ReplaceAll(header, "-", "") }
 
 // CheckTraceHeader returns nil when value may be kept: at most MaxTraceHeader bytes of UTF-8
@@ -32,16 +32,16 @@ func CheckTraceHeader(name, value string) *Error {
 	return checkField("header "+name, value, MaxTraceHeader)
 }
 
-// FitTracestate returns what of a W3C tracestate is kept, at most MaxTraceHeader bytes: all of it
-// if it fits, else whole entries in their order. Entries of more than 128 bytes go first, then
-// those at the end (W3C Trace Context, "tracestate Limits").
+// FitTracestate shortens a W3C tracestate to at most MaxTraceHeader bytes. A value that fits is returned
+// unchanged. Otherwise whole entries are dropped: first those of more than 128 bytes, then those at the end
+// (W3C Trace Context, "tracestate Limits").
 func FitTracestate(value string) string {
 	if value == "" || CheckTraceHeader(HeaderTracestate, value) == nil {
 		return value
 	}
 	const long = 128
 	var entries []string
-	size := -1 // the last entry has no comma behind it
+	size := -1 // no comma follows the last entry
 	for _, entry := range strings.Split(value, ",") {
 		if entry = strings.Trim(entry, " \t"); entry != "" && checkText(HeaderTracestate, entry) == nil {
 			entries = append(entries, entry)
@@ -62,10 +62,10 @@ func FitTracestate(value string) string {
 	return strings.Join(entries, ",")
 }
 
-// CloudAttributes returns the event's CloudEvents attributes, by name: the required ones, subject
-// (the stream), time, datacontenttype, and the extensions version, position and tags. Attributes
-// that came with the event go out as they came in, except those that say where it is stored. source
-// stands for one that did not come.
+// CloudAttributes returns the event's CloudEvents attributes, by name: the required ones, subject (the
+// stream), time, datacontenttype, and the extensions version, position and tags. Attributes that came with
+// the event are returned unchanged, except those that describe where it is stored. source is used if the
+// event came without a source.
 func (e *Event) CloudAttributes(source string) map[string]string {
 	a := map[string]string{"source": source, "time": FormatTime(e.Time), "datacontenttype": "application/json"}
 	if e.Data == nil {
@@ -130,8 +130,8 @@ func (e *Event) CloudEvent(source string) ([]byte, error) {
 		object[name] = value
 	}
 	switch {
-	// Of a type that is not JSON, data is a text (JSON format 1.0.2, 3.1.1). Whatever else it is
-	// here goes as the bytes that binary mode has.
+	// If the media type is not JSON, data must be a string (JSON format 1.0.2, 3.1.1). Any other value is
+	// sent as the bytes that binary mode would carry.
 	case e.Data != nil && e.Data[0] != '"' && !isJSONType(attributes["datacontenttype"]):
 		object["data_base64"] = []byte(e.Data)
 	case e.Data != nil:

@@ -12,14 +12,13 @@ type NodeInfo struct {
 	Version  string    `json:"version"`
 	Up       bool      `json:"up"`
 	Seen     time.Time `json:"seen"`
-	Note     string    `json:"note,omitempty"` // what else there is to say, for people: who reaches it when not all do
+	Note     string    `json:"note,omitempty"` // remarks for people, such as which nodes reach it if not all do
 	Zone     string    `json:"zone,omitempty"`
-	// ZoneMissing says that the node was started without a zone. Zone is the one that it had, and keeps.
+	// ZoneMissing reports that the node was started without a zone. Zone is then its previous zone, which it keeps.
 	ZoneMissing bool `json:"zone_missing,omitempty"`
-	// State is drained or leaving; left out: the node is an ordinary member.
+	// State is NodeDrained or NodeLeaving, or empty for an ordinary member.
 	State string `json:"state,omitempty"`
-	// Replicas counts the replicas of stores that the node has, and Copying those that are on their
-	// way to it.
+	// Replicas counts the replicas of stores that the node has. Copying counts those being copied to it.
 	Replicas int `json:"replicas,omitempty"`
 	Copying  int `json:"copying,omitempty"`
 	// Lost counts the replicas among Copying that will never arrive, because their stores are lost.
@@ -27,13 +26,13 @@ type NodeInfo struct {
 	// Reader says that the node never votes. LagMS is the age of the oldest write that it lacks.
 	Reader bool  `json:"reader,omitempty"`
 	LagMS  int64 `json:"lag_ms,omitempty"`
-	// Verified is the node's oldest verification: each of its replicas was verified or created since.
-	// VerifyEveryMS is the interval of its patrol; 0: it has none.
+	// Verified is the time of the node's oldest verification: each of its replicas was verified or created
+	// since then. VerifyEveryMS is the interval of its patrol, or 0 if it has no patrol.
 	Verified      time.Time `json:"verified,omitzero"`
 	VerifyEveryMS int64     `json:"verify_every_ms,omitempty"`
 }
 
-// ClusterInfoResponse says who is here.
+// ClusterInfoResponse describes the cluster and its nodes.
 type ClusterInfoResponse struct {
 	Reply
 	Cluster  string     `json:"cluster"` // id, given once at formation
@@ -43,26 +42,26 @@ type ClusterInfoResponse struct {
 	Nodes    []NodeInfo `json:"nodes"`
 	Unlisted []NodeInfo `json:"unlisted,omitempty"` // seen on the routes, but not members: new or wiped disks
 	Stores   int        `json:"stores"`
-	// AuthRequired: clients need a user. Exposed: they do not, the node listens beyond its machine,
-	// and nobody has said that this is meant.
+	// AuthRequired reports that clients must authenticate as a user. Exposed reports that they need not, that
+	// the node is reachable from other machines, and that no operator has confirmed that this is intended.
 	AuthRequired bool `json:"auth_required"`
 	Exposed      bool `json:"exposed,omitempty"`
 
 	ZoneRisks []ZoneRisk `json:"zone_risks,omitempty"`
-	Spreading *Spreading `json:"spreading,omitempty"` // nil: no replica is to move
+	Spreading *Spreading `json:"spreading,omitempty"` // nil if no replica needs to move
 }
 
-// HealthResponse says whether the answering node is ready, and what is not.
+// HealthResponse reports whether the answering node is ready, and what is wrong.
 type HealthResponse struct {
 	Reply
 	Node   string `json:"node"`
 	Ready  bool   `json:"ready"`
 	Reason string `json:"reason,omitempty"`
-	// Summary is all there is to say in one line, for people; empty when all is well.
+	// Summary describes all problems in one line, for people. It is empty when all is well.
 	Summary string `json:"summary,omitempty"`
 	// Down names the members that the answering node counts as down.
 	Down []string `json:"down,omitempty"`
-	// Warnings say what else does not fit, in the way that other nodes were started for instance.
+	// Warnings describe other inconsistencies, such as in the way that other nodes were started.
 	Warnings []string `json:"warnings,omitempty"`
 	// Problems counts the stores with a problem, by status.
 	Problems map[string]int `json:"problems,omitempty"`
@@ -76,18 +75,19 @@ type StoreHealth struct {
 	Reason string `json:"reason,omitempty"`
 }
 
-// LeadersResponse says who leads what.
+// LeadersResponse lists the leader of each store.
 type LeadersResponse struct {
 	Reply
 	Stores []StoreLeader `json:"stores"`
-	Next   string        `json:"next,omitempty"` // after_store of the page that follows; empty: there is none
+	Next   string        `json:"next,omitempty"` // the AfterStore of the next page; empty on the last page
 	Nodes  []NodeLeads   `json:"nodes"`
-	// Revision is that of the view. With Changes, stores has only what has changed since the
-	// revision that was asked for.
+	// Revision is the revision of the leadership table. If Changes is true, Stores has only the entries that
+	// have changed since the requested revision.
 	Revision Revision `json:"revision,omitzero"`
 	Changes  bool     `json:"changes,omitempty"`
-	// Asleep counts the cluster's stores that sleep, listed or not. Stranded counts those that are
-	// awake nowhere and cannot wake, as too few of their replicas are available: they have no leader.
+	// Asleep counts the cluster's sleeping stores, listed or not. Stranded counts the stores that are not
+	// awake on any node and cannot wake, because too few of their replicas are available. They have no
+	// leader.
 	Asleep   int `json:"asleep,omitempty"`
 	Stranded int `json:"stranded,omitempty"`
 }
@@ -99,12 +99,13 @@ type StoreLeader struct {
 	Term      uint64    `json:"term"`
 	Since     time.Time `json:"since"`     // when the answering node saw this leader first
 	Members   []string  `json:"members"`   // node names
-	Elections uint64    `json:"elections"` // leaders that the store has had since this view began
+	Elections uint64    `json:"elections"` // leaders that the store has had since the table was started
 	Previous  string    `json:"previous,omitempty"`
 	Reason    string    `json:"reason,omitempty"`  // why the last change happened
-	Dropped   bool      `json:"dropped,omitempty"` // among changes: the store is gone
-	// Asleep: the store is closed until its next write. Leader is its home, the node at which it will
-	// wake. Since is when it fell asleep; that, Term and Elections are zero where they are not at hand.
+	Dropped   bool      `json:"dropped,omitempty"` // in a list of changes: the store was deleted
+	// Asleep reports that the store is closed until its next write. Leader is then its home, the node at
+	// which it will wake, and Since is when it fell asleep. Since, Term and Elections are zero if they are
+	// not available.
 	Asleep bool `json:"asleep,omitempty"`
 }
 
@@ -121,64 +122,66 @@ type NodeLeads struct {
 	Up    bool   `json:"up"`
 }
 
-// States of a node that is no ordinary member.
+// States of a node that is not an ordinary member.
 const (
 	NodeDrained = "drained" // leads nothing and gets no new replicas
 	NodeLeaving = "leaving" // removed as soon as no store needs it
 )
 
-// MemberRequest changes a node's place in the cluster.
+// MemberRequest changes a node's membership in the cluster.
 type MemberRequest struct {
-	Plan bool `json:"plan,omitempty"` // say what would be done, and do nothing
-	Lost bool `json:"lost,omitempty"` // of remove: the node's disk is gone forever
-	// Reader is of add: whether the node never votes. Left out, a new node votes, and a member stays
-	// as it is.
+	Plan bool `json:"plan,omitempty"` // only report what would be done
+	Lost bool `json:"lost,omitempty"` // for remove: the node's disk is permanently lost
+	// Reader applies to add, and sets whether the node is a reader, which never votes. If it is nil, a new
+	// node votes, and an existing member is unchanged.
 	Reader *bool `json:"reader,omitempty"`
 	// AcceptLoss lets replace, or remove with Lost, give up a disk although no live replicas prove that
 	// every store continues without it.
 	AcceptLoss bool `json:"accept_loss,omitempty"`
 }
 
-// MemberResponse says what is done. It goes on after the reply: cluster.read.info tells how far it
-// is.
+// MemberResponse describes a change of the cluster. The change continues after the reply, and
+// cluster.read.info reports its progress.
 type MemberResponse struct {
 	Reply
 	Node     string   `json:"node,omitempty"`
 	Planned  bool     `json:"planned,omitempty"` // nothing was done
 	Steps    []string `json:"steps,omitempty"`   // what is done, or would be, for people
-	Replicas int      `json:"replicas"`          // of stores that are copied to other places
-	// Ends counts the stores that the change may leave without a majority for good. Ended names the
-	// first thousand of them, and Copies says what is left of those.
+	Replicas int      `json:"replicas"`          // number of replicas that are copied to other nodes
+	// Ends counts the stores that the change may leave permanently without a majority. Ended names the first
+	// thousand of them, and Copies lists the remaining copies of those stores.
 	Ends   int           `json:"ends,omitempty"`
 	Ended  []string      `json:"ended,omitempty"`
 	Copies []StoreCopies `json:"copies,omitempty"`
-	// Spreads counts the replicas that move later, to spread them. ZoneRisks are those that remain then.
+	// Spreads counts the replicas that will move later to even out the nodes and zones. ZoneRisks are the
+	// risks that remain afterwards.
 	Spreads   int        `json:"spreads,omitempty"`
 	ZoneRisks []ZoneRisk `json:"zone_risks,omitempty"`
 }
 
-// StoreCopies is what the other nodes have of a store that may end with a disk. The lists name nodes.
+// StoreCopies lists the copies that other nodes have of a store that may be lost with a disk. The lists
+// contain node names.
 type StoreCopies struct {
 	Store   string         `json:"store"`
-	Sound   []string       `json:"sound,omitempty"` // they have a replica in which no damage is known
+	Sound   []string       `json:"sound,omitempty"` // nodes with a replica in which no damage is known
 	Damaged []string       `json:"damaged,omitempty"`
-	Partial []string       `json:"partial,omitempty"` // a replica was being copied to them
-	Unknown []string       `json:"unknown,omitempty"` // they may have a copy, and do not answer
+	Partial []string       `json:"partial,omitempty"` // nodes to which a replica was being copied
+	Unknown []string       `json:"unknown,omitempty"` // nodes that may have a copy, but do not answer
 	Moved   []MovedReplica `json:"moved,omitempty"`
 	Backup  uint64         `json:"backup,omitempty"` // the position of the store's last good backup
 }
 
-// MovedReplica is a replica that has left its node, as it was then.
+// MovedReplica is the folder that a replica left on a node when it moved away, in the state of that time.
 type MovedReplica struct {
 	Node   string `json:"node"`
 	Folder string `json:"folder"` // within the node's data directory
 }
 
-// ClusterSetRequest changes what holds for all stores.
+// ClusterSetRequest changes cluster-wide settings.
 type ClusterSetRequest struct {
 	Plan     bool `json:"plan,omitempty"`
-	Replicas int  `json:"replicas,omitempty"` // of a store that does not say how many it has
-	// Settings that are given replace those that hold.
+	Replicas int  `json:"replicas,omitempty"` // default for stores that do not set their own number
+	// Settings that are given replace the current ones.
 	Balance        string             `json:"balance,omitempty"`          // BalanceOn or BalanceOff
 	BalanceAfterMS int64              `json:"balance_after_ms,omitempty"` // see ClusterSettings
 	Thresholds     map[string]float64 `json:"thresholds,omitempty"`       // of alerts, by kind
@@ -186,10 +189,10 @@ type ClusterSetRequest struct {
 
 // TransferRequest moves a store's leadership.
 type TransferRequest struct {
-	To string `json:"to,omitempty"` // node name; left out: the most up-to-date follower
+	To string `json:"to,omitempty"` // node name; default: the most up-to-date follower
 }
 
-// TransferResponse says who leads after a transfer.
+// TransferResponse names the leader after a transfer.
 type TransferResponse struct {
 	Reply
 	Store  string `json:"store,omitempty"`
@@ -214,7 +217,7 @@ type LeaderEvent struct {
 	Store    string    `json:"store"`
 	Node     string    `json:"node"`
 	Term     uint64    `json:"term"`
-	Previous string    `json:"previous,omitempty"` // who led before, as this node knew
+	Previous string    `json:"previous,omitempty"` // the previous leader, as far as this node knew
 	Reason   string    `json:"reason"`
 }
 

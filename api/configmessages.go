@@ -31,10 +31,10 @@ type StorePut struct {
 	SameAs  []SameAs      `json:"same_as,omitempty"` // as in ConfigPutRequest
 }
 
-// Bounds of what a put says of the stores that a backup comes from.
+// Limits of the SameAs list of a put.
 const (
 	MaxSameAs      = 16
-	maxIncarnation = 1 << 53 // what every JSON parser reads exactly
+	maxIncarnation = 1 << 53 // every JSON parser reads integers up to this exactly
 )
 
 func checkSameAs(same []SameAs) *Error {
@@ -72,8 +72,8 @@ func (c *StoreChange) Check() *Error {
 // ConfigTxnRequest changes the records of several stores, all or none.
 type ConfigTxnRequest struct {
 	Changes []StoreChange `json:"changes"`
-	// RequestID names the request: sent again with the same one, it is carried out once and gets
-	// the first result.
+	// RequestID makes the request idempotent. A request that is sent again with the same id is carried out
+	// only once, and gets the first result.
 	RequestID string `json:"request_id,omitempty"`
 }
 
@@ -102,8 +102,7 @@ func (r *ConfigTxnRequest) Check() *Error {
 	return nil
 }
 
-// CheckRequestID returns nil when id may name a submission or a transaction: the grammar of store
-// names.
+// CheckRequestID returns nil if id is valid for a submission or a transaction. The rules are those of store names.
 func CheckRequestID(id string) *Error {
 	if err := checkStoreToken(id); err != nil {
 		return ErrBadName.With("request_id %q: needs 1 to %d of A-Z a-z 0-9 _ -", id, MaxStoreName)
@@ -130,7 +129,7 @@ type ConfigTxnResponse struct {
 // ConfigSubmitPutRequest is a put that is accepted now and delivered later.
 type ConfigSubmitPutRequest struct {
 	ConfigPutRequest
-	RequestID string `json:"request_id,omitempty"` // becomes the submission's id; left out: one is drawn
+	RequestID string `json:"request_id,omitempty"` // becomes the submission's id; generated if empty
 }
 
 // ConfigSubmitDeleteRequest is a delete that is accepted now and delivered later.
@@ -146,19 +145,20 @@ const (
 	SubmissionRefused = "refused" // it was not written and never will be; Reason says why
 )
 
-// SubmissionResponse says how far a submission is.
+// SubmissionResponse reports the state of a submission.
 type SubmissionResponse struct {
 	Reply
 	Submission string `json:"submission"` // its id
 	State      string `json:"state,omitempty"`
 	Store      string `json:"store,omitempty"`
-	// Of one that is done.
+	// Set if the submission is done.
 	Version     *uint64 `json:"version,omitempty"` // of the record
 	Incarnation uint64  `json:"incarnation,omitempty"`
 	Position    uint64  `json:"position,omitempty"`
 	// Changes stands in for store, version and incarnation when the id is that of a transaction.
 	Changes []ChangedStore `json:"changes,omitempty"`
-	// Of one that is not: who has it, since when, and why it was refused or still waits.
+	// Set if the submission is not done: the node that has it, when that node accepted it, and why it was
+	// refused or is still waiting.
 	Node     string    `json:"node,omitempty"`
 	Accepted time.Time `json:"accepted,omitzero"`
 	Reason   *Error    `json:"reason,omitempty"`
@@ -167,7 +167,7 @@ type SubmissionResponse struct {
 // ConfigHistoryRequest reads the changes of one record.
 type ConfigHistoryRequest struct {
 	ReadOptions
-	From     *uint64 `json:"from,omitempty"`     // first version given; default 0, or the last one when backward
+	From     *uint64 `json:"from,omitempty"`     // first version to return; default 0, or the last if Backward
 	Limit    int     `json:"limit,omitempty"`    // changes, 1 to 10,000; default 100
 	Backward bool    `json:"backward,omitempty"` // newest first
 }
@@ -177,25 +177,24 @@ type ConfigHistoryResponse struct {
 	Reply
 	Store   string        `json:"store,omitempty"`
 	Changes []ConfigEvent `json:"changes"`
-	Next    uint64        `json:"next"` // the from of the next page
+	Next    uint64        `json:"next"` // the From of the next page
 	End     bool          `json:"end"`
 	Applied uint64        `json:"applied"`
 }
 
-// ConfigChangesRequest reads, in position order, the changes of the stores that the asker has a role
-// for.
+// ConfigChangesRequest reads, in position order, the changes of the stores that the user has a role for.
 type ConfigChangesRequest struct {
 	ReadOptions
 	After  uint64 `json:"after,omitempty"`   // a position, exclusive
-	Limit  int    `json:"limit,omitempty"`   // changes, 1 to 10,000; default 100; a transaction is never parted
-	WaitMS int    `json:"wait_ms,omitempty"` // 0 to 60,000: wait so long for at least one change
+	Limit  int    `json:"limit,omitempty"`   // changes, 1 to 10,000; default 100; a transaction is never split
+	WaitMS int    `json:"wait_ms,omitempty"` // 0 to 60,000: how long to wait for at least one change
 }
 
 // ConfigChangesResponse is a page of changes.
 type ConfigChangesResponse struct {
 	Reply
 	Changes []ConfigEvent `json:"changes"`
-	Next    uint64        `json:"next"` // the after of the next page
+	Next    uint64        `json:"next"` // the After of the next page
 	End     bool          `json:"end"`
 	Applied uint64        `json:"applied"`
 }
@@ -204,18 +203,17 @@ type ConfigChangesResponse struct {
 type StoreOptions struct {
 	Description string `json:"description,omitempty"` // free text, at most MaxDescription bytes
 	Limits      Limits `json:"limits,omitzero"`
-	// Replicas is how many nodes have a replica; left out: as many as the cluster's other stores.
+	// Replicas is how many nodes have a replica. The default is the cluster's setting.
 	Replicas int `json:"replicas,omitempty"`
-	// Nodes names the nodes that have a replica; left out: the cluster chooses.
+	// Nodes names the nodes that have a replica. If it is empty, the cluster chooses them.
 	Nodes NodeNames `json:"nodes,omitempty"`
-	// Leaders names the nodes that are to lead the store, the first one first, when they can.
+	// Leaders names the nodes that should lead the store when they can, in order of preference.
 	Leaders NodeNames `json:"leaders,omitempty"`
 	// Readers names the nodes that have a further replica, which never votes.
 	Readers NodeNames `json:"readers,omitempty"`
 }
 
-// NodeNames are names of nodes, joined by commas; in JSON they are an array. So options can be
-// compared.
+// NodeNames is a list of node names joined by commas, which keeps StoreOptions comparable. In JSON it is an array.
 type NodeNames string
 
 // List returns the names.
@@ -250,8 +248,8 @@ type SameAs struct {
 type ConfigPutRequest struct {
 	Options         *StoreOptions `json:"options,omitempty"`
 	ExpectedVersion *int64        `json:"expected_version,omitempty"` // of the record; -1: the store must not exist
-	// SameAs is of a store that is created to restore a backup into it. It gets a higher incarnation
-	// than these have.
+	// SameAs is set when a store is created to restore a backup into it. The store gets a higher incarnation
+	// than any in the list.
 	SameAs []SameAs `json:"same_as,omitempty"`
 }
 
@@ -265,22 +263,22 @@ type ConfigPutResponse struct {
 	Reply
 	Store       string `json:"store,omitempty"`
 	Version     uint64 `json:"version"`     // of the record
-	Incarnation uint64 `json:"incarnation"` // numbers the stores that have had the name
+	Incarnation uint64 `json:"incarnation"` // counts the stores that have had this name
 	Created     bool   `json:"created,omitempty"`
 	Deleted     bool   `json:"deleted,omitempty"`
-	Leader      string `json:"leader,omitempty"` // who serves the store, after a create
+	Leader      string `json:"leader,omitempty"` // after a create: the node that serves the store
 }
 
-// StoreRecord is what the config store keeps of a store.
+// StoreRecord is a store's record in the config store.
 type StoreRecord struct {
 	Store       string       `json:"store"`
 	ID          uint64       `json:"id"` // position of the record's creation; unique forever
 	Version     uint64       `json:"version"`
 	Incarnation uint64       `json:"incarnation"`
-	SameAs      []SameAs     `json:"same_as,omitempty"` // of a store that was created to restore a backup into it
+	SameAs      []SameAs     `json:"same_as,omitempty"` // set if the store was created to restore a backup into it
 	Options     StoreOptions `json:"options"`
 	Members     []string     `json:"members"`           // server ids: name~disk
-	Readers     []string     `json:"readers,omitempty"` // the same of replicas that never vote
+	Readers     []string     `json:"readers,omitempty"` // server ids of the replicas that never vote
 	Created     time.Time    `json:"created"`
 	Updated     time.Time    `json:"updated"`
 }
@@ -295,9 +293,9 @@ type ConfigGetResponse struct {
 // ConfigListRequest asks for the records of all stores, or for a page of them.
 type ConfigListRequest struct {
 	ReadOptions
-	After string `json:"after,omitempty"` // exclusive name to go on from
-	Limit int    `json:"limit,omitempty"` // 0: as many as a message holds
-	// Contains leaves out the stores that do not have it in their names, in letters of either case.
+	After string `json:"after,omitempty"` // continue after this name
+	Limit int    `json:"limit,omitempty"` // 0 means as many as fit into a message
+	// Contains selects only the stores whose names contain this text, ignoring case.
 	Contains string `json:"contains,omitempty"`
 }
 
@@ -305,14 +303,15 @@ type ConfigListRequest struct {
 type ConfigListResponse struct {
 	Reply
 	Stores  []StoreRecord `json:"stores"`
-	Next    string        `json:"next,omitempty"` // after of the page that follows; empty: there is none
+	Next    string        `json:"next,omitempty"` // the After of the next page; empty on the last page
 	Applied uint64        `json:"applied"`
-	// Position is that of the last change that the records show: read.changes goes on behind it.
+	// Position is the position of the last change that the records reflect. Pass it to read.changes to get
+	// the later changes.
 	Position uint64 `json:"position,omitempty"`
 }
 
-// ConfigEvent is a change of a record. It is published on es.config.event.<store>, and read.history
-// and read.changes give it.
+// ConfigEvent is a change of a record. It is published on es.config.event.<store>, and read.history and
+// read.changes return it.
 type ConfigEvent struct {
 	Type        string    `json:"type"`
 	ID          string    `json:"id"`
@@ -322,14 +321,14 @@ type ConfigEvent struct {
 	Version     uint64    `json:"version"`
 	Incarnation uint64    `json:"incarnation"`
 
-	Position uint64        `json:"position,omitempty"` // among the changes of all records: read.changes goes on behind it
-	Options  *StoreOptions `json:"options,omitempty"`  // as they are from then on; not of a deletion
-	On       []string      `json:"on,omitempty"`       // names of the nodes that have a replica from then on
+	Position uint64        `json:"position,omitempty"` // among all records' changes; read.changes resumes after it
+	Options  *StoreOptions `json:"options,omitempty"`  // the new options; nil for a deletion
+	On       []string      `json:"on,omitempty"`       // nodes that have a replica after the change
 	// RequestID is the id of the submission or transaction that made the change.
 	RequestID string `json:"request_id,omitempty"`
 	// More counts the changes of the same transaction that follow.
 	More int `json:"more,omitempty"`
-	// Erased is the incarnation up to which the change erases the stores of the name. Kind is then
-	// deleted, also if the store was deleted before, or updated if a later store has the name.
+	// Erased is the incarnation up to which the change erases the stores of this name. Kind is then deleted,
+	// even if the store was deleted earlier, or updated if a later store has the name.
 	Erased uint64 `json:"erased,omitempty"`
 }

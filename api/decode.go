@@ -8,9 +8,9 @@ import (
 	"unicode/utf8"
 )
 
-// decoder is a request that reads the plain form of its JSON itself: every field at most once and
-// spelled as it is documented, no null, no escapes in names and ids. It reports false at anything
-// else, right or wrong, and is then as it was: encoding/json decides, and says what is wrong.
+// decoder is a request with a fast path for plain JSON: every field at most once and spelled as documented,
+// no null, and no escapes in names and ids. For any other input, valid or not, decode reports false and
+// leaves the request unchanged. encoding/json then decodes the input, and reports any error.
 type decoder interface {
 	decode(payload []byte) bool
 }
@@ -38,7 +38,7 @@ func (r *AppendRequest) blank() bool {
 	return r.Events == nil && r.ExpectedVersion == nil && r.Conditions == nil
 }
 
-// appendField takes the value of an append's field.
+// appendField consumes the value of an append's field.
 func (s *scanner) appendField(name []byte, got *AppendRequest) bool {
 	switch string(name) {
 	case "events":
@@ -59,7 +59,7 @@ func (s *scanner) appendField(name []byte, got *AppendRequest) bool {
 	return false
 }
 
-// fields takes an object; field takes the value behind a name.
+// fields consumes an object. It calls field with each name, and field must consume the value.
 func (s *scanner) fields(field func(name []byte) bool) bool {
 	if !s.consume('{') {
 		return false
@@ -86,7 +86,7 @@ func (s *scanner) fields(field func(name []byte) bool) bool {
 	}
 }
 
-// items takes an array; item takes one of its values.
+// items consumes an array. It calls item for each value, and item must consume the value.
 func (s *scanner) items(item func() bool) bool {
 	if !s.consume('[') {
 		return false
@@ -160,14 +160,14 @@ func (s *scanner) event(e *NewEvent) bool {
 	})
 }
 
-// raw takes a value as it stands.
+// raw consumes a value and returns it undecoded.
 func (s *scanner) raw() (json.RawMessage, bool) {
 	start := s.at
 	ok := s.value(maxScanDepth)
 	return s.text[start:s.at:s.at], ok
 }
 
-// plain takes a string without escapes, of valid UTF-8.
+// plain consumes a string of valid UTF-8 without escapes.
 func (s *scanner) plain() ([]byte, bool) {
 	if s.peek() != '"' {
 		return nil, false
@@ -214,9 +214,8 @@ func (s *scanner) uint64(into *uint64) bool {
 	return err == nil
 }
 
-// fieldAt names the value that ends, or as an object or array begins, right before the offset of a
-// JSON object: as it stands there, such as events[1].id. The names that a decoder gives are those
-// of Go's types.
+// fieldAt returns the JSON path, such as events[1].id, of the value that ends right before the offset, or of
+// the object or array that begins there. The errors of encoding/json use the names of Go types instead.
 func fieldAt(payload []byte, offset int) string {
 	s := scanner{text: payload}
 	s.space()
@@ -226,8 +225,8 @@ func fieldAt(payload []byte, offset int) string {
 	return string(path)
 }
 
-// descend moves from the value at hand to the one in it that holds the offset, adds its name to
-// path, and reports false when there is none.
+// descend moves from the current value to its child that contains the offset, and adds the child's name to
+// path. It reports false if there is no such child.
 func (s *scanner) descend(offset int, path *[]byte) (found bool) {
 	start, i := s.at, -1
 	in := func(name []byte) bool { // false ends the walk

@@ -1,14 +1,14 @@
-// Package api is what the server, the Go client and the command line share: events ([Event],
+// Package api defines the types that the server, the Go client and the command line share: events ([Event],
 // [NewEvent]), requests and replies, errors ([Error]) and subjects ([Subjects]).
 //
-// It imports the standard library only, so a program that uses it takes in nothing of the server.
+// It imports only the standard library, so a program that uses it links none of the server's code.
 //
-// The invariant: what stands here is a promise to users. A JSON name, an error code or a subject
-// never gets another meaning.
+// The invariant: everything here is a promise to users. A JSON name, an error code or a subject never changes
+// its meaning.
 package api
 
-// ServiceName is the NATS micro service every node runs one instance of.
+// ServiceName is the name of the NATS micro service, of which every node runs one instance.
 const ServiceName = "quorate"
 
-// Version is the release this source belongs to, as semantic versioning writes it.
+// Version is the semantic version of the release that this source belongs to.
 const Version = "0.5.0-dev"

@@ -2,8 +2,8 @@ package api
 
 import "strconv"
 
-// encode writes the same bytes as encoding/json does, in a fraction of the time. ok is false for
-// what is left to it: all that is wrong, and JSON with white space.
+// encode writes the same bytes as encoding/json does, in a fraction of the time. ok is false for requests
+// that are left to encoding/json: invalid ones, and those with white space in their JSON.
 func (r *AppendRequest) encode() (b []byte, ok bool) {
 	if len(r.Events) == 0 {
 		return nil, false
@@ -62,8 +62,8 @@ func isCompact(raw []byte) bool {
 	return len(raw) == 0 || s.value(maxScanDepth) && !s.spaced && s.at == len(raw)
 }
 
-// encode writes the same bytes as encoding/json does, in a fraction of the time: there is one for
-// every append. ok is false for an error, which is left to it.
+// encode writes the same bytes as encoding/json does, in a fraction of the time, which matters because every
+// append has a response. ok is false for an error reply, which is left to encoding/json.
 func (r *AppendResponse) encode() (_ []byte, ok bool) {
 	if r.Error != nil {
 		return nil, false
@@ -80,8 +80,7 @@ func (r *AppendResponse) encode() (_ []byte, ok bool) {
 	return append(b, '}'), true
 }
 
-// decodeReply reads what encode writes. It reports false at anything else, and the response is then
-// as it was.
+// decodeReply reads what encode writes. For anything else, it reports false and leaves r unchanged.
 func (r *AppendResponse) decodeReply(data []byte) bool {
 	if *r != (AppendResponse{}) {
 		return false

@@ -14,18 +14,18 @@ const (
 	TypeErasedAck = "io.quorate.v1.erased_ack_response"
 )
 
-// Erasure is the record that a stream was erased. The store has forgotten its name.
+// Erasure is the record that a stream was erased. The store does not keep the stream's name.
 type Erasure struct {
 	Number   uint64    `json:"number"` // from 1, in one incarnation of a store
 	Hash     Digest    `json:"hash"`   // see StreamHash
 	Time     time.Time `json:"time"`
-	Position uint64    `json:"position"` // of the store then: no event of the stream lies behind it
+	Position uint64    `json:"position"` // the store's position at the time; no event of the stream comes after it
 }
 
-// StreamHash returns what stands for the name of an erased stream: its SHA-256.
+// StreamHash returns the SHA-256 of a stream's name, which replaces the name once the stream is erased.
 func StreamHash(stream string) Digest { return sha256.Sum256([]byte(stream)) }
 
-// EraseRequest deletes a stream forever, and has every node take it out of its files.
+// EraseRequest deletes a stream permanently, and makes every node remove it from its files.
 type EraseRequest struct {
 	ExpectedVersion *int64 `json:"expected_version,omitempty"` // the stream's last version, or ExpectExists
 }
@@ -33,28 +33,28 @@ type EraseRequest struct {
 // Check reports the first thing that is wrong with the request.
 func (r *EraseRequest) Check() *Error { return checkWritten(r.ExpectedVersion) }
 
-// EraseResponse says that the stream is gone for readers. An ErasedResponse tells of the files.
+// EraseResponse confirms that the stream cannot be read any more. An ErasedResponse reports on the files.
 type EraseResponse struct {
 	Reply
 	Store   string  `json:"store,omitempty"`
 	Erasure Erasure `json:"erasure"`
-	Changed bool    `json:"changed"` // false: it was erased before
+	Changed bool    `json:"changed"` // false if the stream was already erased
 }
 
-// ErasedRequest lists erasures in their order, and asks every node how far it is with them.
+// ErasedRequest lists erasures in order, and asks every node for its progress with them.
 type ErasedRequest struct {
 	ReadOptions
 	Stream   string `json:"stream,omitempty"`    // only the erasure of this stream
-	After    uint64 `json:"after,omitempty"`     // exclusive number to go on from
+	After    uint64 `json:"after,omitempty"`     // continue after this number
 	Limit    int    `json:"limit,omitempty"`     // 1 to 10,000; default 100; a page has MaxErasures at most
-	ListOnly bool   `json:"list_only,omitempty"` // the nodes are not asked
+	ListOnly bool   `json:"list_only,omitempty"` // do not ask the nodes
 	// Subscription leaves out the erasures that this subscription has acknowledged.
 	Subscription string `json:"subscription,omitempty"`
-	// Deleted names the incarnation of a deleted store of this name. Its erasures are listed, as far
-	// as the nodes find them in removed/. No store needs to have the name.
+	// Deleted names the incarnation of a deleted store of this name. Its erasures are listed, as far as the
+	// nodes find them in removed/. The name need not be in use.
 	Deleted uint64 `json:"deleted,omitempty"`
-	// PositionsUpTo asks for ErasedResponse.Positions, at or below this position. For the next page,
-	// ask again with the last of them minus one. It cannot be combined with Deleted.
+	// PositionsUpTo asks for ErasedResponse.Positions, at or below this position. For the next page, ask
+	// again with the last position returned minus one. It cannot be combined with Deleted.
 	PositionsUpTo uint64 `json:"positions_up_to,omitempty"`
 }
 
@@ -71,28 +71,28 @@ type ErasedResponse struct {
 	Incarnation uint64        `json:"incarnation"`
 	Erasures    []Erasure     `json:"erasures"`
 	Last        uint64        `json:"last"`            // the number of the store's last erasure
-	Gone        bool          `json:"gone"`            // every node says ErasureGone
-	Nodes       []ErasureNode `json:"nodes,omitempty"` // about the page's erasures, and all before them
-	// Followers says how far views, feeds and subscriptions are with the same erasures. Gone does not
-	// depend on them. It is nil with ListOnly, of a deleted store, from a node of 0.3.0, and for a user
-	// who may not list subscriptions.
+	Gone        bool          `json:"gone"`            // every node reports ErasureGone
+	Nodes       []ErasureNode `json:"nodes,omitempty"` // progress with the page's erasures and all earlier ones
+	// Followers reports the progress of views, feeds and subscriptions with the same erasures. Gone does not
+	// depend on them. It is nil with ListOnly, for a deleted store, from a node of 0.3.0, and for a user who
+	// may not list subscriptions.
 	Followers []ErasureFollower `json:"followers,omitzero"`
-	// Complete says of a deleted store that a majority of its replicas were read. Otherwise it may
-	// have had erasures after Last.
+	// Complete reports, for a deleted store, that a majority of its replicas were read. Otherwise the store
+	// may have had erasures after Last.
 	Complete bool `json:"complete,omitempty"`
 	// Positions are those of the events of the first listed erasure's stream, newest first. It is nil
 	// unless PositionsUpTo was set. A node of 0.3.0 refuses that field with ErrBadRequest.
 	Positions []uint64 `json:"positions,omitzero"`
 }
 
-// ErasedAckRequest says that a subscription's consumers have followed erasures. From the first one
-// on, the subscription is listed as a follower; UpTo 0 does only that.
+// ErasedAckRequest acknowledges that a subscription's consumers have processed erasures. From the first such
+// request on, the subscription is listed as a follower. With UpTo 0, the request has no other effect.
 type ErasedAckRequest struct {
-	UpTo        uint64 `json:"up_to"`                 // the number of the last one
-	Incarnation uint64 `json:"incarnation,omitempty"` // of the store that has listed it
+	UpTo        uint64 `json:"up_to"`                 // the number of the last processed erasure
+	Incarnation uint64 `json:"incarnation,omitempty"` // of the store that listed that erasure
 }
 
-// ErasedAckResponse says how far they have followed. It never moves back.
+// ErasedAckResponse reports up to which erasure the subscription has acknowledged. UpTo never decreases.
 type ErasedAckResponse struct {
 	Reply
 	Store string `json:"store,omitempty"`
@@ -101,18 +101,20 @@ type ErasedAckResponse struct {
 
 // States of an ErasureNode.
 const (
-	ErasureGone    = "gone"    // from every file of the node
-	ErasurePending = "pending" // the node is at it, or has not answered
-	ErasureKept    = "kept"    // a folder may have it that only an operator deletes
+	ErasureGone    = "gone"    // removed from every file of the node
+	ErasurePending = "pending" // the node is still working on it, or has not answered
+	ErasureKept    = "kept"    // the data may remain in a folder that only an operator deletes
 	ErasureDown    = "down"    // the node erases when it is back
 )
 
-// ErasureNode is how far a node is with erasures.
+// ErasureNode is a node's progress with erasures.
 type ErasureNode struct {
-	Name   string    `json:"name"`
-	State  string    `json:"state"`
-	Since  time.Time `json:"since,omitzero"`   // gone: by then at the latest; down: when it was heard last
-	Reason string    `json:"reason,omitempty"` // of pending and kept
+	Name  string `json:"name"`
+	State string `json:"state"`
+	// Since is, for ErasureGone, a time by which the node had finished. For ErasureDown, it is the last
+	// contact with the node.
+	Since  time.Time `json:"since,omitzero"`
+	Reason string    `json:"reason,omitempty"` // set if pending or kept
 }
 
 // In a backup an erasure is a key, and the stream's events are stubs whose stream and id are a zero
@@ -137,7 +139,7 @@ func (k BackupKey) Erasure() (e Erasure, ok bool) {
 	return e, r.end() == nil && e.Time.Year() >= 0 && e.Time.Year() <= 9999
 }
 
-// ErasedType is the type under which views and webhooks get an erasure.
+// ErasedType is the type under which views and webhooks receive an erasure.
 const ErasedType = "$erased"
 
 // Event returns the erasure as views and webhooks get it. Its stream and id are the hash in

@@ -12,10 +12,10 @@ const (
 	HeaderErrorCode = "Nats-Service-Error-Code"
 )
 
-// Error is what a request gets instead of a result. It is matched by its ErrCode, so errors.Is(err,
-// api.ErrNoLeader) holds for every no_leader, whatever its description says.
+// Error is the error in the reply to a failed request. Errors match by ErrCode, so errors.Is(err,
+// api.ErrNoLeader) is true for every no_leader error, whatever its description.
 type Error struct {
-	Code        int    `json:"code"`        // HTTP-like class: 4xx the request must change, 503 and 504 it may be sent again
+	Code        int    `json:"code"`        // as in HTTP: after 4xx, change the request; after 503 or 504, retry
 	ErrCode     int    `json:"err_code"`    // stable number from the table; never reused
 	Name        string `json:"name"`        // stable name from the table, such as "no_leader"
 	Description string `json:"description"` // a sentence for people: what happened and what to do
@@ -23,10 +23,9 @@ type Error struct {
 	// ActualVersion is the stream's last version when a version expectation failed; -1 means that
 	// the stream does not exist.
 	ActualVersion *int64 `json:"actual_version,omitempty"`
-	// Leader is the node that leads the store, when a node that does not lead it knows.
+	// Leader is the node that leads the store, if the answering node is not the leader and knows which node is.
 	Leader string `json:"leader,omitempty"`
-	// RetryAfterMS is how many milliseconds to wait before the request is sent again, where the
-	// node knows.
+	// RetryAfterMS is how many milliseconds to wait before a retry, if the node knows.
 	RetryAfterMS int64 `json:"retry_after_ms,omitempty"`
 	// Failed is every condition of an append that did not hold, in the order of the request.
 	Failed []FailedCondition `json:"failed,omitempty"`
@@ -34,14 +33,14 @@ type Error struct {
 
 // FailedCondition is a condition that did not hold when the append was to be written.
 type FailedCondition struct {
-	Index int `json:"index"` // in conditions; -1 stands for the append's expected_version
-	// Of a condition on a stream: what was wanted, and the last version there; -1 means that the
+	Index int `json:"index"` // index in Conditions; -1 stands for the append's expected_version
+	// For a condition on a stream: the expected version and the stream's last version. -1 means that the
 	// stream does not exist.
 	Stream          string `json:"stream,omitempty"`
 	ExpectedVersion *int64 `json:"expected_version,omitempty"`
 	ActualVersion   *int64 `json:"actual_version,omitempty"`
-	// Of a query: the position of the last event that matches, and the position behind which none
-	// was to be.
+	// For a condition on a query: the position of the last matching event, and the position after which no
+	// event was allowed to match.
 	Position uint64  `json:"position,omitempty"`
 	After    *uint64 `json:"after,omitempty"`
 }
@@ -55,7 +54,7 @@ func (e *Error) Is(target error) bool {
 	return e != nil && errors.As(target, &t) && t.ErrCode == e.ErrCode
 }
 
-// With returns a copy of e that is described by the formatted sentence.
+// With returns a copy of e with the formatted text as its description.
 func (e *Error) With(format string, args ...any) *Error {
 	c := *e
 	c.Description = fmt.Sprintf(format, args...)
@@ -66,7 +65,7 @@ func (e *Error) With(format string, args ...any) *Error {
 // retry is safe only with the same event ids.
 func (e *Error) Retryable() bool { return e.Code == 503 || e.Code == 504 || e.Code == 429 }
 
-// The error table. subjects.md prints it; a test holds the two together.
+// The error table. subjects.md lists the same errors, and a test checks that the two agree.
 var (
 	ErrBadRequest           = def(400, 20400, "bad_request", "the request is not valid; the description says which field and why")
 	ErrBadSubject           = def(400, 20401, "bad_subject", "the subject is not valid; see subjects.md")

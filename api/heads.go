@@ -15,7 +15,7 @@ const (
 	MaxHeads     = 10_000
 )
 
-// Head is how far a store is, at least. It never points beyond what is committed.
+// Head is a lower bound of a store's progress. It never points beyond what is committed.
 type Head struct {
 	Store       string `json:"store"`
 	Incarnation uint64 `json:"incarnation"`
@@ -27,21 +27,21 @@ type Head struct {
 	// History identifies the store's contents at Applied. Equal numbers alone do not prove that a store
 	// is unchanged.
 	History History `json:"history,omitempty"`
-	// Unsure says that the store may be further: it has no leader, or too few of its replicas have
-	// answered. Only a reply that has not waited says so.
+	// Unsure reports that the store may be ahead of this head, because it has no leader or too few of its
+	// replicas have answered. It is set only in a reply that has not waited.
 	Unsure bool `json:"unsure,omitempty"`
-	// Backlog is that of HeadsRequest.Subscription. It is nil if the store has none of that name.
+	// Backlog is the backlog of HeadsRequest.Subscription. It is nil if the store has no subscription of that name.
 	Backlog *Backlog `json:"backlog,omitempty"`
 }
 
 // Backlog is what a subscription or a view has left to do in one store.
 type Backlog struct {
-	Lag     uint64    `json:"lag,omitempty"` // positions between its cursor and the store's last
+	Lag     uint64    `json:"lag,omitempty"` // positions between its cursor and the store's last position
 	Parked  uint64    `json:"parked,omitempty"`
 	Failing uint64    `json:"failing,omitempty"`
 	Pending bool      `json:"pending,omitempty"` // a fetch may get events
 	NextDue time.Time `json:"next_due,omitzero"` // of the first postponed event
-	View    bool      `json:"view,omitempty"`    // it is a view's, and delivers nothing
+	View    bool      `json:"view,omitempty"`    // the backlog belongs to a view, to which nothing is delivered
 	// Erasures is FollowerDone or FollowerOwing, or empty if it does not follow erasures.
 	Erasures string `json:"erasures,omitempty"`
 }
@@ -49,12 +49,11 @@ type Backlog struct {
 // HeadsRequest asks which stores have changed.
 type HeadsRequest struct {
 	Stores       string `json:"stores,omitempty"`       // a pattern; default: *
-	Subscription string `json:"subscription,omitempty"` // whose backlog each head is to have
-	// After is the last reply's Next. Without it, or if the node does not know it, all stores are
-	// listed.
+	Subscription string `json:"subscription,omitempty"` // include this subscription's backlog in each head
+	// After is the last reply's Next. Without it, or if the node does not recognize it, all stores are listed.
 	After  string `json:"after,omitempty"`
 	Limit  int    `json:"limit,omitempty"`   // 1 to MaxHeads; default DefaultHeads
-	WaitMS int    `json:"wait_ms,omitempty"` // 0 to MaxWait: wait so long for a change
+	WaitMS int    `json:"wait_ms,omitempty"` // 0 to MaxWait: how long to wait for a change
 }
 
 // Check reports the first thing that is wrong with the request.
@@ -83,11 +82,11 @@ type HeadsResponse struct {
 	Next  string `json:"next"`            // the After of the next request
 	End   bool   `json:"end"`             // no further change is known
 	Whole bool   `json:"whole,omitempty"` // this page begins a list of all stores, which lasts until End
-	// Missing names the voters that the node does not hear.
+	// Missing names the voting nodes with which the answering node has no contact.
 	Missing []string `json:"missing,omitempty"`
 }
 
-// DroppedType is the type under which views and consumers learn that a store is gone.
+// DroppedType is the event type that notifies views and consumers that a store was deleted.
 const DroppedType = "$dropped"
 
 // IsPattern reports whether s stands for several stores, as tenant-* does.
@@ -102,7 +101,7 @@ func CheckPattern(s string) *Error {
 	return ErrBadName.With("%.100q names no stores; a name or pattern has 1 to %d of A-Z a-z 0-9 _ - and *, and is not reserved", s, MaxStoreName)
 }
 
-// MatchStore reports whether a pattern covers the store. None covers the cluster's own stores.
+// MatchStore reports whether a pattern covers the store. No pattern covers the cluster's own stores.
 func MatchStore(pattern, store string) bool {
 	ok, err := path.Match(pattern, store)
 	return ok && err == nil && store != "" && store != ConfigStore && store != ClusterStore

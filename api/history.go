@@ -8,9 +8,9 @@ import (
 	"strings"
 )
 
-// History identifies what a store holds. After a recovery, or once machines were restored from
-// snapshots, a store can have other contents under the same incarnation, position and Raft index.
-// It then has another History.
+// History identifies the contents of a store. After a recovery, or once machines were restored from
+// snapshots, a store can have other contents under the same incarnation, position and Raft index. It then has
+// another History.
 //
 // It has the form EVENTS.KEYS. EVENTS identifies all events up to a position, and does not change when
 // they are deleted or erased. KEYS identifies everything else, such as snapshots and acknowledgements,
@@ -20,8 +20,9 @@ type History string
 // maxHistory bounds a History in a request.
 const maxHistory = 128
 
-// HistoryAt returns the History of the events up to a position. version and accepted, in Unix
-// microseconds, are those of the event there. All three are 0 for a store without events.
+// HistoryAt returns the History of the events up to a position. version is the version of the event at that
+// position, and accepted is when the store accepted it, in Unix microseconds. All three are 0 for a store
+// without events.
 func HistoryAt(position, version uint64, accepted int64) History {
 	b := binary.BigEndian.AppendUint64(make([]byte, 0, 24), position)
 	b = binary.BigEndian.AppendUint64(b, version)

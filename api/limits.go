@@ -5,16 +5,19 @@ import (
 	"slices"
 )
 
-// Limits are what one store may take, set in its record. 0, or left out, is the cluster-wide limit
-// where there is one, and else no limit. The store's leader enforces them, before anything is
-// written.
+// Limits are the limits of one store, set in its record. A zero value means the cluster-wide limit if there
+// is one, and otherwise no limit. The store's leader enforces them before anything is written.
 type Limits struct {
-	MaxEventBytes       int   `json:"max_event_bytes,omitempty"`        // data and metadata of one event
-	MaxAppendBytes      int   `json:"max_append_bytes,omitempty"`       // data and metadata of all events of one append
-	MaxAppendEvents     int   `json:"max_append_events,omitempty"`      // events in one append
-	MaxStreams          int64 `json:"max_streams,omitempty"`            // streams in the store; those there are can be appended to
-	MaxBytes            int64 `json:"max_bytes,omitempty"`              // what the store takes on the leader's disk, without the log; what is under way may overshoot it
-	MaxAppendsPerSecond int   `json:"max_appends_per_second,omitempty"` // on average; as many may come at once after a pause
+	MaxEventBytes   int `json:"max_event_bytes,omitempty"`   // data and metadata of one event
+	MaxAppendBytes  int `json:"max_append_bytes,omitempty"`  // data and metadata of all events of one append
+	MaxAppendEvents int `json:"max_append_events,omitempty"` // events in one append
+	// MaxStreams limits the number of streams. Existing streams still accept appends at the limit.
+	MaxStreams int64 `json:"max_streams,omitempty"`
+	// MaxBytes limits the store's size on the leader's disk, without the log. Appends that are in progress
+	// may overshoot it.
+	MaxBytes int64 `json:"max_bytes,omitempty"`
+	// MaxAppendsPerSecond limits the average rate. After a pause, a burst of this many appends is allowed.
+	MaxAppendsPerSecond int `json:"max_appends_per_second,omitempty"`
 }
 
 // Check returns what is wrong with the limits.

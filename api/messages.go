@@ -13,9 +13,12 @@ const (
 // AppendRequest appends events atomically: all of them or none. The subject names one stream, or
 // none, and then every event names its own.
 type AppendRequest struct {
-	Events          []NewEvent  `json:"events"`
-	ExpectedVersion *int64      `json:"expected_version,omitempty"` // of the one stream: n exact, -1 must not exist, -2 any (default), -4 must exist
-	Conditions      []Condition `json:"conditions,omitempty"`       // at most MaxConditions; all must hold in the state before the append
+	Events []NewEvent `json:"events"`
+	// ExpectedVersion applies to the stream that the subject names. It is an exact version, -1 (must not
+	// exist), -2 (any, the default) or -4 (must exist).
+	ExpectedVersion *int64 `json:"expected_version,omitempty"`
+	// Conditions must all hold in the state before the append. There may be at most MaxConditions.
+	Conditions []Condition `json:"conditions,omitempty"`
 }
 
 // AppendResponse is the result of an append.
@@ -37,16 +40,16 @@ type AppendSeveralResponse struct {
 	FirstPosition uint64         `json:"first_position"`
 	Position      uint64         `json:"position"` // of the last event
 	Duplicate     bool           `json:"duplicate"`
-	Results       []StreamResult `json:"results"` // a stream each, in the order in which the request first names them
+	Results       []StreamResult `json:"results"` // one per stream, in the order in which the request first names them
 }
 
-// StreamResult is where an append over several streams left one of them.
+// StreamResult is the result for one stream of an append to several streams.
 type StreamResult struct {
 	Stream        string `json:"stream"`
 	FirstVersion  uint64 `json:"first_version"`
 	Version       uint64 `json:"version"`        // of the append's last event in this stream
 	FirstPosition uint64 `json:"first_position"` // of the append's first event in this stream
-	Position      uint64 `json:"position"`       // of the last one
+	Position      uint64 `json:"position"`       // of the append's last event in this stream
 }
 
 // Reply is the part every JSON reply has in common.
@@ -88,7 +91,7 @@ const (
 	TypeError          = "io.quorate.v1.error_response"
 )
 
-// ReadOptions are what every read takes.
+// ReadOptions are the options that every read accepts.
 type ReadOptions struct {
 	Consistency string `json:"consistency,omitempty"`  // Linearizable (default) or Local
 	MinPosition uint64 `json:"min_position,omitempty"` // the serving node must have applied this position first
@@ -97,20 +100,20 @@ type ReadOptions struct {
 // ReadStreamRequest reads one stream.
 type ReadStreamRequest struct {
 	ReadOptions
-	From     *uint64 `json:"from,omitempty"`     // first version given; default 0, or the last one when backward
+	From     *uint64 `json:"from,omitempty"`     // first version to return; default 0, or the last if Backward
 	Limit    int     `json:"limit,omitempty"`    // events, 1 to 10,000; default 100
 	Backward bool    `json:"backward,omitempty"` // newest first
-	WaitMS   int     `json:"wait_ms,omitempty"`  // 0 to 60,000: wait so long for at least one event
-	// FromTime leaves out what happened before.
+	WaitMS   int     `json:"wait_ms,omitempty"`  // 0 to 60,000: how long to wait for at least one event
+	// FromTime skips events that happened before this time.
 	FromTime *time.Time `json:"from_time,omitempty"`
-	// Query leaves out what it does not select, by types and tags: it has no stream prefixes here.
+	// Query filters the events by types and tags. Stream prefixes are not allowed here.
 	Query *Query `json:"query,omitempty"`
-	// Snapshot asks for the newest snapshot too. When From is left out, the events are those behind
-	// it: an aggregate in one request.
+	// Snapshot asks for the newest snapshot too. If From is nil, the events are those after the snapshot, so
+	// one request loads an aggregate.
 	Snapshot   bool    `json:"snapshot,omitempty"`
-	SnapshotAt *uint64 `json:"snapshot_at,omitempty"` // with Snapshot: the newest that is not above this version
-	// Incarnation is that of the store in which From was remembered. If the versions below From are
-	// not those that the store has, the read is refused with ErrPositionUnknown.
+	SnapshotAt *uint64 `json:"snapshot_at,omitempty"` // with Snapshot: the newest one at or below this version
+	// Incarnation is the store's incarnation at the time when the caller saved From. If the store does not
+	// have the same events below From, the read is refused with ErrPositionUnknown.
 	Incarnation uint64 `json:"incarnation,omitempty"`
 }
 
@@ -121,40 +124,44 @@ type ReadAllRequest struct {
 	Limit    int     `json:"limit,omitempty"`
 	Backward bool    `json:"backward,omitempty"`
 	WaitMS   int     `json:"wait_ms,omitempty"`
-	Query    *Query  `json:"query,omitempty"` // left out: everything
-	// FromTime leaves out what happened before.
+	Query    *Query  `json:"query,omitempty"` // if nil, all events are returned
+	// FromTime skips events that happened before this time.
 	FromTime *time.Time `json:"from_time,omitempty"`
-	// Incarnation is that of the store in which After was remembered. If the events up to After are
-	// not those that the store has, the read is refused with ErrPositionUnknown.
+	// Incarnation is the store's incarnation at the time when the caller saved After. If the store does not
+	// have the same events up to After, the read is refused with ErrPositionUnknown.
 	Incarnation uint64 `json:"incarnation,omitempty"`
-	// Erasures is that of the last reply. The read does not wait if the store has more, so an erasure
-	// between two reads is noticed at once. A node of 0.3.0 refuses the field with ErrBadRequest.
+	// Erasures is the count from the last reply. The read does not wait if the store has more erasures, so an
+	// erasure between two reads is noticed at once. A node of 0.3.0 refuses the field with ErrBadRequest.
 	Erasures *uint64 `json:"erasures,omitempty"`
 }
 
 // ReadResponse is a page of events.
 type ReadResponse struct {
 	Reply
-	Store        string    `json:"store,omitempty"`
-	Incarnation  uint64    `json:"incarnation,omitempty"` // of the store: another one's positions and versions say nothing about this one's
-	Continues    uint64    `json:"continues,omitempty"`   // the incarnation that was asked for, when it is another one and what was read of it is in this store too
-	Stream       string    `json:"stream,omitempty"`
-	Snapshot     *Snapshot `json:"snapshot,omitempty"` // when it was asked for and there is one
-	Events       []Event   `json:"events"`
-	Next         uint64    `json:"next"`                    // from (stream) or after (all) of the page that follows
-	End          bool      `json:"end"`                     // nothing lay beyond this page when it was read
-	Scanned      *uint64   `json:"scanned,omitempty"`       // of a query: everything up to this position was looked at; backward: down to it
-	LastVersion  *int64    `json:"last_version,omitempty"`  // of the stream, when one was read
-	LastPosition uint64    `json:"last_position,omitempty"` // of the store
-	Erasures     uint64    `json:"erasures,omitempty"`      // of all and query: how many streams of the store were erased
-	Applied      uint64    `json:"applied"`                 // Raft index the serving node had applied
+	Store string `json:"store,omitempty"`
+	// Incarnation is the store's incarnation. Positions and versions from another incarnation do not apply to it.
+	Incarnation uint64 `json:"incarnation,omitempty"`
+	// Continues is the incarnation of the request, if that is another one and the events read from it are in
+	// this store too.
+	Continues uint64    `json:"continues,omitempty"`
+	Stream    string    `json:"stream,omitempty"`
+	Snapshot  *Snapshot `json:"snapshot,omitempty"` // if one was requested and exists
+	Events    []Event   `json:"events"`
+	Next      uint64    `json:"next"` // the From (stream) or After (all) of the next page
+	End       bool      `json:"end"`  // no event came after this page when it was read
+	// Scanned is set for a query. All events up to this position were examined, or down to it if Backward.
+	Scanned      *uint64 `json:"scanned,omitempty"`
+	LastVersion  *int64  `json:"last_version,omitempty"`  // of the stream, when one was read
+	LastPosition uint64  `json:"last_position,omitempty"` // of the store
+	Erasures     uint64  `json:"erasures,omitempty"`      // for all and query: the number of erased streams
+	Applied      uint64  `json:"applied"`                 // Raft index the serving node had applied
 }
 
 // StreamsRequest lists streams in name order.
 type StreamsRequest struct {
 	ReadOptions
-	After  string `json:"after,omitempty"`  // exclusive name to go on from
-	Prefix string `json:"prefix,omitempty"` // only names that begin so
+	After  string `json:"after,omitempty"`  // continue after this name
+	Prefix string `json:"prefix,omitempty"` // only names with this prefix
 	Limit  int    `json:"limit,omitempty"`  // 1 to 10,000; default 100
 }
 
@@ -170,15 +177,15 @@ type StreamsResponse struct {
 	Reply
 	Store   string       `json:"store,omitempty"`
 	Streams []StreamInfo `json:"streams"`
-	Next    string       `json:"next,omitempty"` // after of the page that follows
+	Next    string       `json:"next,omitempty"` // the After of the next page
 	End     bool         `json:"end"`
 	Applied uint64       `json:"applied"`
 }
 
-// InfoRequest asks what a store is.
+// InfoRequest asks for information about a store.
 type InfoRequest struct {
 	ReadOptions
-	// At is the position whose History is wanted; 0: the last one. A node of 0.4.0 refuses the field.
+	// At is the position whose History is wanted, or 0 for the last position. A node of 0.4.0 refuses the field.
 	At uint64 `json:"at,omitempty"`
 }
 
@@ -189,18 +196,21 @@ type StoreInfoResponse struct {
 	Incarnation  uint64   `json:"incarnation"`
 	Leader       string   `json:"leader"` // node name; empty while there is none
 	Term         uint64   `json:"term"`
-	Asleep       bool     `json:"asleep,omitempty"` // the store is closed until its next write; Leader is where it will wake
+	Asleep       bool     `json:"asleep,omitempty"` // closed until its next write; Leader is where it will wake
 	Node         string   `json:"node"`             // the node that answered
 	Members      []string `json:"members"`
 	Readers      []string `json:"readers,omitempty"` // nodes whose replicas never vote
 	Streams      uint64   `json:"streams"`
 	Events       uint64   `json:"events"`
 	LastPosition uint64   `json:"last_position"`
-	DiskBytes    int64    `json:"disk_bytes"` // that this node's replica takes on disk, without the shared log
-	Bytes        int64    `json:"bytes"`      // of disk_bytes what is in use, and what is to be written yet; limits.max_bytes is about this
-	Limits       Limits   `json:"limits,omitzero"`
-	Restoring    bool     `json:"restoring,omitempty"` // a backup is being restored; the store takes nothing else and answers no other reads
-	Applied      uint64   `json:"applied"`
+	DiskBytes    int64    `json:"disk_bytes"` // size of this node's replica, without the shared log
+	// Bytes is the part of DiskBytes that is in use, plus data that is yet to be written. Limits.MaxBytes
+	// applies to it.
+	Bytes  int64  `json:"bytes"`
+	Limits Limits `json:"limits,omitzero"`
+	// Restoring reports that a backup is being restored. Meanwhile the store refuses all other writes and reads.
+	Restoring bool   `json:"restoring,omitempty"`
+	Applied   uint64 `json:"applied"`
 	// History identifies the events up to InfoRequest.At. It is unknown beyond LastPosition.
 	History History `json:"history,omitempty"`
 }
@@ -209,7 +219,7 @@ type StoreInfoResponse struct {
 // was sent.
 func Marshal(v any) ([]byte, error) { return marshal(v) }
 
-// Unmarshal decodes one JSON object strictly: an empty payload equals {}, unknown fields, wrong
-// types, strings that are not Unicode and trailing text are refused with a sentence that names them.
-// v may hold on to slices of the payload.
+// Unmarshal decodes one JSON object strictly. An empty payload equals {}. Unknown fields, wrong types,
+// strings that are not Unicode and trailing text are refused with an error that names them. v may hold on to
+// slices of the payload.
 func Unmarshal(payload []byte, v any) *Error { return unmarshal(payload, v) }

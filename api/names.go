@@ -5,29 +5,29 @@ import (
 	"unicode/utf8"
 )
 
-// Limits of names and requests. They hold for every store; per-store limits can only be lower.
+// Limits of names and requests. They apply to every store; per-store limits can only be lower.
 const (
 	MaxStoreName          = 64              // bytes
 	MaxStreamName         = 512             // bytes
 	MaxEventID            = 256             // bytes
 	MaxEventType          = 256             // bytes
-	MaxTags               = 64              // tags an event
+	MaxTags               = 64              // tags per event
 	MaxTag                = 256             // bytes
 	MaxEventData          = 1 << 20         // bytes of data and metadata of one event
 	MaxAppendEvents       = 10_000          // events in one append
 	MaxAppendRequest      = 4 << 20         // bytes of one append request as it arrives
-	MaxPayload            = 8 << 20         // bytes; what a node's NATS server accepts, above the limits so that they can answer
+	MaxPayload            = 8 << 20         // bytes that NATS accepts; higher, so other limits can send an error
 	MaxReadLimit          = 10_000          // events asked for in one read
-	MaxPageBytes          = 1 << 20         // bytes of event data after which a page ends early (at least one event is given)
+	MaxPageBytes          = 1 << 20         // bytes of data that end a page early; it has at least one event
 	MaxWait               = 60_000          // milliseconds a read may wait for more
 	MaxQueryItems         = 32              // items of one query
-	MaxItemTerms          = 64              // types of one item; as many type prefixes and stream prefixes; tags: MaxTags
+	MaxItemTerms          = 64              // types, type prefixes or stream prefixes of one item; see MaxTags
 	MaxQueryTerms         = 512             // types, tags and prefixes of one query, and of all conditions of an append together
 	MaxConditions         = 128             // of one append
-	MaxSnapshots          = 1000            // kept of one stream; the oldest goes
+	MaxSnapshots          = 1000            // kept per stream; the oldest is dropped
 	MaxFetch              = 1000            // events in one fetch of a subscription, and positions in one ack
-	MaxSubscriptionConfig = 6 << 10         // bytes of a subscription's config as JSON; a list of all subscriptions fits into one reply
-	MaxParked             = 100_000         // events that one subscription has given up
+	MaxSubscriptionConfig = 6 << 10         // bytes of JSON; small enough to list all subscriptions in one reply
+	MaxParked             = 100_000         // parked events of one subscription
 	MaxSubscriptions      = 1000            // of one store
 	MaxInFlight           = 10_000          // events of a subscription that are delivered and not acknowledged
 	MaxAckWait            = 86_400_000      // milliseconds: a day
@@ -35,12 +35,12 @@ const (
 	MaxBackoff            = 86_400_000      // milliseconds: a day
 	MaxLater              = 90 * 86_400_000 // milliseconds for which an event is postponed: 90 days
 	MaxPostponed          = 250_000         // events that one subscription has postponed
-	MaxFailingScan        = 10_000          // postponed events that are looked at for SubscriptionInfo.Failing
-	MaxReason             = 256             // bytes of why an event was given up, and of a subscription's description
+	MaxFailingScan        = 10_000          // postponed events that are examined for SubscriptionInfo.Failing
+	MaxReason             = 256             // bytes of a reason for parking, or a subscription's description
 	MaxDescription        = 256             // bytes of a store's description
-	MaxAppendRate         = 1_000_000       // appends a second that a store's own limit may say
+	MaxAppendRate         = 1_000_000       // highest value of Limits.MaxAppendsPerSecond
 	MaxNodes              = 15              // of a cluster
-	MaxReplicas           = 9               // of a store, that vote
+	MaxReplicas           = 9               // voting replicas of a store
 )
 
 // Names of stores that belong to the cluster itself.
@@ -98,7 +98,7 @@ func CheckStreamName(name string) *Error {
 	return nil
 }
 
-// CheckSubscriptionName returns nil when name may name a subscription: the grammar of store names.
+// CheckSubscriptionName returns nil if name is valid for a subscription. The rules are those of store names.
 func CheckSubscriptionName(name string) *Error {
 	if name == "" {
 		return ErrBadName.With("the subscription's name is missing; put it after the verb, as in es.orders.write.subscription.fetch.mail")
@@ -126,8 +126,8 @@ func CheckTag(tag string) *Error {
 	return checkField("tag", tag, MaxTag)
 }
 
-// CheckNodeName returns nil when name may name a node: the grammar of store names, without reserved
-// names.
+// CheckNodeName returns nil if name is valid for a node. The rules are those of store names, except that no
+// name is reserved.
 func CheckNodeName(name string) *Error {
 	if err := checkStoreToken(name); err != nil {
 		return ErrBadName.With("node name %q: needs 1 to %d of A-Z a-z 0-9 _ -", name, MaxStoreName)

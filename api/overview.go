@@ -2,33 +2,33 @@ package api
 
 import "time"
 
-// Revision numbers the changes of the cluster's one view of who leads what: by the term of the node
-// that numbers them, and counting from 1 in it.
+// Revision numbers the changes of the leadership table, the cluster's single record of which node leads each
+// store. Term is the term of the node that numbers the changes, and N counts from 1 within that term.
 type Revision struct {
 	Term uint64 `json:"term"`
 	N    uint64 `json:"n"`
 }
 
-// LeadersRequest asks who leads what.
+// LeadersRequest asks which node leads each store.
 type LeadersRequest struct {
-	// After leaves out what has not changed since the revision. One that is not known any more
-	// gives the whole view.
+	// After selects only the entries that have changed since this revision. If the revision is not known any
+	// more, the whole table is returned.
 	After *Revision `json:"after,omitempty"`
-	// WaitMS waits so long for a change after the revision: 0 to MaxWait.
+	// WaitMS is how long to wait for a change after the revision: 0 to MaxWait.
 	WaitMS int `json:"wait_ms,omitempty"`
-	// AfterStore and Limit ask for a page of the whole view, in name order: from behind a store, and
-	// so many. 0: as many as a message holds.
+	// AfterStore and Limit ask for a page of the whole table in name order: up to Limit stores after
+	// AfterStore. Limit 0 means as many as fit into a message.
 	AfterStore string `json:"after_store,omitempty"`
 	Limit      int    `json:"limit,omitempty"`
-	// Awake leaves the stores out of the whole view that are asleep or stranded. Changes still tell of
-	// those that fall asleep.
+	// Awake omits stores that are asleep or stranded from the whole table. A list of changes still includes
+	// stores that fall asleep.
 	Awake bool `json:"awake,omitempty"`
-	// Store leaves out all stores but this one.
+	// Store selects only this store.
 	Store string `json:"store,omitempty"`
 }
 
-// LeadershipEvent is published on es.cluster.event.leadership.<store> for each change of the view,
-// by the node that numbers them.
+// LeadershipEvent is published on es.cluster.event.leadership.<store> for each change of the leadership
+// table, by the node that numbers the changes.
 type LeadershipEvent struct {
 	Type string    `json:"type"`
 	ID   string    `json:"id"`
@@ -41,22 +41,22 @@ type LeadershipEvent struct {
 const (
 	AlertConcentration   = "concentration"    // a node leads far more than its share
 	AlertMigration       = "migration"        // leaderships move too often
-	AlertNoLeader        = "no_leader"        // a store has had none for a while
-	AlertUnderReplicated = "under_replicated" // a store has fewer replicas than it is to have
+	AlertNoLeader        = "no_leader"        // a store has had no leader for a while
+	AlertUnderReplicated = "under_replicated" // a store has fewer replicas than it should
 	AlertDamaged         = "replica_damaged"  // a replica is set aside
-	AlertNodeLost        = "node_lost"        // a node has been silent for long
+	AlertNodeLost        = "node_lost"        // a node has been silent for a long time
 	AlertDisk            = "disk_nearly_full"
 	AlertBehind          = "replica_behind"  // a follower is far behind its leader
-	AlertVersions        = "versions"        // nodes run different builds for long
+	AlertVersions        = "versions"        // nodes have run different builds for a long time
 	AlertFull            = "disk_full"       // a node's data disk is below its reserve
 	AlertDiffering       = "replicas_differ" // replicas of a store hold different events, and no majority agrees
-	AlertTrouble         = "not_serving"     // something keeps a node from serving, such as another one with its disk
+	AlertTrouble         = "not_serving"     // a node cannot serve, as when another node uses its disk
 	AlertClocks          = "clock_wrong"
 	AlertCertificate     = "certificate_ends"
-	AlertHub             = "hub_lost"          // a node has no connection to the hub whose clients it is to serve
+	AlertHub             = "hub_lost"          // a node has no connection to the hub whose clients it should serve
 	AlertBackup          = "backup_late"       // a store lacks a backup that is expected
 	AlertVerification    = "verification_late" // a node's patrol is overdue
-	AlertErasure         = "erasure_owed"      // a view, a feed or a subscription has not followed an erasure
+	AlertErasure         = "erasure_owed"      // a view, a feed or a subscription has not acknowledged an erasure
 	AlertZone            = "zone_at_risk"      // the loss of a zone would stop stores
 	AlertZoneMissing     = "zone_missing"      // a node was started without the zone that it is in
 )
@@ -71,22 +71,22 @@ var AlertKinds = []string{
 // Alert is something that a person should look at.
 type Alert struct {
 	Kind      string    `json:"kind"`
-	Subject   string    `json:"subject"`   // the node or store concerned; several: how many
+	Subject   string    `json:"subject"`   // the node or store concerned; if several, their number
 	Value     float64   `json:"value"`     // what was measured
-	Threshold float64   `json:"threshold"` // from which on it is an alert
+	Threshold float64   `json:"threshold"` // the value at which the alert is raised
 	Since     time.Time `json:"since"`
 	Text      string    `json:"text"`             // what it means and what to do
-	Run       string    `json:"run,omitempty"`    // the command that helps, with which Text ends
-	Stores    []string  `json:"stores,omitempty"` // the first of several
+	Run       string    `json:"run,omitempty"`    // a command that helps; Text ends with it
+	Stores    []string  `json:"stores,omitempty"` // the first few, if several stores are concerned
 }
 
 // AlertsResponse is all alerts that are raised now, the worst first.
 type AlertsResponse struct {
 	Reply
 	Alerts []Alert `json:"alerts"`
-	// Thresholds says from which value on there is an alert, by kind.
+	// Thresholds has, for each kind, the value at which an alert is raised.
 	Thresholds map[string]float64 `json:"thresholds"`
-	By         string             `json:"by"` // the node that watches the cluster; empty: none does now
+	By         string             `json:"by"` // the node that watches the cluster; empty if none does
 }
 
 // AlertEvent is published on es.cluster.event.alert.<kind> when an alert is raised or cleared.
@@ -107,7 +107,7 @@ const (
 	TypeBalance         = "io.quorate.v1.balance_response"
 )
 
-// Move is a leadership that is to go to another node.
+// Move is a planned transfer of a store's leadership to another node.
 type Move struct {
 	Store string `json:"store"`
 	From  string `json:"from"`
@@ -117,7 +117,7 @@ type Move struct {
 
 // BalanceRequest asks for leaderships and replicas to be spread at once.
 type BalanceRequest struct {
-	Plan bool `json:"plan,omitempty"` // say which would move, and move none
+	Plan bool `json:"plan,omitempty"` // only report what would move
 }
 
 // BalanceResponse says which leaderships and replicas move, or would.
@@ -125,16 +125,16 @@ type BalanceResponse struct {
 	Reply
 	Planned bool   `json:"planned,omitempty"`
 	Moves   []Move `json:"moves"`
-	// Homes counts the sleeping stores that get another home. Moves ends with up to 1,000 of them.
+	// Homes counts the sleeping stores that are assigned another home node. Moves ends with up to 1,000 of them.
 	Homes int `json:"homes,omitempty"`
-	// Reason says why none moves now though some should; empty: nothing is in the way.
+	// Reason explains why no leadership moves now although some should. It is empty if nothing prevents the moves.
 	Reason string `json:"reason,omitempty"`
-	// Replicas counts the replicas that move. ReplicaMoves has the first 1,000 stores, and ReplicaReason
-	// is their Reason.
+	// Replicas counts the replicas that move. ReplicaMoves has the first 1,000 stores, and ReplicaReason is
+	// like Reason, for replicas.
 	Replicas      int           `json:"replicas,omitempty"`
 	ReplicaMoves  []ReplicaMove `json:"replica_moves,omitempty"`
 	ReplicaReason string        `json:"replica_reason,omitempty"`
-	ZoneRisks     []ZoneRisk    `json:"zone_risks,omitempty"` // that no move removes
+	ZoneRisks     []ZoneRisk    `json:"zone_risks,omitempty"` // risks that no move removes
 }
 
 // Values of ClusterSettings.Balance.
@@ -143,17 +143,17 @@ const (
 	BalanceOff = "off"
 )
 
-// ClusterSettings are what a cluster has set. Zero values are the defaults.
+// ClusterSettings are the settings of a cluster. Zero values mean the defaults.
 type ClusterSettings struct {
-	Balance string `json:"balance,omitempty"` // whether leaderships and replicas are spread over the nodes by themselves
+	Balance string `json:"balance,omitempty"` // whether leaderships and replicas are spread automatically
 	// BalanceAfterMS is how long a node must be up before it gets leaderships and replicas; a store
 	// that has a new leader keeps it for twice as long. Default: five minutes.
 	BalanceAfterMS int64 `json:"balance_after_ms,omitempty"`
-	// Thresholds are the values from which on there is an alert, by kind.
+	// Thresholds has, for each kind, the value at which an alert is raised.
 	Thresholds map[string]float64 `json:"thresholds,omitempty"`
 }
 
-// BalanceAfter returns the time that holds.
+// BalanceAfter returns BalanceAfterMS as a duration, or the default if it is 0.
 func (s ClusterSettings) BalanceAfter() time.Duration {
 	if s.BalanceAfterMS == 0 {
 		return 5 * time.Minute
@@ -161,7 +161,7 @@ func (s ClusterSettings) BalanceAfter() time.Duration {
 	return time.Duration(s.BalanceAfterMS) * time.Millisecond
 }
 
-// LagText says for people how far a reader is behind.
+// LagText describes a reader's lag for people.
 func (n NodeInfo) LagText() string {
 	lag := time.Duration(n.LagMS) * time.Millisecond
 	switch {

@@ -13,13 +13,12 @@ import (
 // encoding/json takes several microseconds for an event on either side, more than everything else
 // in a catch-up read. The code here writes and reads the same JSON in a fraction of that.
 //
-// The writer leaves all but the events to encoding/json, and the reader leaves to it what does not
-// look as the writer makes it. A fuzz test compares the results. The price: a new field of an event
-// must be added here too, which a test demands. Another format beside JSON would be a second
-// contract for users.
+// The writer leaves everything but the events to encoding/json. The reader falls back to encoding/json for
+// any input that the writer would not produce. A fuzz test compares the results. The price is that a new
+// field of an event must be added here too, which a test enforces. Another format beside JSON would be a
+// second contract for users.
 
-// noEvents is what encoding/json makes of a page without events. Behind it, a page has no more
-// texts.
+// noEvents is how encoding/json encodes a page without events. No string values follow it in a page.
 var noEvents = []byte(`"events":[]`)
 
 // appendPage writes the response as encoding/json would, except that data and metadata stay as they
@@ -30,7 +29,7 @@ func appendPage(r *ReadResponse) ([]byte, error) {
 	return spliceEvents(&rest, len(r.Events), func(i int) *Event { return &r.Events[i] }, appendEvent)
 }
 
-// appendFetch does the same for what a subscription delivers.
+// appendFetch is like appendPage, for the events that a subscription delivers.
 func appendFetch(r *SubscriptionFetchResponse) ([]byte, error) {
 	rest := *r
 	rest.Events = []DeliveredEvent{}
@@ -45,7 +44,7 @@ func appendFetch(r *SubscriptionFetchResponse) ([]byte, error) {
 	})
 }
 
-// spliceEvents writes n events into what encoding/json makes of a page that has none.
+// spliceEvents encodes rest, a page without events, with encoding/json, and inserts n events.
 func spliceEvents(rest any, n int, event func(i int) *Event, write func([]byte, *Event) []byte) ([]byte, error) {
 	head, err := marshalAny(rest)
 	if err != nil || n == 0 {
@@ -101,19 +100,19 @@ func appendContent(b, data, binary, metadata []byte, tags []string) []byte {
 	return b
 }
 
-// appendText writes s as a JSON string. Most texts need no escapes; the others go the slow way.
+// appendText writes s as a JSON string. Most strings need no escapes; the others take the slow path.
 func appendText(b []byte, s string) []byte {
 	for i := 0; i < len(s); i++ {
 		if c := s[i]; c < 0x20 || c >= 0x7f || c == '"' || c == '\\' {
-			text, _ := marshalAny(s) // a text always becomes JSON
+			text, _ := marshalAny(s) // encoding a string cannot fail
 			return append(b, text...)
 		}
 	}
 	return append(append(append(b, '"'), s...), '"')
 }
 
-// UnmarshalReply decodes a reply of the cluster: leniently, so that an older client takes the
-// fields of a newer cluster.
+// UnmarshalReply decodes a reply from the cluster. It ignores unknown fields, so that an older client works
+// with a newer cluster.
 func UnmarshalReply(data []byte, v any) error {
 	switch page := v.(type) {
 	case *AppendResponse:
@@ -146,11 +145,11 @@ func UnmarshalReply(data []byte, v any) error {
 	return json.Unmarshal(data, v)
 }
 
-// readPage decodes a page as it is written here: its events by the function, the rest into rest by
-// encoding/json. It reports false when anything is otherwise.
+// readPage decodes a page in the form that this file writes. It decodes the events with the function events,
+// and the other fields into rest with encoding/json. It reports false for any other form.
 func readPage(data []byte, rest any, events func(*pageScanner) bool) bool {
 	s := pageScanner{data: data}
-	others := append(make([]byte, 0, 256), '{') // the members but the events
+	others := append(make([]byte, 0, 256), '{') // all members except the events
 	if !s.consume('{') {
 		return false
 	}
@@ -182,8 +181,8 @@ func readPage(data []byte, rest any, events func(*pageScanner) bool) bool {
 	return found && s.at == len(data) && json.Unmarshal(append(others, '}'), rest) == nil
 }
 
-// pageScanner walks through JSON without white space between tokens. Each method reports whether it
-// found what it is for; if not, the decoding is left to encoding/json.
+// pageScanner walks through JSON without white space between tokens. Each method reports whether it found
+// what it expects; if not, the decoding is left to encoding/json.
 type pageScanner struct {
 	data []byte
 	at   int
@@ -197,7 +196,7 @@ func (s *pageScanner) consume(c byte) bool {
 	return false
 }
 
-// readEvents reads an array of events with read, which gets the event before too.
+// readEvents reads an array of events with read, which also gets the previous event.
 func readEvents[E any](s *pageScanner, read func(s *pageScanner, e, before *E) bool) ([]E, bool) {
 	if !s.consume('[') {
 		return nil, false
@@ -233,8 +232,8 @@ func (s *pageScanner) readDelivered(e, before *DeliveredEvent) bool {
 	return s.event(&e.Event, &before.Event, &e.Attempt)
 }
 
-// event decodes one event. Its texts are shared with those of the event before, where they are the
-// same. attempt is nil when the event has none.
+// event decodes one event. It reuses the strings of the previous event where they are equal. attempt is nil
+// if the event has no such field.
 func (s *pageScanner) event(e, before *Event, attempt *int) bool {
 	if !s.consume('{') {
 		return false
@@ -371,7 +370,7 @@ func (s *pageScanner) number(into *uint64) bool {
 	return n > 0 && n < 20 && (n == 1 || s.data[start] != '0')
 }
 
-// raw copies a value as it is: an event does not keep its page in memory.
+// raw copies a value undecoded, so that an event does not keep its whole page in memory.
 func (s *pageScanner) raw(into *json.RawMessage) bool {
 	start := s.at
 	if !s.skip() {
@@ -381,8 +380,7 @@ func (s *pageScanner) raw(into *json.RawMessage) bool {
 	return true
 }
 
-// skip walks over one value. It finds where a value ends that is valid, and does not prove that it
-// is.
+// skip moves past one value. It finds the end of a valid value, but does not validate it.
 func (s *pageScanner) skip() bool {
 	start, depth := s.at, 0
 	for s.at < len(s.data) {
@@ -399,7 +397,7 @@ func (s *pageScanner) skip() bool {
 			depth++
 		case '}', ']':
 			if depth == 0 {
-				return s.at > start // behind a number or a word
+				return s.at > start // after a number or a literal
 			}
 			if depth--; depth == 0 {
 				s.at++

@@ -8,20 +8,20 @@ import (
 	"time"
 )
 
-// dayTimes and zones make up the forms of times that begin with a date, as RFC 3339, ISO 8601 and
-// databases have them. Digits behind the second are always taken.
+// dayTimes and zones make up the forms of times that begin with a date, as RFC 3339, ISO 8601 and databases
+// have them. Fractional seconds are always accepted.
 var (
 	dayTimes = []string{"2006-01-02T15:04:05", "2006-01-02T15:04"}
 	zones    = []string{"Z07:00", "Z07", "Z0700", "Z07:00:00", " -07:00", " -0700", " -07", " -0700 MST", " MST"}
 )
 
-// otherForms are what date and mail programs write.
+// otherForms are the formats of the date command and of mail programs.
 var otherForms = []string{time.UnixDate, "Mon Jan _2 03:04:05 PM MST 2006", time.RFC1123Z, time.RFC1123}
 
-// ParseTime reads a time as programs and people write it: RFC 3339, also with small letters, a space
-// for the T and leap seconds, and what PostgreSQL and date print. A time that names no zone, or only
-// a day, is one in the zone here; without that it is refused. So are names of other zones, which
-// stand for several.
+// ParseTime parses a time as programs and people write it: RFC 3339, also with lower-case letters, a space
+// for the T and leap seconds, and the formats that PostgreSQL and the date command print. A time without a
+// zone, or a date alone, is interpreted in the zone here, and is refused if here is nil. Abbreviations of
+// other zones, except UTC and GMT, are refused because they are ambiguous.
 func ParseTime(text string, here *time.Location) (time.Time, bool) {
 	if t, err := time.Parse(time.RFC3339, text); err == nil {
 		return t, true
@@ -39,7 +39,7 @@ func ParseTime(text string, here *time.Location) (time.Time, bool) {
 	}
 	t, ok := parseForms(text, here)
 	if leap {
-		t = t.Add(time.Second - time.Microsecond) // the last moment before the next minute, since no clock here has a second more
+		t = t.Add(time.Second - time.Microsecond) // Go has no leap seconds, so use the end of the minute
 		ok = ok && strings.HasSuffix(t.UTC().Format("15:04"), "23:59")
 	}
 	return t, ok
@@ -56,7 +56,7 @@ func parseForms(text string, here *time.Location) (time.Time, bool) {
 			return t, err == nil
 		}
 		name, _ := t.Zone()
-		return t, name == "UTC" || name == "GMT" || t.Location() == in // else the package has made it up
+		return t, name == "UTC" || name == "GMT" || t.Location() == in // otherwise package time invented the zone
 	}
 	for _, day := range dayTimes {
 		for _, zone := range zones {
@@ -77,8 +77,8 @@ func parseForms(text string, here *time.Location) (time.Time, bool) {
 	return t, ok && here != nil
 }
 
-// plainTimes writes the times in a request as encoding/json reads them, where v has times. ok is
-// false when one of them is none.
+// plainTimes rewrites the times in a request, wherever v has a time field, to the form that encoding/json
+// reads. ok is false if one of them is not a valid time.
 func plainTimes(payload []byte, v any) (_ []byte, ok bool) {
 	var compact bytes.Buffer
 	c := findClocks(reflect.TypeOf(v), nil, true)

@@ -5,16 +5,16 @@ import (
 	"strings"
 )
 
-// Query selects events: those that at least one of its items matches, or all. The same language is
-// spoken by reads and by conditions.
+// Query selects the events that match at least one of its items, or all events. Reads and conditions use the
+// same queries.
 type Query struct {
 	Items []QueryItem `json:"items,omitempty"` // 1 to MaxQueryItems
 	All   bool        `json:"all,omitempty"`   // every event, instead of items
 }
 
-// QueryItem matches an event that is of one of the types (or of a type that begins with one of
-// TypePrefixes), has all of the tags, and lies in a stream whose name begins with one of
-// StreamPrefixes. What is left out matches everything; at least one of the four is needed.
+// QueryItem matches an event that is of one of the types (or of a type that begins with one of TypePrefixes),
+// has all of the tags, and lies in a stream whose name begins with one of StreamPrefixes. An empty field
+// matches everything; at least one of the four is needed.
 type QueryItem struct {
 	Types          []string `json:"types,omitempty"`
 	TypePrefixes   []string `json:"type_prefixes,omitempty"`
@@ -25,16 +25,16 @@ type QueryItem struct {
 // Condition is what must hold for an append to be written. It is exactly one of: Stream with
 // Version, or Query with After.
 type Condition struct {
-	// Stream is looked at before anything of the append is written; the append may write it or not.
+	// Stream is checked before any event of the append is written. The append need not write to it.
 	Stream string `json:"stream,omitempty"`
 	// Version is what the stream's last version must be: exactly n, ExpectNoStream or ExpectExists.
 	Version *int64 `json:"version,omitempty"`
-	// Query fails the append when an event that it matches lies behind After.
+	// Query makes the append fail if a matching event comes after the position After.
 	Query *Query `json:"query,omitempty"`
-	After uint64 `json:"after,omitempty"` // a position, exclusive; 0: the whole store is looked at
+	After uint64 `json:"after,omitempty"` // a position, exclusive; 0 checks the whole store
 }
 
-// Check reports the first thing that is wrong with the query; at is what the request calls it.
+// Check reports the first thing that is wrong with the query. at names the query in the error.
 func (q *Query) Check(at string) *Error {
 	if q.All && len(q.Items) > 0 {
 		return ErrBadRequest.With("%s has all and items; leave one of them out", at)

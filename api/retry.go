@@ -1,17 +1,17 @@
 package api
 
-// Retry says whether a write may be sent again when the outcome of a try is unknown. The client
-// and the node that forwards a write both go by it.
+// Retry says whether a write may be sent again when the outcome of a try is unknown. The client and the node
+// that forwards a write both follow it.
 type Retry int
 
 const (
-	// RetryNever means that a second try could remove what was written after the first, or be
-	// refused because of the first. The caller gets ErrOutcomeUnknown and has to look.
+	// RetryNever means that a second try could remove what was written after the first, or be refused because
+	// of the first. The caller gets ErrOutcomeUnknown and must check the outcome.
 	RetryNever Retry = iota
 	// RetryGuarded means that a second try does no harm, but its refusal does not prove that the
 	// first had no effect.
 	RetryGuarded
-	// RetrySafe means that a second try does no harm, and its answer holds for both.
+	// RetrySafe means that a second try does no harm, and its reply applies to both tries.
 	RetrySafe
 )
 
@@ -28,8 +28,8 @@ func safeIf(safe bool) Retry {
 // Retry is safe: events get their ids before the first try.
 func (AppendRequest) Retry() Retry { return RetrySafe }
 
-// Retry depends on whether the request can match a stream that an append has brought back:
-// ExpectAny and ExpectExists do, a version does not, and nothing brings back a hard delete.
+// Retry depends on whether the request can match a stream that an append has recreated. ExpectAny and
+// ExpectExists can, and an exact version cannot. A stream is never recreated after a hard delete.
 func (r DeleteStreamRequest) Retry() Retry {
 	if !r.Hard && r.ExpectedVersion != nil && *r.ExpectedVersion >= 0 {
 		return RetryGuarded
@@ -65,7 +65,7 @@ func (ViewRequest) Retry() Retry { return RetrySafe }
 // Retry is safe: a subscription that exists is left as it is.
 func (SubscriptionConfig) Retry() Retry { return RetrySafe }
 
-// Retry is safe: the request states settings, and the subscription keeps its place.
+// Retry is safe: the request sets absolute values, and the subscription keeps its position.
 func (SubscriptionUpdateRequest) Retry() Retry { return RetrySafe }
 
 // Retry is safe: the events of a lost answer are delivered again.
@@ -126,13 +126,13 @@ func (r UserPutRequest) Retry() Retry { return safeIf(r.ExpectedVersion == nil) 
 // Retry is never allowed: it could delete a user that was created since.
 func (UserDeleteRequest) Retry() Retry { return RetryNever }
 
-// Retry is safe: the request states settings.
+// Retry is safe: the request sets absolute values.
 func (AuthRequest) Retry() Retry { return RetrySafe }
 
 // Retry is safe if the request names the new leader. Otherwise each try moves the leadership.
 func (r TransferRequest) Retry() Retry { return safeIf(r.To != "") }
 
-// Retry is guarded: after the first try the node may be in no state for the change.
+// Retry is guarded: after the first try, the node's state may not allow the change.
 func (MemberRequest) Retry() Retry { return RetryGuarded }
 
 // Retry is guarded, like every change of the cluster.

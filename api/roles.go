@@ -6,27 +6,27 @@ import (
 	"strings"
 )
 
-// Role is what a user may do. Those of one store or several come with the names of the stores.
+// Role is a set of permissions. A role that applies to stores is granted together with the names of the stores.
 type Role string
 
 // The roles.
 const (
 	Reader       Role = "reader"        // reads events, also live
-	Writer       Role = "writer"        // what an application needs: appends, reads, has subscriptions
-	Consumer     Role = "consumer"      // works on the events of subscriptions that others have made
-	Admin        Role = "admin"         // does with a store whatever can be done with one
-	Provisioner  Role = "provisioner"   // creates, changes, deletes and erases stores, and reads no event
-	Monitor      Role = "monitor"       // looks at the cluster, and at no event
-	ClusterAdmin Role = "cluster-admin" // does everything
+	Writer       Role = "writer"        // what an application needs: appends, reads and uses subscriptions
+	Consumer     Role = "consumer"      // consumes from subscriptions that others have created
+	Admin        Role = "admin"         // may do everything with a store
+	Provisioner  Role = "provisioner"   // creates, changes, deletes and erases stores, but reads no events
+	Monitor      Role = "monitor"       // inspects the cluster, but reads no events
+	ClusterAdmin Role = "cluster-admin" // may do everything
 )
 
-// roleLetters are all roles, and how Roles writes those that it may name.
+// roleLetters lists all roles, each with the letter that stands for it in Roles.
 var roleLetters = []struct {
 	role   Role
 	letter string
 }{{Reader, "R"}, {Writer, "W"}, {Consumer, "C"}, {Admin, "A"}, {Provisioner, "P"}, {Monitor, "M"}, {ClusterAdmin, ""}}
 
-// AllRoles returns the roles, the one that may do the least first.
+// AllRoles returns all roles, beginning with the least privileged.
 func AllRoles() []Role {
 	roles := make([]Role, len(roleLetters))
 	for i, r := range roleLetters {
@@ -39,10 +39,10 @@ func AllRoles() []Role {
 // M monitor. A cluster admin need not be named.
 type Roles string
 
-// Everybody is whoever the cluster knows, with roles or without.
+// Everybody stands for every user that the cluster knows, with or without roles.
 const Everybody Roles = "*"
 
-// Has reports whether the role is one of them.
+// Has reports whether r includes the role.
 func (r Roles) Has(role Role) bool {
 	if role == ClusterAdmin || r == Everybody {
 		return true
@@ -56,8 +56,8 @@ func (r Roles) Has(role Role) bool {
 	return i >= 0 && strings.Contains(string(r), roleLetters[i].letter)
 }
 
-// hears says who may subscribe to what the cluster publishes. A kind that is missing here is for
-// cluster admins.
+// hears lists the roles that may subscribe to each subject that the cluster publishes on. Subjects that are
+// missing here are only for cluster admins.
 var hears = map[string]Roles{
 	"<store>.event.<stream>":           "RWA",
 	"<store>.cloudevent.<stream>":      "RWA",
@@ -72,12 +72,12 @@ var hears = map[string]Roles{
 // Grant gives a user a role.
 type Grant struct {
 	Role Role `json:"role"`
-	// Stores are those that the role is about: names, and patterns in which * stands for any
-	// characters. None for monitor and cluster-admin, which are about the cluster.
+	// Stores lists the stores that the role applies to, as names or as patterns in which * stands for any
+	// characters. It is empty for monitor and cluster-admin, which apply to the cluster.
 	Stores []string `json:"stores,omitempty"`
 }
 
-// OfStores reports whether the role is about stores, which a grant then names.
+// OfStores reports whether the role applies to stores, which a grant must then name.
 func (r Role) OfStores() bool { return r != Monitor && r != ClusterAdmin }
 
 // Check reports the first thing that is wrong with the grant.
@@ -102,7 +102,7 @@ func (g Grant) Check() *Error {
 	return nil
 }
 
-// Covers reports whether the grant is about the store.
+// Covers reports whether the grant applies to the store.
 func (g Grant) Covers(store string) bool {
 	return slices.ContainsFunc(g.Stores, func(pattern string) bool {
 		ok, err := path.Match(pattern, store)
@@ -110,16 +110,16 @@ func (g Grant) Covers(store string) bool {
 	})
 }
 
-// May reports whether the grants allow a request. They say nothing of verbs that do not exist, which
-// only cluster admins may try. A request to config whose subject names no store, such as a
-// transaction, needs the role for any store; the node then judges the stores in it one by one.
+// May reports whether the grants allow a request. Only cluster admins may send verbs that do not exist. A
+// request to config whose subject names no store, such as a transaction, needs the role for any store; the
+// node then checks the stores in it one by one.
 func May(grants []Grant, s Subject) bool {
 	v, known := FindVerb(s)
 	if known && v.Roles == Everybody {
 		return true
 	}
 	of, anyStore := s.Store, false
-	if v.Scope == ConfigStore { // what is asked of it is asked about a store
+	if v.Scope == ConfigStore { // a request to config concerns the store that it names
 		of, anyStore = s.Name, v.Name != ScopeStore
 	}
 	return slices.ContainsFunc(grants, func(g Grant) bool {
@@ -127,9 +127,9 @@ func May(grants []Grant, s Subject) bool {
 	})
 }
 
-// Hears returns the subjects to which the grants allow to subscribe, given the names of all stores.
-// There are no patterns for a part of a name in NATS, so the stores are written out. Those that a
-// grant names in full need not exist yet.
+// Hears returns the subjects that the grants allow a user to subscribe to, given the names of all stores.
+// NATS has no wildcard for part of a token, so each store is listed separately. Stores that a grant names in
+// full need not exist yet.
 func (s Subjects) Hears(grants []Grant, stores []string) []string {
 	var heard subjectSet
 	for _, g := range grants {
@@ -158,11 +158,11 @@ func (s Subjects) Hears(grants []Grant, stores []string) []string {
 	return heard.list
 }
 
-// Listens is Hears for who judges subscriptions by two lists: what is allowed, and what is denied all
-// the same. So whoever has a role for all stores can listen to all with one subscription, without
-// hearing of the configuration and the cluster.
+// Listens is like Hears, for a server that checks subscriptions against an allow list and an overriding deny
+// list. A user with a role for all stores can then listen to all of them with one subscription, without
+// receiving the events of the configuration and the cluster.
 func (s Subjects) Listens(grants []Grant, stores []string) (allow, deny []string) {
-	var some []Grant // that are not for all stores
+	var some []Grant // grants that do not cover all stores
 	var all subjectSet
 	for _, g := range grants {
 		if !slices.ContainsFunc(g.Stores, func(pattern string) bool { return strings.Trim(pattern, "*") == "" }) {
@@ -177,7 +177,8 @@ func (s Subjects) Listens(grants []Grant, stores []string) (allow, deny []string
 	}
 	heard := s.Hears(some, stores)
 	for _, class := range all.list {
-		if everything := s.Of("*", class, ">"); !slices.Contains(heard, everything) { // else a cluster admin's
+		// The subject is already there if the user is a cluster admin.
+		if everything := s.Of("*", class, ">"); !slices.Contains(heard, everything) {
 			allow = append(allow, everything)
 			for _, own := range []string{ConfigStore, ClusterStore} {
 				if subject := s.Of(own, class, ">"); !slices.Contains(heard, subject) {
@@ -189,13 +190,13 @@ func (s Subjects) Listens(grants []Grant, stores []string) (allow, deny []string
 	return append(allow, heard...), deny
 }
 
-// publishedOn returns the store and the class of one of the Published.
+// publishedOn returns the store and the class of an entry of Published.
 func publishedOn(published string) (store, class string) {
 	tokens := strings.SplitN(published, ".", 3)
 	return tokens[0], tokens[1]
 }
 
-// subjectSet keeps the order in which its members came.
+// subjectSet is a set that keeps its members in insertion order.
 type subjectSet struct {
 	list []string
 	in   map[string]bool

@@ -7,8 +7,8 @@ import (
 	"math/bits"
 )
 
-// ValidJSON reports whether raw is one JSON value, white space around it included: json.Valid,
-// several times as fast for a body that is mostly text.
+// ValidJSON reports whether raw is one JSON value, with optional white space around it. It is equivalent to
+// json.Valid, but several times as fast for a body that consists mostly of strings.
 func ValidJSON(raw []byte) bool {
 	s := scanner{text: raw}
 	s.space()
@@ -19,8 +19,8 @@ func ValidJSON(raw []byte) bool {
 	return s.deep && json.Valid(raw)
 }
 
-// CompactJSON drops white space between tokens, and nothing else. raw is valid JSON, and is
-// returned itself when there is none, or when it is nil.
+// CompactJSON removes white space between tokens, and changes nothing else. raw must be valid JSON or nil. If
+// there is no such white space, raw itself is returned.
 func CompactJSON(raw []byte) []byte {
 	if !isSpaced(raw) {
 		return raw
@@ -32,8 +32,8 @@ func CompactJSON(raw []byte) []byte {
 	return b.Bytes()
 }
 
-// isSpaced reports whether valid JSON has white space between its tokens. It leaps over texts, and
-// checks nothing again.
+// isSpaced reports whether valid JSON has white space between its tokens. It skips strings, and does not
+// validate them again.
 func isSpaced(raw []byte) bool {
 	for s := (pageScanner{data: raw}); s.at < len(raw); {
 		switch c := raw[s.at]; {
@@ -48,16 +48,16 @@ func isSpaced(raw []byte) bool {
 	return false
 }
 
-// maxScanDepth is how deep values may be nested before a scan gives up. encoding/json allows more,
-// and is asked then.
+// maxScanDepth is how deep values may be nested before a scan gives up. encoding/json allows more, and takes
+// over in that case.
 const maxScanDepth = 200
 
-// scanner walks over JSON text. Its methods report false at what is not JSON.
+// scanner walks over JSON text. Its methods report false for invalid JSON.
 type scanner struct {
 	text   []byte
 	at     int
 	spaced bool // there was white space
-	deep   bool // it gave up
+	deep   bool // the scan gave up at maxScanDepth
 }
 
 // peek returns the next byte, or 0 at the end.
@@ -80,7 +80,7 @@ func (s *scanner) space() {
 	}
 }
 
-// consume takes white space and then the byte.
+// consume consumes white space and then the byte c.
 func (s *scanner) consume(c byte) bool {
 	s.space()
 	if s.peek() != c || s.at == len(s.text) {
@@ -110,7 +110,7 @@ func (s *scanner) value(depth int) bool {
 	return s.number()
 }
 
-// list takes an object or an array.
+// list consumes an object or an array.
 func (s *scanner) list(open byte, depth int) bool {
 	end := byte(']')
 	if open == '{' {
@@ -148,8 +148,7 @@ func (s *scanner) word(w string) bool {
 	return true
 }
 
-// string takes a string. It looks at escapes and control characters, and as encoding/json does not
-// at UTF-8.
+// string consumes a string. It checks escapes and control characters. Like encoding/json, it does not check UTF-8.
 func (s *scanner) string() bool {
 	if s.peek() != '"' {
 		return false
@@ -182,13 +181,13 @@ func (s *scanner) string() bool {
 	return false
 }
 
-// skipOrdinary returns the place of the next quotation mark, backslash or control character. It
-// looks at eight bytes at once, and so stops when fewer are left.
+// skipOrdinary returns the index of the next quotation mark, backslash or control character. It looks at
+// eight bytes at once, and so stops when fewer are left.
 func skipOrdinary(text []byte, at int) int {
 	const ones, highs = 0x0101010101010101, 0x8080808080808080
 	for ; at+8 <= len(text); at += 8 {
 		w := binary.LittleEndian.Uint64(text[at:])
-		// A byte that is less than what is taken from it borrows, which sets its high bit.
+		// Subtracting a larger value from a byte causes a borrow, which sets the byte's high bit.
 		if found := ((w - ones*' ') | ((w ^ ones*'"') - ones) | ((w ^ ones*'\\') - ones)) &^ w & highs; found != 0 {
 			return at + bits.TrailingZeros64(found)/8
 		}

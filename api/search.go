@@ -20,8 +20,8 @@ const (
 // Limits of a search.
 const (
 	MaxSearchLimit  = 100      // events on a page
-	MaxSearchEvents = 20_000   // events that one request looks at
-	MaxSearchBytes  = 16 << 20 // and their bytes
+	MaxSearchEvents = 20_000   // events that one request examines
+	MaxSearchBytes  = 16 << 20 // bytes that one request examines
 	MaxSearchTexts  = 8        // texts of Contains
 	MaxSearchText   = 512      // bytes of each
 	MaxPreview      = 240      // bytes of an event's data in its summary
@@ -34,8 +34,8 @@ type EventRequest struct {
 	ReadOptions
 	Position uint64 `json:"position,omitempty"`
 	ID       string `json:"id,omitempty"`
-	// Source is that of a CloudEvent, whose id is unique in its source only. If the source has no
-	// event of the id, one without a source is looked for.
+	// Source is the source of a CloudEvent, whose id is unique only within its source. If the source has no
+	// event with the id, an event without a source is looked up instead.
 	Source string `json:"source,omitempty"`
 }
 
@@ -60,7 +60,7 @@ type SearchRequest struct {
 	Contains []string   `json:"contains,omitempty"` // see Containing
 	FromTime *time.Time `json:"from_time,omitempty"`
 	Backward bool       `json:"backward,omitempty"`
-	From     *uint64    `json:"from,omitempty"`  // Next of the page before
+	From     *uint64    `json:"from,omitempty"`  // the Next of the previous page
 	Limit    int        `json:"limit,omitempty"` // 1 to MaxSearchLimit, which is the default
 }
 
@@ -93,9 +93,9 @@ type SearchResponse struct {
 	Reply
 	Store  string         `json:"store,omitempty"`
 	Events []EventSummary `json:"events"`
-	// Next is the last position that was looked at. In a stream it is the next version to look at.
+	// Next is the last position that was examined. In a search of one stream, it is the next version to examine.
 	Next         uint64 `json:"next"`
-	End          bool   `json:"end"` // nothing is left to look at
+	End          bool   `json:"end"` // no events are left to examine
 	LastPosition uint64 `json:"last_position"`
 }
 
@@ -109,18 +109,18 @@ type EventSummary struct {
 	Time     time.Time `json:"time"`
 	Tags     []string  `json:"tags,omitempty"`
 	Bytes    int       `json:"bytes"`                    // of the data
-	Preview  []byte    `json:"preview_base64,omitempty"` // the first MaxPreview of them
+	Preview  []byte    `json:"preview_base64,omitempty"` // the first MaxPreview bytes of the data
 }
 
-// Summary shares the event's memory.
+// Summary returns a summary of the event, which shares the event's memory.
 func (e *Event) Summary() EventSummary {
 	body := e.Body()
 	return EventSummary{e.Position, e.Stream, e.Version, e.ID, e.Type, e.Time, e.Tags, len(body), body[:min(len(body), MaxPreview)]}
 }
 
-// Containing returns a test whether each of the texts occurs somewhere in an event: in its stream,
-// id, type, tags, data or metadata. It ignores case in every script. Data and metadata are searched
-// both as they are stored and with their JSON escapes decoded. The test is for one goroutine.
+// Containing returns a function that reports whether each of the texts occurs somewhere in an event: in its
+// stream, id, type, tags, data or metadata. It ignores case in every script. Data and metadata are searched
+// both as they are stored and with their JSON escapes decoded. The function is not safe for concurrent use.
 func Containing(texts []string) func(*Event) bool {
 	wanted := make([][]byte, len(texts))
 	for i, text := range texts {
@@ -218,10 +218,10 @@ type TypesRequest struct {
 	Prefix string `json:"prefix,omitempty"`
 }
 
-// TypesResponse lists them in order.
+// TypesResponse lists the types in order.
 type TypesResponse struct {
 	Reply
 	Store   string   `json:"store,omitempty"`
 	Types   []string `json:"types"`
-	TooMany bool     `json:"too_many,omitempty"` // more than MaxListedTypes: none is listed
+	TooMany bool     `json:"too_many,omitempty"` // there are more than MaxListedTypes, and none is listed
 }

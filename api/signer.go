@@ -11,13 +11,13 @@ import (
 type Signer struct {
 	Issuer   string            `json:"issuer,omitempty"`   // the claim iss of its tokens
 	Audience string            `json:"audience,omitempty"` // their claim aud; default DefaultAudience
-	Keys     []json.RawMessage `json:"keys"`               // public keys, each a JWK; none: the user has no signer
+	Keys     []json.RawMessage `json:"keys"`               // public keys as JWKs; empty if the user has no signer
 }
 
 const (
 	// DefaultAudience is the audience of a signer that names none.
 	DefaultAudience = "quorate"
-	// MaxTokenLife is how far ahead a signed token may expire.
+	// MaxTokenLife is how far in the future a signed token may expire.
 	MaxTokenLife = 24 * time.Hour
 
 	maxSignerName = 256

@@ -5,15 +5,18 @@ import (
 	"time"
 )
 
-// SnapshotPutRequest keeps the state of an aggregate as it was after a version of its stream. A
-// snapshot of the same version is replaced.
+// SnapshotPutRequest stores the state of an aggregate as it was after a version of its stream. A snapshot of
+// the same version is replaced.
 type SnapshotPutRequest struct {
-	Version    uint64          `json:"version"`               // of the last event that is in it; the stream must have got there
-	Type       string          `json:"type,omitempty"`        // what it is a snapshot of, and in which format; at most MaxEventType bytes
+	// Version is the version of the last event in the state. The stream must have reached it.
+	Version uint64 `json:"version"`
+	// Type names the kind of state and its format, in at most MaxEventType bytes.
+	Type       string          `json:"type,omitempty"`
 	Data       json.RawMessage `json:"data,omitempty"`        // kept as sent
 	DataBase64 []byte          `json:"data_base64,omitempty"` // instead of data, for bytes that are not JSON
 	Metadata   json.RawMessage `json:"metadata,omitempty"`    // a JSON object
-	Keep       int             `json:"keep,omitempty"`        // so many of the newest stay, older ones are dropped; 0: all, MaxSnapshots at most
+	// Keep is how many of the newest snapshots are kept. 0 keeps all, up to MaxSnapshots.
+	Keep int `json:"keep,omitempty"`
 }
 
 // SnapshotPutResponse is the result of a put.
@@ -22,8 +25,8 @@ type SnapshotPutResponse struct {
 	Store    string `json:"store,omitempty"`
 	Stream   string `json:"stream,omitempty"`
 	Version  uint64 `json:"version"`
-	Replaced bool   `json:"replaced,omitempty"` // there was one of that version
-	Dropped  int    `json:"dropped,omitempty"`  // older ones, by keep
+	Replaced bool   `json:"replaced,omitempty"` // a snapshot of that version existed
+	Dropped  int    `json:"dropped,omitempty"`  // older snapshots dropped because of Keep
 }
 
 // SnapshotDeleteRequest drops snapshots of a stream: one, those up to a version, or all.
@@ -43,10 +46,10 @@ type SnapshotDeleteResponse struct {
 // SnapshotRequest reads the newest snapshot of a stream, or the newest that is not above a version.
 type SnapshotRequest struct {
 	ReadOptions
-	At *uint64 `json:"at,omitempty"` // at most this version; left out: the newest
+	At *uint64 `json:"at,omitempty"` // at most this version; if nil, the newest
 }
 
-// Snapshot is a kept state of an aggregate.
+// Snapshot is a stored state of an aggregate.
 type Snapshot struct {
 	Version    uint64          `json:"version"`
 	Type       string          `json:"type,omitempty"`

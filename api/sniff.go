@@ -13,9 +13,9 @@ import (
 	"unicode/utf8"
 )
 
-// ReadJSON returns the JSON value that raw is, in UTF-8 and without what editors and shells put
-// around it: white space, a byte-order mark, UTF-16. When raw is no JSON, flaw says where it breaks
-// and how to mend it.
+// ReadJSON returns the JSON value in raw as UTF-8. It undoes what editors and shells add: surrounding white
+// space, a byte-order mark, and UTF-16 encoding. If raw is not JSON, flaw describes where the error is and
+// how to fix it.
 func ReadJSON(raw []byte) (value json.RawMessage, flaw string) {
 	if utf8.Valid(raw) && ValidJSON(raw) {
 		return bytes.Trim(raw, " \t\r\n"), ""
@@ -30,14 +30,15 @@ func ReadJSON(raw []byte) (value json.RawMessage, flaw string) {
 	return bytes.Trim(text, " \t\r\n"), ""
 }
 
-// MeantAsJSON reports whether raw stands in the brackets of a JSON object or array, or is several
-// JSON values: whoever sent it meant JSON, whether it is that or not. A line of a log that begins
-// with [12:01] is text. Bytes of another kind may have these brackets by chance; they are neither
-// UTF-8 nor free of control characters.
+// MeantAsJSON reports whether the sender of raw evidently meant it as JSON, valid or not: raw is enclosed in
+// the brackets of a JSON object or array, or is several JSON values. A log line that begins with [12:01]
+// counts as text. Binary data that has such brackets by chance is recognized by being invalid UTF-8 and
+// containing control characters.
 func MeantAsJSON(raw []byte) bool {
 	text, ok := plainText(raw)
 	text = bytes.Trim(text, " \t\r\n")
-	if !ok || len(text) < 2 || text[0] != '{' && text[0] != '[' || text[len(text)-1] != text[0]+2 { // ] and } lie so in ASCII
+	// In ASCII, ] and } come two places after [ and {.
+	if !ok || len(text) < 2 || text[0] != '{' && text[0] != '[' || text[len(text)-1] != text[0]+2 {
 		return false
 	}
 	if !utf8.Valid(text) && slices.ContainsFunc(text, func(c byte) bool { return c < ' ' && c != '\t' && c != '\n' && c != '\r' }) {
@@ -46,8 +47,8 @@ func MeantAsJSON(raw []byte) bool {
 	return closesAtEnd(text, true) || closesAtEnd(text, false) || severalValues(text)
 }
 
-// closesAtEnd reports whether the bracket with which text begins is closed by its last byte. Brackets
-// in texts do not count when quoted is true; quotation marks may be what is broken.
+// closesAtEnd reports whether the bracket with which text begins is closed by its last byte. If quoted is
+// true, brackets in strings do not count. The caller tries both, since the quotation marks may be broken.
 func closesAtEnd(text []byte, quoted bool) bool {
 	depth, in := 0, false
 	for i := 0; i < len(text); i++ {
@@ -76,8 +77,8 @@ func severalValues(text []byte) bool {
 	}
 }
 
-// plainText returns raw without a byte-order mark, in UTF-8 when the mark says UTF-16. It reports
-// false when the mark says so and raw is something else.
+// plainText returns raw without a byte-order mark, converted to UTF-8 if the mark indicates UTF-16. It
+// reports false if raw has such a mark but is not valid UTF-16.
 func plainText(raw []byte) (text []byte, ok bool) {
 	var order binary.ByteOrder
 	switch {
@@ -108,7 +109,7 @@ var pastFlaw = func() int64 {
 	return broken.Offset
 }()
 
-// flawOf says in words what keeps text from being one JSON value; empty when nothing does.
+// flawOf describes why text is not one JSON value. It returns "" if text is valid.
 func flawOf(text []byte) string {
 	var broken *json.SyntaxError
 	if err := json.Unmarshal(text, new(json.RawMessage)); errors.As(err, &broken) {
@@ -131,7 +132,7 @@ func flawOf(text []byte) string {
 	return ""
 }
 
-// placeOf names a byte of the text as an editor does, with what stands there.
+// placeOf describes an offset in text by line and column, with an excerpt of the text there.
 func placeOf(text []byte, at int) string {
 	before := text[:at]
 	line := bytes.Count(before, []byte("\n"))
@@ -149,7 +150,7 @@ func placeOf(text []byte, at int) string {
 // foreignWords are values as other languages write them.
 var foreignWords = []string{"True", "False", "None", "NaN", "Infinity", "-Infinity", "undefined", "nil", "NULL"}
 
-// remedy says how to mend what encoding/json says of a byte.
+// remedy suggests how to fix the problem that encoding/json reported at an offset.
 func remedy(text []byte, at int, problem string) string {
 	rest, before := text[at:], bytes.TrimRight(text[:at], " \t\r\n")
 	c := rest[0]

@@ -24,7 +24,7 @@ type StoreErasure struct {
 	Time        time.Time `json:"time"`
 }
 
-// Event returns the erasure as consumers and webhooks get it. Its stream is the store's name.
+// Event returns the erasure as consumers and webhooks receive it. Its stream is the store's name.
 func (e *StoreErasure) Event() Event {
 	return Event{
 		Type: DroppedType, Stream: e.Store, ID: fmt.Sprintf("%s/%s/%d", DroppedType, e.Store, e.Incarnation), Time: e.Time,
@@ -32,10 +32,10 @@ func (e *StoreErasure) Event() Event {
 	}
 }
 
-// StoreEraseRequest has every node take the stores of a name out of its files. Without fields it
-// deletes the store if it exists, and erases it and all earlier ones.
+// StoreEraseRequest makes every node remove the stores of a name from its files. With no fields set, it
+// deletes the store if it exists, and erases it and all earlier incarnations.
 type StoreEraseRequest struct {
-	// Incarnation is the last one to erase. A later store of the name is not touched.
+	// Incarnation is the last incarnation to erase. A later store of the name is not touched.
 	Incarnation uint64 `json:"incarnation,omitempty"`
 	// Deleted erases only stores that are deleted already. A store that exists is not touched.
 	Deleted         bool   `json:"deleted,omitempty"`
@@ -46,28 +46,28 @@ type StoreEraseRequest struct {
 type StoreEraseResponse struct {
 	Reply
 	Erasure StoreErasure `json:"erasure"`
-	Changed bool         `json:"changed"`           // false: it was erased before
+	Changed bool         `json:"changed"`           // false if the store was already erased
 	Deleted bool         `json:"deleted,omitempty"` // the store existed until this request
 }
 
-// StoreErasedRequest asks every node how far it is with the newest erasure of a store name.
+// StoreErasedRequest asks every node for its progress with the newest erasure of a store name.
 type StoreErasedRequest struct {
 	ReadOptions
-	ListOnly bool `json:"list_only,omitempty"` // the nodes are not asked
+	ListOnly bool `json:"list_only,omitempty"` // do not ask the nodes
 }
 
 // StoreErasedResponse is the proof of a store's erasure.
 type StoreErasedResponse struct {
 	Reply
 	Erasure StoreErasure  `json:"erasure"`
-	Gone    bool          `json:"gone"` // every node says ErasureGone
+	Gone    bool          `json:"gone"` // every node reports ErasureGone
 	Nodes   []ErasureNode `json:"nodes,omitempty"`
-	// Later is the incarnation of the newest store of the name, if that is not erased. Exists says
+	// Later is the incarnation of the newest store of the name, if that store is not erased. Exists reports
 	// that it is not deleted either.
 	Later  uint64 `json:"later,omitempty"`
 	Exists bool   `json:"exists,omitempty"`
-	// Followers have acknowledged this erasure, in name order. It is nil for a user who may neither
-	// erase the store nor list its subscriptions.
+	// Followers lists the followers that have acknowledged this erasure, in name order. It is nil for a user
+	// who may neither erase the store nor list its subscriptions.
 	Followers []string `json:"followers,omitzero"`
 	// Backup is the last backup that was reported for the name, if it is of an erased incarnation.
 	Backup *GoodBackup `json:"backup,omitempty"`
@@ -77,7 +77,7 @@ type StoreErasedResponse struct {
 type StoreErasuresRequest struct {
 	ReadOptions
 	Stores   string `json:"stores,omitempty"`   // a name, or a pattern as in roles; default *
-	Follower string `json:"follower,omitempty"` // leaves out the erasures that it has acknowledged
+	Follower string `json:"follower,omitempty"` // omit the erasures that this follower has acknowledged
 	After    uint64 `json:"after,omitempty"`    // exclusive position to continue from
 	Limit    int    `json:"limit,omitempty"`    // 1 to 10,000; default 100; a page has MaxErasures at most
 	WaitMS   int    `json:"wait_ms,omitempty"`  // how long to wait for a first erasure
@@ -104,9 +104,9 @@ type StoreErasuresResponse struct {
 	End      bool           `json:"end"`  // there are no further erasures at present
 }
 
-// StoreErasedAckRequest says that a follower has followed a store's erasures up to an incarnation.
+// StoreErasedAckRequest acknowledges that a follower has processed a store's erasures up to an incarnation.
 type StoreErasedAckRequest struct {
-	Follower    string `json:"follower"` // a name like a subscription's; none needs to exist
+	Follower    string `json:"follower"` // named like a subscription, but no subscription need exist
 	Incarnation uint64 `json:"incarnation"`
 }
 
@@ -128,7 +128,8 @@ func checkFollower(name string) *Error {
 	return nil
 }
 
-// StoreErasedAckResponse says how far the follower is. It never moves back.
+// StoreErasedAckResponse reports up to which incarnation the follower has acknowledged. Incarnation never
+// decreases.
 type StoreErasedAckResponse struct {
 	Reply
 	Store       string `json:"store"`

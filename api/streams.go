@@ -5,36 +5,36 @@ import "encoding/json"
 // TypeStreamState is the type of a StreamStateResponse.
 const TypeStreamState = "io.quorate.v1.stream_state_response"
 
-// DeleteStreamRequest deletes a stream. Its events are gone for readers; versions go on when the
-// stream is written again, and positions stay what they are.
+// DeleteStreamRequest deletes a stream, after which its events cannot be read. If the stream is written
+// again, its versions continue where they ended. Positions do not change.
 type DeleteStreamRequest struct {
 	ExpectedVersion *int64 `json:"expected_version,omitempty"` // the stream's last version, or ExpectExists
 	Hard            bool   `json:"hard,omitempty"`             // a tombstone: the stream can never be written again
 }
 
-// TruncateStreamRequest cuts the head of a stream off.
+// TruncateStreamRequest deletes the oldest events of a stream.
 type TruncateStreamRequest struct {
-	Before          uint64 `json:"before"` // the first version that stays; versions below it are gone. It never moves back
+	Before          uint64 `json:"before"` // first version to keep; a later request cannot lower it
 	ExpectedVersion *int64 `json:"expected_version,omitempty"`
 }
 
-// StreamMetadataRequest replaces what a stream's metadata says. A field that is left out is no
-// limit. The stream need not exist yet.
+// StreamMetadataRequest replaces a stream's metadata. An omitted limit means no limit. The stream need not
+// exist yet.
 type StreamMetadataRequest struct {
-	MaxAge          uint64          `json:"max_age,omitempty"`   // seconds; events that are older are gone
-	MaxCount        uint64          `json:"max_count,omitempty"` // events; only so many of the last ones stay
-	Custom          json.RawMessage `json:"custom,omitempty"`    // a JSON object of the client's own, at most MaxStreamMetadata bytes
+	MaxAge          uint64          `json:"max_age,omitempty"`   // seconds; older events are deleted
+	MaxCount        uint64          `json:"max_count,omitempty"` // only this many of the newest events are kept
+	Custom          json.RawMessage `json:"custom,omitempty"`    // any JSON object, at most MaxStreamMetadata bytes
 	ExpectedVersion *int64          `json:"expected_version,omitempty"`
 }
 
-// StreamState is what there is of a stream beside its events.
+// StreamState is the state of a stream apart from its events.
 type StreamState struct {
 	Stream       string          `json:"stream"`
-	FirstVersion uint64          `json:"first_version"`    // of the first event that is not gone; version+1 when all are
-	Version      int64           `json:"version"`          // of the last event that was ever written; -1: none was
-	Deleted      bool            `json:"deleted"`          // by delete; the next append brings the stream back, at version+1
-	Tombstoned   bool            `json:"tombstoned"`       // by a hard delete; appends are refused forever
-	Erased       bool            `json:"erased,omitempty"` // and so tombstoned too
+	FirstVersion uint64          `json:"first_version"`    // of the first remaining event; Version+1 if none remains
+	Version      int64           `json:"version"`          // of the last event ever written; -1 if none was
+	Deleted      bool            `json:"deleted"`          // soft-deleted; the next append recreates it at Version+1
+	Tombstoned   bool            `json:"tombstoned"`       // hard-deleted; appends are refused forever
+	Erased       bool            `json:"erased,omitempty"` // implies Tombstoned
 	MaxAge       uint64          `json:"max_age,omitempty"`
 	MaxCount     uint64          `json:"max_count,omitempty"`
 	Custom       json.RawMessage `json:"custom,omitempty"`
@@ -45,14 +45,14 @@ type StreamStateResponse struct {
 	Reply
 	Store string `json:"store,omitempty"`
 	StreamState
-	Changed bool   `json:"changed"` // the write changed something; false when it was so already, as after a retry
+	Changed bool   `json:"changed"` // false if the write changed nothing, as after a retry
 	Applied uint64 `json:"applied,omitempty"`
 }
 
-// StreamStateRequest asks what there is of a stream beside its events.
+// StreamStateRequest asks for a stream's StreamState.
 type StreamStateRequest struct{ ReadOptions }
 
-// Limits of what a stream's metadata says.
+// Limits of a stream's metadata.
 const (
 	MaxStreamMetadata = 64 << 10              // bytes of custom
 	MaxMaxAge         = 300 * 366 * 24 * 3600 // seconds: three hundred years
@@ -77,7 +77,7 @@ func (r *StreamMetadataRequest) Check() *Error {
 	return CheckExpected(r.ExpectedVersion)
 }
 
-// CheckExpected refuses what is no expected version; nil stands for any.
+// CheckExpected refuses a value that is not a valid expected version. nil means any version.
 func CheckExpected(expected *int64) *Error {
 	if expected != nil && *expected < ExpectAny && *expected != ExpectExists {
 		return ErrBadRequest.With("expected_version %d is not a version; use n, -1 (must not exist), -2 (any) or -4 (must exist)", *expected)
@@ -85,7 +85,7 @@ func CheckExpected(expected *int64) *Error {
 	return nil
 }
 
-// checkWritten is CheckExpected for what needs a stream that was written.
+// checkWritten is CheckExpected for requests that need an existing stream.
 func checkWritten(expected *int64) *Error {
 	if expected != nil && *expected == ExpectNoStream {
 		return ErrBadRequest.With("expected_version -1 (must not exist) cannot be used here, because the stream must exist; use n, -2 (any) or -4 (must exist)")

@@ -8,16 +8,16 @@ import (
 // DefaultPrefix begins every subject unless a cluster is started with another.
 const DefaultPrefix = "es"
 
-// Classes of subjects: what permissions are about.
+// Classes of subjects. Permissions are granted by class.
 const (
 	ClassWrite = "write" // reaches the leader only
 	ClassRead  = "read"  // served by any node
-	// ClassSubmit is accepted by any node and written later. It is no write, so that who may write
-	// now need not be allowed to leave something for later, and the other way round.
+	// ClassSubmit is accepted by any node and written later. It is separate from ClassWrite, so that the
+	// permissions to write now and to submit for later can be granted independently.
 	ClassSubmit = "submit"
 	ClassEvent  = "event" // published by the cluster
-	// ClassCloudEvent is published by the cluster too: the same events in structured mode, for
-	// subscribers that take nothing else.
+	// ClassCloudEvent is published by the cluster too: the same events in structured mode, for subscribers
+	// that accept no other format.
 	ClassCloudEvent = "cloudevent"
 	classPush       = "push" // see Subjects.Push
 )
@@ -33,7 +33,7 @@ type Subject struct {
 	Name  string // the rest; may hold dots
 }
 
-// Subjects makes and parses subjects under one prefix. The zero value uses DefaultPrefix.
+// Subjects builds and parses subjects under one prefix. The zero value uses DefaultPrefix.
 type Subjects struct{ Prefix string }
 
 func (s Subjects) prefix() string {
@@ -63,7 +63,7 @@ func (s Subjects) Write(store, verb, name string) string {
 // Read returns the subject of a store's read verb; an empty name is left out.
 func (s Subjects) Read(store, verb, name string) string { return s.verb(store, ClassRead, verb, name) }
 
-// Submit returns the subject on which a change of a store's record is left for later.
+// Submit returns the subject on which a change of a store's record is submitted, to be written later.
 func (s Subjects) Submit(verb, store string) string {
 	return s.verb(ConfigStore, ClassSubmit, verb, store)
 }
@@ -84,12 +84,11 @@ func (s Subjects) CloudEvent(store, stream string) string {
 	return s.Of(store, ClassCloudEvent, stream)
 }
 
-// Push returns a subject on which events of a store's subscriptions may be pushed to users. They
-// hear it when they may work on the store's subscriptions.
+// Push returns a subject on which events of a store's subscriptions may be pushed to users. Users may
+// subscribe to it if they may consume from the store's subscriptions.
 func (s Subjects) Push(store, name string) string { return s.Of(store, classPush, name) }
 
-// Source returns what the events of a store have as their CloudEvents source, unless they came with
-// another.
+// Source returns the CloudEvents source of a store's events, for events that came without one.
 func (s Subjects) Source(store string) string { return "/" + s.prefix() + "/" + store }
 
 // LeaderEvent returns the subject on which a store's leadership changes are published.
@@ -120,7 +119,7 @@ func (s Subjects) Parse(subject string) (Subject, *Error) {
 		}
 		p.Name = parts[3]
 	}
-	if p.Class == ClassWrite && p.Verb == verbSubscription && p.Name != "" { // its verbs have two tokens
+	if p.Class == ClassWrite && p.Verb == verbSubscription && p.Name != "" { // subscription verbs have two tokens
 		verb, name, named := strings.Cut(p.Name, ".")
 		if named && name == "" {
 			return Subject{}, ErrBadSubject.With("subject %q ends in a dot", subject)
@@ -153,7 +152,7 @@ func CheckPrefix(prefix string) *Error {
 	return nil
 }
 
-// Classes returns the subjects that the verbs are asked on, a class each, for any store.
+// Classes returns one wildcard subject for each class of the verbs, which matches any store.
 func (s Subjects) Classes(verbs []Verb) []string {
 	var subjects []string
 	for _, v := range verbs {

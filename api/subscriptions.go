@@ -10,34 +10,41 @@ import (
 	"time"
 )
 
-// SubscriptionConfig is what a durable subscription is created with. All but where it begins can be
-// changed, see SubscriptionUpdateRequest.
+// SubscriptionConfig is the configuration of a durable subscription. Everything except its start can be
+// changed later; see SubscriptionUpdateRequest.
 type SubscriptionConfig struct {
-	After          uint64 `json:"after,omitempty"`           // begins behind this position; 0: at the store's first event
-	FromEnd        bool   `json:"from_end,omitempty"`        // begins behind the last event there is when it is created
-	Query          *Query `json:"query,omitempty"`           // only what it selects; left out: every event
-	AckWaitMS      int    `json:"ack_wait_ms,omitempty"`     // an event that is not acknowledged so long is delivered again; default 30,000
-	MaxInFlight    int    `json:"max_in_flight,omitempty"`   // events delivered and not acknowledged, at most; default 1,000
-	MaxAttempts    int    `json:"max_attempts,omitempty"`    // an event that was delivered so often in vain is parked; default 10, -1: never
-	Ordered        bool   `json:"ordered,omitempty"`         // an event waits until those before it in its stream are acknowledged or parked
-	DeliverSubject string `json:"deliver_subject,omitempty"` // push: every event is published there, while somebody subscribes
-	Ack            string `json:"ack,omitempty"`             // AckExplicit (default), or AckNone: delivered is acknowledged
-	Description    string `json:"description,omitempty"`     // free text, at most 256 bytes
-	// FromTime has it begin at the first event that happened then or later, or behind the last event
-	// when there is none, and leaves out what happened before. After says afterwards where that was.
+	After   uint64 `json:"after,omitempty"`    // start after this position; 0 starts at the first event
+	FromEnd bool   `json:"from_end,omitempty"` // start after the last event that exists at creation
+	Query   *Query `json:"query,omitempty"`    // deliver only matching events; if nil, every event
+	// AckWaitMS is how long an event may stay unacknowledged before it is delivered again. Default: 30,000.
+	AckWaitMS int `json:"ack_wait_ms,omitempty"`
+	// MaxInFlight limits the events that are delivered and not acknowledged. Default: 1,000.
+	MaxInFlight int `json:"max_in_flight,omitempty"`
+	// MaxAttempts is the number of failed deliveries after which an event is parked; -1 means never. Default: 10.
+	MaxAttempts int `json:"max_attempts,omitempty"`
+	// Ordered makes an event wait until the earlier events of its stream are acknowledged or parked.
+	Ordered bool `json:"ordered,omitempty"`
+	// DeliverSubject enables push delivery: every event is published on this subject while it has a subscriber.
+	DeliverSubject string `json:"deliver_subject,omitempty"`
+	// Ack is AckExplicit (the default), or AckNone, with which a delivery counts as an acknowledgement.
+	Ack         string `json:"ack,omitempty"`
+	Description string `json:"description,omitempty"` // free text, at most 256 bytes
+	// FromTime starts the subscription at the first event that happened at or after this time, or after the
+	// last event if there is none. Events that happened earlier are skipped. Once the subscription is
+	// created, After holds the resulting position.
 	FromTime *time.Time `json:"from_time,omitempty"`
-	// FromTimeOnly is set by the store. Subscriptions that were made with 0.2.0 do not have it, and also
-	// get what happened before FromTime and came later.
+	// FromTimeOnly is set by the store. Subscriptions that were created with 0.2.0 lack it, and also deliver
+	// events that happened before FromTime but were appended later.
 	FromTimeOnly bool `json:"from_time_only,omitempty"`
-	// BackoffMS is the pause after an event's first delivery in vain. It doubles with each further
-	// one, up to MaxBackoffMS, or an hour. Default: no pause.
+	// BackoffMS is the pause after an event's first failed delivery. It doubles with each further failure, up
+	// to MaxBackoffMS, or an hour. Default: no pause.
 	BackoffMS    int `json:"backoff_ms,omitempty"`
 	MaxBackoffMS int `json:"max_backoff_ms,omitempty"`
-	// View is set by the store, of an entry that delivers nothing; see ViewRequest.
+	// View is set by the store for the entry of a view, which delivers nothing; see ViewRequest.
 	View bool `json:"view,omitempty"`
 }
 
-// Backoff returns the pause after so many deliveries in vain, of which there is at least one.
+// Backoff returns the pause after the given number of failed deliveries, which is at least 1.
 func (c *SubscriptionConfig) Backoff(attempts int) time.Duration {
 	first := int64(c.BackoffMS)
 	longest := cmp.Or(int64(c.MaxBackoffMS), max(first, time.Hour.Milliseconds()))
@@ -53,16 +60,16 @@ const (
 // SubscriptionInfo describes a subscription.
 type SubscriptionInfo struct {
 	Name    string             `json:"name"`
-	ID      uint64             `json:"id,omitempty"` // no other of the store ever has it, whatever its name
+	ID      uint64             `json:"id,omitempty"` // unique in the store and never reused, even for the same name
 	Config  SubscriptionConfig `json:"config"`
 	Created time.Time          `json:"created"`
 	Cursor  uint64             `json:"cursor"` // everything up to this position is acknowledged, parked, postponed or not selected
-	Lag     uint64             `json:"lag"`    // positions between the cursor and the store's last
+	Lag     uint64             `json:"lag"`    // positions between the cursor and the store's last position
 	Parked  uint64             `json:"parked"` // events that were given up; see replay
 	Acked   uint64             `json:"acked"`  // events acknowledged since it was created
 
-	Postponed uint64    `json:"postponed,omitempty"` // events that were put off, and are not done
-	NextDue   time.Time `json:"next_due,omitzero"`   // of the first of them
+	Postponed uint64    `json:"postponed,omitempty"` // postponed events that are not done
+	NextDue   time.Time `json:"next_due,omitzero"`   // of the first postponed event
 
 	// Failing counts the events whose delivery has failed, and that are neither done nor parked. Of
 	// postponed events it counts only those that are due, among the first MaxFailingScan.
@@ -74,14 +81,14 @@ type SubscriptionInfo struct {
 	ErasuresOwed      uint64    `json:"erasures_owed,omitempty"`
 	ErasuresOwedSince time.Time `json:"erasures_owed_since,omitzero"` // see ErasureFollower.Since
 
-	// What only the leader knows; left out of a local read at another node, or if it does not
-	// answer.
+	// Only the leader knows these fields. They are nil in a local read at another node, or if the leader does
+	// not answer.
 	InFlight *int `json:"in_flight,omitempty"` // delivered and not acknowledged
-	Waiting  *int `json:"waiting,omitempty"`   // fetch requests that wait
+	Waiting  *int `json:"waiting,omitempty"`   // waiting fetch requests
 }
 
-// SubscriptionCreateResponse is the result of a create. Creating again with the same config answers
-// created false; with another it is refused.
+// SubscriptionCreateResponse is the result of a create. If the subscription exists with the same config,
+// Created is false. If it exists with another config, the request is refused.
 type SubscriptionCreateResponse struct {
 	Reply
 	Store   string `json:"store,omitempty"`
@@ -89,13 +96,13 @@ type SubscriptionCreateResponse struct {
 	SubscriptionInfo
 }
 
-// SubscriptionFetchRequest asks for events. Who asks at the same time shares them.
+// SubscriptionFetchRequest asks for events. Concurrent fetches divide the events among them.
 type SubscriptionFetchRequest struct {
 	Limit  int `json:"limit,omitempty"`   // events, 1 to MaxFetch; default 10
-	WaitMS int `json:"wait_ms,omitempty"` // 0 to MaxWait: wait so long for at least one event
+	WaitMS int `json:"wait_ms,omitempty"` // 0 to MaxWait: how long to wait for at least one event
 }
 
-// DeliveredEvent is an event with how often it was delivered.
+// DeliveredEvent is an event with the number of its delivery attempt.
 type DeliveredEvent struct {
 	Event
 	Attempt int `json:"attempt"` // 1 the first time
@@ -103,7 +110,7 @@ type DeliveredEvent struct {
 	Due time.Time `json:"due,omitzero"`
 }
 
-// SubscriptionFetchResponse is what a fetch got; events may be empty.
+// SubscriptionFetchResponse is the result of a fetch. Events may be empty.
 type SubscriptionFetchResponse struct {
 	Reply
 	Store        string           `json:"store,omitempty"`
@@ -118,31 +125,32 @@ type SubscriptionFetchResponse struct {
 type SubscriptionAckRequest struct {
 	Positions []uint64 `json:"positions,omitempty"` // at most MaxFetch
 	UpTo      uint64   `json:"up_to,omitempty"`     // every event in flight up to this position
-	// ID is that of the subscription that delivered the events. When it was deleted since, the
-	// request is refused, and does nothing to one that was created under its name. 0: whichever has
-	// the name now.
+	// ID identifies the subscription that delivered the events. If that subscription has since been deleted,
+	// the request is refused, and does not affect a new subscription of the same name. 0 means the
+	// subscription that currently has the name.
 	ID uint64 `json:"id,omitempty"`
-	// Incarnation is that of the store that delivered them. A store that was restored or recreated
-	// since uses the same ids and positions, and refuses the request. 0: the present one.
+	// Incarnation is the incarnation of the store that delivered the events. A store that was restored or
+	// recreated since uses the same ids and positions, and refuses the request. 0 means the current
+	// incarnation.
 	Incarnation uint64 `json:"incarnation,omitempty"`
 }
 
 // SubscriptionNackRequest says that events were not processed.
 type SubscriptionNackRequest struct {
 	Positions   []uint64 `json:"positions"`
-	DelayMS     int      `json:"delay_ms,omitempty"`    // not again before so long; 0 to one hour
-	Park        bool     `json:"park,omitempty"`        // give it up at once: it is parked, and the others go on
+	DelayMS     int      `json:"delay_ms,omitempty"`    // minimum delay before redelivery; 0 to one hour
+	Park        bool     `json:"park,omitempty"`        // park the events at once, so that others can proceed
 	Reason      string   `json:"reason,omitempty"`      // kept with a parked event; at most 256 bytes
 	ID          uint64   `json:"id,omitempty"`          // as in SubscriptionAckRequest
 	Incarnation uint64   `json:"incarnation,omitempty"` // likewise
-	// Attempts are those of the deliveries that are meant, one for each position: a later delivery
-	// of the event, which somebody else may be at work on, is left alone, and so the request may be
-	// sent twice. Left out: whichever is in flight.
+	// Attempts identifies the deliveries that are meant, with one attempt number for each position. A later
+	// delivery of an event, which another consumer may be processing, is not affected, so the request may be
+	// sent twice. If Attempts is empty, the request applies to whichever delivery is in flight.
 	Attempts []int `json:"attempts,omitempty"`
-	// Unseen says that nobody has looked at the events: the delivery does not count as an attempt.
+	// Unseen reports that no consumer has looked at the events, so the delivery does not count as an attempt.
 	Unseen bool `json:"unseen,omitempty"`
-	// LaterMS postpones the events for so long, 0 to MaxLater: one delay for all, or one for each.
-	// Unlike DelayMS that is durable, counts as no attempt, and holds up no other event.
+	// LaterMS postpones the events by 0 to MaxLater milliseconds: one delay for all, or one for each. Unlike
+	// DelayMS, this is durable, does not count as an attempt, and does not block other events.
 	LaterMS Delays `json:"later_ms,omitempty"`
 }
 
@@ -163,18 +171,18 @@ func (d *Delays) UnmarshalJSON(raw []byte) error {
 // Repeatable reports whether the request has no other effect when it is carried out twice.
 func (r *SubscriptionNackRequest) Repeatable() bool { return len(r.Attempts) > 0 && !r.Unseen }
 
-// SubscriptionAckResponse answers ack, nack and replay: how many of the positions it was about.
+// SubscriptionAckResponse is the reply to ack, nack and replay.
 type SubscriptionAckResponse struct {
 	Reply
 	Store        string `json:"store,omitempty"`
 	Subscription string `json:"subscription,omitempty"`
-	Done         int    `json:"done"` // events that were in flight (of replay: parked) and now are what was asked for
+	Done         int    `json:"done"` // number of events whose state the request has changed
 	Cursor       uint64 `json:"cursor"`
 }
 
-// SubscriptionReplayRequest has parked events delivered again, from attempt 1.
+// SubscriptionReplayRequest redelivers parked events, starting again at attempt 1.
 type SubscriptionReplayRequest struct {
-	Positions []uint64 `json:"positions,omitempty"` // left out: all
+	Positions []uint64 `json:"positions,omitempty"` // if empty, all parked events
 }
 
 // SubscriptionDeleteResponse answers delete.
@@ -222,7 +230,7 @@ type ParkedResponse struct {
 	Store        string        `json:"store,omitempty"`
 	Subscription string        `json:"subscription,omitempty"`
 	Events       []ParkedEvent `json:"events"`
-	Next         uint64        `json:"next"` // after of the page that follows
+	Next         uint64        `json:"next"` // the After of the next page
 	End          bool          `json:"end"`
 	Applied      uint64        `json:"applied"`
 }
@@ -239,7 +247,7 @@ const (
 	TypeParked             = "io.quorate.v1.parked_response"
 )
 
-// What a config that leaves them out gets.
+// Defaults for omitted fields.
 const (
 	defaultAckWait     = 30_000
 	defaultMaxInFlight = 1000
@@ -254,7 +262,7 @@ func (c *SubscriptionConfig) Complete(prefix string) *Error {
 	if c.View {
 		return ErrBadRequest.With("view is set by the store; leave it out, or report a view's position with write.view")
 	}
-	if c.FromTime != nil && (c.FromEnd || c.After != 0) { // not in Check: what is kept has both
+	if c.FromTime != nil && (c.FromEnd || c.After != 0) { // not in Check: a stored config has both
 		return ErrBadRequest.With("from_time is given with after or from_end; a subscription begins at one place")
 	}
 	if err := c.Check(); err != nil {
@@ -283,8 +291,8 @@ func (c *SubscriptionConfig) fillDefaults() {
 	}
 }
 
-// Check reports the first thing that is wrong with a completed config, but for its deliver_subject,
-// which is a matter of the cluster it is used in.
+// Check reports the first thing that is wrong with a completed config, except for its deliver_subject, whose
+// validity depends on the cluster.
 func (c *SubscriptionConfig) Check() *Error {
 	switch {
 	case c.FromEnd && c.After != 0:
@@ -310,8 +318,8 @@ func (c *SubscriptionConfig) Check() *Error {
 	return nil
 }
 
-// CheckDeliverSubject refuses subjects where the service may publish and its caller may not: those
-// of the cluster itself, of the server, and inboxes of others.
+// CheckDeliverSubject refuses subjects on which the service may publish but its caller may not: those of the
+// cluster itself, those of the NATS server, and the inboxes of other clients.
 func CheckDeliverSubject(subject, prefix string) *Error {
 	if err := CheckStreamName(subject); err != nil {
 		return ErrBadRequest.With("deliver_subject %q is not a subject to publish on: tokens separated by single dots, no wildcards, spaces or control characters, at most %d bytes", subject, MaxStreamName)
@@ -328,8 +336,8 @@ func CheckDeliverSubject(subject, prefix string) *Error {
 	return nil
 }
 
-// isPush reports whether the subject, behind the prefix, is one on which events of a store's
-// subscriptions may be pushed.
+// isPush reports whether the subject, without the prefix, is one on which events of a store's subscriptions
+// may be pushed.
 func isPush(subject string) bool {
 	parts := strings.SplitN(subject, ".", 3)
 	return len(parts) == 3 && parts[1] == classPush && CheckStoreName(parts[0]) == nil

@@ -1,10 +1,9 @@
 package api
 
-// SubscriptionUpdateRequest changes the config of a subscription, which stays at its place. What is
-// nil stays as it is, and a zero value stands for the default. The fields are those of
-// SubscriptionConfig.
+// SubscriptionUpdateRequest changes the config of a subscription, which keeps its position. A nil field is
+// left unchanged, and a zero value stands for the default. The fields are those of SubscriptionConfig.
 type SubscriptionUpdateRequest struct {
-	Query          *Query  `json:"query,omitempty"` // for events behind the cursor; All: no filter
+	Query          *Query  `json:"query,omitempty"` // applies after the cursor; All removes the filter
 	AckWaitMS      *int    `json:"ack_wait_ms,omitempty"`
 	MaxInFlight    *int    `json:"max_in_flight,omitempty"`
 	MaxAttempts    *int    `json:"max_attempts,omitempty"`
@@ -20,7 +19,7 @@ type SubscriptionUpdateRequest struct {
 type SubscriptionUpdateResponse struct {
 	Reply
 	Store   string `json:"store,omitempty"`
-	Changed bool   `json:"changed"` // false: the config was so already
+	Changed bool   `json:"changed"` // false if the config already had these values
 	SubscriptionInfo
 }
 

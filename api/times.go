@@ -9,19 +9,17 @@ import (
 	"time"
 )
 
-// Times leave the cluster in one form, whatever they are part of: UTC, with six digits behind the
-// second. So they have one length and sort as texts. time.Time cuts zeros off the end when it
-// becomes JSON, and the exported types have fields of that type; so what encoding/json makes of
-// them is gone over once more, where the types say that a time is.
+// The cluster sends all times in one form: UTC, with six fractional digits. They therefore have a fixed
+// length and sort as strings. The exported types have fields of type time.Time, whose JSON omits trailing
+// zeros. So the output of encoding/json is rewritten in a second pass, wherever the Go type has a time.
 const timeLayout = "2006-01-02T15:04:05.000000Z07:00"
 
-// FormatTime returns the time as the cluster writes times: RFC 3339, UTC, always with six digits
-// behind the second.
+// FormatTime returns the time as the cluster writes times: RFC 3339, UTC, always with six fractional digits.
 func FormatTime(t time.Time) string { return string(appendTime(nil, t)) }
 
 func appendTime(b []byte, t time.Time) []byte { return t.UTC().AppendFormat(b, timeLayout) }
 
-// clocks says where in the JSON of a type times are; nil: nowhere.
+// clocks describes where the JSON of a type contains times. It is nil if there are none.
 type clocks struct {
 	here    bool
 	members map[string]*clocks // of a struct, by their names in JSON
@@ -38,8 +36,8 @@ var (
 	clientPackage = strings.TrimSuffix(apiPackage, "api") + "client"
 )
 
-// rewriteTimes gives the times in raw, which encoding/json made of v, their form. It looks only at
-// types of this package and of package client: what users made is theirs.
+// rewriteTimes rewrites the times in raw, the JSON encoding of v, to timeLayout. It looks only at types of
+// this package and of package client, and leaves users' types alone.
 func rewriteTimes(v any, raw []byte) []byte {
 	t := reflect.TypeOf(v)
 	if t == nil {
@@ -61,8 +59,8 @@ func rewriteTimes(v any, raw []byte) []byte {
 	return out
 }
 
-// findClocks looks at a type. within are the structs that it is a part of. sent says that it is what
-// a client has sent, and not what is written here.
+// findClocks finds the times in a type. within lists the enclosing structs. sent is true if the JSON comes
+// from a client, and false if this package writes it.
 func findClocks(t reflect.Type, within []reflect.Type, sent bool) *clocks {
 	switch t.Kind() {
 	case reflect.Pointer:
@@ -76,7 +74,7 @@ func findClocks(t reflect.Type, within []reflect.Type, sent bool) *clocks {
 	default:
 		return nil
 	}
-	if t == reflect.TypeFor[NewEvent]() && !sent { // most bytes that clients send, and nobody sorts them
+	if t == reflect.TypeFor[NewEvent]() && !sent { // the bulk of what clients send; its times are never sorted
 		return nil
 	}
 	if t == timeType {
@@ -89,13 +87,13 @@ func findClocks(t reflect.Type, within []reflect.Type, sent bool) *clocks {
 		return nil
 	}
 	for _, outer := range within {
-		if outer == t { // no type of ours has times below itself
+		if outer == t { // none of our recursive types has nested times
 			return nil
 		}
 	}
 	within = append(within[:len(within):len(within)], t)
 	c := &clocks{members: map[string]*clocks{}}
-	for _, embedded := range []bool{true, false} { // what an embedded struct has is hidden by a field of the same name
+	for _, embedded := range []bool{true, false} { // a field hides an embedded field of the same name
 		for i := range t.NumField() {
 			f := t.Field(i)
 			name, _, _ := strings.Cut(f.Tag.Get("json"), ",")
@@ -125,8 +123,8 @@ func findClocks(t reflect.Type, within []reflect.Type, sent bool) *clocks {
 	return c
 }
 
-// copy appends the value at which the scanner stands, with its times in their form. The text is
-// encoding/json's own, without white space between tokens.
+// copy appends the value at the scanner's offset, with its times in timeLayout. The input must come from
+// encoding/json, without white space between tokens.
 func (s *pageScanner) copy(b []byte, c *clocks) (_ []byte, ok bool) {
 	start := s.at
 	switch {

@@ -29,9 +29,9 @@ type TroubleKind string
 // Kinds of trouble.
 const (
 	TroubleNoMajority TroubleKind = "no_majority"  // too few of its replicas are available
-	TroubleNoLeader   TroubleKind = "no_leader"    // it is awake, and has had none for longer than an election
+	TroubleNoLeader   TroubleKind = "no_leader"    // it is awake, and leaderless for longer than an election takes
 	TroubleRestoring  TroubleKind = "restoring"    // a restore has begun and not ended
-	TroubleErasure    TroubleKind = "owes_erasure" // a subscription or a view has not followed an erasure
+	TroubleErasure    TroubleKind = "owes_erasure" // a subscription or a view has not acknowledged an erasure
 	TroubleParked     TroubleKind = "parked"
 	TroubleFailing    TroubleKind = "failing"
 	TroubleFarBehind  TroubleKind = "far_behind" // see FarBehind
@@ -44,8 +44,8 @@ var TroubleKinds = []TroubleKind{TroubleNoMajority, TroubleNoLeader, TroubleRest
 // Trouble is one thing that is wrong with a store.
 type Trouble struct {
 	Kind TroubleKind `json:"kind"`
-	// Subscription is the subscription or view that has the most of it. It is empty if the trouble is
-	// the store's own, or if the asker may not list the store's subscriptions.
+	// Subscription is the subscription or view that is most affected. It is empty if the trouble is the
+	// store's own, or if the user may not list the store's subscriptions.
 	Subscription string `json:"subscription,omitempty"`
 }
 
@@ -54,15 +54,15 @@ type StoreUsage struct {
 	Store     string    `json:"store"`
 	Events    uint64    `json:"events"`              // all that were appended, including deleted ones
 	Bytes     int64     `json:"bytes"`               // in use in one replica
-	LastWrite time.Time `json:"last_write,omitzero"` // when the last event was accepted; zero: none, or not known
-	// Lag is that of the subscription or view that is furthest behind. LagOf names it, unless the
-	// asker may not list the store's subscriptions.
+	LastWrite time.Time `json:"last_write,omitzero"` // when the last event was accepted; zero if none or unknown
+	// Lag is the lag of the subscription or view that is furthest behind. LagOf names it, unless the user may
+	// not list the store's subscriptions.
 	Lag      uint64    `json:"lag"`
 	LagOf    string    `json:"lag_of,omitempty"`
 	Parked   uint64    `json:"parked"`             // of all subscriptions and views
 	Failing  uint64    `json:"failing"`            // of all subscriptions
 	Troubles []Trouble `json:"troubles,omitempty"` // the worst first
-	// Unsure says that the store may be further than these figures: see Head.Unsure.
+	// Unsure reports that the store may be ahead of these figures; see Head.Unsure.
 	Unsure      bool   `json:"unsure,omitempty"`
 	Description string `json:"description,omitempty"` // only with UsageRequest.Descriptions
 }
@@ -101,7 +101,7 @@ func (s UsageSort) Rank(u *StoreUsage) uint64 {
 	return 0
 }
 
-// severity has the kind of the worst trouble in its high bits, and how many events are stuck below.
+// severity has the kind of the worst trouble in its high bits, and the number of stuck events in its low bits.
 func (u *StoreUsage) severity() uint64 {
 	if len(u.Troubles) == 0 {
 		return 0
@@ -111,10 +111,10 @@ func (u *StoreUsage) severity() uint64 {
 	return uint64(kind)<<low | min(cmp.Or(u.Parked, u.Failing, u.Lag), 1<<low-1)
 }
 
-// UsageRequest asks for the usage of the stores that the asker has a role for.
+// UsageRequest asks for the usage of the stores that the user has a role for.
 type UsageRequest struct {
 	Stores   string    `json:"stores,omitempty"`   // a pattern; default: *
-	Contains string    `json:"contains,omitempty"` // a part of the name, in letters of either case
+	Contains string    `json:"contains,omitempty"` // a part of the name, ignoring case
 	Sort     UsageSort `json:"sort,omitempty"`     // default: SortName
 	Reverse  bool      `json:"reverse,omitempty"`
 	// After is the Next of the previous page. In name order the pages have each store exactly once.
@@ -186,7 +186,7 @@ func (t *UsageTotals) Add(u *StoreUsage) {
 type UsageResponse struct {
 	Reply
 	Stores  []StoreUsage `json:"stores"`
-	Next    string       `json:"next,omitempty"` // the After of the page that follows; empty: there is none
+	Next    string       `json:"next,omitempty"` // the After of the next page; empty on the last page
 	Totals  UsageTotals  `json:"totals"`
 	Missing []string     `json:"missing,omitempty"` // voters that have not answered
 }

@@ -6,15 +6,15 @@ import (
 	"time"
 )
 
-// MetadataUser is the key of an event's metadata that says which user has appended it. The cluster
+// MetadataUser is the key of an event's metadata that names the user who appended the event. The cluster
 // writes it where authentication is required.
 const MetadataUser = "quorate-user"
 
-// userEntry begins metadata in which the cluster has written who has appended the event.
+// userEntry is the start of metadata to which the cluster has added the name of the appending user.
 var userEntry = []byte(`{"` + MetadataUser + `":"`)
 
-// Size returns how many bytes of the event limits are about: data and metadata, without the name of a
-// user that the cluster has put in front.
+// Size returns the size of the event as limits count it: the bytes of data and metadata, without the user
+// name that the cluster has added.
 func (e *NewEvent) Size() int {
 	n := len(e.Data) + len(e.DataBase64) + len(e.Metadata)
 	rest, named := bytes.CutPrefix(e.Metadata, userEntry)
@@ -25,18 +25,18 @@ func (e *NewEvent) Size() int {
 	if len(name) > MaxStoreName {
 		return n
 	}
-	if string(rest) == "}" { // there were none, or {}
+	if string(rest) == "}" { // the event had no metadata, or {}
 		return n - len(e.Metadata)
 	}
 	return n - len(e.Metadata) + len(rest) // with a brace in place of the comma
 }
 
-// UserPutRequest creates a user or changes it. What is left out stays as it is.
+// UserPutRequest creates a user or changes it. Omitted fields keep their values.
 type UserPutRequest struct {
 	Keys            []string `json:"keys,omitzero"`              // public keys of NATS users (U…), and of accounts (A…) that sign users
 	Tokens          []string `json:"tokens,omitzero"`            // SHA-256 of tokens, in hexadecimal
 	Certificates    []string `json:"certificates,omitzero"`      // names in certificates of clients, where nodes have --tls-client-ca
-	Grants          []Grant  `json:"grants,omitzero"`            // all that the user has from then on; [] takes every role away
+	Grants          []Grant  `json:"grants,omitzero"`            // replaces all grants; [] removes every role
 	Signer          *Signer  `json:"signer,omitempty"`           // replaces the user's signer; one without keys removes it
 	ExpectedVersion *int64   `json:"expected_version,omitempty"` // of the user's record; -1: there must be no such user
 }
@@ -46,7 +46,7 @@ type UserDeleteRequest struct {
 	ExpectedVersion *int64 `json:"expected_version,omitempty"`
 }
 
-// UserResponse is the result of both.
+// UserResponse is the reply to a UserPutRequest or a UserDeleteRequest.
 type UserResponse struct {
 	Reply
 	User    string `json:"user,omitempty"`
@@ -55,22 +55,21 @@ type UserResponse struct {
 	Deleted bool   `json:"deleted,omitempty"`
 }
 
-// AuthRequest says whether clients need a user. What is left out stays as it is.
+// AuthRequest sets whether clients must authenticate as a user. Omitted fields keep their values.
 type AuthRequest struct {
 	Required *bool `json:"required,omitempty"`
-	// NameUsers has events say who has appended them, while authentication is required. It is on
-	// unless somebody turns it off.
+	// NameUsers records the appending user in each event, while authentication is required. It is on by default.
 	NameUsers *bool `json:"name_users,omitempty"`
 }
 
-// AuthResponse is what holds then.
+// AuthResponse has the settings that apply after an AuthRequest.
 type AuthResponse struct {
 	Reply
 	Required  bool `json:"required"`
 	NameUsers bool `json:"name_users"`
 }
 
-// UserRecord is what the configuration says of a user. Tokens are counted, and not told.
+// UserRecord is a user's record in the configuration. It has the number of tokens, but not the tokens.
 type UserRecord struct {
 	User         string    `json:"user"`
 	Version      uint64    `json:"version"`
@@ -79,7 +78,7 @@ type UserRecord struct {
 	Certificates []string  `json:"certificates,omitempty"`
 	Signer       *Signer   `json:"signer,omitempty"`
 	Grants       []Grant   `json:"grants"`
-	By           string    `json:"by,omitempty"` // the user who changed it last; empty: somebody without a user
+	By           string    `json:"by,omitempty"` // the user who changed it last; empty for an anonymous client
 	Updated      time.Time `json:"updated"`
 }
 
@@ -87,7 +86,7 @@ type UserRecord struct {
 type UsersRequest struct {
 	ReadOptions
 	After string `json:"after,omitempty"` // exclusive name to continue from
-	Limit int    `json:"limit,omitempty"` // 0: as many as a message holds
+	Limit int    `json:"limit,omitempty"` // 0 means as many as fit into a message
 	User  string `json:"user,omitempty"`  // only the user of this name, if there is one
 }
 
@@ -97,22 +96,24 @@ type UsersResponse struct {
 	Required  bool         `json:"required"`
 	NameUsers bool         `json:"name_users"`
 	Users     []UserRecord `json:"users"`
-	Next      string       `json:"next,omitempty"` // after of the page that follows; empty: there is none
+	Next      string       `json:"next,omitempty"` // the After of the next page; empty on the last page
 }
 
-// WhoamiResponse says who has asked.
+// WhoamiResponse identifies the user who sent the request.
 type WhoamiResponse struct {
 	Reply
-	User     string  `json:"user"` // empty: a client without credentials
+	User     string  `json:"user"` // empty for a client without credentials
 	Grants   []Grant `json:"grants"`
-	Required bool    `json:"required"` // who is nobody may do nothing
+	Required bool    `json:"required"` // if true, a client without a user may do nothing
 	Cluster  string  `json:"cluster,omitempty"`
 }
 
-// AdminUser is who has one of the keys that nodes were started with. No record has this name.
+// AdminUser is the user of a client that has one of the keys that the nodes were started with. No user record
+// has this name.
 const AdminUser = "admin"
 
-// CheckUserName returns nil when name may name a user: the grammar of store names.
+// CheckUserName returns nil if name is valid for a user. The rules are those of store names, and AdminUser is
+// reserved.
 func CheckUserName(name string) *Error {
 	switch {
 	case checkStoreToken(name) != nil:
@@ -132,8 +133,7 @@ const (
 	maxCertificateName = 256
 )
 
-// Check reports the first thing that is wrong with the request. Keys are looked at more closely by
-// who knows them.
+// Check reports the first thing that is wrong with the request. It does not parse the keys; the server does.
 func (r *UserPutRequest) Check() *Error {
 	if len(r.Keys) > MaxUserKeys || len(r.Tokens) > MaxUserKeys {
 		return ErrBadRequest.With("a user has at most %d keys and as many tokens", MaxUserKeys)
@@ -173,11 +173,11 @@ func (r *UserPutRequest) Check() *Error {
 // TypeTicket is the type of a TicketResponse.
 const TypeTicket = "io.quorate.v1.ticket_response"
 
-// TicketResponse says where the console of the answering node is, and lets the asker in.
+// TicketResponse has the address of the answering node's console, and a ticket to sign in there.
 type TicketResponse struct {
 	Reply
 	Node string `json:"node"`
-	URL  string `json:"url,omitempty"` // of the node's --http; empty: it has none
+	URL  string `json:"url,omitempty"` // of the node's --http listener; empty if it has none
 	User string `json:"user,omitempty"`
 	// Ticket signs the user in once, at any node. It is a secret. A client without a user gets
 	// none.

@@ -3,17 +3,17 @@ package api
 // TypeVerify is the type of a VerifyResponse.
 const TypeVerify = "io.quorate.v1.verify_response"
 
-// VerifyRequest has every replica of a store verified, and repaired if it is damaged.
+// VerifyRequest verifies every replica of a store, and repairs those that are damaged.
 type VerifyRequest struct {
-	// Run names the verification. Repeat the request with the reply's Run until the reply is Done.
-	// Left out, or unknown, it begins a new one.
+	// Run names the verification. Repeat the request with the reply's Run until the reply is Done. If Run is
+	// empty or unknown, a new verification begins.
 	Run string `json:"run,omitempty"`
 }
 
 // Retry is safe: another verification does no harm.
 func (VerifyRequest) Retry() Retry { return RetrySafe }
 
-// VerifyResponse says how far a verification is.
+// VerifyResponse reports the progress of a verification.
 type VerifyResponse struct {
 	Reply
 	Store    string            `json:"store"`

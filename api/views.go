@@ -3,11 +3,11 @@ package api
 // TypeView is the type of the reply to write.view.
 const TypeView = "io.quorate.v1.view_response"
 
-// ViewRequest tells a store how far a view is: a reader that keeps its position itself. The store
-// lists it among its subscriptions, so that its lag is seen also when the reader is dead.
+// ViewRequest reports the position of a view to its store. A view is a reader that keeps its own position.
+// The store lists it among its subscriptions, so that its lag is visible even when the reader is down.
 type ViewRequest struct {
-	Position    uint64 `json:"position"`              // it may go back, as after a rebuild
-	Incarnation uint64 `json:"incarnation,omitempty"` // of the store that the position is of; 0: the present one
+	Position    uint64 `json:"position"`              // may decrease, as after a rebuild
+	Incarnation uint64 `json:"incarnation,omitempty"` // that Position refers to; 0 means the current one
 	Parked      uint64 `json:"parked,omitempty"`      // how many events the view has given up
 }
 

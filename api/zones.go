@@ -17,7 +17,7 @@ func CheckZoneName(name string) *Error {
 	return nil
 }
 
-// ZoneMissingText tells people what ZoneMissing means, and what to do.
+// ZoneMissingText explains to people what ZoneMissing means, and what to do.
 func (n NodeInfo) ZoneMissingText() string {
 	return fmt.Sprintf("it was started without --zone, and still counts as part of zone %s. "+
 		"Restart it with --zone %[1]s; from 0.5.0, --zone=- takes it out of that zone", n.Zone)
@@ -47,22 +47,22 @@ func (r ZoneRisk) Text() string {
 	return fmt.Sprintf("the loss of zone %s would stop %s", r.Zone, strings.Join(stops, " and "))
 }
 
-// ReplicaMove is a store whose replicas are to be on other nodes.
+// ReplicaMove is a planned move of a store's replicas to other nodes.
 type ReplicaMove struct {
 	Store string   `json:"store"`
 	On    []string `json:"on"`              // the nodes that have its replicas
-	From  []string `json:"from"`            // those of them that lose theirs
-	To    []string `json:"to"`              // as many nodes, which get one
-	Zones bool     `json:"zones,omitempty"` // a zone has too many of them; otherwise a node has too many replicas
+	From  []string `json:"from"`            // the nodes in On that lose their replica
+	To    []string `json:"to"`              // the same number of nodes, which each get a replica
+	Zones bool     `json:"zones,omitempty"` // the reason: true if a zone has too many replicas, false if a node has
 }
 
-// Spreading says how far the cluster is with spreading replicas over its nodes and zones.
+// Spreading reports the cluster's progress in spreading replicas over its nodes and zones.
 type Spreading struct {
 	Left   int            `json:"left"`              // replicas that have yet to move, or are on their way
 	Moved  int            `json:"moved,omitempty"`   // since the moves last began or resumed
-	LeftMS int64          `json:"left_ms,omitempty"` // an estimate from the pace so far; 0: there is none
+	LeftMS int64          `json:"left_ms,omitempty"` // estimated from the pace so far; 0 if unknown
 	ToCome map[string]int `json:"to_come,omitempty"` // by node: replicas whose move to it has not begun
-	Reason string         `json:"reason,omitempty"`  // why no further move begins; empty: nothing is in the way
+	Reason string         `json:"reason,omitempty"`  // why no further move begins; empty if nothing prevents it
 }
 
 // Text describes the progress for people.
