@@ -14,8 +14,7 @@ import (
 // Across is a handle on all stores of a pattern, including those that are created later. [Views]
 // keeps a read model of them, and [Across.Subscription] consumes their events.
 //
-// Order holds within a store, and not between stores. Stores in which nothing happens cost no
-// request, and stay asleep.
+// Events are ordered within a store, but not between stores. Idle stores cost no requests, and stay asleep.
 type Across struct {
 	client  *Client
 	pattern string
@@ -31,8 +30,8 @@ func (a *Across) Pattern() string { return a.pattern }
 // Store returns a handle on one store.
 func (a *Across) Store(name string) *Store { return a.client.Store(name) }
 
-// Heads returns a page of the stores that have changed, and waits for one if asked to. While a node
-// runs an earlier release, the error matches api.ErrFeature.
+// Heads returns a page of the stores that have changed, and waits for a change if asked to. While a node runs
+// an earlier release, the error matches api.ErrFeature.
 func (c *Client) Heads(ctx context.Context, r api.HeadsRequest) (*api.HeadsResponse, error) {
 	res, err := call[api.HeadsResponse](ctx, c, request{
 		subject: c.subjects.Read(api.ClusterStore, "heads", ""), body: r, final: api.ErrFeature,
@@ -76,11 +75,12 @@ func (a *Across) Heads(ctx context.Context) (map[string]api.Head, error) {
 	return all, nil
 }
 
-// headsGap lies between two requests for heads at least, so that busy stores share them.
+// headsGap is the minimum time between two requests for heads, so that one reply covers many changes of busy
+// stores.
 const headsGap = 5 * time.Millisecond
 
-// pages yields a list of all stores, and then their changes, until the caller stops. After an error
-// it continues where it was. patience bounds each request beyond its wait; 0: only ctx does.
+// pages yields a list of all stores, and then their changes, until the caller stops. After an error it
+// continues where it was. patience bounds each request, in addition to its wait. If it is 0, only ctx does.
 func (a *Across) pages(ctx context.Context, subscription string, patience time.Duration) iter.Seq2[*api.HeadsResponse, error] {
 	return func(yield func(*api.HeadsResponse, error) bool) {
 		r := api.HeadsRequest{Stores: a.pattern, Subscription: subscription, Limit: api.MaxHeads}
@@ -122,17 +122,17 @@ func pause(ctx context.Context, d time.Duration) {
 	}
 }
 
-// AcrossStatus is how far the work on the stores of a pattern is.
+// AcrossStatus is the progress of the work on the stores of a pattern.
 type AcrossStatus struct {
-	Stores   int       // that are followed
+	Stores   int       // stores that are followed
 	Lag      uint64    // positions that are left to do, summed over the stores
 	Stuck    int       // stores whose last try has failed
-	Events   uint64    // that this process has applied or consumed
-	Heard    time.Time // when the cluster last answered. A quiet one answers every 10 s
-	Missing  []string  // nodes that were not heard then
-	CaughtUp bool      // every store that is not stuck is as far as it was when the work began
+	Events   uint64    // events that this process has applied or consumed
+	Heard    time.Time // when the cluster last answered; an idle cluster answers every 10 s
+	Missing  []string  // nodes that were out of contact at that time
+	CaughtUp bool      // every store that is not stuck is processed up to its head at the start
 	Err      error     // why the work waits for the cluster, or has ended
-	// ReportErr is why a store was not told how far a view is. The work continues all the same.
+	// ReportErr is why a view's position could not be reported to a store. The work continues regardless.
 	ReportErr error
 }
 

@@ -10,33 +10,31 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// Aggregates loads and saves the aggregates of one kind: states of type S, each made of the events
-// of its own stream.
+// Aggregates loads and saves the aggregates of one kind: states of type S, each built from the events of its
+// own stream.
 type Aggregates[S any] struct {
 	// Store is where the streams are.
 	Store *Store
-	// New returns the state of an aggregate that has no events. Left out: the zero value.
+	// New returns the state of an aggregate that has no events. If New is nil, the zero value is used.
 	New func() S
-	// Evolve returns the state after an event. Of an event that Save has just written it sees the
-	// time of this machine; Load gives the cluster's, and a snapshot is of a state that was loaded.
+	// Evolve returns the state after an event. For an event that Save has just written, it sees this
+	// machine's time. Load passes the cluster's time, and snapshots are always taken from a loaded state.
 	Evolve func(S, api.Event) (S, error)
-	// SnapshotEvery keeps a snapshot whenever so many events have come since the last multiple; 0:
-	// none are kept or used.
+	// SnapshotEvery stores a snapshot whenever the stream's event count reaches or passes a multiple of this
+	// number. If it is 0, snapshots are neither stored nor used.
 	SnapshotEvery int
 	// SnapshotType names the state's format. A snapshot of another type is not used, so change it
 	// when S or Evolve change, as "Cart/1" to "Cart/2".
 	SnapshotType string
-	// SnapshotKeep is how many snapshots of a stream stay. Default: 2.
+	// SnapshotKeep is how many snapshots of a stream are kept. Default: 2.
 	SnapshotKeep int
-	// Encode and Decode make bytes of a state and back. Default: JSON, which needs a state with
-	// exported fields.
+	// Encode and Decode convert a state to bytes and back. Default: JSON, which needs a state with exported fields.
 	Encode func(S) ([]byte, error)
 	Decode func([]byte) (S, error)
-	// SnapshotFailed is told when a snapshot could not be kept or used. The events are written and
-	// nothing is lost, so it is no error of Save.
+	// SnapshotFailed is called when a snapshot could not be stored or used. The events are written and
+	// nothing is lost, so Save does not return this as an error.
 	SnapshotFailed func(stream string, err error)
-	// Attempts bounds how often Update decides anew because another client wrote the stream.
-	// Default: 30.
+	// Attempts limits how often Update tries when other clients keep writing to the stream. Default: 30.
 	Attempts int
 }
 
@@ -44,21 +42,23 @@ type Aggregates[S any] struct {
 type Aggregate[S any] struct {
 	Stream  string
 	State   S
-	Version int64 // of the last event in State; NoStream: there is none
-	// Position is what to give View.WaitFor, so that a read model has the events in State. It is
-	// that of the last one, or a later one if State is a snapshot alone.
+	Version int64 // of the last event in State, or NoStream if there is none
+	// Position is the value to pass to View.WaitFor to wait until a read model has the events in State. It is
+	// the position of the last such event, or a later position if State comes from a snapshot alone.
 	Position uint64
 }
 
-// loadAttempts bounds how often Load begins anew because the stream was cut meanwhile.
+// loadAttempts limits how often Load starts over because the stream was truncated meanwhile.
 const loadAttempts = 10
 
-// errCut says that two pages of a stream are not of one state: a delete or cut came between them.
+// errCut means that two pages of a stream are inconsistent, because the stream was deleted or truncated
+// between them.
 var errCut = errors.New("its events were cut off or deleted between two pages")
 
-// Load returns the aggregate as it is now: its newest snapshot, if snapshots are kept, and the
-// events behind it. A stream without events is an aggregate at version NoStream. Of a stream whose
-// head was cut off, and that has no snapshot which the rest follows, the rest makes the state.
+// Load returns the current state of the aggregate: its newest snapshot, if snapshots are enabled, and the
+// events after it. A stream without events gives an aggregate at version NoStream. If the stream was
+// truncated and no snapshot directly precedes the remaining events, the state is built from those events
+// alone.
 func (a *Aggregates[S]) Load(ctx context.Context, stream string) (*Aggregate[S], error) {
 	for attempt := 1; ; attempt++ {
 		g, err := a.load(ctx, stream)
@@ -72,9 +72,9 @@ func (a *Aggregates[S]) Load(ctx context.Context, stream string) (*Aggregate[S],
 	}
 }
 
-// load is an attempt of Load. Events of one page are of one state, also where some between them are
-// too old and gone. That pages are of one state too shows in that each begins where the one before
-// ended: whatever is cut or deleted takes the stream's head, so it leaves a gap there.
+// load is one attempt of Load. The events of one page are consistent, even if some between them have expired.
+// Two pages are consistent if the second begins where the first ended: a truncation or a delete removes the
+// start of the stream, so it would leave a gap there.
 func (a *Aggregates[S]) load(ctx context.Context, stream string) (*Aggregate[S], error) {
 	g, res, err := a.firstPage(ctx, stream)
 	if errors.Is(err, api.ErrStreamNotFound) {
@@ -89,7 +89,7 @@ func (a *Aggregates[S]) load(ctx context.Context, stream string) (*Aggregate[S],
 		}
 		if res.End {
 			if res.LastVersion != nil {
-				g.Version = max(g.Version, *res.LastVersion) // also when the last events are gone
+				g.Version = max(g.Version, *res.LastVersion) // also if the last events were deleted
 			}
 			return g, nil
 		}
@@ -126,7 +126,9 @@ func (a *Aggregates[S]) firstPage(ctx context.Context, stream string) (*Aggregat
 			return g, res, nil
 		}
 		if err == nil && version != unfit && attempt < loadAttempts {
-			unfit = version // whoever cut the events kept a newer snapshot before, which is there by now; or did not, and it is the same again
+			// The client that truncated the stream may have stored a newer snapshot first, which the next
+			// read finds. Otherwise that read returns the same snapshot again.
+			unfit = version
 			continue
 		}
 		if err == nil {
@@ -139,7 +141,7 @@ func (a *Aggregates[S]) firstPage(ctx context.Context, stream string) (*Aggregat
 	return g, res, err
 }
 
-// begins returns the version of a page's first event, or that of the next one that can come.
+// begins returns the version of a page's first event, or for an empty page the version of the next event.
 func begins(res *api.ReadResponse) uint64 {
 	switch {
 	case len(res.Events) > 0:
@@ -169,16 +171,15 @@ func (a *Aggregates[S]) evolve(g *Aggregate[S], events []api.Event) error {
 	return nil
 }
 
-// Save appends events to the aggregate, if nobody else has written its stream since it was loaded
-// (else api.ErrWrongVersion), brings g up to date with them, and keeps a snapshot when it is time.
-// Events whose ids are in the stream already, as those of a command that is carried out again, are
-// not written twice, whoever wrote the stream since; g is then brought up to date with them unless
-// it was. What SaveIf demands beside that are conditions on other streams or on queries.
+// Save appends events to the aggregate's stream, updates g with them, and stores a snapshot when one is due.
+// It fails with api.ErrWrongVersion if another client has written to the stream since g was loaded. Events
+// whose ids are already in the stream, such as those of a repeated command, are not written twice, even if
+// others have written to the stream since. g is then updated with them, unless it already includes them.
 func (a *Aggregates[S]) Save(ctx context.Context, g *Aggregate[S], events ...api.NewEvent) (*api.AppendResponse, error) {
 	return a.SaveIf(ctx, g, nil, events...)
 }
 
-// SaveIf is Save under conditions.
+// SaveIf is like Save, with additional conditions on other streams or on queries.
 func (a *Aggregates[S]) SaveIf(ctx context.Context, g *Aggregate[S], conditions []api.Condition, events ...api.NewEvent) (*api.AppendResponse, error) {
 	if len(events) == 0 {
 		return nil, nil
@@ -199,14 +200,14 @@ func (a *Aggregates[S]) SaveIf(ctx context.Context, g *Aggregate[S], conditions 
 	return res, nil
 }
 
-// follow brings g up to date with events that are in the stream now, as res says. A duplicate was
-// written by somebody who sent the same events, maybe long ago.
+// follow updates g with the events that res reports as written. If res is a duplicate, the same events were
+// sent earlier, possibly long ago.
 func (a *Aggregates[S]) follow(ctx context.Context, g *Aggregate[S], events []api.NewEvent, res *api.AppendResponse) error {
 	switch {
 	case res.Duplicate && int64(res.Version) <= g.Version:
 		return nil // they are in the state
 	case res.Duplicate && (g.Version < 0 || int64(res.FirstVersion) != g.Version+1):
-		loaded, err := a.Load(ctx, g.Stream) // somebody else's events lie between, or the stream was deleted since
+		loaded, err := a.Load(ctx, g.Stream) // other events lie in between, or the stream was deleted since
 		if err == nil {
 			*g = *loaded
 		}
@@ -222,9 +223,9 @@ func (a *Aggregates[S]) follow(ctx context.Context, g *Aggregate[S], events []ap
 	return a.evolve(g, written)
 }
 
-// Update loads the aggregate, has decide choose the events, and saves them; when somebody else
-// wrote the stream meanwhile it does so again. It returns the aggregate with the events. decide may
-// be called several times, and must have no effects of its own; its error is returned as it is.
+// Update loads the aggregate, calls decide to choose the events, and saves them. If another client wrote to
+// the stream meanwhile, it starts over. It returns the aggregate with the events applied. decide may be
+// called several times, and must have no side effects. Its error is returned unchanged.
 func (a *Aggregates[S]) Update(ctx context.Context, stream string, decide func(S) ([]api.NewEvent, error)) (*Aggregate[S], error) {
 	attempts := a.Attempts
 	if attempts <= 0 {
@@ -249,7 +250,7 @@ func (a *Aggregates[S]) Update(ctx context.Context, stream string, decide func(S
 	}
 }
 
-// snapshot keeps the state as it is made of the events that are stored.
+// snapshot loads the aggregate from the stored events, and stores its state as a snapshot.
 func (a *Aggregates[S]) snapshot(ctx context.Context, stream string) error {
 	g, err := a.Load(ctx, stream)
 	if err != nil {

@@ -128,7 +128,7 @@ func TestUpdate(t *testing.T) {
 	}
 	kind.Attempts = 2
 	_, err = kind.Update(ctx, "a", func(tally) ([]api.NewEvent, error) {
-		_, err := st.Append(ctx, "a", []api.NewEvent{client.Event("Added", 1)}, client.Any) // somebody is always faster
+		_, err := st.Append(ctx, "a", []api.NewEvent{client.Event("Added", 1)}, client.Any) // another writer always wins
 		return []api.NewEvent{client.Event("Added", 1)}, err
 	})
 	if !errors.Is(err, api.ErrWrongVersion) {
@@ -330,7 +330,7 @@ func TestDecide(t *testing.T) {
 		Query: client.Select(api.QueryItem{Types: []string{"Added"}}), Stream: "a",
 		Evolve: func(n int, e api.Event) (int, error) { seen++; return n + 1, nil },
 		Decide: func(n int) ([]api.NewEvent, error) {
-			if decided++; decided < 3 { // somebody is faster twice
+			if decided++; decided < 3 { // another writer is faster twice
 				if _, err := st.Append(ctx, "b", []api.NewEvent{client.Event("Added", 1)}, client.Any); err != nil {
 					return nil, err
 				}

@@ -8,7 +8,7 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// Expected versions that are not a version.
+// Special values for an expected version.
 const (
 	NoStream = api.ExpectNoStream // the stream must not exist
 	Any      = api.ExpectAny      // no expectation
@@ -24,14 +24,14 @@ type Store struct {
 // Name returns the store's name.
 func (s *Store) Name() string { return s.name }
 
-// Append appends the events to the stream, all or none, if the stream's last version is the
-// expected one and all conditions hold. Events without an id get one, in the caller's slice, so the
-// append is retried until ctx is done without ever being written twice, and the caller may do the
-// same afterwards.
+// Append appends the events to the stream, all or none, if the stream's last version is the expected one and
+// all conditions hold. Events without an id are given one in the caller's slice. The append is retried until
+// ctx is done, and the ids ensure that it is never written twice. The caller may safely retry with the same
+// slice afterwards.
 //
-// Errors to match with errors.Is: api.ErrWrongVersion (the stream is elsewhere), api.ErrCondition
-// (the *api.Error has all that failed), ErrOutcomeUnknown (nobody answered in time; appending the
-// same events again tells), and the rest of the table in package api.
+// Match errors with errors.Is: api.ErrWrongVersion (the stream is at another version), api.ErrCondition (the
+// *api.Error lists all failed conditions), ErrOutcomeUnknown (no reply arrived in time; append the same
+// events again to learn the outcome), and the other errors of package api.
 func (s *Store) Append(ctx context.Context, stream string, events []api.NewEvent, expected int64, conditions ...api.Condition) (*api.AppendResponse, error) {
 	stamp(events)
 	return call[api.AppendResponse](ctx, s.client, request{
@@ -40,8 +40,8 @@ func (s *Store) Append(ctx context.Context, stream string, events []api.NewEvent
 	})
 }
 
-// AppendSeveral appends events to the streams that they name themselves, all or none, if all
-// conditions hold. Ids, retries and errors are as with Append.
+// AppendSeveral appends each event to the stream named in its Stream field, all or none, if all conditions
+// hold. Ids, retries and errors are as with Append.
 func (s *Store) AppendSeveral(ctx context.Context, events []api.NewEvent, conditions ...api.Condition) (*api.AppendSeveralResponse, error) {
 	stamp(events)
 	return call[api.AppendSeveralResponse](ctx, s.client, request{
@@ -58,20 +58,20 @@ func stamp(events []api.NewEvent) {
 	}
 }
 
-// StreamAt is the condition that a stream, which the append may write to or not, is at the version:
-// a number, NoStream or Exists.
+// StreamAt returns the condition that a stream is at the version: a number, NoStream or Exists. The append
+// need not write to that stream.
 func StreamAt(stream string, version int64) api.Condition {
 	return api.Condition{Stream: stream, Version: &version}
 }
 
-// NothingNew is the condition that no event that the query selects lies behind the position: the
-// dynamic consistency boundary. Decide uses it.
+// NothingNew returns the condition that no event after the position matches the query. This is a dynamic
+// consistency boundary. Decide uses it.
 func NothingNew(query api.Query, after uint64) api.Condition {
 	return api.Condition{Query: &query, After: after}
 }
 
-// SelectAll makes the query that selects every event.
+// SelectAll returns the query that selects every event.
 func SelectAll() api.Query { return api.Query{All: true} }
 
-// Select makes a query of items, of which an event has to match one.
+// Select returns a query for the events that match at least one of the items.
 func Select(items ...api.QueryItem) api.Query { return api.Query{Items: items} }

@@ -11,21 +11,21 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// BackupProgress says how far a backup, a restore or a check is.
+// BackupProgress is the progress of a backup, a restore or a check.
 type BackupProgress struct {
-	Events uint64 // that were written, sent or read
-	Target uint64 // how many there are to be; a backup's grows with the store
+	Events uint64 // events written, sent or read so far
+	Target uint64 // expected total; during a backup it grows with the store
 	Keys   uint64
 	Bytes  int64 // of the file that is written
-	Check  bool  // the events of a restore are read again
+	Check  bool  // the restored events are being read back
 }
 
-// BackupOptions say how to back up.
+// BackupOptions configures a backup.
 type BackupOptions struct {
 	Progress func(BackupProgress) // called after every page; it should not block for long
 
-	// Continue is a full backup and its parts so far. What is written is the next part, with the
-	// events since and the keys that have changed. Of these files only the keys are read.
+	// Continue is a full backup and its parts so far. If it is set, Backup writes the next part, which has
+	// the new events and the changed keys. Only the keys are read from these files.
 	Continue BackupChain
 }
 
@@ -42,9 +42,9 @@ func ask[T any, P interface {
 	return call[T, P](ctx, s.client, r)
 }
 
-// Backup writes the whole store to w while it is in use: its state right behind one event, whose
-// position the summary has, with every write that was acknowledged before the backup began.
-// OpenBackup reads what it writes.
+// Backup writes the whole store to w while the store is in use. The backup is the state right after the event
+// at the summary's Position, and includes every write that was acknowledged before the backup began.
+// OpenBackup reads the result.
 func (s *Store) Backup(ctx context.Context, w io.Writer, o BackupOptions) (*BackupSummary, error) {
 	h, err := s.backupHeader(ctx, o.Continue)
 	if err != nil {
@@ -108,20 +108,20 @@ func (s *Store) backUp(ctx context.Context, b *backupWriter, h *BackupHeader, o 
 type backupJob struct {
 	store       *Store
 	out         *backupWriter
-	before      BackupChain // that the file continues
+	before      BackupChain // the chain that the file continues
 	incarnation uint64
-	scavenged   uint64 // the newest state, as the index that was applied, of which a page has a scavenged event
+	scavenged   uint64 // highest applied index of a page that had a scavenged event
 	progress    func(BackupProgress)
 }
 
-// Limits of a backup's going after a store that is written to.
+// Limits for catching up with a store that is being written to.
 const (
-	backupNear   = 1000 // so many events may be missing when the keys are taken
-	backupRounds = 10   // of taking the events that came meanwhile
-	backupSets   = 10   // sets of keys that may be of no use
+	backupNear   = 1000 // events that may still be missing when the keys are fetched
+	backupRounds = 10   // rounds of fetching the events that were appended meanwhile
+	backupSets   = 10   // sets of keys to try
 )
 
-// Why a set of keys is of no use.
+// Reasons why a set of keys is unusable.
 var (
 	errSetLost = errors.New("the node that kept the store's keys lost them")
 	errSetOld  = errors.New("the store's keys were older than its events, of which some were deleted and scavenged meanwhile")
@@ -140,7 +140,7 @@ func (j *backupJob) run(ctx context.Context) error {
 	return fmt.Errorf("%w, %d times in a row; try once more when the cluster is calm", why, backupSets)
 }
 
-// near takes events until few are missing.
+// near fetches events until few are missing.
 func (j *backupJob) near(ctx context.Context) error {
 	for range backupRounds {
 		last, err := j.events(ctx, 0)
@@ -154,12 +154,12 @@ func (j *backupJob) near(ctx context.Context) error {
 	return nil
 }
 
-// set takes keys, and the events up to their moment, which are not there yet.
+// set fetches a set of keys, and the missing events up to the moment of that set.
 //
-// What was deleted between the keys and these events is told by no key of the set; scavenged as
-// well, an event is missing of which the keys say that it is there. So keys that are older than a
-// page with a scavenged event are of no use, though they may know of that one. The events stay, and
-// the next keys are younger.
+// The keys do not record a deletion that happened after their moment. If the deleted event was also scavenged
+// before its page was fetched, the backup would lack an event that the keys show as present. So keys that are
+// older than a page with a scavenged event are unusable, even though they may already record that deletion.
+// The events are kept, and the next set of keys is newer.
 func (j *backupJob) set(ctx context.Context) error {
 	keys, err := j.page(ctx, api.BackupKeysRequest{})
 	if err != nil {
@@ -171,7 +171,7 @@ func (j *backupJob) set(ctx context.Context) error {
 	if len(j.before) > 0 && j.before.Last().LostBy(keys.Applied, keys.History) {
 		return fmt.Errorf("%w: the store has lost writes that the backup has, as after a recovery", ErrBackupDiverged)
 	}
-	if keys.Position < j.out.summary.Position { // another node gave the events, and was a moment ahead
+	if keys.Position < j.out.summary.Position { // the events came from a node that was slightly ahead
 		return errSetOld
 	}
 	if keys.Position > j.out.summary.Position {
@@ -208,8 +208,8 @@ func (j *backupJob) same(incarnation uint64) error {
 	return nil
 }
 
-// events adds the events that are missing up to the position; 0: those that are there when it
-// begins. It returns the last position it has heard of.
+// events adds the missing events up to the position upTo, or up to the store's current last position if upTo
+// is 0. It returns the last position that the store has reported.
 func (j *backupJob) events(ctx context.Context, upTo uint64) (last uint64, err error) {
 	err = j.store.backupPages(ctx, j.out.summary.Position, upTo, func(res *api.BackupResponse) error {
 		last = res.LastPosition
@@ -235,9 +235,9 @@ func (j *backupJob) events(ctx context.Context, upTo uint64) (last uint64, err e
 	return last, err
 }
 
-// keys adds the pages of the set, of which the first is here.
+// keys adds all pages of a set of keys, given its first page.
 func (j *backupJob) keys(ctx context.Context, set *api.BackupKeysResponse) error {
-	if set.Pages > 1 { // the others first: when the set is lost nothing of it may be written
+	if set.Pages > 1 { // fetch the next page first: if the set is lost, none of it may be written
 		if _, err := j.page(ctx, api.BackupKeysRequest{Set: set.Set, Page: 1}); err != nil {
 			return err
 		}
@@ -265,11 +265,11 @@ func (j *backupJob) tell(target uint64) {
 	}
 }
 
-// backupAhead is how many pages are asked for before they are needed.
+// backupAhead is how many pages are prefetched.
 const backupAhead = 3
 
-// backupPages calls fn with the pages of events behind after, up to upTo; 0: up to the last one
-// there is when it begins. While fn works the next pages are asked for.
+// backupPages calls fn with each page of the events that follow the position after, up to upTo. If upTo is 0,
+// it ends at the store's current last position. The next pages are prefetched while fn runs.
 func (s *Store) backupPages(ctx context.Context, after, upTo uint64, fn func(*api.BackupResponse) error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

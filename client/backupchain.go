@@ -11,22 +11,22 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// BackupChain is files of one store in the order in which they were made: a full backup, its parts,
-// and possibly later full backups with theirs. Every beginning of a chain is a chain.
+// BackupChain is a list of backup files of one store, in the order of their creation: a full backup, its
+// parts, and possibly later full backups with their parts. Every prefix of a chain is a chain.
 type BackupChain []*BackupFile
 
-// Backup is a state of a store, in files that were read from end to end and found whole.
+// Backup is a state of a store, in files that were read from end to end and found intact.
 type Backup struct {
 	Header  BackupHeader // of the last file
 	Summary BackupSummary
-	SHA256  string      // of the last file; of a backup that was cut, of what it holds
-	Files   BackupChain // all that were given, also those behind a cut
+	SHA256  string      // of the last file, or of the contents if the backup was cut
+	Files   BackupChain // all files that were given, including those after a cut
 
 	pages iter.Seq2[backupPage, error] // what a restore sends
 }
 
-// OpenBackup reads the file from end to end, holds it against its checksums and counts, and returns
-// it. Whatever is not right in it, nothing was sent anywhere yet. Parts may follow in the same file.
+// OpenBackup reads the whole file, verifies its checksums and counts, and returns the backup. Any defect is
+// thus found before a restore sends anything. Parts may follow in the same file.
 func OpenBackup(file io.ReaderAt, size int64) (*Backup, error) {
 	chain, err := ReadBackupFiles("", file, size)
 	if err != nil {
@@ -61,8 +61,8 @@ func (c BackupChain) Open() (*Backup, error) {
 	return b, nil
 }
 
-// Check makes sure that the files follow one another. It reads those from the index on, and holds
-// them against their checksums and counts.
+// Check verifies that each file follows the previous one. It reads the files from index from onwards, and
+// verifies their checksums and counts.
 func (c BackupChain) Check(from int) error {
 	if err := c.linked(); err != nil {
 		return err
@@ -111,8 +111,8 @@ func diverged(before, f *BackupFile) error {
 	return fmt.Errorf("%s does not have event %d of %s, as after a recovery; give only one of the two backups", f.Name, before.Summary.Position, before.Name)
 }
 
-// Events yields all events in their order, each from the first file that has it: a later one may
-// have its stub only. It ends with the first error.
+// Events yields all events in order. It takes each from the first file that has it, since a later file may
+// have only its stub. It stops at the first error.
 func (c BackupChain) Events() iter.Seq2[*api.BackupEvent, error] {
 	return func(yield func(*api.BackupEvent, error) bool) {
 		last := &api.BackupEvent{}
@@ -151,8 +151,9 @@ func (f *BackupFile) events(yield func(*api.BackupEvent, error) bool) {
 	}
 }
 
-// Cut returns a backup of the events up to the position, and of keys that fit them: those of a file
-// that ends there, for instance. keys is called several times, and must yield the same each time.
+// Cut returns a backup of the events up to the position, with the given keys. The keys must fit those events,
+// as the keys of a file that ends at that position do. keys is called several times, and must yield the same
+// keys each time.
 func (b *Backup) Cut(position uint64, keys iter.Seq2[api.BackupKey, error]) (*Backup, error) {
 	if position > b.Summary.Position {
 		return nil, fmt.Errorf("the backup ends at position %d, before %d", b.Summary.Position, position)
@@ -169,8 +170,8 @@ func (b *Backup) Cut(position uint64, keys iter.Seq2[api.BackupKey, error]) (*Ba
 	return cut, nil
 }
 
-// pages puts the events up to the position, and the keys, on pages. Where a page ends depends on
-// these alone, so a restore that goes on sends the same pages.
+// pages yields the events up to the position, and then the keys, as pages. Page boundaries depend only on
+// these inputs, so a resumed restore sends the same pages.
 func (c BackupChain) pages(position uint64, keys iter.Seq2[api.BackupKey, error]) iter.Seq2[backupPage, error] {
 	return func(yield func(backupPage, error) bool) {
 		errStopped := errors.New("no more pages are wanted")

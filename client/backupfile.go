@@ -23,15 +23,14 @@ import (
 //	{trailer as JSON}\n
 //	QUORATE-END <length of the trailer's line, 8 digits> <SHA-256 of all before, 64 digits>\n
 //
-// Pages of events (api.BackupEvents) come first, in position order, then pages of keys
-// (api.BackupKeys). Each frame is compressed by itself, with a checksum, so a writer can go on
-// behind any of them, and a reader can begin at the keys.
+// Pages of events (api.BackupEvents) come first, in position order, then pages of keys (api.BackupKeys). Each
+// frame is compressed separately, with a checksum, so a writer can resume after any frame, and a reader can
+// begin at the keys.
 //
-// A full backup has format 1, which every release reads, or 2 if its store has erasures.
-// A part has format 2, and continues the file
-// that its header names. It has the events since, and in frames of kind C the keys that have
-// changed: a value is keyPut and the new one, or empty for a key that is gone. Its summary is that
-// of all files up to it.
+// A full backup has format 1, which every release reads, or 2 if its store has erasures. A part has format 2,
+// and continues the file that its header names. It has the new events, and in frames of kind C the keys that
+// have changed. There, a value is keyPut followed by the new value, or empty for a deleted key. The summary
+// of a part covers all files up to and including it.
 const (
 	backupMagic   = "QUORATE-BACKUP "
 	backupEnd     = "QUORATE-END "
@@ -44,7 +43,7 @@ const (
 	frameChanges = 'C'
 	keyPut       = 1
 
-	pageSize  = 640 << 10 // as the nodes make pages
+	pageSize  = 640 << 10 // the page size that nodes use
 	maxHeader = 64 << 10
 	maxFrame  = 2 * api.MaxPayload
 )
@@ -58,11 +57,11 @@ type BackupHeader struct {
 	Version     string           `json:"version"` // of the program
 	Time        time.Time        `json:"time"`    // when the backup began
 	Options     api.StoreOptions `json:"options"`
-	SameAs      []api.SameAs     `json:"same_as,omitempty"`   // of a store that was restored itself
-	Continues   string           `json:"continues,omitempty"` // of a part: the SHA-256 of the file before
+	SameAs      []api.SameAs     `json:"same_as,omitempty"`   // set if the store was itself restored from a backup
+	Continues   string           `json:"continues,omitempty"` // for a part: the SHA-256 of the previous file
 }
 
-// SameStore reports whether both are of one incarnation of one store in one cluster.
+// SameStore reports whether both headers name the same cluster, store and incarnation.
 func (h *BackupHeader) SameStore(other *BackupHeader) bool { return h.store() == other.store() }
 
 func (h *BackupHeader) store() string {
@@ -71,9 +70,9 @@ func (h *BackupHeader) store() string {
 
 // BackupSummary says what a backup holds.
 type BackupSummary struct {
-	Position     uint64     `json:"position"` // the backup is the store's state right behind the event with this position
+	Position     uint64     `json:"position"` // the backup is the store's state right after this position
 	Events       uint64     `json:"events"`
-	Keys         uint64     `json:"keys"` // what the store keeps beside events: snapshots, metadata, subscriptions
+	Keys         uint64     `json:"keys"` // state other than events: snapshots, metadata, subscriptions
 	EventsDigest api.Digest `json:"events_digest"`
 	KeysDigest   api.Digest `json:"keys_digest"`
 	Time         time.Time  `json:"time"` // when it was finished
@@ -146,7 +145,7 @@ func (b *backupWriter) events(page []byte) (scavenged bool, err error) {
 	return scavenged, b.frame(frameEvents, page)
 }
 
-// keys adds a page of keys, or to a part what has changed of them.
+// keys adds a page of keys. For a part, it adds only the keys that have changed.
 func (b *backupWriter) keys(page []byte) error {
 	keys, err := b.summary.addKeys(&b.digests, page)
 	if err != nil {
@@ -226,7 +225,7 @@ func (s *BackupSummary) addKeys(h *api.Digester, page []byte) ([]api.BackupKey, 
 	return keys, nil
 }
 
-// addPages adds what the pages hold, but for changes of keys.
+// addPages adds what the pages hold, except pages of changed keys.
 func (s *BackupSummary) addPages(pages iter.Seq2[backupPage, error]) error {
 	var digests api.Digester
 	for page, err := range pages {
@@ -244,7 +243,7 @@ func (s *BackupSummary) addPages(pages iter.Seq2[backupPage, error]) error {
 	return nil
 }
 
-// ofEvents returns what the summary says of events.
+// ofEvents returns a copy of the summary with only the fields that describe events.
 func (s *BackupSummary) ofEvents() BackupSummary {
 	return BackupSummary{Position: s.Position, Events: s.Events, EventsDigest: s.EventsDigest}
 }

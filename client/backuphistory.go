@@ -9,11 +9,11 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// ErrBackupDiverged says that a backup cannot be continued: the store is another one, or has lost
-// writes that the backup has.
+// ErrBackupDiverged means that a backup cannot be continued, because it is of another store, or because the
+// store has lost writes that the backup has.
 var ErrBackupDiverged = errors.New("the backup cannot be continued")
 
-// eventMark is what a file notes of its last event, from which api.HistoryAt follows.
+// eventMark is what a file records of its last event, and the input to api.HistoryAt.
 type eventMark struct {
 	Version uint64 `json:"version"`
 	Time    int64  `json:"time_us"`
@@ -21,7 +21,7 @@ type eventMark struct {
 
 func markOf(e *api.BackupEvent) eventMark { return eventMark{e.Version, e.Time} }
 
-// history identifies the events up to the marked one, which has the position.
+// history returns the History up to the marked event, which is at the given position.
 func (m eventMark) history(position uint64) api.History {
 	if m == (eventMark{}) && position > 0 { // Data of 0.2.0: its trailer has no mark
 		return ""
@@ -32,8 +32,8 @@ func (m eventMark) history(position uint64) api.History {
 // endsWith identifies the events up to the file's last one.
 func (f *BackupFile) endsWith() api.History { return f.last.history(f.Summary.Position) }
 
-// HistoryAt identifies the events up to the position. It is unknown if the files end before it. It reads
-// the files up to there, unless one of them ends there.
+// HistoryAt identifies the events up to the position. The result is unknown (empty) if the files end before
+// that position. HistoryAt reads the files up to the position, unless one of them ends exactly there.
 func (c BackupChain) HistoryAt(position uint64) (api.History, error) {
 	if position == 0 {
 		return api.HistoryAt(0, 0, 0), nil
@@ -57,8 +57,8 @@ func (c BackupChain) HistoryAt(position uint64) (api.History, error) {
 	return "", nil
 }
 
-// LostBy reports whether a later state of the store cannot have come from the file's: it is at an
-// earlier Raft index, or has other contents at the same one. False proves nothing.
+// LostBy reports whether a later state of the store cannot descend from the file's state, because it is at an
+// earlier Raft index, or has other contents at the same index. A result of false proves nothing.
 func (f *BackupFile) LostBy(applied uint64, h api.History) bool {
 	return applied > 0 && applied < f.Applied || applied == f.Applied && h.Differs(f.History)
 }
@@ -79,9 +79,9 @@ func (c BackupChain) UndoneBy(later BackupChain) (bool, error) {
 	return d.undone != nil && d.old.err == nil, d.old.err
 }
 
-// Unchanged reports whether the store holds exactly what the chain ends with. It compares the last event
-// and all keys, and so needs no History of the files. It returns the store's, if the node knows it. A
-// store that sleeps is not woken.
+// Unchanged reports whether the store's contents equal the final state of the chain. It compares the last
+// event and all keys, so the files need not have a History. It also returns the store's History, if the node
+// knows it. A sleeping store is not woken.
 func (s *Store) Unchanged(ctx context.Context, c BackupChain) (same bool, _ api.History, _ error) {
 	if err := c.linked(); err != nil {
 		return false, "", err
@@ -120,8 +120,8 @@ func (s *Store) hasLast(ctx context.Context, t *backupTrailer) error {
 	})
 }
 
-// follows returns ErrBackupDiverged if a reply is of other events than the file has so far. The cluster
-// may be recovered between two requests.
+// follows returns ErrBackupDiverged if the History of a reply differs from that of the file's events so far.
+// The cluster may be recovered between two requests.
 func (j *backupJob) follows(h api.History) error {
 	if t := &j.out.summary; h.Events().Differs(t.Last.history(t.Position)) {
 		return j.store.lostEvent(t.Position)

@@ -9,11 +9,11 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// Keys lie in every file in their order. So files are compared and merged as they are read, with a
-// page of each in memory. Between these functions, a nil value says that a key is gone.
+// Every file has its keys in sorted order. So files are compared and merged as they are read, with one page
+// of each in memory. In these functions, a nil value means that the key was deleted.
 
-// Keys yields the keys as of the chain's last file, in their order. It ends with an error if they
-// are not what that file's summary says.
+// Keys yields the keys as of the chain's last file, in their order. It ends with an error if they do not
+// match that file's summary.
 func (c BackupChain) Keys() iter.Seq2[api.BackupKey, error] {
 	return func(yield func(api.BackupKey, error) bool) {
 		var digests api.Digester
@@ -32,7 +32,7 @@ func (c BackupChain) Keys() iter.Seq2[api.BackupKey, error] {
 	}
 }
 
-// mergedKeys yields of each key what the last file says that has it.
+// mergedKeys yields each key with its value from the last file that has the key.
 func (c BackupChain) mergedKeys() iter.Seq2[api.BackupKey, error] {
 	if len(c) == 1 {
 		return c[0].keys
@@ -85,7 +85,7 @@ func (f *BackupFile) keys(yield func(api.BackupKey, error) bool) {
 	}
 }
 
-// keyCursor stands at one of a sequence of keys. After an error there are no more.
+// keyCursor is a cursor over a sequence of keys. An error ends the sequence.
 type keyCursor struct {
 	key  api.BackupKey
 	more bool
@@ -101,7 +101,7 @@ func pullKeys(keys iter.Seq2[api.BackupKey, error]) *keyCursor {
 	return c
 }
 
-// take returns the key, and goes to the next one.
+// take returns the current key, and advances to the next one.
 func (c *keyCursor) take() api.BackupKey {
 	k := c.key
 	c.key, c.err, c.more = c.next()
@@ -148,12 +148,12 @@ func emitKeys(keys iter.Seq2[api.BackupKey, error], emit func(backupPage) error)
 
 // keyDiff compares the keys of a backup with later ones of its store.
 //
-// Within one history, an erasure is never taken back, and events that are gone stay gone. Later keys
-// that show otherwise are of another history, and the backup may have only stubs of their events.
+// Within one history, an erasure is never undone, and deleted events stay deleted. Later keys that show
+// otherwise belong to another history, and the backup may have only stubs of their events.
 type keyDiff struct {
 	old     *keyCursor
 	changed func(key, value []byte)
-	erased  map[api.Digest]bool // since the backup. Erasures sort before the states of streams
+	erased  map[api.Digest]bool // streams erased since the backup; erasures sort before stream states
 	undone  error
 }
 
@@ -161,7 +161,7 @@ func newKeyDiff(before BackupChain, changed func(key, value []byte)) *keyDiff {
 	return &keyDiff{old: pullKeys(before.Keys()), changed: changed, erased: make(map[api.Digest]bool)}
 }
 
-// add takes the next of the later keys.
+// add compares the next of the later keys.
 func (d *keyDiff) add(k api.BackupKey) {
 	for d.old.before(k.Key) {
 		d.drop()
@@ -185,14 +185,14 @@ func (d *keyDiff) end() {
 	}
 }
 
-// drop takes the backup's next key, which the later keys lack.
+// drop consumes the backup's next key, which the later keys lack.
 func (d *keyDiff) drop() {
 	old := d.old.take()
 	d.check(old, api.BackupKey{})
 	d.changed(old.Key, nil)
 }
 
-// check notes if a key has changed as it cannot within one history.
+// check sets d.undone if a key has changed in a way that is impossible within one history.
 func (d *keyDiff) check(old, later api.BackupKey) {
 	if d.undone != nil {
 		return
@@ -220,7 +220,7 @@ func newKeyChanges(out *backupWriter, before BackupChain) *keyChanges {
 	return c
 }
 
-// addPage takes the store's next keys.
+// addPage compares the store's next keys.
 func (c *keyChanges) addPage(keys []api.BackupKey) error {
 	for _, k := range keys {
 		c.add(k)

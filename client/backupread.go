@@ -20,22 +20,22 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// ErrNotBackup is matched by the error of OpenBackup for what is no whole backup: another file, a
-// damaged or a truncated one.
+// ErrNotBackup matches the error that OpenBackup returns for a file that is not a complete backup: a file of
+// another kind, or a damaged or truncated one.
 var ErrNotBackup = errors.New("not a whole backup")
 
-// BackupFile is a full backup or a part, as its two ends describe it.
+// BackupFile is a full backup or a part, as its header and trailer describe it.
 type BackupFile struct {
 	Name    string        `json:"name"` // for errors
 	Header  BackupHeader  `json:"header"`
-	Summary BackupSummary `json:"summary"` // of a part: with the files before it
-	SHA256  string        `json:"sha256"`  // of all the file but its last line, which says it
-	// Moment is when the store was in this state, by the clock that stamps its events. Where an
-	// older release was at work, it is when the file was finished.
+	Summary BackupSummary `json:"summary"` // for a part, includes the files before it
+	SHA256  string        `json:"sha256"`  // of the whole file except its last line, which states this sum
+	// Moment is when the store was in this state, by the clock that stamps its events. If an older release
+	// took part in the backup, it is when the file was finished.
 	Moment time.Time `json:"moment"`
-	// Applied is that of the store's api.Head at that moment; 0 in a file of 0.3.0.
+	// Applied is the store's api.Head.Applied at that moment. It is 0 in a file of 0.3.0.
 	Applied uint64 `json:"applied,omitempty"`
-	// History is that of the store at that moment; unknown where 0.4.0 was at work.
+	// History is the store's History at that moment. It is unknown if release 0.4.0 took part in the backup.
 	History api.History `json:"history,omitempty"`
 
 	file                *io.SectionReader
@@ -46,8 +46,8 @@ type BackupFile struct {
 // IsPart reports whether the file continues another one.
 func (f *BackupFile) IsPart() bool { return f.Header.Continues != "" }
 
-// ReadBackupFiles reads header and trailer of a file, or of several that stand one behind the other.
-// What lies between them is not looked at; see BackupChain.Check.
+// ReadBackupFiles reads the header and trailer of a file, or of several concatenated files. It does not read
+// the data in between; see BackupChain.Check.
 func ReadBackupFiles(name string, file io.ReaderAt, size int64) (BackupChain, error) {
 	var chain BackupChain
 	for {
@@ -92,7 +92,7 @@ func CheckBackupStart(name string, start []byte) error {
 	return nil
 }
 
-// readEnds narrows f.file to the last file in it, and reads that one's ends.
+// readEnds narrows f.file to the last of the concatenated files, and reads that file's header and trailer.
 func (f *BackupFile) readEnds() error {
 	if err := f.readHeader(); err != nil {
 		return err
@@ -149,7 +149,8 @@ func (f *BackupFile) readTrailer() (t backupTrailer, err error) {
 		return t, err
 	}
 	var length int64
-	if _, err := fmt.Sscanf(string(end), backupEnd+"%08d %64s\n", &length, &f.SHA256); err != nil || string(end) != endOf(length, f.SHA256) { // Sscanf takes more than was written
+	// Sscanf accepts more forms than endOf writes.
+	if _, err := fmt.Sscanf(string(end), backupEnd+"%08d %64s\n", &length, &f.SHA256); err != nil || string(end) != endOf(length, f.SHA256) {
 		return t, errCut
 	}
 	if f.stop = endAt - length; length <= 0 || f.stop < f.start {
@@ -161,7 +162,7 @@ func (f *BackupFile) readTrailer() (t backupTrailer, err error) {
 	return t, nil
 }
 
-// check holds the file against its checksum and its trailer. got is what a part continues.
+// check verifies the file against its checksum and its trailer. For a part, got summarizes the events before it.
 func (f *BackupFile) check(got BackupSummary) error {
 	h := sha256.New()
 	if _, err := io.Copy(h, io.NewSectionReader(f.file, 0, f.file.Size()-int64(backupEndSize))); err != nil {
@@ -174,7 +175,7 @@ func (f *BackupFile) check(got BackupSummary) error {
 		return err
 	}
 	want := f.Summary
-	if f.IsPart() { // its keys take the files before, too
+	if f.IsPart() { // checking its keys also needs the earlier files
 		want = want.ofEvents()
 	}
 	if got.Time = want.Time; got != want {
@@ -187,7 +188,7 @@ func (f *BackupFile) check(got BackupSummary) error {
 // lastEvent returns the mark of the event at the file's position.
 func (f *BackupFile) lastEvent() (eventMark, error) {
 	last := f.last
-	if last == (eventMark{}) && !f.IsPart() { // Data of 0.2.0: its trailer does not say it
+	if last == (eventMark{}) && !f.IsPart() { // Data of 0.2.0: its trailer has no mark
 		for e, err := range (BackupChain{f}).Events() {
 			if err != nil {
 				return last, err
@@ -202,13 +203,13 @@ func (f *BackupFile) lastEvent() (eventMark, error) {
 type backupPage struct {
 	kind byte
 	data []byte
-	last uint64 // position of its last event, or how many keys there are with it
+	last uint64 // position of its last event, or the number of keys up to its end
 
-	events []api.BackupEvent // of a page that was read, in its memory
+	events []api.BackupEvent // set for a page that was read; shares the memory of data
 	keys   []api.BackupKey
 }
 
-// pages yields the pages from a place in the file on. It ends with the first error.
+// pages yields the pages from an offset in the file onwards. It ends with the first error.
 func (f *BackupFile) pages(from int64) iter.Seq2[backupPage, error] {
 	return func(yield func(backupPage, error) bool) {
 		frames, err := zstd.NewReader(bufio.NewReader(io.NewSectionReader(f.file, from, max(0, f.stop-from))), zstd.WithDecoderConcurrency(1))

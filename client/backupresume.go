@@ -13,10 +13,10 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// ResumeBackup is Backup into a file that may hold the beginning of the same backup, from a call
-// that was interrupted. The events that are whole there are not fetched again, up to the first page
-// with a stream that has been erased since. Whatever else the file holds is overwritten. It starts over
-// if the file has only stubs of events that the store has again, as after a recovery.
+// ResumeBackup is like Backup, for a file that may hold the beginning of the same backup from an interrupted
+// call. It keeps the intact pages of events, up to the first page with a stream that has since been erased,
+// and overwrites the rest of the file. It starts over if the file has only stubs of events that the store has
+// again, as after a recovery.
 func (s *Store) ResumeBackup(ctx context.Context, file *os.File, o BackupOptions) (*BackupSummary, error) {
 	h, err := s.backupHeader(ctx, o.Continue)
 	if err != nil {
@@ -49,13 +49,13 @@ func cutAt(file *os.File, size int64) error {
 	return err
 }
 
-// adoptedStubs has, for each stream, the version of the last stub that an interrupted call has written.
-// The store may have gone back in time since, so its keys must confirm that these events are gone.
+// adoptedStubs has, for each stream, the version of the last stub that an interrupted call has written. The
+// store may have gone back in time since, so its keys must confirm that these events are deleted.
 type adoptedStubs map[string]uint64
 
 var errStaleStubs = errors.New("the resumed file has stubs of events that the store may have")
 
-// add notes the stubs of a page. Those of streams that are still erased need no key to confirm them.
+// add records the stubs of a page. Stubs of streams that are still erased need no key to confirm them.
 func (a adoptedStubs) add(events []api.BackupEvent, erased map[api.Digest]bool) {
 	for i := range events {
 		e := &events[i]
@@ -65,7 +65,7 @@ func (a adoptedStubs) add(events []api.BackupEvent, erased map[api.Digest]bool) 
 	}
 }
 
-// confirm forgets the stubs that the keys have as gone.
+// confirm forgets the stubs that the keys show as deleted.
 func (a adoptedStubs) confirm(keys []api.BackupKey) {
 	for i := 0; i < len(keys) && len(a) > 0; i++ {
 		if stream, first, ok := keys[i].FirstVersion(); ok && a[stream] < first {
@@ -74,8 +74,8 @@ func (a adoptedStubs) confirm(keys []api.BackupKey) {
 	}
 }
 
-// resumed returns a writer that comes after the file's last whole page of events; nil: the file
-// has nothing that is of use.
+// resumed returns a writer that continues after the file's last intact page of events, or nil if the file has
+// nothing usable.
 func (s *Store) resumed(ctx context.Context, file *os.File, h *BackupHeader, before BackupChain) (*backupWriter, error) {
 	f := &BackupFile{file: io.NewSectionReader(file, 0, math.MaxInt64)}
 	if was := &f.Header; f.readHeader() != nil || !was.SameStore(h) || was.Continues != h.Continues ||
@@ -113,9 +113,9 @@ func (s *Store) erasedHashes(ctx context.Context, incarnation uint64) (map[api.D
 	return hashes, nil
 }
 
-// adopt counts the file's header and its whole pages of events as written, up to the first page that
-// names an erased stream. A decoder without concurrency reads no further than it must, so the file's
-// offset tells where a page ends.
+// adopt counts the file's header and its intact pages of events as written, up to the first page that names
+// an erased stream. A decoder without concurrency reads no further than it must, so the file's offset shows
+// where a page ends.
 func (b *backupWriter) adopt(f *BackupFile, erased map[api.Digest]bool) (err error) {
 	isErased := func(e api.BackupEvent) bool { return len(erased) > 0 && erased[api.StreamHash(e.Stream)] }
 	if b.written, err = f.file.Seek(f.start, io.SeekStart); err != nil {

@@ -13,7 +13,8 @@ import (
 	"github.com/quorate/quorate/client"
 )
 
-// answered returns a client whose requests answer answers instead of a cluster, each in a goroutine of its own; nil: nobody does.
+// answered returns a client whose requests answer answers instead of a cluster, each in a goroutine of its
+// own; with nil, they get no answer.
 func answered(t *testing.T, prefix string, answer func(nc *nats.Conn, m *nats.Msg) []byte, opts ...client.Option) *client.Client {
 	t.Helper()
 	nc, err := nats.Connect(serverURL)

@@ -15,10 +15,10 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// ErrOutcomeUnknown is matched by the error of a write that may or may not have taken effect: ctx
-// ended, or the connection was closed, before an answer came. It is never returned by a read, and
-// never for a write that was surely refused. An append may be sent again with the same events,
-// whose ids were stamped by then: it is written once, and the answer tells.
+// ErrOutcomeUnknown is matched by the error of a write that may or may not have taken effect: ctx ended, or
+// the connection was closed, before an answer came. It is never returned by a read, and never for a write
+// that was definitely refused. An append may be sent again with the same events, which have ids by then. It
+// is written only once, and the reply gives the outcome.
 var ErrOutcomeUnknown error = api.ErrOutcomeUnknown
 
 // request is one call.
@@ -26,13 +26,13 @@ type request struct {
 	subject string
 	body    any
 	header  nats.Header
-	try     time.Duration // bounds one try; 0: the client's
-	inbox   bool          // it has one of its own, so that the cluster knows when nobody waits for the answer any more
-	wait    time.Duration // the cluster may wait so long before it answers; comes on top
-	final   *api.Error    // is not tried again, though another try may help; nil: there is none
-	first   time.Duration // when the next try goes, though this one may still be answered; 0: when its time is over
-	with    *gatherer     // it may go with others; nil: it goes alone
-	stream  string        // of an append: what its subject names
+	try     time.Duration // bounds one try; 0 means the client's default
+	inbox   bool          // use a separate inbox, so the cluster can detect that the caller stopped waiting
+	wait    time.Duration // how long the cluster may wait before it replies; added to try
+	final   *api.Error    // an error that is not retried although it is retryable; may be nil
+	first   time.Duration // when to send the second try while the first is pending; 0: after its timeout
+	with    *gatherer     // batches the request with others; nil if it is sent alone
+	stream  string        // for an append: the stream that its subject names
 }
 
 // retry says whether the request may be sent twice. A read always may.
@@ -50,7 +50,7 @@ func (r *request) reads() bool {
 	return !writes || fetches
 }
 
-// among is the append as one of several in a request.
+// among encodes the append as one of several in a request.
 func (r *request) among(payload []byte) json.RawMessage {
 	var trace *api.Trace
 	if r.header != nil {
@@ -62,23 +62,23 @@ func (r *request) among(payload []byte) json.RawMessage {
 	return api.Among(payload, r.stream, trace)
 }
 
-// firstTry is when the second try of what may be sent twice goes. A request that was at a leader when
-// it died gets no answer, and by then the next one reaches the new leader. Later tries have more
-// time, so a slow cluster gets each request twice, and no storm. Listening to leader events instead
-// would need permissions that not every client has.
+// firstTry is the delay before the second try of a request that may be sent twice. A request gets no reply if
+// its leader dies, and after this delay the next try reaches the new leader. Later tries have more time, so a
+// slow cluster gets each request twice, not a storm of retries. Listening to leader events instead would need
+// permissions that not every client has.
 //
-// The answer to the first try is heard all the same: nodes that reach no majority take longer to say
-// that nothing was written.
+// A reply to the first try is still accepted, because nodes that reach no majority take longer to report that
+// nothing was written.
 const firstTry = 1500 * time.Millisecond
 
-// retryPause lies between tries, doubled each time up to retryPauseMax.
+// retryPause is the pause between tries. It doubles each time, up to retryPauseMax.
 const (
 	retryPause    = 25 * time.Millisecond
 	retryPauseMax = 500 * time.Millisecond
 )
 
-// lostWait is how long an answer may still come when the connection was lost, to a request that is
-// not sent twice: a node that stops sends it by way of the next connection.
+// lostWait is how long a request that is not sent twice waits for its reply after the connection was lost. A
+// node that stops sends the reply over the client's next connection.
 const lostWait = time.Second
 
 // errLost ends the tries that were under way when the connection was lost: their replies will not
@@ -92,7 +92,7 @@ type slow struct{ answer <-chan answer }
 
 func (slow) Error() string { return "there is no answer yet" }
 
-// await returns the answer, or slow when it has not come by the time at which the next try goes.
+// await returns the answer, or slow when it has not come by the time the next try is due.
 func (r *request) await(ctx context.Context, got <-chan answer) ([]byte, error) {
 	var next <-chan time.Time
 	if r.first > 0 {
@@ -110,7 +110,7 @@ func (r *request) await(ctx context.Context, got <-chan answer) ([]byte, error) 
 	}
 }
 
-// call sends the request until it is answered for good or ctx is done, and returns the answer.
+// call sends the request until it is answered with a final reply or ctx is done, and returns the answer.
 func call[T any, P interface {
 	*T
 	Failure() *api.Error
@@ -143,12 +143,12 @@ func call[T any, P interface {
 		}
 		limit := r.try + r.wait
 		if r.first > 0 {
-			limit += lostWait // nobody waits for it alone, and nodes may need all of the time to refuse a read
+			limit += lostWait // other tries run meanwhile, and nodes may need the full limit to refuse a read
 		}
 		data, err := send(ctx, r, limit, payload)
 		r.first = 0
 		if err != nil {
-			r.with = nil // whatever has kept the others from an answer does not keep this one
+			r.with = nil // retry alone, so that whatever blocked the batch does not block this request
 		}
 		if s, ok := errors.AsType[slow](err); ok {
 			early = s.answer
@@ -174,14 +174,16 @@ func call[T any, P interface {
 		if isAnswer(first) {
 			last = first
 		}
-		if isAnswer(err) || last == nil || ctx.Err() == nil && !(isAnswer(last) && errors.Is(err, context.DeadlineExceeded)) { // silence says less than a refusal
+		// A refusal is more informative than a timeout.
+		if isAnswer(err) || last == nil || ctx.Err() == nil && !(isAnswer(last) && errors.Is(err, context.DeadlineExceeded)) {
 			last = err
 		}
 		if !again || maybe && r.retry() == api.RetryNever {
-			settled := isAnswer(err) && !maybe && r.retry() == api.RetrySafe // it found out what became of the earlier tries
+			settled := isAnswer(err) && !maybe && r.retry() == api.RetrySafe // the reply covers earlier tries too
 			return nil, explain(r, nil, err, (unknown || early != nil) && !settled)
 		}
-		if deadline, ok := ctx.Deadline(); ok && !maybe && isAnswer(err) && time.Until(deadline) < time.Since(began) { // the next answer would not be heard
+		// The next reply would arrive after the deadline.
+		if deadline, ok := ctx.Deadline(); ok && !maybe && isAnswer(err) && time.Until(deadline) < time.Since(began) {
 			return nil, explain(r, context.DeadlineExceeded, err, unknown || early != nil)
 		}
 		timer := time.NewTimer(max(pause/2+rand.N(pause), retryAfter(err)))
@@ -193,7 +195,7 @@ func call[T any, P interface {
 	}
 }
 
-// understood returns the result that a reply has, or why there is none.
+// understood decodes a reply, and returns its result or its error.
 func understood[T any, P interface {
 	*T
 	Failure() *api.Error
@@ -211,8 +213,8 @@ func understood[T any, P interface {
 	return (*T)(v), nil
 }
 
-// check refuses a subject that no node would hear of, since NATS takes none with an empty token, so
-// that it is not tried until ctx ends.
+// check refuses a subject that would reach no node, such as one with an empty token, which NATS does not
+// accept. Otherwise the request would be retried until ctx ends.
 func (c *Client) check(subject string) error {
 	p, refused := c.subjects.Parse(subject)
 	if refused != nil {
@@ -222,7 +224,7 @@ func (c *Client) check(subject string) error {
 	switch {
 	case known && verb.Name == "<name>": // of a subscription
 		refused = api.CheckSubscriptionName(p.Name)
-	case p.Name != "": // of a store or node too: they are told more by those who answer
+	case p.Name != "": // also for store and node names, which the server checks more closely
 		refused = api.CheckStreamName(p.Name)
 	}
 	if refused != nil {
@@ -244,7 +246,7 @@ func (c *Client) once(ctx context.Context, r request, limit time.Duration, paylo
 	try, lost := context.WithCancelCause(try)
 	defer lost(nil)
 	onLost := lost
-	if r.retry() != api.RetrySafe || r.inbox { // events that are fetched for nobody stay in flight
+	if r.retry() != api.RetrySafe || r.inbox { // events of an abandoned fetch stay in flight
 		onLost = func(why error) { time.AfterFunc(lostWait, func() { lost(why) }) }
 	}
 	defer c.losses.add(onLost)()
@@ -290,7 +292,8 @@ func retryable(err error) (again, maybe bool) {
 	case errors.Is(err, errNotUnderstood):
 		return false, true
 	case errors.As(err, &e):
-		return e.Retryable(), errors.Is(e, api.ErrOutcomeUnknown) || errors.Is(e, api.ErrTimeout) // a store may be created before anybody leads it
+		// ErrTimeout counts too, because a store may have been created although it has no leader yet.
+		return e.Retryable(), errors.Is(e, api.ErrOutcomeUnknown) || errors.Is(e, api.ErrTimeout)
 	case errors.Is(err, nats.ErrNoResponders):
 		return true, false
 	case errors.Is(err, nats.ErrReconnectBufExceeded): // it did not leave this process
@@ -311,7 +314,7 @@ func failedToWrite(err error) bool {
 	return ok && op.Op == "write"
 }
 
-// retryAfter returns how long the cluster says to wait.
+// retryAfter returns how long the cluster asks the client to wait.
 func retryAfter(err error) time.Duration {
 	var e *api.Error
 	if errors.As(err, &e) {
@@ -320,14 +323,15 @@ func retryAfter(err error) time.Duration {
 	return 0
 }
 
-// explain says what is known after the last try: a write without a definite answer is
-// ErrOutcomeUnknown, never a failure. ended is why ctx ended, if it did; the result matches it with
-// errors.Is, and the last answer of the cluster too.
+// explain returns the error to report after the last try. A write without a definite answer is
+// ErrOutcomeUnknown, never a failure. ended is why ctx ended, if it did. With errors.Is, the result matches
+// both ended and the cluster's last answer.
 func explain(r request, ended, last error, unknown bool) error {
 	if errors.Is(last, nats.ErrNoResponders) {
 		last = fmt.Errorf("%w: no node answers on %q; is this a Quorate cluster, and is it up? If it is still forming, quorate health shows what it is waiting for", last, r.subject)
 	}
-	if r.reads() && errors.Is(last, api.ErrOutcomeUnknown) { // as the leader says of a fetch that it did not finish; nothing is unknown to the caller
+	// The leader returns this for a fetch that it did not finish, but the caller has no outcome to be unsure of.
+	if r.reads() && errors.Is(last, api.ErrOutcomeUnknown) {
 		last = errors.New(last.Error())
 	}
 	switch {
@@ -342,16 +346,15 @@ func explain(r request, ended, last error, unknown bool) error {
 	return fmt.Errorf("%s: %w", r.subject, last)
 }
 
-// losses tells requests that wait when the connection they were sent on is lost, so that they are
-// not waited for in vain.
+// losses notifies waiting requests when their connection is lost, so that they do not wait for replies that
+// cannot arrive.
 type losses struct {
 	mu      sync.Mutex // guards what is below
 	next    uint64
 	waiting map[uint64]context.CancelCauseFunc
 }
 
-// add has lost called with errLost when the connection is lost. The function it returns takes that
-// back.
+// add registers lost to be called with errLost when the connection is lost. The returned function unregisters it.
 func (w *losses) add(lost context.CancelCauseFunc) (remove func()) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -138,7 +138,7 @@ func TestGarbledAnswer(t *testing.T) {
 	}
 }
 
-// TestNames: a name that NATS would deliver to nobody is refused at once, and no request is sent.
+// TestNames: a name that NATS would deliver to no node is refused at once, and no request is sent.
 func TestNames(t *testing.T) {
 	ctx := ctxFor(t)
 	cl := answered(t, "names", func(_ *nats.Conn, m *nats.Msg) []byte {
@@ -303,7 +303,7 @@ func TestFollow(t *testing.T) {
 	}
 }
 
-// TestTrace: what caused an append is kept with its events and goes on to what they cause.
+// TestTrace: what caused an append is kept with its events and is passed on to what they cause.
 func TestTrace(t *testing.T) {
 	ctx, st := ctxFor(t), newStore(t, "tracing")
 	const parent = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01"

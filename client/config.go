@@ -10,16 +10,16 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// ChangeStores creates, changes and drops stores together: all changes are made, or none. It returns
-// once the stores have followed. When versions are not as expected, the error matches
-// api.ErrCondition and names all of them.
+// ChangeStores creates, changes and drops stores together: all changes are made, or none. It returns once the
+// changes have taken effect in the stores. When versions are not as expected, the error matches
+// api.ErrCondition and names every mismatch.
 func (c *Client) ChangeStores(ctx context.Context, changes ...api.StoreChange) (*api.ConfigTxnResponse, error) {
 	return c.ChangeStoresOnce(ctx, api.ConfigTxnRequest{Changes: changes})
 }
 
-// ChangeStoresOnce is ChangeStores for who may send the same request again, after a restart for
-// instance: with the same RequestID it is carried out once, and answers the first result. An id that
-// was used for other changes is refused with api.ErrEventIDConflict.
+// ChangeStoresOnce is like ChangeStores, for a caller that may send the same request again, such as after a
+// restart. A request with the same RequestID is carried out only once, and returns the first result. An id
+// that was used for other changes is refused with api.ErrEventIDConflict.
 func (c *Client) ChangeStoresOnce(ctx context.Context, r api.ConfigTxnRequest) (*api.ConfigTxnResponse, error) {
 	if r.RequestID == "" {
 		r.RequestID = nuid.Next()
@@ -29,10 +29,9 @@ func (c *Client) ChangeStoresOnce(ctx context.Context, r api.ConfigTxnRequest) (
 	})
 }
 
-// SubmitStore leaves a put of the store's record with a node, which writes it as soon as the
-// configuration has a leader. It returns once that node has it on its disk. Give it an
-// ExpectedVersion unless it may replace what others change meanwhile. Submission tells how far it
-// is.
+// SubmitStore hands a put of the store's record to a node, which writes it as soon as the configuration has a
+// leader. It returns once that node has the request on its disk. Set ExpectedVersion unless the put may
+// overwrite changes that others make meanwhile. Submission reports its state.
 func (c *Client) SubmitStore(ctx context.Context, name string, r api.ConfigSubmitPutRequest) (*api.SubmissionResponse, error) {
 	if r.RequestID == "" {
 		r.RequestID = nuid.Next()
@@ -40,7 +39,7 @@ func (c *Client) SubmitStore(ctx context.Context, name string, r api.ConfigSubmi
 	return call[api.SubmissionResponse](ctx, c, request{subject: c.subjects.Submit("put", name), body: r})
 }
 
-// SubmitDeleteStore does the same with the deletion of a store.
+// SubmitDeleteStore is like SubmitStore, for the deletion of a store.
 func (c *Client) SubmitDeleteStore(ctx context.Context, name string, r api.ConfigSubmitDeleteRequest) (*api.SubmissionResponse, error) {
 	if r.RequestID == "" {
 		r.RequestID = nuid.Next()
@@ -48,13 +47,13 @@ func (c *Client) SubmitDeleteStore(ctx context.Context, name string, r api.Confi
 	return call[api.SubmissionResponse](ctx, c, request{subject: c.subjects.Submit("delete", name), body: r})
 }
 
-// Submission says how far a submission is, or whether a transaction is written.
+// Submission reports the state of a submission, or whether a transaction was written.
 func (c *Client) Submission(ctx context.Context, id string) (*api.SubmissionResponse, error) {
 	return call[api.SubmissionResponse](ctx, c, request{subject: c.subjects.Read(api.ConfigStore, "submission", id), body: struct{}{}})
 }
 
-// LocalStoreRecord returns what the node that the client is connected to knows of the store's record.
-// It works without a leader, and may be behind.
+// LocalStoreRecord returns the store's record as the connected node knows it. It works without a leader, and
+// the record may be stale.
 func (c *Client) LocalStoreRecord(ctx context.Context, name string) (*api.StoreRecord, error) {
 	res, err := call[api.ConfigGetResponse](ctx, c, request{subject: c.subjects.Read(api.ConfigStore, "get", name), body: api.ReadOptions{Consistency: api.Local}})
 	if err != nil {
@@ -63,7 +62,7 @@ func (c *Client) LocalStoreRecord(ctx context.Context, name string) (*api.StoreR
 	return res.StoreRecord, nil
 }
 
-// StoreHistory reads a page of the changes of a store's record, also of one that is deleted.
+// StoreHistory reads a page of the changes of a store's record, even if the store is deleted.
 func (c *Client) StoreHistory(ctx context.Context, name string, r api.ConfigHistoryRequest) (*api.ConfigHistoryResponse, error) {
 	return call[api.ConfigHistoryResponse](ctx, c, request{subject: c.subjects.Read(api.ConfigStore, "history", name), body: r})
 }
@@ -76,16 +75,17 @@ func (c *Client) StoreChanges(ctx context.Context, r api.ConfigChangesRequest) (
 	})
 }
 
-// WatchStores yields the changes after the position of all stores that the user has a role for, in
-// their order, and goes on with those that come: without a gap or a double, whatever happens to leaders, nodes and
-// connections meanwhile. To go on after a restart, begin behind the position of the last change that
-// was processed; one that the cluster has not got to matches api.ErrPositionUnknown, and the cluster
-// is another one. It ends when ctx is done, or with the first error that trying again does not help;
-// either is yielded last.
+// WatchStores yields, in order, the changes after the position of all stores that the user has a role for,
+// and then waits for new ones. It yields no gaps or duplicates, whatever happens to leaders, nodes and
+// connections. To resume after a restart, pass the position of the last processed change. A position that the
+// cluster has not reached comes from another cluster, and the error matches api.ErrPositionUnknown. The
+// sequence ends when ctx is done, or at the first error that a retry cannot fix. In both cases the error is
+// yielded last.
 func (c *Client) WatchStores(ctx context.Context, after uint64) iter.Seq2[api.ConfigEvent, error] {
 	return func(yield func(api.ConfigEvent, error) bool) {
-		for wait := 0; ; wait = int(followWait / time.Millisecond) { // a position that there is not is told at once
-			page, err := c.StoreChanges(ctx, api.ConfigChangesRequest{ // what a node has is committed, so it needs no leader
+		for wait := 0; ; wait = int(followWait / time.Millisecond) { // no wait at first, to detect a bad position
+			// A node has only committed changes, so this read needs no leader.
+			page, err := c.StoreChanges(ctx, api.ConfigChangesRequest{
 				ReadOptions: api.ReadOptions{Consistency: api.Local}, After: after, Limit: defaultPageSize, WaitMS: wait,
 			})
 			if err != nil {
@@ -102,12 +102,12 @@ func (c *Client) WatchStores(ctx context.Context, after uint64) iter.Seq2[api.Co
 	}
 }
 
-// ReportBackup tells the cluster of a good backup of the store, or how often one is expected.
+// ReportBackup reports a good backup of the store to the cluster, or sets how often a backup is expected.
 func (c *Client) ReportBackup(ctx context.Context, store string, r api.BackupReportRequest) (*api.BackupStatusResponse, error) {
 	return call[api.BackupStatusResponse](ctx, c, request{subject: c.subjects.Write(api.ConfigStore, "backup", store), body: r})
 }
 
-// BackupStatus returns what the cluster was told of the store's backups.
+// BackupStatus returns what has been reported to the cluster about the store's backups.
 func (c *Client) BackupStatus(ctx context.Context, store string, o api.ReadOptions) (*api.BackupStatusResponse, error) {
 	return call[api.BackupStatusResponse](ctx, c, request{subject: c.subjects.Read(api.ConfigStore, "backup", store), body: o})
 }

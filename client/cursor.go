@@ -10,22 +10,22 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// cursor is how far a read is.
+// cursor is the position of a read.
 //
-// The first page is as consistent as the caller wants it. Later pages do not ask the leader: it is
-// enough that the node has all that the first page knew of (min_position). So a catch-up read sees
-// every write that was acknowledged before it began, and costs the leader one question. With Follow,
-// later pages need no min_position, because the read goes on at the end.
+// The first page has the consistency that the caller asked for. Later pages do not involve the leader: it is
+// enough that the node has everything that the first page knew of (min_position). So a catch-up read sees
+// every write that was acknowledged before it began, and costs the leader one request. With Follow, later
+// pages need no min_position, because the read keeps waiting at the end.
 type cursor struct {
 	store *Store
 	o     ReadOptions // Limit counts down
 	ask   pageRequest
 
-	demand      api.ReadOptions // of the next page
-	next        *uint64         // where it begins; nil: at the end
-	incarnation uint64          // that is read; 0: not known
+	demand      api.ReadOptions // options for the next page
+	next        *uint64         // where the next page begins; nil means the end
+	incarnation uint64          // the incarnation being read; 0 if unknown
 	told        uint64          // the incarnation of the last page
-	remembered  bool            // next is the caller's, and the store is not known to have got there
+	remembered  bool            // next came from the caller, and the store is not known to have reached it
 	atOnce      bool            // the next request does not wait for events
 	done        bool
 }
@@ -44,7 +44,7 @@ func (s *Store) newCursor(ctx context.Context, o ReadOptions, ask pageRequest) (
 	return c, nil
 }
 
-// seekEnd moves behind all that is there already.
+// seekEnd moves the cursor past all existing events.
 func (c *cursor) seekEnd(ctx context.Context) error {
 	last := uint64(theEnd)
 	res, err := call[api.ReadResponse](ctx, c.store.client, c.ask(c.demand, 0, &last, 1, 0))
@@ -61,7 +61,7 @@ func (c *cursor) seekEnd(ctx context.Context) error {
 	return nil
 }
 
-// request is the one for the next page. With wait, a follower's request waits for events.
+// request builds the request for the next page. With wait and Follow, the request waits for events.
 func (c *cursor) request(demand api.ReadOptions, of uint64, wait bool) request {
 	size, waitMS := cmp.Or(max(c.o.PageSize, 0), defaultPageSize), 0
 	if c.o.Limit > 0 {
@@ -73,7 +73,7 @@ func (c *cursor) request(demand api.ReadOptions, of uint64, wait bool) request {
 	return c.ask(demand, of, c.next, size, waitMS)
 }
 
-// fetch returns the next page. It refuses a remembered position that the store never got to.
+// fetch returns the next page. It refuses a position from the caller that the store never reached.
 func (c *cursor) fetch(ctx context.Context) (*api.ReadResponse, error) {
 	for {
 		res, err := c.fetchOnce(ctx)
@@ -91,7 +91,8 @@ func (c *cursor) fetch(ctx context.Context) (*api.ReadResponse, error) {
 		switch {
 		case errors.Is(err, api.ErrPositionUnknown):
 			return nil, notThisStore{err}
-		case c.o.Follow && errors.Is(err, api.ErrStreamNotFound) && ctx.Err() == nil: // the node waited for it, and will again
+		// The node's wait for the stream has ended, so wait again.
+		case c.o.Follow && errors.Is(err, api.ErrStreamNotFound) && ctx.Err() == nil:
 		default:
 			return res, err
 		}
@@ -107,7 +108,7 @@ func (c *cursor) fetchOnce(ctx context.Context) (*api.ReadResponse, error) {
 	}
 	r.final = api.ErrPositionAhead
 	res, err := call[api.ReadResponse](ctx, c.store.client, r)
-	// A lagging node, or another store that is not so far: a linearizable page tells which.
+	// Either the node lags, or this is another store that has not come so far. A linearizable read shows which.
 	if errors.Is(err, api.ErrPositionAhead) || errors.Is(err, api.ErrRestoring) && c.demand.Consistency == api.Local {
 		res, err = call[api.ReadResponse](ctx, c.store.client, c.request(api.ReadOptions{}, 0, true))
 	}
@@ -117,7 +118,7 @@ func (c *cursor) fetchOnce(ctx context.Context) (*api.ReadResponse, error) {
 	return c.store.continued(ctx, c.incarnation, c.demand.Consistency != api.Local, c.request(api.ReadOptions{}, c.incarnation, false))
 }
 
-// advance moves behind the page, and tells the caller's hooks of it.
+// advance moves the cursor past the page, and calls the caller's hooks.
 func (c *cursor) advance(res *api.ReadResponse) {
 	if c.o.OnPage != nil {
 		c.o.OnPage()
@@ -134,16 +135,16 @@ func (c *cursor) advance(res *api.ReadResponse) {
 	c.o.Limit = max(c.o.Limit-len(res.Events), 0)
 }
 
-// notThisStore is the error of a read that was to go on at a position of another store.
+// notThisStore is the error of a read that tried to resume at a position of another store.
 type notThisStore struct{ error }
 
 func (n notThisStore) Is(target error) bool { return target == ErrStoreRecreated }
 func (n notThisStore) Unwrap() error        { return n.error }
 
-// continued asks for the page r once more, when one was answered by another incarnation than of,
-// which was read so far: the node says whether what was read is in this store too. proven says that
-// the other one is what the leader knows. If it is not, and is older, a node has come back and not
-// heard yet that the store was dropped, since incarnations only grow: it is asked again.
+// continued repeats the request r after a page came from another incarnation than of, the one read so far.
+// The node reports whether the events read so far are in this store too. proven means that the leader has
+// confirmed the other incarnation. Incarnations only grow, so an older, unproven one comes from a node that
+// has come back and not yet learned that the store was dropped. In that case the request is repeated.
 func (s *Store) continued(ctx context.Context, of uint64, proven bool, r request) (*api.ReadResponse, error) {
 	for {
 		res, err := call[api.ReadResponse](ctx, s.client, r)
@@ -166,8 +167,8 @@ func (s *Store) continued(ctx context.Context, of uint64, proven bool, r request
 	}
 }
 
-// beyond is the error for who wants to go on at next, when the store never got there: the page says
-// where it ends. It is nil for all others.
+// beyond returns an error if the page shows that the store ends before next, the point at which the caller
+// wants to resume. Otherwise it returns nil.
 func beyond(page *api.ReadResponse, next uint64) error {
 	switch {
 	case len(page.Events) > 0 || !page.End:

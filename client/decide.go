@@ -10,39 +10,38 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// Decision is a decision that must hold against everything it was made from: the events that Query
-// selects, in whatever streams they are. That is the dynamic consistency boundary (dcb.events):
-// nothing is locked, and a decision conflicts only with events that it would have looked at.
+// Decision describes a decision that must stay consistent with everything it was based on: the events that
+// Query selects, in any stream. This is a dynamic consistency boundary (dcb.events). Nothing is locked, and a
+// decision conflicts only with events that it would have read.
 type Decision[S any] struct {
-	// Query selects what the decision depends on. In it, stream prefixes need types, type prefixes
-	// or tags beside them.
+	// Query selects the events that the decision depends on. An item with stream prefixes also needs types,
+	// type prefixes or tags.
 	Query api.Query
-	// State is what Evolve begins with. When it holds maps or pointers, make it anew for every
-	// decision.
+	// State is the initial state for Evolve. If it holds maps or pointers, create a new one for every decision.
 	State S
 	// Evolve returns the state after an event.
 	Evolve func(S, api.Event) (S, error)
-	// Decide returns the events to append, or why there are none. Every event may name its stream;
-	// those that do not go to Stream. It may be called several times, and must have no effects of
-	// its own.
+	// Decide returns the events to append, or an error that explains why there are none. An event may name
+	// its stream, and otherwise goes to Stream. Decide may be called several times, and must have no side
+	// effects.
 	Decide func(S) ([]api.NewEvent, error)
-	// Stream is where events go that name none.
+	// Stream is the stream for events that do not name one.
 	Stream string
-	// Attempts bounds how often it is decided anew because something was written meanwhile.
+	// Attempts limits how often the decision is made when matching events keep being written meanwhile.
 	// Default: 30.
 	Attempts int
 }
 
 const defaultAttempts = 30
 
-// Decide reads what the decision depends on, decides, and appends the events if nothing that it
-// depends on was written meanwhile; if something was, it reads that and decides again. It returns
-// the state that was decided on, and where the events are; a decision for no events appends nothing
-// and returns no response.
+// Decide reads the events that the decision depends on, decides, and appends the resulting events unless a
+// matching event was written meanwhile. In that case it reads the new events and decides again. It returns
+// the state that the decision was based on, and the result of the append. If the decision has no events,
+// nothing is appended and the response is nil.
 //
-// The error of d.Decide is returned as it is. When the attempts are used up the error matches
-// api.ErrCondition; when the store was dropped and created again since it was read first,
-// ErrStoreRecreated, unless that happens between the last read and the append.
+// The error of d.Decide is returned unchanged. When the attempts are used up, the error matches
+// api.ErrCondition. If the store was dropped and recreated since the first read, the error matches
+// ErrStoreRecreated, unless that happened between the last read and the append.
 func Decide[S any](ctx context.Context, s *Store, d Decision[S]) (S, *api.AppendSeveralResponse, error) {
 	known := decided[S]{state: d.State}
 	attempts := d.Attempts
@@ -73,8 +72,8 @@ func Decide[S any](ctx context.Context, s *Store, d Decision[S]) (S, *api.Append
 	}
 }
 
-// giveWay waits for a moment, longer with every attempt, so that those who decide on the same
-// events do not all fail one another.
+// giveWay waits for a random time that grows with each attempt, so that clients that decide on the same
+// events do not keep failing each other.
 func giveWay(ctx context.Context, attempt int) {
 	timer := time.NewTimer(rand.N(time.Millisecond << min(attempt, 6)))
 	defer timer.Stop()
@@ -84,14 +83,14 @@ func giveWay(ctx context.Context, attempt int) {
 	}
 }
 
-// decided is what a decision is made on.
+// decided is the state that a decision is based on.
 type decided[S any] struct {
 	state S
-	after uint64 // how far it has looked
-	of    uint64 // the incarnation of the store that it looked at; 0: none has been told
+	after uint64 // the position up to which the store was read
+	of    uint64 // the incarnation that was read; 0 if not known yet
 }
 
-// fold evolves the state by what the query selects behind what it has looked at.
+// fold evolves the state with the matching events after k.after.
 func (k *decided[S]) fold(ctx context.Context, s *Store, d *Decision[S]) error {
 	for {
 		r := request{

@@ -6,20 +6,21 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// Deliveries lists up to limit of the events that are in flight or delayed, the longest first.
+// Deliveries lists up to limit of the events that are in flight or delayed, beginning with those that have
+// waited longest.
 func (p *Subscription) Deliveries(ctx context.Context, limit int) (*api.DeliveriesResponse, error) {
 	return call[api.DeliveriesResponse](ctx, p.store.client, p.read("deliveries", api.DeliveriesRequest{Limit: limit}))
 }
 
-// Drop has the subscription forget parked events for good. After a time-out, a request for all is
-// not retried, and is ErrOutcomeUnknown: others may have been parked since.
+// Drop permanently removes parked events from the subscription. A request for all events is not retried after
+// a timeout, because more events may have been parked since. The error is then ErrOutcomeUnknown.
 func (p *Subscription) Drop(ctx context.Context, r api.SubscriptionDropRequest) (*api.SubscriptionAckResponse, error) {
 	drop := p.write("drop", r)
 	drop.final = api.ErrFeature // an upgrade takes longer than a request waits
 	return call[api.SubscriptionAckResponse](ctx, p.store.client, drop)
 }
 
-// Outcomes says what has become of an event at each subscription of the store.
+// Outcomes returns the state of an event in each subscription of the store.
 func (s *Store) Outcomes(ctx context.Context, r api.OutcomesRequest) (*api.DeliveriesResponse, error) {
 	return call[api.DeliveriesResponse](ctx, s.client, request{subject: s.client.subjects.Read(s.name, "outcomes", ""), body: r})
 }

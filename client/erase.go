@@ -8,26 +8,26 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// EraseStream deletes the stream forever, and has every node take its data, metadata, tags, ids and
-// name out of all files. It returns when the stream is gone for readers; Erased tells of the files.
-// It may be called again.
+// EraseStream deletes the stream permanently, and makes every node remove its data, metadata, tags, ids and
+// name from all files. It returns once the stream cannot be read any more; Erased reports on the files. It is
+// safe to call again.
 func (s *Store) EraseStream(ctx context.Context, stream string, r api.EraseRequest) (*api.EraseResponse, error) {
 	return call[api.EraseResponse](ctx, s.client, request{subject: s.client.subjects.Write(s.name, "erase", stream), body: r})
 }
 
-// Erased returns a page of the store's erasures, and how far each node and each follower is with them.
+// Erased returns a page of the store's erasures, and the progress of each node and each follower with them.
 func (s *Store) Erased(ctx context.Context, r api.ErasedRequest) (*api.ErasedResponse, error) {
 	return call[api.ErasedResponse](ctx, s.client, request{subject: s.client.subjects.Read(s.name, "erased", ""), body: r})
 }
 
-// AckErased notes that the subscription's consumers have followed the erasures up to a number. Erased
-// leaves them out when it is given the subscription. Call it with UpTo 0 when a consumer starts, so
-// that the subscription is listed as a follower before it has followed an erasure.
+// AckErased records that the subscription's consumers have processed the erasures up to a number. Erased
+// omits those erasures when its request names the subscription. Call AckErased with UpTo 0 when a consumer
+// starts, so that the subscription is listed as a follower before its first erasure.
 func (s *Store) AckErased(ctx context.Context, subscription string, r api.ErasedAckRequest) (*api.ErasedAckResponse, error) {
 	return call[api.ErasedAckResponse](ctx, s.client, request{subject: s.client.subjects.Write(s.name, "erased_ack", subscription), body: r})
 }
 
-// Erasures yields the store's erasures behind the one with the number, in their order.
+// Erasures yields, in order, the store's erasures with a number greater than after.
 func (s *Store) Erasures(ctx context.Context, after uint64) iter.Seq2[api.Erasure, error] {
 	return s.erasures(ctx, api.ErasedRequest{After: after}, 0)
 }
@@ -35,7 +35,7 @@ func (s *Store) Erasures(ctx context.Context, after uint64) iter.Seq2[api.Erasur
 // errFewReplicas ends the erasures of a deleted store, if there may have been more.
 var errFewReplicas = errors.New("too few of its replicas are left in removed/, and those may have missed some")
 
-// erasures fails unless all pages are of the incarnation; 0: of that of the first.
+// erasures fails unless all pages come from the given incarnation, or from that of the first page if it is 0.
 func (s *Store) erasures(ctx context.Context, from api.ErasedRequest, incarnation uint64) iter.Seq2[api.Erasure, error] {
 	return func(yield func(api.Erasure, error) bool) {
 		r, of := from, incarnation

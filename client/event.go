@@ -7,9 +7,9 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// Event makes an event whose data is v as JSON. It panics when v cannot be JSON, which is a mistake
-// in the program: a channel, a function, a NaN. As with encoding/json, bytes in the strings of v
-// that are not UTF-8 become U+FFFD; use []byte for those.
+// Event returns an event whose data is v as JSON. It panics when v cannot be encoded as JSON, which is a
+// mistake in the program: a channel, a function, a NaN. As with encoding/json, bytes in the strings of v that
+// are not UTF-8 become U+FFFD; use []byte for those.
 func Event(typ string, v any, tags ...string) api.NewEvent {
 	data, err := api.Marshal(v)
 	if err != nil {

@@ -22,7 +22,7 @@ func connect() (*client.Client, func()) {
 	return client.New(nc), nc.Close
 }
 
-// Create a store, append to a stream, meet a conflict, read.
+// Create a store, append to a stream, run into a conflict, and read.
 func Example() {
 	nc, err := nats.Connect(serverURL, nats.MaxReconnects(-1)) // nats://127.0.0.1:4222 after make run
 	if err != nil {
@@ -60,7 +60,7 @@ func Example() {
 	// 0 OrderPlaced {"total":12}
 }
 
-// Move money: two streams, all or none, if the one that is charged is where it was read.
+// Move money: two streams, all or none, if the charged account has not changed since it was read.
 func ExampleStore_AppendSeveral() {
 	cl, done := connect()
 	defer done()
@@ -83,8 +83,9 @@ func ExampleStore_AppendSeveral() {
 	// account-2 is at version 0
 }
 
-// Read what there is and go on with what comes: no gap and no double between them, also when leaders change and connections are lost. A projection keeps the position of the last event
-// it has worked in, together with its own state, and begins there the next time.
+// Read the existing events and then follow new ones, without gaps or duplicates, even when leaders change and
+// connections are lost. A projection keeps the position of the last event it has applied, together with its
+// own state, and begins there the next time.
 func ExampleStore_ReadAll() {
 	cl, done := connect()
 	defer done()
@@ -108,7 +109,7 @@ func ExampleStore_ReadAll() {
 		}
 		sum, position = sum+n, e.Position
 		fmt.Println(position, sum)
-		if position == 2 { // while it follows, something comes
+		if position == 2 { // an event arrives while the read follows
 			if _, err := st.Append(ctx, "counter", []api.NewEvent{client.Event("Added", 3)}, client.Any); err != nil {
 				log.Fatal(err)
 			}
@@ -123,7 +124,7 @@ func ExampleStore_ReadAll() {
 	// 3 6
 }
 
-// Take a user name, if nobody has it: there is no stream that all names are in, and no lock.
+// Take a user name, if it is free. This needs no lock, and no stream that holds all names.
 func ExampleDecide() {
 	cl, done := connect()
 	defer done()
@@ -244,7 +245,7 @@ func ExampleStore_Append_outcomeUnknown() {
 		log.Fatal(err)
 	}
 	st := cl.Store("retried")
-	events := []api.NewEvent{client.Event("Paid", 5)} // their ids are stamped by the first try, and stay
+	events := []api.NewEvent{client.Event("Paid", 5)} // the first try assigns the ids, and retries keep them
 	for {
 		ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 		res, err := st.Append(ctx, "order-1", events, client.NoStream)
@@ -262,7 +263,8 @@ func ExampleStore_Append_outcomeUnknown() {
 	// version 0
 }
 
-// Consumers of a durable subscription share its events. The cluster remembers what was acknowledged, whoever acknowledged it; the rest is delivered again.
+// Consumers of a durable subscription share its events. The cluster remembers what was acknowledged by any
+// consumer; the rest is delivered again.
 func ExampleSubscription_Messages() {
 	cl, done := connect()
 	defer done()

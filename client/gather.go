@@ -13,74 +13,73 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// gatherer sends the appends to one store. An append that comes alone goes at once, as a request of
-// its own, and so does one beside it. Further ones gather, and go as one request when an answer
-// comes. So nobody waits for company, and the more callers there are, the more appends share a
-// request.
+// gatherer batches the appends to one store. An append that arrives alone is sent at once, as its own
+// request, and so is a second concurrent one. Further appends queue up, and are sent as one request when a
+// reply arrives. So no append waits for a batch to fill, and the more callers there are, the more appends
+// share a request.
 //
-// Callers who were answered together often have their next appends at the same time. So nothing goes
-// until each of them has woken, and has had a moment of the processor; that needs no timer. Otherwise
-// they would part into two halves, of which one always waits for the other's answer.
+// Callers that got their replies together often send their next appends at the same time. So nothing is sent
+// until each of them has woken and had a chance to run, which needs no timer. Otherwise they would split into
+// two halves, of which one always waits for the other's reply.
 //
-// Beside a request of several appends the next one goes only when it is large. The leader would
-// write a small one later anyway, and whoever is answered meanwhile can join it.
+// While a request with several appends is in flight, the next one is sent only if it is large. The leader
+// would write a small one later anyway, and callers that get a reply meanwhile can still join it.
 //
-// Each append is still a call of its own: it tries again by itself, and its context ends only its
-// own wait.
+// Each append is still a separate call: it retries independently, and its context ends only its own wait.
 type gatherer struct {
 	client *Client
 	store  string
 
 	mu      sync.Mutex  // guards what follows
-	out     int         // requests under way
-	shared  int         // those of several appends
-	turn    uint64      // in which they left; see unblock
-	waiting []*gathered // in the order in which they came
-	bytes   int         // of what waits
-	last    time.Time   // when a request was answered
-	parted  time.Time   // the same, if it had several appends; otherwise zero
-	waking  int         // callers who have an answer, and have not run since
-	sending bool        // a goroutine publishes what waits
-	watched bool        // unblock is to be called
+	out     int         // requests in flight
+	shared  int         // requests in flight that have several appends
+	turn    uint64      // the generation of the requests in flight; see unblock
+	waiting []*gathered // in order of arrival
+	bytes   int         // size of the waiting appends
+	last    time.Time   // when the last reply arrived
+	parted  time.Time   // equal to last if that request had several appends, otherwise zero
+	waking  int         // callers that have a reply, and have not run since
+	sending bool        // a goroutine is publishing the waiting appends
+	watched bool        // a call of unblock is scheduled
 
-	takes  bool      // the store's leader takes several appends in a request
-	asking bool      // it is being asked
-	again  time.Time // it is not asked before
+	takes  bool      // the store's leader accepts several appends in a request
+	asking bool      // a probe for that is in flight
+	again  time.Time // the earliest time for the next probe
 }
 
 const (
-	underWay = 2   // requests that appends wait for
-	large    = 128 // appends in a request that goes beside another one of several
-	// An append of more bytes goes at once: that it shares a request saves nothing.
+	underWay = 2   // requests in flight at which further appends wait
+	large    = 128 // appends needed to send a request while another batch is in flight
+	// A larger append is sent at once, because sharing a request would save nothing.
 	aloneBytes = 64 << 10
-	// What gathers goes when it is as much as a request should have, as long as there are fewer
-	// requests than mostUnderWay: together they have no more appends than a leader takes.
+	// A full batch is sent at once, as long as fewer than mostUnderWay requests are in flight. Together they
+	// have no more appends than a leader accepts.
 	fullBytes    = 512 << 10
 	fullNumber   = 500
 	mostUnderWay = 4
-	// When none is answered for so long, requests hold nothing up any more: the leader may have died
-	// with them.
+	// If no reply arrives for this long, the requests in flight stop holding appends back, because the leader
+	// may have died.
 	patience = 50 * time.Millisecond
-	// So long after several callers were answered together they may come back together.
+	// For this long after a batch was answered, its callers may come back with their next appends.
 	mayReturn = 500 * time.Microsecond
-	// Until a leader is asked again that did not take several appends: the client may be
-	// given the permission.
+	// How long to wait before probing again after a leader did not accept several appends. The client may be
+	// granted the permission meanwhile.
 	takesAgain = 10 * time.Second
 )
 
 // gathered is an append that waits to be sent, or for its answer.
 type gathered struct {
 	request request
-	payload []byte          // as it goes alone
-	among   json.RawMessage // as it goes with others
+	payload []byte          // the encoding for a request of its own
+	among   json.RawMessage // the encoding for a batch
 	limit   time.Duration
 	came    time.Time
-	answer  chan answer // takes one
+	answer  chan answer // capacity 1
 
 	// Guarded by the gatherer's mu.
 	sent   bool
 	waking bool // it counts in the gatherer's waking
-	left   bool // its caller waits no more
+	left   bool // its caller has stopped waiting
 }
 
 // answer is a reply, or why there is none.
@@ -89,7 +88,7 @@ type answer struct {
 	err  error
 }
 
-// errAlone says that an append was not carried out with the others, and is to be sent by itself.
+// errAlone means that an append was not carried out with its batch, and must be sent separately.
 var errAlone = errors.New("the append has to go alone")
 
 // unsent is the error of a request that did not leave this process.
@@ -97,7 +96,7 @@ type unsent struct{ error }
 
 func (u unsent) Unwrap() error { return u.error }
 
-// gathererOf returns the store's.
+// gathererOf returns the store's gatherer.
 func (c *Client) gathererOf(store string) *gatherer {
 	g, ok := c.gatherers.Load(store)
 	if !ok {
@@ -106,7 +105,7 @@ func (c *Client) gathererOf(store string) *gatherer {
 	return g.(*gatherer)
 }
 
-// once is Client.once, in company if there is some.
+// once is like Client.once, but batches the append with others if there are any.
 func (g *gatherer) once(ctx context.Context, r request, limit time.Duration, payload []byte) ([]byte, error) {
 	if len(payload) > aloneBytes {
 		return g.client.once(ctx, r, limit, payload)
@@ -134,8 +133,8 @@ func (g *gatherer) once(ctx context.Context, r request, limit time.Duration, pay
 	return data, err
 }
 
-// leave is told that a caller waits no more, and reports whether its append was sent. Otherwise it
-// never is.
+// leave records that a caller has stopped waiting, and reports whether its append was sent. If it was not, it
+// never will be.
 func (g *gatherer) leave(a *gathered) (sent bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -155,7 +154,7 @@ func (g *gatherer) leave(a *gathered) (sent bool) {
 	return false
 }
 
-// wake is told that the callers of a group are about to get their answers.
+// wake records that the callers of a group are about to get their replies.
 func (g *gatherer) wake(group []*gathered) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -166,7 +165,7 @@ func (g *gatherer) wake(group []*gathered) {
 	}
 }
 
-// answered is told that a request is not under way any more.
+// answered records that a request has finished.
 func (g *gatherer) answered(turn uint64, shared int) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -181,19 +180,19 @@ func (g *gatherer) answered(turn uint64, shared int) {
 	g.send()
 }
 
-// free reports whether a request may go beside those under way.
+// free reports whether a request may be sent in addition to those in flight.
 func (g *gatherer) free() bool {
 	return g.out < underWay && (g.shared == 0 && g.waking == 0 || len(g.waiting) >= large)
 }
 
-// maySend reports whether what waits may go. mu is held, here and in the methods below.
+// maySend reports whether the waiting appends may be sent. mu is held, here and in the methods below.
 func (g *gatherer) maySend() bool {
 	full := len(g.waiting) >= fullNumber || g.bytes >= fullBytes
 	return len(g.waiting) > 0 && (g.free() || full && g.out < mostUnderWay)
 }
 
-// send has what waits published, if it may go. One goroutine does that, so requests leave in the
-// order of the appends in them.
+// send starts publishing the waiting appends, if they may be sent. A single goroutine publishes, so requests
+// leave in the order of their appends.
 func (g *gatherer) send() {
 	if len(g.waiting) > 0 && !g.watched {
 		g.watched = true
@@ -201,7 +200,7 @@ func (g *gatherer) send() {
 	}
 	if !g.sending && g.maySend() {
 		g.sending = true
-		go g.publish() // ends when nothing may go
+		go g.publish() // ends when nothing more may be sent
 	}
 }
 
@@ -223,8 +222,8 @@ func (g *gatherer) publish() {
 	}
 }
 
-// letCome lets callers run that may have more appends, until none has come or there are enough for a
-// request.
+// letCome yields the processor to callers that may have more appends, until no new append arrives or there
+// are enough for a request.
 func (g *gatherer) letCome() {
 	for before, now := -1, 0; now > before && now < fullNumber; {
 		runtime.Gosched()
@@ -242,7 +241,7 @@ func shared(group []*gathered) int {
 	return 0
 }
 
-// nextBatch returns what goes into the next request.
+// nextBatch removes and returns the appends for the next request.
 func (g *gatherer) nextBatch() []*gathered {
 	n, size, most := 0, 0, fullBytes
 	if limit := g.client.nc.MaxPayload(); limit > 0 {
@@ -256,12 +255,12 @@ func (g *gatherer) nextBatch() []*gathered {
 	group := g.waiting[:n:n]
 	g.bytes -= size
 	if g.waiting = g.waiting[n:]; len(g.waiting) == 0 {
-		g.waiting = nil // lets the array go
+		g.waiting = nil // releases the array
 	}
 	return group
 }
 
-// unblock forgets the requests under way when appends wait and none is answered for too long.
+// unblock stops counting the requests in flight if appends are waiting and no reply has arrived for too long.
 func (g *gatherer) unblock() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -283,7 +282,7 @@ func (g *gatherer) unblock() {
 	g.send()
 }
 
-// ask sends a group, which is told what comes of it.
+// ask sends a group, and delivers the result to each of its appends.
 func (g *gatherer) ask(group []*gathered, turn uint64) {
 	m := &nats.Msg{Subject: group[0].request.subject, Header: group[0].request.header, Data: group[0].payload}
 	limit := group[0].limit
@@ -308,13 +307,13 @@ func (g *gatherer) ask(group []*gathered, turn uint64) {
 
 func (g *gatherer) subject() string { return g.client.subjects.Write(g.store, "appends", "") }
 
-// together makes one request of the group.
+// together encodes the group as one request.
 func together(group []*gathered) []byte {
 	q := api.AppendsRequest{Appends: make([]json.RawMessage, len(group))}
 	for i, a := range group {
 		q.Appends[i] = a.among
 	}
-	raw, _ := api.Marshal(&q) // which always becomes JSON, since each of them is
+	raw, _ := api.Marshal(&q) // cannot fail, since each append is valid JSON
 	return raw
 }
 
@@ -323,7 +322,7 @@ func (g *gatherer) share(group []*gathered, data []byte) {
 	var all api.AppendsResponse
 	err := api.UnmarshalReply(data, &all)
 	switch {
-	case err == nil && all.Error != nil && all.Error.Retryable(): // which each of them would have been told
+	case err == nil && all.Error != nil && all.Error.Retryable(): // each would have got this error
 		for _, a := range group {
 			a.answer <- answer{data, nil}
 		}
@@ -339,9 +338,9 @@ func (g *gatherer) share(group []*gathered, data []byte) {
 	}
 }
 
-// mayGather reports whether the store's leader takes several appends in a request. Until that is
-// known, appends go alone: it is asked with a request that has none, so no append waits for a
-// request that NATS does not let the client send. mu is held.
+// mayGather reports whether the store's leader accepts several appends in a request. Until that is known,
+// appends are sent alone. The probe is an empty batch, so no append waits for a request that NATS does not
+// let the client send. mu is held.
 func (g *gatherer) mayGather() bool {
 	if !g.takes && !g.asking && !time.Now().Before(g.again) {
 		g.asking = true
@@ -360,7 +359,7 @@ func (g *gatherer) find() {
 	defer g.mu.Unlock()
 	g.asking = false
 	g.takes = err == nil && res.Error == nil
-	if res.Error == nil || !res.Error.Retryable() { // else nobody can tell now
+	if res.Error == nil || !res.Error.Retryable() { // after a retryable error, the next append probes again
 		g.again = time.Now().Add(takesAgain)
 	}
 }

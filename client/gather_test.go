@@ -23,7 +23,7 @@ import (
 // held is a store whose appends are sent on when the test says so, and what was asked of it.
 type held struct {
 	*client.Store
-	gate chan struct{} // takes one for each request that may go on; closed: all may
+	gate chan struct{} // takes one for each request that may proceed; closed: all may
 
 	mu       sync.Mutex // guards what follows
 	together []int      // how many appends each request of several had
@@ -167,7 +167,7 @@ func TestGather(t *testing.T) {
 	}
 }
 
-// TestCallersComeBackTogether: those who were answered together and go on at once share the next
+// TestCallersComeBackTogether: those who were answered together and continue at once share the next
 // request too. None of them goes ahead alone.
 func TestCallersComeBackTogether(t *testing.T) {
 	ctx, st := ctxFor(t), newStore(t, "gather-back")

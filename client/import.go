@@ -21,44 +21,44 @@ const (
 	importBytes  = api.MaxAppendRequest / 4 * 3
 )
 
-// Importer appends events, each to the stream it names, in the order in which they are added, many
-// in one append. Neighbours of one stream stay in one append, so that all or none are written,
-// unless there are more than 1,000 of them or the store takes less at once. Events with ids can be
-// imported again: what is there already is not written twice, also when an earlier import was cut
-// off. An event's append has the trace of the context with which the event was added.
+// Importer appends events in batches, each to the stream it names, in the order in which they are added.
+// Consecutive events of one stream stay in one append, so that all or none are written, unless there are more
+// than 1,000 of them or the store's limits are lower. Events with ids can be imported again. They are not
+// written twice, even if an earlier import was interrupted. An event's append carries the trace of the
+// context with which the event was added.
 //
-// A store remembers the ids of events that were deleted, so that no retry brings them back; no
-// import does either. Deleted counts them, and with Undelete they are written again. Events of a
-// stream that is erased or deleted forever are skipped, and counted there too.
+// A store remembers the ids of deleted events, so that no retry brings them back, and by default neither does
+// an import. Deleted counts such events, and with Undelete they are written again. Events of a stream that is
+// erased or hard-deleted are skipped, and also counted in Deleted.
 type Importer struct {
 	store *Store
-	batch []api.NewEvent            // that were added and are not appended yet
-	bytes int                       // of the batch, at most
+	batch []api.NewEvent            // added and not yet appended
+	bytes int                       // upper bound of the batch's size
 	trace Trace                     // of the batch
-	known map[string]importedStream // as they were when the import met them
-	final map[string]bool           // streams that the store has refused as deleted forever
+	known map[string]importedStream // as they were when the import first saw them
+	final map[string]bool           // streams that the store has refused as hard-deleted
 
-	// Undelete has events written again whose stream was deleted, under ids that are made of their
-	// own and the stream's first version. So the import can be repeated like any other, then also
-	// without Undelete. Events that were cut off a stream that is there stay away: they would stand
-	// behind those that followed them.
+	// Undelete writes the events of deleted streams again, under ids derived from their original ids and the
+	// stream's first version. The import can therefore be repeated like any other, and then also without
+	// Undelete. Events that were truncated from an existing stream are not written again, because they would
+	// come after the events that originally followed them.
 	Undelete bool
-	// Patience is how long one append is tried; 0: 30 seconds.
+	// Patience is how long one append is retried. Default: 30 seconds.
 	Patience time.Duration
 
-	Events     int    // that were appended, by this import or an earlier one, or skipped
-	Duplicates int    // of them, that were appended before
-	Skipped    int    // of them, that the store refuses: their stream is erased or deleted forever
-	Deleted    int    // the skipped ones, and duplicates that were deleted or cut off, and are not back
-	Undeleted  int    // of the duplicates, that were deleted and are back
-	Position   uint64 // the highest of all
+	Events     int    // events appended by this import or an earlier one, or skipped
+	Duplicates int    // of Events, those that were appended before
+	Skipped    int    // of Events, those refused because their stream is erased or hard-deleted
+	Deleted    int    // Skipped, plus duplicates that were deleted or truncated and not written again
+	Undeleted  int    // of Duplicates, those that were deleted and have been written again
+	Position   uint64 // the highest position of any of the events
 }
 
 // Import returns an Importer. Call Flush when all events are added.
 func (s *Store) Import() *Importer { return &Importer{store: s} }
 
-// Add takes an event, or returns an error and does not. The error may be about events that were
-// added before: see Flush.
+// Add adds an event. If it returns an error, the event was not added. The error may concern events that were
+// added earlier; see Flush.
 func (im *Importer) Add(ctx context.Context, e api.NewEvent) error {
 	if err := api.CheckStreamName(e.Stream); err != nil {
 		return err
@@ -83,7 +83,7 @@ func (im *Importer) Add(ctx context.Context, e api.NewEvent) error {
 	return nil
 }
 
-// importSize bounds what the event takes in a request.
+// importSize returns an upper bound of the event's size in a request.
 func importSize(e *api.NewEvent) int {
 	size := 4*len(e.DataBase64)/3 + len(e.Data) + len(e.Metadata) + len(e.Stream) + len(e.Type) + len(e.ID) + 192
 	for _, tag := range e.Tags {
@@ -92,7 +92,7 @@ func importSize(e *api.NewEvent) int {
 	return size
 }
 
-// neighbours returns where the events of the stream begin with which the batch ends.
+// neighbours returns the index at which the batch's trailing run of events of the stream begins.
 func neighbours(batch []api.NewEvent, stream string) int {
 	begin := len(batch)
 	for begin > 0 && batch[begin-1].Stream == stream {
@@ -101,9 +101,9 @@ func neighbours(batch []api.NewEvent, stream string) int {
 	return begin
 }
 
-// Flush appends what was added. After an error what is not counted in Events is kept, whether it is
-// in the store or not, and the next Flush, or an Add that has to flush, appends it with the same
-// ids; so what the store refuses for good is refused each time.
+// Flush appends the events that were added. After an error, the events not yet counted in Events are kept,
+// whether they are in the store or not. The next Flush, or an Add that has to flush, appends them with the
+// same ids. So an event that the store refuses permanently fails every time.
 func (im *Importer) Flush(ctx context.Context) error { return im.flush(ctx, len(im.batch)) }
 
 // flush appends the first n events of the batch.
@@ -131,7 +131,7 @@ func (im *Importer) flush(ctx context.Context, n int) error {
 	if err != nil {
 		return err
 	}
-	im.batch, im.bytes = slices.Clone(im.batch), 0 // what was appended is let go
+	im.batch, im.bytes = slices.Clone(im.batch), 0 // release the appended events
 	for i := range im.batch {
 		im.bytes += importSize(&im.batch[i])
 	}
@@ -166,8 +166,8 @@ func (im *Importer) append(ctx context.Context, events []api.NewEvent, done func
 		im.final[batch[0].Stream] = true
 		return done(nil, len(events), &api.AppendSeveralResponse{})
 	case half > 0 && (final || errors.Is(err, api.ErrEventIDConflict) || errors.Is(err, api.ErrTooLarge)):
-		// One of the streams is deleted forever, a part is there already, from an import that was
-		// cut off or had other neighbours, or the store takes less at once: halves are told apart.
+		// One of the streams is hard-deleted, or some events exist from an import that was interrupted or
+		// batched differently, or the store's limits are lower. Try each half separately.
 		if err := im.append(ctx, events[:half], done); err != nil {
 			return err
 		}
@@ -178,8 +178,7 @@ func (im *Importer) append(ctx context.Context, events []api.NewEvent, done func
 	return done(batch, len(events)-len(batch), res)
 }
 
-// middle returns where to part the batch: between two streams, as near to its middle as there is
-// such a place.
+// middle returns where to split the batch: at the boundary between two streams that is nearest to its middle.
 func middle(batch []api.NewEvent) int {
 	half := len(batch) / 2
 	for i := range half + 1 {
@@ -192,8 +191,8 @@ func middle(batch []api.NewEvent) int {
 	return half
 }
 
-// deleted counts the events of a batch, all of which were appended before, that nobody can read any
-// more, and brings back those that may come back.
+// deleted handles a batch whose events were all appended before. It counts those that cannot be read any
+// more, and writes again those that may be undeleted.
 func (im *Importer) deleted(ctx context.Context, batch []api.NewEvent, results []api.StreamResult) (deleted, undeleted int, err error) {
 	if err := im.look(ctx, results); err != nil {
 		return 0, 0, err
@@ -205,7 +204,7 @@ func (im *Importer) deleted(ctx context.Context, batch []api.NewEvent, results [
 	var again []api.NewEvent
 	for _, e := range batch {
 		s := im.known[e.Stream]
-		version := next[e.Stream] // the batch lies in the store without a gap, so its events of a stream follow each other
+		version := next[e.Stream] // The batch is contiguous in the store, so a stream's versions are consecutive.
 		next[e.Stream]++
 		switch {
 		case version >= s.first:
@@ -227,18 +226,18 @@ func (im *Importer) deleted(ctx context.Context, batch []api.NewEvent, results [
 	return deleted, undeleted, err
 }
 
-// importedStream is what an import found of a stream of which events were appended before.
+// importedStream is what an import has learned about a stream that has duplicates.
 type importedStream struct {
-	first uint64 // version that can be read
-	back  string // what the ids end with under which its deleted events come back; empty: they do not
+	first uint64 // the first version that can be read
+	back  string // id suffix for undeleting its events; empty if they are not undeleted
 }
 
 const (
-	knownStreams  = 100_000 // that an import remembers
-	streamsAtOnce = 32      // that are asked for side by side; their reads share rounds at the cluster
+	knownStreams  = 100_000 // streams that an import remembers
+	streamsAtOnce = 32      // concurrent lookups; the cluster batches their reads
 )
 
-// look finds out about the streams that are not known.
+// look fetches the state of the streams that are not known yet.
 func (im *Importer) look(ctx context.Context, results []api.StreamResult) error {
 	if im.known == nil || len(im.known)+len(results) > knownStreams {
 		im.known = make(map[string]importedStream, len(results))
@@ -287,7 +286,7 @@ func (im *Importer) stream(ctx context.Context, name string) (s importedStream, 
 		return s, nil
 	}
 	back := fmt.Sprintf("~%d", state.FirstVersion)
-	if !state.Deleted { // perhaps since an import has brought it back, or a part of it
+	if !state.Deleted { // an import may have undeleted all or part of it
 		for e, err := range im.store.ReadStream(ctx, name, ReadOptions{Limit: 1}) {
 			if err != nil {
 				return s, err
@@ -301,7 +300,7 @@ func (im *Importer) stream(ctx context.Context, name string) (s importedStream, 
 	return s, nil
 }
 
-// idAgain is the id under which a deleted event comes back: always the same one until the stream is
+// idAgain returns the id under which a deleted event is written again. It stays the same until the stream is
 // deleted again.
 func idAgain(id, suffix string) string {
 	if len(id)+len(suffix) > api.MaxEventID {

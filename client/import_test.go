@@ -71,7 +71,7 @@ func TestImporterCountsOnce(t *testing.T) {
 	}
 }
 
-// TestImporterTrace: every event has the trace of the context with which it was added, whoever flushes it.
+// TestImporterTrace: every event has the trace of the context with which it was added, whichever call flushes it.
 func TestImporterTrace(t *testing.T) {
 	ctx, st := ctxFor(t), newStore(t, "importing-trace")
 	im := st.Import()

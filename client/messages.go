@@ -11,13 +11,13 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// ConsumeOptions say how Messages consumes.
+// ConsumeOptions configures Messages.
 type ConsumeOptions struct {
-	// Batch is how many events one fetch gets; twice as many wait here at most, since the next
-	// batch is fetched while the caller works. Their time to be acknowledged runs meanwhile, so
-	// choose it such that two batches take less than the subscription's ack_wait_ms. Default: 100.
+	// Batch is how many events one fetch gets. Up to twice as many wait in the client, since the next batch
+	// is fetched while the caller works. Their acknowledgement deadline runs meanwhile, so choose Batch such
+	// that two batches take less than the subscription's ack_wait_ms. Default: 100.
 	Batch int
-	// AckDelay is how long an acknowledgement waits for others to go with it. Default: 10 ms.
+	// AckDelay is how long an acknowledgement waits for others to be sent with it. Default: 10 ms.
 	AckDelay time.Duration
 }
 
@@ -35,18 +35,18 @@ func (o ConsumeOptions) withDefaults() ConsumeOptions {
 const (
 	defaultBatch    = 100
 	defaultAckDelay = 10 * time.Millisecond
-	fetchWait       = 3 * time.Second // one fetch waits so long at the leader
-	lastWords       = 5 * time.Second // for what is to be said when the loop has ended
+	fetchWait       = 3 * time.Second // how long one fetch waits at the leader
+	lastWords       = 5 * time.Second // time to send the remaining acks after the loop has ended
 )
 
-// ErrConsumerEnded is returned by a message's methods when the loop over Messages has ended.
-// The event will be delivered again; Subscription.Ack still takes it.
+// ErrConsumerEnded is returned by a message's methods when the loop over Messages has ended. The event will
+// be delivered again; Subscription.Ack can still acknowledge it.
 var ErrConsumerEnded = errors.New("the loop over Messages has ended")
 
-// Message is an event that was delivered, to be acknowledged. Its methods may be called from any
-// goroutine. They queue what they say and return at once, with an error when it cannot be said:
-// then nothing is queued. What is queued is sent in batches, and an error of that ends the loop
-// over Messages; of what is refused, nothing else is held back.
+// Message is a delivered event that needs to be acknowledged. Its methods may be called from any goroutine.
+// They queue the acknowledgement and return at once. If they return an error, nothing was queued. Queued
+// acknowledgements are sent in batches, and an error in sending them ends the loop over Messages. If the
+// cluster refuses one, the others are still sent.
 type Message struct {
 	api.DeliveredEvent
 	from     deliverer
@@ -54,17 +54,17 @@ type Message struct {
 	store    *Store
 }
 
-// verdicts takes what is said of messages.
+// verdicts queues the acks and nacks of messages.
 type verdicts interface{ queue(verdict) error }
 
-// Store returns the store that the event is of.
+// Store returns the store that the event belongs to.
 func (m *Message) Store() *Store { return m.store }
 
-// Ack says that the event was processed.
+// Ack reports that the event was processed.
 func (m *Message) Ack() error { return m.consumer.queue(verdict{from: m.from, position: m.Position}) }
 
-// Nack says that it was not: it is delivered again, after the delay, which is an hour at most.
-// Without a delay the subscription's backoff holds.
+// Nack reports that the event was not processed. It is delivered again after the delay, which is at most an
+// hour. With a delay of 0, the subscription's backoff applies.
 func (m *Message) Nack(delay time.Duration) error {
 	return m.nack(api.SubscriptionNackRequest{DelayMS: int(delay / time.Millisecond)})
 }
@@ -80,9 +80,9 @@ func (m *Message) Fail(delay time.Duration, reason error) error {
 	return m.nack(how)
 }
 
-// Later postpones the event for up to 90 days; then it is delivered again, with Due set. That is
-// durable, counts as no attempt, and holds up no other event. Call it instead of Ack, which would
-// finish the event. A delay below zero counts as zero.
+// Later postpones the event for up to 90 days; then it is delivered again, with Due set. This is durable,
+// does not count as an attempt, and does not block other events. Call it instead of Ack, which would finish
+// the event. A delay below zero counts as zero.
 func (m *Message) Later(delay time.Duration) error {
 	ms := max(delay, 0).Milliseconds()
 	if delay%time.Millisecond > 0 { // never too early
@@ -91,25 +91,25 @@ func (m *Message) Later(delay time.Duration) error {
 	return m.nack(api.SubscriptionNackRequest{LaterMS: api.Delays{ms}})
 }
 
-// Park gives the event up: it is set aside with the reason, of 256 bytes at most, and the others go
-// on.
+// Park gives up on the event. It is set aside with the reason, of at most 256 bytes, and delivery of the
+// other events continues.
 func (m *Message) Park(reason string) error {
 	return m.nack(api.SubscriptionNackRequest{Park: true, Reason: reason})
 }
 
-// Release gives the event back as if it had not been delivered: it loses no attempt.
+// Release returns the event to the subscription as if it had not been delivered, so it does not use up an attempt.
 func (m *Message) Release() error { return m.nack(api.SubscriptionNackRequest{Unseen: true}) }
 
 func (m *Message) nack(how api.SubscriptionNackRequest) error {
 	whole := how
-	whole.Positions = []uint64{max(m.Position, 1)} // an erasure has none
+	whole.Positions = []uint64{max(m.Position, 1)} // an erasure has position 0
 	if err := whole.Check(); err != nil {
 		return err
 	}
 	return m.consumer.queue(verdict{from: m.from, position: m.Position, attempt: m.Attempt, nack: true, how: how})
 }
 
-// verdict is what the caller says of one event.
+// verdict is the caller's ack or nack of one event.
 type verdict struct {
 	from     deliverer
 	position uint64
@@ -118,30 +118,30 @@ type verdict struct {
 	how      api.SubscriptionNackRequest // without positions
 }
 
-// goesWith reports whether one request can say both verdicts.
+// goesWith reports whether one request can carry both verdicts.
 func (v *verdict) goesWith(o *verdict) bool {
 	a, b := &v.how, &o.how
 	return v.from == o.from && v.nack == o.nack && a.DelayMS == b.DelayMS && a.Park == b.Park &&
 		a.Reason == b.Reason && a.Unseen == b.Unseen && len(a.LaterMS) == len(b.LaterMS)
 }
 
-// consumer fetches batches and sends what is said of their events.
+// consumer fetches batches and sends the verdicts on their events.
 type consumer struct {
 	sub    *Subscription
 	o      ConsumeOptions
 	cancel context.CancelCauseFunc
-	wake   chan struct{} // there is something in said; capacity 1
+	wake   chan struct{} // signals that there are verdicts to send; capacity 1
 
 	mu    sync.Mutex // guards said and ended
 	said  []verdict
 	ended bool
 }
 
-// Messages yields events of the subscription forever, until ctx is done or an error comes that
-// trying again does not help; either is yielded last. Each event is to be acknowledged, or it is
-// delivered again. When the loop ends, what was said is sent, and events that were fetched and not
-// yielded go back as if they had not been; so does what a fetch brings that is still under way, for
-// three seconds at most; when the connection is closed before, it gets nothing.
+// Messages yields the subscription's events until ctx is done, or until an error occurs that a retry cannot
+// fix. In both cases the error is yielded last. Each event must be acknowledged, or it is delivered again.
+// When the loop ends, queued acknowledgements are sent, and events that were fetched but not yielded are
+// released without using up an attempt. The same applies to the events of a fetch that is still pending,
+// which takes at most three seconds. If the connection is closed before then, that fetch gets no events.
 func (p *Subscription) Messages(ctx context.Context, o ConsumeOptions) iter.Seq2[*Message, error] {
 	o = o.withDefaults()
 	return func(yield func(*Message, error) bool) {
@@ -177,7 +177,7 @@ func (p *Subscription) Messages(ctx context.Context, o ConsumeOptions) iter.Seq2
 	}
 }
 
-// deliverer tells a subscription from all others that have had its name and its store's name.
+// deliverer distinguishes a subscription from all others that have had the same name in a store of the same name.
 type deliverer struct{ id, incarnation uint64 }
 
 func delivererOf(res *api.SubscriptionFetchResponse) deliverer {
@@ -190,9 +190,9 @@ type batch struct {
 	events []api.DeliveredEvent
 }
 
-// fetch gives batches to the caller, one ahead, until ctx is done. A fetch that is under way then
-// is seen to its end, and what it gets goes back: the leader would give events to it all the same,
-// and nobody else would see them until their time is over.
+// fetch passes batches to the caller, one ahead, until ctx is done. A pending fetch is then completed, and
+// its events are released. The leader would assign events to it anyway, and no other consumer would see them
+// until their deadline.
 func (c *consumer) fetch(ctx context.Context, batches chan<- batch) {
 	defer close(batches)
 	through, cancel := outlive(ctx, fetchWait+lastWords)
@@ -215,23 +215,23 @@ func (c *consumer) fetch(ctx context.Context, batches chan<- batch) {
 	}
 }
 
-// outlive returns a context that is done so long after ctx is.
+// outlive returns a context that is done the given time after ctx is.
 func outlive(ctx context.Context, by time.Duration) (context.Context, context.CancelFunc) {
 	through, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	stop := context.AfterFunc(ctx, func() { time.AfterFunc(by, cancel) })
 	return through, func() { stop(); cancel() }
 }
 
-// giveBack says of events that nobody has looked at them.
+// giveBack releases events that the caller has not seen.
 func (p *Subscription) giveBack(ctx context.Context, b batch) {
 	var said []verdict
 	for _, e := range b.events {
 		said = append(said, verdict{from: b.from, position: e.Position, attempt: e.Attempt, nack: true, how: api.SubscriptionNackRequest{Unseen: true}})
 	}
-	_, _ = p.flush(ctx, said) // what does not get through is delivered again, later
+	_, _ = p.flush(ctx, said) // if this fails, the events are redelivered later
 }
 
-// queue takes what is said of an event.
+// queue adds a verdict to those waiting to be sent.
 func (c *consumer) queue(v verdict) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -246,9 +246,9 @@ func (c *consumer) queue(v verdict) error {
 	return nil
 }
 
-// send sends what is said, a moment after the first of it, until ctx is done. A request that is
-// under way then is seen to its end: sent again without need, a nack would meet the next delivery
-// of the event, which somebody else may have processed by then.
+// send sends the queued verdicts, AckDelay after the first one, until ctx is done. A pending request is then
+// completed. If it were sent again needlessly, a nack could hit the next delivery of the event, which another
+// consumer may have processed by then.
 func (c *consumer) send(ctx context.Context) {
 	through, cancel := outlive(ctx, lastWords)
 	defer cancel()
@@ -272,7 +272,7 @@ func (c *consumer) send(ctx context.Context) {
 		c.mu.Unlock()
 		if left, err := c.sub.flush(through, said); err != nil {
 			c.mu.Lock()
-			c.said = append(left, c.said...) // the end of the loop tries once more what was not refused
+			c.said = append(left, c.said...) // end retries the verdicts that were not refused
 			c.mu.Unlock()
 			c.cancel(err)
 			return
@@ -280,7 +280,7 @@ func (c *consumer) send(ctx context.Context) {
 	}
 }
 
-// end sends what is left when the loop has ended, and gives back what was not yielded.
+// end sends the remaining verdicts when the loop has ended, and releases the events that were not yielded.
 func (c *consumer) end(ctx context.Context, rest batch) {
 	c.mu.Lock()
 	said := c.said
@@ -288,13 +288,13 @@ func (c *consumer) end(ctx context.Context, rest batch) {
 	c.mu.Unlock()
 	ctx, cancel := context.WithTimeout(ctx, lastWords)
 	defer cancel()
-	_, _ = c.sub.flush(ctx, said) // what does not get through is delivered again
+	_, _ = c.sub.flush(ctx, said) // if this fails, the events are redelivered
 	c.sub.giveBack(ctx, rest)
 }
 
-// flush sends acknowledgements, and the others by what they say. What is refused is dropped and the
-// rest sent all the same; an error that is no refusal ends it. It returns what was not sent, and
-// the first error.
+// flush sends the verdicts, with one request for each group of equal verdicts. It drops a group that is
+// refused and still sends the rest, but stops at any other error. It returns the verdicts that were not sent,
+// and the first error.
 func (p *Subscription) flush(ctx context.Context, said []verdict) (left []verdict, first error) {
 	for len(said) > 0 {
 		how, nack, from := said[0].how, said[0].nack, said[0].from
@@ -317,7 +317,8 @@ func (p *Subscription) flush(ctx context.Context, said []verdict) (left []verdic
 		} else {
 			_, err = p.ack(ctx, from, positions)
 		}
-		if errors.Is(err, api.ErrSubscriptionNotFound) { // deleted since, and what it remembered with it; if no other has its name, the next fetch says so
+		// The subscription and its state were deleted. The next fetch reports that, unless it was recreated.
+		if errors.Is(err, api.ErrSubscriptionNotFound) {
 			err = nil
 		}
 		if err != nil {

@@ -12,43 +12,52 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// ReadOptions say what to read. The zero value reads everything there is, forward.
+// ReadOptions selects what to read. The zero value reads all existing events, oldest first.
 type ReadOptions struct {
-	From        uint64     // a stream: the first version; all: the position behind which to begin. Ignored with FromEnd
-	FromEnd     bool       // begin at the end: backward from the last event; with Follow behind it, at the next one
-	Backward    bool       // newest first
-	Limit       int        // how many events at most; 0: no limit
-	Follow      bool       // go on with events that come, until ctx is done
-	Query       *api.Query // only what it selects; nil: everything. Of a stream it has no stream prefixes
-	FromTime    time.Time  // only events that happened then or later; zero: all
-	Consistency string     // api.Linearizable (default): everything that was acknowledged before; or api.Local
-	MinPosition uint64     // the node must have applied this position: with api.Local, reads one's own writes
-	PageSize    int        // events a request; default 3,000, or Limit when it is less
-	OnPage      func()     // called for each answer, also one without events, from another goroutine; nil: nobody is told
-	Incarnation uint64     // of the store in which From was remembered, as Info tells it; 0: not known, and only a From beyond the end is noticed
-	// OnIncarnation is told which incarnation is read, before its first event comes, from another
-	// goroutine: what to keep beside the position, for Incarnation. It is told again when the store
-	// was restored meanwhile and the read goes on in it. Nil: nobody is told.
+	// From is the first version for ReadStream, and the position after which to begin for ReadAll. It is
+	// ignored with FromEnd.
+	From uint64
+	// FromEnd begins at the end: at the last event with Backward, and at the next new event with Follow.
+	FromEnd  bool
+	Backward bool // newest first
+	Limit    int  // maximum number of events; 0 means no limit
+	Follow   bool // keep waiting for new events until ctx is done
+	// Query filters the events, if it is not nil. For ReadStream it must not have stream prefixes.
+	Query    *api.Query
+	FromTime time.Time // if set, only events that happened at or after this time
+	// Consistency is api.Linearizable (the default), which sees every write acknowledged before, or api.Local.
+	Consistency string
+	// MinPosition is a position that the node must have applied. With api.Local, use it to read your own writes.
+	MinPosition uint64
+	PageSize    int // events per request; default 3,000, or Limit if that is less
+	// OnPage, if not nil, is called from another goroutine for each reply, even one without events.
+	OnPage func()
+	// Incarnation is the store's incarnation at the time when From was saved, as Info reports it. If it is 0,
+	// a recreated store is detected only if From is beyond its end.
+	Incarnation uint64
+	// OnIncarnation, if not nil, is called from another goroutine with the incarnation being read, before its
+	// first event is yielded. Save the value with the position, to pass it as Incarnation later. It is called
+	// again if the store is restored and the read continues in the restored store.
 	OnIncarnation func(uint64)
 }
 
 // Times and sizes of reading.
 const (
-	followWait      = 10 * time.Second // one request of a follower waits so long at the node
+	followWait      = 10 * time.Second // how long a request with Follow waits at the node
 	defaultPageSize = 3000
-	staleAgain      = 250 * time.Millisecond // until a node is asked again that knows an older store only
-	theEnd          = math.MaxInt64          // as a position or version: whatever is the last
+	staleAgain      = 250 * time.Millisecond // pause before asking again a node that knows only an older store
+	theEnd          = math.MaxInt64          // as a position or version, stands for the last one
 	pagesAhead      = 1                      // besides the page that the caller works on and the one that is being fetched
 )
 
-// ErrStoreRecreated is matched by the error of a read, or a backup, that found another store behind
-// the name than the one with which it began, or in which ReadOptions.From was remembered: what was
-// read before and its positions and versions belong to a store that is gone. Read the new one from
-// its beginning, if that is what it takes the place of. Who waits for events in the instant of the
-// drop may be told api.ErrStoreNotFound instead.
+// ErrStoreRecreated matches the error of a read or a backup that finds another store under the name than the
+// one it began with, or the one in which ReadOptions.From was saved. The events read so far, with their
+// positions and versions, belong to a store that does not exist any more. If the new store replaces the old
+// one, read it from the beginning. A reader that is waiting for events at the moment of the drop may get
+// api.ErrStoreNotFound instead.
 //
-// A store that was restored from a backup is another one too. A reader that had read no further than
-// the backup goes on in it.
+// A store that was restored from a backup also counts as another store. However, a reader that had read no
+// further than the backup continues in it.
 var ErrStoreRecreated = errors.New("the store was dropped and created again")
 
 // recreated is ErrStoreRecreated with both incarnations.
@@ -56,10 +65,10 @@ func recreated(now, before uint64) error {
 	return fmt.Errorf("%w meanwhile: this is incarnation %d, and it began with %d, whose positions and versions no longer apply; start over", ErrStoreRecreated, now, before)
 }
 
-// ReadStream yields the stream's events. It ends with the first error. A stream that does not exist
-// is an error, except with Follow, which waits for it. As with ReadAll, that the store was dropped
-// and created again ends it with ErrStoreRecreated; a follower of a stream that the new store does
-// not have is told when it has.
+// ReadStream yields the stream's events. It ends with the first error. A stream that does not exist is an
+// error, except with Follow, which waits for it. As with ReadAll, it ends with ErrStoreRecreated if the store
+// was dropped and recreated. With Follow, if the new store lacks the stream, that error comes once the stream
+// is created.
 func (s *Store) ReadStream(ctx context.Context, stream string, o ReadOptions) iter.Seq2[api.Event, error] {
 	return s.read(ctx, o, func(ro api.ReadOptions, of uint64, next *uint64, limit, waitMS int) request {
 		return request{
@@ -71,10 +80,9 @@ func (s *Store) ReadStream(ctx context.Context, stream string, o ReadOptions) it
 	})
 }
 
-// ReadAll yields the store's events in position order, or those that o.Query selects. With Follow
-// there is neither a gap nor a double between what was there and what comes, whatever happens to
-// leaders, nodes and connections meanwhile. It ends with the first error that trying again does not
-// help; ErrStoreRecreated is one.
+// ReadAll yields the store's events in position order, or those that o.Query selects. With Follow, there are
+// no gaps or duplicates between existing and new events, whatever happens to leaders, nodes and connections.
+// It ends with the first error that a retry cannot fix, such as ErrStoreRecreated.
 func (s *Store) ReadAll(ctx context.Context, o ReadOptions) iter.Seq2[api.Event, error] {
 	verb := "all"
 	if o.Query != nil {
@@ -97,11 +105,11 @@ func (o *ReadOptions) fromTime() *time.Time {
 	return &o.FromTime
 }
 
-// pageRequest asks for the page at next; nil stands for the end when reading backward. of is the
-// incarnation in which next was remembered, when the node is to look at that.
+// pageRequest builds the request for the page at next; nil stands for the end when reading backward. of is
+// the incarnation in which next was saved, if the node should check it.
 type pageRequest func(ro api.ReadOptions, of uint64, next *uint64, limit, waitMS int) request
 
-// page is a part of what is read.
+// page is one page of a read, or an error.
 type page struct {
 	events []api.Event
 	err    error
@@ -113,7 +121,7 @@ func (s *Store) read(ctx context.Context, o ReadOptions, ask pageRequest) iter.S
 		pages := make(chan page, pagesAhead)
 		ended := make(chan struct{})
 		complete := false // set before pages is closed
-		var failed error  // likewise: it says more than that ctx is done
+		var failed error  // likewise; more informative than the error of ctx
 		defer func() { cancel(); <-ended }()
 		go func() { // fetches while the caller works; ends with the last page, or when the caller does not want more
 			defer close(ended)
@@ -145,8 +153,8 @@ func (s *Store) read(ctx context.Context, o ReadOptions, ask pageRequest) iter.S
 	}
 }
 
-// fetchPages gives page after page to send until there are no more, one is an error, or send
-// returns false. It reports whether it got to the end.
+// fetchPages passes each page to send until there are no more, one is an error, or send returns false. It
+// reports whether it got to the end.
 func (s *Store) fetchPages(ctx context.Context, o ReadOptions, ask pageRequest, send func(page) bool) (complete bool) {
 	c, err := s.newCursor(ctx, o, ask)
 	if err != nil {
@@ -192,9 +200,9 @@ func (s *Store) Info(ctx context.Context) (*api.StoreInfoResponse, error) {
 	return call[api.StoreInfoResponse](ctx, s.client, request{subject: s.client.subjects.Read(s.name, "info", ""), body: api.InfoRequest{}})
 }
 
-// HistoryAt identifies the store's events up to the position, also if they were deleted since. A reader
-// compares it with the api.Event.History of the last event that it has read. It is unknown beyond the
-// store's end. A node of 0.4.0 answers api.ErrBadRequest.
+// HistoryAt identifies the store's events up to the position, even if they have since been deleted. A reader
+// compares it with the api.Event.History of the last event that it has read. The result is unknown (empty)
+// beyond the store's end. A node of 0.4.0 answers api.ErrBadRequest.
 func (s *Store) HistoryAt(ctx context.Context, position uint64) (api.History, error) {
 	if position == 0 {
 		return api.HistoryAt(0, 0, 0), nil
@@ -207,8 +215,7 @@ func (s *Store) HistoryAt(ctx context.Context, position uint64) (api.History, er
 	return res.History, nil
 }
 
-// LocalInfo describes the store as one replica has it. It works without a leader, and may be
-// behind.
+// LocalInfo describes the store as one replica has it. It works without a leader, and may be stale.
 func (s *Store) LocalInfo(ctx context.Context) (*api.StoreInfoResponse, error) {
 	return call[api.StoreInfoResponse](ctx, s.client, request{subject: s.client.subjects.Read(s.name, "info", ""), body: api.ReadOptions{Consistency: api.Local}})
 }

@@ -31,7 +31,7 @@ func recreate(ctx context.Context, st *client.Store, events []api.NewEvent) erro
 	return err
 }
 
-// TestRecreated: reading that goes on over pages does not go on in the middle of another store of the same name.
+// TestRecreated: a read of several pages does not continue in the middle of another store of the same name.
 func TestRecreated(t *testing.T) {
 	for _, row := range []struct {
 		name string

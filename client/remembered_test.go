@@ -21,7 +21,9 @@ func first(ctx context.Context, st *client.Store, o client.ReadOptions) (n int, 
 	return 0, nil
 }
 
-// TestReadersOfARestoredStore: a store is deleted and restored from a backup that is older than what readers have seen. Who had read no further than the backup goes on; nobody takes new events for those that were lost.
+// TestReadersOfARestoredStore: a store is deleted and restored from a backup that is older than what readers
+// have seen. A reader that had read no further than the backup continues; no reader mistakes new events for
+// those that were lost.
 func TestReadersOfARestoredStore(t *testing.T) {
 	ctx, st, cl := ctxFor(t), newStore(t, "restored"), cluster.Client()
 	appended := func(from, n int) {
@@ -82,7 +84,8 @@ func TestReadersOfARestoredStore(t *testing.T) {
 	}
 }
 
-// TestFollowersOfARestoredStore: a reader that is under way while its store is restored goes on when it has read no further than the backup.
+// TestFollowersOfARestoredStore: a reader that is under way while its store is restored continues if it has
+// read no further than the backup.
 func TestFollowersOfARestoredStore(t *testing.T) {
 	ctx, st, cl := ctxFor(t), newStore(t, "under-way"), cluster.Client()
 	if _, err := st.Append(ctx, "a", numbered(1, 4), client.Any); err != nil {

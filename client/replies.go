@@ -9,13 +9,13 @@ import (
 	"github.com/nats-io/nats.go"
 )
 
-// replies are the answers to requests that nobody waits for one by one. Such requests leave in the
-// order of the calls of ask, which a goroutine for each would not keep.
+// replies dispatches the replies to asynchronous requests. Such requests are published in the order of the
+// calls of ask, which a goroutine per request would not preserve.
 type replies struct {
 	client *Client
 
 	mu      sync.Mutex // guards what follows
-	inbox   string     // with a dot at the end; empty: nothing was asked yet
+	inbox   string     // ends with a dot; empty before the first request
 	next    uint64
 	waiting map[string]*asked // by the last token of the reply subject
 }
@@ -23,7 +23,7 @@ type replies struct {
 type asked struct {
 	done   func(data []byte, err error)
 	late   *time.Timer
-	forget func() // the loss of the connection
+	forget func() // unregisters the request from losses
 }
 
 // ask publishes the request. done is called once, from another goroutine, with the answer, or with
@@ -57,7 +57,7 @@ func (a *replies) expect(m *nats.Msg, limit time.Duration, done func([]byte, err
 	a.waiting[token] = &asked{
 		done: done,
 		late: time.AfterFunc(limit, func() { a.end(token, nil, nats.ErrTimeout) }),
-		// Not called from there: the list of those that are told is locked.
+		// end runs in a new goroutine, because losses holds its lock during the callback.
 		forget: a.client.losses.add(func(why error) { go a.end(token, nil, why) }),
 	}
 	m.Reply = a.inbox + token

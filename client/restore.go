@@ -16,19 +16,19 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// RestoreOptions say how to restore.
+// RestoreOptions configures a restore.
 type RestoreOptions struct {
-	Progress func(BackupProgress) // called as pages are acknowledged, and as they are read again
-	NoVerify bool                 // do not read the events again before the restore ends
+	Progress func(BackupProgress) // called as pages are acknowledged, and as they are read back
+	NoVerify bool                 // do not read the events back before the restore ends
 
-	// RestoredBefore is called when the store was restored from this very backup before, by its
-	// SHA-256. Then nothing is done, whatever became of the store since, and Restore returns nil,
-	// so that a restore may be repeated when its end was not heard.
+	// RestoredBefore is called if the store was already restored from this same backup, identified by its
+	// SHA-256. Restore then does nothing, whatever has happened to the store since, and returns nil. So a
+	// restore may be repeated if its final reply was lost.
 	RestoredBefore func()
 
-	// Erased are erasures to carry out beside those that the backup and the cluster know of.
+	// Erased are erasures to carry out in addition to those that the backup and the cluster know of.
 	Erased []api.Erasure
-	// LeftOut is told of them all, right before the restore ends.
+	// LeftOut is called with a summary of all erasures, right before the restore ends.
 	LeftOut func(LeftOut)
 
 	// OptionDropped is called for each of the options "nodes", "replicas", "leaders" and "readers" that
@@ -36,10 +36,10 @@ type RestoreOptions struct {
 	OptionDropped func(option string, why *api.Error)
 }
 
-// Restore restores the backup into the store, which must be empty, or is created with the options
-// of the one that was backed up. It can be called again after it was cut off, and goes on where it
-// was. Before it ends the events are read again and held against the backup; until then the store
-// takes nothing else and says so to whoever reads it.
+// Restore restores the backup into the store. The store must be empty, or is created with the options of the
+// store that was backed up. After an interruption, call Restore again to resume. Before the restore ends, the
+// events are read back and compared with the backup. Until then the store refuses other writes and reads with
+// api.ErrRestoring.
 //
 // Events keep positions, versions, ids and times. Nothing is published as a live event. Streams that
 // were erased since the backup are erased again, as far as the cluster knows of them.
@@ -48,7 +48,8 @@ func (c *Client) Restore(ctx context.Context, store string, b *Backup, o Restore
 	defer cancel()
 	record, err := c.StoreRecord(first, store)
 	if errors.Is(err, api.ErrConfigNotFound) {
-		if c.mayNot(first, api.Subject{Store: store, Class: api.ClassWrite, Verb: "restore"}) { // the store would stay behind, empty
+		// Do not leave an empty store behind.
+		if c.mayNot(first, api.Subject{Store: store, Class: api.ClassWrite, Verb: "restore"}) {
 			err = api.ErrForbidden
 		} else {
 			err = c.createFor(first, store, b, b.Header.Options, o)
@@ -68,8 +69,8 @@ func (c *Client) Restore(ctx context.Context, store string, b *Backup, o Restore
 	return nil
 }
 
-// createFor creates the store such that readers of the one that was backed up can tell them apart,
-// and go on as far as both are the same.
+// createFor creates the store such that readers of the original store can distinguish the two, and can resume
+// at any position up to which both are equal.
 func (c *Client) createFor(ctx context.Context, store string, b *Backup, options api.StoreOptions, o RestoreOptions) error {
 	same, err := c.sameAs(ctx, store, b)
 	if err != nil {
@@ -101,16 +102,16 @@ func withoutRefused(options api.StoreOptions, why *api.Error) (rest api.StoreOpt
 		options.Replicas = 0
 	case "leaders":
 		options.Leaders = ""
-	default: // a release without readers refuses them in other words
+	default: // a release without readers refuses them with another message
 		options.Readers, dropped = "", "readers"
 	}
 	return options, dropped
 }
 
-// renew creates an empty store anew unless that was done for this backup: what remembers its
-// incarnation, or that of the backup, is not to take it for the restored one. The restore has begun
-// in it then, so nobody has written to it, and nobody does. Who may restore and not create stores
-// leaves it as it is.
+// renew recreates an empty store, unless it was created for this backup. Otherwise a reader that remembers
+// the store's incarnation, or the backup's, could mistake it for the restored store. renew first begins the
+// restore, which proves that no client has written to the store and prevents later writes. If the user may
+// restore but not create stores, the store is left as it is.
 func (c *Client) renew(ctx context.Context, record *api.StoreRecord, b *Backup, o RestoreOptions) error {
 	if n := len(record.SameAs); n > 0 && record.SameAs[n-1] == b.origin() {
 		return nil
@@ -134,14 +135,14 @@ func (c *Client) renew(ctx context.Context, record *api.StoreRecord, b *Backup, 
 	return c.createFor(ctx, record.Store, b, record.Options, o)
 }
 
-// origin is the store that was backed up, as far as it is in the backup.
+// origin identifies the store that was backed up, up to the backup's position.
 func (b *Backup) origin() api.SameAs {
 	return api.SameAs{Incarnation: b.Header.Incarnation, Position: b.Summary.Position}
 }
 
-// sameAs returns what the store will have in common with those that the backup comes from. Another
-// store may have had the name in one of their incarnations. Whoever remembers that one must not be
-// taken for a reader of the backup's, so it is left out.
+// sameAs returns what the store will have in common with the stores that the backup comes from. Another store
+// may have had the name under one of their incarnations. A reader of that store must not be mistaken for a
+// reader of the backup's store, so such an incarnation is omitted.
 func (c *Client) sameAs(ctx context.Context, store string, b *Backup) ([]api.SameAs, error) {
 	same := append(slices.Clone(b.Header.SameAs), b.origin())
 	same = same[max(0, len(same)-api.MaxSameAs):]
@@ -180,8 +181,8 @@ func (s *Store) restore(ctx context.Context, b *Backup, o RestoreOptions) error 
 	if err := r.send(ctx, frameEvents); err != nil {
 		return err
 	}
-	// The keys say which events are gone, and of those the nodes give the space back when they
-	// please: the events are read again before.
+	// The keys mark events as deleted, and the nodes may free those events at any time. So read the events
+	// back before sending the keys.
 	if !o.NoVerify && r.at.Keys == 0 {
 		if err := r.verify(ctx); err != nil {
 			return err
@@ -198,16 +199,16 @@ func (s *Store) restore(ctx context.Context, b *Backup, o RestoreOptions) error 
 	return err
 }
 
-// restorer sends pages, several at once, in order. Whatever becomes of them, it asks where the
-// restore is and goes on from there.
+// restorer sends pages in order, several at a time. After a failure it asks for the progress of the restore,
+// and resumes from there.
 type restorer struct {
 	store   *Store
 	backup  *Backup
 	options RestoreOptions
-	at      api.RestoreResponse // as far as was acknowledged
+	at      api.RestoreResponse // the progress acknowledged so far
 
 	next  func() (backupPage, error, bool)
-	read  *backupPage  // taken from the file, of the next kind
+	read  *backupPage  // read from the file but not queued, because it is of the next kind
 	queue []backupPage // read and not acknowledged yet
 }
 
@@ -220,7 +221,7 @@ func (r *restorer) step(ctx context.Context, q api.RestoreRequest) (*api.Restore
 	return ask[api.RestoreResponse](ctx, r.store, request{subject: r.store.client.subjects.Write(r.store.name, "restore", ""), body: q})
 }
 
-// fill reads pages of the kind until the queue is full. Pages that are there already are left out.
+// fill reads pages of the kind until the queue is full. It skips pages that the store already has.
 func (r *restorer) fill(kind byte) error {
 	for len(r.queue) < restoreWindow {
 		if r.read == nil {
@@ -251,7 +252,7 @@ func (r *restorer) has(p *backupPage) bool {
 	return p.last <= r.at.Position
 }
 
-// acknowledged drops the pages that are there from the queue, and reports how many.
+// acknowledged drops the pages that the store has from the queue, and reports how many.
 func (r *restorer) acknowledged(at *api.RestoreResponse) (n int) {
 	r.at.Position, r.at.Keys = max(r.at.Position, at.Position), max(r.at.Keys, at.Keys)
 	for n < len(r.queue) && r.has(&r.queue[n]) {
@@ -303,8 +304,7 @@ func (r *restorer) send(ctx context.Context, kind byte) error {
 // errPageLost says that pages have to be sent again.
 var errPageLost = errors.New("a page did not arrive")
 
-// stream sends pages of the kind, one behind the other on one connection, until all are
-// acknowledged or something is lost.
+// stream sends pages of the kind, pipelined on one connection, until all are acknowledged or something is lost.
 func (r *restorer) stream(ctx context.Context, kind byte) error {
 	nc := r.store.client.nc
 	inbox := nc.NewInbox()
@@ -363,12 +363,12 @@ func (r *restorer) reply(ctx context.Context, replies *nats.Subscription, kind b
 		there = res.Keys
 	}
 	if there < wanted {
-		return nil, errPageLost // the one before it did not arrive either, and this one does not follow what is there
+		return nil, errPageLost // an earlier page was lost, so the store has ignored this one
 	}
 	return &res, nil
 }
 
-// verify reads the events again and holds them against the backup.
+// verify reads the events back and compares them with the backup.
 func (r *restorer) verify(ctx context.Context) error {
 	want := &r.backup.Summary
 	var got BackupSummary

@@ -9,14 +9,14 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// LeftOut says which erased streams a restore has left out, and what it could not find out.
+// LeftOut reports the erased streams that a restore has left out, and what it could not determine.
 type LeftOut struct {
 	InBackup int      `json:"in_backup"`         // erasures that the backup's files know of
-	Since    int      `json:"since"`             // further ones
-	Unknown  []string `json:"unknown,omitempty"` // why there may be more, whose streams are back
+	Since    int      `json:"since"`             // erasures found elsewhere
+	Unknown  []string `json:"unknown,omitempty"` // reasons why some erased streams may have been restored
 }
 
-// Erasures returns those that the newest file knows of.
+// Erasures returns the erasures that the newest file knows of.
 func (c BackupChain) Erasures() (list []api.Erasure, _ error) {
 	for k, err := range c.Keys() {
 		if err != nil {
@@ -29,7 +29,7 @@ func (c BackupChain) Erasures() (list []api.Erasure, _ error) {
 	return list, nil
 }
 
-// markErasures gives the backup of a store with erasures a format that 0.2.0 calls newer.
+// markErasures gives the backup of a store with erasures a format that 0.2.0 refuses as too new.
 func (s *Store) markErasures(ctx context.Context, h *BackupHeader) error {
 	res, err := s.Erased(ctx, api.ErasedRequest{ListOnly: true, Limit: 1})
 	if err == nil && res.Last > 0 {
@@ -38,8 +38,8 @@ func (s *Store) markErasures(ctx context.Context, h *BackupHeader) error {
 	return err
 }
 
-// leaveOut tells the store of all erasures that can be found. It comes right before the restore's
-// end, which carries them out.
+// leaveOut sends the store all erasures that can be found. It runs right before the end step of the restore,
+// which carries them out.
 func (r *restorer) leaveOut(ctx context.Context) error {
 	all, err := r.backup.Files.Erasures() // the keys that were sent may be those of an earlier file
 	if err != nil {
@@ -96,8 +96,8 @@ func (r *restorer) erasedSince(ctx context.Context) (found []api.Erasure, unknow
 	return found, unknown
 }
 
-// heirsOf returns the deleted incarnations of a backup's store from its own on, and whether a store
-// has the name now.
+// heirsOf returns the deleted incarnations of a backup's store from the backup's incarnation onwards, and
+// whether a store has the name now.
 func (c *Client) heirsOf(ctx context.Context, h *BackupHeader) (deleted []uint64, lives bool, _ error) {
 	ctx, cancel := context.WithTimeout(ctx, askPatience)
 	defer cancel()

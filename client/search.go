@@ -6,8 +6,8 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// Event returns the event at a position or with an id. found is false if there is none, or if it is
-// gone from its stream.
+// Event returns the event at a position or with an id. found is false if there is none, or if it was deleted
+// from its stream.
 func (s *Store) Event(ctx context.Context, r api.EventRequest) (e api.Event, found bool, err error) {
 	res, err := call[api.ReadResponse](ctx, s.client, request{subject: s.client.subjects.Read(s.name, "event", ""), body: r})
 	if err != nil || len(res.Events) == 0 {
@@ -16,8 +16,7 @@ func (s *Store) Event(ctx context.Context, r api.EventRequest) (e api.Event, fou
 	return res.Events[0], true, nil
 }
 
-// Search returns a page of summaries of events. It may be empty before the end: go on from its
-// Next.
+// Search returns a page of event summaries. A page may be empty before the end, so continue from its Next.
 func (s *Store) Search(ctx context.Context, r api.SearchRequest) (*api.SearchResponse, error) {
 	return call[api.SearchResponse](ctx, s.client, request{subject: s.client.subjects.Read(s.name, "search", ""), body: r})
 }

@@ -7,12 +7,12 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// PutSnapshot keeps a state of the stream's aggregate; r.Version is that of the last event in it.
+// PutSnapshot stores a state of the stream's aggregate. r.Version is the version of the last event in that state.
 func (s *Store) PutSnapshot(ctx context.Context, stream string, r api.SnapshotPutRequest) (*api.SnapshotPutResponse, error) {
 	return call[api.SnapshotPutResponse](ctx, s.client, request{subject: s.client.subjects.Write(s.name, "snapshot", stream), body: r})
 }
 
-// Snapshot returns the stream's newest snapshot. It is api.ErrSnapshotNotFound when there is none.
+// Snapshot returns the stream's newest snapshot. The error matches api.ErrSnapshotNotFound if there is none.
 func (s *Store) Snapshot(ctx context.Context, stream string) (*api.Snapshot, error) {
 	return s.snapshot(ctx, stream, nil)
 }
@@ -39,9 +39,9 @@ func (s *Store) Snapshots(ctx context.Context, stream string) ([]api.SnapshotInf
 	return res.Snapshots, nil
 }
 
-// DeleteSnapshots drops snapshots of the stream, all with the zero request, and returns how many.
-// After a retry it may be fewer than were dropped. The zero request is not retried after a
-// time-out, which is ErrOutcomeUnknown: it might drop one that was put since.
+// DeleteSnapshots drops snapshots of the stream, or all of them if r is the zero value, and returns how many.
+// After a retry, the count may be too low. The zero request is not retried after a timeout, because it might
+// drop a snapshot stored since. The error is then ErrOutcomeUnknown.
 func (s *Store) DeleteSnapshots(ctx context.Context, stream string, r api.SnapshotDeleteRequest) (int, error) {
 	res, err := call[api.SnapshotDeleteResponse](ctx, s.client, request{subject: s.client.subjects.Write(s.name, "snapshot_delete", stream), body: r})
 	if err != nil {
@@ -50,14 +50,14 @@ func (s *Store) DeleteSnapshots(ctx context.Context, stream string, r api.Snapsh
 	return res.Deleted, nil
 }
 
-// readAggregate reads a first page of the stream: its newest snapshot and the events behind it.
+// readAggregate reads a first page of the stream: its newest snapshot and the events after it.
 func (s *Store) readAggregate(ctx context.Context, stream string, withSnapshot bool) (*api.ReadResponse, error) {
 	return call[api.ReadResponse](ctx, s.client, request{
 		subject: s.client.subjects.Read(s.name, "stream", stream), body: api.ReadStreamRequest{Snapshot: withSnapshot, Limit: defaultPageSize},
 	})
 }
 
-// snapshotData makes a snapshot's data of bytes: JSON as it is, anything else as base64.
+// snapshotData sets the data of a snapshot: JSON as it is, anything else as base64.
 func snapshotData(r *api.SnapshotPutRequest, data []byte) {
 	if json.Valid(data) {
 		r.Data = data

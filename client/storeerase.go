@@ -8,16 +8,16 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// EraseStore deletes the store if it exists, and has every node take it and all earlier stores of
-// the name out of its files. It returns when the erasure is recorded; StoreErased reports on the
-// files. With Incarnation or Deleted the request cannot reach a store that is created later, and is
-// repeated if an answer is lost.
+// EraseStore deletes the store if it exists, and makes every node remove it and all earlier stores of the
+// name from its files. It returns when the erasure is recorded; StoreErased reports on the files. With
+// Incarnation or Deleted the request cannot reach a store that is created later, and is repeated if an answer
+// is lost.
 func (c *Client) EraseStore(ctx context.Context, name string, r api.StoreEraseRequest) (*api.StoreEraseResponse, error) {
 	return call[api.StoreEraseResponse](ctx, c, request{subject: c.subjects.Write(api.ConfigStore, "erase", name), body: r, try: adminTry, final: api.ErrFeature})
 }
 
-// StoreErased returns the newest erasure of the name, and how far each node is with it. The error
-// matches api.ErrConfigNotFound if no store of the name was erased.
+// StoreErased returns the newest erasure of the name, and each node's progress with it. The error matches
+// api.ErrConfigNotFound if no store of the name was erased.
 func (c *Client) StoreErased(ctx context.Context, name string, r api.StoreErasedRequest) (*api.StoreErasedResponse, error) {
 	return call[api.StoreErasedResponse](ctx, c, request{subject: c.subjects.Read(api.ConfigStore, "erased", name), body: r, try: adminTry})
 }
@@ -35,8 +35,8 @@ const erasuresAgain = 20 * time.Second
 // FollowStoreErasures yields the erasures of the pattern's stores that the follower has not
 // acknowledged, until ctx is done. It waits out errors, including those of a node of 0.3.0.
 //
-// Whenever there was none for a while, it yields the unacknowledged ones again. So it also finds
-// those of stores for which the user has got a role meanwhile.
+// After a while without new erasures, it yields the unacknowledged ones again. So it also finds the erasures
+// of stores for which the user has been granted a role meanwhile.
 func (c *Client) FollowStoreErasures(ctx context.Context, pattern, follower string) iter.Seq[api.StoreErasure] {
 	return func(yield func(api.StoreErasure) bool) {
 		r := api.StoreErasuresRequest{Stores: pattern, Follower: follower, Limit: api.MaxErasures, WaitMS: int(erasuresAgain.Milliseconds())}
@@ -59,8 +59,8 @@ func (c *Client) FollowStoreErasures(ctx context.Context, pattern, follower stri
 	}
 }
 
-// AckStoreErased notes that a follower has followed the store's erasures up to an incarnation.
-// StoreErasures leaves them out when it is given the follower, and StoreErased lists the follower.
+// AckStoreErased records that a follower has processed the store's erasures up to an incarnation.
+// StoreErasures omits those erasures when its request names the follower, and StoreErased lists the follower.
 func (c *Client) AckStoreErased(ctx context.Context, store string, r api.StoreErasedAckRequest) (*api.StoreErasedAckResponse, error) {
 	return call[api.StoreErasedAckResponse](ctx, c, request{subject: c.subjects.Write(api.ConfigStore, "erased_ack", store), body: r})
 }

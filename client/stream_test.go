@@ -13,7 +13,8 @@ import (
 	"github.com/quorate/quorate/client"
 )
 
-// TestStreams: a stream is bounded, cut, deleted, brought back and deleted forever, and an aggregate goes on where it can.
+// TestStreams: a stream is bounded, cut, deleted, brought back and deleted forever, and an aggregate
+// continues where it can.
 func TestStreams(t *testing.T) {
 	ctx, st := ctxFor(t), newStore(t, "lifecycle")
 	read := func(name string, o client.ReadOptions) (versions []uint64, err error) {
@@ -61,7 +62,7 @@ func TestStreams(t *testing.T) {
 		t.Errorf("a deleted stream: %v", err)
 	}
 
-	// An aggregate of a stream that comes back begins anew, and its versions go on.
+	// An aggregate of a stream that comes back starts fresh, and its versions continue.
 	kind := tallies(st)
 	g, err := kind.Load(ctx, "a")
 	if err != nil || g.Version != client.NoStream {
@@ -70,7 +71,7 @@ func TestStreams(t *testing.T) {
 	if _, err := kind.Save(ctx, g, client.Event("Added", 5), client.Event("Added", 6), client.Event("Added", 7)); err != nil || g.Version != 12 || g.State.Sum != 18 {
 		t.Errorf("got %+v, %v", g, err)
 	}
-	// One whose head was cut goes on from a snapshot.
+	// One whose head was cut continues from a snapshot.
 	if snaps, err := st.Snapshots(ctx, "a"); err != nil || len(snaps) != 1 || snaps[0].Version != 12 {
 		t.Errorf("snapshots %+v, %v", snaps, err)
 	}
@@ -123,11 +124,12 @@ func lossy(t *testing.T, st *client.Store, meanwhile func()) (lost *client.Store
 	return lost, done
 }
 
-// TestDeleteRetried: a delete that took effect, whose answer was lost, is not said to be refused because somebody has brought the stream back since.
+// TestDeleteRetried: a delete that took effect, whose answer was lost, is not said to be refused because
+// another client has brought the stream back since.
 func TestDeleteRetried(t *testing.T) {
 	for _, row := range []struct {
 		name      string
-		meanwhile bool // somebody appends
+		meanwhile bool // another client appends
 		request   func(last int64) api.DeleteStreamRequest
 		want      error
 	}{
@@ -163,7 +165,8 @@ func TestDeleteRetried(t *testing.T) {
 	}
 }
 
-// TestMetadataIsNotSetTwice: what somebody else has set since is not replaced by a second try, though it is at the version that was expected.
+// TestMetadataIsNotSetTwice: what another client has set since is not replaced by a second try, though it is
+// at the version that was expected.
 func TestMetadataIsNotSetTwice(t *testing.T) {
 	ctx, st := ctxFor(t), newStore(t, "metadata-retried")
 	if _, err := st.Append(ctx, "a", numbered(0, 6), client.NoStream); err != nil {

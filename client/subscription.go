@@ -10,14 +10,14 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// Subscription is a handle on a durable subscription of a store: the cluster remembers what was
-// acknowledged, and who consumes at the same time shares the events. It may be used concurrently.
+// Subscription is a handle on a durable subscription of a store. The cluster remembers which events were
+// acknowledged, and concurrent consumers divide the events among them. It is safe for concurrent use.
 type Subscription struct {
 	store *Store
 	name  string
 }
 
-// Subscription returns a handle on the subscription. It asks nobody.
+// Subscription returns a handle on the subscription. It sends no request.
 func (s *Store) Subscription(name string) *Subscription { return &Subscription{s, name} }
 
 // Subscriptions lists the store's subscriptions in name order.
@@ -46,8 +46,8 @@ func (p *Subscription) Create(ctx context.Context, config api.SubscriptionConfig
 	return call[api.SubscriptionCreateResponse](ctx, p.store.client, p.write("create", config))
 }
 
-// Update changes the filter and the settings that the request names. The subscription stays at its
-// place, and consumers go on.
+// Update changes the filter and the settings that the request names. The subscription keeps its position, and
+// its consumers keep running.
 func (p *Subscription) Update(ctx context.Context, r api.SubscriptionUpdateRequest) (*api.SubscriptionUpdateResponse, error) {
 	return call[api.SubscriptionUpdateResponse](ctx, p.store.client, p.write("update", r))
 }
@@ -57,22 +57,22 @@ func (p *Subscription) Info(ctx context.Context) (*api.SubscriptionResponse, err
 	return call[api.SubscriptionResponse](ctx, p.store.client, p.read("subscription", api.ReadOptions{}))
 }
 
-// Delete drops the subscription and what it remembers, and tells whether there was one. It is not
-// retried after a time-out, which is ErrOutcomeUnknown: it might drop one that was created since.
+// Delete drops the subscription and its state, and reports whether it existed. It is not retried after a
+// timeout, because it might drop a subscription created since. The error is then ErrOutcomeUnknown.
 func (p *Subscription) Delete(ctx context.Context) (*api.SubscriptionDeleteResponse, error) {
 	return call[api.SubscriptionDeleteResponse](ctx, p.store.client, p.write("delete", api.SubscriptionDeleteRequest{}))
 }
 
 // Fetch gets up to limit events, waiting for at least one. They are delivered again unless they are
-// acknowledged in time. What a lost answer held is delivered again too.
+// acknowledged in time. The events of a lost reply are delivered again too.
 func (p *Subscription) Fetch(ctx context.Context, limit int, wait time.Duration) (*api.SubscriptionFetchResponse, error) {
 	r := p.write("fetch", api.SubscriptionFetchRequest{Limit: limit, WaitMS: int(wait / time.Millisecond)})
 	r.wait, r.inbox = wait, true
 	return call[api.SubscriptionFetchResponse](ctx, p.store.client, r)
 }
 
-// Ack says that events were processed. Done in the reply is how many of them were in flight until
-// now: one that was acknowledged before, or is delivered again already, is not.
+// Ack reports that events were processed. Done in the reply counts the events that this request has
+// acknowledged, and so excludes those that were acknowledged before.
 func (p *Subscription) Ack(ctx context.Context, positions ...uint64) (*api.SubscriptionAckResponse, error) {
 	return p.ack(ctx, deliverer{}, positions)
 }
@@ -91,19 +91,19 @@ func (p *Subscription) ack(ctx context.Context, from deliverer, positions []uint
 	return res, err
 }
 
-// lacksIncarnation reports whether a node has refused that field of an ack or nack. Compat 0.3.0.
+// lacksIncarnation reports whether a node has refused the incarnation field of an ack or nack. Compat 0.3.0.
 func lacksIncarnation(err error) bool {
 	return errors.Is(err, api.ErrBadRequest) && strings.Contains(err.Error(), `unknown field "incarnation"`)
 }
 
-// AckUpTo says that every event in flight up to the position was processed.
+// AckUpTo reports that every event in flight up to the position was processed.
 func (p *Subscription) AckUpTo(ctx context.Context, position uint64) (*api.SubscriptionAckResponse, error) {
 	return p.report(ctx, "ack", api.SubscriptionAckRequest{UpTo: position})
 }
 
-// Nack says that events were not processed: they are delivered again, later, or parked. Without
-// r.Attempts it is not retried after a time-out, which is ErrOutcomeUnknown: somebody else may have
-// the event by then.
+// Nack reports that events were not processed, so that they are redelivered, postponed or parked. Without
+// r.Attempts it is not retried after a timeout, because another consumer may have the event by then. The
+// error is then ErrOutcomeUnknown.
 func (p *Subscription) Nack(ctx context.Context, r api.SubscriptionNackRequest) (*api.SubscriptionAckResponse, error) {
 	nack := p.write("nack", r)
 	nack.final = api.ErrFeature // an upgrade takes longer than events stay in flight
@@ -115,8 +115,8 @@ func (p *Subscription) Nack(ctx context.Context, r api.SubscriptionNackRequest) 
 	return res, err
 }
 
-// Replay has parked events delivered again, all of them without positions. Then it is not retried
-// after a time-out, which is ErrOutcomeUnknown: others may have been parked since.
+// Replay redelivers parked events, or all of them if no positions are given. A replay of all events is not
+// retried after a timeout, because more may have been parked since. The error is then ErrOutcomeUnknown.
 func (p *Subscription) Replay(ctx context.Context, positions ...uint64) (*api.SubscriptionAckResponse, error) {
 	return p.report(ctx, "replay", api.SubscriptionReplayRequest{Positions: positions})
 }
@@ -125,7 +125,7 @@ func (p *Subscription) report(ctx context.Context, verb string, body api.WriteRe
 	return call[api.SubscriptionAckResponse](ctx, p.store.client, p.write(verb, body))
 }
 
-// Parked yields the events that were given up, by position.
+// Parked yields the parked events in position order.
 func (p *Subscription) Parked(ctx context.Context) iter.Seq2[api.ParkedEvent, error] {
 	return func(yield func(api.ParkedEvent, error) bool) {
 		for after := uint64(0); ; {
@@ -147,7 +147,7 @@ func (p *Subscription) Parked(ctx context.Context) iter.Seq2[api.ParkedEvent, er
 	}
 }
 
-// ParkedPage gets up to limit of the events that were given up, behind the position.
+// ParkedPage returns up to limit parked events after the position.
 func (p *Subscription) ParkedPage(ctx context.Context, after uint64, limit int) (*api.ParkedResponse, error) {
 	return call[api.ParkedResponse](ctx, p.store.client, p.read("parked", api.ParkedRequest{After: after, Limit: limit}))
 }

@@ -193,7 +193,7 @@ func TestMessagesEnded(t *testing.T) {
 	if res, err := sub.Ack(ctx, kept.Position); err != nil || res.Done != 1 {
 		t.Errorf("%+v, %v", res, err)
 	}
-	// The others went back at once: nobody waits for their time to be over.
+	// The others went back at once: no consumer waits for their time to be over.
 	began := time.Now()
 	var others []uint64
 	for len(others) < 2 {
@@ -369,7 +369,7 @@ func TestNackOfOneDelivery(t *testing.T) {
 	if res, err := sub.Ack(ctx, 1); err != nil || res.Done != 1 {
 		t.Errorf("the second consumer's ack: %+v, %v", res, err)
 	}
-	// Without the attempt nobody can tell which delivery is meant, so it is sent once.
+	// Without the attempt the leader cannot tell which delivery is meant, so it is sent once.
 	sent := 0
 	lossy := answered(t, "nack-once", func(*nats.Conn, *nats.Msg) []byte {
 		sent++

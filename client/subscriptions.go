@@ -12,18 +12,20 @@ import (
 // Subscriptions is a durable subscription of one name in every store of a pattern. Any number of
 // processes may consume it. Set the fields before Messages is called.
 type Subscriptions struct {
-	// Erasures has Messages also yield what the consumer is to forget, until it is acknowledged:
+	// Erasures makes Messages also yield notices of data that the consumer must delete. Each is repeated
+	// until it is acknowledged:
 	//
 	//   - api.ErasedType, for an erased stream; see api.Erasure.Event.
-	//   - api.DroppedType, for an erased store; see api.StoreErasure.Event. It comes before the events
-	//     of a new store of the name. A store that is only deleted has none, since it may be restored
-	//     with its subscriptions.
+	//   - api.DroppedType, for an erased store; see api.StoreErasure.Event. It comes before the events of a
+	//     new store of the name. A store that is only deleted gets no notice, since it may be restored with
+	//     its subscriptions.
 	//
-	// Their position is 0, and they cannot be parked. The proofs of erasures then list the
-	// subscription as a follower.
+	// Their position is 0, and they cannot be parked. With Erasures, the subscription is listed as a follower
+	// in the proofs of erasures.
 	Erasures bool
-	// Prepare creates or updates a store's subscription, before this process first fetches there. It is
-	// called by any goroutine, and its error holds up that store. Nil: the subscription gets the config.
+	// Prepare creates or updates a store's subscription before this process first fetches from that store. It
+	// may be called from any goroutine, and an error from it blocks only that store. If Prepare is nil, the
+	// subscription gets the config that was passed to Across.Subscription.
 	Prepare func(ctx context.Context, store *Store) error
 	// OnStuck is as in Views.
 	OnStuck func(store string, err error)
@@ -36,8 +38,8 @@ type Subscriptions struct {
 
 // Subscription returns a handle on the subscription of that name in each store. It sends no request.
 //
-// A store gets the subscription once it has events, which wakes it once. One that has it with another
-// config is updated when it next has work. The config cannot have After, FromEnd or DeliverSubject;
+// A store gets the subscription once it has events, which wakes the store once. An existing subscription with
+// another config is updated when it next has work. The config cannot have After, FromEnd or DeliverSubject;
 // to leave out old events, give it a FromTime.
 func (a *Across) Subscription(name string, config api.SubscriptionConfig) *Subscriptions {
 	return &Subscriptions{across: a, name: name, config: config}
@@ -46,14 +48,14 @@ func (a *Across) Subscription(name string, config api.SubscriptionConfig) *Subsc
 // Name returns the subscription's name.
 func (p *Subscriptions) Name() string { return p.name }
 
-// Status says how far the last loop over Messages is. It asks no node.
+// Status returns the progress of the latest loop over Messages. It sends no request.
 func (p *Subscriptions) Status() AcrossStatus { return p.tracker.Load().Status() }
 
-// Stuck lists the stores from which that loop cannot fetch, in name order.
+// Stuck lists the stores from which the latest loop over Messages cannot fetch, in name order.
 func (p *Subscriptions) Stuck() []StuckStore { return p.tracker.Load().Stuck() }
 
-// Messages is Subscription.Messages for all stores; Message.Store says whose an event is. Stores take
-// turns, with a quarter of a batch each. An error of one store does not end the loop: that store is
+// Messages is like Subscription.Messages, for all stores. Message.Store returns the store of an event. Stores
+// take turns, with a quarter of a batch each. An error of one store does not end the loop: that store is
 // stuck, and is tried again.
 func (p *Subscriptions) Messages(ctx context.Context, o ConsumeOptions) iter.Seq2[*Message, error] {
 	return func(yield func(*Message, error) bool) {

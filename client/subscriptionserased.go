@@ -11,7 +11,7 @@ import (
 
 const (
 	defaultAckWait = 30 * time.Second
-	noticeAgain    = time.Second // at least, after a nack
+	noticeAgain    = time.Second // minimum delay after a nack
 )
 
 // notice is a message about an erasure, of a stream or of the store. A store has one at a time, so
@@ -29,7 +29,7 @@ func (j *consumeJob) ackWait() time.Duration {
 	return cmp.Or(time.Duration(j.config.AckWaitMS)*time.Millisecond, defaultAckWait)
 }
 
-// tellErasure yields the oldest erasure of a stream that the subscription owes.
+// tellErasure yields the oldest erasure of a stream that the subscription has not acknowledged.
 func (j *consumeJob) tellErasure(ctx context.Context, v *visit[consumed]) error {
 	if b := v.head.Backlog; !j.Erasures || b == nil || b.Erasures != api.FollowerOwing {
 		return nil
@@ -41,7 +41,7 @@ func (j *consumeJob) tellErasure(ctx context.Context, v *visit[consumed]) error 
 			return err
 		}
 		sub, err := v.store.Subscription(j.name).Info(ctx)
-		// An event of the stream that was fetched before must not overtake it.
+		// An event of the stream that was fetched earlier must not reach the caller after the erasure.
 		if err == nil && (sub.InFlight != nil && *sub.InFlight == 0 || time.Since(page.Erasures[0].Time).Milliseconds() >= int64(sub.Config.AckWaitMS)) {
 			next = page
 		}
@@ -57,8 +57,8 @@ func (j *consumeJob) tellErasure(ctx context.Context, v *visit[consumed]) error 
 	})
 }
 
-// tellErasedStore yields the erasure of an earlier store of the name. waits says that the present
-// one's events have to wait until that is acknowledged.
+// tellErasedStore yields the erasure of an earlier store of the name. waits reports that the events of the
+// current store must wait until the erasure is acknowledged.
 func (j *consumeJob) tellErasedStore(ctx context.Context, v *visit[consumed]) (waits bool, err error) {
 	e, h := v.erased, &v.head
 	if e == nil && j.Erasures && !h.Dropped && h.Incarnation > 1 && h.Backlog == nil && v.st.state.prepared != h.Incarnation {
@@ -76,7 +76,7 @@ func (j *consumeJob) tellErasedStore(ctx context.Context, v *visit[consumed]) (w
 	}
 	var overtaken, busy bool
 	j.t.change(func() {
-		// The consumer has events of a later store, or of a backup of this one, and would forget those.
+		// The consumer has events of a later store, or of a backup of this one, and would wrongly delete them.
 		if overtaken = h.Incarnation > e.Incarnation && h.Backlog != nil; overtaken {
 			forget()
 		} else if v.st.erased == nil && v.erased == nil {

@@ -11,20 +11,20 @@ import (
 
 const (
 	consumeWorkers = 8 // each fetches a quarter of a batch, so two batches wait at most
-	// A store whose events are in flight or wait out a delay is asked again, since that ends without
-	// a change of its head. The pause doubles.
+	// A store whose events are in flight or delayed is polled, because those states end without a change of
+	// its head. The pause doubles each time.
 	firstPoll   = 100 * time.Millisecond
 	longestPoll = 5 * time.Second
-	// cursorLater is more than a leader takes to write down a cursor that has passed over events.
+	// cursorLater is longer than a leader takes to persist a cursor that has skipped events.
 	cursorLater = 3 * time.Second
 )
 
-// consumed is how far a consumer is with one store. The tracker's mu guards it.
+// consumed is a consumer's progress with one store. The tracker's mu guards it.
 type consumed struct {
-	prepared uint64   // the incarnation whose subscription this process has seen to
-	fetched  headMark // the head at the last visit; zero: there is more to fetch
+	prepared uint64   // the incarnation whose subscription this process has prepared
+	fetched  headMark // the head at the last visit; zero if there is more to fetch
 	visited  time.Time
-	poll     time.Duration // after that
+	poll     time.Duration // delay from visited to the next poll
 	out      *outbox       // nil until a message is yielded
 	notice   *notice       // the erasure that was yielded last, until it is acknowledged
 }
@@ -35,7 +35,7 @@ type consumeJob struct {
 	t        *tracker[consumed]
 	o        ConsumeOptions
 	messages chan *Message
-	// through lasts a little longer than the loop, for requests whose answers must be heard.
+	// through outlives the loop by a little, for requests whose replies must be received.
 	through context.Context
 	stop    context.CancelFunc
 	sending sync.WaitGroup
@@ -52,7 +52,7 @@ func newConsumeJob(run context.Context, p *Subscriptions, o ConsumeOptions) *con
 	return j
 }
 
-// end returns when all that was said of messages is sent.
+// end returns once all verdicts are sent.
 func (j *consumeJob) end() {
 	j.t.change(func() { j.ended = true })
 	j.sending.Wait()
@@ -116,7 +116,7 @@ func (j *consumeJob) work(ctx context.Context, v *visit[consumed]) error {
 	if waits, err := j.tellErasedStore(ctx, v); waits || err != nil || v.head.Dropped {
 		return err
 	}
-	if v.head.Position == 0 { // and the head is unsure. A store that is to be restored into must stay empty
+	if v.head.Position == 0 { // The head is unsure. A store that is about to be restored must stay empty.
 		var info *api.StoreInfoResponse
 		if err := v.ask(ctx, func(ctx context.Context) (err error) { info, err = v.store.Info(ctx); return err }); err != nil || info.LastPosition == 0 {
 			return err
@@ -137,7 +137,7 @@ func (j *consumeJob) work(ctx context.Context, v *visit[consumed]) error {
 	return j.tellErasure(ctx, v)
 }
 
-// prepareStore sees to the subscription, once for each incarnation of the store.
+// prepareStore creates or updates the subscription, once for each incarnation of the store.
 func (j *consumeJob) prepareStore(ctx context.Context, v *visit[consumed]) error {
 	s, b := &v.st.state, v.head.Backlog
 	registers := j.Erasures && (b == nil || b.Erasures == "")
@@ -149,12 +149,13 @@ func (j *consumeJob) prepareStore(ctx context.Context, v *visit[consumed]) error
 			return err
 		}
 		r := api.ErasedAckRequest{Incarnation: v.head.Incarnation}
-		if b == nil && !v.head.Unsure && v.head.Erasures > 0 { // streams that were erased before there was a subscription were never delivered
+		// Streams that were erased before the subscription existed were never delivered.
+		if b == nil && !v.head.Unsure && v.head.Erasures > 0 {
 			info, err := v.store.Subscription(j.name).Info(ctx)
 			if err != nil {
 				return err
 			}
-			if info.Acked+info.Parked+info.Postponed == 0 { // otherwise a restore has just brought it
+			if info.Acked+info.Parked+info.Postponed == 0 { // otherwise a restore has just recreated the subscription
 				r.UpTo = v.head.Erasures
 			}
 		}
@@ -206,7 +207,7 @@ func (j *consumeJob) fetch(ctx context.Context, v *visit[consumed]) error {
 	return nil
 }
 
-// hand gives the message to the caller's loop. It reports false if that has ended.
+// hand gives the message to the caller's loop. It reports false if the loop has ended.
 func (j *consumeJob) hand(ctx context.Context, m *Message) bool {
 	select {
 	case j.messages <- m:
@@ -216,8 +217,8 @@ func (j *consumeJob) hand(ctx context.Context, m *Message) bool {
 	}
 }
 
-// outbox sends what is said of one store's messages. It has a goroutine only while there is
-// something to send. The tracker's mu guards it.
+// outbox sends the verdicts on one store's messages. It has a goroutine only while there is something to
+// send. The tracker's mu guards it.
 type outbox struct {
 	job     *consumeJob
 	st      *tracked[consumed]
@@ -225,8 +226,8 @@ type outbox struct {
 	said    []verdict
 	sending bool
 	failed  error     // of a request, until a visit has reported it
-	open    int       // messages of which nothing was said yet
-	yielded time.Time // the last of them
+	open    int       // messages without a verdict yet
+	yielded time.Time // when the last message was yielded
 }
 
 func (o *outbox) queue(v verdict) error {
@@ -250,7 +251,7 @@ func (o *outbox) send() {
 		var said []verdict
 		j.t.change(func() { said, o.said = o.said, nil })
 		ctx, cancel := context.WithTimeout(j.through, askAtMost)
-		_, err := o.sub.flush(ctx, said) // what does not get through is delivered again
+		_, err := o.sub.flush(ctx, said) // if this fails, the events are redelivered
 		cancel()
 		j.t.change(func() {
 			more = len(o.said) > 0
@@ -262,7 +263,7 @@ func (o *outbox) send() {
 	}
 }
 
-// revisitLocked has the store looked at soon, if it has work: a verdict may have made an event
+// revisitLocked schedules a visit to the store soon, if it has work, because a verdict may have made an event
 // available.
 func (j *consumeJob) revisitLocked(st *tracked[consumed]) {
 	if j.t.stores[st.head.Store] == st {

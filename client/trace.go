@@ -10,19 +10,19 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// Trace says what caused a write. It travels in the context, and the cluster keeps it in the
-// metadata of every event that is appended, unless an event has its own.
+// Trace identifies what caused a write. It travels in the context, and the cluster keeps it in the metadata
+// of every event that is appended, unless an event has its own.
 type Trace struct {
 	Parent      string // W3C traceparent
 	State       string // W3C tracestate
-	Correlation string // what all events of one conversation share
+	Correlation string // shared by all events of one conversation
 	Causation   string // the id of the event or command that caused this one
 }
 
 type traceKey struct{}
 
-// WithTrace returns a context whose appends are caused by t. Fields that are empty are taken from
-// the trace that ctx has already; State only with Parent, which it belongs to.
+// WithTrace returns a context whose appends are caused by t. Empty fields are inherited from the trace of
+// ctx. State belongs to Parent, so it is inherited only if Parent is.
 func WithTrace(ctx context.Context, t Trace) context.Context {
 	old := TraceFrom(ctx)
 	if t.Parent != "" {
@@ -44,7 +44,7 @@ func TraceFrom(ctx context.Context) Trace {
 	return t
 }
 
-// TraceOf returns what caused the event.
+// TraceOf returns the trace that is stored in the event's metadata.
 func TraceOf(e api.Event) Trace {
 	var m map[string]any
 	if len(e.Metadata) == 0 || json.Unmarshal(e.Metadata, &m) != nil {
@@ -54,10 +54,9 @@ func TraceOf(e api.Event) Trace {
 	return Trace{text(api.HeaderTraceparent), text(api.HeaderTracestate), text(api.HeaderCorrelation), text(api.HeaderCausation)}
 }
 
-// CausedBy returns a context for what is done because of the event: the event's trace goes on, its
-// id is the causation, and its correlation, or its id when it begins the conversation, is the
-// correlation. A correlation of more than 512 bytes is left out as if the event did not
-// have it.
+// CausedBy returns a context for writes that the event causes. The context continues the event's trace, and
+// its causation is the event's id. Its correlation is the event's correlation, or the event's id if the event
+// has none. A correlation of more than 512 bytes is treated as missing.
 func CausedBy(ctx context.Context, e api.Event) context.Context {
 	t := TraceOf(e).sound()
 	if api.CheckTraceHeader(api.HeaderCorrelation, t.Correlation) != nil { // metadata that came with an event may hold anything

@@ -16,7 +16,7 @@ import (
 )
 
 const (
-	askAtMost     = 10 * time.Second // one store, or the cluster for heads; then it is stuck
+	askAtMost     = 10 * time.Second // timeout for requests to a store, or for heads; a store is then stuck
 	firstRetry    = 250 * time.Millisecond
 	longestRetry  = 30 * time.Second
 	mostDoublings = 8
@@ -28,15 +28,15 @@ type tracked[S any] struct {
 	head  api.Head
 	state S // of the job
 
-	erased *api.StoreErasure // of the whole store, until the job has followed it
+	erased *api.StoreErasure // an erasure of the whole store that the job has yet to process
 	stuck  *stuck
 
 	place
 	lag     uint64 // its part of AcrossStatus.Lag
-	list    uint32 // the last whole list that had it
+	list    uint32 // number of the last full list of heads that included it
 	news    bool   // it has changed during this run
 	verify  bool   // its head may be old: the job has to ask the store
-	awaited bool   // AcrossStatus.CaughtUp waits for it
+	awaited bool   // AcrossStatus.CaughtUp waits for this store
 }
 
 type stuck struct {
@@ -46,18 +46,18 @@ type stuck struct {
 	held  bool // the job's own work has failed, which a new event does not fix
 }
 
-// job is what is done with the stores of a pattern.
+// job is the work that a tracker does on the stores of a pattern.
 type job[S any] interface {
-	// plan returns when the store is to be visited; the zero time: not until it changes. It is called
+	// plan returns when the store should be visited, or the zero time to wait until it changes. It is called
 	// with the tracker's mu held.
 	plan(st *tracked[S], now time.Time) time.Time
-	// lag returns how many positions are left to do, likewise.
+	// lag returns how many positions are left to process. It is called with the tracker's mu held.
 	lag(st *tracked[S]) uint64
 	// visit does a bounded piece of work. A store has one visit at a time.
 	visit(ctx context.Context, v *visit[S]) error
 }
 
-// held is an error of the caller's own function.
+// held wraps an error from one of the caller's callbacks.
 type held struct{ error }
 
 func (h held) Unwrap() error { return h.error }
@@ -67,8 +67,8 @@ func (h held) Unwrap() error { return h.error }
 type tracker[S any] struct {
 	across       *Across
 	job          job[S]
-	subscription string // whose backlog the heads have
-	follower     string // under which erasures of whole stores are followed; empty: they are not
+	subscription string // the subscription whose backlog the heads include
+	follower     string // name for following erasures of whole stores; empty to ignore them
 	onStuck      func(store string, err error)
 
 	mu      sync.Mutex // guards what follows
@@ -76,9 +76,9 @@ type tracker[S any] struct {
 	stuck   map[string]*stuck
 	turns   turns[S]
 	status  AcrossStatus
-	list    uint32 // numbers the whole lists
-	listing bool   // one has begun, and not ended
-	listed  bool   // one has ended
+	list    uint32 // numbers the full lists of heads
+	listing bool   // a full list has begun, and not ended
+	listed  bool   // at least one full list has ended
 	awaited int
 	changed watch.Signal
 }
@@ -98,8 +98,8 @@ func logStuck(store string, err error) {
 	}
 }
 
-// run works until ctx is done, or with the first error that concerns all stores. Without follow, it
-// returns nil once it has caught up.
+// run works until ctx is done, or until the first error that concerns all stores. Without follow, it returns
+// nil once it has caught up.
 func (t *tracker[S]) run(ctx context.Context, follow bool) error {
 	if err := api.CheckPattern(t.across.pattern); err != nil {
 		return err
@@ -141,8 +141,7 @@ func (t *tracker[S]) run(ctx context.Context, follow bool) error {
 	return context.Cause(ctx)
 }
 
-// listen takes in heads. Once it has had a list, it waits out a node that was set back to an earlier
-// release.
+// listen receives heads. After the first page, it waits out a node that was downgraded to an earlier release.
 func (t *tracker[S]) listen(ctx context.Context, follow bool) error {
 	heard := false
 	for page, err := range t.across.pages(ctx, t.subscription, askAtMost) {
@@ -162,7 +161,8 @@ func (t *tracker[S]) listen(ctx context.Context, follow bool) error {
 }
 
 func (t *tracker[S]) takeLocked(page *api.HeadsResponse) {
-	if len(page.Missing) < len(t.status.Missing) { // a node is back, and stores that sleep do not change for that
+	// A node is back, which does not change the heads of sleeping stores.
+	if len(page.Missing) < len(t.status.Missing) {
 		t.retryLocked()
 	}
 	t.status.Heard, t.status.Missing, t.status.Err = time.Now(), page.Missing, nil
@@ -177,14 +177,14 @@ func (t *tracker[S]) takeLocked(page *api.HeadsResponse) {
 		return
 	}
 	for _, st := range t.stores {
-		if st.list != t.list { // the job asks whether it is gone, or only out of sight
+		if st.list != t.list { // the job checks whether it was deleted, or is only not visible
 			t.raiseLocked(st, api.Head{Store: st.head.Store, Incarnation: st.head.Incarnation, Dropped: true})
 		}
 	}
 	t.listing, t.listed = false, true
 }
 
-// retryLocked has the stores tried again that could not be asked.
+// retryLocked schedules a retry for the stuck stores whose requests have failed.
 func (t *tracker[S]) retryLocked() {
 	for name, s := range t.stuck {
 		if st := t.stores[name]; st != nil && !s.held {
@@ -196,7 +196,7 @@ func (t *tracker[S]) retryLocked() {
 
 func (t *tracker[S]) raiseLocked(st *tracked[S], h api.Head) {
 	was := st.head
-	h.Store = was.Store // which the map's key keeps anyway
+	h.Store = was.Store // share the string with the map's key
 	st.news = st.news || !t.listing || st.list != 0 && advanced(&was, &h)
 	st.head, st.list, st.verify = h, t.list, st.verify || h.Unsure
 	if !t.listed && !st.awaited {
@@ -209,14 +209,14 @@ func (t *tracker[S]) raiseLocked(st *tracked[S], h api.Head) {
 	t.planLocked(st)
 }
 
-// advanced reports whether a store has got events, or was created again. A whole list, as after a
-// reconnect, does not say which stores have changed.
+// advanced reports whether a store has new events, or was recreated. A full list, as after a reconnect, does
+// not say which stores have changed.
 func advanced(was, now *api.Head) bool {
 	return now.Incarnation > was.Incarnation || !was.Dropped && now.Position > was.Position
 }
 
-// changedWhole reports whether more has happened to a store than that it got events. A store that is
-// stuck follows that without delay.
+// changedWhole reports whether a store was recreated or dropped, or has a new erasure. A stuck store is then
+// retried without delay.
 func changedWhole(was, now *api.Head) bool {
 	return now.Incarnation != was.Incarnation || now.Dropped != was.Dropped || now.Erasures != was.Erasures
 }
@@ -231,7 +231,7 @@ func (t *tracker[S]) findLocked(name string) *tracked[S] {
 	return st
 }
 
-// listenForErasures takes in the erasures of whole stores that the follower has not acknowledged.
+// listenForErasures receives the erasures of whole stores that the follower has not acknowledged.
 func (t *tracker[S]) listenForErasures(ctx context.Context) {
 	for e := range t.across.client.FollowStoreErasures(ctx, t.across.pattern, t.follower) {
 		t.change(func() {
@@ -250,10 +250,10 @@ func (t *tracker[S]) listenForErasures(ctx context.Context) {
 	}
 }
 
-// planLocked puts the store where it waits for its next visit. It is called after each change of it.
+// planLocked schedules the store's next visit. It is called after each change of the store.
 func (t *tracker[S]) planLocked(st *tracked[S]) {
 	t.countLagLocked(st)
-	if st.busy || st.head.Incarnation == 0 && st.list == 0 { // the latter is loaded, and not listed yet
+	if st.busy || st.head.Incarnation == 0 && st.list == 0 { // the latter was loaded, but not listed yet
 		return
 	}
 	now := time.Now()
@@ -287,8 +287,8 @@ func (t *tracker[S]) caughtUpWithLocked(st *tracked[S]) {
 
 func (t *tracker[S]) caughtUpLocked() bool { return t.listed && t.awaited == 0 }
 
-// beginLocked returns the next visit, or nil if none can begin. Without follow, stuck stores are left
-// alone once the others have caught up: if they are many, one would always be under way.
+// beginLocked returns the next visit, or nil if none can begin. Without follow, stuck stores are left alone
+// once the others have caught up: if they are many, one would always be in progress.
 func (t *tracker[S]) beginLocked(follow bool) *visit[S] {
 	st, turn := t.turns.take()
 	for ; st != nil && st.stuck != nil && !follow && t.caughtUpLocked(); st, turn = t.turns.take() {
@@ -336,7 +336,7 @@ func (t *tracker[S]) end(ctx context.Context, v *visit[S], err error) {
 	})
 }
 
-// change calls do with mu held, and wakes all that wait.
+// change calls do with mu held, and wakes all waiters.
 func (t *tracker[S]) change(do func()) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -344,7 +344,7 @@ func (t *tracker[S]) change(do func()) {
 	t.changed.Notify()
 }
 
-// Status may be called on nil, before the work has begun.
+// Status may be called on a nil tracker, before the work has begun.
 func (t *tracker[S]) Status() AcrossStatus {
 	if t == nil {
 		return AcrossStatus{}
@@ -356,7 +356,7 @@ func (t *tracker[S]) Status() AcrossStatus {
 	return s
 }
 
-// Stuck may be called on nil, too.
+// Stuck may also be called on a nil tracker.
 func (t *tracker[S]) Stuck() (list []StuckStore) {
 	if t == nil {
 		return nil
@@ -391,8 +391,8 @@ func (v *visit[S]) change(do func()) {
 	})
 }
 
-// ask calls do, which sends requests about the store. While they take long, another visit gets the
-// turn: stores without a leader must not use up the workers.
+// ask calls do, which sends requests about the store. If they are slow, the visit lends its turn to another,
+// because stores without a leader must not use up the workers.
 func (v *visit[S]) ask(ctx context.Context, do func(context.Context) error) error {
 	limited, cancel := context.WithTimeout(ctx, askAtMost)
 	defer cancel()
@@ -404,7 +404,8 @@ func (v *visit[S]) ask(ctx context.Context, do func(context.Context) error) erro
 	return err
 }
 
-// exists asks the configuration. A user that has lost its role for the store gets an error.
+// exists checks in the configuration whether the store exists. A user that has lost its role for the store
+// gets an error.
 func (v *visit[S]) exists(ctx context.Context) (exists bool, err error) {
 	err = v.ask(ctx, func(ctx context.Context) error {
 		_, err := v.across.client.StoreRecord(ctx, v.head.Store)

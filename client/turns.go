@@ -7,29 +7,29 @@ import (
 )
 
 const (
-	slowAfter = 500 * time.Millisecond // a visit that waits so long for the cluster lends its turn
-	mostLent  = 64                     // turns at a time
+	slowAfter = 500 * time.Millisecond // a visit that waits this long for the cluster lends its turn
+	mostLent  = 64                     // maximum number of turns lent at a time
 )
 
-// lane is where a store waits for a visit.
+// lane is a queue in which stores wait for a visit.
 type lane uint8
 
 const (
 	noLane     lane = iota
-	freshLane       // it has changed since the work began
-	behindLane      // it is catching up, or is tried again
+	freshLane       // stores that have changed since the work began
+	behindLane      // stores that are catching up, or being retried
 	lanes
 )
 
-// place is where a store waits.
+// place is a store's place in the schedule.
 type place struct {
 	at    int64 // in the heap: when it is due, in nanoseconds since turns.began
-	index int32 // in the heap, from 1; 0: it is not there
+	index int32 // in the heap, from 1; 0 if it is not in the heap
 	lane  lane
 	busy  bool // it is being visited
 }
 
-// turn is the right to visit a store.
+// turn is the right to visit a store, which occupies one worker.
 type turn struct {
 	lane       lane
 	lent, over bool
@@ -49,7 +49,7 @@ type turns[S any] struct {
 
 func newTurns[S any](workers int) turns[S] { return turns[S]{workers: workers, began: time.Now()} }
 
-// put has the store visited at a time; the zero time: never.
+// put schedules a visit to the store at a time, or no visit for the zero time.
 func (q *turns[S]) put(st *tracked[S], at, now time.Time) {
 	if st.index > 0 {
 		heap.Remove(&q.later, int(st.index)-1)

@@ -7,8 +7,8 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// UsagePage returns one page of the usage of stores. It wakes none. While a node runs a release
-// that cannot answer, it fails at once with api.ErrFeature.
+// UsagePage returns one page of the usage of stores. It wakes no store. While a node runs a release that
+// cannot answer, it fails at once with api.ErrFeature.
 func (c *Client) UsagePage(ctx context.Context, r api.UsageRequest) (*api.UsageResponse, error) {
 	res, err := call[api.UsageResponse](ctx, c, request{subject: c.subjects.Read(api.ClusterStore, "usage", ""), body: r, final: api.ErrFeature})
 	if lacksVerb(err) {

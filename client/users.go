@@ -8,7 +8,7 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// PutUser creates a user or changes it. It returns once the nodes that are up know it.
+// PutUser creates a user or changes it. It returns once the nodes that are up have the change.
 func (c *Client) PutUser(ctx context.Context, name string, r api.UserPutRequest) (*api.UserResponse, error) {
 	return call[api.UserResponse](ctx, c, request{subject: c.subjects.Write(api.ConfigStore, "user_put", name), body: r, try: adminTry, final: api.ErrFeature})
 }
@@ -18,12 +18,12 @@ func (c *Client) DeleteUser(ctx context.Context, name string, r api.UserDeleteRe
 	return call[api.UserResponse](ctx, c, request{subject: c.subjects.Write(api.ConfigStore, "user_delete", name), body: r, try: adminTry})
 }
 
-// SetAuth says whether clients need a user.
+// SetAuth sets whether clients must authenticate as a user.
 func (c *Client) SetAuth(ctx context.Context, r api.AuthRequest) (*api.AuthResponse, error) {
 	return call[api.AuthResponse](ctx, c, request{subject: c.subjects.Write(api.ConfigStore, "auth", ""), body: r, try: adminTry})
 }
 
-// Users lists all users, in as many requests as that takes, and says whether clients need one.
+// Users lists all users, in as many requests as that takes, and reports whether authentication is required.
 func (c *Client) Users(ctx context.Context) (*api.UsersResponse, error) {
 	all := []api.UserRecord{}
 	for r := (api.UsersRequest{}); ; {
@@ -60,7 +60,7 @@ func (c *Client) UsersPage(ctx context.Context, r api.UsersRequest) (*api.UsersR
 	return res, nil
 }
 
-// Whoami says which user the connection is, and what it may do.
+// Whoami returns the user of the connection, and that user's grants.
 func (c *Client) Whoami(ctx context.Context) (*api.WhoamiResponse, error) {
 	return call[api.WhoamiResponse](ctx, c, request{subject: c.subjects.Read(api.ConfigStore, "whoami", ""), body: api.ReadOptions{}})
 }
@@ -71,13 +71,13 @@ func (c *Client) mayNot(ctx context.Context, s api.Subject) bool {
 	return err == nil && who.User != "" && !api.May(who.Grants, s)
 }
 
-// Ticket says where the console is, and returns a secret that signs the user in there once.
+// Ticket returns the address of the console, and a secret that signs the user in there once.
 func (c *Client) Ticket(ctx context.Context) (*api.TicketResponse, error) {
 	return call[api.TicketResponse](ctx, c, request{subject: c.subjects.Read(api.ConfigStore, "ticket", ""), body: struct{}{}})
 }
 
-// clusterID returns which cluster this is. Whoever may back up a store may ask whoami, and not always
-// for more.
+// clusterID returns the id of the cluster. Every user that may back up a store may call whoami, but not
+// necessarily ClusterInfo.
 func (c *Client) clusterID(ctx context.Context) (string, error) {
 	if who, err := c.Whoami(ctx); err == nil && who.Cluster != "" {
 		return who.Cluster, nil

@@ -9,83 +9,83 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// View keeps a read model in step with a store: a map in memory, tables of a database, an index.
-// It gives the events to Apply in batches, in position order. If Apply keeps the batch's checkpoint
-// in the same transaction as its rows, each event counts exactly once.
+// View keeps a read model in step with a store: a map in memory, tables of a database, an index. It passes
+// the events to Apply in batches, in position order. If Apply stores the batch's checkpoint in the same
+// transaction as its rows, each event takes effect exactly once.
 //
-// Set the fields, and call Run in a goroutine. That one calls Load, Apply, Erase and Reset.
-// WaitFor, WaitCaughtUp and Status may be called by any. A View must not be copied.
+// Set the fields, and call Run in a goroutine. Load, Apply, Erase and Reset are called from that goroutine.
+// WaitFor, WaitCaughtUp and Status may be called from any goroutine. A View must not be copied.
 type View struct {
-	// Store has the events.
+	// Store is the store to read.
 	Store *Store
-	// Query selects the events. Nil: all.
+	// Query selects the events. If it is nil, all events are selected.
 	Query *api.Query
-	// BatchSize bounds the events of a batch. Default: 1,000. No batch waits to become full.
+	// BatchSize is the maximum number of events in a batch. Default: 1,000. A batch never waits to become full.
 	BatchSize int
-	// Load returns the checkpoint that Apply kept last, or the zero value to begin at the first
-	// event. To rebuild a model whose code has changed, empty it and return the zero value.
-	// Nil: the model is in memory, and so is the checkpoint.
+	// Load returns the checkpoint that Apply stored last, or the zero value to begin at the first event. To
+	// rebuild a model whose code has changed, empty it and return the zero value. If Load is nil, the
+	// checkpoint is kept in memory, which suits an in-memory model.
 	Load func(ctx context.Context) (Checkpoint, error)
-	// Apply changes the model by the batch's events and keeps the checkpoint To, both or neither.
-	// Its error ends Run, after Erase has got the erasures that are left.
+	// Apply updates the model with the batch's events and stores the checkpoint To, atomically. An error from
+	// Apply ends Run, after the remaining erasures have been passed to Erase.
 	Apply func(ctx context.Context, b Batch) error
-	// Reset empties the model and forgets its checkpoint. It is called when the store was made
-	// anew, or restored from a backup that is older than the checkpoint. The model is then rebuilt
-	// from the first event. Nil: Run ends with ErrStoreRecreated instead.
+	// Reset empties the model and deletes its checkpoint. It is called when the store was recreated, or
+	// restored from a backup that is older than the checkpoint. The model is then rebuilt from the first
+	// event. If Reset is nil, Run ends with ErrStoreRecreated instead.
 	Reset func(ctx context.Context) error
-	// Erase takes erased streams out of the model; api.StreamHash tells which they are. No event of
-	// theirs comes afterwards. An erasure may come again, or be of a stream that the model never
-	// had. Its error ends Run. Nil: the model keeps what it has.
+	// Erase removes erased streams from the model. Use api.StreamHash to identify them. No event of those
+	// streams is applied afterwards. An erasure may be repeated, or may concern a stream that the model never
+	// had. An error from Erase ends Run. If Erase is nil, the model keeps its data.
 	//
-	// When Apply fails, Erase gets all erasures after the mark, also those whose position the view
-	// has not reached, and has ten seconds for them. The mark to is then unchanged, and they come again
-	// when the view continues.
+	// When Apply fails, Erase gets all erasures after the mark, including those whose position the view has
+	// not reached, and has ten seconds for them. The argument to is then the unchanged mark, and the erasures
+	// are repeated when the view continues.
 	Erase func(ctx context.Context, erased []api.Erasure, to ErasureMark) error
-	// KeepsErased declares that the model keeps something of erased streams. Erase is still called,
-	// but the store is not told that the view follows erasures.
+	// KeepsErased declares that the model retains some data of erased streams. Erase is still called, but the
+	// view does not report to the store that it follows erasures.
 	KeepsErased bool
-	// Erased is the last mark that Erase has got; Run moves it. If you keep it, set it before Run or in
-	// Load. Otherwise all erasures come again in a new process.
+	// Erased is the last mark that was passed to Erase, and Run advances it. If you persist the mark, set
+	// this field before Run or in Load. Otherwise all erasures are repeated in a new process.
 	Erased ErasureMark
-	// Name has the view tell the store how far it is, so that its lag stands beside that of
+	// Name makes the view report its position to the store, so that its lag appears with that of
 	// subscriptions: in their list, in metrics and in alerts. With Erase, the view also reports which
-	// erasures it has followed. Empty: the store knows nothing of it.
+	// erasures it has processed. If Name is empty, the store knows nothing of the view.
 	Name string
-	// Parked returns how many events the model has given up, which the store is told too. Another
-	// goroutine calls it. Nil: none.
+	// Parked, if not nil, returns how many events the model has given up on. The number is reported to the
+	// store too. Parked is called from another goroutine.
 	Parked func() uint64
 
 	state viewState
 }
 
-// Checkpoint is how far a read model is. The zero value lies before the first event.
+// Checkpoint is the position of a read model. The zero value is before the first event.
 type Checkpoint struct {
 	Incarnation uint64 `json:"incarnation"` // of the store
-	Position    uint64 `json:"position"`    // all up to here is applied, or not selected
+	Position    uint64 `json:"position"`    // every event up to here is applied, or not selected
 }
 
-// Batch is what lies between two checkpoints.
+// Batch holds the events between two checkpoints.
 type Batch struct {
-	// Events may be none: the checkpoint also moves over events that are not selected.
+	// Events may be empty, because the checkpoint also advances over events that are not selected.
 	Events []api.Event
-	// From is the checkpoint before the events. Where several processes share a model, Apply
-	// compares it with the one that is kept, and fails if they differ.
+	// From is the checkpoint before the events. Where several processes share a model, Apply should compare
+	// it with the stored checkpoint, and fail if they differ.
 	From Checkpoint
-	// To is the checkpoint to keep.
+	// To is the checkpoint to store.
 	To Checkpoint
 }
 
-// Run applies what the store has, and then what comes. It goes on through changes of leader and
-// lost connections. If the store that it has read is deleted, it waits for the next of that name.
+// Run applies the store's existing events, and then new ones as they arrive. It continues through leader
+// changes and lost connections. If the store that it has read is deleted, it waits for a new store of that
+// name.
 //
-// It returns when ctx is done, or with the first error that waiting does not mend. It may then be
-// called again.
+// It returns when ctx is done, or with the first error that waiting does not fix. It may then be called again.
 func (v *View) Run(ctx context.Context) error { return v.run(ctx, true) }
 
-// CatchUp is Run that returns nil once all is applied that was acknowledged before it began.
+// CatchUp is like Run, but returns nil once it has applied every event that was acknowledged before the call.
 func (v *View) CatchUp(ctx context.Context) error { return v.run(ctx, false) }
 
-// longestAbsence is the longest pause between two looks at a store that is deleted or being restored.
+// longestAbsence is the longest pause between two checks of a store that is deleted or being restored.
 const longestAbsence = 5 * time.Second
 
 func (v *View) run(ctx context.Context, follow bool) (err error) {

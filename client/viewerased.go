@@ -10,14 +10,14 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// ErasureMark is how far a read model has followed a store's erasures. A restored store numbers them
-// anew, and they all come again.
+// ErasureMark records how far a read model has processed a store's erasures. A restored store renumbers its
+// erasures, so they are all delivered again.
 type ErasureMark struct {
 	Incarnation uint64 `json:"incarnation"`
 	Number      uint64 `json:"number"`
 }
 
-// in returns the mark as it counts in an incarnation of the store.
+// in returns the mark that applies in an incarnation of the store: m itself, or the start of another incarnation.
 func (m ErasureMark) in(incarnation uint64) ErasureMark {
 	if m.Incarnation != incarnation {
 		return ErasureMark{Incarnation: incarnation}
@@ -30,11 +30,11 @@ const (
 	lastErasures   = 10 * time.Second     // how long Run follows erasures after Apply has failed
 )
 
-// viewEraser gives erasures to a view, each when no event of its stream can come any more: a page
-// may be older than the erasure, or of a replica that is behind.
+// viewEraser passes each erasure to a view once no more events of its stream can arrive. Until then, a page
+// may be older than the erasure, or come from a lagging replica.
 type viewEraser struct {
 	*View
-	due uint64 // the position at which the next one is
+	due uint64 // the position at which the next erasure is due
 }
 
 // follow is called at a checkpoint, with the number of the store's last erasure.
@@ -44,7 +44,7 @@ func (v *viewEraser) follow(ctx context.Context, at Checkpoint, last uint64) (un
 	}
 	for v.Erase != nil && v.Erased.Number < last && v.due <= at.Position {
 		ready, unread := v.next(ctx, v.Erased, at.Position)
-		if errors.Is(unread, ErrStoreRecreated) { // the next page tells whether it goes on
+		if errors.Is(unread, ErrStoreRecreated) { // the next page shows whether the view continues
 			return nil, nil
 		} else if unread != nil || len(ready) == 0 {
 			return unread, nil
@@ -74,9 +74,9 @@ func (v *viewEraser) next(ctx context.Context, after ErasureMark, position uint6
 	return ready, nil
 }
 
-// followStopped gives all erasures that are left to a view whose Apply has failed, and returns the
-// error with which Run ends. The mark stays: once the view continues, an older page may still bring
-// events of these streams, so the erasures must come again in their order.
+// followStopped passes all remaining erasures to a view whose Apply has failed, and returns the error with
+// which Run ends. The mark is not advanced: once the view continues, an older page may still bring events of
+// these streams, so the erasures must come again in their order.
 func (v *viewEraser) followStopped(ctx context.Context, incarnation uint64, stopped error) error {
 	if v.Erase == nil || ctx.Err() != nil {
 		return stopped

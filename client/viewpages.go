@@ -17,27 +17,28 @@ const (
 	passOver = 50 * time.Millisecond
 )
 
-// viewReader follows a store page by page, also over events that its query does not select.
+// viewReader follows a store page by page, including events that its query does not select.
 //
-// A read with a query does not end its wait for such events. So while events come, the reader waits
-// for passOver only. When the store is quiet, it waits long for any event, and selects by itself.
+// A read with a query keeps waiting when such events arrive. So while events are arriving, the reader waits
+// for passOver only. When the store is idle, the reader does a long wait for any event, and applies the query
+// locally.
 type viewReader struct {
 	view   *View
 	cursor *cursor
 	quiet  bool // the last page has not moved the cursor
 
-	erasures *uint64 // of the last page; nil: the nodes are not told
-	older    bool    // Compat 0.3.0: a node has refused to be told
+	erasures *uint64 // the count from the last page; nil if it is not sent to the nodes
+	older    bool    // Compat 0.3.0: a node has refused the field erasures
 }
 
-// pages yields the pages behind the checkpoint, also empty ones, and ends with an error. It fetches
-// the next page while the caller works.
+// pages yields the pages after the checkpoint, including empty ones, and ends with an error. It fetches the
+// next page while the caller works.
 func (v *View) pages(ctx context.Context, at Checkpoint) iter.Seq2[*api.ReadResponse, error] {
 	return func(yield func(*api.ReadResponse, error) bool) {
 		r, err := v.newReader(ctx, at)
 		ctx, cancel := context.WithCancel(ctx)
 		pages := make(chan *api.ReadResponse)
-		go func() { // ends with the first error, which ctx brings about
+		go func() { // ends with the first error, such as that of ctx
 			defer close(pages)
 			for err == nil {
 				var page *api.ReadResponse
@@ -67,7 +68,7 @@ func (v *View) newReader(ctx context.Context, at Checkpoint) (r *viewReader, err
 	if r.cursor, err = v.Store.newCursor(ctx, o, r.request); err != nil {
 		return nil, err
 	}
-	r.cursor.atOnce = true // the first page tells where the store ends
+	r.cursor.atOnce = true // the first page shows where the store ends
 	return r, nil
 }
 
@@ -101,7 +102,7 @@ func (r *viewReader) next(ctx context.Context) (*api.ReadResponse, error) {
 		page.Events = slices.DeleteFunc(page.Events, func(e api.Event) bool { return !q.Matches(e.Type, e.Tags, e.Stream) })
 	}
 	r.quiet = page.Next == after
-	// The rest may be erased events. A read would wait at their end, and so would their erasure.
+	// The remaining events may be erased ones. A waiting read would block after them, and delay their erasure.
 	r.cursor.atOnce = !r.quiet && page.Next < page.LastPosition
 	return page, nil
 }

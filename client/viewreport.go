@@ -9,42 +9,42 @@ import (
 )
 
 const (
-	reportEvery = 2 * time.Second // at most, and only while the view moves
-	// reportAgain is the pause after a refusal. So often a view at rest also looks at what the
-	// store has, which a process that was paused may have overwritten.
+	reportEvery = 2 * time.Second // minimum interval, and only while the view advances
+	// reportAgain is the pause after a refusal. At this interval an idle view also checks its entry in the
+	// store, which a process that was paused may have overwritten.
 	reportAgain = time.Minute
-	lastReport  = 2 * time.Second // how long Run waits for its last one
+	lastReport  = 2 * time.Second // how long Run waits for its last report
 )
 
-// ReportView tells the store how far a view is. A [View] with a Name does that by itself. The store
+// ReportView reports a view's position to the store. A [View] with a Name does this automatically. The store
 // lists the view among its subscriptions, until Subscription(name).Delete removes it.
 func (s *Store) ReportView(ctx context.Context, name string, r api.ViewRequest) (*api.ViewResponse, error) {
 	return call[api.ViewResponse](ctx, s.client, request{subject: s.client.subjects.Write(s.name, "view", name), body: r, final: api.ErrFeature})
 }
 
-// viewReporter tells the store of one run of a view.
+// viewReporter reports to the store during one run of a view.
 type viewReporter struct {
 	view    *View
-	told    *viewProgress // nil: nothing yet
+	told    *viewProgress // the last successful report, or nil
 	acked   ErasureMark
 	asked   time.Time
-	askedOf uint64 // the store's incarnation then; a refusal does not hold for the next one
+	askedOf uint64 // the store's incarnation then; a refusal applies only to it
 	refused bool
 }
 
-// viewProgress is all that the store is told.
+// viewProgress is the content of a report to the store.
 type viewProgress struct {
 	api.ViewRequest
-	followed ErasureMark // zero: the view does not follow erasures
+	followed ErasureMark // zero if the view does not follow erasures
 }
 
-// report keeps the store informed until stop is called, which tells it a last time.
+// report keeps the store informed until stop is called, which sends a final report.
 func (v *View) report(ctx context.Context) (stop func()) {
 	r, ended := &viewReporter{view: v}, make(chan struct{})
 	running, cancel := context.WithCancel(ctx)
 	go func() { // ends with stop
 		defer close(ended)
-		v.WaitFor(running, 0) // fails only with running
+		v.WaitFor(running, 0) // fails only when running is done
 		for tick := time.Tick(reportEvery); running.Err() == nil; {
 			r.tell(running, adminTry)
 			select {
@@ -96,7 +96,7 @@ func (r *viewReporter) tell(running context.Context, limit time.Duration) {
 	}
 }
 
-// mustAck reports whether the store lacks the mark, given the state in which it has the view.
+// mustAck reports whether the store lacks the mark, given the follower state that the store has for the view.
 func (r *viewReporter) mustAck(followed ErasureMark, state string) bool {
 	switch {
 	case followed == ErasureMark{}, state == api.FollowerDone:

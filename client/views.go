@@ -13,47 +13,48 @@ import (
 // Views keeps one read model in step with all stores of a pattern. It is a [View] with a checkpoint
 // for each store. Each store's events come in position order.
 //
-// An error of Apply, Erase or Drop holds up only its store, which is tried again. To end Run, cancel
+// An error from Apply, Erase or Drop blocks only the store concerned, which is retried. To end Run, cancel
 // its context.
 //
-// Set the fields, and call Run in a goroutine. Load, Apply, ApplyAll, Erase and Drop are never called
-// at the same time. The methods may be called by any goroutine. A Views must not be copied.
+// Set the fields, and call Run in a goroutine. Load, Apply, ApplyAll, Erase and Drop are never called at the
+// same time. The methods may be called from any goroutine. A Views must not be copied.
 type Views struct {
-	// Stores have the events.
+	// Stores are the stores to read.
 	Stores *Across
-	// Query selects the events. Nil: all.
+	// Query selects the events. If it is nil, all events are selected.
 	Query *api.Query
-	// BatchSize bounds the events of a batch. Default: 1,000. No batch waits to become full.
+	// BatchSize is the maximum number of events in a batch. Default: 1,000. A batch never waits to become full.
 	BatchSize int
-	// Load returns what Apply and Erase have kept, by store. Nil: the model is in memory, and so are
-	// the checkpoints.
+	// Load returns the progress that Apply and Erase have stored, by store. If Load is nil, the checkpoints
+	// are kept in memory, which suits an in-memory model.
 	Load func(ctx context.Context) (map[string]Progress, error)
-	// Apply changes the model by the batch's events, and keeps the checkpoint To for the batch's
-	// store, both or neither. If the checkpoint that is kept is not From, it returns
-	// ErrCheckpointMoved. If it keeps only the first events, it returns a *PartlyApplied.
+	// Apply updates the model with the batch's events and stores the checkpoint To for the batch's store,
+	// atomically. If the stored checkpoint is not From, it should return ErrCheckpointMoved. If it stores
+	// only the first events, it should return a *PartlyApplied.
 	Apply func(ctx context.Context, b StoreBatch) error
-	// ApplyAll is Apply for batches of several stores, all or none, which saves commits. After an error,
-	// each is given to Apply. Nil: all are.
+	// ApplyAll is like Apply for batches of several stores, all or none, which saves commits. If it fails or
+	// is nil, each batch is passed to Apply.
 	ApplyAll func(ctx context.Context, batches []StoreBatch) error
-	// Erase is as in View, for one store. Keep the mark for Load.
+	// Erase is as in View, for one store. Store the mark for Load.
 	Erase func(ctx context.Context, store string, erased []api.Erasure, to ErasureMark) error
-	// Drop takes a store out of the model, and forgets its Progress. It is called when the store was
-	// deleted or erased, created again, or restored from a backup that is older than the checkpoint.
-	// A new store of the name is then applied from its first event.
+	// Drop removes a store from the model, and deletes its Progress. It is called when the store was deleted
+	// or erased, recreated, or restored from a backup that is older than the checkpoint. A new store of the
+	// name is then applied from its first event.
 	//
-	// Nil: the model keeps what it has of a deleted store, and a new store of the name is stuck with
+	// If Drop is nil, the model keeps the data of a deleted store, and a new store of the name is stuck with
 	// ErrStoreRecreated.
 	Drop func(ctx context.Context, store string) error
-	// KeepsErased is as in View. It is about streams, not about stores.
+	// KeepsErased is as in View. It applies to erased streams, not to erased stores.
 	KeepsErased bool
-	// Name is as in View. A store is first told when it changes while Run follows it, or has erasures,
-	// so that building a model wakes no store. With Drop, the view also acknowledges erased stores.
+	// Name is as in View. The view first reports to a store when the store changes while Run follows it, or
+	// has erasures, so that building a model wakes no store. With Drop, the view also acknowledges erased
+	// stores.
 	Name string
-	// Parked returns how many events of the store the model has given up, which the store is told
-	// too. It must be quick, and is called by any goroutine. Nil: none.
+	// Parked, if not nil, returns how many events of the store the model has given up on. The number is
+	// reported to the store too. Parked must be fast, and may be called from any goroutine.
 	Parked func(store string) uint64
-	// OnStuck is told when a store gets stuck, and with a nil error when it continues. It is called by
-	// any goroutine. Nil: that is logged with log/slog.
+	// OnStuck is called when a store gets stuck, and with a nil error when it recovers. It may be called from
+	// any goroutine. If OnStuck is nil, these changes are logged with log/slog.
 	OnStuck func(store string, err error)
 
 	mu      sync.Mutex // guards what follows
@@ -63,7 +64,7 @@ type Views struct {
 	changed watch.Signal
 }
 
-// Progress is how far a read model is with one store.
+// Progress is the progress of a read model with one store.
 type Progress struct {
 	Checkpoint
 	Erased ErasureMark `json:"erased,omitzero"`
@@ -75,13 +76,13 @@ type StoreBatch struct {
 	Batch
 }
 
-// ErrCheckpointMoved is for the functions of [Views] to return when a checkpoint is not where they
-// were told: another process has moved it, or a commit has succeeded that seemed to fail. All
-// checkpoints are then loaded again.
+// ErrCheckpointMoved is returned by the callbacks of [Views] when the stored checkpoint is not the expected
+// one: another process has moved it, or a commit that seemed to fail has succeeded. All checkpoints are then
+// loaded again.
 var ErrCheckpointMoved = errors.New("the checkpoint that is kept is another one")
 
-// PartlyApplied is for the Apply of [Views] to return when it has kept the events before one that
-// fails. The store is stuck at the checkpoint To.
+// PartlyApplied is returned by the Apply callback of [Views] when it has stored only the events before one
+// that fails. The store is then stuck at the checkpoint To.
 type PartlyApplied struct {
 	To  Checkpoint
 	Err error
@@ -90,15 +91,15 @@ type PartlyApplied struct {
 func (p *PartlyApplied) Error() string { return p.Err.Error() }
 func (p *PartlyApplied) Unwrap() error { return p.Err }
 
-// Run applies what the stores have, and then what comes. It continues through changes of leader and
-// lost connections.
+// Run applies the existing events of the stores, and then new ones as they arrive. It continues through
+// changes of leader and lost connections.
 //
 // It returns when ctx is done, or with an error that concerns all stores. It may then be called
 // again.
 func (v *Views) Run(ctx context.Context) error { return v.run(ctx, true) }
 
-// CatchUp is Run that returns once all is applied that was acknowledged before it began. If stores
-// are stuck, it applies the others, and returns a *StuckError.
+// CatchUp is like Run, but returns once it has applied every event that was acknowledged before the call. If
+// stores are stuck, it applies the others, and returns a *StuckError.
 func (v *Views) CatchUp(ctx context.Context) error { return v.run(ctx, false) }
 
 func (v *Views) run(ctx context.Context, follow bool) (err error) {
@@ -170,7 +171,7 @@ func (v *Views) current() *tracker[viewed] {
 	return v.tracker
 }
 
-// Status says how far the view is. It asks no node.
+// Status returns the view's progress. It sends no request.
 func (v *Views) Status() AcrossStatus {
 	v.mu.Lock()
 	t, ended := v.tracker, v.ended
@@ -185,8 +186,8 @@ func (v *Views) Status() AcrossStatus {
 // Stuck lists the stores that are stuck, in name order.
 func (v *Views) Stuck() []StuckStore { return v.current().Stuck() }
 
-// WaitFor returns nil once the read model has the store's events up to the position, so that a caller
-// reads its own write. It fails when ctx is done, or when Run has ended short of the position.
+// WaitFor returns nil once the read model has the store's events up to the position, so that a caller can
+// read its own write. It fails when ctx is done, or when Run has ended before reaching the position.
 func (v *Views) WaitFor(ctx context.Context, store string, position uint64) error {
 	return v.await(ctx, func(t *tracker[viewed]) bool {
 		st := t.stores[store]
@@ -194,9 +195,9 @@ func (v *Views) WaitFor(ctx context.Context, store string, position uint64) erro
 	})
 }
 
-// WaitCaughtUp returns nil once the read model has all that was acknowledged before Run began, except
-// of stores that are stuck. It fails as WaitFor does. If Run is called again, it answers for the
-// earlier run until the new one has loaded its checkpoints.
+// WaitCaughtUp returns nil once the read model has every event that was acknowledged before Run began, except
+// in stores that are stuck. It fails as WaitFor does. If Run is called again, it refers to the earlier run
+// until the new one has loaded its checkpoints.
 func (v *Views) WaitCaughtUp(ctx context.Context) error {
 	return v.await(ctx, (*tracker[viewed]).caughtUpLocked)
 }

@@ -13,13 +13,13 @@ import (
 // viewWorkers is how many stores a Views reads at a time.
 const viewWorkers = 16
 
-// viewed is how far a Views is with one store. Only the store's visit changes it.
+// viewed is the progress of a Views with one store. Only a visit to the store changes it.
 type viewed struct {
 	Progress
 	read     headMark   // the head at which the store was last read to its end
-	target   uint64     // the store's last position when it was first read; 0: it was not
-	followed uint64     // erasures of the checkpoint's incarnation that Erase has got beyond the mark
-	told     *viewsTold // nil: the store was told nothing yet
+	target   uint64     // the store's last position when it was first read; 0 before that
+	followed uint64     // erasures of the checkpoint's incarnation passed to Erase beyond the mark
+	told     *viewsTold // the last report to the store; nil before the first
 }
 
 func (s *viewed) moveTo(to Checkpoint) {
@@ -29,7 +29,7 @@ func (s *viewed) moveTo(to Checkpoint) {
 	s.Checkpoint = to
 }
 
-// headMark tells one head of a store from the next.
+// headMark distinguishes one head of a store from the next.
 type headMark struct {
 	incarnation, applied uint64
 	dropped              bool
@@ -42,7 +42,7 @@ type viewJob struct {
 	*Views
 	t      *tracker[viewed]
 	reload context.CancelCauseFunc
-	kept   map[string]Progress // of deleted stores, without a Drop; guarded by the tracker's mu
+	kept   map[string]Progress // of deleted stores, if Drop is nil; guarded by the tracker's mu
 
 	model   sync.Mutex // held while a function of the caller runs
 	offered sync.Mutex // guards offers
@@ -63,7 +63,7 @@ func newViewJob(v *Views, loaded map[string]Progress, reload context.CancelCause
 	return j.t
 }
 
-// progress returns what Load would.
+// progress returns the in-memory equivalent of Load's result.
 func (j *viewJob) progress() map[string]Progress {
 	j.t.mu.Lock()
 	defer j.t.mu.Unlock()
@@ -110,7 +110,7 @@ func (j *viewJob) mustRead(st *tracked[viewed]) bool {
 		return h.Position > 0 || h.Erasures > 0 && j.Erase != nil
 	case h.Incarnation != s.Incarnation, h.Position > s.Position:
 		return true
-	case h.Position < s.Position: // as a rule the head is late, but a store that was recovered has gone back
+	case h.Position < s.Position: // usually the head is stale, but a recovered store may have gone back
 		return s.target == 0
 	}
 	return j.Erase != nil && h.Erasures > s.Erased.in(h.Incarnation).Number
@@ -126,7 +126,7 @@ func (j *viewJob) visit(ctx context.Context, v *visit[viewed]) error {
 	if errors.Is(err, ErrCheckpointMoved) {
 		j.reload(err)
 	}
-	if err == nil || errors.As(err, new(held)) { // a store that is held up shows its lag, too
+	if err == nil || errors.As(err, new(held)) { // a blocked store reports its lag too
 		j.tell(ctx, v)
 	}
 	return err
@@ -261,8 +261,8 @@ func (j *viewJob) deleted(ctx context.Context, v *visit[viewed]) error {
 	return nil
 }
 
-// checkHad fails unless the cluster has had the store. A view that is pointed at another cluster must
-// not take all of its stores for deleted.
+// checkHad fails unless the cluster has had the store. A view that is pointed at another cluster must not
+// conclude that all of its stores were deleted.
 func (s *Store) checkHad(ctx context.Context, incarnation uint64) error {
 	last, err := s.client.StoreHistory(ctx, s.name, api.ConfigHistoryRequest{Backward: true, Limit: 1})
 	if errors.Is(err, api.ErrConfigNotFound) || err == nil && (len(last.Changes) == 0 || last.Changes[0].Incarnation < incarnation) {
@@ -305,7 +305,7 @@ func (j *viewJob) followErasedStore(ctx context.Context, v *visit[viewed]) error
 	return nil
 }
 
-// call runs a function of the caller.
+// call runs one of the caller's callbacks.
 func (j *viewJob) call(do func() error) error {
 	j.model.Lock()
 	defer j.model.Unlock()
@@ -321,7 +321,7 @@ type offer struct {
 	tried, applied bool // by ApplyAll
 }
 
-// apply gives the batch to the model, together with those that wait too if the model can take several.
+// apply passes the batch to the model, together with other waiting batches if ApplyAll is set.
 func (j *viewJob) apply(ctx context.Context, b StoreBatch) error {
 	mine := &offer{batch: b}
 	if j.ApplyAll != nil {

@@ -8,7 +8,8 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// fewStuck is up to how many stuck stores are woken to show their lag. More are the model's fault.
+// fewStuck is the largest number of stuck stores that are woken to report their lag. If more are stuck, the
+// model is at fault.
 const fewStuck = 100
 
 // viewsTold is the last report of a Views to a store.
@@ -26,7 +27,7 @@ const (
 	refused
 )
 
-// report returns what the store is to know.
+// report returns the report for the store.
 func (j *viewJob) report(st *tracked[viewed]) viewProgress {
 	s := &st.state
 	p := viewProgress{ViewRequest: api.ViewRequest{Position: s.Position, Incarnation: st.head.Incarnation}}
@@ -40,8 +41,8 @@ func (j *viewJob) report(st *tracked[viewed]) viewProgress {
 	return p
 }
 
-// tellAt returns when the store is to be told how far the view is, or the zero time. The head says
-// what the store knows, so a report that a crash has prevented is made up for at the next start.
+// tellAt returns when the next report to the store is due, or the zero time. The head shows what the store
+// already knows, so a report that was lost in a crash is sent at the next start.
 func (j *viewJob) tellAt(st *tracked[viewed], now time.Time) time.Time {
 	h, s := &st.head, &st.state
 	if j.Name == "" || h.Dropped || h.Position == 0 || s.Incarnation != h.Incarnation && s.Incarnation != 0 {
@@ -58,7 +59,7 @@ func (j *viewJob) tellAt(st *tracked[viewed], now time.Time) time.Time {
 		return now
 	}
 	if t := s.told; t.outcome == refused || t.outcome == reported && t.viewProgress == p {
-		if now.Sub(t.at) < reportAgain { // as a rule, the head has yet to show it
+		if now.Sub(t.at) < reportAgain { // usually the head does not reflect the report yet
 			return time.Time{}
 		}
 	}

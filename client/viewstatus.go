@@ -9,46 +9,46 @@ import (
 	"github.com/quorate/quorate/internal/base/watch"
 )
 
-// ViewStatus is how far a View is.
+// ViewStatus is the progress of a View.
 type ViewStatus struct {
 	Checkpoint
 	LastPosition uint64    // of the store, when it last answered
-	Heard        time.Time // when that was. A quiet store answers every 10 s
-	Events       uint64    // that this View has applied
-	CaughtUp     bool      // it has all that the store had when Run began, or when the store came back
+	Heard        time.Time // when the store last answered; an idle store answers every 10 s
+	Events       uint64    // events that this View has applied
+	CaughtUp     bool      // the view has all that the store had when Run began, or when it came back
 	Err          error     // why Run waits for the store, or has ended
-	ReportErr    error     // why the store was not told how far the view is; Run goes on all the same
+	ReportErr    error     // why the last report to the store failed; Run continues regardless
 }
 
-// Lag counts the positions between the checkpoint and the store's last.
+// Lag counts the positions between the checkpoint and the store's last position.
 func (s ViewStatus) Lag() uint64 { return s.LastPosition - min(s.Position, s.LastPosition) }
 
-// Status says how far the view is. It asks no node.
+// Status returns the view's progress. It sends no request.
 func (v *View) Status() ViewStatus {
 	v.state.mu.Lock()
 	defer v.state.mu.Unlock()
 	return v.state.ViewStatus
 }
 
-// WaitFor returns nil once the read model has all events up to the position, which an append or an
-// Aggregate tells. So a caller reads its own write. The view need not select the event there.
-// WaitFor fails when ctx is done, or when Run has ended short of the position.
+// WaitFor returns nil once the read model has all events up to the position, such as that of an append or an
+// Aggregate. This lets a caller read its own write. The view need not select the event at that position.
+// WaitFor fails when ctx is done, or when Run has ended before reaching the position.
 func (v *View) WaitFor(ctx context.Context, position uint64) error {
 	return v.state.await(ctx, func(s *viewState) bool { return s.confirmed && s.Position >= position })
 }
 
-// WaitCaughtUp returns nil once the read model has all that was acknowledged before Run began. A
-// service calls it before it takes requests. It fails as WaitFor does.
+// WaitCaughtUp returns nil once the read model has every event that was acknowledged before Run began. A
+// service calls it before it accepts requests. It fails as WaitFor does.
 func (v *View) WaitCaughtUp(ctx context.Context) error {
 	return v.state.await(ctx, func(s *viewState) bool { return s.CaughtUp })
 }
 
-// viewState is what Run tells other goroutines.
+// viewState is the state that Run shares with other goroutines.
 type viewState struct {
 	mu sync.Mutex // guards what is below
 	ViewStatus
 	running   bool
-	confirmed bool        // the store has taken the checkpoint for one of its own
+	confirmed bool        // the store has accepted the checkpoint as part of its history
 	target    uint64      // the store's last position at that time
 	followed  ErasureMark // how far Erase has come; after Apply has failed, it is ahead of View.Erased
 	changed   watch.Signal
@@ -60,7 +60,7 @@ func (s *viewState) checkpoint() (at Checkpoint, confirmed bool) {
 	return s.Checkpoint, s.confirmed
 }
 
-// progress returns what the store is to be told, once it has confirmed the checkpoint.
+// progress returns what to report to the store, once the store has confirmed the checkpoint.
 func (s *viewState) progress() (at Checkpoint, followed ErasureMark, confirmed bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
