@@ -17,8 +17,8 @@ import (
 	"github.com/quorate/quorate/internal/server/node"
 )
 
-// Cluster is the nodes of one test. Leader, Kill, Restart, As and Login end the test when they fail,
-// so call them from the goroutine that started the cluster. Clients may be used from any.
+// Cluster is the set of nodes of one test. Leader, Kill, Restart, As and Login end the test when they fail,
+// so call them from the goroutine that started the cluster. Clients may be used from any goroutine.
 type Cluster struct {
 	t       testing.TB
 	members []*member
@@ -34,8 +34,8 @@ type member struct {
 	node   *node.Node // nil while it is down
 }
 
-// Client returns the cluster's client. It goes to another node when its own is killed. In a
-// cluster with users it is the cluster admin.
+// Client returns the cluster's client. It reconnects to another node when its own is killed. In a cluster
+// with users it is the cluster admin.
 func (c *Cluster) Client() *client.Client { return c.client }
 
 // URL returns the addresses of all nodes, as nats.Connect and NATS_URL take them.
@@ -55,7 +55,7 @@ func (c *Cluster) Nodes() (names []string) {
 	return names
 }
 
-// Leader waits until a node that runs leads the store, and returns its name.
+// Leader waits until a running node leads the store, and returns its name.
 func (c *Cluster) Leader(store string) (name string) {
 	c.t.Helper()
 	if !c.hasMajority() {
@@ -78,15 +78,16 @@ func (c *Cluster) Leader(store string) (name string) {
 	return name
 }
 
-// Kill ends nodes at once. They hand no leadership over and do not finish their requests, so the
-// others have to notice and elect. Their files stay. A node that is down stays down.
+// Kill stops nodes abruptly. They do not transfer their leaderships or finish their requests, so the other
+// nodes have to detect the failure and elect new leaders. Their files are kept. Kill does nothing to a node
+// that is already down.
 func (c *Cluster) Kill(nodes ...string) {
 	c.t.Helper()
 	c.kill(c.named(nodes))
 }
 
-// Restart starts nodes again with their files and addresses, after it has killed those of them that
-// run. If a majority runs then, it waits until the cluster is ready.
+// Restart starts nodes again with their files and addresses, and first kills any of them that are running. If
+// a majority is then running, it waits until the cluster is ready.
 func (c *Cluster) Restart(nodes ...string) {
 	c.t.Helper()
 	members := c.named(nodes)
@@ -122,7 +123,7 @@ func (c *Cluster) running() []*member {
 
 func (c *Cluster) hasMajority() bool { return len(c.running()) > len(c.members)/2 }
 
-// start starts nodes side by side, since those of a new cluster wait for one another.
+// start starts nodes concurrently, since those of a new cluster wait for one another.
 func (c *Cluster) start(members []*member) {
 	c.t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
@@ -162,7 +163,7 @@ func (c *Cluster) kill(members []*member) {
 		if m.node == nil {
 			continue
 		}
-		all.Go(func() { // ends when the node has
+		all.Go(func() { // ends when the node has stopped
 			if err := m.node.Kill(); err != nil {
 				c.t.Errorf("quoratetest: kill node %s: %v", m.config.Name, err)
 			}

@@ -29,17 +29,17 @@ type settings struct {
 	prefix string
 }
 
-// WithStores creates stores, with default options. Without it there are none.
+// WithStores creates stores, with default options. Without this option, the cluster has no stores.
 func WithStores(names ...string) Option {
 	return func(s *settings) { s.stores = append(s.stores, names...) }
 }
 
-// WithPrefix says what the cluster's subjects begin with. Default: es.
+// WithPrefix sets the prefix of the cluster's subjects. Default: es.
 func WithPrefix(prefix string) Option { return func(s *settings) { s.prefix = prefix } }
 
-// Start runs one node until the test ends, and returns a client of it. Code that connects by itself
-// gets the address from the client's Conn().ConnectedUrl(). To act as a user of WithUser, call
-// StartCluster instead.
+// Start runs one node until the test ends, and returns a client for it. Code that opens its own connection
+// gets the address from the client's Conn().ConnectedUrl(). To act as a user of WithUser, call StartCluster
+// instead.
 func Start(t testing.TB, options ...Option) *client.Client {
 	t.Helper()
 	return StartCluster(t, 1, options...).Client()
@@ -96,7 +96,7 @@ func (c *Cluster) configure(nodes int, prefix string) {
 			Name: name, Data: filepath.Join(dir, name), Prefix: prefix, Admins: admins,
 			Listen: clients[i], ClusterListen: routes[i], RaftListen: rafts[i],
 			Expect: nodes, Join: slices.Concat(routes[:i], routes[i+1:]),
-			DiskReserve: -1, // a test needs little room, and shall pass on a disk that has little
+			DiskReserve: -1, // a test needs little space, and should pass on a nearly full disk
 			SleepAfter:  -1, // every store has a leader to ask for, and to kill
 			Embedded:    true,
 			Logger:      c.log.of(name),

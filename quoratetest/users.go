@@ -12,7 +12,7 @@ import (
 	"github.com/quorate/quorate/client"
 )
 
-// WithUser adds a user with the grants. A cluster with a user lets nobody in without one, and its
+// WithUser adds a user with the grants. A cluster with users refuses clients without credentials, and its
 // Client is the cluster admin. [Cluster.As] and [Cluster.Login] act as the user.
 func WithUser(name string, grants ...api.Grant) Option {
 	return func(s *settings) { s.users = append(s.users, &user{name: name, grants: grants}) }
@@ -22,9 +22,9 @@ func WithUser(name string, grants ...api.Grant) Option {
 // cluster-admin take no stores.
 func Grant(role api.Role, stores ...string) api.Grant { return api.Grant{Role: role, Stores: stores} }
 
-// As returns a client that is connected as a user of [WithUser], or as the cluster admin for
-// api.AdminUser. Each call for a user returns the same client. It goes to another node when its own
-// is killed, and is closed when the test ends.
+// As returns a client that is connected as a user of [WithUser], or as the cluster admin for api.AdminUser.
+// Each call for a user returns the same client. It reconnects to another node when its own is killed, and is
+// closed when the test ends.
 func (c *Cluster) As(name string) *client.Client {
 	c.t.Helper()
 	u := c.user(name)
@@ -34,7 +34,7 @@ func (c *Cluster) As(name string) *client.Client {
 	return u.client
 }
 
-// Login returns the user's credentials, for code that connects by itself:
+// Login returns the user's credentials, for code that opens its own connection:
 //
 //	nc, err := nats.Connect(cluster.URL(), cluster.Login("shop"))
 func (c *Cluster) Login(name string) nats.Option {
@@ -42,7 +42,7 @@ func (c *Cluster) Login(name string) nats.Option {
 	return c.user(name).login
 }
 
-// user is one that the test can act as.
+// user is a user that the test can act as.
 type user struct {
 	name   string
 	grants []api.Grant

@@ -19,7 +19,7 @@ func (w *warnings) of(node string) *slog.Logger {
 	return slog.New(slog.NewTextHandler(w, &slog.HandlerOptions{Level: slog.LevelWarn})).With("at", node)
 }
 
-// Write takes one line of a log.
+// Write stores one log line.
 func (w *warnings) Write(line []byte) (int, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
