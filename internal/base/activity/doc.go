@@ -1,8 +1,6 @@
 // Package activity remembers how busy a node and its busiest stores were in the last hour.
 //
-// A [Ring] counts requests in steps of 15 seconds. [Merge] puts the reports of several nodes
-// together.
+// A [Ring] counts requests in steps of 15 seconds. [Merge] combines the reports of several nodes.
 //
-// The invariant: a store that is not used costs nothing, and a step that is over has 100 stores at
-// most.
+// The invariant: an unused store costs nothing, and a finished step has at most 100 stores.
 package activity

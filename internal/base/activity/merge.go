@@ -8,8 +8,8 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// Merge makes one reply of the reports of all nodes; nil stands for a node that gave none. It names
-// only stores that the asker sees.
+// Merge combines the reports of all nodes into one reply. A nil report stands for a node that did not answer.
+// The reply lists only the stores for which sees returns true.
 func Merge(reports []*api.ActivityResponse, sees func(store string) bool) *api.ActivityResponse {
 	res := &api.ActivityResponse{Reply: api.Reply{Type: api.TypeActivity}, StepSeconds: int64(Step.Seconds())}
 	steps := map[int64]api.Activity{}
@@ -30,7 +30,7 @@ func Merge(reports []*api.ActivityResponse, sees func(store string) bool) *api.A
 	return res
 }
 
-// byStore sums up what is said of the same store, and puts most appends first.
+// byStore sums the entries of each store, and sorts the stores with the most appends first.
 func byStore(parts []api.StoreActivity) []api.StoreActivity {
 	sums := map[string]api.Activity{}
 	for _, p := range parts {

@@ -16,19 +16,19 @@ const (
 	Step      = 15 * time.Second
 	MaxStores = 100 // of a step
 	maxSteps  = int(time.Hour / Step)
-	// With so many stores in a step, a refusal adds no other: a client can make up any name.
+	// Once a step has this many stores, a refused request adds no new one, because a client can invent any name.
 	maxRefused = 10_000
 )
 
 // Requests are requests that were answered together.
 type Requests struct {
-	Store                  string // empty: they count for the node only
+	Store                  string // if empty, they count for the node only
 	Appends, Reads, Errors int
 	Took                   time.Duration
-	Waited                 bool // for events, so that Took says nothing
+	Waited                 bool // they waited for events, so Took is meaningless
 }
 
-// Ring is the last hour of one node. Its methods may be called concurrently.
+// Ring records the activity of the last hour of one node. Its methods may be called concurrently.
 type Ring struct {
 	disk func(store string) int64
 
@@ -39,7 +39,7 @@ type Ring struct {
 	past   []step // oldest first; they never change
 }
 
-// counts are what an open step knows.
+// counts are the counters of the open step.
 type counts struct {
 	appends, reads, errors int
 	appendTook, readTook   timing.Tally
@@ -94,8 +94,8 @@ func (c *counts) over(seconds float32) api.Activity {
 	}
 }
 
-// Turn ends the open step and opens the next. Call it whenever the clock has passed a multiple of
-// Step, so that the steps of all nodes fit together.
+// Turn ends the open step and opens the next. Call it whenever the clock has passed a multiple of Step, so
+// that the steps of all nodes are aligned.
 func (r *Ring) Turn(now time.Time) {
 	s := r.open(now, true)
 	for i := range s.stores {
@@ -106,7 +106,7 @@ func (r *Ring) Turn(now time.Time) {
 	r.past = append(slices.Clone(r.past[max(len(r.past)+1-maxSteps, 0):]), s)
 }
 
-// open returns the open step as it is, and with end begins another.
+// open returns the current contents of the open step. If end is true, it also begins a new step.
 func (r *Ring) open(now time.Time, end bool) step {
 	type named struct {
 		store string
@@ -133,7 +133,7 @@ func (r *Ring) open(now time.Time, end bool) step {
 	return s
 }
 
-// Report is what one node knows.
+// Report returns the activity that this node has recorded.
 func (r *Ring) Report(node string, now time.Time, q api.ActivityRequest) *api.ActivityResponse {
 	r.mu.Lock()
 	steps := slices.Clone(r.past)
@@ -159,7 +159,8 @@ func (r *Ring) Report(node string, now time.Time, q api.ActivityRequest) *api.Ac
 	return res
 }
 
-// stepsOf leaves out the steps in which busier stores may have crowded the store out.
+// stepsOf returns the store's activity in each step. It omits steps in which busier stores may have crowded
+// the store out.
 func stepsOf(store string, steps []step) (list []api.Activity) {
 	for _, s := range steps {
 		var a api.Activity

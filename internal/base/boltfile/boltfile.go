@@ -13,7 +13,7 @@ import (
 	bolt "go.etcd.io/bbolt"
 )
 
-// PanicError is a panic in Guard.
+// PanicError is a panic that Guard has recovered.
 type PanicError struct{ Value any }
 
 func (e *PanicError) Error() string {
@@ -23,14 +23,13 @@ func (e *PanicError) Error() string {
 	return fmt.Sprint(e.Value)
 }
 
-// Fault reports whether memory could not be read: the file is at fault then, and not the program.
+// Fault reports whether the panic was a memory fault, which points to the file and not to a bug in the program.
 func (e *PanicError) Fault() bool {
 	_, ok := e.Value.(interface{ Addr() uintptr }) // see debug.SetPanicOnFault
 	return ok
 }
 
-// Guard returns fn's error, or a *PanicError when it panics, also over memory that cannot be read.
-// It costs next to nothing.
+// Guard returns fn's error, or a *PanicError if fn panics or causes a memory fault. It costs next to nothing.
 func Guard(fn func() error) (err error) {
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 	defer func() {
@@ -44,9 +43,9 @@ func Guard(fn func() error) (err error) {
 // ErrShort says that a file ends before its last commit does.
 var ErrShort = errors.New("the file was cut short")
 
-// Open is os.OpenFile, for bbolt's option OpenFile. It returns ErrShort for a file that ends before
-// its last commit does: bbolt looks at a page when it is needed, and at none of most of them. What
-// has no readable commit is left for bbolt to refuse, and an empty file is a new one.
+// Open is os.OpenFile, for bbolt's option OpenFile. It returns ErrShort for a file that ends before its last
+// commit does: bbolt reads a page only when it needs it, and never reads most pages. A file without a
+// readable commit is left for bbolt to refuse, and an empty file counts as new.
 func Open(name string, flag int, perm os.FileMode) (*os.File, error) {
 	f, err := os.OpenFile(name, flag, perm)
 	if err != nil {
@@ -71,7 +70,7 @@ func check(f *os.File) error {
 	return nil
 }
 
-// Whole reports whether the file has a commit, and is as long as that needs. It reads two pages.
+// Whole reports whether the file has a commit, and is long enough for that commit. It reads two pages.
 func Whole(name string) bool {
 	f, err := Open(name, os.O_RDONLY, 0)
 	if err != nil {
@@ -81,7 +80,7 @@ func Whole(name string) bool {
 	return lastMeta(f).pages > 0
 }
 
-// lastMeta returns the last commit that is whole, or nothing.
+// lastMeta returns the last intact commit, or the zero value.
 func lastMeta(f io.ReaderAt) meta {
 	first, ok := readMeta(f, 0)
 	at := int64(os.Getpagesize())
@@ -95,16 +94,15 @@ func lastMeta(f io.ReaderAt) meta {
 	return last
 }
 
-// meta is what is needed of one of the two pages that say what was committed last.
+// meta holds the fields that we need of a meta page, one of the two pages that describe the latest commits.
 type meta struct {
 	pageSize, pages int64
 	freeList        int64
 	txid            uint64
 }
 
-// The page, in the machine's order of bytes: header (16) · magic, version, page size, flags (4
-// each) · root (16) · free list, pages, transaction (8 each) · FNV-64a of all behind the header
-// (8).
+// A meta page, in native byte order: header (16) · magic, version, page size, flags (4 each) · root (16) ·
+// free list, pages, transaction (8 each) · FNV-64a of everything after the header (8).
 const (
 	metaBegin = 16
 	metaSum   = 72
@@ -112,7 +110,7 @@ const (
 	metaMagic = 0xED0CDAED
 )
 
-// readMeta reads the page at the offset; false: it is not whole.
+// readMeta reads the meta page at the offset. ok is false if the page is damaged.
 func readMeta(f io.ReaderAt, at int64) (m meta, ok bool) {
 	b := make([]byte, metaEnd)
 	if _, err := f.ReadAt(b, at); err != nil {
@@ -131,16 +129,16 @@ func isMeta(page []byte) bool {
 	return binary.NativeEndian.Uint32(page[metaBegin:]) == metaMagic && binary.NativeEndian.Uint64(page[metaSum:]) == sum.Sum64()
 }
 
-// ErrHeader says that neither of the two pages that say what was committed last is whole.
+// ErrHeader means that both meta pages are damaged.
 var ErrHeader = errors.New("the header of the file is destroyed")
 
-// Begin is db.Begin, to be called in Guard. bbolt reads the header while it holds its locks, and holds
-// them forever if that faults or panics: nobody could end a transaction any more, or close the file.
-// So the header is read first. The map must not be replaced meanwhile.
+// Begin is db.Begin, to be called in Guard. bbolt reads the header while it holds its locks, and holds them
+// forever if that faults or panics: no transaction could end, and the file could not be closed. So the header
+// is read first. The memory map must not be replaced meanwhile.
 func Begin(db *bolt.DB, writable bool) (*bolt.Tx, error) {
 	info := db.Info()
 	pages := unsafe.Slice(*(**byte)(unsafe.Pointer(&info.Data)), 2*info.PageSize)
-	for range 3 { // a commit may be writing the page that is looked at
+	for range 3 { // a commit may be writing the page being checked
 		if first, second := isMeta(pages), isMeta(pages[info.PageSize:]); first || second { // either may fault
 			return db.Begin(writable)
 		}

@@ -44,9 +44,9 @@ const (
 	elementSize = 16
 )
 
-// Check returns ErrPages unless each page is either free or in one place of one tree, with its keys
-// in order. bbolt has no checksums there: a wrong bit in the free list has it overwrite a page that
-// is in use. Its own Tx.Check cannot run beside writers, and ends the process at a stray pointer.
+// Check returns ErrPages unless each page is either free or in one place of one tree, with its keys in order.
+// bbolt has no checksums there: a wrong bit in the free list makes it overwrite a page that is in use. Its
+// own Tx.Check cannot run concurrently with writers, and ends the process at a stray pointer.
 //
 // stop is called for each page, and its error ends the check.
 func (p *Pages) Check(stop func() error) error {
@@ -89,7 +89,7 @@ func (w *walk) see(id uint64) error {
 	return nil
 }
 
-// claim returns a page with those that continue it.
+// claim marks a page and its overflow pages as seen, and returns them.
 func (w *walk) claim(id uint64) ([]byte, error) {
 	if err := w.see(id); err != nil {
 		return nil, err

@@ -14,11 +14,11 @@ import (
 	"github.com/quorate/quorate/internal/base/disk"
 )
 
-// Wipe makes zeroes of all that the last commit does not use: its free pages, and what a commit
-// that was cut off has left behind its end. Durable on return. Pages in use are not read.
+// Wipe zeroes everything that the last commit does not use: its free pages, and anything that an interrupted
+// commit has left beyond its end. The result is durable on return. Pages in use are not read.
 //
-// tx is a write transaction that has changed nothing, and no read transaction is older than the last
-// commit. Then the next commit might write anything to these pages, so we may die at any point.
+// tx must be a write transaction that has changed nothing, and no read transaction may be older than the last
+// commit. Then the next commit might write anything to these pages, so a crash at any point is safe.
 func Wipe(tx *bolt.Tx) error {
 	file, err := os.OpenFile(tx.DB().Path(), os.O_RDWR, 0)
 	if err != nil {
@@ -29,7 +29,7 @@ func Wipe(tx *bolt.Tx) error {
 }
 
 func wipe(tx *bolt.Tx, file *os.File, punch func(f *os.File, offset, length int64) error) error {
-	// A killed process may have left its last commit unsynced, and the one before needs these pages.
+	// A killed process may have left its last commit unsynced, and the previous commit needs these pages.
 	if err := file.Sync(); err != nil {
 		return err
 	}
@@ -62,11 +62,12 @@ func unusedSpans(tx *bolt.Tx, file *os.File) (unused []span, err error) {
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", file.Name(), err)
 	}
-	var data span // the next that has blocks
+	var data span // the next span that has blocks
 	for _, id := range free {
 		page := span{id * m.pageSize, (id + 1) * m.pageSize}
 		if page.begin >= data.end {
-			if data.begin, data.end, err = disk.NextData(file, page.begin); err != nil { // it cannot tell
+			// If the file system cannot report holes, treat the whole file as data.
+			if data.begin, data.end, err = disk.NextData(file, page.begin); err != nil {
 				data = span{0, tx.Size()}
 			} else if data.begin < 0 {
 				break
@@ -91,15 +92,15 @@ func unusedSpans(tx *bolt.Tx, file *os.File) (unused []span, err error) {
 	return unused, err
 }
 
-// The free list: page id (8) · flags (2) · count (2) · overflow (4) · ids (8 each). A count of
-// manyFree says that the real one stands before the ids.
+// The free list: page id (8) · flags (2) · count (2) · overflow (4) · ids (8 each). A count of manyFree means
+// that the real count precedes the ids.
 const (
 	flagFreeList = 0x10
 	manyFree     = 0xFFFF
 )
 
-// freePages reads the commit's free list, in order. bbolt only tells of one page at a time, and
-// reads it for that.
+// freePages reads the commit's free list, in order. bbolt's API reports on only one page at a time, and reads
+// the page to do so.
 func freePages(file io.ReaderAt, m meta) ([]int64, error) {
 	order, head, at := binary.NativeEndian, make([]byte, metaBegin+8), m.freeList*m.pageSize
 	if _, err := file.ReadAt(head, at); err != nil {

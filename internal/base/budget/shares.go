@@ -8,10 +8,10 @@ import (
 	"sync"
 )
 
-// Shares divides a number of things, slots or bytes, among stores without fixed portions: a store
-// may have as many as are free. One store alone gets half of them; n busy stores get a part of n+1
-// each, and as much stays free for a store that was quiet. So a new store finds room, however
-// many requests the others have waiting.
+// Shares divides a number of units, slots or bytes, among stores without fixed portions: a store may hold at
+// most as many as remain free. One store alone gets half of them. n busy stores get 1/(n+1) each, and as much
+// stays free for a store that was idle. So a new store finds room, however many requests the others have
+// waiting.
 type Shares struct {
 	mu     sync.Mutex // guards what follows
 	free   int
@@ -32,13 +32,13 @@ type waiter struct {
 	granted chan struct{}
 }
 
-// NewShares divides n things.
+// NewShares divides n units.
 func NewShares(n int) *Shares {
 	return &Shares{free: n, used: make(map[string]int), queues: make(map[string]*queue)}
 }
 
-// Acquire gives the store n more, or reports how many it has. It overtakes no caller of Await that
-// waits for the same store, or for a store that has nothing.
+// Acquire gives the store n more units if there is room, and returns how many it holds. It does not overtake
+// a caller of Await that waits for the same store, or for a store that holds nothing.
 func (s *Shares) Acquire(store string, n int) (used int, ok bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -46,8 +46,8 @@ func (s *Shares) Acquire(store string, n int) (used int, ok bool) {
 	return s.used[store], ok
 }
 
-// Await gives the store n more when there is room, or returns ctx's error. Stores that wait are
-// served in rotation. n must not exceed what is divided.
+// Await gives the store n more when there is room, or returns ctx's error. Stores that wait are served in
+// rotation. n must not exceed the total.
 func (s *Shares) Await(ctx context.Context, store string, n int) error {
 	w := &waiter{n, make(chan struct{})}
 	s.mu.Lock()
@@ -76,7 +76,7 @@ func (s *Shares) Await(ctx context.Context, store string, n int) error {
 	}
 }
 
-// Release takes n back.
+// Release returns n of the store's units.
 func (s *Shares) Release(store string, n int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -97,8 +97,8 @@ func (s *Shares) takeLocked(store string, n int) bool {
 	return true
 }
 
-// starvesLocked reports whether a store waits that has nothing. What becomes free is kept for it,
-// or small requests could hold a large one up forever.
+// starvesLocked reports whether a store that holds nothing is waiting. Freed units are reserved for it,
+// because small requests could otherwise block a large one forever.
 func (s *Shares) starvesLocked() bool {
 	for e := s.order.Front(); e != nil; e = e.Next() {
 		if s.used[e.Value.(*queue).store] == 0 {

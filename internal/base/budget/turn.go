@@ -18,7 +18,7 @@ type Turn struct {
 	held     bool
 }
 
-// Turn returns a turn that is not taken yet. Take waits for patience at most; 0 sets no limit.
+// Turn returns a turn that is not taken yet. Take waits for at most patience; 0 sets no limit.
 func (s *Shares) Turn(store string, bytes int, patience time.Duration) *Turn {
 	return &Turn{shares: s, store: store, bytes: bytes, patience: patience}
 }

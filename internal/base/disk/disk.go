@@ -9,30 +9,29 @@ import (
 	"path/filepath"
 )
 
-// ErrNoHoles says that the file system does not know holes.
+// ErrNoHoles means that the file system does not support holes.
 var ErrNoHoles = errors.New("the file system cannot punch holes")
 
 // TmpSuffix ends the name of a file that WriteJSON has not finished. A crash may leave one.
 const TmpSuffix = ".tmp"
 
-// Folder is a directory in which files appear, are renamed and removed; names are those within it.
-// What is written to a file may be lost until the file is synced, and what happened to names until
-// the folder is. Package disktest has a Folder that loses it.
+// Folder is a directory in which files are created, renamed and removed. Names are relative to it. Writes to
+// a file may be lost until the file is synced, and changes of names until the folder is synced. Package
+// disktest has a Folder that simulates such losses.
 type Folder interface {
-	// Create opens a file for reading and writing, and empties it if it is there.
+	// Create opens a file for reading and writing, and truncates it if it exists.
 	Create(name string) (File, error)
-	// CreateTemp makes a file with a new name in which the pattern's * is replaced, as
-	// os.CreateTemp does.
+	// CreateTemp creates a file with a new name in which the pattern's * is replaced, as os.CreateTemp does.
 	CreateTemp(pattern string) (File, error)
 	Open(name string) (File, error)
 	Rename(from, to string) error
 	Remove(name string) error
 	List() ([]string, error)
-	// Sync makes names durable, not what is in the files.
+	// Sync makes names durable, but not the contents of files.
 	Sync() error
 }
 
-// File is what is needed of an *os.File. The last part of its name is its name in the folder.
+// File is the subset of *os.File that is needed. The last element of its name is its name in the folder.
 type File interface {
 	io.ReadWriteCloser
 	io.ReaderAt
@@ -78,7 +77,7 @@ func (d Dir) List() (names []string, err error) {
 // Sync implements [Folder].
 func (d Dir) Sync() error { return SyncDir(string(d)) }
 
-// orNil keeps a nil *os.File from becoming a file that is not nil.
+// orNil keeps a nil *os.File from becoming a non-nil File.
 func orNil(f *os.File, err error) (File, error) {
 	if err != nil {
 		return nil, err
@@ -96,9 +95,9 @@ func ReadFile(dir Folder, name string) ([]byte, error) {
 	return io.ReadAll(f)
 }
 
-// WriteJSON replaces path by v as JSON. After a crash at any step the file holds either the old or
-// the new text, whole: the new text is synced under another name, renamed over the old one, and the
-// directory is synced.
+// WriteJSON replaces path by v as JSON. After a crash at any step the file holds either the old or the new
+// text in full: the new text is synced under another name, renamed over the old one, and the directory is
+// synced.
 func WriteJSON(path string, v any) error {
 	return WriteJSONIn(Dir(filepath.Dir(path)), filepath.Base(path), v)
 }

@@ -8,7 +8,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// PunchHole takes the blocks from the file; what was there is read as zeros.
+// PunchHole frees the blocks of a range of the file. The range then reads as zeros.
 func PunchHole(file *os.File, offset, length int64) error {
 	for {
 		err := unix.Fallocate(int(file.Fd()), unix.FALLOC_FL_PUNCH_HOLE|unix.FALLOC_FL_KEEP_SIZE, offset, length)
@@ -22,8 +22,7 @@ func PunchHole(file *os.File, offset, length int64) error {
 	}
 }
 
-// NextData returns the next stretch at or behind the offset that has blocks; begin is -1 when there
-// is none.
+// NextData returns the next range at or after the offset that has blocks; begin is -1 when there is none.
 func NextData(file *os.File, offset int64) (begin, end int64, err error) {
 	begin, err = unix.Seek(int(file.Fd()), offset, unix.SEEK_DATA)
 	if errors.Is(err, unix.ENXIO) {

@@ -4,8 +4,7 @@ package disk
 
 import "syscall"
 
-// Space returns how much room the disk under the directory has, and how large it is; 0 and 0
-// where that is not known.
+// Space returns the free and total bytes of the disk that holds the directory, or 0 and 0 if they are unknown.
 func Space(dir string) (free, total uint64) {
 	var s syscall.Statfs_t
 	if syscall.Statfs(dir, &s) != nil {

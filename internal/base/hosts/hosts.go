@@ -11,15 +11,15 @@ import (
 	"strings"
 )
 
-// Open lists the host names under which an operator has opened a listener to all who reach it.
+// Open lists the host names under which an operator has opened a listener to anyone who can reach it.
 type Open []string
 
-// proxyHeaders show that a request has come from further away than its connection.
+// proxyHeaders show that a request has passed through a proxy.
 var proxyHeaders = []string{"Forwarded", "Via", "X-Forwarded-For", "X-Forwarded-Host", "X-Forwarded-Proto", "X-Real-Ip"}
 
-// Admits reports whether the request is for one of the hosts, or comes from this machine. The Host
-// counts because any site can point its own name at loopback. HTTP/1.0 is what a proxy speaks, and no
-// browser.
+// Admits reports whether the request is for one of the hosts, or comes from this machine. The Host header is
+// checked too, because any site can point its own name at loopback. HTTP/1.0 counts as proxied, because
+// proxies use it and browsers do not.
 func (o Open) Admits(r *http.Request) bool {
 	host := Of(r.Host)
 	if slices.ContainsFunc(o, func(named string) bool { return Of(named) == host }) {
@@ -31,7 +31,7 @@ func (o Open) Admits(r *http.Request) bool {
 
 var hostName = regexp.MustCompile(`^[a-z0-9_.:-]+$`)
 
-// Check refuses what is not a host.
+// Check refuses entries that are not host names.
 func (o Open) Check() error {
 	for _, host := range o {
 		if !hostName.MatchString(Of(host)) {

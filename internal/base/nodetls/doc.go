@@ -1,9 +1,9 @@
-// Package nodetls has what TLS between nodes and at their listeners takes: configurations from a
-// shared secret or from files, certificates that are replaced under a running node, and connections
-// that may come with TLS or without while a cluster changes over.
+// Package nodetls provides TLS between nodes and at their listeners: configurations from a shared secret or
+// from files, certificates that are replaced while a node runs, and connections with or without TLS while a
+// cluster switches over.
 //
-// A Link is what two nodes speak with each other. With a shared secret every node derives the same
-// authority and issues itself a certificate at its start, so there are no files to hand out and
-// nothing to renew. Whoever has the secret can act as any node. With an authority of one's own, a
-// certificate that names a node (quorate:node:<name>) speaks for that node only.
+// A Link describes the connection between two nodes. With a shared secret, every node derives the same
+// certificate authority and issues itself a certificate at startup, so there are no files to distribute and
+// nothing to renew. Anyone who has the secret can act as any node. With the operator's own authority, a
+// certificate that names a node (quorate:node:<name>) is valid for that node only.
 package nodetls

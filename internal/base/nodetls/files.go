@@ -14,24 +14,24 @@ import (
 	"time"
 )
 
-// lookEvery is how often a certificate's files are looked at, when connections come.
+// lookEvery is how often a certificate's files are checked for changes, while connections arrive.
 const lookEvery = 10 * time.Second
 
-// Files are the certificates of a node that stand in files, and end one day. Nil are none.
+// Files tracks the certificates that a node reads from files, which expire. A nil *Files has no certificates.
 type Files struct {
 	log *slog.Logger
 
 	mu          sync.Mutex // guards what follows
 	pairs       []*Pair
 	authorities []Certificate
-	told        time.Time // when the log was told last which of them end soon
+	told        time.Time // when expiring certificates were last logged
 }
 
-// NewFiles returns a node's files, of which there are none yet.
+// NewFiles returns an empty Files.
 func NewFiles(log *slog.Logger) *Files { return &Files{log: log} }
 
-// Pair is a certificate and its key, in two files of PEM. When the files are replaced, the next
-// connection sees the new one, and nobody is disconnected.
+// Pair is a certificate and its key, in two PEM files. When the files are replaced, the next connection uses
+// the new certificate, and existing connections stay open.
 type Pair struct {
 	files     *Files
 	cert, key string
@@ -93,8 +93,8 @@ func (p *Pair) written() (at [2]time.Time) {
 	return at
 }
 
-// Now returns the certificate. Files that cannot be read, or do not belong together, are told to the
-// log, and the certificate stays as it is.
+// Now returns the current certificate. If new files cannot be read or do not match, it logs that and keeps
+// the previous certificate.
 func (p *Pair) Now() *tls.Certificate {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -129,7 +129,7 @@ func (f *Files) Renew() {
 	}
 }
 
-// Server returns the configuration of a listener that shows the certificate.
+// Server returns the configuration of a listener that presents the certificate.
 func (p *Pair) Server() *tls.Config {
 	return &tls.Config{
 		MinVersion:     tls.VersionTLS12,
@@ -137,7 +137,7 @@ func (p *Pair) Server() *tls.Config {
 	}
 }
 
-// Mutual returns the configuration of connections between nodes: both sides show a certificate that an
+// Mutual returns the configuration of connections between nodes: both sides present a certificate that an
 // authority in the file has signed.
 func (p *Pair) Mutual(authorities string) (*tls.Config, error) {
 	trusted, err := p.files.Authorities(authorities)
@@ -214,9 +214,9 @@ func because(err error) string {
 	return " that can be read: " + err.Error()
 }
 
-// Certificate is one that a node shows, or trusts.
+// Certificate describes a certificate that a node presents or trusts.
 type Certificate struct {
-	Name  string // who it is of, and the file
+	Name  string // its subject and its file
 	Until time.Time
 }
 
@@ -225,12 +225,12 @@ func ofFile(file string, c *x509.Certificate) Certificate {
 }
 
 const (
-	endsSoon = 30 * 24 * time.Hour // the log tells then
-	tellEach = 24 * time.Hour      // and again
+	endsSoon = 30 * 24 * time.Hour // warn this long before a certificate expires
+	tellEach = 24 * time.Hour      // interval between warnings
 )
 
-// InUse returns all certificates. It may be called every second. Once a day the log is told on the way
-// which of them end soon, or have ended.
+// InUse returns all certificates. It may be called every second. Once a day it also logs those that expire
+// soon, or have expired.
 func (f *Files) InUse() (all []Certificate) {
 	if f == nil {
 		return nil
@@ -245,7 +245,7 @@ func (f *Files) InUse() (all []Certificate) {
 	}
 	all = append(all, f.authorities...)
 	slices.SortFunc(all, func(a, b Certificate) int { return cmp.Or(a.Until.Compare(b.Until), cmp.Compare(a.Name, b.Name)) })
-	all = slices.Compact(all) // one file may serve several ends
+	all = slices.Compact(all) // one file may serve several purposes
 	if now := time.Now(); now.Sub(f.told) >= tellEach {
 		f.told = now
 		for _, c := range all {

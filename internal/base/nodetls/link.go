@@ -11,15 +11,15 @@ import (
 	"time"
 )
 
-// Link says how a node speaks with the others. The zero value, and nil, are plain TCP.
+// Link configures the connections between a node and the others. The zero value, and nil, mean plain TCP.
 type Link struct {
-	TLS *tls.Config // for both directions; nil: plain TCP
-	// Optional: nodes without TLS are spoken with too. It is for the first of the two rolling
-	// restarts in which a cluster changes over.
+	TLS *tls.Config // for both directions; nil means plain TCP
+	// Optional also allows connections to and from nodes without TLS. It is for the first of the two rolling
+	// restarts in which a cluster switches to TLS.
 	Optional bool
 }
 
-// NodeURI begins the URI of a certificate that speaks for one node only; the node's name follows.
+// NodeURI begins the URI of a certificate that is valid for one node only; the node's name follows.
 const NodeURI = "quorate:node:"
 
 // recordHandshake is the first byte of a TLS connection. No protocol of ours begins with it.
@@ -28,8 +28,8 @@ const recordHandshake = 0x16
 // Secures reports whether there is TLS at all.
 func (l *Link) Secures() bool { return l != nil && l.TLS != nil }
 
-// Accept returns an accepted connection as the protocol above it is to use it, also with an error.
-// Reading its first byte takes as long as nc's deadline allows.
+// Accept wraps an accepted connection for the protocol above it. It returns a connection even with an error.
+// Reading the first byte takes as long as nc's deadline allows.
 func (l *Link) Accept(nc net.Conn) (net.Conn, error) {
 	if !l.Secures() {
 		return nc, nil
@@ -62,7 +62,7 @@ func (b *begun) Read(p []byte) (int, error) {
 	return b.Conn.Read(p)
 }
 
-// Dial connects to another node, with TLS if that node takes it. ctx bounds all of it.
+// Dial connects to another node, with TLS if that node supports it. ctx bounds all of it.
 func (l *Link) Dial(ctx context.Context, d *net.Dialer, addr string) (net.Conn, error) {
 	nc, err := d.DialContext(ctx, "tcp", addr)
 	if err != nil || !l.Secures() {
@@ -91,11 +91,11 @@ func (l *Link) Dial(ctx context.Context, d *net.Dialer, addr string) (net.Conn, 
 	return d.DialContext(ctx, "tcp", addr)
 }
 
-// optionalTry is how long a node has to answer in TLS before it is spoken with in plain TCP.
+// optionalTry is how long a node has to answer in TLS before Dial falls back to plain TCP.
 const optionalTry = time.Second
 
-// SpeaksFor returns an error when the certificate at the other end of a connection names nodes, and
-// the one of the name is not among them.
+// SpeaksFor returns an error when the certificate at the other end of a connection names nodes, and the given
+// node is not among them.
 func SpeaksFor(nc net.Conn, node string) error {
 	secure, ok := nc.(*tls.Conn)
 	if !ok {

@@ -13,8 +13,9 @@ import (
 // errPlain ends a connection that came without TLS where it is required.
 var errPlain = errors.New("the connection came without TLS")
 
-// Listen returns a listener of HTTP whose connections have TLS. Those from this machine, and all with
-// optional, may also come without: health checks and Prometheus beside a node need no certificate.
+// Listen returns an HTTP listener whose connections use TLS. Connections from this machine may also be plain,
+// so that health checks and Prometheus next to a node need no certificate. With optional, any connection may
+// be plain.
 func Listen(l net.Listener, cfg *tls.Config, optional bool) net.Listener {
 	return &listener{l, cfg, optional}
 }
@@ -34,18 +35,18 @@ func (l *listener) Accept() (net.Conn, error) {
 	return &either{Conn: nc, cfg: l.cfg, plain: l.optional || from != nil && from.IP.IsLoopback()}, nil
 }
 
-// either is a connection whose first byte, when it is read, tells whether it has TLS.
+// either is a connection whose first byte, when it is read, shows whether it has TLS.
 type either struct {
 	net.Conn
 	cfg   *tls.Config
-	plain bool // it may have none
+	plain bool // a connection without TLS is allowed
 
 	begin sync.Once
 	above atomic.Pointer[net.Conn] // what is read and written, once that is known
 	err   error
 }
 
-// State returns the TLS of a connection of Listen that was read from, or nil if it has none.
+// State returns the TLS state of a connection from Listen that has been read from, or nil if it has no TLS.
 func State(c net.Conn) *tls.ConnectionState {
 	if e, ok := c.(*either); ok && e.above.Load() != nil {
 		if secured, ok := (*e.above.Load()).(*tls.Conn); ok {
@@ -65,8 +66,8 @@ func WithConn(ctx context.Context, c net.Conn) context.Context {
 // StateOf is State for the context of an HTTP request.
 func StateOf(ctx context.Context) *tls.ConnectionState { return State(ctx.Value(connKey{}).(net.Conn)) }
 
-// ClientNames returns the names in the certificate that a client has shown, if a trusted authority
-// has signed it: the common name, host names, mail addresses and URIs. The state may be nil.
+// ClientNames returns the names in the certificate that a client has presented, if a trusted authority has
+// signed it: the common name, host names, mail addresses and URIs. The state may be nil.
 func ClientNames(state *tls.ConnectionState) []string {
 	if state == nil || len(state.VerifiedChains) == 0 {
 		return nil

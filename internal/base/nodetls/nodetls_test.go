@@ -177,7 +177,8 @@ func TestReadSecrets(t *testing.T) {
 	}
 }
 
-// TestNewCertificate: files that are replaced are seen by the next connection; when they are broken, the certificate before goes on.
+// TestNewCertificate: files that are replaced are seen by the next connection; when they are broken, the
+// previous certificate stays in use.
 func TestNewCertificate(t *testing.T) {
 	dir := t.TempDir()
 	cert, key := filepath.Join(dir, "cert.pem"), filepath.Join(dir, "key.pem")

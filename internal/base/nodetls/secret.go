@@ -23,21 +23,20 @@ import (
 	"unicode/utf8"
 )
 
-// secretHost is the name in the certificates that nodes issue themselves. It is no host.
+// secretHost is the name in the certificates that nodes issue themselves. It is not a real host.
 const secretHost = "node.quorate.internal"
 
-// A secret is not guessed against a server but at home, from one recorded handshake. So it must not be
-// a word that a person has chosen.
+// A secret can be guessed offline, from one recorded handshake. So it must not be a word that a person has chosen.
 const (
 	leastSecret = 24
 	mostSecret  = 1024
 	mostSecrets = 8
 )
 
-// Certificates hold as long as the secret does, whatever the machines' clocks say.
+// Certificates are valid as long as the secret does, whatever the machines' clocks say.
 var always, ever = time.Unix(0, 0), time.Date(9999, 1, 1, 0, 0, 0, 0, time.UTC)
 
-// NewSecret draws a secret.
+// NewSecret generates a random secret.
 func NewSecret() (string, error) {
 	var raw [32]byte
 	if _, err := rand.Read(raw[:]); err != nil {
@@ -46,8 +45,7 @@ func NewSecret() (string, error) {
 	return "qs_" + base64.RawURLEncoding.EncodeToString(raw[:]), nil
 }
 
-// ReadSecrets reads a file of secrets, one a line. Empty lines, and lines that begin with #, are left
-// out.
+// ReadSecrets reads a file of secrets, one per line. Empty lines, and lines that begin with #, are left out.
 func ReadSecrets(file string) ([]string, error) {
 	info, err := os.Stat(file)
 	if err != nil {
@@ -90,8 +88,8 @@ func ReadSecrets(file string) ([]string, error) {
 	return secrets, nil
 }
 
-// OfSecrets returns the configuration of a node of the name. Its certificate is made with the first
-// secret, and those of nodes that know any of them are trusted.
+// OfSecrets returns the TLS configuration of the named node. Its certificate is issued with the first secret,
+// and it trusts certificates that were issued with any of the secrets.
 func OfSecrets(node string, secrets ...string) (*tls.Config, error) {
 	if len(secrets) == 0 {
 		return nil, errors.New("there is no secret")
@@ -123,7 +121,7 @@ func authorityOf(secret string) (*x509.Certificate, ed25519.PrivateKey, error) {
 		return nil, nil, err
 	}
 	key := ed25519.NewKeyFromSeed(seed)
-	// Two authorities are told apart by their names, while one secret replaces another.
+	// While one secret replaces another, the two authorities are distinguished by their names.
 	id := sha256.Sum256(key.Public().(ed25519.PublicKey))
 	template := &x509.Certificate{
 		SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: fmt.Sprintf("quorate nodes %x", id[:8])},

@@ -6,18 +6,18 @@ import (
 	"unicode/utf16"
 )
 
-// mark is the byte-order mark that some editors begin a file with. It is in the middle of a file that
-// was put together from several.
+// mark is the byte-order mark that some editors begin a file with. It also occurs in the middle of
+// concatenated files.
 const mark = "\ufeff"
 
-// Text returns a file of certificates, keys or credentials with each block in lines of its own, as
-// those who read them expect it: whatever an editor has made of the line ends, and also when files
-// without a last line end were put together. UTF-16 is what some shells of Windows write.
+// Text normalizes a file of certificates, keys or credentials so that each block is on its own lines, as
+// parsers expect. It handles any line endings, concatenated files that lacked a final newline, and UTF-16,
+// which some Windows shells write.
 func Text(raw []byte) []byte {
 	for begin, order := range map[string]binary.ByteOrder{"\xff\xfe": binary.LittleEndian, "\xfe\xff": binary.BigEndian} {
 		if bytes.HasPrefix(raw, []byte(begin)) && len(raw)%2 == 0 {
 			units := make([]uint16, len(raw)/2)
-			binary.Decode(raw, order, units) // it has as many
+			binary.Decode(raw, order, units) // cannot fail, since the lengths match
 			raw = []byte(string(utf16.Decode(units)))
 			break
 		}

@@ -10,13 +10,13 @@ import (
 	"time"
 )
 
-// Table has values that only the holder of a secret finds. It may be used concurrently.
+// Table holds values that can be looked up only with their secret. It may be used concurrently.
 type Table[V any] struct {
 	life    time.Duration
 	perUser int
 
 	mu      sync.Mutex                     // guards entries
-	entries map[[sha256.Size]byte]entry[V] // by hash, so that the time of a look-up tells nothing
+	entries map[[sha256.Size]byte]entry[V] // by hash, so that the timing of a lookup reveals nothing
 }
 
 type entry[V any] struct {
@@ -25,12 +25,13 @@ type entry[V any] struct {
 	until time.Time
 }
 
-// NewTable returns a table whose entries end after life. Beyond perUser, a user's oldest one ends.
+// NewTable returns a table whose entries expire after life. If a user exceeds perUser entries, the oldest is
+// removed.
 func NewTable[V any](life time.Duration, perUser int) *Table[V] {
 	return &Table[V]{life: life, perUser: perUser, entries: map[[sha256.Size]byte]entry[V]{}}
 }
 
-// Add keeps the value, and returns its secret.
+// Add stores the value, and returns its secret.
 func (t *Table[V]) Add(user string, value V, now time.Time) (secret string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -56,7 +57,7 @@ func (t *Table[V]) Add(user string, value V, now time.Time) (secret string) {
 // Get returns the value of the secret.
 func (t *Table[V]) Get(secret string, now time.Time) (V, bool) { return t.find(secret, now, false) }
 
-// Take is Get, and ends the entry.
+// Take is like Get, but also removes the entry.
 func (t *Table[V]) Take(secret string, now time.Time) (V, bool) { return t.find(secret, now, true) }
 
 func (t *Table[V]) find(secret string, now time.Time, take bool) (value V, found bool) {

@@ -10,16 +10,16 @@ import (
 	"strings"
 )
 
-// DefaultURL is where commands look for a node unless they are told.
+// DefaultURL is where commands look for a node by default.
 const DefaultURL = "nats://127.0.0.1:4222"
 
 const addressForms = "write HOST:PORT, such as 10.0.0.1:4222, n1:4222 or [::1]:4222; :4222 is every address of this machine"
 
 var hostName = regexp.MustCompile(`^[\pL\pN._-]+$`)
 
-// ParseAddress returns host:port of what people write for it. usual is an address whose parts stand
-// for those that are left out: the host where only a port is said, the port where there is only a
-// host; without a usual port a host stays alone. One of the schemes may stand in front.
+// ParseAddress converts an address as people write it to host:port. usual supplies the parts that are
+// omitted: the host if only a port is given, and the port if only a host is given. If usual has no port
+// either, the host is returned alone. The text may begin with one of the schemes.
 func ParseAddress(text, usual string, schemes ...string) (string, error) {
 	rest := text
 	if scheme, after, found := strings.Cut(text, "://"); found {
@@ -52,7 +52,7 @@ func ParseAddress(text, usual string, schemes ...string) (string, error) {
 	if port == "" {
 		return host, nil
 	}
-	if n, err := strconv.Atoi(port); err != nil || n < -1 || n > 65535 { // 0 and -1 have the system choose
+	if n, err := strconv.Atoi(port); err != nil || n < -1 || n > 65535 { // 0 and -1 let the system choose
 		return "", fmt.Errorf("%q: %q is no port; %s", text, port, addressForms)
 	}
 	return net.JoinHostPort(host, port), nil
@@ -97,7 +97,7 @@ func ServerURL(text string) (string, error) {
 	}
 	switch scheme = strings.ToLower(scheme); scheme {
 	case "nats", "tls":
-	case "ws", "wss": // have ports and paths of their own
+	case "ws", "wss": // these have their own ports and paths
 		return text, nil
 	case "http", "https":
 		return "", fmt.Errorf("%q is a web page's address; a node's begins with nats://, such as %s", text, DefaultURL)
@@ -112,7 +112,7 @@ func ServerURL(text string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	if strings.HasPrefix(address, ":") { // every address of this machine is for those who listen
+	if strings.HasPrefix(address, ":") { // an empty host makes sense only for a listener
 		address = "127.0.0.1" + address
 	}
 	server := scheme + "://" + user + address

@@ -1,3 +1,3 @@
-// Package shell reads what people type, or keep in files, and words what they are told: lengths of
-// time, sizes, paths, addresses, encodings and mistyped names. It knows no command and no cluster.
+// Package shell parses what people type or keep in files, and formats text for them: durations, sizes, paths,
+// addresses, encodings and mistyped names. It knows nothing of commands or the cluster.
 package shell

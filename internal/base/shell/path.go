@@ -13,9 +13,9 @@ import (
 
 var leadingVariable = regexp.MustCompile(`^\$(?:(\w+)|\{(\w+)\})`)
 
-// ParsePath returns the path with what a shell would have made of its beginning, which it does not
-// in a file, in quotes and behind --data=: ~, ~user, $VARIABLE. Where something has the name as it
-// stands and nothing the meant one, that is it: earlier versions took ~ for a name.
+// ParsePath expands a leading ~, ~user or $VARIABLE, which a shell does not do in a file, in quotes or after
+// --data=. If the literal path exists and the expanded one does not, it returns the literal path, because
+// earlier versions treated ~ as a name.
 func ParsePath(text string) (string, error) {
 	path, err := ExpandPath(Unquoted(text))
 	if err != nil || path == text {
@@ -73,8 +73,8 @@ func ExistingFile(text string) (string, error) {
 	return path, nil
 }
 
-// Unquoted returns the text without white space around it, and without the quotes that files of
-// variables leave where a shell takes them off. "$(cat FILE)" also has the file's byte-order mark.
+// Unquoted returns the text without white space around it, and without the quotes that an environment file
+// keeps but a shell would remove. It also removes a byte-order mark, which "$(cat FILE)" keeps.
 func Unquoted(text string) string {
 	text = strings.TrimSpace(strings.TrimPrefix(text, "\ufeff"))
 	if n := len(text); n >= 2 && (text[0] == '"' || text[0] == '\'') && text[n-1] == text[0] {

@@ -11,8 +11,8 @@ import (
 	"time"
 )
 
-// What people write behind numbers. A day has 24 hours and a year 365 days, as for the nats CLI; a
-// month is refused, since its M is also a minute's.
+// Units that may follow a number. A day has 24 hours and a year 365 days, as in the nats CLI. Months are
+// refused, since M could also mean minutes.
 var timeUnits = units(map[string]int64{
 	"ns nanosecond nanoseconds":                     1,
 	"us µs μs microsecond microseconds":             int64(time.Microsecond),
@@ -44,7 +44,7 @@ func units(spelled map[string]int64) map[string]int64 {
 	return all
 }
 
-// amounts finds a number and the unit behind it, which may stand apart.
+// amounts matches a number and the unit after it, with optional space between them.
 var amounts = regexp.MustCompile(`^([0-9][0-9_]*(?:\.[0-9]+)?|\.[0-9]+)\s*([a-zA-Zµμ]*)(?:\s*,\s*|\s+and\s+|\s*)`)
 
 // DurationForms says how a length of time is written.
@@ -79,7 +79,7 @@ func ParseDuration(text string) (time.Duration, error) {
 	if negative {
 		sum.Neg(sum)
 	}
-	ns, _ := new(big.Float).SetRat(sum).Int(nil) // below a nanosecond there is nothing
+	ns, _ := new(big.Float).SetRat(sum).Int(nil) // fractions of a nanosecond are dropped
 	if !ns.IsInt64() {
 		return 0, fmt.Errorf("%q is too long; at most 292 years are possible", text)
 	}
@@ -126,7 +126,7 @@ func parseNumber(text string, units map[string]int64, forms string) (*big.Int, e
 	return n, nil
 }
 
-// fits returns the number if it is one of the given bits, or says which are possible.
+// fits returns an error that names the limit if n does not fit into an integer of the given bits.
 func fits(n *big.Int, bits int, signed bool) error {
 	low, high := new(big.Int), new(big.Int).Lsh(big.NewInt(1), uint(bits))
 	if signed {
@@ -153,7 +153,7 @@ func ParseBool(text string) (bool, error) {
 	return false, fmt.Errorf("%q is neither yes nor no; write true, yes, on or 1, or false, no, off or 0", text)
 }
 
-// Days returns the duration as people say it: time.Duration has no days.
+// Days formats a duration with days, which time.Duration does not use.
 func Days(d time.Duration) string {
 	const day = 24 * time.Hour
 	if d < day || d > math.MaxInt64-day {

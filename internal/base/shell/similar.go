@@ -10,8 +10,8 @@ func DidYouMean(typed string, names []string) string {
 	return ""
 }
 
-// similar returns the name that differs least from what was typed, by no more than a third of it,
-// or that continues it.
+// similar returns the name that is closest to what was typed, if they differ by no more than a third of its
+// length. Otherwise it returns a name that begins with what was typed.
 func similar(typed string, names []string) string {
 	if name := Closest(typed, names, max(len(typed)/3, 1)); name != "" || len(typed) < 3 {
 		return name
@@ -25,7 +25,7 @@ func similar(typed string, names []string) string {
 	return best
 }
 
-// Closest returns the name that differs least from what was typed, by no more than so many letters.
+// Closest returns the name that differs least from what was typed, by no more than most letters.
 func Closest(typed string, names []string, most int) string {
 	best, least := "", most+1
 	for _, name := range names {

@@ -18,7 +18,7 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// Files that no text can be read from, by what they begin with.
+// foreignFiles lists the signatures of files that cannot be read as text.
 var foreignFiles = []struct{ begin, words string }{
 	{"QUORATE-BACKUP ", "a backup; quorate restore reads it"},
 	{"PK\x03\x04", "a ZIP archive, or a workbook of Excel or LibreOffice; take the text out of it first"},
@@ -26,8 +26,8 @@ var foreignFiles = []struct{ begin, words string }{
 	{"\xff\xfe\x00\x00", "text in UTF-32; save it as UTF-8"},
 }
 
-// OpenText returns the text of a file in UTF-8, whatever a person's programs made of it: packed
-// with gzip, zstd or bzip2, in UTF-16, with a byte-order mark. It reads as it is read from.
+// OpenText returns the text of a file as UTF-8. The file may be compressed with gzip, zstd or bzip2, be in
+// UTF-16, or have a byte-order mark. The input is streamed.
 func OpenText(in io.Reader) (io.Reader, error) {
 	b, head, err := Unpack(in)
 	if err != nil {
@@ -72,7 +72,7 @@ func (b *bounded) Read(p []byte) (int, error) {
 	return b.LimitedReader.Read(p)
 }
 
-// TextOrFile returns what the file or pipe of that name has, if there is one, or the text itself.
+// TextOrFile returns the contents of the file or pipe of that name if it exists, and otherwise the text itself.
 func TextOrFile(text string) (string, error) {
 	if _, err := os.Stat(text); err != nil || text == "-" {
 		return text, nil
@@ -90,7 +90,7 @@ func TextOrFile(text string) (string, error) {
 	return string(raw), err
 }
 
-// PackerOf names the program that packed a file which begins so; empty: none that is known.
+// PackerOf returns the name of the compressor for a file that begins with head, or "" if it recognizes none.
 func PackerOf(head []byte) string {
 	for packer, begin := range map[string]string{"gzip": "\x1f\x8b", "zstd": "\x28\xb5\x2f\xfd", "bzip2": "BZh"} {
 		if bytes.HasPrefix(head, []byte(begin)) {
@@ -100,12 +100,12 @@ func PackerOf(head []byte) string {
 	return ""
 }
 
-// maxPacked is how often a file may be packed. Each layer needs a decoder's memory, and some files
-// unpack to themselves.
+// maxPacked is how many layers of compression a file may have. Each layer needs a decoder's memory, and some
+// files decompress to themselves.
 const maxPacked = 8
 
-// Unpack returns what is in a packed file, also when it was packed more than once, or the file as
-// it is; and how it begins. plain buffers 64 KiB.
+// Unpack returns the contents of a file with all layers of compression removed, and the first bytes of those
+// contents. plain buffers 64 KiB.
 func Unpack(in io.Reader) (plain *bufio.Reader, head []byte, err error) {
 	for range maxPacked + 1 {
 		plain = bufio.NewReaderSize(in, 64<<10)
@@ -119,7 +119,7 @@ func Unpack(in io.Reader) (plain *bufio.Reader, head []byte, err error) {
 		case "gzip":
 			in, err = gzip.NewReader(plain)
 		case "zstd":
-			in, err = zstd.NewReader(plain, zstd.WithDecoderConcurrency(1)) // which has no goroutines to end
+			in, err = zstd.NewReader(plain, zstd.WithDecoderConcurrency(1)) // starts no goroutines; needs no Close
 		case "bzip2":
 			in = bzip2.NewReader(plain)
 		}
@@ -131,7 +131,7 @@ func Unpack(in io.Reader) (plain *bufio.Reader, head []byte, err error) {
 	return nil, nil, fmt.Errorf("it is packed more than %d times; unpack it first", maxPacked)
 }
 
-// unpacking says of an error what was being done.
+// unpacking adds the name of the compressor to read errors.
 type unpacking struct {
 	packer string
 	io.Reader
@@ -148,8 +148,8 @@ func (u *unpacking) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// decodeText takes a byte-order mark off, and UTF-16, also without a mark: JSON begins with a
-// character of ASCII, and then the places of the zeros tell (RFC 4627, 3).
+// decodeText removes a byte-order mark, and decodes UTF-16. It detects UTF-16 even without a mark: JSON
+// begins with an ASCII character, so the positions of the zero bytes reveal the encoding (RFC 4627, 3).
 func decodeText(b *bufio.Reader, head []byte) io.Reader {
 	zero := func(i int) bool { return len(head) > i && head[i] == 0 }
 	order := binary.ByteOrder(nil)
@@ -198,8 +198,8 @@ func (r *utf16Reader) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-// decode makes text of the first n bytes. Half a character, in the middle or at the end, is an
-// error: the text is damaged.
+// decode decodes the first n bytes. Half a character, in the middle or at the end, is an error: the text is
+// damaged.
 func (r *utf16Reader) decode(n int) {
 	r.buf = r.buf[:0]
 	i := 0

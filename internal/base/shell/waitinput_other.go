@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// LookForInput reports whether there is something to read from a pipe now, and else whether it is
-// still open. What it reads is lost: who finds something refuses it.
+// LookForInput reports whether there is something to read from a pipe now, and else whether it is still open.
+// The byte that it reads is lost, which is harmless because callers refuse any input that they find.
 func LookForInput(f *os.File) (some, open bool) {
 	read := make(chan bool, 1)
 	go func() { // ends with the pipe, or the process
@@ -18,7 +18,7 @@ func LookForInput(f *os.File) (some, open bool) {
 	select {
 	case some = <-read:
 		return some, false
-	case <-time.After(20 * time.Millisecond): // a read that has something ends before
+	case <-time.After(20 * time.Millisecond): // a read with available data returns sooner
 		return false, true
 	}
 }

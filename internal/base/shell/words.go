@@ -2,7 +2,7 @@ package shell
 
 import "fmt"
 
-// Count says how many there are of what one of them is called: 1 event, 2 events.
+// Count formats a number with a noun, given in the singular: 1 event, 2 events.
 func Count[N int | int64 | uint64](n N, one string) string {
 	if n == 1 {
 		return "1 " + one
@@ -18,7 +18,7 @@ func Are[N int | int64 | uint64](n N, one string) string {
 	return Count(n, one) + " are"
 }
 
-// Were is Are of what is past.
+// Were is Are in the past tense.
 func Were[N int | int64 | uint64](n N, one string) string {
 	if n == 1 {
 		return "1 " + one + " was"
@@ -26,7 +26,8 @@ func Were[N int | int64 | uint64](n N, one string) string {
 	return Count(n, one) + " were"
 }
 
-// Already ends a sentence about some events with how many of them an earlier command has written.
+// Already returns the end of a sentence about some events, which states how many of them an earlier command
+// has written.
 func Already(n, of int) string {
 	switch {
 	case n == 0:

@@ -20,7 +20,7 @@ type entry struct {
 	err   error
 }
 
-// unsuitable is the error of a key that is of no use for tokens. Any other error means damage.
+// unsuitable is the error of a key that is intact but cannot be used for tokens. Any other error means damage.
 type unsuitable struct{ error }
 
 var (
@@ -108,8 +108,8 @@ func derEntry(der []byte) ([]entry, error) {
 	return nil, errors.New("it is DER, but encrypted, a PKCS #12 file or another kind of key; openssl pkey -inform DER -in FILE or openssl pkcs12 -nodes -in FILE converts it to PEM")
 }
 
-// pemEntries does not use pem.Decode, which passes over a block that it cannot read. It accepts PEM as
-// it stands in YAML, JSON and variables: indented, on one line, or with \n for its line ends.
+// pemEntries does not use pem.Decode, which skips a block that it cannot read. It accepts PEM as it appears
+// in YAML, JSON and variables: indented, on one line, or with \n for its line ends.
 func pemEntries(file string) (entries []entry, _ error) {
 	line := func(at int) int { return 1 + strings.Count(file[:at], "\n") }
 	markers := pemMarker.FindAllStringSubmatchIndex(file, -1)

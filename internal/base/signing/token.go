@@ -15,7 +15,7 @@ import (
 )
 
 const (
-	// MaxToken is the most bytes of a token.
+	// MaxToken is the maximum size of a token in bytes.
 	MaxToken = 8 << 10
 	// leeway allows for a signer whose clock is ahead. It never makes a token last beyond its exp.
 	leeway = time.Minute
@@ -25,7 +25,7 @@ const (
 
 var algorithms = []jose.SignatureAlgorithm{jose.EdDSA, ed25519Algorithm, jose.ES256, jose.RS256}
 
-// Claims are what a token says.
+// Claims are the claims of a token.
 type Claims struct {
 	Issuer, Audience string
 	Store            string
@@ -46,7 +46,7 @@ type payload struct {
 // IsToken reports whether the secret has the form of a signed token.
 func IsToken(secret string) bool { return strings.Count(secret, ".") == 2 }
 
-// Check reports what no node would accept at the time.
+// Check returns an error if no node would accept the claims at the given time.
 func (c Claims) Check(now time.Time) error {
 	switch {
 	case !now.Before(c.Expires):

@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// Bounds are the upper ends of the buckets. Above the last one there is one more bucket.
+// Bounds are the upper bounds of the buckets. Above the last one there is one more bucket.
 var Bounds = [...]time.Duration{
 	100 * time.Microsecond, 250 * time.Microsecond, 500 * time.Microsecond,
 	time.Millisecond, 2500 * time.Microsecond, 5 * time.Millisecond,
@@ -24,7 +24,7 @@ type Histogram struct {
 // Observe counts a duration.
 func (h *Histogram) Observe(d time.Duration) { h.ObserveMany(d, 1) }
 
-// ObserveMany counts a duration that n things took together, each all of it.
+// ObserveMany counts a duration n times.
 func (h *Histogram) ObserveMany(d time.Duration, n int) {
 	if h == nil || n <= 0 {
 		return
@@ -42,8 +42,8 @@ func bucketOf(d time.Duration) int {
 	return i
 }
 
-// Tally counts durations for one goroutine, which gives them to a Histogram together. That is
-// cheaper when there are many, and when many goroutines count.
+// Tally counts durations for one goroutine, which adds them to a Histogram in one step. That is cheaper when
+// there are many, and when many goroutines count.
 type Tally struct {
 	sum     time.Duration
 	buckets [len(Bounds) + 1]uint32
@@ -59,8 +59,8 @@ func (t *Tally) ObserveMany(d time.Duration, n int) {
 	t.sum += d * time.Duration(n)
 }
 
-// Quantile estimates the duration that the share q of all did not exceed, as if those of a bucket
-// were spread evenly. It is 0 when nothing was counted, and the last bound at most.
+// Quantile estimates the q-quantile of the durations, assuming that they are spread evenly within each
+// bucket. It is 0 if nothing was counted, and at most the last bound.
 func (t *Tally) Quantile(q float64) time.Duration {
 	var rank float64
 	for _, n := range t.buckets {
@@ -94,7 +94,7 @@ func (h *Histogram) Add(t *Tally) {
 type Snapshot struct {
 	Count   uint64
 	Seconds float64            // the sum of the durations
-	Buckets map[float64]uint64 // by upper end in seconds: how many took no longer
+	Buckets map[float64]uint64 // cumulative counts, by upper bound in seconds
 }
 
 // Snapshot returns what was counted so far.
@@ -115,7 +115,7 @@ func (h *Histogram) Snapshot() Snapshot {
 // start is where Moments are counted from.
 var start = time.Now()
 
-// Moment is a time within this process. It goes on evenly, whatever happens to the system's clock.
+// Moment is a time within this process. It advances steadily, whatever happens to the system's clock.
 type Moment time.Duration
 
 // Now returns the present Moment.

@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// Poll returns when ok holds, or with the error of ctx. It is for short waits on a state that tells
-// of no change, such as the subscriptions that a NATS server knows.
+// Poll returns when ok holds, or with the error of ctx. It is for short waits on a state that does not signal
+// its changes, such as the subscriptions that a NATS server knows.
 func Poll(ctx context.Context, every time.Duration, ok func() bool) error {
 	for !ok() {
 		if err := Pause(ctx, every); err != nil {

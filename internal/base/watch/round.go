@@ -20,8 +20,8 @@ type run[T any] struct {
 	err    error
 }
 
-// Await returns the result of a run that begins after the call, or the error of ctx. All callers
-// must pass the same work. It outlives ctx, so it must bound its own time.
+// Await returns the result of a run that begins after the call, or the error of ctx. All callers must pass
+// the same work. The work outlives ctx, so it must bound its own time.
 func (r *Round[T]) Await(ctx context.Context, do func() (T, error)) (T, error) {
 	r.mu.Lock()
 	if r.next == nil {

@@ -5,7 +5,7 @@ import (
 	"sync"
 )
 
-// Signal tells of changes to a state that is kept elsewhere. The zero value is ready for use.
+// Signal notifies waiters of changes to a state that is kept elsewhere. The zero value is ready for use.
 type Signal struct {
 	mu   sync.Mutex
 	next chan struct{} // nil while no caller waits
