@@ -51,7 +51,7 @@ func (b *bench) progress(format string, args ...any) {
 	fmt.Printf("[%5s] %s\n", time.Since(b.began).Round(time.Second), fmt.Sprintf(format, args...))
 }
 
-// wanted says whether a row is to be measured; only whose rows none is wanted need not be prepared.
+// wanted reports whether any of the rows is to be measured. If none is, they need not be prepared.
 func (b *bench) wanted(rows ...*result) bool {
 	return slices.ContainsFunc(rows, func(r *result) bool { return b.rows.MatchString(r.Topic) || b.rows.MatchString(r.Name) })
 }

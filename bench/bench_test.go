@@ -283,7 +283,8 @@ type named struct {
 
 func (n named) name() string { return n.title }
 
-// TestMeasure: another system is first in each round; one that fails is reported and not measured again, the others go on, and pairs stay pairs.
+// TestMeasure: another system is first in each round; one that fails is reported and not measured again, the
+// others continue, and pairs stay pairs.
 func TestMeasure(t *testing.T) {
 	b := &bench{began: time.Now()}
 	b.config.rounds, b.limit, b.rows = 3, time.Hour, regexp.MustCompile(".")

@@ -12,7 +12,7 @@
 //
 // Every append that is counted was acknowledged. JetStream acknowledges before its fsync unless
 // sync_interval is always; both are measured. A row that fails for a system says so, and the run
-// goes on. Interrupted, it stops its processes, removes its files and writes no results.
+// continues. Interrupted, it stops its processes, removes its files and writes no results.
 package main
 
 import (

@@ -132,7 +132,7 @@ func tableOf(b *strings.Builder, rows []*result, systems []string, unit string, 
 	}
 }
 
-// wrap breaks a paragraph into lines, the first behind the mark of a list, if there is one.
+// wrap breaks a paragraph into lines, the first after the list marker, if there is one.
 func wrap(text, mark string) string {
 	var b strings.Builder
 	line := mark

@@ -272,5 +272,5 @@ func figure(v float64) string {
 	return fmt.Sprintf("%.2f", v)
 }
 
-// short is a figure that somebody has set: 2, 0.05, 1.5.
+// short formats a configured figure, such as a goal: 2, 0.05, 1.5.
 func short(v float64) string { return fmt.Sprintf("%g", v) }

@@ -110,7 +110,7 @@ func (q *quorate) addWriter(ctx context.Context) error {
 	return nil
 }
 
-// login is what a client of the user connects with; of nobody, nothing.
+// login returns the option with which a client of the user connects. Without a user, it does nothing.
 func (i identity) login() nats.Option {
 	if i.pair == nil {
 		return func(*nats.Options) error { return nil }

@@ -13,7 +13,7 @@ import (
 	"time"
 )
 
-// A file is all that an archive says of one. Nothing of it comes from the file system.
+// A file is an entry of an archive. None of its attributes come from the file system.
 type file struct {
 	name    string // with slashes; that of a folder ends with one
 	mode    int64

@@ -65,7 +65,7 @@ func run() error {
 	return nil
 }
 
-// What students are told.
+// Errors that are shown to students.
 var (
 	errExists  = errors.New("the course exists already")
 	errUnknown = errors.New("there is no such course")

@@ -86,7 +86,7 @@ func create(ctx context.Context, store *client.Store, customer string, amount in
 		event := client.Event("InvoiceCreated", next, "customer:"+customer)
 		_, err := store.Append(ctx, "invoices-"+customer, []api.NewEvent{event}, client.Any, client.NothingNew(allInvoices, position))
 		if errors.Is(err, api.ErrCondition) {
-			continue // somebody took that number: the next one
+			continue // another writer took that number, so try the next one
 		}
 		return next.Number, err
 	}

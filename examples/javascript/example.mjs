@@ -36,7 +36,7 @@ function append(store, stream, events, expected) {
   return ask(`es.${store}.write.append.${stream}`, { events, expected_version: expected });
 }
 
-// Yields every event behind the position, and waits for more.
+// Yields every event after the position, and waits for more.
 async function* follow(store, after) {
   for (;;) {
     const page = await ask(`es.${store}.read.all`, { after, limit: 500, wait_ms: 5000 });

@@ -51,7 +51,7 @@ async def append(nc, store, stream, events, expected_version):
 
 
 async def follow(nc, store, after=0):
-    """Yield every event behind the position, and wait for more. Keep the last position to go on from there."""
+    """Yield every event after the position, and wait for more. Keep the last position to resume from there."""
     while True:
         page = await ask(nc, f"es.{store}.read.all", {"after": after, "limit": 500, "wait_ms": 5000}, timeout=12)
         for event in page["events"]:
@@ -92,7 +92,7 @@ async def main():
                 if event["type"] == "OrderPaid":
                     break
 
-        # A subscription of its own for each run of the example: only the events behind the position that it began at.
+        # A subscription of its own for each run of the example: only the events after the position that it began at.
         name = f"mail-{order}"
         await ask(nc, f"es.pyshop.write.subscription.create.{name}", {"after": result["position"] - 1, "query": {"items": [{"types": ["OrderPaid"]}]}})
         batch = await ask(nc, f"es.pyshop.write.subscription.fetch.{name}", {"limit": 10, "wait_ms": 5000}, timeout=12)

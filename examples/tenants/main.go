@@ -77,7 +77,7 @@ func signUp(ctx context.Context, cl *client.Client, store string) error {
 	return nil
 }
 
-// react ends each tenant's trial when its time has come, and hears of stores that were erased.
+// react ends each tenant's trial when its time has come, and is notified of stores that were erased.
 func react(ctx context.Context, cl *client.Client) error {
 	signups := client.Select(api.QueryItem{Types: []string{"SignedUp"}})
 	trials := cl.Across("tenant-*").Subscription("trials", api.SubscriptionConfig{Query: &signups})

@@ -1,4 +1,4 @@
-// Command usernames registers an account under a user name that nobody else has. A name is free
+// Command usernames registers an account under a user name that is not in use. A name is free
 // again when its account was closed.
 //
 //	make run                                # in another terminal
