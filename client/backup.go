@@ -226,7 +226,7 @@ func (j *backupJob) events(ctx context.Context, upTo uint64) (last uint64, err e
 		if scavenged {
 			j.scavenged = max(j.scavenged, res.Applied)
 		}
-		j.tell(max(upTo, res.LastPosition))
+		j.reportProgress(max(upTo, res.LastPosition))
 		return nil
 	})
 	if err == nil && upTo > 0 && j.out.summary.Position != upTo {
@@ -253,12 +253,12 @@ func (j *backupJob) keys(ctx context.Context, set *api.BackupKeysResponse) error
 		if err := j.out.keys(page.Page); err != nil {
 			return err
 		}
-		j.tell(j.out.summary.Position)
+		j.reportProgress(j.out.summary.Position)
 	}
 	return nil
 }
 
-func (j *backupJob) tell(target uint64) {
+func (j *backupJob) reportProgress(target uint64) {
 	if j.progress != nil {
 		s := &j.out.summary
 		j.progress(BackupProgress{Events: s.Events, Target: target, Keys: s.Keys, Bytes: j.out.written})

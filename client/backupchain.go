@@ -73,7 +73,7 @@ func (c BackupChain) Check(from int) error {
 			before = c[i-1].Summary.ofEvents()
 		}
 		if err := c[i].check(before); err != nil {
-			return c[i].notWhole(err)
+			return c[i].notBackup(err)
 		}
 	}
 	if c.Last().IsPart() {
@@ -91,12 +91,12 @@ func (c BackupChain) linked() error {
 		return fmt.Errorf("%w: there is no file", ErrNotBackup)
 	}
 	if c[0].IsPart() {
-		return c[0].notWhole(errors.New("it is a part, which needs the full backup and the parts before it"))
+		return c[0].notBackup(errors.New("it is a part, which needs the full backup and the parts before it"))
 	}
 	for i, f := range c[1:] {
 		switch before := c[i]; {
 		case f.IsPart() && f.Header.Continues != before.SHA256:
-			return f.notWhole(fmt.Errorf("it does not continue %s: a part between them is missing, or one of them is of another backup", before.Name))
+			return f.notBackup(fmt.Errorf("it does not continue %s: a part between them is missing, or one of them is of another backup", before.Name))
 		case !f.Header.SameStore(&before.Header):
 			return fmt.Errorf("%s is of %s, and %s of %s; give backups of one store", before.Name, before.Header.store(), f.Name, f.Header.store())
 		case f.Summary.Position < before.Summary.Position,
@@ -138,7 +138,7 @@ func (c BackupChain) Events() iter.Seq2[*api.BackupEvent, error] {
 func (f *BackupFile) events(yield func(*api.BackupEvent, error) bool) {
 	for page, err := range f.pages(f.start) {
 		if err != nil {
-			yield(nil, f.notWhole(err))
+			yield(nil, f.notBackup(err))
 		}
 		if err != nil || page.kind != frameEvents {
 			return

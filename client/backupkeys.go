@@ -27,7 +27,7 @@ func (c BackupChain) Keys() iter.Seq2[api.BackupKey, error] {
 			}
 		}
 		if f := c.Last(); got != f.Summary.KeysDigest {
-			yield(api.BackupKey{}, f.notWhole(fmt.Errorf("its keys have the digest %x, and its trailer says %x", got, f.Summary.KeysDigest)))
+			yield(api.BackupKey{}, f.notBackup(fmt.Errorf("its keys have the digest %x, and its trailer says %x", got, f.Summary.KeysDigest)))
 		}
 	}
 }
@@ -67,7 +67,7 @@ func (c BackupChain) mergedKeys() iter.Seq2[api.BackupKey, error] {
 func (f *BackupFile) keys(yield func(api.BackupKey, error) bool) {
 	for page, err := range f.pages(f.keysAt) {
 		if err != nil {
-			yield(api.BackupKey{}, f.notWhole(err))
+			yield(api.BackupKey{}, f.notBackup(err))
 			return
 		}
 		for _, k := range page.keys {

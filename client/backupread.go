@@ -53,7 +53,7 @@ func ReadBackupFiles(name string, file io.ReaderAt, size int64) (BackupChain, er
 	for {
 		f := &BackupFile{Name: name, file: io.NewSectionReader(file, 0, size)}
 		if err := f.readEnds(); err != nil {
-			return nil, f.notWhole(err)
+			return nil, f.notBackup(err)
 		}
 		chain = append(chain, f)
 		if size -= f.file.Size(); size == 0 {
@@ -78,7 +78,7 @@ func (e *BackupFileError) Error() string {
 
 func (e *BackupFileError) Unwrap() error { return e.Err }
 
-func (f *BackupFile) notWhole(err error) error {
+func (f *BackupFile) notBackup(err error) error {
 	return &BackupFileError{f.Name, fmt.Errorf("%w: %w", ErrNotBackup, err)}
 }
 
@@ -87,7 +87,7 @@ func (f *BackupFile) notWhole(err error) error {
 func CheckBackupStart(name string, start []byte) error {
 	f := &BackupFile{Name: name, file: io.NewSectionReader(bytes.NewReader(start), 0, int64(len(start)))}
 	if err := f.readHeader(); err != nil {
-		return f.notWhole(err)
+		return f.notBackup(err)
 	}
 	return nil
 }

@@ -21,13 +21,13 @@ type cursor struct {
 	o     ReadOptions // Limit counts down
 	ask   pageRequest
 
-	demand      api.ReadOptions // options for the next page
-	next        *uint64         // where the next page begins; nil means the end
-	incarnation uint64          // the incarnation being read; 0 if unknown
-	told        uint64          // the incarnation of the last page
-	remembered  bool            // next came from the caller, and the store is not known to have reached it
-	atOnce      bool            // the next request does not wait for events
-	done        bool
+	demand          api.ReadOptions // options for the next page
+	next            *uint64         // where the next page begins; nil means the end
+	incarnation     uint64          // the incarnation being read; 0 if unknown
+	lastIncarnation uint64          // the incarnation of the last page
+	remembered      bool            // next came from the caller, and the store is not known to have reached it
+	atOnce          bool            // the next request does not wait for events
+	done            bool
 }
 
 func (s *Store) newCursor(ctx context.Context, o ReadOptions, ask pageRequest) (*cursor, error) {
@@ -123,10 +123,10 @@ func (c *cursor) advance(res *api.ReadResponse) {
 	if c.o.OnPage != nil {
 		c.o.OnPage()
 	}
-	if res.Incarnation > 0 && res.Incarnation != c.told && c.o.OnIncarnation != nil {
+	if res.Incarnation > 0 && res.Incarnation != c.lastIncarnation && c.o.OnIncarnation != nil {
 		c.o.OnIncarnation(res.Incarnation)
 	}
-	c.next, c.incarnation, c.told = &res.Next, max(c.incarnation, res.Incarnation), res.Incarnation
+	c.next, c.incarnation, c.lastIncarnation = &res.Next, max(c.incarnation, res.Incarnation), res.Incarnation
 	c.demand = api.ReadOptions{Consistency: api.Local, MinPosition: max(c.demand.MinPosition, res.LastPosition)}
 	if c.o.Follow {
 		c.demand.MinPosition = 0

@@ -30,17 +30,17 @@ type gatherer struct {
 	client *Client
 	store  string
 
-	mu      sync.Mutex  // guards what follows
-	out     int         // requests in flight
-	shared  int         // requests in flight that have several appends
-	turn    uint64      // the generation of the requests in flight; see unblock
-	waiting []*gathered // in order of arrival
-	bytes   int         // size of the waiting appends
-	last    time.Time   // when the last reply arrived
-	parted  time.Time   // equal to last if that request had several appends, otherwise zero
-	waking  int         // callers that have a reply, and have not run since
-	sending bool        // a goroutine is publishing the waiting appends
-	watched bool        // a call of unblock is scheduled
+	mu        sync.Mutex  // guards what follows
+	out       int         // requests in flight
+	shared    int         // requests in flight that have several appends
+	turn      uint64      // the generation of the requests in flight; see unblock
+	waiting   []*gathered // in order of arrival
+	bytes     int         // size of the waiting appends
+	last      time.Time   // when the last reply arrived
+	lastBatch time.Time   // equal to last if that request had several appends, otherwise zero
+	waking    int         // callers that have a reply, and have not run since
+	sending   bool        // a goroutine is publishing the waiting appends
+	watched   bool        // a call of unblock is scheduled
 
 	takes  bool      // the store's leader accepts several appends in a request
 	asking bool      // a probe for that is in flight
@@ -111,7 +111,7 @@ func (g *gatherer) once(ctx context.Context, r request, limit time.Duration, pay
 		return g.client.once(ctx, r, limit, payload)
 	}
 	g.mu.Lock()
-	if len(g.waiting) == 0 && !g.sending && g.free() && time.Since(g.parted) > mayReturn || !g.mayGather() {
+	if len(g.waiting) == 0 && !g.sending && g.free() && time.Since(g.lastBatch) > mayReturn || !g.mayGather() {
 		g.out++
 		turn := g.turn
 		g.mu.Unlock()
@@ -173,9 +173,9 @@ func (g *gatherer) answered(turn uint64, shared int) {
 		g.out--
 		g.shared -= shared
 	}
-	g.last, g.parted = time.Now(), time.Time{}
+	g.last, g.lastBatch = time.Now(), time.Time{}
 	if shared > 0 {
-		g.parted = g.last
+		g.lastBatch = g.last
 	}
 	g.send()
 }

@@ -36,7 +36,7 @@ const (
 	defaultBatch    = 100
 	defaultAckDelay = 10 * time.Millisecond
 	fetchWait       = 3 * time.Second // how long one fetch waits at the leader
-	lastWords       = 5 * time.Second // time to send the remaining acks after the loop has ended
+	finalAckTimeout = 5 * time.Second // time to send the remaining acks after the loop has ended
 )
 
 // ErrConsumerEnded is returned by a message's methods when the loop over Messages has ended. The event will
@@ -101,9 +101,9 @@ func (m *Message) Park(reason string) error {
 func (m *Message) Release() error { return m.nack(api.SubscriptionNackRequest{Unseen: true}) }
 
 func (m *Message) nack(how api.SubscriptionNackRequest) error {
-	whole := how
-	whole.Positions = []uint64{max(m.Position, 1)} // an erasure has position 0
-	if err := whole.Check(); err != nil {
+	full := how
+	full.Positions = []uint64{max(m.Position, 1)} // an erasure has position 0
+	if err := full.Check(); err != nil {
 		return err
 	}
 	return m.consumer.queue(verdict{from: m.from, position: m.Position, attempt: m.Attempt, nack: true, how: how})
@@ -132,9 +132,9 @@ type consumer struct {
 	cancel context.CancelCauseFunc
 	wake   chan struct{} // signals that there are verdicts to send; capacity 1
 
-	mu    sync.Mutex // guards said and ended
-	said  []verdict
-	ended bool
+	mu     sync.Mutex // guards queued and ended
+	queued []verdict
+	ended  bool
 }
 
 // Messages yields the subscription's events until ctx is done, or until an error occurs that a retry cannot
@@ -195,7 +195,7 @@ type batch struct {
 // until their deadline.
 func (c *consumer) fetch(ctx context.Context, batches chan<- batch) {
 	defer close(batches)
-	through, cancel := outlive(ctx, fetchWait+lastWords)
+	through, cancel := outlive(ctx, fetchWait+finalAckTimeout)
 	defer cancel()
 	for ctx.Err() == nil {
 		res, err := c.sub.Fetch(through, c.o.Batch, fetchWait)
@@ -224,11 +224,11 @@ func outlive(ctx context.Context, by time.Duration) (context.Context, context.Ca
 
 // giveBack releases events that the caller has not seen.
 func (p *Subscription) giveBack(ctx context.Context, b batch) {
-	var said []verdict
+	var queued []verdict
 	for _, e := range b.events {
-		said = append(said, verdict{from: b.from, position: e.Position, attempt: e.Attempt, nack: true, how: api.SubscriptionNackRequest{Unseen: true}})
+		queued = append(queued, verdict{from: b.from, position: e.Position, attempt: e.Attempt, nack: true, how: api.SubscriptionNackRequest{Unseen: true}})
 	}
-	_, _ = p.flush(ctx, said) // if this fails, the events are redelivered later
+	_, _ = p.flush(ctx, queued) // if this fails, the events are redelivered later
 }
 
 // queue adds a verdict to those waiting to be sent.
@@ -238,7 +238,7 @@ func (c *consumer) queue(v verdict) error {
 	if c.ended {
 		return ErrConsumerEnded
 	}
-	c.said = append(c.said, v)
+	c.queued = append(c.queued, v)
 	select {
 	case c.wake <- struct{}{}:
 	default:
@@ -250,7 +250,7 @@ func (c *consumer) queue(v verdict) error {
 // completed. If it were sent again needlessly, a nack could hit the next delivery of the event, which another
 // consumer may have processed by then.
 func (c *consumer) send(ctx context.Context) {
-	through, cancel := outlive(ctx, lastWords)
+	through, cancel := outlive(ctx, finalAckTimeout)
 	defer cancel()
 	timer := time.NewTimer(0)
 	defer timer.Stop()
@@ -267,12 +267,12 @@ func (c *consumer) send(ctx context.Context) {
 			return
 		}
 		c.mu.Lock()
-		said := c.said
-		c.said = nil
+		queued := c.queued
+		c.queued = nil
 		c.mu.Unlock()
-		if left, err := c.sub.flush(through, said); err != nil {
+		if left, err := c.sub.flush(through, queued); err != nil {
 			c.mu.Lock()
-			c.said = append(left, c.said...) // end retries the verdicts that were not refused
+			c.queued = append(left, c.queued...) // end retries the verdicts that were not refused
 			c.mu.Unlock()
 			c.cancel(err)
 			return
@@ -283,27 +283,27 @@ func (c *consumer) send(ctx context.Context) {
 // end sends the remaining verdicts when the loop has ended, and releases the events that were not yielded.
 func (c *consumer) end(ctx context.Context, rest batch) {
 	c.mu.Lock()
-	said := c.said
-	c.said, c.ended = nil, true
+	queued := c.queued
+	c.queued, c.ended = nil, true
 	c.mu.Unlock()
-	ctx, cancel := context.WithTimeout(ctx, lastWords)
+	ctx, cancel := context.WithTimeout(ctx, finalAckTimeout)
 	defer cancel()
-	_, _ = c.sub.flush(ctx, said) // if this fails, the events are redelivered
+	_, _ = c.sub.flush(ctx, queued) // if this fails, the events are redelivered
 	c.sub.giveBack(ctx, rest)
 }
 
 // flush sends the verdicts, with one request for each group of equal verdicts. It drops a group that is
 // refused and still sends the rest, but stops at any other error. It returns the verdicts that were not sent,
 // and the first error.
-func (p *Subscription) flush(ctx context.Context, said []verdict) (left []verdict, first error) {
-	for len(said) > 0 {
-		how, nack, from := said[0].how, said[0].nack, said[0].from
+func (p *Subscription) flush(ctx context.Context, queued []verdict) (left []verdict, first error) {
+	for len(queued) > 0 {
+		how, nack, from := queued[0].how, queued[0].nack, queued[0].from
 		var positions []uint64
 		var attempts []int
 		var later api.Delays
 		var others []verdict
-		for _, v := range said {
-			if v.goesWith(&said[0]) && len(positions) < api.MaxFetch {
+		for _, v := range queued {
+			if v.goesWith(&queued[0]) && len(positions) < api.MaxFetch {
 				positions, attempts = append(positions, v.position), append(attempts, v.attempt)
 				later = append(later, v.how.LaterMS...)
 			} else {
@@ -326,10 +326,10 @@ func (p *Subscription) flush(ctx context.Context, said []verdict) (left []verdic
 				first = err
 			}
 			if again, maybe := retryable(err); (again || maybe) && !errors.Is(err, api.ErrFeature) { // ctx is done, or the connection closed
-				return said, first
+				return queued, first
 			}
 		}
-		said = others
+		queued = others
 	}
 	return nil, first
 }

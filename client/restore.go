@@ -260,12 +260,12 @@ func (r *restorer) acknowledged(at *api.RestoreResponse) (n int) {
 	}
 	r.queue = r.queue[n:]
 	if n > 0 {
-		r.tell(r.at.Position, false)
+		r.reportProgress(r.at.Position, false)
 	}
 	return n
 }
 
-func (r *restorer) tell(events uint64, check bool) {
+func (r *restorer) reportProgress(events uint64, check bool) {
 	if r.options.Progress != nil {
 		r.options.Progress(BackupProgress{Events: events, Target: r.backup.Summary.Events, Keys: r.at.Keys, Check: check})
 	}
@@ -379,7 +379,7 @@ func (r *restorer) verify(ctx context.Context) error {
 				return nil
 			}
 			_, err := got.addEvents(&digests, res.Page)
-			r.tell(got.Events, true)
+			r.reportProgress(got.Events, true)
 			return err
 		})
 		if err != nil {

@@ -29,8 +29,8 @@ func (j *consumeJob) ackWait() time.Duration {
 	return cmp.Or(time.Duration(j.config.AckWaitMS)*time.Millisecond, defaultAckWait)
 }
 
-// tellErasure yields the oldest erasure of a stream that the subscription has not acknowledged.
-func (j *consumeJob) tellErasure(ctx context.Context, v *visit[consumed]) error {
+// yieldErasure yields the oldest erasure of a stream that the subscription has not acknowledged.
+func (j *consumeJob) yieldErasure(ctx context.Context, v *visit[consumed]) error {
 	if b := v.head.Backlog; !j.Erasures || b == nil || b.Erasures != api.FollowerOwing {
 		return nil
 	}
@@ -57,9 +57,9 @@ func (j *consumeJob) tellErasure(ctx context.Context, v *visit[consumed]) error 
 	})
 }
 
-// tellErasedStore yields the erasure of an earlier store of the name. waits reports that the events of the
+// yieldErasedStore yields the erasure of an earlier store of the name. waits reports that the events of the
 // current store must wait until the erasure is acknowledged.
-func (j *consumeJob) tellErasedStore(ctx context.Context, v *visit[consumed]) (waits bool, err error) {
+func (j *consumeJob) yieldErasedStore(ctx context.Context, v *visit[consumed]) (waits bool, err error) {
 	e, h := v.erased, &v.head
 	if e == nil && j.Erasures && !h.Dropped && h.Incarnation > 1 && h.Backlog == nil && v.st.state.prepared != h.Incarnation {
 		if e, err = j.owedErasure(ctx, v); err != nil { // the new store's head may have come first

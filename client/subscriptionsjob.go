@@ -44,7 +44,7 @@ type consumeJob struct {
 
 func newConsumeJob(run context.Context, p *Subscriptions, o ConsumeOptions) *consumeJob {
 	j := &consumeJob{Subscriptions: p, o: o, messages: make(chan *Message)}
-	j.through, j.stop = outlive(run, lastWords)
+	j.through, j.stop = outlive(run, finalAckTimeout)
 	j.t = newTracker(p.across, j, consumeWorkers, p.OnStuck)
 	if j.t.subscription = p.name; p.Erasures {
 		j.t.follower = p.name
@@ -113,7 +113,7 @@ func (j *consumeJob) visit(ctx context.Context, v *visit[consumed]) (err error) 
 }
 
 func (j *consumeJob) work(ctx context.Context, v *visit[consumed]) error {
-	if waits, err := j.tellErasedStore(ctx, v); waits || err != nil || v.head.Dropped {
+	if waits, err := j.yieldErasedStore(ctx, v); waits || err != nil || v.head.Dropped {
 		return err
 	}
 	if v.head.Position == 0 { // The head is unsure. A store that is about to be restored must stay empty.
@@ -134,7 +134,7 @@ func (j *consumeJob) work(ctx context.Context, v *visit[consumed]) error {
 		j.t.change(func() { v.st.state.prepared = 0 })
 		return err
 	}
-	return j.tellErasure(ctx, v)
+	return j.yieldErasure(ctx, v)
 }
 
 // prepareStore creates or updates the subscription, once for each incarnation of the store.
@@ -223,7 +223,7 @@ type outbox struct {
 	job     *consumeJob
 	st      *tracked[consumed]
 	sub     *Subscription
-	said    []verdict
+	queued  []verdict
 	sending bool
 	failed  error     // of a request, until a visit has reported it
 	open    int       // messages without a verdict yet
@@ -237,7 +237,7 @@ func (o *outbox) queue(v verdict) error {
 	if j.ended {
 		return ErrConsumerEnded
 	}
-	if o.said, o.open = append(o.said, v), max(o.open-1, 0); !o.sending {
+	if o.queued, o.open = append(o.queued, v), max(o.open-1, 0); !o.sending {
 		o.sending = true
 		j.sending.Go(o.send) // ends when nothing is left
 	}
@@ -248,13 +248,13 @@ func (o *outbox) send() {
 	j := o.job
 	for more := true; more; {
 		pause(j.through, j.o.AckDelay)
-		var said []verdict
-		j.t.change(func() { said, o.said = o.said, nil })
+		var queued []verdict
+		j.t.change(func() { queued, o.queued = o.queued, nil })
 		ctx, cancel := context.WithTimeout(j.through, askAtMost)
-		_, err := o.sub.flush(ctx, said) // if this fails, the events are redelivered
+		_, err := o.sub.flush(ctx, queued) // if this fails, the events are redelivered
 		cancel()
 		j.t.change(func() {
-			more = len(o.said) > 0
+			more = len(o.queued) > 0
 			if o.sending = more; err != nil && !errors.Is(err, api.ErrStoreNotFound) {
 				o.failed = err
 			}

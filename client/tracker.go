@@ -143,16 +143,16 @@ func (t *tracker[S]) run(ctx context.Context, follow bool) error {
 
 // listen receives heads. After the first page, it waits out a node that was downgraded to an earlier release.
 func (t *tracker[S]) listen(ctx context.Context, follow bool) error {
-	heard := false
+	gotPage := false
 	for page, err := range t.across.pages(ctx, t.subscription, askAtMost) {
 		if err != nil {
-			if again, _ := retryable(err); ctx.Err() != nil || !again || !heard && errors.Is(err, api.ErrFeature) {
+			if again, _ := retryable(err); ctx.Err() != nil || !again || !gotPage && errors.Is(err, api.ErrFeature) {
 				return err
 			}
 			t.change(func() { t.status.Err = err })
 			continue
 		}
-		heard = true
+		gotPage = true
 		if t.change(func() { t.takeLocked(page) }); page.End && !follow {
 			break
 		}
@@ -203,7 +203,7 @@ func (t *tracker[S]) raiseLocked(st *tracked[S], h api.Head) {
 		st.awaited = true
 		t.awaited++
 	}
-	if st.stuck != nil && (changedWhole(&was, &h) || !st.stuck.held && (h.Applied != was.Applied || h.Unsure != was.Unsure)) {
+	if st.stuck != nil && (changedBeyondEvents(&was, &h) || !st.stuck.held && (h.Applied != was.Applied || h.Unsure != was.Unsure)) {
 		st.stuck.tries = 0
 	}
 	t.planLocked(st)
@@ -215,9 +215,9 @@ func advanced(was, now *api.Head) bool {
 	return now.Incarnation > was.Incarnation || !was.Dropped && now.Position > was.Position
 }
 
-// changedWhole reports whether a store was recreated or dropped, or has a new erasure. A stuck store is then
+// changedBeyondEvents reports whether a store was recreated or dropped, or has a new erasure. A stuck store is then
 // retried without delay.
-func changedWhole(was, now *api.Head) bool {
+func changedBeyondEvents(was, now *api.Head) bool {
 	return now.Incarnation != was.Incarnation || now.Dropped != was.Dropped || now.Erasures != was.Erasures
 }
 
@@ -327,7 +327,7 @@ func (t *tracker[S]) end(ctx context.Context, v *visit[S], err error) {
 			}
 			s := st.stuck
 			s.Err, s.last, s.tries, s.held = err, time.Now(), s.tries+1, errors.As(err, new(held))
-			if st.erased != v.erased || changedWhole(&v.head, &st.head) {
+			if st.erased != v.erased || changedBeyondEvents(&v.head, &st.head) {
 				s.tries = 0
 			}
 			t.caughtUpWithLocked(st)

@@ -63,7 +63,7 @@ func TestAChangeInALaterListIsReported(t *testing.T) {
 				tr.stores["t-1"].state.moveTo(Checkpoint{Incarnation: h.Incarnation, Position: h.Position})
 			}
 		}
-		if got := !j.tellAt(tr.stores["t-1"], time.Now()).IsZero(); got != c.reported {
+		if got := !j.reportDue(tr.stores["t-1"], time.Now()).IsZero(); got != c.reported {
 			t.Errorf("%s: a report is due: %v, want %v", name, got, c.reported)
 		}
 	}

@@ -131,7 +131,7 @@ func (v *View) applyPages(ctx context.Context, follow bool) (unread, err error) 
 			return unread, nil
 		}
 		to := Checkpoint{Incarnation: max(page.Incarnation, at.Incarnation), Position: max(page.Next, at.Position)}
-		v.state.heard(page.LastPosition, v.Erased.in(to.Incarnation))
+		v.state.answered(page.LastPosition, v.Erased.in(to.Incarnation))
 		if to != at {
 			if err := v.Apply(ctx, Batch{Events: page.Events, From: at, To: to}); err != nil {
 				return nil, erasures.followStopped(ctx, to.Incarnation, err)

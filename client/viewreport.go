@@ -24,12 +24,12 @@ func (s *Store) ReportView(ctx context.Context, name string, r api.ViewRequest) 
 
 // viewReporter reports to the store during one run of a view.
 type viewReporter struct {
-	view    *View
-	told    *viewProgress // the last successful report, or nil
-	acked   ErasureMark
-	asked   time.Time
-	askedOf uint64 // the store's incarnation then; a refusal applies only to it
-	refused bool
+	view     *View
+	lastSent *viewProgress // the last successful report, or nil
+	acked    ErasureMark
+	asked    time.Time
+	askedOf  uint64 // the store's incarnation then; a refusal applies only to it
+	refused  bool
 }
 
 // viewProgress is the content of a report to the store.
@@ -46,7 +46,7 @@ func (v *View) report(ctx context.Context) (stop func()) {
 		defer close(ended)
 		v.WaitFor(running, 0) // fails only when running is done
 		for tick := time.Tick(reportEvery); running.Err() == nil; {
-			r.tell(running, adminTry)
+			r.send(running, adminTry)
 			select {
 			case <-tick:
 			case <-running.Done():
@@ -56,11 +56,11 @@ func (v *View) report(ctx context.Context) (stop func()) {
 	return func() {
 		cancel()
 		<-ended
-		r.tell(context.WithoutCancel(ctx), lastReport)
+		r.send(context.WithoutCancel(ctx), lastReport)
 	}
 }
 
-func (r *viewReporter) tell(running context.Context, limit time.Duration) {
+func (r *viewReporter) send(running context.Context, limit time.Duration) {
 	v := r.view
 	at, followed, confirmed := v.state.progress()
 	now := viewProgress{ViewRequest: api.ViewRequest{Position: at.Position, Incarnation: at.Incarnation}}
@@ -70,7 +70,7 @@ func (r *viewReporter) tell(running context.Context, limit time.Duration) {
 	if v.Erase != nil && !v.KeepsErased {
 		now.followed = followed
 	}
-	same := r.told != nil && *r.told == now
+	same := r.lastSent != nil && *r.lastSent == now
 	refused := r.refused && r.askedOf == followed.Incarnation
 	if !confirmed || (same || refused) && time.Since(r.asked) < reportAgain {
 		return
@@ -87,9 +87,9 @@ func (r *viewReporter) tell(running context.Context, limit time.Duration) {
 	if err == nil && r.mustAck(now.followed, res.Erasures) { // only then is the name known to be a view's
 		err = r.ack(ctx, now.followed)
 	}
-	r.told, r.refused = nil, isAnswer(err) && ctx.Err() == nil && !errors.Is(err, api.ErrPositionUnknown)
+	r.lastSent, r.refused = nil, isAnswer(err) && ctx.Err() == nil && !errors.Is(err, api.ErrPositionUnknown)
 	if err == nil {
-		r.told = &now
+		r.lastSent = &now
 	}
 	if running.Err() == nil {
 		v.state.change(func() { v.state.ReportErr = err })

@@ -16,10 +16,10 @@ const viewWorkers = 16
 // viewed is the progress of a Views with one store. Only a visit to the store changes it.
 type viewed struct {
 	Progress
-	read     headMark   // the head at which the store was last read to its end
-	target   uint64     // the store's last position when it was first read; 0 before that
-	followed uint64     // erasures of the checkpoint's incarnation passed to Erase beyond the mark
-	told     *viewsTold // the last report to the store; nil before the first
+	read     headMark    // the head at which the store was last read to its end
+	target   uint64      // the store's last position when it was first read; 0 before that
+	followed uint64      // erasures of the checkpoint's incarnation passed to Erase beyond the mark
+	lastSent *sentReport // the last report to the store; nil before the first
 }
 
 func (s *viewed) moveTo(to Checkpoint) {
@@ -94,7 +94,7 @@ func (j *viewJob) plan(st *tracked[viewed], now time.Time) time.Time {
 	if st.erased != nil || j.mustRead(st) {
 		return now
 	}
-	return j.tellAt(st, now)
+	return j.reportDue(st, now)
 }
 
 func (j *viewJob) mustRead(st *tracked[viewed]) bool {
@@ -127,7 +127,7 @@ func (j *viewJob) visit(ctx context.Context, v *visit[viewed]) error {
 		j.reload(err)
 	}
 	if err == nil || errors.As(err, new(held)) { // a blocked store reports its lag too
-		j.tell(ctx, v)
+		j.sendReport(ctx, v)
 	}
 	return err
 }

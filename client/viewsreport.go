@@ -12,8 +12,8 @@ import (
 // model is at fault.
 const fewStuck = 100
 
-// viewsTold is the last report of a Views to a store.
-type viewsTold struct {
+// sentReport is the last report of a Views to a store.
+type sentReport struct {
 	viewProgress
 	at      time.Time
 	outcome reportOutcome
@@ -41,9 +41,9 @@ func (j *viewJob) report(st *tracked[viewed]) viewProgress {
 	return p
 }
 
-// tellAt returns when the next report to the store is due, or the zero time. The head shows what the store
+// reportDue returns when the next report to the store is due, or the zero time. The head shows what the store
 // already knows, so a report that was lost in a crash is sent at the next start.
-func (j *viewJob) tellAt(st *tracked[viewed], now time.Time) time.Time {
+func (j *viewJob) reportDue(st *tracked[viewed], now time.Time) time.Time {
 	h, s := &st.head, &st.state
 	if j.Name == "" || h.Dropped || h.Position == 0 || s.Incarnation != h.Incarnation && s.Incarnation != 0 {
 		return time.Time{}
@@ -55,24 +55,24 @@ func (j *viewJob) tellAt(st *tracked[viewed], now time.Time) time.Time {
 		return time.Time{}
 	case b != nil && h.Position-b.Lag == p.Position && b.Parked == p.Parked && (!follows || b.Erasures == api.FollowerDone):
 		return time.Time{}
-	case s.told == nil:
+	case s.lastSent == nil:
 		return now
 	}
-	if t := s.told; t.outcome == refused || t.outcome == reported && t.viewProgress == p {
+	if t := s.lastSent; t.outcome == refused || t.outcome == reported && t.viewProgress == p {
 		if now.Sub(t.at) < reportAgain { // usually the head does not reflect the report yet
 			return time.Time{}
 		}
 	}
-	return s.told.at.Add(reportEvery)
+	return s.lastSent.at.Add(reportEvery)
 }
 
-// tell reports to the store, if that is due.
-func (j *viewJob) tell(ctx context.Context, v *visit[viewed]) {
+// sendReport reports to the store, if that is due.
+func (j *viewJob) sendReport(ctx context.Context, v *visit[viewed]) {
 	var p viewProgress
 	var due bool
 	j.t.change(func() {
 		now := time.Now()
-		at := j.tellAt(v.st, now)
+		at := j.reportDue(v.st, now)
 		first := v.st.state.target > 0 && v.st.state.Position == v.st.state.target // CatchUp ends here
 		p, due = j.report(v.st), !at.IsZero() && (first || !at.After(now))
 	})
@@ -87,15 +87,15 @@ func (j *viewJob) tell(ctx context.Context, v *visit[viewed]) {
 		}
 		return err
 	})
-	told := &viewsTold{viewProgress: p, at: time.Now()}
+	lastSent := &sentReport{viewProgress: p, at: time.Now()}
 	if again, _ := retryable(err); again {
-		told.outcome = unanswered
+		lastSent.outcome = unanswered
 	} else if err != nil {
-		told.outcome = refused
+		lastSent.outcome = refused
 	}
 	passes := ctx.Err() != nil || errors.Is(err, api.ErrStoreNotFound) || errors.Is(err, api.ErrPositionUnknown) || errors.Is(err, api.ErrRestoring)
 	j.t.change(func() {
-		if v.st.state.told = told; !passes {
+		if v.st.state.lastSent = lastSent; !passes {
 			j.t.status.ReportErr = err
 		}
 	})

@@ -93,7 +93,7 @@ func (s *viewState) interrupted(why error) {
 	s.change(func() { s.confirmed, s.CaughtUp, s.Err = false, false, why })
 }
 
-func (s *viewState) heard(last uint64, followed ErasureMark) {
+func (s *viewState) answered(last uint64, followed ErasureMark) {
 	s.change(func() {
 		s.followed = followed
 		if !s.confirmed {

@@ -24,7 +24,7 @@ type Files struct {
 	mu          sync.Mutex // guards what follows
 	pairs       []*Pair
 	authorities []Certificate
-	told        time.Time // when expiring certificates were last logged
+	warned      time.Time // when expiring certificates were last logged
 }
 
 // NewFiles returns an empty Files.
@@ -225,8 +225,8 @@ func ofFile(file string, c *x509.Certificate) Certificate {
 }
 
 const (
-	endsSoon = 30 * 24 * time.Hour // warn this long before a certificate expires
-	tellEach = 24 * time.Hour      // interval between warnings
+	endsSoon  = 30 * 24 * time.Hour // warn this long before a certificate expires
+	warnEvery = 24 * time.Hour      // interval between warnings
 )
 
 // InUse returns all certificates. It may be called every second. Once a day it also logs those that expire
@@ -246,8 +246,8 @@ func (f *Files) InUse() (all []Certificate) {
 	all = append(all, f.authorities...)
 	slices.SortFunc(all, func(a, b Certificate) int { return cmp.Or(a.Until.Compare(b.Until), cmp.Compare(a.Name, b.Name)) })
 	all = slices.Compact(all) // one file may serve several purposes
-	if now := time.Now(); now.Sub(f.told) >= tellEach {
-		f.told = now
+	if now := time.Now(); now.Sub(f.warned) >= warnEvery {
+		f.warned = now
 		for _, c := range all {
 			switch left := c.Until.Sub(now); {
 			case left <= 0:

@@ -76,14 +76,14 @@ func splitAddress(text string) (host, port string, err error) {
 	if !strings.Contains(host, ":") {
 		return host, port, nil
 	}
-	_, whole := netip.ParseAddr(text)
-	_, shorter := netip.ParseAddr(host)
+	_, wholeErr := netip.ParseAddr(text)
+	_, shorterErr := netip.ParseAddr(host)
 	switch {
-	case whole == nil && shorter == nil:
+	case wholeErr == nil && shorterErr == nil:
 		return "", "", fmt.Errorf("may end with a port or not: write [%s]:%s or [%s]", host, port, text)
-	case whole == nil:
+	case wholeErr == nil:
 		return text, "", nil
-	case shorter == nil:
+	case shorterErr == nil:
 		return host, port, nil
 	}
 	return "", "", fmt.Errorf("is not an address")
