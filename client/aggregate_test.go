@@ -128,7 +128,7 @@ func TestUpdate(t *testing.T) {
 	}
 	kind.Attempts = 2
 	_, err = kind.Update(ctx, "a", func(tally) ([]api.NewEvent, error) {
-		_, err := st.Append(ctx, "a", []api.NewEvent{client.Event("Added", 1)}, client.Any) // another writer always wins
+		_, err := st.Append(ctx, "a", []api.NewEvent{client.Event("Added", 1)}, client.Any) // a rival always wins
 		return []api.NewEvent{client.Event("Added", 1)}, err
 	})
 	if !errors.Is(err, api.ErrWrongVersion) {

@@ -7,7 +7,7 @@
 //	res, err := orders.Append(ctx, "order-42", []api.NewEvent{event}, client.NoStream)
 //	for event, err := range orders.ReadStream(ctx, "order-42", client.ReadOptions{}) { … }
 //
-// A [Client] creates and lists stores. A [Store] appends, reads, follows and stores snapshots. A
+// A [Client] creates and lists stores. A [Store] appends, reads, follows and saves snapshots. A
 // [Subscription] shares events among several programs and remembers which are done. Three helpers build on
 // them: [Aggregates] for a state that is built from one stream, [Decide] for decisions that depend on events
 // of any stream, and [View] for read models. [Across] is a handle on all stores of a pattern, for
