@@ -5,14 +5,16 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+
+	"github.com/quorate/quorate/internal/base/wire"
 )
 
-// Methods of control calls and messages between nodes. Texts are a length (uvarint) and so many
-// bytes, numbers are uvarints. Method 8 is retired.
+// Methods of control calls and messages between nodes. A text is a length (uvarint) followed by that many
+// bytes, and a number is a uvarint. Method 8 is retired.
 const (
-	methodReadIndex    byte = 1  // call: a group's key; answers an index, 8 bytes
-	methodIsOpen       byte = 2  // call: a group's key; answered once the group is open and could take over: see transfer.go
-	methodProbe        byte = 3  // call: see encodeProbe; answers the same
+	methodReadIndex    byte = 1  // call: a group's key; answers an index, 8 bytes, and commit notices
+	methodIsOpen       byte = 2  // call: a group's key; answered if the group could take over, see transfer.go
+	methodProbe        byte = 3  // call: see detector.encodeLocked; the answer has the same format
 	methodStatus       byte = 4  // call: see replicastatus.go
 	methodTerms        byte = 5  // call: see termcheck.go
 	methodCommits      byte = 6  // message: see commitnotice.go
@@ -23,12 +25,12 @@ const (
 	methodBytes        byte = 12 // call: a group's key; answers how large its state is, a number
 	methodOwner        byte = 13 // call: see CallOwner
 	methodReady        byte = 14 // call: see sleep.go
-	methodAsleep       byte = 15 // call: the same
+	methodAsleep       byte = 15 // call: see sleep.go
 	methodRequestSleep byte = 16 // message: see Group.RequestSleep
 	methodVerify       byte = 17 // call: see verify.go
 )
 
-// OnOwnerCall sets what answers CallOwner. It is called concurrently.
+// OnOwnerCall sets the function that answers CallOwner. The function is called concurrently.
 func (n *Node) OnOwnerCall(answer func(body []byte) ([]byte, error)) { n.owner.Store(&answer) }
 
 // CallOwner asks the owner of the groups on a server, which may be this one.
@@ -82,7 +84,7 @@ func (n *Node) handleCall(ctx context.Context, from string, method byte, body []
 	return nil, fmt.Errorf("unknown control method %d: the caller is of another version", method)
 }
 
-// handleMessage takes what a peer sends without waiting for an answer.
+// handleMessage handles a one-way message from a peer.
 func (n *Node) handleMessage(from string, method byte, body []byte) {
 	switch method {
 	case methodCommits:
@@ -106,43 +108,5 @@ func appendText(b []byte, s string) []byte {
 	return append(binary.AppendUvarint(b, uint64(len(s))), s...)
 }
 
-// scanner reads a control message; the first mistake makes everything after it zero.
-type scanner struct {
-	rest []byte
-	bad  bool
-}
-
-func (s *scanner) number() uint64 {
-	v, n := binary.Uvarint(s.rest)
-	if n <= 0 {
-		s.rest, s.bad = nil, true
-		return 0
-	}
-	s.rest = s.rest[n:]
-	return v
-}
-
-func (s *scanner) text() string {
-	n := s.count()
-	v := string(s.rest[:n])
-	s.rest = s.rest[n:]
-	return v
-}
-
-// count reads how many bytes, or items of at least one byte, follow, so that a forged count cannot
-// make us allocate.
-func (s *scanner) count() int {
-	n := s.number()
-	if n > uint64(len(s.rest)) {
-		s.rest, s.bad = nil, true
-		return 0
-	}
-	return int(n)
-}
-
-func (s *scanner) end() error {
-	if s.bad || len(s.rest) > 0 {
-		return errShortMessage
-	}
-	return nil
-}
+// newDecoder returns a decoder for a control message or a sleep record.
+func newDecoder(b []byte) wire.Decoder { return wire.NewDecoder(b, errShortMessage) }

@@ -24,10 +24,10 @@ type Verifier struct {
 // verifiesAtOnce bounds the open machines that a node verifies at the same time.
 const verifiesAtOnce = 2
 
-// verified is what a replica knows of its own state.
+// verified is the result of verifying a replica's own state.
 type verified struct {
 	round watch.Round[struct{}]
-	flaw  atomic.Pointer[error] // what the last run has found; nil: nothing
+	flaw  atomic.Pointer[error] // the damage that the last run found, or nil
 }
 
 // damage returns why the state must not be sent, or nil.
@@ -67,8 +67,8 @@ func (g *Group) Verify(ctx context.Context) error {
 	return err
 }
 
-// SoundPeer returns another replica that has verified its state just now, and that is far enough
-// for FetchState. It returns an error if there is none.
+// SoundPeer returns another replica that has just verified its state, and whose state is recent enough for
+// FetchState. It returns an error if there is none.
 func (g *Group) SoundPeer(ctx context.Context) (string, error) {
 	first, err := g.store.FirstIndex()
 	if err != nil {
@@ -90,9 +90,9 @@ func (g *Group) SoundPeer(ctx context.Context) (string, error) {
 
 // answerVerify is the handler of methodVerify, whose question is that of methodState.
 func (n *Node) answerVerify(ctx context.Context, body []byte) error {
-	s := scanner{rest: body}
-	key, atLeast := s.text(), s.number()
-	if err := s.end(); err != nil {
+	d := newDecoder(body)
+	key, atLeast := d.Text(), d.Uvarint()
+	if err := d.End(); err != nil {
 		return err
 	}
 	g := n.awaitAwake(ctx, key)
@@ -109,17 +109,17 @@ func (n *Node) answerVerify(ctx context.Context, body []byte) error {
 	return err
 }
 
-// sentState notices whether a state was read to its end. A peer that refuses it then has found
-// fault with its content.
+// sentState records whether a state was read to its end. If the peer refuses the state after that, it has
+// found a fault in the content.
 type sentState struct {
 	io.Reader
-	whole atomic.Bool
+	complete atomic.Bool
 }
 
 func (s *sentState) Read(p []byte) (int, error) {
 	n, err := s.Reader.Read(p)
 	if err == io.EOF {
-		s.whole.Store(true)
+		s.complete.Store(true)
 	}
 	return n, err
 }

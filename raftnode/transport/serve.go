@@ -27,13 +27,13 @@ type served struct {
 // request is a question that raft shall answer.
 type request struct {
 	cmd any
-	at  time.Time // when it came; after an IOTimeout nobody waits any more
+	at  time.Time // when it arrived; the sender stops waiting after an IOTimeout
 
 	conn *served // to answer on, with id
 	id   uint64
 }
 
-// reply sends raft's answer to whoever asked.
+// reply sends raft's answer to the requesting peer.
 func (r *request) reply(resp any, err error) {
 	m := newMessage(frameAnswer)
 	m.payload = appendReply(m.payload, r.conn.transport.cfg.LocalID, resp, err)
@@ -44,8 +44,7 @@ func (r *request) reply(resp any, err error) {
 	r.conn.answer(lane, r.id, m)
 }
 
-// answer sends an answer. When there is no room for it the peer does not read, and the connection
-// ends.
+// answer sends an answer. If the outbox is full, the peer is not reading, so the connection is closed.
 func (s *served) answer(key string, id uint64, m *message) {
 	m.exchange = id
 	if err := s.out.put(key, m); errors.Is(err, ErrOverloaded) {
@@ -78,7 +77,7 @@ func (t *Transport) serve(nc net.Conn, r *bufio.Reader, from string, out *outbox
 		}
 		t.counts.framesIn.Add(1)
 		t.counts.bytesIn.Add(uint64(in.bytes))
-		m.ticket.release() // its place is taken again at once
+		m.ticket.release() // the room is reserved again right below
 		switch m.kind {
 		case frameQuestion:
 			s.question(m)
@@ -102,20 +101,20 @@ func (t *Transport) serve(nc net.Conn, r *bufio.Reader, from string, out *outbox
 
 // box finds the inbox that a question is for, by its first bytes.
 func (s *served) box(d *decoder) (op byte, g *Group, box room, err error) {
-	if len(d.b) > 0 && d.b[0] == opCall {
-		op, method := d.byte(), byte(0)
-		if len(d.b) > 0 { // it stays: what follows the operation is read by question
-			method = d.b[0]
+	if len(d.Rest()) > 0 && d.Rest()[0] == opCall {
+		op, method := d.Byte(), byte(0)
+		if len(d.Rest()) > 0 { // only peek: question reads what follows the operation
+			method = d.Rest()[0]
 		}
 		return op, nil, s.transport.callsOf(method), nil
 	}
 	op, key := d.address()
-	if d.err != nil {
-		return op, nil, nil, d.err
+	if d.Err() != nil {
+		return op, nil, nil, d.Err()
 	}
 	if g = s.transport.group(key); g == nil {
-		if tell := s.transport.cfg.OnClosed; tell != nil {
-			tell(string(key))
+		if onClosed := s.transport.cfg.OnClosed; onClosed != nil {
+			onClosed(string(key))
 		}
 		return op, nil, nil, fmt.Errorf("group %s is not open here", key)
 	}
@@ -132,8 +131,8 @@ type room interface {
 func (s *served) admit(in incoming, total int) (*ticket, bool) {
 	var box room = s.notes
 	if in.kind == frameQuestion {
-		d := decoder{b: in.payload, sender: s.peer}
-		op, g, found, err := s.box(&d)
+		d := newDecoder(in.payload, s.peer)
+		op, g, found, err := s.box(d)
 		if err != nil {
 			s.refuse(in.exchange, err)
 			return nil, false
@@ -155,16 +154,16 @@ func (s *served) admit(in incoming, total int) (*ticket, bool) {
 
 func (s *served) question(in incoming) {
 	t := s.transport
-	d := decoder{b: in.payload, sender: s.peer}
-	op, g, _, err := s.box(&d)
+	d := newDecoder(in.payload, s.peer)
+	op, g, _, err := s.box(d)
 	if err != nil {
 		s.refuse(in.exchange, err)
 		return
 	}
 	var cmd any
 	if op == opCall {
-		method := d.byte()
-		err = t.callsOf(method).offer(call{conn: s, id: in.exchange, method: method, body: d.b}, len(in.payload))
+		method := d.Byte()
+		err = t.callsOf(method).offer(call{conn: s, id: in.exchange, method: method, body: d.Rest()}, len(in.payload))
 	} else if cmd, err = d.request(op); err != nil {
 		t.cfg.Logger.Warn("raft message", "from", s.from, "error", err)
 	} else {
@@ -247,8 +246,8 @@ func (t *Transport) welcome(nc net.Conn) {
 	t.serve(nc, r, h.from, out)
 }
 
-// only closes an earlier connection of the same kind from the same server, which has given it up:
-// it dials one at a time.
+// only registers the connection, and closes any earlier one of the same kind from the same server. A server
+// dials one at a time, so it has abandoned the earlier one.
 func (t *Transport) only(h handshake, a *accepted) (done func()) {
 	key := acceptedKey{h.from, h.kind}
 	t.mu.Lock()
@@ -266,7 +265,7 @@ func (t *Transport) only(h handshake, a *accepted) (done func()) {
 	}
 }
 
-// judge says why a connection is refused; empty: it is welcome.
+// judge returns the reason for refusing a connection, or "" to accept it.
 func (t *Transport) judge(h handshake) string {
 	switch own := t.cfg.ClusterID(); {
 	case own == "":
