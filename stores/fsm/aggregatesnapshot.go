@@ -10,8 +10,8 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// Snapshots of aggregates: what a client made of the events of a stream up to a version, kept so
-// that it need not read them all again. The command:
+// Aggregate snapshots. A snapshot is the state that a client built from a stream's events up to a version,
+// stored so that the client need not read them all again. The command:
 //
 //	snapshot  op (1) · stream (text) · version (uvarint) · time (varint, Unix µs) · keep (uvarint) · flags (1) · type (text) · metadata (bytes) · data (bytes)
 //
@@ -23,8 +23,8 @@ const keySnapshot = 'n'
 // What a SnapshotChange does.
 const (
 	SnapshotPut      = 1
-	SnapshotDrop     = 2 // the one of Version
-	SnapshotDropUpTo = 3 // those of Version and below
+	SnapshotDrop     = 2 // the snapshot of Version
+	SnapshotDropUpTo = 3 // the snapshots of Version and below
 	SnapshotDropAll  = 4
 )
 
@@ -34,14 +34,14 @@ type SnapshotChange struct {
 	Stream   string
 	Version  uint64
 	Time     int64 // Unix microseconds at the leader
-	Keep     int   // of SnapshotPut: so many of the newest stay; 0: all, api.MaxSnapshots at most
+	Keep     int   // for SnapshotPut: how many of the newest to keep; 0 keeps all, up to api.MaxSnapshots
 	Type     string
 	Data     []byte
-	JSON     bool   // Data is JSON and comes back as such
+	JSON     bool   // Data is JSON and is returned as JSON
 	Metadata []byte // a JSON object, or nil
 }
 
-// SnapshotResult is what a SnapshotChange answers.
+// SnapshotResult is the result of a SnapshotChange.
 type SnapshotResult struct {
 	Replaced bool
 	Dropped  int
@@ -160,8 +160,7 @@ func (c *SnapshotChange) drop(a *applier) (int, error) {
 	return a.dropKeys(snapshotPrefix(c.Stream), "", 0)
 }
 
-// dropKeys drops the keys that begin with prefix and are not below from, but for the first keep of
-// them.
+// dropKeys drops the keys that begin with prefix and are not below from, except for the first keep of them.
 func (a *applier) dropKeys(prefix, from string, keep int) (dropped int, err error) {
 	var keys []string
 	var values [][]byte
@@ -182,8 +181,8 @@ func (a *applier) dropKeys(prefix, from string, keep int) (dropped int, err erro
 	return len(keys), nil
 }
 
-// AggregateSnapshot returns the newest snapshot of the stream that is not above the version; nil:
-// there is none. applied is the entry the state is at.
+// AggregateSnapshot returns the stream's newest snapshot at or below the version, or nil if there is none.
+// applied is the index of the last applied entry.
 func (f *FSM) AggregateSnapshot(stream string, version uint64) (s *api.Snapshot, applied uint64, err error) {
 	err = f.view(func(v *view) error {
 		if err := v.whole(); err != nil {
@@ -204,7 +203,7 @@ func (v *view) snapshot(stream string, version uint64) (s *api.Snapshot, err err
 	return s, err
 }
 
-// decodeSnapshot copies what it returns.
+// decodeSnapshot decodes a snapshot. The result does not share memory with sealed.
 func decodeSnapshot(key string, sealed []byte) (*api.Snapshot, error) {
 	value, err := unseal([]byte(key), sealed)
 	if err != nil {
@@ -244,8 +243,8 @@ func (f *FSM) AggregateSnapshots(stream string) (list []api.SnapshotInfo, applie
 	return list, applied, err
 }
 
-// NewestSnapshots returns the data of the newest snapshot by stream: of the one that is named, or of
-// all.
+// NewestSnapshots returns the data of each stream's newest snapshot. If stream is not empty, the result
+// covers only that stream.
 func (f *FSM) NewestSnapshots(stream string) (map[string][]byte, error) {
 	newest, prefix := make(map[string][]byte), string(rune(keySnapshot))
 	if stream != "" {

@@ -111,8 +111,8 @@ func (a *applier) write(c *Append, i int, h *head, raw []byte) {
 	}
 }
 
-// tell records the event that was just written, for OnAppend. Neighbouring events of a stream
-// become one span.
+// recordAppended records the event that was just written, for OnAppend. Adjacent events of a stream are
+// merged into one span.
 func (a *applier) tell(stream string) {
 	p := a.st.position
 	if n := len(a.appended); n > 0 && a.appended[n-1].last == p-1 && a.appended[n-1].term == a.term && a.appended[n-1].stream == stream {
@@ -122,7 +122,7 @@ func (a *applier) tell(stream string) {
 	a.appended = append(a.appended, span{a.term, stream, p, p})
 }
 
-// span is the positions that one append took. The name may lie in the entry's memory.
+// span is the range of positions that one append took. stream may share the entry's memory.
 type span struct {
 	term        uint64
 	stream      string
@@ -165,10 +165,10 @@ func (a *applier) head(name string) (*head, error) {
 	return &h.head, nil
 }
 
-// staged is a head as the batch leaves it.
+// staged is a head with the changes of the current batch.
 type staged struct {
 	head
-	was uint64 // count before
+	was uint64 // count before the batch
 }
 
 // lookup returns the event with the identity, or position 0 when there is none. Events with the

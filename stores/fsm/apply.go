@@ -11,17 +11,19 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// Result is what an entry's commands answer, one each, in order; also of changes.
+// Result holds the results of an entry's commands, one per command and in order. Despite its name, Append
+// also holds the results of changes.
 type Result struct{ Append []AppendResult }
 
-// AppendResult is what an append answers. With Err set, nothing was written.
+// AppendResult is the result of an append. If Err is set, nothing was written.
 type AppendResult struct {
 	FirstVersion, Version   uint64
 	FirstPosition, Position uint64
 	Duplicate               bool
-	Streams                 []api.StreamResult // of an append over several streams, which has positions above and no versions
-	Value                   any                // what a Change answers
-	Err                     *api.Error
+	// set for an append to several streams; the positions above are then set, and the versions are not
+	Streams []api.StreamResult
+	Value   any // the result of a Change
+	Err     *api.Error
 }
 
 // Apply applies one entry.
@@ -32,9 +34,9 @@ func (f *FSM) Apply(l *raft.Log) any { return f.ApplyBatch([]*raft.Log{l})[0] }
 // until then. Otherwise they are synced on return. It does not wait for a flush that is under way,
 // unless the memtables are full (see Pressure).
 //
-// A failed write, or damage that is met, ends in OnFatal: the entries are decided, and a replica
-// that cannot apply them must not go on. It then gives nil results and takes no snapshot, so the
-// log keeps what it has not applied.
+// A failed write or damaged data leads to a call of OnFatal: the entries are committed, and a replica that
+// cannot apply them must stop. The FSM then returns nil results and takes no snapshot, so the log keeps the
+// entries that were not applied.
 func (f *FSM) ApplyBatch(logs []*raft.Log) []any {
 	f.waitRoom()
 	results, appended, dirtied, err := f.applyBatch(logs)
@@ -64,8 +66,7 @@ func (f *FSM) ApplyBatch(logs []*raft.Log) []any {
 	return results
 }
 
-// applyBatch returns no results when the FSM has failed, before or now; then nothing of the batch
-// is left.
+// applyBatch returns no results if the FSM has failed, earlier or during this call. The batch then has no effect.
 func (f *FSM) applyBatch(logs []*raft.Log) (results []any, appended []span, dirtied bool, err error) {
 	appended, dirtied, err = f.batch(func(a *applier) error {
 		results = make([]any, len(logs))
@@ -97,7 +98,7 @@ func (f *FSM) batch(do func(*applier) error) (appended []span, dirtied bool, err
 	release, err := f.acquire()
 	if err != nil {
 		if errors.Is(err, berrors.ErrDatabaseNotOpen) {
-			err = nil // closed; as after a failure, nothing is left of the batch
+			err = nil // closed; as after a failure, the batch has no effect
 		}
 		return nil, false, err
 	}
@@ -125,7 +126,7 @@ func (f *FSM) batch(do func(*applier) error) (appended []span, dirtied bool, err
 	return a.appended, a.st != before && f.publish(a), nil
 }
 
-// publish makes what a batch did visible. It reports whether everything was on disk before.
+// publish makes a batch's changes visible. It reports whether everything was on disk before the batch.
 func (f *FSM) publish(a *applier) (dirtied bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -145,30 +146,29 @@ func (f *FSM) publish(a *applier) (dirtied bool) {
 	return dirtied
 }
 
-// applier applies commands on top of the active memtable. Its memory is used again by the next
-// batch.
+// applier applies commands on top of the active memtable. Its memory is reused by the next batch.
 type applier struct {
 	f       *FSM
 	st      state
 	o       *memtable
 	frozen  *memtable
 	decoder decoder
-	heads   map[string]*staged // of streams that this batch looked at; the keys lie in the entries' memory
+	heads   map[string]*staged // streams that this batch looked up; the keys share the entries' memory
 	spare   []*staged
 	aliases map[string]string // see nameInMemory; nil until it is needed
-	ids     []identity        // of the events of the append at hand
-	hashes  []uint64          // of these
+	ids     []identity        // identities of the current append's events
+	hashes  []uint64          // hashes of ids
 
-	index, term uint64 // of the entry at hand
+	index, term uint64 // of the current entry
 	cut         bool   // the batch changed a stream's state
-	appended    []span // by this batch; nobody is told when OnAppend was not called
+	appended    []span // events that this batch appended; recorded only if OnAppend was called
 }
 
-// keepHeads is for how many streams and events an applier retains memory, until the next flush: the
-// appends of a full entry.
+// keepHeads is the number of streams and events for which an applier retains memory until the next flush.
+// It is enough for the appends of a full entry.
 const keepHeads = 1024
 
-// reset lets go of the batch.
+// reset drops the references to the batch.
 func (a *applier) reset() {
 	for _, h := range a.heads {
 		if len(a.spare) < keepHeads {
@@ -187,7 +187,7 @@ func (a *applier) reset() {
 		a.hashes, a.ids = nil, nil
 	}
 	clear(a.ids[:cap(a.ids)])
-	a.o, a.frozen, a.appended, a.cut = nil, nil, nil, false // the batch's caller has what was appended
+	a.o, a.frozen, a.appended, a.cut = nil, nil, nil, false // the batch's caller keeps the appended slice
 }
 
 // disk returns the flushed part of the state, in a transaction that is used until the next flush.
@@ -206,8 +206,8 @@ func (a *applier) disk() (*disk, error) {
 	return a.f.reader, nil
 }
 
-// entry applies an entry's commands. An error is a failed disk; what is wrong with a command is in
-// its result, the same on every replica.
+// entry applies an entry's commands. An error means that the disk failed. A problem with a command is
+// reported in that command's result, and is the same on every replica.
 func (a *applier) entry(data []byte) (Result, error) {
 	if err := a.decoder.entry(data); err != nil {
 		e := api.ErrBadRequest.With("the entry cannot be read: %v", err)
@@ -238,7 +238,7 @@ func (a *applier) entry(data []byte) (Result, error) {
 	return res, nil
 }
 
-// record and name return what the batch sees: what it did itself, and what was before.
+// record and name read the state as the batch sees it, including the batch's own changes.
 func (a *applier) record(position uint64) ([]byte, error) {
 	v, err := a.view(position <= a.st.position && a.o.layer.record(position) == nil)
 	if err != nil {

@@ -139,7 +139,8 @@ func TestEventIDs(t *testing.T) {
 	}
 }
 
-// Found by this test, and mended: two appends retried as one have versions that follow one another, but not positions, and the answer makes the last position up. Either a
+// Found by this test, and fixed: two appends retried as one have versions that follow one another, but not
+// positions, and the answer makes the last position up. Either a
 // conflict or the true position would do.
 func TestPositionOfTwoAppendsRetriedAsOne(t *testing.T) {
 	f := openNew(t)

@@ -9,12 +9,12 @@ import (
 // A stream's events are found without an index of their own: every event points back to others of
 // its stream, and the stream's head points to the last.
 //
-// The event of version v points to version v-8^l for every l with 8^l ≤ v that 8^l divides v by:
-// every event to the one before it, every eighth also eight back, every 64th also 64 back. These
-// pointers lie in the event's record, under its checksum. The head holds, for every l, where the
-// last version is that 8^l divides; one level more than has been reached, which is version 0. So
-// the next event's pointers are known without reading anything, and any version is at most 7 hops a
-// level away from the head.
+// The event with version v points to version v-8^l for every l such that 8^l ≤ v and 8^l divides v: every
+// event points to its predecessor, every eighth also points eight back, and every 64th also 64 back. The
+// pointers are stored in the event's record and covered by its checksum. For every l, the head holds the
+// position of the last version that is divisible by 8^l. It holds one more level than the stream has
+// reached, and that level points to version 0. So the next event's pointers are known without reading
+// anything, and any version is at most 7 hops per level away from the head.
 //
 //	versions  0 ─────────── 8 ─────────── 16 ── 17 ── 18 (last)
 //	level 0   0‹1‹2‹…‹7‹────8‹9‹…‹15‹─────16‹───17‹───18   head.path[0]
@@ -22,10 +22,10 @@ import (
 //	level 2   0                                            head.path[2]
 const stride = 8
 
-// head is what is known of a stream.
+// head holds a stream's number, its length, and pointers to its latest events.
 type head struct {
 	number uint64   // of the stream, dense from 1
-	count  uint64   // events; 0: the stream does not exist
+	count  uint64   // number of events; 0 if the stream does not exist
 	path   []uint64 // positions; see above. Its length follows from count
 }
 
@@ -50,8 +50,8 @@ func pointers(version uint64) int {
 	return n
 }
 
-// push adds the event at the position. The pointers of its record are path[:pointers(count)] as
-// they were before.
+// push adds the event at the position. The pointers in the event's record are path[:pointers(count)] as of
+// before the call.
 func (h *head) push(position uint64) {
 	version := h.count
 	h.count++
@@ -98,9 +98,9 @@ func decodeHead(number uint64, b []byte) (head, error) {
 	return h, nil
 }
 
-// seek returns the position of the version, which must be below h.count, hopping from the head over
-// records. The hops read only the fronts of records; what they lead to is held against stream and
-// version by whoever reads the whole record, with its checksum.
+// seek returns the position of the version, which must be below h.count, by following pointers from the
+// head. It reads only the fronts of records. The caller that reads the resulting record verifies its
+// checksum, stream and version.
 func (v *view) seek(h *head, version uint64) (uint64, error) {
 	last := h.count - 1
 	level, step := 0, uint64(1)

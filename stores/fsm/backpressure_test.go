@@ -102,13 +102,14 @@ func TestTheLargestMemtableIsFlushed(t *testing.T) {
 	if got := fmt.Sprint(kept); got != "[true false true]" {
 		t.Errorf("not flushed: %v, want all but the second", got)
 	}
-	for i := range 200 { // also when all go on
+	for i := range 200 { // also when all continue
 		applyBytes(machines[i%3], 5<<10)
 	}
 	waitFor(t, "the machines hold little enough", relieved)
 }
 
-// Where flushing is held up, what all machines hold is a pressure for each, and at last applying waits, until a flush goes on. The machine that all others
+// Where flushing is held up, what all machines hold is a pressure for each, and at last applying waits,
+// until a flush proceeds. The machine that all others
 // wait for has its own pressure only.
 func TestPressureOfTheNode(t *testing.T) {
 	shared := NewShared(Bounds{Flushes: 1, Unflushed: 64 << 10})
@@ -142,7 +143,7 @@ func TestPressureOfTheNode(t *testing.T) {
 	}
 }
 
-// Whoever waits for room and fails meanwhile does not wait on.
+// An FSM that fails while it waits for room stops waiting.
 func TestFailureEndsTheWaitForTheNodesRoom(t *testing.T) {
 	shared := NewShared(Bounds{Flushes: 1, Unflushed: 16 << 10})
 	f := openShared(t, shared, func(cfg *Config) { cfg.OnFatal = func(error) {} })
@@ -196,7 +197,7 @@ func TestFlushIsDue(t *testing.T) {
 
 var errCrash = errors.New("crash")
 
-// discarded is a snapshot's marker that nobody keeps.
+// discarded is a snapshot marker that is not kept.
 type discarded struct{ io.Writer }
 
 func (discarded) ID() string    { return "discarded" }

@@ -10,7 +10,7 @@ import (
 
 // BackupPage is a page of events as a backup holds them, of one consistent state.
 type BackupPage struct {
-	Page         []byte // see api.DecodeBackupEvents; nil: there are none
+	Page         []byte // see api.DecodeBackupEvents; nil if there are no events
 	Events       int
 	Next         uint64
 	End          bool
@@ -19,8 +19,8 @@ type BackupPage struct {
 	Follows      api.History // of the events before the page
 }
 
-// BackupEvents returns the events behind after and up to upTo, as many as go into a page of
-// maxBytes, one at least. Every record is held against its checksum.
+// BackupEvents returns the events with positions in (after, upTo]: as many as fit in a page of maxBytes,
+// but at least one. It verifies the checksum of every record.
 func (f *FSM) BackupEvents(after, upTo uint64, maxBytes int) (page BackupPage, err error) {
 	err = f.view(func(v *view) error {
 		last := min(upTo, v.st.position)
@@ -59,7 +59,7 @@ func (f *FSM) BackupEvents(after, upTo uint64, maxBytes int) (page BackupPage, e
 	return page, err
 }
 
-// backupEvent takes a record apart without decoding the event. The body lies in value's memory.
+// backupEvent splits a record into its fields without decoding the event. The body shares value's memory.
 func backupEvent(position uint64, value []byte) (e api.BackupEvent, stream uint64, err error) {
 	if _, _, err := decodeChecked(position, value, true); err != nil {
 		return e, 0, err
@@ -76,8 +76,8 @@ type BackupState struct {
 	History           api.History
 }
 
-// BackupKeys calls fn with every key that a backup holds, in order, and the unsealed value, both
-// only valid in the call.
+// BackupKeys calls fn, in key order, with every key that belongs in a backup and its unsealed value. Both
+// arguments are valid only during the call.
 func (f *FSM) BackupKeys(fn func(key, value []byte) error) (at BackupState, err error) {
 	err = f.view(func(v *view) error {
 		if err := v.whole(); err != nil {
@@ -115,10 +115,11 @@ type KeyFacts struct {
 	Name    string          // of the stream or the subscription
 	State   api.StreamState // of a stream, without its version
 	Version uint64          // of a snapshot
-	Time    int64           // when a snapshot was put, or a subscription created: one of its keys says so
+	// when a snapshot was put or a subscription was created; only one of a subscription's keys has it
+	Time int64
 
-	Position          uint64 // of the event that a subscription has set aside
-	Parked, Postponed bool   // each such event has one key that says so
+	Position          uint64 // of the event that a subscription has parked or postponed
+	Parked, Postponed bool   // set for exactly one key of each parked or postponed event
 }
 
 // DescribeKey reads a key of a backup.
@@ -168,7 +169,7 @@ func describeSetAside(key string, _ []byte) (KeyFacts, error) {
 	return f, nil
 }
 
-// StreamKey returns the key that has a stream's state; false: such a state needs none.
+// StreamKey returns the key that holds a stream's state. It returns false if the state needs no key.
 func StreamKey(state api.StreamState) (api.BackupKey, bool) {
 	s := streamState{
 		first: state.FirstVersion, deleted: state.Deleted, tombstoned: state.Tombstoned, maxAge: state.MaxAge, maxCount: state.MaxCount, custom: state.Custom,
@@ -176,11 +177,12 @@ func StreamKey(state api.StreamState) (api.BackupKey, bool) {
 	return api.BackupKey{Key: []byte(streamKey(state.Stream)), Value: s.encode(nil)}, !s.zero()
 }
 
-// SubscriptionEnd is where a subscription's store ends, and how many events up to there the
-// subscription has set aside.
+// SubscriptionEnd is the last position of a subscription's store, and the number of events up to that
+// position that the subscription has parked and postponed.
 type SubscriptionEnd struct{ Position, Parked, Postponed uint64 }
 
-// Cut returns a key of the subscription without what it says of later events; false: nothing is left.
+// Cut returns a key of the subscription with all references to events after e.Position removed. It returns
+// false if nothing is left of the key.
 func (e SubscriptionEnd) Cut(k api.BackupKey, f KeyFacts) (api.BackupKey, bool, error) {
 	switch string(k.Key) {
 	case postponedCountKey(f.Name):

@@ -6,23 +6,23 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// Kinds of commands that are not appends. Each began with a version of the program; see Kinds.
+// Kinds of commands other than appends. Each was introduced by some release; see Kinds.
 const (
 	kindSnapshot     = 3 // aggregatesnapshot.go
 	kindStream       = 4 // stream.go
 	kindSubscription = 5 // subscription.go
 	kindRestore      = 6 // restore.go
 
-	// KindOrigin is that of commands with events that say where they come from, see origin.go.
+	// KindOrigin is the kind of commands whose events carry their own source or time; see origin.go.
 	KindOrigin = 7
 
-	// KindExtended is an envelope for a command of another kind that says what 0.2.0 does not know:
+	// KindExtended is an envelope for a command of another kind that uses features unknown to 0.2.0:
 	//
 	//	extended  kind (1) · body
 	KindExtended = 8
 )
 
-// Feature names what a kind of command is for, in words that go into an error.
+// Feature describes the purpose of a kind of command, for use in error messages.
 func Feature(kind int) string {
 	switch kind {
 	case kindSnapshot:
@@ -41,14 +41,14 @@ func Feature(kind int) string {
 	return "appends over several streams or with conditions"
 }
 
-// Change is a command that is not an append: it changes what a store knows beside its events. It is
-// checked when it is applied, as appends are, and what it answers is the same on every replica.
+// Change is a command that is not an append: it changes a store's data other than events. Like an append,
+// it is checked when it is applied, and its result is the same on every replica.
 type Change interface {
 	Kind() int
 	// encode appends the body of the command.
 	encode(b []byte) []byte
-	// apply carries the change out. A refusal changes nothing and is the same on every replica; an
-	// error is a failed disk. What value holds must not lie in the entry's memory.
+	// apply executes the change. A refusal changes nothing and is the same on every replica; an error means
+	// that the disk failed. value must not share the entry's memory.
 	apply(a *applier) (value any, refused *api.Error, err error)
 }
 
@@ -116,13 +116,13 @@ func (a *applier) change(c Change) (AppendResult, error) {
 	return AppendResult{Value: value, Err: refused}, err
 }
 
-// fewBytes is what a change may bring without counting as growth: what is deleted, truncated or
-// acknowledged takes less.
+// fewBytes is the size up to which a change does not count as growth. Deletes, truncations and
+// acknowledgements are smaller.
 const fewBytes = 4 << 10
 
-// Grows reports whether an entry makes a store larger: with events, or with other large things. What
-// frees space does not, nor does what subscriptions remember. Of an entry that cannot be read the
-// answer is no: applying it says what is wrong.
+// Grows reports whether an entry makes a store larger, by adding events or other large data. Commands that
+// free space or record a subscription's progress do not count. Grows returns false for an unreadable entry;
+// applying the entry reports the error.
 func Grows(entry []byte) bool {
 	r := reader{rest: entry, share: true}
 	if r.byte() != formatVersion {

@@ -10,20 +10,18 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// An entry is one or more commands. The leader may put the requests that wait at one time into one
-// entry.
+// An entry is one or more commands. The leader may put the requests that are waiting together into one entry.
 //
 //	entry    formatVersion (1) · count (uvarint) · count × command
 //	command  kind (1) · length (uvarint) · body (length bytes)
 //	append   time (varint, Unix µs) · expected (varint) · stream (text) · events (uvarint) · event…     kind 1
 //	several  see multistream.go                                                                             kind 2
 //	others   see change.go                                                                              kinds from 3 on
-//	origin   one of the others whose events say more, see origin.go                                      kind 7
+//	origin   one of the others whose events carry a source or time, see origin.go                                      kind 7
 //	event    flags (1: 1 = JSON, 2 = has data; others see origin.go) · id (text) · type (text) · data (bytes) · metadata (bytes) · tags (uvarint) · tag (text)…
 //
-// text and bytes are a uvarint length and so many bytes. A reader that does not know the format
-// version or a kind answers api.ErrUnknownFormat and changes nothing; the length lets later
-// versions add kinds.
+// text and bytes are a uvarint length and that many bytes. A reader that does not know the format version
+// or a kind returns api.ErrUnknownFormat and changes nothing; the length lets later versions add kinds.
 const (
 	formatVersion = 1
 	kindAppend    = 1
@@ -33,15 +31,14 @@ const (
 	flagHasData = 2
 )
 
-// Kinds is the highest kind of command that this program can apply. A leader must not propose a
-// kind that a member of the store cannot apply: that member would leave the command out, and differ
-// from then on.
+// Kinds is the highest kind of command that this program can apply. A leader must not propose a kind that a
+// member of the store cannot apply: that member would skip the command, and diverge from then on.
 const Kinds = KindExtended
 
 // Append is the command to append events to one stream or several, atomically.
 type Append struct {
 	Time     int64  // Unix microseconds at the leader
-	Stream   string // 1 to api.MaxStreamName bytes; of several streams the one of the first event
+	Stream   string // 1 to api.MaxStreamName bytes; with several streams, the first event's stream
 	Expected int64  // api.Expect*, or the exact last version of Stream; ExpectAny when there are several streams
 	Events   []EventRecord
 
@@ -50,7 +47,7 @@ type Append struct {
 	Conditions []api.Condition // on the state before the append
 }
 
-// Kind returns the least kind of command that can say the append.
+// Kind returns the lowest kind of command that can express the append.
 func (a *Append) Kind() int {
 	if !a.plain() {
 		return KindOrigin
@@ -66,7 +63,7 @@ func (a *Append) form() int {
 	return kindAppend
 }
 
-// Body is a command as it stands in an entry.
+// Body is a command as it is encoded in an entry.
 type Body struct {
 	Kind int
 	Data []byte
@@ -76,20 +73,20 @@ type Body struct {
 type EventRecord struct {
 	ID       string
 	Type     string
-	Data     []byte // nil: none
-	JSON     bool   // Data is JSON and comes back as such; else it comes back as base64
+	Data     []byte // nil if the event has no data
+	JSON     bool   // Data is JSON and is returned as JSON; otherwise it is returned as base64
 	Metadata []byte // a JSON object, or nil
 	Tags     []string
 
 	Sourced  bool  // the source in Metadata identifies the event, with its id; see origin.go
-	Timed    bool  // it says when it happened
-	Happened int64 // Unix microseconds, when it is Timed
+	Timed    bool  // the event has its own timestamp, Happened
+	Happened int64 // Unix microseconds; valid if Timed is set
 }
 
 var errMalformed = errors.New("malformed entry")
 var errUnknownFormat = errors.New("entry of an unknown format")
 
-// Encode makes an entry of the commands.
+// Encode encodes the commands as one entry.
 func Encode(cmds ...Append) []byte {
 	bodies := make([]Body, len(cmds))
 	for i := range cmds {
@@ -98,7 +95,7 @@ func Encode(cmds ...Append) []byte {
 	return EncodeBodies(bodies)
 }
 
-// EncodeBodies makes an entry of commands that are encoded already, by Body.
+// EncodeBodies builds an entry from commands that Body has already encoded.
 func EncodeBodies(bodies []Body) []byte {
 	size := 16
 	for i := range bodies {
@@ -201,18 +198,18 @@ func Decode(data []byte) ([]Append, error) {
 
 // decoder reads entries, one after the other, into the same memory.
 type decoder struct {
-	share  bool // also the strings of the result share the entry's memory: it must not change while they are in use
+	share  bool // strings in the result also share the entry's memory, which must not change while they are in use
 	cmds   []Append
-	events []EventRecord // the commands' events are parts of it
+	events []EventRecord // backing array of the commands' events
 	raws   [][]byte      // the encodings of all events, in the order of cmds
 
-	kinds   []byte // of all commands, in the entry's order, or of what they hold: appends are in cmds, others in changes
-	highest byte   // kind of a command
+	kinds   []byte // each command's kind after unwrapping, in entry order; appends are in cmds, the others in changes
+	highest byte   // the highest kind of command in the entry
 	changes []Change
-	origins bool // the command at hand may have events that say where they come from
+	origins bool // the current command's events may carry their own source or time
 }
 
-// reset lets go of the last entry, and retains the memory.
+// reset drops the references to the last entry, and retains the buffers.
 func (d *decoder) reset() {
 	clear(d.cmds)
 	clear(d.events)
@@ -318,14 +315,14 @@ func (r *reader) event() EventRecord {
 	return e
 }
 
-// reader takes values off a byte slice. After the first error it gives zero values, so a decoder
-// checks once.
+// reader decodes values from a byte slice. After the first error it returns zero values, so a decoder needs
+// to check for errors only once.
 type reader struct {
 	rest  []byte
 	share bool // strings share rest's memory
 	err   error
 
-	origins bool // events may say where they come from
+	origins bool // events may carry their own source or time
 }
 
 func (r *reader) fail() {

@@ -126,7 +126,8 @@ func TestReadersUnderAppliesAndFlushes(t *testing.T) {
 	}
 }
 
-// Applying and reading do not wait for a flush; only full memtables make applying wait, and then it goes on when the flush is done.
+// Applying and reading do not wait for a flush; only full memtables make applying wait, and then it
+// continues when the flush is done.
 func TestFullMemtables(t *testing.T) {
 	f := openLazy(t, filepath.Join(t.TempDir(), "state.db"))
 	defer f.Close()
@@ -153,7 +154,7 @@ func TestFullMemtables(t *testing.T) {
 		t.Fatalf("reading during a flush: at %d of %d, %v", page.LastPosition, index, err)
 	}
 	done := make(chan struct{})
-	go func() { // ends when the flush went on
+	go func() { // ends when the flush has continued
 		defer close(done)
 		for range 8 {
 			big()
@@ -204,7 +205,7 @@ func TestFailedFlushEndsTheWait(t *testing.T) {
 	}
 }
 
-// When the map nears its end the file is opened anew with more: streams under way are aborted, everything else goes on.
+// When the map nears its end the file is reopened with more: streams under way are aborted, everything else continues.
 func TestGrow(t *testing.T) {
 	f := openNew(t)
 	fill(t, f, 0, 20)

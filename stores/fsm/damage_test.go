@@ -375,7 +375,8 @@ func TestReadStreamComparesHeadAndRecord(t *testing.T) {
 	}
 }
 
-// Found by this test, and mended: when the last events are missing, a forward read ends early without an error; the page itself says that there are more.
+// Found by this test, and fixed: when the last events are missing, a forward read ends early without an
+// error; the page itself says that there are more.
 func TestReadAllMissesTheLastEvent(t *testing.T) {
 	page, err := damaged(t, del(bucketEvents, u64(4))).ReadAll(AllQuery{Limit: 9, MaxBytes: noLimit})
 	if !errors.Is(err, ErrDamaged) {
@@ -440,7 +441,8 @@ func alterFile(t *testing.T, path string, fn func(*bolt.Tx) error) {
 	}
 }
 
-// Found by this test, and mended: a file that another process holds, or that cannot be opened for want of rights, is called damaged; the replica would be set aside.
+// Found by this test, and fixed: a file that another process holds, or that cannot be opened for want of
+// rights, is called damaged; the replica would be set aside.
 func TestFileInUseIsNotDamage(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "state.db")
 	f := openAt(t, path)

@@ -11,14 +11,14 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// An erasure is a hard delete after which the state knows the stream by an alias only. Its tombstone
-// lies under the alias at once. Each replica replaces the name and the ids when it scrubs
-// (scrub.go), so whatever compares them takes both forms. See DESIGN.md, "Erasures".
+// An erasure is a hard delete after which the state knows the stream only by an alias. The tombstone is
+// stored under the alias immediately. Each replica replaces the stream's name and the event ids when it
+// scrubs (scrub.go), so code that compares names or ids must accept both forms. See DESIGN.md, "Erasures".
 //
-// Erasures are numbered, and listed under keys that api.Erasure.Key draws. A restore may number them
-// anew, so no backup has how far subscriptions have followed them:
+// Erasures are numbered, and stored under the keys that api.Erasure.Key builds. A restore may renumber
+// them, so backups omit the key that records how far a subscription has acknowledged them:
 //
-//	f name  the last erasure that the subscription has acknowledged (uvarint); no key: it follows none
+//	f name  the last erasure that the subscription has acknowledged (uvarint); absent if it does not follow erasures
 const (
 	keyErasure  = 'e'
 	keyFollowed = 'f'
@@ -26,8 +26,9 @@ const (
 
 func followedKey(subscription string) string { return string(rune(keyFollowed)) + subscription }
 
-// aliasOf returns what is left of a name or an id: a zero byte, which none has, and its SHA-256. The
-// hash that leads to it in the indexes is the beginning of that.
+// aliasOf returns the alias that replaces an erased name or id: a zero byte, which no name or id contains,
+// followed by the SHA-256 of the text. The indexes use the first bytes of that SHA-256 as the hash of the
+// text.
 func aliasOf(text string) string {
 	if isAlias(text) {
 		return text
@@ -41,7 +42,7 @@ func aliasHash(alias string) api.Digest { return api.Digest([]byte(alias[1:])) }
 
 func isAlias(text string) bool { return len(text) == 1+len(api.Digest{}) && text[0] == 0 }
 
-// alias returns the identity as it is left of an erased event. It has the same hash.
+// alias returns the identity that remains after the event is erased. Both identities have the same hash.
 func (i identity) alias() identity {
 	if i.sourced {
 		return identity{id: aliasFor(api.StreamHash(string(i.source[:]) + i.id))}
@@ -49,7 +50,7 @@ func (i identity) alias() identity {
 	return identity{id: aliasOf(i.id)}
 }
 
-// erasedStub returns the stub of an erased event, of its record or of any stub.
+// erasedStub returns the stub of an erased event. value is the event's record or any stub of it.
 func erasedStub(position uint64, value []byte) ([]byte, error) {
 	rec, f, err := decodeChecked(position, value, true)
 	if err != nil {
@@ -58,8 +59,8 @@ func erasedStub(position uint64, value []byte) ([]byte, error) {
 	return rec.appendStub(nil, position, &f, rec.identity().alias()), nil
 }
 
-// Erase returns the command that erases the stream. That of a stream that is erased already has the
-// alias, so that a retry does not bring the name back into the log.
+// Erase returns the command that erases the stream. If the stream is already erased, the command contains
+// the alias, so that a retry does not bring the name back into the log.
 func (f *FSM) Erase(stream string, expected int64) (*StreamChange, error) {
 	c := &StreamChange{Op: StreamErase, Stream: stream, Expected: expected}
 	refused, err := f.RefuseErased(c)
@@ -69,7 +70,7 @@ func (f *FSM) Erase(stream string, expected int64) (*StreamChange, error) {
 	return c, err
 }
 
-// EraseResult is what a StreamErase answers.
+// EraseResult is the result of a StreamErase.
 type EraseResult struct {
 	Erasure api.Erasure
 	Changed bool
@@ -99,7 +100,8 @@ func (c *StreamChange) erase(a *applier) (any, *api.Error, error) {
 		return nil, nil, err
 	case h.count == 0 && old.zero():
 		return nil, api.ErrStreamNotFound.With("stream %s has neither events nor metadata; nothing was erased; check the name", c.Stream), nil
-	case !old.meets(c.Expected, h.count) && c.Expected != int64(h.count)-1: // the second: after a hard delete
+	// after a hard delete, the old last version is accepted too
+	case !old.meets(c.Expected, h.count) && c.Expected != int64(h.count)-1:
 		return nil, c.unexpected(&old, h.count), nil
 	}
 	e := api.Erasure{Hash: api.StreamHash(c.Stream), Time: time.UnixMicro(c.Time).UTC(), Position: a.st.position}
@@ -109,7 +111,7 @@ func (c *StreamChange) erase(a *applier) (any, *api.Error, error) {
 	return EraseResult{Erasure: e, Changed: true}, nil, a.redact(map[uint64]bool{h.number: true})
 }
 
-// erase replaces the keys of a stream of so many events by a tombstone, and numbers the erasure.
+// erase replaces the keys of a stream that has count events with a tombstone, and numbers the erasure.
 func (a *applier) erase(stream string, count uint64, e *api.Erasure) error {
 	for _, f := range families {
 		if f.dropStream != nil {
@@ -153,7 +155,8 @@ func (a *applier) redact(streams map[uint64]bool) error {
 	return nil
 }
 
-// dropReasons forgets why events of the streams with the numbers were parked: that is free text.
+// dropReasons removes the reasons from the parked events of the streams with these numbers. A reason is
+// free text, and may reveal erased data.
 func (a *applier) dropReasons(streams map[uint64]bool) error {
 	v, err := a.view(true)
 	if err != nil {
@@ -198,7 +201,7 @@ func (v *view) streamAt(position uint64) (uint64, error) {
 	return rec.stream, err
 }
 
-// erasedAt reports whether the event is one of an erased stream.
+// erasedAt reports whether the event belongs to an erased stream.
 func (v *view) erasedAt(position uint64) (bool, error) {
 	if v.st.gone.Erasures == 0 {
 		return false, nil
@@ -251,8 +254,8 @@ func (v *view) refuseErased(streams []string) (*api.Error, error) {
 	return nil, nil
 }
 
-// RefuseErased refuses an *Append or a Change that names an erased stream. The leader asks before it
-// proposes: what is refused when it is applied is in every log, with all its data.
+// RefuseErased refuses an *Append or a Change that names an erased stream. The leader calls it before
+// proposing, because a command that is refused only on apply is already in every log, with all its data.
 func (f *FSM) RefuseErased(command any) (refused *api.Error, err error) {
 	if f.Gone().Erasures == 0 {
 		return nil, nil
@@ -266,8 +269,8 @@ func (f *FSM) RefuseErased(command any) (refused *api.Error, err error) {
 	return refused, err
 }
 
-// refuseErased is RefuseErased for a command that was under way together with the erasure. It notes
-// what brings something of an erased stream back into the log, which must then be scrubbed again.
+// refuseErased is RefuseErased for a command that was in flight at the same time as the erasure. It records
+// when a command brings data of an erased stream back into the log, which must then be scrubbed again.
 func (a *applier) refuseErased(command any) (*api.Error, error) {
 	if a.st.gone.Erasures == 0 {
 		return nil, nil
@@ -309,9 +312,10 @@ func (v *view) erasure(number uint64) (api.Erasure, error) {
 	return e, err
 }
 
-// ErasureQuery selects erasures: that of Stream if it is set, or else Limit of those behind After.
+// ErasureQuery selects erasures: the erasure of Stream if it is set, otherwise up to Limit erasures with
+// numbers above After.
 type ErasureQuery struct {
-	Subscription string // After is at least what this one has acknowledged
+	Subscription string // if set, After is raised to the last erasure that it has acknowledged
 	Stream       string
 	After        uint64
 	Limit        int
@@ -357,7 +361,7 @@ func (f *FSM) Erasures(q ErasureQuery) (list []api.Erasure, last uint64, err err
 	return list, last, err
 }
 
-// ErasuresOnDisk is Erasures of a state file that is not open. It changes nothing.
+// ErasuresOnDisk is Erasures for a state file that is not open. It changes nothing.
 func ErasuresOnDisk(path string, q ErasureQuery) (list []api.Erasure, last uint64, err error) {
 	err = readOnDisk(path, func(d *disk) (err error) {
 		last = d.st.gone.Erasures
@@ -367,7 +371,7 @@ func ErasuresOnDisk(path string, q ErasureQuery) (list []api.Erasure, last uint6
 	return list, last, err
 }
 
-// ScrubbedOnDisk is Gone and Scrubbed of a state file that is not open. It changes nothing.
+// ScrubbedOnDisk is Gone and Scrubbed for a state file that is not open. It changes nothing.
 func ScrubbedOnDisk(path, diskID string) (gone Gone, done Scrubbed, err error) {
 	err = readOnDisk(path, func(d *disk) error {
 		gone, done = d.st.gone, readScrubbed(d.tx.Bucket(bucketMeta), diskID)
@@ -391,8 +395,8 @@ func readOnDisk(path string, read func(*disk) error) error {
 	})
 }
 
-// EraseMissed durably carries out those of the erasures that the state lacks, as if one more entry
-// had. It is for the replica of a deleted store, to which no log is applied any more.
+// EraseMissed durably applies the given erasures that the state lacks, as if they were one more log entry.
+// It is for the replica of a deleted store, which receives no more entries.
 func (f *FSM) EraseMissed(erasures []api.Erasure) error {
 	_, _, err := f.batch(func(a *applier) error {
 		v, err := a.view(true)
@@ -419,8 +423,8 @@ func (f *FSM) EraseMissed(erasures []api.Erasure) error {
 	return f.Flush()
 }
 
-// ErasedAck notes that a subscription's consumers have followed the erasures up to a number. It
-// answers how far they are.
+// ErasedAck records that a subscription's consumers have processed the erasures up to a number. Its result
+// is the highest number acknowledged so far.
 type ErasedAck struct {
 	Name string
 	UpTo uint64

@@ -10,16 +10,16 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// Where erasures and backups meet. A backup has the erasures, and the events of erased streams as a
-// scrubbed replica has them. If a stream was erased while the backup was made or continued, its
-// first events have the name and its later ones the alias.
+// This file handles erasures in backups and restores. A backup contains the erasures, and the events of
+// erased streams in their scrubbed form. If a stream was erased while the backup was being taken or
+// continued, the stream's earlier events carry its name and the later ones its alias.
 //
-// A restore notes what is to be erased, and carries that out in its last step, before anything can
-// be read. The notes are keys:
+// A restore records which streams are to be erased, and erases them in its last step, before anything can
+// be read. These notes are stored as keys:
 //
 //	z e number  an erasure among the backup's keys
-//	z x hash    one that the step RestoreErased has brought
-//	z y hash    a stream of which an event had the alias
+//	z x hash    an erasure from the step RestoreErased
+//	z y hash    a stream with an event that carried the alias
 //
 // Each has the value of an erasure's key.
 const (
@@ -28,13 +28,13 @@ const (
 	noteEvent = string(rune(keyRestore)) + "y"
 )
 
-// hideErased makes an event of an erased stream what it is on a replica that has scrubbed.
+// hideErased converts an event of an erased stream to its scrubbed form.
 func (v *view) hideErased(e *api.BackupEvent, value []byte) error {
 	if v.st.kinds < KindExtended {
 		return nil
 	}
 	erased, err := v.erased(e.Stream)
-	if err != nil || !erased && !erasedBody(e.Body) { // the second: while it is restored
+	if err != nil || !erased && !erasedBody(e.Body) { // during a restore, only the body shows that the event is erased
 		return err
 	}
 	if value, err = erasedStub(e.Position, value); err != nil {
@@ -55,16 +55,16 @@ func erasedBody(body []byte) bool {
 	return isAlias(rec.event.ID) && !rec.event.Sourced
 }
 
-// restoredNames tells for the events of a page which stream each goes to.
+// restoredNames determines the stream of each event on a page.
 type restoredNames struct {
 	a       *applier
-	counts  map[string]uint64 // events of the streams, with those of the page so far
+	counts  map[string]uint64 // event count of each stream, including the page so far
 	aliased map[string]int64  // the aliases on the page so far, and the time of an event of each
 }
 
 func (n *restoredNames) of(e *api.BackupEvent) (name string, refused *api.Error, err error) {
 	a := n.a
-	if a.st.kinds < KindExtended { // older members may have got the page too, and know no alias
+	if a.st.kinds < KindExtended { // older members may have received the page too, and do not support aliases
 		return e.Stream, n.check(e.Stream), nil
 	}
 	alias := aliasOf(e.Stream)
@@ -90,8 +90,8 @@ func (n *restoredNames) check(stream string) *api.Error {
 	return api.CheckStreamName(stream)
 }
 
-// note is called when the page is accepted. Where no erasure comes for such a stream, the time of its
-// last event is the best that is known.
+// note records the page's aliased streams once the page is accepted. If no erasure arrives for such a
+// stream, the time of its last event is the best estimate of when it was erased.
 func (n *restoredNames) note() error {
 	for _, alias := range slices.Sorted(maps.Keys(n.aliased)) {
 		e := api.Erasure{Hash: aliasHash(alias), Time: time.UnixMicro(n.aliased[alias])}
@@ -102,14 +102,14 @@ func (n *restoredNames) note() error {
 	return nil
 }
 
-// awaitsErasure reports whether a restore has had the stream's alias. It is not scavenged under its
-// name then: that would stay in swept, where a scrub may not know to look for it.
+// awaitsErasure reports whether a restore has seen the stream's alias. Such a stream is not scavenged under
+// its name, because the name would stay in the bucket swept, where a scrub might not find it.
 func (v *view) awaitsErasure(stream string) bool {
 	return v.st.kinds >= KindExtended && v.sealed(noteEvent+aliasOf(stream)[1:]) != nil
 }
 
-// nameInMemory returns the name with the alias among those that the batch and the memtables have
-// heads under; empty: there is none.
+// nameInMemory returns the stream name that has the alias, among the heads in the batch and the memtables.
+// It returns "" if there is none.
 func (a *applier) nameInMemory(alias string) string {
 	if a.aliases == nil {
 		a.aliases = make(map[string]string)
@@ -130,8 +130,9 @@ func (a *applier) noteAlias(name string) {
 	}
 }
 
-// resolve returns the name under which a store that is being restored has the stream with the alias,
-// and its head. It is the alias if no event has brought the name. Neither depends on what is flushed.
+// resolve returns the name and head of the stream with the alias, in a store that is being restored. The
+// name is the alias itself if no event has carried the real name. Neither result depends on what has been
+// flushed.
 func (a *applier) resolve(alias string) (name string, h *head, err error) {
 	if h, err = a.head(cmp.Or(a.nameInMemory(alias), alias)); err == nil && h.count == 0 {
 		h, err = a.head(alias)
@@ -162,7 +163,7 @@ func (a *applier) restoredKey(k api.BackupKey) string {
 	return string(k.Key)
 }
 
-// erased notes erasures that are younger than the backup. Its page is one of keys.
+// erased records erasures that are newer than the backup. c.Page is a page of keys.
 func (c *RestoreChange) erased(a *applier) (*api.Error, error) {
 	_, page, err := api.DecodeBackupKeys(c.Page)
 	if err != nil || slices.ContainsFunc(page, func(k api.BackupKey) bool { _, ok := k.Erasure(); return !ok }) {
@@ -177,11 +178,11 @@ func (c *RestoreChange) erased(a *applier) (*api.Error, error) {
 	return nil, nil
 }
 
-// erasureNotes is what a restore has noted.
+// erasureNotes holds the erasures that a restore has recorded for its last step.
 type erasureNotes struct {
 	keys     []string
-	extra    uint64        // how many of them are none of the backup's
-	erasures []api.Erasure // one a stream: those of the backup in their order, and then the others
+	extra    uint64        // how many of keys are not keys of the backup
+	erasures []api.Erasure // one per stream: the backup's erasures in their order, then the others
 }
 
 func (a *applier) erasureNotes() (n erasureNotes, err error) {
@@ -203,7 +204,7 @@ func (a *applier) erasureNotes() (n erasureNotes, err error) {
 	return n, err
 }
 
-// carryOut erases what is noted. A stream that the backup does not have gets its tombstone too.
+// carryOut applies the recorded erasures. A stream that is not in the backup gets a tombstone too.
 func (n *erasureNotes) carryOut(a *applier) error {
 	if len(n.erasures) == 0 {
 		return nil
@@ -234,7 +235,8 @@ func (n *erasureNotes) carryOut(a *applier) error {
 	return a.redact(streams)
 }
 
-// namesInKeys finds the noted streams' names in keys, for streams of which no event has the name.
+// namesInKeys searches the keys for the names of the streams to erase. It is needed for streams whose name
+// appears in no event.
 func (n *erasureNotes) namesInKeys(a *applier) (map[api.Digest]string, error) {
 	names := make(map[api.Digest]string, len(n.erasures))
 	for _, e := range n.erasures {

@@ -7,20 +7,20 @@ import (
 	berrors "go.etcd.io/bbolt/errors"
 )
 
-// Events that are too old are hidden from readers by their time, and stay so only while nobody
-// raises the stream's maximal age and nobody's clock is set back. So the leader proposes
-// StreamExpire for what Expirable finds; then they are gone for good, and may be scavenged.
+// Readers hide expired events by comparing timestamps, so raising the stream's maximum age or setting a
+// clock back would make the events visible again. The leader therefore proposes StreamExpire for the
+// streams that Expirable finds. The events are then permanently deleted, and may be scavenged.
 
 // expireKeys is how many streams a call of Expirable looks at.
 const expireKeys = 10_000
 
-// expiryPage is how many streams NextExpiry looks at in one view.
+// expiryPage is how many streams NextExpiry looks at in one readTx.
 const expiryPage = 256
 
-// Expirable returns streams whose first event is too old at now, limit of them at most. More says
-// that the next call should follow: it looks at the streams behind those. When all were looked at,
-// they are not looked at again before one can have such an event: a machine whose streams have none
-// is not touched.
+// Expirable returns up to limit streams whose first event has expired at now. If more is true, the caller
+// should call again to check the following streams. After a complete round, the streams are not checked
+// again until one of them can have an expired event, so an FSM with nothing to expire does not touch its
+// file.
 func (f *FSM) Expirable(now int64, limit int) (streams []string, more bool, err error) {
 	s := &f.sweep
 	s.mu.Lock()
@@ -45,7 +45,7 @@ func (f *FSM) Expirable(now int64, limit int) (streams []string, more bool, err 
 		s.finding.add(due)
 		switch {
 		case due == 0:
-			due = now + (now - a.state.oldest(now)) // of an event that is appended from now on
+			due = now + (now - a.state.oldest(now)) // when an event appended at this moment would expire
 		case due <= now:
 			streams = append(streams, a.name)
 		}
@@ -58,9 +58,9 @@ func (f *FSM) Expirable(now int64, limit int) (streams []string, more bool, err 
 	return streams, s.aged != "", nil
 }
 
-// NextExpiry returns when the first of the events that are there becomes too old, in Unix
-// microseconds: now or earlier if one is, and 0 if none ever does. It looks at the first event of
-// each stream that has a maximal age, unless what it or Expirable found last still holds.
+// NextExpiry returns when the next remaining event expires, in Unix microseconds. The result is now or
+// earlier if an event has already expired, and 0 if no event will expire. It checks the first event of each
+// stream that has a maximum age, unless the last result of NextExpiry or Expirable is still valid.
 func (f *FSM) NextExpiry(now int64) (due int64, err error) {
 	f.mu.RLock()
 	trimmed := f.state.trimmed
@@ -85,18 +85,18 @@ func (f *FSM) NextExpiry(now int64) (due int64, err error) {
 	return e.due, nil
 }
 
-// expiry is what a look at all streams with a maximal age finds.
+// expiry is the result of a scan of all streams that have a maximum age.
 type expiry struct {
-	cuts, position uint64 // when the look began
+	cuts, position uint64 // when the scan began
 	due            int64  // as NextExpiry returns it
-	empty          bool   // one has no event, so an append may make due earlier
+	empty          bool   // some stream has no events, so an append may make due earlier
 }
 
 func (f *FSM) beginExpiry() *expiry {
 	return &expiry{cuts: f.sweep.cuts.Load(), position: f.LastPosition()}
 }
 
-// add takes note of a stream's aged.due.
+// add includes a stream's aged.due in the result.
 func (e *expiry) add(due int64) {
 	if due == 0 {
 		e.empty = true
@@ -105,13 +105,13 @@ func (e *expiry) add(due int64) {
 	}
 }
 
-// holds reports whether the next look can be spared. What is overdue is looked at again: of a
-// misdated event, due is a guess.
+// holds reports whether e is still valid, so that the next scan can be skipped. An overdue result is not
+// valid, because due is only a guess for a misdated event.
 func (e *expiry) holds(next *expiry, now int64) bool {
 	return e.cuts == next.cuts && (!e.empty || e.position == next.position) && (e.due == 0 || now < e.due)
 }
 
-// setDue looks at the first events of the streams, in one view.
+// setDue sets each stream's due time from its first event, in one readTx.
 func (f *FSM) setDue(some []aged, now int64) error {
 	return f.viewWith(func(o overlaid) {
 		for _, a := range some {
@@ -133,7 +133,7 @@ func (f *FSM) setDue(some []aged, now int64) error {
 	})
 }
 
-// tooOldAt returns when the stream's first event becomes too old; 0: it has none.
+// tooOldAt returns when the stream's first event expires, or 0 if the stream has no events.
 func (v *view) tooOldAt(h *head, s *streamState, now int64) (int64, error) {
 	if s.first >= h.count {
 		return 0, nil
@@ -154,15 +154,15 @@ func (v *view) tooOldAt(h *head, s *streamState, now int64) (int64, error) {
 	return max(1, taken+(now-s.oldest(now))+1), err
 }
 
-// aged is a stream with a maximal age.
+// aged is a stream with a maximum age.
 type aged struct {
 	name  string
 	state streamState
-	due   int64 // when its first event becomes too old; 0: it has none
+	due   int64 // when its first event expires; 0 if it has no events
 }
 
-// agedStreams returns streams that have a maximal age and are not deleted, from a name on. next is
-// where to go on; empty: that was all.
+// agedStreams returns streams that have a maximum age and are not deleted, starting at the name from. next
+// is the name to resume at, or "" if no streams are left.
 func (f *FSM) agedStreams(from string, limit int, now int64) (some []aged, next string, err error) {
 	looked := 0
 	err = f.view(func(v *view) error {
@@ -177,7 +177,7 @@ func (f *FSM) agedStreams(from string, limit int, now int64) (some []aged, next 
 				return false, err
 			}
 			state, err := decodeStream(value)
-			state.custom = nil // it lies in the view's memory
+			state.custom = nil // it shares the readTx's memory
 			if err == nil && state.maxAge > 0 && !state.deleted {
 				some = append(some, aged{name: name, state: state})
 			}
@@ -194,12 +194,13 @@ func (f *FSM) agedStreams(from string, limit int, now int64) (some []aged, next 
 }
 
 const (
-	misdatedBy  = 60 * 1_000_000 // microseconds in the future, from which on an event's time is taken to be wrong
-	misdatedFar = 1000           // events that are looked at for a better one
+	misdatedBy  = 60 * 1_000_000 // an event's time counts as wrong if it is this many microseconds in the future
+	misdatedFar = 1000           // how many later events are searched for a plausible time
 )
 
-// arrivedBy returns when the event at the position was taken, at the latest. Where its time is in the
-// future, a clock was wrong, and one of the events behind it knows better: they came later.
+// arrivedBy returns the latest time at which the leader can have accepted the event at the position. If the
+// event's time is in the future, a clock was wrong, and the time of a following event is used as an upper
+// bound.
 func (v *view) arrivedBy(position uint64, time, now int64) (int64, error) {
 	for end := min(position+misdatedFar, v.st.position); time > now+misdatedBy; position++ {
 		if position >= end {
@@ -218,9 +219,9 @@ func (v *view) arrivedBy(position uint64, time, now int64) (int64, error) {
 	return time, nil
 }
 
-// Misdated returns up to which version a stream is to be truncated because of its first event: it is
-// too old at now, and its own time does not say so. A StreamExpire would stop at it, forever maybe. 0:
-// there is no such event.
+// Misdated handles a stream whose first event has expired at now although its timestamp is in the future.
+// StreamExpire would stop at that event, possibly forever. Misdated returns the version before which the
+// stream should be truncated, or 0 if there is no such event.
 func (f *FSM) Misdated(stream string, now int64) (before uint64, err error) {
 	err = f.viewStream(stream, func(v *view, h head) error {
 		s, err := v.streamState(stream)

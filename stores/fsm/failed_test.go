@@ -32,7 +32,7 @@ func TestNoFlushFollowsAFailedOne(t *testing.T) {
 		return nil
 	}
 	keep(1, "first")
-	f.turn.Lock() // nobody else begins one; the next would as soon as it is given back
+	f.turn.Lock() // no other flush starts; the next would as soon as it is given back
 	f.file.RLock()
 	err = f.flush()
 	ended := f.failure()
@@ -56,7 +56,7 @@ func TestNoFlushFollowsAFailedOne(t *testing.T) {
 	}
 }
 
-// A step of scavenging that fails does so too, and nothing is given back after a commit of which nobody knows what became.
+// A step of scavenging that fails does so too, and nothing is given back after a commit with an unknown outcome.
 func TestNothingIsWrittenAfterAFailedStep(t *testing.T) {
 	cfg := testConfig(filepath.Join(t.TempDir(), "state.db"))
 	cfg.OnDirty, cfg.OnFatal = func() {}, func(error) {}

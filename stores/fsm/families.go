@@ -7,21 +7,23 @@ import "github.com/quorate/quorate/api"
 type family struct {
 	prefix byte
 
-	// omitted reports whether a backup leaves the key out; nil: a backup has all keys.
+	// omitted reports whether a backup leaves the key out. If it is nil, a backup includes all keys.
 	omitted func(key string) bool
-	// extended reports whether release 0.2.0 does not know the key or its value; nil: it knows all.
+	// extended reports whether the key or its value is unknown to release 0.2.0. If it is nil, 0.2.0 knows
+	// all keys of the family.
 	extended func(value []byte) bool
-	// describe reads a sound key of a backup that is longer than the prefix; nil: OfStore.
+	// describe decodes a backup's key that has passed sound and is longer than the prefix. If it is nil,
+	// the key's owner is OfStore.
 	describe func(key string, value []byte) (KeyFacts, error)
 
 	// A restore checks a key three times. Replicas of all releases must agree on admit and fits, so a
 	// stricter check of an existing family belongs in sound.
 
-	// sound is the leader's check before it proposes the page; nil: all keys pass.
+	// sound is the leader's check before it proposes the page. If it is nil, all keys pass.
 	sound func(key string, value []byte) bool
-	// admit is each replica's check before it writes the page; nil: all keys pass.
+	// admit is each replica's check before it writes the page. If it is nil, all keys pass.
 	admit func(a *applier, k *api.BackupKey) (refused *api.Error, err error)
-	// fits is each replica's check in the last step, when all keys are there; nil: no key passes.
+	// fits is each replica's check in the last step, when all keys are written. If it is nil, no key passes.
 	fits func(v *view, key string, sealed []byte) bool
 
 	// dropStream drops the keys of a stream that is erased. It is required if keys hold a stream's

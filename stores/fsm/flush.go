@@ -12,19 +12,19 @@ import (
 )
 
 const (
-	// maxPending is how many bytes a memtable holds before it is flushed without being asked.
+	// maxPending is the size in bytes above which a memtable is flushed automatically.
 	maxPending = 4 << 20
 	// maxMemtable is how many bytes the memtables may hold together; above it applying waits for
 	// the flush.
 	maxMemtable = 64 << 20
 )
 
-// Flush writes what is applied into the file. Durable on return. Readers and appliers go on
-// meanwhile. Where machines share slots it waits for one.
+// Flush writes the applied state to the file, and makes it durable before returning. Reads and applies
+// continue meanwhile. If FSMs share flush slots, Flush waits for a slot.
 //
-// We may die anywhere. Before the commit the file is the state as it was, and raft gives the
-// entries again; after it the file is the state as it was when the memtable froze, with its applied
-// index. Runs, merges under way and the manifest are part of the same transaction.
+// The process may crash at any point. Before the commit, the file holds the previous state, and raft
+// replays the entries. After the commit, it holds the state as of when the memtable was frozen, with its
+// applied index. Runs, merges in progress and the manifest are part of the same transaction.
 func (f *FSM) Flush() error {
 	err := f.flushInTurn()
 	if err != nil {
@@ -33,19 +33,18 @@ func (f *FSM) Flush() error {
 	return err
 }
 
-// flushInTurn lets the machine's flushes through one by one, so that a machine has one slot at
-// most, and those that find nothing left to do take none. While a slot is held, nothing is waited
-// for that may itself wait for a slot: those who hold file, flushing or applying never begin a
-// flush.
+// flushInTurn serializes the FSM's flushes, so that an FSM holds at most one slot, and a flush with nothing
+// left to do takes none. While holding a slot it never waits for anything that may itself wait for a slot:
+// holders of file, flushing or applying never start a flush.
 func (f *FSM) flushInTurn() error {
-	f.turn.Lock() // what another flush is writing must be on disk when we say so
+	f.turn.Lock() // data that another flush is writing must be on disk before this one returns
 	defer f.turn.Unlock()
 	if clean, err := f.clean(); clean {
 		return err
 	}
 	defer f.slot()()
 	release, err := f.acquireRoomy()
-	if errors.Is(err, ErrClosed) { // Close has written what was to be written
+	if errors.Is(err, ErrClosed) { // Close has already flushed
 		return nil
 	}
 	if err != nil {
@@ -55,15 +54,15 @@ func (f *FSM) flushInTurn() error {
 	return f.flush()
 }
 
-// clean reports that there is nothing to flush, or that nothing can be flushed any more, and then
-// why. turn is held.
+// clean reports whether there is nothing to flush or the FSM has failed; in the second case it also returns
+// the failure. turn is held.
 func (f *FSM) clean() (bool, error) {
 	f.mu.RLock()
 	defer f.mu.RUnlock()
 	return f.failed != nil || !f.dirty && f.frozen == nil, f.failed
 }
 
-// flush is Flush for those who hold turn and file.
+// flush is Flush for callers that hold turn and file.
 func (f *FSM) flush() error {
 	f.flushing.Lock()
 	defer f.flushing.Unlock()
@@ -72,7 +71,7 @@ func (f *FSM) flush() error {
 		err = f.flushFrozen(frozen, st)
 	}
 	if err != nil {
-		f.end(err) // before the next one may begin: it would drop what this one has not written
+		f.end(err) // before the next flush can start, which would drop what this one failed to write
 	}
 	return err
 }
@@ -91,8 +90,10 @@ func (f *FSM) flushFrozen(frozen *memtable, st state) error {
 	f.account(f.pending.Load(), 0)
 	f.room.Broadcast()
 	f.mu.Unlock()
-	f.dropReader()        // the next batch must not look into what was before the flush, and what the flush freed must not be kept
-	f.applier = applier{} // an idle machine keeps no memory for the next batch
+	// the next batch must not read the state from before the flush, and the transaction must not pin freed
+	// pages
+	f.dropReader()
+	f.applier = applier{} // an idle FSM keeps no memory for the next batch
 	f.applying.Unlock()
 	f.cfg.OnApplied()
 	return f.hook("dropped")
@@ -107,7 +108,7 @@ func (f *FSM) freeze() (*memtable, state, error) {
 	if f.failed != nil || !f.dirty {
 		return nil, f.state, f.failed
 	}
-	if f.frozen != nil { // a flush that failed has ended the machine; nothing else leaves one
+	if f.frozen != nil { // only a failed flush leaves a frozen memtable, and that stops the FSM
 		return nil, f.state, errors.New("a flush begins before an earlier one is on disk")
 	}
 	f.frozen, f.active, f.dirty = f.active, nil, false
@@ -119,7 +120,7 @@ func (f *FSM) freeze() (*memtable, state, error) {
 }
 
 func (f *FSM) commit(m *memtable, st state) (err error) {
-	old, err := begin(f.db, false) // merges read in it what they write anew
+	old, err := begin(f.db, false) // merges read their input from this transaction
 	if err != nil {
 		return err
 	}
@@ -157,8 +158,8 @@ func (f *FSM) commit(m *memtable, st state) (err error) {
 	return f.hook("committed")
 }
 
-// write puts the memtable into the transaction: events and names at the ends of their buckets, and
-// one run a tree.
+// write puts the memtable into the transaction: events and names at the ends of their buckets, and one run
+// per tree.
 func (m *memtable) write(tx *bolt.Tx, manifest *runs.Manifest) error {
 	events, names := tx.Bucket(bucketEvents), tx.Bucket(bucketNames)
 	events.FillPercent, names.FillPercent = 1, 1 // keys only grow
@@ -229,7 +230,7 @@ func (m *memtable) writeList(add func(key, value []byte) error) (int, error) {
 	}
 	all := make([]entry, 0, len(m.names))
 	for i, name := range m.names {
-		if !isAlias(name) { // else it came with a backup, erased
+		if !isAlias(name) { // an alias comes from an erased stream in a backup, and is not listed
 			all = append(all, entry{name, m.base.streams + 1 + uint64(i)})
 		}
 	}
@@ -250,8 +251,8 @@ func addSorted[E any](all []E, add func(key, value []byte) error, order func(a, 
 	return nil
 }
 
-// kick flushes in the background, and then calls done, unless that is going on already. It reports
-// whether it does.
+// kick starts a background flush and calls done when it ends, unless a background flush is already running.
+// It reports whether it started one.
 func (f *FSM) kick(done func()) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -278,10 +279,11 @@ func (f *FSM) kick(done func()) bool {
 	return true
 }
 
-// Pressure says how full the memtables are, this machine's or those of all that share with it,
-// whichever is fuller: 0 when everything is on disk, 1 when applying has to wait for a flush.
-// Whoever lets requests in should refuse them from about 0.5 on, with 503 and a retry, for what
-// waits in the log comes on top. It costs three atomic loads. Prior knows its own only.
+// Pressure returns how full the memtables are, either this FSM's or those of all FSMs with the same Shared,
+// whichever is fuller. It is 0 when everything is on disk, and 1 when applying has to wait for a flush.
+// Callers that admit requests should refuse them (with 503, to be retried) from about 0.5, because entries
+// waiting in the log add to the load. It costs three atomic loads. With Config.Prior, only this FSM's
+// memtables count.
 func (f *FSM) Pressure() float64 {
 	own := float64(f.unsynced()) / maxMemtable
 	if f.cfg.Prior {
@@ -292,7 +294,7 @@ func (f *FSM) Pressure() float64 {
 
 func (f *FSM) unsynced() uint64 { return f.pending.Load() + f.held.Load() }
 
-// waitRoom waits while the memtables are full. It ends with a flush, or when the machine fails.
+// waitRoom blocks while the memtables are full, until a flush makes room or the FSM fails.
 func (f *FSM) waitRoom() {
 	if f.Pressure() <= 1 {
 		return

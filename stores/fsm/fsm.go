@@ -26,23 +26,23 @@ import (
 type Config struct {
 	Path               string // of the bbolt file
 	Store, Incarnation uint64 // written at creation, checked at open
-	Disk               string // tells this replica's disk from all others; see Scrubbed
+	Disk               string // identifies this replica's disk; see Scrubbed
 	Logger             *slog.Logger
-	OnFatal            func(error) // a failed commit; called once, and nothing is applied afterwards; default: panic
-	// OnDirty is called when something was applied that is not synced yet, and nothing was before.
-	// Flush must be called within a moment: what it keeps back is memory, and work to be done again
-	// after a crash. It must not block. Default: every batch is synced at once.
+	OnFatal            func(error) // called once if a commit fails; nothing is applied afterwards; default: panic
+	// OnDirty is called when a batch is applied while everything before it was synced. The owner must call
+	// Flush soon, because unflushed data takes memory and must be reapplied after a crash. OnDirty must not
+	// block. If it is nil, every batch is synced at once.
 	OnDirty func()
-	// OnErasure is called when Gone().Urgent() has moved, or the file was replaced. It must not block,
-	// nor call the machine.
+	// OnErasure is called when Gone().Urgent() has changed, or the file was replaced. It must not block,
+	// nor call the FSM.
 	OnErasure func()
-	// OnApplied is called whenever Glance may have changed: entries were applied, or the file was
-	// written to or replaced. It must not block, nor call the machine.
+	// OnApplied is called whenever Glance may have changed: entries were applied, or the file was written
+	// to or replaced. It must not block, nor call the FSM.
 	OnApplied func()
-	// Shared is what the node's machines have together: its flushes take turns with theirs.
-	// Default: the machine stands alone, and waits for no other.
+	// Shared holds the limits that the node's FSMs share: their flushes take turns. If it is nil, this FSM
+	// never waits for another.
 	Shared *Shared
-	// Prior is for the machine that all others wait for: it does not wait for what is shared.
+	// Prior marks the FSM that all others wait for. It is exempt from waiting for Shared.
 	Prior bool
 }
 
@@ -54,32 +54,36 @@ type FSM struct {
 	cfg      Config
 	onAppend func(term uint64, stream string, first, last uint64)
 
-	file     sync.RWMutex // guards db, reserved and streams' coming and going: Restore, grow and Close replace the file while nobody is in it
-	db       *bolt.DB     // nil after Close; see acquire
-	reserved int64        // address space that the file's map has
+	// guards db, reserved, and the opening and closing of streams; Restore, grow and Close lock it exclusively
+	// to replace the file
+	file     sync.RWMutex
+	db       *bolt.DB // nil after Close; see acquire
+	reserved int64    // address space that the file's map has
 
 	turn     sync.Mutex // held by the one flush that runs or waits for a slot
-	flushing sync.Mutex // held by whoever writes into the file: the flush, and steps of scavenging
+	flushing sync.Mutex // held while writing to the file, by a flush or a step of scavenging
 
-	applying sync.Mutex // guards applier and reader, and of the active memtable what is not published; held for a batch, and for moments by a flush
+	// guards applier, reader and the unpublished part of the active memtable; held for a whole batch, and
+	// briefly by a flush
+	applying sync.Mutex
 	applier  applier
-	reader   *disk // what the applier looks up, in a transaction from the last flush to the next; nil until it is needed
+	reader   *disk // the applier's read transaction, open from one flush to the next; nil until it is needed
 
 	mu       sync.RWMutex // guards what follows
-	room     *sync.Cond   // on mu: a flush ended
+	room     *sync.Cond   // uses mu; signalled when a flush ends
 	state    state
-	active   *memtable    // what is applied since the last flush began; nil: nothing
+	active   *memtable    // what was applied since the last flush began; nil if nothing was
 	frozen   *memtable    // what is being flushed
 	dirty    bool         // there is something that no flush has begun to write
 	kicked   bool         // a flush runs in the background
 	changed  watch.Signal // events were appended or the state was restored
-	moved    watch.Signal // applied moves
-	failed   error        // ends the replica; the first one
+	moved    watch.Signal // the applied index changed
+	failed   error        // the first fatal error
 	closed   bool
 	files    uint64 // how often the file was replaced by another replica's
 	scrubbed Scrubbed
-	// replacing counts those who wait for the file to be theirs; meanwhile no snapshot stream is
-	// opened.
+	// replacing counts the callers of lockFile that wait for or hold the file. While it is above 0, no
+	// snapshot stream is opened.
 	replacing int
 	streams   map[*snapshotStream]struct{}
 
@@ -87,15 +91,15 @@ type FSM struct {
 	told       atomic.Bool    // OnFatal was called
 	uses       atomic.Uint64  // calls of acquire
 	pending    atomic.Uint64  // bytes in the active memtable
-	held       atomic.Uint64  // bytes in the frozen one
-	restoring  atomic.Int32   // whether a restore is under way, where it is known, see restore.go
+	held       atomic.Uint64  // bytes in the frozen memtable
+	restoring  atomic.Int32   // caches whether a restore is in progress; see restore.go
 
-	sweep sweep // what scavenging and expiry know
+	sweep sweep // progress of scavenging and expiry
 
 	folder   fsys.Folder             // of the state file, for restores
 	bounds   runs.Bounds             // of the work on runs that a flush does
-	hookStep func(step string) error // tests: called at the steps of a flush; its error is a crash there
-	hookView func()                  // tests: called while a view is held
+	hookStep func(step string) error // tests: called at each step of a flush; an error simulates a crash there
+	hookView func()                  // tests: called while a readTx is open
 	hookFull func()                  // tests: called with mu held by an apply that is about to wait for room
 }
 
@@ -121,7 +125,7 @@ func Open(cfg Config) (*FSM, error) {
 	if cfg.OnApplied == nil {
 		cfg.OnApplied = func() {}
 	}
-	// A restore that was cut off leaves its half behind; the state file is still the old one.
+	// An interrupted restore leaves a partial file; the state file is still the old one.
 	if err := os.Remove(cfg.Path + restoreSuffix); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return nil, err
 	}
@@ -137,17 +141,17 @@ func Open(cfg Config) (*FSM, error) {
 	return f, nil
 }
 
-// ErrClosed is what a machine answers after Close.
+// ErrClosed is returned by an FSM after Close.
 var ErrClosed = berrors.ErrDatabaseNotOpen
 
-// acquire locks the file for a reader or a writer. Unless it fails, release ends the use. After
-// Close it is ErrClosed.
+// acquire locks the file for a reader or a writer. On success, the caller must call release when done.
+// After Close it returns ErrClosed.
 func (f *FSM) acquire() (release func(), err error) {
 	f.uses.Add(1)
 	return f.acquireUncounted()
 }
 
-// acquireUncounted is acquire that leaves Uses as it is.
+// acquireUncounted is like acquire, but does not increment Uses.
 func (f *FSM) acquireUncounted() (release func(), err error) {
 	f.file.RLock()
 	if f.db == nil {
@@ -157,7 +161,7 @@ func (f *FSM) acquireUncounted() (release func(), err error) {
 	return f.file.RUnlock, nil
 }
 
-// Uses counts how often the file was needed. While it stays the same, so does Info.
+// Uses counts how often the file was needed. As long as the count is unchanged, so is Info.
 func (f *FSM) Uses() uint64 { return f.uses.Load() }
 
 // stateFile is an open file.
@@ -212,21 +216,21 @@ func openFile(path string, cfg Config) (file stateFile, err error) {
 // are being read end with ErrSnapshotAborted.
 func (f *FSM) Close() error { return f.close(0) }
 
-// leftToLog is how much a machine may leave to its log.
+// leftToLog is how many bytes CloseLogged may leave unflushed.
 const leftToLog = 16 << 10
 
-// CloseLogged is Close for a machine whose log stays: what little is not synced is applied again at
-// the next start, as after a crash. Thousands of machines that close together would keep a disk busy
-// for a minute.
+// CloseLogged is Close for an FSM whose log is kept. It skips the flush if little is unsynced; those
+// entries are reapplied at the next start, as after a crash. Otherwise thousands of FSMs closing together
+// would keep a disk busy for a minute.
 func (f *FSM) CloseLogged() error { return f.close(leftToLog) }
 
-// close syncs what is applied if there is more than so much.
+// close flushes if more is 0 or the unsynced bytes exceed more, and closes the file.
 func (f *FSM) close(more uint64) error {
 	f.mu.Lock()
 	failed := f.failed != nil
 	f.mu.Unlock()
 	var err error
-	if !failed && (more == 0 || f.unsynced() > more) { // why it failed was told to OnFatal
+	if !failed && (more == 0 || f.unsynced() > more) { // a failure was already reported to OnFatal
 		err = f.Flush()
 	}
 	f.mu.Lock()
@@ -239,7 +243,7 @@ func (f *FSM) close(more uint64) error {
 	defer f.applying.Unlock()
 	f.dropReader()
 	f.mu.Lock()
-	f.account(0, 0) // a machine that has failed takes what it did not flush with it
+	f.account(0, 0) // a failed FSM discards its unflushed data
 	f.mu.Unlock()
 	if f.db == nil {
 		return err
@@ -267,8 +271,8 @@ func (f *FSM) hook(step string) error {
 	return f.hookStep(step)
 }
 
-// fail ends the replica: what it has applied is not what the log says, or cannot be written.
-// Whoever is told of it is told of the first error.
+// fail stops the replica, because its state differs from the log or cannot be written. OnFatal receives
+// only the first error.
 func (f *FSM) fail(err error) {
 	f.end(err)
 	if f.told.CompareAndSwap(false, true) {
@@ -276,7 +280,7 @@ func (f *FSM) fail(err error) {
 	}
 }
 
-// end is fail that tells nobody yet: from here on nothing is applied or written.
+// end is like fail, but does not call OnFatal yet. After it, nothing is applied or written.
 func (f *FSM) end(err error) {
 	f.mu.Lock()
 	if f.failed == nil {
@@ -287,17 +291,17 @@ func (f *FSM) end(err error) {
 	f.cfg.Shared.notifyRoom()
 }
 
-// failure is why the replica has ended; nil: it has not.
+// failure returns the error that stopped the replica, or nil.
 func (f *FSM) failure() error {
 	f.mu.RLock()
 	defer f.mu.RUnlock()
 	return f.failed
 }
 
-// OnAppend sets what is told of appended events: positions first to last of the stream, by an entry
-// of the term. The stream's name is only valid in the call. It is called after they can be read and
-// their entry is durable in the log of a majority, in position order, from the goroutine that
-// applies. Set it before entries are applied.
+// OnAppend sets the callback for appended events. fn receives the term of the entry, the stream, and the
+// first and last position. The stream's name is valid only during the call. fn is called in position order
+// from the applying goroutine, once the events can be read and their entry is durable in the logs of a
+// majority. Call OnAppend before entries are applied.
 func (f *FSM) OnAppend(fn func(term uint64, stream string, first, last uint64)) { f.onAppend = fn }
 
 // Applied returns index and term of the last entry whose effects are visible.
@@ -335,7 +339,7 @@ func (f *FSM) wait(ctx context.Context, ok func(state) bool) error {
 	})
 }
 
-// announce makes a new state the one that is seen. mu is held.
+// announce makes st the visible state. mu is held.
 func (f *FSM) announce(st state) {
 	if st.gone.Urgent() != f.state.gone.Urgent() {
 		f.cfg.OnErasure()
@@ -348,18 +352,18 @@ func (f *FSM) announce(st state) {
 	f.cfg.OnApplied()
 }
 
-// Snapshot returns a marker that says, once it is persisted, that the state is synced: raft may
-// then cut its log up to here. A replica that failed takes none.
+// Snapshot returns a snapshot marker. Once the snapshot marker is persisted, the state is synced, and raft
+// may truncate its log up to this point. A failed replica takes no snapshot.
 func (f *FSM) Snapshot() (raft.FSMSnapshot, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return snapshotMarker{f}, f.failed
 }
 
-// snapshotMarker is a snapshot of what was applied when it was made, or more.
+// snapshotMarker stands for a state that includes at least the entries applied when it was created.
 type snapshotMarker struct{ f *FSM }
 
-// Persist syncs the state. raft calls it while it goes on to apply entries.
+// Persist syncs the state. raft calls it while continuing to apply entries.
 func (m snapshotMarker) Persist(sink raft.SnapshotSink) error {
 	if err := m.f.Flush(); err != nil {
 		return err

@@ -2,12 +2,12 @@ package fsm
 
 import "github.com/quorate/quorate/api"
 
-// Glance is how far a state is, at one entry.
+// Glance is a summary of the state as of one entry.
 type Glance struct {
 	Applied, Position, Erasures uint64
 	History                     api.History
 	Bytes                       int64 // see Info
-	Written                     int64 // when the last event was accepted, in Unix microseconds; 0: not known
+	Written                     int64 // when the last event was accepted, in Unix microseconds; 0 if unknown
 	Restoring                   bool  // see Info
 	Backlogs                    []Backlog
 }
@@ -37,8 +37,8 @@ func (v *view) accepted(position uint64) int64 {
 	return rec.time
 }
 
-// peek returns the event at the position, and reports whether there is a sound one. It leaves a
-// damaged event to be found by a read, which has it repaired.
+// peek returns the event at the position, and reports whether it exists and is undamaged. It ignores
+// damage: a later read will find it and trigger the repair.
 func (v *view) peek(position uint64) (record, bool) {
 	if position == 0 || position > v.st.position {
 		return record{}, false

@@ -140,7 +140,7 @@ func bucketDump(t testing.TB, f *FSM) string {
 		t.Fatal(err)
 	}
 	page, _, _, err := f.Streams("", "", 1000)
-	if err != nil && !errors.Is(err, api.ErrRestoring) { // then nobody is shown the streams
+	if err != nil && !errors.Is(err, api.ErrRestoring) { // then the streams are not listed
 		t.Fatal(err)
 	}
 	return s + fmt.Sprintf("%+v\n", page)

@@ -8,8 +8,8 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// keyKeySum, in the bucket meta, saves reading all keys at each opening. Release 0.4.0 neither reads
-// nor updates it, so it counts only for the entry that it names:
+// keyKeySum, in the bucket meta, avoids reading all keys on every open. Release 0.4.0 neither reads nor
+// updates it, so it is valid only for the applied index that it contains:
 //
 //	applied (8) · the sum of keyHash over all keys (8) · CRC32C
 var keyKeySum = []byte("keysum")

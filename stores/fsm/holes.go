@@ -11,21 +11,20 @@ import (
 	fsys "github.com/quorate/quorate/internal/base/disk"
 )
 
-// bbolt uses pages that were freed again, and never makes its file smaller. What scavenging freed
-// is given to the file system by punching holes where free pages are: the file keeps its length,
-// and its blocks become fewer.
+// bbolt reuses freed pages, but never shrinks its file. Space that scavenging frees is returned to the file
+// system by punching holes at the free pages: the file keeps its length, but occupies fewer blocks.
 //
-// A page that bbolt calls free, in a write transaction with none pending, belongs to no state that
-// anybody can read: not to the last commit, nor to one that an open read transaction sees, for
-// those pages are pending. The next commit may write anything there, so zeros do no harm, whenever
-// we die. The write transaction keeps others from using the pages while we are at it.
+// In a write transaction with no pending pages, a page that bbolt lists as free belongs to no readable
+// state. It is not part of the last commit, and pages that an open read transaction can see would be
+// pending. The next commit may write anything there, so zeros are harmless whenever the process crashes.
+// The write transaction prevents the pages from being allocated while holes are punched.
 const (
-	holesAt    = 1 << 20 // bytes that must be free before holes are punched; up to 16 times that, when more than that is used
-	holesPages = 16_384  // pages looked at in a step; so long a flush waits
+	holesAt    = 1 << 20 // bytes that must be free before holes are punched; up to 16 times as many in a large file
+	holesPages = 16_384  // pages examined per step; a flush waits for the step
 )
 
-// GiveBack makes a step of giving free pages to the file system. While it says that there is more,
-// the next step should follow.
+// GiveBack performs one step of returning free pages to the file system. The caller should repeat it while
+// more is true.
 func (f *FSM) GiveBack() (bytes int64, more bool, err error) {
 	f.sweep.mu.Lock()
 	defer f.sweep.mu.Unlock()
@@ -80,10 +79,10 @@ func (f *FSM) punchStep() (bytes int64, more bool, err error) {
 	return p.bytes, err == nil && f.sweep.holes > 0, err
 }
 
-// worthHoles reports whether enough of the file is free and not given back yet. While some of it is
-// pending, since somebody reads what was there before, nothing may be. flushing is held.
+// worthHoles reports whether enough of the file is free but still allocated. No holes may be punched while
+// pages are pending, that is, while a reader can still see their old content. flushing is held.
 func (f *FSM) worthHoles(file *os.File) (worth, pending bool, err error) {
-	tx, err := begin(f.db, true) // lets go of what no reader needs any more, and has it counted
+	tx, err := begin(f.db, true) // makes bbolt release the pages that no reader needs, and update its statistics
 	if err != nil {
 		return false, false, err
 	}
@@ -103,7 +102,7 @@ func (f *FSM) worthHoles(file *os.File) (worth, pending bool, err error) {
 	return fsys.Allocated(fi)-used > max(f.sweep.least, min(used/16, 16*f.sweep.least)), false, nil
 }
 
-// puncher looks for free pages that have blocks.
+// puncher finds free pages that still occupy disk blocks.
 type puncher struct {
 	f     *FSM
 	tx    *bolt.Tx
@@ -112,8 +111,8 @@ type puncher struct {
 	bytes int64 // given back
 }
 
-// run looks at holesPages pages that have blocks, from the offset on. next is where to go on; 0:
-// that was the file.
+// run examines up to holesPages allocated pages, starting at the offset from. next is the offset to resume
+// at, or 0 at the end of the file.
 func (p *puncher) run(from int64) (next int64, err error) {
 	left := holesPages
 	for left > 0 {
@@ -122,13 +121,13 @@ func (p *puncher) run(from int64) (next int64, err error) {
 			return 0, err
 		}
 		at := begin / p.page * p.page
-		free := int64(-1) // where the free pages at hand begin
+		free := int64(-1) // start of the current range of free pages
 		for ; at < end && left > 0; at, left = at+p.page, left-1 {
 			info, err := p.tx.Page(int(at / p.page))
 			if err != nil {
 				return 0, err
 			}
-			if info == nil { // behind what the last commit uses
+			if info == nil { // past the end of the last commit
 				if err := p.punch(free, at); err != nil {
 					return 0, err
 				}

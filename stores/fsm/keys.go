@@ -9,22 +9,22 @@ import (
 	bolt "go.etcd.io/bbolt"
 )
 
-// Keys are what a store knows beside its events: an ordered map of names to values, replicated like
-// everything else. Each kind of key has a first byte of its own, and a row in families.go.
+// Keys hold a store's data other than events: an ordered map of names to values, replicated like everything
+// else. Each kind of key has its own first byte, and a row in families.go.
 //
-// A key is at most maxKey bytes. Values are sealed with a checksum when they are put, and stay
-// sealed in memory and on disk. In a memtable a nil value says that the key is gone. There are few
-// keys beside the number of events, so bbolt's own tree keeps them, and a memtable a B-tree that is
-// copied on write: a reader's copy costs nothing and never changes.
+// A key is at most maxKey bytes. Values are sealed with a checksum when they are put, and stay sealed in
+// memory and on disk. In a memtable, a nil value marks a deleted key. Keys are few compared with events, so
+// they are stored directly in a bbolt bucket. A memtable holds them in a copy-on-write B-tree, so a
+// reader's copy costs nothing and never changes.
 type keyMap = btree.Map[string, []byte]
 
 var bucketKeys = []byte("keys")
 
-// maxKey is what bbolt can keep, less than that by far; no name that is checked on arrival comes
-// near.
+// maxKey is the maximum length of a key. It is far below bbolt's limit, and far above any name that passes
+// validation.
 const maxKey = 4096
 
-// keyCost is what a key takes in a memtable beside its bytes.
+// keyCost is the overhead of a key in a memtable, in bytes.
 const keyCost = 120
 
 // splitKey returns the name that follows a key's prefix, and the rest after the name's zero byte.
@@ -33,7 +33,7 @@ func splitKey(key string) (name, rest string) {
 	return name, rest
 }
 
-// put stores a key, or says that it is gone when sealed is nil. Both are kept.
+// put stores a key, or marks it as deleted if sealed is nil. It retains both arguments.
 func (m *memtable) put(key string, sealed []byte) {
 	if m.keys == nil {
 		m.keys = new(keyMap)
@@ -76,7 +76,7 @@ func (m *memtable) writeKeys(tx *bolt.Tx) (err error) {
 	return err
 }
 
-// key returns the value under the key; nil: there is none. It may lie in the view's memory.
+// key returns the value under the key, or nil if there is none. The value may share the readTx's memory.
 func (v *view) key(key string) ([]byte, error) {
 	sealed := v.sealed(key)
 	if sealed == nil {
@@ -96,8 +96,8 @@ func (v *view) sealed(key string) []byte {
 	return v.disk.keys.Get([]byte(key))
 }
 
-// scan calls fn for the keys that begin with prefix and are not below from, in order, until it
-// returns false. The value is sealed; see unseal. It lies in the view's memory.
+// scan calls fn for the keys that begin with prefix and are not below from, in order, until it returns
+// false. The value is sealed; see unseal. It shares the readTx's memory.
 func (v *view) scan(prefix, from string, fn func(key string, sealed []byte) (more bool, err error)) error {
 	from = max(prefix, from)
 	upper, lower := seekKeys(v.upperKeys, from), seekKeys(v.lowerKeys, from)
@@ -148,8 +148,8 @@ func seekKeys(m *keyMap, from string) *layerKeys {
 	return l
 }
 
-// key returns what the batch sees under the key; nil: nothing. It may lie in bbolt's memory, until
-// the end of the command.
+// key returns the key's value as the batch sees it, or nil. The value may share bbolt's memory, and is
+// valid until the end of the command.
 func (a *applier) key(key string) ([]byte, error) {
 	v, err := a.view(true)
 	if err != nil {
@@ -158,7 +158,7 @@ func (a *applier) key(key string) ([]byte, error) {
 	return v.key(key)
 }
 
-// scanKeys is view.scan on what the batch sees. fn must not change keys.
+// scanKeys is readTx.scan on what the batch sees. fn must not change keys.
 func (a *applier) scanKeys(prefix, from string, fn func(key string, sealed []byte) (more bool, err error)) error {
 	v, err := a.view(true)
 	if err != nil {
@@ -167,8 +167,8 @@ func (a *applier) scanKeys(prefix, from string, fn func(key string, sealed []byt
 	return v.scan(prefix, from, fn)
 }
 
-// putKey sets the key. Both are copied: they may lie in the entry's memory. The value is written
-// once, so its encoder may leave room for the checksum.
+// putKey sets the key. Key and value are copied, because they may share the entry's memory. The value is
+// written once, so its encoder may leave room for the checksum.
 func (a *applier) putKey(key string, value []byte) error {
 	if len(key) > maxKey {
 		return fmt.Errorf("the key %.40q… has %d bytes; %d are possible", key, len(key), maxKey)
@@ -192,7 +192,7 @@ func (a *applier) putKey(key string, value []byte) error {
 	return nil
 }
 
-// dropKey takes the key away and reports whether it was there.
+// dropKey deletes the key and reports whether it existed.
 func (a *applier) dropKey(key string) (was bool, err error) {
 	v, err := a.view(true)
 	if err != nil {
@@ -205,7 +205,7 @@ func (a *applier) dropKey(key string) (was bool, err error) {
 	return sealed != nil, nil
 }
 
-// dropKnownKey takes away a key that is there with the value. It keeps the string.
+// dropKnownKey deletes a key that is known to exist with the value sealed. It retains the string key.
 func (a *applier) dropKnownKey(key string, sealed []byte) {
 	a.st.keys--
 	a.st.keySum -= keyHash(sealed)

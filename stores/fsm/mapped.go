@@ -16,15 +16,15 @@ import (
 	"github.com/quorate/quorate/stores/fsm/runs"
 )
 
-// The state file is mapped into memory. Whatever reads it, on whichever goroutine, does so in
-// guard, and begins its transactions with begin: a file that was cut short, or a disk that fails,
-// then costs this replica and not the node.
+// The state file is memory-mapped. All code that reads it, on any goroutine, runs inside guard and starts
+// its transactions with begin. A truncated file or a failing disk then stops only this replica, not the
+// node.
 
-// guard turns a panic, which is what bbolt makes of a page that makes no sense, into ErrPanic, and
-// memory that cannot be read into ErrDamaged.
+// guard turns a panic, which is how bbolt reacts to a corrupt page, into ErrPanic, and a memory fault into
+// ErrDamaged.
 func guard(fn func() error) error {
 	err := boltfile.Guard(fn)
-	p, panicked := err.(*boltfile.PanicError) // no other error has one in it
+	p, panicked := err.(*boltfile.PanicError) // a PanicError is never wrapped
 	switch {
 	case !panicked:
 		return err
@@ -34,8 +34,8 @@ func guard(fn func() error) error {
 	return fmt.Errorf("%w: %w", ErrPanic, p)
 }
 
-// openBolt opens a state file. One that bbolt cannot use, or that was cut short, is ErrDamaged. After
-// any other error, that it is in use or that there are no rights, nothing is known of the content.
+// openBolt opens a state file. It returns ErrDamaged if bbolt cannot use the file or the file is truncated.
+// Any other error, such as a locked file or denied permission, implies nothing about the content.
 func openBolt(path string, opts *bolt.Options) (db *bolt.DB, err error) {
 	opts.Timeout, opts.OpenFile = lockWait, boltfile.Open
 	err = guard(func() (err error) {
@@ -58,10 +58,10 @@ func openBolt(path string, opts *bolt.Options) (db *bolt.DB, err error) {
 func FullLength(path string) bool { return boltfile.Whole(path) }
 
 // begin is db.Begin that fails when the file's header cannot be read. The map must not be replaced
-// meanwhile, which f.file sees to.
+// meanwhile, which f.file ensures.
 //
-// A transaction that is begun is ended by Rollback, which reads nothing. bbolt's Update reads the
-// free list when its function panics, with the same end, so it is not used.
+// The caller must end the transaction with Rollback, which reads nothing. bbolt's Update is avoided because
+// it reads the free list when its function panics, and that read can fault as well.
 func begin(db *bolt.DB, writable bool) (tx *bolt.Tx, err error) {
 	err = guard(func() (err error) {
 		tx, err = boltfile.Begin(db, writable)
@@ -88,8 +88,8 @@ func within(db *bolt.DB, writable bool, fn func(tx *bolt.Tx) error) error {
 	})
 }
 
-// checkLength refuses a file that was removed or cut short since it was opened. Once more is written
-// to a short one, it is as long as before, with zeros where something was.
+// checkLength refuses a file that was removed or truncated since it was opened. A later write would extend
+// a truncated file to its old length, with zeros in place of the lost data.
 func checkLength(path string, tx *bolt.Tx) error {
 	info, err := os.Stat(path)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -206,7 +206,7 @@ func (d *disk) candidates(hash uint64, fn func(position uint64) (more bool, err 
 	return nil
 }
 
-// idEntry is where an event with an id of the hash is.
+// idEntry maps the hash of an event id to the event's position.
 type idEntry struct{ hash, position uint64 }
 
 func (e idEntry) key() []byte {

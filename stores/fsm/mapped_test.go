@@ -44,7 +44,7 @@ func lengths(size int64) []int64 {
 	return []int64{1, page - 1, page, page + 100, 2 * page, 3 * page, size / 4, size / 2, size/2 + 100, size - 5*page, size - 1}
 }
 
-// A file that is cut short while nobody has it open is refused, at every length, and once and
+// A file that is cut short while it is closed is refused, at every length, and once and
 // again.
 func TestAShortFileIsNotOpened(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "state.db")
@@ -80,7 +80,7 @@ func TestAShortFileIsNotOpened(t *testing.T) {
 	f.Close()
 }
 
-// A file that is cut short while it is in use ends nothing but its machine, whoever reads it, and
+// A file that is cut short while it is in use ends nothing but its machine, whichever goroutine reads it, and
 // the machine can be closed.
 func TestAFileCutShortInUse(t *testing.T) {
 	whole := api.Query{Items: []api.QueryItem{{Types: []string{"T"}}}}

@@ -2,27 +2,26 @@ package fsm
 
 import "strings"
 
-// memtable is what was applied above some state and is not on disk yet. The one that is active
-// belongs to the goroutine that applies; readers see of it what was published: shown and heads,
-// under the FSM's mu, and tags, see tagIndex, whose lock also guards ids and twins. Once it is
-// frozen nothing in it changes any more.
+// memtable holds what was applied on top of some state and is not on disk yet. The active memtable belongs
+// to the applying goroutine. Readers see only its published part: shown and heads under the FSM's mu, and
+// tags under the tagIndex's lock, which also guards ids and twins. A frozen memtable never changes.
 type memtable struct {
-	layer          // with what is being applied
-	shown    layer // with what was published
+	layer          // includes the batch that is being applied
+	shown    layer // includes only published batches
 	ids      map[uint64]uint64
-	twins    []idEntry // ids whose hash another id in ids has
+	twins    []idEntry // entries whose hash is already in ids
 	heads    map[string]*head
 	tags     tagIndex
-	keys     *keyMap // what was put and what is gone; nil: nothing
-	touched  bool    // keys has what was not published
-	arena    []byte  // records are cut from it
-	unsynced uint64  // bytes held, nearly
+	keys     *keyMap // keys that were put or deleted; nil if there are none
+	touched  bool    // keys has unpublished changes
+	arena    []byte  // records are allocated from it
+	unsynced uint64  // approximate size in bytes
 
 	shownKeys *keyMap // keys as published; never changes
 }
 
-// layer is the events and new streams above base, in order. Both slices only grow, so a copy of the
-// struct is a view of one moment.
+// layer is the events and new streams above base, in order. Both slices only grow, so a copy of the struct
+// captures one moment.
 type layer struct {
 	base   state
 	events [][]byte // records; of position base.position+1 and so on
@@ -50,8 +49,8 @@ func newMemtable(base state) *memtable {
 	}
 }
 
-// Sizes of the pieces in which a memtable takes memory for records: small first, for a store that
-// gets an event now and then.
+// Sizes of the chunks that a memtable allocates for records. The first is small, for stores that receive
+// only an occasional event.
 const (
 	firstArena = 4 << 10
 	lastArena  = 1 << 20
@@ -69,14 +68,13 @@ func (m *memtable) room(size int) []byte {
 	return m.arena[len(m.arena):len(m.arena):cap(m.arena)]
 }
 
-// eventCost and streamCost are what an event and a stream take beside their bytes: slice headers,
-// map entries.
+// eventCost and streamCost are the overhead of an event and a stream in bytes: slice headers and map entries.
 const (
 	eventCost  = 80
 	streamCost = 200
 )
 
-// addEvent takes a record that was built in room.
+// addEvent adds a record that was built in the slice that room returned.
 func (m *memtable) addEvent(rec []byte, hash, position uint64) {
 	m.arena = m.arena[:len(m.arena)+len(rec)]
 	m.events = append(m.events, rec[:len(rec):len(rec)])
@@ -89,7 +87,7 @@ func (m *memtable) addEvent(rec []byte, hash, position uint64) {
 }
 
 func (m *memtable) addName(name string) string {
-	name = strings.Clone(name) // it lies in the entry's memory
+	name = strings.Clone(name) // it shares the entry's memory
 	m.names = append(m.names, name)
 	m.unsynced += 2*uint64(len(name)) + streamCost
 	return name
@@ -111,7 +109,7 @@ func (m *memtable) candidates(hash uint64, fn func(position uint64) (more bool, 
 	return more, err
 }
 
-// sharedCandidates is candidates for a goroutine that does not apply. m may be nil.
+// sharedCandidates is candidates for goroutines other than the applying one. m may be nil.
 func (m *memtable) sharedCandidates(hash uint64, fn func(position uint64) (more bool, err error)) (bool, error) {
 	if m == nil {
 		return true, nil
@@ -121,7 +119,7 @@ func (m *memtable) sharedCandidates(hash uint64, fn func(position uint64) (more 
 	return m.candidates(hash, fn)
 }
 
-// undo takes back everything above what was published.
+// undo reverts all unpublished changes.
 func (m *memtable) undo() {
 	last := m.shown.base.position + uint64(len(m.shown.events))
 	m.tags.mu.Lock()

@@ -20,17 +20,16 @@ var (
 	buckets = [][]byte{bucketMeta, bucketEvents, bucketNames, runs.BucketBlocks, runs.BucketFilters, bucketKeys, bucketSwept}
 )
 
-// diskFormat is raised when a file that this program writes could be read wrongly by one that knows
-// only the format before. There is no migration yet: a replica whose file has another format is set
-// aside and copied anew from its peers.
+// diskFormat is raised when a file that this program writes could be read wrongly by one that knows only
+// the previous format. There is no migration yet: a replica whose file has another format is set aside and
+// recopied from its peers.
 const diskFormat = 5
 
 // extendedFormat is the same layout, from the first command of KindExtended on. It keeps 0.2.0 from
 // opening the file: that would skip such commands, and lose postponed events.
 const extendedFormat = 6
 
-// ErrFormat is the ErrDamaged of a file that is whole, but of a format that this program does not
-// know.
+// ErrFormat is the ErrDamaged for a file that is intact but has a format that this program does not know.
 var ErrFormat = fmt.Errorf("%w: unknown disk format", ErrDamaged)
 
 var (
@@ -41,17 +40,17 @@ var (
 	keyManifest    = []byte("catalog")
 )
 
-// state is what the meta bucket says of the content:
+// state is the summary of the content that the meta bucket stores:
 //
 //	applied (8) · term (8) · position (8) · streams (8) · kinds (8) · keys (8) · trimmed (8) · CRC32C of these (4)
 type state struct {
 	applied, term uint64
 	position      uint64 // of the last event
-	streams       uint64 // how many there are; also the last stream number
+	streams       uint64 // number of streams; also the last stream number
 	kinds         uint64 // the highest kind of command that was in an entry
-	keys          uint64 // how many there are, see keys.go
-	trimmed       uint64 // how many streams have a state beside their events, see stream.go; 0: nothing is hidden anywhere
-	gone          Gone   // under a key of its own, see scrub.go
+	keys          uint64 // number of keys; see keys.go
+	trimmed       uint64 // number of streams that have a streamState; if 0, no event is hidden
+	gone          Gone   // stored under its own key; see scrub.go
 	keySum        uint64 // likewise, and read only when the file is opened; see history.go
 }
 
@@ -147,17 +146,18 @@ func check(tx *bolt.Tx, store, incarnation uint64) error {
 	return nil
 }
 
-// Extent says how far a state is.
+// Extent is the last entry and the last event of a state.
 type Extent struct {
 	Applied, Term uint64 // of the last entry whose effects it has
 	Position      uint64 // of its last event
 }
 
-// ExtentOnDisk returns how far a state file is that is not open; the zero value when there is no file.
+// ExtentOnDisk returns the extent of a state file that is not open, or the zero value if there is no file.
 // It changes nothing. The errors are those of Open.
 func ExtentOnDisk(path string, store, incarnation uint64) (e Extent, err error) {
 	info, err := os.Stat(path)
-	if errors.Is(err, os.ErrNotExist) || err == nil && info.Size() == 0 { // we died while it was made
+	// an empty file is left by a crash during creation
+	if errors.Is(err, os.ErrNotExist) || err == nil && info.Size() == 0 {
 		return e, nil
 	}
 	if err != nil {

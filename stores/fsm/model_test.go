@@ -379,7 +379,7 @@ func (m *machine) Reopen(t *rapid.T) {
 	}
 }
 
-// Move sends a snapshot to another FSM, empty or behind, and goes on with that.
+// Move sends a snapshot to another FSM, empty or behind, and continues with that.
 func (m *machine) Move(t *rapid.T) {
 	before := m.hash(t)
 	index, term, size, rc, err := m.f.OpenSnapshot()

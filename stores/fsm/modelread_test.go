@@ -214,7 +214,8 @@ func TestReadsBeyondTheEnd(t *testing.T) {
 	}
 }
 
-// Found by this test, and mended: After + 1 overflows to 0, which is taken for a missing event: a client's number makes a good replica look damaged.
+// Found by this test, and fixed: After + 1 overflows to 0, which is taken for a missing event: a client's
+// number makes a good replica look damaged.
 func TestReadAllAfterTheHighestNumber(t *testing.T) {
 	f := openNew(t)
 	mustApply(t, f, cmd("s", -2, "a", "b"))

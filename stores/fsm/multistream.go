@@ -14,7 +14,7 @@ import (
 //	numbered   stream (uvarint: its place in the list, from 0) · event as in command.go
 //	condition  1 · stream (text) · version (varint)
 //	           2 · after (uvarint) · items (uvarint) · item…; no items: every event
-//	item       types · type prefixes · tags · stream prefixes, each a count (uvarint) and so many texts
+//	item       types · type prefixes · tags · stream prefixes, each a count (uvarint) and that many texts
 //
 // Streams are listed in the order in which events first name them, so one append has one encoding.
 const (
@@ -85,7 +85,7 @@ func (a *Append) streamName(place int) string {
 	return a.Others[place-1]
 }
 
-// results returns a result for each of several streams; nil when there is one.
+// results allocates a result for each stream of an append to several streams. It returns nil for one stream.
 func (a *Append) results() []api.StreamResult {
 	if len(a.Others) == 0 {
 		return nil
@@ -93,7 +93,7 @@ func (a *Append) results() []api.StreamResult {
 	return make([]api.StreamResult, len(a.Others)+1)
 }
 
-// result notes in results where event i is.
+// result records the version and position of event i in results.
 func (a *Append) result(results []api.StreamResult, i int, version, position uint64) {
 	if results == nil {
 		return
@@ -140,8 +140,8 @@ func (d *decoder) several(body []byte) error {
 		}
 		d.event(&r, a)
 	}
-	// An append that writes nothing to a stream it lists, or that kind 1 could say, is not what
-	// Encode writes.
+	// An append that writes nothing to a stream it lists, or that kind 1 could express, is not what Encode
+	// writes.
 	if named != streams && (streams > 1 || n > 0) {
 		r.fail()
 	}

@@ -11,20 +11,20 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// Events that come from elsewhere say more than others: when they happened, and from which source
-// they are. CloudEvents are told from one another by source and id, so a sensor may count from 1 as
-// others do. Flags of the event's encoding say so:
+// Events from other systems can carry two more attributes: when they happened, and their source.
+// CloudEvents are identified by source and id together, so every sensor may count from 1. Flags in the
+// event's encoding mark the attributes:
 //
-//	flagTimed    behind the flags stands when the event happened (varint, Unix µs). The record's own
-//	             time is when the leader took it; retention goes by that
-//	flagSourced  the source is a part of what identifies the event. It is the text ce-source of its
-//	             metadata, and stands nowhere else
+//	flagTimed    the flags are followed by the time of the event (varint, Unix µs). The record's own
+//	             time is when the leader accepted it; retention uses that time
+//	flagSourced  the source is part of the event's identity. It is the string ce-source in the
+//	             metadata, and is stored nowhere else
 //
-// An event without them is identified by its id alone. So are CloudEvents of members that do not
-// know the flags; they are recognised all the same, see find.
+// An event without flagSourced is identified by its id alone. So are CloudEvents written by members that do
+// not know the flags; their retries are still recognised, see find.
 //
-// A member that does not know the flags cannot read such an event. So what carries one is a command
-// of its own kind, which holds another:
+// A member that does not know the flags cannot decode such an event. So a command that carries one is
+// wrapped in a command of a separate kind:
 //
 //	origin  kind of the other: append, several or restore (1) · its body
 const (
@@ -32,14 +32,14 @@ const (
 	flagTimed   = 16
 )
 
-// What metadata say of where an event comes from: CloudEvents' attributes, as natsbus keeps them.
+// Metadata keys for an event's source and time. They are CloudEvents attributes, as natsbus stores them.
 const (
 	metadataSource = "ce-source"
 	metadataTime   = "ce-time"
 )
 
-// member returns the text that the JSON object has under the name; empty: there is none. Every
-// replica and every version must find the same.
+// member returns the string that the JSON object has under the name, or "" if there is none. The result
+// must be identical on every replica and in every release.
 func member(object []byte, name string) string {
 	if !bytes.Contains(object, []byte(name)) { // most have none, and are not parsed
 		return ""
@@ -52,10 +52,10 @@ func member(object []byte, name string) string {
 	return text
 }
 
-// Source returns the source that the event's metadata name; empty: none.
+// Source returns the source in the event's metadata, or "" if there is none.
 func (e *EventRecord) Source() string { return member(e.Metadata, metadataSource) }
 
-// NamesOrigins reports whether the metadata of an event may say where it comes from.
+// NamesOrigins reports whether the metadata of any event may contain a source or a time.
 func (a *Append) NamesOrigins() bool {
 	for i := range a.Events {
 		if m := a.Events[i].Metadata; bytes.Contains(m, []byte(metadataSource)) || bytes.Contains(m, []byte(metadataTime)) {
@@ -65,9 +65,9 @@ func (a *Append) NamesOrigins() bool {
 	return false
 }
 
-// SetOrigins has events identified by the source that their metadata name, and keep the time that
-// these say, unless they have one already. It is for a store whose members all know KindOrigin.
-// What is no time at which an event can have happened is no more than metadata.
+// SetOrigins makes the source in each event's metadata part of its identity, and takes the event's time
+// from the metadata unless the event already has one. All members of the store must support KindOrigin. A
+// value that is not a valid event time remains ordinary metadata.
 func (a *Append) SetOrigins() {
 	for i := range a.Events {
 		e := &a.Events[i]
@@ -85,7 +85,7 @@ func (a *Append) SetOrigins() {
 // plain reports whether every member can read the event.
 func (e *EventRecord) plain() bool { return !e.Sourced && !e.Timed }
 
-// clocksDiffer is more than clocks do, in microseconds.
+// clocksDiffer is an upper bound on clock skew, in microseconds.
 const clocksDiffer = 3_600_000_000
 
 // sourceSum stands for a source where its text would take too much room.
@@ -97,7 +97,7 @@ func sumSource(source string) (s sourceSum) {
 	return s
 }
 
-// identity is what tells an event from all others, forever.
+// identity uniquely identifies an event, forever.
 type identity struct {
 	id      string
 	source  sourceSum
@@ -118,7 +118,7 @@ func (rec *record) identity() identity {
 	return rec.event.identity()
 }
 
-// hash returns the hash that leads to the event.
+// hash returns the hash under which the event is indexed.
 func (i *identity) hash() uint64 {
 	if !i.sourced {
 		return hash64(i.id)
@@ -137,7 +137,7 @@ func (e *EventRecord) called() string {
 	return fmt.Sprintf("event id %q", e.ID)
 }
 
-// origin decodes a command that holds another, and returns that one's kind.
+// origin decodes a KindOrigin command, and returns the kind of the command inside it.
 func (d *decoder) origin(body []byte) (kind byte, err error) {
 	if len(body) == 0 {
 		return 0, errMalformed
@@ -157,7 +157,7 @@ func (d *decoder) origin(body []byte) (kind byte, err error) {
 	default:
 		return kind, errMalformed
 	}
-	if err == nil && d.cmds[len(d.cmds)-1].plain() { // its own kind says it
+	if err == nil && d.cmds[len(d.cmds)-1].plain() { // a plain append must be encoded without the wrapper
 		err = errMalformed
 	}
 	return kind, err
@@ -184,12 +184,12 @@ func plainBody(body []byte) bool {
 	return !rec.event.Sourced
 }
 
-// find returns the event that e is, if it was written before; its position is 0 when there is none.
+// find returns the stored event with e's identity. The position is 0 if e was not written before.
 //
-// An event of a source is first looked for among those of its source, and then among those that are
-// identified by their ids alone: a member that does not know sources may have written it. Of one
-// that is gone, replicas may have no more than its id, the sum of its type and data, and when it
-// came: then these tell, and what happened long after that is another event.
+// An event with a source is looked up first by source and id, and then by id alone, because a member that
+// does not support sources may have written it. If the stored event is deleted, replicas may have only its
+// id, the hash of its type and data, and its arrival time. The match is then decided by those, and an event
+// that happened long after that arrival counts as a different event.
 func (a *applier) find(e *EventRecord, is *identity, hash uint64) (position uint64, rec record, err error) {
 	position, rec, err = a.lookup(is, hash)
 	if position > 0 || err != nil || !is.sourced {
@@ -221,8 +221,8 @@ func (a *applier) find(e *EventRecord, is *identity, hash uint64) (position uint
 	return position, rec, nil
 }
 
-// PositionOf returns the position of the event with the id, or 0. source is that of a CloudEvent,
-// or empty. The event may be gone from its stream.
+// PositionOf returns the position of the event with the id, or 0. source is that of a CloudEvent, or empty.
+// The event may have been deleted from its stream.
 func (f *FSM) PositionOf(id, source string) (position uint64, err error) {
 	want := identity{id: id}
 	if source != "" {

@@ -8,18 +8,18 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// What subscriptions owe beyond their lag: erasures that they have not followed, and events that
-// have failed. Both are derived when they are read. No command depends on them.
+// This file computes a subscription's outstanding work other than its lag: unacknowledged erasures and
+// failing events. Both are derived on read. No command depends on them.
 
-// Owed is what a subscription owes beyond its lag.
+// Owed is a subscription's outstanding work other than its lag.
 type Owed struct {
-	Follower api.ErasureFollower // without a State if it is neither a follower nor a view
-	Erasures uint64              // that it has not followed
+	Follower api.ErasureFollower // State is empty unless the subscription follows erasures or is a view
+	Erasures uint64              // number of unacknowledged erasures
 	Failing  uint64              // see api.SubscriptionInfo
 }
 
-// Owed returns what the subscription owes at a time, in Unix microseconds. One that does not exist
-// owes nothing.
+// Owed returns the subscription's outstanding work at now, in Unix microseconds. It returns the zero value
+// if the subscription does not exist.
 func (f *FSM) Owed(name string, now int64) (o Owed, err error) {
 	err = f.view(func(v *view) error {
 		s, err := v.subscription(name)
@@ -64,7 +64,7 @@ func (v *view) failing(s *Subscription, now int64) (n uint64, err error) {
 	return n, err
 }
 
-// follower returns how far the subscription is with the erasures up to a number.
+// follower returns the subscription's progress in acknowledging the erasures up to the number upTo.
 func (v *view) follower(s *Subscription, upTo uint64) (f api.ErasureFollower, err error) {
 	f = api.ErasureFollower{Name: s.Name, View: s.Config.View}
 	if v.sealed(followedKey(s.Name)) == nil {
@@ -84,8 +84,8 @@ func (v *view) follower(s *Subscription, upTo uint64) (f api.ErasureFollower, er
 	return f, err
 }
 
-// Followers lists, in name order, how far followers and views are with the erasures up to a number.
-// The result is never nil.
+// Followers lists, in name order, the progress of followers and views in acknowledging the erasures up to
+// the number upTo. The result is never nil.
 func (f *FSM) Followers(upTo uint64) ([]api.ErasureFollower, error) {
 	list := []api.ErasureFollower{}
 	err := f.view(func(v *view) error {
@@ -104,8 +104,8 @@ func (f *FSM) Followers(upTo uint64) ([]api.ErasureFollower, error) {
 	return list, err
 }
 
-// LongestOwing returns the follower that has owed an erasure for longest, and since when. The name
-// is empty if none owes one. Like Info, it does not count as a use of the file.
+// LongestOwing returns the follower that has had an unacknowledged erasure for longest, and since when. The
+// name is empty if there is no such follower. Like Info, it does not count as a use of the file.
 func (f *FSM) LongestOwing() (name string, since time.Time, err error) {
 	if f.Gone().Erasures == 0 || !f.MayHaveSubscriptions() {
 		return "", since, nil

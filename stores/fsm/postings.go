@@ -11,12 +11,12 @@ import (
 	"github.com/quorate/quorate/stores/fsm/runs"
 )
 
-// path is the positions that a search goes over, from low to high or back. Its steps are numbered
-// from 1 to n in the order of travel, so a search has one direction.
+// path is the range of positions that a search covers, from low to high or backward. Its steps are numbered
+// from 1 to n in the order of travel, so the search code handles only one direction.
 type path struct {
 	low, high uint64
 	back      bool
-	n         uint64 // steps; 0: there are no positions
+	n         uint64 // number of steps; 0 if the range is empty
 }
 
 func newPath(low, high uint64, back bool) path {
@@ -43,14 +43,14 @@ func (p *path) step(position uint64) uint64 {
 	return position - p.low + 1
 }
 
-// errSpent ends a search whose work is done and that is not at its end.
+// errSpent ends a search that has used up its work budget before reaching its end.
 var errSpent = errors.New("the search has used up its work")
 
-// work bounds what a search may cost. It counts steps of the search in the logical state, and never
-// what the layout of the disk makes of them, so all replicas stop at the same place.
+// work is the budget of a search. It counts steps in the logical state, independent of the disk layout, so
+// all replicas stop at the same place.
 type work struct {
 	left   int
-	chunks int // that were read from disk, for tests
+	chunks int // chunks read from disk, for tests
 }
 
 func (w *work) spend(n int) error {
@@ -62,8 +62,8 @@ func (w *work) spend(n int) error {
 	return nil
 }
 
-// finder finds candidates along a path. seek returns the first step from the given one on, or one
-// beyond n when there is none. Steps that are asked for never decrease. With errSpent it returns a
+// finder finds candidates along a path. seek returns the first candidate at or after the given step, or a
+// step beyond n if there is none. The steps passed to seek never decrease. With errSpent, seek returns a
 // step before which there is no candidate.
 type finder interface {
 	seek(step uint64) (uint64, error)
@@ -77,7 +77,7 @@ func (e everything) seek(step uint64) (uint64, error) { return step, e.spend(1) 
 // either finds what any of its finders finds.
 type either struct {
 	of []finder
-	at []uint64 // where each is; 0: it was not asked yet
+	at []uint64 // current step of each finder; 0 before its first seek
 }
 
 func (e *either) seek(step uint64) (uint64, error) {
@@ -97,7 +97,7 @@ func (e *either) seek(step uint64) (uint64, error) {
 	return slices.Min(e.at), nil
 }
 
-// all finds what all of its finders find, by leaps: each goes at once to where another one is.
+// all finds the intersection of its finders. Each finder skips directly to the step that another has reached.
 type all []finder
 
 func (a all) seek(step uint64) (uint64, error) {
@@ -114,17 +114,17 @@ func (a all) seek(step uint64) (uint64, error) {
 	return step, nil
 }
 
-// postings finds the events that have a hash: in the runs on disk, which follow one another, then
-// in the memtables; back the other way round.
+// postings finds the events that are indexed under a hash: first in the runs on disk, which cover
+// consecutive ranges, then in the memtables. A backward search uses the reverse order.
 type postings struct {
 	v    *view
 	path *path
 	work *work
 	hash uint64
 
-	runs  []*runs.Run // that are still to be looked at, in the order of travel
+	runs  []*runs.Run // runs still to be searched, in the order of travel
 	it    *runs.Iterator
-	chunk []uint64 // the positions at hand, ascending; not in any order beyond what was asked for
+	chunk []uint64 // the current chunk's positions, ascending; it may extend beyond the requested range
 	room  []uint64
 }
 
@@ -158,7 +158,7 @@ func (s *postings) seek(step uint64) (uint64, error) {
 	return s.path.step(at), nil
 }
 
-// inChunk looks for the first position along the path among those at hand.
+// inChunk returns the first position in the current chunk that is at or beyond position along the path.
 func (s *postings) inChunk(position uint64) (uint64, bool) {
 	i := sort.Search(len(s.chunk), func(i int) bool { return s.chunk[i] >= position })
 	if s.path.back && (i == len(s.chunk) || s.chunk[i] > position) {
@@ -170,7 +170,7 @@ func (s *postings) inChunk(position uint64) (uint64, bool) {
 	return s.chunk[i], true
 }
 
-// forward returns the first position from the given one on; 0: there is none.
+// forward returns the first posting at or after the position, or 0 if there is none.
 func (s *postings) forward(position uint64) (uint64, error) {
 	end := s.v.diskEnd()
 	for position <= end && len(s.runs) > 0 {
@@ -204,9 +204,9 @@ func (s *postings) forward(position uint64) (uint64, error) {
 	return s.chunk[0], nil
 }
 
-// loadChunk makes the chunk at hand the first one of the run that ends at or behind the position.
+// loadChunk loads the run's first chunk that ends at or after the position.
 func (s *postings) loadChunk(r *runs.Run, position uint64) (bool, error) {
-	if s.it != nil { // mostly it is the next one
+	if s.it != nil { // usually it is the next chunk
 		if err := s.it.Next(); err != nil {
 			return false, err
 		}
@@ -223,8 +223,8 @@ func (s *postings) loadChunk(r *runs.Run, position uint64) (bool, error) {
 	return s.decode()
 }
 
-// open places the iterator at the first chunk of the run that ends at or behind the position. It is
-// nil when the run surely has nothing of the hash.
+// open places the iterator at the run's first chunk that ends at or after the position. It leaves the
+// iterator nil if the run's filter excludes the hash.
 func (s *postings) open(r *runs.Run, position uint64) (err error) {
 	s.it = nil
 	ok, err := s.v.disk.runs.MayHold(r, s.hash)
@@ -235,7 +235,7 @@ func (s *postings) open(r *runs.Run, position uint64) (err error) {
 	return err
 }
 
-// decode makes the iterator's entry the chunk at hand, if it is one of the hash.
+// decode makes the iterator's entry the current chunk, if the entry has the hash.
 func (s *postings) decode() (found bool, err error) {
 	s.chunk = nil
 	if !s.it.OK || binary.BigEndian.Uint64(s.it.Key) != s.hash {
@@ -247,7 +247,8 @@ func (s *postings) decode() (found bool, err error) {
 	return err == nil, err
 }
 
-// backward returns the last position up to the given one; 0: there is none from the path's low on.
+// backward returns the last posting at or before the position, or 0 if there is none at or above the path's
+// low end.
 func (s *postings) backward(position uint64) (uint64, error) {
 	for _, o := range []struct {
 		terms *tagIndex
@@ -264,7 +265,7 @@ func (s *postings) backward(position uint64) (uint64, error) {
 		if s.runs[0].Last < s.path.low {
 			return 0, nil
 		}
-		if len(s.runs) > 1 && s.runs[1].Last >= position { // all of this run lies behind
+		if len(s.runs) > 1 && s.runs[1].Last >= position { // the whole run is after the position
 			continue
 		}
 		if s.it == nil {
@@ -284,7 +285,7 @@ func (s *postings) backward(position uint64) (uint64, error) {
 				}
 			}
 		}
-		for { // the chunk at hand lies behind the position, and so may some before it when the search leaps
+		for { // the current chunk is after the position, and so may earlier ones be if the search skipped ahead
 			if err := s.it.Prev(); err != nil {
 				return 0, err
 			}
@@ -298,7 +299,7 @@ func (s *postings) backward(position uint64) (uint64, error) {
 			if at, ok := s.inChunk(position); ok {
 				return at, nil
 			}
-			if s.chunk[0] > position { // a leap: look for the place instead of going there
+			if s.chunk[0] > position { // the search skipped ahead: seek instead of stepping chunk by chunk
 				if err := s.open(s.runs[0], position); err != nil || s.it == nil {
 					return 0, err
 				}
@@ -315,7 +316,7 @@ func (s *postings) backward(position uint64) (uint64, error) {
 	return 0, nil
 }
 
-// typesWith returns the types that begin with the prefix. more: there are more than limit.
+// typesWith returns the types that begin with the prefix. more reports whether there are more than limit.
 func (v *view) typesWith(prefix string, limit int) (types []string, more bool, err error) {
 	known := make(map[string]bool)
 	for _, r := range v.disk.runs.Of(runs.Types) {

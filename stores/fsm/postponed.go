@@ -8,12 +8,13 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// Events that a subscription has postponed. For the floor they are done, as parked ones are. They
-// have keys of their own until they are acknowledged or parked, each with one number (uvarint):
+// Events that a subscription has postponed. Like parked events, they count as done for the floor (see
+// Progress). They have their own keys until they are acknowledged or parked. Each value is one number
+// (uvarint):
 //
-//	l name 00 n                       how many there are; no key: none
+//	l name 00 n                       how many there are; absent if there are none
 //	l name 00 p position (8)          when it is due
-//	l name 00 t due (8) position (8)  attempts in vain
+//	l name 00 t due (8) position (8)  failed attempts
 const keyPostponed = 'l'
 
 // Postponed is an event that is not delivered before it is due.
@@ -113,8 +114,8 @@ func (k *postponements) remove(position uint64) (due int64) {
 	return due
 }
 
-// applyPostponed does what the command says of postponed events. Those that it acknowledges or
-// parks go to p.Again, where the rest of the command finds them open.
+// applyPostponed applies the command to the postponed events. Postponed events that the command
+// acknowledges or parks are moved to p.Again, so that the rest of the command treats them as open.
 func (c *SubscriptionProgress) applyPostponed(a *applier, p *Progress) error {
 	k := postponements{a: a, name: c.Name}
 	if k.count = k.get(postponedCountKey(c.Name)); k.count == 0 && len(c.Postponed) == 0 {
@@ -171,8 +172,8 @@ func (v *view) postponed(name string, from Postponed, limit int) (list []Postpon
 	return list, err
 }
 
-// Postponed lists up to limit of the subscription's postponed events by due time and position, from
-// those of from on.
+// Postponed lists up to limit of the subscription's postponed events by due time and position, starting at
+// the due time and position of from.
 func (f *FSM) Postponed(name string, from Postponed, limit int) (list []Postponed, err error) {
 	err = f.view(func(v *view) error {
 		list, err = v.postponed(name, from, limit)
@@ -191,10 +192,10 @@ func (f *FSM) Due(name string, position uint64) (due int64, err error) {
 	return due, err
 }
 
-// postponedFits reports whether a restored key is one of those above, with the others that belong
-// to it.
+// postponedFits reports whether a restored key has one of the forms above, and its related keys exist.
 func (v *view) postponedFits(key string, _ []byte) bool {
-	if v.st.kinds < KindExtended { // outside an envelope, older members may have got it too, and refuse it
+	// without the envelope, older members may have received the key too, and they refuse it
+	if v.st.kinds < KindExtended {
 		return false
 	}
 	name, rest := splitKey(key)

@@ -60,10 +60,10 @@ func checkAppend(c *Append, ids []identity) *api.Error {
 	return nil
 }
 
-// duplicate finds out whether the append was made before: all its ids, in these streams, one after
-// the other, with the same types and data. Then its first result is returned again, whatever
-// version the stream is at now; so a retry is safe forever. Anything in between is refused:
-// writing it would lose or double an event.
+// duplicate checks whether the append was applied before: all its ids exist, in the same streams,
+// consecutively, with the same types and data. If so, it returns the original result, whatever the stream's
+// current version, so a retry is always safe. A partial match is refused, because writing it would lose or
+// duplicate an event.
 func (a *applier) duplicate(c *Append) (dup *AppendResult, refused *api.Error, err error) {
 	known := 0
 	var first record
@@ -93,7 +93,7 @@ func (a *applier) duplicate(c *Append) (dup *AppendResult, refused *api.Error, e
 		}
 		want := c.streamName(c.streamOf(i))
 		switch {
-		case s.erasure > 0: // some replicas know its name no more
+		case s.erasure > 0: // some replicas have already scrubbed the stream's name
 			a.st.gone.NamedAt = a.index
 			return nil, api.ErrEventIDConflict.With("%s is that of an erased event; nothing was written; give new events new ids", e.called()), nil
 		case known != i+1:
@@ -126,8 +126,8 @@ func conflict(e *EventRecord, stream string, version uint64, what string) *api.E
 	return api.ErrEventIDConflict.With("%s is in stream %s already, at version %d, %s; nothing was written; give new events new ids", e.called(), stream, version, what)
 }
 
-// expect holds the append against the state before it: its expected version, and all of its
-// conditions. It evaluates every one of them, so that a client learns at once all that has changed.
+// expect checks the append's expected version and conditions against the state before it. It evaluates all
+// of them, so that a client learns of every failure at once.
 func (a *applier) expect(c *Append) (refused *api.Error, err error) {
 	if len(c.Conditions) == 0 && c.Expected == api.ExpectAny {
 		return nil, nil
@@ -183,7 +183,7 @@ func (a *applier) expect(c *Append) (refused *api.Error, err error) {
 	return e, nil
 }
 
-// describeFailed says in words what the first of the conditions met, and how many more there are.
+// describeFailed describes the first failed condition, and how many more failed.
 func describeFailed(failed []api.FailedCondition) string {
 	f := &failed[0]
 	var what string

@@ -9,7 +9,7 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// What becomes of a subscription's events. Commands and keys are described in subscription.go.
+// This file tracks the outcome of a subscription's events. Commands and keys are described in subscription.go.
 
 func (c *SubscriptionProgress) apply(a *applier) (any, *api.Error, error) {
 	id, p, refused, err := a.progress(c.Name)
@@ -52,7 +52,7 @@ func (c *SubscriptionProgress) apply(a *applier) (any, *api.Error, error) {
 	return p.Floor, nil, a.putProgress(c.Name, id, p)
 }
 
-// open returns those of the positions, which are ascending, that wait to be done.
+// open returns the positions in of that are not done yet. of is ascending.
 func (p *Progress) open(of []uint64, last uint64) positions {
 	var open positions
 	for _, position := range of {
@@ -73,7 +73,7 @@ func (p *Progress) finish(of positions) {
 	p.Attempts = slices.DeleteFunc(p.Attempts, func(a Attempt) bool { return of.has(a.Position) })
 }
 
-// tried notes how often events were delivered in vain.
+// tried records the number of failed deliveries of each event.
 func (p *Progress) tried(attempts []Attempt, last uint64) {
 	for _, a := range attempts {
 		if len(p.open([]uint64{a.Position}, last)) == 0 {
@@ -178,7 +178,7 @@ func (p *Progress) encode(id uint64) []byte {
 	return encodeAttempts(b, p.Attempts)
 }
 
-// decode copies what it keeps.
+// decode decodes value into p, which does not share value's memory.
 func (p *Progress) decode(name string, value []byte) (id uint64, err error) {
 	r := reader{rest: value}
 	id, p.Floor, p.Acked, p.Parked = r.uvarint(), r.uvarint(), r.uvarint(), r.uvarint()
@@ -247,7 +247,7 @@ func (r *reader) positions() positions {
 	return p
 }
 
-// after reads a distance and returns the position that lies so far behind before.
+// after reads a distance and returns before plus that distance.
 func (r *reader) after(before uint64) uint64 {
 	d := r.uvarint()
 	if d == 0 || before+d < before {

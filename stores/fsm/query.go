@@ -7,13 +7,15 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// Bounds of a search. A page of a read that has used them up ends early and says how far it came; a
-// condition is refused.
+// Limits of a search. When a read reaches them, its page ends early and reports how far it scanned. When a
+// condition reaches them, the append is refused.
 const (
-	pageWork      = 20_000 // steps a page, shared by the query's items,
-	leastWork     = 1000   // and so many more each: enough for every type and tag of an item and the largest record, so that a page always gets on
-	conditionWork = 20_000 // steps an append, for all its conditions
-	maxTypes      = 256    // types that the type prefixes of a query stand for; all conditions of an append together
+	pageWork = 20_000 // steps per page, shared by the query's items
+	// extra steps per item: enough for all its types and tags and the largest record, so that a page always
+	// makes progress
+	leastWork     = 1000
+	conditionWork = 20_000 // steps per append, for all its conditions
+	maxTypes      = 256    // types that the prefixes of a query, or of all conditions of an append, may expand to
 	recordWork    = 4096   // bytes of a record that count as one more step
 )
 
@@ -21,23 +23,23 @@ const (
 type search struct {
 	v     *view
 	item  *api.QueryItem
-	types []string // the item's types, and those that its prefixes stand for; nil: types are not looked for, the record tells
+	types []string // the item's types and expanded prefixes; nil if types are checked only against the record
 	path  *path
 	work  *work
-	from  finder                        // nil: no event can match
-	name  func(*record) (string, error) // of its stream
+	from  finder                        // nil if no event can match
+	name  func(*record) (string, error) // returns the name of a record's stream
 	sight *visibility
 
-	at      uint64 // step of the match it stands at; beyond the path's n: there is none left
-	reached uint64 // no step before this one is a match that was not given
-	spent   bool   // it cannot go on: its work is used up at reached
+	at      uint64 // step of the current match; beyond the path's n if no match is left
+	reached uint64 // all matches before this step have been returned
+	spent   bool   // the work budget ran out at reached
 }
 
-// errManyTypes says that prefixes stand for more types than are looked for one by one.
+// errManyTypes means that type prefixes expand to too many types to look up individually.
 var errManyTypes = fmt.Errorf("prefixes of more than %d types", maxTypes)
 
-// search makes a search of the item. types is how many types its prefixes may still stand for; with
-// more of them it is errManyTypes, unless scan allows a search to look at every event.
+// search creates a search for the item. types is how many more types prefixes may expand to. Beyond that,
+// search returns errManyTypes, unless scan allows it to check every event instead.
 func (v *view) search(it *api.QueryItem, p *path, w *work, types *int, see *visibility, scan bool) (*search, error) {
 	s := &search{v: v, item: it, path: p, work: w, name: see.name, sight: see}
 	var parts all
@@ -61,7 +63,7 @@ func (v *view) search(it *api.QueryItem, p *path, w *work, types *int, see *visi
 		switch {
 		case many && !scan:
 			return nil, errManyTypes
-		case many: // the record tells
+		case many: // check the type against each record instead
 			s.types = nil
 		case len(s.types) == 0:
 			return s, nil
@@ -86,8 +88,7 @@ func (v *view) search(it *api.QueryItem, p *path, w *work, types *int, see *visi
 	return s, nil
 }
 
-// next goes to the first match from the step on, or to the end when it reaches the step stop
-// without one.
+// next advances to the first match at or after step, or to the end if there is no match before the step stop.
 func (s *search) next(step, stop uint64) error {
 	for s.from != nil && step < stop {
 		s.reached = step
@@ -115,7 +116,7 @@ func (s *search) next(step, stop uint64) error {
 	return nil
 }
 
-// is reports whether the event at the step matches, as its record says.
+// is reports whether the record of the event at the step matches.
 func (s *search) is(step uint64) (bool, error) {
 	if err := s.work.spend(1); err != nil {
 		return false, err
@@ -129,7 +130,7 @@ func (s *search) is(step uint64) (bool, error) {
 	if err != nil {
 		return false, err
 	}
-	// What is gone costs no more than this, so that it is the same whether a replica still has the
+	// A deleted event costs no further work, so that the cost is equal whether a replica still has the
 	// event or only its stub.
 	if hidden, err := s.sight.hides(&rec); hidden || err != nil {
 		return false, err
@@ -149,8 +150,8 @@ func (s *search) is(step uint64) (bool, error) {
 	return false, s.explain(position, &rec)
 }
 
-// explain returns nil when the index may have led to an event that does not match: hashes are the
-// same, types or tags are not.
+// explain returns nil if a hash collision can explain why the index led to an event that does not match.
+// Otherwise it returns ErrDamaged.
 func (s *search) explain(position uint64, rec *record) error {
 	var has []uint64
 	for _, tag := range rec.event.Tags {
@@ -169,18 +170,18 @@ func (s *search) explain(position uint64, rec *record) error {
 	return fmt.Errorf("%w: terms: event %d is listed under types and tags that it does not have", ErrDamaged, position)
 }
 
-// peekRecord is decodeRecord without copying: what it returns lies in value's memory.
+// peekRecord is decodeRecord without copying: the result shares value's memory.
 func peekRecord(position uint64, value []byte) (record, error) {
 	rec, _, err := decodeChecked(position, value, true)
 	return rec, err
 }
 
-// query reads what the query selects. Forward it looks at what is behind after, backward at what is
-// before it.
+// query reads the events that the query selects: above q.After when reading forward, and below it when
+// reading backward.
 func (v *view) query(q *AllQuery) (page AllPage, err error) {
 	page = AllPage{LastPosition: v.st.position, Erasures: v.st.gone.Erasures, Applied: v.st.applied}
 	low, high := uint64(1), v.st.position
-	begin := q.After // what is said to be scanned when nothing was
+	begin := q.After // reported as Next if nothing was scanned
 	if q.UpTo > 0 && !q.Backward {
 		high = min(high, q.UpTo)
 	}
@@ -214,7 +215,7 @@ func itemsOf(q *api.Query) []api.QueryItem {
 	return q.Items
 }
 
-// match adds matches to the pager, and returns how many steps of the path are done with.
+// match adds matches to the pager, and returns how many steps of the path were completed.
 func (v *view) match(all *AllQuery, way *path, p *pager) (done uint64, err error) {
 	types, name := maxTypes, v.names()
 	see, items := v.visibility(all.Now, name), itemsOf(all.Query)
@@ -239,7 +240,7 @@ func (v *view) match(all *AllQuery, way *path, p *pager) (done uint64, err error
 			}
 		}
 		switch {
-		case barrier <= at: // also at the end, where both are beyond it
+		case barrier <= at: // also true at the end of the path, where both are beyond it
 			return barrier - 1, nil
 		case len(p.events) == p.limit:
 			return at - 1, nil
@@ -252,7 +253,7 @@ func (v *view) match(all *AllQuery, way *path, p *pager) (done uint64, err error
 		if full, err := p.add(position, value, name); full || err != nil {
 			return at - 1, err
 		}
-		if len(p.events) == p.limit { // whether there are more is for the next page
+		if len(p.events) == p.limit { // the next page finds out whether there are more
 			return at, nil
 		}
 		for _, s := range searches {
@@ -265,8 +266,8 @@ func (v *view) match(all *AllQuery, way *path, p *pager) (done uint64, err error
 	}
 }
 
-// last returns the position of the last event behind after that the query selects; 0: there is
-// none. types and w are what is left for the append's conditions.
+// last returns the position of the last event above after that the query selects, or 0 if there is none.
+// types and w are the remaining budgets for the append's conditions.
 func (v *view) last(q *api.Query, after uint64, now int64, w *work, types *int) (uint64, error) {
 	if after >= v.st.position {
 		return 0, nil
@@ -292,7 +293,7 @@ func (v *view) last(q *api.Query, after uint64, now int64, w *work, types *int) 
 	return way.position(best), nil
 }
 
-// Types lists the types that begin with the prefix. more: there are more than limit.
+// Types lists the types that begin with the prefix. more reports whether there are more than limit.
 func (f *FSM) Types(prefix string, limit int) (types []string, more bool, err error) {
 	err = f.view(func(v *view) error {
 		if err = v.whole(); err == nil {

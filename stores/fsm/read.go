@@ -11,32 +11,32 @@ import (
 // StreamQuery asks for a page of one stream.
 type StreamQuery struct {
 	From     uint64 // first version
-	FromEnd  bool   // with Backward: begin at the last version, whatever From says
+	FromEnd  bool   // with Backward: begin at the last version, ignoring From
 	Limit    int    // events, at least 1
-	MaxBytes int    // a page ends when it has so many bytes of data; it has at least one event
+	MaxBytes int    // a page ends at this many bytes of data, but has at least one event
 	Backward bool
-	Now      int64 // Unix microseconds, for maximal ages; 0: no event is too old
+	Now      int64 // Unix microseconds, for maximum ages; if 0, no event counts as expired
 
-	Since *int64     // only events that happened then or later, Unix microseconds; nil: all
-	Query *api.Query // only what it selects, by type and tags; nil: everything
+	Since *int64     // if set, only events that happened at or after this time (Unix microseconds)
+	Query *api.Query // if set, only events that it selects by type and tags
 
 	Snapshot   bool   // also the newest snapshot that is not above SnapshotAt
 	SnapshotAt uint64 // a version
-	Behind     bool   // with Snapshot: begin behind the snapshot that is found, whatever From says
+	Behind     bool   // with Snapshot: if one is found, begin after it, ignoring From
 }
 
 // AllQuery asks for a page of the store.
 type AllQuery struct {
 	After    uint64 // exclusive position: forward above it, backward below it
-	UpTo     uint64 // inclusive position at which a forward page ends; 0: the end
+	UpTo     uint64 // inclusive position at which a forward page ends; 0 for no limit
 	FromEnd  bool
 	Limit    int
 	MaxBytes int
 	Backward bool
-	Query    *api.Query // nil: everything. A page then also ends when it has looked far enough
-	Now      int64      // Unix microseconds, for maximal ages; 0: no event is too old
-	Gone     bool       // without Query: also events that are gone, as long as they are on disk
-	Since    *int64     // only events that happened then or later, Unix microseconds; nil: all
+	Query    *api.Query // nil selects everything. With a query, a page also ends when its work budget is spent
+	Now      int64      // Unix microseconds, for maximum ages; if 0, no event counts as expired
+	Gone     bool       // without Query: include deleted events that are not scavenged yet
+	Since    *int64     // if set, only events that happened at or after this time (Unix microseconds)
 
 	low uint64 // with Backward: the last position to look at
 }
@@ -48,7 +48,7 @@ type StreamPage struct {
 	Next         uint64 // From of the page that follows
 	End          bool
 	LastVersion  int64
-	Scanned      uint64 // with a Query: the stream was looked at up to this position; backward: down to it
+	Scanned      uint64 // with a Query: the position up to which (backward: down to which) the stream was scanned
 	LastPosition uint64
 	Applied      uint64
 }
@@ -57,7 +57,7 @@ type StreamPage struct {
 type AllPage struct {
 	Erasures     uint64 // of the store
 	Events       []api.Event
-	Next         uint64 // After of the page that follows; of a query also how far it has looked
+	Next         uint64 // After of the next page; with a query, also how far the store was scanned
 	End          bool
 	LastPosition uint64
 	Applied      uint64
@@ -77,7 +77,9 @@ func (f *FSM) ReadStream(stream string, q StreamQuery) (page StreamPage, err err
 			return gone
 		}
 		page = StreamPage{LastVersion: int64(h.count) - 1, LastPosition: v.st.position, Applied: v.st.applied}
-		if q.Snapshot { // of the same state as the events: one that is newer or older leaves a gap, or belongs to a former life of the stream
+		// read from the same state as the events; a snapshot from another state could leave a gap, or predate a
+		// delete of the stream
+		if q.Snapshot {
 			if page.Snapshot, err = v.snapshot(stream, q.SnapshotAt); err != nil {
 				return err
 			}
@@ -110,7 +112,7 @@ func (f *FSM) ReadStream(stream string, q StreamQuery) (page StreamPage, err err
 	return page, err
 }
 
-// scannedTo returns the position up to which a page of a stream was looked at.
+// scannedTo returns the position up to which a page of a stream was scanned.
 func (v *view) scannedTo(h *head, q *StreamQuery, page *StreamPage) (uint64, error) {
 	switch {
 	case page.End && q.Backward:
@@ -149,8 +151,8 @@ func (v *view) backward(h *head, stream string, q *StreamQuery, first uint64, se
 	}
 }
 
-// Forward reads find the positions of so many versions at a time, from the last of them to the
-// first: few at first, since a page may be full after one big event.
+// Forward reads resolve the positions of this many versions at a time, walking from the last to the first.
+// They start with few, since one large event may fill a page.
 const (
 	firstStretch = 32
 	lastStretch  = 512
@@ -175,8 +177,7 @@ func (v *view) forward(h *head, stream string, q *StreamQuery, see *visibility, 
 	return max(q.From, h.count), nil
 }
 
-// positions returns where n versions are, from the given one on. Only the fronts of records were
-// read for it.
+// positions returns the positions of n versions, starting at version. It reads only the fronts of records.
 func (v *view) positions(h *head, version, n uint64) ([]uint64, error) {
 	at, err := v.seek(h, version+n-1)
 	if err != nil {
@@ -197,8 +198,8 @@ func (v *view) positions(h *head, version, n uint64) ([]uint64, error) {
 	return positions, nil
 }
 
-// addVersion adds an event that pointers led to, unless it is gone, and holds it against what they
-// promised.
+// addVersion adds the event that pointers led to, unless it is hidden, and checks that it has the expected
+// stream and version.
 func (v *view) addVersion(h *head, stream string, version, position uint64, see *visibility, p *pager) (f front, full bool, err error) {
 	if p.full() || p.spent(see) {
 		return front{}, true, nil
@@ -318,7 +319,7 @@ func (v *view) readAll(q *AllQuery) (page AllPage, err error) {
 	return page, err
 }
 
-// each calls fn with the events from the position on, in order, until it returns false.
+// each calls fn with the events starting at the position, in order, until it returns false.
 func (v *view) each(from uint64, fn func(position uint64, value []byte) (more bool, err error)) error {
 	position := from
 	if last := min(v.disk.st.position, v.st.position); position <= last {
@@ -366,12 +367,13 @@ func (v *view) names() func(*record) (string, error) {
 // Info describes the state.
 type Info struct {
 	Streams, Events, LastPosition, Applied, Term uint64
-	DiskBytes, Bytes                             int64 // of the file; of that what is in use, with what is to be written yet
-	Restoring                                    bool  // a backup is being restored
+	// space that the file occupies; bytes in use, including unflushed data
+	DiskBytes, Bytes int64
+	Restoring        bool // a backup is being restored
 }
 
-// Info describes the state. It is for those who look at every machine now and then: it is no use of
-// the file.
+// Info describes the state. It is meant for callers that poll every FSM, so it does not count as a use of
+// the file (see Uses).
 func (f *FSM) Info() (info Info, err error) {
 	release, err := f.acquireUncounted()
 	if err != nil {
@@ -389,7 +391,7 @@ func (f *FSM) Info() (info Info, err error) {
 	return info, err
 }
 
-// measure returns what of Info is in the file, which is open and held.
+// measure returns the fields of Info that come from the file. The caller has acquired the file.
 func (f *FSM) measure() (bytes int64, restoring bool, err error) {
 	err = f.viewOpen(nil, func(v *view, _ overlaid) (err error) {
 		bytes = f.used(v.disk.tx)
@@ -405,16 +407,16 @@ type pager struct {
 	events          []api.Event
 	bytes           int
 	more            bool   // there was an event for which there was no room
-	memory          []byte // records are copied into it, and events lie there
+	memory          []byte // holds copies of the records; events point into it
 }
 
-// Sizes of the pieces in which a pager takes memory: small first, for a page of one event.
+// Sizes of the chunks that a pager allocates. The first is small, for a page of one event.
 const (
 	firstPiece = 1 << 10
 	lastPiece  = 64 << 10
 )
 
-// own copies a record, which may be bbolt's memory, into the page's. It is never written again.
+// own copies a record, which may be in bbolt's memory, into the page's memory. The copy is never overwritten.
 func (p *pager) own(value []byte) []byte {
 	if cap(p.memory)-len(p.memory) < len(value) {
 		p.memory = make([]byte, 0, max(len(value), min(lastPiece, max(firstPiece, 2*cap(p.memory)))))
@@ -430,7 +432,7 @@ func (p *pager) full() bool {
 	return p.more
 }
 
-// spent reports whether the page has passed over as many events that are gone as it may.
+// spent reports whether the page has reached its limit of skipped hidden events.
 func (p *pager) spent(s *visibility) bool {
 	p.more = p.more || s.left <= 0
 	return s.left <= 0

@@ -12,12 +12,12 @@ import (
 	"github.com/quorate/quorate/stores/fsm/runs"
 )
 
-// ErrDamaged means that what the disk holds is not what was written. The replica must be set aside
-// and copied anew; it is never repaired by guessing.
+// ErrDamaged means that what the disk holds is not what was written. The replica must be set aside and
+// recopied; it is never repaired by guessing.
 var ErrDamaged = runs.ErrDamaged
 
-// DamagedEvent is the ErrDamaged of one event's record. Another replica's can take its place, see
-// Heal.
+// DamagedEvent is the ErrDamaged for one event's record. Another replica's copy of the record can replace
+// it; see Heal.
 type DamagedEvent struct {
 	Position uint64
 	reason   string
@@ -29,7 +29,7 @@ func (e *DamagedEvent) Error() string {
 
 func (e *DamagedEvent) Unwrap() error { return ErrDamaged }
 
-// checkRecord holds a record against its own checksum, and returns that.
+// checkRecord verifies a record's checksum, and returns the checksum.
 func checkRecord(position uint64, value []byte) (sum uint32, err error) {
 	if len(value) < 4 {
 		return 0, &DamagedEvent{position, fmt.Sprintf("has %d bytes", len(value))}
@@ -41,8 +41,8 @@ func checkRecord(position uint64, value []byte) (sum uint32, err error) {
 	return got, nil
 }
 
-// ErrPanic is the ErrDamaged of a panic: bbolt's way to say that it cannot read a page, but also
-// what a bug looks like, which a request may meet at every replica.
+// ErrPanic is the ErrDamaged for a panic. bbolt panics when it cannot read a page, but a panic may also be
+// a bug, which the same request could trigger on every replica.
 var ErrPanic = fmt.Errorf("%w: panic", ErrDamaged)
 
 // A stored event:
@@ -51,11 +51,11 @@ var ErrPanic = fmt.Errorf("%w: panic", ErrDamaged)
 //	       or, of an event that was scavenged, a stub: see below
 //	front  stream number (uvarint) · version (uvarint) · how far back each of its pointers leads, in positions (uvarint each), see backpointers.go
 //
-// The position is the key, and the stream's name stands once, in names. A record is the same on
-// every replica.
+// The position is the key, and the stream's name is stored once, in the bucket names. A record is the same
+// on every replica.
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// maxPointers is what a version can have at most: 8^21 is the highest power of eight below 2^64.
+// maxPointers is the most pointers that a version can have: 8^21 is the highest power of eight below 2^64.
 const maxPointers = 22
 
 // front is the beginning of a record.
@@ -71,7 +71,7 @@ type record struct {
 	version uint64
 	time    int64
 	event   EventRecord
-	stub    bool      // of the event there are only the id and the sum, see below
+	stub    bool      // only the event's id and sum remain; see flagStub
 	sum     uint64    // of a stub
 	source  sourceSum // of a stub whose event has one
 }
@@ -97,13 +97,14 @@ const recordOverhead = 4 + (2+maxPointers+1)*binary.MaxVarintLen64
 
 func checksum(position uint64, body []byte) uint32 {
 	sum := ^uint32(0)
-	for shift := 56; shift >= 0; shift -= 8 { // by the table: bytes for package crc32 would go to the heap
+	// uses the table directly, because a slice passed to package crc32 would escape to the heap
+	for shift := 56; shift >= 0; shift -= 8 {
 		sum = castagnoli[byte(sum)^byte(position>>shift)] ^ sum>>8
 	}
 	return crc32.Update(^sum, castagnoli, body)
 }
 
-// readFront takes the front off the reader.
+// readFront decodes the front of a record.
 func (r *reader) readFront(position uint64) (f front) {
 	f.stream, f.version = r.uvarint(), r.uvarint()
 	f.n = pointers(f.version)
@@ -118,8 +119,8 @@ func (r *reader) readFront(position uint64) (f front) {
 	return f
 }
 
-// decodeFront reads only the front and does not look at the checksum: what it says is a guess until
-// the record it leads to was decoded and held against it.
+// decodeFront decodes only the front and does not verify the checksum. The result is unconfirmed until the
+// record that it points to has been decoded and checked against it.
 func decodeFront(position uint64, value []byte) (front, error) {
 	if len(value) < 4 {
 		return front{}, fmt.Errorf("%w: event %d has %d bytes", ErrDamaged, position, len(value))
@@ -132,7 +133,7 @@ func decodeFront(position uint64, value []byte) (front, error) {
 	return f, nil
 }
 
-// decodeRecord copies what it returns: value may be bbolt's memory.
+// decodeRecord decodes a copy of value, which may be in bbolt's memory.
 func decodeRecord(position uint64, value []byte) (record, error) {
 	rec, _, err := decodeWhole(position, value)
 	return rec, err
@@ -142,8 +143,8 @@ func decodeWhole(position uint64, value []byte) (record, front, error) {
 	return decodeChecked(position, bytes.Clone(value), false)
 }
 
-// decodeChecked checks and decodes a record. Slices of the result lie in value's memory, and with
-// share strings do too.
+// decodeChecked verifies and decodes a record. Slices in the result share value's memory, and so do strings
+// if share is set.
 func decodeChecked(position uint64, value []byte, share bool) (record, front, error) {
 	if _, err := checkRecord(position, value); err != nil {
 		return record{}, front{}, err
@@ -195,17 +196,16 @@ func parseU64(b []byte) uint64 {
 	return binary.BigEndian.Uint64(b)
 }
 
-// Of an event that is gone, scavenging leaves a stub in the place of its record. It keeps what
-// others lead through (front), what makes retries safe (id) and what a retry is held against (sum
-// of type and data):
+// Scavenging replaces the record of a deleted event with a stub. The stub keeps the pointers that lead to
+// other events (front), the id that makes retries safe, and the hash of type and data that a retry is
+// compared with (sum):
 //
 //	stub   CRC32C (4) as of a record · front · time (varint) · flagStub (1) · id (text) · sum (8) · of an event that is identified by its source too: sum of that (16)
 //
-// What the stub of a record is follows from the record alone, so replicas can be compared whether
-// they have the one or the other.
+// A stub is derived from the record alone, so replicas can be compared whether they have the record or its stub.
 const flagStub = 4
 
-// sum is 64 bits of what a retry of the event must have in common with it.
+// sum returns a 64-bit hash of the fields that a retry of the event must match.
 func (e *EventRecord) sum() uint64 {
 	var flags byte
 	if e.JSON {
@@ -253,8 +253,8 @@ func (rec *record) appendStub(b []byte, position uint64, f *front, is identity) 
 	return b
 }
 
-// looksLikeStub is for readers to which most records are none: it does not look at the checksum, so
-// what it says is a guess until the record is decoded.
+// looksLikeStub is a quick test for readers that expect few stubs. It does not verify the checksum, so the
+// result is unconfirmed until the record is decoded.
 func looksLikeStub(position uint64, value []byte) bool {
 	r := reader{rest: value[min(4, len(value)):]}
 	r.readFront(position)
@@ -262,7 +262,7 @@ func looksLikeStub(position uint64, value []byte) bool {
 	return len(r.rest) > 0 && r.rest[0] == flagStub
 }
 
-// readStub takes what comes after a stub's time off the reader.
+// readStub decodes the part of a stub that follows the time.
 func (rec *record) readStub(r *reader) {
 	r.byte()
 	rec.stub = true
@@ -279,8 +279,8 @@ func (rec *record) readStub(r *reader) {
 	}
 }
 
-// same reports whether a retry of the event could be e. gone says that the event is, in the
-// replicated state: then only sums are compared, on every replica.
+// same reports whether e could be a retry of the event. gone means that the event is deleted in the
+// replicated state; every replica then compares only the sums.
 func (rec *record) same(e *EventRecord, gone bool) bool {
 	switch {
 	case rec.stub:

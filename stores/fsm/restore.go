@@ -10,19 +10,18 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// Restoring a backup into an empty store. A restore begins, takes pages of events and of keys that
-// follow one another, and ends when their counts and digests are right. From its beginning to its
-// end the store takes nothing else and says so to whoever reads, so half a store is never taken for
-// a whole one. The command:
+// Restoring a backup into an empty store. A restore begins, accepts consecutive pages of events and keys,
+// and ends when their counts and digests match. In between, the store accepts no other writes and refuses
+// reads, so a partly restored store is never mistaken for a complete one. The command:
 //
 //	restore  op (1) · restore (text) · page (bytes) · events (uvarint) · keys (uvarint) · digest of events (32) · digest of keys (32)
 //
-// Pages are those of api.BackupEvents and api.BackupKeys. How far it is stands under the key "z":
+// Pages are those of api.BackupEvents and api.BackupKeys. The progress is stored under the key "z":
 //
 //	z        done (1) · restore (text) · keys (uvarint) · digest of events (32) · digest of keys (32)
 //
-// which stays when it is done, so that the last step may be sent again. Ids are not looked up: they
-// are unique in the store that was backed up, and the digests say that these are its events.
+// The key remains after the restore, so that the last step can be retried. Ids are not looked up: they are
+// unique in the store that was backed up, and the digests prove that these are its events.
 const keyRestore = 'z'
 
 // What a RestoreChange does.
@@ -36,8 +35,8 @@ const (
 
 // RestoreChange is a step of a restore.
 type RestoreChange struct {
-	Origins      bool // a page of events has some that say where they come from, see origin.go
-	Extended     bool // the page has what 0.2.0 does not know; see KindExtended
+	Origins      bool // the page has events with their own source or time; see origin.go
+	Extended     bool // the page uses features unknown to 0.2.0; see KindExtended
 	Op           byte
 	Restore      string
 	Page         []byte
@@ -46,7 +45,7 @@ type RestoreChange struct {
 	KeysDigest   api.Digest
 }
 
-// RestoreResult is how far the restore is after a RestoreChange.
+// RestoreResult is the progress of the restore after a RestoreChange.
 type RestoreResult struct {
 	Position, Keys uint64
 	Done           bool
@@ -133,7 +132,7 @@ func (a *applier) putRestore(p *restoreState) error {
 	return a.putKey(string(rune(keyRestore)), b)
 }
 
-// restore returns the last restore's progress; nil: there was none.
+// restore returns the last restore's progress, or nil if there was no restore.
 func (v *view) restore() (*restoreState, error) {
 	value, err := v.key(string(rune(keyRestore)))
 	if value == nil || err != nil {
@@ -150,8 +149,8 @@ func (a *applier) restore() (*restoreState, error) {
 	return v.restore()
 }
 
-// restoring says, of a state that a restore was applied to, whether one is under way. Whoever
-// replaces the state makes it unknown.
+// Values of FSM.restoring, which caches whether a restore is in progress in a state that has applied a
+// restore command. Code that replaces the state resets it to restoringUnknown.
 const (
 	restoringUnknown = iota
 	restoringNo
@@ -189,8 +188,8 @@ func (a *applier) refuseRestoring() (*api.Error, error) {
 	return nil, nil
 }
 
-// whole refuses to read a state that is a part of a backup which is being restored. It is asked in
-// the view that is read: a restore may begin at any time in a store that is empty.
+// checkNotRestoring refuses to read a partly restored state. It must be called on the readTx that is used
+// for the read, because a restore may begin at any time in an empty store.
 func (v *view) whole() error {
 	if v.st.kinds < kindRestore {
 		return nil
@@ -256,8 +255,8 @@ type restored struct {
 	name   string
 }
 
-// events writes a page that follows what is there. One that is there already, or lies further on,
-// changes nothing: the result says where the restore is.
+// events writes a page that directly follows the stored events. A page that is already stored, or would
+// leave a gap, changes nothing; the result reports the restore's position.
 func (c *RestoreChange) events(a *applier, p *restoreState) (*api.Error, error) {
 	page, err := api.DecodeBackupEvents(c.Page)
 	if err != nil {
@@ -286,7 +285,7 @@ func (c *RestoreChange) events(a *applier, p *restoreState) (*api.Error, error) 
 		rec := appendRecord(a.o.room(len(w.Body)+recordOverhead), a.st.position, w.head, w.Time, w.Body)
 		is := w.record.identity()
 		a.o.addEvent(rec, is.hash(), a.st.position)
-		if !w.record.stub { // it was scavenged, and nobody finds it
+		if !w.record.stub { // a stub has no type or tags to index
 			a.o.unsynced += a.o.tags.add(a.st.position, &w.record.event)
 		}
 		w.head.push(a.st.position)
@@ -295,7 +294,7 @@ func (c *RestoreChange) events(a *applier, p *restoreState) (*api.Error, error) 
 	return nil, a.putRestore(p)
 }
 
-// checkRestored holds every event of the page against its stream before anything is written.
+// checkRestored checks every event of the page against its stream before anything is written.
 func (a *applier) checkRestored(page []api.BackupEvent, origins bool) (writes []restored, refused *api.Error, err error) {
 	counts := make(map[string]uint64)
 	names := restoredNames{a, counts, make(map[string]int64)}
@@ -304,7 +303,8 @@ func (a *applier) checkRestored(page []api.BackupEvent, origins bool) (writes []
 	for i := range page {
 		size += len(page[i].Body) + recordOverhead
 	}
-	trial := make([]byte, 0, size) // bodies are tried as records, so that whatever a record may hold is known here
+	// each body is decoded as a trial record, so that the record decoder decides what is valid
+	trial := make([]byte, 0, size)
 	for i := range page {
 		e := &page[i]
 		name, refused, err := names.of(e)
@@ -337,7 +337,7 @@ func (a *applier) checkRestored(page []api.BackupEvent, origins bool) (writes []
 		}
 		writes[i] = restored{BackupEvent: e, record: rec, name: name}
 	}
-	for i := range writes { // all are looked at by now, so this looks up nothing
+	for i := range writes { // all heads were loaded above, so this does not read the disk
 		if writes[i].head, err = a.head(writes[i].name); err != nil {
 			return nil, nil, err
 		}
@@ -345,9 +345,9 @@ func (a *applier) checkRestored(page []api.BackupEvent, origins bool) (writes []
 	return writes, nil, names.note()
 }
 
-// checkRestored refuses an event that nobody could have appended: a page may be made up, and what
-// is checked neither here nor by the leader (RestoreChange.Check) ends every replica later, say
-// with a type that is too long for a key, or makes pages that cannot be read.
+// checkRestored refuses an event that no client could have appended. A page may be forged, and anything
+// that is checked neither here nor by the leader (RestoreChange.Check) could later stop every replica, as
+// would a type that is too long for a key, or produce unreadable pages.
 func (rec *record) checkRestored() *api.Error {
 	e := &rec.event
 	if err := api.CheckEventID(e.ID); err != nil || rec.stub {
@@ -416,7 +416,7 @@ func (c *RestoreChange) end(a *applier, p *restoreState) (*api.Error, error) {
 	if err := notes.carryOut(a); err != nil {
 		return nil, err
 	}
-	if a.st.trimmed > 0 { // a backup has events that were gone and not scavenged yet
+	if a.st.trimmed > 0 { // the backup may contain deleted events that were not scavenged yet
 		a.st.gone.CutAt = a.index
 	}
 	p.done = true
@@ -426,12 +426,11 @@ func (c *RestoreChange) end(a *applier, p *restoreState) (*api.Error, error) {
 
 // Check sets Origins and Extended.
 //
-// It refuses a page of a backup that was made up in a way that apply lets
-// pass: with keys that end every replica when they are needed, or with what makes pages that
-// cannot be read. The leader asks before it proposes the step. It is not in apply, where older
-// members of a cluster would go on with what newer ones refuse; and it looks at nothing but the
-// page, so nothing can change until the step is applied. What is not a page at all is left to
-// apply.
+// It refuses forged pages that apply would accept: pages with keys that would stop every replica when used,
+// or with data that would produce unreadable pages. The leader calls it before proposing the step. The
+// check is not in apply, because older members of a cluster would accept what newer ones refuse. It depends
+// only on the page, so its outcome cannot change before the step is applied. Data that cannot be decoded as
+// a page is left for apply to refuse.
 func (c *RestoreChange) Check() *api.Error {
 	switch c.Op {
 	case RestoreEvents:
@@ -463,7 +462,7 @@ func (c *RestoreChange) Check() *api.Error {
 	return nil
 }
 
-// writable reports whether JSON can say the time.
+// writable reports whether JSON can represent the time.
 func writable(micro int64) bool {
 	year := time.UnixMicro(micro).UTC().Year()
 	return year >= 0 && year <= 9999

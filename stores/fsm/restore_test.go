@@ -107,7 +107,8 @@ func filled(t *testing.T) *FSM {
 	return f
 }
 
-// Nobody reads a part of a backup, however late the restore began: whether one is under way is asked in the state that is read.
+// No read sees a partly restored backup, however late the restore began: whether one is under way is asked
+// in the state that is read.
 func TestNobodyReadsAPart(t *testing.T) {
 	f := openNew(t)
 	b := backUp(t, filled(t), "r1", 500)
@@ -265,7 +266,7 @@ func TestRestoredBackup(t *testing.T) {
 	}
 }
 
-// TestRestoreSurvives: a restore that is under way is still known after a crash, and goes on.
+// TestRestoreSurvives: a restore that is under way is still known after a crash, and continues.
 func TestRestoreSurvives(t *testing.T) {
 	b := backUp(t, filled(t), "r1", 4000)
 	path := filepath.Join(t.TempDir(), "state.db")

@@ -66,7 +66,8 @@ func TestRestoreRefusesForgedPages(t *testing.T) {
 	}
 }
 
-// What is in a page may be made up. An event that nobody could have appended is refused before anything is written; a type of 40,000 bytes ended every replica with the
+// What is in a page may be made up. An event that no client could have appended is refused before anything
+// is written; a type of 40,000 bytes ended every replica with the
 // flush, and again after each start.
 func TestRestoreRefusesEventsThatNobodyCouldAppend(t *testing.T) {
 	good := EventRecord{ID: "id", Type: "T", Tags: []string{"a:b"}, JSON: true, Data: []byte(`{"x":1}`), Metadata: []byte(`{"m":1}`)}

@@ -81,8 +81,8 @@ func (a *applier) admitNone(k *api.BackupKey) (*api.Error, error) {
 	return api.ErrRestoreRefused.With("%.40q… is not a key of a backup", k.Key), nil
 }
 
-// admitStream refuses a stream's state that this program cannot read, or according to which more
-// events are gone than the stream has. Either would count as damage later.
+// admitStream refuses a stream's state that this program cannot decode, or that marks more events as
+// deleted than the stream has. Either would count as damage later.
 func (a *applier) admitStream(k *api.BackupKey) (*api.Error, error) {
 	name := string(k.Key[1:])
 	s, err := decodeStream(k.Value)
@@ -99,9 +99,8 @@ func (a *applier) admitStream(k *api.BackupKey) (*api.Error, error) {
 	return nil, nil
 }
 
-// checkRestoredKeys refuses to end a restore with keys that this program cannot read: those of a
-// newer version, or of a file that was made up. More of what such a file may hold was refused by
-// the leader, page by page.
+// checkRestoredKeys refuses to end a restore with keys that this program cannot read, because they come
+// from a newer version or a forged file. The leader has already run further checks on each page.
 func (a *applier) checkRestoredKeys() (refused *api.Error, err error) {
 	v, err := a.view(true)
 	if err != nil {
@@ -130,7 +129,7 @@ func (*view) snapshotFits(key string, sealed []byte) bool {
 }
 
 func (v *view) subscriptionFits(key string, _ []byte) bool {
-	if len(key) == 1 { // the last id that was given
+	if len(key) == 1 { // the last assigned id
 		return true
 	}
 	s, err := v.subscription(key[1:])

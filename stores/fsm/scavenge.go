@@ -13,11 +13,10 @@ import (
 	berrors "go.etcd.io/bbolt/errors"
 )
 
-// Scavenging replaces the records of events that are gone by stubs, and gives the space to the file
-// system (holes.go). Each replica does it for itself, in steps, behind what is flushed: only
-// versions below the first one that the state on disk says are gone for good, for every reader
-// there is and every state that can follow. How far it came is kept beside, in the same transaction
-// as the stubs, and is no part of the logical state:
+// Scavenging replaces the records of deleted events with stubs, and returns the space to the file system
+// (holes.go). Each replica scavenges independently, in steps, and uses only the flushed state: a version
+// below the stream's first version on disk is permanently deleted for every current reader and every future
+// state. Progress is stored in the same transaction as the stubs, and is not part of the logical state:
 //
 //	swept  stream → version (uvarint) · CRC32C: of this stream, versions below it are stubs, and no others
 var bucketSwept = []byte("swept")
@@ -29,35 +28,36 @@ const (
 	sweepKeys   = 10_000 // streams looked at
 )
 
-// sweep is what scavenging and expiry know between their steps. It is lost with Close, which
-// costs a look at the streams that have a state.
+// sweep holds the state of scavenging and expiry between steps. It is lost on Close, so after reopening,
+// all streams that have a state are scanned again.
 type sweep struct {
-	cuts     atomic.Uint64 // counts batches that changed a stream's state
-	thorough atomic.Uint64 // until a round is done that began at this count or later, all is worth it
-	renewed  atomic.Bool   // the file is another one than that which GiveBack knows
-	limit    int           // records of a step; set before the first one
-	least    int64         // as holesAt
+	cuts atomic.Uint64 // counts batches that changed a stream's state
+	// even small ranges are scavenged until a round completes that began at this value of cuts or later
+	thorough atomic.Uint64
+	renewed  atomic.Bool // the file was replaced since GiveBack last examined it
+	limit    int         // records per step; set before the first step
+	least    int64       // as holesAt
 
-	found atomic.Pointer[expiry] // by the last look at all streams; it does not change any more
+	found atomic.Pointer[expiry] // result of the last scan of all streams; immutable
 
 	mu    sync.Mutex // held for a step of scavenging or expiry, and by Heal; guards what follows. Taken before file
-	after string     // the stream that the last step came to; empty: from the first one
+	after string     // the stream that the last step reached; empty to start at the first stream
 	round uint64     // cuts when the round began
 	done  uint64     // cuts at the beginning of the last round that was completed
-	holes int64      // where GiveBack goes on in the file
+	holes int64      // file offset at which GiveBack resumes
 
 	settled bool // nothing was freed since GiveBack had nothing to do
 
-	aged                string // the stream with which expiry goes on; round and done as above
+	aged                string // the stream at which expiry resumes; agedRound and agedDone are like round and done
 	agedRound, agedDone uint64
-	due, agedNext       int64   // when a stream can have an event that is too old: as the last round found, and as this one does so far
-	finding             *expiry // by this round
+	due, agedNext       int64   // earliest possible expiry, as found by the last round and so far by the current one
+	finding             *expiry // result of the current round so far
 }
 
 // Scavenged is what a step did.
 type Scavenged struct {
-	Events int // whose records were replaced
-	Bytes  int // by so many bytes less
+	Events int // records replaced
+	Bytes  int // bytes saved
 	More   bool
 }
 
@@ -67,14 +67,14 @@ type cut struct {
 	stub     []byte
 }
 
-// Scavenge makes a step. While it says that there is more, the next step should follow. Readers and
-// appliers go on meanwhile; a flush waits for the step's commit.
+// Scavenge performs one step. The caller should repeat it while More is true. Reads and applies continue
+// meanwhile; a flush waits for the step's commit.
 //
-// We may die anywhere: a step is one transaction, and where it is lost, the next one finds the same
-// to do.
+// The process may crash at any point: a step is one transaction, and if it is lost, the next step repeats
+// the work.
 //
-// Damage in what it reads is returned as it is to any reader, and the machine goes on: all replicas
-// scavenge the same records, and may share the damage.
+// If Scavenge reads damaged data, it returns the error like any read, and the FSM keeps running: all
+// replicas scavenge the same records, and may have the same damage.
 func (f *FSM) Scavenge() (did Scavenged, err error) {
 	f.sweep.mu.Lock()
 	defer f.sweep.mu.Unlock()
@@ -85,7 +85,7 @@ func (f *FSM) Scavenge() (did Scavenged, err error) {
 		return did, nil
 	}
 	if f.sweep.after == "" {
-		if err := f.Flush(); err != nil { // what was cut up to here is to be found on disk
+		if err := f.Flush(); err != nil { // the round must find all deletions so far on disk
 			return did, err
 		}
 	}
@@ -123,8 +123,8 @@ func (f *FSM) Scavenge() (did Scavenged, err error) {
 	return did, nil
 }
 
-// Tidy reports whether Scavenge and GiveBack have nothing left to do. It reads no file, and does
-// not wait: during a step of theirs, or of Expirable, it says no.
+// Tidy reports whether Scavenge and GiveBack have nothing left to do. It reads no file, and does not wait:
+// it returns false while either of them or Expirable is running.
 func (f *FSM) Tidy() bool {
 	if f.nothingGone() {
 		return true
@@ -144,16 +144,17 @@ func (f *FSM) nothingGone() bool {
 	return f.state.trimmed == 0 || f.failed != nil || f.closed
 }
 
-// streaming reports whether somebody reads a snapshot stream: what is freed meanwhile cannot be
-// used again, so scavenging would make the file grow.
+// streaming reports whether a snapshot stream is open. Pages freed meanwhile cannot be reused, so
+// scavenging would make the file grow.
 func (f *FSM) streaming() bool {
 	f.mu.RLock()
 	defer f.mu.RUnlock()
 	return len(f.streams) > 0
 }
 
-// findCuts looks for what is to be replaced, stream by stream. after is the stream to go on behind;
-// empty: that was all. A stream with more than a step takes is left as the one to go on with.
+// findCuts finds the records to replace, stream by stream. after is the stream to resume at, or "" if the
+// round is complete. If a stream has more records than fit in one step, the next step resumes with that
+// stream.
 func (f *FSM) findCuts(did *Scavenged) (cuts []cut, swept map[string]uint64, after string, err error) {
 	tx, err := begin(f.db, false)
 	if err != nil {
@@ -164,7 +165,7 @@ func (f *FSM) findCuts(did *Scavenged) (cuts []cut, swept map[string]uint64, aft
 	if err != nil {
 		return nil, nil, "", err
 	}
-	v := view{st: d.st, disk: d} // what is flushed, and nothing above it
+	v := view{st: d.st, disk: d} // only the flushed state, without the memtables
 	swept = make(map[string]uint64)
 	last, looked := "", 0
 	until := f.sweep.thorough.Load()
@@ -196,7 +197,7 @@ func (f *FSM) findCuts(did *Scavenged) (cuts []cut, swept map[string]uint64, aft
 			swept[name] = to
 		}
 		if to < s.first {
-			after = name // a step begins with the stream that it goes on behind, so it comes back to this one
+			after = name // the next step's scan includes after, so it returns to this stream
 			return false, nil
 		}
 		last = name
@@ -205,9 +206,8 @@ func (f *FSM) findCuts(did *Scavenged) (cuts []cut, swept map[string]uint64, aft
 	return cuts, swept, after, err
 }
 
-// worth reports whether versions from swept up to first are enough to be replaced. Where a limit
-// cuts a little with every append, little would be replaced often, and each time pages be written
-// for it.
+// worth reports whether there are enough versions from swept up to first to be worth replacing. A maximum
+// count deletes a few events with every append, and replacing them right away would write pages each time.
 func (s *streamState) worth(swept uint64, thorough bool) bool {
 	n := s.first - min(swept, s.first)
 	if thorough || s.deleted || s.tombstoned || s.maxCount == 0 {
@@ -216,8 +216,8 @@ func (s *streamState) worth(swept uint64, thorough bool) bool {
 	return n >= min(64, s.maxCount)
 }
 
-// cuts adds what replaces versions from to first of the stream, until the step is full. to is the
-// version up to which it came.
+// cuts appends stubs for the stream's versions in [from, first), until the step is full. to is the first
+// version that it did not reach.
 func (v *view) cuts(name string, from, first uint64, limit int, cuts []cut, did *Scavenged) (_ []cut, to uint64, err error) {
 	h, err := v.disk.head(name)
 	if err != nil {
@@ -264,7 +264,7 @@ func (f *FSM) replace(cuts []cut, swept map[string]uint64) error {
 	slices.SortFunc(cuts, func(a, b cut) int { return cmp.Compare(a.position, b.position) })
 	f.flushing.Lock()
 	defer f.flushing.Unlock()
-	err := f.failure() // a commit of which nobody knows what became, maybe
+	err := f.failure() // the failure may be a commit with an unknown outcome
 	if err == nil {
 		err = guard(func() error { return f.writeStubs(cuts, swept) })
 	}
@@ -282,11 +282,11 @@ func (f *FSM) writeStubs(cuts []cut, swept map[string]uint64) error {
 	}
 	defer tx.Rollback() // does nothing after the commit
 	events := tx.Bucket(bucketEvents)
-	events.FillPercent = 1 // pages that are less than half full are joined
+	events.FillPercent = 1 // pages that are less than half full are merged
 	var key [8]byte
 	for _, c := range cuts {
 		binary.BigEndian.PutUint64(key[:], c.position)
-		if err := events.Delete(key[:]); err != nil { // only pages from which something was deleted are joined
+		if err := events.Delete(key[:]); err != nil { // only pages from which something was deleted are merged
 			return err
 		}
 		if err := events.Put(key[:], c.stub); err != nil {
@@ -306,7 +306,7 @@ func (f *FSM) writeStubs(cuts []cut, swept map[string]uint64) error {
 		return err
 	}
 	f.applying.Lock()
-	f.dropReader() // it keeps pages from being used again
+	f.dropReader() // its transaction prevents pages from being reused
 	f.applying.Unlock()
 	f.sweep.settled = false
 	f.cfg.OnApplied()
@@ -331,9 +331,9 @@ func (d *disk) swept(stream string) (uint64, error) {
 	return version, nil
 }
 
-// verifyGone checks the states of streams against their heads, and that stubs stand where it was
-// swept and nowhere else. Those that came with a backup stand anywhere: a restore to a point in
-// time may undo a delete without having all of its events.
+// verifyGone checks the states of streams against their heads, and that exactly the swept versions are
+// stubs. Stubs from a backup may be anywhere, because a restore to a point in time may undo a delete
+// without having all of its events.
 func (v *view) verifyGone(heads []head) error {
 	states, swept := make([]streamState, len(heads)), make([]uint64, len(heads))
 	n := uint64(0)

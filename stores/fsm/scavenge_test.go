@@ -248,7 +248,8 @@ func TestDamagedStub(t *testing.T) {
 	}
 }
 
-// TestScavengeWaitsForReaders: while somebody reads what was before, the file is left as it is; afterwards it is given back.
+// TestScavengeWaitsForReaders: while a reader sees the old state, the file is left as it is; afterwards it
+// is given back.
 func TestScavengeWaitsForReaders(t *testing.T) {
 	f := openNew(t)
 	mustApply(t, f, bigEvents("a", 0, 1000, 4000))
@@ -349,7 +350,9 @@ func TestScavengeUnderLoad(t *testing.T) {
 	}
 	close(stop)
 	wg.Wait()
-	_, rest := scavenge(t, f) // under readers that follow one another there may be no moment in which nobody reads; space comes back when there is one
+	// under readers that follow one another there may be no moment without a reader; space comes back when
+	// there is one
+	_, rest := scavenge(t, f)
 	if swept == 0 || given+rest == 0 {
 		t.Errorf("%d records were scavenged under load, %d bytes given back under it and %d behind it", swept, given, rest)
 	}

@@ -12,8 +12,8 @@ import (
 	"github.com/quorate/quorate/internal/base/boltfile"
 )
 
-// Scrubbing takes every byte of what is gone out of the file. Two keys of the bucket meta say
-// whether that is due. They are no part of the logical state, and 0.2.0 passes over them:
+// Scrubbing removes every byte of deleted data from the file. Two keys in the bucket meta record whether a
+// scrub is due. They are not part of the logical state, and 0.2.0 ignores them:
 //
 //	gone      applied · erasures · cut at · erased at · named at (uvarint each) · CRC32C
 //	scrubbed  disk (text) · entry · erasures (uvarint each) · time (varint, Unix µs) · CRC32C
@@ -22,35 +22,35 @@ var (
 	keyScrubbed = []byte("scrubbed")
 )
 
-// Gone says by which entries something last went; 0: never.
+// Gone holds the indexes of the last entries that deleted data. An index is 0 if there was no such entry.
 type Gone struct {
-	Erasures uint64 // how many there are
+	Erasures uint64 // number of erasures
 	CutAt    uint64 // events were deleted, truncated or expired
 	ErasedAt uint64 // a stream was erased
-	NamedAt  uint64 // the entry has something of a stream that was erased before
+	NamedAt  uint64 // the entry contains data of a stream that was erased earlier
 }
 
 // Last returns the last of these entries.
 func (g Gone) Last() uint64 { return max(g.CutAt, g.Urgent()) }
 
-// Urgent returns the last one that is about an erasure.
+// Urgent returns the last of these entries that concerns an erasure.
 func (g Gone) Urgent() uint64 { return max(g.ErasedAt, g.NamedAt) }
 
-// Scrubbed says that neither the file nor the node's log has what went up to an entry.
+// Scrubbed records that data deleted up to Entry is in neither the file nor the node's log.
 type Scrubbed struct {
 	Entry, Erasures uint64
 	Time            time.Time
 }
 
-// Gone returns what has gone so far. It does not need the file.
+// Gone returns the state's Gone. It does not need the file.
 func (f *FSM) Gone() Gone {
 	f.mu.RLock()
 	defer f.mu.RUnlock()
 	return f.state.gone
 }
 
-// Scrubbed returns what the last Scrub.Finish on this disk has said of the present file. It does not
-// need the file.
+// Scrubbed returns what the last Scrub.Finish on this disk recorded for the current file. It does not need
+// the file.
 func (f *FSM) Scrubbed() Scrubbed {
 	f.mu.RLock()
 	defer f.mu.RUnlock()
@@ -82,13 +82,14 @@ func (s *state) readGone(meta *bolt.Bucket) error {
 	case s.trimmed == 0 || applied == s.applied:
 	case meta.Tx().Bucket(bucketKeys).Get(append([]byte{keyErasure}, u64(1)...)) != nil:
 		return fmt.Errorf("%w: meta: what is gone is noted for entry %d, wanted %d", ErrDamaged, applied, s.applied)
-	default: // Data of 0.2.0: it does not note its cuts. A log always keeps its last entry.
+	default: // Data of 0.2.0: that release does not record its deletions. A log always keeps its last entry.
 		s.gone.CutAt = s.applied - 1
 	}
 	return nil
 }
 
-// readScrubbed returns nothing of a file that another disk has scrubbed: this node's log was not.
+// readScrubbed returns the zero value for a file that was scrubbed on another disk, because this node's log
+// was not scrubbed with it.
 func readScrubbed(meta *bolt.Bucket, disk string) Scrubbed {
 	value, err := unseal(keyScrubbed, meta.Get(keyScrubbed))
 	if r := (reader{rest: value}); err == nil && r.text() == disk {
@@ -97,27 +98,28 @@ func readScrubbed(meta *bolt.Bucket, disk string) Scrubbed {
 	return Scrubbed{}
 }
 
-// Why a Scrub does not get on.
+// Reasons why a Scrub cannot make progress.
 var (
-	ErrBeingSent = errors.New("the state is being sent to another node") // it goes on afterwards
+	ErrBeingSent = errors.New("the state is being sent to another node") // the Scrub can continue afterwards
 	ErrReplaced  = errors.New("the state file was replaced")             // another Scrub is needed
 )
 
-// unnameStep is how many names go in one transaction.
+// unnameStep is how many names are replaced in one transaction.
 const unnameStep = 1000
 
-// Scrub takes out of the file what was gone when it began. It belongs to one goroutine. We may die
-// anywhere: each step is one transaction or touches only free pages, and the next Scrub repeats it.
+// Scrub removes from the file the data that had been deleted when the Scrub began. It belongs to one
+// goroutine. The process may crash at any point: each step is one transaction or touches only free pages,
+// and the next Scrub repeats it.
 type Scrub struct {
 	Gone
 	f       *FSM
 	file    uint64 // FSM.files at the beginning
-	round   uint64 // a round of scavenging that began at this count of cuts or later finds all
-	unnamed uint64 // erasures whose names are gone
+	round   uint64 // a round of scavenging that began at this value of sweep.cuts or later finds everything
+	unnamed uint64 // number of erasures whose stream names have been removed
 	wiped   bool
 }
 
-// Scrub begins one.
+// Scrub starts a scrub.
 func (f *FSM) Scrub() *Scrub {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -125,7 +127,7 @@ func (f *FSM) Scrub() *Scrub {
 	return &Scrub{Gone: f.state.gone, f: f, file: f.files, round: f.sweep.cuts.Add(1), unnamed: f.scrubbed.Erasures}
 }
 
-// Step does a bounded part of the work. While it says that there is more, the next should follow.
+// Step does a bounded part of the work. The caller should repeat it while More is true.
 func (s *Scrub) Step() (did Scavenged, err error) {
 	f := s.f
 	f.sweep.mu.Lock()
@@ -158,7 +160,7 @@ func (s *Scrub) hindered() error {
 	return s.f.failed
 }
 
-// Finish notes, durably, that the file is scrubbed. The caller has scrubbed the log up to s.Last().
+// Finish durably records that the file is scrubbed. The caller has scrubbed the log up to s.Last().
 func (s *Scrub) Finish(now time.Time) error {
 	if !s.wiped {
 		return errors.New("the state file is not scrubbed yet")
@@ -177,7 +179,7 @@ func (s *Scrub) Finish(now time.Time) error {
 	return err
 }
 
-// update commits what fn writes. fn reads in d, which is what was flushed. A failure ends the replica.
+// update commits what fn writes to tx. fn reads the flushed state from d. A failure stops the replica.
 func (s *Scrub) update(step string, fn func(d *disk, tx *bolt.Tx) error) error {
 	f := s.f
 	f.sweep.mu.Lock()
@@ -250,7 +252,7 @@ func (d *disk) unname(tx *bolt.Tx, alias string) (string, error) {
 	return name, errors.Join(tx.Bucket(bucketNames).Put(key, seal(key, []byte(alias))), tx.Bucket(bucketSwept).Delete([]byte(name)))
 }
 
-// wipe makes zeroes of all free pages. Flushes wait for it.
+// wipe zeroes all free pages. Flushes wait for it.
 func (s *Scrub) wipe() error {
 	f := s.f
 	f.sweep.mu.Lock()
@@ -260,7 +262,7 @@ func (s *Scrub) wipe() error {
 	if err := s.wipeUnread(); s.wiped || err != nil {
 		return err
 	}
-	if f.streaming() { // the lock would end that
+	if f.streaming() { // lockFile would abort the snapshot stream
 		return ErrBeingSent
 	}
 	// In a busy store one read overlaps the next, and bbolt never sees that no old page is in use.
@@ -301,8 +303,8 @@ func (s *Scrub) wipeUnread() error {
 	return err
 }
 
-// pagesPending has bbolt let go of the pages that no reader needs, and reports whether others are
-// left. The caller keeps commits away.
+// pagesPending makes bbolt release the pages that no reader needs, and reports whether pending pages
+// remain. The caller must prevent concurrent commits.
 func (f *FSM) pagesPending() (bool, error) {
 	f.applying.Lock()
 	f.dropReader()

@@ -9,30 +9,30 @@ import (
 	"github.com/quorate/quorate/internal/base/watch"
 )
 
-// Shared is what the machines of a node have together, so that what a node does at once does not
-// grow with how many machines it has. A nil Shared bounds nothing.
+// Shared holds the limits that a node's FSMs share, so that the node's concurrent work does not grow with
+// the number of FSMs. A nil Shared limits nothing.
 type Shared struct {
 	bounds Bounds
-	slots  chan struct{} // holds one for each flush that is under way
+	slots  chan struct{} // holds a token for each flush in progress
 
-	unflushed atomic.Int64  // bytes in the memtables of all machines
-	relief    chan struct{} // holds one for each machine that is flushed because that is too much
-	room      watch.Signal  // unflushed has become less, or a machine has ended
+	unflushed atomic.Int64  // bytes in the memtables of all FSMs
+	relief    chan struct{} // holds a token for each FSM that relieve is flushing
+	room      watch.Signal  // unflushed has decreased, or an FSM has stopped
 
 	mu   sync.Mutex    // guards open
-	open map[*FSM]bool // machines that are open
+	open map[*FSM]bool // FSMs that are open
 }
 
-// Bounds of a node.
+// Bounds are the limits for a whole node.
 type Bounds struct {
-	Flushes int // under way at once; at least 1
-	// Unflushed is how many bytes that are not on disk all memtables together hold before the
-	// largest are flushed at once. At twice as much appends are to be refused (see Pressure), and
-	// at four times applying waits. Above 0.
+	Flushes int // concurrent flushes; at least 1
+	// Unflushed is the total size of all memtables, in bytes, above which the largest are flushed at once.
+	// At twice this size appends should be refused (see Pressure), and at four times applying waits. It
+	// must be above 0.
 	Unflushed int64
 }
 
-// NewShared returns what machines share that keep to the bounds together.
+// NewShared returns a Shared that enforces the bounds across all FSMs that use it.
 func NewShared(bounds Bounds) *Shared {
 	return &Shared{
 		bounds: bounds, slots: make(chan struct{}, bounds.Flushes), relief: make(chan struct{}, bounds.Flushes),
@@ -40,7 +40,7 @@ func NewShared(bounds Bounds) *Shared {
 	}
 }
 
-// add notes a machine that was opened.
+// add registers an FSM that was opened.
 func (s *Shared) add(f *FSM) {
 	if s != nil {
 		s.mu.Lock()
@@ -49,7 +49,7 @@ func (s *Shared) add(f *FSM) {
 	}
 }
 
-// remove forgets a machine that is closed.
+// remove unregisters an FSM that was closed.
 func (s *Shared) remove(f *FSM) {
 	if s != nil {
 		s.mu.Lock()
@@ -58,14 +58,14 @@ func (s *Shared) remove(f *FSM) {
 	}
 }
 
-// Slot waits for a slot as a flush does, in the order of the calls, and returns what gives it back.
-// Its owner must not wait for a flush.
+// Slot waits for a flush slot, in call order, and returns a function that releases it. The holder must not
+// wait for a flush.
 func (s *Shared) Slot() (done func()) {
 	s.slots <- struct{}{}
 	return func() { <-s.slots }
 }
 
-// slot takes a slot, unless the machine waits for no other.
+// slot takes a flush slot, unless the FSM has no Shared or is Prior.
 func (f *FSM) slot() (done func()) {
 	if f.cfg.Shared == nil || f.cfg.Prior {
 		return func() {}
@@ -73,14 +73,13 @@ func (f *FSM) slot() (done func()) {
 	return f.cfg.Shared.Slot()
 }
 
-// What was applied and is not on disk is memory, and work to be done again after a crash. Each
-// machine bounds its own (maxMemtable), and the node that of all together: beyond Bounds.Unflushed
-// the largest memtables are flushed without being asked.
+// Unflushed data takes memory, and must be reapplied after a crash. Each FSM limits its own (maxMemtable),
+// and the node limits the total: above Bounds.Unflushed, the largest memtables are flushed automatically.
 
 // waitAt times Bounds.Unflushed is where applying waits, so Pressure is 1 there.
 const waitAt = 4
 
-// account notes how much the memtables hold. mu is held.
+// account records how much the memtables hold. mu is held.
 func (f *FSM) account(pending, held uint64) {
 	before := f.unsynced()
 	f.pending.Store(pending)
@@ -98,17 +97,17 @@ func (s *Shared) count(more int64) {
 	}
 }
 
-// Unflushed returns how many bytes all machines have applied that are not in their files yet.
+// Unflushed returns how many bytes all FSMs have applied that are not in their files yet.
 func (s *Shared) Unflushed() int64 { return s.unflushed.Load() }
 
-// notifyRoom has waitRoom look again.
+// notifyRoom wakes waitRoom to check again.
 func (s *Shared) notifyRoom() {
 	if s != nil {
 		s.room.Notify()
 	}
 }
 
-// pressure is Pressure of all machines together.
+// pressure is Pressure of all FSMs together.
 func (s *Shared) pressure() float64 {
 	if s == nil {
 		return 0
@@ -116,8 +115,8 @@ func (s *Shared) pressure() float64 {
 	return float64(s.unflushed.Load()) / float64(waitAt*s.bounds.Unflushed)
 }
 
-// waitRoom waits while the memtables of all machines hold too much. Flushes do not wait for those
-// who apply, so it ends.
+// waitRoom blocks while the memtables of all FSMs hold too much. It cannot deadlock, because flushes do not
+// wait for the goroutines that are blocked here.
 func (s *Shared) waitRoom(f *FSM) {
 	for s.pressure() > 1 {
 		room := s.room.Next()
@@ -136,14 +135,13 @@ func (f *FSM) ended() bool {
 	return f.failed != nil || f.closed
 }
 
-// relieve flushes the largest memtables while all together hold too much, one machine for each
-// slot.
+// relieve flushes the largest memtables while the total is too high, at most one FSM per slot.
 func (s *Shared) relieve() {
 	for s != nil && s.unflushed.Load() > s.bounds.Unflushed {
 		select {
 		case s.relief <- struct{}{}:
 		default:
-			return // it is going on
+			return // enough flushes are already running
 		}
 		f := s.largest()
 		if f == nil || !f.kick(func() { <-s.relief; s.relieve() }) {
@@ -153,8 +151,7 @@ func (s *Shared) relieve() {
 	}
 }
 
-// largest returns the machine that holds most and is not being flushed in the background; nil:
-// there is none.
+// largest returns the FSM with the most unflushed data that is not being flushed in the background, or nil.
 func (s *Shared) largest() (most *FSM) {
 	s.mu.Lock()
 	open := slices.Collect(maps.Keys(s.open))

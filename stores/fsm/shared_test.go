@@ -51,7 +51,7 @@ func inTurn(f *FSM) bool {
 	return true
 }
 
-// Whoever flushes, there are never more flushes under way than slots, and all of them come to an end.
+// Whatever starts the flushes, there are never more flushes under way than slots, and all of them come to an end.
 func TestFlushesAreBounded(t *testing.T) {
 	const slots = 2
 	shared := NewShared(Bounds{Flushes: slots, Unflushed: 1 << 30})
@@ -134,7 +134,7 @@ func TestFlushesAreBounded(t *testing.T) {
 	}
 }
 
-// A machine that waits for a slot is read and applied to, and nobody who needs its file for themselves waits.
+// A machine that waits for a slot is read and applied to, and a caller that needs its file exclusively does not wait.
 func TestWaitingForASlotHoldsNothing(t *testing.T) {
 	shared := NewShared(Bounds{Flushes: 1, Unflushed: 1 << 30})
 	f := openShared(t, shared)

@@ -16,8 +16,7 @@ import (
 	fsys "github.com/quorate/quorate/internal/base/disk"
 )
 
-// A state on its way to another replica is the bbolt file as one read transaction sees it, and a
-// trailer:
+// A snapshot sent to another replica is the bbolt file as one read transaction sees it, followed by a trailer:
 //
 //	file (size known before) · magic (8) · length of file (8) · CRC32C of file (4)
 const (
@@ -29,9 +28,9 @@ const (
 // one can be opened at once.
 var ErrSnapshotAborted = errors.New("the state file is being replaced; open the snapshot again")
 
-// OpenSnapshot streams one consistent state: everything applied when it is called. size is exact.
-// Closing the stream ends the transaction, also when only a part was read. While it is open, pages
-// that flushes free are not used again: the file grows, flushes do not wait.
+// OpenSnapshot streams one consistent state: everything applied when it is called. size is exact. Closing
+// the stream ends the transaction, even if only a part was read. While it is open, pages that flushes free
+// are not reused, so the file grows, but flushes do not wait.
 func (f *FSM) OpenSnapshot() (index, term uint64, size int64, rc io.ReadCloser, err error) {
 	if err := f.Flush(); err != nil {
 		return 0, 0, 0, nil, err
@@ -70,7 +69,8 @@ func (f *FSM) OpenSnapshot() (index, term uint64, size int64, rc io.ReadCloser, 
 		if err == nil {
 			_, err = pw.Write(trailer(n, crc))
 		}
-		if errors.Is(err, io.EOF) || errors.Is(err, syscall.EIO) { // of the file, which is read here and not mapped
+		// errors from the file, which WriteTo reads directly and not through the map
+		if errors.Is(err, io.EOF) || errors.Is(err, syscall.EIO) {
 			err = fmt.Errorf("%w: the state file cannot be read: %w", ErrDamaged, err)
 			f.fail(err)
 		}
@@ -104,8 +104,7 @@ func (f *FSM) addStream(s *snapshotStream) error {
 	return nil
 }
 
-// lockFile takes file for itself. Readers end soon; snapshot streams are as slow as a peer, so they
-// are aborted.
+// lockFile locks file exclusively. Reads end soon, but snapshot streams are as slow as a peer, so it aborts them.
 func (f *FSM) lockFile() (unlock func()) {
 	f.mu.Lock()
 	f.replacing++
@@ -122,15 +121,16 @@ func (f *FSM) lockFile() (unlock func()) {
 	}
 }
 
-// bbolt cannot map more of the file while a read transaction is open, and while a flush waits for
-// that, readers wait too. So much more address space is reserved than the file needs (it is not
-// memory: of 128 TiB, thirty thousand stores take a half), and when that nears its end the file is
-// closed and opened with more, between two flushes.
+// bbolt cannot map more of the file while a read transaction is open, and while a flush waits for that,
+// readers wait too. So the FSM reserves much more address space than the file needs. This costs no memory,
+// and thirty thousand stores take half of the available 128 TiB. When the file nears the end of the
+// reservation, it is reopened with a larger one, between two flushes.
 const (
 	minReserve   = 2 << 30
-	leastReserve = 256 << 20 // where the system does not give as much
+	leastReserve = 256 << 20 // lower limit if the system refuses minReserve
 	reserveTimes = 4
-	reserveSlack = 1 << 30 // more than the merges of a flush write, and than is applied between the look at the map and the flush
+	// more than a flush's merges write, and more than is applied between the size check and the flush
+	reserveSlack = 1 << 30
 )
 
 // reserve returns how much address space the file at the path gets.
@@ -166,10 +166,10 @@ func (f *FSM) acquireRoomy() (release func(), err error) {
 	return f.acquire()
 }
 
-// grow opens the file anew with more address space.
+// grow reopens the file with more address space.
 func (f *FSM) grow() error {
 	defer f.lockFile()()
-	if f.db == nil || !f.mapShort() { // closed, or another flush did
+	if f.db == nil || !f.mapShort() { // closed, or another flush has already grown it
 		return nil
 	}
 	return f.reopen(f.cfg.Path)
@@ -203,7 +203,7 @@ func (f *FSM) reopen(path string) error {
 		f.mu.Lock()
 		f.active, f.frozen, f.dirty = nil, nil, false
 		f.account(0, 0)
-		f.restoring.Store(restoringUnknown) // before anybody sees the state
+		f.restoring.Store(restoringUnknown) // before any reader sees the state
 		f.files, f.scrubbed = f.files+1, file.scrubbed
 		f.announce(file.st)
 		f.cfg.OnErasure()
@@ -220,20 +220,20 @@ func trailer(length int64, crc hash.Hash32) []byte {
 	return binary.BigEndian.AppendUint32(b, crc.Sum32())
 }
 
-// Restore replaces the state by one that OpenSnapshot streamed. A stream that is cut off, damaged
-// or another store's changes nothing. A state older than the present one is ignored: what is here
-// contains it.
+// Restore replaces the state with one that OpenSnapshot streamed. A stream that is truncated, damaged or
+// from another store changes nothing. A state older than the current one is ignored, because the current
+// state includes it.
 //
-// We may die anywhere: until the rename the old file is in place, afterwards the new one is, and it
-// was synced before.
+// The process may crash at any point: before the rename the old file is in place, and after it the new
+// file, which was synced first.
 func (f *FSM) Restore(rc io.ReadCloser) error {
 	return f.restore(func(tmp string) error { return receive(f.folder, tmp, rc) })
 }
 
-// RestoreFile is Restore of a stream that was written to a file, and synced. The file becomes the
-// state file, and keeps its name beside that one until the caller removes it.
+// RestoreFile is Restore for a stream that was written to a file and synced. The file becomes the state
+// file, and also stays linked under path until the caller removes it.
 func (f *FSM) RestoreFile(path string) error {
-	if sameFile(path, f.cfg.Path) { // a crash came between this and the caller's next step
+	if sameFile(path, f.cfg.Path) { // an earlier call succeeded, and the process crashed before the caller's next step
 		return nil
 	}
 	return f.restore(func(tmp string) error { return adopt(f.folder, tmp, path) })
@@ -293,7 +293,7 @@ func receive(in fsys.Folder, path string, r io.Reader) (err error) {
 	return file.Sync()
 }
 
-// checkTrailer holds a streamed state of so many bytes against its trailer.
+// checkTrailer verifies a streamed state of size bytes against its trailer.
 func checkTrailer(file io.ReaderAt, size int64) error {
 	length := size - trailerSize
 	if length < 0 {
@@ -316,8 +316,8 @@ func checkTrailer(file io.ReaderAt, size int64) error {
 // onlyReader hides what else a reader can do, so that io.CopyBuffer uses the buffer.
 type onlyReader struct{ io.Reader }
 
-// adopt gives a streamed state in a file another name. The trailer stays at its end, where bbolt
-// writes pages when the file grows. Where a file cannot have two names it is copied.
+// adopt hard-links the streamed state at path to tmp, or copies it if linking fails. The trailer stays at
+// the end of a linked file, where bbolt overwrites it when the file grows.
 func adopt(in fsys.Folder, tmp, path string) error {
 	file, err := os.Open(path)
 	if err != nil {

@@ -244,7 +244,8 @@ func TestClosingASnapshotReleasesItsTransaction(t *testing.T) {
 	}
 }
 
-// Found by this test, and mended: bbolt cannot enlarge its memory map while a read transaction is open, and while a writer waits for that, new readers wait too. So a
+// Found by this test, and fixed: bbolt cannot enlarge its memory map while a read transaction is open, and
+// while a writer waits for that, new readers wait too. So a
 // follower that is slow to take its snapshot stops the store on the node that sends it, until it is done.
 func TestApplyWaitsForASlowSnapshot(t *testing.T) {
 	f := openNew(t)
@@ -305,7 +306,7 @@ func TestSnapshotIsOneState(t *testing.T) {
 	}
 }
 
-// Readers and waiters go on while the state is replaced.
+// Readers and waiters continue while the state is replaced.
 func TestRestoreUnderReaders(t *testing.T) {
 	source := openNew(t)
 	fill(t, source, 0, 30)

@@ -9,33 +9,34 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// What a store knows of a stream beside its events: which of them are gone, and why. The command:
+// A stream's state records which of its events are deleted, and why. The command:
 //
 //	stream  op (1) · stream (text) · expected (varint) · time (varint, Unix µs) · before (uvarint) · max age (uvarint, s) · max count (uvarint) · custom (bytes)
 //
 // and the value under the stream's key: flags (1: 1 = deleted, 2 = tombstoned) · first (uvarint) ·
 // max age · max count · custom, encoded the same · with flag 4: its erasure (uvarint).
 //
-// Versions below first are gone for good: first never moves back, and what is gone by a maximal
-// count or by a delete lies below it. Events may also be too old, which depends on the time of
-// whoever asks; now and then the leader proposes an expiry, which moves first behind them. See
-// sight. The writer of a backup relies on that, and reads first with api.BackupKey.FirstVersion.
+// Versions below first are permanently deleted: first never decreases, and events removed by a maximum
+// count or a delete are below it. Events may also have expired, which depends on the reader's clock; the
+// leader periodically proposes an expiry, which moves first past them. See visibility. The writer of a
+// backup relies on these rules, and reads first with api.BackupKey.FirstVersion.
 const keyStream = 's'
 
 // What a StreamChange does.
 const (
 	StreamDelete    = 1 // until the next append
 	StreamTombstone = 2 // forever
-	StreamTruncate  = 3 // of versions below Before
-	StreamMetadata  = 4 // is replaced
-	StreamExpire    = 5 // of events that are too old at Time, expireStep of them at most
+	StreamTruncate  = 3 // deletes the versions below Before
+	StreamMetadata  = 4 // replaces the metadata
+	StreamExpire    = 5 // deletes up to expireStep events that have expired at Time
 	StreamErase     = 6 // see erase.go
 )
 
-// expireStep is how many events one StreamExpire cuts at most: it reads them while it is applied.
+// expireStep is the most events that one StreamExpire deletes. It is limited because applying the command
+// reads them.
 const expireStep = 1000
 
-// StreamChange changes what there is of a stream beside its events.
+// StreamChange changes a stream's state.
 type StreamChange struct {
 	Op               byte
 	Stream           string
@@ -46,7 +47,7 @@ type StreamChange struct {
 	Custom           []byte // a JSON object, or nil
 }
 
-// StreamResult is what a StreamChange answers.
+// StreamResult is the result of a StreamChange.
 type StreamResult struct {
 	State   api.StreamState
 	Changed bool
@@ -81,11 +82,11 @@ func decodeStreamChange(r *reader) *StreamChange {
 
 // streamState is what is kept under a stream's key. The zero state is not kept.
 type streamState struct {
-	first               uint64 // versions below it are gone
-	deleted, tombstoned bool   // then first lies behind the last version
+	first               uint64 // versions below it are deleted
+	deleted, tombstoned bool   // if either is set, first is past the last version
 	maxAge, maxCount    uint64
 	custom              []byte
-	erasure             uint64 // its number; 0: the stream is not erased
+	erasure             uint64 // number of the erasure; 0 if the stream is not erased
 }
 
 const (
@@ -148,11 +149,10 @@ func (s *streamState) zero() bool {
 	return s.first == 0 && !s.deleted && !s.tombstoned && s.maxAge == 0 && s.maxCount == 0 && len(s.custom) == 0
 }
 
-// there reports whether a stream of so many events exists.
+// there reports whether a stream with count events exists.
 func (s *streamState) there(count uint64) bool { return count > 0 && !s.deleted && !s.tombstoned }
 
-// last returns the last version of a stream of so many events as clients see it: -1 when it does
-// not exist.
+// last returns the last version of a stream with count events as clients see it: -1 when it does not exist.
 func (s *streamState) last(count uint64) int64 {
 	if !s.there(count) {
 		return api.ExpectNoStream
@@ -160,9 +160,9 @@ func (s *streamState) last(count uint64) int64 {
 	return int64(count) - 1
 }
 
-// meets reports whether a stream of so many events is as expected. Of a deleted stream, which does
-// not exist, also its old last version is right: whoever read it before somebody deleted it may go
-// on, as in KurrentDB.
+// meets reports whether a stream with count events has the expected version. A deleted stream does not
+// exist, but also matches its old last version, so a client that read it before the delete can continue, as
+// in KurrentDB.
 func (s *streamState) meets(expected int64, count uint64) bool {
 	if meets(expected, s.last(count)) {
 		return true
@@ -170,7 +170,7 @@ func (s *streamState) meets(expected int64, count uint64) bool {
 	return s.deleted && !s.tombstoned && expected >= 0 && expected == int64(count)-1
 }
 
-// retain moves first so that only the newest maxCount of so many events stay.
+// retain moves first so that only the newest maxCount of count events stay.
 func (s *streamState) retain(count uint64) {
 	if s.maxCount > 0 && count > s.maxCount {
 		s.first = max(s.first, count-s.maxCount)
@@ -182,9 +182,9 @@ func (s *streamState) oldest(now int64) int64 {
 	return now - int64(min(s.maxAge, api.MaxMaxAge))*1_000_000
 }
 
-// api copies: custom may lie in bbolt's memory.
+// api converts the state. It copies custom, which may be in bbolt's memory.
 func (s *streamState) api(stream string, count uint64) api.StreamState {
-	if s.erasure > 0 { // a memtable does not find the head of an alias by the name
+	if s.erasure > 0 { // a memtable cannot find a head that is stored under the alias by the name
 		count = s.first
 	}
 	return api.StreamState{
@@ -193,7 +193,7 @@ func (s *streamState) api(stream string, count uint64) api.StreamState {
 	}
 }
 
-// streamState returns the state of the stream; it may lie in the view's memory.
+// streamState returns the state of the stream; it may share the readTx's memory.
 func (v *view) streamState(stream string) (streamState, error) {
 	if v.st.trimmed == 0 {
 		return streamState{}, nil
@@ -232,8 +232,8 @@ func (a *applier) putStream(stream string, s *streamState) error {
 	return a.putKey(streamKey(stream), s.encode(make([]byte, 0, 32+len(s.custom))))
 }
 
-// written does to the stream's state what an append to the stream, whose head is h now, does: a
-// deleted stream is back, and of a counted one the oldest events go.
+// written updates the stream's state after an append, given the new head h: a deleted stream exists again,
+// and a stream with a maximum count loses its oldest events.
 func (a *applier) written(stream string, h *head) error {
 	old, err := a.streamState(stream)
 	if err != nil {
@@ -269,7 +269,7 @@ func tombstoned(stream string) *api.Error {
 	return api.ErrStreamDeleted.With("stream %s was deleted forever by a hard delete; nothing was written; use another name", stream)
 }
 
-// missing says that the stream is not there for readers, and why; nil: it is.
+// missing returns the reason why readers cannot see the stream, or nil if they can.
 func missing(stream string, s *streamState, count uint64) *api.Error {
 	switch {
 	case s.erasure > 0:
@@ -294,8 +294,8 @@ func (c *StreamChange) check() *api.Error {
 	return (&api.DeleteStreamRequest{ExpectedVersion: &c.Expected}).Check()
 }
 
-// apply implements Change. What is so already is answered as such, whatever version is expected: so
-// a retry is safe, as it is for appends.
+// apply implements Change. A change that is already in effect succeeds whatever version is expected, so a
+// retry is safe, as it is for appends.
 func (c *StreamChange) apply(a *applier) (any, *api.Error, error) {
 	if c.Op == StreamErase {
 		return c.erase(a)
@@ -320,7 +320,8 @@ func (c *StreamChange) apply(a *applier) (any, *api.Error, error) {
 		if !old.meets(c.Expected, h.count) {
 			return nil, c.unexpected(&old, h.count), nil
 		}
-		if s.deleted || s.tombstoned { // what they are made of is gone, and a stream that comes back begins anew
+		// the snapshots' events are deleted, and a stream that is written again starts over
+		if s.deleted || s.tombstoned {
 			if err := a.dropSnapshots(c.Stream); err != nil {
 				return nil, nil, err
 			}
@@ -332,7 +333,7 @@ func (c *StreamChange) apply(a *applier) (any, *api.Error, error) {
 	return StreamResult{State: s.api(c.Stream, h.count), Changed: changed}, nil, nil
 }
 
-// unexpected says that a stream of so many events is not at the expected version.
+// unexpected returns the error for a stream with count events that is not at the expected version.
 func (c *StreamChange) unexpected(s *streamState, count uint64) *api.Error {
 	last := s.last(count)
 	e := api.ErrWrongVersion.With("stream %s %s; the request expected %s; nothing was changed; read the stream and decide again", c.Stream, describeVersion(last), wanted(c.Expected))
@@ -390,8 +391,8 @@ func (c *StreamChange) change(a *applier, h *head, s streamState) (streamState, 
 	return s, nil, nil
 }
 
-// expired returns the first version from s.first on that is not too old at now, or the one
-// expireStep behind it.
+// expired returns the first version at or after s.first that has not expired at now, but at most
+// s.first+expireStep.
 func (a *applier) expired(h *head, s *streamState, now int64) (uint64, error) {
 	v, err := a.view(true)
 	if err != nil {
@@ -424,13 +425,13 @@ func (a *applier) expired(h *head, s *streamState, now int64) (uint64, error) {
 	return version, nil
 }
 
-// misled says that pointers led to another event than they promised.
+// misled returns the error for pointers that led to the wrong event.
 func misled(h *head, version, position, stream, found uint64) error {
 	return fmt.Errorf("%w: pointers of stream number %d version %d lead to event %d, which is version %d of stream number %d", ErrDamaged, h.number, version, position, found, stream)
 }
 
-// StreamState returns what there is of a stream beside its events, and the entry the state is at. A
-// stream that was never written is there when it has metadata.
+// StreamState returns a stream's state, and the index of the last applied entry. A stream that was never
+// written exists if it has metadata.
 func (f *FSM) StreamState(stream string) (state api.StreamState, exists bool, applied uint64, err error) {
 	err = f.viewStream(stream, func(v *view, h head) error {
 		if err := v.whole(); err != nil {

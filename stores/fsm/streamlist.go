@@ -24,18 +24,18 @@ func (f *FSM) Stream(name string) (info api.StreamInfo, exists bool, err error) 
 	return info, exists, err
 }
 
-// streamInfo counts the events that are not gone. Those that are too old count until the next
-// expiry: to know them, each would have to be read.
+// streamInfo counts the events that are not deleted. Expired events count until the next StreamExpire,
+// because identifying them would require reading each one.
 func streamInfo(name string, h *head, s *streamState) api.StreamInfo {
 	return api.StreamInfo{Name: name, Events: h.count - s.first, Version: int64(h.count) - 1}
 }
 
-// passStreams is how many streams that are deleted a page passes over at most.
+// passStreams is the most deleted streams that a page skips.
 const passStreams = 5000
 
-// Streams lists streams that exist in name order: those that begin with prefix and lie behind
-// after. end says that there are no more; else next is the name behind which to go on. A page may
-// end early, also without streams, when it passed over many that are deleted.
+// Streams lists, in name order, the existing streams whose names begin with prefix and are greater than
+// after. end reports that there are no more; otherwise next is the value of after for the next page. A page
+// may end early, even with no streams, if it skipped many deleted ones.
 func (f *FSM) Streams(prefix, after string, limit int) (page []api.StreamInfo, next string, end bool, err error) {
 	err = f.viewStreams(prefix, after, func(v *view, o overlaid) error {
 		if err := v.whole(); err != nil {
@@ -109,7 +109,7 @@ func (d *disk) list(from string) (*lister, error) {
 	return l, nil
 }
 
-// peek returns the first name that was not taken.
+// peek returns the next name without advancing.
 func (l *lister) peek() (name string, ok bool) {
 	if it := l.first(); it != nil {
 		return string(it.Key), true
@@ -128,8 +128,8 @@ func (l *lister) first() (first *runs.Iterator) {
 	return first
 }
 
-// LastRead returns the position of the last event that a reader has read who goes on with the version
-// from of the stream; 0: none, math.MaxUint64: the stream never had so many events.
+// LastRead returns the position of the last event read by a reader that resumes the stream at version from.
+// It returns 0 if from is 0, and math.MaxUint64 if the stream never had that many events.
 func (f *FSM) LastRead(stream string, from uint64) (position uint64, err error) {
 	if from == 0 {
 		return 0, nil

@@ -10,31 +10,31 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// Durable subscriptions: how far the consumers of a store's events have come. What is delivered and
-// not acknowledged yet only the leader knows; here is what must not be lost with it. The commands,
-// behind an op byte:
+// Durable subscriptions record the progress of a store's consumers. Only the leader knows which events are
+// delivered and not yet acknowledged; the state holds what must survive a change of leader. The commands,
+// each after an op byte:
 //
 //	create    name (text) · time (varint, Unix µs) · config (bytes, JSON as the leader encodes it)                        op 1
 //	delete    name                                                                                                       op 2
 //	progress  name · id (uvarint) · time · floor (uvarint) · acked (positions) · attempts (uvarint) · attempt… · parked (uvarint) · park…     op 3
-//	replay    name · time · positions (none: all)                                                                        op 4
+//	replay    name · positions (none: all)                                                                               op 4
 //	postpone  as progress, and then: postponed (uvarint) · (attempt · due (varint))…     op 5
 //	update    name · changes (bytes, JSON of the request)                                op 6
 //	drop      as replay                                                                  op 7
 //	view      name · time · position (uvarint) · parked (uvarint)                        op 8
 //	erased    name · up to (uvarint)                                                     op 9
-//	attempt   distance from the one before (uvarint) · how often it was delivered in vain (uvarint)
+//	attempt   distance from the one before (uvarint) · number of failed deliveries (uvarint)
 //	park      attempt · reason (text)
 //
 // and the keys:
 //
-//	u                     the last id that was given (uvarint)
+//	u                     the last assigned id (uvarint)
 //	u name                id · time of creation · config
 //	w name                id · floor · events acknowledged so far · parked now · done (positions) · again (positions) · attempts (uvarint) · attempt…
 //	p name 00 position    attempts (uvarint) · time (varint) · reason (text)
 //
-// Every subscription that is created gets an id of its own: what was meant for an earlier one of
-// the name is refused.
+// Every new subscription gets a unique id, so that commands meant for an earlier subscription of the same
+// name are refused.
 const (
 	keySubscription = 'u'
 	keyProgress     = 'w'
@@ -63,13 +63,13 @@ type Subscription struct {
 	Config  api.SubscriptionConfig
 	Encoded []byte // Config, as the state has it
 	Progress
-	Postponed    uint64 // how many events are
-	NextDue      int64  // of the first of them, in Unix microseconds
+	Postponed    uint64 // number of postponed events
+	NextDue      int64  // when the first postponed event is due, in Unix microseconds
 	LastPosition uint64 // of the store
 }
 
-// Progress is how far a subscription has come. Of what the filter selects, everything is done that
-// lies at the floor or below, or in Done, but what is in Again or postponed.
+// Progress is the progress of a subscription. An event that the filter selects is done if it is at or below
+// Floor or in Done, unless it is in Again or postponed.
 type Progress struct {
 	Floor    uint64
 	Acked    uint64 // how many events were acknowledged
@@ -79,19 +79,19 @@ type Progress struct {
 	Attempts []Attempt
 }
 
-// Attempt says how often an event that is not done was delivered in vain.
+// Attempt is the number of failed deliveries of an event that is not done.
 type Attempt struct {
 	Position uint64
 	N        int
 }
 
-// Park gives an event up.
+// Park is an event that a subscription gives up on, with the reason.
 type Park struct {
 	Attempt
 	Reason string
 }
 
-// SubscriptionCreate creates a subscription. It answers a SubscriptionCreated.
+// SubscriptionCreate creates a subscription. Its result is a SubscriptionCreated.
 type SubscriptionCreate struct {
 	Name   string
 	Time   int64 // Unix microseconds at the leader
@@ -104,7 +104,7 @@ type SubscriptionCreated struct {
 	Subscription
 }
 
-// SubscriptionUpdate changes a subscription's config. It answers a SubscriptionUpdated.
+// SubscriptionUpdate changes a subscription's config. Its result is a SubscriptionUpdated.
 type SubscriptionUpdate struct {
 	Name    string
 	Changes []byte // an api.SubscriptionUpdateRequest
@@ -116,11 +116,11 @@ type SubscriptionUpdated struct {
 	Subscription
 }
 
-// SubscriptionDelete deletes a subscription and what it set aside. It answers whether it was there.
+// SubscriptionDelete deletes a subscription, with its parked and postponed events. Its result is whether
+// the subscription existed.
 type SubscriptionDelete struct{ Name string }
 
-// SubscriptionProgress says what became of events. Doing it twice changes nothing. It answers the
-// floor.
+// SubscriptionProgress records the outcome of deliveries. It is idempotent. Its result is the floor.
 type SubscriptionProgress struct {
 	Name      string
 	ID        uint64
@@ -132,12 +132,12 @@ type SubscriptionProgress struct {
 	Postponed []Postponed
 }
 
-// SubscriptionReplay has parked events delivered again. It answers their positions: as many as may
-// be in Again at a time.
+// SubscriptionReplay schedules parked events for redelivery, as many as fit in Again. Its result is their
+// positions.
 type SubscriptionReplay struct {
 	Name      string
-	Positions []uint64 // nil: all
-	Drop      bool     // they are forgotten instead, however many
+	Positions []uint64 // nil for all parked events
+	Drop      bool     // discard the events instead, with no limit on their number
 }
 
 // Kind implements Change.
@@ -342,7 +342,7 @@ func EncodeConfig(config any) ([]byte, *api.Error) {
 	return raw, nil
 }
 
-// apply merges the changes, so that updates which are under way together all take effect.
+// apply merges the changes, so that concurrent updates all take effect.
 func (c *SubscriptionUpdate) apply(a *applier) (any, *api.Error, error) {
 	var changes api.SubscriptionUpdateRequest
 	if err := json.Unmarshal(c.Changes, &changes); err != nil {
@@ -380,7 +380,7 @@ func extendedSubscription(value []byte) bool {
 	return json.Unmarshal(r.bytes(), &config) == nil && (config.View || config.BackoffMS > 0)
 }
 
-// nextSubscription returns an id that none had before.
+// nextSubscription returns an id that was never used before.
 func (a *applier) nextSubscription() (uint64, error) {
 	value, err := a.key(subscriptionKey(""))
 	if err != nil {

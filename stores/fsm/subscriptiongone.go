@@ -2,8 +2,8 @@ package fsm
 
 import "github.com/quorate/quorate/api"
 
-// GoneAside looks at a page of a subscription's parked events after a position, or of its postponed
-// ones, and returns those that are gone from the store. next is where the next page begins, or 0.
+// GoneAside checks one page of a subscription's parked or postponed events after a position, and returns
+// those that were deleted from the store. next is where the next page begins, or 0.
 func (f *FSM) GoneAside(name string, postponed bool, after uint64) (gone []uint64, next uint64, err error) {
 	from := parkedKey(name, after+1)
 	if postponed {
@@ -26,8 +26,8 @@ func (f *FSM) GoneAside(name string, postponed bool, after uint64) (gone []uint6
 	return gone, next, err
 }
 
-// GoneAmong returns the positions whose events are gone for good. An event that is too old counts
-// once its expiry is applied.
+// GoneAmong returns the positions whose events are permanently deleted. An expired event counts once its
+// StreamExpire is applied.
 func (f *FSM) GoneAmong(positions []uint64) (gone []uint64, err error) {
 	if len(positions) == 0 || f.Gone().Last() == 0 {
 		return nil, nil

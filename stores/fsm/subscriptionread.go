@@ -12,7 +12,7 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// subscription returns nil when there is none of the name.
+// subscription returns the subscription with the name, or nil if there is none.
 func (v *view) subscription(name string) (*Subscription, error) {
 	value, err := v.key(subscriptionKey(name))
 	if err != nil || value == nil || name == "" {
@@ -52,11 +52,11 @@ func (f *FSM) HasConfig(name string, encoded []byte) (has bool, err error) {
 	return has, err
 }
 
-// MayHaveSubscriptions is false when there is no subscription for sure. It does not need the file.
+// MayHaveSubscriptions returns false only if the store certainly has no subscription. It does not need the file.
 func (f *FSM) MayHaveSubscriptions() bool { return f.Kinds() >= kindSubscription }
 
-// Subscription returns the subscription; nil: there is none of the name. applied is the entry the
-// state is at.
+// Subscription returns the subscription with the name, or nil if there is none. applied is the index of the
+// last applied entry.
 func (f *FSM) Subscription(name string) (s *Subscription, applied uint64, err error) {
 	err = f.view(func(v *view) error {
 		if err := v.whole(); err != nil {
@@ -93,8 +93,8 @@ type ParkedEvent struct {
 	Time time.Time
 }
 
-// Parked lists what the subscription parked behind the position. It is api.ErrSubscriptionNotFound
-// when there is no subscription of the name.
+// Parked lists the subscription's parked events after the position. It returns api.ErrSubscriptionNotFound
+// if the subscription does not exist.
 func (f *FSM) Parked(name string, after uint64, limit int) (list []ParkedEvent, end bool, applied uint64, err error) {
 	end = true
 	err = f.view(func(v *view) error {
@@ -131,7 +131,7 @@ func (f *FSM) Parked(name string, after uint64, limit int) (list []ParkedEvent, 
 	return list, end, applied, err
 }
 
-// decodeParked copies what it returns.
+// decodeParked decodes a parked event. The result does not share value's memory.
 func decodeParked(key string, value []byte) (ParkedEvent, error) {
 	r := reader{rest: value}
 	p := ParkedEvent{Park: Park{Attempt: Attempt{Position: parkedPosition(key), N: int(r.uvarint())}}, Time: time.UnixMicro(r.varint()).UTC()}
@@ -149,16 +149,16 @@ type Backlog struct {
 	Parked    uint64
 	Postponed uint64
 	Failing   uint64
-	OwedSince time.Time // of erasures; zero: it owes none
-	Oldest    int64     // when the event after the floor was accepted, in Unix microseconds; 0: there is none
+	OwedSince time.Time // since when it has had an unacknowledged erasure; zero if it has none
+	Oldest    int64     // when the event after the floor was accepted, in Unix microseconds; 0 if there is none
 	NextDue   int64     // see Subscription
 	Replayed  bool      // parked events are to be delivered again
 	Follows   bool      // it follows erasures
 	View      bool
 }
 
-// Backlogs lists the subscriptions in name order. Like Info it is for those who look at every
-// machine now and then. now is in Unix microseconds. last is the position of the last event.
+// Backlogs lists the subscriptions in name order. Like Info it is meant for callers that poll every FSM.
+// now is in Unix microseconds. last is the position of the last event.
 func (f *FSM) Backlogs(now int64) (list []Backlog, last uint64, err error) {
 	if !f.MayHaveSubscriptions() {
 		return nil, f.LastPosition(), nil
@@ -193,8 +193,7 @@ func (v *view) backlogs(now int64) (list []Backlog, err error) {
 	return list, err
 }
 
-// Outcomes says what the state knows of the event at each subscription. What is in flight is
-// waiting.
+// Outcomes returns the event's delivery state in each subscription. An event in flight is reported as waiting.
 func (f *FSM) Outcomes(e *api.Event) (list []api.Delivery, err error) {
 	err = f.view(func(v *view) error {
 		return v.scan(subscriptionKey(""), "", func(key string, _ []byte) (bool, error) {
@@ -232,8 +231,8 @@ func (v *view) outcome(s *Subscription, e *api.Event) (api.Delivery, error) {
 	return d, err
 }
 
-// stateOf is the state of an event that is neither parked nor postponed. Where a subscription from
-// the end began is not kept, so there the times tell.
+// stateOf returns the state of an event that is neither parked nor postponed. The starting position of a
+// FromEnd subscription is not stored, so in that case timestamps decide.
 func (s *Subscription) stateOf(e *api.Event) string {
 	c, open := &s.Config, len(s.open([]uint64{e.Position}, s.LastPosition)) > 0
 	switch {

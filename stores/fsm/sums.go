@@ -11,12 +11,12 @@ import (
 
 const sumsBytes = 8 << 20
 
-// Sums returns a checksum of each event behind the position, of limit at most: the same on every
-// replica that has the same event there. It is 0 where this replica has only a stub, which says
-// nothing of the event's content.
+// Sums returns a checksum for each of up to limit events after the position. Replicas with the same event
+// have the same checksum. It is 0 where this replica has only a stub, which cannot be compared with the
+// event's content.
 //
-// Each record is held against its own checksum, so damage that no reader has met yet is found too.
-// After sumsBytes it returns, with fewer.
+// Sums verifies each record, so it also finds damage that no reader has encountered yet. It returns early,
+// with fewer checksums, after reading sumsBytes.
 func (f *FSM) Sums(after uint64, limit int) (sums []uint32, err error) {
 	size := 0
 	err = f.view(func(v *view) error {
@@ -48,7 +48,7 @@ func (f *FSM) DamagedEvents(ctx context.Context, after uint64, limit int) (posit
 	return positions, err
 }
 
-// Item returns the record of an event, for a replica whose own is damaged.
+// Item returns the record of an event, for a replica whose copy is damaged.
 func (f *FSM) Item(position uint64) (item []byte, err error) {
 	err = f.view(func(v *view) (err error) {
 		item, err = v.item(position)
@@ -57,7 +57,7 @@ func (f *FSM) Item(position uint64) (item []byte, err error) {
 	return item, err
 }
 
-// ItemOnDisk is Item of a state file that is not open. It changes nothing.
+// ItemOnDisk is Item for a state file that is not open. It changes nothing.
 func ItemOnDisk(path string, position uint64) (item []byte, err error) {
 	err = readOnDisk(path, func(d *disk) (err error) {
 		item, err = (&view{st: d.st, disk: d}).item(position)
@@ -80,14 +80,14 @@ func (v *view) item(position uint64) ([]byte, error) {
 // errOtherEvent means that a record is not the one that was damaged here.
 var errOtherEvent = errors.New("the other replica's record differs from what is left of the damaged one")
 
-// Heal puts another replica's record in the place of one that is damaged on this disk. Records are
-// the same everywhere, so what is left of the damaged one, its checksum or all behind that, must be
-// the same. Damage to anything but a record is not healed: it takes a copy of the whole state.
+// Heal replaces a record that is damaged on this disk with another replica's copy. Records are identical on
+// all replicas, so either the damaged record's checksum or everything after it must match the copy. Other
+// damage cannot be healed; it requires a copy of the whole state.
 func (f *FSM) Heal(position uint64, item []byte) error {
 	if _, err := decodeRecord(position, item); err != nil {
 		return fmt.Errorf("another replica's record: %w", err)
 	}
-	f.sweep.mu.Lock() // or the record could replace a stub that is written after the look below
+	f.sweep.mu.Lock() // otherwise the record could overwrite a stub that is written after the check below
 	defer f.sweep.mu.Unlock()
 	release, err := f.acquire()
 	if err != nil {

@@ -19,14 +19,14 @@ import (
 //	            each), from the last to the first
 //	runs.Types   a type → nothing: which types there are, for prefixes of types
 //
-// The chunks of a run cover one stretch of positions. Runs of a tree never overlap in it: what is
-// flushed later lies behind. So the postings of a tag are those of the runs, the oldest run first,
-// and then those of the memtables. Nothing has to be merged to read them. The key holds the last
-// position, so a reader needs the first chunk at or behind a position.
+// The chunks of a run cover one range of positions. The ranges of a tree's runs never overlap, since a
+// later flush has higher positions. So the postings of a tag are those of the runs, oldest run first,
+// followed by those of the memtables, and reading them needs no merge. The key holds a chunk's last
+// position, so a reader seeks the first chunk at or after a position.
 //
-// A hash leads to events that may have the tag. The event's record says whether it has.
+// A hash only yields candidates. The event's record decides whether the event has the tag.
 const (
-	chunkPostings = 256 // of a chunk at most
+	chunkPostings = 256 // maximum number of postings in a chunk
 	kindType      = 't'
 	kindTag       = 'g'
 )
@@ -44,13 +44,13 @@ func hashTag(kind byte, text string) uint64 {
 	return binary.BigEndian.Uint64(sum[:])
 }
 
-// tagIndex is the postings of a memtable. The goroutine that applies adds to them what is not
-// published yet, so whoever reads takes only positions up to those of its view: what is above may
-// be undone. Slices only grow, so one that was taken stays as it is.
+// tagIndex holds the postings of a memtable. The applying goroutine adds postings before they are
+// published, so a reader must ignore positions above those of its readTx, which may be undone. Slices only
+// grow, so a slice that a reader has taken does not change.
 type tagIndex struct {
 	mu     sync.RWMutex // guards what follows
 	byHash map[uint64]*posted
-	byType map[string]*posted // the same, for types: most events are of a type that was seen before
+	byType map[string]*posted // the same postings by type, since most events have a type that was seen before
 	types  []string           // all types of the memtable's events
 }
 
@@ -61,7 +61,7 @@ func newTagIndex() tagIndex {
 // posted is what a memtable knows of one hash.
 type posted struct {
 	positions []uint64 // ascending
-	types     []string // that have the hash: one, and very nearly never more
+	types     []string // types that have the hash; almost never more than one
 }
 
 // Costs of tags in a memtable, for its size.
@@ -70,12 +70,11 @@ const (
 	tagCost     = 120
 )
 
-// add posts an event under its type and tags. It returns how many bytes that takes, nearly. mu is
-// held.
+// add indexes an event under its type and tags. It returns the approximate cost in bytes. mu is held.
 func (t *tagIndex) add(position uint64, e *EventRecord) (cost uint64) {
 	p := t.byType[e.Type]
 	if p == nil {
-		name := strings.Clone(e.Type) // it lies in the entry's memory
+		name := strings.Clone(e.Type) // it shares the entry's memory
 		p, cost = t.posted(hashTag(kindType, name))
 		t.byType[name], p.types, t.types = p, append(p.types, name), append(t.types, name)
 		cost += uint64(3*len(name)) + tagCost
@@ -122,7 +121,7 @@ func (t *tagIndex) of(hash, low, high uint64) []uint64 {
 	return all[from:max(from, to)]
 }
 
-// typesWith calls fn with the memtable's types that begin with the prefix, also those that are not
+// typesWith calls fn with the memtable's types that begin with the prefix, including those that are not
 // published yet.
 func (t *tagIndex) typesWith(prefix string, fn func(typ string)) {
 	if t == nil {
@@ -138,7 +137,7 @@ func (t *tagIndex) typesWith(prefix string, fn func(typ string)) {
 	}
 }
 
-// undo takes back what lies above the position.
+// undo removes the postings above the position last.
 func (t *tagIndex) undo(last uint64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -187,7 +186,7 @@ func (c *chunk) encode() []byte {
 	return b
 }
 
-// decodeChunk returns hash and positions of an entry of the tree, into the memory of positions.
+// decodeChunk returns the hash and positions of an entry of the tree. It reuses the memory of positions.
 func decodeChunk(key, value []byte, positions []uint64) (uint64, []uint64, error) {
 	if len(key) < 10 || len(key) != 9+int(key[8]) {
 		return 0, nil, fmt.Errorf("%w: terms: key %x", ErrDamaged, key)

@@ -9,16 +9,16 @@ import (
 	bolt "go.etcd.io/bbolt"
 )
 
-// A read from a time on begins at the first event that happened then or later. Events do not lie in
-// the order in which they happened: one may have come from elsewhere, and clocks of leaders differ.
-// So each replica notes beside its events, in the flush that writes them, how late the latest of
-// each stretch of them happened:
+// A read by time begins at the first event that happened at or after that time. Events are not stored in
+// the order in which they happened: an event may come from another system, and the leaders' clocks differ.
+// So when a flush writes events, it also records the latest event time in each stretch of timesStretch
+// positions:
 //
 //	times  stretch (8) → time (8, Unix µs) · CRC32C; of positions from stretch·timesStretch+1 on
-//	meta   times → first position that was noted (8) · last one (8) · CRC32C
+//	meta   times → first position that was indexed (8) · last one (8) · CRC32C
 //
-// Events that a program wrote which notes nothing have no time but that of their leader. They are
-// found by halving, as far as clocks are in step.
+// Events written by a release without this index have only their leader's time. They are found by binary
+// search, which works as long as the clocks agree.
 var (
 	bucketTimes = []byte("times")
 	keyTimes    = []byte("times")
@@ -26,12 +26,11 @@ var (
 
 const (
 	timesStretch = 1024
-	// clocksInStep is how far leaders' clocks may lie apart where nothing was noted, in
-	// microseconds.
+	// clocksInStep is the clock skew between leaders that is tolerated for unindexed events, in microseconds.
 	clocksInStep = 60_000_000
 )
 
-// noted returns the positions of which the file knows the times; to is 0 when there are none.
+// noted returns the range of positions that the time index covers. to is 0 if the range is empty.
 func noted(tx *bolt.Tx) (from, to uint64, err error) {
 	sealed := tx.Bucket(bucketMeta).Get(keyTimes)
 	if sealed == nil {
@@ -44,7 +43,7 @@ func noted(tx *bolt.Tx) (from, to uint64, err error) {
 	return binary.BigEndian.Uint64(b), binary.BigEndian.Uint64(b[8:]), nil
 }
 
-// writeTimes notes the times of the memtable's events.
+// writeTimes adds the memtable's events to the time index.
 func (m *memtable) writeTimes(tx *bolt.Tx) error {
 	if len(m.events) == 0 {
 		return nil
@@ -58,7 +57,7 @@ func (m *memtable) writeTimes(tx *bolt.Tx) error {
 	if err != nil {
 		return err
 	}
-	if to != m.base.position || to == 0 { // the first, or another program wrote in between
+	if to != m.base.position || to == 0 { // the first flush, or a release without the index wrote in between
 		from = m.base.position + 1
 	}
 	to = m.base.position + uint64(len(m.events))
@@ -99,7 +98,7 @@ func latestOf(b *bolt.Bucket, stretch uint64) (latest int64, known bool, err err
 	return int64(parseU64(value)), true, nil
 }
 
-// happenedAt returns the time that readers see of the event, without a look at the checksum.
+// happenedAt returns the event's time as readers see it, without verifying the checksum.
 func happenedAt(position uint64, value []byte) (int64, error) {
 	r := reader{rest: value[min(4, len(value)):]}
 	r.readFront(position)
@@ -113,13 +112,13 @@ func happenedAt(position uint64, value []byte) (int64, error) {
 	return at, nil
 }
 
-// times is what a view knows of when its events happened. Positions below from were written without
-// notes, and are found by halving. Those above to are in memory, and are all looked at.
+// times is the time index as a readTx sees it. Positions below from are not indexed, and are found by
+// binary search. Positions above to are in memory, and are all scanned.
 type times struct {
 	v        *view
 	since    int64        // the time that is asked for, Unix microseconds
-	from, to uint64       // positions that were noted
-	bucket   *bolt.Bucket // of them
+	from, to uint64       // the indexed positions
+	bucket   *bolt.Bucket // holds the index
 }
 
 func (v *view) times(since int64) (*times, error) {
@@ -128,7 +127,7 @@ func (v *view) times(since int64) (*times, error) {
 	if t.from, t.to, err = noted(v.disk.tx); err != nil {
 		return nil, err
 	}
-	if last := v.disk.st.position; t.to != last || last == 0 { // a program that notes nothing wrote last
+	if last := v.disk.st.position; t.to != last || last == 0 { // a release without the index wrote last
 		t.from, t.to = last+1, last
 	}
 	if t.bucket == nil && t.from <= t.to {
@@ -137,7 +136,7 @@ func (v *view) times(since int64) (*times, error) {
 	return t, nil
 }
 
-// late reports whether an event of the stretch may have happened then or later.
+// late reports whether an event of the stretch may have happened at or after t.since.
 func (t *times) late(stretch uint64) (bool, error) {
 	latest, known, err := latestOf(t.bucket, stretch)
 	if err == nil && !known {
@@ -146,8 +145,8 @@ func (t *times) late(stretch uint64) (bool, error) {
 	return latest >= t.since, err
 }
 
-// skip passes over noted stretches, from the position on, while late says the same of them. It returns
-// the first position of another kind, or the first that is not noted.
+// skip skips indexed stretches, starting at the position, as long as t.late returns late for them. It
+// returns the first position for which the result differs, or the first that is not indexed.
 func (t *times) skip(position uint64, backward, late bool) (uint64, error) {
 	for t.from <= position && position <= t.to {
 		stretch := (position - 1) / timesStretch
@@ -163,8 +162,7 @@ func (t *times) skip(position uint64, backward, late bool) (uint64, error) {
 	return position, nil
 }
 
-// next returns the first positions behind after among which to look; low is beyond the last event
-// when there are none.
+// next returns the first range of candidate positions above after. low is beyond the last event if there is none.
 func (t *times) next(after uint64) (low, high uint64, err error) {
 	if low = after + 1; low < t.from {
 		if low, err = t.v.sinceLeaders(t.since-clocksInStep, low, t.from); low < t.from || err != nil {
@@ -178,7 +176,7 @@ func (t *times) next(after uint64) (low, high uint64, err error) {
 	return low, behind - 1, err
 }
 
-// before returns the last positions below end among which to look; high is 0 when there are none.
+// before returns the last range of candidate positions below end. high is 0 if there is none.
 func (t *times) before(end uint64) (low, high uint64, err error) {
 	if high = max(end, 1) - 1; high > t.to {
 		return t.to + 1, high, nil
@@ -258,9 +256,9 @@ func (v *view) readSince(q AllQuery) (page AllPage, err error) {
 	}
 }
 
-// sinceLeaders returns the first position from low on, and below high, of an event that a leader
-// took at the time or later; high when there is none. One that a leader with a fast clock took is
-// found if that one led for long.
+// sinceLeaders returns the first position in [low, high) of an event that a leader accepted at or after the
+// time, or high if there is none. Events from a leader with a fast clock are found only if it led for long
+// enough.
 func (v *view) sinceLeaders(time int64, low, high uint64) (uint64, error) {
 	late := func(position uint64) (bool, error) {
 		value, err := v.record(position)
@@ -300,8 +298,8 @@ func (v *view) sinceLeaders(time int64, low, high uint64) (uint64, error) {
 	}
 }
 
-// firstSince returns the version of the stream from which on to look for events that happened at
-// q.Since or later: there is none between first, or where the page begins, and that.
+// firstSince returns the version at which to start looking for events that happened at or after q.Since.
+// There is no such event between first (or the start of the page) and that version.
 func (v *view) firstSince(h *head, q *StreamQuery, first uint64) (uint64, error) {
 	t, err := v.times(*q.Since)
 	if err != nil {
@@ -326,7 +324,7 @@ func (v *view) firstSince(h *head, q *StreamQuery, first uint64) (uint64, error)
 	return max(version, first), err
 }
 
-// sinceVersion returns the first version of the stream that lies at the position or behind it.
+// sinceVersion returns the first version of the stream that is at or after the position.
 func (v *view) sinceVersion(h *head, position uint64) (uint64, error) {
 	begin, end := uint64(0), h.count
 	for begin < end {
@@ -344,7 +342,7 @@ func (v *view) sinceVersion(h *head, position uint64) (uint64, error) {
 	return begin, nil
 }
 
-// verifyTimes checks that no event happened later than what is noted.
+// verifyTimes checks that no event happened later than the time index records.
 func (d *disk) verifyTimes() error {
 	from, to, err := noted(d.tx)
 	if err != nil || to != d.st.position || to == 0 {
@@ -362,7 +360,7 @@ func (d *disk) verifyTimes() error {
 		if err != nil {
 			return err
 		}
-		if !rec.stub && (!known || rec.happened() > latest) { // a stub has lost a time of its own
+		if !rec.stub && (!known || rec.happened() > latest) { // a stub does not keep the event's own time
 			return fmt.Errorf("%w: times: event %d happened at %d, the latest around it is said to have at %d", ErrDamaged, position, rec.happened(), latest)
 		}
 	}

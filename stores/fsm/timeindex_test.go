@@ -11,7 +11,7 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// TestSince: whoever reads from a time on gets every event that happened then or later, whatever
+// TestSince: a read from a given time gets every event that happened then or later, whatever
 // the order in which they came, and does not look through those before.
 func TestSince(t *testing.T) {
 	const n, second = 20_000, int64(1_000_000)

@@ -2,11 +2,10 @@ package fsm
 
 import bolt "go.etcd.io/bbolt"
 
-// What a leader asks before it proposes an append to a store with limits. Nothing of it is part of
-// the replicated state: replicas may answer differently.
+// This file has the queries that a leader makes before it proposes an append to a store with limits. The
+// results are not part of the replicated state, and may differ between replicas.
 
-// Bytes returns what the state takes: the pages of the file that are in use, and what is to be
-// written yet.
+// Bytes returns the size of the state: the file's pages that are in use, plus unflushed data.
 func (f *FSM) Bytes() (n int64, err error) {
 	release, err := f.acquire()
 	if err != nil {
@@ -67,8 +66,8 @@ func (f *FSM) LastPosition() uint64 {
 	return f.state.position
 }
 
-// HasEvent reports whether the event was written before. It takes turns with the entries that are
-// applied: it is for rare questions.
+// HasEvent reports whether the event was written before. It blocks the applying of entries, so it should be
+// called rarely.
 func (f *FSM) HasEvent(e *EventRecord) (has bool, err error) {
 	release, err := f.acquire()
 	if err != nil {

@@ -18,9 +18,9 @@ import (
 	"github.com/quorate/quorate/stores/fsm/runs"
 )
 
-// Hash returns a digest of the logical state: the entry it is at, every event and every stream's
-// name. It does not depend on what was flushed when, nor on how the file is laid out. Replicas that
-// applied the same entries have the same.
+// Hash returns a digest of the logical state: its last applied entry, every event and every stream's name.
+// It does not depend on what was flushed when, nor on how the file is laid out. Replicas that applied the
+// same entries have the same digest.
 func (f *FSM) Hash() ([]byte, error) {
 	h := sha256.New()
 	err := f.view(func(v *view) error {
@@ -30,7 +30,7 @@ func (f *FSM) Hash() ([]byte, error) {
 		see := v.visibility(0, v.names())
 		err := v.each(1, func(position uint64, value []byte) (bool, error) {
 			gone, err := see.hidesAt(position, value)
-			if gone && err == nil { // whether it is scavenged yet is each replica's affair
+			if gone && err == nil { // replicas may differ in whether they have scavenged it
 				value, err = appendStub(nil, position, value)
 			}
 			if gone && err == nil {
@@ -78,7 +78,7 @@ func (v *view) hashRest(h hash.Hash, stop func() error) error {
 	return v.scan("", "", func(key string, sealed []byte) (bool, error) {
 		write(h, []byte(key))
 		write(h, sealed)
-		_, err := unseal([]byte(key), sealed) // damage must not pass for another state
+		_, err := unseal([]byte(key), sealed) // damage must not be mistaken for a different state
 		return true, cmp.Or(err, stop())
 	})
 }
@@ -88,10 +88,10 @@ func write(h hash.Hash, b []byte) {
 	h.Write(b)
 }
 
-// Verify reads the whole state, and returns ErrDamaged for the first thing that contradicts another:
-// bbolt's pages, checksums, dense positions and versions, pointers, ids, heads, the list of streams,
-// types and tags, snapshots, subscriptions, runs and their blocks. Entries are applied meanwhile. It
-// gives up when ctx is done, or the file is to be closed or replaced.
+// Verify reads the whole state, and returns ErrDamaged for the first inconsistency in: bbolt's pages,
+// checksums, dense positions and versions, pointers, ids, heads, the list of streams, types and tags,
+// snapshots, subscriptions, runs and their blocks. Entries are applied meanwhile. It gives up when ctx is
+// done, or the file is to be closed or replaced.
 func (f *FSM) Verify(ctx context.Context) error { return f.VerifySlowly(ctx, func() {}) }
 
 // VerifySlowly is Verify, and calls pause often.
@@ -112,7 +112,7 @@ func (f *FSM) VerifySlowly(ctx context.Context, pause func()) error {
 }
 
 // verifyEnd checks that the file still has its last commit. If the page that names it is damaged, bbolt
-// silently takes the one before, which is sound in itself. file is held.
+// silently uses the previous commit, which is internally consistent. file is held.
 func (f *FSM) verifyEnd() error {
 	f.flushing.Lock()
 	defer f.flushing.Unlock()
@@ -142,7 +142,8 @@ func (st *state) checkEnd(flushed state) error {
 	return fmt.Errorf("%w: the file ends at event %d of %d streams, and had %d of %d", ErrDamaged, st.position, st.streams, flushed.position, flushed.streams)
 }
 
-// interrupted returns what tells a long read of the file to give up.
+// interrupted returns a function that a long read of the file polls; it returns an error when the read
+// should stop.
 func (f *FSM) interrupted(ctx context.Context) func() error {
 	return seldom(func() error {
 		f.mu.RLock()
@@ -165,7 +166,7 @@ func seldom(fn func() error) func() error {
 	}
 }
 
-// VerifyFile is Verify of a state that OpenSnapshot has streamed into a file. It changes nothing.
+// VerifyFile is Verify for a state that OpenSnapshot has streamed into a file. It changes nothing.
 func VerifyFile(ctx context.Context, path string, store, incarnation uint64) error {
 	db, err := openBolt(path, &bolt.Options{ReadOnly: true})
 	if err != nil {
@@ -178,7 +179,7 @@ func VerifyFile(ctx context.Context, path string, store, incarnation uint64) err
 	return within(db, false, func(tx *bolt.Tx) error { return check(tx, store, incarnation) })
 }
 
-// verify checks the last commit. No other is made while writers is held.
+// verify checks the last commit. Holding writers prevents new commits.
 func verify(db *bolt.DB, writers *sync.Mutex, stop func() error) error {
 	var pages *boltfile.Pages
 	writers.Lock()
@@ -191,7 +192,7 @@ func verify(db *bolt.DB, writers *sync.Mutex, stop func() error) error {
 		})
 	}
 	writers.Unlock()
-	if err == nil { // first: bbolt follows a pointer that leads in a circle until the stack is full
+	if err == nil { // check the pages first, because bbolt would follow a cycle of pointers until the stack overflows
 		err = guard(func() error { return pages.Check(stop) })
 	}
 	if errors.Is(err, boltfile.ErrPages) {
@@ -228,8 +229,8 @@ func (d *disk) verify(stop func() error) error {
 	return nil
 }
 
-// verifySeals checks the checksums in the buckets of which the other steps read only a part. A
-// checksum covers the key, so this also finds an optional key that has become another one.
+// verifySeals checks the checksums in the buckets of which the other steps read only a part. A checksum
+// covers the key, so this also finds an optional key whose name is corrupted.
 func (d *disk) verifySeals() error {
 	unsealed := map[string]bool{string(keyFormat): true, string(keyStore): true, string(keyIncarnation): true}
 	for _, name := range [][]byte{bucketMeta, bucketSwept, bucketTimes} {
@@ -297,9 +298,9 @@ func (d *disk) verifyEvents(stop func() error) ([]head, error) {
 	return heads, err
 }
 
-// verifyStreams checks that names lead to heads as the events make them, and that all are listed.
+// verifyStreams checks that names lead to the heads computed from the events, and that all are listed.
 func (d *disk) verifyStreams(heads []head, stop func() error) error {
-	listed := 0 // or erased
+	listed := 0 // streams that are listed or erased
 	for _, want := range heads[1:] {
 		name, err := d.name(want.number)
 		if err = cmp.Or(err, stop()); err != nil {
@@ -339,7 +340,7 @@ func (d *disk) verifyStreams(heads []head, stop func() error) error {
 	return nil
 }
 
-// verifyRuns checks that runs hold what the manifest says and nothing that leads nowhere.
+// verifyRuns checks that runs hold what the manifest says and no dangling entries.
 func (d *disk) verifyRuns(heads []head, stop func() error) error {
 	var ids uint64
 	err := d.runs.Verify(func(r *runs.Run, key, value []byte) error {
@@ -362,8 +363,8 @@ func (d *disk) verifyRuns(heads []head, stop func() error) error {
 	return err
 }
 
-// postingSum is a count and a sum over postings that does not depend on their order, so that two
-// sets of them can be held together without keeping them.
+// postingSum is a count and a sum over postings that does not depend on their order, so that two sets of
+// them can be compared without storing them.
 type postingSum struct{ n, sum uint64 }
 
 func (s *postingSum) add(hash, position uint64) {
@@ -371,13 +372,13 @@ func (s *postingSum) add(hash, position uint64) {
 	s.n, s.sum = s.n+1, s.sum+(x^x>>29)
 }
 
-// verifyTerms checks that the index of types and tags holds what the events have and nothing else,
-// and that runs lie one behind the other.
+// verifyTerms checks that the index of types and tags holds what the events have and nothing else, and that
+// runs cover consecutive ranges.
 func (d *disk) verifyTerms(stop func() error) error {
 	var want, got postingSum
 	types := make(map[string]bool)
 	var hashes []uint64
-	stubs := make([]uint64, d.st.position/64+1) // a bit for each position: what postings lead to them can no longer be said
+	stubs := make([]uint64, d.st.position/64+1) // one bit per position; a stub's postings cannot be checked
 	stub := func(position uint64) bool { return stubs[position/64]&(1<<(position%64)) != 0 }
 	some := false
 	for position := uint64(1); position <= d.st.position; position++ {
@@ -446,7 +447,7 @@ func (d *disk) verifyTerms(stop func() error) error {
 			return err
 		}
 	}
-	if some { // a type may be one that only events had that are gone
+	if some { // a listed type may have been used only by scavenged events
 		maps.DeleteFunc(listed, func(typ string, _ bool) bool { return !types[typ] })
 	}
 	if !maps.Equal(types, listed) {

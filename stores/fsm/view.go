@@ -6,23 +6,23 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// view is the state after one entry: two layers in memory over a read transaction. The transaction
-// may hold what the lower layer holds, when a flush commits just then, but never what is above: all
-// three are taken under mu, and a layer is dropped under mu after the commit that wrote it. Where
-// they overlap they agree, and everything is looked up by position, number or name, the upper layer
-// first; so nothing is missed, and nothing seen twice.
+// readTx is a consistent read of the state after one entry: two layers in memory on top of a bbolt read
+// transaction. If a flush commits at that moment, the transaction may also hold the contents of the lower
+// layer, but never anything newer: all three are taken under mu, and a layer is dropped under mu after the
+// commit that wrote it. Where they overlap they agree, and everything is looked up by position, number or
+// name, in the upper layer first. So nothing is missed or seen twice.
 type view struct {
 	st    state
 	upper layer
 	lower layer
 	disk  *disk
 
-	upperTags, lowerTags *tagIndex // nil: there is no such memtable
+	upperTags, lowerTags *tagIndex // nil if there is no such memtable
 	upperKeys, lowerKeys *keyMap
 }
 
-// diskEnd returns the position up to which events are looked up on disk, and lowerEnd the one up to
-// which they are in the lower memtable; behind that are the events of the upper one.
+// diskEnd returns the last position that is looked up on disk, and lowerEnd the last one in the lower
+// memtable. Later events are in the upper memtable.
 func (v *view) diskEnd() uint64 {
 	if v.lowerTags != nil {
 		return v.lower.base.position
@@ -67,7 +67,7 @@ func (v *view) name(number uint64) (string, error) {
 	return v.disk.name(number)
 }
 
-// overlaid is what the memtables know of streams at one moment.
+// overlaid holds copies of stream heads from the memtables, taken at one moment.
 type overlaid map[string]head
 
 func (o overlaid) add(name string, of ...*memtable) {
@@ -79,14 +79,13 @@ func (o overlaid) add(name string, of ...*memtable) {
 	}
 }
 
-// view runs fn on one consistent state: all that is applied. heads is what the memtables hold of
-// the stream with the name, or of those that begin with it and lie behind after.
+// read runs fn on a consistent state that includes everything applied so far.
 func (f *FSM) view(fn func(v *view) error) error {
 	return f.viewWith(nil, func(v *view, _ overlaid) error { return fn(v) })
 }
 
-// viewStream runs fn on one consistent state and the stream's head in it; its count is 0 when the
-// stream does not exist.
+// readWithHead runs fn on a consistent state and the stream's head in that state. The head's count is 0 if
+// the stream does not exist.
 func (f *FSM) viewStream(name string, fn func(v *view, h head) error) error {
 	return f.viewWith(func(o overlaid) { o.add(name, f.active, f.frozen) }, func(v *view, o overlaid) error {
 		h, ok := o[name]
@@ -100,8 +99,8 @@ func (f *FSM) viewStream(name string, fn func(v *view, h head) error) error {
 	})
 }
 
-// viewStreams runs fn on one consistent state and what the memtables hold in it of streams that
-// begin with prefix and lie behind after.
+// readWithHeads runs fn on a consistent state and the memtables' heads of the streams whose names begin
+// with prefix and are greater than after.
 func (f *FSM) viewStreams(prefix, after string, fn func(v *view, o overlaid) error) error {
 	return f.viewWith(func(o overlaid) {
 		for _, l := range []*memtable{f.active, f.frozen} {
@@ -117,8 +116,8 @@ func (f *FSM) viewStreams(prefix, after string, fn func(v *view, o overlaid) err
 	}, fn)
 }
 
-// viewWith takes a consistent state; grab is called with mu held, to copy what fn needs of the
-// memtables' heads.
+// readWith runs fn on a consistent state. grab is called with mu held, to copy the heads that fn needs from
+// the memtables.
 func (f *FSM) viewWith(grab func(overlaid), fn func(*view, overlaid) error) error {
 	release, err := f.acquire()
 	if err != nil {
@@ -128,7 +127,7 @@ func (f *FSM) viewWith(grab func(overlaid), fn func(*view, overlaid) error) erro
 	return f.viewOpen(grab, fn)
 }
 
-// viewOpen is viewWith of a file that is open and held.
+// readAcquired is readWith for a caller that has already acquired the file.
 func (f *FSM) viewOpen(grab func(overlaid), fn func(*view, overlaid) error) error {
 	var v view
 	o := make(overlaid)
@@ -161,30 +160,29 @@ func (f *FSM) viewOpen(grab func(overlaid), fn func(*view, overlaid) error) erro
 	})
 }
 
-// visibility is what a reader can see: an event is there for it unless its version is below the
-// first one that its stream keeps, or its stream has a maximal age and the event is older. While no
-// stream has a state of its own, nothing is asked.
+// visibility decides which events a reader can see. An event is hidden if its version is below its stream's
+// first version, or if it is older than its stream's maximum age. While no stream has a state, nothing is
+// looked up.
 //
-// A read may also want less than that: what is not selected is passed over as what is gone.
+// A read may also have a filter. Events that it does not select are skipped like deleted events.
 type visibility struct {
 	v     *view
-	now   int64 // Unix microseconds; 0: no event is too old
+	now   int64 // Unix microseconds; if 0, no event counts as expired
 	name  func(*record) (string, error)
-	known map[uint64]streamState // by stream number; of the states only what visibility asks
-	left  int                    // events that a page may still pass over without giving any
-	since *int64                 // only events that happened then or later, Unix microseconds; nil: all
-	query *api.Query             // only what it selects; nil: all
+	known map[uint64]streamState // cached states by stream number, without custom
+	left  int                    // hidden events that the page may still skip
+	since *int64                 // if set, only events that happened at or after this time (Unix microseconds)
+	query *api.Query             // if set, only events that it selects
 }
 
-// passOver is how many events that are gone a page passes over at most; then it ends early and says
-// how far it came.
+// passOver is the most hidden events that a page skips. The page then ends early, and reports how far it scanned.
 const passOver = 20_000
 
 func (v *view) visibility(now int64, name func(*record) (string, error)) *visibility {
 	return &visibility{v: v, now: now, name: name, left: passOver}
 }
 
-// hides reports whether the event of the record is gone.
+// hides reports whether the record's event is deleted or filtered out.
 func (s *visibility) hides(rec *record) (bool, error) {
 	if rec.stub || s.since != nil && rec.happened() < *s.since {
 		return true, nil
@@ -216,9 +214,8 @@ func (s *visibility) hides(rec *record) (bool, error) {
 	return state.hides(rec.version, rec.time, s.now), nil
 }
 
-// hidesAt is hides, of a record that was not decoded yet. Also where no stream has a state there
-// may be stubs, in a store that was restored: a backup may hold some whose stream's state it does
-// not.
+// hidesAt is hides for a record that is not decoded yet. A restored store may contain stubs even if no
+// stream has a state, because a backup may hold stubs without the state of their stream.
 func (s *visibility) hidesAt(position uint64, value []byte) (bool, error) {
 	if s.v.st.trimmed == 0 && s.since == nil && s.query == nil && !looksLikeStub(position, value) {
 		return false, nil

@@ -6,12 +6,12 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// viewConfig makes a subscription a view's. It is a text, since replicas of all later releases must
-// write the same bytes.
+// viewConfig is the config of a subscription that represents a view. It is a literal, since replicas of all
+// later releases must write the same bytes.
 const viewConfig = `{"ack_wait_ms":30000,"max_in_flight":1000,"max_attempts":10,"ack":"explicit","description":"a view","view":true}`
 
-// ViewReport notes how far a client's view is, as a subscription that delivers nothing. The first
-// one creates that. It answers the lag.
+// ViewReport records the progress of a client's view, as a subscription that delivers nothing. The first
+// report creates the subscription. The result is the view's lag.
 type ViewReport struct {
 	Name             string
 	Time             int64 // Unix microseconds at the leader
@@ -32,7 +32,7 @@ func (c *ViewReport) apply(a *applier) (any, *api.Error, error) {
 	if c.Position > a.st.position {
 		return nil, api.ErrPositionUnknown.With("position is %d, and the store's last event has position %d; if the store was recreated or restored, rebuild the view", c.Position, a.st.position), nil
 	}
-	if a.st.position == 0 { // the store stays empty, as a restore needs it
+	if a.st.position == 0 { // keep the store empty, so that a restore remains possible
 		return uint64(0), nil, nil
 	}
 	created, refused, err := (&SubscriptionCreate{Name: c.Name, Time: c.Time, Config: []byte(viewConfig)}).apply(a)
@@ -45,7 +45,8 @@ func (c *ViewReport) apply(a *applier) (any, *api.Error, error) {
 	return a.st.position - c.Position, nil, a.putProgress(c.Name, created.(SubscriptionCreated).ID, &Progress{Floor: c.Position, Parked: c.Parked})
 }
 
-// RefuseView is the error for what only a subscription that delivers can do, if s is a view's.
+// RefuseView returns an error if s represents a view. It guards operations that need a subscription that
+// delivers events.
 func (s *Subscription) RefuseView() *api.Error {
 	if s == nil || !s.Config.View {
 		return nil

@@ -14,21 +14,21 @@ import (
 //	value  CRC32C (4) over key and the rest · entries (2) · length of end (2) · end · entry… · offset of each entry (2 each)
 //	entry  length of key (uvarint) · key · value (up to the next entry)
 //
-// end is the next block's fence; the last block has none (length 0xFFFF). So a block says which
-// keys it answers for, fence ≤ key < end, and a lookup that bbolt led astray, over a flipped bit in
-// a branch page or a missing page, ends in ErrDamaged and not in "not found": an id that is not
-// found is written a second time.
+// end is the next block's fence; the last block has none (length 0xFFFF). So a block records which keys it
+// covers: fence ≤ key < end. If bbolt returns the wrong block, because of a flipped bit in a branch page or
+// a missing page, the lookup fails with ErrDamaged instead of "not found". This matters because an id that
+// is not found would be written a second time.
 type block struct {
 	data    []byte // the value, from entries on
 	offsets []byte
 	n       int
-	end     []byte // nil: the last block
+	end     []byte // nil for the last block
 }
 
 const (
 	blockHeader = 4 + 2 + 2
 	noEnd       = 0xFFFF
-	// blockRoom makes two blocks fill a page of 4 KiB: page header 16, and 16 an element.
+	// blockRoom makes two blocks fill a page of 4 KiB: page header 16, and 16 per element.
 	blockRoom = (4096-16)/2 - 16
 )
 
@@ -83,15 +83,14 @@ func (b *blockBuilder) add(key, value []byte) {
 	b.n++
 }
 
-// full reports whether an entry of so many bytes has to go into another block. The end is as long
-// as that entry's key, or nearly.
+// full reports whether the entry has to go into the next block. It assumes that the block's end is about as
+// long as the entry's key.
 func (b *blockBuilder) full(key, value []byte) bool {
 	used := 8 + len(b.fence) + blockHeader + len(b.data) + len(b.offsets)
 	return b.n > 0 && used+2*len(key)+len(value)+2+2 > blockRoom
 }
 
-// build returns key and value for bbolt, and empties the builder. end nil: this is the run's last
-// block.
+// build returns key and value for bbolt, and empties the builder. end is nil for the run's last block.
 func (b *blockBuilder) build(run uint64, end []byte) (key, value []byte) {
 	key = append(u64(run), b.fence...)
 	value = make([]byte, 0, blockHeader+len(end)+len(b.data)+len(b.offsets))

@@ -9,25 +9,25 @@ import (
 	bolt "go.etcd.io/bbolt"
 )
 
-// A run of hashes has a filter, which tells of nearly every hash that it is not in the run, at the
-// price of one cache line. Without it every new id would be looked for in a block of every run.
+// A run of hashes has a Bloom filter, which rules out nearly every absent hash at the cost of reading one
+// cache line. Without it, every new id would be looked up in a block of every run.
 //
 //	key    run (8) · chunk (8)
 //	value  line (64)…, filterLines of them at most
 //	line   480 bits · CRC32C (4) of these, mixed with run and line
 //
-// The hashes of a run are spread over its lines in their order, so a run that is written in order
-// has its filter written in order. Each line has its own checksum, for a flipped bit would hide an
-// id. Filters are read where they lie, in the file's pages: they take no heap.
+// Hashes map to lines in ascending order, so writing a run in order also writes its filter in order. Each
+// line has its own checksum, because a flipped bit would hide an id. Filters are read in place from the
+// file's pages, and use no heap.
 const (
 	lineSize    = 64
 	lineBits    = (lineSize - 4) * 8
-	lineEntries = 32 // fifteen bits a hash: of a thousand, two are looked for in vain
+	lineEntries = 32 // fifteen bits per hash, for two false positives in a thousand
 	lineProbes  = 6
-	filterLines = 512 // of a chunk
+	filterLines = 512 // lines per chunk
 )
 
-// linesFor returns how many lines a run of so many entries gets.
+// linesFor returns how many lines a run with that many entries gets.
 func linesFor(entries uint64) uint64 { return (entries + lineEntries - 1) / lineEntries }
 
 func lineOf(hash, lines uint64) uint64 {
@@ -83,7 +83,7 @@ func checkLine(run, line uint64, l []byte) error {
 	return nil
 }
 
-// checkChunk checks every line of a chunk, also those into which no hash of the run falls.
+// checkChunk checks every line of a chunk, including those into which no hash of the run falls.
 func checkChunk(key, chunk []byte) error {
 	if len(key) != 16 || len(chunk)%lineSize != 0 {
 		return fmt.Errorf("%w: filter %x has %d bytes", ErrDamaged, key, len(chunk))
@@ -109,7 +109,7 @@ type filterWriter struct {
 	bucket *bolt.Bucket
 	run    *Run
 	chunk  uint64
-	data   []byte // of the chunk; nil: none is open
+	data   []byte // of the open chunk; nil if none is open
 }
 
 func (w *filterWriter) add(hash uint64) error {
@@ -125,7 +125,7 @@ func (w *filterWriter) add(hash uint64) error {
 	return nil
 }
 
-// open makes chunk the open one. Those before it are written, also where no hash fell into them.
+// open makes chunk the open one. Earlier chunks are written, even if no hash fell into them.
 func (w *filterWriter) open(chunk uint64) error {
 	if w.data != nil && w.chunk == chunk {
 		return nil
@@ -167,7 +167,7 @@ func (w *filterWriter) close() error {
 	return err
 }
 
-// finish writes what is open and all that follows.
+// finish writes the open chunk and all remaining ones.
 func (w *filterWriter) finish() error {
 	if w.run.lines == 0 {
 		return nil

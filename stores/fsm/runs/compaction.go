@@ -8,15 +8,15 @@ import (
 	bolt "go.etcd.io/bbolt"
 )
 
-// Bounds limit the work on runs that a flush does beside its own entries.
+// Bounds limit the work on runs that a flush does in addition to writing its own entries.
 type Bounds struct {
-	MergeBase int // entries merged, a tree,
-	MergeRate int // and so many more for each event that is flushed
+	MergeBase int // entries merged per tree
+	MergeRate int // further entries merged for each flushed event
 	DropBase  int // blocks deleted, in all, and one more for every eight events
 }
 
-// UsualBounds merge a dozen entries for each new one. An entry is merged once a tier, so that is
-// enough for a store of 10^11 events.
+// UsualBounds merge a dozen entries for each new one. An entry is merged once per tier, so that is enough
+// for a store of 10^11 events.
 var UsualBounds = Bounds{MergeBase: 4096, MergeRate: 12, DropBase: 512}
 
 // runWriter writes a run's blocks in key order.
@@ -57,7 +57,7 @@ func (w *runWriter) put(end []byte) error {
 	return w.bucket.Put(w.block.build(w.run.ID, end))
 }
 
-// pause writes what is complete up to the key next, with which another writer will go on.
+// pause writes the entries before the key next, at which another writer will resume.
 func (w *runWriter) pause(next []byte) error {
 	if w.block.n > 0 {
 		if err := w.put(next); err != nil {
@@ -80,8 +80,8 @@ func (w *runWriter) finish() error {
 	return w.filter.finish()
 }
 
-// step takes a merge further: at most budget entries of its inputs, read in s, whose transaction is
-// older than tx. It returns what is left of the budget.
+// step advances a merge by at most budget input entries. It reads them from s, whose transaction is older
+// than tx. It returns the remaining budget.
 func (j *Merge) step(tx *bolt.Tx, s *Set, budget int) (left int, done bool, err error) {
 	if budget <= 0 {
 		return 0, false, nil
@@ -116,7 +116,7 @@ func (j *Merge) step(tx *bolt.Tx, s *Set, budget int) (left int, done bool, err 
 			return 0, false, err
 		}
 		for _, it := range inputs {
-			if it.OK && bytes.Equal(it.Key, key) { // older values of the same key are gone by this
+			if it.OK && bytes.Equal(it.Key, key) { // this drops older values of the same key
 				budget--
 				if err := it.Next(); err != nil {
 					return 0, false, err
@@ -126,8 +126,8 @@ func (j *Merge) step(tx *bolt.Tx, s *Set, budget int) (left int, done bool, err 
 	}
 }
 
-// Compact takes the merges further and deletes blocks of merged runs, both for so many flushed
-// entries. tx is newer than the transaction of s. Afterwards only the Manifest of s is valid.
+// Compact advances the merges and deletes blocks of merged runs, both in proportion to flushed, the number
+// of flushed entries. tx is newer than the transaction of s. Afterwards only the Manifest of s is valid.
 func (s *Set) Compact(tx *bolt.Tx, flushed int, bounds Bounds, hook func(string) error) error {
 	s.plan()
 	var budget [Trees]int
@@ -152,7 +152,7 @@ func (s *Set) Compact(tx *bolt.Tx, flushed int, bounds Bounds, hook func(string)
 	if err := s.drop(tx, bounds.DropBase+flushed/8); err != nil {
 		return err
 	}
-	for i := range done { // after drop: what s sees of them is all there
+	for i := range done { // after drop, which must delete only runs whose blocks s can all see
 		s.install(&done[i])
 		s.Merges = slices.DeleteFunc(s.Merges, func(j Merge) bool { return j.out.ID == done[i].out.ID })
 	}
@@ -183,8 +183,8 @@ func (s *Set) drop(tx *bolt.Tx, budget int) error {
 	return nil
 }
 
-// Add writes one run of tier 0; last is the last position it is about. entries counts when it
-// is called without add.
+// Add writes one run of tier 0; last is the last position that the run covers. When entries is called with
+// a nil add, it must only return the number of entries.
 func (m *Manifest) Add(tx *bolt.Tx, tree uint8, last uint64, entries func(add func(key, value []byte) error) (int, error)) error {
 	n, err := entries(nil)
 	if n == 0 || err != nil {

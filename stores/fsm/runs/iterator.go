@@ -98,13 +98,13 @@ func (it *Iterator) load() error {
 	return nil
 }
 
-// Next goes one entry on.
+// Next advances to the next entry.
 func (it *Iterator) Next() error {
 	it.i++
 	return it.load()
 }
 
-// Prev goes one entry back.
+// Prev moves to the previous entry.
 func (it *Iterator) Prev() error {
 	it.i--
 	for it.i < 0 {

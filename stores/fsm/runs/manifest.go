@@ -7,7 +7,7 @@ import (
 	"slices"
 )
 
-// The trees: each is a set of immutable sorted runs, of which newer ones go before older ones.
+// The trees: each is a set of immutable sorted runs, in which newer runs take precedence.
 const (
 	IDs   = iota // hash of an event id (8) · position, big-endian without leading zeros → nothing
 	Heads        // hash of a stream's name (8) · number (8) → head, see stores/fsm/backpointers.go; the newest counts
@@ -17,7 +17,7 @@ const (
 	Trees
 )
 
-// hashed says whether the keys of a tree begin with a hash; its runs then have filters.
+// hashed reports whether the keys of a tree begin with a hash; its runs then have filters.
 func hashed(tree uint8) bool { return tree != List && tree != Types }
 
 // Run is one immutable sorted run.
@@ -26,15 +26,15 @@ type Run struct {
 	Tree, Tier uint8
 	Entries    uint64
 	Blocks     uint64
-	lines      uint64 // of its filter; 0: it has none
-	chunksDone uint64 // of its filter while it is being written: the last chunk on disk
+	lines      uint64 // lines in its filter; 0 if it has no filter
+	chunksDone uint64 // while its filter is being written: the last chunk on disk
 	Last       uint64 // position of the last event that is flushed with it, or with one of the runs it is merged from
 
 	chunks [][]byte // filter chunks that were read, in the memory of one transaction
 }
 
-// Merge is a merge under way: inputs, runs of one tier, become out, a run of the next. Until it is
-// done its inputs are what is read.
+// Merge is a merge in progress: inputs, which are runs of one tier, become out, a run of the next tier.
+// Lookups use the inputs until the merge is done.
 type Merge struct {
 	inputs []uint64
 	out    Run
@@ -50,7 +50,7 @@ type Manifest struct {
 	Drops  []uint64 // merged runs whose blocks are still to be deleted
 }
 
-// Encode returns what Open takes.
+// Encode returns the manifest in the form that Open accepts.
 func (m *Manifest) Encode() []byte {
 	b := binary.AppendUvarint(nil, m.next)
 	b = binary.AppendUvarint(b, uint64(len(m.Runs)))
@@ -153,9 +153,9 @@ func (m *Manifest) newest(tree uint8) []*Run {
 	return of
 }
 
-// plan begins the merges that are due: when a tier has fanout runs that no merge has taken, the
-// oldest of them become one run of the next tier. One merge a tier at a time, so that the results
-// of a tier's merges are in order of age too.
+// plan begins the merges that are due: when a tier has fanout runs that no merge has taken, the oldest of
+// them become one run of the next tier. Each tier has one merge at a time, so that the results of a tier's
+// merges are in order of age too.
 func (m *Manifest) plan() {
 	for tree := range uint8(Trees) {
 		byTier := make(map[uint8][]*Run)
@@ -196,7 +196,6 @@ func (m *Manifest) install(j *Merge) {
 	m.Drops = append(m.Drops, j.inputs...)
 }
 
-// fanout is how many runs of a tier become one of the next. With four, ten million events in
-// flushes of 12,000 make six tiers: an entry is rewritten five times, and a lookup asks about a
-// dozen filters.
+// fanout is how many runs of a tier become one of the next. With four, ten million events in flushes of
+// 12,000 make six tiers: an entry is rewritten five times, and a lookup checks about a dozen filters.
 const fanout = 4

@@ -9,9 +9,9 @@ import (
 	bolt "go.etcd.io/bbolt"
 )
 
-// Unlist takes names out of the tree List, so that no block, fence or cursor has them. It is the one
-// change that a run ever sees, and writes only the blocks around them. names are sorted. tx is newer
-// than the transaction of s. Afterwards only the Manifest of s is valid.
+// Unlist removes names from the tree List, so that no block, fence or cursor has them. It is the only
+// operation that modifies a run, and writes only the blocks around them. names are sorted. tx is newer than
+// the transaction of s. Afterwards only the Manifest of s is valid.
 func (s *Set) Unlist(tx *bolt.Tx, names []string) error {
 	for _, r := range s.order[List] {
 		var from []byte // blocks before this key are done
@@ -38,7 +38,7 @@ func (s *Set) Unlist(tx *bolt.Tx, names []string) error {
 	return s.drop(tx, math.MaxInt) // runs that were merged have the names too
 }
 
-// abandonMerges gives up a merge that has come to the run's key. It is planned anew.
+// abandonMerges cancels any merge of the run that has reached the key. The merge will be planned again.
 func (s *Set) abandonMerges(r *Run, key []byte) {
 	s.Merges = slices.DeleteFunc(s.Merges, func(j Merge) bool {
 		has := slices.Contains(j.inputs, r.ID) && bytes.Compare(j.Cursor, key) >= 0
@@ -49,15 +49,16 @@ func (s *Set) abandonMerges(r *Run, key []byte) {
 	})
 }
 
-// rewrite writes the iterator's block anew without the names, together with each neighbour from
-// which one of the names parts it. It returns the end of the last of these blocks.
+// rewrite rewrites the iterator's block without the names. It also rewrites each neighbouring block whose
+// boundary key is one of the names. It returns the end of the last rewritten block.
 func (s *Set) rewrite(tx *bolt.Tx, it *Iterator, names []string) (end []byte, err error) {
 	goes := func(key []byte) bool {
 		_, found := slices.BinarySearch(names, string(key))
 		return found
 	}
 	r, fence, blocks := it.run, it.fence, tx.Bucket(BucketBlocks)
-	if goes(fence) { // the one before is none of the names, or it had been done together with this
+	// the previous block's fence is not one of the names, or both blocks would have been rewritten together
+	if goes(fence) {
 		if err := it.open(it.cursor.Prev()); err != nil {
 			return nil, err
 		}
