@@ -13,12 +13,12 @@ import (
 
 // Append is a request to append events to one stream or several, all or none.
 type Append struct {
-	Stream string // empty: every event names its own
+	Stream string // if empty, every event names its own stream
 	// api.Expect*, or the stream's exact last version; ExpectAny when Stream is empty.
 	Expected   int64
 	Events     []api.NewEvent  // Begin stamps missing ids into it (StampIDs)
 	Conditions []api.Condition // all must hold in the state before the append
-	Came       timing.Moment   // when the request came to this node; 0: it does not count in Times
+	Came       timing.Moment   // when the request reached this node; if 0, it does not count in Times
 }
 
 // Check reports the first thing that is wrong with the request.
@@ -77,8 +77,8 @@ func (a *Append) checkStream(i int) *api.Error {
 	return nil
 }
 
-// StampIDs gives every event without an id one. So every attempt of the append, on any node, is the
-// same append.
+// StampIDs assigns an id to every event that has none, so that all attempts of the append, on any node, are
+// the same append.
 func StampIDs(a *Append) {
 	for i := range a.Events {
 		if a.Events[i].ID == "" {
@@ -134,12 +134,12 @@ func (s *writer) Begin(a *Append, done func(reply any, err *api.Error)) *api.Err
 	return err
 }
 
-// BeginAll is Begin of several appends that are independent of one another. They take effect in
-// their order, and reach the batcher together: when this replica stops leading, there is none of
-// them that is taken behind one that is not.
+// BeginAll is Begin for several independent appends. They take effect in order, and reach the batcher
+// together, so if this replica stops leading, no append is accepted after one that was refused for that
+// reason.
 //
-// An error says that none was begun. Otherwise done is called once for each append, with its place,
-// maybe before BeginAll returns.
+// An error means that no append was begun. Otherwise done is called once for each append, with its index,
+// possibly before BeginAll returns.
 func (s *writer) BeginAll(appends []*Append, done func(i int, reply any, err *api.Error)) *api.Error {
 	view := s.Leadership()
 	if view.Role != raftnode.Serving {
@@ -162,8 +162,8 @@ func (s *writer) BeginAll(appends []*Append, done func(i int, reply any, err *ap
 	return nil
 }
 
-// prepare returns what the batcher takes. It returns nil when the append is refused: with the
-// reason, or done is told.
+// prepare returns the pending append for the batcher. If the append is refused, it returns nil, and either
+// returns the reason or passes it to done.
 func (s *writer) prepare(view raftnode.Leadership, a *Append, done Done) (*pending, *api.Error) {
 	if err := a.checkTimes(s.host.Stamp); err != nil {
 		return nil, err
@@ -219,7 +219,7 @@ func (s *writer) Change(c fsm.Change, answer func(value any) any, done Done) *ap
 	return s.propose(c, answer, done)
 }
 
-// propose is change that lets an erased stream be named.
+// propose is like Change, but allows the change to name an erased stream.
 func (s *writer) propose(c fsm.Change, answer func(value any) any, done Done) *api.Error {
 	if err := s.writable(); err != nil {
 		return err
@@ -237,13 +237,12 @@ func (s *writer) Submit(c fsm.Change, done Done) {
 	s.batcher.add(&pending{body: fsm.ChangeBody(c), answer: func(value any) any { return value }, done: done})
 }
 
-// Commands is the highest kind of command that this program can apply. Nodes tell each other
-// theirs.
+// Commands is the highest kind of command that this program can apply. Nodes report this value to each other.
 const Commands = fsm.Kinds
 
-// CheckSupported refuses a kind of command that a member of the store may not be able to apply.
-// That member would skip the command, and its state would differ from then on. Once the store has
-// applied a command of the kind, a member that has not been heard counts as one that can.
+// CheckSupported refuses a kind of command that a member of the store may not be able to apply. That member
+// would skip the command, and its state would differ from then on. Once the store has applied a command of
+// the kind, a member that has not reported yet is assumed to support it.
 func (s *writer) CheckSupported(kind int) *api.Error {
 	if kind <= 1 || s.host.Commands == nil || kind < Commands && kind <= s.Machine.Kinds() {
 		return nil
@@ -271,8 +270,8 @@ func (s *writer) command(a *Append) fsm.Append {
 		cmd.Events[i] = fsm.EventRecord{
 			ID: e.ID, Type: e.Type, Data: e.DataBase64, Metadata: api.CompactJSON(e.Metadata), Tags: e.Tags,
 		}
-		// A forwarded append is encoded anew, and a retry must have the same bytes whichever way it
-		// came. So the JSON is made compact.
+		// A forwarded append is re-encoded, and a retry must have the same bytes whichever way it came. So
+		// the JSON is made compact.
 		if e.Data != nil {
 			cmd.Events[i].Data, cmd.Events[i].JSON = api.CompactJSON(e.Data), true
 		}
@@ -280,7 +279,7 @@ func (s *writer) command(a *Append) fsm.Append {
 			cmd.Events[i].Timed, cmd.Events[i].Happened = true, e.Time.UnixMicro()
 		}
 	}
-	// Otherwise the command is what members that know no origins understand.
+	// Without SetOrigins, the command stays readable for members that do not support origins.
 	if cmd.NamesOrigins() && s.CheckSupported(fsm.KindOrigin) == nil {
 		cmd.SetOrigins()
 	}

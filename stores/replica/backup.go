@@ -19,13 +19,13 @@ import (
 	"github.com/quorate/quorate/raftnode"
 )
 
-// A backup takes the events first, in pages that anybody may ask for at any time, since events do
-// not change. Then it takes the keys, of one moment, whose position it learns with them, and what
-// events came up to there. So events and keys are one state. What scavenging takes out of events
-// meanwhile was hidden before, and the keys, which come later, say so.
+// A backup reads the events first, in pages that any client may request at any time, since events do not
+// change. Then it reads the keys as of one moment, learns that moment's position, and reads the remaining
+// events up to that position. So events and keys form one consistent state. An event that is scavenged
+// meanwhile was already deleted, and the keys, which are read later, record that.
 
-// backupPage is how big a page is, nearly; one event or key may be bigger. In an answer it takes a
-// third more, and a stock NATS server passes 1 MiB on.
+// backupPage is the approximate size of a page; a single event or key may be larger. A page grows by a
+// third in a reply, and a stock NATS server accepts messages of up to 1 MiB.
 const backupPage = 640 << 10
 
 // BackupEvents returns a page of events as a backup holds them.
@@ -140,11 +140,10 @@ func (s *reader) newKeySet() (res *api.BackupKeysResponse, err error) {
 
 const (
 	keySetLife = time.Minute
-	maxKeySets = 4 // of one store on a node; the oldest goes
+	maxKeySets = 4 // per store on a node; the oldest is dropped
 )
 
-// keySet is the keys of one moment, in a file without a name: it is gone when it is closed, and
-// after a crash.
+// keySet holds the keys of one moment in an unlinked file, which disappears on close or after a crash.
 type keySet struct {
 	head  api.BackupKeysResponse
 	file  *os.File
@@ -215,7 +214,7 @@ func (s *keySets) retain(set *keySet) {
 	set.timer = time.AfterFunc(keySetLife, func() { s.drop(set) }) // ends with drop; close stops it
 }
 
-// find returns the set, which lives on from now.
+// find returns the set and restarts its expiry timer.
 func (s *keySets) find(id string) *keySet {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -249,7 +248,7 @@ func (s *keySets) close() {
 	s.sets = nil
 }
 
-// removeKeySets removes what a crash left between a file's making and the loss of its name.
+// removeKeySets removes files left by a crash between creating a file and unlinking it.
 func removeKeySets(dir string) error {
 	left, err := filepath.Glob(filepath.Join(dir, "backup-*.tmp"))
 	if err != nil {

@@ -11,31 +11,32 @@ import (
 	"github.com/quorate/quorate/stores/fsm"
 )
 
-// batcher collects appends into Raft entries. While an entry is on its way, new appends gather, and
-// then go as one entry: one round of the majority and one fsync for all of them. A lone append goes
-// at once and waits for no timer. A second entry goes beside the first only when enough waits for a
-// round of its own. Two half-empty entries cost more, and no client gets its answer sooner.
+// batcher collects appends into Raft entries. While an entry is in flight, new appends accumulate, and are
+// then proposed as one entry: one round trip to the majority and one fsync for all of them. A lone append
+// is proposed at once, without a timer. A second entry is proposed alongside the first only when enough is
+// waiting to justify its own round trip. Two half-empty entries cost more, and no client gets its answer
+// sooner.
 //
-// Appends take effect in the order in which they reached the batcher, and are answered in that
-// order. When one is refused because this replica does not lead, every append that came before that
-// answer is refused too, even if the replica leads again by then. Otherwise a node that sends the
-// refused ones on, in order, could find a later one written already.
+// Appends take effect in the order in which they reached the batcher, and are answered in that order. When
+// one is refused because this replica does not lead, every append that arrived before that answer is
+// refused too, even if the replica leads again by then. Otherwise a node that forwards the refused appends
+// in order could find that a later append was already written.
 type batcher struct {
 	store   *writer
 	propose func(entry []byte) (proposal, error) // keeps the order of calls
-	now     func() uint64                        // the group's term
+	now     func() uint64                        // returns the group's term
 
 	mu       sync.Mutex // guards what follows
-	turn     *sync.Cond // on mu: an entry was answered, or a goroutine ended
+	turn     *sync.Cond // uses mu; signalled when an entry is answered or a goroutine ends
 	waiting  []*pending
 	size     int // of the commands that wait, in bytes
 	inflight int
 	running  int    // goroutines that have an entry to answer
 	proposed uint64 // entries so far
-	answered uint64 // of those, in order
-	term     uint64 // in which what waits and is in flight came
-	refusing bool   // an entry was refused; what came before that was answered is refused too
-	telling  int    // appends that were refused at once, and have not been told yet
+	answered uint64 // entries answered so far, in order
+	term     uint64 // the term in which the waiting and in-flight appends arrived
+	refusing bool   // an entry was refused; appends that arrive before it is answered are refused too
+	telling  int    // calls of refuseAll that have not finished yet
 	paused   bool   // nothing is proposed, see pause
 }
 
@@ -45,7 +46,7 @@ func newBatcher(s *writer, propose func(entry []byte) (proposal, error)) *batche
 	return b
 }
 
-// proposal is an entry on its way.
+// proposal is an entry in flight.
 type proposal interface {
 	Wait() (result any, err error)
 }
@@ -53,27 +54,27 @@ type proposal interface {
 // pending is an append or a change that is not answered yet.
 type pending struct {
 	body   fsm.Body // the encoded command
-	stream string   // the one it goes to, or the first of several
+	stream string   // the append's stream, or the first of several
 	lists  bool     // the request names no stream, so the reply lists them
-	// Makes the reply to a change from the machine's result. Nil for an append.
+	// Builds the reply to a change from the FSM's result. Nil for an append.
 	answer func(value any) any
 	done   func(reply any, err *api.Error)
 
-	came, since timing.Moment // when an append came to this node (see Append), and when the batcher had it
+	came, since timing.Moment // when an append reached this node (see Append), and when it reached the batcher
 }
 
 const (
 	entriesInFlight = 2
-	entryBytes      = 1 << 20 // of commands in one entry, one command at least
+	entryBytes      = 1 << 20 // limit for the commands in one entry, which always has at least one
 	entryCommands   = 1024
-	worthBytes      = 256 << 10 // what must wait for an entry beside another one …
-	worthCommands   = 128       // … or so many commands
+	worthBytes      = 256 << 10 // a second entry is proposed when this many bytes are waiting …
+	worthCommands   = 128       // … or this many commands
 
-	pauseWait = time.Second // how long a hand-over of the leadership waits for what is in flight
+	pauseWait = time.Second // how long a leadership transfer waits for entries in flight
 )
 
-// add takes appends that came together: all of them, or none when this replica does not lead. The
-// done of each is called once, from another goroutine.
+// add queues appends that arrived together: all of them, or none if this replica does not lead. Each
+// append's done is called once, from another goroutine.
 func (b *batcher) add(ps ...*pending) {
 	now := timing.Now()
 	b.mu.Lock()
@@ -83,7 +84,7 @@ func (b *batcher) add(ps ...*pending) {
 		b.term = term
 	} else if b.refusing || term != b.term {
 		b.telling++
-		go b.tell(ps) // ends with the call; not called from here, since the caller may hold a lock that done needs
+		go b.tell(ps) // in a goroutine, since the caller may hold a lock that done needs; it ends with the call
 		return
 	}
 	for _, p := range ps {
@@ -94,7 +95,7 @@ func (b *batcher) add(ps ...*pending) {
 	b.startLocked(now)
 }
 
-// tell refuses appends. Until it has, none that came later is taken.
+// refuseAll refuses the appends. Until it finishes, no later append is accepted.
 func (b *batcher) tell(refused []*pending) {
 	for _, p := range refused {
 		p.done(nil, b.refused())
@@ -105,19 +106,19 @@ func (b *batcher) tell(refused []*pending) {
 	b.restLocked()
 }
 
-// restLocked begins anew when every append is answered.
+// restLocked stops refusing once every append is answered.
 func (b *batcher) restLocked() {
 	if b.idleLocked() {
 		b.refusing = false
 	}
 }
 
-// startLocked sends an entry on its way, if appends wait and another entry may be in flight.
+// startLocked proposes an entry, if appends wait and another entry may be in flight.
 func (b *batcher) startLocked(now timing.Moment) {
 	if !b.paused && len(b.waiting) > 0 && (b.inflight == 0 || b.inflight < entriesInFlight && b.worthLocked()) {
 		b.inflight++
 		b.running++
-		go b.run(b.proposeLocked(now)) // ends when nothing waits, or others take what does
+		go b.run(b.proposeLocked(now)) // ends when no appends wait, or another goroutine takes them
 	}
 }
 
@@ -135,7 +136,7 @@ func (b *batcher) refused() *api.Error {
 func (b *batcher) pause() (resume func()) {
 	late := time.Now().Add(pauseWait)
 	alarm := time.AfterFunc(pauseWait, func() {
-		b.mu.Lock() // else it may fall between a look at the time and the wait
+		b.mu.Lock() // otherwise the broadcast could fall between the check of the time and the Wait
 		defer b.mu.Unlock()
 		b.turn.Broadcast()
 	})
@@ -154,7 +155,7 @@ func (b *batcher) pause() (resume func()) {
 	}
 }
 
-// worthLocked reports whether enough waits for an entry beside those in flight.
+// worthLocked reports whether enough is waiting to justify another entry in flight.
 func (b *batcher) worthLocked() bool { return b.size >= worthBytes || len(b.waiting) >= worthCommands }
 
 // entry is a batch on its way to a majority.
@@ -162,11 +163,11 @@ type entry struct {
 	number   uint64 // how many were proposed before
 	batch    []*pending
 	proposal proposal
-	err      error // it is not on its way
+	err      error // why the entry was not proposed
 	proposed timing.Moment
 }
 
-// proposeLocked makes one entry of waiting appends. It holds the lock, so entries keep their order.
+// proposeLocked proposes one entry of waiting appends. It holds the lock, so entries keep their order.
 // Raft's queue has room, since so few entries are in flight.
 func (b *batcher) proposeLocked(now timing.Moment) entry {
 	n, size := 0, 0
@@ -178,7 +179,7 @@ func (b *batcher) proposeLocked(now timing.Moment) entry {
 	e := entry{number: b.proposed, batch: b.waiting[:n:n], proposed: now}
 	b.proposed++
 	if b.waiting = b.waiting[n:]; len(b.waiting) == 0 {
-		b.waiting = nil // lets the array go
+		b.waiting = nil // releases the array
 	}
 	bodies := make([]fsm.Body, n)
 	for i, p := range e.batch {
@@ -199,7 +200,7 @@ func (b *batcher) run(e entry) {
 			result, err = e.proposal.Wait()
 		}
 		took := stages{entry: &e, taken: timing.Now()}
-		// The next entry goes before the callers of this one are answered: the disk need not wait
+		// Propose the next entry before answering the callers of this one, so that the disk does not wait
 		// for them.
 		b.mu.Lock()
 		b.refusing = b.refusing || errors.Is(err, raftnode.ErrNotLeader)
@@ -211,7 +212,7 @@ func (b *batcher) run(e entry) {
 			b.inflight--
 			b.turn.Broadcast()
 		}
-		for b.answered != e.number { // callers are told of changes in their order
+		for b.answered != e.number { // answer the entries in order
 			b.turn.Wait()
 		}
 		b.mu.Unlock()

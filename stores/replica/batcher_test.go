@@ -182,7 +182,8 @@ func (e refusedEntry) Wait() (any, error) {
 	return nil, raftnode.ErrNotLeader
 }
 
-// Once an append is refused because leadership moves, those behind it are too, though the replica leads again: whoever sends them on keeps their order.
+// Once an append is refused because leadership moves, those behind it are too, though the replica leads
+// again: a node that forwards them keeps their order.
 func TestBatcherRefusesWhatStandsBehind(t *testing.T) {
 	e := refusedEntry{make(chan struct{})}
 	proposed := 0

@@ -73,7 +73,8 @@ func hasExactly(t *testing.T, when string, s *Replica, ids []string) {
 	}
 }
 
-// TestDiskBehind: while nothing can be flushed, appends go on until the store holds too much that is not on disk, and are then refused with disk_behind and
+// TestDiskBehind: while nothing can be flushed, appends continue until the store holds too much that is not
+// on disk, and are then refused with disk_behind and
 // not written. What was acknowledged is there, before the flush and after it, and when the disk takes something again, so does the store.
 func TestDiskBehind(t *testing.T) {
 	s := openLone(t, options{})
@@ -98,7 +99,7 @@ func TestDiskBehind(t *testing.T) {
 	hasExactly(t, "after the flush", s, append(ids, "after"))
 }
 
-// TestDiskBehindOfTheNode: the same when no store holds much, but all together do. config goes on.
+// TestDiskBehindOfTheNode: the same when no store holds much, but all together do. config continues.
 func TestDiskBehindOfTheNode(t *testing.T) {
 	first := openLone(t, options{Shared: fsm.NewShared(fsm.Bounds{Flushes: flushSlots, Unflushed: 1 << 20})})
 	open := func(name string, id uint64) *Replica {

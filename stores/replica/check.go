@@ -10,12 +10,12 @@ import (
 	"github.com/quorate/quorate/stores/fsm"
 )
 
-// Check reads the whole replica, holds it against its checksums and then against the other replicas,
-// and returns how many those were. It needs no leader, and does not count as a use. pause is called
-// often, and may slow it down.
+// Check reads the whole replica, verifies its checksums, and compares it with the other replicas. It
+// returns how many replicas it was compared with. It needs no leader, and does not count as a use. pause is
+// called often, and may slow the check down.
 //
-// An error that matches fsm.ErrDamaged describes damage, whose repair has begun: see Repairing. After
-// any other error nothing is known.
+// An error that matches fsm.ErrDamaged describes damage, whose repair has begun: see Repairing. Any other
+// error leaves the replica's condition unknown.
 func (s *Replica) Check(ctx context.Context, pause func()) (compared int, err error) {
 	defer s.KeepOpen()()
 	ctx, cancel := context.WithCancel(ctx)
@@ -37,8 +37,8 @@ func (s *Replica) Check(ctx context.Context, pause func()) (compared int, err er
 	return 0, err
 }
 
-// Repairing reports whether the replica is being examined or judged. hindrance is set once that has
-// found damage and no remedy, in a try that began after the time.
+// Repairing reports whether the replica is being examined, or compared because of a doubt. hindrance is set
+// if an attempt that began after the given time found damage that it could not repair.
 func (s *Replica) Repairing(after time.Time) (busy bool, hindrance error) {
 	examining, hindrance := s.examiner.state(after)
 	doubting, undecided := s.doubts.state(after)

@@ -2,12 +2,11 @@ package replica
 
 import "time"
 
-// Clocks of nodes differ, and a maximal age must not delete what is young. So age goes by the slowest
-// clock among the nodes that have the store: one that is ahead deletes and hides nothing too early.
-// What a leader writes down as the time goes by the clock that most nodes agree with: it decides later
-// how old an event is.
+// Node clocks differ, and a maximum age must not delete events too early. So age is measured by the slowest
+// clock among the store's nodes, and a fast clock deletes or hides nothing prematurely. The timestamps that
+// a leader writes use the clock that most nodes agree with, because they later determine an event's age.
 
-// AgedBy is the time by which events are too old, in Unix microseconds.
+// AgedBy returns the time against which the age of events is measured, in Unix microseconds.
 func (s *core) AgedBy() int64 {
 	if s.host.Clock == nil {
 		return s.host.Now().UnixMicro()

@@ -12,25 +12,25 @@ import (
 	"github.com/quorate/quorate/stores/fsm"
 )
 
-// The replicas of a store are compared, event by event, by the node that leads it: all events once,
-// and then what comes. See raftnode/DESIGN.md, "Replicas are compared".
+// The leader compares the replicas of a store event by event: first all existing events, and then new ones.
+// See raftnode/DESIGN.md, "Replicas are compared".
 const (
-	compareEvents = 4096            // in a step
-	compareEvery  = 5 * time.Minute // a store that is written to all the time
+	compareEvents = 4096            // events per step
+	compareEvery  = 5 * time.Minute // interval for a store that is written to continuously
 )
 
-// ErrDiffers means that a majority of the store's replicas has something else than this one.
+// ErrDiffers means that this replica's data differs from that of a majority of the store's replicas.
 var ErrDiffers = fmt.Errorf("%w: the replica differs from the others", fsm.ErrDamaged)
 
-// comparing is how far the store is with that.
+// comparing is the progress of the comparison.
 type comparing struct {
 	mu   sync.Mutex // held for a step
-	last time.Time  // when all was compared last; zero: a member has been away since
+	last time.Time  // time of the last comparison; zero if a member has been absent since
 	busy bool
 }
 
-// compare makes a step of comparing the replicas, if this one leads and the last comparison is so
-// long ago.
+// compare performs one step of comparing the replicas, if this replica leads and the last comparison is at
+// least every ago.
 func (s *Replica) compare(every time.Duration) (more bool) {
 	c := &s.comparing
 	c.mu.Lock()
@@ -47,7 +47,7 @@ func (s *Replica) compare(every time.Duration) (more bool) {
 	}
 	differs, more, err := s.Group.Comparison().Compare(s.life, compareEvents)
 	switch {
-	case err != nil: // a member is of an earlier build, say
+	case err != nil: // for example, a member runs an earlier build
 		s.Log.Debug("replicas are not compared", "error", err)
 	case differs != nil:
 		s.Doubt(*differs)
@@ -56,8 +56,8 @@ func (s *Replica) compare(every time.Duration) (more bool) {
 	return more
 }
 
-// CompareRest compares what is left before the store sleeps. If that is much, it reports false, and
-// Maintain goes on with it.
+// CompareRest compares the remaining events before the store sleeps. If too many remain, it reports false,
+// and Maintain continues the comparison.
 func (s *Replica) CompareRest() bool {
 	for range 4 {
 		if !s.compare(0) {
@@ -73,19 +73,19 @@ type doubts struct {
 
 	mu      sync.Mutex // guards what follows
 	running bool
-	asked   int       // how often no majority had the same
-	askedAt time.Time // when the last of these questions began
+	asked   int       // attempts in which no majority agreed
+	askedAt time.Time // when the last of these attempts began
 }
 
 const (
 	doubtWait   = 20 * time.Second // for the members' answers
 	doubtAgain  = 5 * time.Second
-	doubtLasts  = 3 // times that were asked in vain: a member may just have been restarted
+	doubtLasts  = 3 // failed attempts before the doubt is reported; a member may just have restarted
 	resignAgain = 50 * time.Millisecond
 )
 
-// begin asks the members in the background what they have at the place, until a majority agrees. A
-// replica that the majority contradicts is set aside. Without a majority nothing is touched.
+// begin asks the members in the background what they have at the place, until a majority agrees. A replica
+// that the majority contradicts is set aside. Without a majority nothing is changed.
 func (d *doubts) begin(p raftnode.Place) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -102,7 +102,7 @@ func (d *doubts) begin(p raftnode.Place) {
 	})
 }
 
-// resolve reports whether it is known who is right.
+// resolve asks the members once, and reports whether the doubt is settled.
 func (d *doubts) resolve(p raftnode.Place) bool {
 	s, began := d.store, time.Now()
 	ctx, cancel := context.WithTimeout(s.life, doubtWait)
@@ -114,7 +114,8 @@ func (d *doubts) resolve(p raftnode.Place) bool {
 	case verdict == raftnode.Sound:
 		s.note(func(f *Finding) { f.Doubt, f.Place = false, raftnode.Place{} })
 		return true
-	case damage != nil && !errors.Is(damage, fsm.ErrDamaged): // it cannot be read now: too many files are open, say
+	// it cannot be read at the moment, for example because too many files are open
+	case damage != nil && !errors.Is(damage, fsm.ErrDamaged):
 		return true
 	case verdict == raftnode.Contradicted && damage != nil:
 		s.SetAside(damage)
@@ -139,8 +140,8 @@ func (d *doubts) resolve(p raftnode.Place) bool {
 	return false
 }
 
-// resign gives up the replica's vote, and reports whether it is gone. Two of three replicas may each
-// be contradicted by the other two. If both closed with their votes, no leader could take them away.
+// resign gives up the replica's vote, and reports whether it succeeded. Two of three replicas may each be
+// contradicted by the other two. If both closed while still voters, no leader could remove their votes.
 func (d *doubts) resign(ctx context.Context) bool {
 	s := d.store
 	return watch.Poll(ctx, resignAgain, func() bool {
@@ -152,7 +153,7 @@ func (d *doubts) resign(ctx context.Context) bool {
 	}) == nil
 }
 
-// Doubt has the members asked whether this replica differs from them at the place. It does not wait.
+// Doubt starts asking the members whether this replica differs from them at the place. It does not wait.
 func (s *core) Doubt(p raftnode.Place) { s.doubts.begin(p) }
 
 // InDoubt reports whether the members are being asked if this replica differs from them.
@@ -161,7 +162,7 @@ func (s *Replica) InDoubt() bool {
 	return running
 }
 
-// Differs reports whether the replica differs or is damaged, and no majority can put it right.
+// Differs reports whether the replica differs or is damaged, and no majority can repair it.
 func (s *Replica) Differs() bool {
 	_, hindrance := s.Repairing(time.Time{})
 	return hindrance != nil
@@ -169,8 +170,8 @@ func (s *Replica) Differs() bool {
 
 var errNoMajority = errors.New("no majority of the replicas agrees")
 
-// state reports whether the members are being asked, and errNoMajority if that has long been in vain and
-// the last question began after the time.
+// state reports whether the members are being asked. It returns errNoMajority if at least doubtLasts
+// attempts have failed and the last one began after the given time.
 func (d *doubts) state(after time.Time) (running bool, hindrance error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -21,10 +21,10 @@ type Feed struct {
 	after uint64
 }
 
-// Feed starts behind the position.
+// Feed returns a feed that starts after the position.
 func (s *reader) Feed(after uint64) *Feed { return &Feed{store: s, after: after} }
 
-// Next returns the events that follow, at least one, waiting for it until ctx is done.
+// Next returns the next events. It waits for at least one until ctx is done.
 func (f *Feed) Next(ctx context.Context) ([]api.Event, error) {
 	for {
 		changed := f.store.Machine.Changed()
@@ -32,7 +32,7 @@ func (f *Feed) Next(ctx context.Context) ([]api.Event, error) {
 		if err != nil {
 			return nil, err
 		}
-		f.after = page.Next // also over events that are gone
+		f.after = page.Next // also skips deleted events
 		if len(page.Events) > 0 {
 			return page.Events, nil
 		}
@@ -50,24 +50,24 @@ func (f *Feed) Next(ctx context.Context) ([]api.Event, error) {
 // Position returns the position up to which events were delivered.
 func (f *Feed) Position() uint64 { return f.after }
 
-// liveFeed hands events to their publisher: those whose entry has the term in which this replica
-// leads, in position order, each once.
+// liveFeed passes events to their publisher, in position order and each once. It handles only events whose
+// entry has the term in which this replica leads.
 //
-// While this process stood still, others may have gone on, and its events would come behind theirs.
-// So there must be a proof of leadership in the term that is hardly older than what is published.
-// An entry that is committed is one of the moment in which it was begun, and that does as long as
-// all goes its usual way; else a majority is asked. An old leader goes on with the entries of its
-// own term after a hand-over, so that leaves neither a gap nor a double. What a leader that was
-// replaced has not published is never published: live events are at most once.
+// While this process was paused, another leader may have taken over, and this replica's events would be
+// published after newer ones. So publishing needs a recent proof of leadership in the term. A committed
+// entry proves leadership at the moment when it was begun, which is enough in normal operation; otherwise a
+// majority is asked. After a transfer, the former leader continues to publish the entries of its own term,
+// so a transfer causes neither a gap nor a duplicate. Events that a deposed leader has not published are
+// never published: live events are delivered at most once.
 type liveFeed struct {
 	store      *Replica
 	mayPublish func(term uint64) bool // asks a majority
-	begunAt    func() time.Time       // when the entry that is applied was begun
+	begunAt    func() time.Time       // when the entry being applied was begun
 
 	mu      sync.Mutex // guards what follows
 	term    uint64     // the last term in which this replica was elected
-	spans   []span     // positions to publish, ascending; neighbours are joined
-	proof   Proof      // the last one
+	spans   []span     // positions to publish, ascending; adjacent spans are merged
+	proof   Proof      // the latest proof
 	running bool
 	closed  bool
 	idle    *sync.Cond // signalled when running becomes false
@@ -75,7 +75,7 @@ type liveFeed struct {
 
 type span struct{ term, next, last uint64 }
 
-// Proof says that this replica led in the term at some time after that.
+// Proof records that this replica led in Term at some time after At.
 type Proof struct {
 	Term uint64
 	At   time.Time
@@ -85,15 +85,15 @@ type Proof struct {
 // to replace a leader that is silent (raftnode.Timing.Silence).
 const proofLasts = 250 * time.Millisecond
 
-// Holds reports whether the proof is good enough to publish something of the term. The clock of the
-// day is asked too, since the other one stands still while a machine sleeps.
+// Holds reports whether the proof is recent enough to publish something of the term. It checks the wall
+// clock too, since the monotonic clock stops while a machine is suspended.
 func (p Proof) Holds(term uint64) bool {
 	now := time.Now()
 	return p.Term == term && max(now.Sub(p.At), now.Round(0).Sub(p.At.Round(0))) < proofLasts
 }
 
-// tailLasts is for how long a leader that has handed over publishes what it had committed. Its
-// successor needs about as long to be asked for anything.
+// tailLasts is how long a leader continues to publish its committed events after a transfer. It takes about
+// as long for the first request to reach its successor.
 const tailLasts = 250 * time.Millisecond
 
 func newLiveFeed(s *Replica) *liveFeed {
@@ -102,7 +102,7 @@ func newLiveFeed(s *Replica) *liveFeed {
 	return f
 }
 
-// leads is told of every change of leadership.
+// leads is called on every change of leadership.
 func (f *liveFeed) leads(l raftnode.Leadership) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -111,8 +111,8 @@ func (f *liveFeed) leads(l raftnode.Leadership) {
 	}
 }
 
-// appended is called by the state machine after the events of one append are durable, in position
-// order. What nobody listens to is not read back.
+// appended is called by the state machine after the events of one append are durable, in position order.
+// Events without a listener are not read back.
 func (f *liveFeed) appended(term uint64, stream string, first, last uint64) {
 	if f.store.cfg.OnCommitted == nil {
 		return
@@ -127,7 +127,7 @@ func (f *liveFeed) appended(term uint64, stream string, first, last uint64) {
 	}
 	if n := len(f.spans); n > 0 && f.spans[n-1].last+1 == first && f.spans[n-1].term == term {
 		f.spans[n-1].last = last
-	} else { // what other leaders appended in between is not ours, or nobody wants it
+	} else { // the events in between were appended by other leaders, or have no listener
 		f.spans = append(f.spans, span{term, first, last})
 	}
 	if !f.running {
@@ -160,7 +160,7 @@ func (f *liveFeed) run() {
 			continue
 		}
 		for i := range events {
-			if !f.proven(todo.term) { // asked between any two: this process may stand still at any time
+			if !f.proven(todo.term) { // checked for each event, because this process may be paused at any time
 				f.store.Log.Info("events are not published live: this node led when they were appended, but another node has taken over since", "from", events[i].Position, "to", todo.last)
 				f.advance(todo.last)
 				break
@@ -189,18 +189,19 @@ func (f *liveFeed) proven(term uint64) bool {
 	return true
 }
 
-// mayPublish reports whether this replica leads in the term, or handed over just now: nobody has
-// published anything newer.
+// mayPublish reports whether this replica leads in the term, or transferred its leadership so recently that
+// no other node has published anything newer.
 func (s *Replica) mayPublish(term uint64) bool {
-	if s.Group.ProveLeadership(context.Background(), term) == nil { // ends when another one leads, or the group closes
+	// ends when another replica leads, or the group closes
+	if s.Group.ProveLeadership(context.Background(), term) == nil {
 		return true
 	}
 	since, handedOver := s.Group.HandedOver(term)
 	return handedOver && since < tailLasts
 }
 
-// AwaitPublished returns when a replica that has just transferred its leadership has published the
-// live events of its term, or ctx is done. It returns at once for any other.
+// AwaitPublished returns when a replica that has just transferred its leadership has published the live
+// events of its term, or ctx is done. It returns at once for any other replica.
 func (s *Replica) AwaitPublished(ctx context.Context) {
 	f := s.feed
 	f.mu.Lock()
@@ -210,7 +211,7 @@ func (s *Replica) AwaitPublished(ctx context.Context) {
 	if !heard || !handedOver {
 		return
 	}
-	if left := tailLasts + proofLasts - since; left > 0 { // what it applies later, it does not publish
+	if left := tailLasts + proofLasts - since; left > 0 { // entries applied later than this are not published
 		tail, cancel := context.WithTimeout(ctx, left)
 		defer cancel()
 		s.Catchup(tail, api.ReadOptions{})
@@ -222,8 +223,8 @@ func (s *Replica) AwaitPublished(ctx context.Context) {
 	})
 }
 
-// upTo returns the events up to the position: a page has others behind them in the place of those
-// that were scavenged meanwhile.
+// upTo returns the events up to the position last. If events were scavenged meanwhile, a page contains
+// later events in their place.
 func upTo(events []api.Event, last uint64) []api.Event {
 	for n := len(events); n > 0 && events[n-1].Position > last; n-- {
 		events = events[:n-1]
@@ -231,7 +232,7 @@ func upTo(events []api.Event, last uint64) []api.Event {
 	return events
 }
 
-// advance says that everything up to done is published. Only run takes from the front.
+// advance records that everything up to done is published. Only run removes spans from the front.
 func (f *liveFeed) advance(done uint64) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

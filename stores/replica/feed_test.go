@@ -66,7 +66,7 @@ func TestLiveEventsNeedAProof(t *testing.T) {
 	add(1)
 	<-asked
 	answers <- false // another one leads
-	begun = 0        // nobody is asked
+	begun = 0        // no majority is asked
 	add(1)
 	next(23)
 }

@@ -6,11 +6,11 @@ import (
 	"github.com/quorate/quorate/raftnode"
 )
 
-// Finding is what speaks against a replica until it has proved sound. It holds nothing of an event, so
-// no erasure concerns it. The zero value is none.
+// Finding is the evidence against a replica, kept until the replica is proven sound. It contains no event
+// data, so erasures do not affect it. The zero value means no evidence.
 type Finding struct {
-	Damage bool           `json:"damage,omitempty"` // there was a sign of it
-	Doubt  bool           `json:"doubt,omitempty"`  // another replica may have something else at Place
+	Damage bool           `json:"damage,omitempty"` // there was a sign of damage
+	Doubt  bool           `json:"doubt,omitempty"`  // another replica may have different data at Place
 	Place  raftnode.Place `json:"place,omitzero"`
 }
 
@@ -20,7 +20,7 @@ type finding struct {
 	now Finding
 }
 
-// note changes what speaks against the replica.
+// updateFinding changes the replica's Finding, and reports the change to OnFinding.
 func (s *core) note(change func(*Finding)) {
 	s.finding.mu.Lock()
 	defer s.finding.mu.Unlock()
@@ -31,7 +31,7 @@ func (s *core) note(change func(*Finding)) {
 	}
 }
 
-// resumeChecks looks again at what was found before the replica was closed.
+// resumeChecks resumes the checks for the Finding that the replica had when it was closed.
 func (s *core) resumeChecks() {
 	if s.cfg.Finding.Damage {
 		s.examiner.resume()

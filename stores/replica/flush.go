@@ -5,9 +5,9 @@ import (
 	"time"
 )
 
-// flushSoon is told that the state file is behind. A flush that is due already will do: one that
-// something else asks for meanwhile does not make another one due, or a node whose memtables are
-// full would owe ever more.
+// flushSoon schedules a flush because the state file is behind, unless one is already scheduled. This holds
+// even if another flush ran meanwhile; otherwise a node with full memtables would accumulate ever more
+// scheduled flushes.
 func (s *core) flushSoon() {
 	if s.flushDue.Swap(true) {
 		return
@@ -21,10 +21,10 @@ func (s *core) flushSoon() {
 	}
 }
 
-// flushes spreads the syncs of a node's state files. Each costs a sync of a file that may have
-// grown, and while the file system writes its journal for it the raft log waits too; nobody waits
-// for a flush, since the log has what is not flushed. It says when a flush is due; how many are
-// under way at once, on a disk that is slower than that, is bounded by flushSlots.
+// flushes spreads the syncs of a node's state files over time. Each flush syncs a file that may have grown,
+// and while the file system writes its journal, the raft log waits too. No request waits for a flush, since
+// the log has the unflushed entries. flushes only decides when a flush is due; on a slow disk, flushSlots
+// limits how many run at once.
 type flushes struct {
 	mu    sync.Mutex // guards queue
 	queue []dueFlush // a timer runs unless it is empty
@@ -32,26 +32,26 @@ type flushes struct {
 
 type dueFlush struct {
 	store *core
-	at    time.Time // at the earliest
+	at    time.Time // the earliest time for the flush
 }
 
 const (
-	flushEvery = time.Second           // applied entries are flushed so long after the first of them, when few stores are written to
+	// delay from the first unflushed entry to the flush, when few stores are written to
+	flushEvery = time.Second
 	flushGap   = 40 * time.Millisecond // between two flushes of a node: 200 busy stores are flushed every 8 s
 
-	// flushSlots is how many state files are synced at once, whoever asks for it; config is not
-	// counted. More would not make a disk faster, and the log waits behind each of them.
+	// flushSlots is how many state files are synced at once, whatever caused the flush; the config store is
+	// not counted. More would not make a disk faster, and the log waits for each of them.
 	flushSlots = 4
 
-	// unflushed is how many bytes the memtables of all stores hold before the largest are flushed
-	// at once. It is four full memtables, and what a disk takes in a few seconds. At twice as much
-	// appends are refused, at four times a replica waits to apply: memory for it is bounded
-	// whatever the number of stores.
+	// unflushed is how many bytes the memtables of all stores hold before the largest are flushed at once.
+	// It is four full memtables, and what a disk writes in a few seconds. At twice as much appends are
+	// refused, and at four times a replica waits to apply, so memtable memory is bounded whatever the
+	// number of stores.
 	unflushed = 256 << 20
 )
 
-// flushNext flushes the first store of the queue. Those that are closed have flushed, and take no
-// turn.
+// flushNext flushes the first store in the queue. Closed stores have already flushed, and are skipped.
 func (f *flushes) flushNext() {
 	f.mu.Lock()
 	s := f.queue[0].store
@@ -62,6 +62,6 @@ func (f *flushes) flushNext() {
 		time.AfterFunc(max(flushGap, time.Until(f.queue[0].at)), f.flushNext)
 	}
 	f.mu.Unlock()
-	s.flushDue.Store(false) // what comes from here on may miss this one
+	s.flushDue.Store(false) // entries applied after this point may miss this flush
 	s.Machine.Flush()       // an error ends the replica through OnFatal
 }

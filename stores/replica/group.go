@@ -8,7 +8,7 @@ import (
 	"github.com/quorate/quorate/raftnode"
 )
 
-// Place says where the store's replicas are to be. The store's leader makes it so.
+// Place sets the nodes that should hold the store's replicas. The store's leader carries out the changes.
 func (s *core) Place(spec Spec) {
 	s.place.Store(&spec)
 	s.Group.Want(spec.Voters(), spec.Readers...)
@@ -21,7 +21,7 @@ func (s *core) Want(servers, readers []string) {
 	s.Place(spec)
 }
 
-// Placed returns the store's spec with the places that its replicas are to have now.
+// Placed returns the store's spec with the current target placement of its replicas.
 func (s *core) Placed() Spec { return *s.place.Load() }
 
 // Name returns the store's name.
@@ -30,17 +30,17 @@ func (s *core) Name() string { return s.spec.Name }
 // Spec returns what the store was opened with.
 func (s *core) Spec() Spec { return s.spec }
 
-// Leadership returns this node's present view of who leads the store.
+// Leadership returns what this node currently knows about the store's leader.
 func (s *core) Leadership() raftnode.Leadership { return s.Group.Leadership() }
 
-// Seen is Leadership for those who only look, see raftnode.Group.Seen.
+// Seen is Leadership for callers that only observe; see raftnode.Group.Seen.
 func (s *core) Seen() raftnode.Leadership { return s.Group.Seen() }
 
-// CutOff reports whether this node reaches no majority of the store's replicas. It is for those who
-// want something of the leader, see raftnode.Group.CutOff.
+// CutOff reports whether this node reaches no majority of the store's replicas. It is for callers that need
+// the leader; see raftnode.Group.CutOff.
 func (s *core) CutOff() bool { return s.Group.CutOff() }
 
-// WaitLeadership returns the first view that ok accepts, or ctx's error.
+// WaitLeadership returns the first Leadership that ok accepts, or ctx's error.
 func (s *core) WaitLeadership(ctx context.Context, ok func(raftnode.Leadership) bool) (raftnode.Leadership, error) {
 	return s.Group.WaitLeadership(ctx, ok)
 }
@@ -61,5 +61,5 @@ func (s *core) Lone() bool { return len(s.Members()) < 2 && !slices.Contains(s.R
 // when it is empty.
 func (s *core) Transfer(to string) error { return s.Group.Transfer(to) }
 
-// Near returns nil when the member with the server id is close enough behind to lead at once.
+// Near returns nil when the member with the server id lags little enough to lead at once.
 func (s *core) Near(member string) error { return s.Group.Near(member) }

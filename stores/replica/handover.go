@@ -12,9 +12,9 @@ import (
 // lead again, hands over once more.
 const handOverRetry = 500 * time.Millisecond
 
-// HandOver transfers until another member leads: the one that is named, or the best. The one that is
-// asked to stand may fail to win, and then this node may be elected again. It returns ErrClosed if
-// the replica closes meanwhile, as when its store falls asleep.
+// HandOver repeats a leadership transfer until another member leads: the member named by to, or the best
+// one. The chosen member may lose the election, and this node may then be elected again. It returns
+// ErrClosed if the replica closes meanwhile, as when its store falls asleep.
 func (s *core) HandOver(ctx context.Context, to string) error {
 	moved := func(l raftnode.Leadership) bool { return l.Role == raftnode.Follower && l.Leader != "" }
 	for {

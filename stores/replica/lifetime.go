@@ -8,7 +8,7 @@ import (
 	"github.com/quorate/quorate/internal/base/timing"
 )
 
-// CloseReason says why a replica closes. It decides what requests that wait are told.
+// CloseReason is the reason why a replica closes. It determines the error that waiting requests receive.
 type CloseReason uint32
 
 const (
@@ -17,7 +17,7 @@ const (
 	Sleeping                        // the store falls asleep
 )
 
-// lifetime knows when a replica was last used, and whether it closes.
+// lifetime tracks when a replica was last used, and whether it is closing.
 type lifetime struct {
 	lastUse atomic.Int64 // a timing.Moment
 	holds   atomic.Int32 // see KeepAwake
@@ -66,7 +66,7 @@ func (l *lifetime) EndWaits() { l.endWaits() }
 // WaitsEnded reports whether EndWaits was called.
 func (l *lifetime) WaitsEnded() bool { return l.waitsOver.Err() != nil }
 
-// BeginClose ends the reads that wait, and the checks for damage. The first reason holds. It does
+// BeginClose ends the reads that wait, and the checks for damage. The first call's reason is kept. It does
 // not block.
 func (l *lifetime) BeginClose(why CloseReason) {
 	l.reason.CompareAndSwap(0, uint32(why))

@@ -11,30 +11,28 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// limiter holds appends against the limits of the store's record. Only the leader asks it, before
-// it proposes.
+// limiter checks appends against the limits in the store's record. Only the leader uses it, before it proposes.
 //
-// A refusal must be true: an append that is refused for good was not written and will not be. A
-// client that lost an answer sends its append again, and meanwhile the store may have become full,
-// by that very append. So an append whose first event is there already is let through, for the
-// state machine to recognise it; and a store that is full while appends are under way asks to be
-// tried again.
+// A refusal must be true: an append that is finally refused was not written and will not be. A client that
+// lost an answer sends its append again, and meanwhile the store may have become full, through that very
+// append. So an append whose first event already exists is let through, for the state machine to recognise
+// as a retry. And a store that is full while appends are in flight asks the client to retry.
 type limiter struct {
 	set atomic.Pointer[limits]
 
 	mu sync.Mutex // guards opening
-	// opening is the streams of appends under way, which may begin them, and how many appends that
-	// are. It is kept while the number of streams is limited.
+	// opening counts the appends in flight for each stream, since they may create the stream. It is
+	// maintained only while the number of streams is limited.
 	opening map[string]int
 }
 
 type limits struct {
 	api.Limits
-	bucket *rate.Limiter // nil: as many appends as come
+	bucket *rate.Limiter // nil if the rate is unlimited
 }
 
-// SetLimits changes what the store may take, from the next append on. It does not block, and must not
-// be called concurrently.
+// SetLimits changes the store's limits, from the next append on. It does not block, and must not be called
+// concurrently.
 func (s *writer) SetLimits(l api.Limits) {
 	set := &limits{Limits: l}
 	if old := s.limiter.set.Load(); old != nil && old.MaxAppendsPerSecond == l.MaxAppendsPerSecond {
@@ -45,10 +43,10 @@ func (s *writer) SetLimits(l api.Limits) {
 	s.limiter.set.Store(set)
 }
 
-// Limits returns what the store may take.
+// Limits returns the store's limits.
 func (s *writer) Limits() api.Limits { return s.limiter.set.Load().Limits }
 
-// after calls release, if there is something to release, and done.
+// after returns a Done that calls release, unless it is nil, and then done.
 func after(release func(), done Done) Done {
 	if release == nil {
 		return done
@@ -59,9 +57,9 @@ func after(release func(), done Done) Done {
 	}
 }
 
-// admit refuses an append that is beyond the store's limits, or that comes when disks have no room.
-// Its bytes are under way already. Otherwise release, unless it is nil, is to be called once the
-// append has its result.
+// admit refuses an append that exceeds the store's limits, or for which the disks have no room. The caller
+// has already counted its bytes as in flight. If admit returns a non-nil release, the caller must call it
+// once the append has its result.
 func (s *writer) admit(a *Append, bytes int64) (release func(), refused *api.Error) {
 	l := s.Limits()
 	if refused = s.tooShort(bytes); refused == nil && l == (api.Limits{}) {
@@ -87,7 +85,7 @@ func (s *writer) admit(a *Append, bytes int64) (release func(), refused *api.Err
 		return nil, nil
 	}
 	if refused = s.tooOften(); refused != nil {
-		after(release, func(any, *api.Error) {})(nil, nil) // it is not under way
+		after(release, func(any, *api.Error) {})(nil, nil) // the append is not in flight after all
 		return nil, refused
 	}
 	return release, nil
@@ -120,7 +118,7 @@ func (s *writer) tooFull(l *api.Limits) *api.Error {
 		return s.APIError(err)
 	case n < l.MaxBytes:
 		return nil
-	case s.batcher.busy(): // what is under way may be this append, sent before
+	case s.batcher.busy(): // an earlier attempt of this append may be in flight
 		e := api.ErrRateLimited.With("store %s has %d bytes, its limit max_bytes is %d, and appends are under way; nothing was written; ask again to learn whether it is full", s.Name(), n, l.MaxBytes)
 		e.RetryAfterMS = 10
 		return e
@@ -129,9 +127,9 @@ func (s *writer) tooFull(l *api.Limits) *api.Error {
 		s.Name(), n, l.MaxBytes, s.raise("max-bytes"))
 }
 
-// AdmitBytes refuses what is not an append when the store or a disk is full. Whoever asks looks then
-// whether it is there already, as admit does: who sends something again, or says what is so, is not
-// told that nothing was written.
+// AdmitBytes refuses a write other than an append when the store or a disk is full. The caller must then
+// check whether the write has already taken effect, as admit does, so that a retry or a no-op is not
+// answered with "nothing was written".
 func (s *writer) AdmitBytes() *api.Error {
 	if err := s.tooShort(0); err != nil {
 		return err
@@ -146,8 +144,8 @@ func (s *writer) raise(flag string) string {
 	return fmt.Sprintf("quorate store update %s --%s N", s.Name(), flag)
 }
 
-// openStreams counts the streams that the append may begin. It is exact: what is under way is
-// counted with what is there, in one state.
+// openStreams counts the streams that the append may create. The count is exact: streams of appends in
+// flight and existing streams are counted against one state.
 func (s *writer) openStreams(a *Append, l *api.Limits) (release func(), refused *api.Error) {
 	names := []string{a.Stream}
 	if a.Stream == "" {
@@ -157,7 +155,7 @@ func (s *writer) openStreams(a *Append, l *api.Limits) (release func(), refused 
 	s.limiter.mu.Lock()
 	defer s.limiter.mu.Unlock()
 	opening := s.limiter.opening
-	if s.Machine.StreamsNow()+uint64(len(opening)+len(names)) > uint64(l.MaxStreams) { // some of them may be there already
+	if s.Machine.StreamsNow()+uint64(len(opening)+len(names)) > uint64(l.MaxStreams) { // some of them may already exist
 		all := make([]string, 0, len(opening)+len(names))
 		for name := range opening {
 			all = append(all, name)
@@ -218,7 +216,7 @@ func (s *writer) tooOften() *api.Error {
 	return e
 }
 
-// writtenBefore reports whether the append's first event is there: then the append is a retry.
+// writtenBefore reports whether the append's first event exists, which means that the append is a retry.
 func (s *writer) writtenBefore(a *Append) (bool, error) {
 	return s.Machine.HasEvent(&s.command(a).Events[0])
 }

@@ -11,22 +11,23 @@ import (
 	"github.com/quorate/quorate/stores/scrub"
 )
 
-// Streams are tended in the background, one store after the other: the leader proposes expiries of
-// events that are too old, and every replica scavenges what is gone and gives the space to the file
-// system. What there is to do is done in small steps, with a pause after each as long as the step
-// took, so that it takes half of one core and of the disk at most.
+// Streams are maintained in the background, one store at a time: the leader proposes the expiry of old
+// events, and every replica scavenges deleted events and returns the space to the file system. The work is
+// done in small steps, each followed by a pause as long as the step, so that it uses at most half of one
+// core and of the disk.
 const (
-	maintainAtMost = 20 * time.Second // at one store, before it is the next one's turn
-	expireAtOne    = 16               // streams whose expiries wait together: each reads a thousand events while it is applied
+	maintainAtMost = 20 * time.Second // per store, before the next store's turn
+	// streams whose expiries are in flight together; applying each reads up to a thousand events
+	expireAtOne = 16
 )
 
-// Maintain does what there is to do for the store's streams.
+// Maintain performs the pending maintenance of the store's streams.
 func (s *Replica) Maintain(stop <-chan struct{}) {
 	deadline := time.Now().Add(maintainAtMost)
 	steps := func(step func() bool) {
 		for time.Now().Before(deadline) {
 			began := time.Now()
-			if !step() { // at nearly all stores, at once
+			if !step() { // for nearly all stores, the first step has nothing to do
 				return
 			}
 			select {
@@ -47,8 +48,8 @@ func (s *Replica) Maintain(stop <-chan struct{}) {
 	steps(func() bool { return s.compare(compareEvery) })
 }
 
-// expire makes events that are too old gone for good. cut are the streams of which the last step
-// cut something: there may be more in them. more reports whether another step should follow.
+// expire permanently deletes expired events. cut lists the streams in which the last step deleted
+// something, and which may have more. more reports whether another step should follow.
 func (s *Replica) expire(cut []string, stop <-chan struct{}) (_ []string, more bool) {
 	if s.Leadership().Role != raftnode.Serving || s.Machine.Pressure() > maxPressure/2 {
 		return nil, false
@@ -64,7 +65,7 @@ func (s *Replica) expire(cut []string, stop <-chan struct{}) (_ []string, more b
 		}
 		cut = append(cut, found...)
 	}
-	results := make(chan string, len(cut)) // each stream is told once: its name when something was cut, else nothing
+	results := make(chan string, len(cut)) // one result per stream: its name if something was deleted, otherwise ""
 	for _, stream := range cut {
 		c := &fsm.StreamChange{Op: fsm.StreamExpire, Stream: stream, Expected: api.ExpectAny, Time: now}
 		if before, err := s.Machine.Misdated(stream, now); err == nil && before > 0 {
@@ -94,7 +95,7 @@ func (s *Replica) expire(cut []string, stop <-chan struct{}) (_ []string, more b
 	return again, more || len(again) > 0
 }
 
-// scavenge makes a step of replacing what is gone.
+// scavenge performs one step of scavenging.
 func (s *Replica) scavenge() (more bool) {
 	did, err := s.Machine.Scavenge()
 	if errors.Is(err, fsm.ErrDamaged) { // any other error has ended the replica through OnFatal
@@ -107,13 +108,13 @@ func (s *Replica) scavenge() (more bool) {
 	return did.More
 }
 
-// giveBack makes a step of giving what is free to the file system.
+// giveBack performs one step of returning free space to the file system.
 func (s *Replica) giveBack() (more bool) {
 	n, more, err := s.Machine.GiveBack()
 	s.givenBack.Add(uint64(n))
 	switch {
 	case errors.Is(err, disk.ErrNoHoles):
-		if !s.noHoles.Swap(true) { // once; what is free is used for new events all the same
+		if !s.noHoles.Swap(true) { // log once; the free space is still reused for new events
 			s.Log.Warn("space of events that are gone is used again, but not given back", "error", err)
 		}
 	case err != nil:

@@ -9,11 +9,11 @@ import (
 	"github.com/quorate/quorate/raftnode"
 )
 
-// proofTimeout bounds the wait for a majority that says who leads.
+// proofTimeout bounds the wait for a majority to confirm the leader.
 const proofTimeout = 2 * time.Second
 
-// Prove returns nil when this replica led the store in the term at some time after the call. What a
-// leader answers or publishes without an entry that is committed needs it, see DESIGN.md.
+// Prove returns nil when this replica led the store in the term at some time after the call. A leader needs
+// this proof for anything that it answers or publishes without a committed entry; see DESIGN.md.
 func (s *core) Prove(ctx context.Context, term uint64) *api.Error {
 	ctx, cancel := context.WithTimeout(ctx, proofTimeout)
 	defer cancel()
@@ -27,11 +27,10 @@ func (s *core) Prove(ctx context.Context, term uint64) *api.Error {
 	return api.ErrNoLeader.With("store %s has no leader that a majority follows; nothing was written; retry shortly", s.Name())
 }
 
-// Refuse gives a refusal that rests on what this replica has applied, looked at since it served in
-// the view. Another leader may have gone on while this process stood still; so unless the refusal
-// claims nothing and only asks to try again, it is given through done when leadership is proven.
-// Otherwise done is told that this replica does not lead, and the write can be tried where one
-// does.
+// Refuse delivers a refusal that is based on this replica's state, which the caller read after obtaining
+// leadership from Leadership. Another leader may have taken over while this process was paused. So unless
+// the refusal only asks for a retry, it is passed to done after leadership is proven. If the proof fails,
+// done receives an error that this replica does not lead, and the write can be retried at the leader.
 func (s *core) Refuse(view raftnode.Leadership, refusal *api.Error, done Done) *api.Error {
 	if refusal.Retryable() {
 		return refusal

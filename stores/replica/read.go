@@ -79,7 +79,7 @@ func (s *reader) ReadStream(ctx context.Context, stream string, r api.ReadStream
 	look := func() (found bool, err error) {
 		page, err = s.Machine.ReadStream(stream, q)
 		if err == nil && (q.Query != nil || q.Since != nil) && waits && !q.Snapshot {
-			q.From = page.Next // what was looked at is not looked at again
+			q.From = page.Next // do not scan these events again
 		}
 		found = len(page.Events) > 0 || err == nil && !page.End
 		if dropped = waits && !found && page.Snapshot != nil; dropped {
@@ -128,9 +128,9 @@ func Micros(t *time.Time) *int64 {
 	return &at
 }
 
-// ReadAll reads a page of the store in position order. With a query, it reads the events that the
-// query selects. With WaitMS it waits for a first event, or until a query has looked as far as one
-// Page does. An erasure ends the wait too.
+// ReadAll reads a page of the store in position order. With a query, it reads the events that the query
+// selects. With WaitMS it waits for a first event, or until a query has scanned as far as one page may. An
+// erasure ends the wait too.
 func (s *reader) ReadAll(ctx context.Context, r api.ReadAllRequest) (*api.ReadResponse, *api.Error) {
 	limit, err := CheckPage(r.Limit, r.WaitMS, r.Backward)
 	if err == nil && r.Query != nil {
@@ -161,11 +161,12 @@ func (s *reader) ReadAll(ctx context.Context, r api.ReadAllRequest) (*api.ReadRe
 		var err error
 		page, err = s.Machine.ReadAll(q)
 		if err == nil && r.WaitMS > 0 {
-			q.After = page.Next // what was looked at is not looked at again
+			q.After = page.Next // do not scan these events again
 		}
 		return len(page.Events) > 0 || !page.End || page.Erasures > erasures, err
 	})
-	if err == nil && r.WaitMS > 0 && len(page.Events) == 0 { // in vain, and so would be the next wait
+	// the wait found nothing; if after is beyond the end, so would every later wait
+	if err == nil && r.WaitMS > 0 && len(page.Events) == 0 {
 		err = s.Beyond(ctx, after)
 	}
 	if err != nil {
@@ -181,14 +182,13 @@ func (s *reader) ReadAll(ctx context.Context, r api.ReadAllRequest) (*api.ReadRe
 	return res, nil
 }
 
-// lookAgain bounds how many waiting reads of a store look for events at once. An append wakes all
-// of them, which may be thousands, and the node's other stores must not wait until the last has
-// looked.
+// lookAgain bounds how many waiting reads of a store look for events at once. An append wakes all of them,
+// which may be thousands, and the node's other stores must not wait until the last has finished.
 const lookAgain = 2
 
-// poll reads until it finds something, waitMS have passed or EndWaits is called. It also waits for
-// a stream that does not exist yet. When the store is about to be closed, waiting reads are told at
-// once. The context's turn is held only while it reads, and when it has found something.
+// poll reads until it finds something, waitMS have passed or EndWaits is called. It also waits for a stream
+// that does not exist yet. When the store is about to be closed, waiting reads fail at once. The context's
+// turn is held only while it reads, and when it has found something.
 func (s *reader) poll(ctx context.Context, waitMS int, read func() (found bool, err error)) *api.Error {
 	wait, cancel := context.WithTimeout(ctx, time.Duration(waitMS)*time.Millisecond)
 	defer cancel()
@@ -208,7 +208,7 @@ func (s *reader) poll(ctx context.Context, waitMS int, read func() (found bool, 
 		case <-wait.Done():
 		}
 		select {
-		case <-wait.Done(): // what was found before stands
+		case <-wait.Done(): // keep the previous result
 		case <-s.life.Done():
 			return s.closed()
 		case s.looking <- struct{}{}:
@@ -330,8 +330,8 @@ func (s *core) LastVersion(stream string) (int64, error) {
 	return info.Version, nil
 }
 
-// Hash returns a digest of the replica's logical state. Replicas that applied the same entries have
-// the same.
+// Hash returns a digest of the replica's logical state. Replicas that applied the same entries have the
+// same digest.
 func (s *core) Hash() ([]byte, error) { return s.Machine.Hash() }
 
 // Applied returns the Raft index this replica has applied.
@@ -398,7 +398,7 @@ func (s *reader) Search(ctx context.Context, r api.SearchRequest) (*api.SearchRe
 	}
 	res := &api.SearchResponse{Reply: api.Reply{Type: api.TypeSearch}, Store: s.Name(), Events: []api.EventSummary{}}
 	limit, contains := cmp.Or(r.Limit, api.MaxSearchLimit), api.Containing(r.Contains)
-	events, bytes := api.MaxSearchEvents, api.MaxSearchBytes // that may still be looked at
+	events, bytes := api.MaxSearchEvents, api.MaxSearchBytes // remaining budget
 	for n := limit; ; n = min(searchStretch, events) {
 		page, err := s.candidates(&r, n, bytes)
 		if err != nil {
@@ -450,8 +450,9 @@ func (s *reader) Page(after, upTo uint64, limit int, q *api.Query) (fsm.AllPage,
 	return s.Machine.ReadAll(fsm.AllQuery{After: after, UpTo: upTo, Limit: limit, MaxBytes: api.MaxPageBytes, Query: q, Now: s.AgedBy()})
 }
 
-// EventBytes is about what an event takes, on a page too: there its texts may have twice the bytes,
-// since names, ids, types and tags hold no control characters, and base64 a third more.
+// EventBytes returns the approximate size of an event. On a page, its strings may take up to twice as many
+// bytes, since names, ids, types and tags contain no control characters, and base64 data takes a third
+// more.
 func EventBytes(e *api.Event) int {
 	n := len(e.Data) + len(e.DataBase64) + len(e.Metadata) + len(e.Stream) + len(e.ID) + len(e.Type) + 256
 	for _, tag := range e.Tags {
@@ -467,6 +468,6 @@ func (s *core) Size() (lastPosition uint64, diskBytes int64, err error) {
 	return info.LastPosition, info.DiskBytes, err
 }
 
-// Uses counts how often the replica's state was needed. Compared with what it was some time ago, it
-// tells how busy the store is.
+// Uses counts how often the replica's state was needed. The difference between two readings shows how busy
+// the store is.
 func (s *core) Uses() uint64 { return s.Machine.Uses() }

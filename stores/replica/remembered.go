@@ -8,15 +8,15 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// A reader that goes on where it was remembers a position, or a version. In a store that was made
-// anew or restored since, the events up to there may be others, or be missing, and those that come
-// get positions that the reader believes to have read. So it may say of which incarnation the
-// position is; and whoever waits in vain behind a position that the store has not got to is told.
+// A client that resumes reading remembers a position or a version. If the store was recreated or restored
+// since, the events up to that position may be different or missing, and new events get positions that the
+// client believes it has read. So the client may state the incarnation that its position belongs to. And a
+// client whose wait times out at a position that the store has not reached gets an error.
 
-// continues refuses to read on behind what the reader remembers of the incarnation, unless it is in
-// this store. read returns the position of the last event that was read. other is the incarnation
-// when it is another one. A replica that may be behind asks the leader before it refuses. Backward,
-// any position is right, and stands for the end when it lies beyond it, but another store is not.
+// continues refuses to resume a read unless the events that the client has read in the incarnation are also
+// in this store. read returns the position of the last event that the client read. other is the incarnation
+// if it is not this store's. A replica that may be lagging asks the leader before it refuses. A backward
+// read accepts any position, treating one beyond the end as the end, but no other incarnation.
 func (s *reader) continues(ctx context.Context, consistency string, incarnation uint64, backward bool, read func() (uint64, error)) (other uint64, _ *api.Error) {
 	switch {
 	case incarnation == 0 || backward && incarnation == s.spec.Incarnation:
@@ -33,13 +33,13 @@ func (s *reader) continues(ctx context.Context, consistency string, incarnation 
 		switch {
 		case position <= same && incarnation == s.spec.Incarnation:
 			return 0, nil
-		case position <= same: // also who has read nothing yet
+		case position <= same: // includes a client that has read nothing yet
 			return incarnation, nil
 		case proven:
 			return 0, s.unknownPosition(position, incarnation)
 		}
 		if err := s.Catchup(ctx, api.ReadOptions{}); err != nil {
-			if incarnation == s.spec.Incarnation { // the replica is behind, or nobody can tell
+			if incarnation == s.spec.Incarnation { // the replica is lagging, or the position cannot be checked
 				return 0, nil
 			}
 			return 0, err
@@ -47,7 +47,7 @@ func (s *reader) continues(ctx context.Context, consistency string, incarnation 
 	}
 }
 
-// sameUpTo returns up to where the events of the incarnation are those of this store.
+// sameUpTo returns the position up to which the incarnation's events match this store's.
 func (s *core) sameUpTo(incarnation uint64) uint64 {
 	last := s.Machine.LastPosition()
 	if incarnation == s.spec.Incarnation {
@@ -61,8 +61,8 @@ func (s *core) sameUpTo(incarnation uint64) uint64 {
 	return 0
 }
 
-// Beyond refuses a position that the store has not got to. A replica that is behind asks the leader,
-// and without a majority nobody can tell: then it is taken.
+// Beyond refuses a position that the store has not reached. A lagging replica asks the leader first.
+// Without a majority the position cannot be checked, and is accepted.
 func (s *reader) Beyond(ctx context.Context, position uint64) *api.Error {
 	if position <= s.Machine.LastPosition() || s.Catchup(ctx, api.ReadOptions{}) != nil || position <= s.Machine.LastPosition() {
 		return nil
@@ -70,8 +70,8 @@ func (s *reader) Beyond(ctx context.Context, position uint64) *api.Error {
 	return s.unknownPosition(position, 0)
 }
 
-// unknownPosition is the error for who remembers a position that is none of this store. incarnation
-// is 0 when the reader has not said which it is of.
+// unknownPosition returns the error for a client whose position does not belong to this store. incarnation
+// is 0 if the client did not state one.
 func (s *core) unknownPosition(position, incarnation uint64) *api.Error {
 	now, last := s.spec.Incarnation, s.Machine.LastPosition()
 	switch same := s.sameUpTo(incarnation); {

@@ -25,23 +25,23 @@ type Host struct {
 	OnFatal func(error) // receives a failed write or fsync
 	Logger  *slog.Logger
 
-	// Commands returns the highest kind of command that a member says it can apply, and whether it
-	// was heard since this node started. Appends that need more than some member can are refused.
-	// Default: all can.
+	// Commands returns the highest kind of command that a member reports it can apply, and whether the
+	// member has reported since this node started. Appends that need a higher kind than some member
+	// supports are refused. If Commands is nil, all members support all kinds.
 	Commands func(serverID string) (kind int, heard bool)
-	// Disk returns what another node says of its data disk; nil: all have room.
+	// Disk returns what another node reports about its data disk. If it is nil, all disks have room.
 	Disk func(serverID string) Disk
 	Now  func() time.Time
-	// Clock returns what the slowest clock shows, of this node's and of those of the servers with the
-	// ids: events are too old by that. Default: Now.
+	// Clock returns the time of the slowest clock among this node and the servers with the ids. The age of
+	// events is measured against it. Default: Now.
 	Clock func(members []string) time.Time
 	Stamp func() time.Time // returns the time that events get
 
 	flushes flushes
 }
 
-// NewHost returns a host with the system's clock. measure returns the size of the data disk. reserve
-// is how many of its bytes are to stay free; 0: by the disk's size, below 0: none.
+// NewHost returns a host with the system's clock. measure returns the size of the data disk. reserve is how
+// many of its bytes are to stay free; 0 derives it from the disk's size, and a negative value disables it.
 func NewHost(node *raftnode.Node, measure func() (free, total uint64), reserve int64) *Host {
 	shared := fsm.NewShared(fsm.Bounds{Flushes: flushSlots, Unflushed: unflushed})
 	return &Host{
@@ -57,7 +57,7 @@ type Config struct {
 	Join bool   // it gets its state from other nodes, and never writes the store's first members
 	Doze bool   // it opens for reads only, if its store sleeps
 
-	// Finding is the last one that OnFinding has received. OnFinding may be nil.
+	// Finding is the last value that OnFinding received. OnFinding may be nil.
 	Finding   Finding
 	OnFinding func(Finding)
 
@@ -66,33 +66,34 @@ type Config struct {
 	// OnCommitted receives the events appended while this replica leads, in position order; it may
 	// be nil.
 	OnCommitted func([]api.Event)
-	// AwaitTurn returns when events of the term cannot overtake those that the last leader publishes;
-	// nil: at once.
+	// AwaitTurn blocks until events of the term cannot overtake those that the former leader publishes. It
+	// may be nil.
 	AwaitTurn func(term uint64)
-	// Listens reports whether OnCommitted has a use for the stream's events at the moment; nil:
-	// always. It must not block.
+	// Listens reports whether OnCommitted currently needs the stream's events. It must not block. If it is
+	// nil, all events are needed.
 	Listens func(stream string) bool
 
 	OnGone     func() // events may have been deleted, truncated or expired
 	OnErasure  func() // an erasure was applied
 	OnApplied  func() // see fsm.Config
 	OnRestored func() // a backup was restored into the store
-	// OnDamage asks the owner to close the replica, see [Replica.Damage]. Close waits for its caller.
+	// OnDamage asks the owner to close the replica, see [Replica.Damage]. Close waits for the goroutine
+	// that calls OnDamage.
 	OnDamage func()
 	// Irreparable returns why the owner could not replace a damaged replica, or "".
 	Irreparable func() string
 	// MovedItems returns the records of an event in replicas that have moved away, and whether there is
 	// such a replica. It may be nil.
 	MovedItems func(ctx context.Context, position uint64) (items [][]byte, exists bool)
-	// Ask sends a wish about this replica's membership to the store's leader.
+	// Ask sends a request about this replica's membership to the store's leader.
 	Ask func(context.Context, raftnode.Wish) (raftnode.Standing, error)
 }
 
 // Files in a replica's folder.
 const (
 	StateFile = "store.db"
-	// DamagedFile says why a replica was set aside. While it lies there the replica is not opened:
-	// it must not vote with what it has lost.
+	// DamagedFile records why a replica was set aside. While the file exists the replica is not opened,
+	// because it must not vote after losing data.
 	DamagedFile = "damaged.txt"
 )
 
@@ -101,7 +102,7 @@ type Replica struct {
 	*core
 	*reader
 	*writer
-	// OpenedAt is how far the state file was when Open found it.
+	// OpenedAt is the applied index and last position that Open found in the state file.
 	OpenedAt struct{ Applied, Position uint64 }
 
 	feed      *liveFeed
@@ -122,7 +123,7 @@ type core struct {
 	spec     Spec                 // as it was opened
 	place    atomic.Pointer[Spec] // as the store's record says now
 	self     string               // the server id of this node
-	flushDue atomic.Bool          // a timed flush is to come
+	flushDue atomic.Bool          // a timed flush is scheduled
 	lifetime
 
 	checks   checks
@@ -147,8 +148,8 @@ type writer struct {
 	limiter limiter
 }
 
-// New returns a replica that is not open yet. The functions of cfg are called from Open on, so the
-// owner can first set up what they refer to.
+// New returns a replica that is not open yet. The functions of cfg are called only once Open is called, so
+// the owner can first set up what they refer to.
 func New(host *Host, cfg Config) *Replica {
 	c := &core{Log: host.Logger.With("store", cfg.Spec.Name), host: host, cfg: cfg, spec: cfg.Spec, self: host.Node.ServerID()}
 	c.lifetime.begin()
@@ -178,7 +179,7 @@ func (s *Replica) Open() error {
 	s.Group, err = s.host.Node.OpenGroup(raftnode.GroupConfig{
 		ID: s.spec.Group(), Name: s.Name(), Dir: s.cfg.Dir, Machine: s.Machine, Bootstrap: s.spec.Members, Join: s.cfg.Join, Doze: s.cfg.Doze,
 		Quiesce: s.batcher.pause, OnDoubt: s.Doubt, OnSuspect: s.Examine, Verifier: Verifier(s.spec, s.Machine),
-		Prompt: isConfig, // the node is ready, or not, by who leads it
+		Prompt: isConfig, // the node's readiness depends on this store having a leader
 		OnLeadership: func(l raftnode.Leadership) {
 			if <-opened; s.Group != nil {
 				s.feed.leads(l)
@@ -192,7 +193,7 @@ func (s *Replica) Open() error {
 	}
 	s.checks.allow(true)
 	s.resumeChecks()
-	if !isConfig { // its places come from its own events, see Want
+	if !isConfig { // the config store's placement comes from its own events; see Want
 		s.Place(s.spec)
 	}
 	return nil
@@ -206,7 +207,9 @@ func (s *Replica) openMachine() (err error) {
 		return err
 	}
 	onDirty, prior := s.flushSoon, s.Name() == api.ConfigStore
-	if prior { // small, and what a node that starts alone knows of its stores: synced at once, before all others
+	// the config store is small, and a node that starts alone learns of its stores from it, so it is synced at
+	// once and first
+	if prior {
 		onDirty = nil
 	}
 	s.Machine, err = fsm.Open(fsm.Config{

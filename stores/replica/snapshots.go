@@ -33,14 +33,13 @@ func (s *writer) PutSnapshot(stream string, r api.SnapshotPutRequest, done Done)
 	}, done)
 }
 
-// admitSnapshot refuses a snapshot when the store is full, and one of a version that the stream
-// does not have any more: it may be of the stream's life before a delete, which took its snapshots,
-// and would be put before the events of the new one. One that is there already is let through, as a
-// retry.
+// admitSnapshot refuses a snapshot if the store is full, or if the stream no longer has its version. Such a
+// snapshot may predate a delete, which dropped the stream's snapshots, and would be combined with the
+// events written after the delete. A snapshot that already exists is let through, as a retry.
 //
-// What is under way when it looks is not seen: a snapshot that comes while its stream is deleted
-// and appended to again, all within the same moment, is kept. Members of an older version could not
-// Refuse it when it is applied.
+// The check does not see writes in flight, so a snapshot is kept if it arrives just as its stream is
+// deleted and appended to again. The check cannot be made on apply, because members of an older version
+// would not refuse the snapshot.
 func (s *writer) admitSnapshot(c *fsm.SnapshotChange) *api.Error {
 	refused := s.AdmitBytes()
 	if refused == nil {
@@ -112,8 +111,8 @@ func (s *reader) Snapshots(ctx context.Context, stream string, r api.SnapshotsRe
 	return &api.SnapshotsResponse{Reply: api.Reply{Type: api.TypeSnapshots}, Store: s.Name(), Stream: stream, Snapshots: list, Applied: applied}, nil
 }
 
-// withSnapshot has the query ask for the snapshot that a read of a stream asks for, and the events
-// begin behind it unless the read says where.
+// withSnapshot copies a stream read's snapshot options into the query. The events begin after the snapshot,
+// unless the read specifies From.
 func withSnapshot(r *api.ReadStreamRequest, q *fsm.StreamQuery) *api.Error {
 	switch {
 	case r.SnapshotAt != nil && !r.Snapshot:
@@ -132,8 +131,8 @@ func atMost(version *uint64) uint64 {
 	return *version
 }
 
-// LocalSnapshots returns the data of the newest snapshots that this replica has, by stream: of the
-// one that is named, or of all.
+// LocalSnapshots returns the data of the newest snapshots that this replica has, by stream: for the named
+// stream, or for all if stream is empty.
 func (s *reader) LocalSnapshots(stream string) (map[string][]byte, error) {
 	return s.Machine.NewestSnapshots(stream)
 }

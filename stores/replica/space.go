@@ -12,31 +12,31 @@ import (
 	"github.com/quorate/quorate/raftnode"
 )
 
-// A data disk has a reserve, so that a node never meets a full one: its log and its state files can
-// bear no failed write, and what frees space needs some first. DESIGN.md says what the reserve is
-// for, and who refuses what when.
+// A data disk has a reserve, so that it never fills up: the log and the state files cannot tolerate a
+// failed write, and freeing space needs some space first. DESIGN.md explains what the reserve is for, and
+// which node refuses what at which threshold.
 const (
 	mostReserve  = 512 << 20
-	shareReserve = 5        // of a smaller disk: one in so many bytes …
-	leastReserve = 16 << 20 // … this at least, which is two large appends …
-	shareAtMost  = 3        // … and of a tiny one, no more than that share
-	// A segment of the log takes so small a share of a disk: about 25 of them may be there at once.
+	shareReserve = 5        // a smaller disk reserves 1/shareReserve of its size …
+	leastReserve = 16 << 20 // … but at least this much, which is two large appends …
+	shareAtMost  = 3        // … and a tiny disk at most 1/shareAtMost of its size
+	// A log segment takes 1/shareSegment of the disk, since about 25 segments may exist at once.
 	shareSegment = 64
 	maxSegment   = 8 << 20
 	minSegment   = 1 << 20
 
 	measureEvery = 100 * time.Millisecond
 
-	// Before a write is refused, the disks are measured again. That may take one part in
-	// recheckShare of the time, averaged over recheckWindow.
+	// Before a write is refused, the disks are measured again. That may take 1/recheckShare of the time,
+	// averaged over recheckWindow.
 	recheckShare  = 10
 	recheckWindow = 10 * time.Second
 
-	// Amplification is how many times the disk usually takes what is appended: in the log and in the
-	// state file.
+	// Amplification is the usual ratio of disk space used to bytes appended, which are written to the log
+	// and to the state file.
 	Amplification = 2
-	// pageWaste is how many times their size events can take in a state file. Two events of a little
-	// more than half a page take two pages.
+	// pageWaste is the worst-case ratio of space in a state file to the size of the events. Two events of a
+	// little more than half a page take two pages.
 	pageWaste = 2
 )
 
@@ -51,20 +51,20 @@ func SegmentSize(dir string) int64 {
 
 // Disk is what a node knows of a data disk.
 type Disk struct {
-	Up      bool   // the node is heard
-	Free    uint64 // bytes that are not written, nor owed to what was accepted
-	Reserve uint64 // bytes that are to be free; 0: it is not known, or there is none
+	Up      bool   // the node is reachable
+	Free    uint64 // bytes that are neither used nor needed for accepted writes
+	Reserve uint64 // bytes that must stay free; 0 if unknown or disabled
 }
 
-// Short reports whether the disk is below its reserve: the node goes on, and takes nothing more that
-// others can do without.
+// Short reports whether the disk is below its reserve. The node then keeps running, but takes on nothing
+// that the other nodes can handle without it.
 func (d Disk) Short() bool { return d.Free < d.Reserve }
 
 // Spent reports whether half of the reserve is gone: the node takes nothing more that makes a store
 // larger, unless the store cannot commit without it.
 func (d Disk) Spent() bool { return d.Free < d.Reserve/2 }
 
-// Describe says how much is free on the disk of the node, for people.
+// Describe returns a human-readable description of the free space on the node's disk.
 func (d Disk) Describe(node string) string {
 	return fmt.Sprintf("the data disk of node %s has %s free, and must keep %s free", node, Megabytes(d.Free), Megabytes(d.Reserve))
 }
@@ -75,7 +75,7 @@ func Megabytes(n uint64) string { return fmt.Sprintf("%.1f MB", float64(n)/1e6) 
 // Space measures the data disk of this node.
 type Space struct {
 	measure func() (free, total uint64)
-	reserve int64        // as the node was told; 0: by the disk's size, below: none
+	reserve int64        // as configured; 0 derives it from the disk's size, and a negative value disables it
 	owed    func() int64 // bytes that are applied, and not in the state files yet
 	ongoing atomic.Int64 // bytes of appends that are under way
 	taken   atomic.Int64 // bytes that were accepted since the disk was measured
@@ -86,9 +86,9 @@ type Space struct {
 	onShort     func()                     // see OnShort
 	rechecked   time.Time                  // see recheck
 	at          time.Time                  // when the disk was measured
-	measuring   bool                       // a disk that hangs holds up one who asks
+	measuring   bool                       // a measurement is in progress, so a hanging disk blocks only one caller
 	free, total uint64
-	short       bool   // it was, when somebody asked last
+	short       bool   // the disk was short at the last check
 	coming      uint64 // bytes of states that other nodes are sending
 }
 
@@ -109,7 +109,7 @@ func (s *Space) Used() float64 {
 // while, or when a part of the reserve may be gone.
 func (s *Space) Now() Disk { return s.beside(0) }
 
-// beside is Now without so many bytes that are under way.
+// excluding is like Now, but does not count the given number of bytes that are in flight.
 func (s *Space) beside(bytes int64) Disk {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -126,10 +126,11 @@ func (s *Space) besideLocked(bytes int64) Disk {
 		s.free, s.total, s.at, s.measuring = free, total, time.Now(), false
 	}
 	d := Disk{Up: true, Reserve: s.reserveLocked()}
-	if s.short { // a little more than it missed, or leaderships would come and go
+	if s.short { // hysteresis; otherwise leaderships would move back and forth
 		d.Reserve += d.Reserve / 8
 	}
-	ongoing := s.ongoing.Load() - bytes // first, or an append that is applied meanwhile is in neither
+	// load this before owed, or an append that is applied meanwhile is counted in neither
+	ongoing := s.ongoing.Load() - bytes
 	if owed := uint64(max(pageWaste*(s.owed()+ongoing)+ongoing, 0)); owed < s.free {
 		d.Free = s.free - owed
 	}
@@ -140,7 +141,7 @@ func (s *Space) besideLocked(bytes int64) Disk {
 	return d
 }
 
-// expire has the disk measured when it is next looked at.
+// expire forces a new measurement on the next check.
 func (s *Space) expire() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -177,14 +178,15 @@ func (s *Space) reserveLocked() uint64 {
 	return min(mostReserve, max(s.total/shareReserve, min(leastReserve, s.total/shareAtMost)))
 }
 
-// begin counts what an append is about to write. When it is answered, ongoing is to be told.
+// begin counts the bytes that an append is about to write. When the append is answered, the caller must
+// subtract them from ongoing.
 func (s *Space) begin(bytes int64) {
 	s.ongoing.Add(bytes)
 	s.taken.Add(bytes)
 }
 
-// Receive counts a state that another node sends, until done is called. Unless it leaves the reserve
-// free, and what others need, done is nil. needs is what must be free for it.
+// Receive reserves space for a state that another node sends, until done is called. done is nil if the
+// state would not leave both the reserve and others bytes free. needs is the free space required.
 func (s *Space) Receive(bytes, others uint64) (done func(), needs uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -205,14 +207,14 @@ func (s *Space) Receive(bytes, others uint64) (done func(), needs uint64) {
 type verdict int
 
 const (
-	grows   verdict = iota // it is taken
+	grows   verdict = iota // the append is accepted
 	moves                  // other nodes have room, and one of them is about to lead
 	refused                // it would need a disk that is short
 )
 
-// judge decides whether a store may grow whose leader has the one disk, and whose other voters have
-// the others: a pure function. A majority that has room is enough, as for a node that is down. What
-// is short bears nobody out, so that its node stays alive for when it is needed.
+// judge decides whether a store may grow, given the disks of its leader (own) and of its other voters. It
+// is a pure function. A majority with room is enough, as when a node is down. A short disk does not count
+// toward the majority, so that its node stays alive for when it is needed.
 func judge(own Disk, others []Disk) verdict {
 	majority, up, room := (len(others)+1)/2+1, 0, 0
 	for _, d := range others {
@@ -228,7 +230,7 @@ func judge(own Disk, others []Disk) verdict {
 		return moves
 	case room >= majority, room+1 >= majority && !own.Short():
 		return grows
-	case up+1 < majority && !own.Spent(): // it is not the disks that are missing
+	case up+1 < majority && !own.Spent(): // too few nodes are up; disk space is not the problem
 		return grows
 	}
 	return refused
@@ -272,8 +274,9 @@ func (s *Space) Tight() bool {
 // Accepted counts bytes that another node has sent for the log.
 func (s *Space) Accepted(bytes int) { s.taken.Add(int64(bytes)) }
 
-// tooShort refuses what would make the store larger while disks are short that it needs. bytes is what
-// it has under way itself. The config store is small, and without it no space could be freed.
+// tooShort refuses a write that would make the store larger while disks that it needs are short. bytes is
+// the write's own share of the bytes in flight. The config store is exempt: it is small, and without it no
+// space could be freed.
 func (s *writer) tooShort(bytes int64) *api.Error {
 	if s.Name() == api.ConfigStore {
 		return nil
@@ -289,7 +292,7 @@ func (s *writer) tooShort(bytes int64) *api.Error {
 		s.host.Space.pressed.Notify()
 		return api.ErrNoLeader.With("%s; another node is about to lead store %s; nothing was written; retry", says, s.Name())
 	}
-	if s.batcher.busy() { // what is under way may be this append, sent before
+	if s.batcher.busy() { // an earlier attempt of this append may be in flight
 		e := api.ErrRateLimited.With("%s, and writes to store %s are under way; nothing was written; ask again to learn whether it takes more", says, s.Name())
 		e.RetryAfterMS = 10
 		return e
@@ -301,7 +304,7 @@ func (s *writer) tooShort(bytes int64) *api.Error {
 func (s *writer) judgeDisks(bytes int64, diskOf func(serverID string) Disk) (v verdict, says string) {
 	own := s.host.Space.beside(bytes)
 	others := make([]Disk, 0, api.MaxNodes)
-	short, node := own, s.self // the one to name
+	short, node := own, s.self // the disk to name in the description
 	var down string
 	for _, id := range s.Members() {
 		if id == s.self {

@@ -13,14 +13,15 @@ type Spec struct {
 	ID          uint64   // unique forever; names files, never the store's name
 	Incarnation uint64   // how often the name was created
 	Members     []string // server ids of the first replicas
-	Wanted      []string // server ids that are to have a replica; nil: Members
-	Readers     []string // server ids that are to have one more, which never votes
-	HadReaders  bool     // now or earlier
-	// Moved says that the replicas were elsewhere once: whoever has none gets one from the others.
+	Wanted      []string // server ids that are to have a replica; if nil, Members
+	Readers     []string // server ids that are to have a non-voting replica
+	HadReaders  bool     // the store has or once had readers
+	// Moved means that the placement has changed at some point, so a node without a replica copies one from
+	// the others.
 	Moved bool
-	// Stayed has a bit for each of the Members, from the lowest, that was to have a replica all along.
+	// Stayed has a bit for each of Members, lowest bit first, that is set if the member was in every placement.
 	Stayed uint16
-	SameAs []api.SameAs // what it has in common with the stores that its backup comes from
+	SameAs []api.SameAs // events that the store shares with the stores that its backup came from
 	Limits api.Limits
 }
 
@@ -43,8 +44,8 @@ func (s Spec) SamePlaces(o Spec) bool {
 	return slices.Equal(s.Voters(), o.Voters()) && slices.Equal(s.Readers, o.Readers)
 }
 
-// Founds reports whether a replica on the server may begin with nothing, as one of the store's first
-// members. Any other has to be copied: the server is new, or has forgotten a replica that has left.
+// Founds reports whether a replica on the server may start empty, as one of the store's first members. Any
+// other replica has to be copied, because the server is new or has discarded an earlier replica.
 func (s Spec) Founds(serverID string) bool {
 	i := slices.Index(s.Members, serverID)
 	return i >= 0 && (!s.Moved || s.Stayed&(1<<i) != 0)

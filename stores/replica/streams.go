@@ -9,8 +9,8 @@ import (
 	"github.com/quorate/quorate/stores/fsm"
 )
 
-// DeleteStream deletes a stream; see Begin for what it returns and when done is called. The result
-// is an *api.StreamStateResponse, as of the others here.
+// DeleteStream deletes a stream; see Begin for what it returns and when done is called. The result is an
+// *api.StreamStateResponse, as for the other stream changes in this file.
 func (s *writer) DeleteStream(stream string, r api.DeleteStreamRequest, done Done) *api.Error {
 	if err := r.Check(); err != nil {
 		return err
@@ -22,7 +22,7 @@ func (s *writer) DeleteStream(stream string, r api.DeleteStreamRequest, done Don
 	return s.changeStream(c, done)
 }
 
-// TruncateStream cuts the head of a stream off.
+// TruncateStream deletes the oldest events of a stream.
 func (s *writer) TruncateStream(stream string, r api.TruncateStreamRequest, done Done) *api.Error {
 	if err := r.Check(); err != nil {
 		return err
@@ -35,7 +35,7 @@ func (s *writer) PutStreamMetadata(stream string, r api.StreamMetadataRequest, d
 	if err := r.Check(); err != nil {
 		return err
 	}
-	if !utf8.Valid(r.Custom) { // not in Check, which members of an older version ask too when they apply it
+	if !utf8.Valid(r.Custom) { // not in Check, which also runs on apply and must match members of older versions
 		return api.ErrBadRequest.With("custom is not valid UTF-8, and so not JSON")
 	}
 	c := &fsm.StreamChange{
@@ -50,7 +50,7 @@ func (s *writer) PutStreamMetadata(stream string, r api.StreamMetadataRequest, d
 	return s.changeStream(c, done)
 }
 
-// admitMetadata refuses metadata when the store is full, unless the stream has them already.
+// admitMetadata refuses metadata when the store is full, unless the stream already has it.
 func (s *writer) admitMetadata(c *fsm.StreamChange) *api.Error {
 	refused := s.AdmitBytes()
 	if refused == nil {
@@ -75,7 +75,7 @@ func (s *writer) changeStream(c *fsm.StreamChange, done Done) *api.Error {
 	}, done)
 }
 
-// StreamState returns what there is of a stream beside its events.
+// StreamState returns a stream's deletion state and metadata.
 func (s *reader) StreamState(ctx context.Context, stream string, r api.StreamStateRequest) (*api.StreamStateResponse, *api.Error) {
 	if err := s.Catchup(ctx, r.ReadOptions); err != nil {
 		return nil, err
@@ -115,8 +115,7 @@ func (s *writer) EraseStream(stream string, r api.EraseRequest, done Done) *api.
 	}, done)
 }
 
-// AckErased notes how far a subscription has followed erasures. The result is an
-// *api.ErasedAckResponse.
+// AckErased records how far a subscription has acknowledged erasures. The result is an *api.ErasedAckResponse.
 func (s *writer) AckErased(name string, r api.ErasedAckRequest, done Done) *api.Error {
 	if err := api.CheckSubscriptionName(name); err != nil {
 		return err
@@ -130,8 +129,8 @@ func (s *writer) AckErased(name string, r api.ErasedAckRequest, done Done) *api.
 	}, done)
 }
 
-// refuseErased keeps a command out of the log that names an erased stream. That lasts forever, so
-// the refusal needs no proof of leadership.
+// refuseErased keeps a command that names an erased stream out of the log. An erasure is permanent, so the
+// refusal needs no proof of leadership.
 func (s *writer) refuseErased(command any) *api.Error {
 	refused, err := s.Machine.RefuseErased(command)
 	if err != nil {

@@ -6,16 +6,16 @@ import (
 	"github.com/quorate/quorate/internal/base/timing"
 )
 
-// Times says where the time of appends and fetches goes that this node has served as leader. An
-// append counts once in each of its stages, so the stages' sums add up to the time at the leader.
-// Appends that another node carries out count there.
+// Times breaks down the latency of the appends and fetches that this node has served as leader. An append
+// counts once in each of its stages, so the stages' sums add up to the time at the leader. Appends that
+// another node carries out are counted on that node.
 type Times struct {
-	Queue    timing.Histogram // from when the request came until its store has it
-	Batch    timing.Histogram // until a Raft entry takes it along
-	Majority timing.Histogram // until that entry is on this disk and on a majority of them
+	Queue    timing.Histogram // from the request's arrival until it reaches its store
+	Batch    timing.Histogram // until it is included in a Raft entry
+	Majority timing.Histogram // until that entry is on this disk and on a majority of disks
 	Apply    timing.Histogram // while the entry is applied
 	Answer   timing.Histogram // until the answer is sent
-	Fetches  timing.Histogram // of subscriptions that had events when they were asked
+	Fetches  timing.Histogram // fetches for which events were available on arrival
 }
 
 // Stages returns how long appends were in each stage, by its name.
@@ -25,8 +25,8 @@ func (t *Times) Stages() map[string]timing.Snapshot {
 	}
 }
 
-// stages counts the stages of an entry's appends. Changes count in none, and neither does what the
-// node writes by itself.
+// stages counts the stages of an entry's appends. Changes count in none, and neither does appends that the
+// node itself originates.
 type stages struct {
 	entry *entry
 	taken timing.Moment // when the entry's result was known here
@@ -46,8 +46,8 @@ func (s *stages) record(p *pending) {
 	s.batch.Observe(s.entry.proposed.Since(p.since))
 }
 
-// answered is told that all appends of the entry are answered. They were answered one after the
-// other, and each counts as if all had taken equally long.
+// answered records that all appends of the entry are answered. They were answered one after the other, and
+// each answer is assumed to have taken equally long.
 func (s *stages) answered(t *Times) {
 	if t == nil || s.appends == 0 {
 		return

@@ -14,17 +14,17 @@ import (
 	"github.com/quorate/quorate/stores/fsm"
 )
 
-// Damage seldom comes alone, so any sign of it has the whole replica examined. See stores/DESIGN.md, "A
-// damaged replica is recopied".
+// Damage is seldom isolated, so any sign of it triggers an examination of the whole replica. See
+// stores/DESIGN.md, "A damaged replica is recopied".
 const (
-	FewEvents     = 8    // damaged events are patched one by one; a replica with more is copied
-	patchAtOnce   = 1024 // while no replica is sound
+	FewEvents     = 8    // up to this many damaged events are patched individually; a replica with more is recopied
+	patchAtOnce   = 1024 // batch size for patching while no replica is sound
 	examineAgain  = time.Second
 	examineAtMost = 30 * time.Second // between two tries
 	examineLasts  = 4                // tries, after which the damage is reported as lasting
 )
 
-// Verifier returns what verifies the store's state: that of the machine, and copies that arrive.
+// Verifier returns the verifier for the store's own state and for copies that arrive.
 func Verifier(spec Spec, machine *fsm.FSM) raftnode.Verifier {
 	asDamage := func(err error) error {
 		if errors.Is(err, fsm.ErrDamaged) {
@@ -52,8 +52,8 @@ type checks struct {
 	running sync.WaitGroup
 }
 
-// start runs the check in the background. It reports false while the replica opens, since the sign
-// of damage will come again, and once it closes.
+// start runs the check in the background. It reports false after the replica has begun to close, and while
+// it is still opening, in which case the sign of damage will recur.
 func (c *checks) start(check func()) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -99,9 +99,9 @@ type examiner struct {
 	running   bool
 	again     bool      // there was another sign of damage since the run began
 	resumed   bool      // the next run continues one from before the replica was opened
-	tries     int       // that found damage and no remedy
-	hindrance error     // of the last one
-	tried     time.Time // when that began
+	tries     int       // attempts that found damage and could not repair it
+	hindrance error     // why the last attempt could not repair it
+	tried     time.Time // when the last attempt began
 }
 
 // Examine has the whole replica examined for damage in the background. It does not wait.
@@ -118,8 +118,8 @@ func (e *examiner) begin() {
 	}
 }
 
-// resume examines a replica that had a sign of damage when it was closed. One try in vain shows that the
-// damage lasts.
+// resume examines a replica that had a sign of damage when it was closed. One failed attempt is then enough
+// to report the damage as lasting.
 func (e *examiner) resume() {
 	e.mu.Lock()
 	e.resumed = true
@@ -174,8 +174,8 @@ func (e *examiner) examine(ctx context.Context) {
 	}
 }
 
-// mayReplace returns nil if the replica can be closed, because a sound copy is to be had. Otherwise
-// it stays open: most of it can be read, and it may hold what the others have lost.
+// mayReplace returns nil if the replica can be closed, because a sound copy is available. Otherwise it
+// stays open: most of it can be read, and it may hold what the others have lost.
 func (e *examiner) mayReplace(ctx context.Context) error {
 	if why := e.store.cfg.Irreparable(); why != "" {
 		return errors.New(why)
@@ -213,8 +213,8 @@ func (e *examiner) patch(ctx context.Context, positions []uint64) (patched int) 
 	return patched
 }
 
-// patchAll takes every damaged event that another replica can read, and reports whether there was
-// one. It gives up at a batch of which there is none.
+// patchAll replaces every damaged event that another replica can read, and reports whether it replaced any.
+// It gives up after a batch in which none could be replaced.
 func (e *examiner) patchAll(ctx context.Context) (some bool) {
 	for after := uint64(0); ; some = true {
 		damaged, _ := e.store.Machine.DamagedEvents(ctx, after, patchAtOnce)
@@ -235,8 +235,8 @@ func (e *examiner) failed(began time.Time, damage, hindrance error) {
 	}
 }
 
-// state reports whether an examination runs, and why there is no remedy for damage that it has found,
-// if the last try began after the time.
+// state reports whether an examination is running. If the last attempt began after the given time, it also
+// returns why the damage cannot be repaired.
 func (e *examiner) state(after time.Time) (running bool, hindrance error) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
