@@ -9,9 +9,9 @@ import (
 	"github.com/quorate/quorate/stores/fsm"
 )
 
-// ack acknowledges events: those in flight, those that were and have to be delivered again or are
-// postponed, and those that this leader has not come to yet, which an earlier one delivered. done
-// is called when that is committed.
+// ack acknowledges events: those in flight, those waiting for redelivery or postponed, and those that an
+// earlier leader delivered and this leader has not reached yet. done is called when the change is
+// committed.
 func (d *delivery) ack(r *api.SubscriptionAckRequest, done func(n int, cursor uint64, err *api.Error)) error {
 	early := 0
 	for _, position := range r.Positions {
@@ -19,7 +19,9 @@ func (d *delivery) ack(r *api.SubscriptionAckRequest, done func(n int, cursor ui
 			early++
 		}
 	}
-	if early > 0 && len(d.order)+len(d.skip)+early > fsm.MaxDone { // never what an earlier leader delivered: that is max_in_flight at most, of what it had room for
+	// events that an earlier leader delivered never exceed this: they are at most max_in_flight, within its
+	// look-ahead
+	if early > 0 && len(d.order)+len(d.skip)+early > fsm.MaxDone {
 		done(0, 0, api.ErrOverloaded.With("%d events above the cursor of subscription %s are acknowledged or wait, and %d of the positions were not delivered; acknowledge only delivered events; nothing was written",
 			len(d.order)+len(d.skip), d.name, early))
 		return nil
@@ -62,7 +64,7 @@ func (d *delivery) ack(r *api.SubscriptionAckRequest, done func(n int, cursor ui
 	return nil
 }
 
-// early reports whether this leader has not come to the position, and does not know it as done.
+// early reports whether this leader has not scanned up to the position, and does not know that it is done.
 func (d *delivery) early(position uint64) bool { return position > d.scanned && !d.skip[position] }
 
 // inFlight returns the items in flight up to the position.
@@ -76,7 +78,7 @@ func (d *delivery) inFlight(upTo uint64) []*item {
 	return list
 }
 
-// nack ends flights in vain, or postpones their events. done is called when that is committed.
+// nack marks deliveries as failed, or postpones their events. done is called when the change is committed.
 func (d *delivery) nack(now time.Time, r *api.SubscriptionNackRequest, done func(n int, cursor uint64, err *api.Error)) {
 	n, refused := 0, 0
 	for i, position := range r.Positions {
@@ -100,30 +102,30 @@ func (d *delivery) nack(now time.Time, r *api.SubscriptionNackRequest, done func
 	d.await(func(cursor uint64, err *api.Error) { done(n, cursor, cmp.Or(err, full)) })
 }
 
-// await calls fn when all that was said until now is committed.
+// await calls fn when all outcomes reported so far are committed.
 func (d *delivery) await(fn func(cursor uint64, err *api.Error)) {
 	d.pending.waits = append(d.pending.waits, fn)
 }
 
-// next returns the change to write now, if there is one. Until committed is called there is no
-// other.
+// next returns the change to write now, if there is one. It returns no further change until committed is called.
 func (d *delivery) next() *fsm.SubscriptionProgress {
 	if d.underway != nil {
 		return nil
 	}
 	c := &d.pending
 	if c.size() == 0 && len(d.tried) == 0 && !c.lazy {
-		c.unwritten(d) // all before is committed
+		c.unwritten(d) // everything earlier is already committed
 		return nil
 	}
-	if c.size()+len(c.waits) == 0 && !c.lazy { // attempts that nobody waits for
+	if c.size()+len(c.waits) == 0 && !c.lazy { // only attempt counts, which no client waits for
 		return nil
 	}
 	p := &fsm.SubscriptionProgress{Name: d.name, ID: d.id, Floor: d.scanned, Acked: c.acked, Postponed: c.postponed}
 	if i := slices.IndexFunc(d.order, func(it *item) bool { return it.state != itemSettles && it.state != itemDone }); i >= 0 {
 		p.Floor = d.order[i].position - 1
 	}
-	if c.lazy && p.Floor <= d.floor && c.size()+len(c.waits)+len(d.tried) == 0 { // another change said it already
+	// an earlier change already wrote this floor
+	if c.lazy && p.Floor <= d.floor && c.size()+len(c.waits)+len(d.tried) == 0 {
 		c.lazy, d.lazyAt = false, time.Time{}
 		return nil
 	}
@@ -143,7 +145,7 @@ func (d *delivery) next() *fsm.SubscriptionProgress {
 	return p
 }
 
-// committed says that the change is, and where the floor is now.
+// committed records that the change in flight is committed, and sets the new floor.
 func (d *delivery) committed(floor uint64) {
 	c := d.underway
 	d.underway, d.floor = nil, floor

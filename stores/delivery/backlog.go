@@ -1,17 +1,18 @@
 package delivery
 
-// Backlog is what a subscription has before it.
+// Backlog is a subscription's outstanding work.
 type Backlog struct {
 	Subscription string `json:"name"`
-	Lag          uint64 `json:"lag,omitempty"` // events behind its floor, selected or not
+	Lag          uint64 `json:"lag,omitempty"` // events after its floor, selected or not
 	Parked       uint64 `json:"parked,omitempty"`
 	Postponed    uint64 `json:"postponed,omitempty"`
 	Failing      uint64 `json:"failing,omitempty"`
-	OwedSince    int64  `json:"owed_since,omitempty"` // of erasures, in Unix microseconds; 0: it owes none
-	Oldest       int64  `json:"oldest,omitempty"`     // see fsm.Backlog
-	Follows      bool   `json:"follows,omitempty"`    // erasures
-	View         bool   `json:"view,omitempty"`
-	InFlight     int    `json:"-"`
+	// since when it has had an unacknowledged erasure, in Unix microseconds; 0 if it has none
+	OwedSince int64 `json:"owed_since,omitempty"`
+	Oldest    int64 `json:"oldest,omitempty"`  // see fsm.Backlog
+	Follows   bool  `json:"follows,omitempty"` // it follows erasures
+	View      bool  `json:"view,omitempty"`
+	InFlight  int   `json:"-"`
 }
 
 // Backlogs lists the store's subscriptions. It returns none unless this replica serves the store.

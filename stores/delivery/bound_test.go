@@ -121,7 +121,7 @@ func TestDoneEventsThatAreGone(t *testing.T) {
 	storetest.Want(t, "done above the floor", len(w.state().Done), 0)
 }
 
-// Acknowledgements of what nobody delivered are refused when they would fill the state, and say so.
+// Acknowledgements of events that were never delivered are refused when they would fill the state, and say so.
 func TestAcknowledgementsAheadAreBounded(t *testing.T) {
 	w := newWorld(t, api.SubscriptionConfig{})
 	w.fill(10_000)

@@ -9,14 +9,14 @@ import (
 	"github.com/quorate/quorate/stores/replica"
 )
 
-// delivery is what the leader remembers of a subscription: which events its consumers have, until
-// when, and which come next. It has no clock and no goroutine, and writes nothing:
-// worker (worker.go) owns it, tells it the time, gives its changes to the store and
-// tells it when they are committed. It can be lost at any moment; a new one begins with what is
-// committed, and delivers what is not acknowledged there again.
+// delivery is the leader's in-memory state of a subscription: which events its consumers have, until when,
+// and which come next. It has no clock and no goroutine, and writes nothing. A worker (worker.go) owns it,
+// passes in the time, submits its changes to the store, and notifies it when they are committed. A delivery
+// can be lost at any moment; a new one starts from the committed state, and redelivers the events that are
+// not acknowledged there.
 //
-// Its one invariant: an event is done only when a change that says so is committed, and what is
-// done is not delivered again.
+// Its invariant: an event is done only when a change that marks it as done is committed, and an event that
+// is done is not delivered again.
 type delivery struct {
 	name   string
 	id     uint64
@@ -28,11 +28,11 @@ type delivery struct {
 	postponed postponed
 
 	floor   uint64 // committed: everything up to here is done or not selected
-	scanned uint64 // everything up to here was looked at
-	end     bool   // nothing lay behind scanned when it was looked at last
+	scanned uint64 // everything up to here has been read
+	end     bool   // the last read found nothing after scanned
 
-	items    map[uint64]*item   // selected, looked at and not done
-	order    []*item            // selected, above the floor and looked at, in position order; the first is not done
+	items    map[uint64]*item   // selected, scanned and not done
+	order    []*item            // selected, scanned and above the floor, in position order; the first is not done
 	skip     map[uint64]bool    // above scanned and done
 	attempts map[uint64]int     // above scanned and not done
 	ready    itemHeap           // items that may be delivered, lowest position first
@@ -40,21 +40,21 @@ type delivery struct {
 	lanes    map[string]*lane   // of an ordered subscription, by stream
 	flying   int                // events in flight; with AckNone also those whose change is not committed
 	cached   int                // bytes of events that are kept until they are delivered
-	cachedAt uint64             // they were read after this entry, the last by which events had gone
-	fetches  []*fetch           // that wait, in order of arrival
-	pushing  bool               // somebody listens where events are pushed
-	pending  change             // what the next change says
+	cachedAt uint64             // the last entry that had deleted events when the cached events were read
+	fetches  []*fetch           // waiting fetches, in order of arrival
+	pushing  bool               // a client is subscribed to the push subject
+	pending  change             // the next change
 	underway *change            // not committed yet
-	tried    map[uint64]int     // attempts that the next change says
-	parked   uint64             // how many are, as far as is known
-	lazyAt   time.Time          // when what is only good to know is written; zero: there is none
-	told     []func(*api.Error) // answers that no change backs, see say
+	tried    map[uint64]int     // attempt counts for the next change
+	parked   uint64             // number of parked events, as far as is known
+	lazyAt   time.Time          // when to write lazy updates (see lazyAfter); zero if there are none
+	told     []func(*api.Error) // answers that are not backed by a committed change; see deferAnswer
 }
 
 // source is where events are read from.
 type source interface {
-	// page reads what the query selects behind the position after and, unless that is 0, up to the
-	// position upTo: up to limit events. next is how far it looked.
+	// page reads up to limit events that the query selects, above the position after and, unless upTo is 0,
+	// up to upTo. The page's Next is how far it scanned.
 	page(after, upTo uint64, limit int, q *api.Query) (fsm.AllPage, error)
 	// stateMachine returns the replicated state.
 	stateMachine() *fsm.FSM
@@ -71,20 +71,20 @@ func (s replicaSource) page(after, upTo uint64, limit int, q *api.Query) (fsm.Al
 func (s replicaSource) stateMachine() *fsm.FSM { return s.Machine }
 func (s replicaSource) stamp() int64           { return s.Stamp() }
 
-// change is what a change says, and who waits for it.
+// change is the content of a progress command, and the callbacks that wait for it.
 type change struct {
 	acked     []uint64
 	parked    []*item
 	postponed []fsm.Postponed
-	items     []*item // that are done when it is committed
+	items     []*item // items that are done once it is committed
 	waits     []func(cursor uint64, err *api.Error)
-	lazy      bool // also what is only good to know
+	lazy      bool // write it even if it has only lazy updates
 }
 
 // size is how many events the change finishes or sets aside.
 func (c *change) size() int { return len(c.acked) + len(c.parked) + len(c.postponed) }
 
-// answer tells those who wait what came of the change.
+// answer passes the change's outcome to the waiting callbacks.
 func (c *change) answer(cursor uint64, err *api.Error) {
 	for _, fn := range c.waits {
 		fn(cursor, err)
@@ -92,7 +92,7 @@ func (c *change) answer(cursor uint64, err *api.Error) {
 	c.waits = nil
 }
 
-// unwritten has the delivery tell those who wait for a change that there is nothing to write.
+// unwritten handles a change with nothing to write: it defers the answers to the waiting callbacks.
 func (c *change) unwritten(d *delivery) {
 	for _, fn := range c.waits {
 		cursor := d.floor
@@ -103,14 +103,18 @@ func (c *change) unwritten(d *delivery) {
 
 // Bounds of a delivery's memory.
 const (
-	lookAhead     = 4096                   // selected events above the floor, beyond the events in flight: done ones behind one that is not, and waiting ones; see room
-	prefetch      = 256                    // events that are read before somebody asks
-	prefetchBytes = 1 << 20                // and what they hold; of others the event is read again
-	lookGrace     = 500 * time.Millisecond // so much longer a fetch waits while it is not known whether there is something for it
-	lazyAfter     = 2 * time.Second        // until attempts and a floor that moved over events that are not selected are written
+	// selected events above the floor in addition to those in flight: waiting ones, and done ones after an open
+	// one; see room
+	lookAhead     = 4096
+	prefetch      = 256     // events that are read ahead of a fetch
+	prefetchBytes = 1 << 20 // bytes of events that are cached; other events are read again on delivery
+	// extra time that a fetch waits while it is unknown whether there are events for it
+	lookGrace = 500 * time.Millisecond
+	// delay before lazy updates are written: attempt counts, and a floor that passed unselected events
+	lazyAfter = 2 * time.Second
 )
 
-// fullDelay is when an event that should be parked or postponed comes again, while no more can be.
+// fullDelay is the redelivery delay for an event that cannot be parked or postponed because the limit is reached.
 const fullDelay = time.Minute
 
 const timedOut = "not acknowledged in time"
@@ -145,7 +149,7 @@ func (d *delivery) lag() uint64 {
 	return last - min(d.floor, last)
 }
 
-// add begins with an item that waits.
+// add registers an item that waits for delivery.
 func (d *delivery) add(it *item) {
 	d.items[it.position] = it
 	if d.cfg.Ordered {
@@ -159,8 +163,8 @@ func (d *delivery) add(it *item) {
 	d.offer(it.stream, it)
 }
 
-// offer makes the item ready, or in an ordered subscription the first of its stream, unless
-// something else comes first.
+// offer marks the item as ready if it is waiting. In an ordered subscription it marks the first item of the
+// stream instead, unless an event of the stream is in flight.
 func (d *delivery) offer(stream string, it *item) {
 	if d.cfg.Ordered {
 		l := d.lanes[stream]
@@ -174,25 +178,25 @@ func (d *delivery) offer(stream string, it *item) {
 	}
 }
 
-// first returns the item that is delivered next; nil: there is none.
+// first returns the item that is delivered next, or nil.
 func (d *delivery) first() *item {
 	for d.ready.Len() > 0 {
 		it := d.ready.items[0]
 		if !d.cfg.Ordered || d.lanes[it.stream].items[0] == it && d.lanes[it.stream].flying == 0 {
 			return it
 		}
-		d.ready.remove(it) // an earlier one came back; it is offered again when its turn comes
+		d.ready.remove(it) // an earlier item of the stream came back; this one is offered again when its turn comes
 	}
 	return nil
 }
 
-// servable reports whether somebody waits for an event that may be delivered.
+// servable reports whether a fetch waits for an event that may be delivered.
 func (d *delivery) servable() bool { return len(d.fetches) > 0 && d.capacity() > 0 && d.first() != nil }
 
-// pushable reports whether there is an event to push to somebody who listens.
+// pushable reports whether there is an event to push to a listening client.
 func (d *delivery) pushable() bool { return d.pushing && d.capacity() > 0 && d.first() != nil }
 
-// waits reports whether there may be an event to deliver, whoever wants it.
+// waits reports whether there may be an event to deliver, whether or not a client wants it.
 func (d *delivery) waits() bool { return d.first() != nil || !d.end || d.overdue() }
 
 // deliverPage delivers up to limit events, and a page's bytes. The first event may exceed the page,
@@ -213,7 +217,7 @@ func (d *delivery) deliverPage(now time.Time, limit, window int) ([]api.Delivere
 				return nil, err
 			}
 		}
-		if e == nil { // gone from the store
+		if e == nil { // deleted from the store
 			d.ready.remove(it)
 			d.markDone(it)
 			continue
@@ -244,7 +248,7 @@ func (d *delivery) fly(it *item, now time.Time) {
 	}
 }
 
-// extend begins the flight of an event anew, and returns whether it was in flight as 0 or 1.
+// extend restarts the acknowledgement timeout of an event. It returns 1 if the event was in flight, otherwise 0.
 func (d *delivery) extend(now time.Time, position uint64) int {
 	it := d.items[position]
 	if it == nil || it.state != itemFlies {
@@ -268,8 +272,8 @@ func (d *delivery) land(it *item) {
 	d.ready.remove(it)
 }
 
-// markDone has the next change say that the item is done: acknowledged, or parked when it has a
-// reason, or postponed when it has a time for that.
+// markDone adds the item to the next change: as parked if it has a reason, as postponed if until is set,
+// and otherwise as acknowledged.
 func (d *delivery) markDone(it *item) {
 	d.land(it)
 	d.drop(it)
@@ -287,8 +291,8 @@ func (d *delivery) markDone(it *item) {
 	d.offer(it.stream, it)
 }
 
-// failed ends a delivery in vain: the event is delivered again after the delay or the backoff, or
-// parked when that was the last attempt.
+// failed records a failed delivery: the event is delivered again after the delay or the backoff, or parked
+// when that was the last attempt.
 func (d *delivery) failed(it *item, now time.Time, delay time.Duration, park bool, reason string) {
 	it.tries++
 	if park = park || d.cfg.MaxAttempts > 0 && it.tries >= d.cfg.MaxAttempts; park && d.full() {
@@ -326,11 +330,11 @@ func (d *delivery) full() bool {
 	return n >= api.MaxParked
 }
 
-// say keeps an answer that rests on what this leader remembers, and on no change that is committed
-// after it was asked for. It is given when leadership is proven, or the error in its place.
+// deferAnswer queues an answer that is based on this leader's memory, and not on a change committed after
+// the request. The answer is sent once leadership is proven; otherwise an error is sent instead.
 func (d *delivery) say(answer func(err *api.Error)) { d.told = append(d.told, answer) }
 
-// answer gives the answers that say has kept.
+// answer sends the answers that deferAnswer has queued.
 func (d *delivery) answer(err *api.Error) {
 	told := d.told
 	d.told = nil
@@ -339,9 +343,9 @@ func (d *delivery) answer(err *api.Error) {
 	}
 }
 
-// fail answers everybody who waits with the error, but for those who wait for the change under way:
-// it may be written whatever becomes of the delivery, so they are told what comes of it, by whoever
-// gave it to the store. Nothing may be called afterwards.
+// fail answers all waiting clients with the error, except those that wait for the change in flight. That
+// change may still be committed, so the worker that submitted it reports its outcome. No method may be
+// called afterwards.
 func (d *delivery) fail(err *api.Error) {
 	for _, f := range d.fetches {
 		f.done(nil, 0, err)
@@ -351,8 +355,8 @@ func (d *delivery) fail(err *api.Error) {
 	d.fetches, d.pending, d.underway = nil, change{}, nil
 }
 
-// idle reports whether only its fetches would be lost with the delivery. How far it has looked is
-// not, as long as all that was selected is done.
+// idle reports whether discarding the delivery would lose only its fetches. The scan position does not
+// count as a loss, as long as all selected events are done.
 func (d *delivery) idle() bool {
 	return d.flying == 0 && d.timers.Len() == 0 && d.underway == nil && len(d.pending.items)+len(d.pending.acked)+len(d.pending.waits)+len(d.tried) == 0 && d.lazyAt.IsZero()
 }

@@ -412,7 +412,7 @@ func TestAckNoneCountsUntilCommitted(t *testing.T) {
 	storetest.Want(t, "all is done", w.fetch(9), "")
 }
 
-// One event that is never acknowledged lets the others go on only so far, also over many leaders.
+// One event that is never acknowledged lets the others continue only so far, also over many leaders.
 func TestOneStuckEventBoundsTheRest(t *testing.T) {
 	w := newWorld(t, api.SubscriptionConfig{MaxInFlight: 1000, MaxAttempts: -1})
 	for range 3 {

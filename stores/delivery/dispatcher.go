@@ -12,28 +12,27 @@ import (
 	"github.com/quorate/quorate/stores/replica"
 )
 
-// dispatcher runs the subscriptions of a store while this replica serves it, with a goroutine for
-// each subscription in use. When the replica stops serving, all of them end and every waiting
-// client is told. The next leader begins with what is committed.
+// dispatcher runs the subscriptions of a store while this replica serves it, with a goroutine for each
+// subscription in use. When the replica stops serving, all of them end and every waiting client is
+// notified. The next leader starts from the committed state.
 type dispatcher struct {
 	store      *replica.Replica
 	submit     func(fsm.Change, replica.Done)               // the store's Submit
 	forgetGone func(context.Context) (time.Duration, error) // one sweep
-	pusher     Pusher                                       // nil: nothing is pushed
+	pusher     Pusher                                       // if nil, nothing is pushed
 	wg         sync.WaitGroup                               // the workers' goroutines
-	// Tests: called when a worker is about to wait for the change of one before it.
+	// Tests: called when a worker is about to wait for its predecessor's change.
 	waits  func()
 	looked func() // tests: called when a worker has looked for its subscription
 
 	mu sync.Mutex // guards what follows
-	// By subscription: closed when the change that a worker has given to the store is answered; see
-	// propose.
+	// By subscription: closed when the change that a worker has submitted is answered; see propose.
 	underway map[string]<-chan struct{}
-	term     uint64 // in which this replica serves; 0: it does not
+	term     uint64 // the term in which this replica serves; 0 if it does not
 	ctx      context.Context
 	cancel   context.CancelFunc
 	workers  map[string]*worker
-	swept    uint64 // the last sweep has looked for what was gone up to this entry; see sweep
+	swept    uint64 // the last sweep covered deletions up to this entry; see sweep
 	sweeping bool
 }
 
@@ -51,11 +50,11 @@ type Pusher interface {
 }
 
 const (
-	// A subscription that is not used has no goroutine after so long.
+	// An unused subscription's goroutine ends after this long.
 	workerIdle = 10 * time.Second
 	maxWaiting = 4096    // fetches that wait at one subscription
 	maxAcks    = 1 << 16 // acknowledgements that are not answered
-	// Between looks whether a client listens, while there are events to push.
+	// Interval between checks for a listening client, while there are events to push.
 	interestEvery = 250 * time.Millisecond
 )
 
@@ -73,19 +72,19 @@ func (x *dispatcher) leads(l raftnode.Leadership) {
 		x.term, x.workers = l.Term, make(map[string]*worker)
 		x.ctx, x.cancel = context.WithCancel(context.Background())
 		if x.pusher != nil && x.store.Machine.MayHaveSubscriptions() {
-			x.wg.Go(x.startPush) // ends when those that push have begun
+			x.wg.Go(x.startPush) // ends when the push subscriptions have started
 		}
 		x.swept = 0
 		x.sweepLocked()
 	}
 }
 
-// restored is told that a backup was restored into the store. Its subscriptions begin.
+// restored starts the subscriptions after a backup was restored into the store.
 func (x *dispatcher) restored() {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	if x.term != 0 && x.pusher != nil {
-		x.wg.Go(x.startPush) // ends when those that push have begun
+		x.wg.Go(x.startPush) // ends when the push subscriptions have started
 	}
 	x.swept = 0
 	x.sweepLocked()
@@ -94,7 +93,7 @@ func (x *dispatcher) restored() {
 // startPush starts the subscriptions that push. No client has to ask for their events.
 func (x *dispatcher) startPush() {
 	list, _, err := x.store.Machine.Subscriptions()
-	if err != nil && !errors.Is(err, api.ErrRestoring) { // they begin when it is whole
+	if err != nil && !errors.Is(err, api.ErrRestoring) { // they start when the restore is complete
 		x.store.Log.Error("subscriptions that push do not begin", "error", err)
 	}
 	for i := range list {
@@ -115,7 +114,7 @@ func (x *dispatcher) close() {
 	x.wg.Wait()
 }
 
-// tell gives the subscription's worker a message. It starts the worker if there is none.
+// send passes a message to the subscription's worker. It starts the worker if there is none.
 func (x *dispatcher) tell(name string, m message) *api.Error {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -168,8 +167,8 @@ func (x *dispatcher) find(name string) (w *worker, serving bool) {
 	return x.workers[name], x.term != 0
 }
 
-// proposes notes that the worker gives a change to the store. It reports false when the worker's
-// term is over. The channel is closed when the change is answered.
+// proposes records that the worker submits a change to the store. It reports false when the worker's term
+// is over. The channel is closed when the change is answered.
 func (x *dispatcher) proposes(w *worker, answered <-chan struct{}) bool {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -183,7 +182,7 @@ func (x *dispatcher) proposes(w *worker, answered <-chan struct{}) bool {
 	return true
 }
 
-// answered removes the note that proposes has made.
+// answered removes the record that proposes added, and closes the channel.
 func (x *dispatcher) answered(name string, answered chan<- struct{}) {
 	x.mu.Lock()
 	delete(x.underway, name)

@@ -16,7 +16,8 @@ import (
 	"github.com/quorate/quorate/stores/replica"
 )
 
-// Many consumers, writers, and somebody who deletes and creates another subscription: every request is answered once, and every event is acknowledged once.
+// Many consumers, writers, and a client that deletes and creates another subscription: every request is
+// answered once, and every event is acknowledged once.
 func TestConsumersShareAStore(t *testing.T) {
 	s := openLone(t, options{})
 	var a storetest.Answers
@@ -107,10 +108,10 @@ func TestConsumersShareAStore(t *testing.T) {
 	}
 }
 
-// pushed is a Pusher that somebody listens to, or not.
+// pushed is a Pusher with or without a listener.
 type pushed struct {
 	listens atomic.Bool
-	asked   chan struct{} // whether somebody listens
+	asked   chan struct{} // whether a client listens
 	events  chan api.DeliveredEvent
 }
 
@@ -129,7 +130,7 @@ func (p *pushed) Push(_ *replica.Replica, _ string, _ uint64, _ *api.Subscriptio
 	return nil
 }
 
-// Nothing is pushed, and so nothing tried in vain, while nobody listens; and the store can rest meanwhile.
+// Nothing is pushed, and so nothing fails, while no client listens; and the store can rest meanwhile.
 func TestPushWaitsForSomebody(t *testing.T) {
 	t.Parallel()
 	p := &pushed{events: make(chan api.DeliveredEvent, 10), asked: make(chan struct{})}
@@ -202,7 +203,8 @@ func TestRequestBehindACreateFindsTheSubscription(t *testing.T) {
 	}
 }
 
-// The same of a subscription that pushes: nobody asks for its events, so what has it begin must not be lost. A late acknowledgement of a deleted one of its name has begun the worker.
+// The same of a subscription that pushes: no client asks for its events, so what has it begin must not be
+// lost. A late acknowledgement of a deleted one of its name has begun the worker.
 func TestPushBeginsBehindACreate(t *testing.T) {
 	p := &pushed{events: make(chan api.DeliveredEvent, 10)}
 	p.listens.Store(true)

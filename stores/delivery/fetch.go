@@ -29,8 +29,8 @@ type fetch struct {
 // fetch adds a consumer that waits.
 func (d *delivery) fetch(f *fetch) { d.fetches = append(d.fetches, f) }
 
-// serve answers the fetches that wait, in their order, as far as there are events. A consumer
-// gets no events that it cannot receive: they would be in flight until their time is over.
+// serve answers the fetches that wait, in their order, as long as there are events. A consumer gets no
+// events that it cannot receive: they would be in flight until their time is over.
 func (d *delivery) serve(now time.Time) error {
 	for d.servable() {
 		f, window := d.fetches[0], Unbounded
@@ -46,7 +46,7 @@ func (d *delivery) serve(now time.Time) error {
 		if err != nil {
 			return err
 		}
-		switch { // neither: what was ready is gone from the store
+		switch { // if neither case applies, the ready events were deleted from the store
 		case len(events) > 0:
 			d.fetches = d.fetches[1:]
 			f.done(events, d.lag(), nil)
@@ -58,8 +58,8 @@ func (d *delivery) serve(now time.Time) error {
 	return nil
 }
 
-// noteWaiting notes which fetches are still there when all that can be delivered is: they wait for an event,
-// or for acknowledgements. The time that this takes is not the node's.
+// noteWaiting marks the fetches that remain after everything possible was delivered. They wait for an event
+// or for acknowledgements, so their waiting time does not count as the node's latency.
 func (d *delivery) noteWaiting() {
 	if d.readable() {
 		return

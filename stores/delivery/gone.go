@@ -10,18 +10,18 @@ import (
 	"github.com/quorate/quorate/stores/fsm"
 )
 
-// Parked and postponed events that are gone from the store are taken out of their subscriptions by a
-// sweep. The leader drops or acknowledges them with the commands that a client would send. Applying
-// a delete does not touch them, so it stays cheap, and is the same in every release.
+// A sweep removes parked and postponed events from their subscriptions once the events are deleted from the
+// store. The leader drops or acknowledges them with the commands that a client would send. Applying a
+// delete does not touch them, so it stays cheap, and behaves identically in every release.
 
-// sweepRest is how many times as long as a sweep has searched it rests before the next one. In a
-// store with max_count, events are cut all the time.
+// sweepRest is the pause between sweeps, as a multiple of the time that the last sweep spent searching. In
+// a store with max_count, events are deleted all the time.
 const sweepRest = 50
 
-// sweepAgain is the least rest after a sweep that the store had no room for.
+// sweepAgain is the minimum pause after a sweep that failed because the store was overloaded.
 const sweepAgain = 5 * time.Second
 
-// sweep starts a sweep if events have gone since the last one began. It does not block.
+// sweep starts a sweep if events were deleted since the last one began. It does not block.
 func (x *dispatcher) sweep() {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -56,7 +56,7 @@ func (x *dispatcher) sweepLocked() {
 	})
 }
 
-// sweepAfter starts a sweep if a committed change has parked or postponed an event that was gone.
+// sweepAfter starts a sweep if a committed change has parked or postponed an event that was already deleted.
 func (x *dispatcher) sweepAfter(p *fsm.SubscriptionProgress) {
 	var positions []uint64
 	for _, e := range p.Parked {

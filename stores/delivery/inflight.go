@@ -10,7 +10,7 @@ import (
 	"github.com/quorate/quorate/stores/replica"
 )
 
-// Outcomes says what has become of an event at each subscription, in name order.
+// Outcomes returns an event's delivery state in each subscription, in name order.
 func (s *Service) Outcomes(ctx context.Context, r api.OutcomesRequest) (*api.DeliveriesResponse, *api.Error) {
 	if r.Position == 0 {
 		return nil, api.ErrBadRequest.With("position is missing; positions begin at 1")
@@ -59,8 +59,8 @@ func (s *Service) deliveriesResponse() *api.DeliveriesResponse {
 	return &api.DeliveriesResponse{Reply: api.Reply{Type: api.TypeDeliveries}, Store: s.replica.Name(), Deliveries: []api.Delivery{}, FromLeader: s.Delivers()}
 }
 
-// underWay asks the subscription's worker which of the chosen items are in flight or delayed. It
-// starts no worker: without one, none is.
+// underWay asks the subscription's worker which of the chosen items are in flight or delayed. It starts no
+// worker: without a worker, no event is in flight or delayed.
 func (s *Service) underWay(ctx context.Context, name string, choose func(*delivery) []*item) ([]api.Delivery, *api.Error) {
 	answer := make(chan []api.Delivery, 1)
 	states := map[itemState]string{itemFlies: api.DeliveryInFlight, itemDelayed: api.DeliveryDelayed}

@@ -12,16 +12,16 @@ import (
 type item struct {
 	position uint64
 	stream   string
-	tries    int // deliveries in vain
+	tries    int // failed deliveries
 	state    itemState
 	since    time.Time // beginning of the last flight
 	at       time.Time // end of the flight or of the delay
 	event    *api.Event
 	size     int
-	index    [2]int // places in ready and timers, from 1; 0: not there
-	reason   string // of one that is to be parked
-	due      int64  // to which the state has it postponed; 0: it has not
-	until    int64  // of one that is to be postponed
+	index    [2]int // indexes in ready and timers, from 1; 0 if the item is not in that heap
+	reason   string // set if the item is to be parked
+	due      int64  // due time in the replicated state; 0 if the event is not postponed there
+	until    int64  // new due time, if the item is to be postponed
 	counts   bool   // with AckNone: it counts as in flight until the change is committed
 }
 
@@ -31,7 +31,7 @@ const (
 	itemWaits   itemState = iota // to be delivered
 	itemFlies                    // a consumer has it
 	itemDelayed                  // to be delivered later
-	itemSettles                  // a change that says it is done is on its way
+	itemSettles                  // a change that marks it as done is pending or in flight
 	itemDone
 )
 

@@ -7,17 +7,17 @@ import (
 	"github.com/quorate/quorate/stores/fsm"
 )
 
-// postponed is what a delivery remembers of its postponed events. They lie in the state, in the
-// order in which they are due, and become items when they are due and a consumer asks.
+// postponed is what a delivery remembers of its postponed events. They are stored in the replicated state,
+// ordered by due time, and become items when they are due and a consumer fetches.
 type postponed struct {
-	count   int           // in the state, or on their way there
-	resumed int           // of them, those that are items
-	next    fsm.Postponed // all before it are items; zero: all are
+	count   int           // postponed events in the state, or in uncommitted changes
+	resumed int           // how many of them are items
+	next    fsm.Postponed // all events before it are items; zero if all are
 	stamp   int64         // the cluster's time at the last tick,
 	ticked  time.Time     // and this node's
 }
 
-// dueTime returns the time of Unix microseconds, and no time for 0.
+// dueTime converts Unix microseconds to a time. It returns the zero time for 0.
 func dueTime(micros int64) time.Time {
 	if micros == 0 {
 		return time.Time{}
@@ -45,7 +45,7 @@ func (d *delivery) overdue() bool {
 	return p.next.Due != 0 && p.next.Due <= p.stamp && p.resumed < d.cfg.MaxInFlight+lookAhead
 }
 
-// resume makes items of events that are due. It makes no more than consumers lack, so that new
+// resume creates items for events that are due. It creates no more than consumers can take, so that new
 // events get their turn too.
 func (d *delivery) resume() error {
 	if !d.overdue() {
@@ -89,7 +89,7 @@ func (d *delivery) ackPostponed(position uint64) (was bool, err error) {
 	return true, nil
 }
 
-// committed notes that the change is committed which finishes the item, or sets it aside.
+// committed records that the change that finishes, parks or postpones the item is committed.
 func (p *postponed) committed(it *item) {
 	if it.due != 0 {
 		p.resumed--

@@ -13,10 +13,9 @@ import (
 
 // What a delivery reads from the state: events, and its own config.
 
-// room is how many more events may be looked at while the first one that is not done holds the
-// floor. What is done above scanned does not take room: an earlier leader came so far from the same
-// floor and with the same room, so it is among the events that this one may look at too, and they
-// must be looked at for what lies between and is not done.
+// room returns how many more events may be scanned while the first open event holds back the floor. Done
+// events above scanned take no room. An earlier leader reached them from the same floor and with the same
+// room, so this leader may reach them too, and it must, to find the open events in between.
 func (d *delivery) room() int {
 	if len(d.order) == 0 {
 		return api.MaxReadLimit
@@ -27,8 +26,8 @@ func (d *delivery) room() int {
 // hungry reports whether new events would be read.
 func (d *delivery) hungry() bool { return d.room() > 0 && d.lacking() > 0 || d.trails() }
 
-// trails reports whether the floor may be able to rise over acknowledged events that this delivery
-// has not looked at. It must not wait for a fetch, which may never come.
+// trails reports whether the floor may be able to rise over acknowledged events that this delivery has not
+// scanned. It must not wait for a fetch, which may never come.
 func (d *delivery) trails() bool { return len(d.order) == 0 && len(d.skip) > 0 && !d.outdated }
 
 // readable reports whether read has something to do.
@@ -46,7 +45,7 @@ func (d *delivery) lacking() int {
 	return min(wanted, d.capacity()) - d.ready.Len()
 }
 
-// read looks at postponed events that are due, and at one more page.
+// read loads the postponed events that are due, and one more page.
 func (d *delivery) read() error {
 	if err := d.resume(); err != nil || d.end || d.room() <= 0 {
 		return err
@@ -56,7 +55,8 @@ func (d *delivery) read() error {
 		limit = max(limit, d.fetches[0].limit)
 	}
 	page, err := d.events.page(d.scanned, 0, min(limit, d.room()), d.cfg.Query)
-	if err == nil && d.cfg.Query != nil { // the page may reach behind an update that is not told yet
+	// the page may extend past a config update that the worker has not been notified of
+	if err == nil && d.cfg.Query != nil {
 		err = d.followConfig()
 	}
 	if err != nil || d.outdated {
@@ -64,7 +64,8 @@ func (d *delivery) read() error {
 	}
 	for i := range page.Events {
 		e := &page.Events[i]
-		// History may be imported behind newer events. What the store timed itself is new, also by a slow clock.
+		// Old events may be imported after newer ones. An event that the store timestamped counts as new,
+		// even if the clock was slow.
 		if from := d.cfg.FromTime; !d.cfg.FromTimeOnly || e.Taken.IsZero() || !e.Time.Before(*from) {
 			d.see(e)
 		}
@@ -74,8 +75,9 @@ func (d *delivery) read() error {
 	return nil
 }
 
-// miss takes what was looked at and not seen: events that are gone from the store. Those that are
-// done are so in the replicated state too, until the floor is above them, and count there.
+// miss handles known positions that the scan passed without finding them, because their events were deleted
+// from the store. Those that are done stay in the replicated state until the floor passes them, so they
+// still count against the limit.
 func (d *delivery) miss() {
 	seen := len(d.order)
 	for position := range d.skip {
@@ -91,7 +93,7 @@ func (d *delivery) miss() {
 	}
 }
 
-// trim takes out what is done and has nothing before it that is not.
+// trim removes the leading done items from order.
 func (d *delivery) trim() {
 	n := 0
 	for n < len(d.order) && d.order[n].state == itemDone {
@@ -100,7 +102,7 @@ func (d *delivery) trim() {
 	d.order = slices.Delete(d.order, 0, n)
 }
 
-// see takes an event that was looked at for the first time.
+// see registers an event that was scanned for the first time.
 func (d *delivery) see(e *api.Event) {
 	if d.skip[e.Position] {
 		delete(d.skip, e.Position)
@@ -116,7 +118,7 @@ func (d *delivery) see(e *api.Event) {
 	d.add(it)
 }
 
-// again takes the events that were parked and are to be delivered again.
+// again registers the parked events that are to be delivered again.
 func (d *delivery) again(s *fsm.Subscription) error {
 	d.parked = s.Parked
 	for _, position := range s.Again {
@@ -136,14 +138,14 @@ func (d *delivery) again(s *fsm.Subscription) error {
 	return nil
 }
 
-// bringBack begins with an event that was set aside.
+// bringBack registers an event that was parked or postponed.
 func (d *delivery) bringBack(it *item) error {
 	e, err := d.one(it.position, nil)
 	if err != nil {
 		return err
 	}
 	d.items[it.position] = it
-	if e == nil { // it is gone from the store
+	if e == nil { // the event was deleted from the store
 		d.markDone(it)
 		return nil
 	}
@@ -153,7 +155,7 @@ func (d *delivery) bringBack(it *item) error {
 	return nil
 }
 
-// one reads the event at the position; nil: there is none, or the query does not select it.
+// one reads the event at the position. It returns nil if there is none, or the query does not select it.
 func (d *delivery) one(position uint64, q *api.Query) (*api.Event, error) {
 	page, err := d.events.page(position-1, position, 1, q)
 	if err != nil || len(page.Events) == 0 || page.Events[0].Position != position {
@@ -175,7 +177,7 @@ func (d *delivery) drop(it *item) {
 	it.event, it.size = nil, 0
 }
 
-// dropStale drops what was read ahead if events have gone from the store since.
+// dropStale drops what was read ahead if events were deleted from the store since.
 func (d *delivery) dropStale() {
 	last := d.events.stateMachine().Gone().Last()
 	if last != d.cachedAt && d.cached > 0 {
@@ -186,7 +188,7 @@ func (d *delivery) dropStale() {
 	d.cachedAt = last
 }
 
-// followConfig looks whether the config was updated. Most settings hold at once. With another query
+// followConfig checks whether the config was updated. Most settings take effect at once. With another query
 // or order the delivery is outdated: it reads and delivers nothing until it is renewed.
 func (d *delivery) followConfig() error {
 	if same, err := d.events.stateMachine().HasConfig(d.name, d.encoded); same || err != nil {
@@ -204,8 +206,8 @@ func (d *delivery) followConfig() error {
 	return nil
 }
 
-// renew begins anew with what is committed, if the delivery is outdated and all that consumers have
-// said is written. Fetches go on waiting.
+// renew restarts the delivery from the committed state, if it is outdated and all outcomes that consumers
+// have reported are written. Fetches keep waiting.
 func (d *delivery) renew() error {
 	if !d.outdated || d.underway != nil || d.pending.size()+len(d.pending.waits) > 0 {
 		return nil

@@ -26,7 +26,7 @@ func New(r *replica.Replica, pusher Pusher, fetchTimes *timing.Histogram) *Servi
 // requests here because of it.
 func (s *Service) Leads(l raftnode.Leadership) { s.dispatcher.leads(l) }
 
-// Delivers reports whether the replica leads, and the service has heard of it.
+// Delivers reports whether the replica leads, and the service has been notified of that.
 func (s *Service) Delivers() bool {
 	_, serving := s.dispatcher.find("")
 	return serving
@@ -35,7 +35,7 @@ func (s *Service) Delivers() bool {
 // Restored starts the subscriptions of a backup that was restored into the store.
 func (s *Service) Restored() { s.dispatcher.restored() }
 
-// SweepGone takes events that are gone from the store out of its subscriptions, in the background.
+// SweepGone removes deleted events from the store's subscriptions, in the background.
 func (s *Service) SweepGone() { s.dispatcher.sweep() }
 
 // Quiet reports whether no event is in flight, and nothing is left to write. Fetches may wait.

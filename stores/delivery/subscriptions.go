@@ -26,7 +26,7 @@ func (s *Service) CreateSubscription(name string, config api.SubscriptionConfig,
 	if err := s.replica.AdmitBytes(); err != nil {
 		if there, _, lerr := s.replica.Machine.Subscription(name); lerr != nil {
 			return s.replica.APIError(lerr)
-		} else if there == nil { // else it is answered as what it is, and nothing is written
+		} else if there == nil { // if it exists, the command reports that and writes nothing
 			return s.replica.Refuse(view, err, done)
 		}
 	}
@@ -35,15 +35,15 @@ func (s *Service) CreateSubscription(name string, config api.SubscriptionConfig,
 		if config.DeliverSubject != "" {
 			s.dispatcher.start(name)
 		}
-		info, _ := s.subscriptionInfo(&v.Subscription) // the change is written, whatever a read says
+		info, _ := s.subscriptionInfo(&v.Subscription) // the change is committed even if this read fails
 		return &api.SubscriptionCreateResponse{
 			Reply: api.Reply{Type: api.TypeSubscriptionCreate}, Store: s.replica.Name(), Created: v.Created, SubscriptionInfo: info,
 		}
 	}, done)
 }
 
-// beginAt turns a start time into the position behind which the subscription begins. A subscription
-// that exists with the same time keeps its own position, and counts as the same.
+// beginAt turns a start time into the position after which the subscription begins. A subscription that
+// exists with the same time keeps its own position, and counts as identical.
 func (s *Service) beginAt(name string, c *api.SubscriptionConfig) *api.Error {
 	c.FromTimeOnly = c.FromTime != nil
 	if c.FromTime == nil {
@@ -91,7 +91,7 @@ func (s *Service) UpdateSubscription(name string, r api.SubscriptionUpdateReques
 		if v.Config.DeliverSubject != "" {
 			s.dispatcher.start(name)
 		}
-		info, _ := s.subscriptionInfo(&v.Subscription) // the change is written, whatever a read says
+		info, _ := s.subscriptionInfo(&v.Subscription) // the change is committed even if this read fails
 		return &api.SubscriptionUpdateResponse{
 			Reply: api.Reply{Type: api.TypeSubscriptionUpdate}, Store: s.replica.Name(), Changed: v.Changed, SubscriptionInfo: info,
 		}
@@ -103,7 +103,7 @@ func (s *Service) UpdateSubscription(name string, r api.SubscriptionUpdateReques
 func (s *Service) DeleteSubscription(name string, done replica.Done) *api.Error {
 	return s.replica.Change(&fsm.SubscriptionDelete{Name: name}, func(value any) any {
 		s.tellWorker(name, func(d *delivery) *api.Error {
-			// A subscription with this id was created since.
+			// The worker belongs to a subscription that was created after the delete.
 			if sub, _, err := s.replica.Machine.Subscription(name); err == nil && sub != nil && sub.ID == d.id {
 				return nil
 			}
@@ -157,7 +157,7 @@ func (s *Service) unpark(name string, positions []uint64, drop bool, done replic
 	}, done)
 }
 
-// tellWorker tells the subscription's worker, if there is one, of a committed change.
+// notifyWorker notifies the subscription's worker, if there is one, of a committed change.
 func (s *Service) tellWorker(name string, do func(*delivery) *api.Error) {
 	if w, _ := s.dispatcher.find(name); w != nil {
 		w.enqueue(message{do: func(d *delivery, _ time.Time) *api.Error { return do(d) }, fail: func(*api.Error) {}})
@@ -227,7 +227,7 @@ func (s *Service) AckSubscription(name string, r api.SubscriptionAckRequest, don
 	return s.tellAck(name, r.ID, r.Incarnation, done, func(d *delivery, now time.Time, done func(int, uint64, *api.Error)) error { return d.ack(&r, done) })
 }
 
-// NackSubscription says that events were not processed. When that is committed, the result is an
+// NackSubscription reports that events were not processed. When that is committed, the result is an
 // *api.SubscriptionAckResponse.
 func (s *Service) NackSubscription(name string, r api.SubscriptionNackRequest, done replica.Done) *api.Error {
 	if err := r.Check(); err != nil {
@@ -266,7 +266,7 @@ func (s *Service) checkDeliverer(d *delivery, id, incarnation uint64) *api.Error
 	return nil
 }
 
-// tellAck tells the subscription's worker of an acknowledgement, unless checkDeliverer refuses it.
+// sendAck passes an acknowledgement to the subscription's worker, unless checkDeliverer refuses it.
 func (s *Service) tellAck(name string, id, incarnation uint64, answer replica.Done, do func(d *delivery, now time.Time, done func(n int, cursor uint64, err *api.Error)) error) *api.Error {
 	done, refused := answer, func() {}
 	if w, _ := s.dispatcher.find(name); w != nil {
@@ -310,7 +310,7 @@ func (s *Service) ackResponse(name string, n int, cursor uint64) *api.Subscripti
 	return &api.SubscriptionAckResponse{Reply: api.Reply{Type: api.TypeSubscriptionAck}, Store: s.replica.Name(), Subscription: name, Done: n, Cursor: cursor}
 }
 
-// subscriptionInfo describes the subscription. With an error, only what it owes is missing.
+// subscriptionInfo describes the subscription. With an error, only the fields from fsm.Owed are missing.
 func (s *Service) subscriptionInfo(sub *fsm.Subscription) (api.SubscriptionInfo, error) {
 	owed, err := s.replica.Machine.Owed(sub.Name, s.replica.Stamp())
 	info := api.SubscriptionInfo{
@@ -366,8 +366,8 @@ func (s *Service) Subscriptions(ctx context.Context, o api.ReadOptions) (*api.Su
 	return res, nil
 }
 
-// Parked lists a subscription's parked events by position. It leaves out those that are gone from the
-// store, and that no sweep has dropped yet.
+// Parked lists a subscription's parked events by position. It leaves out those that were deleted from the
+// store but not swept yet.
 func (s *Service) Parked(ctx context.Context, name string, r api.ParkedRequest) (*api.ParkedResponse, *api.Error) {
 	limit, aerr := replica.CheckPage(r.Limit, 0, false)
 	if aerr == nil && limit > api.MaxFetch {

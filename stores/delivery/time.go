@@ -28,10 +28,10 @@ func (d *delivery) tick(now time.Time) {
 	}
 }
 
-// expire answers fetches that have waited long enough. It comes after serve: one that does not want
-// to wait gets what is there.
+// expire answers fetches that have waited long enough. It runs after serve, so that a fetch with no wait
+// time gets the available events.
 func (d *delivery) expire(now time.Time) {
-	looking := d.readable() || d.outdated // there may be events; most of the time it is soon known
+	looking := d.readable() || d.outdated // there may be events; this is usually known soon
 	d.fetches = slices.DeleteFunc(d.fetches, func(f *fetch) bool {
 		over := !f.until.After(now) && (!looking || now.Sub(f.until) >= lookGrace)
 		if over {
@@ -41,9 +41,9 @@ func (d *delivery) expire(now time.Time) {
 		return over
 	})
 	if d.passed() > d.floor {
-		// No acknowledgement will raise the floor over these events. A client that asks seldom, and
-		// does not wait long, gets to a rare event only if the next look begins where this one ended.
-		// During a catch-up, the floor is written once in lazyAfter.
+		// No acknowledgement will raise the floor over these events. A client that fetches rarely and does
+		// not wait long reaches a rare event only if the next scan begins where this one ended. During a
+		// catch-up, the floor is written once per lazyAfter.
 		d.writeSoon(now)
 	}
 }
@@ -56,14 +56,14 @@ func (d *delivery) passed() uint64 {
 	return d.order[0].position - 1
 }
 
-// writeSoon has what is only good to know written in a while.
+// writeSoon schedules a write of the lazy updates.
 func (d *delivery) writeSoon(now time.Time) {
 	if d.lazyAt.IsZero() {
 		d.lazyAt = now.Add(lazyAfter)
 	}
 }
 
-// wake returns when tick has something to do next; zero: never.
+// wake returns when tick has something to do next, or the zero time for never.
 func (d *delivery) wake() (at time.Time) {
 	sooner := func(t time.Time) {
 		if at.IsZero() || t.Before(at) {

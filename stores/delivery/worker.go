@@ -21,7 +21,7 @@ type worker struct {
 	kick chan struct{}
 
 	memory Memory
-	ahead  int // bytes that it has of memory.Ahead
+	ahead  int // bytes that it holds of memory.Ahead
 
 	inFlight, waiting atomic.Int64 // for Subscription, which reports them
 	acks              atomic.Int64 // acknowledgements that are not answered
@@ -52,8 +52,8 @@ func (w *worker) enqueue(m message) bool {
 	return true
 }
 
-// end stops the worker. Messages that it has not looked at go to a new worker. With onlyIdle set,
-// it reports false, and the worker goes on, when messages have come meanwhile.
+// end stops the worker. Unprocessed messages go to a new worker. If onlyIdle is set and messages have
+// arrived meanwhile, end reports false and the worker continues.
 func (w *worker) end(onlyIdle bool) bool {
 	w.mu.Lock()
 	if onlyIdle && len(w.inbox) > 0 {
@@ -89,7 +89,7 @@ func (w *worker) run() {
 		w.refuse(w.messages(), w.gone())
 		return
 	}
-	// What comes from here on may be about a subscription that is created after we looked.
+	// Later messages may be for a subscription that is created after the lookup below.
 	first := w.messages()
 	sub, err := w.look()
 	if w.in.looked != nil {
@@ -161,10 +161,10 @@ func (w *worker) run() {
 	}
 }
 
-// awaitChange waits until the last change of an earlier worker of this name is answered. That
-// worker's delivery is over, and neither its memory nor ours would have the change. If it were
-// committed after we look, events that it acknowledges would be delivered again. It reports false
-// when the term ends first.
+// awaitChange waits until the last change of an earlier worker for this subscription is answered. That
+// worker's delivery has ended, so the change is in no delivery's memory. If it were committed after this
+// worker reads the state, the events that it acknowledges would be delivered again. awaitChange reports
+// false if the term ends first.
 func (w *worker) awaitChange() bool {
 	w.in.mu.Lock()
 	answered := w.in.underway[w.name]
@@ -192,13 +192,13 @@ func (w *worker) look() (*fsm.Subscription, error) {
 	return sub, err
 }
 
-// restart starts a subscription that pushes again after a failure. No client may ever ask for its
-// events.
+// restart restarts a push subscription after a failure, since there may never be a client request that
+// would start it.
 func (w *worker) restart(cfg *api.SubscriptionConfig, failed *api.Error) {
 	if w.in.pusher == nil || cfg.DeliverSubject == "" || errors.Is(failed, api.ErrSubscriptionNotFound) {
 		return
 	}
-	pause := time.NewTimer(interestEvery) // what fails again at once must not go round without one
+	pause := time.NewTimer(interestEvery) // avoids a busy loop if it fails again at once
 	defer pause.Stop()
 	select {
 	case <-pause.C:
@@ -244,7 +244,7 @@ func (w *worker) turn(d *delivery) (failed *api.Error, idle bool) {
 	for i, m := range messages {
 		if err := m.do(d, s.Now()); err != nil {
 			m.fail(err)
-			// They may be about a subscription of the same name that was created since.
+			// The remaining messages may be for a subscription of the same name that was created since.
 			w.putBack(messages[i+1:])
 			return err, false
 		}
@@ -280,7 +280,7 @@ func (w *worker) turn(d *delivery) (failed *api.Error, idle bool) {
 		w.propose(d, p)
 	}
 	if len(d.told) > 0 {
-		if !s.WaitsEnded() { // fetches that end then say nothing of what there is
+		if !s.WaitsEnded() { // fetches that end because of EndWaits claim nothing about the state, and need no proof
 			if err := w.confirm(); err != nil {
 				return err, false
 			}
@@ -299,7 +299,7 @@ func (w *worker) turn(d *delivery) (failed *api.Error, idle bool) {
 func (w *worker) push(d *delivery, last replica.Proof) error {
 	events, err := d.deliverPage(w.in.store.Now(), prefetch, Unbounded)
 	for i := range events {
-		if !last.Holds(w.term) { // this process stood still: another leader may have gone on
+		if !last.Holds(w.term) { // this process was paused, and another leader may have taken over
 			if err := w.confirm(); err != nil {
 				return err
 			}
@@ -322,12 +322,12 @@ func (w *worker) confirm() *api.Error {
 	return nil
 }
 
-// propose writes the change. The worker goes on when the change is committed. A name has one change
-// under way at most: a worker has one at a time, and waits for that of the worker before it.
+// propose writes the change. The worker is notified when the change is committed. A subscription has at
+// most one change in flight: a worker submits one at a time, and first waits for its predecessor's change.
 func (w *worker) propose(d *delivery, p *fsm.SubscriptionProgress) {
 	s, change := w.in.store, d.underway
 	answered := make(chan struct{})
-	// Another worker may have looked already, and knows nothing of the change.
+	// Another worker may have read the state already, and would not know of the change.
 	if !w.in.proposes(w, answered) {
 		change.answer(0, w.gone())
 		return
@@ -335,7 +335,7 @@ func (w *worker) propose(d *delivery, p *fsm.SubscriptionProgress) {
 	p.Time = s.Stamp()
 	w.in.submit(p, func(value any, err *api.Error) {
 		w.in.answered(w.name, answered)
-		// The delivery is over, and left it to us to answer the clients that wait for the change.
+		// over answers the clients that wait for the change, if the delivery has ended.
 		over := func() {
 			cursor, _ := value.(uint64)
 			change.answer(cursor, err)
@@ -343,8 +343,7 @@ func (w *worker) propose(d *delivery, p *fsm.SubscriptionProgress) {
 		m := message{
 			do: func(now *delivery, _ time.Time) *api.Error {
 				switch {
-				// It was handed on to the worker that came after this one, which knows nothing of
-				// the change.
+				// The message was passed on to this worker's successor, which does not know of the change.
 				case now != d:
 					over()
 				case err == nil:

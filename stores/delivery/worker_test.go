@@ -48,7 +48,8 @@ func ackUnderWay(t *testing.T) (s *store, answer, told <-chan *api.Error, goOn f
 	old.enqueue(message{do: func(*delivery, time.Time) *api.Error { return old.gone() }, fail: func(*api.Error) { close(ended) }})
 	<-ended
 	tell := message{do: func(d *delivery, _ time.Time) *api.Error { next <- nil; return nil }, fail: func(err *api.Error) { next <- err }}
-	if err := x.tell("mail", tell); err != nil { // anybody who needs the subscription: another ack, or one that pushes and begins anew
+	// any message for the subscription: another ack, or one that pushes and starts over
+	if err := x.tell("mail", tell); err != nil {
 		t.Fatal(err)
 	}
 	select {
