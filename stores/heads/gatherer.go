@@ -11,10 +11,11 @@ import (
 )
 
 const (
-	pageWeight  = 10_000                 // rows and backlogs in one answer to a node: 2 MB at most
-	followWait  = 10 * time.Second       // one question of a following node waits so long
-	followGap   = 10 * time.Millisecond  // between two such questions, so that busy stores share them
-	answerAfter = 2 * time.Second        // beyond its wait, a node that has not answered is missing
+	pageWeight = 10_000                // rows and backlogs in one answer to a node: 2 MB at most
+	followWait = 10 * time.Second      // how long a long-polling question waits
+	followGap  = 10 * time.Millisecond // between two such questions, so that busy stores share them
+	// a node counts as missing if it has not answered this long after the question's wait
+	answerAfter = 2 * time.Second
 	lookTwice   = 100 * time.Millisecond // a store that falls asleep or wakes has no leader for a moment
 	askAgain    = 250 * time.Millisecond
 )
@@ -23,7 +24,7 @@ const (
 type Question struct {
 	After    Mark          `json:"after"`
 	Wait     time.Duration `json:"wait,omitempty"`
-	Standing bool          `json:"standing,omitempty"` // the answer is to have it
+	Standing bool          `json:"standing,omitempty"` // include Standing in the answer
 }
 
 // Answer answers a Question.
@@ -32,10 +33,10 @@ type Answer struct {
 	Standing Standing `json:"standing,omitzero"`
 }
 
-// Standing lists, by their IDs, a node's replicas that have no note of their sleep to vouch for
-// their rows.
+// Standing lists, by ID, a node's replicas that have no sleep record to confirm their rows.
 type Standing struct {
-	Led   []uint64 `json:"led,omitempty"` // it serves them, so its rows have every acknowledged write
+	// stores that the node serves as leader, so their rows include every acknowledged write
+	Led   []uint64 `json:"led,omitempty"`
 	Other []uint64 `json:"other,omitempty"`
 }
 
@@ -73,7 +74,7 @@ func NewGatherer(ctx context.Context, cfg Config) *Gatherer {
 // Answer answers another node. It waits until ctx is done at most.
 func (g *Gatherer) Answer(ctx context.Context, q Question) *Answer {
 	a := new(Answer)
-	if q.Standing { // before the rows, for which it vouches
+	if q.Standing { // taken before the rows, because it vouches for them
 		a.Standing = g.cfg.Standing()
 	}
 	ctx, cancel := context.WithTimeout(ctx, min(q.Wait, followWait))
@@ -84,7 +85,7 @@ func (g *Gatherer) Answer(ctx context.Context, q Question) *Answer {
 	return a
 }
 
-// Gathered says how complete the table is.
+// Gathered reports how complete the table is.
 type Gathered struct {
 	Missing []string        // server ids of the voters that have not answered
 	Unled   map[uint64]bool // IDs of the stores that are not asleep, and that no node which has answered serves
@@ -102,7 +103,7 @@ func (g *Gatherer) Gather(ctx context.Context, strict bool) (Gathered, error) {
 		if len(got.Unled) == 0 || watch.Pause(g.ctx, lookTwice) != nil {
 			return got, nil
 		}
-		// Either look vouches for the writes that came before the first.
+		// A leader found in either round confirms the writes from before the first round.
 		first, again := got.Unled, g.gather(strict)
 		maps.DeleteFunc(again.Unled, func(id uint64, _ bool) bool { return !first[id] })
 		return again, nil
@@ -141,14 +142,14 @@ func (g *Gatherer) gather(strict bool) Gathered {
 	return got
 }
 
-// voters returns the other voters, and tells the table of them.
+// voters returns the other voters, and passes them to the table.
 func (g *Gatherer) voters() (up, down []string) {
 	up, down = g.cfg.Voters()
 	g.cfg.Table.hear(up, down)
 	return up, down
 }
 
-// pull gives the table a node's changes, up to their end.
+// pull copies all of a node's changes into the table.
 func (g *Gatherer) pull(id string, q Question) (standing Standing, _ error) {
 	for {
 		q.After = g.cfg.Table.markOf(id)

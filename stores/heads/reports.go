@@ -5,19 +5,19 @@ import "slices"
 // entry is what a table knows of one store.
 type entry struct {
 	shown, own listed
-	reports    []report // of other nodes' replicas, one for each node
+	reports    []report // from other nodes' replicas, one per node
 }
 
 // report is the last row that another node has sent of its replica.
 type report struct {
 	from  *origin
-	table uint64 // tells the node's process from its earlier ones
+	table uint64 // distinguishes the node's process from its earlier ones
 	row   *Row
 }
 
 // origin is another node.
 type origin struct {
-	mark      Mark // how far its rows were taken
+	mark      Mark // how far its rows have been received
 	restarted bool // reports of an earlier process may be left
 	down      bool
 }
@@ -29,7 +29,7 @@ func (t *Table) entryLocked(store string) *entry {
 	return t.stores[store]
 }
 
-// keepLocked returns a row like r that shares what it can with those of the table.
+// keepLocked returns a row like r that shares as much memory as possible with the table's rows.
 func (t *Table) keepLocked(e *entry, r Row) *Row {
 	shown := e.shown.row
 	if r.equal(shown) {
@@ -42,8 +42,8 @@ func (t *Table) keepLocked(e *entry, r Row) *Row {
 	return &r
 }
 
-// chooseLocked shows the furthest of the store's rows. It ignores nodes that are down, since a store
-// can go back without them. news is a row that has just come, or nil.
+// chooseLocked shows the furthest of the store's rows. It ignores nodes that are down, since a store can be
+// rolled back without them. news is a row that has just arrived, or nil.
 func (t *Table) chooseLocked(e *entry, news *Row) {
 	best, shown := news, e.shown.row
 	rows := append(make([]*Row, 0, 8), e.own.row)
@@ -69,7 +69,7 @@ func (t *Table) chooseLocked(e *entry, news *Row) {
 		best = new(*best)
 		best.History, best.Unsure = "", true
 	}
-	if shown != nil && best.sameHead(shown) { // no reader of changes is woken for a size
+	if shown != nil && best.sameHead(shown) { // a change of size alone does not wake waiting readers
 		e.shown.row = best
 		t.shown.Set(e.shown.change, best)
 	} else {
@@ -77,8 +77,8 @@ func (t *Table) chooseLocked(e *entry, news *Row) {
 	}
 }
 
-// describes reports whether r, which may be nil, can replace o: it is a replica's word on the same store,
-// or the configuration has moved on.
+// describes reports whether r, which may be nil, can replace o: either r is a replica's report on the same
+// incarnation, or the configuration has a newer incarnation or has dropped the store.
 func (r *Row) describes(o *Row) bool {
 	return r != nil && (r.compareLife(o) > 0 || r.compareLife(o) == 0 && !r.bare())
 }
@@ -88,7 +88,7 @@ func (r *Row) contradicts(o *Row) bool {
 	return o != nil && r.compareLife(o) == 0 && r.Applied == o.Applied && r.History.Differs(o.History)
 }
 
-// markOf returns how far the node's rows were taken.
+// markOf returns how far the node's rows have been received.
 func (t *Table) markOf(id string) Mark {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -98,8 +98,8 @@ func (t *Table) markOf(id string) Mark {
 	return Mark{}
 }
 
-// take takes a node's answer to a question for its changes after the mark. Answers may overtake one
-// another. It reports whether the table has all changes up to the end of the page.
+// take processes a node's answer to a question for its changes after the mark. Answers may arrive out of
+// order. It reports whether the table has all changes up to the end of the page.
 func (t *Table) take(id string, after Mark, p Page) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -132,7 +132,7 @@ func (t *Table) take(id string, after Mark, p Page) bool {
 	return true
 }
 
-// hear tells the table which other voters there are.
+// setVoters records which other voters exist, and which of them are up.
 func (t *Table) hear(up, down []string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -149,8 +149,8 @@ func (t *Table) hear(up, down []string) {
 	}
 }
 
-// reviseLocked drops the node's reports unless they are from the table with this id, and chooses anew
-// for each store that it has reported on.
+// reviseLocked drops the node's reports unless they are from the table with this id, and chooses the shown
+// row again for each store that it has reported on.
 func (t *Table) reviseLocked(o *origin, table uint64) {
 	for _, e := range t.stores {
 		i := slices.IndexFunc(e.reports, func(r report) bool { return r.from == o })

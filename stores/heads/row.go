@@ -10,7 +10,7 @@ import (
 )
 
 // Row is what is known of a store at one entry of its log. Nodes send it to one another, so its
-// JSON names are part of the wire. Times are Unix microseconds, and 0 is none. A row in a table
+// JSON names are part of the wire format. Times are Unix microseconds, and 0 means none. A row in a table
 // never changes.
 type Row struct {
 	Store       string    `json:"s"`
@@ -38,29 +38,29 @@ type Backlog struct {
 	NextDue int64  `json:"d,omitempty"`
 	Pending bool   `json:"w,omitempty"` // a fetch may get events
 	Follows bool   `json:"e,omitempty"` // it follows erasures
-	Owes    bool   `json:"o,omitempty"` // it has not followed one
+	Owes    bool   `json:"o,omitempty"` // it has an unacknowledged erasure
 	View    bool   `json:"v,omitempty"`
 }
 
 func (b *Backlog) idle() bool { return *b == Backlog{Name: b.Name, Follows: b.Follows, View: b.View} }
 
-// compareLife orders rows by what the configuration says of their stores.
+// compareLife orders rows by incarnation, and then by whether the store was dropped.
 func (r *Row) compareLife(o *Row) int {
 	return cmp.Or(cmp.Compare(r.Incarnation, o.Incarnation), compareBool(r.Dropped, o.Dropped))
 }
 
-// compare orders the rows of several replicas. The last one is the furthest, and among those the one
-// that knows most, and that has freed the most space.
+// compare orders the rows of several replicas. The greatest row is the most advanced; ties go to the row
+// with the most information, and then to the one that has freed the most space.
 func (r *Row) compare(o *Row) int {
 	return cmp.Or(r.compareLife(o), r.compareKnown(o), cmp.Compare(o.Bytes, r.Bytes))
 }
 
-// compareKnown orders rows of one incarnation by how far they are, and then by how much they know.
+// compareKnown orders rows of one incarnation by applied index, and then by how much information they have.
 func (r *Row) compareKnown(o *Row) int {
 	return cmp.Or(
 		cmp.Compare(r.Applied, o.Applied), compareBool(!r.Unsure, !o.Unsure),
-		compareBool(r.History != "", o.History != ""), // Data of 0.4.0: a note has none
-		cmp.Compare(r.Written, o.Written),             // Data of 0.3.0: nor a time
+		compareBool(r.History != "", o.History != ""), // Data of 0.4.0: its sleep records have no history
+		cmp.Compare(r.Written, o.Written),             // Data of 0.3.0: its sleep records have no time either
 	)
 }
 
@@ -74,13 +74,13 @@ func compareBool(a, b bool) int {
 	return -1
 }
 
-// bare reports whether the row has only what the configuration says.
+// bare reports whether the row has only data from the configuration.
 func (r *Row) bare() bool { return r.Applied == 0 && r.History == "" && r.Bytes == 0 }
 
 // Doubtful reports whether no replica that is sound vouches for the row.
 func (r *Row) Doubtful() bool { return r.Unsure || r.bare() }
 
-// equal reports whether o, which may be nil, says the same.
+// equal reports whether o, which may be nil, has the same content as r.
 func (r *Row) equal(o *Row) bool {
 	return r == o || o != nil && r.Applied == o.Applied && r.Bytes == o.Bytes && reflect.DeepEqual(r, o)
 }

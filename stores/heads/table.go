@@ -15,13 +15,13 @@ import (
 
 // Source is an open replica.
 type Source interface {
-	// Row describes it as it is. It reports false if that cannot be read.
+	// Row returns the replica's current row. It reports false if the replica cannot be read.
 	Row() (Row, bool)
 }
 
 // Mark is a place among the changes of one table.
 type Mark struct {
-	Table  uint64 `json:"table"` // tells it from that of any other process
+	Table  uint64 `json:"table"` // distinguishes the table from those of all other processes
 	Change uint64 `json:"change"`
 }
 
@@ -35,10 +35,11 @@ type Table struct {
 	touching   sync.Mutex // guards outdated. Raft's goroutines take it, so nothing long happens under it
 	outdated   map[Source]struct{}
 
-	mu         sync.Mutex // guards what follows
-	last       uint64     // the number of the last change
-	stores     map[string]*entry
-	shown, own order                // the rows that clients get; those of this node's replicas, which other nodes get
+	mu     sync.Mutex // guards what follows
+	last   uint64     // the number of the last change
+	stores map[string]*entry
+	// shown has the rows that clients get; own has the rows of this node's replicas, which other nodes get
+	shown, own order
 	origins    map[string]*origin   // by server id
 	shared     map[string][]Backlog // see share
 }
@@ -60,25 +61,25 @@ func NewTable() *Table {
 	}
 }
 
-// Raise takes a row from this node's configuration or notes, unless its replica has reported a
-// further one.
+// Raise adds a row from this node's configuration or sleep records, unless the replica has reported a more
+// advanced row.
 func (t *Table) Raise(r Row) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.takeOwnLocked(r, 0)
 }
 
-// Withdraw takes back what this node's replica has reported, once that is closed and has left.
+// Withdraw removes the report of this node's replica, once the replica is closed and has left.
 func (t *Table) Withdraw(store string, incarnation uint64) {
-	t.refreshing.Lock() // a row that was read earlier must not come later
+	t.refreshing.Lock() // a row that was read earlier must not be stored after the withdrawal
 	defer t.refreshing.Unlock()
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.takeOwnLocked(Row{Store: store, Incarnation: incarnation}, t.last)
 }
 
-// takeOwnLocked takes a row of this node. If it is behind the earlier one, it replaces that only if the
-// earlier one is not newer than the change asOf.
+// takeOwnLocked stores a row of this node. A row that lags the stored one replaces it only if the stored
+// one is not newer than the change asOf.
 func (t *Table) takeOwnLocked(r Row, asOf uint64) {
 	e := t.entryLocked(r.Store)
 	if old := e.own.row; old != nil {
@@ -124,7 +125,7 @@ func (t *Table) share(list []Backlog) []Backlog {
 	return list
 }
 
-// Touch notes that the source has changed. It is asked for its row when the table is next read.
+// Touch records that the source has changed. It is asked for its row when the table is next read.
 func (t *Table) Touch(s Source) {
 	t.touching.Lock()
 	t.outdated[s] = struct{}{}
@@ -132,14 +133,14 @@ func (t *Table) Touch(s Source) {
 	t.changed.Notify()
 }
 
-// Forget lets go of a source that is closed.
+// Forget drops a source that is closed.
 func (t *Table) Forget(s Source) {
 	t.touching.Lock()
 	defer t.touching.Unlock()
 	delete(t.outdated, s)
 }
 
-// refresh returns when the table has every change of which it was told before the call.
+// refresh returns when the table has every change that was passed to Touch before the call.
 func (t *Table) refresh() {
 	t.refreshing.Lock()
 	defer t.refreshing.Unlock()
@@ -152,7 +153,7 @@ func (t *Table) refresh() {
 	t.outdated = map[Source]struct{}{}
 	t.touching.Unlock()
 	t.mu.Lock()
-	began := t.last // a note that comes later may be newer than what its replica says
+	began := t.last // a sleep record that arrives later may be newer than its replica's row
 	t.mu.Unlock()
 	for s := range outdated {
 		if r, ok := s.Row(); ok {
@@ -195,9 +196,9 @@ func (t *Table) snapshot(o *order) *order {
 
 // Query asks for the rows that have changed.
 type Query struct {
-	After  Mark            // of another table: all rows are wanted
-	Wanted func(*Row) bool // nil: all
-	Weight func(*Row) int  // how much a row counts against Limit; nil: 1
+	After  Mark            // if it belongs to another table, all rows are returned
+	Wanted func(*Row) bool // nil selects all rows
+	Weight func(*Row) int  // how much a row counts against Limit; if nil, each counts as 1
 	Limit  int
 
 	own bool // it asks for the rows of this node's replicas
@@ -211,7 +212,7 @@ type Page struct {
 	Whole bool   `json:"-"` // it begins at the first row
 }
 
-// Knows reports whether the mark is one of this table.
+// Knows reports whether the mark belongs to this table.
 func (t *Table) Knows(m Mark) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -249,7 +250,7 @@ func (t *Table) Since(q Query) Page {
 // many such readers cost while other stores are busy.
 const lookAgain = 10 * time.Millisecond
 
-// Await is Since that waits until ctx is done for a wanted row, or for a page that is whole.
+// Await is like Since, but waits until there is a wanted row, the page is Whole, or ctx is done.
 func (t *Table) Await(ctx context.Context, q Query) Page {
 	for pause := time.Duration(0); ; pause = lookAgain {
 		changed := t.changed.Next()
