@@ -1,8 +1,8 @@
 // Package usage turns rows of the table of heads into a page of cluster.read.usage: it finds each
 // store's troubles, sums the totals, and selects the page in one pass.
 //
-// It keeps nothing between requests. A page continues after a rank and a name, so any node can
-// answer the next one. Memory goes with the size of the page, and not with the number of stores.
+// It keeps nothing between requests. A page continues after a rank and a name, so any node can answer the
+// next one. Memory grows with the size of the page, and not with the number of stores.
 package usage
 
 import (
@@ -21,14 +21,14 @@ import (
 // Cluster is what a node knows of the stores.
 type Cluster struct {
 	Rows  iter.Seq[*heads.Row]
-	Shows func(store string) bool // the store exists, and the asker may see it
+	Shows func(store string) bool // the store exists, and the requesting user may see it
 	// Outage returns api.TroubleNoMajority, api.TroubleNoLeader, or "" for a store that serves.
 	Outage func(store string) api.TroubleKind
 	Unsure func(*heads.Row) bool
 	Now    time.Time
 }
 
-// place is where a store stands in an order.
+// place is a store's position in a sort order.
 type place struct {
 	rank  uint64
 	store string
@@ -65,7 +65,7 @@ func Parse(r api.UsageRequest) (*Query, *api.Error) {
 	return q, nil
 }
 
-// next writes a place as Parse reads it.
+// next encodes a place in the form that Parse reads.
 func (q *Query) next(p place) string {
 	if q.Sort == api.SortName {
 		return p.store
@@ -90,7 +90,7 @@ func (q *Query) selects(store string) bool {
 // Page answers the query.
 func (q *Query) Page(c Cluster) *api.UsageResponse {
 	res := &api.UsageResponse{Reply: api.Reply{Type: api.TypeUsage}}
-	var best []candidate // up to two pages; then the worse one is cut off
+	var best []candidate // up to two pages, after which the worse half is dropped
 	cut := false         // a store that follows the page was left out
 	trim := func() {
 		slices.SortFunc(best, func(a, b candidate) int { return q.compare(a.place, b.place) })
@@ -164,5 +164,6 @@ func (c *Cluster) describe(u *api.StoreUsage, row *heads.Row) {
 	add(u.Failing > 0, api.TroubleFailing, failing.Name)
 	add(u.Lag >= api.FarBehind, api.TroubleFarBehind, u.LagOf)
 	stalled := oldest.Oldest != 0 && c.Now.Sub(time.UnixMicro(oldest.Oldest)) >= api.StalledAfter
-	add(stalled && oldest.Failing == 0 && oldest.Lag < api.FarBehind, api.TroubleStalled, oldest.Name) // those say more
+	// the two troubles above are more specific
+	add(stalled && oldest.Failing == 0 && oldest.Lag < api.FarBehind, api.TroubleStalled, oldest.Name)
 }
