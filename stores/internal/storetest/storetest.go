@@ -59,7 +59,7 @@ func MustChange(t *testing.T, begin func(done func(reply any, err *api.Error)) *
 	}
 }
 
-// Answers counts that every request is answered once.
+// Answers counts requests and answers, to check that every request is answered once.
 type Answers struct{ Asked, Answered atomic.Int64 }
 
 // Ask begins a request and waits for its answer.
