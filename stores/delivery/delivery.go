@@ -48,7 +48,7 @@ type delivery struct {
 	tried    map[uint64]int     // attempt counts for the next change
 	parked   uint64             // number of parked events, as far as is known
 	lazyAt   time.Time          // when to write lazy updates (see lazyAfter); zero if there are none
-	told     []func(*api.Error) // answers that are not backed by a committed change; see deferAnswer
+	deferred []func(*api.Error) // answers that are not backed by a committed change; see deferAnswer
 }
 
 // source is where events are read from.
@@ -96,7 +96,7 @@ func (c *change) answer(cursor uint64, err *api.Error) {
 func (c *change) unwritten(d *delivery) {
 	for _, fn := range c.waits {
 		cursor := d.floor
-		d.say(func(err *api.Error) { fn(cursor, err) })
+		d.deferAnswer(func(err *api.Error) { fn(cursor, err) })
 	}
 	c.waits = nil
 }
@@ -332,13 +332,13 @@ func (d *delivery) full() bool {
 
 // deferAnswer queues an answer that is based on this leader's memory, and not on a change committed after
 // the request. The answer is sent once leadership is proven; otherwise an error is sent instead.
-func (d *delivery) say(answer func(err *api.Error)) { d.told = append(d.told, answer) }
+func (d *delivery) deferAnswer(answer func(err *api.Error)) { d.deferred = append(d.deferred, answer) }
 
 // answer sends the answers that deferAnswer has queued.
 func (d *delivery) answer(err *api.Error) {
-	told := d.told
-	d.told = nil
-	for _, fn := range told {
+	deferred := d.deferred
+	d.deferred = nil
+	for _, fn := range deferred {
 		fn(err)
 	}
 }

@@ -105,7 +105,7 @@ func (x *dispatcher) startPush() {
 
 // start starts the subscription's worker.
 func (x *dispatcher) start(name string) {
-	x.tell(name, message{do: func(*delivery, time.Time) *api.Error { return nil }, fail: func(*api.Error) {}})
+	x.send(name, message{do: func(*delivery, time.Time) *api.Error { return nil }, fail: func(*api.Error) {}})
 }
 
 // close ends every worker and waits for them.
@@ -115,7 +115,7 @@ func (x *dispatcher) close() {
 }
 
 // send passes a message to the subscription's worker. It starts the worker if there is none.
-func (x *dispatcher) tell(name string, m message) *api.Error {
+func (x *dispatcher) send(name string, m message) *api.Error {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	if x.term == 0 {

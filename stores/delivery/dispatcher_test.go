@@ -165,8 +165,8 @@ func TestPushWaitsForSomebody(t *testing.T) {
 	}
 }
 
-// lateLook has the next worker of a subscription stop when it has looked for the subscription and before it does anything about it, until the test calls goOn.
-func lateLook(s *store) (looked <-chan struct{}, goOn func()) {
+// lateLook has the next worker of a subscription stop when it has looked for the subscription and before it does anything about it, until the test calls proceed.
+func lateLook(s *store) (looked <-chan struct{}, proceed func()) {
 	x, is, on := &s.dispatcher, make(chan struct{}), make(chan struct{})
 	var once sync.Once
 	x.mu.Lock()
@@ -183,7 +183,7 @@ func lateLook(s *store) (looked <-chan struct{}, goOn func()) {
 // A worker that found no subscription refuses what came before it looked. What comes later may come behind the create's answer, and finds the subscription.
 func TestRequestBehindACreateFindsTheSubscription(t *testing.T) {
 	s := openLone(t, options{})
-	looked, goOn := lateLook(s)
+	looked, proceed := lateLook(s)
 	results := make(chan *api.Error, 2)
 	fetch := func() {
 		if err := s.FetchSubscription("mail", api.SubscriptionFetchRequest{Limit: 1}, time.Now(), nil, func(_ any, err *api.Error) { results <- err }); err != nil {
@@ -194,7 +194,7 @@ func TestRequestBehindACreateFindsTheSubscription(t *testing.T) {
 	<-looked
 	createSubscription(t, s, api.SubscriptionConfig{})
 	fetch()
-	goOn()
+	proceed()
 	if err := <-results; !errors.Is(err, api.ErrSubscriptionNotFound) {
 		t.Errorf("the fetch before the create: %v", err)
 	}
@@ -212,13 +212,13 @@ func TestPushBeginsBehindACreate(t *testing.T) {
 	if err := appendTo(s, "a", "", 1); err != nil {
 		t.Fatal(err)
 	}
-	looked, goOn := lateLook(s)
+	looked, proceed := lateLook(s)
 	if err := s.AckSubscription("mail", api.SubscriptionAckRequest{Positions: []uint64{1}}, func(any, *api.Error) {}); err != nil {
 		t.Fatal(err)
 	}
 	<-looked
 	createSubscription(t, s, api.SubscriptionConfig{DeliverSubject: "mail", Ack: api.AckNone})
-	goOn()
+	proceed()
 	select {
 	case <-p.events:
 	case <-time.After(time.Minute):
@@ -264,7 +264,7 @@ func TestPushBeginsBehindARestore(t *testing.T) {
 			t.Fatal(r.Step, err)
 		}
 	}
-	looked, goOn := lateLook(s)
+	looked, proceed := lateLook(s)
 	step(api.RestoreRequest{Step: api.RestoreBegin})
 	if err := s.AckSubscription("mail", api.SubscriptionAckRequest{Positions: []uint64{1}}, func(any, *api.Error) {}); err != nil {
 		t.Fatal(err)
@@ -279,7 +279,7 @@ func TestPushBeginsBehindARestore(t *testing.T) {
 		told = len(w.inbox)
 		w.mu.Unlock()
 	}
-	goOn()
+	proceed()
 	select {
 	case <-p.events:
 	case <-time.After(time.Minute):

@@ -216,9 +216,9 @@ func (d *delivery) renew() error {
 	if err != nil {
 		return err
 	}
-	fetches, told := d.fetches, d.told
+	fetches, deferred := d.fetches, d.deferred
 	*d = *newDelivery(s, d.events)
-	d.fetches, d.told = fetches, told
+	d.fetches, d.deferred = fetches, deferred
 	return d.again(s)
 }
 

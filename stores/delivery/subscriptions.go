@@ -22,12 +22,12 @@ func (s *Service) CreateSubscription(name string, config api.SubscriptionConfig,
 	if err != nil {
 		return err
 	}
-	view := s.replica.Leadership()
+	leadership := s.replica.Leadership()
 	if err := s.replica.AdmitBytes(); err != nil {
 		if there, _, lerr := s.replica.Machine.Subscription(name); lerr != nil {
 			return s.replica.APIError(lerr)
 		} else if there == nil { // if it exists, the command reports that and writes nothing
-			return s.replica.Refuse(view, err, done)
+			return s.replica.Refuse(leadership, err, done)
 		}
 	}
 	return s.replica.Change(&fsm.SubscriptionCreate{Name: name, Time: s.replica.Stamp(), Config: raw}, func(value any) any {
@@ -82,7 +82,7 @@ func (s *Service) UpdateSubscription(name string, r api.SubscriptionUpdateReques
 	}
 	return s.replica.Change(&fsm.SubscriptionUpdate{Name: name, Changes: raw}, func(value any) any {
 		v := value.(fsm.SubscriptionUpdated)
-		s.tellWorker(name, func(d *delivery) *api.Error {
+		s.notifyWorker(name, func(d *delivery) *api.Error {
 			if err := d.followConfig(); err != nil {
 				return s.replica.APIError(err)
 			}
@@ -102,7 +102,7 @@ func (s *Service) UpdateSubscription(name string, r api.SubscriptionUpdateReques
 // *api.SubscriptionDeleteResponse.
 func (s *Service) DeleteSubscription(name string, done replica.Done) *api.Error {
 	return s.replica.Change(&fsm.SubscriptionDelete{Name: name}, func(value any) any {
-		s.tellWorker(name, func(d *delivery) *api.Error {
+		s.notifyWorker(name, func(d *delivery) *api.Error {
 			// The worker belongs to a subscription that was created after the delete.
 			if sub, _, err := s.replica.Machine.Subscription(name); err == nil && sub != nil && sub.ID == d.id {
 				return nil
@@ -139,7 +139,7 @@ func (s *Service) unpark(name string, positions []uint64, drop bool, done replic
 		return api.ErrBadRequest.With("positions begin at 1")
 	}
 	return s.replica.Change(c, func(value any) any {
-		s.tellWorker(name, func(d *delivery) *api.Error {
+		s.notifyWorker(name, func(d *delivery) *api.Error {
 			sub, _, err := s.replica.Machine.Subscription(name)
 			if err == nil && sub != nil && sub.ID == d.id {
 				err = d.again(sub)
@@ -158,7 +158,7 @@ func (s *Service) unpark(name string, positions []uint64, drop bool, done replic
 }
 
 // notifyWorker notifies the subscription's worker, if there is one, of a committed change.
-func (s *Service) tellWorker(name string, do func(*delivery) *api.Error) {
+func (s *Service) notifyWorker(name string, do func(*delivery) *api.Error) {
 	if w, _ := s.dispatcher.find(name); w != nil {
 		w.enqueue(message{do: func(d *delivery, _ time.Time) *api.Error { return do(d) }, fail: func(*api.Error) {}})
 	}
@@ -202,7 +202,7 @@ func (s *Service) FetchSubscription(name string, r api.SubscriptionFetchRequest,
 			Incarnation: s.replica.Spec().Incarnation, Events: events, Lag: lag,
 		}, nil)
 	}
-	return s.dispatcher.tell(name, message{
+	return s.dispatcher.send(name, message{
 		do: func(d *delivery, now time.Time) *api.Error {
 			if s.replica.WaitsEnded() { // it came too late for endWaits
 				f.until = now.Add(-lookGrace)
@@ -224,7 +224,7 @@ func (s *Service) AckSubscription(name string, r api.SubscriptionAckRequest, don
 	if err := r.Check(); err != nil {
 		return err
 	}
-	return s.tellAck(name, r.ID, r.Incarnation, done, func(d *delivery, now time.Time, done func(int, uint64, *api.Error)) error { return d.ack(&r, done) })
+	return s.sendAck(name, r.ID, r.Incarnation, done, func(d *delivery, now time.Time, done func(int, uint64, *api.Error)) error { return d.ack(&r, done) })
 }
 
 // NackSubscription reports that events were not processed. When that is committed, the result is an
@@ -238,7 +238,7 @@ func (s *Service) NackSubscription(name string, r api.SubscriptionNackRequest, d
 			return err
 		}
 	}
-	return s.tellAck(name, r.ID, r.Incarnation, done, func(d *delivery, now time.Time, done func(int, uint64, *api.Error)) error {
+	return s.sendAck(name, r.ID, r.Incarnation, done, func(d *delivery, now time.Time, done func(int, uint64, *api.Error)) error {
 		d.nack(now, &r, done)
 		return nil
 	})
@@ -247,9 +247,9 @@ func (s *Service) NackSubscription(name string, r api.SubscriptionNackRequest, d
 // ExtendSubscription gives the consumer of an event in flight more time. id is as in
 // api.SubscriptionAckRequest. The result is an *api.SubscriptionAckResponse.
 func (s *Service) ExtendSubscription(name string, id, position uint64, done replica.Done) *api.Error {
-	return s.tellAck(name, id, 0, done, func(d *delivery, now time.Time, done func(int, uint64, *api.Error)) error {
+	return s.sendAck(name, id, 0, done, func(d *delivery, now time.Time, done func(int, uint64, *api.Error)) error {
 		n, cursor := d.extend(now, position), d.floor
-		d.say(func(err *api.Error) { done(n, cursor, err) })
+		d.deferAnswer(func(err *api.Error) { done(n, cursor, err) })
 		return nil
 	})
 }
@@ -267,7 +267,7 @@ func (s *Service) checkDeliverer(d *delivery, id, incarnation uint64) *api.Error
 }
 
 // sendAck passes an acknowledgement to the subscription's worker, unless checkDeliverer refuses it.
-func (s *Service) tellAck(name string, id, incarnation uint64, answer replica.Done, do func(d *delivery, now time.Time, done func(n int, cursor uint64, err *api.Error)) error) *api.Error {
+func (s *Service) sendAck(name string, id, incarnation uint64, answer replica.Done, do func(d *delivery, now time.Time, done func(n int, cursor uint64, err *api.Error)) error) *api.Error {
 	done, refused := answer, func() {}
 	if w, _ := s.dispatcher.find(name); w != nil {
 		if w.acks.Add(1) > maxAcks {
@@ -280,10 +280,10 @@ func (s *Service) tellAck(name string, id, incarnation uint64, answer replica.Do
 		}
 		refused = func() { w.acks.Add(-1) }
 	}
-	err := s.dispatcher.tell(name, message{
+	err := s.dispatcher.send(name, message{
 		do: func(d *delivery, now time.Time) *api.Error {
 			if refusal := s.checkDeliverer(d, id, incarnation); refusal != nil {
-				d.say(func(err *api.Error) { done(nil, cmp.Or(err, refusal)) })
+				d.deferAnswer(func(err *api.Error) { done(nil, cmp.Or(err, refusal)) })
 				return nil
 			}
 			err := do(d, now, func(n int, cursor uint64, err *api.Error) {

@@ -36,7 +36,7 @@ func (d *delivery) expire(now time.Time) {
 		over := !f.until.After(now) && (!looking || now.Sub(f.until) >= lookGrace)
 		if over {
 			lag := d.lag()
-			d.say(func(err *api.Error) { f.done(nil, lag, err) })
+			d.deferAnswer(func(err *api.Error) { f.done(nil, lag, err) })
 		}
 		return over
 	})

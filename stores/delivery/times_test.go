@@ -55,7 +55,7 @@ func TestTimes(t *testing.T) {
 	}
 	for waits := false; !waits; { // the worker is asked, since its gauge may still count the last fetch
 		answer := make(chan bool, 1)
-		s.tellWorker("mail", func(d *delivery) *api.Error {
+		s.notifyWorker("mail", func(d *delivery) *api.Error {
 			answer <- len(d.fetches) == 1 && d.fetches[0].waited
 			return nil
 		})

@@ -71,7 +71,7 @@ func (w *worker) end(onlyIdle bool) bool {
 	}
 	x.mu.Unlock()
 	for _, m := range left {
-		if err := x.tell(w.name, m); err != nil {
+		if err := x.send(w.name, m); err != nil {
 			m.fail(err)
 		}
 	}
@@ -279,7 +279,7 @@ func (w *worker) turn(d *delivery) (failed *api.Error, idle bool) {
 	if p := d.next(); p != nil {
 		w.propose(d, p)
 	}
-	if len(d.told) > 0 {
+	if len(d.deferred) > 0 {
 		if !s.WaitsEnded() { // fetches that end because of EndWaits claim nothing about the state, and need no proof
 			if err := w.confirm(); err != nil {
 				return err, false

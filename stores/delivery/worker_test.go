@@ -13,8 +13,8 @@ import (
 )
 
 // ackUnderWay has the acknowledgement of an event on its way when the delivery that took it ends in the middle of the term, as it does when a round of the read index takes too long, and the
-// next worker of the subscription wait for it. answer is the acknowledgement's, told is what the next worker makes of a request, and goOn has the acknowledgement's entry proposed.
-func ackUnderWay(t *testing.T) (s *store, answer, told <-chan *api.Error, goOn func()) {
+// next worker of the subscription wait for it. answer is the acknowledgement's, told is what the next worker makes of a request, and proceed has the acknowledgement's entry proposed.
+func ackUnderWay(t *testing.T) (s *store, answer, told <-chan *api.Error, proceed func()) {
 	t.Helper()
 	s = openLone(t, options{})
 	if err := appendTo(s, "a", "", 1); err != nil {
@@ -25,12 +25,12 @@ func ackUnderWay(t *testing.T) (s *store, answer, told <-chan *api.Error, goOn f
 		t.Fatal(first, err)
 	}
 	x, on, proposed, waits := &s.dispatcher, make(chan struct{}), make(chan struct{}), make(chan struct{})
-	goOn = sync.OnceFunc(func() { close(on) })
-	t.Cleanup(goOn) // before the store is closed, which waits for it
+	proceed = sync.OnceFunc(func() { close(on) })
+	t.Cleanup(proceed) // before the store is closed, which waits for it
 	toldProposed, toldWaits := sync.OnceFunc(func() { close(proposed) }), sync.OnceFunc(func() { close(waits) })
 	x.submit = func(c fsm.Change, done replica.Done) { // as if it waited for a disk or for followers
 		toldProposed()
-		go func() { // ends with goOn
+		go func() { // ends with proceed
 			<-on
 			s.Submit(c, done)
 		}()
@@ -49,7 +49,7 @@ func ackUnderWay(t *testing.T) (s *store, answer, told <-chan *api.Error, goOn f
 	<-ended
 	tell := message{do: func(d *delivery, _ time.Time) *api.Error { next <- nil; return nil }, fail: func(err *api.Error) { next <- err }}
 	// any message for the subscription: another ack, or one that pushes and starts over
-	if err := x.tell("mail", tell); err != nil {
+	if err := x.send("mail", tell); err != nil {
 		t.Fatal(err)
 	}
 	select {
@@ -57,13 +57,13 @@ func ackUnderWay(t *testing.T) (s *store, answer, told <-chan *api.Error, goOn f
 	case err := <-next:
 		t.Fatalf("the next consumer does not wait: %v", err)
 	}
-	return s, answers, next, goOn
+	return s, answers, next, proceed
 }
 
 // A worker does not look for its subscription before it is known what became of the change of the worker before it: what that acknowledges would be delivered again.
 func TestAWorkerWaitsForTheChangeOfTheOneBefore(t *testing.T) {
-	s, answer, told, goOn := ackUnderWay(t)
-	goOn()
+	s, answer, told, proceed := ackUnderWay(t)
+	proceed()
 	if err := <-answer; err != nil {
 		t.Fatalf("the ack: %v", err)
 	}
@@ -77,7 +77,7 @@ func TestAWorkerWaitsForTheChangeOfTheOneBefore(t *testing.T) {
 
 // It does not wait longer than the term lasts, and a worker whose term is over gives nothing to the store.
 func TestAWorkerWaitsNoLongerThanTheTerm(t *testing.T) {
-	s, answer, told, goOn := ackUnderWay(t)
+	s, answer, told, proceed := ackUnderWay(t)
 	x := &s.dispatcher
 	w, _ := x.find("mail")
 	x.leads(raftnode.Leadership{})
@@ -87,7 +87,7 @@ func TestAWorkerWaitsNoLongerThanTheTerm(t *testing.T) {
 	if x.proposes(w, nil) {
 		t.Error("it gives changes to the store that the consumers of the next term do not know of")
 	}
-	goOn()
+	proceed()
 	if err := <-answer; err != nil {
 		t.Errorf("the ack: %v", err)
 	}

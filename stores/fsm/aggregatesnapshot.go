@@ -184,8 +184,8 @@ func (a *applier) dropKeys(prefix, from string, keep int) (dropped int, err erro
 // AggregateSnapshot returns the stream's newest snapshot at or below the version, or nil if there is none.
 // applied is the index of the last applied entry.
 func (f *FSM) AggregateSnapshot(stream string, version uint64) (s *api.Snapshot, applied uint64, err error) {
-	err = f.view(func(v *view) error {
-		if err := v.whole(); err != nil {
+	err = f.read(func(v *readTx) error {
+		if err := v.checkNotRestoring(); err != nil {
 			return err
 		}
 		applied = v.st.applied
@@ -195,7 +195,7 @@ func (f *FSM) AggregateSnapshot(stream string, version uint64) (s *api.Snapshot,
 	return s, applied, err
 }
 
-func (v *view) snapshot(stream string, version uint64) (s *api.Snapshot, err error) {
+func (v *readTx) snapshot(stream string, version uint64) (s *api.Snapshot, err error) {
 	err = v.scan(snapshotPrefix(stream), snapshotKey(stream, version), func(key string, sealed []byte) (bool, error) {
 		s, err = decodeSnapshot(key, sealed)
 		return false, err
@@ -227,8 +227,8 @@ func decodeSnapshot(key string, sealed []byte) (*api.Snapshot, error) {
 
 // AggregateSnapshots lists the stream's snapshots, newest first.
 func (f *FSM) AggregateSnapshots(stream string) (list []api.SnapshotInfo, applied uint64, err error) {
-	err = f.view(func(v *view) error {
-		if err := v.whole(); err != nil {
+	err = f.read(func(v *readTx) error {
+		if err := v.checkNotRestoring(); err != nil {
 			return err
 		}
 		applied = v.st.applied
@@ -250,7 +250,7 @@ func (f *FSM) NewestSnapshots(stream string) (map[string][]byte, error) {
 	if stream != "" {
 		prefix = snapshotPrefix(stream)
 	}
-	return newest, f.view(func(v *view) error {
+	return newest, f.read(func(v *readTx) error {
 		return v.scan(prefix, "", func(key string, sealed []byte) (bool, error) {
 			name, _, _ := strings.Cut(key[1:], "\x00")
 			s, err := decodeSnapshot(key, sealed)

@@ -52,8 +52,8 @@ func TestSnapshotAndEventsAreOfOneState(t *testing.T) {
 	add(0, 12)
 	expect("without one", read(newest), "none, 0 to 12")
 	put(10)
-	f.hookView = func() { // once the state is taken
-		f.hookView = nil
+	f.hookRead = func() { // once the state is taken
+		f.hookRead = nil
 		add(13, 20)
 		put(20)
 		change(&StreamChange{Op: StreamTruncate, Stream: "cart", Before: 21, Expected: api.ExpectAny, Time: testTime})

@@ -107,13 +107,13 @@ func (a *applier) write(c *Append, i int, h *head, raw []byte) {
 	a.o.unsynced += a.o.tags.add(a.st.position, &c.Events[i])
 	h.push(a.st.position)
 	if a.f.onAppend != nil {
-		a.tell(c.streamName(c.streamOf(i)))
+		a.recordAppended(c.streamName(c.streamOf(i)))
 	}
 }
 
 // recordAppended records the event that was just written, for OnAppend. Adjacent events of a stream are
 // merged into one span.
-func (a *applier) tell(stream string) {
+func (a *applier) recordAppended(stream string) {
 	p := a.st.position
 	if n := len(a.appended); n > 0 && a.appended[n-1].last == p-1 && a.appended[n-1].term == a.term && a.appended[n-1].stream == stream {
 		a.appended[n-1].last = p

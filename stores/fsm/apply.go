@@ -240,7 +240,7 @@ func (a *applier) entry(data []byte) (Result, error) {
 
 // record and name read the state as the batch sees it, including the batch's own changes.
 func (a *applier) record(position uint64) ([]byte, error) {
-	v, err := a.view(position <= a.st.position && a.o.layer.record(position) == nil)
+	v, err := a.readTx(position <= a.st.position && a.o.layer.record(position) == nil)
 	if err != nil {
 		return nil, err
 	}
@@ -248,15 +248,15 @@ func (a *applier) record(position uint64) ([]byte, error) {
 }
 
 func (a *applier) name(number uint64) (string, error) {
-	v, err := a.view(true)
+	v, err := a.readTx(true)
 	if err != nil {
 		return "", err
 	}
 	return v.name(number)
 }
 
-func (a *applier) view(disk bool) (v view, err error) {
-	v = view{st: a.st, upper: a.o.layer, upperTags: &a.o.tags, upperKeys: a.o.keys}
+func (a *applier) readTx(disk bool) (v readTx, err error) {
+	v = readTx{st: a.st, upper: a.o.layer, upperTags: &a.o.tags, upperKeys: a.o.keys}
 	if a.frozen != nil {
 		v.lower, v.lowerTags, v.lowerKeys = a.frozen.layer, &a.frozen.tags, a.frozen.shownKeys
 	}

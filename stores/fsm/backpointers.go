@@ -101,7 +101,7 @@ func decodeHead(number uint64, b []byte) (head, error) {
 // seek returns the position of the version, which must be below h.count, by following pointers from the
 // head. It reads only the fronts of records. The caller that reads the resulting record verifies its
 // checksum, stream and version.
-func (v *view) seek(h *head, version uint64) (uint64, error) {
+func (v *readTx) seek(h *head, version uint64) (uint64, error) {
 	last := h.count - 1
 	level, step := 0, uint64(1)
 	for l, s := 0, uint64(1); l < len(h.path); l, s = l+1, s*stride {

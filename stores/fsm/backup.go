@@ -22,7 +22,7 @@ type BackupPage struct {
 // BackupEvents returns the events with positions in (after, upTo]: as many as fit in a page of maxBytes,
 // but at least one. It verifies the checksum of every record.
 func (f *FSM) BackupEvents(after, upTo uint64, maxBytes int) (page BackupPage, err error) {
-	err = f.view(func(v *view) error {
+	err = f.read(func(v *readTx) error {
 		last := min(upTo, v.st.position)
 		page = BackupPage{Next: max(after, last), End: true, LastPosition: v.st.position, Applied: v.st.applied}
 		page.Follows = v.historyAt(after)
@@ -79,8 +79,8 @@ type BackupState struct {
 // BackupKeys calls fn, in key order, with every key that belongs in a backup and its unsealed value. Both
 // arguments are valid only during the call.
 func (f *FSM) BackupKeys(fn func(key, value []byte) error) (at BackupState, err error) {
-	err = f.view(func(v *view) error {
-		if err := v.whole(); err != nil {
+	err = f.read(func(v *readTx) error {
+		if err := v.checkNotRestoring(); err != nil {
 			return err
 		}
 		at = BackupState{v.st.position, v.st.applied, v.history()}

@@ -53,7 +53,7 @@ func del(bucket, key []byte) func(*bolt.Tx) error {
 func TestFlippedByteOfAnEvent(t *testing.T) {
 	f := damaged(t, func(*bolt.Tx) error { return nil })
 	var whole []byte
-	if err := f.view(func(v *view) error {
+	if err := f.read(func(v *readTx) error {
 		rec, err := v.record(3)
 		whole = append(whole, rec...)
 		return err

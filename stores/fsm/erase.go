@@ -79,7 +79,7 @@ type EraseResult struct {
 func (c *StreamChange) extended() bool { return c.Op == StreamErase }
 
 func (c *StreamChange) erase(a *applier) (any, *api.Error, error) {
-	v, err := a.view(true)
+	v, err := a.readTx(true)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -158,7 +158,7 @@ func (a *applier) redact(streams map[uint64]bool) error {
 // dropReasons removes the reasons from the parked events of the streams with these numbers. A reason is
 // free text, and may reveal erased data.
 func (a *applier) dropReasons(streams map[uint64]bool) error {
-	v, err := a.view(true)
+	v, err := a.readTx(true)
 	if err != nil {
 		return err
 	}
@@ -189,7 +189,7 @@ func encodeParked(attempts int, time int64, reason string) []byte {
 }
 
 // streamAt returns the number of the event's stream, or 0 if there is no such event.
-func (v *view) streamAt(position uint64) (uint64, error) {
+func (v *readTx) streamAt(position uint64) (uint64, error) {
 	if position == 0 || position > v.st.position {
 		return 0, nil
 	}
@@ -202,7 +202,7 @@ func (v *view) streamAt(position uint64) (uint64, error) {
 }
 
 // erasedAt reports whether the event belongs to an erased stream.
-func (v *view) erasedAt(position uint64) (bool, error) {
+func (v *readTx) erasedAt(position uint64) (bool, error) {
 	if v.st.gone.Erasures == 0 {
 		return false, nil
 	}
@@ -217,7 +217,7 @@ func (v *view) erasedAt(position uint64) (bool, error) {
 	return v.erased(name)
 }
 
-func (v *view) erased(stream string) (bool, error) {
+func (v *readTx) erased(stream string) (bool, error) {
 	if v.st.gone.Erasures == 0 {
 		return false, nil
 	}
@@ -243,7 +243,7 @@ func streamsOf(command any) (streams []string) {
 	return slices.DeleteFunc(streams, isAlias)
 }
 
-func (v *view) refuseErased(streams []string) (*api.Error, error) {
+func (v *readTx) refuseErased(streams []string) (*api.Error, error) {
 	for _, stream := range streams {
 		if erased, err := v.erased(stream); err != nil {
 			return nil, err
@@ -261,7 +261,7 @@ func (f *FSM) RefuseErased(command any) (refused *api.Error, err error) {
 		return nil, nil
 	}
 	if streams := streamsOf(command); len(streams) > 0 {
-		err = f.view(func(v *view) (err error) {
+		err = f.read(func(v *readTx) (err error) {
 			refused, err = v.refuseErased(streams)
 			return err
 		})
@@ -275,7 +275,7 @@ func (a *applier) refuseErased(command any) (*api.Error, error) {
 	if a.st.gone.Erasures == 0 {
 		return nil, nil
 	}
-	v, err := a.view(true)
+	v, err := a.readTx(true)
 	if err != nil {
 		return nil, err
 	}
@@ -302,7 +302,7 @@ func (a *applier) refuseErased(command any) (*api.Error, error) {
 	return refused, err
 }
 
-func (v *view) erasure(number uint64) (api.Erasure, error) {
+func (v *readTx) erasure(number uint64) (api.Erasure, error) {
 	key := append([]byte{keyErasure}, u64(number)...)
 	value, err := v.key(string(key))
 	e, ok := api.BackupKey{Key: key, Value: value}.Erasure()
@@ -321,7 +321,7 @@ type ErasureQuery struct {
 	Limit        int
 }
 
-func (v *view) erasures(q ErasureQuery) (list []api.Erasure, err error) {
+func (v *readTx) erasures(q ErasureQuery) (list []api.Erasure, err error) {
 	if q.Subscription != "" {
 		if v.sealed(subscriptionKey(q.Subscription)) == nil {
 			return nil, noSubscription(q.Subscription)
@@ -351,8 +351,8 @@ func (v *view) erasures(q ErasureQuery) (list []api.Erasure, err error) {
 
 // Erasures returns the erasures that q selects, and the number of the last one.
 func (f *FSM) Erasures(q ErasureQuery) (list []api.Erasure, last uint64, err error) {
-	err = f.view(func(v *view) (err error) {
-		if err = v.whole(); err == nil {
+	err = f.read(func(v *readTx) (err error) {
+		if err = v.checkNotRestoring(); err == nil {
 			list, err = v.erasures(q)
 		}
 		last = v.st.gone.Erasures
@@ -365,7 +365,7 @@ func (f *FSM) Erasures(q ErasureQuery) (list []api.Erasure, last uint64, err err
 func ErasuresOnDisk(path string, q ErasureQuery) (list []api.Erasure, last uint64, err error) {
 	err = readOnDisk(path, func(d *disk) (err error) {
 		last = d.st.gone.Erasures
-		list, err = (&view{st: d.st, disk: d}).erasures(q)
+		list, err = (&readTx{st: d.st, disk: d}).erasures(q)
 		return err
 	})
 	return list, last, err
@@ -399,9 +399,9 @@ func readOnDisk(path string, read func(*disk) error) error {
 // It is for the replica of a deleted store, which receives no more entries.
 func (f *FSM) EraseMissed(erasures []api.Erasure) error {
 	_, _, err := f.batch(func(a *applier) error {
-		v, err := a.view(true)
+		v, err := a.readTx(true)
 		if err == nil {
-			err = v.whole()
+			err = v.checkNotRestoring()
 		}
 		var missed erasureNotes
 		for i := 0; i < len(erasures) && err == nil; i++ {

@@ -29,7 +29,7 @@ const (
 )
 
 // hideErased converts an event of an erased stream to its scrubbed form.
-func (v *view) hideErased(e *api.BackupEvent, value []byte) error {
+func (v *readTx) hideErased(e *api.BackupEvent, value []byte) error {
 	if v.st.kinds < KindExtended {
 		return nil
 	}
@@ -104,7 +104,7 @@ func (n *restoredNames) note() error {
 
 // awaitsErasure reports whether a restore has seen the stream's alias. Such a stream is not scavenged under
 // its name, because the name would stay in the bucket swept, where a scrub might not find it.
-func (v *view) awaitsErasure(stream string) bool {
+func (v *readTx) awaitsErasure(stream string) bool {
 	return v.st.kinds >= KindExtended && v.sealed(noteEvent+aliasOf(stream)[1:]) != nil
 }
 

@@ -10,8 +10,8 @@ import (
 // newest first and limit at most. The result is never nil.
 func (f *FSM) ErasedPositions(e api.Erasure, upTo uint64, limit int) ([]uint64, error) {
 	positions := []uint64{}
-	err := f.view(func(v *view) error {
-		if err := v.whole(); err != nil {
+	err := f.read(func(v *readTx) error {
+		if err := v.checkNotRestoring(); err != nil {
 			return err
 		}
 		at, stream, err := v.lastErased(e)
@@ -28,7 +28,7 @@ func (f *FSM) ErasedPositions(e api.Erasure, upTo uint64, limit int) ([]uint64, 
 
 // lastErased returns the position of an erased stream's last event, or 0, and the stream's number.
 // The memtables know heads only by name, so their events are searched instead.
-func (v *view) lastErased(e api.Erasure) (position, stream uint64, err error) {
+func (v *readTx) lastErased(e api.Erasure) (position, stream uint64, err error) {
 	alias := aliasFor(e.Hash)
 	flushed, err := v.disk.head(alias)
 	if err != nil {
@@ -59,7 +59,7 @@ func (v *view) lastErased(e api.Erasure) (position, stream uint64, err error) {
 
 // earlier returns the position of the stream's event before the one at the position, or 0. It skips
 // as many events above upTo as one pointer can.
-func (v *view) earlier(position, stream, upTo uint64) (uint64, error) {
+func (v *readTx) earlier(position, stream, upTo uint64) (uint64, error) {
 	f, err := v.front(position)
 	if err != nil {
 		return 0, err

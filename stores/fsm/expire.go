@@ -113,11 +113,11 @@ func (e *expiry) holds(next *expiry, now int64) bool {
 
 // setDue sets each stream's due time from its first event, in one readTx.
 func (f *FSM) setDue(some []aged, now int64) error {
-	return f.viewWith(func(o overlaid) {
+	return f.readWith(func(o overlaid) {
 		for _, a := range some {
 			o.add(a.name, f.active, f.frozen)
 		}
-	}, func(v *view, o overlaid) (err error) {
+	}, func(v *readTx, o overlaid) (err error) {
 		for i, a := range some {
 			h, ok := o[a.name]
 			if !ok {
@@ -134,7 +134,7 @@ func (f *FSM) setDue(some []aged, now int64) error {
 }
 
 // tooOldAt returns when the stream's first event expires, or 0 if the stream has no events.
-func (v *view) tooOldAt(h *head, s *streamState, now int64) (int64, error) {
+func (v *readTx) tooOldAt(h *head, s *streamState, now int64) (int64, error) {
 	if s.first >= h.count {
 		return 0, nil
 	}
@@ -165,7 +165,7 @@ type aged struct {
 // is the name to resume at, or "" if no streams are left.
 func (f *FSM) agedStreams(from string, limit int, now int64) (some []aged, next string, err error) {
 	looked := 0
-	err = f.view(func(v *view) error {
+	err = f.read(func(v *readTx) error {
 		return v.scan(streamKey(""), streamKey(from), func(key string, sealed []byte) (bool, error) {
 			name := key[len(streamKey("")):]
 			if looked++; looked > expireKeys || len(some) == limit {
@@ -201,7 +201,7 @@ const (
 // arrivedBy returns the latest time at which the leader can have accepted the event at the position. If the
 // event's time is in the future, a clock was wrong, and the time of a following event is used as an upper
 // bound.
-func (v *view) arrivedBy(position uint64, time, now int64) (int64, error) {
+func (v *readTx) arrivedBy(position uint64, time, now int64) (int64, error) {
 	for end := min(position+misdatedFar, v.st.position); time > now+misdatedBy; position++ {
 		if position >= end {
 			return now, nil
@@ -223,7 +223,7 @@ func (v *view) arrivedBy(position uint64, time, now int64) (int64, error) {
 // StreamExpire would stop at that event, possibly forever. Misdated returns the version before which the
 // stream should be truncated, or 0 if there is no such event.
 func (f *FSM) Misdated(stream string, now int64) (before uint64, err error) {
-	err = f.viewStream(stream, func(v *view, h head) error {
+	err = f.readWithHead(stream, func(v *readTx, h head) error {
 		s, err := v.streamState(stream)
 		if err != nil || s.maxAge == 0 || s.first >= h.count {
 			return err

@@ -24,7 +24,7 @@ type family struct {
 	// admit is each replica's check before it writes the page. If it is nil, all keys pass.
 	admit func(a *applier, k *api.BackupKey) (refused *api.Error, err error)
 	// fits is each replica's check in the last step, when all keys are written. If it is nil, no key passes.
-	fits func(v *view, key string, sealed []byte) bool
+	fits func(v *readTx, key string, sealed []byte) bool
 
 	// dropStream drops the keys of a stream that is erased. It is required if keys hold a stream's
 	// name, which must follow the prefix and end with the key or with a zero byte.
@@ -49,7 +49,7 @@ var families = []family{
 		prefix:     keySnapshot, // a snapshot of an aggregate
 		describe:   describeSnapshot,
 		sound:      soundSnapshot,
-		fits:       (*view).snapshotFits,
+		fits:       (*readTx).snapshotFits,
 		dropStream: (*applier).dropSnapshots,
 	},
 	{
@@ -57,26 +57,26 @@ var families = []family{
 		extended: extendedSubscription,
 		describe: describeConfig,
 		sound:    soundSubscription,
-		fits:     (*view).subscriptionFits,
+		fits:     (*readTx).subscriptionFits,
 	},
 	{
 		prefix:   keyProgress, // the progress of a subscription
 		describe: describeProgress,
 		sound:    soundProgress,
-		fits:     (*view).subscriptionFits,
+		fits:     (*readTx).subscriptionFits,
 	},
 	{
 		prefix:   keyParked, // an event that a subscription has parked
 		describe: describeSetAside,
 		sound:    soundParked,
-		fits:     (*view).parkedFits,
+		fits:     (*readTx).parkedFits,
 		redact:   (*applier).dropReasons,
 	},
 	{
 		prefix:   keyPostponed, // an event that a subscription has postponed
 		extended: always[[]byte],
 		describe: describeSetAside,
-		fits:     (*view).postponedFits,
+		fits:     (*readTx).postponedFits,
 	},
 	{
 		prefix:   keyErasure, // an erasure; a restore keeps it as a note, see erasebackup.go
@@ -108,4 +108,4 @@ func familyOf(key string) *family {
 
 func always[T string | []byte](T) bool { return true }
 
-func alwaysFits(*view, string, []byte) bool { return true }
+func alwaysFits(*readTx, string, []byte) bool { return true }

@@ -108,7 +108,7 @@ func restoreInto(t *testing.T, f *FSM, b backedUp) {
 func keysOf(t *testing.T, f *FSM) map[string]string {
 	t.Helper()
 	keys := map[string]string{}
-	succeed(t, f.view(func(v *view) error {
+	succeed(t, f.read(func(v *readTx) error {
 		return v.scan("", "", func(key string, sealed []byte) (bool, error) {
 			keys[key] = string(sealed)
 			return true, nil

@@ -87,19 +87,19 @@ type FSM struct {
 	replacing int
 	streams   map[*snapshotStream]struct{}
 
-	background sync.WaitGroup // flushes in the background
-	told       atomic.Bool    // OnFatal was called
-	uses       atomic.Uint64  // calls of acquire
-	pending    atomic.Uint64  // bytes in the active memtable
-	held       atomic.Uint64  // bytes in the frozen memtable
-	restoring  atomic.Int32   // caches whether a restore is in progress; see restore.go
+	background    sync.WaitGroup // flushes in the background
+	reportedFatal atomic.Bool    // OnFatal was called
+	uses          atomic.Uint64  // calls of acquire
+	pending       atomic.Uint64  // bytes in the active memtable
+	held          atomic.Uint64  // bytes in the frozen memtable
+	restoring     atomic.Int32   // caches whether a restore is in progress; see restore.go
 
 	sweep sweep // progress of scavenging and expiry
 
 	folder   fsys.Folder             // of the state file, for restores
 	bounds   runs.Bounds             // of the work on runs that a flush does
 	hookStep func(step string) error // tests: called at each step of a flush; an error simulates a crash there
-	hookView func()                  // tests: called while a readTx is open
+	hookRead func()                  // tests: called while a readTx is open
 	hookFull func()                  // tests: called with mu held by an apply that is about to wait for room
 }
 
@@ -275,7 +275,7 @@ func (f *FSM) hook(step string) error {
 // only the first error.
 func (f *FSM) fail(err error) {
 	f.end(err)
-	if f.told.CompareAndSwap(false, true) {
+	if f.reportedFatal.CompareAndSwap(false, true) {
 		f.cfg.OnFatal(fmt.Errorf("state machine %s: %w", f.cfg.Path, f.failure()))
 	}
 }

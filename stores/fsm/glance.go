@@ -20,7 +20,7 @@ func (f *FSM) Glance(now int64) (g Glance, err error) {
 		return g, err
 	}
 	defer release()
-	err = f.viewOpen(nil, func(v *view, _ overlaid) (err error) {
+	err = f.readAcquired(nil, func(v *readTx, _ overlaid) (err error) {
 		g = Glance{Applied: v.st.applied, Position: v.st.position, Erasures: v.st.gone.Erasures, Bytes: f.used(v.disk.tx), Written: v.accepted(v.st.position)}
 		g.History = v.history()
 		if g.Restoring, err = v.isRestoring(); err == nil && v.st.kinds >= kindSubscription {
@@ -32,14 +32,14 @@ func (f *FSM) Glance(now int64) (g Glance, err error) {
 }
 
 // accepted returns when the event at the position was accepted, or 0 if there is none.
-func (v *view) accepted(position uint64) int64 {
+func (v *readTx) accepted(position uint64) int64 {
 	rec, _ := v.peek(position)
 	return rec.time
 }
 
 // peek returns the event at the position, and reports whether it exists and is undamaged. It ignores
 // damage: a later read will find it and trigger the repair.
-func (v *view) peek(position uint64) (record, bool) {
+func (v *readTx) peek(position uint64) (record, bool) {
 	if position == 0 || position > v.st.position {
 		return record{}, false
 	}

@@ -123,7 +123,7 @@ func hashOf(t testing.TB, f *FSM) string {
 func bucketDump(t testing.TB, f *FSM) string {
 	t.Helper()
 	var s string
-	err := f.view(func(v *view) error {
+	err := f.read(func(v *readTx) error {
 		err := v.each(1, func(position uint64, value []byte) (bool, error) {
 			s += fmt.Sprintf("event %d %x\n", position, value)
 			return true, nil

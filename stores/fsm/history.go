@@ -52,7 +52,7 @@ func (f *FSM) HistoryAt(position uint64) (h api.History, err error) {
 		return "", err
 	}
 	defer release()
-	err = f.viewOpen(nil, func(v *view, _ overlaid) error {
+	err = f.readAcquired(nil, func(v *readTx, _ overlaid) error {
 		h = v.historyAt(position)
 		return nil
 	})
@@ -60,11 +60,11 @@ func (f *FSM) HistoryAt(position uint64) (h api.History, err error) {
 }
 
 // history identifies the whole state.
-func (v *view) history() api.History { return v.historyAt(v.st.position).WithKeys(v.st.keySum) }
+func (v *readTx) history() api.History { return v.historyAt(v.st.position).WithKeys(v.st.keySum) }
 
 // historyAt identifies the events up to the position. It is unknown if there is no event there, or it
 // cannot be read.
-func (v *view) historyAt(position uint64) api.History {
+func (v *readTx) historyAt(position uint64) api.History {
 	rec, ok := v.peek(position)
 	if !ok && position > 0 {
 		return ""

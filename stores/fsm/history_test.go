@@ -12,7 +12,7 @@ import (
 // checkKeySum compares the sum that the machine keeps up with its keys.
 func (f *FSM) checkKeySum(fatalf func(string, ...any)) {
 	var kept, sum uint64
-	err := f.view(func(v *view) error {
+	err := f.read(func(v *readTx) error {
 		kept = v.st.keySum
 		return v.scan("", "", func(_ string, sealed []byte) (bool, error) {
 			sum += keyHash(sealed)

@@ -77,7 +77,7 @@ func (m *memtable) writeKeys(tx *bolt.Tx) (err error) {
 }
 
 // key returns the value under the key, or nil if there is none. The value may share the readTx's memory.
-func (v *view) key(key string) ([]byte, error) {
+func (v *readTx) key(key string) ([]byte, error) {
 	sealed := v.sealed(key)
 	if sealed == nil {
 		return nil, nil
@@ -85,7 +85,7 @@ func (v *view) key(key string) ([]byte, error) {
 	return unseal([]byte(key), sealed)
 }
 
-func (v *view) sealed(key string) []byte {
+func (v *readTx) sealed(key string) []byte {
 	for _, m := range []*keyMap{v.upperKeys, v.lowerKeys} {
 		if m != nil {
 			if sealed, ok := m.Get(key); ok {
@@ -98,7 +98,7 @@ func (v *view) sealed(key string) []byte {
 
 // scan calls fn for the keys that begin with prefix and are not below from, in order, until it returns
 // false. The value is sealed; see unseal. It shares the readTx's memory.
-func (v *view) scan(prefix, from string, fn func(key string, sealed []byte) (more bool, err error)) error {
+func (v *readTx) scan(prefix, from string, fn func(key string, sealed []byte) (more bool, err error)) error {
 	from = max(prefix, from)
 	upper, lower := seekKeys(v.upperKeys, from), seekKeys(v.lowerKeys, from)
 	cursor := v.disk.keys.Cursor()
@@ -151,7 +151,7 @@ func seekKeys(m *keyMap, from string) *layerKeys {
 // key returns the key's value as the batch sees it, or nil. The value may share bbolt's memory, and is
 // valid until the end of the command.
 func (a *applier) key(key string) ([]byte, error) {
-	v, err := a.view(true)
+	v, err := a.readTx(true)
 	if err != nil {
 		return nil, err
 	}
@@ -160,7 +160,7 @@ func (a *applier) key(key string) ([]byte, error) {
 
 // scanKeys is readTx.scan on what the batch sees. fn must not change keys.
 func (a *applier) scanKeys(prefix, from string, fn func(key string, sealed []byte) (more bool, err error)) error {
-	v, err := a.view(true)
+	v, err := a.readTx(true)
 	if err != nil {
 		return err
 	}
@@ -173,7 +173,7 @@ func (a *applier) putKey(key string, value []byte) error {
 	if len(key) > maxKey {
 		return fmt.Errorf("the key %.40q… has %d bytes; %d are possible", key, len(key), maxKey)
 	}
-	v, err := a.view(true)
+	v, err := a.readTx(true)
 	if err != nil {
 		return err
 	}
@@ -194,7 +194,7 @@ func (a *applier) putKey(key string, value []byte) error {
 
 // dropKey deletes the key and reports whether it existed.
 func (a *applier) dropKey(key string) (was bool, err error) {
-	v, err := a.view(true)
+	v, err := a.readTx(true)
 	if err != nil {
 		return false, err
 	}

@@ -107,7 +107,7 @@ func (m *keysMachine) Change(t *rapid.T) {
 				}
 				inside[key] = value
 			}
-			v, err := a.view(true)
+			v, err := a.readTx(true)
 			if err != nil {
 				return err
 			}
@@ -131,8 +131,8 @@ func matching(model map[string]string, prefix, from string) (keys []string) {
 	return keys
 }
 
-// compare holds what a view has against the model: every key alone, and a stretch of them in order.
-func (m *keysMachine) compare(t *rapid.T, v *view, model map[string]string) {
+// compare holds what a readTx has against the model: every key alone, and a stretch of them in order.
+func (m *keysMachine) compare(t *rapid.T, v *readTx, model map[string]string) {
 	for _, key := range append([]string{drawKey(t)}, modelKeys...) {
 		got, err := v.key(key)
 		want, there := model[key]
@@ -166,7 +166,7 @@ func (m *keysMachine) compare(t *rapid.T, v *view, model map[string]string) {
 
 // Look reads what is published.
 func (m *keysMachine) Look(t *rapid.T) {
-	if err := m.f.view(func(v *view) error {
+	if err := m.f.read(func(v *readTx) error {
 		m.compare(t, v, m.model)
 		return nil
 	}); err != nil {
@@ -194,7 +194,7 @@ func (m *keysMachine) Flush(t *rapid.T) {
 // Old views stay what they are, whatever is done meanwhile.
 func (m *keysMachine) OldView(t *rapid.T) {
 	was := m.model
-	if err := m.f.view(func(v *view) error {
+	if err := m.f.read(func(v *readTx) error {
 		m.Change(t)
 		if rapid.Bool().Draw(t, "flush") {
 			if err := m.f.Flush(); err != nil {

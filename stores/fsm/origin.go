@@ -229,8 +229,8 @@ func (f *FSM) PositionOf(id, source string) (position uint64, err error) {
 		want.source, want.sourced = sumSource(source), true
 	}
 	var tables []*memtable
-	err = f.viewWith(func(overlaid) { tables = []*memtable{f.active, f.frozen} }, func(v *view, _ overlaid) error {
-		if err := v.whole(); err != nil {
+	err = f.readWith(func(overlaid) { tables = []*memtable{f.active, f.frozen} }, func(v *readTx, _ overlaid) error {
+		if err := v.checkNotRestoring(); err != nil {
 			return err
 		}
 		is := func(p uint64) (more bool, err error) {

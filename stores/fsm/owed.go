@@ -21,7 +21,7 @@ type Owed struct {
 // Owed returns the subscription's outstanding work at now, in Unix microseconds. It returns the zero value
 // if the subscription does not exist.
 func (f *FSM) Owed(name string, now int64) (o Owed, err error) {
-	err = f.view(func(v *view) error {
+	err = f.read(func(v *readTx) error {
 		s, err := v.subscription(name)
 		if s != nil && err == nil {
 			o, err = v.owed(s, now)
@@ -31,7 +31,7 @@ func (f *FSM) Owed(name string, now int64) (o Owed, err error) {
 	return o, err
 }
 
-func (v *view) owed(s *Subscription, now int64) (o Owed, err error) {
+func (v *readTx) owed(s *Subscription, now int64) (o Owed, err error) {
 	if o.Follower, err = v.follower(s, v.st.gone.Erasures); err != nil {
 		return o, err
 	}
@@ -44,7 +44,7 @@ func (v *view) owed(s *Subscription, now int64) (o Owed, err error) {
 
 // failing counts the events that have failed and are still to be delivered. An event that is
 // postponed counts only once it is due: until then its consumer has chosen to wait.
-func (v *view) failing(s *Subscription, now int64) (n uint64, err error) {
+func (v *readTx) failing(s *Subscription, now int64) (n uint64, err error) {
 	for _, a := range s.Attempts {
 		n += uint64(min(a.N, 1))
 	}
@@ -65,7 +65,7 @@ func (v *view) failing(s *Subscription, now int64) (n uint64, err error) {
 }
 
 // follower returns the subscription's progress in acknowledging the erasures up to the number upTo.
-func (v *view) follower(s *Subscription, upTo uint64) (f api.ErasureFollower, err error) {
+func (v *readTx) follower(s *Subscription, upTo uint64) (f api.ErasureFollower, err error) {
 	f = api.ErasureFollower{Name: s.Name, View: s.Config.View}
 	if v.sealed(followedKey(s.Name)) == nil {
 		if f.View {
@@ -88,7 +88,7 @@ func (v *view) follower(s *Subscription, upTo uint64) (f api.ErasureFollower, er
 // the number upTo. The result is never nil.
 func (f *FSM) Followers(upTo uint64) ([]api.ErasureFollower, error) {
 	list := []api.ErasureFollower{}
-	err := f.view(func(v *view) error {
+	err := f.read(func(v *readTx) error {
 		return v.scan(subscriptionKey(""), "", func(key string, _ []byte) (bool, error) {
 			s, err := v.subscription(key[1:])
 			if s == nil || err != nil {
@@ -115,7 +115,7 @@ func (f *FSM) LongestOwing() (name string, since time.Time, err error) {
 		return "", since, err
 	}
 	defer release()
-	err = f.viewOpen(nil, func(v *view, _ overlaid) error {
+	err = f.readAcquired(nil, func(v *readTx, _ overlaid) error {
 		return v.scan(followedKey(""), "", func(key string, _ []byte) (bool, error) {
 			if upTo, err := v.counter(key); upTo >= v.st.gone.Erasures || err != nil {
 				return true, err

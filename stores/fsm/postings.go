@@ -117,7 +117,7 @@ func (a all) seek(step uint64) (uint64, error) {
 // postings finds the events that are indexed under a hash: first in the runs on disk, which cover
 // consecutive ranges, then in the memtables. A backward search uses the reverse order.
 type postings struct {
-	v    *view
+	v    *readTx
 	path *path
 	work *work
 	hash uint64
@@ -128,7 +128,7 @@ type postings struct {
 	room  []uint64
 }
 
-func (v *view) postings(p *path, w *work, hash uint64) *postings {
+func (v *readTx) postings(p *path, w *work, hash uint64) *postings {
 	order := slices.Clone(v.disk.runs.Of(runs.Tags)) // newest first
 	if !p.back {
 		slices.Reverse(order)
@@ -317,7 +317,7 @@ func (s *postings) backward(position uint64) (uint64, error) {
 }
 
 // typesWith returns the types that begin with the prefix. more reports whether there are more than limit.
-func (v *view) typesWith(prefix string, limit int) (types []string, more bool, err error) {
+func (v *readTx) typesWith(prefix string, limit int) (types []string, more bool, err error) {
 	known := make(map[string]bool)
 	for _, r := range v.disk.runs.Of(runs.Types) {
 		it, err := v.disk.runs.Iterate(r, []byte(prefix))

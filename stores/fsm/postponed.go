@@ -58,7 +58,7 @@ func (r *reader) postponed() (list []Postponed) {
 }
 
 // counter returns the number under the key, or 0.
-func (v *view) counter(key string) (uint64, error) {
+func (v *readTx) counter(key string) (uint64, error) {
 	value, err := v.key(key)
 	n, size := binary.Uvarint(value)
 	if err == nil && size != len(value) {
@@ -76,9 +76,9 @@ type postponements struct {
 }
 
 func (k *postponements) get(key string) (n uint64) {
-	var v view
+	var v readTx
 	if k.err == nil {
-		v, k.err = k.a.view(true)
+		v, k.err = k.a.readTx(true)
 	}
 	if k.err == nil {
 		n, k.err = v.counter(key)
@@ -148,7 +148,7 @@ func (c *SubscriptionProgress) applyPostponed(a *applier, p *Progress) error {
 }
 
 // describePostponed fills in how many events are postponed, and when the first is due.
-func (v *view) describePostponed(s *Subscription) (err error) {
+func (v *readTx) describePostponed(s *Subscription) (err error) {
 	if s.Postponed, err = v.counter(postponedCountKey(s.Name)); s.Postponed == 0 || err != nil {
 		return err
 	}
@@ -159,7 +159,7 @@ func (v *view) describePostponed(s *Subscription) (err error) {
 	return err
 }
 
-func (v *view) postponed(name string, from Postponed, limit int) (list []Postponed, err error) {
+func (v *readTx) postponed(name string, from Postponed, limit int) (list []Postponed, err error) {
 	prefix := duePrefix(name)
 	err = v.scan(prefix, dueKey(name, from.Due, from.Position), func(key string, _ []byte) (bool, error) {
 		if len(key) != len(prefix)+16 {
@@ -175,7 +175,7 @@ func (v *view) postponed(name string, from Postponed, limit int) (list []Postpon
 // Postponed lists up to limit of the subscription's postponed events by due time and position, starting at
 // the due time and position of from.
 func (f *FSM) Postponed(name string, from Postponed, limit int) (list []Postponed, err error) {
-	err = f.view(func(v *view) error {
+	err = f.read(func(v *readTx) error {
 		list, err = v.postponed(name, from, limit)
 		return err
 	})
@@ -184,7 +184,7 @@ func (f *FSM) Postponed(name string, from Postponed, limit int) (list []Postpone
 
 // Due returns the time to which the subscription has postponed the event, or 0.
 func (f *FSM) Due(name string, position uint64) (due int64, err error) {
-	err = f.view(func(v *view) error {
+	err = f.read(func(v *readTx) error {
 		n, err := v.counter(postponedKey(name, position))
 		due = int64(n)
 		return err
@@ -193,7 +193,7 @@ func (f *FSM) Due(name string, position uint64) (due int64, err error) {
 }
 
 // postponedFits reports whether a restored key has one of the forms above, and its related keys exist.
-func (v *view) postponedFits(key string, _ []byte) bool {
+func (v *readTx) postponedFits(key string, _ []byte) bool {
 	// without the envelope, older members may have received the key too, and they refuse it
 	if v.st.kinds < KindExtended {
 		return false

@@ -151,7 +151,7 @@ func (a *applier) expect(c *Append) (refused *api.Error, err error) {
 			}
 			continue
 		}
-		v, err := a.view(true)
+		v, err := a.readTx(true)
 		if err != nil {
 			return nil, err
 		}

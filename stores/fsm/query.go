@@ -21,7 +21,7 @@ const (
 
 // search looks for the events of one item along a path.
 type search struct {
-	v     *view
+	v     *readTx
 	item  *api.QueryItem
 	types []string // the item's types and expanded prefixes; nil if types are checked only against the record
 	path  *path
@@ -40,7 +40,7 @@ var errManyTypes = fmt.Errorf("prefixes of more than %d types", maxTypes)
 
 // search creates a search for the item. types is how many more types prefixes may expand to. Beyond that,
 // search returns errManyTypes, unless scan allows it to check every event instead.
-func (v *view) search(it *api.QueryItem, p *path, w *work, types *int, see *visibility, scan bool) (*search, error) {
+func (v *readTx) search(it *api.QueryItem, p *path, w *work, types *int, see *visibility, scan bool) (*search, error) {
 	s := &search{v: v, item: it, path: p, work: w, name: see.name, sight: see}
 	var parts all
 	for _, tag := range it.Tags {
@@ -178,7 +178,7 @@ func peekRecord(position uint64, value []byte) (record, error) {
 
 // query reads the events that the query selects: above q.After when reading forward, and below it when
 // reading backward.
-func (v *view) query(q *AllQuery) (page AllPage, err error) {
+func (v *readTx) query(q *AllQuery) (page AllPage, err error) {
 	page = AllPage{LastPosition: v.st.position, Erasures: v.st.gone.Erasures, Applied: v.st.applied}
 	low, high := uint64(1), v.st.position
 	begin := q.After // reported as Next if nothing was scanned
@@ -216,7 +216,7 @@ func itemsOf(q *api.Query) []api.QueryItem {
 }
 
 // match adds matches to the pager, and returns how many steps of the path were completed.
-func (v *view) match(all *AllQuery, way *path, p *pager) (done uint64, err error) {
+func (v *readTx) match(all *AllQuery, way *path, p *pager) (done uint64, err error) {
 	types, name := maxTypes, v.names()
 	see, items := v.visibility(all.Now, name), itemsOf(all.Query)
 	see.since = all.Since
@@ -268,7 +268,7 @@ func (v *view) match(all *AllQuery, way *path, p *pager) (done uint64, err error
 
 // last returns the position of the last event above after that the query selects, or 0 if there is none.
 // types and w are the remaining budgets for the append's conditions.
-func (v *view) last(q *api.Query, after uint64, now int64, w *work, types *int) (uint64, error) {
+func (v *readTx) last(q *api.Query, after uint64, now int64, w *work, types *int) (uint64, error) {
 	if after >= v.st.position {
 		return 0, nil
 	}
@@ -295,8 +295,8 @@ func (v *view) last(q *api.Query, after uint64, now int64, w *work, types *int) 
 
 // Types lists the types that begin with the prefix. more reports whether there are more than limit.
 func (f *FSM) Types(prefix string, limit int) (types []string, more bool, err error) {
-	err = f.view(func(v *view) error {
-		if err = v.whole(); err == nil {
+	err = f.read(func(v *readTx) error {
+		if err = v.checkNotRestoring(); err == nil {
 			types, more, err = v.typesWith(prefix, limit)
 		}
 		return err

@@ -65,8 +65,8 @@ type AllPage struct {
 
 // ReadStream reads a page of the stream. A stream that does not exist is api.ErrStreamNotFound.
 func (f *FSM) ReadStream(stream string, q StreamQuery) (page StreamPage, err error) {
-	err = f.viewStream(stream, func(v *view, h head) error {
-		if err := v.whole(); err != nil {
+	err = f.readWithHead(stream, func(v *readTx, h head) error {
+		if err := v.checkNotRestoring(); err != nil {
 			return err
 		}
 		s, err := v.streamState(stream)
@@ -113,7 +113,7 @@ func (f *FSM) ReadStream(stream string, q StreamQuery) (page StreamPage, err err
 }
 
 // scannedTo returns the position up to which a page of a stream was scanned.
-func (v *view) scannedTo(h *head, q *StreamQuery, page *StreamPage) (uint64, error) {
+func (v *readTx) scannedTo(h *head, q *StreamQuery, page *StreamPage) (uint64, error) {
 	switch {
 	case page.End && q.Backward:
 		return 1, nil
@@ -127,7 +127,7 @@ func (v *view) scannedTo(h *head, q *StreamQuery, page *StreamPage) (uint64, err
 
 // backward follows the pointers from one event to the one before it, down to the version first. It
 // returns the next page's From.
-func (v *view) backward(h *head, stream string, q *StreamQuery, first uint64, see *visibility, p *pager) (next uint64, err error) {
+func (v *readTx) backward(h *head, stream string, q *StreamQuery, first uint64, see *visibility, p *pager) (next uint64, err error) {
 	version := q.From
 	if q.FromEnd || version > h.count-1 {
 		version = h.count - 1
@@ -158,7 +158,7 @@ const (
 	lastStretch  = 512
 )
 
-func (v *view) forward(h *head, stream string, q *StreamQuery, see *visibility, p *pager) (next uint64, err error) {
+func (v *readTx) forward(h *head, stream string, q *StreamQuery, see *visibility, p *pager) (next uint64, err error) {
 	version, stretch := q.From, uint64(firstStretch)
 	for version < h.count {
 		n := min(stretch, h.count-version, uint64(max(p.limit-len(p.events), 1)))
@@ -178,7 +178,7 @@ func (v *view) forward(h *head, stream string, q *StreamQuery, see *visibility, 
 }
 
 // positions returns the positions of n versions, starting at version. It reads only the fronts of records.
-func (v *view) positions(h *head, version, n uint64) ([]uint64, error) {
+func (v *readTx) positions(h *head, version, n uint64) ([]uint64, error) {
 	at, err := v.seek(h, version+n-1)
 	if err != nil {
 		return nil, err
@@ -200,7 +200,7 @@ func (v *view) positions(h *head, version, n uint64) ([]uint64, error) {
 
 // addVersion adds the event that pointers led to, unless it is hidden, and checks that it has the expected
 // stream and version.
-func (v *view) addVersion(h *head, stream string, version, position uint64, see *visibility, p *pager) (f front, full bool, err error) {
+func (v *readTx) addVersion(h *head, stream string, version, position uint64, see *visibility, p *pager) (f front, full bool, err error) {
 	if p.full() || p.spent(see) {
 		return front{}, true, nil
 	}
@@ -232,8 +232,8 @@ func (v *view) addVersion(h *head, stream string, version, position uint64, see 
 
 // ReadAll reads a page of the store in position order.
 func (f *FSM) ReadAll(q AllQuery) (page AllPage, err error) {
-	err = f.view(func(v *view) error {
-		if err := v.whole(); err != nil {
+	err = f.read(func(v *readTx) error {
+		if err := v.checkNotRestoring(); err != nil {
 			return err
 		}
 		if q.Since != nil {
@@ -246,7 +246,7 @@ func (f *FSM) ReadAll(q AllQuery) (page AllPage, err error) {
 	return page, err
 }
 
-func (v *view) readAll(q *AllQuery) (page AllPage, err error) {
+func (v *readTx) readAll(q *AllQuery) (page AllPage, err error) {
 	if q.Query != nil {
 		return v.query(q)
 	}
@@ -320,7 +320,7 @@ func (v *view) readAll(q *AllQuery) (page AllPage, err error) {
 }
 
 // each calls fn with the events starting at the position, in order, until it returns false.
-func (v *view) each(from uint64, fn func(position uint64, value []byte) (more bool, err error)) error {
+func (v *readTx) each(from uint64, fn func(position uint64, value []byte) (more bool, err error)) error {
 	position := from
 	if last := min(v.disk.st.position, v.st.position); position <= last {
 		cursor := v.disk.events.Cursor()
@@ -350,7 +350,7 @@ func (v *view) each(from uint64, fn func(position uint64, value []byte) (more bo
 }
 
 // names looks up names of stream numbers, each once.
-func (v *view) names() func(*record) (string, error) {
+func (v *readTx) names() func(*record) (string, error) {
 	known := make(map[uint64]string)
 	return func(rec *record) (string, error) {
 		if name, ok := known[rec.stream]; ok {
@@ -393,7 +393,7 @@ func (f *FSM) Info() (info Info, err error) {
 
 // measure returns the fields of Info that come from the file. The caller has acquired the file.
 func (f *FSM) measure() (bytes int64, restoring bool, err error) {
-	err = f.viewOpen(nil, func(v *view, _ overlaid) (err error) {
+	err = f.readAcquired(nil, func(v *readTx, _ overlaid) (err error) {
 		bytes = f.used(v.disk.tx)
 		restoring, err = v.isRestoring()
 		return err

@@ -135,11 +135,11 @@ func decodeFront(position uint64, value []byte) (front, error) {
 
 // decodeRecord decodes a copy of value, which may be in bbolt's memory.
 func decodeRecord(position uint64, value []byte) (record, error) {
-	rec, _, err := decodeWhole(position, value)
+	rec, _, err := decodeWithFront(position, value)
 	return rec, err
 }
 
-func decodeWhole(position uint64, value []byte) (record, front, error) {
+func decodeWithFront(position uint64, value []byte) (record, front, error) {
 	return decodeChecked(position, bytes.Clone(value), false)
 }
 

@@ -133,7 +133,7 @@ func (a *applier) putRestore(p *restoreState) error {
 }
 
 // restore returns the last restore's progress, or nil if there was no restore.
-func (v *view) restore() (*restoreState, error) {
+func (v *readTx) restore() (*restoreState, error) {
 	value, err := v.key(string(rune(keyRestore)))
 	if value == nil || err != nil {
 		return nil, err
@@ -142,7 +142,7 @@ func (v *view) restore() (*restoreState, error) {
 }
 
 func (a *applier) restore() (*restoreState, error) {
-	v, err := a.view(true)
+	v, err := a.readTx(true)
 	if err != nil {
 		return nil, err
 	}
@@ -158,7 +158,7 @@ const (
 )
 
 // isRestoring reports whether a restore has begun and not ended.
-func (v *view) isRestoring() (bool, error) {
+func (v *readTx) isRestoring() (bool, error) {
 	if v.st.kinds < kindRestore {
 		return false, nil
 	}
@@ -190,7 +190,7 @@ func (a *applier) refuseRestoring() (*api.Error, error) {
 
 // checkNotRestoring refuses to read a partly restored state. It must be called on the readTx that is used
 // for the read, because a restore may begin at any time in an empty store.
-func (v *view) whole() error {
+func (v *readTx) checkNotRestoring() error {
 	if v.st.kinds < kindRestore {
 		return nil
 	}

@@ -70,7 +70,7 @@ func backUp(t *testing.T, f *FSM, id string, pageBytes int) (b backedUp) {
 func dumpWithKeys(t *testing.T, f *FSM) string {
 	t.Helper()
 	s := bucketDump(t, f)
-	err := f.view(func(v *view) error {
+	err := f.read(func(v *readTx) error {
 		return v.scan("", "", func(key string, sealed []byte) (bool, error) {
 			s += fmt.Sprintf("%q %x\n", key, sealed)
 			return true, nil

@@ -102,7 +102,7 @@ func (a *applier) admitStream(k *api.BackupKey) (*api.Error, error) {
 // checkRestoredKeys refuses to end a restore with keys that this program cannot read, because they come
 // from a newer version or a forged file. The leader has already run further checks on each page.
 func (a *applier) checkRestoredKeys() (refused *api.Error, err error) {
-	v, err := a.view(true)
+	v, err := a.readTx(true)
 	if err != nil {
 		return nil, err
 	}
@@ -120,7 +120,7 @@ func (a *applier) checkRestoredKeys() (refused *api.Error, err error) {
 	return refused, err
 }
 
-func (*view) snapshotFits(key string, sealed []byte) bool {
+func (*readTx) snapshotFits(key string, sealed []byte) bool {
 	if len(key) <= len(snapshotPrefix(""))+8 {
 		return false
 	}
@@ -128,7 +128,7 @@ func (*view) snapshotFits(key string, sealed []byte) bool {
 	return err == nil
 }
 
-func (v *view) subscriptionFits(key string, _ []byte) bool {
+func (v *readTx) subscriptionFits(key string, _ []byte) bool {
 	if len(key) == 1 { // the last assigned id
 		return true
 	}
@@ -136,7 +136,7 @@ func (v *view) subscriptionFits(key string, _ []byte) bool {
 	return err == nil && s != nil && s.Config.Check() == nil
 }
 
-func (*view) parkedFits(key string, _ []byte) bool {
+func (*readTx) parkedFits(key string, _ []byte) bool {
 	name, ok := numberedName(key)
 	return ok && name != ""
 }

@@ -165,7 +165,7 @@ func (f *FSM) findCuts(did *Scavenged) (cuts []cut, swept map[string]uint64, aft
 	if err != nil {
 		return nil, nil, "", err
 	}
-	v := view{st: d.st, disk: d} // only the flushed state, without the memtables
+	v := readTx{st: d.st, disk: d} // only the flushed state, without the memtables
 	swept = make(map[string]uint64)
 	last, looked := "", 0
 	until := f.sweep.thorough.Load()
@@ -218,7 +218,7 @@ func (s *streamState) worth(swept uint64, thorough bool) bool {
 
 // cuts appends stubs for the stream's versions in [from, first), until the step is full. to is the first
 // version that it did not reach.
-func (v *view) cuts(name string, from, first uint64, limit int, cuts []cut, did *Scavenged) (_ []cut, to uint64, err error) {
+func (v *readTx) cuts(name string, from, first uint64, limit int, cuts []cut, did *Scavenged) (_ []cut, to uint64, err error) {
 	h, err := v.disk.head(name)
 	if err != nil {
 		return cuts, from, err
@@ -334,7 +334,7 @@ func (d *disk) swept(stream string) (uint64, error) {
 // verifyGone checks the states of streams against their heads, and that exactly the swept versions are
 // stubs. Stubs from a backup may be anywhere, because a restore to a point in time may undo a delete
 // without having all of its events.
-func (v *view) verifyGone(heads []head) error {
+func (v *readTx) verifyGone(heads []head) error {
 	states, swept := make([]streamState, len(heads)), make([]uint64, len(heads))
 	n := uint64(0)
 	for number := 1; number < len(heads); number++ {

@@ -129,7 +129,7 @@ func TestCrashInScavenge(t *testing.T) {
 					}
 					scavenge(t, f)
 				}
-				if err := f.view(func(v *view) error {
+				if err := f.read(func(v *readTx) error {
 					rec, err := v.record(1)
 					if r, derr := peekRecord(1, rec); err == nil && (derr != nil || !r.stub) {
 						t.Errorf("event 1 is %+v, %v; want a stub", r, derr)
@@ -264,7 +264,7 @@ func TestScavengeWaitsForReaders(t *testing.T) {
 	if err := rc.Close(); err != nil {
 		t.Fatal(err)
 	}
-	if err := f.view(func(v *view) error { // holds a transaction from before
+	if err := f.read(func(v *readTx) error { // holds a transaction from before
 		did, err := f.Scavenge()
 		if err != nil || did.Events != 1000 {
 			t.Errorf("scavenging under a reader: %+v, %v", did, err)

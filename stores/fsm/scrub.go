@@ -212,7 +212,7 @@ func (s *Scrub) update(step string, fn func(d *disk, tx *bolt.Tx) error) error {
 func (s *Scrub) unname() error {
 	q := ErasureQuery{After: s.unnamed, Limit: int(min(unnameStep, s.Erasures-s.unnamed))}
 	err := s.update("unnamed", func(d *disk, tx *bolt.Tx) error {
-		erasures, err := (&view{st: d.st, disk: d}).erasures(q)
+		erasures, err := (&readTx{st: d.st, disk: d}).erasures(q)
 		if err != nil {
 			return err
 		}

@@ -162,7 +162,7 @@ func TestScrubAndStatesThatTravel(t *testing.T) {
 func TestScrubUnderReaders(t *testing.T) {
 	f := withPerson(t)
 	carry(t, f, eraseOf(person))
-	f.hookView = func() { time.Sleep(time.Millisecond) } // so that reads overlap
+	f.hookRead = func() { time.Sleep(time.Millisecond) } // so that reads overlap
 	var stop atomic.Bool
 	var wg sync.WaitGroup
 	defer wg.Wait()

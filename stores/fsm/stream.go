@@ -194,7 +194,7 @@ func (s *streamState) api(stream string, count uint64) api.StreamState {
 }
 
 // streamState returns the state of the stream; it may share the readTx's memory.
-func (v *view) streamState(stream string) (streamState, error) {
+func (v *readTx) streamState(stream string) (streamState, error) {
 	if v.st.trimmed == 0 {
 		return streamState{}, nil
 	}
@@ -213,7 +213,7 @@ func (a *applier) streamState(stream string) (streamState, error) {
 	if a.st.trimmed == 0 {
 		return streamState{}, nil
 	}
-	v, err := a.view(true)
+	v, err := a.readTx(true)
 	if err != nil {
 		return streamState{}, err
 	}
@@ -394,7 +394,7 @@ func (c *StreamChange) change(a *applier, h *head, s streamState) (streamState, 
 // expired returns the first version at or after s.first that has not expired at now, but at most
 // s.first+expireStep.
 func (a *applier) expired(h *head, s *streamState, now int64) (uint64, error) {
-	v, err := a.view(true)
+	v, err := a.readTx(true)
 	if err != nil {
 		return 0, err
 	}
@@ -433,8 +433,8 @@ func misled(h *head, version, position, stream, found uint64) error {
 // StreamState returns a stream's state, and the index of the last applied entry. A stream that was never
 // written exists if it has metadata.
 func (f *FSM) StreamState(stream string) (state api.StreamState, exists bool, applied uint64, err error) {
-	err = f.viewStream(stream, func(v *view, h head) error {
-		if err := v.whole(); err != nil {
+	err = f.readWithHead(stream, func(v *readTx, h head) error {
+		if err := v.checkNotRestoring(); err != nil {
 			return err
 		}
 		s, err := v.streamState(stream)

@@ -14,7 +14,7 @@ import (
 
 // Stream describes one stream.
 func (f *FSM) Stream(name string) (info api.StreamInfo, exists bool, err error) {
-	err = f.viewStream(name, func(v *view, h head) error {
+	err = f.readWithHead(name, func(v *readTx, h head) error {
 		s, err := v.streamState(name)
 		if exists = s.there(h.count); exists && err == nil {
 			info = streamInfo(name, &h, &s)
@@ -37,8 +37,8 @@ const passStreams = 5000
 // after. end reports that there are no more; otherwise next is the value of after for the next page. A page
 // may end early, even with no streams, if it skipped many deleted ones.
 func (f *FSM) Streams(prefix, after string, limit int) (page []api.StreamInfo, next string, end bool, err error) {
-	err = f.viewStreams(prefix, after, func(v *view, o overlaid) error {
-		if err := v.whole(); err != nil {
+	err = f.readWithHeads(prefix, after, func(v *readTx, o overlaid) error {
+		if err := v.checkNotRestoring(); err != nil {
 			return err
 		}
 		fresh := slices.Sorted(maps.Keys(o)) // streams that the memtables know; the list on disk has some of them too
@@ -134,7 +134,7 @@ func (f *FSM) LastRead(stream string, from uint64) (position uint64, err error) 
 	if from == 0 {
 		return 0, nil
 	}
-	err = f.viewStream(stream, func(v *view, h head) error {
+	err = f.readWithHead(stream, func(v *readTx, h head) error {
 		position = math.MaxUint64
 		if from <= h.count {
 			position, err = v.seek(&h, from-1)

@@ -277,7 +277,7 @@ func (c *SubscriptionCreate) apply(a *applier) (any, *api.Error, error) {
 	if err := json.Unmarshal(c.Config, &config); err != nil {
 		return nil, api.ErrBadRequest.With("the config of subscription %s cannot be read: %v", c.Name, err), nil
 	}
-	v, err := a.view(true)
+	v, err := a.readTx(true)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -348,7 +348,7 @@ func (c *SubscriptionUpdate) apply(a *applier) (any, *api.Error, error) {
 	if err := json.Unmarshal(c.Changes, &changes); err != nil {
 		return nil, api.ErrBadRequest.With("the changes to subscription %s cannot be read: %v", c.Name, err), nil
 	}
-	v, err := a.view(true)
+	v, err := a.readTx(true)
 	if err != nil {
 		return nil, nil, err
 	}

@@ -10,7 +10,7 @@ func (f *FSM) GoneAside(name string, postponed bool, after uint64) (gone []uint6
 		from = postponedKey(name, after+1)
 	}
 	var page []uint64
-	err = f.view(func(v *view) error {
+	err = f.read(func(v *readTx) error {
 		return v.scan(from[:len(from)-8], from, func(key string, _ []byte) (bool, error) {
 			page = append(page, parkedPosition(key))
 			return len(page) < api.MaxFetch, nil
@@ -32,7 +32,7 @@ func (f *FSM) GoneAmong(positions []uint64) (gone []uint64, err error) {
 	if len(positions) == 0 || f.Gone().Last() == 0 {
 		return nil, nil
 	}
-	err = f.view(func(v *view) error {
+	err = f.read(func(v *readTx) error {
 		see := v.visibility(0, v.names())
 		for _, position := range positions {
 			value, err := v.record(position)

@@ -13,7 +13,7 @@ import (
 )
 
 // subscription returns the subscription with the name, or nil if there is none.
-func (v *view) subscription(name string) (*Subscription, error) {
+func (v *readTx) subscription(name string) (*Subscription, error) {
 	value, err := v.key(subscriptionKey(name))
 	if err != nil || value == nil || name == "" {
 		return nil, err
@@ -44,7 +44,7 @@ func (v *view) subscription(name string) (*Subscription, error) {
 
 // HasConfig reports whether the subscription exists with the encoded config. It decodes nothing.
 func (f *FSM) HasConfig(name string, encoded []byte) (has bool, err error) {
-	err = f.view(func(v *view) error {
+	err = f.read(func(v *readTx) error {
 		value, err := v.key(subscriptionKey(name))
 		has = bytes.HasSuffix(value, encoded)
 		return err
@@ -58,8 +58,8 @@ func (f *FSM) MayHaveSubscriptions() bool { return f.Kinds() >= kindSubscription
 // Subscription returns the subscription with the name, or nil if there is none. applied is the index of the
 // last applied entry.
 func (f *FSM) Subscription(name string) (s *Subscription, applied uint64, err error) {
-	err = f.view(func(v *view) error {
-		if err := v.whole(); err != nil {
+	err = f.read(func(v *readTx) error {
+		if err := v.checkNotRestoring(); err != nil {
 			return err
 		}
 		applied = v.st.applied
@@ -71,8 +71,8 @@ func (f *FSM) Subscription(name string) (s *Subscription, applied uint64, err er
 
 // Subscriptions lists the subscriptions in name order.
 func (f *FSM) Subscriptions() (list []Subscription, applied uint64, err error) {
-	err = f.view(func(v *view) error {
-		if err := v.whole(); err != nil {
+	err = f.read(func(v *readTx) error {
+		if err := v.checkNotRestoring(); err != nil {
 			return err
 		}
 		applied = v.st.applied
@@ -97,8 +97,8 @@ type ParkedEvent struct {
 // if the subscription does not exist.
 func (f *FSM) Parked(name string, after uint64, limit int) (list []ParkedEvent, end bool, applied uint64, err error) {
 	end = true
-	err = f.view(func(v *view) error {
-		if err := v.whole(); err != nil {
+	err = f.read(func(v *readTx) error {
+		if err := v.checkNotRestoring(); err != nil {
 			return err
 		}
 		applied = v.st.applied
@@ -168,7 +168,7 @@ func (f *FSM) Backlogs(now int64) (list []Backlog, last uint64, err error) {
 		return nil, 0, err
 	}
 	defer release()
-	err = f.viewOpen(nil, func(v *view, _ overlaid) (err error) {
+	err = f.readAcquired(nil, func(v *readTx, _ overlaid) (err error) {
 		last = v.st.position
 		list, err = v.backlogs(now)
 		return err
@@ -176,7 +176,7 @@ func (f *FSM) Backlogs(now int64) (list []Backlog, last uint64, err error) {
 	return list, last, err
 }
 
-func (v *view) backlogs(now int64) (list []Backlog, err error) {
+func (v *readTx) backlogs(now int64) (list []Backlog, err error) {
 	err = v.scan(subscriptionKey(""), "", func(key string, _ []byte) (bool, error) {
 		s, err := v.subscription(key[1:])
 		if s == nil || err != nil {
@@ -195,7 +195,7 @@ func (v *view) backlogs(now int64) (list []Backlog, err error) {
 
 // Outcomes returns the event's delivery state in each subscription. An event in flight is reported as waiting.
 func (f *FSM) Outcomes(e *api.Event) (list []api.Delivery, err error) {
-	err = f.view(func(v *view) error {
+	err = f.read(func(v *readTx) error {
 		return v.scan(subscriptionKey(""), "", func(key string, _ []byte) (bool, error) {
 			s, err := v.subscription(key[1:])
 			if s == nil || err != nil {
@@ -209,7 +209,7 @@ func (f *FSM) Outcomes(e *api.Event) (list []api.Delivery, err error) {
 	return list, err
 }
 
-func (v *view) outcome(s *Subscription, e *api.Event) (api.Delivery, error) {
+func (v *readTx) outcome(s *Subscription, e *api.Event) (api.Delivery, error) {
 	d := api.Delivery{Subscription: s.Name, Position: e.Position, Stream: e.Stream, State: s.stateOf(e), View: s.Config.View}
 	if d.View && d.State == api.DeliveryDone {
 		d.ViewParked = s.Parked

@@ -19,7 +19,7 @@ const sumsBytes = 8 << 20
 // with fewer checksums, after reading sumsBytes.
 func (f *FSM) Sums(after uint64, limit int) (sums []uint32, err error) {
 	size := 0
-	err = f.view(func(v *view) error {
+	err = f.read(func(v *readTx) error {
 		return v.each(after+1, func(position uint64, value []byte) (bool, error) {
 			sum, err := checkRecord(position, value)
 			if looksLikeStub(position, value) {
@@ -37,7 +37,7 @@ func (f *FSM) Sums(after uint64, limit int) (sums []uint32, err error) {
 // records do not match their checksums. With an error it returns those that it has found.
 func (f *FSM) DamagedEvents(ctx context.Context, after uint64, limit int) (positions []uint64, err error) {
 	stop := f.interrupted(ctx)
-	err = f.view(func(v *view) error {
+	err = f.read(func(v *readTx) error {
 		return v.each(after+1, func(position uint64, value []byte) (bool, error) {
 			if _, err := checkRecord(position, value); err != nil {
 				positions = append(positions, position)
@@ -50,7 +50,7 @@ func (f *FSM) DamagedEvents(ctx context.Context, after uint64, limit int) (posit
 
 // Item returns the record of an event, for a replica whose copy is damaged.
 func (f *FSM) Item(position uint64) (item []byte, err error) {
-	err = f.view(func(v *view) (err error) {
+	err = f.read(func(v *readTx) (err error) {
 		item, err = v.item(position)
 		return err
 	})
@@ -60,13 +60,13 @@ func (f *FSM) Item(position uint64) (item []byte, err error) {
 // ItemOnDisk is Item for a state file that is not open. It changes nothing.
 func ItemOnDisk(path string, position uint64) (item []byte, err error) {
 	err = readOnDisk(path, func(d *disk) (err error) {
-		item, err = (&view{st: d.st, disk: d}).item(position)
+		item, err = (&readTx{st: d.st, disk: d}).item(position)
 		return err
 	})
 	return item, err
 }
 
-func (v *view) item(position uint64) ([]byte, error) {
+func (v *readTx) item(position uint64) ([]byte, error) {
 	if position == 0 || position > v.st.position {
 		return nil, fmt.Errorf("there is no event %d yet", position)
 	}

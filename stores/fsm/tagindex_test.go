@@ -133,7 +133,7 @@ func TestConditionCost(t *testing.T) {
 	}
 	look := func(f *FSM, back uint64, items ...api.QueryItem) (c cost, position uint64) {
 		w, types := &work{left: conditionWork}, maxTypes
-		if err := f.view(func(v *view) (err error) {
+		if err := f.read(func(v *readTx) (err error) {
 			position, err = v.last(&api.Query{Items: items}, v.st.position-back, testTime, w, &types)
 			return err
 		}); err != nil {

@@ -58,7 +58,7 @@ func TestRetriesInEveryTier(t *testing.T) {
 						t.Fatalf("flush %d: a retry of append %d got %+v, want %+v", flush, i, got, want)
 					}
 				}
-				if err := f.view(func(v *view) error {
+				if err := f.read(func(v *readTx) error {
 					for _, r := range v.disk.runs.Runs {
 						tiers[r.Tier], blocks = true, max(blocks, r.Blocks)
 					}
@@ -185,7 +185,7 @@ func TestHashesThatMeet(t *testing.T) {
 		return putRun(runs.IDs, append([][2][]byte{{idEntry{0, 1}.key(), nil}, {idEntry{0, 2}.key(), nil}, {idEntry{0, 300}.key(), nil}}, IDsOf(map[string]uint64{"a1": 1})...)...)(tx)
 	})
 	var got []uint64
-	err := f.view(func(v *view) error {
+	err := f.read(func(v *readTx) error {
 		return v.disk.candidates(0, func(p uint64) (bool, error) {
 			got = append(got, p)
 			return true, nil

@@ -115,13 +115,13 @@ func happenedAt(position uint64, value []byte) (int64, error) {
 // times is the time index as a readTx sees it. Positions below from are not indexed, and are found by
 // binary search. Positions above to are in memory, and are all scanned.
 type times struct {
-	v        *view
+	v        *readTx
 	since    int64        // the time that is asked for, Unix microseconds
 	from, to uint64       // the indexed positions
 	bucket   *bolt.Bucket // holds the index
 }
 
-func (v *view) times(since int64) (*times, error) {
+func (v *readTx) times(since int64) (*times, error) {
 	t := &times{v: v, since: since, bucket: v.disk.tx.Bucket(bucketTimes)}
 	var err error
 	if t.from, t.to, err = noted(v.disk.tx); err != nil {
@@ -222,7 +222,7 @@ const sincePieces = 64
 
 // readSince reads a page of events that happened at q.Since or later: piece by piece, where such
 // events may be. q's Limit and MaxBytes count down to what the page still takes.
-func (v *view) readSince(q AllQuery) (page AllPage, err error) {
+func (v *readTx) readSince(q AllQuery) (page AllPage, err error) {
 	t, err := v.times(*q.Since)
 	if err != nil {
 		return page, err
@@ -259,7 +259,7 @@ func (v *view) readSince(q AllQuery) (page AllPage, err error) {
 // sinceLeaders returns the first position in [low, high) of an event that a leader accepted at or after the
 // time, or high if there is none. Events from a leader with a fast clock are found only if it led for long
 // enough.
-func (v *view) sinceLeaders(time int64, low, high uint64) (uint64, error) {
+func (v *readTx) sinceLeaders(time int64, low, high uint64) (uint64, error) {
 	late := func(position uint64) (bool, error) {
 		value, err := v.record(position)
 		if err != nil {
@@ -300,7 +300,7 @@ func (v *view) sinceLeaders(time int64, low, high uint64) (uint64, error) {
 
 // firstSince returns the version at which to start looking for events that happened at or after q.Since.
 // There is no such event between first (or the start of the page) and that version.
-func (v *view) firstSince(h *head, q *StreamQuery, first uint64) (uint64, error) {
+func (v *readTx) firstSince(h *head, q *StreamQuery, first uint64) (uint64, error) {
 	t, err := v.times(*q.Since)
 	if err != nil {
 		return 0, err
@@ -325,7 +325,7 @@ func (v *view) firstSince(h *head, q *StreamQuery, first uint64) (uint64, error)
 }
 
 // sinceVersion returns the first version of the stream that is at or after the position.
-func (v *view) sinceVersion(h *head, position uint64) (uint64, error) {
+func (v *readTx) sinceVersion(h *head, position uint64) (uint64, error) {
 	begin, end := uint64(0), h.count
 	for begin < end {
 		middle := begin + (end-begin)/2

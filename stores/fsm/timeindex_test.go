@@ -43,7 +43,7 @@ func TestSince(t *testing.T) {
 	since := testTime + (n-400)*second
 	look := func(what string, first uint64, want int) {
 		t.Helper()
-		if err := f.view(func(v *view) error {
+		if err := f.read(func(v *readTx) error {
 			is, err := v.times(since)
 			if err != nil {
 				return err

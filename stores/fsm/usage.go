@@ -29,11 +29,11 @@ func (f *FSM) used(tx *bolt.Tx) int64 {
 // StreamCount returns how many streams there are, and how many of the names are not among them, in
 // one state.
 func (f *FSM) StreamCount(names []string) (streams uint64, missing int, err error) {
-	err = f.viewWith(func(o overlaid) {
+	err = f.readWith(func(o overlaid) {
 		for _, name := range names {
 			o.add(name, f.active, f.frozen)
 		}
-	}, func(v *view, o overlaid) error {
+	}, func(v *readTx, o overlaid) error {
 		streams = v.st.streams
 		for _, name := range names {
 			if _, known := o[name]; known {

@@ -23,7 +23,7 @@ import (
 // same entries have the same digest.
 func (f *FSM) Hash() ([]byte, error) {
 	h := sha256.New()
-	err := f.view(func(v *view) error {
+	err := f.read(func(v *readTx) error {
 		for _, n := range []uint64{f.cfg.Store, f.cfg.Incarnation, v.st.applied, v.st.term, v.st.position, v.st.streams, v.st.kinds, v.st.keys, v.st.trimmed} {
 			h.Write(u64(n))
 		}
@@ -53,7 +53,7 @@ func (f *FSM) Hash() ([]byte, error) {
 // 0, and the same on all replicas that have applied the same entry.
 func (f *FSM) Digest(ctx context.Context) (applied uint64, sum uint32, err error) {
 	h, stop := sha256.New(), f.interrupted(ctx)
-	err = f.view(func(v *view) error {
+	err = f.read(func(v *readTx) error {
 		applied = v.st.applied
 		h.Write(u64(v.st.position))
 		return v.hashRest(h, stop)
@@ -62,7 +62,7 @@ func (f *FSM) Digest(ctx context.Context) (applied uint64, sum uint32, err error
 }
 
 // hashRest adds the names of streams, and every key and value.
-func (v *view) hashRest(h hash.Hash, stop func() error) error {
+func (v *readTx) hashRest(h hash.Hash, stop func() error) error {
 	for number := uint64(1); number <= v.st.streams; number++ {
 		name, err := v.name(number)
 		if err = cmp.Or(err, stop()); err != nil {
@@ -217,7 +217,7 @@ func (d *disk) verify(stop func() error) error {
 	}
 	for _, step := range []func() error{
 		func() error { return d.verifyStreams(heads, stop) },
-		func() error { return (&view{st: d.st, disk: d}).verifyGone(heads) },
+		func() error { return (&readTx{st: d.st, disk: d}).verifyGone(heads) },
 		func() error { return d.verifyTerms(stop) },
 		d.verifyTimes, d.verifyKeys, d.verifySeals,
 		func() error { return d.verifyRuns(heads, stop) },
@@ -262,7 +262,7 @@ func (d *disk) verifyEvents(stop func() error) ([]head, error) {
 		if parseU64(k) != position {
 			return fmt.Errorf("%w: events: wanted position %d, found %d", ErrDamaged, position, parseU64(k))
 		}
-		rec, front, err := decodeWhole(position, value)
+		rec, front, err := decodeWithFront(position, value)
 		if err != nil {
 			return err
 		}

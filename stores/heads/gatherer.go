@@ -145,7 +145,7 @@ func (g *Gatherer) gather(strict bool) Gathered {
 // voters returns the other voters, and passes them to the table.
 func (g *Gatherer) voters() (up, down []string) {
 	up, down = g.cfg.Voters()
-	g.cfg.Table.hear(up, down)
+	g.cfg.Table.setVoters(up, down)
 	return up, down
 }
 

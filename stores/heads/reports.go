@@ -108,11 +108,11 @@ func (t *Table) take(id string, after Mark, p Page) bool {
 		o = new(origin)
 		t.origins[id] = o
 	}
-	whole, known := after.Table != p.Next.Table, o.mark.Table == p.Next.Table
+	fromStart, known := after.Table != p.Next.Table, o.mark.Table == p.Next.Table
 	switch {
 	case known && p.Next.Change < o.mark.Change:
 		return true
-	case !whole && (!known || after.Change > o.mark.Change):
+	case !fromStart && (!known || after.Change > o.mark.Change):
 		return false
 	}
 	o.mark, o.restarted = p.Next, o.restarted || !known && o.mark.Table != 0
@@ -133,7 +133,7 @@ func (t *Table) take(id string, after Mark, p Page) bool {
 }
 
 // setVoters records which other voters exist, and which of them are up.
-func (t *Table) hear(up, down []string) {
+func (t *Table) setVoters(up, down []string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for id, o := range t.origins {

@@ -123,11 +123,11 @@ func Await(begin func(done Done) *api.Error) (reply any, err *api.Error) {
 // Only after api.ErrOutcomeUnknown may the append still take effect. To find out, try the same
 // Append again, here or at another leader.
 func (s *writer) Begin(a *Append, done func(reply any, err *api.Error)) *api.Error {
-	view := s.Leadership()
+	leadership := s.Leadership()
 	if err := s.writable(); err != nil {
 		return err
 	}
-	p, err := s.prepare(view, a, done)
+	p, err := s.prepare(leadership, a, done)
 	if p != nil {
 		s.batcher.add(p)
 	}
@@ -141,16 +141,16 @@ func (s *writer) Begin(a *Append, done func(reply any, err *api.Error)) *api.Err
 // An error means that no append was begun. Otherwise done is called once for each append, with its index,
 // possibly before BeginAll returns.
 func (s *writer) BeginAll(appends []*Append, done func(i int, reply any, err *api.Error)) *api.Error {
-	view := s.Leadership()
-	if view.Role != raftnode.Serving {
-		return s.NotLeader(view)
+	leadership := s.Leadership()
+	if leadership.Role != raftnode.Serving {
+		return s.NotLeader(leadership)
 	}
 	if err := s.writable(); err != nil {
 		return err
 	}
 	ready := make([]*pending, 0, len(appends))
 	for i, a := range appends {
-		p, err := s.prepare(view, a, func(reply any, err *api.Error) { done(i, reply, err) })
+		p, err := s.prepare(leadership, a, func(reply any, err *api.Error) { done(i, reply, err) })
 		if err != nil {
 			done(i, nil, err)
 		}
@@ -164,7 +164,7 @@ func (s *writer) BeginAll(appends []*Append, done func(i int, reply any, err *ap
 
 // prepare returns the pending append for the batcher. If the append is refused, it returns nil, and either
 // returns the reason or passes it to done.
-func (s *writer) prepare(view raftnode.Leadership, a *Append, done Done) (*pending, *api.Error) {
+func (s *writer) prepare(leadership raftnode.Leadership, a *Append, done Done) (*pending, *api.Error) {
 	if err := a.checkTimes(s.host.Stamp); err != nil {
 		return nil, err
 	}
@@ -184,7 +184,7 @@ func (s *writer) prepare(view raftnode.Leadership, a *Append, done Done) (*pendi
 	release, err := s.admit(a, bytes)
 	if err != nil {
 		s.host.Space.ongoing.Add(-bytes)
-		return nil, s.Refuse(view, err, done)
+		return nil, s.Refuse(leadership, err, done)
 	}
 	done = after(func() { s.host.Space.ongoing.Add(-bytes) }, after(release, done))
 	return &pending{body: body, stream: cmd.Stream, lists: a.Stream == "", done: done, came: a.Came}, nil

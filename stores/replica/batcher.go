@@ -26,18 +26,18 @@ type batcher struct {
 	propose func(entry []byte) (proposal, error) // keeps the order of calls
 	now     func() uint64                        // returns the group's term
 
-	mu       sync.Mutex // guards what follows
-	turn     *sync.Cond // uses mu; signalled when an entry is answered or a goroutine ends
-	waiting  []*pending
-	size     int // of the commands that wait, in bytes
-	inflight int
-	running  int    // goroutines that have an entry to answer
-	proposed uint64 // entries so far
-	answered uint64 // entries answered so far, in order
-	term     uint64 // the term in which the waiting and in-flight appends arrived
-	refusing bool   // an entry was refused; appends that arrive before it is answered are refused too
-	telling  int    // calls of refuseAll that have not finished yet
-	paused   bool   // nothing is proposed, see pause
+	mu              sync.Mutex // guards what follows
+	turn            *sync.Cond // uses mu; signalled when an entry is answered or a goroutine ends
+	waiting         []*pending
+	size            int // of the commands that wait, in bytes
+	inflight        int
+	running         int    // goroutines that have an entry to answer
+	proposed        uint64 // entries so far
+	answered        uint64 // entries answered so far, in order
+	term            uint64 // the term in which the waiting and in-flight appends arrived
+	refusing        bool   // an entry was refused; appends that arrive before it is answered are refused too
+	pendingRefusals int    // calls of refuseAll that have not finished yet
+	paused          bool   // nothing is proposed, see pause
 }
 
 func newBatcher(s *writer, propose func(entry []byte) (proposal, error)) *batcher {
@@ -83,8 +83,8 @@ func (b *batcher) add(ps ...*pending) {
 	if b.idleLocked() {
 		b.term = term
 	} else if b.refusing || term != b.term {
-		b.telling++
-		go b.tell(ps) // in a goroutine, since the caller may hold a lock that done needs; it ends with the call
+		b.pendingRefusals++
+		go b.refuseAll(ps) // in a goroutine, since the caller may hold a lock that done needs; it ends with the call
 		return
 	}
 	for _, p := range ps {
@@ -96,13 +96,13 @@ func (b *batcher) add(ps ...*pending) {
 }
 
 // refuseAll refuses the appends. Until it finishes, no later append is accepted.
-func (b *batcher) tell(refused []*pending) {
+func (b *batcher) refuseAll(refused []*pending) {
 	for _, p := range refused {
 		p.done(nil, b.refused())
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.telling--
+	b.pendingRefusals--
 	b.restLocked()
 }
 
@@ -124,7 +124,7 @@ func (b *batcher) startLocked(now timing.Moment) {
 
 // idleLocked reports whether every append is answered.
 func (b *batcher) idleLocked() bool {
-	return len(b.waiting) == 0 && b.answered == b.proposed && b.telling == 0
+	return len(b.waiting) == 0 && b.answered == b.proposed && b.pendingRefusals == 0
 }
 
 func (b *batcher) refused() *api.Error {

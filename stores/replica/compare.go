@@ -93,7 +93,7 @@ func (d *doubts) begin(p raftnode.Place) {
 		return
 	}
 	d.running = d.store.checks.start(func() { // ends with an answer, or when the replica closes
-		d.store.note(func(f *Finding) { f.Doubt, f.Place = true, p })
+		d.store.updateFinding(func(f *Finding) { f.Doubt, f.Place = true, p })
 		for !d.resolve(p) && watch.Pause(d.store.life, doubtAgain) == nil {
 		}
 		d.mu.Lock()
@@ -112,7 +112,7 @@ func (d *doubts) resolve(p raftnode.Place) bool {
 	case s.IsClosing():
 		return true
 	case verdict == raftnode.Sound:
-		s.note(func(f *Finding) { f.Doubt, f.Place = false, raftnode.Place{} })
+		s.updateFinding(func(f *Finding) { f.Doubt, f.Place = false, raftnode.Place{} })
 		return true
 	// it cannot be read at the moment, for example because too many files are open
 	case damage != nil && !errors.Is(damage, fsm.ErrDamaged):

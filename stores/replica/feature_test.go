@@ -34,11 +34,11 @@ func TestFeatureWaitsForAllMembers(t *testing.T) {
 		a.Conditions = []api.Condition{{Stream: "never", Version: &none}}
 		return a
 	}
-	refused := func(says string) {
+	refused := func(description string) {
 		t.Helper()
 		_, err := s.Append(guarded("a"))
-		if !errors.Is(err, api.ErrFeature) || !strings.Contains(err.Description, says) || !strings.Contains(err.Description, "n1") || err.Code != 503 {
-			t.Errorf("got %v, want feature_unavailable that says %q", err, says)
+		if !errors.Is(err, api.ErrFeature) || !strings.Contains(err.Description, description) || !strings.Contains(err.Description, "n1") || err.Code != 503 {
+			t.Errorf("got %v, want feature_unavailable that says %q", err, description)
 		}
 		if _, err := s.Append(plain("b")); err != nil {
 			t.Errorf("a plain append: %v", err)

@@ -21,7 +21,7 @@ type finding struct {
 }
 
 // updateFinding changes the replica's Finding, and reports the change to OnFinding.
-func (s *core) note(change func(*Finding)) {
+func (s *core) updateFinding(change func(*Finding)) {
 	s.finding.mu.Lock()
 	defer s.finding.mu.Unlock()
 	before := s.finding.now

@@ -41,7 +41,7 @@ func TestLimits(t *testing.T) {
 		limits         api.Limits
 		beyond, within func() *api.Error
 		want           *api.Error
-		says           string
+		description    string
 	}{
 		{"event bytes", api.Limits{MaxEventBytes: 10}, func() *api.Error { return appendTo(s, "a", "", 11) }, func() *api.Error { return appendTo(s, "a", "", 10) }, api.ErrTooLarge, "max_event_bytes of store orders is 10"},
 		{"append bytes", api.Limits{MaxAppendBytes: 5}, three, func() *api.Error { return appendTo(s, "a", "", 5) }, api.ErrTooLarge, "max_append_bytes of store orders is 5"},
@@ -52,8 +52,8 @@ func TestLimits(t *testing.T) {
 		s.SetLimits(row.limits)
 		before, _ := s.Info(t.Context(), api.InfoRequest{})
 		err := row.beyond()
-		if !errors.Is(err, row.want) || !strings.Contains(err.Description, row.says) || !strings.Contains(err.Description, "nothing was written") || err.Retryable() {
-			t.Errorf("%s: beyond: got %v, want %s that says %q", row.name, err, row.want.Name, row.says)
+		if !errors.Is(err, row.want) || !strings.Contains(err.Description, row.description) || !strings.Contains(err.Description, "nothing was written") || err.Retryable() {
+			t.Errorf("%s: beyond: got %v, want %s that says %q", row.name, err, row.want.Name, row.description)
 		}
 		if after, _ := s.Info(t.Context(), api.InfoRequest{}); after.Events != before.Events || after.Limits != row.limits {
 			t.Errorf("%s: there were %d events and are %d; limits %+v", row.name, before.Events, after.Events, after.Limits)

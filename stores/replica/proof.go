@@ -31,15 +31,15 @@ func (s *core) Prove(ctx context.Context, term uint64) *api.Error {
 // leadership from Leadership. Another leader may have taken over while this process was paused. So unless
 // the refusal only asks for a retry, it is passed to done after leadership is proven. If the proof fails,
 // done receives an error that this replica does not lead, and the write can be retried at the leader.
-func (s *core) Refuse(view raftnode.Leadership, refusal *api.Error, done Done) *api.Error {
+func (s *core) Refuse(leadership raftnode.Leadership, refusal *api.Error, done Done) *api.Error {
 	if refusal.Retryable() {
 		return refusal
 	}
-	if view.Role != raftnode.Serving {
-		return s.NotLeader(view)
+	if leadership.Role != raftnode.Serving {
+		return s.NotLeader(leadership)
 	}
 	go func() { // ends after proofTimeout at the latest, and when the group closes
-		if err := s.Prove(context.Background(), view.Term); err != nil {
+		if err := s.Prove(context.Background(), leadership.Term); err != nil {
 			refusal = err
 		}
 		done(nil, refusal)

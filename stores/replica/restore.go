@@ -43,9 +43,9 @@ func (s *writer) Restore(r api.RestoreRequest, done Done) *api.Error {
 		return err
 	}
 	if c.Op != fsm.RestoreEnd {
-		view := s.Leadership()
+		leadership := s.Leadership()
 		if err := s.tooShort(0); err != nil {
-			return s.Refuse(view, err, done)
+			return s.Refuse(leadership, err, done)
 		}
 	}
 	return s.Change(c, func(value any) any {

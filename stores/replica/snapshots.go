@@ -21,9 +21,9 @@ func (s *writer) PutSnapshot(stream string, r api.SnapshotPutRequest, done Done)
 	if r.Data != nil {
 		c.Data, c.JSON = api.CompactJSON(r.Data), true
 	}
-	view := s.Leadership()
+	leadership := s.Leadership()
 	if err := s.admitSnapshot(c); err != nil {
-		return s.Refuse(view, err, done)
+		return s.Refuse(leadership, err, done)
 	}
 	return s.Change(c, func(value any) any {
 		v := value.(fsm.SnapshotResult)

@@ -107,16 +107,16 @@ func (s *Space) Used() float64 {
 
 // Now returns the disk as it will be when what was accepted is written. It is measured again after a
 // while, or when a part of the reserve may be gone.
-func (s *Space) Now() Disk { return s.beside(0) }
+func (s *Space) Now() Disk { return s.excluding(0) }
 
 // excluding is like Now, but does not count the given number of bytes that are in flight.
-func (s *Space) beside(bytes int64) Disk {
+func (s *Space) excluding(bytes int64) Disk {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.besideLocked(bytes)
+	return s.excludingLocked(bytes)
 }
 
-func (s *Space) besideLocked(bytes int64) Disk {
+func (s *Space) excludingLocked(bytes int64) Disk {
 	if !s.measuring && (time.Since(s.at) >= measureEvery || s.taken.Load() > int64(s.reserveLocked()/16)) {
 		s.measuring = true
 		s.taken.Store(0)
@@ -191,7 +191,7 @@ func (s *Space) Receive(bytes, others uint64) (done func(), needs uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.at = time.Time{}
-	d := s.besideLocked(0)
+	d := s.excludingLocked(0)
 	if needs = bytes + others + s.coming + d.Reserve; s.total > 0 && d.Free < needs {
 		return nil, needs
 	}
@@ -281,28 +281,28 @@ func (s *writer) tooShort(bytes int64) *api.Error {
 	if s.Name() == api.ConfigStore {
 		return nil
 	}
-	v, says := s.judgeDisks(bytes, s.host.Disk)
+	v, description := s.judgeDisks(bytes, s.host.Disk)
 	if v == refused {
-		s.host.Space.recheck(func(ask func(string) Disk) { v, says = s.judgeDisks(bytes, ask) })
+		s.host.Space.recheck(func(ask func(string) Disk) { v, description = s.judgeDisks(bytes, ask) })
 	}
 	switch v {
 	case grows:
 		return nil
 	case moves: // with this error the write waits in its place for the next leader
 		s.host.Space.pressed.Notify()
-		return api.ErrNoLeader.With("%s; another node is about to lead store %s; nothing was written; retry", says, s.Name())
+		return api.ErrNoLeader.With("%s; another node is about to lead store %s; nothing was written; retry", description, s.Name())
 	}
 	if s.batcher.busy() { // an earlier attempt of this append may be in flight
-		e := api.ErrRateLimited.With("%s, and writes to store %s are under way; nothing was written; ask again to learn whether it takes more", says, s.Name())
+		e := api.ErrRateLimited.With("%s, and writes to store %s are under way; nothing was written; ask again to learn whether it takes more", description, s.Name())
 		e.RetryAfterMS = 10
 		return e
 	}
-	return api.ErrStoreFull.With("%s; nothing was written; free space on the full disk: delete events or stores, or enlarge it (see docs/failures.md#a-full-disk); store %s then continues automatically", says, s.Name())
+	return api.ErrStoreFull.With("%s; nothing was written; free space on the full disk: delete events or stores, or enlarge it (see docs/failures.md#a-full-disk); store %s then continues automatically", description, s.Name())
 }
 
 // judgeDisks applies judge to the disks of the store's voters, and describes one that is short.
-func (s *writer) judgeDisks(bytes int64, diskOf func(serverID string) Disk) (v verdict, says string) {
-	own := s.host.Space.beside(bytes)
+func (s *writer) judgeDisks(bytes int64, diskOf func(serverID string) Disk) (v verdict, description string) {
+	own := s.host.Space.excluding(bytes)
 	others := make([]Disk, 0, api.MaxNodes)
 	short, node := own, s.self // the disk to name in the description
 	var down string
@@ -324,8 +324,8 @@ func (s *writer) judgeDisks(bytes int64, diskOf func(serverID string) Disk) (v v
 	if !short.Short() {
 		return grows, ""
 	}
-	if says = short.Describe(raftnode.ServerName(node)); down != "" {
-		says += "; node " + raftnode.ServerName(down) + " is down"
+	if description = short.Describe(raftnode.ServerName(node)); down != "" {
+		description += "; node " + raftnode.ServerName(down) + " is down"
 	}
-	return judge(own, others), says
+	return judge(own, others), description
 }

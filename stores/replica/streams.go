@@ -42,9 +42,9 @@ func (s *writer) PutStreamMetadata(stream string, r api.StreamMetadataRequest, d
 		Op: fsm.StreamMetadata, Stream: stream, Expected: orAny(r.ExpectedVersion), MaxAge: r.MaxAge, MaxCount: r.MaxCount, Custom: api.CompactJSON(r.Custom),
 	}
 	if len(c.Custom) > 0 {
-		view := s.Leadership()
+		leadership := s.Leadership()
 		if err := s.admitMetadata(c); err != nil {
-			return s.Refuse(view, err, done)
+			return s.Refuse(leadership, err, done)
 		}
 	}
 	return s.changeStream(c, done)
@@ -120,9 +120,9 @@ func (s *writer) AckErased(name string, r api.ErasedAckRequest, done Done) *api.
 	if err := api.CheckSubscriptionName(name); err != nil {
 		return err
 	}
-	view := s.Leadership()
+	leadership := s.Leadership()
 	if last := s.Machine.Gone().Erasures; r.UpTo > last || r.Incarnation != 0 && r.Incarnation != s.spec.Incarnation {
-		return s.Refuse(view, api.ErrBadRequest.With("store %s is incarnation %d and has %d erasures; give up_to the number of one that read.erased lists, or 0", s.Name(), s.spec.Incarnation, last), done)
+		return s.Refuse(leadership, api.ErrBadRequest.With("store %s is incarnation %d and has %d erasures; give up_to the number of one that read.erased lists, or 0", s.Name(), s.spec.Incarnation, last), done)
 	}
 	return s.Change(&fsm.ErasedAck{Name: name, UpTo: r.UpTo}, func(upTo any) any {
 		return &api.ErasedAckResponse{Reply: api.Reply{Type: api.TypeErasedAck}, Store: s.Name(), UpTo: upTo.(uint64)}

@@ -75,7 +75,7 @@ func (s *core) SetAside(reason error) {
 	s.damaged.Do(func() {
 		s.damage.Store(&reason)
 		s.Log.Error("a replica is damaged and set aside", "error", reason)
-		s.note(func(f *Finding) { f.Damage = true })
+		s.updateFinding(func(f *Finding) { f.Damage = true })
 		if err := os.WriteFile(filepath.Join(s.cfg.Dir, DamagedFile), []byte(reason.Error()), 0o640); err != nil {
 			s.Log.Error("the damage is not written down", "error", err)
 		}
@@ -147,7 +147,7 @@ func (e *examiner) next() bool {
 // examine returns when the replica is sound or set aside, or ctx is done.
 func (e *examiner) examine(ctx context.Context) {
 	s := e.store
-	s.note(func(f *Finding) { f.Damage = true })
+	s.updateFinding(func(f *Finding) { f.Damage = true })
 	if damaged, _ := s.Machine.DamagedEvents(ctx, 0, FewEvents+1); len(damaged) <= FewEvents {
 		e.patch(ctx, damaged)
 	}
@@ -155,7 +155,7 @@ func (e *examiner) examine(ctx context.Context) {
 		began := time.Now()
 		err := s.Group.Verify(ctx)
 		if err == nil {
-			s.note(func(f *Finding) { f.Damage = s.Damage() != nil })
+			s.updateFinding(func(f *Finding) { f.Damage = s.Damage() != nil })
 			return
 		}
 		if errors.Is(err, fsm.ErrDamaged) { // else it cannot be read at the moment

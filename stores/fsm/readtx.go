@@ -11,7 +11,7 @@ import (
 // layer, but never anything newer: all three are taken under mu, and a layer is dropped under mu after the
 // commit that wrote it. Where they overlap they agree, and everything is looked up by position, number or
 // name, in the upper layer first. So nothing is missed or seen twice.
-type view struct {
+type readTx struct {
 	st    state
 	upper layer
 	lower layer
@@ -23,14 +23,14 @@ type view struct {
 
 // diskEnd returns the last position that is looked up on disk, and lowerEnd the last one in the lower
 // memtable. Later events are in the upper memtable.
-func (v *view) diskEnd() uint64 {
+func (v *readTx) diskEnd() uint64 {
 	if v.lowerTags != nil {
 		return v.lower.base.position
 	}
 	return v.lowerEnd()
 }
 
-func (v *view) lowerEnd() uint64 {
+func (v *readTx) lowerEnd() uint64 {
 	if v.upperTags != nil {
 		return v.upper.base.position
 	}
@@ -38,7 +38,7 @@ func (v *view) lowerEnd() uint64 {
 }
 
 // record returns the record of the event at the position, which must not be above st.position.
-func (v *view) record(position uint64) ([]byte, error) {
+func (v *readTx) record(position uint64) ([]byte, error) {
 	if rec := v.upper.record(position); rec != nil {
 		return rec, nil
 	}
@@ -48,7 +48,7 @@ func (v *view) record(position uint64) ([]byte, error) {
 	return v.disk.record(position)
 }
 
-func (v *view) front(position uint64) (front, error) {
+func (v *readTx) front(position uint64) (front, error) {
 	rec, err := v.record(position)
 	if err != nil {
 		return front{}, err
@@ -57,7 +57,7 @@ func (v *view) front(position uint64) (front, error) {
 }
 
 // name returns the name of a stream number.
-func (v *view) name(number uint64) (string, error) {
+func (v *readTx) name(number uint64) (string, error) {
 	if name, ok := v.upper.name(number); ok {
 		return name, nil
 	}
@@ -80,14 +80,14 @@ func (o overlaid) add(name string, of ...*memtable) {
 }
 
 // read runs fn on a consistent state that includes everything applied so far.
-func (f *FSM) view(fn func(v *view) error) error {
-	return f.viewWith(nil, func(v *view, _ overlaid) error { return fn(v) })
+func (f *FSM) read(fn func(v *readTx) error) error {
+	return f.readWith(nil, func(v *readTx, _ overlaid) error { return fn(v) })
 }
 
 // readWithHead runs fn on a consistent state and the stream's head in that state. The head's count is 0 if
 // the stream does not exist.
-func (f *FSM) viewStream(name string, fn func(v *view, h head) error) error {
-	return f.viewWith(func(o overlaid) { o.add(name, f.active, f.frozen) }, func(v *view, o overlaid) error {
+func (f *FSM) readWithHead(name string, fn func(v *readTx, h head) error) error {
+	return f.readWith(func(o overlaid) { o.add(name, f.active, f.frozen) }, func(v *readTx, o overlaid) error {
 		h, ok := o[name]
 		if !ok {
 			var err error
@@ -101,8 +101,8 @@ func (f *FSM) viewStream(name string, fn func(v *view, h head) error) error {
 
 // readWithHeads runs fn on a consistent state and the memtables' heads of the streams whose names begin
 // with prefix and are greater than after.
-func (f *FSM) viewStreams(prefix, after string, fn func(v *view, o overlaid) error) error {
-	return f.viewWith(func(o overlaid) {
+func (f *FSM) readWithHeads(prefix, after string, fn func(v *readTx, o overlaid) error) error {
+	return f.readWith(func(o overlaid) {
 		for _, l := range []*memtable{f.active, f.frozen} {
 			if l == nil {
 				continue
@@ -118,18 +118,18 @@ func (f *FSM) viewStreams(prefix, after string, fn func(v *view, o overlaid) err
 
 // readWith runs fn on a consistent state. grab is called with mu held, to copy the heads that fn needs from
 // the memtables.
-func (f *FSM) viewWith(grab func(overlaid), fn func(*view, overlaid) error) error {
+func (f *FSM) readWith(grab func(overlaid), fn func(*readTx, overlaid) error) error {
 	release, err := f.acquire()
 	if err != nil {
 		return err
 	}
 	defer release()
-	return f.viewOpen(grab, fn)
+	return f.readAcquired(grab, fn)
 }
 
 // readAcquired is readWith for a caller that has already acquired the file.
-func (f *FSM) viewOpen(grab func(overlaid), fn func(*view, overlaid) error) error {
-	var v view
+func (f *FSM) readAcquired(grab func(overlaid), fn func(*readTx, overlaid) error) error {
+	var v readTx
 	o := make(overlaid)
 	f.mu.RLock()
 	v.st = f.state
@@ -153,8 +153,8 @@ func (f *FSM) viewOpen(grab func(overlaid), fn func(*view, overlaid) error) erro
 		if v.disk, err = openDisk(tx); err != nil {
 			return err
 		}
-		if f.hookView != nil {
-			f.hookView()
+		if f.hookRead != nil {
+			f.hookRead()
 		}
 		return fn(&v, o)
 	})
@@ -166,7 +166,7 @@ func (f *FSM) viewOpen(grab func(overlaid), fn func(*view, overlaid) error) erro
 //
 // A read may also have a filter. Events that it does not select are skipped like deleted events.
 type visibility struct {
-	v     *view
+	v     *readTx
 	now   int64 // Unix microseconds; if 0, no event counts as expired
 	name  func(*record) (string, error)
 	known map[uint64]streamState // cached states by stream number, without custom
@@ -178,7 +178,7 @@ type visibility struct {
 // passOver is the most hidden events that a page skips. The page then ends early, and reports how far it scanned.
 const passOver = 20_000
 
-func (v *view) visibility(now int64, name func(*record) (string, error)) *visibility {
+func (v *readTx) visibility(now int64, name func(*record) (string, error)) *visibility {
 	return &visibility{v: v, now: now, name: name, left: passOver}
 }
 
