@@ -13,7 +13,8 @@ import (
 // Aggregate snapshots. A snapshot is the state that a client built from a stream's events up to a version,
 // stored so that the client need not read them all again. The command:
 //
-//	snapshot  op (1) · stream (text) · version (uvarint) · time (varint, Unix µs) · keep (uvarint) · flags (1) · type (text) · metadata (bytes) · data (bytes)
+//	snapshot  op (1) · stream (text) · version (uvarint) · time (varint, Unix µs) · keep (uvarint) ·
+//	          flags (1) · type (text) · metadata (bytes) · data (bytes)
 //
 // and the key, which has ^version so that the newest snapshot comes first:
 //

@@ -197,7 +197,8 @@ func (a *applier) disk() (*disk, error) {
 		if err != nil {
 			return nil, err
 		}
-		err = guard(func() (err error) { a.f.reader, err = openDisk(tx); return err }) // the transaction must end even if the file cannot be read
+		// the transaction must end even if the file cannot be read
+		err = guard(func() (err error) { a.f.reader, err = openDisk(tx); return err })
 		if err != nil {
 			a.f.reader = nil
 			return nil, errors.Join(err, tx.Rollback())

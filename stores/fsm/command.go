@@ -14,11 +14,12 @@ import (
 //
 //	entry    formatVersion (1) · count (uvarint) · count × command
 //	command  kind (1) · length (uvarint) · body (length bytes)
-//	append   time (varint, Unix µs) · expected (varint) · stream (text) · events (uvarint) · event…     kind 1
-//	several  see multistream.go                                                                             kind 2
-//	others   see change.go                                                                              kinds from 3 on
-//	origin   one of the others whose events carry a source or time, see origin.go                                      kind 7
-//	event    flags (1: 1 = JSON, 2 = has data; others see origin.go) · id (text) · type (text) · data (bytes) · metadata (bytes) · tags (uvarint) · tag (text)…
+//	append   kind 1: time (varint, Unix µs) · expected (varint) · stream (text) · events (uvarint) · event…
+//	several  kind 2: see multistream.go
+//	others   kinds from 3 on: see change.go
+//	origin   kind 7: one of the others whose events carry a source or time, see origin.go
+//	event    flags (1: 1 = JSON, 2 = has data; others see origin.go) · id (text) · type (text) ·
+//	         data (bytes) · metadata (bytes) · tags (uvarint) · tag (text)…
 //
 // text and bytes are a uvarint length and that many bytes. A reader that does not know the format version
 // or a kind returns api.ErrUnknownFormat and changes nothing; the length lets later versions add kinds.

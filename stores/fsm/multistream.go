@@ -10,7 +10,8 @@ import (
 
 // An append over several streams, or with conditions:
 //
-//	several    time (varint, Unix µs) · expected (varint) · streams (uvarint) · stream (text)… · events (uvarint) · numbered… · conditions (uvarint) · condition…
+//	several    time (varint, Unix µs) · expected (varint) · streams (uvarint) · stream (text)… ·
+//	           events (uvarint) · numbered… · conditions (uvarint) · condition…
 //	numbered   stream (uvarint: its place in the list, from 0) · event as in command.go
 //	condition  1 · stream (text) · version (varint)
 //	           2 · after (uvarint) · items (uvarint) · item…; no items: every event

@@ -49,7 +49,8 @@ var ErrPanic = fmt.Errorf("%w: panic", ErrDamaged)
 //
 //	CRC32C (4) over position and the rest · front · time (varint, Unix µs) · event as in command.go
 //	       or, of an event that was scavenged, a stub: see below
-//	front  stream number (uvarint) · version (uvarint) · how far back each of its pointers leads, in positions (uvarint each), see backpointers.go
+//	front  stream number (uvarint) · version (uvarint) ·
+//	       how far back each of its pointers leads, in positions (uvarint each), see backpointers.go
 //
 // The position is the key, and the stream's name is stored once, in the bucket names. A record is the same
 // on every replica.
@@ -200,7 +201,8 @@ func parseU64(b []byte) uint64 {
 // other events (front), the id that makes retries safe, and the hash of type and data that a retry is
 // compared with (sum):
 //
-//	stub   CRC32C (4) as of a record · front · time (varint) · flagStub (1) · id (text) · sum (8) · of an event that is identified by its source too: sum of that (16)
+//	stub   CRC32C (4) as of a record · front · time (varint) · flagStub (1) · id (text) · sum (8) ·
+//	       of an event that is identified by its source too: sum of that (16)
 //
 // A stub is derived from the record alone, so replicas can be compared whether they have the record or its stub.
 const flagStub = 4

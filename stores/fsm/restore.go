@@ -14,7 +14,8 @@ import (
 // and ends when their counts and digests match. In between, the store accepts no other writes and refuses
 // reads, so a partly restored store is never mistaken for a complete one. The command:
 //
-//	restore  op (1) · restore (text) · page (bytes) · events (uvarint) · keys (uvarint) · digest of events (32) · digest of keys (32)
+//	restore  op (1) · restore (text) · page (bytes) · events (uvarint) · keys (uvarint) ·
+//	         digest of events (32) · digest of keys (32)
 //
 // Pages are those of api.BackupEvents and api.BackupKeys. The progress is stored under the key "z":
 //

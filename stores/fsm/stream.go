@@ -11,7 +11,8 @@ import (
 
 // A stream's state records which of its events are deleted, and why. The command:
 //
-//	stream  op (1) · stream (text) · expected (varint) · time (varint, Unix µs) · before (uvarint) · max age (uvarint, s) · max count (uvarint) · custom (bytes)
+//	stream  op (1) · stream (text) · expected (varint) · time (varint, Unix µs) · before (uvarint) ·
+//	        max age (uvarint, s) · max count (uvarint) · custom (bytes)
 //
 // and the value under the stream's key: flags (1: 1 = deleted, 2 = tombstoned) · first (uvarint) ·
 // max age · max count · custom, encoded the same · with flag 4: its erasure (uvarint).

@@ -14,15 +14,16 @@ import (
 // delivered and not yet acknowledged; the state holds what must survive a change of leader. The commands,
 // each after an op byte:
 //
-//	create    name (text) · time (varint, Unix µs) · config (bytes, JSON as the leader encodes it)                        op 1
-//	delete    name                                                                                                       op 2
-//	progress  name · id (uvarint) · time · floor (uvarint) · acked (positions) · attempts (uvarint) · attempt… · parked (uvarint) · park…     op 3
-//	replay    name · positions (none: all)                                                                               op 4
-//	postpone  as progress, and then: postponed (uvarint) · (attempt · due (varint))…     op 5
-//	update    name · changes (bytes, JSON of the request)                                op 6
-//	drop      as replay                                                                  op 7
-//	view      name · time · position (uvarint) · parked (uvarint)                        op 8
-//	erased    name · up to (uvarint)                                                     op 9
+//	create    op 1: name (text) · time (varint, Unix µs) · config (bytes, JSON as the leader encodes it)
+//	delete    op 2: name
+//	progress  op 3: name · id (uvarint) · time · floor (uvarint) · acked (positions) · attempts (uvarint) ·
+//	          attempt… · parked (uvarint) · park…
+//	replay    op 4: name · positions (none: all)
+//	postpone  op 5: as progress, and then: postponed (uvarint) · (attempt · due (varint))…
+//	update    op 6: name · changes (bytes, JSON of the request)
+//	drop      op 7: as replay
+//	view      op 8: name · time · position (uvarint) · parked (uvarint)
+//	erased    op 9: name · up to (uvarint)
 //	attempt   distance from the one before (uvarint) · number of failed deliveries (uvarint)
 //	park      attempt · reason (text)
 //
@@ -30,7 +31,8 @@ import (
 //
 //	u                     the last assigned id (uvarint)
 //	u name                id · time of creation · config
-//	w name                id · floor · events acknowledged so far · parked now · done (positions) · again (positions) · attempts (uvarint) · attempt…
+//	w name                id · floor · events acknowledged so far · parked now · done (positions) ·
+//	                      again (positions) · attempts (uvarint) · attempt…
 //	p name 00 position    attempts (uvarint) · time (varint) · reason (text)
 //
 // Every new subscription gets a unique id, so that commands meant for an earlier subscription of the same

@@ -250,7 +250,8 @@ func (v *readTx) readSince(q AllQuery) (page AllPage, err error) {
 			q.MaxBytes -= len(e.Data) + len(e.DataBase64) + len(e.Metadata) + 100
 		}
 		page.Events, page.Next = append(page.Events, part.Events...), part.Next
-		if q.Backward && part.Next > piece.low || !q.Backward && part.Next < piece.UpTo { // the page ends inside the piece
+		// the page ends inside the piece
+		if q.Backward && part.Next > piece.low || !q.Backward && part.Next < piece.UpTo {
 			return page, nil
 		}
 	}

@@ -47,7 +47,8 @@ func (s *writer) admitSnapshot(c *fsm.SnapshotChange) *api.Error {
 		switch {
 		case err != nil:
 			return s.APIError(err)
-		case c.Version >= state.FirstVersion || state.Deleted || state.Tombstoned: // the last two are refused when it is applied
+		// the last two are refused when it is applied
+		case c.Version >= state.FirstVersion || state.Deleted || state.Tombstoned:
 			return nil
 		}
 		refused = api.ErrWrongVersion.With("the snapshot is of version %d, and of stream %s there are the versions %d to %d: its events are gone; base it on a version that exists", c.Version, c.Stream, state.FirstVersion, state.Version)

@@ -112,7 +112,8 @@ func (e *examiner) begin() {
 	defer e.mu.Unlock()
 	if e.again = true; !e.running {
 		done := e.store.KeepAwake()
-		if e.running = e.store.checks.start(func() { e.run(); done() }); !e.running { // ends when the replica is sound or closed
+		// ends when the replica is sound or closed
+		if e.running = e.store.checks.start(func() { e.run(); done() }); !e.running {
 			done()
 		}
 	}

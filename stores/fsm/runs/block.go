@@ -11,7 +11,8 @@ import (
 // A block is a few KiB of a run's sorted entries, one value in the bucket runs:
 //
 //	key    run (8) · fence: the first key of the block; empty for the run's first block
-//	value  CRC32C (4) over key and the rest · entries (2) · length of end (2) · end · entry… · offset of each entry (2 each)
+//	value  CRC32C (4) over key and the rest · entries (2) · length of end (2) · end · entry… ·
+//	       offset of each entry (2 each)
 //	entry  length of key (uvarint) · key · value (up to the next entry)
 //
 // end is the next block's fence; the last block has none (length 0xFFFF). So a block records which keys it
