@@ -16,7 +16,8 @@ import (
 	"github.com/quorate/quorate/stores/replica"
 )
 
-// Many consumers, writers, and somebody who deletes and creates another subscription: every request is answered once, and every event is acknowledged once.
+// Many consumers, writers, and a client that deletes and creates another subscription: every request is
+// answered once, and every event is acknowledged once.
 func TestConsumersShareAStore(t *testing.T) {
 	s := openLone(t, options{})
 	var a storetest.Answers
@@ -107,10 +108,10 @@ func TestConsumersShareAStore(t *testing.T) {
 	}
 }
 
-// pushed is a Pusher that somebody listens to, or not.
+// pushed is a Pusher with or without a listener.
 type pushed struct {
 	listens atomic.Bool
-	asked   chan struct{} // whether somebody listens
+	asked   chan struct{} // whether a client listens
 	events  chan api.DeliveredEvent
 }
 
@@ -129,7 +130,7 @@ func (p *pushed) Push(_ *replica.Replica, _ string, _ uint64, _ *api.Subscriptio
 	return nil
 }
 
-// Nothing is pushed, and so nothing tried in vain, while nobody listens; and the store can rest meanwhile.
+// Nothing is pushed, and so nothing fails, while no client listens; and the store can rest meanwhile.
 func TestPushWaitsForSomebody(t *testing.T) {
 	t.Parallel()
 	p := &pushed{events: make(chan api.DeliveredEvent, 10), asked: make(chan struct{})}
@@ -164,8 +165,8 @@ func TestPushWaitsForSomebody(t *testing.T) {
 	}
 }
 
-// lateLook has the next worker of a subscription stop when it has looked for the subscription and before it does anything about it, until the test calls goOn.
-func lateLook(s *store) (looked <-chan struct{}, goOn func()) {
+// lateLook has the next worker of a subscription stop when it has looked for the subscription and before it does anything about it, until the test calls proceed.
+func lateLook(s *store) (looked <-chan struct{}, proceed func()) {
 	x, is, on := &s.dispatcher, make(chan struct{}), make(chan struct{})
 	var once sync.Once
 	x.mu.Lock()
@@ -182,7 +183,7 @@ func lateLook(s *store) (looked <-chan struct{}, goOn func()) {
 // A worker that found no subscription refuses what came before it looked. What comes later may come behind the create's answer, and finds the subscription.
 func TestRequestBehindACreateFindsTheSubscription(t *testing.T) {
 	s := openLone(t, options{})
-	looked, goOn := lateLook(s)
+	looked, proceed := lateLook(s)
 	results := make(chan *api.Error, 2)
 	fetch := func() {
 		if err := s.FetchSubscription("mail", api.SubscriptionFetchRequest{Limit: 1}, time.Now(), nil, func(_ any, err *api.Error) { results <- err }); err != nil {
@@ -193,7 +194,7 @@ func TestRequestBehindACreateFindsTheSubscription(t *testing.T) {
 	<-looked
 	createSubscription(t, s, api.SubscriptionConfig{})
 	fetch()
-	goOn()
+	proceed()
 	if err := <-results; !errors.Is(err, api.ErrSubscriptionNotFound) {
 		t.Errorf("the fetch before the create: %v", err)
 	}
@@ -202,7 +203,8 @@ func TestRequestBehindACreateFindsTheSubscription(t *testing.T) {
 	}
 }
 
-// The same of a subscription that pushes: nobody asks for its events, so what has it begin must not be lost. A late acknowledgement of a deleted one of its name has begun the worker.
+// The same of a subscription that pushes: no client asks for its events, so what has it begin must not be
+// lost. A late acknowledgement of a deleted one of its name has begun the worker.
 func TestPushBeginsBehindACreate(t *testing.T) {
 	p := &pushed{events: make(chan api.DeliveredEvent, 10)}
 	p.listens.Store(true)
@@ -210,13 +212,13 @@ func TestPushBeginsBehindACreate(t *testing.T) {
 	if err := appendTo(s, "a", "", 1); err != nil {
 		t.Fatal(err)
 	}
-	looked, goOn := lateLook(s)
+	looked, proceed := lateLook(s)
 	if err := s.AckSubscription("mail", api.SubscriptionAckRequest{Positions: []uint64{1}}, func(any, *api.Error) {}); err != nil {
 		t.Fatal(err)
 	}
 	<-looked
 	createSubscription(t, s, api.SubscriptionConfig{DeliverSubject: "mail", Ack: api.AckNone})
-	goOn()
+	proceed()
 	select {
 	case <-p.events:
 	case <-time.After(time.Minute):
@@ -262,7 +264,7 @@ func TestPushBeginsBehindARestore(t *testing.T) {
 			t.Fatal(r.Step, err)
 		}
 	}
-	looked, goOn := lateLook(s)
+	looked, proceed := lateLook(s)
 	step(api.RestoreRequest{Step: api.RestoreBegin})
 	if err := s.AckSubscription("mail", api.SubscriptionAckRequest{Positions: []uint64{1}}, func(any, *api.Error) {}); err != nil {
 		t.Fatal(err)
@@ -277,7 +279,7 @@ func TestPushBeginsBehindARestore(t *testing.T) {
 		told = len(w.inbox)
 		w.mu.Unlock()
 	}
-	goOn()
+	proceed()
 	select {
 	case <-p.events:
 	case <-time.After(time.Minute):

@@ -10,10 +10,11 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// Snapshots of aggregates: what a client made of the events of a stream up to a version, kept so
-// that it need not read them all again. The command:
+// Aggregate snapshots. A snapshot is the state that a client built from a stream's events up to a version,
+// stored so that the client need not read them all again. The command:
 //
-//	snapshot  op (1) · stream (text) · version (uvarint) · time (varint, Unix µs) · keep (uvarint) · flags (1) · type (text) · metadata (bytes) · data (bytes)
+//	snapshot  op (1) · stream (text) · version (uvarint) · time (varint, Unix µs) · keep (uvarint) ·
+//	          flags (1) · type (text) · metadata (bytes) · data (bytes)
 //
 // and the key, which has ^version so that the newest snapshot comes first:
 //
@@ -23,8 +24,8 @@ const keySnapshot = 'n'
 // What a SnapshotChange does.
 const (
 	SnapshotPut      = 1
-	SnapshotDrop     = 2 // the one of Version
-	SnapshotDropUpTo = 3 // those of Version and below
+	SnapshotDrop     = 2 // the snapshot of Version
+	SnapshotDropUpTo = 3 // the snapshots of Version and below
 	SnapshotDropAll  = 4
 )
 
@@ -34,14 +35,14 @@ type SnapshotChange struct {
 	Stream   string
 	Version  uint64
 	Time     int64 // Unix microseconds at the leader
-	Keep     int   // of SnapshotPut: so many of the newest stay; 0: all, api.MaxSnapshots at most
+	Keep     int   // for SnapshotPut: how many of the newest to keep; 0 keeps all, up to api.MaxSnapshots
 	Type     string
 	Data     []byte
-	JSON     bool   // Data is JSON and comes back as such
+	JSON     bool   // Data is JSON and is returned as JSON
 	Metadata []byte // a JSON object, or nil
 }
 
-// SnapshotResult is what a SnapshotChange answers.
+// SnapshotResult is the result of a SnapshotChange.
 type SnapshotResult struct {
 	Replaced bool
 	Dropped  int
@@ -160,8 +161,7 @@ func (c *SnapshotChange) drop(a *applier) (int, error) {
 	return a.dropKeys(snapshotPrefix(c.Stream), "", 0)
 }
 
-// dropKeys drops the keys that begin with prefix and are not below from, but for the first keep of
-// them.
+// dropKeys drops the keys that begin with prefix and are not below from, except for the first keep of them.
 func (a *applier) dropKeys(prefix, from string, keep int) (dropped int, err error) {
 	var keys []string
 	var values [][]byte
@@ -182,11 +182,11 @@ func (a *applier) dropKeys(prefix, from string, keep int) (dropped int, err erro
 	return len(keys), nil
 }
 
-// AggregateSnapshot returns the newest snapshot of the stream that is not above the version; nil:
-// there is none. applied is the entry the state is at.
+// AggregateSnapshot returns the stream's newest snapshot at or below the version, or nil if there is none.
+// applied is the index of the last applied entry.
 func (f *FSM) AggregateSnapshot(stream string, version uint64) (s *api.Snapshot, applied uint64, err error) {
-	err = f.view(func(v *view) error {
-		if err := v.whole(); err != nil {
+	err = f.read(func(v *readTx) error {
+		if err := v.checkNotRestoring(); err != nil {
 			return err
 		}
 		applied = v.st.applied
@@ -196,7 +196,7 @@ func (f *FSM) AggregateSnapshot(stream string, version uint64) (s *api.Snapshot,
 	return s, applied, err
 }
 
-func (v *view) snapshot(stream string, version uint64) (s *api.Snapshot, err error) {
+func (v *readTx) snapshot(stream string, version uint64) (s *api.Snapshot, err error) {
 	err = v.scan(snapshotPrefix(stream), snapshotKey(stream, version), func(key string, sealed []byte) (bool, error) {
 		s, err = decodeSnapshot(key, sealed)
 		return false, err
@@ -204,7 +204,7 @@ func (v *view) snapshot(stream string, version uint64) (s *api.Snapshot, err err
 	return s, err
 }
 
-// decodeSnapshot copies what it returns.
+// decodeSnapshot decodes a snapshot. The result does not share memory with sealed.
 func decodeSnapshot(key string, sealed []byte) (*api.Snapshot, error) {
 	value, err := unseal([]byte(key), sealed)
 	if err != nil {
@@ -228,8 +228,8 @@ func decodeSnapshot(key string, sealed []byte) (*api.Snapshot, error) {
 
 // AggregateSnapshots lists the stream's snapshots, newest first.
 func (f *FSM) AggregateSnapshots(stream string) (list []api.SnapshotInfo, applied uint64, err error) {
-	err = f.view(func(v *view) error {
-		if err := v.whole(); err != nil {
+	err = f.read(func(v *readTx) error {
+		if err := v.checkNotRestoring(); err != nil {
 			return err
 		}
 		applied = v.st.applied
@@ -244,14 +244,14 @@ func (f *FSM) AggregateSnapshots(stream string) (list []api.SnapshotInfo, applie
 	return list, applied, err
 }
 
-// NewestSnapshots returns the data of the newest snapshot by stream: of the one that is named, or of
-// all.
+// NewestSnapshots returns the data of each stream's newest snapshot. If stream is not empty, the result
+// covers only that stream.
 func (f *FSM) NewestSnapshots(stream string) (map[string][]byte, error) {
 	newest, prefix := make(map[string][]byte), string(rune(keySnapshot))
 	if stream != "" {
 		prefix = snapshotPrefix(stream)
 	}
-	return newest, f.view(func(v *view) error {
+	return newest, f.read(func(v *readTx) error {
 		return v.scan(prefix, "", func(key string, sealed []byte) (bool, error) {
 			name, _, _ := strings.Cut(key[1:], "\x00")
 			s, err := decodeSnapshot(key, sealed)

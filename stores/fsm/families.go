@@ -7,22 +7,24 @@ import "github.com/quorate/quorate/api"
 type family struct {
 	prefix byte
 
-	// omitted reports whether a backup leaves the key out; nil: a backup has all keys.
+	// omitted reports whether a backup leaves the key out. If it is nil, a backup includes all keys.
 	omitted func(key string) bool
-	// extended reports whether release 0.2.0 does not know the key or its value; nil: it knows all.
+	// extended reports whether the key or its value is unknown to release 0.2.0. If it is nil, 0.2.0 knows
+	// all keys of the family.
 	extended func(value []byte) bool
-	// describe reads a sound key of a backup that is longer than the prefix; nil: OfStore.
+	// describe decodes a backup's key that has passed sound and is longer than the prefix. If it is nil,
+	// the key's owner is OfStore.
 	describe func(key string, value []byte) (KeyFacts, error)
 
 	// A restore checks a key three times. Replicas of all releases must agree on admit and fits, so a
 	// stricter check of an existing family belongs in sound.
 
-	// sound is the leader's check before it proposes the page; nil: all keys pass.
+	// sound is the leader's check before it proposes the page. If it is nil, all keys pass.
 	sound func(key string, value []byte) bool
-	// admit is each replica's check before it writes the page; nil: all keys pass.
+	// admit is each replica's check before it writes the page. If it is nil, all keys pass.
 	admit func(a *applier, k *api.BackupKey) (refused *api.Error, err error)
-	// fits is each replica's check in the last step, when all keys are there; nil: no key passes.
-	fits func(v *view, key string, sealed []byte) bool
+	// fits is each replica's check in the last step, when all keys are written. If it is nil, no key passes.
+	fits func(v *readTx, key string, sealed []byte) bool
 
 	// dropStream drops the keys of a stream that is erased. It is required if keys hold a stream's
 	// name, which must follow the prefix and end with the key or with a zero byte.
@@ -47,7 +49,7 @@ var families = []family{
 		prefix:     keySnapshot, // a snapshot of an aggregate
 		describe:   describeSnapshot,
 		sound:      soundSnapshot,
-		fits:       (*view).snapshotFits,
+		fits:       (*readTx).snapshotFits,
 		dropStream: (*applier).dropSnapshots,
 	},
 	{
@@ -55,26 +57,26 @@ var families = []family{
 		extended: extendedSubscription,
 		describe: describeConfig,
 		sound:    soundSubscription,
-		fits:     (*view).subscriptionFits,
+		fits:     (*readTx).subscriptionFits,
 	},
 	{
 		prefix:   keyProgress, // the progress of a subscription
 		describe: describeProgress,
 		sound:    soundProgress,
-		fits:     (*view).subscriptionFits,
+		fits:     (*readTx).subscriptionFits,
 	},
 	{
 		prefix:   keyParked, // an event that a subscription has parked
 		describe: describeSetAside,
 		sound:    soundParked,
-		fits:     (*view).parkedFits,
+		fits:     (*readTx).parkedFits,
 		redact:   (*applier).dropReasons,
 	},
 	{
 		prefix:   keyPostponed, // an event that a subscription has postponed
 		extended: always[[]byte],
 		describe: describeSetAside,
-		fits:     (*view).postponedFits,
+		fits:     (*readTx).postponedFits,
 	},
 	{
 		prefix:   keyErasure, // an erasure; a restore keeps it as a note, see erasebackup.go
@@ -106,4 +108,4 @@ func familyOf(key string) *family {
 
 func always[T string | []byte](T) bool { return true }
 
-func alwaysFits(*view, string, []byte) bool { return true }
+func alwaysFits(*readTx, string, []byte) bool { return true }

@@ -2,12 +2,12 @@ package fsm
 
 import "github.com/quorate/quorate/api"
 
-// Glance is how far a state is, at one entry.
+// Glance is a summary of the state as of one entry.
 type Glance struct {
 	Applied, Position, Erasures uint64
 	History                     api.History
 	Bytes                       int64 // see Info
-	Written                     int64 // when the last event was accepted, in Unix microseconds; 0: not known
+	Written                     int64 // when the last event was accepted, in Unix microseconds; 0 if unknown
 	Restoring                   bool  // see Info
 	Backlogs                    []Backlog
 }
@@ -20,7 +20,7 @@ func (f *FSM) Glance(now int64) (g Glance, err error) {
 		return g, err
 	}
 	defer release()
-	err = f.viewOpen(nil, func(v *view, _ overlaid) (err error) {
+	err = f.readAcquired(nil, func(v *readTx, _ overlaid) (err error) {
 		g = Glance{Applied: v.st.applied, Position: v.st.position, Erasures: v.st.gone.Erasures, Bytes: f.used(v.disk.tx), Written: v.accepted(v.st.position)}
 		g.History = v.history()
 		if g.Restoring, err = v.isRestoring(); err == nil && v.st.kinds >= kindSubscription {
@@ -32,14 +32,14 @@ func (f *FSM) Glance(now int64) (g Glance, err error) {
 }
 
 // accepted returns when the event at the position was accepted, or 0 if there is none.
-func (v *view) accepted(position uint64) int64 {
+func (v *readTx) accepted(position uint64) int64 {
 	rec, _ := v.peek(position)
 	return rec.time
 }
 
-// peek returns the event at the position, and reports whether there is a sound one. It leaves a
-// damaged event to be found by a read, which has it repaired.
-func (v *view) peek(position uint64) (record, bool) {
+// peek returns the event at the position, and reports whether it exists and is undamaged. It ignores
+// damage: a later read will find it and trigger the repair.
+func (v *readTx) peek(position uint64) (record, bool) {
 	if position == 0 || position > v.st.position {
 		return record{}, false
 	}

@@ -8,8 +8,8 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// keyKeySum, in the bucket meta, saves reading all keys at each opening. Release 0.4.0 neither reads
-// nor updates it, so it counts only for the entry that it names:
+// keyKeySum, in the bucket meta, avoids reading all keys on every open. Release 0.4.0 neither reads nor
+// updates it, so it is valid only for the applied index that it contains:
 //
 //	applied (8) · the sum of keyHash over all keys (8) · CRC32C
 var keyKeySum = []byte("keysum")
@@ -52,7 +52,7 @@ func (f *FSM) HistoryAt(position uint64) (h api.History, err error) {
 		return "", err
 	}
 	defer release()
-	err = f.viewOpen(nil, func(v *view, _ overlaid) error {
+	err = f.readAcquired(nil, func(v *readTx, _ overlaid) error {
 		h = v.historyAt(position)
 		return nil
 	})
@@ -60,11 +60,11 @@ func (f *FSM) HistoryAt(position uint64) (h api.History, err error) {
 }
 
 // history identifies the whole state.
-func (v *view) history() api.History { return v.historyAt(v.st.position).WithKeys(v.st.keySum) }
+func (v *readTx) history() api.History { return v.historyAt(v.st.position).WithKeys(v.st.keySum) }
 
 // historyAt identifies the events up to the position. It is unknown if there is no event there, or it
 // cannot be read.
-func (v *view) historyAt(position uint64) api.History {
+func (v *readTx) historyAt(position uint64) api.History {
 	rec, ok := v.peek(position)
 	if !ok && position > 0 {
 		return ""

@@ -70,7 +70,7 @@ func backUp(t *testing.T, f *FSM, id string, pageBytes int) (b backedUp) {
 func dumpWithKeys(t *testing.T, f *FSM) string {
 	t.Helper()
 	s := bucketDump(t, f)
-	err := f.view(func(v *view) error {
+	err := f.read(func(v *readTx) error {
 		return v.scan("", "", func(key string, sealed []byte) (bool, error) {
 			s += fmt.Sprintf("%q %x\n", key, sealed)
 			return true, nil
@@ -107,7 +107,8 @@ func filled(t *testing.T) *FSM {
 	return f
 }
 
-// Nobody reads a part of a backup, however late the restore began: whether one is under way is asked in the state that is read.
+// No read sees a partly restored backup, however late the restore began: whether one is under way is asked
+// in the state that is read.
 func TestNobodyReadsAPart(t *testing.T) {
 	f := openNew(t)
 	b := backUp(t, filled(t), "r1", 500)
@@ -265,7 +266,7 @@ func TestRestoredBackup(t *testing.T) {
 	}
 }
 
-// TestRestoreSurvives: a restore that is under way is still known after a crash, and goes on.
+// TestRestoreSurvives: a restore that is under way is still known after a crash, and continues.
 func TestRestoreSurvives(t *testing.T) {
 	b := backUp(t, filled(t), "r1", 4000)
 	path := filepath.Join(t.TempDir(), "state.db")

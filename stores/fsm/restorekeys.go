@@ -81,8 +81,8 @@ func (a *applier) admitNone(k *api.BackupKey) (*api.Error, error) {
 	return api.ErrRestoreRefused.With("%.40q… is not a key of a backup", k.Key), nil
 }
 
-// admitStream refuses a stream's state that this program cannot read, or according to which more
-// events are gone than the stream has. Either would count as damage later.
+// admitStream refuses a stream's state that this program cannot decode, or that marks more events as
+// deleted than the stream has. Either would count as damage later.
 func (a *applier) admitStream(k *api.BackupKey) (*api.Error, error) {
 	name := string(k.Key[1:])
 	s, err := decodeStream(k.Value)
@@ -99,11 +99,10 @@ func (a *applier) admitStream(k *api.BackupKey) (*api.Error, error) {
 	return nil, nil
 }
 
-// checkRestoredKeys refuses to end a restore with keys that this program cannot read: those of a
-// newer version, or of a file that was made up. More of what such a file may hold was refused by
-// the leader, page by page.
+// checkRestoredKeys refuses to end a restore with keys that this program cannot read, because they come
+// from a newer version or a forged file. The leader has already run further checks on each page.
 func (a *applier) checkRestoredKeys() (refused *api.Error, err error) {
-	v, err := a.view(true)
+	v, err := a.readTx(true)
 	if err != nil {
 		return nil, err
 	}
@@ -121,7 +120,7 @@ func (a *applier) checkRestoredKeys() (refused *api.Error, err error) {
 	return refused, err
 }
 
-func (*view) snapshotFits(key string, sealed []byte) bool {
+func (*readTx) snapshotFits(key string, sealed []byte) bool {
 	if len(key) <= len(snapshotPrefix(""))+8 {
 		return false
 	}
@@ -129,15 +128,15 @@ func (*view) snapshotFits(key string, sealed []byte) bool {
 	return err == nil
 }
 
-func (v *view) subscriptionFits(key string, _ []byte) bool {
-	if len(key) == 1 { // the last id that was given
+func (v *readTx) subscriptionFits(key string, _ []byte) bool {
+	if len(key) == 1 { // the last assigned id
 		return true
 	}
 	s, err := v.subscription(key[1:])
 	return err == nil && s != nil && s.Config.Check() == nil
 }
 
-func (*view) parkedFits(key string, _ []byte) bool {
+func (*readTx) parkedFits(key string, _ []byte) bool {
 	name, ok := numberedName(key)
 	return ok && name != ""
 }

@@ -129,7 +129,7 @@ func TestCrashInScavenge(t *testing.T) {
 					}
 					scavenge(t, f)
 				}
-				if err := f.view(func(v *view) error {
+				if err := f.read(func(v *readTx) error {
 					rec, err := v.record(1)
 					if r, derr := peekRecord(1, rec); err == nil && (derr != nil || !r.stub) {
 						t.Errorf("event 1 is %+v, %v; want a stub", r, derr)
@@ -248,7 +248,8 @@ func TestDamagedStub(t *testing.T) {
 	}
 }
 
-// TestScavengeWaitsForReaders: while somebody reads what was before, the file is left as it is; afterwards it is given back.
+// TestScavengeWaitsForReaders: while a reader sees the old state, the file is left as it is; afterwards it
+// is given back.
 func TestScavengeWaitsForReaders(t *testing.T) {
 	f := openNew(t)
 	mustApply(t, f, bigEvents("a", 0, 1000, 4000))
@@ -263,7 +264,7 @@ func TestScavengeWaitsForReaders(t *testing.T) {
 	if err := rc.Close(); err != nil {
 		t.Fatal(err)
 	}
-	if err := f.view(func(v *view) error { // holds a transaction from before
+	if err := f.read(func(v *readTx) error { // holds a transaction from before
 		did, err := f.Scavenge()
 		if err != nil || did.Events != 1000 {
 			t.Errorf("scavenging under a reader: %+v, %v", did, err)
@@ -349,7 +350,9 @@ func TestScavengeUnderLoad(t *testing.T) {
 	}
 	close(stop)
 	wg.Wait()
-	_, rest := scavenge(t, f) // under readers that follow one another there may be no moment in which nobody reads; space comes back when there is one
+	// under readers that follow one another there may be no moment without a reader; space comes back when
+	// there is one
+	_, rest := scavenge(t, f)
 	if swept == 0 || given+rest == 0 {
 		t.Errorf("%d records were scavenged under load, %d bytes given back under it and %d behind it", swept, given, rest)
 	}

@@ -11,7 +11,7 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// TestSince: whoever reads from a time on gets every event that happened then or later, whatever
+// TestSince: a read from a given time gets every event that happened then or later, whatever
 // the order in which they came, and does not look through those before.
 func TestSince(t *testing.T) {
 	const n, second = 20_000, int64(1_000_000)
@@ -43,7 +43,7 @@ func TestSince(t *testing.T) {
 	since := testTime + (n-400)*second
 	look := func(what string, first uint64, want int) {
 		t.Helper()
-		if err := f.view(func(v *view) error {
+		if err := f.read(func(v *readTx) error {
 			is, err := v.times(since)
 			if err != nil {
 				return err
