@@ -14,7 +14,7 @@ type GoodBackup struct {
 	Incarnation uint64    `json:"incarnation"`
 	Position    uint64    `json:"position"`
 	// Applied is the value that read.backup_keys returned. If it is set, the backup does not age until the
-	// store changes. A node of 0.3.0 refuses the field.
+	// store changes.
 	Applied uint64 `json:"applied,omitempty"`
 	// History comes from read.backup_keys too. A node of 0.4.0 refuses the field.
 	History History `json:"history,omitempty"`

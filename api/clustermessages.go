@@ -49,6 +49,7 @@ type ClusterInfoResponse struct {
 
 	ZoneRisks []ZoneRisk `json:"zone_risks,omitempty"`
 	Spreading *Spreading `json:"spreading,omitempty"` // nil if no replica needs to move
+	Upgrade   *Upgrade   `json:"upgrade,omitempty"`   // nil unless an upgrade is unfinished
 }
 
 // HealthResponse reports whether the answering node is ready, and what is wrong.

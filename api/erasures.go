@@ -74,14 +74,14 @@ type ErasedResponse struct {
 	Gone        bool          `json:"gone"`            // every node reports ErasureGone
 	Nodes       []ErasureNode `json:"nodes,omitempty"` // progress with the page's erasures and all earlier ones
 	// Followers reports the progress of views, feeds and subscriptions with the same erasures. Gone does not
-	// depend on them. It is nil with ListOnly, for a deleted store, from a node of 0.3.0, and for a user who
+	// depend on them. It is nil with ListOnly, for a deleted store, and for a user who
 	// may not list subscriptions.
 	Followers []ErasureFollower `json:"followers,omitzero"`
 	// Complete reports, for a deleted store, that a majority of its replicas were read. Otherwise the store
 	// may have had erasures after Last.
 	Complete bool `json:"complete,omitempty"`
 	// Positions are those of the events of the first listed erasure's stream, newest first. It is nil
-	// unless PositionsUpTo was set. A node of 0.3.0 refuses that field with ErrBadRequest.
+	// unless PositionsUpTo was set.
 	Positions []uint64 `json:"positions,omitzero"`
 }
 

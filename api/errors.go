@@ -109,7 +109,7 @@ var (
 	ErrUnknownFormat        = def(500, 20513, "unknown_entry", "a replicated entry needs a newer version of this program")
 	ErrReservedName         = def(400, 20514, "reserved_name", "the store name is reserved for the cluster itself")
 	ErrStreamDeleted        = def(410, 20516, "stream_deleted", "the stream was deleted forever by a hard delete; nothing can be written to it; use another name")
-	ErrFeature              = def(503, 20515, "feature_unavailable", "a member of the store cannot carry out this request yet; nothing was written; upgrade the node that the description names")
+	ErrFeature              = def(503, 20515, "feature_unavailable", "the request needs a feature that is off until the upgrade is finished; nothing was written; run quorate cluster upgrade finish")
 )
 
 var table []*Error

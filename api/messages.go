@@ -131,7 +131,7 @@ type ReadAllRequest struct {
 	// have the same events up to After, the read is refused with ErrPositionUnknown.
 	Incarnation uint64 `json:"incarnation,omitempty"`
 	// Erasures is the count from the last reply. The read does not wait if the store has more erasures, so an
-	// erasure between two reads is noticed at once. A node of 0.3.0 refuses the field with ErrBadRequest.
+	// erasure between two reads is noticed at once.
 	Erasures *uint64 `json:"erasures,omitempty"`
 }
 

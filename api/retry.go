@@ -140,3 +140,6 @@ func (ClusterSetRequest) Retry() Retry { return RetryGuarded }
 
 // Retry is guarded, like every change of the cluster.
 func (BalanceRequest) Retry() Retry { return RetryGuarded }
+
+// Retry is safe: an upgrade that is finished stays finished.
+func (FinishUpgradeRequest) Retry() Retry { return RetrySafe }

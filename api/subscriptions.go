@@ -76,7 +76,7 @@ type SubscriptionInfo struct {
 	Failing uint64 `json:"failing,omitempty"`
 
 	// Erasures is FollowerDone, FollowerOwing or FollowerUnknown. It is empty for a subscription that
-	// does not follow erasures, and from a node of 0.3.0.
+	// does not follow erasures.
 	Erasures          string    `json:"erasures,omitempty"`
 	ErasuresOwed      uint64    `json:"erasures_owed,omitempty"`
 	ErasuresOwedSince time.Time `json:"erasures_owed_since,omitzero"` // see ErasureFollower.Since

@@ -95,6 +95,7 @@ var Verbs = []Verb{
 	{ClusterStore, ClassWrite, "undrain", "<node>", TypeMember, ""},
 	{ClusterStore, ClassWrite, "set", "", TypeMember, ""},
 	{ClusterStore, ClassWrite, "balance", "", TypeBalance, ""},
+	{ClusterStore, ClassWrite, "finish_upgrade", "", TypeMember, ""},
 	{ClusterStore, ClassRead, "alerts", "", TypeAlerts, "M"},
 	{ClusterStore, ClassRead, "usage", "", TypeUsage, Everybody},
 	{ClusterStore, ClassRead, "activity", "", TypeActivity, Everybody},

@@ -2,10 +2,8 @@ package client
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"iter"
-	"strings"
 	"time"
 
 	"github.com/quorate/quorate/api"
@@ -30,23 +28,12 @@ func (a *Across) Pattern() string { return a.pattern }
 // Store returns a handle on one store.
 func (a *Across) Store(name string) *Store { return a.client.Store(name) }
 
-// Heads returns a page of the stores that have changed, and waits for a change if asked to. While a node runs
-// an earlier release, the error matches api.ErrFeature.
+// Heads returns a page of the stores that have changed, and waits for a change if asked to.
 func (c *Client) Heads(ctx context.Context, r api.HeadsRequest) (*api.HeadsResponse, error) {
-	res, err := call[api.HeadsResponse](ctx, c, request{
-		subject: c.subjects.Read(api.ClusterStore, "heads", ""), body: r, final: api.ErrFeature,
+	return call[api.HeadsResponse](ctx, c, request{
+		subject: c.subjects.Read(api.ClusterStore, "heads", ""), body: r,
 		wait: time.Duration(r.WaitMS) * time.Millisecond, try: adminTry,
 	})
-	if lacksVerb(err) {
-		err = api.ErrFeature.With("the node runs a version that cannot say how far its stores are; upgrade all nodes to follow a pattern of stores")
-	}
-	return res, err
-}
-
-// lacksVerb reports whether a node does not know a verb of cluster.read. Compat 0.3.0: its nodes
-// refuse the fields of such a request before they look at the verb.
-func lacksVerb(err error) bool {
-	return errors.Is(err, api.ErrUnknownVerb) || errors.Is(err, api.ErrBadRequest) && strings.Contains(err.Error(), `bad_request: unknown field "`)
 }
 
 // Heads returns the heads of the stores that exist, by name. Unless a head is Unsure, it has every

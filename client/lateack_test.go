@@ -1,11 +1,8 @@
 package client_test
 
 import (
-	"bytes"
 	"errors"
 	"testing"
-
-	"github.com/nats-io/nats.go"
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/client"
@@ -60,27 +57,6 @@ func TestLateAckAndNackSpareARecreatedStore(t *testing.T) {
 	noError(t, one.Ack(), two.Park("late"), five.Ack())
 	in.stop()
 	settledAre(t, st.Subscription("mail"), 1, 0)
-}
-
-// During an upgrade, a node of 0.3.0 may get the acknowledgement of what a newer one has delivered.
-func TestAckAndNackAtAnOlderNode(t *testing.T) {
-	st := newStore(t, "older-node")
-	sub := withMail(t, st)
-	appendTo(t, st, counts(1, 2)...)
-	older := between(t, st, func(m *nats.Msg, send func() []byte) []byte {
-		if bytes.Contains(m.Data, []byte(`"incarnation"`)) {
-			return refusal(t, api.ErrBadRequest.With(`unknown field "incarnation"; subjects.md lists the fields of each request`))
-		}
-		return send()
-	}).Subscription("mail")
-	ctx := ctxFor(t)
-	res, err := sub.Fetch(ctx, 2, 0)
-	noError(t, err)
-	_, err = older.AckFetched(ctx, res, 1)
-	noError(t, err)
-	_, err = older.Nack(ctx, api.SubscriptionNackRequest{Positions: []uint64{2}, Park: true, ID: res.ID, Incarnation: res.Incarnation})
-	noError(t, err)
-	settledAre(t, sub, 1, 1)
 }
 
 func TestLateAckOfAFetchIsRefused(t *testing.T) {

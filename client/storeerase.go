@@ -33,7 +33,7 @@ func (c *Client) StoreErasures(ctx context.Context, r api.StoreErasuresRequest) 
 const erasuresAgain = 20 * time.Second
 
 // FollowStoreErasures yields the erasures of the pattern's stores that the follower has not
-// acknowledged, until ctx is done. It waits out errors, including those of a node of 0.3.0.
+// acknowledged, until ctx is done. It waits out errors.
 //
 // After a while without new erasures, it yields the unacknowledged ones again. So it also finds the erasures
 // of stores for which the user has been granted a role meanwhile.

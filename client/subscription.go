@@ -2,9 +2,7 @@ package client
 
 import (
 	"context"
-	"errors"
 	"iter"
-	"strings"
 	"time"
 
 	"github.com/quorate/quorate/api"
@@ -84,16 +82,7 @@ func (p *Subscription) AckFetched(ctx context.Context, fetched *api.Subscription
 }
 
 func (p *Subscription) ack(ctx context.Context, from deliverer, positions []uint64) (*api.SubscriptionAckResponse, error) {
-	res, err := p.report(ctx, "ack", api.SubscriptionAckRequest{Positions: positions, ID: from.id, Incarnation: from.incarnation})
-	if from.incarnation != 0 && lacksIncarnation(err) {
-		return p.ack(ctx, deliverer{id: from.id}, positions)
-	}
-	return res, err
-}
-
-// lacksIncarnation reports whether a node has refused the incarnation field of an ack or nack. Compat 0.3.0.
-func lacksIncarnation(err error) bool {
-	return errors.Is(err, api.ErrBadRequest) && strings.Contains(err.Error(), `unknown field "incarnation"`)
+	return p.report(ctx, "ack", api.SubscriptionAckRequest{Positions: positions, ID: from.id, Incarnation: from.incarnation})
 }
 
 // AckUpTo reports that every event in flight up to the position was processed.
@@ -107,12 +96,7 @@ func (p *Subscription) AckUpTo(ctx context.Context, position uint64) (*api.Subsc
 func (p *Subscription) Nack(ctx context.Context, r api.SubscriptionNackRequest) (*api.SubscriptionAckResponse, error) {
 	nack := p.write("nack", r)
 	nack.final = api.ErrFeature // an upgrade takes longer than events stay in flight
-	res, err := call[api.SubscriptionAckResponse](ctx, p.store.client, nack)
-	if r.Incarnation != 0 && lacksIncarnation(err) {
-		r.Incarnation = 0
-		return p.Nack(ctx, r)
-	}
-	return res, err
+	return call[api.SubscriptionAckResponse](ctx, p.store.client, nack)
 }
 
 // Replay redelivers parked events, or all of them if no positions are given. A replay of all events is not

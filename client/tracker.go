@@ -141,18 +141,16 @@ func (t *tracker[S]) run(ctx context.Context, follow bool) error {
 	return context.Cause(ctx)
 }
 
-// listen receives heads. After the first page, it waits out a node that was downgraded to an earlier release.
+// listen receives heads.
 func (t *tracker[S]) listen(ctx context.Context, follow bool) error {
-	gotPage := false
 	for page, err := range t.across.pages(ctx, t.subscription, askAtMost) {
 		if err != nil {
-			if again, _ := retryable(err); ctx.Err() != nil || !again || !gotPage && errors.Is(err, api.ErrFeature) {
+			if again, _ := retryable(err); ctx.Err() != nil || !again {
 				return err
 			}
 			t.change(func() { t.status.Err = err })
 			continue
 		}
-		gotPage = true
 		if t.change(func() { t.takeLocked(page) }); page.End && !follow {
 			break
 		}

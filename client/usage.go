@@ -7,14 +7,9 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// UsagePage returns one page of the usage of stores. It wakes no store. While a node runs a release that
-// cannot answer, it fails at once with api.ErrFeature.
+// UsagePage returns one page of the usage of stores. It wakes no store.
 func (c *Client) UsagePage(ctx context.Context, r api.UsageRequest) (*api.UsageResponse, error) {
-	res, err := call[api.UsageResponse](ctx, c, request{subject: c.subjects.Read(api.ClusterStore, "usage", ""), body: r, final: api.ErrFeature})
-	if lacksVerb(err) {
-		return nil, api.ErrFeature.With("the node that was asked runs a version that cannot report the usage of stores; upgrade all nodes")
-	}
-	return res, err
+	return call[api.UsageResponse](ctx, c, request{subject: c.subjects.Read(api.ClusterStore, "usage", ""), body: r})
 }
 
 // Usage returns the usage of the stores that r selects, in its order, each exactly once. Limit may

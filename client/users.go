@@ -2,8 +2,6 @@ package client
 
 import (
 	"context"
-	"errors"
-	"slices"
 
 	"github.com/quorate/quorate/api"
 )
@@ -41,23 +39,7 @@ func (c *Client) Users(ctx context.Context) (*api.UsersResponse, error) {
 
 // UsersPage lists a page of the users, or the one that the request names.
 func (c *Client) UsersPage(ctx context.Context, r api.UsersRequest) (*api.UsersResponse, error) {
-	subject := c.subjects.Read(api.ConfigStore, "users", "")
-	res, err := call[api.UsersResponse](ctx, c, request{subject: subject, body: r})
-	if !errors.Is(err, api.ErrBadRequest) || r.Limit < 0 || r == (api.UsersRequest{ReadOptions: r.ReadOptions}) {
-		return res, err
-	}
-	// Compat 0.3.0: its nodes refuse the fields of a page, and list all users.
-	if res, err = call[api.UsersResponse](ctx, c, request{subject: subject, body: r.ReadOptions}); err != nil {
-		return nil, err
-	}
-	if res.Next != "" { // a newer node has answered this time, and the list is incomplete
-		return call[api.UsersResponse](ctx, c, request{subject: subject, body: r})
-	}
-	res.Users = slices.DeleteFunc(res.Users, func(u api.UserRecord) bool { return u.User <= r.After || r.User != "" && u.User != r.User })
-	if r.Limit > 0 && len(res.Users) > r.Limit {
-		res.Users, res.Next = res.Users[:r.Limit], res.Users[r.Limit-1].User
-	}
-	return res, nil
+	return call[api.UsersResponse](ctx, c, request{subject: c.subjects.Read(api.ConfigStore, "users", ""), body: r})
 }
 
 // Whoami returns the user of the connection, and that user's grants.

@@ -3,7 +3,6 @@ package client
 import (
 	"cmp"
 	"context"
-	"errors"
 	"iter"
 	"slices"
 	"time"
@@ -28,7 +27,6 @@ type viewReader struct {
 	quiet  bool // the last page has not moved the cursor
 
 	erasures *uint64 // the count from the last page; nil if it is not sent to the nodes
-	older    bool    // Compat 0.3.0: a node has refused the field erasures
 }
 
 // pages yields the pages after the checkpoint, including empty ones, and ends with an error. It fetches the
@@ -87,14 +85,10 @@ func (r *viewReader) request(ro api.ReadOptions, of uint64, after *uint64, limit
 func (r *viewReader) next(ctx context.Context) (*api.ReadResponse, error) {
 	after := *r.cursor.next
 	page, err := r.cursor.fetch(ctx)
-	if errors.Is(err, api.ErrBadRequest) && r.erasures != nil {
-		r.erasures, r.older, r.cursor.atOnce = nil, true, true
-		page, err = r.cursor.fetch(ctx)
-	}
 	if err != nil {
 		return nil, err
 	}
-	if r.view.Erase != nil && !r.older {
+	if r.view.Erase != nil {
 		r.erasures = new(page.Erasures)
 	}
 	r.cursor.advance(page)

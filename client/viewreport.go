@@ -114,8 +114,6 @@ func (r *viewReporter) ack(ctx context.Context, followed ErasureMark) error {
 		r.acked = followed
 	case errors.Is(err, api.ErrSubscriptionNotFound): // the store has no events, or the entry was just deleted
 		return nil
-	case followed.Number == 0 && errors.Is(err, api.ErrBadRequest): // Compat 0.3.0: its leader refuses 0
-		return nil
 	}
 	return err
 }

@@ -17,9 +17,7 @@ import (
 const (
 	driveEvery    = 5 * time.Second // while a node leaves; else the configuration's changes are enough
 	driveParallel = 16              // records that are written at once
-	// raiseAfter is how long a roster stays at level 0, at which 0.1.0 can still read the data. A
-	// request that needs a higher level raises it at once.
-	raiseAfter = time.Hour
+
 )
 
 // Look has the driver look at the configuration again: what it was told of nodes has changed.
@@ -35,8 +33,7 @@ func (s *Service) drive(ctx context.Context) {
 	defer s.done.Done()
 	tick := time.NewTicker(driveEvery)
 	defer tick.Stop()
-	var able time.Time // since when the roster's level is due to be raised
-	var placed uint64  // at this position of the config store all replicas were where they are to be
+	var placed uint64 // at this position of the config store all replicas were where they are to be
 	for {
 		select {
 		case <-s.look:
@@ -45,7 +42,7 @@ func (s *Service) drive(ctx context.Context) {
 			return
 		}
 		if s.cfg.Store.Leadership().Role != raftnode.Serving {
-			able, placed = time.Time{}, 0
+			placed = 0
 			continue
 		}
 		s.promoteSurvivors(ctx)
@@ -57,7 +54,6 @@ func (s *Service) drive(ctx context.Context) {
 			placed = position
 		}
 		s.letGo(ctx)
-		able = s.raise(ctx, able, time.Now())
 	}
 }
 
@@ -67,34 +63,6 @@ func (s *Service) settle(ctx context.Context) {
 	if err := s.Placer.Settle(ctx); err != nil && !errors.Is(ctx.Err(), context.Canceled) {
 		s.cfg.Logger.Warn("the nodes' zones are not recorded yet", "error", err)
 	}
-}
-
-// raise raises the cluster's level when that has been due for long enough. It returns since when it
-// is due.
-func (s *Service) raise(ctx context.Context, able, now time.Time) time.Time {
-	if s.Roster().Level > 0 {
-		return time.Time{}
-	}
-	if able.IsZero() {
-		return now
-	}
-	if now.Sub(able) >= raiseAfter {
-		ctx, cancel := context.WithTimeout(ctx, tidyTimeout)
-		defer cancel()
-		if err := s.RaiseLevel(ctx); err != nil {
-			s.cfg.Logger.Warn("the cluster's level is not raised yet", "error", err)
-		}
-	}
-	return able
-}
-
-// RaiseLevel writes a roster of level 1, unless the roster has that level or a higher one.
-func (s *Service) RaiseLevel(ctx context.Context) *api.Error {
-	if s.Roster().Level > 0 {
-		return nil
-	}
-	_, err := s.ChangeRoster(ctx, "level", "", func(r *Roster) *api.Error { r.Raise(); return nil })
-	return err
 }
 
 // placeStores writes new places of replicas into the records of all stores that need them. It reports

@@ -230,9 +230,6 @@ func (x *Eraser) Ack(ctx context.Context, name string, r api.StoreErasedAckReque
 	if err != nil {
 		return nil, api.AsError(err)
 	}
-	if err := s.RaiseLevel(ctx); err != nil { // at level 0, metadata is refused until every member has been heard
-		return nil, err
-	}
 	_, refused = replica.Await(func(done replica.Done) *api.Error {
 		return s.cfg.Store.PutStreamMetadata(name, api.StreamMetadataRequest{Custom: custom}, done)
 	})

@@ -11,8 +11,7 @@ import (
 
 // An erasure is the field Erased in a change of the store's record: in a deletion, which is repeated
 // if the store was deleted before, or in an update that changes nothing else if a later store has the
-// name. So one event deletes and erases. Nodes and clients of 0.3.0 read such a change correctly and
-// ignore the field, so a cluster can go back to that release.
+// name. So one event deletes and erases. Clients of 0.3.0 read such a change correctly, and ignore the field.
 
 // life identifies one store among those of its name.
 type life struct{ id, incarnation uint64 }

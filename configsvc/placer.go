@@ -183,9 +183,6 @@ const manyFounders = 6
 
 // complete adds to a roster what follows from the nodes themselves. Every change of the roster begins
 // with it.
-//
-// Compat 0.3.0: zones need no level. Its nodes drop them from a roster that they write, and they are
-// put back here.
 func (s *Service) complete(r *Roster) {
 	for i := range r.Nodes {
 		n := &r.Nodes[i]

@@ -7,10 +7,7 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// ReadersLevel is the level of a roster that may have readers. A cluster gets it with its first one.
-const ReadersLevel = 2
-
-// eventReaders is the type of the roster's events from that level on. 0.2.0 would give readers a
+// eventReaders is the type of the roster's events from ReadersLevel on. 0.2.0 would give readers a
 // vote, and stops at a type that it does not know.
 const eventReaders = "ClusterWithReadersChanged"
 

@@ -27,7 +27,7 @@ const eventCluster = "ClusterChanged"
 // replaced is one change, however many stores it has replicas of.
 type Roster struct {
 	Epoch uint64       `json:"epoch"` // counts the changes; 0: as the cluster was formed
-	Level int          `json:"level"` // what all nodes can do at least, see cluster.Level
+	Level int          `json:"level"` // see Level
 	Nodes []RosterNode `json:"nodes"` // in name order
 	// Replicas is how many replicas a store has that does not say it; 0: see Roster.replicas.
 	Replicas int `json:"replicas,omitempty"`
@@ -52,7 +52,7 @@ type RosterNode struct {
 
 // rosterChange is the data of an event.
 type rosterChange struct {
-	Change string `json:"change"` // added, replaced, drained, undrained, leaving, removed, set, level, balance
+	Change string `json:"change"` // added, replaced, drained, undrained, leaving, removed, set, level, balance, upgraded
 	Node   string `json:"node,omitempty"`
 	Roster Roster `json:"roster"`
 }
@@ -130,6 +130,9 @@ func (p *projection) applyRoster(e api.Event) error {
 	var c rosterChange
 	if err := json.Unmarshal(e.Data, &c); err != nil {
 		return fmt.Errorf("config event %d of %s: %w", e.Position, e.Stream, err)
+	}
+	if c.Roster.Level > Level {
+		return fmt.Errorf("config event %d finishes an upgrade to a later release: this node needs a newer version", e.Position)
 	}
 	c.Roster.Epoch = e.Version + 1
 	p.roster, p.position = c.Roster, e.Position
@@ -269,7 +272,3 @@ func (s *Service) WasOn(store, node string) bool {
 	e := s.view.find(store)
 	return e != nil && (slices.Contains(e.on, node) || slices.Contains(e.formerNodes(), node) || e.hadReaders)
 }
-
-// Raise brings the roster to level 1, which every node has. A new cluster and the data of 0.1.0
-// begin at level 0.
-func (r *Roster) Raise() { r.Level = max(r.Level, 1) }

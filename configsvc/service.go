@@ -30,6 +30,8 @@ type Config struct {
 	Store    *stores.Store // the store named config, opened
 	Manager  Manager       // opens what the records name
 	Founders []string      // server ids of the nodes that formed the cluster
+	// FormedAt is the level of the founders' roster.
+	FormedAt int
 	// OnRoster is told who is in the cluster, at the start and after each change. It must not block.
 	OnRoster func(Roster)
 	// Holds returns how many replicas of stores the node with the server id says that it has; false
@@ -101,6 +103,7 @@ func Start(cfg Config) (*Service, error) {
 		cfg: cfg, ctx: ctx, cancel: cancel, view: newProjection(cfg.Founders), look: make(chan struct{}, 1),
 	}
 	s.Eraser, s.Placer = &Eraser{s: s}, &Placer{s: s}
+	s.view.roster.Level = cfg.FormedAt
 	s.view.members.auth.Required = cfg.RequireUsers
 	feed := cfg.Store.Feed(0)
 	if err := s.load(ctx, feed); err != nil {

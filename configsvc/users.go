@@ -34,8 +34,7 @@ type userChange struct {
 	Certificates []string    `json:"certificates,omitempty"`
 	Grants       []api.Grant `json:"grants,omitempty"`
 	By           string      `json:"by,omitempty"`
-	// Signer is set only when it changes, and has no keys when it is removed. So a leader of 0.3.0,
-	// which does not know the field, leaves the signer as it is.
+	// Signer is set only when it changes, and has no keys when it is removed.
 	Signer *api.Signer `json:"signer,omitempty"`
 }
 

@@ -246,9 +246,7 @@ func (s *Service) decide(id string, wishes []wish, last []int64, old []entry) ([
 // append writes the events if each of their streams is still at its last version.
 func (s *Service) append(events []api.NewEvent, last []int64) (*Result, *api.Error) {
 	a := &replica.Append{Expected: api.ExpectAny, Events: events}
-	// One event needs no conditions. With a roster of level 0 they are refused until every member
-	// has been heard.
-	if len(events) == 1 {
+	if len(events) == 1 { // it needs no conditions
 		a.Stream, a.Expected = events[0].Stream, last[0]
 	} else {
 		for i := range events {

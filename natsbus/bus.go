@@ -164,7 +164,7 @@ func (b *Bus) Serve(backend Backend) error {
 		n.peers.Answer(askLeaders, func([]byte) (any, error) { return b.Leaderships.ownLeaders(), nil }),
 		n.peers.Answer(askDeliver, b.submissions.onDeliver),
 		n.peers.Answer(askSubmission, b.submissions.onSubmission),
-		b.reads.heads.serve(b, &backend), // before askActivity, see checkAllKeepHeads
+		b.reads.heads.serve(b, &backend),
 		n.peers.Answer(askActivity, n.onActivity),
 		n.peers.Answer(askTicket, n.onTicket),
 		b.OnQuestion(askDrained, n.onDrained),

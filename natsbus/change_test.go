@@ -64,6 +64,7 @@ func TestWhichWritesANodeRepeats(t *testing.T) {
 		{"cluster.write.undrain.n4", `{}`, true},
 		{"cluster.write.set", `{"replicas":3}`, true},
 		{"cluster.write.balance", `{}`, true},
+		{"cluster.write.finish_upgrade", `{}`, true},
 	} {
 		r, _ := asked(t, b, "es."+row.subject, row.body)
 		w, err := r.verb.write(b.writes, r, to)

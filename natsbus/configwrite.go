@@ -48,9 +48,6 @@ func (co *configurator) backupWrite(r *request) (*write, *api.Error) {
 		if id := be.Directory.ClusterID(); q.Cluster != "" && q.Cluster != id {
 			return nil, api.ErrBadRequest.With("the backup is of cluster %.80q, and this is %s; report it to that one", q.Cluster, id)
 		}
-		if q.Last != nil && co.checkAllKeepHeads() != nil { // Compat 0.3.0: a change might go unseen, so the backup ages
-			q.Last.Applied = 0
-		}
 		return be.Config.ReportBackup(ctx, store, q)
 	})
 	err := api.Unmarshal(r.msg.Data, &q)
@@ -165,7 +162,7 @@ func (w *configWrite) carryOut(ctx context.Context) (any, *api.Error) {
 // writeConfig has the configuration changed by this node, which must lead the store config.
 func (co *configurator) writeConfig(ctx context.Context, id string, changes []api.StoreChange) (*configsvc.Result, *api.Error) {
 	be := co.backend.Load()
-	needs := len(changes) > 1 // level 1 of the roster: for conditions, and for places of replicas
+	needs := false // level 1 of the roster, at which records name the places of replicas
 	for _, c := range changes {
 		if c.Put != nil && c.Put.Options != nil && (c.Put.Options.Replicas > 0 || c.Put.Options.Nodes != "") {
 			needs = true

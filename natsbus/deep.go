@@ -8,8 +8,8 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// flatten changes a reply so that it carries data deeper than api.MaxDepth as bytes. Nodes of 0.3.0
-// accept such data, and one such event would keep readers from decoding its whole page.
+// flatten changes a reply so that it carries data deeper than api.MaxDepth as bytes. Data of 0.3.0:
+// it accepted such data, and one such event would keep readers from decoding its whole page.
 func flatten(reply any) {
 	switch r := reply.(type) {
 	case *api.ReadResponse:

@@ -84,24 +84,11 @@ func (h *headsService) Confirm(ctx context.Context) (unsure func(*heads.Row) boo
 }
 
 func (h *headsService) gather(ctx context.Context, strict bool) (got heads.Gathered, _ *api.Error) {
-	if err := h.checkAllKeepHeads(); err != nil {
-		return got, err
-	}
 	got, err := h.gatherer.Gather(ctx, strict)
 	if err != nil {
 		return got, api.ErrNotReady.With("node %s is still asking the other nodes how far their stores are; retry shortly", h.name)
 	}
 	return got, nil
-}
-
-// checkAllKeepHeads fails while a voter keeps no heads. Compat 0.3.0.
-func (n *node) checkAllKeepHeads() *api.Error {
-	for _, id := range n.otherVoters() {
-		if n.peers.Knows(id, askActivity) && !n.peers.Knows(id, askHeads) {
-			return api.ErrFeature.With("node %s runs a version that cannot say how far its stores are; upgrade it", raftnode.ServerName(id))
-		}
-	}
-	return nil
 }
 
 // checkReach refuses to answer at a node that is cut off: its silence would say that nothing changes.
@@ -250,9 +237,6 @@ func (h *headsService) answer(ctx context.Context, q headsQuestion) (*api.HeadsR
 
 // await waits for a change.
 func (h *headsService) await(ctx context.Context, q heads.Query, wait time.Duration) (page heads.Page, missing []string, _ *api.Error) {
-	if err := h.checkAllKeepHeads(); err != nil {
-		return page, nil, err
-	}
 	defer h.gatherer.Follow()()
 	ctx, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()

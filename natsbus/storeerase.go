@@ -15,9 +15,6 @@ func (co *configurator) eraseWrite(r *request) (*write, *api.Error) {
 	raw, err := decodeExpecting(r, r.msg.Data, &q, &q.ExpectedVersion)
 	w := co.slowWrite(raw, func(ctx context.Context) (any, *api.Error) {
 		be := co.backend.Load()
-		if node, found := be.Directory.CannotEraseStores(); found { // Compat 0.3.0
-			return nil, api.ErrFeature.With("node %s runs a version that cannot erase a store; upgrade it; nothing was written", node)
-		}
 		res, deletion, err := be.Config.Eraser.Erase(ctx, store, q)
 		if deletion != nil {
 			_, _ = co.awaitDropped(ctx, deletion) // a node that is late is in the proof

@@ -175,7 +175,7 @@ func (ss *submissions) deliverTo(ctx context.Context, view raftnode.Leadership, 
 	raw, err := ss.peers.Ask(ctx, view.Leader, askDeliver, &s)
 	switch {
 	case errors.Is(err, nats.ErrNoResponders):
-		return api.ErrNotReady.With("node %s, which leads the store config, cannot be reached, or runs a version that takes no submissions", leader)
+		return api.ErrNotReady.With("node %s, which leads the store config, cannot be reached", leader)
 	case err != nil:
 		return api.ErrTimeout.With("node %s, which leads the store config, did not answer: %v", leader, err)
 	}

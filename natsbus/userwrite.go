@@ -2,18 +2,15 @@ package natsbus
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/nats-io/nkeys"
 
 	"github.com/quorate/quorate/api"
-	"github.com/quorate/quorate/configsvc"
 	"github.com/quorate/quorate/internal/base/signing"
 	"github.com/quorate/quorate/internal/base/watch"
 	"github.com/quorate/quorate/natsbus/server"
@@ -101,12 +98,6 @@ func (w *userWrite) decode(r *request) (err *api.Error) {
 
 func (w *userWrite) carryOut(ctx context.Context) (any, *api.Error) {
 	be := w.backend.Load()
-	if err := w.checkKnown(); err != nil {
-		return nil, err
-	}
-	if err := be.Config.RaiseLevel(ctx); err != nil { // see the types of events in configsvc/users.go
-		return nil, err
-	}
 	var res any
 	var position uint64
 	var err *api.Error
@@ -127,32 +118,6 @@ func (w *userWrite) carryOut(ctx context.Context) (any, *api.Error) {
 		return nil, api.ErrTimeout.With("it is written, and every node will follow, but %d of the %d nodes have; until a node has, it lets clients in as before", len(done), len(nodes))
 	}
 	return res, nil
-}
-
-// checkKnown refuses the role provisioner and signers while a member is known to lack them. What a
-// user has already is never refused, so that an admin can always take rights and keys away.
-//
-// Compat 0.3.0: its nodes take the role for one that allows nothing, and do not see a token's role.
-// So the result of a request would depend on the node that gets it.
-func (w *userWrite) checkKnown() *api.Error {
-	be := w.backend.Load()
-	old, next := cmp.Or(be.Config.Users().Named(w.name), &configsvc.User{}), configsvc.User{Grants: w.put.Grants}
-	var feature string
-	switch {
-	case next.Has(api.Provisioner) && !old.Has(api.Provisioner):
-		feature = "the role provisioner"
-	case w.put.Signer != nil && len(w.put.Signer.Keys) > 0 && old.Signer == nil:
-		feature = "signers"
-	default:
-		return nil
-	}
-	members, _ := be.Directory.Nodes()
-	for _, m := range members {
-		if strings.HasPrefix(m.Version, "0.3.") {
-			return api.ErrFeature.With("node %s runs %s, which does not know %s; upgrade it; nothing was written", m.Name, m.Version, feature)
-		}
-	}
-	return nil
 }
 
 // whoami says who has asked.

@@ -152,6 +152,8 @@ func init() {
 		{cluster, w, "set"}:      changesMembers,
 		{cluster, w, "balance"}:  changesMembers,
 
+		{cluster, w, "finish_upgrade"}: configures((*configurator).finishUpgradeWrite),
+
 		{cluster, r, "info"}:     clusterRead((*reads).clusterInfo),
 		{cluster, r, "leaders"}:  clusterRead((*reads).readLeaders).needs(longList),
 		{cluster, r, "activity"}: clusterRead(func(rs *reads, _ context.Context, r *request, q api.ActivityRequest) { rs.readActivity(r, q) }).needs(asksAll),

@@ -10,6 +10,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/quorate/quorate/internal/base/disk"
@@ -19,6 +20,9 @@ const (
 	identityFile   = "node.json"
 	lockFile       = "lock"
 	identityFormat = 1
+	// upgradedFormat is the same layout, in a cluster that has finished its upgrade. Release 0.4.0 refuses to
+	// start with it, before it reads anything else.
+	upgradedFormat = 2
 )
 
 // Identity identifies a data directory. A server's id is its name plus the id of its disk, so a machine that
@@ -32,6 +36,7 @@ type Identity struct {
 
 	dir  string
 	lock *os.File
+	mu   sync.Mutex // guards Format
 }
 
 // OpenIdentity locks dir for this process and reads its identity, generating one if the directory is empty.
@@ -64,6 +69,28 @@ func OpenIdentity(dir, name string, now time.Time) (*Identity, error) {
 
 // ServerID returns name~disk, the id under which this disk is a member of Raft groups.
 func (id *Identity) ServerID() string { return id.Name + "~" + id.DiskID }
+
+// IsUpgraded reports whether MarkUpgraded has ever been called for this directory.
+func (id *Identity) IsUpgraded() bool {
+	id.mu.Lock()
+	defer id.mu.Unlock()
+	return id.Format == upgradedFormat
+}
+
+// MarkUpgraded keeps the previous release from using the directory.
+func (id *Identity) MarkUpgraded() error {
+	id.mu.Lock()
+	defer id.mu.Unlock()
+	if id.Format == upgradedFormat {
+		return nil
+	}
+	marked := &Identity{Format: upgradedFormat, Name: id.Name, DiskID: id.DiskID, Created: id.Created}
+	if err := disk.WriteJSON(filepath.Join(id.dir, identityFile), marked); err != nil {
+		return err
+	}
+	id.Format = upgradedFormat
+	return nil
+}
 
 // Dir returns the data directory.
 func (id *Identity) Dir() string { return id.dir }
@@ -102,8 +129,9 @@ func readIdentity(dir string) (*Identity, error) {
 	if err := json.Unmarshal(raw, &id); err != nil {
 		return nil, fmt.Errorf("%s is damaged (%v): restore it or move the directory away; the node then joins as a new member", filepath.Join(dir, identityFile), err)
 	}
-	if id.Format != identityFormat {
-		return nil, fmt.Errorf("%s has format %d, this program reads %d", filepath.Join(dir, identityFile), id.Format, identityFormat)
+	if id.Format != identityFormat && id.Format != upgradedFormat {
+		return nil, fmt.Errorf("%s has format %d, this program reads up to %d: start the node with a newer release",
+			filepath.Join(dir, identityFile), id.Format, upgradedFormat)
 	}
 	if id.Name == "" || len(id.DiskID) != 16 {
 		return nil, fmt.Errorf("%s is damaged: name %q, disk id %q", filepath.Join(dir, identityFile), id.Name, id.DiskID)

@@ -23,6 +23,7 @@ type Config struct {
 	Listen    string                                // address of the Raft listener, host:port
 	ClusterID func() string                         // checked in every handshake
 	Resolve   func(serverID string) (string, error) // where a member's Raft listener is now
+	Refusal   func(serverID string) error           // see transport.Config; may be nil
 	Link      *nodetls.Link                         // how connections between members are secured; nil means plain TCP
 	HasData   bool                                  // this disk belongs to a cluster, so a missing log is damage
 	Timing    Timing                                // zero: DefaultTiming
@@ -166,6 +167,7 @@ func Open(cfg Config) (*Node, error) {
 		ClusterID: cfg.ClusterID,
 		LocalID:   cfg.Identity.ServerID(),
 		Resolve:   cfg.Resolve,
+		Refusal:   cfg.Refusal,
 		Handler:   n.handleCall,
 		Waits: func(method byte) bool {
 			return method == methodReadIndex || method == methodWish || method == methodSums || method == methodReady || method == methodAsleep || method == methodVerify
@@ -307,3 +309,6 @@ func (n *Node) send(peer string, method byte, body []byte) {
 		n.cfg.Logger.Debug("a message to a peer is lost", "error", err)
 	}
 }
+
+// Disconnect closes the connections to and from a server.
+func (n *Node) Disconnect(serverID string) { n.transport.Disconnect(serverID) }

@@ -29,13 +29,10 @@ type Config struct {
 	Listens func(s *Store, stream string) bool
 	// Push publishes events of subscriptions that have a deliver_subject; nil: they are only
 	// fetched.
-	Push      delivery.Pusher
-	OnClosing func(s *Store, dropped bool) // the store is about to be closed, because it was dropped or for another reason
-	OnFatal   func(error)                  // a failed write or fsync
-	// Commands returns the highest kind of command that a member says it can apply, and whether it
-	// was heard since this node started. Appends that need more than some member can are refused.
-	// Default: all can.
-	Commands func(serverID string) (kind int, heard bool)
+	Push          delivery.Pusher
+	OnClosing     func(s *Store, dropped bool)    // the store is about to be closed, because it was dropped or for another reason
+	OnFatal       func(error)                     // a failed write or fsync
+	CheckUpgraded func(feature string) *api.Error // see replica.Host
 	// Peers returns the server ids of all nodes, which may lead what this one asks about; nil: those
 	// of the spec.
 	Peers func() []string
@@ -99,7 +96,7 @@ func (c *Config) setDefaults() {
 // host returns what the node's replicas share.
 func (c *Config) host() *replica.Host {
 	h := replica.NewHost(c.Node, c.Space, c.Reserve)
-	h.OnFatal, h.Logger, h.Commands, h.Disk = c.OnFatal, c.Logger, c.Commands, c.Disk
+	h.OnFatal, h.Logger, h.CheckUpgraded, h.Disk = c.OnFatal, c.Logger, c.CheckUpgraded, c.Disk
 	h.Now, h.Clock, h.Stamp = c.Now, c.Clock, c.Stamp
 	return h
 }

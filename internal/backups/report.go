@@ -49,10 +49,6 @@ func (r *Reporter) Report(ctx context.Context, store string, f *client.BackupFil
 		q.Last.History = ""
 		_, err = r.Client.ReportBackup(ctx, store, q)
 	}
-	if errors.Is(err, api.ErrBadRequest) && f != nil && f.Applied > 0 { // Compat 0.3.0: its nodes refuse the field
-		q.Last.Applied = 0
-		_, err = r.Client.ReportBackup(ctx, store, q)
-	}
 	if r.silent++; ctx.Err() == nil {
 		r.silent = 0
 	}

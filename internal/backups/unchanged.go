@@ -51,9 +51,7 @@ func (w *Writer) survey(ctx context.Context, run Run) (*survey, error) {
 	defer cancel()
 	s := &survey{run: run, client: w.Client, next: index{Stores: map[string]indexed{}}}
 	heads, err := w.Client.Across("*").Heads(ctx)
-	if errors.Is(err, api.ErrFeature) { // Compat 0.3.0: every store gets a file
-		return s, nil
-	} else if err != nil {
+	if err != nil {
 		return nil, err
 	}
 	who, err := w.Client.Whoami(ctx)

@@ -30,6 +30,7 @@ type clusterCmd struct {
 	Undrain  clusterUndrainCmd  `cmd:"" help:"Let a drained node lead again."`
 	Set      clusterSetCmd      `cmd:"" help:"Change settings of the whole cluster."`
 	Balance  clusterBalanceCmd  `cmd:"" help:"Spread leaderships and replicas over the nodes at once."`
+	Upgrade  clusterUpgradeCmd  `cmd:"" help:"Finish an upgrade to a new release."`
 	Alerts   clusterAlertsCmd   `cmd:"" help:"List the current alerts."`
 }
 
@@ -96,6 +97,10 @@ func (c *clusterInfoCmd) Run(e *env) error {
 				fmt.Fprintf(w, "%s%s\n", before, risk.Text())
 				before = ""
 			}
+			if info.Upgrade != nil {
+				fmt.Fprintf(w, "%s%s\n", before, info.Upgrade.Text())
+				before = ""
+			}
 			if info.Exposed {
 				fmt.Fprintf(w, "%sWARNING: anyone who reaches %s may do everything: clients need no user. %s explains users;\nstart nodes with --insecure if this is intended\n", before, info.Node, documentURL("docs/users.md"))
 			}
@@ -138,7 +143,7 @@ func (c *clusterLeadersCmd) Run(e *env) error {
 			none := 0
 			for _, s := range res.Stores {
 				leader, since := s.Leader, "-"
-				if s.Asleep && leader == "" { // Compat 0.3.0: its nodes name no home.
+				if s.Asleep && leader == "" { // the node has not learned its home yet
 					leader = "(asleep)"
 				} else if leader == "" {
 					leader, none = "(none)", none+1

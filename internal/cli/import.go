@@ -195,9 +195,6 @@ func aboutLines(err error, lines []textLine) error {
 		err = explained{err, api.ErrOutcomeUnknown.With("the write may or may not take effect")} // there are no ids to retry with
 		err = remarkf(err, "%d of these lines have no id and may be written twice when they are sent again; check their streams first", unnamed)
 	}
-	if errors.Is(err, api.ErrFeature) {
-		err = remarkf(err, "use --no-times to import the events without their times")
-	}
 	if len(lines) == 1 {
 		return remarkf(err, "line %d", lines[0].number)
 	}

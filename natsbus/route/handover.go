@@ -31,7 +31,7 @@ const (
 	askClose      = "close"
 	askRelieve    = "leave"
 	askOpen       = "open"
-	askLate       = "late"     // does the leader have your late writes? Compat 0.3.0: no node answers
+	askLate       = "late"     // does the leader have your late writes?
 	askDivert     = "divert"   // the first subscription comes, or the last one goes
 	askUndivert   = "undivert" // it is gone
 	askWake       = "wake"
@@ -59,7 +59,7 @@ type question struct {
 	Leads bool `json:"leads,omitempty"`
 	// First says that the subscription relieves no other.
 	First bool `json:"first,omitempty"`
-	// Missed are the nodes that have not closed their gates for askRelieve. Compat 0.3.0: empty.
+	// Missed are the nodes that have not closed their gates for askRelieve.
 	Missed []string `json:"missed,omitempty"`
 }
 
@@ -303,12 +303,9 @@ func (r *Route) onOpen(ctx context.Context, q question) error {
 	r.gate.opened = time.Now()
 	r.mu.Unlock()
 	defer r.follow(q.Leader)()
-	// Compat 0.3.0: twice, since such a leader does not ask for late writes.
-	for range 2 {
-		r.router.gates.fence(ctx)
-		r.diverted.drain(ctx, false)
-		r.queue.writes.Drain(ctx)
-	}
+	r.router.gates.fence(ctx)
+	r.diverted.drain(ctx, false)
+	r.queue.writes.Drain(ctx)
 	return ctx.Err()
 }
 

@@ -97,6 +97,24 @@ func (t *Transport) Retry(to string) {
 	}
 }
 
+// Disconnect closes the connections to and from a server. Both sides dial again when they have a message.
+func (t *Transport) Disconnect(serverID string) {
+	for _, kind := range []byte{kindControl, kindLog} {
+		l := t.link(serverID, kind)
+		l.mu.Lock()
+		c := l.conn
+		l.mu.Unlock()
+		if c != nil {
+			c.fail(net.ErrClosed)
+		}
+		t.mu.Lock()
+		if a := t.accepted[acceptedKey{serverID, kind}]; a != nil {
+			hangUp(a.conn)
+		}
+		t.mu.Unlock()
+	}
+}
+
 // start begins an attempt; l.mu is held.
 func (l *link) start() bool {
 	attempt := make(chan struct{})

@@ -279,5 +279,10 @@ func (t *Transport) judge(h handshake) string {
 	case h.kind != kindControl && h.kind != kindLog && h.kind != kindSnapshot:
 		return fmt.Sprintf("connection kind %d is not known", h.kind)
 	}
+	if t.cfg.Refusal != nil {
+		if err := t.cfg.Refusal(h.from); err != nil {
+			return err.Error()
+		}
+	}
 	return ""
 }

@@ -29,6 +29,9 @@ type Config struct {
 	Resolve   func(serverID string) (string, error) // where that server listens now; asked before each dial
 	Handler   Handler                               // answers Call
 
+	// Refusal returns why a server's connections are refused, or nil. If Refusal is nil, none are.
+	Refusal func(serverID string) error
+
 	// Waits reports whether a method's Handler waits for answers to calls of its own. Such methods get their
 	// own queue and workers. If they could occupy all of the shared ones, the calls they wait for would in
 	// turn wait for them. If Waits is nil, no method waits.

@@ -11,6 +11,7 @@ import (
 	"runtime"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -359,6 +360,30 @@ func TestCallFollowsAPeerThatComesBackElsewhere(t *testing.T) {
 		})
 		p.Close()
 	}
+}
+
+// A server that was accepted before its refusal was known loses its connection, and gets no other.
+func TestARefusedServerIsDisconnected(t *testing.T) {
+	var b book
+	var refused atomic.Bool
+	a := listen(t, &b, "n1~a", func(c *Config) {
+		c.Refusal = func(string) error {
+			if refused.Load() {
+				return errors.New("it is too old")
+			}
+			return nil
+		}
+	})
+	old := listen(t, &b, "n2~b", nil)
+	if _, err := old.Call(testContext(t), "n1~a", 1, nil); err != nil {
+		t.Fatal(err)
+	}
+	refused.Store(true)
+	a.Disconnect("n2~b")
+	eventually(t, "the server is refused", func() bool {
+		_, err := old.Call(testContext(t), "n1~a", 1, nil)
+		return errors.Is(err, ErrRefused) && strings.Contains(err.Error(), "too old")
+	})
 }
 
 func TestCallAfterClose(t *testing.T) {

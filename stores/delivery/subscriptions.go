@@ -233,11 +233,6 @@ func (s *Service) NackSubscription(name string, r api.SubscriptionNackRequest, d
 	if err := r.Check(); err != nil {
 		return err
 	}
-	if len(r.LaterMS) > 0 {
-		if err := s.replica.CheckSupported(fsm.KindExtended); err != nil {
-			return err
-		}
-	}
 	return s.sendAck(name, r.ID, r.Incarnation, done, func(d *delivery, now time.Time, done func(int, uint64, *api.Error)) error {
 		d.nack(now, &r, done)
 		return nil

@@ -22,25 +22,6 @@ const (
 	KindExtended = 8
 )
 
-// Feature describes the purpose of a kind of command, for use in error messages.
-func Feature(kind int) string {
-	switch kind {
-	case kindSnapshot:
-		return "snapshots of aggregates"
-	case kindStream:
-		return "deleting, truncating and metadata of streams"
-	case kindRestore:
-		return "restoring a backup"
-	case KindOrigin:
-		return "appends of events that say when they happened, or restoring events that say where they come from"
-	case KindExtended:
-		return "this request, which needs release 0.3.0"
-	case kindSubscription:
-		return "durable subscriptions"
-	}
-	return "appends over several streams or with conditions"
-}
-
 // Change is a command that is not an append: it changes a store's data other than events. Like an append,
 // it is checked when it is applied, and its result is the same on every replica.
 type Change interface {

@@ -32,9 +32,12 @@ const (
 	flagHasData = 2
 )
 
-// Kinds is the highest kind of command that this program can apply. A leader must not propose a kind that a
-// member of the store cannot apply: that member would skip the command, and diverge from then on.
+// Kinds is the highest kind of command that this program can apply.
 const Kinds = KindExtended
+
+// PreviousKinds is the highest kind that the previous release can apply. A leader must not propose a higher
+// one until the upgrade is finished: an older member would skip the command, and diverge from then on.
+const PreviousKinds = KindExtended
 
 // Append is the command to append events to one stream or several, atomically.
 type Append struct {

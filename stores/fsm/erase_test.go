@@ -7,6 +7,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"math/rand/v2"
 	"os"
 	"reflect"
@@ -172,5 +173,19 @@ func TestMissedErasures(t *testing.T) {
 	succeed(t, f.Verify(t.Context()))
 	if got, last, err := f.Erasures(ErasureQuery{Stream: "it came later"}); err != nil || last != 2 || len(got) != 1 || got[0].Number != 2 {
 		t.Errorf("got %+v of %d, %v", got, last, err)
+	}
+}
+
+// A reader that waits learns of an erasure from this count, so every kind of page must have it.
+func TestEveryPageCountsErasures(t *testing.T) {
+	f := openOnDisk(t, "a")
+	mustApply(t, f, cmd("a", api.ExpectAny, "1"))
+	mustApply(t, f, cmd("b", api.ExpectAny, "2"))
+	carry(t, f, eraseOf("a"))
+	for _, since := range []*int64{nil, new(int64(0)), new(int64(math.MaxInt64))} {
+		page, err := f.ReadAll(AllQuery{Since: since, Limit: 10, MaxBytes: api.MaxPageBytes})
+		if err != nil || page.Erasures != 1 {
+			t.Errorf("with a time: %v: %d erasures, %v", since != nil, page.Erasures, err)
+		}
 	}
 }

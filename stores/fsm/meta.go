@@ -178,7 +178,7 @@ func ExtentOnDisk(path string, store, incarnation uint64) (e Extent, err error) 
 		}
 		d, err := openDisk(tx)
 		if err == nil {
-			e = Extent{d.st.applied, d.st.term, d.st.position, (&view{st: d.st, disk: d}).accepted(d.st.position)}
+			e = Extent{d.st.applied, d.st.term, d.st.position, (&readTx{st: d.st, disk: d}).accepted(d.st.position)}
 		}
 		return err
 	})

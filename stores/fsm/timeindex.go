@@ -227,7 +227,7 @@ func (v *readTx) readSince(q AllQuery) (page AllPage, err error) {
 	if err != nil {
 		return page, err
 	}
-	page = AllPage{LastPosition: v.st.position, Applied: v.st.applied, Next: q.After}
+	page = AllPage{LastPosition: v.st.position, Erasures: v.st.gone.Erasures, Applied: v.st.applied, Next: q.After}
 	nextPiece := t.pieceAfter
 	if q.Backward {
 		nextPiece = t.pieceBefore

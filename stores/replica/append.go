@@ -173,7 +173,7 @@ func (s *writer) prepare(leadership raftnode.Leadership, a *Append, done Done) (
 		return nil, err
 	}
 	body := cmd.Body()
-	if err := s.CheckSupported(body.Kind); err != nil {
+	if err := s.checkKind(body.Kind); err != nil {
 		return nil, err
 	}
 	bytes := int64(0)
@@ -225,7 +225,7 @@ func (s *writer) propose(c fsm.Change, answer func(value any) any, done Done) *a
 		return err
 	}
 	body := fsm.ChangeBody(c)
-	if err := s.CheckSupported(body.Kind); err != nil {
+	if err := s.checkKind(body.Kind); err != nil {
 		return err
 	}
 	s.batcher.add(&pending{body: body, answer: answer, done: done})
@@ -237,26 +237,12 @@ func (s *writer) Submit(c fsm.Change, done Done) {
 	s.batcher.add(&pending{body: fsm.ChangeBody(c), answer: func(value any) any { return value }, done: done})
 }
 
-// Commands is the highest kind of command that this program can apply. Nodes report this value to each other.
-const Commands = fsm.Kinds
-
-// CheckSupported refuses a kind of command that a member of the store may not be able to apply. That member
-// would skip the command, and its state would differ from then on. Once the store has applied a command of
-// the kind, a member that has not reported yet is assumed to support it.
-func (s *writer) CheckSupported(kind int) *api.Error {
-	if kind <= 1 || s.host.Commands == nil || kind < Commands && kind <= s.Machine.Kinds() {
+// checkKind refuses a kind of command that the previous release cannot apply, until the upgrade is finished.
+func (s *writer) checkKind(kind int) *api.Error {
+	if kind <= fsm.PreviousKinds || s.host.CheckUpgraded == nil {
 		return nil
 	}
-	for _, member := range append(s.Readers(), s.Members()...) {
-		if can, heard := s.host.Commands(member); can < kind && (heard || kind > s.Machine.Kinds()) {
-			name := raftnode.ServerName(member)
-			if !heard {
-				return api.ErrFeature.With("node %s has not reported yet whether it supports %s; start it, or retry in a moment; nothing was written", name, fsm.Feature(kind))
-			}
-			return api.ErrFeature.With("node %s runs a version that cannot carry out %s; upgrade it; nothing was written", name, fsm.Feature(kind))
-		}
-	}
-	return nil
+	return s.host.CheckUpgraded("this request")
 }
 
 func (s *writer) command(a *Append) fsm.Append {
@@ -279,8 +265,7 @@ func (s *writer) command(a *Append) fsm.Append {
 			cmd.Events[i].Timed, cmd.Events[i].Happened = true, e.Time.UnixMicro()
 		}
 	}
-	// Without SetOrigins, the command stays readable for members that do not support origins.
-	if cmd.NamesOrigins() && s.CheckSupported(fsm.KindOrigin) == nil {
+	if cmd.NamesOrigins() {
 		cmd.SetOrigins()
 	}
 	return cmd

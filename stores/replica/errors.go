@@ -12,8 +12,6 @@ import (
 // ErrFellAsleep ends a read or a fetch that waits and has found nothing. It is not for clients: the
 // request continues to wait without the replica. Compare it with ==, since errors.Is matches every
 // timeout.
-//
-// Compat 0.3.0: its nodes recognize the description in the reply to a fetch that they forward.
 var ErrFellAsleep = api.ErrTimeout.With("the store has fallen asleep; ask again")
 
 // closed is what readers are told whom the store's closing overtook.

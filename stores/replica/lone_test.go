@@ -14,12 +14,12 @@ import (
 
 // options are what a test sets of Host and Config.
 type options struct {
-	Now, Stamp  func() time.Time
-	Commands    func(serverID string) (kind int, heard bool)
-	Space       func() (free, total uint64)
-	Reserve     int64
-	Shared      *fsm.Shared
-	OnCommitted func([]api.Event)
+	Now, Stamp    func() time.Time
+	CheckUpgraded func(feature string) *api.Error
+	Space         func() (free, total uint64)
+	Reserve       int64
+	Shared        *fsm.Shared
+	OnCommitted   func([]api.Event)
 }
 
 func newHost(t *testing.T, node storetest.Node, o options) *Host {
@@ -27,7 +27,7 @@ func newHost(t *testing.T, node storetest.Node, o options) *Host {
 		o.Space = func() (free, total uint64) { return 0, 0 }
 	}
 	h := NewHost(node.Node, o.Space, o.Reserve)
-	h.OnFatal, h.Commands, h.Shared = func(err error) { t.Error(err) }, o.Commands, cmp.Or(o.Shared, h.Shared)
+	h.OnFatal, h.CheckUpgraded, h.Shared = func(err error) { t.Error(err) }, o.CheckUpgraded, cmp.Or(o.Shared, h.Shared)
 	if o.Now != nil {
 		h.Now, h.Stamp = o.Now, o.Now
 	}

@@ -25,10 +25,8 @@ type Host struct {
 	OnFatal func(error) // receives a failed write or fsync
 	Logger  *slog.Logger
 
-	// Commands returns the highest kind of command that a member reports it can apply, and whether the
-	// member has reported since this node started. Appends that need a higher kind than some member
-	// supports are refused. If Commands is nil, all members support all kinds.
-	Commands func(serverID string) (kind int, heard bool)
+	// CheckUpgraded refuses a new feature while the cluster's upgrade is unfinished. If it is nil, none is refused.
+	CheckUpgraded func(feature string) *api.Error
 	// Disk returns what another node reports about its data disk. If it is nil, all disks have room.
 	Disk func(serverID string) Disk
 	Now  func() time.Time

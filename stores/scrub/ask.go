@@ -51,7 +51,7 @@ type answer struct {
 	Partial  bool                 `json:"partial,omitempty"` // of List: its replicas were damaged, or still on their way
 	Busy     bool                 `json:"busy,omitempty"`    // of List: its replica is not in removed/ yet
 	Found    []found              `json:"found,omitempty"`   // of Survey
-	Deleted  bool                 `json:"deleted,omitempty"` // Node is about a deleted store
+	Deleted  bool                 `json:"deleted,omitempty"` // Node is about a deleted store. Compat 0.4.0: it checks that
 	Cuts     map[wal.GroupID]bool `json:"cuts,omitzero"`     // of the stores that the node has
 	Moved    bool                 `json:"moved,omitempty"`   // of Item: the node has such a replica
 	Item     []byte               `json:"item,omitempty"`
@@ -66,13 +66,9 @@ func (s *Scrubber) Ask(ctx context.Context, nodes []api.NodeInfo, q Question) []
 	}
 	for i, a := range s.askAll(ctx, ids, q) {
 		switch said[i] = a.Node; {
-		case a.err == nil && q.Deleted && !a.Deleted: // Compat 0.3.0
-			said[i] = api.ErasureNode{State: api.ErasurePending, Reason: "it runs a version that cannot erase in a deleted store; upgrade it"}
-		case a.err == nil && q.ErasedAt > 0 && a.Node.State == "": // Compat 0.3.0
-			said[i] = api.ErasureNode{State: api.ErasurePending, Reason: "it runs a version that cannot erase a store; upgrade it"}
-		case a.err == nil:
-		case !nodes[i].Up:
+		case !nodes[i].Up: // a node that is refused as too old may answer, but does not understand the question
 			said[i] = api.ErasureNode{State: api.ErasureDown, Since: nodes[i].Seen}
+		case a.err == nil:
 		default:
 			said[i] = api.ErasureNode{State: api.ErasurePending, Reason: "it does not answer"}
 		}

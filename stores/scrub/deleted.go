@@ -163,8 +163,7 @@ func (s *Scrubber) newSurvey() work {
 func (v *survey) prepare(ctx context.Context, impatient bool) error {
 	n := min(len(v.left), surveyAtOnce)
 	groups := v.left[:n]
-	// Compat 0.3.0: it looks for the replica that Store names, and answers no survey.
-	answers := v.askAll(ctx, v.Host.Peers(), Question{Store: Store{Group: groups[0]}, Survey: groups})
+	answers := v.askAll(ctx, v.Host.Peers(), Question{Survey: groups})
 	for i, id := range groups {
 		erasures, all := uint64(0), true
 		for _, a := range answers {

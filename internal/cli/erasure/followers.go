@@ -57,7 +57,7 @@ func WarnOfUnlisted(ctx context.Context, w io.Writer, s *client.Store, timeout t
 // Unfollowed returns an error unless every follower is known to be done.
 func Unfollowed(res *api.ErasedResponse) error {
 	if res.Followers == nil {
-		return errors.New("the reply does not list the followers: the store is deleted, the node runs 0.3.0, or the user may not list subscriptions")
+		return errors.New("the reply does not list the followers: the store is deleted, or the user may not list subscriptions")
 	}
 	var names []string
 	for _, f := range res.Followers {

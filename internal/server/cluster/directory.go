@@ -29,7 +29,6 @@ type Config struct {
 	Prefix   string // of the subjects that the node answers
 	Admins   string // the AdminsMark of the keys that the node was started with
 	Expect   int    // how many nodes form the cluster; 1 or more
-	Commands int    // the highest kind of command in a store's log that this program can apply
 	// Holds returns how many replicas of stores this node has, and how many are on their way to it;
 	// nil: none.
 	Holds func() (replicas, copying int)
@@ -59,6 +58,9 @@ type Config struct {
 	// OnHeard is told of a server whose hellos begin to come, or name another address: Resolve has
 	// something new. It must not block.
 	OnHeard func(serverID string)
+	// OnRefused is called for each hello of a node that is too old; first is set once for each of its
+	// processes. It must not block.
+	OnRefused func(serverID string, why error, first bool)
 }
 
 const clusterFile = "cluster.json"
@@ -102,6 +104,8 @@ type seen struct {
 	left  bool // it has said goodbye
 	told  told
 	ahead []time.Duration // see compared
+
+	refusal error // why the node is too old; it is not up then
 }
 
 // Load reads what the disk knows of its cluster. Start begins to speak with the others.
@@ -246,37 +250,7 @@ func (d *Directory) Resolve(serverID string) (string, error) {
 	if !ok {
 		return "", fmt.Errorf("%s has not been heard on the routes yet", serverID)
 	}
-	return s.hello.Raft, nil
-}
-
-// Commands returns the highest kind of command that the server last said it can apply, and whether
-// it has been heard since this node started.
-func (d *Directory) Commands(serverID string) (kind int, heard bool) {
-	if serverID == d.cfg.ServerID {
-		return d.cfg.Commands, true
-	}
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	s, heard := d.seen[serverID]
-	if sure := levelCommands[min(d.roster.Level, Level)]; s.hello.Commands < sure { // whoever is in a cluster of the level can do that
-		return sure, true
-	}
-	return s.hello.Commands, heard
-}
-
-// CannotEraseStores names a member that last said that it runs a version that ignores the erasures of
-// stores. One that has not been heard does not count: it misreads nothing, and erases once it can.
-//
-// Compat 0.3.0.
-func (d *Directory) CannotEraseStores() (node string, found bool) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	for _, id := range d.membersLocked() {
-		if s, heard := d.seen[id]; heard && !s.hello.ErasesStores {
-			return raftnode.ServerName(id), true
-		}
-	}
-	return "", false
+	return s.hello.Raft, s.refusal
 }
 
 // Silent returns the server ids of members that have been heard, and whose hellos do not come now.

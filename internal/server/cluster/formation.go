@@ -30,6 +30,9 @@ const (
 type Plan struct {
 	Cluster string   `json:"cluster"`
 	Members []string `json:"members"` // server ids, sorted
+	// Level is configsvc.Level if all first members supported it, so that the cluster has no upgrade to finish.
+	// Otherwise it is 0.
+	Level int `json:"level,omitempty"`
 
 	Recovery Recovery `json:"recovery,omitzero"`
 }
@@ -43,6 +46,9 @@ func planOf(members []string) Plan {
 
 func (p Plan) equal(q Plan) bool { return p.Cluster == q.Cluster && slices.Equal(p.Members, q.Members) }
 
+// commandsOf040 is the highest kind of command in a store's log that release 0.4.0 can apply.
+const commandsOf040 = 8
+
 // Hello is what a node says of itself, over and over.
 type Hello struct {
 	Name     string `json:"name"`
@@ -51,25 +57,22 @@ type Hello struct {
 	Version  string `json:"version"`
 	Zone     string `json:"zone,omitempty"`
 	// NoZone: the node is in no zone on purpose. An empty Zone alone leaves it where it was.
-	NoZone bool `json:"no_zone,omitempty"`
-	// Commands is the highest kind of command in a store's log that the node can apply; 0 from
-	// nodes that do not say it yet, which is 1.
-	Commands int    `json:"commands,omitempty"`
-	Prefix   string `json:"prefix,omitempty"` // of the subjects it answers; empty from nodes that do not say it yet
-	Expect   int    `json:"expect"`           // how many nodes form the cluster
-	State    State  `json:"state"`
-	Plan     Plan   `json:"plan"`
-	Leaving  bool   `json:"leaving,omitempty"` // the node is stopping on purpose
-	// Level is what the node can do, see Level.
+	NoZone  bool   `json:"no_zone,omitempty"`
+	Prefix  string `json:"prefix,omitempty"` // of the subjects it answers
+	Expect  int    `json:"expect"`           // how many nodes form the cluster
+	State   State  `json:"state"`
+	Plan    Plan   `json:"plan"`
+	Leaving bool   `json:"leaving,omitempty"` // the node is stopping on purpose
+	// Level is the highest level of a roster that the node supports; see configsvc.Level.
 	Level int `json:"level,omitempty"`
-	// ErasesStores: the node carries out the erasures of stores. Compat 0.3.0: it ignores them.
+	// Compat 0.4.0: its nodes turn features off unless every member sends these two.
+	Commands     int  `json:"commands,omitempty"`
 	ErasesStores bool `json:"erases_stores,omitempty"`
 	// Roster says who is in the cluster; left out as long as that is who formed it.
 	Roster *configsvc.Roster `json:"roster,omitempty"`
 	// Guarded: clients of the cluster need a user.
 	Guarded bool `json:"guarded,omitempty"`
-	// Admins stands for the public keys of --admin, see AdminsMark; empty from nodes that do not say
-	// it yet.
+	// Admins stands for the public keys of --admin, see AdminsMark.
 	Admins string `json:"admins,omitempty"`
 	// How many replicas of stores the node has, and how many are on their way to it.
 	Replicas int `json:"replicas,omitempty"`
@@ -85,11 +88,11 @@ type Hello struct {
 	NoRoom string     `json:"no_room,omitempty"`
 	// Used is how full the data disk is, in per cent. Compat 0.4.0: its nodes do not say it.
 	Used float64 `json:"disk_used,omitempty"`
-	// Clock is what the node's clock showed when it sent this; zero from nodes that do not say it yet.
+	// Clock is what the node's clock showed when it sent this.
 	Clock time.Time `json:"clock,omitzero"`
 
 	// What tells a disk that has gone back in time, and two processes with one disk (past.go).
-	Disk      *LogEnd           `json:"disk,omitempty"`      // where the node's log is; nil from nodes that do not say it yet
+	Disk      *LogEnd           `json:"disk,omitempty"`      // where the node's log is
 	Apart     bool              `json:"apart,omitempty"`     // the node was started, and takes no part yet
 	Waits     bool              `json:"waits,omitempty"`     // the node is in a cluster, and has not served since it was started
 	Back      bool              `json:"back,omitempty"`      // nor will it, since its disk has gone back
@@ -182,6 +185,9 @@ func next(self Hello, others []Hello) step {
 		if h.State != Prepared || !h.Plan.equal(plan) {
 			return step{wait: "waits for the promise of " + h.Name}
 		}
+	}
+	if !slices.ContainsFunc(all, func(h Hello) bool { return h.Level < configsvc.Level }) {
+		plan.Level = configsvc.Level // the others copy it with the plan
 	}
 	return step{state: Formed, plan: plan}
 }

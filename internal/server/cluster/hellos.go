@@ -45,7 +45,8 @@ func (d *Directory) Start(peers Peers) error {
 			answer(d.meet(h))
 			return
 		}
-		if d.passOn(h); h.ServerID == "" {
+		d.passOn(h)
+		if h.ServerID == "" || d.refuse(h) {
 			return
 		}
 		if h.Guarded && d.cfg.OnGuarded != nil && (!d.IsFormed() || h.Plan.Cluster == d.ClusterID()) {
@@ -166,8 +167,7 @@ func (d *Directory) hear(h Hello) bool {
 		old.ahead = nil
 	}
 	d.seen[h.ServerID] = seen{hello: h, at: now, up: old.up, told: old.told, ahead: compared(old.ahead, h, now)}
-	// A node drops what it does not know of a roster above its own level.
-	if h.State == Formed && h.Roster != nil && h.Plan.Cluster == d.disk.Plan.Cluster && h.Roster.Level <= max(h.Level, usualLevel) {
+	if h.State == Formed && h.Roster != nil && h.Plan.Cluster == d.disk.Plan.Cluster {
 		d.adoptLocked(*h.Roster)
 	}
 	d.mu.Unlock()
@@ -220,9 +220,9 @@ func (d *Directory) hello() Hello {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	h := Hello{
-		Name: d.cfg.Name, ServerID: d.cfg.ServerID, Raft: d.cfg.Raft, Version: api.Version, Level: Level,
-		ErasesStores: true,
-		Commands:     d.cfg.Commands, Prefix: d.cfg.Prefix, Admins: d.cfg.Admins, Expect: d.cfg.Expect, State: d.disk.State, Plan: d.disk.Plan,
+		Name: d.cfg.Name, ServerID: d.cfg.ServerID, Raft: d.cfg.Raft, Version: api.Version, Level: configsvc.Level,
+		ErasesStores: true, Commands: commandsOf040,
+		Prefix: d.cfg.Prefix, Admins: d.cfg.Admins, Expect: d.cfg.Expect, State: d.disk.State, Plan: d.disk.Plan,
 	}
 	h.setZone(d.cfg.Zone)
 	if d.roster.Epoch > 0 {

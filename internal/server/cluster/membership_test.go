@@ -13,7 +13,7 @@ func TestDecide(t *testing.T) {
 	roster := configsvc.FoundersRoster([]string{"a~1", "b~1", "c~1"})
 	with := func(change func(r *configsvc.Roster)) configsvc.Roster {
 		r := roster.Clone()
-		r.Level = Level
+		r.Level = configsvc.Level
 		change(&r)
 		return r
 	}
@@ -22,7 +22,7 @@ func TestDecide(t *testing.T) {
 	cLeaves := with(func(r *configsvc.Roster) { r.Find("c").Leaving = true })
 	drained := with(func(r *configsvc.Roster) { r.Find("a").Drained = true })
 	old := func(h *Hello) { h.Level = 0 }
-	able := func(h *Hello) { h.Level = Level }
+	able := func(h *Hello) { h.Level = configsvc.Level }
 	plan := planOf([]string{"a~1", "b~1", "c~1"})
 	member := func(id string, more ...func(*Hello)) Hello {
 		return hello(id, append([]func(*Hello){in(Formed, plan), able}, more...)...)
@@ -86,7 +86,7 @@ func TestDecide(t *testing.T) {
 				}
 				return
 			}
-			if next.Level < usualLevel {
+			if next.Level < 1 {
 				t.Errorf("the roster stays at level %d", next.Level)
 			}
 			for _, n := range next.Nodes {
@@ -108,7 +108,7 @@ func TestDecide(t *testing.T) {
 // What an operator asks for a second time is done already, whatever became of the node meanwhile.
 func TestDecideTwice(t *testing.T) {
 	plan := planOf([]string{"a~1", "b~1", "c~1"})
-	able := func(h *Hello) { h.Level = Level }
+	able := func(h *Hello) { h.Level = configsvc.Level }
 	member := func(id string) seen { return seen{hello: hello(id, in(Formed, plan), able), up: true} }
 	down := func(s seen) seen { s.up = false; return s }
 	states := map[string]func(r *configsvc.Roster){
@@ -124,7 +124,7 @@ func TestDecideTwice(t *testing.T) {
 			for _, waiting := range []bool{true, false} { // a new disk of the node
 				for _, verb := range []string{"add", "remove", "remove --lost", "replace", "drain", "undrain"} {
 					r := configsvc.FoundersRoster(plan.Members)
-					r.Level = Level
+					r.Level = configsvc.Level
 					change(&r)
 					heard := map[string]seen{"b~1": member("b~1"), "c~1": member("c~1")}
 					if !up {

@@ -47,6 +47,9 @@ func (d *Directory) presence(id string, s seen) (up bool, last time.Time, note s
 	if note = d.disk.Plan.Recovery.note(id, ""); note != "" {
 		return false, s.at, note
 	}
+	if s.refusal != nil {
+		return false, s.at, s.refusal.Error()
+	}
 	if s.hello.Back {
 		return false, s.at, "its disk has gone back in time; quorate cluster replace lets a new one in"
 	}

@@ -15,16 +15,13 @@ import (
 
 // Recovery is what has become of a cluster that lost the majority of its disks (see package
 // recovery). It is part of the plan, so cluster.json keeps it, hellos tell it, and whoever takes
-// the plan of others takes it too. Nodes of builds that do not know it say nothing, which is none.
+// the plan of others takes it too.
 type Recovery struct {
 	Count int `json:"count"` // how often the cluster was recovered
 	// Lost has the server ids of the disks that were declared lost, sorted. It also has a mark for each
 	// store that went back to an old replica, which no server id equals: disks that disagree on that must
 	// stay apart just the same. See package recovery.
 	Lost []string `json:"lost"`
-	// Heard is the highest count that the node has heard of. Whoever is lost by a later one, and knows
-	// it, does not serve. Compat 0.3.0: only its nodes read this.
-	Heard int `json:"heard,omitempty"`
 }
 
 // Equal reports whether both say the same of the disks.
@@ -110,11 +107,6 @@ func (d *Directory) learnLocked(self *Hello, others []Hello) {
 	now := d.cfg.Now()
 	if d.looked.IsZero() {
 		d.looked = now
-	}
-	for _, h := range others {
-		if heard := &d.disk.Plan.Recovery.Heard; self.State == Formed && h.Plan.Cluster == self.Plan.Cluster {
-			*heard = max(*heard, h.Plan.Recovery.Count)
-		}
 	}
 	i := slices.IndexFunc(others, func(h Hello) bool { return declares(h, *self) })
 	if i < 0 || self.State != Formed || now.Sub(d.looked) > learnFor || slices.Contains(self.Plan.Recovery.Lost, self.ServerID) {

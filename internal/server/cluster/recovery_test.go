@@ -116,7 +116,7 @@ func TestALostDiskRemembers(t *testing.T) {
 			}
 			b := hello("b~1", in(Formed, without(d.disk.Plan, "a~1", "c~1")))
 			d.hear(b)
-			if !strings.Contains(d.Foreign(), "quorate cluster replace a") || max(d.hello().Plan.Recovery.Heard, d.hello().Plan.Recovery.Count) != 1 {
+			if !strings.Contains(d.Foreign(), "quorate cluster replace a") {
 				t.Errorf("it hears it, and refuses because of %q; it says %+v", d.Foreign(), d.hello())
 			}
 			b.Leaving = true

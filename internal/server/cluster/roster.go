@@ -7,22 +7,6 @@ import (
 	"github.com/quorate/quorate/configsvc"
 )
 
-// Level says what this program can do that nodes of a cluster must all be able to do before any may
-// use it. A roster tells the level that holds: nodes that cannot reach it are not let in, and an
-// older build does not start on its data.
-//
-//	0   as 0.1.0: members never change
-//	1   rosters, replicas on some nodes, learners
-//	2   readers
-const Level = configsvc.ReadersLevel
-
-// usualLevel is as far as a cluster is raised that has no readers: 0.2.0 can still read its data.
-const usualLevel = 1
-
-// levelCommands is the highest kind of command in a store's log that every node of a level can
-// apply.
-var levelCommands = [Level + 1]int{0, 7, 8}
-
 func epochOf(h Hello) uint64 {
 	if h.Roster == nil {
 		return 0
@@ -34,9 +18,6 @@ func epochOf(h Hello) uint64 {
 func (d *Directory) SetRoster(r configsvc.Roster) {
 	d.mu.Lock()
 	news := d.adoptLocked(r)
-	if r.Epoch > 0 && r.Epoch == d.roster.Epoch { // Compat 0.3.0: one that it has passed on lacks the zones
-		d.roster = r
-	}
 	d.mu.Unlock()
 	if news {
 		d.look()
@@ -66,6 +47,13 @@ func (d *Directory) Founders() []string {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return slices.Clone(d.disk.Plan.Members)
+}
+
+// FormedAt returns the level at which the cluster was formed; see Plan.Level.
+func (d *Directory) FormedAt() int {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.disk.Plan.Level
 }
 
 // IsGone reports whether the disk with the server id has left the cluster forever.

@@ -94,8 +94,7 @@ func strength(of Hello, heard []Hello) []int {
 	return []int{majority, serves, up, len(members)}
 }
 
-// otherPrefix reports whether the two say that they use different prefixes. Nodes of earlier builds
-// do not say.
+// otherPrefix reports whether the two nodes use different subject prefixes.
 func otherPrefix(a, b Hello) bool { return a.Prefix != "" && b.Prefix != "" && a.Prefix != b.Prefix }
 
 // AdminsMark stands for a set of public keys: the same for the same keys, in whatever order.

@@ -28,6 +28,7 @@ type nodesData struct {
 	Alerts    []api.Alert
 	Asleep    int // stores
 	Spreading *api.Spreading
+	Upgrade   *api.Upgrade
 	Risks     []api.ZoneRisk // that are no alerts
 }
 
@@ -55,7 +56,7 @@ func nodesPage(v *visit) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	d := nodesData{Alerts: alerts.Alerts, Asleep: leaders.Asleep, Spreading: info.Spreading}
+	d := nodesData{Alerts: alerts.Alerts, Asleep: leaders.Asleep, Spreading: info.Spreading, Upgrade: info.Upgrade}
 	if !slices.ContainsFunc(d.Alerts, func(a api.Alert) bool { return a.Kind == api.AlertZone }) {
 		d.Risks = info.ZoneRisks
 	}

@@ -92,8 +92,6 @@ func (d *storesData) list(v *visit, r api.UsageRequest) error {
 	case err == nil:
 		d.Stores, d.Next, d.Totals, d.Silent = res.Stores, res.Next, &res.Totals, len(res.Missing)
 		return nil
-	case errors.Is(err, api.ErrFeature):
-		d.NoUsage = "Usage and trouble appear here once all nodes are upgraded."
 	case errors.As(err, &refusal) && !refusal.Retryable():
 		return err
 	default:

@@ -91,6 +91,7 @@ var messages = map[string]message{
 	"cluster.write.drain.<node>":     of[api.MemberRequest, api.MemberResponse](),
 	"cluster.write.undrain.<node>":   of[api.MemberRequest, api.MemberResponse](),
 	"cluster.write.set":              of[api.ClusterSetRequest, api.MemberResponse](),
+	"cluster.write.finish_upgrade":   of[api.FinishUpgradeRequest, api.MemberResponse](),
 	"cluster.write.balance":          of[api.BalanceRequest, api.BalanceResponse](),
 
 	"cluster.read.info":     of[nothing, api.ClusterInfoResponse](),

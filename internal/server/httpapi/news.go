@@ -96,7 +96,7 @@ func (n *news) listen() {
 			for _, h := range res.Heads {
 				n.raiseLocked(h)
 			}
-		} else { // the node is cut off, or a voter runs 0.3.0. Each stream finds out what that means for it
+		} else { // the node is cut off. Each stream finds out what that means for it
 			pause = pollEvery
 			for _, a := range n.of {
 				pause += time.Duration(a.count) * pollEach

@@ -123,11 +123,12 @@ func Start(ctx context.Context, cfg Config) (_ *Node, err error) {
 func (n *Node) listen() (err error) {
 	cfg := &n.cfg
 	n.directory, err = cluster.Load(cluster.Config{
-		Dir: cfg.Data, Name: cfg.Name, Zone: cfg.Zone, ServerID: n.identity.ServerID(), Prefix: cfg.Prefix, Admins: cluster.AdminsMark(cfg.Admins), Expect: cfg.Expect, Commands: replica.Commands, Logger: cfg.Logger,
+		Dir: cfg.Data, Name: cfg.Name, Zone: cfg.Zone, ServerID: n.identity.ServerID(), Prefix: cfg.Prefix, Admins: cluster.AdminsMark(cfg.Admins), Expect: cfg.Expect, Logger: cfg.Logger,
 		OnMember: n.memberSeen, Reach: func(serverID string) raftnode.Reach { return n.raft.Reach(serverID) }, Holds: n.holds, Patrol: n.patrol, Disk: n.shortDisk, Now: cfg.Now,
 		OnHeard: func(serverID string) { n.raft.Heard(serverID) }, Guarded: n.tellsGuarded, OnGuarded: func() { n.bus.Server.Guard() }, OnFatal: cfg.OnFatal,
-		Lags: func() map[string]time.Duration { return n.raft.ReaderLags() },
-		Log:  func() (segment, batch uint64) { s := n.raft.LogStats(); return s.Segment, s.Next },
+		OnRefused: n.refused,
+		Lags:      func() map[string]time.Duration { return n.raft.ReaderLags() },
+		Log:       func() (segment, batch uint64) { s := n.raft.LogStats(); return s.Segment, s.Next },
 	})
 	if err != nil {
 		return err
@@ -141,7 +142,7 @@ func (n *Node) listen() (err error) {
 		return err
 	}
 	n.raft, err = raftnode.Open(raftnode.Config{
-		Identity: n.identity, Listen: cfg.RaftListen, ClusterID: n.directory.HandshakeID, Resolve: n.directory.Resolve,
+		Identity: n.identity, Listen: cfg.RaftListen, ClusterID: n.directory.HandshakeID, Resolve: n.directory.Resolve, Refusal: n.directory.Refusal,
 		Link: cfg.RaftNodes, HasData: n.directory.IsFormed(), Timing: cfg.Timing, OnReach: n.directory.Look, OnFatal: cfg.OnFatal, Logger: cfg.Logger,
 		Zone: func(serverID string) string { zone, _ := n.directory.Zone(serverID); return zone },
 		Gone: n.directory.IsGone, Lost: n.directory.IsLost, Refresh: n.refresh, Segment: replica.SegmentSize(cfg.Data),
@@ -175,7 +176,7 @@ func (n *Node) listen() (err error) {
 	if err != nil {
 		return err
 	}
-	if err := n.answer(overview.AskHoldings); err != nil { // at once: silence means an earlier release
+	if err := n.answer(overview.AskHoldings); err != nil { // at once, so that others learn that this node is starting
 		return err
 	}
 	if err := n.serveAPI(); err != nil { // first: the dashboard shows its figures
@@ -192,7 +193,7 @@ func (n *Node) openStores(ctx context.Context) error {
 	clock := &agreedClock{now: cfg.Now, others: n.directory.Clocks}
 	n.stores = stores.NewManager(stores.Config{
 		Node: n.raft, Dir: cfg.Data, OnLeadership: func(s *stores.Store, l raftnode.Leadership) { n.bus.OnLeadership(s, l); n.leads(s, l) }, OnCommitted: n.bus.Publisher.Committed, Listens: n.bus.Publisher.Listens, AwaitTurn: n.bus.Publisher.AwaitTurn, Push: n.bus.Publisher, OnClosing: n.bus.OnClosing,
-		Commands: n.directory.Commands, Peers: n.directory.Members, OnArrived: func(s *stores.Store) { n.bus.OnArrived(s); n.leads(s, s.Leadership()) }, OnFatal: cfg.OnFatal, Logger: cfg.Logger,
+		CheckUpgraded: n.directory.CheckUpgraded, Peers: n.directory.Members, OnArrived: func(s *stores.Store) { n.bus.OnArrived(s); n.leads(s, s.Leadership()) }, OnFatal: cfg.OnFatal, Logger: cfg.Logger,
 		SleepAfter: cfg.SleepAfter, VerifyEvery: cfg.VerifyEvery, KeepMoved: cfg.KeepMoved, Whole: n.overview.Whole, Verify: n.bus.Verify,
 		Withdraw: n.bus.Withdraw, Will: n.will,
 		Reserve: cfg.DiskReserve, Space: cfg.Space, Disk: n.diskOf, OutOfRoom: n.directory.OutOfRoom, Now: cfg.Now, Clock: n.directory.SlowestClock, Stamp: clock.Now,
@@ -209,7 +210,7 @@ func (n *Node) openStores(ctx context.Context) error {
 	service, err := configsvc.Start(configsvc.Config{
 		OnUsers: n.usersChanged, HasAdmin: len(cfg.Admins) > 0, RequireUsers: n.guard.Formed && slices.Contains(founders, n.identity.ServerID()),
 		Disk: n.directory.DiskUse, NearlyFull: overview.Thresholds[api.AlertDisk],
-		Store: config, Manager: n.stores, Founders: founders, OnRoster: n.rosterChanged, Holds: n.directory.Holds, Zone: n.directory.Zone, Lost: n.directory.IsLost, OnFatal: cfg.OnFatal, Logger: cfg.Logger,
+		Store: config, Manager: n.stores, Founders: founders, FormedAt: n.directory.FormedAt(), OnRoster: n.rosterChanged, Holds: n.directory.Holds, Zone: n.directory.Zone, Lost: n.directory.IsLost, OnFatal: cfg.OnFatal, Logger: cfg.Logger,
 	})
 	n.config.Store(service)
 	if err == nil {

@@ -50,6 +50,7 @@ func (n *Node) refresh(ctx context.Context) error {
 // rosterChanged is told who is in the cluster, at each change of the configuration.
 func (n *Node) rosterChanged(r configsvc.Roster) {
 	n.directory.SetRoster(r)
+	n.markUpgraded()
 	if n.epoch.Swap(r.Epoch) != r.Epoch {
 		n.raft.LookAtMembers()
 	}

@@ -85,7 +85,7 @@ func (s *Service) newRoll(nodes []api.NodeInfo, version uint64) *roll {
 		switch {
 		case d.inventory == nil || d.Starting:
 			d.inventory, d.behind, d.fit = new(inventory), true, d.fit && d.inventory == nil
-		case d.Position < version && !d.withheld:
+		case d.Position < version:
 			changed, _, known := s.cfg.Changed(d.Position)
 			d.changed, d.behind = changed, !known
 		}

@@ -34,9 +34,6 @@ type inventory struct {
 	Digest   uint64 `json:"digest"`   // of the holdings; they are left out if the caller has them
 	Position uint64 `json:"position"` // the Version of the records with which they were compared
 	Starting bool   `json:"starting,omitempty"`
-
-	withheld bool   // the node does not answer, so it is assumed to have what the records say
-	release  string // that the node ran
 }
 
 type holdingsQuestion struct {
@@ -101,17 +98,14 @@ func (s *Service) gather(ctx context.Context, fresh bool) (answered map[string]b
 		var now inventory
 		if id == s.cfg.Server {
 			now = s.inventory(q)
-		} else if err := s.ask(ctx, id, AskHoldings, q, &now); err != nil {
-			if last != nil && !last.Starting && last.release == n.Version || ctx.Err() != nil {
-				return
-			}
-			now = inventory{withheld: true} // Compat 0.3.0: its nodes do not know the question.
+		} else if s.ask(ctx, id, AskHoldings, q, &now) != nil {
+			return
 		}
 		mu.Lock()
 		defer mu.Unlock()
-		now.release, answered[id] = n.Version, !now.withheld
+		answered[id] = true
 		if last != nil && now.Digest == last.Digest {
-			if now.Position == last.Position && now.Starting == last.Starting && now.withheld == last.withheld && now.release == last.release {
+			if now.Position == last.Position && now.Starting == last.Starting {
 				return
 			}
 			now.Holdings = last.Holdings

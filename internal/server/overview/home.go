@@ -11,7 +11,7 @@ import (
 // home follows from its record. A value is never changed.
 //
 // Assignments are kept in memory, like leaderships and alerts: the node that watches changes them,
-// and every other node has a copy. Rejected: events of the store config, which 0.3.0 could not read.
+// and every other node has a copy.
 type assignments struct {
 	Version uint64              `json:"version"`
 	Spreads uint64              `json:"spreads"`          // counts the changes that moved sleeping stores
@@ -66,7 +66,7 @@ func (c *roll) firstInLine(r *api.StoreRecord, assigned string, turns []string) 
 func (c *roll) usable(r *api.StoreRecord, node string) *disk {
 	for i := range c.disks {
 		if d := &c.disks[i]; d.up && nodeOf(d.id) == node && slices.Contains(r.Members, d.id) {
-			if has, _ := d.replicaOf(r); has == sound || has == unreported || has == outdated {
+			if has, _ := d.replicaOf(r); has == sound || has == outdated {
 				return d
 			}
 		}

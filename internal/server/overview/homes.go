@@ -180,7 +180,7 @@ func (h *Homes) Assign(ctx context.Context, store, node string) {
 		case leader == h.s.cfg.Server:
 			a = h.answer(q)
 		case leader != "" && h.s.ask(ctx, leader, AskHomes, q, &a) != nil:
-			return true // Compat 0.3.0: its nodes do not know the question.
+			return true // the leader does not answer; the transfer itself has succeeded
 		}
 		return a.Made
 	})

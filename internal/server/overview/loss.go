@@ -119,7 +119,7 @@ func (c hearing) involves(r *api.StoreRecord, serverID string) bool {
 		return false
 	case named:
 		return true
-	case own == outdated || own == unreported:
+	case own == outdated:
 		return !settled && c.wasOn(r.Store, nodeOf(serverID))
 	}
 	return c.wasOn(r.Store, nodeOf(serverID))
@@ -177,7 +177,7 @@ func (c hearing) copies(r *api.StoreRecord, serverID string, remnants map[string
 		}
 		switch has, _ := d.replicaOf(r); {
 		case d.id == serverID:
-		case !d.up || has == outdated || has == unreported || (has == absent || has == joining) && !answered:
+		case !d.up || has == outdated || (has == absent || has == joining) && !answered:
 			if c.involves(r, d.id) || c.wasOn(r.Store, nodeOf(d.id)) {
 				copies.Unknown = append(copies.Unknown, nodeOf(d.id))
 			}

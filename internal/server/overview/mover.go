@@ -192,24 +192,12 @@ func (m *mover) targets(asked bool) (takes []string, hindrance string) {
 		hindrance = "none moves until all nodes have reported their state"
 	case len(leaving) > 0:
 		hindrance = "none moves while a node is being removed: " + strings.Join(leaving, ", ")
-	case slices.ContainsFunc(nodes, func(n api.NodeInfo) bool { return n.Version != nodes[0].Version }) || s.withheld(nodes):
+	case slices.ContainsFunc(nodes, func(n api.NodeInfo) bool { return n.Version != nodes[0].Version }):
 		hindrance = "none moves until all nodes run the same version"
 	case wait > 0 && !asked:
 		hindrance = fmt.Sprintf("they begin in %v, when every node has been up for %v, or at once with quorate cluster balance", wait.Round(time.Second), settings.BalanceAfter())
 	}
 	return takes, hindrance
-}
-
-// withheld reports whether one of the nodes does not say which replicas it has.
-//
-// Compat 0.3.0.
-func (s *Service) withheld(nodes []api.NodeInfo) bool {
-	s.census.mu.Lock()
-	defer s.census.mu.Unlock()
-	return slices.ContainsFunc(nodes, func(n api.NodeInfo) bool {
-		has := s.census.inventories[n.ServerID]
-		return has != nil && has.withheld
-	})
 }
 
 // transit is what the nodes that vote report of replicas that are not where their records put them.

@@ -35,7 +35,6 @@ type Facts struct {
 	Behind  []string  `json:"behind,omitempty"`  // stores whose replicas there miss much
 	Copying int       `json:"copying,omitempty"` // replicas on their way to it
 
-	// Nodes of earlier builds do not say what follows.
 	Owed         map[string][]string `json:"owed,omitempty"`          // by node: stores that slept without it, and have yet to wake
 	Full         bool                `json:"full,omitempty"`          // the data disk is below its reserve
 	Differing    []string            `json:"differing,omitempty"`     // stores whose replicas differ, and no majority agrees
@@ -73,7 +72,6 @@ type Report struct {
 	Leads   []Claim `json:"leads"`
 	Facts   Facts   `json:"facts"`
 
-	// Nodes of earlier builds do not say what follows.
 	Unled  *Unled  `json:"unled,omitempty"`  // nil: as it was said last
 	Asleep []Claim `json:"asleep,omitempty"` // those of Unsure that sleep there, without a term
 }

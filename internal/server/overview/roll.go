@@ -41,8 +41,7 @@ const (
 	joining
 	failed
 	sound
-	unreported // the node does not report its replicas
-	outdated   // its inventory is older than the store's record
+	outdated // its inventory is older than the store's record
 )
 
 func includes[T string | uint64](sorted []T, v T) bool {
@@ -58,8 +57,6 @@ func (d *disk) replicaOf(r *api.StoreRecord) (replica, []string) {
 		}
 	}
 	switch {
-	case d.withheld:
-		return unreported, nil
 	case includes(d.Failed, r.ID):
 		return failed, nil
 	case includes(d.Joining, r.ID):
@@ -142,7 +139,7 @@ func (c *roll) standing(r *api.StoreRecord, closed ...string) standing {
 	moving := trusted && !named && c.anyDisk(r, func(d *disk, has replica) bool { return d.up && has == outdated })
 	s := standing{voters: len(voters)}
 	s.available = c.tally(r, voters, func(d *disk, has replica) bool {
-		exists := has == sound || has == unreported || has == outdated && trusted || has == joining && moving
+		exists := has == sound || has == outdated && trusted || has == joining && moving
 		return d.up && exists && !slices.Contains(closed, nodeOf(d.id))
 	})
 	if s.majority() {
@@ -180,7 +177,7 @@ func (c *roll) needs(r *api.StoreRecord, serverID string) bool {
 		return d.id == serverID && (votes && (named || has != joining) || !named && has != absent && has != joining)
 	})
 	return involved && !isMajority(c.tally(r, voters, func(d *disk, has replica) bool {
-		return d.id != serverID && (has == sound || has == unreported || has == outdated && !d.up)
+		return d.id != serverID && (has == sound || has == outdated && !d.up)
 	}), len(voters))
 }
 

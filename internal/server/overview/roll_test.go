@@ -31,7 +31,6 @@ func TestStanding(t *testing.T) {
 			return d
 		}
 		starting = func(id string) disk { return disk{id: id, up: true, inventory: new(inventory), behind: true} }
-		earlier  = func(id string) disk { return disk{id: id, up: true, inventory: &inventory{withheld: true}} }
 	)
 	for what, row := range map[string]struct {
 		members  string
@@ -54,7 +53,6 @@ func TestStanding(t *testing.T) {
 		"moving, source not heard":   {"a", []disk{up("a", joins), starting("c")}, false, "majority", "c"},
 		"moving, source is down":     {"a", []disk{up("a", joins), down("c")}, false, "none", "c"},
 		"a replica missed its leave": {"a b", []disk{up("a", asRecorded), down("b"), up("c", votes("a b c"))}, false, "none", "a b"},
-		"nodes of an earlier build":  {"a b c", []disk{earlier("a"), earlier("b"), down("c")}, true, "majority", ""},
 	} {
 		r, c := api.StoreRecord{Store: "s", ID: 1, Members: strings.Fields(row.members)}, roll{disks: row.disks}
 		if row.stranded {
@@ -87,7 +85,7 @@ func TestStanding(t *testing.T) {
 		"the others are sound":          {"a b x", []disk{up("a", asRecorded), up("b", asRecorded), down("x")}, false},
 		"another one is down":           {"a b x", []disk{up("a", asRecorded), died("b", asRecorded), down("x")}, true},
 		"another one may be damaged":    {"a b x", []disk{up("a", asRecorded), up("b", suspect), down("x")}, true},
-		"another one does not report":   {"a b x", []disk{up("a", asRecorded), earlier("b"), down("x")}, true},
+		"another one does not report":   {"a b x", []disk{up("a", asRecorded), starting("b"), down("x")}, true},
 		"it has no replica":             {"a b c", []disk{up("a", asRecorded), down("b"), down("c"), down("x")}, false},
 		"it was never named":            {"a b c", []disk{up("a", votes("a b")), down("b"), up("c", joins), down("x")}, false},
 		"it was named once":             {"a b c", []disk{up("a", votes("a b")), down("b"), up("c", joins), down("x")}, true},

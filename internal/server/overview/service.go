@@ -173,11 +173,10 @@ func await(ctx context.Context, happened <-chan struct{}, atMost time.Duration) 
 // viewQuestion asks for what has changed.
 type viewQuestion struct {
 	After *api.Revision `json:"after,omitempty"`
-	// Who asks, and which alerts it has. Nodes of earlier builds do not say, and hear of new ones
-	// later.
+	// Who asks, and which alerts it has.
 	From   string  `json:"from,omitempty"`
 	Alarms uint64  `json:"alarms,omitempty"`
-	Homes  *uint64 `json:"homes,omitempty"` // the version of its assignments. Compat 0.3.0: nil
+	Homes  *uint64 `json:"homes,omitempty"` // the version of its assignments.
 	// Told is what the node has published while none watched. The one that watches goes on from there:
 	// it may have been started a moment ago, and know nothing of it.
 	Told *alarms `json:"told,omitempty"`

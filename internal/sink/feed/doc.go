@@ -25,7 +25,7 @@
 // since the stream still has the messages of a store that was deleted long ago (patternerase.go).
 //
 // Webhooks have two loops over the same subscription, request and retry rules. That of one store
-// (webhookstore.go) works with nodes of 0.3.0, and pauses as a whole. That of a pattern
+// (webhookstore.go) pauses as a whole. That of a pattern
 // (webhookpattern.go) consumes a client.Subscriptions. It continues to take messages while a store
 // is slow, which max_in_flight makes safe, and lanes.go shares the requests among the stores.
 package feed

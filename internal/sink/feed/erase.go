@@ -101,8 +101,6 @@ func (f *JetStream) positionsOf(ctx context.Context, e api.Erasure, from, upTo u
 		page, err := f.Store.Erased(asking, api.ErasedRequest{After: e.Number - 1, Limit: 1, ListOnly: true, PositionsUpTo: upTo})
 		cancel()
 		switch {
-		case errors.Is(err, api.ErrBadRequest), err == nil && page.Positions == nil: // a node of 0.3.0
-			return nil, errNoPositions
 		case err != nil:
 			return nil, f.unread(err)
 		case len(page.Erasures) == 0 || page.Erasures[0].Hash != e.Hash: // it was restored meanwhile

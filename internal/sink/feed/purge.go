@@ -50,7 +50,7 @@ func (p *purger) purge(ctx context.Context, erased []api.Erasure) error {
 	case p.canList():
 		return p.byList(ctx, rest)
 	}
-	p.Monitor.Log.Warn("reading all messages to find those of erased streams; that is faster once all nodes are newer than 0.3.0", "messages", p.found.State.Msgs)
+	p.Monitor.Log.Warn("reading all messages to find those of erased streams", "messages", p.found.State.Msgs)
 	return p.byScan(ctx, rest, ">")
 }
 

@@ -55,9 +55,7 @@ func (w *storeWebhook) owedErasure(ctx context.Context) (owed *api.StoreErasure,
 	defer cancel()
 	for r, end := (api.StoreErasuresRequest{Stores: w.Store.Name(), Follower: w.name()}), false; !end; {
 		page, err := w.Client.StoreErasures(ctx, r)
-		if errors.Is(err, api.ErrUnknownVerb) || errors.Is(err, api.ErrForbidden) { // Compat 0.3.0: its nodes erase no stores
-			return nil, nil
-		} else if err != nil {
+		if err != nil {
 			return nil, err
 		}
 		if n := len(page.Erasures); n > 0 {

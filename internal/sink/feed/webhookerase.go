@@ -42,7 +42,7 @@ func (w *storeWebhook) tellErasures(ctx context.Context) {
 // on. A restored store has to be told again.
 func (w *storeWebhook) register(ctx context.Context, incarnation uint64) error {
 	_, err := w.Store.AckErased(ctx, w.sub.Name(), api.ErasedAckRequest{Incarnation: incarnation})
-	if err != nil && !errors.Is(err, api.ErrBadRequest) { // as a leader of 0.3.0 answers
+	if err != nil {
 		return err
 	}
 	w.followsIn = incarnation

@@ -13,7 +13,7 @@ import (
 	"github.com/quorate/quorate/client"
 )
 
-// storeWebhook posts the events of one store. Unlike patternWebhook, it works with nodes of 0.3.0.
+// storeWebhook posts the events of one store.
 type storeWebhook struct {
 	subscriber
 	seen      atomic.Pointer[progress]

@@ -20,8 +20,6 @@ const (
 var errMoved = temporary{errors.New("another process has changed the view")}
 
 // lock is an advisory lock of PostgreSQL. It is taken for one transaction.
-//
-// Compat with 0.3.0: its processes have no lease, and hold forRun or forRebuild for their session.
 type lock int64
 
 // What the locks of a view are for.

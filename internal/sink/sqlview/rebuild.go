@@ -50,7 +50,7 @@ func (j *Job) report(ctx context.Context, r *record) error {
 	store := j.Client.Store(j.Store)
 	_, err := store.ReportView(ctx, j.Name, api.ViewRequest{Position: r.Position, Incarnation: r.Incarnation, Parked: r.Parked})
 	if err == nil && j.File.follows(api.ErasedType) {
-		// A store without events lists no view, and a leader of 0.3.0 refuses the number 0.
+		// This can fail: a store without events lists no view.
 		store.AckErased(ctx, j.Name, api.ErasedAckRequest{UpTo: r.Erased, Incarnation: r.Incarnation})
 	}
 	return err

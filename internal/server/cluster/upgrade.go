@@ -1,0 +1,103 @@
+package cluster
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/configsvc"
+	"github.com/quorate/quorate/raftnode"
+)
+
+// Two neighbouring releases run side by side until an operator finishes the upgrade. This file decides which
+// peers are too old, and has the gate that keeps new features off until then.
+
+// ErrOldRelease means that a peer's release is older than the previous one.
+var ErrOldRelease = errors.New("its release is too old to run beside " + api.Version)
+
+// levelLocked returns the cluster's level; see configsvc.Level.
+func (d *Directory) levelLocked() int { return max(d.roster.Level, d.disk.Plan.Level) }
+
+// IsUpgraded reports whether the cluster has no unfinished upgrade.
+func (d *Directory) IsUpgraded() bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.levelLocked() >= configsvc.Level
+}
+
+// CheckUpgraded is the gate for every feature that the previous release lacks. A request must pass it
+// before it writes anything that this release's predecessor cannot read.
+func (d *Directory) CheckUpgraded(feature string) *api.Error {
+	if u := d.Upgrade(); u != nil {
+		return api.ErrFeature.With("%s is unavailable until the upgrade is finished; %s; nothing was written", feature, u.Advice())
+	}
+	return nil
+}
+
+// Upgrade describes the unfinished upgrade, or returns nil if there is none.
+func (d *Directory) Upgrade() *api.Upgrade {
+	if d.IsUpgraded() {
+		return nil
+	}
+	return d.UpgradeOf(d.Members())
+}
+
+// UpgradeOf returns which of the members keep an upgrade from being finished. A member that is down does
+// so too, since it could return with any release.
+func (d *Directory) UpgradeOf(members []string) *api.Upgrade {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	u := new(api.Upgrade)
+	for _, id := range d.disk.Plan.Recovery.left(members) {
+		switch s, heard := d.seen[id]; {
+		case id == d.cfg.ServerID:
+		case heard && s.hello.Level < configsvc.Level:
+			u.Old = append(u.Old, raftnode.ServerName(id))
+		case !s.up:
+			u.Down = append(u.Down, raftnode.ServerName(id))
+		}
+	}
+	return u
+}
+
+// refusalLocked returns why the node that has sent the hello cannot take part, or nil. A node that waits to
+// be added is not refused for its level, so that Decide can explain that to the operator.
+func (d *Directory) refusalLocked(h Hello) error {
+	var major, minor int
+	if _, err := fmt.Sscanf(h.Version, "%d.%d", &major, &minor); err == nil && major == 0 && minor < 4 {
+		return fmt.Errorf("node %s runs %s, and %w; upgrade every node to 0.4.0 first, "+
+			"or stop all older nodes before you start this release", h.Name, h.Version, ErrOldRelease)
+	}
+	if h.Level < d.levelLocked() && slices.Contains(d.membersLocked(), h.ServerID) {
+		return fmt.Errorf("node %s runs %s, and the cluster has finished its upgrade; start that node with %s",
+			h.Name, h.Version, api.Version)
+	}
+	return nil
+}
+
+// Refusal returns why the server must not take part in Raft groups, or nil if no reason is known.
+func (d *Directory) Refusal(serverID string) error {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.seen[serverID].refusal
+}
+
+// refuse reports whether the hello is that of a node that is too old. Such a node counts as down.
+func (d *Directory) refuse(h Hello) bool {
+	d.mu.Lock()
+	refusal, old := d.refusalLocked(h), d.seen[h.ServerID]
+	if refusal != nil {
+		d.seen[h.ServerID] = seen{hello: h, at: d.cfg.Now(), told: old.told, refusal: refusal}
+	}
+	d.mu.Unlock()
+	if refusal == nil {
+		return false
+	}
+	if d.cfg.OnRefused != nil && !h.Leaving {
+		first := old.refusal == nil || processOf(h) != processOf(old.hello)
+		d.cfg.OnRefused(h.ServerID, refusal, first)
+	}
+	d.tell()
+	return true
+}

@@ -1,0 +1,122 @@
+package cluster
+
+import (
+	"errors"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/configsvc"
+)
+
+// ofRelease returns the hello of a formed member of threeIDs.
+func ofRelease(serverID, version string, level int) Hello {
+	return Hello{Name: serverID[:1], ServerID: serverID, Version: version, Level: level, State: Formed, Plan: planOf(threeIDs)}
+}
+
+// upgraded returns the directory of a~1 in a cluster that an earlier release has formed, and a function that
+// passes a hello to it.
+func upgraded(t *testing.T, onRefused func(string, error, bool)) (*Directory, func(Hello)) {
+	d, err := Load(Config{Dir: t.TempDir(), Name: "a", ServerID: "a~1", OnRefused: onRefused})
+	if err != nil {
+		t.Fatal(err)
+	}
+	d.disk.State, d.disk.Plan = Formed, planOf(threeIDs)
+	close(d.formed)
+	return d, func(h Hello) {
+		if !d.refuse(h) {
+			d.hear(h)
+		}
+	}
+}
+
+func finish(d *Directory) {
+	r := configsvc.FoundersRoster(threeIDs)
+	r.Epoch, r.Level = 1, configsvc.Level
+	d.SetRoster(r)
+}
+
+func TestANewClusterHasNoUpgradeToFinish(t *testing.T) {
+	b, stations := formThree(t)
+	stations[2].stop()
+	stations[2].start(t, b)
+	for _, s := range stations {
+		if u, err := s.Upgrade(), s.CheckUpgraded("it"); u != nil || err != nil || s.FormedAt() != configsvc.Level {
+			t.Errorf("%s: %+v, %v, formed at level %d", s.cfg.Name, u, err, s.FormedAt())
+		}
+	}
+}
+
+func TestAClusterThatIsFormedWithAnOlderNodeIsUnfinished(t *testing.T) {
+	var all []Hello
+	for i, id := range threeIDs {
+		h := ofRelease(id, api.Version, configsvc.Level-i/2)
+		h.State, h.Expect = Prepared, 3
+		all = append(all, h)
+	}
+	if s := next(all[0], all[1:]); s.state != Formed || s.plan.Level != 0 {
+		t.Errorf("%+v", s)
+	}
+}
+
+func TestNewFeaturesWaitForTheEndOfAnUpgrade(t *testing.T) {
+	d, receive := upgraded(t, nil)
+	waits := func(old, down []string) {
+		t.Helper()
+		if u := d.Upgrade(); u == nil || !slices.Equal(u.Old, old) || !slices.Equal(u.Down, down) {
+			t.Fatalf("the upgrade is %+v; want %v old and %v down", u, old, down)
+		}
+		if err := d.CheckUpgraded("it"); !errors.Is(err, api.ErrFeature) || !strings.Contains(err.Description, "quorate cluster upgrade finish") {
+			t.Errorf("a new feature: %v", err)
+		}
+	}
+	receive(ofRelease("b~1", "0.4.0", 2))
+	waits([]string{"b"}, []string{"c"})
+	receive(ofRelease("b~1", api.Version, configsvc.Level))
+	receive(ofRelease("c~1", api.Version, configsvc.Level))
+	waits(nil, nil)
+	finish(d)
+	if u, err := d.Upgrade(), d.CheckUpgraded("it"); u != nil || err != nil {
+		t.Errorf("afterwards: %+v, %v", u, err)
+	}
+}
+
+func TestPeersThatAreTooOld(t *testing.T) {
+	for _, row := range []struct {
+		version  string
+		level    int
+		finished bool
+		refused  bool
+	}{
+		{"0.3.0", 2, false, true}, {"0.4.0", 2, false, false}, {"0.4.0", 2, true, true},
+		{"0.10.0", configsvc.Level + 1, true, false}, {"1.0.0", configsvc.Level + 1, true, false},
+	} {
+		reports := 0
+		d, receive := upgraded(t, func(_ string, _ error, first bool) {
+			if first {
+				reports++
+			}
+		})
+		if row.finished {
+			finish(d)
+		}
+		check := func(refused bool) {
+			t.Helper()
+			members, _ := d.Nodes()
+			_, err := d.Resolve("b~1")
+			if b := members[1]; b.Up == refused || (b.Note != "") != refused || (err != nil) != refused || (d.Refusal("b~1") != nil) != refused {
+				t.Errorf("%+v: the node is %+v, and its address: %v", row, b, err)
+			}
+		}
+		receive(ofRelease("b~1", api.Version, configsvc.Level))
+		receive(ofRelease("b~1", row.version, row.level))
+		receive(ofRelease("b~1", row.version, row.level))
+		check(row.refused)
+		if (reports == 1) != row.refused {
+			t.Errorf("%+v is reported %d times", row, reports)
+		}
+		receive(ofRelease("b~1", api.Version, configsvc.Level))
+		check(false)
+	}
+}
