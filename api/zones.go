@@ -5,6 +5,8 @@ import (
 	"regexp"
 	"strings"
 	"time"
+
+	"github.com/quorate/quorate/internal/base/english"
 )
 
 var zoneName = regexp.MustCompile(`^[a-z0-9][a-z0-9._/-]{0,62}$`)
@@ -39,7 +41,7 @@ func (r ZoneRisk) Text() string {
 		if r.Stores > len(r.First) {
 			names += ", …"
 		}
-		stops = append(stops, fmt.Sprintf("%s (%s)", counted(r.Stores, "store"), names))
+		stops = append(stops, fmt.Sprintf("%s (%s)", english.Count(r.Stores, "store"), names))
 	}
 	if r.Config {
 		stops = append(stops, "all changes of the configuration")
@@ -67,7 +69,7 @@ type Spreading struct {
 
 // Text describes the progress for people.
 func (s *Spreading) Text() string {
-	left := counted(s.Left, "replica") + " to move"
+	left := english.Count(s.Left, "replica") + " to move"
 	switch {
 	case s.Reason != "":
 		return left + "; " + s.Reason
@@ -75,11 +77,4 @@ func (s *Spreading) Text() string {
 		return fmt.Sprintf("%s, %d moved, about %v left", left, s.Moved, (time.Duration(s.LeftMS)*time.Millisecond + time.Second).Truncate(time.Second))
 	}
 	return left
-}
-
-func counted(n int, noun string) string {
-	if n != 1 {
-		noun += "s"
-	}
-	return fmt.Sprint(n, " ", noun)
 }

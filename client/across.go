@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/internal/base/watch"
 )
 
 // Across is a handle on all stores of a pattern, including those that are created later. [Views]
@@ -78,10 +79,10 @@ func (a *Across) pages(ctx context.Context, subscription string, patience time.D
 				return
 			}
 			if r.WaitMS = 0; err != nil {
-				pause(ctx, staleAgain)
+				watch.Pause(ctx, staleAgain)
 			} else if r.After = page.Next; page.End {
 				r.WaitMS = int(followWait.Milliseconds())
-				pause(ctx, headsGap-time.Since(began))
+				watch.Pause(ctx, headsGap-time.Since(began))
 			}
 		}
 	}
@@ -94,19 +95,6 @@ func (a *Across) page(ctx context.Context, r api.HeadsRequest, patience time.Dur
 		defer cancel()
 	}
 	return a.client.Heads(ctx, r)
-}
-
-// pause returns after d, or when ctx is done.
-func pause(ctx context.Context, d time.Duration) {
-	if d <= 0 {
-		return
-	}
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-	case <-ctx.Done():
-	}
 }
 
 // AcrossStatus is the progress of the work on the stores of a pattern.

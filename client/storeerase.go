@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/internal/base/watch"
 )
 
 // EraseStore deletes the store if it exists, and makes every node remove it and all earlier stores of the
@@ -44,7 +45,7 @@ func (c *Client) FollowStoreErasures(ctx context.Context, pattern, follower stri
 			page, err := c.StoreErasures(ctx, r)
 			if err != nil {
 				r.After = 0
-				pause(ctx, longestAbsence)
+				watch.Pause(ctx, longestAbsence)
 				continue
 			}
 			if r.After = page.Next; page.End && len(page.Erasures) == 0 {

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/internal/base/watch"
 )
 
 const (
@@ -247,7 +248,7 @@ func (o *outbox) queue(v verdict) error {
 func (o *outbox) send() {
 	j := o.job
 	for more := true; more; {
-		pause(j.through, j.o.AckDelay)
+		watch.Pause(j.through, j.o.AckDelay)
 		var queued []verdict
 		j.t.change(func() { queued, o.queued = o.queued, nil })
 		ctx, cancel := context.WithTimeout(j.through, askAtMost)

@@ -125,7 +125,7 @@ func (v *Views) run(ctx context.Context, follow bool) (err error) {
 		if err = v.runLoaded(ctx, follow); !errors.Is(err, ErrCheckpointMoved) || v.Load == nil || ctx.Err() != nil {
 			return err
 		}
-		pause(ctx, staleAgain)
+		watch.Pause(ctx, staleAgain)
 	}
 }
 

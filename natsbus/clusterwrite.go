@@ -10,6 +10,7 @@ import (
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/configsvc"
+	"github.com/quorate/quorate/internal/base/english"
 	"github.com/quorate/quorate/internal/server/overview"
 )
 
@@ -172,7 +173,7 @@ func (w *memberWrite) outlook(res *api.MemberResponse, after configsvc.Roster) {
 	if after.Settings.Balance == api.BalanceOff {
 		when = "after quorate cluster set --balance on"
 	}
-	switch replicas := overview.Plural(res.Spreads, "replica"); {
+	switch replicas := english.GroupedCount(res.Spreads, "replica"); {
 	case here > 0 && here == res.Spreads:
 		res.Steps = append(res.Steps, fmt.Sprintf("%s will move to node %s %s", replicas, w.name, when))
 	case here > 0:
@@ -295,13 +296,13 @@ func (w *memberWrite) steps(before, after *configsvc.Roster, e effect) (steps []
 	}
 	steps = append(steps, e.loss.steps(w.member.AcceptLoss)...)
 	if len(e.stops) > 0 {
-		say("while node %s is down, %s will have no majority and take no writes: %s; for more replicas: quorate store update STORE --replicas 3", w.name, overview.Plural(len(e.stops), "store"), overview.Some(e.stops))
+		say("while node %s is down, %s will have no majority and take no writes: %s; for more replicas: quorate store update STORE --replicas 3", w.name, english.GroupedCount(len(e.stops), "store"), overview.Some(e.stops))
 	}
 	if len(e.fragile) > 0 {
-		say("do not stop node %s yet: other replicas are down or damaged, so %s would have no majority: %s", w.name, overview.Plural(len(e.fragile), "store"), overview.Some(e.fragile))
+		say("do not stop node %s yet: other replicas are down or damaged, so %s would have no majority: %s", w.name, english.GroupedCount(len(e.fragile), "store"), overview.Some(e.fragile))
 	}
 	if len(e.stuck) > 0 {
-		say("no replica is copied or moved for %s without a majority: %s", overview.Plural(len(e.stuck), "store"), overview.Some(e.stuck))
+		say("no replica is copied or moved for %s without a majority: %s", english.GroupedCount(len(e.stuck), "store"), overview.Some(e.stuck))
 	}
 	return steps
 }

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/internal/base/english"
 	"github.com/quorate/quorate/internal/server/overview"
 )
 
@@ -23,7 +24,7 @@ func (l lossReport) refusal() string {
 	copies := l.Copies[:min(len(l.Copies), mostRefused)]
 	text := fmt.Sprintf("nothing was changed: %s: %s", l.headline(), strings.Join(describeCopies(copies), "; "))
 	if more := len(l.Stores) - len(copies); more > 0 {
-		text += fmt.Sprintf("; and %s more, see --plan", overview.Number(more))
+		text += fmt.Sprintf("; and %s more, see --plan", english.Grouped(more))
 	}
 	for _, remedy := range l.remedies() {
 		text += ". " + strings.ToUpper(remedy[:1]) + remedy[1:]
@@ -41,7 +42,7 @@ func (l lossReport) steps(accepted bool) []string {
 		steps = append(steps, "  "+line)
 	}
 	if more := len(l.Stores) - len(l.Copies); more > 0 {
-		steps = append(steps, fmt.Sprintf("  and %s more", overview.Number(more)))
+		steps = append(steps, fmt.Sprintf("  and %s more", english.Grouped(more)))
 	}
 	if !accepted {
 		return append(steps, l.remedies()...)
@@ -51,13 +52,13 @@ func (l lossReport) steps(accepted bool) []string {
 
 func (l lossReport) headline() string {
 	if l.Stopped == 0 {
-		return fmt.Sprintf("without the disk of node %s, %s would depend on damaged replicas", l.node, overview.Plural(len(l.Stores), "store"))
+		return fmt.Sprintf("without the disk of node %s, %s would depend on damaged replicas", l.node, english.GroupedCount(len(l.Stores), "store"))
 	}
 	others := ""
 	if slices.ContainsFunc(l.Copies, func(c api.StoreCopies) bool { return len(c.Unknown)+len(c.Damaged) > 0 }) {
 		others = ", unless other replicas return or are repaired"
 	}
-	return fmt.Sprintf("without the disk of node %s, %s can never have a majority of replicas again%s", l.node, overview.Plural(len(l.Stores), "store"), others)
+	return fmt.Sprintf("without the disk of node %s, %s can never have a majority of replicas again%s", l.node, english.GroupedCount(len(l.Stores), "store"), others)
 }
 
 // remedies begin with the one that loses least.

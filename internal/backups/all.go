@@ -13,7 +13,7 @@ import (
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/client"
-	"github.com/quorate/quorate/internal/base/shell"
+	"github.com/quorate/quorate/internal/base/english"
 )
 
 // Files in the folder for all stores.
@@ -65,7 +65,7 @@ func (w *Writer) All(ctx context.Context, run Run) (unchanged int, _ error) {
 	}
 	defer j.file.Close()
 	if len(j.done) > 0 {
-		w.Warn("resuming a run that was interrupted after %s", shell.Count(len(j.done), "store"))
+		w.Warn("resuming a run that was interrupted after %s", english.Count(len(j.done), "store"))
 	}
 	failed := 0
 	for _, record := range j.leftFirst(stores) {
@@ -106,7 +106,7 @@ func (w *Writer) All(ctx context.Context, run Run) (unchanged int, _ error) {
 	if err := errors.Join(j.end(), s.save()); err != nil || failed == 0 {
 		return unchanged, err
 	}
-	return unchanged, fmt.Errorf("%d of %s failed", failed, shell.Count(len(stores), "store"))
+	return unchanged, fmt.Errorf("%d of %s failed", failed, english.Count(len(stores), "store"))
 }
 
 func (w *Writer) stores(ctx context.Context) ([]api.StoreRecord, error) {

@@ -9,7 +9,7 @@ import (
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/client"
-	"github.com/quorate/quorate/internal/base/shell"
+	"github.com/quorate/quorate/internal/base/english"
 )
 
 type appendCmd struct {
@@ -144,12 +144,12 @@ func (c *appendCmd) appendLines(e *env) error {
 		err = api.ErrStreamDeleted.With("stream %s is erased or deleted forever; use another name", c.Stream)
 	}
 	if err != nil {
-		return remarkf(err, "%s appended before", shell.Were(l.events()-l.Skipped, "event"))
+		return remarkf(err, "%s appended before", english.Were(l.events()-l.Skipped, "event"))
 	}
 	summary := l.summary()
 	summary["events"], summary["streams"], summary["position"] = l.events(), len(l.streams), max(l.Position, l.position)
 	return c.print(e, summary, func(w *tabwriter.Writer) {
-		fmt.Fprintf(w, "%s in %s appended to %s%s; the last has position %d\n", shell.Count(l.events()-l.Deleted, "event"), shell.Count(len(l.streams), "stream"), c.Store,
+		fmt.Fprintf(w, "%s in %s appended to %s%s; the last has position %d\n", english.Count(l.events()-l.Deleted, "event"), english.Count(len(l.streams), "stream"), c.Store,
 			l.already(l.events()), max(l.Position, l.position))
 		l.explainDeleted(w)
 	})

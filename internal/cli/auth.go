@@ -15,6 +15,7 @@ import (
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/client"
+	"github.com/quorate/quorate/internal/base/english"
 	"github.com/quorate/quorate/internal/base/nodetls"
 	"github.com/quorate/quorate/internal/base/shell"
 )
@@ -331,7 +332,7 @@ func (c *authRotateCmd) drop(ctx context.Context, e *env, cl *client.Client, use
 	case n == 1 && put.Keys == nil:
 		return fmt.Errorf("user %s has no old key; quorate auth rotate %[1]s --new-signer adds a key to its signer, and --signer FILE replaces the signer's key", c.Name)
 	case put.Keys == nil:
-		return fmt.Errorf("user %s has %s, and no old one; quorate auth rotate %[1]s creates another", c.Name, shell.Count(len(user.Keys), "key"))
+		return fmt.Errorf("user %s has %s, and no old one; quorate auth rotate %[1]s creates another", c.Name, english.Count(len(user.Keys), "key"))
 	}
 	res, err := cl.PutUser(ctx, c.Name, put)
 	if err != nil {

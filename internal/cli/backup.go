@@ -11,6 +11,7 @@ import (
 	"github.com/quorate/quorate/client"
 	"github.com/quorate/quorate/internal/backups"
 	"github.com/quorate/quorate/internal/backups/rewind"
+	"github.com/quorate/quorate/internal/base/english"
 	"github.com/quorate/quorate/internal/base/shell"
 	"github.com/quorate/quorate/internal/cli/erasure"
 )
@@ -92,7 +93,7 @@ func (c *backupCmd) write(e *env, w *backups.Writer, run backups.Run) (err error
 		}
 		unchanged, err := w.All(e.ctx, run)
 		if unchanged > 0 && !c.Quiet {
-			fmt.Fprintf(e.stderr, "%s had no change since the last backup\n", shell.Count(unchanged, "store"))
+			fmt.Fprintf(e.stderr, "%s had no change since the last backup\n", english.Count(unchanged, "store"))
 		}
 		return err
 	case c.File == "-":
@@ -119,7 +120,7 @@ func (c *backupCmd) pipe(e *env, w *backups.Writer, done func()) error {
 	}
 	sum, err := store.Backup(e.ctx, e.stdout, client.BackupOptions{Progress: w.Progress})
 	if done(); err == nil {
-		fmt.Fprintf(e.stderr, "%s is backed up: %s, %s\n", c.Store, shell.Count(sum.Events, "event"), shell.Count(sum.Keys, "key"))
+		fmt.Fprintf(e.stderr, "%s is backed up: %s, %s\n", c.Store, english.Count(sum.Events, "event"), english.Count(sum.Keys, "key"))
 	}
 	return err
 }
@@ -155,9 +156,9 @@ func backupStatus(s *api.BackupStatus) string {
 // tell prints what was written. Standard output remembers its errors, so other stores go on.
 func (c *backupCmd) tell(e *env, b *backups.Written) {
 	c.print(e, b, func(w *tabwriter.Writer) {
-		holds := shell.Count(b.Events, "event") + ", " + shell.Count(b.Keys, "key")
+		holds := english.Count(b.Events, "event") + ", " + english.Count(b.Keys, "key")
 		if b.Part > 0 {
-			holds = shell.Count(b.NewEvents, "new event")
+			holds = english.Count(b.NewEvents, "new event")
 		}
 		fmt.Fprintf(w, "%s is backed up to %s at position %d: %s\n", b.Store, b.File, b.Position, holds)
 		for _, path := range b.Deleted {
@@ -225,7 +226,7 @@ func (c *restoreCmd) Run(e *env) error {
 		}
 		c.tell(w, verdict, backup, rewound)
 		if c.Check && len(o.Erased) > 0 {
-			fmt.Fprintf(w, "A restore would leave out %s that --erased or later backups list.\n", shell.Count(erasure.CountStreams(o.Erased), "erased stream"))
+			fmt.Fprintf(w, "A restore would leave out %s that --erased or later backups list.\n", english.Count(erasure.CountStreams(o.Erased), "erased stream"))
 		}
 		erasure.PrintLeftOut(w, &leftOut, backup.Files.Last().Moment)
 	})
@@ -236,7 +237,7 @@ func (c *restoreCmd) tell(w *tabwriter.Writer, verdict string, b *client.Backup,
 	if rewound == nil {
 		of = ", of " + b.Files.Last().Moment.Format(time.RFC3339)
 	}
-	fmt.Fprintf(w, "%s store %s of cluster %s at position %d%s: %s, %s\n", verdict, h.Store, h.Cluster, sum.Position, of, shell.Count(sum.Events, "event"), shell.Count(sum.Keys, "key"))
+	fmt.Fprintf(w, "%s store %s of cluster %s at position %d%s: %s, %s\n", verdict, h.Store, h.Cluster, sum.Position, of, english.Count(sum.Events, "event"), english.Count(sum.Keys, "key"))
 	switch {
 	case rewound != nil:
 		rewound.Print(w)

@@ -16,6 +16,7 @@ import (
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/client"
+	"github.com/quorate/quorate/internal/base/english"
 	"github.com/quorate/quorate/internal/base/shell"
 )
 
@@ -50,7 +51,7 @@ func (c *clusterInfoCmd) Run(e *env) error {
 			return "\t" + cmp.Or(name, "-")
 		}
 		return c.print(e, info, func(w *tabwriter.Writer) {
-			fmt.Fprintf(w, "cluster %s, %s, as %s sees it\n\nNODE\tUP\tVERSION\tRAFT\tMEMBER\tREPLICAS%s\n", info.Cluster, shell.Count(info.Stores, "store"), info.Node, zone("ZONE"))
+			fmt.Fprintf(w, "cluster %s, %s, as %s sees it\n\nNODE\tUP\tVERSION\tRAFT\tMEMBER\tREPLICAS%s\n", info.Cluster, english.Count(info.Stores, "store"), info.Node, zone("ZONE"))
 			for _, n := range info.Nodes {
 				replicas, state := fmt.Sprint(n.Replicas), ""
 				if n.Copying > n.Lost {
@@ -158,11 +159,11 @@ func (c *clusterLeadersCmd) Run(e *env) error {
 				return
 			}
 			if others := res.Asleep + res.Stranded; !c.All && others > listedAsleep {
-				fmt.Fprintf(w, "and %s that are not awake: name one, or list them with --all\n", shell.Count(others, "store"))
+				fmt.Fprintf(w, "and %s that are not awake: name one, or list them with --all\n", english.Count(others, "store"))
 				none += res.Stranded
 			}
 			if res.Asleep > 0 {
-				fmt.Fprintf(w, "%s asleep; each counts at the node where it will wake\n", shell.Count(res.Asleep, "store"))
+				fmt.Fprintf(w, "%s asleep; each counts at the node where it will wake\n", english.Count(res.Asleep, "store"))
 			}
 			fmt.Fprintln(w, "\nNODE\tUP\tLEADS")
 			for _, n := range res.Nodes {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/client"
+	"github.com/quorate/quorate/internal/base/english"
 	"github.com/quorate/quorate/internal/base/shell"
 )
 
@@ -193,7 +194,7 @@ func (c *configSubmissionCmd) Run(e *env) error {
 			case res.Version != nil:
 				fmt.Fprintf(w, "done: store %s is at version %d\n", res.Store, *res.Version)
 			default:
-				fmt.Fprintf(w, "done: %s are changed\n", shell.Count(len(res.Changes), "store"))
+				fmt.Fprintf(w, "done: %s are changed\n", english.Count(len(res.Changes), "store"))
 			}
 		})
 	})

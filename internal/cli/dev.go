@@ -9,7 +9,7 @@ import (
 	"sync"
 
 	"github.com/quorate/quorate/api"
-	"github.com/quorate/quorate/internal/base/shell"
+	"github.com/quorate/quorate/internal/base/english"
 	"github.com/quorate/quorate/internal/server/node"
 )
 
@@ -160,5 +160,5 @@ or any NATS client:
   nats sub 'es.orders.event.>'
 %s
 Ctrl-C stops all nodes.
-`, shell.Are(len(nodes), "node"), c.Data, pages[0], strings.Join(pages, "  "), listed, strings.Join(urls, ","), file, curl)
+`, english.Are(len(nodes), "node"), c.Data, pages[0], strings.Join(pages, "  "), listed, strings.Join(urls, ","), file, curl)
 }

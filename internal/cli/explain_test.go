@@ -11,7 +11,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/quorate/quorate/api"
-	"github.com/quorate/quorate/internal/base/shell"
+	"github.com/quorate/quorate/internal/base/english"
 	"github.com/quorate/quorate/internal/sink"
 )
 
@@ -81,7 +81,7 @@ func TestWhatIsMissing(t *testing.T) {
 
 func TestHowMany(t *testing.T) {
 	for n, want := range map[int]string{0: "0 stores, 0 stores are, 0 stores were", 1: "1 store, 1 store is, 1 store was, which was there already", 2: "2 stores, 2 stores are, 2 stores were, 2 of them were there already"} {
-		if got := shell.Count(n, "store") + ", " + shell.Are(n, "store") + ", " + shell.Were(n, "store") + shell.Already(n, n); got != want {
+		if got := english.Count(n, "store") + ", " + english.Are(n, "store") + ", " + english.Were(n, "store") + english.Already(n, n); got != want {
 			t.Errorf("%d: %s", n, got)
 		}
 	}

@@ -14,7 +14,7 @@ import (
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/client"
 	"github.com/quorate/quorate/internal/backups"
-	"github.com/quorate/quorate/internal/base/shell"
+	"github.com/quorate/quorate/internal/base/english"
 )
 
 type exportCmd struct {
@@ -78,7 +78,7 @@ func (c *exportCmd) Run(e *env) (err error) {
 			return c.unwritten(err)
 		}
 		return c.print(e, map[string]any{"store": c.Store, "events": n, "position": position}, func(w *tabwriter.Writer) {
-			fmt.Fprintf(w, "%s of %s written to %s, up to position %d\n", shell.Count(n, "event"), c.Store, c.File, position)
+			fmt.Fprintf(w, "%s of %s written to %s, up to position %d\n", english.Count(n, "event"), c.Store, c.File, position)
 		})
 	}
 	return nil
@@ -98,9 +98,9 @@ func (c *exportCmd) unwritten(err error) error {
 func (c *exportCmd) cutOff(err error, n int, position uint64) error {
 	switch {
 	case n > 0 && c.File != "-":
-		return remarkf(err, "%s written; resume with: quorate export %s --after %d >> %s", shell.Were(n, "event"), c.Store, position, c.File)
+		return remarkf(err, "%s written; resume with: quorate export %s --after %d >> %s", english.Were(n, "event"), c.Store, position, c.File)
 	case n > 0:
-		return remarkf(err, "%s written; resume with --after %d", shell.Were(n, "event"), position)
+		return remarkf(err, "%s written; resume with --after %d", english.Were(n, "event"), position)
 	case c.File != "-":
 		os.Remove(c.File)
 	}

@@ -11,7 +11,7 @@ import (
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/client"
-	"github.com/quorate/quorate/internal/base/shell"
+	"github.com/quorate/quorate/internal/base/english"
 	"github.com/quorate/quorate/internal/cli/eventline"
 )
 
@@ -72,7 +72,7 @@ func (c *importCmd) Run(e *env) error {
 			if size > 0 {
 				part = fmt.Sprintf(", %d %% of %s read", 100*from.n/size, c.File)
 			}
-			return fmt.Sprintf("%s imported, %.0f/s%s", shell.Count(im.Events, "event"), show.rate(uint64(im.Events)), part)
+			return fmt.Sprintf("%s imported, %.0f/s%s", english.Count(im.Events, "event"), show.rate(uint64(im.Events)), part)
 		})
 	}
 	err = eachObject(from, func(line int, raw []byte) error { return im.add(e.ctx, line, raw) })
@@ -81,14 +81,14 @@ func (c *importCmd) Run(e *env) error {
 	}
 	show.end()
 	if err != nil {
-		return remarkf(err, "%s imported so far; %s", shell.Count(im.Events, "event"), im.howToResume(err))
+		return remarkf(err, "%s imported so far; %s", english.Count(im.Events, "event"), im.howToResume(err))
 	}
 	return c.print(e, im.summary(), func(w *tabwriter.Writer) {
 		if im.Events == 0 {
 			fmt.Fprintf(w, "the input has no events; nothing was written to %s\n", c.Store)
 			return
 		}
-		fmt.Fprintf(w, "%s in %s%s; the last has position %d\n", shell.Are(im.Events-im.Deleted, "event"), c.Store, im.already(im.Events), im.Position)
+		fmt.Fprintf(w, "%s in %s%s; the last has position %d\n", english.Are(im.Events-im.Deleted, "event"), c.Store, im.already(im.Events), im.Position)
 		im.explainDeleted(w)
 	})
 }
@@ -170,7 +170,7 @@ func (im *ingest) howToResume(err error) string {
 	if countUnnamed(im.waiting) > 0 && errors.Is(err, client.ErrOutcomeUnknown) {
 		remove := "those of these lines that were written"
 		if im.unnamed > 0 {
-			remove = fmt.Sprintf("the first %s and %s", shell.Count(im.Events, "event"), remove)
+			remove = fmt.Sprintf("the first %s and %s", english.Count(im.Events, "event"), remove)
 		}
 		return "before you import again, remove " + remove + " from the input"
 	}
@@ -217,21 +217,21 @@ func (im *ingest) summary() map[string]any {
 
 // already says how many of the events that are in the store were there before.
 func (im *ingest) already(events int) string {
-	return shell.Already(im.Duplicates+im.Skipped-im.Deleted-im.Undeleted, events-im.Deleted)
+	return english.Already(im.Duplicates+im.Skipped-im.Deleted-im.Undeleted, events-im.Deleted)
 }
 
 // explainDeleted says what became of events that were deleted.
 func (im *ingest) explainDeleted(w io.Writer) {
 	if im.Undeleted > 0 {
-		fmt.Fprintf(w, "%s written again with a new id\n", shell.Were(im.Undeleted, "deleted event"))
+		fmt.Fprintf(w, "%s written again with a new id\n", english.Were(im.Undeleted, "deleted event"))
 	}
 	if im.Skipped > 0 {
-		fmt.Fprintf(w, "%s NOT written: an erased or hard-deleted stream accepts no events\n", shell.Were(im.Skipped, "event"))
+		fmt.Fprintf(w, "%s NOT written: an erased or hard-deleted stream accepts no events\n", english.Were(im.Skipped, "event"))
 	}
 	if im.Deleted == im.Skipped {
 		return
 	}
-	fmt.Fprintf(w, "%s NOT written again: the store remembers the ids of deleted and truncated events, so that a retry cannot bring them back\n", shell.Were(im.Deleted-im.Skipped, "event"))
+	fmt.Fprintf(w, "%s NOT written again: the store remembers the ids of deleted and truncated events, so that a retry cannot bring them back\n", english.Were(im.Deleted-im.Skipped, "event"))
 	if !im.flags.Undelete {
 		fmt.Fprintln(w, "to write the events of deleted streams again with new ids, repeat the command with --undelete")
 		return

@@ -15,6 +15,7 @@ import (
 	"github.com/klauspost/compress/zstd"
 
 	"github.com/quorate/quorate/client"
+	"github.com/quorate/quorate/internal/base/english"
 	"github.com/quorate/quorate/internal/base/shell"
 	"github.com/quorate/quorate/internal/cli/eventline"
 	"github.com/quorate/quorate/quoratetest"
@@ -164,8 +165,8 @@ func FuzzEachObject(f *testing.F) {
 
 func TestCounts(t *testing.T) {
 	for want, got := range map[string]string{
-		"0 events": shell.Count(0, "event"), "1 event": shell.Count(1, "event"), "2 events are": shell.Are(2, "event"), "1 stream is": shell.Are(1, "stream"), "1 event was": shell.Were(1, "event"),
-		"3 keys were": shell.Were(uint64(3), "key"), "": shell.Already(0, 3), ", which was there already": shell.Already(1, 1), ", 1 of them was there already": shell.Already(1, 3), ", 2 of them were there already": shell.Already(2, 2),
+		"0 events": english.Count(0, "event"), "1 event": english.Count(1, "event"), "2 events are": english.Are(2, "event"), "1 stream is": english.Are(1, "stream"), "1 event was": english.Were(1, "event"),
+		"3 keys were": english.Were(uint64(3), "key"), "": english.Already(0, 3), ", which was there already": english.Already(1, 1), ", 1 of them was there already": english.Already(1, 3), ", 2 of them were there already": english.Already(2, 2),
 	} {
 		if got != want {
 			t.Errorf("%q, want %q", got, want)

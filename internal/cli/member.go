@@ -10,7 +10,7 @@ import (
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/client"
-	"github.com/quorate/quorate/internal/base/shell"
+	"github.com/quorate/quorate/internal/base/english"
 )
 
 // memberFlags are those of the commands that change which nodes are in the cluster.
@@ -189,7 +189,7 @@ func nothingCopied(ctx context.Context, cl *client.Client) (string, error) {
 	if err != nil || missing == 0 {
 		return "", err
 	}
-	return shell.Count(missing, "replica") + " on the way" + waitsFor(ctx, cl, info.Nodes, info.Nodes), nil
+	return english.Count(missing, "replica") + " on the way" + waitsFor(ctx, cl, info.Nodes, info.Nodes), nil
 }
 
 func isThere(ctx context.Context, cl *client.Client, node string) (string, error) {
@@ -208,7 +208,7 @@ func isThere(ctx context.Context, cl *client.Client, node string) (string, error
 	if err != nil || missing == 0 {
 		return "", err
 	}
-	return fmt.Sprintf("%d of %s copied to node %s", has, shell.Count(has+missing, "replica"), node) + waitsFor(ctx, cl, info.Nodes[i:i+1], info.Nodes), nil
+	return fmt.Sprintf("%d of %s copied to node %s", has, english.Count(has+missing, "replica"), node) + waitsFor(ctx, cl, info.Nodes[i:i+1], info.Nodes), nil
 }
 
 // waitsFor says what is in the way of the nodes' new replicas, as far as that is known. all are the
@@ -223,7 +223,7 @@ func waitsFor(ctx context.Context, cl *client.Client, nodes, all []api.NodeInfo)
 	if res, err := cl.LeadersSince(ctx, api.LeadersRequest{Awake: true}); err == nil {
 		stranded := res.Stranded + len(slices.DeleteFunc(res.Stores, func(s api.StoreLeader) bool { return s.Leader != "" }))
 		if stranded > 0 {
-			why = "; nothing can be copied of " + shell.Count(stranded, "store") + " without a leader, see quorate cluster alerts"
+			why = "; nothing can be copied of " + english.Count(stranded, "store") + " without a leader, see quorate cluster alerts"
 		}
 	}
 	if res, err := cl.Alerts(ctx); err == nil && why == "" {
@@ -253,7 +253,7 @@ func isAway(ctx context.Context, cl *client.Client, node string) (string, error)
 		case n.State != api.NodeLeaving:
 			return "", fmt.Errorf("node %s stays in the cluster: its removal was taken back", node)
 		default:
-			return fmt.Sprintf("node %s still has %s", node, shell.Count(n.Replicas, "replica")) + waitsFor(ctx, cl, info.Nodes, info.Nodes), nil
+			return fmt.Sprintf("node %s still has %s", node, english.Count(n.Replicas, "replica")) + waitsFor(ctx, cl, info.Nodes, info.Nodes), nil
 		}
 	}
 	return nothingCopied(ctx, cl) // a lost node's replicas are made on others
@@ -307,5 +307,5 @@ func leadsNothing(ctx context.Context, cl *client.Client, node string) (string, 
 	if leads == 0 {
 		return "", nil
 	}
-	return fmt.Sprintf("node %s still leads %s", node, shell.Count(leads, "store")), nil
+	return fmt.Sprintf("node %s still leads %s", node, english.Count(leads, "store")), nil
 }

@@ -14,7 +14,7 @@ import (
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/client"
-	"github.com/quorate/quorate/internal/base/shell"
+	"github.com/quorate/quorate/internal/base/english"
 )
 
 type clusterBalanceCmd struct {
@@ -42,7 +42,7 @@ func (c *clusterBalanceCmd) Run(e *env) error {
 				fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", m.Store, m.From, m.To, m.Why)
 			}
 			if res.Homes > 0 {
-				fmt.Fprintf(w, "\nanother home for %s in all; none of them wakes\n", shell.Count(res.Homes, "sleeping store"))
+				fmt.Fprintf(w, "\nanother home for %s in all; none of them wakes\n", english.Count(res.Homes, "sleeping store"))
 			}
 			if res.Reason != "" {
 				fmt.Fprintf(w, "\nnone moves now: %s\n", res.Reason)
@@ -72,7 +72,7 @@ func printReplicaMoves(w io.Writer, res *api.BalanceResponse) {
 	if more > 0 {
 		fmt.Fprintf(w, "and %d more\n", more)
 	}
-	switch all := shell.Count(res.Replicas, "replica"); {
+	switch all := english.Count(res.Replicas, "replica"); {
 	case res.ReplicaReason != "":
 		fmt.Fprintf(w, "\n%s to move; %s\n", all, res.ReplicaReason)
 	case res.Planned:

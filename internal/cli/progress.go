@@ -8,6 +8,7 @@ import (
 	"github.com/mattn/go-isatty"
 
 	"github.com/quorate/quorate/client"
+	"github.com/quorate/quorate/internal/base/english"
 	"github.com/quorate/quorate/internal/base/shell"
 )
 
@@ -98,6 +99,6 @@ func (s *backupShown) progress(p client.BackupProgress) {
 		if p.Check {
 			verb = "read again"
 		}
-		return fmt.Sprintf("%d of %s %s, %.0f/s", p.Events, shell.Count(p.Target, "event"), verb, s.rate(p.Events))
+		return fmt.Sprintf("%d of %s %s, %.0f/s", p.Events, english.Count(p.Target, "event"), verb, s.rate(p.Events))
 	})
 }

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/quorate/quorate/internal/base/english"
 	"github.com/quorate/quorate/internal/base/shell"
 	"github.com/quorate/quorate/internal/server/recovery"
 )
@@ -140,7 +141,7 @@ func tellLoss(w io.Writer, d *recovery.Decision) {
 				where = append(where, fmt.Sprintf("%d on %s", n, nodeNames([]string{id})))
 			}
 		}
-		fmt.Fprintf(w, "%s without a majority. Each continues with the newest log that is left: %s.\n", shell.Are(len(changes), "store"), strings.Join(where, ", "))
+		fmt.Fprintf(w, "%s without a majority. Each continues with the newest log that is left: %s.\n", english.Are(len(changes), "store"), strings.Join(where, ", "))
 		for some := range slices.Chunk(changes, namesInALine) {
 			var names []string
 			for _, c := range some {
@@ -150,7 +151,7 @@ func tellLoss(w io.Writer, d *recovery.Decision) {
 		}
 	}
 	if d.Kept > 0 {
-		fmt.Fprintf(w, "%s unaffected: a majority of the replicas is left.\n", shell.Are(d.Kept, "store"))
+		fmt.Fprintf(w, "%s unaffected: a majority of the replicas is left.\n", english.Are(d.Kept, "store"))
 	}
 }
 

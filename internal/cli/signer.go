@@ -15,6 +15,7 @@ import (
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/client"
+	"github.com/quorate/quorate/internal/base/english"
 	"github.com/quorate/quorate/internal/base/shell"
 	"github.com/quorate/quorate/internal/base/signing"
 )
@@ -116,7 +117,7 @@ func hasOldKeys(s *api.Signer) bool {
 }
 
 func inSigner(s *api.Signer) string {
-	return fmt.Sprintf("iss %q and aud %q, signed by %s", s.Issuer, s.Audience, shell.Count(len(s.Keys), "key"))
+	return fmt.Sprintf("iss %q and aud %q, signed by %s", s.Issuer, s.Audience, english.Count(len(s.Keys), "key"))
 }
 
 // issuerOf returns the name of a key's file up to its first dot, which is the user's name unless the

@@ -13,6 +13,7 @@ import (
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/client"
+	"github.com/quorate/quorate/internal/base/english"
 	"github.com/quorate/quorate/internal/base/shell"
 )
 
@@ -146,7 +147,7 @@ func (c *storeInfoCmd) Run(e *env) error {
 			fmt.Fprintf(w, "streams\t%d%s\n", info.Streams, ofLimit(l.MaxStreams))
 			fmt.Fprintf(w, "events\t%d\n", info.Events)
 			fmt.Fprintf(w, "in use\t%d%s bytes on %s\n", info.Bytes, ofLimit(l.MaxBytes), info.Node)
-			fmt.Fprintf(w, "disk\t%s on %s\n", shell.Count(info.DiskBytes, "byte"), info.Node)
+			fmt.Fprintf(w, "disk\t%s on %s\n", english.Count(info.DiskBytes, "byte"), info.Node)
 			if b, err := cl.BackupStatus(ctx, c.Name, api.ReadOptions{Consistency: api.Local}); err == nil && (b.Last != nil || b.EveryMS > 0) {
 				fmt.Fprintf(w, "last backup\t%s\n", backupStatus(&b.BackupStatus))
 			}

@@ -17,6 +17,7 @@ import (
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/client"
+	"github.com/quorate/quorate/internal/base/english"
 	"github.com/quorate/quorate/internal/base/shell"
 )
 
@@ -63,7 +64,7 @@ func (f *storeUsageFlags) listUsage(e *env, line *kong.Context, common *clientFl
 			return err
 		}
 		if n := res.Totals.Unsure; n > 0 {
-			fmt.Fprintf(e.stderr, "quorate: the figures of %s may be out of date, for lack of a leader or of replicas that answer; they are marked unsure\n", shell.Count(n, "store"))
+			fmt.Fprintf(e.stderr, "quorate: the figures of %s may be out of date, for lack of a leader or of replicas that answer; they are marked unsure\n", english.Count(n, "store"))
 		}
 		switch {
 		case common.JSON:
@@ -105,7 +106,7 @@ func writeUsageTable(out io.Writer, res *api.UsageResponse) {
 	}
 	w.Flush() // out keeps the error
 	t := res.Totals
-	fmt.Fprintf(out, "\n%s, %s, %s; %d in trouble\n", shell.Count(t.Stores, "store"), shell.Count(t.Events, "event"), shell.Count(t.Bytes, "byte"), t.InTrouble)
+	fmt.Fprintf(out, "\n%s, %s, %s; %d in trouble\n", english.Count(t.Stores, "store"), english.Count(t.Events, "event"), english.Count(t.Bytes, "byte"), t.InTrouble)
 }
 
 func writeUsageCSV(out io.Writer, stores []api.StoreUsage) error {

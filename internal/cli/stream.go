@@ -12,6 +12,7 @@ import (
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/client"
+	"github.com/quorate/quorate/internal/base/english"
 	"github.com/quorate/quorate/internal/base/shell"
 	"github.com/quorate/quorate/internal/cli/erasure"
 )
@@ -56,7 +57,7 @@ func (c *streamListCmd) Run(e *env) error {
 		if c.JSON {
 			err = printJSON(e, s)
 		} else {
-			_, err = fmt.Fprintf(e.stdout, "%s  %s, version %d\n", s.Name, shell.Count(s.Events, "event"), s.Version)
+			_, err = fmt.Fprintf(e.stdout, "%s  %s, version %d\n", s.Name, english.Count(s.Events, "event"), s.Version)
 		}
 		if n++; err != nil || n == c.Limit {
 			return err

@@ -9,7 +9,7 @@ import (
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/client"
-	"github.com/quorate/quorate/internal/base/shell"
+	"github.com/quorate/quorate/internal/base/english"
 )
 
 type subscriptionDeleteCmd struct {
@@ -57,10 +57,10 @@ func (c *subscriptionDeleteCmd) inAll(e *env, cl *client.Client) error {
 		}
 	}
 	if err != nil {
-		return remarkf(err, "it is deleted in %d of %s; run the command again for the others", len(deleted), shell.Count(len(stores), "store"))
+		return remarkf(err, "it is deleted in %d of %s; run the command again for the others", len(deleted), english.Count(len(stores), "store"))
 	}
 	return c.print(e, map[string][]string{"deleted_in": deleted}, func(w *tabwriter.Writer) {
-		fmt.Fprintf(w, "subscription %s is deleted in %s\n", c.Name, shell.Count(len(deleted), "store"))
+		fmt.Fprintf(w, "subscription %s is deleted in %s\n", c.Name, english.Count(len(deleted), "store"))
 	})
 }
 

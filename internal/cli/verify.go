@@ -12,6 +12,7 @@ import (
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/client"
+	"github.com/quorate/quorate/internal/base/english"
 	"github.com/quorate/quorate/internal/base/shell"
 )
 
@@ -160,7 +161,7 @@ func (r *verifyReport) add(res *api.VerifyResponse) {
 		r.print(res)
 	}
 	r.shown.say(func() string {
-		line := fmt.Sprintf("%d of %s verified", r.done, shell.Count(r.stores, "store"))
+		line := fmt.Sprintf("%d of %s verified", r.done, english.Count(r.stores, "store"))
 		if i := slices.IndexFunc(res.Replicas, func(r api.VerifiedReplica) bool { return !r.Done() }); i >= 0 {
 			line += fmt.Sprintf("; %s is %s %s", res.Replicas[i].Node, res.Replicas[i].State, res.Store)
 		}
@@ -179,7 +180,7 @@ func (r *verifyReport) print(res *api.VerifyResponse) {
 		return
 	}
 	if len(flawed) == 0 && res.Sound {
-		fmt.Fprintf(r.env.stdout, "%s: sound; %s, %s\n", res.Store, shell.Count(len(res.Replicas), "replica"), shell.Count(res.Replicas[0].Events, "event"))
+		fmt.Fprintf(r.env.stdout, "%s: sound; %s, %s\n", res.Store, english.Count(len(res.Replicas), "replica"), english.Count(res.Replicas[0].Events, "event"))
 	}
 	for _, replica := range flawed {
 		fmt.Fprintf(r.env.stdout, "%s on %s: %s\n  problem: %s\n", res.Store, replica.Node, replica.State, shell.Cell(replica.Problem))
@@ -195,10 +196,10 @@ func (r *verifyReport) end() error {
 	damaged, unknown := r.replicas[api.ReplicaDamaged], r.replicas[api.ReplicaUnknown]
 	if !r.cmd.JSON {
 		fmt.Fprintf(r.env.stdout, "%s, %s: %d sound, %d repaired, %d damaged, %d unknown\n",
-			shell.Count(r.done, "store"), shell.Count(sound+repaired+damaged+unknown, "replica"), sound, repaired, damaged, unknown)
+			english.Count(r.done, "store"), english.Count(sound+repaired+damaged+unknown, "replica"), sound, repaired, damaged, unknown)
 	}
 	if damaged+unknown > 0 {
-		return fmt.Errorf("%s not known to be sound; see %s", shell.Count(damaged+unknown, "replica"), documentURL("docs/verifying.md"))
+		return fmt.Errorf("%s not known to be sound; see %s", english.Count(damaged+unknown, "replica"), documentURL("docs/verifying.md"))
 	}
 	return nil
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/client"
+	"github.com/quorate/quorate/internal/base/english"
 	"github.com/quorate/quorate/internal/base/shell"
 	"github.com/quorate/quorate/internal/sink"
 	"github.com/quorate/quorate/internal/sink/sqlview"
@@ -123,7 +124,7 @@ func (c *viewRebuildCmd) Run(e *env) error {
 	return c.print(e, built, func(w *tabwriter.Writer) {
 		reach := fmt.Sprint("up to position ", built.Position)
 		if api.IsPattern(c.Store) {
-			reach = "from " + shell.Count(built.Stores, "store")
+			reach = "from " + english.Count(built.Stores, "store")
 		}
 		fmt.Fprintf(w, "view %s is rebuilt %s, and its tables are in use\n", built.Name, reach)
 		showViewTroubles(w, built)
@@ -191,7 +192,7 @@ func showViewTroubles(w *tabwriter.Writer, list ...sqlview.Status) {
 	for _, s := range list {
 		s.Name = viewTitle(s)
 		if s.Parked > 0 {
-			fmt.Fprintf(w, "%s: %s parked; the table quorate.parked says why\n", s.Name, shell.Are(s.Parked, "event"))
+			fmt.Fprintf(w, "%s: %s parked; the table quorate.parked says why\n", s.Name, english.Are(s.Parked, "event"))
 		}
 		if s.Error != "" {
 			show(s.Name, s.Error)
@@ -200,7 +201,7 @@ func showViewTroubles(w *tabwriter.Writer, list ...sqlview.Status) {
 			show(fmt.Sprintf("%s: store %s is stuck since %s", s.Name, shell.Cell(stuck.Store), stuck.Since.Format(time.DateTime)), stuck.Reason)
 		}
 		if len(s.Stuck) > mostStuckShown {
-			show(s.Name, shell.Are(len(s.Stuck), "store")+" stuck; --json and the table quorate.stuck list all")
+			show(s.Name, english.Are(len(s.Stuck), "store")+" stuck; --json and the table quorate.stuck list all")
 		}
 	}
 }

@@ -72,10 +72,10 @@ func (c *SnapshotChange) encodeBody(b []byte) []byte {
 }
 
 func decodeSnapshotChange(r *reader) *SnapshotChange {
-	c := &SnapshotChange{Op: r.byte(), Stream: r.text(), Version: r.uvarint(), Time: r.varint()}
-	keep := r.uvarint()
+	c := &SnapshotChange{Op: r.Byte(), Stream: r.text(), Version: r.Uvarint(), Time: r.Varint()}
+	keep := r.Uvarint()
 	if c.Op < SnapshotPut || c.Op > SnapshotDropAll || keep > api.MaxSnapshots {
-		r.fail()
+		r.Fail()
 	}
 	c.Keep = int(keep)
 	c.decodeBody(r)
@@ -83,15 +83,15 @@ func decodeSnapshotChange(r *reader) *SnapshotChange {
 }
 
 func (c *SnapshotChange) decodeBody(r *reader) {
-	flags := r.byte()
+	flags := r.Byte()
 	if flags&^flagJSON != 0 {
-		r.fail()
+		r.Fail()
 	}
 	c.JSON, c.Type = flags&flagJSON != 0, r.text()
-	if m := r.bytes(); len(m) > 0 {
+	if m := r.Bytes(); len(m) > 0 {
 		c.Metadata = m
 	}
-	c.Data = r.bytes()
+	c.Data = r.Bytes()
 }
 
 func snapshotPrefix(stream string) string { return string(rune(keySnapshot)) + stream + "\x00" }
@@ -210,11 +210,11 @@ func decodeSnapshot(key string, sealed []byte) (*api.Snapshot, error) {
 	if err != nil {
 		return nil, fmt.Errorf("a snapshot: %w", err)
 	}
-	r := reader{rest: bytes.Clone(value)}
-	at := r.varint()
+	r := newReader(bytes.Clone(value))
+	at := r.Varint()
 	var c SnapshotChange
 	c.decodeBody(&r)
-	if err := r.end(); err != nil {
+	if err := r.End(); err != nil {
 		return nil, fmt.Errorf("%w: a snapshot: %w", ErrDamaged, err)
 	}
 	s := &api.Snapshot{Version: ^binary.BigEndian.Uint64([]byte(key[len(key)-8:])), Type: c.Type, Time: time.UnixMicro(at).UTC(), Metadata: c.Metadata}

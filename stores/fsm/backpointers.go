@@ -82,17 +82,17 @@ func (h *head) encode(b []byte) []byte {
 }
 
 func decodeHead(number uint64, b []byte) (head, error) {
-	r := reader{rest: b}
-	h := head{number: number, count: r.uvarint()}
-	if h.count == 0 || r.err != nil {
+	r := newReader(b)
+	h := head{number: number, count: r.Uvarint()}
+	if h.count == 0 || r.Err() != nil {
 		return head{}, fmt.Errorf("%w: head of stream number %d cannot be read", ErrDamaged, number)
 	}
 	h.path = make([]uint64, pathLength(h.count))
-	h.path[0] = r.uvarint()
+	h.path[0] = r.Uvarint()
 	for i := range h.path[1:] {
-		h.path[i+1] = h.path[i] - r.uvarint()
+		h.path[i+1] = h.path[i] - r.Uvarint()
 	}
-	if err := r.end(); err != nil {
+	if err := r.End(); err != nil {
 		return head{}, fmt.Errorf("%w: head of stream number %d: %w", ErrDamaged, number, err)
 	}
 	return h, nil

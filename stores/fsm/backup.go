@@ -64,10 +64,10 @@ func backupEvent(position uint64, value []byte) (e api.BackupEvent, stream uint6
 	if _, _, err := decodeChecked(position, value, true); err != nil {
 		return e, 0, err
 	}
-	r := reader{rest: value[4:]}
+	r := newReader(value[4:])
 	f := r.readFront(position)
-	e = api.BackupEvent{Position: position, Version: f.version, Time: r.varint(), Body: r.rest}
-	return e, f.stream, r.err
+	e = api.BackupEvent{Position: position, Version: f.version, Time: r.Varint(), Body: r.Rest()}
+	return e, f.stream, r.Err()
 }
 
 // BackupState is the state whose keys a backup holds.
@@ -142,15 +142,15 @@ func describeStream(key string, value []byte) (KeyFacts, error) {
 
 func describeSnapshot(key string, value []byte) (KeyFacts, error) {
 	name, rest := splitKey(key)
-	r := reader{rest: value}
-	return KeyFacts{Owner: OfSnapshot, Name: name, Version: ^parseU64([]byte(rest)), Time: r.varint()}, nil
+	r := newReader(value)
+	return KeyFacts{Owner: OfSnapshot, Name: name, Version: ^parseU64([]byte(rest)), Time: r.Varint()}, nil
 }
 
 func describeConfig(key string, value []byte) (KeyFacts, error) {
 	name, _ := splitKey(key)
-	r := reader{rest: value}
-	r.uvarint() // the id
-	return KeyFacts{Owner: OfSubscription, Name: name, Time: r.varint()}, nil
+	r := newReader(value)
+	r.Uvarint() // the id
+	return KeyFacts{Owner: OfSubscription, Name: name, Time: r.Varint()}, nil
 }
 
 func describeProgress(key string, _ []byte) (KeyFacts, error) {

@@ -4,6 +4,7 @@ import (
 	"fmt"
 
 	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/internal/base/wire"
 )
 
 // Kinds of commands other than appends. Each was introduced by some release; see Kinds.
@@ -72,12 +73,12 @@ func unwrap(kind byte, body []byte) (byte, []byte) {
 }
 
 func (d *decoder) change(kind byte, body []byte) error {
-	r := reader{rest: body, share: d.share}
+	r := reader{Decoder: wire.NewDecoder(body, errMalformed), share: d.share}
 	c, err := decodeChange(kind, &r)
 	if err != nil {
 		return err
 	}
-	if err := r.end(); err != nil {
+	if err := r.End(); err != nil {
 		return err
 	}
 	d.changes = append(d.changes, c)
@@ -105,13 +106,13 @@ const fewBytes = 4 << 10
 // free space or record a subscription's progress do not count. Grows returns false for an unreadable entry;
 // applying the entry reports the error.
 func Grows(entry []byte) bool {
-	r := reader{rest: entry, share: true}
-	if r.byte() != formatVersion {
+	r := reader{Decoder: wire.NewDecoder(entry, errMalformed), share: true}
+	if r.Byte() != formatVersion {
 		return false
 	}
-	for range r.count(2) {
-		kind, body := unwrap(r.byte(), r.bytes())
-		if r.err != nil {
+	for range r.Count(2) {
+		kind, body := unwrap(r.Byte(), r.Bytes())
+		if r.Err() != nil {
 			return false
 		}
 		switch kind {

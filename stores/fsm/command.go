@@ -8,6 +8,7 @@ import (
 	"unsafe"
 
 	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/internal/base/wire"
 )
 
 // An entry is one or more commands. The leader may put the requests that are waiting together into one entry.
@@ -222,18 +223,18 @@ func (d *decoder) reset() {
 }
 
 func (d *decoder) entry(data []byte) error {
-	r := reader{rest: data, share: d.share}
-	if v := r.byte(); r.err == nil && v != formatVersion {
+	r := reader{Decoder: wire.NewDecoder(data, errMalformed), share: d.share}
+	if v := r.Byte(); r.Err() == nil && v != formatVersion {
 		return fmt.Errorf("%w: version %d", errUnknownFormat, v)
 	}
-	n := r.count(2)
+	n := r.Count(2)
 	d.reset()
 	d.cmds, d.events, d.raws = slices.Grow(d.cmds, n), slices.Grow(d.events, n), slices.Grow(d.raws, n)
 	for range n {
-		kind := r.byte()
-		body := r.bytes()
-		if r.err != nil {
-			return r.err
+		kind := r.Byte()
+		body := r.Bytes()
+		if r.Err() != nil {
+			return r.Err()
 		}
 		d.highest = max(d.highest, kind)
 		kind, body = unwrap(kind, body)
@@ -253,19 +254,19 @@ func (d *decoder) entry(data []byte) error {
 			return err
 		}
 	}
-	return r.end()
+	return r.End()
 }
 
 func (d *decoder) append(body []byte) error {
-	r := reader{rest: body, share: d.share, origins: d.origins}
+	r := reader{Decoder: wire.NewDecoder(body, errMalformed), share: d.share, origins: d.origins}
 	a := d.next()
-	a.Time, a.Expected, a.Stream = r.varint(), r.varint(), r.text()
-	n := r.count(6)
+	a.Time, a.Expected, a.Stream = r.Varint(), r.Varint(), r.text()
+	n := r.Count(6)
 	d.room(a, n)
 	for range n {
 		d.event(&r, a)
 	}
-	return r.end()
+	return r.End()
 }
 
 // next returns the command to be decoded into.
@@ -282,35 +283,35 @@ func (d *decoder) room(a *Append, n int) {
 }
 
 func (d *decoder) event(r *reader, a *Append) {
-	before := r.rest
+	before := r.Rest()
 	a.Events = append(a.Events, r.event())
-	d.raws = append(d.raws, before[:len(before)-len(r.rest)])
+	d.raws = append(d.raws, before[:len(before)-len(r.Rest())])
 }
 
 func (r *reader) event() EventRecord {
-	flags, known := r.byte(), byte(flagJSON|flagHasData)
+	flags, known := r.Byte(), byte(flagJSON|flagHasData)
 	if r.origins {
 		known |= flagSourced | flagTimed
 	}
 	if flags&^known != 0 {
-		r.fail()
+		r.Fail()
 	}
 	e := EventRecord{JSON: flags&flagJSON != 0, Sourced: flags&flagSourced != 0, Timed: flags&flagTimed != 0}
 	if e.Timed {
-		e.Happened = r.varint()
+		e.Happened = r.Varint()
 	}
 	e.ID, e.Type = r.text(), r.text()
-	data := r.bytes()
+	data := r.Bytes()
 	switch {
 	case flags&flagHasData != 0:
 		e.Data = data
 	case len(data) > 0 || e.JSON:
-		r.fail()
+		r.Fail()
 	}
-	if m := r.bytes(); len(m) > 0 {
+	if m := r.Bytes(); len(m) > 0 {
 		e.Metadata = m
 	}
-	if n := r.count(1); n > 0 {
+	if n := r.Count(1); n > 0 {
 		e.Tags = make([]string, n)
 		for i := range e.Tags {
 			e.Tags[i] = r.text()
@@ -322,83 +323,18 @@ func (r *reader) event() EventRecord {
 // reader decodes values from a byte slice. After the first error it returns zero values, so a decoder needs
 // to check for errors only once.
 type reader struct {
-	rest  []byte
-	share bool // strings share rest's memory
-	err   error
-
+	wire.Decoder
+	share   bool // strings share the input's memory
 	origins bool // events may carry their own source or time
 }
 
-func (r *reader) fail() {
-	if r.err == nil {
-		r.err = errMalformed
-	}
-	r.rest = nil
-}
+func newReader(b []byte) reader { return reader{Decoder: wire.NewDecoder(b, errMalformed)} }
 
-func (r *reader) byte() byte {
-	if len(r.rest) == 0 {
-		r.fail()
-		return 0
-	}
-	v := r.rest[0]
-	r.rest = r.rest[1:]
-	return v
-}
-
-func (r *reader) uvarint() uint64 {
-	v, n := binary.Uvarint(r.rest)
-	if n <= 0 {
-		r.fail()
-		return 0
-	}
-	r.rest = r.rest[n:]
-	return v
-}
-
-func (r *reader) varint() int64 {
-	v, n := binary.Varint(r.rest)
-	if n <= 0 {
-		r.fail()
-		return 0
-	}
-	r.rest = r.rest[n:]
-	return v
-}
-
-// count reads how many items follow; each takes at least size bytes, so a forged count cannot make
-// us allocate much.
-func (r *reader) count(size int) int {
-	n := r.uvarint()
-	if n > uint64(len(r.rest)/size) {
-		r.fail()
-		return 0
-	}
-	return int(n)
-}
-
-func (r *reader) bytes() []byte {
-	n := r.uvarint()
-	if n > uint64(len(r.rest)) {
-		r.fail()
-		return nil
-	}
-	v := r.rest[:n:n]
-	r.rest = r.rest[n:]
-	return v
-}
-
+// text reads a string, which is a copy unless share is set.
 func (r *reader) text() string {
-	b := r.bytes()
+	b := r.Bytes()
 	if r.share {
 		return unsafe.String(unsafe.SliceData(b), len(b))
 	}
 	return string(b)
-}
-
-func (r *reader) end() error {
-	if r.err == nil && len(r.rest) > 0 {
-		return fmt.Errorf("%w: %d bytes too many", errMalformed, len(r.rest))
-	}
-	return r.err
 }

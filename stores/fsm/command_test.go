@@ -268,11 +268,11 @@ func FuzzStreamChange(f *testing.F) {
 		f.Add(c.encode(nil), (&streamState{first: c.Before, maxAge: c.MaxAge, custom: c.Custom, deleted: c.Op == StreamDelete}).encode(nil))
 	}
 	f.Fuzz(func(t *testing.T, command, state []byte) {
-		r := reader{rest: command}
-		if c := decodeStreamChange(&r); r.end() == nil {
-			r = reader{rest: c.encode(nil)}
-			if again := decodeStreamChange(&r); r.end() != nil || !reflect.DeepEqual(again, c) {
-				t.Fatalf("got %+v, %v; want %+v", again, r.end(), c)
+		r := newReader(command)
+		if c := decodeStreamChange(&r); r.End() == nil {
+			r = newReader(c.encode(nil))
+			if again := decodeStreamChange(&r); r.End() != nil || !reflect.DeepEqual(again, c) {
+				t.Fatalf("got %+v, %v; want %+v", again, r.End(), c)
 			}
 		}
 		s, err := decodeStream(state)

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/internal/base/wire"
 )
 
 // This file handles erasures in backups and restores. A backup contains the erasures, and the events of
@@ -51,7 +52,7 @@ func erasedBody(body []byte) bool {
 		return false
 	}
 	var rec record
-	rec.readStub(&reader{rest: body, share: true})
+	rec.readStub(&reader{Decoder: wire.NewDecoder(body, errMalformed), share: true})
 	return isAlias(rec.event.ID) && !rec.event.Sourced
 }
 

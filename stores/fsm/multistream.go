@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/internal/base/wire"
 )
 
 // An append over several streams, or with conditions:
@@ -108,12 +109,12 @@ func (a *Append) result(results []api.StreamResult, i int, version, position uin
 }
 
 func (d *decoder) several(body []byte) error {
-	r := reader{rest: body, share: d.share, origins: d.origins}
+	r := reader{Decoder: wire.NewDecoder(body, errMalformed), share: d.share, origins: d.origins}
 	a := d.next()
-	a.Time, a.Expected = r.varint(), r.varint()
-	streams := r.count(1)
+	a.Time, a.Expected = r.Varint(), r.Varint()
+	streams := r.Count(1)
 	if streams == 0 {
-		r.fail()
+		r.Fail()
 	}
 	for i := range streams {
 		if name := r.text(); i == 0 {
@@ -122,19 +123,19 @@ func (d *decoder) several(body []byte) error {
 			a.Others = append(a.Others, name)
 		}
 	}
-	n := r.count(7)
+	n := r.Count(7)
 	d.room(a, n)
 	named := 0 // streams that an event named so far
 	if streams > 1 {
 		a.Of = make([]int, n)
 	}
 	for i := range n {
-		at := r.uvarint()
+		at := r.Uvarint()
 		switch {
 		case at == uint64(named):
 			named++
 		case at > uint64(named):
-			r.fail()
+			r.Fail()
 		}
 		if a.Of != nil && at < uint64(streams) {
 			a.Of[i] = int(at)
@@ -144,41 +145,41 @@ func (d *decoder) several(body []byte) error {
 	// An append that writes nothing to a stream it lists, or that kind 1 could express, is not what Encode
 	// writes.
 	if named != streams && (streams > 1 || n > 0) {
-		r.fail()
+		r.Fail()
 	}
-	if n := r.count(3); n > 0 {
+	if n := r.Count(3); n > 0 {
 		a.Conditions = make([]api.Condition, n)
 		for i := range a.Conditions {
 			a.Conditions[i] = r.condition()
 		}
 	} else if streams == 1 {
-		r.fail()
+		r.Fail()
 	}
-	return r.end()
+	return r.End()
 }
 
 func (r *reader) condition() (c api.Condition) {
-	switch r.byte() {
+	switch r.Byte() {
 	case conditionStream:
 		c.Stream = r.text()
-		version := r.varint()
+		version := r.Varint()
 		c.Version = &version
 	case conditionQuery:
-		c.After = r.uvarint()
-		c.Query = &api.Query{Items: make([]api.QueryItem, r.count(4))}
+		c.After = r.Uvarint()
+		c.Query = &api.Query{Items: make([]api.QueryItem, r.Count(4))}
 		c.Query.All = len(c.Query.Items) == 0
 		for i := range c.Query.Items {
 			it := &c.Query.Items[i]
 			it.Types, it.TypePrefixes, it.Tags, it.StreamPrefixes = r.texts(), r.texts(), r.texts(), r.texts()
 		}
 	default:
-		r.fail()
+		r.Fail()
 	}
 	return c
 }
 
 func (r *reader) texts() []string {
-	n := r.count(1)
+	n := r.Count(1)
 	if n == 0 {
 		return nil
 	}

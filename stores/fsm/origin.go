@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/internal/base/wire"
 )
 
 // Events from other systems can carry two more attributes: when they happened, and their source.
@@ -175,9 +176,9 @@ func (a *Append) plain() bool {
 
 // plainBody reports whether every member can read an event as a backup holds it.
 func plainBody(body []byte) bool {
-	r := reader{rest: body, origins: true}
+	r := reader{Decoder: wire.NewDecoder(body, errMalformed), origins: true}
 	if len(body) == 0 || body[0] != flagStub {
-		return r.byte()&(flagSourced|flagTimed) == 0
+		return r.Byte()&(flagSourced|flagTimed) == 0
 	}
 	var rec record
 	rec.readStub(&r)

@@ -47,10 +47,10 @@ func encodePostponed(b []byte, list []Postponed) []byte {
 
 func (r *reader) postponed() (list []Postponed) {
 	before := uint64(0)
-	for range r.count(3) {
-		p := Postponed{Attempt: r.attempt(before), Due: r.varint()}
+	for range r.Count(3) {
+		p := Postponed{Attempt: r.attempt(before), Due: r.Varint()}
 		if p.Due <= 0 {
-			r.fail()
+			r.Fail()
 		}
 		list, before = append(list, p), p.Position
 	}

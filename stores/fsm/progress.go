@@ -180,10 +180,10 @@ func (p *Progress) encode(id uint64) []byte {
 
 // decode decodes value into p, which does not share value's memory.
 func (p *Progress) decode(name string, value []byte) (id uint64, err error) {
-	r := reader{rest: value}
-	id, p.Floor, p.Acked, p.Parked = r.uvarint(), r.uvarint(), r.uvarint(), r.uvarint()
+	r := newReader(value)
+	id, p.Floor, p.Acked, p.Parked = r.Uvarint(), r.Uvarint(), r.Uvarint(), r.Uvarint()
 	p.Done, p.Again, p.Attempts = r.positions(), r.positions(), r.attempts()
-	if err := r.end(); err != nil {
+	if err := r.End(); err != nil {
 		return 0, fmt.Errorf("%w: progress of subscription %s: %w", ErrDamaged, name, err)
 	}
 	return id, nil
@@ -234,7 +234,7 @@ func (p positions) encode(b []byte) []byte {
 
 // positions reads a set. One that is not ascending is refused.
 func (r *reader) positions() positions {
-	n := r.count(1)
+	n := r.Count(1)
 	if n == 0 {
 		return nil
 	}
@@ -249,9 +249,9 @@ func (r *reader) positions() positions {
 
 // after reads a distance and returns before plus that distance.
 func (r *reader) after(before uint64) uint64 {
-	d := r.uvarint()
+	d := r.Uvarint()
 	if d == 0 || before+d < before {
-		r.fail()
+		r.Fail()
 	}
 	return before + d
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/internal/base/wire"
 	"github.com/quorate/quorate/stores/fsm/runs"
 )
 
@@ -107,12 +108,12 @@ func checksum(position uint64, body []byte) uint32 {
 
 // readFront decodes the front of a record.
 func (r *reader) readFront(position uint64) (f front) {
-	f.stream, f.version = r.uvarint(), r.uvarint()
+	f.stream, f.version = r.Uvarint(), r.Uvarint()
 	f.n = pointers(f.version)
 	for l := range f.n {
-		d := r.uvarint()
+		d := r.Uvarint()
 		if d == 0 || d >= position {
-			r.fail()
+			r.Fail()
 			return f
 		}
 		f.back[l] = position - d
@@ -126,10 +127,10 @@ func decodeFront(position uint64, value []byte) (front, error) {
 	if len(value) < 4 {
 		return front{}, fmt.Errorf("%w: event %d has %d bytes", ErrDamaged, position, len(value))
 	}
-	r := reader{rest: value[4:]}
+	r := newReader(value[4:])
 	f := r.readFront(position)
-	if r.err != nil {
-		return front{}, fmt.Errorf("%w: event %d: %w", ErrDamaged, position, r.err)
+	if r.Err() != nil {
+		return front{}, fmt.Errorf("%w: event %d: %w", ErrDamaged, position, r.Err())
 	}
 	return f, nil
 }
@@ -150,15 +151,15 @@ func decodeChecked(position uint64, value []byte, share bool) (record, front, er
 	if _, err := checkRecord(position, value); err != nil {
 		return record{}, front{}, err
 	}
-	r := reader{rest: value[4:], share: share, origins: true}
+	r := reader{Decoder: wire.NewDecoder(value[4:], errMalformed), share: share, origins: true}
 	f := r.readFront(position)
-	rec := record{stream: f.stream, version: f.version, time: r.varint()}
-	if len(r.rest) > 0 && r.rest[0] == flagStub {
+	rec := record{stream: f.stream, version: f.version, time: r.Varint()}
+	if len(r.Rest()) > 0 && r.Rest()[0] == flagStub {
 		rec.readStub(&r)
 	} else {
 		rec.event = r.event()
 	}
-	if err := r.end(); err != nil {
+	if err := r.End(); err != nil {
 		return record{}, front{}, fmt.Errorf("%w: event %d: %w", ErrDamaged, position, err)
 	}
 	return rec, f, nil
@@ -258,26 +259,25 @@ func (rec *record) appendStub(b []byte, position uint64, f *front, is identity) 
 // looksLikeStub is a quick test for readers that expect few stubs. It does not verify the checksum, so the
 // result is unconfirmed until the record is decoded.
 func looksLikeStub(position uint64, value []byte) bool {
-	r := reader{rest: value[min(4, len(value)):]}
+	r := newReader(value[min(4, len(value)):])
 	r.readFront(position)
-	r.varint()
-	return len(r.rest) > 0 && r.rest[0] == flagStub
+	r.Varint()
+	return len(r.Rest()) > 0 && r.Rest()[0] == flagStub
 }
 
 // readStub decodes the part of a stub that follows the time.
 func (rec *record) readStub(r *reader) {
-	r.byte()
+	r.Byte()
 	rec.stub = true
 	rec.event.ID = r.text()
-	if len(r.rest) < 8 {
-		r.fail()
+	if len(r.Rest()) < 8 {
+		r.Fail()
 		return
 	}
-	rec.sum, r.rest = binary.BigEndian.Uint64(r.rest), r.rest[8:]
-	if len(r.rest) == len(rec.source) {
+	rec.sum = binary.BigEndian.Uint64(r.Take(8))
+	if len(r.Rest()) == len(rec.source) {
 		rec.event.Sourced = true
-		copy(rec.source[:], r.rest)
-		r.rest = nil
+		copy(rec.source[:], r.Take(uint64(len(rec.source))))
 	}
 }
 

@@ -79,22 +79,21 @@ func (c *RestoreChange) encode(b []byte) []byte {
 }
 
 func decodeRestoreChange(r *reader) *RestoreChange {
-	c := &RestoreChange{Op: r.byte(), Restore: r.text(), Page: r.bytes(), Events: r.uvarint(), Keys: r.uvarint()}
+	c := &RestoreChange{Op: r.Byte(), Restore: r.text(), Page: r.Bytes(), Events: r.Uvarint(), Keys: r.Uvarint()}
 	r.digest(&c.EventsDigest)
 	r.digest(&c.KeysDigest)
 	if c.Op < RestoreBegin || c.Op > RestoreErased {
-		r.fail()
+		r.Fail()
 	}
 	return c
 }
 
 func (r *reader) digest(d *api.Digest) {
-	if len(r.rest) < len(d) {
-		r.fail()
+	if len(r.Rest()) < len(d) {
+		r.Fail()
 		return
 	}
-	copy(d[:], r.rest)
-	r.rest = r.rest[len(d):]
+	copy(d[:], r.Take(uint64(len(d))))
 }
 
 // restoreState is what the key "z" holds.
@@ -107,15 +106,15 @@ type restoreState struct {
 }
 
 func decodeRestore(value []byte) (*restoreState, error) {
-	r := reader{rest: value}
-	done := r.byte()
-	p := &restoreState{done: done == 1, id: r.text(), keys: r.uvarint()}
+	r := newReader(value)
+	done := r.Byte()
+	p := &restoreState{done: done == 1, id: r.text(), keys: r.Uvarint()}
 	r.digest(&p.eventsDigest)
 	r.digest(&p.keysDigest)
 	if done > 1 {
-		r.fail()
+		r.Fail()
 	}
-	if err := r.end(); err != nil {
+	if err := r.End(); err != nil {
 		return nil, fmt.Errorf("%w: progress of a restore: %w", ErrDamaged, err)
 	}
 	return p, nil

@@ -178,13 +178,13 @@ func FuzzRestoreChange(f *testing.F) {
 	}
 	machine := openNew(f)
 	f.Fuzz(func(t *testing.T, body []byte) {
-		r := reader{rest: body}
+		r := newReader(body)
 		c := decodeRestoreChange(&r)
-		if r.end() != nil {
+		if r.End() != nil {
 			return
 		}
-		again := reader{rest: c.encode(nil)}
-		if back := decodeRestoreChange(&again); again.end() != nil || fmt.Sprintf("%+v", back) != fmt.Sprintf("%+v", c) {
+		again := newReader(c.encode(nil))
+		if back := decodeRestoreChange(&again); again.End() != nil || fmt.Sprintf("%+v", back) != fmt.Sprintf("%+v", c) {
 			t.Fatalf("%+v became %+v", c, back)
 		}
 		applied, _ := machine.Applied()

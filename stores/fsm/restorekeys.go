@@ -38,22 +38,22 @@ func soundSnapshot(key string, value []byte) bool {
 	if name, ok := numberedName(key); !ok || api.CheckStreamName(name) != nil {
 		return false
 	}
-	r := reader{rest: value}
-	at := r.varint()
+	r := newReader(value)
+	at := r.Varint()
 	var c SnapshotChange
 	c.decodeBody(&r)
-	return r.end() == nil && writable(at) && (!c.JSON || json.Valid(c.Data)) && (len(c.Metadata) == 0 || json.Valid(c.Metadata))
+	return r.End() == nil && writable(at) && (!c.JSON || json.Valid(c.Data)) && (len(c.Metadata) == 0 || json.Valid(c.Metadata))
 }
 
 // maxSubscriptionID is higher than any id that a store can reach.
 const maxSubscriptionID = 1 << 62
 
 func soundSubscription(key string, value []byte) bool {
-	r := reader{rest: value}
+	r := newReader(value)
 	if key == subscriptionKey("") {
-		return r.uvarint() < maxSubscriptionID && r.end() == nil
+		return r.Uvarint() < maxSubscriptionID && r.End() == nil
 	}
-	return r.uvarint() < maxSubscriptionID && writable(r.varint()) && r.err == nil && api.CheckSubscriptionName(key[1:]) == nil
+	return r.Uvarint() < maxSubscriptionID && writable(r.Varint()) && r.Err() == nil && api.CheckSubscriptionName(key[1:]) == nil
 }
 
 func soundProgress(key string, _ []byte) bool { return api.CheckSubscriptionName(key[1:]) == nil }

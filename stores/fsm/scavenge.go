@@ -323,9 +323,9 @@ func (d *disk) swept(stream string) (uint64, error) {
 	if err != nil {
 		return 0, fmt.Errorf("swept: %w", err)
 	}
-	r := reader{rest: bytes.Clone(value)}
-	version := r.uvarint()
-	if err := r.end(); err != nil {
+	r := newReader(bytes.Clone(value))
+	version := r.Uvarint()
+	if err := r.End(); err != nil {
 		return 0, fmt.Errorf("%w: swept: %q: %w", ErrDamaged, stream, err)
 	}
 	return version, nil

@@ -75,8 +75,8 @@ func (s *state) readGone(meta *bolt.Bucket) error {
 		if err != nil {
 			return err
 		}
-		r := reader{rest: value}
-		applied, s.gone = r.uvarint(), Gone{r.uvarint(), r.uvarint(), r.uvarint(), r.uvarint()}
+		r := newReader(value)
+		applied, s.gone = r.Uvarint(), Gone{r.Uvarint(), r.Uvarint(), r.Uvarint(), r.Uvarint()}
 	}
 	switch {
 	case s.trimmed == 0 || applied == s.applied:
@@ -92,8 +92,8 @@ func (s *state) readGone(meta *bolt.Bucket) error {
 // was not scrubbed with it.
 func readScrubbed(meta *bolt.Bucket, disk string) Scrubbed {
 	value, err := unseal(keyScrubbed, meta.Get(keyScrubbed))
-	if r := (reader{rest: value}); err == nil && r.text() == disk {
-		return Scrubbed{r.uvarint(), r.uvarint(), time.UnixMicro(r.varint()).UTC()}
+	if r := newReader(value); err == nil && r.text() == disk {
+		return Scrubbed{r.Uvarint(), r.Uvarint(), time.UnixMicro(r.Varint()).UTC()}
 	}
 	return Scrubbed{}
 }

@@ -70,13 +70,13 @@ func (c *StreamChange) encode(b []byte) []byte {
 
 func decodeStreamChange(r *reader) *StreamChange {
 	c := &StreamChange{
-		Op: r.byte(), Stream: r.text(), Expected: r.varint(), Time: r.varint(), Before: r.uvarint(), MaxAge: r.uvarint(), MaxCount: r.uvarint(),
+		Op: r.Byte(), Stream: r.text(), Expected: r.Varint(), Time: r.Varint(), Before: r.Uvarint(), MaxAge: r.Uvarint(), MaxCount: r.Uvarint(),
 	}
-	if c.Custom = r.bytes(); len(c.Custom) == 0 {
+	if c.Custom = r.Bytes(); len(c.Custom) == 0 {
 		c.Custom = nil
 	}
 	if c.Op < StreamDelete || c.Op > StreamErase {
-		r.fail()
+		r.Fail()
 	}
 	return c
 }
@@ -124,22 +124,22 @@ func decodeStream(value []byte) (s streamState, err error) {
 	if value == nil {
 		return s, nil
 	}
-	r := reader{rest: value}
-	flags := r.byte()
+	r := newReader(value)
+	flags := r.Byte()
 	s = streamState{
 		deleted: flags&flagDeleted != 0, tombstoned: flags&flagTombstoned != 0,
-		first: r.uvarint(), maxAge: r.uvarint(), maxCount: r.uvarint(), custom: r.bytes(),
+		first: r.Uvarint(), maxAge: r.Uvarint(), maxCount: r.Uvarint(), custom: r.Bytes(),
 	}
 	if len(s.custom) == 0 {
 		s.custom = nil
 	}
 	if flags&flagErased != 0 {
-		s.erasure = r.uvarint()
+		s.erasure = r.Uvarint()
 	}
 	if flags&^(flagDeleted|flagTombstoned|flagErased) != 0 || flags&flagErased != 0 && s.erasure == 0 {
-		r.fail()
+		r.Fail()
 	}
-	if err := r.end(); err != nil {
+	if err := r.End(); err != nil {
 		return s, fmt.Errorf("%w: the state of a stream: %w", ErrDamaged, err)
 	}
 	return s, nil

@@ -214,9 +214,9 @@ func encodeAttempts(b []byte, attempts []Attempt) []byte {
 
 func (r *reader) attempt(before uint64) Attempt {
 	a := Attempt{Position: r.after(before)}
-	n := r.uvarint()
+	n := r.Uvarint()
 	if n > 1<<30 {
-		r.fail()
+		r.Fail()
 	}
 	a.N = int(n)
 	return a
@@ -225,7 +225,7 @@ func (r *reader) attempt(before uint64) Attempt {
 func (r *reader) attempts() []Attempt {
 	var attempts []Attempt
 	before := uint64(0)
-	for range r.count(2) {
+	for range r.Count(2) {
 		a := r.attempt(before)
 		attempts, before = append(attempts, a), a.Position
 	}
@@ -233,22 +233,22 @@ func (r *reader) attempts() []Attempt {
 }
 
 func decodeSubscriptionChange(r *reader) Change {
-	op, name := r.byte(), r.text()
+	op, name := r.Byte(), r.text()
 	switch op {
 	case opCreate:
-		return &SubscriptionCreate{Name: name, Time: r.varint(), Config: r.bytes()}
+		return &SubscriptionCreate{Name: name, Time: r.Varint(), Config: r.Bytes()}
 	case opErased:
-		return &ErasedAck{Name: name, UpTo: r.uvarint()}
+		return &ErasedAck{Name: name, UpTo: r.Uvarint()}
 	case opDelete:
 		return &SubscriptionDelete{Name: name}
 	case opView:
-		return &ViewReport{Name: name, Time: r.varint(), Position: r.uvarint(), Parked: r.uvarint()}
+		return &ViewReport{Name: name, Time: r.Varint(), Position: r.Uvarint(), Parked: r.Uvarint()}
 	case opUpdate:
-		return &SubscriptionUpdate{Name: name, Changes: r.bytes()}
+		return &SubscriptionUpdate{Name: name, Changes: r.Bytes()}
 	case opProgress, opPostpone:
-		c := &SubscriptionProgress{Name: name, ID: r.uvarint(), Time: r.varint(), Floor: r.uvarint(), Acked: r.positions(), Attempts: r.attempts()}
+		c := &SubscriptionProgress{Name: name, ID: r.Uvarint(), Time: r.Varint(), Floor: r.Uvarint(), Acked: r.positions(), Attempts: r.attempts()}
 		before := uint64(0)
-		for range r.count(3) {
+		for range r.Count(3) {
 			p := Park{Attempt: r.attempt(before), Reason: r.text()}
 			c.Parked, before = append(c.Parked, p), p.Position
 		}
@@ -259,7 +259,7 @@ func decodeSubscriptionChange(r *reader) Change {
 	case opReplay, opDrop:
 		return &SubscriptionReplay{Name: name, Positions: r.positions(), Drop: op == opDrop}
 	}
-	r.fail()
+	r.Fail()
 	return &SubscriptionDelete{}
 }
 
@@ -376,10 +376,10 @@ func (c *SubscriptionUpdate) apply(a *applier) (any, *api.Error, error) {
 
 // extendedSubscription reports whether a subscription has options that 0.2.0 does not know.
 func extendedSubscription(value []byte) bool {
-	r := reader{rest: value}
-	_, _ = r.uvarint(), r.varint() // id and time
+	r := newReader(value)
+	_, _ = r.Uvarint(), r.Varint() // id and time
 	var config api.SubscriptionConfig
-	return json.Unmarshal(r.bytes(), &config) == nil && (config.View || config.BackoffMS > 0)
+	return json.Unmarshal(r.Bytes(), &config) == nil && (config.View || config.BackoffMS > 0)
 }
 
 // nextSubscription returns an id that was never used before.
@@ -390,9 +390,9 @@ func (a *applier) nextSubscription() (uint64, error) {
 	}
 	id := uint64(0)
 	if value != nil {
-		r := reader{rest: value}
-		if id = r.uvarint(); r.end() != nil {
-			return 0, fmt.Errorf("%w: ids of subscriptions: %w", ErrDamaged, r.end())
+		r := newReader(value)
+		if id = r.Uvarint(); r.End() != nil {
+			return 0, fmt.Errorf("%w: ids of subscriptions: %w", ErrDamaged, r.End())
 		}
 	}
 	return id + 1, a.putKey(subscriptionKey(""), binary.AppendUvarint(nil, id+1))

@@ -188,10 +188,10 @@ func FuzzSubscriptionChange(f *testing.F) {
 		f.Add(c.encode(nil))
 	}
 	f.Fuzz(func(t *testing.T, data []byte) {
-		r := reader{rest: data}
+		r := newReader(data)
 		c, err := decodeChange(kindSubscription, &r)
 		if err == nil {
-			err = r.end()
+			err = r.End()
 		}
 		if err != nil {
 			if !errors.Is(err, errMalformed) {
@@ -199,10 +199,10 @@ func FuzzSubscriptionChange(f *testing.F) {
 			}
 			return
 		}
-		again := reader{rest: c.encode(nil)}
+		again := newReader(c.encode(nil))
 		d, err := decodeChange(kindSubscription, &again)
-		if err != nil || again.end() != nil || !reflect.DeepEqual(c, d) {
-			t.Fatalf("got %+v, %v, %v; want %+v", d, err, again.end(), c)
+		if err != nil || again.End() != nil || !reflect.DeepEqual(c, d) {
+			t.Fatalf("got %+v, %v, %v; want %+v", d, err, again.End(), c)
 		}
 	})
 }

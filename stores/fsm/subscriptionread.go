@@ -18,10 +18,10 @@ func (v *readTx) subscription(name string) (*Subscription, error) {
 	if err != nil || value == nil || name == "" {
 		return nil, err
 	}
-	r := reader{rest: bytes.Clone(value)}
-	s := &Subscription{Name: string([]byte(name)), ID: r.uvarint(), Created: time.UnixMicro(r.varint()).UTC(), LastPosition: v.st.position}
-	s.Encoded = r.bytes()
-	err = r.end()
+	r := newReader(bytes.Clone(value))
+	s := &Subscription{Name: string([]byte(name)), ID: r.Uvarint(), Created: time.UnixMicro(r.Varint()).UTC(), LastPosition: v.st.position}
+	s.Encoded = r.Bytes()
+	err = r.End()
 	if err == nil {
 		err = json.Unmarshal(s.Encoded, &s.Config)
 	}
@@ -133,10 +133,10 @@ func (f *FSM) Parked(name string, after uint64, limit int) (list []ParkedEvent, 
 
 // decodeParked decodes a parked event. The result does not share value's memory.
 func decodeParked(key string, value []byte) (ParkedEvent, error) {
-	r := reader{rest: value}
-	p := ParkedEvent{Park: Park{Attempt: Attempt{Position: parkedPosition(key), N: int(r.uvarint())}}, Time: time.UnixMicro(r.varint()).UTC()}
+	r := newReader(value)
+	p := ParkedEvent{Park: Park{Attempt: Attempt{Position: parkedPosition(key), N: int(r.Uvarint())}}, Time: time.UnixMicro(r.Varint()).UTC()}
 	p.Reason = r.text()
-	if err := r.end(); err != nil {
+	if err := r.End(); err != nil {
 		return p, fmt.Errorf("%w: a parked event: %w", ErrDamaged, err)
 	}
 	return p, nil

@@ -193,9 +193,9 @@ func decodeChunk(key, value []byte, positions []uint64) (uint64, []uint64, error
 	}
 	hash, at := binary.BigEndian.Uint64(key), parsePosition(key[9:])
 	positions = append(positions[:0], at)
-	for r := (reader{rest: value}); len(r.rest) > 0; {
-		d := r.uvarint()
-		if d == 0 || d >= at || r.err != nil {
+	for r := newReader(value); len(r.Rest()) > 0; {
+		d := r.Uvarint()
+		if d == 0 || d >= at || r.Err() != nil {
 			return 0, nil, fmt.Errorf("%w: terms: chunk %x", ErrDamaged, key)
 		}
 		at -= d

@@ -100,14 +100,14 @@ func latestOf(b *bolt.Bucket, stretch uint64) (latest int64, known bool, err err
 
 // happenedAt returns the event's time as readers see it, without verifying the checksum.
 func happenedAt(position uint64, value []byte) (int64, error) {
-	r := reader{rest: value[min(4, len(value)):]}
+	r := newReader(value[min(4, len(value)):])
 	r.readFront(position)
-	at := r.varint()
-	if flags := r.byte(); flags != flagStub && flags&flagTimed != 0 {
-		at = r.varint()
+	at := r.Varint()
+	if flags := r.Byte(); flags != flagStub && flags&flagTimed != 0 {
+		at = r.Varint()
 	}
-	if r.err != nil {
-		return 0, fmt.Errorf("%w: event %d: %w", ErrDamaged, position, r.err)
+	if r.Err() != nil {
+		return 0, fmt.Errorf("%w: event %d: %w", ErrDamaged, position, r.Err())
 	}
 	return at, nil
 }

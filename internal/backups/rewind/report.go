@@ -5,7 +5,7 @@ import (
 	"io"
 	"time"
 
-	"github.com/quorate/quorate/internal/base/shell"
+	"github.com/quorate/quorate/internal/base/english"
 )
 
 // Report says which state was made, and where the files did not tell enough.
@@ -63,10 +63,10 @@ func (r *Report) Print(w io.Writer) {
 	list(w, r.Undone, "NOT EXACT: these changes were made by "+Stamp(r.After)+", and no file says when.\nThey are undone; repeat those that were intended:",
 		func(c Change) string { return c.Stream + "\t" + c.Kind })
 	list(w, r.Lost, "NOT EXACT: these events were gone before one of the files could take them, and are missing:",
-		func(l Loss) string { return l.Stream + "\t" + shell.Count(l.Events, "event") })
+		func(l Loss) string { return l.Stream + "\t" + english.Count(l.Events, "event") })
 	list(w, r.Aging, "These streams have a max_age, and lose the events that have expired by today:", func(name string) string { return name })
 	if r.Misdated > 0 {
-		fmt.Fprintf(w, "NOT EXACT: times are out of order there: %s left out, though stamped earlier.\n", shell.Are(r.Misdated, "later event"))
+		fmt.Fprintf(w, "NOT EXACT: times are out of order there: %s left out, though stamped earlier.\n", english.Are(r.Misdated, "later event"))
 	}
 	if r.Parted {
 		fmt.Fprintf(w, "Events %d and %d have the same time: the position may lie within an append.\n", r.Position, r.Position+1)

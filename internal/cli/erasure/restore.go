@@ -11,6 +11,7 @@ import (
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/client"
+	"github.com/quorate/quorate/internal/base/english"
 	"github.com/quorate/quorate/internal/base/shell"
 )
 
@@ -63,7 +64,7 @@ func CountStreams(erasures []api.Erasure) int {
 // PrintLeftOut says what a restore has done about erasures. made is the moment of its newest file.
 func PrintLeftOut(w io.Writer, l *client.LeftOut, made time.Time) {
 	if n := l.InBackup + l.Since; n > 0 {
-		fmt.Fprintf(w, "The restore left out %s, %d of them erased since the backup.\n", shell.Count(n, "erased stream"), l.Since)
+		fmt.Fprintf(w, "The restore left out %s, %d of them erased since the backup.\n", english.Count(n, "erased stream"), l.Since)
 	}
 	if len(l.Unknown) > 0 {
 		fmt.Fprintf(w, "Streams that were erased after %s may be back: %s.\n", made.Local().Format(toMinute), strings.Join(l.Unknown, "; "))

@@ -7,6 +7,8 @@ import (
 	"strings"
 	"time"
 	"unicode"
+
+	"github.com/quorate/quorate/internal/base/english"
 )
 
 func plain(v any) string { return fmt.Sprint(v) }
@@ -19,19 +21,10 @@ func number(n any) string {
 		}
 		n = *p
 	}
-	digits := plain(n)
-	for i := len(digits) - 3; i > 0; i -= 3 {
-		digits = digits[:i] + "," + digits[i:]
-	}
-	return digits
+	return english.GroupDigits(plain(n))
 }
 
-func count(n any, thing string) string {
-	if number(n) != "1" {
-		thing += "s"
-	}
-	return number(n) + " " + thing
-}
+func count(n any, noun string) string { return english.WithNoun(number(n), noun) }
 
 // rate writes a number with as many digits as are worth reading.
 func rate(n float32) string {

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/internal/base/english"
 	"github.com/quorate/quorate/internal/server/overview"
 )
 
@@ -52,7 +53,7 @@ func columns(members []api.NodeInfo, problems []overview.Problem, stores map[str
 			c.Notes = append(c.Notes, m.Note)
 		}
 		if m.Copying > m.Lost {
-			c.Notes = append(c.Notes, overview.Plural(m.Copying-m.Lost, "replica")+" on the way to it")
+			c.Notes = append(c.Notes, english.GroupedCount(m.Copying-m.Lost, "replica")+" on the way to it")
 		}
 		c.Notes = append(c.Notes, overview.Notes(problems, m.Name)...)
 	}

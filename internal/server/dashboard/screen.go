@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/internal/base/english"
 	"github.com/quorate/quorate/internal/server/console"
 	"github.com/quorate/quorate/internal/server/overview"
 )
@@ -25,7 +26,7 @@ const (
 var pageText string
 
 var page = template.Must(pageLook.Templates().Funcs(template.FuncMap{
-	"n": overview.Number, "plural": overview.Plural, "sentence": sentence, "remedies": remedies, "words": func(code string) string { return strings.ReplaceAll(code, "_", " ") },
+	"n": english.Grouped, "plural": english.GroupedCount, "sentence": sentence, "remedies": remedies, "words": func(code string) string { return strings.ReplaceAll(code, "_", " ") },
 	"about": func(p overview.Told, now time.Time) any {
 		return struct {
 			P   overview.Told

@@ -14,6 +14,7 @@ import (
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/configsvc"
 	"github.com/quorate/quorate/internal/base/disk"
+	"github.com/quorate/quorate/internal/base/watch"
 	"github.com/quorate/quorate/internal/server/cluster"
 	"github.com/quorate/quorate/natsbus/server"
 )
@@ -140,7 +141,7 @@ func (n *Node) awaitUsers() (stop func()) {
 	known := make(chan struct{})
 	go func() { // ends when the newest users are known, or with ctx
 		defer close(known)
-		for ; ctx.Err() == nil; wait(ctx, nextTry) {
+		for ; ctx.Err() == nil; watch.Pause(ctx, nextTry) {
 			try, cancel := context.WithTimeout(ctx, firstTry)
 			err := n.config.Load().Catchup(try, api.ReadOptions{})
 			cancel()
@@ -166,13 +167,6 @@ func (n *Node) awaitUsers() (stop func()) {
 	return func() {
 		cancel()
 		<-known
-	}
-}
-
-func wait(ctx context.Context, d time.Duration) {
-	select {
-	case <-time.After(d):
-	case <-ctx.Done():
 	}
 }
 

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/internal/base/watch"
 )
 
 // Between looks at the balance when nothing is to move.
@@ -29,7 +30,7 @@ type balancer struct {
 func (b *balancer) run(ctx context.Context) {
 	var looked homeLook
 	for ctx.Err() == nil {
-		pause(ctx, lookEvery)
+		watch.Pause(ctx, lookEvery)
 		if !b.w.whole() || b.s.cfg.Settings().Balance == api.BalanceOff && !b.asked.Load() {
 			continue
 		}
@@ -51,7 +52,7 @@ func (b *balancer) run(ctx context.Context) {
 			if !b.move(ctx, moves, atOneLook(len(moves))) || !at {
 				break
 			}
-			pause(ctx, 50*time.Millisecond) // the view hears of it
+			watch.Pause(ctx, 50*time.Millisecond) // the view hears of it
 		}
 	}
 }

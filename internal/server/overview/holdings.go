@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/internal/base/watch"
 )
 
 // Holdings lists the replicas of a node that are not what the records of their stores say. It is
@@ -75,7 +76,7 @@ func (s *Service) keepCount(ctx context.Context) {
 		s.gather(ctx, false)
 		s.count(s.cfg.Nodes())
 		s.counted.Store(true)
-		pause(ctx, lookEvery)
+		watch.Pause(ctx, lookEvery)
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/internal/base/watch"
 )
 
 // A disk is given up for good, so that takes proof: what a node said before it died counts against a
@@ -41,7 +42,7 @@ func (s *Service) Loss(ctx context.Context, serverID string) (loss Loss) {
 		}
 	}
 	for round := 1; round < lossRounds && len(doubtful) > 0 && ctx.Err() == nil; round++ {
-		pause(ctx, lossAgain)
+		watch.Pause(ctx, lossAgain)
 		c = s.hear(ctx)
 		doubtful = slices.DeleteFunc(doubtful, func(r api.StoreRecord) bool {
 			now, exists := s.cfg.Record(r.Store)

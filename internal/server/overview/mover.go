@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/internal/base/watch"
 )
 
 // Placer plans and records where replicas are to be; see configsvc.Placer.
@@ -69,7 +70,7 @@ func (m *mover) run(ctx context.Context) {
 		}
 		m.s.spreading.Store(progress)
 		if progress != nil && progress.Reason == "" {
-			pause(ctx, movesLook)
+			watch.Pause(ctx, movesLook)
 			continue
 		}
 		m.began, m.begun = time.Time{}, 0
@@ -147,7 +148,7 @@ func (m *mover) begin(ctx context.Context, t transit, epoch uint64) (replicas in
 // A record is written like any append, on the disks and processors that clients wait for. So the time
 // that this takes sets the pace: the busier the nodes are, the longer the rest between two moves.
 func rest(ctx context.Context, began time.Time) {
-	pause(ctx, min(movesRest*time.Since(began), time.Second))
+	watch.Pause(ctx, min(movesRest*time.Since(began), time.Second))
 }
 
 // targets returns the nodes that may get replicas, and why none may move at present. asked leaves out

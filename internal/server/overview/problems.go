@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/internal/base/english"
 )
 
 // Situation is what a node knows: all that problems follow from.
@@ -252,7 +253,7 @@ func (s *Situation) own(add adder) {
 	case slices.ContainsFunc(s.Leaders, func(l api.StoreLeader) bool { return l.Store == api.ConfigStore && l.Leader == "" }):
 		add(notReady, s.Self, nil, "the config store has no leader: too few members are up", "")
 	case len(closed) > 0:
-		add(notReady, s.Self, nil, fmt.Sprintf("%s not open: that of store %s, %s", Plural(len(closed), "replica"), closed[0], o.Why[closed[0]]), "")
+		add(notReady, s.Self, nil, fmt.Sprintf("%s not open: that of store %s, %s", english.GroupedCount(len(closed), "replica"), closed[0], o.Why[closed[0]]), "")
 	}
 	for _, text := range o.Warnings {
 		add(misfit, "", nil, text, "")
@@ -273,7 +274,7 @@ func (s *Situation) own(add adder) {
 				stores = slices.DeleteFunc(slices.Clone(o.Arriving), func(name string) bool { return includes(s.Shortage.Lost, name) })
 			}
 			p := add(copying, n.Name, stores, "nothing to do: other nodes serve them until they have arrived", "")
-			p.Details = []Detail{{Name: n.Name, Text: Plural(n.Copying-n.Lost, "replica")}}
+			p.Details = []Detail{{Name: n.Name, Text: english.GroupedCount(n.Copying-n.Lost, "replica")}}
 		}
 	}
 	for _, n := range o.Strangers {

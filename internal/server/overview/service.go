@@ -147,7 +147,7 @@ func (s *Service) run(ctx context.Context) {
 	for ctx.Err() == nil {
 		switch leader, term := s.cfg.Config(); leader {
 		case "":
-			pause(ctx, askAgain)
+			watch.Pause(ctx, askAgain)
 		case s.cfg.Server:
 			s.lead(ctx, term)
 		default:
@@ -156,8 +156,6 @@ func (s *Service) run(ctx context.Context) {
 		s.lookAlone(ctx)
 	}
 }
-
-func pause(ctx context.Context, d time.Duration) { await(ctx, nil, d) }
 
 // await returns when something has happened, after so long, or with ctx.
 func await(ctx context.Context, happened <-chan struct{}, atMost time.Duration) {
@@ -228,13 +226,13 @@ func (s *Service) follow(ctx context.Context, leader string) {
 			s.alarms, s.private, s.heard, s.by = a.Alarms, nil, s.cfg.Now(), a.By
 			s.mu.Unlock()
 			if s.spoke = false; onlySleepAndWake(a.Leaders) {
-				pause(ctx, gatherWakes)
+				watch.Pause(ctx, gatherWakes)
 			}
 			return
 		}
 	}
 	if now, _ := s.cfg.Config(); now == leader {
-		pause(ctx, askAgain)
+		watch.Pause(ctx, askAgain)
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/internal/base/english"
 )
 
 // NamedStores is how many things of a kind are named where people read; of the others only the
@@ -117,14 +118,14 @@ func together(problems []Problem, nodes int) Told {
 	t.Details, t.More = t.Details[:min(len(t.Details), NamedStores)], max(t.More, 0)
 	t.Title = strings.ReplaceAll(first.Kind, "_", " ")
 	if i := rank(first.Kind); i < len(titles) {
-		t.Title = strings.NewReplacer("*", Plural(stores, "store"), "%", strings.Join(names, ", ")).Replace(titles[i].text)
+		t.Title = strings.NewReplacer("*", english.GroupedCount(stores, "store"), "%", strings.Join(names, ", ")).Replace(titles[i].text)
 	}
 	if first.Kind == api.AlertNodeLost {
 		are := "are"
 		if len(names) == 1 {
 			are = "is"
 		}
-		t.Title = fmt.Sprintf("%d of %s %s down: %s", len(names), Plural(nodes, "node"), are, strings.Join(names, ", "))
+		t.Title = fmt.Sprintf("%d of %s %s down: %s", len(names), english.GroupedCount(nodes, "node"), are, strings.Join(names, ", "))
 	}
 	return t
 }
@@ -156,29 +157,12 @@ func (t *Told) line() string {
 	return t.Title + ": " + strings.TrimSpace(cmp.Or(t.Do, strings.Join(notes, "; "))+" "+t.Run)
 }
 
-// Plural says how many there are.
-func Plural(n int, what string) string {
-	if n != 1 {
-		what += "s"
-	}
-	return Number(n) + " " + what
-}
-
 // Some names the first NamedStores stores, and counts the rest.
 func Some(stores []string) string {
 	if more := len(stores) - NamedStores; more > 0 {
-		return strings.Join(stores[:NamedStores], ", ") + " and " + Number(more) + " more"
+		return strings.Join(stores[:NamedStores], ", ") + " and " + english.Grouped(more) + " more"
 	}
 	return strings.Join(stores, ", ")
-}
-
-// Number writes thousands apart.
-func Number(n int) string {
-	digits := fmt.Sprint(n)
-	for i := len(digits) - 3; i > 0; i -= 3 {
-		digits = digits[:i] + "," + digits[i:]
-	}
-	return digits
 }
 
 // Notes says in a few words what is wrong with a node that is up.

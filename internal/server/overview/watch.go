@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/internal/base/watch"
 )
 
 // errNotWatching is what a node answers that does not lead the store config any more, or not yet.
@@ -197,7 +198,7 @@ func (s *Service) pull(ctx context.Context, w *watcher, name, serverID string) {
 		}
 		r, err := s.report(ctx, serverID, q)
 		if err != nil {
-			pause(ctx, askAgain)
+			watch.Pause(ctx, askAgain)
 			continue
 		}
 		q = reportQuestion{Process: r.Process, Seq: r.Seq}

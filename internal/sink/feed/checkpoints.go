@@ -11,6 +11,7 @@ import (
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/client"
+	"github.com/quorate/quorate/internal/base/watch"
 )
 
 // saveEvery is how often a store is told its checkpoint at most. Each time is a durable write.
@@ -103,7 +104,7 @@ func (c *checkpoints) forget(store string) {
 
 // keep saves checkpoints until ctx is done.
 func (c *checkpoints) keep(ctx context.Context) {
-	for sleep(ctx, saveEvery) == nil {
+	for watch.Pause(ctx, saveEvery) == nil {
 		c.save(ctx)
 	}
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/client"
+	"github.com/quorate/quorate/internal/base/watch"
 	"github.com/quorate/quorate/internal/sink"
 )
 
@@ -93,7 +94,7 @@ func (f *JetStream) Run(ctx context.Context) error {
 			pause = firstPause
 		}
 		f.Monitor.Failed(err)
-		if err := sleep(ctx, pause); err != nil {
+		if err := watch.Pause(ctx, pause); err != nil {
 			return err
 		}
 	}
@@ -152,7 +153,7 @@ func (f *JetStream) standBy(ctx context.Context) error {
 			atRest = 0
 		}
 		stalled = s.position < s.store.LastPosition || s.incarnation != s.store.Incarnation || s.missesErasures(ctx)
-		if err := sleep(ctx, lookEvery); err != nil {
+		if err := watch.Pause(ctx, lookEvery); err != nil {
 			return err
 		}
 	}
@@ -226,14 +227,4 @@ func (f *JetStream) unread(err error) error {
 		return err
 	}
 	return storeAway{fmt.Errorf("read store %s: %w", f.Store.Name(), err)}
-}
-
-// sleep waits for so long, or until ctx is done.
-func sleep(ctx context.Context, d time.Duration) error {
-	select {
-	case <-time.After(d):
-		return nil
-	case <-ctx.Done():
-		return context.Cause(ctx)
-	}
 }

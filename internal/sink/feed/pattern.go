@@ -14,6 +14,7 @@ import (
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/client"
+	"github.com/quorate/quorate/internal/base/watch"
 )
 
 const (
@@ -97,7 +98,7 @@ func (p *patternFeed) awaitStream(ctx context.Context) (*streamInfo, error) {
 			return info, err
 		}
 		p.Monitor.Failed(err)
-		if err := sleep(ctx, pause); err != nil {
+		if err := watch.Pause(ctx, pause); err != nil {
 			return nil, err
 		}
 	}
@@ -106,7 +107,7 @@ func (p *patternFeed) awaitStream(ctx context.Context) (*streamInfo, error) {
 // watch reports a stream that is away, and returns when it cannot be fed any more.
 func (p *patternFeed) watch(ctx context.Context, work *troubles) error {
 	for away := false; ; {
-		if err := sleep(ctx, checkEvery); err != nil {
+		if err := watch.Pause(ctx, checkEvery); err != nil {
 			return err
 		}
 		switch _, err := p.open(ctx); {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/client"
+	"github.com/quorate/quorate/internal/base/watch"
 	"github.com/quorate/quorate/natsbus/form"
 )
 
@@ -40,7 +41,7 @@ func (p *patternFeed) apply(ctx context.Context, batches []client.StoreBatch) er
 		previous := release
 		release = p.holdUps.hold(err.Error())
 		previous()
-		if err := sleep(ctx, pause); err != nil {
+		if err := watch.Pause(ctx, pause); err != nil {
 			return err
 		}
 	}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/client"
+	"github.com/quorate/quorate/internal/base/watch"
 )
 
 // Keys of a stream's metadata.
@@ -261,7 +262,7 @@ func (s *stream) checkpoint() client.Checkpoint {
 // not show that.
 func (s *stream) watch(ctx context.Context) (err error) {
 	for err == nil {
-		if err = sleep(ctx, lookEvery); err == nil {
+		if err = watch.Pause(ctx, lookEvery); err == nil {
 			err = s.checkEnd(ctx)
 		}
 	}

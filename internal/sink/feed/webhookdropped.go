@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/internal/base/watch"
 )
 
 // tellDropped posts the erasure of the store, if one is owed, and tries until the receiver has taken
@@ -25,7 +26,7 @@ func (w *storeWebhook) tellDropped(ctx context.Context) error {
 		default:
 			return err
 		}
-		if err := sleep(ctx, pause); err != nil {
+		if err := watch.Pause(ctx, pause); err != nil {
 			return err
 		}
 	}

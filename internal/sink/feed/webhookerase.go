@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/internal/base/watch"
 )
 
 // clocksDiffer is more than those of two leaders do.
@@ -15,7 +16,7 @@ const clocksDiffer = time.Minute
 func (w *storeWebhook) tellErasures(ctx context.Context) {
 	release := func() {}
 	defer func() { release() }()
-	for pause, failures := time.Duration(0), 0; sleep(ctx, pause) == nil; {
+	for pause, failures := time.Duration(0), 0; watch.Pause(ctx, pause) == nil; {
 		more, err := w.tellNextErasures(ctx)
 		previous := release
 		if release = func() {}; errors.As(err, new(*failure)) {

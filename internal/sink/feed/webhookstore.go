@@ -11,6 +11,7 @@ import (
 
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/client"
+	"github.com/quorate/quorate/internal/base/watch"
 )
 
 // storeWebhook posts the events of one store.
@@ -65,7 +66,7 @@ func (w *storeWebhook) run(ctx context.Context) error {
 		default:
 			return err
 		}
-		if err := sleep(ctx, pause); err != nil {
+		if err := watch.Pause(ctx, pause); err != nil {
 			return err
 		}
 	}
@@ -153,7 +154,7 @@ func (w *storeWebhook) awaitSubscription(ctx context.Context) (*api.Subscription
 			return info, err
 		}
 		w.Monitor.Failed(fmt.Errorf("subscribe to store %s: %w", w.Store.Name(), err))
-		if err := sleep(ctx, lookEvery); err != nil {
+		if err := watch.Pause(ctx, lookEvery); err != nil {
 			return nil, err
 		}
 	}
@@ -176,7 +177,7 @@ func (w *storeWebhook) status() client.ViewStatus { return w.seen.Load().status 
 
 // watch asks how far the subscription is, until ctx is done. It has caught up at the target.
 func (w *storeWebhook) watch(ctx context.Context, target uint64) {
-	for sleep(ctx, lookEvery) == nil {
+	for watch.Pause(ctx, lookEvery) == nil {
 		asking, cancel := context.WithTimeout(ctx, w.Timeout)
 		info, err := w.sub.Info(asking)
 		cancel()

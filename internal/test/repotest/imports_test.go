@@ -26,6 +26,7 @@ var arrows = map[string]struct {
 	"internal/base/budget":      {[]string{"api"}, "counts bytes and slots; every package of the server may import it"},
 	"internal/base/signing":     {[]string{"api"}, "signs and verifies tokens; knows no user"},
 	"internal/base/wire":        {nil, "decodes bytes; every package of the server may import it"},
+	"internal/base/english":     {nil, "formats numbers; every package may import it, since it pulls in nothing"},
 	"internal/base/hosts":       {nil, "judges an HTTP request by its addresses"},
 	"internal/server/httpapi":   {[]string{"api", "configsvc", "natsbus/form", "natsbus/server", "internal/base/hosts", "internal/base/nodetls", "internal/base/signing"}, "a client with its caller's rights; configsvc for the type of users"},
 	"internal/base/secrets":     {nil, "a table in memory"},
@@ -131,7 +132,7 @@ func TestArrows(t *testing.T) {
 		for _, imported := range importsOf(t, file) {
 			ours, isOurs := strings.CutPrefix(imported, module+"/")
 			common := (ours == "internal/base/watch" || ours == "internal/base/disk" || ours == "internal/base/budget" || ours == "internal/base/wire") && pkg != "api" && pkg != "client"
-			if isOurs && !common && !slices.Contains(rule.may, ours) {
+			if isOurs && !common && ours != "internal/base/english" && !slices.Contains(rule.may, ours) {
 				t.Errorf("%s imports %s; %s may import %v: %s", file, ours, pkg, rule.may, rule.why)
 			}
 			if !isOurs && rule.may == nil && pkg == "api" && strings.Contains(imported, ".") {

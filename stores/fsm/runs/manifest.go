@@ -5,6 +5,8 @@ import (
 	"encoding/binary"
 	"fmt"
 	"slices"
+
+	"github.com/quorate/quorate/internal/base/wire"
 )
 
 // The trees: each is a set of immutable sorted runs, in which newer runs take precedence.
@@ -81,61 +83,36 @@ func (r *Run) encode(b []byte) []byte {
 	return b
 }
 
-func (r *reader) run() Run {
+func decodeRun(r *wire.Decoder) Run {
 	return Run{
-		ID: r.uvarint(), Tree: uint8(r.uvarint()), Tier: uint8(r.uvarint()), Entries: r.uvarint(), Blocks: r.uvarint(), lines: r.uvarint(), chunksDone: r.uvarint(), Last: r.uvarint(),
+		ID: r.Uvarint(), Tree: uint8(r.Uvarint()), Tier: uint8(r.Uvarint()), Entries: r.Uvarint(), Blocks: r.Uvarint(), lines: r.Uvarint(), chunksDone: r.Uvarint(), Last: r.Uvarint(),
 	}
 }
 
-// reader reads a manifest. After a fault it returns zeros.
-type reader struct {
-	rest []byte
-	bad  bool
-}
-
-func (r *reader) uvarint() uint64 {
-	v, n := binary.Uvarint(r.rest)
-	if n <= 0 {
-		*r = reader{bad: true}
-		return 0
-	}
-	r.rest = r.rest[n:]
-	return v
-}
-
-// count reads how many items follow, each of size bytes or more.
-func (r *reader) count(size int) int {
-	n := r.uvarint()
-	if n > uint64(len(r.rest)/size) {
-		*r = reader{bad: true}
-		return 0
-	}
-	return int(n)
-}
+var errMalformed = fmt.Errorf("%w: the catalog of runs is malformed", ErrDamaged)
 
 func decodeManifest(body []byte) (Manifest, error) {
-	r := reader{rest: body}
-	m := Manifest{next: r.uvarint(), Runs: make([]Run, r.count(8))}
+	r := wire.NewDecoder(body, errMalformed)
+	m := Manifest{next: r.Uvarint(), Runs: make([]Run, r.Count(8))}
 	for i := range m.Runs {
-		m.Runs[i] = r.run()
+		m.Runs[i] = decodeRun(&r)
 	}
-	m.Merges = make([]Merge, r.count(10))
+	m.Merges = make([]Merge, r.Count(10))
 	for i := range m.Merges {
 		j := &m.Merges[i]
-		j.inputs = make([]uint64, r.count(1))
+		j.inputs = make([]uint64, r.Count(1))
 		for k := range j.inputs {
-			j.inputs[k] = r.uvarint()
+			j.inputs[k] = r.Uvarint()
 		}
-		j.out = r.run()
-		n := r.count(1)
-		j.Cursor, r.rest = r.rest[:n:n], r.rest[n:]
+		j.out = decodeRun(&r)
+		j.Cursor = r.Bytes()
 	}
-	m.Drops = make([]uint64, r.count(1))
+	m.Drops = make([]uint64, r.Count(1))
 	for i := range m.Drops {
-		m.Drops[i] = r.uvarint()
+		m.Drops[i] = r.Uvarint()
 	}
-	if r.bad || len(r.rest) > 0 {
-		return Manifest{}, fmt.Errorf("%w: the catalog of runs is malformed", ErrDamaged)
+	if err := r.End(); err != nil {
+		return Manifest{}, err
 	}
 	return m, nil
 }
