@@ -6,9 +6,9 @@
 //		…
 //	}
 //
-// [Start] runs one node. [StartCluster] runs several, which a test may kill and restart. Each test has its
-// own ports and files, so tests may run in parallel. When the test ends, the nodes stop and their files are
-// deleted. If the test has failed, the nodes' warnings are printed.
+// [Start] runs one node. [StartCluster] runs several, which a test may kill and restart. Each test
+// has its own ports and files, so tests may run in parallel. When the test ends, the nodes stop and
+// their files are deleted. If the test has failed, the nodes' warnings are printed.
 //
 // With [WithUser] the cluster requires users, and [Cluster.As] returns a client for each.
 //

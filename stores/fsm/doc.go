@@ -1,9 +1,9 @@
 // Package fsm is the replicated state machine of one event store: its events in one total order,
 // the streams over them, and the ids of all events ever.
 //
-// An [FSM] applies commands. What a command does and returns depends on the state and the command alone:
-// there is no clock, no network and no randomness, and the leader puts time and ids into the command. So
-// every replica has the same state.
+// An [FSM] applies commands. What a command does and returns depends on the state and the command
+// alone: there is no clock, no network and no randomness, and the leader puts time and ids into the
+// command. So every replica has the same state.
 //
 // Entries are applied to a memtable. A flush writes it to one bbolt file, in one synced
 // transaction together with the index of the last entry. An append is acknowledged before that,
@@ -20,11 +20,11 @@
 //	times    stretch (8)           the latest time of any event in the stretch (timeindex.go)
 //	filters  run (8) · chunk (8)   lines of a Bloom filter (runs/bloom.go)
 //
-// bbolt does not checksum its data pages, so every value whose corruption could produce a wrong answer has
-// a CRC32C. A mismatch is [ErrDamaged]. A file of another format is refused with [ErrFormat]. DESIGN.md has
-// the reasons.
+// bbolt does not checksum its data pages, so every value whose corruption could produce a wrong
+// answer has a CRC32C. A mismatch is [ErrDamaged]. A file of another format is refused with
+// [ErrFormat]. DESIGN.md has the reasons.
 //
-// The invariant: positions are consecutive from 1, versions are consecutive from 0 in each stream, and an
-// event id identifies one event forever. In this package's comments, "deleted events" include events that
-// were truncated, have expired, or exceed their stream's maximum count.
+// The invariant: positions are consecutive from 1, versions are consecutive from 0 in each stream,
+// and an event id identifies one event forever. In this package's comments, "deleted events"
+// include events that were truncated, have expired, or exceed their stream's maximum count.
 package fsm
