@@ -20,11 +20,17 @@ IN_MEMORY = $(shell awk '/^MemAvailable:/ && $$2 > 6e6' /proc/meminfo 2>/dev/nul
 SEEDED = RAPID_SEED=$${RAPID_SEED:-1}
 
 # The tutorial's tests are run by the end-to-end test that follows it.
-UNIT = $(filter-out %/internal/test/e2e %/examples/tutorial,$(shell $(GO) list ./...))
+UNIT = $(filter-out %/examples/tutorial,$(shell $(GO) list ./...))
 # These start no goroutine, and neither do their tests.
 NO_RACE := %/repotest %/api %/internal/base/boltfile
 # These work in one goroutine. Their tests start whole nodes, which other packages check.
 NO_RACE += %/internal/backups %/internal/backups/rewind
+
+# The end-to-end tests are a module of their own. Its package interop starts no cluster, and counts as unit tests.
+E2E := internal/test/e2e
+e2e-packages = $(sort $(patsubst $(E2E)/%/,./%,$(dir $(1))))
+E2E_REAL     = $(filter-out ./interop,$(call e2e-packages,$(wildcard $(E2E)/*/*_test.go)))
+E2E_VIRTUAL  = $(call e2e-packages,$(shell grep -l 'e2e\.Virtual.t, ' $(E2E)/*/*_test.go))
 
 # Tools are built from the Go module proxy, pinned, into .tools.
 STATICCHECK_VERSION := v0.8.2
@@ -68,20 +74,24 @@ test: c-compiler e2e-programs tools build lint unit race virtual e2e vuln ## Run
 
 unit: ## Unit, property and in-process tests of all packages, for a quick look.
 	$(IN_MEMORY) $(SEEDED) $(GO) test -vet=off -parallel 4 -timeout 20m $(UNIT)
+	cd $(E2E) && $(GO) test -vet=off ./interop
 	cd bench && $(GO) test -vet=off ./...
 	cd release && $(GO) test -vet=off ./...
 
 race: c-compiler ## Those of them that have goroutines, with the race detector.
 	$(IN_MEMORY) $(SEEDED) CGO_ENABLED=1 $(GO) test -vet=off -race -timeout 20m $(filter-out $(NO_RACE),$(UNIT))
+	cd $(E2E) && CGO_ENABLED=1 $(GO) test -vet=off -race ./interop
 
 # go test, with the overlay that package sim needs.
-SIM_TEST = $(GO) run ./internal/test/sim/gotest -count=1
+SIM_TEST = $(GO) run ../sim/gotest -count=1
+# go test, with one package at a time, because some tests with real processes must run alone.
+REAL_TEST = $(GO) test -count=1 -p 1
 
 virtual: ## Clusters in virtual time: cuts, kills and pauses, also at random and at chosen moments of a wake, a sleep, a transfer, a move and an erasure.
-	$(IN_MEMORY) $(SIM_TEST) -timeout 30m ./internal/test/e2e/
+	cd $(E2E) && $(IN_MEMORY) $(SIM_TEST) -timeout 30m $(E2E_VIRTUAL)
 
 e2e: $(NATSCLI) e2e-programs history ## Clusters of real processes: kill -9, partitions, power cuts, full disks, rolling restarts; and every marked example of the documents.
-	$(IN_MEMORY) NATS_CLI=$(NATSCLI)/nats $(GO) test -count=1 -timeout 30m ./internal/test/e2e/
+	cd $(E2E) && $(IN_MEMORY) NATS_CLI=$(NATSCLI)/nats $(REAL_TEST) -timeout 30m $(E2E_REAL)
 
 APT_INSTALL = apt-get update -qq && DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends
 HAS_CC      = echo '\#include <stdlib.h>' | $$($(GO) env CC) -E - >/dev/null 2>&1
@@ -100,26 +110,27 @@ soak: soak-virtual soak-processes ## All end-to-end tests, of both kinds, with t
 	@echo "make soak: all of it passed"
 
 soak-virtual: # A busy machine does not disturb virtual time, so these tests yield to the others.
-	QUORATE_SOAK=1 $(IN_MEMORY) nice $(SIM_TEST) -v -timeout 3h ./internal/test/e2e/
+	cd $(E2E) && QUORATE_SOAK=1 $(IN_MEMORY) nice $(SIM_TEST) -p 1 -v -timeout 3h $(E2E_VIRTUAL)
 
 soak-processes: $(NATSCLI) e2e-programs
-	QUORATE_SOAK=1 NATS_CLI=$(NATSCLI)/nats $(GO) test -count=1 -v -timeout 90m ./internal/test/e2e/
+	cd $(E2E) && QUORATE_SOAK=1 NATS_CLI=$(NATSCLI)/nats $(REAL_TEST) -v -timeout 90m $(E2E_REAL)
 	$(GO) test -count=1 -timeout 60m ./raftnode/wal -rapid.checks=2000
 	QUORATE_SOAK=1 $(GO) test -count=1 ./internal/backups/rewind
 
 compat: history ## Rolling restarts, and rolling upgrades from the last release and back, under traffic: many rounds, up to 1,000 stores. Some minutes.
-	QUORATE_SOAK=1 QUORATE_COMPAT=1 $(GO) test -count=1 -v -parallel 1 -timeout 30m -run 'TestRolling' ./internal/test/e2e/
+	cd $(E2E) && QUORATE_SOAK=1 QUORATE_COMPAT=1 $(REAL_TEST) -v -parallel 1 -timeout 30m -run 'TestRolling' $(E2E_REAL)
 
 history: # Earlier builds are made from the git history.
 	@for c in $(RELEASES); do git cat-file -e $$c^{commit} 2>/dev/null || echo "NOT RUN: upgrades from earlier builds, since this clone has no commit $$c; git fetch --unshallow gets it"; done
 
 chaos-long: e2e-programs ## Things happen at random (kills, partitions, power cuts, flipped bits, old, full and new disks, erasures), also to stores that sleep, and histories are judged: CHAOS_TIME=30m, and SEED=… to replay.
-	QUORATE_SOAK=1 QUORATE_CHAOS_TIME=$${CHAOS_TIME:-30m} QUORATE_CHAOS_SEED=$${SEED:-} $(GO) test -count=1 -v -timeout 0 -run 'TestChaos$$' ./internal/test/e2e/
+	cd $(E2E) && QUORATE_SOAK=1 QUORATE_CHAOS_TIME=$${CHAOS_TIME:-30m} QUORATE_CHAOS_SEED=$${SEED:-} $(GO) test -count=1 -v -timeout 0 -run 'TestChaos$$' ./cluster
 
 lint: $(STATICCHECK) lint-systems lint-api ## gofmt, go vet, staticcheck; whether it builds for macOS and Windows; whether the Go API of the last release still holds.
 	@unformatted=$$(gofmt -l $$(git ls-files '*.go')); test -z "$$unformatted" || { echo "gofmt would change:"; echo "$$unformatted"; exit 1; }
 	$(GO) vet ./...
 	$(STATICCHECK)/staticcheck ./...
+	cd $(E2E) && $(GO) vet ./... && $(STATICCHECK)/staticcheck ./...
 	cd bench && $(GO) vet ./... && $(STATICCHECK)/staticcheck ./...
 	cd release && $(GO) vet ./... && $(STATICCHECK)/staticcheck ./...
 
@@ -127,6 +138,7 @@ UNOPTIMIZED := -gcflags='all=-N -l -dwarf=false'
 
 lint-systems: # The first time it compiles Go's library for each of them, which takes minutes. A node does not run on Windows, the other commands do.
 	GOOS=darwin GOARCH=arm64 $(GO) vet $(UNOPTIMIZED) ./...
+	cd $(E2E) && GOOS=darwin GOARCH=arm64 $(GO) vet $(UNOPTIMIZED) ./...
 	GOOS=windows GOARCH=amd64 $(GO) build $(UNOPTIMIZED) ./api ./client ./cmd/quorate
 
 # Programs that compile against the last release must compile against this tree.
@@ -169,9 +181,10 @@ bench-quick: build $(NATSSERVER) $(ETCD) ## The same for the essential rows, pri
 # Go's fuzzing engine sometimes reports the end of -fuzztime as a failure, in place of its result.
 # It has then saved any failing input in testdata, so the saved inputs decide (go.dev/issue/75804).
 fuzz: ## Fuzz every decoder for a while each (FUZZTIME=30s).
-	@for pkg in $$($(GO) list ./...); do for f in $$($(GO) test -list '^Fuzz' $$pkg | grep ^Fuzz || true); do \
+	@for module in . $(E2E); do cd "$(CURDIR)/$$module" || exit 1; \
+	for pkg in $$($(GO) list ./...); do for f in $$($(GO) test -list '^Fuzz' $$pkg | grep ^Fuzz || true); do \
 	  echo "$$pkg $$f"; code=0; out=$$($(GO) test -run '^$$' -fuzz "^$$f$$" -fuzztime $${FUZZTIME:-30s} $$pkg 2>&1) || code=1; echo "$$out"; \
-	  test $$code = 0 || { grep -qx ' *context deadline exceeded' <<<"$$out" && $(GO) test -count=1 -run "^$$f$$" $$pkg; } || exit 1; done; done
+	  test $$code = 0 || { grep -qx ' *context deadline exceeded' <<<"$$out" && $(GO) test -count=1 -run "^$$f$$" $$pkg; } || exit 1; done; done; done
 
 docker: ## Build the container image quorate:dev from scratch.
 	docker/build.sh

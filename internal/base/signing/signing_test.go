@@ -11,13 +11,11 @@ import (
 	"encoding/base64"
 	"encoding/pem"
 	"fmt"
-	"maps"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/go-jose/go-jose/v4"
-	other "github.com/golang-jwt/jwt/v5"
 
 	"github.com/quorate/quorate/api"
 )
@@ -53,89 +51,23 @@ func finder(file string) func(issuer, audience string) *api.Signer {
 	}
 }
 
-// token is signed by another library. A nil value leaves a claim out.
-func token(method other.SigningMethod, key crypto.PrivateKey, changes other.MapClaims) string {
-	claims := other.MapClaims{"iss": "web", "aud": "quorate", "exp": now.Unix() + 60, "store": "tenant-1", "role": "reader", "sub": 7}
-	maps.Copy(claims, changes)
-	for name, value := range changes {
-		if value == nil {
-			delete(claims, name)
-		}
-	}
-	return must(other.NewWithClaims(method, claims).SignedString(key))
-}
-
-// renamed puts the algorithm Ed25519 into a token's header.
-type renamed struct{ other.SigningMethod }
-
-func (renamed) Alg() string { return "Ed25519" }
-
-func TestTokensOfAnotherLibrary(t *testing.T) {
-	ec, rs := must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader)), must(rsa.GenerateKey(rand.Reader, 2048))
-	find := finder(publicPEM(edKey) + publicPEM(ec) + publicPEM(rs))
-	want := Claims{"web", "quorate", "tenant-1", api.Reader, now.Add(time.Minute)}
-	for method, key := range map[other.SigningMethod]crypto.Signer{other.SigningMethodEdDSA: edKey, other.SigningMethodES256: ec, other.SigningMethodRS256: rs} {
-		if got, err := Verify(token(method, key, nil), now, find); got != want {
-			t.Errorf("%s: %+v, %v", method.Alg(), got, err)
-		}
-		ours := must(Sign(key, want))
-		if _, err := other.Parse(ours, func(*other.Token) (any, error) { return key.Public(), nil }, other.WithAudience("quorate"), other.WithTimeFunc(func() time.Time { return now })); err != nil {
-			t.Errorf("%s: the other library refuses our token: %v", method.Alg(), err)
-		}
-	}
-	with := func(changes other.MapClaims) string { return token(other.SigningMethodEdDSA, edKey, changes) }
-	good, admin := strings.Split(with(nil), "."), strings.Split(with(other.MapClaims{"role": "admin"}), ".")
-	_, stranger, _ := ed25519.GenerateKey(nil)
-	for _, row := range [][2]string{
-		{with(other.MapClaims{"aud": []string{"mail", "quorate"}, "exp": float64(now.Unix()) + 1.5, "nbf": now.Unix() + 30}), "<nil>"},
-		{with(other.MapClaims{"exp": now.Unix()}), "expired"},
-		{with(other.MapClaims{"exp": nil}), "no claim exp"},
-		{with(other.MapClaims{"exp": now.UnixMilli()}), "more than 24 hours"},
-		{with(other.MapClaims{"exp": int64(9e18)}), "cannot be read"},
-		{with(other.MapClaims{"exp": "soon"}), "cannot be read"},
-		{with(other.MapClaims{"nbf": now.Unix() + 61}), "nbf"},
-		{with(other.MapClaims{"aud": "mail"}), "no user has a signer"},
-		{with(other.MapClaims{"aud": nil}), "no user has a signer"},
-		{with(other.MapClaims{"iss": "shop"}), "no user has a signer"},
-		{with(other.MapClaims{"store": "tenant-*"}), "one store"},
-		{with(other.MapClaims{"store": "config"}), "one store"},
-		{with(other.MapClaims{"store": nil}), "one store"},
-		{with(other.MapClaims{"role": "cluster-admin"}), "its role"},
-		{with(other.MapClaims{"role": "provisioner"}), "its role"},
-		{with(other.MapClaims{"role": nil}), "its role"},
-		{with(other.MapClaims{"more": strings.Repeat("x", MaxToken)}), "bytes"},
-		{good[0] + "." + admin[1] + "." + good[2], "no key"},
-		{token(other.SigningMethodEdDSA, stranger, nil), "no key"},
-		{token(other.SigningMethodNone, other.UnsafeAllowNoneSignatureType, nil), "algorithm"},
-		{token(other.SigningMethodHS256, []byte(publicPEM(rs)), nil), "algorithm"},
-		{token(other.SigningMethodPS256, rs, nil), "algorithm"},
-		{token(renamed{other.SigningMethodEdDSA}, edKey, nil), "<nil>"},
-		{token(renamed{other.SigningMethodEdDSA}, stranger, nil), "no key"},
-		{token(renamed{other.SigningMethodES256}, ec, nil), "no key"},
-		{"a.b.c", "not a signed JWT"},
-	} {
-		if _, err := Verify(row[0], now, find); !strings.Contains(fmt.Sprint(err), row[1]) {
-			t.Errorf("%.300s: %v; want %q", row[0], err, row[1])
-		}
-	}
-}
-
 // BenchmarkVerify shows which share of a verification goes into parsing the signer's keys. The token
 // is signed by the last of them.
 func BenchmarkVerify(b *testing.B) {
-	for method, create := range map[other.SigningMethod]func() crypto.Signer{
-		other.SigningMethodEdDSA: func() crypto.Signer { return must(PrivateKey(must(NewKey()))) },
-		other.SigningMethodES256: func() crypto.Signer { return must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader)) },
-		other.SigningMethodRS256: func() crypto.Signer { return must(rsa.GenerateKey(rand.Reader, 2048)) },
+	claims := Claims{"web", "quorate", "tenant-1", api.Reader, now.Add(time.Minute)}
+	for algorithm, create := range map[string]func() crypto.Signer{
+		"EdDSA": func() crypto.Signer { return must(PrivateKey(must(NewKey()))) },
+		"ES256": func() crypto.Signer { return must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader)) },
+		"RS256": func() crypto.Signer { return must(rsa.GenerateKey(rand.Reader, 2048)) },
 	} {
 		key := create()
-		find, text := finder(publicPEM(create())+publicPEM(key)), token(method, key, nil)
-		b.Run(method.Alg()+"/verify", func(b *testing.B) {
+		find, text := finder(publicPEM(create())+publicPEM(key)), must(Sign(key, claims))
+		b.Run(algorithm+"/verify", func(b *testing.B) {
 			for b.Loop() {
 				must(Verify(text, now, find))
 			}
 		})
-		b.Run(method.Alg()+"/parse", func(b *testing.B) {
+		b.Run(algorithm+"/parse", func(b *testing.B) {
 			for b.Loop() {
 				for _, jwk := range find("web", "quorate").Keys {
 					parsePublic(jwk)
@@ -143,19 +75,6 @@ func BenchmarkVerify(b *testing.B) {
 			}
 		})
 	}
-}
-
-// FuzzVerify: whatever is accepted says what the one signed token says.
-func FuzzVerify(f *testing.F) {
-	find, good := finder(publicPEM(edKey)), token(other.SigningMethodEdDSA, edKey, nil)
-	want := must(Verify(good, now, find))
-	f.Add(good)
-	f.Add(token(other.SigningMethodNone, other.UnsafeAllowNoneSignatureType, nil))
-	f.Fuzz(func(t *testing.T, text string) {
-		if got, err := Verify(text, now, find); err == nil && got != want {
-			t.Errorf("%q is accepted as %+v", text, got)
-		}
-	})
 }
 
 func keyFiles() map[string]string {

@@ -12,15 +12,14 @@ import (
 	"testing"
 	"time"
 
-	"github.com/getkin/kin-openapi/openapi3"
-
 	"github.com/quorate/quorate/api"
 	"github.com/quorate/quorate/natsbus/form"
 )
 
 var update = flag.Bool("update", false, "write openapi.json")
 
-// TestOpenAPI holds openapi.json against the verbs and their types, and validates it.
+// TestOpenAPI holds openapi.json against the verbs and their types, or writes it with -update.
+// TestOpenAPIIsValid validates the file.
 func TestOpenAPI(t *testing.T) {
 	if len(messages) != len(api.Verbs) {
 		t.Errorf("messages has %d rows for %d verbs", len(messages), len(api.Verbs))
@@ -36,67 +35,68 @@ func TestOpenAPI(t *testing.T) {
 	} else if !bytes.Equal(bytes.TrimSpace(spec), want) {
 		t.Error("openapi.json is stale; run go test ./internal/server/httpapi -run TestOpenAPI -update")
 	}
-	doc, err := openapi3.NewLoader().LoadFromData(want)
-	if err == nil {
-		err = doc.Validate(t.Context())
-	}
-	if err != nil {
-		t.Fatal(err)
-	}
 }
+
+// object is an object of the description. Its keys are written in alphabetical order.
+type object = map[string]any
 
 // document builds the description.
 type document struct {
-	*openapi3.T
-	t *testing.T
+	t       *testing.T
+	schemas map[string]object // of structs, by name
 }
 
-func describe(t *testing.T) *openapi3.T {
+// security lists the ways in which any request may log in. The last is without credentials.
+var security = []object{{"token": []string{}}, {"basic": []string{}}, {}}
+
+func describe(t *testing.T) object {
 	contract, err := os.ReadFile("../../../subjects.md")
 	if err != nil {
 		t.Fatal(err)
 	}
-	d := document{t: t, T: &openapi3.T{
-		OpenAPI: "3.0.3",
-		Info: &openapi3.Info{
-			Title: "Quorate", Version: "1", License: &openapi3.License{Name: "Apache-2.0"},
-			Description: "Each path is a NATS subject without its prefix. subjects.md describes the fields, and docs/http.md the rest.",
-		},
-		Servers:  openapi3.Servers{{URL: "/"}},
-		Paths:    openapi3.NewPaths(),
-		Security: openapi3.SecurityRequirements{{"token": {}}, {"basic": {}}, {}},
-		Components: &openapi3.Components{
-			Schemas: openapi3.Schemas{},
-			SecuritySchemes: openapi3.SecuritySchemes{
-				"token":      {Value: &openapi3.SecurityScheme{Type: "http", Scheme: "bearer", Description: "A user's token, or a signed one."}},
-				"basic":      {Value: &openapi3.SecurityScheme{Type: "http", Scheme: "basic", Description: "A user's name and token."}},
-				"tokenInURL": {Value: &openapi3.SecurityScheme{Type: "apiKey", In: "query", Name: tokenParameter, Description: "A signed token, for GET."}},
-			},
-		},
-	}}
+	d, paths := document{t, map[string]object{}}, object{}
 	for _, v := range api.Verbs {
 		m, known := messages[v.Subject()]
 		row := regexp.MustCompile("(?m)^\\| `es\\." + regexp.QuoteMeta(v.Subject()) + "` \\|[^|]*\\| (.*) \\|$").FindSubmatch(contract)
 		if !known || row == nil {
 			t.Fatalf("%s needs a row in messages.go and in subjects.md", v.Subject())
 		}
-		item := &openapi3.PathItem{}
+		item := object{"post": d.post(v, m, string(row[1]))}
 		for _, name := range placeholder.FindAllStringSubmatch(v.Subject(), -1) {
-			item.Parameters = append(item.Parameters, &openapi3.ParameterRef{Value: openapi3.NewPathParameter(name[1]).WithSchema(openapi3.NewStringSchema())})
+			addParameter(item, object{"in": "path", "name": name[1], "required": true, "schema": stringSchema})
 		}
-		item.Post = d.post(v, m, string(row[1]))
 		if v.Class == api.ClassRead {
-			item.Get = d.get(v, m, string(row[1]))
+			item["get"] = d.get(v, m, string(row[1]))
 		}
-		d.Paths.Set(root+placeholder.ReplaceAllString(v.Subject(), "{$1}"), item)
+		paths[root+placeholder.ReplaceAllString(v.Subject(), "{$1}")] = item
 	}
-	return d.T
+	return object{
+		"openapi": "3.0.3",
+		"info": object{
+			"title": "Quorate", "version": "1", "license": object{"name": "Apache-2.0"},
+			"description": "Each path is a NATS subject without its prefix. " +
+				"subjects.md describes the fields, and docs/http.md the rest.",
+		},
+		"servers":  []object{{"url": "/"}},
+		"paths":    paths,
+		"security": security,
+		"components": object{
+			"schemas": d.schemas,
+			"securitySchemes": map[string]object{
+				"token": {"type": "http", "scheme": "bearer", "description": "A user's token, or a signed one."},
+				"basic": {"type": "http", "scheme": "basic", "description": "A user's name and token."},
+				"tokenInURL": {
+					"type": "apiKey", "in": "query", "name": tokenParameter, "description": "A signed token, for GET.",
+				},
+			},
+		},
+	}
 }
 
 var placeholder = regexp.MustCompile(`<(\w+)>`)
 
-// operation is named as in configWritePut, or writeSubscriptionAck.
-func (d document) operation(v api.Verb, m message, summary string) *openapi3.Operation {
+// operation is named as in configWritePut, or writeSubscriptionAck. result is the content of its reply.
+func (d document) operation(v api.Verb, summary string, result object) object {
 	tag, words := "store", strings.FieldsFunc(v.Class+"."+v.Verb, func(r rune) bool { return r == '.' || r == '_' })
 	if v.Scope != api.ScopeStore {
 		tag, words = v.Scope, slices.Insert(words, 0, v.Scope)
@@ -107,54 +107,73 @@ func (d document) operation(v api.Verb, m message, summary string) *openapi3.Ope
 	for i := 1; i < len(words); i++ {
 		words[i] = strings.ToUpper(words[i][:1]) + words[i][1:]
 	}
-	result := openapi3.NewResponse().WithDescription("The result.").WithJSONSchemaRef(d.schema(m.reply))
-	failure := openapi3.NewResponse().WithDescription("An error. Its code is the status.").WithJSONSchemaRef(d.schema(reflect.TypeFor[api.Reply]()))
-	return &openapi3.Operation{
-		OperationID: strings.Join(words, ""), Summary: summary, Tags: []string{tag},
-		Responses: openapi3.NewResponses(openapi3.WithName("200", result), openapi3.WithName("default", failure)),
+	failure := d.content(reflect.TypeFor[api.Reply]())
+	return object{
+		"operationId": strings.Join(words, ""), "summary": summary, "tags": []string{tag},
+		"responses": map[string]object{
+			"200":     {"description": "The result.", "content": result},
+			"default": {"description": "An error. Its code is the status.", "content": failure},
+		},
 	}
 }
 
-func header(name, description string, schema *openapi3.Schema) *openapi3.Parameter {
-	return openapi3.NewHeaderParameter(name).WithDescription(description).WithSchema(schema)
+// content describes a body that is the JSON of a type.
+func (d document) content(t reflect.Type) object {
+	return object{"application/json": object{"schema": d.schema(t)}}
 }
 
-func (d document) post(v api.Verb, m message, summary string) *openapi3.Operation {
-	op := d.operation(v, m, summary)
+// addParameter adds a parameter to a path or an operation.
+func addParameter(to, parameter object) {
+	list, _ := to["parameters"].([]object)
+	to["parameters"] = append(list, parameter)
+}
+
+func header(name, description string, schema object) object {
+	return object{"in": "header", "name": name, "description": description, "schema": schema}
+}
+
+func (d document) post(v api.Verb, m message, summary string) object {
+	op := d.operation(v, summary, d.content(m.reply))
 	if v.Class == api.ClassRead {
-		op.OperationID += "ByPost"
+		op["operationId"] = op["operationId"].(string) + "ByPost"
 	}
 	if m.request.NumField() > 0 {
-		op.RequestBody = &openapi3.RequestBodyRef{Value: openapi3.NewRequestBody().WithJSONSchemaRef(d.schema(m.request))}
+		body := d.content(m.request)
+		if v.Verb == "append" && v.Name != "" {
+			body[form.StructuredMode] = object{"schema": object{"type": "object"}}
+		}
+		op["requestBody"] = object{"content": body}
 	}
 	if v.Verb == "append" {
-		op.AddParameter(header("Idempotency-Key", "The id of events that have none, which makes a retry safe.", openapi3.NewStringSchema()))
-	}
-	if v.Verb == "append" && v.Name != "" {
-		op.RequestBody.Value.Content[form.StructuredMode] = openapi3.NewMediaType().WithSchema(openapi3.NewObjectSchema())
+		const description = "The id of events that have none, which makes a retry safe."
+		addParameter(op, header("Idempotency-Key", description, stringSchema))
 	}
 	if _, has := m.request.FieldByName("ExpectedVersion"); has {
-		op.AddParameter(header("Expected-Version", "As the field expected_version.", openapi3.NewInt64Schema()))
+		addParameter(op, header("Expected-Version", "As the field expected_version.", integerSchema))
 	}
 	return op
 }
 
-func (d document) get(v api.Verb, m message, summary string) *openapi3.Operation {
-	op := d.operation(v, m, summary)
-	op.Security = new(append(slices.Clone(d.Security), openapi3.SecurityRequirement{"tokenInURL": {}}))
+func (d document) get(v api.Verb, m message, summary string) object {
+	result := d.content(m.reply)
+	op := d.operation(v, summary, result)
+	op["security"] = append(slices.Clone(security), object{"tokenInURL": []string{}})
 	for f := range fieldsOf(m.request) {
-		p := openapi3.NewQueryParameter(f.name)
-		if schema := d.schema(f.of); schema.Ref == "" {
-			p.Schema = schema
+		p := object{"in": "query", "name": f.name}
+		if schema := d.schema(f.of); schema["$ref"] == nil {
+			p["schema"] = schema
 		} else {
-			p.Content = openapi3.NewContentWithJSONSchemaRef(schema)
+			p["content"] = d.content(f.of)
 		}
-		op.AddParameter(p)
+		addParameter(op, p)
 	}
 	if follows(api.Subject{Store: v.Scope, Class: v.Class, Verb: v.Verb}) {
-		op.AddParameter(header("Last-Event-ID", "With Accept: text/event-stream, resume after this event.", openapi3.NewStringSchema()))
-		op.AddParameter(openapi3.NewQueryParameter(resumeParameter).WithDescription("As the header Last-Event-ID.").WithSchema(openapi3.NewStringSchema()))
-		op.Responses.Status(200).Value.Content[eventStream] = openapi3.NewMediaType().WithSchema(openapi3.NewStringSchema())
+		const description = "With Accept: text/event-stream, resume after this event."
+		addParameter(op, header("Last-Event-ID", description, stringSchema))
+		addParameter(op, object{
+			"in": "query", "name": resumeParameter, "description": "As the header Last-Event-ID.", "schema": stringSchema,
+		})
+		result[eventStream] = object{"schema": stringSchema}
 	}
 	return op
 }
@@ -166,14 +185,19 @@ var required = map[reflect.Type][]string{
 	reflect.TypeFor[api.Error](): {"code", "err_code", "name", "description"},
 }
 
-func (d document) schema(t reflect.Type) *openapi3.SchemaRef {
+var (
+	stringSchema  = object{"type": "string"}
+	integerSchema = object{"type": "integer", "format": "int64"}
+)
+
+func (d document) schema(t reflect.Type) object {
 	switch t {
 	case reflect.TypeFor[time.Time]():
-		return openapi3.NewDateTimeSchema().NewRef()
+		return object{"type": "string", "format": "date-time"}
 	case reflect.TypeFor[json.RawMessage]():
-		return (&openapi3.Schema{Description: "Any JSON.", Nullable: true}).NewRef()
+		return object{"description": "Any JSON.", "nullable": true}
 	case reflect.TypeFor[[]byte]():
-		return openapi3.NewBytesSchema().NewRef()
+		return object{"type": "string", "format": "byte"}
 	case reflect.TypeFor[api.Digest]():
 		t = reflect.TypeFor[string]()
 	case reflect.TypeFor[api.NodeNames]():
@@ -183,38 +207,41 @@ func (d document) schema(t reflect.Type) *openapi3.SchemaRef {
 	case reflect.Pointer:
 		return d.schema(t.Elem())
 	case reflect.String:
-		return openapi3.NewStringSchema().NewRef()
+		return stringSchema
 	case reflect.Bool:
-		return openapi3.NewBoolSchema().NewRef()
+		return object{"type": "boolean"}
 	case reflect.Int, reflect.Int64, reflect.Uint64, reflect.Uint32:
-		return openapi3.NewInt64Schema().NewRef()
+		return integerSchema
 	case reflect.Float32, reflect.Float64:
-		return openapi3.NewFloat64Schema().NewRef()
+		return object{"type": "number"}
 	case reflect.Slice:
-		array := openapi3.NewArraySchema()
-		array.Items = d.schema(t.Elem())
-		return array.NewRef()
+		return object{"type": "array", "items": d.schema(t.Elem())}
 	case reflect.Map:
-		object := openapi3.NewObjectSchema()
-		object.AdditionalProperties.Schema = d.schema(t.Elem())
-		return object.NewRef()
+		return object{"type": "object", "additionalProperties": d.schema(t.Elem())}
 	case reflect.Struct:
-		return d.object(t)
+		return d.reference(t)
 	}
 	d.t.Fatalf("say what the schema of %v is", t)
 	return nil
 }
 
-func (d document) object(t reflect.Type) *openapi3.SchemaRef {
-	if d.Components.Schemas[t.Name()] == nil {
-		object := openapi3.NewObjectSchema()
-		object.Required, d.Components.Schemas[t.Name()] = required[t], object.NewRef()
+// reference adds the schema of a struct to the components, and returns a reference to it.
+func (d document) reference(t reflect.Type) object {
+	if d.schemas[t.Name()] == nil {
+		schema, properties := object{"type": "object"}, object{}
+		d.schemas[t.Name()] = schema // first, because a type may contain itself
 		for f := range fieldsOf(t) {
-			object.Properties[f.name] = d.schema(f.of)
+			properties[f.name] = d.schema(f.of)
 		}
 		if t == reflect.TypeFor[api.AppendsRequest]() { // its Go type keeps them encoded
-			object.Properties["appends"] = d.schema(reflect.TypeFor[[]api.OneAppend]())
+			properties["appends"] = d.schema(reflect.TypeFor[[]api.OneAppend]())
+		}
+		if len(properties) > 0 {
+			schema["properties"] = properties
+		}
+		if names := required[t]; names != nil {
+			schema["required"] = names
 		}
 	}
-	return openapi3.NewSchemaRef("#/components/schemas/"+t.Name(), nil)
+	return object{"$ref": "#/components/schemas/" + t.Name()}
 }

@@ -70,6 +70,11 @@ var arrows = map[string]struct {
 	"internal/test/testports":   {nil, "users' tests get it with quoratetest, so it pulls in nothing"},
 	"quoratetest":               {[]string{"api", "client", "internal/server/node", "internal/test/testports"}, "nodes in a user's test; it shows no type of the server"},
 
+	e2eModule: {
+		[]string{"api", "client", "internal/cli", "internal/test/sim", "internal/test/testcluster"},
+		"helpers of tests that see clusters from outside; cli is what simulated processes run",
+	},
+
 	"stores/internal/storetest": {[]string{"api", "raftnode"}, "the tests of stores/replica import it, so it knows no replica"},
 
 	"internal/sink":         {[]string{"api", "client"}, "knows how far a command is, and not where its events go"},
@@ -88,15 +93,15 @@ var arrows = map[string]struct {
 
 // outside says where a library may be imported.
 var outside = map[string][]string{
-	"github.com/nats-io/nats.go":          {"natsbus", "natsbus/server", "natsbus/peer", "natsbus/route", "natsbus/form", "natsbus/hub", "natsbus/farewell", "client", "internal/server/console", "internal/server/httpapi", "internal/server/node", "quoratetest", "internal/cli", "internal/sink/feed", "internal/test/testcluster"},
-	"github.com/nats-io/nats-server/v2":   {"natsbus/server", "natsbus/hub", "natsbus/farewell"},
+	"github.com/nats-io/nats.go":          {"natsbus", "natsbus/server", "natsbus/peer", "natsbus/route", "natsbus/form", "natsbus/hub", "natsbus/farewell", "client", "internal/server/console", "internal/server/httpapi", "internal/server/node", "quoratetest", "internal/cli", "internal/sink/feed", "internal/test/testcluster", e2eModule},
+	"github.com/nats-io/nats-server/v2":   {"natsbus/server", "natsbus/hub", "natsbus/farewell", e2eModule},
 	"go.etcd.io/bbolt":                    {"stores/fsm", "stores/fsm/runs", "raftnode/wal", "internal/base/boltfile"},
 	"github.com/hashicorp/raft":           {"raftnode", "raftnode/wal", "raftnode/transport", "stores/fsm"},
 	"github.com/prometheus/client_golang": {"internal/server/dashboard", "internal/sink"},
 	"github.com/jackc/pgx/v5":             {"internal/sink/sqlview"},
 	"github.com/alecthomas/kong":          {"internal/cli"},
-	"github.com/nats-io/nkeys":            {"internal/cli", "natsbus", "natsbus/server", "quoratetest"},
-	"github.com/nats-io/jwt/v2":           {"internal/cli", "natsbus/server"},
+	"github.com/nats-io/nkeys":            {"internal/cli", "natsbus", "natsbus/server", "quoratetest", e2eModule},
+	"github.com/nats-io/jwt/v2":           {"internal/cli", "natsbus/server", e2eModule},
 	"github.com/go-jose/go-jose/v4":       {"internal/base/signing"},
 	"github.com/golang-jwt/jwt/v5":        nil, // tests only
 	"github.com/getkin/kin-openapi":       nil, // tests only

@@ -9,7 +9,7 @@ import (
 )
 
 // soakOnly finds the end-to-end tests that skip themselves outside make soak.
-var soakOnly = regexp.MustCompile(`(?m)^func (Test\w+)\(t \*testing\.T\) \{\n(?:\t.*\n)*?\tsoak\(t\)$`)
+var soakOnly = regexp.MustCompile(`(?m)^func (Test\w+)\(t \*testing\.T\) \{\n(?:\t.*\n)*?\te2e\.Soak\(t\)$`)
 
 // TestEveryPromiseIsTested: each promise of ARCHITECTURE.md names a test that make test runs.
 func TestEveryPromiseIsTested(t *testing.T) {

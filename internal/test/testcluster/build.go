@@ -20,10 +20,24 @@ var build struct {
 	err  error
 }
 
-// GoBuild returns a go build without symbols, which links faster. Other settings come from the
-// environment, as the test's own did, so that no package is compiled twice.
+// productRoot returns the folder of the product's module, also to a test of another module.
+var productRoot = sync.OnceValues(func() (string, error) {
+	out, err := exec.Command("go", "list", "-m", "-f", "{{.Dir}}", "github.com/quorate/quorate").Output()
+	if err != nil {
+		return "", fmt.Errorf("find the module of the product: %w", err)
+	}
+	return strings.TrimSpace(string(out)), nil
+})
+
+// GoBuild returns a go build without symbols, which links faster. It runs in the product's module,
+// so the program gets the libraries that users get. Other settings come from the environment, as
+// the test's own did, so that no package is compiled twice.
 func GoBuild(args ...string) *exec.Cmd {
-	return exec.Command("go", append([]string{"build", "-ldflags=-s"}, args...)...)
+	cmd := exec.Command("go", append([]string{"build", "-ldflags=-s"}, args...)...)
+	if cmd.Err == nil {
+		cmd.Dir, cmd.Err = productRoot()
+	}
+	return cmd
 }
 
 // Binary builds cmd/quorate once a test process and returns its path. In virtual time the program
@@ -59,11 +73,10 @@ type Edit struct{ File, Old, New string }
 // sources stay as they are, and no switch in them could be left on.
 func BinaryWith(t testing.TB, edits ...Edit) string {
 	t.Helper()
-	out, err := exec.Command("go", "list", "-m", "-f", "{{.Dir}}").Output()
+	root, err := productRoot()
 	if err != nil {
 		t.Fatal(err)
 	}
-	root := strings.TrimSpace(string(out))
 	dir, err := os.MkdirTemp(filepath.Dir(Binary(t)), "edited-") // goes with it
 	if err != nil {
 		t.Fatal(err)

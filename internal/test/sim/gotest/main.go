@@ -1,9 +1,11 @@
 // Command gotest runs go test with the overlay that package sim needs. Its arguments are those of
-// go test, and it runs in the root of the module:
+// go test, and it runs in the module of the end-to-end tests:
 //
-//	go run ./internal/test/sim/gotest -run TestOrder ./internal/test/e2e
+//	cd internal/test/e2e
+//	go run ../sim/gotest -run TestOrder ./cluster
 //
-// The overlay changes that test binary only. It is written to .tools/sim.
+// The overlay changes that test binary only. It is written to .tools/sim. Its edits fit one version
+// of Go, so gotest uses the toolchain that the product's go.mod names, whichever is installed.
 package main
 
 import (
@@ -12,6 +14,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strings"
 )
 
@@ -27,12 +30,18 @@ func main() {
 }
 
 func run(args []string) error {
-	out, err := exec.Command("go", "env", "GOROOT", "GOVERSION", "GOMOD").Output()
+	module, err := askGo(nil, "list", "-m", "-f", "{{.Dir}}", "github.com/quorate/quorate")
 	if err != nil {
-		return fmt.Errorf("go env: %v", err)
+		return err
 	}
-	env := strings.Split(string(out), "\n")
-	goroot, version, module := env[0], env[1], filepath.Dir(env[2])
+	version, err := toolchainOf(filepath.Join(module, "go.mod"))
+	if err != nil {
+		return err
+	}
+	goroot, err := askGo([]string{"GOTOOLCHAIN=" + version}, "env", "GOROOT") // downloads it if necessary
+	if err != nil {
+		return fmt.Errorf("the overlay needs %s: %w", version, err)
+	}
 	dir := filepath.Join(module, ".tools", "sim")
 	if goroot, err = link(goroot, filepath.Join(dir, "goroot")); err != nil {
 		return err
@@ -41,10 +50,35 @@ func run(args []string) error {
 	if err != nil {
 		return fmt.Errorf("the overlay does not fit %s: %w", version, err)
 	}
-	test := exec.Command(filepath.Join(goroot, "bin", "go"), append([]string{"test", "-vet=off", "-overlay", overlay}, args...)...)
+	args = append([]string{"test", "-vet=off", "-tags=quorate_sim", "-overlay", overlay}, args...)
+	test := exec.Command(filepath.Join(goroot, "bin", "go"), args...)
 	test.Env = append(os.Environ(), "GOROOT="+goroot, "GOTOOLCHAIN=local")
 	test.Stdout, test.Stderr = os.Stdout, os.Stderr
 	return test.Run()
+}
+
+// askGo returns what a go command prints, with env added to its environment.
+func askGo(env []string, args ...string) (string, error) {
+	cmd := exec.Command("go", args...)
+	cmd.Env, cmd.Stderr = append(os.Environ(), env...), os.Stderr
+	out, err := cmd.Output()
+	if err != nil {
+		return "", fmt.Errorf("go %s: %v", args[0], err) // not wrapped: main is silent about an ExitError
+	}
+	return strings.TrimSpace(string(out)), nil
+}
+
+// toolchainOf returns the version in the toolchain line of a go.mod.
+func toolchainOf(file string) (string, error) {
+	text, err := os.ReadFile(file)
+	if err != nil {
+		return "", err
+	}
+	found := regexp.MustCompile(`(?m)^toolchain (\S+)`).FindSubmatch(text)
+	if found == nil {
+		return "", fmt.Errorf("%s has no toolchain line", file)
+	}
+	return string(found[1]), nil
 }
 
 // link gives the toolchain a second path. Go downloads toolchains into the module cache, and

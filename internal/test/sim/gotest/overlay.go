@@ -63,7 +63,7 @@ var added embed.FS
 func writeOverlay(dir, goroot, module string) (string, error) {
 	files := map[string][]byte{}
 	if err := applyEdits(files, filepath.Join(goroot, "src"), edits); err != nil {
-		return "", fmt.Errorf("%w, or set GOTOOLCHAIN to the version in go.mod", err)
+		return "", err
 	}
 	if err := applyEdits(files, module, moduleEdits); err != nil {
 		return "", err

@@ -1,0 +1,279 @@
+package clients
+
+import (
+	"encoding/json"
+	"fmt"
+	"io"
+	"log"
+	"maps"
+	"net/http"
+	"net/http/httptest"
+	"os/exec"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/internal/test/e2e"
+	"github.com/quorate/quorate/internal/test/testcluster"
+)
+
+// TestClientsWithFaults gives the same clients the answers that real nodes do not give on demand.
+func TestClientsWithFaults(t *testing.T) {
+	t.Parallel()
+	for _, l := range languages {
+		t.Run(l.name, func(t *testing.T) {
+			if _, err := exec.LookPath(l.runtime); err != nil {
+				l.skip(t)
+			}
+			clientFaults(t, startDriver(t, l))
+		})
+	}
+}
+
+// mockNodes are two servers that answer the requests to either with the next step of one script, and
+// repeat its last step.
+type mockNodes struct {
+	urls []string
+	mu   sync.Mutex
+	got  []mockRequest
+}
+
+type mockRequest struct {
+	node                    int
+	verb, body, token, last string
+	at                      time.Time
+}
+
+func startMockNodes(t *testing.T, script ...http.HandlerFunc) *mockNodes {
+	m := &mockNodes{}
+	for node := range 2 {
+		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			body, _ := io.ReadAll(r.Body) // a short one fails the comparisons
+			m.mu.Lock()
+			step := script[min(len(m.got), len(script)-1)]
+			m.got = append(m.got, mockRequest{node, strings.TrimPrefix(r.URL.Path, "/v1/s."), string(body),
+				strings.TrimPrefix(r.Header.Get("Authorization"), "Bearer "), r.Header.Get("Last-Event-ID"), time.Now()})
+			m.mu.Unlock()
+			step(w, r)
+		}))
+		t.Cleanup(func() { server.CloseClientConnections(); server.Close() })
+		m.urls = append(m.urls, server.URL)
+	}
+	return m
+}
+
+func (m *mockNodes) requests() []mockRequest {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return slices.Clip(m.got)
+}
+
+// each returns one field of all requests.
+func (m *mockNodes) each(field func(mockRequest) any) string {
+	var all []string
+	for _, r := range m.requests() {
+		all = append(all, fmt.Sprint(field(r)))
+	}
+	return strings.Join(all, ",")
+}
+
+func (m *mockNodes) await(t *testing.T, requests int) {
+	t.Helper()
+	testcluster.Eventually(t, fmt.Sprint("there are ", requests, " requests"), func() error {
+		if got := m.requests(); len(got) < requests {
+			return fmt.Errorf("there are %+v", got)
+		}
+		return nil
+	})
+}
+
+func clientFaults(t *testing.T, d *driver) {
+	type steps = []http.HandlerFunc
+	reply := func(status int, body string) http.HandlerFunc {
+		return func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(status); io.WriteString(w, body) }
+	}
+	errorBody := func(code int, name, more string) string {
+		return fmt.Sprintf(`{"type":"t","error":{"code":%d,"name":%q,"description":"d"%s}}`, code, name, more)
+	}
+	refuse := func(code int, name string) http.HandlerFunc { return reply(code, errorBody(code, name, "")) }
+	hang := func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() }
+	drop := func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }
+	stream := func(text string, then ...http.HandlerFunc) http.HandlerFunc {
+		return func(w http.ResponseWriter, r *http.Request) {
+			w.Header().Set("Content-Type", "text/event-stream")
+			w.Header().Set("Transfer-Encoding", "identity")
+			io.WriteString(w, "retry: 1000\n\n: \n\n"+text)
+			w.(http.Flusher).Flush()
+			for _, step := range then {
+				step(w, r)
+			}
+		}
+	}
+	event := func(position int) string { return fmt.Sprintf("id: 7-%d\ndata: {\"position\":%[1]d}\n\n", position) }
+	ok, unauthorized := reply(200, `{"type":"t"}`), refuse(401, "unauthorized")
+	nodeOf, tokenOf := func(r mockRequest) any { return r.node }, func(r mockRequest) any { return r.token }
+	one := obj{"store": "s", "stream": "x", "events": ofTypes("A")}
+	write, read := obj{"subject": "s.write.delete.x"}, obj{"subject": "s.read.info"}
+	nobody := fmt.Sprint("http://127.0.0.1:", testcluster.FreePorts(t, 1)[0])
+	// No try ends by a time-out, however slow the machine is, unless a case says so.
+	connect := func(t *testing.T, urls []string, options obj) *driverCall {
+		all := obj{"try_timeout": 30_000}
+		maps.Copy(all, options)
+		return d.connect(t, urls, all)
+	}
+
+	for name, c := range map[string]struct {
+		op      string
+		fields  obj
+		options obj
+		script  steps
+		nodes   string // that were asked, in order
+		code    int
+		err     string
+	}{
+		"an append is repeated":                   {"append", one, nil, steps{drop, reply(502, "<html>"), refuse(504, "outcome_unknown"), refuse(503, "no_leader"), ok}, "0,1,0,1,0", 0, ""},
+		"forbidden is final":                      {"append", one, nil, steps{refuse(403, "forbidden")}, "0", 403, "forbidden"},
+		"a refusal after a lost answer":           {"append", one, nil, steps{drop, refuse(403, "forbidden")}, "0,1", 504, "outcome_unknown"},
+		"a conflict after a lost answer":          {"append", one, nil, steps{drop, refuse(409, "wrong_expected_version")}, "0,1", 409, "wrong_expected_version"},
+		"a pause beyond the deadline":             {"append", one, nil, steps{reply(429, errorBody(429, "rate_limited", `,"retry_after_ms":60000`))}, "0", 429, "rate_limited"},
+		"a proxy refuses":                         {"append", one, nil, steps{reply(404, "<html>")}, "0", 404, "http_error"},
+		"a read is repeated":                      {"request", read, nil, steps{drop, reply(200, `{"type":`), refuse(504, "timeout"), ok}, "0,1,0,1", 0, ""},
+		"a write is repeated after refusals":      {"request", write, nil, steps{refuse(503, "no_leader"), refuse(429, "overloaded"), ok}, "0,1,0", 0, ""},
+		"a write without an answer":               {"request", write, nil, steps{drop}, "0", 504, "outcome_unknown"},
+		"a write with a proxy's 503":              {"request", write, nil, steps{reply(503, "upstream reset")}, "0", 504, "outcome_unknown"},
+		"a fixed token is tried once":             {"request", read, obj{"token": "a"}, steps{unauthorized}, "0", 401, "unauthorized"},
+		"a fresh token is tried once":             {"request", read, obj{"tokens": []string{"a", "b", "c"}}, steps{unauthorized}, "0,0", 401, "unauthorized"},
+		"no token after a lost answer":            {"append", one, obj{"tokens": []string{"a"}}, steps{drop, unauthorized}, "0,1", 504, "outcome_unknown"},
+		"a fresh token expires during the outage": {"request", read, obj{"tokens": []string{"a", "b", "c"}}, steps{unauthorized, drop, unauthorized, ok}, "0,0,1,1", 0, ""},
+	} {
+		t.Run(name, func(t *testing.T) {
+			m := startMockNodes(t, c.script...)
+			if call := connect(t, m.urls, c.options).start(c.op, c.fields); c.err == "" {
+				call.succeeds(t)
+			} else {
+				call.fails(t, c.code, c.err)
+			}
+			mustEqual(t, "nodes", m.each(nodeOf), c.nodes)
+			for _, r := range m.requests() {
+				mustEqual(t, "the body of a retry", r.body, m.requests()[0].body)
+			}
+		})
+	}
+
+	t.Run("a node does not answer", func(t *testing.T) {
+		silent, well := startMockNodes(t, hang), startMockNodes(t, ok)
+		connect(t, []string{silent.urls[0], well.urls[0]}, obj{"try_timeout": 200}).start("append", one).succeeds(t)
+	})
+	t.Run("a node is down", func(t *testing.T) {
+		connect(t, []string{nobody, startMockNodes(t, ok).urls[0]}, nil).start("request", write).succeeds(t)
+		connect(t, []string{nobody}, obj{"timeout": 200}).start("append", one).fails(t, 503, "unreachable")
+	})
+	t.Run("a certificate is not trusted", func(t *testing.T) {
+		server := httptest.NewUnstartedServer(ok)
+		server.Config.ErrorLog = log.New(io.Discard, "", 0)
+		server.StartTLS()
+		defer server.Close()
+		connect(t, []string{server.URL, startMockNodes(t, ok).urls[0]}, nil).start("request", write).succeeds(t)
+		connect(t, []string{server.URL}, obj{"timeout": 200}).start("append", one).fails(t, 503, "unreachable")
+	})
+	t.Run("spaces around URLs and tokens", func(t *testing.T) {
+		m := startMockNodes(t, drop, unauthorized, ok)
+		urls := []string{m.urls[0] + " ", " " + m.urls[1] + "/\n"}
+		connect(t, urls, obj{"tokens": []string{"a\n", " b\r\n"}}).start("request", read).succeeds(t)
+		connect(t, urls, obj{"token": "c\n"}).start("request", read).succeeds(t)
+		mustEqual(t, "tokens", m.each(tokenOf), "a,a,b,c")
+		mustEqual(t, "nodes", m.each(nodeOf), "0,1,1,0")
+	})
+	t.Run("a broken token is not quoted", func(t *testing.T) {
+		q := connect(t, startMockNodes(t, ok).urls, obj{"tokens": []string{"secret\nsecret", "a"}})
+		if e := q.start("append", one).fails(t, 401, "unauthorized"); strings.Contains(e.Description, "secret") {
+			t.Error(e)
+		}
+		q.start("append", one).succeeds(t)
+	})
+	t.Run("missing names and versions are not sent", func(t *testing.T) {
+		m := startMockNodes(t, refuse(403, "forbidden"))
+		q := connect(t, m.urls, nil)
+		q.start("append", obj{"store": "s", "stream": nil, "events": ofTypes("A")}).fails(t, 400, "bad_name")
+		q.start("consume", obj{"store": "s", "subscription": nil}).fails(t, 400, "bad_name")
+		q.start("read", obj{"store": nil}).fails(t, 400, "bad_name")
+		if d.name != "java" { // whose expected version is a long
+			for _, version := range []any{nil, "NaN"} {
+				q.start("append", obj{"store": "s", "stream": "x", "events": ofTypes("A"), "expected": version}).fails(t, 400, "bad_request")
+			}
+		}
+		if d.name == "javascript" { // whose driver puts NaN into the body
+			q.start("request", obj{"subject": "s.write.delete.x", "body": "NaN"}).fails(t, 400, "bad_request")
+		}
+		mustEqual(t, "requests", len(m.requests()), 0)
+	})
+	t.Run("an unknown outcome has the ids", func(t *testing.T) {
+		m := startMockNodes(t, drop, refuse(503, "no_leader"))
+		call := connect(t, m.urls, obj{"timeout": 300}).start("append", one)
+		call.fails(t, 504, "outcome_unknown")
+		m.await(t, 1)
+		var sent api.AppendRequest
+		e2e.Succeeds(t)(nil, json.Unmarshal([]byte(m.requests()[0].body), &sent))
+		mustEqual(t, "the event has an id", sent.Events[0].ID != "", true)
+		mustEqual(t, "the error's events", call.end.Unsent, sent.Events)
+	})
+	t.Run("the node says how long to pause", func(t *testing.T) {
+		m := startMockNodes(t, reply(429, errorBody(429, "rate_limited", `,"retry_after_ms":300`)), ok)
+		connect(t, m.urls, nil).start("append", one).succeeds(t)
+		if pause := m.requests()[1].at.Sub(m.requests()[0].at); pause < 290*time.Millisecond {
+			t.Errorf("the pause was %v", pause)
+		}
+	})
+	t.Run("pages are read when they are needed", func(t *testing.T) {
+		m := startMockNodes(t, reply(200, `{"type":"t","events":[],"next":4,"incarnation":7}`), reply(200, `{"type":"t","events":[{"position":5}],"next":5,"incarnation":7}`))
+		connect(t, m.urls, nil).start("read", obj{"store": "s", "take": 1}).succeeds(t)
+		mustEqual(t, "nodes", m.each(nodeOf), "0,0")
+		mustEqual(t, "the second request", exactJSON(t, []byte(m.requests()[1].body)), exactJSON(t, []byte(`{"after":4,"incarnation":7}`)))
+	})
+	t.Run("follow resumes", func(t *testing.T) {
+		failed := func(code int, name string) string { return "event: error\ndata: " + errorBody(code, name, "") + "\n\n" }
+		m := startMockNodes(t, stream(event(1)+event(2)[:20]), stream(strings.TrimSuffix(event(2), "\n")), reply(502, "<html>"),
+			stream(event(2)+failed(401, "unauthorized")), stream(failed(401, "unauthorized")), stream(event(3)+failed(503, "shutting_down")), stream(failed(409, "position_unknown")))
+		call := connect(t, m.urls, obj{"tokens": []string{"a", "b", "c"}}).start("follow", obj{"store": "s"})
+		call.fails(t, 409, "position_unknown")
+		mustEqual(t, "events", call.positions(), []uint64{1, 2, 3})
+		mustEqual(t, "Last-Event-ID", m.each(func(r mockRequest) any { return r.last }), ",7-1,7-1,7-1,7-2,7-2,7-3")
+		mustEqual(t, "tokens", m.each(tokenOf), "a,a,a,a,b,c,c")
+		mustEqual(t, "nodes", m.each(nodeOf), "0,1,0,1,1,1,0")
+	})
+	t.Run("follow leaves a silent node", func(t *testing.T) {
+		silent, well := startMockNodes(t, stream("", hang)), startMockNodes(t, stream(event(1), hang))
+		connect(t, []string{silent.urls[0], well.urls[0]}, obj{"silence": 300}).start("follow", obj{"store": "s"}).reaches(t, 1).stop(t)
+	})
+	t.Run("stopping closes the connection", func(t *testing.T) {
+		for op, step := range map[string]http.HandlerFunc{"follow": stream("", hang), "consume": hang} {
+			closed := make(chan struct{})
+			m := startMockNodes(t, func(w http.ResponseWriter, r *http.Request) { step(w, r); close(closed) }, hang)
+			call := connect(t, m.urls, obj{"try_timeout": 600_000, "timeout": 600_000, "silence": 600_000}).start(op, obj{"store": "s", "subscription": "w"})
+			m.await(t, 1)
+			call.stop(t)
+			if d.runtime == "node" && op == "consume" { // Node 18 may be unable to close it before the response begins
+				continue
+			}
+			select {
+			case <-closed:
+			case <-time.After(testcluster.Patience):
+				t.Fatalf("%s has left its connection open", op)
+			}
+		}
+	})
+	t.Run("consume says which delivery it means", func(t *testing.T) {
+		batch := reply(200, `{"type":"t","id":9,"events":[{"position":1,"type":"Fails","attempt":3},{"position":2,"type":"Last","attempt":1},{"position":3,"type":"A","attempt":2}]}`)
+		m := startMockNodes(t, drop, batch, ok, drop, ok)
+		connect(t, m.urls, nil).start("consume", obj{"store": "s", "subscription": "w", "failures": 1}).succeeds(t)
+		mustEqual(t, "requests", m.each(func(r mockRequest) any {
+			body := exactJSON(t, []byte(r.body)).(obj)
+			delete(body, "reason")
+			return fmt.Sprint(strings.Split(r.verb, ".")[2], " ", body)
+		}), "fetch map[limit:10 wait_ms:10000],fetch map[limit:10 wait_ms:10000],nack map[attempts:[3] id:9 positions:[1]],"+
+			"ack map[id:9 positions:[2]],ack map[id:9 positions:[2]],nack map[attempts:[2] id:9 positions:[3] unseen:true]")
+	})
+}

@@ -1,0 +1,434 @@
+package cluster
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/client"
+	"github.com/quorate/quorate/internal/test/e2e"
+	"github.com/quorate/quorate/internal/test/testcluster"
+)
+
+// eraser works on a cluster with the command line, and searches its disks.
+type eraser struct {
+	*testcluster.Cluster
+	t   *testing.T
+	ctx context.Context
+	cl  *client.Client
+}
+
+func newEraser(t *testing.T, c *testcluster.Cluster) *eraser {
+	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
+	t.Cleanup(cancel)
+	return &eraser{c, t, ctx, c.Client()}
+}
+
+// run wants the exit code and the texts of a command, whose words have no spaces.
+func (x *eraser) run(code int, command string, texts ...string) string {
+	x.t.Helper()
+	return x.StartCommand(x.t, []string{"QUORATE_TIMEOUT=1m"}, strings.Fields(command)...).Ends(code, texts...).Output()
+}
+
+func (x *eraser) must(_ any, err error) {
+	x.t.Helper()
+	if err != nil {
+		x.t.Fatal(err)
+	}
+}
+
+// person writes the stream WHO_name_, with WHO in all that a stream has.
+func (x *eraser) person(store, who string) {
+	x.t.Helper()
+	s, name := x.cl.Store(store), who+"_name_"
+	object := func(what string) []byte { return fmt.Appendf(nil, `{"a":"%s_%s_"}`, who, what) }
+	x.must(s.Append(x.ctx, name, []api.NewEvent{{ID: who + "_id_", Type: "Joined", Tags: []string{who + "_tag_"}, Data: object("data"), Metadata: object("meta")}}, client.Any))
+	x.must(s.SetStreamMetadata(x.ctx, name, api.StreamMetadataRequest{Custom: object("custom")}))
+	x.must(s.PutSnapshot(x.ctx, name, api.SnapshotPutRequest{Data: object("snapshot")}))
+}
+
+// search reads every byte of the nodes' directories, and returns each file and what it has of who.
+func (x *eraser) search(who string, nodes ...*testcluster.Node) (found []string) {
+	mark := regexp.MustCompile(who + `_[a-z]+_`)
+	for _, n := range nodes {
+		x.must(nil, filepath.WalkDir(n.Data, func(path string, d fs.DirEntry, err error) error {
+			var b []byte
+			if err == nil && !d.IsDir() {
+				b, err = e2e.WithoutHoles(path)
+			}
+			for _, m := range mark.FindAll(b, -1) {
+				found = append(found, fmt.Sprintf("%s%s %s", n.Name, strings.TrimPrefix(path, n.Data), m))
+			}
+			if errors.Is(err, fs.ErrNotExist) {
+				return nil
+			}
+			return err
+		}))
+	}
+	slices.Sort(found)
+	return slices.Compact(found)
+}
+
+// finds waits until the node has all seven parts of the person in files of each kind.
+func (x *eraser) finds(who string, n *testcluster.Node, kinds ...string) {
+	x.t.Helper()
+	for _, kind := range kinds {
+		testcluster.Eventually(x.t, who+" is in "+kind, func() error {
+			if found := strings.Join(x.search(who, n), "\n"); strings.Count(found, kind) < 7 {
+				return fmt.Errorf("found:\n%s", found)
+			}
+			return nil
+		})
+	}
+}
+
+func (x *eraser) findsNothing(who string, nodes ...*testcluster.Node) {
+	x.t.Helper()
+	if found := x.search(who, nodes...); len(found) > 0 {
+		x.t.Fatalf("it is not gone:\n%s", strings.Join(found, "\n"))
+	}
+}
+
+// awaitGone searches each node the moment that it says "gone".
+func (x *eraser) awaitGone(store, who string) {
+	x.t.Helper()
+	x.searchWhenGone(who, who, func() ([]api.ErasureNode, bool) {
+		res, err := x.cl.Store(store).Erased(x.ctx, api.ErasedRequest{Stream: who + "_name_"})
+		x.must(nil, err)
+		return res.Nodes, res.Gone
+	})
+}
+
+// searchWhenGone asks until all nodes say "gone", and searches each for who as soon as it does.
+func (x *eraser) searchWhenGone(what, who string, ask func() (nodes []api.ErasureNode, gone bool)) {
+	x.t.Helper()
+	searched := map[string]bool{}
+	testcluster.Eventually(x.t, what+" is gone", func() error {
+		nodes, gone := ask()
+		for _, n := range nodes {
+			if n.State == api.ErasureGone && !searched[n.Name] {
+				searched[n.Name] = true
+				x.findsNothing(who, x.Node(n.Name))
+			}
+		}
+		if !gone || len(searched) != len(x.Nodes) {
+			return fmt.Errorf("%+v", nodes)
+		}
+		return nil
+	})
+}
+
+// awaitNothing asks no node, which might only then begin.
+func (x *eraser) awaitNothing(who string, nodes ...*testcluster.Node) {
+	x.t.Helper()
+	testcluster.Eventually(x.t, "no file has "+who, func() error {
+		if found := x.search(who, nodes...); len(found) > 0 {
+			time.Sleep(200 * time.Millisecond) // a search takes the processor from the nodes
+			return fmt.Errorf("%v", found)
+		}
+		return nil
+	})
+}
+
+func TestErase(t *testing.T) {
+	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
+		x := newEraser(t, testcluster.Start(t, 3))
+		for _, store := range []string{"people", "others"} {
+			x.CreateStore(x.cl, store)
+		}
+		for _, who := range []string{"ANNA", "BERT", "CARL"} {
+			x.person("people", who)
+		}
+		x.person("others", "DORA")
+		for _, n := range x.Nodes {
+			x.finds("ANNA", n, ".wal", "store.db")
+		}
+		x.run(0, "stream erase others DORA_name_") // which moves what the log has of other stores
+		for _, n := range x.Nodes {
+			x.finds("ANNA", n, "raft.db")
+		}
+		x.run(0, "subscription create people mail")
+		x.run(0, "subscription fetch people mail")
+		x.run(0, "subscription nack people mail 1 --park --reason ANNA_reason_")
+		x.run(1, "stream erase people mistyped", "nothing was erased")
+		x.run(1, "stream erase people ANNA_name_ --expected-version 4", "is at version 0")
+		x.run(1, "stream erased people ANNA_name_", "was not erased")
+		x.run(0, "stream erase people ANNA_name_", "ANNA_name_ is deleted forever.\nn1  gone from every file\nn2  gone from every file\nn3  gone from every file\nBackups that were made before 20")
+		x.findsNothing("ANNA", x.Nodes...)
+
+		// What comes late reaches no file.
+		x.run(1, `append people ANNA_name_ Joined "ANNA_late_"`, "was erased")
+		x.run(1, `snapshot put people ANNA_name_ 0 "ANNA_late_"`, "was erased")
+		x.run(0, "stream erase people ANNA_name_ --wait 0s --json", `"changed":false`)
+		x.findsNothing("ANNA", x.Nodes...)
+
+		// A node is down.
+		n3 := x.Nodes[2]
+		n3.Stop()
+		x.run(1, "stream erase people BERT_name_", "n2  gone from every file\nn3  down since ", "it erases when it is back")
+		x.findsNothing("BERT", x.Nodes[:2]...)
+		x.finds("BERT", n3, "store.db")
+		n3.Start()
+		x.awaitGone("people", "BERT")
+		x.run(0, "stream erased people", fmt.Sprintf("%x", api.StreamHash("BERT_name_")))
+		x.WaitSame("people")
+		x.run(0, "read people CARL_name_", "CARL_data_")
+
+		// A replica is damaged, and goes to removed/.
+		n3.Stop()
+		record, err := x.cl.StoreRecord(x.ctx, "people")
+		x.must(nil, err)
+		x.must(nil, os.WriteFile(filepath.Join(n3.Data, "stores", fmt.Sprint(record.ID, "-1"), "damaged.txt"), []byte("in CARL_name_"), 0o600))
+		n3.Start()
+		x.run(0, "stream erase people CARL_name_ --wait 0s")
+		x.awaitGone("people", "CARL")
+		for _, n := range x.Nodes {
+			if bad := regexp.MustCompile(`.*(ANNA|BERT|differs).*`).FindString(n.Log()); bad != "" {
+				t.Errorf("%s has logged: %s", n.Name, bad)
+			}
+		}
+	})
+}
+
+// Nodes that had a replica erase without being asked, also one that is down at the time.
+func TestEraseWhereReplicasWere(t *testing.T) {
+	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
+		x := newEraser(t, testcluster.Start(t, 3))
+		x.CreateStore(x.cl, "people")
+		x.person("people", "ANNA")
+		x.WaitSame("people")
+		x.run(0, "store update people --nodes n1")
+		for _, n := range x.Nodes[1:] {
+			x.finds("ANNA", n, "removed/", ".wal")
+		}
+		x.Nodes[2].Kill()
+		x.run(0, "stream erase people ANNA_name_ --wait 0s")
+		x.awaitNothing("ANNA", x.Nodes[:2]...)
+		x.Nodes[2].Start()
+		x.awaitNothing("ANNA", x.Nodes[2])
+		x.awaitGone("people", "ANNA")
+	})
+}
+
+// A node is away while streams are erased and their stores are deleted.
+func TestEraseAndDeleteWhileANodeIsAway(t *testing.T) {
+	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
+		x, backup := newEraser(t, testcluster.Start(t, 3)), t.TempDir()+"/forgotten.qbk"
+		people := map[string]string{"deleted": "ANNA", "recreated": "BERT", "moved": "CARL", "forgotten": "DORA"}
+		for store, who := range people {
+			x.CreateStore(x.cl, store)
+			x.person(store, who)
+			x.person(store, "STAYS"+who[:1])
+			x.WaitSame(store)
+		}
+		x.run(0, "backup forgotten "+backup)
+		n3 := x.Nodes[2]
+		x.run(0, "store update moved --nodes n1,n2")
+		x.finds("CARL", n3, "removed/")
+		n3.Stop()
+		forgotten, err := x.cl.StoreRecord(x.ctx, "forgotten")
+		x.must(nil, err)
+		for store, who := range people { // the others have no time to scrub either
+			x.must(x.cl.Store(store).EraseStream(x.ctx, who+"_name_", api.EraseRequest{}))
+			x.must(x.cl.DeleteStore(x.ctx, store, api.ConfigDeleteRequest{}))
+		}
+		x.run(0, "store create recreated")
+		x.awaitNothing("(ANNA|BERT|CARL|DORA)", x.Nodes[:2]...)
+		asked := time.Now()
+		x.run(1, "stream erased deleted ANNA_name_ --wait 20s", "n2  gone", "n3  down")
+		if waited := time.Since(asked); waited < 20*time.Second {
+			t.Errorf("stream erased gave up on the node that is down after %v", waited)
+		}
+		if said := x.run(0, "restore known "+backup); strings.Contains(said, "may be back") {
+			t.Errorf("with two of three replicas: %s", said)
+		}
+		x.run(1, "read known DORA_name_")
+		x.must(x.cl.DeleteStore(x.ctx, "known", api.ConfigDeleteRequest{}))
+		for _, n := range x.Nodes[:2] {
+			folders, _ := filepath.Glob(filepath.Join(n.Data, "removed", fmt.Sprint(forgotten.ID, "-*")))
+			x.must(nil, os.RemoveAll(folders[0]))
+		}
+
+		n3.Start()
+		x.awaitNothing("(ANNA|BERT|CARL)", n3)
+		for _, who := range []string{"STAYSA", "STAYSB", "STAYSC"} {
+			x.finds(who, n3, "removed/")
+		}
+		x.run(0, "stream erased deleted ANNA_name_ --wait 1m", "n3  gone")
+		x.run(1, "stream erased recreated BERT_name_ --wait 1m", "n3  gone")
+		x.run(1, "stream erased forgotten DORA_name_ --wait 1m", fmt.Sprint("n3  kept: removed/", forgotten.ID, "-"))
+		var left struct {
+			LeftOut client.LeftOut `json:"left_out"`
+		}
+		x.must(nil, json.Unmarshal([]byte(x.run(0, "restore forgotten -q --json "+backup)), &left))
+		if len(left.LeftOut.Unknown) == 0 {
+			t.Errorf("the restore has believed one replica of three: %+v", left)
+		}
+	})
+}
+
+// The power of all nodes goes at some point of a scrub, under load, and again when they have said
+// "gone": nothing acknowledged is lost, and nothing erased comes back.
+func TestEraseThroughPowerCuts(t *testing.T) {
+	t.Parallel()
+	disks, c := onDisks(t)
+	c.StartAll()
+	x := newEraser(t, c)
+	c.CreateStore(x.cl, "orders")
+	clients := testcluster.NewClients(c, "orders", 3, 2)
+	c.CreateStore(x.cl, "people")
+	rounds := 1
+	if e2e.Soaking {
+		rounds = 12
+	}
+	for round := range rounds {
+		who := fmt.Sprintf("ANNA%02d", round)
+		x.person("people", who)
+		x.must(x.cl.Store("people").Append(x.ctx, "stays", []api.NewEvent{{Type: "T"}}, int64(round-1)))
+		clients.Start()
+		x.must(x.cl.Store("people").EraseStream(x.ctx, who+"_name_", api.EraseRequest{}))
+		clients.WaitAcks(5 + 8*round)
+		powerCut(t, disks, c.Nodes)
+		clients.Stop()
+		c.WaitReady()
+		x.awaitGone("people", who)
+		powerCut(t, disks, c.Nodes)
+		x.findsNothing(who, c.Nodes...)
+		c.WaitReady()
+		clients.Check()
+		x.run(0, "stream list people", fmt.Sprint("version ", round))
+	}
+}
+
+func TestEraseAmongAThousandStores(t *testing.T) {
+	e2e.Soak(t)
+	x := newEraser(t, testcluster.StartOnDisk(t, 3))
+	for i := range 1000 {
+		x.CreateStore(x.cl, fmt.Sprint("s", i))
+		x.person(fmt.Sprint("s", i), "BERT")
+	}
+	x.person("s7", "ANNA")
+	x.finds("ANNA", x.Nodes[0], ".wal", "store.db")
+	began := time.Now()
+	x.run(0, "stream erase s7 ANNA_name_") // it fails after a minute
+	t.Logf("one stream: %v", time.Since(began))
+	x.findsNothing("ANNA", x.Nodes...)
+	began = time.Now()
+	for i := range 1000 {
+		x.must(x.cl.Store(fmt.Sprint("s", i)).EraseStream(x.ctx, "BERT_name_", api.EraseRequest{}))
+	}
+	for i := range 1000 {
+		testcluster.Eventually(t, "it is gone", func() error {
+			if res, err := x.cl.Store(fmt.Sprint("s", i)).Erased(x.ctx, api.ErasedRequest{}); err != nil || !res.Gone {
+				return fmt.Errorf("%+v, %v", res, err)
+			}
+			return nil
+		})
+	}
+	t.Logf("one stream in each store: %v", time.Since(began))
+	x.findsNothing("BERT", x.Nodes...)
+}
+
+// With passes every two seconds: they scrub what 0.2.0 has deleted, and 0.2.0 can read what they leave.
+func TestErasePassesOnDataOfAnEarlierRelease(t *testing.T) {
+	e2e.Soak(t)
+	old := testcluster.Released(t, testcluster.OldRelease)
+	hasty := testcluster.BinaryWith(t, testcluster.Edit{File: "stores/scrub/scrub.go", Old: "15 * time.Minute", New: "2 * time.Second"})
+	c := testcluster.New(t, 3)
+	c.Use(hasty)
+	c.StartAll()
+	x := newEraser(t, c)
+	restart := func(binary string) {
+		for _, n := range c.Nodes {
+			n.Stop()
+		}
+		c.Use(binary)
+		c.StartAll()
+	}
+	c.CreateStore(x.cl, "people")
+	x.run(0, `append people a T "ANNA_data_"`)
+	x.run(0, `append people b T "BERT_data_"`)
+	x.run(0, "stream delete people a")
+	x.awaitNothing("ANNA", c.Nodes...)
+	restart(old)
+	x.run(0, "read people b", "BERT_data_")
+	x.run(0, "stream delete people b")
+	restart(hasty)
+	x.awaitNothing("(ANNA|BERT)", c.Nodes...)
+	for _, n := range c.Nodes {
+		if strings.Contains(n.Log(), "damaged") {
+			t.Errorf("%s has met damage", n.Name)
+		}
+	}
+}
+
+func TestEraseAndRestore(t *testing.T) {
+	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
+		x, dir := newEraser(t, testcluster.Start(t, 1)), t.TempDir()
+		old, chain, full, record := dir+"/old.qbk", dir+"/chain.qbk", dir+"/full.qbk", dir+"/erased.json"
+		x.CreateStore(x.cl, "people")
+		for _, who := range []string{"ANNA", "BERT", "CARL"} {
+			x.person("people", who)
+		}
+		x.run(0, "backup people "+old)
+		x.run(0, "backup people "+chain)
+		x.run(0, `append people ANNA_name_ Moved "ANNA_data_"`)
+		x.run(0, `append people CARL_name_ Moved 1`)
+		x.run(0, "stream erase people ANNA_name_ --wait 0s")
+		x.run(0, "backup --continue "+chain)
+		x.run(0, "backup people "+full)
+		x.run(0, "restore people --check --json "+full, `"format":2`)
+		x.run(0, "stream erase people BERT_name_ --wait 0s")
+		x.must(nil, os.WriteFile(record, []byte("\ufeff"+x.run(0, "stream erased people --json")), 0o600))
+		x.run(0, "restore people --check "+old+" --erased "+record, "would leave out 2 erased streams")
+		restores := func(x *eraser, store, from, want string, unsure bool) {
+			t.Helper()
+			said := x.run(0, "restore "+store+" "+from, "The restore left out ")
+			got := regexp.MustCompile(`[A-Z]{4}`).FindAllString(x.run(0, "stream list "+store), -1)
+			if strings.Join(got, " ") != want || strings.Contains(said, "may be back") != unsure || strings.Contains(said, "ANNA") {
+				t.Errorf("%s has %v, want %s; the restore has said:\n%s", store, got, want, said)
+			}
+		}
+		restores(x, "beside", old, "CARL", false)
+		x.run(0, "stream erased people --wait 1m")
+		x.awaitGone("beside", "ANNA")
+		x.must(x.cl.DeleteStore(x.ctx, "people", api.ConfigDeleteRequest{}))
+		restores(x, "people", old, "CARL", false)
+		x.run(1, "stream erase people CARL_name_", "kept: removed/", "delete that by hand")
+
+		y := newEraser(t, testcluster.Start(t, 1))
+		restores(y, "full", full, "BERT CARL", true)
+		y.findsNothing("ANNA", y.Nodes...)
+		restores(y, "chain", chain, "BERT CARL", true)
+		restores(y, "early", chain+" --up-to 2", "BERT", true)
+		restores(y, "between", chain+" --up-to 4", "BERT CARL", true)
+		restores(y, "recorded", old+" --erased "+record, "CARL", true)
+		y.run(2, "restore bad "+old+" --erased "+old, "--erased")
+		y.awaitNothing("ANNA", y.Nodes...)
+	})
+}
+
+func TestEraseAtAReader(t *testing.T) {
+	e2e.Virtual(t, e2e.AloneInSoak, func(t *testing.T) {
+		x := newEraser(t, testcluster.Start(t, 3))
+		far := x.Add()
+		far.Start()
+		x.Change(x.cl, "add", far.Name, api.MemberRequest{Reader: new(true)})
+		x.CreateStore(x.cl, "people")
+		x.person("people", "ANNA")
+		x.run(0, "store update people --readers "+far.Name)
+		x.finds("ANNA", far, "store.db")
+		x.run(0, "stream erase people ANNA_name_ --wait 0s")
+		x.awaitGone("people", "ANNA")
+	})
+}

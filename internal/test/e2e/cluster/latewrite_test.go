@@ -1,0 +1,42 @@
+package cluster
+
+import (
+	"fmt"
+	"testing"
+
+	"github.com/nats-io/nats.go"
+
+	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/internal/test/e2e"
+	"github.com/quorate/quorate/internal/test/testcluster"
+)
+
+// TestALateWriteIsNotOvertaken: a server maps a write just before its gate opens, and delivers it
+// only after the hand-over. The client's next write goes straight to the leader, and stays behind it.
+// The client plays the server that stood still: it publishes on the subject of the mapping.
+func TestALateWriteIsNotOvertaken(t *testing.T) {
+	e2e.Virtual(t, e2e.Never, func(t *testing.T) {
+		c := testcluster.Start(t, 3)
+		s := newSleepers(t, c)
+		s.Create("orders", api.StoreOptions{})
+		var conns []*nats.Conn
+		for _, n := range c.Nodes {
+			conns = append(conns, n.Connect())
+		}
+		var all bursters
+		for round := range 12 {
+			s.Asks(c.Nodes[0], "cluster.write.transfer.orders", fmt.Sprintf(`{"to":%q}`, c.Nodes[round%3].Name))
+			if round == 0 { // that node may have led already
+				continue
+			}
+			pairs := s.bursters("orders", conns)
+			for _, b := range pairs {
+				b.publish("_QUORATE_WRITE." + b.nc.ConnectedServerName() + ".")
+				b.publish("")
+			}
+			pairs.await()
+			all = append(all, pairs...)
+		}
+		all.judge(t, s.events(c.Nodes[0], "orders"), false)
+	})
+}

@@ -1,0 +1,250 @@
+package cluster
+
+import (
+	"crypto/rand"
+	"fmt"
+	"os"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/quorate/quorate/api"
+	"github.com/quorate/quorate/client"
+	"github.com/quorate/quorate/internal/test/e2e"
+	"github.com/quorate/quorate/internal/test/testcluster"
+)
+
+// run runs a command that must succeed.
+func (s *sleepers) run(args ...string) {
+	s.T.Helper()
+	if stdout, stderr, code := s.Run(s.T, "", args...); code != 0 {
+		s.T.Fatalf("%v: exit code %d\n%s%s", args, code, stdout, stderr)
+	}
+}
+
+// snapshotMachines copies the disks of the nodes. The function that it returns puts the copies back.
+func (s *sleepers) snapshotMachines(nodes ...*testcluster.Node) (restore func()) {
+	dir := s.T.TempDir()
+	restart := func(between func(*testcluster.Node)) {
+		for _, n := range nodes {
+			n.Kill()
+		}
+		for _, n := range nodes {
+			between(n)
+		}
+		for _, n := range nodes {
+			n.Start()
+		}
+		clear(s.Conns)
+	}
+	restart(func(n *testcluster.Node) { copyDisk(s.T, n.Data, filepath.Join(dir, n.Name)) })
+	s.WaitReady()
+	return func() { restart(func(n *testcluster.Node) { copyDisk(s.T, filepath.Join(dir, n.Name), n.Data) }) }
+}
+
+func (s *sleepers) backupIsCurrent(store string, want bool) {
+	s.T.Helper()
+	testcluster.Eventually(s.T, fmt.Sprint("the backup of ", store, " is current: ", want), func() error {
+		status, err := s.Cl.BackupStatus(e2e.Patiently(s.T), store, api.ReadOptions{})
+		if err == nil && status.Current != want {
+			err = fmt.Errorf("%+v", status)
+		}
+		return err
+	})
+}
+
+func backupFiles(t *testing.T, dir, store string) []string {
+	t.Helper()
+	files, err := filepath.Glob(filepath.Join(dir, store, "2*"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return files
+}
+
+// TestBackupsOfALostHistory: all machines are restored from snapshots, and the stores get as many
+// writes as they have lost.
+func TestBackupsOfALostHistory(t *testing.T) {
+	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
+		s, dir := newSleepers(t, testcluster.Start(t, 3, e2e.SleepSoon...)), t.TempDir()
+		backUp := func(more ...string) { s.run(append([]string{"backup", "--all", dir, "--keep", "1"}, more...)...) }
+		for _, store := range []string{"events", "keys", "idle"} {
+			s.run("store", "create", store)
+			s.run("append", store, "s", "T", "0")
+		}
+		s.Asleep("events", "keys", "idle")
+		restore := s.snapshotMachines(s.Nodes...)
+		write := func(data string) {
+			s.run("append", "events", "s", "T", data)
+			s.run("snapshot", "put", "keys", "s", "0", data)
+			s.run("store", "create", "young")
+			s.run("append", "young", "s", "T", data)
+			s.Asleep("events", "keys", "young")
+		}
+		write("1")
+		backUp("--continue")
+		lost, idle := backupFiles(t, dir, "events")[0], backupFiles(t, dir, "idle")
+		lostKeys, lostYoung := backupFiles(t, dir, "keys")[0], backupFiles(t, dir, "young")[0]
+		restore()
+		s.WaitReady()
+		write("2")
+
+		s.run("restore", "events", lost, "--check", "--report")
+		s.run("restore", "keys", lostKeys, "--check", "--report")
+		s.backupIsCurrent("events", false)
+		s.backupIsCurrent("keys", false)
+
+		s.SleepThrough("a backup", func() { backUp("--continue") }, "events", "keys", "young", "idle")
+		for _, store := range []string{"events", "keys", "young"} {
+			s.run("restore", store+"-copy", filepath.Join(dir, store))
+		}
+		e2e.WantStored(t, s.Cl.Store("events-copy"), "s T 0", "s T 2")
+		e2e.WantStored(t, s.Cl.Store("young-copy"), "s T 2")
+		got, failed := e2e.Request[api.SnapshotResponse](t, s.At(s.Nodes[0]), "es.keys-copy.read.snapshot.s", `{}`)
+		if failed != nil || string(got.Snapshot.Data) != "2" {
+			t.Errorf("the restored snapshot is %+v, %v", got, failed)
+		}
+		if files := backupFiles(t, dir, "idle"); len(files) != len(idle) {
+			t.Errorf("a store that has not changed has %v", files)
+		}
+		if _, _, code := s.Run(t, "", "backup", "--continue", lost); code == 0 {
+			t.Error("a backup of the lost history is continued")
+		}
+		later := time.Now().Add(time.Hour).Format(time.RFC3339)
+		both := append([]string{"restore", "mixed", "--up-to", later}, backupFiles(t, dir, "events")...)
+		if _, _, code := s.Run(t, "", both...); code == 0 {
+			t.Error("backups of two histories are restored together")
+		}
+
+		s.run("append", "events", "s", "T", "3")
+		backUp()
+		for _, path := range []string{lost, lostYoung} {
+			if _, err := os.Stat(path); err != nil {
+				t.Errorf("the only backup of lost events: %v", err)
+			}
+		}
+		if files := backupFiles(t, dir, "events"); len(files) != 2 {
+			t.Errorf("--keep 1 leaves %v", files)
+		}
+		s.run("restore", "third", filepath.Join(dir, "events"), "--up-to", "3")
+		s.run("restore", "second", filepath.Join(dir, "events"), "--up-to", "2")
+		e2e.WantStored(t, s.Cl.Store("third"), "s T 0", "s T 2", "s T 3")
+		e2e.WantStored(t, s.Cl.Store("second"), "s T 0", "s T 2")
+	})
+}
+
+// TestAHeadGoesBackWithItsStore: one node keeps running, and has seen the history that is lost.
+func TestAHeadGoesBackWithItsStore(t *testing.T) {
+	e2e.Virtual(t, e2e.InSoak, func(t *testing.T) {
+		s, dir := newSleepers(t, testcluster.Start(t, 3)), t.TempDir()
+		s.Cl = client.New(s.Nodes[0].Connect())
+		s.run("store", "create", "far", "--nodes", "n2")
+		s.run("append", "far", "s", "T", "0")
+		restore := s.snapshotMachines(s.Nodes[1:]...)
+		for range 5 {
+			s.run("append", "far", "s", "T", "1")
+		}
+		s.run("backup", "--all", dir)
+		s.backupIsCurrent("far", true)
+		heads := newHeadsReader(t, s.Cl, "*")
+		heads.has("far=6")
+		restore()
+		s.run("append", "far", "s", "T", "2")
+		heads.comesTo("far=2")
+		s.backupIsCurrent("far", false)
+		s.run("backup", "--all", dir, "--continue")
+		s.backupIsCurrent("far", true)
+		s.run("restore", "far", dir, "--check")
+		if files := backupFiles(t, dir, "far"); len(files) != 2 {
+			t.Errorf("the backups are %v", files)
+		}
+	})
+}
+
+// TestUsageFollowsFreedSpace: somebody looks right after a delete, and the space is freed without
+// another entry.
+func TestUsageFollowsFreedSpace(t *testing.T) {
+	for name, flags := range map[string][]string{"awake": nil, "asleep": e2e.SleepSoon} {
+		t.Run(name, func(t *testing.T) {
+			e2e.Virtual(t, e2e.Never, func(t *testing.T) {
+				const size = 500_000
+				s := newSleepers(t, testcluster.Start(t, 3, flags...))
+				store := s.Create("big", api.StoreOptions{Nodes: "n2,n3"})
+				for range 6 {
+					data := make([]byte, size)
+					rand.Read(data)
+					s.Must(store.Append(e2e.Patiently(t), "a", []api.NewEvent{{Type: "T", DataBase64: data}}, client.Any))
+				}
+				s.Must(store.DeleteStream(e2e.Patiently(t), "a", api.DeleteStreamRequest{}))
+				testcluster.Eventually(t, "every node shows the freed space", func() (err error) {
+					for _, n := range s.Nodes {
+						res, failed := client.New(s.At(n)).Usage(e2e.Patiently(t), api.UsageRequest{})
+						s.Must(res, failed)
+						if u := res.Stores[0]; u.Bytes > size || u.Unsure {
+							err = fmt.Errorf("%s says %+v", n.Name, u)
+						}
+					}
+					return err
+				})
+			})
+		})
+	}
+}
+
+// withoutHistories is release 0.4.0, which notes no histories.
+const withoutHistories = "b74e3a06b19a8c6baac9b477e048efc9a10f8fce"
+
+// TestBackupsSettleAfterAnUpgrade: stores have slept since a release that notes no histories, which
+// has also written their backups.
+func TestBackupsSettleAfterAnUpgrade(t *testing.T) {
+	e2e.Soak(t)
+	old := testcluster.Released(t, withoutHistories)
+	t.Parallel()
+	c := testcluster.New(t, 3, e2e.SleepSoon...)
+	c.Use(old)
+	c.StartAll()
+	s, dir := newSleepers(t, c), t.TempDir()
+	sh := e2e.NewReaderShell(t, "NATS_URL="+c.Nodes[0].URL(), "DIR="+dir)
+	sh.Install("old", old)
+	s.Create("t", api.StoreOptions{})
+	s.run("snapshot", "put", "t", "s", "0", "1")
+	s.Asleep("t")
+	sh.Paste(`old backup --all "$DIR"`)
+	use := func(binary string, nodes ...*testcluster.Node) {
+		c.Use(binary)
+		s.RestartEach(nodes, func(*testcluster.Node) {})
+		s.Closed("t")
+	}
+	backUp := func(program string, files int) {
+		t.Helper()
+		sh.Paste(program + ` backup --all "$DIR" --continue --expect-every 1h`)
+		if got := backupFiles(t, dir, "t"); len(got) != files {
+			t.Fatalf("after a run of %s the backups are %v", program, got)
+		}
+		s.backupIsCurrent("t", true)
+	}
+	backUp("quorate", 1)
+	use(testcluster.Binary(t), c.Nodes[0])
+	backUp("quorate", 1)
+	use(testcluster.Binary(t), c.Nodes[1:]...)
+	s.SleepThrough("a backup", func() { backUp("quorate", 1) }, "t")
+	s.Closed("t")
+	use(testcluster.Binary(t), c.Nodes...)
+	heads, err := s.Cl.Across("*").Heads(e2e.Patiently(t))
+	status, failed := s.Cl.BackupStatus(e2e.Patiently(t), "t", api.ReadOptions{})
+	if err != nil || failed != nil || !heads["t"].History.Same(status.Last.History) {
+		t.Fatalf("the head is %+v, and the backup %+v; %v, %v", heads["t"], status, err, failed)
+	}
+	backUp("quorate", 1)
+	if open := c.Nodes[0].OpenStores(); len(open) > 1 {
+		t.Errorf("a backup has opened %v", open)
+	}
+
+	s.run("snapshot", "put", "t", "s", "0", "2")
+	backUp("quorate", 2)
+	use(old, c.Nodes...)
+	backUp("old", 2)
+	sh.Paste(`old snapshot put t s 0 3; old verify t; old restore t "$DIR" --check`)
+	use(testcluster.Binary(t), c.Nodes...)
+	backUp("quorate", 3)
+}
