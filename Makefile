@@ -60,25 +60,32 @@ RELEASES := f78ee51 1969993 b74e3a06
 
 .PHONY: help run build test unit race virtual e2e c-compiler e2e-programs soak soak-virtual soak-processes compat history chaos-long lint lint-systems lint-api notice vuln fmt bench bench-quick fuzz docker release release-test tools clean
 
+# A target with two colons prints its time. Make runs the rules of such a target in their order: this
+# one first, then the target's own with its prerequisites, then the one at the end of this file.
+TIMED := $(shell awk -F :: '/^[a-z0-9-]+::/ { print $$1 }' Makefile)
+
+$(TIMED)::
+	@$(eval began-$@ := $(shell date +%s))
+
 help: ## Print what there is to make.
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "  %-12s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
 run: build ## Build, start three nodes in one process, print what to try. Ctrl-C stops them.
 	@exec $(BIN) dev --log-level warn
 
-build: ## Build the one binary, static, into bin/.
+build:: ## Build the one binary, static, into bin/.
 	$(GO) build -ldflags "-X main.commit=$$(git describe --tags --long --always --dirty 2>/dev/null)" -o $(BIN) ./cmd/quorate
 
-test: c-compiler e2e-programs tools build lint unit race virtual e2e vuln ## Run everything: lint, unit and property tests, the race detector, clusters in virtual time and of processes, the examples of the documents.
+test:: c-compiler e2e-programs tools build lint unit race virtual e2e vuln ## Run everything: lint, unit and property tests, the race detector, clusters in virtual time and of processes, the examples of the documents.
 	@echo "make test: all of it passed"
 
-unit: ## Unit, property and in-process tests of all packages, for a quick look.
+unit:: ## Unit, property and in-process tests of all packages, for a quick look.
 	$(IN_MEMORY) $(SEEDED) $(GO) test -vet=off -parallel 4 -timeout 20m $(UNIT)
 	cd $(E2E) && $(GO) test -vet=off ./interop
 	cd bench && $(GO) test -vet=off ./...
 	cd release && $(GO) test -vet=off ./...
 
-race: c-compiler ## Those of them that have goroutines, with the race detector.
+race:: c-compiler ## Those of them that have goroutines, with the race detector.
 	$(IN_MEMORY) $(SEEDED) CGO_ENABLED=1 $(GO) test -vet=off -race -timeout 20m $(filter-out $(NO_RACE),$(UNIT))
 	cd $(E2E) && CGO_ENABLED=1 $(GO) test -vet=off -race ./interop
 
@@ -87,10 +94,10 @@ SIM_TEST = $(GO) run ../sim/gotest -count=1
 # go test, with one package at a time, because some tests with real processes must run alone.
 REAL_TEST = $(GO) test -count=1 -p 1
 
-virtual: ## Clusters in virtual time: cuts, kills and pauses, also at random and at chosen moments of a wake, a sleep, a transfer, a move and an erasure.
+virtual:: ## Clusters in virtual time: cuts, kills and pauses, also at random and at chosen moments of a wake, a sleep, a transfer, a move and an erasure.
 	cd $(E2E) && $(IN_MEMORY) $(SIM_TEST) -timeout 30m $(E2E_VIRTUAL)
 
-e2e: $(NATSCLI) e2e-programs history ## Clusters of real processes: kill -9, partitions, power cuts, full disks, rolling restarts; and every marked example of the documents.
+e2e:: $(NATSCLI) e2e-programs history ## Clusters of real processes: kill -9, partitions, power cuts, full disks, rolling restarts; and every marked example of the documents.
 	cd $(E2E) && $(IN_MEMORY) NATS_CLI=$(NATSCLI)/nats $(REAL_TEST) -timeout 30m $(E2E_REAL)
 
 APT_INSTALL = apt-get update -qq && DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends
@@ -106,27 +113,27 @@ e2e-programs: # Without root, or without apt-get, the tests that need them say t
 	test -e /usr/include/nats/nats.h || missing="$$missing gcc libc6-dev libnats-dev"; \
 	test -z "$$missing" || { $(APT_INSTALL) $$missing; } || echo "could not install$$missing: tests that need them are not run"
 
-soak: soak-virtual soak-processes ## All end-to-end tests, of both kinds, with those that take too long for make test: whole sweeps, 2,000 seeds, floods, chaos, more power cuts. make -j2 soak runs the two kinds side by side, in about an hour.
+soak:: soak-virtual soak-processes ## All end-to-end tests, of both kinds, with those that take too long for make test: whole sweeps, 2,000 seeds, floods, chaos, more power cuts. make -j2 soak runs the two kinds side by side, in about an hour.
 	@echo "make soak: all of it passed"
 
-soak-virtual: # A busy machine does not disturb virtual time, so these tests yield to the others.
+soak-virtual:: # A busy machine does not disturb virtual time, so these tests yield to the others.
 	cd $(E2E) && QUORATE_SOAK=1 $(IN_MEMORY) nice $(SIM_TEST) -p 1 -v -timeout 3h $(E2E_VIRTUAL)
 
-soak-processes: $(NATSCLI) e2e-programs
+soak-processes:: $(NATSCLI) e2e-programs
 	cd $(E2E) && QUORATE_SOAK=1 NATS_CLI=$(NATSCLI)/nats $(REAL_TEST) -v -timeout 90m $(E2E_REAL)
 	$(GO) test -count=1 -timeout 60m ./raftnode/wal -rapid.checks=2000
 	QUORATE_SOAK=1 $(GO) test -count=1 ./internal/backups/rewind
 
-compat: history ## Rolling restarts, and rolling upgrades from the last release and back, under traffic: many rounds, up to 1,000 stores. Some minutes.
+compat:: history ## Rolling restarts, and rolling upgrades from the last release and back, under traffic: many rounds, up to 1,000 stores. Some minutes.
 	cd $(E2E) && QUORATE_SOAK=1 QUORATE_COMPAT=1 $(REAL_TEST) -v -parallel 1 -timeout 30m -run 'TestRolling' $(E2E_REAL)
 
 history: # Earlier builds are made from the git history.
 	@for c in $(RELEASES); do git cat-file -e $$c^{commit} 2>/dev/null || echo "NOT RUN: upgrades from earlier builds, since this clone has no commit $$c; git fetch --unshallow gets it"; done
 
-chaos-long: e2e-programs ## Things happen at random (kills, partitions, power cuts, flipped bits, old, full and new disks, erasures), also to stores that sleep, and histories are judged: CHAOS_TIME=30m, and SEED=… to replay.
+chaos-long:: e2e-programs ## Things happen at random (kills, partitions, power cuts, flipped bits, old, full and new disks, erasures), also to stores that sleep, and histories are judged: CHAOS_TIME=30m, and SEED=… to replay.
 	cd $(E2E) && QUORATE_SOAK=1 QUORATE_CHAOS_TIME=$${CHAOS_TIME:-30m} QUORATE_CHAOS_SEED=$${SEED:-} $(GO) test -count=1 -v -timeout 0 -run 'TestChaos$$' ./cluster
 
-lint: $(STATICCHECK) lint-systems lint-api ## gofmt, go vet, staticcheck; whether it builds for macOS and Windows; whether the Go API of the last release still holds.
+lint:: $(STATICCHECK) lint-systems lint-api ## gofmt, go vet, staticcheck; whether it builds for macOS and Windows; whether the Go API of the last release still holds.
 	@unformatted=$$(gofmt -l $$(git ls-files '*.go')); test -z "$$unformatted" || { echo "gofmt would change:"; echo "$$unformatted"; exit 1; }
 	$(GO) vet ./...
 	$(STATICCHECK)/staticcheck ./...
@@ -136,7 +143,7 @@ lint: $(STATICCHECK) lint-systems lint-api ## gofmt, go vet, staticcheck; whethe
 
 UNOPTIMIZED := -gcflags='all=-N -l -dwarf=false'
 
-lint-systems: # The first time it compiles Go's library for each of them, which takes minutes. A node does not run on Windows, the other commands do.
+lint-systems:: # The first time it compiles Go's library for each of them, which takes minutes. A node does not run on Windows, the other commands do.
 	GOOS=darwin GOARCH=arm64 $(GO) vet $(UNOPTIMIZED) ./...
 	cd $(E2E) && GOOS=darwin GOARCH=arm64 $(GO) vet $(UNOPTIMIZED) ./...
 	GOOS=windows GOARCH=amd64 $(GO) build $(UNOPTIMIZED) ./api ./client ./cmd/quorate
@@ -146,7 +153,7 @@ PUBLIC      := api client quoratetest
 API_RELEASE := $(lastword $(RELEASES))
 OLD_API     := $(TOOLS)/api-$(API_RELEASE)
 
-lint-api: $(APIDIFF) # apidiff exits with 0 whatever it finds.
+lint-api:: $(APIDIFF) # apidiff exits with 0 whatever it finds.
 	@git cat-file -e $(API_RELEASE)^{commit} 2>/dev/null || { \
 	  echo "NOT RUN: the comparison of exported names, since this clone has no commit $(API_RELEASE); git fetch --unshallow gets it"; exit 0; }; \
 	rm -rf $(OLD_API) && mkdir $(OLD_API) && git archive $(API_RELEASE) | tar -x -C $(OLD_API) || exit 1; \
@@ -157,45 +164,45 @@ lint-api: $(APIDIFF) # apidiff exits with 0 whatever it finds.
 	  test -z "$$found" || { echo "package $$p breaks programs that compile against $(API_RELEASE):"; echo "$$found"; code=1; }; \
 	done; exit $$code
 
-notice: ## Write NOTICE anew, after a change of what the program is made of.
+notice:: ## Write NOTICE anew, after a change of what the program is made of.
 	$(GO) test -count=1 -run 'TestNotice$$' ./internal/test/repotest -write-notice
 
-vuln: $(GOVULNCHECK) ## Known vulnerabilities, when the database can be reached; it says when not.
+vuln:: $(GOVULNCHECK) ## Known vulnerabilities, when the database can be reached; it says when not.
 	@out=$$($(GOVULNCHECK)/govulncheck ./... 2>&1) && { echo "$$out" | tail -3; } || { \
 	  if grep -qE 'dial tcp|no such host|i/o timeout|connection refused|vuln.go.dev|proxyconnect|TLS handshake' <<<"$$out" && ! grep -q 'Vulnerability #' <<<"$$out"; then \
 	    echo "govulncheck: its database cannot be reached from here; vulnerabilities were NOT checked"; \
 	  else echo "$$out"; exit 1; fi; }
 
-fmt: ## Format all Go files.
+fmt:: ## Format all Go files.
 	gofmt -w $$(git ls-files '*.go')
 
 BENCH = cd bench && $(GO) build -o ../bin/bench . && exec ../bin/bench -nats-server $(NATSSERVER)/nats-server -etcd $(ETCD)/etcd
 BIG  ?= 10000000
 
-bench: build $(NATSSERVER) $(ETCD) ## Measure beside JetStream and etcd, as ratios within one run, into docs/benchmarks.md: about two hours. BIG=0 leaves out the store of ten million events.
+bench:: build $(NATSSERVER) $(ETCD) ## Measure beside JetStream and etcd, as ratios within one run, into docs/benchmarks.md: about two hours. BIG=0 leaves out the store of ten million events.
 	$(BENCH) -command "$(strip make bench BIG=$(BIG) $(if $(BENCHFLAGS),BENCHFLAGS='$(BENCHFLAGS)'))" -big $(BIG) -json ../bin/bench.json -markdown ../docs/benchmarks.md -svg ../docs $(BENCHFLAGS)
 
-bench-quick: build $(NATSSERVER) $(ETCD) ## The same for the essential rows, printed only: less than five minutes.
+bench-quick:: build $(NATSSERVER) $(ETCD) ## The same for the essential rows, printed only: less than five minutes.
 	$(BENCH) -quick $(BENCHFLAGS)
 
 # Go's fuzzing engine sometimes reports the end of -fuzztime as a failure, in place of its result.
 # It has then saved any failing input in testdata, so the saved inputs decide (go.dev/issue/75804).
-fuzz: ## Fuzz every decoder for a while each (FUZZTIME=30s).
+fuzz:: ## Fuzz every decoder for a while each (FUZZTIME=30s).
 	@for module in . $(E2E); do cd "$(CURDIR)/$$module" || exit 1; \
 	for pkg in $$($(GO) list ./...); do for f in $$($(GO) test -list '^Fuzz' $$pkg | grep ^Fuzz || true); do \
 	  echo "$$pkg $$f"; code=0; out=$$($(GO) test -run '^$$' -fuzz "^$$f$$" -fuzztime $${FUZZTIME:-30s} $$pkg 2>&1) || code=1; echo "$$out"; \
 	  test $$code = 0 || { grep -qx ' *context deadline exceeded' <<<"$$out" && $(GO) test -count=1 -run "^$$f$$" $$pkg; } || exit 1; done; done; done
 
-docker: ## Build the container image quorate:dev from scratch.
+docker:: ## Build the container image quorate:dev from scratch.
 	docker/build.sh
 
-release: ## Make archives, packages and images of this commit in dist/, as its tag or VERSION=1.2.3 says.
+release:: ## Make archives, packages and images of this commit in dist/, as its tag or VERSION=1.2.3 says.
 	@cd release && $(GO) run . -version "$${VERSION:-}"
 
-release-test: ## Make a release twice and compare; install, upgrade and remove it in containers. Some minutes.
+release-test:: ## Make a release twice and compare; install, upgrade and remove it in containers. Some minutes.
 	cd release && QUORATE_RELEASE_TEST=1 $(GO) test -count=1 -v -timeout 60m -run 'TestRelease$$' .
 
-tools: $(STATICCHECK) $(APIDIFF) $(GOVULNCHECK) $(NATSCLI) ## Build the pinned tools that the tests need.
+tools:: $(STATICCHECK) $(APIDIFF) $(GOVULNCHECK) $(NATSCLI) ## Build the pinned tools that the tests need.
 
 # go install ignores this module's toolchain line, and a tool cannot read code that is newer than the Go that built it.
 INSTALL_TOOL = GOBIN=$@ "$$($(GO) env GOROOT)/bin/go" install
@@ -218,5 +225,9 @@ $(NATSSERVER): # its version, as etcd's, is in its own go.mod
 $(ETCD):
 	cd bench/etcd && $(GO) build -o $@/etcd .
 
-clean: ## Remove what was built; data directories stay.
+clean:: ## Remove what was built; data directories stay.
 	rm -rf bin dist .tools
+
+# This must stay the last rule; see TIMED.
+$(TIMED)::
+	@s=$$(( $$(date +%s) - $(began-$@) )); printf 'make %s took %dm%02ds\n' $@ $$((s / 60)) $$((s % 60))
