@@ -54,7 +54,11 @@ func TestRollingRestart(t *testing.T) {
 		if lost, refused := tr.tries(); lost+refused > 0 {
 			t.Errorf("%d tries got no answer and %d were refused", lost, refused)
 		}
-		if slowest := tr.slowest(standstills()); compat && slowest > time.Second {
+		paused := standstills()
+		if err := checkStandstills(paused); compat && err != nil {
+			t.Error(err)
+		}
+		if slowest := tr.slowest(paused); compat && slowest > time.Second {
 			t.Errorf("a request took %v", slowest)
 		}
 	})

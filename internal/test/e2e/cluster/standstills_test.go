@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"fmt"
 	"testing"
 	"time"
 )
@@ -11,6 +12,34 @@ type standstill struct{ from, to time.Duration }
 
 // shortestStandstill is far more than a process waits for a core that the nodes keep busy.
 const shortestStandstill = 500 * time.Millisecond
+
+// mostStandstill is how much standstill one run may have in all. A slow request can hide in a
+// standstill, so a run with more proves too little.
+const mostStandstill = 5 * time.Second
+
+// checkStandstills returns an error if the standstills add up to more than mostStandstill.
+func checkStandstills(standstills []standstill) error {
+	var total time.Duration
+	for _, s := range standstills {
+		total += s.to - s.from
+	}
+	if total > mostStandstill {
+		return fmt.Errorf("the test's own process stood still for %v in all, and at most %v are forgiven: "+
+			"the times of requests cannot be judged; repeat the run on a machine that does not pause",
+			total.Round(time.Millisecond), mostStandstill)
+	}
+	return nil
+}
+
+func TestLongStandstillsAreNotForgiven(t *testing.T) {
+	half := standstill{time.Minute, time.Minute + mostStandstill/2}
+	if err := checkStandstills([]standstill{half, half}); err != nil {
+		t.Errorf("at the limit: %v", err)
+	}
+	if checkStandstills([]standstill{half, half, {0, shortestStandstill}}) == nil {
+		t.Error("standstills that add up to more than the limit are forgiven")
+	}
+}
 
 // watchStandstills counts time from began. stop returns what it has found.
 func watchStandstills(t *testing.T, began time.Time) (stop func() []standstill) {
