@@ -158,7 +158,7 @@ func (n *Node) readable(ctx context.Context, key string) (g *Group, done func())
 	if owner := n.sleeper.Load(); owner != nil && id.UnmarshalText([]byte(key)) == nil {
 		ctx, cancel := context.WithTimeout(ctx, compareWait)
 		defer cancel()
-		done = (*owner).Doze(ctx, id)
+		done = (*owner).OpenReadOnly(ctx, id)
 	}
 	return n.group(key), done
 }

@@ -204,7 +204,7 @@ func (n *Node) onCommits(from string, body []byte) error {
 		return err
 	}
 	for _, c := range list {
-		if g := n.group(c.key); g != nil && !g.Dozes() {
+		if g := n.group(c.key); g != nil && !g.IsReadOnly() {
 			g.commits.onCommit(from, c)
 		}
 	}

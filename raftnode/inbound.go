@@ -19,7 +19,7 @@ var errForeign = errors.New("no leader sends this")
 
 // arrives checks a peer's request. It may change the request, or answer it in raft's place.
 func (l *parallelLog) arrives(req any) (answer any, err error) {
-	if g := l.group; g.Dozes() {
+	if g := l.group; g.IsReadOnly() {
 		g.node.wake(g.key)
 	}
 	switch req := req.(type) {

@@ -96,7 +96,7 @@ func (e *elections) findLeaderless(now time.Time, groups []*Group) (asking []*Gr
 	peers := e.node.detector.view()
 	for _, g := range groups {
 		members := g.Members()
-		if len(members) == 0 || g.Dozes() { // it waits to be let in, or to be woken
+		if len(members) == 0 || g.IsReadOnly() { // it waits to be let in, or to be woken
 			continue
 		}
 		// The outage may have begun since the view was copied.

@@ -94,7 +94,7 @@ func (r *readIndex) run() (uint64, error) {
 // askLeader carries out one round: locally if this node serves, or else by a call to the leader. When
 // leadership moves, it asks the new leader. A sleeping group needs no leader.
 func (g *Group) askLeader(ctx context.Context) (uint64, error) {
-	if g.Dozes() {
+	if g.IsReadOnly() {
 		if g.node.StillAsleep(ctx, g.cfg.ID, g.sleep.last) {
 			return g.sleep.last.Applied, nil
 		}

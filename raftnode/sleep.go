@@ -26,14 +26,14 @@ type Sleeper interface {
 	// Wake opens the replica if it is closed, and calls Group.Wake. It does not wait for that, and reports
 	// whether the replica is awake or will be soon.
 	Wake(id wal.GroupID) bool
-	// Doze opens a closed replica read-only, and returns when that has succeeded or failed. The replica stays
+	// OpenReadOnly opens a closed replica read-only, and returns when that has succeeded or failed. The replica stays
 	// open until done is called.
-	Doze(ctx context.Context, id wal.GroupID) (done func())
+	OpenReadOnly(ctx context.Context, id wal.GroupID) (done func())
 	// Ready returns nil if the replica could be closed now and has been unused for about the given time.
 	Ready(id wal.GroupID, unused time.Duration) error
 	// Sleep closes the replica if Group.FallAsleep agrees, or if the sleep record lists it as absent and
 	// Spent is true.
-	Sleep(id wal.GroupID, note *Note)
+	Sleep(id wal.GroupID, note *SleepRecord)
 	// Spent reports whether this node refuses entries for lack of room, and so cannot catch up.
 	Spent() bool
 	// RequestSleep is called when another member wants the group to sleep once it has been unused for the
@@ -58,10 +58,10 @@ func (n *Node) SetSleeper(s Sleeper) { n.sleeper.Store(&s) }
 
 // sleep is a replica's progress in falling asleep and waking.
 type sleep struct {
-	last     *Note                // the sleep record that was valid when the replica was opened, or nil
-	readOnly atomic.Bool          // see GroupConfig.Doze
-	ready    atomic.Bool          // it has agreed to sleep, and no member has looked for a leader since
-	falling  atomic.Pointer[Note] // the sleep record that Close will write
+	last     *SleepRecord                // the sleep record that was valid when the replica was opened, or nil
+	readOnly atomic.Bool                 // see GroupConfig.ReadOnly
+	ready    atomic.Bool                 // it has agreed to sleep, and no member has looked for a leader since
+	falling  atomic.Pointer[SleepRecord] // the sleep record that Close will write
 }
 
 const (
@@ -86,10 +86,10 @@ func (n *Node) wake(key string) bool {
 // wanted returns the group that a peer asks for, and wakes it. If the group is closed, g is nil and waking
 // reports whether it is being opened.
 func (n *Node) wanted(key string) (g *Group, waking bool) {
-	if g = n.group(key); g != nil && g.Dozes() {
+	if g = n.group(key); g != nil && g.IsReadOnly() {
 		n.wake(key)
 	}
-	if g == nil || g.Dozes() || g.sleep.falling.Load() != nil {
+	if g == nil || g.IsReadOnly() || g.sleep.falling.Load() != nil {
 		return nil, n.wake(key)
 	}
 	return g, false
@@ -111,10 +111,10 @@ func (n *Node) awaitAwake(ctx context.Context, key string) (g *Group) {
 	return g
 }
 
-// Dozes reports whether the replica is open for reads only, while its group sleeps.
-func (g *Group) Dozes() bool { return g.sleep.readOnly.Load() }
+// IsReadOnly reports whether the replica is open for reads only, while its group sleeps.
+func (g *Group) IsReadOnly() bool { return g.sleep.readOnly.Load() }
 
-// Wake makes a read-only replica (see Dozes) look for a leader, which wakes the other replicas. It does not
+// Wake makes a read-only replica (see IsReadOnly) look for a leader, which wakes the other replicas. It does not
 // wait, and reports whether the replica was read-only.
 func (g *Group) Wake() bool {
 	if !g.sleep.readOnly.Swap(false) {
@@ -157,9 +157,9 @@ func (n *Node) onRequestSleep(message string) {
 // AskSleep asks the other replicas whether the group may sleep, and returns the sleep record if so. Replicas
 // on nodes that are down, or that have no room to catch up, are left out as long as a majority remains. The
 // caller fills in the record's Owner.
-func (g *Group) AskSleep(ctx context.Context, unused time.Duration) (*Note, error) {
+func (g *Group) AskSleep(ctx context.Context, unused time.Duration) (*SleepRecord, error) {
 	view, s := g.Leadership(), g.situation(nil)
-	note := &Note{Term: view.Term, Index: g.raft.LastIndex(), Since: time.Now(), Leader: s.self, Voters: s.voters}
+	note := &SleepRecord{Term: view.Term, Index: g.raft.LastIndex(), Since: time.Now(), Leader: s.self, Voters: s.voters}
 	note.Applied, _ = g.machine.Applied()
 	switch {
 	case view.Role != Serving:
@@ -197,7 +197,7 @@ func (g *Group) AskSleep(ctx context.Context, unused time.Duration) (*Note, erro
 }
 
 // callAll calls the servers concurrently. The request is: key (text) · milliseconds unused (number) · sleep record.
-func (g *Group) callAll(ctx context.Context, servers []string, method byte, note *Note, unused time.Duration) []error {
+func (g *Group) callAll(ctx context.Context, servers []string, method byte, note *SleepRecord, unused time.Duration) []error {
 	ctx, cancel := context.WithTimeout(ctx, sleepWait)
 	defer cancel()
 	body := note.append(binary.AppendUvarint(appendText(nil, g.key), uint64(unused.Milliseconds())))
@@ -244,7 +244,7 @@ func (n *Node) answerSleep(from string, method byte, body []byte) error {
 }
 
 // isAt reports whether this replica has applied exactly the entries that the sleep record names, and has no others.
-func (g *Group) isAt(note *Note) bool {
+func (g *Group) isAt(note *SleepRecord) bool {
 	applied, _ := g.machine.Applied()
 	return g.raft.CurrentTerm() == note.Term && g.raft.LastIndex() == note.Index && g.entryTerm(note.Index) == note.Term && applied == note.Applied
 }
@@ -266,8 +266,8 @@ func (g *Group) mark() {
 }
 
 // FallAsleep reports whether nothing has happened since the replica agreed to sleep. If so, the caller must
-// call Close. The group is asleep if Node.Note returns a sleep record afterwards.
-func (g *Group) FallAsleep(note *Note) bool {
+// call Close. The group is asleep if Node.SleepRecord returns a sleep record afterwards.
+func (g *Group) FallAsleep(note *SleepRecord) bool {
 	if g.election.proposed.Load() > 0 || !g.isAt(note) || !g.sleep.ready.Load() {
 		return false
 	}

@@ -17,18 +17,18 @@ type owner struct {
 	off   bool
 }
 
-func (o *owner) Ready(wal.GroupID, time.Duration) error   { return nil }
-func (o *owner) Spent() bool                              { return false }
-func (o *owner) RequestSleep(wal.GroupID, time.Duration)  {}
-func (o *owner) Doze(context.Context, wal.GroupID) func() { return func() {} }
-func (o *owner) Will(wal.GroupID) Will                    { return Willing }
+func (o *owner) Ready(wal.GroupID, time.Duration) error           { return nil }
+func (o *owner) Spent() bool                                      { return false }
+func (o *owner) RequestSleep(wal.GroupID, time.Duration)          {}
+func (o *owner) OpenReadOnly(context.Context, wal.GroupID) func() { return func() {} }
+func (o *owner) Will(wal.GroupID) Will                            { return Willing }
 
 func (o *owner) Wake(wal.GroupID) bool {
 	go o.replica(false) // ends when it is open
 	return true
 }
 
-func (o *owner) Sleep(_ wal.GroupID, note *Note) {
+func (o *owner) Sleep(_ wal.GroupID, note *SleepRecord) {
 	o.alone.Lock()
 	defer o.alone.Unlock()
 	if !o.off && o.group != nil && o.group.FallAsleep(note) {
@@ -38,18 +38,18 @@ func (o *owner) Sleep(_ wal.GroupID, note *Note) {
 }
 
 // replica opens the replica, if the node runs.
-func (o *owner) replica(doze bool) (*Group, *lines) {
+func (o *owner) replica(readOnly bool) (*Group, *lines) {
 	o.alone.Lock()
 	defer o.alone.Unlock()
 	if o.off {
 		return nil, nil
 	}
-	if o.doze = doze; o.group == nil {
+	if o.readOnly = readOnly; o.group == nil {
 		if err := o.open(); err != nil {
 			o.t.Error(err)
 		}
 	}
-	if o.group != nil && !doze {
+	if o.group != nil && !readOnly {
 		o.group.Wake()
 	}
 	return o.group, o.machine
@@ -92,7 +92,7 @@ func (o *owner) boot() {
 	o.listen()
 	o.off = false
 	o.alone.Unlock()
-	if o.own(); o.node.Note(testGroup) == nil {
+	if o.own(); o.node.SleepRecord(testGroup) == nil {
 		o.replica(false)
 	}
 }
@@ -116,7 +116,7 @@ func (o *owner) mustRead(want ...string) {
 }
 
 // hear gives the member the leader's message of a round.
-func (o *owner) hear(method byte, note *Note) {
+func (o *owner) hear(method byte, note *SleepRecord) {
 	o.node.answerSleep(note.Leader, method, note.append(append(appendText(nil, testGroup.String()), 0)))
 }
 
@@ -139,7 +139,7 @@ func newOwners(t *testing.T) (all owners) {
 }
 
 // agree returns once AskSleep has succeeded, and puts the leader first.
-func (all owners) agree(t *testing.T) (note *Note) {
+func (all owners) agree(t *testing.T) (note *SleepRecord) {
 	eventually(t, "the members agree to sleep", func() bool {
 		for i, o := range all {
 			g, _ := o.replica(false)
@@ -155,7 +155,7 @@ func (all owners) agree(t *testing.T) (note *Note) {
 }
 
 // sleep has the leader close, and so many of the members in all. The others are not told.
-func (all owners) sleep(t *testing.T, closed int) (note *Note) {
+func (all owners) sleep(t *testing.T, closed int) (note *SleepRecord) {
 	eventually(t, "the members have their notes", func() bool {
 		if note = all.agree(t); closed == 0 {
 			return true
@@ -164,7 +164,7 @@ func (all owners) sleep(t *testing.T, closed int) (note *Note) {
 			note.Absent = append(note.Absent, o.node.ServerID())
 		}
 		all[0].Sleep(testGroup, note)
-		return !slices.ContainsFunc(all[:closed], func(o *owner) bool { return o.current() != nil || o.node.Note(testGroup) == nil })
+		return !slices.ContainsFunc(all[:closed], func(o *owner) bool { return o.current() != nil || o.node.SleepRecord(testGroup) == nil })
 	})
 	return note
 }
@@ -192,16 +192,16 @@ func commitLine(g *Group, line string) error {
 func (all owners) without(i int) owners { return slices.Delete(slices.Clone(all), i, i+1) }
 
 func TestSleepWithAFaultAtEachStep(t *testing.T) {
-	type fault func(*testing.T, owners, *Note) // has the line b written, and ends
+	type fault func(*testing.T, owners, *SleepRecord) // has the line b written, and ends
 	powerCut := func(i int) fault {
-		return func(t *testing.T, all owners, _ *Note) {
+		return func(t *testing.T, all owners, _ *SleepRecord) {
 			all[i].cutPower()
 			all.without(i).take(t, "b")
 			all[i].boot()
 		}
 	}
 	parted := func(i int) fault {
-		return func(t *testing.T, all owners, _ *Note) {
+		return func(t *testing.T, all owners, _ *SleepRecord) {
 			all[i].cluster.isolate(all[i].member, true)
 			all.without(i).take(t, "b")
 			all[i].reads(20*time.Millisecond, "a", "b")
@@ -211,7 +211,7 @@ func TestSleepWithAFaultAtEachStep(t *testing.T) {
 	for name, fault := range map[string]fault{
 		"power cut of the leader": powerCut(0), "power cut of a follower": powerCut(1),
 		"leader parted": parted(0), "follower parted": parted(1),
-		"power cut of all": func(t *testing.T, all owners, _ *Note) {
+		"power cut of all": func(t *testing.T, all owners, _ *SleepRecord) {
 			var wg sync.WaitGroup
 			for _, o := range all {
 				wg.Go(o.cutPower)
@@ -222,8 +222,8 @@ func TestSleepWithAFaultAtEachStep(t *testing.T) {
 			}
 			all.take(t, "b")
 		},
-		"messages handled late": func(t *testing.T, all owners, note *Note) {
-			late, closed := all[2], all[0].node.Note(testGroup) != nil
+		"messages handled late": func(t *testing.T, all owners, note *SleepRecord) {
+			late, closed := all[2], all[0].node.SleepRecord(testGroup) != nil
 			late.cluster.isolate(late.member, true)
 			all[:2].take(t, "b")
 			if late.hear(methodReady, note); closed {
@@ -261,9 +261,9 @@ func TestSleepWithAFaultAtEachStep(t *testing.T) {
 func TestSleepGoesOnDuringReads(t *testing.T) {
 	sideBySide(t)
 	all := newOwners(t)
-	eventually(t, "all have read, and doze", func() bool { // a late message may wake them
+	eventually(t, "all have read, and readOnly", func() bool { // a late message may wake them
 		all.sleep(t, 3)
-		return !slices.ContainsFunc(all, func(o *owner) bool { return !o.reads(patience, "a") || !o.current().Dozes() })
+		return !slices.ContainsFunc(all, func(o *owner) bool { return !o.reads(patience, "a") || !o.current().IsReadOnly() })
 	})
 }
 
@@ -287,7 +287,7 @@ func TestSleepWithAnOldNoteGivesNoStaleRead(t *testing.T) {
 func TestSleepLeavesNoNoteAfterALateEntry(t *testing.T) {
 	sideBySide(t)
 	all := newOwners(t)
-	var note *Note
+	var note *SleepRecord
 	eventually(t, "the leader is about to close", func() bool {
 		note = all.agree(t)
 		return all[0].current().FallAsleep(note)
@@ -298,7 +298,7 @@ func TestSleepLeavesNoNoteAfterALateEntry(t *testing.T) {
 		t.Error("it would still fall asleep")
 	}
 	g.Close()
-	if got := leader.node.Note(testGroup); got != nil {
+	if got := leader.node.SleepRecord(testGroup); got != nil {
 		t.Errorf("it has the note %+v", got)
 	}
 	leader.cutPower()

@@ -10,10 +10,10 @@ import (
 	"github.com/quorate/quorate/raftnode/wal"
 )
 
-// Note is the sleep record that a replica stores with its votes when its group falls asleep. It states that
+// SleepRecord is the sleep record that a replica stores with its votes when its group falls asleep. It states that
 // the leader of Term has closed with its whole log committed. Nothing can be written until there is a later
 // term, so the record is valid as long as the replica knows of none.
-type Note struct {
+type SleepRecord struct {
 	Term    uint64
 	Index   uint64 // of the last entry
 	Applied uint64 // the Machine's applied index once it has all entries
@@ -30,7 +30,7 @@ var sleepRecordKey = []byte("Asleep")
 //
 //	term · index · applied · since, in Unix seconds (numbers) · leader (text) ·
 //	voters · absent (each a count, then that many texts) · the owner's part (text)
-func (n *Note) append(b []byte) []byte {
+func (n *SleepRecord) append(b []byte) []byte {
 	for _, v := range []uint64{n.Term, n.Index, n.Applied, uint64(n.Since.Unix())} {
 		b = binary.AppendUvarint(b, v)
 	}
@@ -44,7 +44,7 @@ func (n *Note) append(b []byte) []byte {
 	return appendText(b, string(n.Owner))
 }
 
-func decodeSleepRecord(d *wire.Decoder) *Note {
+func decodeSleepRecord(d *wire.Decoder) *SleepRecord {
 	texts := func() []string {
 		list := make([]string, d.Count(1))
 		for i := range list {
@@ -52,14 +52,14 @@ func decodeSleepRecord(d *wire.Decoder) *Note {
 		}
 		return list
 	}
-	return &Note{
+	return &SleepRecord{
 		Term: d.Uvarint(), Index: d.Uvarint(), Applied: d.Uvarint(), Since: time.Unix(int64(d.Uvarint()), 0),
 		Leader: d.Text(), Voters: texts(), Absent: texts(), Owner: []byte(d.Text()),
 	}
 }
 
-// Note returns the group's sleep record, or nil if it has no valid one. The group need not be open.
-func (n *Node) Note(id wal.GroupID) *Note {
+// SleepRecord returns the group's sleep record, or nil if it has no valid one. The group need not be open.
+func (n *Node) SleepRecord(id wal.GroupID) *SleepRecord {
 	raw, err := n.log.Value(id, sleepRecordKey)
 	d := newDecoder(raw)
 	note := decodeSleepRecord(&d)
@@ -73,16 +73,16 @@ func (n *Node) Note(id wal.GroupID) *Note {
 	return note
 }
 
-// ForgetNote deletes the sleep record of a closed group.
-func (n *Node) ForgetNote(id wal.GroupID) error { return n.replaceSleepRecord(id, []byte{0}) }
+// ForgetSleepRecord deletes the sleep record of a closed group.
+func (n *Node) ForgetSleepRecord(id wal.GroupID) error { return n.replaceSleepRecord(id, []byte{0}) }
 
-// AmendNote replaces the sleep record of a closed group with note, which must differ only in Owner.
-func (n *Node) AmendNote(id wal.GroupID, note *Note) error {
+// AmendSleepRecord replaces the sleep record of a closed group with note, which must differ only in Owner.
+func (n *Node) AmendSleepRecord(id wal.GroupID, note *SleepRecord) error {
 	return n.replaceSleepRecord(id, note.append(nil))
 }
 
 func (n *Node) replaceSleepRecord(id wal.GroupID, raw []byte) error {
-	if n.Note(id) == nil {
+	if n.SleepRecord(id) == nil {
 		return nil
 	}
 	store, err := n.log.Open(id)
@@ -94,6 +94,6 @@ func (n *Node) replaceSleepRecord(id wal.GroupID, raw []byte) error {
 
 // StillAsleep reports whether the sleep record's entry was the group's last committed entry at some time
 // after the call began. It does not wake sleeping replicas.
-func (n *Node) StillAsleep(ctx context.Context, id wal.GroupID, note *Note) bool {
+func (n *Node) StillAsleep(ctx context.Context, id wal.GroupID, note *SleepRecord) bool {
 	return n.terms.confirm(ctx, id.String(), note.Term, note.Voters) == nil
 }

@@ -135,7 +135,7 @@ func (n *Node) termOf(key string) uint64 {
 	}
 	var id wal.GroupID
 	if id.UnmarshalText([]byte(key)) == nil {
-		if note := n.Note(id); note != nil {
+		if note := n.SleepRecord(id); note != nil {
 			return note.Term
 		}
 	}

@@ -109,7 +109,7 @@ func (d *debts) suspects() (stores []string) {
 // confirm returns the store's debt, which may be none, and whether a majority vouches for that.
 func (d *debts) confirm(ctx context.Context, store string) (_ Debt, sure bool) {
 	if n := d.m.notes.noteOf(store); n != nil {
-		return debtOf(store, n.Backlogs), d.m.cfg.Node.StillAsleep(ctx, n.spec.Group(), n.Note)
+		return debtOf(store, n.Backlogs), d.m.cfg.Node.StillAsleep(ctx, n.spec.Group(), n.SleepRecord)
 	}
 	s, open := d.m.Get(store)
 	if !open || s.Asleep() || s.Catchup(ctx, api.ReadOptions{}) != nil {

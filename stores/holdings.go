@@ -119,7 +119,7 @@ func (ns notes) unexpectedAsleep(spec replica.Spec, n *note) string {
 	var voters []string
 	if n != nil {
 		voters = n.Voters
-	} else if moved := ns.cfg.Node.Note(spec.Group()); moved != nil {
+	} else if moved := ns.cfg.Node.SleepRecord(spec.Group()); moved != nil {
 		voters = moved.Voters
 	} else if ns.cfg.Peers != nil { // a recovery voids the note, and leaves out the disks that are lost
 		left := ns.cfg.Peers()

@@ -16,7 +16,7 @@ import (
 )
 
 // summary is what a node knows of a sleeping store without opening it. It is the owner's part of the
-// raftnode.Note. Times are Unix microseconds, and 0 is never.
+// raftnode.SleepRecord. Times are Unix microseconds, and 0 is never.
 type summary struct {
 	Places    uint64             `json:"places"` // see Spec.places
 	Position  uint64             `json:"position,omitempty"`
@@ -43,7 +43,7 @@ type drained struct {
 
 // note is all that is written down of a store that sleeps.
 type note struct {
-	*raftnode.Note
+	*raftnode.SleepRecord
 	*summary
 	spec replica.Spec
 }
@@ -124,7 +124,7 @@ type notes struct {
 
 // readNote returns nil unless the replica has a note that counts, and the store's places are the same.
 func (ns notes) readNote(spec replica.Spec) *note {
-	n := ns.cfg.Node.Note(spec.Group())
+	n := ns.cfg.Node.SleepRecord(spec.Group())
 	if n == nil {
 		return nil
 	}
@@ -137,14 +137,14 @@ func (ns notes) readNote(spec replica.Spec) *note {
 
 // completed returns the note of a dozing replica with the history that it lacks, or nil if there is
 // nothing to add. Data of 0.4.0: otherwise each backup would open the store until it is written to.
-func (ns notes) completed(s *Store) *raftnode.Note {
+func (ns notes) completed(s *Store) *raftnode.SleepRecord {
 	n := ns.readNote(s.Placed())
 	if n == nil || n.History != "" || n.Applied != s.Applied() {
 		return nil
 	}
 	s.glance(n.summary)
 	n.Owner = n.encode()
-	return n.Note
+	return n.SleepRecord
 }
 
 // noteOf returns nil unless the store sleeps, as far as this node knows.

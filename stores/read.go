@@ -110,7 +110,7 @@ func (ns notes) readAtEnd(ctx, wait context.Context, name string, r *api.ReadAll
 	if _, err := replica.CheckPage(r.Limit, r.WaitMS, false); err != nil || r.Query != nil && r.Query.Check("query") != nil {
 		return nil
 	}
-	fresh := r.Consistency == api.Local || (r.Consistency == "" || r.Consistency == api.Linearizable) && ns.cfg.Node.StillAsleep(ctx, n.spec.Group(), n.Note)
+	fresh := r.Consistency == api.Local || (r.Consistency == "" || r.Consistency == api.Linearizable) && ns.cfg.Node.StillAsleep(ctx, n.spec.Group(), n.SleepRecord)
 	waits := r.Erasures == nil || *r.Erasures >= n.Erasures
 	if !fresh || waits && ns.awaitWake(wait, name, n.Applied) == nil {
 		return nil
@@ -133,7 +133,7 @@ func (m *Manager) FetchAtEnd(ctx, wait context.Context, name, subscription strin
 		return nil
 	}
 	sub, ok := n.Drained[subscription]
-	if !ok || !m.cfg.Node.StillAsleep(ctx, n.spec.Group(), n.Note) {
+	if !ok || !m.cfg.Node.StillAsleep(ctx, n.spec.Group(), n.SleepRecord) {
 		return nil
 	}
 	due := wait

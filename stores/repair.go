@@ -63,7 +63,7 @@ func (r repairer) repair(ctx context.Context, t task) {
 	if spec.Name == api.ConfigStore && m.cfg.Peers != nil { // it has no record, and is on every node
 		spec.Wanted = m.cfg.Peers()
 	}
-	if err := m.cfg.Node.ForgetNote(id); err != nil { // so that each start meets the damage
+	if err := m.cfg.Node.ForgetSleepRecord(id); err != nil { // so that each start meets the damage
 		m.cfg.Logger.Debug("the note of a damaged replica stays", "store", spec.Name, "error", err)
 	}
 	why := r.irreparable(spec)

@@ -218,10 +218,10 @@ func (z sleeper) close(s *Store, leftOut bool, may func() bool) bool {
 	completed := m.notes.completed(s)
 	err := s.close(true)
 	if err == nil && completed != nil {
-		err = m.cfg.Node.AmendNote(s.Spec().Group(), completed)
+		err = m.cfg.Node.AmendSleepRecord(s.Spec().Group(), completed)
 	}
 	if err != nil || s.Damage() != nil { // it is opened again, which shows what is wrong
-		err = errors.Join(err, m.cfg.Node.ForgetNote(s.Spec().Group()))
+		err = errors.Join(err, m.cfg.Node.ForgetSleepRecord(s.Spec().Group()))
 	}
 	if err != nil {
 		s.Log.Error("a replica that falls asleep is not closed cleanly", "error", err)
@@ -254,7 +254,7 @@ func (z sleeper) Wake(id wal.GroupID) bool {
 	return sl != nil && z.m.wakeAsync(sl)
 }
 
-func (z sleeper) Doze(ctx context.Context, id wal.GroupID) (done func()) {
+func (z sleeper) OpenReadOnly(ctx context.Context, id wal.GroupID) (done func()) {
 	z.m.mu.Lock()
 	defer z.m.mu.Unlock()
 	if sl := z.m.groupLocked(id); sl != nil {
@@ -274,7 +274,7 @@ func (z sleeper) Ready(id wal.GroupID, unused time.Duration) error {
 	return z.ready(s, unused/2)
 }
 
-func (z sleeper) Sleep(id wal.GroupID, note *raftnode.Note) {
+func (z sleeper) Sleep(id wal.GroupID, note *raftnode.SleepRecord) {
 	sl, s := z.find(id)
 	sum, err := decodeSummary(note.Owner)
 	if s == nil || err != nil {

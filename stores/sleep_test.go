@@ -463,12 +463,12 @@ func TestSleepKeepsLagInSight(t *testing.T) {
 
 func TestATallyNamesTheWorstSleepers(t *testing.T) {
 	all, worst := newTally(), new(slot)
-	all.add(worst, &note{Note: new(raftnode.Note), summary: &summary{Backlogs: []delivery.Backlog{{Parked: 1}}}})
+	all.add(worst, &note{SleepRecord: new(raftnode.SleepRecord), summary: &summary{Backlogs: []delivery.Backlog{{Parked: 1}}}})
 	owing, failing := new(slot), new(slot)
-	all.add(owing, &note{Note: new(raftnode.Note), summary: &summary{Backlogs: []delivery.Backlog{{OwedSince: 1}}}})
-	all.add(failing, &note{Note: new(raftnode.Note), summary: &summary{Backlogs: []delivery.Backlog{{Failing: 1}}}})
+	all.add(owing, &note{Note: new(raftnode.SleepRecord), summary: &summary{Backlogs: []delivery.Backlog{{OwedSince: 1}}}})
+	all.add(failing, &note{Note: new(raftnode.SleepRecord), summary: &summary{Backlogs: []delivery.Backlog{{Failing: 1}}}})
 	for range 5 * maxSleepers {
-		all.add(new(slot), &note{Note: new(raftnode.Note), summary: &summary{Backlogs: []delivery.Backlog{{Lag: 2}}}})
+		all.add(new(slot), &note{Note: new(raftnode.SleepRecord), summary: &summary{Backlogs: []delivery.Backlog{{Lag: 2}}}})
 	}
 	if all.named[worst].Parked != 1 || all.named[owing].Backlogs == nil || all.named[failing].Failing != 1 || len(all.named) >= 2*maxSleepers {
 		t.Errorf("%d are named, among them %+v", len(all.named), all.named[worst])
@@ -480,7 +480,7 @@ func TestSleepersAreOwedToANodeUntilTheyWake(t *testing.T) {
 	c.sleep()
 	m, self := c.nodes[0], c.specs[0].Members[0]
 	holdBack(m, backlog)
-	m.notes.setAlarms(m.slots["orders"], c.specs[0], &note{Note: &raftnode.Note{Absent: []string{self, "n2~down"}}, summary: new(summary)})
+	m.notes.setAlarms(m.slots["orders"], c.specs[0], &note{Note: &raftnode.SleepRecord{Absent: []string{self, "n2~down"}}, summary: new(summary)})
 	m.notes.ringAlarms()
 	storetest.Want(t, "owed", fmt.Sprint(m.Owed()), "map[n1:[orders]]")
 	c.write("orders", "second")

@@ -46,11 +46,11 @@ func openStore(m *Manager, sl *slot, spec replica.Spec, doze bool) (*Store, erro
 	}
 	s.silent.Store(exists(filepath.Join(dir, joinFile)))
 	c := replica.Config{
-		Spec: spec, Dir: dir, Join: s.silent.Load(), Doze: doze && s.woke,
+		Spec: spec, Dir: dir, Join: s.silent.Load(), ReadOnly: doze && s.woke,
 		Finding: m.findings.of(spec.Group()), OnFinding: func(f replica.Finding) { m.findings.set(spec.Group(), f) },
 		OnLeadership: func(l raftnode.Leadership) {
 			s.Leads(l)
-			if cfg.OnLeadership != nil && !s.silent.Load() && !s.Group.Dozes() {
+			if cfg.OnLeadership != nil && !s.silent.Load() && !s.Group.IsReadOnly() {
 				cfg.OnLeadership(s, l)
 			}
 		},

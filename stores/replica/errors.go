@@ -65,7 +65,7 @@ func (s *core) APIError(err error) *api.Error {
 	return api.ErrInternal.With("store %s: %v", s.Name(), err)
 }
 
-// LeaderError is apiError for what a consumer of a subscription is told. It cannot be answered
+// LeaderError is APIError for what a consumer of a subscription is told. It cannot be answered
 // elsewhere: only the leader delivers.
 func (s *core) LeaderError(err error) *api.Error {
 	e := s.APIError(err)

@@ -85,4 +85,4 @@ func (l *lifetime) Slept() bool { return l.closeReason() == Sleeping }
 func (l *lifetime) Closed() <-chan struct{} { return l.done }
 
 // Asleep reports whether the store sleeps: this replica is open for reads only, or was closed.
-func (s *core) Asleep() bool { return s.Group.Dozes() || s.Slept() }
+func (s *core) Asleep() bool { return s.Group.IsReadOnly() || s.Slept() }

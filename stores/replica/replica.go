@@ -50,10 +50,10 @@ func NewHost(node *raftnode.Node, measure func() (free, total uint64), reserve i
 
 // Config says which replica to open, and how it reaches its owner.
 type Config struct {
-	Spec Spec
-	Dir  string // the replica's folder, which exists
-	Join bool   // it gets its state from other nodes, and never writes the store's first members
-	Doze bool   // it opens for reads only, if its store sleeps
+	Spec     Spec
+	Dir      string // the replica's folder, which exists
+	Join     bool   // it gets its state from other nodes, and never writes the store's first members
+	ReadOnly bool   // it opens for reads only, if its store sleeps
 
 	// Finding is the last value that OnFinding received. OnFinding may be nil.
 	Finding   Finding
@@ -175,7 +175,7 @@ func (s *Replica) Open() error {
 	isConfig := s.Name() == api.ConfigStore
 	var err error
 	s.Group, err = s.host.Node.OpenGroup(raftnode.GroupConfig{
-		ID: s.spec.Group(), Name: s.Name(), Dir: s.cfg.Dir, Machine: s.Machine, Bootstrap: s.spec.Members, Join: s.cfg.Join, Doze: s.cfg.Doze,
+		ID: s.spec.Group(), Name: s.Name(), Dir: s.cfg.Dir, Machine: s.Machine, Bootstrap: s.spec.Members, Join: s.cfg.Join, ReadOnly: s.cfg.ReadOnly,
 		Quiesce: s.batcher.pause, OnDoubt: s.Doubt, OnSuspect: s.Examine, Verifier: Verifier(s.spec, s.Machine),
 		Prompt: isConfig, // the node's readiness depends on this store having a leader
 		OnLeadership: func(l raftnode.Leadership) {
