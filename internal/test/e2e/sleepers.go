@@ -170,6 +170,17 @@ func (s *Sleepers) RestartEach(nodes []*testcluster.Node, between func(*testclus
 	}
 }
 
+// UpgradeAtOnce stops all nodes, and starts them with the present build. That may skip a release.
+func (s *Sleepers) UpgradeAtOnce() {
+	s.T.Helper()
+	for _, n := range s.Nodes {
+		n.Stop()
+	}
+	s.Use(testcluster.Binary(s.T))
+	s.StartAll()
+	s.Cl = s.Client()
+}
+
 // Prints runs a command, and wants the exit code and the texts. A run of spaces counts as one.
 func (s *Sleepers) Prints(args string, code int, texts ...string) {
 	s.T.Helper()

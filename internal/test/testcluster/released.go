@@ -16,9 +16,9 @@ import (
 const (
 	// LastRelease is 0.4.0. Its nodes work beside those of the present build.
 	LastRelease = "b74e3a06b19a8c6baac9b477e048efc9a10f8fce"
-	// Release030 is 0.3.0, for the tests of code that is marked "Compat 0.3.0".
+	// Release030 is 0.3.0. Its clients and its data work with the present build, and its nodes do not.
 	Release030 = "1969993e01ab7d23a5e4a8b33cb6bbdd5d3fb680"
-	// OldRelease is 0.2.0. Its clients and its data work with the present build, and its nodes do not.
+	// OldRelease is 0.2.0, of which the same holds.
 	OldRelease = "f78ee51b7adc9ea11a9dfb60c7ee9d7d8eeb6a04"
 )
 

@@ -97,6 +97,7 @@ func TestEveryVerbOverHTTP(t *testing.T) {
 			{"config.write.backup.orders", `{"every_ms":60000}`},
 			{"config.write.user_put.u", `{}`},
 			{"cluster.write.balance", `{"plan":true}`},
+			{"cluster.write.finish_upgrade", `{"plan":true}`},
 			{"cluster.write.verify.orders", `{}`},
 			{"cluster.write.drain.n2", `{"plan":true}`},
 		} {

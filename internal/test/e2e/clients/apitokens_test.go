@@ -148,9 +148,9 @@ func TestStreamsEndWithTheirTokens(t *testing.T) {
 	})
 }
 
-// TestSignersThroughAnUpgrade: a signer needs all nodes, and a leader of 0.3.0 keeps it.
+// TestSignersThroughAnUpgrade: signers work while an upgrade is unfinished, whichever release leads.
 func TestSignersThroughAnUpgrade(t *testing.T) {
-	old := testcluster.Released(t, testcluster.Release030)
+	old := testcluster.Released(t, testcluster.LastRelease)
 	t.Parallel()
 	c, must, signer := testcluster.New(t, 3), e2e.Succeeds(t), newTeamSigner()
 	all := c.Nodes
@@ -170,15 +170,7 @@ func TestSignersThroughAnUpgrade(t *testing.T) {
 	follower.Has("1-1 A")
 	must(s.Cl.Transfer(e2e.Patiently(t), api.ConfigStore, "n1"))
 	put := api.UserPutRequest{Signer: signerOf(signer), Grants: []api.Grant{e2e.GrantOf(api.Reader, "orders")}}
-	if _, err := s.Cl.PutUser(e2e.Patiently(t), "web", put); !errors.Is(err, api.ErrFeature) || !strings.Contains(err.Error(), "n3") {
-		t.Fatalf("beside an old node: %v", err)
-	}
-	c.Use(testcluster.Binary(t))
-	s.RestartEach(all[2:], func(*testcluster.Node) {})
 	must(s.Cl.PutUser(e2e.Patiently(t), "web", put))
-
-	c.Use(old)
-	s.RestartEach(all[2:], func(*testcluster.Node) {})
 	must(s.Cl.Transfer(e2e.Patiently(t), api.ConfigStore, "n3"))
 	must(s.Cl.PutUser(e2e.Patiently(t), "web", api.UserPutRequest{Grants: []api.Grant{e2e.GrantOf(api.Writer, "orders")}}))
 	at.As(signer.token(api.Writer, "orders", time.Hour)).Appends("orders", "a", "B")

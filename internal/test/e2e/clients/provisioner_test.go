@@ -200,10 +200,10 @@ func TestUsersBeyondOneMessage(t *testing.T) {
 	})
 }
 
-// TestProvisionerThroughAnUpgrade: the role is granted only when all nodes know it, and a node that
-// goes back to 0.3.0 still serves, and lets a provisioner do no more than it may.
+// TestProvisionerThroughAnUpgrade: the role works while an upgrade is unfinished. A node that
+// goes back still serves, and lets a provisioner do no more than it may.
 func TestProvisionerThroughAnUpgrade(t *testing.T) {
-	old := testcluster.Released(t, testcluster.Release030)
+	old := testcluster.Released(t, testcluster.LastRelease)
 	t.Parallel()
 	c, must := testcluster.New(t, 3), e2e.Answered(t)
 	c.Use(old)
@@ -219,14 +219,8 @@ func TestProvisionerThroughAnUpgrade(t *testing.T) {
 	c.Use(testcluster.Binary(t))
 	s.RestartEach(c.Nodes[:2], func(*testcluster.Node) {})
 	must(s.Cl.Transfer(e2e.Patiently(t), api.ConfigStore, c.Nodes[0].Name))
-	if _, err := s.Cl.PutUser(e2e.Patiently(t), "signup", put); !errors.Is(err, api.ErrFeature) || !strings.Contains(err.Error(), c.Nodes[2].Name) {
-		t.Fatalf("beside an old node: %v", err)
-	}
+	must(s.Cl.PutUser(e2e.Patiently(t), "signup", put))
 	s.RestartEach(c.Nodes[2:], func(*testcluster.Node) {})
-	testcluster.Eventually(t, "the role is granted", func() error {
-		_, err := s.Cl.PutUser(e2e.Patiently(t), "signup", put)
-		return err
-	})
 	must(client.New(c.Nodes[0].Connect(who.Login())).ChangeStoresOnce(e2e.Patiently(t),
 		e2e.PutsOf("r", "tenant-a", "tenant-b")))
 

@@ -135,8 +135,7 @@ func TestUsageOfUsers(t *testing.T) {
 	})
 }
 
-// TestUsageThroughAnUpgrade: while a node runs 0.3.0, the command says so at once, and
-// the console lists names.
+// TestUsageThroughAnUpgrade: the usage of a store of 0.3.0 is known.
 func TestUsageThroughAnUpgrade(t *testing.T) {
 	old := testcluster.Released(t, testcluster.Release030)
 	t.Parallel()
@@ -145,15 +144,6 @@ func TestUsageThroughAnUpgrade(t *testing.T) {
 	c.StartAll()
 	s := e2e.NewSleepers(t, c)
 	s.Create("shop", api.StoreOptions{Description: "tea"})
-	c.Use(testcluster.Binary(t))
-	s.RestartEach(c.Nodes[:1], func(*testcluster.Node) {})
-	for _, n := range c.Nodes[:2] {
-		if _, err := client.New(n.Connect()).Usage(e2e.Patiently(t), api.UsageRequest{}); !errors.Is(err, api.ErrFeature) || !strings.Contains(err.Error(), "upgrade") {
-			t.Errorf("%s answers %v", n.Name, err)
-		}
-	}
-	s.Prints("store list --usage", 1, "feature_unavailable", "upgrade")
-	e2e.NewVisitor(t, c.Nodes[0]).Sees("", "once all nodes are upgraded", "shop tea", "!no store is in trouble")
-	s.RestartEach(c.Nodes[1:], func(*testcluster.Node) {})
+	s.UpgradeAtOnce()
 	s.Prints("store list --usage", 0, "shop 1 ")
 }

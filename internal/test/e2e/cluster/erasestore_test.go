@@ -223,7 +223,7 @@ func TestEraseAStoreThroughPowerCuts(t *testing.T) {
 	}
 }
 
-// 0.3.0 has deleted the stores. Its nodes delay an erasure, and can read its record.
+// 0.3.0 has deleted the stores. A node that returns with that release delays their erasure.
 func TestEraseAStoreThroughAnUpgrade(t *testing.T) {
 	old, present := testcluster.Released(t, testcluster.Release030), testcluster.Binary(t)
 	t.Parallel()
@@ -239,23 +239,8 @@ func TestEraseAStoreThroughAnUpgrade(t *testing.T) {
 	x.emptyRemoved(c.Nodes[0])
 	x.finds("GONEANNA", c.Nodes[0], ".wal")
 
-	c.Use(present)
-	s.RestartEach(c.Nodes[:2], func(*testcluster.Node) {})
-	x.cl = client.New(c.Nodes[0].Connect())
-	x.must(x.cl.Transfer(x.ctx, api.ConfigStore, "n1"))
-	testcluster.Eventually(t, "n1 has heard that n2 is upgraded", func() error {
-		info, err := x.cl.ClusterInfo(x.ctx)
-		if err == nil && (info.Node != "n1" || info.Nodes[1].Version != api.Version) {
-			err = fmt.Errorf("%s knows %+v", info.Node, info.Nodes[1])
-		}
-		return err
-	})
-	if _, err := x.cl.EraseStore(x.ctx, "deleted", api.StoreEraseRequest{}); !errors.Is(err, api.ErrFeature) || !strings.Contains(err.Error(), "n3") {
-		t.Fatalf("beside a node of 0.3.0: %v", err)
-	}
-
-	// The others do not know what n3 runs, and it returns with 0.3.0.
 	c.KillAll()
+	c.Use(present)
 	c.Nodes[0].Start()
 	c.Nodes[1].Start()
 	x.cl = client.New(c.Nodes[0].Connect(nats.RetryOnFailedConnect(true)))
@@ -265,16 +250,10 @@ func TestEraseAStoreThroughAnUpgrade(t *testing.T) {
 	}
 	c.Use(old)
 	n3.Start()
-	c.WaitReady()
-	if list, err := client.New(n3.Connect()).Stores(x.ctx); err != nil || len(list) != 1 || list[0].Incarnation != 2 {
-		t.Fatalf("0.3.0 lists %+v, %v", list, err)
+	s.awaitRefusal(x.cl, "n3")
+	if res, err := x.cl.StoreErased(x.ctx, "deleted", api.StoreErasedRequest{}); err != nil || res.Gone || res.Nodes[2].State != api.ErasureDown {
+		t.Fatalf("beside a node of 0.3.0: %+v, %v", res, err)
 	}
-	testcluster.Eventually(t, "n3 is to be upgraded", func() error {
-		if res, err := x.cl.StoreErased(x.ctx, "deleted", api.StoreErasedRequest{}); err != nil || res.Gone || !strings.Contains(res.Nodes[2].Reason, "upgrade it") {
-			return fmt.Errorf("%+v, %v", res, err)
-		}
-		return nil
-	})
 	c.Use(present)
 	s.RestartEach(c.Nodes[2:], func(*testcluster.Node) {})
 	x.awaitStoreGone("again", "GONE[A-Z]+")

@@ -233,8 +233,7 @@ func TestHeadsThroughAHub(t *testing.T) {
 	})
 }
 
-// TestHeadsThroughAnUpgrade: there are none beside a node of 0.3.0, and then also those of
-// stores that fell asleep under it.
+// TestHeadsThroughAnUpgrade: stores that fell asleep under 0.3.0 have heads too.
 func TestHeadsThroughAnUpgrade(t *testing.T) {
 	old := testcluster.Released(t, testcluster.Release030)
 	t.Parallel()
@@ -244,16 +243,7 @@ func TestHeadsThroughAnUpgrade(t *testing.T) {
 	s := newSleepers(t, c)
 	s.Must(s.Create("t-0", api.StoreOptions{}).Subscription("mail").Create(e2e.Patiently(t), api.SubscriptionConfig{}))
 	s.Asleep("t-0")
-	c.Use(testcluster.Binary(t))
-	s.RestartEach(c.Nodes[:2], func(*testcluster.Node) {})
-	for _, n := range c.Nodes[1:] {
-		if _, err := client.New(n.Connect()).Heads(e2e.Patiently(t), api.HeadsRequest{}); !errors.Is(err, api.ErrFeature) {
-			t.Errorf("at %s: %v", n.Name, err)
-		}
-	}
-	sh := e2e.NewReaderShell(t, "NATS_URL="+c.Nodes[2].URL())
-	sh.PasteSaying("quorate backup --all b; quorate backup --all b --continue --expect-every 1h", "part-0001")
-	s.RestartEach(c.Nodes[2:], func(*testcluster.Node) {})
+	s.UpgradeAtOnce()
 	page, err := s.Cl.Heads(e2e.Patiently(t), api.HeadsRequest{Subscription: "mail"})
 	if err != nil || len(page.Heads) != 1 || page.Heads[0].Position != 1 || page.Heads[0].Backlog == nil || !page.Heads[0].Backlog.Pending {
 		t.Errorf("%+v, %v", page, err)

@@ -154,11 +154,11 @@ func TestRollingUpgradeOfFifteenNodes(t *testing.T) {
 	})
 }
 
-// The largest cluster of 0.3.0 is upgraded, gets zones, and grows to the present limit.
-func TestFromNineNodesOf030ToFifteen(t *testing.T) {
+// A cluster of nine nodes is upgraded, gets zones, and grows to the present limit.
+func TestFromNineNodesToFifteen(t *testing.T) {
 	e2e.Soak(t)
 	c := testcluster.New(t, 9)
-	c.Use(testcluster.Released(t, testcluster.Release030))
+	c.Use(testcluster.Released(t, testcluster.LastRelease))
 	c.StartAll()
 	s := newSleepers(t, c)
 	stores := s.CreateMany("tenant", 15, api.StoreOptions{Replicas: 3})

@@ -112,6 +112,7 @@ var costliest = map[string]costly{
 	"cluster.write.drain.<node>":               {name: "n9", refused: api.ErrUnknownNode},
 	"cluster.write.undrain.<node>":             {name: "n1"},
 	"cluster.write.set":                        {payload: `{"plan":true,"replicas":1}`},
+	"cluster.write.finish_upgrade":             {payload: `{"plan":true}`},
 	"cluster.write.balance":                    {payload: `{"plan":true}`},
 	"cluster.read.usage":                       {payload: `{"limit":10000,"descriptions":true}`},
 	"cluster.read.alerts":                      {},

@@ -10,10 +10,10 @@ import (
 	"github.com/quorate/quorate/internal/test/testcluster"
 )
 
-// TestFollowersThroughAnUpgrade: a view works with nodes of 0.3.0, and what it has
+// TestFollowersThroughAnUpgrade: a view works with nodes of the last release, and what it has
 // reported there counts after the upgrade. A replica of that release applies a registration too.
 func TestFollowersThroughAnUpgrade(t *testing.T) {
-	old := testcluster.Released(t, testcluster.Release030)
+	old := testcluster.Released(t, testcluster.LastRelease)
 	t.Parallel()
 	c := testcluster.New(t, 3)
 	c.Use(old)
@@ -29,7 +29,6 @@ func TestFollowersThroughAnUpgrade(t *testing.T) {
 	s.Must(st.EraseStream(e2e.Patiently(t), "s", api.EraseRequest{}))
 	s.Must(nil, view.CatchUp(e2e.Patiently(t)))
 	s.Must(nil, view.Status().ReportErr)
-	s.Prints("stream erased people --wait 30s --followers", 1, "does not list the followers")
 
 	c.Use(testcluster.Binary(t))
 	s.RestartEach(c.Nodes[:1], func(*testcluster.Node) {})

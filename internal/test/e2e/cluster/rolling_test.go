@@ -1,10 +1,7 @@
 package cluster
 
 import (
-	"encoding/json"
-	"errors"
 	"os"
-	"strings"
 	"testing"
 	"time"
 
@@ -103,6 +100,10 @@ func TestRollingUpgrade(t *testing.T) {
 		}
 		roll(t, c, tr, testcluster.Binary(t), "upgrade")
 	}
+	testcluster.Eventually(t, "the upgrade is finished", func() error {
+		_, err := c.Client().FinishUpgrade(e2e.Patiently(t), api.FinishUpgradeRequest{})
+		return err
+	})
 	service.WaitAcks(t, 100)
 	service.Stop(t)
 	service.Check(t, c.Client(), api.Linearizable)
@@ -121,19 +122,7 @@ func TestRollingUpgrade(t *testing.T) {
 // TestSleepBesideTheLastRelease: stores wake and sleep, with and without a write subscription, whichever
 // release leads them and whichever takes the write. Replicas of both releases are verified.
 func TestSleepBesideTheLastRelease(t *testing.T) {
-	sleepBeside(t, testcluster.LastRelease).verifies("new shared", 0, "new: sound", "shared: sound")
-}
-
-// TestSleepBeside030: the same holds beside 0.3.0, but a verification cannot judge its replicas.
-func TestSleepBeside030(t *testing.T) {
-	s := sleepBeside(t, testcluster.Release030)
-	s.verifies("new shared", 1, "new: sound", "shared on n2: unknown", "older than 0.4.0",
-		"2 sound, 0 repaired, 0 damaged, 2 unknown")
-}
-
-// sleepBeside writes to sleeping stores of a cluster in which n2 and n3 run the release.
-func sleepBeside(t *testing.T, release string) *sleepers {
-	old := testcluster.Released(t, release)
+	old := testcluster.Released(t, testcluster.LastRelease)
 	t.Parallel()
 	c := testcluster.New(t, 3, e2e.SleepSoon...)
 	for i, binary := range []string{testcluster.Binary(t), old, old} {
@@ -159,97 +148,7 @@ func sleepBeside(t *testing.T, release string) *sleepers {
 		}
 	}
 	s.have(events, stores...)
-	return s
-}
-
-// TestSkippingARelease: a node ends when it meets one of a release that is too old, and leaves that
-// node's cluster and its own data intact. A cluster that is stopped as a whole can skip releases.
-func TestSkippingARelease(t *testing.T) {
-	old, present := testcluster.Released(t, testcluster.OldRelease), testcluster.Binary(t)
-	t.Parallel()
-	c := testcluster.New(t, 3)
-	start := func(binary string, nodes ...*testcluster.Node) {
-		c.Use(binary)
-		for _, n := range nodes {
-			n.Start()
-		}
-	}
-	stop := func(nodes ...*testcluster.Node) {
-		for _, n := range nodes {
-			n.Stop()
-		}
-	}
-	first := c.Nodes[0]
-	refusals := 0
-	refuses := func() {
-		t.Helper()
-		code := first.WaitExit()
-		if refusals++; code != 1 || strings.Count(first.Log(), "upgrade every node to 0.3.0 first") != refusals {
-			t.Fatalf("beside old nodes, the node ends with exit code %d:\n%s", code, first.Log())
-		}
-	}
-	start(old, c.Nodes...)
-	c.WaitReady()
-	c.CreateStore(c.Client(), "orders")
-	load := testcluster.StartLoad([]*client.Client{c.Client()}, "orders", 4)
-	load.WaitAcks(t, 50)
-
-	// A rolling upgrade ends at its first node, which can go back.
-	stop(first)
-	start(present, first)
-	refuses()
-	load.WaitAcks(t, 50)
-	start(old, first)
-	c.WaitReady()
-	load.WaitAcks(t, 50)
-	load.Stop(t)
-	load.Check(t, c.Client(), api.Linearizable)
-
-	// The old nodes come when the new one serves already.
-	stop(c.Nodes...)
-	logged := len(first.Log())
-	start(present, first)
-	testcluster.Eventually(t, "the node serves", func() error {
-		if !strings.Contains(first.Log()[logged:], "the node serves") {
-			return errors.New("it has not logged that")
-		}
-		return nil
-	})
-	start(old, c.Nodes[1:]...)
-	refuses()
-	start(old, first)
-	c.WaitReady()
-	load.Check(t, c.Client(), api.Linearizable)
-
-	// All but one are upgraded in one step. The last one comes back old, and stops no other.
-	stop(c.Nodes...)
-	start(present, c.Nodes[1:]...)
-	c.WaitReady()
-	start(old, first)
-	for _, n := range c.Nodes[1:] {
-		testcluster.Eventually(t, "the old node is reported", func() error {
-			if !strings.Contains(n.Log(), "stop or upgrade the older node") {
-				return errors.New("it has not logged that")
-			}
-			return nil
-		})
-	}
-	c.WaitReady()
-	c.CreateStore(c.Client(), "beside")
-	for i, n := range c.Nodes { // without ids, so a second copy would show
-		nc := n.Connect()
-		for j := range 20 {
-			reply, err := nc.Request("es.beside.write.append.s", []byte(`{"events":[{"type":"T"}]}`), time.Minute)
-			var res api.AppendResponse
-			if err != nil || json.Unmarshal(reply.Data, &res) != nil || res.Position != uint64(20*i+j+1) {
-				t.Fatalf("append %d at %s: %+v, %v", j, n.Name, res, err)
-			}
-		}
-	}
-	stop(first)
-	start(present, first)
-	c.WaitReady()
-	load.Check(t, c.Client(), api.Linearizable)
+	s.verifies("new shared", 0, "new: sound", "shared: sound")
 }
 
 // requireUsers gives a program credentials while others have none, ends the others, and requires users. The program notices none of it, and everybody else is shut out. It leaves the cluster with an admin's login.

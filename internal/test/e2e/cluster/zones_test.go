@@ -462,6 +462,8 @@ func TestAnUpgradeMovesNoReplica(t *testing.T) {
 	}
 	s.Must(s.Cl.SetCluster(e2e.Patiently(t), api.ClusterSetRequest{BalanceAfterMS: 1}))
 	before := s.places()
+	c.Use(testcluster.Released(t, testcluster.LastRelease))
+	s.RestartEach(s.Nodes, func(*testcluster.Node) {})
 	c.Use(testcluster.Binary(t))
 	s.RestartEach(s.Nodes[:5], func(*testcluster.Node) {})
 	s.Must(s.Cl.Transfer(e2e.Patiently(t), api.ConfigStore, "n1"))
