@@ -102,7 +102,7 @@ func (n *node) askVerify(ctx context.Context, serverID string, q verifyQuestion)
 		err = json.Unmarshal(raw, &found)
 	}
 	if err != nil {
-		return api.VerifiedReplica{State: api.ReplicaUnknown, Problem: fmt.Sprintf("the node did not answer (%v); it may be starting or stopping, or older than 0.4.0", err)}
+		return api.VerifiedReplica{State: api.ReplicaUnknown, Problem: fmt.Sprintf("the node did not answer (%v); it may be starting or stopping", err)}
 	}
 	return found
 }

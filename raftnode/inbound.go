@@ -24,6 +24,9 @@ func (l *parallelLog) arrives(req any) (answer any, err error) {
 	}
 	switch req := req.(type) {
 	case *raft.AppendEntriesRequest:
+		if err := l.group.newcomer.admits(l.raft.Load(), req.RPCHeader); err != nil {
+			return nil, err
+		}
 		l.group.election.recordRival(req.Term)
 		if len(req.Entries) == 0 {
 			return nil, nil
@@ -39,9 +42,12 @@ func (l *parallelLog) arrives(req any) (answer any, err error) {
 		}
 		return nil, l.group.hasRoom(req)
 	case *raft.RequestVoteRequest:
+		if l.group.newcomer.partial.Load() {
+			return nil, errNewcomer
+		}
 		return nil, l.judgeByLog(req)
 	case *raft.InstallSnapshotRequest:
-		if err := checkSnapshot(req); err != nil {
+		if err := cmp.Or(l.group.newcomer.admits(l.raft.Load(), req.RPCHeader), checkSnapshot(req)); err != nil {
 			return nil, err
 		}
 		return l.knownSnapshot(req)
@@ -133,9 +139,6 @@ func (l *parallelLog) judgeByLog(req *raft.RequestVoteRequest) error {
 		term = e.Term
 	case m != nil:
 		last, term = m.Index, m.Term
-	}
-	if l.group.cfg.Join && !l.group.newcomer.canJudge(last, req.LastLogIndex) {
-		return errNewcomer
 	}
 	ahead := cmp.Or(cmp.Compare(req.LastLogTerm, term), cmp.Compare(req.LastLogIndex, last))
 	if ahead >= 0 {

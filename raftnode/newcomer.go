@@ -1,7 +1,9 @@
 package raftnode
 
 import (
+	"context"
 	"errors"
+	"fmt"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -11,23 +13,28 @@ import (
 	"github.com/quorate/quorate/raftnode/wal"
 )
 
-// newcomer keeps a replica that is being copied from electing an outdated candidate, itself included.
+// newcomer keeps a replica that is being copied from giving a majority to an outdated leader or candidate,
+// itself included.
 //
-// Its node may have had a replica of the store before, which then moved away. A member that has been down
-// since still counts that node's vote, and so does the first configuration in the log that is being copied.
-// Either could form a majority of an obsolete configuration, which lacks all later entries.
+// Its node may have had a replica of the store before, which then moved away, and has forgotten its term and
+// its entries. A member that has been down or paused since still counts that node's vote, and so does the
+// first configuration in the log that is being copied. So a newcomer passes through two stages:
+//
+//   - Without a term, it accepts requests only from a leader that has answered its join request and has
+//     proved that it leads. The first of them gives it a term, and raft refuses earlier terms from then on.
+//   - Until its log has what was committed at that answer, it does not vote, campaign or get promoted.
 type newcomer struct {
 	saving sync.Mutex // held while needs is written
-	// needs is the commit index in the first answer to this replica's join request, or 0 if no leader has
-	// answered. It exceeds every entry that the node had before. AppendEntries requests cannot provide it,
-	// see bound.
+	// needs is the commit index at the leader's answer. It exceeds every entry that the node had before.
+	// AppendEntries requests cannot provide it, see bound.
 	needs   atomic.Uint64
-	partial atomic.Bool // the log has yet to reach needs, so the replica must not campaign
+	leader  atomic.Pointer[string] // the server id of that leader; nil if none has answered this process
+	partial atomic.Bool            // the replica is in one of the two stages
 }
 
 var newcomerKey = []byte("Committed")
 
-// storedNeeds returns newcomer.needs as it is on disk.
+// storedNeeds returns newcomer.needs as it is on disk, or 0 if no leader has answered.
 func storedNeeds(store wal.Store) uint64 {
 	needs, _ := store.GetUint64(newcomerKey) // 0 if it is missing
 	return needs
@@ -44,21 +51,9 @@ func (n *newcomer) load(store wal.Store, marker *marker) error {
 	}
 	needs := storedNeeds(store)
 	n.needs.Store(needs)
-	n.partial.Store(!reaches(last, needs))
-	return err
-}
-
-// learn stores a leader's commit index as needs, unless that is set already.
-func (n *newcomer) learn(store wal.Store, committed uint64) error {
-	n.saving.Lock()
-	defer n.saving.Unlock()
-	if n.needs.Load() > 0 {
-		return nil
-	}
-	err := store.SetUint64(newcomerKey, committed)
-	if err == nil {
-		n.needs.Store(committed)
-	}
+	// Data of 0.4.0: a copy that it has begun has entries and no needs. It may have a vote already, and then no
+	// leader can be elected without it.
+	n.partial.Store(last == 0 || last < needs)
 	return err
 }
 
@@ -67,17 +62,47 @@ func (n *newcomer) completes(last uint64) bool {
 	return reaches(last, n.needs.Load()) && n.partial.CompareAndSwap(true, false)
 }
 
+var errNewcomer = errors.New("this replica is being copied, and cannot tell whether the sender has all entries")
+
+// admits returns an error unless the replica may accept entries or a snapshot from the sender. r is nil while
+// the replica opens.
+func (n *newcomer) admits(r *raft.Raft, sender raft.RPCHeader) error {
+	if !n.partial.Load() || r != nil && r.CurrentTerm() > 0 {
+		return nil
+	}
+	if leader := n.leader.Load(); leader != nil && *leader == string(sender.ID) {
+		return nil
+	}
+	return errNewcomer
+}
+
 // joined handles a leader's answer to this replica's join request.
-func (g *Group) joined(st Standing) error {
-	if !g.newcomer.partial.Load() || !g.enter() {
+//
+// Only the first answer counts, so that the copy can end while writes continue. But a lower commit index
+// replaces it: a recovery has then given up entries that would never arrive.
+func (g *Group) joined(ctx context.Context, leader string, st Standing) error {
+	n := &g.newcomer
+	if !n.partial.Load() || !g.enter() {
 		return nil
 	}
 	defer g.inflight.Done()
-	if err := g.newcomer.learn(g.store, st.Committed); err != nil {
-		return err
+	n.saving.Lock()
+	defer n.saving.Unlock()
+	if needs := n.needs.Load(); g.raft.CurrentTerm() == 0 || needs == 0 || st.Committed < needs {
+		// A deposed leader answers join requests too, but it cannot get a read index.
+		applied, err := g.callReadIndex(ctx, leader)
+		if err != nil {
+			return fmt.Errorf("%w: %s has not proved that it leads: %w", ErrNoLeader, ServerName(leader), err)
+		}
+		needs = max(st.Committed, applied)
+		if err := g.store.SetUint64(newcomerKey, needs); err != nil {
+			return err
+		}
+		n.needs.Store(needs)
+		n.leader.Store(&leader)
 	}
 	stored, err := g.store.LastIndex() // raft counts entries only after it has stored them
-	if g.newcomer.completes(max(stored, g.raft.LastIndex())) {
+	if n.completes(max(stored, g.raft.LastIndex())) {
 		return g.reload(g.raft, nil)
 	}
 	return err
@@ -104,12 +129,4 @@ func (g *Group) reload(r *raft.Raft, change func(*raft.ReloadableConfig)) error 
 		change(&conf)
 	}
 	return r.ReloadConfig(conf)
-}
-
-var errNewcomer = errors.New("this replica is being copied, and cannot tell whether the candidate has all entries")
-
-// canJudge reports whether a replica whose log ends with own may consider a candidate whose log ends
-// with theirs.
-func (n *newcomer) canJudge(own, theirs uint64) bool {
-	return own > 0 && reaches(theirs, n.needs.Load())
 }

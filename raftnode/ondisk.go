@@ -15,11 +15,11 @@ import (
 	"github.com/quorate/quorate/raftnode/wal"
 )
 
-// What a stopped node's disk has of its groups can be looked at, and a group's members replaced,
-// without a node that runs. It is for disasters: package recovery decides when and how.
+// This file reads the groups on a stopped node's disk, and replaces their members. It is for disasters;
+// package recovery decides when and how.
 
-// OpenStopped locks the data directory of a node that does not run, and reads whose it is. It makes
-// nothing of a directory that is no node's.
+// OpenStopped locks the data directory of a node that does not run, and reads its identity. It
+// refuses a directory without one.
 func OpenStopped(dir string) (*Identity, error) {
 	id, err := readIdentity(dir)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -50,19 +50,18 @@ func (e EntryID) Compare(f EntryID) int {
 
 // ReplicaOnDisk is what a stopped node's disk has of a group.
 type ReplicaOnDisk struct {
-	Partial  bool     // if it is being copied, its members may be those of long ago; see newcomer
-	Term     uint64   // the newest that this replica has heard of
-	Last     EntryID  // the end of its log, or of its state when the log has nothing behind that
+	Partial  bool     // if it is being copied, its configuration may be obsolete; see newcomer
+	Term     uint64   // the latest that this replica has seen
+	Last     EntryID  // the end of its log, or of its state if the log has no later entry
 	Voters   []string // server ids, by the newest configuration here, committed or not
 	Learners []string
-	// Before is where the log ended when it was given its last entry by RecoverOnDisk, if no leader
-	// has gone on from there.
+	// Before is the entry before the last one, if RecoverOnDisk has written the last one. Otherwise it is zero.
 	Before EntryID
 }
 
-// ReadOnDisk reads the replica whose folder is dir, and whose state has applied so many entries. It
-// reads the whole log, as a start does, and changes nothing. A group that the disk has nothing of
-// is the zero ReplicaOnDisk. What a node would not start with is ErrDamaged or wal.ErrCorrupt.
+// ReadOnDisk reads the replica whose folder is dir, and whose state has applied the given index. It
+// reads the whole log, as a start does, and changes nothing. It returns the zero value if the disk lacks the
+// group, and ErrDamaged or wal.ErrCorrupt if a node could not open the replica.
 func ReadOnDisk(log wal.Log, id wal.GroupID, dir string, applied uint64) (*ReplicaOnDisk, error) {
 	store, err := log.Open(id)
 	if err != nil {
@@ -84,7 +83,7 @@ func ReadOnDisk(log wal.Log, id wal.GroupID, dir string, applied uint64) (*Repli
 		r.Last = EntryID{m.Index, m.Term}
 		r.members(m.Configuration)
 	}
-	err = eachBehind(store, m, func(e *raft.Log) error {
+	err = eachAfter(store, m, func(e *raft.Log) error {
 		before := r.Last
 		r.Last, r.Before = EntryID{e.Index, e.Term}, EntryID{}
 		if e.Type != raft.LogConfiguration {
@@ -114,8 +113,8 @@ func (r *ReplicaOnDisk) members(c raft.Configuration) {
 	}
 }
 
-// ReplayOnDisk gives a machine all that the disk has of a group, committed or not: a state that has
-// arrived and was not taken over yet, and the log. It is for a copy of the machine's file.
+// ReplayOnDisk applies all that the disk has of a group to a machine, committed or not: first a received
+// snapshot that is not installed yet, then the log. Use it on a copy of the machine's file.
 func ReplayOnDisk(log wal.Log, id wal.GroupID, dir string, machine Machine) error {
 	store, err := log.Open(id)
 	if err != nil {
@@ -136,19 +135,18 @@ func ReplayOnDisk(log wal.Log, id wal.GroupID, dir string, machine Machine) erro
 			return err
 		}
 	}
-	return eachBehind(store, m, func(e *raft.Log) error {
+	return eachAfter(store, m, func(e *raft.Log) error {
 		machine.ApplyBatch([]*raft.Log{e})
 		return nil
 	})
 }
 
-// RecoverOnDisk gives a replica a configuration of these members, as the entry with that id, which
-// must be the next one of its log and of a term that no other member knows. Whoever has it then has
-// the newest log, so with the votes of a majority of those members it leads, and the others get all
-// that it has. Done a second time it does nothing; after a crash at any step it is to be done again.
+// RecoverOnDisk appends a configuration of these members to a replica's log. entry must be the next entry,
+// in a term that no other member knows. The replica then has the newest log, so a majority of those members
+// elects it, and the others receive its entries. The call is idempotent; repeat it after a crash.
 //
-// The term is written first, then a vote for this replica, as a leader of that term has it: so the
-// replica votes for nobody else there.
+// The term is written first, then a vote for this replica, as if it had been elected. So the
+// replica cannot vote for another candidate in that term.
 func RecoverOnDisk(log wal.Log, id wal.GroupID, dir, self string, entry EntryID, voters, learners []string) error {
 	store, err := log.Open(id)
 	if err != nil {
@@ -163,7 +161,7 @@ func RecoverOnDisk(log wal.Log, id wal.GroupID, dir, self string, entry EntryID,
 	if m != nil {
 		last = EntryID{m.Index, m.Term}
 	}
-	if err := eachBehind(store, m, func(e *raft.Log) error { last = EntryID{e.Index, e.Term}; return nil }); err != nil {
+	if err := eachAfter(store, m, func(e *raft.Log) error { last = EntryID{e.Index, e.Term}; return nil }); err != nil {
 		return err
 	}
 	switch {
@@ -172,7 +170,7 @@ func RecoverOnDisk(log wal.Log, id wal.GroupID, dir, self string, entry EntryID,
 	case last.Index+1 != entry.Index || last.Term >= entry.Term:
 		return fmt.Errorf("group %s: the log ends with entry %d of term %d, and is to get entry %d of term %d", id, last.Index, last.Term, entry.Index, entry.Term)
 	}
-	if err := discardForeign(store, m); err != nil { // a start does so too, and would take the new entry as well
+	if err := discardForeign(store, m); err != nil { // a start would do this too, and discard the new entry with the rest
 		return err
 	}
 	if err := store.SetUint64([]byte(currentTerm), entry.Term); err != nil {
@@ -201,7 +199,7 @@ func EndOnDisk(dir string, applied EntryID) (EntryID, error) {
 	return applied, nil
 }
 
-// MarkOnDisk gives such a replica a snapshot marker, so that RecoverOnDisk can begin a log after it.
+// MarkOnDisk gives a replica without a log a snapshot marker, so that RecoverOnDisk can begin a log after it.
 func MarkOnDisk(dir string, applied EntryID, voters, learners []string) error {
 	end, err := EndOnDisk(dir, applied)
 	if err != nil {
@@ -226,7 +224,7 @@ func configurationOf(voters, learners []string) (c raft.Configuration) {
 // currentTerm is the key under which raft keeps the term.
 const currentTerm = "CurrentTerm"
 
-// appliedOnDisk is all that checkDisk asks of a machine.
+// appliedOnDisk is a Machine with the only method that checkDisk calls.
 type appliedOnDisk struct {
 	Machine
 	index uint64
@@ -234,7 +232,7 @@ type appliedOnDisk struct {
 
 func (a appliedOnDisk) Applied() (index, term uint64) { return a.index, 0 }
 
-// readMarker reads a group's snapshot marker; nil: there is none.
+// readMarker reads a group's snapshot marker. It returns nil if there is none.
 func readMarker(dir string) (*marker, error) {
 	path := filepath.Join(dir, markerFile)
 	raw, err := os.ReadFile(path)
@@ -251,9 +249,9 @@ func readMarker(dir string) (*marker, error) {
 	return m, nil
 }
 
-// eachBehind gives fn the entries behind the snapshot that a start would find, in order. What
-// discardForeign would take out is not among them.
-func eachBehind(store wal.Store, m *marker, fn func(*raft.Log) error) error {
+// eachAfter calls fn for the entries after the snapshot, in order. Like a start, it leaves out those that
+// discardForeign would delete.
+func eachAfter(store wal.Store, m *marker, fn func(*raft.Log) error) error {
 	first, err := store.FirstIndex()
 	if err != nil || first == 0 {
 		return err

@@ -169,7 +169,9 @@ func (g *Group) status() replicaStatus {
 			s.will = (*owner).Will(g.cfg.ID)
 		}
 	}
-	s.lastTerm = g.entryTerm(s.lastIndex)
+	if !g.newcomer.partial.Load() { // without a last term, no leader gives it a vote; see soundOf
+		s.lastTerm = g.entryTerm(s.lastIndex)
+	}
 	return s
 }
 

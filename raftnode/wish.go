@@ -93,7 +93,7 @@ func (n *Node) Ask(ctx context.Context, id wal.GroupID, servers []string, wish W
 			var leader string
 			if st, leader, err = decodeStanding(raw); err == nil && leader == "" {
 				if g != nil && wish == Join {
-					err = g.joined(st)
+					err = g.joined(ctx, to, st)
 				}
 				return st, err
 			}

@@ -185,7 +185,7 @@ func (s *Situation) leaderless(add adder) {
 		details = append(details, Detail{Name: name, Since: s.Shortage.Since})
 	}
 	if len(names)+count > 0 {
-		text := "no writes are accepted there until a majority of the replicas is up and sound: start the nodes that are down"
+		text := "no writes are accepted there until a majority of the replicas is up and sound: start the nodes that are down; if none is, see docs/recovering.md#stores-that-are-lost"
 		if lost := s.lost(); len(lost) >= len(names)+count {
 			text = "too many of their replicas are lost for good: " + LostAdvice
 		} else if len(lost) > 0 {
