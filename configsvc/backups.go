@@ -11,9 +11,9 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// What is known of a store's backups is the one snapshot of its stream in the config store. So every
-// node has it, the store itself is not touched, and a report replaces the last one, where events
-// would pile up forever. Nodes of earlier releases keep such a snapshot without looking at it.
+// A store's backup status is kept as the only snapshot of its stream in the config store. So every node has
+// it, the store itself is not touched, and each report replaces the last, whereas events would pile up
+// forever.
 //
 // The stream outlives the store, and so a store that is restored under its name is still expected to
 // be backed up.
@@ -21,20 +21,20 @@ import (
 // backupList is the status of all stores that have one.
 type backupList struct {
 	turn     sync.Mutex      // held while a status changes; guards reported
-	reported map[string]bool // stores that backupWatch has yet to look at
+	reported map[string]bool // stores that backupWatch has yet to check
 
 	mu      sync.Mutex // guards what follows
 	list    []api.BackupStatus
 	applied uint64    // of the config store, when list was read
-	records uint64    // the position of the view then
-	next    time.Time // before which it is not read again
+	records uint64    // the position of the projection at that time
+	next    time.Time // list is not reread before this time
 }
 
-// rereadAfter is how long a list is used at least, for each store on it. While all stores are backed
-// up it changes all the time, and reading it is to take little of a core.
+// rereadAfter is the minimum lifetime of a cached list, per store on it. While all stores are being backed
+// up the list changes constantly, and rereading it should take only a small part of a core.
 const rereadAfter = 500 * time.Microsecond
 
-// ReportBackup notes what a client says of a store's backups. Only the config store's leader can.
+// ReportBackup records a client's report of a store's backups. This node must lead the config store.
 func (s *Service) ReportBackup(ctx context.Context, store string, r api.BackupReportRequest) (*api.BackupStatusResponse, *api.Error) {
 	s.backups.turn.Lock()
 	defer s.backups.turn.Unlock()
@@ -50,11 +50,12 @@ func (s *Service) ReportBackup(ctx context.Context, store string, r api.BackupRe
 			return nil, api.ErrBadRequest.With("the backup is of incarnation %d of store %s, which is incarnation %d; make a new one", last.Incarnation, store, record.Incarnation)
 		}
 		now := time.Now().UTC()
-		if last.Time.After(now) { // it would keep the alert off
+		if last.Time.After(now) { // a future time would suppress the alert
 			last.Time = now
 		}
 		if res.Last == nil || res.Last.Time.After(now) || replaces(last, res.Last) {
-			if res.Last != nil && last.Applied == 0 && last.Position >= res.Last.Position { // it has all that the earlier one has
+			if res.Last != nil && last.Applied == 0 && last.Position >= res.Last.Position {
+				// The new backup includes all of the earlier one.
 				last.Applied, last.History = res.Last.Applied, res.Last.History
 			}
 			res.Last, res.Since, res.Current = last, last.Time, last.Applied > 0
@@ -67,7 +68,7 @@ func (s *Service) ReportBackup(ctx context.Context, store string, r api.BackupRe
 	return res, s.putBackupStatus(store, api.BackupStatus{Last: res.Last, EveryMS: res.EveryMS, Current: res.Current, Since: res.Since})
 }
 
-// replaces reports whether a backup is later than the known one, or says more of the same one.
+// replaces reports whether a backup is later than the known one, or is a more complete report of the same backup.
 func replaces(b, known *api.GoodBackup) bool {
 	saysMore := b.Applied > known.Applied || b.Applied == known.Applied && b.History != "" && known.History == ""
 	return b.Time.After(known.Time) || b.Time.Equal(known.Time) && saysMore
@@ -99,8 +100,8 @@ func (s *Service) BackupStatus(ctx context.Context, store string, o api.ReadOpti
 	return &api.BackupStatusResponse{Reply: api.Reply{Type: api.TypeBackupStatus}, BackupStatus: status}, api.AsError(err)
 }
 
-// Backups returns this node's view of the stores that have a good backup or are expected to, in name
-// order. The list is not the caller's to change.
+// Backups returns, from this node's copy of the configuration, the stores that have a good backup or are
+// expected to, in name order. The caller must not modify the list.
 func (s *Service) Backups() []api.BackupStatus {
 	b := &s.backups
 	b.mu.Lock()

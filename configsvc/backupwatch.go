@@ -12,10 +12,10 @@ import (
 	"github.com/quorate/quorate/stores/heads"
 )
 
-// backupLookEvery lies between two comparisons of backups with heads.
+// backupLookEvery is the interval between comparisons of backups with heads.
 const backupLookEvery = 2 * time.Second
 
-// confirmWithin bounds the wait for confirmed heads, and for noting what they show.
+// confirmWithin bounds the wait for confirmed heads, and for recording what they show.
 const confirmWithin = time.Minute
 
 // clockSlack is by how much the clocks of two nodes may differ before their times contradict a backup.
@@ -29,16 +29,16 @@ type Heads interface {
 	Confirm(context.Context) (unsure func(*heads.Row) bool, _ error)
 }
 
-// backupWatch notes when a store first changes after its last good backup, so that a store which has
-// not changed needs neither a new backup nor a report. The time is written to the store's status,
-// where every node finds it, also after a restart. Only the config store's leader watches.
+// backupWatch records when a store first changes after its last good backup, so that a store which has not
+// changed needs neither a new backup nor a report. The time is written to the store's status, where every
+// node finds it, also after a restart. Only the config store's leader watches.
 type backupWatch struct {
 	s      *Service
 	heads  Heads
-	mark   heads.Mark // zero: all stores are to be looked at
-	looked time.Time  // when the look began that has got the mark
-	// behind has the stores whose rows are behind their backups, with the Applied of those. Either the row
-	// is late, or the store has gone back.
+	mark   heads.Mark // zero if all stores must be checked
+	looked time.Time  // when the check that produced mark began
+	// behind maps each store whose row lags its backup to the backup's Applied. Either the row is stale, or
+	// the store has gone back in time.
 	behind map[string]uint64
 }
 
@@ -89,7 +89,7 @@ func (w *backupWatch) look(ctx context.Context, reported map[string]bool) error 
 	return nil
 }
 
-// confirm finds out which of the stores that are behind have gone back.
+// confirm finds out which of the stores in w.behind have gone back in time.
 func (w *backupWatch) confirm(ctx context.Context, table *heads.Table) error {
 	if len(w.behind) == 0 {
 		return nil
@@ -122,8 +122,8 @@ func differs(row *heads.Row, last *api.GoodBackup) bool {
 		row.Written > last.Time.Add(clockSlack).UnixMicro()
 }
 
-// compare notes a change that the store's backup lacks. It has happened after since. If the row is
-// confirmed, reached is a Raft index that the store had reached before that, and otherwise 0.
+// compare records a change that the store's backup lacks; the change happened after since. If the row is
+// confirmed, reached is a Raft index that the store had reached before the confirmation. Otherwise it is 0.
 func (w *backupWatch) compare(ctx context.Context, row *heads.Row, since time.Time, reached uint64) error {
 	s := w.s
 	delete(w.behind, row.Store)

@@ -7,10 +7,10 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// recentChanges is how many changes are remembered at least, and half of how many at most.
+// recentChanges is the minimum number of changes that are remembered. The maximum is twice that.
 const recentChanges = 4096
 
-// recent says what the newest events of the config store were about.
+// recent lists the streams of the newest events of the config store.
 type recent struct {
 	after   uint64   // the position before the first
 	streams []string // one for each position
@@ -51,9 +51,9 @@ func (p *projection) changedAfter(position uint64) iter.Seq[*entry] {
 	}
 }
 
-// Changed returns the stores that were created, changed or dropped after a position, in name order,
-// and the position of the view. Without ok, that is too long ago or the roster has changed, and any
-// record may be another.
+// Changed returns the stores that were created, changed or dropped after a position, in name order, and
+// this node's current position. If ok is false, the position is too old or the roster has changed, and any
+// record may have changed.
 func (s *Service) Changed(after uint64) (names []string, position uint64, ok bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

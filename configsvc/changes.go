@@ -10,18 +10,18 @@ import (
 	"github.com/quorate/quorate/stores/replica"
 )
 
-// How far a request for changes looks for one that its user sees.
+// Limits on how far a request for changes scans for a change that its user may see.
 const (
 	scanPage   = 1000   // events that it reads at once, after the first page
-	maxScanned = 20_000 // events in all; then it returns how far it has come
+	maxScanned = 20_000 // events in total; the reply then reports how far the scan got
 )
 
-// Changes reads, in position order, the changes of the stores that the user has a role for; without
-// a user, of all. It passes over other positions, so that next always moves on. A wait ends early
-// when waits is done.
+// Changes reads, in position order, the changes of the stores that the user has a role for, or of all
+// stores if user is "". It skips other positions, so that next always advances. A wait ends early when
+// waits is done.
 //
-// The user's grants are taken from a view that is at least as new as the changes. So a user who is
-// granted a store while it waits misses no later change of that store.
+// The user's grants are taken from a copy of the configuration that is at least as new as the changes. So a
+// user who is granted a store while it waits misses no later change of that store.
 func (s *Service) Changes(ctx, waits context.Context, user string, r api.ConfigChangesRequest) (*api.ConfigChangesResponse, *api.Error) {
 	limit, err := replica.CheckPage(r.Limit, r.WaitMS, false)
 	if err != nil {
@@ -49,7 +49,8 @@ func (s *Service) Changes(ctx, waits context.Context, user string, r api.ConfigC
 		}
 		res.End, res.Applied = page.End && found.next >= page.Next, page.Applied
 		read.ReadOptions, read.Limit = api.ReadOptions{Consistency: api.Local}, scanPage
-		if scanned += max(len(page.Events), 1); found.open > 0 && len(page.Events) > 0 { // the rest is there: a transaction is committed as a whole
+		if scanned += max(len(page.Events), 1); found.open > 0 && len(page.Events) > 0 {
+			// The rest is available, since a transaction is committed as a whole.
 			read.Limit = found.open
 			continue
 		}
@@ -91,7 +92,7 @@ func (s *Service) sight(user string) []api.Grant {
 	}
 }
 
-// awaitView returns once this node's view has the position.
+// awaitView returns once this node's copy of the configuration has reached the position.
 func (s *Service) awaitView(ctx context.Context, position uint64) *api.Error {
 	if s.Version() >= position {
 		return nil
@@ -104,9 +105,9 @@ func (s *Service) awaitView(ctx context.Context, position uint64) *api.Error {
 	return turn.Take(ctx)
 }
 
-// awaitChange waits for a change after the position that is about the user or a store that it sees.
-// It returns the position up to which there is none, and whether to read on from there. Other
-// changes cost it nothing.
+// awaitChange waits for a change after the position that affects the user or a store that the user sees. It
+// returns the position up to which there is no such change, and whether to continue reading from there.
+// Other changes do not wake it.
 func (s *Service) awaitChange(ctx, waits context.Context, user string, after uint64) (next uint64, news bool) {
 	if waits.Err() != nil {
 		return after, false
@@ -144,8 +145,8 @@ type changePage struct {
 	changes []api.ConfigEvent
 	next    uint64 // the last position that was looked at
 	// Of the transaction that the last change belongs to.
-	begin int // the place of its first change in changes
-	open  int // its events that are still to come, seen or not
+	begin int // the index of its first change in changes
+	open  int // how many of its events remain, visible or not
 }
 
 // take adds the changes that the grants cover, until the limit is reached and a transaction has

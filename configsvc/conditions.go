@@ -10,18 +10,18 @@ import (
 
 // DiskUse is what a node has last reported of its data disk.
 type DiskUse struct {
-	Percent      float64 // in use; 0: not known
+	Percent      float64 // percentage in use; 0 if unknown
 	BelowReserve bool
 	Refuses      bool // a replica that is assigned to the node does not fit
 }
 
-// shortage says how short of space a node is. Placement prefers the lower one.
+// shortage is how short of space a node is. Placement prefers lower values.
 type shortage int
 
 const (
 	hasRoom shortage = iota
-	tight            // the replicas that the node has still take appends
-	full             // they do not
+	tight            // the node's existing replicas still accept appends
+	full             // the node's replicas refuse appends
 )
 
 // shortage is the one definition of "short of space". nearlyFull is in per cent.
@@ -41,8 +41,9 @@ type condition struct {
 	short shortage
 }
 
-// conditions returns those of the roster's nodes, by name. They come from the hellos, which reach every
-// node, so a new leader of the config store has them at once. A node that it has never heard is down.
+// conditions returns the conditions of the roster's nodes, by name. They come from the hellos, which reach
+// every node, so a new leader of the config store has them at once. A node from which no hello has arrived
+// counts as down.
 func (s *Service) conditions(r *Roster) map[string]condition {
 	all := make(map[string]condition, len(r.Nodes))
 	nearlyFull := cmp.Or(r.Settings.Thresholds[api.AlertDisk], s.cfg.NearlyFull)
@@ -63,8 +64,8 @@ func (s *Service) conditions(r *Roster) map[string]condition {
 	return all
 }
 
-// withholdsUse reports whether a node is up and does not say how full its disk is. The percentages of the
-// others then do not count, or it would seem to have more room than all of them.
+// withholdsUse reports whether a node is up but does not report how full its disk is. The percentages of
+// the other nodes are then ignored, or that node would seem to have more room than all of them.
 //
 // Compat 0.4.0.
 func (s *Service) withholdsUse(serverID string) bool {

@@ -11,21 +11,21 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// MaxCovered is how many stores [Users.Stores] has for one pattern: as many as subjects are written
-// out for a user.
+// MaxCovered is the maximum number of stores that [Users.Stores] returns for one pattern. It equals the
+// number of subjects that are listed explicitly in a user's NATS permissions.
 const MaxCovered = 3000
 
 // covered has the first stores that each of the users' patterns covers. The zero value is empty.
 type covered struct {
-	// stores has them by pattern, in name order. Users share the slices, so none is ever changed.
+	// stores maps each pattern to its stores, in name order. Users share the slices, so they are never modified.
 	stores  btree.Map[string, []string]
 	holders map[string]map[string]struct{} // the names of the users that have each pattern
 	index   patternIndex                   // of the patterns in stores
 	fresh   []string                       // patterns that fill has yet to look up
 }
 
-// writtenOut yields the patterns whose stores NATS has to be told by name. It can express a whole
-// name and the pattern for all stores, and a provisioner hears no store.
+// writtenOut yields the patterns whose stores must be listed by name in NATS permissions. NATS can express
+// a whole name and the pattern for all stores, and a provisioner receives no store's events.
 func writtenOut(grants []api.Grant) iter.Seq[string] {
 	return func(yield func(string) bool) {
 		for _, g := range grants {
@@ -38,7 +38,7 @@ func writtenOut(grants []api.Grant) iter.Seq[string] {
 	}
 }
 
-// regrant takes a change of a user's grants.
+// regrant applies a change of a user's grants.
 func (c *covered) regrant(user string, before, now []api.Grant) {
 	for pattern := range writtenOut(before) {
 		delete(c.holders[pattern], user)
@@ -65,7 +65,7 @@ func (c *covered) regrant(user string, before, now []api.Grant) {
 // share one pass over the stores.
 const fewPatterns = 16
 
-// fill looks up the stores of the patterns that have come since it was last called.
+// fill looks up the stores of the patterns that were added since it was last called.
 func (c *covered) fill(o *order) {
 	fresh := slices.DeleteFunc(c.fresh, func(pattern string) bool { return c.holders[pattern] == nil })
 	c.fresh = nil
@@ -108,8 +108,7 @@ func fillUp(names []string, pattern, after string, o *order) []string {
 	return names
 }
 
-// follow takes a store that was created or dropped, and returns the patterns whose stores that
-// changes.
+// follow updates c for a store that was created or dropped, and returns the patterns whose stores have changed.
 func (c *covered) follow(e *entry, o *order) (changed []string) {
 	for pattern := range c.index.matching(e.name) {
 		names, _ := c.stores.Get(pattern)

@@ -20,6 +20,5 @@
 //
 // What a node accepts to write later waits in its [Outbox].
 //
-// The invariant: a store is opened only from its record, with the id, incarnation and members that
-// stand there.
+// A store is opened only from its record, with the id, incarnation and members recorded there.
 package configsvc

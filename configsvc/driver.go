@@ -11,16 +11,16 @@ import (
 	"github.com/quorate/quorate/raftnode"
 )
 
-// The driver is the leader of the config store. It compares where stores have their replicas with
-// where they are to have them, and writes what differs into their records; the stores' leaders then
-// do the work. It remembers nothing, so that the next leader goes on when it dies.
+// The driver runs on the leader of the config store. It compares where stores have their replicas with
+// where they should have them, and writes the differences into their records; the stores' leaders then do
+// the work. It keeps no state, so the next leader can continue if this one dies.
 const (
-	driveEvery    = 5 * time.Second // while a node leaves; else the configuration's changes are enough
+	driveEvery    = 5 * time.Second // needed while a node leaves; otherwise changes of the configuration are enough
 	driveParallel = 16              // records that are written at once
 
 )
 
-// Look has the driver look at the configuration again: what it was told of nodes has changed.
+// Look makes the driver check the configuration again. Call it when the reported state of nodes has changed.
 func (s *Service) Look() {
 	select {
 	case s.look <- struct{}{}:
@@ -33,7 +33,7 @@ func (s *Service) drive(ctx context.Context) {
 	defer s.done.Done()
 	tick := time.NewTicker(driveEvery)
 	defer tick.Stop()
-	var placed uint64 // at this position of the config store all replicas were where they are to be
+	var placed uint64 // at this position of the config store, all replicas were correctly placed
 	for {
 		select {
 		case <-s.look:
@@ -66,7 +66,7 @@ func (s *Service) settle(ctx context.Context) {
 }
 
 // placeStores writes new places of replicas into the records of all stores that need them. It reports
-// whether none does. None did at the position placed.
+// whether no store needed any. placed is a position at which no store did.
 func (s *Service) placeStores(ctx context.Context, placed uint64) (all bool) {
 	s.mu.Lock()
 	var moves []move
@@ -94,7 +94,8 @@ func (s *Service) placeStores(ctx context.Context, placed uint64) (all bool) {
 
 var errOvertaken = api.ErrWrongVersion.With("the store was changed or dropped meanwhile")
 
-// move returns when this node's view has the move, or it has failed. The next look finds what is left.
+// move writes the move, and returns when this node has applied it or it has failed. The driver's next pass
+// finds what is left.
 func (s *Service) move(ctx context.Context, m move) (written bool) {
 	try, cancel := context.WithTimeout(ctx, tidyTimeout)
 	defer cancel()
@@ -113,7 +114,7 @@ func (s *Service) move(ctx context.Context, m move) (written bool) {
 	return err == nil
 }
 
-// letGo takes out nodes that leave and have no replica of a store any more.
+// letGo removes the leaving nodes that have no replicas left.
 func (s *Service) letGo(ctx context.Context) {
 	s.mu.Lock()
 	roster := s.view.roster
@@ -149,7 +150,7 @@ func (s *Service) place(store string, c *change, exists bool, load map[string]in
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	r := &s.view.roster
-	if s.cfg.Lost != nil && !exists { // its first members elect a leader: most of them must be there
+	if s.cfg.Lost != nil && !exists { // the first members must elect a leader, so most of them must be available
 		left := r.Clone()
 		left.Nodes = slices.DeleteFunc(left.Nodes, func(n RosterNode) bool { return s.cfg.Lost(n.ServerID) })
 		r = &left

@@ -11,9 +11,9 @@ import (
 	"github.com/quorate/quorate/stores/replica"
 )
 
-// entry is what the projection knows of a name: its record, or that it is gone. A name that was
-// deleted keeps its stream, so versions and incarnations go on. Entries share what they have in
-// common, also with the records and specs that are made of them.
+// entry is what the projection knows about a name: its record, or that the store is deleted. A deleted name
+// keeps its stream, so versions and incarnations continue to count. Entries share their common data with
+// one another, and with the records and specs built from them.
 type entry struct {
 	name                     string
 	id, version, incarnation uint64
@@ -55,7 +55,7 @@ func (e *entry) spec() replica.Spec {
 	}
 }
 
-// moveTo notes that the replicas are to be on these nodes.
+// moveTo records that the replicas should be on these nodes.
 func (e *entry) moveTo(on []string) {
 	if slices.Equal(e.on, on) {
 		return
@@ -89,14 +89,14 @@ func (e *entry) stayed() (bits uint16) {
 	return bits
 }
 
-// places says where some stores have their replicas. Nobody writes into its slices.
+// places describes where some stores have their replicas. Its slices are never modified.
 type places struct {
 	first       []string // server ids of the first replicas
 	on          []string // names of the nodes that are to have a replica
 	readerNames api.NodeNames
 
 	voters, readers []string // server ids, which follow the roster
-	set             nodeSet  // of on; likewise
+	set             nodeSet  // on as a set, which also follows the roster
 }
 
 func (at *places) follow(r *Roster) {
@@ -104,7 +104,7 @@ func (at *places) follow(r *Roster) {
 	at.voters, at.readers = slices.Clip(r.IDsOf(at.on)), slices.Clip(r.readersOf(api.StoreOptions{Readers: at.readerNames}, at.on))
 }
 
-// placesOf returns the one value for these places. Nodes are few, so none is ever let go.
+// placesOf returns the shared value for these places. Nodes are few, so these values are never freed.
 func (p *projection) placesOf(first, on []string, readers api.NodeNames) *places {
 	key := append(make([]byte, 0, 256), readers...)
 	for _, names := range [][]string{first, on} {

@@ -12,10 +12,10 @@ import (
 	"github.com/quorate/quorate/stores/replica"
 )
 
-// Eraser records and lists the erasures of stores, and who has followed them.
+// Eraser records and lists the erasures of stores, and which followers have acknowledged them.
 //
-// The followers are the custom metadata of the store's stream in the config store. So an
-// acknowledgement replaces the last one, where events would pile up, and wakes no watcher.
+// The followers are the custom metadata of the store's stream in the config store. So an acknowledgement
+// replaces the last one, whereas events would pile up, and wakes no watcher.
 type Eraser struct {
 	s    *Service
 	turn sync.Mutex // held while followers change
@@ -24,8 +24,8 @@ type Eraser struct {
 // errErasedBefore ends a write that has nothing to erase. No client gets it.
 var errErasedBefore = api.ErrBadRequest.With("it was erased before")
 
-// Erase records an erasure. Only the config store's leader can. deletion is set if that has deleted
-// the store.
+// Erase records an erasure. This node must lead the config store. deletion is set if the erasure has also
+// deleted the store.
 func (x *Eraser) Erase(ctx context.Context, name string, r api.StoreEraseRequest) (_ *api.StoreEraseResponse, deletion *Result, _ *api.Error) {
 	s, res := x.s, &api.StoreEraseResponse{Reply: api.Reply{Type: api.TypeStoreErase}}
 	done, err := s.write(ctx, "", []wish{{store: name, expected: r.ExpectedVersion, decide: func(old entry, exists bool, _ map[string]int) (string, change, *api.Error) {
@@ -187,7 +187,7 @@ func (x *Eraser) page(r api.StoreErasuresRequest, sees func(store string) bool) 
 
 // acks is the custom metadata of a store's stream.
 type acks struct {
-	Followers map[string]uint64 `json:"erasure_followers"` // the incarnation up to which each has followed
+	Followers map[string]uint64 `json:"erasure_followers"` // the incarnation up to which each follower has acknowledged
 }
 
 func (x *Eraser) acks(name string) (acks, *api.Error) {
@@ -199,7 +199,8 @@ func (x *Eraser) acks(name string) (acks, *api.Error) {
 	return a, api.AsError(err)
 }
 
-// Ack notes how far a follower has followed the name's erasures. Only the config store's leader can.
+// Ack records up to which incarnation a follower has carried out the name's erasures. This node must lead
+// the config store.
 func (x *Eraser) Ack(ctx context.Context, name string, r api.StoreErasedAckRequest) (*api.StoreErasedAckResponse, *api.Error) {
 	x.turn.Lock()
 	defer x.turn.Unlock()

@@ -9,9 +9,10 @@ import (
 	"github.com/quorate/quorate/stores/replica"
 )
 
-// An erasure is the field Erased in a change of the store's record: in a deletion, which is repeated
-// if the store was deleted before, or in an update that changes nothing else if a later store has the
-// name. So one event deletes and erases. Clients of 0.3.0 read such a change correctly, and ignore the field.
+// An erasure is recorded as the field Erased in a change of the store's record. That change is a deletion,
+// which is repeated if the store was deleted before, or an otherwise empty update if a later store has the
+// name. So one event both deletes and erases. Clients of 0.3.0 read such a change correctly, and ignore the
+// field.
 
 // life identifies one store among those of its name.
 type life struct{ id, incarnation uint64 }
@@ -22,14 +23,14 @@ type erasure struct {
 	lives []life
 }
 
-// erasures is the projection's part about erased stores.
+// erasures is the part of the projection that tracks erased stores.
 type erasures struct {
 	list   []erasure         // by position; only appended to, so a slice of it can be read without a lock
 	newest map[string]int    // by name: the index in list
 	left   map[string][]life // by name: deleted and not erased, oldest first
 }
 
-// ended notes that the entry's store is deleted.
+// ended records that the entry's store is deleted.
 func (x *erasures) ended(e *entry) {
 	if x.left == nil {
 		x.left, x.newest = make(map[string][]life), make(map[string]int)
@@ -37,7 +38,7 @@ func (x *erasures) ended(e *entry) {
 	x.left[e.name] = append(x.left[e.name], life{e.id, e.incarnation})
 }
 
-// erase records an erasure. It covers only stores that are deleted, whatever its incarnation says.
+// erase records an erasure. It covers only stores that are deleted, regardless of record.Incarnation.
 func (x *erasures) erase(record api.StoreErasure) {
 	left := x.left[record.Store]
 	n := upTo(left, record.Incarnation)

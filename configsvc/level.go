@@ -6,8 +6,8 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// A roster's level says which features every node of the cluster supports. It never falls, and nodes of a
-// lower level are refused.
+// A roster's level determines which features every node of the cluster supports. It never falls, and nodes
+// of a lower level are refused.
 //
 //	0  data of 0.1.0, and a cluster that an earlier release has just formed: every store is on all nodes
 //	1  rosters, and replicas on some of the nodes

@@ -11,7 +11,7 @@ import (
 	"github.com/quorate/quorate/stores/replica"
 )
 
-// order has all entries by name. New ones get their places when somebody lists.
+// order has all entries sorted by name. New entries wait in come, and are merged in at the next listing.
 type order struct{ sorted, come []*entry }
 
 func search(sorted []*entry, name string) int {
@@ -19,7 +19,7 @@ func search(sorted []*entry, name string) int {
 	return i
 }
 
-// merge moves each sorted entry once at most.
+// merge merges the new entries into the sorted ones, moving each sorted entry at most once.
 func (o *order) merge() {
 	slices.SortFunc(o.come, func(a, b *entry) int { return strings.Compare(a.name, b.name) })
 	end := len(o.sorted)
@@ -44,8 +44,7 @@ func (o *order) from(name string) iter.Seq[*entry] {
 	}
 }
 
-// list returns the records of all stores that exist, in name order. The list is not the caller's to
-// change.
+// list returns the records of all stores that exist, in name order. The caller must not modify the list.
 func (p *projection) list() []api.StoreRecord {
 	if list := p.listed.Value(); list != nil {
 		return *list

@@ -10,7 +10,7 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// members is the projection's part about users.
+// members is the part of the projection that tracks users.
 type members struct {
 	userTables
 	auth    authChange
@@ -23,10 +23,10 @@ type members struct {
 	touched touched
 }
 
-// maxTouched bounds the names of a touched.
+// maxTouched bounds the length of touched.names.
 const maxTouched = 1024
 
-// touched names the users that changes were about, unless they are many.
+// touched lists the users that were affected by changes, unless there are too many.
 type touched struct {
 	names []string
 	many  bool

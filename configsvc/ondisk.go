@@ -5,7 +5,7 @@ import (
 	"github.com/quorate/quorate/stores/replica"
 )
 
-// Replay returns the roster and the stores that the events of the store config make, in name order.
+// Replay returns the roster and the stores, in name order, that result from the events of the store config.
 func Replay(founders []string, events []api.Event) (Roster, []replica.Spec, error) {
 	p := newProjection(founders)
 	for _, e := range events {

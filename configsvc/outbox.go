@@ -24,7 +24,7 @@ type Submission struct {
 	ID       string          `json:"id"` // see RequestKey
 	Accepted time.Time       `json:"accepted"`
 	Change   api.StoreChange `json:"change"`
-	// Refused is why it was not written and never will be; Decided is when that was said.
+	// Refused is why it was not written and never will be; Decided is when it was refused.
 	Refused *api.Error `json:"refused,omitempty"`
 	Decided time.Time  `json:"decided,omitzero"`
 
@@ -40,14 +40,14 @@ func (s *Submission) Reason() *api.Error {
 	return s.last
 }
 
-// Outbox is the submissions of a node, on its disk: a file each, whose name says its place in the
-// order. One that is written is in the config store, so its file goes. One that was refused is kept
-// for a while, for whoever asks.
+// Outbox keeps a node's submissions on its disk, one file each, named by its place in the order. Once a
+// submission is written to the config store, its file is deleted. A refused submission is kept for a while,
+// so that clients can ask about it.
 type Outbox struct {
 	dir  string
 	log  *slog.Logger
 	now  func() time.Time
-	came chan struct{} // has room for one; filled when there is something to deliver
+	came chan struct{} // capacity 1; signalled when there is something to deliver
 
 	disk sync.Mutex // held while files change, so the order of files is that of the calls
 
@@ -62,7 +62,7 @@ const (
 	maxWaiting       = 1000
 	maxRefused       = 1000
 	refusedFor       = 7 * 24 * time.Hour
-	deliverPause     = 100 * time.Millisecond // behind a try that failed, doubled up to deliverPauseMost
+	deliverPause     = 100 * time.Millisecond // after a failed try; doubles up to deliverPauseMost
 	deliverPauseMost = 2 * time.Second
 )
 
@@ -71,7 +71,7 @@ const (
 	damagedSuffix  = ".damaged"
 )
 
-// OpenOutbox reads what the directory has; it is made if it is not there.
+// OpenOutbox reads the submissions in the directory, which it creates if needed.
 func OpenOutbox(dir string, now func() time.Time, log *slog.Logger) (*Outbox, error) {
 	o := &Outbox{dir: dir, log: log, now: now, came: make(chan struct{}, 1)}
 	if err := os.MkdirAll(dir, 0o750); err != nil {
@@ -86,7 +86,7 @@ func OpenOutbox(dir string, now func() time.Time, log *slog.Logger) (*Outbox, er
 	}
 	for _, f := range files {
 		name, ok := strings.CutSuffix(f.Name(), submissionFile)
-		if !ok { // what a crash has left of one that was not accepted, or what is set aside
+		if !ok { // left by a crash before the submission was accepted, or set aside as damaged
 			continue
 		}
 		s := &Submission{}
@@ -136,8 +136,8 @@ func (o *Outbox) wake() {
 	}
 }
 
-// Add accepts the change: on return it is on the disk. An id that is there already gets what became
-// of it, unless it was for another change.
+// Add accepts the change, which is on disk when Add returns. If the id is already in the outbox, Add
+// returns that submission's state, or an error if the id was used for another change.
 func (o *Outbox) Add(id string, c api.StoreChange) (Submission, *api.Error) {
 	o.disk.Lock()
 	defer o.disk.Unlock()
@@ -161,7 +161,7 @@ func (o *Outbox) Add(id string, c api.StoreChange) (Submission, *api.Error) {
 		}
 		return Submission{}, api.ErrOutcomeUnknown.With("the submission may not have reached this node's disk (%v); send it again with the same request_id, here or at another node", err)
 	}
-	accepted := *s // delivering it notes there what came of it
+	accepted := *s // a copy, because delivery records its outcome in s
 	o.mu.Lock()
 	o.kept = append(o.kept, s)
 	o.mu.Unlock()
@@ -181,16 +181,15 @@ func (o *Outbox) Get(id string) (Submission, bool) {
 	return Submission{}, false
 }
 
-// Run delivers the submissions one after the other, in their order, until ctx is done. deliver
-// returns nil once the change is written and this node's view of the configuration has it. A refusal
-// that another try cannot change ends a submission; after any other error the same one is tried
-// again, and those behind it wait.
+// Run delivers the submissions one at a time, in order, until ctx is done. deliver returns nil once the
+// change is written and this node's copy of the configuration has it. A refusal that another try cannot
+// change ends a submission. After any other error the same submission is tried again, and later ones wait.
 func (o *Outbox) Run(ctx context.Context, deliver func(context.Context, Submission) *api.Error) {
 	pause := deliverPause
 	for {
 		tried, again := o.try(ctx, deliver)
 		switch {
-		case ctx.Err() != nil: // what was tried is delivered again after the next start, which finds what was done
+		case ctx.Err() != nil: // an interrupted try is repeated after the next start, which detects if it was written
 			return
 		case !tried:
 			select {
@@ -236,7 +235,7 @@ func (o *Outbox) try(ctx context.Context, deliver func(context.Context, Submissi
 // will be.
 func isFinal(err *api.Error) bool { return err.Code >= 400 && err.Code < 500 && !err.Retryable() }
 
-// Flush returns when no submission waits, or ctx is done. Run must be under way.
+// Flush returns when no submission waits, or ctx is done. Run must be running.
 func (o *Outbox) Flush(ctx context.Context) {
 	o.decided.Wait(ctx, func() bool {
 		_, waits := o.first()
@@ -264,16 +263,17 @@ func (o *Outbox) note(n uint64, why *api.Error) {
 	}
 }
 
-// finish notes what became of a submission. It returns an error when that cannot be kept.
+// finish records the outcome of a submission. It returns an error if the outcome cannot be saved.
 func (o *Outbox) finish(s Submission, refused *api.Error) *api.Error {
 	o.disk.Lock()
 	defer o.disk.Unlock()
-	if refused != nil { // on the disk first: what was once said stays so
+	if refused != nil { // save the refusal first, so that it still holds after a crash
 		s.Refused, s.Decided = refused, o.now().UTC()
 		if err := disk.WriteJSON(o.path(s.n), &s); err != nil {
 			return api.ErrNotReady.With("the submission is refused (%s), and that cannot be kept on the disk: %v", refused.Name, err)
 		}
-	} else if err := os.Remove(o.path(s.n)); err != nil { // should it come back after a crash, the config store knows that it is done
+	} else if err := os.Remove(o.path(s.n)); err != nil {
+		// If the file reappears after a crash, the config store shows that it is done.
 		o.log.Warn("the file of a submission that is written stays", "file", o.path(s.n), "error", err)
 	}
 	o.mu.Lock()
@@ -289,8 +289,8 @@ func (o *Outbox) finish(s Submission, refused *api.Error) *api.Error {
 	return nil
 }
 
-// forget drops refused submissions that are old, or too many. disk is held, or nobody else has the
-// outbox yet.
+// forget drops refused submissions that are old, or too many. o.disk must be held, unless the outbox is not
+// shared yet.
 func (o *Outbox) forget() {
 	o.mu.Lock()
 	defer o.mu.Unlock()

@@ -153,7 +153,7 @@ func TestOutboxSetsAsideWhatItCannotRead(t *testing.T) {
 	}
 }
 
-// Run goes on by itself: with what comes, and with what was refused for a moment.
+// Run continues on its own, with new submissions and with those that were refused temporarily.
 func TestOutboxRuns(t *testing.T) {
 	b := openBox(t)
 	ctx, cancel := context.WithCancel(t.Context())

@@ -9,7 +9,7 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// usualReplicas is how many replicas a store has that does not say it, if there are as many nodes.
+// usualReplicas is the default number of replicas of a store, if there are enough nodes.
 const usualReplicas = 3
 
 // replicas returns how many replicas a store is to have. founders is how many nodes formed the
@@ -27,18 +27,19 @@ func (r *Roster) replicas(o api.StoreOptions, founders int) int {
 	return min(max(usualReplicas, founders), api.MaxReplicas)
 }
 
-// place returns the nodes that are to have a replica of a store which has them on the nodes of on,
-// a pure function. What is there stays as far as it can. A store gets replicas in the zones
-// where it has the fewest, and there on its preferred leaders, or the nodes that have the fewest. It
-// loses them likewise, and first on nodes that are down. load counts replicas by node.
+// place returns the nodes that should have a replica of a store whose replicas are currently on the nodes
+// in on. It is a pure function. Existing replicas stay where possible. A store gets replicas in the zones
+// where it has the fewest, and within those on its preferred leaders, or on the nodes that have the fewest
+// replicas. It loses replicas by the same criteria, and first on nodes that are down. load counts replicas
+// by node.
 //
 // Room counts before zones: a replica on a full disk takes no appends, so it would not carry the store
 // through the loss of a zone either. The planner corrects the zones when there is room again.
 //
-// A node that is drained keeps its replicas and gets no new ones. One that leaves loses them, as
-// soon as there is another node for each: a store never has fewer replicas for it. Nodes that the
-// store's options name come first; for those that leave or have left there are others.
-// These replicas vote, so a reader is like a node that leaves.
+// A drained node keeps its replicas and gets no new ones. A leaving node loses each replica as soon as
+// there is another node for it, so a store never ends up with fewer replicas. Nodes that the store's
+// options name come first; if they are leaving or have left, other nodes replace them. These replicas vote,
+// so a reader is treated like a leaving node.
 func place(
 	r *Roster, store string, o api.StoreOptions, founders int, on []string, load map[string]int,
 	nodes map[string]condition,
@@ -66,8 +67,8 @@ func place(
 	}
 	var to []string
 	leaders := o.Leaders.List()
-	// A new store gets a replica in a zone that is down, as long as it has a majority without that. For
-	// one that exists, a copy must not wait: the planner corrects its zones later.
+	// A new store gets a replica in a zone that is down, as long as it has a majority without that replica.
+	// For an existing store, a copy must not wait for the zone; the planner corrects its zones later.
 	rank := func(name string) []int {
 		together, downs := 0, 1
 		for _, other := range to {
@@ -78,7 +79,7 @@ func place(
 		}
 		n := nodes[name]
 		lacks := n.short
-		if lacks == tight && slices.Contains(on, name) { // a replica that is there and works is worth its zone
+		if lacks == tight && slices.Contains(on, name) { // a working replica is worth keeping for its zone
 			lacks = hasRoom
 		}
 		return []int{
@@ -108,8 +109,8 @@ func count(is bool) int {
 	return 0
 }
 
-// tie decides between nodes that are equally good; 0 leaves it to their names. By names, many nodes
-// would fall into groups that share no store, and a dead node's load would go to two others alone.
+// tie breaks ties between equally good nodes; 0 leaves the choice to their names. If names decided, a large
+// cluster would fall into groups that share no store, and a dead node's load would go to only two others.
 func (r *Roster) tie(store, node string) int {
 	if len(r.Nodes) < manyFounders {
 		return 0
@@ -124,9 +125,10 @@ type move struct {
 	holds func(*entry) bool // whether the record is still the one for which it was chosen
 }
 
-// moves returns those of the stores whose replicas are not where they are to be with the roster.
+// moves returns those of the given stores whose replicas are not where the roster requires them.
 func (p *projection) moves(of iter.Seq[*entry], r *Roster, founders int, nodes map[string]condition) (all []move) {
-	// Load and conditions decide where replicas go, not whether: a store stays if its like does.
+	// Load and conditions decide where replicas go, not whether they move. So if a store stays, so does
+	// every store with the same places and options.
 	type like struct {
 		at       *places
 		replicas int
@@ -156,5 +158,5 @@ func (p *projection) moves(of iter.Seq[*entry], r *Roster, founders int, nodes m
 	return all
 }
 
-// load returns how many replicas each node is to have, for the caller to change.
+// load returns how many replicas each node should have. The caller may modify the map.
 func (p *projection) load() map[string]int { return maps.Clone(p.replicas) }

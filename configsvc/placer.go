@@ -11,8 +11,8 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// Placer knows how replicas lie in nodes and zones, and how they should. It moves none by itself: the
-// node that watches the cluster knows when that is safe.
+// Placer knows how replicas are spread over nodes and zones, and how they should be. It does not start
+// moves on its own, because only the node that watches the cluster knows when that is safe.
 type Placer struct {
 	s *Service
 
@@ -51,8 +51,9 @@ func (p *Placer) WithRoom() []string {
 	return r.namesOf(p.s.withRoom(&r))
 }
 
-// Plan returns the moves that would spread the replicas, in the order in which they are to happen.
-// Only the nodes in takes get replicas. stays is asked with the IDs of records, and must not block.
+// Plan returns the moves that would spread the replicas, in the order in which they are to happen. Only the
+// nodes in takes get replicas. stays is called with a record's ID, reports whether that store must not
+// move, and must not block.
 func (p *Placer) Plan(takes []string, stays func(id uint64) bool) []api.ReplicaMove {
 	p.s.mu.Lock()
 	r := p.s.view.roster
@@ -83,7 +84,7 @@ func (p *Placer) Outlook(next Roster) (moves []api.ReplicaMove, _ []api.ZoneRisk
 	})
 }
 
-// layout returns the stores as they lie on the roster's nodes after the moves.
+// layout returns the placement of the stores on the roster's nodes after the moves.
 func (p *projection) layout(r *Roster, after []move, stays func(id uint64) bool) []placed {
 	moved, sets := make(map[string]nodeSet, len(after)), make(map[*places]nodeSet)
 	for _, m := range after {
@@ -95,7 +96,7 @@ func (p *projection) layout(r *Roster, after []move, stays func(id uint64) bool)
 			sets[e.places] = r.setOf(e.on)
 		}
 		// A store that has moved is last to move again. The others are shuffled, since age and name
-		// go with how busy a tenant is.
+		// correlate with how busy a tenant is.
 		s := placed{store: e.name, turn: e.version<<40 | mix(e.id)>>24, on: cmp.Or(moved[e.name], sets[e.places])}
 		if o := e.otherOptions.Value(); o.Nodes != "" || stays(e.id) {
 			s.fixed = s.on
@@ -114,8 +115,8 @@ func mix(x uint64) uint64 {
 	return x ^ x>>31
 }
 
-// Move writes a move of a plan into its store's record. It passes over a store whose replicas are not
-// where the plan saw them, or whose options have tied them since.
+// Move writes a planned move into its store's record. It skips a store whose replicas are not where the
+// plan saw them, or whose options have pinned them since.
 func (p *Placer) Move(ctx context.Context, m api.ReplicaMove) {
 	leaves := func(name string) bool { return slices.Contains(m.From, name) }
 	on := slices.DeleteFunc(slices.Concat(m.On, m.To), leaves)
@@ -172,7 +173,7 @@ func redirect(
 	return on
 }
 
-// Begin has replicas spread from here on.
+// Begin turns on the spreading of replicas.
 func (p *Placer) Begin(ctx context.Context) *api.Error {
 	_, err := p.s.ChangeRoster(ctx, "balance", "", func(r *Roster) *api.Error { r.Spreads = true; return nil })
 	return err
@@ -200,7 +201,7 @@ func (s *Service) complete(r *Roster) {
 	}
 }
 
-// Settle writes what complete adds, if anything. Only the config store's leader can.
+// Settle writes what complete adds, if anything. This node must lead the config store.
 func (p *Placer) Settle(ctx context.Context) *api.Error {
 	now := p.s.Roster()
 	next := now.Clone()

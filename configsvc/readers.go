@@ -7,8 +7,8 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// eventReaders is the type of the roster's events from ReadersLevel on. 0.2.0 would give readers a
-// vote, and stops at a type that it does not know.
+// eventReaders is the type of the roster's events from ReadersLevel on. It is a separate type so that
+// release 0.2.0, which would give readers a vote, stops if it is started on such data.
 const eventReaders = "ClusterWithReadersChanged"
 
 func (r *Roster) eventType() string {

@@ -17,21 +17,22 @@ const (
 	eventDeleted = "StoreDeleted"
 )
 
-// Kinds of changes, as clients are told them.
+// Kinds of changes, as reported to clients.
 const (
 	Created = "created"
 	Updated = "updated"
 	Deleted = "deleted"
 )
 
-// change is the data of all three. A deletion repeats the incarnation that it ends, and where that had
-// its replicas.
+// change is the data of all three event types. A deletion repeats the incarnation that it ends, and the
+// nodes that had its replicas.
 type change struct {
-	Incarnation uint64           `json:"incarnation"`
-	Members     []string         `json:"members,omitempty"` // server ids of the first replicas
-	On          []string         `json:"on,omitempty"`      // names of the nodes that have one; left out: those of Members
-	Options     api.StoreOptions `json:"options"`
-	// SameAs is of a store that a backup is restored into, and stands where it was created.
+	Incarnation uint64   `json:"incarnation"`
+	Members     []string `json:"members,omitempty"` // server ids of the first replicas
+	// Names of the nodes with a replica; if omitted, those of Members.
+	On      []string         `json:"on,omitempty"`
+	Options api.StoreOptions `json:"options"`
+	// SameAs is set for a store that a backup is restored into, in the event that creates it.
 	SameAs []api.SameAs `json:"same_as,omitempty"`
 	// Request is the RequestKey of the submission or transaction that made the change, if one did.
 	Request string `json:"request,omitempty"`
@@ -48,16 +49,15 @@ type projection struct {
 	places   map[string]*places              // see placesOf
 	decoded  map[string]change               // see decode
 	replicas map[string]int                  // how many each node is to have, by name
-	listed   weak.Pointer[[]api.StoreRecord] // see list; it is larger than all the rest
+	listed   weak.Pointer[[]api.StoreRecord] // see list; weak because it is larger than all the rest
 	roster   Roster
 	members  members
 	position uint64
 	stores   int // how many exist
 	recent   recent
 	erasures erasures
-	// requests has what became of each submission and transaction. None is ever left out, like the
-	// names of dropped stores: a node that was away for a year may deliver again what it had
-	// delivered.
+	// requests has the result of each submission and transaction. Like the names of dropped stores, results
+	// are never forgotten: a node that was away for a year may deliver a submission again.
 	requests map[string]Result
 }
 
@@ -111,7 +111,7 @@ func (p *projection) apply(e api.Event) error {
 	}
 	if now.deleted = e.Type == eventDeleted; !now.deleted {
 		now.setOptions(c.Options)
-		c.On = now.on // for the request to share
+		c.On = now.on // so that the request's result shares the slice
 	}
 	now.version, now.updated = e.Version, e.Time
 	now.hadReaders = now.hadReaders || now.readerNames != ""
@@ -147,7 +147,7 @@ func (p *projection) decode(data []byte) (change, error) {
 	return c, nil
 }
 
-// count adds the replicas of a record to those of the nodes, so many times.
+// count adds the record's replicas to the per-node counts, multiplied by times.
 func (p *projection) count(e *entry, times int) {
 	if e.deleted {
 		return
@@ -158,13 +158,14 @@ func (p *projection) count(e *entry, times int) {
 	}
 }
 
-// whole parts events behind the last one that ends a transaction, or belongs to none: events come in
-// pages, a page may end within a transaction, and nobody is to see a part of one.
+// whole splits events after the last one that ends a transaction or belongs to none. Events come in pages,
+// a page may end within a transaction, and a partial transaction must never be visible.
 func whole(events []api.Event) (now, later []api.Event) {
 	n := len(events)
 	for ; n > 0; n-- {
 		var c change
-		if e := &events[n-1]; e.Stream == rosterStream || json.Unmarshal(e.Data, &c) != nil || c.More == 0 { // what cannot be read is for apply to refuse
+		if e := &events[n-1]; e.Stream == rosterStream || json.Unmarshal(e.Data, &c) != nil || c.More == 0 {
+			// Apply refuses an event that cannot be decoded.
 			break
 		}
 	}

@@ -8,8 +8,8 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// Repeated returns the result of the submission or transaction with the id, if this node's view has
-// it. It is refused when the id was used for other changes than these.
+// Repeated returns the result of the submission or transaction with the id, if this node has applied it. It
+// returns an error if the id was used for different changes.
 func (s *Service) Repeated(ctx context.Context, id string, changes ...api.StoreChange) (done Result, ok bool, _ *api.Error) {
 	if done, ok = s.Request(id); !ok {
 		return done, false, nil
@@ -17,8 +17,8 @@ func (s *Service) Repeated(ctx context.Context, id string, changes ...api.StoreC
 	return done, true, s.checkSame(ctx, id, &done, s.wishes(changes))
 }
 
-// checkSame refuses a request whose id was used for something else. What was asked for then is in
-// the events that it made.
+// checkSame refuses a request whose id was used for something else. The earlier request is reconstructed
+// from the events that it wrote.
 func (s *Service) checkSame(ctx context.Context, id string, done *Result, wishes []wish) *api.Error {
 	same := len(done.Changes) == len(wishes)
 	for i := 0; same && i < len(wishes); i++ {
@@ -42,8 +42,8 @@ func (s *Service) checkSame(ctx context.Context, id string, done *Result, wishes
 	return api.ErrEventIDConflict.With("request_id %q was used before, for another change of store %s; nothing was written; give a new request a new one", RequestID(id), done.Changes[0].Store)
 }
 
-// madeBy reports whether the put can have made this change. One that has no options leaves those of
-// a store that exists as they are.
+// madeBy reports whether the put can have produced this change. A put without options leaves an existing
+// store's options unchanged.
 func (c *change) madeBy(kind string, p *api.StorePut) bool {
 	var options api.StoreOptions
 	if p.Options != nil {

@@ -19,7 +19,7 @@ func RequestKey(user, id string) string {
 // RequestID returns the id that the client knows a request by.
 func RequestID(key string) string { return key[strings.IndexByte(key, '.')+1:] }
 
-// CheckRequestKey returns nil when RequestKey can have made the key of a valid id.
+// CheckRequestKey returns nil when RequestKey can have built the key from a valid id.
 func CheckRequestKey(key string) *api.Error {
 	if user, id, has := strings.Cut(key, "."); has && api.CheckUserName(user) == nil {
 		key = id

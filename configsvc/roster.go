@@ -15,26 +15,25 @@ import (
 	"github.com/quorate/quorate/stores/replica"
 )
 
-// rosterStream is the stream of the config store that says who is in the cluster. No store has this
-// name.
+// rosterStream is the stream of the config store that records the cluster's members. No store has this name.
 const rosterStream = api.ClusterStore
 
 // eventCluster is the type of its events. Each holds the whole roster, so a later build may make
 // changes of new kinds.
 const eventCluster = "ClusterChanged"
 
-// Roster says which disks are the cluster's nodes. Records of stores name nodes, so a disk that is
+// Roster records which disks are the cluster's nodes. Records of stores name nodes, so a disk that is
 // replaced is one change, however many stores it has replicas of.
 type Roster struct {
-	Epoch uint64       `json:"epoch"` // counts the changes; 0: as the cluster was formed
+	Epoch uint64       `json:"epoch"` // counts the changes; 0 for the roster at formation
 	Level int          `json:"level"` // see Level
 	Nodes []RosterNode `json:"nodes"` // in name order
-	// Replicas is how many replicas a store has that does not say it; 0: see Roster.replicas.
+	// Replicas is the default number of replicas of a store. If it is 0, see Roster.replicas.
 	Replicas int `json:"replicas,omitempty"`
-	// Settings are what the cluster has set beside.
+	// Settings are the cluster's other settings.
 	Settings api.ClusterSettings `json:"settings,omitzero"`
-	// Spreads says that replicas spread by themselves. That begins when a node is added, a zone is named,
-	// or an operator asks, so that an upgrade alone moves nothing.
+	// Spreads is set if replicas are spread automatically. That begins when a node is added, a zone is
+	// named, or an operator asks, so that an upgrade alone moves nothing.
 	Spreads bool `json:"spreads,omitempty"`
 	// Gone are the server ids of disks that have left, and are refused forever.
 	Gone []string `json:"gone,omitempty"`
@@ -86,13 +85,13 @@ func (r *Roster) Find(name string) *RosterNode {
 	return &r.Nodes[i]
 }
 
-// Add takes a node in.
+// Add adds a node.
 func (r *Roster) Add(name, serverID string) {
 	r.Nodes = append(r.Nodes, RosterNode{Name: name, ServerID: serverID})
 	r.sort()
 }
 
-// Remove takes a node out. Its disk never comes back.
+// Remove removes a node. Its disk can never rejoin.
 func (r *Roster) Remove(name string) {
 	r.Nodes = slices.DeleteFunc(r.Nodes, func(n RosterNode) bool {
 		if n.Name == name {
@@ -142,15 +141,15 @@ func (p *projection) applyRoster(e api.Event) error {
 	return nil
 }
 
-// Roster returns this node's view of who is in the cluster.
+// Roster returns the roster as this node knows it.
 func (s *Service) Roster() Roster {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.view.roster
 }
 
-// ChangeRoster writes what decide makes of the newest roster. Only the config store's leader can.
-// When decide changes nothing, nothing is written. It returns the roster that holds then.
+// ChangeRoster lets decide modify the newest roster, and writes the result. This node must lead the config
+// store. If decide changes nothing, nothing is written. ChangeRoster returns the resulting roster.
 func (s *Service) ChangeRoster(ctx context.Context, change, node string, decide func(r *Roster) *api.Error) (Roster, *api.Error) {
 	for {
 		if err := s.Catchup(ctx, api.ReadOptions{}); err != nil { // proves that this node leads, and sees what others wrote
@@ -182,7 +181,7 @@ func (s *Service) ChangeRoster(ctx context.Context, change, node string, decide 
 	}
 }
 
-// CanLeave returns why the node could never leave when the roster holds: stores need it.
+// CanLeave returns an error if the node could never leave under the roster next, because stores need it.
 func (s *Service) CanLeave(next Roster, node string) *api.Error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -209,8 +208,8 @@ func (s *Service) CanLeave(next Roster, node string) *api.Error {
 	return api.ErrBadRequest.With("%s more replicas than there are nodes without %s; let another node in first (quorate cluster add), or have fewer replicas (quorate cluster set --replicas, quorate store update --replicas)", stores, node)
 }
 
-// Copies returns how many replicas of stores are copied when the roster is the one to hold. The
-// stores in except, which is sorted, are not counted.
+// Copies returns how many replicas of stores would be copied if next became the roster. The stores in
+// except, which is sorted, are not counted.
 func (s *Service) Copies(next Roster, except []string) (copies int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -235,15 +234,15 @@ func (s *Service) Copies(next Roster, except []string) (copies int) {
 	return copies
 }
 
-// DescribeRoster says what an event of the cluster's own stream is about; node is empty when it is
-// about no single one.
+// DescribeRoster returns the kind of change in an event of the roster's stream, and the affected node. node
+// is empty if the change is not about a single node.
 func DescribeRoster(e api.Event) (change, node string, err error) {
 	var c rosterChange
 	err = json.Unmarshal(e.Data, &c)
 	return c.Change, c.Node, err
 }
 
-// Version returns the position of this node's view: another one after each change.
+// Version returns the position of this node's copy of the configuration. It grows with each change.
 func (s *Service) Version() uint64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -257,15 +256,15 @@ func (s *Service) Converged() uint64 {
 	return s.opened
 }
 
-// Record returns this node's view of a store's record.
+// Record returns a store's record as this node knows it.
 func (s *Service) Record(name string) (api.StoreRecord, bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.view.get(name)
 }
 
-// WasOn reports whether the node may have had a vote: the store's record has ever put it there, or has had readers.
-// A recovery may have given one of those the only vote.
+// WasOn reports whether the node may have had a vote: the store's record has ever put it there, or has had
+// readers. A recovery may have given one of those readers the only vote.
 func (s *Service) WasOn(store, node string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()

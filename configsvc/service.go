@@ -32,32 +32,35 @@ type Config struct {
 	Founders []string      // server ids of the nodes that formed the cluster
 	// FormedAt is the level of the founders' roster.
 	FormedAt int
-	// OnRoster is told who is in the cluster, at the start and after each change. It must not block.
+	// OnRoster is called with the roster at the start and after each change. It must not block.
 	OnRoster func(Roster)
-	// Holds returns how many replicas of stores the node with the server id says that it has; false
-	// while that is not known.
+	// Holds returns how many replicas the node with the server id reports that it has. known is false while
+	// there is no report.
 	Holds func(serverID string) (replicas int, known bool)
-	// Disk returns what the node has last reported of its data disk. Nil: all have room.
+	// Disk returns what the node has last reported of its data disk. If Disk is nil, all nodes have room.
 	Disk func(serverID string) DiskUse
 	// NearlyFull is the threshold of the alert api.AlertDisk, unless the roster sets another.
 	NearlyFull float64
-	// Zone returns the zone that the node has named. One that has named none keeps the roster's. Nil: none has.
+	// Zone returns the zone that the node has named. A node that has named none keeps the roster's zone. If
+	// Zone is nil, no node has named one.
 	Zone func(serverID string) (zone string, named bool)
-	// Lost reports whether the disk with the server id was declared lost: a new store does not begin
-	// there. Nil: none was.
+	// Lost reports whether the disk with the server id was declared lost. A new store is not placed there.
+	// If Lost is nil, no disk is lost.
 	Lost func(serverID string) bool
-	// OnUsers is told who may use the cluster, at the start and after each change. It must not call the service, and
-	// not block for long.
+	// OnUsers is called with the cluster's users at the start and after each change. It must not call the
+	// service, and must not block for long.
 	OnUsers func(*Users)
-	// RequireUsers: clients need a user until the records say something about that.
+	// RequireUsers makes clients need a user until the records decide that.
 	RequireUsers bool
-	// HasAdmin reports that somebody is a cluster admin whatever the records say.
+	// HasAdmin is set if there is a cluster admin regardless of the records.
 	HasAdmin bool
-	OnFatal  func(error) // the config log cannot be read or understood: the node must not go on with half a view
-	Logger   *slog.Logger
+	// Called if the config log cannot be read or understood; the node must not continue with a partial
+	// configuration.
+	OnFatal func(error)
+	Logger  *slog.Logger
 }
 
-// Service answers for the records and keeps the node's stores in step with them.
+// Service serves the records and keeps the node's stores in step with them.
 type Service struct {
 	Eraser *Eraser
 	Placer *Placer
@@ -78,7 +81,7 @@ type Service struct {
 	mu      sync.Mutex // guards what follows
 	view    *projection
 	parted  []api.Event  // the beginning of a transaction whose end has not been read yet
-	changed watch.Signal // view changes
+	changed watch.Signal // signals changes of the projection
 	waiting watchers     // requests for changes
 	opened  uint64       // position whose stores have been reconciled
 }
@@ -117,16 +120,15 @@ func Start(cfg Config) (*Service, error) {
 	s.done.Add(3)
 	go s.drive(ctx)     // ends when ctx is cancelled
 	go s.run(ctx, feed) // ends when ctx is cancelled
-	go s.tidy(ctx)      // ends when the unknown is set aside, or ctx is cancelled
+	go s.tidy(ctx)      // ends when unknown folders are set aside, or ctx is cancelled
 	return s, nil
 }
 
-// tidyRetry lies between tries to learn the newest configuration.
+// tidyRetry is the pause between tries to learn the newest configuration.
 const tidyRetry = 500 * time.Millisecond
 
-// tidy sets aside what belongs to no store. Whether something does can only be said of a view that
-// is as new as the config store's leader: the local one may lack the records of stores that are
-// there.
+// tidy sets aside folders that belong to no store. That can only be decided once this node has caught up
+// with the config store's leader, because the local copy may lack the records of stores that exist.
 func (s *Service) tidy(ctx context.Context) {
 	defer s.done.Done()
 	for {
@@ -144,7 +146,7 @@ func (s *Service) tidy(ctx context.Context) {
 			return
 		}
 	}
-	s.opening.Lock() // nothing is opened meanwhile, so whatever is open is in the view
+	s.opening.Lock() // nothing is opened meanwhile, so every open store is in the projection
 	defer s.opening.Unlock()
 	s.mu.Lock()
 	known := append(s.view.specs(), s.cfg.Store.Spec())
@@ -196,22 +198,22 @@ func (s *Service) apply(events []api.Event) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	events, parted := whole(append(s.parted, events...))
-	s.parted = append([]api.Event(nil), parted...) // lets the page go
+	s.parted = append([]api.Event(nil), parted...) // copy, so that the page can be freed
 	for _, e := range events {
 		if err := s.view.apply(e); err != nil {
 			return err
 		}
 		s.waiting.wake(&e)
 	}
-	if s.users.Load() != nil { // else they are told once the local state is read
+	if s.users.Load() != nil { // otherwise Start announces the users once the local state is read
 		s.announceUsers()
 	}
 	s.changed.Notify()
 	return nil
 }
 
-// reconcile has the manager follow the view. When the cluster's nodes are the same, only stores whose
-// records have changed are looked at, so that one change costs the same however many stores there are.
+// reconcile makes the manager follow the projection. If the roster is unchanged, only stores whose records
+// have changed are looked at, so that one change costs the same however many stores there are.
 func (s *Service) reconcile(all bool) {
 	s.opening.Lock()
 	defer s.opening.Unlock()
@@ -254,22 +256,22 @@ func (s *Service) Close() {
 	s.done.Wait()
 }
 
-// Has reports whether this node's view has the store. It asks nobody, so it may be behind.
+// Has reports whether this node knows the store. It asks no other node, so the result may be stale.
 func (s *Service) Has(name string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.view.find(name) != nil
 }
 
-// Count returns how many stores this node's view has.
+// Count returns how many stores this node knows.
 func (s *Service) Count() int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.view.stores
 }
 
-// Catchup makes the view as fresh as o asks and waits until the stores it names are open here.
-// Returns the applied index.
+// Catchup makes this node's copy of the configuration as fresh as o asks. Unless o asks for a local read,
+// it also waits until the stores that the configuration names are open here.
 func (s *Service) Catchup(ctx context.Context, o api.ReadOptions) *api.Error {
 	if err := s.cfg.Store.Catchup(ctx, o); err != nil {
 		return err
@@ -295,7 +297,7 @@ func (s *Service) AwaitConverged(ctx context.Context, position uint64) *api.Erro
 	return s.waitFor(ctx, func() bool { return s.opened >= position })
 }
 
-// waitFor returns when ok holds; it is called with mu held.
+// waitFor returns when ok reports true. ok is called with mu held.
 func (s *Service) waitFor(ctx context.Context, ok func() bool) *api.Error {
 	for {
 		s.mu.Lock()

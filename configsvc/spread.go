@@ -7,21 +7,22 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// spreadSlack is how many more replicas one node may have than another that could take one of them. It
-// is half of the tenth that the manual promises, which so holds between the nodes of equal zones too.
+// spreadSlack is the fraction by which a node may have more replicas than another node that could take one
+// of them. It is half of the 10% that the manual promises, so that the promise also holds between the nodes
+// of equal zones.
 const spreadSlack = 0.05
 
 // placed is a store as the planner sees it.
 type placed struct {
 	store string
-	turn  uint64  // stores with a lower one move first
+	turn  uint64  // stores with a lower turn move first
 	on    nodeSet // its replicas
 	fixed nodeSet // those that must not move
 }
 
 // spread is the planner. It returns moves that spread the stores' replicas over zones and nodes, and
-// leaves the stores as they are after these. It depends on its arguments alone. Only the nodes in
-// takes get replicas, and drained ones lose none.
+// updates stores to reflect them. It depends on its arguments alone. Only the nodes in takes get replicas,
+// and drained ones lose none.
 //
 // A replica moves if its store then has fewer replicas together in one zone; or if it has as many, and
 // the replica's node is fuller than the other one. So each move lowers the sum of the squares of each
@@ -66,8 +67,8 @@ type planner struct {
 	gives, takes nodeSet
 }
 
-// visit moves replicas of a store, and reports whether it has. It moves several at once, since the
-// store then wakes once. One stays, so that new nodes share their stores with the others.
+// visit moves replicas of a store, and reports whether it has. It moves several at once, since the store
+// then wakes once. One replica stays, so that new nodes share their stores with the others.
 func (p *planner) visit(s *placed, forZones bool) (moved bool) {
 	for range max(1, s.on.len()-1) {
 		from, to, found := p.best(s, forZones)

@@ -13,14 +13,13 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// Streams of the config store that say who may use the cluster. No store's name has a dot.
+// Streams of the config store that record who may use the cluster. No store's name has a dot.
 const (
-	userStream = "user."         // and the user's name
+	userStream = "user."         // followed by the user's name
 	authStream = "auth.required" // whether clients need a user
 )
 
-// Types of their events. Each holds the whole record, except for its signer. Release 0.1.0 does not
-// know them, and ends when it meets one, so they are written at a roster's level of 1 or more only.
+// Types of their events. Each holds the whole record, except for its signer.
 const (
 	eventUserChanged = "UserChanged"
 	eventUserDeleted = "UserDeleted"
@@ -41,7 +40,7 @@ type userChange struct {
 // authChange is the data of an event about authentication.
 type authChange struct {
 	Required bool   `json:"required"`
-	Unnamed  bool   `json:"unnamed,omitempty"` // events do not say who has appended them
+	Unnamed  bool   `json:"unnamed,omitempty"` // events do not name the user who appended them
 	By       string `json:"by,omitempty"`
 }
 
@@ -51,8 +50,8 @@ type User struct {
 	Version      uint64
 	Keys         []string    // public keys
 	Tokens       []string    // SHA-256, in hexadecimal
-	Certificates []string    // names in them
-	Signer       *api.Signer // nil: it has none. Otherwise the audience is set
+	Certificates []string    // names in client certificates
+	Signer       *api.Signer // nil if the user has none; otherwise its audience is set
 	Grants       []api.Grant
 	By           string
 	Updated      time.Time
@@ -69,7 +68,7 @@ func (u *User) Has(role api.Role) bool {
 // canAdminister reports whether the user is a cluster admin who can prove it with a key or a token.
 func (u *User) canAdminister() bool { return u.IsAdmin() && len(u.Keys)+len(u.Tokens) > 0 }
 
-// record returns what may be told of the user.
+// record returns the part of the user's record that clients may see.
 func (u *User) record() api.UserRecord {
 	return api.UserRecord{
 		User: u.Name, Version: u.Version, Keys: u.Keys, Tokens: len(u.Tokens), Certificates: u.Certificates, Signer: u.Signer, Grants: append([]api.Grant{}, u.Grants...), By: u.By, Updated: u.Updated,
@@ -88,16 +87,16 @@ func (t *userTables) copy() userTables {
 	return userTables{*t.names.Copy(), *t.keys.Copy(), *t.tokens.Copy(), *t.certificates.Copy(), *t.signers.Copy(), *t.versions.Copy(), t.admins}
 }
 
-// Users is who may use the cluster, at one position of the config store. It never changes.
+// Users is an immutable table of the cluster's users at one position of the config store.
 type Users struct {
-	Decided   bool // somebody has said whether clients need a user
+	Decided   bool // whether clients need a user has been set explicitly
 	Required  bool
-	NameUsers bool // events say who has appended them, where authentication is required
+	NameUsers bool // events name the user who appended them, if authentication is required
 
 	userTables
 	stores  btree.Map[string, []string] // see covered
 	serial  uint64                      // counts the values that the service has announced
-	touched touched                     // since the one before
+	touched touched                     // since the previous value
 }
 
 // Empty reports whether there is no user.
@@ -155,8 +154,8 @@ func (u *Users) Keys() iter.Seq[string] {
 	}
 }
 
-// Stores returns the stores that have to be written out for the patterns of a user's grants, in name
-// order.
+// Stores returns the stores that must be listed by name in NATS permissions for the patterns of a user's
+// grants, in name order.
 func (u *Users) Stores(grants []api.Grant) (names []string) {
 	for pattern := range writtenOut(grants) {
 		covered, _ := u.stores.Get(pattern)
@@ -166,8 +165,8 @@ func (u *Users) Stores(grants []api.Grant) (names []string) {
 	return slices.Compact(names)
 }
 
-// Since returns the users whose records or Stores may differ from those of an earlier value. Without
-// ok, any may.
+// Since returns the users whose records or Stores may differ from those of an earlier value. If ok is
+// false, any user may differ.
 func (u *Users) Since(old *Users) (names []string, ok bool) {
 	switch {
 	case old.serial == 0:
@@ -178,8 +177,8 @@ func (u *Users) Since(old *Users) (names []string, ok bool) {
 	return u.touched.names, old.serial+1 == u.serial && !u.touched.many
 }
 
-// Page returns the users that a request asks for, in name order, and the name to continue after if
-// more follow. It stops soon after the records have more than so many bytes.
+// Page returns the users that a request asks for, in name order, and the name to continue after if more
+// follow. It stops soon after the records exceed the given number of bytes.
 func (u *Users) Page(q api.UsersRequest, bytes int) (page []api.UserRecord, next string) {
 	page = []api.UserRecord{}
 	if q.User != "" {
@@ -202,7 +201,7 @@ func (u *Users) Page(q api.UsersRequest, bytes int) (page []api.UserRecord, next
 	return page, next
 }
 
-// leastBytes is no more than the user's record has in a reply.
+// leastBytes returns a lower bound on the size of the user's record in a reply.
 func (u *User) leastBytes() int {
 	n := len(`{"user":"","version":0,"grants":[],"updated":"2006-01-02T15:04:05Z"}`) + len(u.Name)
 	add := func(texts []string) {

@@ -10,11 +10,11 @@ import (
 	"github.com/quorate/quorate/stores/replica"
 )
 
-// Users returns this node's view of who may use the cluster.
+// Users returns the cluster's users as this node knows them.
 func (s *Service) Users() *Users { return s.users.Load() }
 
-// announceUsers tells who may use the cluster, after a change of users or of the stores that their
-// patterns cover. mu is held.
+// announceUsers publishes a new Users value and calls OnUsers, if the users or the stores that their
+// patterns cover have changed. mu must be held.
 func (s *Service) announceUsers() {
 	m := &s.view.members
 	if s.users.Load() != nil && !m.changed {
@@ -25,8 +25,8 @@ func (s *Service) announceUsers() {
 	s.cfg.OnUsers(next)
 }
 
-// PutUser creates a user or changes it, as by asks. Only the config store's leader can. It returns
-// when that is committed, with its position in the config store.
+// PutUser creates or changes a user on behalf of the user by. This node must lead the config store. PutUser
+// returns when the change is committed, with its position in the config store.
 func (s *Service) PutUser(ctx context.Context, name string, r api.UserPutRequest, by string) (_ *api.UserResponse, position uint64, _ *api.Error) {
 	res := &api.UserResponse{Reply: api.Reply{Type: api.TypeUser}, User: name}
 	position, err := s.changeUsers(ctx, userStream+name, &res.Version, func(now *Users) (string, any, *api.Error) {
@@ -76,7 +76,7 @@ func (s *Service) PutUser(ctx context.Context, name string, r api.UserPutRequest
 	return res, position, err
 }
 
-// DeleteUser removes a user, as by asks.
+// DeleteUser removes a user on behalf of the user by.
 func (s *Service) DeleteUser(ctx context.Context, name string, r api.UserDeleteRequest, by string) (_ *api.UserResponse, position uint64, _ *api.Error) {
 	res := &api.UserResponse{Reply: api.Reply{Type: api.TypeUser}, User: name, Deleted: true}
 	position, err := s.changeUsers(ctx, userStream+name, &res.Version, func(now *Users) (string, any, *api.Error) {
@@ -92,7 +92,7 @@ func (s *Service) DeleteUser(ctx context.Context, name string, r api.UserDeleteR
 	return res, position, err
 }
 
-// SetAuth says whether clients need a user, as by asks.
+// SetAuth sets whether clients need a user, on behalf of the user by.
 func (s *Service) SetAuth(ctx context.Context, r api.AuthRequest, by string) (_ *api.AuthResponse, position uint64, _ *api.Error) {
 	res := &api.AuthResponse{Reply: api.Reply{Type: api.TypeAuth}}
 	var version uint64
@@ -112,8 +112,7 @@ func (s *Service) SetAuth(ctx context.Context, r api.AuthRequest, by string) (_ 
 	return res, position, err
 }
 
-// stillReachable refuses a change of a user after which there is no cluster admin where clients need
-// a user.
+// stillReachable refuses a change of a user that would leave no cluster admin while clients need a user.
 func (s *Service) stillReachable(now *Users, name string, next *User) *api.Error {
 	old := now.Named(name)
 	if last := now.admins == 1 && old != nil && old.canAdminister(); !now.Required || s.cfg.HasAdmin || !last || next.canAdminister() {
@@ -135,8 +134,9 @@ func checkUserVersion(name string, old *User, expected *int64) *api.Error {
 	return e
 }
 
-// changeUsers appends what decide makes of the newest users to the stream. Changes take turns, since
-// what one may do depends on other streams too; and only one node leads the config store.
+// changeUsers calls decide with the newest users, and appends the resulting event to the stream. Changes
+// are serialized, since whether one is allowed depends on other streams too. A mutex is enough because only
+// one node leads the config store.
 func (s *Service) changeUsers(ctx context.Context, stream string, version *uint64, decide func(now *Users) (string, any, *api.Error)) (position uint64, _ *api.Error) {
 	s.userTurn.Lock()
 	defer s.userTurn.Unlock()

@@ -12,7 +12,7 @@ type watcher struct {
 	patterns []string
 	user     string        // whose grants the patterns are; a change of that user ends the wait too
 	woken    chan struct{} // closed when at is set
-	at       uint64        // the position from which to read on
+	at       uint64        // the position from which to continue reading
 }
 
 func (w *watcher) wake(position uint64) {

@@ -24,8 +24,8 @@ func (r *Result) add(store, typ string, version uint64, c *change) {
 	r.On = append(r.On, c.nodes())
 }
 
-// wish is what a write wants of one record. decide makes the event of it; load counts the replicas
-// that each node is to have, with those of the wishes before this one.
+// wish is a requested change of one record. decide turns it into an event; load counts the replicas that
+// each node should have, including those of earlier wishes.
 type wish struct {
 	store    string
 	expected *int64
@@ -33,16 +33,16 @@ type wish struct {
 	asked    api.StoreChange // what a client has asked for
 }
 
-// Write carries the changes out, all or none. Only the config store's leader can. It returns when
-// they are committed; stores then open and close on every member. A request that has an id is
-// carried out once: the next try gets the first result.
+// Write carries the changes out, all or none. This node must lead the config store. It returns when they
+// are committed; stores then open and close on every member. A request that has an id is carried out once:
+// the next try gets the first result.
 func (s *Service) Write(ctx context.Context, id string, changes []api.StoreChange) (*Result, *api.Error) {
 	for i := range changes {
 		if err := changes[i].Check(); err != nil {
 			return nil, err
 		}
 	}
-	if err := s.Placer.Settle(ctx); err != nil { // the first store may come before the driver has looked
+	if err := s.Placer.Settle(ctx); err != nil { // the first store may be created before the driver's first pass
 		return nil, err
 	}
 	return s.write(ctx, id, s.wishes(changes))
@@ -73,7 +73,7 @@ func (s *Service) put(store string, p *api.StorePut, old entry, exists bool, loa
 	if exists {
 		typ, c = eventUpdated, change{Incarnation: old.incarnation, Members: old.first, On: old.on, Options: old.options()}
 	} else {
-		for _, same := range p.SameAs { // whoever remembers one of these is not to take this store for it
+		for _, same := range p.SameAs { // a client that remembers one of these must not mistake this store for it
 			c.Incarnation = max(c.Incarnation, same.Incarnation+1)
 		}
 	}
@@ -84,8 +84,8 @@ func (s *Service) put(store string, p *api.StorePut, old entry, exists bool, loa
 	return typ, c, err
 }
 
-// checkNames refuses names that no node has. What the store has already stays, also when its node has
-// been removed since.
+// checkNames refuses names that no node has. A name that the store's options already have is accepted, even
+// if its node has been removed since.
 func (s *Service) checkNames(options *api.StoreOptions, old entry, exists bool) *api.Error {
 	if options == nil {
 		return nil
@@ -127,8 +127,7 @@ func drop(store string, old entry, exists bool, load map[string]int) (string, ch
 	return eventDeleted, change{Incarnation: old.incarnation, On: old.on, Options: old.options()}, nil
 }
 
-// Request returns what became of the submission or transaction with the id, if this node's view has
-// it.
+// Request returns the result of the submission or transaction with the id, if this node has applied it.
 func (s *Service) Request(id string) (Result, bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -136,22 +135,23 @@ func (s *Service) Request(id string) (Result, bool) {
 	return done, ok
 }
 
-// AwaitRequest returns once this node's view has what became of the request.
+// AwaitRequest returns once this node has applied the request.
 func (s *Service) AwaitRequest(ctx context.Context, id string) *api.Error {
 	return s.waitFor(ctx, func() bool { return len(s.view.requests[id].Changes) > 0 })
 }
 
-// write decides on the newest records and appends the decisions with those records' versions as
-// conditions; when another write came between, it decides anew. A refusal writes nothing that would
-// prove this node's view, so it is decided once more on what a linearizable read sees: another
-// leader may have gone on while this process stood still.
+// write decides on the newest records, and appends the decisions with those records' versions as
+// conditions. If another write came between, it decides again. A refusal writes nothing that would prove
+// that this node's records are current, so it is decided once more after a linearizable read: another
+// leader may have written while this process was paused.
 func (s *Service) write(ctx context.Context, id string, wishes []wish) (*Result, *api.Error) {
 	for fresh := false; ; {
 		last, old, err := s.entriesAt(ctx, wishes)
 		if err != nil {
 			return nil, err
 		}
-		if done, ok := s.Request(id); ok && id != "" { // the records of this view are as new as it
+		if done, ok := s.Request(id); ok && id != "" {
+			// The request is looked up in a projection at least as new as the records.
 			return &done, s.checkSame(ctx, id, &done, wishes)
 		}
 		events, refused := s.decide(id, wishes, last, old)
@@ -202,8 +202,8 @@ func (s *Service) entriesAt(ctx context.Context, wishes []wish) (last []int64, o
 	return last, old, nil
 }
 
-// decide makes the events of the wishes. Of several, the refusal names the one that is at fault, or
-// all whose version is another than expected.
+// decide builds the events for the wishes. If there are several, a refusal names the wish at fault, or all
+// whose version differs from the expected one.
 func (s *Service) decide(id string, wishes []wish, last []int64, old []entry) ([]api.NewEvent, *api.Error) {
 	s.mu.Lock()
 	load := s.view.load()
