@@ -17,18 +17,18 @@ import (
 )
 
 const (
-	hushFor     = 40 * time.Millisecond   // without a request: the clients wait for replies
-	hushAtMost  = 500 * time.Millisecond  // clients that do not wait for replies are not waited for
+	hushFor     = 40 * time.Millisecond   // this long without a request means that clients wait for replies
+	hushAtMost  = 500 * time.Millisecond  // limit for clients that send without waiting for replies
 	drainAtMost = 2 * time.Second         // for their writes to be done
-	returnWait  = 2500 * time.Millisecond // for a client to listen at another node
-	fetchWait   = 250 * time.Millisecond  // the same for a fetch, which the client repeats without harm
+	returnWait  = 2500 * time.Millisecond // for a client to subscribe at another node
+	fetchWait   = 250 * time.Millisecond  // like returnWait, for a fetch, which the client can safely repeat
 	askWait     = 500 * time.Millisecond  // for a fetch in a user's name
 	pollEvery   = time.Millisecond
 )
 
 const verbFetch = "subscription.fetch"
 
-// Writes is the way that writes take at this node.
+// Writes is what Farewell needs from the node's write routing.
 type Writes interface {
 	// DivertAll has all writes of this node's clients come to this node, until undo is called.
 	DivertAll(ctx context.Context) (undo func())
@@ -36,37 +36,37 @@ type Writes interface {
 	Drain(ctx context.Context) error
 	// AwaitSent returns after a round trip to each of the other nodes.
 	AwaitSent(ctx context.Context)
-	// Send makes a write in the node's own name, and returns the reply.
+	// Send sends a write on the node's own behalf, and returns the reply.
 	Send(ctx context.Context, subject string, data []byte) ([]byte, error)
 }
 
-// Farewell parts with a node's clients.
+// Farewell disconnects a node's clients without losing their requests or replies.
 type Farewell struct {
 	ctx    context.Context // done when the node closes
 	server *server.Server
 	writes Writes
-	work   *watch.Tasks // the node does not stop before they are done
+	work   *watch.Tasks // tasks that must finish before the node stops
 	log    *slog.Logger
 
 	serving context.Context // done when Part begins
 	part    context.CancelFunc
 	holding atomic.Bool  // replies and fetches are held
-	asked   atomic.Int64 // when a client asked last, in Unix nanoseconds
+	asked   atomic.Int64 // time of the last client request, in Unix nanoseconds
 
 	mu       sync.Mutex // guards what follows
-	over     bool       // nothing is held any more: the node closes
+	over     bool       // the node is closing, so nothing is held any more
 	held     []held
 	renewals map[string][]*natsd.ConnInfo // connections that wait to be renewed, by account
 }
 
-// held is sent when its client has arrived at another node.
+// held is a reply or a fetch that is sent when its client has reconnected to another node.
 type held struct {
 	task  uint64
 	reply string        // the request's reply subject
 	limit time.Duration // how long the client is waited for, once the connections are closed
 	since time.Time
 	send  func(*way)
-	lost  func() // is called if the client was not there in time; may be nil
+	lost  func() // called if the client is not back in time; may be nil
 }
 
 // New returns a Farewell that works until ctx is done.
@@ -77,21 +77,20 @@ func New(ctx context.Context, srv *server.Server, writes Writes, work *watch.Tas
 	return f
 }
 
-// Part has the node's clients go to other nodes. It calls endWaits as soon as replies are held, to
-// end the requests that wait for news.
+// Part moves the node's clients to other nodes. It calls endWaits as soon as replies are held, to end long polls.
 func (f *Farewell) Part(ctx context.Context, endWaits func()) {
 	defer f.part()
 	if f.server.NATS.NumRoutes() == 0 {
-		return // they have nowhere to go
+		return // the clients have nowhere to go
 	}
-	f.server.RefuseClients() // first, or a user could come whose inboxes are not held
+	f.server.RefuseClients() // first, or a user could connect whose inboxes are not held
 	users := f.holdWays()
 	f.server.LameDuck()
 	f.part()
 	f.holding.Store(true)
 	endWaits()
 	undo := f.writes.DivertAll(ctx)
-	f.Asked() // the hush counts from the last reply that was not held: a request may follow it
+	f.Asked() // the quiet period starts at the last reply that was not held, since a request may follow it
 	f.awaitHush(ctx)
 	f.server.Flush(ctx) // replies that were not held
 	f.server.DisconnectAll(ctx)
@@ -108,8 +107,8 @@ func (f *Farewell) Asked() {
 	}
 }
 
-// awaitHush returns when the node's clients wait for replies, and all their writes are done. No
-// later write can then overtake one by way of another node.
+// awaitHush returns when the node's clients wait for replies, and all their writes are done. After that, a
+// later write through another node cannot overtake an earlier one.
 func (f *Farewell) awaitHush(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, drainAtMost)
 	defer cancel()
@@ -119,8 +118,9 @@ func (f *Farewell) awaitHush(ctx context.Context) {
 	watch.Poll(hush, pollEvery, func() bool { return quiet() && f.writes.Drain(ctx) == nil && quiet() })
 }
 
-// HoldFetch is shown each diverted write. While the node parts, it holds a fetch until its client
-// is back, so that no events go to a client that has given up. It reports whether it has.
+// HoldFetch must be called with each diverted write. While the node disconnects its clients, it holds a
+// fetch until its client is back, so that no events go to a client that has given up. It reports whether it
+// has held the request.
 func (f *Farewell) HoldFetch(m *nats.Msg) bool {
 	if !f.holding.Load() {
 		return false
@@ -140,8 +140,8 @@ func (f *Farewell) HoldFetch(m *nats.Msg) bool {
 	})
 }
 
-// Reply sends the reply to a request of the verb. While the node parts, it holds the replies to the
-// node's own clients.
+// Reply sends the reply to a request of the verb. While the node disconnects its own clients, it holds the
+// replies to them.
 func (f *Farewell) Reply(request *nats.Msg, verb string, data []byte, header nats.Header) {
 	if f.holding.Load() && f.mayBeOwn(request, verb) {
 		limit, lost := returnWait, func() {}
@@ -155,8 +155,8 @@ func (f *Farewell) Reply(request *nats.Msg, verb string, data []byte, header nat
 	f.send(request, nil, data, header)
 }
 
-// mayBeOwn reports whether the request may be of one of this node's clients. A fetch may have come
-// to the write subscription while the node led, and have waited since.
+// mayBeOwn reports whether the request may be from one of this node's clients. A fetch may have come to the
+// write subscription while the node led, and have waited since.
 func (f *Farewell) mayBeOwn(request *nats.Msg, verb string) bool {
 	if server.Asked(request.Subject) != request.Subject {
 		return true
@@ -164,7 +164,7 @@ func (f *Farewell) mayBeOwn(request *nats.Msg, verb string) bool {
 	return verb == verbFetch && request.Sub != nil && strings.HasPrefix(request.Sub.Queue, server.WriteGroup)
 }
 
-// send replies on the way to a user, or as usual if there is none.
+// send replies along the path to a user, or in the usual way if to is nil.
 func (f *Farewell) send(request *nats.Msg, to *way, data []byte, header nats.Header) {
 	var err error
 	if to == nil {
@@ -177,7 +177,7 @@ func (f *Farewell) send(request *nats.Msg, to *way, data []byte, header nats.Hea
 	}
 }
 
-// hold reports false when the node closes.
+// hold queues send until the client is back. It reports false if the node is closing.
 func (f *Farewell) hold(reply string, limit time.Duration, lost func(), send func(*way)) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()

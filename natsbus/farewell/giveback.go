@@ -10,13 +10,13 @@ import (
 	"github.com/quorate/quorate/natsbus/form"
 )
 
-// isFetched reports whether an answer is one to a fetch.
+// isFetched reports whether answer is the reply to a fetch.
 func isFetched(answer []byte) bool {
 	var head api.Reply
 	return json.Unmarshal(answer, &head) == nil && head.Type == api.TypeSubscriptionFetch
 }
 
-// Fetched is shown the reply to a fetch that this node has forwarded. The leader could not see
+// Fetched must be called with the reply to a fetch that this node has forwarded. The leader could not see
 // whether the client is still there, so the events are given back if it is not.
 func (f *Farewell) Fetched(request *nats.Msg, reply []byte) {
 	if request.Reply != "" && !f.holding.Load() && f.server.Clients.Interest(request.Reply) == 0 {
@@ -24,8 +24,9 @@ func (f *Farewell) Fetched(request *nats.Msg, reply []byte) {
 	}
 }
 
-// giveBack gives the events back that the answer to a fetch has, when no client can have received
-// it. They would be in flight until their time is over, and come as a second attempt then.
+// giveBack returns the events in a fetch's reply to the subscription, when no client can have received the
+// reply. Otherwise they would stay in flight until they time out, and then be redelivered as a second
+// attempt.
 func (f *Farewell) giveBack(answer []byte) {
 	subject, nack := form.GiveBack(f.server.Subjects, answer)
 	if nack == nil {

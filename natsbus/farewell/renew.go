@@ -13,22 +13,24 @@ import (
 	"github.com/quorate/quorate/internal/base/watch"
 )
 
-// Renew has a user's client connect again, so that it may hear what has come. No answer is lost
-// on the way: as when a node stops, the client notices the end of its connection after the node has
-// all that it has sent, and the node holds the replies until their inboxes have a subscriber again.
+// Renew makes a user's client reconnect, so that it can receive the subjects that it has newly been
+// granted. No reply is lost: as when a node stops, the client notices the end of its connection only after
+// the node has received all that it sent, and the node holds the replies until their inboxes have a
+// subscriber again.
 //
-// Nodes take turns with an account: while one listens to its inboxes, answers that another one
-// sends there seem to have arrived.
+// Nodes take turns with an account, because while one node subscribes to the account's inboxes, replies
+// that another node sends there seem to have arrived.
 //
-// Those of an account go together, and the next ones only when these are back. So a server of a
-// user, whose clients are not served for a moment, is not kept busy when many stores come.
+// The waiting connections of an account are renewed together, and the next batch only when they are back.
+// So a user's leaf server, whose clients are briefly not served, is not disconnected over and over when
+// many stores are created.
 func (f *Farewell) Renew(c *natsd.ConnInfo) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	waiting, runs := f.renewals[c.Account]
 	f.renewals[c.Account] = append(waiting, c)
 	if !runs {
-		f.work.Go(func() { f.renewAll(c.Account) }) // ends when none waits, or the node stops
+		f.work.Go(func() { f.renewAll(c.Account) }) // ends when no connection waits, or the node stops
 	}
 }
 
@@ -72,7 +74,7 @@ func (f *Farewell) renew(account string, conns []*natsd.ConnInfo) {
 	})
 	ending.Store(&conns)
 	f.awaitDelivered(f.serving)
-	if f.server.Disconnect(f.serving, conns); f.serving.Err() != nil { // the node parts with all its clients
+	if f.server.Disconnect(f.serving, conns); f.serving.Err() != nil { // the node is disconnecting all its clients
 		return
 	}
 	if err == nil {
@@ -84,8 +86,8 @@ func (f *Farewell) renew(account string, conns []*natsd.ConnInfo) {
 	watch.Pause(f.serving, returnWait)
 }
 
-// listens reports whether one of the connections was subscribed to the inbox. Whether it has still
-// received a reply cannot be told, so a reply of that moment may come twice rather than never.
+// listens reports whether one of the connections was subscribed to the inbox. There is no way to know
+// whether it still received a reply, so a reply sent at that moment may arrive twice rather than never.
 func listens(conns []*natsd.ConnInfo, inbox string) bool {
 	return slices.ContainsFunc(conns, func(c *natsd.ConnInfo) bool {
 		return slices.ContainsFunc(c.Subs, func(to string) bool { return natsd.SubjectMatchesFilter(inbox, to) })
@@ -97,8 +99,8 @@ const (
 	turnAtMost = 30 * time.Second       // for this node's turn to come
 )
 
-// awaitTurn joins the account once no other node has. The inboxes must be held only after that: a
-// node that comes second would be taken for the clients that the first one is waiting for.
+// awaitTurn joins the account once no other node is in it. The inboxes must be held only after that, or the
+// first node would mistake the second for the clients that it is waiting for.
 func (f *Farewell) awaitTurn(account string) (u *userConn, err error) {
 	for until := time.Now().Add(turnAtMost); ; watch.Pause(f.serving, rand.N(4*turnSeen)) {
 		late := time.Now().After(until) || f.serving.Err() != nil
@@ -111,6 +113,6 @@ func (f *Farewell) awaitTurn(account string) (u *userConn, err error) {
 		if watch.Pause(f.serving, turnSeen); u.Interest(heldMark) == 1 {
 			return u, nil
 		}
-		u.Close() // another one has begun at the same time
+		u.Close() // another node has begun at the same time
 	}
 }

@@ -13,13 +13,13 @@ import (
 	"github.com/quorate/quorate/natsbus/server"
 )
 
-// The ways on which answers go to users.
+// This file tracks the paths on which replies reach users.
 //
-// A user's request comes with a reply subject that the server has made up, since the user's inbox
-// is in another account. The server sends what comes there on to the inbox, and forgets the way as
-// soon as the inbox has no subscriber: when the connection ends. So a node that ends connections
-// listens to the inboxes itself until it has noted the ways. Then it sends the answers in the
-// users' accounts, once it sees who listens at other nodes.
+// A user's request arrives with a reply subject that the server has generated, since the user's inbox is in
+// another account. The server forwards messages on that subject to the inbox, and forgets this path as soon
+// as the inbox has no subscriber, that is, when the connection ends. So a node that closes connections
+// subscribes to the inboxes itself until it has recorded the paths. Then it sends the replies in the users'
+// accounts, once it sees subscribers at other nodes.
 
 // userConn is a connection of this node in the account of a user who is connected here.
 type userConn struct {
@@ -27,19 +27,19 @@ type userConn struct {
 	held []*nats.Subscription // to all inboxes
 }
 
-// way leads to a user who has asked.
+// way is the path on which a reply reaches the user who sent the request.
 type way struct {
 	*userConn
 	inbox string
 }
 
-// heldMark is a subject in a user's account to which those nodes listen that hold its inboxes, or
-// wait for its clients to come back. No user may.
+// heldMark is a subject in a user's account. A node subscribes to it while it holds the account's inboxes
+// or waits for the account's clients to come back. Users may not subscribe to it.
 const heldMark = "QUORATE_HELD"
 
 func (w *way) isThere() bool { return w.Interest(w.inbox) > 0 }
 
-// holdWays has the server keep the ways of requests while clients leave.
+// holdWays makes the server keep the reply paths of requests while clients leave.
 func (f *Farewell) holdWays() map[string]*userConn {
 	held := make(map[string]*userConn)
 	for _, c := range f.server.ClientConns(natsd.ConnzOptions{}) {
@@ -59,7 +59,7 @@ func (f *Farewell) holdWays() map[string]*userConn {
 	return held
 }
 
-// join connects to an account, and listens to its heldMark as long as there is the connection.
+// join connects to an account, and subscribes to its heldMark for the life of the connection.
 func (f *Farewell) join(account string) (*userConn, error) {
 	nc, err := f.server.Connect(account, "quorate farewell")
 	if err != nil {
@@ -96,9 +96,9 @@ func (f *Farewell) awaitDelivered(ctx context.Context) {
 	f.writes.AwaitSent(ctx)
 }
 
-// noteWays returns the ways of all requests of those accounts that are not answered yet, by the
-// reply subjects that the server has made up. The clients that leave are gone by then. What other
-// nodes answer to them is sent on, as long as there is the subscription late.
+// noteWays returns the reply paths of all unanswered requests of the held accounts, keyed by the reply
+// subjects that the server has generated. The departing clients must be gone by then. Replies to them from
+// other nodes are forwarded for as long as the subscription late exists.
 func (f *Farewell) noteWays(ctx context.Context, held map[string]*userConn) (ways map[string]*way, late *nats.Subscription) {
 	if len(held) == 0 {
 		return nil, nil
@@ -109,14 +109,14 @@ func (f *Farewell) noteWays(ctx context.Context, held map[string]*userConn) (way
 		return nil, nil
 	}
 	ways = make(map[string]*way)
-	prefix := "" // with which the server begins all of them
+	prefix := "" // common prefix of the generated reply subjects
 	for reply, to := range z.Account.Responses {
 		if u := held[to.Account]; u != nil {
 			ways[reply] = &way{u, string(to.Subject)}
 			prefix = reply[:strings.LastIndexByte(reply, '.')+1]
 		}
 	}
-	away := make(map[string]*way) // to which the server does not send any more
+	away := make(map[string]*way) // paths that the server has forgotten
 	if prefix != "" {
 		ready := make(chan struct{})
 		defer close(ready)
@@ -131,7 +131,7 @@ func (f *Farewell) noteWays(ctx context.Context, held map[string]*userConn) (way
 		}
 	}
 	for reply, to := range ways {
-		if to.Interest(to.inbox) < 2 { // the client may be back just after the server has forgotten the way
+		if to.Interest(to.inbox) < 2 { // the client may be back just after the server has forgotten the path
 			away[reply] = to
 		}
 	}
@@ -168,9 +168,9 @@ func (f *Farewell) sendLate(to *way, m *nats.Msg) {
 	to.PublishMsg(&nats.Msg{Subject: to.inbox, Header: m.Header, Data: m.Data})
 }
 
-// fetchFor fetches for a user who has gone to another node, and hands the events over there. The
-// user's own request would be answered by way of this node, which ends soon; so this one does not
-// wait for events that are still to come.
+// fetchFor fetches on behalf of a user who has moved to another node, and delivers the events there. The
+// user's own request would be answered through this node, which stops soon, so this fetch does not wait for
+// new events.
 func (f *Farewell) fetchFor(to *way, m *nats.Msg) {
 	var q api.SubscriptionFetchRequest
 	if api.Unmarshal(m.Data, &q) == nil {
