@@ -15,12 +15,12 @@ import (
 type Request struct {
 	Msg       *nats.Msg
 	Asked     string      // the subject that the client used
-	Subject   api.Subject // the same, parsed
+	Subject   api.Subject // Asked, parsed
 	Limits    api.Limits  // of the store; trace headers do not exceed them
 	Came      time.Time
 	Forwarded bool // by another node
 
-	User    string // is named in each event; empty: no user is
+	User    string // recorded in each event, unless empty
 	Imports bool   // the user may send events that name another user
 
 	Added int // set by decoding: the bytes that traces and the user's name add to the events
@@ -132,7 +132,7 @@ func (r *Request) readAppend() (a *replica.Append, added int, _ *api.Error) {
 	return a, added, nil
 }
 
-// fill takes what the request says over into an append that knows its stream.
+// fill copies the request's fields into an append whose stream is already set.
 func fill(a *replica.Append, r *api.AppendRequest) *api.Error {
 	a.Events, a.Conditions = r.Events, r.Conditions
 	if r.ExpectedVersion != nil {

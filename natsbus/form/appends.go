@@ -11,12 +11,12 @@ import (
 	"github.com/quorate/quorate/stores/replica"
 )
 
-// Appends are the appends of one request. Each is written or refused by itself, but all move
-// together when the leadership does: when one finds no leader, the request is tried again as a
-// whole. The event ids tell then what was written before.
+// Appends are the appends of one request. Each is written or refused individually, but they are retried
+// together when the leadership moves: if one finds no leader, the whole request is tried again. The event
+// ids then identify what was already written.
 type Appends struct {
-	appends []*replica.Append // nil in the place of one that was refused when it was read
-	refused []*api.Error      // in the same places
+	appends []*replica.Append // nil for an append that was refused during decoding
+	refused []*api.Error      // parallel to appends
 }
 
 // Appends decodes a request of several appends.
@@ -52,8 +52,7 @@ func (r *Request) Appends() (*Appends, *api.Error) {
 	return w, nil
 }
 
-// headersOfAppends returns what the request's headers say about the cause of its appends. Other
-// headers that an append may have are about one append.
+// headersOfAppends returns the request's trace headers. It refuses headers that apply to a single append only.
 func headersOfAppends(r *Request) (map[string]string, *api.Error) {
 	if err := Readable(r.Msg); err != nil {
 		return nil, err
@@ -70,7 +69,7 @@ func headersOfAppends(r *Request) (map[string]string, *api.Error) {
 	return traceOf(h), nil
 }
 
-// readOne decodes an append among others, and checks it.
+// readOne decodes and checks one of the request's appends.
 func readOne(r *Request, raw json.RawMessage, trace map[string]string) (*replica.Append, *api.Error) {
 	var one api.OneAppend
 	if err := api.Unmarshal(raw, &one); err != nil {
@@ -109,8 +108,8 @@ const (
 	resultText    = 512 // of an error's description
 )
 
-// answerSize is how many bytes the result of an append has at most; a is nil for one that is
-// refused. Some characters of names have two bytes there.
+// answerSize returns the maximum size of an append's result; a is nil for a refused append. Some characters
+// of names take two bytes in JSON.
 func answerSize(a *replica.Append) int {
 	n := resultSize + 2*resultText
 	if a == nil {
@@ -201,8 +200,8 @@ func (w *Appends) together(all []outcome) (any, *api.Error) {
 	return r, nil
 }
 
-// Payload has the appends that are sound. The others are refused already, by what this node knows
-// about who asks.
+// Payload returns the request as it is forwarded. An append that this node has refused is replaced by its
+// refusal, since that may depend on the user, which only this node knows.
 func (w *Appends) Payload() ([]byte, error) {
 	q := api.AppendsRequest{Appends: make([]json.RawMessage, len(w.appends))}
 	for i, a := range w.appends {
@@ -222,10 +221,10 @@ func (w *Appends) Payload() ([]byte, error) {
 // Results are the answer to a request of several appends.
 type Results struct {
 	Raw    []json.RawMessage
-	Failed map[int]*api.Error // by their place
+	Failed map[int]*api.Error // by index
 }
 
-// ResultsOf reads another node's answer. It returns nil when that is none.
+// ResultsOf decodes another node's answer. It returns nil if the answer has no results.
 func ResultsOf(data []byte) *Results {
 	var answer api.AppendsResponse
 	if api.UnmarshalReply(data, &answer) != nil || answer.Error != nil {
@@ -243,17 +242,17 @@ func ResultsOf(data []byte) *Results {
 	return r
 }
 
-// refuse makes the error the result of the append at the place.
+// refuse makes err the result of append i.
 func (r *Results) refuse(i int, err *api.Error) {
 	if len(err.Description) > resultText {
 		err = err.With("%s…", strings.ToValidUTF8(err.Description[:resultText-len("…")], ""))
 	}
 	r.Failed[i] = err
-	r.Raw[i], _ = api.Marshal(api.Reply{Type: api.TypeAppend, Error: err}) // which always becomes JSON
+	r.Raw[i], _ = api.Marshal(api.Reply{Type: api.TypeAppend, Error: err}) // encoding cannot fail
 }
 
-// Doubt takes back that nothing was written, where an earlier try may have written it. A refusal
-// that is not retryable stays: the store has looked for the event ids first.
+// Doubt replaces retryable refusals with unsure, because an earlier try may have written those appends. A
+// refusal that is not retryable stays, since the store has looked for the event ids first.
 func (r *Results) Doubt(unsure *api.Error) {
 	for i, err := range r.Failed {
 		if err.Retryable() {

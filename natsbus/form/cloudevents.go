@@ -12,8 +12,8 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// Media types of CloudEvents that are JSON themselves, one of them and several, and how those of
-// all formats begin. Alone, the beginning stands for JSON (NATS binding 1.0.3, 3).
+// The media types of a single CloudEvent in JSON and of a batch, and the prefix of all CloudEvents formats.
+// The prefix alone stands for JSON (NATS binding 1.0.3, 3).
 const (
 	StructuredMode = "application/cloudevents+json"
 	batchedMode    = "application/cloudevents-batch+json"
@@ -29,8 +29,8 @@ func hasAttributes(h map[string]string) bool {
 	return false
 }
 
-// binaryEvent makes an event of headers and body. Attributes that have no field of their own are
-// kept as metadata under their header's name.
+// binaryEvent builds an event from headers and body. Attributes that have no field of their own are kept as
+// metadata under their header's name.
 func binaryEvent(h map[string]string, body []byte) (*api.NewEvent, *api.Error) {
 	if v, ok := h["ce-specversion"]; ok && v != "1.0" {
 		return nil, api.ErrBadRequest.With("header ce-specversion is %q; 1.0 is known", v)
@@ -55,7 +55,7 @@ func binaryEvent(h map[string]string, body []byte) (*api.NewEvent, *api.Error) {
 		e.Tags = tagsOf(h["ce-tags"])
 	}
 	contentType := h["content-type"]
-	if contentType == "" { // the binding's name is content-type; an attribute like the others is what some expect
+	if contentType == "" { // the binding uses content-type, but some senders use an ordinary ce- attribute
 		contentType = h["ce-datacontenttype"]
 	}
 	if err := setBody(e, mediaTypeOf(contentType), body); err != nil {
@@ -78,11 +78,11 @@ func tagsOf(list string) []string {
 	return tags
 }
 
-// isStructured reports whether a payload that came without a content type is a CloudEvent in
-// structured mode all the same: CloudEvents' own Go SDK sends it so over NATS. Our append request
-// has no specversion.
+// isStructured reports whether a payload that came without a content type is nevertheless a CloudEvent in
+// structured mode, which is how the CloudEvents Go SDK sends it over NATS. Our append request has no
+// specversion.
 func isStructured(payload []byte) bool {
-	if !bytes.Contains(payload, []byte(`"specversion"`)) { // most payloads need no more than this look
+	if !bytes.Contains(payload, []byte(`"specversion"`)) { // fast path for most payloads
 		return false
 	}
 	var probe struct {
@@ -92,11 +92,10 @@ func isStructured(payload []byte) bool {
 	return json.Unmarshal(bytes.TrimPrefix(payload, []byte("\xef\xbb\xbf")), &probe) == nil && probe.SpecVersion != nil && probe.Events == nil
 }
 
-// setBody keeps a body that is JSON as JSON. A body whose content type says that it is JSON, or
-// which came without one and was plainly meant as JSON, and is not, is refused: nothing can mend an
-// event that everyone who reads it takes for JSON and cannot parse. Any other body is kept as
-// bytes, as is whatever a content type such as application/octet-stream or text/plain says to be
-// none.
+// setBody stores a JSON body as JSON. It refuses invalid JSON if the content type declares JSON, or if
+// there is no content type and the body was plainly meant as JSON: an event that every reader takes for
+// JSON and cannot parse can never be fixed. Any other body is stored as bytes, as is every body with a
+// non-JSON content type such as application/octet-stream or text/plain.
 func setBody(e *api.NewEvent, mediaType string, body []byte) *api.Error {
 	if len(body) == 0 {
 		return nil
@@ -117,8 +116,8 @@ func setBody(e *api.NewEvent, mediaType string, body []byte) *api.Error {
 	return nil
 }
 
-// needsType reports whether the content type says more than the form in which the event keeps its
-// data.
+// needsType reports whether the content type must be stored, because it does not follow from how the event
+// keeps its data.
 func needsType(e *api.NewEvent, contentType string) bool {
 	return contentType != "" && (contentType != "application/json" || e.DataBase64 != nil)
 }
@@ -138,8 +137,8 @@ func isJSON(mediaType string) bool {
 	return mediaType == "" || mediaType == "application/json" || strings.HasSuffix(mediaType, "+json")
 }
 
-// declaresJSON reports whether the data of a structured event is a JSON value, and no text that
-// JSON only carries (CloudEvents' JSON format 1.0.2, 3.1.1).
+// declaresJSON reports whether the data of a structured event is a JSON value rather than text wrapped in a
+// JSON string (CloudEvents' JSON format 1.0.2, 3.1.1).
 func declaresJSON(mediaType string) bool {
 	return isJSON(mediaType) || strings.HasSuffix(mediaType, "/json")
 }
@@ -156,7 +155,7 @@ func setMetadata(e *api.NewEvent, metadata map[string]string) *api.Error {
 	return nil
 }
 
-// StructuredEvent reads a CloudEvent that is JSON itself.
+// StructuredEvent decodes a CloudEvent in structured JSON mode.
 func StructuredEvent(payload []byte) (*api.NewEvent, *api.Error) {
 	payload, flaw := api.ReadJSON(payload)
 	if flaw != "" {
@@ -224,11 +223,11 @@ func StructuredEvent(payload []byte) (*api.NewEvent, *api.Error) {
 		if err := checkUnchanged("data", text, data); err != nil {
 			return nil, err
 		}
-		e.DataBase64 = []byte(text) // the text itself, which JSON only carried
+		e.DataBase64 = []byte(text) // the text itself, without JSON's quoting
 	case data != nil:
 		e.Data = data
 	case contentType == "" && !(api.ValidJSON(encoded) && utf8.Valid(encoded) && bytes.Equal(api.CompactJSON(encoded), encoded)):
-		e.DataBase64 = encoded // data_base64 says that it is bytes: they may be JSON only if none of them changes
+		e.DataBase64 = encoded // data_base64 means bytes, which may be stored as JSON only if that changes none of them
 	default:
 		if err := setBody(e, mediaTypeOf(contentType), encoded); err != nil {
 			return nil, err

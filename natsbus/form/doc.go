@@ -1,6 +1,6 @@
-// Package form reads the forms of an append: our JSON, several appends in one request, CloudEvents,
-// JetStream's headers, trace headers. It also writes the forms of an error and of a live event.
+// Package form decodes the formats of an append: our JSON, several appends in one request,
+// CloudEvents, JetStream's headers and trace headers. It also encodes errors and live events.
 //
-// The promise: every form yields the same [replica.Append], which survives forwarding unchanged.
-// The package sends nothing, and has no state.
+// Every format yields the same [replica.Append], which survives forwarding unchanged. The package
+// sends nothing, and has no state.
 package form

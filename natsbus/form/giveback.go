@@ -6,8 +6,8 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// GiveBack returns the request that gives the events of a fetch's answer back without counting an
-// attempt. The payload is nil if the answer has none, or is of another kind.
+// GiveBack returns the request that gives the events of a fetch's answer back without counting an attempt.
+// The payload is nil if the answer has no events, or is not the answer to a fetch.
 func GiveBack(subjects api.Subjects, answer []byte) (subject string, payload []byte) {
 	var res struct {
 		api.Reply

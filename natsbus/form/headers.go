@@ -11,12 +11,12 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// Headers are read as NATS' ADR-4 has them: a name may repeat, and the space around a value is not
-// part of it. Names are taken in any case.
+// Headers are read as NATS ADR-4 specifies: a name may repeat, and the space around a value is not part of
+// it. Names are case-insensitive.
 
-// Lower returns the headers under names in lower case: the first value of each, but all of those
-// that are lists, which may be a header each (RFC 9110, 5.3). Of names that differ in case only,
-// the one that sorts first comes first.
+// Lower returns the headers with lower-case names. It keeps the first value of each, but joins all values
+// of list headers, whose elements may be sent as separate headers (RFC 9110, 5.3). Names that differ only
+// in case are taken in sorted order.
 func Lower(h nats.Header) map[string]string {
 	out := make(map[string]string, len(h))
 	names := make([]string, 0, 16)
@@ -57,8 +57,8 @@ func valuesOf(h nats.Header, key string) []string {
 	return all
 }
 
-// Readable refuses a message whose headers the NATS client could not read. It hands the message
-// over without them, and they may say what must hold for the write.
+// Readable refuses a message whose headers the NATS client could not parse. The client delivers such a
+// message without its headers, which may have held conditions for the write.
 func Readable(m *nats.Msg) *api.Error {
 	if m.Header != nil || m.Size() <= len(m.Subject)+len(m.Reply)+len(m.Data) {
 		return nil
@@ -66,7 +66,8 @@ func Readable(m *nats.Msg) *api.Error {
 	return api.ErrBadRequest.With("the headers cannot be read, and nothing was written; each is a line of a name, a colon and a value")
 }
 
-// ExpectedVersion returns what the message expects of its stream or record: inPayload, or else its header.
+// ExpectedVersion returns the version that the message expects of its stream or record: inPayload, or else
+// the value of its header.
 func ExpectedVersion(m *nats.Msg, inPayload *int64) (*int64, *api.Error) {
 	if err := Readable(m); err != nil {
 		return nil, err

@@ -9,19 +9,19 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// Headers in which a publisher tells JetStream under which condition, and how, a message is to be
-// stored. An append does what they say, or is refused: who sends them relies on them. Those that
-// JetStream puts on messages it hands out, such as Nats-Sequence, mean nothing here.
+// Headers with which a publisher tells JetStream under which condition, and how, to store a message. An
+// append either honours them or is refused, because the sender relies on them. Headers that JetStream adds
+// to the messages it delivers, such as Nats-Sequence, have no effect here.
 const (
 	headerExpectedStream  = "nats-expected-stream"
 	headerExpectedSubject = "nats-expected-last-subject-sequence"
 	headerTTL             = "nats-ttl"
-	headerSchedule        = "nats-schedule" // others that begin so are marks of messages that were due
+	headerSchedule        = "nats-schedule" // longer names with this prefix mark messages that were due
 
 	headerSequence = "nats-sequence"
 )
 
-// instead says what to send for the headers that have no equivalent, by how their names begin.
+// instead suggests alternatives for headers that have no equivalent, by name prefix.
 var instead = []struct{ prefix, hint string }{
 	{headerExpectedSubject, "versions count inside a stream here: send Expected-Version with the version that the last append or read answered"},
 	{"nats-expected-last-", "send Expected-Version, or conditions"},
@@ -32,10 +32,10 @@ var instead = []struct{ prefix, hint string }{
 	{headerSchedule, "send the event when it is due"},
 }
 
-// forJetStream does what headers for JetStream ask of an append, or refuses it. expected is what
-// Expected-Version says; the result is what is expected altogether.
+// forJetStream applies JetStream's headers to an append, or refuses it. expected is the value of
+// Expected-Version; the result is the expected version after all headers are applied.
 func forJetStream(h map[string]string, to api.Subject, expected *int64) (*int64, *api.Error) {
-	if h[headerSequence] != "" { // JetStream has stored it, as they say, and hands it on
+	if h[headerSequence] != "" { // JetStream has already applied the headers, and is passing the stored message on
 		return expected, nil
 	}
 	for name, value := range h {
@@ -43,7 +43,7 @@ func forJetStream(h map[string]string, to api.Subject, expected *int64) (*int64,
 			continue
 		}
 		switch name {
-		case headerExpectedStream: // JetStream's streams are stores here, but who thinks of ours means the same
+		case headerExpectedStream: // a JetStream stream corresponds to a store, but our stream's name is accepted too
 			if value != to.Store && value != to.Name {
 				return nil, api.ErrBadRequest.With("header Nats-Expected-Stream is %q, and the append goes to store %s; nothing was written", value, to.Store)
 			}
@@ -71,10 +71,10 @@ func forJetStream(h map[string]string, to api.Subject, expected *int64) (*int64,
 	return expected, nil
 }
 
-// identify gives the id of a message, Nats-Msg-Id, to the events that have none: one event has it
-// as it is, several with their place behind it. So a message that is sent again is recognized.
+// identify gives the message's id, Nats-Msg-Id, to the events that have no id, so that a resent message is
+// recognized. A single event gets the id unchanged; several get it with their index appended.
 func identify(events []api.NewEvent, id string) {
-	if len(events) > 1 && api.CheckEventID(id+"#9999") != nil { // it fits one event at most, or none
+	if len(events) > 1 && api.CheckEventID(id+"#9999") != nil { // the id would not be valid with an index appended
 		sum := sha256.Sum256([]byte(id))
 		id = hex.EncodeToString(sum[:])
 	}

@@ -41,9 +41,10 @@ func (r *Request) nameUser(events []api.NewEvent) (added int, _ *api.Error) {
 	return added, nil
 }
 
-// namesUser reports whether metadata says who has appended the event.
+// namesUser reports whether metadata names the user who appended the event.
 func namesUser(metadata json.RawMessage) bool {
-	if !bytes.Contains(metadata, []byte(api.MetadataUser)) && !bytes.ContainsRune(metadata, '\\') { // which may write the name in another way
+	if !bytes.Contains(metadata, []byte(api.MetadataUser)) && !bytes.ContainsRune(metadata, '\\') {
+		// A backslash may be an escape within the name.
 		return false
 	}
 	var own map[string]json.RawMessage

@@ -12,8 +12,8 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// maxDescription is how long an error's description may be, in bytes: many repeat what was sent,
-// and the answer carries them twice.
+// maxDescription is the maximum length of an error's description, in bytes. Many descriptions quote the
+// request, and the reply carries them twice.
 const maxDescription = 4096
 
 // Failure returns the reply that refuses a request: as JSON, and in the headers of NATS micro.
@@ -32,8 +32,8 @@ func Failure(asked api.Subject, err *api.Error) ([]byte, nats.Header) {
 	return raw, nats.Header{api.HeaderError: {headerText(err.Error())}, api.HeaderErrorCode: {strconv.Itoa(err.Code)}}
 }
 
-// headerText returns text as a header may hold it, and a terminal that shows it: one line of UTF-8
-// without control characters.
+// headerText makes text safe for a header, and for a terminal that shows it: one line of UTF-8 without
+// control characters.
 func headerText(text string) string {
 	return strings.Map(func(r rune) rune {
 		if unicode.IsControl(r) {
@@ -52,8 +52,8 @@ func ErrorOf(data []byte) *api.Error {
 	return reply.Error
 }
 
-// RefusalIn is ErrorOf for another node's reply. It does not decode a page of events: pages would
-// queue up in memory behind that.
+// RefusalIn is ErrorOf for another node's reply. It avoids decoding a page of events, because other pages
+// would pile up in memory meanwhile.
 func RefusalIn(m *nats.Msg) *api.Error {
 	if len(m.Data) > 2*maxDescription && m.Header.Get(api.HeaderError) == "" {
 		return nil
@@ -61,9 +61,9 @@ func RefusalIn(m *nats.Msg) *api.Error {
 	return ErrorOf(m.Data)
 }
 
-// EventHeaders describes an event in CloudEvents' binary mode, and says in the headers of W3C
-// Trace Context, too, what caused it. The data's media type is in ce-datacontenttype, as the NATS
-// binding 1.0.3 has it (3.1.3.1), and in content-type, where HTTP and CloudEvents' Go SDK have it.
+// EventHeaders returns an event's headers in CloudEvents' binary mode, plus the W3C Trace Context headers
+// that identify its cause. The data's media type is in ce-datacontenttype, as the NATS binding 1.0.3
+// specifies (3.1.3.1), and in content-type, where HTTP and the CloudEvents Go SDK expect it.
 func EventHeaders(subjects api.Subjects, store string, e *api.Event) nats.Header {
 	attributes := e.CloudAttributes(subjects.Source(store))
 	h := make(nats.Header, len(attributes)+len(api.TraceHeaders))

@@ -8,8 +8,7 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// What the parts of a request take when they are decoded: {} is two bytes of JSON, and a whole
-// event in memory.
+// Memory that the parts of a request take once decoded: {} is two bytes of JSON, but a whole event in memory.
 const (
 	objectSize  = 160
 	elementSize = 16
@@ -47,7 +46,7 @@ func DecodedSize(m *nats.Msg, to api.Subject) (size int) {
 	return size
 }
 
-// endOfText returns the place of the quotation mark that ends a JSON string, or len(text).
+// endOfText returns the index of the quotation mark that ends a JSON string, or len(text).
 func endOfText(text []byte, from int) int {
 	for {
 		i := bytes.IndexByte(text[from:], '"')

@@ -13,15 +13,15 @@ import (
 // to be the cause.
 const severalParents = ","
 
-// traceOf returns the headers that say what caused an append: W3C trace context, correlation and
-// causation. CloudEvents' extensions for them, which speak of the event itself, go before headers,
-// which speak of the message.
+// traceOf returns the headers that identify what caused an append: W3C trace context, correlation and
+// causation. The CloudEvents extensions for them, which describe the event itself, take precedence over
+// plain headers, which describe the message.
 //
-// None of them refuses a write. The store hands trace context on and takes no part in it, so it
-// does not look into a traceparent (W3C Trace Context, "Versioning of traceparent": pass-through
-// services only disallow prohibitively large headers). One that is too long is left out, with its
-// tracestate; a tracestate that is too long is cut between its entries. Correlation and causation
-// are kept whole, or left out if they are not UTF-8: a changed one would stand for something else.
+// These headers never cause a write to be refused. The store only passes trace context through, so it does
+// not parse a traceparent (W3C Trace Context, "Versioning of traceparent": pass-through services only
+// disallow prohibitively large headers). One that is too long is left out, with its tracestate; a
+// tracestate that is too long is cut between its entries. Correlation and causation are kept whole, or left
+// out if they are not UTF-8: a changed one would stand for something else.
 func traceOf(h map[string]string) map[string]string {
 	if !hasTrace(h) {
 		return nil
@@ -37,7 +37,8 @@ func traceOf(h map[string]string) map[string]string {
 		}
 	}
 	parent, state := h["ce-"+api.HeaderTraceparent], h["ce-"+api.HeaderTracestate]
-	if parent == "" && (state == "" || h[api.HeaderTraceparent] != "") { // a state belongs to its parent: both are of one place
+	if parent == "" && (state == "" || h[api.HeaderTraceparent] != "") {
+		// A tracestate belongs to its traceparent, so take both from the same source.
 		parent, state = h[api.HeaderTraceparent], h[api.HeaderTracestate]
 	}
 	if parent != "" {
@@ -72,9 +73,9 @@ func hasTrace(h map[string]string) bool {
 	return false
 }
 
-// addTraces adds the trace to the events, as far as no limit is exceeded, and returns how many
-// bytes it has added. When there is no room for it at all of them, the first has it: an append is
-// written as one piece. sent is how many bytes the request has.
+// addTraces adds the trace to the events, as far as no limit is exceeded, and returns how many bytes it has
+// added. If there is no room in all events, only the first gets the trace, since an append is written
+// atomically. sent is the size of the request.
 func addTraces(events []api.NewEvent, trace map[string]string, sent int, limits api.Limits) (added int) {
 	if len(trace) == 0 || len(events) == 0 {
 		return 0
@@ -105,11 +106,11 @@ func addTraces(events []api.NewEvent, trace map[string]string, sent int, limits 
 	return added
 }
 
-// size is what limits are about.
+// size returns the size of an event as limits count it.
 func size(e *api.NewEvent) int { return len(e.Data) + len(e.DataBase64) + len(e.Metadata) }
 
-// addTrace adds to the event's metadata what of the trace it does not have itself. Metadata that is
-// no object is left for the check to refuse.
+// addTrace adds to the event's metadata those fields of the trace that it lacks. Metadata that is not an
+// object is left for the check to refuse.
 func addTrace(e *api.NewEvent, trace map[string]string) {
 	if len(trace) == 0 {
 		return
@@ -122,17 +123,18 @@ func addTrace(e *api.NewEvent, trace map[string]string) {
 	if len(raw) == 0 {
 		raw = []byte("{}")
 	}
-	raw = bytes.Clone(raw[:len(raw)-1]) // what is there stays as it was sent, without the closing brace
+	raw = bytes.Clone(raw[:len(raw)-1]) // keep the existing metadata as it was sent, minus the closing brace
 	first := len(own) == 0
 	_, caused := own[api.HeaderTraceparent]
 	for _, name := range api.TraceHeaders {
 		value, given := trace[name]
-		if _, has := own[name]; !given || has || caused && name == api.HeaderTracestate { // that would be the state of another parent
+		if _, has := own[name]; !given || has || caused && name == api.HeaderTracestate {
+			// The tracestate would belong to a different traceparent.
 			continue
 		}
 		text, err := api.Marshal(value)
 		if err != nil {
-			continue // no text fails to become JSON
+			continue // encoding a string cannot fail
 		}
 		if !first {
 			raw = append(raw, ',')
