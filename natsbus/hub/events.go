@@ -9,11 +9,11 @@ import (
 	"github.com/quorate/quorate/configsvc"
 )
 
-// What the cluster publishes goes to the hubs' clients from here: the node that publishes it to its
-// own clients tells its hubs too, if a client there listens and may.
+// This file passes what the cluster publishes to the hubs' clients. The node that publishes a message to
+// its own clients also sends it to its hubs, if a client there is subscribed and permitted.
 
-// wants reports whether a client of the hub listens to what the cluster publishes on the subject,
-// and may. While the node leaves, its own subscription hides who else listens.
+// wants reports whether a client of the hub is subscribed to the subject and may receive it. While the node
+// is stopping, its own subscription hides whether there are other subscribers.
 func (l *leaf) wants(subject string) bool {
 	return (l.withdrawn.Load() || l.hub.Interest(subject) > 0) && l.mayHear(subject, l.server.Users())
 }
@@ -45,7 +45,7 @@ func (h *Hub) Wants(subject string) bool {
 	return false
 }
 
-// Publish publishes what the cluster says to the clients of hubs who listen.
+// Publish sends one of the cluster's messages to the subscribed clients of hubs.
 func (h *Hub) Publish(m *nats.Msg) {
 	for _, l := range h.leaves {
 		if l.wants(m.Subject) && l.fits(m) {
@@ -54,7 +54,7 @@ func (h *Hub) Publish(m *nats.Msg) {
 	}
 }
 
-// fits reports whether the hub takes the message. It would cut the leaf off for a larger one.
+// fits reports whether the hub accepts the message's size. The hub would disconnect the leaf for a larger one.
 func (l *leaf) fits(m *nats.Msg) bool {
 	n := sizeOf(m)
 	if n <= l.most {
@@ -67,8 +67,9 @@ func (l *leaf) fits(m *nats.Msg) bool {
 	return false
 }
 
-// Push hands an event of a subscription to a hub's clients. Those of the cluster come first:
-// an event that went to both would be worked on twice. It reports false when it is not for a hub.
+// Push delivers an event of a subscription to a hub's clients. The cluster's own clients take precedence,
+// because an event that went to both would be processed twice. Push reports false if the event is not for a
+// hub.
 func (h *Hub) Push(store string, m *nats.Msg) bool {
 	if len(h.leaves) == 0 || h.server.Clients.Interest(m.Subject) > 0 {
 		return false
@@ -92,9 +93,8 @@ func (h *Hub) WantsPush(store, subject string) bool {
 	return false
 }
 
-// wantsPush reports whether a client of the hub waits for a subscription's events. They go to the
-// store's own subjects only: elsewhere, who makes a subscription would publish to the hub's
-// programs.
+// wantsPush reports whether a client of the hub waits for a subscription's events. Events go only to the
+// store's own subjects; otherwise the creator of a subscription could publish to the hub's programs.
 func (l *leaf) wantsPush(store, subject string) bool {
 	return !l.withdrawn.Load() && strings.HasPrefix(subject, l.server.Subjects.Push(store, "")) && l.wants(subject)
 }

@@ -21,11 +21,11 @@ type Hub struct {
 	leaves []*leaf // one for each account of the hub
 
 	mu    sync.Mutex // guards what follows
-	lost  string     // why a connection is missing; empty: none is
+	lost  string     // why a connection is missing; empty if all are up
 	since time.Time
 }
 
-// Connect makes a leaf for each account of the hub. They receive no requests before Serve.
+// Connect creates a leaf for each account of the hub. They receive no requests before Serve.
 func Connect(ctx context.Context, srv *server.Server, cfg server.Config) (_ *Hub, err error) {
 	h := &Hub{server: srv, log: cfg.Logger}
 	for i := range cfg.Leaf.Accounts() {
@@ -76,13 +76,13 @@ func (h *Hub) Serve(ctx context.Context, nodes int) error {
 	return nil
 }
 
-// overlap is how long two subscriptions exist side by side before one goes. The server may wait for
-// a processor between looking a subscription up and delivering to it. If the one that it has found
+// overlap is how long two subscriptions exist side by side before one goes. The server may wait for a
+// processor between looking a subscription up and delivering to it. If the subscription that it has found
 // is gone by then, the message is lost.
 const overlap = 50 * time.Millisecond
 
-// Withdraw has the hub send its clients' requests to other nodes. The hub learns of that a moment
-// later. A subscription that is hidden from it receives what it has sent by then.
+// Withdraw has the hub send its clients' requests to other nodes. The hub learns of that a moment later. A
+// subscription that is hidden from it receives what the hub has sent by then.
 func (h *Hub) Withdraw(ctx context.Context) {
 	if len(h.leaves) == 0 {
 		return
@@ -101,11 +101,10 @@ func (h *Hub) Withdraw(ctx context.Context) {
 	}
 }
 
-// lastReply comes after the answers that are to be passed on before the bus closes.
+// lastReply is a sentinel that follows the answers that must be passed on before the bus closes.
 const lastReply = "last"
 
-// Flush returns when the hub's clients are sent the answers that were given so far, or ctx is
-// done.
+// Flush returns when all answers given so far have been sent to the hub's clients, or ctx is done.
 func (h *Hub) Flush(ctx context.Context) error {
 	var errs []error
 	for _, l := range h.leaves {

@@ -25,21 +25,20 @@ type leaf struct {
 	server    *server.Server
 	log       *slog.Logger
 	node      string
-	user      string               // whose rights the hub's clients have; empty: those of a client without a user
+	user      string               // whose rights the hub's clients have; empty for anonymous rights
 	account   string               // where the hub's clients are
-	hub       *server.Conn         // there
-	ask       *server.Conn         // as the user
-	inbox     string               // begins the subjects of answers; what follows is where the hub's client waits
+	hub       *server.Conn         // connection in that account
+	ask       *server.Conn         // connection that sends requests as the user
+	inbox     string               // prefix of reply subjects; the hub client's own reply subject follows it
 	most      int                  // bytes that the hub takes in one message
-	subs      []*nats.Subscription // which the hub knows
+	subs      []*nats.Subscription // the subscriptions that the hub knows about
 	weights   []*nats.Subscription // the same subjects again, see weight
 	refused   atomic.Uint64        // messages that are too large for the hub
-	withdrawn atomic.Bool          // onLate is subscribed, to all that is published here
-	passed    chan struct{}        // has room for one; filled when lastReply has come
+	withdrawn atomic.Bool          // onLate is subscribed to everything that is published here
+	passed    chan struct{}        // capacity 1; signalled when lastReply has arrived
 }
 
-// headerTrace would have the server tell where a message goes, on a subject that its sender
-// chooses.
+// headerTrace would make the server report a message's path on a subject of the sender's choice.
 const headerTrace = "Nats-Trace-Dest"
 
 // subscribe subscribes to requests of the hub's clients.
@@ -66,15 +65,15 @@ func (l *leaf) withdraw(ctx context.Context, subs []*nats.Subscription) {
 	l.hub.Flush(ctx)
 }
 
-// onLate takes a request that the hub has sent before it knew that this node takes none any more.
+// onLate handles a request that the hub sent before it learned that this node had withdrawn.
 func (l *leaf) onLate(m *nats.Msg) {
 	if s, err := l.server.Subjects.Parse(m.Subject); err != nil || !slices.Contains(server.Served(l.server.Subjects), l.server.Subjects.Of("*", s.Class, ">")) {
-		return // what the cluster publishes is heard here too
+		return // what the cluster publishes arrives here too
 	}
 	l.onRequest(m)
 }
 
-// onRequest asks the cluster what a client of the hub asks, as the user whose rights it has.
+// onRequest passes a hub client's request to the cluster, as the user whose rights the client has.
 func (l *leaf) onRequest(m *nats.Msg) {
 	if !l.server.MayReply(m.Subject, m.Reply) {
 		return
@@ -85,13 +84,13 @@ func (l *leaf) onRequest(m *nats.Msg) {
 		err = form.Readable(m)
 	}
 	if err != nil {
-		if !isService { // others may answer there
+		if !isService { // other services may answer on $SRV subjects
 			l.fail(m.Subject, m.Reply, err)
 		}
 		return
 	}
 	question := &nats.Msg{Subject: m.Subject, Header: m.Header, Data: m.Data}
-	delete(question.Header, server.HeaderInfo) // the hub's word for who asks; ours is another
+	delete(question.Header, server.HeaderInfo) // the hub's description of the sender; our server adds its own
 	delete(question.Header, headerTrace)
 	if m.Reply != "" {
 		question.Reply = l.inbox + m.Reply
@@ -107,7 +106,7 @@ func (l *leaf) onRequest(m *nats.Msg) {
 	}
 }
 
-// refusal says why the hub's clients may ask nothing at all now.
+// refusal returns the error, if any, that currently applies to every request of the hub's clients.
 func (l *leaf) refusal() *api.Error {
 	users := l.server.Users()
 	switch {
@@ -121,7 +120,7 @@ func (l *leaf) refusal() *api.Error {
 	return nil
 }
 
-// onReply passes an answer on to the hub's client who waits for it.
+// onReply passes an answer on to the hub client that waits for it.
 func (l *leaf) onReply(m *nats.Msg) {
 	to := strings.TrimPrefix(m.Subject, l.inbox)
 	if to == lastReply {
@@ -131,7 +130,7 @@ func (l *leaf) onReply(m *nats.Msg) {
 		}
 		return
 	}
-	if !l.server.IsInbox(to) { // of no request that came from the hub
+	if !l.server.IsInbox(to) { // not a reply to a request from the hub
 		return
 	}
 	if n := sizeOf(m); n > l.most {
@@ -141,7 +140,7 @@ func (l *leaf) onReply(m *nats.Msg) {
 	l.send(&nats.Msg{Subject: to, Header: m.Header, Data: m.Data})
 }
 
-// fail answers an error.
+// fail replies with an error.
 func (l *leaf) fail(asked, reply string, err *api.Error) {
 	if reply == "" {
 		return
@@ -171,6 +170,6 @@ func sizeOf(m *nats.Msg) int {
 	return n
 }
 
-// HeaderMost says how many bytes the answer to a read may have, where that is less than what the
-// node's own clients take: the answer is to go to a hub.
+// HeaderMost gives the maximum size of the reply to a read when the reply goes to a hub, which may accept
+// less than the node's own clients do.
 const HeaderMost = "Quorate-Answer-Bytes"

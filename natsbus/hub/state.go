@@ -8,18 +8,18 @@ import (
 	natsd "github.com/nats-io/nats-server/v2/server"
 )
 
-// hubLook lies between looks whether the hub is in reach.
+// hubLook is the interval between checks of the connections to the hub.
 const hubLook = time.Second
 
-// Lost says why this node has no connection to the hub, and since when; nothing when it has, or is
-// to have none.
+// Lost returns why this node has no connection to the hub, and since when. It returns zero values if the
+// node is connected or has no hub.
 func (h *Hub) Lost() (why string, since time.Time) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return h.lost, h.since
 }
 
-// setLost notes whether connections to the hub are there.
+// setLost records why a connection to the hub is missing, or "" if none is.
 func (h *Hub) setLost(lost string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -31,7 +31,7 @@ func (h *Hub) setLost(lost string) {
 	}
 }
 
-// hubHints say what to do, by what is in the server's words.
+// hubHints maps substrings of the server's error messages to advice.
 var hubHints = []struct{ words, hint string }{
 	{"Authorization", "the hub does not take this node: see --leaf-creds"},
 	{"same cluster name", "give the cluster another name than the hub has, with --cluster-name"},
@@ -51,7 +51,7 @@ func hubHint(state string) string {
 	return "the node tries again every second"
 }
 
-// watch says in the log when a connection to the hub is there and when it is lost, and why.
+// watch logs when a connection to the hub is established or lost, and why.
 func (h *Hub) watch(ctx context.Context) {
 	look := time.NewTicker(hubLook)
 	defer look.Stop()
