@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// yes is the answer that confirms. Any other text says why the node does not.
+// yes is the answer that confirms. Any other text is the reason for a refusal.
 const yes = "yes"
 
 // Refusal is an answer other than yes.
@@ -23,13 +23,14 @@ func verdict(answer string) error {
 	return Refusal(answer)
 }
 
-// Confirm returns nil when the node says yes.
+// Confirm asks the node, and returns nil if it answers yes.
 func (p *Peers) Confirm(ctx context.Context, node, what string, question any) error {
 	answer, err := p.Ask(ctx, node, what, question)
 	return cmp.Or(err, verdict(string(answer)))
 }
 
-// OnConfirm answers Confirm and ConfirmBatched: yes when check returns nil. check has limit for it.
+// OnConfirm answers Confirm and ConfirmBatched: yes when check returns nil. Each call of check times out
+// after limit.
 func OnConfirm[Q any](p *Peers, what string, limit time.Duration, check func(context.Context, Q) error) error {
 	answer := func(raw []byte) string {
 		ctx, cancel := context.WithTimeout(p.ctx, limit)
@@ -71,7 +72,7 @@ type batch struct {
 // may ask together. One message of a kind is under way to a node, and the next has all questions
 // that have come up meanwhile. So a node that answers late is asked less often.
 func (p *Peers) ConfirmBatched(ctx context.Context, node, what string, question any) error {
-	if !p.Knows(node, askMany) { // the node is gone: fail at once, not after the batch that is under way
+	if !p.Knows(node, askMany) { // the node is gone: fail at once, not after the batch in flight
 		return p.Confirm(ctx, node, what, question)
 	}
 	p.mu.Lock()
@@ -106,7 +107,7 @@ func (p *Peers) sendBatch(node, what string, before, b *batch) {
 	}
 	p.mu.Lock()
 	q := manyQuestions[any]{what, b.questions}
-	b.questions = nil // closed to more
+	b.questions = nil // the batch takes no more questions
 	p.mu.Unlock()
 	var raw []byte
 	if raw, b.err = p.Ask(ctx, node, askMany, q); b.err == nil && (json.Unmarshal(raw, &b.answers) != nil || len(b.answers) != len(q.About)) {

@@ -18,8 +18,8 @@ import (
 	"github.com/quorate/quorate/natsbus/server"
 )
 
-// ErrGone ends a question to a node that was lost before it answered. It may have acted on it. A
-// question that has reached no node ends with nats.ErrNoResponders.
+// ErrGone ends a question to a node that was lost before it answered. The node may have acted on the
+// question. A question that has reached no node ends with nats.ErrNoResponders.
 var ErrGone = errors.New("the node is gone")
 
 const (
@@ -43,7 +43,7 @@ type Peers struct {
 
 	mu      sync.Mutex // guards what follows
 	last    uint64
-	calls   map[string]*call  // that wait, by reply subject
+	calls   map[string]*call  // pending calls, by reply subject
 	batches map[string]*batch // by subject
 
 	batched sync.Map // by kind: the func([]byte) string that answers a question of a batch
@@ -55,8 +55,8 @@ type call struct {
 	stop    func() bool // ends the watch on its context
 }
 
-// New returns the Peers of the node with the server id self. All questions end with ctx. Answers
-// that are being made count as work.
+// New returns the Peers of the node with the server id self. All questions end with ctx. Answers in
+// progress are added to work.
 func New(ctx context.Context, srv *server.Server, self string, work *watch.Tasks) (*Peers, error) {
 	p := &Peers{
 		ctx: ctx, self: self, conn: srv.Peers, work: work, inbox: srv.Peers.NewInbox() + ".",
@@ -97,7 +97,7 @@ func (p *Peers) Send(ctx context.Context, node, what string, data []byte, header
 	}
 }
 
-// AskMsg is Send, and waits for the answer.
+// AskMsg is like Send, but waits for the answer.
 func (p *Peers) AskMsg(ctx context.Context, node, what string, data []byte, header nats.Header) (answer *nats.Msg, err error) {
 	done := make(chan struct{})
 	p.Send(ctx, node, what, data, header, func(m *nats.Msg, failed error) {
@@ -108,7 +108,7 @@ func (p *Peers) AskMsg(ctx context.Context, node, what string, data []byte, head
 	return answer, err
 }
 
-// Ask returns the node's answer. A question that is no []byte is sent as JSON.
+// Ask returns the node's answer. A question that is not a []byte is sent as JSON.
 func (p *Peers) Ask(ctx context.Context, node, what string, question any) ([]byte, error) {
 	raw, err := encode(question)
 	if err != nil {
@@ -128,8 +128,7 @@ func encode(v any) ([]byte, error) {
 	return json.Marshal(v)
 }
 
-// Each calls ask for the nodes side by side, within limit. It returns those for which ask returned
-// nil.
+// Each calls ask for the nodes concurrently, within limit. It returns those for which ask returned nil.
 func Each(ctx context.Context, nodes []string, limit time.Duration, ask func(ctx context.Context, node string) error) []string {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
@@ -171,8 +170,8 @@ func (p *Peers) end(reply string, m *nats.Msg, err error) {
 	}
 }
 
-// endLost ends the questions to nodes that are out of reach, or all when this node closes. The news
-// goes through the inbox, so it cannot overtake an answer that the server has already.
+// endLost ends the questions to nodes that are out of reach, or all when this node closes. The notification
+// goes through the inbox, so it cannot overtake an answer that the server has already received.
 func (p *Peers) endLost() {
 	p.mu.Lock()
 	calls := maps.Clone(p.calls)
@@ -186,20 +185,20 @@ func (p *Peers) endLost() {
 	}
 }
 
-// Handle calls handle with each question of the kind, in their order. It has to respond itself.
+// Handle calls handle with each question of the kind, in order. handle must send the response itself.
 func (p *Peers) Handle(what string, handle func(*nats.Msg)) error {
 	_, err := p.conn.Listen(subjectOf(p.self, what), "", handle)
 	return err
 }
 
-// Answer answers questions of the kind side by side. answer must bound its own time. A result that
-// is no []byte is sent as JSON, and an error is returned by the other node's Ask.
+// Answer answers questions of the kind concurrently. answer must bound its own time. A result that is not a
+// []byte is sent as JSON, and an error is returned by the other node's Ask.
 func (p *Peers) Answer(what string, answer func(question []byte) (any, error)) error {
 	_, err := p.AnswerAs(p.self, what, answer)
 	return err
 }
 
-// AnswerAs is Answer for questions that name this node otherwise than by its server id.
+// AnswerAs is Answer for questions that address this node by something other than its server id.
 func (p *Peers) AnswerAs(node, what string, answer func(question []byte) (any, error)) (*nats.Subscription, error) {
 	return p.conn.Listen(subjectOf(node, what), "", func(m *nats.Msg) {
 		p.work.Go(func() {
