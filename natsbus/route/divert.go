@@ -17,21 +17,21 @@ import (
 	"github.com/quorate/quorate/natsbus/server"
 )
 
-// reason is why a node diverts the writes to all stores.
+// reason is a bit set of the reasons why a node diverts the writes to all stores.
 type reason = uint32
 
 const (
 	becauseCutOff    reason = 1 << iota // it reaches no majority
 	becauseStarting                     // its host may still have writes
-	becauseParting                      // it parts with its clients
+	becauseParting                      // it is disconnecting its clients
 	becauseReader                       // it is a reader, and takes no part in hand-overs
 	becauseNeighbour                    // another node stops with write subscriptions
 	becauseOldPeer                      // copies may be those of another server, see server.ErrOldPeer
 )
 
 const (
-	// When the mapping for all stores goes, up to busyAtMost stores that had a write within busyFor
-	// get one of their own. Their owners then open these gates without a change of order.
+	// When the mapping for all stores is removed, up to busyAtMost stores that had a write within busyFor
+	// get a mapping of their own. Their owners then open these gates without reordering writes.
 	busyAtMost = 1024
 	busyFor    = time.Second
 
@@ -42,8 +42,8 @@ const (
 // copy of each other one.
 type gates struct {
 	router *Router
-	in     chan *nats.Msg // has both, so that they stay in their order
-	unsure lane           // behind a copy that waits for a new link
+	in     chan *nats.Msg // carries both kinds, so that they stay in order
+	unsure lane           // writes queued after a copy that waits for a new link
 	lane   lane
 	all    atomic.Uint32 // the reasons to divert all stores; changes under mu
 
@@ -52,8 +52,8 @@ type gates struct {
 	hosts  *nats.Subscription // askHost
 	host   string             // the node that gets the writes while this one does not serve
 
-	opening sync.RWMutex // is read-locked while a gate opens: its last writes must not be held in lane
-	fences  sync.Map     // by subject: what ends the wait for it
+	opening sync.RWMutex // read-locked while a gate opens, whose last writes must not be held in lane
+	fences  sync.Map     // by subject, the function that ends the wait for a fence
 }
 
 // listen receives what is diverted to this node, until the node closes.
@@ -74,8 +74,9 @@ func (g *gates) listen() error {
 	return err
 }
 
-// serve has this node take the writes of its clients, behind those that its host has. Those may be
-// for stores that this node leads, so acceptForwarded is called before it waits for them.
+// serve makes this node take its clients' writes, ordered after the writes that its host still has. The
+// host's writes may be for stores that this node leads, so acceptForwarded is called before serve waits for
+// them.
 func (g *gates) serve(acceptForwarded func() error) error {
 	rr, srv := g.router, g.router.cfg.Server
 	g.lane.hold()
@@ -105,7 +106,7 @@ func (g *gates) serve(acceptForwarded func() error) error {
 	return errors.Join(errs[0], errs[1], srv.Clients.Flush(rr.ctx))
 }
 
-// stop is called when the node serves no more.
+// stop is called when the node stops serving.
 func (g *gates) stop() {
 	g.mu.Lock()
 	copies, hosts := g.copies, g.hosts
@@ -118,8 +119,8 @@ func (g *gates) stop() {
 	copies.Unsubscribe()
 }
 
-// chooseHost has a node that does not serve send its clients' writes to one that does. Otherwise a
-// write to a store without a subscription would find nobody.
+// chooseHost has a node that does not serve send its clients' writes to one that does. Otherwise a write to
+// a store without a subscription would have no responder.
 func (g *gates) chooseHost() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -136,8 +137,8 @@ func (g *gates) chooseHost() {
 	srv.Undivert(server.AllStores, api.ClassWrite)
 }
 
-// receive leaves the copy of a write alone if a subscription has that write. It must not wait: the
-// later it looks, the less the marker says.
+// receive handles a diverted write or a copy. It ignores a copy if a subscription has that write. It must
+// not block: the later it checks the interest marker, the less the check proves.
 func (g *gates) receive(m *nats.Msg) {
 	rr := g.router
 	t, soon := trusted, false
@@ -215,8 +216,8 @@ func (g *gates) pass(batch []*nats.Msg) {
 	}
 }
 
-// fence returns nil when every write that the server has given this node so far is in a lane, or is
-// a copy that was left alone.
+// fence returns nil once every write that the server has given this node so far is in a lane, or was a copy
+// that is ignored.
 func (g *gates) fence(ctx context.Context) error {
 	srv := g.router.cfg.Server
 	ctx, cancel := context.WithTimeout(ctx, roundWait)
@@ -233,11 +234,11 @@ func (g *gates) fence(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// divertByRole diverts all writes while this node is a reader, or another one needs it.
+// divertByRole diverts all writes while this node is a reader, or another node requires it.
 func (g *gates) divertByRole() {
 	rr := g.router
 	g.divertWhile(becauseReader, rr.cfg.IsReader != nil && rr.cfg.IsReader())
-	rr.links.look() // greets new links, and forgets a parting node whose link is gone
+	rr.links.look() // greets new links, and forgets a stopping node whose link is gone
 	g.divertWhile(becauseOldPeer, rr.cfg.Server.MetOldPeer())
 	g.divertWhile(becauseNeighbour, rr.links.anyParting())
 }
@@ -257,7 +258,7 @@ func (g *gates) divertAll(why reason) {
 	if !g.router.serving.Load() {
 		return
 	}
-	if g.all.Or(why) == 0 { // ahead of the mapping, whose writes must not count as late
+	if g.all.Or(why) == 0 { // set before the mapping exists, so that its writes do not count as late
 		if err := g.router.cfg.Server.Divert(server.AllStores, api.ClassWrite); err != nil {
 			g.router.cfg.Log.Warn("clients' writes do not go by way of this node", "error", err)
 			g.all.Store(0)
@@ -265,7 +266,7 @@ func (g *gates) divertAll(why reason) {
 	}
 }
 
-// undivertAll takes a reason back, and removes the mapping with the last one.
+// undivertAll clears a reason, and removes the mapping when no reason is left.
 func (g *gates) undivertAll(why reason) {
 	g.fence(g.router.ctx)
 	g.lane.drain(g.router.ctx, false)

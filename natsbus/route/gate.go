@@ -14,13 +14,13 @@ import (
 type gate struct {
 	state gateState
 
-	// The leader that has closed it last, in which term, and when.
+	// The leader that last closed the gate, in which term, and when.
 	closer string
 	term   uint64
 	since  time.Time
 
 	wrote  time.Time // when the last diverted write came
-	opened time.Time // when the last round open came
+	opened time.Time // when the last "open" round arrived
 }
 
 // outdates reports whether a leader of a later term has closed the gate. That can be known before
@@ -71,7 +71,7 @@ func (r *Route) closeGate(q question, to gateState) error {
 	return r.setGateLocked(to)
 }
 
-// releaseGate lets held writes go on. They stay diverted.
+// releaseGate releases the held writes. The gate stays diverted.
 func (r *Route) releaseGate() {
 	r.mu.Lock()
 	defer r.mu.Unlock()

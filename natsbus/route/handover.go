@@ -13,27 +13,27 @@ import (
 	"github.com/quorate/quorate/raftnode"
 )
 
-// NATS hands each message to any member of a queue group. While two nodes subscribe, two writes of
-// one client may take different ways. So the last leader stays the only subscriber, as a relay, and
-// the new leader relieves it in three rounds of questions to all nodes:
+// NATS hands each message to any member of a queue group. While two nodes subscribe, two writes of one
+// client may take different ways. So the former leader stays the only subscriber and forwards what it
+// receives, until the new leader relieves it in three rounds of questions to all nodes:
 //
 //	close     Every node holds its own clients' writes. The new leader subscribes.
 //	relieve   Every other node unsubscribes, once all that was on its way there is replied to.
-//	open      Every node releases what it has held, and says when that is replied to. Writes that
+//	open      Every node releases what it has held, and confirms when that is replied to. Writes that
 //	          reach the new subscription meanwhile are later ones, and the leader holds them.
 //
 // A round ends when every node has answered or is gone, or after roundWait. No request is handled
 // twice, whatever becomes of the rounds.
 
-// Questions between nodes. The texts are part of the wire.
+// Questions between nodes. The strings are part of the wire protocol.
 const (
 	AskWrite      = "write" // a forwarded write
 	askClose      = "close"
 	askRelieve    = "leave"
 	askOpen       = "open"
 	askLate       = "late"     // does the leader have your late writes?
-	askDivert     = "divert"   // the first subscription comes, or the last one goes
-	askUndivert   = "undivert" // it is gone
+	askDivert     = "divert"   // the first subscription is about to be created, or the last one removed
+	askUndivert   = "undivert" // the last subscription is gone
 	askWake       = "wake"
 	askClaim      = "claim"    // to the owner: open my gate, and relieve me
 	askOwns       = "holds"    // are you the owner?
@@ -45,19 +45,19 @@ const (
 	// roundWait ends a round with a node that is in reach and does not answer. A node that hangs is
 	// out of reach much sooner, see reach.go.
 	roundWait   = 3 * time.Second
-	askWait     = 500 * time.Millisecond // for an answer that takes no work, and is asked for again
-	movesAtOnce = 8                      // hand-overs to one node; each costs every server a mapping
+	askWait     = 500 * time.Millisecond // for a question that is cheap to answer, and is repeated
+	movesAtOnce = 8                      // concurrent hand-overs to one node; each costs every server a mapping
 )
 
 // question is about a store's write subscription.
 type question struct {
 	Store
-	Term   uint64 `json:"term"`             // in which Leader leads
+	Term   uint64 `json:"term"`             // Leader's term
 	Leader string `json:"leader,omitempty"` // a server id, like From
 	From   string `json:"from,omitempty"`   // the node that claims
 	// Leads lets askOwns be confirmed by a leader that is not the owner yet.
 	Leads bool `json:"leads,omitempty"`
-	// First says that the subscription relieves no other.
+	// First is set if there is no other subscription to relieve.
 	First bool `json:"first,omitempty"`
 	// Missed are the nodes that have not closed their gates for askRelieve.
 	Missed []string `json:"missed,omitempty"`
@@ -65,11 +65,11 @@ type question struct {
 
 const errNo = peer.Refusal("no")
 
-// answerLeaders subscribes to the questions. askSubscribed comes last, since it tells other nodes
-// that this one knows them all.
+// answerLeaders subscribes to the questions. askSubscribed comes last, because other nodes take it as the
+// sign that this node answers all of them.
 func (rr *Router) answerLeaders() error {
-	// Without a route of this very store, nothing here is in a leader's way. But a node that has yet to
-	// hear of the store is going to get copies.
+	// If this node has no route for this incarnation of the store, nothing here obstructs the leader. But a
+	// node that has not learned of the store yet will still receive copies.
 	on := func(what string, find func(string) *Route, without error, do func(*Route, context.Context, question) error) error {
 		limit := roundWait
 		if what == askWake {
@@ -116,7 +116,7 @@ func (rr *Router) nodes(without ...string) (up []string) {
 	return up
 }
 
-// round asks the nodes side by side, and returns those that have said yes.
+// round asks the nodes concurrently, and returns those that have answered yes.
 func (rr *Router) round(nodes []string, what string, q question) []string {
 	return peer.Each(rr.ctx, nodes, roundWait, func(ctx context.Context, node string) error {
 		err := rr.cfg.Peers.Confirm(ctx, node, what, q)
@@ -127,8 +127,9 @@ func (rr *Router) round(nodes []string, what string, q question) []string {
 	})
 }
 
-// catchUp returns when this node's server has all that the other nodes have sent it so far. Their
-// answers do not matter: they come behind the rest. The leader's question came behind its own.
+// catchUp returns when this node's server has received all that the other nodes have sent it so far. The
+// content of their answers does not matter, only that they arrive after the earlier messages. The leader is
+// not asked, since its question arrived after its own earlier messages.
 func (rr *Router) catchUp(ctx context.Context, q question) {
 	rr.hearFrom(ctx, rr.withoutReaders(rr.nodes(rr.cfg.Self, q.Leader)), q)
 }
@@ -139,12 +140,12 @@ func (rr *Router) hearFrom(ctx context.Context, nodes []string, q question) {
 	})
 }
 
-// handOver makes this node the owner, and opens the gate of a claimant, if there is one. ctx ends
-// only the wait for a slot. A node that the rounds do not get through with claims afterwards.
+// handOver makes this node the owner, and opens the gate of a claimant, if there is one. ctx ends only the
+// wait for a slot. A node that misses the rounds sends a claim afterwards.
 func (r *Route) handOver(ctx context.Context, view raftnode.Leadership, claimant string) {
 	rr := r.router
 	slots := rr.moves
-	if !rr.Reaches(r.store.Name) { // writes come by way of their clients' nodes, and do not wait
+	if !rr.Reaches(r.store.Name) { // writes arrive through their clients' nodes, and do not wait
 		slots = rr.diverts
 		r.announce(view, view.Reason != "transfer")
 		if f, _ := r.facts(); f.needsNoSubscription() {
@@ -171,7 +172,7 @@ func (r *Route) handOver(ctx context.Context, view raftnode.Leadership, claimant
 	}
 	if q.First {
 		var all bool
-		if nodes, all = r.divertEverywhere(q); !all { // it is tried again; live events do not wait for that
+		if nodes, all = r.divertEverywhere(q); !all { // the hand-over is retried; live events do not wait for that
 			r.announce(view, true)
 			return
 		}
@@ -179,10 +180,10 @@ func (r *Route) handOver(ctx context.Context, view raftnode.Leadership, claimant
 	relieves := r.sub.others() > 0
 	if relieves {
 		q.First = false
-		// Readers send nothing to a subscription. But the relay may just have become one.
+		// Readers send nothing to a subscription. But the former leader may just have become a reader.
 		nodes = rr.round(append(nodes, rr.withoutReaders(rr.nodes(nodes...), view.Previous)...), askClose, q)
-		// A server may have let a write pass just before its gate closed, and deliver it here late.
-		// Its place is behind the relay's writes, and before the held ones.
+		// A server may have let a write pass just before its gate closed, and deliver it here late. It
+		// belongs after the former leader's writes, and before the held ones.
 		r.direct.hold()
 	}
 	subscribed := r.leadsIn(view.Term) && r.sub.subscribe()
@@ -211,8 +212,7 @@ func (r *Route) handOver(ctx context.Context, view raftnode.Leadership, claimant
 	r.lookLocked()
 }
 
-// announce publishes that this node leads, once a term. alone says that no other node publishes live
-// events.
+// announce publishes that this node leads, once per term. alone means that no other node publishes live events.
 func (r *Route) announce(view raftnode.Leadership, alone bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -226,7 +226,7 @@ func (r *Route) announce(view raftnode.Leadership, alone bool) {
 	}
 }
 
-// onClose closes the gate, and returns when the copies from before are looked at.
+// onClose closes the gate, and returns when all earlier copies have been examined.
 func (r *Route) onClose(ctx context.Context, q question, to gateState) error {
 	if err := r.closeGate(q, to); err != nil {
 		return err
@@ -244,7 +244,7 @@ func (r *Route) onRelieve(ctx context.Context, q question) error {
 	if q.Leader == r.router.cfg.Self || outdated() {
 		return nil
 	}
-	r.turn.Lock() // behind a hand-over to this node that is not over
+	r.turn.Lock() // wait for an unfinished hand-over to this node
 	defer r.turn.Unlock()
 	if !r.sub.exists() || outdated() {
 		return nil
@@ -260,9 +260,9 @@ func (r *Route) onRelieve(ctx context.Context, q question) error {
 	return cmp.Or(err, r.router.cfg.Server.Clients.Flush(ctx))
 }
 
-// unmarkBehind takes a relay's marker away once the nodes that the hand-over has missed have looked at
-// their copies, or lost their links. They might learn that this marker is gone before they learn of the
-// next one, and carry a write out again. r.turn is held.
+// unmarkBehind removes a former leader's interest marker once the nodes that the hand-over missed have
+// examined their copies, or lost their links. Otherwise they might learn that this interest marker is gone
+// before they learn of the next one, and carry a write out again. r.turn must be held.
 func (r *Route) unmarkBehind(q question) {
 	rr := r.router
 	missed := slices.DeleteFunc(q.Missed, func(node string) bool { return node == rr.cfg.Self || !rr.cfg.Peers.Knows(node, askDivert) })
@@ -289,8 +289,8 @@ func (r *Route) unmarkBehind(q question) {
 
 // onOpen opens the gate, and returns when the diverted writes are replied to.
 func (r *Route) onOpen(ctx context.Context, q question) error {
-	// The leader may have heard sooner that the relay is gone. Until this node's server knows it
-	// too, it would send writes there.
+	// The leader may have learned earlier that the former leader has unsubscribed. Until this node's server
+	// knows that too, it would send writes there.
 	if !q.First {
 		r.router.catchUp(ctx, q)
 	}
@@ -309,8 +309,8 @@ func (r *Route) onOpen(ctx context.Context, q question) error {
 	return ctx.Err()
 }
 
-// follow sends writes to the leader that asks, where Raft names none. With a replica here that
-// lasts until undo is called: only Raft notices in time that the leader is gone.
+// follow sends writes to the given leader while Raft names none. If this node has a replica, that lasts
+// only until undo is called, because only Raft notices in time that the leader is gone.
 func (r *Route) follow(leader string) (undo func()) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -324,7 +324,7 @@ func (r *Route) follow(leader string) (undo func()) {
 	}
 }
 
-// claim has the owner open this node's gate, and relieve it if it is a relay.
+// claim asks the owner to open this node's gate, and to relieve this node if it is a former leader.
 func (r *Route) claim(ctx context.Context) {
 	rr := r.router
 	if owner := rr.Owner(ctx, r.store); owner != "" {
@@ -338,7 +338,7 @@ func (r *Route) onClaim(ctx context.Context, q question) error {
 	view, owns := r.owns()
 	if r.turn.TryLock() {
 		r.turn.Unlock()
-	} else if r.sub.others() > 0 { // the rounds that are under way have closed that gate, and open it
+	} else if r.sub.others() > 0 { // the rounds in progress have closed the claimant's gate, and will open it
 		return errNo
 	}
 	if owns {

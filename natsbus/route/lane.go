@@ -15,33 +15,33 @@ import (
 // laneBytes is how much may wait in a lane, or in a write subscription. More is refused.
 const laneBytes = 32 << 20
 
-// lane has requests that came the same way, in their order, until they are decoded. It is the one
-// means to hold writes back. It has a goroutine only while requests are ready.
+// lane queues requests that arrived by the same path, in order, until they are decoded. It is the only
+// mechanism for holding writes back. It has a goroutine only while requests are ready.
 type lane struct {
 	mu      sync.Mutex // guards what follows
 	ready   []*nats.Msg
-	held    []*nats.Msg // behind those that are ready
+	held    []*nats.Msg // these come after the ready ones
 	holds   bool
 	running bool
 	bytes   int
-	in, out int // how many requests have come, and were handled
+	in, out int // how many requests have arrived, and how many were handled
 	moved   watch.Signal
 }
 
-// outlet is where a lane leads.
+// outlet handles the requests that leave a lane.
 type outlet struct {
 	work   *watch.Tasks
 	handle func(batch []*nats.Msg)
 }
 
-// free reports whether a request may pass without entering. Only the lane's one sender may ask.
+// free reports whether a request may bypass the lane. Only the lane's single sender may call it.
 func (l *lane) free() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return !l.holds && l.in == l.out
 }
 
-// put reports false when the lane is full.
+// put adds a request to the lane. It reports false if the lane is full.
 func (l *lane) put(m *nats.Msg, to outlet) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -59,7 +59,7 @@ func (l *lane) put(m *nats.Msg, to outlet) bool {
 	return true
 }
 
-// hold stops the requests that come from here on, until release.
+// hold holds back all later requests until release is called.
 func (l *lane) hold() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -98,7 +98,7 @@ func (l *lane) advance(handled []*nats.Msg) (batch []*nats.Msg) {
 	return batch
 }
 
-// drain returns when the requests that are ready are handled, and on demand the held ones too.
+// drain returns when the ready requests are handled, and the held ones too if withHeld is set.
 func (l *lane) drain(ctx context.Context, withHeld bool) error {
 	l.mu.Lock()
 	last, out := l.in, l.out
@@ -116,9 +116,9 @@ func (l *lane) drain(ctx context.Context, withHeld bool) error {
 	})
 }
 
-// outlet returns where one of the route's lanes leads. A client may have sent writes straight to
-// this node's subscription just before its node began to divert them, so those go first.
-// Only late writes go ahead of them, see late.go.
+// outlet returns the outlet of one of the route's lanes. A client may have sent writes straight to this
+// node's subscription just before its node began to divert them, so those go first. Only late writes go
+// ahead of them, see late.go.
 func (r *Route) outlet(l *lane) outlet {
 	return outlet{r.router.cfg.Work, func(batch []*nats.Msg) {
 		if l == &r.direct {

@@ -10,11 +10,11 @@ import (
 	"github.com/quorate/quorate/natsbus/peer"
 )
 
-// A late write was mapped just before its gate opened, by a server's thread that then stood still.
-// It reaches its node after the round open, and the client's next write takes the shorter way to the
-// subscription. The same thread delivers both, so the node has the late write by the time the leader
-// has the next one. For settleFor after that round, the leader therefore has the nodes hand in their
-// late writes before it takes a batch from the subscription.
+// A late write was mapped just before its gate opened, by a server's thread that then stalled. It reaches
+// its node after the round open, and the client's next write takes the shorter path to the subscription.
+// The same thread delivers both, so the node has the late write by the time the leader has the next one.
+// For settleFor after that round, the leader therefore has the nodes forward their late writes before it
+// takes a batch from the subscription.
 
 // headerLate marks a forwarded write that goes ahead of those in the subscription.
 const headerLate = "Quorate-Late"
@@ -26,7 +26,7 @@ func (r *Route) awaitsLate() bool {
 }
 
 // awaitLate returns when the late writes that the nodes have so far are in this node's queue, or when
-// their time is over.
+// r.lateUntil has passed.
 func (r *Route) awaitLate() {
 	if !r.awaitsLate() {
 		return
@@ -37,8 +37,8 @@ func (r *Route) awaitLate() {
 	})
 }
 
-// onLate returns when the leader has this node's late writes. It waits for no others: those wait at
-// the leader for the batch that this question is about.
+// onLate returns when the leader has this node's late writes. It does not wait for other writes, because
+// those wait at the leader for the batch that this question is about.
 func (r *Route) onLate(ctx context.Context, q question) error {
 	if err := r.router.gates.fence(ctx); err != nil || !r.justOpened() {
 		return err

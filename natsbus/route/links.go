@@ -12,8 +12,9 @@ import (
 	"github.com/quorate/quorate/natsbus/server"
 )
 
-// links watches the connections to other nodes' servers. Subscriptions and their markers come and go
-// with them in any order, so for a moment a missing marker proves nothing.
+// links watches the connections to other nodes' servers. When a link comes or goes, subscriptions and their
+// interest markers appear or disappear in any order, so for a moment a missing interest marker proves
+// nothing.
 type links struct {
 	router *Router
 
@@ -24,44 +25,44 @@ type links struct {
 type link struct {
 	stage stage
 	since time.Time
-	lost  bool // it stays known until the copies from its time are looked at
+	lost  bool // a lost link stays known until the copies routed during its life are examined
 }
 
-// stage is how far the node at the other end of a link is. The numbers are part of the wire.
+// stage is the state of the node at the other end of a link. The numbers are part of the wire protocol.
 type stage int
 
 const (
 	greeting stage = iota // the server may not know all its subscriptions yet
 	greeted
 	parting // it is about to withdraw write subscriptions that no node has relieved
-	parted  // it has none, and makes no more
+	parted  // it has no write subscriptions, and creates no more
 )
 
-// news is the question askLinked.
+// news is the payload of askLinked.
 type news struct {
 	Node  string `json:"node"`
 	Stage stage  `json:"stage"`
 }
 
-// Questions to a node by its name, since it need not be a member.
+// Questions that address a node by name, since it need not be a member.
 const (
-	askLinked = "linked" // are you there? It may have news
-	askHost   = "host"   // have you replied to all that was diverted to you? Only a node that serves answers
+	askLinked = "linked" // are you there? May also announce the sender's stage
+	askHost   = "host"   // have you replied to all that was diverted to you? Only a serving node answers
 )
 
 // greetWait is how long copies wait for a new link.
 const greetWait = time.Second
 
-// trust says what a missing marker means for a copy.
+// trust is what a missing interest marker means for a copy.
 type trust int
 
 const (
 	trusted  trust = iota // no write subscription has the request
-	doubtful              // one may have it, at a node that has come or gone
+	doubtful              // a subscription may have it, at a node that has just come or gone
 )
 
-// look notes which links have come and gone. It judges the copies that have met no marker before the
-// call. soon says that a doubt is about to end.
+// look records which links have come and gone. It returns the trust for copies that found no interest
+// marker before the call. soon reports that the doubt is about to be resolved.
 func (l *links) look() (t trust, soon bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -87,7 +88,7 @@ func (l *links) look() (t trust, soon bool) {
 	return t, soon
 }
 
-// greet waits for any answer of the node, which comes behind its subscriptions.
+// greet waits for any answer from the node, since the answer arrives after the node's subscriptions.
 func (l *links) greet(id server.Link) {
 	rr := l.router
 	for pause := time.Millisecond; slices.Contains(rr.cfg.Server.Links(), id); pause = min(2*pause, greetWait) {
@@ -121,7 +122,7 @@ func (l *links) forget(id server.Link) {
 	delete(l.known, id)
 }
 
-// anyParting reports whether a node is in that stage.
+// anyParting reports whether any linked node is about to withdraw its write subscriptions.
 func (l *links) anyParting() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -133,8 +134,7 @@ func (l *links) anyParting() bool {
 	return false
 }
 
-// tell tells all nodes how far this one is with stopping. They answer when they have looked at their
-// copies.
+// tell announces to all nodes how far this node is with stopping. They answer when they have examined their copies.
 func (l *links) tell(s stage) {
 	rr := l.router
 	var nodes []string

@@ -9,15 +9,16 @@ import (
 	"github.com/quorate/quorate/raftnode"
 )
 
-// owns returns the view, and whether this node is the owner.
+// owns returns the current leadership, and whether this node is the owner.
 func (r *Route) owns() (raftnode.Leadership, bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.view, r.subStateLocked() == owner && !r.Dropped()
 }
 
-// Owns reports whether the node is the owner of the store, or of a later one of its name. If so,
-// this node's server knows its subscription: the answer came behind it.
+// Owns reports whether the node is the owner of the store, or of a later incarnation of it. The owner is
+// the leader once it has completed the hand-over of the write subscription. If Owns reports true, this
+// node's server knows that subscription, because the answer arrived after it.
 func (rr *Router) Owns(ctx context.Context, node string, store Store) bool {
 	return rr.confirms(ctx, node, question{Store: store})
 }
@@ -39,8 +40,8 @@ func (rr *Router) confirms(ctx context.Context, node string, q question) bool {
 	return owns || q.Leads && view.Role == raftnode.Serving
 }
 
-// Owner returns the server id of the store's owner, or nothing. It asks the leader that the replica
-// names, and otherwise all nodes.
+// Owner returns the server id of the store's owner, or "". It asks the leader that the replica names, and
+// otherwise all nodes.
 func (rr *Router) Owner(ctx context.Context, store Store) string {
 	return rr.whoConfirms(ctx, question{Store: store})
 }
@@ -93,15 +94,15 @@ func (rr *Router) AwaitLeader(ctx context.Context, store Store) (leader string, 
 		}
 		select {
 		case <-changed:
-		case <-time.After(10 * time.Millisecond): // nothing tells when another node begins to serve
+		case <-time.After(10 * time.Millisecond): // there is no notification when another node begins to serve
 		case <-ctx.Done():
 			return "", ctx.Err()
 		}
 	}
 }
 
-// AwaitHandOver returns when the live events of the last leader have reached every node, or this
-// node does not lead in the term any more.
+// AwaitHandOver returns when the live events of the former leader have reached every node, or this node
+// does not lead in the term any more.
 func (rr *Router) AwaitHandOver(store string, term uint64) {
 	if r := rr.Get(store); r != nil {
 		r.changed.Wait(rr.ctx, func() bool {

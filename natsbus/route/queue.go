@@ -16,37 +16,37 @@ import (
 )
 
 const (
-	// LeaderWait is how long a write waits for a leader. A failover takes less, as a rule.
+	// LeaderWait is how long a write waits for a leader. A failover usually takes less.
 	LeaderWait = 2500 * time.Millisecond
 	// A store that has had no leader for refuseAfter refuses at once.
 	refuseAfter = 4 * time.Second
 	retryAfter  = 100 * time.Millisecond // until a leader that has refused a write is asked again
 
 	maxInflight = 2048    // writes under way at one store's leader
-	awayBytes   = 4 << 20 // under way to another node, beyond one write: what a few round trips carry
-	refusedRuns = 16      // that a queue remembers; a node begins a new run when it hears of the refusal
+	awayBytes   = 4 << 20 // in flight to another node, beyond one write; enough for a few round trips
+	refusedRuns = 16      // remembered by a queue; a node begins a new run when it learns of the refusal
 )
 
 // queue hands a store's writes to its leader, here or at another node, in the order in which they
 // have entered. While no leader is known they wait here, for LeaderWait at most.
 //
-// A write goes out without waiting for the outcome of earlier ones. When the leadership moves, a
-// leader may refuse one, and must then refuse the later ones of the same run too. So after a
-// refusal nothing goes out until all outcomes are known. Then a new run begins with the refused
-// writes.
+// A write is sent without waiting for the outcome of earlier ones; a sequence of such writes is a run. When
+// the leadership moves, a leader may refuse a write, and must then refuse the later writes of the same run
+// too. So after a refusal nothing is sent until all outcomes are known. Then a new run begins with the
+// refused writes.
 type queue struct {
 	route  *Route
-	writes watch.Tasks  // that have entered, until they are replied to
+	writes watch.Tasks  // writes that have entered and are not replied to yet
 	out    atomic.Int64 // writes whose try has no outcome yet
-	waits  atomic.Bool  // writes wait, so an outcome has to pump
+	waits  atomic.Bool  // writes are waiting, so each outcome must call pump
 
 	mu       sync.Mutex // guards what follows
-	waiting  []*Write   // by their place
-	to       target     // has the writes that are out
-	away     int        // bytes that are out at another node
+	waiting  []*Write   // sorted by place
+	to       target     // where the writes in flight were sent
+	away     int        // bytes in flight to another node
 	failed   time.Time  // when the target has last refused a write; zero if it has not
-	watching bool       // watch runs
-	refused  []string   // the last runs of other nodes of which a write was refused here
+	watching bool       // the watch goroutine is running
+	refused  []string   // recent runs of other nodes in which a write was refused here
 }
 
 // target is the leader to which a run of writes goes.
@@ -72,7 +72,7 @@ func (q *queue) enter(w *Write) {
 		q.pump()
 	case w.Weight > 0 && q.route.inflight.Load() >= maxInflight:
 		q.reply(w, Outcome{Err: api.ErrOverloaded.With("store %s has %d writes under way; slow down and retry", q.route.store.Name, maxInflight)})
-	default: // the usual way
+	default: // the common case
 		q.to, q.failed = target{view: view, replica: replica}, time.Time{}
 		if q.try(w); len(q.waiting) > 0 {
 			q.pump()
@@ -80,8 +80,8 @@ func (q *queue) enter(w *Write) {
 	}
 }
 
-// insert has the write wait in its place, or refuses it if the node has no slot. mu is held, here
-// and in the methods below, unless they lock it.
+// insert adds the write to the waiting ones, in order, or refuses it if the node has no slot. mu must be
+// held, here and in the methods below, unless they lock it.
 func (q *queue) insert(w *Write) {
 	if !w.slot {
 		rr, store := q.route.router, q.route.store.Name
@@ -93,7 +93,7 @@ func (q *queue) insert(w *Write) {
 	}
 	at, _ := slices.BinarySearchFunc(q.waiting, w.place, func(w *Write, place uint64) int { return cmp.Compare(w.place, place) })
 	q.waiting = slices.Insert(q.waiting, at, w)
-	q.waits.Store(true) // before pump reads out: done changes out first, so one sees the other
+	q.waits.Store(true) // set before pump reads out; done updates out first, so one of them sees the other's change
 }
 
 // forget lets go of a replica that is closed.
@@ -111,7 +111,7 @@ func (q *queue) kick() {
 	q.pump()
 }
 
-// pump gives up the writes whose time is over, and tries all that can go.
+// pump fails the writes that have timed out, and tries all that can be sent.
 func (q *queue) pump() {
 	for len(q.waiting) > 0 {
 		w := q.waiting[0]
@@ -171,7 +171,7 @@ func (q *queue) mayTry() bool {
 	return true
 }
 
-// Known reports whether the view names a leader that can be asked.
+// Known reports whether the leadership names a leader that can be asked.
 func Known(view raftnode.Leadership) bool { return view.Leader != "" && view.Role != raftnode.Elected }
 
 func (q *queue) whyLate(w *Write) *api.Error {
@@ -213,7 +213,7 @@ func (q *queue) try(w *Write) {
 	}
 }
 
-// done is told the outcome of a try at the local leader. As a rule it needs no lock.
+// done handles the outcome of a try at the local leader. It usually needs no lock.
 func (q *queue) done(w *Write, o Outcome) {
 	q.route.inflight.Add(-w.Weight)
 	if !w.mayRetry(o) {
@@ -225,10 +225,10 @@ func (q *queue) done(w *Write, o Outcome) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.conclude(w, o)
-	go q.kick() // not from here: the replica has not finished with its last outcome
+	go q.kick() // asynchronously, because the replica is still delivering this outcome
 }
 
-// forwarded is told the outcome of a try at another node.
+// forwarded handles the outcome of a try at another node.
 func (q *queue) forwarded(w *Write, o Outcome) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -260,7 +260,7 @@ func (q *queue) giveUp(w *Write, why *api.Error) {
 	q.reply(w, Outcome{Err: cmp.Or(w.doubt, why)})
 }
 
-// endRun has the writes of the run refused that are yet to be tried.
+// endRun marks the run, so that its remaining writes are refused.
 func (q *queue) endRun(run string) {
 	if run != "" && !slices.Contains(q.refused, run) {
 		if q.refused = append(q.refused, run); len(q.refused) > refusedRuns {

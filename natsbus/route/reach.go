@@ -11,13 +11,13 @@ import (
 )
 
 const (
-	lookEvery  = time.Second     // at silent nodes
-	sweepEvery = 5 * time.Second // routes that are not needed are forgotten
-	// silentAtMost is how long a route may bring nothing while this node runs, until it is cut.
+	lookEvery  = time.Second     // how often silent nodes are checked
+	sweepEvery = 5 * time.Second // how often idle routes are removed
+	// silentAtMost is how long a NATS route may be silent, while this node runs, before it is cut.
 	silentAtMost = 15 * time.Second
 )
 
-// reach is what watchReach remembers between two looks. Routes are those between NATS servers here.
+// reach is the state that watchReach keeps between checks. In this file, routes are those between NATS servers.
 type reach struct {
 	*Router
 	swept time.Time
@@ -28,7 +28,7 @@ type reach struct {
 	silent map[string]time.Time // since when they have been silent while this node was running
 
 	asked   time.Time // when the other nodes were last asked over the routes
-	reached chan bool // gets whether a majority has answered; nil while none is being asked
+	reached chan bool // receives whether a majority has answered; nil while no question is pending
 }
 
 // watchReach is the one loop that looks at routes and Raft's probes. It never waits
@@ -62,9 +62,9 @@ func (w *reach) look() {
 	}
 }
 
-// cutHanging cuts the routes of nodes that a majority misses. Others lead their stores, and the
-// server would go on to send them some of the writes. It does so once: if only a node's Raft port
-// is silent, the route comes back and stays.
+// cutHanging cuts the routes of nodes that a majority considers down. Other nodes lead their stores, but
+// the server would continue to send them some of the writes. Each route is cut only once: if only a node's
+// Raft port is silent, the route comes back and stays.
 func (w *reach) cutHanging() {
 	gone := w.cfg.Replaced()
 	for id, since := range gone {
@@ -76,8 +76,8 @@ func (w *reach) cutHanging() {
 	maps.DeleteFunc(w.cut, func(id string, _ bool) bool { return gone[id].IsZero() })
 }
 
-// cutSilent cuts routes that bring nothing, unless this node is cut off or has stood still. The
-// time of an outage counts once it is over: TCP would take about as long again to try the route.
+// cutSilent cuts silent routes, unless this node is cut off or was paused. The time of an outage counts as
+// silence once the outage is over, because TCP would take about as long again to retry the route.
 func (w *reach) cutSilent() {
 	now := time.Now()
 	pause := now.Sub(w.looked)
@@ -110,8 +110,8 @@ func (w *reach) cutRoute(id string, then time.Time) {
 	}
 }
 
-// askMajority asks over the routes when Raft reaches no majority. Where only Raft's port is silent,
-// writes go on to the leaders.
+// askMajority probes the members over the NATS routes when Raft reaches no majority. If only Raft's port is
+// silent, writes continue to reach the leaders.
 func (w *reach) askMajority() {
 	if !w.cfg.CutOff() {
 		w.setCutOff(false)
@@ -124,15 +124,15 @@ func (w *reach) askMajority() {
 	w.asked, w.reached = time.Now(), reached
 	go func() { // ends after askWait
 		answered := peer.Each(w.ctx, members, askWait, func(ctx context.Context, node string) error {
-			_, err := w.cfg.Peers.Ask(ctx, node, askOwns, Store{}) // any answer does
+			_, err := w.cfg.Peers.Ask(ctx, node, askOwns, Store{}) // any answer will do
 			return err
 		})
 		reached <- len(answered) > len(members)/2
 	}()
 }
 
-// setCutOff diverts all writes while the node reaches no majority. In their queues they get a
-// leader or a refusal that is certain. On a route they might reach a node that hangs.
+// setCutOff diverts all writes while the node reaches no majority. In their queues they either find a
+// leader or are refused with a definite outcome. On a route they might reach a node that hangs.
 func (w *reach) setCutOff(cutOff bool) {
 	switch {
 	case cutOff == w.cutOff.Swap(cutOff):
@@ -153,7 +153,7 @@ func (rr *Router) memberIDs() (ids []string) {
 	return ids
 }
 
-// withoutReaders takes the readers out of the server ids, but for those to keep.
+// withoutReaders removes the readers from ids, except those in keep.
 func (rr *Router) withoutReaders(ids []string, keep ...string) []string {
 	members, _ := rr.members.Nodes()
 	for _, m := range members {

@@ -12,20 +12,19 @@ import (
 	"github.com/quorate/quorate/raftnode"
 )
 
-// A route that waits for other nodes pauses between its looks. The pause doubles: thousands of
-// relays may wait for a leader that has more to do than it can.
+// A route that waits for other nodes pauses between checks. The pause doubles, because former leaders of
+// thousands of stores may be waiting for an overloaded leader.
 const (
 	pauseFirst  = 25 * time.Millisecond
-	pauseGate   = 250 * time.Millisecond // at most, while writes of this node's clients are concerned
+	pauseGate   = 250 * time.Millisecond // the limit while writes of this node's clients are affected
 	pauseAtMost = 2 * time.Second
 )
 
-// lingerFor is how long the write subscription of a dropped store stays at least. Nodes hear of the drop
+// lingerFor is how long the write subscription of a dropped store stays at least. Nodes learn of the drop
 // one after the other, and requests that come meanwhile need a reply.
 const lingerFor = 2 * time.Second
 
-// Route is the way of one store's writes at this node. It has a goroutine only while next has a
-// step for it.
+// Route carries one store's writes at this node. It has a goroutine only while next has a step for it.
 type Route struct {
 	router *Router
 	store  Store
@@ -38,22 +37,22 @@ type Route struct {
 	fetches                     watch.Tasks  // slow writes without weight
 	seeking                     atomic.Int32 // queues whose writes wait for a leader
 	waking                      atomic.Bool  // the store waits for its turn to wake
-	woken                       atomic.Int64 // when it had it, in Unix nanoseconds
-	demand                      atomic.Int32 // for the subscription, while this node leads; see SubscribeAfter
+	woken                       atomic.Int64 // when it was woken, in Unix nanoseconds
+	demand                      atomic.Int32 // writes counted toward SubscribeAfter while this node leads
 
 	lateUntil atomic.Pointer[time.Time] // the direct lane waits for late writes until then
 
 	replica atomic.Pointer[Replica] // nil while the store sleeps, or only other nodes have one
 	dropped atomic.Bool
 	closed  atomic.Bool
-	changed watch.Signal // of any fact that the route is told of
+	changed watch.Signal // signals a change of any of the route's facts
 	turn    sync.Mutex   // held during a hand-over to this node, and while it opens a gate
 
 	mu        sync.Mutex          // guards what follows
-	view      raftnode.Leadership // as the replica has told it
-	heard     raftnode.Leadership // as other nodes have told it
+	view      raftnode.Leadership // as reported by the local replica
+	heard     raftnode.Leadership // as reported by other nodes
 	vacant    time.Time           // since when the replica knows no leader; zero while it knows one
-	announced uint64              // the term in which this node has said that it leads
+	announced uint64              // the term in which this node announced its leadership
 	owned     uint64              // the term in which it has become the owner
 	publishes uint64              // the term in which no earlier leader publishes live events any more
 	withdrawn bool                // see Router.Withdraw
@@ -75,7 +74,7 @@ func (r *Route) Replica() Replica {
 	return nil
 }
 
-// has reports whether the replica is the route's, also if lead is just making it so.
+// has reports whether the replica is the route's. It takes mu so as to see a concurrent call of lead.
 func (r *Route) has(replica Replica) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -85,7 +84,7 @@ func (r *Route) has(replica Replica) bool {
 // Dropped reports whether the store is gone.
 func (r *Route) Dropped() bool { return r.dropped.Load() }
 
-// lead notes the replica, which is nil once it closes, and its view.
+// lead records the replica, which is nil once it closes, and its leadership.
 func (r *Route) lead(replica Replica, now func() raftnode.Leadership) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -111,7 +110,7 @@ func (r *Route) setViewLocked(view raftnode.Leadership) {
 	}
 }
 
-// setWithdrawn returns the view.
+// setWithdrawn sets r.withdrawn and returns the current leadership.
 func (r *Route) setWithdrawn(withdrawn bool) raftnode.Leadership {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -120,7 +119,7 @@ func (r *Route) setWithdrawn(withdrawn bool) raftnode.Leadership {
 	return r.view
 }
 
-// hearLocked notes who leads by the word of another node.
+// hearLocked records the leader that another node has reported.
 func (r *Route) hearLocked(leader string) {
 	if leader != r.router.cfg.Self && leader != r.heard.Leader {
 		r.heard = raftnode.Leadership{Role: raftnode.Follower, Leader: leader}
@@ -128,7 +127,8 @@ func (r *Route) hearLocked(leader string) {
 	}
 }
 
-// leader returns who leads, as far as this node can send writes there, and the replica.
+// leader returns the leadership and the local replica. The leadership names no leader if this node cannot
+// send writes there.
 func (r *Route) leader() (raftnode.Leadership, Replica) {
 	replica := r.Replica()
 	if replica != nil && !replica.CutOff() {
@@ -166,7 +166,7 @@ func (r *Route) leadsIn(term uint64) bool {
 	return view.Role != raftnode.Follower && view.Term == term && !r.gate.outdates(term)
 }
 
-// look has the route look at its facts.
+// look makes the route re-evaluate its facts.
 func (r *Route) look() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -205,8 +205,8 @@ func (r *Route) facts() (facts, raftnode.Leadership) {
 	f.leads = r.view.Role == raftnode.Serving && !r.withdrawn && !r.gate.outdates(r.view.Term)
 	f.quiet = r.view.Reason == raftnode.ReasonWake && r.publishes == r.view.Term && r.demand.Load() < SubscribeAfter
 	if f.lapsed = time.Since(r.gate.since) > heldAtMost; f.gate == held {
-		// While a relay is left it may have earlier writes, and the next leader opens the gate
-		// behind them.
+		// While a former leader is still subscribed it may have earlier writes, and the next leader opens
+		// the gate after them.
 		orphaned := !f.elsewhere && f.sub == unsubscribed && !rr.cfg.Peers.Knows(r.gate.closer, askOpen)
 		hopeless := rr.cutOff.Load() || !r.vacant.IsZero() && time.Since(r.vacant) > LeaderWait
 		f.lapsed = f.lapsed || orphaned || hopeless
@@ -214,7 +214,7 @@ func (r *Route) facts() (facts, raftnode.Leadership) {
 	return f, r.view
 }
 
-// run does step after step, until there is none.
+// run executes steps until there is none left.
 func (r *Route) run() {
 	for pause := pauseFirst; ; {
 		changed := r.changed.Next()
@@ -264,7 +264,7 @@ func (r *Route) do(step step, view raftnode.Leadership, changed <-chan struct{},
 	case seek:
 		r.seek(ctx)
 	}
-	// A claim comes after the pause: as a rule a hand-over has made it needless by then.
+	// A claim comes after the pause, because by then a hand-over has usually made it unnecessary.
 	if watch.Pause(ctx, pause) == nil && step == claim {
 		r.claim(ctx)
 	}
@@ -293,8 +293,8 @@ func (r *Route) drop() {
 	}
 }
 
-// linger removes the route once no write has come for lingerFor, or the name is in use again. A write
-// that is under way when the marker goes is refused twice.
+// linger removes the route once no write has come for lingerFor, or the name is in use again. A write that
+// is under way when the interest marker is removed is refused twice.
 func (r *Route) linger() {
 	before := r.sub.handled.Load()
 	time.AfterFunc(lingerFor, func() {
@@ -306,7 +306,7 @@ func (r *Route) linger() {
 	})
 }
 
-// close ends the route. Its marker stays.
+// close ends the route. Its interest marker stays.
 func (r *Route) close() {
 	r.mu.Lock()
 	r.closed.Store(true)

@@ -49,7 +49,7 @@ type Records interface {
 // Handler knows what requests mean. A request that another node has forwarded has its subject in
 // peer.HeaderSubject.
 type Handler interface {
-	// Intercept is shown each diverted request first. It reports whether it has dealt with it.
+	// Intercept is called first with each diverted request. It reports whether it has handled the request.
 	Intercept(m *nats.Msg) bool
 	// Write decodes a request, and replies or calls to.Enter. It must not wait. to is nil when the
 	// node has no route for the request.
@@ -74,15 +74,16 @@ type Config struct {
 	Peers   *peer.Peers
 	Handler Handler
 	Slots   *budget.Shares // a write that has to wait acquires one
-	Work    *watch.Tasks   // the node does not stop before they are done
+	Work    *watch.Tasks   // tasks that must finish before the node stops
 	Log     *slog.Logger
 
-	// What Raft's probes say: whether this node reaches no majority of the cluster, and which nodes
-	// a majority misses, by server id, and since when.
+	// CutOff and Replaced report the results of Raft's probes. CutOff reports whether this node cannot
+	// reach a majority of the cluster. Replaced returns the nodes that a majority considers down, by server
+	// id, and since when.
 	CutOff   func() bool
 	Replaced func() map[string]time.Time
 
-	IsReader func() bool // this node never votes; nil: it does
+	IsReader func() bool // reports whether this node never votes; nil for a voter
 }
 
 // Store names a store. A name that was dropped and created again has a higher incarnation.
@@ -140,8 +141,8 @@ func (rr *Router) Serve(members Members, records Records, leadOpen func()) error
 	}))
 }
 
-// Lead is told of a replica that has opened, and of each change of its leadership. view is called
-// while no other view is being told.
+// Lead must be called when a replica has opened, and on each change of its leadership. The function that
+// returns the leadership is called under the route's lock, so updates do not interleave.
 func (rr *Router) Lead(store Store, replica Replica, view func() raftnode.Leadership) {
 	r := rr.Get(store.Name)
 	if r == nil || r.Replica() != replica {
@@ -155,8 +156,7 @@ func (rr *Router) Lead(store Store, replica Replica, view func() raftnode.Leader
 	}
 }
 
-// Closing is told that a replica is about to be closed. Its route stays, since the store may live
-// on at other nodes.
+// Closing must be called before a replica is closed. Its route stays, since the store may live on at other nodes.
 func (rr *Router) Closing(store string, replica Replica, dropped bool) {
 	if r := rr.Get(store); r != nil && r.has(replica) {
 		if dropped {
@@ -178,7 +178,7 @@ func (rr *Router) Get(store string) *Route {
 	return rr.routes[store]
 }
 
-// Find is Get, and makes the route of a store that has a record.
+// Find is like Get, but creates the route if the store has a record.
 func (rr *Router) Find(store string) *Route {
 	r := rr.Get(store)
 	if r != nil && r.Replica() != nil || !rr.serving.Load() {
@@ -187,14 +187,14 @@ func (rr *Router) Find(store string) *Route {
 	if record, known := rr.records.Record(store); known {
 		return cmp.Or(rr.ensure(Store{store, record.Incarnation}, false), r)
 	}
-	if r != nil && store != api.ConfigStore { // it was dropped in its sleep, so no replica has told
+	if r != nil && store != api.ConfigStore { // the store was dropped while asleep, so no replica reported the drop
 		r.drop()
 	}
 	return r
 }
 
-// ensure returns the store's route, and makes it if there is none. opens says that a replica proves
-// the store to exist. It returns nil if a later store has the name, or the node does not serve.
+// ensure returns the store's route, creating it if needed. opens means that an open replica proves that the
+// store exists. ensure returns nil if a later store has the name, or the node does not serve.
 func (rr *Router) ensure(store Store, opens bool) *Route {
 	rr.mu.Lock()
 	old := rr.routes[store.Name]
@@ -210,7 +210,8 @@ func (rr *Router) ensure(store Store, opens bool) *Route {
 	r.used = time.Now()
 	rr.mu.Unlock()
 	if old != nil && old != r {
-		if old.drop(); old.sub.exists() { // the node goes on as a relay, so that the marker never goes
+		if old.drop(); old.sub.exists() {
+			// Stay subscribed as a former leader, so that there is always an interest marker.
 			r.sub.subscribe()
 			defer r.look()
 		}
@@ -219,8 +220,8 @@ func (rr *Router) ensure(store Store, opens bool) *Route {
 	return r
 }
 
-// remove ends the route of a store that is gone. Its marker goes first: whoever gets a request or its
-// copy says the same.
+// remove ends the route of a store that is gone. The interest marker is removed first, which is safe
+// because a request and its copy get the same reply from any node.
 func (rr *Router) remove(r *Route) {
 	r.closed.Store(true)
 	r.sub.unmark()
@@ -232,8 +233,7 @@ func (rr *Router) remove(r *Route) {
 	}
 }
 
-// sweep forgets the idle routes of stores without a replica here, unless they were used after the
-// time.
+// sweep forgets the idle routes of stores without a replica here, unless they were used after unusedSince.
 func (rr *Router) sweep(unusedSince time.Time) {
 	for _, r := range rr.list() {
 		if r.idle() {

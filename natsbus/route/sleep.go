@@ -14,28 +14,29 @@ import (
 // writes, and wakes the store. The first subscription comes, and the last one goes, while all gates
 // are diverted, so that no copy is under way then.
 const (
-	// settleFor is how long all gates are diverted before that. A server may wait for a processor
-	// between looking for a mapping and delivering the message. No write waits for it. It is
-	// also how long a write may be late when gates open, see late.go.
+	// settleFor is how long all gates are diverted before the subscription is created or removed. A server
+	// may wait for a processor between looking for a mapping and delivering the message. No write waits
+	// during this time. settleFor is also how long a write may be late when gates open, see late.go.
 	settleFor     = 100 * time.Millisecond
 	divertsAtOnce = 16 // for the stores that one node leads; each costs every server a mapping
 	// wakeWait is how long a write waits for its store's turn to wake, beyond LeaderWait.
 	wakeWait = 20 * time.Second
 )
 
-// SubscribeAfter is the write at which the leader of a store that has woken subscribes. Every node takes
-// part in that, and again when the store falls asleep, which costs more than to forward so many writes.
+// SubscribeAfter is the number of writes after which the leader of a woken store subscribes. Every node
+// takes part in that, and again when the store falls asleep, which costs more than forwarding this many
+// writes.
 const SubscribeAfter = 16
 
-// addDemand counts so many writes towards SubscribeAfter.
+// addDemand counts writes toward SubscribeAfter.
 func (r *Route) addDemand(writes int32) {
 	if r.demand.Load() < SubscribeAfter && r.demand.Add(writes) >= SubscribeAfter {
 		r.look()
 	}
 }
 
-// divertEverywhere diverts the store's gate at all nodes. It returns those that have done so, and
-// whether they are all. r.turn is held.
+// divertEverywhere diverts the store's gate at all nodes. It returns those that have done so, and whether
+// all have. r.turn must be held.
 func (r *Route) divertEverywhere(q question) (diverted []string, all bool) {
 	rr := r.router
 	var asked []string
@@ -78,7 +79,7 @@ func (rr *Router) Withdraw(store Store) (undo func(), err error) {
 	}
 	q := question{Store: store, Term: view.Term, Leader: rr.cfg.Self}
 	nodes, all := r.divertEverywhere(q)
-	if !all || !r.leadsIn(view.Term) { // the nodes claim
+	if !all || !r.leadsIn(view.Term) { // the nodes will send claims to reopen their gates
 		return undo, errors.New("a node has not diverted its writes")
 	}
 	r.sub.withdraw()
@@ -107,7 +108,7 @@ func (r *Route) seek(ctx context.Context) {
 	}
 }
 
-// wake stops the clock of the writes that wait, while the store waits for its turn.
+// wake calls do, and suspends the timeout of waiting writes while the store waits for its turn to wake.
 func (r *Route) wake(do func(context.Context) (slept bool, err error)) error {
 	ctx, cancel := context.WithTimeout(r.router.ctx, wakeWait)
 	defer cancel()
@@ -119,18 +120,18 @@ func (r *Route) wake(do func(context.Context) (slept bool, err error)) error {
 	} else if ctx.Err() != nil {
 		r.waking.Store(false)
 		r.changed.Notify()
-		watch.Pause(r.router.ctx, retryAfter) // the queues give up
+		watch.Pause(r.router.ctx, retryAfter) // let the queues fail their waiting writes
 	}
 	return err
 }
 
-// patient reports whether writes wait beyond their time, since the store has just been woken or is
+// patient reports whether writes may wait beyond their timeout, since the store has just been woken or is
 // about to be.
 func (r *Route) patient() bool {
 	return r.waking.Load() && !r.router.cutOff.Load() || time.Since(time.Unix(0, r.woken.Load())) < LeaderWait
 }
 
-// errAwake answers askWake.
+// errAwake is the answer to askWake if the store was already awake.
 const errAwake = peer.Refusal("awake")
 
 // wakeElsewhere has one of the store's nodes wake it.
@@ -147,7 +148,7 @@ func (r *Route) wakeElsewhere(ctx context.Context) (slept bool, err error) {
 	return false, errors.Join(errNo, err)
 }
 
-// onWake says yes if it has woken the store. It waits a moment for the leader.
+// onWake confirms if it has woken the store. It waits briefly for a leader.
 func (r *Route) onWake(ctx context.Context, q question) error {
 	slept, err := r.router.cfg.Handler.Wake(ctx, q.Name)
 	if err != nil {

@@ -1,6 +1,6 @@
 package route
 
-// gateState says where the writes of this node's own clients go.
+// gateState determines where the writes of this node's own clients go.
 type gateState int
 
 const (
@@ -9,7 +9,7 @@ const (
 	held                      // to this node, where they wait for the end of a hand-over
 )
 
-// subState says whether this node has the store's write subscription.
+// subState describes whether this node has the store's write subscription.
 type subState int
 
 const (
@@ -41,13 +41,13 @@ const (
 	wait                 // look again after a pause
 	drop                 // end the route
 	handOver             // subscribe, and relieve the others
-	release              // let held writes go on to the queue
+	release              // release held writes to the queue
 	reopen               // open a gate that a leader has left diverted
 	claim                // have the owner open this node's gate, and relieve it
 	seek                 // wake the store, or ask who leads
 )
 
-// needsNoSubscription reports whether writes may go on to come by way of their clients' nodes.
+// needsNoSubscription reports whether writes may continue to arrive through their clients' nodes.
 func (f facts) needsNoSubscription() bool {
 	return f.quiet && !f.elsewhere && f.sub == unsubscribed && f.gate == open
 }

@@ -14,14 +14,13 @@ import (
 	"github.com/quorate/quorate/natsbus/server"
 )
 
-// subscription is a store's write subscription at this node, with its marker: see
-// server.MarkerPrefix.
+// subscription is a store's write subscription at this node, with its interest marker. See server.MarkerPrefix.
 type subscription struct {
 	route   *Route
 	writes  atomic.Pointer[nats.Subscription]
 	handled atomic.Int64 // messages that are in the direct lane, or beyond it
 
-	mu     sync.Mutex // guards marker, and is held while the subscription comes or goes
+	mu     sync.Mutex // guards marker, and is held while subscribing or unsubscribing
 	marker *nats.Subscription
 }
 
@@ -40,8 +39,8 @@ func (rr *Router) Subscriptions() (subs []*nats.Subscription) {
 	return subs
 }
 
-// onCut is told that the server has cut the connection on which writes come. It is made again at
-// once. The markers stay: without them, nodes would take copies of writes that were carried out.
+// onCut is called when the server has cut the connection on which writes arrive. The client reconnects at
+// once. The interest markers stay: without them, nodes would take copies of writes that were carried out.
 func (rr *Router) onCut(_ *nats.Conn, err error) {
 	if rr.ctx.Err() == nil {
 		rr.cfg.Log.Error("the node's own connection to its NATS server was cut; requests that were on their way are not answered", "error", err)
@@ -61,8 +60,8 @@ func (s *subscription) others() int {
 	return n
 }
 
-// subscribe makes the marker, and then the subscription. It reports whether the local server sends
-// the store's writes here.
+// subscribe creates the interest marker, and then the subscription. It reports whether the local server
+// sends the store's writes here.
 func (s *subscription) subscribe() bool {
 	r, rr, srv := s.route, s.route.router, s.route.router.cfg.Server
 	defer func() {
@@ -76,7 +75,7 @@ func (s *subscription) subscribe() bool {
 		return s.exists()
 	}
 	var err error
-	if s.marker == nil { // no message comes there, and without a handler it costs no goroutine
+	if s.marker == nil { // it receives no messages, and without a handler it costs no goroutine
 		s.marker, err = srv.Markers.ChanSubscribe(server.MarkerPrefix+r.store.Name, make(chan *nats.Msg, 1))
 	}
 	if err = cmp.Or(err, srv.Markers.Flush(rr.ctx)); err == nil {
@@ -120,8 +119,8 @@ func (s *subscription) withdraw() {
 	r.look()
 }
 
-// receive is the usual way of a write. A refusal costs next to nothing, so a flooded node catches
-// up before NATS drops requests.
+// receive handles a write that arrives on the subscription, which is the common case. A refusal costs next
+// to nothing, so a flooded node catches up before NATS drops requests.
 func (s *subscription) receive(m *nats.Msg) {
 	defer s.handled.Add(1)
 	r := s.route
@@ -141,7 +140,7 @@ func (s *subscription) awaitReceived(ctx context.Context) error {
 		if err := s.route.router.cfg.Server.Clients.Flush(ctx); err != nil {
 			return err
 		}
-		waiting, _, _ := sub.Pending() // with the one that is being handled; -1 once it is withdrawn
+		waiting, _, _ := sub.Pending() // includes the one being handled; -1 once withdrawn
 		last := s.handled.Load() + int64(waiting)
 		watch.Poll(ctx, time.Millisecond, func() bool {
 			waiting, _, _ := sub.Pending()

@@ -30,15 +30,15 @@ type Write struct {
 	// Reply is called once.
 	Reply func(Outcome)
 
-	// Repeatable: a second try after an unknown outcome yields the outcome of the first.
+	// Repeatable is set if a second try after an unknown outcome yields the outcome of the first.
 	Repeatable bool
 	// Weight is what it adds to the writes under way at the leader, which maxInflight bounds.
 	Weight int64
-	// Slow is how long a write may take that has no place in the order. It is zero for all others.
+	// Slow is the time limit of a write that is not ordered with the others. It is zero for ordered writes.
 	Slow time.Duration
 
 	place, task uint64     // among the writes of its queue, and in the node's work
-	until       time.Time  // it is given up then; zero until it has to wait
+	until       time.Time  // the write fails after this time; zero until it has to wait
 	slot        bool       // it has one of the node's slots
 	last        *api.Error // why the last try has failed
 	doubt       *api.Error // see Outcome
@@ -49,8 +49,8 @@ type Outcome struct {
 	Value  any       // the local leader's result
 	Remote *nats.Msg // or the reply of another node, which may be the refusal Err
 	Err    *api.Error
-	// Doubt is set if an earlier try may have taken effect. It is the reply in place of any refusal
-	// that does not prove the opposite.
+	// Doubt is set if an earlier try may have taken effect. It replaces any refusal that does not prove
+	// that nothing was written.
 	Doubt *api.Error
 }
 
@@ -60,8 +60,7 @@ const ForwardWait = 3 * time.Second
 // headerRun names the forwarded writes that must not overtake one another, see queue.
 const headerRun = "Quorate-Run"
 
-// Enter gives the write its place behind those that have entered before. A slow write gets a queue
-// of its own.
+// Enter queues the write after those that have entered before. A slow write gets a queue of its own.
 func (r *Route) Enter(w *Write) {
 	if w.Slow == 0 {
 		r.queue.enter(w)
@@ -140,7 +139,7 @@ func (rr *Router) onForwarded(m *nats.Msg) {
 	r.put(&r.forwarded, m)
 }
 
-// Send makes a write in the node's own name, and returns the reply. It works after Stop too.
+// Send sends a write on the node's own behalf, and returns the reply. It works after Stop too.
 func (rr *Router) Send(ctx context.Context, subject string, data []byte) ([]byte, error) {
 	var owner string
 	watch.Poll(ctx, retryAfter, func() bool {
