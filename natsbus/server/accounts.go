@@ -23,28 +23,28 @@ const (
 	peerUser      = "peer"
 )
 
-// Accounts of users. Each user is alone in one, which imports what the cluster serves and
-// publishes. So no user hears requests or answers of others, and the server says for each request
-// whose it is. Names of accounts have no dots, since the server puts them into subjects.
+// Accounts of users. Each user is alone in one, which imports what the cluster serves and publishes. So no
+// user receives the requests or answers of others, and the server labels each request with its account.
+// Names of accounts have no dots, since the server puts them into subjects.
 const (
-	userAccount  = "USER_"         // and the user's name
-	adminAccount = "QUORATE_ADMIN" // who has a key that the nodes were started with
+	userAccount  = "USER_"         // followed by the user's name
+	adminAccount = "QUORATE_ADMIN" // for clients with a key that the nodes were started with
 )
 
-// Accounts of leaves. The one of the questions says at any node who asks: it has the user's name in
-// it, as a user's own account has.
+// Accounts of leaves. The account in which a leaf sends requests contains the user's name, as a user's own
+// account does, so that any node can identify the user.
 const (
 	hubAccountPrefix = "QUORATE_HUB_"
-	leafAccount      = "LEAF_"        // and the user's name
-	anyLeafAccount   = "QUORATE_LEAF" // of those who have none
+	leafAccount      = "LEAF_"        // followed by the user's name
+	anyLeafAccount   = "QUORATE_LEAF" // for hub clients without a user
 )
 
-// HubAccount returns the account in which a node serves one of the hub's. Each node has its own, so
-// that none takes what another one publishes there for a listener at the hub.
+// HubAccount returns the account in which a node serves the hub's account i. Each node has its own, so that
+// no node mistakes another node's subscriptions there for a subscriber at the hub.
 func HubAccount(i int, node string) string { return hubAccountPrefix + strconv.Itoa(i+1) + "_" + node }
 
-// accountNamed returns the account of one of the connections that leaves make, and a node that
-// stops; nil when the name is of something else.
+// accountNamed returns the account for a connection that a leaf or a stopping node opens. It returns nil
+// for any other name.
 func (l *login) accountNamed(name string) *natsd.Account {
 	switch {
 	case strings.HasPrefix(name, hubAccountPrefix):
@@ -61,25 +61,26 @@ func (l *login) accountNamed(name string) *natsd.Account {
 // name, whatever their subjects, so these are names that no client may use.
 const (
 	groupPrefix = "$QUORATE."
-	NodesGroup  = groupPrefix + "nodes"  // of what any node can answer
-	LeafGroup   = groupPrefix + "leaves" // in the account of a hub: of all nodes that serve it
-	WriteGroup  = groupPrefix + "post."  // and the store's name: of its write subscriptions
+	NodesGroup  = groupPrefix + "nodes"  // for requests that any node can answer
+	LeafGroup   = groupPrefix + "leaves" // in a hub's account, for all nodes that serve it
+	WriteGroup  = groupPrefix + "post."  // followed by the store's name; for its write subscriptions
 )
 
-// MarkerPrefix begins the subjects by which a server knows that a store's write subscription is in
-// reach. A node makes the marker first and withdraws it last, and all accounts share one route
-// connection. So a server that knows no marker knows no write subscription. The marker is in the
-// account of the nodes. In the clients' account, a mere `nats sub '>'` would look like a marker.
+// MarkerPrefix is the prefix of interest markers. An interest marker is a subscription by which a server
+// knows that a store's write subscription may be in reach. A node creates the interest marker first and
+// withdraws it last, and all accounts share one route connection. So a server that knows no interest marker
+// knows no write subscription. Interest markers are in the nodes' account: in the clients' account, a mere
+// `nats sub '>'` would look like one.
 const MarkerPrefix = "$QUORATE.post."
 
-// clientPermissions keep a client without credentials from speaking for the cluster: it cannot
-// publish events, cannot join the queue groups that requests are handed to, whatever subject it
-// names. Whether a write subscription exists is told in the nodes' account, where no client comes.
+// clientPermissions keeps a client without credentials from impersonating the cluster. The client cannot
+// publish events, and cannot join the queue groups that receive requests, on any subject. The existence of
+// write subscriptions is signalled in the nodes' account, which no client can enter.
 //
-// No subject is denied that requests travel on. A subscription such as es.orders.> is wider than a
-// denied es.*.write.>, so the server accepts it, tells the other servers, and refuses each message
-// that comes for it; of a queue group the message then goes to a member at another server, and with
-// two such clients it went to and fro forever.
+// The subjects of requests are deliberately not denied. A subscription such as es.orders.> is wider than a
+// denied es.*.write.>, so the server would accept it, propagate it to the other servers, and refuse each
+// message that comes for it. In a queue group the message then goes to a member at another server, and with
+// two such clients it would bounce between the servers forever.
 func clientPermissions(prefix string) *natsd.Permissions {
 	return &natsd.Permissions{
 		Publish:   &natsd.SubjectPermission{Deny: []string{MarkerPrefix + ">", prefix + ".*.event.>", prefix + ".*.cloudevent.>"}},
@@ -87,8 +88,8 @@ func clientPermissions(prefix string) *natsd.Permissions {
 	}
 }
 
-// answerPermissions are those of the connection on which the service answers: to inboxes, nothing
-// else.
+// answerPermissions returns the permissions of the connection on which the service replies: it may publish
+// to inboxes only.
 func answerPermissions(inboxes []string) *natsd.Permissions {
 	allow := make([]string, len(inboxes))
 	for i, prefix := range inboxes {
@@ -100,10 +101,10 @@ func answerPermissions(inboxes []string) *natsd.Permissions {
 // servicesSubject is what `nats micro` asks on.
 const servicesSubject = "$SRV.>"
 
-// Served are the subjects on which requests come.
+// Served returns the subjects on which requests arrive.
 func Served(s api.Subjects) []string { return s.Classes(api.Verbs) }
 
-// account returns the user's account, which is made when the user first comes to this node.
+// account returns the user's account, which is created when the user first connects to this node.
 func (l *login) account(name string) *natsd.Account {
 	l.making.Lock()
 	defer l.making.Unlock()
@@ -129,7 +130,7 @@ func (l *login) account(name string) *natsd.Account {
 	return account
 }
 
-// published are the subjects on which the cluster speaks.
+// published returns the subjects on which the cluster publishes.
 func published(s api.Subjects) []string {
 	var subjects []string
 	for _, p := range api.Published {
@@ -164,8 +165,7 @@ func (l *login) export() error {
 	return nil
 }
 
-// LeafAccount returns the account in which a hub's clients ask with the rights of the user, who may
-// be empty.
+// LeafAccount returns the account in which a hub's clients ask with the rights of user, which may be "".
 func LeafAccount(user string) string {
 	if user == "" {
 		return anyLeafAccount

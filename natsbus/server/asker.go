@@ -11,22 +11,23 @@ import (
 	"github.com/quorate/quorate/configsvc"
 )
 
-// HeaderInfo is where the server says whose request one is, when it comes from a user's account.
-// The server replaces what a client has sent under this name; in other letters it is any header.
+// HeaderInfo is the header in which the server identifies the sender of a request from a user's account.
+// The server replaces what a client has sent under this exact name; in any other letter case it is an
+// ordinary header.
 const HeaderInfo = "Nats-Request-Info"
 
 // HeaderRole has the role of the signed token with which a request came over HTTP. It only takes
 // rights away, so it does not matter who else sends it.
 const HeaderRole = "Quorate-Token-Role"
 
-// Asker is who has sent a request.
+// Asker is the user who has sent a request.
 type Asker struct {
 	Name   string
 	Grants []api.Grant
-	only   api.Role // see HeaderRole; empty: the grants alone decide
+	only   api.Role // see HeaderRole; if empty, the grants alone decide
 }
 
-// NoUser is a client without credentials, which may do everything while it is let in.
+// NoUser is a client without credentials, which may do everything as long as such clients are allowed.
 var NoUser = &Asker{Grants: adminGrants}
 
 // Identify returns the user who has sent a request with the header, and whether the request comes
@@ -63,8 +64,8 @@ func RoleMay(role api.Role, s api.Subject) bool {
 	return verb.Roles.Has(role)
 }
 
-// Authorize refuses a request that the asker's roles do not allow. It does not look whether the
-// store exists, so a user cannot try out the names of other users' stores.
+// Authorize refuses a request that the asker's roles do not allow. It does not check whether the store
+// exists, so a user cannot try out the names of other users' stores.
 func (a *Asker) Authorize(s api.Subject) *api.Error {
 	if a == NoUser || api.May(a.Grants, s) && (a.only == "" || RoleMay(a.only, s)) {
 		return nil
@@ -75,7 +76,7 @@ func (a *Asker) Authorize(s api.Subject) *api.Error {
 	return api.ErrForbidden.With("user %s may not %s; a cluster admin can allow it: quorate auth grant", a.Name, wish(s))
 }
 
-// MaySeeServices reports whether the asker about the micro service may look at the cluster.
+// MaySeeServices reports whether the sender of a request about the micro service may see the cluster.
 func (s *Server) MaySeeServices(header nats.Header) bool {
 	info, users := header[HeaderInfo], s.Users()
 	if len(info) == 0 || users == nil {
@@ -113,8 +114,8 @@ func userOf(account string) (name string, isUser bool) {
 	return name, isUser
 }
 
-// accountOf returns the account that the server's description of a client names. It comes first
-// there, and names of accounts need no escapes; anything else is read as the JSON that it is.
+// accountOf returns the account named in the server's description of a client. The fast path relies on the
+// account being the first field and needing no escapes; anything else is parsed as JSON.
 func accountOf(info string) string {
 	if rest, ok := strings.CutPrefix(info, `{"acc":"`); ok {
 		if account, _, ok := strings.Cut(rest, `"`); ok && !strings.Contains(account, `\`) {
@@ -130,7 +131,7 @@ func accountOf(info string) string {
 	return client.Account
 }
 
-// wish says what a request is about.
+// wish describes a request for an error message.
 func wish(s api.Subject) string {
 	verb := s.Class + "." + s.Verb
 	switch {
@@ -142,7 +143,7 @@ func wish(s api.Subject) string {
 	return "ask " + verb + " of store " + s.Store
 }
 
-// Sees reports whether the asker has a role that is about the store.
+// Sees reports whether the asker has a role that covers the store.
 func (a *Asker) Sees(store string) bool {
 	return slices.ContainsFunc(a.Grants, func(g api.Grant) bool { return !g.Role.OfStores() || g.Covers(store) })
 }
@@ -155,7 +156,7 @@ func (a *Asker) RequestKey(id string) string {
 	return id
 }
 
-// MayAdmin reports whether the asker may do with the store whatever can be done with one.
+// MayAdmin reports whether the asker has full rights on the store.
 func (a *Asker) MayAdmin(store string) bool {
 	return (a.only == "" || a.only == api.Admin) && slices.ContainsFunc(a.Grants, func(g api.Grant) bool {
 		return g.Role == api.ClusterAdmin || g.Role == api.Admin && g.Covers(store)

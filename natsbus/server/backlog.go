@@ -17,8 +17,8 @@ import (
 
 // The server keeps what a client has not received yet, and bounds that for each connection only.
 const (
-	farBehind  = maxPending / 2 // bytes of one user or connection; it gets no large replies then
-	maxBacklog = 192 << 20      // bytes of all clients; those that are furthest behind are cut
+	farBehind  = maxPending / 2 // bytes of one user or connection from which it gets no large replies
+	maxBacklog = 192 << 20      // bytes of all clients; above it, those furthest behind are disconnected
 	checkEvery = 16 << 20       // bytes that the server sends between two checks
 )
 
@@ -26,7 +26,7 @@ const (
 type backlog struct {
 	checking sync.Mutex // guards sent, and is held during a check
 	sent     int64
-	trouble  atomic.Pointer[trouble] // nil: all clients keep up
+	trouble  atomic.Pointer[trouble] // nil if all clients keep up
 }
 
 type trouble struct {
@@ -35,9 +35,9 @@ type trouble struct {
 	inboxes []string // of connections without a user that are far behind
 }
 
-// Behind reports whether a large reply would only add to what clients have not received yet. A
-// user's replies come by way of a subject that does not tell the connection, so all connections of
-// the user count as one.
+// Behind reports whether a large reply would only add to what clients have not received yet. A user's
+// replies come on a subject that does not identify the connection, so all connections of the user count as
+// one.
 func (s *Server) Behind(asker *Asker, reply string) bool {
 	s.checkBacklog(false)
 	t := s.backlog.trouble.Load()
@@ -45,8 +45,8 @@ func (s *Server) Behind(asker *Asker, reply string) bool {
 		slices.ContainsFunc(t.inboxes, func(inbox string) bool { return natsd.SubjectMatchesFilter(reply, inbox) }))
 }
 
-// checkBacklog looks at the connections if the server has sent much since it last did. With recheck
-// it also looks whether trouble is over.
+// checkBacklog examines the connections if the server has sent enough since the last check. With recheck,
+// it also examines them whenever the last check found trouble.
 func (s *Server) checkBacklog(recheck bool) {
 	b := &s.backlog
 	if !b.checking.TryLock() {

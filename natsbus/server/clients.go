@@ -14,7 +14,7 @@ import (
 // Anonymous stands for clients without a user.
 const Anonymous = "anonymous"
 
-// clientOf returns the user whose connection it is; isClient is false for those of the node itself.
+// clientOf returns the connection's user. isClient is false for the node's own connections.
 func (l *login) clientOf(c *natsd.ConnInfo) (user string, isClient bool) {
 	if _, ours := l.ours.Load(c.Cid); ours {
 		return "", false
@@ -49,13 +49,13 @@ func (s *Server) ClientConns(o natsd.ConnzOptions) []*natsd.ConnInfo {
 // RefuseClients lets no more clients log in.
 func (s *Server) RefuseClients() { s.login.parting.Store(true) }
 
-// LameDuck accepts no more connections, not even the node's own. Other nodes stop naming this one
-// to their clients.
+// LameDuck accepts no more connections, not even the node's own. Other nodes stop advertising this node to
+// their clients.
 func (s *Server) LameDuck() {
-	go s.NATS.LameDuckShutdown() // returns when the server is closed, long before its own time is over
+	go s.NATS.LameDuckShutdown() // returns when the server is closed, long before the lame duck period ends
 }
 
-// clientPorts returns where clients connect, those in browsers and servers of users too.
+// clientPorts returns the ports for clients, including those for WebSockets and for users' leaf servers.
 func (s *Server) clientPorts() (ports []int) {
 	if addr, ok := s.NATS.Addr().(*net.TCPAddr); ok {
 		ports = append(ports, addr.Port)
@@ -68,14 +68,14 @@ func (s *Server) clientPorts() (ports []int) {
 	return ports
 }
 
-// Traffic is what waits in a node's NATS server, and for whom.
+// Traffic describes what is queued in a node's NATS server.
 type Traffic struct {
 	Clients       int            // connections of clients to this node
-	Users         map[string]int // the same by user
-	ClientBytes   int64          // that clients have not taken yet
-	SlowConsumers uint64         // connections that were cut since start because they did not take what waited
+	Users         map[string]int // Clients, by user
+	ClientBytes   int64          // bytes that clients have not received yet
+	SlowConsumers uint64         // connections cut as slow consumers since the start
 	Routes        int            // connections to other nodes
-	Requests      int            // that this node has not begun to handle
+	Requests      int            // requests that this node has not begun to handle
 	RequestBytes  int64
 }
 

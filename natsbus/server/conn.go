@@ -12,23 +12,23 @@ import (
 	"github.com/quorate/quorate/internal/base/watch"
 )
 
-// What may wait at a node, in each subscription, until it is handled. Beyond these limits NATS
-// drops requests and says so in the log.
+// Limits on the unhandled messages in each of a node's subscriptions. Beyond them, NATS drops requests and
+// logs that.
 const (
 	PendingMessages = 1 << 18
 	PendingBytes    = 1 << 30
 )
 
-// Conn is one of the node's own connections to its server. When the server cuts it, it is made
-// again at once, with its subscriptions.
+// Conn is one of the node's own connections to its server. When the server cuts it, it reconnects at once,
+// with its subscriptions.
 type Conn struct {
 	*nats.Conn
 	account *natsd.Account
 	flushes watch.Round[struct{}]
 }
 
-// Connect makes a connection as one of the node's own users, or in the account of that name. The
-// connection is closed with the server at the latest.
+// Connect opens a connection as one of the node's own users, or in the account of that name. The connection
+// is closed with the server at the latest.
 func (s *Server) Connect(user, name string) (*Conn, error) {
 	nc, err := nats.Connect("", nats.InProcessServer(s.NATS), nats.UserInfo(user, s.login.password), nats.Name(name+" "+s.cfg.Name),
 		nats.MaxReconnects(-1), nats.ReconnectWait(time.Millisecond), nats.ReconnectJitter(0, 0), nats.IgnoreAuthErrorAbort(), nats.Timeout(startTimeout),
@@ -85,9 +85,10 @@ func (c *Conn) AwaitHandled(ctx context.Context) error {
 
 // Withdraw ends a subscription, and calls done when all that has come for it is handled.
 //
-// While nats.go connects again it does not tell the server of that, and subscribes once more to
-// what is still being drained. The server would go on to send messages there, or to the only member
-// of a queue group, where they are lost. So a connection that broke meanwhile is made once more.
+// While nats.go is reconnecting, it does not send the unsubscription to the server, and it resubscribes to
+// what is still being drained. The server would continue to send messages to that subscription, possibly as
+// the only member of a queue group, and they would be lost. So if the connection broke meanwhile, Withdraw
+// forces another reconnect.
 func (c *Conn) Withdraw(sub *nats.Subscription, done func()) error {
 	before := c.Stats().Reconnects
 	sub.SetClosedHandler(func(string) {

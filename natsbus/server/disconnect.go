@@ -16,8 +16,8 @@ import (
 // closeAtMost is how long clients have to close their side of a connection.
 const closeAtMost = 500 * time.Millisecond
 
-// Disconnect ends the connections. It ends the sending first, so the node receives all that a
-// client has sent before it notices. It stops early when ctx is done.
+// Disconnect closes the connections. It shuts down the sending side first, so the node receives all that a
+// client sent before the client notices. It stops early when ctx is done.
 func (s *Server) Disconnect(ctx context.Context, conns []*natsd.ConnInfo) {
 	sending := slices.Clone(conns)
 	s.await(ctx, func() bool {
@@ -26,14 +26,14 @@ func (s *Server) Disconnect(ctx context.Context, conns []*natsd.ConnInfo) {
 	})
 	if ctx.Err() == nil {
 		for _, c := range conns {
-			s.NATS.DisconnectClientByID(c.Cid) // most have closed it
+			s.NATS.DisconnectClientByID(c.Cid) // most clients have closed it already
 		}
 		s.await(ctx, func() bool { return s.areGone(conns) }) // that call does not wait for a connection that is closing already
 	}
 }
 
-// DisconnectAll is Disconnect for all clients, and for the leaf servers of users. It also ends the
-// sending to those who have not logged in yet.
+// DisconnectAll is Disconnect for all clients, and for the leaf servers of users. It also shuts down the
+// sending side of connections that have not logged in yet.
 func (s *Server) DisconnectAll(ctx context.Context) {
 	conns := s.ClientConns(natsd.ConnzOptions{})
 	listed := remotesOf(conns)
@@ -43,7 +43,7 @@ func (s *Server) DisconnectAll(ctx context.Context) {
 	s.Disconnect(ctx, conns)
 }
 
-// endSending ends the sending on those connections for which nothing is pending, and returns the
+// endSending shuts down the sending side of those connections for which nothing is pending, and returns the
 // others. It reuses the slice.
 func (s *Server) endSending(conns []*natsd.ConnInfo) []*natsd.ConnInfo {
 	var muted []*natsd.ConnInfo

@@ -9,5 +9,5 @@
 //	clients.go                            lists the connections of clients
 //	disconnect.go, sockets_unix.go        ends them
 //
-// The promise: a connection hears only what its user may hear, and cannot speak for the cluster.
+// A connection receives only what its user may receive, and cannot publish as the cluster.
 package server

@@ -5,11 +5,11 @@ import (
 	"strings"
 )
 
-// ImportedInbox begins the reply subjects of requests that come from users' accounts. The server
-// makes them up, and sends what comes there to the account that has asked.
+// ImportedInbox is the prefix of the reply subjects of requests from users' accounts. The server generates
+// these subjects, and forwards replies on them to the requesting account.
 const ImportedInbox = "_R_."
 
-// inboxes returns what reply subjects may begin with: whole tokens, with the dot behind them.
+// inboxes returns the allowed prefixes of reply subjects. Each consists of whole tokens and ends with a dot.
 func inboxes(more []string, prefix string) ([]string, error) {
 	all := []string{"_INBOX."}
 	for _, inbox := range more {
@@ -47,7 +47,7 @@ func (s *Server) MayReply(subject, reply string) bool {
 	return false
 }
 
-// RefusedReplies counts the requests whose reply subject was no inbox.
+// RefusedReplies counts the requests whose reply subject was not an inbox.
 func (s *Server) RefusedReplies() uint64 { return s.refused.Load() }
 
 // Inboxes returns what reply subjects may begin with. Do not change the list.

@@ -18,31 +18,31 @@ import (
 	"github.com/quorate/quorate/internal/base/nodetls"
 )
 
-// LeafConfig says of which NATS system the node is a leaf. Clients of that system, the hub, use the
-// cluster where they are; see package hub.
+// LeafConfig describes the NATS system of which the node is a leaf. Clients of that system, the hub, use
+// the cluster without connecting to it; see package hub.
 type LeafConfig struct {
-	Remotes []string // where the hub's servers listen for leaf nodes; none: the node is no leaf
-	Creds   []string // credentials files, one for each of the hub's accounts; none: Remotes say all
-	Users   []string // whose rights the clients of the accounts have, in the order of Creds; none: those of a client without a user
-	CA      string   // file of the authority that signed the hub's certificate; empty: one that this machine trusts
+	Remotes []string // the hub's leaf node addresses; empty if the node is not a leaf
+	Creds   []string // credentials files, one for each hub account; empty if Remotes need no more
+	Users   []string // for each account, the user whose rights its clients have; empty for anonymous rights
+	CA      string   // file of the CA that signed the hub's certificate; empty for the system's roots
 
-	// MaxPayload is how many bytes the hub takes in one message. It cuts off who sends more. 0: as
-	// many as stock servers take.
+	// MaxPayload is the largest message that the hub accepts, in bytes. The hub disconnects a leaf that
+	// sends more. 0 means the default of stock servers.
 	MaxPayload int
 }
 
-// hubPing lies between pings. A server of the hub that vanishes is noticed after three of them, and
-// the node goes to another. The server has one interval for leaf connections and clients; its own
-// choice would be two minutes.
+// hubPing is the ping interval. A hub server that vanishes is noticed after three pings, and the node
+// connects to another. nats-server has one interval for both leaf connections and clients, and its default
+// is two minutes.
 const hubPing = 10 * time.Second
 
-// What a hub takes unless its configuration says something else.
+// A hub's default payload limit and leaf node port.
 const (
 	HubPayload = 1 << 20
 	hubPort    = "7422"
 )
 
-// Check says what is wrong with the configuration, and what to do about it.
+// Check returns an error that explains what is wrong with the configuration, and what to do about it.
 func (c *LeafConfig) Check() error {
 	_, err := c.remotes()
 	return err
@@ -100,7 +100,7 @@ func (c *LeafConfig) remotes() ([]*natsd.RemoteLeafOpts, error) {
 	return remotes, nil
 }
 
-// hubURL reads where a server of the hub is. What the text says of a user is never repeated.
+// hubURL parses the address of a hub server. Its errors never include the URL's password.
 func hubURL(text string) (*url.URL, error) {
 	const forms = "write nats-leaf://HOST:7422, or tls://HOST:7422 where the hub requires TLS"
 	if !strings.Contains(text, "://") {
@@ -144,7 +144,7 @@ func checkCreds(file string) error {
 	return nil
 }
 
-// authority returns how the hub's certificate is checked; nil: as this machine checks others.
+// authority returns the TLS configuration that verifies the hub's certificate, or nil for the system's roots.
 func (c *LeafConfig) authority() (*tls.Config, error) {
 	if c.CA == "" {
 		return nil, nil
@@ -156,7 +156,7 @@ func (c *LeafConfig) authority() (*tls.Config, error) {
 	return &tls.Config{RootCAs: pool, MinVersion: tls.VersionTLS12}, nil
 }
 
-// join has the server be a leaf of the hub.
+// join configures the server as a leaf of the hub.
 func (c *LeafConfig) join(opts *natsd.Options, subjects api.Subjects) error {
 	remotes, err := c.remotes()
 	if err != nil {
@@ -173,11 +173,12 @@ func (c *LeafConfig) join(opts *natsd.Options, subjects api.Subjects) error {
 	return nil
 }
 
-// The server tells a hub of every subscription, and has no option to hide one. But it does not tell
-// of a subscription whose subject, taken as text, matches a denied import. es.* matches the text
-// es.>, and no request, since requests have more tokens.
+// deniedImport returns the pattern that hides a subscription from the hub. The server propagates every
+// subscription to a hub, and has no option to hide one. But it skips a subscription whose subject, taken as
+// text, matches a denied import. es.* matches the text es.>, and no request, since requests have more
+// tokens.
 func deniedImport(s api.Subjects) string { return s.Of("*") }
 
-// HiddenFromHub returns a subject that covers all requests. A hub is not told of a subscription to
-// it. TestASubscriptionHiddenFromTheHub checks that against the server's version.
+// HiddenFromHub returns a subject that covers all requests. A subscription to it is not propagated to a
+// hub. TestASubscriptionHiddenFromTheHub checks that against the server's version.
 func (s *Server) HiddenFromHub() string { return s.Subjects.Of(">") }

@@ -8,8 +8,8 @@ import (
 	natsd "github.com/nats-io/nats-server/v2/server"
 )
 
-// OwnGroup and a node's name is the queue group in which that node gets a copy of each write of its
-// own clients. No server sends anything for such a group over a route.
+// OwnGroup followed by a node's name is the queue group in which that node gets a copy of each write of
+// its own clients. No server sends anything for such a group over a route.
 const OwnGroup = groupPrefix + "own."
 
 const denyOwn = "> " + OwnGroup + ">"
@@ -23,7 +23,7 @@ func keepCopiesLocal(opts *natsd.Options) {
 
 // Link is a connection to the server of another node: a route, in the words of NATS.
 type Link struct {
-	ID   uint64 // another one for each connection
+	ID   uint64 // unique for each connection
 	Node string
 }
 
@@ -31,8 +31,8 @@ type Link struct {
 // 0.2.0 do. It sends this node copies of writes that a leader receives too.
 var ErrOldPeer = errors.New("writes could be carried out twice")
 
-// Links lists the links. One is listed before the server knows any subscription by it, and no longer
-// when the server begins to forget them. The first link to an old peer is reported to
+// Links lists the links. A link is listed before the server knows any subscription through it, and is
+// unlisted before the server begins to forget them. The first link to an old peer is reported to
 // Config.OnOldPeer.
 func (s *Server) Links() []Link {
 	routes, _ := s.NATS.Routez(nil) // it has no error

@@ -12,20 +12,19 @@ import (
 	"golang.org/x/time/rate"
 )
 
-// serverLogger passes the server's log on, and reports each line to Server.tick.
-// The server's notices about routes and start are debug here; the
-// node says what matters itself.
+// serverLogger forwards the server's log, and signals each line to Server.tick. The server's notices about
+// routes and startup are logged at debug level, because the node logs what matters itself.
 type serverLogger struct {
 	log  *slog.Logger
 	said chan struct{}
-	// fatal has room for one; it gets what ends the server. The server itself goes on, and does
-	// nothing.
+	// fatal has capacity 1, and receives the server's fatal error. The server itself keeps running, but
+	// does nothing.
 	fatal chan string
-	// routes lets one refused node a minute be told: each tries again every second.
+	// routes limits the log to one refused node a minute, since each retries every second.
 	routes  *rate.Limiter
-	trouble *hubTrouble // takes what is about the hub
+	trouble *hubTrouble // receives the lines about the hub
 
-	refusals *refusals // takes what is about subscriptions that were refused
+	refusals *refusals // receives the lines about refused subscriptions
 }
 
 func newServerLogger(log *slog.Logger, refusals *refusals) *serverLogger {
@@ -58,10 +57,11 @@ func (l *serverLogger) Errorf(f string, v ...any) {
 	if strings.HasPrefix(f, "Error trying to connect to route") { // every second, for every node that is down
 		level = slog.LevelDebug
 	}
-	if strings.Contains(f, "handshake error") && len(v) > 0 && v[0] == "route" && !l.routes.Allow() { // the same
+	if strings.Contains(f, "handshake error") && len(v) > 0 && v[0] == "route" && !l.routes.Allow() {
+		// Also repeated every second.
 		level = slog.LevelDebug
 	}
-	if strings.Contains(f, "Unknown account") { // of a user who is connected to another node, and not to this one
+	if strings.Contains(f, "Unknown account") { // the account of a user who is connected only to another node
 		return
 	}
 	l.pass(level, f, v)
@@ -85,11 +85,10 @@ type hubTrouble struct {
 	why string
 }
 
-// varying is what is another one at each try: who says it, and how often it was tried.
+// varying matches the parts of a log line that differ between attempts, such as the connection and the count.
 var varying = regexp.MustCompile(`^.*lid:\d+(/\S+)? - | \(attempt \d+\)|:\d+->`)
 
-// note remembers a line of the server's log that is about a leaf connection, and reports whether it
-// is.
+// note records a line of the server's log if it is about a leaf connection, and reports whether it is.
 func (t *hubTrouble) note(line string, isError bool) bool {
 	if !strings.Contains(line, "lid:") && !strings.Contains(strings.ToLower(line), "leafnode") {
 		return false
@@ -99,20 +98,20 @@ func (t *hubTrouble) note(line string, isError bool) bool {
 	if strings.Contains(line, "connection created") {
 		t.why = ""
 	}
-	if isError || t.why == "" && strings.Contains(line, "connection closed") { // of some ends there is no other word
+	if isError || t.why == "" && strings.Contains(line, "connection closed") { // some disconnects log nothing else
 		t.why = varying.ReplaceAllString(line, "")
 	}
 	return true
 }
 
-// reason returns why the last try has failed; nothing while one is under way.
+// reason returns why the last try has failed, or "" while a try is in progress.
 func (t *hubTrouble) reason() string {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.why
 }
 
-// HubTrouble returns why the last try to connect to the hub has failed; nothing during a try.
+// HubTrouble returns why the last try to connect to the hub has failed, or "" during a try.
 func (s *Server) HubTrouble() string { return s.trouble.reason() }
 
 // The server does not report a lost route, but it writes a line to its log at once. So each line

@@ -18,11 +18,11 @@ import (
 	"github.com/quorate/quorate/internal/base/nodetls"
 )
 
-// loginWait is how long a client waits while this node does not know who may use the cluster. The
-// server's first PING comes after 2 s, and clients do not expect it before they are in.
+// loginWait is how long a client waits while this node does not know who may use the cluster. The server's
+// first PING comes after 2 s, and clients do not expect it before they have logged in.
 const loginWait = 1500 * time.Millisecond
 
-// login decides who a connection is. The embedded server asks it for every client.
+// login authenticates connections. The embedded server calls it for every client.
 type login struct {
 	prefix   string
 	password string   // of the node's own connections
@@ -32,29 +32,28 @@ type login struct {
 
 	server *natsd.Server
 	users  atomic.Pointer[configsvc.Users]
-	// known is closed when the users are known. Before that no client is let in that could have no
-	// right to be, see Config.Guarded.
+	// known is closed when the users are known. Until then, no client that might lack the right is let in;
+	// see Config.Guarded.
 	known  chan struct{}
 	letIn  sync.Once  // closes known
 	turn   sync.Mutex // held while users change
-	making sync.Mutex // held while an account is made
+	making sync.Mutex // held while an account is created
 	trying sync.Mutex // held while keys are tried, see keyOf
 	ours   sync.Map   // ids of the node's own connections since its start
-	visits sync.Map   // by a password for one login: the *Pass of a connection that Visit is making
+	visits sync.Map   // by one-time password, the *Pass of a connection that Visit is opening
 
-	parting atomic.Bool // the node stops, and takes no more clients
+	parting atomic.Bool // the node is stopping, and accepts no more clients
 
 	refusals refusals
-	renew    func(*natsd.ConnInfo) // has a client connect again
+	renew    func(*natsd.ConnInfo) // makes a client reconnect
 }
 
 var _ natsd.Authentication = (*login)(nil)
 
-// newLogin makes the login of a server that is about to be made, and fills in the options that are
-// about it.
+// newLogin creates the login for a server that is about to be created, and fills in the related options.
 //
-// As long as there are no users, the options are those of a server that knows a user for clients
-// without credentials. Clients are then told that they need none, and may even leave CONNECT out.
+// As long as there are no users, the options name a default user for clients without credentials. The
+// server then advertises that no credentials are needed, and clients may even omit CONNECT.
 func newLogin(cfg Config, opts *natsd.Options, password string) (*login, error) {
 	l := &login{prefix: cfg.Prefix, password: password, inboxes: cfg.inboxes, admins: cfg.Admins, log: cfg.Logger, known: make(chan struct{})}
 	opts.AlwaysEnableNonce = true
@@ -63,8 +62,8 @@ func newLogin(cfg Config, opts *natsd.Options, password string) (*login, error) 
 		opts.Users, opts.NoAuthUser = []*natsd.User{{Username: clientUser, Account: opts.Accounts[0], Permissions: clientPermissions(cfg.Prefix)}}, clientUser
 		return l, nil
 	}
-	// The server drops the tokens of credentials files unless it trusts an operator. This one signs
-	// nothing: its seed is gone at once.
+	// The server drops the tokens of credentials files unless it trusts an operator. This operator signs
+	// nothing: its seed is wiped at once.
 	operator, err := nkeys.CreateOperator()
 	if err != nil {
 		return nil, err
@@ -76,16 +75,16 @@ func newLogin(cfg Config, opts *natsd.Options, password string) (*login, error) 
 	}
 	system := natsd.NewAccount(natsd.DEFAULT_SYSTEM_ACCOUNT)
 	system.Issuer = trusted // or the server does not take it
-	// Each request of a user has a reply subject in two accounts, and none of them comes again. A
-	// cache of them costs more than looking them up.
+	// Each request of a user has a reply subject in two accounts, and neither is used again. Caching them
+	// costs more than looking them up.
 	opts.NoSublistCache = true
 	opts.TrustedKeys, opts.SystemAccount, opts.Accounts = []string{trusted}, system.Name, append(opts.Accounts, system)
 	return l, nil
 }
 
-// attach has the server, which does not listen yet, ask the login. The server keeps the options
-// that it was made with; had it known the login then, it would not have kept its user for clients
-// without credentials.
+// attach installs the login in the server, which does not listen yet. The server keeps the options that it
+// was created with. Had they included the login at that time, the server would have dropped its default
+// user for clients without credentials.
 func (l *login) attach(srv *natsd.Server, opts *natsd.Options) error {
 	l.server = srv
 	opts.CustomClientAuthentication = l
@@ -103,14 +102,15 @@ func (l *login) Check(c natsd.ClientAuthentication) bool {
 			return true
 		}
 	}
-	if key := l.keyOf(c, o, l.users.Load()); key != "" && slices.Contains(l.admins, key) || l.passOf(c).isAdmin(l.admins) { // who repairs a cluster cannot wait for it
+	if key := l.keyOf(c, o, l.users.Load()); key != "" && slices.Contains(l.admins, key) || l.passOf(c).isAdmin(l.admins) {
+		// An admin who repairs the cluster cannot wait for the cluster.
 		c.RegisterUser(l.as(adminAccount, api.AdminUser, adminGrants, nil))
 		return l.stays(c)
 	}
 	select {
 	case <-l.known:
 	case <-time.After(loginWait):
-		l.server.DisconnectClientByID(c.GetID()) // a broken connection, and no refusal, after which clients would give up
+		l.server.DisconnectClientByID(c.GetID()) // look like a broken connection, since clients give up after a refusal
 		return false
 	}
 	for {
@@ -123,7 +123,8 @@ func (l *login) Check(c natsd.ClientAuthentication) bool {
 		if !l.stays(c) {
 			return false
 		}
-		if l.users.Load() == users { // else the user may have changed, and who closes its connections may not have seen this one
+		if l.users.Load() == users {
+			// Otherwise the user may have changed, and setUsers may have missed this connection.
 			return true
 		}
 	}
@@ -172,21 +173,21 @@ func (l *login) own(o *natsd.ClientOpts) *natsd.User {
 	return user
 }
 
-// whois returns who connects, with the rights that this user has now.
+// whois returns the connecting user, with its current rights.
 func (l *login) whois(c natsd.ClientAuthentication, o *natsd.ClientOpts, users *configsvc.Users) (*natsd.User, bool) {
 	if users == nil {
 		users = &configsvc.Users{}
 	}
 	if u, until := l.identify(c, o, users); u != nil {
 		hears := u.Grants
-		if l.passOf(c) != nil { // a visitor only asks
+		if l.passOf(c) != nil { // a visitor only sends requests
 			hears = nil
 		}
 		user := l.as(userAccount+u.Name, u.Name, hears, users.Stores(hears))
 		user.ConnectionDeadline = until
 		return user, true
 	}
-	if c.Kind() == natsd.LEAF { // which would be a server in the account of the cluster itself
+	if c.Kind() == natsd.LEAF { // a leaf without a user would be a server in the cluster's own account
 		return nil, false
 	}
 	if users.Required || o.Token != "" || o.Password != "" || o.Username != "" && o.Username != clientUser {
@@ -196,8 +197,7 @@ func (l *login) whois(c natsd.ClientAuthentication, o *natsd.ClientOpts, users *
 	return &natsd.User{Username: clientUser, Account: account, Permissions: clientPermissions(l.prefix)}, err == nil
 }
 
-// identify returns the user who the client proves to be, or nil, and when the proof ends, if it
-// does.
+// identify returns the user that the client proves to be, or nil, and when the proof expires, if it does.
 func (l *login) identify(c natsd.ClientAuthentication, o *natsd.ClientOpts, users *configsvc.Users) (u *configsvc.User, until time.Time) {
 	if p := l.passOf(c); p != nil {
 		return p.holder(users), until
@@ -216,10 +216,10 @@ func (l *login) identify(c natsd.ClientAuthentication, o *natsd.ClientOpts, user
 	return u, until
 }
 
-// adminGrants are what the owner of a key has that the nodes were started with.
+// adminGrants are the grants for a key that the nodes were started with.
 var adminGrants = []api.Grant{{Role: api.ClusterAdmin}}
 
-// keyOf returns the public key that the client has proved to have, or nothing.
+// keyOf returns the public key that the client has proved to have, or "".
 func (l *login) keyOf(c natsd.ClientAuthentication, o *natsd.ClientOpts, users *configsvc.Users) string {
 	if o.Sig == "" {
 		return ""
@@ -244,9 +244,9 @@ func (l *login) keyOf(c natsd.ClientAuthentication, o *natsd.ClientOpts, users *
 		}
 		return ""
 	}
-	// Credentials from a file, and the server has dropped the token that names the key: it was
-	// started before there were users. One client at a time, so that strangers cannot keep the
-	// node busy.
+	// The client uses a credentials file, but the server has dropped the token that names the key, because
+	// it was started before there were users. So try all keys, for one client at a time, so that strangers
+	// cannot keep the node busy.
 	l.trying.Lock()
 	defer l.trying.Unlock()
 	for _, key := range l.admins {
@@ -270,7 +270,7 @@ func signed(key string, nonce, sig []byte) bool {
 	return err == nil && nkeys.IsValidPublicUserKey(key) && pub.Verify(nonce, sig) == nil
 }
 
-// as returns the server's user for one of ours.
+// as returns the nats-server user for one of our users.
 func (l *login) as(account, name string, grants []api.Grant, stores []string) *natsd.User {
 	user := &natsd.User{Username: name, Account: l.account(account), Permissions: l.permissions(grants, stores)}
 	if len(user.Permissions.Subscribe.Allow) > maxHeard {
@@ -280,14 +280,14 @@ func (l *login) as(account, name string, grants []api.Grant, stores []string) *n
 	return user
 }
 
-// maxHeard bounds the subjects that are written out for a user with patterns.
+// maxHeard bounds the subjects that are listed explicitly for a user with patterns.
 const maxHeard = configsvc.MaxCovered
 
-// permissions are what the NATS server judges: where a user may listen. What may be asked is judged
-// where a request is admitted, since only there the asker can be told; see Asker.Authorize.
+// permissions returns what the NATS server enforces: where a user may subscribe. Which requests a user may
+// send is checked on admission, since only there can the user get an error reply; see Asker.Authorize.
 //
-// Where a user publishes needs no permission: only requests leave its account. The server looks at
-// such permissions without a lock, so a request that came while they change could be lost.
+// Publishing needs no permissions, because only requests leave the user's account. The server reads publish
+// permissions without a lock, so a request that arrived while they change could be lost.
 func (l *login) permissions(grants []api.Grant, stores []string) *natsd.Permissions {
 	subjects := api.Subjects{Prefix: l.prefix}
 	p := &natsd.Permissions{Subscribe: &natsd.SubjectPermission{}}
@@ -298,8 +298,8 @@ func (l *login) permissions(grants []api.Grant, stores []string) *natsd.Permissi
 	}
 	heard, deny := subjects.Listens(grants, stores)
 	p.Subscribe.Allow, p.Subscribe.Deny = append(p.Subscribe.Allow, heard[:min(len(heard), maxHeard)]...), deny
-	// What is denied stays so. But a server of a user asks for es.> only if a part of that is
-	// allowed by name, and not by a pattern.
+	// Denied subjects stay denied even though they are also allowed. They are added because a user's leaf
+	// server subscribes to es.> only if a part of that is allowed by name, and not by a pattern.
 	p.Subscribe.Allow = append(p.Subscribe.Allow, deny...)
 	return p
 }

@@ -9,8 +9,8 @@ import (
 	natsd "github.com/nats-io/nats-server/v2/server"
 )
 
-// How many bytes a connection may be behind before the server cuts it. At three quarters the server
-// slows down its own clients who send there, but never another server.
+// How many bytes a connection may be behind before the server cuts it. At three quarters the server slows
+// down its own clients that send to the connection, but never another server.
 const (
 	maxPending    = 128 << 20 // more would keep pings between servers waiting for too long
 	ownMaxPending = 1 << 30   // the node's own connections take what other servers bring
@@ -29,7 +29,7 @@ func setMaxPending(c natsd.ClientAuthentication, bytes int64) {
 	}
 }
 
-// connection returns the server's own struct for a client or a leaf server, or the zero Value.
+// connection returns the server's internal struct for a client or a leaf server, or the zero Value.
 func connection(srv *natsd.Server, cid uint64) reflect.Value {
 	v := reflect.ValueOf(srv).Elem()
 	mu := field[sync.RWMutex](v, "mu")
@@ -48,8 +48,7 @@ func connection(srv *natsd.Server, cid uint64) reflect.Value {
 	return reflect.Value{}
 }
 
-// missingFields names the private fields that this package uses, and that the type of a server
-// lacks.
+// missingFields names the private fields that this package uses, and that the given server type lacks.
 func missingFields(server reflect.Type) (missing []string) {
 	srv, client := reflect.New(server).Elem(), reflect.Value{}
 	if f, ok := server.FieldByName("clients"); ok && f.Type.Kind() == reflect.Map && f.Type.Elem().Kind() == reflect.Pointer {

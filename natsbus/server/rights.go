@@ -16,13 +16,13 @@ import (
 	"github.com/quorate/quorate/configsvc"
 )
 
-// What becomes of a user's open connections when its rights change, or stores come.
+// This file updates a user's open connections when its rights change, or stores are created.
 //
-// What it may ask is judged at each request. So a connection stays as long as nothing is taken
-// away, and only where it may listen is told to the server. That does not do for all: see listen.
+// A user's right to send a request is checked at each request. So a connection stays open as long as
+// nothing is taken away, and the node only updates the subjects that the server lets it subscribe to. That
+// is not enough for every connection; see listen.
 
-// retainsRights reports whether the user may still do whatever it could, and proves who it is as it
-// did.
+// retainsRights reports whether the user still has all the rights and credentials that it had before.
 func retainsRights(before, now *configsvc.User) bool {
 	if before.Version == now.Version {
 		return true
@@ -53,8 +53,8 @@ func includes(all, some []string) bool {
 	return !slices.ContainsFunc(some, func(s string) bool { return !slices.Contains(all, s) })
 }
 
-// mayHearMore reports whether a user may hear more than before: its record is another one, or a
-// store has come that its patterns cover. old and next are those stores.
+// mayHearMore reports whether a user may receive more than before: its record has changed, or a new store
+// matches its patterns. old and next are the matching stores before and after.
 func mayHearMore(before, now *configsvc.User, old, next []string) bool {
 	return before.Version != now.Version || slices.ContainsFunc(next, func(name string) bool {
 		_, known := slices.BinarySearch(old, name)
@@ -62,12 +62,12 @@ func mayHearMore(before, now *configsvc.User, old, next []string) bool {
 	})
 }
 
-// listen lets an open connection hear more than before. These have to connect again for it:
+// listen extends what an open connection may receive. These have to reconnect for that:
 //
-//   - a server of a user, which was told what it may subscribe to when it came;
-//   - a client that may not hear a part of what a pattern allows: nats-server looks at such a part
-//     from the next subscription on only;
-//   - a client that was refused what is allowed now, and does not try again by itself.
+//   - a user's leaf server, which learned what it may subscribe to when it connected;
+//   - a client that is denied a part of what a pattern allows: nats-server applies such a denial only from
+//     the next subscription on;
+//   - a client that was refused a subscription that is allowed by the change, since it does not retry.
 func (l *login) listen(c *natsd.ConnInfo, before, now *natsd.Permissions) {
 	if slices.Equal(before.Subscribe.Allow, now.Subscribe.Allow) && slices.Equal(before.Subscribe.Deny, now.Subscribe.Deny) {
 		return
@@ -89,15 +89,15 @@ type refusals struct {
 	kept int // connections that retain has left
 }
 
-// Bounds of refusals: beyond them, who was refused connects again by itself.
+// Limits of refusals. Past these limits, a refused client must reconnect on its own.
 const (
 	mostRefused   = 10000 // connections
-	mostRefusedOf = 100   // subjects of one
+	mostRefusedOf = 100   // subjects of one connection
 )
 
 var refusedLine = regexp.MustCompile(`[cw]id:(\d+) .*Subscription Violation - Subject "([^"]+)"`)
 
-// note remembers what a line of the server's log says.
+// note records the refusal, if any, in a line of the server's log.
 func (r *refusals) note(line string) {
 	if !strings.Contains(line, "Subscription Violation") {
 		return
@@ -150,8 +150,8 @@ func (r *refusals) retain(isOpen func(id uint64) bool) {
 	r.kept = len(r.of)
 }
 
-// affected returns the connections that a change of users may be about. Mostly those are one
-// user's, among thousands.
+// affected returns the connections that a change of users may affect. Usually they belong to one user among
+// thousands.
 func (l *login) affected(old, next *configsvc.Users) (conns []*natsd.ConnInfo) {
 	names, known := next.Since(old)
 	if !known || old.Required != next.Required {
@@ -163,8 +163,8 @@ func (l *login) affected(old, next *configsvc.Users) (conns []*natsd.ConnInfo) {
 	return conns
 }
 
-// setUsers takes who may use the cluster. When it returns, no connection has rights that its user
-// does not have any more.
+// setUsers installs the cluster's users. When it returns, no connection has rights that its user does not
+// have any more.
 func (l *login) setUsers(next *configsvc.Users) {
 	old := l.users.Swap(next)
 	if old == nil {
@@ -174,7 +174,7 @@ func (l *login) setUsers(next *configsvc.Users) {
 		return
 	}
 	l.refusals.retain(func(id uint64) bool { return l.server.GetClient(id) != nil || l.server.GetLeafNode(id) != nil })
-	heard := make(map[*configsvc.User][]*natsd.Permissions) // before and now; nil: it hears no more
+	heard := make(map[*configsvc.User][]*natsd.Permissions) // before and after; nil if the user receives nothing new
 	for _, c := range l.affected(old, next) {
 		name, isUser := strings.CutPrefix(c.Account, userAccount)
 		switch _, ours := l.ours.Load(c.Cid); {
@@ -189,10 +189,10 @@ func (l *login) setUsers(next *configsvc.Users) {
 				continue
 			}
 			if now == nil || !retainsRights(before, now) {
-				l.server.DisconnectClientByID(c.Cid) // who is still a user comes back at once
+				l.server.DisconnectClientByID(c.Cid) // a user that still exists reconnects at once
 				continue
 			}
-			if c.IP == "" { // a visitor, which hears only replies
+			if c.IP == "" { // a visitor, which receives only replies
 				continue
 			}
 			hears, done := heard[now]
@@ -209,8 +209,8 @@ func (l *login) setUsers(next *configsvc.Users) {
 	}
 }
 
-// guard lets only users in until the configuration says something else: another node of the cluster
-// says that clients need a user, and this one has not heard of it yet.
+// guard admits only users until the configuration decides otherwise. It is for when another node reports
+// that clients need a user, and this node's configuration does not have that yet.
 func (l *login) guard() {
 	users := l.users.Load()
 	if users == nil {
@@ -224,15 +224,15 @@ func (l *login) guard() {
 	l.setUsers(&guarded)
 }
 
-// SetUsers says who may use the cluster. When it returns, no client of this node has rights any
-// more that it should not have.
+// SetUsers sets who may use the cluster. When it returns, no client of this node has rights any more that
+// it should not have.
 func (s *Server) SetUsers(u *configsvc.Users) {
 	s.login.turn.Lock()
 	defer s.login.turn.Unlock()
 	s.login.setUsers(u)
 }
 
-// Guard lets only users in until SetUsers says something else, unless it has said so already.
+// Guard admits only users until SetUsers decides otherwise. It does nothing if that is already decided.
 func (s *Server) Guard() {
 	s.login.turn.Lock()
 	defer s.login.turn.Unlock()
@@ -242,7 +242,7 @@ func (s *Server) Guard() {
 // LetIn ends the wait of clients that came before it was known who may use the cluster.
 func (s *Server) LetIn() { s.login.letIn.Do(func() { close(s.login.known) }) }
 
-// Users returns who may use the cluster, as last set; nil before the first SetUsers.
+// Users returns who may use the cluster, as last set, or nil before the first SetUsers.
 func (s *Server) Users() *configsvc.Users { return s.login.users.Load() }
 
 // KnowsUsers reports whether Users is recent enough to let clients in.
@@ -255,5 +255,5 @@ func (s *Server) KnowsUsers() bool {
 	}
 }
 
-// OnRenew sets what makes a client connect again to get more rights. Call it before SetUsers.
+// OnRenew sets the function that makes a client reconnect to get more rights. Call it before SetUsers.
 func (s *Server) OnRenew(renew func(*natsd.ConnInfo)) { s.login.renew = renew }

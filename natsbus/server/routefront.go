@@ -12,9 +12,9 @@ import (
 	"github.com/quorate/quorate/internal/base/nodetls"
 )
 
-// routeFront takes routes of nodes with TLS and of nodes without, and hands them to the server's
-// own listener, which is on loopback. It stands there while a cluster changes over. The nodes that
-// require TLS connect to this one, since it connects to others without.
+// routeFront accepts routes both with and without TLS, and proxies them to the server's own listener, which
+// is on loopback. It is used while a cluster switches to or from TLS. The nodes that require TLS connect to
+// this node, since its own outgoing routes use none.
 type routeFront struct {
 	listener net.Listener
 	link     *nodetls.Link
@@ -47,7 +47,7 @@ func (f *routeFront) reachedAt(advertised string) (string, error) {
 	return net.JoinHostPort(host, port), err
 }
 
-// serve takes connections until the front is closed.
+// serve accepts connections until the front is closed.
 func (f *routeFront) serve(to net.Addr) {
 	if f == nil {
 		return
@@ -97,7 +97,7 @@ func (f *routeFront) pass(nc net.Conn, to string) {
 	<-done
 }
 
-// track has close end the connection, and returns what ends it earlier.
+// track registers the connection so that close closes it, and returns a function that closes it earlier.
 func (f *routeFront) track(nc net.Conn) func() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -128,5 +128,5 @@ func (f *routeFront) close() {
 	f.wg.Wait()
 }
 
-// portText is a port as a listener takes it: SplitAddr has -1 for "choose one".
+// portText formats a port for net.Listen. SplitAddr uses -1 for "choose one", where net.Listen needs 0.
 func portText(port int) string { return strconv.Itoa(max(port, 0)) }

@@ -11,29 +11,29 @@ import (
 	"github.com/quorate/quorate/internal/base/nodetls"
 )
 
-// Secure says how the embedded server's listeners are secured. The zero value is plain TCP.
+// Secure configures how the embedded server's listeners are secured. The zero value is plain TCP.
 type Secure struct {
 	Nodes        *nodetls.Link // routes between nodes
-	Clients      *tls.Config   // the certificate that clients see; nil: plain TCP
+	Clients      *tls.Config   // the certificate that clients see; nil for plain TCP
 	PlainClients bool          // clients may come without TLS too
 
-	LeafListen string // host:port for servers of users, as leaf nodes; empty: there is none
+	LeafListen string // host:port for users' leaf servers; empty for none
 
-	Websocket string // host:port for clients in browsers; empty: there is none
+	Websocket string // host:port for clients in browsers; empty for none
 
-	// Where these reach the two listeners, if elsewhere: host:port, port 0 for that of the
-	// listener.
+	// The host:port at which those two listeners are reached, if it differs. Port 0 means the listener's port.
 	LeafAdvertise, WebsocketAdvertise string
 
-	Origins []string // of web pages that may use it, as https://shop.example; pages of its own host may always
+	// Web pages that may use the WebSocket listener, as https://shop.example; pages of its own host always may.
+	Origins []string
 }
 
 // tlsTimeout is how many seconds a handshake may take. The server's default is 2, too short for a
 // machine that has just started and whose clients all come at once.
 const tlsTimeout = 5
 
-// apply puts it into the server's options, and opens a listener for routes in place of the server's
-// where nodes may come with TLS and without. The server itself takes one kind only.
+// apply copies s into the server's options. If nodes may connect both with and without TLS, it also opens a
+// route listener in place of the server's, which accepts only one kind.
 func (s *Secure) apply(opts *natsd.Options, log *slog.Logger) (*routeFront, error) {
 	if s.Clients != nil {
 		opts.TLSConfig, opts.TLS, opts.TLSTimeout, opts.AllowNonTLS = s.Clients, true, tlsTimeout, s.PlainClients

@@ -24,11 +24,11 @@ import (
 var errCopiesTravel = errors.New("nats-server " + natsd.VERSION + " does not honour the rule that keeps copies of writes at their node, " +
 	"so a write could be carried out twice; build with the version of nats-server that Quorate's go.mod names")
 
-// copiesChecked: this process has seen that copies stay at their node.
+// copiesChecked is set once this process has verified that copies stay at their node.
 var copiesChecked atomic.Bool
 
-// checkServer returns errCopiesTravel if the rule is not honoured. It only logs what costs no
-// correctness, and a check that cannot be carried out, as on a machine without loopback.
+// checkServer returns errCopiesTravel if the rule is not honoured. It only logs a problem that does not
+// affect correctness, or a check that cannot be carried out, as on a machine without loopback.
 func checkServer(log *slog.Logger) error {
 	if missing := missingFields(reflect.TypeFor[natsd.Server]()); len(missing) > 0 {
 		log.Warn("this version of nats-server lacks fields that the node uses; requests may be lost, and a flood may take too much memory",
@@ -91,7 +91,7 @@ func tryCopies(rule func(*natsd.Options)) error {
 	if err := watch.Poll(ctx, time.Millisecond, func() bool { return known("last") }); err != nil {
 		return fmt.Errorf("two servers on loopback do not find each other: %w", err)
 	}
-	// A route that is new brings subscriptions in any order. One that is made later comes after all.
+	// A new route transfers subscriptions in any order. A subscription created later arrives after all of them.
 	if _, err := conns[0].ChanSubscribe("later", got); err != nil {
 		return err
 	}

@@ -24,7 +24,7 @@ import (
 	"github.com/quorate/quorate/internal/base/watch"
 )
 
-// Config says where the embedded NATS server listens and whom it joins.
+// Config configures where the embedded NATS server listens and which servers it joins.
 type Config struct {
 	Name          string   // the node's name; unique in the cluster
 	ClusterName   string   // NATS servers of another cluster name are refused
@@ -37,13 +37,13 @@ type Config struct {
 	// OnOldPeer is called at most once, with an ErrOldPeer. It must not block.
 	OnOldPeer func(error)
 
-	// Admins are the public keys of cluster admins, whatever the records of users say.
+	// Admins are the public keys of cluster admins, regardless of the user records.
 	Admins []string
-	// Guarded: there were users when this node ran last, or there are to be some from the cluster's
-	// beginning. Clients are let in once it is known who may use the cluster.
+	// Guarded is set if there were users when this node last ran, or the cluster is to have users from its
+	// beginning. Clients are let in only once it is known who may use the cluster.
 	Guarded bool
 
-	// Exposed: clients beyond this machine reach the node, and no setting allows them to do so
+	// Exposed is set if clients beyond this machine can reach the node, and no setting allows them to do so
 	// without a user.
 	Exposed bool
 
@@ -54,19 +54,19 @@ type Config struct {
 	Inboxes []string // prefixes that reply subjects may begin with, beyond _INBOX
 	inboxes []string // all of them, each with a dot at the end
 
-	// Where clients, and other nodes, reach the two listeners, if elsewhere: host:port, port 0 for
-	// that of the listener.
+	// The host:port at which clients and other nodes reach the two listeners, if it differs. Port 0 means
+	// the listener's port.
 	ClientAdvertise, ClusterAdvertise string
 }
 
-// The server cuts a route whose pings are not answered. That costs news of all subscriptions, which
-// a node that is short of processor time cannot afford again and again. So it is the safety net:
-// natsbus/route/reach.go finds a node that hangs sooner.
+// The server cuts a route whose pings are not answered. The servers must then exchange all subscriptions
+// again, which a node that is short of processor time cannot afford repeatedly. So pings are only the
+// safety net: natsbus/route/reach.go detects a hung node sooner.
 const (
 	routePing     = 1 * time.Second
 	routePingsOut = 60
 	startTimeout  = 10 * time.Second
-	listenLook    = 50 * time.Millisecond // between looks whether the server has given up
+	listenLook    = 50 * time.Millisecond // interval between checks whether the server has failed to start
 )
 
 // Server is the running NATS server, with the node's own connections to it.
@@ -77,16 +77,16 @@ type Server struct {
 	Clients *Conn // in the clients' account
 	Replies *Conn // in the same account, with the right to publish to inboxes only
 	Peers   *Conn // in the account between nodes
-	Markers *Conn // in the same account. It receives nothing, so the server never cuts it
+	Markers *Conn // for interest markers, in the same account; it receives nothing, so is never cut
 
 	cfg     Config
 	login   *login
 	front   *routeFront   // or nil
 	conns   sync.Map      // the node's own open connections: *Conn by *nats.Conn
-	refused atomic.Uint64 // requests whose reply subject is no inbox
+	refused atomic.Uint64 // requests whose reply subject is not an inbox
 	ports   []int         // where clients connect
 	trouble *hubTrouble
-	said    chan struct{} // has room for one; filled when the server writes to its log
+	said    chan struct{} // capacity 1; signalled when the server writes to its log
 	ticks   watch.Signal
 	backlog backlog
 	closing sync.Once
@@ -130,7 +130,9 @@ func Start(cfg Config) (_ *Server, err error) {
 		Routes: routes,
 		Cluster: natsd.ClusterOpts{
 			Name: cfg.ClusterName, Host: clusterHost, Port: clusterPort, PingInterval: routePing, MaxPingsOut: routePingsOut,
-			PoolSize: -1, // one connection for all accounts: what was subscribed first in one is known first elsewhere, also when the other is in another; see MarkerPrefix
+			// One connection for all accounts, so that other servers learn of subscriptions in order even
+			// across accounts; see MarkerPrefix.
+			PoolSize: -1,
 		},
 	}
 	opts.ClientAdvertise, opts.Cluster.Advertise = cfg.ClientAdvertise, cfg.ClusterAdvertise
@@ -200,7 +202,7 @@ func (s *Server) Flush(ctx context.Context) (err error) {
 func (s *Server) Close() {
 	s.closing.Do(func() { close(s.closed) })
 	for _, c := range s.conns.Range {
-		if c == s.Markers { // they outlast the write subscriptions
+		if c == s.Markers { // interest markers must outlast the write subscriptions
 			defer s.Markers.Close()
 		} else {
 			c.(*Conn).Close()
@@ -211,7 +213,7 @@ func (s *Server) Close() {
 	s.NATS.WaitForShutdown()
 }
 
-// awaitListening returns once the server listens, or says why it will not.
+// awaitListening returns once the server listens, or returns the reason why it will not.
 func awaitListening(srv *natsd.Server, fatal <-chan string) error {
 	for until := time.Now().Add(startTimeout); time.Now().Before(until); {
 		if srv.ReadyForConnections(listenLook) {
@@ -226,8 +228,8 @@ func awaitListening(srv *natsd.Server, fatal <-chan string) error {
 	return fmt.Errorf("it is not ready after %v", startTimeout)
 }
 
-// CutRoute ends the route to the node, if it was there then. A newer one is that of a process that
-// was started meanwhile. The server tries to connect again.
+// CutRoute closes the route to the node if the route already existed at the time then. A newer route
+// belongs to a process that was started since. The server tries to reconnect.
 func (s *Server) CutRoute(node string, then time.Time) error {
 	routes, err := s.NATS.Routez(nil)
 	if err != nil {

@@ -11,16 +11,16 @@ import (
 	"github.com/quorate/quorate/configsvc"
 )
 
-// signer returns the user whose account key has signed the client's JWT, as nsc does, and when that
-// JWT ends. The client has proved to have key.
+// signer returns the user whose account key has signed the client's JWT, as nsc does, and when that JWT
+// expires. The client has proved to have key.
 //
-// A JWT that limits its owner is refused: this server does not keep to such limits, and would let
-// the owner do more than the one who signed it meant.
+// A JWT that limits its owner is refused: this server does not enforce such limits, and would let the owner
+// do more than the signer intended.
 func (l *login) signer(c natsd.ClientAuthentication, o *natsd.ClientOpts, key string, users *configsvc.Users) (*configsvc.User, time.Time) {
 	if o.JWT == "" {
 		return nil, time.Time{}
 	}
-	claims, err := jwt.DecodeUserClaims(o.JWT) // which looks at the signature
+	claims, err := jwt.DecodeUserClaims(o.JWT) // also verifies the signature
 	if err != nil || claims.Subject != key || !nkeys.IsValidPublicAccountKey(claims.Issuer) {
 		return nil, time.Time{}
 	}
@@ -38,7 +38,7 @@ func (l *login) signer(c natsd.ClientAuthentication, o *natsd.ClientOpts, key st
 	return user, time.Unix(claims.Expires, 0)
 }
 
-// unfit says why a JWT does not let its owner in, or nothing.
+// unfit returns why a JWT does not let its owner in, or "".
 func unfit(claims *jwt.UserClaims, now time.Time) string {
 	at := now.Unix()
 	switch {
@@ -48,7 +48,8 @@ func unfit(claims *jwt.UserClaims, now time.Time) string {
 		return "the JWT is not valid yet"
 	case claims.BearerToken:
 		return "it is a bearer token, which anyone who has seen it can use"
-	case claims.ProxyRequired, claims.HasEmptyPermissions(): // of a signing key with a scope, whose limits stand elsewhere
+	case claims.ProxyRequired, claims.HasEmptyPermissions():
+		// Issued by a scoped signing key, whose limits are stored elsewhere.
 		return limited
 	}
 	p, limits := claims.Permissions, claims.NatsLimits

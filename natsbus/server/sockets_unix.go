@@ -9,8 +9,8 @@ import (
 	"syscall"
 )
 
-// endStreams ends the sending on every connection that is selected. The peer reads the end of the
-// stream and closes the connection, and what it has sent until then still comes.
+// endStreams shuts down the sending side of every selected connection. The peer reads the end of the stream
+// and closes the connection, and what it has sent until then still arrives.
 //
 // nats-server cannot close just one direction of a connection, so this looks for the sockets among
 // the files that the process has open.
@@ -50,7 +50,7 @@ func eachSocket(do func(fd int, local, remote netip.AddrPort)) error {
 		}
 		local, err := syscall.Getsockname(fd)
 		if err != nil {
-			continue // most are no sockets
+			continue // most files are not sockets
 		}
 		if remote, err := syscall.Getpeername(fd); err == nil {
 			do(fd, addrOf(local), addrOf(remote))

@@ -12,9 +12,9 @@ import (
 	"github.com/quorate/quorate/configsvc"
 )
 
-// Pass says which user a visitor of the console or the HTTP API has proved to be. It holds while
-// the user has all of these proofs. It has no secret, and no rights: those are the user's at each
-// connection.
+// Pass records which user a visitor of the console or the HTTP API has proved to be. It is valid while the
+// user still has all of these credentials. It contains no secret and no rights: each connection gets the
+// user's current rights.
 type Pass struct {
 	User         string   `json:"user"`
 	Keys         []string `json:"keys,omitempty"`
@@ -22,8 +22,8 @@ type Pass struct {
 	Certificates []string `json:"certificates,omitempty"`
 }
 
-// PassOf returns the pass of a user who has sent a request, or nil. It is not known with which of
-// its proofs the user has connected, so the pass rests on all.
+// PassOf returns the pass of a user who has sent a request, or nil. The node does not know which credential
+// the user connected with, so the pass depends on all of them.
 func (s *Server) PassOf(a *Asker) *Pass {
 	if a.Name == api.AdminUser {
 		return &Pass{User: a.Name, Keys: s.login.admins}
@@ -46,9 +46,8 @@ func (s *Server) PassWith(token string) *Pass {
 	return nil
 }
 
-// Visit makes a connection in this process that asks like any other client: as the user of the pass,
-// or with nil as a client without credentials. The error is nats.ErrAuthorization if the pass does
-// not hold.
+// Visit opens an in-process connection that sends requests like any other client: as the user of the pass,
+// or without credentials if p is nil. The error is nats.ErrAuthorization if the pass is not valid.
 func (s *Server) Visit(p *Pass) (*nats.Conn, error) {
 	options := []nats.Option{nats.InProcessServer(s.NATS), nats.Name("visitor"), nats.NoReconnect(), nats.Timeout(startTimeout)}
 	if p != nil {
@@ -63,7 +62,7 @@ func (s *Server) Visit(p *Pass) (*nats.Conn, error) {
 	return nats.Connect("", options...)
 }
 
-// passOf returns the pass of a connection that Visit makes, or nil.
+// passOf returns the pass of a connection that Visit opens, or nil.
 func (l *login) passOf(c natsd.ClientAuthentication) *Pass {
 	if p, ok := l.visits.Load(c.GetOpts().Password); ok && inProcess(c) {
 		return p.(*Pass)
@@ -76,7 +75,7 @@ func (p *Pass) isAdmin(keys []string) bool {
 	return p != nil && p.User == api.AdminUser && len(p.Keys) > 0 && includes(keys, p.Keys)
 }
 
-// holder returns the user of the pass, or nil when it does not hold any more.
+// holder returns the user of the pass, or nil if the pass is not valid any more.
 func (p *Pass) holder(users *configsvc.Users) *configsvc.User {
 	if users == nil {
 		return nil
