@@ -12,16 +12,16 @@ import (
 	"github.com/quorate/quorate/natsbus/peer"
 )
 
-// activityWait is how long another node may take to say how busy it is.
+// activityWait is how long another node may take to report its activity.
 const activityWait = time.Second
 
-// activityOf says how an answered request counts.
+// activityOf returns what an answered request adds to the activity counters.
 func (r *request) activityOf(took time.Duration, failed *api.Error) activity.Requests {
 	q := activity.Requests{Store: r.subject.Store, Took: took, Waited: r.waits}
 	switch {
 	case failed != nil:
 		q.Errors = 1
-		if failed.Is(api.ErrStoreNotFound) || failed.Is(api.ErrForbidden) { // it has not reached the store
+		if failed.Is(api.ErrStoreNotFound) || failed.Is(api.ErrForbidden) { // the request has not reached the store
 			q.Store = ""
 		}
 	case r.results != nil:
@@ -35,20 +35,19 @@ func (r *request) activityOf(took time.Duration, failed *api.Error) activity.Req
 	return q
 }
 
-// turnActivity ends step after step, until the node closes.
+// turnActivity advances the activity ring at the end of each step, until the node closes.
 func (n *node) turnActivity() {
 	for watch.Pause(n.ctx, time.Until(time.Now().Truncate(activity.Step).Add(activity.Step+10*time.Millisecond))) == nil {
 		n.requests.activity.Turn(time.Now())
 	}
 }
 
-// diskBytes returns the size of this node's replica of the store, and for "" what is free of the
-// disk.
+// diskBytes returns the size of this node's replica of the store, or the free disk space if store is "".
 func (n *node) diskBytes(store string) (bytes int64) {
 	stores := n.backend.Load().Stores
 	if store == "" {
 		free, _ := stores.Space()
-		return max(int64(free), 1) // a full disk is known
+		return max(int64(free), 1) // at least 1, because 0 means unknown
 	}
 	if s, open := stores.Get(store); open {
 		_, bytes, _ = s.Size() // 0 stands for a size that is not known

@@ -12,15 +12,14 @@ import (
 	"github.com/quorate/quorate/natsbus/server"
 )
 
-// auditEvery is how often a line says the same of a user: a backup takes thousands of requests, and
-// so may a program that asks again and again for what it may not have.
+// auditEvery is the minimum interval between repeated audit lines for a user. A backup takes thousands of
+// requests, and a program may repeat a forbidden request just as often.
 const auditEvery = time.Second
 
-// audit writes down what users do beyond the daily work of an application, and what they are
-// refused.
+// audit logs user requests that go beyond an application's daily work, and requests that are forbidden.
 type audit struct {
 	mu        sync.Mutex           // guards what follows
-	said      map[string]time.Time // by user and verb: when a line was written last
+	said      map[string]time.Time // when the last line was logged, by user and verb
 	forbidden map[string]uint64    // by user
 }
 
@@ -30,14 +29,14 @@ func (a *audit) refusals() map[string]uint64 {
 	return maps.Clone(a.forbidden)
 }
 
-// isAudited reports whether a line is written of each request: only admins may make it, or it has
+// isAudited reports whether the request belongs in the audit log: only admins may send it, or it has
 // effects outside the store.
 func (r *request) isAudited() bool {
 	v, known := api.FindVerb(r.subject)
 	return known && !v.Roles.Has(api.Writer) && !v.Roles.Has(api.Monitor) || r.verb.has(audited)
 }
 
-// note writes down the outcome of a user's request at the node that the user has asked.
+// note logs the outcome of a user's request on the node that received it from the user.
 func (a *audit) note(r *request, failed *api.Error) {
 	if r.asker == server.NoUser {
 		return
@@ -73,18 +72,19 @@ func (a *audit) note(r *request, failed *api.Error) {
 	if failed != nil {
 		outcome = failed.Name
 	} else if asked := (struct{ Plan bool }{}); r.subject.Store == api.ClusterStore && json.Unmarshal(r.msg.Data, &asked) == nil && asked.Plan {
-		outcome = "planned" // the console asks so before each action
+		outcome = "planned" // the console requests a plan before each action
 	}
 	r.at.log.Info("audit", "user", r.asker.Name, "asks", r.subject.Store+"."+r.subject.Class+"."+r.subject.Verb, "name", auditedName(r.subject), "outcome", outcome)
 }
 
-// auditedName is what the log says of the name in a subject: of a stream that is erased, its hash.
+// auditedName returns the subject's name as it appears in the log. An erased stream's name is hashed.
 func auditedName(s api.Subject) string {
-	if s.Store != api.ConfigStore && (s.Verb == "erase" || s.Verb == "erased" && s.Name != "") { // in any class, so also of a mistyped request
+	if s.Store != api.ConfigStore && (s.Verb == "erase" || s.Verb == "erased" && s.Name != "") {
+		// In any class, to cover mistyped requests too.
 		return fmt.Sprintf("%x", api.StreamHash(s.Name))
 	}
 	return s.Name
 }
 
-// maxSaid bounds what is remembered of lines.
+// maxSaid bounds the number of entries in audit.said.
 const maxSaid = 10_000

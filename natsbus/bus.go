@@ -30,11 +30,12 @@ import (
 type Config struct {
 	Server   server.Config
 	ServerID string // this member
-	// What Raft's probes say: whether this node reaches no majority of the cluster, and which nodes
-	// a majority misses, by server id, and since when. nil: no node is missed.
+	// CutOff and Replaced report the results of Raft's probes. CutOff reports whether this node cannot
+	// reach a majority of the cluster. Replaced returns the nodes that a majority considers down, by server
+	// id, and since when. If they are nil, no node is considered down.
 	CutOff   func() bool
 	Replaced func() map[string]time.Time
-	IsReader func() bool // this node never votes; nil: it does
+	IsReader func() bool // reports whether this node never votes; nil for a voter
 	Logger   *slog.Logger
 }
 
@@ -46,7 +47,7 @@ type Backend struct {
 	Overview  *overview.Service
 	// Outbox has the changes of the configuration that this node has accepted.
 	Outbox *configsvc.Outbox
-	URL    string // of the node's pages; empty: it has none
+	URL    string // of the node's web pages; empty if it has none
 }
 
 // node is what the handlers of all requests share.
@@ -56,8 +57,8 @@ type node struct {
 	subjects api.Subjects
 	log      *slog.Logger
 	ctx      context.Context         // done when Close begins
-	polls    context.Context         // done when the node stops; ends waiting for news
-	work     watch.Tasks             // the node does not stop before they are done
+	polls    context.Context         // done when the node stops; ends long polls
+	work     watch.Tasks             // tasks that must finish before the node stops
 	backend  atomic.Pointer[Backend] // nil until Serve
 
 	server   *server.Server
@@ -70,7 +71,7 @@ type node struct {
 	tickets  *secrets.Table[*server.Pass]
 }
 
-// Bus starts and stops a node's NATS side. Start gives a server and peers; Serve begins to reply to
+// Bus starts and stops a node's NATS side. Start sets up the server and the peers; Serve begins to reply to
 // clients.
 type Bus struct {
 	Server      *server.Server
@@ -135,7 +136,7 @@ func Start(cfg Config) (_ *Bus, err error) {
 	return b, nil
 }
 
-// Questions between nodes, beyond those of package route. The texts are part of the wire.
+// Questions between nodes, in addition to those of package route. The strings are part of the wire protocol.
 const (
 	askRead       = "read"       // a read that the asking node cannot answer itself
 	askReaches    = "routes"     // do your clients' writes reach the store's leader?
@@ -143,10 +144,10 @@ const (
 	askTransfer   = "transfer"   // transfer the leadership of a store
 	askLeaders    = "leaders"    // who leads the stores of which you have a replica?
 	askDeliver    = "deliver"    // write a submission of the asking node
-	askSubmission = "submission" // what do you know of a submission?
+	askSubmission = "submission" // what do you know about a submission?
 	askActivity   = "activity"   // how busy were you?
 	askDrained    = "drained"    // wait while the store sleeps, and has nothing for a fetch
-	askVerify     = "verify"     // verify your replica of a store, or say how far that is
+	askVerify     = "verify"     // verify your replica of a store, or report the progress
 	askTicket     = "ticket"     // whose ticket is this? Forget it
 	askHeads      = "heads"      // which rows of your table of heads have changed?
 	askHeadsFor   = "heads_for"  // answer a client's request for heads
@@ -193,16 +194,17 @@ func storeOf(s *stores.Store) route.Store {
 	return route.Store{Name: s.Name(), Incarnation: s.Spec().Incarnation}
 }
 
-// OnLeadership is told of every change of a store's leadership on this node. Before Serve it does
+// OnLeadership must be called for every change of a store's leadership on this node. Before Serve it does
 // nothing; Serve catches up.
 func (b *Bus) OnLeadership(s *stores.Store, view raftnode.Leadership) {
 	b.node.routes.Lead(storeOf(s), s, func() raftnode.Leadership { return view })
 }
 
-// OnArrived is told of a replica that was copied to this node or dozed, and takes part from now on.
+// OnArrived must be called when a replica that was copied to this node, or was open read-only, starts to
+// take part in its Raft group.
 func (b *Bus) OnArrived(s *stores.Store) { b.node.routes.Lead(storeOf(s), s, s.Leadership) }
 
-// OnClosing is told that the store is about to be closed here.
+// OnClosing must be called before the store is closed on this node.
 func (b *Bus) OnClosing(s *stores.Store, dropped bool) { b.node.routes.Closing(s.Name(), s, dropped) }
 
 // Withdraw is called before a store falls asleep, see route.Router.Withdraw.
@@ -212,8 +214,9 @@ func (b *Bus) Withdraw(s *stores.Store) (undo func(), err error) {
 
 var errStopping = errors.New("the node is stopping")
 
-// OnQuestion has this node answer a question of others. An answer may wait for news until ctx is
-// done, and is then dropped: the node stops, and must not be asked again at once.
+// OnQuestion registers the handler for a question from other nodes. The handler may wait for changes until
+// ctx is done. Its answer is then dropped, because the node is stopping and must not be asked again at
+// once.
 func (b *Bus) OnQuestion(what string, answer func(ctx context.Context, question []byte) (any, error)) error {
 	return b.Peers.Answer(what, func(question []byte) (any, error) {
 		v, err := answer(b.node.polls, question)
@@ -224,7 +227,7 @@ func (b *Bus) OnQuestion(what string, answer func(ctx context.Context, question 
 	})
 }
 
-// Ask asks another node what it answers by OnQuestion.
+// Ask sends another node a question for which that node has called OnQuestion.
 func (b *Bus) Ask(ctx context.Context, serverID, what string, question []byte) ([]byte, error) {
 	return b.Peers.Ask(ctx, serverID, what, question)
 }
@@ -232,14 +235,14 @@ func (b *Bus) Ask(ctx context.Context, serverID, what string, question []byte) (
 // ClientURL returns where clients connect.
 func (b *Bus) ClientURL() string { return b.Server.NATS.ClientURL() }
 
-// RequireUsers has the cluster write down that clients need a user, unless it has decided about
-// that. It returns once there is a decision, or ctx is done.
+// RequireUsers records in the cluster's configuration that clients need a user, unless that has been
+// decided either way. It returns once there is a decision, or ctx is done.
 func (b *Bus) RequireUsers(ctx context.Context) error { return b.config.requireUsers(ctx) }
 
-// Meters returns what the node has replied to clients.
+// Meters returns the counters of this node's replies to clients.
 func (b *Bus) Meters() Meters { return b.node.requests.meter.snapshot() }
 
-// Forbidden returns how often each user was refused what it may not do.
+// Forbidden returns the number of forbidden requests of each user.
 func (b *Bus) Forbidden() map[string]uint64 { return b.node.requests.audit.refusals() }
 
 // NoteForbidden counts and logs a request that was refused before it became a NATS request.
@@ -248,7 +251,7 @@ func (b *Bus) NoteForbidden(user string, s api.Subject) {
 	q.audit.note(&request{at: q, asker: &server.Asker{Name: user}, subject: s}, api.ErrForbidden)
 }
 
-// Traffic returns what waits in the server. It may be called once Serve has returned.
+// Traffic reports what is queued in the server. It may be called once Serve has returned.
 func (b *Bus) Traffic() server.Traffic {
 	subs := b.node.routes.Subscriptions()
 	for _, e := range b.service.Load().endpoints {
@@ -280,7 +283,7 @@ func (b *Bus) StopServing(ctx context.Context) error {
 	return errors.Join(append(errs, n.server.Flush(ctx), n.hub.Flush(ctx))...)
 }
 
-// endWaits ends waiting for events, and for news of the cluster, before its time.
+// endWaits ends all long polls early, both for events and for changes of the cluster.
 func (b *Bus) endWaits() {
 	b.endPolls()
 	if be := b.node.backend.Load(); be != nil {
@@ -288,7 +291,7 @@ func (b *Bus) endWaits() {
 	}
 }
 
-// Close ends connections and server. It waits for what runs in the background.
+// Close closes the connections and the server. It waits for background tasks to finish.
 func (b *Bus) Close() {
 	if b.node.requests != nil {
 		b.node.requests.drained.Store(true)

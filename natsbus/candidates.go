@@ -12,8 +12,8 @@ type shortage int
 
 const (
 	noShortage shortage = iota
-	diskShort           // it may refuse large entries, and states
-	diskSpent           // it refuses what makes a store larger, while others can commit it
+	diskShort           // the node may refuse large entries and copies of a state
+	diskSpent           // the node refuses what makes a store larger, if other nodes can commit it
 )
 
 func shortageOf(d replica.Disk) shortage {

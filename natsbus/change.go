@@ -15,15 +15,15 @@ import (
 // change returns a write that is not an append.
 func change(raw []byte) *write {
 	w := newWrite(raw)
-	// A second try may find that the stream has gone on since the first, or a store that the first
-	// has filled.
+	// These refusals do not prove that the first try failed: a second try may find that the stream has
+	// advanced since the first, or that the first has filled the store.
 	w.proves = func(refusal *api.Error) bool {
 		return !errors.Is(refusal, api.ErrWrongVersion) && !errors.Is(refusal, api.ErrStoreFull)
 	}
 	return w
 }
 
-// of takes the rule for a second try from the decoded request.
+// of sets the write's retry rule from the decoded request.
 func (w *write) of(q api.WriteRequest) *write {
 	if w.Repeatable = q.Retry() != api.RetryNever; q.Retry() == api.RetryGuarded {
 		w.proves = provesNothing
@@ -31,8 +31,8 @@ func (w *write) of(q api.WriteRequest) *write {
 	return w
 }
 
-// changeWrite is a verb that changes a store and is no append. checkName, if there is one, runs
-// before the request is decoded, and prepare after that.
+// changeWrite returns a verb that changes a store and is not an append. checkName runs before the request
+// is decoded, and prepare after that. Both may be nil.
 func changeWrite[Q api.WriteRequest](checkName func(*request) *api.Error, do changeFunc[Q], prepare func(*request, *write, *Q) *api.Error) verb {
 	return verb{write: func(_ *writes, r *request, _ *route.Route) (*write, *api.Error) {
 		if checkName != nil {
@@ -56,8 +56,7 @@ func changeWrite[Q api.WriteRequest](checkName func(*request) *api.Error, do cha
 // changeFunc begins a change at the leader. name is what the subject has after the verb.
 type changeFunc[Q api.WriteRequest] = func(s *stores.Store, name string, q Q, done replica.Done) *api.Error
 
-// streamWrite is a change of a stream. expected returns the request's expected version, if it has
-// one.
+// streamWrite returns a verb that changes a stream. expected returns the request's expected version, if it has one.
 func streamWrite[Q api.WriteRequest](do changeFunc[Q], expected func(*Q) **int64) verb {
 	return changeWrite((*request).checkName, do, func(r *request, w *write, q *Q) *api.Error {
 		if expected == nil {
@@ -89,7 +88,7 @@ func decodeExpecting[Q any](r *request, raw []byte, q *Q, version **int64) ([]by
 	return expecting(r, raw, q, version)
 }
 
-// subscriptionWrite is a change of a subscription.
+// subscriptionWrite returns a verb that changes a subscription.
 func subscriptionWrite[Q api.WriteRequest](do changeFunc[Q], prepare func(*request, *write, *Q) *api.Error) verb {
 	return changeWrite((*request).checkName, do, prepare)
 }

@@ -6,7 +6,7 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// clusterRead is a verb of es.cluster.read.…. reply is called with the read's turn.
+// clusterRead returns a verb of es.cluster.read.…. reply is called while the read holds its turn (see withTurn).
 func clusterRead[Q any](reply func(*reads, context.Context, *request, Q)) verb {
 	return verb{read: func(rs *reads, r *request) {
 		var q Q

@@ -40,8 +40,8 @@ func (co *configurator) memberWrite(r *request) (*write, *api.Error) {
 	return w.of(m.member), err
 }
 
-// memberWrite changes which nodes are in the cluster, and what holds for all stores. The node that
-// leads the store config carries it out.
+// memberWrite changes which nodes are in the cluster, and the settings for all stores. The node that leads
+// the store config carries it out.
 type memberWrite struct {
 	*configurator
 	verb   string
@@ -52,7 +52,7 @@ type memberWrite struct {
 	spread api.BalanceRequest
 }
 
-// rosterChanges names what each verb does, as events say it.
+// rosterChanges maps each verb to the name that events use for the change.
 var rosterChanges = map[string]string{"add": "added", "replace": "replaced", "remove": "leaving", "drain": "drained", "undrain": "undrained", "set": "set", "balance": "balance"}
 
 func (w *memberWrite) decode(r *request) *api.Error {
@@ -160,7 +160,7 @@ func (w *memberWrite) carryOut(ctx context.Context) (any, *api.Error) {
 	return res, nil
 }
 
-// outlook adds which replicas move later, and on which zones the cluster depends after that.
+// outlook adds to res which replicas will move later, and on which zones the cluster will depend after that.
 func (w *memberWrite) outlook(res *api.MemberResponse, after configsvc.Roster) {
 	var moves []api.ReplicaMove
 	moves, res.ZoneRisks = w.backend.Load().Config.Placer.Outlook(after)
@@ -190,11 +190,11 @@ func (w *memberWrite) outlook(res *api.MemberResponse, after configsvc.Roster) {
 
 // effect is what a change of the roster does to the stores. The lists are in name order.
 type effect struct {
-	copies  int // of replicas
+	copies  int // number of replicas to copy
 	loss    lossReport
-	stops   []string // have no majority while the drained node is down
-	fragile []string // the same, as long as they lack other replicas
-	stuck   []string // have no majority now, so their replicas stay where they are
+	stops   []string // stores that have no majority while the drained node is down
+	fragile []string // like stops, but only while other replicas are down or damaged
+	stuck   []string // stores that already have no majority, so their replicas cannot move
 }
 
 func (w *memberWrite) effectOf(ctx context.Context, before, after *configsvc.Roster) (e effect) {
@@ -223,8 +223,8 @@ func (w *memberWrite) effectOf(ctx context.Context, before, after *configsvc.Ros
 	return e
 }
 
-// checkAbsent refuses, for the moment, to give up a disk that counts as up and does not answer: its node
-// has just died, or is about to answer again.
+// checkAbsent temporarily refuses to give up a disk that counts as up but does not answer: its node has
+// just died, or is about to answer again.
 func (w *memberWrite) checkAbsent(ctx context.Context) *api.Error {
 	roster := w.backend.Load().Config.Roster()
 	member := roster.Find(w.name)
@@ -237,7 +237,7 @@ func (w *memberWrite) checkAbsent(ctx context.Context) *api.Error {
 	return api.ErrNotReady.With("the disk %s of node %s does not answer, but does not count as down yet; retry shortly", member.ServerID, w.name)
 }
 
-// steps says for people what the change brings about.
+// steps describes the effects of the change for the operator.
 func (w *memberWrite) steps(before, after *configsvc.Roster, e effect) (steps []string) {
 	say := func(format string, args ...any) { steps = append(steps, fmt.Sprintf(format, args...)) }
 	old, now := before.Find(w.name), after.Find(w.name)
@@ -307,7 +307,7 @@ func (w *memberWrite) steps(before, after *configsvc.Roster, e effect) (steps []
 	return steps
 }
 
-// checkSettings refuses what cannot be meant.
+// checkSettings refuses empty or invalid settings.
 func checkSettings(q *api.ClusterSetRequest) *api.Error {
 	switch {
 	case q.Replicas == 0 && q.Balance == "" && q.BalanceAfterMS == 0 && len(q.Thresholds) == 0:

@@ -7,8 +7,8 @@ import (
 	"github.com/quorate/quorate/configsvc"
 )
 
-// leastRecord is fewer bytes than any record has in a reply. Clients of 0.1.0 ask for no second
-// page, so the first one has all that fit.
+// leastRecord is a lower bound on the size of a record in a reply. Clients of 0.1.0 never ask for a second
+// page, so the first page has all records that fit.
 const leastRecord = 128
 
 func (rs *reads) listStores(r *request) {
@@ -60,8 +60,8 @@ func (rs *reads) readWhoami(r *request) {
 	}
 }
 
-// configRead answers a verb. waitMS is how long the request asks to wait; it is nil for a verb that
-// cannot wait.
+// configRead returns a verb that reads the configuration. waitMS is how long the request asks to wait; it
+// is nil for a verb that cannot wait.
 func configRead[Q, V any](read func(*configsvc.Service, context.Context, string, Q) (V, *api.Error), waitMS func(*Q) int) verb {
 	return verb{read: func(rs *reads, r *request) {
 		var q Q

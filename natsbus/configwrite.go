@@ -12,11 +12,11 @@ import (
 	"github.com/quorate/quorate/stores/replica"
 )
 
-// configurator carries out what the leader of the store config decides: changes of stores, of users
-// and of the cluster's nodes.
+// configurator carries out the requests that the leader of the store config decides: changes of stores, of
+// users and of the cluster's nodes.
 type configurator struct{ *node }
 
-// slowWrite returns a write that waits for other nodes, and so has no place in the order.
+// slowWrite returns a write that waits for other nodes, and so is not ordered with the client's other writes.
 func (co *configurator) slowWrite(raw []byte, carryOut func(context.Context) (any, *api.Error)) *write {
 	w := newWrite(raw)
 	w.Slow = writeTimeout
@@ -60,7 +60,7 @@ type configWrite struct {
 	verb  string
 	raw   []byte // the request as it is forwarded
 	txn   api.ConfigTxnRequest
-	asked api.WriteRequest // txn, or the put or delete that it was made of
+	asked api.WriteRequest // txn, or the put or delete from which txn was built
 }
 
 func (w *configWrite) decode(r *request) *api.Error {
@@ -88,7 +88,7 @@ func (w *configWrite) decode(r *request) *api.Error {
 	return err
 }
 
-// checkNamed refuses a request about a store that names none.
+// checkNamed refuses a request whose subject lacks a valid store name.
 func checkNamed(r *request) *api.Error {
 	if r.subject.Name == "" {
 		return api.ErrBadName.With("the store name is missing; put it after the verb: %s.<store>", r.asked)
@@ -96,8 +96,8 @@ func checkNamed(r *request) *api.Error {
 	return api.CheckStoreName(r.subject.Name)
 }
 
-// decodeTxn refuses a transaction with a store that the asker may not change. It gives the others
-// a key, so that every try, at any node, is the same one.
+// decodeTxn refuses a transaction that includes a store that the asker may not change. It gives any other
+// transaction a request key, so that a retry is recognized at any node.
 func (w *configWrite) decodeTxn(r *request) *api.Error {
 	if err := r.checkNoName(); err != nil {
 		return err
@@ -106,7 +106,7 @@ func (w *configWrite) decodeTxn(r *request) *api.Error {
 		return err
 	}
 	key := w.txn.RequestID
-	if r.forwarded { // the client's node has made a key of the id
+	if r.forwarded { // the client's node has turned the id into a key
 		w.txn.RequestID = configsvc.RequestID(key)
 	}
 	if err := w.txn.Check(); err != nil {
@@ -159,10 +159,10 @@ func (w *configWrite) carryOut(ctx context.Context) (any, *api.Error) {
 	return answer, nil
 }
 
-// writeConfig has the configuration changed by this node, which must lead the store config.
+// writeConfig changes the configuration. This node must lead the store config.
 func (co *configurator) writeConfig(ctx context.Context, id string, changes []api.StoreChange) (*configsvc.Result, *api.Error) {
 	be := co.backend.Load()
-	needs := false // level 1 of the roster, at which records name the places of replicas
+	needs := false // whether the roster must be at level 1, at which records name the replicas' nodes
 	for _, c := range changes {
 		if c.Put != nil && c.Put.Options != nil && (c.Put.Options.Replicas > 0 || c.Put.Options.Nodes != "") {
 			needs = true

@@ -16,20 +16,20 @@ import (
 	"github.com/quorate/quorate/stores"
 )
 
-// What the nodes are asked before the change of a store is answered.
+// This file has the questions that the nodes are asked before a change of a store is answered.
 //
-// A name that is dropped and created again is another store. Nodes learn of it one after the other,
-// and until a majority has closed the old store that one goes on: it acknowledges what is gone a
-// moment later. A node closes the old store before it opens the new one, so as soon as the new one
-// has a leader, or a majority says that it is where the drop is, nothing is acknowledged by the old
-// one any more, even where it is still open. The rest are asked so that requests that come by them
-// are answered well.
+// A name that is dropped and created again denotes a different store. Nodes learn of the change one by one,
+// and until a majority has closed the old store, that store continues to acknowledge writes that are lost a
+// moment later. A node closes the old store before it opens the new one. So once the new store has a
+// leader, or a majority reports that it has applied the drop, the old store cannot acknowledge anything,
+// even where it is still open. The remaining nodes are asked so that requests that arrive through them get
+// the right reply.
 
 // Time limits of these questions.
 const (
-	laterAfter = 1 * time.Second // a node that is asked says by then that it takes longer
-	silentFor  = 2 * time.Second // a node that has said nothing by then hangs, and is left out
-	slowFor    = 4 * time.Second // any node is left out then; a client gives up after five
+	laterAfter = 1 * time.Second // a node that needs longer than this answers errLater
+	silentFor  = 2 * time.Second // a node that has not answered by then is considered hung, and skipped
+	slowFor    = 4 * time.Second // any node is skipped after this; a client gives up after five seconds
 )
 
 // convergedQuestion asks whether the node has opened and closed its stores as the configuration
@@ -38,7 +38,7 @@ type convergedQuestion struct {
 	Position uint64 `json:"position"`
 }
 
-// errLater answers that it takes longer. Any other refusal says why the node will not get there.
+// errLater is the answer of a node that needs more time. Any other refusal explains why the node will not converge.
 const errLater = peer.Refusal("later")
 
 // orLater answers errLater when await has not returned in time.
@@ -52,8 +52,9 @@ func orLater[Q any](await func(context.Context, Q) error) func(context.Context, 
 	}
 }
 
-// awaitNodes asks the nodes until each has said yes or is left out: it is gone, is silent for
-// silentFor, needs longer than slowFor, or says why it cannot. It returns those that have said yes.
+// awaitNodes asks the nodes until each has confirmed or is skipped. A node is skipped if it is gone, is
+// silent for silentFor, needs longer than slowFor, or refuses. awaitNodes returns the nodes that have
+// confirmed.
 func (co *configurator) awaitNodes(ctx context.Context, nodes []string, what string, question any) []string {
 	return peer.Each(ctx, nodes, slowFor, func(ctx context.Context, id string) (err error) {
 		for err = errLater; err == errLater; {
@@ -82,15 +83,15 @@ func (co *configurator) awaitServing(ctx context.Context, store route.Store) (le
 	return co.routes.AwaitLeader(ctx, store)
 }
 
-// carriedOut returns which of this node and the others have done what the configuration says at the
-// position. Nodes that are slow are left out.
+// carriedOut returns the nodes, among this one and others, that have carried out the configuration up to
+// the position. Slow nodes are left out.
 func (co *configurator) carriedOut(ctx context.Context, others []string, position uint64) []string {
 	return co.awaitNodes(ctx, append(others, co.cfg.ServerID), askConverged, convergedQuestion{position})
 }
 
-// awaitDropped returns once the nodes have opened and closed their stores as the configuration says
-// at the position, unless they are left out, but a majority of those that had a replica of each
-// store that was deleted. It returns the place of a store of which a majority has not.
+// awaitDropped waits until the nodes have opened and closed their stores according to the configuration at
+// res.Position. Slow nodes are skipped, but for each deleted store a majority of the nodes that had a
+// replica must confirm. Otherwise it returns an error and the store's index in res.Changes.
 func (co *configurator) awaitDropped(ctx context.Context, res *configsvc.Result) (late int, _ error) {
 	done := co.carriedOut(ctx, co.otherVoters(), res.Position)
 	be := co.backend.Load()
@@ -113,7 +114,8 @@ func (co *configurator) awaitDropped(ctx context.Context, res *configsvc.Result)
 }
 
 func (co *configurator) onConverged(ctx context.Context, q convergedQuestion) error {
-	if err := co.backend.Load().Config.AwaitConverged(ctx, q.Position); err != nil { // returned as it is, nil would be an error: it has a type
+	if err := co.backend.Load().Config.AwaitConverged(ctx, q.Position); err != nil {
+		// A nil *api.Error would become a non-nil error.
 		return err
 	}
 	return nil
@@ -125,12 +127,12 @@ func (co *configurator) onReaches(ctx context.Context, q route.Store) error {
 	return err
 }
 
-// followAtOnce bounds the stores of one transaction that are waited for side by side.
+// followAtOnce bounds how many stores of one transaction are awaited concurrently.
 const followAtOnce = 16
 
-// followed returns once the stores that were changed are as the configuration says: those that are
-// deleted acknowledge nothing any more, the others have a leader, whose name it returns. late says
-// which of them is not there yet.
+// followed waits until the changed stores match the configuration: deleted stores acknowledge nothing any
+// more, and the others have a leader, whose name it returns. late reports a store that did not get there in
+// time.
 func (co *configurator) followed(ctx context.Context, res *configsvc.Result) (leaders []string, late *api.Error) {
 	leaders = make([]string, len(res.Changes))
 	drops := false
@@ -166,16 +168,17 @@ func (co *configurator) followed(ctx context.Context, res *configsvc.Result) (le
 	return leaders, late
 }
 
-// opened returns the name of the leader of a store that was created or changed, once it serves. A
-// created one can be reached from every node then.
+// opened returns the name of the leader of a store that was created or changed, once it serves. By then, a
+// newly created store can be reached from every node.
 func (co *configurator) opened(ctx context.Context, c api.ChangedStore) (leader string, late *api.Error) {
 	q := route.Store{Name: c.Store, Incarnation: c.Incarnation}
-	id, err := co.awaitServing(ctx, q) // of an older store too: an earlier try of this request may have created it, and its answer was lost
+	// Also for an existing store: an earlier try of this request, whose reply was lost, may have created it.
+	id, err := co.awaitServing(ctx, q)
 	if err != nil {
 		return "", api.ErrTimeout.With("the record of store %s is written (version %d), but no leader serves the store yet: %v; it will be there shortly", c.Store, c.Version, err)
 	}
 	if c.Kind == configsvc.Created {
-		co.awaitNodes(ctx, co.otherVoters(), askReaches, q) // a reader looks for the store when it is asked for it
+		co.awaitNodes(ctx, co.otherVoters(), askReaches, q) // a reader looks the store up on demand
 	}
 	return raftnode.ServerName(id), nil
 }

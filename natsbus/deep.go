@@ -36,8 +36,8 @@ func flattenData(data *json.RawMessage, binary *[]byte) {
 	}
 }
 
-// flattenSnapshot also wraps metadata, which has to stay an object. That of an event cannot be too
-// deep: an append puts as many levels around it as a page does.
+// flattenSnapshot also wraps metadata, which has to stay an object. An event's metadata cannot be too deep,
+// because an append nests it as deeply as a page does.
 func flattenSnapshot(s *api.Snapshot) {
 	if s == nil {
 		return

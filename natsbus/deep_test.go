@@ -9,7 +9,7 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// Nodes of 0.3.0 accept a snapshot of 9,999 levels, and a reply puts two around it.
+// Data of 0.3.0: it accepted a snapshot of 9,999 levels, and a reply puts two around it.
 func TestADeepSnapshotCanBeRead(t *testing.T) {
 	b := alone(t)
 	deep := []byte(strings.Repeat(`{"a":`, 9_999) + "1" + strings.Repeat("}", 9_999))

@@ -1,10 +1,10 @@
-// Package natsbus is the NATS side of a node. This package knows what requests mean, and who
-// carries them out. Its parts know nothing of it:
+// Package natsbus is the NATS side of a node. This package knows what requests mean and which node
+// carries them out. Its subpackages do not depend on it:
 //
 //	server     the embedded NATS server, and who may connect
 //	peer       one node asks another
-//	route      the way that a store's writes take to its leader
-//	form       the forms of an append
+//	route      routes a store's writes to its leader
+//	form       the formats of an append
 //	hub        clients of another NATS system
 //	farewell   ends clients' connections without a loss, as when the node stops
 //
@@ -18,5 +18,6 @@
 //
 // verbs.go has a row for each verb: its handler, and how it is counted, audited and forwarded.
 //
-// The promise: every request is admitted and replied to once (request.go), and only to an inbox.
+// Every request is admitted and replied to once (request.go), and replies are only sent to an
+// inbox.
 package natsbus

@@ -49,7 +49,7 @@ func (r *request) hidesFollowers() bool {
 	return r.subject.Verb == "erased" && r.asker.Authorize(api.Subject{Store: r.subject.Store, Class: api.ClassRead, Verb: "subscriptions"}) != nil
 }
 
-// erased is about all nodes, and about the deleted stores of the name.
+// erased reports the progress of erasures on all nodes, including in deleted stores of the same name.
 func (rs *reads) erased(s *stores.Store, ctx context.Context, q api.ErasedRequest) (*api.ErasedResponse, *api.Error) {
 	var earlier []replica.Spec
 	if s.Spec().Incarnation > 1 && !q.ListOnly {
@@ -85,7 +85,7 @@ func (rs *reads) erasedOfDeleted(ctx context.Context, store string, q api.Erased
 
 type deletedStore struct {
 	replica.Spec          // its name, id and incarnation
-	voters       []string // names of the nodes, at the end
+	voters       []string // names of its nodes when it was deleted
 }
 
 // deletedStores returns the deleted stores that have had the name.

@@ -15,17 +15,18 @@ import (
 	"github.com/quorate/quorate/stores/replica"
 )
 
-// fetch goes to the leader as writes do, and may wait there for long. So it has no place in the
-// order, and no weight. While the store sleeps and has nothing for it, it waits at this node.
+// fetch is a request for a subscription's events. It goes to the leader as writes do, but may wait there
+// for a long time, so it is not ordered with the writes and has no weight. While the store sleeps and has
+// no events for it, the fetch waits at this node.
 type fetch struct {
 	*request
 	write  *write
 	until  time.Time
-	giveUp time.Time       // after it, a timeout of the leader is the reply
-	ended  <-chan struct{} // closed when it is to wait no longer
+	giveUp time.Time       // after this, a timeout at the leader is returned to the client
+	ended  <-chan struct{} // closed when the fetch must stop waiting
 }
 
-// fetches are those that wait at this node.
+// fetches tracks the fetches that wait at this node.
 type fetches struct {
 	end     watch.Signal
 	waiting watch.Tasks
@@ -45,7 +46,7 @@ func decodeFetch(_ *writes, r *request, _ *route.Route) (*write, *api.Error) {
 	until := time.Now().Add(time.Duration(q.WaitMS) * time.Millisecond)
 	f := &fetch{r, w, until, until.Add(route.ForwardWait), r.at.fetches.end.Next()}
 	w.Payload = func() ([]byte, error) {
-		shorter := q // than the node that forwards it waits
+		shorter := q // the leader must wait less long than the forwarding node
 		shorter.WaitMS = int(max(min(time.Until(f.until), route.ForwardWait/2), 0) / time.Millisecond)
 		return api.Marshal(shorter)
 	}
@@ -57,8 +58,8 @@ func decodeFetch(_ *writes, r *request, _ *route.Route) (*write, *api.Error) {
 	}), err
 }
 
-// window returns how much the client of a fetch can receive, or nil if this node cannot tell. It is
-// asked before events are handed out, because admitReply would refuse them too late.
+// window returns a function that reports how much the client of a fetch can receive, or nil if this node
+// cannot know. It is called before events are handed out, because admitReply would refuse them too late.
 func (r *request) window() delivery.Window {
 	gone := r.askerGone()
 	if gone == nil {
@@ -75,7 +76,7 @@ func (r *request) window() delivery.Window {
 	}
 }
 
-// enter sends the fetch on its way. Only a fetch that may get something wakes the store.
+// enter sends the fetch to the leader or holds it. Only a fetch that may get events wakes the store.
 func (f *fetch) enter(to *route.Route) {
 	if to.Replica() != nil || f.at.routes.Reaches(f.subject.Store) {
 		f.toLeader(to)
@@ -92,7 +93,8 @@ func (f *fetch) toLeader(to *route.Route) {
 			f.hold(0)
 		case o.Remote != nil && errors.Is(o.Err, api.ErrTimeout) && time.Now().Before(f.giveUp):
 			f.hold(0) // from another node, ErrFellAsleep is a timeout like any other
-		case o.Err == nil && o.Remote != nil && f.mayWait() && isEmpty(o.Remote.Data): // it had a part of its time
+		case o.Err == nil && o.Remote != nil && f.mayWait() && isEmpty(o.Remote.Data):
+			// The leader waited only part of the time.
 			f.hold(askAgain - time.Since(began))
 		default:
 			f.write.Reply(o)
@@ -119,7 +121,7 @@ func isEmpty(reply []byte) bool {
 func (f *fetch) hold(pause time.Duration) {
 	n := f.at.node
 	task := n.fetches.waiting.Add()
-	n.work.Go(func() { // ends with the fetch's time
+	n.work.Go(func() { // ends at the fetch's deadline
 		defer n.fetches.waiting.Done(task)
 		wait, cancel := context.WithDeadline(n.polls, f.until)
 		defer cancel()
@@ -150,7 +152,7 @@ func (f *fetch) hold(pause time.Duration) {
 	})
 }
 
-// drainedQuestion asks a node that has a replica for stores.Manager.FetchAtEnd.
+// drainedQuestion asks a node that has a replica to call stores.Manager.FetchAtEnd.
 type drainedQuestion struct {
 	Store        string        `json:"store"`
 	Subscription string        `json:"subscription"`
@@ -184,7 +186,7 @@ func (f *fetch) awaitWork(wait context.Context) (res *api.SubscriptionFetchRespo
 	return nil
 }
 
-// empty is the reply to a fetch that ends early. It says nothing of what there is.
+// empty is the reply to a fetch that ends early. It does not imply that there are no events.
 func (f *fetch) empty() *api.SubscriptionFetchResponse {
 	return &api.SubscriptionFetchResponse{
 		Reply: api.Reply{Type: api.TypeSubscriptionFetch}, Store: f.subject.Store, Subscription: f.subject.Name, Events: []api.DeliveredEvent{},

@@ -17,9 +17,9 @@ import (
 	"github.com/quorate/quorate/stores"
 )
 
-// forwardRead has another member reply to a read that this node's replica cannot serve, and reports
-// whether one did. A node that has just started may not know the others yet, so it asks for a
-// moment. A forwarded read is not forwarded again: the node that sent it asks the next member.
+// forwardRead has another member reply to a read that this node's replica cannot serve, and reports whether
+// one did. A node that has just started may not know the others yet, so it keeps trying briefly. A
+// forwarded read is not forwarded again: the node that sent it asks the next member.
 func (n *node) forwardRead(r *request, limit time.Duration) bool {
 	return !r.forwarded && n.askForAMoment(func() bool { return n.forwardToMembers(r, askRead, limit) })
 }
@@ -41,9 +41,9 @@ func (n *node) forwardToMembers(r *request, what string, limit time.Duration) (a
 	return n.forwardToAny(r, n.candidates(store), what, limit)
 }
 
-// forwardFromFullDisk has the leader or a node with more room reply to a read, and reports whether one
-// did. The followers on a full disk may stay behind until it has room. A local read stays here, unless
-// it asks for a position or waits for events.
+// forwardFromFullDisk has the leader or a node with more room reply to a read, and reports whether one did.
+// Followers on a full disk may lag until the disk has room. A local read stays here, unless it asks for a
+// position or waits for events.
 func (n *node) forwardFromFullDisk(r *request, limit time.Duration) bool {
 	own := shortageOf(n.backend.Load().Stores.DataDisk.Now())
 	if own == noShortage || r.forwarded || r.subject.Store == api.ConfigStore {
@@ -92,8 +92,8 @@ func (n *node) forwardTo(r *request, serverID, what string, limit time.Duration)
 	return answer, failed, err
 }
 
-// passOn replies with another node's answer. Answers may come faster than they can be sent on, so
-// each needs memory of the request's share until it is sent.
+// passOn replies with another node's answer. Answers may come faster than they can be sent on, so each
+// counts against the request's share of memory until it is sent.
 func (r *request) passOn(answer *nats.Msg, failed *api.Error) {
 	if size := len(answer.Data); size >= largeReply {
 		if _, ok := r.at.memory.Acquire(r.share, size); !ok {
@@ -106,8 +106,8 @@ func (r *request) passOn(answer *nats.Msg, failed *api.Error) {
 }
 
 const (
-	headerLast = "Quorate-Last" // marks a read that goes to no further node
-	leaderWait = time.Second    // after it, this node replies with what it knows
+	headerLast = "Quorate-Last" // marks a read that must not be forwarded again
+	leaderWait = time.Second    // after this, the node replies with what it knows
 )
 
 // forwardToLeader has the store's leader reply to a read that is atLeader, and reports whether it
@@ -130,7 +130,7 @@ func (n *node) forwardToLeader(r *request, s *stores.Store) bool {
 	return true
 }
 
-// readOptions returns those of a read that is decoded already.
+// readOptions returns the options of a read that has already been decoded.
 func (r *request) readOptions() (o api.ReadOptions) {
 	json.Unmarshal(r.msg.Data, &o) // it may be empty
 	return o

@@ -17,7 +17,7 @@ import (
 	"github.com/quorate/quorate/stores/heads"
 )
 
-// headBytes is more than a head takes in a reply.
+// headBytes is an upper bound on the size of a head in a reply.
 const headBytes = 450
 
 // headsService answers cluster.read.heads, from this node's table and those of the other voters.
@@ -91,7 +91,8 @@ func (h *headsService) gather(ctx context.Context, strict bool) (got heads.Gathe
 	return got, nil
 }
 
-// checkReach refuses to answer at a node that is cut off: its silence would say that nothing changes.
+// checkReach refuses to answer on a node that is cut off, because an empty reply would imply that nothing
+// has changed.
 func (h *headsService) checkReach(missing []string) *api.Error {
 	if !mostOf(h.backend.Load().Directory.Voters(), missing) {
 		return nil
@@ -110,26 +111,26 @@ func mostOf(voters, missing []string) bool {
 	return n > 0 && 2*n >= len(voters)
 }
 
-// headsQuestion is a client's request, with who asks.
+// headsQuestion is a client's request together with its user.
 type headsQuestion struct {
 	api.HeadsRequest
 	Asker *server.Asker `json:"asker"`
 }
 
-// scope tells what the question selects from what another one does. A mark is of no use for other
-// stores, or after the user's roles have changed.
+// scope returns a hash of what the question selects. A mark is not valid for other stores, or after the
+// user's roles have changed.
 func (q *headsQuestion) scope() uint64 {
 	h := fnv.New64a()
 	fmt.Fprint(h, q.Stores, " ", q.Subscription, " ", q.Asker.Grants)
 	return h.Sum64()
 }
 
-// next writes a mark as clients get it.
+// next formats a mark for clients.
 func (q *headsQuestion) next(m heads.Mark, node string) string {
 	return fmt.Sprintf("%x:%x:%s", m.Table^q.scope(), m.Change, node)
 }
 
-// after returns the mark of the request and the node that it is from. Both are zero if it has none.
+// after returns the request's mark and the node that issued it. Both are zero if the request has no mark.
 func (q *headsQuestion) after() (m heads.Mark, node string) {
 	if _, err := fmt.Sscanf(q.After, "%x:%x:%s", &m.Table, &m.Change, &node); err != nil {
 		return heads.Mark{}, ""
@@ -156,8 +157,8 @@ func (rs *reads) readHeads(ctx context.Context, r *request, asked api.HeadsReque
 	}
 }
 
-// Heads answers cluster.read.heads for a part of this node, which sees all stores. It and Head may be
-// called once Serve has returned.
+// Heads answers cluster.read.heads for a component of this node, which may see all stores. Heads and Head
+// may be called once Serve has returned.
 func (b *Bus) Heads(ctx context.Context, q api.HeadsRequest) (*api.HeadsResponse, *api.Error) {
 	ctx, cancel := context.WithTimeout(ctx, readLimit(q.WaitMS))
 	defer cancel()
@@ -173,8 +174,9 @@ func (b *Bus) Head(store string) api.Head {
 	return api.Head{Store: store}
 }
 
-// relay has the node answer that the request's mark is from. A hub gives each request to another
-// node, and each would begin a whole list. It returns nil if this node is to answer.
+// relay forwards the request to the node that issued its mark. A hub sends each request to a different
+// node, and each node would otherwise start the list from the beginning. relay returns nil if this node
+// must answer.
 func (h *headsService) relay(ctx context.Context, r *request, q headsQuestion) (res *api.HeadsResponse) {
 	_, node := q.after()
 	if !r.fromHub || node == h.name {
@@ -248,15 +250,15 @@ func (h *headsService) await(ctx context.Context, q heads.Query, wait time.Durat
 	return page, missing, h.checkReach(missing)
 }
 
-// confirm brings the table up to every write that was acknowledged before. unsure reports the stores
-// of which that is not certain.
+// confirm updates the table to reflect every write that was acknowledged before the call. unsure reports
+// the stores for which that is not certain.
 func (h *headsService) confirm(ctx context.Context) (unsure func(*heads.Row) bool, missing []string, _ *api.Error) {
 	be := h.backend.Load()
 	got, err := h.gather(ctx, true)
 	if err == nil {
 		err = h.checkReach(got.Missing)
 	}
-	if err == nil { // every store has its row then
+	if err == nil { // afterwards, every store has a row
 		err = be.Config.Catchup(budget.WithTurn(ctx, nil), api.ReadOptions{})
 	}
 	unled := be.Stores.Named(got.Unled)

@@ -16,13 +16,13 @@ import (
 	"github.com/quorate/quorate/stores"
 )
 
-// Leaderships tells who leads what, and transfers leaderships.
+// Leaderships reports which node leads each store, and transfers leaderships.
 type Leaderships struct{ *node }
 
-// Leaders says who leads what, as the overview has it. While that has no new copy here, nodes are
-// asked.
+// Leaders reports which node leads each store, from the overview's leadership table. If this node has no
+// fresh copy of the table, it asks the other nodes.
 func (ls *Leaderships) Leaders(ctx context.Context, r api.LeadersRequest) *api.LeadersResponse {
-	res, _ := ls.leaders(ctx, r) // only a turn can be refused, and the node's own callers have none
+	res, _ := ls.leaders(ctx, r) // only taking a turn can fail, and callers inside the node have no turn
 	return res
 }
 
@@ -44,7 +44,7 @@ func (ls *Leaderships) leaders(ctx context.Context, r api.LeadersRequest) (*api.
 			return res, nil
 		}
 	}
-	if waits { // who follows asks again and again
+	if waits { // slow down clients that poll for changes
 		watch.Pause(ctx, surveyEvery)
 	}
 	if err := turn.Take(ctx); err != nil {
@@ -57,12 +57,12 @@ func (ls *Leaderships) leaders(ctx context.Context, r api.LeadersRequest) (*api.
 	return res, nil
 }
 
-// surveyEvery lies between two answers to one who follows who leads what, while no node watches the
-// cluster.
+// surveyEvery is the interval between replies to a client that follows leadership changes, while no node is
+// watching the cluster.
 const surveyEvery = time.Second
 
-// Survey says who leads the stores that are awake, without the overview. This node knows it of its
-// own; if there are others it asks the other nodes, and takes the newest term.
+// Survey returns the leaders of the stores that are awake, without using the overview. This node knows the
+// leaders of its own stores. If other stores exist, it also asks the other nodes and takes the newest term.
 func (ls *Leaderships) Survey(ctx context.Context) []api.StoreLeader {
 	be := ls.backend.Load()
 	own := ls.ownLeaders()
@@ -85,7 +85,7 @@ func (ls *Leaderships) Survey(ctx context.Context) []api.StoreLeader {
 	return list
 }
 
-// ownLeaders is what this node knows.
+// ownLeaders returns the leaders of the stores that are open on this node.
 func (ls *Leaderships) ownLeaders() []api.StoreLeader {
 	open := ls.backend.Load().Stores.List()
 	list := make([]api.StoreLeader, len(open))
@@ -95,7 +95,7 @@ func (ls *Leaderships) ownLeaders() []api.StoreLeader {
 	return list
 }
 
-// surveyWait is how long other nodes have to say who leads their stores.
+// surveyWait is how long other nodes have to report the leaders of their stores.
 const surveyWait = 500 * time.Millisecond
 
 func (ls *Leaderships) askLeaders(ctx context.Context) (all []api.StoreLeader) {

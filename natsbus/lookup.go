@@ -10,8 +10,8 @@ import (
 	"github.com/quorate/quorate/stores"
 )
 
-// knows reports whether the store exists. When this node's view does not have it, the view is
-// brought up to date first.
+// knows reports whether the store exists. If this node's copy of the configuration lacks the store, the
+// copy is brought up to date first.
 func (n *node) knows(ctx context.Context, store string) (bool, *api.Error) {
 	be := n.backend.Load()
 	if store == api.ConfigStore || be.Config.Has(store) {
@@ -63,7 +63,7 @@ func (n *node) store(ctx context.Context, name string) (*stores.Store, *api.Erro
 	return nil, api.ErrReplicaDamaged.With("node %s cannot open its replica of store %s (%v); ask again to reach another node", n.name, name, err)
 }
 
-// noMajority is overview.Service.NoMajority, also before the node serves.
+// noMajority calls overview.Service.NoMajority. It is safe to call before the node serves.
 func (n *node) noMajority(store string) (why string, lost bool) {
 	if be := n.backend.Load(); be != nil && be.Overview != nil {
 		return be.Overview.NoMajority(store)
@@ -74,8 +74,7 @@ func (n *node) noMajority(store string) (why string, lost bool) {
 // home returns the name of the node at which the store will wake, or "" if it cannot.
 func (n *node) home(store string) string { return n.backend.Load().Overview.Homes.Of(store) }
 
-// explain adds the cause to a refusal that a store without a majority has led to. The code stays
-// the same.
+// explain adds the cause to an error that results from a store having no majority. The error code does not change.
 func (n *node) explain(store string, err *api.Error) *api.Error {
 	if !errors.Is(err, api.ErrNoLeader) && !errors.Is(err, api.ErrReplicaDamaged) {
 		return err
@@ -112,8 +111,8 @@ func (n *node) otherVoters() []string {
 	return slices.DeleteFunc(n.others(), func(id string) bool { return slices.Contains(readers, id) })
 }
 
-// foreign says why no request may be carried out here: another cluster is connected to this one,
-// and the next request of the same client would go there.
+// foreign returns the reason why no request may be carried out here, or "". The reason is that another
+// cluster is connected to this one, so the same client's next request could go there.
 func (n *node) foreign() string {
 	if be := n.backend.Load(); be != nil && be.Directory != nil {
 		return be.Directory.Foreign()
@@ -121,9 +120,9 @@ func (n *node) foreign() string {
 	return ""
 }
 
-// mayPush refuses a subject to which the service may publish and those who create subscriptions may
-// not. It is asked again before events are pushed: a subscription may have come with a backup, of a
-// cluster with another prefix or from an unknown source.
+// mayPush refuses a subject to which the service may publish but the creators of subscriptions may not. It
+// is called again before events are pushed, because a subscription may have been restored from a backup of
+// a cluster with another prefix, or from an unknown source.
 func (n *node) mayPush(store, subject string) *api.Error {
 	if slices.ContainsFunc(n.server.Inboxes(), func(prefix string) bool { return strings.HasPrefix(subject, prefix) }) {
 		return api.ErrBadRequest.With("deliver_subject %q is an inbox, where only the one who asked may be answered; choose another", subject)

@@ -16,7 +16,7 @@ type lossReport struct {
 	node string
 }
 
-// mostRefused is how many stores a refusal names. It travels in a header too.
+// mostRefused is the maximum number of stores that a refusal names. The text is also sent in a header.
 const mostRefused = 50
 
 // refusal is the description of the error.
@@ -32,7 +32,7 @@ func (l lossReport) refusal() string {
 	return text
 }
 
-// steps are the lines of a plan, or of a change whose loss is accepted.
+// steps returns the lines for a plan, or for a change whose loss was accepted.
 func (l lossReport) steps(accepted bool) []string {
 	if len(l.Stores) == 0 {
 		return nil
@@ -61,7 +61,7 @@ func (l lossReport) headline() string {
 	return fmt.Sprintf("without the disk of node %s, %s can never have a majority of replicas again%s", l.node, english.GroupedCount(len(l.Stores), "store"), others)
 }
 
-// remedies begin with the one that loses least.
+// remedies returns the operator's options, starting with the one that loses least.
 func (l lossReport) remedies() []string {
 	all := []string{
 		"if the disk can be read, start the node with it and move these stores first (quorate store update STORE --nodes)",

@@ -22,15 +22,16 @@ const (
 	maxRequestBytes = 128 << 20
 	writeOverhead   = 512 // what a write takes beyond its bytes; other requests have slots
 
-	// maxWorkBytes bounds the replies that are being built. A read waits for turnWait at most,
-	// which is less than clients wait for the reply.
+	// maxWorkBytes bounds the replies that are being built. A read reserves its part, called its turn,
+	// before it builds the reply. It waits at most turnWait for that, which is less than clients wait for
+	// the reply.
 	maxWorkBytes = 256 << 20
 	turnWait     = 3 * time.Second
 
 	// maxAheadBytes bounds the events that subscriptions have read before they deliver them.
 	maxAheadBytes = 64 << 20
 
-	// largeReply is the size from which a reply to a read is refused while its client is behind.
+	// largeReply is the size from which a reply to a read is refused while its client has a backlog.
 	largeReply = 32 << 10
 )
 
@@ -38,12 +39,12 @@ const (
 // events as it is stored, decoded and encoded.
 const pageWork = 8 << 20
 
-// eventWork is what each event adds to that. The name of its stream does not count in a page's bytes.
+// eventWork is what each event adds to pageWork. An event's stream name does not count toward a page's size.
 const eventWork = 2 << 10
 
-// shareOf returns whose share of the budgets the request uses. Readers of a store cannot use up its
-// writers' share. All users read the configuration and the cluster, so each has a share for each
-// verb there.
+// shareOf returns the name of the budget share that the request uses. Reads of a store cannot use up the
+// share of its writes. All users read the configuration and the cluster, so there each user has a share for
+// each verb.
 func (r *request) shareOf() string {
 	s := r.subject
 	switch {
@@ -68,10 +69,10 @@ func (r *request) spawn(fn func()) {
 func (r *request) trySpawn(fn func()) *api.Error {
 	q, store := r.at, r.subject.Store
 	if r.share = r.shareOf(); store != api.ConfigStore && store != api.ClusterStore && !q.backend.Load().Config.Has(store) {
-		r.share = "" // all stores that do not exist have one share, or names drawn at will would get room
+		r.share = "" // nonexistent stores use one share, or random names would each get their own
 	}
 	slots := q.slots
-	// Decided before it is decoded: a burst of followers must not need slots on its way.
+	// This is decided before decoding, so that a burst of long polls does not need ordinary slots even briefly.
 	if r.subject.Class == api.ClassRead && bytes.Contains(r.msg.Data, []byte(`"wait_ms"`)) {
 		slots = q.waiting
 	}
@@ -91,7 +92,7 @@ func (r *request) trySpawn(fn func()) *api.Error {
 
 // acquireWrite acquires what a write needs before it is decoded.
 func (r *request) acquireWrite() *api.Error {
-	r.release() // a write to a store that was unknown has had the share of such stores
+	r.release() // a write to a store that was unknown has used the share of nonexistent stores
 	r.share = r.shareOf()
 	if !r.isFetch() {
 		return r.acquire(r.msg.Size() + writeOverhead)
@@ -164,13 +165,13 @@ func (r *request) withTurn(ctx context.Context, query any) context.Context {
 	return budget.WithTurn(ctx, r.turn)
 }
 
-// Memory implements delivery.Pusher. A subscription has no client that could be told to retry, so it
-// waits for its turn as long as that takes.
+// Memory implements delivery.Pusher. A subscription has no client that could retry, so it waits for its
+// turn as long as that takes.
 func (p *Publisher) Memory(store string) delivery.Memory {
 	return delivery.Memory{Turn: p.requests.working.Turn(store+".deliver", pageWork, 0), Ahead: p.requests.ahead}
 }
 
-// admitReply refuses a large reply to a read whose client does not take what it is sent.
+// admitReply refuses a large reply to a read whose client is not keeping up with what it is sent.
 func (r *request) admitReply(bytes int) *api.Error {
 	if bytes < largeReply || r.subject.Class != api.ClassRead || r.forwarded || !r.at.server.Behind(r.asker, r.msg.Reply) {
 		return nil

@@ -14,12 +14,11 @@ import (
 type meter struct {
 	requests [len(kinds)]atomic.Uint64
 	errors   sync.Map // by name: *atomic.Uint64
-	// How long requests took that were not refused. Reads that ask to wait for events do not
-	// count.
+	// Latencies of requests that were not refused. Reads that ask to wait for events are not counted.
 	appends, reads timing.Histogram
 }
 
-// kind says what a request is about.
+// kind classifies a request.
 type kind int
 
 // Kinds of requests.
@@ -66,8 +65,8 @@ func (r *request) kind() kind {
 	return kindChange
 }
 
-// count notes that the request is dealt with; failed is why it was refused. Several appends in one
-// request count as so many requests.
+// count records a finished request; failed is why it was refused. Each append in a request with several
+// counts as one request.
 func (m *meter) count(r *request, took time.Duration, failed *api.Error) {
 	k := r.kind()
 	if several := r.results; several != nil && failed == nil {
@@ -100,7 +99,7 @@ func (m *meter) fail(name string) {
 // Meters are counters of what a node has answered to clients since it was started.
 type Meters struct {
 	Requests       map[string]uint64 // by kind
-	Errors         map[string]uint64 // by name; each that there is
+	Errors         map[string]uint64 // by name, including errors that have not occurred
 	Appends, Reads timing.Snapshot   // see meter
 }
 

@@ -7,7 +7,7 @@ import (
 	"github.com/quorate/quorate/natsbus/hub"
 )
 
-// Lists of all stores or users have pages: thousands may not fit into a message.
+// Lists of all stores or users are paged, because thousands of entries may not fit into a message.
 
 func nameOfRecord(r *api.StoreRecord) string { return r.Store }
 func nameOfLeader(l *api.StoreLeader) string { return l.Store }
@@ -20,8 +20,8 @@ func checkPage(limit int) *api.Error {
 	return nil
 }
 
-// fitList is fit for a list of stores or users. with returns the answer with a part of the list, and the
-// name to go on from.
+// fitList does the work of fit for a list of stores or users. with returns the answer with a prefix of the
+// list and the name to continue from.
 func fitList[T any](list []T, name func(*T) string, raw []byte, most int, with func(part []T, next string) any) []byte {
 	for n := len(list); len(raw) > most && n > 1; {
 		n = min(n-1, max(1, n*most/len(raw))) // about as many as fit, if all are of one size
@@ -44,9 +44,9 @@ func (r *request) most() int {
 	return api.MaxPayload
 }
 
-// fit returns a page of events or a list of stores, encoded, with as many of them as fit into most
-// bytes, one at least. The asker goes on with next. raw is the whole page, encoded; any other
-// answer stays as it is.
+// fit shortens a page of events or a list of stores to as many entries as fit into most bytes, but at least
+// one, and returns it encoded. The client continues from next. raw is the whole page, encoded. Any other
+// kind of answer is returned unchanged.
 func fit(verb string, answer any, raw []byte, most int) []byte {
 	var page *api.ReadResponse
 	switch v := answer.(type) {
@@ -82,7 +82,7 @@ func fit(verb string, answer any, raw []byte, most int) []byte {
 		n = min(n-1, max(1, n*most/len(raw))) // about as many as fit, if all are of one size
 		last, first := &short.Events[n-1], &short.Events[n]
 		short.Events = short.Events[:n]
-		if short.Next = last.Position; verb == "stream" { // whose pages go on with a version
+		if short.Next = last.Position; verb == "stream" { // pages of a stream continue from a version
 			short.Next = first.Version
 		}
 		if short.Scanned != nil {

@@ -35,7 +35,7 @@ func (p *Publisher) Committed(s *stores.Store, events []api.Event) {
 				p.publishMember(*e)
 				continue
 			}
-			if configsvc.AboutUsers(e.Stream) { // is told to cluster admins who ask
+			if configsvc.AboutUsers(e.Stream) { // only cluster admins see these, on request
 				continue
 			}
 			if change, err := configsvc.Describe(*e); err == nil {
@@ -64,7 +64,7 @@ func (p *Publisher) publishLive(s *stores.Store, e *api.Event, m *nats.Msg) {
 	}
 }
 
-// Publish sends v as JSON to all clients who listen.
+// Publish sends v as JSON to all subscribed clients.
 func (p *Publisher) Publish(subject string, v any) {
 	raw, err := api.Marshal(v)
 	if err == nil {
@@ -76,7 +76,7 @@ func (p *Publisher) Publish(subject string, v any) {
 	}
 }
 
-// publishMember tells of a change of the cluster's nodes.
+// publishMember publishes a change of the cluster's nodes.
 func (p *Publisher) publishMember(e api.Event) {
 	change, node, err := configsvc.DescribeRoster(e)
 	if err != nil || node == "" {

@@ -17,13 +17,15 @@ import (
 	"github.com/quorate/quorate/stores/replica"
 )
 
-// Events of a subscription with a deliver_subject are published there as live events are, with a
-// reply subject that acknowledges: a client that responds has processed the event. "+ACK" does so
-// too. The words for anything else are JetStream's.
+// Events of a subscription with a deliver_subject are published there as live events are, with a reply
+// subject that acknowledges: a client that responds has processed the event. "+ACK" acknowledges too. The
+// other responses use JetStream's words.
 const (
-	wordNak      = "-NAK"  // not processed; may be followed by {"delay_ms":…,"reason":…} or {"later_ms":…}, or as JetStream has it {"delay":…} in nanoseconds
-	wordTerm     = "+TERM" // give it up: it is parked; what follows is the reason
-	wordProgress = "+WPI"  // still at work: the time to acknowledge begins anew
+	// Not processed; may be followed by {"delay_ms":…,"reason":…}, {"later_ms":…}, or JetStream's {"delay":…}
+	// in nanoseconds.
+	wordNak      = "-NAK"
+	wordTerm     = "+TERM" // park the event; the rest of the body is the reason
+	wordProgress = "+WPI"  // still in progress: restart the acknowledgement timer
 
 	headerAttempt = "Quorate-Attempt"
 	headerDue     = "Quorate-Due"
@@ -125,9 +127,9 @@ func newPushAck(r *request) (*write, *api.Error) {
 	return w, nil
 }
 
-// mayHavePushed refuses a deliver_subject that the asker must not choose. Users, and clients of a
-// hub, have events pushed where only users of the store hear them: they may send nothing to other
-// clients.
+// mayHavePushed refuses a deliver_subject that the asker must not choose. Users and clients of a hub must
+// not send anything to other clients, so they may only have events pushed to subjects that only the store's
+// users can receive.
 func (r *request) mayHavePushed(subject string) *api.Error {
 	err := r.at.mayPush(r.subject.Store, subject)
 	own := r.at.subjects.Push(r.subject.Store, "")

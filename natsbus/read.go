@@ -45,7 +45,7 @@ func (rs *reads) read(r *request) {
 	}
 }
 
-// readInfo adds which node has answered, and the home of a store that sleeps.
+// readInfo answers read.info. It adds the answering node's name and, if the store sleeps, its home.
 func (rs *reads) readInfo(r *request) {
 	plainRead(func(s *stores.Store, ctx context.Context, q api.InfoRequest) (*api.StoreInfoResponse, *api.Error) {
 		v, err := s.Info(ctx, q)
@@ -65,7 +65,7 @@ func plainRead[Q, V any](read func(*stores.Store, context.Context, Q) (V, *api.E
 	return namedRead(func(s *stores.Store, ctx context.Context, _ string, q Q) (V, *api.Error) { return read(s, ctx, q) }, waitMS)
 }
 
-// namedRead answers a verb with a name behind it.
+// namedRead answers a verb that is followed by a name.
 func namedRead[Q, V any](read func(*stores.Store, context.Context, string, Q) (V, *api.Error), waitMS func(*Q) *int) verb {
 	return verb{read: func(rs *reads, r *request) {
 		var q Q
@@ -89,7 +89,7 @@ func namedRead[Q, V any](read func(*stores.Store, context.Context, string, Q) (V
 					return nil
 				}
 				v, err := read(s, r.withTurn(ctx, &q), r.subject.Name, q)
-				if err != nil { // it waits again, or for another node
+				if err != nil { // the read will wait again, or wait for another node
 					r.turn.Yield()
 					return err
 				}
@@ -110,7 +110,7 @@ func (rs *reads) failRead(ctx context.Context, r *request, s *stores.Store, err 
 	case errors.Is(err, api.ErrShuttingDown) && rs.forwardRead(r, limit): // the replica moves to another node
 		return
 	case errors.Is(err, api.ErrReplicaDamaged) && !r.forwarded:
-		// The others are asked once. If the request is at fault, each of them fails over it.
+		// The other members are asked only once. If the request itself causes the error, it fails on each of them.
 		if rs.forwardToMembers(r, askRead, limit) {
 			return
 		}
@@ -118,9 +118,9 @@ func (rs *reads) failRead(ctx context.Context, r *request, s *stores.Store, err 
 	r.fail(err)
 }
 
-// whileClosing returns the error for a read whose store was dropped while the read waited. A node
-// that comes back opens the stores that it knows, and may hear only then that a name was dropped
-// and created again. In that case the store exists.
+// whileClosing returns the error for a read whose store was dropped while the read waited. A node that
+// comes back opens the stores that it knows, and may learn only then that a name was dropped and created
+// again. In that case the store exists.
 func (rs *reads) whileClosing(ctx context.Context, store string, gone *api.Error) *api.Error {
 	known, err := rs.knows(ctx, store)
 	switch {
@@ -132,7 +132,7 @@ func (rs *reads) whileClosing(ctx context.Context, store string, gone *api.Error
 	return gone
 }
 
-// openRead finds the request's store. When it returns none, the request is answered.
+// openRead finds the request's store. If it returns nil, it has already replied to the request.
 func (rs *reads) openRead(ctx context.Context, r *request, limit time.Duration) *stores.Store {
 	if rs.forwardFromFullDisk(r, limit) {
 		return nil

@@ -33,7 +33,7 @@ type requests struct {
 	meter    meter
 	activity *activity.Ring
 	audit    audit
-	writes   tally // whichever way they came
+	writes   tally // counts all writes, however they arrived
 }
 
 // request is a message that was admitted.
@@ -41,13 +41,13 @@ type request struct {
 	at        *requests
 	msg       *nats.Msg
 	asked     string      // the subject that the client used
-	subject   api.Subject // the same, parsed
+	subject   api.Subject // asked, parsed
 	verb      verb
 	asker     *server.Asker
-	fromHub   bool // a client of a hub asks, without a user
+	fromHub   bool // sent by a client of a hub, without a user
 	forwarded bool // it came from another node, and must not be sent on
 
-	// What it has of the node's budgets, until it is replied to.
+	// What the request holds of the node's budgets until it is replied to.
 	share    string
 	acquired int // bytes
 	waitSlot bool
@@ -92,7 +92,8 @@ func (q *requests) check(r *request) *api.Error {
 	if r.asker, r.fromHub, err = q.server.Identify(r.msg.Header); err == nil {
 		err = r.asker.Authorize(subject)
 	}
-	if err != nil || subject.Store == api.ClusterStore && subject.Class == api.ClassRead { // so that the trouble below can be seen
+	if err != nil || subject.Store == api.ClusterStore && subject.Class == api.ClassRead {
+		// Cluster reads stay available, to diagnose the problem below.
 		return err
 	}
 	if why := q.foreign(); why != "" {
@@ -101,8 +102,8 @@ func (q *requests) check(r *request) *api.Error {
 	return nil
 }
 
-// askerGone returns what tells that the reply subject has lost its subscriber; nil when that
-// cannot be told here: another node answers the asker then.
+// askerGone returns a function that reports whether the reply subject has lost its subscriber. It returns
+// nil if this node cannot know, as when another node replies to the client.
 func (r *request) askerGone() func() bool {
 	reply := r.msg.Reply
 	if r.forwarded || reply == "" {
@@ -166,7 +167,7 @@ func (r *request) fail(err *api.Error) {
 	r.send(raw, header, err)
 }
 
-// count notes that the request is dealt with; failed is why it was refused.
+// count records a finished request; failed is why it was refused.
 func (r *request) count(failed *api.Error) {
 	if r.tally != nil {
 		took := time.Since(r.began)
@@ -194,8 +195,8 @@ func (r *request) send(data []byte, header nats.Header, failed *api.Error) {
 	}
 }
 
-// checkName holds what follows the verb against what api.Verbs has there. The names of stores, users
-// and nodes are checked by the verbs that take them.
+// checkName validates the name after the verb according to api.Verbs. The names of stores, users and nodes
+// are checked by the verbs that take them.
 func (r *request) checkName() *api.Error {
 	switch verb, _ := api.FindVerb(r.subject); verb.Name {
 	case "":

@@ -17,10 +17,10 @@ import (
 	"github.com/quorate/quorate/raftnode"
 )
 
-// service is this node's instance of the micro service quorate: NATS' ADR-32, as package micro of
-// nats.go carries it out. That package measures how long a handler runs and looks for an error when
-// it returns. Requests are answered later here, from other goroutines, and most writes come to
-// a store's write subscription, so this one counts when they are answered.
+// service is this node's instance of the micro service quorate (NATS ADR-32), compatible with package micro
+// of nats.go. That package measures how long a handler runs and looks for an error when the handler
+// returns. Here, requests are answered later from other goroutines, and most writes arrive on a store's
+// write subscription. So service counts requests when they are answered.
 type service struct {
 	*node
 	identity  micro.ServiceIdentity
@@ -42,7 +42,7 @@ type tally struct {
 	requests int
 	errors   int
 	last     string        // the last error
-	took     time.Duration // from when a request came until it was answered, together
+	took     time.Duration // total time from arrival to reply
 }
 
 func (t *tally) add(took time.Duration, failed *api.Error) {
@@ -95,12 +95,13 @@ func startService(n *node, cluster string, onRead, onSubmit func(*nats.Msg, *tal
 			return nil, fmt.Errorf("%s of the micro service: %w", verb, err)
 		}
 	}
-	// NATS prefers no near member of a queue group. A local read is about the node that the client
-	// chose, any other read saves a hop there, and one node has to order a client's submissions.
+	// NATS does not prefer nearby members of a queue group, so these requests are diverted to this node. A
+	// local read is about the node that the client chose, any other read saves a hop there, and one node
+	// has to order a client's submissions.
 	return s, errors.Join(n.server.Flush(n.ctx), n.server.Divert(server.AllStores, api.ClassRead), n.server.Divert(server.AllStores, api.ClassSubmit))
 }
 
-// answer subscribes to a verb: of all services, of those of our name, and of this instance.
+// answer subscribes to a verb's three subjects: for all services, for our service name, and for this instance.
 func (s *service) answer(verb micro.Verb, answer func() any) error {
 	for _, to := range [][2]string{{}, {s.identity.Name}, {s.identity.Name, s.identity.ID}} {
 		subject, err := micro.ControlSubject(verb, to[0], to[1])
@@ -158,7 +159,7 @@ func (e *endpoint) stats(data json.RawMessage) *micro.EndpointStats {
 		Name: e.name, Subject: e.subject, QueueGroup: e.group,
 		NumRequests: t.requests, NumErrors: t.errors, LastError: t.last, ProcessingTime: t.took, Data: data,
 	}
-	if dropped, err := e.sub.Dropped(); err == nil && dropped > 0 { // more waited than may wait
+	if dropped, err := e.sub.Dropped(); err == nil && dropped > 0 { // the subscription's pending limit was exceeded
 		stats.NumErrors += dropped
 		stats.LastError = nats.ErrSlowConsumer.Error()
 	}

@@ -70,7 +70,7 @@ func TestServiceAnswersAsMicroDoes(t *testing.T) {
 				t.Errorf("%s%s:\ngot  %v\nwant %v", verb, of, slices.Sorted(maps.Keys(got)), slices.Sorted(maps.Keys(want)))
 			}
 		}
-		ask("") // whoever is first
+		ask("") // answered by whichever node is first
 	}
 	read := own.stats().Endpoints[0]
 	if read.NumRequests != 2 || read.NumErrors != 1 || read.ProcessingTime != 4*time.Millisecond || read.AverageProcessingTime != 2*time.Millisecond ||

@@ -17,7 +17,7 @@ func (co *configurator) eraseWrite(r *request) (*write, *api.Error) {
 		be := co.backend.Load()
 		res, deletion, err := be.Config.Eraser.Erase(ctx, store, q)
 		if deletion != nil {
-			_, _ = co.awaitDropped(ctx, deletion) // a node that is late is in the proof
+			_, _ = co.awaitDropped(ctx, deletion) // the proof lists any node that is late
 		}
 		return res, err
 	})

@@ -149,7 +149,7 @@ func (ss *submissions) deliver(ctx context.Context, s configsvc.Submission) *api
 	try, cancel := context.WithTimeout(ctx, route.ForwardWait)
 	defer cancel()
 	refused := ss.deliverTo(try, view, s)
-	if refused == nil { // a client that asks here finds it in one place or the other
+	if refused == nil { // wait, so that a client finds it either in the outbox or in the configuration
 		refused = be.Config.AwaitRequest(try, s.ID)
 	}
 	return refused
@@ -214,8 +214,8 @@ func (ss *submissions) submissionOf(ctx context.Context, asker *server.Asker, id
 	return ss.submission(ctx, id)
 }
 
-// submission says how far the submission or transaction with the key is. What is written, every node
-// knows. The rest only the node that has accepted it, so all are asked.
+// submission returns the state of the submission or transaction with the key. Every node knows those that
+// are written. The others are known only to the node that accepted them, so all nodes are asked.
 func (ss *submissions) submission(ctx context.Context, key string) (*api.SubmissionResponse, *api.Error) {
 	id := configsvc.RequestID(key)
 	if found := ss.submissionHere(key); found != nil {
@@ -237,10 +237,10 @@ func (ss *submissions) submission(ctx context.Context, key string) (*api.Submiss
 	return nil, api.ErrSubmissionNotFound.With("no node knows a submission or transaction %s", id)
 }
 
-// submissionHere returns what this node knows of it; nil: nothing.
+// submissionHere returns what this node knows about the submission, or nil.
 func (ss *submissions) submissionHere(id string) *api.SubmissionResponse {
 	be := ss.backend.Load()
-	s, kept := be.Outbox.Get(id) // asked first: it leaves the outbox when it is written
+	s, kept := be.Outbox.Get(id) // check the outbox first: a submission leaves it once written
 	if done, ok := be.Config.Request(id); ok {
 		return doneSubmission(id, &done)
 	}

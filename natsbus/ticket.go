@@ -11,8 +11,8 @@ import (
 	"github.com/quorate/quorate/natsbus/server"
 )
 
-// A ticket signs a user in at the console once. The node that has issued it keeps it in memory, and
-// its name begins the ticket, so that any other node can ask for it.
+// A ticket signs a user in at the console once. The node that has issued it keeps it in memory, and the
+// ticket begins with that node's name, so that any other node can ask for it.
 const (
 	ticketLife     = 2 * time.Minute
 	ticketsPerUser = 16

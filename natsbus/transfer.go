@@ -28,12 +28,12 @@ func (ls *Leaderships) replyTransfer(r *request) {
 // transferMessage is a transfer on its way to the node that leads.
 type transferMessage struct {
 	Store string `json:"store"`
-	To    string `json:"to"` // server id; empty: the best follower
-	// Near refuses a follower that would hold the store's writes up, as it has to catch up first.
+	To    string `json:"to"` // server id; empty for the best follower
+	// Near refuses a follower that would delay the store's writes because it has to catch up first.
 	Near bool `json:"near,omitempty"`
 }
 
-// Move has another node lead a store, to spread leaderships: only one that is close behind.
+// Move transfers a store's leadership to spread leaderships over the nodes. It refuses a target that lags.
 func (ls *Leaderships) Move(ctx context.Context, m api.Move) error {
 	_, err := ls.transferTo(ctx, m.Store, m.To, true)
 	if err != nil && errors.Is(err, api.ErrReplicaDamaged) {
@@ -91,7 +91,7 @@ func (ls *Leaderships) transferTo(ctx context.Context, store, to string, near bo
 	defer stop()
 	view, err := s.WaitLeadership(hold, route.Known)
 	for err == nil && view.Leader == target && !stillLeads(hold, s, view) { // there seems to be nothing to move
-		if err = hold.Err(); s.IsClosing() { // its view will not change, and each read fails at once
+		if err = hold.Err(); s.IsClosing() { // the leadership will not change, and each read fails at once
 			err = raftnode.ErrClosed
 		} else if err == nil {
 			view, err = s.WaitLeadership(hold, route.Known)
@@ -130,7 +130,7 @@ func (ls *Leaderships) transferTo(ctx context.Context, store, to string, near bo
 	}, nil
 }
 
-// checkMayLead refuses a node that is to lead nothing. It would hand the store on within seconds.
+// checkMayLead refuses a node that must not lead any store. It would hand the store on within seconds.
 func (ls *Leaderships) checkMayLead(node string) *api.Error {
 	roster := ls.backend.Load().Config.Roster()
 	switch n := roster.Find(node); {
@@ -169,8 +169,8 @@ func (ls *Leaderships) transferToFit(
 	return err
 }
 
-// stillLeads makes sure of the view: a leader that stood still says that it serves until it hears
-// of the next one.
+// stillLeads confirms that the given leadership is current. A leader that was paused reports that it is
+// serving until it learns of its successor.
 func stillLeads(ctx context.Context, s *stores.Store, view raftnode.Leadership) bool {
 	if s.Catchup(ctx, api.ReadOptions{}) != nil {
 		return false
@@ -179,7 +179,7 @@ func stillLeads(ctx context.Context, s *stores.Store, view raftnode.Leadership) 
 	return now.Leader == view.Leader && now.Term == view.Term
 }
 
-// transferFrom has the leader transfer: this node, or another that is asked.
+// transferFrom makes the leader, which may be this node or another, transfer the leadership.
 func (ls *Leaderships) transferFrom(ctx context.Context, s *stores.Store, view raftnode.Leadership, t transferMessage) *api.Error {
 	if view.Leader == ls.cfg.ServerID {
 		return transferHere(s, t)

@@ -18,7 +18,7 @@ func (ws *writes) Doubt(m *nats.Msg) {
 		r.fail(api.ErrOutcomeUnknown.With("a node came or went as this request arrived; if it led store %s, the request may take effect; retry an append with the same event ids, and read before you repeat a delete", r.subject.Store))
 	}
 	if r.trySpawn(func() { ws.lookUp(r, doubt) }) != nil {
-		doubt(r) // overloaded would say that nothing was written
+		doubt(r) // ErrOverloaded would imply that nothing was written
 	}
 }
 
@@ -46,7 +46,7 @@ func (ws *writes) refuseDropped(r *request) {
 	r.fail(api.ErrNotReady.With("store %s was dropped when this request came, and is created again by now; nothing was written; retry shortly", r.subject.Store))
 }
 
-// writeNew carries out a write to a store that this node has only just heard of.
+// writeNew carries out a write to a store that this node has only just learned of.
 func (ws *writes) writeNew(r *request) {
 	if to := ws.routes.Find(r.subject.Store); to != nil && !to.Dropped() {
 		ws.write(r, to)

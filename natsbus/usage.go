@@ -13,7 +13,7 @@ import (
 	"github.com/quorate/quorate/stores/usage"
 )
 
-// More bytes than a store and its description take in a reply. JSON may write a byte as six.
+// Upper bounds on the size of a store's entry and of its description in a reply. JSON may escape a byte as six.
 const (
 	usageBytes       = 400 + api.MaxStoreName + 6*(api.MaxStoreName+30)
 	descriptionBytes = 6*api.MaxDescription + 20
@@ -87,8 +87,8 @@ func (us usageReads) gather(ctx context.Context, consistency string) (
 	return func(r *heads.Row) bool { return us.heads.unheard(r, got.Missing) }, got.Missing, err
 }
 
-// outages says which stores take no writes, from the same facts as the alerts. A store that is
-// waking, falling asleep or electing has no outage.
+// outages returns a function that reports why a store takes no writes, from the same facts as the alerts. A
+// store that is waking, falling asleep or electing has no outage.
 func (us usageReads) outages(ctx context.Context) func(store string) api.TroubleKind {
 	_, shortage := us.backend.Load().Overview.Census()
 	unled, now := map[string]bool{}, time.Now()

@@ -31,7 +31,7 @@ type userWrite struct {
 // userOrder is the request as one node forwards it to another.
 type userOrder struct {
 	Request json.RawMessage `json:"request"`
-	By      string          `json:"by,omitempty"` // who asks
+	By      string          `json:"by,omitempty"` // the user who sent the request
 }
 
 // userWrite decodes a change of users.
@@ -120,7 +120,7 @@ func (w *userWrite) carryOut(ctx context.Context) (any, *api.Error) {
 	return res, nil
 }
 
-// whoami says who has asked.
+// whoami describes the user who sent the request.
 func (r *request) whoami() *api.WhoamiResponse {
 	be := r.at.backend.Load()
 	who := &api.WhoamiResponse{Reply: api.Reply{Type: api.TypeWhoami}, User: r.asker.Name, Grants: []api.Grant{}, Required: be.Config.Users().Required, Cluster: be.Directory.ClusterID()}

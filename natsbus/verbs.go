@@ -9,8 +9,8 @@ import (
 	"github.com/quorate/quorate/stores"
 )
 
-// verb is what a node knows of one request. api.Verbs has its name and its roles, and api/retry.go
-// says whether a write may be sent twice. The zero value is a verb that does not exist.
+// verb describes how a node handles one kind of request. api.Verbs has its name and its roles, and
+// api/retry.go decides whether a write may be sent twice. The zero value is a verb that does not exist.
 type verb struct {
 	// One of these is set. read and unrouted reply; the others decode.
 	read     func(*reads, *request)
@@ -19,7 +19,7 @@ type verb struct {
 	submit   func(*request) (id string, _ api.StoreChange, _ *api.Error)
 
 	traits trait
-	work   int // bytes that a read needs at most; 0: pageWork
+	work   int // most bytes that a read needs; 0 means pageWork
 }
 
 type writeDecoder func(*writes, *request, *route.Route) (*write, *api.Error)
@@ -27,12 +27,12 @@ type writeDecoder func(*writes, *request, *route.Route) (*write, *api.Error)
 type trait uint16
 
 const (
-	passive       trait = 1 << iota // monitoring repeats it, so it keeps no store awake
+	passive       trait = 1 << iota // monitoring repeats it, so it does not keep a store awake
 	atLeader                        // it reports what is in flight, which only the leader knows
-	readsEvents                     // it counts as activity, which looking at a store in the console does not
+	readsEvents                     // it counts as read activity, unlike browsing a store in the console
 	appends                         // it is counted as an append, and is small once it is checked
-	fetchesEvents                   // it may wait for long, like a read
-	settles                         // an ack or a nack. They come in crowds, which the subscription bounds
+	fetchesEvents                   // it may wait for a long time, like a read
+	settles                         // an ack or a nack; they come in bursts, which the subscription bounds
 	audited                         // it has effects outside the store; requests of admins are audited anyway
 )
 

@@ -16,19 +16,19 @@ import (
 )
 
 const (
-	verifyWait = 2 * time.Second // before a verification that is not done is reported as it stands
+	verifyWait = 2 * time.Second // after this, an unfinished verification is reported in its current state
 	maxRunName = 64              // bytes
 )
 
-// verifyQuestion asks a node to verify its replica, or how far it is.
+// verifyQuestion asks a node to verify its replica, or to report its progress.
 type verifyQuestion struct {
 	Store string `json:"store"`
 	ID    uint64 `json:"id"`
 	Run   string `json:"run"`
 }
 
-// replyVerify asks every node that is to have a replica of the store. They keep the state of the run,
-// so the client's next request may come to any node.
+// replyVerify asks every node that should have a replica of the store. Those nodes keep the state of the
+// run, so the client's next request may go to any node.
 func (n *node) replyVerify(r *request) {
 	var q api.VerifyRequest
 	if !r.decode(&q) {
@@ -39,8 +39,7 @@ func (n *node) replyVerify(r *request) {
 	r.reply(n.verify(ctx, r.subject.Name, q))
 }
 
-// Verify has every replica of a store verified, and waits for the results. It returns nil if there are
-// none to be had.
+// Verify verifies every replica of a store and waits for the results. It returns nil if no results are available.
 func (b *Bus) Verify(ctx context.Context, store string) []api.VerifiedReplica {
 	for q := (api.VerifyRequest{Run: nuid.Next()}); ctx.Err() == nil && b.node.backend.Load() != nil; {
 		try, cancel := context.WithTimeout(ctx, readTimeout)

@@ -29,11 +29,11 @@ var _ route.Handler = (*writes)(nil)
 // write is a decoded write request.
 type write struct {
 	route.Write
-	enter func(*route.Route) // in place of Route.Enter; may be nil
-	added int                // bytes that it has beyond those that arrived
-	// proves reports whether a refusal that is not retryable proves that an earlier try, whose
-	// outcome is unknown, wrote nothing. nil: each does, as the state looks for the earlier try
-	// first.
+	enter func(*route.Route) // replaces Route.Enter; may be nil
+	added int                // bytes added to the request since it arrived
+	// proves reports whether a refusal that is not retryable proves that an earlier try, whose outcome is
+	// unknown, wrote nothing. If proves is nil, every such refusal does, because the state machine looks
+	// for the earlier try first.
 	proves func(refusal *api.Error) bool
 }
 
@@ -45,7 +45,7 @@ func (w *write) begins(fn begin) *write {
 	return w
 }
 
-// newWrite returns a write that is forwarded as raw. It is tried once, unless of says otherwise.
+// newWrite returns a write that is forwarded as raw. It is tried once, unless write.of makes it repeatable.
 func newWrite(raw []byte) *write {
 	return &write{Write: route.Write{Weight: 1, Payload: func() ([]byte, error) { return raw, nil }}}
 }
@@ -72,7 +72,7 @@ func (ws *writes) Write(m *nats.Msg, forwarded bool, to *route.Route) {
 			ws.writeCluster(r)
 		}
 	case to == nil && forwarded:
-		ws.backend.Load().Stores.WakeAsync(r.subject.Store) // the other node has not heard that it sleeps
+		ws.backend.Load().Stores.WakeAsync(r.subject.Store) // the other node does not know that the store sleeps
 		r.fail(api.ErrNotLeader.With("node %s has not opened store %s; nothing was written; retry", ws.name, r.subject.Store))
 	case to == nil:
 		ws.ifExists(r, ws.writeNew)
@@ -115,7 +115,7 @@ func (ws *writes) write(r *request, to *route.Route) {
 		r.fail(err)
 		return
 	}
-	if _, lost := ws.noMajority(r.subject.Store); lost { // no leader is worth waiting for
+	if _, lost := ws.noMajority(r.subject.Store); lost { // there is no point in waiting for a leader
 		r.fail(api.ErrNoLeader.With("store %s has no leader; nothing was written", r.subject.Store))
 		return
 	}
@@ -127,8 +127,8 @@ func (ws *writes) write(r *request, to *route.Route) {
 	}
 }
 
-// smallWrite is the size up to which a write is decoded without a look at what that takes. A
-// store's writes are decoded one after the other, so few are decoded at once.
+// smallWrite is the size up to which a write is decoded without estimating the memory that this takes. A
+// store's writes are decoded sequentially, so few are decoded at once.
 const smallWrite = 4 << 10
 
 // decodeWithin decodes a write within the node's budgets.
@@ -151,13 +151,13 @@ func (ws *writes) decodeWithin(r *request, to *route.Route) (*write, *api.Error)
 	if err != nil {
 		return nil, err
 	}
-	if r.verb.has(appends) { // checked, and so not much larger than they arrived
+	if r.verb.has(appends) { // appends are checked by this point, so they are not much larger than on arrival
 		r.releaseBytes(decoded)
 	}
 	return w, r.acquire(w.added)
 }
 
-// appendWrite is a verb that appends.
+// appendWrite returns a verb that appends.
 func appendWrite(decode func(form.Request, *write) *api.Error) verb {
 	return verb{traits: appends, write: func(ws *writes, r *request, to *route.Route) (*write, *api.Error) {
 		q := form.Request{Msg: r.msg, Asked: r.asked, Subject: r.subject, Came: r.began, Forwarded: r.forwarded}
@@ -193,13 +193,13 @@ func severalAppends(q form.Request, w *write) *api.Error {
 	return nil
 }
 
-// configures is a verb that the leader of config carries out.
+// configures returns a verb that the leader of config carries out.
 func configures(decode func(*configurator, *request) (*write, *api.Error)) verb {
 	return verb{write: func(ws *writes, r *request, _ *route.Route) (*write, *api.Error) { return decode(ws.config, r) }}
 }
 
-// conclude replies with the outcome of the write's last try. No reply says that nothing was written
-// where an earlier try may have taken effect.
+// conclude replies with the outcome of the write's last try. If an earlier try may have taken effect, the
+// reply never claims that nothing was written.
 func (r *request) conclude(w *write, o route.Outcome) {
 	r.results, _ = o.Value.(*form.Results)
 	if o.Remote != nil && o.Err == nil && r.subject.Verb == "appends" {

@@ -49,7 +49,8 @@ func TestADoubtfulCopy(t *testing.T) {
 	}
 }
 
-// A fetch gets no event once nobody listens to its reply subject, as when its process has ended: the next consumer gets it, and at its first attempt.
+// A fetch gets no event once its reply subject has no subscriber, as when its process has ended. The next
+// consumer gets the event, as a first attempt.
 func TestFetchOfWhoHasGone(t *testing.T) {
 	b, _, open := lone(t)
 	open("orders", 1)
