@@ -107,7 +107,7 @@ func (s *Service) Backups() []api.BackupStatus {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	s.mu.Lock()
-	records := s.view.position
+	records := s.state.position
 	s.mu.Unlock()
 	if applied := s.cfg.Store.Applied(); (applied != b.applied || records != b.records) && !time.Now().Before(b.next) {
 		list, err := s.readBackups()

@@ -57,6 +57,6 @@ func (p *projection) changedAfter(position uint64) iter.Seq[*entry] {
 func (s *Service) Changed(after uint64) (names []string, position uint64, ok bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	names, ok = s.view.recent.stores(after)
-	return names, s.view.position, ok
+	names, ok = s.state.recent.stores(after)
+	return names, s.state.position, ok
 }

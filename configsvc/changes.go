@@ -39,7 +39,7 @@ func (s *Service) Changes(ctx, waits context.Context, user string, r api.ConfigC
 			return nil, err
 		}
 		if user != "" && len(page.Events) > 0 {
-			err = s.awaitView(ctx, page.Next)
+			err = s.awaitPosition(ctx, page.Next)
 		}
 		if err == nil {
 			err = found.take(page, s.sight(user))
@@ -92,14 +92,14 @@ func (s *Service) sight(user string) []api.Grant {
 	}
 }
 
-// awaitView returns once this node's copy of the configuration has reached the position.
-func (s *Service) awaitView(ctx context.Context, position uint64) *api.Error {
+// awaitPosition returns once this node's copy of the configuration has reached the position.
+func (s *Service) awaitPosition(ctx context.Context, position uint64) *api.Error {
 	if s.Version() >= position {
 		return nil
 	}
 	turn := budget.TurnOf(ctx)
 	turn.Yield()
-	if err := s.waitFor(ctx, func() bool { return s.view.position >= position }); err != nil {
+	if err := s.waitFor(ctx, func() bool { return s.state.position >= position }); err != nil {
 		return err
 	}
 	return turn.Take(ctx)
@@ -114,7 +114,7 @@ func (s *Service) awaitChange(ctx, waits context.Context, user string, after uin
 	}
 	w := &watcher{after: after, user: user, woken: make(chan struct{})}
 	s.mu.Lock()
-	if s.view.position > after {
+	if s.state.position > after {
 		s.mu.Unlock()
 		return after, true
 	}
@@ -136,7 +136,7 @@ func (s *Service) awaitChange(ctx, waits context.Context, user string, after uin
 	if w.at > 0 {
 		return w.at - 1, true
 	}
-	return max(after, s.view.position), false
+	return max(after, s.state.position), false
 }
 
 // changePage collects the changes that a user sees.

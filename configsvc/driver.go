@@ -48,7 +48,7 @@ func (s *Service) drive(ctx context.Context) {
 		s.promoteSurvivors(ctx)
 		s.settle(ctx)
 		s.mu.Lock()
-		position := s.view.position
+		position := s.state.position
 		s.mu.Unlock()
 		if position != placed && s.placeStores(ctx, placed) {
 			placed = position
@@ -70,9 +70,9 @@ func (s *Service) settle(ctx context.Context) {
 func (s *Service) placeStores(ctx context.Context, placed uint64) (all bool) {
 	s.mu.Lock()
 	var moves []move
-	if s.view.roster.Level > 0 { // at level 0 every store is on all nodes, see place
-		r := &s.view.roster
-		moves = s.view.moves(s.view.changedAfter(placed), r, len(s.cfg.Founders), s.conditions(r))
+	if s.state.roster.Level > 0 { // at level 0 every store is on all nodes, see place
+		r := &s.state.roster
+		moves = s.state.moves(s.state.changedAfter(placed), r, len(s.cfg.Founders), s.conditions(r))
 	}
 	s.mu.Unlock()
 	if len(moves) == 0 {
@@ -106,7 +106,7 @@ func (s *Service) move(ctx context.Context, m move) (written bool) {
 		return eventUpdated, change{Incarnation: old.incarnation, Members: old.first, On: m.on, Options: old.options()}, nil
 	}}})
 	if err == nil {
-		err = s.waitFor(try, func() bool { return s.view.position >= res.Position })
+		err = s.waitFor(try, func() bool { return s.state.position >= res.Position })
 	}
 	if err != nil && err != errOvertaken && ctx.Err() == nil {
 		s.cfg.Logger.Warn("a store's replicas are not moved yet", "store", m.store, "error", err)
@@ -117,10 +117,10 @@ func (s *Service) move(ctx context.Context, m move) (written bool) {
 // letGo removes the leaving nodes that have no replicas left.
 func (s *Service) letGo(ctx context.Context) {
 	s.mu.Lock()
-	roster := s.view.roster
+	roster := s.state.roster
 	var load map[string]int
 	if slices.ContainsFunc(roster.Nodes, func(n RosterNode) bool { return n.Leaving }) {
-		load = s.view.load()
+		load = s.state.load()
 	}
 	s.mu.Unlock()
 	for _, n := range roster.Nodes {
@@ -149,7 +149,7 @@ func (s *Service) letGo(ctx context.Context) {
 func (s *Service) place(store string, c *change, exists bool, load map[string]int) *api.Error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	r := &s.view.roster
+	r := &s.state.roster
 	if s.cfg.Lost != nil && !exists { // the first members must elect a leader, so most of them must be available
 		left := r.Clone()
 		left.Nodes = slices.DeleteFunc(left.Nodes, func(n RosterNode) bool { return s.cfg.Lost(n.ServerID) })

@@ -41,7 +41,7 @@ func (x *Eraser) Erase(ctx context.Context, name string, r api.StoreEraseRequest
 		return eventDeleted, c, nil
 	}}})
 	if res.Changed = err == nil; res.Changed {
-		err = s.waitFor(ctx, func() bool { return s.view.position >= done.Position })
+		err = s.waitFor(ctx, func() bool { return s.state.position >= done.Position })
 	}
 	if err != nil && err != errErasedBefore {
 		return nil, nil, err
@@ -51,8 +51,8 @@ func (x *Eraser) Erase(ctx context.Context, name string, r api.StoreEraseRequest
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if res.Erasure, _ = s.view.erasures.of(name); res.Changed { // a later one may have been recorded since
-		res.Erasure = s.view.erasures.after(done.Position - 1)[0].StoreErasure
+	if res.Erasure, _ = s.state.erasures.of(name); res.Changed { // a later one may have been recorded since
+		res.Erasure = s.state.erasures.after(done.Position - 1)[0].StoreErasure
 	}
 	return res, deletion, nil
 }
@@ -70,11 +70,11 @@ func (x *Eraser) lastToErase(name string, r api.StoreEraseRequest, old entry, ex
 	}
 	x.s.mu.Lock()
 	defer x.s.mu.Unlock()
-	left := x.s.view.erasures.left[name]
+	left := x.s.state.erasures.left[name]
 	if n := upTo(left, limit); n > 0 {
 		return left[n-1].incarnation, nil
 	}
-	if _, erased := x.s.view.erasures.of(name); erased {
+	if _, erased := x.s.state.erasures.of(name); erased {
 		return 0, errErasedBefore
 	}
 	return 0, api.ErrConfigNotFound.With("there is no deleted store %q up to incarnation %d; nothing was erased; the store's history lists its incarnations", name, limit)
@@ -90,8 +90,8 @@ func (x *Eraser) Newest(ctx context.Context, name string, o api.ReadOptions) (*a
 	}
 	res := &api.StoreErasedResponse{Reply: api.Reply{Type: api.TypeStoreErased}, Followers: []string{}}
 	x.s.mu.Lock()
-	record, erased := x.s.view.erasures.of(name)
-	if e := x.s.view.entries[name]; erased && e.incarnation > record.Incarnation {
+	record, erased := x.s.state.erasures.of(name)
+	if e := x.s.state.entries[name]; erased && e.incarnation > record.Incarnation {
 		res.Later, res.Exists = e.incarnation, !e.deleted
 	}
 	x.s.mu.Unlock()
@@ -148,7 +148,7 @@ func (x *Eraser) List(ctx context.Context, r api.StoreErasuresRequest, sees func
 		if err != nil || len(news.Events) == 0 {
 			return res, err
 		}
-		if err := s.waitFor(ctx, func() bool { return s.view.position > r.After }); err != nil {
+		if err := s.waitFor(ctx, func() bool { return s.state.position > r.After }); err != nil {
 			return nil, err
 		}
 	}
@@ -159,7 +159,7 @@ const mostLookedUp = 10_000
 
 func (x *Eraser) page(r api.StoreErasuresRequest, sees func(store string) bool) (*api.StoreErasuresResponse, *api.Error) {
 	x.s.mu.Lock()
-	list, position := x.s.view.erasures.after(r.After), x.s.view.position
+	list, position := x.s.state.erasures.after(r.After), x.s.state.position
 	x.s.mu.Unlock()
 	res := &api.StoreErasuresResponse{Reply: api.Reply{Type: api.TypeStoreErasures}, Erasures: []api.StoreErasure{}}
 	asked, lookedUp := api.Grant{Stores: []string{cmp.Or(r.Stores, "*")}}, 0
@@ -209,7 +209,7 @@ func (x *Eraser) Ack(ctx context.Context, name string, r api.StoreErasedAckReque
 		return nil, err
 	}
 	s.mu.Lock()
-	record, erased := s.view.erasures.of(name)
+	record, erased := s.state.erasures.of(name)
 	s.mu.Unlock()
 	a, refused := x.acks(name)
 	had := a.Followers[r.Follower]

@@ -88,8 +88,8 @@ func (s *Service) List(ctx context.Context, q api.ConfigListRequest, sees func(s
 	part := strings.ToLower(q.Contains)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	res := &api.ConfigListResponse{Reply: api.Reply{Type: api.TypeConfigList}, Applied: s.cfg.Store.Applied(), Position: s.view.position}
-	res.Stores, res.Next = s.view.page(q.After, q.Limit, func(store string) bool {
+	res := &api.ConfigListResponse{Reply: api.Reply{Type: api.TypeConfigList}, Applied: s.cfg.Store.Applied(), Position: s.state.position}
+	res.Stores, res.Next = s.state.page(q.After, q.Limit, func(store string) bool {
 		return strings.Contains(strings.ToLower(store), part) && sees(store)
 	})
 	return res, nil

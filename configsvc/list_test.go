@@ -22,7 +22,7 @@ func next(t testing.TB, p *projection, store, typ string, c change) {
 // stores gives.
 func TestListsFollowChanges(t *testing.T) {
 	r, p, exist := rand.New(rand.NewPCG(1, 1)), newProjection(three), make(map[string]bool)
-	s := &Service{view: p, cfg: Config{OnUsers: func(*Users) {}}}
+	s := &Service{state: p, cfg: Config{OnUsers: func(*Users) {}}}
 	grants := readerOf("s*", "*7", "*", "s9998")
 	putUser(t, p, "u", &userChange{Grants: grants})
 	for round := range 20 {
@@ -85,7 +85,7 @@ func BenchmarkChange(b *testing.B) {
 	for _, stores := range []int{10, 100000} {
 		b.Run(fmt.Sprint(stores), func(b *testing.B) {
 			p := newProjection(three)
-			s := &Service{view: p, cfg: Config{OnUsers: func(*Users) {}}}
+			s := &Service{state: p, cfg: Config{OnUsers: func(*Users) {}}}
 			putUser(b, p, "u", &userChange{Grants: readerOf("s*")})
 			for i := range stores {
 				next(b, p, fmt.Sprint("s", i), eventCreated, change{Members: three})

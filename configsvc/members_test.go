@@ -32,11 +32,11 @@ func tenant(name string) *userChange {
 }
 
 func serviceOf(t testing.TB, tenants int) *Service {
-	s := &Service{view: newProjection(three), cfg: Config{OnUsers: func(*Users) {}}}
+	s := &Service{state: newProjection(three), cfg: Config{OnUsers: func(*Users) {}}}
 	for i := range tenants {
 		name := fmt.Sprint("t", i)
-		putUser(t, s.view, name, tenant(name))
-		next(t, s.view, name+"-orders", eventCreated, change{Members: three})
+		putUser(t, s.state, name, tenant(name))
+		next(t, s.state, name+"-orders", eventCreated, change{Members: three})
 	}
 	s.announceUsers()
 	return s
@@ -44,18 +44,18 @@ func serviceOf(t testing.TB, tenants int) *Service {
 
 // signUp is what a node does for a tenant that comes, logs in and leaves.
 func signUp(t testing.TB, s *Service) {
-	putUser(t, s.view, "new", tenant("new"))
+	putUser(t, s.state, "new", tenant("new"))
 	s.announceUsers()
 	before := s.Users()
-	next(t, s.view, "new-orders", eventCreated, change{Members: three})
+	next(t, s.state, "new-orders", eventCreated, change{Members: three})
 	s.announceUsers()
 	u := s.Users()
 	touched, ok := u.Since(before)
 	if stores := u.Stores(u.WithKey("Unew").Grants); !ok || len(touched) != 1 || len(stores) != 1 {
 		t.Fatalf("the store touches %v, %v, and its user hears %v", touched, ok, stores)
 	}
-	next(t, s.view, "new-orders", eventDeleted, change{})
-	putUser(t, s.view, "new", nil)
+	next(t, s.state, "new-orders", eventDeleted, change{})
+	putUser(t, s.state, "new", nil)
 	s.announceUsers()
 }
 
@@ -70,7 +70,7 @@ func TestOneMoreUserCostsTheSame(t *testing.T) {
 			signUp(t, s)
 		}
 		runtime.ReadMemStats(&after)
-		return (after.TotalAlloc - before.TotalAlloc) / 100, len(slices.Collect(s.view.members.covered.index.candidates("eu-x-t7")))
+		return (after.TotalAlloc - before.TotalAlloc) / 100, len(slices.Collect(s.state.members.covered.index.candidates("eu-x-t7")))
 	}
 	few, _ := cost(10)
 	many, tried := cost(20_000)
@@ -112,17 +112,17 @@ func TestUsersFollowChanges(t *testing.T) {
 			switch name, store := fmt.Sprint("u", r.IntN(40)), word(); r.IntN(5) {
 			case 0:
 				delete(users, name)
-				putUser(t, s.view, name, nil)
+				putUser(t, s.state, name, nil)
 			case 1, 2:
 				c := &userChange{Keys: []string{name + "-" + word()}, Grants: readerOf(word()+"*", "*"+word(), word()+"*"+word(), "*"+word()+"*")}
 				if r.IntN(4) == 0 {
 					c.Grants = []api.Grant{{Role: api.ClusterAdmin}}
 				}
 				users[name] = c
-				putUser(t, s.view, name, c)
+				putUser(t, s.state, name, c)
 			default:
 				stores[store] = !stores[store]
-				next(t, s.view, store, map[bool]string{true: eventCreated, false: eventDeleted}[stores[store]], change{Members: three})
+				next(t, s.state, store, map[bool]string{true: eventCreated, false: eventDeleted}[stores[store]], change{Members: three})
 			}
 		}
 		s.announceUsers()
@@ -162,7 +162,7 @@ func TestSinceKnowsItsLimits(t *testing.T) {
 	s := serviceOf(t, 1)
 	first := s.Users()
 	for range 2 {
-		putUser(t, s.view, "a", &userChange{})
+		putUser(t, s.state, "a", &userChange{})
 		s.announceUsers()
 	}
 	if _, ok := s.Users().Since(first); ok {
@@ -170,7 +170,7 @@ func TestSinceKnowsItsLimits(t *testing.T) {
 	}
 	before := s.Users()
 	for i := range maxTouched + 1 {
-		putUser(t, s.view, fmt.Sprint("u", i), &userChange{})
+		putUser(t, s.state, fmt.Sprint("u", i), &userChange{})
 	}
 	s.announceUsers()
 	if _, ok := s.Users().Since(before); ok {

@@ -27,9 +27,9 @@ func (p *Placer) Risks() []api.ZoneRisk {
 	defer p.mu.Unlock()
 	p.s.mu.Lock()
 	defer p.s.mu.Unlock()
-	if view := p.s.view; p.at != view.position {
-		p.at, p.risks = view.position, view.roster.risks(func(yield func(string, nodeSet) bool) {
-			for e := range view.order.from("") {
+	if state := p.s.state; p.at != state.position {
+		p.at, p.risks = state.position, state.roster.risks(func(yield func(string, nodeSet) bool) {
+			for e := range state.order.from("") {
 				if !yield(e.name, e.set) {
 					return
 				}
@@ -56,8 +56,8 @@ func (p *Placer) WithRoom() []string {
 // move, and must not block.
 func (p *Placer) Plan(takes []string, stays func(id uint64) bool) []api.ReplicaMove {
 	p.s.mu.Lock()
-	r := p.s.view.roster
-	stores := p.s.view.layout(&r, nil, stays)
+	r := p.s.state.roster
+	stores := p.s.state.layout(&r, nil, stays)
 	p.s.mu.Unlock()
 	return spread(&r, stores, r.setOf(takes))
 }
@@ -67,9 +67,9 @@ func (p *Placer) Plan(takes []string, stays func(id uint64) bool) []api.ReplicaM
 func (p *Placer) Outlook(next Roster) (moves []api.ReplicaMove, _ []api.ZoneRisk) {
 	s := p.s
 	s.mu.Lock()
-	needed := s.view.moves(s.view.order.from(""), &next, len(s.cfg.Founders), s.conditions(&next))
+	needed := s.state.moves(s.state.order.from(""), &next, len(s.cfg.Founders), s.conditions(&next))
 	next.Nodes = slices.DeleteFunc(slices.Clone(next.Nodes), func(n RosterNode) bool { return n.Leaving })
-	stores := s.view.layout(&next, needed, func(uint64) bool { return false })
+	stores := s.state.layout(&next, needed, func(uint64) bool { return false })
 	s.mu.Unlock()
 	if next.Spreads {
 		moves = spread(&next, stores, s.withRoom(&next))
@@ -134,8 +134,8 @@ func (p *Placer) Move(ctx context.Context, m api.ReplicaMove) {
 func (p *Placer) Redirect(ctx context.Context, store, from string, holders, refused []string) bool {
 	s := p.s
 	s.mu.Lock()
-	r, load := s.view.roster, s.view.load()
-	found := s.view.find(store)
+	r, load := s.state.roster, s.state.load()
+	found := s.state.find(store)
 	if found == nil {
 		s.mu.Unlock()
 		return false
@@ -195,7 +195,7 @@ func (s *Service) complete(r *Roster) {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if r.Epoch == 0 && len(s.view.entries) == 0 && len(r.Nodes) >= manyFounders {
+	if r.Epoch == 0 && len(s.state.entries) == 0 && len(r.Nodes) >= manyFounders {
 		r.Replicas = usualReplicas
 		r.Raise()
 	}

@@ -158,9 +158,9 @@ func (p *projection) count(e *entry, times int) {
 	}
 }
 
-// whole splits events after the last one that ends a transaction or belongs to none. Events come in pages,
+// splitAtTransactionEnd splits events after the last one that ends a transaction or belongs to none. Events come in pages,
 // a page may end within a transaction, and a partial transaction must never be visible.
-func whole(events []api.Event) (now, later []api.Event) {
+func splitAtTransactionEnd(events []api.Event) (now, later []api.Event) {
 	n := len(events)
 	for ; n > 0; n-- {
 		var c change
@@ -190,14 +190,14 @@ func describe(e api.Event) (*api.ConfigEvent, error) {
 	if err := json.Unmarshal(e.Data, &c); err != nil {
 		return nil, err
 	}
-	said := &api.ConfigEvent{
+	event := &api.ConfigEvent{
 		Type: api.TypeConfigEvent, ID: e.ID, Time: e.Time, Kind: kindOf(e.Type), Store: e.Stream, Version: e.Version, Incarnation: c.Incarnation,
 		Position: e.Position, RequestID: RequestID(c.Request), More: c.More, Erased: c.Erased,
 	}
 	if e.Type != eventDeleted {
-		said.Options, said.On = &c.Options, c.nodes()
+		event.Options, event.On = &c.Options, c.nodes()
 	}
-	return said, nil
+	return event, nil
 }
 
 // kindOf returns what a type of events is called for clients.

@@ -145,7 +145,7 @@ func (p *projection) applyRoster(e api.Event) error {
 func (s *Service) Roster() Roster {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.view.roster
+	return s.state.roster
 }
 
 // ChangeRoster lets decide modify the newest roster, and writes the result. This node must lead the config
@@ -172,7 +172,7 @@ func (s *Service) ChangeRoster(ctx context.Context, change, node string, decide 
 		res, aerr := s.cfg.Store.Append(&replica.Append{Stream: rosterStream, Expected: int64(now.Epoch) - 1, Events: []api.NewEvent{{Type: next.eventType(), Data: data}}})
 		switch {
 		case aerr == nil:
-			err := s.waitFor(ctx, func() bool { return s.view.roster.Epoch > res.Version })
+			err := s.waitFor(ctx, func() bool { return s.state.roster.Epoch > res.Version })
 			return s.Roster(), err
 		case errors.Is(aerr, api.ErrWrongVersion) && ctx.Err() == nil:
 			continue
@@ -187,12 +187,12 @@ func (s *Service) CanLeave(next Roster, node string) *api.Error {
 	defer s.mu.Unlock()
 	moved := make(map[string]bool)
 	var bound []string
-	for _, m := range s.view.moves(s.view.order.from(""), &next, len(s.cfg.Founders), s.conditions(&next)) {
+	for _, m := range s.state.moves(s.state.order.from(""), &next, len(s.cfg.Founders), s.conditions(&next)) {
 		if moved[m.store] = true; slices.Contains(m.on, node) {
 			bound = append(bound, m.store)
 		}
 	}
-	for name, e := range s.view.entries {
+	for name, e := range s.state.entries {
 		if !e.deleted && !moved[name] && slices.Contains(e.on, node) {
 			bound = append(bound, name)
 		}
@@ -214,10 +214,10 @@ func (s *Service) Copies(next Roster, except []string) (copies int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	places := make(map[string][]string)
-	for _, m := range s.view.moves(s.view.order.from(""), &next, len(s.cfg.Founders), s.conditions(&next)) {
+	for _, m := range s.state.moves(s.state.order.from(""), &next, len(s.cfg.Founders), s.conditions(&next)) {
 		places[m.store] = m.on
 	}
-	for name, e := range s.view.entries {
+	for name, e := range s.state.entries {
 		if _, skip := slices.BinarySearch(except, name); skip || e.deleted {
 			continue
 		}
@@ -246,7 +246,7 @@ func DescribeRoster(e api.Event) (change, node string, err error) {
 func (s *Service) Version() uint64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.view.position
+	return s.state.position
 }
 
 // Converged returns the Version up to which this node has opened and closed its stores.
@@ -260,7 +260,7 @@ func (s *Service) Converged() uint64 {
 func (s *Service) Record(name string) (api.StoreRecord, bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.view.get(name)
+	return s.state.get(name)
 }
 
 // WasOn reports whether the node may have had a vote: the store's record has ever put it there, or has had
@@ -268,6 +268,6 @@ func (s *Service) Record(name string) (api.StoreRecord, bool) {
 func (s *Service) WasOn(store, node string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	e := s.view.find(store)
+	e := s.state.find(store)
 	return e != nil && (slices.Contains(e.on, node) || slices.Contains(e.formerNodes(), node) || e.hadReaders)
 }

@@ -79,8 +79,8 @@ type Service struct {
 	backups backupList
 
 	mu      sync.Mutex // guards what follows
-	view    *projection
-	parted  []api.Event  // the beginning of a transaction whose end has not been read yet
+	state   *projection
+	partial []api.Event  // the beginning of a transaction whose end has not been read yet
 	changed watch.Signal // signals changes of the projection
 	waiting watchers     // requests for changes
 	opened  uint64       // position whose stores have been reconciled
@@ -103,11 +103,11 @@ func Start(cfg Config) (*Service, error) {
 		cfg.OnUsers = func(*Users) {}
 	}
 	s := &Service{
-		cfg: cfg, ctx: ctx, cancel: cancel, view: newProjection(cfg.Founders), look: make(chan struct{}, 1),
+		cfg: cfg, ctx: ctx, cancel: cancel, state: newProjection(cfg.Founders), look: make(chan struct{}, 1),
 	}
 	s.Eraser, s.Placer = &Eraser{s: s}, &Placer{s: s}
-	s.view.roster.Level = cfg.FormedAt
-	s.view.members.auth.Required = cfg.RequireUsers
+	s.state.roster.Level = cfg.FormedAt
+	s.state.members.auth.Required = cfg.RequireUsers
 	feed := cfg.Store.Feed(0)
 	if err := s.load(ctx, feed); err != nil {
 		cancel()
@@ -149,7 +149,7 @@ func (s *Service) tidy(ctx context.Context) {
 	s.opening.Lock() // nothing is opened meanwhile, so every open store is in the projection
 	defer s.opening.Unlock()
 	s.mu.Lock()
-	known := append(s.view.specs(), s.cfg.Store.Spec())
+	known := append(s.state.specs(), s.cfg.Store.Spec())
 	s.mu.Unlock()
 	if err := s.cfg.Manager.SetAsideUnknown(known); err != nil {
 		s.cfg.Logger.Error("folders that no record names stay where they are", "error", err)
@@ -197,10 +197,10 @@ func (s *Service) run(ctx context.Context, feed *replica.Feed) {
 func (s *Service) apply(events []api.Event) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	events, parted := whole(append(s.parted, events...))
-	s.parted = append([]api.Event(nil), parted...) // copy, so that the page can be freed
+	events, partial := splitAtTransactionEnd(append(s.partial, events...))
+	s.partial = append([]api.Event(nil), partial...) // copy, so that the page can be freed
 	for _, e := range events {
-		if err := s.view.apply(e); err != nil {
+		if err := s.state.apply(e); err != nil {
 			return err
 		}
 		s.waiting.wake(&e)
@@ -218,16 +218,16 @@ func (s *Service) reconcile(all bool) {
 	s.opening.Lock()
 	defer s.opening.Unlock()
 	s.mu.Lock()
-	touched, known := s.view.recent.stores(s.opened)
+	touched, known := s.state.recent.stores(s.opened)
 	all = all || !known
-	position, roster, erased := s.view.position, s.view.roster, s.view.erasures.forManager(s.opened)
+	position, roster, erased := s.state.position, s.state.roster, s.state.erasures.forManager(s.opened)
 	var specs []replica.Spec
 	var gone []string
 	if all {
-		specs = s.view.specs()
+		specs = s.state.specs()
 	} else {
 		for _, name := range touched {
-			if e := s.view.find(name); e != nil {
+			if e := s.state.find(name); e != nil {
 				specs = append(specs, e.spec())
 			} else {
 				gone = append(gone, name)
@@ -260,14 +260,14 @@ func (s *Service) Close() {
 func (s *Service) Has(name string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.view.find(name) != nil
+	return s.state.find(name) != nil
 }
 
 // Count returns how many stores this node knows.
 func (s *Service) Count() int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.view.stores
+	return s.state.stores
 }
 
 // Catchup makes this node's copy of the configuration as fresh as o asks. Unless o asks for a local read,
@@ -326,7 +326,7 @@ func (s *Service) Get(ctx context.Context, name string, o api.ReadOptions) (*api
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	r, ok := s.view.get(name)
+	r, ok := s.state.get(name)
 	if !ok {
 		return nil, api.ErrConfigNotFound.With("there is no store %q; create it with a request to config.write.put.%s", name, name)
 	}

@@ -16,11 +16,11 @@ func (s *Service) Users() *Users { return s.users.Load() }
 // announceUsers publishes a new Users value and calls OnUsers, if the users or the stores that their
 // patterns cover have changed. mu must be held.
 func (s *Service) announceUsers() {
-	m := &s.view.members
+	m := &s.state.members
 	if s.users.Load() != nil && !m.changed {
 		return
 	}
-	next := m.table(&s.view.order)
+	next := m.table(&s.state.order)
 	s.users.Store(next)
 	s.cfg.OnUsers(next)
 }

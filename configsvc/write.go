@@ -96,7 +96,7 @@ func (s *Service) checkNames(options *api.StoreOptions, old entry, exists bool) 
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	r := &s.view.roster
+	r := &s.state.roster
 	for _, o := range []struct {
 		field       string
 		given, kept api.NodeNames
@@ -131,13 +131,13 @@ func drop(store string, old entry, exists bool, load map[string]int) (string, ch
 func (s *Service) Request(id string) (Result, bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	done, ok := s.view.requests[id]
+	done, ok := s.state.requests[id]
 	return done, ok
 }
 
 // AwaitRequest returns once this node has applied the request.
 func (s *Service) AwaitRequest(ctx context.Context, id string) *api.Error {
-	return s.waitFor(ctx, func() bool { return len(s.view.requests[id].Changes) > 0 })
+	return s.waitFor(ctx, func() bool { return len(s.state.requests[id].Changes) > 0 })
 }
 
 // write decides on the newest records, and appends the decisions with those records' versions as
@@ -189,7 +189,7 @@ func (s *Service) entriesAt(ctx context.Context, wishes []wish) (last []int64, o
 			continue
 		}
 		aerr := s.waitFor(ctx, func() bool {
-			e, ok := s.view.entries[w.store]
+			e, ok := s.state.entries[w.store]
 			if ok {
 				old[i] = *e
 			}
@@ -206,7 +206,7 @@ func (s *Service) entriesAt(ctx context.Context, wishes []wish) (last []int64, o
 // whose version differs from the expected one.
 func (s *Service) decide(id string, wishes []wish, last []int64, old []entry) ([]api.NewEvent, *api.Error) {
 	s.mu.Lock()
-	load := s.view.load()
+	load := s.state.load()
 	s.mu.Unlock()
 	events := make([]api.NewEvent, len(wishes))
 	var wrong []api.FailedCondition

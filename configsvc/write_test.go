@@ -31,7 +31,7 @@ func TestTransactionsAreTakenWhole(t *testing.T) {
 	}
 	for _, r := range rows {
 		t.Run(r.name, func(t *testing.T) {
-			now, later := whole(r.events)
+			now, later := splitAtTransactionEnd(r.events)
 			if len(now) != r.now || len(now)+len(later) != len(r.events) {
 				t.Errorf("%d are taken and %d kept back, want %d of %d", len(now), len(later), r.now, len(r.events))
 			}
@@ -83,9 +83,9 @@ func TestDecideTogether(t *testing.T) {
 		{"a store that is not there is deleted", []api.StoreChange{put("a", nil), drop("new", nil)}, nil, api.ErrConfigNotFound, nil},
 		{"wrong versions are told first", []api.StoreChange{put("a", version(3)), drop("new", nil)}, nil, api.ErrCondition, []int{0}},
 	}
-	s := &Service{cfg: Config{Founders: three}, view: newProjection(three)}
+	s := &Service{cfg: Config{Founders: three}, state: newProjection(three)}
 	for i, store := range []string{"a", "b"} {
-		if err := s.view.apply(event(uint64(i+1), 0, store, eventCreated, change{Incarnation: 1, Members: three})); err != nil {
+		if err := s.state.apply(event(uint64(i+1), 0, store, eventCreated, change{Incarnation: 1, Members: three})); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -94,7 +94,7 @@ func TestDecideTogether(t *testing.T) {
 			var last []int64
 			var old []entry
 			for _, c := range r.changes {
-				e, ok := s.view.entries[c.Store]
+				e, ok := s.state.entries[c.Store]
 				if last = append(last, 0); !ok {
 					last[len(last)-1], e = -1, &entry{}
 				}
@@ -126,8 +126,8 @@ func TestDecideTogether(t *testing.T) {
 // Stores that are created together are spread over the nodes, as if they had come one by one.
 func TestPlacedTogether(t *testing.T) {
 	founders := []string{"n1~a", "n2~b", "n3~c", "n4~d"}
-	s := &Service{cfg: Config{Founders: founders}, view: newProjection(founders)}
-	s.view.roster.Level = 1
+	s := &Service{cfg: Config{Founders: founders}, state: newProjection(founders)}
+	s.state.roster.Level = 1
 	one := &api.StorePut{Options: &api.StoreOptions{Replicas: 1}}
 	changes := []api.StoreChange{{Store: "a", Put: one}, {Store: "b", Put: one}, {Store: "c", Put: one}, {Store: "d", Put: one}}
 	events, err := s.decide("", s.wishes(changes), []int64{-1, -1, -1, -1}, make([]entry, 4))
@@ -135,11 +135,11 @@ func TestPlacedTogether(t *testing.T) {
 		t.Fatal(err)
 	}
 	for i, e := range events {
-		if err := s.view.apply(api.Event{Position: uint64(i + 1), Stream: e.Stream, Type: e.Type, Data: e.Data}); err != nil {
+		if err := s.state.apply(api.Event{Position: uint64(i + 1), Stream: e.Stream, Type: e.Type, Data: e.Data}); err != nil {
 			t.Fatal(err)
 		}
 	}
-	for node, n := range s.view.load() {
+	for node, n := range s.state.load() {
 		if n != 1 {
 			t.Errorf("%s has %d replicas", node, n)
 		}
@@ -148,7 +148,7 @@ func TestPlacedTogether(t *testing.T) {
 
 // A node that was removed may stay named in a store's options; a name that no node has is refused.
 func TestNamesOfNodes(t *testing.T) {
-	s := &Service{cfg: Config{Founders: three}, view: newProjection(three)}
+	s := &Service{cfg: Config{Founders: three}, state: newProjection(three)}
 	var old entry
 	old.setOptions(api.StoreOptions{Leaders: "gone", Nodes: "gone"})
 	for _, r := range []struct {
