@@ -19,7 +19,7 @@ const auditEvery = time.Second
 // audit logs user requests that go beyond an application's daily work, and requests that are forbidden.
 type audit struct {
 	mu        sync.Mutex           // guards what follows
-	said      map[string]time.Time // when the last line was logged, by user and verb
+	logged    map[string]time.Time // when the last line was logged, by user and verb
 	forbidden map[string]uint64    // by user
 }
 
@@ -57,12 +57,12 @@ func (a *audit) note(r *request, failed *api.Error) {
 		a.forbidden[r.asker.Name]++
 	}
 	now := time.Now()
-	quiet := (forbidden || r.subject.Class == api.ClassRead) && now.Sub(a.said[key]) < auditEvery
+	quiet := (forbidden || r.subject.Class == api.ClassRead) && now.Sub(a.logged[key]) < auditEvery
 	if !quiet {
-		if a.said == nil || len(a.said) > maxSaid {
-			a.said = make(map[string]time.Time)
+		if a.logged == nil || len(a.logged) > maxLogged {
+			a.logged = make(map[string]time.Time)
 		}
-		a.said[key] = now
+		a.logged[key] = now
 	}
 	a.mu.Unlock()
 	if quiet {
@@ -86,5 +86,5 @@ func auditedName(s api.Subject) string {
 	return s.Name
 }
 
-// maxSaid bounds the number of entries in audit.said.
-const maxSaid = 10_000
+// maxLogged bounds the number of entries in audit.logged.
+const maxLogged = 10_000

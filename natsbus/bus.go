@@ -196,8 +196,8 @@ func storeOf(s *stores.Store) route.Store {
 
 // OnLeadership must be called for every change of a store's leadership on this node. Before Serve it does
 // nothing; Serve catches up.
-func (b *Bus) OnLeadership(s *stores.Store, view raftnode.Leadership) {
-	b.node.routes.Lead(storeOf(s), s, func() raftnode.Leadership { return view })
+func (b *Bus) OnLeadership(s *stores.Store, leadership raftnode.Leadership) {
+	b.node.routes.Lead(storeOf(s), s, func() raftnode.Leadership { return leadership })
 }
 
 // OnArrived must be called when a replica that was copied to this node, or was open read-only, starts to
@@ -269,7 +269,7 @@ func (b *Bus) StopServing(ctx context.Context) error {
 	var errs []error
 	if service := b.service.Load(); service != nil {
 		defer n.routes.AwaitSent(ctx)
-		n.farewell.Part(ctx, b.endWaits)
+		n.farewell.DismissClients(ctx, b.endWaits)
 		errs = append(errs, service.stop())
 		b.submissions.stop(ctx)
 	}

@@ -34,7 +34,7 @@ func (h *headsService) serve(b *Bus, be *Backend) error {
 	if err := b.OnQuestion(askHeads, h.onQuestion); err != nil {
 		return err
 	}
-	return b.OnQuestion(askHeadsFor, h.onRelayed)
+	return b.OnQuestion(askHeadsFor, h.onForwarded)
 }
 
 func (h *headsService) voters() (up, down []string) {
@@ -150,7 +150,7 @@ func (rs *reads) readHeads(ctx context.Context, r *request, asked api.HeadsReque
 	ctx, cancel := context.WithTimeout(ctx, readLimit(q.WaitMS))
 	defer cancel()
 	r.turn.Yield()
-	if res := rs.heads.relay(ctx, r, q); res != nil {
+	if res := rs.heads.forwardToIssuer(ctx, r, q); res != nil {
 		r.reply(res, res.Error)
 	} else {
 		r.reply(rs.heads.answer(ctx, q))
@@ -174,10 +174,10 @@ func (b *Bus) Head(store string) api.Head {
 	return api.Head{Store: store}
 }
 
-// relay forwards the request to the node that issued its mark. A hub sends each request to a different
-// node, and each node would otherwise start the list from the beginning. relay returns nil if this node
+// forwardToIssuer forwards the request to the node that issued its mark. A hub sends each request to a different
+// node, and each node would otherwise start the list from the beginning. It returns nil if this node
 // must answer.
-func (h *headsService) relay(ctx context.Context, r *request, q headsQuestion) (res *api.HeadsResponse) {
+func (h *headsService) forwardToIssuer(ctx context.Context, r *request, q headsQuestion) (res *api.HeadsResponse) {
 	_, node := q.after()
 	if !r.fromHub || node == h.name {
 		return nil
@@ -193,7 +193,7 @@ func (h *headsService) relay(ctx context.Context, r *request, q headsQuestion) (
 	return res
 }
 
-func (h *headsService) onRelayed(ctx context.Context, raw []byte) (any, error) {
+func (h *headsService) onForwarded(ctx context.Context, raw []byte) (any, error) {
 	var q headsQuestion
 	if err := json.Unmarshal(raw, &q); err != nil {
 		return nil, err

@@ -141,14 +141,14 @@ func (ss *submissions) deliver(ctx context.Context, s configsvc.Submission) *api
 		return api.ErrNotReady.With("node %s has not opened the configuration", ss.name)
 	}
 	hold, stop := context.WithTimeout(ctx, route.LeaderWait)
-	view, err := store.WaitLeadership(hold, route.Known)
+	leadership, err := store.WaitLeadership(hold, route.Known)
 	stop()
 	if err != nil {
 		return api.ErrNoLeader.With("the store config has no leader that a majority follows; this is delivered when it has one")
 	}
 	try, cancel := context.WithTimeout(ctx, route.ForwardWait)
 	defer cancel()
-	refused := ss.deliverTo(try, view, s)
+	refused := ss.deliverTo(try, leadership, s)
 	if refused == nil { // wait, so that a client finds it either in the outbox or in the configuration
 		refused = be.Config.AwaitRequest(try, s.ID)
 	}
@@ -166,13 +166,13 @@ func (ss *submissions) stop(ctx context.Context) {
 	ss.end()
 }
 
-func (ss *submissions) deliverTo(ctx context.Context, view raftnode.Leadership, s configsvc.Submission) *api.Error {
-	if view.Role == raftnode.Serving {
+func (ss *submissions) deliverTo(ctx context.Context, leadership raftnode.Leadership, s configsvc.Submission) *api.Error {
+	if leadership.Role == raftnode.Serving {
 		_, err := ss.config.writeConfig(ctx, s.ID, []api.StoreChange{s.Change})
 		return err
 	}
-	leader := raftnode.ServerName(view.Leader)
-	raw, err := ss.peers.Ask(ctx, view.Leader, askDeliver, &s)
+	leader := raftnode.ServerName(leadership.Leader)
+	raw, err := ss.peers.Ask(ctx, leadership.Leader, askDeliver, &s)
 	switch {
 	case errors.Is(err, nats.ErrNoResponders):
 		return api.ErrNotReady.With("node %s, which leads the store config, cannot be reached", leader)

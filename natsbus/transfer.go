@@ -89,44 +89,44 @@ func (ls *Leaderships) transferTo(ctx context.Context, store, to string, near bo
 	}
 	hold, stop := context.WithTimeout(ctx, route.LeaderWait) // no longer than a write waits
 	defer stop()
-	view, err := s.WaitLeadership(hold, route.Known)
-	for err == nil && view.Leader == target && !stillLeads(hold, s, view) { // there seems to be nothing to move
+	leadership, err := s.WaitLeadership(hold, route.Known)
+	for err == nil && leadership.Leader == target && !stillLeads(hold, s, leadership) { // there seems to be nothing to move
 		if err = hold.Err(); s.IsClosing() { // the leadership will not change, and each read fails at once
 			err = raftnode.ErrClosed
 		} else if err == nil {
-			view, err = s.WaitLeadership(hold, route.Known)
+			leadership, err = s.WaitLeadership(hold, route.Known)
 		}
 	}
 	if err != nil {
 		return nil, api.ErrNoLeader.With("store %s has no leader to move; retry shortly", store)
 	}
-	from := view.Leader
+	from := leadership.Leader
 	if target != from {
-		if aerr := ls.transferToFit(ctx, s, view, transferMessage{Store: store, To: target, Near: near}); aerr != nil {
+		if aerr := ls.transferToFit(ctx, s, leadership, transferMessage{Store: store, To: target, Near: near}); aerr != nil {
 			return nil, aerr
 		}
 	}
 	for {
-		view, err = s.WaitLeadership(ctx, func(l raftnode.Leadership) bool { return l.Leader != "" && (l.Leader != from || target == from) })
+		leadership, err = s.WaitLeadership(ctx, func(l raftnode.Leadership) bool { return l.Leader != "" && (l.Leader != from || target == from) })
 		if err != nil {
 			return nil, api.ErrOutcomeUnknown.With("%s gave up store %s, but no new leader is known yet; it will be shortly; check cluster.read.leaders before you transfer again", raftnode.ServerName(from), store)
 		}
-		if target == from && view.Leader != target { // it was falling asleep, and has woken at its home
+		if target == from && leadership.Leader != target { // it was falling asleep, and has woken at its home
 			return ls.transferTo(ctx, store, to, near)
 		}
-		if ls.routes.Owns(ctx, view.Leader, storeOf(s)) && stillLeads(ctx, s, view) {
+		if ls.routes.Owns(ctx, leadership.Leader, storeOf(s)) && stillLeads(ctx, s, leadership) {
 			break
 		}
 		again, stop := context.WithTimeout(ctx, askAgain)
-		s.WaitLeadership(again, func(l raftnode.Leadership) bool { return l != view })
+		s.WaitLeadership(again, func(l raftnode.Leadership) bool { return l != leadership })
 		stop()
 		if ctx.Err() != nil || s.IsClosing() {
-			return nil, api.ErrOutcomeUnknown.With("store %s is led by %s now, which does not take its requests yet; check cluster.read.leaders before you transfer again", store, raftnode.ServerName(view.Leader))
+			return nil, api.ErrOutcomeUnknown.With("store %s is led by %s now, which does not take its requests yet; check cluster.read.leaders before you transfer again", store, raftnode.ServerName(leadership.Leader))
 		}
 	}
-	ls.backend.Load().Overview.Homes.Assign(ctx, store, raftnode.ServerName(view.Leader))
+	ls.backend.Load().Overview.Homes.Assign(ctx, store, raftnode.ServerName(leadership.Leader))
 	return &api.TransferResponse{
-		Reply: api.Reply{Type: api.TypeTransfer}, Store: store, From: raftnode.ServerName(from), Leader: raftnode.ServerName(view.Leader), Term: view.Term,
+		Reply: api.Reply{Type: api.TypeTransfer}, Store: store, From: raftnode.ServerName(from), Leader: raftnode.ServerName(leadership.Leader), Term: leadership.Term,
 	}, nil
 }
 
@@ -151,18 +151,18 @@ func (ls *Leaderships) checkMayLead(node string) *api.Error {
 // transferToFit is transferFrom, but does not leave the choice to the leader if that might pick a node
 // that is drained or leaving.
 func (ls *Leaderships) transferToFit(
-	ctx context.Context, s *stores.Store, view raftnode.Leadership, t transferMessage,
+	ctx context.Context, s *stores.Store, leadership raftnode.Leadership, t transferMessage,
 ) *api.Error {
-	followers := slices.DeleteFunc(slices.Clone(s.Members()), func(id string) bool { return id == view.Leader })
+	followers := slices.DeleteFunc(slices.Clone(s.Members()), func(id string) bool { return id == leadership.Leader })
 	drained := ls.backend.Load().Directory.IsDrained
 	if t.To != "" || !slices.ContainsFunc(followers, drained) {
-		return ls.transferFrom(ctx, s, view, t)
+		return ls.transferFrom(ctx, s, leadership, t)
 	}
 	err := api.ErrBadRequest.With("store %s stays where it is: its other replicas are on nodes that are drained "+
 		"or being removed; undrain one first: quorate cluster undrain NODE", t.Store)
 	for _, id := range slices.DeleteFunc(followers, drained) {
 		t.To = id
-		if err = ls.transferFrom(ctx, s, view, t); err == nil || !errors.Is(err, api.ErrTransferFailed) {
+		if err = ls.transferFrom(ctx, s, leadership, t); err == nil || !errors.Is(err, api.ErrTransferFailed) {
 			break
 		}
 	}
@@ -171,20 +171,20 @@ func (ls *Leaderships) transferToFit(
 
 // stillLeads confirms that the given leadership is current. A leader that was paused reports that it is
 // serving until it learns of its successor.
-func stillLeads(ctx context.Context, s *stores.Store, view raftnode.Leadership) bool {
+func stillLeads(ctx context.Context, s *stores.Store, leadership raftnode.Leadership) bool {
 	if s.Catchup(ctx, api.ReadOptions{}) != nil {
 		return false
 	}
 	now := s.Leadership()
-	return now.Leader == view.Leader && now.Term == view.Term
+	return now.Leader == leadership.Leader && now.Term == leadership.Term
 }
 
 // transferFrom makes the leader, which may be this node or another, transfer the leadership.
-func (ls *Leaderships) transferFrom(ctx context.Context, s *stores.Store, view raftnode.Leadership, t transferMessage) *api.Error {
-	if view.Leader == ls.cfg.ServerID {
+func (ls *Leaderships) transferFrom(ctx context.Context, s *stores.Store, leadership raftnode.Leadership, t transferMessage) *api.Error {
+	if leadership.Leader == ls.cfg.ServerID {
 		return transferHere(s, t)
 	}
-	return ls.askLeader(ctx, view.Leader, t)
+	return ls.askLeader(ctx, leadership.Leader, t)
 }
 
 func (ls *Leaderships) askLeader(ctx context.Context, leader string, t transferMessage) *api.Error {

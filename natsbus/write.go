@@ -101,10 +101,10 @@ func (ws *writes) Wake(ctx context.Context, store string) (bool, error) {
 }
 
 // Announce implements route.Handler.
-func (ws *writes) Announce(kind, store string, view raftnode.Leadership) {
-	ws.publisher.Publish(ws.subjects.LeaderEvent(store), cluster.NewLeaderEvent(kind, store, ws.name, view, time.Now()))
-	if kind == api.LeaderElected && view.Reason != raftnode.ReasonWake {
-		ws.log.Info("this node leads the store", "store", store, "term", view.Term, "reason", view.Reason)
+func (ws *writes) Announce(kind, store string, leadership raftnode.Leadership) {
+	ws.publisher.Publish(ws.subjects.LeaderEvent(store), cluster.NewLeaderEvent(kind, store, ws.name, leadership, time.Now()))
+	if kind == api.LeaderElected && leadership.Reason != raftnode.ReasonWake {
+		ws.log.Info("this node leads the store", "store", store, "term", leadership.Term, "reason", leadership.Reason)
 	}
 }
 

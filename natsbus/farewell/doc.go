@@ -9,7 +9,7 @@
 //     the writes that went to them directly.
 //  3. It carries requests out, and holds the replies. Clients that wait for replies fall silent.
 //  4. It closes the connections. Clients connect to other nodes, and subscribe to their inboxes.
-//  5. It releases each reply when its inbox has a subscriber again (ways.go for those of users).
+//  5. It releases each reply when its inbox has a subscriber again (paths.go for those of users).
 //
 // Only what a client's library has not yet sent when the connection ends can be lost.
 package farewell

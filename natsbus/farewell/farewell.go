@@ -17,8 +17,8 @@ import (
 )
 
 const (
-	hushFor     = 40 * time.Millisecond   // this long without a request means that clients wait for replies
-	hushAtMost  = 500 * time.Millisecond  // limit for clients that send without waiting for replies
+	quietFor    = 40 * time.Millisecond   // this long without a request means that clients wait for replies
+	quietAtMost = 500 * time.Millisecond  // limit for clients that send without waiting for replies
 	drainAtMost = 2 * time.Second         // for their writes to be done
 	returnWait  = 2500 * time.Millisecond // for a client to subscribe at another node
 	fetchWait   = 250 * time.Millisecond  // like returnWait, for a fetch, which the client can safely repeat
@@ -48,10 +48,10 @@ type Farewell struct {
 	work   *watch.Tasks // tasks that must finish before the node stops
 	log    *slog.Logger
 
-	serving context.Context // done when Part begins
-	part    context.CancelFunc
-	holding atomic.Bool  // replies and fetches are held
-	asked   atomic.Int64 // time of the last client request, in Unix nanoseconds
+	serving     context.Context // done when DismissClients begins
+	stopServing context.CancelFunc
+	holding     atomic.Bool  // replies and fetches are held
+	asked       atomic.Int64 // time of the last client request, in Unix nanoseconds
 
 	mu       sync.Mutex // guards what follows
 	over     bool       // the node is closing, so nothing is held any more
@@ -65,39 +65,39 @@ type held struct {
 	reply string        // the request's reply subject
 	limit time.Duration // how long the client is waited for, once the connections are closed
 	since time.Time
-	send  func(*way)
+	send  func(*replyPath)
 	lost  func() // called if the client is not back in time; may be nil
 }
 
 // New returns a Farewell that works until ctx is done.
 func New(ctx context.Context, srv *server.Server, writes Writes, work *watch.Tasks, log *slog.Logger) *Farewell {
 	f := &Farewell{ctx: ctx, server: srv, writes: writes, work: work, log: log, renewals: make(map[string][]*natsd.ConnInfo)}
-	f.serving, f.part = context.WithCancel(ctx)
+	f.serving, f.stopServing = context.WithCancel(ctx)
 	srv.OnRenew(f.Renew)
 	return f
 }
 
-// Part moves the node's clients to other nodes. It calls endWaits as soon as replies are held, to end long polls.
-func (f *Farewell) Part(ctx context.Context, endWaits func()) {
-	defer f.part()
+// DismissClients moves the node's clients to other nodes. It calls endWaits as soon as replies are held, to end long polls.
+func (f *Farewell) DismissClients(ctx context.Context, endWaits func()) {
+	defer f.stopServing()
 	if f.server.NATS.NumRoutes() == 0 {
 		return // the clients have nowhere to go
 	}
 	f.server.RefuseClients() // first, or a user could connect whose inboxes are not held
-	users := f.holdWays()
+	users := f.holdReplyPaths()
 	f.server.LameDuck()
-	f.part()
+	f.stopServing()
 	f.holding.Store(true)
 	endWaits()
 	undo := f.writes.DivertAll(ctx)
 	f.Asked() // the quiet period starts at the last reply that was not held, since a request may follow it
-	f.awaitHush(ctx)
+	f.awaitQuiet(ctx)
 	f.server.Flush(ctx) // replies that were not held
 	f.server.DisconnectAll(ctx)
 	f.server.Clients.AwaitHandled(ctx)
 	undo()
-	ways, _ := f.noteWays(ctx, users)
-	go f.release(ways) // ends when the node closes
+	paths, _ := f.recordReplyPaths(ctx, users)
+	go f.release(paths) // ends when the node closes
 }
 
 // Asked notes that a client of this node has sent a request.
@@ -107,15 +107,15 @@ func (f *Farewell) Asked() {
 	}
 }
 
-// awaitHush returns when the node's clients wait for replies, and all their writes are done. After that, a
+// awaitQuiet returns when the node's clients wait for replies, and all their writes are done. After that, a
 // later write through another node cannot overtake an earlier one.
-func (f *Farewell) awaitHush(ctx context.Context) {
+func (f *Farewell) awaitQuiet(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, drainAtMost)
 	defer cancel()
-	hush, end := context.WithTimeout(ctx, hushAtMost)
+	quietWait, end := context.WithTimeout(ctx, quietAtMost)
 	defer end()
-	quiet := func() bool { return time.Since(time.Unix(0, f.asked.Load())) >= hushFor }
-	watch.Poll(hush, pollEvery, func() bool { return quiet() && f.writes.Drain(ctx) == nil && quiet() })
+	quiet := func() bool { return time.Since(time.Unix(0, f.asked.Load())) >= quietFor }
+	watch.Poll(quietWait, pollEvery, func() bool { return quiet() && f.writes.Drain(ctx) == nil && quiet() })
 }
 
 // HoldFetch must be called with each diverted write. While the node disconnects its clients, it holds a
@@ -130,7 +130,7 @@ func (f *Farewell) HoldFetch(m *nats.Msg) bool {
 	if subject, err := f.server.Subjects.Parse(asked); err != nil || subject.Verb != verbFetch || !f.server.IsInbox(m.Reply) {
 		return false
 	}
-	return f.hold(m.Reply, fetchWait, nil, func(to *way) {
+	return f.hold(m.Reply, fetchWait, nil, func(to *replyPath) {
 		again := &nats.Msg{Subject: asked, Reply: m.Reply, Header: m.Header, Data: m.Data}
 		if to != nil {
 			f.fetchFor(to, again)
@@ -148,7 +148,7 @@ func (f *Farewell) Reply(request *nats.Msg, verb string, data []byte, header nat
 		if verb == verbFetch {
 			limit, lost = fetchWait, func() { f.giveBack(data) }
 		}
-		if f.hold(request.Reply, limit, lost, func(to *way) { f.send(request, to, data, header) }) {
+		if f.hold(request.Reply, limit, lost, func(to *replyPath) { f.send(request, to, data, header) }) {
 			return
 		}
 	}
@@ -165,7 +165,7 @@ func (f *Farewell) mayBeOwn(request *nats.Msg, verb string) bool {
 }
 
 // send replies along the path to a user, or in the usual way if to is nil.
-func (f *Farewell) send(request *nats.Msg, to *way, data []byte, header nats.Header) {
+func (f *Farewell) send(request *nats.Msg, to *replyPath, data []byte, header nats.Header) {
 	var err error
 	if to == nil {
 		err = request.RespondMsg(&nats.Msg{Data: data, Header: header})
@@ -178,7 +178,7 @@ func (f *Farewell) send(request *nats.Msg, to *way, data []byte, header nats.Hea
 }
 
 // hold queues send until the client is back. It reports false if the node is closing.
-func (f *Farewell) hold(reply string, limit time.Duration, lost func(), send func(*way)) bool {
+func (f *Farewell) hold(reply string, limit time.Duration, lost func(), send func(*replyPath)) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if !f.over {
@@ -188,7 +188,7 @@ func (f *Farewell) hold(reply string, limit time.Duration, lost func(), send fun
 }
 
 // release sends what is held to each client that listens at another node.
-func (f *Farewell) release(ways map[string]*way) {
+func (f *Farewell) release(paths map[string]*replyPath) {
 	var waiting []held
 	closed := time.Now()
 	for over := false; !over; {
@@ -198,7 +198,7 @@ func (f *Farewell) release(ways map[string]*way) {
 		f.mu.Unlock()
 		alone := over || f.server.NATS.NumRoutes() == 0
 		waiting = slices.DeleteFunc(waiting, func(h held) bool {
-			switch to := ways[h.reply]; {
+			switch to := paths[h.reply]; {
 			case to != nil && to.isThere(), to == nil && f.server.Clients.Interest(h.reply) > 0:
 				h.send(to)
 			case !alone && min(time.Since(h.since), time.Since(closed)) < h.limit:

@@ -26,14 +26,14 @@ func start(t *testing.T, name string, routes ...string) *server.Server {
 	return s
 }
 
-// slowLeaders need longer than hushFor to reply to the writes that went to them directly.
+// slowLeaders need longer than quietFor to reply to the writes that went to them directly.
 type slowLeaders struct {
 	Writes
 	replied time.Time
 }
 
 func (w *slowLeaders) DivertAll(ctx context.Context) (undo func()) {
-	watch.Pause(ctx, 2*hushFor)
+	watch.Pause(ctx, 2*quietFor)
 	w.replied = time.Now()
 	return func() {}
 }
@@ -57,11 +57,11 @@ func TestClientsHaveTimeAfterTheLastDirectReply(t *testing.T) {
 	}
 	defer nc.Close()
 	leaders := new(slowLeaders)
-	New(ctx, s, leaders, new(watch.Tasks), discard).Part(ctx, func() {})
+	New(ctx, s, leaders, new(watch.Tasks), discard).DismissClients(ctx, func() {})
 	select {
 	case at := <-ended:
-		if had := at.Sub(leaders.replied); had < hushFor {
-			t.Errorf("the connection ended %v after the last reply, want at least %v", had, hushFor)
+		if had := at.Sub(leaders.replied); had < quietFor {
+			t.Errorf("the connection ended %v after the last reply, want at least %v", had, quietFor)
 		}
 	case <-ctx.Done():
 		t.Error("the connection does not end")

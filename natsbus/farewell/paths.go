@@ -27,8 +27,8 @@ type userConn struct {
 	held []*nats.Subscription // to all inboxes
 }
 
-// way is the path on which a reply reaches the user who sent the request.
-type way struct {
+// replyPath is the path on which a reply reaches the user who sent the request.
+type replyPath struct {
 	*userConn
 	inbox string
 }
@@ -37,10 +37,10 @@ type way struct {
 // or waits for the account's clients to come back. Users may not subscribe to it.
 const heldMark = "QUORATE_HELD"
 
-func (w *way) isThere() bool { return w.Interest(w.inbox) > 0 }
+func (w *replyPath) isThere() bool { return w.Interest(w.inbox) > 0 }
 
-// holdWays makes the server keep the reply paths of requests while clients leave.
-func (f *Farewell) holdWays() map[string]*userConn {
+// holdReplyPaths makes the server keep the reply paths of requests while clients leave.
+func (f *Farewell) holdReplyPaths() map[string]*userConn {
 	held := make(map[string]*userConn)
 	for _, c := range f.server.ClientConns(natsd.ConnzOptions{}) {
 		if c.Account == server.ClientAccount || held[c.Account] != nil {
@@ -73,7 +73,7 @@ func (f *Farewell) join(account string) (*userConn, error) {
 	return &userConn{Conn: nc}, nil
 }
 
-// holdInboxes listens to all inboxes of u's account, until noteWays. If it fails, it closes u.
+// holdInboxes listens to all inboxes of u's account, until recordReplyPaths. If it fails, it closes u.
 func (f *Farewell) holdInboxes(u *userConn, heard nats.MsgHandler) (err error) {
 	for _, prefix := range f.server.Inboxes() {
 		if prefix != server.ImportedInbox && err == nil {
@@ -96,10 +96,10 @@ func (f *Farewell) awaitDelivered(ctx context.Context) {
 	f.writes.AwaitSent(ctx)
 }
 
-// noteWays returns the reply paths of all unanswered requests of the held accounts, keyed by the reply
+// recordReplyPaths returns the reply paths of all unanswered requests of the held accounts, keyed by the reply
 // subjects that the server has generated. The departing clients must be gone by then. Replies to them from
 // other nodes are forwarded for as long as the subscription late exists.
-func (f *Farewell) noteWays(ctx context.Context, held map[string]*userConn) (ways map[string]*way, late *nats.Subscription) {
+func (f *Farewell) recordReplyPaths(ctx context.Context, held map[string]*userConn) (paths map[string]*replyPath, late *nats.Subscription) {
 	if len(held) == 0 {
 		return nil, nil
 	}
@@ -108,15 +108,15 @@ func (f *Farewell) noteWays(ctx context.Context, held map[string]*userConn) (way
 		f.log.Warn("answers to users are lost: this node does not know where they go", "error", err)
 		return nil, nil
 	}
-	ways = make(map[string]*way)
+	paths = make(map[string]*replyPath)
 	prefix := "" // common prefix of the generated reply subjects
 	for reply, to := range z.Account.Responses {
 		if u := held[to.Account]; u != nil {
-			ways[reply] = &way{u, string(to.Subject)}
+			paths[reply] = &replyPath{u, string(to.Subject)}
 			prefix = reply[:strings.LastIndexByte(reply, '.')+1]
 		}
 	}
-	away := make(map[string]*way) // paths that the server has forgotten
+	away := make(map[string]*replyPath) // paths that the server has forgotten
 	if prefix != "" {
 		ready := make(chan struct{})
 		defer close(ready)
@@ -130,7 +130,7 @@ func (f *Farewell) noteWays(ctx context.Context, held map[string]*userConn) (way
 			f.log.Warn("answers of other nodes to users can be lost", "error", err)
 		}
 	}
-	for reply, to := range ways {
+	for reply, to := range paths {
 		if to.Interest(to.inbox) < 2 { // the client may be back just after the server has forgotten the path
 			away[reply] = to
 		}
@@ -144,17 +144,17 @@ func (f *Farewell) noteWays(ctx context.Context, held map[string]*userConn) (way
 		}
 		u.Flush(ctx)
 	}
-	for reply, to := range ways {
+	for reply, to := range paths {
 		if !to.isThere() {
 			away[reply] = to
 		}
 	}
-	return ways, late
+	return paths, late
 }
 
 // sendLate sends an answer when its asker is back. Events of a subscription are given back when
 // that takes longer than the asker waits.
-func (f *Farewell) sendLate(to *way, m *nats.Msg) {
+func (f *Farewell) sendLate(to *replyPath, m *nats.Msg) {
 	limit := returnWait
 	if isFetched(m.Data) {
 		limit = fetchWait
@@ -171,7 +171,7 @@ func (f *Farewell) sendLate(to *way, m *nats.Msg) {
 // fetchFor fetches on behalf of a user who has moved to another node, and delivers the events there. The
 // user's own request would be answered through this node, which stops soon, so this fetch does not wait for
 // new events.
-func (f *Farewell) fetchFor(to *way, m *nats.Msg) {
+func (f *Farewell) fetchFor(to *replyPath, m *nats.Msg) {
 	var q api.SubscriptionFetchRequest
 	if api.Unmarshal(m.Data, &q) == nil {
 		q.WaitMS = 0

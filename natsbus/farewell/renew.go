@@ -59,7 +59,7 @@ func (f *Farewell) renew(account string, conns []*natsd.ConnInfo) {
 			if conns := ending.Load(); conns != nil && listens(*conns, m.Subject) {
 				f.work.Go(func() { // ends after returnWait at the latest
 					<-held.Done()
-					f.sendLate(&way{u, m.Subject}, m)
+					f.sendLate(&replyPath{u, m.Subject}, m)
 				})
 			}
 		})
@@ -78,7 +78,7 @@ func (f *Farewell) renew(account string, conns []*natsd.ConnInfo) {
 		return
 	}
 	if err == nil {
-		if _, late := f.noteWays(f.ctx, map[string]*userConn{account: u}); late != nil {
+		if _, late := f.recordReplyPaths(f.ctx, map[string]*userConn{account: u}); late != nil {
 			defer late.Unsubscribe()
 		}
 	}

@@ -55,7 +55,7 @@ func hubHint(state string) string {
 func (h *Hub) watch(ctx context.Context) {
 	look := time.NewTicker(hubLook)
 	defer look.Stop()
-	said := make([]string, len(h.leaves))
+	logged := make([]string, len(h.leaves))
 	for {
 		select {
 		case <-look.C:
@@ -68,10 +68,10 @@ func (h *Hub) watch(ctx context.Context) {
 			if err != nil || z.NumLeafs == 0 {
 				state = h.server.HubTrouble()
 			}
-			if state == "" || state == said[i] {
+			if state == "" || state == logged[i] {
 				continue
 			}
-			said[i] = state
+			logged[i] = state
 			if state == "connected" {
 				h.log.Info("clients of the hub are served", "hub", z.Leafs[0].Name, "user", l.user)
 				continue
@@ -79,7 +79,7 @@ func (h *Hub) watch(ctx context.Context) {
 			h.log.Warn("there is no connection to the hub; its clients are not served by this node", "user", l.user, "error", state, "hint", hubHint(state))
 		}
 		lost := ""
-		for _, state := range said {
+		for _, state := range logged {
 			if state != "" && state != "connected" {
 				lost = state + "; " + hubHint(state)
 			}

@@ -23,7 +23,7 @@ type reason = uint32
 const (
 	becauseCutOff    reason = 1 << iota // it reaches no majority
 	becauseStarting                     // its host may still have writes
-	becauseParting                      // it is disconnecting its clients
+	becauseStopping                     // it is disconnecting its clients
 	becauseReader                       // it is a reader, and takes no part in hand-overs
 	becauseNeighbour                    // another node stops with write subscriptions
 	becauseOldPeer                      // copies may be those of another server, see server.ErrOldPeer
@@ -240,7 +240,7 @@ func (g *gates) divertByRole() {
 	g.divertWhile(becauseReader, rr.cfg.IsReader != nil && rr.cfg.IsReader())
 	rr.links.look() // greets new links, and forgets a stopping node whose link is gone
 	g.divertWhile(becauseOldPeer, rr.cfg.Server.MetOldPeer())
-	g.divertWhile(becauseNeighbour, rr.links.anyParting())
+	g.divertWhile(becauseNeighbour, rr.links.anyStopping())
 }
 
 func (g *gates) divertWhile(why reason, holds bool) {
@@ -278,7 +278,7 @@ func (g *gates) undivertAll(why reason) {
 	}
 	busy := 0
 	for _, r := range g.router.list() {
-		if why != becauseParting && busy < busyAtMost && r.divertIfBusy() {
+		if why != becauseStopping && busy < busyAtMost && r.divertIfBusy() {
 			busy++
 		}
 	}

@@ -131,10 +131,10 @@ func (rr *Router) round(nodes []string, what string, q question) []string {
 // content of their answers does not matter, only that they arrive after the earlier messages. The leader is
 // not asked, since its question arrived after its own earlier messages.
 func (rr *Router) catchUp(ctx context.Context, q question) {
-	rr.hearFrom(ctx, rr.withoutReaders(rr.nodes(rr.cfg.Self, q.Leader)), q)
+	rr.roundTrip(ctx, rr.withoutReaders(rr.nodes(rr.cfg.Self, q.Leader)), q)
 }
 
-func (rr *Router) hearFrom(ctx context.Context, nodes []string, q question) {
+func (rr *Router) roundTrip(ctx context.Context, nodes []string, q question) {
 	peer.Each(ctx, nodes, roundWait/2, func(ctx context.Context, node string) error {
 		return rr.cfg.Peers.ConfirmBatched(ctx, node, askSubscribed, q)
 	})
@@ -142,12 +142,12 @@ func (rr *Router) hearFrom(ctx context.Context, nodes []string, q question) {
 
 // handOver makes this node the owner, and opens the gate of a claimant, if there is one. ctx ends only the
 // wait for a slot. A node that misses the rounds sends a claim afterwards.
-func (r *Route) handOver(ctx context.Context, view raftnode.Leadership, claimant string) {
+func (r *Route) handOver(ctx context.Context, leadership raftnode.Leadership, claimant string) {
 	rr := r.router
 	slots := rr.moves
 	if !rr.Reaches(r.store.Name) { // writes arrive through their clients' nodes, and do not wait
 		slots = rr.diverts
-		r.announce(view, view.Reason != "transfer")
+		r.announce(leadership, leadership.Reason != "transfer")
 		if f, _ := r.facts(); f.needsNoSubscription() {
 			return
 		}
@@ -165,7 +165,7 @@ func (r *Route) handOver(ctx context.Context, view raftnode.Leadership, claimant
 	if f, _ := r.facts(); !f.leads {
 		return
 	}
-	q := question{Store: r.store, Term: view.Term, Leader: rr.cfg.Self, First: !rr.Reaches(r.store.Name)}
+	q := question{Store: r.store, Term: leadership.Term, Leader: rr.cfg.Self, First: !rr.Reaches(r.store.Name)}
 	var nodes []string
 	if claimant != "" {
 		nodes = append(nodes, claimant)
@@ -173,7 +173,7 @@ func (r *Route) handOver(ctx context.Context, view raftnode.Leadership, claimant
 	if q.First {
 		var all bool
 		if nodes, all = r.divertEverywhere(q); !all { // the hand-over is retried; live events do not wait for that
-			r.announce(view, true)
+			r.announce(leadership, true)
 			return
 		}
 	}
@@ -181,14 +181,14 @@ func (r *Route) handOver(ctx context.Context, view raftnode.Leadership, claimant
 	if relieves {
 		q.First = false
 		// Readers send nothing to a subscription. But the former leader may just have become a reader.
-		nodes = rr.round(append(nodes, rr.withoutReaders(rr.nodes(nodes...), view.Previous)...), askClose, q)
+		nodes = rr.round(append(nodes, rr.withoutReaders(rr.nodes(nodes...), leadership.Previous)...), askClose, q)
 		// A server may have let a write pass just before its gate closed, and deliver it here late. It
 		// belongs after the former leader's writes, and before the held ones.
 		r.direct.hold()
 	}
-	subscribed := r.leadsIn(view.Term) && r.sub.subscribe()
+	subscribed := r.leadsIn(leadership.Term) && r.sub.subscribe()
 	if subscribed {
-		r.announce(view, false)
+		r.announce(leadership, false)
 	}
 	if subscribed && relieves {
 		relieve := q
@@ -196,7 +196,7 @@ func (r *Route) handOver(ctx context.Context, view raftnode.Leadership, claimant
 		rr.round(nodes, askRelieve, relieve)
 	}
 	r.direct.release(r.outlet(&r.direct))
-	if !subscribed || !r.leadsIn(view.Term) && r.sub.others() > 0 { // the gates are left to the next leader
+	if !subscribed || !r.leadsIn(leadership.Term) && r.sub.others() > 0 { // the gates are left to the next leader
 		return
 	}
 	if len(nodes) > 0 {
@@ -208,20 +208,20 @@ func (r *Route) handOver(ctx context.Context, view raftnode.Leadership, claimant
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.owned, r.publishes = max(r.owned, view.Term), max(r.publishes, view.Term)
+	r.owned, r.publishes = max(r.owned, leadership.Term), max(r.publishes, leadership.Term)
 	r.lookLocked()
 }
 
 // announce publishes that this node leads, once per term. alone means that no other node publishes live events.
-func (r *Route) announce(view raftnode.Leadership, alone bool) {
+func (r *Route) announce(leadership raftnode.Leadership, alone bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.announced != view.Term && r.view.Term == view.Term && r.view.Role == raftnode.Serving {
-		r.announced = view.Term
-		r.router.cfg.Handler.Announce(api.LeaderElected, r.store.Name, r.view)
+	if r.announced != leadership.Term && r.leadership.Term == leadership.Term && r.leadership.Role == raftnode.Serving {
+		r.announced = leadership.Term
+		r.router.cfg.Handler.Announce(api.LeaderElected, r.store.Name, r.leadership)
 	}
-	if alone && r.publishes < view.Term {
-		r.publishes = view.Term
+	if alone && r.publishes < leadership.Term {
+		r.publishes = leadership.Term
 		r.lookLocked()
 	}
 }
@@ -239,7 +239,7 @@ func (r *Route) onRelieve(ctx context.Context, q question) error {
 	outdated := func() bool {
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		return r.gate.outdates(q.Term) || r.view.Role != raftnode.Follower && r.view.Term >= q.Term
+		return r.gate.outdates(q.Term) || r.leadership.Role != raftnode.Follower && r.leadership.Term >= q.Term
 	}
 	if q.Leader == r.router.cfg.Self || outdated() {
 		return nil
@@ -252,7 +252,7 @@ func (r *Route) onRelieve(ctx context.Context, q question) error {
 	defer r.follow(q.Leader)()
 	r.router.catchUp(ctx, q) // writes on their way here were sent before their node closed its gate
 	r.sub.withdraw()
-	r.unmarkBehind(q)
+	r.unmarkAfterMissed(q)
 	err := r.drain(ctx, &r.direct)
 	if replica := r.Replica(); replica != nil {
 		replica.AwaitPublished(ctx)
@@ -260,10 +260,10 @@ func (r *Route) onRelieve(ctx context.Context, q question) error {
 	return cmp.Or(err, r.router.cfg.Server.Clients.Flush(ctx))
 }
 
-// unmarkBehind removes a former leader's interest marker once the nodes that the hand-over missed have
+// unmarkAfterMissed removes a former leader's interest marker once the nodes that the hand-over missed have
 // examined their copies, or lost their links. Otherwise they might learn that this interest marker is gone
 // before they learn of the next one, and carry a write out again. r.turn must be held.
-func (r *Route) unmarkBehind(q question) {
+func (r *Route) unmarkAfterMissed(q question) {
 	rr := r.router
 	missed := slices.DeleteFunc(q.Missed, func(node string) bool { return node == rr.cfg.Self || !rr.cfg.Peers.Knows(node, askDivert) })
 	if q.Missed = nil; len(missed) == 0 {
@@ -314,12 +314,12 @@ func (r *Route) onOpen(ctx context.Context, q question) error {
 func (r *Route) follow(leader string) (undo func()) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.hearLocked(leader)
+	r.setReportedLeaderLocked(leader)
 	return func() {
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		if r.Replica() != nil {
-			r.hearLocked("")
+			r.setReportedLeaderLocked("")
 		}
 	}
 }
@@ -335,14 +335,14 @@ func (r *Route) claim(ctx context.Context) {
 }
 
 func (r *Route) onClaim(ctx context.Context, q question) error {
-	view, owns := r.owns()
+	leadership, owns := r.owns()
 	if r.turn.TryLock() {
 		r.turn.Unlock()
 	} else if r.sub.others() > 0 { // the rounds in progress have closed the claimant's gate, and will open it
 		return errNo
 	}
 	if owns {
-		r.handOver(ctx, view, q.From)
+		r.handOver(ctx, leadership, q.From)
 	}
 	return yesIf(owns)
 }

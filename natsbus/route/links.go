@@ -34,12 +34,12 @@ type stage int
 const (
 	greeting stage = iota // the server may not know all its subscriptions yet
 	greeted
-	parting // it is about to withdraw write subscriptions that no node has relieved
-	parted  // it has no write subscriptions, and creates no more
+	stopping // it is about to withdraw write subscriptions that no node has relieved
+	stopped  // it has no write subscriptions, and creates no more
 )
 
-// news is the payload of askLinked.
-type news struct {
+// stageUpdate is the payload of askLinked.
+type stageUpdate struct {
 	Node  string `json:"node"`
 	Stage stage  `json:"stage"`
 }
@@ -79,7 +79,7 @@ func (l *links) look() (t trust, soon bool) {
 			go l.forget(id) // ends with the fence
 		}
 		switch {
-		case k.lost && k.stage != parted:
+		case k.lost && k.stage != stopped:
 			t = doubtful
 		case k.stage == greeting:
 			t, soon = doubtful, soon || time.Since(k.since) < greetWait
@@ -93,9 +93,9 @@ func (l *links) greet(id server.Link) {
 	rr := l.router
 	for pause := time.Millisecond; slices.Contains(rr.cfg.Server.Links(), id); pause = min(2*pause, greetWait) {
 		ctx, cancel := context.WithTimeout(rr.ctx, roundWait)
-		_, err := rr.cfg.Peers.Ask(ctx, id.Node, askLinked, news{})
+		_, err := rr.cfg.Peers.Ask(ctx, id.Node, askLinked, stageUpdate{})
 		if cancel(); err == nil {
-			l.advance(news{id.Node, greeted})
+			l.advance(stageUpdate{id.Node, greeted})
 			return
 		}
 		if watch.Pause(rr.ctx, pause) != nil {
@@ -104,7 +104,7 @@ func (l *links) greet(id server.Link) {
 	}
 }
 
-func (l *links) advance(n news) {
+func (l *links) advance(n stageUpdate) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for id, k := range l.known {
@@ -122,39 +122,39 @@ func (l *links) forget(id server.Link) {
 	delete(l.known, id)
 }
 
-// anyParting reports whether any linked node is about to withdraw its write subscriptions.
-func (l *links) anyParting() bool {
+// anyStopping reports whether any linked node is about to withdraw its write subscriptions.
+func (l *links) anyStopping() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, k := range l.known {
-		if k.stage == parting {
+		if k.stage == stopping {
 			return true
 		}
 	}
 	return false
 }
 
-// tell announces to all nodes how far this node is with stopping. They answer when they have examined their copies.
-func (l *links) tell(s stage) {
+// announceStage announces to all nodes how far this node is with stopping. They answer when they have examined their copies.
+func (l *links) announceStage(s stage) {
 	rr := l.router
 	var nodes []string
 	for _, id := range rr.cfg.Server.Links() {
 		nodes = append(nodes, id.Node)
 	}
 	peer.Each(rr.ctx, nodes, roundWait/2, func(ctx context.Context, node string) error {
-		_, err := rr.cfg.Peers.Ask(ctx, node, askLinked, news{rr.cfg.Server.Name(), s})
+		_, err := rr.cfg.Peers.Ask(ctx, node, askLinked, stageUpdate{rr.cfg.Server.Name(), s})
 		return err
 	})
 }
 
 func (l *links) onLinked(raw []byte) (any, error) {
-	var n news
+	var n stageUpdate
 	if err := json.Unmarshal(raw, &n); err != nil || n.Node == "" {
 		return true, err
 	}
 	g := &l.router.gates
 	g.chooseHost()
-	if l.look(); n.Stage == parting {
+	if l.look(); n.Stage == stopping {
 		l.advance(n)
 		g.divertAll(becauseNeighbour)
 	}

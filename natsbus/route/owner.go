@@ -13,7 +13,7 @@ import (
 func (r *Route) owns() (raftnode.Leadership, bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.view, r.subStateLocked() == owner && !r.Dropped()
+	return r.leadership, r.subStateLocked() == owner && !r.Dropped()
 }
 
 // Owns reports whether the node is the owner of the store, or of a later incarnation of it. The owner is
@@ -33,11 +33,11 @@ func (rr *Router) confirms(ctx context.Context, node string, q question) bool {
 	if r == nil || r.store.Incarnation < q.Incarnation {
 		return false
 	}
-	view, owns := r.owns()
-	if !q.Leads && view.Role == raftnode.Serving { // the caller waits for an owner, so subscribe now
+	leadership, owns := r.owns()
+	if !q.Leads && leadership.Role == raftnode.Serving { // the caller waits for an owner, so subscribe now
 		r.addDemand(SubscribeAfter)
 	}
-	return owns || q.Leads && view.Role == raftnode.Serving
+	return owns || q.Leads && leadership.Role == raftnode.Serving
 }
 
 // Owner returns the server id of the store's owner, or "". It asks the leader that the replica names, and
@@ -57,7 +57,7 @@ func (rr *Router) whoConfirms(ctx context.Context, q question) string {
 	}
 	if r := rr.Get(q.Name); r != nil && r.store == q.Store {
 		r.mu.Lock()
-		named := r.view.Leader
+		named := r.leadership.Leader
 		r.mu.Unlock()
 		if named != "" {
 			return rr.firstToConfirm(ctx, []string{named}, q)

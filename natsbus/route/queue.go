@@ -51,13 +51,13 @@ type queue struct {
 
 // target is the leader to which a run of writes goes.
 type target struct {
-	view    raftnode.Leadership
-	replica Replica
-	run     string
+	leadership raftnode.Leadership
+	replica    Replica
+	run        string
 }
 
-func (t *target) is(view raftnode.Leadership) bool {
-	return t.view.Role == view.Role && t.view.Leader == view.Leader && t.view.Term == view.Term
+func (t *target) is(leadership raftnode.Leadership) bool {
+	return t.leadership.Role == leadership.Role && t.leadership.Leader == leadership.Leader && t.leadership.Term == leadership.Term
 }
 
 func (q *queue) enter(w *Write) {
@@ -65,15 +65,15 @@ func (q *queue) enter(w *Write) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	w.place = q.writes.Add()
-	view, replica := q.route.leader()
+	leadership, replica := q.route.leader()
 	switch {
-	case len(q.waiting) > 0 || view.Role != raftnode.Serving || q.out.Load() > 0 && (!q.failed.IsZero() || !q.to.is(view)):
+	case len(q.waiting) > 0 || leadership.Role != raftnode.Serving || q.out.Load() > 0 && (!q.failed.IsZero() || !q.to.is(leadership)):
 		q.insert(w)
 		q.pump()
 	case w.Weight > 0 && q.route.inflight.Load() >= maxInflight:
 		q.reply(w, Outcome{Err: api.ErrOverloaded.With("store %s has %d writes under way; slow down and retry", q.route.store.Name, maxInflight)})
 	default: // the common case
-		q.to, q.failed = target{view: view, replica: replica}, time.Time{}
+		q.to, q.failed = target{leadership: leadership, replica: replica}, time.Time{}
 		if q.try(w); len(q.waiting) > 0 {
 			q.pump()
 		}
@@ -160,26 +160,28 @@ func (q *queue) watch() {
 
 // mayTry reports whether the first waiting write can go out. It begins a run if none is under way.
 func (q *queue) mayTry() bool {
-	view, replica := q.route.leader()
+	leadership, replica := q.route.leader()
 	if out := q.out.Load(); out > 0 {
-		return q.to.is(view) && q.failed.IsZero() && out < maxInflight && q.away < awayBytes
+		return q.to.is(leadership) && q.failed.IsZero() && out < maxInflight && q.away < awayBytes
 	}
-	if !Known(view) || q.to.is(view) && time.Since(q.failed) < retryAfter {
+	if !Known(leadership) || q.to.is(leadership) && time.Since(q.failed) < retryAfter {
 		return false
 	}
-	q.to, q.failed = target{view, replica, nuid.Next()}, time.Time{}
+	q.to, q.failed = target{leadership, replica, nuid.Next()}, time.Time{}
 	return true
 }
 
 // Known reports whether the leadership names a leader that can be asked.
-func Known(view raftnode.Leadership) bool { return view.Leader != "" && view.Role != raftnode.Elected }
+func Known(leadership raftnode.Leadership) bool {
+	return leadership.Leader != "" && leadership.Role != raftnode.Elected
+}
 
 func (q *queue) whyLate(w *Write) *api.Error {
 	store := q.route.store.Name
 	if w.last != nil {
 		return w.last
 	}
-	if view, _ := q.route.leader(); q.out.Load() > 0 && q.to.is(view) {
+	if leadership, _ := q.route.leader(); q.out.Load() > 0 && q.to.is(leadership) {
 		return api.ErrOverloaded.With("store %s has had too many writes under way for %v; nothing was written; slow down and retry", store, LeaderWait)
 	}
 	return api.ErrNoLeader.With("store %s has no leader that a majority follows; nothing was written; retry shortly", store)
@@ -193,18 +195,18 @@ func (q *queue) try(w *Write) {
 	switch {
 	case slices.Contains(q.refused, w.run()):
 		err = api.ErrNotLeader.With("a write before this one was not taken; nothing was written; retry")
-	case q.to.view.Role == raftnode.Serving:
+	case q.to.leadership.Role == raftnode.Serving:
 		r.addDemand(1)
 		r.inflight.Add(w.Weight)
 		if err = w.Begin(q.to.replica, func(v any, err *api.Error) { q.done(w, Outcome{Value: v, Err: err}) }); err != nil {
 			r.inflight.Add(-w.Weight)
 		}
 	case w.Forwarded:
-		leader := raftnode.ServerName(q.to.view.Leader)
+		leader := raftnode.ServerName(q.to.leadership.Leader)
 		err = api.ErrNotLeader.With("store %s is led by %s; nothing was written; retry to reach it", r.store.Name, leader)
 		err.Leader = leader
 	default:
-		if err = r.forward(w, q.to.view.Leader, q.to.run, func(o Outcome) { q.forwarded(w, o) }); err == nil {
+		if err = r.forward(w, q.to.leadership.Leader, q.to.run, func(o Outcome) { q.forwarded(w, o) }); err == nil {
 			q.away += len(w.Msg.Data)
 		}
 	}

@@ -48,16 +48,16 @@ type Route struct {
 	changed watch.Signal // signals a change of any of the route's facts
 	turn    sync.Mutex   // held during a hand-over to this node, and while it opens a gate
 
-	mu        sync.Mutex          // guards what follows
-	view      raftnode.Leadership // as reported by the local replica
-	heard     raftnode.Leadership // as reported by other nodes
-	vacant    time.Time           // since when the replica knows no leader; zero while it knows one
-	announced uint64              // the term in which this node announced its leadership
-	owned     uint64              // the term in which it has become the owner
-	publishes uint64              // the term in which no earlier leader publishes live events any more
-	withdrawn bool                // see Router.Withdraw
-	gate      gate
-	running   bool
+	mu         sync.Mutex          // guards what follows
+	leadership raftnode.Leadership // as reported by the local replica
+	reported   raftnode.Leadership // as reported by other nodes
+	vacant     time.Time           // since when the replica knows no leader; zero while it knows one
+	announced  uint64              // the term in which this node announced its leadership
+	owned      uint64              // the term in which it has become the owner
+	publishes  uint64              // the term in which no earlier leader publishes live events any more
+	withdrawn  bool                // see Router.Withdraw
+	gate       gate
+	running    bool
 }
 
 func newRoute(rr *Router, store Store) *Route {
@@ -92,8 +92,8 @@ func (r *Route) lead(replica Replica, now func() raftnode.Leadership) {
 		return
 	}
 	r.replica.Store(&replica)
-	r.setViewLocked(now())
-	if r.heard = (raftnode.Leadership{}); r.view.Leader != "" || replica == nil {
+	r.setLeadershipLocked(now())
+	if r.reported = (raftnode.Leadership{}); r.leadership.Leader != "" || replica == nil {
 		r.vacant = time.Time{}
 	} else if r.vacant.IsZero() {
 		r.vacant = time.Now()
@@ -101,11 +101,11 @@ func (r *Route) lead(replica Replica, now func() raftnode.Leadership) {
 	r.lookLocked()
 }
 
-func (r *Route) setViewLocked(view raftnode.Leadership) {
-	if r.view.Role != raftnode.Follower && view.Role == raftnode.Follower && r.announced == r.view.Term {
-		r.router.cfg.Handler.Announce(api.LeaderLost, r.store.Name, raftnode.Leadership{Term: r.view.Term, Reason: view.Reason})
+func (r *Route) setLeadershipLocked(leadership raftnode.Leadership) {
+	if r.leadership.Role != raftnode.Follower && leadership.Role == raftnode.Follower && r.announced == r.leadership.Term {
+		r.router.cfg.Handler.Announce(api.LeaderLost, r.store.Name, raftnode.Leadership{Term: r.leadership.Term, Reason: leadership.Reason})
 	}
-	if r.view = view; view.Role == raftnode.Follower {
+	if r.leadership = leadership; leadership.Role == raftnode.Follower {
 		r.demand.Store(0)
 	}
 }
@@ -116,13 +116,13 @@ func (r *Route) setWithdrawn(withdrawn bool) raftnode.Leadership {
 	defer r.mu.Unlock()
 	r.withdrawn = withdrawn
 	r.lookLocked()
-	return r.view
+	return r.leadership
 }
 
-// hearLocked records the leader that another node has reported.
-func (r *Route) hearLocked(leader string) {
-	if leader != r.router.cfg.Self && leader != r.heard.Leader {
-		r.heard = raftnode.Leadership{Role: raftnode.Follower, Leader: leader}
+// setReportedLeaderLocked records the leader that another node has reported.
+func (r *Route) setReportedLeaderLocked(leader string) {
+	if leader != r.router.cfg.Self && leader != r.reported.Leader {
+		r.reported = raftnode.Leadership{Role: raftnode.Follower, Leader: leader}
 		r.lookLocked()
 	}
 }
@@ -132,8 +132,8 @@ func (r *Route) hearLocked(leader string) {
 func (r *Route) leader() (raftnode.Leadership, Replica) {
 	replica := r.Replica()
 	if replica != nil && !replica.CutOff() {
-		if view := replica.Leadership(); view.Leader != "" {
-			return view, replica
+		if leadership := replica.Leadership(); leadership.Leader != "" {
+			return leadership, replica
 		}
 	}
 	if r.router.cutOff.Load() {
@@ -141,14 +141,14 @@ func (r *Route) leader() (raftnode.Leadership, Replica) {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.heard, replica
+	return r.reported, replica
 }
 
 // leaderless returns for how long no leader has been known.
 func (r *Route) leaderless() time.Duration {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.vacant.IsZero() || r.heard.Leader != "" {
+	if r.vacant.IsZero() || r.reported.Leader != "" {
 		return 0
 	}
 	return time.Since(r.vacant)
@@ -160,10 +160,10 @@ func (r *Route) leadsIn(term uint64) bool {
 	if replica == nil || r.closed.Load() {
 		return false
 	}
-	view := replica.Leadership()
+	leadership := replica.Leadership()
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return view.Role != raftnode.Follower && view.Term == term && !r.gate.outdates(term)
+	return leadership.Role != raftnode.Follower && leadership.Term == term && !r.gate.outdates(term)
 }
 
 // look makes the route re-evaluate its facts.
@@ -185,10 +185,10 @@ func (r *Route) subStateLocked() subState {
 	switch {
 	case !r.sub.exists():
 		return unsubscribed
-	case r.view.Role == raftnode.Serving && r.owned == r.view.Term && !r.withdrawn:
+	case r.leadership.Role == raftnode.Serving && r.owned == r.leadership.Term && !r.withdrawn:
 		return owner
 	}
-	return relay
+	return formerLeader
 }
 
 func (r *Route) facts() (facts, raftnode.Leadership) {
@@ -202,29 +202,29 @@ func (r *Route) facts() (facts, raftnode.Leadership) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	f.gate, f.sub = r.gate.state, r.subStateLocked()
-	f.leads = r.view.Role == raftnode.Serving && !r.withdrawn && !r.gate.outdates(r.view.Term)
-	f.quiet = r.view.Reason == raftnode.ReasonWake && r.publishes == r.view.Term && r.demand.Load() < SubscribeAfter
+	f.leads = r.leadership.Role == raftnode.Serving && !r.withdrawn && !r.gate.outdates(r.leadership.Term)
+	f.quiet = r.leadership.Reason == raftnode.ReasonWake && r.publishes == r.leadership.Term && r.demand.Load() < SubscribeAfter
 	if f.lapsed = time.Since(r.gate.since) > heldAtMost; f.gate == held {
 		// While a former leader is still subscribed it may have earlier writes, and the next leader opens
 		// the gate after them.
-		orphaned := !f.elsewhere && f.sub == unsubscribed && !rr.cfg.Peers.Knows(r.gate.closer, askOpen)
+		abandoned := !f.elsewhere && f.sub == unsubscribed && !rr.cfg.Peers.Knows(r.gate.closer, askOpen)
 		hopeless := rr.cutOff.Load() || !r.vacant.IsZero() && time.Since(r.vacant) > LeaderWait
-		f.lapsed = f.lapsed || orphaned || hopeless
+		f.lapsed = f.lapsed || abandoned || hopeless
 	}
-	return f, r.view
+	return f, r.leadership
 }
 
 // run executes steps until there is none left.
 func (r *Route) run() {
 	for pause := pauseFirst; ; {
 		changed := r.changed.Next()
-		f, view := r.facts()
+		f, leadership := r.facts()
 		if f.gate != open || f.seeking {
 			pause = min(pause, pauseGate)
 		}
 		step := next(f)
 		if step != rest {
-			r.do(step, view, changed, pause)
+			r.do(step, leadership, changed, pause)
 		}
 		r.mu.Lock()
 		select {
@@ -242,7 +242,7 @@ func (r *Route) run() {
 }
 
 // do carries a step out, and pauses. A change ends the pause, and any question to other nodes.
-func (r *Route) do(step step, view raftnode.Leadership, changed <-chan struct{}, pause time.Duration) {
+func (r *Route) do(step step, leadership raftnode.Leadership, changed <-chan struct{}, pause time.Duration) {
 	ctx, cancel := context.WithCancel(r.router.ctx)
 	defer cancel()
 	go func() { // ends with ctx
@@ -256,7 +256,7 @@ func (r *Route) do(step step, view raftnode.Leadership, changed <-chan struct{},
 	case drop:
 		r.drop()
 	case handOver:
-		r.handOver(ctx, view, "")
+		r.handOver(ctx, leadership, "")
 	case release:
 		r.releaseGate()
 	case reopen:
@@ -310,7 +310,7 @@ func (r *Route) linger() {
 func (r *Route) close() {
 	r.mu.Lock()
 	r.closed.Store(true)
-	r.setViewLocked(raftnode.Leadership{Reason: "shutdown"})
+	r.setLeadershipLocked(raftnode.Leadership{Reason: "shutdown"})
 	r.mu.Unlock()
 	r.openGate(anyTerm)
 	r.sub.withdraw()

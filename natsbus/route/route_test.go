@@ -184,14 +184,14 @@ func (m *member) Wake(context.Context, string) (slept bool, _ error) {
 func (m *member) Leadership() raftnode.Leadership {
 	m.world.mu.Lock()
 	defer m.world.mu.Unlock()
-	view := raftnode.Leadership{Leader: m.leader, Term: m.term}
+	leadership := raftnode.Leadership{Leader: m.leader, Term: m.term}
 	if m.leader == m.id {
-		view.Role = raftnode.Serving
+		leadership.Role = raftnode.Serving
 	}
 	if m.woke == m.term {
-		view.Reason = raftnode.ReasonWake
+		leadership.Reason = raftnode.ReasonWake
 	}
-	return view
+	return leadership
 }
 
 func (m *member) Refuse(msg *nats.Msg, _ bool, why *api.Error) {
@@ -302,10 +302,10 @@ func TestAHandOverWaitsForSlowNodes(t *testing.T) {
 // lagging is a replica that has yet to notice the end of its term, as when Raft waits for the disk.
 type lagging struct {
 	*member
-	view raftnode.Leadership
+	leadership raftnode.Leadership
 }
 
-func (l *lagging) Leadership() raftnode.Leadership { return l.view }
+func (l *lagging) Leadership() raftnode.Leadership { return l.leadership }
 
 // A second subscription would get some of each client's writes, and the others would overtake them.
 func TestARelievedLeaderDoesNotSubscribeAgain(t *testing.T) {
@@ -327,7 +327,7 @@ func TestARelievedLeaderDoesNotSubscribeAgain(t *testing.T) {
 	if r.sub.exists() {
 		t.Fatal("the last leader has subscribed again")
 	}
-	if r.leadsIn(old.view.Term) {
+	if r.leadsIn(old.leadership.Term) {
 		t.Fatal("a hand-over that the last leader has begun would go on to subscribe")
 	}
 	client := c.connect()
@@ -420,7 +420,7 @@ func TestWhatIsTriedAgain(t *testing.T) {
 	}
 }
 
-// The relay may have earlier writes, so gates stay held for the leader after the next.
+// The former leader may have earlier writes, so gates stay held for the leader after the next.
 func TestTheNewLeaderDiesInAHandOver(t *testing.T) {
 	w := newWorld(t)
 	a, b, c := w.all[0], w.all[1], w.all[2]

@@ -64,7 +64,7 @@ type Handler interface {
 	// EndHeldFetches replies to the fetches that wait at this node while their stores sleep.
 	EndHeldFetches(ctx context.Context) error
 	// Announce publishes that this node has gained or lost a leadership.
-	Announce(kind, store string, view raftnode.Leadership)
+	Announce(kind, store string, leadership raftnode.Leadership)
 }
 
 // Config is what a Router needs.
@@ -143,7 +143,7 @@ func (rr *Router) Serve(members Members, records Records, leadOpen func()) error
 
 // Lead must be called when a replica has opened, and on each change of its leadership. The function that
 // returns the leadership is called under the route's lock, so updates do not interleave.
-func (rr *Router) Lead(store Store, replica Replica, view func() raftnode.Leadership) {
+func (rr *Router) Lead(store Store, replica Replica, leadership func() raftnode.Leadership) {
 	r := rr.Get(store.Name)
 	if r == nil || r.Replica() != replica {
 		if replica.IsClosing() {
@@ -152,7 +152,7 @@ func (rr *Router) Lead(store Store, replica Replica, view func() raftnode.Leader
 		r = rr.ensure(store, true)
 	}
 	if r != nil {
-		r.lead(replica, view)
+		r.lead(replica, leadership)
 	}
 }
 
@@ -162,11 +162,11 @@ func (rr *Router) Closing(store string, replica Replica, dropped bool) {
 		if dropped {
 			r.drop()
 		}
-		view := raftnode.Leadership{Reason: "shutdown"}
+		leadership := raftnode.Leadership{Reason: "shutdown"}
 		if replica.Asleep() {
-			view.Reason = raftnode.ReasonAsleep
+			leadership.Reason = raftnode.ReasonAsleep
 		}
-		r.lead(nil, func() raftnode.Leadership { return view })
+		r.lead(nil, func() raftnode.Leadership { return leadership })
 		r.queue.forget(replica)
 	}
 }

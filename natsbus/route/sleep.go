@@ -70,16 +70,16 @@ func (rr *Router) Withdraw(store Store) (undo func(), err error) {
 	defer func() { <-rr.diverts }()
 	r.turn.Lock()
 	defer r.turn.Unlock()
-	view, undo := r.setWithdrawn(true), func() { r.setWithdrawn(false) }
+	leadership, undo := r.setWithdrawn(true), func() { r.setWithdrawn(false) }
 	if r.sub.others() > 0 {
 		return undo, errors.New("another node has a write subscription")
 	}
 	if !r.sub.exists() {
 		return undo, nil
 	}
-	q := question{Store: store, Term: view.Term, Leader: rr.cfg.Self}
+	q := question{Store: store, Term: leadership.Term, Leader: rr.cfg.Self}
 	nodes, all := r.divertEverywhere(q)
-	if !all || !r.leadsIn(view.Term) { // the nodes will send claims to reopen their gates
+	if !all || !r.leadsIn(leadership.Term) { // the nodes will send claims to reopen their gates
 		return undo, errors.New("a node has not diverted its writes")
 	}
 	r.sub.withdraw()
@@ -160,8 +160,8 @@ func (r *Route) onWake(ctx context.Context, q question) error {
 	ctx, cancel := context.WithTimeout(ctx, askWait)
 	defer cancel()
 	r.changed.Wait(ctx, func() bool {
-		view, _ := r.leader()
-		return Known(view)
+		leadership, _ := r.leader()
+		return Known(leadership)
 	})
 	return nil
 }

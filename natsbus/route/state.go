@@ -15,7 +15,7 @@ type subState int
 const (
 	unsubscribed subState = iota
 	owner                 // it leads, and has completed the hand-over of this term
-	relay                 // it led, and forwards what comes until it is relieved
+	formerLeader          // it led, and forwards what comes until it is relieved
 )
 
 // facts are all that decides a route's next step.
@@ -68,7 +68,7 @@ func next(f facts) step {
 		return reopen
 	case f.seeking:
 		return seek
-	case f.sub != relay && (f.gate == open || f.gate == diverted && f.allDiverted):
+	case f.sub != formerLeader && (f.gate == open || f.gate == diverted && f.allDiverted):
 		return rest
 	case f.elsewhere || f.sub == owner:
 		return claim

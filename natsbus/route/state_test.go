@@ -15,11 +15,11 @@ func TestNext(t *testing.T) {
 		"the same, beside a relay":               {facts{leads: true, quiet: true, elsewhere: true}, handOver},
 		"the same, with its gate left closed":    {facts{leads: true, quiet: true, gate: held}, handOver},
 		"a new leader":                           {facts{leads: true, elsewhere: true}, handOver},
-		"a leader once more":                     {facts{leads: true, sub: relay}, handOver},
+		"a leader once more":                     {facts{leads: true, sub: formerLeader}, handOver},
 		"a new leader whose clients wait":        {facts{leads: true, gate: diverted}, handOver},
 		"an owner whose clients are diverted":    {facts{leads: true, sub: owner, gate: diverted}, claim},
-		"the last leader, alone":                 {facts{sub: relay}, wait},
-		"the last leader, beside the next":       {facts{sub: relay, elsewhere: true}, claim},
+		"the last leader, alone":                 {facts{sub: formerLeader}, wait},
+		"the last leader, beside the next":       {facts{sub: formerLeader, elsewhere: true}, claim},
 		"the store sleeps":                       {facts{}, rest},
 		"a write to a store that sleeps":         {facts{seeking: true}, seek},
 		"a leader died before it subscribed":     {facts{gate: diverted, lapsed: true}, reopen},
@@ -31,7 +31,7 @@ func TestNext(t *testing.T) {
 		"a hand-over whose leader is gone":       {facts{gate: held, lapsed: true}, release},
 		"writes to a store of other nodes":       {facts{allDiverted: true, elsewhere: true, seeking: true}, seek},
 		"a store of other nodes is dropped":      {facts{gate: diverted, vanished: true}, drop},
-		"a dropped store lingers":                {facts{over: true, sub: relay, vanished: true}, rest},
+		"a dropped store lingers":                {facts{over: true, sub: formerLeader, vanished: true}, rest},
 	} {
 		if got := next(row.facts); got != row.want {
 			t.Errorf("%s: step %d, want %d", name, got, row.want)
@@ -47,7 +47,7 @@ func TestNextOfAllFacts(t *testing.T) {
 			gate: gateState(n >> 7 / 3), sub: subState(n >> 7 % 3),
 			vanished: bit(0), leads: bit(1), elsewhere: bit(2), allDiverted: bit(3), lapsed: bit(4), seeking: bit(5), quiet: bit(6),
 		}
-		stuck := f.gate == held || f.sub == relay || f.seeking || f.leads && f.sub != owner && (!f.quiet || f.elsewhere || f.gate == diverted)
+		stuck := f.gate == held || f.sub == formerLeader || f.seeking || f.leads && f.sub != owner && (!f.quiet || f.elsewhere || f.gate == diverted)
 		if step := next(f); step == handOver && !f.leads || step == rest && stuck {
 			t.Errorf("%+v: step %d", f, step)
 		}

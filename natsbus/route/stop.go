@@ -20,7 +20,7 @@ func (rr *Router) AwaitRelieved(ctx context.Context) {
 		r.changed.Wait(ctx, func() bool {
 			r.mu.Lock()
 			defer r.mu.Unlock()
-			return !r.sub.exists() && r.gate.state != held || r.view.Role != raftnode.Follower || r.view.Leader == ""
+			return !r.sub.exists() && r.gate.state != held || r.leadership.Role != raftnode.Follower || r.leadership.Leader == ""
 		})
 	}
 }
@@ -31,14 +31,14 @@ func (rr *Router) DivertAll(ctx context.Context) (undo func()) {
 	g := &rr.gates
 	g.opening.Lock()
 	g.lane.hold()
-	g.divertAll(becauseParting)
+	g.divertAll(becauseStopping)
 	g.opening.Unlock()
 	peer.Each(ctx, rr.nodes(rr.cfg.Self), repliedWait, func(ctx context.Context, node string) error {
 		return rr.cfg.Peers.Confirm(ctx, node, askReplied, struct{}{})
 	})
 	g.lane.release(outlet{rr.cfg.Work, g.pass})
 	g.lane.drain(ctx, false)
-	return func() { g.undivertAll(becauseParting) }
+	return func() { g.undivertAll(becauseStopping) }
 }
 
 // onReplied confirms that this node has replied to the direct writes that came before the question.
@@ -78,12 +78,12 @@ func (rr *Router) Stop() {
 	rr.gates.stop()
 	routes := rr.list()
 	if len(rr.Subscriptions()) > 0 { // no node has taken those stores over
-		rr.links.tell(parting)
+		rr.links.announceStage(stopping)
 	}
 	for _, r := range routes {
 		r.close()
 	}
-	rr.links.tell(parted)
+	rr.links.announceStage(stopped)
 	for _, r := range routes {
 		rr.remove(r)
 	}
@@ -91,4 +91,6 @@ func (rr *Router) Stop() {
 
 // AwaitSent returns when the other nodes have all that this node's server has for them. A server
 // that is closed sooner may lose the last replies.
-func (rr *Router) AwaitSent(ctx context.Context) { rr.hearFrom(ctx, rr.nodes(rr.cfg.Self), question{}) }
+func (rr *Router) AwaitSent(ctx context.Context) {
+	rr.roundTrip(ctx, rr.nodes(rr.cfg.Self), question{})
+}

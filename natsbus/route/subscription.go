@@ -14,19 +14,19 @@ import (
 	"github.com/quorate/quorate/natsbus/server"
 )
 
-// subscription is a store's write subscription at this node, with its interest marker. See server.MarkerPrefix.
+// subscription is a store's write subscription at this node, with its interest marker. See server.InterestMarkerPrefix.
 type subscription struct {
 	route   *Route
 	writes  atomic.Pointer[nats.Subscription]
 	handled atomic.Int64 // messages that are in the direct lane, or beyond it
 
-	mu     sync.Mutex // guards marker, and is held while subscribing or unsubscribing
-	marker *nats.Subscription
+	mu             sync.Mutex // guards interestMarker, and is held while subscribing or unsubscribing
+	interestMarker *nats.Subscription
 }
 
 // Reaches reports whether this node's server knows a write subscription of the store, at any node.
 func (rr *Router) Reaches(store string) bool {
-	return rr.cfg.Server.Peers.Interest(server.MarkerPrefix+store) > 0
+	return rr.cfg.Server.Peers.Interest(server.InterestMarkerPrefix+store) > 0
 }
 
 // Subscriptions lists this node's write subscriptions.
@@ -53,8 +53,8 @@ func (s *subscription) exists() bool { return s.writes.Load() != nil }
 func (s *subscription) others() int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	n := s.route.router.cfg.Server.Peers.Interest(server.MarkerPrefix + s.route.store.Name)
-	if s.marker != nil {
+	n := s.route.router.cfg.Server.Peers.Interest(server.InterestMarkerPrefix + s.route.store.Name)
+	if s.interestMarker != nil {
 		n--
 	}
 	return n
@@ -75,10 +75,10 @@ func (s *subscription) subscribe() bool {
 		return s.exists()
 	}
 	var err error
-	if s.marker == nil { // it receives no messages, and without a handler it costs no goroutine
-		s.marker, err = srv.Markers.ChanSubscribe(server.MarkerPrefix+r.store.Name, make(chan *nats.Msg, 1))
+	if s.interestMarker == nil { // it receives no messages, and without a handler it costs no goroutine
+		s.interestMarker, err = srv.InterestMarkers.ChanSubscribe(server.InterestMarkerPrefix+r.store.Name, make(chan *nats.Msg, 1))
 	}
-	if err = cmp.Or(err, srv.Markers.Flush(rr.ctx)); err == nil {
+	if err = cmp.Or(err, srv.InterestMarkers.Flush(rr.ctx)); err == nil {
 		var sub *nats.Subscription
 		sub, err = srv.Clients.Listen(srv.Subjects.Of(r.store.Name, api.ClassWrite, ">"), server.WriteGroup+r.store.Name, s.receive)
 		s.writes.Store(sub)
@@ -92,10 +92,10 @@ func (s *subscription) subscribe() bool {
 func (s *subscription) unmark() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.marker != nil {
-		s.marker.Unsubscribe()
-		s.marker = nil
-		s.route.router.cfg.Server.Markers.Flush(s.route.router.ctx)
+	if s.interestMarker != nil {
+		s.interestMarker.Unsubscribe()
+		s.interestMarker = nil
+		s.route.router.cfg.Server.InterestMarkers.Flush(s.route.router.ctx)
 	}
 }
 

@@ -66,12 +66,12 @@ const (
 	WriteGroup  = groupPrefix + "post."  // followed by the store's name; for its write subscriptions
 )
 
-// MarkerPrefix is the prefix of interest markers. An interest marker is a subscription by which a server
+// InterestMarkerPrefix is the prefix of interest markers. An interest marker is a subscription by which a server
 // knows that a store's write subscription may be in reach. A node creates the interest marker first and
 // withdraws it last, and all accounts share one route connection. So a server that knows no interest marker
 // knows no write subscription. Interest markers are in the nodes' account: in the clients' account, a mere
 // `nats sub '>'` would look like one.
-const MarkerPrefix = "$QUORATE.post."
+const InterestMarkerPrefix = "$QUORATE.post."
 
 // clientPermissions keeps a client without credentials from impersonating the cluster. The client cannot
 // publish events, and cannot join the queue groups that receive requests, on any subject. The existence of
@@ -83,8 +83,8 @@ const MarkerPrefix = "$QUORATE.post."
 // two such clients it would bounce between the servers forever.
 func clientPermissions(prefix string) *natsd.Permissions {
 	return &natsd.Permissions{
-		Publish:   &natsd.SubjectPermission{Deny: []string{MarkerPrefix + ">", prefix + ".*.event.>", prefix + ".*.cloudevent.>"}},
-		Subscribe: &natsd.SubjectPermission{Deny: []string{MarkerPrefix + ">", "> " + groupPrefix + ">"}},
+		Publish:   &natsd.SubjectPermission{Deny: []string{InterestMarkerPrefix + ">", prefix + ".*.event.>", prefix + ".*.cloudevent.>"}},
+		Subscribe: &natsd.SubjectPermission{Deny: []string{InterestMarkerPrefix + ">", "> " + groupPrefix + ">"}},
 	}
 }
 

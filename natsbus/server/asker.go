@@ -73,7 +73,7 @@ func (a *Asker) Authorize(s api.Subject) *api.Error {
 	if _, known := api.FindVerb(s); !known {
 		return api.UnknownVerb(s)
 	}
-	return api.ErrForbidden.With("user %s may not %s; a cluster admin can allow it: quorate auth grant", a.Name, wish(s))
+	return api.ErrForbidden.With("user %s may not %s; a cluster admin can allow it: quorate auth grant", a.Name, describeRequest(s))
 }
 
 // MaySeeServices reports whether the sender of a request about the micro service may see the cluster.
@@ -131,8 +131,8 @@ func accountOf(info string) string {
 	return client.Account
 }
 
-// wish describes a request for an error message.
-func wish(s api.Subject) string {
+// describeRequest describes a request for an error message.
+func describeRequest(s api.Subject) string {
 	verb := s.Class + "." + s.Verb
 	switch {
 	case s.Store == api.ConfigStore && s.Name != "":

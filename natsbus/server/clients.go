@@ -47,7 +47,7 @@ func (s *Server) ClientConns(o natsd.ConnzOptions) []*natsd.ConnInfo {
 }
 
 // RefuseClients lets no more clients log in.
-func (s *Server) RefuseClients() { s.login.parting.Store(true) }
+func (s *Server) RefuseClients() { s.login.stopping.Store(true) }
 
 // LameDuck accepts no more connections, not even the node's own. Other nodes stop advertising this node to
 // their clients.

@@ -15,8 +15,8 @@ import (
 // serverLogger forwards the server's log, and signals each line to Server.tick. The server's notices about
 // routes and startup are logged at debug level, because the node logs what matters itself.
 type serverLogger struct {
-	log  *slog.Logger
-	said chan struct{}
+	log    *slog.Logger
+	logged chan struct{}
 	// fatal has capacity 1, and receives the server's fatal error. The server itself keeps running, but
 	// does nothing.
 	fatal chan string
@@ -29,7 +29,7 @@ type serverLogger struct {
 
 func newServerLogger(log *slog.Logger, refusals *refusals) *serverLogger {
 	return &serverLogger{
-		log: log, said: make(chan struct{}, 1), fatal: make(chan string, 1),
+		log: log, logged: make(chan struct{}, 1), fatal: make(chan string, 1),
 		routes: rate.NewLimiter(rate.Every(time.Minute), 1), trouble: &hubTrouble{}, refusals: refusals,
 	}
 }
@@ -43,7 +43,7 @@ func (l *serverLogger) pass(level slog.Level, f string, v []any) {
 	}
 	l.log.Log(context.Background(), level, "nats: "+line)
 	select {
-	case l.said <- struct{}{}:
+	case l.logged <- struct{}{}:
 	default:
 	}
 }
@@ -128,15 +128,15 @@ func (s *Server) Tick() <-chan struct{} { return s.ticks.Next() }
 
 // tick ends with the server.
 func (s *Server) tick() {
-	var said time.Time
+	var logged time.Time
 	for {
 		pause := tickCalm
-		if time.Since(said) < fastFor {
+		if time.Since(logged) < fastFor {
 			pause = tickFast
 		}
 		select {
-		case <-s.said:
-			said = time.Now()
+		case <-s.logged:
+			logged = time.Now()
 		case <-time.After(pause):
 		case <-s.closed:
 			return

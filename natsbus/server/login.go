@@ -42,7 +42,7 @@ type login struct {
 	ours   sync.Map   // ids of the node's own connections since its start
 	visits sync.Map   // by one-time password, the *Pass of a connection that Visit is opening
 
-	parting atomic.Bool // the node is stopping, and accepts no more clients
+	stopping atomic.Bool // the node is stopping, and accepts no more clients
 
 	refusals refusals
 	renew    func(*natsd.ConnInfo) // makes a client reconnect
@@ -140,7 +140,7 @@ func inProcess(c natsd.ClientAuthentication) bool {
 // stays reports whether the node keeps a client that is let in. Otherwise it closes the connection
 // as if it were broken.
 func (l *login) stays(c natsd.ClientAuthentication) bool {
-	if l.parting.Load() {
+	if l.stopping.Load() {
 		l.server.DisconnectClientByID(c.GetID())
 		return false
 	}

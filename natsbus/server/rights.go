@@ -53,9 +53,9 @@ func includes(all, some []string) bool {
 	return !slices.ContainsFunc(some, func(s string) bool { return !slices.Contains(all, s) })
 }
 
-// mayHearMore reports whether a user may receive more than before: its record has changed, or a new store
+// mayReceiveMore reports whether a user may receive more than before: its record has changed, or a new store
 // matches its patterns. old and next are the matching stores before and after.
-func mayHearMore(before, now *configsvc.User, old, next []string) bool {
+func mayReceiveMore(before, now *configsvc.User, old, next []string) bool {
 	return before.Version != now.Version || slices.ContainsFunc(next, func(name string) bool {
 		_, known := slices.BinarySearch(old, name)
 		return !known
@@ -102,11 +102,11 @@ func (r *refusals) note(line string) {
 	if !strings.Contains(line, "Subscription Violation") {
 		return
 	}
-	said := refusedLine.FindStringSubmatch(line)
-	if said == nil {
+	match := refusedLine.FindStringSubmatch(line)
+	if match == nil {
 		return
 	}
-	id, err := strconv.ParseUint(said[1], 10, 64)
+	id, err := strconv.ParseUint(match[1], 10, 64)
 	if err != nil {
 		return
 	}
@@ -116,7 +116,7 @@ func (r *refusals) note(line string) {
 		r.of = make(map[uint64][]string)
 	}
 	if subjects := r.of[id]; len(r.of) < mostRefused && len(subjects) < mostRefusedOf {
-		r.of[id] = append(subjects, said[2])
+		r.of[id] = append(subjects, match[2])
 	}
 }
 
@@ -197,7 +197,7 @@ func (l *login) setUsers(next *configsvc.Users) {
 			}
 			hears, done := heard[now]
 			if !done { // with many stores it takes a while, and a user may have many connections
-				if had, has := old.Stores(before.Grants), next.Stores(now.Grants); mayHearMore(before, now, had, has) {
+				if had, has := old.Stores(before.Grants), next.Stores(now.Grants); mayReceiveMore(before, now, had, has) {
 					hears = []*natsd.Permissions{l.permissions(before.Grants, had), l.permissions(now.Grants, has)}
 				}
 				heard[now] = hears

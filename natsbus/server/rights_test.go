@@ -52,7 +52,7 @@ func TestMayHearMore(t *testing.T) {
 		{"a store of the pattern went", []string{"tenant-a", "tenant-b"}, []string{"tenant-b"}, u, false},
 		{"the user has changed", nil, nil, later, true},
 	} {
-		if got := mayHearMore(u, c.now, c.old, c.next); got != c.want {
+		if got := mayReceiveMore(u, c.now, c.old, c.next); got != c.want {
 			t.Errorf("%s: the user may hear more: %v, want %v", c.what, got, c.want)
 		}
 	}

@@ -74,10 +74,10 @@ type Server struct {
 	NATS     *natsd.Server
 	Subjects api.Subjects
 
-	Clients *Conn // in the clients' account
-	Replies *Conn // in the same account, with the right to publish to inboxes only
-	Peers   *Conn // in the account between nodes
-	Markers *Conn // for interest markers, in the same account; it receives nothing, so is never cut
+	Clients         *Conn // in the clients' account
+	Replies         *Conn // in the same account, with the right to publish to inboxes only
+	Peers           *Conn // in the account between nodes
+	InterestMarkers *Conn // for interest markers, in the same account; it receives nothing, so is never cut
 
 	cfg     Config
 	login   *login
@@ -86,7 +86,7 @@ type Server struct {
 	refused atomic.Uint64 // requests whose reply subject is not an inbox
 	ports   []int         // where clients connect
 	trouble *hubTrouble
-	said    chan struct{} // capacity 1; signalled when the server writes to its log
+	logged  chan struct{} // capacity 1; signalled when the server writes to its log
 	ticks   watch.Signal
 	backlog backlog
 	closing sync.Once
@@ -131,7 +131,7 @@ func Start(cfg Config) (_ *Server, err error) {
 		Cluster: natsd.ClusterOpts{
 			Name: cfg.ClusterName, Host: clusterHost, Port: clusterPort, PingInterval: routePing, MaxPingsOut: routePingsOut,
 			// One connection for all accounts, so that other servers learn of subscriptions in order even
-			// across accounts; see MarkerPrefix.
+			// across accounts; see InterestMarkerPrefix.
 			PoolSize: -1,
 		},
 	}
@@ -168,7 +168,7 @@ func Start(cfg Config) (_ *Server, err error) {
 		srv.WaitForShutdown()
 		return nil, fmt.Errorf("the NATS server did not start: %w", err)
 	}
-	s := &Server{NATS: srv, Subjects: api.Subjects{Prefix: cfg.Prefix}, cfg: cfg, front: front, login: l, said: logger.said, trouble: logger.trouble, closed: make(chan struct{})}
+	s := &Server{NATS: srv, Subjects: api.Subjects{Prefix: cfg.Prefix}, cfg: cfg, front: front, login: l, logged: logger.logged, trouble: logger.trouble, closed: make(chan struct{})}
 	front.serve(srv.ClusterAddr())
 	s.ports = s.clientPorts()
 	go s.tick()
@@ -179,7 +179,7 @@ func Start(cfg Config) (_ *Server, err error) {
 		s.Peers, err = s.Connect(peerUser, "quorate peer")
 	}
 	if err == nil {
-		s.Markers, err = s.Connect(peerUser, "quorate markers")
+		s.InterestMarkers, err = s.Connect(peerUser, "quorate markers")
 	}
 	if err != nil {
 		s.Close()
@@ -202,8 +202,8 @@ func (s *Server) Flush(ctx context.Context) (err error) {
 func (s *Server) Close() {
 	s.closing.Do(func() { close(s.closed) })
 	for _, c := range s.conns.Range {
-		if c == s.Markers { // interest markers must outlast the write subscriptions
-			defer s.Markers.Close()
+		if c == s.InterestMarkers { // interest markers must outlast the write subscriptions
+			defer s.InterestMarkers.Close()
 		} else {
 			c.(*Conn).Close()
 		}
