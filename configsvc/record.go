@@ -158,8 +158,8 @@ func (p *projection) count(e *entry, times int) {
 	}
 }
 
-// splitAtTransactionEnd splits events after the last one that ends a transaction or belongs to none. Events come in pages,
-// a page may end within a transaction, and a partial transaction must never be visible.
+// splitAtTransactionEnd splits events after the last one that ends a transaction or belongs to none.
+// Events come in pages, a page may end within a transaction, and a partial transaction must never be visible.
 func splitAtTransactionEnd(events []api.Event) (now, later []api.Event) {
 	n := len(events)
 	for ; n > 0; n-- {

@@ -51,7 +51,8 @@ type RosterNode struct {
 
 // rosterChange is the data of an event.
 type rosterChange struct {
-	Change string `json:"change"` // added, replaced, drained, undrained, leaving, removed, set, level, balance, upgraded
+	// Change is added, replaced, drained, undrained, leaving, removed, set, level, balance or upgraded.
+	Change string `json:"change"`
 	Node   string `json:"node,omitempty"`
 	Roster Roster `json:"roster"`
 }
@@ -152,7 +153,7 @@ func (s *Service) Roster() Roster {
 // store. If decide changes nothing, nothing is written. ChangeRoster returns the resulting roster.
 func (s *Service) ChangeRoster(ctx context.Context, change, node string, decide func(r *Roster) *api.Error) (Roster, *api.Error) {
 	for {
-		if err := s.Catchup(ctx, api.ReadOptions{}); err != nil { // proves that this node leads, and sees what others wrote
+		if err := s.Catchup(ctx, api.ReadOptions{}); err != nil { // proves leadership, and sees earlier writes
 			return Roster{}, err
 		}
 		now := s.Roster()

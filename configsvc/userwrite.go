@@ -141,7 +141,7 @@ func (s *Service) changeUsers(ctx context.Context, stream string, version *uint6
 	s.userTurn.Lock()
 	defer s.userTurn.Unlock()
 	for {
-		if err := s.Catchup(ctx, api.ReadOptions{}); err != nil { // proves that this node leads, and sees what others wrote
+		if err := s.Catchup(ctx, api.ReadOptions{}); err != nil { // proves leadership, and sees earlier writes
 			return 0, err
 		}
 		now := s.Users()

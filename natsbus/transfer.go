@@ -90,7 +90,7 @@ func (ls *Leaderships) transferTo(ctx context.Context, store, to string, near bo
 	hold, stop := context.WithTimeout(ctx, route.LeaderWait) // no longer than a write waits
 	defer stop()
 	leadership, err := s.WaitLeadership(hold, route.Known)
-	for err == nil && leadership.Leader == target && !stillLeads(hold, s, leadership) { // there seems to be nothing to move
+	for err == nil && leadership.Leader == target && !stillLeads(hold, s, leadership) { // the target only seems to lead
 		if err = hold.Err(); s.IsClosing() { // the leadership will not change, and each read fails at once
 			err = raftnode.ErrClosed
 		} else if err == nil {

@@ -77,7 +77,8 @@ func New(ctx context.Context, srv *server.Server, writes Writes, work *watch.Tas
 	return f
 }
 
-// DismissClients moves the node's clients to other nodes. It calls endWaits as soon as replies are held, to end long polls.
+// DismissClients moves the node's clients to other nodes. It calls endWaits as soon as replies are held,
+// to end long polls.
 func (f *Farewell) DismissClients(ctx context.Context, endWaits func()) {
 	defer f.stopServing()
 	if f.server.NATS.NumRoutes() == 0 {

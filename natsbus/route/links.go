@@ -134,7 +134,8 @@ func (l *links) anyStopping() bool {
 	return false
 }
 
-// announceStage announces to all nodes how far this node is with stopping. They answer when they have examined their copies.
+// announceStage announces to all nodes how far this node is with stopping. They answer when they have
+// examined their copies.
 func (l *links) announceStage(s stage) {
 	rr := l.router
 	var nodes []string

@@ -42,7 +42,8 @@ func (r *Route) divertEverywhere(q question) (diverted []string, all bool) {
 	var asked []string
 	for {
 		nodes := slices.DeleteFunc(rr.withoutReaders(rr.memberIDs()), func(node string) bool {
-			return slices.Contains(asked, node) || !rr.cfg.Peers.Knows(node, askDivert) // a node that does not serve takes no copies
+			// A node that does not serve takes no copies.
+			return slices.Contains(asked, node) || !rr.cfg.Peers.Knows(node, askDivert)
 		})
 		if len(nodes) == 0 { // none has begun to serve meanwhile
 			return diverted, len(diverted) == len(asked)

@@ -28,7 +28,8 @@ func (s *Server) Disconnect(ctx context.Context, conns []*natsd.ConnInfo) {
 		for _, c := range conns {
 			s.NATS.DisconnectClientByID(c.Cid) // most clients have closed it already
 		}
-		s.await(ctx, func() bool { return s.areGone(conns) }) // that call does not wait for a connection that is closing already
+		// DisconnectClientByID does not wait for a connection that is already closing.
+		s.await(ctx, func() bool { return s.areGone(conns) })
 	}
 }
 

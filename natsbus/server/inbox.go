@@ -14,8 +14,10 @@ func inboxes(more []string, prefix string) ([]string, error) {
 	all := []string{"_INBOX."}
 	for _, inbox := range more {
 		inbox = strings.TrimSuffix(inbox, ".") + "."
+		// An inbox above the subject prefix is as bad as one below it: a reply to acme.es.orders.event.a
+		// would be mistaken for an event.
 		if strings.HasPrefix(inbox, ".") || strings.Contains(inbox, "..") || strings.ContainsAny(inbox, "*> \t\r\n") || strings.HasPrefix(inbox, "$") ||
-			strings.HasPrefix(inbox, prefix+".") || strings.HasPrefix(prefix+".", inbox) { // above it is as bad as below: a reply to acme.es.orders.event.a would be taken for an event
+			strings.HasPrefix(inbox, prefix+".") || strings.HasPrefix(prefix+".", inbox) {
 			return nil, fmt.Errorf("--inbox-prefix %q is not a prefix for replies; give what your clients' inboxes begin with, as in _INBOX_acme: tokens without wildcards, neither under %s nor above it, and not beginning with $", strings.TrimSuffix(inbox, "."), prefix)
 		}
 		all = append(all, inbox)
