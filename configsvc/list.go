@@ -11,7 +11,7 @@ import (
 	"github.com/quorate/quorate/stores/replica"
 )
 
-// order has all entries by name. New ones get their places when somebody lists.
+// order has all entries sorted by name. New entries wait in come, and are merged in at the next listing.
 type order struct{ sorted, come []*entry }
 
 func search(sorted []*entry, name string) int {
@@ -19,7 +19,7 @@ func search(sorted []*entry, name string) int {
 	return i
 }
 
-// merge moves each sorted entry once at most.
+// merge merges the new entries into the sorted ones, moving each sorted entry at most once.
 func (o *order) merge() {
 	slices.SortFunc(o.come, func(a, b *entry) int { return strings.Compare(a.name, b.name) })
 	end := len(o.sorted)
@@ -44,8 +44,7 @@ func (o *order) from(name string) iter.Seq[*entry] {
 	}
 }
 
-// list returns the records of all stores that exist, in name order. The list is not the caller's to
-// change.
+// list returns the records of all stores that exist, in name order. The caller must not modify the list.
 func (p *projection) list() []api.StoreRecord {
 	if list := p.listed.Value(); list != nil {
 		return *list
@@ -89,8 +88,8 @@ func (s *Service) List(ctx context.Context, q api.ConfigListRequest, sees func(s
 	part := strings.ToLower(q.Contains)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	res := &api.ConfigListResponse{Reply: api.Reply{Type: api.TypeConfigList}, Applied: s.cfg.Store.Applied(), Position: s.view.position}
-	res.Stores, res.Next = s.view.page(q.After, q.Limit, func(store string) bool {
+	res := &api.ConfigListResponse{Reply: api.Reply{Type: api.TypeConfigList}, Applied: s.cfg.Store.Applied(), Position: s.state.position}
+	res.Stores, res.Next = s.state.page(q.After, q.Limit, func(store string) bool {
 		return strings.Contains(strings.ToLower(store), part) && sees(store)
 	})
 	return res, nil

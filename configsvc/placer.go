@@ -11,8 +11,8 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// Placer knows how replicas lie in nodes and zones, and how they should. It moves none by itself: the
-// node that watches the cluster knows when that is safe.
+// Placer knows how replicas are spread over nodes and zones, and how they should be. It does not start
+// moves on its own, because only the node that watches the cluster knows when that is safe.
 type Placer struct {
 	s *Service
 
@@ -27,9 +27,9 @@ func (p *Placer) Risks() []api.ZoneRisk {
 	defer p.mu.Unlock()
 	p.s.mu.Lock()
 	defer p.s.mu.Unlock()
-	if view := p.s.view; p.at != view.position {
-		p.at, p.risks = view.position, view.roster.risks(func(yield func(string, nodeSet) bool) {
-			for e := range view.order.from("") {
+	if state := p.s.state; p.at != state.position {
+		p.at, p.risks = state.position, state.roster.risks(func(yield func(string, nodeSet) bool) {
+			for e := range state.order.from("") {
 				if !yield(e.name, e.set) {
 					return
 				}
@@ -51,12 +51,13 @@ func (p *Placer) WithRoom() []string {
 	return r.namesOf(p.s.withRoom(&r))
 }
 
-// Plan returns the moves that would spread the replicas, in the order in which they are to happen.
-// Only the nodes in takes get replicas. stays is asked with the IDs of records, and must not block.
+// Plan returns the moves that would spread the replicas, in the order in which they are to happen. Only the
+// nodes in takes get replicas. stays is called with a record's ID, reports whether that store must not
+// move, and must not block.
 func (p *Placer) Plan(takes []string, stays func(id uint64) bool) []api.ReplicaMove {
 	p.s.mu.Lock()
-	r := p.s.view.roster
-	stores := p.s.view.layout(&r, nil, stays)
+	r := p.s.state.roster
+	stores := p.s.state.layout(&r, nil, stays)
 	p.s.mu.Unlock()
 	return spread(&r, stores, r.setOf(takes))
 }
@@ -66,9 +67,9 @@ func (p *Placer) Plan(takes []string, stays func(id uint64) bool) []api.ReplicaM
 func (p *Placer) Outlook(next Roster) (moves []api.ReplicaMove, _ []api.ZoneRisk) {
 	s := p.s
 	s.mu.Lock()
-	needed := s.view.moves(s.view.order.from(""), &next, len(s.cfg.Founders), s.conditions(&next))
+	needed := s.state.moves(s.state.order.from(""), &next, len(s.cfg.Founders), s.conditions(&next))
 	next.Nodes = slices.DeleteFunc(slices.Clone(next.Nodes), func(n RosterNode) bool { return n.Leaving })
-	stores := s.view.layout(&next, needed, func(uint64) bool { return false })
+	stores := s.state.layout(&next, needed, func(uint64) bool { return false })
 	s.mu.Unlock()
 	if next.Spreads {
 		moves = spread(&next, stores, s.withRoom(&next))
@@ -83,7 +84,7 @@ func (p *Placer) Outlook(next Roster) (moves []api.ReplicaMove, _ []api.ZoneRisk
 	})
 }
 
-// layout returns the stores as they lie on the roster's nodes after the moves.
+// layout returns the placement of the stores on the roster's nodes after the moves.
 func (p *projection) layout(r *Roster, after []move, stays func(id uint64) bool) []placed {
 	moved, sets := make(map[string]nodeSet, len(after)), make(map[*places]nodeSet)
 	for _, m := range after {
@@ -95,7 +96,7 @@ func (p *projection) layout(r *Roster, after []move, stays func(id uint64) bool)
 			sets[e.places] = r.setOf(e.on)
 		}
 		// A store that has moved is last to move again. The others are shuffled, since age and name
-		// go with how busy a tenant is.
+		// correlate with how busy a tenant is.
 		s := placed{store: e.name, turn: e.version<<40 | mix(e.id)>>24, on: cmp.Or(moved[e.name], sets[e.places])}
 		if o := e.otherOptions.Value(); o.Nodes != "" || stays(e.id) {
 			s.fixed = s.on
@@ -114,8 +115,8 @@ func mix(x uint64) uint64 {
 	return x ^ x>>31
 }
 
-// Move writes a move of a plan into its store's record. It passes over a store whose replicas are not
-// where the plan saw them, or whose options have tied them since.
+// Move writes a planned move into its store's record. It skips a store whose replicas are not where the
+// plan saw them, or whose options have pinned them since.
 func (p *Placer) Move(ctx context.Context, m api.ReplicaMove) {
 	leaves := func(name string) bool { return slices.Contains(m.From, name) }
 	on := slices.DeleteFunc(slices.Concat(m.On, m.To), leaves)
@@ -133,8 +134,8 @@ func (p *Placer) Move(ctx context.Context, m api.ReplicaMove) {
 func (p *Placer) Redirect(ctx context.Context, store, from string, holders, refused []string) bool {
 	s := p.s
 	s.mu.Lock()
-	r, load := s.view.roster, s.view.load()
-	found := s.view.find(store)
+	r, load := s.state.roster, s.state.load()
+	found := s.state.find(store)
 	if found == nil {
 		s.mu.Unlock()
 		return false
@@ -172,7 +173,7 @@ func redirect(
 	return on
 }
 
-// Begin has replicas spread from here on.
+// Begin turns on the spreading of replicas.
 func (p *Placer) Begin(ctx context.Context) *api.Error {
 	_, err := p.s.ChangeRoster(ctx, "balance", "", func(r *Roster) *api.Error { r.Spreads = true; return nil })
 	return err
@@ -194,13 +195,13 @@ func (s *Service) complete(r *Roster) {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if r.Epoch == 0 && len(s.view.entries) == 0 && len(r.Nodes) >= manyFounders {
+	if r.Epoch == 0 && len(s.state.entries) == 0 && len(r.Nodes) >= manyFounders {
 		r.Replicas = usualReplicas
 		r.Raise()
 	}
 }
 
-// Settle writes what complete adds, if anything. Only the config store's leader can.
+// Settle writes what complete adds, if anything. This node must lead the config store.
 func (p *Placer) Settle(ctx context.Context) *api.Error {
 	now := p.s.Roster()
 	next := now.Clone()

@@ -12,20 +12,19 @@ import (
 	"github.com/quorate/quorate/raftnode"
 )
 
-// A route that waits for other nodes pauses between its looks. The pause doubles: thousands of
-// relays may wait for a leader that has more to do than it can.
+// A route that waits for other nodes pauses between checks. The pause doubles, because former leaders of
+// thousands of stores may be waiting for an overloaded leader.
 const (
 	pauseFirst  = 25 * time.Millisecond
-	pauseGate   = 250 * time.Millisecond // at most, while writes of this node's clients are concerned
+	pauseGate   = 250 * time.Millisecond // the limit while writes of this node's clients are affected
 	pauseAtMost = 2 * time.Second
 )
 
-// lingerFor is how long the write subscription of a dropped store stays at least. Nodes hear of the drop
+// lingerFor is how long the write subscription of a dropped store stays at least. Nodes learn of the drop
 // one after the other, and requests that come meanwhile need a reply.
 const lingerFor = 2 * time.Second
 
-// Route is the way of one store's writes at this node. It has a goroutine only while next has a
-// step for it.
+// Route carries one store's writes at this node. It has a goroutine only while next has a step for it.
 type Route struct {
 	router *Router
 	store  Store
@@ -38,27 +37,27 @@ type Route struct {
 	fetches                     watch.Tasks  // slow writes without weight
 	seeking                     atomic.Int32 // queues whose writes wait for a leader
 	waking                      atomic.Bool  // the store waits for its turn to wake
-	woken                       atomic.Int64 // when it had it, in Unix nanoseconds
-	demand                      atomic.Int32 // for the subscription, while this node leads; see SubscribeAfter
+	woken                       atomic.Int64 // when it was woken, in Unix nanoseconds
+	demand                      atomic.Int32 // writes counted toward SubscribeAfter while this node leads
 
 	lateUntil atomic.Pointer[time.Time] // the direct lane waits for late writes until then
 
 	replica atomic.Pointer[Replica] // nil while the store sleeps, or only other nodes have one
 	dropped atomic.Bool
 	closed  atomic.Bool
-	changed watch.Signal // of any fact that the route is told of
+	changed watch.Signal // signals a change of any of the route's facts
 	turn    sync.Mutex   // held during a hand-over to this node, and while it opens a gate
 
-	mu        sync.Mutex          // guards what follows
-	view      raftnode.Leadership // as the replica has told it
-	heard     raftnode.Leadership // as other nodes have told it
-	vacant    time.Time           // since when the replica knows no leader; zero while it knows one
-	announced uint64              // the term in which this node has said that it leads
-	owned     uint64              // the term in which it has become the owner
-	publishes uint64              // the term in which no earlier leader publishes live events any more
-	withdrawn bool                // see Router.Withdraw
-	gate      gate
-	running   bool
+	mu         sync.Mutex          // guards what follows
+	leadership raftnode.Leadership // as reported by the local replica
+	reported   raftnode.Leadership // as reported by other nodes
+	vacant     time.Time           // since when the replica knows no leader; zero while it knows one
+	announced  uint64              // the term in which this node announced its leadership
+	owned      uint64              // the term in which it has become the owner
+	publishes  uint64              // the term in which no earlier leader publishes live events any more
+	withdrawn  bool                // see Router.Withdraw
+	gate       gate
+	running    bool
 }
 
 func newRoute(rr *Router, store Store) *Route {
@@ -75,7 +74,7 @@ func (r *Route) Replica() Replica {
 	return nil
 }
 
-// has reports whether the replica is the route's, also if lead is just making it so.
+// has reports whether the replica is the route's. It takes mu so as to see a concurrent call of lead.
 func (r *Route) has(replica Replica) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -85,7 +84,7 @@ func (r *Route) has(replica Replica) bool {
 // Dropped reports whether the store is gone.
 func (r *Route) Dropped() bool { return r.dropped.Load() }
 
-// lead notes the replica, which is nil once it closes, and its view.
+// lead records the replica, which is nil once it closes, and its leadership.
 func (r *Route) lead(replica Replica, now func() raftnode.Leadership) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -93,8 +92,8 @@ func (r *Route) lead(replica Replica, now func() raftnode.Leadership) {
 		return
 	}
 	r.replica.Store(&replica)
-	r.setViewLocked(now())
-	if r.heard = (raftnode.Leadership{}); r.view.Leader != "" || replica == nil {
+	r.setLeadershipLocked(now())
+	if r.reported = (raftnode.Leadership{}); r.leadership.Leader != "" || replica == nil {
 		r.vacant = time.Time{}
 	} else if r.vacant.IsZero() {
 		r.vacant = time.Now()
@@ -102,38 +101,39 @@ func (r *Route) lead(replica Replica, now func() raftnode.Leadership) {
 	r.lookLocked()
 }
 
-func (r *Route) setViewLocked(view raftnode.Leadership) {
-	if r.view.Role != raftnode.Follower && view.Role == raftnode.Follower && r.announced == r.view.Term {
-		r.router.cfg.Handler.Announce(api.LeaderLost, r.store.Name, raftnode.Leadership{Term: r.view.Term, Reason: view.Reason})
+func (r *Route) setLeadershipLocked(leadership raftnode.Leadership) {
+	if r.leadership.Role != raftnode.Follower && leadership.Role == raftnode.Follower && r.announced == r.leadership.Term {
+		r.router.cfg.Handler.Announce(api.LeaderLost, r.store.Name, raftnode.Leadership{Term: r.leadership.Term, Reason: leadership.Reason})
 	}
-	if r.view = view; view.Role == raftnode.Follower {
+	if r.leadership = leadership; leadership.Role == raftnode.Follower {
 		r.demand.Store(0)
 	}
 }
 
-// setWithdrawn returns the view.
+// setWithdrawn sets r.withdrawn and returns the current leadership.
 func (r *Route) setWithdrawn(withdrawn bool) raftnode.Leadership {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.withdrawn = withdrawn
 	r.lookLocked()
-	return r.view
+	return r.leadership
 }
 
-// hearLocked notes who leads by the word of another node.
-func (r *Route) hearLocked(leader string) {
-	if leader != r.router.cfg.Self && leader != r.heard.Leader {
-		r.heard = raftnode.Leadership{Role: raftnode.Follower, Leader: leader}
+// setReportedLeaderLocked records the leader that another node has reported.
+func (r *Route) setReportedLeaderLocked(leader string) {
+	if leader != r.router.cfg.Self && leader != r.reported.Leader {
+		r.reported = raftnode.Leadership{Role: raftnode.Follower, Leader: leader}
 		r.lookLocked()
 	}
 }
 
-// leader returns who leads, as far as this node can send writes there, and the replica.
+// leader returns the leadership and the local replica. The leadership names no leader if this node cannot
+// send writes there.
 func (r *Route) leader() (raftnode.Leadership, Replica) {
 	replica := r.Replica()
 	if replica != nil && !replica.CutOff() {
-		if view := replica.Leadership(); view.Leader != "" {
-			return view, replica
+		if leadership := replica.Leadership(); leadership.Leader != "" {
+			return leadership, replica
 		}
 	}
 	if r.router.cutOff.Load() {
@@ -141,14 +141,14 @@ func (r *Route) leader() (raftnode.Leadership, Replica) {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.heard, replica
+	return r.reported, replica
 }
 
 // leaderless returns for how long no leader has been known.
 func (r *Route) leaderless() time.Duration {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.vacant.IsZero() || r.heard.Leader != "" {
+	if r.vacant.IsZero() || r.reported.Leader != "" {
 		return 0
 	}
 	return time.Since(r.vacant)
@@ -160,13 +160,13 @@ func (r *Route) leadsIn(term uint64) bool {
 	if replica == nil || r.closed.Load() {
 		return false
 	}
-	view := replica.Leadership()
+	leadership := replica.Leadership()
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return view.Role != raftnode.Follower && view.Term == term && !r.gate.outdates(term)
+	return leadership.Role != raftnode.Follower && leadership.Term == term && !r.gate.outdates(term)
 }
 
-// look has the route look at its facts.
+// look makes the route re-evaluate its facts.
 func (r *Route) look() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -185,10 +185,10 @@ func (r *Route) subStateLocked() subState {
 	switch {
 	case !r.sub.exists():
 		return unsubscribed
-	case r.view.Role == raftnode.Serving && r.owned == r.view.Term && !r.withdrawn:
+	case r.leadership.Role == raftnode.Serving && r.owned == r.leadership.Term && !r.withdrawn:
 		return owner
 	}
-	return relay
+	return formerLeader
 }
 
 func (r *Route) facts() (facts, raftnode.Leadership) {
@@ -202,29 +202,29 @@ func (r *Route) facts() (facts, raftnode.Leadership) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	f.gate, f.sub = r.gate.state, r.subStateLocked()
-	f.leads = r.view.Role == raftnode.Serving && !r.withdrawn && !r.gate.outdates(r.view.Term)
-	f.quiet = r.view.Reason == raftnode.ReasonWake && r.publishes == r.view.Term && r.demand.Load() < SubscribeAfter
+	f.leads = r.leadership.Role == raftnode.Serving && !r.withdrawn && !r.gate.outdates(r.leadership.Term)
+	f.quiet = r.leadership.Reason == raftnode.ReasonWake && r.publishes == r.leadership.Term && r.demand.Load() < SubscribeAfter
 	if f.lapsed = time.Since(r.gate.since) > heldAtMost; f.gate == held {
-		// While a relay is left it may have earlier writes, and the next leader opens the gate
-		// behind them.
-		orphaned := !f.elsewhere && f.sub == unsubscribed && !rr.cfg.Peers.Knows(r.gate.closer, askOpen)
+		// While a former leader is still subscribed it may have earlier writes, and the next leader opens
+		// the gate after them.
+		abandoned := !f.elsewhere && f.sub == unsubscribed && !rr.cfg.Peers.Knows(r.gate.closer, askOpen)
 		hopeless := rr.cutOff.Load() || !r.vacant.IsZero() && time.Since(r.vacant) > LeaderWait
-		f.lapsed = f.lapsed || orphaned || hopeless
+		f.lapsed = f.lapsed || abandoned || hopeless
 	}
-	return f, r.view
+	return f, r.leadership
 }
 
-// run does step after step, until there is none.
+// run executes steps until there is none left.
 func (r *Route) run() {
 	for pause := pauseFirst; ; {
 		changed := r.changed.Next()
-		f, view := r.facts()
+		f, leadership := r.facts()
 		if f.gate != open || f.seeking {
 			pause = min(pause, pauseGate)
 		}
 		step := next(f)
 		if step != rest {
-			r.do(step, view, changed, pause)
+			r.do(step, leadership, changed, pause)
 		}
 		r.mu.Lock()
 		select {
@@ -242,7 +242,7 @@ func (r *Route) run() {
 }
 
 // do carries a step out, and pauses. A change ends the pause, and any question to other nodes.
-func (r *Route) do(step step, view raftnode.Leadership, changed <-chan struct{}, pause time.Duration) {
+func (r *Route) do(step step, leadership raftnode.Leadership, changed <-chan struct{}, pause time.Duration) {
 	ctx, cancel := context.WithCancel(r.router.ctx)
 	defer cancel()
 	go func() { // ends with ctx
@@ -256,7 +256,7 @@ func (r *Route) do(step step, view raftnode.Leadership, changed <-chan struct{},
 	case drop:
 		r.drop()
 	case handOver:
-		r.handOver(ctx, view, "")
+		r.handOver(ctx, leadership, "")
 	case release:
 		r.releaseGate()
 	case reopen:
@@ -264,7 +264,7 @@ func (r *Route) do(step step, view raftnode.Leadership, changed <-chan struct{},
 	case seek:
 		r.seek(ctx)
 	}
-	// A claim comes after the pause: as a rule a hand-over has made it needless by then.
+	// A claim comes after the pause, because by then a hand-over has usually made it unnecessary.
 	if watch.Pause(ctx, pause) == nil && step == claim {
 		r.claim(ctx)
 	}
@@ -293,8 +293,8 @@ func (r *Route) drop() {
 	}
 }
 
-// linger removes the route once no write has come for lingerFor, or the name is in use again. A write
-// that is under way when the marker goes is refused twice.
+// linger removes the route once no write has come for lingerFor, or the name is in use again. A write that
+// is under way when the interest marker is removed is refused twice.
 func (r *Route) linger() {
 	before := r.sub.handled.Load()
 	time.AfterFunc(lingerFor, func() {
@@ -306,11 +306,11 @@ func (r *Route) linger() {
 	})
 }
 
-// close ends the route. Its marker stays.
+// close ends the route. Its interest marker stays.
 func (r *Route) close() {
 	r.mu.Lock()
 	r.closed.Store(true)
-	r.setViewLocked(raftnode.Leadership{Reason: "shutdown"})
+	r.setLeadershipLocked(raftnode.Leadership{Reason: "shutdown"})
 	r.mu.Unlock()
 	r.openGate(anyTerm)
 	r.sub.withdraw()

@@ -5,17 +5,19 @@ import (
 	"strings"
 )
 
-// ImportedInbox begins the reply subjects of requests that come from users' accounts. The server
-// makes them up, and sends what comes there to the account that has asked.
+// ImportedInbox is the prefix of the reply subjects of requests from users' accounts. The server generates
+// these subjects, and forwards replies on them to the requesting account.
 const ImportedInbox = "_R_."
 
-// inboxes returns what reply subjects may begin with: whole tokens, with the dot behind them.
+// inboxes returns the allowed prefixes of reply subjects. Each consists of whole tokens and ends with a dot.
 func inboxes(more []string, prefix string) ([]string, error) {
 	all := []string{"_INBOX."}
 	for _, inbox := range more {
 		inbox = strings.TrimSuffix(inbox, ".") + "."
+		// An inbox above the subject prefix is as bad as one below it: a reply to acme.es.orders.event.a
+		// would be mistaken for an event.
 		if strings.HasPrefix(inbox, ".") || strings.Contains(inbox, "..") || strings.ContainsAny(inbox, "*> \t\r\n") || strings.HasPrefix(inbox, "$") ||
-			strings.HasPrefix(inbox, prefix+".") || strings.HasPrefix(prefix+".", inbox) { // above it is as bad as below: a reply to acme.es.orders.event.a would be taken for an event
+			strings.HasPrefix(inbox, prefix+".") || strings.HasPrefix(prefix+".", inbox) {
 			return nil, fmt.Errorf("--inbox-prefix %q is not a prefix for replies; give what your clients' inboxes begin with, as in _INBOX_acme: tokens without wildcards, neither under %s nor above it, and not beginning with $", strings.TrimSuffix(inbox, "."), prefix)
 		}
 		all = append(all, inbox)
@@ -47,7 +49,7 @@ func (s *Server) MayReply(subject, reply string) bool {
 	return false
 }
 
-// RefusedReplies counts the requests whose reply subject was no inbox.
+// RefusedReplies counts the requests whose reply subject was not an inbox.
 func (s *Server) RefusedReplies() uint64 { return s.refused.Load() }
 
 // Inboxes returns what reply subjects may begin with. Do not change the list.
