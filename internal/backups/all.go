@@ -16,32 +16,31 @@ import (
 	"github.com/quorate/quorate/internal/base/english"
 )
 
-// Files in the folder for all stores.
+// Files in the top folder of a backup of all stores.
 const (
 	lockFile = ".quorate-lock"
-	// runFile has a line for each store that has got its full backup, until the run has tried all.
+	// runFile lists the stores that have had their full backup. It is removed once the run has tried every store.
 	runFile = ".quorate-run"
 )
 
 // Run is a backup of all stores into a folder.
 type Run struct {
 	Dir      string
-	Continue bool           // a store gets a part, if it has a backup that can be continued
-	Keep     int            // full backups of a store; 0: all
+	Continue bool           // write a part for each store whose newest backup can be continued
+	Keep     int            // number of full backups to keep for each store; 0 keeps all
 	Every    *time.Duration // see Reporter
-	// Done is told what has become of each store that needs a file. Both may be set: old backups are
-	// deleted last.
+	// Done is called with the result for each store that needs a new file. Both written and err may be set,
+	// because deleting old backups can fail after the file was written.
 	Done func(store string, written *Written, err error)
-	// Report tells the cluster of the store's good backup, which may be nil, and reports whether that
-	// has worked.
+	// Report reports the store's good backup, which may be nil, to the cluster. It returns true on success.
 	Report func(store string, f *client.BackupFile) bool
 }
 
-// All backs up every store, whether or not others fail. After a run that was interrupted it begins
-// with the stores that were left. The others get a part, since that run may be long ago, or another
-// full backup if a stream was erased meanwhile.
+// All backs up every store, even if some fail. After an interrupted run it starts with the stores that the
+// run did not reach. The other stores get a part, since that run may have been long ago, or another full
+// backup if a stream has been erased in the meantime.
 //
-// With Continue, it passes over the stores that have not changed, and returns their number.
+// With Continue, All skips the stores that have not changed and returns their number.
 func (w *Writer) All(ctx context.Context, run Run) (unchanged int, _ error) {
 	stores, err := w.stores(ctx)
 	if err == nil {
@@ -89,7 +88,7 @@ func (w *Writer) All(ctx context.Context, run Run) (unchanged int, _ error) {
 			if err != nil {
 				if lost := w.exists(ctx, store); errors.Is(lost, api.ErrConfigNotFound) { // deleted meanwhile
 					continue
-				} else if lost != nil { // every other store would take its time to fail, too
+				} else if lost != nil { // give up: every other store would also fail, and slowly
 					return unchanged, lost
 				}
 				failed++
@@ -114,7 +113,7 @@ func (w *Writer) stores(ctx context.Context) ([]api.StoreRecord, error) {
 	defer cancel()
 	records, err := w.Client.Stores(ctx)
 	for _, r := range records {
-		if err := api.CheckStoreName(r.Store); err != nil { // it becomes part of a path
+		if err := api.CheckStoreName(r.Store); err != nil { // the name becomes part of a path
 			return nil, err
 		}
 	}
@@ -134,7 +133,7 @@ func (w *Writer) exists(ctx context.Context, store string) error {
 	return err
 }
 
-// one backs a store up into its folder.
+// one backs up a single store into its folder.
 func (w *Writer) one(ctx context.Context, run Run, store string, j *journal) (*Written, error) {
 	dir := filepath.Join(run.Dir, store)
 	if err := makeFolder(dir); err != nil {
@@ -188,13 +187,13 @@ func (w *Writer) knowsErasures(ctx context.Context, dir, store string) bool {
 
 const getsFull = "%s gets a full backup: %v"
 
-// continueNewest writes a part. It returns neither that nor an error if a full backup is needed.
+// continueNewest adds a part to the store's newest backup. It returns nil, nil if a full backup is needed.
 func (w *Writer) continueNewest(ctx context.Context, dir, store string) (*Written, error) {
 	fulls, err := fullsIn(dir)
 	if err != nil || len(fulls) == 0 {
 		return nil, err
 	}
-	if f := peek(fulls[0]); f != nil && f.Header.Store != store { // as where names ignore case
+	if f := peek(fulls[0]); f != nil && f.Header.Store != store { // possible if the file system ignores case
 		return nil, nil
 	}
 	written, err := w.addPart(ctx, fulls[0])
@@ -218,11 +217,11 @@ func makeFolder(dir string) error {
 	return SyncFolder(filepath.Dir(filepath.Clean(dir)))
 }
 
-// journal is the runFile; a run of parts has none. It is not synced: a line that is lost costs a full
-// backup in place of a part.
+// journal is the open runFile; a run with Continue has none. The file is not synced, because a lost line only
+// causes a full backup to be written instead of a part.
 type journal struct {
 	file *os.File
-	done map[string]bool // by the run that was interrupted
+	done map[string]bool // stores that the interrupted run has backed up
 }
 
 func openJournal(run Run) (*journal, error) {

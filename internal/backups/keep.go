@@ -13,12 +13,12 @@ import (
 	"github.com/quorate/quorate/internal/base/disk"
 )
 
-// prune deletes the store's full backups with their parts, but for the one that was just written
-// and the newest others. A full backup needs no earlier file, so nothing that stays loses anything.
-// The last backup of a history that the store has lost stays too.
+// prune deletes the store's old full backups and their parts. It keeps the backup that was just written and
+// the newest of the others, keep in all. A full backup needs no earlier file, so the remaining backups stay
+// complete. prune also keeps the last backup of any history that the store has lost.
 //
-// A file counts, and is deleted, only if it is a backup of this store and cluster under the very name
-// that its contents give it.
+// A file is counted or deleted only if it is a backup of this store and cluster and has exactly the name that
+// fullName derives from its contents.
 func (w *Writer) prune(ctx context.Context, newest *Written, keep int) error {
 	fulls, err := fullsIn(filepath.Dir(newest.File))
 	if err != nil {
@@ -32,7 +32,7 @@ func (w *Writer) prune(ctx context.Context, newest *Written, keep int) error {
 		case f == nil || f.IsPart() || fullName(f) != filepath.Base(path) || f.Header.Store != newest.Store || f.Header.Cluster != newest.Backup.Header.Cluster:
 			w.Warn("%s stays: it is damaged, or not a backup that --all wrote of this store in this cluster", path)
 			continue
-		case !f.Header.SameStore(store): // the last backup of a deleted store that had the name
+		case !f.Header.SameStore(store): // the last backup of a deleted store of the same name
 			store, keep = &f.Header, keep-1
 		case keep > 1:
 			keep--
@@ -43,7 +43,7 @@ func (w *Writer) prune(ctx context.Context, newest *Written, keep int) error {
 			case !lost:
 				old = append(old, f)
 			default:
-				if err := markLost(f); err != nil { // before the backup that proves it is deleted
+				if err := markLost(f); err != nil { // mark it before the backup that proves the loss is deleted
 					return err
 				}
 				w.Warn("%s stays: it may have writes that later backups lack, as after a recovery; "+
@@ -62,7 +62,7 @@ func (w *Writer) prune(ctx context.Context, newest *Written, keep int) error {
 }
 
 // isLost reports whether the backup ends with a history that neither the store nor the next full backup
-// continues, or whether an earlier run has found that.
+// continues, or whether an earlier run has marked it as lost.
 func (w *Writer) isLost(ctx context.Context, full *client.BackupFile, next string) (bool, error) {
 	if _, err := os.Lstat(lostMark(full.Name)); !errors.Is(err, fs.ErrNotExist) {
 		return err == nil, err
@@ -89,15 +89,15 @@ func (w *Writer) isLost(ctx context.Context, full *client.BackupFile, next strin
 	defer cancel()
 	// An error leaves the history unknown.
 	inStore, _ := w.Client.Store(full.Header.Store).HistoryAt(asking, last.Summary.Position)
-	if end.Same(inStore) { // which saves reading the next backup
+	if end.Same(inStore) { // no need to read the next backup
 		return false, nil
 	}
 	inNewer, err := newer.HistoryAt(last.Summary.Position)
 	return !end.Same(inNewer), err
 }
 
-// lostSuffix ends the name of a hidden file that marks a full backup as one of a lost history. Often
-// only the next full backup proves that, and it is deleted in its turn.
+// lostSuffix ends the name of a hidden file that marks a full backup as belonging to a lost history. The mark
+// is needed because often only the next full backup proves the loss, and that backup is eventually deleted.
 const lostSuffix = ".quorate-lost"
 
 func lostMark(full string) string {
@@ -118,7 +118,7 @@ func dropUnusedMarks(dir string, fulls []string) {
 		stem, _ := splitName(path)
 		used[lostMark(stem)] = true
 	}
-	entries, _ := os.ReadDir(dir) // a mark that is left does no harm
+	entries, _ := os.ReadDir(dir) // a leftover mark is harmless
 	for _, e := range entries {
 		path := filepath.Join(dir, e.Name())
 		if strings.HasPrefix(e.Name(), ".") && strings.HasSuffix(path, lostSuffix) && !used[path] {
@@ -127,8 +127,9 @@ func dropUnusedMarks(dir string, fulls []string) {
 	}
 }
 
-// drop deletes a full backup and its parts, the last one first: what an interruption leaves is a
-// whole backup. Where one of the parts is in doubt, all stay, since it may need the others.
+// drop deletes a full backup and its parts, starting with the last part, so that an interruption leaves a
+// valid backup. If any part is damaged or out of sequence, drop deletes nothing, since that part may need the
+// others.
 func (w *Writer) drop(full *client.BackupFile, deleted *[]string) error {
 	parts, err := Parts(full.Name)
 	if err != nil {
@@ -143,7 +144,7 @@ func (w *Writer) drop(full *client.BackupFile, deleted *[]string) error {
 		}
 		before = f
 	}
-	os.Remove(unfinishedPart(full.Name)) // there is none, as a rule
+	os.Remove(unfinishedPart(full.Name)) // usually does not exist
 	for _, path := range slices.Backward(append([]string{full.Name}, parts...)) {
 		if err := os.Remove(path); err != nil {
 			return err
@@ -153,7 +154,8 @@ func (w *Writer) drop(full *client.BackupFile, deleted *[]string) error {
 	return nil
 }
 
-// peek returns what the ends of a file say; nil: it is not one backup file as it was written.
+// peek reads the header and the trailer of a file. It returns nil unless the file is a single backup file in
+// the form in which it was written.
 func peek(path string) *client.BackupFile {
 	info, err := os.Lstat(path)
 	if err != nil || !info.Mode().IsRegular() {

@@ -12,11 +12,12 @@ import (
 	"github.com/quorate/quorate/client"
 )
 
-// After a recovery or a machine snapshot, a folder has backups of two histories. A backup can belong
-// to both: its full backup to the one that the store has kept, and its last parts to the lost one.
+// After a recovery or a rollback to a machine snapshot, a folder holds backups of two histories. One backup
+// can belong to both: its full backup to the history that the store has kept, and its last parts to the lost
+// history.
 
-// lostAtPosition returns a file of the chain that is of another history than the newest full backup,
-// or nil. A position refers to the newest history.
+// lostAtPosition returns a file of the chain whose history differs from that of the newest full backup, or
+// nil. A position always refers to the newest history.
 func (r *Reader) lostAtPosition(
 	ctx context.Context, chain client.BackupChain, fulls []string, position uint64,
 ) (*client.BackupFile, error) {
@@ -59,14 +60,15 @@ func lostAtTime(chain client.BackupChain, at time.Time) (client.BackupChain, *cl
 	return earlier, nil, nil
 }
 
-// splitNewest returns the files before the last full backup, and that one with its parts.
+// splitNewest splits the chain before its last full backup.
 func splitNewest(chain client.BackupChain) (earlier, last client.BackupChain) {
 	last = chain.Newest()
 	return chain[:len(chain)-len(last)], last
 }
 
-// firstLost returns the first file of the chain that the later backup does not continue, or nil. Such
-// files have keys that the store has lost, so they count only if the position cannot do without them.
+// firstLost returns the first file of the chain that the later backup does not continue, or nil. Such files
+// contain keys that the store has lost, so they are used (and nil is returned) only if a restore to the
+// position needs their events.
 func firstLost(chain, later client.BackupChain, position uint64) (_ *client.BackupFile, err error) {
 	differsAt := func(position uint64) bool {
 		has, ofChain := chain.HistoryAt(position)
@@ -87,8 +89,8 @@ func firstLost(chain, later client.BackupChain, position uint64) (_ *client.Back
 	return chain[first], err
 }
 
-// keysLost reports whether a later backup of the store shows that it has lost writes of the chain that
-// are no events. Keys that cannot be read prove nothing; a restore reports the damage if it needs them.
+// keysLost reports whether a later backup shows that the store has lost writes of the chain other than
+// events. Unreadable keys prove nothing; a restore reports the damage if it needs them.
 func keysLost(chain, later client.BackupChain) bool {
 	last, next := chain.Last(), later[0]
 	if !last.Header.SameStore(&next.Header) || !last.Moment.Before(next.Moment) {
@@ -101,8 +103,8 @@ func keysLost(chain, later client.BackupChain) bool {
 	return undone
 }
 
-// lacksEvents reports whether the chain has only a stub of an event up to the position that the other
-// backup has whole. A restore reports files that cannot be read.
+// lacksEvents reports whether, up to the position, the chain has only the stub of an event that the other
+// backup has in full. Read errors are left for the restore to report.
 func lacksEvents(chain, other client.BackupChain, position uint64) bool {
 	next, stop := iter.Pull2(other.Events())
 	defer stop()

@@ -1,13 +1,13 @@
 // Package backups keeps backups in files and folders.
 //
-// The parts of a backup FILE lie beside it, as FILE.part-0001 and so on. A folder for all stores has
-// a folder for each, in which full backups are named by their moments:
+// The parts of a backup FILE are stored next to it, as FILE.part-0001 and so on. A backup of all stores has a
+// subfolder for each store, in which full backups are named after the time at which they were taken:
 //
 //	DIR/orders/20261223T020000.000Z.backup
 //	DIR/orders/20261223T020000.000Z.backup.part-0001
 //
-// A file gets its name when it is durable, and was read back whole. Names only help to find files:
-// what belongs together, and what may be deleted, their contents say.
+// A file gets its final name once it is durable and has been read back completely. Names only help to find
+// files. Their contents determine which files belong together and which may be deleted.
 package backups
 
 import (
@@ -31,7 +31,7 @@ const fullLayout = "20060102T150405.000Z.backup"
 // fullName is the name of a full backup in its store's folder.
 func fullName(f *client.BackupFile) string { return f.Moment.UTC().Format(fullLayout) }
 
-// fullsIn returns what is named like a full backup in a store's folder, the newest first.
+// fullsIn returns the files in a store's folder that are named like full backups, newest first.
 func fullsIn(dir string) (paths []string, err error) {
 	entries, err := os.ReadDir(dir)
 	for _, e := range slices.Backward(entries) {
@@ -45,8 +45,8 @@ func fullsIn(dir string) (paths []string, err error) {
 
 var nameForm = regexp.MustCompile(`(?s)^(.*?)(?:\.part-(\d{4,9}))?(?:\.gz|\.zst|\.bz2)?$`)
 
-// splitName returns the name of the full backup, and the number of the part or 0. Files may have
-// been packed since they were written.
+// splitName returns the name of the full backup, and the number of the part or 0. It ignores the suffix of a
+// file that was compressed after it was written.
 func splitName(path string) (stem string, part int) {
 	m := nameForm.FindStringSubmatch(path)
 	part, _ = strconv.Atoi(m[2])
@@ -63,7 +63,7 @@ func partName(path string, part int) string {
 	return fmt.Sprintf("%s.part-%04d", stem, part)
 }
 
-// siblings returns the files that are named as one backup with the path, in their order.
+// siblings returns, in order, the files that belong to the same backup as path, judging by their names.
 func siblings(path string) (paths []string, err error) {
 	dir, name := filepath.Split(path)
 	stem, _ := splitName(name)
@@ -83,7 +83,7 @@ func siblings(path string) (paths []string, err error) {
 // Parts returns the files that are named as parts of the full backup, in their order.
 func Parts(path string) ([]string, error) {
 	paths, err := siblings(path)
-	if errors.Is(err, fs.ErrPermission) { // a folder that may be used, and not listed
+	if errors.Is(err, fs.ErrPermission) { // the folder may be accessible but not listable
 		if _, missing := os.Lstat(partName(path, 1)); missing != nil {
 			return nil, nil
 		}

@@ -18,13 +18,13 @@ import (
 	"github.com/quorate/quorate/internal/base/shell"
 )
 
-// UsageError says that a name cannot be what the command line gives it as.
+// UsageError reports that a path on the command line cannot be used for the given purpose.
 type UsageError struct{ error }
 
 // Reader finds the files of backups, and keeps them open until Close.
 type Reader struct {
-	Stdin io.Reader // what the name - stands for
-	// Skipped lists the damaged files that Open and LaterErasures have done without.
+	Stdin io.Reader // read for the path "-"
+	// Skipped lists the damaged files that Open and LaterErasures have skipped.
 	Skipped []*client.BackupFileError
 
 	files  []*os.File
@@ -61,7 +61,7 @@ func (r *Reader) Open(ctx context.Context, store string, paths []string, point *
 	}
 }
 
-// instead says what can be restored in place of the unusable file that the error is about.
+// instead returns advice on what to restore in place of the unusable file that err names.
 func instead(err error) string {
 	bad, ok := errors.AsType[*client.BackupFileError](err)
 	if !ok {
@@ -71,7 +71,7 @@ func instead(err error) string {
 	if _, err := os.Stat(partName(full, part-1)); part > 1 && err == nil {
 		return "; use another copy of it, or name " + partName(full, part-1) + " to restore up to that part"
 	}
-	if _, err := os.Stat(full); part == 1 && err == nil { // its name would bring its parts along
+	if _, err := os.Stat(full); part == 1 && err == nil { // naming the full backup would include its parts
 		return "; use another copy of it, or move the parts away to restore " + full + " alone"
 	}
 	return ""
@@ -117,8 +117,8 @@ func (r *Reader) skipped(path string) error {
 	return nil
 }
 
-// LaterErasures returns the erasures that a folder knows of: those in the newest sound backup of the
-// store that h describes, and of each store that has had its name since.
+// LaterErasures returns the erasures recorded in a folder: those in the newest intact backup of the store
+// that h describes, and of each later store of the same name.
 func (r *Reader) LaterErasures(ctx context.Context, dir, store string, h *client.BackupHeader) (all []api.Erasure, _ error) {
 	fulls, err := fullsOf(dir, store)
 	if err != nil {
@@ -145,12 +145,12 @@ func (r *Reader) LaterErasures(ctx context.Context, dir, store string, h *client
 	return all, nil
 }
 
-// Named returns the chain of the files, in whatever order they are named. A full backup brings its
-// parts with it, up to one that was skipped, and a part the files before it.
+// Named returns the chain of the given files, which may be in any order. A full backup implies its parts, up
+// to the first skipped part. A part implies the files before it.
 func (r *Reader) Named(ctx context.Context, paths ...string) (client.BackupChain, error) {
 	var all client.BackupChain
 	for _, path := range paths {
-		if r.chains[path] != nil && partOf(path) > 0 && len(all) > 0 { // it came with another one
+		if r.chains[path] != nil && partOf(path) > 0 && len(all) > 0 { // already implied by an earlier path
 			continue
 		}
 		others, err := belonging(path)
@@ -182,8 +182,8 @@ func belonging(path string) ([]string, error) {
 	return slices.DeleteFunc(paths, func(p string) bool { return partOf(p) >= partOf(path) }), err
 }
 
-// inOrder puts full backups in the order of their moments, each with its parts, and every file once.
-// Parts that continue none of them come last, where a check finds them.
+// inOrder sorts full backups by time, each followed by its parts, and removes duplicates. Parts that continue
+// none of the backups come last, where a later check detects them.
 func inOrder(files client.BackupChain) (chain client.BackupChain) {
 	slices.SortStableFunc(files, func(a, b *client.BackupFile) int { return a.Moment.Compare(b.Moment) })
 	next, taken := make(map[string]*client.BackupFile), make(map[string]bool)
@@ -200,8 +200,8 @@ func inOrder(files client.BackupChain) (chain client.BackupChain) {
 	return chain
 }
 
-// InFolder returns the files around the point, or without one the newest backup. dir is the folder of
-// a store, or has one for the store.
+// InFolder returns the files around the point, or the newest backup if point is nil. dir is either the
+// store's folder or its parent.
 func (r *Reader) InFolder(ctx context.Context, dir, store string, point *rewind.Point) (client.BackupChain, error) {
 	fulls, err := fullsOf(dir, store)
 	if err != nil {
@@ -221,14 +221,14 @@ func (r *Reader) InFolder(ctx context.Context, dir, store string, point *rewind.
 		} else {
 			chain, other, err = lostAtTime(chain, point.Time)
 		}
-		if other == nil || err != nil || lost[other.SHA256] { // the last: a file that holds several backups
+		if other == nil || err != nil || lost[other.SHA256] { // already in lost if one file holds several backups
 			return chain, err
 		}
 		lost[other.SHA256] = true
 	}
 }
 
-// fullsOf is fullsIn of dir, or of the store's folder in it. It returns at least one.
+// fullsOf applies fullsIn to dir, or else to the store's subfolder. Finding no backup is an error.
 func fullsOf(dir, store string) ([]string, error) {
 	fulls, err := fullsIn(dir)
 	if err != nil || len(fulls) > 0 {
@@ -243,14 +243,14 @@ func fullsOf(dir, store string) ([]string, error) {
 	return fulls, nil
 }
 
-// around returns the last backup that begins before the point, and the next one if it ends before it.
-// It leaves out the files whose SHA-256 is in lost, and the parts after them.
+// around returns the last backup that begins before the point. If that backup also ends before the point, the
+// next full backup is appended. Files whose SHA-256 is in lost are left out, as are the parts after them.
 func (r *Reader) around(
 	ctx context.Context, fulls []string, point *rewind.Point, lost map[string]bool,
 ) (client.BackupChain, error) {
 	isLost := func(f *client.BackupFile) bool { return lost[f.SHA256] }
 	var later *client.BackupFile
-	var missed error // of a file that is older than later, and may be from before the point
+	var missed error // why a file was skipped that is older than later and may precede the point
 	for _, path := range fulls {
 		if err := r.skipped(path); err != nil {
 			missed = err
@@ -265,7 +265,7 @@ func (r *Reader) around(
 		}
 		missed = nil
 		if later != nil && (point.Position > 0 || len(lost) > 0) && !later.Header.SameStore(&files[0].Header) {
-			break // the point is known to be one of the later store
+			break // the point is known to belong to the later store
 		}
 		if !point.Follows(files[0]) {
 			later = files[0]
@@ -289,8 +289,7 @@ func (r *Reader) around(
 	return client.BackupChain{later}, nil
 }
 
-// read returns what the ends of one file say. Whatever is wrong with the file is a
-// *client.BackupFileError.
+// read reads the header and the trailer of a file. A problem with the file is a *client.BackupFileError.
 func (r *Reader) read(ctx context.Context, path string) (client.BackupChain, error) {
 	if err := r.skipped(path); err != nil {
 		return nil, err
@@ -304,7 +303,7 @@ func (r *Reader) read(ctx context.Context, path string) (client.BackupChain, err
 			return nil, cmp.Or(ctx.Err(), err)
 		}
 		if failed := new(fs.PathError); errors.As(err, &failed) && failed.Path == path {
-			err = failed.Err // the name comes once
+			err = failed.Err // do not repeat the name
 		}
 		return nil, &client.BackupFileError{Name: path, Err: err}
 	}
@@ -324,13 +323,13 @@ func (r *Reader) read(ctx context.Context, path string) (client.BackupChain, err
 	return chain, nil
 }
 
-// open returns the file. Standard input, and a file that was packed, are kept in a temporary one:
-// nothing is sent before all of it was checked.
+// open opens the file. Standard input and compressed files are copied to a temporary file, because the whole
+// backup is checked before any of it is sent.
 func (r *Reader) open(ctx context.Context, path string) (*os.File, error) {
 	if path == "-" {
 		return unpacked(path, r.Stdin)
 	}
-	info, err := os.Stat(path) // before it is opened: a pipe would wait for its writer
+	info, err := os.Stat(path) // check first: opening a pipe would block until it has a writer
 	if err != nil {
 		return nil, err
 	}
@@ -351,7 +350,8 @@ func (r *Reader) open(ctx context.Context, path string) (*os.File, error) {
 	return unpacked(path, file)
 }
 
-// unpacked copies a backup to a temporary file. It refuses other input by its first bytes.
+// unpacked copies a backup to a temporary file, decompressing it if necessary. It rejects input whose first
+// bytes are not those of a backup.
 func unpacked(name string, in io.Reader) (*os.File, error) {
 	plain, _, err := shell.Unpack(in)
 	if err != nil {
@@ -368,7 +368,7 @@ func unpacked(name string, in io.Reader) (*os.File, error) {
 	if err != nil {
 		return nil, err
 	}
-	os.Remove(tmp.Name()) // it lives as long as it is open
+	os.Remove(tmp.Name()) // the data remains until the file is closed
 	if _, err := io.Copy(tmp, plain); err != nil {
 		tmp.Close()
 		return nil, err
@@ -376,12 +376,12 @@ func unpacked(name string, in io.Reader) (*os.File, error) {
 	return tmp, nil
 }
 
-// notBackup says what a file is that is no backup, as far as its beginning tells.
+// notBackup guesses from its first bytes what a file is that is not a backup, and returns a hint for the user.
 func notBackup(file io.ReaderAt) string {
 	head := make([]byte, 64)
 	n, _ := file.ReadAt(head, 0)
 	head = head[:n]
-	text := bytes.ReplaceAll(head, []byte{0}, nil) // of UTF-16
+	text := bytes.ReplaceAll(head, []byte{0}, nil) // the text may be UTF-16
 	json := bytes.TrimLeft(bytes.TrimPrefix(bytes.Trim(text, "\xff\xfe"), []byte("\xef\xbb\xbf")), " \t\r\n")
 	switch {
 	case len(text) < len(head) && bytes.Contains(text, []byte("QUORATE-BACKUP")):

@@ -10,21 +10,22 @@ import (
 	"github.com/quorate/quorate/client"
 )
 
-// Reporter tells the cluster of good backups, and how often they are expected.
+// Reporter reports good backups to the cluster, and how often backups are expected.
 type Reporter struct {
 	Client  *client.Client
 	Timeout time.Duration
-	Every   *time.Duration // nil: as the cluster has it
+	Every   *time.Duration // nil keeps the cluster's setting
 
-	err    error // the first
-	silent int   // reports in a row that ran out of time
+	err    error // the first error
+	silent int   // number of consecutive reports that timed out
 }
 
-// maxSilent bounds the time that reports take from backups, when the cluster does not answer them.
+// maxSilent is the number of consecutive timeouts after which reporting stops. It limits how long backups are
+// delayed when the cluster does not answer reports.
 const maxSilent = 3
 
-// Report tells of a backup that was read whole. Without one, only Every is told. It reports whether
-// the cluster has noted all of it.
+// Report reports a backup that was read back completely. If f is nil, it reports only Every. It returns true
+// if the cluster has recorded the entire report.
 func (r *Reporter) Report(ctx context.Context, store string, f *client.BackupFile) bool {
 	if f == nil && r.Every == nil || r.silent >= maxSilent {
 		return false
@@ -58,5 +59,5 @@ func (r *Reporter) Report(ctx context.Context, store string, f *client.BackupFil
 	return whole
 }
 
-// Err returns why the first report has failed that did.
+// Err returns the error of the first report that failed.
 func (r *Reporter) Err() error { return r.err }

@@ -16,33 +16,33 @@ import (
 	"github.com/quorate/quorate/internal/base/disk"
 )
 
-// indexFile says, in the folder for all stores, how far each store's newest backup is. It only saves
-// opening the files: without it, they say the same.
+// indexFile, in the top folder of a backup of all stores, records how far each store's newest backup reaches.
+// It is only a cache: the backup files hold the same information.
 const indexFile = ".quorate-index"
 
-// index is the indexFile.
+// index is the content of indexFile.
 type index struct {
 	Cluster string             `json:"cluster"`
 	Stores  map[string]indexed `json:"stores"`
 }
 
-// indexed is a backup of which the cluster was told.
+// indexed describes a backup that has been reported to the cluster.
 type indexed struct {
 	Incarnation uint64      `json:"incarnation"`
 	Applied     uint64      `json:"applied"`
-	History     api.History `json:"history,omitempty"`  // unknown where 0.4.0 was at work
-	Version     uint64      `json:"version"`            // of the store's record, whose options a backup has too
+	History     api.History `json:"history,omitempty"`  // unknown if written by 0.4.0
+	Version     uint64      `json:"version"`            // of the store's record; a backup includes the record's options
 	Updated     int64       `json:"updated,omitempty"`  // when the record was written, in Unix µs: a version can repeat
-	File        string      `json:"file"`               // the name of the last one
+	File        string      `json:"file"`               // name of the backup's last file
 	Stamp       uint64      `json:"stamp"`              // see survey.stamp
-	EveryMS     int64       `json:"every_ms,omitempty"` // as the cluster was told; -1: it was told none
+	EveryMS     int64       `json:"every_ms,omitempty"` // as reported to the cluster; -1 if none was reported
 }
 
 // survey finds the stores that have not changed since their newest backups.
 type survey struct {
 	run       Run
 	client    *client.Client
-	heads     map[string]api.Head // nil: the cluster cannot say
+	heads     map[string]api.Head // nil if the cluster cannot report heads
 	old, next index
 }
 
@@ -65,7 +65,7 @@ func (w *Writer) survey(ctx context.Context, run Run) (*survey, error) {
 	return s, nil
 }
 
-// settled reports whether there is nothing to do for the store, without opening a file.
+// settled reports whether the store needs no backup. It opens no file.
 func (s *survey) settled(r *api.StoreRecord) bool {
 	was := s.old.Stores[r.Store]
 	switch {
@@ -80,14 +80,15 @@ func (s *survey) settled(r *api.StoreRecord) bool {
 	return true
 }
 
-// isAt reports whether the store's head has these numbers. Another history can have them too.
+// isAt reports whether the store's head has this incarnation and applied index. A different history can have
+// the same numbers.
 func (s *survey) isAt(store string, incarnation, applied uint64) bool {
 	h := s.heads[store]
 	return s.run.Continue && !h.Unsure && h.Incarnation == incarnation && h.Applied == applied && applied > 0
 }
 
-// damage reads the store's newest backup whole, unless its files are as the index has them. It returns
-// what is wrong with one of them.
+// damage reads all of the store's newest backup, unless its files still match the index. It returns the error
+// of a damaged file, or nil.
 func (s *survey) damage(ctx context.Context, store string) *client.BackupFileError {
 	if was, known := s.old.Stores[store]; s.heads == nil || !s.run.Continue || known && was.Stamp == s.stamp(store, was.File) {
 		return nil
@@ -102,12 +103,12 @@ func (s *survey) damage(ctx context.Context, store string) *client.BackupFileErr
 	if err == nil {
 		err = chain.Check(0)
 	}
-	bad, _ := errors.AsType[*client.BackupFileError](err) // the next file's writer reports other errors
+	bad, _ := errors.AsType[*client.BackupFileError](err) // other errors surface when the next file is written
 	return bad
 }
 
-// current returns the last file of the store's newest backup, if the store has not changed since. Where
-// a history is unknown, it compares the file with the store.
+// current returns the last file of the store's newest backup if the store has not changed since, or else nil.
+// If either history is unknown, it compares the backup with the store.
 func (s *survey) current(ctx context.Context, record *api.StoreRecord) *Written {
 	store := record.Store
 	fulls, _ := fullsIn(filepath.Join(s.run.Dir, store))
@@ -117,7 +118,7 @@ func (s *survey) current(ctx context.Context, record *api.StoreRecord) *Written 
 	var r Reader
 	defer r.Close()
 	chain, err := r.Named(ctx, fulls[0])
-	if err != nil { // the next file's writer reports it
+	if err != nil { // the error surfaces when the next file is written
 		return nil
 	}
 	last := chain.Last()
@@ -130,7 +131,7 @@ func (s *survey) current(ctx context.Context, record *api.StoreRecord) *Written 
 	}
 	if !head.Same(last.History) {
 		same, history, err := s.client.Store(store).Unchanged(ctx, chain)
-		if !same || err != nil { // the next file's writer reports it
+		if !same || err != nil { // an error surfaces when the next file is written
 			return nil
 		}
 		last.History = cmp.Or(history, last.History)
@@ -138,7 +139,7 @@ func (s *survey) current(ctx context.Context, record *api.StoreRecord) *Written 
 	return &Written{File: last.Name, Backup: last}
 }
 
-// note remembers a backup of which the cluster was told.
+// note adds a backup that has been reported to the cluster to the next index.
 func (s *survey) note(r *api.StoreRecord, last *Written) {
 	file := filepath.Base(last.File)
 	s.next.Stores[r.Store] = indexed{
@@ -148,8 +149,8 @@ func (s *survey) note(r *api.StoreRecord, last *Written) {
 	}
 }
 
-// stamp changes when a file comes into the store's folder or leaves it, and when one of the backup
-// that ends with the last file is written to.
+// stamp returns a hash that changes when a file is added to or removed from the store's folder, or when any
+// file of the backup that ends with last is modified.
 func (s *survey) stamp(store, last string) uint64 {
 	dir, hash := filepath.Join(s.run.Dir, store), fnv.New64a()
 	full, parts := splitName(filepath.Join(dir, last))

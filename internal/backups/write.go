@@ -16,22 +16,22 @@ import (
 	"github.com/quorate/quorate/internal/base/disk"
 )
 
-// Writer makes backups of a cluster's stores.
+// Writer writes backups of a cluster's stores.
 type Writer struct {
 	Client   *client.Client
-	Timeout  time.Duration // within which a store must answer, before its backup begins
+	Timeout  time.Duration // how long a store may take to answer before its backup begins
 	Progress func(client.BackupProgress)
 	Warn     func(format string, args ...any)
 }
 
-// Written is a file that was written, and read back whole.
+// Written describes a file that was written and read back completely.
 type Written struct {
 	client.BackupSummary
 	Store     string   `json:"store"`
 	File      string   `json:"file"`
 	Part      int      `json:"part,omitempty"`
 	NewEvents uint64   `json:"new_events"`        // in this file
-	Deleted   []string `json:"deleted,omitempty"` // older files that were not to be kept
+	Deleted   []string `json:"deleted,omitempty"` // older files that were pruned
 
 	Backup *client.BackupFile `json:"-"`
 }
@@ -53,7 +53,7 @@ func (w *Writer) Full(ctx context.Context, store string, to Target) (*Written, e
 	} else if err != nil { // a *fs.PathError, whose path is that of the temporary file
 		return nil, fmt.Errorf("cannot write %s: %w", to.Path, errors.Unwrap(err))
 	}
-	_ = disk.TryLock(tmp) // where there are no locks, dropAbandoned gets none either
+	_ = disk.TryLock(tmp) // if locks are unsupported, dropAbandoned cannot get one either
 	done, err := w.write(ctx, store, tmp, nil)
 	if err != nil {
 		os.Remove(tmp.Name())
@@ -63,13 +63,14 @@ func (w *Writer) Full(ctx context.Context, store string, to Target) (*Written, e
 	return done, to.place(tmp.Name())
 }
 
-// temporary ends the name of a full backup that is being written, and is never resumed.
+// temporary ends the name of a full backup that is being written and will not be resumed if interrupted.
 const temporary = ".quorate-tmp"
 
-// dropAbandoned removes what killed writers have left in the folder: it may hold streams that were
-// erased since. A writer has its file's lock from before the first byte until the file is whole.
+// dropAbandoned removes the files that killed writers have left in the folder, since they may hold streams
+// that were erased later. A running writer holds its file's lock from before the first byte until the file is
+// complete.
 func dropAbandoned(dir string) {
-	entries, _ := os.ReadDir(dir) // the backup reports what is wrong with the folder
+	entries, _ := os.ReadDir(dir) // the backup itself reports problems with the folder
 	for _, entry := range entries {
 		if !entry.Type().IsRegular() || !strings.HasPrefix(entry.Name(), ".") || !strings.HasSuffix(entry.Name(), temporary) {
 			continue
@@ -104,8 +105,8 @@ func (w *Writer) Continue(ctx context.Context, path string) (*Written, error) {
 	return written, err
 }
 
-// firstUnchecked returns the index of the first file that may have changed since it was last read
-// whole: the newest one, or an earlier one that was modified after it.
+// firstUnchecked returns the index of the first file that may have changed since it was last read in full.
+// That is the newest file, unless an earlier file was modified after it.
 func firstUnchecked(chain client.BackupChain) int {
 	newest, err := os.Stat(chain.Last().Name)
 	if err != nil {
@@ -122,7 +123,7 @@ func (w *Writer) addPart(ctx context.Context, path string) (*Written, error) {
 	defer r.Close()
 	chain, err := r.Named(ctx, path)
 	if err == nil {
-		err = chain[:1].Check(1) // it begins with a full backup
+		err = chain[:1].Check(1) // the chain must begin with a full backup
 	}
 	if err != nil {
 		return nil, err
@@ -133,7 +134,7 @@ func (w *Writer) addPart(ctx context.Context, path string) (*Written, error) {
 		return nil, err
 	}
 	defer release()
-	if chain, err = r.Named(ctx, path); err != nil { // with what came before the lock
+	if chain, err = r.Named(ctx, path); err != nil { // include parts added before we got the lock
 		return nil, err
 	}
 	if len(chain) > MaxParts {
@@ -155,7 +156,8 @@ func unfinishedPart(full string) string {
 // unfinished ends the name of a file that is being written, or whose writer was interrupted.
 const unfinished = ".quorate-unfinished"
 
-// resume writes to a file that stays when it is interrupted. The caller has a lock that covers it.
+// resume writes to a file that is kept after an interruption, so that a later call can resume it. The caller
+// must hold a lock that covers the file.
 func (w *Writer) resume(ctx context.Context, store, path string, before client.BackupChain) (*Written, error) {
 	if err := w.answers(ctx, store); err != nil {
 		return nil, err
@@ -168,15 +170,15 @@ func (w *Writer) resume(ctx context.Context, store, path string, before client.B
 		return nil, err
 	}
 	done, err := w.write(ctx, store, file, before)
-	var ofDisk *fs.PathError // such as a full one, which other stores need too
+	var ofDisk *fs.PathError // for example a full disk, whose space other stores need too
 	if errors.Is(err, client.ErrNotBackup) || errors.Is(err, client.ErrBackupDiverged) || errors.As(err, &ofDisk) {
 		os.Remove(path)
 	}
 	return done, err
 }
 
-// dropIfFinished takes the name from a file that must not be written to. A finished one may have its
-// final name too, if its writer died in Target.place.
+// dropIfFinished unlinks path if it is a finished backup, which must not be written to. If its writer died in
+// Target.place, the same file may also be linked under its final name.
 func dropIfFinished(path string) error {
 	info, err := os.Lstat(path)
 	if err != nil {
@@ -221,11 +223,11 @@ func (w *Writer) answers(ctx context.Context, store string) error {
 	return err
 }
 
-// lockRetry lies between tries to get a lock.
+// lockRetry is the pause between attempts to get a lock.
 const lockRetry = 100 * time.Millisecond
 
-// acquire awaits the file's lock. Where there are no locks it goes on without: what two writers spoil
-// is found when it is read back.
+// acquire waits for the file's lock. If the file system does not support locks, it continues without one: a
+// file corrupted by two writers is detected when it is read back.
 func (w *Writer) acquire(ctx context.Context, path string, flags int) (release func() error, err error) {
 	file, err := os.OpenFile(path, flags, 0o600)
 	if err != nil {
@@ -245,13 +247,14 @@ func (w *Writer) acquire(ctx context.Context, path string, flags int) (release f
 	return file.Close, nil
 }
 
-// Target is the name that a file is to get.
+// Target is the final name of a backup file.
 type Target struct {
 	Path  string
-	Force bool // a file of that name is replaced
+	Force bool // replace an existing file
 }
 
-// Check refuses the name for a full backup, if it is taken or other files depend on it.
+// Check returns an error if the name cannot be used for a full backup, because it is taken or other files
+// depend on it.
 func (t Target) Check() error {
 	if parts, _ := Parts(t.Path); len(parts) > 0 {
 		return UsageError{fmt.Errorf("%s continues a backup of that name, and would not fit a new one; give another name, or delete the parts", parts[0])}
@@ -259,8 +262,8 @@ func (t Target) Check() error {
 	return t.free()
 }
 
-// free refuses a file that is not to be replaced, or cannot be: what is put in its place is a regular
-// file, which neither a device, a pipe nor a link would be any more.
+// free returns an error if the path exists and may not be replaced. A device, a pipe or a link is never
+// replaced, since the rename would turn it into a regular file.
 func (t Target) free() error {
 	info, err := os.Lstat(t.Path)
 	switch {
@@ -276,7 +279,7 @@ func (t Target) free() error {
 	return nil
 }
 
-// place gives the finished backup its name. It may have taken long: what is there by now counts.
+// place gives the finished backup its final name. It checks the name again, since the backup may have taken long.
 func (t Target) place(tmp string) error {
 	if err := t.rename(tmp); err != nil {
 		return fmt.Errorf("%w (the backup is complete, and is in %s)", err, tmp)
@@ -285,7 +288,7 @@ func (t Target) place(tmp string) error {
 }
 
 func (t Target) rename(tmp string) error {
-	if !t.Force { // a link is refused where a rename would replace what was made meanwhile
+	if !t.Force { // unlike a rename, a link fails if the file was created in the meantime
 		err := os.Link(tmp, t.Path)
 		if err == nil {
 			return os.Remove(tmp)
@@ -293,7 +296,7 @@ func (t Target) rename(tmp string) error {
 		if errors.Is(err, fs.ErrExist) {
 			return fmt.Errorf("%s was created meanwhile by another program; give another name, or --force", t.Path)
 		}
-		// The file system has no links.
+		// The file system does not support hard links.
 	}
 	if err := t.free(); err != nil {
 		return err
@@ -301,9 +304,9 @@ func (t Target) rename(tmp string) error {
 	return os.Rename(tmp, t.Path)
 }
 
-// SyncFolder has new names survive a power cut.
+// SyncFolder makes new names in the folder durable.
 func SyncFolder(dir string) error {
-	if runtime.GOOS == "windows" { // which syncs names with files, and cannot open a folder for it
+	if runtime.GOOS == "windows" { // Windows syncs a name with its file, and cannot open a folder to sync it
 		return nil
 	}
 	return disk.SyncDir(dir)

@@ -6,8 +6,8 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// dropErased forgets the streams that the later file has as erased. No point brings them back: a
-// restore erases them whatever their keys say.
+// dropErased forgets the streams that the later file lists as erased. They cannot be restored at any point: a
+// restore erases them regardless of their keys.
 func (r *rewinder) dropErased() error {
 	erasures, err := r.after.Erasures()
 	erased := make(map[api.Digest]bool, len(erasures))

@@ -10,13 +10,13 @@ import (
 	"github.com/quorate/quorate/stores/fsm"
 )
 
-// subscription is one that only a file behind the point has.
+// subscription describes a subscription that is known only from a file after the point.
 type subscription struct {
 	created int64
 	end     fsm.SubscriptionEnd
 }
 
-// eachKey calls fn with the keys with which the files end, if there are any files.
+// eachKey calls fn for each key of the state at the end of the chain. It does nothing for an empty chain.
 func eachKey(files client.BackupChain, fn func(api.BackupKey, fsm.KeyFacts) error) error {
 	if len(files) == 0 {
 		return nil
@@ -36,7 +36,7 @@ func eachKey(files client.BackupChain, fn func(api.BackupKey, fsm.KeyFacts) erro
 	return nil
 }
 
-// entry returns what the map has under the name, which is made if it is missing.
+// entry returns m[name], creating it if it is missing.
 func entry[T any](m map[string]*T, name string) *T {
 	if m[name] == nil {
 		m[name] = new(T)
@@ -44,8 +44,8 @@ func entry[T any](m map[string]*T, name string) *T {
 	return m[name]
 }
 
-// readStreams notes the streams' states in both files, and the streams whose snapshots have to be
-// held against their events.
+// readStreams records the streams' states in both files, and the streams whose snapshots must be checked
+// against their events.
 func (r *rewinder) readStreams() error {
 	err := eachKey(r.before, func(_ api.BackupKey, f fsm.KeyFacts) error {
 		if f.Owner == fsm.OfStream {
@@ -66,7 +66,7 @@ func (r *rewinder) readStreams() error {
 	})
 }
 
-// readSubscriptions counts what subscriptions of the later file have set aside up to the point.
+// readSubscriptions counts the events up to the point that the later file's subscriptions have parked or postponed.
 func (r *rewinder) readSubscriptions() error {
 	if len(r.before) > 0 {
 		return nil
@@ -119,7 +119,7 @@ func (r *rewinder) keepsEarlier(f fsm.KeyFacts) bool {
 	return f.Owner != fsm.OfStream
 }
 
-// fromLater returns what is taken of a key of the later file.
+// fromLater reports whether a key of the later file is kept, and returns it in the form to restore.
 func (r *rewinder) fromLater(k api.BackupKey, f fsm.KeyFacts) (_ api.BackupKey, kept bool, _ error) {
 	alone := len(r.before) == 0
 	switch f.Owner {
@@ -128,7 +128,7 @@ func (r *rewinder) fromLater(k api.BackupKey, f fsm.KeyFacts) (_ api.BackupKey, 
 		if s == nil || f.Version >= s.count || f.Version < s.countBefore || s.then.Deleted || s.then.Tombstoned {
 			return k, false, nil
 		}
-		needed := s.then.FirstVersion > s.before.FirstVersion || s.lost > 0 // it stands for events that are gone
+		needed := s.then.FirstVersion > s.before.FirstVersion || s.lost > 0 // the snapshot replaces deleted events
 		return k, needed || alone && f.Time <= r.time, nil
 	case fsm.OfSubscription:
 		if s := r.subscriptions[f.Name]; s != nil && s.created <= r.time {

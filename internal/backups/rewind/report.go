@@ -8,18 +8,18 @@ import (
 	"github.com/quorate/quorate/internal/base/english"
 )
 
-// Report says which state was made, and where the files did not tell enough.
+// Report describes the state that was reconstructed, and where the files had too little information to be exact.
 type Report struct {
-	Time     time.Time `json:"time,omitzero"`   // that was asked for
+	Time     time.Time `json:"time,omitzero"`   // the requested time
 	Position uint64    `json:"position"`        // of the last event
-	Before   time.Time `json:"before,omitzero"` // the moment of the file before the point, if there is one
-	After    time.Time `json:"after,omitzero"`  // of the next one; zero: the state is that of Before
+	Before   time.Time `json:"before,omitzero"` // time of the file before the point, if there is one
+	After    time.Time `json:"after,omitzero"`  // time of the next file; zero if the state is that of Before
 
-	Undone   []Change `json:"undone,omitempty"`   // though they may have come before the point
-	Lost     []Loss   `json:"lost,omitempty"`     // though they may have been there at the point
-	Aging    []string `json:"aging,omitempty"`    // streams with a maximal age
-	Misdated uint64   `json:"misdated,omitempty"` // events behind Position whose times lie before the point
-	Parted   bool     `json:"parted,omitempty"`   // the next event has the time of the last one
+	Undone   []Change `json:"undone,omitempty"`   // changes undone although they may precede the point
+	Lost     []Loss   `json:"lost,omitempty"`     // events missing although they may have existed at the point
+	Aging    []string `json:"aging,omitempty"`    // streams with a maximum age
+	Misdated uint64   `json:"misdated,omitempty"` // events after Position with times before the point
+	Parted   bool     `json:"parted,omitempty"`   // the event after Position has the same time
 }
 
 // Change is what has happened to a stream between two files.
@@ -35,16 +35,16 @@ const (
 	Metadata  = "metadata changed"
 )
 
-// Loss is how many events of a stream the files have as stubs only.
+// Loss is the number of a stream's events for which the files have only stubs.
 type Loss struct {
 	Stream string `json:"stream"`
 	Events uint64 `json:"events"`
 }
 
-// Stamp writes a time in this machine's zone, so that ParsePoint reads it back exactly.
+// Stamp formats a time in the local time zone, such that ParsePoint reads it back exactly.
 func Stamp(t time.Time) string { return t.Local().Format("2006-01-02 15:04:05.999999Z07:00") }
 
-// Print writes the report for people.
+// Print writes the report in human-readable form.
 func (r *Report) Print(w io.Writer) {
 	if !r.Time.IsZero() {
 		fmt.Fprintf(w, "The last event up to %s is at position %d.\n", Stamp(r.Time), r.Position)

@@ -1,10 +1,10 @@
-// Package rewind makes of backups the state of their store at a point between two of them.
+// Package rewind reconstructs the state of a store at a point between two of its backups.
 //
-// Events have positions and times, so they are cut exactly. Deletes, truncations and metadata have
-// neither: a file has only their outcome, in its keys. So the state is made of the keys of the last
-// file before the point, and of what appends did to them since. The first file behind the point
-// shows what else has happened between the two. What cannot be shown to lie before the point is
-// undone, since a delete can be repeated, and the Report names it.
+// Events have positions and times, so they can be cut off exactly. Deletes, truncations and metadata changes
+// have neither: a file records only their outcome, in its keys. The state is therefore built from the keys of
+// the last file before the point, plus the effect of the appends since. The first file after the point shows
+// what else happened between the two files. A change that cannot be shown to precede the point is undone,
+// since a delete can be repeated, and is listed in the Report.
 package rewind
 
 import (
@@ -18,13 +18,13 @@ import (
 	"github.com/quorate/quorate/internal/base/shell"
 )
 
-// Point is a time, or the moment right behind the event at a position.
+// Point is a time, or the moment right after the event at a position.
 type Point struct {
 	Time     time.Time
-	Position uint64 // 0: Time counts
+	Position uint64 // if 0, Time is used
 }
 
-// ParsePoint reads a position or a time. A time without a zone is one of here.
+// ParsePoint parses a position or a time. A time without a zone is interpreted in the location here.
 func ParsePoint(text string, here *time.Location) (Point, error) {
 	text = shell.Unquoted(text)
 	if n, err := strconv.ParseUint(text, 10, 64); err == nil && n > 0 {
@@ -36,8 +36,8 @@ func ParsePoint(text string, here *time.Location) (Point, error) {
 	return Point{}, fmt.Errorf("%q is neither a position, from 1, nor a time; write 4711, %q or 2026-03-04T05:06:07Z", text, "2026-03-04 05:06")
 }
 
-// Follows reports whether all that the file holds lies before the point. One that ends with the
-// point's event may know of a delete behind it.
+// Follows reports whether everything in the file precedes the point. That is not the case for a file that
+// ends with the point's event, since the file may include a later delete.
 func (p Point) Follows(f *client.BackupFile) bool {
 	if p.Position > 0 {
 		return f.Summary.Position < p.Position
@@ -45,7 +45,7 @@ func (p Point) Follows(f *client.BackupFile) bool {
 	return !f.Moment.After(p.Time)
 }
 
-// To returns the store at the point, and how exact that is.
+// To returns the state of the store at the point, and a report on how exact that state is.
 func To(b *client.Backup, p Point) (*client.Backup, *Report, error) {
 	r := &rewinder{point: p, streams: make(map[string]*stream), subscriptions: make(map[string]*subscription)}
 	next := slices.IndexFunc(b.Files, func(f *client.BackupFile) bool { return !p.Follows(f) })
@@ -74,17 +74,17 @@ func To(b *client.Backup, p Point) (*client.Backup, *Report, error) {
 	return cut, &r.report, err
 }
 
-// rewinder holds what it takes to make one state. It remembers streams only if they have keys.
+// rewinder holds the working data for reconstructing one state. It tracks only streams that have keys.
 type rewinder struct {
 	point         Point
-	before, after client.BackupChain // up to the last file before the point, if any; and with the next
+	before, after client.BackupChain // the files before the point, if any; those plus the next file
 	time          int64              // of the point, Unix µs
 	streams       map[string]*stream
-	subscriptions map[string]*subscription // of the later file, where there is no earlier one
+	subscriptions map[string]*subscription // from the later file; used only if there is no earlier file
 	report        Report
 }
 
-// asOf returns the state with which the files end.
+// asOf returns the state at the end of files.
 func (r *rewinder) asOf(b *client.Backup, files client.BackupChain) (*client.Backup, *Report, error) {
 	f := files.Last()
 	report := &Report{Time: r.point.Time, Position: f.Summary.Position, Before: f.Moment, Lost: r.report.Lost}
@@ -97,7 +97,7 @@ func (r *rewinder) asOf(b *client.Backup, files client.BackupChain) (*client.Bac
 
 // readEvents finds the last event before the point, and counts the streams' events.
 func (r *rewinder) readEvents() error {
-	known := uint64(0) // events that lie before the point, whatever their times say
+	known := uint64(0) // events up to this position precede the point, whatever their times
 	if len(r.before) > 0 {
 		known = r.before.Last().Summary.Position
 	}

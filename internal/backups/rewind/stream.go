@@ -9,21 +9,21 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// stream is what the files say of a stream.
+// stream holds what is known about a stream from the files.
 type stream struct {
 	before, after api.StreamState // in the two files
 	then          api.StreamState // at the point; see settle
 
-	countBefore, count, countAfter uint64  // its events in the earlier file, at the point, in the later one
+	countBefore, count, countAfter uint64  // number of events in the earlier file, at the point, in the later file
 	stubs                          []stubs // up to the point
-	lastGone                       int64   // the time of the last event that the later file has as gone
-	lost                           uint64  // events that the state at the point has, and no file
+	lastGone                       int64   // time of the last event that is deleted in the later file
+	lost                           uint64  // events that belong to the state at the point but are in no file
 }
 
-// stubs are the versions from one up to another, exclusive, of which no file has the contents.
+// stubs is a range of versions [from, to) whose contents are in no file.
 type stubs struct {
 	from, to uint64
-	time     int64 // of the last one
+	time     int64 // of the last event in the range
 }
 
 func (s *stream) add(e *api.BackupEvent, inEarlier, upToPoint bool) {
@@ -71,18 +71,19 @@ func (r *rewinder) settleStreams() (differs bool) {
 	return differs
 }
 
-// guessBefore stands in for an earlier file. Most metadata is as old as its stream, so it stays.
+// guessBefore estimates the earlier state when there is no earlier file. Most metadata is as old as its
+// stream, so the later file's metadata is kept.
 func (s *stream) guessBefore() {
 	if s.count > 0 || s.countAfter == 0 {
 		s.before = withMetadata(s.before, s.after)
 	}
 }
 
-// settle sets the state at the point. It returns what it has undone without knowing that this came
-// behind the point. later is the time of the later file.
+// settle sets the state at the point. It returns the changes that it has undone without proof that they came
+// after the point. later is the time of the later file.
 func (s *stream) settle(later int64) (undone []string) {
 	s.then = s.appended(s.count)
-	if s.then.FirstVersion > s.after.FirstVersion { // it never moves back, so max_count was raised by then
+	if s.then.FirstVersion > s.after.FirstVersion { // FirstVersion never decreases, so max_count must have been raised
 		s.then = withMetadata(s.then, s.after)
 		s.then.FirstVersion = s.after.FirstVersion
 		return nil
@@ -91,7 +92,7 @@ func (s *stream) settle(later int64) (undone []string) {
 	switch {
 	case (a.Tombstoned && !expected.Tombstoned || a.Deleted && !expected.Deleted) && s.count == s.countAfter:
 		undone = append(undone, Deleted)
-	case a.FirstVersion > s.count: // it took an event that came behind the point
+	case a.FirstVersion > s.count: // the truncation removed an event from after the point, so it came later
 	case a.FirstVersion > expected.FirstVersion && !tooOld(a, s.lastGone, later):
 		undone = append(undone, Truncated)
 	}
@@ -101,7 +102,7 @@ func (s *stream) settle(later int64) (undone []string) {
 	return undone
 }
 
-// appended returns what appends alone make of the earlier state, when there are so many events.
+// appended returns the state that appends alone produce from the earlier state, once the stream has count events.
 func (s *stream) appended(count uint64) api.StreamState {
 	state := s.before
 	if count > s.countBefore {
@@ -113,8 +114,9 @@ func (s *stream) appended(count uint64) api.StreamState {
 	return state
 }
 
-// cutStubs has the stream begin with an event that the files have, and returns how many they lack.
-// Stubs behind that event leave a gap: to cut them off would lose what the earlier file has saved.
+// cutStubs advances the stream's first version to an event that the files contain, and returns the number of
+// missing events. Stubs after that event remain as a gap, because cutting them off would also drop events
+// that the earlier file has saved.
 func (s *stream) cutStubs(now int64) (lost uint64) {
 	first := &s.then.FirstVersion
 	for _, run := range s.stubs {
@@ -128,7 +130,8 @@ func (s *stream) cutStubs(now int64) (lost uint64) {
 			*first = run.to
 		}
 	}
-	if lost > 0 && *first == s.countAfter && (s.after.Deleted || s.after.Tombstoned) { // nothing would come back
+	if lost > 0 && *first == s.countAfter && (s.after.Deleted || s.after.Tombstoned) {
+		// Undoing the delete would restore no event.
 		s.then = s.after
 	}
 	return lost
