@@ -19,10 +19,10 @@ type StuckStore struct {
 	Reason string    `json:"reason"`
 }
 
-// mostNamed is how many stuck stores /readyz and the metrics name, and the log within remindEvery.
+// mostNamed is how many stuck stores are listed by /readyz and the metrics, and logged per remindEvery.
 const mostNamed = 100
 
-// WorksAcross is Works for a pattern. Stores that are stuck do not keep the worker from being ready.
+// WorksAcross is like Works, for a pattern. Stuck stores do not keep the worker from being ready.
 func (m *Monitor) WorksAcross(source Across) {
 	m.Works(func() client.ViewStatus {
 		s := source.Status()
@@ -33,7 +33,7 @@ func (m *Monitor) WorksAcross(source Across) {
 	m.across = source
 }
 
-// OnStuck logs that a store of the pattern is stuck, or with a nil error that it continues.
+// OnStuck logs that a store of the pattern is stuck or, if err is nil, that it has recovered.
 func (m *Monitor) OnStuck(store string, err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -54,7 +54,7 @@ func (m *Monitor) OnStuck(store string, err error) {
 	}
 }
 
-// stuck returns the first of the stuck stores, in name order.
+// stuck returns up to mostNamed stuck stores, in name order.
 func (m *Monitor) stuck() (list []StuckStore) {
 	m.mu.Lock()
 	source := m.across
@@ -69,7 +69,7 @@ func (m *Monitor) stuck() (list []StuckStore) {
 	return list
 }
 
-// tellAcross is tell for what a worker for a pattern logs differently.
+// tellAcross is like tell, for the states that a worker for a pattern logs differently.
 func (m *Monitor) tellAcross(told, s Status, since time.Duration) bool {
 	changed := s.State != told.State
 	switch {

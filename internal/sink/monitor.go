@@ -21,7 +21,7 @@ const (
 	Standby    = "standby" // another process does the work
 	CatchingUp = "catching_up"
 	Following  = "following"
-	Waiting    = "waiting" // for the store, or for where the events go
+	Waiting    = "waiting" // for the store, or for the destination of the events
 )
 
 const (
@@ -30,9 +30,9 @@ const (
 	remindEvery   = time.Minute
 )
 
-// Monitor knows how a worker is. Its methods may be called concurrently.
+// Monitor tracks the state of a worker. Its methods may be called concurrently.
 type Monitor struct {
-	Kind        string // "view" gives the metrics quorate_view_…, with the label view
+	Kind        string // for example, "view" gives metrics named quorate_view_… with the label view
 	Store, Name string // Store may be a pattern
 	Log         *slog.Logger
 
@@ -40,10 +40,10 @@ type Monitor struct {
 
 	mu               sync.Mutex // guards what is below
 	standby          bool
-	source           func() client.ViewStatus // nil: the worker does not read
+	source           func() client.ViewStatus // nil if the worker is not reading
 	since            time.Time                // when the source was set
 	trouble          error
-	heldUp           string // by what the work in hand is delayed
+	heldUp           string // what is delaying the current work
 	unlisted         bool   // the last report to the store has failed
 	events, failures uint64
 	parked           uint64
@@ -53,7 +53,7 @@ type Monitor struct {
 	namedSince time.Time
 }
 
-// Status is how a worker is, and what /readyz answers.
+// Status is the state of a worker, as served by /readyz.
 type Status struct {
 	Store    string `json:"store"`
 	Name     string `json:"name"`
@@ -62,12 +62,12 @@ type Status struct {
 	Reason   string `json:"reason,omitempty"` // why it waits
 	Position uint64 `json:"position"`
 	Lag      uint64 `json:"lag"`
-	// These count since the process has started.
+	// Counts since the process started.
 	Events   uint64 `json:"events"`
 	Parked   uint64 `json:"parked"`
 	Failures uint64 `json:"failures"`
 
-	// These are of a pattern, which has no position. Only /readyz names the stuck stores.
+	// These are set for a pattern, which has no position. Only /readyz fills in StuckStores.
 	Stores      int          `json:"stores,omitempty"`
 	Stuck       int          `json:"stuck,omitempty"`
 	StuckStores []StuckStore `json:"stuck_stores,omitempty"`
@@ -75,21 +75,21 @@ type Status struct {
 	reportErr error
 }
 
-// StandsBy says that another process does the work.
+// StandsBy records that another process is doing the work.
 func (m *Monitor) StandsBy() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.standby, m.source, m.across, m.trouble = true, nil, nil, nil
 }
 
-// Works says that this process does the work, and who knows how far it is.
+// Works records that this process is doing the work. source reports its progress.
 func (m *Monitor) Works(source func() client.ViewStatus) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.standby, m.source, m.trouble, m.since = false, source, nil, time.Now()
 }
 
-// Failed says why the worker has to try again. That holds until it works or stands by.
+// Failed records why the worker has to retry. The reason stays until the next call of Works or StandsBy.
 func (m *Monitor) Failed(why error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -100,14 +100,15 @@ func (m *Monitor) Failed(why error) {
 	m.failures++
 }
 
-// HeldUp says what delays the work in hand. The empty text says that nothing does any more.
+// HeldUp records what is delaying the current work. An empty string clears it.
 func (m *Monitor) HeldUp(by string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.heldUp = by
 }
 
-// Reported takes the result of telling the store how far the worker is. It warns once.
+// Reported records the result of reporting the worker's progress to the store. Of consecutive failures it
+// logs only the first.
 func (m *Monitor) Reported(err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -121,7 +122,7 @@ func (m *Monitor) Reported(err error) {
 	m.unlisted = err != nil
 }
 
-// Count adds events that are done, and events that are parked.
+// Count adds to the counts of processed and parked events.
 func (m *Monitor) Count(done, parked int) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -129,8 +130,8 @@ func (m *Monitor) Count(done, parked int) {
 	m.parked += uint64(parked)
 }
 
-// Status says how the worker is. It is ready when it stands by, or has caught up and continues to
-// read the store.
+// Status returns the worker's state. The worker is ready if it is standing by, or has caught up and is still
+// reading the store.
 func (m *Monitor) Status() Status {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -153,7 +154,7 @@ func (m *Monitor) Status() Status {
 		s.State, s.Reason = Waiting, m.trouble.Error()
 	case m.standby:
 		s.State, s.Ready = Standby, true
-	case errors.Is(read.Err, context.Canceled): // the worker has ended it, and begins anew
+	case errors.Is(read.Err, context.Canceled): // the worker has canceled the read in order to restart it
 		s.State = Starting
 	case read.Err != nil:
 		s.State, s.Reason = Waiting, read.Err.Error()
@@ -196,7 +197,7 @@ func (m *Monitor) Run(ctx context.Context, address string, work func(context.Con
 	}
 }
 
-// tell logs what is new since the status that was told last, and reports whether there was any.
+// tell logs what has changed since the last logged status, and reports whether it has handled s.
 func (m *Monitor) tell(told, s Status, since time.Duration) bool {
 	if api.IsPattern(m.Store) && (s.State == Following || s.State == CatchingUp) {
 		return m.tellAcross(told, s, since)
@@ -213,7 +214,7 @@ func (m *Monitor) tell(told, s Status, since time.Duration) bool {
 		rate := float64(s.Position-told.Position) / since.Seconds()
 		left := time.Duration(float64(s.Lag)/rate+1) * time.Second
 		m.Log.Info("catching up", "position", s.Position, "of", s.Position+s.Lag, "per_second", int(rate), "left", left.String())
-	case s.State == Waiting && changed && s.Failures > told.Failures: // Failed has said it
+	case s.State == Waiting && changed && s.Failures > told.Failures: // Failed has logged it
 	case s.State == Waiting && (changed || since >= remindEvery):
 		m.Log.Warn("waiting", "reason", s.Reason)
 	default:

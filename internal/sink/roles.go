@@ -10,10 +10,10 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// mayNot is how the cluster refuses what a user may not do.
+// mayNot matches the cluster's error message for a request that the user is not allowed to make.
 var mayNot = regexp.MustCompile(`^user (\S+) may not ask (?:(config|cluster)\.)?(\w+)\.([\w.]+)(?: (?:about|of store) (\S+))?;`)
 
-// WhatIsMissing says of a refusal which role the user needs, and how it gets it.
+// WhatIsMissing rewords a permission error to state which role the user needs, and how to grant it.
 func WhatIsMissing(refusal string) string {
 	m := mayNot.FindStringSubmatch(refusal)
 	if m == nil {
@@ -22,7 +22,8 @@ func WhatIsMissing(refusal string) string {
 	user, store := m[1], m[5]
 	subject := api.Subject{Store: cmp.Or(m[2], store), Class: m[3], Verb: m[4]}
 	verb, known := api.FindVerb(subject)
-	if verb.Scope != api.ScopeStore && verb.Name != api.ScopeStore { // it names a submission, a user or a node
+	if verb.Scope != api.ScopeStore && verb.Name != api.ScopeStore {
+		// The name is that of a submission, a user or a node.
 		store = ""
 	}
 	role := api.ClusterAdmin
@@ -41,8 +42,8 @@ func WhatIsMissing(refusal string) string {
 	return fmt.Sprintf("user %s may not do this: it needs the role %s%s; a cluster admin gives it with: %s", user, role, of, grant)
 }
 
-// WithRole returns the error with WhatIsMissing in place of a refusal. It is for the errors of single
-// stores of a pattern, which do not end the command.
+// WithRole rewords a permission error in err with WhatIsMissing. It is for the errors of individual stores of
+// a pattern, which do not end the command.
 func WithRole(err error) error {
 	if refusal, refused := errors.AsType[*api.Error](err); refused && errors.Is(refusal, api.ErrForbidden) {
 		return reworded{err, strings.Replace(err.Error(), refusal.Description, WhatIsMissing(refusal.Description), 1)}

@@ -12,8 +12,8 @@ import (
 )
 
 const (
-	// SilentAfter is when a worker that has not heard its store is no longer ready. A quiet store
-	// answers every 10 s.
+	// SilentAfter is how long a worker may go without a reply from its store and still be ready. An idle
+	// store answers every 10 s.
 	SilentAfter = 20 * time.Second
 	askFor      = 5 * time.Second
 	askAgain    = 250 * time.Millisecond

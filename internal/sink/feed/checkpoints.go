@@ -14,11 +14,12 @@ import (
 	"github.com/quorate/quorate/internal/base/watch"
 )
 
-// saveEvery is how often a store is told its checkpoint at most. Each time is a durable write.
+// saveEvery is the minimum interval between saves of a store's checkpoint. Each save is a durable write.
 const saveEvery = 2 * time.Second
 
-// checkpoints keeps in each store how far the feed of a pattern is with it, as the entry of a view.
-// The heads have those entries, so a start reads no store that has not changed.
+// checkpoints keeps the progress of a pattern's feed in each store, as a view's entry in the store's list of
+// subscriptions. The heads include those entries, so a starting feed need not read stores that have not
+// changed.
 type checkpoints struct {
 	client   *client.Client
 	name     string
@@ -26,16 +27,17 @@ type checkpoints struct {
 
 	mu     sync.Mutex // guards what follows
 	stores map[string]*checkpoint
-	due    map[string]bool // stores that do not know theirs
+	due    map[string]bool // stores whose checkpoints are not saved yet
 }
 
 type checkpoint struct {
 	client.Progress
-	keeps bool // some messages of an erased stream stay, so no later erasure counts as followed
+	keeps bool // some messages of an erased stream remain, so no later erasure counts as followed
 }
 
-// load takes in what the stores know, and counts them. An entry that does not follow erasures has come
-// from a backup, and says nothing of what the stream has of this store.
+// load reads the checkpoints that the stores have saved, and returns their number. It ignores an entry that
+// does not follow erasures: that entry was restored from a backup, and does not show which of this store's
+// events the stream has.
 func (c *checkpoints) load(ctx context.Context, pattern string) (int, error) {
 	all := map[string]*checkpoint{}
 	for r, end := (api.HeadsRequest{Stores: pattern, Subscription: c.name, Limit: api.MaxHeads}), false; !end; {
@@ -109,7 +111,7 @@ func (c *checkpoints) keep(ctx context.Context) {
 	}
 }
 
-// save tells the stores that do not know their checkpoints. One that fails stays due.
+// save writes the unsaved checkpoints to their stores. A checkpoint that fails to save stays due.
 func (c *checkpoints) save(ctx context.Context) {
 	c.mu.Lock()
 	stores := slices.Collect(maps.Keys(c.due))
@@ -124,7 +126,8 @@ func (c *checkpoints) save(ctx context.Context) {
 		case err == nil:
 			c.saved(store, at)
 			c.troubles.succeeded(store, 0)
-		case ctx.Err() == nil && !errors.Is(err, api.ErrStoreNotFound) && !errors.Is(err, api.ErrPositionUnknown): // of those, forget follows
+		case ctx.Err() == nil && !errors.Is(err, api.ErrStoreNotFound) && !errors.Is(err, api.ErrPositionUnknown):
+			// The two excluded errors lead to a call of forget.
 			c.troubles.note(store, fmt.Errorf("the store does not keep the feed's checkpoint, so the next start will publish events again; that needs a leader, the role consumer or writer, and a --name of its own: %w", err), 0, time.Time{})
 		}
 		return nil
@@ -149,7 +152,7 @@ func (c *checkpoints) saved(store string, at client.Progress) {
 }
 
 func (c *checkpoints) tell(ctx context.Context, name string, at client.Progress) error {
-	if at.Position == 0 { // its first batch has failed
+	if at.Position == 0 { // the store's first batch has failed
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, answerWait)

@@ -16,10 +16,10 @@ type composer struct {
 	store, stream string
 
 	message nats.Msg
-	plain   nats.Header // of the last event with JSON data, no tags and no metadata
+	plain   nats.Header // reused header of the last event with JSON data, no tags and no metadata
 }
 
-// event returns a message that the stream takes only if it ends at the sequence.
+// event returns the message for e. The stream accepts it only if its last sequence equals after.
 func (c *composer) event(e *api.Event, after uint64) *nats.Msg {
 	c.message = nats.Msg{Subject: c.stream + "." + e.Stream, Data: e.Body(), Header: c.plain}
 	isPlain := e.Data != nil && len(e.Tags) == 0 && len(e.Metadata) == 0
@@ -36,7 +36,7 @@ func (c *composer) event(e *api.Event, after uint64) *nats.Msg {
 	return &c.message
 }
 
-// filler returns the message that stands for a deleted event.
+// filler returns an empty message that occupies the sequence of a deleted event.
 func (c *composer) filler(position, after uint64) *nats.Msg {
 	return &nats.Msg{Subject: c.stream, Header: nats.Header{headerPosition: {decimal(position)}, jetstream.ExpectedLastSeqHeader: {decimal(after)}}}
 }

@@ -13,10 +13,10 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// settings are a stream's configuration as its server has written it.
+// settings holds a stream's configuration exactly as the server returned it.
 type settings map[string]json.RawMessage
 
-// streamConfig has all settings of a stream, and as fields those that a feed reads.
+// streamConfig holds all settings of a stream. Those that a feed reads are also decoded into fields.
 type streamConfig struct {
 	settings   settings
 	Subjects   []string                          `json:"subjects"`
@@ -28,14 +28,15 @@ type streamConfig struct {
 }
 
 func (c *streamConfig) UnmarshalJSON(data []byte) error {
-	type fields streamConfig // without this method
+	type fields streamConfig // lacks this method, which avoids recursion
 	if err := json.Unmarshal(data, (*fields)(c)); err != nil {
 		return err
 	}
 	return json.Unmarshal(data, &c.settings)
 }
 
-// safeSettings leave each event at its sequence. Where values are listed, only those do.
+// safeSettings lists the settings that leave each event at its sequence. If values are listed for a setting,
+// only those are safe.
 var safeSettings = map[string][]string{
 	"name": nil, "description": nil, "metadata": nil, "subjects": nil, "first_seq": nil,
 	"num_replicas": nil, "placement": nil, "max_consumers": nil, "consumer_limits": nil,
@@ -53,7 +54,7 @@ var safeSettings = map[string][]string{
 	"allow_atomic": nil, "allow_batched": nil,
 }
 
-// harmfulSettings lose or repeat events, or let none in.
+// harmfulSettings lists the settings that lose events, repeat them, or keep them out of the stream.
 var harmfulSettings = map[string]string{
 	"mirror":                    "takes messages from other streams",
 	"sources":                   "takes messages from other streams",
@@ -63,8 +64,8 @@ var harmfulSettings = map[string]string{
 	"subject_delete_marker_ttl": "writes delete markers, which would take the sequences of events",
 }
 
-// judge fails if the stream of this name cannot take the events of the store, or of the pattern.
-// Otherwise it returns the settings that are not known to be safe.
+// judge returns an error if the stream cannot take the events of the store or pattern. Otherwise it returns
+// the settings that are not known to be safe.
 func (c *streamConfig) judge(stream, store string) (unknown []string, _ error) {
 	refuse := func(why string) error { return fmt.Errorf("stream %s %s; give another --stream", stream, why) }
 	switch owner := c.Metadata[keyStore]; {
@@ -85,11 +86,11 @@ func (c *streamConfig) judge(stream, store string) (unknown []string, _ error) {
 		value := string(c.settings[name])
 		values, safe := safeSettings[name]
 		switch {
-		case slices.Contains([]string{"null", "false", "0", `""`, "[]", "{}"}, value): // it is off
+		case slices.Contains([]string{"null", "false", "0", `""`, "[]", "{}"}, value): // the setting is off
 		case harmfulSettings[name] != "":
 			return nil, fmt.Errorf("stream %s %s (its setting %s); give another --stream, or remove the setting if JetStream allows it", stream, harmfulSettings[name], name)
 		case name == "subject_transform":
-			// Fillers have to keep their subject, and keep it to themselves.
+			// The transform must neither change the subject of fillers nor map other messages to it.
 			if !strings.HasPrefix(c.Renames.Source, stream+".") || !strings.Contains(c.Renames.Destination, ".") {
 				unknown = append(unknown, fmt.Sprintf("%s from %q to %q", name, c.Renames.Source, c.Renames.Destination))
 			}
@@ -100,7 +101,7 @@ func (c *streamConfig) judge(stream, store string) (unknown []string, _ error) {
 	return unknown, nil
 }
 
-// sameAs ignores the metadata, but for the stream's owner and its mark of erasures.
+// sameAs compares two configurations. Of the metadata, it compares only the stream's owner and erasure mark.
 func (c *streamConfig) sameAs(other *streamConfig) bool {
 	a, b := maps.Clone(c.settings), maps.Clone(other.settings)
 	delete(a, "metadata")
@@ -119,7 +120,7 @@ func (c *streamConfig) with(subjects []string, keys map[string]string) settings 
 		return nil
 	}
 	changed := maps.Clone(c.settings)
-	changed["subjects"], _ = json.Marshal(subjects) // strings never fail
+	changed["subjects"], _ = json.Marshal(subjects) // marshaling strings cannot fail
 	changed["metadata"], _ = json.Marshal(metadata)
 	return changed
 }

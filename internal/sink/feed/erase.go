@@ -9,12 +9,12 @@ import (
 	"github.com/quorate/quorate/client"
 )
 
-// errKeeps restarts the work when the stream turns out to keep something of an erased stream, so
-// that the store is told of no further erasure.
+// errKeeps restarts the work when some messages of an erased stream turn out to be unpurgeable, so that no
+// further erasure is acknowledged to the store.
 var errKeeps = errors.New("the stream keeps erased events")
 
-// erase purges the messages of erased streams, and notes in the metadata how far that is done. The
-// mark so shares the fate of the messages: a stream that is restored has its erasures done again.
+// erase purges the messages of erased streams, and records its progress in the stream's metadata. That way
+// the mark is backed up together with the messages, and a restored stream has its erasures repeated.
 func (s *stream) erase(ctx context.Context, erased []api.Erasure, to client.ErasureMark) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -28,10 +28,10 @@ func (s *stream) erase(ctx context.Context, erased []api.Erasure, to client.Eras
 			return nil
 		}
 		return errKeeps
-	case to == s.erased || to.Number == 0: // the feed is held up, and these will come again
+	case to == s.erased || to.Number == 0: // the feed is held up; these erasures will be delivered again
 		return nil
 	}
-	// An update needs the leader of the whole JetStream cluster. Without the mark, work is only repeated.
+	// An update needs the leader of the whole JetStream cluster. If it fails, the only cost is repeated work.
 	err = s.note(ctx, map[string]string{keyErased: fmt.Sprintf(markFormat, to.Incarnation, to.Number, s.created)})
 	if errors.As(err, new(temporary)) {
 		s.Monitor.Log.Warn("erasures are followed, but the next start will follow them again", "reason", err)
@@ -42,7 +42,7 @@ func (s *stream) erase(ctx context.Context, erased []api.Erasure, to client.Eras
 	return nil
 }
 
-// purgeErased reports whether messages have to stay.
+// purgeErased purges the messages of erased streams, and reports whether some could not be purged.
 func (s *stream) purgeErased(ctx context.Context, erased []api.Erasure) (kept bool, _ error) {
 	info, err := s.api.info(ctx, "")
 	switch {
@@ -62,7 +62,7 @@ func (s *stream) purgeErased(ctx context.Context, erased []api.Erasure) (kept bo
 // keepsErased reports whether the store must not count this feed's erasures as done.
 func (s *stream) keepsErased() bool { return s.passed != nil || s.config.NoPurge }
 
-// erasedMark returns the mark after which this process has erasures to follow.
+// erasedMark returns the mark up to which this process has followed erasures.
 func (s *stream) erasedMark() client.ErasureMark {
 	if s.passed != nil {
 		return *s.passed
@@ -70,10 +70,11 @@ func (s *stream) erasedMark() client.ErasureMark {
 	return s.erased
 }
 
-// markFormat has a store's incarnation, an erasure's number, and when the stream was created.
+// markFormat encodes a store's incarnation, an erasure's number, and the stream's creation time.
 const markFormat = "%d/%d/%d"
 
-// notedMark ignores a mark that was copied from another stream, which may have had another store.
+// notedMark returns the erasure mark in the stream's metadata. It ignores a mark that was copied from another
+// stream, which may have belonged to another store.
 func (s *stream) notedMark() (mark client.ErasureMark) {
 	var created int64
 	if _, err := fmt.Sscanf(s.config.Metadata[keyErased], markFormat, &mark.Incarnation, &mark.Number, &created); err != nil || created != s.created {
@@ -90,7 +91,7 @@ func (s *stream) missesErasures(ctx context.Context) bool {
 	return err == nil && res.Last > 0 && s.erasedMark() != client.ErasureMark{Incarnation: res.Incarnation, Number: res.Last}
 }
 
-// errNoPositions says that the positions of an erased stream do not lead to its messages.
+// errNoPositions means that the messages of an erased stream cannot be found through its positions.
 var errNoPositions = errors.New("the positions of the erased stream cannot be used")
 
 // positionsOf returns the positions of an erased stream's events from one position up to another,
@@ -103,7 +104,7 @@ func (f *JetStream) positionsOf(ctx context.Context, e api.Erasure, from, upTo u
 		switch {
 		case err != nil:
 			return nil, f.unread(err)
-		case len(page.Erasures) == 0 || page.Erasures[0].Hash != e.Hash: // it was restored meanwhile
+		case len(page.Erasures) == 0 || page.Erasures[0].Hash != e.Hash: // the store was restored meanwhile
 			return nil, f.unread(fmt.Errorf("erasure %d has changed", e.Number))
 		}
 		for _, position := range page.Positions {

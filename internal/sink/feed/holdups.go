@@ -8,7 +8,8 @@ import (
 	"github.com/quorate/quorate/internal/sink"
 )
 
-// slowAfter is when work in hand counts as held up. That is before the monitor would blame the store.
+// slowAfter is how long work may take before it counts as held up. It is shorter than the time after which
+// the monitor would blame the store.
 const slowAfter = sink.SilentAfter - 2*time.Second
 
 // holdUps gives the monitor the oldest of the reasons for which a feed is held up.
@@ -30,7 +31,7 @@ func (h *holdUps) hold(reason string) (release func()) {
 	}
 }
 
-// ifSlow reports the reason from slowAfter on, until done is called.
+// ifSlow reports the reason once slowAfter has passed, until done is called.
 func (h *holdUps) ifSlow(reason string) (done func()) {
 	held := make(chan func(), 1)
 	timer := time.AfterFunc(slowAfter, func() { held <- h.hold(reason) })

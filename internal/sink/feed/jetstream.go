@@ -17,13 +17,13 @@ import (
 
 const (
 	firstPause, longestPause = 50 * time.Millisecond, 2 * time.Second // between attempts
-	lookEvery                = 500 * time.Millisecond                 // at how far other processes are
+	lookEvery                = 500 * time.Millisecond                 // between checks of other processes' progress
 	answerWait               = 5 * time.Second
-	reportAtRest             = 4 // looks
+	reportAtRest             = 4 // checks without progress, after which a standby reports to the store
 )
 
 var (
-	// errOvertaken says that the stream does not end where this process has left it.
+	// errOvertaken means that the stream does not end where this process left it.
 	errOvertaken = errors.New("another process has published to the stream")
 	errChanged   = errors.New("the stream's settings have changed")
 )
@@ -31,7 +31,7 @@ var (
 // temporary is an error that waiting may fix.
 type temporary struct{ error }
 
-// storeAway is a temporary error of the store. A feed waits for its store at the start too.
+// storeAway is a temporary error of the store. A feed waits these out even at startup.
 type storeAway struct{ error }
 
 // JetStream feeds a stream. Set the fields, and call Run or RunPattern once.
@@ -40,22 +40,22 @@ type JetStream struct {
 	Store    *client.Store
 	To       jetstream.JetStream
 	Stream   string
-	ReportAs string        // the name under which the store is told how far the feed is; empty: it is not
+	ReportAs string        // name under which progress is reported to the store; empty for no reports
 	Replicas int           // of a stream that has to be created
-	Timeout  time.Duration // how long JetStream is tried at first
+	Timeout  time.Duration // how long to retry JetStream at startup
 	Monitor  *sink.Monitor
 
 	api        streamAPI
 	holdUps    holdUps
 	unreadable unreadable
-	reached    bool   // the stream was there, and is not created again
-	tolerated  string // the unknown settings of the last warning
-	// passed is how far this process has followed erasures, once the messages of one have had to stay.
+	reached    bool   // the stream has been found once, and will not be created again
+	tolerated  string // the unknown settings last warned about
+	// passed is how far this process has followed erasures. It is nil until some messages could not be purged.
 	passed *client.ErasureMark
 }
 
-// ConnectOptions are for the connection to JetStream. With them a request fails at once while the
-// connection is lost, and a server that falls silent is left for another one within 20 s.
+// ConnectOptions returns the options for the connection to JetStream. They make requests fail at once while
+// the connection is down, and switch from an unresponsive server to another within 20 s.
 func ConnectOptions() []nats.Option {
 	return []nats.Option{
 		nats.ReconnectBufSize(-1), nats.PingInterval(answerWait), nats.MaxPingsOutstanding(3),
@@ -78,7 +78,7 @@ func (f *JetStream) Run(ctx context.Context) error {
 		case ctx.Err() != nil:
 			return context.Cause(ctx)
 		case errors.Is(err, errChanged), errors.Is(err, errKeeps):
-			f.Monitor.Works(nil) // the view has ended with no failure
+			f.Monitor.Works(nil) // not a failure: just drop the status of the ended view
 			continue
 		case err == nil:
 			continue
@@ -106,7 +106,7 @@ func (f *JetStream) closed() error {
 
 const beginAnew = "give another --stream, or delete the stream to have it filled again"
 
-// work publishes from the stream's end on, until something comes between.
+// work publishes events, starting at the stream's end, until something interrupts it.
 func (f *JetStream) work(ctx context.Context) error {
 	s, err := f.open(ctx)
 	if err != nil {
@@ -131,7 +131,7 @@ func (f *JetStream) work(ctx context.Context) error {
 	return context.Cause(ctx)
 }
 
-// standBy returns nil when the store has events that no process publishes.
+// standBy watches the stream, and returns nil once the store has events that no process is publishing.
 func (f *JetStream) standBy(ctx context.Context) error {
 	f.Monitor.StandsBy()
 	var last client.Checkpoint
@@ -146,7 +146,7 @@ func (f *JetStream) standBy(ctx context.Context) error {
 		} else if stalled {
 			return nil
 		}
-		if s.strangers > 0 { // and so it was no other feed
+		if s.strangers > 0 { // so the other publisher was not a feed
 			return nil
 		}
 		if atRest == reportAtRest && f.ReportAs != "" && !s.report(ctx) {
@@ -159,8 +159,8 @@ func (f *JetStream) standBy(ctx context.Context) error {
 	}
 }
 
-// report tells the store how far the stream is, since the process that has done the work may have
-// died before it did. It returns false if that is to be tried again soon.
+// report reports the stream's position to the store, since the process that did the work may have died before
+// doing so. It returns false if the report should be retried soon.
 func (s *stream) report(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, answerWait)
 	defer cancel()
@@ -190,7 +190,7 @@ func codeOf(err error) jetstream.ErrorCode {
 	return 0
 }
 
-// explain puts an error of JetStream into words, and says whether it is temporary.
+// explain rewords a JetStream error for the user, and wraps it in temporary if waiting may fix it.
 func (f *JetStream) explain(doing string, err error) error {
 	if err == nil {
 		return nil
@@ -221,7 +221,7 @@ func (f *JetStream) explain(doing string, err error) error {
 	return temporary{say(words)}
 }
 
-// unread says whether an error of the store is temporary.
+// unread wraps an error from the store in storeAway, unless the error is permanent.
 func (f *JetStream) unread(err error) error {
 	if err == nil || errors.Is(err, api.ErrForbidden) || errors.Is(err, nats.ErrConnectionClosed) {
 		return err

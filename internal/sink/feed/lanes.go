@@ -8,25 +8,25 @@ import (
 // mostWaiting bounds the messages that wait for a request, over all stores.
 const mostWaiting = 4096
 
-// lanes decides whose message is posted next, so that a store for which the receiver is slow or busy
-// leaves requests to the others:
+// lanes decides which store's message is posted next, so that a store for which the receiver is slow or busy
+// does not starve the others:
 //
 //   - Stores take turns.
-//   - A store has one request until that is answered. Then it may have its share, but no more than
-//     are free.
+//   - A store has one request until its first one is answered. Then it may have its share, but no
+//     more than the number of free requests.
 //   - Slow stores together have half of the requests at most.
 //
-// It has no clock and no lock, and keeps nothing of a store that has no work.
+// lanes has no clock and no lock, and keeps no state for a store that has no work.
 type lanes[M any] struct {
 	concurrency int
-	slowAfter   time.Duration // a request that takes longer makes its store a slow one
-	patience    time.Duration // how long a message may wait, and a store without work is remembered
+	slowAfter   time.Duration // a request that takes longer marks its store as slow
+	patience    time.Duration // how long a message may wait, and an idle store is remembered
 
 	byStore map[string]*lane[M]
-	turns   []*lane[M] // those with messages, the next one first
+	turns   []*lane[M] // lanes that have messages, next first
 	waiting int
 	running []*request[M]
-	resume  time.Time // before which no store gets a request
+	resume  time.Time // no store gets a request before this time
 }
 
 // lane is the work of one store.
@@ -36,7 +36,7 @@ type lane[M any] struct {
 	running        int
 	inTurns        bool
 	answered, slow bool
-	resume         time.Time // before which it gets no request
+	resume         time.Time // the store gets no request before this time
 	used           time.Time
 }
 
@@ -55,7 +55,7 @@ type request[M any] struct {
 // shareOf returns how many requests one store may have.
 func shareOf(concurrency int) int { return max(concurrency/4, 1) }
 
-// full reports whether a further message is of no use at present.
+// full reports whether lanes has no use for another message at present.
 func (q *lanes[M]) full() bool { return len(q.running) == q.concurrency || q.waiting >= mostWaiting }
 
 func (q *lanes[M]) idle() bool { return len(q.byStore) == 0 }
@@ -106,7 +106,7 @@ func (q *lanes[M]) next(now time.Time) *request[M] {
 	return r
 }
 
-// end ends a request. Its store gets no other for the pause.
+// end finishes a request. Its store gets no further request until the pause has passed.
 func (q *lanes[M]) end(r *request[M], pause time.Duration, now time.Time) {
 	l := r.lane
 	q.running = slices.DeleteFunc(q.running, func(other *request[M]) bool { return other == r })
@@ -129,8 +129,8 @@ func (q *lanes[M]) overdue(now time.Time) (list []*request[M]) {
 	return list
 }
 
-// expire removes and returns the messages that have waited too long. Their store keeps its turn, for
-// when they come again.
+// expire removes and returns the messages that have waited too long. Their store keeps its turn for when they
+// are redelivered.
 func (q *lanes[M]) expire(now time.Time) (expired []M) {
 	for store, l := range q.byStore {
 		if len(l.messages) == 0 && l.running == 0 && now.Sub(l.used) >= q.patience && !l.resume.After(now) {

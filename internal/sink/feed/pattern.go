@@ -18,9 +18,9 @@ import (
 )
 
 const (
-	// patternBatch is small because a store's messages go one by one, while other stores wait.
+	// patternBatch is small because a store's messages are published one at a time, while other stores wait.
 	patternBatch = 100
-	checkEvery   = 2 * time.Second // the stream of a pattern
+	checkEvery   = 2 * time.Second // between checks of a pattern's stream
 )
 
 // patternFeed publishes the events of all stores of a pattern, at least once.
@@ -29,14 +29,14 @@ type patternFeed struct {
 	pattern     string
 	checkpoints *checkpoints
 
-	mu      sync.Mutex // guards what follows, and is held while messages are under way or purged
+	mu      sync.Mutex // guards what follows, and is held while publishing or purging
 	sender  *sender
-	sent    map[string]client.Checkpoint // of the stores whose batch is unfinished: how far it has come
+	sent    map[string]client.Checkpoint // progress within each store's unfinished batch
 	dropped map[string]uint64            // the last incarnation of each store whose erasure was followed
 }
 
-// RunPattern is Run for all stores of a pattern. It needs no Store. Without ReportAs, the feed is
-// named after the stream. Several processes each publish all events.
+// RunPattern is like Run, for all stores of a pattern. It does not use Store. Without ReportAs, the feed is
+// named after the stream. If several processes run, each publishes all events.
 func (f *JetStream) RunPattern(ctx context.Context, pattern string) (err error) {
 	f.api, f.holdUps.monitor = newStreamAPI(f.To, f.Stream), f.Monitor
 	p := &patternFeed{JetStream: f, pattern: pattern, sent: map[string]client.Checkpoint{}, dropped: map[string]uint64{}}
@@ -52,8 +52,8 @@ func (f *JetStream) RunPattern(ctx context.Context, pattern string) (err error) 
 	f.Monitor.Log.Info("events are published at least once, in order within each store; JetStream drops a repeated Nats-Msg-Id only within the stream's duplicate window",
 		"subjects", f.Stream+".STORE.STREAM", "name", f.ReportAs, "duplicate_window", found.Config.Duplicates.String())
 
-	// The views have no name, since they would acknowledge an erased store of which they have no
-	// checkpoint. The stream has its messages all the same if it was deleted before.
+	// The views have no name, because named views would acknowledge the erasure of a store for which they
+	// have no checkpoint. If that store was deleted earlier, the stream still has its messages.
 	views := &client.Views{
 		Stores: f.Client.Across(pattern), BatchSize: patternBatch, OnStuck: f.Monitor.OnStuck,
 		Apply:    func(ctx context.Context, b client.StoreBatch) error { return p.apply(ctx, []client.StoreBatch{b}) },
@@ -83,14 +83,14 @@ func (f *JetStream) RunPattern(ctx context.Context, pattern string) (err error) 
 	return context.Cause(ctx)
 }
 
-// feedName names a feed after one stream, and no other of that name. Stores keep the checkpoints under
-// it, so a feed that shared it with another, or with a view, would pass over events.
+// feedName returns a name that is unique to one stream, even among streams of the same name. Stores keep the
+// checkpoints under this name, so a feed that shared it with another feed or a view would skip events.
 func feedName(stream string, created time.Time) string {
 	sum := sha256.Sum256(fmt.Append(nil, created.UnixNano()))
 	return fmt.Sprintf("%.*s-%x", api.MaxStoreName-9, stream, sum[:4])
 }
 
-// awaitStream tries JetStream for as long as the user has said.
+// awaitStream retries opening the stream for up to Timeout.
 func (p *patternFeed) awaitStream(ctx context.Context) (*streamInfo, error) {
 	for began, pause := time.Now(), firstPause; ; pause = min(2*pause, longestPause) {
 		info, err := p.open(ctx)
@@ -104,7 +104,7 @@ func (p *patternFeed) awaitStream(ctx context.Context) (*streamInfo, error) {
 	}
 }
 
-// watch reports a stream that is away, and returns when it cannot be fed any more.
+// watch reports to the monitor while the stream is unreachable, and returns on a permanent error.
 func (p *patternFeed) watch(ctx context.Context, work *troubles) error {
 	for away := false; ; {
 		if err := watch.Pause(ctx, checkEvery); err != nil {
@@ -125,7 +125,8 @@ func (p *patternFeed) watch(ctx context.Context, work *troubles) error {
 	}
 }
 
-// open checks the stream, and marks it as the pattern's. It creates one that has not been there.
+// open checks the stream, and marks it as belonging to the pattern. It creates the stream if that is missing
+// and has never been found by this process.
 func (p *patternFeed) open(ctx context.Context) (*streamInfo, error) {
 	s, keys := &stream{JetStream: p.JetStream}, map[string]string{keyStore: p.pattern}
 	info, err := p.api.info(ctx, "")

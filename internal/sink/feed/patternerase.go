@@ -10,8 +10,8 @@ import (
 	"github.com/quorate/quorate/client"
 )
 
-// eraseStreams purges the subjects of a store's erased streams. Positions do not lead to messages
-// here, so it lists the store's subjects, or reads its messages where the list might be too large.
+// eraseStreams purges the subjects of a store's erased streams. In a pattern's stream, positions do not map
+// to sequences, so it lists the store's subjects, or scans its messages if the list might be too large.
 func (p *patternFeed) eraseStreams(ctx context.Context, store string, erased []api.Erasure, to client.ErasureMark) error {
 	defer p.holdUps.ifSlow("stream " + p.Stream + " is searched for the messages of erased streams")()
 	search, err := p.purgerOf(ctx, store)
@@ -40,11 +40,11 @@ func (p *patternFeed) purgerOf(ctx context.Context, store string) (*purger, erro
 	return &purger{stream: &stream{JetStream: p.JetStream, remote: p.api.isRemote(info)}, prefix: p.prefixOf(store), found: info}, nil
 }
 
-// errDenied says that the messages of an erased store have to stay.
+// errDenied means that the messages of an erased store cannot be purged.
 var errDenied = errors.New("the messages of the erased store stay, since the stream of JetStream denies purges")
 
-// followErasedStores purges the messages of erased stores, until ctx is done. One that fails is
-// named, holds up no other, and comes again.
+// followErasedStores purges the messages of erased stores until ctx is done. A store that fails is reported
+// as stuck and retried later, and does not hold up the others.
 func (p *patternFeed) followErasedStores(ctx context.Context, stuck *troubles) {
 	denied := map[string]bool{}
 	for e := range p.Client.FollowStoreErasures(ctx, p.pattern, p.ReportAs) {
@@ -64,7 +64,7 @@ func (p *patternFeed) followErasedStores(ctx context.Context, stuck *troubles) {
 
 // eraseStore purges the messages of the erased incarnations, and acknowledges that.
 func (p *patternFeed) eraseStore(ctx context.Context, e api.StoreErasure) error {
-	p.mu.Lock() // and so no message of theirs is under way
+	p.mu.Lock() // while we hold the lock, no message is in flight
 	p.dropped[e.Store] = max(p.dropped[e.Store], e.Incarnation)
 	p.mu.Unlock()
 	search, err := p.purgerOf(ctx, e.Store)
@@ -88,7 +88,7 @@ func (p *patternFeed) purgeStore(ctx context.Context, search *purger, e api.Stor
 	}
 	asking, cancel := context.WithTimeout(ctx, storeWait)
 	defer cancel()
-	// A later store that this does not know of has its messages after the sequence that was found.
+	// If a later store is created after this request, its messages come after the last sequence found above.
 	proof, err := p.Client.StoreErased(asking, e.Store, api.StoreErasedRequest{ListOnly: true})
 	if err != nil {
 		return err
@@ -106,8 +106,8 @@ func (p *patternFeed) purgeStore(ctx context.Context, search *purger, e api.Stor
 	return p.explain("purge an erased store from", err)
 }
 
-// lastOf returns the sequence of the store's last message of the incarnation or an earlier one, or
-// 0. Those of later incarnations come after it, so a binary search finds it.
+// lastOf returns the sequence of the store's last message from the given incarnation or an earlier one, or 0.
+// Messages of later incarnations all come after it, so a binary search works.
 func (p *purger) lastOf(ctx context.Context, incarnation uint64) (last uint64, _ error) {
 	for from, to := max(p.found.State.FirstSeq, 1), p.found.State.LastSeq; from <= to; {
 		middle := from + (to-from)/2

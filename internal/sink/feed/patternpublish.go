@@ -18,11 +18,12 @@ import (
 // Headers that no event can set, unlike ce-source.
 const headerStore, headerIncarnation = "Quorate-Store", "Quorate-Incarnation"
 
-// apply publishes the batches. It waits while JetStream is away, and fails if it refuses an event.
+// apply publishes the batches. It waits while JetStream is unreachable, and fails if JetStream refuses an event.
 func (p *patternFeed) apply(ctx context.Context, batches []client.StoreBatch) error {
 	for _, b := range batches {
-		// A restored store begins at its first event, whether or not the feed has seen it deleted. The
-		// messages of an incarnation are then complete, and those of earlier ones can be erased.
+		// A restored store is published from its first event, whether or not the feed has seen the deletion.
+		// Each incarnation then has a complete set of messages, so those of earlier incarnations can be
+		// erased.
 		if b.From.Incarnation != 0 && b.From.Incarnation != b.To.Incarnation {
 			p.forget(ctx, b.Store)
 			return client.ErrCheckpointMoved
@@ -35,7 +36,7 @@ func (p *patternFeed) apply(ctx context.Context, batches []client.StoreBatch) er
 		if !errors.As(err, new(temporary)) {
 			return err
 		}
-		if _, away := p.api.info(ctx, ""); away == nil { // so it may be a matter of one store
+		if _, away := p.api.info(ctx, ""); away == nil { // JetStream is up, so the error may concern one store
 			return err
 		}
 		previous := release
@@ -47,9 +48,9 @@ func (p *patternFeed) apply(ctx context.Context, batches []client.StoreBatch) er
 	}
 }
 
-// publish has one message of each store under way at a time. With more, JetStream could lose or
-// refuse one and store the next, and no condition on a sequence can prevent that. When ctx ends,
-// the answers to those under way are still awaited, so that the next start does not repeat them.
+// publish keeps at most one message of each store in flight. With more, JetStream could lose or refuse one
+// and store the next, which no condition on a sequence can prevent. When ctx is done, publish still waits for
+// the answers to the messages in flight, so that the next start does not repeat them.
 func (p *patternFeed) publish(ctx context.Context, batches []client.StoreBatch) (failed error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -90,7 +91,7 @@ func (p *patternFeed) publish(ctx context.Context, batches []client.StoreBatch) 
 	return failed
 }
 
-// closeBatches moves the checkpoints into the batches that were begun and will not be finished.
+// closeBatches advances the checkpoints past the published events of batches that will not be finished.
 func (p *patternFeed) closeBatches() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -99,7 +100,8 @@ func (p *patternFeed) closeBatches() {
 	}
 }
 
-// unsent takes out of the batches what is published, and what was read before its store was erased.
+// unsent removes from the batches the events that are already published, and those of an erased store that
+// were read before its erasure.
 func (p *patternFeed) unsent(batches []client.StoreBatch) []client.StoreBatch {
 	rest := batches[:0]
 	for _, b := range batches {

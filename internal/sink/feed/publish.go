@@ -19,18 +19,18 @@ type publisher struct {
 	composer composer
 }
 
-// apply gives each position of the batch its message.
+// apply publishes one message for each position of the batch.
 func (p *publisher) apply(ctx context.Context, b client.Batch) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	defer p.holdUps.ifSlow("stream " + p.Stream + " is slow to take events")()
-	if b.To.Incarnation != p.incarnation { // restored, with all that the stream has
+	if b.To.Incarnation != p.incarnation { // the store was restored, and has all events that the stream has
 		p.incarnation = b.To.Incarnation
 		if err := p.mark(ctx); err != nil {
 			return err
 		}
 	}
-	// The first goes alone. If another message has taken its sequence, the second would fit.
+	// Send the first message alone: if another message had taken its sequence, the second would be accepted.
 	for events, n := b.Events, uint64(1); p.position < b.To.Position; n = window {
 		var err error
 		if events, err = p.publish(ctx, events, min(p.position+n, b.To.Position)); err != nil {
@@ -40,7 +40,7 @@ func (p *publisher) apply(ctx context.Context, b client.Batch) error {
 	return nil
 }
 
-// publish brings the stream up to the position, and returns the events after that.
+// publish publishes the positions up to upTo, and returns the remaining events.
 func (p *publisher) publish(ctx context.Context, events []api.Event, upTo uint64) ([]api.Event, error) {
 	var unsent error
 	rest, filled := events, false
@@ -80,7 +80,7 @@ func (s *stream) unpublished(position uint64, err error) error {
 	return s.explain(fmt.Sprintf("publish the event at position %d to", position), err)
 }
 
-// checkResults returns nil if the stream has all the messages, from whichever feed.
+// checkResults returns nil if the stream has all the messages, no matter which feed published them.
 func (s *stream) checkResults(ctx context.Context, results []error) error {
 	var taken []uint64 // positions whose sequences were not free
 	for i, err := range results {
@@ -102,8 +102,8 @@ func (s *stream) checkResults(ctx context.Context, results []error) error {
 	return nil
 }
 
-// checkTaken fails if a message that is no feed's stands for one of the positions. Later events
-// are in the stream already, so that cannot be fixed.
+// checkTaken returns an error if the sequence of one of the positions holds a message that no feed published.
+// That cannot be fixed, since later events are already in the stream.
 func (s *stream) checkTaken(ctx context.Context, positions []uint64) error {
 	for _, position := range positions {
 		m, err := s.messageAt(ctx, position+s.ahead)
@@ -117,7 +117,7 @@ func (s *stream) checkTaken(ctx context.Context, positions []uint64) error {
 	return nil
 }
 
-// purgeFillers leaves gaps in the stream where the store has them, if the stream allows it.
+// purgeFillers removes the fillers, if the stream allows purges, so that it has the same gaps as the store.
 func (s *stream) purgeFillers(ctx context.Context) error {
 	if s.config.NoPurge {
 		return nil

@@ -11,22 +11,22 @@ import (
 )
 
 const (
-	readsAtOnce = 16      // of messages; their answers together stay far below a server's max_pending
-	maxUnread   = 3       // messages of one erased stream that cannot be read, before it is given up
+	readsAtOnce = 16      // concurrent reads; their answers together stay far below a server's max_pending
+	maxUnread   = 3       // unreadable messages after which the purge of an erased stream is given up
 	maxListed   = 100_000 // subjects in one answer of JetStream
 )
 
-// purger removes the messages of erased streams. The store knows such a stream by its hash and its
-// positions only, so the subject has to come from one of its messages.
+// purger removes the messages of erased streams. The store knows only the hash and the positions of such a
+// stream, so its subject has to be taken from one of its messages.
 type purger struct {
 	*stream
-	prefix string      // of the subjects of the store's streams
-	found  *streamInfo // when the purge began
+	prefix string      // common prefix of the store's subjects
+	found  *streamInfo // the stream's state when the purge began
 	kept   atomic.Bool // some messages cannot be purged
 }
 
 func (p *purger) purge(ctx context.Context, erased []api.Erasure) error {
-	// A large message cannot be read across a leaf. What a short list finds need not be read.
+	// A large message cannot be read across a leaf node, so try a short list of subjects first.
 	if p.remote && p.canList() {
 		if err := p.byList(ctx, erased); err != nil {
 			return err
@@ -54,7 +54,8 @@ func (p *purger) purge(ctx context.Context, erased []api.Erasure) error {
 	return p.byScan(ctx, rest, ">")
 }
 
-// byPositions usually reads one message, whatever else the stream has.
+// byPositions finds and purges an erased stream's messages through their positions. It usually reads just one
+// message, however large the JetStream stream is.
 func (p *purger) byPositions(ctx context.Context, e api.Erasure) error {
 	state := p.found.State
 	positions, err := p.positionsOf(ctx, e, state.FirstSeq-min(p.ahead, state.FirstSeq), state.LastSeq)
@@ -71,7 +72,7 @@ func (p *purger) byPositions(ctx context.Context, e api.Erasure) error {
 			}
 		case err != nil:
 			return err
-		case m == nil || m.header.Get(headerSubject) == "": // gone, or a filler
+		case m == nil || m.header.Get(headerSubject) == "": // removed, or a filler
 			continue
 		case p.hashOfSubject(m.subject) == e.Hash && p.found.Config.Renames == nil:
 			purged, err := p.purgeSubject(ctx, e.Number, m.subject, 0)
@@ -93,7 +94,7 @@ func (p *purger) byPositions(ctx context.Context, e api.Erasure) error {
 	return p.purgeRenamed(ctx, renamed)
 }
 
-// message is that of the stream, but gives up on one that does not arrive across a leaf.
+// message is like stream.message, but gives up on a message that does not get across a leaf node.
 func (p *purger) message(ctx context.Context, q messageQuery) (*message, error) {
 	if !p.remote {
 		return p.stream.message(ctx, q)
@@ -111,8 +112,8 @@ func (p *purger) giveUp(erasure uint64) error {
 	return nil
 }
 
-// messageFor returns a feed's message for the position, or nil. Its sequence is ahead of the
-// position by the messages that other programs have published until then.
+// messageFor returns a feed's message for the position, or nil. The message's sequence exceeds the position
+// by the number of messages that other programs had published before it.
 func (p *purger) messageFor(ctx context.Context, position uint64) (*message, error) {
 	q, last := messageQuery{Sequence: position}, position+p.ahead
 	if p.aheadFrom > 0 && last > p.aheadFrom {
@@ -195,7 +196,7 @@ func (p *purger) byScan(ctx context.Context, erased []api.Erasure, filter string
 	return p.purgeRenamed(ctx, renamed)
 }
 
-// renamedMessages are those of erased streams under a subject transform, by stored subject.
+// renamedMessages tracks the messages of erased streams under a subject transform, by stored subject.
 type renamedMessages map[string]renamedSubject
 
 type renamedSubject struct{ erasure, messages, last uint64 }
@@ -204,7 +205,7 @@ func (r renamedMessages) add(erasure uint64, m *message) {
 	r[m.subject] = renamedSubject{erasure, r[m.subject].messages + 1, max(r[m.subject].last, m.sequence)}
 }
 
-// purgeRenamed purges the subjects that hold nothing else: a transform may give many streams one.
+// purgeRenamed purges the subjects that hold only erased messages. A transform may map many streams to one subject.
 func (p *purger) purgeRenamed(ctx context.Context, renamed renamedMessages) error {
 	for subject, r := range renamed {
 		info, err := p.api.info(ctx, subject)

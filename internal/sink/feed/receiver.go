@@ -21,7 +21,8 @@ import (
 )
 
 const (
-	// DefaultConcurrency is for one store. With PatternConcurrency, each store may have as many.
+	// DefaultConcurrency is the default for one store. PatternConcurrency is the default for a pattern, and
+	// allows each store the same number of requests.
 	DefaultConcurrency, PatternConcurrency = 8, 32
 	// MaxConcurrency bounds the requests that a process has under way.
 	MaxConcurrency = 256
@@ -34,11 +35,11 @@ type Receiver struct {
 	url     *url.URL
 	secrets Secrets
 	timeout time.Duration
-	// A transport, unlike a client, follows no redirect, and has no URL in its errors.
+	// Unlike a client, a transport follows no redirects, and does not put the URL into its errors.
 	transport *http.Transport
 }
 
-// NewReceiver takes an address that begins with http:// or https://. The timeout is a request's.
+// NewReceiver returns a Receiver for an http:// or https:// address. The timeout applies to each request.
 func NewReceiver(address string, secrets Secrets, secure *tls.Config, timeout time.Duration) (*Receiver, error) {
 	u, err := url.Parse(address)
 	if err != nil || u.Hostname() == "" || number(u.Port()) > 65535 || strings.Contains(u.RawQuery, " ") {
@@ -60,7 +61,7 @@ func (r *Receiver) exposed() bool {
 	return r.url.Scheme == "http" && host != "localhost" && !net.ParseIP(host).IsLoopback()
 }
 
-// payload is the body of a webhook. The specification has type, timestamp and data.
+// payload is the body of a webhook. The Standard Webhooks specification defines type, timestamp and data.
 type payload struct {
 	Type       string          `json:"type"`
 	Timestamp  string          `json:"timestamp"`
@@ -87,14 +88,14 @@ func (r *Receiver) request(ctx context.Context, store string, e *api.Event) (*ht
 	if err != nil {
 		return nil, err
 	}
-	// The event's own id will not do: it is unique in one store only, and may have dots, which
-	// separate what is signed.
+	// The event's own id is unsuitable: it is unique only within one store, and may contain dots, which
+	// separate the parts of the signed text.
 	sum := sha256.Sum256(fmt.Appendf(nil, "%s %d %d %s", store, e.Position, e.Time.UnixMicro(), e.ID))
 	id, now := fmt.Sprintf("msg_%x", sum[:16]), strconv.FormatInt(time.Now().Unix(), 10)
 	req.Header = http.Header{
 		"Content-Type": {"application/json"}, "User-Agent": {"quorate/" + api.Version},
 		"webhook-id": {id}, "webhook-timestamp": {now}, "webhook-signature": {r.secrets.sign(id, now, body)},
-		"Idempotency-Key": nil, // is not sent; has net/http try again if an idle connection was closed
+		"Idempotency-Key": nil, // not sent; lets net/http retry if an idle connection was closed
 	}
 	if user := r.url.User; user != nil {
 		password, _ := user.Password()
@@ -103,18 +104,18 @@ func (r *Receiver) request(ctx context.Context, store string, e *api.Event) (*ht
 	return req, nil
 }
 
-// failure is a request in vain.
+// failure describes a failed request.
 type failure struct {
 	reason     string
-	gone       bool // the receiver wants no more
-	busy       bool // other events would fare no better
-	away       bool // nor would those of other stores: the receiver cannot be reached
+	gone       bool // the receiver wants no more webhooks
+	busy       bool // other events would fail too
+	away       bool // the receiver is unreachable, so events of other stores would fail too
 	retryAfter time.Duration
 }
 
 func (f *failure) Error() string { return f.reason }
 
-// pause returns how long a receiver that is busy gets no request.
+// pause returns how long to stop sending to a busy receiver.
 func (f *failure) pause(c *api.SubscriptionConfig) time.Duration {
 	return max(min(busyPause, c.Backoff(1)), f.retryAfter)
 }
@@ -150,7 +151,7 @@ func (r *Receiver) post(ctx context.Context, store string, e *api.Event) *failur
 	defer res.Body.Close()
 	// After 101 the body is the connection itself, which ctx does not limit.
 	if res.StatusCode != http.StatusSwitchingProtocols {
-		io.CopyN(io.Discard, res.Body, maxAnswer) // so that the connection is used again
+		io.CopyN(io.Discard, res.Body, maxAnswer) // drain the body so that the connection can be reused
 	}
 	return r.judge(res)
 }

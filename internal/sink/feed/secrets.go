@@ -19,10 +19,10 @@ const (
 	maxSecretsFile       = 4 << 10
 )
 
-// HowToMakeASecret ends errors about a secret.
+// HowToMakeASecret is the advice at the end of errors about a secret.
 const HowToMakeASecret = `this creates one: echo "whsec_$(openssl rand -base64 32)"`
 
-// Secrets sign webhooks. There are several while one replaces another.
+// Secrets sign webhooks. There is more than one during a rotation.
 type Secrets [][]byte
 
 // ParseSecrets reads secrets that are separated by white space or commas. No error shows them.
@@ -40,7 +40,7 @@ func ParseSecrets(text string) (secrets Secrets, err error) {
 	return secrets, nil
 }
 
-// ReadSecrets is ParseSecrets of a file.
+// ReadSecrets applies ParseSecrets to the content of a file.
 func ReadSecrets(path string) (Secrets, error) {
 	file, err := os.Open(path)
 	if err != nil {

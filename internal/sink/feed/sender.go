@@ -20,10 +20,10 @@ type sender struct {
 	conn    *nats.Conn
 	inbox   *nats.Subscription
 	answers chan *nats.Msg
-	lost    chan nats.Status // of the connection
-	prefix  string           // of replies, which end with the message's number
+	lost    chan nats.Status // signals the loss of the connection
+	prefix  string           // of reply subjects, which end with the message's number
 
-	first, next uint64 // numbers of the messages that are under way
+	first, next uint64 // the messages in flight have the numbers [first, next)
 }
 
 func newSender(conn *nats.Conn) (s *sender, err error) {
@@ -40,7 +40,7 @@ func (s *sender) close() {
 	s.inbox.Unsubscribe()
 }
 
-// send sets the message's reply. The caller may use the message again.
+// send sets the message's reply subject and publishes it. The caller may reuse the message.
 func (s *sender) send(m *nats.Msg) error {
 	var reply [96]byte
 	m.Reply = string(strconv.AppendUint(append(reply[:0], s.prefix...), s.next, 36))
@@ -54,8 +54,8 @@ func (s *sender) send(m *nats.Msg) error {
 // errUnanswered is the result of a message whose answer has not come.
 var errUnanswered = context.DeadlineExceeded
 
-// await returns a result for each message that was sent since the last call: nil if it is stored.
-// It waits until all are answered, or until none has been for answerWait.
+// await returns a result for each message sent since the last call, which is nil if the message was stored.
+// It waits until all are answered, or until no answer has arrived for answerWait.
 func (s *sender) await(ctx context.Context) []error {
 	first, results := s.first, make([]error, s.next-s.first)
 	s.first = s.next

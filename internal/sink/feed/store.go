@@ -11,10 +11,10 @@ import (
 	"github.com/quorate/quorate/client"
 )
 
-// storeWait bounds a request to the store. One that is not answered is sent again.
+// storeWait bounds a request to the store. An unanswered request is sent again.
 const storeWait = 15 * time.Second
 
-// isPassing reports whether waiting may fix an error of a store that has answered at the start.
+// isPassing reports whether waiting may fix an error from a store that did answer at startup.
 func isPassing(err error) bool {
 	if refusal, ok := errors.AsType[*api.Error](err); ok {
 		return refusal.Retryable() || errors.Is(err, api.ErrRestoring) || errors.Is(err, api.ErrStoreNotFound)
@@ -42,7 +42,7 @@ func checkRestore(ctx context.Context, cl *client.Client, store *api.StoreInfoRe
 		return err
 	case record.SameAs[len(record.SameAs)-1].Position > 0:
 		return api.ErrRestoring
-	case time.Since(record.Created) < storeWait: // a backup without events leaves it empty
+	case time.Since(record.Created) < storeWait: // a backup without events leaves the store empty
 		return api.ErrRestoring
 	}
 	return nil

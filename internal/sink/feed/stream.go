@@ -24,24 +24,25 @@ const (
 	keyErased      = "quorate.erased"
 )
 
-// stream is a stream as this process has found it, and what it has added since.
+// stream is the state of a JetStream stream: what this process found on opening it, plus what it has added since.
 type stream struct {
 	*JetStream
 	created   int64                  // in Unix seconds
-	remote    bool                   // it may be beyond a leaf node
-	store     *api.StoreInfoResponse // when the stream was opened
-	strangers uint64                 // messages of other programs that were found then
-	// From the sequence aheadFrom on, sequences are ahead of positions by so many.
+	remote    bool                   // the stream may be on the other side of a leaf node
+	store     *api.StoreInfoResponse // as of when the stream was opened
+	strangers uint64                 // messages of other programs found when the stream was opened
+	// From the sequence aheadFrom on, each sequence equals its position plus ahead.
 	ahead, aheadFrom uint64
 
 	mu          sync.Mutex   // guards what is below, and is held while messages are under way
-	config      streamConfig // as it was checked
-	position    uint64       // that the stream's last sequence stands for
+	config      streamConfig // as last checked
+	position    uint64       // the position that corresponds to the stream's last sequence
 	incarnation uint64
-	erased      client.ErasureMark // up to which no erased stream has messages
+	erased      client.ErasureMark // erasures up to this mark have been purged
 }
 
-// open finds out how far the stream is. It creates one that has not been there.
+// open checks the stream and finds its position. It creates the stream if that is missing and has never been
+// found by this process.
 func (f *JetStream) open(ctx context.Context) (s *stream, err error) {
 	s = &stream{JetStream: f}
 	info, err := f.api.info(ctx, "")
@@ -82,7 +83,7 @@ func (f *JetStream) open(ctx context.Context) (s *stream, err error) {
 	return s, s.purgeFillers(ctx)
 }
 
-// storeInfo fails while the store is restored.
+// storeInfo returns the store's info. It fails while the store is being restored.
 func (f *JetStream) storeInfo(ctx context.Context) (*api.StoreInfoResponse, error) {
 	ctx, cancel := context.WithTimeout(ctx, storeWait)
 	defer cancel()
@@ -93,7 +94,7 @@ func (f *JetStream) storeInfo(ctx context.Context) (*api.StoreInfoResponse, erro
 	return info, f.unread(err)
 }
 
-// create makes a stream that begins at the first event which the store still has.
+// create creates a stream that begins at the first event that the store still has.
 func (s *stream) create(ctx context.Context) (*streamInfo, error) {
 	config := jetstream.StreamConfig{Description: "The events of Quorate's store " + s.Store.Name(), Metadata: map[string]string{keyStore: s.Store.Name()}}
 	first, err := s.eventAfter(ctx, 0)
@@ -140,12 +141,12 @@ func (s *stream) tolerate(unknown string, fed bool) error {
 	return nil
 }
 
-// locate finds the position that the stream's end stands for. It returns the last message of a
-// feed, or nil if that is gone.
+// locate finds the position that corresponds to the stream's end. It returns the last message that a feed
+// published, or nil if that message has been removed.
 func (s *stream) locate(ctx context.Context, end uint64) (last *message, err error) {
 	noted := s.config.Metadata
 	s.incarnation, s.ahead, s.aheadFrom = number(noted[keyIncarnation]), number(noted[keyAhead]), number(noted[keyAheadFrom])
-	if end < s.aheadFrom { // it was made with the config of another stream, or has lost its end
+	if end < s.aheadFrom { // created from another stream's config, or has lost its last messages
 		return nil, fmt.Errorf("stream %s ends at sequence %d, and its metadata knows of %d; %s", s.Stream, end, s.aheadFrom, beginAnew)
 	}
 	for sequence := end; sequence > s.aheadFrom; sequence-- {
@@ -171,14 +172,14 @@ func (s *stream) locate(ctx context.Context, end uint64) (last *message, err err
 	return last, nil
 }
 
-// message returns nil for one that has expired or was deleted.
+// message reads a message. It returns nil if the message has expired or was deleted.
 func (s *stream) message(ctx context.Context, q messageQuery) (*message, error) {
 	m, err := s.api.message(ctx, q)
 	return m, s.explain("read", err)
 }
 
-// messageAt is for a sequence near the stream's end. Across a leaf, a message counts as gone if its
-// event is too large to be read, or may be so because the store no longer has it.
+// messageAt reads the message at a sequence near the stream's end. Across a leaf node it returns nil if the
+// event is too large to be read, or if its size is unknown because the store has deleted it.
 func (s *stream) messageAt(ctx context.Context, sequence uint64) (*message, error) {
 	if position := sequence - s.ahead; s.remote && sequence > s.ahead && s.config.Metadata[keyStore] != "" {
 		e, err := s.eventAfter(ctx, position-1)
@@ -194,14 +195,14 @@ func (s *stream) isReadable(e *api.Event) bool {
 	return s.api.isReadable(len(e.Body()) + 2*len(e.Metadata) + len(e.Tags)*api.MaxTag + otherHeaders)
 }
 
-// compare fails if the stream has what the store never had. Incarnations do not tell that of a
-// store in another cluster.
+// compare returns an error if the stream has events that the store never had. Incarnations cannot reveal that
+// for a store in another cluster.
 func (s *stream) compare(ctx context.Context, last *message) error {
 	if s.incarnation == 0 || s.position == 0 {
 		s.incarnation = s.store.Incarnation
 	}
 	switch {
-	case s.incarnation != s.store.Incarnation: // client.View finds out whether it continues
+	case s.incarnation != s.store.Incarnation: // client.View checks whether the new store continues the old
 		return nil
 	case s.position > s.store.LastPosition:
 		return client.ErrStoreRecreated
@@ -216,7 +217,8 @@ func (s *stream) compare(ctx context.Context, last *message) error {
 	return err
 }
 
-// mark keeps in the stream's config what its last sequence does not say. That changes rarely.
+// mark records in the stream's metadata the state that its last sequence does not convey. That state rarely
+// changes.
 func (s *stream) mark(ctx context.Context) error {
 	keys := map[string]string{keyStore: s.Store.Name(), keyIncarnation: decimal(s.incarnation)}
 	if s.ahead > 0 {
@@ -258,8 +260,8 @@ func (s *stream) checkpoint() client.Checkpoint {
 	return client.Checkpoint{Incarnation: s.incarnation, Position: s.position}
 }
 
-// watch returns when the stream is away, or has other settings or another end. A quiet store would
-// not show that.
+// watch returns when the stream is unreachable, or its settings or its last sequence have changed. With an
+// idle store, the feed would not notice otherwise.
 func (s *stream) watch(ctx context.Context) (err error) {
 	for err == nil {
 		if err = watch.Pause(ctx, lookEvery); err == nil {
@@ -286,7 +288,7 @@ func (s *stream) checkEnd(ctx context.Context) error {
 
 func decimal(n uint64) string { return strconv.FormatUint(n, 10) }
 
-// number returns 0 for a text that is none.
+// number parses a decimal number. It returns 0 if the text is not a number.
 func number(text string) uint64 {
 	n, _ := strconv.ParseUint(text, 10, 64)
 	return n

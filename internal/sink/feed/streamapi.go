@@ -15,9 +15,8 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 )
 
-// streamAPI sends the requests of JetStream's API for one stream. nats.go does not serve here: it
-// drops settings that it does not know, and it reads messages by direct get, which a mirror or a
-// replica that lags may answer.
+// streamAPI sends JetStream API requests for one stream. nats.go is unsuitable here: it drops settings that
+// it does not know, and it reads messages by direct get, which a mirror or a lagging replica may answer.
 type streamAPI struct {
 	conn         *nats.Conn
 	prefix, name string
@@ -42,7 +41,7 @@ type streamInfo struct {
 	} `json:"cluster"`
 }
 
-// call waits for answerWait at most. A refusal is a *jetstream.APIError.
+// call sends an API request and waits up to answerWait. A refusal is returned as a *jetstream.APIError.
 func call[T any](ctx context.Context, a streamAPI, verb string, request any) (*T, error) {
 	ctx, cancel := context.WithTimeout(ctx, answerWait)
 	defer cancel()
@@ -75,7 +74,7 @@ func refusalIn(answer []byte) error {
 	return nil
 }
 
-// info also counts the messages of each subject that matches the filter, unless that is empty.
+// info describes the stream. If filter is not empty, it also counts the messages of each matching subject.
 func (a streamAPI) info(ctx context.Context, filter string) (*streamInfo, error) {
 	return a.infoFrom(ctx, filter, 0)
 }
@@ -87,7 +86,7 @@ func (a streamAPI) infoFrom(ctx context.Context, filter string, offset int) (*st
 	}{filter, offset})
 }
 
-// subjects lists those that match the filter.
+// subjects lists the stream's subjects that match the filter.
 func (a streamAPI) subjects(ctx context.Context, filter string) (all []string, _ error) {
 	for {
 		// Pages overlap, since subjects before the offset may expire meanwhile.
@@ -109,7 +108,7 @@ func (a streamAPI) update(ctx context.Context, config settings) (*streamInfo, er
 	return call[streamInfo](ctx, a, "UPDATE", config)
 }
 
-// purge removes a subject's messages up to the sequence, or all of them for 0, and counts them.
+// purge removes a subject's messages up to the sequence upTo, or all if that is 0, and returns their number.
 func (a streamAPI) purge(ctx context.Context, subject string, upTo uint64) (uint64, error) {
 	request := jetstream.StreamPurgeRequest{Subject: subject}
 	if upTo > 0 {
@@ -138,14 +137,14 @@ type message struct {
 	header   nats.Header
 }
 
-// isFed reports whether a feed has published the message to where it is.
+// isFed reports whether a feed published the message at this very sequence.
 func (m *message) isFed() bool {
 	return m.position() > 0 && m.header.Get(jetstream.ExpectedLastSeqHeader) == decimal(m.sequence-1)
 }
 
 func (m *message) position() uint64 { return number(m.header.Get(headerPosition)) }
 
-// message asks the stream's leader. It returns nil if there is no such message.
+// message reads a message from the stream's leader. It returns nil if there is no such message.
 func (a streamAPI) message(ctx context.Context, q messageQuery) (*message, error) {
 	answer, err := call[struct {
 		Message struct {
@@ -160,7 +159,7 @@ func (a streamAPI) message(ctx context.Context, q messageQuery) (*message, error
 		return nil, err
 	}
 	m := &message{subject: answer.Message.Subject, sequence: answer.Message.Sequence}
-	m.header, _ = nats.DecodeHeadersMsg(answer.Message.Header) // another program's may be missing or invalid
+	m.header, _ = nats.DecodeHeadersMsg(answer.Message.Header) // other programs' headers may be missing or invalid
 	return m, nil
 }
 
@@ -171,11 +170,11 @@ func (a streamAPI) isRemote(info *streamInfo) bool {
 	return c.Leader != a.conn.ConnectedServerName() && (c.Name == "" || c.Name != a.conn.ConnectedClusterName())
 }
 
-// isReadable reports whether a message of this size fits into max_payload when it is read: the
-// answer has it in base64, beside its subject.
+// isReadable reports whether the answer to a read of a message of this size fits into max_payload. The answer
+// holds the message in base64, plus its subject.
 func (a streamAPI) isReadable(size int) bool {
 	return int64(size/3*4+subjectBytes) <= a.conn.MaxPayload()
 }
 
-// subjectBytes bounds what a subject takes in an answer. JSON has six bytes for some characters.
+// subjectBytes bounds the size of a subject in an answer. JSON escapes some characters as six bytes.
 const subjectBytes = 4096

@@ -14,7 +14,7 @@ import (
 	"github.com/quorate/quorate/client"
 )
 
-// DefaultName is that of a webhook's subscription.
+// DefaultName is the default name of a webhook's subscription.
 const DefaultName = "webhook"
 
 const (
@@ -23,8 +23,8 @@ const (
 	describedAs                       = "webhooks to "
 )
 
-// CheckAttempts refuses what a subscription would, and names a webhook's default in place of that of
-// subscriptions.
+// CheckAttempts validates a maximum number of attempts as a subscription would. Its error names the default
+// for webhooks instead of the default for subscriptions.
 func CheckAttempts(n *int) error {
 	if _, err := (&api.SubscriptionUpdateRequest{MaxAttempts: n}).Apply(api.SubscriptionConfig{}); err != nil {
 		const orDefault = ", or leave it out for "
@@ -34,20 +34,20 @@ func CheckAttempts(n *int) error {
 	return nil
 }
 
-// subscriber sees to a webhook's subscription in one store.
+// subscriber manages a webhook's subscription in one store.
 type subscriber struct {
 	*Webhook
 	Store    *client.Store
 	sub      *client.Subscription
-	logLevel slog.Level // of what it changes
-	foundIn  uint64     // the incarnation of the store that has last had the subscription
+	logLevel slog.Level // for logging changes to the subscription
+	foundIn  uint64     // the store incarnation in which the subscription was last found
 }
 
 func (w *Webhook) subscriber(store *client.Store, logLevel slog.Level) subscriber {
 	return subscriber{Webhook: w, Store: store, sub: store.Subscription(w.name()), logLevel: logLevel}
 }
 
-// errEmptyStore is passing, since a backup may yet bring the subscription back.
+// errEmptyStore is a temporary error, since a restore may still bring the subscription back.
 var errEmptyStore = api.ErrRestoring.With("the store was created again and is empty; waiting for a restore")
 
 // find returns the subscription. It fails with api.ErrSubscriptionNotFound only if no restore can
@@ -79,8 +79,8 @@ func (w *subscriber) findAgain(ctx context.Context) error {
 	return err
 }
 
-// subscribe creates the subscription, or changes it as the user has said. It writes nothing if all
-// is so already, for which the role consumer is enough.
+// subscribe creates the subscription, or updates it to the user's settings. If it already matches, nothing is
+// written, so the role consumer is enough.
 func (w *subscriber) subscribe(ctx context.Context) (*api.SubscriptionInfo, error) {
 	ctx, cancel := context.WithTimeout(ctx, storeWait)
 	defer cancel()
@@ -133,10 +133,10 @@ func (w *Webhook) newConfig() (api.SubscriptionConfig, *api.Error) {
 	return changes.Apply(config)
 }
 
-// changes returns what the user has said, and what a webhook needs beyond the config.
+// changes returns the user's settings, plus the changes to c that a webhook needs.
 func (w *Webhook) changes(c api.SubscriptionConfig) api.SubscriptionUpdateRequest {
 	r := w.Settings
-	// A fetched event waits for two rounds of requests at most, and then has its own.
+	// A fetched event waits for at most two rounds of requests, and then for its own request.
 	r.AckWaitMS = new(max(c.AckWaitMS, int(4*w.To.timeout.Milliseconds())))
 	if r.BackoffMS == nil && c.BackoffMS == 0 {
 		longest := *cmp.Or(r.MaxBackoffMS, &c.MaxBackoffMS)
@@ -148,7 +148,7 @@ func (w *Webhook) changes(c api.SubscriptionConfig) api.SubscriptionUpdateReques
 	return r
 }
 
-// description tells addresses apart, and shows no more of them than the log.
+// description returns a text that distinguishes addresses, but reveals no more of them than the log does.
 func (w *Webhook) description() string {
 	sum := sha256.Sum256([]byte(w.To.String() + w.To.url.RequestURI()))
 	return fmt.Sprintf("%s%.200s (%x)", describedAs, w.To, sum[:4])

@@ -11,7 +11,7 @@ import (
 	"github.com/quorate/quorate/internal/sink"
 )
 
-// troubles is work on a pattern, with the stores added that are stuck at the feed's own part of it.
+// troubles wraps the work on a pattern, and adds the stores that are stuck in the feed's own code.
 type troubles struct {
 	sink.Across
 	monitor *sink.Monitor
@@ -22,15 +22,15 @@ type troubles struct {
 
 type trouble struct {
 	client.StuckStore
-	position uint64    // of the event whose success ends it; 0: any success does
-	until    time.Time // when it is forgotten, unless it has happened again; zero: never
+	position uint64    // of the event whose success ends the trouble; 0 for any event
+	until    time.Time // when the trouble expires unless it recurs; zero for never
 }
 
 func newTroubles(source sink.Across, m *sink.Monitor) *troubles {
 	return &troubles{Across: source, monitor: m, stores: map[string]trouble{}}
 }
 
-// note names the store as stuck.
+// note marks the store as stuck.
 func (t *troubles) note(store string, why error, position uint64, until time.Time) {
 	t.mu.Lock()
 	was, known := t.stores[store]
@@ -44,7 +44,7 @@ func (t *troubles) note(store string, why error, position uint64, until time.Tim
 	}
 }
 
-// succeeded ends the store's trouble, unless that is with another event.
+// succeeded ends the store's trouble, unless the trouble concerns another event.
 func (t *troubles) succeeded(store string, position uint64) {
 	t.mu.Lock()
 	was, ends := t.stores[store]
@@ -57,8 +57,8 @@ func (t *troubles) succeeded(store string, position uint64) {
 	}
 }
 
-// expire forgets what has not happened again: another process may have done the work, or the store
-// is gone.
+// expire forgets troubles that have not recurred: another process may have done the work, or the store may
+// have been deleted.
 func (t *troubles) expire(now time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

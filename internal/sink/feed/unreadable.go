@@ -6,7 +6,7 @@ import (
 	"sync"
 )
 
-// errUnreadable says that a message is taken to be too large to cross a leaf node.
+// errUnreadable means that a message is assumed to be too large to cross a leaf node.
 var errUnreadable = errors.New("the message cannot be read")
 
 // unreadable remembers the reads of a remote stream that were not answered. Nothing reveals the size
@@ -15,7 +15,7 @@ var errUnreadable = errors.New("the message cannot be read")
 type unreadable struct {
 	mu       sync.Mutex     // guards failures
 	failures map[uint64]int // by sequence
-	alone    sync.Mutex     // is held for a read once one has failed, so that it takes no other with it
+	alone    sync.Mutex     // serializes reads after a failure, so that a bad read cannot make others fail
 }
 
 // read tries each message twice, and then fails with errUnreadable.

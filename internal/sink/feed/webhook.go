@@ -12,19 +12,20 @@ import (
 	"github.com/quorate/quorate/internal/sink"
 )
 
-// busyPause is how long a receiver that is busy or away gets no request, unless it asks for more.
+// busyPause is how long to stop sending to a busy or unreachable receiver, unless it asks for a longer pause.
 const busyPause = time.Second
 
 // Webhook posts the events of a durable subscription. Set the fields, and call Run once.
 type Webhook struct {
-	Client      *client.Client
-	Stores      string // a name, or a pattern
-	To          *Receiver
-	Name        string                        // of the subscription; empty: DefaultName, if that has no other receiver
-	Settings    api.SubscriptionUpdateRequest // what the user has said
-	FromEnd     bool                          // a new subscription begins there; not for a pattern
-	FromTime    time.Time                     // or then; zero: at the first event
-	Erasures    bool                          // of streams and of stores are posted too
+	Client *client.Client
+	Stores string // a name, or a pattern
+	To     *Receiver
+	// Name is the subscription's name. If it is empty, DefaultName is used, unless that serves another receiver.
+	Name        string
+	Settings    api.SubscriptionUpdateRequest // the settings that the user gave
+	FromEnd     bool                          // a new subscription begins at the store's end; not for a pattern
+	FromTime    time.Time                     // a new subscription begins at this time; zero for the first event
+	Erasures    bool                          // also post erasures of streams and stores
 	Concurrency int
 	Timeout     time.Duration // of a request to the cluster
 	Monitor     *sink.Monitor
@@ -47,9 +48,9 @@ func (w *Webhook) Run(ctx context.Context) error {
 
 func (w *Webhook) name() string { return cmp.Or(w.Name, DefaultName) }
 
-// postpone reports whether it has given the event back. One that keeps failing would hold up the
-// cursor, and after some thousands all events. Once postponed, for no time at all, it is out of
-// their way.
+// postpone postpones an event that has failed before, and reports whether it did. An event that keeps failing
+// would hold back the cursor and, after a few thousand further events, block them all. Postponing it, even
+// with no delay, takes it out of their way.
 func postpone(m *client.Message, c *api.SubscriptionConfig) bool {
 	if m.Attempt == 1 || !m.Due.IsZero() || c.Ordered || isErasure(m) {
 		return false
@@ -58,7 +59,7 @@ func postpone(m *client.Message, c *api.SubscriptionConfig) bool {
 	return true
 }
 
-// isErasure goes by the position, since a stored event may have any type.
+// isErasure checks the position rather than the type, since a stored event may have any type.
 func isErasure(m *client.Message) bool { return m.Position == 0 }
 
 func isLastAttempt(m *client.Message, c *api.SubscriptionConfig) bool {

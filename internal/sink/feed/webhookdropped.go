@@ -9,8 +9,8 @@ import (
 	"github.com/quorate/quorate/internal/base/watch"
 )
 
-// tellDropped posts the erasure of the store, if one is owed, and tries until the receiver has taken
-// it. No event may be under way.
+// tellDropped posts the store's erasure, if one is unacknowledged, and retries until the receiver accepts it.
+// No event may be in flight.
 func (w *storeWebhook) tellDropped(ctx context.Context) error {
 	for failures := 1; w.Erasures; failures++ {
 		err, pause := w.tryTellDropped(ctx), lookEvery
@@ -18,7 +18,7 @@ func (w *storeWebhook) tellDropped(ctx context.Context) error {
 		case failed && f.gone:
 			return fmt.Errorf("%w, which asks for no more webhooks; it has not been notified that store %s is erased", f, w.Store.Name())
 		case failed:
-			config, _ := w.newConfig() // the subscription has gone with the store
+			config, _ := w.newConfig() // the subscription was erased with the store
 			pause = max(pause, config.Backoff(failures), f.retryAfter)
 			w.Monitor.Failed(fmt.Errorf("the erasure of the store is not sent yet: %w", err))
 		case ctx.Err() == nil && isPassing(err):
@@ -50,7 +50,7 @@ func (w *storeWebhook) tryTellDropped(ctx context.Context) error {
 	return nil
 }
 
-// owedErasure returns the last erasure of the store's name that the receiver is to hear of, or nil.
+// owedErasure returns the last erasure of a store of this name that the receiver must be notified of, or nil.
 func (w *storeWebhook) owedErasure(ctx context.Context) (owed *api.StoreErasure, _ error) {
 	ctx, cancel := context.WithTimeout(ctx, storeWait)
 	defer cancel()
@@ -67,8 +67,8 @@ func (w *storeWebhook) owedErasure(ctx context.Context) (owed *api.StoreErasure,
 	if owed == nil {
 		return nil, nil
 	}
-	// A later store that has the subscription may have been sent already, and the receiver would
-	// forget its events too. client.Subscriptions has the same rule.
+	// If a later store has the subscription, its events may have been sent already, and a notification would
+	// make the receiver discard those too. client.Subscriptions has the same rule.
 	store, err := w.Store.Info(ctx)
 	if err == nil && store.Incarnation > owed.Incarnation {
 		if _, err = w.sub.Info(ctx); err == nil {

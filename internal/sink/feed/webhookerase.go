@@ -9,7 +9,7 @@ import (
 	"github.com/quorate/quorate/internal/base/watch"
 )
 
-// clocksDiffer is more than those of two leaders do.
+// clocksDiffer is an upper bound on the clock skew between two leaders.
 const clocksDiffer = time.Minute
 
 // tellErasures posts erasures in their order until ctx is done. None is ever given up.
@@ -39,8 +39,8 @@ func (w *storeWebhook) tellErasures(ctx context.Context) {
 	}
 }
 
-// register has the store list the subscription among those that follow erasures, from the first one
-// on. A restored store has to be told again.
+// register registers the subscription with the store as a follower of erasures, starting at the first
+// erasure. This must be repeated after the store is restored.
 func (w *storeWebhook) register(ctx context.Context, incarnation uint64) error {
 	_, err := w.Store.AckErased(ctx, w.sub.Name(), api.ErasedAckRequest{Incarnation: incarnation})
 	if err != nil {
@@ -50,7 +50,7 @@ func (w *storeWebhook) register(ctx context.Context, incarnation uint64) error {
 	return nil
 }
 
-// tellNextErasures posts one erasure. It passes over those from before the subscription's time.
+// tellNextErasures posts the next erasure. It skips erasures from before the subscription was created.
 func (w *storeWebhook) tellNextErasures(ctx context.Context) (more bool, _ error) {
 	ctx, cancel := context.WithTimeout(ctx, w.Timeout+w.To.timeout)
 	defer cancel()
@@ -70,7 +70,7 @@ func (w *storeWebhook) tellNextErasures(ctx context.Context) (more bool, _ error
 		if e.Time.Before(sub.Created.Add(-clocksDiffer)) {
 			continue
 		}
-		// An event of the stream that was fetched before must not overtake it.
+		// An event of the stream that was fetched earlier must not arrive after the erasure.
 		if (sub.InFlight == nil || *sub.InFlight > 0) && time.Since(e.Time).Milliseconds() < int64(sub.Config.AckWaitMS) {
 			return false, nil
 		}

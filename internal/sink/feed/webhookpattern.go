@@ -12,25 +12,25 @@ import (
 )
 
 const (
-	slowAnswer = 5 * time.Second        // or half of a request's time limit
+	slowAnswer = 5 * time.Second        // or half the request timeout, if that is less
 	tendEvery  = 100 * time.Millisecond // while there is work
 )
 
 // patternWebhook posts the events of all stores of a pattern.
 type patternWebhook struct {
 	*Webhook
-	wanted   api.SubscriptionConfig // of a new subscription
+	wanted   api.SubscriptionConfig // config for a new subscription
 	troubles *troubles
 
 	mu    sync.Mutex                         // guards other
-	other map[string]*api.SubscriptionConfig // of the stores whose subscriptions retry in another way
+	other map[string]*api.SubscriptionConfig // configs of the stores whose retry settings differ from wanted
 
 	// Only dispatch uses these.
 	lanes lanes[*client.Message]
-	away  time.Time // until when the monitor shows that the receiver cannot be reached; zero: it does not
+	away  time.Time // until when the monitor shows the receiver as unreachable; zero if it does not
 }
 
-// answer is what came of a request. The failure is nil if the receiver has taken the event.
+// answer is the result of a request. The failure is nil if the receiver accepted the event.
 type answer struct {
 	*request[*client.Message]
 	failure *failure
@@ -53,7 +53,7 @@ func (w *patternWebhook) run(ctx context.Context) error {
 	w.troubles = newTroubles(sub, w.Monitor)
 	w.Monitor.WorksAcross(w.troubles)
 
-	// The loop over the messages outlasts ctx, since its end sends the last acknowledgements.
+	// The loop over the messages outlives ctx, because ending the loop sends the last acknowledgements.
 	consuming, stop := context.WithCancel(context.WithoutCancel(ctx))
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -102,8 +102,8 @@ func (w *patternWebhook) configOf(m *client.Message) *api.SubscriptionConfig {
 	return &w.wanted
 }
 
-// dispatch posts messages until ctx is done. Then it gives back those that wait, and finishes the
-// requests that are under way.
+// dispatch posts messages until ctx is done. Then it releases the waiting messages, and finishes the requests
+// in flight.
 func (w *patternWebhook) dispatch(ctx context.Context, messages <-chan *client.Message) {
 	answers, finish := make(chan answer), context.WithoutCancel(ctx)
 	tend, expire := time.Tick(tendEvery), time.Tick(storeWait)
@@ -147,8 +147,8 @@ func (w *patternWebhook) tend(now time.Time) {
 	w.giveBack(now)
 }
 
-// giveBack releases the messages that have waited too long, before their time to be acknowledged is
-// over. They lose no attempt, and come again.
+// giveBack releases the messages that have waited too long, before their ack wait expires. They are
+// redelivered without using up an attempt.
 func (w *patternWebhook) giveBack(now time.Time) {
 	for _, m := range w.lanes.expire(now) {
 		m.Release()
@@ -159,7 +159,7 @@ func (w *patternWebhook) ackWait() time.Duration {
 	return time.Duration(w.wanted.AckWaitMS) * time.Millisecond
 }
 
-// settle tells the subscription what came of a request.
+// settle reports the result of a request to the subscription.
 func (w *patternWebhook) settle(a answer) {
 	m, f, now := a.message, a.failure, time.Now()
 	if f == nil || !f.away {
@@ -175,7 +175,7 @@ func (w *patternWebhook) settle(a answer) {
 	}
 	config := w.configOf(m)
 	delay, pause := f.delay(config, m.Attempt), time.Duration(0)
-	again := now.Add(max(delay, config.Backoff(m.Attempt)) + w.ackWait()) // at the latest
+	again := now.Add(max(delay, config.Backoff(m.Attempt)) + w.ackWait()) // latest time of the redelivery
 	switch {
 	case f.away:
 		w.lanes.resume, w.away = now.Add(f.pause(config)), again
@@ -195,7 +195,7 @@ func (w *patternWebhook) settle(a answer) {
 	}
 }
 
-// reached has the monitor no longer show that the receiver is away.
+// reached clears the monitor's report that the receiver is unreachable.
 func (w *patternWebhook) reached() {
 	if !w.away.IsZero() {
 		w.away = time.Time{}

@@ -19,7 +19,7 @@ type storeWebhook struct {
 	subscriber
 	seen      atomic.Pointer[progress]
 	holdUps   holdUps
-	followsIn uint64 // the incarnation of the store that knows that erasures are followed
+	followsIn uint64 // the store incarnation in which the subscription is registered for erasures
 }
 
 func (w *storeWebhook) run(ctx context.Context) error {
@@ -72,8 +72,8 @@ func (w *storeWebhook) run(ctx context.Context) error {
 	}
 }
 
-// consume posts events until there is a reason to pause or stop. What it has fetched and not
-// posted then goes back, and loses no attempt.
+// consume posts events until there is a reason to pause or stop. Events that were fetched but not posted are
+// then released without using up an attempt.
 func (w *storeWebhook) consume(ctx context.Context) error {
 	finish := context.WithoutCancel(ctx)
 	ctx, stop := context.WithCancelCause(ctx)
@@ -82,7 +82,7 @@ func (w *storeWebhook) consume(ctx context.Context) error {
 	slots := make(chan struct{}, w.Concurrency)
 	for m, err := range w.sub.Messages(ctx, client.ConsumeOptions{Batch: w.Concurrency, AckDelay: time.Millisecond}) {
 		if err != nil {
-			requests.Wait() // within the loop, whose end sends their acknowledgements
+			requests.Wait() // inside the loop, because leaving it sends the acknowledgements
 			return err
 		}
 		if postpone(m, &w.seen.Load().config) {
@@ -107,7 +107,7 @@ func (w *storeWebhook) post(ctx context.Context, e *api.Event) *failure {
 	return w.To.post(ctx, w.Store.Name(), e)
 }
 
-// deliver posts the event, and tells the subscription what came of it.
+// deliver posts the event, and reports the result to the subscription.
 func (w *storeWebhook) deliver(ctx context.Context, m *client.Message, stop context.CancelCauseFunc) {
 	f := w.post(ctx, &m.Event)
 	if f == nil {
@@ -134,7 +134,7 @@ func (w *storeWebhook) deliver(ctx context.Context, m *client.Message, stop cont
 	}
 }
 
-// nack reports whether it got through. If not, the event comes again when its time is over.
+// nack rejects the event and reports whether that worked. If not, the event is redelivered after the ack wait.
 func (w *storeWebhook) nack(ctx context.Context, m *client.Message, how api.SubscriptionNackRequest) bool {
 	ctx, cancel := context.WithTimeout(ctx, w.Timeout)
 	defer cancel()
@@ -143,7 +143,7 @@ func (w *storeWebhook) nack(ctx context.Context, m *client.Message, how api.Subs
 	return err == nil && res.Done > 0
 }
 
-// awaitSubscription subscribes, and waits while the store has no leader or is restored.
+// awaitSubscription subscribes, waiting while the store has no leader or is being restored.
 func (w *storeWebhook) awaitSubscription(ctx context.Context) (*api.SubscriptionInfo, error) {
 	for {
 		if err := w.tellDropped(ctx); err != nil {
@@ -160,7 +160,7 @@ func (w *storeWebhook) awaitSubscription(ctx context.Context) (*api.Subscription
 	}
 }
 
-// progress is what was last heard of the subscription.
+// progress is the last known state of the subscription.
 type progress struct {
 	status client.ViewStatus
 	config api.SubscriptionConfig
@@ -175,7 +175,7 @@ func progressOf(info *api.SubscriptionInfo, target uint64) *progress {
 
 func (w *storeWebhook) status() client.ViewStatus { return w.seen.Load().status }
 
-// watch asks how far the subscription is, until ctx is done. It has caught up at the target.
+// watch polls the subscription's progress until ctx is done. It counts as caught up once it reaches target.
 func (w *storeWebhook) watch(ctx context.Context, target uint64) {
 	for watch.Pause(ctx, lookEvery) == nil {
 		asking, cancel := context.WithTimeout(ctx, w.Timeout)
@@ -188,7 +188,7 @@ func (w *storeWebhook) watch(ctx context.Context, target uint64) {
 			continue
 		}
 		w.seen.Store(progressOf(&info.SubscriptionInfo, target))
-		if info.Lag+info.Postponed == 0 { // what has failed is parked, or another process has sent it
+		if info.Lag+info.Postponed == 0 { // failed events were parked, or sent by another process
 			w.Monitor.Works(w.status)
 		}
 	}

@@ -10,19 +10,19 @@ import (
 	"github.com/quorate/quorate/client"
 )
 
-// replanAfter is for how many events the plans in functions are used. One that was made for a small
-// table reads all of it, and PostgreSQL keeps it until the table is next analyzed.
+// replanAfter is the number of events after which the cached plans of functions are discarded. A plan made
+// for a small table scans all of it, and PostgreSQL keeps that plan until the table is next analyzed.
 const replanAfter = 500
 
 // ledger keeps the checkpoints of a view.
 type ledger interface {
-	// commit moves the checkpoints over the batches and calls write, in one transaction.
+	// commit advances the checkpoints past the batches and calls write, in one transaction.
 	commit(ctx context.Context, write func() error, batches ...client.StoreBatch) error
-	// parks is told of an event that was parked.
+	// parks is called for each event that was parked.
 	parks(store string, e api.Event, why error)
 }
 
-// refusedEvent is an event before which a store stops.
+// refusedEvent is the error for a refused event, at which the view stops reading a store.
 type refusedEvent struct {
 	at  string
 	why error
@@ -38,9 +38,9 @@ func (r refusedEvent) Error() string {
 	return fmt.Sprintf("stops before the event at %s\n  %v\n  %s", r.at, r.why, advice)
 }
 
-// apply commits a batch, at first size events of it, and returns the checkpoint that it has reached.
-// If an event is refused, it commits those before it, and tries that one alone. The parts then grow
-// again, so that many bad events cost no more than each by itself.
+// apply commits a batch, starting with a transaction of size events, and returns the checkpoint that it has
+// reached. If an event is refused, apply commits the events before it, and then tries that event alone. The
+// transactions then grow again, so that many bad events cost no more than applying each event separately.
 func (s *session) apply(ctx context.Context, l ledger, b client.StoreBatch, size int) (client.Checkpoint, error) {
 	for most := s.File.mostAtOnce(); b.From != b.To; {
 		part := b
@@ -59,7 +59,7 @@ func (s *session) apply(ctx context.Context, l ledger, b client.StoreBatch, size
 		case refusalIn(err) == nil || passes(err) || n == 0:
 			return b.From, err
 		case n > 1:
-			at := refused{index: n / 2} // a deferred constraint does not say which
+			at := refused{index: n / 2} // a deferred constraint does not identify the event
 			errors.As(err, &at)
 			size = max(at.index, 1)
 			continue
@@ -73,7 +73,7 @@ func (s *session) apply(ctx context.Context, l ledger, b client.StoreBatch, size
 	return b.To, nil
 }
 
-// giveUp parks the one event of the batch, or returns a refusedEvent.
+// giveUp parks the only event of the batch, or returns a refusedEvent.
 func (s *session) giveUp(ctx context.Context, l ledger, b client.StoreBatch, why error) error {
 	e := b.Events[0]
 	if !errors.As(why, new(refused)) {
@@ -101,8 +101,8 @@ func (s *session) giveUp(ctx context.Context, l ledger, b client.StoreBatch, why
 
 const parkedWarning = "event is parked in quorate.parked"
 
-// move changes the record's row, if that is as this process knows it. It waits while a rebuild
-// replaces the tables.
+// move updates the record's row, provided that the row is still as this process last saw it. It waits while a
+// rebuild replaces the tables.
 func (s *session) move(ctx context.Context, next *record) error {
 	l := s.lease()
 	moved, err := s.db.Exec(ctx, `with locks as materialized (select pg_try_advisory_xact_lock_shared($1::bigint) as free, pg_advisory_xact_lock_shared($2::bigint))
@@ -116,8 +116,8 @@ func (s *session) move(ctx context.Context, next *record) error {
 	return err
 }
 
-// write runs the statements of the events, and checks what they have done besides writing rows.
-// A rebuild refuses what a view cannot keep exact. A view in use warns of it.
+// write runs the statements for the events, and audits what they did besides writing rows. If they did
+// something that a view cannot keep exact, a rebuild fails, while a view in use logs a warning.
 func (s *session) write(ctx context.Context, batches ...client.StoreBatch) error {
 	events := countEvents(batches)
 	if events == 0 {
@@ -139,7 +139,7 @@ func (s *session) write(ctx context.Context, batches ...client.StoreBatch) error
 	if !errors.As(err, new(inexact)) {
 		return err
 	}
-	for store, e := range eventsOf(batches) { // once more, to find the line
+	for store, e := range eventsOf(batches) { // run them again to find the offending line
 		if err := s.db.exec(ctx, setEvent.text, string(s.row(nil, store, e))); err != nil {
 			return err
 		}

@@ -14,18 +14,18 @@ import (
 //go:embed parts.sql
 var partsSQL string
 
-// part is an object of a view, something that is lost with one, or something that needs one.
+// part is an object of a view, an object that is dropped along with one, or an object that depends on one.
 type part struct {
 	Name         string // as PostgreSQL describes it, without the view's schema
 	Host         string // the name of the part that it belongs to, if any
-	Recipe       string // makes it for other tables; empty: there is no way
-	Shape        string // what else defines it
+	Recipe       string // SQL that recreates it for other tables; empty if that is impossible
+	Shape        string // the rest of its definition, for comparison
 	Outside      bool   // it belongs to another object, such as an SQL view or a foreign key
 	BlocksRefill bool   // it would lose data if the tables' rows were replaced
 }
 
-// partsOf returns the parts of the objects in an order in which they can be made. The first schema
-// is that of the objects. It runs within a transaction.
+// partsOf returns the parts of the objects, in an order in which they can be created. The first schema is the
+// one that holds the objects. It runs within a transaction.
 func (s *session) partsOf(ctx context.Context, objects string, schemas ...string) (parts []part, err error) {
 	err = s.db.try(ctx, func() error { return s.db.exec(ctx, s.path(schemas...)) }, func() error {
 		rows, _ := s.db.Query(ctx, `with recursive `+withParts(objects)+",\n"+strings.Replace(partsSQL, "KEYWORD", keyword, 1), schemas[0])
@@ -43,13 +43,13 @@ func names(parts []part) map[string]bool {
 	return set
 }
 
-// attachments are what others have added to the tables in use: the parts that neither their own
-// file has made, nor the new one.
+// attachments are what others have added to the tables in use: the parts that neither the old file nor the
+// new file creates.
 type attachments struct {
 	used    *record
-	all     []part // of the tables in use
-	parts   []part // to be kept
-	refills bool   // the tables can stay, and get the new rows
+	all     []part // all parts of the tables in use
+	parts   []part // the parts to preserve
+	refills bool   // the tables can be kept and refilled with the new rows
 }
 
 // attachments compares the tables in use with the rebuild's, within a transaction.
@@ -82,7 +82,7 @@ func (s *session) attachments(ctx context.Context, used *record) (a *attachments
 		a.refills = a.refills && !p.BlocksRefill
 		// Row security stays even if the file drops it, since the grants stay too.
 		if own[p.Name] && !strings.HasPrefix(p.Name, "row security") || hosts[p.Host] && !have[p.Host] {
-			a.refills = a.refills && !own[p.Name] // it has to go
+			a.refills = a.refills && !own[p.Name] // a refill would not remove the part
 			continue
 		}
 		if s.File.namesInBlock(p) {
@@ -93,7 +93,7 @@ func (s *session) attachments(ctx context.Context, used *record) (a *attachments
 	return a, nil
 }
 
-// madeBy returns the names of the parts that a view's own file has made.
+// madeBy returns the names of the parts that a view's own file has created.
 func (s *session) madeBy(ctx context.Context, used *record, f *File) (own map[string]bool, err error) {
 	if s.rehearsed.id != used.ID {
 		err = s.rehearse(ctx, f, used.Schema, func(st *statement) error { return st.run(ctx, s.db) }, func() error {
@@ -104,7 +104,7 @@ func (s *session) madeBy(ctx context.Context, used *record, f *File) (own map[st
 		})
 	}
 	own = s.rehearsed.names
-	if err == nil { // and what events have created
+	if err == nil { // add what events have created
 		err = s.db.try(ctx, func() error { return s.db.exec(ctx, s.path(used.Schema)) }, func() error {
 			objects, err := s.db.texts(ctx, `select pg_describe_object(classid, objid, 0) from (`+used.owned()+`) o
 				union select pg_describe_object(d.classid, d.objid, 0) from (`+used.owned()+`) o
@@ -119,14 +119,14 @@ func (s *session) madeBy(ctx context.Context, used *record, f *File) (own map[st
 	return own, err
 }
 
-// namesInBlock reports whether a DO before the first heading would create the part.
+// namesInBlock reports whether a DO block before the first heading would create the part.
 func (f *File) namesInBlock(p part) bool {
 	words := strings.Fields(p.Name)
 	creates := regexp.MustCompile(`(?i)\b(create|add)\s+(unique\s+)?` + regexp.QuoteMeta(words[0]) + `\s+"?` + regexp.QuoteMeta(words[min(1, len(words)-1)]) + `\b`)
 	return !p.Outside && slices.ContainsFunc(f.setup, func(s *statement) bool { return s.begins("do") && creates.MatchString(s.text) })
 }
 
-// check fails if a part cannot be made for the new tables.
+// check fails if a part cannot be recreated for the new tables.
 func (a *attachments) check() error {
 	var lost []string
 	for _, p := range a.parts {
@@ -140,7 +140,7 @@ func (a *attachments) check() error {
 	return a.used.errAttached(strings.Join(lost, ", "))
 }
 
-// attach makes the parts for the new tables: those that are outside, or the others.
+// attach recreates, for the new tables, the parts whose field Outside equals outside.
 func (a *attachments) attach(ctx context.Context, db *conn, outside bool) error {
 	for _, p := range a.parts {
 		if p.Outside != outside {

@@ -8,7 +8,7 @@ import (
 	"strings"
 )
 
-// inexact says why a view cannot keep exact what its file does.
+// inexact is the reason why a view cannot guarantee exact results for what its file does.
 type inexact string
 
 func (i inexact) Error() string { return string(i) }
@@ -19,29 +19,30 @@ type auditor struct {
 	db     *conn
 	record *record
 	schema string
-	// inUse says that others' objects are in the schema too. What statements create there becomes the
-	// view's. They may write any table, as others' triggers do.
+	// inUse means that the view is in use, so the schema also holds objects of others. What the statements
+	// create there becomes the view's. They may write any table, because others' triggers do.
 	inUse bool
-	// creates says that the statements are for events, and may create objects. Without it, what is
-	// created in use is the work of others' triggers.
+	// creates means that the statements are for events and may create objects. If it is false, anything
+	// created while the view is in use is attributed to others' triggers.
 	creates bool
 	old     []string // ids of the tables in use, which events of a rebuild must not read
 	logs    []string // see findDDLLogs
 	state   string   // of the session, when the check began
 }
 
-// sessionState is what outlives a statement without being in a table, and can change later rows.
+// sessionState is an SQL expression for the state that outlives a statement outside of tables, and can affect
+// later rows.
 const sessionState = `concat_ws(' ', (select count(*) from pg_prepared_statements where from_sql), (select count(*) from pg_cursors where is_holdable),
 	(select string_agg(current_setting(name), ' ') from unnest(array['role', 'search_path', 'timezone', 'datestyle', 'intervalstyle', 'extra_float_digits',
 		'bytea_output', 'default_text_search_config', 'lc_monetary', 'lc_numeric', 'lc_time', 'session_replication_role', 'statement_timeout', 'lock_timeout']) name))`
 
-// catalogWrites grows whenever the transaction creates, changes or drops an object. It costs far
-// less than finding out which.
+// catalogWrites is an SQL expression that grows whenever the transaction creates, changes or drops an object.
+// It is far cheaper than finding out which object.
 const catalogWrites = `(select sum(pg_stat_get_xact_tuples_inserted(c) + pg_stat_get_xact_tuples_updated(c) + pg_stat_get_xact_tuples_deleted(c))
 	from unnest(array['pg_depend', 'pg_shdepend', 'pg_class', 'pg_proc', 'pg_type', 'pg_enum']::regclass[]) c)::text
 	|| case current_setting('track_counts') when 'off' then clock_timestamp()::text else '' end`
 
-// check calls do, and returns its error or an inexact.
+// check calls do and audits its effects. It returns do's error or an inexact.
 func (a *auditor) check(ctx context.Context, do func() error) error {
 	var writes [2]string
 	var state string
@@ -104,7 +105,7 @@ func (a *auditor) runOne(ctx context.Context, st *statement) error {
 	switch {
 	case st.grants:
 		return runGrant(ctx, a.db, st, a.schema, true)
-	case st.sets, setConfig.MatchString(st.text): // which end with the transaction
+	case st.sets, setConfig.MatchString(st.text): // these settings end with the transaction
 		if err := st.run(ctx, a.db); err != nil {
 			return err
 		}
@@ -147,7 +148,7 @@ const knownKinds = `'table', 'view', 'materialized view', 'sequence', 'index', '
 	'operator class', 'operator family', 'collation', 'conversion', 'statistics object', 'extension',
 	'text search configuration', 'text search dictionary', 'text search parser', 'text search template'`
 
-// unknownIn finds what a view cannot keep exact among objects.
+// unknownIn returns a query that describes those of the objects that a view cannot keep exact.
 func unknownIn(objects string) string {
 	return `select case when c.relpersistence = 'u' then format('%s %I is unlogged: a crash or a failover empties it, and the view would continue without its rows; leave UNLOGGED out', o.type, o.name)
 			when p.oid is not null then format('function %I belongs to another user, as that of a range type does, so the view cannot move it; create that outside the file', p.proname)
@@ -166,8 +167,8 @@ func (a *auditor) checkCatalog(ctx context.Context) error {
 	own := inSchema(a.schema)
 	if a.inUse {
 		own = a.record.owned()
-		// A function that is replaced has new rows in pg_depend too, so functions are not adopted. Nor
-		// is a partition of another's table.
+		// A replaced function also gets new rows in pg_depend, so functions are not adopted as the view's
+		// objects. Neither is a partition of a table that the view does not own.
 		err := a.db.exec(ctx, `update quorate.views set objects = objects || to_jsonb(array(
 				select o.type || ' ' || o.identity from (`+inSchema(a.schema)+` and d.classid <> 'pg_proc'::regclass and `+written+`
 					and not exists (select from pg_inherits where inhrelid = d.objid and d.classid = 'pg_class'::regclass
@@ -182,7 +183,7 @@ func (a *auditor) checkCatalog(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if a.creates { // so that no rebuild takes these parts for attachments
+	if a.creates { // so that a rebuild does not mistake these parts for attachments
 		err := a.db.exec(ctx, `with recursive changed (classid, objid) as (`+changed+`
 				union all select 'pg_class'::regclass::oid, indexrelid from pg_index d where `+written+`), `+withParts(own)+`
 			update quorate.views set made = array(select unnest(made)
@@ -206,8 +207,9 @@ func (a *auditor) checkCatalog(ctx context.Context) error {
 	return inexact(found[0])
 }
 
-// written returns the condition that this transaction has written a row: the row is visible, and
-// its writer has not committed. Savepoints have ids of their own, and a new one bounds them all.
+// written returns an SQL condition that holds for the rows that this transaction has written: the row is
+// visible, but its writer has not committed. Savepoints have their own transaction ids, and the id of a new
+// savepoint is an upper bound for them all.
 func (a *auditor) written(ctx context.Context) (string, error) {
 	var newest int
 	err := a.db.try(ctx, func() error {
@@ -216,8 +218,9 @@ func (a *auditor) written(ctx context.Context) (string, error) {
 	return fmt.Sprintf(`case when age(d.xmin) between %d and 0 then txid_status(txid_current() - age(d.xmin)) = 'in progress' end`, newest), err
 }
 
-// changed returns a query for the objects of all kinds that are written. Tables are judged by their
-// locks, since a grant or a foreign key writes their rows too. Rights and roles may be changed.
+// changed returns a query for the objects of any kind whose catalog rows this transaction has written. Tables
+// are left to checkLocks, since a grant or a foreign key also writes their rows. Changes to rights and roles
+// are allowed.
 func (a *auditor) changed(ctx context.Context, written string) (string, error) {
 	parts, err := a.db.texts(ctx, `select format('select %s from pg_catalog.%I d where %s and %s',
 			case relname when 'pg_enum' then '''pg_type''::regclass::oid, enumtypid' else 'tableoid, oid' end, relname, $1::text,
@@ -233,8 +236,8 @@ func (s *session) auditor(schema string) *auditor {
 	return &auditor{db: s.db, record: s.record, schema: schema, logs: s.ddlLogs}
 }
 
-// findDDLLogs returns the ids of the tables that the database's event triggers write when an object
-// is created. No file is to blame for that.
+// findDDLLogs returns the ids of the tables that the database's event triggers write when an object is
+// created. Those writes are not blamed on the view's file.
 func findDDLLogs(ctx context.Context, db *conn) (ids []string, err error) {
 	var some bool
 	if err := db.QueryRow(ctx, `select exists (select from pg_event_trigger where evtenabled <> 'D')`).Scan(&some); err != nil || !some {
@@ -247,7 +250,7 @@ func findDDLLogs(ctx context.Context, db *conn) (ids []string, err error) {
 		ids, err = db.texts(ctx, `select relation::text from pg_locks where pid = pg_backend_pid() and mode = 'RowExclusiveLock' and locktype = 'relation'`)
 		return err
 	})
-	if lasts(err) && refusalIn(err) != nil { // a view in use may lack the right
+	if lasts(err) && refusalIn(err) != nil { // a view in use may lack the right to create a schema
 		return nil, nil
 	}
 	return ids, err

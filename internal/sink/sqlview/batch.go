@@ -11,10 +11,10 @@ import (
 	"github.com/quorate/quorate/client"
 )
 
-// setEvent says what the row event is.
+// setEvent sets the content of the row "event".
 var setEvent = &statement{text: `select where set_config('quorate.event', $1, true) is null`, prepared: "quorate_event"}
 
-// refused is an error of the database, with the index of the event at which it came.
+// refused is an error from the database, with the index of the event that caused it.
 type refused struct {
 	error
 	index int
@@ -22,7 +22,7 @@ type refused struct {
 
 func (r refused) Unwrap() error { return r.error }
 
-// batch runs the statements of events in one round trip. What it prepares, it closes in the same
+// batch runs the statements of events in one round trip. It deallocates its prepared statements in the same
 // transaction.
 type batch struct {
 	file     *File
@@ -31,11 +31,11 @@ type batch struct {
 	prepared map[string]bool
 }
 
-// step says what a result belongs to.
+// step identifies the event and the statement that a result belongs to.
 type step struct {
 	event     int
 	statement *statement
-	own       bool // it is not the file's statement that runs, but one of the view's own beside it
+	own       bool // the result is that of a helper statement, not of the file's statement itself
 }
 
 func newBatch(ctx context.Context, db *conn, f *File) *batch {
@@ -87,8 +87,8 @@ func (s *session) row(buffer []byte, store string, e *api.Event) []byte {
 	return buffer
 }
 
-// flushEvery is after how many events the database gets them, so that it works while the next ones
-// are encoded.
+// flushEvery is the number of events after which the pipeline is flushed, so that the database works while
+// the next events are encoded.
 const flushEvery = 100
 
 // send runs the statements of the events.

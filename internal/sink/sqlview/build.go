@@ -18,8 +18,8 @@ func CheckSchema(name string) error {
 	return nil
 }
 
-// build creates a record and its empty tables in the workshop, within a transaction. It tries the
-// statements for events too, so a file with a mistake leaves no table.
+// build creates a record, and its empty tables in the staging schema, within a transaction. It also checks
+// the statements for events, so that a file with a mistake leaves no tables.
 func (s *session) build(ctx context.Context, schema string) error {
 	r := &record{Name: s.Name, Rebuilding: true, Created: time.Now(), Schema: schema, Source: s.File.source, Checked: true}
 	s.record = r
@@ -39,8 +39,8 @@ func (s *session) build(ctx context.Context, schema string) error {
 	)
 }
 
-// mayBuild refuses a file that a view cannot keep exact, and creates its extensions. These outlive
-// the view, and other views may use them.
+// mayBuild rejects a file that a view cannot keep exact, and creates the file's extensions. Extensions
+// outlive the view, and other views may use them.
 func (s *session) mayBuild(ctx context.Context, schema string) error {
 	if len(s.File.inexact) > 0 {
 		return s.File.inexact[0]
@@ -62,8 +62,7 @@ func (s *session) mayBuild(ctx context.Context, schema string) error {
 	})
 }
 
-// path returns the statement that has names mean those in the schemas first, and then those in the
-// user's own search path.
+// path returns a statement that sets the search path to the schemas, followed by quorate and the user's own path.
 func (s *session) path(schemas ...string) string {
 	path := ""
 	for _, schema := range schemas {
@@ -94,8 +93,8 @@ func (s *session) checkHandlers(ctx context.Context) error {
 	return nil
 }
 
-// rehearse runs each of the file's first statements in a schema of their own, calls look, and undoes
-// all. It passes over those that fail.
+// rehearse runs each of the file's setup statements in a scratch schema, calls look, and rolls everything
+// back. It skips statements that fail.
 func (s *session) rehearse(ctx context.Context, f *File, schema string, run func(*statement) error, look func() error) error {
 	stage := s.record.stage()
 	begin := `create schema ` + stage + ";\n" + waitForLocks(holdUp) + s.path(stage, schema)
@@ -109,7 +108,7 @@ func (s *session) rehearse(ctx context.Context, f *File, schema string, run func
 	}, look)
 }
 
-// checkInUse is checkHandlers for a view in use. It also warns of what its next rebuild will refuse.
+// checkInUse is checkHandlers for a view in use. It also warns about anything that the next rebuild will reject.
 func (s *session) checkInUse(ctx context.Context) error {
 	found := slices.Clone(s.File.inexact)
 	if !s.record.Checked { // Data of 0.3.0
@@ -120,7 +119,7 @@ func (s *session) checkInUse(ctx context.Context) error {
 			}
 			return err
 		}, func() error { return nil })
-		if err != nil && refusalIn(err) == nil { // a warning is not worth a wait, or a right
+		if err != nil && refusalIn(err) == nil { // a mere warning must not fail on a lock or a missing right
 			return err
 		}
 	}
@@ -133,7 +132,7 @@ func (s *session) checkInUse(ctx context.Context) error {
 			found = append(found, inexact(text))
 		}
 	}
-	if err := s.checkHandlers(ctx); err != nil { // which takes the locks that the statements need
+	if err := s.checkHandlers(ctx); err != nil { // also takes the locks that the query below looks at
 		return err
 	}
 	others, err := s.db.texts(ctx, `select distinct c.oid::regclass::text from pg_locks l join pg_class c on c.oid = l.relation

@@ -9,14 +9,14 @@ import (
 	"github.com/quorate/quorate/client"
 )
 
-// heardCluster is the id of the cluster, as of a number of reconnections.
+// heardCluster caches the cluster's id. It is valid while the connection's count of reconnects is unchanged.
 type heardCluster struct {
 	id         string
 	reconnects uint64
 }
 
-// inOwnCluster reports whether the client is connected to the cluster of the record. Names,
-// incarnations and positions cannot tell, since every cluster counts from 1.
+// inOwnCluster reports whether the client is connected to the cluster of the record. Names, incarnations and
+// positions cannot distinguish clusters, since every cluster counts from 1.
 func (s *session) inOwnCluster(ctx context.Context) (bool, error) {
 	if n := s.Client.Conn().Stats().Reconnects; s.cluster.id == "" || s.cluster.reconnects != n {
 		ctx, cancel := context.WithTimeout(ctx, askFor)
@@ -30,7 +30,7 @@ func (s *session) inOwnCluster(ctx context.Context) (bool, error) {
 	return s.cluster.id == s.record.Cluster, nil
 }
 
-// takeCluster makes the cluster that inOwnCluster has found the record's.
+// takeCluster binds the record to the cluster that inOwnCluster has found.
 func (s *session) takeCluster(ctx context.Context) error {
 	err := s.db.transact(ctx, func() error { return s.lease().renew(ctx, s.record) }, func() error {
 		return s.db.exec(ctx, `update quorate.views set cluster = $2 where id = $1`, s.record.ID, s.cluster.id)
@@ -52,8 +52,8 @@ func (s *session) checkCluster(ctx context.Context) error {
 	return fmt.Errorf("view %s has events of another cluster than this one (%s), so its tables stay as they are; check --server, and if this cluster is the right one, use quorate view rebuild", s.Name, s.cluster.id)
 }
 
-// followCluster takes the cluster for the record's if the view has read nothing, or if the store is a
-// copy of the one that it has read. Otherwise the record stays as it is.
+// followCluster binds the record to the connected cluster if the view has read nothing yet, or if the store
+// is a copy of the one that the view has read. Otherwise the record is unchanged.
 func (o *oneStore) followCluster(ctx context.Context) error {
 	own, err := o.inOwnCluster(ctx)
 	if own || err != nil || o.record.Position > 0 && !o.isCopy(ctx) {
@@ -87,8 +87,8 @@ func (o *oneStore) isRestored(ctx context.Context, position uint64) bool {
 	return err == nil && slices.ContainsFunc(store.SameAs, func(s api.SameAs) bool { return s.Incarnation == o.record.Incarnation && s.Position >= position })
 }
 
-// mayErase fails if the erasures are of an unrelated store in another cluster. A copy that is older
-// than the tables has the same streams.
+// mayErase fails if the erasures belong to an unrelated store in another cluster. A copy is accepted even if
+// it is older than the tables, since it has the same streams.
 func (o *oneStore) mayErase(ctx context.Context) error {
 	if err := o.followCluster(ctx); err != nil || o.record.Cluster == "" { // Data of 0.3.0
 		return err
@@ -110,8 +110,8 @@ func (o *oneStore) enterCluster(ctx context.Context) error {
 	return o.checkCluster(ctx)
 }
 
-// enterCluster binds a view that has read nothing to the cluster. Any other must be in its own:
-// finding out whether its stores are copies would wake all of them.
+// enterCluster binds a view that has read nothing yet to the connected cluster. Any other view must be
+// connected to its own cluster, because checking whether the stores are copies would wake them all.
 func (m *manyStores) enterCluster(ctx context.Context, empty bool) error {
 	if own, err := m.inOwnCluster(ctx); own || err != nil {
 		return err

@@ -13,7 +13,7 @@ import (
 )
 
 const (
-	// silentAfter is when a process or a connection counts as dead, though nothing has closed.
+	// silentAfter is how long a process or a connection may be silent before it counts as dead.
 	silentAfter = 10 * time.Second
 	// lockWait bounds the wait for a lock, unless the user has set lock_timeout.
 	lockWait = 20 * time.Second
@@ -26,7 +26,7 @@ func (d *Database) String() string {
 	return fmt.Sprintf("the database at %s:%d", d.config.Host, d.config.Port)
 }
 
-// with runs do on a connection of its own. Errors that may pass are returned as temporary.
+// with runs do on a new connection. Transient errors are wrapped in temporary.
 func (d *Database) with(ctx context.Context, do func(db *conn) error) error {
 	db, config := &conn{database: d, heldUp: func(string) {}}, d.config.Copy()
 	// pgx dials again to cancel a statement. PgBouncer 1.18 crashes if a client exits during that.
@@ -42,7 +42,7 @@ func (d *Database) with(ctx context.Context, do func(db *conn) error) error {
 		return fmt.Errorf("%s does not let user %s in: %w", d, d.config.User, inWords(err))
 	}
 	if err != nil {
-		lines := strings.Split(err.Error(), "\n") // one for each way that was tried
+		lines := strings.Split(err.Error(), "\n") // one line for each connection attempt
 		return temporary{fmt.Errorf("%s is away: %s", d, strings.TrimSpace(lines[len(lines)-1]))}
 	}
 	defer connected.Close(ctx)
@@ -61,27 +61,29 @@ func (d *Database) with(ctx context.Context, do func(db *conn) error) error {
 	return err
 }
 
-// conn is a connection that keeps nothing from one transaction to the next, since a pool may give
-// each to another session. All statements run within transact.
+// conn is a connection that keeps no state between transactions, since a pool may run each transaction in a
+// different session. All statements run within transact.
 type conn struct {
 	*pgx.Conn
 	database *Database
 	heldUp   func(by string) // see watchdog
 	settings string          // statements with which each transaction begins
 
-	open bool // a transaction is
-	// pid is that of the session, if the connection has one to itself. Behind a pool it is nil.
+	open bool // a transaction is open
+	// pid is the server process of the session, if the connection has a session to itself. It is nil if the
+	// connection goes through a pool.
 	pid atomic.Pointer[uint32]
 }
 
-// limits end every transaction's settings. Compiling a statement for each event would take longer
-// than running it. The server drops a client that has stopped, or whose machine is gone.
+// limits comes last in every transaction's settings. It turns JIT off, because compiling a statement for each
+// event would take longer than running it. It also makes the server drop a client that has stopped, or whose
+// machine is down.
 var limits = fmt.Sprintf(`select pg_backend_pid(), extract(epoch from now()), set_config('jit', 'off', true), set_config('client_encoding', 'UTF8', true),
 	set_config('idle_in_transaction_session_timeout', '%d', true),
 	case current_setting('lock_timeout') when '0' then set_config('lock_timeout', '%d', true) end`,
 	silentAfter.Milliseconds(), lockWait.Milliseconds())
 
-// transact runs the steps in one transaction. Within another one it uses a savepoint.
+// transact runs the steps in one transaction. A nested call uses a savepoint.
 func (c *conn) transact(ctx context.Context, steps ...func() error) error {
 	if c.open {
 		return c.finish(ctx, c.exec(ctx, `savepoint part`), steps, `release part`, `rollback to part; release part`)
@@ -126,19 +128,19 @@ func (c *conn) try(ctx context.Context, steps ...func() error) error {
 	return nil
 }
 
-// exec takes several statements if there are no arguments.
+// exec runs sql, which may hold several statements if there are no arguments.
 func (c *conn) exec(ctx context.Context, sql string, args ...any) error {
 	_, err := c.Exec(ctx, sql, args...)
 	return err
 }
 
-// texts returns the one column of a query.
+// texts runs a query with a single text column, and returns its values.
 func (c *conn) texts(ctx context.Context, sql string, args ...any) ([]string, error) {
-	rows, _ := c.Query(ctx, sql, args...) // rows has the error
+	rows, _ := c.Query(ctx, sql, args...) // CollectRows returns the error
 	return pgx.CollectRows(rows, pgx.RowTo[string])
 }
 
-// execAll runs the statements that a query returns. PostgreSQL thus quotes all their names.
+// execAll runs the statements that a query returns. This leaves the quoting of names to PostgreSQL.
 func (c *conn) execAll(ctx context.Context, query string, args ...any) error {
 	statements, err := c.texts(ctx, query, args...)
 	if err != nil || len(statements) == 0 {

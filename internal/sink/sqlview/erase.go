@@ -13,12 +13,13 @@ import (
 	"github.com/quorate/quorate/client"
 )
 
-// isNotice reports whether a heading with the type is for what has happened to a stream or a store.
+// isNotice reports whether typ is the type of a notice: a pseudo-event that reports the erasure of a stream
+// or the deletion of a store.
 func isNotice(typ string) bool { return typ == api.ErasedType || typ == api.DroppedType }
 
-// statementsOf returns what is to run for an event or a notice. In the view of one store, an event of
-// the type $dropped is an ordinary one, since files of 0.3.0 may select it. In a pattern's view it is
-// not: a tenant could take its own rows out of the tables.
+// statementsOf returns the statements to run for an event or a notice. In the view of one store, a stored
+// event of type $dropped is treated as an ordinary event, since files written for 0.3.0 may select it. In a
+// pattern's view it is not, because a tenant could then remove its own rows from the tables.
 func (s *session) statementsOf(e *api.Event) []*statement {
 	if e.Type == api.DroppedType && e.Position > 0 && !api.IsPattern(s.Store) {
 		return s.File.statementsFor(e.Type)
@@ -26,8 +27,8 @@ func (s *session) statementsOf(e *api.Event) []*statement {
 	return s.File.statementsOf(e)
 }
 
-// statementsOf tells notices, which have no position, from events. A notice is selected by its type's
-// full name only, and an event that merely has that type is not selected by it.
+// statementsOf returns the statements for an event or a notice, which has no position. Only a heading with
+// the type's full name selects a notice, and such a heading does not select a stored event of that type.
 func (f *File) statementsOf(e *api.Event) (all []*statement) {
 	if !isNotice(e.Type) {
 		return f.statementsFor(e.Type)
@@ -48,8 +49,8 @@ var (
 	namesStore  = regexp.MustCompile(`(?is)\bevent\b.*\bstore\b|\bstore\b.*\bevent\b`)
 )
 
-// CheckForPattern refuses statements for a notice that would change the rows of all stores. It goes
-// by their words, so it does not see what a function does.
+// CheckForPattern rejects statements for a notice that would change the rows of all stores. It looks only at
+// their text, so it does not see what a function does.
 func (f *File) CheckForPattern() error {
 	for _, notice := range []string{api.DroppedType, api.ErasedType} {
 		statements, all := f.statementsOf(&api.Event{Type: notice}), ""
@@ -68,7 +69,7 @@ func (f *File) CheckForPattern() error {
 
 const keepsErased = `streams were erased, and the tables keep what they have of them; add "-- on $erased" to the file, and rebuild`
 
-// keeps reports whether the tables may have rows of the streams, and no statement removes those.
+// keeps reports whether the tables may have rows of the erased streams that no statement removes.
 func (s *session) keeps(erased []api.Erasure) bool {
 	return !s.File.follows(api.ErasedType) && erased[len(erased)-1].Time.After(s.record.Created)
 }
@@ -101,7 +102,7 @@ func (s *session) writeDrop(ctx context.Context, store string) error {
 	return s.db.exec(ctx, `delete from quorate.parked where view = $1 and store in ($2, '')`, s.record.ID, store)
 }
 
-// hiddenRows names tables of which a view cannot know that a store's rows are gone.
+// hiddenRows is an error that names tables in which the view cannot be sure to have removed a store's rows.
 type hiddenRows string
 
 func (h hiddenRows) Error() string {
@@ -118,8 +119,8 @@ func (s *session) writeNotices(ctx context.Context, store string, notices ...api
 	return s.db.exec(ctx, `update quorate.views set erased_at = now() where id = $1`, s.record.ID)
 }
 
-// hiddenTables names the view's tables in which an administrator's policy can keep a statement from
-// seeing, changing or deleting a row. A file that forces row security itself is taken to allow for it.
+// hiddenTables names the view's tables in which an administrator's policy can keep a statement from seeing,
+// changing or deleting a row. A file that forces row security itself is assumed to account for that.
 func (s *session) hiddenTables(ctx context.Context) (names string, err error) {
 	if slices.ContainsFunc(s.File.setup, func(st *statement) bool { return st.has("force", "row") }) {
 		return "", nil

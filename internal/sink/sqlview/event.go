@@ -12,9 +12,9 @@ import (
 	"github.com/quorate/quorate/api"
 )
 
-// appendEvent writes the fields that quorate.event reads, with the byte 1 between them. Neither
-// names nor JSON can hold that byte, and no tag holds a comma. It reports whether it had to change
-// a value for jsonb. The column bytes then has the data as it is in the store.
+// appendEvent appends the fields that quorate.event reads, separated by the byte 1. Neither names nor JSON
+// can contain that byte, and no tag contains a comma. It reports whether a value had to be changed to fit
+// jsonb. If the data was changed, the column bytes holds the original.
 func appendEvent(b []byte, store string, e *api.Event) (_ []byte, changed bool) {
 	for _, field := range []string{
 		store, strconv.FormatUint(e.Position, 10), e.Stream, strconv.FormatUint(e.Version, 10), e.ID, e.Type,
@@ -83,7 +83,7 @@ const wholeDigits, fractionDigits = 131072, 16383
 func fitsNumeric(number []byte) bool {
 	exponent := int64(0)
 	if e := bytes.IndexAny(number, "eE"); e >= 0 {
-		exponent, _ = strconv.ParseInt(string(number[e+1:]), 10, 32) // the nearest, if it is out of range
+		exponent, _ = strconv.ParseInt(string(number[e+1:]), 10, 32) // yields the nearest value if out of range
 		number = number[:e]
 	}
 	whole, fraction, _ := bytes.Cut(bytes.TrimPrefix(number, []byte("-")), []byte("."))

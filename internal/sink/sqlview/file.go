@@ -26,7 +26,7 @@ type File struct {
 	extensions  []*statement
 	creates     bool // see mayCreateLater
 	temporaries bool // it uses temporary tables
-	// inexact is what a build refuses. A view that 0.3.0 has built from such a file continues.
+	// inexact lists the reasons why a build rejects the file. A view that 0.3.0 built from it keeps running.
 	inexact []error
 }
 
@@ -41,11 +41,11 @@ type statement struct {
 	line     int
 	text     string
 	words    []string // its tokens, without comments, and in lower case outside quotes
-	prepared string   // its name at the database; empty: it is parsed each time
+	prepared string   // name of its prepared statement; empty if it is parsed each time
 
-	// Before the first heading:
+	// Set only for statements before the first heading.
 	grants bool // it is a GRANT or a REVOKE
-	sets   bool // it is a SET or a RESET, and text makes that local to the transaction
+	sets   bool // it is a SET or a RESET; text is rewritten to be local to the transaction
 }
 
 func (s *statement) run(ctx context.Context, db *conn) error {
@@ -76,7 +76,7 @@ func (s *statement) has(first, second string) bool {
 	return false
 }
 
-// ReadFile reads a view, however an editor has saved it.
+// ReadFile reads and parses a view's file, whatever encoding and line endings an editor has saved it with.
 func ReadFile(path string) (*File, error) {
 	file, err := os.Open(path)
 	if err != nil {
@@ -97,7 +97,7 @@ func ReadFile(path string) (*File, error) {
 	return parse(path, string(raw))
 }
 
-// same reports whether two files differ in comments, blanks and the case of words at most.
+// same reports whether two files are equal, ignoring comments, white space and the case of unquoted words.
 func (f *File) same(other *File) bool {
 	return slices.EqualFunc(f.setup, other.setup, sameWords) && slices.EqualFunc(f.extensions, other.extensions, sameWords) && slices.EqualFunc(f.handlers, other.handlers, func(a, b *handler) bool {
 		return slices.Equal(a.selects.Types, b.selects.Types) && slices.Equal(a.selects.TypePrefixes, b.selects.TypePrefixes) &&
@@ -115,7 +115,7 @@ func (f *File) sameTables(other *File) bool {
 
 func sameWords(a, b *statement) bool { return slices.Equal(a.words, b.words) }
 
-// statementsFor returns what is to run for an event of the type, in the order of the file.
+// statementsFor returns the statements to run for an event of the type, in the order of the file.
 func (f *File) statementsFor(typ string) (all []*statement) {
 	for _, h := range f.handlers {
 		if h.selects.Matches(typ, nil, "") {
@@ -125,7 +125,7 @@ func (f *File) statementsFor(typ string) (all []*statement) {
 	return all
 }
 
-// selected returns what the headings name, each once.
+// selected returns the types and prefixes in the headings, without duplicates.
 func (f *File) selected() (types, prefixes []string) {
 	for _, h := range f.handlers {
 		types, prefixes = append(types, h.selects.Types...), append(prefixes, h.selects.TypePrefixes...)
@@ -135,8 +135,8 @@ func (f *File) selected() (types, prefixes []string) {
 	return slices.Compact(types), slices.Compact(prefixes)
 }
 
-// query selects the events that have statements. It is nil if those are all, or of more types than
-// a query may name.
+// query returns a query for the events that have statements. It returns nil if all events have statements, or
+// if there are more types than a query may name.
 func (f *File) query() *api.Query {
 	types, prefixes := f.selected()
 	if slices.Contains(prefixes, "") || len(types)+len(prefixes) > api.MaxQueryTerms {
@@ -152,7 +152,7 @@ func (f *File) query() *api.Query {
 	return &q
 }
 
-// blame says where the database has refused a statement, and why.
+// blame annotates a refusal from the database with the line of the file and the database's explanation.
 func (f *File) blame(s *statement, err error) error {
 	refusal := refusalIn(err)
 	if refusal == nil {
@@ -163,7 +163,7 @@ func (f *File) blame(s *statement, err error) error {
 	return f.at(s, s.line+strings.Count(before, "\n"), inWords(err))
 }
 
-// at says that an error is about a line of a statement.
+// at annotates an error with the file name, the line and the statement.
 func (f *File) at(s *statement, line int, err error) error {
 	return fmt.Errorf("%s:%d: %w\n  statement: %.300s", f.path, line, err, strings.Join(strings.Fields(s.text), " "))
 }

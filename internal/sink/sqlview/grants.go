@@ -7,7 +7,8 @@ import (
 	"strings"
 )
 
-// securables lists what has rights among the objects, by a name that is the same in any schema.
+// securables returns a query for those of the objects that have access rights. It identifies them by names
+// that do not depend on the schema.
 func securables(objects string) string {
 	return `select kind, name, columns, target, owner, class, coalesce(acl, acldefault(class, owner)) as acl from (with recursive ` + withParts(objects) + `
 		select case relkind when 'S' then 'sequence' else 'table' end as kind, relname::text as name, '' as columns, c.oid::regclass::text as target,
@@ -26,7 +27,8 @@ func securables(objects string) string {
 		from ours join pg_type t on (t.tableoid, t.oid) = (classid, objid) where typtype in ('e', 'd')) s`
 }
 
-// defaultACL is the default privileges for the securable f: in the schema, or with "null" in all.
+// defaultACL returns an SQL expression for the default privileges of the securable f in the schema, or for
+// the global defaults if schema is "null".
 func defaultACL(schema string) string {
 	return `(select defaclacl from pg_default_acl left join pg_namespace n on n.oid = defaclnamespace
 		where defaclrole = f.owner and replace(defaclobjtype, 'S', 's') = f.class::text and nspname is not distinct from ` + schema + `)`
@@ -44,18 +46,18 @@ func changeRights(pairs string) (revokes, grants string) {
 	return each(`'revoke %s %s on %s %s from %s cascade'`, "had", "wanted"), each(`'grant %s %s on %s %s to %s %s'`, "wanted", "had")
 }
 
-// copyRights gives objects exactly the rights of those of the same name among others.
+// copyRights gives each object in to exactly the rights of the object of the same name in from.
 func copyRights(ctx context.Context, db *conn, from, to string) error {
 	revokes, grants := changeRights(`select t.*, t.acl as had, f.acl as wanted from (` + securables(to) + `) t join (` + securables(from) + `) f using (kind, name, columns)`)
 	if err := db.execAll(ctx, revokes); err != nil {
 		return err
 	}
-	return db.execAll(ctx, grants) // afterwards, since a revoke on a table also takes the rights on its columns
+	return db.execAll(ctx, grants) // last, since a revoke on a table also revokes the rights on its columns
 }
 
-// settleRights gives each object of the workshop the rights of the one that it replaces, or the
-// default privileges of its schema. What the file has granted and revoked wins. used is nil if there
-// is no view yet.
+// settleRights gives each object in the staging schema the rights of the object that it replaces, or else the
+// default privileges of its target schema. The file's own grants and revokes take precedence. used is nil if
+// there is no view yet.
 func (s *session) settleRights(ctx context.Context, used *record) error {
 	if used == nil {
 		used = &record{}
@@ -79,22 +81,24 @@ func (s *session) settleRights(ctx context.Context, used *record) error {
 	)
 }
 
-// repeat runs some of the file's first statements again; see runGrant.
+// repeat runs the selected setup statements of the file again; see runGrant.
 func (s *session) repeat(ctx context.Context, inside bool, selects func(*statement) bool) error {
 	for _, st := range s.File.setup {
 		if !selects(st) {
 			continue
 		}
 		err := runGrant(ctx, s.db, st, s.record.workshop(), inside)
-		if err != nil && !hasCode(err, "42P01", "42883", "42703", "42725") { // it has run, and a later statement has renamed its object
+		if err != nil && !hasCode(err, "42P01", "42883", "42703", "42725") {
+			// The excluded errors mean that the statement ran before, and a later statement renamed its object.
 			return s.File.blame(st, err)
 		}
 	}
 	return nil
 }
 
-// runGrant undoes the statement unless it changes rights inside the schema or, without inside, unless
-// it changes none there. A grant on anything else thus waits until the tables go into use.
+// runGrant runs the statement, and keeps its effect only if it changes rights within the schema (if inside is
+// true) or changes none there (if inside is false). A grant on anything outside the schema is thus deferred
+// until the tables go into use.
 func runGrant(ctx context.Context, db *conn, st *statement, schema string, inside bool) error {
 	var rights [2]string
 	read := func(i int) func() error {
@@ -122,7 +126,7 @@ var (
 	changeWords = regexp.MustCompile(`(?i)\b(create|alter|drop|insert\s+into|perform|call)\b`)
 )
 
-// revokes reports whether it is a REVOKE, or a DO that only changes rights and so can run again.
+// revokes reports whether s is a REVOKE, or a DO block that only changes rights and so can be run again.
 func (s *statement) revokes() bool {
 	return s.begins("revoke") || s.begins("do") && revokeWord.MatchString(s.text) && !changeWords.MatchString(s.text)
 }

@@ -26,32 +26,32 @@ type Job struct {
 	Database *Database
 	Name     string
 	File     *File
-	Schema   string        // of the tables; empty: where they are, or the user's first
-	Park     bool          // an event that is refused is set aside, and does not stop the view
-	Report   bool          // the store is told how far the view is
-	Timeout  time.Duration // how long the first connection to the database is tried
+	Schema   string        // of the tables; empty keeps their current schema, or uses the user's first
+	Park     bool          // park a refused event instead of stopping the view
+	Report   bool          // report the view's progress to the store
+	Timeout  time.Duration // how long to retry the first connection to the database
 	Monitor  *sink.Monitor
-	// AllowStuck has a rebuild of a pattern put its tables into use although stores are stuck.
+	// AllowStuck lets the rebuild of a pattern put its tables into use even if stores are stuck.
 	AllowStuck bool
 
 	rebuilds bool
 	order    lockOrder
-	worker   string            // its name in a lease
-	known    int64             // the id of the record that it has worked on; 0: none yet
+	worker   string            // identifies this process in a lease
+	known    int64             // id of the record that the job has worked on; 0 if none yet
 	warned   map[string]bool   // see warnOf
 	warnedOf map[string]uint64 // by store, the last position whose JSON had to be changed
-	absent   error             // the store did not exist at the start
+	absent   error             // set if the store did not exist at startup
 }
 
-// persist calls work with one session after the other, until it ends with no temporary error.
+// persist calls work with a new session until work returns nil or an error that is not temporary.
 func (j *Job) persist(ctx context.Context, work func(*session) error) error {
 	j.worker, j.warned, j.warnedOf = rand.Text(), map[string]bool{}, map[string]uint64{}
 	switch err := j.Monitor.Await(ctx, j.Client); {
 	case errors.Is(err, api.ErrStoreNotFound) && j.File.follows(api.DroppedType) && !j.rebuilds:
-		j.absent = err // it may have been deleted while the view was away
+		j.absent = err // the store may have been deleted while the view was not running
 	case err != nil:
 		return err
-	case !api.IsPattern(j.Store): // a pattern's stores would wake
+	case !api.IsPattern(j.Store): // the check would wake all stores of a pattern
 		j.tellUnknownTypes(ctx)
 	}
 	began, reached := time.Now(), false
@@ -75,7 +75,7 @@ func (j *Job) persist(ctx context.Context, work func(*session) error) error {
 		case !errors.As(err, new(temporary)), !reached && time.Since(began) >= j.Timeout:
 			return err
 		case errors.Is(err, errMoved):
-			j.Monitor.Works(nil) // the view has ended with no failure
+			j.Monitor.Works(nil) // not a failure: just drop the status of the ended view
 			pause = firstPause
 			continue
 		case time.Since(tried) > longestPause:
@@ -85,7 +85,7 @@ func (j *Job) persist(ctx context.Context, work func(*session) error) error {
 		if err := watch.Pause(ctx, pause); err != nil {
 			return err
 		}
-		j.Monitor.Await(ctx, j.Client) // its errors are met again when the store is read
+		j.Monitor.Await(ctx, j.Client) // any error recurs when the store is read
 	}
 }
 
@@ -96,7 +96,7 @@ func (j *Job) warnOnce(message string) {
 	}
 }
 
-// release gives up the lease, which behind a pool does not end with the connection. If that fails,
+// release gives up the lease. Through a pool, the lease does not end with the connection. If release fails,
 // the lease expires.
 func (j *Job) release(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), longestPause)
@@ -106,7 +106,7 @@ func (j *Job) release(ctx context.Context) {
 	})
 }
 
-// tellUnknownTypes warns of headings that select nothing so far, since a typing error looks so.
+// tellUnknownTypes warns about types in headings that match no event so far, since they may be misspelt.
 func (j *Job) tellUnknownTypes(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, j.Timeout)
 	defer cancel()
@@ -117,7 +117,8 @@ func (j *Job) tellUnknownTypes(ctx context.Context) {
 			continue
 		}
 		query, none := client.Select(api.QueryItem{Types: []string{typ}}), true
-		for range j.Client.Store(j.Store).ReadAll(ctx, client.ReadOptions{Query: &query, Limit: 1}) { // an error is met again later
+		for range j.Client.Store(j.Store).ReadAll(ctx, client.ReadOptions{Query: &query, Limit: 1}) {
+			// An error recurs later.
 			none = false
 		}
 		if none {

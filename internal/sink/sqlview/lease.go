@@ -11,9 +11,9 @@ import (
 const (
 	// beatEvery is how often a process checks that it still has its lease.
 	beatEvery = time.Second
-	// renewEvery is how often one that has nothing else to write renews it.
+	// renewEvery is how often a process that has nothing else to write renews its lease.
 	renewEvery = 3 * time.Second
-	// tryEvery is how often one that stands by asks for it.
+	// tryEvery is how often a standby tries to get the lease.
 	tryEvery = 250 * time.Millisecond
 )
 
@@ -24,9 +24,9 @@ type lock int64
 
 // What the locks of a view are for.
 const (
-	forRun     = "run"     // held to take the view's lease; shared to work under it
-	forRebuild = "rebuild" // the same for the lease of its rebuild
-	forTables  = "tables"  // held to create, replace or drop the tables; shared to write them
+	forRun     = "run"     // exclusive to take the view's lease; shared to work under it
+	forRebuild = "rebuild" // like forRun, for the lease of the rebuild
+	forTables  = "tables"  // exclusive to create, replace or drop the tables; shared to write them
 )
 
 func lockOf(store, view, purpose string) lock {
@@ -35,25 +35,25 @@ func lockOf(store, view, purpose string) lock {
 	return lock(h.Sum64() >> 1)
 }
 
-// take waits for the lock.
+// take acquires the lock exclusively, waiting if necessary.
 func (l lock) take(ctx context.Context, db *conn) error {
 	return db.exec(ctx, `select pg_advisory_xact_lock($1::bigint)`, int64(l))
 }
 
-// share waits until no process has the lock for itself.
+// share acquires the lock in shared mode, waiting if necessary.
 func (l lock) share(ctx context.Context, db *conn) error {
 	return db.exec(ctx, `select pg_advisory_xact_lock_shared($1::bigint)`, int64(l))
 }
 
-// holders lists the processes that have the lock.
+// holders returns a query for the server processes that hold the lock.
 func (l lock) holders() string {
 	return fmt.Sprintf(`select pid from pg_locks
 		where locktype = 'advisory' and granted and objsubid = 1 and (classid::bigint << 32 | objid::bigint) = %d
 		and database = (select oid from pg_database where datname = current_database())`, l)
 }
 
-// leased is true of a row v of quorate.views that a process works on. A lease lasts for silentAfter.
-// It ends earlier if the process had a session to itself, and that is gone.
+// leased is an SQL condition that holds if a process has the lease of the row v of quorate.views. A lease
+// lasts for silentAfter. It ends earlier if the process had a session to itself and that session has ended.
 var leased = fmt.Sprintf(`(v.worker <> '' and v.seen > clock_timestamp() - interval '%d ms'
 	and (v.worker_pid is null or exists (select from pg_stat_activity where pid = v.worker_pid)))`, silentAfter.Milliseconds())
 
@@ -63,7 +63,7 @@ type lease struct {
 	db          *conn
 	store, view string
 	rebuilding  bool
-	worker      string // who asks
+	worker      string // the process that wants or holds the lease
 }
 
 func (l lease) purpose() string {
@@ -81,7 +81,7 @@ func (l lease) tables() lock { return lockOf(l.store, l.view, forTables) }
 func (l lease) vacant(ctx context.Context) (is bool, err error) {
 	free := `select case when exists (select from quorate.views v where (store, name, rebuilding) = ($1, $2, $3) and worker <> $4 and ` + leased + `)
 		then false else pg_try_advisory_xact_lock($5::bigint) end`
-	for range 2 { // the second time it sees what was committed before it got the lock
+	for range 2 { // the second query sees what was committed before we got the lock
 		if err = l.db.QueryRow(ctx, free, l.store, l.view, l.rebuilding, l.worker, int64(l.lock())).Scan(&is); !is {
 			break
 		}
@@ -89,12 +89,12 @@ func (l lease) vacant(ctx context.Context) (is bool, err error) {
 	return is, err
 }
 
-// take makes a vacant lease this process's.
+// take assigns a vacant lease to this process.
 func (l lease) take(ctx context.Context, r *record) error {
 	return l.db.exec(ctx, `update quorate.views set worker = $2, worker_pid = $3, seen = clock_timestamp() where id = $1`, r.ID, l.worker, l.db.pid.Load())
 }
 
-// renew fails with errMoved unless the record is there, and this process has its lease.
+// renew extends the lease. It fails with errMoved unless the record exists and this process holds its lease.
 func (l lease) renew(ctx context.Context, r *record) error {
 	var has bool
 	err := l.db.QueryRow(ctx, `with renewed as (update quorate.views set seen = clock_timestamp() where id = $1 and worker = $2 and seen < now() - $3::interval)
@@ -111,9 +111,9 @@ func (l lease) release(ctx context.Context) error {
 	return l.db.exec(ctx, `update quorate.views set worker = '' where (store, name, worker) = ($1, $2, $3)`, l.store, l.view, l.worker)
 }
 
-// endSilent ends the sessions that hold the view's locks and whose clients are silent. No time limit
-// of PostgreSQL covers a client within a batch. It returns who holds them although the lease has
-// expired, or the empty text.
+// endSilent terminates the sessions that hold the view's locks while their clients are silent, because no
+// PostgreSQL timeout covers a client in the middle of a batch. It returns a description of the sessions that
+// still hold the locks although the lease has expired, or "".
 func (l lease) endSilent(ctx context.Context) (left string, err error) {
 	err = l.db.transact(ctx, func() error { return l.db.exec(ctx, asLogin) }, func() error {
 		return l.db.QueryRow(ctx, `with held as (select * from pg_stat_activity where pid in (`+l.lock().holders()+` union `+l.tables().holders()+`))

@@ -14,7 +14,7 @@ func (m *manyStores) erase(ctx context.Context, store string, erased []api.Erasu
 		if m.keeps(erased) {
 			m.warnOnce(keepsErased)
 		}
-		if m.hidden != "" { // they are to come again at the next start
+		if m.hidden != "" { // do not advance the mark, so that they are repeated at the next start
 			to.Number = 0
 		}
 		return m.eraseInParts(erased, to, func(part []api.Erasure, to client.ErasureMark) error { return m.commitErasures(ctx, store, part, to) })
@@ -32,7 +32,7 @@ func (m *manyStores) commitErasures(ctx context.Context, store string, erased []
 		if redacted, err = m.stuck.redact(ctx, store, to.Incarnation, last); err != nil {
 			return err
 		}
-		// A store of another cluster may be recognized only by its last event.
+		// The last event may be the only way to recognize a store of another cluster, so keep it in that case.
 		return m.positions.mark(ctx, store, to, last, m.failing[store] == errOtherCluster)
 	})
 	if err == nil && redacted {
@@ -67,8 +67,8 @@ func (m *manyStores) drop(ctx context.Context, store string) error {
 	})
 }
 
-// commitRemoval calls remove, and in the same transaction drops an interrupted rebuild that has rows of
-// what is removed.
+// commitRemoval calls remove. In the same transaction it drops an interrupted rebuild that still has the
+// removed data.
 func (m *manyStores) commitRemoval(ctx context.Context, store string, remove func() error) error {
 	return m.commit(ctx, func() error {
 		if err := remove(); err != nil {
@@ -78,8 +78,9 @@ func (m *manyStores) commitRemoval(ctx context.Context, store string, remove fun
 	})
 }
 
-// missedIn is the condition that the rebuild r has rows of a store that the view v has dropped, or has
-// followed fewer erasures there. It also holds if the view has not reached a store yet.
+// missedIn returns an SQL condition that holds if the rebuild r has rows of a store that the view v has
+// dropped, or has followed fewer of a store's erasures than v. It also holds if v has not reached one of r's
+// stores yet.
 func missedIn(stores string) string {
 	return `exists (select from quorate.positions where view in (v.id, r.id) and ` + stores + ` group by store
 		having bool_or(view = r.id) and (not bool_or(view = v.id)
@@ -88,8 +89,8 @@ func missedIn(stores string) string {
 				> max(array[erased_incarnation, erased]) filter (where view = r.id)))`
 }
 
-// dropStaleRebuild looks at all stores of a rebuild once it is interrupted. From then on,
-// commitRemoval looks at the one that it changes.
+// dropStaleRebuild checks all stores of a rebuild once, when the rebuild is found to be interrupted. After
+// that, commitRemoval checks each store that it changes.
 func (m *manyStores) dropStaleRebuild(ctx context.Context) error {
 	if m.rebuilds {
 		return nil

@@ -13,7 +13,7 @@ import (
 	"github.com/quorate/quorate/internal/base/watch"
 )
 
-// incomplete lists the stores that keep a rebuild from being put into use.
+// incomplete is an error that lists the stores that keep a rebuild from being put into use.
 type incomplete []client.StuckStore
 
 // mostListed is how many stores an incomplete names, and for how many it gives the reason.
@@ -49,7 +49,7 @@ func (m *manyStores) catchUp(ctx context.Context) error {
 	if err := m.db.transact(ctx, func() (err error) { used, err = m.find(ctx, false); return err }); err != nil {
 		return err
 	}
-	return m.explainGaps(ctx, used, false) // so that the view in use need not wait for that
+	return m.explainGaps(ctx, used, false) // done early, so that the view in use need not wait for it
 }
 
 // mayPass reports whether err lists stuck stores, and the database has refused none of them.
@@ -73,7 +73,8 @@ func (m *manyStores) round(ctx context.Context) error {
 	return incomplete(stuck)
 }
 
-// reach does not wait for a store, since the view in use would wait too. The next catchUp does.
+// reach does not wait for an unreadable store, since the view in use would have to wait too. It leaves the
+// waiting to the next catchUp.
 func (m *manyStores) reach(ctx context.Context, used *record) error {
 	err := m.round(ctx)
 	if m.mayPass(err) {
@@ -84,12 +85,13 @@ func (m *manyStores) reach(ctx context.Context, used *record) error {
 	return m.explainGaps(ctx, used, true)
 }
 
-// explainGaps asks the stores in which the rebuild is not where the view in use is. A head can be
-// late, and a store is missing among the heads if this user has no role for it. Nothing is lost if
-// the store is deleted, or the rebuild has all of it.
+// explainGaps queries each store in which the rebuild's checkpoint differs from that of the view in use. Such
+// a gap can arise because a head is out of date, or because this user has no role for the store, which is
+// then missing from the heads. A gap is harmless if the store is deleted, or if the rebuild has all its
+// events.
 //
-// Unless the view stands still, it is expected to be ahead in the stores that both have. Stores that
-// cannot be read count as stuck.
+// Unless the view in use is paused (still), it is expected to be ahead in the stores that both have. Stores
+// that cannot be read count as stuck.
 func (m *manyStores) explainGaps(ctx context.Context, used *record, still bool) error {
 	var gaps []gap
 	if used != nil {

@@ -28,16 +28,17 @@ type manyStores struct {
 	views     atomic.Pointer[client.Views] // of the present read
 	worked    atomic.Int64                 // when the database was last written, in Unix nanoseconds
 	parkLog   *rate.Limiter
-	gaps      map[gap]error              // that the rebuild need not close; an error: although it cannot read the store
-	unread    atomic.Pointer[incomplete] // see explainGaps; nil until that has run
+	// gaps holds the gaps that the rebuild need not close, with an error if the store cannot be read.
+	gaps   map[gap]error
+	unread atomic.Pointer[incomplete] // see explainGaps; nil until that has run
 
 	// The session's mu guards these.
 	stuck     stuckTable
-	failure   error              // of the database as a whole, which has ended the read
+	failure   error              // an error that is not specific to one store, and has ended the read
 	stop      context.CancelFunc // ends the read
 	failing   map[string]error   // stores whose last batch has failed
-	verified  map[string]bool    // stores that are known to be those of the checkpoints
-	reconnect uint64             // how often the client had connected again by then
+	verified  map[string]bool    // stores verified to match their checkpoints
+	reconnect uint64             // the connection's count of reconnects for which verified is valid
 	looked    string             // see dropStaleRebuild
 
 	counts sync.Mutex // guards parked
@@ -56,8 +57,8 @@ func newManyStores(s *session) *manyStores {
 
 func (m *manyStores) follow(ctx context.Context) error { return m.read(ctx, (*client.Views).Run) }
 
-// read runs a new client.Views. Its functions work under ctx, and not under the context that they are
-// given: the end of that would close the connection.
+// read runs a new client.Views. The callbacks use ctx rather than the context passed to them, because
+// canceling that context would close the database connection.
 func (m *manyStores) read(ctx context.Context, run func(*client.Views, context.Context) error) error {
 	v := &client.Views{
 		Stores: m.Client.Across(m.Store), Query: m.File.query(), BatchSize: storeBatchSize,
@@ -93,7 +94,7 @@ func (m *manyStores) read(ctx context.Context, run func(*client.Views, context.C
 	return err
 }
 
-// Status is that of the Views. A catch-up asks for heads only once, so their age means nothing.
+// Status returns the status of the Views. A catch-up asks for the heads only once, so their age is ignored.
 func (m *manyStores) Status() client.AcrossStatus {
 	s := m.views.Load().Status()
 	if m.rebuilds && !s.Heard.IsZero() && s.Err == nil {
@@ -122,7 +123,8 @@ func (m *manyStores) Stuck() []client.StuckStore {
 
 func byStore(a, b client.StuckStore) int { return cmp.Compare(a.Store, b.Store) }
 
-// stuckInRead leaves out the stores that only the view in use knows.
+// stuckInRead returns the stores that are stuck in the current read. Unlike Stuck, it omits the stores that
+// only the view in use knows.
 func (m *manyStores) stuckInRead() []client.StuckStore {
 	list := m.views.Load().Stuck()
 	for i := range list {
@@ -131,7 +133,7 @@ func (m *manyStores) stuckInRead() []client.StuckStore {
 	return list
 }
 
-// outdatedStore says what to do about a store of which the tables have events that it lacks.
+// outdatedStore is the error, with advice, for a store that lacks events that the tables have.
 type outdatedStore string
 
 func (o outdatedStore) Error() string        { return string(o) }
@@ -149,8 +151,9 @@ func withAdvice(err error) error {
 	return sink.WithRole(err)
 }
 
-// beat renews the lease, and notes the stuck stores. A process that does not hear the cluster lets
-// another one try. It waits for a batch, since one that is refused renews nothing.
+// beat renews the lease and records the stuck stores. If the cluster does not answer, it fails, so that
+// another process can try. It waits for a running batch to finish, since a refused batch does not renew the
+// lease.
 func (m *manyStores) beat(ctx context.Context) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -226,15 +229,14 @@ func (m *manyStores) noteStuck(ctx context.Context) error {
 	return m.stuck.update(ctx, stuck)
 }
 
-// work runs what a function of the Views does in the database. An error that is not one store's ends
-// the read.
+// work runs the database work of a callback of the Views. An error that is not specific to one store ends the read.
 func (m *manyStores) work(ctx context.Context, do func() error) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.failure != nil {
 		return m.failure
 	}
-	if err := m.checkCluster(ctx); err != nil { // the connection may have come back to a new cluster
+	if err := m.checkCluster(ctx); err != nil { // the client may have reconnected to a different cluster
 		return m.fail(err)
 	}
 	err := do()
@@ -245,8 +247,8 @@ func (m *manyStores) work(ctx context.Context, do func() error) error {
 	return err
 }
 
-// ofOneStore reports whether other stores can continue after the error. A statement's time limit and
-// a RAISE may concern one event, whatever their codes say.
+// ofOneStore reports whether other stores can continue after the error. A statement timeout and a RAISE may
+// be caused by a single event, whatever their SQLSTATE.
 func ofOneStore(err error) bool {
 	switch {
 	case errors.Is(err, client.ErrCheckpointMoved), errors.Is(err, client.ErrStoreRecreated), errors.As(err, new(hiddenRows)):
@@ -275,7 +277,8 @@ func (m *manyStores) commit(ctx context.Context, write func() error, batches ...
 		if err == nil && len(batches) > 0 {
 			err = m.positions.move(ctx, batches)
 		}
-		if err != nil && !errors.Is(err, client.ErrCheckpointMoved) && !hasCode(err, "22P05") { // only an event's id can cause the latter
+		if err != nil && !errors.Is(err, client.ErrCheckpointMoved) && !hasCode(err, "22P05") {
+			// Only an event's id can cause 22P05, so that error concerns one store.
 			return m.fail(inWordsIfBare(err))
 		}
 		return err
@@ -295,7 +298,7 @@ func (m *manyStores) applyAll(ctx context.Context, batches []client.StoreBatch) 
 			return err
 		}
 		for _, b := range batches {
-			if alone = m.failing[b.Store] != nil; alone { // it would undo the work of the others
+			if alone = m.failing[b.Store] != nil; alone { // its failure would roll back the other stores' work
 				return nil
 			}
 		}
@@ -334,12 +337,12 @@ func (m *manyStores) applyOne(ctx context.Context, b client.StoreBatch) error {
 	if refusalIn(err) == nil {
 		return err
 	}
-	// All stores may be stuck, so only the words are kept.
+	// Keep only the error's text, since there may be one for every store.
 	return &client.PartlyApplied{To: reached, Err: errors.New(inWordsIfBare(err).Error())}
 }
 
-// verify notes the stores that have another event where the view's last one was. It looks once for
-// each store, and again when the connection may have come back to a new cluster.
+// verify marks the stores that have a different event at the position of the view's last event. It checks
+// each store once, and again after a reconnect, which may have led to a different cluster.
 func (m *manyStores) verify(ctx context.Context, batches ...client.StoreBatch) error {
 	if n := m.Client.Conn().Stats().Reconnects; n != m.reconnect {
 		m.reconnect, m.verified = n, map[string]bool{}
@@ -359,7 +362,7 @@ func (m *manyStores) verify(ctx context.Context, batches ...client.StoreBatch) e
 	if err := m.db.transact(ctx, func() (err error) { last, err = m.positions.lastEvents(ctx, stores); return err }); err != nil {
 		return m.fail(err)
 	}
-	// The stores have just been read. One that has lost its leader since must not delay the others.
+	// The stores have just been read. A store that has lost its leader since must not delay the others.
 	asking, cancel := context.WithTimeout(ctx, beatEvery)
 	defer cancel()
 	found := make([]error, len(stores))

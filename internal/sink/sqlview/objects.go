@@ -6,8 +6,8 @@ import (
 	"strings"
 )
 
-// inSchema lists the objects of a schema, without those that move with another one, as the sequence
-// of a serial column does.
+// inSchema returns a query for the objects of a schema. It omits those that move along with another object,
+// such as the sequence of a serial column.
 func inSchema(schema string) string {
 	return `select d.classid, d.objid from pg_depend d
 		where d.refclassid = 'pg_namespace'::regclass and d.refobjid = (select oid from pg_namespace where nspname = ` + literal(schema) + `) and d.deptype = 'n'
@@ -15,8 +15,8 @@ func inSchema(schema string) string {
 			and (part.deptype = 'e' or part.deptype in ('a', 'i') and (pg_identify_object(d.classid, d.objid, 0)).type = 'sequence'))`
 }
 
-// owned lists the view's objects that are still there. They are kept by name, since their numbers
-// do not outlive pg_dump.
+// owned returns a query for the view's objects that still exist. They are recorded by name, since OIDs do not
+// survive pg_dump.
 func (r *record) owned() string {
 	return fmt.Sprint(`select d.classid, d.objid, o.type, o.identity
 		from quorate.views v
@@ -33,10 +33,10 @@ func withParts(objects string) string {
 		union select d.classid, d.objid from pg_depend d join ours on (d.refclassid, d.refobjid) = (ours.classid, ours.objid) where d.deptype <> 'n')`
 }
 
-// keyword is what statements call an object of o.type.
+// keyword is an SQL expression for the keyword that statements use for an object of type o.type.
 const keyword = `regexp_replace(o.type, '^statistics object$|^.* (column|constraint)$', case when o.type ~ '^stat' then 'statistics' else E'\\1' end)`
 
-// createSchema needs no right if the schema is there.
+// createSchema creates a schema if it is missing. It needs no privilege if the schema exists.
 func createSchema(ctx context.Context, db *conn, name string) error {
 	var missing bool
 	if err := db.QueryRow(ctx, `select not exists (select from pg_namespace where nspname = $1)`, name).Scan(&missing); err != nil || !missing {
@@ -48,7 +48,7 @@ func createSchema(ctx context.Context, db *conn, name string) error {
 	return db.exec(ctx, `create schema if not exists `+quote(name))
 }
 
-// checkUnclaimed fails if a table in the workshop has the name of another view's.
+// checkUnclaimed fails if a table in the staging schema has the same name as a table of another view.
 func (r *record) checkUnclaimed(ctx context.Context, db *conn) error {
 	taken, err := db.texts(ctx, `select format('table "%s" already exists in schema "%s", and it belongs to view %s of %L', relname, v.schema, v.name, v.store)
 		from pg_class, quorate.views v where relnamespace = $1::text::regnamespace and v.schema = $2 and not v.rebuilding
@@ -59,14 +59,15 @@ func (r *record) checkUnclaimed(ctx context.Context, db *conn) error {
 	return fmt.Errorf("%s; if you mean that view, give its store or pattern and its --name exactly so; otherwise use another name in the file, or give the view a --schema of its own", taken[0])
 }
 
-// moveIn moves the objects from the workshop to their schema, and makes the record the view's.
+// moveIn moves the objects from the staging schema to their target schema, and marks the record as in use.
 func (r *record) moveIn(ctx context.Context, db *conn) error {
 	if err := r.checkUnclaimed(ctx, db); err != nil {
 		return err
 	}
 	var classes, ids []int64
 	err := db.QueryRow(ctx, `select array_agg(classid::bigint), array_agg(objid::bigint) from (`+inSchema(r.workshop())+`) w`).Scan(&classes, &ids)
-	for i := 0; err == nil && i < len(ids); i++ { // one by one: a function's name has those of its arguments' types
+	for i := 0; err == nil && i < len(ids); i++ {
+		// Move one object at a time, since a function's identity includes its argument types.
 		err = db.execAll(ctx, `select format('alter %s %s set schema %I', `+keyword+`, identity, $3::text)
 			from pg_identify_object($1, $2, 0) o`, classes[i], ids[i], r.Schema)
 	}
@@ -101,7 +102,7 @@ func (r *record) errAttached(what string) error {
 	return fmt.Errorf("the tables of view %s stay as they are, since this depends on them and is not in its file: %s; drop that first. docs/rebuilding.md lists what a rebuild can keep, and for which owner", r.Name, what)
 }
 
-// checkOwner fails if the view's tables are another user's, who would have no right to new ones.
+// checkOwner fails if the view's tables belong to another user, who would have no rights to the new tables.
 func (r *record) checkOwner(ctx context.Context, db *conn) error {
 	owners, err := db.texts(ctx, `select pg_get_userbyid(c.relowner) from (`+r.owned()+`) o join pg_class c on c.oid = o.objid
 		where type = 'table' and pg_get_userbyid(c.relowner) <> current_user`)

@@ -14,8 +14,8 @@ import (
 // errMayBeGone interrupts the reading of a store that was not found, or was erased.
 var errMayBeGone = errors.New("the store may be gone")
 
-// followThroughDrops follows one store after the other of the same name. It decides while nothing
-// is read, so that no page of an erased store is applied after the acknowledgement.
+// followThroughDrops follows successive stores of the same name. It handles a deletion or an erasure only
+// between reads, so that no page of an erased store is applied after the erasure has been acknowledged.
 func (o *oneStore) followThroughDrops(ctx context.Context) error {
 	if o.Report {
 		watching, stop := context.WithCancel(ctx)
@@ -39,8 +39,7 @@ func (o *oneStore) followThroughDrops(ctx context.Context) error {
 	}
 }
 
-// awaitStore drops what the tables have of a store that is deleted or erased, and returns when there
-// is a store of the name.
+// awaitStore removes the rows of a deleted or erased store, and returns once a store of that name exists.
 func (o *oneStore) awaitStore(ctx context.Context) error {
 	for {
 		if err := o.followErasure(ctx); err != nil {
@@ -69,7 +68,7 @@ func (o *oneStore) awaitStore(ctx context.Context) error {
 	}
 }
 
-// drop takes the store out of the tables, and sets the record back to before the first event.
+// drop removes the store's rows from the tables, and resets the record to before the first event.
 func (o *oneStore) drop(ctx context.Context) error {
 	if o.record.checkpoint() == (client.Checkpoint{}) {
 		return nil
@@ -89,7 +88,7 @@ func (o *oneStore) drop(ctx context.Context) error {
 	return err
 }
 
-// followErasure drops what the tables have of an erased store, and acknowledges that.
+// followErasure removes the rows of an erased store, and acknowledges the erasure.
 func (o *oneStore) followErasure(ctx context.Context) error {
 	e := o.owed.Swap(nil)
 	if e == nil {

@@ -13,7 +13,7 @@ import (
 	"github.com/quorate/quorate/internal/sink"
 )
 
-// batchSize bounds the events of a transaction. Its checks take as long as some hundred events do.
+// batchSize bounds the events of a transaction. A transaction's checks cost as much as a few hundred events.
 const batchSize = 4000
 
 // oneStore reads a store into the tables. Its checkpoint is in the view's record.
@@ -25,7 +25,7 @@ type oneStore struct {
 	owed   atomic.Pointer[api.StoreErasure] // see watchErasures
 
 	// The session's mu guards these.
-	applied  time.Time // when the last batch has ended
+	applied  time.Time // when the last batch ended
 	checked  time.Time // when the store was last compared with the record
 	outdated bool      // the tables have events that the store lacks
 }
@@ -66,7 +66,7 @@ func (o *oneStore) catchUp(ctx context.Context) error {
 	return err
 }
 
-// reach has nothing to add, since the first read of a catch-up is linearizable.
+// reach is simply catchUp, since the first read of a catch-up is linearizable.
 func (o *oneStore) reach(ctx context.Context, _ *record) error { return o.catchUp(ctx) }
 
 func (o *oneStore) read(ctx context.Context, run func(context.Context) error) error {
@@ -74,8 +74,8 @@ func (o *oneStore) read(ctx context.Context, run func(context.Context) error) er
 	return read(ctx, run, o.beat)
 }
 
-// beat renews the lease, and finds out whether this process should continue. One that does not hear
-// the store lets another one try.
+// beat renews the lease, and checks whether this process should continue. If the store does not answer, it
+// fails, so that another process can try.
 func (o *oneStore) beat(ctx context.Context) error {
 	if !o.mu.TryLock() { // a batch is under way
 		return nil
@@ -86,7 +86,8 @@ func (o *oneStore) beat(ctx context.Context) error {
 		return errMayBeGone
 	case errors.Is(status.Err, api.ErrStoreNotFound) && o.File.follows(api.DroppedType) && !o.rebuilds:
 		return errMayBeGone
-	case errors.Is(status.Err, api.ErrStoreNotFound), errors.Is(status.Err, api.ErrRestoring): // it answers
+	case errors.Is(status.Err, api.ErrStoreNotFound), errors.Is(status.Err, api.ErrRestoring):
+		// These are answers, not silence.
 	case min(time.Since(status.Heard), time.Since(o.applied)) > sink.SilentAfter:
 		return temporary{fmt.Errorf("store %s has not answered for %v", o.Store, sink.SilentAfter)}
 	}
@@ -117,7 +118,7 @@ func (o *oneStore) load(ctx context.Context) (client.Checkpoint, error) {
 }
 
 func (o *oneStore) applyBatch(ctx context.Context, b client.Batch) error {
-	if time.Since(o.checked) > beatEvery { // the connection may have come back to a new cluster
+	if time.Since(o.checked) > beatEvery { // the client may have reconnected to a different cluster
 		if err := o.record.checkStore(ctx, o.store); err != nil {
 			return err
 		}
@@ -145,7 +146,7 @@ func (o *oneStore) commit(ctx context.Context, write func() error, batches ...cl
 	return o.commitAs(ctx, next, write)
 }
 
-// commitAs moves the record and runs the steps, in one transaction.
+// commitAs updates the record to next and runs the steps, in one transaction.
 func (o *oneStore) commitAs(ctx context.Context, next record, steps ...func() error) error {
 	err := o.db.transact(ctx, append([]func() error{func() error { return o.move(ctx, &next) }}, steps...)...)
 	if err == nil {
@@ -159,7 +160,7 @@ func (o *oneStore) parks(_ string, e api.Event, why error) {
 	o.Monitor.Log.Warn(parkedWarning, "position", e.Position, "type", e.Type, "stream", e.Stream, "reason", why)
 }
 
-// erase follows erasures, and forgets what the view itself has noted of the streams.
+// erase follows erasures, and removes what the view itself has recorded about the erased streams.
 func (o *oneStore) erase(ctx context.Context, erased []api.Erasure, to client.ErasureMark) error {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -174,11 +175,11 @@ func (o *oneStore) erase(ctx context.Context, erased []api.Erasure, to client.Er
 
 func (o *oneStore) commitErasures(ctx context.Context, erased []api.Erasure, to client.ErasureMark) error {
 	next := *o.record
-	if o.hidden == "" { // otherwise they are to come again at the next start
+	if o.hidden == "" { // otherwise keep the mark, so that they are repeated at the next start
 		next.ErasedIncarnation, next.Erased = to.Incarnation, to.Number
 	}
-	if !o.outdated { // an outdated view may be recognized only by this id
-		next.lastEvent = lastEvent{} // it may be one of theirs
+	if !o.outdated { // the id may be the only way to recognize an outdated view
+		next.lastEvent = lastEvent{} // the event may belong to an erased stream
 	}
 	var unparked uint64
 	err := o.commitAs(ctx, next,
@@ -191,7 +192,7 @@ func (o *oneStore) commitErasures(ctx context.Context, erased []api.Erasure, to 
 	return err
 }
 
-// mark keeps the record's erasure mark, and the number of the last erasure that was run.
+// mark saves the record's erasure mark, and the number of the last erasure that was run.
 func (o *oneStore) mark(ctx context.Context, r *record, last uint64) error {
 	err := o.db.exec(ctx, `update quorate.views set erased_incarnation = $2, erased = $3, erased_last = $4 where id = $1`, r.ID, r.ErasedIncarnation, r.Erased, last)
 	if err != nil {
@@ -200,8 +201,8 @@ func (o *oneStore) mark(ctx context.Context, r *record, last uint64) error {
 	return o.dropStaleRebuild(ctx)
 }
 
-// eraseOutdated follows the erasures of a store whose events the view cannot follow, since its
-// tables stay in use.
+// eraseOutdated follows the erasures of a store whose events the view cannot follow. This is needed because
+// the view's tables stay in use.
 func (o *oneStore) eraseOutdated(ctx context.Context) error {
 	o.outdated = true
 	ctx, cancel := context.WithTimeout(ctx, o.Timeout)

@@ -22,10 +22,10 @@ var (
 type parser struct {
 	*File
 	at, line   int
-	open       *statement // that is being read
-	begin, end int        // of its text
+	open       *statement // the statement being read
+	begin, end int        // offsets of its text
 	depth      int        // of parentheses, CASE and BEGIN ATOMIC, in which no statement ends
-	blocks     int        // of those, the ones that END closes
+	blocks     int        // how many of these levels are closed by END
 	count      int
 }
 
@@ -73,8 +73,8 @@ func (p *parser) read() error {
 	return p.endStatement()
 }
 
-// comment begins a handler if the comment is a heading. It does not guess: a heading that is taken
-// for a comment would give its statements to other events.
+// comment begins a handler if the comment is a heading. An ambiguous comment is an error, because a heading
+// mistaken for a comment would attach its statements to other events.
 func (p *parser) comment(text string) error {
 	on, before := heading.FindString(text), strings.TrimRight(p.source[:p.at], " \t")
 	if on == "" || before != "" && !strings.HasSuffix(before, "\n") {
@@ -94,7 +94,7 @@ func (p *parser) comment(text string) error {
 
 const otherwise = `if this line is a comment, begin it with another word than "on"`
 
-// nearHeading notes a comment between statements that would be a heading in a line of its own.
+// nearHeading records a problem if a comment between statements would be a heading on a line of its own.
 func (p *parser) nearHeading(text string) {
 	if on := heading.FindString(text); on != "" && p.open == nil {
 		if _, err := parseTypes(text[len(on):]); err == nil {
@@ -156,7 +156,7 @@ func (p *parser) endStatement() error {
 	}
 	s.text, p.open = p.source[p.begin:p.end], nil
 	setup := len(p.handlers) == 0
-	if setup && s.begins("drop") && s.has("if", "exists") { // it could only find the tables that are in use
+	if setup && s.begins("drop") && s.has("if", "exists") { // skipped, since it could only find the tables in use
 		return nil
 	}
 	if err := s.check(setup); err != nil {
@@ -181,14 +181,14 @@ func (p *parser) endStatement() error {
 	}
 	h := p.handlers[len(p.handlers)-1]
 	if n := len(h.statements); n == 0 || h.statements[n-1].prepared != "" && !h.statements[n-1].begins("create") {
-		p.count++ // behind a CREATE, statements may name what is not there yet
+		p.count++ // statements after a CREATE are not prepared: their objects may not exist yet
 		s.prepared = fmt.Sprint("quorate_", p.count)
 	}
 	h.statements = append(h.statements, s)
 	return nil
 }
 
-// check refuses what would part the rows from the position, or reach the tables that are in use.
+// check rejects statements that would commit rows separately from the position, or affect the tables in use.
 func (s *statement) check(setup bool) error {
 	first := s.words[0]
 	switch {

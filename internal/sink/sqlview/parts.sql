@@ -1,6 +1,6 @@
--- The parts of a view's objects, and what depends on them: see part in attachments.go. It follows the
--- definition of ours. Names in the search path are not qualified, so a recipe that is run with
--- another path makes the same part for other tables.
+-- The parts of a view's objects, and what depends on them: see part in attachments.go. This text is
+-- appended to the definition of the query "ours" (withParts). Names in the search path are not
+-- qualified, so a recipe that is run with another path creates the same part for other tables.
 found as (
   select classid, objid, false as outside from ours
   where not exists (select from pg_depend d
@@ -32,7 +32,7 @@ parts (step, name, host, recipe, outside, blocks_refill, shape) as (
     ('default value for', case when attgenerated = '' then 'set default ' || expression end),
     ('not null of', case when attnotnull then 'set not null' end),
     ('statistics target of', case when attstattarget >= 0 then 'set statistics ' || attstattarget end),
-    -- PostgreSQL sets pg_attver itself, to another value in each table.
+    -- PostgreSQL sets pg_attver itself, to a different value in each table.
     ('options of', 'set (' || (select string_agg(o, ', ') from unnest(attoptions) o where split_part(o, '=', 1) <> 'pg_attver') || ')'),
     ('compression of', 'set compression ' || case to_jsonb(columns)->>'attcompression' when 'l' then 'lz4' when 'p' then 'pglz' end),
     ('storage of', 'set storage ' || case nullif(attstorage, (select typstorage from pg_type where oid = atttypid))

@@ -12,8 +12,8 @@ import (
 // positions are the rows of quorate.positions that belong to a view, or to its rebuild. Its methods
 // run within a transaction.
 //
-// Each store has a statement of its own with the whole key. For a join, PostgreSQL may choose to read
-// all rows of a view that its statistics do not know yet.
+// Each store gets its own statement with the full primary key. With a join, PostgreSQL might scan all rows of
+// a view that its statistics do not cover yet.
 type positions struct {
 	db   *conn
 	view int64
@@ -31,7 +31,8 @@ func (p positions) load(ctx context.Context) (map[string]client.Progress, error)
 	return all, err
 }
 
-// move fails with client.ErrCheckpointMoved unless each checkpoint is where its batch begins.
+// move advances the checkpoints past the batches. It fails with client.ErrCheckpointMoved unless each
+// checkpoint is at the start of its batch.
 func (p positions) move(ctx context.Context, batches []client.StoreBatch) error {
 	const set = ` set incarnation = $5, position = $6, event_position = greatest($7::bigint, p.event_position), event_id = case when $7::bigint > 0 then $8 else p.event_id end
 		where (p.view, p.store, p.incarnation, p.position) = ($1, $2, $3, $4)`
@@ -55,7 +56,7 @@ func oneRow(done pgconn.CommandTag) error {
 	return nil
 }
 
-// lastEvents returns one for each of the stores.
+// lastEvents returns the view's last event for each of the stores.
 func (p positions) lastEvents(ctx context.Context, stores []string) ([]lastEvent, error) {
 	last := make([]lastEvent, len(stores))
 	var all pgx.Batch
@@ -66,8 +67,8 @@ func (p positions) lastEvents(ctx context.Context, stores []string) ([]lastEvent
 	return last, p.db.SendBatch(ctx, &all).Close()
 }
 
-// mark keeps a store's erasure mark, and the number of the last erasure that was run. Unless
-// keepsEvent is set, it forgets the last event, which may be of an erased stream.
+// mark saves a store's erasure mark, and the number of the last erasure that was run. Unless keepsEvent is
+// set, it clears the last event, which may belong to an erased stream.
 func (p positions) mark(ctx context.Context, store string, to client.ErasureMark, last uint64, keepsEvent bool) error {
 	return p.db.exec(ctx, `insert into quorate.positions as p (view, store, erased_incarnation, erased, erased_last) values ($1, $2, $3, $4, $5)
 		on conflict (view, store) do update set erased_incarnation = $3, erased = $4, erased_last = $5,
@@ -75,7 +76,7 @@ func (p positions) mark(ctx context.Context, store string, to client.ErasureMark
 		p.view, store, to.Incarnation, to.Number, last, keepsEvent)
 }
 
-// forget fails with client.ErrCheckpointMoved if the store has no row.
+// forget deletes the store's row. It fails with client.ErrCheckpointMoved if there is none.
 func (p positions) forget(ctx context.Context, store string) error {
 	done, err := p.db.Exec(ctx, `delete from quorate.positions where view = $1 and store = $2`, p.view, store)
 	if err != nil {
@@ -84,13 +85,13 @@ func (p positions) forget(ctx context.Context, store string) error {
 	return oneRow(done)
 }
 
-// gap is a store in which a rebuild is not where the view in use is.
+// gap is a store in which a rebuild's checkpoint differs from that of the view in use.
 type gap struct {
 	store       string
 	used, built client.Checkpoint
 }
 
-// behind lists the stores in which another view is further, or at another incarnation.
+// behind lists the stores in which the other view is further ahead, or at a different incarnation.
 func (p positions) behind(ctx context.Context, other int64) ([]gap, error) {
 	// A join of rows that the statistics do not know yet could take quadratic time.
 	rows, _ := p.db.Query(ctx, `select store, used[1], used[2], built[1], built[2] from (

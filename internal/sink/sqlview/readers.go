@@ -8,18 +8,19 @@ import (
 	"time"
 )
 
-// holdUp bounds how long the tables' locks are waited for. Readers queue behind that wait. It also
-// ends before PostgreSQL looks for deadlocks, so that no reader is ended for one.
+// holdUp bounds the wait for the tables' locks, during which readers are blocked too. It ends before
+// PostgreSQL checks for deadlocks, so that no reader is aborted as a deadlock victim.
 const holdUp = 300 * time.Millisecond
 
-// lockOrder learns in which order readers lock a view's tables. In any other order, busy readers
-// would always hold the next table while they wait for the last. So what could not be locked goes
-// first in the next try.
+// lockOrder learns the order in which readers lock a view's tables. In any other order, busy readers would
+// always hold the next table that we need while they wait for one that we have locked. So a table that could
+// not be locked comes first in the next attempt.
 type lockOrder struct{ first []string }
 
-// lock gets the record's tables and SQL views for this transaction alone, and others' SQL views of
-// them that this user may change. Or it fails with an error that is inUse. It gives each its own
-// owner, since LOCK takes no materialized view, and with an SQL view locks all that it reads.
+// lock exclusively locks the record's tables and SQL views, and others' SQL views on them that this user may
+// change. If readers are in the way, it fails with an error that satisfies inUse. It locks each object by
+// setting its owner to the current owner, because LOCK does not accept a materialized view, and for an SQL
+// view also locks everything that the view reads.
 func (o *lockOrder) lock(ctx context.Context, db *conn, r *record) error {
 	statements, err := db.texts(ctx, `with own as (select objid from (`+r.owned()+`) o where classid = 'pg_class'::regclass)
 		select locking from pg_class c, format('alter table %s.%I owner to %s', relnamespace::regnamespace, relname, relowner::regrole) locking
@@ -40,8 +41,8 @@ func (o *lockOrder) lock(ctx context.Context, db *conn, r *record) error {
 	return nil
 }
 
-// holdStill keeps vacuum and most changes of their definition from the record's tables. Neither
-// readers nor the view wait for that. Autovacuum gives way only after deadlock_timeout.
+// holdStill locks the record's tables against vacuum and most changes to their definitions. The lock blocks
+// neither readers nor the view. Autovacuum gives way only after deadlock_timeout.
 func (r *record) holdStill(ctx context.Context, db *conn) error {
 	return db.execAll(ctx, `select 'set local lock_timeout = ' || (setting::int + 1000) from pg_settings where name = 'deadlock_timeout' union all
 		select 'lock table ' || string_agg(identity, ', ') || ' in share update exclusive mode' from (`+r.owned()+`) o where type = 'table' having count(*) > 0`)
@@ -51,20 +52,20 @@ func waitForLocks(limit time.Duration) string {
 	return fmt.Sprintf("set local lock_timeout = %d;\n", max(limit.Milliseconds(), 1))
 }
 
-// errInUse says that the tables cannot be replaced at the moment.
+// errInUse means that the tables cannot be replaced at the moment.
 var errInUse = errors.New("the tables are in use")
 
-// inUse reports whether the tables could not be had because of a reader.
+// inUse reports whether err means that a reader kept the tables from being locked.
 func inUse(err error) bool { return errors.Is(err, errInUse) || hasCode(err, "55P03", "40P01") }
 
-// snapshots are the transactions that were reading when the new tables had caught up. One that is
-// repeatable read would see those tables half filled, even if it has not touched the old ones.
+// snapshots tracks the transactions that were reading when the new tables caught up. A repeatable-read
+// transaction among them would see the new tables half filled, even if it has not touched the old ones.
 type snapshots struct {
 	taken bool
 	open  []string // their virtual transaction ids
 }
 
-// check fails with errInUse until all of them have ended.
+// check fails with errInUse until all these transactions have ended.
 func (s *snapshots) check(ctx context.Context, db *conn) (err error) {
 	s.open, err = db.texts(ctx, `select virtualxid from pg_locks join pg_stat_activity using (pid)
 		where locktype = 'virtualxid' and mode = 'ExclusiveLock' and pid <> pg_backend_pid() and datname = current_database()

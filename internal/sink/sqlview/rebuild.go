@@ -12,16 +12,17 @@ import (
 )
 
 const (
-	// A rebuild catches up in rounds. The view pauses for the last, which follows a short one.
+	// A rebuild catches up in rounds. The view in use pauses only for the last round, which starts after a
+	// round shorter than shortRound, or after mostRounds.
 	shortRound = 500 * time.Millisecond
 	mostRounds = 10
-	// readersTurn is the longest pause between two tries to get the tables from their readers.
+	// readersTurn is the longest pause between two attempts to lock tables that readers are using.
 	readersTurn = time.Second
 )
 
-// Rebuild builds the view's tables beside those in use, and replaces these in one transaction. It
-// resumes an interrupted rebuild from the same file. If it fails, it drops what it has built, unless
-// only stuck stores are missing.
+// Rebuild builds new tables for the view next to those in use, and replaces the old ones in one transaction.
+// It resumes an interrupted rebuild of the same file. On failure it drops what it has built, unless the only
+// problem is stuck stores.
 func (j *Job) Rebuild(ctx context.Context) (built Status, err error) {
 	j.rebuilds = true
 	var r *record
@@ -37,13 +38,13 @@ func (j *Job) Rebuild(ctx context.Context) (built Status, err error) {
 		})
 	})
 	built.Stores = j.Monitor.Status().Stores
-	if err == nil && j.Report && r != nil && !api.IsPattern(j.Store) { // a pattern's stores would wake
+	if err == nil && j.Report && r != nil && !api.IsPattern(j.Store) { // reporting would wake all stores of a pattern
 		j.Monitor.Reported(j.report(ctx, r))
 	}
 	return built, err
 }
 
-// report tells the store how far the rebuilt view is, since no process may be running it.
+// report reports the rebuilt view's position to the store, since no process may be running the view.
 func (j *Job) report(ctx context.Context, r *record) error {
 	ctx, cancel := context.WithTimeout(ctx, j.Timeout)
 	defer cancel()
@@ -56,7 +57,7 @@ func (j *Job) report(ctx context.Context, r *record) error {
 	return err
 }
 
-// recreatedStore names a store of which a rebuild has events that the store lacks.
+// recreatedStore is an error that names a store that lacks events that the rebuild has read.
 type recreatedStore string
 
 func (r recreatedStore) Error() string {
@@ -66,7 +67,8 @@ func (r recreatedStore) Error() string {
 func (s *session) rebuild(ctx context.Context) error {
 	var used *record
 	find := func() (err error) { used, err = s.find(ctx, false); return err }
-	if err := s.db.transact(ctx, find); err != nil || used != nil && used.ID == s.known { // the last session's commit has arrived
+	if err := s.db.transact(ctx, find); err != nil || used != nil && used.ID == s.known {
+		// If the view in use is our rebuild, the previous session's commit succeeded after all.
 		return err
 	}
 	schema := func() string {
@@ -88,7 +90,7 @@ func (s *session) rebuild(ctx context.Context) error {
 	case errors.As(err, &recreated):
 		s.known = 0
 		return cmp.Or[error](s.discard(ctx), temporary{recreated})
-	case errors.As(err, new(incomplete)): // the other stores need not be read again
+	case errors.As(err, new(incomplete)): // keep the rebuild, so that other stores are not read again
 		return err
 	case lasts(err) && ctx.Err() == nil && !s.db.IsClosed():
 		return errors.Join(inWordsIfBare(err), s.discard(ctx))
@@ -96,7 +98,7 @@ func (s *session) rebuild(ctx context.Context) error {
 	return err
 }
 
-// resume takes the record of an earlier rebuild that fits, or builds a new one.
+// resume takes over the record of a compatible earlier rebuild, or builds a new one.
 func (s *session) resume(ctx context.Context, used *record, schema string) (err error) {
 	if used != nil {
 		if err := used.checkOwner(ctx, s.db); err != nil {
@@ -122,7 +124,7 @@ func (s *session) resume(ctx context.Context, used *record, schema string) (err 
 			return err
 		}
 	}
-	// The audit goes by the transaction's locks, so what was dropped above must be committed first.
+	// The audit inspects the transaction's locks, so the drop above must be committed first.
 	if s.record != nil {
 		s.record, s.known = nil, 0
 		return nil
@@ -133,7 +135,7 @@ func (s *session) resume(ctx context.Context, used *record, schema string) (err 
 	return s.foresee(ctx, used)
 }
 
-// foresee refuses a rebuild at its start that would be refused at its end.
+// foresee rejects a rebuild up front that would otherwise be rejected at its end.
 func (s *session) foresee(ctx context.Context, used *record) error {
 	if err := s.checkSeparate(ctx, used); err != nil {
 		return err
@@ -158,7 +160,7 @@ func (s *session) findOldTables(ctx context.Context) error {
 }
 
 func (s *session) discard(ctx context.Context) error {
-	s.db.settings = "" // they may be what has failed
+	s.db.settings = "" // the settings may have caused the failure
 	return s.db.transact(ctx, func() error { return s.lease().renew(ctx, s.record) }, func() error { return s.record.drop(ctx, s.db, &s.order) })
 }
 

@@ -44,7 +44,7 @@ const selectRecords = `select id, name, rebuilding, schema, incarnation, positio
 	to_jsonb(v) @> '{"checked":true}', coalesce(to_jsonb(v)->>'cluster', '')
 	from quorate.views v where store = $1 `
 
-// findRecord returns nil if there is none.
+// findRecord returns the record of a view or its rebuild, or nil if there is none.
 func findRecord(ctx context.Context, db *conn, store, name string, rebuilding bool) (*record, error) {
 	rows, _ := db.Query(ctx, selectRecords+`and name = $2 and rebuilding = $3`, store, name, rebuilding)
 	r, err := pgx.CollectOneRow(rows, pgx.RowToAddrOfStructByPos[record])
@@ -58,13 +58,13 @@ func (r *record) checkpoint() client.Checkpoint {
 	return client.Checkpoint{Incarnation: r.Incarnation, Position: r.Position}
 }
 
-// workshop is the schema in which the tables are until they take their place.
+// workshop returns the name of the staging schema, which holds the tables until they go into use.
 func (r *record) workshop() string { return fmt.Sprint("quorate_build_", r.ID) }
 
-// stage is the schema of a rehearsal, which is never committed.
+// stage returns the name of the scratch schema for rehearse, which is never committed.
 func (r *record) stage() string { return r.workshop() + "_rehearsal" }
 
-// place is the schema in which the tables are at present.
+// place returns the schema that currently holds the tables.
 func (r *record) place() string {
 	if r.Rebuilding {
 		return r.workshop()
@@ -101,9 +101,9 @@ func lastOf(events []api.Event) lastEvent {
 	return lastEvent{}
 }
 
-// checkStore fails with client.ErrStoreRecreated if the store has another event where the view's
-// last one was. The incarnation alone does not tell: in a new cluster it is 1 again. Errors of the
-// read are left to the reader that follows.
+// checkStore fails with client.ErrStoreRecreated if the store has a different event at the position of the
+// view's last event. The incarnation alone is not enough, since it is 1 again in a new cluster. Read errors
+// are ignored; the next regular read reports them.
 func (r lastEvent) checkStore(ctx context.Context, store *client.Store) error {
 	if r.EventPosition == 0 {
 		return nil
@@ -137,8 +137,8 @@ func install(ctx context.Context, db *conn) error {
 	case !is:
 		return db.exec(ctx, "create schema if not exists quorate;\n"+schemaSQL+upgradeSQL)
 	}
-	// Other views and their readers queue behind it, so the first tries are short. The last one
-	// outlasts calls of quorate.wait_for that wait for this very process.
+	// Other views and their readers queue up while the upgrade waits for its locks, so the first attempts are
+	// short. The last one outlasts calls of quorate.wait_for that are waiting for this very process.
 	var err error
 	for _, limit := range []time.Duration{holdUp, holdUp, holdUp, lockWait} {
 		if err = db.transact(ctx, func() error { return db.exec(ctx, waitForLocks(limit)+upgradeSQL) }); !inUse(err) {

@@ -5,8 +5,8 @@ import (
 	"strings"
 )
 
-// refill replaces the rows of the tables in use by those of the workshop, within a transaction. The
-// tables stay, with all that is attached to them. Readers are not held up, and subscribers of a
+// refill replaces the rows of the tables in use with those in the staging schema, within a transaction. The
+// tables are kept, with everything attached to them. Readers are not blocked, and subscribers of a
 // publication get the changes. No trigger or rule fires, since the rows are final.
 func (r *record) refill(ctx context.Context, db *conn, used *record) error {
 	pairs := `with recursive ` + withParts(inSchema(r.workshop())) + `, pairs as (
@@ -31,7 +31,7 @@ func (r *record) refill(ctx context.Context, db *conn, used *record) error {
 		// A policy that hid rows from this user would leave them there.
 		func() error { return db.exec(ctx, `set local row_security = off; set local extra_float_digits = 3`) },
 		func() error { return db.exec(ctx, waitForLocks(holdUp)) },
-		func() error { // all locks come first, since a copy that is undone leaves dead rows
+		func() error { // take all locks first, since a rolled-back copy leaves dead rows
 			return db.execAll(ctx, pairs+` select format(case relkind when 'r' then 'lock table only %s in exclusive mode' else 'alter table %s owner to %s' end,
 				target, (select relowner::regrole from pg_class where oid = used)) from pairs where relkind in ('r', 'm')`, used.Schema)
 		},
@@ -40,7 +40,7 @@ func (r *record) refill(ctx context.Context, db *conn, used *record) error {
 		},
 		func() error { return db.exec(ctx, waitForLocks(lockWait)) },
 		func() error { return db.execAll(ctx, all(`'delete from only ' || target`), used.Schema) },
-		func() error { // the file's types exist twice, so their values pass as text
+		func() error { // the file's types exist in both schemas, so cast values through text
 			return db.execAll(ctx, all(`(select format('insert into %s %s overriding system value select %s from only %s', target,
 					'(' || string_agg(quote_ident(f.attname), ', ' order by f.attnum) || ')',
 					string_agg(quote_ident(f.attname) || case when f.atttypid = u.atttypid then '' else '::text::' || format_type(u.atttypid, u.atttypmod) end, ', ' order by f.attnum),
@@ -68,7 +68,7 @@ func (r *record) refill(ctx context.Context, db *conn, used *record) error {
 	)
 }
 
-// publications returns the names of those that have a table of the view.
+// publications returns the names of the publications that include a table of the view.
 func (r *record) publications(ctx context.Context, db *conn) ([]string, error) {
 	return db.texts(ctx, `select distinct pubname::text from pg_publication_tables
 		join (`+r.owned()+`) o on identity = format('%I.%I', schemaname, tablename) order by 1`)

@@ -15,7 +15,7 @@ type temporary struct{ error }
 
 func (t temporary) Unwrap() error { return t.error }
 
-// lasts reports whether there is an error that trying again does not fix.
+// lasts reports whether err is a permanent error, which a retry does not fix.
 func lasts(err error) bool { return err != nil && !errors.As(err, new(temporary)) && !passes(err) }
 
 func refusalIn(err error) (refusal *pgconn.PgError) {
@@ -23,20 +23,20 @@ func refusalIn(err error) (refusal *pgconn.PgError) {
 	return refusal
 }
 
-// hasCode reports whether the database has refused something with an SQLSTATE that begins so.
+// hasCode reports whether err is a database error whose SQLSTATE has one of the prefixes.
 func hasCode(err error, prefixes ...string) bool {
 	refusal := refusalIn(err)
 	return refusal != nil && slices.ContainsFunc(prefixes, func(p string) bool { return strings.HasPrefix(refusal.Code, p) })
 }
 
-// raised reports whether the refusal is a RAISE of the user's, whatever code that has chosen.
+// raised reports whether err comes from a RAISE in the user's code, whatever its SQLSTATE.
 func raised(err error) bool {
 	refusal := refusalIn(err)
 	return refusal != nil && refusal.Routine == "exec_stmt_raise"
 }
 
-// passes reports whether a refusal is about the moment: a connection, a deadlock, a full disk, a
-// time limit, a shutdown, a lock, a server that has become a replica.
+// passes reports whether a database error is transient: a lost connection, a deadlock, a full disk, a
+// timeout, a shutdown, a lock, or a server that has become a replica.
 func passes(err error) bool {
 	return hasCode(err, "08", "40", "53", "57", "58", "55P03", "25006", "25P03")
 }
@@ -45,15 +45,15 @@ func passes(err error) bool {
 // extensions, work on values.
 var sqlMachinery = regexp.MustCompile(`^(parse_|pl_|exec|node|rewrite|plan|(scan|gram|analyze|clauses|spi|functions|fmgr|dfmgr|funcapi|tupconvert|attmap|expandedrecord|namespace|objectaddress|dependency|heap|index|tablecmds|indexcmds|matview|sequence|trigger|utility|prepare|postgres|xact)\.)`)
 
-// aboutEvent reports whether a refusal may be caused by what an event says. Missing rights, missing
-// tables and wrong SQL are not: they would have all events parked. Their codes alone do not tell,
-// since a search text or a geometry can have a syntax error too.
+// aboutEvent reports whether a database error may be caused by an event's content. Missing rights, missing
+// tables and invalid SQL do not count, since they would get all events parked. The SQLSTATE alone does not
+// settle this, because a search text or a geometry can have a syntax error too.
 func aboutEvent(err error) bool {
 	refusal := refusalIn(err)
 	switch {
 	case refusal == nil, passes(err):
 		return false
-	case raised(err), refusal.Routine == "ExecWithCheckOptions": // the second: a policy refuses the row
+	case raised(err), refusal.Routine == "ExecWithCheckOptions": // the latter means that a policy refused the row
 		return true
 	case hasCode(err, "25", "26", "2D", "3F", "42501", "XX001", "XX002"):
 		return false
@@ -63,7 +63,7 @@ func aboutEvent(err error) bool {
 	return true
 }
 
-// worded is a refusal with all that the database has said.
+// worded is a database error whose text includes the detail, the hint and the context.
 type worded struct{ *pgconn.PgError }
 
 func inWords(err error) error {

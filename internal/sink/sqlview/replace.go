@@ -6,8 +6,8 @@ import (
 	"strings"
 )
 
-// replace puts the rebuild into use, in one transaction. The old tables stand still meanwhile. It
-// catches up once more, so that no reader sees the view go back.
+// replace puts the rebuild into use, in one transaction, during which the old tables are not written. It
+// catches up once more, so that no reader sees the view go back in time.
 func (s *session) replace(ctx context.Context, r reader, old *snapshots) error {
 	before := *s.record
 	var used *record
@@ -44,7 +44,7 @@ func (s *session) replace(ctx context.Context, r reader, old *snapshots) error {
 	return err
 }
 
-// passLeaseOn has the process that runs the view continue with the new record.
+// passLeaseOn hands the new record's lease to the process that runs the view.
 func (s *session) passLeaseOn(ctx context.Context, used *record) error {
 	if used == nil {
 		return s.lease().release(ctx)
@@ -53,7 +53,7 @@ func (s *session) passLeaseOn(ctx context.Context, used *record) error {
 		from quorate.views u where v.id = $1 and u.id = $2`, s.record.ID, used.ID)
 }
 
-// putInUse moves the first tables of a view to their schema.
+// putInUse moves the tables of a newly created view to their schema.
 func (s *session) putInUse(ctx context.Context) error {
 	return s.db.transact(ctx,
 		func() error { return s.settleRights(ctx, nil) },
@@ -97,14 +97,14 @@ func (s *session) supersede(ctx context.Context, used *record, old *snapshots) (
 	}, s.swap(ctx, a, old)
 }
 
-// swap gives the new tables what is attached to the old ones, and then their place.
+// swap recreates the attachments of the old tables on the new ones, and then replaces the old tables.
 func (s *session) swap(ctx context.Context, a *attachments, old *snapshots) error {
 	r := s.record
 	return s.db.transact(ctx,
 		a.check,
 		func() error { return old.check(ctx, s.db) },
 		func() error { return s.db.exec(ctx, s.path(r.workshop(), a.used.Schema)) },
-		func() error { return a.attach(ctx, s.db, false) }, // indexes take time, and readers do not wait yet
+		func() error { return a.attach(ctx, s.db, false) }, // slow for indexes, so do it before blocking readers
 		func() error { return s.order.lock(ctx, s.db, a.used) },
 		func() error {
 			all, err := s.partsOf(ctx, a.used.owned(), a.used.Schema)

@@ -13,7 +13,7 @@ func (j *Job) Run(ctx context.Context) error {
 }
 
 func (s *session) run(ctx context.Context) error {
-	// A changed file is reported at once, not when this process is needed.
+	// Report a changed file at once, rather than when this process takes over from another.
 	if err := s.db.transact(ctx, func() error { return s.adopt(ctx) }); err != nil {
 		return err
 	}
@@ -34,7 +34,7 @@ func (s *session) run(ctx context.Context) error {
 		if err := s.lease().tables().take(ctx, s.db); err != nil {
 			return err
 		}
-		if r, err := s.find(ctx, false); r != nil || err != nil { // a first rebuild has just ended
+		if r, err := s.find(ctx, false); r != nil || err != nil { // a rebuild has just created the view
 			return err
 		}
 		created = true
@@ -57,8 +57,8 @@ func (s *session) run(ctx context.Context) error {
 	return s.stopped(ctx, err)
 }
 
-// adopt reads the view's record, if there is one. After a rebuild by another process, the job goes
-// on with the SQL of that.
+// adopt reads the view's record, if there is one. After a rebuild by another process, the job continues with
+// the SQL of that rebuild.
 func (s *session) adopt(ctx context.Context) (err error) {
 	s.record, err = s.find(ctx, false)
 	switch r := s.record; {
@@ -80,11 +80,12 @@ func (s *session) adopt(ctx context.Context) (err error) {
 	return nil
 }
 
-// stopped keeps why the view does not continue, for quorate view status, and returns it.
+// stopped saves the reason why the view has stopped, for quorate view status, and returns it.
 func (s *session) stopped(ctx context.Context, why error) error {
 	if lasts(why) && ctx.Err() == nil {
 		s.db.settings = ""
-		s.db.transact(ctx, func() error { return s.setError(ctx, why.Error()) }) // if that fails too, the first error says more
+		// If this fails too, the first error matters more.
+		s.db.transact(ctx, func() error { return s.setError(ctx, why.Error()) })
 	}
 	return why
 }

@@ -1,7 +1,7 @@
--- What quorate view keeps in a database, beside the tables of the views.
+-- What quorate view keeps in a database, besides the tables of the views.
 
 create table quorate.views (
-  id bigint generated always as identity primary key, -- a rebuild has a new one
+  id bigint generated always as identity primary key, -- a rebuild gets a new id
   store text not null,
   name text not null,
   rebuilding boolean not null,
@@ -14,7 +14,7 @@ create table quorate.views (
   erased bigint not null default 0, -- the last erasure that was followed
   created timestamptz not null default now(),
   updated timestamptz not null default now(),
-  error text not null default '', -- why it has stopped
+  error text not null default '', -- why the view has stopped
   source text not null,
   objects jsonb not null default '[]', -- what the file has created
   unique (store, name, rebuilding)
@@ -49,6 +49,6 @@ from (select current_setting('quorate.event', true) as e) setting
 where e <> ''
 offset 0;
 
--- What stands for the name of an erased stream. It may be used in an index.
+-- The hash that replaces the name of an erased stream. The function may be used in an index.
 create function quorate.hash(stream text) returns text language sql immutable strict parallel safe
 as $$ select encode(sha256(convert_to(stream, 'UTF8')), 'hex') $$;

@@ -9,8 +9,8 @@ import (
 	"github.com/quorate/quorate/internal/base/watch"
 )
 
-// session is a job's work on one connection. Each begins by reading the record, so it does not
-// matter what became of the last commit of the one before.
+// session is a job's work on one connection. Each session begins by reading the record, so it does not matter
+// whether the previous session's last commit succeeded.
 type session struct {
 	*Job
 	defaultSchema, defaultPath string                // of the database's user
@@ -19,7 +19,7 @@ type session struct {
 	hidden                     string                // see hiddenTables
 	erasedStores               chan api.StoreErasure // see watchErasedStores
 	afterEvent                 []*statement
-	rehearsed                  struct { // what the file of the view in use makes
+	rehearsed                  struct { // caches the parts that the file of the view in use creates
 		id    int64
 		names map[string]bool
 	}
@@ -54,8 +54,8 @@ func (s *session) find(ctx context.Context, rebuilding bool) (*record, error) {
 	return findRecord(ctx, s.db, s.Store, s.Name, rebuilding)
 }
 
-// acquire stands by until the lease is vacant, and then runs the steps in the same transaction. They
-// take the lease and set the record. If they leave that nil, they are run again.
+// acquire stands by until the lease is vacant, and then runs the steps in the same transaction. The steps
+// must take the lease and set s.record. If they leave s.record nil, they are run again.
 func (s *session) acquire(ctx context.Context, steps ...func() error) error {
 	stuckSince := time.Now()
 	for tries := 0; ; tries++ {
@@ -96,15 +96,15 @@ func (s *session) acquire(ctx context.Context, steps ...func() error) error {
 
 // reader reads events into the record's tables: a oneStore or a manyStores.
 type reader interface {
-	// follow continues until ctx is done, or with an error.
+	// follow applies events until ctx is done or an error occurs.
 	follow(ctx context.Context) error
-	// catchUp applies all that was acknowledged before it began.
+	// catchUp applies all events that were acknowledged before the call.
 	catchUp(ctx context.Context) error
-	// reach is catchUp that gets as far as the view in use, which stands still. That may be nil.
+	// reach is like catchUp, but gets at least as far as the view in use, which is paused. used may be nil.
 	reach(ctx context.Context, used *record) error
 }
 
-// newReader checks that the file fits the record's tables.
+// newReader checks that the file fits the record's tables, and returns the reader for the store or pattern.
 func (s *session) newReader(ctx context.Context) (reader, error) {
 	s.db.settings = s.path(s.record.place(), s.record.Schema) + s.File.settings()
 	check := s.checkInUse
@@ -132,7 +132,7 @@ func (s *session) newReader(ctx context.Context) (reader, error) {
 	return newOneStore(s), nil
 }
 
-// read calls run, and meanwhile beat once in beatEvery. An error of beat ends run.
+// read calls run, and meanwhile calls beat every beatEvery. An error from beat cancels run.
 func read(ctx context.Context, run, beat func(context.Context) error) error {
 	reading, stop := context.WithCancel(ctx)
 	defer stop()

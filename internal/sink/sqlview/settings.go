@@ -8,8 +8,9 @@ import (
 	"strings"
 )
 
-// What a file may do to the database's session. This goes by the text, since the catalog lists no
-// custom setting, and a rollback undoes neither PREPARE nor a lock. See auditor for the rest.
+// These patterns detect what a file does to the database session. They match the text, because the catalog
+// does not list custom settings, and a rollback undoes neither PREPARE nor a session lock. See auditor for
+// the other checks.
 
 var (
 	settingVerb  = regexp.MustCompile(`(?i)^(re)?set\b(\s+(session|local)\b)?`)
@@ -24,7 +25,7 @@ func (s *statement) isSetting() bool {
 	return (s.begins("set") || s.begins("reset")) && len(s.words) > 1 && s.words[1] != "constraints"
 }
 
-// makeLocal has a SET or a RESET end with the transaction.
+// makeLocal rewrites a SET or a RESET so that its effect ends with the transaction.
 func (s *statement) makeLocal() {
 	if s.text = settingVerb.ReplaceAllString(s.text, "set local"); s.begins("reset", "time", "zone") {
 		s.text += " default"
@@ -33,7 +34,7 @@ func (s *statement) makeLocal() {
 	}
 }
 
-// sessionBound says why the statement depends on the database's session, or returns the empty text.
+// sessionBound returns the reason why the statement depends on the database session, or "" if it does not.
 func (s *statement) sessionBound(setup bool) inexact {
 	names := func(words ...string) bool {
 		return slices.ContainsFunc(s.words[:min(len(s.words), 3)], func(w string) bool { return slices.Contains(words, w) })
@@ -94,8 +95,8 @@ func (f *File) settings() (sql string) {
 	return sql
 }
 
-// findAfterEvent finds what ends an event as a commit would, so that no row depends on which events
-// share a transaction: deferred triggers fire, temporary tables go, and set_config is undone.
+// findAfterEvent finds the statements that finish an event as a commit would: they fire deferred triggers,
+// drop temporary tables, and undo set_config. That way no row depends on which events share a transaction.
 func (s *session) findAfterEvent(ctx context.Context) error {
 	texts, err := s.db.texts(ctx, `with deferrable_triggers as (
 			select distinct format('%s.%I', c.relnamespace::regnamespace, t.tgname) as name, t.tginitdeferred

@@ -12,7 +12,7 @@ import (
 // some thousands of locks, and a transaction slows down as it collects them.
 const withTemporaries = 200
 
-// mostAtOnce is how many events or erasures a transaction may have for the file's sake.
+// mostAtOnce returns the file's limit on the number of events or erasures in one transaction.
 func (f *File) mostAtOnce() int {
 	if f.temporaries {
 		return withTemporaries
@@ -30,8 +30,8 @@ func (j *Job) splits(err error, n int) bool {
 	return true
 }
 
-// eraseInParts calls commit with as many of the erasures at a time as a transaction can take, and
-// with the mark that each part reaches on the way to the given one.
+// eraseInParts calls commit with as many erasures at a time as a transaction can take. Each call gets the
+// mark that its part reaches, and the last one gets to.
 func (j *Job) eraseInParts(erased []api.Erasure, to client.ErasureMark, commit func([]api.Erasure, client.ErasureMark) error) error {
 	for most := j.File.mostAtOnce(); len(erased) > 0; {
 		n, mark := min(most, len(erased)), to

@@ -24,10 +24,10 @@ type Status struct {
 	Position    uint64    `json:"position"`
 	Lag         uint64    `json:"lag"`
 	Parked      uint64    `json:"parked"`
-	Updated     time.Time `json:"updated"` // when the position has last moved
+	Updated     time.Time `json:"updated"` // when the position last moved
 	Error       string    `json:"error,omitempty"`
 
-	// These are of a pattern, which has no incarnation and no position.
+	// These are set for a pattern, which has no incarnation and no position.
 	Stores int               `json:"stores,omitempty"`
 	Stuck  []sink.StuckStore `json:"stuck_stores,omitempty"`
 }
@@ -90,7 +90,7 @@ func (d *Database) Sources(ctx context.Context, name string) (list []string, err
 	return list, err
 }
 
-// lagOf sums up the positions that are left. A store of another incarnation counts as a whole.
+// lagOf sums the lag over all stores. If a store's incarnation has changed, all its events count.
 func lagOf(kept map[string]client.Progress, heads map[string]api.Head) (lag uint64) {
 	for store, h := range heads {
 		if lag += h.Position; kept[store].Incarnation == h.Incarnation {
@@ -100,7 +100,7 @@ func lagOf(kept map[string]client.Progress, heads map[string]api.Head) (lag uint
 	return lag
 }
 
-// Delete drops a view's tables and its rebuild, and reports whether there was any.
+// Delete drops a view's tables and its rebuild, and reports whether either existed.
 func (d *Database) Delete(ctx context.Context, store, name string) (deleted bool, err error) {
 	err = d.with(ctx, func(db *conn) error {
 		for tries := 0; ; tries++ { // the database may not have noticed yet that a process has ended
@@ -125,7 +125,7 @@ func (d *Database) Delete(ctx context.Context, store, name string) (deleted bool
 	return deleted, err
 }
 
-// drop removes a view, unless it returns the command that is running.
+// drop removes a view. If a process is working on the view, it instead returns that command's name as running.
 func drop(ctx context.Context, db *conn, store, name string) (deleted bool, running string, err error) {
 	if is, _, err := installed(ctx, db); !is {
 		return false, "", err
@@ -164,7 +164,7 @@ func (r *record) status(ctx context.Context, db *conn, store string) (Status, er
 	err := db.QueryRow(ctx, `select exists (`+lease{store: store, view: r.Name, rebuilding: r.Rebuilding}.lock().holders()+`) or `+leased+` is true
 		from quorate.views w, jsonb_to_record(to_jsonb(w)) v (worker text, worker_pid integer, seen timestamptz) where id = $1`, r.ID).Scan(&running)
 	switch {
-	case errors.Is(err, pgx.ErrNoRows): // it has just been replaced
+	case errors.Is(err, pgx.ErrNoRows): // the record has just been replaced
 		err = nil
 	case r.Error != "":
 		s.State = "failed"
@@ -177,7 +177,7 @@ func (r *record) status(ctx context.Context, db *conn, store string) (Status, er
 	return s, err
 }
 
-// outdated reports whether the tables have events that the store has not.
+// outdated reports whether the tables have events that the store lacks.
 func (r *record) outdated(ctx context.Context, store *client.Store) bool {
 	for _, err := range store.ReadAll(ctx, client.ReadOptions{From: r.Position, Incarnation: r.Incarnation, Limit: 1}) {
 		if errors.Is(err, client.ErrStoreRecreated) {

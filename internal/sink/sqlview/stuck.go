@@ -16,15 +16,15 @@ import (
 
 const (
 	stuckAtOnce = 1000                   // rows of one statement
-	stuckPause  = 100 * time.Microsecond // between two updates of the table, for each of its rows
+	stuckPause  = 100 * time.Microsecond // minimum time between two updates of the table, per row
 )
 
-// stuckTable keeps a view's rows of quorate.stuck, from which quorate view status names stores. Its
-// methods run within a transaction. After one that is undone, reset must come next.
+// stuckTable maintains a view's rows of quorate.stuck, which quorate view status lists. Its methods run
+// within a transaction. After a rollback, reset must be called next.
 type stuckTable struct {
 	db      *conn
 	view    int64
-	reasons map[string]string // that the table has, by store
+	reasons map[string]string // the reasons in the table, by store
 	updated time.Time
 }
 
@@ -80,8 +80,8 @@ func (t *stuckTable) remove(ctx context.Context, stores ...string) error {
 
 const redactedReason = "the reason is removed, since it may quote a stream that was erased; the next try gives it again"
 
-// redact replaces a store's reason, unless the erasure was run before: a store that is stuck gets its
-// erasures again at each try. It must come before positions.mark.
+// redact replaces a store's reason with redactedReason, unless this erasure was run before; a stuck store
+// gets its erasures again on each attempt. It must be called before positions.mark.
 func (t *stuckTable) redact(ctx context.Context, store string, incarnation, erasure uint64) (done bool, _ error) {
 	tag, err := t.db.Exec(ctx, `update quorate.stuck set error = $5 where view = $1 and store = $2 and not exists (
 		select from quorate.positions where view = $1 and store = $2 and erased_incarnation = $3 and erased_last >= $4)`,

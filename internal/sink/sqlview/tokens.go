@@ -7,8 +7,8 @@ import (
 
 const blanks = " \t\n\f\v"
 
-// nextToken returns what the SQL begins with: blanks, a comment, a word, something in quotes, or
-// one other character. That is enough to find where statements end.
+// nextToken returns the first token of the SQL: blanks, a comment, a word, something in quotes, or one other
+// character. That is enough to find where statements end.
 func nextToken(sql string) (string, error) {
 	switch c := sql[0]; {
 	case strings.IndexByte(blanks, c) >= 0:
@@ -52,7 +52,7 @@ func blockComment(sql string) (string, error) {
 	return "", errors.New("the comment that begins with /* has no end")
 }
 
-// quoted reads the text whose quote is at the index open. Behind an E, backslashes escape.
+// quoted returns the quoted token whose opening quote is at the index open. After an E, backslashes are escapes.
 func quoted(sql string, open int) (string, error) {
 	quote := sql[open]
 	for i := open + 1; i < len(sql); i++ {

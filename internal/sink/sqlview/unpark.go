@@ -27,7 +27,7 @@ func (s *session) watchErasedStores(ctx context.Context) (stop func()) {
 	return func() { cancel(); watcher.Wait() }
 }
 
-// unparkErased deletes the parked events of the stores in erasedStores, and returns those that had any.
+// unparkErased deletes the parked events of the stores in erasedStores, and returns the stores that had any.
 func (s *session) unparkErased(ctx context.Context) (unparked []string, err error) {
 	var stores []string
 	var incarnations []uint64

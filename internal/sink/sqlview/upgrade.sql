@@ -1,15 +1,15 @@
--- What 0.3.0 lacks. Its processes ignore it.
+-- Additions to the schema of 0.3.0. Processes of 0.3.0 ignore them.
 alter table quorate.views
-  add column checked boolean not null default false, -- the catalog was asked what the file does
-  add column made text[] not null default '{}', -- the indexes, columns and so on that events have made
-  add column cluster text not null default '', -- the id of the one whose events the tables have
+  add column checked boolean not null default false, -- the file was audited when the view was built
+  add column made text[] not null default '{}', -- the indexes, columns and so on that events have created
+  add column cluster text not null default '', -- the id of the cluster that the events came from
   add column worker text not null default '', -- the process that has the lease
-  add column worker_pid integer, -- its session; null behind a pool
-  add column seen timestamptz not null default now(), -- when it has last renewed the lease
+  add column worker_pid integer, -- its session; null if it connects through a pool
+  add column seen timestamptz not null default now(), -- when it last renewed the lease
   add column erased_at timestamptz, -- when erasures were last followed
-  add column erased_last bigint not null default 0; -- the last of those; beyond erased while the view is stopped
+  add column erased_last bigint not null default 0; -- the last erasure run; exceeds erased while the view is stopped
 
--- A view of a pattern has that in quorate.views.store, and its checkpoints here.
+-- The checkpoints of a pattern's view. The pattern itself is in quorate.views.store.
 create table quorate.positions (
   view bigint not null references quorate.views on delete cascade,
   store text not null,
@@ -23,7 +23,7 @@ create table quorate.positions (
   primary key (view, store)
 );
 
--- The stores of a pattern whose last try has failed.
+-- The stores of a pattern whose last attempt has failed.
 create table quorate.stuck (
   view bigint not null references quorate.views on delete cascade,
   store text not null,

@@ -22,8 +22,8 @@ const connectTimeout = 10 * time.Second
 
 var databaseForms = regexp.MustCompile(`^(postgres(ql)?://|[a-z_]+\s*=)`)
 
-// ParseDatabase takes a URL or key=value pairs, as psql does. Its error quotes nothing of the text,
-// since a password that is badly written may be taken for any other part.
+// ParseDatabase parses a URL or key=value pairs, as psql does. Its error never quotes the text, since a badly
+// escaped password may be mistaken for any other part.
 func ParseDatabase(text string) (*Database, error) {
 	config, err := pgx.ParseConfig(text)
 	if file, unread := errors.AsType[*fs.PathError](err); unread { // a certificate or a key
@@ -38,8 +38,8 @@ func ParseDatabase(text string) (*Database, error) {
 	return &Database{config}, libpqParameters{&config.Config}.apply()
 }
 
-// libpqParameters carries out the parameters of libpq that pgx does not know. It would send them to
-// the server as settings.
+// libpqParameters implements the libpq parameters that pgx does not know, and would otherwise send to the
+// server as settings.
 type libpqParameters struct{ *pgconn.Config }
 
 // take removes a parameter, and returns its value.
@@ -72,7 +72,7 @@ func (p libpqParameters) routes() []*pgconn.FallbackConfig {
 	return append([]*pgconn.FallbackConfig{{Host: p.Host, Port: p.Port, TLSConfig: p.TLSConfig}}, p.Fallbacks...)
 }
 
-// useAddresses connects to each host at its address. The host's name is still verified.
+// useAddresses implements hostaddr: each host is dialed at its address, but its name is still verified.
 func (p libpqParameters) useAddresses(list string) {
 	if list == "" {
 		return

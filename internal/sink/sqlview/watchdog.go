@@ -14,7 +14,7 @@ import (
 )
 
 const (
-	slowAfter     = 5 * time.Second // a transaction is looked into
+	slowAfter     = 5 * time.Second // after this, the watchdog investigates a transaction
 	probeEvery    = 2 * time.Second
 	probeConnects = 3 * time.Second // to one host
 )
@@ -22,14 +22,14 @@ const (
 // backend identifies a transaction at the server.
 type backend struct{ pid, began string }
 
-// watchdog finds out why a transaction takes long, on a connection of its own. A time limit alone
-// cannot tell a slow statement, which must be allowed to finish, from a connection that a failover
-// has left without an answer and without a reset.
+// watchdog uses a separate connection to find out why a transaction is slow. A timeout alone cannot
+// distinguish a slow statement, which must be allowed to finish, from a connection that a failover has left
+// with neither an answer nor a reset.
 type watchdog struct {
 	database *Database
 	socket   net.Conn
 	heldUp   func(by string)
-	backend  atomic.Pointer[backend] // nil: the transaction has not begun
+	backend  atomic.Pointer[backend] // nil until the transaction has begun
 
 	cancel  func() (ran bool)
 	ended   chan struct{}
@@ -44,7 +44,7 @@ func (c *conn) watch(ctx context.Context) *watchdog {
 	return w
 }
 
-// stop takes the transaction's result, and returns it with what the watchdog knows.
+// stop stops the watchdog and returns the transaction's error, or the verdict if the watchdog caused that error.
 func (w *watchdog) stop(err error) error {
 	if !w.cancel() {
 		return err
@@ -76,7 +76,7 @@ func (w *watchdog) run(ctx context.Context) {
 		if strikes++; !lost {
 			strikes = 0
 		}
-		if strikes == 2 { // after one, the answer may be on its way
+		if strikes == 2 { // after the first strike, the answer may still be on its way
 			w.verdict = temporary{errors.New(by)}
 			w.socket.Close()
 			return
@@ -88,7 +88,7 @@ func (w *watchdog) run(ctx context.Context) {
 	}
 }
 
-// probe says what the transaction waits for. It returns pgx.ErrNoRows if the server does not have
+// probe describes what the transaction is waiting for. It returns pgx.ErrNoRows if the server does not have
 // the transaction, or has long been waiting for this client.
 func (w *watchdog) probe(ctx context.Context, b *backend) (by string, err error) {
 	quick := &Database{w.database.config.Copy()} // the first of several hosts may be the silent one
@@ -111,8 +111,9 @@ func (w *watchdog) probe(ctx context.Context, b *backend) (by string, err error)
 	return by, err
 }
 
-// asLogin lets a transaction see and end the sessions of its own login, when that works as a role.
+// asLogin lets a transaction see and terminate the sessions of its own login user, even if that user has
+// switched to a role.
 const asLogin = "set local role none;\n"
 
-// describeBackend names the row a of pg_stat_activity.
+// describeBackend is an SQL expression that describes the row a of pg_stat_activity.
 const describeBackend = `format('process %s (%s)', a.pid, concat_ws(', ', 'user ' || a.usename, nullif(a.application_name, '')))`
